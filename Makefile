@@ -70,7 +70,8 @@ source := $(patsubst ./,,$(dir $(firstword $(MAKEFILE_LIST))))
 find = $(sort $(patsubst $(source)$(1),$(2),$(wildcard $(source)$(subst %,*,$(1)))))
 
 EXTENSION = idem_inbox
-DATA = $(call find,idem_inbox--%.sql,idem_inbox--%.sql)
+DATA_built = idem_inbox--1.0--1.1.sql
+DATA = $(filter-out $(DATA_built),$(call find,idem_inbox--%.sql,idem_inbox--%.sql))
 MODULE_big = idem_inbox
 # A folder for each layer, see docs/architecture.md.
 OBJS = $(sort $(patsubst $(source)%.c,%.o,$(wildcard $(source)src/*/*.c)))
@@ -106,6 +107,9 @@ ifneq ($(wildcard $(dir $(PGXS))../test/perl/PostgreSQL/Test/Cluster.pm),)
 TAP_TESTS = 1
 endif
 include $(PGXS)
+
+idem_inbox--1.0--1.1.sql: $(sort $(wildcard $(source)update/1.1/*.sql))
+	cat $^ >$@
 
 PG_PROVE_FLAGS += -I $(srcdir)/test/lib
 $(OBJS): $(wildcard $(source)src/*/*.h)
