@@ -26,6 +26,7 @@ int			idem_max_result = 8192;
 int			idem_attention_after = SECS_PER_HOUR;
 int			idem_lone_claim = WARNING;
 bool		idem_require_finish = false;
+bool		idem_require_complete = false;
 bool		idem_log_strict = false;
 int			idem_max_consumers = 1000;
 int			idem_max_failing = 1000;
@@ -53,7 +54,7 @@ define_shared(void)
 							"So many messages are listed in idem_failing.",
 							"Those of all databases; 0: none.",
 							&idem_max_failing,
-							1000, 0, 10000,
+							1000, 0, 100000,
 							PGC_POSTMASTER,
 							0,
 							NULL, NULL, NULL);
@@ -130,6 +131,15 @@ idem_settings_init(void)
 							 "Refuses to commit claims that were not declared finished by idem_finish().",
 							 "Catches a handler that swallowed its own error.",
 							 &idem_require_finish,
+							 false,
+							 PGC_USERSET,
+							 0,
+							 NULL, NULL, NULL);
+
+	DefineCustomBoolVariable("idem_inbox.require_complete",
+							 "Refuses to commit claims that were not completed by idem_complete().",
+							 "The check applies if either this setting or idem_inbox.require_finish is on.",
+							 &idem_require_complete,
 							 false,
 							 PGC_USERSET,
 							 0,

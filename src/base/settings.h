@@ -20,6 +20,7 @@ extern int	idem_max_result;	/* in bytes */
 extern int	idem_attention_after;	/* in seconds */
 extern int	idem_lone_claim;	/* a LOG level, 0 being off */
 extern bool idem_require_finish;
+extern bool idem_require_complete;
 extern bool idem_log_strict;
 extern int	idem_max_consumers; /* at the server's start */
 extern int	idem_max_failing;	/* at the server's start */
