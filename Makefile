@@ -13,13 +13,14 @@
 # make example-dotnet	the same told in C#, if there is a .NET SDK
 # make bench, make model	measurements; the model of the ring
 # make coverage	which lines the tests reach, by gcov (ten minutes)
+# make lint	linters, on the files added after 1.0 (FILES=... for some)
 # make analyse	static analysis (half a minute)
 # make fuzz	libFuzzer around what reads a stranger's input
 # make sqlsmith	random SQL statements over the extension, ten minutes
 # make sanitize, make valgrind	the tests with ASan and UBSan; under valgrind
 
 own_targets = check check-e2e check-all check-dates check-package check-storm dist \
-	demo example-dotnet bench model analyse coverage fuzz sqlsmith sanitize valgrind
+	demo example-dotnet bench model analyse coverage lint fuzz sqlsmith sanitize valgrind
 
 ifneq ($(filter $(own_targets),$(MAKECMDGOALS)),)
 
@@ -57,7 +58,7 @@ demo bench model fuzz sqlsmith:
 example-dotnet:
 	@test/demo/dotnet
 
-analyse coverage:
+analyse coverage lint:
 	@test/tools/$@/run
 
 sanitize valgrind:

@@ -1,0 +1,35 @@
+# shellcheck shell=bash
+# Tools that Debian does not package, installed once and kept between runs.
+# The directory can be deleted at any time.
+
+if [ "$(id -u)" -eq 0 ]; then
+    # not root's home: the tests run as postgres
+    cache=/var/cache/idem_inbox
+else
+    cache=${XDG_CACHE_HOME:-$HOME/.cache}/idem_inbox
+fi
+
+# cache_install NAME COMMAND...: runs the command, which fills $cache/NAME,
+# unless the same command has already succeeded.
+cache_install()
+(
+    directory=$cache/$1
+    shift
+    umask 022
+    mkdir -p "$cache" && exec 9>"$directory.lock" && flock 9 || exit 1
+    if [ "$(cat "$directory/.installed" 2>/dev/null)" != "$*" ]; then
+        rm -rf "$directory"
+        "$@" >&2 && echo "$*" >"$directory/.installed"
+    fi
+)
+
+# conda_install NAME PACKAGE...: installs from conda-forge into $cache/NAME.
+conda_install()
+{
+    if ! command -v micromamba >/dev/null; then
+        echo "micromamba is not installed, and is needed to install ${*:2}" >&2
+        return 1
+    fi
+    cache_install "$1" micromamba create --quiet --yes --prefix "$cache/$1" \
+        --override-channels --channel conda-forge "${@:2}"
+}
