@@ -10,5 +10,6 @@ SELECT 'again: ' || idem_claim('m-1', 'smoke');
 COMMIT;
 SELECT 'counted: ' || claimed || ' ' || duplicate FROM idem_stats WHERE consumer = 'smoke';
 SELECT 'launcher: ' || count(*) FROM pg_stat_activity WHERE backend_type = 'idem_inbox launcher';
-DROP EXTENSION idem_inbox;
+CREATE EXTENSION idem_inbox_compat;
+DROP EXTENSION idem_inbox_compat, idem_inbox;
 SELECT 'left: ' || count(*) FROM pg_class WHERE relname LIKE 'idem%';

@@ -123,9 +123,11 @@ IdemTest::poll($node, q{SELECT count(*) = 6 FROM pg_stat_activity WHERE usename 
 $more->();
 $node->safe_psql('postgres', q{ALTER EXTENSION idem_inbox UPDATE TO '1.0'});
 $more->();
+$node->safe_psql('postgres', q{ALTER EXTENSION idem_inbox UPDATE TO '1.1'});
+$more->();
 
 # A later version changes all tables.
-$script = IdemTest::write_update($node, '1.0', 'later',
+$script = IdemTest::write_update($node, '1.1', 'later',
 	"CALL pg_temp.lock_tables('ACCESS EXCLUSIVE');\n"
 	  . join '', map { "ALTER TABLE idem_$_ ADD COLUMN later text;\n" }
 	  qw(consumer ring generation_1 generation_2 generation_3 kept));
