@@ -174,7 +174,7 @@ COMMIT;
 -- a two-phase record is completed in a transaction of its own
 SELECT idem_begin('c-9', 'orders');
 SELECT idem_complete('c-9', 'orders');
--- by message is the other kind
+-- a claim can be completed by its id
 BEGIN;
 SELECT idem_claim('c-10', 'orders');
 SELECT idem_complete('c-10', 'orders');

@@ -174,6 +174,19 @@ idem_fingerprint_jsonb(PG_FUNCTION_ARGS)
 	PG_RETURN_BYTEA_P(finish_fingerprint(ctx));
 }
 
+/*
+ * idem_fingerprint(json) → bytea
+ */
+PG_FUNCTION_INFO_V1(idem_fingerprint_json);
+Datum
+idem_fingerprint_json(PG_FUNCTION_ARGS)
+{
+	Datum		payload = CStringGetDatum(text_to_cstring(PG_GETARG_TEXT_PP(0)));
+
+	return DirectFunctionCall1(idem_fingerprint_jsonb,
+							   DirectFunctionCall1(jsonb_in, payload));
+}
+
 /* A context attribute that every CloudEvent has, a non-empty string. */
 static JsonbValue *
 required_attribute(Jsonb *event, const char *name)

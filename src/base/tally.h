@@ -38,6 +38,8 @@ typedef enum IdemCount
 
 	/* for the transaction itself */
 	IDEM_COUNT_UNDECLARED = IDEM_SHARED_COUNTS, /* claims, not completed */
+	IDEM_COUNT_OVERFLOWED,		/* claims that are not remembered by key */
+	IDEM_COUNT_COMPLETED_BEFORE,	/* a command id, see overflow.c */
 	IDEM_COUNT_EMPTIED,			/* generation 0 counts as 1, ... */
 	IDEM_COUNT_REGISTERED,		/* the consumer, whose number goes else */
 	IDEM_COUNTS

@@ -36,8 +36,7 @@ idem_dead(PG_FUNCTION_ARGS)
 
 	claim.key.message_id = claim.call.message_id;
 	claim.received_at = GetCurrentTimestamp();
-	given_up = idem_claim_message(&claim) == IDEM_CLAIMED ||
-		idem_completed_here(&claim.key);
+	given_up = idem_import_record(&claim) || idem_completed_here(&claim.key);
 	if (given_up)
 	{
 		idem_quarantine_dead(&claim.call, &claim.key, PG_GETARG_TEXT_PP(2),

@@ -14,6 +14,7 @@
 #define IDEM_INBOX_INTERNAL_H
 
 #include "inbox/inbox.h"
+#include "inbox/xact_claims.h"
 #include "ring/ring.h"
 #include "store/consumer.h"
 #include "store/look.h"
@@ -66,8 +67,6 @@ extern void idem_quarantine_dead(const IdemCall *call, const IdemKey *key,
 extern bool idem_quarantine_dismiss(const IdemKey *key);
 
 /* guard.c */
-extern void idem_remember_claim(const IdemKey *key, const char *consumer,
-								bool two_phase, int32 attempt);
 extern void idem_commit_synchronously(void);
 
 /* lease.c */
@@ -102,6 +101,9 @@ extern Datum idem_outcome_datum(IdemOutcome outcome);
 /* batch.c */
 extern Datum *idem_message_ids_arg(FunctionCallInfo fcinfo, int argno,
 								   IdemCall *call, int *n);
+
+/* import.c */
+extern bool idem_import_record(IdemClaim *claim);
 
 /* resolve.c */
 extern void idem_note_resolution(const IdemCall *call, const char *action,

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * record.c
- *	  A record after its claim: idem_complete(), idem_seen(), idem_status(),
+ *	  A record after its claim: phase two, idem_seen(), idem_status(),
  *	  idem_result(), idem_forget().
  *
  * A change is decided on one version of the record and made on that version
@@ -209,32 +209,6 @@ idem_call_complete(IdemCall *call, const Datum *result, const int32 *attempt)
 
 	idem_tally_add(consumer.id, IDEM_COUNT_COMPLETED, 1);
 	return true;
-}
-
-/*
- * idem_complete(message_id, consumer text, result jsonb, attempt int)
- *		→ bool
- *
- * Phase two of a two-phase record.
- */
-PG_FUNCTION_INFO_V1(idem_complete);
-Datum
-idem_complete(PG_FUNCTION_ARGS)
-{
-	IdemCall	call;
-	Datum		result = PG_GETARG_DATUM(2);
-	int32		attempt = PG_GETARG_INT32(3);
-	bool		completed;
-
-	idem_call_start(&call, "idem_complete()", fcinfo, 0, 1, true);
-	if (!PG_ARGISNULL(2))
-		idem_check_result(result);
-	completed = idem_call_complete(&call,
-								   PG_ARGISNULL(2) ? NULL : &result,
-								   PG_ARGISNULL(3) ? NULL : &attempt);
-	idem_call_end(&call);
-
-	PG_RETURN_BOOL(completed);
 }
 
 /*

@@ -8,6 +8,7 @@ SELECT :'outcome' = 'claimed' AS claimed \gset
 	UPDATE stock_item
 	SET reserved = reserved + (:'content'::jsonb ->> 'copies')::int
 	WHERE book_id = :'dune';
+	SELECT idem_complete() AS completed \gset
 \endif
 COMMIT;
 

@@ -12,6 +12,7 @@ SELECT :'outcome' = 'claimed' AS claimed \gset
 		RETURNING book_id, copies)
 	UPDATE stock_item SET reserved = reserved + new.copies
 	FROM new WHERE stock_item.book_id = new.book_id;
+	SELECT idem_complete() AS completed \gset
 \endif
 COMMIT;
 

@@ -75,6 +75,11 @@ my %values = (
 			"(repeat('[', 5000) || repeat(']', 5000))::jsonb", 'NULL');
 	},
 	boolean => sub { pick('true', 'false', 'NULL') },
+	json => sub { pick("'{}'", "'[1, 1.0]'", 'NULL') },
+	stream => \&message,
+	after => sub { pick(-1, 0, 50, 'NULL', 'NULL') },
+	stream_position => sub { pick(-1, 0, int rand 100, int rand 100, '9223372036854775807', 'NULL') },
+	stream_positions => sub { my $last = 0; array('bigint[]', sub { $last += int rand 20 }) },
 	integer => sub { pick(0, 1, 1, 2, 3, -1, 2147483647, '-2147483648', 'NULL') },
 	'timestamp with time zone' => sub { pick("'infinity'", "'-infinity'", "'4713-01-01 BC'", 'now()', "'294276-01-01'", "'2020-01-01'", 'NULL') },
 	idem_message_id => \&typed_message,
@@ -90,6 +95,7 @@ my %journal = (
 	idem_begin => $came =~ s/r = 'claimed'/r.outcome = 'claimed'/r,
 	idem_import => 'SELECT m, 1 FROM %s r, (SELECT %s AS m) m WHERE r',
 	idem_forget => $went,
+	idem_release => $went,
 	idem_abandon => $went,
 	idem_claim_many => "SELECT message_id, 1 FROM %s WHERE outcome = 'claimed'");
 
@@ -158,7 +164,7 @@ sub script
 	my ($node, %opt) = @_;
 	my @functions = functions($node);
 	# those that meet other sessions more often than a comparison does
-	my @often = grep { $_->{name} =~ /^idem_(claim|claim_many|begin|complete|takeover|takeover_next|abandon|forget|extend)$/ } @functions;
+	my @often = grep { $_->{name} =~ /^idem_(claim|claim_many|begin|complete|takeover|takeover_next|abandon|forget|extend|release)$/ } @functions;
 	my @lines = ('\set VERBOSITY sqlstate', '\set QUIET on', 'SET deadlock_timeout = 50;');
 	my $left = $opt{calls};
 	my $next = sub { $left--; call(rand() < 0.7 ? pick(@often) : pick(@functions)) };

@@ -13,6 +13,7 @@ use Test::More;
 my @expected = split /\n/, <<'END';
 [naive]              delivered twice -> Dune reserved: 4
 [check-then-process] crash after stock commit, redelivered -> Dune reserved: 4
+[inbox]              idem_claim() -> claimed; the work; idem_complete() -> true; COMMIT -> Dune reserved: 2
 [inbox]              delivered twice -> claimed, duplicate; Dune reserved: 2
 [inbox]              crash before commit -> reserved 0; redelivered -> Dune reserved: 2
 [inbox]              two copies at once -> claimed, duplicate; Dune reserved: 2; second waited for the first: yes

@@ -1,0 +1,396 @@
+/*-------------------------------------------------------------------------
+ *
+ * complete.c
+ *	  Ending a claim: idem_complete(), idem_finish(), idem_release().
+ *
+ * A one-transaction claim is stored as completed from the start, because it
+ * commits only with the work.  Completing it therefore writes nothing but a
+ * result; otherwise it tells the commit-time checks that the handler finished.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "inbox/inbox_internal.h"
+#include "base/tally.h"
+#include "watch/watch.h"
+
+#include "access/htup_details.h"
+#include "access/xact.h"
+#include "catalog/pg_type.h"
+#include "miscadmin.h"
+#include "utils/builtins.h"
+#include "utils/lsyscache.h"
+#include "utils/syscache.h"
+
+/* Arguments of idem_complete(). */
+enum
+{
+	ARG_MESSAGE_ID,
+	ARG_CONSUMER,
+	ARG_RESULT,
+	ARG_ATTEMPT
+};
+
+/* A one-transaction claim that this transaction holds. */
+typedef struct HeldClaim
+{
+	IdemKey		key;
+	IdemRecord	record;
+	RememberedClaim *remembered;	/* or NULL; valid until the next write */
+	bool		open;
+} HeldClaim;
+
+/* Is this the record that was claimed, and not a later one with its key? */
+static bool
+is_record_of(const RememberedClaim *claim, const IdemRecord *record)
+{
+	int32		attempt = 0;
+
+	if (!record->isnull[IDEM_ATTEMPT])
+		attempt = DatumGetInt32(record->values[IDEM_ATTEMPT]);
+	return !IDEM_IS_ABANDONED(record) && attempt == claim->attempt &&
+		TransactionIdIsCurrentTransactionId(record->xmin);
+}
+
+/*
+ * Find this transaction's claim of the call's message.
+ *
+ * Error: 0A000 if the id names a claimed stream position.
+ */
+static bool
+find_claim(const IdemCall *call, HeldClaim *claim)
+{
+	IdemConsumer consumer;
+
+	if (!idem_consumer_find(call->consumer_name, &consumer))
+		return false;
+	claim->key.consumer_id = consumer.id;
+	claim->key.message_id = call->message_id;
+
+	claim->remembered = idem_remembered_claim(&claim->key, IDEM_KIND_MESSAGE);
+	if ((claim->remembered != NULL || idem_claims_overflowed(&consumer.id)) &&
+		idem_record_find(&claim->key, RowExclusiveLock, &claim->record))
+	{
+		if (claim->remembered != NULL &&
+			is_record_of(claim->remembered, &claim->record))
+		{
+			claim->open = idem_claim_is_open(claim->remembered);
+			return true;
+		}
+		claim->remembered = NULL;
+		if (idem_overflow_is_claim(&claim->record))
+		{
+			claim->open = idem_overflow_is_open(&claim->record);
+			return true;
+		}
+	}
+
+	if (idem_remembered_claim(&claim->key, IDEM_KIND_POSITION) != NULL &&
+		!idem_record_find(&claim->key, AccessShareLock, &claim->record))
+		ereport(ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("cannot complete or release a single stream position"),
+				 errhint("Call idem_complete() without arguments, or roll back and claim fewer positions.")));
+	return false;
+}
+
+static void
+store_result(IdemRecord *record, Datum result)
+{
+	record->values[IDEM_DETAIL] = result;
+	record->isnull[IDEM_DETAIL] = false;
+	if (!idem_record_update(record))
+		elog(ERROR, "could not update a record that this transaction inserted");
+	idem_overflow_claim_written();
+}
+
+/*
+ * A SECURITY DEFINER function may have made the claim.  Its caller may store a
+ * result only if allowed to act for the consumer.
+ *
+ * Error: 42501.
+ */
+static void
+check_role(const RememberedClaim *claim)
+{
+	IdemConsumer consumer;
+
+	if (claim->role != GetUserId())
+		(void) idem_consumer_find(idem_consumer_name(claim->key.consumer_id),
+								  &consumer);
+}
+
+/*
+ * Count the remembered claims that are still held, and store the result, if
+ * not NULL, with those that have none.
+ *
+ * Error: 0A000 for a result if all of them are stream positions.
+ */
+static int
+finish_remembered(const Datum *result, bool only_open)
+{
+	int			messages = 0;
+	int			positions = 0;
+	int			n;
+
+	(void) idem_remembered_claims(&n);
+	for (int i = 0; i < n; i++)
+	{
+		const RememberedClaim *claim = &idem_remembered_claims(&n)[i];
+		IdemRecord	record;
+
+		if (only_open ? !idem_claim_is_open(claim) : idem_claim_is_released(claim))
+			continue;
+		if (claim->kind == IDEM_KIND_POSITION)
+			positions++;
+
+		/* The record may have been forgotten since. */
+		if (claim->kind != IDEM_KIND_MESSAGE ||
+			!idem_record_find(&claim->key, RowExclusiveLock, &record) ||
+			!is_record_of(claim, &record))
+			continue;
+		messages++;
+		if (result != NULL && record.isnull[IDEM_DETAIL])
+		{
+			check_role(claim);
+			store_result(&record, *result);
+		}
+	}
+
+	if (result != NULL && positions > 0 && messages == 0)
+		ereport(ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("cannot store a result with a stream position"),
+				 errhint("Complete without a result, or claim the message with idem_claim().")));
+	return messages + positions;
+}
+
+/* Mark all open claims as completed; returns how many were remembered. */
+static int
+close_all(void)
+{
+	int			closed = 0;
+	int			n;
+	RememberedClaim *claims = idem_remembered_claims(&n);
+
+	for (int i = 0; i < n; i++)
+	{
+		if (idem_claim_is_open(&claims[i]))
+		{
+			claims[i].completed_in = GetCurrentSubTransactionId();
+			closed++;
+		}
+	}
+	idem_overflow_complete_all();
+	idem_tally_declare();
+	return closed;
+}
+
+static void
+report_too_many_claims(void)
+{
+	ereport(ERROR,
+			(errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
+			 errmsg("too many claims in this transaction for one result"),
+			 errdetail("The transaction holds %lld claims, a result is stored with %d at most.",
+					   (long long) idem_tally_get(NULL, IDEM_COUNT_CLAIMED),
+					   IDEM_MAX_REMEMBERED),
+			 errhint("Commit more often, complete without a result, or pass each message id to idem_complete().")));
+}
+
+/* A result argument, or NULL if it is null.  Error: 54000 if too large. */
+static const Datum *
+result_arg(FunctionCallInfo fcinfo, int argno)
+{
+	if (PG_ARGISNULL(argno))
+		return NULL;
+	idem_check_result(PG_GETARG_DATUM(argno));
+	return &fcinfo->args[argno].value;
+}
+
+/* idem_complete() without a message id. */
+static bool
+complete_open_claims(const Datum *result)
+{
+	int64		open = idem_tally_get(NULL, IDEM_COUNT_UNDECLARED);
+
+	idem_prevent_if_read_only("idem_complete()");
+	if (result != NULL)
+		(void) finish_remembered(result, true);
+	if (close_all() < open && result != NULL)
+		report_too_many_claims();
+	return open > 0;
+}
+
+static bool
+complete_claim(HeldClaim *claim, const Datum *result, const int32 *attempt)
+{
+	idem_check_attempt(attempt, &claim->record);
+	if (!claim->open)
+		return false;
+
+	if (claim->remembered != NULL)
+		claim->remembered->completed_in = GetCurrentSubTransactionId();
+	else if (result == NULL)
+		idem_overflow_complete(&claim->record);
+	idem_tally_add(claim->key.consumer_id, IDEM_COUNT_UNDECLARED, -1);
+	if (result != NULL)
+		store_result(&claim->record, *result);
+	return true;
+}
+
+/* idem_complete() with a message id. */
+static bool
+complete_message(FunctionCallInfo fcinfo)
+{
+	int32		number = PG_GETARG_INT32(ARG_ATTEMPT);
+	const int32 *attempt = PG_ARGISNULL(ARG_ATTEMPT) ? NULL : &number;
+	const Datum *result;
+	IdemCall	call;
+	HeldClaim	claim;
+	bool		completed;
+
+	idem_call_start(&call, "idem_complete()", fcinfo, ARG_MESSAGE_ID,
+					ARG_CONSUMER, true);
+	result = result_arg(fcinfo, ARG_RESULT);
+	if (find_claim(&call, &claim))
+		completed = complete_claim(&claim, result, attempt);
+	else
+		completed = idem_call_complete(&call, result, attempt);
+	idem_call_end(&call);
+
+	return completed;
+}
+
+/* Is this the type of the default for idem_complete()'s message id? */
+static bool
+is_omitted(Oid type)
+{
+	HeapTuple	tuple = SearchSysCache1(TYPEOID, ObjectIdGetDatum(type));
+	bool		omitted;
+
+	if (!HeapTupleIsValid(tuple))
+		elog(ERROR, "cache lookup failed for type %u", type);
+	omitted = strcmp(NameStr(((Form_pg_type) GETSTRUCT(tuple))->typname),
+					 "idem_omitted") == 0;
+	ReleaseSysCache(tuple);
+	return omitted;
+}
+
+/*
+ * idem_complete(message_id, consumer text, result jsonb, attempt int) → bool
+ *
+ * With a message id, completes that claim or two-phase record.  Without one,
+ * completes all open claims; a lone jsonb argument is then the result.
+ * Returns false if there was nothing left to complete.
+ */
+PG_FUNCTION_INFO_V1(idem_complete);
+Datum
+idem_complete(PG_FUNCTION_ARGS)
+{
+	Oid			type;
+
+	if (!PG_ARGISNULL(ARG_CONSUMER) || !PG_ARGISNULL(ARG_ATTEMPT))
+		PG_RETURN_BOOL(complete_message(fcinfo));
+
+	type = get_fn_expr_argtype(fcinfo->flinfo, ARG_MESSAGE_ID);
+	if (PG_ARGISNULL(ARG_MESSAGE_ID) && is_omitted(type))
+		PG_RETURN_BOOL(complete_open_claims(result_arg(fcinfo, ARG_RESULT)));
+
+	/* An uncast JSON literal arrives as text. */
+	if (type == TEXTOID && !PG_ARGISNULL(ARG_MESSAGE_ID) &&
+		strspn(TextDatumGetCString(PG_GETARG_DATUM(ARG_MESSAGE_ID)), "{[\"") > 0)
+		ereport(ERROR,
+				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
+				 errmsg("message id requires a consumer"),
+				 errhint("To pass only a result, write idem_complete(result => ...).")));
+	if (getBaseType(type) != JSONBOID)
+		PG_RETURN_BOOL(complete_message(fcinfo));
+	if (!PG_ARGISNULL(ARG_RESULT))
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("result is specified more than once"),
+				 errhint("A jsonb argument without a consumer is the result; pass only one.")));
+	PG_RETURN_BOOL(complete_open_claims(result_arg(fcinfo, ARG_MESSAGE_ID)));
+}
+
+/*
+ * idem_finish(result jsonb) → int
+ *
+ * Like idem_complete() without a message id, but covers completed claims too,
+ * and returns the number of claims.  An existing result is kept.
+ */
+PG_FUNCTION_INFO_V1(idem_complete_claims);
+Datum
+idem_complete_claims(PG_FUNCTION_ARGS)
+{
+	const Datum *result;
+	int64		count;
+
+	idem_prevent_if_read_only("idem_finish()");
+	result = result_arg(fcinfo, 0);
+	if (idem_claims_overflowed(NULL))
+	{
+		if (result != NULL)
+			report_too_many_claims();
+		count = idem_tally_get(NULL, IDEM_COUNT_CLAIMED) -
+			idem_tally_get(NULL, IDEM_COUNT_BEGUN);
+	}
+	else
+		count = finish_remembered(result, false);
+	(void) close_all();
+
+	PG_RETURN_INT32((int32) count);
+}
+
+/*
+ * Withdraw a claim.  If it was made during a rotation its placeholder stays, as
+ * after idem_forget(); a placeholder alone never makes a duplicate.
+ */
+static void
+release_claim(HeldClaim *claim, const char *consumer)
+{
+	int32		consumer_id = claim->key.consumer_id;
+	bool		failure_counted = false;
+
+	if (claim->remembered != NULL)
+	{
+		claim->remembered->released_in = GetCurrentSubTransactionId();
+		failure_counted = claim->remembered->failure_counted;
+		claim->remembered->failure_counted = true;
+	}
+
+	/* Counted now, so that the caller can consult idem_failures(). */
+	if (!failure_counted)
+		idem_failing_claim_ended(idem_relation(IDEM_CONSUMER_TABLE), consumer,
+								 claim->key.message_id, false);
+
+	idem_tally_add(consumer_id, IDEM_COUNT_CLAIMED, -1);
+	idem_tally_add(consumer_id, IDEM_COUNT_ROLLED_BACK, 1);
+	if (claim->open)
+		idem_tally_add(consumer_id, IDEM_COUNT_UNDECLARED, -1);
+	if (!idem_record_give_up(&claim->record))
+		elog(ERROR, "could not remove a record that this transaction inserted");
+}
+
+/*
+ * idem_release(message_id, consumer text) → bool
+ *
+ * Withdraws a one-transaction claim of this transaction, so that the message
+ * can be claimed again.  Returns false if there is no such claim.
+ */
+PG_FUNCTION_INFO_V1(idem_release);
+Datum
+idem_release(PG_FUNCTION_ARGS)
+{
+	IdemCall	call;
+	HeldClaim	claim;
+	bool		held;
+
+	idem_call_start(&call, "idem_release()", fcinfo, 0, 1, true);
+	held = find_claim(&call, &claim);
+	if (held)
+		release_claim(&claim, call.consumer_name);
+	idem_call_end(&call);
+
+	PG_RETURN_BOOL(held);
+}

@@ -1,0 +1,14 @@
+-- One delivery, step by step: claim, work, complete, commit.
+
+SET idem_inbox.require_finish = on;
+
+BEGIN;
+SELECT idem_claim(:'message', 'inventory.reserve-stock') AS outcome \gset
+SELECT :'outcome' = 'claimed' AS claimed \gset
+\if :claimed
+	UPDATE stock_item SET reserved = reserved + 2 WHERE book_id = :'dune';
+	SELECT idem_complete()::text AS completed \gset
+\endif
+COMMIT;
+
+\echo 'idem_claim() ->' :outcome'; the work; idem_complete() ->' :completed'; COMMIT'
