@@ -13,12 +13,15 @@
 #include "store/consumer.h"
 #include "store/store.h"
 
+#include "access/genam.h"
 #include "access/table.h"
 #include "miscadmin.h"
 #include "storage/lmgr.h"
 #include "utils/builtins.h"
 #include "utils/jsonb.h"
+#include "utils/memutils.h"
 #include "utils/rel.h"
+#include "utils/snapmgr.h"
 
 /* So many records are logged in one round; the others in the next ones. */
 #define MAX_LOGGED 100
@@ -98,6 +101,53 @@ log_record(const IdemRecord *record)
 }
 
 /*
+ * Log the records of one locked generation until *logged reaches MAX_LOGGED.
+ * Returns whether an unfinished record was read.
+ */
+static bool
+log_generation(int generation, TimestampTz now, int *logged)
+{
+	Relation	table = idem_table_open(IDEM_GENERATION(generation), NoLock);
+	Relation	index = idem_index_open(IDEM_GENERATION_UNFINISHED(generation),
+										AccessShareLock);
+	Snapshot	snapshot = RegisterSnapshot(GetLatestSnapshot());
+	IndexScanDesc scan = idem_index_beginscan(table, index, snapshot, 0);
+	TupleTableSlot *slot = table_slot_create(table, NULL);
+	MemoryContext row_context = AllocSetContextCreate(CurrentMemoryContext,
+													  "idem_inbox attention",
+													  ALLOCSET_DEFAULT_SIZES);
+	bool		unfinished = false;
+
+	index_rescan(scan, NULL, 0, NULL, 0);
+	while (*logged < MAX_LOGGED &&
+		   index_getnext_slot(scan, ForwardScanDirection, slot))
+	{
+		MemoryContext caller = MemoryContextSwitchTo(row_context);
+		IdemRecord	record;
+
+		CHECK_FOR_INTERRUPTS();
+		unfinished = true;
+		idem_record_read(table, ExecCopySlotHeapTuple(slot), generation, &record);
+		if (to_be_logged(&record, now) && mark_logged(table, &record))
+		{
+			log_record(&record);
+			(*logged)++;
+		}
+		MemoryContextSwitchTo(caller);
+		MemoryContextReset(row_context);
+	}
+
+	MemoryContextDelete(row_context);
+	ExecDropSingleTupleTableSlot(slot);
+	index_endscan(scan);
+	UnregisterSnapshot(snapshot);
+	index_close(index, AccessShareLock);
+	table_close(table, NoLock);
+
+	return unfinished;
+}
+
+/*
  * Log what has come to need attention since the last round, once each; returns
  * whether anything may come to need it, though nobody writes.
  *
@@ -113,32 +163,9 @@ idem_log_attention(void)
 
 	for (int i = 0; i < IDEM_GENERATIONS; i++)
 	{
-		Relation	table;
-		ListCell   *lc;
-
-		if (!idem_lock(IDEM_GENERATION(i), RowExclusiveLock, false))
-		{
+		if (!idem_lock(IDEM_GENERATION(i), RowExclusiveLock, false) ||
+			log_generation(i, now, &logged))
 			unfinished = true;
-			continue;
-		}
-
-		table = idem_table_open(IDEM_GENERATION(i), NoLock);
-		foreach(lc, idem_read_rows(table, idem_relation(IDEM_GENERATION_UNFINISHED(i)),
-								   NULL, 0))
-		{
-			IdemRecord	record;
-
-			CHECK_FOR_INTERRUPTS();
-			unfinished = true;
-			idem_record_read(table, (HeapTuple) lfirst(lc), i, &record);
-			if (logged < MAX_LOGGED && to_be_logged(&record, now) &&
-				mark_logged(table, &record))
-			{
-				log_record(&record);
-				logged++;
-			}
-		}
-		table_close(table, NoLock);
 	}
 	return unfinished;
 }
