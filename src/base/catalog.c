@@ -18,6 +18,7 @@
  *-------------------------------------------------------------------------
  */
 #include "base/base.h"
+#include "base/indexes.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"
@@ -212,6 +213,7 @@ relation_named(Oid schema, IdemRelation relation)
 
 	if (relation >= IDEM_FIRST_GENERATION_UNFINISHED && !is_on_generation(relid))
 		relid = InvalidOid;
+	idem_require_index(schema, name, relid);
 	if (!OidIsValid(relid) && relation < IDEM_FIRST_GENERATION_FILTER)
 		ereport(ERROR,
 				(errcode(ERRCODE_UNDEFINED_TABLE),

@@ -1,0 +1,182 @@
+/*-------------------------------------------------------------------------
+ *
+ * indexes.c
+ *	  The extension's indexes, and how to repair them.
+ *
+ * PostgreSQL protects an extension's tables from DROP, but not their indexes
+ * and constraints, and schema migration tools drop what they do not know.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "base/indexes.h"
+
+#include "access/htup_details.h"
+#include "access/table.h"
+#include "catalog/objectaddress.h"
+#include "catalog/pg_class.h"
+#include "catalog/pg_index.h"
+#include "funcapi.h"
+#include "utils/builtins.h"
+#include "utils/lsyscache.h"
+#include "utils/syscache.h"
+#include "utils/tuplestore.h"
+
+enum IndexKind
+{
+	CONSTRAINT_INDEX,
+	REQUIRED_INDEX,
+	OPTIONAL_INDEX				/* the inbox is only slower without it */
+};
+
+struct IndexDefinition
+{
+	const char *table;
+	const char *name;
+	enum IndexKind kind;
+	const char *clause;
+};
+
+#define PRIMARY_KEY(table, columns) \
+	{table, table "_pkey", CONSTRAINT_INDEX, "PRIMARY KEY (" columns ")"}
+
+#define RECORD_INDEXES(table) \
+	PRIMARY_KEY(table, "consumer_id, message_id"), \
+	{table, table "_text", OPTIONAL_INDEX, \
+	 "USING idem_text ((message_id::text), consumer_id)"}
+
+#define GENERATION_INDEXES(table) \
+	RECORD_INDEXES(table), \
+	{table, table "_unfinished", REQUIRED_INDEX, \
+	 "(consumer_id, received_at) WHERE completed_at IS NULL"}, \
+	{table, table "_filter", OPTIONAL_INDEX, \
+	 "USING idem_filter (consumer_id, message_id)"}
+
+static const struct IndexDefinition definitions[] = {
+	PRIMARY_KEY("idem_consumer", "consumer_id"),
+	{"idem_consumer", "idem_consumer_name_key", CONSTRAINT_INDEX, "UNIQUE (name)"},
+	PRIMARY_KEY("idem_ring", "only_row"),
+	PRIMARY_KEY("idem_quarantine", "consumer_id, message_id, fingerprint"),
+	PRIMARY_KEY("idem_stream", "consumer_id, stream"),
+	GENERATION_INDEXES("idem_generation_1"),
+	GENERATION_INDEXES("idem_generation_2"),
+	GENERATION_INDEXES("idem_generation_3"),
+	RECORD_INDEXES("idem_kept")
+};
+
+static char *
+create_statement(Oid schema, const struct IndexDefinition *index)
+{
+	const char *table = quote_qualified_identifier(get_namespace_name(schema),
+												   index->table);
+
+	if (index->kind == CONSTRAINT_INDEX)
+		return psprintf("ALTER TABLE %s ADD CONSTRAINT %s %s;",
+						table, index->name, index->clause);
+	return psprintf("CREATE INDEX %s ON %s %s;",
+					index->name, table, index->clause);
+}
+
+/* Whether an index is incomplete, as after a failed concurrent build. */
+static bool
+is_invalid(Oid relid, const char *name)
+{
+	HeapTuple	tuple = SearchSysCache1(INDEXRELID, ObjectIdGetDatum(relid));
+	Relation	classes;
+	bool		valid;
+
+	if (!HeapTupleIsValid(tuple))
+		return false;
+	valid = ((Form_pg_index) GETSTRUCT(tuple))->indisvalid;
+	ReleaseSysCache(tuple);
+	if (valid)
+		return false;
+
+	/*
+	 * REINDEX CONCURRENTLY may have replaced and renamed the index since the
+	 * caller looked it up.  The cache may not know yet, so bypass it.
+	 */
+	classes = table_open(RelationRelationId, AccessShareLock);
+	tuple = get_catalog_object_by_oid(classes, Anum_pg_class_oid, relid);
+	table_close(classes, AccessShareLock);
+	return HeapTupleIsValid(tuple) &&
+		strcmp(NameStr(((Form_pg_class) GETSTRUCT(tuple))->relname), name) == 0;
+}
+
+static const struct IndexDefinition *
+definition_named(const char *name)
+{
+	for (size_t i = 0; i < lengthof(definitions); i++)
+	{
+		if (strcmp(definitions[i].name, name) == 0)
+			return &definitions[i];
+	}
+	return NULL;
+}
+
+/*
+ * If name is a required index of an existing table, check the relation that
+ * was found for it.
+ *
+ * Errors: 42P01 if relid is InvalidOid, 55000 if the index is not valid.
+ */
+void
+idem_require_index(Oid schema, const char *name, Oid relid)
+{
+	const struct IndexDefinition *index = definition_named(name);
+
+	if (index == NULL || index->kind == OPTIONAL_INDEX ||
+		!OidIsValid(get_relname_relid(index->table, schema)))
+		return;
+
+	if (!OidIsValid(relid))
+		ereport(ERROR,
+				(errcode(ERRCODE_UNDEFINED_TABLE),
+				 errmsg("relation \"%s\" of extension \"idem_inbox\" does not exist",
+						name),
+				 errdetail("A schema migration may have dropped the index."),
+				 errhint("Recreate the index with: %s",
+						 create_statement(schema, index))));
+	if (is_invalid(relid, name))
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("index \"%s\" of extension \"idem_inbox\" is not valid",
+						name),
+				 errdetail("A concurrent build or drop has failed or is still running."),
+				 errhint("Rebuild the index with: REINDEX INDEX %s;",
+						 quote_qualified_identifier(get_namespace_name(schema), name))));
+}
+
+/*
+ * idem_index_rows() → setof (relation regclass, name text, required bool,
+ *							  statement text)
+ *
+ * The indexes that should exist.  Does not use idem_catalog(), which fails
+ * when one is missing.
+ */
+PG_FUNCTION_INFO_V1(idem_index_rows);
+Datum
+idem_index_rows(PG_FUNCTION_ARGS)
+{
+	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
+	Oid			schema = get_func_namespace(fcinfo->flinfo->fn_oid);
+
+	InitMaterializedSRF(fcinfo, 0);
+	for (size_t i = 0; i < lengthof(definitions); i++)
+	{
+		const struct IndexDefinition *index = &definitions[i];
+		Oid			table = get_relname_relid(index->table, schema);
+		Datum		values[] = {
+			ObjectIdGetDatum(table),
+			CStringGetTextDatum(index->name),
+			BoolGetDatum(index->kind != OPTIONAL_INDEX),
+			CStringGetTextDatum(create_statement(schema, index))
+		};
+		bool		isnull[lengthof(values)] = {0};
+
+		if (rsinfo->setDesc->natts != lengthof(values))
+			elog(ERROR, "incorrect number of output arguments");
+		if (OidIsValid(table))
+			tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, isnull);
+	}
+	return (Datum) 0;
+}

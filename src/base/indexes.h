@@ -1,0 +1,15 @@
+/*-------------------------------------------------------------------------
+ *
+ * indexes.h
+ *	  The extension's indexes, and how to repair them.
+ *
+ *-------------------------------------------------------------------------
+ */
+#ifndef IDEM_INDEXES_H
+#define IDEM_INDEXES_H
+
+#include "base/base.h"
+
+extern void idem_require_index(Oid schema, const char *name, Oid relid);
+
+#endif							/* IDEM_INDEXES_H */
