@@ -1,0 +1,48 @@
+/*-------------------------------------------------------------------------
+ *
+ * install.c
+ *	  Support for the extension's SQL scripts.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "base/base.h"
+
+#include "commands/extension.h"
+#include "executor/spi.h"
+#include "utils/builtins.h"
+
+/*
+ * idem_execute_outside_extension(statement text)
+ *
+ * Runs a statement as if the user had run it after the script.  In a script,
+ * GRANT and REVOKE record the object's entire ACL in pg_init_privs, including
+ * what users have granted, and pg_dump omits whatever is recorded there.
+ *
+ * A script that needs this procedure creates it and drops it again.
+ */
+PG_FUNCTION_INFO_V1(idem_execute_outside_extension);
+Datum
+idem_execute_outside_extension(PG_FUNCTION_ARGS)
+{
+	if (!creating_extension || PG_ARGISNULL(0))
+		elog(ERROR, "expected a statement from an extension script");
+
+	SPI_connect();
+	creating_extension = false;
+	PG_TRY();
+	{
+		int			result = SPI_execute(text_to_cstring(PG_GETARG_TEXT_PP(0)),
+										 false, 0);
+
+		if (result < 0)
+			elog(ERROR, "SPI_execute failed: %s", SPI_result_code_string(result));
+	}
+	PG_FINALLY();
+	{
+		creating_extension = true;
+	}
+	PG_END_TRY();
+	SPI_finish();
+
+	PG_RETURN_VOID();
+}
