@@ -18,6 +18,7 @@
 #include "utils/memutils.h"
 
 bool		idem_auto_register = true;
+char	   *idem_consumer_owner = NULL;
 int			idem_lease = 5 * SECS_PER_MINUTE * 1000;
 int			idem_retention = 14 * SECS_PER_DAY;
 int			idem_naptime = 60;
@@ -71,6 +72,15 @@ idem_settings_init(void)
 							 PGC_USERSET,
 							 0,
 							 NULL, NULL, NULL);
+
+	DefineCustomStringVariable("idem_inbox.consumer_owner",
+							   "Sets the role that owns new consumers.",
+							   "The caller must be a member of it. An empty string means the current role.",
+							   &idem_consumer_owner,
+							   "",
+							   PGC_USERSET,
+							   GUC_IS_NAME,
+							   NULL, NULL, NULL);
 
 	DefineCustomIntVariable("idem_inbox.lease",
 							"Lease of a two-phase attempt if neither the call nor the consumer names one.",

@@ -12,6 +12,7 @@
 #define IDEM_SETTINGS_H
 
 extern bool idem_auto_register;
+extern char *idem_consumer_owner;	/* empty: the current role */
 extern int	idem_lease;			/* in milliseconds */
 extern int	idem_retention;		/* in seconds */
 extern int	idem_naptime;		/* in seconds */

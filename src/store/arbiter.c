@@ -112,8 +112,8 @@ idem_lock_row(Relation table, const ItemPointerData *tid, LockTupleMode mode,
 }
 
 /* Pause between two tries; false if patience has run out. */
-static bool
-pause_within(const IdemPatience *patience, long *pause)
+bool
+idem_pause_within(const IdemPatience *patience, long *pause)
 {
 	static uint32 wait_event = 0;
 	long		left = TimestampDifferenceMilliseconds(GetCurrentTimestamp(),
@@ -147,7 +147,7 @@ idem_lock_row_within(Relation table, const ItemPointerData *tid,
 	do
 	{
 		result = idem_lock_row(table, tid, mode, policy);
-	} while (result == TM_WouldBlock && pause_within(patience, &pause));
+	} while (result == TM_WouldBlock && idem_pause_within(patience, &pause));
 
 	return result;
 }
@@ -288,7 +288,7 @@ idem_wait_for_xact(TransactionId xid, const IdemPatience *patience)
 
 	while (!idem_try_xact_wait(xid))
 	{
-		if (!pause_within(patience, &pause))
+		if (!idem_pause_within(patience, &pause))
 			return false;
 	}
 	return true;

@@ -211,8 +211,8 @@ check_owner(const char *name, const IdemConsumer *consumer)
 						 GetUserNameFromId(GetUserId(), false))
 			 : errdetail("The role that it belongs to does not exist."),
 			 OidIsValid(consumer->owner)
-			 ? errhint("Grant the owner's role, or change the owner with idem_register().")
-			 : errhint("A superuser can change the owner with idem_register().")));
+			 ? errhint("Grant the owner's role, or change the owner with idem_register(). If login roles rotate, set idem_inbox.consumer_owner to their group so that it owns new consumers.")
+			 : errhint("A superuser can change the owner with idem_register(). If login roles rotate, set idem_inbox.consumer_owner to their group so that it owns new consumers.")));
 }
 
 /* Find a consumer, whoever owns it; false if there is none of this name. */
@@ -248,6 +248,13 @@ idem_consumer_find(const char *name, IdemConsumer *consumer)
 		return false;
 	check_owner(name, consumer);
 	return true;
+}
+
+/* Whether idem_consumer_find() can answer without reading the table. */
+bool
+idem_consumer_is_cached(const char *name)
+{
+	return cache_lookup(name, HASH_FIND) != NULL;
 }
 
 /* A consumer's number, whoever owns it; IDEM_NO_CONSUMER: there is none. */

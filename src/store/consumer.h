@@ -43,11 +43,17 @@ typedef bool (*IdemRegistrar) (const char *name, const char *owner);
 
 /* consumer.c */
 extern bool idem_consumer_find(const char *name, IdemConsumer *consumer);
+extern bool idem_consumer_is_cached(const char *name);
 extern void idem_consumer_init(void);
 extern bool idem_consumers_changed(void);
 extern int32 idem_consumer_id(const char *name);
 extern const char *idem_consumer_name(int32 id);
 extern List *idem_consumers_kept_longer(int64 microseconds);
+
+/* consumer_lock.c */
+extern bool idem_consumer_lock(bool to_register, const IdemPatience *patience,
+							   List **held);
+extern void idem_consumer_unlock(List *held);
 
 /* register.c */
 extern void idem_call_to_register(IdemRegistrar function);

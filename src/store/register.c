@@ -30,6 +30,13 @@
 #include "utils/inval.h"
 #include "utils/rel.h"
 
+/*
+ * Registration normally takes milliseconds and does not count as waiting, or a
+ * first claim with max_wait = 0 would be busy.  A claim that has queued behind
+ * other registrations for this much longer than max_wait gives up.
+ */
+#define QUEUE_GRACE_MS 1000
+
 static IdemRegistrar registrar = NULL;
 
 /* Offer to register consumers for their first claims. */
@@ -159,17 +166,49 @@ check_stays(const char *name, const IdemConsumer *consumer)
 				 errhint("Try again later; then it is a new consumer. If idem_unregister() was interrupted, call it again.")));
 }
 
-/* Find or register a consumer, whatever the settings say. */
+/* Raise 42501 unless the current role may give a consumer to this owner. */
+static void
+check_new_owner(const char *name, const char *owner)
+{
+	if (!has_privs_of_role(GetUserId(), get_role_oid(owner, false)))
+		ereport(ERROR,
+				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+				 errmsg("must be member of role \"%s\"", owner),
+				 errdetail("Consumer \"%s\" would belong to it.", name),
+				 errhint("Grant that role to the current one, or let a superuser do it.")));
+}
+
+/* The owner of a new consumer when the call names none. */
+static const char *
+default_owner(const char *name)
+{
+	if (idem_consumer_owner[0] == '\0')
+		return GetUserNameFromId(GetUserId(), false);
+
+	if (!OidIsValid(get_role_oid(idem_consumer_owner, true)))
+		ereport(ERROR,
+				(errcode(ERRCODE_UNDEFINED_OBJECT),
+				 errmsg("role \"%s\" does not exist", idem_consumer_owner),
+				 errdetail("Consumer \"%s\" would belong to it.", name),
+				 errhint("Create the role, or change idem_inbox.consumer_owner.")));
+	check_new_owner(name, idem_consumer_owner);
+	return pstrdup(idem_consumer_owner);
+}
+
+/*
+ * Find or register a consumer, even with auto_register off.  owner is NULL for
+ * the default.
+ */
 static bool
-find_or_register(const char *name, const IdemPatience *patience,
-				 IdemConsumer *consumer)
+find_or_register(const char *name, const char *owner,
+				 const IdemPatience *patience, IdemConsumer *consumer)
 {
 	while (!idem_consumer_find(name, consumer))
 	{
 		TransactionId pending;
 
 		CHECK_FOR_INTERRUPTS();
-		if (idem_consumer_insert(name, GetUserNameFromId(GetUserId(), false),
+		if (idem_consumer_insert(name, owner ? owner : default_owner(name),
 								 &pending) == IDEM_PENDING &&
 			!idem_wait_for_xact(pending, patience))
 			return false;
@@ -180,20 +219,27 @@ find_or_register(const char *name, const IdemPatience *patience,
 
 /*
  * Have an unknown consumer registered outside of this transaction, if that
- * can be done.
+ * can be done.  Returns false on timeout.
  *
  * One after the other: if many first claims at once took all the workers that
  * there are, one that got none would insert the row itself, and all would wait
  * for its handler.
  */
-static void
-register_apart(const char *name)
+static bool
+register_apart(const char *name, const char *owner,
+			   const IdemPatience *patience)
 {
-	const char *owner = GetUserNameFromId(GetUserId(), false);
 	Oid			consumers = idem_relation(IDEM_CONSUMER_TABLE);
+	TimestampTz queued_at = GetCurrentTimestamp();
+	bool		late;
+	bool		known;
 
 	LockDatabaseObject(RelationRelationId, consumers, 0, ExclusiveLock);
-	if (idem_consumer_id(name) == IDEM_NO_CONSUMER && registrar(name, owner))
+	late = patience->bounded &&
+		TimestampTzPlusMilliseconds(GetCurrentTimestamp(), -(int64) QUEUE_GRACE_MS) >
+		Max(queued_at, patience->until);
+	known = idem_consumer_id(name) != IDEM_NO_CONSUMER;
+	if (!known && !late && registrar(name, owner))
 		ereport(LOG,
 				(errmsg("consumer \"%s\" is new", name),
 				 errdetail("Its first claim has registered it for role \"%s\".",
@@ -201,12 +247,40 @@ register_apart(const char *name)
 				 errhint("Check the spelling: to a misspelt consumer every message is new. With idem_inbox.auto_register = off an unknown one is an error."),
 				 errhidestmt(true)));
 	UnlockDatabaseObject(RelationRelationId, consumers, 0, ExclusiveLock);
+
+	return known || !late;
+}
+
+/* Register a consumer for its first claim; false on timeout. */
+static bool
+register_for_claim(const char *name, const IdemPatience *patience,
+				   IdemConsumer *consumer)
+{
+	const char *owner;
+	List	   *locks;
+	bool		registered;
+
+	if (!idem_auto_register)
+		ereport(ERROR,
+				(errcode(ERRCODE_UNDEFINED_OBJECT),
+				 errmsg("consumer \"%s\" is not registered", name),
+				 errdetail("The setting idem_inbox.auto_register is off."),
+				 errhint("Check the spelling, or register it with idem_register().")));
+
+	owner = default_owner(name);
+	if (!idem_consumer_lock(true, patience, &locks))
+		return false;
+	registered = register_apart(name, owner, patience) &&
+		find_or_register(name, owner, patience, consumer);
+	idem_consumer_unlock(locks);
+
+	return registered;
 }
 
 /*
- * Find a consumer that the current role may act for, or register it for the
- * current role; false if patience ran out while another open transaction was
- * about to register it.
+ * Find a consumer that the current role may act for, or register it.  Returns
+ * false if max_wait ran out while another transaction was registering it or
+ * held a conflicting lock.
  *
  * Errors: 42501 if it belongs to another role; 55006 if it is leaving; 42704 if
  * there is none and idem_inbox.auto_register is off.
@@ -216,21 +290,21 @@ idem_consumer_find_or_register(const char *name,
 							   const IdemPatience *patience,
 							   IdemConsumer *consumer)
 {
-	if (idem_consumer_find(name, consumer))
-	{
-		check_stays(name, consumer);
-		return true;
-	}
+	List	   *locks = NIL;
+	bool		found;
 
-	if (!idem_auto_register)
-		ereport(ERROR,
-				(errcode(ERRCODE_UNDEFINED_OBJECT),
-				 errmsg("consumer \"%s\" is not registered", name),
-				 errdetail("The setting idem_inbox.auto_register is off."),
-				 errhint("Check the spelling, or register it with idem_register().")));
+	if (patience->bounded && !idem_consumer_is_cached(name) &&
+		!idem_consumer_lock(false, patience, &locks))
+		return false;
 
-	register_apart(name);
-	return find_or_register(name, patience, consumer);
+	found = idem_consumer_find(name, consumer);
+	if (locks != NIL)
+		idem_consumer_unlock(locks);
+	if (!found)
+		return register_for_claim(name, patience, consumer);
+
+	check_stays(name, consumer);
+	return true;
 }
 
 /*
@@ -295,6 +369,7 @@ idem_register(PG_FUNCTION_ARGS)
 	IdemCall	call;
 	const Interval *retention;
 	const Interval *lease;
+	const char *owner = NULL;
 	char	   *name;
 	Relation	table;
 	int			renew_column;
@@ -310,15 +385,8 @@ idem_register(PG_FUNCTION_ARGS)
 	lease = idem_interval_arg(fcinfo, 2, "lease", 0);
 	if (!PG_ARGISNULL(3))
 	{
-		Oid			owner = get_role_oid(NameStr(*PG_GETARG_NAME(3)), false);
-
-		if (!has_privs_of_role(GetUserId(), owner))
-			ereport(ERROR,
-					(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-					 errmsg("must be member of role \"%s\"",
-							NameStr(*PG_GETARG_NAME(3))),
-					 errdetail("Consumer \"%s\" would belong to it.", name),
-					 errhint("Grant that role to the current one, or let a superuser do it.")));
+		owner = NameStr(*PG_GETARG_NAME(3));
+		check_new_owner(name, owner);
 	}
 
 	table = idem_table_open(IDEM_CONSUMER_TABLE, RowExclusiveLock);
@@ -328,7 +396,7 @@ idem_register(PG_FUNCTION_ARGS)
 	isnull = palloc(columns * sizeof(bool));
 	do
 	{
-		(void) find_or_register(name, &patient, &consumer);
+		(void) find_or_register(name, owner, &patient, &consumer);
 		tuple = idem_consumer_row(table, name);
 		if (tuple == NULL)
 			continue;			/* deleted meanwhile */

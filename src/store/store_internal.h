@@ -87,6 +87,7 @@ extern void idem_update_entries(Relation table, HeapTuple tuple,
 								IdemUpdatedIndexes *updated);
 
 /* arbiter.c */
+extern bool idem_pause_within(const IdemPatience *patience, long *pause);
 extern bool idem_insert_tuple(Relation table, HeapTuple tuple,
 							  Oid arbiter, Oid skipped_index,
 							  ScanKey keys, int nkeys);

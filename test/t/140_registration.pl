@@ -1,0 +1,129 @@
+# Registering a consumer: who owns it, and how long its first claim waits.
+
+use strict;
+use warnings;
+
+use FindBin;
+use lib "$FindBin::RealBin/../lib";
+use IdemTest;
+use PostgreSQL::Test::Utils;
+use Test::More;
+
+my $node = IdemTest::new_node('main');
+
+# Returns the output, followed by any messages.
+sub run_as
+{
+	my ($role, $query) = @_;
+	my (undef, $out, $err) = $node->psql('postgres', $query,
+		extra_params => [ '-U', $role, '-v', 'VERBOSITY=verbose' ]);
+
+	return $out . $err;
+}
+
+sub owner_of
+{
+	my ($consumer) = @_;
+
+	return $node->safe_psql('postgres',
+		"SELECT owner FROM idem_consumer WHERE name = '$consumer'");
+}
+
+$node->safe_psql('postgres', <<'SQL');
+CREATE ROLE admin LOGIN SUPERUSER;
+CREATE ROLE "Order service";
+CREATE ROLE monday LOGIN IN ROLE "Order service";
+CREATE ROLE tuesday LOGIN IN ROLE "Order service";
+GRANT EXECUTE ON FUNCTION idem_claim, idem_register TO "Order service";
+SQL
+
+# Rotating credentials
+run_as('monday', q{SELECT idem_claim('m', 'personal')});
+like(
+	run_as('tuesday', q{SELECT idem_claim('m', 'personal')}),
+	qr/42501.*HINT: .*idem_inbox\.consumer_owner/s,
+	'by default the next login role is refused, and told about the setting');
+
+$node->safe_psql('postgres',
+	q{ALTER DATABASE postgres SET idem_inbox.consumer_owner = 'Order service'});
+run_as('monday', q{SELECT idem_claim('m', 'shared'), idem_register('registered')});
+run_as('admin', q{BEGIN; LOCK idem_consumer; SELECT idem_claim('m', 'without worker'); COMMIT});
+is(owner_of($_), 'Order service', "the setting names the owner: $_")
+  foreach 'shared', 'registered', 'without worker';
+run_as('monday', q{SELECT idem_register('personal', lease => '1 min')});
+is(owner_of('personal'), 'monday', 'an existing consumer keeps its owner');
+
+$node->safe_psql('postgres', 'DROP ROLE monday');
+is(run_as('tuesday', q{SELECT idem_claim('m', 'shared')}),
+	'duplicate', 'the next login role takes over');
+like(
+	run_as('tuesday', q{SELECT idem_claim('m', 'personal')}),
+	qr/42501.*HINT: .*idem_inbox\.consumer_owner/s,
+	'the hint also names the setting once the owner is dropped');
+
+foreach my $call (q{idem_claim('m', 'refused')}, q{idem_register('refused')})
+{
+	like(run_as('tuesday', "SET idem_inbox.consumer_owner = admin; SELECT $call"),
+		qr/42501: must be member of role "admin"/, "$call requires membership");
+	like(
+		run_as('tuesday', "SET idem_inbox.consumer_owner = nobody; SELECT $call"),
+		qr/42704: role "nobody" does not exist.*consumer_owner/s,
+		"$call requires an existing role");
+}
+is(owner_of('refused'), '', 'a refused call registers nothing');
+run_as('tuesday',
+	q{SET idem_inbox.consumer_owner = nobody; SELECT idem_register('explicit', owner => 'tuesday')});
+is(owner_of('explicit'), 'tuesday', 'the owner argument overrides the setting');
+
+# max_wait.  A claim that joined a lock queue would run into lock_timeout.
+my $holder = $node->background_psql('postgres');
+foreach my $statement (
+	'LOCK idem_consumer IN SHARE MODE',
+	'LOCK idem_consumer',
+	'ALTER SEQUENCE idem_consumer_consumer_id_seq CACHE 1',
+	'REINDEX INDEX idem_consumer_name_key',
+	'REINDEX INDEX idem_consumer_pkey',
+	'LOCK idem_generation_3',
+	'LOCK idem_quarantine')
+{
+	$holder->query_safe("BEGIN; $statement");
+	is(run_as('admin', <<'SQL'), "busy\nbusy\nbusy", "max_wait applies during $statement");
+SET lock_timeout = '1s';
+SELECT idem_claim('m', 'new', max_wait => '0');
+SELECT outcome FROM idem_begin('m', 'new', max_wait => '10 ms');
+SELECT outcome FROM idem_claim_many(ARRAY['m'], 'new', max_wait => '10 ms');
+SQL
+	$holder->query_safe('ROLLBACK');
+}
+
+$holder->query_safe('BEGIN; LOCK idem_consumer IN SHARE MODE');
+is(run_as('admin', q{SELECT idem_claim('n', 'shared', max_wait => '0')}),
+	'claimed', 'a registered consumer is not affected');
+my $waiter = $node->background_psql('postgres');
+$waiter->query_until(qr/started/,
+	"BEGIN;\n\\echo started\nSELECT idem_claim('m', 'new', max_wait => '1 hour');\n");
+IdemTest::poll($node, q{
+	SELECT count(*) = 1 FROM pg_stat_activity WHERE wait_event_type IN ('Extension', 'Lock')});
+$holder->query_safe('ROLLBACK');
+is($waiter->query_safe(''), 'claimed', 'the claim proceeds when the lock is released');
+is(run_as('admin', 'BEGIN; LOCK idem_consumer, idem_quarantine NOWAIT'),
+	'', 'and keeps none of the locks it took to register');
+$_->quit foreach $holder, $waiter;
+
+# Each registrar hangs until its timeout, and they run one at a time.
+$node->safe_psql('postgres', <<'SQL');
+CREATE FUNCTION hang(name text) RETURNS text IMMUTABLE LANGUAGE plpgsql AS $$
+BEGIN
+	PERFORM pg_sleep(600) WHERE current_setting('application_name') LIKE 'idem_inbox registrar%';
+	RETURN name;
+END $$;
+CREATE INDEX ON idem_consumer (hang(name));
+CREATE TABLE outcome (outcome idem_outcome);
+SQL
+$node->pgbench('-n -c 8 -t 1', 0, [qr{processed: 8/8}], [qr/^$/], 'queued first claims',
+	{ '140_queue' => q{INSERT INTO outcome SELECT idem_claim('m', 'c' || :client_id, max_wait => '0')} });
+is($node->safe_psql('postgres', 'SELECT DISTINCT outcome FROM outcome ORDER BY 1'),
+	"claimed\nbusy", 'the timeouts of stuck registrars do not add up');
+
+$node->stop;
+done_testing();
