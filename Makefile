@@ -70,9 +70,10 @@ else
 source := $(patsubst ./,,$(dir $(firstword $(MAKEFILE_LIST))))
 find = $(sort $(patsubst $(source)$(1),$(2),$(wildcard $(source)$(subst %,*,$(1)))))
 
-EXTENSION = idem_inbox
+EXTENSION = idem_inbox idem_inbox_compat
 DATA_built = idem_inbox--1.0--1.1.sql
-DATA = $(filter-out $(DATA_built),$(call find,idem_inbox--%.sql,idem_inbox--%.sql))
+DATA = $(filter-out $(DATA_built),$(call find,idem_inbox--%.sql,idem_inbox--%.sql)) \
+	idem_inbox_compat--1.1.sql update/idem_inbox_early_dump.sed
 MODULE_big = idem_inbox
 # A folder for each layer, see docs/architecture.md.
 OBJS = $(sort $(patsubst $(source)%.c,%.o,$(wildcard $(source)src/*/*.c)))
