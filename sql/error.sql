@@ -150,7 +150,9 @@ SELECT idem_stats_reset('nobody');
 BEGIN;
 ALTER TABLE idem_generation_1 ADD tenant int NOT NULL DEFAULT 0;
 ALTER TABLE idem_generation_1 ALTER tenant DROP DEFAULT;
+\set VERBOSITY terse
 SELECT idem_claim('m-4', 'mail.confirm');
+\set VERBOSITY default
 \echo :LAST_ERROR_SQLSTATE
 ROLLBACK;
 

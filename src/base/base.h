@@ -162,6 +162,21 @@ extern void idem_unlock(IdemRelation table, LOCKMODE lockmode);
 extern Relation idem_table_open(IdemRelation table, LOCKMODE lockmode);
 extern Relation idem_index_open(IdemRelation index, LOCKMODE lockmode);
 
+/* durable.c */
+extern void idem_durable_init(void);
+extern void idem_durable_note_write(void);
+extern bool idem_await_durable(HeapTuple row, const IdemPatience *patience);
+
+/* sequence.c */
+extern int64 idem_sequence_last(IdemRelation name);
+extern int64 idem_sequence_next(IdemRelation name);
+
+/* wait.c */
+extern bool idem_pause(const IdemPatience *patience, long *pause,
+					   uint32 wait_event);
+extern uint32 idem_claim_wait_event(void);
+extern bool idem_wait_for_xact(TransactionId xid, const IdemPatience *patience);
+
 /* message_key.c */
 extern Oid	idem_id_type(Oid type);
 extern text *idem_id_text(Datum id, Oid type);

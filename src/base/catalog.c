@@ -353,13 +353,30 @@ idem_unlock(IdemRelation table, LOCKMODE lockmode)
 	UnlockRelationOid(idem_relation(table), lockmode);
 }
 
-/* Open a table; NoLock: it is locked. */
+/*
+ * Open a table; NoLock: it is locked.
+ *
+ * Error: 0A000 unless it is a heap, whose tuple headers the callers read.
+ */
 Relation
 idem_table_open(IdemRelation table, LOCKMODE lockmode)
 {
+	Relation	rel;
+
 	if (lockmode != NoLock)
 		(void) idem_lock(table, lockmode, true);
-	return table_open(idem_relation(table), NoLock);
+	rel = table_open(idem_relation(table), NoLock);
+	if (rel->rd_rel->relam != HEAP_TABLE_AM_OID &&
+		rel->rd_rel->relkind != RELKIND_SEQUENCE)
+		ereport(ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("table \"%s\" must use the heap access method",
+						RelationGetRelationName(rel)),
+				 errdetail("Extension \"idem_inbox\" supports no other table access method."),
+				 errhint("Run ALTER TABLE %s SET ACCESS METHOD heap.",
+						 quote_qualified_identifier(get_namespace_name(RelationGetNamespace(rel)),
+													RelationGetRelationName(rel)))));
+	return rel;
 }
 
 /* Open an index, whose table is locked. */

@@ -13,6 +13,7 @@
 #include "access/genam.h"
 #include "access/nbtree.h"
 #include "access/tableam.h"
+#include "replication/walsender_private.h"
 #include "storage/lmgr.h"
 #include "storage/lock.h"
 #include "storage/procarray.h"
@@ -28,12 +29,86 @@
  */
 #if PG_VERSION_NUM >= 160000
 typedef TU_UpdateIndexes IdemUpdatedIndexes;
-#define IDEM_INDEX_UPDATED(updated, index) \
-	((updated) == TU_All || \
-	 ((updated) == TU_Summarizing && (index)->rd_indam->amsummarizing))
+#define IDEM_NO_INDEXES TU_None
+#define IDEM_ALL_INDEXES TU_All
 #else
 typedef bool IdemUpdatedIndexes;
-#define IDEM_INDEX_UPDATED(updated, index) (updated)
+#define IDEM_NO_INDEXES false
+#define IDEM_ALL_INDEXES true
+#endif
+
+/* 19 takes flags instead of booleans. */
+#if PG_VERSION_NUM >= 190000
+#define idem_insert_index_tuples(target, slot, estate, update, which) \
+	ExecInsertIndexTuples(target, estate, ((update) ? EIIT_IS_UPDATE : 0) | \
+						  ((which) == TU_Summarizing ? EIIT_ONLY_SUMMARIZING : 0), \
+						  slot, NIL, NULL)
+#elif PG_VERSION_NUM >= 160000
+#define idem_insert_index_tuples(target, slot, estate, update, which) \
+	ExecInsertIndexTuples(target, slot, estate, update, false, NULL, NIL, \
+						  (which) == TU_Summarizing)
+#else
+#define idem_insert_index_tuples(target, slot, estate, update, which) \
+	ExecInsertIndexTuples(target, slot, estate, update, false, NULL, NIL)
+#endif
+
+/* 16 and 18 added arguments for MERGE. */
+#if PG_VERSION_NUM >= 180000
+#define idem_before_update(estate, epq, target, tid, slot) \
+	ExecBRUpdateTriggers(estate, epq, target, tid, NULL, slot, NULL, NULL, false)
+#define idem_before_delete(estate, epq, target, tid) \
+	ExecBRDeleteTriggers(estate, epq, target, tid, NULL, NULL, NULL, NULL, false)
+#elif PG_VERSION_NUM >= 160000
+#define idem_before_update(estate, epq, target, tid, slot) \
+	ExecBRUpdateTriggers(estate, epq, target, tid, NULL, slot, NULL, NULL)
+#define idem_before_delete(estate, epq, target, tid) \
+	ExecBRDeleteTriggers(estate, epq, target, tid, NULL, NULL, NULL, NULL)
+#else
+#define idem_before_update(estate, epq, target, tid, slot) \
+	ExecBRUpdateTriggers(estate, epq, target, tid, NULL, slot, NULL)
+#define idem_before_delete(estate, epq, target, tid) \
+	ExecBRDeleteTriggers(estate, epq, target, tid, NULL, NULL)
+#endif
+
+/*
+ * A range table of one entry.  16 moved the updated columns to a separate
+ * node; 18 also wants the set of unpruned relations.
+ */
+#if PG_VERSION_NUM >= 180000
+#define IDEM_UNPRUNED_ARG , bms_make_singleton(1)
+#else
+#define IDEM_UNPRUNED_ARG
+#endif
+#if PG_VERSION_NUM >= 160000
+#define idem_init_range_table(estate, rte, updated) \
+	do { \
+		List *permissions = NIL; \
+		addRTEPermissionInfo(&permissions, rte)->updatedCols = (updated); \
+		ExecInitRangeTable(estate, list_make1(rte), permissions IDEM_UNPRUNED_ARG); \
+	} while (0)
+#else
+#define idem_init_range_table(estate, rte, updated) \
+	((rte)->updatedCols = (updated), ExecInitRangeTable(estate, list_make1(rte)))
+#endif
+
+/*
+ * Whether commits wait for standbys.  The minor releases of May 2025 added a
+ * bit that says whether the checkpointer has published this yet.
+ */
+#ifdef SYNC_STANDBY_INIT
+#define idem_sync_standbys_defined(control) \
+	(((control)->sync_standbys_status & SYNC_STANDBY_INIT) != 0 \
+	 ? ((control)->sync_standbys_status & SYNC_STANDBY_DEFINED) != 0 \
+	 : SyncRepStandbyNames[0] != '\0')
+#else
+#define idem_sync_standbys_defined(control) ((control)->sync_standbys_defined)
+#endif
+
+/* 19 can restrict this to one database, or to committing transactions. */
+#if PG_VERSION_NUM >= 190000
+#define idem_oldest_xid_in_cluster() GetOldestActiveTransactionId(false, true)
+#else
+#define idem_oldest_xid_in_cluster() GetOldestActiveTransactionId()
 #endif
 
 /*
@@ -81,23 +156,9 @@ typedef bool IdemUpdatedIndexes;
 					   wait, failure, false)
 #endif
 
-/*
- * The descent to a leaf for reading, without the way back.  16 also wants the
- * table, but not for reading; up to 16, the snapshot serves
- * old_snapshot_threshold; 19 can do without the stack.
- */
-#if PG_VERSION_NUM >= 190000
-#define idem_bt_search(index, key, buffer) \
-	((void) _bt_search(index, NULL, key, buffer, BT_READ, false))
-#elif PG_VERSION_NUM >= 170000
-#define idem_bt_search(index, key, buffer) \
-	_bt_freestack(_bt_search(index, NULL, key, buffer, BT_READ))
-#elif PG_VERSION_NUM >= 160000
-#define idem_bt_search(index, key, buffer) \
-	_bt_freestack(_bt_search(index, NULL, key, buffer, BT_READ, NULL))
-#else
-#define idem_bt_search(index, key, buffer) \
-	_bt_freestack(_bt_search(index, key, buffer, BT_READ, NULL))
+/* Later versions get an index scan until store/descent.c is tested there. */
+#ifndef IDEM_DESCENT_TESTED
+#define IDEM_DESCENT_TESTED (PG_VERSION_NUM < 200000)
 #endif
 
 /* 16 renamed the place of a relation's file. */
@@ -146,13 +207,6 @@ typedef RelFileNode IdemLocator;
 #define idem_interval_is_infinite(interval) INTERVAL_NOT_FINITE(interval)
 #else
 #define idem_interval_is_infinite(interval) ((void) (interval), false)
-#endif
-
-/* From 17 on BRIN keeps pages pinned between insertions. */
-#if PG_VERSION_NUM >= 170000
-#define idem_index_insert_cleanup(index, info) index_insert_cleanup(index, info)
-#else
-#define idem_index_insert_cleanup(index, info) ((void) 0)
 #endif
 
 /* 17 can also ask for any stronger lock. */

@@ -35,7 +35,6 @@ typedef struct Batch
 	bytea	  **fingerprints;	/* as given; NULL: there are none */
 	Element    *elements;		/* in key order */
 	IdemOutcome *outcomes;		/* in the order given */
-	IdemRun    *run;
 } Batch;
 
 static bytea *
@@ -157,44 +156,6 @@ take_messages(Batch *batch, FunctionCallInfo fcinfo, int argno)
 	qsort(batch->elements, batch->n, sizeof(Element), compare_elements);
 }
 
-/*
- * Claim those that come next in key order, up to the first that is not new;
- * returns how many were claimed.
- */
-static int
-claim_new_ones(Batch *batch, int first)
-{
-	IdemClaim  *claim = &batch->claim;
-	IdemRun    *run = batch->run;
-	bytea	   *fingerprints[IDEM_RUN_LENGTH];
-	int			claimed;
-
-	if (!idem_consumer_find_or_register(claim->call.consumer_name,
-										&claim->patience, &claim->consumer))
-		return 0;
-
-	/* An id that comes again is no new one any more. */
-	for (int i = first; i < batch->n && run->length < IDEM_RUN_LENGTH; i++)
-	{
-		const Element *element = &batch->elements[i];
-
-		if (i > first &&
-			idem_message_id_compare(element->key, element[-1].key) == 0)
-			break;
-		fingerprints[run->length] = fingerprint_of(batch, element);
-		run->keys[run->length].consumer_id = claim->consumer.id;
-		run->keys[run->length].message_id = element->key;
-		run->length++;
-	}
-	claimed = idem_claim_run(claim, run, fingerprints);
-	for (int i = 0; i < claimed; i++)
-		batch->outcomes[batch->elements[first + i].position] = IDEM_CLAIMED;
-	idem_run_clear(run);
-
-	return claimed;
-}
-
-/* Claim one message the careful way. */
 static void
 claim_one(Batch *batch, const Element *element)
 {
@@ -207,32 +168,18 @@ claim_one(Batch *batch, const Element *element)
 	name_none(&batch->claim.call);
 }
 
-/*
- * Claim the batch.
- *
- * Where messages turn out not to be new, the next ones probably are not
- * either, and trying would cost a search each; so it is tried less and less.
- */
+/* Claim the batch, in key order. */
 static void
 claim_batch(Batch *batch)
 {
 	MemoryContext context = AllocSetContextCreate(CurrentMemoryContext,
-												  "idem_claim_many run",
+												  "idem_claim_many",
 												  ALLOCSET_DEFAULT_SIZES);
 	MemoryContext old_context = MemoryContextSwitchTo(context);
-	int			pause = 1;
 
-	for (int i = 0; i < batch->n;)
+	for (int i = 0; i < batch->n; i++)
 	{
-		int			claimed = claim_new_ones(batch, i);
-
-		pause = claimed > 0 ? 1 : Min(2 * pause, IDEM_RUN_LENGTH);
-		i += claimed;
-		for (int careful = 0; careful < pause && i < batch->n; careful++)
-		{
-			MemoryContextReset(context);
-			claim_one(batch, &batch->elements[i++]);
-		}
+		claim_one(batch, &batch->elements[i]);
 		MemoryContextReset(context);
 	}
 	MemoryContextSwitchTo(old_context);
@@ -298,7 +245,12 @@ idem_claim_many(PG_FUNCTION_ARGS)
 	idem_patience_arg(fcinfo, 3, &claim->patience);
 
 	batch.outcomes = palloc(batch.n * sizeof(IdemOutcome));
-	batch.run = idem_run_create();
+
+	/* An error about the consumer should not blame the first message. */
+	if (batch.n > 0)
+		(void) idem_consumer_find_or_register(claim->call.consumer_name,
+											  &claim->patience,
+											  &claim->consumer);
 	claim_batch(&batch);
 	idem_call_end(&claim->call);
 

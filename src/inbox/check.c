@@ -9,6 +9,7 @@
 #include "store/consumer.h"
 #include "store/filter.h"
 
+#include "access/heapam.h"
 #include "access/table.h"
 #include "access/tableam.h"
 #include "executor/tuptable.h"
@@ -16,8 +17,54 @@
 #include "miscadmin.h"
 #include "storage/bufmgr.h"
 #include "utils/builtins.h"
+#include "utils/memutils.h"
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
+
+/* Whether a row is a record now, or will be if its deleter rolls back. */
+static bool
+can_be_live(TupleTableSlot *slot)
+{
+	Buffer		buffer = ((BufferHeapTupleTableSlot *) slot)->buffer;
+	HeapTuple	row = ExecFetchSlotHeapTuple(slot, false, NULL);
+	TransactionId dead_after;
+	bool		result;
+
+	LockBuffer(buffer, BUFFER_LOCK_SHARE);
+	result = HeapTupleSatisfiesVisibility(row, SnapshotSelf, buffer) ||
+		HeapTupleSatisfiesVacuumHorizon(row, buffer, &dead_after) ==
+		HEAPTUPLE_DELETE_IN_PROGRESS;
+	LockBuffer(buffer, BUFFER_LOCK_UNLOCK);
+	return result;
+}
+
+/*
+ * Report a row if the filter denies it.  The key is made from the ID's text, as
+ * in a claim, and not from the stored bytes that the builder saw.
+ */
+static void
+check_row(Relation table, Relation filter, TupleTableSlot *slot,
+		  ReturnSetInfo *rsinfo)
+{
+	bool		isnull;
+	Datum		consumer = slot_getattr(slot, IDEM_CONSUMER_ID + 1, &isnull);
+	Datum		stored = slot_getattr(slot, IDEM_MESSAGE_ID + 1, &isnull);
+	Datum		id = idem_message_id_text_datum(stored);
+	IdemKey		key = {
+		DatumGetInt32(consumer), idem_message_id_make(DatumGetTextPP(id))
+	};
+
+	if (idem_filter_lacks(filter, &key))
+	{
+		Datum		values[] = {
+			CStringGetTextDatum(RelationGetRelationName(table)), consumer, id,
+			CStringGetTextDatum("the filter denies this record")
+		};
+		bool		nulls[lengthof(values)] = {0};
+
+		idem_row_put(rsinfo, lengthof(values), values, nulls);
+	}
+}
 
 /*
  * Report the records of a generation that its filter denies; one that is not
@@ -29,7 +76,7 @@ check_filter(int generation, ReturnSetInfo *rsinfo)
 	Relation	table = idem_table_open(IDEM_GENERATION(generation),
 										AccessShareLock);
 	Relation	filter = idem_filter_open(generation, AccessShareLock, true);
-	Snapshot	snapshot;
+	MemoryContext per_row;
 	TupleTableSlot *slot;
 	TableScanDesc scan;
 
@@ -39,31 +86,23 @@ check_filter(int generation, ReturnSetInfo *rsinfo)
 		return;
 	}
 
-	snapshot = RegisterSnapshot(GetLatestSnapshot());
+	per_row = AllocSetContextCreate(CurrentMemoryContext, "idem_check row",
+									ALLOCSET_DEFAULT_SIZES);
 	slot = table_slot_create(table, NULL);
-	scan = idem_beginscan(table, snapshot);
+	scan = idem_beginscan(table, SnapshotAny);
 	while (table_scan_getnextslot(scan, ForwardScanDirection, slot))
 	{
-		IdemKey		key;
+		MemoryContext context = MemoryContextSwitchTo(per_row);
 
 		CHECK_FOR_INTERRUPTS();
-		idem_slot_key(slot, &key);
-		if (idem_filter_lacks(filter, &key))
-		{
-			Datum		values[] = {
-				CStringGetTextDatum(RelationGetRelationName(table)),
-				Int32GetDatum(key.consumer_id),
-				idem_message_id_text_datum(key.message_id),
-				CStringGetTextDatum("the filter denies this record")
-			};
-			bool		nulls[lengthof(values)] = {0};
-
-			idem_row_put(rsinfo, lengthof(values), values, nulls);
-		}
+		if (can_be_live(slot))
+			check_row(table, filter, slot, rsinfo);
+		MemoryContextSwitchTo(context);
+		MemoryContextReset(per_row);
 	}
 	table_endscan(scan);
 	ExecDropSingleTupleTableSlot(slot);
-	UnregisterSnapshot(snapshot);
+	MemoryContextDelete(per_row);
 	idem_filter_close(filter, AccessShareLock);
 	table_close(table, AccessShareLock);
 }

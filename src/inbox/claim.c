@@ -73,7 +73,7 @@ outcome_of_record(const IdemClaim *claim, const IdemRecord *record)
  */
 static IdemProbe
 look(const IdemView *view, const IdemKey *key, IdemRecord *record,
-	 bool *placeholder, TransactionId *pending, IdemLook *kept)
+	 bool *placeholder, TransactionId *pending, IdemLookup *kept)
 {
 	IdemProbe	probe;
 
@@ -192,7 +192,7 @@ idem_claim_message(IdemClaim *claim)
 		TM_Result	locked;
 		bool		placeholder;
 		bool		counts_on = false;
-		IdemLook	kept = {0};
+		IdemLookup	kept = {0};
 
 		CHECK_FOR_INTERRUPTS();
 
@@ -210,6 +210,9 @@ idem_claim_message(IdemClaim *claim)
 				idem_check_serializable(record.xmin);
 				if (!IDEM_IS_ABANDONED(&record))
 				{
+					if (!record.isnull[IDEM_COMPLETED_AT] &&
+						!idem_await_durable(record.row, &claim->patience))
+						return answer(claim, IDEM_BUSY);
 					outcome = outcome_of_record(claim, &record);
 					if (outcome == IDEM_DUPLICATE &&
 						!idem_renew(claim, &view, &record))
@@ -263,7 +266,7 @@ idem_claim_message(IdemClaim *claim)
 		latest = idem_ring_view();
 		if (!idem_view_equal(&view, &latest) || idem_consumers_changed())
 		{
-			idem_look_end(&kept);
+			idem_lookup_end(&kept);
 			continue;
 		}
 		IDEM_AT_POINT("view");
@@ -281,58 +284,6 @@ idem_claim_message(IdemClaim *claim)
 		idem_remember_claim(&claim->key, claim->call.consumer_name,
 							claim->two_phase, attempt);
 	return IDEM_CLAIMED;
-}
-
-/*
- * Claim a run of messages that nobody has claimed; returns how many of the
- * first ones are claimed now.  The one after them needs idem_claim_message(),
- * to find out why not.
- *
- * claim: all but key, fingerprint and lease is set; one-transaction claims.
- * fingerprints: of the run's messages, NULL where unknown.
- *
- * The steps are those of idem_claim_message().  Only the usual case is served:
- * no next generation is open, and nobody is in the way.
- */
-int
-idem_claim_run(IdemClaim *claim, IdemRun *run, bytea *const *fingerprints)
-{
-	IdemView	view = idem_ring_view();
-	IdemView	latest;
-	IdemRecord	records[IDEM_RUN_LENGTH];
-	TimestampTz now;
-	int			won;
-
-	if (view.next >= 0)
-		return 0;
-	if (view.previous >= 0)
-		idem_run_keep_absent(run, view.previous);
-	if (view.kept >= 0)
-		idem_run_keep_absent(run, view.kept);
-	idem_run_keep_absent(run, view.current);
-	if (run->length == 0)
-		return 0;
-	IDEM_AT_POINT("looked");
-
-	(void) GetCurrentTransactionId();
-	AcceptInvalidationMessages();
-	latest = idem_ring_view();
-	if (!idem_view_equal(&view, &latest) || idem_consumers_changed())
-		return 0;
-	IDEM_AT_POINT("view");
-
-	now = GetCurrentTimestamp();
-	for (int i = 0; i < run->length; i++)
-	{
-		claim->key = run->keys[i];
-		claim->fingerprint = fingerprints[i];
-		idem_make_record(claim, 0, now, &records[i]);
-	}
-	won = idem_run_insert(run, view.current, records);
-	for (int i = 0; i < won; i++)
-		idem_remember_claim(&run->keys[i], claim->call.consumer_name, false,
-							0);
-	return won;
 }
 
 /* An outcome as SQL has it. */

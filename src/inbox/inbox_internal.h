@@ -17,7 +17,6 @@
 #include "inbox/xact_claims.h"
 #include "ring/ring.h"
 #include "store/consumer.h"
-#include "store/look.h"
 #include "store/store.h"
 
 #include "utils/jsonb.h"
@@ -87,15 +86,13 @@ extern void idem_make_record(const IdemClaim *claim, int32 attempt,
 							 TimestampTz now, IdemRecord *record);
 extern bool idem_store_claim(const IdemClaim *claim, const IdemView *view,
 							 const IdemRecord *abandoned, bool placeholder,
-							 IdemLook *kept, IdemRecord *record);
+							 IdemLookup *kept, IdemRecord *record);
 
 /* claim.c */
 extern bytea *idem_check_fingerprint(bytea *fingerprint);
 extern IdemOutcome idem_claim_message(IdemClaim *claim);
 extern IdemOutcome idem_call_claim(IdemClaim *claim, const char *function,
 								   FunctionCallInfo fcinfo);
-extern int	idem_claim_run(IdemClaim *claim, IdemRun *run,
-						   bytea *const *fingerprints);
 extern Datum idem_outcome_datum(IdemOutcome outcome);
 
 /* batch.c */

@@ -71,26 +71,24 @@ idem_make_record(const IdemClaim *claim, int32 attempt, TimestampTz now,
  */
 static bool
 insert(const IdemClaim *claim, const IdemView *view, bool placeholder,
-	   IdemLook *kept, IdemRecord *record)
+	   IdemLookup *kept, IdemRecord *record)
 {
 	IdemRecord	place;
 
 	if (view->next < 0)
-		return kept->index != NULL
-			? idem_look_insert(kept, &claim->key, record)
-			: idem_generation_insert(view->current, &claim->key, record);
+		return idem_generation_insert(view->current, record, kept);
 
 	if (!placeholder)
 	{
 		make_row(claim, GetCurrentTimestamp(), DT_NOBEGIN, &place);
-		if (!idem_generation_insert(view->current, &claim->key, &place))
+		if (!idem_generation_insert(view->current, &place, NULL))
 			return false;
 		IDEM_AT_POINT("placeholder");
 	}
-	if (idem_generation_insert(view->next, &claim->key, record))
+	if (idem_generation_insert(view->next, record, NULL))
 		return true;
 
-	/* Nobody shall wait for a claim that this transaction does not hold. */
+	/* Leave no placeholder for a claim that this transaction lost. */
 	if (!placeholder)
 		idem_record_delete(&place);
 	return false;
@@ -117,7 +115,7 @@ replace(const IdemRecord *abandoned, IdemRecord *row)
  */
 static bool
 insert_after(const IdemRecord *abandoned, const IdemClaim *claim,
-			 const IdemView *view, IdemLook *kept, IdemRecord *record)
+			 const IdemView *view, IdemLookup *kept, IdemRecord *record)
 {
 	bool		in_current = abandoned->generation == view->current;
 	IdemRecord	place;
@@ -153,7 +151,7 @@ insert_after(const IdemRecord *abandoned, const IdemClaim *claim,
 bool
 idem_store_claim(const IdemClaim *claim, const IdemView *view,
 				 const IdemRecord *abandoned, bool placeholder,
-				 IdemLook *kept, IdemRecord *record)
+				 IdemLookup *kept, IdemRecord *record)
 {
 	return abandoned
 		? insert_after(abandoned, claim, view, kept, record)

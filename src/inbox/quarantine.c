@@ -124,7 +124,7 @@ keep(const IdemCall *call, const IdemKey *key, Datum known_fingerprint,
 		ItemPointerData tid;
 		IdemProbe	probe;
 
-		probe = idem_probe_unique(table, index, keys, KEY_COLUMNS, NULL,
+		probe = idem_probe_unique(table, index, keys, KEY_COLUMNS,
 								  &tuple, &pending);
 		index_close(index, AccessShareLock);
 		switch (probe)
@@ -137,11 +137,9 @@ keep(const IdemCall *call, const IdemKey *key, Datum known_fingerprint,
 				done = !idem_wait_for_xact(pending, patience);
 				break;
 			case IDEM_NOTHING:
-				done = idem_insert_unique(table, QUARANTINE_COLUMNS,
-										  values, isnull,
-										  idem_relation(IDEM_QUARANTINE_KEY),
-										  InvalidOid, keys, KEY_COLUMNS,
-										  &tid);
+				done = idem_insert_row(table, QUARANTINE_COLUMNS,
+									   values, isnull,
+									   idem_relation(IDEM_QUARANTINE_KEY), &tid);
 				break;
 		}
 	}

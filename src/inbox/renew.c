@@ -13,6 +13,8 @@
 #include "base/settings.h"
 #include "ring/ring.h"
 
+#include "access/xact.h"
+
 /*
  * Whether a duplicate has to renew its record.
  *
@@ -25,6 +27,11 @@ is_due(const IdemView *view, const IdemRecord *record)
 {
 	TimestampTz since =
 	DatumGetTimestampTz(record->values[IDEM_RECEIVED_AT]);
+
+	/* An open claim is recognized by its times, which must not change. */
+	if (since >= GetCurrentTransactionStartTimestamp() &&
+		TransactionIdIsCurrentTransactionId(record->xmin))
+		return false;
 
 	return record->generation == view->previous ||
 		since < GetCurrentTimestamp() - (int64) idem_retention * USECS_PER_SEC;

@@ -47,8 +47,8 @@ idem_note_resolution(const IdemCall *call, const char *action, bool changed)
 	values[RESOLUTION_ACTION] = CStringGetTextDatum(action);
 	values[RESOLUTION_CHANGED] = BoolGetDatum(changed);
 	values[RESOLUTION_ROLE] = NameGetDatum(&role);
-	(void) idem_insert_unique(table, RESOLUTION_COLUMNS, values, isnull,
-							  InvalidOid, InvalidOid, NULL, 0, &tid);
+	(void) idem_insert_row(table, RESOLUTION_COLUMNS, values, isnull,
+						   InvalidOid, &tid);
 	table_close(table, NoLock);
 }
 

@@ -9,31 +9,12 @@
  * row that one departure would have to wait for another for, and it goes on
  * even if a departure rolls back; then maintenance waits in vain.
  *
- * The sequence's page is written here, and not by nextval(), which would
- * change what lastval() tells the session.
- *
  *-------------------------------------------------------------------------
  */
 #include "ring/ring_internal.h"
 
-#include "access/generic_xlog.h"
-#include "access/htup_details.h"
-#include "access/table.h"
 #include "access/xact.h"
-#include "commands/sequence.h"
-#include "storage/bufmgr.h"
 #include "utils/inval.h"
-#include "utils/rel.h"
-
-/* The only tuple on a sequence's only page. */
-static Form_pg_sequence_data
-sequence_data(Page page)
-{
-	ItemId		item = PageGetItemId(page, FirstOffsetNumber);
-	HeapTupleHeader tuple = (HeapTupleHeader) PageGetItem(page, item);
-
-	return (Form_pg_sequence_data) ((char *) tuple + tuple->t_hoff);
-}
 
 /*
  * Count a departure by this transaction, the first one for all.
@@ -46,25 +27,11 @@ count_departure(void)
 {
 	static FullTransactionId counted = {0};
 	FullTransactionId xid = GetTopFullTransactionId();
-	Relation	sequence;
-	Buffer		buffer;
-	GenericXLogState *state;
-	Form_pg_sequence_data data;
 
 	if (FullTransactionIdEquals(counted, xid))
 		return;
 
-	sequence = idem_table_open(IDEM_DEPARTURES, RowExclusiveLock);
-	buffer = ReadBuffer(sequence, 0);
-	LockBuffer(buffer, BUFFER_LOCK_EXCLUSIVE);
-	state = GenericXLogStart(sequence);
-	data = sequence_data(GenericXLogRegisterBuffer(state, buffer, 0));
-	if (data->is_called)
-		data->last_value++;
-	data->is_called = true;
-	GenericXLogFinish(state);
-	UnlockReleaseBuffer(buffer);
-	table_close(sequence, NoLock);
+	(void) idem_sequence_next(IDEM_DEPARTURES);
 	counted = xid;
 }
 
@@ -138,16 +105,5 @@ idem_record_renew(IdemRecord *record, int generation)
 int64
 idem_departures(void)
 {
-	Relation	sequence = idem_table_open(IDEM_DEPARTURES, AccessShareLock);
-	Buffer		buffer = ReadBuffer(sequence, 0);
-	Form_pg_sequence_data data;
-	int64		count;
-
-	LockBuffer(buffer, BUFFER_LOCK_SHARE);
-	data = sequence_data(BufferGetPage(buffer));
-	count = data->is_called ? data->last_value : 0;
-	UnlockReleaseBuffer(buffer);
-	table_close(sequence, AccessShareLock);
-
-	return count;
+	return idem_sequence_last(IDEM_DEPARTURES);
 }

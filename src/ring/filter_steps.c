@@ -21,10 +21,9 @@
 #include "access/htup_details.h"
 #include "access/table.h"
 #include "access/tableam.h"
-#include "miscadmin.h"
+#include "catalog/index.h"
 #include "storage/bufmgr.h"
 #include "utils/rel.h"
-#include "utils/snapmgr.h"
 
 /* At most so many pages are allocated in one step. */
 #define ALLOCATE_PAGES 4096
@@ -63,33 +62,35 @@ estimate_rows(Relation table)
 	return sampled == 0 ? 0 : rows * blocks / sampled;
 }
 
-/* Enter the keys of the rows in some blocks. */
+/* Append a row's hash; state points to the end of the array. */
+static void
+hash_row(Relation index, ItemPointer tid, Datum *values, bool *isnull,
+		 bool alive, void *state)
+{
+	uint64	  **end = state;
+	IdemKey		key = {DatumGetInt32(values[0]), values[1]};
+
+	*(*end)++ = idem_filter_hash(&key);
+}
+
+/*
+ * Enter the keys of the rows in some blocks.
+ *
+ * The filter outlives a rollback, so no snapshot may decide what goes in.  As
+ * when BRIN summarizes a range, every row counts unless it is dead to all.
+ */
 static void
 scan_blocks(Relation table, Relation index, const IdemFilterMeta *meta,
 			BlockNumber end)
 {
-	int			room = MaxHeapTuplesPerPage * (end - meta->scanned);
-	uint64	   *hashes = palloc_extended(room * sizeof(uint64),
-										 MCXT_ALLOC_HUGE);
-	int			n = 0;
-	Snapshot	snapshot = RegisterSnapshot(GetLatestSnapshot());
-	TupleTableSlot *slot = table_slot_create(table, NULL);
-	TableScanDesc scan = idem_scan_blocks(table, snapshot, meta->scanned, end);
+	BlockNumber blocks = end - meta->scanned;
+	uint64	   *hashes = palloc(sizeof(uint64) * MaxHeapTuplesPerPage * blocks);
+	uint64	   *next = hashes;
 
-	while (table_scan_getnextslot_tidrange(scan, ForwardScanDirection, slot))
-	{
-		IdemKey		key;
-
-		CHECK_FOR_INTERRUPTS();
-		Assert(n < room);
-		idem_slot_key(slot, &key);
-		hashes[n++] = idem_filter_hash(&key);
-	}
-	table_endscan(scan);
-	ExecDropSingleTupleTableSlot(slot);
-	UnregisterSnapshot(snapshot);
-
-	idem_filter_add(index, meta, hashes, n);
+	(void) table_index_build_range_scan(table, index, BuildIndexInfo(index),
+										false, true, false, meta->scanned,
+										blocks, hash_row, &next, NULL);
+	idem_filter_add(index, meta, hashes, (int) (next - hashes));
 	pfree(hashes);
 }
 

@@ -280,15 +280,8 @@ idem_ring_write(Relation table, IdemRing *ring, bool view_changed)
 		written = idem_update_row(table, &ring->tid, RING_COLUMNS, values,
 								  isnull, false) == TM_Ok;
 	else
-	{
-		ScanKeyData key;
-
-		ScanKeyInit(&key, RING_ONLY_ROW + 1, BTEqualStrategyNumber, F_BOOLEQ,
-					BoolGetDatum(true));
-		written = idem_insert_unique(table, RING_COLUMNS, values, isnull,
-									 idem_relation(IDEM_RING_KEY),
-									 InvalidOid, &key, 1, &ring->tid);
-	}
+		written = idem_insert_row(table, RING_COLUMNS, values, isnull,
+								  idem_relation(IDEM_RING_KEY), &ring->tid);
 
 	if (view_changed)
 	{

@@ -18,7 +18,6 @@
  */
 #include "ring/ring_internal.h"
 #include "store/consumer.h"
-#include "store/look.h"
 
 #include "access/htup_details.h"
 #include "access/table.h"

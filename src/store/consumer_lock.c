@@ -98,7 +98,7 @@ idem_consumer_lock(bool to_register, const IdemPatience *patience, List **held)
 	{
 		idem_consumer_unlock(*held);
 		*held = NIL;
-		if (!idem_pause_within(patience, &pause))
+		if (!idem_pause(patience, &pause, idem_claim_wait_event()))
 			return false;
 	}
 	return true;

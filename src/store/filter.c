@@ -12,6 +12,7 @@
 #include "store/filter.h"
 #include "store/store_internal.h"
 
+#include "access/htup_details.h"
 #include "access/xact.h"
 #include "storage/lmgr.h"
 #include "utils/inval.h"
@@ -39,16 +40,16 @@ idem_filter_init(void)
 	}
 }
 
-/* Whether a relation is the filter of a generation. */
-bool
-idem_filter_is(Oid relation)
+/* Whether an index is a filter that is told of every key in the generation. */
+static bool
+is_filter_of(Relation index, Oid table)
 {
-	for (int i = 0; i < IDEM_GENERATIONS; i++)
-	{
-		if (relation == idem_relation(IDEM_GENERATION_FILTER(i)))
-			return true;
-	}
-	return false;
+	return index->rd_rel->relkind == RELKIND_INDEX &&
+		index->rd_indam->ambuildempty == idem_filter_build_empty &&
+		index->rd_index->indrelid == table && index->rd_index->indisready &&
+		index->rd_index->indkey.values[0] == IDEM_CONSUMER_ID + 1 &&
+		index->rd_index->indkey.values[1] == IDEM_MESSAGE_ID + 1 &&
+		heap_attisnull(index->rd_indextuple, Anum_pg_index_indpred, NULL);
 }
 
 /*
@@ -82,8 +83,7 @@ idem_filter_open(int generation, LOCKMODE lockmode, bool wait)
 
 	index = RelationIdGetRelation(relid);
 	if (RelationIsValid(index) &&
-		index->rd_rel->relkind == RELKIND_INDEX &&
-		index->rd_indam->ambuildempty == idem_filter_build_empty)
+		is_filter_of(index, idem_relation(IDEM_GENERATION(generation))))
 		return index;
 
 	if (RelationIsValid(index))
@@ -171,8 +171,8 @@ may_be_ready(int generation)
 }
 
 /* Open a generation's filter if it is ready; else NULL. */
-Relation
-idem_filter_open_ready(int generation)
+static Relation
+open_ready(int generation)
 {
 	Relation	index;
 
@@ -225,7 +225,7 @@ idem_filter_denies(int generation, const IdemKey *key)
 			return denies;
 	}
 
-	index = idem_filter_open_ready(generation);
+	index = open_ready(generation);
 	if (index == NULL)
 		return false;
 	denies = idem_filter_lacks(index, key);

@@ -39,10 +39,8 @@ typedef struct IdemFilterMeta
 
 /* filter.c */
 extern bool idem_filter_denies(int generation, const IdemKey *key);
-extern Relation idem_filter_open_ready(int generation);
 extern bool idem_filter_lacks(Relation index, const IdemKey *key);
 extern void idem_filter_enter(int generation, const IdemKey *key);
-extern bool idem_filter_is(Oid relation);
 extern Relation idem_filter_open(int generation, LOCKMODE lockmode, bool wait);
 extern void idem_filter_close(Relation index, LOCKMODE lockmode);
 extern void idem_filter_init(void);

@@ -26,7 +26,7 @@
 #include "utils/rel.h"
 
 #define FILTER_MAGIC 0x1de3f117
-#define FILTER_VERSION 1
+#define FILTER_VERSION 2
 #define META_PAGE 0
 
 #define BITS_PER_KEY 12
@@ -109,6 +109,15 @@ idem_filter_read(Relation index, IdemFilterMeta *meta)
 		LockBuffer(buffer, BUFFER_LOCK_SHARE);
 		memcpy(meta, PageGetContents(BufferGetPage(buffer)), sizeof(*meta));
 		UnlockReleaseBuffer(buffer);
+	}
+
+	/* Version 1 has the same layout but may lack keys: scan the table again. */
+	if (meta->version == 1)
+	{
+		meta->version = FILTER_VERSION;
+		meta->scanned = 0;
+		if (meta->state == IDEM_FILTER_READY)
+			meta->state = IDEM_FILTER_COLLECTING;
 	}
 	if (meta->magic == FILTER_MAGIC && meta->version == FILTER_VERSION &&
 		blocks > meta->allocated &&
@@ -213,11 +222,15 @@ idem_filter_allocate(Relation index, IdemFilterMeta *meta, BlockNumber most)
 uint64
 idem_filter_hash(const IdemKey *key)
 {
-	Pointer		id = DatumGetPointer(key->message_id);
+	/* A value from a table may be compressed or out of line. */
+	struct varlena *id = PG_DETOAST_DATUM_PACKED(key->message_id);
+	uint64		hash = hash_bytes_extended((const unsigned char *) VARDATA_ANY(id),
+										   VARSIZE_ANY_EXHDR(id),
+										   (uint64) key->consumer_id);
 
-	return hash_bytes_extended((const unsigned char *) VARDATA_ANY(id),
-							   VARSIZE_ANY_EXHDR(id),
-							   (uint64) key->consumer_id);
+	if (PointerGetDatum(id) != key->message_id)
+		pfree(id);
+	return hash;
 }
 
 static inline uint32

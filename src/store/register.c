@@ -21,7 +21,6 @@
 #include "access/table.h"
 #include "access/xact.h"
 #include "catalog/pg_class.h"
-#include "commands/sequence.h"
 #include "miscadmin.h"
 #include "storage/lmgr.h"
 #include "utils/acl.h"
@@ -90,8 +89,7 @@ next_number(Relation table)
 
 	do
 	{
-		id = (int32) nextval_internal(idem_relation(IDEM_CONSUMER_NUMBERS),
-									  false);
+		id = (int32) idem_sequence_next(IDEM_CONSUMER_NUMBERS);
 		ScanKeyInit(&key, CONSUMER_ID + 1, BTEqualStrategyNumber, F_INT4EQ,
 					Int32GetDatum(id));
 	} while (idem_read_rows(table, InvalidOid, &key, 1) != NIL ||
@@ -115,7 +113,7 @@ idem_consumer_insert(const char *name, const char *owner,
 	IdemProbe	probe;
 
 	idem_consumer_name_key(&key, 1, name);
-	probe = idem_probe_unique(table, index, &key, 1, NULL, NULL, pending);
+	probe = idem_probe_unique(table, index, &key, 1, NULL, pending);
 	index_close(index, AccessShareLock);
 	if (probe == IDEM_NOTHING)
 	{
@@ -132,9 +130,8 @@ idem_consumer_insert(const char *name, const char *owner,
 		values[CONSUMER_OWNER] = NameGetDatum(&owner_name);
 		values[CONSUMER_CREATED_AT] =
 			TimestampTzGetDatum(GetCurrentTransactionStartTimestamp());
-		if (!idem_insert_unique(table, CONSUMER_COLUMNS, values, isnull,
-								idem_relation(IDEM_CONSUMER_NAME_KEY),
-								InvalidOid, &key, 1, &tid))
+		if (!idem_insert_row(table, CONSUMER_COLUMNS, values, isnull,
+							 idem_relation(IDEM_CONSUMER_NAME_KEY), &tid))
 		{
 			table_close(table, NoLock);
 			return IDEM_FOUND;

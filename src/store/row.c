@@ -25,17 +25,6 @@
 #include "utils/snapmgr.h"
 #include "utils/tuplestore.h"
 
-/* The key of a generation's row in a slot, which keeps the message id. */
-void
-idem_slot_key(TupleTableSlot *slot, IdemKey *key)
-{
-	bool		isnull;
-
-	key->consumer_id = DatumGetInt32(slot_getattr(slot, IDEM_CONSUMER_ID + 1,
-												  &isnull));
-	key->message_id = slot_getattr(slot, IDEM_MESSAGE_ID + 1, &isnull);
-}
-
 /* Start going through a table's blocks from the first one to before the end. */
 TableScanDesc
 idem_scan_blocks(Relation table, Snapshot snapshot, BlockNumber first,
@@ -91,7 +80,13 @@ default_value(Relation table, int column, bool *isnull)
 
 	*isnull = true;
 	if (expr == NULL)
+	{
+		Oid			type = TupleDescAttr(RelationGetDescr(table), column)->atttypid;
+
+		if (get_typtype(type) == TYPTYPE_DOMAIN)
+			domain_check((Datum) 0, true, type, NULL, NULL);
 		return (Datum) 0;
+	}
 
 	context = CreateStandaloneExprContext();
 	value = ExecEvalExpr(ExecInitExpr(expression_planner(expr), NULL),
@@ -135,14 +130,6 @@ fill_column(Relation table, int i, TupleDesc replaced_desc,
 	Form_pg_attribute column = TupleDescAttr(RelationGetDescr(table), i);
 	int			same = -1;
 
-	if (column->attgenerated != '\0')
-		ereport(ERROR,
-				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-				 errmsg("cannot write to table \"%s\" with the generated column \"%s\"",
-						RelationGetRelationName(table),
-						NameStr(column->attname)),
-				 errhint("Drop the column.")));
-
 	if (replaced != NULL)
 		same = same_column(replaced_desc, column, i);
 	if (same >= 0)
@@ -150,17 +137,8 @@ fill_column(Relation table, int i, TupleDesc replaced_desc,
 		*value = replaced[same];
 		*isnull = replaced_null[same];
 	}
-	else
+	else if (column->attgenerated == '\0')
 		*value = default_value(table, i, isnull);
-
-	if (*isnull && column->attnotnull)
-		ereport(ERROR,
-				(errcode(ERRCODE_NOT_NULL_VIOLATION),
-				 errmsg("null value in column \"%s\" of relation \"%s\" violates not-null constraint",
-						NameStr(column->attname),
-						RelationGetRelationName(table)),
-				 errhint("The extension does not know the column: give it a default, or drop it."),
-				 errtablecol(table, i + 1)));
 }
 
 /*
@@ -170,8 +148,6 @@ fill_column(Relation table, int i, TupleDesc replaced_desc,
  *
  * replaced: NULL: this is a new row.
  * replaced_desc: of the table that it is in, which may be another one.
- *
- * Errors: 23502 as INSERT; 0A000: another column is a generated one.
  */
 HeapTuple
 idem_row_make(Relation table, int columns, Datum *values, bool *isnull,
@@ -226,33 +202,6 @@ idem_row_id(Relation table, int column, Datum message_id)
 
 	return getBaseType(type) == TEXTOID
 		? idem_message_id_text_datum(message_id) : message_id;
-}
-
-/*
- * The row that replaces the version at *tid; as idem_row_make().  NULL if
- * there is nothing at *tid.
- */
-HeapTuple
-idem_row_change(Relation table, ItemPointer tid,
-				int columns, Datum *values, bool *isnull)
-{
-	TupleTableSlot *slot;
-	HeapTuple	tuple = NULL;
-
-	if (likely(RelationGetNumberOfAttributes(table) <= columns))
-		return idem_row_make(table, columns, values, isnull, NULL, NULL);
-
-	slot = table_slot_create(table, NULL);
-	if (table_tuple_fetch_row_version(table, tid, SnapshotAny, slot))
-	{
-		HeapTuple	replaced = ExecCopySlotHeapTuple(slot);
-
-		tuple = idem_row_make(table, columns, values, isnull, replaced,
-							  RelationGetDescr(table));
-		heap_freetuple(replaced);
-	}
-	ExecDropSingleTupleTableSlot(slot);
-	return tuple;
 }
 
 /*

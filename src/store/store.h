@@ -11,10 +11,9 @@
  *
  * Invariants.  Locks: a table before its indexes, RowExclusiveLock at most,
  * kept to the end of the transaction where something was written.  Buffers:
- * none is held between two calls, but for the one pin that belongs to a search
- * (look.h).  Memory: rows that were found are copies in the memory context of
- * the caller.  Who lost a key to somebody else has taken his own row
- * back before he is told, so he may wait.
+ * none is held between two calls.  Memory: rows that were found are copies in
+ * the memory context of the caller.  An insert that lost its key has left
+ * nothing behind, so its caller may wait.
  *
  *-------------------------------------------------------------------------
  */
@@ -92,22 +91,18 @@ typedef enum IdemProbe
 	IDEM_PENDING				/* another open transaction's row */
 } IdemProbe;
 
-/* So many messages are claimed at once, at most. */
-#define IDEM_RUN_LENGTH 128
-
-/* New messages of one consumer, in key order, each once. */
-typedef struct IdemRun
+/* A lookup in one generation, whose locks an insert can take over. */
+typedef struct IdemLookup
 {
-	int			length;
-	IdemKey		keys[IDEM_RUN_LENGTH];
-	TupleTableSlot *slots[IDEM_RUN_LENGTH];
-} IdemRun;
+	int			generation;
+	LOCKMODE	lock;			/* to release, on both table and index */
+	Relation	index;			/* NULL once the lookup has ended */
+} IdemLookup;
 
 /* A search for a consumer's records in all tables. */
 typedef struct IdemMerge IdemMerge;
 
 /* row.c */
-extern void idem_slot_key(TupleTableSlot *slot, IdemKey *key);
 extern TableScanDesc idem_scan_blocks(Relation table, Snapshot snapshot,
 									  BlockNumber first, BlockNumber end);
 extern void idem_row_read(Relation table, HeapTuple tuple,
@@ -117,17 +112,18 @@ extern void idem_check_result_columns(TupleDesc desc, int columns);
 extern void idem_row_put(ReturnSetInfo *rsinfo,
 						 int columns, Datum *values, bool *isnull);
 
-/* probe.c */
+/* scan.c */
 extern IdemProbe idem_probe_unique(Relation table, Relation index,
-								   ScanKey keys, int nkeys,
-								   ItemPointer except, HeapTuple *found,
+								   ScanKey keys, int nkeys, HeapTuple *found,
 								   TransactionId *pending);
+extern List *idem_read_rows(Relation table, Oid index_oid, ScanKey keys,
+							int nkeys);
+extern void idem_check_serializable(TransactionId xmin);
 
-/* arbiter.c */
-extern bool idem_insert_unique(Relation table,
-							   int columns, Datum *values, bool *isnull,
-							   Oid arbiter, Oid skipped_index,
-							   ScanKey keys, int nkeys, ItemPointer tid);
+/* write.c */
+extern bool idem_insert_row(Relation table,
+							int columns, Datum *values, bool *isnull,
+							Oid arbiter, ItemPointer tid);
 extern TM_Result idem_lock_row(Relation table, const ItemPointerData *tid,
 							   LockTupleMode mode, LockWaitPolicy policy);
 extern TM_Result idem_lock_row_within(Relation table,
@@ -138,22 +134,16 @@ extern TM_Result idem_update_row(Relation table, ItemPointer tid,
 								 int columns, Datum *values, bool *isnull,
 								 bool wait);
 extern TM_Result idem_delete_row(Relation table, ItemPointer tid, bool wait);
-extern List *idem_read_rows(Relation table, Oid index, ScanKey keys,
-							int nkeys);
-extern bool idem_wait_for_xact(TransactionId xid, const IdemPatience *patience);
-extern void idem_check_serializable(TransactionId xmin);
 
 /* generation.c */
 extern void idem_key_scan_keys(ScanKey keys, const IdemKey *key);
 extern void idem_id_scan_key(ScanKey key, Relation index,
 							 StrategyNumber strategy, Datum message_id);
-extern bool idem_generation_insert(int generation, const IdemKey *key,
-								   IdemRecord *record);
+extern bool idem_generation_insert(int generation, IdemRecord *record,
+								   IdemLookup *lookup);
 extern void idem_record_read(Relation table, HeapTuple tuple, int generation,
 							 IdemRecord *record);
 extern bool idem_lease_runs(const IdemRecord *record, TimestampTz now);
-extern bool idem_record_find(const IdemKey *key, LOCKMODE lockmode,
-							 IdemRecord *record);
 extern TM_Result idem_record_lock_within(const IdemRecord *record,
 										 const IdemPatience *patience);
 extern bool idem_record_lock(const IdemRecord *record);
@@ -168,14 +158,15 @@ extern IdemMerge *idem_merge_unfinished(int32 consumer_id, LOCKMODE lockmode);
 extern IdemRecord *idem_merge_next(IdemMerge *merge);
 extern void idem_merge_end(IdemMerge *merge);
 
-/* look.c */
+/* lookup.c */
+extern IdemProbe idem_generation_probe(int generation, const IdemKey *key,
+									   IdemRecord *record,
+									   TransactionId *pending,
+									   IdemLookup *kept);
+extern void idem_lookup_end(IdemLookup *lookup);
+extern bool idem_record_find(const IdemKey *key, LOCKMODE lockmode,
+							 IdemRecord *record);
 extern bool idem_generation_find(int generation, const IdemKey *key,
 								 IdemRecord *record);
-
-/* run.c */
-extern IdemRun *idem_run_create(void);
-extern void idem_run_clear(IdemRun *run);
-extern void idem_run_keep_absent(IdemRun *run, int generation);
-extern int	idem_run_insert(IdemRun *run, int generation, IdemRecord *records);
 
 #endif							/* IDEM_STORE_H */

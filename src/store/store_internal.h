@@ -1,20 +1,17 @@
 /*-------------------------------------------------------------------------
  *
  * store_internal.h
- *	  What the files of this layer have among themselves: searches in an
- *	  index, and the entries that a row version gets there.
+ *	  What the files of this layer have among themselves.
  *
- * The order, lower ones first: row, recent, search, probe, filter_page, filter,
- * entries, arbiter, generation, merge, look, run, consumer and register.  A search
- * keeps a pin on one leaf from one call to the next, and no lock;
- * idem_search_end() gives it back.
+ * The order, lower ones first: row, recent, descent, scan, filter_page, filter,
+ * write_executor, write, generation, merge, lookup, consumer and register.
  *
  *-------------------------------------------------------------------------
  */
 #ifndef IDEM_STORE_INTERNAL_H
 #define IDEM_STORE_INTERNAL_H
 
-#include "store/look.h"
+#include "store/store.h"
 #include "base/compat.h"
 
 #include "storage/bufmgr.h"
@@ -36,27 +33,26 @@ enum
 extern HeapTuple idem_row_make(Relation table,
 							   int columns, Datum *values, bool *isnull,
 							   HeapTuple replaced, TupleDesc replaced_desc);
-extern HeapTuple idem_row_change(Relation table, ItemPointer tid,
-								 int columns, Datum *values, bool *isnull);
 
 /* recent.c */
 extern Buffer idem_recent_buffer(IdemLocator file, BlockNumber block);
 extern Buffer idem_read_buffer(Relation relation, BlockNumber block,
 							   ReadBufferMode mode);
 
-/* search.c */
-extern void idem_search_begin(IdemSearch *search, Relation index);
-extern IdemEntries idem_search(IdemSearch *search, const IdemKey *key,
-							   bool ascending);
-extern bool idem_search_fetch(const IdemSearch *search, Relation table,
-							  Snapshot snapshot, Buffer *buffer, HeapTuple row);
-extern bool idem_search_enter(IdemSearch *search, const IdemKey *key,
-							  const ItemPointerData *tid);
-extern void idem_search_end(IdemSearch *search);
+/* descent.c */
+typedef enum IdemEntries
+{
+	IDEM_NO_ENTRY,
+	IDEM_ONE_ENTRY,
+	IDEM_NEEDS_SCAN
+} IdemEntries;
 
-/* probe.c */
-extern IdemProbe idem_probe_place(Relation table, const IdemSearch *search,
-								  HeapTuple *found, TransactionId *pending);
+extern IdemEntries idem_descend(Relation index, const IdemKey *key,
+								ItemPointer tid, Buffer *leaf);
+
+/* scan.c */
+extern List *idem_scan_index(Relation table, Relation index, Snapshot snapshot,
+							 ScanKey keys, int nkeys);
 
 /* filter_page.c */
 extern void idem_filter_init_meta(Page page);
@@ -76,33 +72,9 @@ extern void idem_filter_insert(Relation index, const IdemKey *key);
 extern bytea *idem_am_options(Datum reloptions, bool validate);
 extern bool idem_am_validate(Oid opclass);
 
-/* entries.c */
-extern bool idem_enter_unique(Relation table, Relation index, ScanKey keys,
-							  int nkeys, ItemPointer tid);
-extern bool idem_insert_entries(Relation table, HeapTuple tuple,
-								Oid skipped_index, Oid arbiter, ScanKey keys,
-								int nkeys);
-extern void idem_update_entries(Relation table, HeapTuple tuple,
-								HeapTuple replaced,
-								IdemUpdatedIndexes *updated);
-
-/* arbiter.c */
-extern bool idem_pause_within(const IdemPatience *patience, long *pause);
-extern bool idem_insert_tuple(Relation table, HeapTuple tuple,
-							  Oid arbiter, Oid skipped_index,
-							  ScanKey keys, int nkeys);
-
-/* generation.c */
-extern void idem_note_insertion(int generation, const IdemKey *key,
-								IdemRecord *record, HeapTuple tuple, bool won);
-extern bool idem_read_found(Relation table, HeapTuple row, int generation,
-							IdemRecord *record);
-extern bool idem_find_in_generation(Relation table, Relation index,
-									int generation, const IdemKey *key,
-									Snapshot snapshot, IdemRecord *record);
-
-/* look.c */
-extern bool idem_only_own_indexes(const List *indexes, int generation);
+/* write.c */
+extern bool idem_insert_record(Relation table, Relation key_index,
+							   IdemRecord *record, Relation origin);
 
 /* consumer.c */
 extern void idem_consumer_name_key(ScanKey key, AttrNumber attno,

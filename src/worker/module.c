@@ -27,6 +27,7 @@ _PG_init(void)
 	idem_settings_init();
 	idem_stats_init();
 	idem_catalog_init();
+	idem_durable_init();
 	idem_filter_init();
 	idem_ring_init();
 	idem_consumer_init();

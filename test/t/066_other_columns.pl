@@ -73,7 +73,7 @@ foreach my $column (
 	[ 'ALTER COLUMN strict DROP DEFAULT', qr/23502: null value in column "strict" of relation "idem_generation_2" violates not-null/ ],
 	[ 'DROP COLUMN strict', undef, 'claimed' ],
 	[ "ADD COLUMN sum int GENERATED ALWAYS AS (consumer_id + attempt) STORED",
-		qr/0A000: cannot write to table "idem_generation_2" with the generated column "sum"/ ],
+		undef, 'claimed' ],
 	[ 'DROP COLUMN sum', undef, 'claimed' ])
 {
 	my ($change, $error, $expected) = @$column;

@@ -1,0 +1,365 @@
+/*-------------------------------------------------------------------------
+ *
+ * write.c
+ *	  Every insert, update, delete and row lock on the extension's tables.
+ *
+ * No observer can tell one of these writes from the same SQL statement; the
+ * deliberate exceptions are listed in docs/architecture.md.  Inserts are
+ * speculative, as with ON CONFLICT DO NOTHING, so the loser of a race leaves
+ * nothing for logical decoding or AFTER triggers to see.
+ *
+ * All writes use the executor (write_executor.c), except the insert of a
+ * completed record into a table that has only what the extension created.
+ *
+ * The caller has locked the table until the end of the transaction.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "store/filter.h"
+#include "store/write_executor.h"
+
+#include "access/heapam.h"
+#include "access/xact.h"
+#include "executor/executor.h"
+#include "utils/rel.h"
+#include "utils/snapmgr.h"
+
+/* Add an entry to a unique B-tree without waiting; false on a conflict. */
+static bool
+insert_key(Relation table, Relation index, const Datum *values, ItemPointer tid)
+{
+	static IndexInfo info = {.type = T_IndexInfo,.ii_Unique = true};
+	Datum		key[INDEX_MAX_KEYS];
+	bool		isnull[INDEX_MAX_KEYS] = {0};
+
+	for (int i = 0; i < IndexRelationGetNumberOfAttributes(index); i++)
+		key[i] = values[index->rd_index->indkey.values[i] - 1];
+	return index_insert(index, key, isnull, tid, table, UNIQUE_CHECK_PARTIAL,
+						false, &info);
+}
+
+/*
+ * Insert a tuple into the heap and the arbiter indexes, or into neither.
+ *
+ * Other indexes come afterwards, so no user code runs while the token is held
+ * and waiting for it needs no timeout.
+ */
+static bool
+insert_speculatively(Relation table, HeapTuple tuple, const Datum *values,
+					 CommandId command, Relation *arbiters, int narbiters)
+{
+	TransactionId xid = GetCurrentTransactionId();
+	uint32		token = SpeculativeInsertionLockAcquire(xid);
+	bool		inserted = true;
+
+	HeapTupleHeaderSetSpeculativeToken(tuple->t_data, token);
+	heap_insert(table, tuple, command, HEAP_INSERT_SPECULATIVE, NULL);
+	for (int i = 0; i < narbiters && inserted; i++)
+		inserted = insert_key(table, arbiters[i], values, &tuple->t_self);
+	if (inserted)
+		heap_finish_speculative(table, &tuple->t_self);
+	else
+		heap_abort_speculative(table, &tuple->t_self);
+	SpeculativeInsertionLockRelease(xid);
+
+	return inserted;
+}
+
+/* Whether an index enforces the same constraint as the arbiter. */
+static bool
+is_equivalent(Relation index, const IndexInfo *info, Relation arbiter)
+{
+	int			n = IndexRelationGetNumberOfKeyAttributes(arbiter);
+
+	if (!info->ii_ReadyForInserts || !info->ii_Unique ||
+		info->ii_Predicate != NIL || info->ii_NumIndexKeyAttrs != n ||
+		info->ii_NumIndexAttrs != n)
+		return false;
+
+	for (int i = 0; i < n; i++)
+	{
+		if (info->ii_IndexAttrNumbers[i] != arbiter->rd_index->indkey.values[i] ||
+			index->rd_opfamily[i] != arbiter->rd_opfamily[i] ||
+			index->rd_indcollation[i] != arbiter->rd_indcollation[i])
+			return false;
+	}
+	return true;
+}
+
+/*
+ * Take the arbiter and its equivalents out of the executor's hands.  During
+ * REINDEX CONCURRENTLY, transactions disagree about which index is the
+ * arbiter, but any two of them have one of these in common.
+ */
+static Relation *
+take_arbiters(ResultRelInfo *target, Oid arbiter_oid, int *n)
+{
+	Relation	arbiter = index_open(arbiter_oid, RowExclusiveLock);
+	Relation   *arbiters;
+
+	ExecOpenIndices(target, false);
+	arbiters = palloc(target->ri_NumIndices * sizeof(Relation));
+	*n = 0;
+	for (int i = 0; i < target->ri_NumIndices; i++)
+	{
+		Relation	index = target->ri_IndexRelationDescs[i];
+		IndexInfo  *info = target->ri_IndexRelationInfo[i];
+
+		if (is_equivalent(index, info, arbiter))
+		{
+			arbiters[(*n)++] = index;
+			info->ii_ReadyForInserts = false;
+		}
+	}
+	if (*n == 0)
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("index \"%s\" cannot detect duplicates",
+						RelationGetRelationName(arbiter)),
+				 errdetail("It must be unique, without a predicate or included columns."),
+				 errhint("Recreate it as the extension's script defines it.")));
+	index_close(arbiter, NoLock);
+	return arbiters;
+}
+
+/* Insert a tuple that was formed from these values, and free it. */
+static bool
+insert_with_executor(Relation table, HeapTuple formed, int columns,
+					 const Datum *values, Oid arbiter, ItemPointer tid)
+{
+	IdemStatement statement;
+	HeapTuple	tuple;
+	bool		inserted = true;
+
+	idem_statement_begin(&statement, table, NULL, formed);
+	idem_statement_before_row(&statement, columns);
+	tuple = ExecFetchSlotHeapTuple(statement.row, true, NULL);
+	if (OidIsValid(arbiter))
+	{
+		int			n;
+		Relation   *arbiters = take_arbiters(statement.target, arbiter, &n);
+
+		inserted = insert_speculatively(table, tuple, values,
+										statement.estate->es_output_cid,
+										arbiters, n);
+	}
+	else
+		heap_insert(table, tuple, statement.estate->es_output_cid, 0, NULL);
+	*tid = statement.row->tts_tid = tuple->t_self;
+	if (inserted)
+		idem_statement_after_row(&statement, IDEM_ALL_INDEXES);
+	idem_statement_end(&statement);
+	heap_freetuple(formed);
+
+	return inserted;
+}
+
+/*
+ * Insert a row; false if another row has its key, committed or not.
+ *
+ * columns, values, isnull: see idem_row_make().
+ * arbiter: the unique index on the key, or InvalidOid for a plain insert.
+ */
+bool
+idem_insert_row(Relation table, int columns, Datum *values, bool *isnull,
+				Oid arbiter, ItemPointer tid)
+{
+	HeapTuple	tuple = idem_row_make(table, columns, values, isnull, NULL,
+									  NULL);
+
+	return insert_with_executor(table, tuple, columns, values, arbiter, tid);
+}
+
+/* Whether the executor would touch only the heap, the key and the filter. */
+static bool
+can_insert_directly(Relation table, Relation key, const IdemRecord *record)
+{
+	bool		has_triggers = idem_has_user_triggers(table);
+	const Oid  *own = idem_catalog()->relations;
+	int			n = record->generation;
+	TupleDesc	desc = RelationGetDescr(table);
+	ListCell   *lc;
+
+	if (record->isnull[IDEM_COMPLETED_AT] || has_triggers ||
+		table->rd_rules != NULL || table->rd_rel->relispartition ||
+		desc->natts != IDEM_COLUMNS || !key->rd_index->indisprimary ||
+		IndexRelationGetNumberOfAttributes(key) != IDEM_KEY_COLUMNS ||
+		(desc->constr != NULL && desc->constr->num_check > 0))
+		return false;
+
+	for (int i = 0; i < IDEM_COLUMNS; i++)
+	{
+		if (record->isnull[i] && TupleDescAttr(desc, i)->attnotnull)
+			return false;
+	}
+
+	if (!table->rd_indexvalid)
+		list_free(RelationGetIndexList(table));
+	foreach(lc, table->rd_indexlist)
+	{
+		Oid			index = lfirst_oid(lc);
+
+		if (index != RelationGetRelid(key) &&
+			index != own[IDEM_GENERATION_TEXT(n)] &&
+			(n == IDEM_KEPT || (index != own[IDEM_GENERATION_UNFINISHED(n)] &&
+								index != own[IDEM_GENERATION_FILTER(n)])))
+			return false;
+	}
+	return true;
+}
+
+/*
+ * As idem_insert_row(), into the table of record->generation.
+ *
+ * key_index: the table's primary key, locked like the table.
+ * origin: the table that record->row is moving from, or NULL.
+ */
+bool
+idem_insert_record(Relation table, Relation key_index, IdemRecord *record,
+				   Relation origin)
+{
+	IdemKey		key = {
+		DatumGetInt32(record->values[IDEM_CONSUMER_ID]),
+		record->values[IDEM_MESSAGE_ID]
+	};
+	HeapTuple	tuple = idem_row_make(table, IDEM_COLUMNS, record->values,
+									  record->isnull,
+									  origin ? record->row : NULL,
+									  origin ? RelationGetDescr(origin) : NULL);
+	bool		inserted;
+
+	if (!can_insert_directly(table, key_index, record))
+		return insert_with_executor(table, tuple, IDEM_COLUMNS, record->values,
+									RelationGetRelid(key_index), &record->tid);
+
+	idem_durable_note_write();
+	inserted = insert_speculatively(table, tuple, record->values,
+									GetCurrentCommandId(true), &key_index, 1);
+	record->tid = tuple->t_self;
+	heap_freetuple(tuple);
+	if (inserted)
+		idem_filter_enter(record->generation, &key);
+	return inserted;
+}
+
+/*
+ * Lock the row version at *tid, without following updates.
+ *
+ * policy: LockWaitBlock or LockWaitSkip.
+ * Returns TM_Ok, TM_WouldBlock, TM_Updated or TM_Deleted.
+ */
+TM_Result
+idem_lock_row(Relation table, const ItemPointerData *tid, LockTupleMode mode,
+			  LockWaitPolicy policy)
+{
+	HeapTupleData tuple = {.t_self = *tid};
+	Buffer		buffer;
+	TM_FailureData failure;
+	TM_Result	result;
+
+	/* The current command may have written the row. */
+	CommandCounterIncrement();
+	result = heap_lock_tuple(table, &tuple, GetCurrentCommandId(true), mode,
+							 policy, false, &buffer, &failure);
+	ReleaseBuffer(buffer);
+	return result;
+}
+
+/* As idem_lock_row(); TM_WouldBlock on timeout. */
+TM_Result
+idem_lock_row_within(Relation table, const ItemPointerData *tid,
+					 LockTupleMode mode, const IdemPatience *patience)
+{
+	LockWaitPolicy policy = patience->bounded ? LockWaitSkip : LockWaitBlock;
+	long		pause = 1;
+	TM_Result	result;
+
+	do
+	{
+		result = idem_lock_row(table, tid, mode, policy);
+	} while (result == TM_WouldBlock &&
+			 idem_pause(patience, &pause, idem_claim_wait_event()));
+
+	return result;
+}
+
+/*
+ * Update the row version at *tid, and set *tid to the new version.
+ *
+ * columns, values, isnull: see idem_row_make().
+ * wait: whether to wait for a transaction that has locked the row.
+ *
+ * Returns as idem_lock_row().  Updates are not followed: the caller based its
+ * decision on this version, and repeats its lookup.
+ */
+TM_Result
+idem_update_row(Relation table, ItemPointer tid,
+				int columns, Datum *values, bool *isnull, bool wait)
+{
+	HeapTupleData old_row = {.t_self = *tid};
+	HeapTuple	new_row;
+	Buffer		buffer;
+	IdemStatement statement;
+	TM_FailureData failure;
+	LockTupleMode lockmode;
+	IdemUpdatedIndexes indexes;
+	TM_Result	result = TM_Ok;
+
+	/* The heap cannot update without waiting, and triggers need the lock. */
+	if (!wait || idem_has_user_triggers(table))
+		result = idem_lock_row(table, tid, LockTupleNoKeyExclusive,
+							   wait ? LockWaitBlock : LockWaitSkip);
+	if (result != TM_Ok)
+		return result;
+	if (!heap_fetch(table, SnapshotAny, &old_row, &buffer, false))
+		return TM_Deleted;
+
+	CommandCounterIncrement();
+	new_row = idem_row_make(table, columns, values, isnull, &old_row,
+							RelationGetDescr(table));
+	idem_statement_begin(&statement, table, &old_row, new_row);
+	ReleaseBuffer(buffer);
+	idem_statement_before_row(&statement, columns);
+	result = idem_tuple_update(table, tid, statement.row,
+							   statement.estate->es_output_cid, true,
+							   &failure, &lockmode, &indexes);
+	if (result == TM_Ok)
+	{
+		*tid = statement.row->tts_tid;
+		idem_statement_after_row(&statement, indexes);
+	}
+	idem_statement_end(&statement);
+	heap_freetuple(new_row);
+	CommandCounterIncrement();
+
+	return result;
+}
+
+/* Delete the row version at *tid; otherwise as idem_update_row(). */
+TM_Result
+idem_delete_row(Relation table, ItemPointer tid, bool wait)
+{
+	HeapTupleData old_row = {.t_self = *tid};
+	IdemStatement statement;
+	TM_FailureData failure;
+	TM_Result	result = TM_Ok;
+	bool		lock_first = idem_has_user_triggers(table);
+
+	if (lock_first)
+		result = idem_lock_row(table, tid, LockTupleExclusive,
+							   wait ? LockWaitBlock : LockWaitSkip);
+	if (result != TM_Ok)
+		return result;
+
+	CommandCounterIncrement();
+	idem_statement_begin(&statement, table, &old_row, NULL);
+	idem_statement_before_row(&statement, 0);
+	result = idem_tuple_delete(table, tid, statement.estate->es_output_cid,
+							   wait || lock_first, &failure);
+	if (result == TM_Ok)
+		idem_statement_after_row(&statement, IDEM_NO_INDEXES);
+	idem_statement_end(&statement);
+	CommandCounterIncrement();
+
+	return result == TM_BeingModified ? TM_WouldBlock : result;
+}
