@@ -2,8 +2,11 @@
 #
 # make, make install, make installcheck	as for any PGXS extension; another
 #	server's pg_config with PG_CONFIG=..., LLVM bitcode with with_llvm=yes
-# make check	everything that is tested, on a throw-away server
-# make check-all	the same, then on every other PostgreSQL that can be had
+# make check	regression, isolation and quick TAP tests, on throw-away servers
+# make check-full	also the model, stress, crash, driver and C# tests
+# make check-all	check-full, then the tests on every other major version
+# make check-releases	updates from each released version
+# make check-portable	the portable edition
 # make check-e2e	the programs in examples/ against real brokers and poolers
 # make check-dates	the tests where the calendar does something, in three zones
 # make check-storm	an hour of claims beside maintenance, kills and restarts
@@ -20,6 +23,7 @@
 # make sanitize, make valgrind	the tests with ASan and UBSan; under valgrind
 
 own_targets = check check-e2e check-all check-dates check-package check-storm dist \
+	check-full check-releases check-portable \
 	demo example-dotnet bench model analyse coverage lint fuzz sqlsmith sanitize valgrind
 
 ifneq ($(filter $(own_targets),$(MAKECMDGOALS)),)
@@ -31,20 +35,14 @@ ifneq ($(filter $(own_targets),$(MAKECMDGOALS)),)
 check:
 	@test/run
 
-check-e2e:
-	@test/e2e/run
+check-full:
+	@SUITE=full test/run
 
 check-all:
 	@test/versions/run
 
-check-dates:
-	@test/dates/run
-
-check-package:
-	@test/package/run
-
-check-storm:
-	@test/storm/run
+check-dates check-e2e check-package check-portable check-releases check-storm:
+	@test/$(@:check-%=%)/run
 
 # As it was committed: two runs give the same bytes.
 dist:

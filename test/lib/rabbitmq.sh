@@ -2,20 +2,24 @@
 
 # free_ports HOW_MANY: prints them. All are bound at once, so that they differ; below
 # those that the system gives to connections, or one of them could have such a port by
-# the time it is wanted.
+# the time it is wanted. Tests that run at once reserve their ports in PG_TEST_PORT_DIR,
+# in the format of PostgreSQL::Test::Cluster.
 free_ports()
 {
     /usr/bin/python3 -c '
-import random, socket, sys
+import os, random, socket, sys
 sockets = []
 for port in random.sample(range(10000, 32000), 1000):
     try:
+        if directory := os.environ.get("PG_TEST_PORT_DIR"):
+            with open(f"{directory}/{port}.rsv", "x") as reservation:
+                print(sys.argv[2], file=reservation)
         sockets.append(socket.create_server(("127.0.0.1", port)))
     except OSError:
         continue
     if len(sockets) == int(sys.argv[1]):
         break
-print(*(s.getsockname()[1] for s in sockets))' "$1"
+print(*(s.getsockname()[1] for s in sockets))' "$1" $$
 }
 
 # start_rabbitmq PORT DIST_PORT EPMD_PORT [PLUGIN]

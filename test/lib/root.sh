@@ -11,8 +11,7 @@ root_make()
     local keys=/usr/share/keyrings/debian-archive-keyring.gpg
 
     shift 3
-    is_installed mmdebstrap ||
-        { as_root apt-get -qq update >&2; apt_install mmdebstrap; }
+    install_missing mmdebstrap
     uris=$(apt-get indextargets --format '$(REPO_URI)' | sort -u)
     main=$(grep -E '/debian/?$' <<<"$uris" | head -1)
     security=$(grep -E '/debian-security/?$' <<<"$uris" | head -1)

@@ -41,7 +41,7 @@ has_dotnet()
 # What of the caller's environment or "make" command line goes inside.
 sandbox_keep="CI TERM COPT PG_CONFIG TESTS REGRESS ISOLATION PROVE_TESTS STRESS_SECONDS CRASH_ROUNDS CRASH_SEED \
     DATES ZONES LEAK_CALLS RANDOM_CALLS RANDOM_SEED FUZZ_SECONDS TARGETS \
-    STORM_SECONDS STORM_SEED"
+    STORM_SECONDS STORM_SEED SUITE JOBS PG_TEST_PORT_DIR IDEM_CCACHE INSTALL_IN_PLACE"
 
 die()
 {
@@ -132,13 +132,17 @@ install_server()
 # COMMAND=PACKAGE is for a command that may also have come from elsewhere.
 install_missing()
 {
-    local package major='' missing='' server='' updated=''
+    local package lock major='' missing='' server='' updated=''
 
     if ! command -v dpkg-query >/dev/null; then
         echo "not a Debian system: $* $sandbox_packages must be there" >&2
         PG_CONFIG=${PG_CONFIG:-pg_config}
         return
     fi
+
+    # one script after the other
+    exec {lock}<"$top/test/lib/sandbox.sh"
+    flock "$lock"
 
     if [ -z "${PG_CONFIG:-}" ]; then
         for major in 18 17 16 15 ''; do
@@ -175,11 +179,22 @@ install_missing()
     if [ -n "$missing" ]; then
         apt_install $missing
     fi
+    exec {lock}<&-
+}
+
+# Writes the work tree, without build products, as a tar archive.  Status 1
+# means that a directory changed meanwhile, as it does when targets run at once.
+pack_sources()
+{
+    tar -C "$top" -cf - --exclude=./.git --exclude='*.o' --exclude='*.so' \
+        --exclude='*.bc' --exclude=./log --exclude=output_iso --exclude='./*.zip' \
+        --exclude=./results --exclude='./tmp_check*' --exclude='./regression.*' \
+        --exclude=obj --warning=no-file-changed . || [ $? -eq 1 ]
 }
 
 sandbox_enter()
 {
-    local packages=$1 name tmp=/tmp script lock keep=() as=()
+    local packages=$1 name tmp=/tmp script keep=() as=()
 
     shift
     if [ -n "${IDEM_SANDBOX:-}" ]; then
@@ -188,11 +203,7 @@ sandbox_enter()
     fi
 
     if [ "${SANDBOX_INSTALLS:-yes}" = yes ]; then
-        # one script after the other
-        exec {lock}<"$top/test/lib/sandbox.sh"
-        flock "$lock"
         install_missing $packages
-        exec {lock}<&-
     fi
 
     if [ "$(id -u)" -eq 0 ]; then
@@ -211,10 +222,7 @@ sandbox_enter()
     fi
 
     "${as[@]}" mkdir "$sandbox/src" "$sandbox/tmp"
-    tar -C "$top" -cf - --exclude=./.git --exclude='*.o' --exclude='*.so' \
-        --exclude='*.bc' --exclude=./log --exclude=./output_iso \
-        --exclude=./results --exclude='./tmp_check*' . |
-        "${as[@]}" tar -C "$sandbox/src" -xf -
+    pack_sources | "${as[@]}" tar -C "$sandbox/src" -xf -
 
     if [ -n "$sandbox_generate" ]; then
         "${as[@]}" env -C "$sandbox/src" $sandbox_generate
@@ -285,9 +293,23 @@ sandbox_leave()
 # the settings with which a server finds it there.
 sandbox_build()
 {
-    local sharedir pkglibdir
+    local sharedir pkglibdir compiler directory
 
-    make -C "$top" -s PG_CONFIG="$PG_CONFIG" DESTDIR="$sandbox/dest" "$@" \
+    # The compiler that built the server may not exist on this machine.
+    read -r compiler _ < <("$PG_CONFIG" --cc)
+    command -v "$compiler" >/dev/null || export MAKEFLAGS=CC=gcc
+
+    # For a throw-away server that cannot load extensions from elsewhere.
+    if [ "${INSTALL_IN_PLACE:-}" = yes ]; then
+        for directory in $("$PG_CONFIG" --sharedir --pkglibdir); do
+            mkdir -p "$sandbox/dest${directory%/*}"
+            ln -sfT "$directory" "$sandbox/dest$directory"
+        done
+    fi
+
+    # IDEM_CCACHE is a directory in which sandboxes share compiled files.
+    env ${IDEM_CCACHE:+CCACHE_DIR="$IDEM_CCACHE" CCACHE_NOHASHDIR=1 PATH="/usr/lib/ccache:$PATH"} \
+        make -C "$top" -s -j"$(nproc)" PG_CONFIG="$PG_CONFIG" DESTDIR="$sandbox/dest" "$@" \
         install >"$sandbox/build.log" 2>&1 ||
         { cat "$sandbox/build.log" >&2; die "the build failed"; }
 
@@ -299,12 +321,26 @@ sandbox_build()
             echo "extension_control_path = '$sharedir:\$system'"
         elif server_knows extension_destdir; then
             echo "extension_destdir = '$sandbox/dest'"
-        else
+        elif [ "${INSTALL_IN_PLACE:-}" != yes ]; then
             die "$PG_CONFIG: this server loads extensions from its own" \
-                "directories only; try make install, make installcheck"
+                "directories only; try make install, make installcheck," \
+                "or INSTALL_IN_PLACE=yes if the tests may write there"
         fi
         echo "dynamic_library_path = '$pkglibdir:\$libdir'"
     } >"$sandbox/load.conf"
+}
+
+# Moves this shell to a new sandbox within the current one.  It has its own
+# copy of the installed files, because some tests change them.
+sandbox_fork()
+{
+    local parent=$sandbox
+
+    sandbox=$(mktemp -d "$parent/job.XXXX")
+    IDEM_SANDBOX=$sandbox
+    mkdir "$sandbox/tmp"
+    cp -a "$parent/dest" "$sandbox"
+    sed "s|$parent/dest|$sandbox/dest|g" "$parent/load.conf" >"$sandbox/load.conf"
 }
 
 server_knows()

@@ -1,0 +1,50 @@
+# shellcheck shell=bash
+# Selects and runs the TAP tests.  test/README.md describes their tags.
+
+# tap_files SUITE: prints the suite's files, the slow ones first so that they
+# do not run alone at the end.
+tap_files()
+{
+    local file tags slow=() others=()
+
+    for file in test/t/*.pl; do
+        tags=$(sed -n 's/^# Tags: *//p' "$file")
+        [[ $tags =~ ^((slow|host)\ *)*$ ]] ||
+            die "$file: unknown tag in \"$tags\"; the tags are slow and host"
+        case $1 in
+            quick) [ -z "$tags" ] || continue ;;
+            rest) [ -n "$tags" ] || continue ;;
+            server) [[ $tags != *host* ]] || continue ;;
+        esac
+        case $tags in
+            *slow*) slow+=("$file") ;;
+            *) others+=("$file") ;;
+        esac
+    done
+    echo "${slow[@]}" "${others[@]}"
+}
+
+# tap_packages FILE...: prints the packages that these tests need.
+tap_packages()
+{
+    sed -n 's/^# Packages: *//p' "$@"
+}
+
+# tap_prove DIRECTORY ARGUMENT...: runs prove as "make installcheck" does, but
+# with data and logs in DIRECTORY/tmp_check.
+tap_prove()
+{
+    local directory=$1 tools modules
+
+    shift
+    tools=$(dirname "$("$PG_CONFIG" --pgxs)")/../test
+    # A server built without --enable-tap-tests borrows another's modules.
+    for modules in "$tools/perl" /usr/lib/postgresql/*/lib/pgxs/src/test/perl; do
+        [ ! -e "$modules/PostgreSQL/Test/Cluster.pm" ] || break
+    done
+    rm -rf "$directory/tmp_check"
+    mkdir -p "$directory/tmp_check"
+    TESTDIR=$directory TESTDATADIR=$directory/tmp_check \
+        TESTLOGDIR=$directory/tmp_check/log PG_REGRESS=$tools/regress/pg_regress \
+        prove -I "$modules" -I test/lib "$@"
+}
