@@ -1,6 +1,9 @@
 
 # The C sources are formatted as pgindent does; the diagrams and the tables of
 # messages are made.
+#
+# Tags: host
+# Packages: pg-bsd-indent? graphviz
 
 use strict;
 use warnings;

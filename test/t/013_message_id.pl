@@ -1,5 +1,7 @@
 # text -> idem_message_id -> text is the identity and the order is total, over
 # 100,000 random strings.  What is right is worked out here, in Perl.
+#
+# Tags: slow
 
 use strict;
 use warnings;

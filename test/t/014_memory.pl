@@ -1,5 +1,7 @@
 # The memory of a session does not grow with the number of claims, in one
 # transaction nor over many.
+#
+# Tags: slow
 
 use strict;
 use warnings;

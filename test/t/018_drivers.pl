@@ -1,5 +1,8 @@
 # Drivers in their defaults claim in autocommit: psql, JDBC and node-postgres
 # are told, and show it.
+#
+# Tags: host
+# Packages: libpostgresql-jdbc-java javac=default-jdk-headless npm=npm
 
 use strict;
 use warnings;

@@ -11,7 +11,9 @@
 # the inbox holds.  A record is told from a later one of its message by the
 # time at which it was received.
 #
-# A minute long; STRESS_SECONDS=5 make check for less.
+# A minute long; STRESS_SECONDS=5 make check-full for less.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -3,6 +3,9 @@
 # killed.  "make check-storm" is a longer one.
 #
 # STORM_SECONDS=300 make check TESTS=tap PROVE_TESTS=test/t/023_storm.pl
+#
+# Tags: slow host
+# Packages: python3 python3-psycopg2
 
 use strict;
 use warnings FATAL => 'all';

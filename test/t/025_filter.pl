@@ -2,6 +2,8 @@
 # building, in the middle of that through a promotion, pg_upgrade, REINDEX and a
 # dump, through a broken page and a return to an older state: a message that is
 # known stays known, and the filter is finished in the end.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -4,7 +4,9 @@
 # message's id, and answers queries, as real ones do; it does not refuse a
 # second execution, so that one would show.
 #
-# A minute long; STRESS_SECONDS=12 make check for less.
+# A minute long; STRESS_SECONDS=12 make check-full for less.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -1,5 +1,8 @@
 # Maintenance without the worker: idem_maintain() as a job of pg_cron, for
 # servers that cannot preload idem_inbox.
+#
+# Tags: host
+# Packages: postgresql-%-cron
 
 use strict;
 use warnings;

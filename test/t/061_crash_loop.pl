@@ -3,7 +3,9 @@
 # After each, the inbox and the work agree for every message, and nothing is
 # broken on disk.
 #
-# CRASH_ROUNDS=50 make check for more of them.
+# CRASH_ROUNDS=50 make check-full for more of them.
+#
+# Tags: slow
 
 use strict;
 use warnings;

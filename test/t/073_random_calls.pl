@@ -2,8 +2,10 @@
 # transaction, while waits are cancelled and the ring turns: no crash, no
 # internal error, no wrong outcome.
 #
-# RANDOM_CALLS=100000 make check for more; RANDOM_SEED repeats the calls, if
+# RANDOM_CALLS=100000 make check-full for more; RANDOM_SEED repeats the calls, if
 # not their order among the sessions.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -4,6 +4,9 @@
 #
 # The limits are what was measured when they were set, and 15 % more.  If a
 # change is worth its cost, set them anew and say why.
+#
+# Tags: slow host
+# Packages: valgrind
 
 use strict;
 use warnings;

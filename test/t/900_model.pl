@@ -1,4 +1,8 @@
 # The models of ring and filter hold, and fail with any of their rules broken.
+#
+# Tags: slow host
+# Packages: spin
+
 use strict;
 use warnings FATAL => 'all';
 
