@@ -53,10 +53,11 @@ typedef enum IdemOutcome
 	IDEM_BUSY,
 	IDEM_IN_PROGRESS,
 	IDEM_NEEDS_RECONCILIATION,
-	IDEM_MISMATCH
+	IDEM_MISMATCH,
+	IDEM_OUT_OF_ORDER
 } IdemOutcome;
 
-#define IDEM_OUTCOMES (IDEM_MISMATCH + 1)
+#define IDEM_OUTCOMES (IDEM_OUT_OF_ORDER + 1)
 
 /*
  * The extension's relations; their names are in catalog.c.  Those of a
@@ -74,6 +75,8 @@ typedef enum IdemRelation
 	IDEM_QUARANTINE_KEY,
 	IDEM_RESOLUTION_TABLE,
 	IDEM_DEPARTURES,			/* a sequence, see departure.c */
+	IDEM_STREAM_TABLE,			/* these two are missing before 1.1 */
+	IDEM_STREAM_KEY,
 	IDEM_FIRST_GENERATION,
 	IDEM_FIRST_GENERATION_KEY = IDEM_FIRST_GENERATION + IDEM_RECORD_TABLES,
 	IDEM_FIRST_GENERATION_UNFINISHED =

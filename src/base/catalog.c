@@ -54,6 +54,8 @@ static const char *const relation_names[IDEM_RELATIONS] = {
 	[IDEM_QUARANTINE_KEY] = "idem_quarantine_pkey",
 	[IDEM_RESOLUTION_TABLE] = "idem_resolution",
 	[IDEM_DEPARTURES] = "idem_departures",
+	[IDEM_STREAM_TABLE] = "idem_stream",
+	[IDEM_STREAM_KEY] = "idem_stream_pkey",
 	[IDEM_FIRST_GENERATION] = "idem_generation_1",
 	[IDEM_FIRST_GENERATION + 1] = "idem_generation_2",
 	[IDEM_FIRST_GENERATION + 2] = "idem_generation_3",
@@ -84,7 +86,8 @@ static const char *const outcome_labels[IDEM_OUTCOMES] = {
 	"busy",
 	"in_progress",
 	"needs_reconciliation",
-	"mismatch"
+	"mismatch",
+	"out_of_order"
 };
 
 /* Who keeps something of a relation, and what to call when it changes. */
@@ -140,11 +143,20 @@ type_changed(Datum arg, int cacheid, uint32 hashvalue)
 	}
 }
 
+/* The update to 1.1 adds an outcome, and with it the table of streams. */
+static void
+enum_changed(Datum arg, int cacheid, uint32 hashvalue)
+{
+	if (!OidIsValid(catalog.outcomes[IDEM_OUT_OF_ORDER]))
+		valid = false;
+}
+
 void
 idem_catalog_init(void)
 {
 	CacheRegisterRelcacheCallback(relation_changed, (Datum) 0);
 	CacheRegisterSyscacheCallback(TYPEOID, type_changed, (Datum) 0);
+	CacheRegisterSyscacheCallback(ENUMOID, enum_changed, (Datum) 0);
 }
 
 /*
@@ -211,6 +223,11 @@ relation_named(Oid schema, IdemRelation relation)
 	const char *name = relation_names[relation];
 	Oid			relid = get_relname_relid(name, schema);
 
+	/* Before 1.1, a relation with one of these names is not ours. */
+	if ((relation == IDEM_STREAM_TABLE || relation == IDEM_STREAM_KEY) &&
+		!OidIsValid(catalog.outcomes[IDEM_OUT_OF_ORDER]))
+		return InvalidOid;
+
 	if (relation >= IDEM_FIRST_GENERATION_UNFINISHED && !is_on_generation(relid))
 		relid = InvalidOid;
 	idem_require_index(schema, name, relid);
@@ -262,13 +279,13 @@ load(void)
 	Oid			outcome;
 	Oid			message_id;
 
-	for (int i = 0; i < IDEM_RELATIONS; i++)
-		catalog.relations[i] = relation_named(schema, (IdemRelation) i);
-	catalog.owner = relation_owner(catalog.relations[IDEM_CONSUMER_TABLE]);
-
 	outcome = type_named(schema, 0);
 	for (int i = 0; i < IDEM_OUTCOMES; i++)
 		catalog.outcomes[i] = outcome_named(outcome, outcome_labels[i]);
+
+	for (int i = 0; i < IDEM_RELATIONS; i++)
+		catalog.relations[i] = relation_named(schema, (IdemRelation) i);
+	catalog.owner = relation_owner(catalog.relations[IDEM_CONSUMER_TABLE]);
 
 	message_id = type_named(schema, 1);
 	fmgr_info_copy(&catalog.message_id_eq,

@@ -24,6 +24,7 @@ typedef enum IdemCount
 	IDEM_COUNT_IN_PROGRESS,
 	IDEM_COUNT_NEEDS_RECONCILIATION,
 	IDEM_COUNT_MISMATCH,
+	IDEM_COUNT_OUT_OF_ORDER,
 	IDEM_COUNT_WAITS,			/* for another open transaction */
 	IDEM_COUNT_WAITED,			/* so long in all, in microseconds */
 	IDEM_COUNT_ROLLED_BACK,		/* claims */

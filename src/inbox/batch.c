@@ -50,9 +50,9 @@ fingerprint_of(const Batch *batch, const Element *element)
  *
  * Error: 2202E if it has more than one dimension.
  */
-static Datum *
-array_arg(FunctionCallInfo fcinfo, int argno, const char *name,
-		  Oid *type, bool **isnull, int *n)
+Datum *
+idem_array_arg(FunctionCallInfo fcinfo, int argno, const char *name,
+			   Oid *type, bool **isnull, int *n)
 {
 	ArrayType  *array;
 	Datum	   *elements;
@@ -113,7 +113,7 @@ idem_message_ids_arg(FunctionCallInfo fcinfo, int argno, IdemCall *call, int *n)
 {
 	Oid			type;
 	bool	   *isnull;
-	Datum	   *ids = array_arg(fcinfo, argno, "message_ids", &type, &isnull, n);
+	Datum	   *ids = idem_array_arg(fcinfo, argno, "message_ids", &type, &isnull, n);
 
 	if (ids == NULL)
 		return NULL;
@@ -198,8 +198,8 @@ fingerprints_arg(FunctionCallInfo fcinfo, int argno, Batch *batch)
 	Oid			type;
 	bool	   *isnull;
 	int			n;
-	Datum	   *elements = array_arg(fcinfo, argno, "fingerprints", &type,
-									 &isnull, &n);
+	Datum	   *elements = idem_array_arg(fcinfo, argno, "fingerprints", &type,
+										  &isnull, &n);
 	bytea	  **fingerprints;
 
 	if (elements == NULL)

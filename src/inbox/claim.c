@@ -124,8 +124,8 @@ count_wait(const IdemClaim *claim, TimestampTz start)
 }
 
 /* Wait for whoever holds the message; false if patience ran out. */
-static bool
-wait_for(const IdemClaim *claim, TransactionId pending)
+bool
+idem_claim_wait(const IdemClaim *claim, TransactionId pending)
 {
 	TimestampTz start = GetCurrentTimestamp();
 	bool		ended = idem_wait_for_xact(pending, &claim->patience);
@@ -154,15 +154,16 @@ lock_abandoned(const IdemClaim *claim, const IdemRecord *abandoned)
 }
 
 /* Count an answer other than a claim, unless nobody asked. */
-static IdemOutcome
-answer(const IdemClaim *claim, IdemOutcome outcome)
+IdemOutcome
+idem_claim_answer(const IdemClaim *claim, IdemOutcome outcome)
 {
 	static const IdemCount counts[IDEM_OUTCOMES] = {
 		[IDEM_DUPLICATE] = IDEM_COUNT_DUPLICATE,
 		[IDEM_BUSY] = IDEM_COUNT_BUSY,
 		[IDEM_IN_PROGRESS] = IDEM_COUNT_IN_PROGRESS,
 		[IDEM_NEEDS_RECONCILIATION] = IDEM_COUNT_NEEDS_RECONCILIATION,
-		[IDEM_MISMATCH] = IDEM_COUNT_MISMATCH
+		[IDEM_MISMATCH] = IDEM_COUNT_MISMATCH,
+		[IDEM_OUT_OF_ORDER] = IDEM_COUNT_OUT_OF_ORDER
 	};
 
 	if (!claim->imported)
@@ -212,12 +213,12 @@ idem_claim_message(IdemClaim *claim)
 				{
 					if (!record.isnull[IDEM_COMPLETED_AT] &&
 						!idem_await_durable(record.row, &claim->patience))
-						return answer(claim, IDEM_BUSY);
+						return idem_claim_answer(claim, IDEM_BUSY);
 					outcome = outcome_of_record(claim, &record);
 					if (outcome == IDEM_DUPLICATE &&
 						!idem_renew(claim, &view, &record))
 						continue;
-					return answer(claim, outcome);
+					return idem_claim_answer(claim, outcome);
 				}
 
 				IDEM_AT_POINT("abandoned");
@@ -227,7 +228,7 @@ idem_claim_message(IdemClaim *claim)
 				/* Exactly one of many takes its place. */
 				locked = lock_abandoned(claim, &record);
 				if (locked == TM_WouldBlock)
-					return answer(claim, IDEM_BUSY);
+					return idem_claim_answer(claim, IDEM_BUSY);
 				if (locked != TM_Ok)
 					continue;
 				abandoned = record;
@@ -235,8 +236,8 @@ idem_claim_message(IdemClaim *claim)
 				counts_on = true;
 				break;
 			case IDEM_PENDING:
-				if (!wait_for(claim, pending))
-					return answer(claim, IDEM_BUSY);
+				if (!idem_claim_wait(claim, pending))
+					return idem_claim_answer(claim, IDEM_BUSY);
 				continue;
 			case IDEM_NOTHING:
 				break;

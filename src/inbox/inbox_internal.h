@@ -5,8 +5,8 @@
  *
  * The order, lower ones first: record and quarantine, guard, lease, renew,
  * place, claim, then begin, strict, batch, import, dead, reconcile, resolve,
- * forget_many and unregister.  A function named idem_call_... does what an SQL
- * function of that name does, within another one's call.
+ * complete, stream, forget_many and unregister.  A function named idem_call_...
+ * does what an SQL function of that name does, within another one's call.
  *
  *-------------------------------------------------------------------------
  */
@@ -27,6 +27,7 @@
 #define IDEM_ERRCODE_IN_PROGRESS MAKE_SQLSTATE('I', 'D', '0', '0', '3')
 #define IDEM_ERRCODE_NEEDS_RECONCILIATION MAKE_SQLSTATE('I', 'D', '0', '0', '4')
 #define IDEM_ERRCODE_MISMATCH MAKE_SQLSTATE('I', 'D', '0', '0', '5')
+#define IDEM_ERRCODE_OUT_OF_ORDER MAKE_SQLSTATE('I', 'D', '0', '0', '6')
 
 /* What is to be claimed, and how. */
 typedef struct IdemClaim
@@ -62,8 +63,8 @@ extern void idem_quarantine(const IdemCall *call, const IdemKey *key,
 							Datum known_fingerprint, Datum fingerprint,
 							const IdemPatience *patience);
 extern void idem_quarantine_dead(const IdemCall *call, const IdemKey *key,
-								 text *reason, Jsonb *payload);
-extern bool idem_quarantine_dismiss(const IdemKey *key);
+								 IdemClaimKind kind, text *reason, Jsonb *payload);
+extern bool idem_quarantine_dismiss(const IdemKey *key, bool forgotten);
 
 /* guard.c */
 extern void idem_commit_synchronously(void);
@@ -89,18 +90,31 @@ extern bool idem_store_claim(const IdemClaim *claim, const IdemView *view,
 							 IdemLookup *kept, IdemRecord *record);
 
 /* claim.c */
+extern bool idem_claim_wait(const IdemClaim *claim, TransactionId pending);
+extern IdemOutcome idem_claim_answer(const IdemClaim *claim, IdemOutcome outcome);
 extern bytea *idem_check_fingerprint(bytea *fingerprint);
 extern IdemOutcome idem_claim_message(IdemClaim *claim);
 extern IdemOutcome idem_call_claim(IdemClaim *claim, const char *function,
 								   FunctionCallInfo fcinfo);
 extern Datum idem_outcome_datum(IdemOutcome outcome);
 
+/* strict.c */
+extern void idem_require_claimed(const IdemClaim *claim, IdemOutcome outcome,
+								 bool claimed_here);
+
 /* batch.c */
+extern Datum *idem_array_arg(FunctionCallInfo fcinfo, int argno, const char *name,
+							 Oid *type, bool **isnull, int *n);
 extern Datum *idem_message_ids_arg(FunctionCallInfo fcinfo, int argno,
 								   IdemCall *call, int *n);
 
 /* import.c */
 extern bool idem_import_record(IdemClaim *claim);
+
+/* dead.c */
+extern text *idem_reason_arg(FunctionCallInfo fcinfo, int argno);
+extern void idem_dead_letter(const IdemClaim *claim, IdemClaimKind kind,
+							 text *reason, Jsonb *payload);
 
 /* resolve.c */
 extern void idem_note_resolution(const IdemCall *call, const char *action,

@@ -171,8 +171,8 @@ idem_quarantine(const IdemCall *call, const IdemKey *key,
  * payload: NULL: unknown.
  */
 void
-idem_quarantine_dead(const IdemCall *call, const IdemKey *key, text *reason,
-					 Jsonb *payload)
+idem_quarantine_dead(const IdemCall *call, const IdemKey *key,
+					 IdemClaimKind kind, text *reason, Jsonb *payload)
 {
 	const IdemPatience patient = {.bounded = false};
 	Datum		none = PointerGetDatum(cstring_to_text(""));
@@ -181,6 +181,8 @@ idem_quarantine_dead(const IdemCall *call, const IdemKey *key, text *reason,
 	initStringInfo(&why);
 	appendStringInfoString(&why, "{\"reason\": ");
 	escape_json(&why, text_to_cstring(reason));
+	if (kind == IDEM_KIND_POSITION)
+		appendStringInfoString(&why, ", \"stream\": true");
 	if (payload != NULL)
 	{
 		appendStringInfoString(&why, ", \"payload\": ");
@@ -204,9 +206,12 @@ idem_quarantine_dead(const IdemCall *call, const IdemKey *key, text *reason,
 /*
  * Dismiss all that is quarantined under a message's id; false if there is
  * nothing.
+ *
+ * forgotten: the caller expects the message to be processed again.  That is
+ * error 0A000 for a stream position, which would remain a duplicate.
  */
 bool
-idem_quarantine_dismiss(const IdemKey *key)
+idem_quarantine_dismiss(const IdemKey *key, bool forgotten)
 {
 	Relation	table = idem_table_open(IDEM_QUARANTINE_TABLE, RowExclusiveLock);
 	bool		dismissed = false;
@@ -225,6 +230,14 @@ idem_quarantine_dismiss(const IdemKey *key)
 		idem_row_read(table, tuple, QUARANTINE_COLUMNS, values, isnull);
 		if (!isnull[QUARANTINE_DISMISSED_AT])
 			continue;
+		if (forgotten &&
+			DatumGetBool(DirectFunctionCall2(jsonb_exists,
+											 values[QUARANTINE_DELIVERED_TO],
+											 CStringGetTextDatum("stream"))))
+			ereport(ERROR,
+					(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+					 errmsg("cannot forget a single stream position"),
+					 errhint("Publish the message again or use idem_rewind(), then resolve it with 'dismiss'.")));
 
 		values[QUARANTINE_DISMISSED_AT] =
 			TimestampTzGetDatum(GetCurrentTimestamp());

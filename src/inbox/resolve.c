@@ -85,7 +85,7 @@ idem_forget_if(IdemCall *call, IdemRecord *record,
 }
 
 static bool
-dismiss(IdemCall *call)
+dismiss(IdemCall *call, bool forgotten)
 {
 	IdemConsumer consumer;
 	IdemKey		key;
@@ -94,7 +94,7 @@ dismiss(IdemCall *call)
 	if (!idem_consumer_find(call->consumer_name, &consumer))
 		return false;
 	key.consumer_id = consumer.id;
-	return idem_quarantine_dismiss(&key);
+	return idem_quarantine_dismiss(&key, forgotten);
 }
 
 /*
@@ -122,10 +122,10 @@ idem_resolve(PG_FUNCTION_ARGS)
 	else if (strcmp(action, "forget") == 0)
 	{
 		changed = idem_call_forget(&call);
-		changed |= dismiss(&call);
+		changed |= dismiss(&call, true);
 	}
 	else if (strcmp(action, "dismiss") == 0)
-		changed = dismiss(&call);
+		changed = dismiss(&call, false);
 	else
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),

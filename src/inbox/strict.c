@@ -36,6 +36,7 @@ log_strict(ErrorData *edata)
 		strcmp(edata->table_name, TABLE_NAME) == 0 &&
 		(edata->sqlerrcode == IDEM_ERRCODE_DUPLICATE ||
 		 edata->sqlerrcode == IDEM_ERRCODE_BUSY ||
+		 edata->sqlerrcode == IDEM_ERRCODE_OUT_OF_ORDER ||
 		 edata->sqlerrcode == IDEM_ERRCODE_IN_PROGRESS))
 		edata->output_to_server = false;
 }
@@ -64,26 +65,22 @@ about(const IdemClaim *claim)
 }
 
 /*
- * Refuse a second claim of a message by the same transaction.
+ * Raise an error for any outcome but claimed.
  *
- * This error rolls the first one back, so it must not be an answer on which a
- * consumer acknowledges.
+ * claimed_here: this transaction claimed the message earlier.  The error rolls
+ * that claim back, so it must not be one on which a consumer acknowledges.
  */
-static void
-check_claimed_once(const IdemClaim *claim)
+void
+idem_require_claimed(const IdemClaim *claim, IdemOutcome outcome,
+					 bool claimed_here)
 {
-	if (idem_completed_here(&claim->key))
+	if (claimed_here)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("message was claimed before in this transaction"),
 				 about(claim),
 				 errhint("Have it redelivered, since the first claim is rolled back. PostgreSQL may call a function more than once in a statement; let the claim be one of its own.")));
-}
 
-/* Raise whatever is not claimed. */
-static void
-refuse(const IdemClaim *claim, IdemOutcome outcome)
-{
 	switch (outcome)
 	{
 		case IDEM_CLAIMED:
@@ -123,6 +120,13 @@ refuse(const IdemClaim *claim, IdemOutcome outcome)
 					 about(claim),
 					 errhint("Dead-letter it. To have it listed in idem_attention, repeat the call with idem_claim() and commit.")));
 			break;
+		case IDEM_OUT_OF_ORDER:
+			ereport(ERROR,
+					(errcode(IDEM_ERRCODE_OUT_OF_ORDER),
+					 errmsg("an earlier position of the stream has not been processed"),
+					 about(claim),
+					 errhint("Retry later, or resume reading after idem_position().")));
+			break;
 	}
 }
 
@@ -144,7 +148,6 @@ idem_claim_strict(PG_FUNCTION_ARGS)
 										  fcinfo);
 
 	if (outcome != IDEM_CLAIMED)
-		check_claimed_once(&claim);
-	refuse(&claim, outcome);
+		idem_require_claimed(&claim, outcome, idem_completed_here(&claim.key));
 	return idem_outcome_datum(outcome);
 }

@@ -15,6 +15,7 @@
  *-------------------------------------------------------------------------
  */
 #include "inbox/inbox_internal.h"
+#include "store/stream_table.h"
 #include "watch/watch.h"
 
 #include "access/transam.h"
@@ -114,7 +115,10 @@ idem_unregister(PG_FUNCTION_ARGS)
 		(void) idem_consumer_set_created(name, TIMESTAMP_IS_NOEND(created_at)
 										 ? GetCurrentTimestamp() : created_at);
 	else
+	{
+		idem_streams_delete(consumer.id);
 		idem_consumer_delete(name);
+	}
 	SPI_commit();
 	EnsurePortalSnapshotExists();
 	SPI_finish();

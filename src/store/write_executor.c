@@ -11,6 +11,7 @@
  *-------------------------------------------------------------------------
  */
 #include "store/write_executor.h"
+#include "store/stream_table.h"
 
 #include "access/xact.h"
 #include "catalog/dependency.h"
@@ -165,6 +166,8 @@ protected_columns(Relation table)
 		columns = bms_add_member(columns, COLUMN_BIT(IDEM_COMPLETED_AT));
 		columns = bms_add_member(columns, COLUMN_BIT(IDEM_ATTEMPT));
 	}
+	if (RelationGetRelid(table) == idem_relation(IDEM_STREAM_TABLE))
+		columns = bms_add_member(columns, COLUMN_BIT(STREAM_POSITION));
 	return columns;
 }
 

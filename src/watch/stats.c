@@ -318,15 +318,9 @@ is_used(Stats *stats)
 	return false;
 }
 
-/*
- * idem_stats_rows() → setof (consumer_id int, ...)
- *
- * For the view idem_stats: the counters of this database's consumers; those of
- * the others under NULL.
- */
-PG_FUNCTION_INFO_V1(idem_stats_rows);
-Datum
-idem_stats_rows(PG_FUNCTION_ARGS)
+/* Return a row for each consumer of this database, and one for the others. */
+static Datum
+put_rows(FunctionCallInfo fcinfo, void (*put) (ReturnSetInfo *, Stats *))
 {
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 	Oid			consumers = idem_relation(IDEM_CONSUMER_TABLE);
@@ -343,13 +337,48 @@ idem_stats_rows(PG_FUNCTION_ARGS)
 	{
 		if (stats->key.database == MyDatabaseId &&
 			stats->key.consumers == consumers)
-			put_row(rsinfo, stats);
+			put(rsinfo, stats);
 	}
 	LWLockRelease(lock);
 	if (is_used(others))
-		put_row(rsinfo, others);
+		put(rsinfo, others);
 
 	return (Datum) 0;
+}
+
+/*
+ * idem_stats_rows() → setof (consumer_id int, ...)
+ *
+ * For the view idem_stats: the counters of this database's consumers; those of
+ * the others under NULL.
+ */
+PG_FUNCTION_INFO_V1(idem_stats_rows);
+Datum
+idem_stats_rows(PG_FUNCTION_ARGS)
+{
+	return put_rows(fcinfo, put_row);
+}
+
+static void
+put_stream_row(ReturnSetInfo *rsinfo, Stats *stats)
+{
+	Datum		values[] = {
+		Int32GetDatum(stats->key.consumer_id),
+		Int64GetDatum(pg_atomic_read_u64(&stats->counts[IDEM_COUNT_OUT_OF_ORDER]))
+	};
+	bool		isnull[lengthof(values)] = {stats == others, false};
+
+	idem_row_put(rsinfo, lengthof(values), values, isnull);
+}
+
+/*
+ * idem_stream_stats_rows() → setof (consumer_id int, out_of_order bigint)
+ */
+PG_FUNCTION_INFO_V1(idem_stream_stats_rows);
+Datum
+idem_stream_stats_rows(PG_FUNCTION_ARGS)
+{
+	return put_rows(fcinfo, put_stream_row);
 }
 
 /* Count from zero for one consumer of this database, or with NULL for all. */

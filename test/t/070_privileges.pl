@@ -227,6 +227,7 @@ $node->safe_psql(
 	'postgres', q{
 	SELECT idem_register('mail', lease => '1 hour', retention => '30 days');
 	SELECT idem_claim('claimed', 'mail', '\x01');
+	SELECT idem_claim_position('claimed', 5, 'mail');
 	SELECT idem_begin('left', 'mail', lease => '0');
 	SELECT idem_begin('leased', 'mail');
 	SELECT idem_begin('completed', 'mail'), idem_complete('completed', 'mail', '"sent"');
@@ -257,6 +258,9 @@ my @about = rows(
 												 WHEN 'message_id' THEN quote_literal(message)
 												 WHEN 'message_ids' THEN quote_literal(ARRAY[message])
 												 WHEN 'action' THEN quote_literal(action)
+												 WHEN 'stream' THEN quote_literal(message)
+												 WHEN 'stream_position' THEN '1'
+												 WHEN 'stream_positions' THEN quote_literal('{1}')
 												 WHEN 'reason' THEN quote_literal('stolen')
 												 ELSE 'NULL' END AS v) w
 					 WHERE n <= needed OR v <> 'NULL'))
@@ -283,7 +287,7 @@ is( join(' ', rows(
 		  idem_attention_after idem_check idem_claims idem_cloudevent_id idem_finish
 		  idem_failing_rows idem_filter_handler idem_filter_rows idem_fingerprint idem_invalidate idem_maintain
 		  idem_next_step idem_replace_ring idem_require_claim idem_short_id idem_stats_rows
-		  idem_text_handler
+		  idem_stream_stats_rows idem_text_handler
 		  idem_version)),
 	'no other functions without a consumer')
   or note 'what can a new one do to another owner\'s consumer?';
