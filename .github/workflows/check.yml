@@ -1,4 +1,4 @@
-# For forks: make check on the PostgreSQL of each Debian, which is 15, 17 and 18.
+# For forks: make check-full on the PostgreSQL of each Debian, which is 15, 17 and 18.
 name: check
 on: [push, pull_request]
 jobs:
@@ -13,3 +13,4 @@ jobs:
       - run: apt-get update && apt-get install -y ca-certificates git make
       - uses: actions/checkout@v4
       - run: make check
+      - run: make check SUITE=rest
