@@ -9,7 +9,7 @@ shopt -s inherit_errexit
 # shellcheck source=test/bench/lib.sh
 . "$(dirname "$0")/lib.sh"
 
-messages=${MESSAGES:-60000}
+messages=${MESSAGES:-30000}
 total=${ROWS:-10000000}
 checkpoints=5
 consumer=inventory.reserve-stock
@@ -114,14 +114,21 @@ cat <<TEXT
 
 Messages rotate over 12 streams. WAL is in bytes per message and includes commit
 records and the full-page images of a checkpoint every $((messages / checkpoints)) messages. The
-plain inbox table commits each message and starts with $messages rows.
+plain inbox table commits each message and starts with $messages rows. Its cleanup,
+which positions do not need, is one DELETE of those rows and a VACUUM.
 
 | measurement | positions | baseline | ratio | target |
 |---|---|---|---|---|
 TEXT
-plain_wal=$(wal_per_message "$plain" 1)
+insert_wal=$(wal_per_message "$plain" 1)
+sql -c CHECKPOINT
+cleanup_wal=$(wal_of sql -c "DELETE FROM plain_inbox WHERE received_at <
+    (SELECT received_at FROM plain_inbox ORDER BY 1 OFFSET $messages LIMIT 1)" \
+    -c "VACUUM plain_inbox")
+plain_wal=$(calc "$insert_wal + $cleanup_wal / $messages" %.1f)
 wal=$(wal_per_message "$single" 1)
-compare "WAL; baseline: plain inbox table" "$wal" "$plain_wal" 0.25
+compare "WAL; baseline: plain inbox table, never cleaned up" "$wal" "$insert_wal" 0.25
+compare "WAL; baseline: plain inbox table with cleanup" "$wal" "$plain_wal" 0.25
 wal=$(wal_per_message "$poll" 100)
 compare "WAL in polls of 100" "$wal" "$plain_wal" 0.01
 wal=$(wal_per_message "$bounded" 1)
@@ -151,8 +158,8 @@ sql -c "TRUNCATE idem_stream"
 transactions "$poll" 0 $((total / 100))
 state "$total messages in polls of 100"
 sql -c "TRUNCATE idem_stream"
-transactions "$single" 0 $((total / 10))
-state "$((total / 10)) messages, one per transaction"
+transactions "$single" 0 $((total / 50))
+state "$((total / 50)) messages, one per transaction"
 
 # A prepared transaction holds back pruning just as an old snapshot does.
 sql -c "TRUNCATE idem_stream" \

@@ -95,7 +95,7 @@ my @protected = rows(
 	q{SELECT format('%s %s(%s)', call, name,
 					(SELECT string_agg(
 								CASE WHEN t IN ('text'::regtype, 'name'::regtype) THEN '''x'''
-									 WHEN t = 'jsonb'::regtype THEN '''{}'''
+									 WHEN t IN ('json'::regtype, 'jsonb'::regtype) THEN '''{}'''
 									 WHEN t = 'bytea'::regtype THEN '''\\x01'''
 									 ELSE 'NULL' END || '::' || format_type(t, NULL), ', ' ORDER BY n)
 					 FROM (SELECT CASE WHEN t = 'anycompatible'::regtype THEN 'text'::regtype
