@@ -196,7 +196,12 @@ idem_call_complete(IdemCall *call, const Datum *result, const int32 *attempt)
 		idem_call_find_to_change(call, &consumer, &record);
 		idem_check_attempt(attempt, &record);
 		if (!record.isnull[IDEM_COMPLETED_AT])
+		{
+			const IdemPatience unbounded = {.bounded = false};
+
+			(void) idem_await_durable(record.row, &unbounded);
 			return false;
+		}
 
 		record.values[IDEM_COMPLETED_AT] =
 			TimestampTzGetDatum(GetCurrentTimestamp());
@@ -231,6 +236,13 @@ idem_seen(PG_FUNCTION_ARGS)
 	seen = idem_call_find(&call, AccessShareLock, &consumer, &record) &&
 		!record.isnull[IDEM_COMPLETED_AT] &&
 		!TransactionIdIsCurrentTransactionId(record.xmin);
+	if (seen)
+	{
+		/* False is always safe: the claim that follows decides. */
+		IdemPatience timeout = {true, GetCurrentTimestamp() + USECS_PER_SEC};
+
+		seen = idem_await_durable(record.row, &timeout);
+	}
 	idem_call_end(&call);
 
 	PG_RETURN_BOOL(seen);
