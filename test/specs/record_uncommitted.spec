@@ -56,6 +56,7 @@ permutation forget_claim claim_2 first_rollback claim_2 look_2
 permutation forget_claim claim_forgotten claim_2 first_commit
 permutation forget_claim claim_forgotten claim_2 first_rollback
 
-# a claim that its own transaction took back, however that one ends
+# A withdrawn claim holds the key until its transaction ends, as a row that is
+# inserted and deleted does; otherwise a subscriber would see two inserts.
 permutation claim_3 forget_3 claim_3_too first_commit claim_3_too
 permutation claim_3 forget_3 claim_3_too claim_3 first_rollback
