@@ -80,7 +80,8 @@ sub with_current_signatures
 	return $filtered;
 }
 
-# Delivers a new message and all recorded ones, and rolls back.
+# As the application, reads the views, delivers new and recorded messages, and
+# rolls back.
 sub check_redelivery
 {
 	my ($database, $name) = @_;
@@ -88,6 +89,7 @@ sub check_redelivery
 	return is($node->safe_psql($database, q{
 			BEGIN;
 			SET LOCAL ROLE app;
+			SELECT * FROM idem_attention, idem_generation, idem_stats, idem_failing \g /dev/null
 			SELECT idem_claim(message_id::text, consumer), count(*)
 			FROM idem_inbox WHERE consumer = 'ledger' GROUP BY 1 ORDER BY 1;
 			SELECT idem_claim('new', 'ledger'), idem_claim('first-paid', 'ledger', 'different'),
