@@ -134,8 +134,8 @@ SELECT * FROM found($$SELECT * FROM idem_inbox WHERE message_id = 'new'$$);
 -- nobody else's table has records
 CREATE INDEX ON ids USING idem_text (id);
 CREATE TABLE copy (LIKE idem_generation_1 INCLUDING ALL);
-INSERT INTO copy SELECT * FROM idem_generation_1 WHERE message_id = 'order-6';
-SELECT message_id FROM copy WHERE message_id::text = 'order-6';
+INSERT INTO copy SELECT * FROM idem_generation_1 WHERE message_id = 'new';
+SELECT message_id FROM copy WHERE message_id::text = 'new';
 
 DROP TABLE given, ids, copy;
 DROP FUNCTION fill, found;

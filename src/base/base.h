@@ -75,8 +75,9 @@ typedef enum IdemRelation
 	IDEM_QUARANTINE_KEY,
 	IDEM_RESOLUTION_TABLE,
 	IDEM_DEPARTURES,			/* a sequence, see departure.c */
-	IDEM_STREAM_TABLE,			/* these two are missing before 1.1 */
+	IDEM_STREAM_TABLE,			/* these three are missing before 1.1 */
 	IDEM_STREAM_KEY,
+	IDEM_MANIFEST_TABLE,
 	IDEM_FIRST_GENERATION,
 	IDEM_FIRST_GENERATION_KEY = IDEM_FIRST_GENERATION + IDEM_RECORD_TABLES,
 	IDEM_FIRST_GENERATION_UNFINISHED =
@@ -160,6 +161,7 @@ extern const IdemCatalog *idem_catalog(void);
 extern void idem_catalog_init(void);
 extern void idem_call_on_change(IdemRelation relation, void (*function) (void));
 extern Oid	idem_relation(IdemRelation relation);
+extern const char *idem_relation_name(IdemRelation relation);
 extern bool idem_lock(IdemRelation table, LOCKMODE lockmode, bool wait);
 extern void idem_unlock(IdemRelation table, LOCKMODE lockmode);
 extern Relation idem_table_open(IdemRelation table, LOCKMODE lockmode);

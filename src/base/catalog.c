@@ -56,6 +56,7 @@ static const char *const relation_names[IDEM_RELATIONS] = {
 	[IDEM_DEPARTURES] = "idem_departures",
 	[IDEM_STREAM_TABLE] = "idem_stream",
 	[IDEM_STREAM_KEY] = "idem_stream_pkey",
+	[IDEM_MANIFEST_TABLE] = "idem_manifest",
 	[IDEM_FIRST_GENERATION] = "idem_generation_1",
 	[IDEM_FIRST_GENERATION + 1] = "idem_generation_2",
 	[IDEM_FIRST_GENERATION + 2] = "idem_generation_3",
@@ -97,7 +98,7 @@ typedef struct Keeper
 	void		(*changed) (void);
 } Keeper;
 
-#define MAX_KEEPERS 12
+#define MAX_KEEPERS 32
 
 static IdemCatalog catalog;
 static bool valid = false;
@@ -224,7 +225,7 @@ relation_named(Oid schema, IdemRelation relation)
 	Oid			relid = get_relname_relid(name, schema);
 
 	/* Before 1.1, a relation with one of these names is not ours. */
-	if ((relation == IDEM_STREAM_TABLE || relation == IDEM_STREAM_KEY) &&
+	if (relation >= IDEM_STREAM_TABLE && relation <= IDEM_MANIFEST_TABLE &&
 		!OidIsValid(catalog.outcomes[IDEM_OUT_OF_ORDER]))
 		return InvalidOid;
 
@@ -338,6 +339,12 @@ Oid
 idem_relation(IdemRelation relation)
 {
 	return idem_catalog()->relations[relation];
+}
+
+const char *
+idem_relation_name(IdemRelation relation)
+{
+	return relation_names[relation];
 }
 
 /*

@@ -17,6 +17,7 @@
 #include "storage/lmgr.h"
 #include "storage/lock.h"
 #include "storage/procarray.h"
+#include "utils/guc_tables.h"
 #include "utils/wait_event.h"
 
 #if PG_VERSION_NUM < 150000
@@ -188,11 +189,29 @@ typedef RelFileNode IdemLocator;
 	((entry)->n_tuples_inserted + (entry)->n_tuples_updated + (entry)->n_tuples_deleted)
 #endif
 
-/* 19 also finds those in commit, or of this database, alone. */
-#if PG_VERSION_NUM >= 190000
-#define idem_oldest_active_xid() GetOldestActiveTransactionId(false, true)
+/* 17 groups the parts of a backend's virtual xid. */
+#if PG_VERSION_NUM >= 170000
+#define idem_proc_lxid(proc) ((proc)->vxid.lxid)
 #else
-#define idem_oldest_active_xid() GetOldestActiveTransactionId()
+#define idem_proc_lxid(proc) ((proc)->lxid)
+#endif
+
+/* Where a setting's value comes from.  16 exports the lookup by name. */
+#if PG_VERSION_NUM >= 160000
+#define idem_setting_source(name) (find_option(name, false, false, ERROR)->source)
+#else
+static inline GucSource
+idem_setting_source(const char *name)
+{
+	struct config_generic **settings = get_guc_variables();
+
+	for (int i = 0; i < GetNumConfigOptions(); i++)
+	{
+		if (strcmp(settings[i]->name, name) == 0)
+			return settings[i]->source;
+	}
+	return PGC_S_DEFAULT;
+}
 #endif
 
 /* 18 can log a failed try; a poll must not fill the log. */

@@ -79,6 +79,9 @@ look(const IdemView *view, const IdemKey *key, IdemRecord *record,
 
 	*placeholder = false;
 
+	if (unlikely(view->spares != 0) && idem_find_in_spares(view, key, record))
+		return IDEM_FOUND;
+
 	/*
 	 * What is pending in a sealed generation is no claim: those that could
 	 * write a record there had ended when it was sealed, and a placeholder's

@@ -17,6 +17,7 @@
 
 #include "access/detoast.h"
 #include "access/xact.h"
+#include "access/xlog.h"
 #include "funcapi.h"
 #include "miscadmin.h"
 #include "utils/builtins.h"
@@ -233,7 +234,15 @@ idem_seen(PG_FUNCTION_ARGS)
 	bool		seen;
 
 	idem_call_start(&call, "idem_seen()", fcinfo, 0, 1, false);
-	seen = idem_call_find(&call, AccessShareLock, &consumer, &record) &&
+	if (RecoveryInProgress() && idem_consumer_find(call.consumer_name, &consumer))
+	{
+		IdemKey		key = {consumer.id, call.message_id};
+
+		seen = idem_standby_find(&key, &record) && !IDEM_IS_ABANDONED(&record);
+	}
+	else
+		seen = idem_call_find(&call, AccessShareLock, &consumer, &record);
+	seen = seen &&
 		!record.isnull[IDEM_COMPLETED_AT] &&
 		!TransactionIdIsCurrentTransactionId(record.xmin);
 	if (seen)

@@ -15,6 +15,7 @@
  *-------------------------------------------------------------------------
  */
 #include "inbox/inbox_internal.h"
+#include "store/manifest.h"
 #include "store/stream_table.h"
 #include "watch/watch.h"
 
@@ -23,7 +24,7 @@
 #include "miscadmin.h"
 #include "tcop/pquery.h"
 
-/* Wait until all transactions have ended that have an id by now. */
+/* Wait until this database's transactions that have an id by now have ended. */
 static void
 wait_for_older(void)
 {
@@ -118,6 +119,7 @@ idem_unregister(PG_FUNCTION_ARGS)
 	{
 		idem_streams_delete(consumer.id);
 		idem_consumer_delete(name);
+		idem_manifest_retire_consumer(consumer.id, created_at);
 	}
 	SPI_commit();
 	EnsurePortalSnapshotExists();

@@ -11,34 +11,59 @@
  *-------------------------------------------------------------------------
  */
 #include "ring/ring_internal.h"
-#include "base/settings.h"
 
-#include "access/htup_details.h"
 #include "access/table.h"
-#include "utils/rel.h"
+#include "access/xact.h"
+#include "miscadmin.h"
+#include "utils/memutils.h"
+#include "utils/snapmgr.h"
 
-/* Delete the rows of a table whose time is past; those in use stay. */
-static void
-delete_before(IdemRelation relation, AttrNumber time_column, TimestampTz limit)
+/*
+ * Delete the rows of a table whose time is not after limit, in constant
+ * memory; those in use stay.  False if the table is locked.
+ */
+bool
+idem_delete_until(IdemRelation relation, AttrNumber time_column,
+				  TimestampTz limit)
 {
+	MemoryContext per_row;
 	Relation	table;
-	ListCell   *lc;
+	Snapshot	snapshot;
+	TupleTableSlot *slot;
+	TableScanDesc scan;
 
 	if (!idem_lock(relation, RowExclusiveLock, false))
-		return;
+		return false;
 
+	per_row = AllocSetContextCreate(CurrentMemoryContext, "idem_inbox deletion",
+									ALLOCSET_DEFAULT_SIZES);
 	table = idem_table_open(relation, NoLock);
-	foreach(lc, idem_read_rows(table, InvalidOid, NULL, 0))
+	CommandCounterIncrement();
+	snapshot = RegisterSnapshot(GetLatestSnapshot());
+	slot = table_slot_create(table, NULL);
+	scan = idem_beginscan(table, snapshot);
+	while (table_scan_getnextslot(scan, ForwardScanDirection, slot))
 	{
-		HeapTuple	tuple = (HeapTuple) lfirst(lc);
 		bool		isnull;
-		Datum		at = heap_getattr(tuple, time_column,
-									  RelationGetDescr(table), &isnull);
+		Datum		at = slot_getattr(slot, time_column, &isnull);
 
-		if (DatumGetTimestampTz(at) < limit)
-			(void) idem_delete_row(table, &tuple->t_self, false);
+		CHECK_FOR_INTERRUPTS();
+		if (!isnull && DatumGetTimestampTz(at) <= limit)
+		{
+			MemoryContext caller = MemoryContextSwitchTo(per_row);
+
+			(void) idem_delete_row(table, &slot->tts_tid, false);
+			MemoryContextSwitchTo(caller);
+			MemoryContextReset(per_row);
+		}
 	}
+	table_endscan(scan);
+	ExecDropSingleTupleTableSlot(slot);
+	UnregisterSnapshot(snapshot);
 	table_close(table, NoLock);
+	MemoryContextDelete(per_row);
+
+	return true;
 }
 
 /*
@@ -48,10 +73,10 @@ delete_before(IdemRelation relation, AttrNumber time_column, TimestampTz limit)
 void
 idem_trim_history(const IdemRing *ring)
 {
-	int64		kept = 2 * (int64) idem_retention * USECS_PER_SEC;
+	int64		kept = 2 * ring->retention;
 	TimestampTz limit = GetCurrentTimestamp() - kept;
 
 	limit -= idem_ring_skipped_since(ring, limit);
-	delete_before(IDEM_QUARANTINE_TABLE, IDEM_QUARANTINE_LAST_AT, limit);
-	delete_before(IDEM_RESOLUTION_TABLE, IDEM_RESOLUTION_RESOLVED_AT, limit);
+	(void) idem_delete_until(IDEM_QUARANTINE_TABLE, IDEM_QUARANTINE_LAST_AT, limit);
+	(void) idem_delete_until(IDEM_RESOLUTION_TABLE, IDEM_RESOLUTION_RESOLVED_AT, limit);
 }

@@ -16,7 +16,6 @@
  *-------------------------------------------------------------------------
  */
 #include "ring/ring_internal.h"
-#include "base/settings.h"
 #include "base/tally.h"
 #include "store/consumer.h"
 
@@ -88,10 +87,9 @@ compare_policies(const ListCell *a, const ListCell *b)
 
 /* The consumers that are kept longer, by number. */
 List *
-idem_policies_read(void)
+idem_policies_read(const IdemRing *ring)
 {
-	List	   *policies = idem_consumers_kept_longer((int64) idem_retention *
-													  USECS_PER_SEC);
+	List	   *policies = idem_consumers_kept_longer(ring->retention);
 
 	list_sort(policies, compare_policies);
 	return policies;
@@ -117,9 +115,9 @@ idem_policies_hash(const List *policies)
 
 /* A consumer's retention, or the ring's if that is as long. */
 static Interval
-retention_of(const List *policies, int32 consumer_id)
+retention_of(const IdemRing *ring, const List *policies, int32 consumer_id)
 {
-	Interval	ordinary = {.time = (int64) idem_retention * USECS_PER_SEC};
+	Interval	ordinary = {.time = ring->retention};
 	int			first = 0;
 	int			end = list_length(policies);
 
@@ -164,7 +162,7 @@ delete_expired(Relation table, TupleTableSlot *slot, int32 consumer_id)
 static BlockNumber
 delete_from_blocks(Relation table, const IdemRing *ring, BlockNumber end)
 {
-	List	   *policies = idem_policies_read();
+	List	   *policies = idem_policies_read(ring);
 	Snapshot	snapshot = RegisterSnapshot(GetLatestSnapshot());
 	TupleTableSlot *slot = table_slot_create(table, NULL);
 	BlockNumber next = end;
@@ -188,7 +186,7 @@ delete_from_blocks(Relation table, const IdemRing *ring, BlockNumber end)
 
 		consumer_id = DatumGetInt32(slot_getattr(slot, IDEM_CONSUMER_ID + 1,
 												 &isnull));
-		retention = retention_of(policies, consumer_id);
+		retention = retention_of(ring, policies, consumer_id);
 		/* What is unfinished somebody else has put here; it never expires. */
 		if (!slot_attisnull(slot, IDEM_COMPLETED_AT + 1) &&
 			!idem_kept_by_policy(ring, slot, &retention))
@@ -235,14 +233,14 @@ idem_kept_expire(IdemRing *ring)
  * block away.
  */
 static bool
-may_hold_records(void)
+may_hold_records(const IdemRing *ring)
 {
 	Relation	table;
 	BlockNumber blocks;
 
 	if (!idem_lock(IDEM_CONSUMER_TABLE, AccessShareLock, false) ||
 		!idem_lock(IDEM_GENERATION(IDEM_KEPT), AccessShareLock, false) ||
-		idem_policies_read() != NIL)
+		idem_policies_read(ring) != NIL)
 		return true;
 
 	table = idem_table_open(IDEM_GENERATION(IDEM_KEPT), NoLock);
@@ -255,7 +253,7 @@ may_hold_records(void)
 void
 idem_kept_turn(IdemRing *ring)
 {
-	ring->look_in_kept = ring->look_in_kept && may_hold_records();
+	ring->look_in_kept = ring->look_in_kept && may_hold_records(ring);
 	ring->kept_is_due = ring->look_in_kept;
 	ring->kept_block = 0;
 }

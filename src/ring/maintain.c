@@ -20,6 +20,7 @@
 #include "ring/ring_internal.h"
 #include "base/settings.h"
 #include "base/tally.h"
+#include "store/manifest.h"
 
 #include "access/table.h"
 #include "access/xact.h"
@@ -46,12 +47,6 @@ typedef enum Step
 #define WINDOW_RETRY 10000
 
 static const char *const step_names[] = {"open", "seal", "empty"};
-
-static int64
-retention_microseconds(void)
-{
-	return (int64) idem_retention * USECS_PER_SEC;
-}
 
 /*
  * Add the time since the last run to the ages, at most ten naptimes of it: a
@@ -90,40 +85,19 @@ start_ring(IdemRing *ring)
 /*
  * Store a horizon, if there is none.  One that lies beyond the next
  * transaction id was stored in another cluster, from which this database was
- * restored.
+ * restored.  Returns whether the horizon is new.
  */
-static void
+static bool
 set_horizon(bool *has_horizon, FullTransactionId *horizon)
 {
 	FullTransactionId next = ReadNextFullTransactionId();
 
 	if (*has_horizon && FullTransactionIdPrecedesOrEquals(*horizon, next))
-		return;
+		return false;
 
 	*has_horizon = true;
 	*horizon = next;
-}
-
-/* Whether a transaction id is not older than a horizon. */
-static bool
-has_passed(TransactionId oldest, FullTransactionId horizon)
-{
-	FullTransactionId next = ReadNextFullTransactionId();
-	uint32		epoch = EpochFromFullTransactionId(next);
-
-	/* The oldest one was given out at most one wraparound ago. */
-	if (oldest > XidFromFullTransactionId(next))
-		epoch--;
-	return FullTransactionIdPrecedesOrEquals(horizon,
-											 FullTransactionIdFromEpochAndXid(epoch,
-																			  oldest));
-}
-
-/* Whether every transaction that may hold an older view has ended. */
-static bool
-views_passed(const IdemRing *ring)
-{
-	return has_passed(idem_oldest_active_xid(), ring->horizon);
+	return true;
 }
 
 /*
@@ -154,19 +128,8 @@ set_snapshot_horizon(IdemRing *ring)
 {
 	if (have_departed(ring))
 		ring->has_snapshot_horizon = false;
-	set_horizon(&ring->has_snapshot_horizon, &ring->snapshot_horizon);
-}
-
-/*
- * Whether every snapshot that may miss a survivor is gone: one taken before
- * the last departure does not see the record in the current generation, and
- * after TRUNCATE nobody sees it in the previous one.  A pg_dump would lose it.
- */
-static bool
-snapshots_passed(const IdemRing *ring, Relation table)
-{
-	return has_passed(GetOldestNonRemovableTransactionId(table),
-					  ring->snapshot_horizon);
+	if (set_horizon(&ring->has_snapshot_horizon, &ring->snapshot_horizon))
+		memset(&ring->readers, 0, sizeof(ring->readers));
 }
 
 static Step
@@ -184,9 +147,9 @@ until_due(const IdemRing *ring)
 	switch (next_step(ring))
 	{
 		case STEP_OPEN:
-			return retention_microseconds() - ring->current_age;
+			return ring->retention - ring->current_age;
 		case STEP_EMPTY:
-			return retention_microseconds() - ring->previous_age;
+			return ring->retention - ring->previous_age;
 		case STEP_SEAL:
 			break;
 	}
@@ -228,7 +191,7 @@ static bool
 may_be_emptied(int generation, IdemRing *ring)
 {
 	Relation	table = idem_table_open(IDEM_GENERATION(generation), NoLock);
-	bool		passed = snapshots_passed(ring, table);
+	bool		passed = idem_snapshots_passed(ring, table);
 
 	table_close(table, NoLock);
 	return passed && idem_survivors_gone(generation, ring);
@@ -289,6 +252,8 @@ take_step(IdemRing *ring, bool *view_changed)
 	switch (next_step(ring))
 	{
 		case STEP_OPEN:
+			if (!idem_clear_placeholders((ring->current + 1) % IDEM_GENERATIONS))
+				return "waiting";
 			ring->next_open = true;
 			*view_changed = true;
 			return "opened";
@@ -350,7 +315,7 @@ take_small_step(IdemRing *ring)
 {
 	int			previous = idem_view_of_ring(ring).previous;
 	IdemFilterStep step = previous >= 0
-	? idem_filter_step(previous, views_passed(ring), ring)
+	? idem_filter_step(previous, idem_views_passed(ring), ring)
 	: IDEM_FILTER_NO_STEP;
 
 	if (step != IDEM_FILTER_NO_STEP)
@@ -358,6 +323,20 @@ take_small_step(IdemRing *ring)
 	if (ring->kept_is_due)
 		return idem_kept_expire(ring) ? "expired" : "waiting";
 	return "nothing";
+}
+
+/* Bring the ages up to date and take whichever step is due. */
+static const char *
+advance(IdemRing *ring, bool *view_changed)
+{
+	if (ring->exists)
+		count_ages(ring);
+	idem_apply_retention(ring);
+	(void) set_horizon(&ring->has_horizon, &ring->horizon);
+
+	if (until_due(ring) > 0)
+		return take_small_step(ring);
+	return idem_views_passed(ring) ? take_step(ring, view_changed) : "waiting";
 }
 
 /*
@@ -369,23 +348,32 @@ take_small_step(IdemRing *ring)
  *
  * due_in: microseconds until it is worth calling again, if nobody writes; 0: who
  * is in the way does not tell.
+ * paused: why maintenance stands still until an operator acts, or NULL.
  */
 const char *
-idem_maintain_step(int64 *due_in)
+idem_maintain_step(int64 *due_in, const char **paused)
 {
 	Relation	table;
 	IdemRing	ring;
+	List	   *manifest;
 	bool		view_changed = false;
 	const char *done;
 
 	*due_in = 0;
+	*paused = NULL;
 	AcceptInvalidationMessages();
 
 	/*
 	 * One maintainer at a time, and the lock is released only after the
 	 * step's invalidation was sent: whoever has it knows that.
 	 */
-	if (!idem_lock(IDEM_RING_TABLE, ShareUpdateExclusiveLock, false))
+	if (!idem_lock(IDEM_RING_TABLE, ShareUpdateExclusiveLock, false) ||
+		!idem_manifest_try_lock())
+		return "waiting";
+
+	/* On a subscriber even the ring's row is the publisher's to write. */
+	*paused = idem_subscription_pause();
+	if (*paused != NULL)
 		return "waiting";
 
 	table = idem_table_open(IDEM_RING_TABLE, NoLock);
@@ -399,18 +387,19 @@ idem_maintain_step(int64 *due_in)
 		return "waiting";
 	}
 
-	if (ring.exists)
-		count_ages(&ring);
-	else
+	if (!ring.exists)
 		start_ring(&ring);
-	set_horizon(&ring.has_horizon, &ring.horizon);
-
-	if (until_due(&ring) > 0)
-		done = take_small_step(&ring);
-	else if (!views_passed(&ring))
-		done = "waiting";
+	manifest = idem_manifest_read();
+	if (idem_adopt_load(&ring, manifest))
+	{
+		done = advance(&ring, &view_changed);
+		idem_manifest_refresh(manifest, ring.retention, ring.sealed_at);
+		if (view_changed && ring.next_open)
+			idem_manifest_prune();
+	}
 	else
-		done = take_step(&ring, &view_changed);
+		done = "waiting";
+	*paused = ring.paused;
 
 	if (view_changed)
 		ring.has_horizon = false;
@@ -436,9 +425,14 @@ Datum
 idem_maintain(PG_FUNCTION_ARGS)
 {
 	int64		due_in;
+	const char *paused;
+	const char *done;
 
 	idem_prevent_if_read_only("idem_maintain()");
-	PG_RETURN_TEXT_P(cstring_to_text(idem_maintain_step(&due_in)));
+	done = idem_maintain_step(&due_in, &paused);
+	if (paused != NULL)
+		ereport(NOTICE, (errmsg("maintenance is paused: %s", paused)));
+	PG_RETURN_TEXT_P(cstring_to_text(done));
 }
 
 /*
@@ -467,6 +461,7 @@ idem_next_step(PG_FUNCTION_ARGS)
 	idem_check_result_columns(desc, lengthof(values));
 
 	idem_ring_read(table, &ring);
+	ring.retention = idem_retention_in_force(&ring);
 	step = next_step(&ring);
 	due_in.time = Max(0, until_due(&ring));
 	changed = (ring.current + (step == STEP_EMPTY ? 2 : 1)) % IDEM_GENERATIONS;
@@ -478,12 +473,12 @@ idem_next_step(PG_FUNCTION_ARGS)
 	values[4] = BoolGetDatum(false);
 	if (!RecoveryInProgress())
 	{
-		if (ring.has_horizon && !views_passed(&ring))
+		if (ring.has_horizon && !idem_views_passed(&ring))
 		{
 			values[3] = FullTransactionIdGetDatum(ring.horizon);
 			isnull[3] = false;
 		}
-		else if (ring.has_snapshot_horizon && !snapshots_passed(&ring, table))
+		else if (ring.has_snapshot_horizon && !idem_snapshots_passed(&ring, table))
 		{
 			values[3] = FullTransactionIdGetDatum(ring.snapshot_horizon);
 			isnull[3] = false;

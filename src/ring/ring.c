@@ -13,6 +13,7 @@
  *-------------------------------------------------------------------------
  */
 #include "ring/ring_internal.h"
+#include "store/manifest.h"
 
 #include "access/table.h"
 #include "access/xact.h"
@@ -236,6 +237,7 @@ idem_ring_read(Relation table, IdemRing *ring)
 		if (ring->kept_is_due)
 			ring->kept_block =
 				(BlockNumber) DatumGetInt64(values[RING_KEPT_BLOCK]);
+		idem_ring_read_added(table, tuple, ring);
 	}
 	list_free_deep(rows);
 }
@@ -282,6 +284,7 @@ idem_ring_write(Relation table, IdemRing *ring, bool view_changed)
 	else
 		written = idem_insert_row(table, RING_COLUMNS, values, isnull,
 								  idem_relation(IDEM_RING_KEY), &ring->tid);
+	written = written && idem_ring_write_added(table, ring);
 
 	if (view_changed)
 	{
@@ -304,6 +307,10 @@ void
 idem_ring_init(void)
 {
 	idem_call_on_change(IDEM_RING_TABLE, idem_ring_forget_view);
+
+	/* A load may fill a table that the view takes to be empty. */
+	for (int i = 0; i < IDEM_RECORD_TABLES; i++)
+		idem_call_on_change(IDEM_GENERATION(i), idem_ring_forget_view);
 }
 
 /*
@@ -331,6 +338,36 @@ idem_view_of_ring(const IdemRing *ring)
 }
 
 /*
+ * Add the tables that should be empty but are not, as when records were
+ * restored without the ring's row.
+ */
+static void
+add_loaded_tables(IdemView *result)
+{
+	for (int i = 0; i < IDEM_GENERATIONS; i++)
+	{
+		if (i != result->previous && i != result->current &&
+			i != result->next && idem_has_blocks(IDEM_GENERATION(i)))
+			result->spares |= 1U << i;
+	}
+	if (result->kept < 0 && idem_has_blocks(IDEM_GENERATION(IDEM_KEPT)))
+		result->kept = IDEM_KEPT;
+}
+
+/* Search the spares that are not empty; no claim inserts into them. */
+bool
+idem_find_in_spares(const IdemView *under, const IdemKey *key,
+					IdemRecord *record)
+{
+	for (int i = 0; i < IDEM_GENERATIONS; i++)
+	{
+		if ((under->spares & (1U << i)) && idem_generation_find(i, key, record))
+			return true;
+	}
+	return false;
+}
+
+/*
  * The generations that a claim deals with, as of the last invalidation that
  * this backend accepted.
  */
@@ -354,6 +391,7 @@ idem_ring_view(void)
 
 			idem_ring_read(table, &ring);
 			view = idem_view_of_ring(&ring);
+			add_loaded_tables(&view);
 			view.version = version;
 		}
 		PG_CATCH();

@@ -34,6 +34,7 @@ typedef struct IdemView
 	int			kept;			/* IDEM_KEPT, if it may hold records */
 	int			current;		/* its index arbitrates */
 	int			next;			/* being opened: takes the records */
+	uint32		spares;			/* a bit for each spare that is not empty */
 } IdemView;
 
 /* The columns that tell the time of a mismatch and of a decision. */
@@ -46,6 +47,8 @@ extern void idem_ring_init(void);
 extern void idem_ring_forget_view(void);
 extern bool idem_view_equal(const IdemView *a, const IdemView *b);
 extern bool idem_ring_hold(const IdemView *found_under, int generation);
+extern bool idem_find_in_spares(const IdemView *under, const IdemKey *key,
+								IdemRecord *record);
 
 /* departure.c: the way to delete and move records */
 extern bool idem_record_delete(const IdemRecord *record);
@@ -53,6 +56,12 @@ extern bool idem_record_move(IdemRecord *record, int generation);
 extern bool idem_record_renew(IdemRecord *record, int generation);
 
 /* maintain.c */
-extern const char *idem_maintain_step(int64 *due_in);
+extern const char *idem_maintain_step(int64 *due_in, const char **paused);
+
+/* horizon.c */
+extern TransactionId idem_oldest_active_xid(void);
+
+/* standby.c */
+extern bool idem_standby_find(const IdemKey *key, IdemRecord *record);
 
 #endif							/* IDEM_RING_H */

@@ -43,6 +43,14 @@ typedef struct IdemSurvivorPlace
 	Datum		message_id;		/* while those kept longer are */
 } IdemSurvivorPlace;
 
+/* Transactions whose snapshots may miss a survivor; see horizon.c. */
+typedef struct IdemReaders
+{
+	int			round;			/* 0: none have been noted yet */
+	int			count;
+	int64	   *ids;
+} IdemReaders;
+
 /* The ring's state, see idem_ring; ages in microseconds. */
 typedef struct IdemRing
 {
@@ -71,6 +79,9 @@ typedef struct IdemRing
 	TimestampTz counted_at;
 	TimestampTz opened_at;
 	TimestampTz sealed_at;		/* DT_NOBEGIN: nothing is sealed */
+	int64		retention;		/* 0: none is stored */
+	const char *paused;			/* what is wrong with a load, or NULL */
+	IdemReaders readers;
 } IdemRing;
 
 /* What came of one step of the search for survivors. */
@@ -100,7 +111,28 @@ extern IdemView idem_view_of_ring(const IdemRing *ring);
 /* departure.c */
 extern int64 idem_departures(void);
 
+/* added_columns.c */
+extern void idem_ring_read_added(Relation table, HeapTuple row, IdemRing *ring);
+extern bool idem_ring_write_added(Relation table, const IdemRing *ring);
+
+/* adopt.c */
+extern bool idem_adopt_load(IdemRing *ring, const List *manifest);
+extern bool idem_clear_placeholders(int generation);
+
+/* horizon.c */
+extern bool idem_views_passed(const IdemRing *ring);
+extern bool idem_snapshots_passed(IdemRing *ring, Relation table);
+
+/* retention.c */
+extern int64 idem_retention_in_force(const IdemRing *ring);
+extern void idem_apply_retention(IdemRing *ring);
+
+/* subscription.c */
+extern const char *idem_subscription_pause(void);
+
 /* history.c */
+extern bool idem_delete_until(IdemRelation relation, AttrNumber time_column,
+							  TimestampTz limit);
 extern void idem_trim_history(const IdemRing *ring);
 
 /* survivor.c */
@@ -116,7 +148,7 @@ extern IdemFilterStep idem_filter_step(int generation, bool may_step,
 /* kept.c */
 extern bool idem_kept_by_policy(const IdemRing *ring, TupleTableSlot *slot,
 								const Interval *retention);
-extern List *idem_policies_read(void);
+extern List *idem_policies_read(const IdemRing *ring);
 extern uint64 idem_policies_hash(const List *policies);
 extern bool idem_kept_expire(IdemRing *ring);
 extern void idem_kept_turn(IdemRing *ring);

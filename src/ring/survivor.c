@@ -345,7 +345,7 @@ idem_move_survivors(int generation, int current, IdemRing *ring)
 	if (!lock_for_search(generation, current))
 		return IDEM_SURVIVORS_HELD;
 
-	policies = idem_policies_read();
+	policies = idem_policies_read(ring);
 	if (policies != NIL && !ring->look_in_kept)
 		return IDEM_SURVIVORS_UNSEEN;
 	begin_search(&ring->survivors, policies);
@@ -387,7 +387,7 @@ idem_survivors_gone(int generation, IdemRing *ring)
 	if (unfinished != NIL)
 		ring->survivors.phase = IDEM_SURVIVORS_UNSEARCHED;
 	return unfinished == NIL &&
-		idem_policies_hash(idem_policies_read()) == ring->survivors.policies;
+		idem_policies_hash(idem_policies_read(ring)) == ring->survivors.policies;
 }
 
 /*

@@ -11,6 +11,7 @@
  */
 #include "store/consumer.h"
 #include "base/tally.h"
+#include "store/manifest.h"
 #include "store/store_internal.h"
 
 #include "access/genam.h"
@@ -69,6 +70,8 @@ void
 idem_consumer_init(void)
 {
 	idem_call_on_change(IDEM_CONSUMER_TABLE, forget_all);
+	idem_call_on_change(IDEM_MANIFEST_TABLE, forget_all);
+	idem_load_check_init();
 	CacheRegisterSyscacheCallback(AUTHOID, role_changed, (Datum) 0);
 }
 
@@ -223,6 +226,7 @@ find_cached(const char *name, IdemConsumer *consumer)
 
 	if (cached == NULL)
 	{
+		idem_require_whole_load();
 		if (!find_in_table(name, consumer))
 			return false;
 

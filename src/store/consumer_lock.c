@@ -10,6 +10,7 @@
  *-------------------------------------------------------------------------
  */
 #include "store/consumer.h"
+#include "store/manifest.h"
 #include "store/store_internal.h"
 
 #include "access/table.h"
@@ -66,9 +67,31 @@ try_table(IdemRelation name, LOCKMODE mode, List **held)
 	return locked;
 }
 
+/* What idem_require_whole_load() reads, unless a load is pending. */
+static bool
+try_load_check(LOCKMODE manifest_mode, List **held)
+{
+	if (!OidIsValid(idem_relation(IDEM_MANIFEST_TABLE)))
+		return true;
+	if (!try_relation(IDEM_MANIFEST_TABLE, manifest_mode, held) ||
+		!try_relation(IDEM_CONSUMER_TABLE, AccessShareLock, held))
+		return false;
+	if (idem_has_blocks(IDEM_CONSUMER_TABLE))
+		return true;
+
+	for (int i = 0; i < IDEM_WITNESSED_TABLES; i++)
+	{
+		if (!try_relation(IDEM_WITNESSED(i), AccessShareLock, held))
+			return false;
+	}
+	return true;
+}
+
 static bool
 try_all(bool to_register, List **held)
 {
+	if (!try_load_check(to_register ? RowExclusiveLock : AccessShareLock, held))
+		return false;
 	if (!to_register)
 		return try_relation(IDEM_CONSUMER_TABLE, AccessShareLock, held) &&
 			try_relation(IDEM_CONSUMER_NAME_KEY, AccessShareLock, held);

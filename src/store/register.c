@@ -15,6 +15,7 @@
 #include "store/consumer.h"
 #include "base/settings.h"
 #include "base/tally.h"
+#include "store/manifest.h"
 #include "store/store_internal.h"
 
 #include "access/genam.h"
@@ -136,6 +137,8 @@ idem_consumer_insert(const char *name, const char *owner,
 			table_close(table, NoLock);
 			return IDEM_FOUND;
 		}
+		idem_manifest_add_consumer(DatumGetInt32(values[CONSUMER_ID]), name,
+								   GetCurrentTransactionStartTimestamp());
 
 		/*
 		 * If this (sub)transaction rolls back, so must the cache: local

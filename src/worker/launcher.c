@@ -9,6 +9,7 @@
  * or so.  So there is no list of databases to keep, one worker slot is
  * enough, and nobody stays connected who is in the way of DROP DATABASE or
  * CREATE DATABASE ... TEMPLATE, which wait five seconds for others to leave.
+ * A worker that takes longer is left running while the round goes on.
  * Whether a database has the extension can only be told from inside; so one
  * that never had it is visited too, for the price of a short connection.
  * A database that nobody writes to is left alone until something is due there,
@@ -27,6 +28,7 @@
 #include "access/heapam.h"
 #include "access/table.h"
 #include "access/xact.h"
+#include "catalog/pg_class.h"
 #include "catalog/pg_database.h"
 #include "commands/dbcommands.h"
 #include "miscadmin.h"
@@ -58,6 +60,9 @@
 /* For how many naptimes a database is left alone, likewise. */
 #define MOST_NAPTIMES 8
 
+/* A round waits this long for a worker, which normally stays a second. */
+#define VISIT_WAIT_MS 2000
+
 /* What is remembered of a database. */
 typedef struct Known
 {
@@ -69,10 +74,14 @@ typedef struct Known
 	/* or else: */
 	PgStat_Counter written;		/* rows, in all, when it ended */
 	double		due;			/* time of the next one if no more are */
+	bool		paused;			/* see IdemVisit */
+	/* while a visit lasts: */
+	BackgroundWorkerHandle *worker;
+	dsm_segment *segment;		/* holds its IdemVisit */
+	bool		quiet;			/* nobody had written since the last one */
 } Known;
 
-static dsm_segment *visit_segment;
-static IdemVisit *visit;
+static uint32 wait_event = 0;
 static HTAB *known;
 static bool out_of_slots = false;
 
@@ -151,27 +160,31 @@ list_databases(MemoryContext context)
 
 /*
  * Whether a worker could connect right now: the database still exists, and
- * nobody is dropping or copying it.  The worker would have to wait for that,
- * and all other databases with it.
+ * nobody is dropping or copying it or has locked its pg_class.  The worker
+ * would have to wait for that.
  *
  * The lock cannot be kept for the worker: who asks for a stronger one
  * meanwhile would wait for the launcher, and the worker for him.
  */
 static bool
-can_connect(Oid database)
+can_connect(Oid database, Name database_name)
 {
 	char	   *name = NULL;
 	LOCKTAG		tag;
+	LOCKTAG		class_tag;
 
 	StartTransactionCommand();
 	SET_LOCKTAG_OBJECT(tag, InvalidOid, DatabaseRelationId, database, 0);
+	SET_LOCKTAG_RELATION(class_tag, database, RelationRelationId);
 	if (LockAcquire(&tag, RowExclusiveLock, false, true) !=
+		LOCKACQUIRE_NOT_AVAIL &&
+		LockAcquire(&class_tag, AccessShareLock, false, true) !=
 		LOCKACQUIRE_NOT_AVAIL)
 	{
 		AcceptInvalidationMessages();
 		name = get_database_name(database);
 		if (name != NULL)
-			namestrcpy(&visit->database, name);
+			namestrcpy(database_name, name);
 	}
 	CommitTransactionCommand();
 	pgstat_report_stat(true);
@@ -179,13 +192,10 @@ can_connect(Oid database)
 	return name != NULL;
 }
 
-/*
- * Run a worker in a database, which gets a segment, and wait until it has
- * ended; false if there is no slot for it.
- */
-bool
-idem_run_worker(const char *type, const char *function, Oid database,
-				dsm_segment *segment)
+/* Start a worker in a database; NULL if there is no slot for it. */
+static BackgroundWorkerHandle *
+start_worker(const char *type, const char *function, Oid database,
+			 dsm_segment *segment)
 {
 	BackgroundWorkerHandle *handle;
 	BackgroundWorker worker;
@@ -198,7 +208,20 @@ idem_run_worker(const char *type, const char *function, Oid database,
 	worker.bgw_main_arg = ObjectIdGetDatum(database);
 	memcpy(worker.bgw_extra, &shared, sizeof(shared));
 
-	if (!RegisterDynamicBackgroundWorker(&worker, &handle))
+	return RegisterDynamicBackgroundWorker(&worker, &handle) ? handle : NULL;
+}
+
+/*
+ * Run a worker in a database, which gets a segment, and wait until it has
+ * ended; false if there is no slot for it.
+ */
+bool
+idem_run_worker(const char *type, const char *function, Oid database,
+				dsm_segment *segment)
+{
+	BackgroundWorkerHandle *handle = start_worker(type, function, database, segment);
+
+	if (handle == NULL)
 		return false;
 
 	/* It takes its time at most, and interrupts are served meanwhile. */
@@ -220,37 +243,36 @@ rows_written(Oid database)
 	return entry != NULL ? idem_rows_written(entry) : 0;
 }
 
-/* Visit a database, unless it is left out; false if there is no slot. */
+/* Start a database's worker; false if there is no slot. */
 static bool
-visit_database(Oid database)
+begin_visit(Known *this, const NameData *name)
 {
-	PgStat_Counter written = rows_written(database);
-	bool		found;
-	bool		quiet;
-	Known	   *this = hash_search(known, &database, HASH_ENTER, &found);
+	MemoryContext caller = MemoryContextSwitchTo(TopMemoryContext);
+	IdemVisit  *visit;
 
-	if (!found)
-	{
-		memset(this, 0, sizeof(*this));
-		this->database = database;
-	}
-	if (this->left_out > 0)
-	{
-		this->left_out--;
-		return true;
-	}
-	quiet = pgstat_track_counts && written == this->written;
-	if ((quiet && idem_monotonic_ms() < this->due) || !can_connect(database))
-		return true;
+	this->segment = dsm_create(sizeof(IdemVisit), 0);
+	visit = dsm_segment_address(this->segment);
+	visit->database = *name;
+	visit->last_error = this->error;
+	visit->paused = this->paused;
 
 	/* This is what remains if the worker is not able to say. */
 	visit->error = ERRCODE_CONNECTION_FAILURE;
-	visit->last_error = this->error;
 
-	if (!idem_run_worker("idem_inbox worker", "idem_worker_main", database,
-						 visit_segment))
-		return false;
+	this->worker = start_worker("idem_inbox worker", "idem_worker_main",
+								this->database, this->segment);
+	if (this->worker == NULL)
+		dsm_detach(this->segment);
+	MemoryContextSwitchTo(caller);
 
+	return this->worker != NULL;
+}
+
+/* Schedule a database's next visit by the outcome of the last. */
+static void
+note_outcome(Known *this, const IdemVisit *visit)
+{
+	this->paused = visit->paused;
 	this->error = visit->error;
 	if (visit->error == 0)
 	{
@@ -259,8 +281,8 @@ visit_database(Oid database)
 		 * did; so it takes a round in which nobody wrote.
 		 */
 		this->visits = 0;
-		this->written = rows_written(database);
-		this->due = quiet
+		this->written = rows_written(this->database);
+		this->due = this->quiet
 			? idem_monotonic_ms() + Min(visit->due_in / 1000.0,
 										MOST_NAPTIMES * 1000.0 * idem_naptime)
 			: 0;
@@ -271,6 +293,72 @@ visit_database(Oid database)
 		this->left_out = (1 << Min(this->visits, MOST_DOUBLINGS)) - 1;
 		this->due = 0;
 	}
+}
+
+/* Wait for a database's worker, if any; false if it is still running. */
+static bool
+end_visit(Known *this, int timeout_ms)
+{
+	double		deadline = idem_monotonic_ms() + timeout_ms;
+	pid_t		pid;
+
+	if (this->worker == NULL)
+		return true;
+
+	while (GetBackgroundWorkerPid(this->worker, &pid) != BGWH_STOPPED)
+	{
+		double		left = deadline - idem_monotonic_ms();
+
+		if (left <= 0)
+		{
+			/* Its due_in will be out of date by the time it is read. */
+			this->quiet = false;
+			return false;
+		}
+		(void) WaitLatch(MyLatch,
+						 WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH,
+						 (long) left + 1,
+						 idem_wait_event(&wait_event, "IdemInboxLauncher"));
+		ResetLatch(MyLatch);
+		CHECK_FOR_INTERRUPTS();
+	}
+
+	note_outcome(this, dsm_segment_address(this->segment));
+	dsm_detach(this->segment);
+	pfree(this->worker);
+	this->worker = NULL;
+	return true;
+}
+
+/* Visit a database, unless it is left out; false if there is no slot. */
+static bool
+visit_database(Oid database)
+{
+	PgStat_Counter written = rows_written(database);
+	bool		found;
+	NameData	name;
+	Known	   *this = hash_search(known, &database, HASH_ENTER, &found);
+
+	if (!found)
+	{
+		memset(this, 0, sizeof(*this));
+		this->database = database;
+	}
+	if (!end_visit(this, 0))
+		return true;
+	if (this->left_out > 0)
+	{
+		this->left_out--;
+		return true;
+	}
+	this->quiet = pgstat_track_counts && written == this->written;
+	if ((this->quiet && idem_monotonic_ms() < this->due) ||
+		!can_connect(database, &name))
+		return true;
+
+	if (!begin_visit(this, &name))
+		return false;
+	(void) end_visit(this, VISIT_WAIT_MS);
 	return true;
 }
 
@@ -312,7 +400,7 @@ go_round(MemoryContext context)
 	hash_seq_init(&status, known);
 	while ((this = hash_seq_search(&status)) != NULL)
 	{
-		if (!list_member_oid(databases, this->database))
+		if (!list_member_oid(databases, this->database) && end_visit(this, 0))
 			hash_search(known, &this->database, HASH_REMOVE, NULL);
 	}
 
@@ -332,7 +420,6 @@ go_round(MemoryContext context)
 void
 idem_launcher_main(Datum arg)
 {
-	uint32		wait_event = 0;
 	double		last_round = idem_monotonic_ms();
 	HASHCTL		known_info = {
 		.keysize = sizeof(Oid),
@@ -349,8 +436,6 @@ idem_launcher_main(Datum arg)
 	SetConfigOption("application_name", MyBgworkerEntry->bgw_name,
 					PGC_USERSET, PGC_S_SESSION);
 
-	visit_segment = dsm_create(sizeof(IdemVisit), 0);
-	visit = dsm_segment_address(visit_segment);
 	known = hash_create("idem_inbox databases", 16, &known_info,
 						HASH_ELEM | HASH_BLOBS);
 	context = AllocSetContextCreate(TopMemoryContext, "idem_inbox round",

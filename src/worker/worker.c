@@ -31,8 +31,8 @@
 
 /*
  * A step that takes longer than ten naptimes, but not less than this, is
- * cancelled: a trigger or an index of somebody's may hang, and with it the
- * maintenance of all databases.
+ * cancelled: a trigger or an index of somebody's may hang, and would keep its
+ * locks and the worker slot.
  */
 #define STEP_TIME_MS 10000
 
@@ -61,7 +61,23 @@ lock_extension(void)
 static bool
 take_step(void)
 {
-	const char *done = idem_maintain_step(&visit->due_in);
+	const char *paused;
+	const char *done = idem_maintain_step(&visit->due_in, &paused);
+
+	if (paused != NULL && !visit->paused)
+	{
+		ereport(LOG,
+				(errmsg("idem_inbox maintenance is paused in database \"%s\": %s",
+						NameStr(visit->database), paused)));
+		visit->paused = true;
+	}
+	else if (visit->paused && strcmp(done, "waiting") != 0)
+	{
+		ereport(LOG,
+				(errmsg("idem_inbox maintenance has resumed in database \"%s\"",
+						NameStr(visit->database))));
+		visit->paused = false;
+	}
 
 	ereport(DEBUG1,
 			(errmsg_internal("idem_inbox worker in database \"%s\": %s",
@@ -241,6 +257,9 @@ idem_worker_main(Datum arg)
 	if (visit == NULL)
 		return;					/* the launcher is gone */
 	visit->due_in = PG_INT64_MAX;
+
+	/* Connecting reads catalogs; do not hold a slot while one is locked. */
+	SetConfigOption("lock_timeout", "10s", PGC_SUSET, PGC_S_OVERRIDE);
 	idem_worker_connect(DatumGetObjectId(arg), 0);
 
 	PG_TRY();

@@ -23,6 +23,7 @@ typedef struct IdemVisit
 	int			error;			/* how this one did */
 	int64		due_in;			/* microseconds until there is something to
 								 * do, if nobody writes */
+	bool		paused;			/* a pause has been logged, but not its end */
 } IdemVisit;
 
 /* launcher.c */

@@ -284,6 +284,7 @@ is( join(' ', rows(
 				AND NOT has_function_privilege('stranger', oid, 'EXECUTE')
 			  ORDER BY 1})),
 	join(' ', sort qw(
+		  idem_accept_load idem_load_problem idem_note_load
 		  idem_attention_after idem_check idem_claims idem_cloudevent_id idem_finish
 		  idem_failing_rows idem_filter_handler idem_filter_rows idem_fingerprint idem_invalidate idem_maintain
 		  idem_next_step idem_replace_ring idem_require_claim idem_short_id idem_stats_rows

@@ -1,0 +1,129 @@
+--
+-- idem_generation shows the retention and why maintenance is paused, and names
+-- only transactions that count.  It calls no new function, so that roles which
+-- could read it before need no new grant.
+--
+CREATE OR REPLACE VIEW idem_generation AS
+	WITH ring AS (
+		SELECT COALESCE(pg_catalog.max(r.current), 1) AS current,
+			   COALESCE(pg_catalog.bool_or(r.next_open), false) AS next_open,
+			   COALESCE(pg_catalog.bool_or(r.previous_sealed), false) AS previous_sealed,
+			   COALESCE(pg_catalog.bool_or(r.look_in_kept), false) AS look_in_kept,
+			   pg_catalog.max(r.current_age) AS current_age,
+			   pg_catalog.max(r.previous_age) AS previous_age,
+			   pg_catalog.max(r.opened_at) AS opened_at,
+			   pg_catalog.max(r.sealed_at) AS sealed_at,
+			   pg_catalog.max(r.counted_at) AS counted_at,
+			   pg_catalog.max(r.retention) AS retention,
+			   pg_catalog.max(r.paused) AS paused
+		FROM idem_ring r
+	), retention AS (
+		-- The rule of ring/retention.c.
+		SELECT c.retention, c.source
+		FROM ring, pg_catalog.pg_settings s, LATERAL (VALUES
+			(pg_catalog.make_interval(secs => s.setting::pg_catalog.int4), s.source, false),
+			(GREATEST(ring.retention, (SELECT pg_catalog.max(f.retention) FROM idem_manifest f
+									   WHERE f.relation OPERATOR(pg_catalog.=) 'idem_ring')), 'stored', true)
+		) c(retention, source, is_stored)
+		WHERE s.name OPERATOR(pg_catalog.=) 'idem_inbox.retention'
+		  AND (NOT c.is_stored OR s.source OPERATOR(pg_catalog.=) 'default')
+		ORDER BY c.retention DESC NULLS LAST, c.is_stored
+		LIMIT 1
+	), subscription AS (
+		SELECT s.subname
+		FROM pg_catalog.pg_extension e
+			 JOIN pg_catalog.pg_subscription_rel r ON r.srrelid OPERATOR(pg_catalog.=) ANY (e.extconfig)
+			 JOIN pg_catalog.pg_subscription s ON s.oid OPERATOR(pg_catalog.=) r.srsubid
+		WHERE e.extname OPERATOR(pg_catalog.=) 'idem_inbox'
+		ORDER BY s.subname
+		LIMIT 1
+	), pause AS (
+		SELECT COALESCE((SELECT pg_catalog.format('the tables belong to subscription %I', s.subname)
+						 FROM subscription s), ring.paused) COLLATE pg_catalog."default" AS reason
+		FROM ring
+	), member AS (
+		SELECT g.generation, g.name,
+			   CASE (g.generation OPERATOR(pg_catalog.-) ring.current OPERATOR(pg_catalog.+) 3) OPERATOR(pg_catalog.%) 3
+				   WHEN 0 THEN 'current'
+				   WHEN 1 THEN CASE WHEN ring.next_open THEN 'next' ELSE 'spare' END
+				   ELSE CASE WHEN ring.previous_sealed THEN 'previous' ELSE 'spare' END
+			   END AS role,
+			   ring.opened_at, ring.sealed_at, ring.current_age, ring.previous_age,
+			   ring.counted_at
+		FROM ring, (VALUES (1, 'idem_generation_1'::pg_catalog.regclass),
+						   (2, 'idem_generation_2'::pg_catalog.regclass),
+						   (3, 'idem_generation_3'::pg_catalog.regclass)) g(generation, name)
+		UNION ALL
+		SELECT NULL, 'idem_kept'::pg_catalog.regclass, 'kept',
+			   NULL, NULL, NULL, NULL, NULL
+		FROM ring
+		WHERE ring.look_in_kept
+	), holder AS (
+		SELECT pg_catalog.format('transaction of pid %s, open for %s', a.pid,
+								 pg_catalog.date_trunc('second', pg_catalog.clock_timestamp() OPERATOR(pg_catalog.-) a.xact_start)) AS name,
+			   pg_catalog.age(COALESCE(a.backend_xid, a.backend_xmin)) AS age,
+			   a.backend_xid IS NULL AS only_snapshot,
+			   a.xact_start AS since
+		FROM pg_catalog.pg_stat_activity a
+		WHERE a.pid OPERATOR(pg_catalog.<>) pg_catalog.pg_backend_pid()
+		  AND (a.backend_xid IS NOT NULL OR a.backend_xmin IS NOT NULL)
+		  -- A standby's feedback belongs to no database.
+		  AND (a.datname OPERATOR(pg_catalog.=) pg_catalog.current_database() OR a.datid IS NULL)
+		UNION ALL
+		SELECT pg_catalog.format('prepared transaction %L, open for %s', p.gid,
+								 pg_catalog.date_trunc('second', pg_catalog.clock_timestamp() OPERATOR(pg_catalog.-) p.prepared)),
+			   pg_catalog.age(p.transaction), false, p.prepared
+		FROM pg_catalog.pg_prepared_xacts p
+		WHERE p.database OPERATOR(pg_catalog.=) pg_catalog.current_database()
+	)
+	SELECT m.name AS relation,
+		   m.role,
+		   CASE m.role WHEN 'current' THEN m.opened_at END AS opened_at,
+		   CASE m.role WHEN 'previous' THEN m.sealed_at END AS sealed_at,
+		   CASE m.role WHEN 'current' THEN m.current_age
+					   WHEN 'previous' THEN m.previous_age END AS age,
+		   pg_catalog.pg_stat_get_live_tuples(m.name) AS rows_estimate,
+		   pg_catalog.pg_total_relation_size(m.name) AS bytes,
+		   n.step AS next_step,
+		   CASE
+			   WHEN n.step IS NOT NULL AND pause.reason IS NOT NULL THEN
+				   pg_catalog.format('paused: %s', pause.reason)
+			   WHEN n.due_in OPERATOR(pg_catalog.>) '0'::pg_catalog.interval THEN
+				   pg_catalog.format('age: due in %s', pg_catalog.date_trunc('second', n.due_in))
+			   WHEN n.older_than IS NOT NULL THEN
+				   COALESCE((SELECT h.name FROM holder h
+							 WHERE n.snapshots OR NOT h.only_snapshot
+							 ORDER BY h.age DESC, h.since LIMIT 1),
+							pg_catalog.format('transactions older than %s', n.older_than))
+			   WHEN n.step IS NOT NULL THEN
+				   COALESCE((SELECT pg_catalog.format('lock held by pid %s', pg_catalog.min(l.pid))
+							 FROM pg_catalog.pg_locks l
+							 WHERE n.step OPERATOR(pg_catalog.=) 'empty'
+							   AND l.granted
+							   AND l.locktype OPERATOR(pg_catalog.=) 'relation'
+							   AND l.relation OPERATOR(pg_catalog.=) m.name::pg_catalog.oid
+							   AND l.database OPERATOR(pg_catalog.=) (SELECT d.oid FROM pg_catalog.pg_database d WHERE d.datname OPERATOR(pg_catalog.=) pg_catalog.current_database())
+							   AND l.pid OPERATOR(pg_catalog.<>) pg_catalog.pg_backend_pid()
+							 HAVING pg_catalog.count(*) OPERATOR(pg_catalog.>) 0),
+							'the next maintenance run')
+		   END AS waits_for,
+		   CASE m.role WHEN 'current' THEN m.counted_at END AS maintained_at,
+		   m.name AS "table",
+		   (SELECT pg_catalog.justify_hours(r.retention) FROM retention r) AS retention,
+		   (SELECT r.source FROM retention r) AS retention_source,
+		   pause.reason AS paused,
+		   (SELECT s.subname FROM subscription s) AS subscription
+	FROM member m
+		 CROSS JOIN pause
+		 LEFT JOIN idem_next_step() n ON n.generation OPERATOR(pg_catalog.=) m.generation;
+COMMENT ON COLUMN idem_generation."table" IS
+'the same as relation, under its name in the first release';
+COMMENT ON COLUMN idem_generation.retention IS
+'the retention that maintenance applies with this session''s settings';
+COMMENT ON COLUMN idem_generation.retention_source IS
+'the source of idem_inbox.retention as in pg_settings, or stored if it is not set and a longer retention is stored with the data';
+COMMENT ON COLUMN idem_generation.paused IS
+'why maintenance stands still until an operator acts; normally NULL';
+COMMENT ON COLUMN idem_generation.subscription IS
+'the subscription that writes the extension''s tables, if any';
+
