@@ -246,7 +246,7 @@ complete_message(FunctionCallInfo fcinfo)
 	const int32 *attempt = PG_ARGISNULL(ARG_ATTEMPT) ? NULL : &number;
 	const Datum *result;
 	IdemCall	call;
-	HeldClaim	claim;
+	HeldClaim	claim = {0};
 	bool		completed;
 
 	idem_call_start(&call, "idem_complete()", fcinfo, ARG_MESSAGE_ID,
@@ -383,7 +383,7 @@ Datum
 idem_release(PG_FUNCTION_ARGS)
 {
 	IdemCall	call;
-	HeldClaim	claim;
+	HeldClaim	claim = {0};
 	bool		held;
 
 	idem_call_start(&call, "idem_release()", fcinfo, 0, 1, true);
