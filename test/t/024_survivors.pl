@@ -2,6 +2,8 @@
 # transaction as without one: each step looks at a bounded number of rows, and
 # one that only waits looks at next to none.  Counted in pages and index entries,
 # which do not depend on the machine.
+#
+# Tags: slow
 
 use strict;
 use warnings;

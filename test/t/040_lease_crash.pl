@@ -3,6 +3,8 @@
 # server process or the whole server dies; what is found afterwards says how
 # far the attempt got, and reconciling it by that executes the side effect
 # once.
+#
+# Tags: slow
 
 use strict;
 use warnings;
