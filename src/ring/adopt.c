@@ -82,6 +82,23 @@ catch_up_sequence(const List *manifest)
 	SetUserIdAndSecContext(userid, context);
 }
 
+/* Whether the inbox has consumers or records apart from a pending load. */
+static bool
+is_merge(const List *manifest)
+{
+	ListCell   *lc;
+
+	foreach(lc, manifest)
+	{
+		const IdemManifestEntry *entry = lfirst(lc);
+
+		if (!entry->loaded && entry->relation != IDEM_RING_TABLE &&
+			entry->relation != IDEM_MANIFEST_TABLE)
+			return true;
+	}
+	return false;
+}
+
 /* Whether the ring's row came from the same inbox as the loaded manifest. */
 static bool
 ring_was_loaded(const IdemRing *ring, const List *manifest)
@@ -114,7 +131,7 @@ reset_ring(IdemRing *ring, const List *manifest)
 		return false;
 
 	/* The sealed generation may now hold records of any age. */
-	if (idem_load_is_merge(manifest) || !ring_was_loaded(ring, manifest))
+	if (is_merge(manifest) || !ring_was_loaded(ring, manifest))
 		ring->previous_age = 0;
 
 	/* As idem_replace_ring() does, unless triggers were disabled. */

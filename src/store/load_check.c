@@ -56,23 +56,6 @@ idem_load_is_pending(const List *manifest)
 	return false;
 }
 
-/* Whether the inbox has consumers or records apart from a pending load. */
-bool
-idem_load_is_merge(const List *manifest)
-{
-	ListCell   *lc;
-
-	foreach(lc, manifest)
-	{
-		const IdemManifestEntry *entry = lfirst(lc);
-
-		if (!entry->loaded && entry->relation != IDEM_RING_TABLE &&
-			entry->relation != IDEM_MANIFEST_TABLE)
-			return true;
-	}
-	return false;
-}
-
 static const char *
 consumer_mismatch(const IdemManifestEntry *entry, const List *consumers)
 {
@@ -101,14 +84,33 @@ consumer_mismatch(const IdemManifestEntry *entry, const List *consumers)
 					: "a removed consumer");
 }
 
+/* Whether a table may have had rows before the load. */
+static bool
+was_in_use(const IdemManifestEntry *witness, const List *manifest)
+{
+	bool		used = false;
+	ListCell   *lc;
+
+	foreach(lc, manifest)
+	{
+		const IdemManifestEntry *entry = lfirst(lc);
+
+		if (!entry->loaded)
+			used |= entry->relation == witness->relation ||
+				(entry->relation == IDEM_CONSUMER_TABLE &&
+				 entry->consumer_id == witness->consumer_id);
+	}
+	return used;
+}
+
 /*
  * The witness may have been forgotten just before the dump, so any row will do
  * unless the table could have had rows before the load.
  */
 static const char *
-table_mismatch(const IdemManifestEntry *witness, bool merge)
+table_mismatch(const IdemManifestEntry *witness, const List *manifest)
 {
-	if ((!merge && idem_has_rows(witness->relation)) ||
+	if ((!was_in_use(witness, manifest) && idem_has_rows(witness->relation)) ||
 		idem_witness_exists(witness))
 		return NULL;
 	return psprintf("rows of table %s were not loaded",
@@ -138,7 +140,6 @@ owners_are_known(const List *manifest)
 const char *
 idem_load_mismatch(const List *manifest)
 {
-	bool		merge = idem_load_is_merge(manifest);
 	List	   *consumers;
 	ListCell   *lc;
 
@@ -161,7 +162,7 @@ idem_load_mismatch(const List *manifest)
 		}
 		else if (entry->loaded && entry->relation != IDEM_RING_TABLE &&
 			entry->relation != IDEM_MANIFEST_TABLE)
-			mismatch = table_mismatch(entry, merge);
+			mismatch = table_mismatch(entry, manifest);
 		if (mismatch != NULL)
 			return mismatch;
 	}

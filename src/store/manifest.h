@@ -69,7 +69,6 @@ extern bool idem_witness_exists(const IdemManifestEntry *witness);
 /* load_check.c */
 extern void idem_load_check_init(void);
 extern bool idem_load_is_pending(const List *manifest);
-extern bool idem_load_is_merge(const List *manifest);
 extern const char *idem_load_mismatch(const List *manifest);
 extern bool idem_load_lacks_consumers(const List *manifest,
 									  IdemManifestEntry *orphan);

@@ -181,7 +181,7 @@ sub turn_ring
 	# A horizon of another cluster says nothing here.
 	if ($steps[0] eq 'waiting')
 	{
-		my $blocker = $new->background_psql('postgres');
+		my $blocker = $new->background_psql($database);
 
 		is( $new->safe_psql(
 				$database, qq{
@@ -191,7 +191,7 @@ sub turn_ring
 			't', "$database: the horizon is to be stored anew");
 		$blocker->query_safe('BEGIN; SELECT pg_current_xact_id()');
 		is($new->safe_psql($database, "$path SELECT idem_maintain()"),
-			shift @steps, "$database: a transaction of this cluster is open");
+			shift @steps, "$database: a transaction of this database is open");
 		$blocker->query_safe('ROLLBACK');
 		$blocker->quit;
 	}
@@ -289,7 +289,7 @@ moment('fresh', ['fresh'], 'nothing', 'opened', 'sealed', 'opened', 'moved', 'em
 # is stored and the step still to be taken.
 sub wait_in_vain
 {
-	my $blocker = $old->background_psql('postgres');
+	my $blocker = $old->background_psql('shop');
 
 	$blocker->query_safe('BEGIN; SELECT pg_current_xact_id()');
 	is(shop('SELECT idem_maintain()'), 'waiting', 'a step waits');

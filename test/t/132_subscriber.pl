@@ -1,0 +1,61 @@
+# Maintenance stands still on a subscriber, and resumes after cutover.
+
+use strict;
+use warnings;
+
+use FindBin;
+use lib "$FindBin::RealBin/../lib";
+use IdemLoadTest qw(claim_sql pass_days_sql);
+use IdemTest;
+use PostgreSQL::Test::Utils;
+use Test::More;
+
+my $publisher = IdemTest::new_node('publisher',
+	init => { allows_streaming => 'logical' },
+	conf => [ 'autovacuum = off', q{idem_inbox.retention = '90d'} ]);
+my $subscriber = IdemTest::new_node('subscriber',
+	preload => 1,
+	conf => [ 'autovacuum = off', q{idem_inbox.naptime = '1s'}, q{wal_retrieve_retry_interval = '50ms'} ]);
+my $reason = 'the tables belong to subscription "Move"';
+
+$publisher->safe_psql('postgres',
+	claim_sql('m', 'c') . pass_days_sql() . 'CREATE PUBLICATION move FOR ALL TABLES');
+IdemTest::poll($subscriber, 'SELECT EXISTS (SELECT FROM idem_ring)');
+my $connstr = $publisher->connstr . ' dbname=postgres';
+$subscriber->safe_psql('postgres', qq{CREATE SUBSCRIPTION "Move" CONNECTION '$connstr' PUBLICATION move WITH (slot_name = move)});
+$subscriber->wait_for_subscription_sync($publisher, 'Move');
+$subscriber->wait_for_log(qr/maintenance is paused in database "postgres": $reason/);
+
+my (undef, $out, $err) = $subscriber->psql('postgres', 'SELECT idem_maintain()');
+is($out, 'waiting', 'no step is taken');
+like($err, qr/NOTICE:  maintenance is paused: $reason/, 'the call says why');
+is( $subscriber->safe_psql('postgres', q{
+		SET ROLE pg_monitor;
+		SELECT waits_for, subscription, retention FROM idem_generation WHERE next_step IS NOT NULL}),
+	"paused: $reason|Move|90 days", 'and so does the view');
+is($subscriber->safe_psql('postgres', pass_days_sql(100, 100) . 'SELECT count(*) FROM idem_inbox'),
+	'20', 'nothing expires');
+
+$publisher->safe_psql('postgres', pass_days_sql(90) . claim_sql('m', 'd') . claim_sql('m', 'gone')
+	  . q{CALL idem_unregister('gone');} . pass_days_sql());
+$publisher->wait_for_catchup('Move');
+is( $subscriber->safe_psql('postgres',
+		'ALTER SUBSCRIPTION "Move" DISABLE;' . pass_days_sql() . 'SELECT idem_maintain()'),
+	'waiting', 'a disabled subscription still counts');
+
+$subscriber->safe_psql('postgres', 'DROP SUBSCRIPTION "Move"');
+$subscriber->wait_for_log(qr/maintenance has resumed in database "postgres"/);
+IdemTest::poll($subscriber, 'SELECT is_called FROM idem_consumer_consumer_id_seq');
+is( $subscriber->safe_psql('postgres',
+		q{INSERT INTO idem_consumer (name, owner) VALUES ('new', user) RETURNING consumer_id}),
+	'4', 'the sequence has caught up, past a removed consumer too');
+is($subscriber->safe_psql('postgres', pass_days_sql(15, 15) . claim_sql('m', 'c')),
+	'duplicate', 'the retention of the publisher applies');
+$subscriber->safe_psql('postgres', pass_days_sql(60));
+ok($subscriber->poll_query_until('postgres', q{SELECT NOT idem_seen('m-1', 'c')}),
+	'records expire again');
+my @pauses = slurp_file($subscriber->logfile) =~ /maintenance is paused in database/g;
+is(scalar @pauses, 1, 'the pause was logged once');
+
+$_->stop foreach $subscriber, $publisher;
+done_testing();

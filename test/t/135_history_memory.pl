@@ -1,0 +1,45 @@
+# Trimming the history takes no more memory for many rows than for one.
+# HISTORY_ROWS lists the sizes to compare.
+
+use strict;
+use warnings;
+
+use FindBin;
+use lib "$FindBin::RealBin/../lib";
+use IdemLoadTest qw(pass_days_sql);
+use IdemTest;
+use Test::More;
+
+my $node = IdemTest::new_node('main', conf => ['autovacuum = off']);
+
+# The TRUNCATE follows the trimming in the same call.
+$node->safe_psql('postgres', <<'SQL');
+CREATE FUNCTION report_memory() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN
+	PERFORM set_config('test.bytes', sum(total_bytes)::text, false) FROM pg_backend_memory_contexts;
+	RETURN NULL;
+END $$;
+CREATE TRIGGER report_memory BEFORE TRUNCATE ON idem_generation_1 EXECUTE FUNCTION report_memory();
+SQL
+
+sub bytes_with
+{
+	my ($rows) = @_;
+	my ($remaining, $bytes) = split /\|/, $node->safe_psql('postgres', qq{
+		TRUNCATE idem_ring;
+		INSERT INTO idem_resolution
+		SELECT now() - interval '1 year', 'mail', n, 'forget', true, user FROM generate_series(1, $rows) n;}
+		  . pass_days_sql(15, 15)
+		  . q{SELECT count(*), current_setting('test.bytes') FROM idem_resolution});
+
+	is($remaining, 0, "$rows old rows are deleted");
+	note "$rows rows: $bytes bytes";
+	return $bytes;
+}
+
+my $baseline = bytes_with(1);
+cmp_ok(bytes_with($_) - $baseline, '<', 1024 * 1024, "$_ rows take no more memory than one")
+  foreach split ' ', $ENV{HISTORY_ROWS} // '30000';
+
+$node->stop;
+done_testing();
