@@ -1,0 +1,92 @@
+# Runs the isolation tests of the shared interface (test/specs) on the portable
+# edition, and compares each permutation with the extension's expected output.
+
+use strict;
+use warnings;
+
+use File::Basename qw(dirname);
+use FindBin;
+use lib "$FindBin::RealBin/../lib";
+use IdemPortable;
+use IdemTest;
+use IPC::Run;
+use PostgreSQL::Test::Utils;
+use Test::More;
+
+my @tests = qw(attempt claim_begin claim_completed claim_consumers claim_deadlock
+  claim_isolation_level claim_lock_timeout claim_max_wait claim_prepared claim_savepoint
+  claim_terminate claim_visible claim_wait dead import lease_abandon lease_clock one_statement
+  quarantine_concurrent quarantine_notify record_complete record_uncommitted takeover_complete
+  takeover_extend takeover_next takeover_takeover);
+
+my $tester = dirname((run_command([ 'pg_config', '--pgxs' ]))[0]) . '/../test/isolation/isolationtester';
+plan skip_all => 'isolationtester is not installed' unless -x $tester;
+
+# max_wait polls in the extension, but is a lock wait here.
+sub read_file
+{
+	my ($name) = @_;
+
+	return slurp_file(IdemPortable::path($name)) =~ s/wait_event_type = 'Extension'/wait_event_type = 'Lock'/gr;
+}
+
+sub for_portable
+{
+	my ($test, $spec) = @_;
+
+	$spec =~ s/(?:CREATE|DROP) EXTENSION idem_inbox;/CALL harness.reset();/g;
+	$spec =~ s/^(permutation .*(?:\n[ \t]+\S.*)*)/IdemPortable::known_difference($test, $1) ? '' : $1/gme;
+
+	# The tester would move on during a short max_wait; an empty step of the
+	# same session makes it wait for the answer.
+	foreach my $step ($spec =~ /^step (\w+)\s*\{[^}]*(?:max_wait => |NULL, )'(?:0|\d+ ?ms)'/gm)
+	{
+		$spec =~ s/^(?=step $step\b)/step ${step}_answered { }\n/m;
+		$spec =~ s/^(permutation .*)/$1 =~ s{ $step(?= |$)}{ $step ${step}_answered}gr/gmse;
+	}
+	return $spec;
+}
+
+sub permutations
+{
+	my ($output) = @_;
+
+	foreach my $step ($output =~ /^step (\w+)_answered:/gm)
+	{
+		$output =~ s/ <waiting \.\.\.>\nstep $step: <\.\.\. completed>//g;
+		$output =~ s/^step ${step}_answered:.*\n| ${step}_answered(?!:)//gm;
+	}
+	$output =~ s/(could not serialize access).*/$1/g;
+	return $output =~ /^starting permutation: (\N*)\n(.*?)\s*(?=^starting permutation|\z)/gms;
+}
+
+my $node = IdemTest::new_node('main', extension => 0,
+	conf => [ 'max_prepared_transactions = 5', 'autovacuum = off', 'log_statement = none' ]);
+IdemPortable::install($node, 'postgres');
+$node->safe_psql('postgres', read_file('test/portable/harness.sql'));
+
+foreach my $test (@tests)
+{
+	my $spec = for_portable($test, read_file("test/specs/$test.spec"));
+	my $output;
+
+	local $ENV{PGAPPNAME} = "isolation/$test";
+	my $ran = IPC::Run::run([ $tester, $node->connstr('postgres') ], '<', \$spec, '>&', \$output);
+	my %expected = permutations(read_file("test/expected/$test.out"));
+	my %got = permutations($output);
+	my @different = grep { $got{$_} ne $expected{$_} } sort keys %got;
+
+	ok($ran && %got && !@different, "$test: " . keys(%got) . ' of ' . keys(%expected) . ' permutations compared');
+	diag $output unless $ran;
+	foreach my $name (@different)
+	{
+		my @want = split /^(?=step )/m, $expected{$name};
+		my @have = split /^(?=step )/m, $got{$name};
+		my ($first) = grep { ($have[$_] // '') ne ($want[$_] // '') } 0 .. @want;
+
+		diag "$name\n  extension: ", $want[$first], '  portable:  ', $have[$first];
+	}
+}
+
+$node->stop;
+done_testing();
