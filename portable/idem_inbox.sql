@@ -396,15 +396,25 @@ END $$;
 CREATE OR REPLACE FUNCTION @schema@._idem_exists(r @schema@.idem_record) RETURNS bool
 LANGUAGE sql IMMUTABLE RETURN r.consumer_id IS NOT NULL AND r.completed_at IS DISTINCT FROM 'infinity';
 
--- Locks a record.  False if it changed since it was read: the caller starts over.
+-- Locks a record.  False if it may have changed since it was read: the caller starts over.
 CREATE OR REPLACE FUNCTION @schema@._idem_lock(r @schema@.idem_record) RETURNS bool
 LANGUAGE plpgsql AS $$
 DECLARE
 	latest @schema@.idem_record;
 BEGIN
 	SELECT * INTO latest FROM @schema@.idem_record
-	WHERE (consumer_id, message_id) = (r.consumer_id, r.message_id) FOR UPDATE;
-	RETURN latest IS NOT DISTINCT FROM r;
+	WHERE (consumer_id, message_id) = (r.consumer_id, r.message_id) FOR UPDATE SKIP LOCKED;
+	IF FOUND THEN
+		RETURN latest IS NOT DISTINCT FROM r;
+	END IF;
+	-- Wait without keeping the lock, or the loser of a race would block the winner.
+	BEGIN
+		PERFORM FROM @schema@.idem_record
+		WHERE (consumer_id, message_id) = (r.consumer_id, r.message_id) FOR UPDATE;
+		RAISE SQLSTATE 'ID002';
+	EXCEPTION WHEN SQLSTATE 'ID002' THEN
+		RETURN false;
+	END;
 END $$;
 
 -- Locks and returns an unfinished record, after checking the fencing token.
@@ -1162,8 +1172,12 @@ BEGIN
 		WHEN 'abandon' THEN changed := @schema@.idem_abandon(id, consumer);
 		WHEN 'forget', 'dismiss' THEN
 			changed := CASE action WHEN 'forget' THEN @schema@.idem_forget(id, consumer) ELSE false END;
+			-- The self-join spares a delivery that commits while this waits.
 			UPDATE @schema@.idem_quarantine q SET dismissed_at = clock_timestamp()
-			WHERE (q.consumer_id, q.message_id) = (c.consumer_id, id) AND q.dismissed_at IS NULL;
+			FROM @schema@.idem_quarantine seen
+			WHERE (q.consumer_id, q.message_id) = (c.consumer_id, id) AND q.dismissed_at IS NULL
+			  AND (seen.consumer_id, seen.message_id, seen.fingerprint, seen.deliveries) =
+				  (q.consumer_id, q.message_id, q.fingerprint, q.deliveries);
 			changed := changed OR FOUND;
 		ELSE
 			RAISE invalid_parameter_value USING MESSAGE = format('unrecognized action "%s"', action),

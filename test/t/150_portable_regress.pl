@@ -18,7 +18,7 @@ my @tests = qw(attempt attention batch claim claim_complete complete consumer de
 
 my $extension_only = join '|', qw(
   idem_ring idem_generation idem_kept idem_maintain idem_message_id idem_stats idem_fail
-  idem_stream_stats idem_claims\( idem_require_claim idem_attention_after pg_extension
+  idem_stream_stats idem_claims\b idem_require_claim idem_attention_after pg_extension
   lone_claim require_finish require_complete ^SHOW\sidem ^.set\s(VERBOSITY|SHOW_CONTEXT));
 
 sub statements

@@ -61,7 +61,8 @@ sub permutations
 }
 
 my $node = IdemTest::new_node('main', extension => 0,
-	conf => [ 'max_prepared_transactions = 5', 'autovacuum = off', 'log_statement = none' ]);
+	conf => [ 'max_prepared_transactions = 5', 'autovacuum = off', 'log_statement = none',
+		'intervalstyle = postgres_verbose' ]);
 IdemPortable::install($node, 'postgres');
 $node->safe_psql('postgres', read_file('test/portable/harness.sql'));
 

@@ -1,0 +1,190 @@
+# Sends the same random transactions to both editions and compares every answer,
+# so the SQL file is the executable specification of the C code.
+#
+# RANDOM_SEED and RANDOM_CALLS select another or a longer sequence.
+
+use strict;
+use warnings;
+
+use FindBin;
+use lib "$FindBin::RealBin/../lib";
+use IdemPortable;
+use IdemTest;
+use List::Util qw(max);
+use Test::More;
+
+my $seed = $ENV{RANDOM_SEED} || 1;
+my $calls = max(4000, $ENV{RANDOM_CALLS} || 0);
+my $round = 0;
+srand $seed;
+
+sub pick
+{
+	my @choices = @_;
+
+	return $choices[ rand @choices ];
+}
+
+sub document
+{
+	my ($depth) = @_;
+	my @strings = ('""', '"a"', '"b"', '"aa"', '"\u00e9"', '"\"\\\\\n"', '"\ud83d\ude00"', '"s1:a"');
+	my @scalars = (@strings, qw(null true false 0 -0.0 1 1.00 100 1e2 -1.50 1e-30 12e40));
+
+	return pick(@scalars) if rand() > $depth / 4;
+	my @children = map { document($depth - 1) } 1 .. rand 5;
+	return pick('[' . join(',', @children) . ']',
+		'{' . join(',', map { pick(@strings) . ":$_" } @children) . '}');
+}
+
+# Few ids per round, so that calls meet each other's records.  Leases are zero
+# or long, so that no answer depends on timing.
+my %valid = (
+	id => sub {
+		pick("'a$round'", "'a$round'::varchar", $round, "'$round'", "md5('$round')::uuid",
+			"md5('$round')::uuid::text");
+	},
+	ids => sub { 'ARRAY[' . join(',', map { pick("'a$round'", "'$round'", "'b$round'") } 1 .. 3) . ']' },
+	consumer => sub { pick(("'first'") x 6, "'second'") },
+	fingerprint => sub { pick('NULL', "'a'", "'a'", "'b'") },
+	fingerprints => sub { pick('NULL', "'{a,NULL,b}'") },
+	interval => sub { pick('NULL', "'0'", "'1 day'") },
+	attempt => sub { pick('NULL', 'NULL', 1, 2) },
+	result => sub { pick('NULL', "'" . document(2) . "'") },
+	document => sub { "'" . document(4) . "'" },
+	reason => sub { "'failed'" },
+	action => sub { pick(map { "'$_'" } qw(complete abandon forget dismiss)) },
+	time => sub { pick('NULL', "'2000-01-01'") },
+	count => sub { pick(1, 2) },
+	stream => sub { pick("'s$round'", "'t$round'") },
+	position => sub { 3 + int rand 6 },
+	positions => sub { "'{" . join(',', grep { rand() < 0.4 } 3 .. 8) . "}'" },
+	rewind => sub { pick(0, 1, 2, 5) },
+	after => sub { pick('NULL', 'NULL', 0, 2) });
+my %invalid = (
+	id => [ 'NULL', "''", "repeat('x', 1025)", '1.5' ],
+	ids => [ 'NULL::text[]', "ARRAY['x', NULL, 'y']", 'ARRAY[[1], [2], [3]]', 'ARRAY[1.5, 2, 3]' ],
+	consumer => [ 'NULL', "''", "repeat('x', 1025)", "'foreign'" ],
+	fingerprint => [ "''", "repeat('x', 65)::bytea" ],
+	fingerprints => [ "'{a}'", q('{a,"",b}') ],
+	interval => [ "'-1 s'", "'1000000 years'" ],
+	result => [ map { "to_jsonb(repeat('x', $_))" } 8184, 8185 ],
+	reason => ['NULL'],
+	action => [ 'NULL', "'other'" ],
+	time => ["'infinity'"],
+	count => [ 'NULL', 0 ],
+	stream => [ 'NULL', "''", "repeat('x', 1001)" ],
+	position => [ 'NULL', -1 ],
+	positions => [ 'NULL', "'{4,3}'", "'{3,3}'", "'{3,NULL}'", "'{{3}}'" ],
+	rewind => [ 'NULL', -1 ],
+	after => [ -1, 8 ]);
+my @templates = (
+	('idem_claim(<id>, <consumer>, <fingerprint>)') x 2,
+	('idem_begin(<id>, <consumer>, <fingerprint>, <interval>, <interval>)') x 4,
+	('idem_complete(<id>, <consumer>, <result>, <attempt>)') x 2,
+	'idem_claim(<id>, <consumer>, <fingerprint>, <interval>)',
+	'idem_claim_strict(<id>, <consumer>, <fingerprint>)',
+	'* FROM idem_claim_many(<ids>, <consumer>, <fingerprints>, <interval>)',
+	'idem_complete()',
+	'idem_complete(result => <result>)',
+	'idem_complete(<result>::jsonb)',
+	'idem_finish(<result>)',
+	'idem_release(<id>, <consumer>)',
+	"idem_extend(<id>, <consumer>, <interval>, <attempt>) > now() + '12 hours'",
+	'idem_takeover(<id>, <consumer>, <interval>)',
+	'message_id, attempt, claimed_by FROM idem_takeover_next(<consumer>, <count>, <interval>)',
+	'idem_abandon(<id>, <consumer>, <attempt>)',
+	'idem_seen(<id>, <consumer>)',
+	'state, attempt, fingerprint, result, completed_at IS NULL FROM idem_status(<id>, <consumer>)',
+	'idem_result(<id>, <consumer>)',
+	'idem_dead(<id>, <consumer>, <reason>, <result>)',
+	'idem_forget(<id>, <consumer>)',
+	'idem_resolve(<id>, <consumer>, <action>)',
+	'idem_import(<id>, <consumer>, <time>, <fingerprint>)',
+	'idem_register(<consumer>, lease => <interval>)',
+	'idem_claim_position(<stream>, <position>, <consumer>, <after>, <interval>)',
+	'idem_claim_position_strict(<stream>, <position>, <consumer>, <after>)',
+	'* FROM idem_claim_positions(<stream>, <positions>, <consumer>, <after>, <interval>)',
+	'idem_position(<stream>, <consumer>)',
+	'idem_rewind(<stream>, <rewind>, <consumer>)',
+	'idem_dead_position(<stream>, <position>, <consumer>, <reason>, <result>, <after>)',
+	'idem_fingerprint(<document>::jsonb), idem_fingerprint(<document>::json), idem_fingerprint(<document>)',
+	'idem_short_id(repeat(<document>, 30))',
+	"idem_cloudevent_id(jsonb_build_object('source', <document>, 'id', <document>))");
+my @views = (
+	'SELECT consumer, message_id, state, attempt, fingerprint, result FROM idem_inbox',
+	'SELECT reason, attempt, deliveries, role, resolve, error, payload FROM idem_attention',
+	'SELECT consumer, stream, stream_position FROM idem_streams',
+	'SELECT consumer, message_id, action, changed, role FROM idem_resolution');
+
+# At most one argument is invalid: which error comes first is not specified.
+sub call
+{
+	my $spoiled = 0;
+
+	return 'SELECT ' . pick(@templates) =~ s{<(\w+)>}{
+		$invalid{$1} && rand() < 0.03 && !$spoiled++ ? pick(@{ $invalid{$1} }) : $valid{$1}->()
+	}ger . ';';
+}
+
+sub transaction
+{
+	my @body = map { rand() < 0.12 ? pick('SAVEPOINT s;', 'ROLLBACK TO s;') : call() } 0 .. rand 14;
+
+	return call() if rand() < 0.5;
+	return ('\set ON_ERROR_ROLLBACK ' . pick('on', 'on', 'on', 'off'),
+		'BEGIN ISOLATION LEVEL ' . pick(('READ COMMITTED') x 2, 'REPEATABLE READ', 'SERIALIZABLE') . ';',
+		@body, pick(('COMMIT;') x 4, 'ROLLBACK;'));
+}
+
+my @statements = (
+	'GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA public TO app;',
+	"SELECT idem_register('foreign');",
+	'SET ROLE app;',
+	"SELECT idem_register('first'), idem_register('second');");
+while (@statements < $calls)
+{
+	$round++;
+	push @statements, map { transaction() } 1 .. 6;
+}
+push @statements, 'RESET ROLE;', map { "SELECT v::text FROM ($_) v ORDER BY 1;" } @views;
+
+my $node = IdemTest::new_node('main', conf => ['log_statement = none'],
+	init => { extra => [ '--encoding=UTF8', '--locale=C' ] });
+$node->safe_psql('postgres', 'CREATE ROLE app; CREATE DATABASE portable');
+IdemPortable::install($node, 'portable');
+
+my @extension = IdemPortable::answers($node, 'postgres', @statements);
+my @portable = IdemPortable::answers($node, 'portable', @statements);
+my ($first) = grep { $extension[$_] ne $portable[$_] } keys @statements;
+
+if (!ok(!defined $first, @statements . " statements get the same answers with seed $seed"))
+{
+	diag "$statements[$_] -- " . $extension[$_] =~ s/^.*\n//r foreach max(0, $first - 20) .. $first;
+	diag "but the portable edition says: $portable[$first]";
+}
+
+my %seen = map { $_ => 1 } map { /\w+/g } @portable;
+is_deeply(
+	[
+		grep { !$seen{$_} } qw(claimed duplicate in_progress needs_reconciliation mismatch
+		  out_of_order abandoned 22004 22023 42501 42804 55000 ID001 ID006 P0002)
+	],
+	[], 'the sequence reaches the outcomes and errors');
+ok(!$seen{42883} && !$seen{42601}, 'every call is well-formed');
+
+# The declarations, too: argument names, defaults and result columns.
+my $declarations = q{
+	SELECT format('%s(%s) %s', proname, pg_get_function_arguments(oid), pg_get_function_result(oid))
+	FROM pg_proc WHERE proname ~ '^idem_'
+	UNION ALL
+	SELECT attrelid::regclass || string_agg(' ' || attname, '' ORDER BY attnum) FROM pg_attribute
+	WHERE attrelid = ANY ('{idem_inbox,idem_attention,idem_streams}'::regclass[]) GROUP BY attrelid
+	UNION ALL
+	SELECT concat(enum_range(NULL::idem_outcome), idem_version())};
+my %declared = map { $_ => 1 } split /\n/, $node->safe_psql('postgres', $declarations);
+is_deeply([ grep { !$declared{$_} } split /\n/, $node->safe_psql('portable', $declarations) ],
+	[], 'the extension declares everything the same way');
+
+$node->stop;
+done_testing();
