@@ -34,36 +34,64 @@ sub statements
 		$statements[-1] .= $token;
 		push @statements, '' if $token =~ /^(?:;|\\\w)/;
 	}
-	return grep { $_ ne '' && !/$extension_only/ } @statements;
+	return grep { $_ ne '' } @statements;
+}
+
+sub install
+{
+	my ($schema) = @_;
+	my $file = IdemPortable::path('portable/idem_inbox.sql');
+
+	return qq{GRANT ALL ON SCHEMA $schema TO installer;
+		BEGIN; SET LOCAL ROLE installer; SET LOCAL search_path = $schema;
+		\\i '$file'
+		ALTER TABLE idem_setting ALTER lease SET DEFAULT '0';
+		UPDATE idem_setting SET lease = DEFAULT;
+		COMMIT;};
 }
 
 sub for_portable
 {
 	my ($statement) = @_;
 
-	$statement =~ s/^(?:CREATE|DROP) EXTENSION idem_inbox;/CALL harness.reset();/;
-	$statement =~ s/^SET idem_inbox\.(\w+) (?:=|TO) '?(.*?)'?;/CALL harness.set('$1', '$2');/;
-	$statement =~ s/^RESET idem_inbox\.(\w+);/CALL harness.set('$1');/;
+	$statement =~ s/^CREATE EXTENSION idem_inbox(?: SCHEMA (.*))?;/install($1 \/\/ 'public')/e;
+	$statement =~ s/^DROP EXTENSION idem_inbox/DROP OWNED BY installer/;
+	$statement =~ s/^(SET idem_inbox\.max_result =) ('.*');/$1 pg_size_bytes($2);/;
+	$statement =~ s/^SET idem_inbox\.(\w+) = (\w+);/SET idem_inbox.$1 = '$2';/;
+	$statement =~ s/^SET idem_inbox\./UPDATE idem_setting SET /;
+	$statement =~ s/^RESET idem_inbox\.(\w+)/UPDATE idem_setting SET $1 = DEFAULT/;
 	return $statement;
 }
 
-my $node = IdemTest::new_node('main', extension => 0, conf => ['log_statement = none'],
+my $node = IdemTest::new_node('main', extension => 0,
+	conf => [ 'log_statement = none', 'client_min_messages = warning' ],
 	init => { extra => [ '--encoding=UTF8', '--locale=C' ] });
-$node->safe_psql('postgres', 'CREATE DATABASE portable');
-IdemPortable::install($node, 'portable');
-$node->safe_psql('portable', slurp_file(IdemPortable::path('test/portable/harness.sql')));
+$node->safe_psql('postgres', 'CREATE ROLE installer');
+
+sub run_in_new_database
+{
+	my @statements = @_;
+
+	$node->safe_psql('postgres', q{
+		DROP DATABASE IF EXISTS regression;
+		SELECT format('DROP ROLE %I', rolname) FROM pg_roles WHERE rolname ~* 'regress' \gexec
+		CREATE DATABASE regression STRATEGY file_copy});
+	return IdemPortable::answers($node, 'regression', @statements);
+}
 
 foreach my $test (@tests)
 {
-	my @statements = statements(slurp_file(IdemPortable::path("sql/$test.sql")));
-	my @expected = IdemPortable::answers($node, 'postgres', @statements);
-	my @got = IdemPortable::answers($node, 'portable',
-		# Dropping the extension would have removed the role's grants.
-		map { for_portable($_) =~ s/^DROP ROLE (.*);/DROP OWNED BY $1; DROP ROLE $1;/r } @statements);
-	my @compared = grep { !IdemPortable::known_difference($test, $statements[$_]) } keys @statements;
-	my @different = grep { $got[$_] ne $expected[$_] } @compared;
+	my @all = statements(slurp_file(IdemPortable::path("sql/$test.sql")));
+	my @statements = map { s/^(DROP EXTENSION idem_inbox);/$1 CASCADE;/r }
+	  grep { !/$extension_only/ && !IdemPortable::known_difference($test, $_) } @all;
+	my @expected = run_in_new_database(@statements);
+	my @got = run_in_new_database(map { for_portable($_) } @statements);
+	my @different = grep { $got[$_] ne $expected[$_] } keys @statements;
 
-	ok(@compared > 10 && !@different, "$test: " . @compared . ' of ' . @statements . ' statements compared');
+	# A statement that needs one that was left out fails on both sides.
+	my $compared = grep { !/ERROR:  (?:42P01|42883|25P02)/ } @expected;
+
+	ok($compared > @all / 2 && !@different, "$test: $compared of " . @all . ' statements compared');
 	diag "$statements[$_]\n  extension: $expected[$_]\n  portable:  $got[$_]" foreach @different;
 }
 

@@ -34,7 +34,7 @@ sub for_portable
 {
 	my ($test, $spec) = @_;
 
-	$spec =~ s/(?:CREATE|DROP) EXTENSION idem_inbox;/CALL harness.reset();/g;
+	$spec =~ s/(?:CREATE|DROP) EXTENSION idem_inbox;/CALL empty_inbox();/g;
 	$spec =~ s/^(permutation .*(?:\n[ \t]+\S.*)*)/IdemPortable::known_difference($test, $1) ? '' : $1/gme;
 
 	# The tester would move on during a short max_wait; an empty step of the
@@ -64,7 +64,14 @@ my $node = IdemTest::new_node('main', extension => 0,
 	conf => [ 'max_prepared_transactions = 5', 'autovacuum = off', 'log_statement = none',
 		'intervalstyle = postgres_verbose' ]);
 IdemPortable::install($node, 'postgres');
-$node->safe_psql('postgres', read_file('test/portable/harness.sql'));
+$node->safe_psql('postgres', q{
+	CREATE PROCEDURE empty_inbox() LANGUAGE sql AS $$
+		DELETE FROM idem_record;
+		DELETE FROM idem_stream;
+		DELETE FROM idem_quarantine;
+		DELETE FROM idem_resolution;
+		DELETE FROM idem_consumer;
+	$$});
 
 foreach my $test (@tests)
 {
