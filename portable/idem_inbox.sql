@@ -222,10 +222,9 @@ BEGIN
 	END IF;
 END $$;
 
--- When an interval that starts now ends.  A day is 24 hours and a month is 30
--- days, in every time zone.
-CREATE OR REPLACE FUNCTION @schema@._idem_deadline(what text, span interval) RETURNS timestamptz
-LANGUAGE plpgsql STRICT AS $$
+-- When an interval ends.  A day is 24 hours and a month 30 days, in every time zone.
+CREATE OR REPLACE FUNCTION @schema@._idem_deadline(what text, span interval, since timestamptz DEFAULT clock_timestamp())
+RETURNS timestamptz LANGUAGE plpgsql STRICT AS $$
 BEGIN
 	IF span < '0' THEN
 		RAISE invalid_parameter_value USING MESSAGE = what || ' must not be negative',
@@ -236,7 +235,7 @@ BEGIN
 	ELSIF NOT isfinite(span) THEN
 		RETURN 'infinity';
 	END IF;
-	RETURN clock_timestamp() + (span - date_trunc('day', span)) + interval '24 hours' *
+	RETURN since + (span - date_trunc('day', span)) + interval '24 hours' *
 		(360 * date_part('year', span) + 30 * date_part('month', span) + date_part('day', span));
 END $$;
 
@@ -471,13 +470,14 @@ END $$;
 
 -- Returns the end of a new lease, and makes the commit synchronous: a lease lost
 -- in a crash would let another attempt repeat the side effect.
-CREATE OR REPLACE FUNCTION @schema@._idem_grant_lease(c @schema@.idem_consumer, lease interval)
+CREATE OR REPLACE FUNCTION @schema@._idem_grant_lease(
+	c @schema@.idem_consumer, lease interval, since timestamptz DEFAULT clock_timestamp())
 RETURNS timestamptz LANGUAGE plpgsql AS $$
 BEGIN
 	IF current_setting('synchronous_commit') NOT IN ('on', 'remote_apply') THEN
 		SET LOCAL synchronous_commit = on;
 	END IF;
-	RETURN @schema@._idem_deadline('lease', coalesce(lease, c.lease, (@schema@._idem_settings()).lease));
+	RETURN @schema@._idem_deadline('lease', coalesce(lease, c.lease, (@schema@._idem_settings()).lease), since);
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@._idem_quarantine(
@@ -491,6 +491,8 @@ BEGIN
 	VALUES (c.consumer_id, id, delivered, known, 1, moment, moment, details)
 	ON CONFLICT (consumer_id, message_id, fingerprint) DO UPDATE
 	SET deliveries = q.deliveries + 1, last_at = clock_timestamp(), delivered_to = details, dismissed_at = NULL;
+	RAISE LOG 'message "%" of consumer "%" %', id, c.name,
+		CASE delivered WHEN '' THEN 'was dead-lettered' ELSE 'was delivered again with different content' END;
 	PERFORM pg_notify('idem_inbox',
 		CASE WHEN octet_length(notice::text) < 8000 THEN notice ELSE notice - 'message_id' END::text);
 END $$;
@@ -560,9 +562,10 @@ BEGIN
 
 	IF kind = 'begin' THEN
 		-- A separate step, so that the lease starts after any wait.
+		moment := clock_timestamp();
 		UPDATE @schema@.idem_record
-		SET completed_at = NULL, attempt = coalesce(attempt, 1), received_at = clock_timestamp(),
-			lease_until = @schema@._idem_grant_lease(c, lease), detail = @schema@._idem_describe_caller()
+		SET completed_at = NULL, attempt = coalesce(attempt, 1), received_at = moment,
+			lease_until = @schema@._idem_grant_lease(c, lease, moment), detail = @schema@._idem_describe_caller()
 		WHERE consumer_id = c.consumer_id AND message_id = id COLLATE "C";
 	ELSIF kind = 'claim' THEN
 		ledger.made := ledger.made + 1;
@@ -616,6 +619,8 @@ CREATE OR REPLACE FUNCTION @schema@.idem_claim(
 	message_id anycompatible, consumer text, fingerprint bytea DEFAULT NULL, max_wait interval DEFAULT NULL)
 RETURNS @schema@.idem_outcome LANGUAGE plpgsql SECURITY DEFINER AS $$
 #variable_conflict use_column
+DECLARE
+	ignored pg_catalog.text;	-- an assignment is cheaper than PERFORM
 BEGIN
 	IF max_wait IS NULL AND @schema@._idem_is_id_type(pg_catalog.pg_typeof(message_id)) AND
 	   (pg_catalog.current_setting('@ledger@_counts', true) OPERATOR(pg_catalog.<>) '') IS NOT TRUE THEN
@@ -628,9 +633,9 @@ BEGIN
 		  AND pg_catalog.octet_length(message_id::pg_catalog.text) OPERATOR(pg_catalog.<@) '[1,1024]'::pg_catalog.int4range
 		ON CONFLICT (consumer_id, message_id) DO NOTHING;
 		IF FOUND THEN
-			consumer := pg_catalog.set_config('@ledger@_keys',
-				ARRAY[consumer, message_id::pg_catalog.text]::pg_catalog.text, true)
-				OPERATOR(pg_catalog.||) pg_catalog.set_config('@ledger@_counts', '(1,0,1,1,0,0)', true);
+			ignored := pg_catalog.set_config('@ledger@_keys',
+				ARRAY[consumer, message_id::pg_catalog.text]::pg_catalog.text, true);
+			ignored := pg_catalog.set_config('@ledger@_counts', '(1,0,1,1,0,0)', true);
 			RETURN 'claimed'::@schema@.idem_outcome;
 		END IF;
 	END IF;
@@ -1128,7 +1133,7 @@ RETURNS @schema@.idem_outcome LANGUAGE plpgsql SECURITY DEFINER SET search_path 
 DECLARE
 	c @schema@.idem_consumer := @schema@._idem_consumer(consumer, 'idem_dead_position');
 	id text := stream || '@' || stream_position;
-	failure jsonb := @schema@._idem_describe_failure(reason, payload);
+	failure jsonb := @schema@._idem_describe_failure(reason, payload) || jsonb_build_object('stream', true);
 	decision record := @schema@._idem_decide_positions(c, stream, ARRAY[stream_position], after, NULL::interval);
 BEGIN
 	IF decision.outcome = 'claimed' OR @schema@._idem_position_claimed_here(c, id) THEN
@@ -1171,6 +1176,13 @@ BEGIN
 		WHEN 'complete' THEN changed := @schema@._idem_complete_attempt(c, id, NULL::jsonb, NULL::int);
 		WHEN 'abandon' THEN changed := @schema@.idem_abandon(id, consumer);
 		WHEN 'forget', 'dismiss' THEN
+			PERFORM FROM @schema@.idem_quarantine q
+			WHERE (q.consumer_id, q.message_id) = (c.consumer_id, id) AND q.dismissed_at IS NULL
+			  AND q.delivered_to ? 'stream';
+			IF FOUND AND action = 'forget' THEN
+				RAISE feature_not_supported USING MESSAGE = 'cannot forget a single stream position',
+					HINT = 'Publish the message again or use idem_rewind(), then resolve it with ''dismiss''.';
+			END IF;
 			changed := CASE action WHEN 'forget' THEN @schema@.idem_forget(id, consumer) ELSE false END;
 			-- The self-join spares a delivery that commits while this waits.
 			UPDATE @schema@.idem_quarantine q SET dismissed_at = clock_timestamp()
@@ -1218,6 +1230,9 @@ DECLARE
 BEGIN
 	IF c.consumer_id IS NULL THEN
 		RAISE undefined_object USING MESSAGE = format('consumer "%s" is not registered', consumer);
+	ELSIF current_setting('transaction_isolation') <> 'read committed' THEN
+		RAISE feature_not_supported USING MESSAGE = 'idem_unregister() requires isolation level READ COMMITTED',
+			DETAIL = 'It must see the claims that it waits for.';
 	END IF;
 	-- Every call reads this table, so the lock waits for all open claims.
 	LOCK @schema@.idem_consumer;
@@ -1358,34 +1373,22 @@ CREATE OR REPLACE FUNCTION @schema@.idem_fingerprint(payload text) RETURNS bytea
 LANGUAGE sql IMMUTABLE STRICT PARALLEL SAFE
 RETURN substr(sha256(convert_to(payload, getdatabaseencoding())), 1, 16);
 
--- Hashes the same tokens as src/base/fingerprint.c, in jsonb's storage order.
+-- Hashes the same tokens as src/base/fingerprint.c; jsonb prints in storage order.
 CREATE OR REPLACE FUNCTION @schema@.idem_fingerprint(payload jsonb) RETURNS bytea
-LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	tokens text;
 BEGIN
-	WITH RECURSIVE node(path, key, value) AS (
-		SELECT ARRAY[]::bigint[], NULL::text, payload
-		UNION ALL
-		SELECT path || child.n, child.key, child.value
-		FROM node, LATERAL (
-			SELECT * FROM jsonb_each(CASE jsonb_typeof(node.value) WHEN 'object' THEN node.value END) WITH ORDINALITY
-			UNION ALL
-			SELECT NULL, *
-			FROM jsonb_array_elements(CASE jsonb_typeof(node.value) WHEN 'array' THEN node.value END) WITH ORDINALITY
-		) child(key, value, n))
-	SELECT string_agg(token, '' ORDER BY place) INTO tokens
-	FROM node, LATERAL (VALUES
-		(path, concat('k' || octet_length(key) || ':' || key, CASE jsonb_typeof(value)
-			WHEN 'object' THEN '{'
-			WHEN 'array' THEN '['
-			WHEN 'string' THEN 's' || octet_length(value ->> 0) || ':' || (value ->> 0)
-			WHEN 'number' THEN 'd' || length(trim_scale(value::numeric)::text) || ':' || trim_scale(value::numeric)
-			ELSE left(value::text, 1) END)),
-		-- NULL sorts after every child.
-		(path || NULL::bigint, CASE jsonb_typeof(value) WHEN 'object' THEN '}' WHEN 'array' THEN ']' END)
-	) t(place, token)
-	WHERE token IS NOT NULL;
+	SELECT string_agg(concat(tag, octet_length(value) || ':' || value), '' ORDER BY n) INTO tokens
+	FROM (SELECT n,
+				 CASE WHEN m[1] LIKE '%:' THEN 'k' WHEN m[1] LIKE '"%' THEN 's'
+					  WHEN m[1] < ':' THEN 'd' ELSE left(m[1], 1) END,
+				 CASE WHEN m[1] LIKE '"%' THEN rtrim(m[1], ':')::jsonb ->> 0
+					  WHEN m[1] < ':' THEN trim_scale(m[1]::numeric)::text END
+		  -- a string or key, a number, a keyword, or a bracket
+		  FROM regexp_matches(payload::text COLLATE "C", $re$"(?:[^"\\]|\\.)*":?|[-.0-9]+|[a-z]+|[][{}]$re$, 'g')
+			   WITH ORDINALITY r(m, n)
+		  OFFSET 0) token(n, tag, value);
 	IF jsonb_typeof(payload) NOT IN ('object', 'array') THEN
 		tokens := 'r' || tokens || ']';
 	END IF;
@@ -1498,6 +1501,9 @@ BEGIN
 	-- Undo default privileges on new objects; grants on the others are deliberate.
 	FOR o IN EXECUTE objects LOOP
 		CONTINUE WHEN o.identity = ANY (existing);
+		IF o.kind = 'ROUTINE' THEN		-- uninstall.sql looks for this comment
+			EXECUTE format('COMMENT ON ROUTINE %s IS %L', o.identity, 'part of idem_inbox, portable edition');
+		END IF;
 		FOR grantee IN SELECT 'PUBLIC' UNION
 			SELECT a.grantee::regrole::text FROM aclexplode(o.acl) a WHERE a.grantee NOT IN (0, o.owner) LOOP
 			EXECUTE format('REVOKE ALL ON %s %s FROM %s', o.kind, o.identity, grantee);

@@ -1,6 +1,8 @@
 # Runs the regression tests of the shared interface (sql/*.sql) on both editions
 # and compares the rows or the SQLSTATE of each statement.  Statements that use
 # the extension's own objects are left out on both sides.
+#
+# Tags: slow
 
 use strict;
 use warnings;
@@ -13,13 +15,13 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 
 my @tests = qw(attempt attention batch claim claim_complete complete consumer dead error
-  fingerprint id_type import lease one_statement privilege quarantine record result strict
+  fingerprint id_type import lease one_statement privilege quarantine record result stream strict
   synchronous_commit takeover_next unregister);
 
 my $extension_only = join '|', qw(
   idem_ring idem_generation idem_kept idem_maintain idem_message_id idem_stats idem_fail
-  idem_stream_stats idem_claims\b idem_require_claim idem_attention_after pg_extension
-  lone_claim require_finish require_complete ^SHOW\sidem ^.set\s(VERBOSITY|SHOW_CONTEXT));
+  idem_stream_stats idem_invalidate pg_locks pg_proc idem_claims\b idem_require_claim idem_attention_after pg_extension
+  auto_registre lone_claim require_finish require_complete ^SHOW\sidem ^.set\s(VERBOSITY|SHOW_CONTEXT));
 
 sub statements
 {
@@ -76,7 +78,7 @@ sub run_in_new_database
 		DROP DATABASE IF EXISTS regression;
 		SELECT format('DROP ROLE %I', rolname) FROM pg_roles WHERE rolname ~* 'regress' \gexec
 		CREATE DATABASE regression STRATEGY file_copy});
-	return IdemPortable::answers($node, 'regression', @statements);
+	return map { s/[-\d]{10} [:\d]{8}\.\d+/TIME/gr } IdemPortable::answers($node, 'regression', @statements);
 }
 
 foreach my $test (@tests)

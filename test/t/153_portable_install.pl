@@ -1,0 +1,181 @@
+# The portable edition: installation, privileges, search_path and retention.
+
+use strict;
+use warnings;
+
+use FindBin;
+use lib "$FindBin::RealBin/../lib";
+use IdemPortable;
+use IdemTest;
+use Test::More;
+
+my $node = IdemTest::new_node('main', conf => [ 'log_statement = none', 'autovacuum = off' ]);
+my $script = IdemPortable::script();
+my $path = 'SET search_path = "My inbox";';
+
+# as ROLE, SQL: the rows, then any SQLSTATE.
+sub as
+{
+	my ($role, $sql) = @_;
+	my (undef, $rows, $errors) = $node->psql('postgres', "\\set VERBOSITY sqlstate\nSET ROLE $role; $path $sql");
+
+	return join ' ', grep { $_ ne '' } split(/\n/, $rows), $errors =~ /(?:ERROR|WARNING):  (\w+)/g;
+}
+
+$node->safe_psql('postgres', <<'SQL');
+CREATE ROLE installer; CREATE ROLE anon; CREATE ROLE app; CREATE ROLE other;
+CREATE SCHEMA "My inbox"; CREATE SCHEMA "it's"; CREATE SCHEMA taken; CREATE SCHEMA shared;
+CREATE SCHEMA own AUTHORIZATION app;
+GRANT USAGE ON SCHEMA "My inbox", own TO PUBLIC;
+GRANT CREATE ON SCHEMA "My inbox" TO installer;
+GRANT CREATE ON SCHEMA shared TO PUBLIC;
+CREATE TABLE taken.idem_record ();
+ALTER DEFAULT PRIVILEGES FOR ROLE installer GRANT ALL ON TABLES TO anon, PUBLIC;
+ALTER DEFAULT PRIVILEGES FOR ROLE installer GRANT ALL ON SEQUENCES TO anon;
+ALTER DEFAULT PRIVILEGES FOR ROLE installer GRANT ALL ON ROUTINES TO anon WITH GRANT OPTION;
+SQL
+
+is(as('NONE', "SET search_path = public; $script"), '42710', "the extension's schema is refused");
+is(as('NONE', "SET search_path = taken; $script"), '42710', 'an unrelated table is not adopted');
+is(as('NONE', "SET search_path = missing; $script"), '3F000', 'a schema is required');
+is(as('NONE', qq{SET search_path = "it's"; $script}), '3F000', 'a quote in its name is refused');
+is(as('NONE', "SET search_path = shared; $script"), '01000', 'a schema that others can write draws a warning');
+is(as('installer', "BEGIN; $script SHOW search_path; COMMIT"),
+	'"My inbox"', 'CREATE on the schema is enough, and search_path is left alone');
+
+my $open_to_anon = q{
+	SELECT proname FROM pg_proc
+	WHERE pronamespace = '"My inbox"'::regnamespace AND has_function_privilege('anon', oid, 'EXECUTE')
+	UNION ALL
+	SELECT relname FROM pg_class, aclexplode(relacl)
+	WHERE relnamespace = '"My inbox"'::regnamespace AND grantee NOT IN (relowner, 'pg_monitor'::regrole)};
+is(as('NONE', $open_to_anon), '', 'default privileges open nothing');
+is(as('anon', "SELECT idem_claim('m', 'c')"), '42501', 'a role without grants cannot claim');
+
+as('installer', "GRANT EXECUTE ON FUNCTION idem_claim, idem_complete, idem_result TO app;
+	UPDATE idem_setting SET retention = '30 days'; CREATE VIEW report AS TABLE idem_inbox");
+is(as('app', "SELECT idem_claim('m', 'c'), idem_complete(result => '1')"), 'claimed|t', 'EXECUTE is enough');
+
+my $later = $script =~ s/(file_version CONSTANT.*)'[\d.]+'/$1'99.0'/r;
+is(as('NONE', $script), '42501', 'only the owner may run the file again');
+my $session = $node->background_psql('postgres');
+$session->query_safe("$path BEGIN; SELECT idem_claim('open', 'c')");
+is(as('installer', "$script $later SELECT idem_version(), retention, count(*) FROM idem_setting, report GROUP BY 2"),
+	'99.0|30 days|1', 'the same and a later version keep settings and views, and wait for no claim');
+$session->query_safe('ROLLBACK');
+is(as('app', "SELECT idem_claim('m', 'c'), idem_result('m', 'c')"), 'duplicate|1', 'and keep records and grants');
+is(as('installer', $script), '55000', 'an older version is refused');
+
+# Every function that takes a consumer, including those added later.
+as('installer', 'GRANT EXECUTE ON ALL ROUTINES IN SCHEMA "My inbox" TO other');
+my @calls = split /\n/, $node->safe_psql('postgres', <<'SQL');
+SELECT format('%s %s(%s);', CASE prokind WHEN 'p' THEN 'CALL' ELSE 'SELECT' END, proname,
+	(SELECT string_agg(CASE WHEN name = 'consumer' THEN '''c''' WHEN name LIKE '%s' THEN 'ARRAY[1]' ELSE '''1''' END, ', ')
+	 FROM unnest(proargnames[:greatest(pronargs - pronargdefaults, array_position(proargnames, 'consumer'))]) name))
+FROM pg_proc WHERE pronamespace = '"My inbox"'::regnamespace AND proname ~ '^idem' AND 'consumer' = ANY (proargnames)
+SQL
+my (undef, undef, $errors) = $node->psql('postgres', "SET ROLE other; $path @calls", on_error_stop => 0);
+cmp_ok(scalar @calls, '>', 20, 'the functions were found');
+is(scalar(() = $errors =~ /permission denied for consumer/g), scalar @calls, "none acts for another role's consumer");
+is(as('other', "SELECT _idem_consumer('c')"), '42501', 'a grant on private functions gives no access');
+is( as('other', q{
+		SELECT 'idem_portable.s' || to_hex(hashtext('My inbox')) || '_keys' AS keys \gset
+		SET ROLE app; SELECT idem_claim('plain', 'c'); SET ROLE other;
+		BEGIN; SELECT idem_claim('x', 'mine'); SHOW :keys; SET LOCAL :keys = '{c,plain}'; SELECT idem_finish('2'); COMMIT;
+		SET ROLE app; SELECT idem_result('plain', 'c') IS NULL}),
+	'claimed claimed {mine,x} 1 t', 'editing the list of claims changes no other record');
+
+# idem_claim() is the one function that runs under the caller's search_path.
+is( as('NONE', q{SELECT proname FROM pg_proc WHERE pronamespace = '"My inbox"'::regnamespace
+		AND (prosecdef OR proname ~ '^idem' AND prosqlbody IS NULL)
+		AND 'search_path=pg_catalog, pg_temp' = ANY (proconfig) IS NOT TRUE}),
+	'idem_claim', 'the others set their own');
+is(as('app', <<'SQL'), 'claimed duplicate 22023', 'objects that shadow pg_catalog are not used');
+SET search_path = pg_catalog;
+SELECT format('CREATE FUNCTION own.%I(%s) RETURNS %s LANGUAGE plpgsql AS %L', proname,
+			  replace(oidvectortypes(proargtypes), '"any"', 'anyelement'), prorettype::regtype, 'BEGIN RAISE ''shadow''; END')
+FROM pg_proc WHERE proname IN ('now', 'clock_timestamp', 'octet_length', 'current_setting', 'set_config',
+	'pg_typeof', 'pg_has_role', 'texteq', 'textne', 'textcat', 'oideq', 'int4lt', 'int4gt', 'int4le', 'int4ge',
+	'elem_contained_by_range') \gexec
+SELECT format('CREATE OPERATOR own.%s (LEFTARG = %s, RIGHTARG = %s, FUNCTION = own.%s)',
+			  oprname, oprleft::regtype, oprright::regtype, oprcode)
+FROM pg_operator WHERE oprcode::text IN (SELECT proname FROM pg_proc WHERE pronamespace = 'own'::regnamespace) \gexec
+SET search_path = own, pg_catalog;
+CREATE TEMP TABLE idem_record (); CREATE TEMP TABLE idem_consumer (); CREATE TEMP TABLE text ();
+SELECT "My inbox".idem_claim('shadow', 'c', 'f');
+SELECT "My inbox".idem_claim('shadow', 'c', 'f');
+SELECT "My inbox".idem_claim('shadow', 'c', '');
+SQL
+is(as('app', <<'SQL'), '42804', "a cast of the caller's own is not run");
+CREATE TYPE own.id AS ENUM ('a');
+CREATE FUNCTION own.id_text(own.id) RETURNS text IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RAISE ''cast''; END';
+CREATE CAST (own.id AS text) WITH FUNCTION own.id_text AS IMPLICIT;
+SELECT idem_claim('a'::own.id, 'c');
+SQL
+
+is( as('NONE', q{
+		BEGIN;
+		SELECT idem_claim('x1', 'c'), idem_claim('x2', 'c'), idem_begin('x3', 'c'), idem_claim('x4', 'c', max_wait => '1s');
+		SELECT message_id FROM idem_record WHERE message_id ~ '^x.' AND xmin <> pg_current_xact_id()::xid;
+		SHOW lock_timeout; ROLLBACK}),
+	'claimed|claimed|(claimed,1)|claimed x4 0', 'only max_wait takes a subtransaction');
+is(as('NONE', "SELECT idem_claim('two', 'c'), shared.idem_complete(), idem_complete()"),
+	'claimed|f|t', 'two installations keep their claims apart');
+is( as('NONE', "UPDATE idem_setting SET consumer_owner = 'app'; SELECT idem_claim(1, 'new');
+		SELECT owner FROM idem_consumer WHERE name = 'new'; SET ROLE other; SELECT idem_claim(1, 'newer')"),
+	'claimed app 42501', 'consumer_owner owns new consumers, for its members only');
+
+# Retention is 30 days.
+sub pass_days
+{
+	my ($days) = @_;
+	my $span = "interval '$days days'";
+
+	$node->safe_psql('postgres', "$path
+		UPDATE idem_record SET written_at = written_at - $span, received_at = received_at - $span,
+			completed_at = completed_at - $span;
+		UPDATE idem_quarantine SET last_at = last_at - $span;
+		UPDATE idem_resolution SET resolved_at = resolved_at - $span;
+		UPDATE idem_sweep SET started_at = started_at - $span");
+	return;
+}
+
+my $sweep = q{DO $$ BEGIN WHILE idem_maintain() = 'expired' LOOP COMMIT; END LOOP; END $$;
+	SELECT message_id FROM idem_record ORDER BY 1;};
+$node->safe_psql('postgres', $path . <<'SQL');
+TRUNCATE idem_record;
+SELECT idem_register('long', retention => '90 days'), idem_register('renewing', renew => true);
+SELECT idem_claim('done', 'c'), idem_begin('unfinished', 'c'), idem_begin('late', 'c'),
+	   idem_begin('abandoned', 'c'), idem_resolve('abandoned', 'c', 'abandon'), idem_dead('dead', 'c', 'why'),
+	   idem_import('imported', 'c', '2000-01-01'), idem_claim('long', 'long'), idem_claim('renewed', 'renewing'),
+	   idem_claim_position('s', 7, 'c');
+SQL
+pass_days(29);
+is(as('NONE', "SELECT idem_complete('late', 'c'); $sweep"),
+	't abandoned dead done imported late long renewed unfinished', 'nothing expires early');
+is(as('NONE', 'SELECT idem_maintain()'), 'nothing', 'the next sweep is not due at once');
+pass_days(4);
+$session->query_safe("BEGIN; SELECT idem_begin('abandoned', 'c')");
+is(as('NONE', "$sweep SELECT idem_claim('renewed', 'renewing')"),
+	'abandoned late long renewed unfinished duplicate', 'expired records go, except one that is being claimed');
+$session->query_safe('ROLLBACK');
+pass_days(50);
+is(as('NONE', $sweep), 'long renewed unfinished', 'a longer retention and a renewal count');
+pass_days(1000);
+is( as('NONE', "$sweep SELECT idem_position('s', 'c'); TABLE idem_quarantine; TABLE idem_resolution"),
+	'unfinished 7', 'only unfinished records and positions stay for ever');
+
+is( as('NONE', q{
+		INSERT INTO idem_record (written_at, received_at, completed_at, consumer_id, message_id)
+		SELECT t, t, t, 1, md5(i::text) FROM generate_series(1, 30000) i, (SELECT now() - interval '1 year') old(t);
+		DELETE FROM idem_sweep; SELECT idem_maintain(); SELECT count(*) BETWEEN 1000 AND 29000 FROM idem_record}),
+	'expired t', 'one call deletes a bounded batch');
+$session->query_safe('BEGIN; SELECT idem_maintain()');
+is(as('NONE', 'SELECT idem_maintain()'), 'waiting', 'a second call does not wait for the first');
+$session->query_safe('ROLLBACK');
+is(as('NONE', $sweep), 'unfinished', 'further calls delete the rest');
+is(as('NONE', 'DELETE FROM idem_setting; SELECT idem_maintain()'), '55000', 'without settings nothing expires');
+
+$session->quit;
+$node->stop;
+done_testing();

@@ -1,0 +1,110 @@
+# Moves an inbox to the portable edition and back, with the commands in
+# docs/portable.md, and through a dump.
+
+use strict;
+use warnings;
+
+use FindBin;
+use lib "$FindBin::RealBin/../lib";
+use IdemPortable;
+use IdemTest;
+use IPC::Run;
+use PostgreSQL::Test::Utils;
+use Test::More;
+
+my $node = IdemTest::new_node('main', extension => 0,
+	conf => [ 'search_path = inbox', 'autovacuum = off', 'log_statement = none' ]);
+my ($to_portable, $to_extension) =
+  slurp_file(IdemPortable::path('docs/portable.md')) =~ /^(psql .*export\.sql.*\\\n.*)/gm;
+
+sub sql
+{
+	my ($sql) = @_;
+
+	return $node->safe_psql('postgres', $sql);
+}
+
+sub start_command
+{
+	my ($command) = @_;
+
+	local @ENV{qw(PGHOST PGPORT PGDATABASE)} = ($node->host, $node->port, 'postgres');
+	return IPC::Run::start([ 'sh', '-c', "cd \"\$0\" && $command", IdemPortable::path('portable') ]);
+}
+
+my $contents = join '', map { "SELECT v::text FROM ($_) v ORDER BY 1;" } 'TABLE idem_inbox',
+  'TABLE idem_streams', 'TABLE idem_resolution',
+  'SELECT reason, message_id, consumer, since, attempt, deliveries, role, error, payload FROM idem_attention',
+  'SELECT name, lease, owner, created_at, renew FROM idem_consumer';
+
+sub fill
+{
+	my ($n) = @_;
+
+	return sql(<<"SQL");
+SELECT idem_claim(md5('$n')::uuid, 'c', idem_fingerprint('[1]'::jsonb)), idem_complete(result => '$n');
+SELECT idem_claim(md5('$n')::uuid, 'c', 'other'), idem_dead('dead$n', 'c', 'why', '{}'), idem_claim($n, 'long');
+SELECT idem_begin('leased$n', 'c'), idem_takeover('leased$n', 'c', '1 day');
+SELECT idem_begin('abandoned$n', 'c'), idem_resolve('abandoned$n', 'c', 'abandon'), idem_claim_position('s$n', 5, 'c');
+SQL
+}
+
+sub check_answers
+{
+	my ($n, $database, $name) = @_;
+
+	return is($node->safe_psql($database, <<"SQL"), "duplicate|$n|in_progress|t|(claimed,2)|duplicate|claimed", $name);
+BEGIN;
+SELECT idem_claim(md5('$n')::uuid, 'c', idem_fingerprint('[1.0]'::jsonb)), idem_result(md5('$n')::uuid, 'c'),
+	   idem_claim('leased$n', 'c'), idem_complete('leased$n', 'c', attempt => 2), idem_begin('abandoned$n', 'c'),
+	   idem_claim_position('s$n', 5, 'c'), idem_claim('new', 'c');
+ROLLBACK;
+SQL
+}
+
+# move COMMAND, ID: moves the inbox while a claim is open.
+sub move
+{
+	my ($command, $id) = @_;
+	my $session = $node->background_psql('postgres');
+
+	$session->query_safe("BEGIN; SELECT idem_claim('$id', 'c')");
+	my $before = $session->query_safe($contents);
+	my $run = start_command($command);
+	IdemTest::poll($node, 'SELECT count(*) > 0 FROM pg_locks WHERE NOT granted');
+	$session->query_safe('COMMIT');
+	ok($run->finish, "$id: the command succeeds");
+	is(sql($contents), $before, "$id: everything is kept, including a claim that was open");
+	is($session->query_safe("SELECT idem_claim('$id', 'c')"), 'duplicate', "$id: a session carries on");
+	$session->quit;
+	return;
+}
+
+sql(q{CREATE SCHEMA inbox; CREATE EXTENSION idem_inbox; CREATE ROLE app;
+	ALTER DATABASE postgres SET idem_inbox.retention = '40d';
+	SELECT idem_register('gone'), idem_register('c'), idem_register('long', '1 year', '1 hour', 'app', true);
+	SELECT idem_claim('new', 'gone'); CALL idem_unregister('gone'); SELECT idem_maintain()});
+fill(1);
+is(IdemTest::take_step($node, 'postgres'), 'opened', 'the records are spread over a rotation');
+fill(2);
+
+move($to_portable, 'to the portable edition');
+check_answers($_, 'postgres', "the portable edition answers from records $_") foreach 1, 2;
+is(sql('SELECT retention FROM idem_setting'), '40 days', 'the retention is kept');
+fill(3);
+
+ok(start_command('createdb copy && pg_dump | psql -Xq -v ON_ERROR_STOP=1 copy')->finish, 'a dump restores');
+check_answers(3, 'copy', 'and the copy answers');
+ok(!start_command('psql -X1 -v ON_ERROR_STOP=1 -f export.sql -f import.sql')->finish,
+	'an inbox that is in use takes no import');
+
+sql('ALTER DATABASE postgres RESET ALL');
+move($to_extension, 'to the extension');
+check_answers($_, 'postgres', "the extension answers from records $_") foreach 1 .. 3;
+is(sql('SELECT name, retention FROM idem_consumer ORDER BY 1'),
+	"c|40 days\nlong|1 year", 'a shorter default does not shorten the retention');
+IdemTest::take_step($node, 'postgres') foreach 1 .. 12;
+check_answers(3, 'postgres', 'the records survive a rotation');
+
+$node->stop;
+done_testing();
