@@ -12,7 +12,7 @@
 
 DO $install$
 DECLARE
-file_version CONSTANT pg_catalog.text := '1.1';
+file_version CONSTANT pg_catalog.text := '1.1.0';
 
 --
 -- Part 1: types and tables, created once
@@ -73,7 +73,6 @@ CREATE INDEX idem_record_unfinished ON @schema@.idem_record (consumer_id, receiv
 CREATE TABLE @schema@.idem_stream (
 	stream_position	bigint NOT NULL,
 	updated_at		timestamptz NOT NULL,	-- now() of the writing transaction
-	claimed_from	bigint,					-- the first position that it claimed
 	consumer_id		int NOT NULL,
 	stream			text COLLATE "C" NOT NULL,
 	PRIMARY KEY (consumer_id, stream));
@@ -270,7 +269,7 @@ RETURN pg_has_role(@schema@._idem_caller(), coalesce(to_regrole(quote_ident(owne
 
 -- Looks a consumer up and checks its owner.  An unknown one has only a name.
 -- writer: the calling function, if it needs a read-write transaction.
-CREATE OR REPLACE FUNCTION @schema@._idem_consumer(consumer text, writer text DEFAULT NULL)
+CREATE OR REPLACE FUNCTION @schema@._idem_get_consumer(consumer text, writer text DEFAULT NULL)
 RETURNS @schema@.idem_consumer LANGUAGE plpgsql AS $$
 DECLARE
 	c @schema@.idem_consumer;
@@ -302,7 +301,7 @@ END $$;
 CREATE OR REPLACE FUNCTION @schema@._idem_add_consumer(consumer text, automatic bool, role name DEFAULT NULL)
 RETURNS @schema@.idem_consumer LANGUAGE plpgsql AS $$
 DECLARE
-	c @schema@.idem_consumer := @schema@._idem_consumer(consumer);
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer);
 	id int;
 BEGIN
 	WHILE c.consumer_id IS NULL LOOP
@@ -318,7 +317,7 @@ BEGIN
 		VALUES (id, consumer, @schema@._idem_check_member(
 			coalesce(role, (@schema@._idem_settings()).consumer_owner, @schema@._idem_caller())))
 		ON CONFLICT DO NOTHING;
-		c := @schema@._idem_consumer(consumer);
+		c := @schema@._idem_get_consumer(consumer);
 	END LOOP;
 	RETURN c;
 END $$;
@@ -329,7 +328,7 @@ CREATE OR REPLACE FUNCTION @schema@.idem_register(
 RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 #variable_conflict use_variable
 DECLARE
-	c @schema@.idem_consumer := @schema@._idem_consumer(consumer, 'idem_register');
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_register');
 BEGIN
 	IF retention < '1 second' THEN
 		RAISE invalid_parameter_value USING MESSAGE = 'retention must be at least 1 s';
@@ -348,15 +347,34 @@ END $$;
 
 ---- The current transaction's claims
 --
--- Two transaction-local parameters hold the counts and the keys of the first
+-- Transaction-local parameters hold the counts and the keys of the first
 -- 1000 claims, so they roll back with a savepoint.  A client can set them too,
--- so they never decide an outcome or authorize a write.
+-- so they never decide whether a message is new, or who may write a record.
 
 CREATE OR REPLACE FUNCTION @schema@._idem_ledger() RETURNS @schema@._idem_counts LANGUAGE sql
 RETURN coalesce(nullif(current_setting('@ledger@_counts', true), ''), '(0,0,0,0,0,0)')::@schema@._idem_counts;
 
 CREATE OR REPLACE FUNCTION @schema@._idem_save_ledger(ledger @schema@._idem_counts) RETURNS text
 LANGUAGE sql RETURN set_config('@ledger@_counts', ledger::text, true);
+
+-- Lists the claim that follows number "made", and returns its number.
+CREATE OR REPLACE FUNCTION @schema@._idem_remember(list text, made int, consumer text, id text)
+RETURNS int LANGUAGE plpgsql AS $$
+BEGIN
+	IF made < 1000 THEN
+		PERFORM set_config('@ledger@_' || list,
+			concat_ws(',', nullif(current_setting('@ledger@_' || list, true), ''), ARRAY[consumer, id]), true);
+	END IF;
+	RETURN made + 1;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_remembered(list text) RETURNS TABLE (consumer text, id text)
+LANGUAGE plpgsql ROWS 1 AS $$
+DECLARE
+	keys text[] := concat('{', current_setting('@ledger@_' || list, true), '}');
+BEGIN
+	RETURN QUERY SELECT DISTINCT keys[i][1], keys[i][2] FROM generate_subscripts(keys, 1) i;
+END $$;
 
 -- Whether this transaction wrote a visible row: only then can its xmin still be
 -- in progress.  The timestamp rules out an xmin from before a wraparound.
@@ -480,7 +498,7 @@ BEGIN
 	RETURN @schema@._idem_deadline('lease', coalesce(lease, c.lease, (@schema@._idem_settings()).lease), since);
 END $$;
 
-CREATE OR REPLACE FUNCTION @schema@._idem_quarantine(
+CREATE OR REPLACE FUNCTION @schema@._idem_set_aside(
 	c @schema@.idem_consumer, id text, delivered bytea, known bytea, details jsonb)
 RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
@@ -505,7 +523,7 @@ CREATE OR REPLACE FUNCTION @schema@._idem_redelivered(
 RETURNS @schema@.idem_outcome LANGUAGE plpgsql AS $$
 BEGIN
 	IF delivered <> r.fingerprint THEN
-		PERFORM @schema@._idem_quarantine(c, r.message_id, delivered, r.fingerprint,
+		PERFORM @schema@._idem_set_aside(c, r.message_id, delivered, r.fingerprint,
 										  @schema@._idem_describe_caller());
 		RETURN 'mismatch';
 	ELSIF r.completed_at IS NULL THEN
@@ -568,12 +586,10 @@ BEGIN
 			lease_until = @schema@._idem_grant_lease(c, lease, moment), detail = @schema@._idem_describe_caller()
 		WHERE consumer_id = c.consumer_id AND message_id = id COLLATE "C";
 	ELSIF kind = 'claim' THEN
-		ledger.made := ledger.made + 1;
+		ledger.made := @schema@._idem_remember('messages', ledger.made, c.name, id);
 		ledger.messages := ledger.messages + 1;
 		ledger.open_messages := ledger.open_messages + 1;
-		PERFORM @schema@._idem_save_ledger(ledger), CASE WHEN ledger.made <= 1000 THEN
-			set_config('@ledger@_keys', concat_ws(',', nullif(current_setting('@ledger@_keys', true), ''),
-												  ARRAY[c.name, id COLLATE "C"]), true) END;
+		PERFORM @schema@._idem_save_ledger(ledger);
 	END IF;
 	RETURN 'claimed';
 END $$;
@@ -607,14 +623,19 @@ CREATE OR REPLACE FUNCTION @schema@._idem_claim(
 	message_id anyelement, consumer text, fingerprint bytea, max_wait interval)
 RETURNS @schema@.idem_outcome LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-	RETURN @schema@._idem_deliver(@schema@._idem_consumer(consumer, 'idem_claim'),
+	RETURN @schema@._idem_deliver(@schema@._idem_get_consumer(consumer, 'idem_claim'),
 		@schema@._idem_id(message_id), @schema@._idem_check_fingerprint(fingerprint),
 		'claim', NULL::interval, @schema@._idem_deadline('max_wait', max_wait));
 END $$;
 
+CREATE OR REPLACE FUNCTION @schema@._idem_within_limits(id text, fingerprint bytea) RETURNS bool
+LANGUAGE sql IMMUTABLE
+RETURN octet_length(id) <@ int4range '[1,1024]' AND (octet_length(fingerprint) <@ int4range '[1,64]') IS NOT FALSE;
+
 -- The fast path: a transaction's first claim, of a new message.  Anything else
 -- falls through to _idem_claim().  A SET clause is too expensive here, so every
--- function, type and operator in this body must be schema-qualified.
+-- function, type and operator in this body must be schema-qualified, and each
+-- helper needs a RETURN body, whose names are resolved at installation.
 CREATE OR REPLACE FUNCTION @schema@.idem_claim(
 	message_id anycompatible, consumer text, fingerprint bytea DEFAULT NULL, max_wait interval DEFAULT NULL)
 RETURNS @schema@.idem_outcome LANGUAGE plpgsql SECURITY DEFINER AS $$
@@ -627,13 +648,13 @@ BEGIN
 		INSERT INTO @schema@.idem_record
 			(written_at, received_at, completed_at, consumer_id, claim_number, message_id, fingerprint)
 		SELECT pg_catalog.now(), pg_catalog.clock_timestamp(), pg_catalog.clock_timestamp(),
-			   c.consumer_id, 1, message_id::pg_catalog.text, @schema@._idem_check_fingerprint(fingerprint)
+			   c.consumer_id, 1, message_id::pg_catalog.text, fingerprint
 		FROM @schema@.idem_consumer c
 		WHERE c.name OPERATOR(pg_catalog.=) consumer COLLATE pg_catalog."C" AND @schema@._idem_acts_for(c.owner)
-		  AND pg_catalog.octet_length(message_id::pg_catalog.text) OPERATOR(pg_catalog.<@) '[1,1024]'::pg_catalog.int4range
+		  AND @schema@._idem_within_limits(message_id::pg_catalog.text, fingerprint)
 		ON CONFLICT (consumer_id, message_id) DO NOTHING;
 		IF FOUND THEN
-			ignored := pg_catalog.set_config('@ledger@_keys',
+			ignored := pg_catalog.set_config('@ledger@_messages',
 				ARRAY[consumer, message_id::pg_catalog.text]::pg_catalog.text, true);
 			ignored := pg_catalog.set_config('@ledger@_counts', '(1,0,1,1,0,0)', true);
 			RETURN 'claimed'::@schema@.idem_outcome;
@@ -675,7 +696,7 @@ DECLARE
 BEGIN
 	IF outcome <> 'claimed' THEN
 		PERFORM @schema@._idem_refuse(outcome,
-			@schema@._idem_completed_here(@schema@._idem_find(@schema@._idem_consumer(consumer), message_id::text)),
+			@schema@._idem_completed_here(@schema@._idem_find(@schema@._idem_get_consumer(consumer), message_id::text)),
 			message_id::text, consumer);
 	END IF;
 	RETURN outcome;
@@ -686,7 +707,7 @@ CREATE OR REPLACE FUNCTION @schema@.idem_claim_many(
 	max_wait interval DEFAULT NULL, OUT message_id text, OUT outcome @schema@.idem_outcome)
 RETURNS SETOF record LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	c @schema@.idem_consumer := @schema@._idem_consumer(consumer, 'idem_claim_many');
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_claim_many');
 	deadline timestamptz := @schema@._idem_deadline('max_wait', max_wait);
 	ids text[] COLLATE "C";
 	outcomes @schema@.idem_outcome[];
@@ -717,7 +738,7 @@ BEGIN
 		RAISE datetime_field_overflow USING MESSAGE = 'received_at must be finite',
 			HINT = 'Pass NULL if it is unknown.';
 	END IF;
-	RETURN @schema@._idem_decide(@schema@._idem_consumer(consumer, 'idem_import'), @schema@._idem_id(message_id),
+	RETURN @schema@._idem_decide(@schema@._idem_get_consumer(consumer, 'idem_import'), @schema@._idem_id(message_id),
 		@schema@._idem_check_fingerprint(fingerprint), 'import', NULL::interval, received_at) = 'claimed';
 END $$;
 
@@ -730,7 +751,6 @@ DECLARE
 	ledger @schema@._idem_counts := @schema@._idem_ledger();
 	messages int := CASE WHEN only_open THEN ledger.open_messages ELSE ledger.messages END;
 	positions int := CASE WHEN only_open THEN ledger.open_positions ELSE ledger.positions END;
-	keys text[] COLLATE "C";
 	claim record;
 	missing int := messages;
 BEGIN
@@ -740,14 +760,13 @@ BEGIN
 			RAISE feature_not_supported USING MESSAGE = 'cannot store a result with a stream position',
 				HINT = 'Complete it without a result.';
 		END IF;
-		keys := concat('{', current_setting('@ledger@_keys', true), '}');
-		FOR claim IN SELECT DISTINCT keys[i][1] AS consumer, keys[i][2] AS id FROM generate_subscripts(keys, 1) i LOOP
+		FOR claim IN SELECT * FROM @schema@._idem_remembered('messages') LOOP
 			UPDATE @schema@.idem_record SET detail = coalesce(detail, result)
 			WHERE consumer_id = (SELECT consumer_id FROM @schema@.idem_consumer WHERE name = claim.consumer)
 			  AND message_id = claim.id AND @schema@._idem_written_here(xmin, written_at)
 			  AND claim_number > CASE WHEN only_open THEN ledger.completed ELSE -1 END;
 			CONTINUE WHEN NOT FOUND;
-			PERFORM @schema@._idem_consumer(claim.consumer);	-- another role may have claimed it
+			PERFORM @schema@._idem_get_consumer(claim.consumer);	-- another role may have claimed it
 			missing := missing - 1;
 		END LOOP;
 		IF missing > 0 AND ledger.made > 1000 THEN
@@ -776,7 +795,7 @@ DECLARE
 BEGIN
 	IF r.claim_number IS NOT NULL AND @schema@._idem_completed_here(r) THEN
 		RETURN r;
-	ELSIF (@schema@._idem_ledger()).positions > 0 AND @schema@._idem_position_claimed_here(c, id) THEN
+	ELSIF (c.name, id) IN (SELECT * FROM @schema@._idem_remembered('positions')) THEN
 		RAISE feature_not_supported USING MESSAGE = 'cannot complete or release a single stream position',
 			HINT = 'Use idem_complete() without arguments, or roll back.';
 	END IF;
@@ -817,7 +836,7 @@ BEGIN
 		END IF;
 	END IF;
 
-	c := @schema@._idem_consumer(consumer);
+	c := @schema@._idem_get_consumer(consumer);
 	id := @schema@._idem_id(message_id);
 	PERFORM @schema@._idem_check_result(result);
 	r := @schema@._idem_own_claim(c, id);
@@ -836,7 +855,7 @@ CREATE OR REPLACE FUNCTION @schema@.idem_release(message_id anycompatible, consu
 RETURNS bool LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
 	RETURN @schema@._idem_remove(@schema@._idem_own_claim(
-		@schema@._idem_consumer(consumer, 'idem_release'), @schema@._idem_id(message_id)));
+		@schema@._idem_get_consumer(consumer, 'idem_release'), @schema@._idem_id(message_id)));
 END $$;
 
 ---- Two-phase records
@@ -846,14 +865,14 @@ CREATE OR REPLACE FUNCTION @schema@.idem_begin(
 	max_wait interval DEFAULT NULL, OUT outcome @schema@.idem_outcome, OUT attempt int)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	c @schema@.idem_consumer := @schema@._idem_consumer(consumer, 'idem_begin');
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_begin');
 	id text := @schema@._idem_id(message_id);
 BEGIN
 	PERFORM @schema@._idem_deadline('lease', lease);
 	outcome := @schema@._idem_deliver(c, id, @schema@._idem_check_fingerprint(fingerprint), 'begin', lease,
 									  @schema@._idem_deadline('max_wait', max_wait));
 	IF outcome = 'claimed' THEN
-		attempt := (@schema@._idem_find(@schema@._idem_consumer(consumer), id)).attempt;
+		attempt := (@schema@._idem_find(@schema@._idem_get_consumer(consumer), id)).attempt;
 	END IF;
 END $$;
 
@@ -861,7 +880,7 @@ CREATE OR REPLACE FUNCTION @schema@.idem_extend(
 	message_id anycompatible, consumer text, lease interval, attempt int DEFAULT NULL)
 RETURNS timestamptz LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	c @schema@.idem_consumer := @schema@._idem_consumer(consumer, 'idem_extend');
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_extend');
 	id text := @schema@._idem_id(message_id);
 	r @schema@.idem_record;
 BEGIN
@@ -893,7 +912,7 @@ CREATE OR REPLACE FUNCTION @schema@.idem_takeover(
 	message_id anycompatible, consumer text, lease interval DEFAULT NULL)
 RETURNS int LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	c @schema@.idem_consumer := @schema@._idem_consumer(consumer, 'idem_takeover');
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_takeover');
 	r @schema@.idem_record := @schema@._idem_find(c, @schema@._idem_id(message_id));
 	seen int := r.attempt;
 BEGIN
@@ -913,7 +932,7 @@ CREATE OR REPLACE FUNCTION @schema@.idem_takeover_next(
 	OUT message_id text, OUT attempt int, OUT received_at timestamptz, OUT claimed_by jsonb)
 RETURNS SETOF record LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	c @schema@.idem_consumer := @schema@._idem_consumer(consumer, 'idem_takeover_next');
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_takeover_next');
 	moment timestamptz := clock_timestamp();
 	r @schema@.idem_record;
 BEGIN
@@ -934,7 +953,7 @@ CREATE OR REPLACE FUNCTION @schema@.idem_abandon(message_id anycompatible, consu
 RETURNS bool LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
 	RETURN @schema@._idem_remove(@schema@._idem_lock_attempt(
-		@schema@._idem_consumer(consumer, 'idem_abandon'), @schema@._idem_id(message_id), attempt, false));
+		@schema@._idem_get_consumer(consumer, 'idem_abandon'), @schema@._idem_id(message_id), attempt, false));
 END $$;
 
 ---- Ordered streams
@@ -964,15 +983,11 @@ BEGIN
 	END IF;
 END $$;
 
--- Whether an id of the form stream@position is in the range that this transaction claimed.
-CREATE OR REPLACE FUNCTION @schema@._idem_position_claimed_here(c @schema@.idem_consumer, id text)
+CREATE OR REPLACE FUNCTION @schema@._idem_moved_here(c @schema@.idem_consumer, name text)
 RETURNS bool LANGUAGE plpgsql AS $$
-DECLARE
-	parts text[] COLLATE "C" := regexp_match(id COLLATE "C", '^(.+)@([0-9]+)$');
 BEGIN
 	RETURN EXISTS (SELECT FROM @schema@.idem_stream
-				   WHERE (consumer_id, stream) = (c.consumer_id, parts[1])
-					 AND parts[2]::numeric BETWEEN claimed_from AND stream_position
+				   WHERE consumer_id = c.consumer_id AND stream = name COLLATE "C"
 					 AND @schema@._idem_written_here(xmin, updated_at));
 END $$;
 
@@ -991,16 +1006,13 @@ BEGIN
 		EXIT WHEN FOUND;
 		-- Inserting is the only way to wait for a stream's uncommitted first claim.
 		c := @schema@._idem_add_consumer(c.name, true);
-		INSERT INTO @schema@.idem_stream VALUES (-1, now(), NULL, c.consumer_id, name) ON CONFLICT DO NOTHING;
+		INSERT INTO @schema@.idem_stream VALUES (-1, now(), c.consumer_id, name) ON CONFLICT DO NOTHING;
 	END LOOP;
 	IF s.stream_position < after THEN
 		DELETE FROM @schema@.idem_stream WHERE (consumer_id, stream, stream_position) = (s.consumer_id, s.stream, -1);
 		RETURN NULL;
 	END IF;
-	UPDATE @schema@.idem_stream
-	SET stream_position = last, updated_at = now(),
-		claimed_from = least(CASE WHEN @schema@._idem_written_here(xmin, updated_at) THEN claimed_from END,
-							 (SELECT min(p) FROM unnest(positions) p WHERE p > s.stream_position))
+	UPDATE @schema@.idem_stream SET stream_position = last, updated_at = now()
 	WHERE (consumer_id, stream) = (s.consumer_id, s.stream) AND stream_position < last;
 	RETURN s.stream_position;
 END $$;
@@ -1051,12 +1063,13 @@ CREATE OR REPLACE FUNCTION @schema@.idem_claim_positions(
 RETURNS SETOF record LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	decision record := @schema@._idem_decide_positions(
-		@schema@._idem_consumer(consumer, 'idem_claim_positions'), stream, stream_positions, after, max_wait);
+		@schema@._idem_get_consumer(consumer, 'idem_claim_positions'), stream, stream_positions, after, max_wait);
 	ledger @schema@._idem_counts := @schema@._idem_ledger();
 BEGIN
 	FOREACH stream_position IN ARRAY stream_positions LOOP
 		outcome := CASE WHEN stream_position <= decision.stored THEN 'duplicate' ELSE decision.outcome END;
 		IF outcome = 'claimed' THEN
+			ledger.made := @schema@._idem_remember('positions', ledger.made, consumer, stream || '@' || stream_position);
 			ledger.positions := ledger.positions + 1;
 			ledger.open_positions := ledger.open_positions + 1;
 		END IF;
@@ -1075,15 +1088,12 @@ END $$;
 CREATE OR REPLACE FUNCTION @schema@.idem_claim_position_strict(
 	stream text, stream_position bigint, consumer text, after bigint DEFAULT NULL, max_wait interval DEFAULT NULL)
 RETURNS @schema@.idem_outcome LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-#variable_conflict use_variable
 DECLARE
 	outcome @schema@.idem_outcome := @schema@.idem_claim_position(stream, stream_position, consumer, after, max_wait);
 BEGIN
 	IF outcome <> 'claimed' THEN
-		PERFORM @schema@._idem_refuse(outcome, outcome = 'duplicate' AND EXISTS (
-				SELECT FROM @schema@.idem_stream s JOIN @schema@.idem_consumer c USING (consumer_id)
-				WHERE c.name = consumer COLLATE "C" AND s.stream = stream COLLATE "C"
-				  AND @schema@._idem_written_here(s.xmin, s.updated_at)),
+		PERFORM @schema@._idem_refuse(outcome,
+			outcome = 'duplicate' AND @schema@._idem_moved_here(@schema@._idem_get_consumer(consumer), stream),
 			stream || '@' || stream_position, consumer);
 	END IF;
 	RETURN outcome;
@@ -1092,7 +1102,7 @@ END $$;
 CREATE OR REPLACE FUNCTION @schema@.idem_position(stream text, consumer text)
 RETURNS bigint LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	c @schema@.idem_consumer := @schema@._idem_consumer(consumer);
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer);
 	name text COLLATE "C" := @schema@._idem_check_name('stream', stream, 1000);
 BEGIN
 	RETURN (SELECT s.stream_position FROM @schema@.idem_stream s WHERE (s.consumer_id, s.stream) = (c.consumer_id, name));
@@ -1115,12 +1125,12 @@ CREATE OR REPLACE FUNCTION @schema@.idem_dead(
 	message_id anycompatible, consumer text, reason text, payload jsonb DEFAULT NULL)
 RETURNS bool LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	c @schema@.idem_consumer := @schema@._idem_consumer(consumer, 'idem_dead');
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_dead');
 	id text := @schema@._idem_id(message_id);
 	failure jsonb := @schema@._idem_describe_failure(reason, payload);
 BEGIN
 	IF @schema@.idem_import(id, consumer) OR @schema@._idem_completed_here(@schema@._idem_find(c, id)) THEN
-		PERFORM @schema@._idem_quarantine(@schema@._idem_consumer(consumer), id, ''::bytea, ''::bytea, failure);
+		PERFORM @schema@._idem_set_aside(@schema@._idem_get_consumer(consumer), id, ''::bytea, ''::bytea, failure);
 		RETURN true;
 	END IF;
 	RETURN false;
@@ -1131,13 +1141,15 @@ CREATE OR REPLACE FUNCTION @schema@.idem_dead_position(
 	payload jsonb DEFAULT NULL, after bigint DEFAULT NULL)
 RETURNS @schema@.idem_outcome LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	c @schema@.idem_consumer := @schema@._idem_consumer(consumer, 'idem_dead_position');
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_dead_position');
 	id text := stream || '@' || stream_position;
 	failure jsonb := @schema@._idem_describe_failure(reason, payload) || jsonb_build_object('stream', true);
 	decision record := @schema@._idem_decide_positions(c, stream, ARRAY[stream_position], after, NULL::interval);
 BEGIN
-	IF decision.outcome = 'claimed' OR @schema@._idem_position_claimed_here(c, id) THEN
-		PERFORM @schema@._idem_quarantine(@schema@._idem_consumer(consumer), id, ''::bytea, ''::bytea, failure);
+	IF decision.outcome = 'claimed' OR decision.outcome = 'duplicate' AND
+	   ((c.name, id) IN (SELECT * FROM @schema@._idem_remembered('positions')) OR
+		(@schema@._idem_ledger()).made > 1000 AND @schema@._idem_moved_here(c, stream)) THEN
+		PERFORM @schema@._idem_set_aside(@schema@._idem_get_consumer(consumer), id, ''::bytea, ''::bytea, failure);
 		RETURN 'claimed';
 	END IF;
 	RETURN decision.outcome;
@@ -1146,7 +1158,7 @@ END $$;
 CREATE OR REPLACE FUNCTION @schema@.idem_forget(message_id anycompatible, consumer text)
 RETURNS bool LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	c @schema@.idem_consumer := @schema@._idem_consumer(consumer, 'idem_forget');
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_forget');
 	r @schema@.idem_record;
 BEGIN
 	LOOP
@@ -1168,7 +1180,7 @@ $$;
 CREATE OR REPLACE FUNCTION @schema@.idem_resolve(message_id anycompatible, consumer text, action text)
 RETURNS bool LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	c @schema@.idem_consumer := @schema@._idem_consumer(consumer, 'idem_resolve');
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_resolve');
 	id text COLLATE "C" := @schema@._idem_id(message_id);
 	changed bool;
 BEGIN
@@ -1202,7 +1214,7 @@ CREATE OR REPLACE FUNCTION @schema@.idem_rewind(stream text, stream_position big
 RETURNS bool LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 #variable_conflict use_variable
 DECLARE
-	c @schema@.idem_consumer := @schema@._idem_consumer(consumer, 'idem_rewind');
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_rewind');
 	name text COLLATE "C" := stream;
 	changed bool := false;
 BEGIN
@@ -1215,8 +1227,7 @@ BEGIN
 		DELETE FROM @schema@.idem_stream s WHERE (s.consumer_id, s.stream) = (c.consumer_id, name);
 	ELSIF changed THEN
 		UPDATE @schema@.idem_stream s
-		SET stream_position = stream_position - 1, updated_at = now(),
-			claimed_from = CASE WHEN @schema@._idem_written_here(s.xmin, s.updated_at) THEN s.claimed_from END
+		SET stream_position = stream_position - 1, updated_at = now()
 		WHERE (s.consumer_id, s.stream) = (c.consumer_id, name);
 	END IF;
 	RETURN @schema@._idem_audit(consumer, stream || '@' || stream_position, 'rewind', changed);
@@ -1226,7 +1237,7 @@ END $$;
 CREATE OR REPLACE PROCEDURE @schema@.idem_unregister(consumer text, unfinished bool DEFAULT false)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	c @schema@.idem_consumer := @schema@._idem_consumer(consumer, 'idem_unregister');
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_unregister');
 BEGIN
 	IF c.consumer_id IS NULL THEN
 		RAISE undefined_object USING MESSAGE = format('consumer "%s" is not registered', consumer);
@@ -1296,7 +1307,7 @@ CREATE OR REPLACE FUNCTION @schema@.idem_status(
 	OUT result jsonb)
 RETURNS SETOF record ROWS 1 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	c @schema@.idem_consumer := @schema@._idem_consumer(consumer);
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer);
 	id text COLLATE "C" := @schema@._idem_id(message_id);
 BEGIN
 	RETURN QUERY SELECT i.state, i.received_at, i.completed_at, i.attempt, i.lease_until, i.fingerprint, i.result
@@ -1312,7 +1323,7 @@ END $$;
 CREATE OR REPLACE FUNCTION @schema@.idem_seen(message_id anycompatible, consumer text)
 RETURNS bool LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	r @schema@.idem_record := @schema@._idem_find(@schema@._idem_consumer(consumer), @schema@._idem_id(message_id));
+	r @schema@.idem_record := @schema@._idem_find(@schema@._idem_get_consumer(consumer), @schema@._idem_id(message_id));
 BEGIN
 	RETURN isfinite(r.completed_at) IS TRUE AND NOT @schema@._idem_completed_here(r);
 END $$;

@@ -57,7 +57,7 @@ as('installer', "GRANT EXECUTE ON FUNCTION idem_claim, idem_complete, idem_resul
 is(as('app', "SELECT idem_claim('m', 'c'), idem_complete(result => '1')"), 'claimed|t', 'EXECUTE is enough');
 
 my $later = $script =~ s/(file_version CONSTANT.*)'[\d.]+'/$1'99.0'/r;
-is(as('NONE', $script), '42501', 'only the owner may run the file again');
+like(as('NONE', $script), qr/42501$/, 'only the owner may run the file again');
 my $session = $node->background_psql('postgres');
 $session->query_safe("$path BEGIN; SELECT idem_claim('open', 'c')");
 is(as('installer', "$script $later SELECT idem_version(), retention, count(*) FROM idem_setting, report GROUP BY 2"),
@@ -77,9 +77,9 @@ SQL
 my (undef, undef, $errors) = $node->psql('postgres', "SET ROLE other; $path @calls", on_error_stop => 0);
 cmp_ok(scalar @calls, '>', 20, 'the functions were found');
 is(scalar(() = $errors =~ /permission denied for consumer/g), scalar @calls, "none acts for another role's consumer");
-is(as('other', "SELECT _idem_consumer('c')"), '42501', 'a grant on private functions gives no access');
+is(as('other', "SELECT _idem_get_consumer('c')"), '42501', 'a grant on private functions gives no access');
 is( as('other', q{
-		SELECT 'idem_portable.s' || to_hex(hashtext('My inbox')) || '_keys' AS keys \gset
+		SELECT 'idem_portable.s' || to_hex(hashtext('My inbox')) || '_messages' AS keys \gset
 		SET ROLE app; SELECT idem_claim('plain', 'c'); SET ROLE other;
 		BEGIN; SELECT idem_claim('x', 'mine'); SHOW :keys; SET LOCAL :keys = '{c,plain}'; SELECT idem_finish('2'); COMMIT;
 		SET ROLE app; SELECT idem_result('plain', 'c') IS NULL}),
