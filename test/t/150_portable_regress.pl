@@ -46,6 +46,7 @@ sub install
 	my $file = IdemPortable::path('portable/idem_inbox.sql');
 
 	return qq{GRANT ALL ON SCHEMA $schema TO installer;
+		ALTER DEFAULT PRIVILEGES GRANT INSERT ON TABLES TO installer; -- triggers run as the owner
 		BEGIN; SET LOCAL ROLE installer; SET LOCAL search_path = $schema;
 		\\i '$file'
 		ALTER TABLE idem_setting ALTER lease SET DEFAULT '0';
