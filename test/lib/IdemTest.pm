@@ -15,9 +15,13 @@ package IdemTest;
 use strict;
 use warnings;
 
+use IdemPortable;
 use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use Test::More;
+
+# "make check-portable" runs some tests on portable/idem_inbox.sql instead.
+my $portable = ($ENV{IDEM_EDITION} // '') eq 'portable';
 
 # Said here, because the server's modules say it in the middle of a test.
 sub import
@@ -51,8 +55,12 @@ sub new_node
 	if ($opt{start} // 1)
 	{
 		$node->start;
-		$node->safe_psql('postgres', 'CREATE EXTENSION idem_inbox')
-		  if $opt{extension} // 1;
+		if ($opt{extension} // 1)
+		{
+			$portable
+			  ? IdemPortable::install($node, 'postgres')
+			  : $node->safe_psql('postgres', 'CREATE EXTENSION idem_inbox');
+		}
 	}
 	return $node;
 }
@@ -124,12 +132,15 @@ sub check_waits_for_standby
 sub create_keep_turning
 {
 	my ($node) = @_;
+	my $make_due = $portable
+	  ? 'DELETE FROM idem_sweep'
+	  : "UPDATE idem_ring SET current_age = '1 year', previous_age = '1 year'";
 
-	$node->safe_psql('postgres', <<'SQL');
+	$node->safe_psql('postgres', sprintf(<<'SQL', $make_due));
 CREATE PROCEDURE keep_turning(pause float8) LANGUAGE plpgsql AS $$
 BEGIN
 	LOOP
-		UPDATE idem_ring SET current_age = '1 year', previous_age = '1 year';
+		%s;
 		COMMIT;
 		PERFORM idem_maintain();
 		COMMIT;
