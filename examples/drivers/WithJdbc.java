@@ -34,7 +34,7 @@ public class WithJdbc {
             String outcome = ask(database, "SELECT idem_claim(?, ?)", messageId, consumer);
             if (outcome.equals("claimed")) {
                 work.run();
-                ask(database, "SELECT idem_finish()");
+                ask(database, "SELECT idem_complete()");
             }
             database.commit();
             return outcome;
@@ -72,6 +72,19 @@ public class WithJdbc {
                 another, "SELECT idem_claim('order-2', ?, max_wait => '0')", consumer));
     }
 
+    static String workOrRelease(String messageId) throws SQLException {
+        Savepoint savepoint = database.setSavepoint();
+        try {
+            reserve(Integer.parseInt(messageId.substring(6)));
+            return "claimed";
+        } catch (SQLException | RuntimeException error) {
+            database.rollback(savepoint);
+            // The claim precedes the savepoint, so give it back.
+            ask(database, "SELECT idem_release(?, ?)", messageId, consumer);
+            return "released";
+        }
+    }
+
     static void claimBatch() throws SQLException {
         List<String> outcomes = new ArrayList<>();
         try (PreparedStatement statement = database.prepareStatement(
@@ -80,13 +93,12 @@ public class WithJdbc {
             statement.setArray(1, database.createArrayOf("text", ids));
             statement.setString(2, consumer);
             for (ResultSet claims = statement.executeQuery(); claims.next(); ) {
-                outcomes.add(claims.getString("outcome"));
-                if (claims.getString("outcome").equals("claimed")) {
-                    reserve(Integer.parseInt(claims.getString("message_id").substring(6)));
-                }
+                String outcome = claims.getString("outcome");
+                outcomes.add(outcome.equals("claimed")
+                        ? workOrRelease(claims.getString("message_id")) : outcome);
             }
         }
-        ask(database, "SELECT idem_finish()");
+        ask(database, "SELECT idem_complete()");
         database.commit();
         System.out.println("batch: " + String.join(" ", outcomes));
     }

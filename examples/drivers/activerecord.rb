@@ -1,6 +1,6 @@
 #!/usr/bin/ruby
-# ActiveRecord: a thread has one connection, so `transaction` holds all that it does.
-# Behind a pooler `prepared_statements: false`
+# ActiveRecord: claim with `exec_query` in an outermost `transaction`. Behind a pooler
+# `prepared_statements: false`
 require 'active_record'
 
 CONSUMER = ARGV[0]
@@ -10,16 +10,33 @@ class Reservation < ActiveRecord::Base
   self.table_name = 'reservation'
 end
 
+# Not select_rows or select_value: the query cache would answer "claimed" twice.
 def ask(query, *parameters)
-  Reservation.connection.select_rows(Reservation.sanitize_sql([query, *parameters]))
+  Reservation.connection.exec_query(Reservation.sanitize_sql([query, *parameters])).rows
+end
+
+# A transaction or savepoint that does not swallow ActiveRecord::Rollback.
+def atomically
+  Reservation.transaction(requires_new: true) do
+    yield
+  rescue ActiveRecord::Rollback
+    raise ActiveRecord::ActiveRecordError, 'the handler rolled back'
+  end
+end
+
+# The caller acknowledges next, so this must really commit.
+def own_transaction(&block)
+  raise 'a transaction is already open' if Reservation.connection.transaction_open?
+
+  atomically(&block)
 end
 
 def process(message_id, type = 'text')
-  Reservation.transaction do
+  own_transaction do
     outcome = ask("SELECT idem_claim(?::#{type}, ?)", message_id, CONSUMER).dig(0, 0)
     if outcome == 'claimed'
       yield
-      ask('SELECT idem_finish()')
+      ask('SELECT idem_complete()')
     end
     outcome
   end
@@ -58,13 +75,20 @@ outcome = process('order-2') do
 end
 puts "redelivered: #{outcome}"
 
-batch = Reservation.transaction do
+batch = own_transaction do
   claims = ask('SELECT * FROM idem_claim_many(ARRAY[?], ?)', %w[order-2 order-3], CONSUMER)
-  claims.each { |message_id, outcome| reserve(message_id[6..]) if outcome == 'claimed' }
-  ask('SELECT idem_finish()')
-  claims
+  outcomes = claims.map do |message_id, outcome|
+    atomically { reserve(message_id[6..]) } if outcome == 'claimed'
+    outcome
+  rescue ActiveRecord::ActiveRecordError
+    # The claim precedes the savepoint, so give it back.
+    ask('SELECT idem_release(?, ?)', message_id, CONSUMER)
+    'released'
+  end
+  ask('SELECT idem_complete()')
+  outcomes
 end
-puts "batch: #{batch.map(&:last).join(' ')}"
+puts "batch: #{batch.join(' ')}"
 
 begin
   ask("SELECT idem_claim('order-4', ?)", CONSUMER)

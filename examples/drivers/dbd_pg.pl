@@ -21,7 +21,7 @@ sub process
 		if ($claim eq 'claimed')
 		{
 			$work->();
-			$connection->do('SELECT idem_finish()');
+			$connection->do('SELECT idem_complete()');
 		}
 		$connection->commit;
 		$claim;
@@ -75,9 +75,15 @@ my $batch = $connection->selectall_arrayref(
 foreach my $claim (@$batch)
 {
 	my ($message_id, $outcome) = @$claim;
-	reserve(substr $message_id, 6) if $outcome eq 'claimed';
+	next if $outcome ne 'claimed';
+	$connection->pg_savepoint('message');
+	next if eval { reserve(substr $message_id, 6); 1 };
+	$connection->pg_rollback_to('message');
+	# The claim precedes the savepoint, so give it back.
+	$connection->do('SELECT idem_release(?, ?)', undef, $message_id, $consumer);
+	$claim->[1] = 'released';
 }
-$connection->do('SELECT idem_finish()');
+$connection->do('SELECT idem_complete()');
 $connection->commit;
 print "batch: @{[ map { $_->[1] } @$batch ]}\n";
 

@@ -1,10 +1,9 @@
-// Drizzle: ask the transaction, not the database, which would take another
-// connection. This is on node-postgres; for another driver see its line, too
+// Drizzle: query through the transaction object. Runs on node-postgres
 'use strict';
 
 const { sql } = require('drizzle-orm');
 const { drizzle } = require('drizzle-orm/node-postgres');
-const { integer, pgTable, text } = require('drizzle-orm/pg-core');
+const { PgTransaction, integer, pgTable, text } = require('drizzle-orm/pg-core');
 const { Pool } = require('pg');
 
 const consumer = process.argv[2];
@@ -18,13 +17,15 @@ const reservation = pgTable('reservation', {
 });
 
 // messageId: a string, or SQL
-function work(messageId, handler) {
-  return database.transaction(async (transaction) => {
+async function work(db, messageId, handler) {
+  // The caller acknowledges next, so this must commit, not release a savepoint.
+  if (db instanceof PgTransaction) throw new Error('a transaction is already open');
+  return db.transaction(async (transaction) => {
     const { rows: [{ outcome }] } = await transaction.execute(
       sql`SELECT idem_claim(${messageId}, ${consumer}) AS outcome`);
     if (outcome === 'claimed') {
       await handler(transaction);
-      await transaction.execute(sql`SELECT idem_finish()`);
+      await transaction.execute(sql`SELECT idem_complete()`);
     }
     return outcome;
   });
@@ -52,20 +53,27 @@ async function workBesideACopy(transaction) {
 async function main() {
   const message = '0192f0c1-7b1e-7cc2-9d5e-5d0f2b8f6c11';
   console.log('uuid:', await work(
-    sql`${message}::uuid`, (transaction) => reserve(transaction, 1)));
-  console.log('the same as text:', await work(message, fail));
-  await work('order-2', fail).catch((error) => console.log('rolled back:', error.message));
-  await work('order-2', swallow)
+    database, sql`${message}::uuid`, (transaction) => reserve(transaction, 1)));
+  console.log('the same as text:', await work(database, message, fail));
+  await work(database, 'order-2', fail).catch((error) => console.log('rolled back:', error.message));
+  await work(database, 'order-2', swallow)
     .catch(() => console.log('rolled back: the handler swallows an error'));
-  console.log('redelivered:', await work('order-2', workBesideACopy));
+  console.log('redelivered:', await work(database, 'order-2', workBesideACopy));
 
   const batch = await database.transaction(async (transaction) => {
     const { rows } = await transaction.execute(
       sql`SELECT * FROM idem_claim_many(${sql.param(['order-2', 'order-3'])}, ${consumer})`);
-    for (const { message_id: id, outcome } of rows) {
-      if (outcome === 'claimed') await reserve(transaction, Number(id.slice(6)));
+    for (const claim of rows.filter(({ outcome }) => outcome === 'claimed')) {
+      const id = claim.message_id;
+      try {
+        await transaction.transaction((savepoint) => reserve(savepoint, Number(id.slice(6))));
+      } catch {
+        // The claim precedes the savepoint, so give it back.
+        await transaction.execute(sql`SELECT idem_release(${id}, ${consumer})`);
+        claim.outcome = 'released';
+      }
     }
-    await transaction.execute(sql`SELECT idem_finish()`);
+    await transaction.execute(sql`SELECT idem_complete()`);
     return rows;
   });
   console.log('batch:', ...batch.map(({ outcome }) => outcome));
@@ -75,4 +83,5 @@ async function main() {
   await pool.end();
 }
 
-main();
+if (require.main === module) main();
+module.exports = { work };

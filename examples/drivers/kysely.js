@@ -1,5 +1,4 @@
-// Kysely: ask the transaction, not the database, which would take another
-// connection. This is on node-postgres; for another driver see its line, too
+// Kysely: query through the transaction object. Runs on node-postgres
 'use strict';
 
 const { Kysely, PostgresDialect, sql } = require('kysely');
@@ -9,13 +8,13 @@ const consumer = process.argv[2];
 const database = new Kysely({ dialect: new PostgresDialect({ pool: new Pool() }) });
 
 // messageId: a string, or SQL
-function work(messageId, handler) {
-  return database.transaction().execute(async (transaction) => {
+function work(db, messageId, handler) {
+  return db.transaction().execute(async (transaction) => {
     const { rows: [{ outcome }] } = await sql`
       SELECT idem_claim(${messageId}, ${consumer}) AS outcome`.execute(transaction);
     if (outcome === 'claimed') {
       await handler(transaction);
-      await sql`SELECT idem_finish()`.execute(transaction);
+      await sql`SELECT idem_complete()`.execute(transaction);
     }
     return outcome;
   });
@@ -43,20 +42,29 @@ async function workBesideACopy(transaction) {
 async function main() {
   const message = '0192f0c1-7b1e-7cc2-9d5e-5d0f2b8f6c11';
   console.log('uuid:', await work(
-    sql`${message}::uuid`, (transaction) => reserve(transaction, 1)));
-  console.log('the same as text:', await work(message, fail));
-  await work('order-2', fail).catch((error) => console.log('rolled back:', error.message));
-  await work('order-2', swallow)
+    database, sql`${message}::uuid`, (transaction) => reserve(transaction, 1)));
+  console.log('the same as text:', await work(database, message, fail));
+  await work(database, 'order-2', fail).catch((error) => console.log('rolled back:', error.message));
+  await work(database, 'order-2', swallow)
     .catch(() => console.log('rolled back: the handler swallows an error'));
-  console.log('redelivered:', await work('order-2', workBesideACopy));
+  console.log('redelivered:', await work(database, 'order-2', workBesideACopy));
 
   const batch = await database.transaction().execute(async (transaction) => {
     const { rows } = await sql`
       SELECT * FROM idem_claim_many(${['order-2', 'order-3']}, ${consumer})`.execute(transaction);
-    for (const { message_id: id, outcome } of rows) {
-      if (outcome === 'claimed') await reserve(transaction, Number(id.slice(6)));
+    for (const claim of rows.filter(({ outcome }) => outcome === 'claimed')) {
+      const id = claim.message_id;
+      await sql`SAVEPOINT message`.execute(transaction);
+      try {
+        await reserve(transaction, Number(id.slice(6)));
+      } catch {
+        await sql`ROLLBACK TO message`.execute(transaction);
+        // The claim precedes the savepoint, so give it back.
+        await sql`SELECT idem_release(${id}, ${consumer})`.execute(transaction);
+        claim.outcome = 'released';
+      }
     }
-    await sql`SELECT idem_finish()`.execute(transaction);
+    await sql`SELECT idem_complete()`.execute(transaction);
     return rows;
   });
   console.log('batch:', ...batch.map(({ outcome }) => outcome));
@@ -66,4 +74,5 @@ async function main() {
   await database.destroy();
 }
 
-main();
+if (require.main === module) main();
+module.exports = { work };

@@ -1,5 +1,5 @@
-// lib/pq: ask the `*sql.Tx`, not the `*sql.DB`. Behind PgBouncer
-// `binary_parameters=yes`, and there `ignore_startup_parameters = extra_float_digits`
+// lib/pq: query through the `*sql.Tx`. Behind a pooler `binary_parameters=yes`, and
+// PgBouncer's `ignore_startup_parameters = extra_float_digits`
 package main
 
 import (
@@ -40,7 +40,7 @@ func process(claim, messageID string, work func(*sql.Tx) error) (outcome string,
 			return err
 		}
 		if err = work(tx); err == nil {
-			_, err = tx.Exec("SELECT idem_finish()")
+			_, err = tx.Exec("SELECT idem_complete()")
 		}
 		return err
 	})
@@ -91,12 +91,23 @@ func claimBatch(tx *sql.Tx) error {
 		if err != nil {
 			return err
 		}
-		if err := reserve(tx, orderID); err != nil {
+		if _, err := tx.Exec("SAVEPOINT message"); err != nil {
 			return err
 		}
+		if reserve(tx, orderID) == nil {
+			continue
+		}
+		if _, err := tx.Exec("ROLLBACK TO message"); err != nil {
+			return err
+		}
+		// The claim precedes the savepoint, so give it back.
+		if _, err := tx.Exec("SELECT idem_release($1, $2)", ids[i], consumer); err != nil {
+			return err
+		}
+		outcomes[i] = "released"
 	}
 	fmt.Println("batch:", strings.Join(outcomes, " "))
-	_, err = tx.Exec("SELECT idem_finish()")
+	_, err = tx.Exec("SELECT idem_complete()")
 	return err
 }
 

@@ -40,7 +40,7 @@ process(const char *claim, const char *message_id, bool (*work) (void))
 
 	strcpy(outcome, answer);
 	if (done && strcmp(outcome, "claimed") == 0)
-		done = work() && ask(database, "SELECT idem_finish()", NULL, NULL);
+		done = work() && ask(database, "SELECT idem_complete()", NULL, NULL);
 	if (done && ask(database, "COMMIT", NULL, NULL))
 		return outcome;
 	ask(database, "ROLLBACK", NULL, NULL);
@@ -95,14 +95,22 @@ claim_batch(void)
 	printf("batch:");
 	for (int i = 0; i < PQntuples(claims); i++)
 	{
+		const char *id = PQgetvalue(claims, i, 0);
 		const char *outcome = PQgetvalue(claims, i, 1);
 
-		if (strcmp(outcome, "claimed") == 0)
-			reserve(PQgetvalue(claims, i, 0) + strlen("order-"));
+		if (strcmp(outcome, "claimed") == 0 &&
+			ask(database, "SAVEPOINT message", NULL, NULL) &&
+			!reserve(id + strlen("order-")))
+		{
+			ask(database, "ROLLBACK TO message", NULL, NULL);
+			/* The claim precedes the savepoint, so give it back. */
+			ask(database, "SELECT idem_release($1, $2)", id, consumer);
+			outcome = "released";
+		}
 		printf(" %s", outcome);
 	}
 	PQclear(claims);
-	if (!ask(database, "SELECT idem_finish()", NULL, NULL) ||
+	if (!ask(database, "SELECT idem_complete()", NULL, NULL) ||
 		!ask(database, "COMMIT", NULL, NULL))
 	{
 		ask(database, "ROLLBACK", NULL, NULL);

@@ -27,7 +27,7 @@ function work(messageId, handler, type = 'text') {
       `SELECT idem_claim($1::${type}, $2) AS outcome`, [messageId, consumer]);
     if (outcome === 'claimed') {
       await handler(client);
-      await client.query('SELECT idem_finish()');
+      await client.query('SELECT idem_complete()');
     }
     return outcome;
   });
@@ -64,10 +64,19 @@ async function main() {
   const batch = await inTransaction(async (client) => {
     const { rows } = await client.query(
       'SELECT * FROM idem_claim_many($1, $2)', [['order-2', 'order-3'], consumer]);
-    for (const { message_id: id, outcome } of rows) {
-      if (outcome === 'claimed') await reserve(client, Number(id.slice(6)));
+    for (const claim of rows.filter(({ outcome }) => outcome === 'claimed')) {
+      const id = claim.message_id;
+      await client.query('SAVEPOINT message');
+      try {
+        await reserve(client, Number(id.slice(6)));
+      } catch {
+        await client.query('ROLLBACK TO message');
+        // The claim precedes the savepoint, so give it back.
+        await client.query('SELECT idem_release($1, $2)', [id, consumer]);
+        claim.outcome = 'released';
+      }
     }
-    await client.query('SELECT idem_finish()');
+    await client.query('SELECT idem_complete()');
     return rows;
   });
   console.log('batch:', ...batch.map(({ outcome }) => outcome));

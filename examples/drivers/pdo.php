@@ -36,7 +36,7 @@ function process(string $message_id, callable $work, string $type = 'text'): str
         [[$outcome]] = ask($connection, "SELECT idem_claim(?::$type, ?)", [$message_id, $consumer]);
         if ($outcome === 'claimed') {
             $work();
-            ask($connection, 'SELECT idem_finish()', []);
+            ask($connection, 'SELECT idem_complete()', []);
         }
         return $outcome;
     });
@@ -91,12 +91,21 @@ echo 'redelivered: ' . process('order-2', 'work_beside_a_copy') . "\n";
 
 $batch = in_transaction(function () use ($connection, $consumer) {
     $claims = ask($connection, 'SELECT * FROM idem_claim_many(?, ?)', ['{order-2,order-3}', $consumer]);
-    foreach ($claims as [$message_id, $outcome]) {
-        if ($outcome === 'claimed') {
+    foreach ($claims as $i => [$message_id, $outcome]) {
+        if ($outcome !== 'claimed') {
+            continue;
+        }
+        $connection->exec('SAVEPOINT message');
+        try {
             reserve((int) substr($message_id, 6));
+        } catch (PDOException) {
+            $connection->exec('ROLLBACK TO message');
+            // The claim precedes the savepoint, so give it back.
+            ask($connection, 'SELECT idem_release(?, ?)', [$message_id, $consumer]);
+            $claims[$i][1] = 'released';
         }
     }
-    ask($connection, 'SELECT idem_finish()', []);
+    ask($connection, 'SELECT idem_complete()', []);
     return $claims;
 });
 echo 'batch: ', implode(' ', array_column($batch, 1)), "\n";

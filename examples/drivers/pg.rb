@@ -12,7 +12,7 @@ def process(message_id, type = 'text')
                                      [message_id, CONSUMER]).getvalue(0, 0)
     if outcome == 'claimed'
       yield
-      CONNECTION.exec('SELECT idem_finish()')
+      CONNECTION.exec('SELECT idem_complete()')
     end
     outcome
   end
@@ -53,11 +53,22 @@ puts "redelivered: #{outcome}"
 batch = CONNECTION.transaction do
   ids = PG::TextEncoder::Array.new.encode(%w[order-2 order-3])
   claims = CONNECTION.exec_params('SELECT * FROM idem_claim_many($1, $2)', [ids, CONSUMER])
-  claims.each { |claim| reserve(claim['message_id'][6..]) if claim['outcome'] == 'claimed' }
-  CONNECTION.exec('SELECT idem_finish()')
-  claims
+  outcomes = claims.values.map do |message_id, outcome|
+    next outcome unless outcome == 'claimed'
+
+    CONNECTION.exec('SAVEPOINT message')
+    reserve(message_id[6..])
+    outcome
+  rescue PG::Error
+    CONNECTION.exec('ROLLBACK TO message')
+    # The claim precedes the savepoint, so give it back.
+    CONNECTION.exec_params('SELECT idem_release($1, $2)', [message_id, CONSUMER])
+    'released'
+  end
+  CONNECTION.exec('SELECT idem_complete()')
+  outcomes
 end
-puts "batch: #{batch.column_values(1).join(' ')}"
+puts "batch: #{batch.join(' ')}"
 
 begin
   ANOTHER.exec_params("SELECT idem_claim('order-4', $1)", [CONSUMER])

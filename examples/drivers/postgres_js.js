@@ -1,10 +1,8 @@
-// postgres.js: ask what `begin()` hands out, not `sql`. **If the connection breaks** while
-// a handler waits for something else, the handler goes on, on the next connection and
-// without the claim ([#1216](https://github.com/porsager/postgres/issues/1216)); the trigger
-// `idem_require_claim()` stops it. Behind a pooler `prepare: false`, **or messages get
-// lost**: COMMIT is a prepared statement; where the pooler's next connection does not know
-// it, the transaction is rolled back, and `begin()` reports success
-// ([#1212](https://github.com/porsager/postgres/pull/1212))
+// postgres.js: query through the argument of `begin()`. **After a lost connection, a
+// waiting handler continues without its claim**
+// ([report](https://github.com/porsager/postgres/issues/1216)); `idem_require_claim()`
+// stops it. Behind a pooler `prepare: false`, **or a failed COMMIT looks successful**
+// ([report](https://github.com/porsager/postgres/pull/1212))
 'use strict';
 
 const postgres = require('postgres');
@@ -18,7 +16,7 @@ function work(messageId, handler) {
     const [{ outcome }] = await transaction`SELECT idem_claim(${messageId}, ${consumer}) AS outcome`;
     if (outcome === 'claimed') {
       await handler(transaction);
-      await transaction`SELECT idem_finish()`;
+      await transaction`SELECT idem_complete()`;
     }
     return outcome;
   });
@@ -55,10 +53,17 @@ async function main() {
   const batch = await sql.begin(async (transaction) => {
     const claims = await transaction`
       SELECT * FROM idem_claim_many(${['order-2', 'order-3']}, ${consumer})`;
-    for (const { message_id: id, outcome } of claims) {
-      if (outcome === 'claimed') await reserve(transaction, Number(id.slice(6)));
+    for (const claim of claims.filter(({ outcome }) => outcome === 'claimed')) {
+      const id = claim.message_id;
+      try {
+        await transaction.savepoint((savepoint) => reserve(savepoint, Number(id.slice(6))));
+      } catch {
+        // The claim precedes the savepoint, so give it back.
+        await transaction`SELECT idem_release(${id}, ${consumer})`;
+        claim.outcome = 'released';
+      }
     }
-    await transaction`SELECT idem_finish()`;
+    await transaction`SELECT idem_complete()`;
     return claims;
   });
   console.log('batch:', ...batch.map(({ outcome }) => outcome));

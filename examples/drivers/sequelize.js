@@ -18,13 +18,13 @@ const Reservation = sequelize.define('reservation', {
 const ask = (query, bind, transaction) => sequelize.query(
   query, { bind, transaction, type: QueryTypes.SELECT });
 
-function work(messageId, handler, type = 'text') {
-  return sequelize.transaction(async (transaction) => {
+function work(db, messageId, handler, type = 'text') {
+  return db.transaction(async (transaction) => {
     const [{ outcome }] = await ask(
       `SELECT idem_claim($1::${type}, $2) AS outcome`, [messageId, consumer], transaction);
     if (outcome === 'claimed') {
       await handler(transaction);
-      await ask('SELECT idem_finish()', [], transaction);
+      await ask('SELECT idem_complete()', [], transaction);
     }
     return outcome;
   });
@@ -50,20 +50,28 @@ async function workBesideACopy(transaction) {
 
 async function main() {
   const message = '0192f0c1-7b1e-7cc2-9d5e-5d0f2b8f6c11';
-  console.log('uuid:', await work(message, (transaction) => reserve(transaction, 1), 'uuid'));
-  console.log('the same as text:', await work(message, fail));
-  await work('order-2', fail).catch((error) => console.log('rolled back:', error.message));
-  await work('order-2', swallow)
+  console.log('uuid:', await work(sequelize, message, (transaction) => reserve(transaction, 1), 'uuid'));
+  console.log('the same as text:', await work(sequelize, message, fail));
+  await work(sequelize, 'order-2', fail).catch((error) => console.log('rolled back:', error.message));
+  await work(sequelize, 'order-2', swallow)
     .catch(() => console.log('rolled back: the handler swallows an error'));
-  console.log('redelivered:', await work('order-2', workBesideACopy));
+  console.log('redelivered:', await work(sequelize, 'order-2', workBesideACopy));
 
   const batch = await sequelize.transaction(async (transaction) => {
     const claims = await ask('SELECT * FROM idem_claim_many($1, $2)',
       [['order-2', 'order-3'], consumer], transaction);
-    for (const { message_id: id, outcome } of claims) {
-      if (outcome === 'claimed') await reserve(transaction, Number(id.slice(6)));
+    for (const claim of claims.filter(({ outcome }) => outcome === 'claimed')) {
+      const id = claim.message_id;
+      try {
+        await sequelize.transaction({ transaction },
+          (savepoint) => reserve(savepoint, Number(id.slice(6))));
+      } catch {
+        // The claim precedes the savepoint, so give it back.
+        await ask('SELECT idem_release($1, $2)', [id, consumer], transaction);
+        claim.outcome = 'released';
+      }
     }
-    await ask('SELECT idem_finish()', [], transaction);
+    await ask('SELECT idem_complete()', [], transaction);
     return claims;
   });
   console.log('batch:', ...batch.map(({ outcome }) => outcome));
@@ -73,4 +81,5 @@ async function main() {
   await sequelize.close();
 }
 
-main();
+if (require.main === module) main();
+module.exports = { work };

@@ -1,5 +1,4 @@
-// TypeORM: ask the manager that `transaction()` hands out; the data source and its
-// repositories would take another connection
+// TypeORM: query through the transaction's manager
 'use strict';
 
 const { DataSource, EntitySchema } = require('typeorm');
@@ -19,13 +18,15 @@ const database = new DataSource({
   username: process.env.PGUSER, database: process.env.PGDATABASE, entities: [Reservation],
 });
 
-function work(messageId, handler, type = 'text') {
-  return database.transaction(async (manager) => {
+async function work(db, messageId, handler, type = 'text') {
+  // The caller acknowledges next, so this must commit, not release a savepoint.
+  if (db.queryRunner?.isTransactionActive) throw new Error('a transaction is already open');
+  return db.transaction(async (manager) => {
     const [{ outcome }] = await manager.query(
       `SELECT idem_claim($1::${type}, $2) AS outcome`, [messageId, consumer]);
     if (outcome === 'claimed') {
       await handler(manager);
-      await manager.query('SELECT idem_finish()');
+      await manager.query('SELECT idem_complete()');
     }
     return outcome;
   });
@@ -53,20 +54,27 @@ async function workBesideACopy(manager) {
 async function main() {
   await database.initialize();
   const message = '0192f0c1-7b1e-7cc2-9d5e-5d0f2b8f6c11';
-  console.log('uuid:', await work(message, (manager) => reserve(manager, 1), 'uuid'));
-  console.log('the same as text:', await work(message, fail));
-  await work('order-2', fail).catch((error) => console.log('rolled back:', error.message));
-  await work('order-2', swallow)
+  console.log('uuid:', await work(database, message, (manager) => reserve(manager, 1), 'uuid'));
+  console.log('the same as text:', await work(database, message, fail));
+  await work(database, 'order-2', fail).catch((error) => console.log('rolled back:', error.message));
+  await work(database, 'order-2', swallow)
     .catch(() => console.log('rolled back: the handler swallows an error'));
-  console.log('redelivered:', await work('order-2', workBesideACopy));
+  console.log('redelivered:', await work(database, 'order-2', workBesideACopy));
 
   const batch = await database.transaction(async (manager) => {
     const claims = await manager.query(
       'SELECT * FROM idem_claim_many($1, $2)', [['order-2', 'order-3'], consumer]);
-    for (const { message_id: id, outcome } of claims) {
-      if (outcome === 'claimed') await reserve(manager, Number(id.slice(6)));
+    for (const claim of claims.filter(({ outcome }) => outcome === 'claimed')) {
+      const id = claim.message_id;
+      try {
+        await manager.transaction((savepoint) => reserve(savepoint, Number(id.slice(6))));
+      } catch {
+        // The claim precedes the savepoint, so give it back.
+        await manager.query('SELECT idem_release($1, $2)', [id, consumer]);
+        claim.outcome = 'released';
+      }
     }
-    await manager.query('SELECT idem_finish()');
+    await manager.query('SELECT idem_complete()');
     return claims;
   });
   console.log('batch:', ...batch.map(({ outcome }) => outcome));
@@ -76,4 +84,5 @@ async function main() {
   await database.destroy();
 }
 
-main();
+if (require.main === module) main();
+module.exports = { work };

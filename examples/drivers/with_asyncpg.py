@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""asyncpg: autocommit outside of `connection.transaction()`. Behind a pooler
+"""asyncpg: use an outermost `connection.transaction()`. Behind a pooler
 `statement_cache_size=0`"""
 import asyncio
 import sys
@@ -15,7 +15,7 @@ async def process(connection, message_id, work, kind="text"):
             f"SELECT idem_claim($1::{kind}, $2)", message_id, consumer)
         if outcome == "claimed":
             await work(connection)
-            await connection.execute("SELECT idem_finish()")
+            await connection.execute("SELECT idem_complete()")
     return outcome
 
 
@@ -60,10 +60,17 @@ async def main():
     async with connection.transaction():
         batch = await connection.fetch("SELECT * FROM idem_claim_many($1::text[], $2)",
                                        ["order-2", "order-3"], consumer)
-        for message_id, outcome in batch:
-            if outcome == "claimed":
-                await reserve(connection, int(message_id[6:]))
-        await connection.execute("SELECT idem_finish()")
+        for i, (message_id, outcome) in enumerate(batch):
+            if outcome != "claimed":
+                continue
+            try:
+                async with connection.transaction():
+                    await reserve(connection, int(message_id[6:]))
+            except asyncpg.PostgresError:
+                # The claim precedes the savepoint, so give it back.
+                await connection.execute("SELECT idem_release($1::text, $2)", message_id, consumer)
+                batch[i] = (message_id, "released")
+        await connection.execute("SELECT idem_complete()")
     print("batch:", *(outcome for _, outcome in batch))
 
     try:

@@ -1,12 +1,12 @@
 #!/usr/bin/python3
-"""Django: autocommit outside of `transaction.atomic()`"""
+"""Django: use an outermost `atomic()` on the alias that the work writes to"""
 import os
 import sys
 import uuid
 
 import django
 from django.conf import settings
-from django.db import DatabaseError, connection, connections, models, transaction
+from django.db import DatabaseError, connections, models, router, transaction
 
 DATABASE = {"ENGINE": "django.db.backends.postgresql", "NAME": os.environ["PGDATABASE"]}
 settings.configure(DATABASES={"default": DATABASE, "another": DATABASE})
@@ -25,18 +25,30 @@ class Reservation(models.Model):
         db_table = "reservation"
 
 
+def writer():
+    """The alias that the work goes to, which a router may choose."""
+    return router.db_for_write(Reservation)
+
+
+def own_transaction():
+    """The caller acknowledges next, so this must really commit."""
+    if not transaction.get_autocommit(writer()):
+        raise RuntimeError("a transaction is already open")
+    return transaction.atomic(writer())
+
+
 def claim(message_id):
-    with connection.cursor() as cursor:
+    with connections[writer()].cursor() as cursor:
         cursor.execute("SELECT idem_claim(%s, %s)", [message_id, consumer])
         return cursor.fetchone()[0]
 
 
 def process(message_id, work):
-    with transaction.atomic():
+    with own_transaction():
         outcome = claim(message_id)
         if outcome == "claimed":
             work()
-            connection.cursor().execute("SELECT idem_finish()")
+            connections[writer()].cursor().execute("SELECT idem_complete()")
     return outcome
 
 
@@ -51,7 +63,7 @@ def fail():
 
 def swallow():
     try:
-        connection.cursor().execute("SELECT 1 / 0")
+        connections[writer()].cursor().execute("SELECT 1 / 0")
     except DatabaseError:
         pass
 
@@ -76,13 +88,20 @@ except DatabaseError:
     print("rolled back: the handler swallows an error")
 print("redelivered:", process("order-2", work_beside_a_copy))
 
-with transaction.atomic(), connection.cursor() as cursor:
+with own_transaction(), connections[writer()].cursor() as cursor:
     cursor.execute("SELECT * FROM idem_claim_many(%s, %s)", [["order-2", "order-3"], consumer])
     batch = cursor.fetchall()
-    for message_id, outcome in batch:
-        if outcome == "claimed":
-            reserve(int(message_id[6:]))
-    cursor.execute("SELECT idem_finish()")
+    for i, (message_id, outcome) in enumerate(batch):
+        if outcome != "claimed":
+            continue
+        try:
+            with transaction.atomic(writer()):
+                reserve(int(message_id[6:]))
+        except DatabaseError:
+            # The claim precedes the savepoint, so give it back.
+            cursor.execute("SELECT idem_release(%s, %s)", (message_id, consumer))
+            batch[i] = (message_id, "released")
+    cursor.execute("SELECT idem_complete()")
 print("batch:", *(outcome for _, outcome in batch))
 
 try:

@@ -1,6 +1,6 @@
 #!/usr/bin/python3
-"""psycopg 3: `autocommit=True`, and `transaction()` around claim and work. Behind a
-pooler `prepare_threshold=None`"""
+"""psycopg 3: use `autocommit=True` and an outermost `transaction()`. Behind a pooler
+`prepare_threshold=None`"""
 import sys
 import uuid
 
@@ -17,7 +17,7 @@ def process(message_id, work):
             "SELECT idem_claim(%s, %s)", (message_id, consumer)).fetchone()
         if outcome == "claimed":
             work()
-            connection.execute("SELECT idem_finish()")
+            connection.execute("SELECT idem_complete()")
     return outcome
 
 
@@ -59,10 +59,17 @@ print("redelivered:", process("order-2", work_beside_a_copy))
 with connection.transaction():
     batch = connection.execute("SELECT * FROM idem_claim_many(%s, %s)",
                                (["order-2", "order-3"], consumer)).fetchall()
-    for message_id, outcome in batch:
-        if outcome == "claimed":
-            reserve(int(message_id[6:]))
-    connection.execute("SELECT idem_finish()")
+    for i, (message_id, outcome) in enumerate(batch):
+        if outcome != "claimed":
+            continue
+        try:
+            with connection.transaction():
+                reserve(int(message_id[6:]))
+        except psycopg.Error:
+            # The claim precedes the savepoint, so give it back.
+            connection.execute("SELECT idem_release(%s, %s)", (message_id, consumer))
+            batch[i] = (message_id, "released")
+    connection.execute("SELECT idem_complete()")
 print("batch:", *(outcome for _, outcome in batch))
 
 try:

@@ -19,7 +19,7 @@ def process(message_id, work):
         [outcome] = cursor.fetchone()
         if outcome == "claimed":
             work(cursor)
-            cursor.execute("SELECT idem_finish()")
+            cursor.execute("SELECT idem_complete()")
     return outcome
 
 
@@ -62,10 +62,18 @@ print("redelivered:", process("order-2", work_beside_a_copy))
 with connection, connection.cursor() as cursor:
     cursor.execute("SELECT * FROM idem_claim_many(%s, %s)", (["order-2", "order-3"], consumer))
     batch = cursor.fetchall()
-    for message_id, outcome in batch:
-        if outcome == "claimed":
+    for i, (message_id, outcome) in enumerate(batch):
+        if outcome != "claimed":
+            continue
+        cursor.execute("SAVEPOINT message")
+        try:
             reserve(cursor, int(message_id[6:]))
-    cursor.execute("SELECT idem_finish()")
+        except psycopg2.Error:
+            cursor.execute("ROLLBACK TO message")
+            # The claim precedes the savepoint, so give it back.
+            cursor.execute("SELECT idem_release(%s, %s)", (message_id, consumer))
+            batch[i] = (message_id, "released")
+    cursor.execute("SELECT idem_complete()")
 print("batch:", *(outcome for _, outcome in batch))
 
 try:

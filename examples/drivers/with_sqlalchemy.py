@@ -1,15 +1,15 @@
 #!/usr/bin/python3
-"""SQLAlchemy: claim through the session that holds the objects; the engine would
-take another connection. This is on psycopg 2; for another driver see its line, too"""
+"""SQLAlchemy: claim on the session's connection to the primary. Runs on psycopg 2"""
 import sys
 import uuid
 
 from sqlalchemy import Column, Integer, Text, create_engine, func, select, text
 from sqlalchemy.exc import DBAPIError
-from sqlalchemy.orm import Session, declarative_base
+from sqlalchemy.orm import declarative_base, sessionmaker
 
 consumer = sys.argv[1]
 engine = create_engine("postgresql+psycopg2://", future=True)
+Session = sessionmaker()
 
 
 class Reservation(declarative_base()):
@@ -20,12 +20,17 @@ class Reservation(declarative_base()):
     copies = Column(Integer, default=1)
 
 
+def primary(session):
+    """session.execute() may cache a SELECT, or route it to a replica."""
+    return session.connection(bind_arguments={"bind": engine})
+
+
 def process(message_id, work):
-    with Session(engine) as session, session.begin():
-        outcome = session.scalar(select(func.idem_claim(message_id, consumer)))
+    with Session(bind=engine) as session, session.begin():
+        outcome = primary(session).scalar(select(func.idem_claim(message_id, consumer)))
         if outcome == "claimed":
             work(session)
-            session.scalar(select(func.idem_finish()))
+            primary(session).scalar(select(func.idem_complete()))
     return outcome
 
 
@@ -67,13 +72,21 @@ except DBAPIError:
     print("rolled back: the handler swallows an error")
 print("redelivered:", process("order-2", work_beside_a_copy))
 
-with Session(engine) as session, session.begin():
-    batch = session.execute(text("SELECT * FROM idem_claim_many(:ids, :consumer)"),
-                            {"ids": ["order-2", "order-3"], "consumer": consumer}).all()
-    for message_id, outcome in batch:
-        if outcome == "claimed":
-            reserve(session, int(message_id[6:]))
-    session.scalar(select(func.idem_finish()))
+with Session(bind=engine) as session, session.begin():
+    batch = primary(session).execute(
+        text("SELECT * FROM idem_claim_many(:ids, :consumer)"),
+        {"ids": ["order-2", "order-3"], "consumer": consumer}).all()
+    for i, (message_id, outcome) in enumerate(batch):
+        if outcome != "claimed":
+            continue
+        try:
+            with session.begin_nested():
+                reserve(session, int(message_id[6:]))
+        except DBAPIError:
+            # The claim precedes the savepoint, so give it back.
+            primary(session).execute(select(func.idem_release(message_id, consumer)))
+            batch[i] = (message_id, "released")
+    primary(session).scalar(select(func.idem_complete()))
 print("batch:", *(outcome for _, outcome in batch))
 
 try:

@@ -1,5 +1,5 @@
 """The programs in examples/drivers all do the same, and say the same, directly and
-through PgBouncer.  The table of them in examples/README.md is made of what ran: of
+through PgBouncer.  The table of them in examples/drivers/README.md is made of what ran: of
 each program's first comment, and of the version.  --fix writes it."""
 import json
 import os
@@ -49,8 +49,8 @@ batch: duplicate claimed
 without a transaction: 25P01
 """
 PORTS = {"directly": os.environ["PGPORT"], "through PgBouncer": os.environ["BOUNCER_PORT"]}
-README = EXAMPLES + "/README.md"
-HEAD = "| driver | mind | tried |\n|---|---|---|\n"
+README = EXAMPLES + "/drivers/README.md"
+HEAD = "| Driver | Notes | Tested |\n|---|---|---|\n"
 
 
 def pooled(database):
@@ -76,8 +76,8 @@ def can_run(file):
     return shutil.which(command(file)[0]) and os.path.exists(command(file)[-1])
 
 
-def play(file, way):
-    consumer = f"{file} {way}"
+def play(file, way, failing=False):
+    consumer = f"{file} {way}" + (", a batch with a failing message" if failing else "")
     environment = dict(os.environ, PGHOST="127.0.0.1", PGPORT=PORTS[way], PGDATABASE="drivers",
                        JDBC_URL=f"jdbc:postgresql://127.0.0.1:{PORTS[way]}/drivers?user=postgres",
                        NPGSQL=f"Host=127.0.0.1;Port={PORTS[way]};Username=postgres;Database=drivers",
@@ -87,7 +87,10 @@ def play(file, way):
                          stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
     orders = [order for order, in database.execute(
         "SELECT order_id FROM reservation WHERE consumer = %s ORDER BY 1", (consumer,))]
-    equal((run.stdout, orders), (TOLD, [1, 2, 3]), consumer)
+    recorded = database.execute("SELECT FROM idem_inbox WHERE consumer = %s"
+                                " AND message_id = 'order-3'", (consumer,)).rowcount
+    released = (TOLD.replace("duplicate claimed", "duplicate released"), [1, 2], 0)
+    equal((run.stdout, orders, recorded), released if failing else (TOLD, [1, 2, 3], 1), consumer)
 
 
 def version(program, package):
@@ -108,7 +111,7 @@ def row(file, tried):
         comment = re.search(r'"""[^"]+"""|(^(#|//) .*\n)+|/\*[^/]+/', program.read(), re.M)[0]
     words = re.sub(r'"""|^(#|//| \*) |^/\*+| \*/$', "", comment, flags=re.M).split()
     name, advice = " ".join(words).split(": ", 1)
-    return f"| [{name}](drivers/{file}) | {advice} | {tried} |\n"
+    return f"| [{name}]({file}) | {advice} | {tried} |\n"
 
 
 def without_versions(table):
@@ -120,9 +123,10 @@ subprocess.run(["psql", "-qX", "-d", "drivers", "-f", EXAMPLES + "/schema.sql"],
 database = connect(dbname="drivers")
 database.execute(
     """-- work on another connection than the claim's is an error, and so are a
-       -- claim without a transaction, and a commit without idem_finish()
+       -- claim without a transaction, and a commit without idem_complete()
        CREATE TRIGGER claimed BEFORE INSERT ON reservation
            FOR EACH ROW EXECUTE FUNCTION idem_require_claim();
+       ALTER TABLE reservation ADD CHECK (order_id <> 3 OR consumer NOT LIKE '%failing%');
        ALTER DATABASE drivers SET idem_inbox.lone_claim = error;
        ALTER DATABASE drivers SET idem_inbox.require_finish = on""")
 
@@ -143,6 +147,7 @@ for program, its_package in PROGRAMS.items():
     if can_run(program):
         for its_way in PORTS:
             play(program, its_way)
+        play(program, "directly", failing=True)
         table += row(program, version(program, its_package))
     else:
         print(f"# {program}: skipped, there is no {command(program)[0]} for it")
@@ -156,5 +161,5 @@ if "--fix" in sys.argv:
     with open(README, "w", encoding="utf-8") as readme:
         readme.write(text.replace(shown, table))
 else:
-    equal(without_versions(shown), without_versions(table), "the table in examples/README.md")
+    equal(without_versions(shown), without_versions(table), "the table in examples/drivers/README.md")
 finish()

@@ -1,0 +1,47 @@
+# The ActiveRecord example with the query cache on, as in a Rails job, and a reading role.
+require 'active_record'
+require 'stringio'
+
+base = ActiveRecord::Base
+base.legacy_connection_handling = false if ActiveRecord::VERSION::MAJOR < 7
+
+$stdout = StringIO.new
+load "#{ENV.fetch('DRIVERS')}/activerecord.rb"
+$stdout = STDOUT
+
+base.connects_to(database: { writing: { adapter: 'postgresql' },
+                             reading: { adapter: 'postgresql', host: ENV.fetch('REPLICA_HOST') } })
+Reservation.connection.enable_query_cache!
+
+def probe(column) = Reservation.connection.select_value("SELECT #{column} FROM probe")
+
+def deliver(order) = process("order-#{order}") { reserve(order) }
+
+puts 'control: a SELECT is cached' if probe('token') == probe('token')
+puts 'control: a SELECT goes to the replica' if base.connected_to(role: :reading) { probe('replica') }
+
+# Unlike create!, this write does not clear the cache.
+insert = "INSERT INTO reservation VALUES ('#{CONSUMER}', 11, 'Dune', 1)"
+outcomes = Array.new(2) { process('order-11') { Reservation.connection.raw_connection.exec(insert) } }
+puts "twice: #{outcomes.join(' ')}"
+
+first = nil
+Reservation.transaction do
+  first = deliver(12)
+  raise ActiveRecord::Rollback
+rescue RuntimeError
+  first = 'refused'
+end
+puts "enclosed: #{first} #{deliver(12)}"
+
+begin
+  base.connected_to(role: :reading) { deliver(13) }
+rescue ActiveRecord::StatementInvalid => e
+  puts "reading role: #{e.cause.result.error_field(PG::PG_DIAG_SQLSTATE)}"
+end
+
+begin
+  process('order-14') { raise ActiveRecord::Rollback }
+rescue ActiveRecord::ActiveRecordError
+  puts 'rollback: raised'
+end
