@@ -10,8 +10,11 @@
 // success or a refusal.  What it throws leaves the key free for a retry.
 'use strict';
 
+const { isUtf8 } = require('node:buffer');
 const express = require('express');
 const { Pool } = require('pg');
+
+const TOO_LARGE = '54000';
 
 const pool = new Pool();
 // A connection that breaks, idle or in use, must not end the service.
@@ -31,21 +34,44 @@ function problem(status, message, headers = {}) {
   return Object.assign(new Error(message), { status, headers });
 }
 
+// The draft sends the key as a quoted string (RFC 8941), and many clients send
+// it bare.  Both spellings are the same key.
+function parseKey(header = '') {
+  const key = header.startsWith('"')
+    ? /^"((?:[^"\\]|\\["\\])*)"$/.exec(header)?.[1].replace(/\\(.)/g, '$1') : header;
+  if (!/^[ -~]{1,255}$/.test(key ?? '')) {
+    throw problem(400, 'an Idempotency-Key of 1 to 255 ASCII characters is required');
+  }
+  return key;
+}
+
+// An answer over idem_inbox.max_result (8 kB by default) cannot be stored.  The
+// request still succeeds, and retries get its status and Location.
+function abridged({ status, headers }) {
+  return reply(status, { detail: 'already processed; the response was too large to store' },
+    { Location: headers.Location });
+}
+
 // Message id, consumer and content.  A key counts for one account at one
 // endpoint; or one account could read another's answer.
 function identify(request) {
-  const key = request.get('Idempotency-Key');
-  if (!key) throw problem(400, 'an Idempotency-Key is required');
+  const key = parseKey(request.get('Idempotency-Key'));
   const account = request.get('X-Account') ?? ''; // a real service: who has logged in
-  return [JSON.stringify([account, key]), `${request.method} ${request.route.path}`,
-    JSON.stringify([request.originalUrl, request.body])];
+  let content;
+  try {
+    content = JSON.stringify([request.originalUrl, request.body]);
+  } catch {
+    throw problem(400, 'the body is nested too deeply');
+  }
+  return [JSON.stringify([account, key]), `${request.method} ${request.route.path}`, content];
 }
 
 // What to answer if the key is not free.
 async function known(outcome, id, consumer) {
   if (outcome === 'duplicate') {
     const first = await pool.query('SELECT idem_result($1, $2) AS answer', [id, consumer]);
-    return first.rows[0].answer;
+    // There is none if an operator completed the request with idem_resolve().
+    return first.rows[0].answer ?? reply(410, { error: 'already processed; no response was stored' });
   }
   if (outcome === 'mismatch') throw problem(422, 'this key was used for another request');
   // A lease says how long to wait at most; an open transaction does not.
@@ -71,7 +97,14 @@ function once(work) {
       outcome = claim.rows[0].outcome;
       if (outcome === 'claimed') {
         answer = await work(request, client);
-        await client.query('SELECT idem_finish($1::jsonb)', [JSON.stringify(answer)]);
+        const complete = (result) => client.query(
+          'SELECT idem_complete(result => $1)', [JSON.stringify(result)]);
+        await client.query('SAVEPOINT result');
+        await complete(answer).catch(async (error) => {
+          if (error.code !== TOO_LARGE) throw error;
+          await client.query('ROLLBACK TO result');
+          await complete(abridged(answer));
+        });
       }
       await client.query('COMMIT');
     } catch (error) {
@@ -109,14 +142,23 @@ function onceElsewhere(work) {
       await pool.query(`SELECT idem_extend($1, $2, '0', $3)`, [id, consumer, attempt]);
       throw error;
     }
-    await pool.query('SELECT idem_complete($1, $2, $3::jsonb, $4)',
-      [id, consumer, JSON.stringify(answer), attempt]);
+    const complete = (result) => pool.query('SELECT idem_complete($1, $2, $3::jsonb, $4)',
+      [id, consumer, JSON.stringify(result), attempt]);
+    await complete(answer).catch((error) => {
+      if (error.code !== TOO_LARGE) throw error;
+      return complete(abridged(answer));
+    });
     send(response, answer);
   };
 }
 
 const app = express();
-app.use(express.json());
+app.use(express.json({
+  limit: '1mb',
+  verify(request, response, body) {
+    if (!isUtf8(body)) throw problem(400, 'the body is not UTF-8');
+  },
+}));
 
 app.post('/orders', once(async (request, client) => {
   const { title, copies } = request.body ?? {};

@@ -9,6 +9,7 @@ or a refusal.  What it raises, abort() among it, leaves the key free for a retry
 import functools
 import json
 import os
+import re
 
 import psycopg
 from flask import Flask, abort, request
@@ -19,12 +20,35 @@ app = Flask(__name__)
 pool = ConnectionPool()
 
 
+def parse_key(key):
+    """The draft sends the key as a quoted string (RFC 8941), and many clients send
+    it bare.  Both spellings are the same key."""
+    if key.startswith('"'):
+        quoted = re.fullmatch(r'"((?:[^"\\]|\\["\\])*)"', key)
+        key = re.sub(r"\\(.)", r"\1", quoted[1]) if quoted else ""
+    if not re.fullmatch("[ -~]{1,255}", key):
+        abort(400, "an Idempotency-Key of 1 to 255 ASCII characters is required")
+    return key
+
+
+def complete(connection, answer):
+    """An answer over idem_inbox.max_result (8 kB by default) cannot be stored.  The
+    request still succeeds, and retries get its status and Location."""
+    query = "SELECT idem_complete(result => %s)"
+    try:
+        with connection.transaction():  # a savepoint
+            connection.execute(query, [Jsonb(answer)])
+    except psycopg.errors.ProgramLimitExceeded:
+        _, status, headers = answer
+        body = {"detail": "already processed; the response was too large to store"}
+        location = {name: value for name, value in headers.items() if name == "Location"}
+        connection.execute(query, [Jsonb([body, status, location])])
+
+
 def once(work):
     @functools.wraps(work)
     def view(**arguments):
-        key = request.headers.get("Idempotency-Key")
-        if not key:
-            abort(400, "an Idempotency-Key is required")
+        key = parse_key(request.headers.get("Idempotency-Key", ""))
         # A key counts for one account (a real service: who has logged in) at one
         # endpoint; or one account could read another's answer.
         message = (json.dumps([request.headers.get("X-Account"), key]),
@@ -36,13 +60,15 @@ def once(work):
                 (*message, content)).fetchone()
             if outcome == "claimed":
                 answer = work(connection, **arguments)
-                connection.execute("SELECT idem_finish(%s)", [Jsonb(answer)])
+                complete(connection, answer)
             elif outcome == "duplicate":
                 [answer] = connection.execute("SELECT idem_result(%s, %s)", message).fetchone()
         if outcome == "mismatch":
             abort(422, "this key was used for another request")
-        if outcome == "busy":
+        if outcome not in ("claimed", "duplicate"):
             return "a request with this key is being processed", 409, {"Retry-After": "1"}
+        if answer is None:
+            abort(410, "already processed; no response was stored")
         return tuple(answer)  # body, status, headers
     return view
 
@@ -52,8 +78,9 @@ def once(work):
 def place_order(connection):
     order = connection.execute(
         """INSERT INTO placed_order (title, copies)
-           SELECT title, %(copies)s FROM book WHERE title = %(title)s
-           RETURNING order_id, title, copies""", request.get_json(force=True)).fetchone()
+           SELECT title, (%(body)s->>'copies')::int FROM book WHERE title = %(body)s->>'title'
+           RETURNING order_id, title, copies""",
+        {"body": Jsonb(request.get_json(force=True))}).fetchone()
     if not order:
         abort(404, "no such book")  # yet
     return (json.dumps(dict(zip(("order_id", "title", "copies"), order))), 201,
@@ -62,8 +89,9 @@ def place_order(connection):
 
 @app.errorhandler(psycopg.DataError)
 @app.errorhandler(psycopg.IntegrityError)
+@app.errorhandler(RecursionError)  # deeply nested JSON
 def wrong_data(error):
-    return str(error), 400
+    return {"error": str(error)}, 400
 
 
 if __name__ == "__main__":

@@ -9,6 +9,7 @@ import os
 import threading
 
 from lib import EXAMPLES, Consumer, connect, equal, finish, ok, wait_until
+from message_table import MESSAGES, PROCESSED
 
 PORT = int(os.environ["HTTP_PORT"])
 os.environ["PORT"] = str(PORT)
@@ -22,9 +23,9 @@ Answer = collections.namedtuple("Answer", "status location content_type retry_af
 def post(key, order, account="7", path="/orders"):
     connection = http.client.HTTPConnection("127.0.0.1", PORT, timeout=30)
     headers = {"X-Account": account, "Content-Type": "application/json"}
-    if key:
+    if key is not None:
         headers["Idempotency-Key"] = key
-    body = order if isinstance(order, str) else json.dumps(order)
+    body = order if isinstance(order, (str, bytes)) else json.dumps(order)
     connection.request("POST", path, body, headers)
     response = connection.getresponse()
     return Answer(response.status, *map(response.getheader,
@@ -164,10 +165,49 @@ def check_orders(server):
     equal(orders("Emma"), 2, "one order more")
 
 
+def check_keys():
+    dune = {"title": "Dune", "copies": 2}
+    for quoted, bare in (('"k8"', "k8"), (r'"k\"9\\"', 'k"9\\')):
+        first = post(quoted, dune)
+        equal((first.status, post(bare, dune)), (201, first), f"{quoted} and {bare} are one key")
+    for key in ('""', '"open', '"a", "b"', r'"\n"'):
+        equal(post(key, dune).status, 400, f"the malformed key {key}: 400")
+    database.execute("SELECT idem_import(id, 'POST /orders') FROM unnest(%s::text[]) id",
+                     [['["7","k10"]', '["7", "k10"]']])  # as each server spells it
+    equal(post("k10", dune).status, 410, "processed without a stored answer: 410")
+
+
+def check_large_answer():
+    order = {"title": "long" * 3000, "copies": 1}
+    database.execute("INSERT INTO book VALUES (%(title)s) ON CONFLICT DO NOTHING", order)
+    first, retry = post("large", order), post("large", order)
+    equal((first.status, order["title"] in first.body), (201, True), "an answer over 8 kB is sent")
+    equal((retry.status, retry.location, "too large" in retry.body, orders(order["title"])),
+          (201, first.location, True, 1), "its retry: the same status and Location, one order")
+
+
+def check_bad_messages():
+    """The table's rows as requests; check_orders() covers failing work."""
+    for message in MESSAGES:
+        title = message.data["title"]
+        if b"\n" in (message.id or b"") or "fails" in title:
+            continue
+        body = json.dumps({"title": title, "copies": message.data["order_id"]}, ensure_ascii=False)
+        body = (message.body or b"") if message.malformed else body.encode(errors="surrogateescape")
+        valid = message.fate == PROCESSED and message.id.isascii()
+        if valid:
+            database.execute("INSERT INTO book VALUES (%s) ON CONFLICT DO NOTHING", [title])
+        classes = [post(message.id, body).status // 100 for _ in range(2)]
+        placed = database.execute("SELECT FROM placed_order WHERE copies = %s", [message.order])
+        equal((classes, placed.rowcount), ([2, 2], 1) if valid else ([4, 4], 0),
+              f"{message.name}: a final answer")
+
+
 class Provider(http.server.BaseHTTPRequestHandler):
     """Takes payments, one a key."""
     status = 201
     asked = 0
+    terms = ""
     paid = {}
     open = threading.Event()
 
@@ -182,7 +222,7 @@ class Provider(http.server.BaseHTTPRequestHandler):
         with contextlib.suppress(ConnectionError):  # of a server that was killed
             self.send_response(self.status)
             self.end_headers()
-            self.wfile.write(json.dumps(answer).encode())
+            self.wfile.write(json.dumps(answer | {"terms": self.terms}).encode())
 
     def log_message(self, *_):
         pass
@@ -229,6 +269,11 @@ def check_payments(server):
     equal(statuses(answers), [201, 409, 409, 409, 409], "five retries after it: one takes over")
     equal((Provider.asked, len(Provider.paid)), (2, 3), "asked twice, paid once")
 
+    Provider.terms = "long" * 3000
+    first, retry = pay("p5"), pay("p5")
+    equal((first.status, Provider.terms in first.body, retry.status, Provider.asked),
+          (201, True, 201, 3), "a receipt over 8 kB: sent, and final for its retry")
+
 
 database = connect()
 holder = connect()
@@ -250,6 +295,9 @@ for name, command in SERVERS.items():
     try:
         wait_until(listens, "the HTTP server", 20)
         check_orders(http_server)
+        check_keys()
+        check_large_answer()
+        check_bad_messages()
         if name == "express":
             check_payments(http_server)
     finally:

@@ -5,7 +5,7 @@ Bodies are unique, so a dead letter is recognized by its body.
 """
 import contextlib
 import json
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 PROCESSED, DEAD = "processed", "dead-lettered"
 
@@ -18,17 +18,24 @@ class Message:
     id: bytes | None
     data: dict
     body: bytes | None
+    malformed: bool  # the body is not the JSON of data
+
+    def with_id_in_body(self):
+        """For transports without an id field: the id goes into the CloudEvent."""
+        if self.id is None or self.body is None:
+            return self
+        text = json.dumps(self.id.decode(errors="surrogateescape"), ensure_ascii=False)
+        field = b'"id": %s, "source"' % text.encode(errors="surrogateescape")
+        return replace(self, body=self.body.replace(b'"source"', field))
 
 
 def build(order, name, fate, options):
-    """A CloudEvent, so that transports without an id field find the id in the body."""
     message_id = options.get("id", b"bad-%d" % order)
     data = {"order_id": order, "title": "Dune", "copies": 2} | options.get("data", {})
     event = {"specversion": "1.0", "type": "OrderPlaced", "source": "/bookstore", "data": data}
-    if message_id is not None:
-        event["id"] = message_id.decode(errors="surrogateescape")
     body = json.dumps(event, ensure_ascii=False).encode(errors="surrogateescape")
-    return Message(name, fate, order, message_id, data, options.get("body", bytes)(body))
+    return Message(name, fate, order, message_id, data,
+                   options.get("body", bytes)(body), "body" in options)
 
 
 ROWS = [
