@@ -7,15 +7,28 @@
  * message's fault the process ends, which returns what it has not acknowledged
  * to the queue; a supervisor starts it again.
  */
+#include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 
 #include <libpq-fe.h>
 #include <amqp.h>
 #include <amqp_tcp_socket.h>
 
+#define ATTEMPTS 3
+
+static const char *const invalid[] = {"22", "23", "54", NULL};
+
+/* SQLSTATEs that blame the server, the schema or another transaction */
+static const char *const outage[] = {
+	"08", "0A", "25006", "26", "3F", "40", "42", "53", "55", "57P", "58", "XX",
+	NULL
+};
+
 static PGconn *database;
+static bool retryable;			/* could the last error go away? */
 
 static void
 die(const char *what)
@@ -24,9 +37,18 @@ die(const char *what)
 	exit(1);
 }
 
+static bool
+starts_with_any(const char *state, const char *const *prefixes)
+{
+	for (; *prefixes; prefixes++)
+		if (strncmp(state, *prefixes, strlen(*prefixes)) == 0)
+			return true;
+	return false;
+}
+
 /*
  * Runs a statement.  Returns its first value, or "" if it has none; NULL if it
- * failed because of the data (class 22 or 23), as it would each time.
+ * failed.  An outage ends the process.
  */
 static char *
 run(const char *sql, int n, const char *const *values)
@@ -43,8 +65,9 @@ run(const char *sql, int n, const char *const *values)
 	else if (status != PGRES_COMMAND_OK && status != PGRES_TUPLES_OK)
 	{
 		fprintf(stderr, "%s", PQerrorMessage(database));
-		if (!state || (strncmp(state, "22", 2) && strncmp(state, "23", 2)))
+		if (!state || starts_with_any(state, outage))
 			exit(1);
+		retryable = !starts_with_any(state, invalid);
 		PQclear(result);
 		return NULL;
 	}
@@ -52,7 +75,7 @@ run(const char *sql, int n, const char *const *values)
 	return value;
 }
 
-/* Returns the outcome, or NULL for a message that can never be processed. */
+/* Returns the outcome, or NULL after a rollback. */
 static char *
 process(const char *message_id, const char *queue, const char *body)
 {
@@ -61,7 +84,8 @@ process(const char *message_id, const char *queue, const char *body)
 	const char *work[] = {queue, body};
 	char	   *answer;
 
-	run("BEGIN", 0, NULL);
+	if (!run("BEGIN", 0, NULL))
+		die("could not begin a transaction");
 	answer = run("SELECT idem_claim($1, $2, idem_fingerprint($3::jsonb))",
 				 3, claim);
 	if (answer)
@@ -72,6 +96,8 @@ process(const char *message_id, const char *queue, const char *body)
 					 " (d->>'copies')::int"
 					 " FROM (SELECT $2::jsonb->'data') AS message (d)",
 					 2, work);
+	if (answer && strcmp(outcome, "claimed") == 0)
+		answer = run("SELECT idem_complete()", 0, NULL);
 	if (!answer)
 	{
 		run("ROLLBACK", 0, NULL);
@@ -81,12 +107,34 @@ process(const char *message_id, const char *queue, const char *body)
 	return run("COMMIT", 0, NULL) ? outcome : NULL;
 }
 
-/* A string with its terminating zero; the broker's have none. */
+/* Returns the outcome, or NULL if the message must be dead-lettered. */
+static char *
+retry(const char *message_id, const char *queue, const char *body)
+{
+	if (!message_id || !body)
+	{
+		fprintf(stderr, "the id or body is missing, or is not text\n");
+		return NULL;
+	}
+	for (int attempt = 1;; attempt++)
+	{
+		char	   *outcome = process(message_id, queue, body);
+
+		if (outcome || !retryable || attempt == ATTEMPTS)
+			return outcome;
+		usleep(200000 * attempt);
+	}
+}
+
+/* A zero-terminated copy; NULL if empty, or if a zero would truncate it. */
 static char *
 text(amqp_bytes_t bytes)
 {
-	char	   *copy = malloc(bytes.len + 1);
+	char	   *copy;
 
+	if (bytes.len == 0 || memchr(bytes.bytes, '\0', bytes.len))
+		return NULL;
+	copy = malloc(bytes.len + 1);
 	if (!copy)
 		die("out of memory");
 	memcpy(copy, bytes.bytes, bytes.len);
@@ -131,7 +179,7 @@ main(int argc, char **argv)
 		if (properties->_flags & AMQP_BASIC_MESSAGE_ID_FLAG)
 			message_id = text(properties->message_id);
 		body = text(envelope.message.body);
-		outcome = process(message_id, queue, body);
+		outcome = retry(message_id, queue, body);
 
 		if (outcome && (strcmp(outcome, "claimed") == 0 ||
 						strcmp(outcome, "duplicate") == 0))

@@ -9,6 +9,7 @@
 
 const amqp = require('amqplib');
 const { Client } = require('pg');
+const { PoisonError, retry } = require('./poison');
 
 const queue = process.argv[2];
 // One connection, not a pool: BEGIN, claim, work and COMMIT must all go
@@ -28,14 +29,22 @@ async function work(messageId, body) {
          SELECT $1, (d->>'order_id')::int, d->>'title', (d->>'copies')::int
          FROM (SELECT $2::jsonb->'data') AS message (d)`,
         [queue, body]);
+      await database.query('SELECT idem_complete()');
     }
     await database.query('COMMIT');
     return outcome;
   } catch (error) {
-    // Class 22 and 23: wrong data, which would fail again at every delivery.
-    if (!/^2[23]/.test(error.code)) throw error;
     await database.query('ROLLBACK');
-    console.error(messageId, error.message);
+    throw error;
+  }
+}
+
+async function handle({ properties, content }) {
+  try {
+    return await retry(work, properties.messageId, content);
+  } catch (error) {
+    if (!(error instanceof PoisonError)) throw error;
+    console.error(JSON.stringify([properties.messageId, error.message]));
     return 'poison';
   }
 }
@@ -53,7 +62,7 @@ async function main() {
   let turn = Promise.resolve();
   await channel.consume(queue, (message) => {
     turn = turn.then(async () => {
-      const outcome = await work(message.properties.messageId, message.content.toString());
+      const outcome = await handle(message);
       if (outcome === 'claimed' || outcome === 'duplicate') channel.ack(message);
       else channel.nack(message, false, outcome !== 'mismatch' && outcome !== 'poison');
     }).catch(die);

@@ -11,10 +11,13 @@ rejects it (for the dead letters) or is gone: then it is delivered again.
 """
 import os
 import sys
+import uuid
 
 import psycopg
 from proton import Delivery
 from proton.utils import BlockingConnection
+
+from poison import PoisonError, retry, text
 
 address = sys.argv[1]
 database = psycopg.connect("", autocommit=True)
@@ -22,10 +25,8 @@ database = psycopg.connect("", autocommit=True)
 
 def process(message):
     """Claim, work and commit in one statement."""
-    body = message.body  # bytes, or any value, which ought to be a text
-    if isinstance(body, (bytes, memoryview)):
-        body = bytes(body).decode(errors="backslashreplace")
-    values = {"id": message.id, "address": address, "body": str(body)}
+    message_id = str(message.id) if isinstance(message.id, (int, uuid.UUID)) else text(message.id)
+    values = {"id": message_id, "address": address, "body": text(message.body)}
     try:
         database.execute(
             """INSERT INTO reservation
@@ -34,17 +35,15 @@ def process(message):
                WHERE (SELECT idem_claim_strict(%(id)s, %(address)s,
                                                idem_fingerprint(%(body)s::jsonb))) = 'claimed'""",
             values)
-    except (psycopg.DataError, psycopg.IntegrityError) as error:
-        print(message.id, error, file=sys.stderr)
-        return Delivery.REJECTED
     except psycopg.DatabaseError as error:
-        if error.sqlstate not in ("ID001", "ID005"):
+        if error.sqlstate != "ID001":  # a duplicate
             raise
-        # a duplicate, or other content under the same id
-        return Delivery.ACCEPTED if error.sqlstate == "ID001" else Delivery.REJECTED
-    return Delivery.ACCEPTED
 
 
 receiver = BlockingConnection(os.environ["AMQP1_URL"]).create_receiver(address)
 while True:
-    receiver.settle(process(receiver.receive(timeout=None)))
+    try:
+        retry(process, receiver.receive(timeout=None))
+        receiver.settle(Delivery.ACCEPTED)
+    except PoisonError:
+        receiver.settle(Delivery.REJECTED)

@@ -1,6 +1,7 @@
 #!/usr/bin/python3
-"""Claims what the broker delivered, up to 100 messages, in one call and works
-in one transaction; the commit is shared by all of them.
+"""Claims what the broker delivered, up to 50 messages, in one call and works
+in one transaction; the commit is shared by all of them.  A message whose work
+fails is given back with idem_release(), and the others still commit.
 
     AMQP_URL=amqp://... PGHOST=... batch.py QUEUE
 """
@@ -10,15 +11,36 @@ import sys
 import pika
 import psycopg
 
-SIZE = 100
+from poison import PoisonError, is_outage, retry, text
+
+SIZE = 50  # a savepoint each; more than 64 per transaction slow down other sessions
 queue = sys.argv[1]
 database = psycopg.connect("", autocommit=True)
 
 
+def work(message_id, body):
+    """Returns "claimed", or the error after releasing the claim."""
+    try:
+        with database.transaction():  # a savepoint
+            database.execute(
+                """INSERT INTO reservation
+                   SELECT %s, (d->>'order_id')::int, d->>'title', (d->>'copies')::int
+                   FROM (SELECT %s::jsonb->'data') AS message (d)""",
+                (queue, body),
+            )
+    except Exception as error:
+        if is_outage(error):
+            raise
+        # The claim precedes the savepoint, so it would commit without its work.
+        database.execute("SELECT idem_release(%s, %s)", (message_id, queue))
+        return error
+    return "claimed"
+
+
 def process(batch):
-    """Returns the outcomes, in the order of the batch."""
-    ids = [properties.message_id for _, properties, _ in batch]
-    bodies = [body.decode() for _, _, body in batch]
+    """Returns each message's outcome or error, in the order of the batch."""
+    ids = [text(properties.message_id) for _, properties, _ in batch]
+    bodies = [text(body) for _, _, body in batch]
     with database.transaction():
         outcomes = [
             outcome
@@ -30,26 +52,39 @@ def process(batch):
                 (ids, queue, bodies),
             )
         ]
-        claimed = [body for body, outcome in zip(bodies, outcomes) if outcome == "claimed"]
-        database.execute(
-            """INSERT INTO reservation
-               SELECT %s, (d->>'order_id')::int, d->>'title', (d->>'copies')::int
-               FROM (SELECT body::jsonb->'data' FROM unnest(%s::text[]) AS u (body))
-                   AS message (d)""",
-            (queue, claimed),
-        )
+        for i, outcome in enumerate(outcomes):
+            if outcome == "claimed":
+                outcomes[i] = work(ids[i], bodies[i])
+        database.execute("SELECT idem_complete()")
     return outcomes
 
 
-def process_alone_if_need_be(batch):
-    """One bad message must not take the others with it to the dead letters."""
+def process_alone(message):
+    [outcome] = process([message])
+    if isinstance(outcome, Exception):
+        raise outcome
+    return outcome
+
+
+def handle(batch):
     try:
-        return process(batch)
-    except (psycopg.DataError, psycopg.IntegrityError, UnicodeDecodeError) as error:
-        if len(batch) == 1:
-            print(batch[0][1].message_id, error, file=sys.stderr)
-            return ["poison"]
-        return [process_alone_if_need_be([message])[0] for message in batch]
+        outcomes = process(batch)
+    except Exception as error:
+        if is_outage(error):
+            raise
+        # The claim or the commit failed, and any message may be the cause.
+        outcomes = [error] * len(batch)
+    for message, outcome in zip(batch, outcomes):
+        if isinstance(outcome, Exception):
+            try:
+                outcome = retry(process_alone, message)
+            except PoisonError:
+                outcome = "poison"
+        if outcome in ("claimed", "duplicate"):
+            broker.basic_ack(message[0].delivery_tag)
+        else:
+            broker.basic_reject(message[0].delivery_tag,
+                                requeue=outcome not in ("mismatch", "poison"))
 
 
 broker = pika.BlockingConnection(pika.URLParameters(os.environ["AMQP_URL"])).channel()
@@ -59,9 +94,5 @@ for message in broker.consume(queue, inactivity_timeout=0.1):
     if message[0] is not None:
         batch.append(message)
     if batch and (message[0] is None or len(batch) == SIZE):
-        for (method, _, _), outcome in zip(batch, process_alone_if_need_be(batch)):
-            if outcome in ("claimed", "duplicate"):
-                broker.basic_ack(method.delivery_tag)
-            else:
-                broker.basic_reject(method.delivery_tag, requeue=outcome == "busy")
+        handle(batch)
         batch = []

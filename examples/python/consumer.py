@@ -13,6 +13,8 @@ import sys
 import pika
 import psycopg
 
+from poison import PoisonError, retry, text
+
 queue = sys.argv[1]
 # One transaction for each "with database.transaction()"; without that, psycopg
 # would begin one at the first statement and keep it open.
@@ -20,6 +22,7 @@ database = psycopg.connect("", autocommit=True)
 
 
 def process(message_id, body):
+    message_id, body = text(message_id), text(body)
     with database.transaction():
         outcome = database.execute(
             "SELECT idem_claim(%s, %s, idem_fingerprint(%s::jsonb))", (message_id, queue, body)
@@ -31,15 +34,15 @@ def process(message_id, body):
                    FROM (SELECT %s::jsonb->'data') AS message (d)""",
                 (queue, body),
             )
+            database.execute("SELECT idem_complete()")
     return outcome  # the commit has succeeded
 
 
 def on_message(channel, method, properties, body):
     try:
-        outcome = process(properties.message_id, body.decode())
-    except (psycopg.DataError, psycopg.IntegrityError, UnicodeDecodeError) as error:
-        # The message's own fault: it would fail again at every delivery.
-        print(properties.message_id, error, file=sys.stderr)
+        outcome = retry(process, properties.message_id, body)
+    except PoisonError as error:
+        print(repr(properties.message_id), error, file=sys.stderr)
         outcome = "poison"
     if outcome in ("claimed", "duplicate"):
         channel.basic_ack(method.delivery_tag)

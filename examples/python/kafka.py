@@ -1,56 +1,155 @@
 #!/usr/bin/python3
-"""The same consumer on Kafka; claim, work and commit are one statement.
+"""A Kafka consumer that deduplicates by message id or by position.
 
     KAFKA=HOST:PORT PGHOST=... kafka.py TOPIC
+    KAFKA=HOST:PORT PGHOST=... kafka.py TOPIC --positions TOPIC_ID [--from-beginning]
 
-The topic's name serves as the group's and as the consumer's name.  A message
-without the header message_id is known by its place in the topic, which does
-only if the producer never sends it twice.
+The topic's name serves as the group's and as the consumer's name.
+
+By default, each message gets a record under its message_id header, or under its
+offset if it has none.  Only the header catches a producer that sends twice.
+
+With --positions, the database keeps one offset per partition, which never
+expires.  A recreated topic starts at offset 0 again, so the stream's name
+includes the TopicId that "kafka-topics.sh --describe" prints.
 """
+import argparse
 import os
 import sys
+import time
 
 import psycopg
-from confluent_kafka import Consumer, KafkaException
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Message, TopicPartition
 
-topic = sys.argv[1]
+from poison import PoisonError, record, retry, text
+
+parser = argparse.ArgumentParser()
+parser.add_argument("topic")
+parser.add_argument("--positions", metavar="TOPIC_ID", help="store one offset per partition")
+parser.add_argument("--from-beginning", action="store_true",
+                    help="with --positions: read from the oldest offset, skipping duplicates")
+options = parser.parse_args()
+if options.positions == "" or (options.from_beginning and not options.positions):
+    parser.error("--positions TOPIC_ID is required")
+topic = options.topic
 database = psycopg.connect("", autocommit=True)
+# A consumer that freezes inside a transaction would block the partition's next owner.
+database.execute("SET idle_in_transaction_session_timeout = '5min'")
+previous: dict[int, int | None] = {}  # by partition: the offset before the next message
 
 
-def process(message):
+def process(message: Message, claim: str, values: dict[str, object]) -> str:
+    """Runs the claim and, for a new message, the work in one transaction."""
+    values = {**values, "topic": topic, "body": text(message.value())}
+    with database.transaction():
+        [[outcome]] = database.execute(claim, values)
+        if outcome == "claimed":
+            database.execute(
+                """INSERT INTO reservation
+                   SELECT %(topic)s, (d->>'order_id')::int, d->>'title', (d->>'copies')::int
+                   FROM (SELECT %(body)s::jsonb->'data') AS message (d)""", values)
+            database.execute("SELECT idem_complete()")
+    return outcome
+
+
+def read_again(partition: int, offset: int) -> None:
+    time.sleep(1)
+    broker.seek(TopicPartition(topic, partition, offset))
+
+
+def handle_by_id(message: Message) -> None:
     place = f"{topic}-{message.partition()}:{message.offset()}"
-    message_id = dict(message.headers() or []).get("message_id", place.encode()).decode()
-    values = {"id": message_id, "topic": topic,
-              "body": message.value().decode(errors="backslashreplace")}
     try:
-        # Without a row, it is a duplicate; or has other content than before, which
-        # is in idem_attention then.
-        database.execute(
-            """INSERT INTO reservation
-               SELECT %(topic)s, (d->>'order_id')::int, d->>'title', (d->>'copies')::int
-               FROM (SELECT %(body)s::jsonb->'data') AS message (d)
-               WHERE (SELECT idem_claim(%(id)s, %(topic)s,
-                                        idem_fingerprint(%(body)s::jsonb))) = 'claimed'""", values)
-    except (psycopg.DataError, psycopg.IntegrityError) as error:
-        # It would fail each time, and hold up its partition.
-        database.execute("SELECT idem_dead(%s, %s, %s)", (message_id, topic, f"{place}: {error}"))
+        message_id = dict(message.headers() or []).get("message_id", place)
+    except (UnicodeDecodeError, SystemError):  # how the client reports a binary header name
+        message_id = None
+    try:
+        outcome = retry(
+            process, message,
+            "SELECT idem_claim(%(id)s, %(topic)s, idem_fingerprint(%(body)s::jsonb),"
+            " max_wait => '1 s')",
+            {"id": text(message_id)})
+    except PoisonError as error:
+        record(database, topic, message_id, message.value(), f"{place}: {error}")
+        outcome = "poison"
+    # The claim has listed a mismatch in idem_attention.
+    if outcome in ("claimed", "duplicate", "mismatch", "poison"):
+        broker.store_offsets(message)
+    else:
+        read_again(message.partition(), message.offset())
+
+
+def stream(partition: int) -> str:
+    return f"{topic}/{options.positions}/{partition}"
+
+
+def resume(partition: int) -> int:
+    """Returns the offset to read next, according to the database."""
+    [[stored]] = database.execute("SELECT idem_position(%s, %s)", (stream(partition), topic))
+    previous[partition] = stored
+    return OFFSET_BEGINNING if stored is None else stored + 1
+
+
+def on_assign(_broker: Consumer, partitions: list[TopicPartition]) -> None:
+    partitions = partitions and broker.committed(partitions)
+    for assigned in partitions:
+        first_time = assigned.partition not in previous
+        committed, assigned.offset = assigned.offset, resume(assigned.partition)
+        if options.from_beginning and first_time:
+            assigned.offset, previous[assigned.partition] = OFFSET_BEGINNING, None
+        elif assigned.offset == OFFSET_BEGINNING and committed > 0 and first_time:
+            # A mistyped TOPIC_ID or a switch from ids would process everything twice.
+            sys.exit(f"the group has read up to offset {committed}, but stream "
+                     f"{stream(assigned.partition)} has no position: set one with "
+                     "idem_claim_position(), or pass --from-beginning to process everything")
+    broker.assign(partitions)
+
+
+def handle_by_position(message: Message) -> None:
+    partition, offset = message.partition(), message.offset()
+    # Not offset - 1: compaction and transaction markers leave gaps.
+    after = previous[partition]
+    if after is not None and after >= offset:
+        read_again(partition, resume(partition))
+        return
+    values = {"stream": stream(partition), "offset": offset, "after": after}
+    try:
+        outcome = retry(
+            process, message,
+            """SELECT idem_claim_position(%(stream)s, %(offset)s, %(topic)s,
+                                          after => %(after)s, max_wait => '1 s')""", values)
+    except PoisonError as error:
+        [[outcome]] = database.execute(
+            "SELECT idem_dead_position(%s, %s, %s, %s, to_jsonb(encode(%s, 'escape')), after => %s)",
+            (stream(partition), offset, topic, str(error), message.value(), after))
+    if outcome in ("claimed", "duplicate"):
+        previous[partition] = offset
+        broker.store_offsets(message)  # keeps the group's lag visible
+    else:
+        # busy: the previous owner is still at work.  out_of_order: the stream was rewound.
+        read_again(partition, resume(partition))
 
 
 broker = Consumer({
     "bootstrap.servers": os.environ["KAFKA"],
     "group.id": topic,
-    "auto.offset.reset": "earliest",
+    # If the stored position is no longer in the topic, stop instead of skipping messages.
+    "auto.offset.reset": "error" if options.positions else "earliest",
     "session.timeout.ms": 6000,  # after which a dead consumer's partitions go to others
+    "heartbeat.interval.ms": 1000,
     # Offsets are committed in the background, but only of what is done.
     "enable.auto.offset.store": False,
     "auto.commit.interval.ms": 1000,
 })
-broker.subscribe([topic])
+if options.positions:
+    broker.subscribe([topic], on_assign=on_assign)
+else:
+    broker.subscribe([topic])
+handle = handle_by_position if options.positions else handle_by_id
 while True:
-    message = broker.poll(1)
-    if message is None:
+    received = broker.poll(1)
+    if received is None:
         continue
-    if message.error():
-        raise KafkaException(message.error())
-    process(message)
-    broker.store_offsets(message)
+    if received.error():
+        raise KafkaException(received.error())
+    handle(received)

@@ -11,13 +11,15 @@ of the old attempt is on its way any more.
 import email.message
 import glob
 import gzip
-import json
 import os
 import smtplib
 import sys
+import uuid
 
 import pika
 import psycopg
+
+from poison import PoisonError, retry, text
 
 SMTP_TIMEOUT = 1  # for each answer; a real mail server may take minutes
 LEASE = "10 seconds"  # more than eight answers
@@ -30,12 +32,17 @@ def call(function, *arguments):
     return database.execute(f"SELECT {function}({marks})", arguments).fetchone()[0]
 
 
-def send(message_id, body):
+def mail_id(message_id):
+    """A message id may contain anything; a mail header and a log line may not."""
+    return f"<{uuid.uuid5(uuid.NAMESPACE_URL, message_id)}@bookstore.example>"
+
+
+def send(message_id, order_id):
     mail = email.message.EmailMessage()
-    mail["Message-ID"] = f"<{message_id}@bookstore.example>"
+    mail["Message-ID"] = mail_id(message_id)
     mail["From"] = "orders@bookstore.example"
     mail["To"] = "reader@example.org"
-    mail["Subject"] = f"Your order {json.loads(body)['data']['order_id']}"
+    mail["Subject"] = f"Your order {order_id}"
     mail.set_content("We have received your order.")
     with smtplib.SMTP("127.0.0.1", int(os.environ["SMTP_PORT"]), timeout=SMTP_TIMEOUT) as server:
         server.send_message(mail)
@@ -45,13 +52,17 @@ def was_sent(message_id):
     """Asks the mail server; Postfix, too, logs message-id=<...>."""
     for name in glob.glob(os.environ["MAIL_LOG"] + "*"):  # logrotate may have just been there
         with (gzip.open if name.endswith(".gz") else open)(name, "rb") as log:
-            if any(f"message-id=<{message_id}@bookstore.example>".encode() in line for line in log):
+            if any(f"message-id={mail_id(message_id)}".encode() in line for line in log):
                 return True
     return False
 
 
 def process(message_id, body):
-    json.loads(body)["data"]["order_id"]  # fail before anything is begun
+    # Validate before anything is begun.
+    message_id, body = text(message_id), text(body)
+    [order_id] = database.execute("SELECT (%s::jsonb->'data'->>'order_id')::int", [body]).fetchone()
+    if order_id is None:
+        raise PoisonError("the message has no order_id")
     outcome, attempt = database.execute(
         "SELECT * FROM idem_begin(%s, %s, idem_fingerprint(%s::jsonb), lease => %s)",
         (message_id, queue, body, LEASE),
@@ -63,7 +74,15 @@ def process(message_id, body):
     elif outcome != "claimed":
         return outcome
     if outcome == "claimed" or not was_sent(message_id):
-        send(message_id, body)
+        try:
+            send(message_id, order_id)
+        except (smtplib.SMTPRecipientsRefused, smtplib.SMTPDataError) as error:
+            # The server refused this mail, so it is safe to try again.  After any
+            # other error it may have been sent, and the attempt stays open.
+            database.execute(
+                "SELECT idem_abandon(%s, %s, attempt => %s)", (message_id, queue, attempt)
+            )
+            raise RuntimeError(f"mail refused: {error}") from error
     database.execute(
         "SELECT idem_complete(%s, %s, attempt => %s)", (message_id, queue, attempt)
     )
@@ -72,14 +91,14 @@ def process(message_id, body):
 
 def on_message(channel, method, properties, body):
     try:
-        outcome = process(properties.message_id, body.decode())
-    except (psycopg.DataError, ValueError, LookupError, TypeError) as error:
-        print(properties.message_id, error, file=sys.stderr)
+        outcome = retry(process, properties.message_id, body)
+    except PoisonError as error:
+        print(repr(properties.message_id), error, file=sys.stderr)
         outcome = "poison"
     if outcome in ("mismatch", "poison"):
         channel.basic_reject(method.delivery_tag, requeue=False)
         return
-    if outcome in ("in_progress", "busy"):
+    if outcome not in ("claimed", "duplicate"):
         # Comes back later; mandatory, or it is lost if there is no such queue.  The broker
         # refuses another sender's user, and drops what was dead in this queue before.
         properties.user_id = None

@@ -13,13 +13,13 @@ import sys
 import psycopg
 from paho.mqtt.client import Client
 
+from poison import PoisonError, record, retry, text
+
 topic = sys.argv[1]
 database = psycopg.connect("", autocommit=True)
 
 
-def on_message(_broker, _userdata, message):
-    """Acknowledged when this returns (by paho-mqtt before 1.6, already now).
-    An error ends the program instead."""
+def process(body):
     try:
         database.execute(
             """INSERT INTO reservation
@@ -27,19 +27,20 @@ def on_message(_broker, _userdata, message):
                FROM (SELECT %(body)s::jsonb->'data') AS message (d)
                WHERE (SELECT idem_claim_strict(idem_cloudevent_id(%(body)s::jsonb), %(topic)s,
                                                idem_fingerprint(%(body)s::jsonb))) = 'claimed'""",
-            {"topic": topic, "body": message.payload.decode(errors="backslashreplace")})
+            {"topic": topic, "body": text(body)})
     except psycopg.DatabaseError as error:
-        if error.sqlstate == "ID001":  # a duplicate
-            return
-        if error.sqlstate != "ID005" and not isinstance(
-                error, (psycopg.DataError, psycopg.IntegrityError)):
+        if error.sqlstate != "ID001":  # a duplicate
             raise
-        # It would fail each time, and MQTT has no dead letters: the inbox keeps
-        # it, for idem_attention, under a digest, for it may have no id.
-        database.execute(
-            """SELECT idem_dead(encode(sha256(%(payload)s), 'hex'), %(topic)s, %(error)s,
-                                to_jsonb(encode(%(payload)s, 'escape')))""",
-            {"topic": topic, "payload": message.payload, "error": str(error)})
+
+
+def on_message(_broker, _userdata, message):
+    """Acknowledged when this returns (by paho-mqtt before 1.6, already now).
+    An error ends the program instead."""
+    try:
+        retry(process, message.payload)
+    except PoisonError as error:
+        # The id is inside the body, which may be unreadable.
+        record(database, topic, None, message.payload, str(error))
 
 
 broker = Client(client_id=topic, clean_session=False)

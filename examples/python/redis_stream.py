@@ -14,15 +14,16 @@ import sys
 import psycopg
 import redis
 
+from poison import PoisonError, retry, text
+
 stream, name = sys.argv[1:]
 IDLE = 1000  # milliseconds after which an entry's reader counts as dead
 database = psycopg.connect("", autocommit=True)
-broker = redis.Redis.from_url(  # what is no text is no JSON, and so for the dead
-    os.environ["REDIS_URL"], decode_responses=True, encoding_errors="backslashreplace")
+broker = redis.Redis.from_url(os.environ["REDIS_URL"])
 
 
 def process(entry):
-    message_id, body = entry.get("message_id"), entry.get("body")
+    message_id, body = text(entry.get(b"message_id")), text(entry.get(b"body"))
     with database.transaction():
         outcome = database.execute(
             "SELECT idem_claim(%s, %s, idem_fingerprint(%s::jsonb))", (message_id, stream, body)
@@ -34,18 +35,19 @@ def process(entry):
                    FROM (SELECT %s::jsonb->'data') AS message (d)""",
                 (stream, body),
             )
+            database.execute("SELECT idem_complete()")
     return outcome
 
 
 def handle(entry_id, entry):
     try:
-        outcome = process(entry)
-    except (psycopg.DataError, psycopg.IntegrityError) as error:
+        outcome = retry(process, entry)
+    except PoisonError as error:
         print(entry_id, error, file=sys.stderr)
         outcome = "poison"
     if outcome in ("mismatch", "poison"):
         broker.xadd(stream + ".dead", entry)
-    if outcome not in ("busy", "in_progress"):
+    if outcome in ("claimed", "duplicate", "mismatch", "poison"):
         broker.xack(stream, stream, entry_id)
 
 

@@ -34,7 +34,7 @@ public class Jdbc {
                 answer = switch (error.getSQLState()) {
                     case "ID001" -> "ack";
                     case "ID005" -> "dead";
-                    default -> "requeue";
+                    default -> error.getSQLState().matches("2[23].*") ? "dead" : "requeue";
                 };
             }
             System.out.println(answer + " " + messageId);

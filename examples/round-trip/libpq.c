@@ -54,9 +54,9 @@ process(const char *message_id, const char *order_id, const char *title)
 int
 main(void)
 {
-	char		message_id[100];
-	char		order_id[100];
-	char		title[100];
+	char	   *message_id;
+	char	   *order_id;
+	char	   *title;
 
 	database = PQconnectdb("");
 	if (!PQenterPipelineMode(database))
@@ -64,17 +64,21 @@ main(void)
 		fprintf(stderr, "%s", PQerrorMessage(database));
 		return 1;
 	}
-	while (scanf("%99s %99s %99s", message_id, order_id, title) == 3)
+	while (scanf("%ms %ms %ms", &message_id, &order_id, &title) == 3)
 	{
 		const char *state = process(message_id, order_id, title);
 		const char *answer = "requeue";
 
 		if (strcmp(state, "") == 0 || strcmp(state, "ID001") == 0)
 			answer = "ack";
-		else if (strcmp(state, "ID005") == 0)
+		else if (strcmp(state, "ID005") == 0 ||
+				 strncmp(state, "22", 2) == 0 || strncmp(state, "23", 2) == 0)
 			answer = "dead";
 		printf("%s %s\n", answer, message_id);
 		fflush(stdout);
+		free(message_id);
+		free(order_id);
+		free(title);
 	}
 	return 0;
 }

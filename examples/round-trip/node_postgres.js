@@ -26,7 +26,7 @@ async function main() {
       await process(...message);
     } catch (error) {
       if (!(error instanceof DatabaseError)) throw error;
-      answer = { ID001: 'ack', ID005: 'dead' }[error.code] || 'requeue';
+      if (error.code !== 'ID001') answer = /^(ID005|22|23)/.test(error.code) ? 'dead' : 'requeue';
     }
     console.log(answer, message[0]);
   }

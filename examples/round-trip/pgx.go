@@ -38,9 +38,9 @@ func main() {
 			if !errors.As(err, &answered) || database.IsClosed() {
 				log.Fatal(err)
 			}
-			switch answered.Code {
-			case "ID001":
-			case "ID005":
+			switch code := answered.Code; {
+			case code == "ID001":
+			case code == "ID005", code[:2] == "22", code[:2] == "23":
 				answer = "dead"
 			default:
 				answer = "requeue"

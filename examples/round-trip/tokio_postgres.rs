@@ -45,13 +45,20 @@ async fn main() -> Result<(), Error> {
     let inbox = Inbox::connect().await?;
     for line in std::io::stdin().lines().map_while(Result::ok) {
         let message: Vec<&str> = line.split(' ').collect();
-        let order_id = message[1].parse().expect("ORDER_ID");
+        let order_id = match message[1].parse() {
+            Ok(number) => number,
+            Err(_) => {
+                println!("dead {}", message[0]);
+                continue;
+            }
+        };
         let answer = match inbox.process(message[0], order_id, message[2]).await {
             Ok(()) => "ack",
             Err(error) => match error.code().map(|code| code.code()) {
                 None => return Err(error),
                 Some("ID001") => "ack",
                 Some("ID005") => "dead",
+                Some(code) if code.starts_with("22") || code.starts_with("23") => "dead",
                 Some(_) => "requeue",
             },
         };

@@ -28,7 +28,10 @@ async def main():
         except asyncpg.PostgresError as error:
             if database.is_closed():
                 raise
-            answer = {"ID001": "ack", "ID005": "dead"}.get(error.sqlstate, "requeue")
+            if error.sqlstate != "ID001":
+                answer = "dead" if error.sqlstate.startswith(("ID005", "22", "23")) else "requeue"
+        except ValueError:
+            answer = "dead"
         print(answer, message[0], flush=True)
 
 

@@ -32,5 +32,6 @@ for line in sys.stdin:
         # None, too, if the commit fails, which psycopg's pipeline does not survive.
         if error.diag.sqlstate is None:
             raise
-        answer = {"ID001": "ack", "ID005": "dead"}.get(error.diag.sqlstate, "requeue")
+        if error.diag.sqlstate != "ID001":
+            answer = "dead" if error.diag.sqlstate.startswith(("ID005", "22", "23")) else "requeue"
     print(answer, message[0], flush=True)

@@ -28,7 +28,7 @@ COMMANDS = {
 }
 LANGUAGES = ["python", "batch", "node", "java", "c"]
 SLOW = ["shell"]
-BOOKSTORE = SANDBOX + "/dotnet/Tests/Bookstore.dll"
+BOOKSTORE = SANDBOX + "/dotnet/Bookstore/Bookstore.dll"
 if os.path.exists(BOOKSTORE):
     COMMANDS["dotnet"] = ["dotnet", BOOKSTORE, "dotnet"]
     SLOW.append("dotnet")  # to start

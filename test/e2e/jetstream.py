@@ -3,41 +3,12 @@ has its effect once."""
 import json
 import os
 import signal
-import socket
 
+from brokers import Nats
 from lib import EXAMPLES, SANDBOX, Consumer, Work, equal, finish, ok, wait_until
 
 STREAM = "jetstream"
 COUNT = 100
-
-
-class Nats:
-    """As much of the clients' protocol as it takes to ask and be answered."""
-
-    def __init__(self):
-        self.socket = socket.create_connection(("127.0.0.1", os.environ["NATS_PORT"]), 20)
-        self.answers = self.socket.makefile("rb")
-        self.socket.sendall(b'CONNECT {"verbose": false, "headers": true}\r\nSUB answer 1\r\n')
-
-    def ask(self, subject, body=b"", header=""):
-        head = f"NATS/1.0\r\n{header}\r\n".encode()
-        self.socket.sendall(
-            f"HPUB {subject} answer {len(head)} {len(head) + len(body)}\r\n".encode()
-            + head + body + b"\r\n")
-        while not (line := self.answers.readline()).startswith(b"MSG"):
-            if line.startswith(b"PING"):
-                self.socket.sendall(b"PONG\r\n")
-            elif not line.startswith(b"INFO"):
-                raise ConnectionError(line)
-        answer = json.loads(self.answers.read(int(line.split()[-1]) + 2))
-        if "error" in answer:
-            raise RuntimeError(answer["error"])
-        return answer
-
-
-def listens():
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", int(os.environ["NATS_PORT"]))) == 0
 
 
 def keep_ids_for(seconds):
@@ -71,7 +42,6 @@ def drain():
     wait_until(lambda: state()["ack_floor"]["stream_seq"] == last, "the stream is not drained", 20)
 
 
-wait_until(listens, "NATS")
 nats = Nats()
 work = Work(STREAM)
 keep_ids_for(120)
@@ -110,6 +80,8 @@ try:
     publish(COUNT + 4, header="")
     drain()
     equal(work.effects(), (COUNT + 2, COUNT + 2), "other content, no JSON, no id: ended without effect")
+    equal(work.one("SELECT count(*) FROM idem_attention WHERE consumer = %s"), (3,),
+          "and listed in idem_attention")
 
     with open(SANDBOX + "/nats.pid", encoding="utf-8") as pid:
         os.kill(int(pid.read()), signal.SIGTERM)

@@ -2,12 +2,12 @@
 Kafka here.  The records of a consumer that died before their offset was
 committed are delivered to another one, and have their effect once."""
 import json
-import os
 import subprocess
 
 from confluent_kafka import Consumer as Client, Producer, TopicPartition
 
-from lib import EXAMPLES, SANDBOX, Consumer, Work, equal, finish, wait_until
+from brokers import start_kafka
+from lib import EXAMPLES, Consumer, Work, equal, finish, wait_until
 
 TOPIC = "kafka"
 PARTITIONS = [TopicPartition(TOPIC, number) for number in (0, 1)]
@@ -31,11 +31,7 @@ def drain():
     wait_until(lambda: left() == 0, "the topic is not drained")
 
 
-with open(SANDBOX + "/kafka.log", "w", encoding="utf-8") as log:
-    cluster = subprocess.Popen([SANDBOX + "/kafka_mock", TOPIC, str(len(PARTITIONS))],
-                               stdout=subprocess.PIPE, stderr=log, text=True)
-os.environ["KAFKA"] = cluster.stdout.readline().strip()
-settings = {"bootstrap.servers": os.environ["KAFKA"], "log_level": 0}
+cluster, settings = start_kafka(TOPIC, len(PARTITIONS))
 producer = Producer(settings)
 group = Client({**settings, "group.id": TOPIC})
 work = Work(TOPIC)
@@ -60,6 +56,15 @@ try:
     equal(work.effects(), (COUNT + 2, COUNT + 1), "sent twice without an id: done twice")
     equal(work.one("SELECT array_agg(reason ORDER BY reason) FROM idem_attention WHERE consumer = %s"),
           (["given up", "mismatch"],), "other content, no JSON: for a person to see")
+
+    producer.produce(TOPIC, "{}", partition=0, headers=[("message_id", None)])
+    producer.flush(20)
+    # The Python client cannot send this header.
+    subprocess.run(["kcat", "-P", "-b", settings["bootstrap.servers"], "-t", TOPIC, "-H", b"\xff=x"],
+                   input=b"{}", check=True)
+    drain()
+    equal(work.one("SELECT count(*) FROM idem_attention WHERE consumer = %s"), (4,),
+          "a null id, a binary header name: recorded, and the partition goes on")
 finally:
     for consumer in consumers:
         consumer.kill()

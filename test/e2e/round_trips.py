@@ -7,6 +7,7 @@ import subprocess
 from psycopg.pq import DiagnosticField, ExecStatus
 
 from lib import EXAMPLES, SANDBOX, connect, equal, finish, ok, wait_until
+from message_table import MESSAGES, PROCESSED, failing_work
 
 HERE = EXAMPLES + "/round-trip/"
 PROGRAMS = {
@@ -55,13 +56,13 @@ class Program:
             NPGSQL=f"Host=127.0.0.1;Port={port};Username=postgres;Database=postgres")
         self.process = None
 
-    def deliver(self, order, title="Dune"):
+    def deliver(self, order, title="Dune", message_id=None):
         if self.process is None:
             with open(f"{SANDBOX}/round_trips.log", "a", encoding="utf-8") as log:
                 self.process = subprocess.Popen(
                     PROGRAMS[self.name], env=self.environment, text=True, bufsize=1,
                     stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log)
-        self.process.stdin.write(f"{self.name}/{order} {order} {title}\n")
+        self.process.stdin.write(f"{self.name}/{message_id or order} {order} {title}\n")
 
     def answer(self):
         """What the broker is told.  If the program ends instead, the broker
@@ -188,6 +189,25 @@ def play(name, order):
         network.wait()
 
 
+def play_bad_messages(name):
+    """The rows that a line of three words can express. The broker limits deliveries."""
+    program = Program(name, SERVER)
+    with failing_work(database):
+        for message in MESSAGES:
+            words = (str(message.data["order_id"]), message.data["title"],
+                     (message.id or b"").decode(errors="surrogateescape"))
+            if message.malformed or not all(word and word.isprintable() for word in words):
+                continue
+            expected = {"always-fails": ["requeue"] * 2, "fails-once": ["requeue", "ack"]}.get(
+                words[1], ["ack" if message.fate == PROCESSED else "dead"])
+            if (name, words[1]) == ("psycopg", "commit-fails"):
+                expected = ["ended"]  # its pipeline does not survive a failed commit
+            before = done(message.order)
+            equal(([program.ask(*words) for _ in expected], done(message.order) - before),
+                  (expected, int(message.fate == PROCESSED)), f"{name}: {message.name}")
+    program.end()
+
+
 def send_prefetched(messages, copies):
     """A pipeline of a transaction for each message; returns what could not be done."""
     session = connect()
@@ -223,6 +243,7 @@ for number, program in enumerate(PROGRAMS):
         continue
     signal.alarm(120)  # an answer may never come
     play(program, 100 * number + 1)
+    play_bad_messages(program)
 database.execute("DROP FUNCTION wait_and_fail CASCADE; DROP TABLE failing")
 play_prefetched()
 finish()

@@ -1,0 +1,228 @@
+"""How bad_messages.py sends a message to each consumer and finds out what became of it."""
+import email
+import json
+import os
+import socket
+import subprocess
+
+import aiosmtpd.controller
+import pika
+import redis
+from confluent_kafka import Producer
+from paho.mqtt.client import Client
+
+from brokers import Nats, start_kafka, wait_for_port
+from lib import EXAMPLES, connect, wait_until
+from message_table import MESSAGES, PROCESSED
+
+
+class Transport:
+    """By default, dead letters are looked up in idem_attention."""
+
+    id_in_body = False
+
+    def __init__(self, name):
+        self.name = self.consumer = name
+        self.database = connect()
+
+    def carries(self, message):
+        return message.body is not None
+
+    def expected(self, message):
+        return message.fate
+
+    def effects(self, message):
+        return self.database.execute(
+            "SELECT count(*) FROM reservation WHERE consumer = %s AND order_id = %s",
+            (self.consumer, message.order)).fetchone()[0]
+
+    def dead_letters(self):
+        return [body for body, in self.database.execute(
+            """SELECT decode(payload #>> '{}', 'escape') FROM idem_attention
+               WHERE consumer = %s AND reason = 'given up'""", (self.consumer,))]
+
+    def close(self):
+        self.database.close()
+
+
+class RabbitMq(Transport):
+    def __init__(self, name):
+        super().__init__(name)
+        subprocess.run([EXAMPLES + "/publish.py", name, "0", name], check=True)
+        self.channel = pika.BlockingConnection(pika.URLParameters(os.environ["AMQP_URL"])).channel()
+        self.channel.confirm_delivery()
+        self.channel.queue_purge("dead-letters")
+        self.dead = []
+
+    def carries(self, message):
+        return super().carries(message) and len(message.id or b"") < 256
+
+    def send(self, message):
+        self.channel.basic_publish("", self.name, message.body,
+                                   pika.BasicProperties(message_id=message.id))
+
+    def dead_letters(self):
+        while (letter := self.channel.basic_get("dead-letters", auto_ack=True))[0]:
+            self.dead.append(letter[2])
+        return self.dead
+
+    def close(self):
+        self.channel.queue_delete(self.name)
+        self.channel.connection.close()
+        super().close()
+
+
+class Shell(RabbitMq):
+    """The id is in the body, so AMQP does not limit its length."""
+
+    id_in_body = True
+    carries = Transport.carries
+
+    def send(self, message):
+        self.channel.basic_publish("", self.name, message.body)
+
+
+class Amqp1(RabbitMq):
+    def __init__(self, name):
+        super().__init__(name)
+        self.consumer = "/amq/queue/" + name
+
+
+class Mail(RabbitMq):
+    """The work is a mail, so the SMTP server fails in place of the triggers."""
+
+    def __init__(self, name):
+        super().__init__(name)
+        self.subjects = []
+        self.refusals = {}
+        self.server = aiosmtpd.controller.Controller(
+            self, hostname="127.0.0.1", port=int(os.environ["SMTP_PORT"]), ready_timeout=60)
+        self.server.start()
+
+    def carries(self, message):
+        needs_trigger = message.data["title"] in ("commit-fails", "disk-full")
+        return super().carries(message) and not needs_trigger
+
+    def send(self, message):
+        self.refusals[f"Your order {message.order}"] = {
+            "always-fails": ["550 refused"] * 100, "fails-once": ["451 try later"],
+        }.get(message.data["title"])
+        super().send(message)
+
+    async def handle_DATA(self, _server, _session, envelope):
+        subject = email.message_from_bytes(envelope.content)["Subject"]
+        if refusals := self.refusals.get(subject):
+            return refusals.pop()
+        self.subjects.append(subject)
+        return "250 OK"
+
+    def effects(self, message):
+        return self.subjects.count(f"Your order {message.order}")
+
+    def close(self):
+        self.server.stop()
+        super().close()
+
+
+class Redis(Transport):
+    def __init__(self, name):
+        super().__init__(name)
+        self.broker = redis.Redis("127.0.0.1", wait_for_port("REDIS_PORT"))
+
+    def carries(self, _message):
+        return True
+
+    def send(self, message):
+        fields = {"message_id": message.id, "body": message.body}
+        self.broker.xadd(self.name, {k: v for k, v in fields.items() if v is not None})
+
+    def dead_letters(self):
+        return [entry.get(b"body") for _, entry in self.broker.xrange(self.name + ".dead")]
+
+
+class JetStream(Transport):
+    def __init__(self, name):
+        super().__init__(name)
+        self.nats = Nats()
+        self.nats.ask(f"$JS.API.STREAM.CREATE.{name}", json.dumps(
+            {"name": name, "subjects": [name], "duplicate_window": 10 ** 8}).encode())
+
+    def carries(self, message):
+        return super().carries(message) and b"\n" not in (message.id or b"")
+
+    def send(self, message):
+        header = ""
+        if message.id is not None:
+            header = f"Nats-Msg-Id: {message.id.decode(errors='surrogateescape')}\r\n"
+        wait_until(lambda: not self.nats.ask(self.name, message.body, header).get("duplicate"),
+                   "the end of the stream's duplicate window")
+
+    def close(self):
+        self.nats.socket.shutdown(socket.SHUT_RDWR)
+        super().close()
+
+
+class Mqtt(Transport):
+    id_in_body = True
+
+    def __init__(self, name):
+        super().__init__(name)
+        port = wait_for_port("MQTT_PORT")
+        # Create the consumer's session, so that the broker keeps messages for it.
+        granted = []
+        session = Client(name, clean_session=False)
+        session.on_subscribe = lambda *_: granted.append(True)
+        session.connect("127.0.0.1", port)
+        session.subscribe(name, qos=1)
+        wait_until(lambda: session.loop() or granted, "the subscription")
+        session.disconnect()
+        self.broker = Client()
+        self.broker.connect("127.0.0.1", port)
+        self.broker.loop_start()
+
+    def send(self, message):
+        self.broker.publish(self.name, message.body, qos=1).wait_for_publish(20)
+
+    def close(self):
+        self.broker.disconnect()
+        super().close()
+
+
+class Kafka(Transport):
+    def __init__(self, name):
+        super().__init__(name)
+        self.cluster, settings = start_kafka(name, 1)
+        self.producer = Producer(settings)
+
+    def carries(self, _message):
+        return True
+
+    def expected(self, message):
+        """The offset stands in for a missing id."""
+        return PROCESSED if message.id is None else message.fate
+
+    def send(self, message):
+        self.producer.produce(self.name, message.body,
+                              headers={} if message.id is None else {"message_id": message.id})
+        self.producer.flush(20)
+
+    def dead_letters(self):
+        """A mismatch is listed by the claim itself, without its body, which the topic keeps."""
+        mismatches = self.database.execute(
+            "SELECT FROM idem_attention WHERE consumer = %s AND reason = 'mismatch'",
+            (self.consumer,)).rowcount
+        other_content = [m.body for m in MESSAGES if m.name == "known id, other content"]
+        return super().dead_letters() + other_content * mismatches
+
+    def close(self):
+        self.cluster.kill()
+        self.cluster.wait()
+        super().close()
+
+
+class KafkaPositions(Kafka):
+    def expected(self, message):
+        """Ids are ignored, so only a bad body or failing work counts."""
+        if message.name.endswith(" id") or message.name == "known id, other content":
+            return PROCESSED
+        return message.fate
