@@ -57,3 +57,12 @@ groups:
         annotations:
           summary: "more consumers than idem_inbox.max_consumers: some are counted as one"
           description: "Raise idem_inbox.max_consumers, some 200 bytes each; it takes a restart."
+
+      # Maintenance has two rules of its own above.
+      - alert: IdemInboxUnhealthy
+        expr: max by (server, datname, check_name) (idem_inbox_health_status{check_name!="maintenance"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the inbox's {{ $labels.check_name }} check reports {{ if gt $value 1.0 }}an error{{ else }}a warning{{ end }}"
+          description: "SELECT * FROM idem_health() WHERE status <> 'ok'; the hint column has the statement to run."

@@ -96,3 +96,25 @@ tests:
             exp_annotations:
               summary: "the ring's step empty waits for a transaction or a lock"
               description: "Nothing breaks, but records stay longer than the retention. SELECT next_step, waits_for FROM idem_generation; names the session."
+
+  # a lasting finding alerts; a brief one, or late maintenance, does not
+  - interval: 1m
+    input_series:
+      - {series: 'idem_inbox_health_status{server="a", datname="d", check_name="indexes"}', values: '2x10 0x10'}
+      - {series: 'idem_inbox_health_status{server="a", datname="d", check_name="casts"}', values: '1x10 0x10'}
+      - {series: 'idem_inbox_health_status{server="a", datname="d", check_name="ring"}', values: '0x4 1x2 0x13'}
+      - {series: 'idem_inbox_health_status{server="a", datname="d", check_name="maintenance"}', values: '1x21'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: IdemInboxUnhealthy}
+      - eval_time: 6m
+        alertname: IdemInboxUnhealthy
+        exp_alerts:
+          - exp_labels: {severity: warning, server: a, datname: d, check_name: indexes}
+            exp_annotations:
+              summary: "the inbox's indexes check reports an error"
+              description: &health "SELECT * FROM idem_health() WHERE status <> 'ok'; the hint column has the statement to run."
+          - exp_labels: {severity: warning, server: a, datname: d, check_name: casts}
+            exp_annotations:
+              summary: "the inbox's casts check reports a warning"
+              description: *health
+      - {eval_time: 12m, alertname: IdemInboxUnhealthy}

@@ -116,3 +116,14 @@ idem_inbox_failing:
     - consumer: {usage: LABEL, description: "consumer"}
     - messages: {usage: GAUGE, description: "messages whose claims were rolled back within an hour, and not committed since"}
     - times_max: {usage: GAUGE, description: "how often for the worst of them"}
+
+# Requires version 1.1 of the SQL objects.
+idem_inbox_health:
+  query: |
+    SELECT current_database() AS datname, "check" AS check_name,
+           CASE status WHEN 'ok' THEN 0 WHEN 'warning' THEN 1 ELSE 2 END AS status
+    FROM idem_health()
+  metrics:
+    - datname: {usage: LABEL, description: "database"}
+    - check_name: {usage: LABEL, description: "check of idem_health()"}
+    - status: {usage: GAUGE, description: "0 ok, 1 warning, 2 error"}

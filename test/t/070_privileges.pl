@@ -131,8 +131,9 @@ is( join(' ', rows(
 is( join(' ', rows(
 			q{SELECT format('%s by %s', coalesce(a.grantee::regrole::text, ''), c.name)
 			  FROM test.relation c JOIN pg_class USING (oid),
-				   aclexplode(relacl) a WHERE a.grantee NOT IN (relowner, 'pg_monitor'::regrole)})),
-	'', 'tables and views are granted to pg_monitor at most');
+				   aclexplode(relacl) a WHERE a.grantee NOT IN (relowner, 'pg_monitor'::regrole)
+				AND (a.grantee, a.privilege_type, a.is_grantable) <> ('pg_database_owner'::regrole, 'SELECT', false)})),
+	'', 'tables and views are granted to pg_monitor at most, and SELECT to the database owner');
 is( join(' ', rows(
 			q{SELECT name FROM test.relation
 			  WHERE has_table_privilege('pg_monitor', oid, 'INSERT, UPDATE, DELETE, TRUNCATE, REFERENCES, TRIGGER')
@@ -289,7 +290,10 @@ is( join(' ', rows(
 		  idem_failing_rows idem_filter_handler idem_filter_rows idem_fingerprint idem_invalidate idem_maintain
 		  idem_next_step idem_replace_ring idem_require_claim idem_short_id idem_stats_rows
 		  idem_stream_stats_rows idem_text_handler
-		  idem_version)),
+		  idem_version
+		  idem_health idem_health_casts idem_health_indexes idem_health_maintenance idem_health_persistence
+		  idem_health_privileges idem_health_publications idem_health_retention idem_health_ring
+		  idem_health_triggers idem_health_version idem_index_rows)),
 	'no other functions without a consumer')
   or note 'what can a new one do to another owner\'s consumer?';
 refused(

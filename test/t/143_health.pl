@@ -1,0 +1,237 @@
+# idem_health(): cause each problem, run its hint, and see the check pass.
+
+use strict;
+use warnings;
+
+use FindBin;
+use lib "$FindBin::RealBin/../lib";
+use IdemTest;
+use PostgreSQL::Test::Cluster;
+use PostgreSQL::Test::Utils;
+use Test::More;
+
+my $node = IdemTest::new_node('main',
+	init => { allows_streaming => 'logical' },
+	preload => 1,
+	extension => 0,
+	conf => [
+		'idem_inbox.worker = off', "idem_inbox.naptime = '1h'",
+		'max_prepared_transactions = 1', 'autovacuum = off',
+		"lock_timeout = '1min'"
+	]);
+
+# Hints must quote this name, and run without it in the search_path.
+my $home = q{"In'box %s"};
+my $path = "SET search_path = $home;";
+
+sub sql
+{
+	my ($query) = @_;
+
+	return $node->safe_psql('postgres', $query);
+}
+
+sub monitor
+{
+	my ($query, $server) = @_;
+
+	return ($server // $node)->safe_psql('postgres', $query, extra_params => [ '-U', 'monitor' ]);
+}
+
+sub findings
+{
+	my ($server) = @_;
+
+	return monitor(qq{
+		SELECT * FROM $home.idem_health()
+		WHERE status <> 'ok' OR hint IS NOT NULL OR detail IS NULL}, $server);
+}
+
+# Returns "status: detail" and the hint.
+sub health
+{
+	my ($check) = @_;
+
+	return split /\|/, monitor(qq{
+		SELECT status || ': ' || detail, hint FROM $home.idem_health() h WHERE h.check = '$check'});
+}
+
+sub is_cured
+{
+	my ($check, $expected, $cause) = @_;
+	local $Test::Builder::Level = $Test::Builder::Level + 1;    ## no critic (ProhibitPackageVars)
+
+	sql("$path $cause") if defined $cause;
+	my ($finding, $hint) = health($check);
+	like($finding, $expected, "$check: $expected");
+	sql($hint);
+	is(findings(), '', "$check: all is ok after the hint");
+	return;
+}
+
+sql(<<"SQL");
+CREATE SCHEMA inbox;
+CREATE EXTENSION idem_inbox SCHEMA inbox;
+ALTER SCHEMA inbox RENAME TO $home;
+CREATE ROLE monitor LOGIN IN ROLE pg_monitor;
+CREATE ROLE "Web user";
+CREATE ROLE intern;
+GRANT USAGE ON SCHEMA $home TO PUBLIC;
+SELECT $home.idem_claim('m', 'c'), $home.idem_begin('unfinished', 'c');
+SQL
+is( monitor(qq{SELECT string_agg("check", ' ') FROM $home.idem_health()}),
+	'maintenance retention indexes triggers ring version publications privileges casts persistence',
+	'one row per check');
+like(
+	($node->psql('postgres', "$path GRANT EXECUTE ON FUNCTION idem_health TO intern; SET ROLE intern; SELECT idem_health()"))[2],
+	qr/HINT: .*pg_monitor/, 'other roles are told what they lack');
+
+# Maintenance
+is_cured('maintenance', qr/^warning: Maintenance has never run.*worker off/);
+IdemTest::poll($node, q{SELECT current_setting('idem_inbox.worker')::bool});
+is_cured('maintenance', qr/^warning: Maintenance last ran/,
+	q{UPDATE idem_ring SET counted_at = now() - interval '11 hours'});
+
+my $session = $node->background_psql('postgres');
+my $pid = $session->query_safe('SELECT pg_backend_pid()');
+$session->query_safe("$path BEGIN; SELECT idem_claim('open', 'c')");
+my $overdue = q{
+	UPDATE idem_ring SET current_age = '1 year', previous_age = '1 year';
+	SELECT idem_maintain();} x 12;
+is_cured('maintenance', qr/^warning: .*overdue.*pid $pid,/, $overdue);
+$session->{run}->kill_kill;
+is_cured('maintenance', qr/^warning: .*overdue.*prepared transaction/,
+	"BEGIN; SELECT idem_claim('open', 'c'); PREPARE TRANSACTION 'it''s pid 1'; $overdue");
+sql("$path UPDATE idem_ring SET current_age = '0', previous_age = '0'");
+
+# Retention
+is((health('retention'))[0], 'ok: The retention is 14 days (source: default).', 'the default retention');
+is_cured('retention', qr/^warning: The retention is 400 days \(source: stored\)/,
+	q{SET idem_inbox.retention = '400d'; SELECT idem_maintain()});
+is((health('retention'))[0], 'ok: The retention is 400 days (source: database).', 'the hint keeps the value');
+
+# Indexes and triggers are taken from the catalog, so that new ones are covered.
+my $ours = q{ANY (SELECT unnest(extconfig) FROM pg_extension WHERE extname = 'idem_inbox')};
+my $definitions = qq{
+	SELECT pg_get_indexdef(indexrelid), indisprimary::text FROM pg_index WHERE indrelid = $ours
+	UNION ALL
+	SELECT pg_get_triggerdef(oid), tgenabled::text FROM pg_trigger WHERE tgrelid = $ours
+	ORDER BY 1};
+my $installed = sql($definitions);
+
+is_cured('indexes', qr/^warning: Index idem_kept_text is missing\.$/, 'DROP INDEX idem_kept_text');
+is_cured('indexes', qr/^error: Index idem_consumer_name_key is missing/, qq{
+	SELECT format('ALTER TABLE %s DROP CONSTRAINT %I', conrelid::regclass, conname)
+	FROM pg_constraint WHERE conrelid = $ours AND contype IN ('p', 'u') \\gexec
+	SELECT format('DROP INDEX %s', indexrelid::regclass) FROM pg_index WHERE indrelid = $ours \\gexec});
+
+my $invalidate = q{
+	UPDATE pg_index SET indisvalid = false WHERE indexrelid = 'idem_generation_2_unfinished'::regclass};
+is_cured('indexes', qr/^error: Index idem_generation_2_unfinished is not valid\.$/, $invalidate);
+foreach my $damage ('DROP INDEX idem_generation_1_unfinished',
+	'ALTER TABLE idem_kept DROP CONSTRAINT idem_kept_pkey', $invalidate)
+{
+	my $claim = "$path SELECT idem_claim('unfinished', 'c')";
+
+	sql("$path $damage");
+	my ($repair) = ($node->psql('postgres', $claim))[2] =~ /^HINT: .* the index with: (.*)$/m
+	  or die "no hint after $damage";
+	is(sql("$repair $claim"), 'needs_reconciliation', "a claim's hint works: $repair");
+}
+
+$session = $node->background_psql('postgres');
+$session->query_safe("$path BEGIN; LOCK idem_kept IN ROW EXCLUSIVE MODE");
+$node->psql('postgres', "$path SET lock_timeout = 1; REINDEX INDEX CONCURRENTLY idem_kept_pkey");
+$session->query_safe('ROLLBACK');
+is_cured('indexes', qr/^warning: Index idem_kept_pkey_ccnew is left over/);
+
+my $alter_all = "FROM pg_class WHERE oid = $ours AND relkind = 'r' \\gexec";
+is_cured('triggers', qr/^warning: .* is disabled/,
+	"SELECT format('ALTER TABLE %I DISABLE TRIGGER ALL', relname) $alter_all");
+is_cured('triggers', qr/^warning: .* does not fire during replication/,
+	"SELECT format('ALTER TABLE %I ENABLE TRIGGER ALL', relname) $alter_all");
+is(sql($definitions), $installed, 'the hints restore indexes and triggers as installed');
+
+# A load that lacks a table
+is_cured('ring', qr/^error: .*idem_kept/,
+	q{INSERT INTO idem_manifest (stamp, relation, consumer_id, name) VALUES (0, 'idem_kept', 1, 'lost')});
+
+# Version 1.0 has no idem_health(), so give it a copy of the check.
+sql('CREATE DATABASE older');
+my $check = sql("$path SELECT pg_get_functiondef('idem_health_version'::regproc)");
+my ($status, undef, $update) = split /\|/, $node->safe_psql('older', qq{
+	CREATE EXTENSION idem_inbox VERSION '1.0'; CREATE SCHEMA $home; $check;
+	SELECT * FROM $home.idem_health_version()});
+is($status, 'warning', 'version: the SQL objects are older than the library');
+is($node->safe_psql('older', qq{$update SELECT status FROM idem_health() WHERE "check" = 'version'}),
+	'ok', 'version: ok after the hint');
+is( $node->safe_psql('older', q{
+		BEGIN; UPDATE pg_extension SET extversion = '1.100' WHERE extname = 'idem_inbox';
+		SELECT status FROM idem_health() WHERE "check" = 'version'}),
+	'error', 'version: the library is older than the SQL objects');
+
+# Publications
+sql(<<"SQL");
+CREATE TABLE book (id uuid);
+CREATE PUBLICATION books FOR TABLE book WITH (publish = 'insert');
+CREATE PUBLICATION everything FOR ALL TABLES;
+CREATE PUBLICATION by_schema FOR TABLES IN SCHEMA $home;
+SQL
+is(findings(), '', 'a publication may contain all of the inbox or none of it');
+is_cured('publications', qr/^warning: Publication "A part" lacks .*idem_ring/,
+	'CREATE PUBLICATION "A part" FOR TABLE idem_generation_1');
+is_cured('publications', qr/^warning: .*filter or column list on .*idem_generation_1, .*idem_kept\./,
+	'ALTER PUBLICATION "A part" SET TABLE idem_generation_1 WHERE (consumer_id = 1), idem_kept (consumer_id, message_id)');
+is_cured('publications', qr/^warning: Publication everything does not publish all/,
+	q{ALTER PUBLICATION everything SET (publish = 'insert, update, delete')});
+sql('DROP PUBLICATION books, everything, by_schema, "A part"');
+
+# Privileges
+is_cured('privileges', qr/^warning: .*Role intern may write to [^,]*idem_kept\./s, qq{
+	GRANT ALL ON ALL TABLES IN SCHEMA $home TO "Web user" WITH GRANT OPTION;
+	SET ROLE "Web user"; GRANT DELETE ON idem_kept TO intern});
+is(sql(qq{$path SELECT has_table_privilege('Web user', 'idem_kept', 'SELECT')}), 't', 'read access stays');
+is_cured('privileges', qr/^warning: Role PUBLIC .*idem_ring/, 'GRANT UPDATE (current) ON idem_ring TO PUBLIC');
+is_cured('privileges', qr/^warning: .*idem_departures/, 'GRANT ALL ON idem_departures TO intern');
+is_cured('privileges', qr/^warning: .*pg_write_all_data/, 'GRANT pg_write_all_data TO intern');
+
+# Casts
+sql("CREATE CAST (varchar AS uuid) WITH INOUT AS IMPLICIT; ALTER ROLE monitor $path");
+is(findings(), '', "a cast is harmless if only the monitor's search_path has the schema");
+is_cured('casts', qr/^warning: .*character varying to uuid/, qq{ALTER ROLE "Web user" $path});
+is(sql("$path SELECT count(*) FROM public.book WHERE id = gen_random_uuid()::varchar"),
+	'0', "the application's query works after the hint");
+
+# Unlogged relations
+is_cured('persistence', qr/^error: idem_departures is unlogged.*\nidem_generation_1 is/,
+	'ALTER TABLE idem_generation_1 SET UNLOGGED; ALTER SEQUENCE idem_departures SET UNLOGGED');
+
+$session->query_safe('BEGIN; LOCK idem_ring');
+like((health('maintenance'))[0], qr/^warning: .*locked/, 'a locked table does not block the call');
+$session->query_safe('ROLLBACK');
+$session->quit;
+
+sql("$path SELECT count(*) FROM idem_claim_many(ARRAY(SELECT generate_series(1, 20000)), 'c')");
+cmp_ok(
+	monitor(qq{
+		BEGIN; SELECT count(*) FROM idem_health() \\gset
+		SELECT sum(pg_stat_get_xact_tuples_returned(oid)) FROM pg_class WHERE relname LIKE 'idem%'}),
+	'<', 200, 'the records are not scanned');
+
+$node->backup('base');
+my $copy = PostgreSQL::Test::Cluster->new('copy');
+$copy->init_from_backup($node, 'base', has_streaming => 1);
+$copy->start;
+is(findings($copy), '', 'all checks run on a standby');
+
+# A subscriber is maintained by its publisher, unless the subscription is off.
+$copy->promote;
+$copy->safe_psql('postgres', "CREATE PUBLICATION inbox FOR TABLES IN SCHEMA $home");
+my $publisher = $copy->connstr;
+is_cured('maintenance', qr/^warning: Maintenance is paused: .*subscription "From there"/, qq{
+	CREATE SUBSCRIPTION "From there" CONNECTION '$publisher dbname=postgres' PUBLICATION inbox
+	WITH (slot_name = 'inbox', enabled = false, copy_data = false)});
+
+$node->stop;
+$copy->stop;
+done_testing();

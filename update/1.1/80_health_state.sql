@@ -1,0 +1,153 @@
+--
+-- The checks of idem_health() that read the inbox's state.  A check returns one
+-- row per finding.  The schema is looked up on each call, as it can be renamed.
+--
+CREATE FUNCTION idem_health_maintenance()
+	RETURNS TABLE (status text, detail text, hint text)
+	LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+	SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+	home regnamespace := (SELECT extnamespace FROM pg_extension WHERE extname = 'idem_inbox');
+	ring record;
+	tolerance interval;
+	preloaded bool;
+	worker_on bool;
+BEGIN
+	EXECUTE format($q$
+		SELECT max(maintained_at) AS maintained_at, max(paused) AS paused,
+			   max(subscription) AS subscription, max(waits_for) AS waits_for,
+			   max(age - retention) AS overdue
+		FROM %s.idem_generation$q$, home) INTO ring;
+
+	IF ring.paused IS NOT NULL THEN
+		detail := format('Maintenance is paused: %s.', rtrim(ring.paused, '.'));
+		IF ring.subscription IS NULL THEN
+			hint := format('SELECT %s.idem_maintain(); -- once the ring check is ok', home);
+		ELSE
+			SELECT format('ALTER SUBSCRIPTION %I ENABLE; -- after a cutover, drop it instead', s.subname)
+			INTO hint
+			FROM pg_subscription s JOIN pg_database d ON d.oid = s.subdbid
+			WHERE d.datname = current_database() AND s.subname = ring.subscription
+			  AND NOT s.subenabled;
+		END IF;
+		status := CASE WHEN hint IS NULL THEN 'ok' ELSE 'warning' END;
+		RETURN NEXT;
+		RETURN;
+	END IF;
+
+	-- Reading the view has loaded the library, which defines these settings.
+	tolerance := 10 * current_setting('idem_inbox.naptime')::interval;
+	worker_on := current_setting('idem_inbox.worker');
+	preloaded := current_setting('shared_preload_libraries') ~ '[[:<:]]idem_inbox[[:>:]]';
+
+	status := 'ok';
+	detail := concat_ws(' ',
+		COALESCE('Maintenance last ran at ' || date_trunc('second', ring.maintained_at) || '.',
+				 'Maintenance has never run.'),
+		CASE
+			WHEN pg_is_in_recovery() THEN 'It runs on the primary only.'
+			WHEN NOT preloaded THEN 'Without idem_inbox in shared_preload_libraries, a scheduler must call idem_maintain().'
+			WHEN NOT worker_on THEN 'With idem_inbox.worker off, a scheduler must call idem_maintain().'
+		END);
+	IF ring.maintained_at IS NULL OR ring.maintained_at < clock_timestamp() - tolerance THEN
+		status := 'warning';
+		hint := concat_ws(E'\n',
+			CASE WHEN preloaded AND NOT worker_on
+				 THEN E'ALTER SYSTEM SET idem_inbox.worker = on;\nSELECT pg_reload_conf();' END,
+			format('SELECT %s.idem_maintain();', home));
+	ELSIF ring.overdue > tolerance AND ring.waits_for ~ '^(prepared |transaction|lock )' THEN
+		status := 'warning';
+		detail := format('The next step is %s overdue and waits for: %s.',
+						 date_trunc('second', ring.overdue), ring.waits_for);
+		hint := COALESCE(
+			'SELECT pg_terminate_backend(' ||
+				substring(ring.waits_for FROM '^(?:transaction of|lock held by) pid ([0-9]+)') ||
+				', 60000); -- rolls back that session''s transaction',
+			(SELECT format('ROLLBACK PREPARED %L; -- or COMMIT PREPARED, as its coordinator decided', gid)
+			 FROM pg_prepared_xacts
+			 WHERE starts_with(ring.waits_for, format('prepared transaction %L,', gid))
+			 LIMIT 1),
+			'SELECT slot_name, active, xmin FROM pg_replication_slots WHERE xmin IS NOT NULL;');
+	END IF;
+	RETURN NEXT;
+END
+$$;
+COMMENT ON FUNCTION idem_health_maintenance() IS
+'for idem_health(): whether maintenance runs and makes progress';
+
+CREATE FUNCTION idem_health_retention()
+	RETURNS TABLE (status text, detail text, hint text)
+	LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+	SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+	home regnamespace := (SELECT extnamespace FROM pg_extension WHERE extname = 'idem_inbox');
+	retention interval;
+	source text;
+BEGIN
+	EXECUTE format('SELECT retention, retention_source FROM %s.idem_generation LIMIT 1', home)
+	INTO retention, source;
+
+	status := 'ok';
+	detail := format('The retention is %s (source: %s).', retention, source);
+	IF source = 'stored' THEN
+		status := 'warning';
+		detail := detail || ' idem_inbox.retention is no longer set; a restore may have lost other settings too.';
+		hint := format('ALTER DATABASE %I SET idem_inbox.retention = %L; -- applies to new sessions',
+					   current_database(), extract(epoch FROM retention)::int8 || 's');
+	END IF;
+	RETURN NEXT;
+END
+$$;
+COMMENT ON FUNCTION idem_health_retention() IS
+'for idem_health(): the retention in force and its source';
+
+CREATE FUNCTION idem_health_ring()
+	RETURNS TABLE (status text, detail text, hint text)
+	LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+	SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+	home regnamespace := (SELECT extnamespace FROM pg_extension WHERE extname = 'idem_inbox');
+BEGIN
+	RETURN QUERY EXECUTE format($q$
+		SELECT 'error', concat_ws(' ', problem, hint), $1
+		FROM %s.idem_load_problem() WHERE problem IS NOT NULL$q$, home)
+	USING format('SELECT %s.idem_accept_load(); -- only if the load cannot be repeated: messages may be processed twice', home);
+END
+$$;
+COMMENT ON FUNCTION idem_health_ring() IS
+'for idem_health(): tables that are missing or in conflict after a load';
+
+CREATE FUNCTION idem_health_version()
+	RETURNS TABLE (status text, detail text, hint text)
+	LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+	SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+	home regnamespace := (SELECT extnamespace FROM pg_extension WHERE extname = 'idem_inbox');
+	objects text := (SELECT extversion FROM pg_extension WHERE extname = 'idem_inbox');
+	library text;
+	objects_number int4[];
+	library_number int4[];
+BEGIN
+	EXECUTE format('SELECT %s.idem_version()', home) INTO library;
+	objects_number := regexp_match(objects, '^([0-9]+)\.([0-9]+)');
+	library_number := regexp_match(library, '^([0-9]+)\.([0-9]+)');
+
+	status := 'ok';
+	detail := format('The SQL objects are version %s, and the library is version %s.', objects, library);
+	IF objects_number < library_number THEN
+		status := 'warning';
+		hint := 'ALTER EXTENSION idem_inbox UPDATE;';
+	ELSIF objects_number > library_number THEN
+		status := 'error';
+		hint := format('SELECT %s.idem_version(); -- after installing the new library and restarting the server', home);
+	END IF;
+	RETURN NEXT;
+END
+$$;
+COMMENT ON FUNCTION idem_health_version() IS
+'for idem_health(): whether the SQL objects match the library';
+

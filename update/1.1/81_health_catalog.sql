@@ -1,0 +1,209 @@
+--
+-- The checks of idem_health() that read only the system catalogs.  extconfig
+-- lists all of the extension's tables and sequences.
+--
+CREATE FUNCTION idem_index_rows(
+	OUT relation regclass, OUT name text, OUT required bool, OUT statement text
+) RETURNS SETOF record
+	AS 'MODULE_PATHNAME' LANGUAGE C STABLE PARALLEL SAFE ROWS 20;
+COMMENT ON FUNCTION idem_index_rows() IS
+'for idem_health(): the indexes that should exist, and the statements that create them';
+
+CREATE FUNCTION idem_health_indexes()
+	RETURNS TABLE (status text, detail text, hint text)
+	LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+	SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+	home regnamespace := (SELECT extnamespace FROM pg_extension WHERE extname = 'idem_inbox');
+BEGIN
+	RETURN QUERY EXECUTE format($q$
+		SELECT CASE WHEN x.required THEN 'error' ELSE 'warning' END,
+			   'Index ' || x.name || CASE WHEN i.indexrelid IS NULL THEN ' is missing.' ELSE ' is not valid.' END,
+			   COALESCE('REINDEX INDEX ' || i.indexrelid::regclass || ';', x.statement)
+		FROM %s.idem_index_rows() x
+			 LEFT JOIN pg_class c ON c.relname = x.name::name AND c.relnamespace = $1
+			 LEFT JOIN pg_index i ON i.indexrelid = c.oid AND i.indrelid = x.relation
+		WHERE i.indisvalid IS NOT TRUE$q$, home)
+	USING home;
+
+	RETURN QUERY
+		SELECT 'warning',
+			   format('Index %I is left over from a failed REINDEX CONCURRENTLY.', c.relname),
+			   format('DROP INDEX CONCURRENTLY %s;', c.oid::regclass)
+		FROM pg_extension e
+			 JOIN pg_index i ON i.indrelid = ANY (e.extconfig)
+			 JOIN pg_class c ON c.oid = i.indexrelid
+		WHERE e.extname = 'idem_inbox' AND NOT i.indisvalid AND c.relname ~ '_cc(new|old)[0-9]*$'
+		  AND NOT EXISTS (SELECT FROM pg_stat_progress_create_index p
+						  WHERE p.datname = current_database() AND p.relid = i.indrelid);
+END
+$$;
+COMMENT ON FUNCTION idem_health_indexes() IS
+'for idem_health(): missing and invalid indexes';
+
+CREATE FUNCTION idem_health_triggers()
+	RETURNS TABLE (status text, detail text, hint text)
+	LANGUAGE sql VOLATILE PARALLEL UNSAFE
+	SET search_path = pg_catalog, pg_temp
+AS $$
+	SELECT 'warning',
+		   format('Trigger %I on %I %s.', t.tgname, c.relname,
+				  CASE t.tgenabled WHEN 'D' THEN 'is disabled'
+								   WHEN 'O' THEN 'does not fire during replication'
+								   ELSE 'fires only during replication' END),
+		   format('ALTER TABLE %s %s TRIGGER %I;', c.oid::regclass,
+				  CASE installed.mode WHEN 'O' THEN 'ENABLE'
+									  WHEN 'R' THEN 'ENABLE REPLICA'
+									  ELSE 'ENABLE ALWAYS' END,
+				  t.tgname)
+	FROM pg_extension e
+		 JOIN pg_class c ON c.oid = ANY (e.extconfig)
+		 JOIN pg_trigger t ON t.tgrelid = c.oid,
+		 LATERAL (SELECT CASE t.tgname
+							 WHEN 'idem_invalidate' THEN 'O'
+							 WHEN 'idem_invalidate_row' THEN 'R'
+							 WHEN 'idem_note_load' THEN 'A'
+							 WHEN 'idem_replace_ring' THEN 'A'
+						 END::"char") installed(mode)
+	WHERE e.extname = 'idem_inbox' AND t.tgenabled <> installed.mode AND t.tgenabled <> 'A'
+$$;
+COMMENT ON FUNCTION idem_health_triggers() IS
+'for idem_health(): triggers that are disabled, or that pg_restore --disable-triggers has reset';
+
+CREATE FUNCTION idem_health_publications()
+	RETURNS TABLE (status text, detail text, hint text)
+	LANGUAGE sql VOLATILE PARALLEL UNSAFE
+	SET search_path = pg_catalog, pg_temp
+AS $$
+	WITH member AS (
+		SELECT p.pubname, c.oid::regclass::text AS relation,
+			   p.pubinsert AND p.pubupdate AND p.pubdelete AND p.pubtruncate AS all_operations,
+			   p.puballtables OR n.oid IS NOT NULL OR r.oid IS NOT NULL AS published,
+			   n.oid IS NULL AND (r.prqual IS NOT NULL OR r.prattrs IS NOT NULL) AS filtered
+		FROM pg_extension e
+			 JOIN pg_class c ON c.oid = ANY (e.extconfig) AND c.relkind = 'r'
+			 CROSS JOIN pg_publication p
+			 LEFT JOIN pg_publication_namespace n ON n.pnpubid = p.oid AND n.pnnspid = c.relnamespace
+			 LEFT JOIN pg_publication_rel r ON r.prpubid = p.oid AND r.prrelid = c.oid
+		WHERE e.extname = 'idem_inbox'
+	), publication AS (
+		SELECT pubname, all_operations,
+			   string_agg(relation, ', ' ORDER BY relation) FILTER (WHERE NOT published) AS missing,
+			   string_agg(relation, ', ' ORDER BY relation) FILTER (WHERE filtered) AS filtered
+		FROM member
+		GROUP BY pubname, all_operations
+		HAVING bool_or(published)
+	)
+	SELECT 'warning', format('Publication %I lacks %s.', pubname, missing),
+		   format('ALTER PUBLICATION %I ADD TABLE %s; -- then refresh its subscriptions', pubname, missing)
+	FROM publication WHERE missing IS NOT NULL
+	UNION ALL
+	SELECT 'warning', format('Publication %I has a row filter or column list on %s.', pubname, filtered),
+		   format('BEGIN; ALTER PUBLICATION %1$I DROP TABLE %2$s; ALTER PUBLICATION %1$I ADD TABLE %2$s; COMMIT; -- then copy the inbox to its subscribers again',
+				  pubname, filtered)
+	FROM publication WHERE filtered IS NOT NULL
+	UNION ALL
+	SELECT 'warning', format('Publication %I does not publish all operations.', pubname),
+		   format('ALTER PUBLICATION %I SET (publish = %L); -- then copy the inbox to its subscribers again',
+				  pubname, 'insert, update, delete, truncate')
+	FROM publication WHERE NOT all_operations
+$$;
+COMMENT ON FUNCTION idem_health_publications() IS
+'for idem_health(): publications that contain only part of the inbox';
+
+CREATE FUNCTION idem_health_privileges()
+	RETURNS TABLE (status text, detail text, hint text)
+	LANGUAGE sql VOLATILE PARALLEL UNSAFE
+	SET search_path = pg_catalog, pg_temp
+AS $$
+	WITH writer AS (
+		SELECT COALESCE(quote_ident(r.rolname), 'PUBLIC') AS grantee,
+			   CASE c.relkind WHEN 'S' THEN 'SEQUENCE' ELSE 'TABLE' END AS kind,
+			   string_agg(DISTINCT a.privilege_type, ', ') AS privileges,
+			   string_agg(DISTINCT c.oid::regclass::text, ', ') AS relations
+		FROM pg_extension e
+			 JOIN pg_class c ON c.oid = ANY (e.extconfig),
+			 LATERAL (SELECT c.relacl
+					  UNION ALL
+					  SELECT attacl FROM pg_attribute WHERE attrelid = c.oid AND NOT attisdropped) acl(items),
+			 aclexplode(acl.items) a
+			 LEFT JOIN pg_roles r ON r.oid = a.grantee
+		WHERE e.extname = 'idem_inbox' AND a.grantee <> c.relowner
+		  AND a.privilege_type IN ('INSERT', 'UPDATE', 'DELETE', 'TRUNCATE', 'TRIGGER', 'USAGE')
+		GROUP BY 1, 2
+	)
+	SELECT 'warning', format('Role %s may write to %s.', grantee, relations),
+		   format('REVOKE %s ON %s %s FROM %s CASCADE;', privileges, kind, relations, grantee)
+	FROM writer
+	UNION ALL
+	SELECT 'warning', format('Role %I may write to all tables through pg_write_all_data.', r.rolname),
+		   format('REVOKE pg_write_all_data FROM %I;', r.rolname)
+	FROM pg_auth_members m JOIN pg_roles r ON r.oid = m.member
+	WHERE m.roleid = 'pg_write_all_data'::regrole AND NOT r.rolsuper
+$$;
+COMMENT ON FUNCTION idem_health_privileges() IS
+'for idem_health(): roles that may write the tables directly';
+
+-- idem_id is a domain, so its operators are candidates for every string.  They
+-- compete with the operator that an implicit cast would otherwise select.
+CREATE FUNCTION idem_health_casts()
+	RETURNS TABLE (status text, detail text, hint text)
+	LANGUAGE sql VOLATILE PARALLEL UNSAFE
+	SET search_path = pg_catalog, pg_temp
+AS $$
+	WITH path(role, setting) AS (
+		SELECT 0::oid, 'public'
+		UNION ALL
+		SELECT to_regrole(quote_ident(session_user)), reset_val
+		FROM pg_settings WHERE name = 'search_path'
+		UNION ALL
+		SELECT s.setrole, substring(item FROM '^search_path=(.*)')
+		FROM pg_db_role_setting s, unnest(s.setconfig) item
+		WHERE s.setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))
+	), searched AS (
+		SELECT COALESCE(replace(m[1], '""', '"'), lower(m[2])) AS schema
+		FROM path LEFT JOIN pg_roles r ON r.oid = path.role,
+			 regexp_matches(path.setting, '"((?:[^"]|"")*)"|([^[:space:],"]+)', 'g') m
+		-- A monitoring role runs none of the application's queries.
+		WHERE r.oid IS NULL OR r.rolsuper OR NOT pg_has_role(r.oid, 'pg_monitor', 'USAGE')
+	), conflict AS (
+		SELECT format('%s to %s', c.castsource::regtype, c.casttarget::regtype) AS description, t.operand
+		FROM pg_cast c,
+			 (VALUES ('uuid'::regtype, '{uuid}'::regtype[]),
+					 ('int8', '{int2,int4,int8,numeric,float4,float8}')) t(operand, comparable),
+			 unnest('{text,varchar,bpchar}'::regtype[]) string
+		WHERE c.castcontext = 'i'
+		  AND (c.castsource = string AND c.casttarget = ANY (t.comparable) OR
+			   c.castsource = t.operand AND c.casttarget = string)
+	)
+	SELECT 'warning',
+		   format('With an implicit cast from %s, comparisons can fail with "operator is not unique" while schema %I is in the search_path.',
+				  string_agg(DISTINCT c.description, ' or '), n.nspname),
+		   E'CREATE SCHEMA IF NOT EXISTS idem_operators;\n' ||
+		   string_agg(DISTINCT format('ALTER OPERATOR %s SET SCHEMA idem_operators;', o.oid::regoperator), E'\n')
+	FROM pg_extension e
+		 JOIN pg_type id ON id.typnamespace = e.extnamespace AND id.typname = 'idem_id'
+		 JOIN pg_operator o ON o.oprname IN ('=', '<>') AND id.oid IN (o.oprleft, o.oprright)
+		 JOIN pg_namespace n ON n.oid = o.oprnamespace
+		 JOIN conflict c ON c.operand IN (o.oprleft, o.oprright)
+	WHERE e.extname = 'idem_inbox' AND n.nspname IN (SELECT schema FROM searched)
+	GROUP BY n.nspname
+$$;
+COMMENT ON FUNCTION idem_health_casts() IS
+'for idem_health(): implicit casts that conflict with the operators on idem_id';
+
+CREATE FUNCTION idem_health_persistence()
+	RETURNS TABLE (status text, detail text, hint text)
+	LANGUAGE sql VOLATILE PARALLEL UNSAFE
+	SET search_path = pg_catalog, pg_temp
+AS $$
+	SELECT 'error', format('%I is unlogged and would be reset by a crash.', c.relname),
+		   format('ALTER %s %s SET LOGGED;',
+				  CASE c.relkind WHEN 'S' THEN 'SEQUENCE' ELSE 'TABLE' END, c.oid::regclass)
+	FROM pg_extension e JOIN pg_class c ON c.oid = ANY (e.extconfig)
+	WHERE e.extname = 'idem_inbox' AND c.relpersistence <> 'p'
+$$;
+COMMENT ON FUNCTION idem_health_persistence() IS
+'for idem_health(): unlogged tables and sequences';
+

@@ -1,0 +1,74 @@
+--
+-- Privileges on the extension's objects.  This must follow all DDL.
+--
+CREATE PROCEDURE idem_execute_outside_extension(statement text)
+	AS 'MODULE_PATHNAME' LANGUAGE C;
+
+DO $$
+DECLARE
+	script_path pg_catalog.text := pg_catalog.current_setting('search_path');
+	inbox record;
+	outside pg_catalog.text;
+	this_transaction pg_catalog.xid;
+	command pg_catalog.text;
+	has_user_grants pg_catalog.bool;
+BEGIN
+	SET LOCAL search_path = pg_catalog, pg_temp;
+	SELECT oid, extnamespace::regnamespace AS home INTO inbox
+	FROM pg_extension WHERE extname = 'idem_inbox';
+	outside := format('CALL %s.idem_execute_outside_extension($1)', inbox.home);
+	SELECT xmin INTO this_transaction FROM pg_proc
+	WHERE oid = format('%s.idem_execute_outside_extension(text)', inbox.home)::regprocedure;
+
+	-- Default privileges are meant for the application's tables: keep only
+	-- SELECT.  On an older relation the same grant may have been deliberate, so
+	-- it stays and is reported below.  The views are not updatable.
+	FOR command IN
+		SELECT format('REVOKE %s ON %s %s FROM %s',
+					  string_agg(DISTINCT a.privilege_type, ', '),
+					  CASE c.relkind WHEN 'S' THEN 'SEQUENCE' ELSE 'TABLE' END, c.oid::regclass,
+					  COALESCE(NULLIF(a.grantee, 0)::regrole::text, 'PUBLIC'))
+		FROM pg_depend d
+			 JOIN pg_class c ON (c.tableoid, c.oid) = (d.classid, d.objid)
+			 JOIN pg_default_acl def
+			   ON def.defaclrole = quote_ident(current_user)::regrole
+			  AND def.defaclnamespace IN (0, c.relnamespace)
+			  AND def.defaclobjtype = c.relkind,
+			 aclexplode(def.defaclacl) a
+		WHERE d.refobjid = inbox.oid AND d.deptype = 'e' AND d.xmin = this_transaction
+		  AND a.grantee <> c.relowner AND a.privilege_type <> 'SELECT'
+		GROUP BY c.oid, c.relkind, a.grantee
+	LOOP
+		EXECUTE outside USING command;
+	END LOOP;
+
+	-- Without SELECT, the database owner's pg_dump and GRANT ON ALL TABLES fail.
+	FOR command, has_user_grants IN
+		SELECT g.statement, g.acl <> COALESCE(i.initprivs, g.owner_acl)
+		FROM (SELECT c.tableoid, c.oid, c.relacl,
+					 acldefault(CASE c.relkind WHEN 'S' THEN 's' ELSE 'r' END::"char", c.relowner),
+					 format('GRANT SELECT ON %s TO pg_database_owner', c.oid::regclass)
+			  FROM pg_depend d JOIN pg_class c ON (c.tableoid, c.oid) = (d.classid, d.objid)
+			  WHERE d.refobjid = inbox.oid AND d.deptype = 'e' AND c.relkind IN ('r', 'v', 'S')
+			  UNION ALL
+			  SELECT p.tableoid, p.oid, p.proacl, NULL,
+					 format('GRANT EXECUTE ON FUNCTION %s TO pg_monitor', p.oid::regprocedure)
+			  FROM pg_proc p
+			  WHERE p.oid = format('%s.idem_version()', inbox.home)::regprocedure
+			 ) g(class, object, acl, owner_acl, statement)
+			 LEFT JOIN pg_init_privs i ON (i.classoid, i.objoid, i.objsubid) = (g.class, g.object, 0)
+	LOOP
+		-- A GRANT by the script would hide the users' grants from pg_dump.
+		IF has_user_grants THEN
+			EXECUTE outside USING command;
+		ELSE
+			EXECUTE command;
+		END IF;
+	END LOOP;
+
+	PERFORM set_config('search_path', script_path, true);
+END
+$$;
+
+DROP PROCEDURE idem_execute_outside_extension(text);
+
