@@ -7,6 +7,7 @@
 # make check-all	check-full, then the tests on every other major version
 # make check-releases	updates from each released version
 # make check-portable	the portable edition
+# make check-schema-tools	migrations with Alembic, Rails, Django and EF Core
 # make check-e2e	the programs in examples/ against real brokers and poolers
 # make check-dates	the tests where the calendar does something, in three zones
 # make check-storm	an hour of claims beside maintenance, kills and restarts
@@ -23,7 +24,7 @@
 # make sanitize, make valgrind	the tests with ASan and UBSan; under valgrind
 
 own_targets = check check-e2e check-all check-dates check-package check-storm dist \
-	check-full check-releases check-portable \
+	check-full check-releases check-portable check-schema-tools \
 	demo example-dotnet bench model analyse coverage lint fuzz sqlsmith sanitize valgrind
 
 ifneq ($(filter $(own_targets),$(MAKECMDGOALS)),)
@@ -41,7 +42,7 @@ check-full:
 check-all:
 	@test/versions/run
 
-check-dates check-e2e check-package check-portable check-releases check-storm:
+check-dates check-e2e check-package check-portable check-releases check-schema-tools check-storm:
 	@test/$(@:check-%=%)/run
 
 # As it was committed: two runs give the same bytes.

@@ -1,0 +1,1 @@
+"""The migrations that with_django.py applies."""
