@@ -351,11 +351,20 @@ END $$;
 -- 1000 claims, so they roll back with a savepoint.  A client can set them too,
 -- so they never decide whether a message is new, or who may write a record.
 
-CREATE OR REPLACE FUNCTION @schema@._idem_ledger() RETURNS @schema@._idem_counts LANGUAGE sql
-RETURN coalesce(nullif(current_setting('@ledger@_counts', true), ''), '(0,0,0,0,0,0)')::@schema@._idem_counts;
+CREATE OR REPLACE FUNCTION @schema@._idem_ledger() RETURNS @schema@._idem_counts LANGUAGE plpgsql AS $$
+DECLARE
+	counts text := nullif(current_setting('@ledger@', true), '');
+BEGIN
+	-- The fast path of idem_claim() leaves only its key, in place of the counts.
+	IF NOT starts_with(counts, '(') THEN
+		PERFORM set_config('@ledger@_messages', parse_ident(counts)::text, true);
+		counts := set_config('@ledger@', '(1,0,1,1,0,0)', true);
+	END IF;
+	RETURN coalesce(counts, '(0,0,0,0,0,0)')::@schema@._idem_counts;
+END $$;
 
 CREATE OR REPLACE FUNCTION @schema@._idem_save_ledger(ledger @schema@._idem_counts) RETURNS text
-LANGUAGE sql RETURN set_config('@ledger@_counts', ledger::text, true);
+LANGUAGE sql RETURN set_config('@ledger@', ledger::text, true);
 
 -- Lists the claim that follows number "made", and returns its number.
 CREATE OR REPLACE FUNCTION @schema@._idem_remember(list text, made int, consumer text, id text)
@@ -628,9 +637,10 @@ BEGIN
 		'claim', NULL::interval, @schema@._idem_deadline('max_wait', max_wait));
 END $$;
 
-CREATE OR REPLACE FUNCTION @schema@._idem_within_limits(id text, fingerprint bytea) RETURNS bool
-LANGUAGE sql IMMUTABLE
-RETURN octet_length(id) <@ int4range '[1,1024]' AND (octet_length(fingerprint) <@ int4range '[1,64]') IS NOT FALSE;
+CREATE OR REPLACE FUNCTION @schema@._idem_needs_slow_path(id text, fingerprint bytea) RETURNS bool
+LANGUAGE sql STABLE
+RETURN (id = '' COLLATE "C") IS NOT FALSE OR octet_length(id) > 1024 OR fingerprint = '' OR octet_length(fingerprint) > 64
+	OR current_setting('@ledger@', true) <> '';
 
 -- The fast path: a transaction's first claim, of a new message.  Anything else
 -- falls through to _idem_claim().  A SET clause is too expensive here, so every
@@ -639,27 +649,26 @@ RETURN octet_length(id) <@ int4range '[1,1024]' AND (octet_length(fingerprint) <
 CREATE OR REPLACE FUNCTION @schema@.idem_claim(
 	message_id anycompatible, consumer text, fingerprint bytea DEFAULT NULL, max_wait interval DEFAULT NULL)
 RETURNS @schema@.idem_outcome LANGUAGE plpgsql SECURITY DEFINER AS $$
-#variable_conflict use_column
 DECLARE
-	ignored pg_catalog.text;	-- an assignment is cheaper than PERFORM
+	moment pg_catalog.timestamptz := pg_catalog.clock_timestamp();
 BEGIN
-	IF max_wait IS NULL AND @schema@._idem_is_id_type(pg_catalog.pg_typeof(message_id)) AND
-	   (pg_catalog.current_setting('@ledger@_counts', true) OPERATOR(pg_catalog.<>) '') IS NOT TRUE THEN
+	<<fast>>
+	BEGIN
+		EXIT fast WHEN max_wait IS NOT NULL OR NOT @schema@._idem_is_id_type(pg_catalog.pg_typeof(message_id));
+		EXIT fast WHEN @schema@._idem_needs_slow_path(message_id::pg_catalog.text, fingerprint);
 		INSERT INTO @schema@.idem_record
 			(written_at, received_at, completed_at, consumer_id, claim_number, message_id, fingerprint)
-		SELECT pg_catalog.now(), pg_catalog.clock_timestamp(), pg_catalog.clock_timestamp(),
-			   c.consumer_id, 1, message_id::pg_catalog.text, fingerprint
+		SELECT pg_catalog.now(), moment, moment, c.consumer_id, 1, message_id::pg_catalog.text, fingerprint
 		FROM @schema@.idem_consumer c
 		WHERE c.name OPERATOR(pg_catalog.=) consumer COLLATE pg_catalog."C" AND @schema@._idem_acts_for(c.owner)
-		  AND @schema@._idem_within_limits(message_id::pg_catalog.text, fingerprint)
-		ON CONFLICT (consumer_id, message_id) DO NOTHING;
+		ON CONFLICT DO NOTHING;
 		IF FOUND THEN
-			ignored := pg_catalog.set_config('@ledger@_messages',
-				ARRAY[consumer, message_id::pg_catalog.text]::pg_catalog.text, true);
-			ignored := pg_catalog.set_config('@ledger@_counts', '(1,0,1,1,0,0)', true);
-			RETURN 'claimed'::@schema@.idem_outcome;
+			-- One expression costs less than two statements; the result is never NULL.
+			RETURN CASE WHEN pg_catalog.set_config('@ledger@',
+							pg_catalog.format('%I.%I', consumer, message_id::pg_catalog.text), true) IS NOT NULL
+						THEN 'claimed'::@schema@.idem_outcome END;
 		END IF;
-	END IF;
+	END;
 	RETURN @schema@._idem_claim(message_id, consumer, fingerprint, max_wait);
 END $$;
 
@@ -1506,7 +1515,7 @@ BEGIN
 
 	script := concat(CASE WHEN installed IS NULL THEN tables END, functions);
 	script := replace(script, '@version@', file_version);
-	script := replace(script, '@ledger@', 'idem_portable.s' || to_hex(hashtext(target)));
+	script := replace(script, '@ledger@', 'idem.s' || to_hex(hashtext(target)));
 	EXECUTE replace(script, '@schema@', quote_ident(target));
 
 	-- Undo default privileges on new objects; grants on the others are deliberate.

@@ -21,7 +21,7 @@ my @tests = qw(attempt attention batch claim claim_complete complete consumer de
 my $extension_only = join '|', qw(
   idem_ring idem_generation idem_kept idem_maintain idem_message_id idem_stats idem_fail
   idem_stream_stats idem_invalidate pg_locks pg_proc idem_claims\b idem_require_claim idem_attention_after pg_extension
-  auto_registre lone_claim require_finish require_complete ^SHOW\sidem ^.set\s(VERBOSITY|SHOW_CONTEXT));
+  auto_registre lone_claim require_finish require_complete ^ALTER.EXTENSION ^SHOW\sidem ^.set\s(VERBOSITY|SHOW_CONTEXT));
 
 sub statements
 {
@@ -58,7 +58,7 @@ sub for_portable
 {
 	my ($statement) = @_;
 
-	$statement =~ s/^CREATE EXTENSION idem_inbox(?: SCHEMA (.*))?;/install($1 \/\/ 'public')/e;
+	$statement =~ s/^CREATE EXTENSION idem_inbox(?: SCHEMA (.*)| VERSION .*)?;/install($1 \/\/ 'public')/e;
 	$statement =~ s/^DROP EXTENSION idem_inbox/DROP OWNED BY installer/;
 	$statement =~ s/^(SET idem_inbox\.max_result =) ('.*');/$1 pg_size_bytes($2);/;
 	$statement =~ s/^SET idem_inbox\.(\w+) = (\w+);/SET idem_inbox.$1 = '$2';/;
