@@ -19,7 +19,6 @@ public static class WithMassTransit
     public static void Add(IServiceCollection services, string postgres, Uri broker)
     {
         services.AddDbContext<BookstoreContext>(options => options.UseNpgsql(postgres));
-        services.AddScoped<DbContext>(scope => scope.GetRequiredService<BookstoreContext>());
         services.AddMassTransit(bus =>
         {
             bus.AddConsumer<ReserveStock>();
@@ -31,7 +30,7 @@ public static class WithMassTransit
                     retry.Intervals(100, 1000, 5000);
                     retry.Ignore<InvalidDataException>();
                 });
-                rabbit.UseConsumeFilter(typeof(IdemInboxFilter<>), context);
+                rabbit.UseIdemInbox<BookstoreContext>(context);
                 rabbit.ConfigureEndpoints(context);
             });
         });

@@ -1,4 +1,4 @@
-// A consumer of RabbitMQ, for any .NET host. Copy this file and Inbox.cs. See Program.cs for its use.
+// A consumer of RabbitMQ, for any .NET host. Copy this file and add the IdemInbox package; see Program.cs.
 //
 // What is to come back later goes to the queue QUEUE.retry, which has to have a time to live and
 // dead-letter to QUEUE. What can never be processed is rejected: give QUEUE a dead-letter exchange.
@@ -6,6 +6,7 @@
 // x-dead-letter-strategy = at-least-once and x-overflow = reject-publish.
 using System.Diagnostics;
 using System.Text;
+using System.Text.Unicode;
 using Microsoft.Extensions.Hosting;
 using Microsoft.Extensions.Logging;
 using Npgsql;
@@ -22,10 +23,17 @@ public delegate Task<Outcome> Handler(Claim claim, CancellationToken cancellatio
 
 /// <param name="queue">Serves as the consumer's name, too.</param>
 /// <param name="atOnce">So many messages are worked on at the same time.</param>
+/// <param name="maxFailures">
+/// The retry budget: a message is dead-lettered when its handler has thrown this often. Database outages
+/// do not count.
+/// </param>
 public sealed class Consumer(
-    IConnectionFactory broker, string queue, Handler handle, ILogger<Consumer> log, ushort atOnce = 10)
-    : BackgroundService
+    IConnectionFactory broker, string queue, Handler handle, ILogger<Consumer> log, ushort atOnce = 10,
+    int maxFailures = 5) : BackgroundService
 {
+    // Travels with the message, so it survives restarts and counts failures before the claim too.
+    private const string FailuresHeader = "idem-inbox-failures";
+
     // for OpenTelemetry: AddSource("IdemInbox", "RabbitMQ.Client.*"), which joins it to the sender's trace
     private static readonly ActivitySource Activities = new("IdemInbox");
 
@@ -89,8 +97,13 @@ public sealed class Consumer(
 
         Outcome? outcome = null;
         var dead = false;
+        var failures = delivery.BasicProperties.Headers?.TryGetValue(FailuresHeader, out var header) == true
+            && header is int count ? Math.Clamp(count, 0, maxFailures) : 0;
         try
         {
+            // Decoding replaces invalid bytes with U+FFFD, which would make different ids equal.
+            if ($"{claim.MessageId}".Contains('\uFFFD') || !Utf8.IsValid(delivery.Body.Span))
+                throw new InvalidDataException("the message id or the body is not UTF-8");
             outcome = await handle(claim, stopping);    // the commit has succeeded
             dead = outcome == Outcome.Mismatch;
             activity?.SetTag("idem_inbox.outcome", $"{outcome}");
@@ -99,7 +112,7 @@ public sealed class Consumer(
         }
         catch (Exception error) when (!stopping.IsCancellationRequested)
         {
-            dead = IsWrong(error);
+            dead = IsWrong(error) || (!IsOutage(error) && ++failures >= maxFailures);
             activity?.SetStatus(ActivityStatusCode.Error, error.Message);
             log.LogError(error, "{Queue}: {Id} failed", queue, claim.MessageId);
         }
@@ -111,20 +124,34 @@ public sealed class Consumer(
         }
         if (outcome is not (Outcome.Claimed or Outcome.Duplicate))
             await channel.BasicPublishAsync("", $"{queue}.retry", mandatory: true,
-                ForLater(delivery.BasicProperties), delivery.Body, stopping);
+                ForLater(delivery.BasicProperties, failures), delivery.Body, stopping);
         await channel.BasicAckAsync(delivery.DeliveryTag, multiple: false, stopping);
     }
 
     // The broker refuses the sender's user from another one, and drops a message that seems to go round
     // in queues by itself.
-    private static BasicProperties ForLater(IReadOnlyBasicProperties properties) => new(properties)
+    private static BasicProperties ForLater(IReadOnlyBasicProperties properties, int failures) => new(properties)
     {
         UserId = null,
-        Headers = properties.Headers?.Where(header => header.Key != "x-death").ToDictionary(),
+        Headers = new Dictionary<string, object?>(properties.Headers?.Where(header => header.Key != "x-death") ?? [])
+        {
+            [FailuresHeader] = failures,
+        },
     };
 
     // Whether the message's data is wrong, so that it would fail each time. A JsonException may be about
     // another system's answer.
     private static bool IsWrong(Exception error) =>
         error.GetBaseException() is InvalidDataException or PostgresException { SqlState: ['2', '2' or '3', ..] };
+
+    // Whether the database is down, overloaded, read-only or misconfigured. Every message would fail, and
+    // dead-lettering would drain the queue.
+    private static bool IsOutage(Exception? error) => error switch
+    {
+        null => false,
+        PostgresException { SqlState: var state } => state is "25006" or ['5', '7', 'P', ..]
+            || state[..2] is "08" or "0A" or "26" or "28" or "3D" or "3F" or "40" or "42" or "53" or "55" or "58" or "XX",
+        NpgsqlException { IsTransient: true } => true,
+        _ => IsOutage(error.InnerException),
+    };
 }

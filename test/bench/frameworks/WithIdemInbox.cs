@@ -1,4 +1,4 @@
-// idem_inbox, by the classes of examples/dotnet.
+// idem_inbox, by the packages of clients/dotnet.
 using IdemInbox;
 using Npgsql;
 

@@ -1,5 +1,5 @@
 // MassTransit without its inbox, whose package for Entity Framework is not to be had here; and with
-// the filter of examples/bus.
+// the filter of IdemInbox.MassTransit.
 using IdemInbox;
 using MassTransit;
 using Microsoft.EntityFrameworkCore;

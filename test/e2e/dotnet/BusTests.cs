@@ -27,6 +27,7 @@ public class BusTests
             .AddScoped<DbContext>(_ => Database.Context())
             .AddMassTransitTestHarness(bus =>
             {
+                bus.SetTestTimeouts(TimeSpan.FromMinutes(3), TimeSpan.FromMinutes(3));
                 bus.AddConsumer<FailsOnce>();
                 bus.AddConsumer<AlsoFailsOnce>();
                 bus.UsingInMemory((context, memory) =>

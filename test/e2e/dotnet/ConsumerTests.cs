@@ -106,6 +106,22 @@ public class ConsumerTests(Database test)
         Assert.Equal(1, await Reservations(queue));
     }
 
+    // An outage of the database says nothing about the message, so it does not use up the budget.
+    [Theory]
+    [InlineData("P0001", 5, 1)]
+    [InlineData("57P03", 20, 0)]
+    [InlineData("25006", 20, 0)]
+    public async Task Retry_budget(string state, int expected, uint dead)
+    {
+        await using var queue = await TestQueue.CreateAsync();
+        await queue.PublishAsync("1");
+        var tries = 0;
+        using var consumer = Start(queue, async (_, _) =>
+            ++tries < 20 ? throw new PostgresException("", "", "", state) : Outcome.Claimed);
+        await Wait.UntilAsync(async () => tries == 20 || await queue.CountAsync() == (0, 0, 1));
+        Assert.Equal((expected, dead), (tries, (await queue.CountAsync()).Item3));
+    }
+
     // Runs the consumer, and something else while its COMMIT waits.
     async Task WhileCommitting(Action start, Func<int, Task> then)
     {

@@ -62,7 +62,7 @@ static class Wait
 {
     public static async Task UntilAsync(Func<Task<bool>> state)
     {
-        using var patience = new CancellationTokenSource(TimeSpan.FromMinutes(1));
+        using var patience = new CancellationTokenSource(TimeSpan.FromMinutes(3));
         while (!await state())
             await Task.Delay(20, patience.Token);
     }

@@ -1,4 +1,4 @@
-// What Inbox.cs and InboxOfDbContext.cs promise, also behind a pooler.
+// What the packages IdemInbox and IdemInbox.EntityFrameworkCore promise, also behind a pooler.
 using System.Data.Common;
 using Bookstore;
 using IdemInbox;

@@ -1,0 +1,21 @@
+using Microsoft.EntityFrameworkCore;
+using Wolverine;
+using Wolverine.ErrorHandling;
+
+namespace IdemInbox;
+
+/// <summary>Adds the inbox to Wolverine.</summary>
+public static class WolverineInbox
+{
+    /// <summary>
+    /// Runs every handler inside <see cref="IdemInboxMiddleware{TContext}"/>, and moves a message to the error
+    /// queue on <see cref="InvalidDataException"/>. Call it before adding retry policies.
+    /// </summary>
+    /// <typeparam name="TContext">The DbContext that the handlers work on.</typeparam>
+    public static WolverineOptions UseIdemInbox<TContext>(this WolverineOptions options) where TContext : DbContext
+    {
+        options.Policies.AddMiddleware(typeof(IdemInboxMiddleware<TContext>));
+        options.OnException<InvalidDataException>().MoveToErrorQueue();
+        return options;
+    }
+}

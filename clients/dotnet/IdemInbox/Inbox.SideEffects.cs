@@ -1,0 +1,65 @@
+using System.Transactions;
+using Npgsql;
+
+namespace IdemInbox;
+
+public static partial class Inbox
+{
+    /// <summary>
+    /// Performs a side effect that cannot be rolled back, such as a payment. The intent is committed before
+    /// it and the completion after it, both independently of any TransactionScope.
+    /// </summary>
+    /// <param name="database">The database with the inbox.</param>
+    /// <param name="claim">The message. Use its id and consumer as the other system's idempotency key.</param>
+    /// <param name="act">The side effect.</param>
+    /// <param name="wasDone">
+    /// Asks the other system whether an interrupted attempt succeeded. Null leaves that to an operator, who
+    /// finds the message in idem_attention.
+    /// </param>
+    /// <param name="lease">Longer than the side effect can take. Null uses the consumer's lease.</param>
+    /// <param name="cancellation">Ignored once the side effect has happened.</param>
+    public static async Task<Outcome> ActAsync(
+        this NpgsqlDataSource database, Claim claim, Func<Task> act, Func<Task<bool>>? wasDone,
+        TimeSpan? lease = null, CancellationToken cancellation = default)
+    {
+        using var trace = InboxTrace.Start(claim);
+        var prefix = Sql.Prefix(claim.Schema);
+        var begun = await CommitPhaseAsync(database, claim,
+            $"SELECT outcome::text, attempt FROM {prefix}idem_begin($1, $2, {prefix}idem_fingerprint($3), $4, $5)",
+            [Sql.Text(claim.Content), Sql.Interval(lease), Sql.Interval(claim.MaxWait)], cancellation);
+        var (outcome, attempt) = (Sql.ToOutcome(begun[0]), begun[1]);
+
+        if (outcome == Outcome.Claimed)
+            await act();
+        else if (outcome == Outcome.NeedsReconciliation && wasDone != null)
+        {
+            attempt = (await CommitPhaseAsync(database, claim,
+                $"SELECT {prefix}idem_takeover($1, $2, $3)", [Sql.Interval(lease)], cancellation))[0];
+            if (attempt is DBNull)
+                return trace.Record(Outcome.InProgress);    // another consumer took over first
+            if (!await wasDone())
+                await act();
+        }
+        else
+            return trace.Record(outcome);
+
+        await CommitPhaseAsync(database, claim,
+            $"SELECT {prefix}idem_complete($1, $2, attempt => $3)", [Sql.Value(attempt)], CancellationToken.None);
+        return trace.Record(Outcome.Claimed);
+    }
+
+    // Runs a statement in autocommit and returns its row. $1 and $2 are the message id and the consumer.
+    private static async Task<object[]> CommitPhaseAsync(
+        NpgsqlDataSource database, Claim claim, string sql, NpgsqlParameter[] more, CancellationToken cancellation)
+    {
+        using var outside = new TransactionScope(TransactionScopeOption.Suppress, TransactionScopeAsyncFlowOption.Enabled);
+        await using var connection = await database.OpenConnectionAsync(cancellation);
+        await using var command = connection.Command(sql, [Sql.Value(claim.MessageId), Sql.Text(claim.Consumer), .. more]);
+        await using var reader = await command.ExecuteReaderAsync(cancellation);
+        await reader.ReadAsync(cancellation);
+        var row = new object[reader.FieldCount];
+        reader.GetValues(row);
+        await reader.NextResultAsync(cancellation);     // the commit's result follows the row
+        return row;
+    }
+}

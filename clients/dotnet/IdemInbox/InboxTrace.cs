@@ -1,0 +1,58 @@
+using System.Diagnostics;
+using System.Diagnostics.Metrics;
+
+namespace IdemInbox;
+
+// The span and the metrics of one call. Messages without an outcome at disposal count as errors.
+internal sealed class InboxTrace : IDisposable
+{
+    private const string ConsumerTag = "idem_inbox.consumer", OutcomeTag = "idem_inbox.outcome";
+
+    private static readonly ActivitySource Source = new("IdemInbox");
+    private static readonly Meter Meter = new("IdemInbox");
+    private static readonly Counter<long> Messages =
+        Meter.CreateCounter<long>("idem_inbox.messages", "{message}", "Messages by consumer and outcome.");
+    private static readonly Histogram<double> Duration = Meter.CreateHistogram<double>(
+        "idem_inbox.process.duration", "s", "Time for the claim, the work and the commit.", tags: null,
+        advice: new() { HistogramBucketBoundaries = [0.001, 0.005, 0.01, 0.05, 0.1, 0.5, 1, 5, 10] });
+
+    private readonly Activity? activity = Source.StartActivity("idem_inbox.process");
+    private readonly long started = Stopwatch.GetTimestamp();
+    private readonly KeyValuePair<string, object?> consumer;
+    private readonly int count;
+    private int recorded;
+
+    private InboxTrace(IClaim claim, int count)
+    {
+        consumer = new(ConsumerTag, claim.Consumer);
+        this.count = count;
+        activity?.SetTag(ConsumerTag, claim.Consumer);
+        if (count == 1)
+            activity?.SetTag("messaging.message.id", $"{claim.MessageId}");
+        else
+            activity?.SetTag("messaging.batch.message_count", count);
+    }
+
+    public static InboxTrace Start(IClaim claim, int count = 1) => new(claim, count);
+
+    public Outcome Record(Outcome outcome)
+    {
+        recorded++;
+        if (count == 1)
+            activity?.SetTag(OutcomeTag, outcome.ToString());
+        if (Messages.Enabled)
+            Messages.Add(1, consumer, new(OutcomeTag, outcome.ToString()));
+        return outcome;
+    }
+
+    public void Dispose()
+    {
+        if (recorded < count)
+        {
+            activity?.SetStatus(ActivityStatusCode.Error);
+            Messages.Add(count - recorded, consumer, new(OutcomeTag, "Error"));
+        }
+        Duration.Record(Stopwatch.GetElapsedTime(started).TotalSeconds, consumer);
+        activity?.Dispose();
+    }
+}

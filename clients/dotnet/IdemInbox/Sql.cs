@@ -1,0 +1,61 @@
+using Npgsql;
+using NpgsqlTypes;
+
+namespace IdemInbox;
+
+// Commands, parameters and outcomes.
+internal static class Sql
+{
+    public static string Identifier(string name) => '"' + name.Replace("\"", "\"\"") + '"';
+
+    public static string Prefix(string? schema) => schema == null ? "" : Identifier(schema) + ".";
+
+    public static NpgsqlParameter Value(object? value) => new() { Value = value ?? DBNull.Value };
+
+    public static NpgsqlParameter Text(string? value) => Typed(value, NpgsqlDbType.Text);
+
+    public static NpgsqlParameter Jsonb(string? value) => Typed(value, NpgsqlDbType.Jsonb);
+
+    public static NpgsqlParameter Bigint(long? value) => Typed(value, NpgsqlDbType.Bigint);
+
+    public static NpgsqlParameter Interval(TimeSpan? value) => Typed(value, NpgsqlDbType.Interval);
+
+    public static NpgsqlCommand Command(this NpgsqlConnection connection, string sql, NpgsqlParameter[] parameters)
+    {
+        var command = connection.CreateCommand();
+        command.CommandText = sql;
+        command.Parameters.AddRange(parameters);
+        return command;
+    }
+
+    public static async Task<object?> ScalarAsync(
+        this NpgsqlConnection connection, string sql, NpgsqlParameter[] parameters, CancellationToken cancellation)
+    {
+        await using var command = connection.Command(sql, parameters);
+        return await command.ExecuteScalarAsync(cancellation);
+    }
+
+    // Runs a batch claim, which returns one row per element.
+    public static async Task<Outcome[]> OutcomesAsync(
+        this NpgsqlConnection connection, string call, NpgsqlParameter[] parameters, CancellationToken cancellation)
+    {
+        var labels = await connection.ScalarAsync(
+            $"SELECT ARRAY(SELECT outcome::text FROM {call})", parameters, cancellation);
+        return Array.ConvertAll((string[])labels!, ToOutcome);
+    }
+
+    // From a label of idem_outcome, or the SQLSTATE of a strict claim. Retrying is safe for any future outcome.
+    public static Outcome ToOutcome(object? answer) => answer switch
+    {
+        "claimed" => Outcome.Claimed,
+        "duplicate" or "ID001" => Outcome.Duplicate,
+        "in_progress" or "ID003" => Outcome.InProgress,
+        "needs_reconciliation" or "ID004" => Outcome.NeedsReconciliation,
+        "mismatch" or "ID005" => Outcome.Mismatch,
+        "out_of_order" or "ID006" => Outcome.OutOfOrder,
+        _ => Outcome.Busy,
+    };
+
+    private static NpgsqlParameter Typed(object? value, NpgsqlDbType type) =>
+        new() { Value = value ?? DBNull.Value, NpgsqlDbType = type };
+}
