@@ -24,7 +24,7 @@ async Task<string> Work(object messageId, Func<NpgsqlConnection, Task> handler)
     if (outcome == "claimed")
     {
         await handler(connection);
-        await using var finish = Command(connection, "SELECT idem_finish()");
+        await using var finish = Command(connection, "SELECT idem_complete()");
         await finish.ExecuteNonQueryAsync();
     }
     await transaction.CommitAsync();
@@ -72,10 +72,25 @@ async Task ClaimBatch()
     await using (var rows = await claim.ExecuteReaderAsync())
         while (await rows.ReadAsync())
             claims.Add((rows.GetString(0), rows.GetString(1)));
-    foreach (var (id, outcome) in claims)
-        if (outcome == "claimed")
-            await Reserve(connection, int.Parse(id[6..]));
-    await using var finish = Command(connection, "SELECT idem_finish()");
+    for (var i = 0; i < claims.Count; i++)
+    {
+        if (claims[i].Outcome != "claimed")
+            continue;
+        await transaction.SaveAsync("message");
+        try
+        {
+            await Reserve(connection, int.Parse(claims[i].Id[6..]));
+        }
+        catch (PostgresException)
+        {
+            // The claim precedes the savepoint, so it must be released too.
+            await transaction.RollbackAsync("message");
+            await using var release = Command(connection, "SELECT idem_release($1, $2)", claims[i].Id, consumer);
+            await release.ExecuteNonQueryAsync();
+            claims[i] = claims[i] with { Outcome = "released" };
+        }
+    }
+    await using var finish = Command(connection, "SELECT idem_complete()");
     await finish.ExecuteNonQueryAsync();
     await transaction.CommitAsync();
     Console.WriteLine("batch: " + string.Join(' ', claims.Select(claim => claim.Outcome)));

@@ -19,7 +19,7 @@ async Task<string> Work(object messageId, Func<NpgsqlConnection, Task> handler)
     if (outcome == "claimed")
     {
         await handler(database);
-        await database.ExecuteAsync("SELECT idem_finish()");
+        await database.ExecuteAsync("SELECT idem_complete()");
     }
     await transaction.CommitAsync();
     return outcome!;
@@ -59,10 +59,24 @@ async Task ClaimBatch()
     var claims = (await database.QueryAsync<(string Id, string Outcome)>(
         "SELECT * FROM idem_claim_many(@ids, @consumer)",
         new { ids = new[] { "order-2", "order-3" }, consumer })).ToList();
-    foreach (var (id, outcome) in claims)
-        if (outcome == "claimed")
-            await Reserve(database, int.Parse(id[6..]));
-    await database.ExecuteAsync("SELECT idem_finish()");
+    for (var i = 0; i < claims.Count; i++)
+    {
+        if (claims[i].Outcome != "claimed")
+            continue;
+        await transaction.SaveAsync("message");
+        try
+        {
+            await Reserve(database, int.Parse(claims[i].Id[6..]));
+        }
+        catch (PostgresException)
+        {
+            // The claim precedes the savepoint, so it must be released too.
+            await transaction.RollbackAsync("message");
+            await database.ExecuteAsync("SELECT idem_release(@Id, @consumer)", new { claims[i].Id, consumer });
+            claims[i] = claims[i] with { Outcome = "released" };
+        }
+    }
+    await database.ExecuteAsync("SELECT idem_complete()");
     await transaction.CommitAsync();
     Console.WriteLine("batch: " + string.Join(' ', claims.Select(claim => claim.Outcome)));
 }

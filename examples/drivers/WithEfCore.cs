@@ -1,4 +1,4 @@
-// EF Core: begin a transaction on the context that does the work, and save before `idem_finish()`;
+// EF Core: begin a transaction on the context that does the work, and save before `idem_complete()`;
 // another context would take another connection
 #:package Npgsql.EntityFrameworkCore.PostgreSQL@10.0.3
 #:property PublishAot=false
@@ -17,7 +17,7 @@ async Task<string> Work(object messageId, Func<Inbox, Task> handler)
     if (outcome == "claimed")
     {
         await handler(context);
-        await context.Database.ExecuteSqlAsync($"SELECT idem_finish()");
+        await context.Database.ExecuteSqlAsync($"SELECT idem_complete()");
     }
     await transaction.CommitAsync();
     return outcome;
@@ -59,9 +59,25 @@ async Task ClaimBatch()
     string[] ids = ["order-2", "order-3"];
     var claims = await context.Database.SqlQuery<Claim>(
         $"SELECT * FROM idem_claim_many({ids}, {consumer})").ToListAsync();
-    foreach (var claim in claims.Where(claim => claim.Outcome == "claimed"))
-        await Reserve(context, int.Parse(claim.MessageId[6..]));
-    await context.Database.ExecuteSqlAsync($"SELECT idem_finish()");
+    for (var i = 0; i < claims.Count; i++)
+    {
+        if (claims[i].Outcome != "claimed")
+            continue;
+        await transaction.CreateSavepointAsync("message");
+        try
+        {
+            await Reserve(context, int.Parse(claims[i].MessageId[6..]));
+        }
+        catch (DbUpdateException)
+        {
+            // The claim precedes the savepoint, so it must be released too.
+            await transaction.RollbackToSavepointAsync("message");
+            context.ChangeTracker.Clear();
+            await context.Database.ExecuteSqlAsync($"SELECT idem_release({claims[i].MessageId}, {consumer})");
+            claims[i] = claims[i] with { Outcome = "released" };
+        }
+    }
+    await context.Database.ExecuteSqlAsync($"SELECT idem_complete()");
     await transaction.CommitAsync();
     Console.WriteLine("batch: " + string.Join(' ', claims.Select(claim => claim.Outcome)));
 }

@@ -34,7 +34,16 @@ while (Console.ReadLine() is string line)
     }
     catch (PostgresException error) when (database.State == ConnectionState.Open)
     {
-        answer = error.SqlState switch { "ID001" => "ack", "ID005" => "dead", _ => "requeue" };
+        answer = error.SqlState switch
+        {
+            "ID001" => "ack",
+            "ID005" or ['2', '2' or '3', ..] => "dead",     // a mismatch, or invalid data
+            _ => "requeue",
+        };
+    }
+    catch (Exception error) when (error is FormatException or OverflowException)
+    {
+        answer = "dead";
     }
     Console.WriteLine($"{answer} {message[0]}");
 }
