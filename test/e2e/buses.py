@@ -1,12 +1,13 @@
 """The middleware for MassTransit and Wolverine, examples/bus: two processes of each
 consume from one queue, and one of them is killed."""
-import json
 import os
 import uuid
 
 import pika
 
-from lib import Consumer, Work, dotnet, equal, finish, wait_until
+from envelopes import bad_messages, envelope
+from lib import Consumer, Work, dotnet, equal, finish, queues, wait_until
+from message_table import PROCESSED, failing_work
 
 PROGRAM = dotnet("Buses/Buses.dll")
 # A handler that fails the first time.  Sequences are not rolled back.
@@ -23,25 +24,31 @@ FAILS_ONCE = """
 
 class Bus:
     def __init__(self, name, queue, errors):
-        self.queue, self.errors = queue, errors
+        self.name, self.queue, self.errors = name, queue, errors
         self.consumers = [Consumer(name, slot, ["dotnet", PROGRAM, name]) for slot in (1, 2)]
 
     def ready(self):
         return counted(self.queue, "consumer_count") == 2
 
     def send(self, order, title="Dune"):
-        """As the bus itself would."""
-        message = {"orderId": order, "title": title, "copies": 2}
-        message_id = str(identify(order))
-        if self.queue == "ReserveStock":
-            body = {"messageId": message_id, "messageType": ["urn:message:Bookstore:OrderPlaced"],
-                    "message": message}
-            properties = pika.BasicProperties(content_type="application/vnd.masstransit+json")
-        else:
-            body = message
-            properties = pika.BasicProperties(
-                message_id=message_id, type="Bookstore.OrderPlaced", content_type="application/json")
-        channel.basic_publish("", self.queue, json.dumps(body), properties)
+        data = {"order_id": order, "title": title, "copies": 2}
+        channel.basic_publish("", self.queue, *envelope(self.name, str(identify(order)), data))
+
+    def play_bad_messages(self, work):
+        sent, dead = [], []
+        with failing_work(work.database):
+            for message, message_id, damage in bad_messages():
+                body, properties = envelope(self.name, message_id, message.data)
+                sent.append((message, damage(body)))
+                channel.basic_publish("", self.queue, sent[-1][1], properties)
+                wait_until(lambda: work.done(sent[0][0].order), "the first message")
+            wait_until(lambda: not queues()[self.queue], "the bad messages", 180)
+        while (letter := channel.basic_get(self.errors, auto_ack=True))[0]:
+            dead.append(letter[2])
+        for message, body in sent:
+            equal((work.done(message.order), body in dead),
+                  (1, False) if message.fate == PROCESSED else (0, True),
+                  f"{self.name}: {message.name}: {message.fate}")
 
     def stop(self):
         for consumer in self.consumers:
@@ -55,6 +62,7 @@ class Bus:
         work.database.execute(FAILS_ONCE)
         try:
             self.play(work)
+            self.play_bad_messages(work)
         finally:
             work.end()
             work.database.execute("DROP FUNCTION fail_once CASCADE; DROP SEQUENCE tries")
@@ -120,7 +128,7 @@ def counted(queue, what):
         return None
 
 
-broker = pika.BlockingConnection(pika.URLParameters(os.environ["AMQP_URL"]))
+broker = pika.BlockingConnection(pika.URLParameters(os.environ["AMQP_URL"] + "?heartbeat=0"))
 channel = broker.channel()
 buses = [Bus("masstransit", "ReserveStock", "ReserveStock_error"),
          Bus("wolverine", "reserve-stock", "wolverine-dead-letter-queue")]

@@ -1,0 +1,42 @@
+// A user's application, with one mode per package.
+using System.Text.Json;
+using Bookstore;
+using IdemInbox;
+using Microsoft.EntityFrameworkCore;
+using Npgsql;
+using RabbitMQ.Client;
+
+var builder = WebApplication.CreateSlimBuilder();
+var (mode, services) = (args[0], builder.Services);
+var (postgres, broker) = (builder.Configuration["NPGSQL"]!, new Uri(builder.Configuration["AMQP_URL"]!));
+if (mode == "masstransit")
+    WithMassTransit.Add(services, postgres, broker);
+else if (mode == "wolverine")
+    WithWolverine.Add(services, postgres, broker);
+else
+    services.AddSingleton(NpgsqlDataSource.Create(postgres)).AddIdemInbox()
+        .AddDbContext<BookstoreContext>(options => options.UseNpgsql());
+if (mode is "npgsql" or "efcore")
+    services.AddHostedService(provider => new Consumer(new ConnectionFactory { Uri = broker }, $"nuget-{mode}",
+        (claim, cancellation) => HandleAsync(provider, claim, cancellation), provider.GetRequiredService<ILogger<Consumer>>()));
+
+var app = builder.Build();
+app.MapPost("/orders", (OrderPlaced order, BookstoreContext context) => context.Reserve("nuget-http", order))
+    .RequireIdempotencyKey(options => options.Caller = _ => "test");
+await app.RunAsync($"http://127.0.0.1:{builder.Configuration["HTTP_PORT"]}");
+
+async Task<Outcome> HandleAsync(IServiceProvider provider, Claim claim, CancellationToken cancellation)
+{
+    var order = JsonSerializer.Deserialize<OrderPlaced>(claim.Content!, JsonSerializerOptions.Web)!;
+    if (mode == "npgsql")
+        return await provider.GetRequiredService<IdemInboxClient>().ProcessAsync(claim, async connection =>
+        {
+            await using var insert = new NpgsqlCommand("INSERT INTO reservation VALUES ($1, $2, 'Dune', 2)", connection);
+            insert.Parameters.AddWithValue(claim.Consumer);
+            insert.Parameters.AddWithValue(order.OrderId);
+            await insert.ExecuteNonQueryAsync(cancellation);
+        }, cancellation);
+    await using var scope = provider.CreateAsyncScope();
+    var context = scope.ServiceProvider.GetRequiredService<BookstoreContext>();
+    return await context.ProcessAsync(claim, async () => context.Reserve(claim.Consumer, order), cancellation);
+}

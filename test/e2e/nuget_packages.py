@@ -1,0 +1,90 @@
+"""The packed .NET packages in a project outside the source tree, killed at each point."""
+import concurrent.futures
+import contextlib
+import http.client
+import os
+import pathlib
+import zipfile
+
+import pika
+
+from envelopes import envelope
+from kill_points import POINTS, kill_at, message_id
+from lib import Consumer, Work, dotnet, equal, finish, ok, queues, wait_until
+
+PROGRAM = dotnet("Installed/Installed.dll")
+QUEUES = {"npgsql": "nuget-npgsql", "efcore": "nuget-efcore", "masstransit": "ReserveStock",
+          "wolverine": "reserve-stock", "http": "nuget-http"}
+ORDERS = range(100, 150)
+
+
+def post(key, body):
+    address = ("127.0.0.1", int(os.environ["HTTP_PORT"]))
+    with contextlib.closing(http.client.HTTPConnection(*address)) as server:
+        try:
+            server.request("POST", "/orders", body,
+                           {"Idempotency-Key": key, "Content-Type": "application/json"})
+            return server.getresponse().status == 200
+        except ConnectionError:
+            return False
+
+
+def test(mode, queue):
+    requests = []
+
+    def delivered(body, properties):
+        try:
+            channel.basic_publish("", queue, body, properties, mandatory=True)
+        except pika.exceptions.UnroutableError:
+            return False  # the bus has not created its queue yet
+        return True
+
+    def send(order):
+        key = message_id(order)
+        body, properties = envelope(mode, key, {"order_id": order, "title": "Dune", "copies": 2})
+        if mode == "http":
+            requests.append(clients.submit(wait_until, lambda: post(key, body), "status 200", 180))
+        else:
+            wait_until(lambda: delivered(body, properties), queue, 180)
+
+    # An HTTP request never waits in its claim.
+    points = POINTS[1:] if mode == "http" else POINTS
+    if mode in ("npgsql", "efcore"):
+        channel.queue_declare(queue)
+    work = Work(queue)
+    consumer = Consumer("nuget", mode, ["dotnet", PROGRAM, mode])
+    try:
+        for order, point in zip(ORDERS, points, strict=False):
+            kill_at(point, consumer, work, order, send)
+        for order in ORDERS:
+            send(order)
+            send(order)
+        for request in requests:
+            request.result()
+        wait_until(lambda: work.done(ORDERS[-1]) and not queues().get(queue), "an empty queue", 180)
+        for order, point in zip(ORDERS, points, strict=False):
+            equal(work.done(order), 1, f"{mode}: killed {point}: processed once")
+        equal({work.done(order) for order in ORDERS}, {1}, f"{mode}: none lost, none doubled")
+    finally:
+        consumer.kill()
+        work.end()
+        # buses.py uses the same consumer names.
+        work.database.execute("DELETE FROM reservation WHERE consumer = %s", [queue])
+        work.database.execute("SELECT idem_stats_reset()")
+
+
+packages = sorted(pathlib.Path(dotnet("feed")).glob("*.nupkg"))
+equal(len(packages), 5, "five packages")
+for package in packages:
+    name = package.name.split(".0.")[0]
+    with zipfile.ZipFile(package) as archive:
+        ok({"README.md", f"lib/net10.0/{name}.xml"} <= set(archive.namelist()),
+           f"{name} has a README and XML documentation")
+
+broker = pika.BlockingConnection(pika.URLParameters(os.environ["AMQP_URL"] + "?heartbeat=0"))
+channel = broker.channel()
+channel.confirm_delivery()
+with concurrent.futures.ThreadPoolExecutor(4) as clients:
+    for mode_and_queue in QUEUES.items():
+        test(*mode_and_queue)
+finish()
