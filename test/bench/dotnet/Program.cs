@@ -1,0 +1,94 @@
+// Overhead ROUNDS MESSAGES: for each comparison, prints "name|target|ours|theirs|ratio", as medians of
+// messages per second over alternating rounds. NPGSQL names the database.
+using System.Diagnostics;
+using System.Globalization;
+using IdemInbox;
+using Microsoft.EntityFrameworkCore;
+using Microsoft.EntityFrameworkCore.Infrastructure;
+using Npgsql;
+
+const string Consumer = "inventory.reserve-stock", Insert = """INSERT INTO "Reservations" VALUES ($1)""";
+var rounds = int.Parse(args[0], CultureInfo.InvariantCulture);
+var messages = int.Parse(args[1], CultureInfo.InvariantCulture);
+await using var database = NpgsqlDataSource.Create(Environment.GetEnvironmentVariable("NPGSQL")!);
+var contexts = new PooledDbContextFactory<Store>(new DbContextOptionsBuilder<Store>().UseNpgsql(database).Options);
+await WithContext((context, _) => context.Database.ExecuteSqlRawAsync(context.Database.GenerateCreateScript()))(default);
+
+await CompareAsync("`ProcessAsync` / the same SQL through Npgsql|0.95",
+    id => database.ProcessAsync(new(id, Consumer), connection => InsertAsync(connection, id)),
+    async id =>
+    {
+        await using var connection = await database.OpenConnectionAsync();
+        await using var transaction = await connection.BeginTransactionAsync();
+        await using var claim = new NpgsqlCommand("SELECT idem_claim($1, $2)::text", connection);
+        claim.Parameters.AddWithValue(id);
+        claim.Parameters.AddWithValue(Consumer);
+        if (await claim.ExecuteScalarAsync() is "claimed")
+            await InsertAsync(connection, id);
+        await using var end = new NpgsqlBatch(connection) { BatchCommands = { new("SELECT 1 / idem_finish()"), new("COMMIT") } };
+        await end.ExecuteNonQueryAsync();
+    });
+
+var withPackage = WithContext((context, id) => context.ProcessAsync(new(id, Consumer), async () => context.Add(new Reservation(id))));
+await CompareAsync("EF Core / an inbox entity saved before the work|1.2", withPackage, WithContext(async (context, id) =>
+{
+    await using var transaction = await context.Database.BeginTransactionAsync();
+    context.Add(new InboxMessage(id, Consumer, DateTime.UtcNow));
+    await context.SaveChangesAsync();
+    context.Add(new Reservation(id));
+    await context.SaveChangesAsync();
+    await transaction.CommitAsync();
+}));
+await CompareAsync("EF Core / an inbox entity looked up, then saved with the work|1.2", withPackage, WithContext(async (context, id) =>
+{
+    if (await context.Inbox.AnyAsync(message => message.Id == id && message.Consumer == Consumer))
+        return;
+    context.AddRange(new InboxMessage(id, Consumer, DateTime.UtcNow), new Reservation(id));
+    await context.SaveChangesAsync();
+}));
+
+static async Task InsertAsync(NpgsqlConnection connection, Guid id)
+{
+    await using var insert = new NpgsqlCommand(Insert, connection) { Parameters = { new() { Value = id } } };
+    await insert.ExecuteNonQueryAsync();
+}
+
+Func<Guid, Task> WithContext(Func<Store, Guid, Task> handle) => async id =>
+{
+    await using var context = contexts.CreateDbContext();
+    await handle(context, id);
+};
+
+async Task<double> RateAsync(Func<Guid, Task> handle)
+{
+    var clock = Stopwatch.StartNew();
+    for (var i = 0; i < messages; i++)
+        await handle(Guid.NewGuid());
+    return messages / clock.Elapsed.TotalSeconds;
+}
+
+async Task CompareAsync(string name, Func<Guid, Task> ours, Func<Guid, Task> theirs)
+{
+    var rates = new List<(double Ours, double Theirs)>();
+    for (var i = 0; i < 2 * rounds; i++)
+        rates.Add((await RateAsync(ours), await RateAsync(theirs)));
+    await using var delete = database.CreateCommand("""DELETE FROM "Reservations" """);
+    if (await delete.ExecuteNonQueryAsync() != 4 * rounds * messages)
+        throw new InvalidOperationException($"{name}: not every message was processed");
+
+    // The first half warms up the JIT compiler.
+    double Median(Func<(double Ours, double Theirs), double> of) => rates.Skip(rounds).Select(of).Order().ElementAt(rounds / 2);
+    Console.WriteLine(FormattableString.Invariant(
+        $"{name}|{Median(r => r.Ours):F0}|{Median(r => r.Theirs):F0}|{Median(r => r.Ours / r.Theirs):F3}"));
+}
+
+sealed record Reservation(Guid Id);
+
+[PrimaryKey(nameof(Id), nameof(Consumer))]
+sealed record InboxMessage(Guid Id, string Consumer, DateTime ReceivedAt);
+
+sealed class Store(DbContextOptions<Store> options) : DbContext(options)
+{
+    public DbSet<Reservation> Reservations => Set<Reservation>();
+    public DbSet<InboxMessage> Inbox => Set<InboxMessage>();
+}
