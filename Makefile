@@ -15,6 +15,7 @@
 # make dist	that archive
 # make demo	the bookstore story, on a throw-away server
 # make example-dotnet	the same told in C#, if there is a .NET SDK
+# make pack-dotnet	the NuGet packages, into clients/dotnet/packages or NUPKG_DIR
 # make bench, make model	measurements; the model of the ring
 # make coverage	which lines the tests reach, by gcov (ten minutes)
 # make lint	linters, on the files added after 1.0 (FILES=... for some)
@@ -25,7 +26,8 @@
 
 own_targets = check check-e2e check-all check-dates check-package check-storm dist \
 	check-full check-releases check-portable check-schema-tools \
-	demo example-dotnet bench model analyse coverage lint fuzz sqlsmith sanitize valgrind
+	demo example-dotnet pack-dotnet \
+	bench model analyse coverage lint fuzz sqlsmith sanitize valgrind
 
 ifneq ($(filter $(own_targets),$(MAKECMDGOALS)),)
 
@@ -56,6 +58,10 @@ demo bench model fuzz sqlsmith:
 
 example-dotnet:
 	@test/demo/dotnet
+
+NUPKG_DIR ?= clients/dotnet/packages
+pack-dotnet:
+	dotnet pack clients/dotnet/IdemInbox.slnx --output "$(NUPKG_DIR)"
 
 analyse coverage lint:
 	@test/tools/$@/run

@@ -25,7 +25,7 @@ sandbox_results=""
 sandbox_npm=""
 
 # C# programs, built into a folder each of $sandbox/dotnet if there is a .NET SDK
-# for them.
+# for them.  A script named "build" is run instead, with that directory.
 sandbox_dotnet=""
 
 # A command that writes sources for them, in the copy of the work tree.
@@ -235,8 +235,12 @@ sandbox_enter()
     fi
     if [ -n "$sandbox_dotnet" ] && has_dotnet; then
         for name in $sandbox_dotnet; do
-            dotnet build "$sandbox/src/$name" -o "$sandbox/dotnet/$(basename "${name%.*}")" \
-                --artifacts-path "$sandbox/dotnet.tmp" >"$sandbox/dotnet.log" ||
+            if [[ $name == */build ]]; then
+                "$sandbox/src/$name" "$sandbox/dotnet"
+            else
+                dotnet build "$sandbox/src/$name" -o "$sandbox/dotnet/$(basename "${name%.*}")" \
+                    --artifacts-path "$sandbox/dotnet.tmp"
+            fi >"$sandbox/dotnet.log" ||
                 { cat "$sandbox/dotnet.log" >&2; die "could not dotnet build"; }
         done
     fi
