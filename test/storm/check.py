@@ -26,6 +26,9 @@ EXPECTED_OF_OTHERS = {
     "42704": "somebody else was first", "42P01": "somebody else was first",
     "42P07": "somebody else was first", "42809": "somebody else was first"}
 
+# After waiting this many nanoseconds for a standby, idem_seen() returns false.
+SEEN_TIMEOUT = 10**9
+
 Op = namedtuple("Op", "txn number verb consumer message answer attempt content undone start end")
 
 
@@ -272,7 +275,8 @@ class Check:
         if op.answer is True and not self.is_backed(op, events, own, *done):
             self.found("an answer that nothing stands behind",
                        f"seen, told {op.txn} " + self.story(key, events))
-        if op.answer is False and self.is_acknowledged(op, events, *done):
+        if op.answer is False and op.end - op.start < SEEN_TIMEOUT and \
+                self.is_acknowledged(op, events, *done):
             self.found("a record that was lost for a while",
                        f"not seen by {op.txn} " + self.story(key, events))
 

@@ -102,6 +102,7 @@ class Observer(Other):
     The snapshot is older than the look, as a dump's is that had to wait.
     """
     setup = ("SET lock_timeout = '2s'",)
+    isolation = "REPEATABLE READ"
     look = """
         SELECT consumer, message_id, sum(work), sum(record)
         FROM (SELECT consumer, message_id,
@@ -114,7 +115,7 @@ class Observer(Other):
         GROUP BY 1, 2 HAVING sum(work) <> sum(record)"""
 
     def turn(self):
-        self.attempt("begin", "BEGIN ISOLATION LEVEL REPEATABLE READ")
+        self.attempt("begin", "BEGIN ISOLATION LEVEL " + self.isolation)
         self.attempt("snapshot", "SELECT pg_current_snapshot()")
         self.pause(0.8)
         rows = self.attempt("look", self.look)

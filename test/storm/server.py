@@ -1,4 +1,5 @@
 """The server that a storm goes over: started, killed in parts, started again."""
+import atexit
 import os
 import random
 import signal
@@ -7,20 +8,23 @@ import time
 
 import psycopg2
 
+# Seconds.  Only a hang should reach this, even on a starved machine.
+TIMEOUT = 900
+
 
 def command(*words):
     subprocess.run(words, check=True, stdout=subprocess.DEVNULL)
 
 
 class Server:
-    def __init__(self, sandbox, conf):
-        self.directory = sandbox + "/storm"
+    def __init__(self, sandbox, conf, name="storm"):
+        self.name = name
+        self.directory = f"{sandbox}/{name}"
         self.data = self.directory + "/data"
-        self.log = self.directory + "/server.log"
+        self.log = f"{sandbox}/storm/{'server' if name == 'storm' else name}.log"
         os.mkdir(self.directory)
         os.mkdir(self.directory + "/space")
-        command("initdb", "-D", self.data, "-U", "postgres", "-A", "trust", "-E", "UTF8",
-                "--locale=C", "-N")
+        self.create()
         with open(self.data + "/postgresql.conf", "a") as f, open(conf) as load:
             f.write(load.read() + f"""
                 listen_addresses = ''
@@ -33,7 +37,13 @@ class Server:
                 restart_after_crash = on
                 max_connections = 200
                 max_prepared_transactions = 100
-                max_wal_size = 4GB
+                cluster_name = '{name}'
+                wal_level = logical
+                wal_sender_timeout = 0
+                wal_receiver_timeout = 0
+                wal_retrieve_retry_interval = 200ms
+                max_worker_processes = 16
+                max_wal_size = 512MB
                 checkpoint_timeout = 30s
                 autovacuum_naptime = 5s
                 deadlock_timeout = 200ms
@@ -41,18 +51,25 @@ class Server:
                 log_lock_waits = off
                 log_min_error_statement = error
                 """.replace("\n                ", "\n"))
-        os.environ.update(PGHOST=self.directory, PGUSER="postgres")
-        os.environ["PGOPTIONS"] = "-c client_min_messages=error"
+        atexit.register(self.stop_if_running)
         self.start()
 
+    def create(self):
+        command("initdb", "-D", self.data, "-U", "postgres", "-A", "trust", "-E", "UTF8",
+                "--locale=C", "-N")
+
+    def stop_if_running(self):
+        if os.path.exists(self.data + "/postmaster.pid"):
+            self.stop("immediate")
+
     def start(self):
-        command("pg_ctl", "-D", self.data, "-l", self.log, "-w", "-s", "-t", "300", "start")
+        command("pg_ctl", "-D", self.data, "-l", self.log, "-w", "-s", "-t", str(TIMEOUT), "start")
 
     def stop(self, mode):
-        command("pg_ctl", "-D", self.data, "-w", "-s", "-t", "300", "-m", mode, "stop")
+        command("pg_ctl", "-D", self.data, "-w", "-s", "-t", str(TIMEOUT), "-m", mode, "stop")
 
     def execute(self, sql, database="postgres", arguments=None):
-        connection = psycopg2.connect(dbname=database)
+        connection = psycopg2.connect(host=self.directory, dbname=database)
         try:
             connection.autocommit = True
             cursor = connection.cursor()
@@ -61,12 +78,12 @@ class Server:
         finally:
             connection.close()
 
-    def wait_until(self, condition, what, seconds=300):
+    def wait_until(self, condition, what, seconds=TIMEOUT):
         end = time.monotonic() + seconds
         while not condition():
             if time.monotonic() > end:
                 raise TimeoutError(what)
-            time.sleep(0.02)
+            time.sleep(0.1)
 
     def is_up(self):
         try:
@@ -78,10 +95,10 @@ class Server:
 class Killer:
     """Ends backends and the server, so often that each of it happens."""
 
-    def __init__(self, server, seed, seconds):
-        self.server, self.seconds = server, seconds
+    def __init__(self, server, standby, seed, seconds):
+        self.server, self.standby, self.seconds = server, standby, seconds
         self.random = random.Random(f"{seed} killer")
-        self.done = {"terminated": 0, "killed": 0, "restarted": 0}
+        self.done = {"terminated": 0, "killed": 0, "restarted": 0, "standby_restarted": 0}
 
     def victim(self, every):
         rows = self.server.execute(f"""
@@ -105,6 +122,10 @@ class Killer:
         self.server.start()
         return True
 
+    def standby_restarted(self):
+        self.standby.interrupt()
+        return True
+
     def work(self):
         """In turn, until the time is up and each was done.
 
@@ -113,8 +134,9 @@ class Killer:
         longest = min(5, self.seconds / 12)
         end = time.monotonic() + self.seconds
         while time.monotonic() < end or not all(self.done.values()):
-            for what in ("terminated", "killed", "terminated", "terminated", "restarted",
-                         "terminated"):
+            for what in ("terminated", "killed", "terminated", "standby_restarted", "terminated",
+                         "restarted", "terminated"):
+                self.server.wait_until(self.standby.is_synchronous, "the standby does not connect")
                 time.sleep(self.random.uniform(longest / 5, longest))
                 self.server.wait_until(self.server.is_up, "the server does not come back")
                 if time.monotonic() >= end and all(self.done.values()):

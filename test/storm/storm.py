@@ -15,14 +15,26 @@ from collections import Counter
 import check
 import others
 import planted
+import repack
 from client import CONSUMERS, Client
 from history import Writer, lines
-from server import Killer, Server
+from replicas import Replicas, Standby
+from server import TIMEOUT, Killer, Server
 from session import Session
 
 DATABASES = 4
 CLIENTS = 9         # in each
 ROUND = 120         # seconds
+EXTRA_ROUNDS = 5    # at most, until everything in REQUIRED has happened
+HAS_REPACK = shutil.which("pg_repack", path=os.path.dirname(shutil.which("initdb") or "")) is not None
+REQUIRED = (
+    "ring: emptied", "ring: moved", "ring: filter ready", "killed", "terminated", "restarted",
+    "claim claimed", "claim duplicate", "complete True", "takeover True", "abandon True",
+    "snapshots compared", "COMMIT PREPARED done",
+    "maintenance: REINDEX TABLE CONCURRENTLY done", "maintenance: VACUUM FULL done",
+    "standby_restarted", "standby: records compared", "subscriber: records compared",
+    "decoded: INSERT", "decoded: UPDATE", "decoded: DELETE", "decoded: TRUNCATE",
+    "decoded: records compared", *[repack.UNDER_LOAD] * HAS_REPACK)
 SETUP = """
     CREATE EXTENSION idem_inbox;
     CREATE EXTENSION amcheck;
@@ -40,9 +52,10 @@ def guarded(work):
 
 
 class Round:
-    def __init__(self, server, directory, number, seconds, seed):
+    def __init__(self, server, standby, subscriber, number, seconds, seed):
+        self.standby = standby
         self.server, self.seed = server, f"{seed} {number}"
-        self.directory = f"{directory}/round{number}"
+        self.directory = f"{server.directory}/round{number}"
         os.mkdir(self.directory)
         self.databases = [f"storm{number}_{i}" for i in range(DATABASES)]
         self.findings = []
@@ -52,6 +65,8 @@ class Round:
             for consumer in CONSUMERS:
                 server.execute("SELECT idem_register(%s, retention => '10 years')", database,
                                (consumer,))
+        server.execute(repack.SETUP, self.databases[0])
+        self.replicas = Replicas(standby, subscriber, self.databases[0], SETUP)
         self.blow(seconds)
         self.settle()
 
@@ -63,17 +78,24 @@ class Round:
         for database in self.databases:
             workers += [Client(self.directory, database, i, self.seed, started, over)
                         for i in range(CLIENTS)]
+            kinds = (others.Observer, others.Maintenance)
+            if HAS_REPACK and database == self.databases[0]:
+                kinds = (repack.RepackObserver, repack.Repacker)
             workers += [kind(self.directory, database, 1, self.seed, over)
-                        for kind in (others.Turner, others.Finisher, others.Observer,
-                                     others.Maintenance)]
-        self.killer = Killer(self.server, self.seed, seconds)
-        processes = [context.Process(target=guarded, args=(w.work,)) for w in workers]
+                        for kind in (others.Turner, others.Finisher, *kinds)]
+        self.killer = Killer(self.server, self.standby, self.seed, seconds)
+        processes = [context.Process(target=guarded, args=(w.work,), daemon=True) for w in workers]
+        repack.successes.value = 0
         for process in processes:
             process.start()
         self.killer.work()
+        # On a slow machine pg_repack needs longer than the time between crashes.
+        deadline = time.monotonic() + ROUND
+        while HAS_REPACK and not repack.successes.value and time.monotonic() < deadline:
+            time.sleep(0.1)
         over.value = 1
         for worker, process in zip(workers, processes):
-            process.join(120)
+            process.join(TIMEOUT)
             if process.exitcode != 0:
                 process.kill()
                 self.findings.append(f"{worker.name} ended with {process.exitcode}")
@@ -90,9 +112,12 @@ class Round:
         # in all of them first: the ring waits for those of other databases, too
         for end in ends:
             end.finish_prepared()
+        self.replicas.compare()
         for end in ends:
             end.work()
             self.findings += end.findings
+        self.replicas.compare()
+        self.replicas.close()
 
     def forget(self):
         for database in self.databases:
@@ -203,18 +228,31 @@ def main():
     print(f"# STORM_SECONDS={seconds} STORM_SEED={seed}, {DATABASES} databases, "
           f"{DATABASES * CLIENTS} sessions that claim", flush=True)
     server = Server(sandbox, conf)
+    os.environ.update(PGHOST=server.directory, PGUSER="postgres",
+                      PGOPTIONS="-c client_min_messages=error")
     server.execute(f"""CREATE TABLESPACE storm_space LOCATION '{server.directory}/space'""")
     server.execute("CREATE ROLE storm_owner SUPERUSER; CREATE ROLE storm_heir SUPERUSER")
+    standby, subscriber = Standby(sandbox, conf, server), Server(sandbox, conf, "subscriber")
+    if not HAS_REPACK:
+        print("pg_repack is not installed; the storm runs without it", file=sys.stderr)
     findings, figures = Counter(), Counter()
     examples = {"a planted fault that is not seen": planted.missed()}
     findings["a planted fault that is not seen"] = len(examples["a planted fault that is not seen"])
-    begun, number = time.monotonic(), 0
-    while (left := begun + seconds - time.monotonic()) > 5 or number == 0:
+    begun, number, extra = time.monotonic(), 0, 0
+    while True:
+        left = begun + seconds - time.monotonic()
+        if left <= 5 and number > 0:
+            if all(figures[what] for what in REQUIRED) or findings.total() or extra == EXTRA_ROUNDS:
+                break
+            extra += 1
+            left = 30 * extra
         number += 1
-        one = Round(server, server.directory, number, min(ROUND, max(left, 5)), seed)
+        one = Round(server, standby, subscriber, number, min(ROUND, max(left, 5)), seed)
         found, counted = check.check(one.directory)
         found["anything left behind or broken"] = one.findings
+        found["a replica that differs from the primary"] = one.replicas.findings
         counted.update(one.killer.done)
+        counted.update(one.replicas.figures)
         figures += counted
         bad = {kind: texts for kind, texts in found.items() if texts}
         for kind, texts in found.items():
@@ -223,24 +261,27 @@ def main():
         commits = counted["transactions committed"] + counted["COMMIT PREPARED done"]
         print(f"# round {number}: {commits} commits, {counted['ring: emptied']} turns, "
               + (", ".join(f"{len(t)} x {k}" for k, t in bad.items()) or "nothing found"), flush=True)
+        for texts in bad.values():
+            print("#   ", texts[0].strip().replace("\n", "\n#"), flush=True)
         if not bad:
             one.forget()
-    server.stop("fast")
-    report(server, figures, findings, examples)
+    servers = (subscriber, server, standby)
+    for each in servers:
+        each.stop("fast")
+    report(servers, figures, findings, examples)
 
 
-def report(server, figures, findings, examples):
+def report(servers, figures, findings, examples):
     for what, count in sorted(figures.items()):
         print(f"# {count:9d} {what}")
-    with open(server.log, errors="replace") as log:
-        broken = [line for line in log if "PANIC" in line or "TRAP" in line or "signal 11" in line]
+    broken = []
+    for server in servers:
+        with open(server.log, errors="replace") as log:
+            broken += [line for line in log if "PANIC" in line or "TRAP" in line or "signal 11" in line]
     findings["a crash of the server's own"] = len(broken)
     examples["a crash of the server's own"] = broken
     # What has not happened proves nothing.
-    for what in ("ring: emptied", "ring: moved", "ring: filter ready",
-                 "killed", "terminated", "restarted", "claim claimed", "claim duplicate",
-                 "complete True", "takeover True", "abandon True", "snapshots compared", "COMMIT PREPARED done",
-                 "maintenance: REINDEX TABLE CONCURRENTLY done", "maintenance: VACUUM FULL done"):
+    for what in REQUIRED:
         findings["a storm without: " + what] = int(not figures[what])
     for kind, count in findings.items():
         print(f"{'not ok' if count else 'ok'} - never {kind}" + (f" ({count} times)" if count else ""))

@@ -5,7 +5,7 @@
 # STORM_SECONDS=300 make check TESTS=tap PROVE_TESTS=test/t/023_storm.pl
 #
 # Tags: slow host
-# Packages: python3 python3-psycopg2
+# Packages: python3 python3-psycopg2 postgresql-%-repack
 
 use strict;
 use warnings FATAL => 'all';
