@@ -118,6 +118,11 @@ include $(PGXS)
 idem_inbox--1.0--1.1.sql: $(sort $(wildcard $(source)update/1.1/*.sql))
 	cat $^ >$@
 
+# A claim makes many small calls, within the library and into the server.
+ifeq ($(PORTNAME),linux)
+override CFLAGS += -fno-plt -fno-semantic-interposition
+endif
+
 PG_PROVE_FLAGS += -I $(srcdir)/test/lib
 $(OBJS): $(wildcard $(source)src/*/*.h)
 ifneq ($(source),)

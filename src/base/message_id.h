@@ -54,4 +54,20 @@ idem_compare_bytes(const char *a, int len_a, const char *b, int len_b)
 	return cmp != 0 ? cmp : len_a - len_b;
 }
 
+/*
+ * Order two IDs by their first eight bytes, which settles nearly every
+ * comparison of random IDs; 0 if that is not enough, or if one lacks the short
+ * header that it has in an index tuple.
+ */
+static inline int
+idem_compare_prefix(const char *a, const char *b)
+{
+	const Size	least = VARHDRSZ_SHORT + sizeof(uint64);
+
+	if (!VARATT_IS_1B(a) || VARSIZE_1B(a) < least ||
+		!VARATT_IS_1B(b) || VARSIZE_1B(b) < least)
+		return 0;
+	return idem_compare_word(VARDATA_1B(a), VARDATA_1B(b));
+}
+
 #endif							/* IDEM_MESSAGE_ID_H */

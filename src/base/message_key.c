@@ -333,7 +333,9 @@ PG_FUNCTION_INFO_V1(idem_message_id_cmp);
 Datum
 idem_message_id_cmp(PG_FUNCTION_ARGS)
 {
-	PG_RETURN_INT32(compare(fcinfo));
+	int			cmp = idem_compare_prefix(PG_GETARG_POINTER(0), PG_GETARG_POINTER(1));
+
+	PG_RETURN_INT32(cmp != 0 ? cmp : compare(fcinfo));
 }
 
 PG_FUNCTION_INFO_V1(idem_message_id_lt);

@@ -31,6 +31,7 @@ typedef struct Sought
 	IdemKey		key;
 	const char *id;
 	int			length;
+	uint64		prefix;			/* the first bytes, zero-padded */
 } Sought;
 
 /*
@@ -57,6 +58,10 @@ compare(Page page, OffsetNumber offset, const Sought *key, bool pivot)
 		return *(int32 *) data < key->key.consumer_id ? -1 : 1;
 	if (columns < IDEM_KEY_COLUMNS)
 		return -1;
+
+	if (likely(VARATT_IS_1B(id) && VARSIZE_1B(id) > sizeof(uint64)) &&
+		(cmp = idem_compare_word(VARDATA_1B(id), (const char *) &key->prefix)) != 0)
+		return cmp;
 
 	if (likely(VARATT_IS_1B(id) && !VARATT_IS_1B_E(id)))
 		cmp = idem_compare_bytes(VARDATA_1B(id),
@@ -191,16 +196,16 @@ idem_descend(Relation index, const IdemKey *key, ItemPointer tid, Buffer *leaf)
 {
 	const		BTMetaPageData *meta = index->rd_amcache;
 	Pointer		id = DatumGetPointer(key->message_id);
-	Sought		sought = {*key, VARDATA_ANY(id), (int) VARSIZE_ANY_EXHDR(id)};
+	Sought		sought = {*key, VARDATA_ANY(id), (int) VARSIZE_ANY_EXHDR(id), 0};
 	IdemEntries entries;
 
 	/* The first scan or insert caches the metapage. */
-	if (!index->rd_index->indisprimary || index->rd_rel->relam != BTREE_AM_OID ||
-		IndexRelationGetNumberOfAttributes(index) != IDEM_KEY_COLUMNS ||
+	if (!index->rd_index->indisprimary ||
 		meta == NULL || meta->btm_version != KNOWN_BTREE_VERSION ||
 		VARATT_IS_COMPRESSED(id) || VARATT_IS_EXTERNAL(id))
 		return IDEM_NEEDS_SCAN;
 
+	memcpy(&sought.prefix, sought.id, Min((Size) sought.length, sizeof(uint64)));
 	*leaf = lock_rightmost_leaf(index, &sought);
 	if (!BufferIsValid(*leaf))
 		*leaf = lock_leaf(index, meta->btm_fastroot, meta->btm_fastlevel, &sought);
