@@ -132,7 +132,26 @@ ALTER TABLE idem_generation_1 DROP CONSTRAINT idem_generation_1_pkey;
 CREATE INDEX idem_generation_1_pkey ON idem_generation_1 (consumer_id, message_id);
 SELECT idem_claim('m-1', 'c');
 ROLLBACK;
-SELECT count(*) FROM idem_inbox;
+BEGIN;
+ALTER TABLE idem_generation_1 DROP CONSTRAINT idem_generation_1_pkey, ADD PRIMARY KEY (message_id, consumer_id);
+SELECT idem_claim('m-1', 'c');
+ROLLBACK;
+BEGIN;
+DROP INDEX idem_generation_1_unfinished;
+CREATE INDEX idem_generation_1_unfinished ON idem_generation_1 (consumer_id, received_at);
+SELECT idem_claim('m-1', 'c');
+ROLLBACK;
+
+-- A stale copy of the key, such as an invalid index that pg_repack skipped
+BEGIN;
+SELECT idem_claim('m-1', 'c');
+CREATE UNIQUE INDEX stale ON idem_generation_1 (consumer_id, (replace(message_id::text, '1', '2')::idem_message_id));
+UPDATE pg_index SET indkey = '4 6', indexprs = NULL WHERE indexrelid = 'stale'::regclass;
+COMMIT;
+\connect
+SELECT idem_claim('m-2', 'c');
+DROP INDEX stale;
+SELECT message_id FROM idem_inbox;
 
 -- lastval() stays the application's.
 CREATE TEMP SEQUENCE orders START 500;

@@ -102,6 +102,52 @@ is_invalid(Oid relid, const char *name)
 		strcmp(NameStr(((Form_pg_class) GETSTRUCT(tuple))->relname), name) == 0;
 }
 
+/* The clause that would create an index, if it is like one of ours. */
+static char *
+describe(HeapTuple tuple)
+{
+	Form_pg_index index = (Form_pg_index) GETSTRUCT(tuple);
+	bool		isnull;
+	Datum		predicate = SysCacheGetAttr(INDEXRELID, tuple,
+											Anum_pg_index_indpred, &isnull);
+	NullTest   *test = isnull ? NULL : stringToNode(TextDatumGetCString(predicate));
+	StringInfoData clause;
+
+	initStringInfo(&clause);
+	if (index->indisunique)
+		appendStringInfoString(&clause, index->indisprimary ? "PRIMARY KEY " : "UNIQUE ");
+	for (int i = 0; i < index->indnatts; i++)
+	{
+		const char *column = get_attname(index->indrelid, index->indkey.values[i], true);
+
+		appendStringInfo(&clause, "%s%s", i == 0 ? "(" : ", ",
+						 column != NULL && i < index->indnkeyatts ? column : "?");
+	}
+	appendStringInfoString(&clause, test != NULL ? ") WHERE " : ")");
+	if (test != NULL && IsA(test, NullTest) && test->nulltesttype == IS_NULL &&
+		IsA(test->arg, Var))
+		appendStringInfo(&clause, "%s IS NULL",
+						 get_attname(index->indrelid, ((Var *) test->arg)->varattno, false));
+	return clause.data;
+}
+
+/* pg_get_indexdef() would wait for a lock on the table. */
+static bool
+is_redefined(Oid relid, const struct IndexDefinition *index)
+{
+	HeapTuple	tuple = SearchSysCache1(INDEXRELID, ObjectIdGetDatum(relid));
+	bool		differs;
+
+	if (!HeapTupleIsValid(tuple))
+		return false;
+
+	/* REINDEX CONCURRENTLY strips the replaced index of its constraint. */
+	differs = ((Form_pg_index) GETSTRUCT(tuple))->indisvalid &&
+		strcmp(describe(tuple), index->clause) != 0;
+	ReleaseSysCache(tuple);
+	return differs;
+}
+
 static const struct IndexDefinition *
 definition_named(const char *name)
 {
@@ -117,7 +163,8 @@ definition_named(const char *name)
  * If name is a required index of an existing table, check the relation that
  * was found for it.
  *
- * Errors: 42P01 if relid is InvalidOid, 55000 if the index is not valid.
+ * Errors: 42P01 if relid is InvalidOid, 55000 if the index is not valid or was
+ * recreated differently.
  */
 void
 idem_require_index(Oid schema, const char *name, Oid relid)
@@ -135,6 +182,13 @@ idem_require_index(Oid schema, const char *name, Oid relid)
 						name),
 				 errdetail("A schema migration may have dropped the index."),
 				 errhint("Recreate the index with: %s",
+						 create_statement(schema, index))));
+	if (is_redefined(relid, index))
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("index \"%s\" of extension \"idem_inbox\" has the wrong definition",
+						name),
+				 errhint("Drop it, and recreate it with: %s",
 						 create_statement(schema, index))));
 	if (is_invalid(relid, name))
 		ereport(ERROR,

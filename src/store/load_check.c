@@ -161,7 +161,7 @@ idem_load_mismatch(const List *manifest)
 				mismatch = consumer_mismatch(entry, consumers);
 		}
 		else if (entry->loaded && entry->relation != IDEM_RING_TABLE &&
-			entry->relation != IDEM_MANIFEST_TABLE)
+				 entry->relation != IDEM_MANIFEST_TABLE)
 			mismatch = table_mismatch(entry, manifest);
 		if (mismatch != NULL)
 			return mismatch;
@@ -263,7 +263,7 @@ static bool
 is_being_restored(Relation table)
 {
 	Oid			relid = RelationGetRelid(table);
-	const Node *statement;
+	const		Node *statement;
 	int			columns;
 
 	if (ActivePortal == NULL || ActivePortal->stmts == NIL)

@@ -24,6 +24,12 @@
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
 
+#define MAX_DISAGREEMENTS 100
+#define DISAGREEMENT_PAUSE_MS 10
+
+/* Consecutive calls of note_disagreement(). */
+static int	disagreements = 0;
+
 /* Add an entry to a unique B-tree without waiting; false on a conflict. */
 static bool
 insert_key(Relation table, Relation index, const Datum *values, ItemPointer tid)
@@ -39,6 +45,26 @@ insert_key(Relation table, Relation index, const Datum *values, ItemPointer tid)
 }
 
 /*
+ * The arbiter accepted a key that an equivalent index rejected.  During REINDEX
+ * CONCURRENTLY that passes in a moment.  If it lasts, the other index is stale,
+ * and the caller would retry forever.
+ */
+static void
+note_disagreement(Relation index)
+{
+	const IdemPatience unbounded = {.bounded = false};
+	long		pause = DISAGREEMENT_PAUSE_MS;
+
+	if (++disagreements % MAX_DISAGREEMENTS == 0)
+		ereport(ERROR,
+				(errcode(ERRCODE_INDEX_CORRUPTED),
+				 errmsg("index \"%s\" contains a key that its table does not",
+						RelationGetRelationName(index)),
+				 errhint("Drop or reindex it.")));
+	(void) idem_pause(&unbounded, &pause, idem_claim_wait_event());
+}
+
+/*
  * Insert a tuple into the heap and the arbiter indexes, or into neither.
  *
  * Other indexes come afterwards, so no user code runs while the token is held
@@ -50,19 +76,24 @@ insert_speculatively(Relation table, HeapTuple tuple, const Datum *values,
 {
 	TransactionId xid = GetCurrentTransactionId();
 	uint32		token = SpeculativeInsertionLockAcquire(xid);
-	bool		inserted = true;
+	int			accepted = 0;
 
 	HeapTupleHeaderSetSpeculativeToken(tuple->t_data, token);
 	heap_insert(table, tuple, command, HEAP_INSERT_SPECULATIVE, NULL);
-	for (int i = 0; i < narbiters && inserted; i++)
-		inserted = insert_key(table, arbiters[i], values, &tuple->t_self);
-	if (inserted)
+	while (accepted < narbiters &&
+		   insert_key(table, arbiters[accepted], values, &tuple->t_self))
+		accepted++;
+	if (accepted == narbiters)
 		heap_finish_speculative(table, &tuple->t_self);
 	else
 		heap_abort_speculative(table, &tuple->t_self);
 	SpeculativeInsertionLockRelease(xid);
 
-	return inserted;
+	if (accepted > 0 && accepted < narbiters)
+		note_disagreement(arbiters[accepted]);
+	else
+		disagreements = 0;
+	return accepted == narbiters;
 }
 
 /* Whether an index enforces the same constraint as the arbiter. */
@@ -98,8 +129,8 @@ take_arbiters(ResultRelInfo *target, Oid arbiter_oid, int *n)
 	Relation   *arbiters;
 
 	ExecOpenIndices(target, false);
-	arbiters = palloc(target->ri_NumIndices * sizeof(Relation));
-	*n = 0;
+	arbiters = palloc0((target->ri_NumIndices + 1) * sizeof(Relation));
+	*n = 1;
 	for (int i = 0; i < target->ri_NumIndices; i++)
 	{
 		Relation	index = target->ri_IndexRelationDescs[i];
@@ -107,17 +138,13 @@ take_arbiters(ResultRelInfo *target, Oid arbiter_oid, int *n)
 
 		if (is_equivalent(index, info, arbiter))
 		{
-			arbiters[(*n)++] = index;
+			arbiters[index == arbiter ? 0 : (*n)++] = index;
 			info->ii_ReadyForInserts = false;
 		}
 	}
-	if (*n == 0)
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("index \"%s\" cannot detect duplicates",
-						RelationGetRelationName(arbiter)),
-				 errdetail("It must be unique, without a predicate or included columns."),
-				 errhint("Recreate it as the extension's script defines it.")));
+	if (arbiters[0] == NULL)
+		elog(ERROR, "index \"%s\" is not ready for inserts",
+			 RelationGetRelationName(arbiter));
 	index_close(arbiter, NoLock);
 	return arbiters;
 }
@@ -182,8 +209,7 @@ can_insert_directly(Relation table, Relation key, const IdemRecord *record)
 
 	if (record->isnull[IDEM_COMPLETED_AT] || has_triggers ||
 		table->rd_rules != NULL || table->rd_rel->relispartition ||
-		desc->natts != IDEM_COLUMNS || !key->rd_index->indisprimary ||
-		IndexRelationGetNumberOfAttributes(key) != IDEM_KEY_COLUMNS ||
+		desc->natts != IDEM_COLUMNS ||
 		(desc->constr != NULL && desc->constr->num_check > 0))
 		return false;
 

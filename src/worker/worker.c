@@ -88,7 +88,8 @@ take_step(void)
 static bool
 log_attention(void)
 {
-	if (idem_log_attention())
+	/* It marks the records that it logs, and a subscriber must not. */
+	if (!visit->paused && idem_log_attention())
 		visit->due_in = 0;
 	return false;
 }
