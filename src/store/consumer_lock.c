@@ -102,6 +102,9 @@ try_all(bool to_register, List **held)
 		if (!try_table(IDEM_GENERATION(i), AccessShareLock, held))
 			return false;
 	}
+	if (OidIsValid(idem_relation(IDEM_STREAM_TABLE)) &&
+		!try_table(IDEM_STREAM_TABLE, AccessShareLock, held))
+		return false;
 	return try_table(IDEM_QUARANTINE_TABLE, AccessShareLock, held) &&
 		try_table(IDEM_CONSUMER_TABLE, RowExclusiveLock, held) &&
 		try_relation(IDEM_CONSUMER_NUMBERS, RowExclusiveLock, held);

@@ -75,6 +75,9 @@ has_records(int32 id)
 		if (has_entry(IDEM_GENERATION(i), IDEM_GENERATION_KEY(i), id))
 			return true;
 	}
+	if (OidIsValid(idem_relation(IDEM_STREAM_TABLE)) &&
+		has_entry(IDEM_STREAM_TABLE, IDEM_STREAM_KEY, id))
+		return true;
 	return has_entry(IDEM_QUARANTINE_TABLE, IDEM_QUARANTINE_KEY, id);
 }
 

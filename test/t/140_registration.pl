@@ -75,6 +75,14 @@ run_as('tuesday',
 	q{SET idem_inbox.consumer_owner = nobody; SELECT idem_register('explicit', owner => 'tuesday')});
 is(owner_of('explicit'), 'tuesday', 'the owner argument overrides the setting');
 
+# Logical replication leaves the sequence behind, so a number can come up again.
+is(run_as('admin', <<'SQL'), "claimed\nclaimed", "a new consumer does not inherit a deleted one's positions");
+SELECT idem_claim_position('s', 1, 'deleted');
+DELETE FROM idem_consumer WHERE name = 'deleted'
+RETURNING setval('idem_consumer_consumer_id_seq', consumer_id, false) \gset
+SELECT idem_claim_position('s', 1, 'successor');
+SQL
+
 # max_wait.  A claim that joined a lock queue would run into lock_timeout.
 my $holder = $node->background_psql('postgres');
 foreach my $statement (
@@ -84,6 +92,8 @@ foreach my $statement (
 	'REINDEX INDEX idem_consumer_name_key',
 	'REINDEX INDEX idem_consumer_pkey',
 	'LOCK idem_generation_3',
+	'LOCK idem_stream',
+	'LOCK idem_manifest',
 	'LOCK idem_quarantine')
 {
 	$holder->query_safe("BEGIN; $statement");
