@@ -10,7 +10,9 @@ from django.db import connection
 
 settings.configure(
     INSTALLED_APPS=["shop"],
-    DATABASES={"default": {"ENGINE": "django.db.backends.postgresql", "NAME": os.environ["PGDATABASE"]}},
+    DATABASES={
+        "default": {"ENGINE": "django.db.backends.postgresql", "NAME": os.environ["PGDATABASE"]},
+    },
 )
 django.setup()
 if sys.argv[1] == "migrate":
