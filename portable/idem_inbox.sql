@@ -67,8 +67,13 @@ CREATE TABLE @schema@.idem_record (
 	fingerprint		bytea,
 	detail			jsonb,	-- the result or, while unfinished, the caller
 	PRIMARY KEY (consumer_id, message_id));
-CREATE INDEX idem_record_unfinished ON @schema@.idem_record (consumer_id, received_at)
-	WHERE completed_at IS NULL;
+
+-- Serves as an index of the unfinished records; a partial index would slow every claim.
+CREATE TABLE @schema@.idem_unfinished (
+	consumer_id	int,
+	received_at	timestamptz,
+	message_id	text COLLATE "C",
+	PRIMARY KEY (consumer_id, received_at, message_id));
 
 CREATE TABLE @schema@.idem_stream (
 	stream_position	bigint NOT NULL,
@@ -107,6 +112,7 @@ CREATE TABLE @schema@.idem_sweep (
 COMMENT ON TABLE @schema@.idem_setting IS 'settings of the inbox, one row; change them with UPDATE';
 COMMENT ON TABLE @schema@.idem_consumer IS 'consumers and their policies; see idem_register()';
 COMMENT ON TABLE @schema@.idem_record IS 'one record per consumer and message; read the view idem_inbox';
+COMMENT ON TABLE @schema@.idem_unfinished IS 'keys of the unfinished records';
 COMMENT ON TABLE @schema@.idem_stream IS 'one position per consumer and stream; read the view idem_streams';
 COMMENT ON TABLE @schema@.idem_quarantine IS 'mismatches and dead-lettered messages; read the view idem_attention';
 COMMENT ON TABLE @schema@.idem_resolution IS 'audit log of idem_resolve() and idem_rewind()';
@@ -186,10 +192,13 @@ BEGIN
 	RETURN @schema@._idem_check_name('message id', message_id::text);
 END $$;
 
+CREATE OR REPLACE FUNCTION @schema@._idem_is_bad_fingerprint(fingerprint bytea) RETURNS bool
+LANGUAGE sql IMMUTABLE RETURN fingerprint = '' OR octet_length(fingerprint) > 64;
+
 CREATE OR REPLACE FUNCTION @schema@._idem_check_fingerprint(fingerprint bytea) RETURNS bytea
 LANGUAGE plpgsql STRICT AS $$
 BEGIN
-	IF octet_length(fingerprint) NOT BETWEEN 1 AND 64 THEN
+	IF @schema@._idem_is_bad_fingerprint(fingerprint) THEN
 		RAISE invalid_parameter_value USING MESSAGE = 'fingerprint must have 1 to 64 bytes',
 			HINT = 'Pass a digest of the content, such as idem_fingerprint(payload).';
 	END IF;
@@ -484,6 +493,8 @@ BEGIN
 		ledger.open_messages := ledger.open_messages - (r.claim_number > ledger.completed)::int;
 		PERFORM @schema@._idem_save_ledger(ledger);
 	END IF;
+	DELETE FROM @schema@.idem_unfinished
+	WHERE (consumer_id, received_at, message_id) = (r.consumer_id, r.received_at, r.message_id);
 	IF r.attempt IS NULL THEN
 		DELETE FROM @schema@.idem_record WHERE (consumer_id, message_id) = (r.consumer_id, r.message_id);
 	ELSE
@@ -594,6 +605,7 @@ BEGIN
 		SET completed_at = NULL, attempt = coalesce(attempt, 1), received_at = moment,
 			lease_until = @schema@._idem_grant_lease(c, lease, moment), detail = @schema@._idem_describe_caller()
 		WHERE consumer_id = c.consumer_id AND message_id = id COLLATE "C";
+		INSERT INTO @schema@.idem_unfinished VALUES (c.consumer_id, moment, id);
 	ELSIF kind = 'claim' THEN
 		ledger.made := @schema@._idem_remember('messages', ledger.made, c.name, id);
 		ledger.messages := ledger.messages + 1;
@@ -637,10 +649,8 @@ BEGIN
 		'claim', NULL::interval, @schema@._idem_deadline('max_wait', max_wait));
 END $$;
 
-CREATE OR REPLACE FUNCTION @schema@._idem_needs_slow_path(id text, fingerprint bytea) RETURNS bool
-LANGUAGE sql STABLE
-RETURN (id = '' COLLATE "C") IS NOT FALSE OR octet_length(id) > 1024 OR fingerprint = '' OR octet_length(fingerprint) > 64
-	OR current_setting('@ledger@', true) <> '';
+CREATE OR REPLACE FUNCTION @schema@._idem_is_bad_id(id text) RETURNS bool
+LANGUAGE sql IMMUTABLE RETURN (id = '' COLLATE "C") IS NOT FALSE OR octet_length(id) > 1024;
 
 -- The fast path: a transaction's first claim, of a new message.  Anything else
 -- falls through to _idem_claim().  A SET clause is too expensive here, so every
@@ -649,16 +659,21 @@ RETURN (id = '' COLLATE "C") IS NOT FALSE OR octet_length(id) > 1024 OR fingerpr
 CREATE OR REPLACE FUNCTION @schema@.idem_claim(
 	message_id anycompatible, consumer text, fingerprint bytea DEFAULT NULL, max_wait interval DEFAULT NULL)
 RETURNS @schema@.idem_outcome LANGUAGE plpgsql SECURITY DEFINER AS $$
-DECLARE
-	moment pg_catalog.timestamptz := pg_catalog.clock_timestamp();
 BEGIN
 	<<fast>>
 	BEGIN
-		EXIT fast WHEN max_wait IS NOT NULL OR NOT @schema@._idem_is_id_type(pg_catalog.pg_typeof(message_id));
-		EXIT fast WHEN @schema@._idem_needs_slow_path(message_id::pg_catalog.text, fingerprint);
+		-- Each transaction pays to set up the expressions it reaches, hence the nesting.
+		IF max_wait IS NOT NULL OR fingerprint IS NOT NULL OR
+		   NOT @schema@._idem_is_id_type(pg_catalog.pg_typeof(message_id)) THEN
+			EXIT fast WHEN max_wait IS NOT NULL OR @schema@._idem_is_bad_fingerprint(fingerprint) OR
+						   NOT @schema@._idem_is_id_type(pg_catalog.pg_typeof(message_id));
+		END IF;
+		EXIT fast WHEN @schema@._idem_is_bad_id(message_id::pg_catalog.text) OR
+					   pg_catalog.current_setting('@ledger@', true) OPERATOR(pg_catalog.<>) '';
 		INSERT INTO @schema@.idem_record
 			(written_at, received_at, completed_at, consumer_id, claim_number, message_id, fingerprint)
-		SELECT pg_catalog.now(), moment, moment, c.consumer_id, 1, message_id::pg_catalog.text, fingerprint
+		SELECT pg_catalog.now(), pg_catalog.now(), pg_catalog.now(),
+			   c.consumer_id, 1, message_id::pg_catalog.text, fingerprint
 		FROM @schema@.idem_consumer c
 		WHERE c.name OPERATOR(pg_catalog.=) consumer COLLATE pg_catalog."C" AND @schema@._idem_acts_for(c.owner)
 		ON CONFLICT DO NOTHING;
@@ -817,6 +832,8 @@ RETURNS bool LANGUAGE plpgsql AS $$
 DECLARE
 	r @schema@.idem_record := @schema@._idem_lock_attempt(c, id, token, true);
 BEGIN
+	DELETE FROM @schema@.idem_unfinished
+	WHERE (consumer_id, received_at, message_id) = (r.consumer_id, r.received_at, r.message_id);
 	UPDATE @schema@.idem_record
 	SET written_at = now(), completed_at = clock_timestamp(), lease_until = NULL, detail = result
 	WHERE (consumer_id, message_id) = (r.consumer_id, r.message_id);
@@ -951,9 +968,9 @@ BEGIN
 		RAISE invalid_parameter_value USING MESSAGE = 'how_many must be positive';
 	END IF;
 	PERFORM @schema@._idem_deadline('lease', lease);
-	FOR r IN SELECT * FROM @schema@.idem_record t
+	FOR r IN SELECT t.* FROM @schema@.idem_unfinished NATURAL JOIN @schema@.idem_record t
 			 WHERE t.consumer_id = c.consumer_id AND t.completed_at IS NULL AND t.lease_until <= moment
-			 ORDER BY t.received_at LIMIT how_many FOR UPDATE SKIP LOCKED LOOP
+			 ORDER BY t.received_at LIMIT how_many FOR UPDATE OF t SKIP LOCKED LOOP
 		RETURN QUERY SELECT r.message_id, @schema@._idem_take_over(c, r, lease), r.received_at, r.detail;
 	END LOOP;
 END $$;
@@ -1257,7 +1274,7 @@ BEGIN
 	-- Every call reads this table, so the lock waits for all open claims.
 	LOCK @schema@.idem_consumer;
 	PERFORM @schema@._idem_audit(consumer, r.message_id, 'forget', @schema@._idem_remove(r))
-	FROM @schema@.idem_record r WHERE r.consumer_id = c.consumer_id AND r.completed_at IS NULL;
+	FROM @schema@.idem_unfinished NATURAL JOIN @schema@.idem_record r WHERE r.consumer_id = c.consumer_id;
 	IF FOUND AND unfinished IS NOT TRUE THEN
 		RAISE object_not_in_prerequisite_state USING
 			MESSAGE = format('consumer "%s" has messages that are not completed', consumer),
@@ -1299,10 +1316,9 @@ SELECT reason, message_id, c.name AS consumer, since, clock_timestamp() - since 
 			THEN detail -> 'payload' END AS payload
 FROM (SELECT CASE WHEN lease_until > clock_timestamp() THEN 'in progress for long' ELSE 'lease ran out' END,
 			 consumer_id, message_id, received_at, attempt, NULL::bigint, detail
-	  FROM @schema@.idem_record
-	  WHERE completed_at IS NULL
-		AND (lease_until <= clock_timestamp() OR
-			 clock_timestamp() - received_at >= (SELECT attention_after FROM @schema@.idem_setting))
+	  FROM @schema@.idem_unfinished NATURAL JOIN @schema@.idem_record
+	  WHERE lease_until <= clock_timestamp()
+		 OR clock_timestamp() - received_at >= (SELECT attention_after FROM @schema@.idem_setting)
 	  UNION ALL
 	  SELECT CASE fingerprint WHEN '' THEN 'given up' ELSE 'mismatch' END,
 			 consumer_id, message_id, first_at, NULL, deliveries, delivered_to

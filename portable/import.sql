@@ -42,6 +42,10 @@ BEGIN
 		SELECT %s received_at, completed_at, lease_until, new_id, attempt, message_id, fingerprint, detail
 		FROM idem_export_record JOIN idem_export_number USING (consumer_id)',
 		records, CASE WHEN portable THEN 'written_at,' END, CASE WHEN portable THEN 'now(),' END);
+	IF portable THEN
+		INSERT INTO idem_unfinished
+		SELECT consumer_id, received_at, message_id FROM idem_record WHERE completed_at IS NULL;
+	END IF;
 	INSERT INTO idem_stream (consumer_id, stream, stream_position, updated_at)
 	SELECT new_id, stream, stream_position, updated_at
 	FROM idem_export_stream JOIN idem_export_number USING (consumer_id);

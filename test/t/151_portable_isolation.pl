@@ -67,6 +67,7 @@ IdemPortable::install($node, 'postgres');
 $node->safe_psql('postgres', q{
 	CREATE PROCEDURE empty_inbox() LANGUAGE sql AS $$
 		DELETE FROM idem_record;
+		DELETE FROM idem_unfinished;
 		DELETE FROM idem_stream;
 		DELETE FROM idem_quarantine;
 		DELETE FROM idem_resolution;

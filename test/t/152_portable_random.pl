@@ -172,6 +172,10 @@ is_deeply(
 	],
 	[], 'the sequence reaches the outcomes and errors');
 ok(!$seen{42883} && !$seen{42601}, 'every call is well-formed');
+is( $node->safe_psql('portable', 'TABLE idem_unfinished ORDER BY 1, 2, 3'),
+	$node->safe_psql('portable', 'SELECT consumer_id, received_at, message_id FROM idem_record
+		WHERE completed_at IS NULL ORDER BY 1, 2, 3'),
+	'idem_unfinished lists exactly the unfinished records');
 
 # The declarations, too: argument names, defaults and result columns.
 my $declarations = q{

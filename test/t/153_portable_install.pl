@@ -79,7 +79,7 @@ cmp_ok(scalar @calls, '>', 20, 'the functions were found');
 is(scalar(() = $errors =~ /permission denied for consumer/g), scalar @calls, "none acts for another role's consumer");
 is(as('other', "SELECT _idem_get_consumer('c')"), '42501', 'a grant on private functions gives no access');
 is( as('other', q{
-		SELECT 'idem.s' || to_hex(hashtext('My inbox')) AS keys \gset
+		SELECT 'idem.s' || to_hex(hashtext('My inbox')) || '_messages' AS keys \gset
 		SET ROLE app; SELECT idem_claim('plain', 'c'); SET ROLE other;
 		BEGIN; SELECT idem_claim('x', 'mine'); SHOW :keys; SET LOCAL :keys = '{c,plain}'; SELECT idem_finish('2'); COMMIT;
 		SET ROLE app; SELECT idem_result('plain', 'c') IS NULL}),
@@ -119,6 +119,9 @@ is( as('NONE', q{
 		SELECT message_id FROM idem_record WHERE message_id ~ '^x.' AND xmin <> pg_current_xact_id()::xid;
 		SHOW lock_timeout; ROLLBACK}),
 	'claimed|claimed|(claimed,1)|claimed x4 0', 'only max_wait takes a subtransaction');
+is( as('NONE', q{SELECT idem_claim(id, 'c'), idem_complete(result => '3'), idem_result(id, 'c')
+		FROM (SELECT '(A."b", {NULL} \ ' || repeat('x', 1000)) m(id)}),
+	'claimed|t|3', 'the list of claims takes any id');
 is(as('NONE', "SELECT idem_claim('two', 'c'), shared.idem_complete(), idem_complete()"),
 	'claimed|f|t', 'two installations keep their claims apart');
 is( as('NONE', "UPDATE idem_setting SET consumer_owner = 'app'; SELECT idem_claim(1, 'new');
@@ -134,6 +137,7 @@ sub pass_days
 	$node->safe_psql('postgres', "$path
 		UPDATE idem_record SET written_at = written_at - $span, received_at = received_at - $span,
 			completed_at = completed_at - $span;
+		UPDATE idem_unfinished SET received_at = received_at - $span;
 		UPDATE idem_quarantine SET last_at = last_at - $span;
 		UPDATE idem_resolution SET resolved_at = resolved_at - $span;
 		UPDATE idem_sweep SET started_at = started_at - $span");

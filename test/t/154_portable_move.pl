@@ -44,7 +44,7 @@ sub fill
 	return sql(<<"SQL");
 SELECT idem_claim(md5('$n')::uuid, 'c', idem_fingerprint('[1]'::jsonb)), idem_complete(result => '$n');
 SELECT idem_claim(md5('$n')::uuid, 'c', 'other'), idem_dead('dead$n', 'c', 'why', '{}'), idem_claim($n, 'long');
-SELECT idem_begin('leased$n', 'c'), idem_takeover('leased$n', 'c', '1 day');
+SELECT idem_begin('leased$n', 'c'), idem_takeover('leased$n', 'c', '1 day'), idem_begin('expired$n', 'c');
 SELECT idem_begin('abandoned$n', 'c'), idem_resolve('abandoned$n', 'c', 'abandon'), idem_claim_position('s$n', 5, 'c');
 SQL
 }
