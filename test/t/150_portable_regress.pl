@@ -29,6 +29,7 @@ sub statements
 	my @statements = ('');
 
 	$text =~ s/^\t\('idem_filter_denies.*\n//m;    # one row of a table of calls
+	$text =~ s/^CREATE EXTENSION idem_inbox\K VERSION '.*'//gm;
 	while ($text =~ /\G(--\N* | '[^']*' | "[^"]*" | (\$[a-z]*\$).*?\2 | \\; | \\\N* | \w+ | .)/gsx)
 	{
 		my $token = $1;
@@ -58,7 +59,7 @@ sub for_portable
 {
 	my ($statement) = @_;
 
-	$statement =~ s/^CREATE EXTENSION idem_inbox(?: SCHEMA (.*)| VERSION .*)?;/install($1 \/\/ 'public')/e;
+	$statement =~ s/^CREATE EXTENSION idem_inbox(?: SCHEMA (.*))?;/install($1 \/\/ 'public')/e;
 	$statement =~ s/^DROP EXTENSION idem_inbox/DROP OWNED BY installer/;
 	$statement =~ s/^(SET idem_inbox\.max_result =) ('.*');/$1 pg_size_bytes($2);/;
 	$statement =~ s/^SET idem_inbox\.(\w+) = (\w+);/SET idem_inbox.$1 = '$2';/;
