@@ -110,11 +110,13 @@ foreach my $function (grep { $_->{verb} eq 'SELECT' } IdemRandomCalls::functions
 	my $pid = $session->query_safe('SELECT pg_backend_pid()');
 	my $contexts = 'SELECT sum(total_bytes) FROM pg_backend_memory_contexts';
 	my (@contexts, @process);
+	# The health checks are written in SQL and take milliseconds each.
+	my $times = $name =~ /^idem_health/ ? min($calls, 300) : $calls;
 
 	# whatever the call before has left; 'leak' stays
 	$node->safe_psql('postgres', "TRUNCATE run, idem_generation_1, idem_generation_2, idem_generation_3, idem_kept, idem_quarantine, idem_resolution; $records");
 	$session->query_safe(procedure("$function->{name}(" . join(', ', @arguments) . ')'));
-	foreach my $range ([ 1, $calls / 10 ], [ $calls / 10 + 1, $calls / 2 ], [ $calls / 2 + 1, $calls ])
+	foreach my $range ([ 1, $times / 10 ], [ $times / 10 + 1, $times / 2 ], [ $times / 2 + 1, $times ])
 	{
 		$session->query_safe("CALL run($range->[0], $range->[1])");
 		$session->query_safe($contexts);
@@ -126,7 +128,7 @@ foreach my $function (grep { $_->{verb} eq 'SELECT' } IdemRandomCalls::functions
 	$errors += $failed;
 	ok( min($contexts[1] - $contexts[0], $contexts[2] - $contexts[1]) < $allowed_contexts
 		  && min($process[1] - $process[0], $process[2] - $process[1]) < $allowed_process
-		  && $made == $calls,
+		  && $made == $times,
 		"$name: $made calls, $failed of them errors, memory stays")
 	  or diag "contexts @contexts, process @process";
 	$session->quit;
