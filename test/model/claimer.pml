@@ -35,6 +35,10 @@ inline look(g)
 			:: else ->
 				if
 				:: wr[g] && !mine(g) -> found = PENDING; waitfor[me] = wr[g]
+#ifndef DEAD_ROWS_SEEN
+				/* a probe outwaits a speculative row that lost */
+				:: else -> found = FREE
+#else
 				:: else ->
 					was = lose[g] & ~mybit;
 					if
@@ -43,6 +47,7 @@ inline look(g)
 						waitfor[me] = (was & 1 -> 1 : (was & 2 -> 2 : 3))
 					:: else -> found = FREE
 					fi
+#endif
 				fi
 			fi
 		fi;
@@ -135,16 +140,7 @@ inline insert(g, what)
 	fi
 }
 
-/* What the index saw may be gone by now. */
-inline recheck(g, what)
-{
-	if
-	:: !taken(g) -> lose[g] = lose[g] & ~mybit; win(g, what)
-	:: else
-	fi
-}
-
-/* A row that lost, or the session's own, deleted: as if it had never been. */
+/* A speculative insertion that lost is aborted, and leaves nothing. */
 inline give_up(g)
 {
 #ifdef DEAD_ROWS_SEEN
@@ -154,10 +150,10 @@ inline give_up(g)
 #endif
 }
 
+/* A row that its inserter deletes holds the key until the transaction ends. */
 inline take_back(g)
 {
-	new[g] = NONE;
-	wr[g] = (com[g] -> wr[g] : 0)
+	new[g] = NONE
 }
 
 /* The record in generation g, as a snapshot taken now shows it. */
@@ -237,15 +233,6 @@ inline count_if_departure()
 	:: else
 	fi
 }
-
-/*
- * Whoever waits for a row that lost waits for the loser's transaction, as
- * there is nothing else to wait for. If the loser then wants the very record
- * that the other one, before its claim, has changed, this is a deadlock; the
- * detector ends it. No other circle of waits may exist. (That an update's new
- * index entry waits for such losers, too, is left out.)
- */
-#define waits_for_me(w) (w && w <= CLAIMERS && waitfor[w - 1] == me + 1)
 
 inline next_call()
 {
@@ -418,13 +405,6 @@ write:
 			:: else
 			fi
 		}
-		atomic {
-			recheck(cur(view), PLACEHOLDER);
-			if
-			:: won(cur(view)) -> placed = 1; goto place_taken
-			:: else
-			fi
-		}
 		atomic { give_up(cur(view)); goto claim }
 	:: else
 	fi;
@@ -433,14 +413,6 @@ place_taken:
 	atomic {
 		g = (is_open(view) -> nxt(view) : cur(view));
 		insert(g, kind);
-		if
-		:: won(g) -> g = 0; next_call()
-		:: else -> g = 0
-		fi
-	}
-	atomic {
-		g = (is_open(view) -> nxt(view) : cur(view));
-		recheck(g, kind);
 		if
 		:: won(g) -> g = 0; next_call()
 		:: else -> g = 0
@@ -522,7 +494,6 @@ change:
 		/* wait for whoever is changing it */
 		if
 		:: loc[me] == CHANGED || !wr[at] || mine(at)
-		:: waits_for_me(wr[at]) -> at = 0; goto deadlock
 		fi;
 #ifndef CHANGE_ANY_VERSION
 		if
@@ -554,17 +525,12 @@ change:
 		next_call()
 	}
 
-deadlock:
-	loc[me] = 0;
-	goto over;
-
 end:
 	/* without an id there is nothing to abort */
 	if
 	:: commit = 1
 	:: xids & mybit
 	fi;
-over:
 	atomic {
 		end_transaction(commit);
 		commit = 0; ops = 0; kind = NONE;
