@@ -227,6 +227,8 @@ def main():
     seconds = int(seconds)
     print(f"# STORM_SECONDS={seconds} STORM_SEED={seed}, {DATABASES} databases, "
           f"{DATABASES * CLIENTS} sessions that claim", flush=True)
+    # The TAP harness sets this, and it would override the standby's name.
+    os.environ.pop("PGAPPNAME", None)
     server = Server(sandbox, conf)
     os.environ.update(PGHOST=server.directory, PGUSER="postgres",
                       PGOPTIONS="-c client_min_messages=error")
