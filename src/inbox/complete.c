@@ -84,7 +84,7 @@ find_claim(const IdemCall *call, HeldClaim *claim)
 		}
 	}
 
-	if (idem_remembered_claim(&claim->key, IDEM_KIND_POSITION) != NULL &&
+	if (idem_position_claimed_here(&claim->key) &&
 		!idem_record_find(&claim->key, AccessShareLock, &claim->record))
 		ereport(ERROR,
 				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),

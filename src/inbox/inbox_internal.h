@@ -5,7 +5,7 @@
  *
  * The order, lower ones first: record and quarantine, guard, lease, renew,
  * place, claim, then begin, strict, batch, import, dead, reconcile, resolve,
- * complete, stream, forget_many and unregister.  A function named idem_call_...
+ * stream, complete, forget_many and unregister.  A function named idem_call_...
  * does what an SQL function of that name does, within another one's call.
  *
  *-------------------------------------------------------------------------
@@ -123,6 +123,9 @@ extern bool idem_forget_if(IdemCall *call, IdemRecord *record,
 						   bool (*is_meant) (const IdemRecord *record,
 											 const void *arg),
 						   const void *arg);
+
+/* stream.c */
+extern bool idem_position_claimed_here(const IdemKey *key);
 
 /* forget_many.c */
 extern void idem_prevent_in_transaction_block(const char *function,

@@ -12,6 +12,8 @@
 #include "inbox/inbox_internal.h"
 #include "store/stream_table.h"
 
+#include <ctype.h>
+
 #include "access/htup_details.h"
 #include "access/table.h"
 #include "access/xact.h"
@@ -353,16 +355,44 @@ idem_claim_positions(PG_FUNCTION_ARGS)
 	return (Datum) 0;
 }
 
-/*
- * Did this transaction claim the named position?  If it has too many claims to
- * tell, assume so: listing a duplicate is better than losing a dead letter.
- */
+/* Split "stream@position"; false if the id has another form. */
 static bool
-claimed_here(const PositionClaim *claim)
+parse_position(Datum message_id, text **stream, int64 *position)
 {
-	return moved_here(&claim->stream) &&
-		(idem_claims_overflowed(&claim->stream.consumer_id) ||
-		 idem_remembered_claim(&claim->base.key, IDEM_KIND_POSITION) != NULL);
+	const char *id = idem_message_id_text(message_id);
+	const char *at = strrchr(id, '@');
+	char	   *end;
+
+	if (at == NULL || !isdigit((unsigned char) at[1]))
+		return false;
+	*stream = cstring_to_text_with_len(id, (int) (at - id));
+	errno = 0;
+	*position = strtoi64(at + 1, &end, 10);
+	return errno == 0 && *end == '\0';
+}
+
+/*
+ * Does the key name a position that this transaction claimed?  If there are too
+ * many claims to tell, assume so for any position passed by a stream that it
+ * moved: a wrong "no" could lose the message.
+ */
+bool
+idem_position_claimed_here(const IdemKey *key)
+{
+	IdemStream	stream = {.consumer_id = key->consumer_id};
+	int64		position;
+
+	if (idem_remembered_claim(key, IDEM_KIND_POSITION) != NULL)
+		return true;
+	if (!idem_claims_overflowed(&key->consumer_id) ||
+		!OidIsValid(idem_relation(IDEM_STREAM_TABLE)) ||
+		!parse_position(key->message_id, &stream.name, &position))
+		return false;
+
+	stream.table = idem_table_open(IDEM_STREAM_TABLE, AccessShareLock);
+	idem_stream_read(&stream);
+	table_close(stream.table, AccessShareLock);
+	return moved_here(&stream) && position <= stream.position;
 }
 
 /*
@@ -383,7 +413,7 @@ idem_dead_position(PG_FUNCTION_ARGS)
 
 	claim.after = after_arg(fcinfo, 5, position);
 	outcome = advance(&claim, position, position);
-	if (outcome == IDEM_DUPLICATE && claimed_here(&claim))
+	if (outcome == IDEM_DUPLICATE && idem_position_claimed_here(&claim.base.key))
 		outcome = IDEM_CLAIMED;
 	if (outcome == IDEM_CLAIMED)
 		idem_dead_letter(&claim.base, IDEM_KIND_POSITION, reason,

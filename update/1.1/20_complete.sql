@@ -19,6 +19,9 @@ COMMENT ON FUNCTION idem_complete(anycompatible, text, jsonb, int4) IS
 COMMENT ON FUNCTION idem_finish(jsonb) IS
 'completes the one-transaction claims of this transaction, stores the result with those that have none, and returns the number of claims. Errors: 54000 for a result with more than 1000 claims, 42501 for a result with a claim of another role''s consumer';
 
+COMMENT ON FUNCTION idem_seen(anycompatible, text) IS
+'whether a completed record of the message is committed; a cheap filter before idem_claim(), never a replacement for it. Waits up to 1 s for that commit to become durable, and returns false if it does not. Writes no rows; works on a hot standby';
+
 CREATE FUNCTION idem_release(message_id anycompatible, consumer text) RETURNS bool
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_release(anycompatible, text) IS
