@@ -46,9 +46,12 @@ idem_clear_placeholders(int generation)
 							 DT_NOBEGIN);
 }
 
-/* Logical replication copies the consumers but not their sequence. */
-static void
-catch_up_sequence(const List *manifest)
+/*
+ * Logical replication copies the consumers but not their sequence.  Call this
+ * after the step: it may assign an xid, which the step would wait for.
+ */
+void
+idem_catch_up_sequence(const List *manifest)
 {
 	int64		highest = 0;
 	ListCell   *lc;
@@ -169,7 +172,6 @@ idem_adopt_load(IdemRing *ring, const List *manifest)
 		CacheInvalidateRelcacheByRelid(idem_relation(IDEM_RING_TABLE));
 		return false;
 	}
-	catch_up_sequence(manifest);
 	return true;
 }
 

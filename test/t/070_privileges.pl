@@ -243,7 +243,7 @@ sub possessions
 		q{SELECT format('SELECT %L, t.* FROM %s t', name, name)
 		  FROM test.relation
 		  WHERE kind IN ('r', 'v', 'S')
-			AND name NOT IN ('idem_ring', 'idem_generation', 'idem_attention')
+			AND name NOT IN ('idem_ring', 'idem_manifest', 'idem_generation', 'idem_attention')
 		  ORDER BY name \\gexec});
 }
 
