@@ -819,7 +819,7 @@ DECLARE
 BEGIN
 	IF r.claim_number IS NOT NULL AND @schema@._idem_completed_here(r) THEN
 		RETURN r;
-	ELSIF (c.name, id) IN (SELECT * FROM @schema@._idem_remembered('positions')) THEN
+	ELSIF r.consumer_id IS NULL AND @schema@._idem_position_claimed_here(c, id) THEN
 		RAISE feature_not_supported USING MESSAGE = 'cannot complete or release a single stream position',
 			HINT = 'Use idem_complete() without arguments, or roll back.';
 	END IF;
@@ -1017,6 +1017,19 @@ BEGIN
 					 AND @schema@._idem_written_here(xmin, updated_at));
 END $$;
 
+-- Whether this transaction claimed "stream@position".  After 1000 claims, that is
+-- assumed for any position passed by a stream that it moved.
+CREATE OR REPLACE FUNCTION @schema@._idem_position_claimed_here(c @schema@.idem_consumer, id text)
+RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	part text[] := regexp_match(id COLLATE "C", '^(.+)@([0-9]+)$');
+BEGIN
+	IF (@schema@._idem_ledger()).made > 1000 AND @schema@._idem_moved_here(c, part[1]) THEN
+		RETURN part[2]::numeric <= @schema@.idem_position(part[1], c.name);
+	END IF;
+	RETURN (c.name, id) IN (SELECT * FROM @schema@._idem_remembered('positions'));
+END $$;
+
 -- Locks a stream and moves it to the last of the positions.  Returns where it
 -- stood (-1 for a new stream), or NULL if that is below "after".
 CREATE OR REPLACE FUNCTION @schema@._idem_advance(
@@ -1173,8 +1186,7 @@ DECLARE
 	decision record := @schema@._idem_decide_positions(c, stream, ARRAY[stream_position], after, NULL::interval);
 BEGIN
 	IF decision.outcome = 'claimed' OR decision.outcome = 'duplicate' AND
-	   ((c.name, id) IN (SELECT * FROM @schema@._idem_remembered('positions')) OR
-		(@schema@._idem_ledger()).made > 1000 AND @schema@._idem_moved_here(c, stream)) THEN
+	   @schema@._idem_position_claimed_here(c, id) THEN
 		PERFORM @schema@._idem_set_aside(@schema@._idem_get_consumer(consumer), id, ''::bytea, ''::bytea, failure);
 		RETURN 'claimed';
 	END IF;
@@ -1307,9 +1319,10 @@ CREATE OR REPLACE VIEW @schema@.idem_attention AS
 SELECT reason, message_id, c.name AS consumer, since, clock_timestamp() - since AS age, attempt, deliveries,
 	   detail ->> 'role' AS role, detail ->> 'application_name' AS application_name,
 	   detail ->> 'client_addr' AS client_addr,
-	   format('SELECT %s.idem_resolve(%L, %L, %s', '@schema@', message_id, c.name, CASE reason
-		   WHEN 'given up' THEN $$'forget'); -- to process it when it is sent again; or 'dismiss', to leave it at that$$
-		   WHEN 'mismatch' THEN $$'dismiss'); -- or 'forget', to process the new content$$
+	   format('SELECT %s.idem_resolve(%L, %L, %s', '@schema@', message_id, c.name, CASE
+		   WHEN detail ? 'stream' THEN $$'dismiss'); -- to process it, publish it again first$$
+		   WHEN reason = 'given up' THEN $$'forget'); -- to process it when it is sent again; or 'dismiss', to leave it at that$$
+		   WHEN reason = 'mismatch' THEN $$'dismiss'); -- or 'forget', to process the new content$$
 		   ELSE $$'complete'); -- or 'abandon', if it certainly did not happen$$ END) AS resolve,
 	   detail ->> 'reason' AS error,
 	   CASE WHEN has_table_privilege('@schema@.idem_quarantine'::regclass, 'SELECT')
@@ -1535,8 +1548,9 @@ BEGIN
 	EXECUTE replace(script, '@schema@', quote_ident(target));
 
 	-- Undo default privileges on new objects; grants on the others are deliberate.
+	-- A function restored without its privileges has no ACL, and is open to PUBLIC.
 	FOR o IN EXECUTE objects LOOP
-		CONTINUE WHEN o.identity = ANY (existing);
+		CONTINUE WHEN o.identity = ANY (existing) AND o.acl IS NOT NULL;
 		IF o.kind = 'ROUTINE' THEN		-- uninstall.sql looks for this comment
 			EXECUTE format('COMMENT ON ROUTINE %s IS %L', o.identity, 'part of idem_inbox, portable edition');
 		END IF;

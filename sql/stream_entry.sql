@@ -27,6 +27,8 @@ ROLLBACK TO s;
 SELECT id, idem_release(id, 'c')
 FROM unnest('{a@b@1003,a@b@,a@b@1x,a@b@-1,a@b@99999999999999999999,@1,1,old@3}'::text[]) id;
 SELECT idem_claim('a@b@1001', 'c'), idem_release('a@b@1001', 'c');
+SELECT idem_begin('a@b@1', 'c'), idem_complete('a@b@1', 'c');
+SELECT idem_dead_position('a@b', 1002, 'c', 'poison'), idem_dead_position('old', 2, 'c', 'late');
 COMMIT;
 DROP EXTENSION idem_inbox;
 
