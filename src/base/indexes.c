@@ -202,7 +202,7 @@ idem_require_index(Oid schema, const char *name, Oid relid)
 
 /*
  * idem_index_rows() → setof (relation regclass, name text, required bool,
- *							  statement text)
+ *							  statement text, redefined bool)
  *
  * The indexes that should exist.  Does not use idem_catalog(), which fails
  * when one is missing.
@@ -223,7 +223,9 @@ idem_index_rows(PG_FUNCTION_ARGS)
 			ObjectIdGetDatum(table),
 			CStringGetTextDatum(index->name),
 			BoolGetDatum(index->kind != OPTIONAL_INDEX),
-			CStringGetTextDatum(create_statement(schema, index))
+			CStringGetTextDatum(create_statement(schema, index)),
+			BoolGetDatum(index->kind != OPTIONAL_INDEX &&
+						 is_redefined(get_relname_relid(index->name, schema), index))
 		};
 		bool		isnull[lengthof(values)] = {0};
 

@@ -125,6 +125,12 @@ is_cured('indexes', qr/^error: Index idem_consumer_name_key is missing/, qq{
 	FROM pg_constraint WHERE conrelid = $ours AND contype IN ('p', 'u') \\gexec
 	SELECT format('DROP INDEX %s', indexrelid::regclass) FROM pg_index WHERE indrelid = $ours \\gexec});
 
+is_cured('indexes', qr/^error: Index idem_generation_1_unfinished has the wrong definition\.$/, q{
+	DROP INDEX idem_generation_1_unfinished;
+	CREATE INDEX idem_generation_1_unfinished ON idem_generation_1 (consumer_id, received_at)});
+is_cured('indexes', qr/^error: Index idem_kept_pkey has the wrong definition\.$/, q{
+	ALTER TABLE idem_kept DROP CONSTRAINT idem_kept_pkey, ADD PRIMARY KEY (message_id, consumer_id)});
+
 my $invalidate = q{
 	UPDATE pg_index SET indisvalid = false WHERE indexrelid = 'idem_generation_2_unfinished'::regclass};
 is_cured('indexes', qr/^error: Index idem_generation_2_unfinished is not valid\.$/, $invalidate);
@@ -153,7 +159,7 @@ is_cured('triggers', qr/^warning: .* does not fire during replication/,
 is(sql($definitions), $installed, 'the hints restore indexes and triggers as installed');
 
 # A load that lacks a table
-is_cured('ring', qr/^error: .*idem_kept/,
+is_cured('ring', qr/^error: The inbox is only partly loaded: .*idem_kept.*\. Load/,
 	q{INSERT INTO idem_manifest (stamp, relation, consumer_id, name) VALUES (0, 'idem_kept', 1, 'lost')});
 
 # Version 1.0 has no idem_health(), so give it a copy of the check.

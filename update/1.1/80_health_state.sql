@@ -112,7 +112,7 @@ DECLARE
 	home regnamespace := (SELECT extnamespace FROM pg_extension WHERE extname = 'idem_inbox');
 BEGIN
 	RETURN QUERY EXECUTE format($q$
-		SELECT 'error', concat_ws(' ', problem, hint), $1
+		SELECT 'error', 'The inbox is only partly loaded: ' || problem || '. ' || hint, $1
 		FROM %s.idem_load_problem() WHERE problem IS NOT NULL$q$, home)
 	USING format('SELECT %s.idem_accept_load(); -- only if the load cannot be repeated: messages may be processed twice', home);
 END

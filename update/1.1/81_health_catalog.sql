@@ -3,7 +3,8 @@
 -- lists all of the extension's tables and sequences.
 --
 CREATE FUNCTION idem_index_rows(
-	OUT relation regclass, OUT name text, OUT required bool, OUT statement text
+	OUT relation regclass, OUT name text, OUT required bool, OUT statement text,
+	OUT redefined bool
 ) RETURNS SETOF record
 	AS 'MODULE_PATHNAME' LANGUAGE C STABLE PARALLEL SAFE ROWS 20;
 COMMENT ON FUNCTION idem_index_rows() IS
@@ -19,12 +20,22 @@ DECLARE
 BEGIN
 	RETURN QUERY EXECUTE format($q$
 		SELECT CASE WHEN x.required THEN 'error' ELSE 'warning' END,
-			   'Index ' || x.name || CASE WHEN i.indexrelid IS NULL THEN ' is missing.' ELSE ' is not valid.' END,
-			   COALESCE('REINDEX INDEX ' || i.indexrelid::regclass || ';', x.statement)
+			   'Index ' || x.name || CASE WHEN i.indexrelid IS NULL THEN ' is missing.'
+										  WHEN x.redefined THEN ' has the wrong definition.'
+										  ELSE ' is not valid.' END,
+			   CASE WHEN i.indexrelid IS NULL THEN x.statement
+					WHEN x.redefined THEN
+						'BEGIN; ' ||
+						COALESCE('ALTER TABLE ' || x.relation || ' DROP CONSTRAINT ' || quote_ident(k.conname),
+								 'DROP INDEX ' || i.indexrelid::regclass) ||
+						'; ' || x.statement || ' COMMIT;'
+					ELSE 'REINDEX INDEX ' || i.indexrelid::regclass || ';' END
 		FROM %s.idem_index_rows() x
 			 LEFT JOIN pg_class c ON c.relname = x.name::name AND c.relnamespace = $1
 			 LEFT JOIN pg_index i ON i.indexrelid = c.oid AND i.indrelid = x.relation
-		WHERE i.indisvalid IS NOT TRUE$q$, home)
+			 LEFT JOIN pg_constraint k ON k.conrelid = i.indrelid AND k.conindid = i.indexrelid
+									  AND k.contype <> 'f'
+		WHERE i.indisvalid IS NOT TRUE OR x.redefined$q$, home)
 	USING home;
 
 	RETURN QUERY
@@ -40,7 +51,7 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION idem_health_indexes() IS
-'for idem_health(): missing and invalid indexes';
+'for idem_health(): missing, invalid and redefined indexes';
 
 CREATE FUNCTION idem_health_triggers()
 	RETURNS TABLE (status text, detail text, hint text)
