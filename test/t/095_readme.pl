@@ -1,5 +1,6 @@
-# What README.md and docs/*.md show is what happens: their examples are run in
-# order, and the README's reference is compared with the catalogs.
+# Runs the examples of each Markdown page in order, compares the reference with
+# the catalogs, and checks all links.  A page that does not create the
+# extension starts with it installed.
 #
 #	```sql	is run in the reader's session; in a second one if its first line is
 #			"-- another session".  "-- → X" at the end of its lines are all
@@ -9,12 +10,15 @@
 #	```ini	goes into postgresql.conf, and the server is restarted
 #	```sh	is not run, but every "make TARGET" in it has to be one
 #	```csharp	is part of a program in examples/dotnet, which runs it
+#			(checked for README.md only)
+#	```psql	is extracted and run by the test of its subject
 #
 # Where output is shown, "..." stands for anything on that line.
 
 use strict;
 use warnings;
 
+use File::Find;
 use FindBin;
 use lib "$FindBin::RealBin/../lib";
 use IdemTest;
@@ -105,9 +109,9 @@ sub examples_of
 		}
 		elsif ($language eq 'csharp')
 		{
-			is_example($where, $text);
+			is_example($where, $text) if $file eq 'README.md';
 		}
-		elsif ($language ne 'sh')
+		elsif ($language !~ /^(sh|psql|js|perl|yaml|dockerfile)$/)
 		{
 			die "$where: what is a block of \"$language\"?";
 		}
@@ -214,10 +218,35 @@ sub configure
 	return;
 }
 
+# Installs what the page takes for granted.
+sub prepare_database
+{
+	my ($node, $database, $file, @examples) = @_;
+
+	$node->safe_psql('postgres', "CREATE DATABASE $database");
+	if ($file eq 'docs/portable.md')
+	{
+		$node->safe_psql($database,
+			"CREATE ROLE app; CREATE SCHEMA inbox; SET search_path = inbox;\n"
+			  . slurp_file("$top/portable/idem_inbox.sql"));
+		return unless pg_cron_is_available($node);
+		configure($node,
+			"shared_preload_libraries = pg_cron\ncron.database_name = $database\n"
+			  . 'cron.use_background_workers = on');
+		$node->safe_psql($database, 'CREATE EXTENSION pg_cron');
+	}
+	elsif (!grep { ($_->{sql} // '') =~ /CREATE EXTENSION .*idem_inbox/ } @examples)
+	{
+		$node->safe_psql($database, 'CREATE EXTENSION idem_inbox');
+	}
+	return;
+}
+
 # Runs the examples of a file on a server of their own.
 sub run_file
 {
 	my ($file) = @_;
+	my @examples = examples_of($file) or return;
 	my $node = IdemTest::new_node(
 		$file =~ s/\W/_/gr,
 		extension => 0,
@@ -230,8 +259,8 @@ sub run_file
 	my $database = 'bookstore';
 	my %sessions;
 
-	$node->safe_psql('postgres', "CREATE DATABASE $database");
-	foreach my $example (examples_of($file))
+	prepare_database($node, $database, $file, @examples);
+	foreach my $example (@examples)
 	{
 		my $where = $example->{where};
 
@@ -290,12 +319,14 @@ sub signature
 		$argument =~ s/timestamp with time zone/timestamptz/;
 		$argument =~ s/integer/int/;
 		$argument =~ s/boolean/bool/;
+		$argument =~ s/ DEFAULT NULL::idem_omitted/ = omitted/;
 		$argument =~ s/ DEFAULT NULL::[a-z \[\]]+/ = NULL/;
 		$argument =~ s/ DEFAULT / = /;
 		if ($argument =~ s/^(?:IN)?OUT //) { push @out, $argument =~ s/ = NULL$//r }
 		else { push @in, $argument }
 	}
 	$result =~ s/timestamp with time zone/timestamptz/;
+	$result =~ s/^TABLE/setof /;
 	$result =~ s/integer/int/;
 	$result =~ s/boolean/bool/;
 	$result = ($is_set eq 't' ? 'setof ' : '') . '(' . join(', ', @out) . ')'
@@ -318,41 +349,37 @@ sub check_reference
 					  AND d.classid = 'pg_proc'::regclass)
 		  AND prorettype <> 'trigger'::regtype
 		  AND proname !~ '^idem_message_id|^text\$'});
+
+	# Internal functions are listed by name, all others with their signature.
+	my ($section) = $reference =~ /^## Internal functions\n(.*?)^## /ms;
+	foreach my $name ($section =~ /`(idem_[\w*]+)`/g)
+	{
+		my $pattern = $name =~ s/\*/\\w+/r;
+		my $before = @functions;
+
+		@functions = grep { !/^$pattern\(/ } @functions;
+		cmp_ok(scalar @functions, '<', $before, "$name exists");
+	}
 	my @shown = $reference =~ /^\*\*`(\w+\(.*)`\*\*$/mg;
-	is(join("\n", sort @shown), join("\n", sort @functions),
-		'docs/reference.md lists the functions');
+	is_deeply([ sort @shown ], [ sort @functions ],
+		'the reference lists the functions');
 
-	# The README names all but those that only serve the views, with the
-	# arguments that they have.
-	my ($section) = $readme =~ /^## Functions\n(.*?)^## /ms;
-	my %named;
-	foreach my $call (map { /`(\w+\(.*?\))`/g } $section =~ /^\| (`.*?) \|/mg)
-	{
-		$named{ $call =~ s/[\[\]]//gr } = 1;
-	}
-	foreach my $function (@functions)
-	{
-		my ($name, $arguments) = $function =~ /^(\w+)\((.*?)\)/;
-		my $call = "$name(" . join(', ', 
-			$arguments =~ /(\w+) \w+[^,]*/g) . ')';
-
-		next if $name =~ /^idem_(next_step|attention_after|clock|filter_handler|text_handler|\w+_rows)$/;
-		ok($named{$call}, "the README names $call");
-		delete $named{$call} if $name ne 'idem_fingerprint';
-	}
-	delete $named{'idem_fingerprint(payload)'};
-	is(join(' ', keys %named), '', 'and no other function');
+	($section) = slurp_file("$top/docs/monitoring.md") =~ /^## Health checks\n(.*?)^## /ms;
+	is( join("\n", sort $section =~ /^\| `(\w+)` \|/mg),
+		$node->safe_psql('postgres', 'SELECT "check" FROM idem_health() ORDER BY 1'),
+		'docs/monitoring.md lists the health checks');
 
 	my $settings = $node->safe_psql(
 		'postgres', q{
 		SELECT idem_version() \g /dev/null
-		SELECT format('%s | %s |%s | %s', name, current_setting(name),
+		SELECT format('%s |%s |%s | %s', name,
+					  ' ' || nullif(current_setting(name), ''),
 					  ' ' || unit, context)
 		FROM pg_settings WHERE name LIKE 'idem_inbox.%'});
 	@shown = map { s/`//gr }
-	  $readme =~ /^\| (`idem_inbox\.\w+` \|.*?\|.*?\|.*?) \|/mg;
+	  $reference =~ /^\| (`idem_inbox\.\w+` \|.*?\|.*?\|.*?) \|/mg;
 	is(join("\n", sort @shown), join("\n", sort split /\n/, $settings),
-		'the README lists the settings');
+		'the reference lists the settings');
 
 	my $relations = $node->safe_psql(
 		'postgres', qq{
@@ -360,33 +387,61 @@ sub check_reference
 		WHERE c.relkind IN ('r', 'v')
 		  AND c.oid IN (SELECT objid $in_extension
 						AND d.classid = 'pg_class'::regclass)});
-	($section) = $readme =~ /^## Views and tables\n(.*?)^## /ms;
+	($section) = $reference =~ /^## Views and tables\n(.*)/ms;
 	@shown = map { /`(\w+)`/g } $section =~ /^\| (`.*?) \|/mg;
 	is(join("\n", sort @shown), join("\n", sort split /\n/, $relations),
-		'the README lists the views and tables');
+		'the reference lists the views and tables');
 
 	my $outcomes = $node->safe_psql('postgres',
 		'SELECT unnest(enum_range(NULL::idem_outcome))');
-	($section) = $readme =~ /^## What to do on each outcome\n(.*?)^## /ms;
+	($section) = $readme =~ /^## Outcomes\n(.*?)^## /ms;
 	@shown = $section =~ /^\| `(\w+)` \|/mg;
 	is(join("\n", @shown), $outcomes, 'the README lists the outcomes');
 	return;
 }
 
-# Links inside a file, and to files of the project.
+sub prose_of
+{
+	my ($path) = @_;
+
+	return slurp_file($path) =~ s/^```.*?^```$//msgr;
+}
+
+# Whether the file that a link names exists, and has the heading.
+sub link_resolves
+{
+	my ($file, $link) = @_;
+	my ($target, $anchor) = split /#/, $link;
+	my $path = "$top/" . ($target eq '' ? $file : $file =~ s{[^/]+$}{$target}r);
+
+	return 0 unless -e $path;
+	return 1 unless defined $anchor;
+	return scalar grep { $anchor eq lc($_) =~ s/[^\w\- ]//gr =~ s/ /-/gr }
+	  prose_of($path) =~ /^#+ (.*)$/mg;
+}
+
 sub check_links
 {
 	my ($file) = @_;
-	my $text = slurp_file("$top/$file");
-	my ($directory) = $file =~ m{^(.*/|)};
-	my %anchors = map { lc =~ s/[^\w\- ]//gr =~ s/ /-/gr => 1 }
-	  $text =~ /^#+ (.*)$/mg;
-	my @broken = grep {
-		/^#(.*)/ ? !$anchors{$1} : !-e "$top/$directory" . s/#.*//r
-	} $text =~ /\]\(([^)]+)\)/g;
+	my @broken = grep { !m{^https://} && !link_resolves($file, $_) }
+	  prose_of("$top/$file") =~ /\]\(([^)]+)\)/g;
 
-	is(join(' ', @broken), '', "the links in $file lead somewhere");
+	is(join(' ', @broken), '', "the links in $file resolve");
 	return;
+}
+
+# The project's Markdown files, without those that builds leave behind.
+sub pages
+{
+	my @pages = glob("$top/*.md $top/test/*.md");
+
+	find(
+		sub {
+			$File::Find::prune = /^(node_modules|bin|obj|packages|target)$/;
+			push @pages, $File::Find::name if /\.md$/;
+		},
+		map { "$top/$_" } qw(docs examples clients));
+	return map { s{^\Q$top\E/}{}r } sort @pages;
 }
 
 # docs/ring.md tells of every broken model.
@@ -403,27 +458,28 @@ sub check_models
 
 sub check_targets
 {
+	my ($file) = @_;
 	my %targets = map { $_ => 1 } qw(install installcheck);
 	my ($own) = slurp_file("$top/Makefile") =~ /^own_targets = ((?:.*\\\n)*.*)$/m;
 
 	$targets{$_} = 1 foreach $own =~ /([a-z0-9-]+)/g;
 	my @wrong = grep { !$targets{$_} }
-	  map { $_->[2] =~ /^make +([a-z0-9-]+)/mg }
-	  grep { $_->[0] eq 'sh' } blocks_of('README.md');
-	is(join(' ', @wrong), '', 'the README knows the targets of make');
+	  prose_of("$top/$file") =~ /`make +([a-z][a-z0-9-]*)/g,
+	  map { $_->[2] =~ /^make +([a-z][a-z0-9-]*)/mg }
+	  grep { $_->[0] eq 'sh' } blocks_of($file);
+	is(join(' ', @wrong), '', "the make targets in $file exist");
 	return;
 }
 
-check_links($_)
-  foreach map { s{^\Q$top\E/}{}r } glob("$top/*.md $top/docs/*.md");
-check_targets();
-check_models();
-
-run_file('README.md');
-foreach my $file (map { s{^\Q$top\E/}{}r } glob("$top/docs/*.md"))
+foreach my $file (pages())
 {
-	run_file($file) if examples_of($file);
+	check_links($file);
+	check_targets($file);
+	run_file($file);
 }
+is(join(' ', grep { m{^docs/} && index($readme, "($_)") < 0 } pages()),
+	'', 'the README links every page of docs/');
+check_models();
 
 my $node = IdemTest::new_node('reference',
 	preload => 1,
