@@ -174,7 +174,15 @@ foreach my $source (sort keys %schemas)
 
 	foreach my $database ($source, "${source}_restored", "${source}_updated_restored")
 	{
-		same_lines(run_script($database, 'contents.sql'), $contents{$source},
+		my $got = run_script($database, 'contents.sql');
+
+		# The role could read every table, so the update lets it read the new ones.
+		if ($database ne "${source}_restored")
+		{
+			ok($got =~ s{^\(idem_$_,app=r/\w+\)\n}{}m, "$database: app can read idem_$_")
+			  foreach qw(manifest stream), $early ? qw(kept departures) : ();
+		}
+		same_lines($got, $contents{$source},
 			"$database: records, policies, grants and dependent objects");
 		check_redelivery($database, 'at once');
 		maintain_until($database, 'emptied') foreach 1 .. 2;

@@ -120,6 +120,20 @@ is(sql($grants), $before, 'it keeps all grants and adds none on new tables');
 use_copy();
 is(sql($grants), $before, 'the grants survive a dump');
 
+# A backup role set up for version 1.0
+use_new_database('backed_up');
+sql(<<'SQL');
+CREATE EXTENSION idem_inbox VERSION '1.0';
+CREATE ROLE "Nightly backup" LOGIN;
+GRANT SELECT ON ALL TABLES IN SCHEMA public TO "Nightly backup";
+GRANT SELECT ON ALL SEQUENCES IN SCHEMA public TO "Nightly backup";
+ALTER EXTENSION idem_inbox UPDATE;
+SQL
+$node->command_like(
+	[ 'pg_dump', '-U', 'Nightly backup', $database ],
+	qr/^GRANT SELECT ON TABLE public\.idem_manifest TO "Nightly backup";$/m,
+	'a role that could read all tables can still dump, and its new grants are dumped');
+
 # Implicit casts: the warning appears exactly when a comparison breaks.
 use_new_database('casts');
 foreach my $case (

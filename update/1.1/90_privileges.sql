@@ -66,6 +66,28 @@ BEGIN
 		END IF;
 	END LOOP;
 
+	-- A role that could read every table, as for backups or replication, must be
+	-- able to read the new ones too, or its next pg_dump would fail.
+	FOR command IN
+		WITH member AS (
+			SELECT c.oid, c.relkind, c.relowner, c.relacl, d.xmin = this_transaction AS is_new
+			FROM pg_depend d JOIN pg_class c ON (c.tableoid, c.oid) = (d.classid, d.objid)
+			WHERE d.refobjid = inbox.oid AND d.deptype = 'e' AND c.relkind IN ('r', 'S')
+		), reader AS (
+			SELECT a.grantee
+			FROM member m, aclexplode(m.relacl) a
+			WHERE NOT m.is_new AND m.relkind = 'r' AND a.privilege_type = 'SELECT'
+			  AND a.grantee NOT IN (0, m.relowner, 'pg_database_owner'::regrole)
+			GROUP BY a.grantee
+			HAVING count(DISTINCT m.oid) = (SELECT count(*) FROM member WHERE NOT is_new AND relkind = 'r')
+		)
+		SELECT format('GRANT SELECT ON %s TO %s', m.oid::regclass, r.grantee::regrole)
+		FROM member m, reader r
+		WHERE m.is_new
+	LOOP
+		EXECUTE outside USING command;
+	END LOOP;
+
 	PERFORM set_config('search_path', script_path, true);
 END
 $$;
