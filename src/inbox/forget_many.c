@@ -10,6 +10,7 @@
  *-------------------------------------------------------------------------
  */
 #include "inbox/inbox_internal.h"
+#include "store/manifest.h"
 
 #include "access/htup_details.h"
 #include "executor/spi.h"
@@ -141,6 +142,7 @@ forget_all(Selection *selection)
 			? forget_named(selection) : forget_next(selection, lasting);
 		if (!selection->dry_run)
 		{
+			idem_manifest_drop_witnesses(consumer.id, false);
 			SPI_commit();
 			EnsurePortalSnapshotExists();
 		}

@@ -10,6 +10,7 @@
  *-------------------------------------------------------------------------
  */
 #include "inbox/inbox_internal.h"
+#include "store/manifest.h"
 #include "store/stream_table.h"
 
 #include <ctype.h>
@@ -495,6 +496,8 @@ idem_rewind(PG_FUNCTION_ARGS)
 		claim.stream.consumer_id = claim.base.consumer.id;
 		claim.stream.table = idem_table_open(IDEM_STREAM_TABLE, RowExclusiveLock);
 		changed = move_back(&claim.stream, position);
+		if (changed)
+			idem_manifest_drop_witnesses(claim.stream.consumer_id, true);
 		table_close(claim.stream.table, NoLock);
 	}
 	idem_note_resolution(&claim.base.call, "rewind", changed);

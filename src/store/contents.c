@@ -9,7 +9,9 @@
  *-------------------------------------------------------------------------
  */
 #include "store/manifest.h"
+#include "store/stream_table.h"
 
+#include "access/htup_details.h"
 #include "access/table.h"
 #include "access/xact.h"
 #include "storage/bufmgr.h"
@@ -17,10 +19,6 @@
 #include "utils/fmgroids.h"
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
-
-/* Attribute numbers of the key of idem_stream. */
-#define STREAM_CONSUMER_ID 3
-#define STREAM_NAME 4
 
 static IdemRelation
 key_index(int witnessed)
@@ -97,7 +95,7 @@ idem_consumer_has_rows(int32 id)
 	return false;
 }
 
-/* Make a row the witness, unless it is a placeholder. */
+/* Make a row the witness, unless it is a placeholder or a less recent stream. */
 static void
 take_witness(TupleTableSlot *slot, IdemManifestEntry *witness)
 {
@@ -106,8 +104,14 @@ take_witness(TupleTableSlot *slot, IdemManifestEntry *witness)
 	slot_getallattrs(slot);
 	if (witness->relation == IDEM_STREAM_TABLE)
 	{
-		witness->consumer_id = DatumGetInt32(values[STREAM_CONSUMER_ID - 1]);
-		witness->name = TextDatumGetCString(values[STREAM_NAME - 1]);
+		TimestampTz updated_at = DatumGetTimestampTz(values[STREAM_UPDATED_AT]);
+
+		if (witness->name != NULL && updated_at < witness->since)
+			return;
+		witness->since = updated_at;
+		witness->position = DatumGetInt64(values[STREAM_POSITION]);
+		witness->consumer_id = DatumGetInt32(values[STREAM_CONSUMER_ID]);
+		witness->name = TextDatumGetCString(values[STREAM_NAME]);
 	}
 	else if (slot->tts_isnull[IDEM_COMPLETED_AT] ||
 			 !TIMESTAMP_IS_NOBEGIN(DatumGetTimestampTz(values[IDEM_COMPLETED_AT])))
@@ -152,6 +156,29 @@ idem_choose_witness(IdemRelation relation, IdemManifestEntry *witness)
 	return witness->name != NULL;
 }
 
+/* Unlike idem_stream_read(), this accepts a position newer than the snapshot. */
+static bool
+stream_has_reached(const IdemManifestEntry *witness)
+{
+	Relation	table = idem_table_open(IDEM_STREAM_TABLE, AccessShareLock);
+	ScanKeyData keys[2];
+	List	   *rows;
+	bool		isnull;
+	bool		reached;
+
+	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT4EQ,
+				Int32GetDatum(witness->consumer_id));
+	ScanKeyInit(&keys[1], 2, BTEqualStrategyNumber, F_TEXTEQ,
+				CStringGetTextDatum(witness->name));
+	rows = idem_read_rows(table, idem_relation(IDEM_STREAM_KEY), keys, lengthof(keys));
+	reached = rows != NIL &&
+		DatumGetInt64(heap_getattr(linitial(rows), STREAM_POSITION + 1,
+								   RelationGetDescr(table), &isnull)) >= witness->position;
+	table_close(table, AccessShareLock);
+
+	return reached;
+}
+
 /* A record counts in any table, because it may have moved. */
 bool
 idem_witness_exists(const IdemManifestEntry *witness)
@@ -162,13 +189,7 @@ idem_witness_exists(const IdemManifestEntry *witness)
 	if (witness->name == NULL)
 		return false;
 	if (witness->relation == IDEM_STREAM_TABLE)
-	{
-		ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT4EQ,
-					Int32GetDatum(witness->consumer_id));
-		ScanKeyInit(&keys[1], 2, BTEqualStrategyNumber, F_TEXTEQ,
-					CStringGetTextDatum(witness->name));
-		return has_row(IDEM_STREAM_TABLE, keys, IDEM_KEY_COLUMNS);
-	}
+		return stream_has_reached(witness);
 
 	key.message_id = idem_message_id_make(cstring_to_text(witness->name));
 	idem_key_scan_keys(keys, &key);

@@ -95,16 +95,16 @@ was_in_use(const IdemManifestEntry *witness, const List *manifest)
 	{
 		const IdemManifestEntry *entry = lfirst(lc);
 
-		if (!entry->loaded)
-			used |= entry->relation == witness->relation ||
-				(entry->relation == IDEM_CONSUMER_TABLE &&
-				 entry->consumer_id == witness->consumer_id);
+		if (entry->relation == IDEM_CONSUMER_TABLE)
+			used |= !entry->loaded && entry->consumer_id == witness->consumer_id;
+		else
+			used |= entry != witness && entry->relation == witness->relation;
 	}
 	return used;
 }
 
 /*
- * The witness may have been forgotten just before the dump, so any row will do
+ * The witness may have been deleted just before the dump, so any row will do
  * unless the table could have had rows before the load.
  */
 static const char *

@@ -31,6 +31,7 @@ enum
 	MANIFEST_NAME,
 	MANIFEST_SINCE,
 	MANIFEST_RETENTION,
+	MANIFEST_POSITION,
 	MANIFEST_COLUMNS
 };
 
@@ -105,6 +106,8 @@ idem_manifest_read(void)
 		if (!isnull[MANIFEST_RETENTION])
 			entry->retention =
 				idem_interval_microseconds(DatumGetIntervalP(values[MANIFEST_RETENTION]));
+		if (!isnull[MANIFEST_POSITION])
+			entry->position = DatumGetInt64(values[MANIFEST_POSITION]);
 		entry->loaded = DatumGetInt64(values[MANIFEST_STAMP]) !=
 			stamp_of(HeapTupleHeaderGetRawXmin(row->t_data));
 		entry->tid = row->t_self;
@@ -137,6 +140,8 @@ insert_entry(const IdemManifestEntry *entry)
 	isnull[MANIFEST_SINCE] = entry->since == 0;
 	values[MANIFEST_RETENTION] = IntervalPGetDatum(&retention);
 	isnull[MANIFEST_RETENTION] = entry->retention == 0;
+	values[MANIFEST_POSITION] = Int64GetDatum(entry->position);
+	isnull[MANIFEST_POSITION] = entry->position == 0;
 
 	table = idem_table_open(IDEM_MANIFEST_TABLE, RowExclusiveLock);
 	(void) idem_insert_row(table, MANIFEST_COLUMNS, values, isnull, InvalidOid, &tid);
@@ -188,6 +193,27 @@ idem_manifest_retire_consumer(int32 id, TimestampTz created_at)
 			delete_entry(entry);
 	}
 	idem_manifest_add_consumer(id, NULL, created_at);
+}
+
+/*
+ * After forgetting a consumer's records or rewinding its streams, drop the
+ * witnesses that no longer hold.  They would look like a failed load.
+ */
+void
+idem_manifest_drop_witnesses(int32 consumer_id, bool streams)
+{
+	IdemRelation first = streams ? IDEM_STREAM_TABLE : IDEM_GENERATION(0);
+	IdemRelation last = streams ? IDEM_STREAM_TABLE : IDEM_GENERATION(IDEM_KEPT);
+	ListCell   *lc;
+
+	foreach(lc, idem_manifest_read())
+	{
+		const IdemManifestEntry *entry = lfirst(lc);
+
+		if (entry->relation >= first && entry->relation <= last &&
+			entry->consumer_id == consumer_id && !idem_witness_exists(entry))
+			delete_entry(entry);
+	}
 }
 
 void
@@ -295,6 +321,7 @@ static bool
 states_the_same(const IdemManifestEntry *a, const IdemManifestEntry *b)
 {
 	return a->since == b->since && a->retention == b->retention &&
+		a->position == b->position &&
 		(a->name == NULL || b->name == NULL
 		 ? a->name == b->name : strcmp(a->name, b->name) == 0);
 }

@@ -25,7 +25,8 @@
  * idem_consumer: a consumer's id, name, creation time and retention.  Without
  * a name the consumer is gone, but may have left records.
  * idem_manifest: a note that COPY wrote the named table, and when.
- * Any other: a witness, the key of one row that the table holds.
+ * Any other: a witness, the key of one row that the table holds.  An older
+ * copy of idem_stream has the same keys, so its witness includes the position.
  */
 typedef struct IdemManifestEntry
 {
@@ -34,6 +35,7 @@ typedef struct IdemManifestEntry
 	const char *name;
 	TimestampTz since;
 	int64		retention;		/* microseconds; 0 if not stated */
+	int64		position;		/* of a stream; 0 if not stated */
 	bool		loaded;			/* written by a restore or a subscription */
 	ItemPointerData tid;
 } IdemManifestEntry;
@@ -52,6 +54,7 @@ extern const IdemManifestEntry *idem_manifest_find(const List *entries,
 extern void idem_manifest_add_consumer(int32 id, const char *name,
 									   TimestampTz created_at);
 extern void idem_manifest_retire_consumer(int32 id, TimestampTz created_at);
+extern void idem_manifest_drop_witnesses(int32 consumer_id, bool streams);
 extern void idem_manifest_note_copy(const char *table_name);
 extern bool idem_manifest_notes(const IdemManifestEntry *entry, IdemRelation table);
 extern void idem_manifest_refresh(const List *manifest, int64 retention,

@@ -22,7 +22,8 @@ CREATE TABLE idem_manifest (
 	consumer_id	int4 NOT NULL,
 	name		text COLLATE "C",
 	since		timestamptz,
-	retention	interval
+	retention	interval,
+	stream_position int8
 ) USING heap;
 ALTER TABLE idem_manifest REPLICA IDENTITY FULL;
 SELECT pg_catalog.pg_extension_config_dump('idem_manifest', '');
@@ -30,6 +31,16 @@ COMMENT ON TABLE idem_manifest IS
 'what a copy of this inbox must contain: the retention, the consumers, and one key from each table of records or positions; written by the extension';
 COMMENT ON COLUMN idem_manifest.stamp IS
 'tells rows written in this database from rows that were loaded';
+
+-- Records that outlived the last consumer must not look like a partial load.
+INSERT INTO idem_manifest (stamp, relation, consumer_id)
+	SELECT 0, 'idem_consumer', r.consumer_id
+	FROM (SELECT consumer_id FROM idem_generation_1
+		  UNION ALL SELECT consumer_id FROM idem_generation_2
+		  UNION ALL SELECT consumer_id FROM idem_generation_3
+		  UNION ALL SELECT consumer_id FROM idem_kept) r
+	WHERE NOT EXISTS (SELECT FROM idem_consumer)
+	LIMIT 1;
 
 CREATE FUNCTION idem_note_load() RETURNS trigger
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;

@@ -1,0 +1,71 @@
+# The load check tells deliberate changes from lost data.
+
+use strict;
+use warnings;
+
+use FindBin;
+use lib "$FindBin::RealBin/../lib";
+use IdemTest;
+use PostgreSQL::Test::Utils;
+use Test::More;
+
+my $node = IdemTest::new_node('main', conf => ['autovacuum = off']);
+my $claims = q{SELECT idem_claim('m', 'c'), idem_claim_position('s', 5, 'c');};
+my $problem = 'SELECT problem FROM idem_load_problem();';
+my $copies = 0;
+
+sub copy_of
+{
+	my ($source) = @_;
+	my $name = 'copy' . ++$copies;
+
+	$node->safe_psql('postgres', "CREATE DATABASE $name TEMPLATE $source");
+	return $name;
+}
+
+$node->safe_psql('postgres', "$claims SELECT idem_claim_position('idle', 1, 'other'); SELECT idem_maintain()");
+
+# A target that is an older copy rejects the table of positions.
+my @older = map { copy_of('postgres') } 1 .. 2;
+$node->safe_psql($older[0], 'SELECT idem_maintain()');
+$node->safe_psql('postgres', q{SELECT idem_claim_position('s', 9, 'c'); SELECT idem_maintain()});
+my ($dump) = run_command([ 'pg_dump', '--data-only', $node->connstr('postgres') ]);
+foreach my $database (@older)
+{
+	like(($node->psql($database, $dump, on_error_stop => 0))[2],
+		qr/idem_stream_pkey/, "$database: newer positions are rejected");
+	like(($node->psql($database, q{SELECT idem_claim_position('s', 9, 'c')}))[2],
+		qr/rows of table idem_stream were not loaded/, "$database: and are not claimed again");
+}
+
+$node->safe_psql('postgres', q{CALL idem_unregister('other')});
+foreach my $case (
+	[ q{SELECT idem_forget('m', 'c')}, 'claimed|duplicate' ],
+	[ q{CALL idem_forget_many('c', '-infinity')}, 'claimed|duplicate' ],
+	[ q{SELECT idem_rewind('s', 0, 'c')}, 'duplicate|claimed' ])
+{
+	my ($change, $outcomes) = @$case;
+	my $copy = copy_of('postgres');
+
+	$node->safe_psql($copy, $change);
+	is(($node->psql($copy, $claims))[1], $outcomes, "just after copying: $change");
+	$node->safe_psql($copy, "SELECT idem_maintain(); $change");
+	is(($node->psql(copy_of($copy), $claims))[1], $outcomes, "just before copying: $change");
+}
+
+$node->safe_psql('postgres', q{SELECT idem_claim('n', 'c'); SELECT idem_forget('n', 'c')});
+like($node->safe_psql(copy_of('postgres'), "TRUNCATE idem_generation_1; $problem"),
+	qr/idem_generation_1/, 'forgetting another record keeps the check in place');
+
+my $updated = copy_of('template0');
+$node->safe_psql($updated, q{
+	CREATE EXTENSION idem_inbox VERSION '1.0';
+	SELECT idem_claim('m', 'c');
+	CALL idem_unregister('c');
+	VACUUM FULL idem_consumer;
+	ALTER EXTENSION idem_inbox UPDATE});
+is(($node->psql($updated, "$problem SELECT idem_maintain(); $claims"))[1],
+	"\nnothing\nclaimed|claimed", 'an update after the last consumer was unregistered');
+
+$node->stop;
+done_testing();
