@@ -144,13 +144,13 @@ public sealed class Consumer(
     private static bool IsWrong(Exception error) =>
         error.GetBaseException() is InvalidDataException or PostgresException { SqlState: ['2', '2' or '3', ..] };
 
-    // Whether the database is down, overloaded, read-only or misconfigured. Every message would fail, and
+    // Whether the database is unreachable, overloaded or read-only. Every message would fail, and
     // dead-lettering would drain the queue.
     private static bool IsOutage(Exception? error) => error switch
     {
         null => false,
-        PostgresException { SqlState: var state } => state is "25006" or ['5', '7', 'P', ..]
-            || state[..2] is "08" or "0A" or "26" or "28" or "3D" or "3F" or "40" or "42" or "53" or "55" or "58" or "XX",
+        PostgresException { SqlState: var state } => state is "25006" or "55P03" or ['5', '7', 'P', ..]
+            || state[..2] is "08" or "28" or "3D" or "40" or "53" or "58",
         NpgsqlException { IsTransient: true } => true,
         _ => IsOutage(error.InnerException),
     };

@@ -30,4 +30,5 @@ def bad_messages():
         text = None if message.id is None else message.id.decode(errors="surrogateescape")
         if message.fate == "processed" or options.get("id", b"known") == b"known":
             text = str(uuid.uuid5(uuid.NAMESPACE_DNS, text))
-        yield message, text, lambda body, damage=options.get("body", bytes): damage(body) or b""
+        damage = options.get("body", bytes)
+        yield message, text, lambda body, damage=damage: damage(body) or b""

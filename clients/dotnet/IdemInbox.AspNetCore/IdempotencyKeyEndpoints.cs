@@ -34,7 +34,7 @@ public static class IdempotencyKeyEndpoints
     }
 
     /// <summary>Returns the connection whose transaction holds this request's key. Do not commit or dispose it.</summary>
-    public static NpgsqlConnection GetInboxConnection(this HttpContext http) => http.Features.Get<NpgsqlConnection>()
+    public static NpgsqlConnection GetInboxConnection(this HttpContext http) => http.Features.Get<Lazy<NpgsqlConnection>>()?.Value
         ?? throw new InvalidOperationException("This request holds no Idempotency-Key; see RequireIdempotencyKey().");
 
     private static void Wrap(EndpointBuilder endpoint, Func<Type?> contextType, Action<IdempotencyKeyOptions>? configure)
@@ -61,10 +61,14 @@ public static class IdempotencyKeyEndpoints
         return types.FindAll(typeof(DbContext).IsAssignableFrom) switch
         {
             [var only] => only,
-            [] when !types.Exists(type => type.IsAssignableTo(typeof(IDbConnection)) || type.IsAssignableTo(typeof(DbDataSource))) => null,
+            [] when !types.Exists(HasOwnConnection) => null,
             _ => throw new InvalidOperationException(
                 $"{endpoint.DisplayName} could write outside the transaction of its Idempotency-Key. " +
                 "Use HttpContext.GetInboxConnection(), or name the DbContext with RequireIdempotencyKey<TContext>()."),
         };
     }
+
+    private static bool HasOwnConnection(Type type) =>
+        type.IsAssignableTo(typeof(IDbConnection)) || type.IsAssignableTo(typeof(DbDataSource))
+        || (type.IsGenericType && type.GetGenericTypeDefinition() == typeof(IDbContextFactory<>));
 }

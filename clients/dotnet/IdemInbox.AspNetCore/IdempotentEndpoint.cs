@@ -27,18 +27,22 @@ internal sealed partial class IdempotentEndpoint(RequestDelegate handler, Lazy<T
         var claim = await ClaimOfAsync(http, key);
         var context = contextType.Value is { } type ? (DbContext)http.RequestServices.GetRequiredService(type) : null;
 
+        var log = http.RequestServices.GetRequiredService<ILogger<IdempotentEndpoint>>();
         CapturedResponse? response = null;
         Outcome outcome;
         try
         {
             outcome = await ProcessAsync(http, context, claim, async connection =>
             {
-                http.Features.Set(connection);
+                var offered = new Lazy<NpgsqlConnection>(() => connection);
+                http.Features.Set(offered);
                 response = await ResponseBuffer.CaptureAsync(http, handler);
                 // ASP.NET Core stops writing without an error when the client leaves; never store half a body.
                 http.RequestAborted.ThrowIfCancellationRequested();
                 if (!options.IsFinal(response.Status))
                     throw new RollbackException();
+                if (context == null && !offered.IsValueCreated)
+                    LogUnused(log, claim.Consumer);
                 await StoreAsync(http, connection, claim, response);
             });
         }
@@ -48,7 +52,7 @@ internal sealed partial class IdempotentEndpoint(RequestDelegate handler, Lazy<T
         }
         finally
         {
-            http.Features.Set<NpgsqlConnection>(null);
+            http.Features.Set<Lazy<NpgsqlConnection>>(null);
         }
 
         switch (outcome)
@@ -133,6 +137,10 @@ internal sealed partial class IdempotentEndpoint(RequestDelegate handler, Lazy<T
 
     [LoggerMessage(LogLevel.Warning, "A response of {Consumer} exceeds idem_inbox.max_result; a retry will get status 410")]
     private static partial void LogTooLarge(ILogger log, string consumer);
+
+    [LoggerMessage(LogLevel.Warning,
+        "{Consumer} did not use its key's transaction; call GetInboxConnection() or RequireIdempotencyKey<TContext>()")]
+    private static partial void LogUnused(ILogger log, string consumer);
 
     private sealed class RollbackException : Exception;
 

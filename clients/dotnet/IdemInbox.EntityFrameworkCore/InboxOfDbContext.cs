@@ -17,17 +17,17 @@ public static class InboxOfDbContext
     /// </exception>
     public static Task<Outcome> ProcessAsync(
         this DbContext context, Claim claim, Func<Task> work, CancellationToken cancellation = default) =>
-        RetryAsync(context, claim with { Schema = claim.Schema ?? SchemaOf(context) }, work, cancellation);
+        RetryAsync(context, claim with { Schema = claim.Schema ?? OptionsOf(context)?.Schema }, work, cancellation);
 
     /// <summary>Like <see cref="ProcessAsync"/>, for a position of an ordered stream.</summary>
     public static Task<Outcome> ProcessPositionAsync(
         this DbContext context, PositionClaim claim, Func<Task> work, CancellationToken cancellation = default) =>
-        RetryAsync(context, claim with { Schema = claim.Schema ?? SchemaOf(context) }, work, cancellation);
+        RetryAsync(context, claim with { Schema = claim.Schema ?? OptionsOf(context)?.Schema }, work, cancellation);
 
     // What AddIdemInbox() configured, if the context came from the same container.
-    internal static string? SchemaOf(DbContext context) =>
+    internal static IdemInboxOptions? OptionsOf(DbContext context) =>
         context.GetService<IDbContextOptions>().FindExtension<CoreOptionsExtension>()
-            ?.ApplicationServiceProvider?.GetService<IOptions<IdemInboxOptions>>()?.Value.Schema;
+            ?.ApplicationServiceProvider?.GetService<IOptions<IdemInboxOptions>>()?.Value;
 
     internal static async Task<Outcome> ProcessOnceAsync(
         DbContext context, IClaim claim, Func<Task> work, CancellationToken cancellation)

@@ -21,6 +21,7 @@ public static class MassTransitInbox
         configurator.UseExecute(consume => consume.AddOrUpdatePayload(() => payload, existing => existing == payload
             ? existing : throw new InvalidOperationException("UseIdemInbox() was called twice for this endpoint.")));
         configurator.UseConsumeFilter(typeof(ScopedFilter<>), context, types => messageTypes?.Invoke(types));
+        configurator.ConnectConsumerConfigurationObserver(new InnerRetryGuard());
     }
 
     private sealed class ContextType(Type value)

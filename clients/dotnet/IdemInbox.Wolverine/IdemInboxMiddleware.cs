@@ -63,10 +63,9 @@ public static class IdemInboxMiddleware<TContext> where TContext : DbContext
             return null;
         if (envelope.Id == Guid.Empty)
             throw new InvalidDataException("The message has no id.");
-        return new(envelope.Id, envelope.Destination.Segments[^1], Convert.ToBase64String(envelope.Data!))
-        {
-            Schema = InboxOfDbContext.SchemaOf(database),
-        };
+        var options = InboxOfDbContext.OptionsOf(database);
+        var consumer = options?.ConsumerPrefix + envelope.Destination.Segments[^1];
+        return new(envelope.Id, consumer, Convert.ToBase64String(envelope.Data!)) { Schema = options?.Schema };
     }
 
     private sealed record Delivery(ContextTransaction Transaction, InboxTrace? Trace);

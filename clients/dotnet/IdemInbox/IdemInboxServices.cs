@@ -9,6 +9,12 @@ public sealed class IdemInboxOptions
     /// <inheritdoc cref="Claim.Schema"/>
     public string? Schema { get; set; }
 
+    /// <summary>
+    /// Precedes the queue's name in the consumer names of MassTransit and Wolverine. Set it when services that
+    /// share a database read queues or topics of the same name.
+    /// </summary>
+    public string? ConsumerPrefix { get; set; }
+
     /// <summary>How long the maintenance service sleeps when nothing is due. The default is 10 seconds.</summary>
     public TimeSpan MaintenanceInterval { get; set; } = TimeSpan.FromSeconds(10);
 }

@@ -20,8 +20,10 @@ public class BusTests
     public class AlsoFailsOnce : FailsOnce;
 
     // It must not pass for consumed when one of them has missed it.
-    [Fact]
-    public async Task Two_consumers_at_one_endpoint()
+    [Theory]
+    [InlineData(true)]
+    [InlineData(false)]
+    public async Task Two_consumers_at_one_endpoint(bool ignoresInvalidData)
     {
         await using var services = new ServiceCollection()
             .AddScoped<DbContext>(_ => Database.Context())
@@ -35,7 +37,8 @@ public class BusTests
                     memory.UseMessageRetry(retry =>
                     {
                         retry.Immediate(3);
-                        retry.Ignore<InvalidDataException>();
+                        if (ignoresInvalidData)
+                            retry.Ignore<InvalidDataException>();
                     });
                     memory.UseConsumeFilter(typeof(IdemInboxFilter<>), context);
                     memory.ReceiveEndpoint("both", both => both.ConfigureConsumers(context));
@@ -44,6 +47,7 @@ public class BusTests
         var harness = services.GetRequiredService<ITestHarness>();
         await harness.Start();
         await harness.Bus.Publish(new Ordered(1));
-        Assert.True(await harness.Published.Any<ReceiveFault>());
+        Assert.True(await harness.Published.Any(published =>
+            published.MessageObject is ReceiveFault || (!ignoresInvalidData && published.MessageObject is Fault<Ordered>)));
     }
 }

@@ -109,6 +109,7 @@ public class ConsumerTests(Database test)
     // An outage of the database says nothing about the message, so it does not use up the budget.
     [Theory]
     [InlineData("P0001", 5, 1)]
+    [InlineData("42703", 5, 1)]
     [InlineData("57P03", 20, 0)]
     [InlineData("25006", 20, 0)]
     public async Task Retry_budget(string state, int expected, uint dead)

@@ -5,6 +5,7 @@ using IdemInbox;
 using Microsoft.AspNetCore.Builder;
 using Microsoft.AspNetCore.Http;
 using Microsoft.AspNetCore.Mvc;
+using Microsoft.EntityFrameworkCore;
 using Microsoft.Extensions.DependencyInjection;
 using Microsoft.Extensions.Logging;
 using Npgsql;
@@ -72,6 +73,7 @@ public abstract class HttpTests(Edition edition) : EditionTests(edition), IAsync
         app.MapPost("/indirect", (HttpContext http, Reservation order) =>
             http.RequestServices.GetRequiredService<BookstoreContext>().Add(order).Entity).RequireIdempotencyKey<BookstoreContext>();
         group.MapPost("/outside", (NpgsqlDataSource source) => source.CreateCommand(Edition.Insert(Name, 1)).ExecuteNonQueryAsync());
+        group.MapPost("/factory", ([FromServices] IDbContextFactory<BookstoreContext>? contexts) => "done");
         group.Map("/any", () => "any");
         app.MapControllers().RequireIdempotencyKey();
         await app.StartAsync();
@@ -153,6 +155,7 @@ public abstract class HttpTests(Edition edition) : EditionTests(edition), IAsync
         foreach (var key in new[] { null, "", "\"\"", "\"k", "a b", "\"a\", \"b\"", "a,b", "\"\\n\"", new string('k', 256) })
             await Expect(400, Post("/ef", key));
         await Expect(500, Post("/outside"));
+        await Expect(500, Post("/factory"));
         await Expect(200, Http.GetAsync(app.Urls.Single() + "/any"));
         Assert.Empty(await Orders());
     }

@@ -59,7 +59,7 @@ public class OutboxTests(Database test)
         }
     }
 
-    sealed class Acknowledgement() : TaskCompletionSource(TaskCreationOptions.RunContinuationsAsynchronously), IReceiveObserver
+    internal sealed class Acknowledgement() : TaskCompletionSource(TaskCreationOptions.RunContinuationsAsynchronously), IReceiveObserver
     {
         public async Task PostReceive(ReceiveContext context) => TrySetResult();
 
