@@ -63,6 +63,7 @@ INSERT INTO call VALUES
 	-- true only once the record is committed, see above
 	('idem_seen($1, ''c'')', 'false', 'SELECT idem_claim($1, ''c'')'),
 	('idem_forget($1, ''c'')', 'true', 'SELECT idem_claim($1, ''c'')'),
+	('idem_release($1, ''c'')', 'true', 'SELECT idem_claim($1, ''c'')'),
 	('(SELECT state FROM idem_status($1, ''c''))', 'completed', 'SELECT idem_claim($1, ''c'')'),
 	('idem_result($1, ''c'')', '1', 'SELECT idem_claim($1, ''c''), idem_finish(''1'')'),
 	('idem_complete($1, ''c'')', 'true', 'SELECT idem_begin($1, ''c'')'),
