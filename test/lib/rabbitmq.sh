@@ -40,7 +40,7 @@ start_rabbitmq()
         RABBITMQ_ENABLED_PLUGINS_FILE=$dir/plugins \
         RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS="-kernel inet_dist_use_interface {127,0,0,1}"
     /usr/lib/rabbitmq/bin/rabbitmq-server >"$dir/out" 2>&1 &
-    timeout 60 /usr/lib/rabbitmq/bin/rabbitmqctl -q wait --timeout 60 \
+    timeout 240 /usr/lib/rabbitmq/bin/rabbitmqctl -q wait --timeout 240 \
         "$RABBITMQ_PID_FILE" >/dev/null ||
         { cat "$dir/out" >&2; die "RabbitMQ did not start"; }
 }
