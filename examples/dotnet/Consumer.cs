@@ -144,11 +144,12 @@ public sealed class Consumer(
     private static bool IsWrong(Exception error) =>
         error.GetBaseException() is InvalidDataException or PostgresException { SqlState: ['2', '2' or '3', ..] };
 
-    // Whether the database is unreachable, overloaded or read-only. Every message would fail, and
+    // Whether the database or its inbox is unavailable. Every message would fail, and
     // dead-lettering would drain the queue.
     private static bool IsOutage(Exception? error) => error switch
     {
         null => false,
+        PostgresException refused when refused.WasRaisedByClaim() => true,
         PostgresException { SqlState: var state } => state is "25006" or "55P03" or ['5', '7', 'P', ..]
             || state[..2] is "08" or "28" or "3D" or "40" or "53" or "58",
         NpgsqlException { IsTransient: true } => true,

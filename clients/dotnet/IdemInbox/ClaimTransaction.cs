@@ -10,7 +10,7 @@ internal static class ClaimTransaction
         NpgsqlConnection connection, IClaim claim, CancellationToken cancellation)
     {
         var (call, parameters) = claim.ToCall(strict: false);
-        return Sql.ToOutcome(await connection.ScalarAsync($"SELECT {call}::text", parameters, cancellation));
+        return Sql.ToOutcome(await ClaimErrors.MarkAsync(connection.ScalarAsync($"SELECT {call}::text", parameters, cancellation)));
     }
 
     public static async Task<Outcome> ProcessAsync(
@@ -42,7 +42,7 @@ internal static class ClaimTransaction
         batch.BatchCommands.Add(strict);
         foreach (var command in work)
             batch.BatchCommands.Add(command);
-        var refusal = await ExecuteAsync(batch, "ID", cancellation);
+        var refusal = await DrainAsync(ClaimErrors.MarkAsync(batch.ExecuteReaderAsync(cancellation)), "ID", cancellation);
         return trace.Record(refusal == null ? Outcome.Claimed : Sql.ToOutcome(refusal));
     }
 
@@ -55,7 +55,7 @@ internal static class ClaimTransaction
         batch.BatchCommands.Add(new($"SELECT 1 / {Sql.Prefix(schema)}idem_finish()"));
         if (commit)
             batch.BatchCommands.Add(new("COMMIT"));
-        if (await ExecuteAsync(batch, PostgresErrorCodes.DivisionByZero, cancellation) != null)
+        if (await DrainAsync(batch.ExecuteReaderAsync(cancellation), PostgresErrorCodes.DivisionByZero, cancellation) != null)
             throw Ended();
     }
 
@@ -92,12 +92,12 @@ internal static class ClaimTransaction
 
     // Returns the first command's SQLSTATE if it has the expected prefix, or null on success. The same error
     // from a later command, such as a strict claim in the work, is thrown.
-    private static async Task<string?> ExecuteAsync(NpgsqlBatch batch, string expected, CancellationToken cancellation)
+    private static async Task<string?> DrainAsync(Task<NpgsqlDataReader> batch, string expected, CancellationToken cancellation)
     {
         NpgsqlDataReader results;
         try
         {
-            results = await batch.ExecuteReaderAsync(cancellation);     // reads up to the first row
+            results = await batch;      // completes at the first row
         }
         catch (PostgresException error) when (error.SqlState.StartsWith(expected, StringComparison.Ordinal))
         {

@@ -24,9 +24,9 @@ public static partial class Inbox
     {
         using var trace = InboxTrace.Start(claim);
         var prefix = Sql.Prefix(claim.Schema);
-        var begun = await CommitPhaseAsync(database, claim,
+        var begun = await ClaimErrors.MarkAsync(CommitPhaseAsync(database, claim,
             $"SELECT outcome::text, attempt FROM {prefix}idem_begin($1, $2, {prefix}idem_fingerprint($3), $4, $5)",
-            [Sql.Text(claim.Content), Sql.Interval(lease), Sql.Interval(claim.MaxWait)], cancellation);
+            [Sql.Text(claim.Content), Sql.Interval(lease), Sql.Interval(claim.MaxWait)], cancellation));
         var (outcome, attempt) = (Sql.ToOutcome(begun[0]), begun[1]);
 
         if (outcome == Outcome.Claimed)

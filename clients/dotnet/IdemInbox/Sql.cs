@@ -39,8 +39,8 @@ internal static class Sql
     public static async Task<Outcome[]> OutcomesAsync(
         this NpgsqlConnection connection, string call, NpgsqlParameter[] parameters, CancellationToken cancellation)
     {
-        var labels = await connection.ScalarAsync(
-            $"SELECT ARRAY(SELECT outcome::text FROM {call})", parameters, cancellation);
+        var labels = await ClaimErrors.MarkAsync(connection.ScalarAsync(
+            $"SELECT ARRAY(SELECT outcome::text FROM {call})", parameters, cancellation));
         return Array.ConvertAll((string[])labels!, ToOutcome);
     }
 

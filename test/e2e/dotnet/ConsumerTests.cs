@@ -123,6 +123,21 @@ public class ConsumerTests(Database test)
         Assert.Equal((expected, dead), (tries, (await queue.CountAsync()).Item3));
     }
 
+    [Theory]
+    [InlineData(false)]
+    [InlineData(true)]
+    public async Task A_missing_inbox_does_not_use_up_the_budget(bool atOnce)
+    {
+        await using var queue = await TestQueue.CreateAsync();
+        await queue.PublishAsync("1", Order);
+        var handle = atOnce ? Handlers.AtOnce(test.Source) : Handlers.WithEfCore(Database.Options());
+        var tries = 0;
+        using var consumer = Start(queue,
+            (claim, stopping) => handle(claim with { Schema = ++tries < 10 ? "missing" : null }, stopping));
+        await Wait.UntilAsync(async () => await Reservations(queue) == 1 || await queue.CountAsync() == (0, 0, 1));
+        Assert.Equal(1, await Reservations(queue));
+    }
+
     // Runs the consumer, and something else while its COMMIT waits.
     async Task WhileCommitting(Action start, Func<int, Task> then)
     {
