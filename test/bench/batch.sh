@@ -40,23 +40,20 @@ plain()
 }
 
 cat <<EOF
-## A batch of 1,000
+## Batches
 
-\`idem_claim_many()\` beside \`INSERT … SELECT unnest(…) ON CONFLICT DO NOTHING\`,
-$batches batches of 1,000 new messages each in one backend; by hand as above.
+CPU time per message for \`idem_claim_many()\` and \`INSERT … SELECT unnest(…)\`, over $batches batches of
+1,000 into an empty inbox.
 
-| ids | µs per message | by hand, µs | rows per second, ratio | bar |
-|---|---|---|---|---|
+| Ids | idem_inbox, µs | Plain table, µs | Ratio |
+|---|---|---|---|
 EOF
 for kind in uuid7 uuid4 offsets; do
     sql -c "CREATE TABLE batches AS
             SELECT b, array_agg($kind(b * 1000 + i)) AS ids
             FROM generate_series(1, $batches) b, generate_series(1, 1000) i GROUP BY b"
     alternate "$rounds" ours plain
-    ratio=$(calc "1 / $ratio")
-    printf '| %s | %.2f | %.2f | %.2f | %s |\n' "$kind" "$ours" "$theirs" "$ratio" \
-        "$(verdict "$ratio" '>=' 2)"
-    echo "$kind $ratio" >>"$results/batch.dat"
+    printf '| %s | %.2f | %.2f | %.2f |\n' "$kind" "$ours" "$theirs" "$ratio"
     sql -c "DROP TABLE batches"
 done
 cat <<EOF

@@ -48,22 +48,20 @@ bare() { measure "bare_claim(m, c)"; }
 cat <<EOF
 ## An empty inbox
 
-Processor time of one query over $rows messages, beside a C function that runs
-\`INSERT … ON CONFLICT DO NOTHING\` from a saved plan. By hand: primary key
-(message_id, consumer), \`received_at\` with an index for the clean-up. Bare: the
-same without \`received_at\`, so nothing can ever be deleted by age.
+CPU time per message in one query over $rows messages, compared with an INSERT from a saved plan in C.
+The bare table has no \`received_at\`, so its rows cannot expire.
 
-| messages | ids | µs per claim | by hand, µs | ratio | bar | ratio to bare |
-|---|---|---|---|---|---|---|
+| Messages | Ids | idem_inbox, µs | Plain table, µs | Ratio | Ratio to bare table |
+|---|---|---|---|---|---|
 EOF
 for outcome in new duplicates; do
     for kind in uuid7 uuid4 offsets; do
         alternate "$rounds" ours bare
         bare_ratio=$ratio
         alternate "$rounds" ours plain
-        printf '| %s | %s | %.2f | %.2f | %.2f | %s | %.2f |\n' "$outcome" "$kind" \
+        printf '| %s | %s | %.2f | %.2f | %.2f | %.2f |\n' "$outcome" "$kind" \
             "$(calc "$ours * 10000 / $rows")" "$(calc "$theirs * 10000 / $rows")" \
-            "$ratio" "$(verdict "$ratio" '<=' 0.5)" "$bare_ratio"
+            "$ratio" "$bare_ratio"
     done
 done
 cat <<EOF

@@ -48,9 +48,9 @@ hot_ours() { tps "$work/hot_ours.sql" 8; }
 hot_theirs() { tps "$work/hot_theirs.sql" 8; }
 
 cat <<EOF
-## Crowds
+## Contention
 
-| what | idem_inbox | by hand | ratio |
+| Measure | idem_inbox | Plain table | Ratio |
 |---|---|---|---|
 EOF
 alternate "$rounds" ours_32 theirs_32

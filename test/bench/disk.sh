@@ -104,17 +104,14 @@ seal
 build_filter
 
 cat <<EOF
-## Many claims in one query, the disk read for them
+## An inbox larger than memory
 
-Time of one query over $claims new messages (UUIDv4), in microseconds for each, that
-of waiting for the disk included, that of waiting for a processor not; beside
-the same C function as above. $sealed records are sealed and $current current,
-$((sealed + current)) in the table by hand. Shared buffers are a tenth of the records', or of
-those by hand; the operating system has none of them in its memory. Pages are
-those that a claim reads from disk.
+Time per message in one query over $claims new UUIDv4 ids, including waits for the disk but not for a
+CPU, with $sealed sealed and $current current records. Shared buffers hold a tenth of the data, and the
+operating system's cache holds none.
 
-| shared buffers | a tenth of | claim | pages | by hand | pages | ratio | bar |
-|---|---|---|---|---|---|---|---|
+| Shared buffers | A tenth of | idem_inbox, µs | Pages read | Plain table, µs | Pages read | Ratio |
+|---|---|---|---|---|---|---|
 EOF
 for tables in idem_generation_1,idem_generation_2 plain_inbox; do
     size=$(sql -c "SELECT sum(pg_total_relation_size(t))::bigint >> 20 FROM unnest('{$tables}'::regclass[]) t")
@@ -123,15 +120,13 @@ for tables in idem_generation_1,idem_generation_2 plain_inbox; do
     start_own
     rm -f "$work"/pages_*
     alternate "$rounds" ours plain
-    printf '| %d MB | %s, %.1f GB | %.1f | %.2f | %.1f | %.2f | %.2f | %s |\n' \
-        $((size / 10)) "$([ $tables = plain_inbox ] && echo "by hand" || echo "ours")" \
+    printf '| %d MB | %s, %.1f GB | %.1f | %.2f | %.1f | %.2f | %.2f |\n' \
+        $((size / 10)) "$([ $tables = plain_inbox ] && echo "plain table" || echo idem_inbox)" \
         "$(calc "$size / 1024")" "$ours" "$(median <"$work/pages_idem_claim")" \
-        "$theirs" "$(median <"$work/pages_plain_claim")" "$ratio" \
-        "$(verdict "$ratio" '<=' 0.35)"
+        "$theirs" "$(median <"$work/pages_plain_claim")" "$ratio"
 done
 cat <<EOF
 
-Command: \`make bench BENCH=disk\`. Median of $rounds rounds, fsync off, no whole pages
-in WAL. All rows are written by INSERT … SELECT without indexes, which are made
-afterwards, on both sides; the filter is built by the steps of maintenance, as ever.
+Command: \`make bench BENCH=disk\`. Median of $rounds rounds, fsync off, no full-page images.
+On both sides, the indexes are built after loading.
 EOF

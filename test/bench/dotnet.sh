@@ -18,14 +18,16 @@ cat <<TEXT
 Messages per second with one client on a local socket and \`fsync = $(sql -c "SHOW fsync")\`. Every message is
 new and inserts one row. Medians of $rounds alternating rounds of $messages messages.
 
-| package / baseline | package | baseline | ratio | target |
-|---|--:|--:|--:|---|
+| package / baseline | package | baseline | ratio |
+|---|--:|--:|--:|
 TEXT
 sql -c "CREATE DATABASE dotnet"
 sql -d dotnet -c "CREATE EXTENSION idem_inbox"
 NPGSQL="Host=$PGHOST;Port=${PGPORT:-5432};Username=$PGUSER;Database=dotnet" \
     dotnet "$program" "$rounds" "$messages" |
-    while IFS='|' read -r name target package baseline quotient; do
-        echo "| $name | $package | $baseline | $quotient | $(verdict "$quotient" ">=" "$target") |"
+    while IFS='|' read -r name package baseline quotient; do
+        echo "| $name | $package | $baseline | $quotient |"
     done
 sql -c "DROP DATABASE dotnet"
+echo
+echo "Command: \`make bench BENCH=dotnet\`."

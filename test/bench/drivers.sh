@@ -28,12 +28,9 @@ done
 cat <<EOF
 ## One round trip, in each driver
 
-The consumers of [examples/round-trip](../examples/README.md#in-one-round-trip), which read a
-message, claim it, insert a row and say what to tell the broker, without the content's
-fingerprint; and the same ones *by hand*: with an INSERT that fails for a duplicate in the
-claim's place or, where claim and work are one statement, with INSERT … ON CONFLICT DO NOTHING
-in it. Messages per second; the ratio to by hand. One client, that has a processor, as has its
-session; 0 % or 10 % duplicates; a round trip of so many milliseconds.
+Messages per second of the [round-trip examples](../examples/README.md#in-one-round-trip) without
+fingerprints, and the ratio to the same program with a plain inbox table. Columns give the network's
+round-trip time and the share of duplicates. Client and backend have one core each.
 
 | driver | sends | 0 ms, 0 % | 0 ms, 10 % | 0.5 ms, 0 % | 0.5 ms, 10 % | 2 ms, 0 % | 2 ms, 10 % |
 |---|---|---|---|---|---|---|---|

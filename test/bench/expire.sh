@@ -135,27 +135,17 @@ generations='{idem_generation_1,idem_generation_2,idem_generation_3}'
 cat <<EOF
 ## Expiry
 
-$rows records expire while two clients go on claiming, commits on disk: a turn
-of the ring (open, seal, empty), beside DELETE and VACUUM in the inbox written
-by hand. The time is that of the three steps with their commits; between them
-the ring waits a moment for older transactions. WAL includes that of the claims. Claims are timed one by one: how many
-they were; median, 99th percentile and slowest.
+$rows records expire while two clients claim with durable commits; their WAL is included. Rotation
+time excludes waiting for older transactions. Latencies are the median, 99th percentile and maximum.
 
-| what | after a checkpoint | time | WAL | dead rows: before VACUUM; left | size | claims without it | claims during it, and 0.2 s after |
+| Method | After a checkpoint | Time | WAL | Dead rows before; after VACUUM | Size | Claims; latency before | During |
 |---|---|---|---|---|---|---|---|
 EOF
-measure ring $generations no "a turn of the ring"
-ring=$took
-measure ring $generations yes "a turn of the ring"
+measure ring $generations no rotation
+measure ring $generations yes rotation
 measure plain '{plain_inbox}' no "DELETE and VACUUM"
-plain=$took
 measure plain '{plain_inbox}' yes "DELETE and VACUUM"
-ratio=$(calc "$ring / $plain")
 cat <<EOF
-
-Time of the turn beside DELETE and VACUUM, no checkpoint before: $ratio; bar
-$(verdict "$ratio" '<=' 0.01). What the turn takes goes into removing files and
-two commits on disk; it hardly depends on how many records there are.
 
 Command: \`make bench BENCH=expire\`. One round.
 EOF

@@ -1,7 +1,8 @@
 #!/bin/bash
 # One handler under several inboxes, frameworks' own ones among them: programs that
 # run, fed by RabbitMQ.  Each system plays three times on a database of its own: its
-# process killed again and again, with sixteen handlers, and with one.
+# process killed again and again, with sixteen handlers, and with one.  KILLS=0 omits
+# the first, and TIMINGS=no the last.
 
 set -eu
 . "$(dirname "$0")/lib.sh"
@@ -13,6 +14,7 @@ program=$sandbox/dotnet/Frameworks/Frameworks.dll
 [ -e "$program" ] || die "this needs the .NET SDK 10"
 messages=${MESSAGES:-20000}
 kills=${KILLS:-5}
+rounds=${ROUNDS:-3}
 
 own_server "shared_preload_libraries = 'idem_inbox, pg_stat_statements'" \
     "fsync = on" "track_commit_timestamp = on" "max_connections = 100" \
@@ -214,7 +216,7 @@ many_handlers()
 {
     local first=$((warm + 1)) last=$((warm + messages)) start size
 
-    fresh "$1.16" "$last"
+    fresh "$1.16.$round" "$last"
     size=$(inbox_size)
     start "$1" 16
     publish 1 $warm 100000
@@ -284,18 +286,18 @@ survive()
 
 declare -A names=(
     [npgsql]="Npgsql, no deduplication"
-    [efcore]="EF Core, an inbox table by hand¹"
+    [efcore]="EF Core, plain inbox table"
     [idem_npgsql]="idem_inbox, Npgsql"
     [idem_batch]="idem_inbox, Npgsql, one round trip"
     [idem_efcore]="idem_inbox, EF Core"
     [idem_masstransit]="idem_inbox, MassTransit's filter"
     [idem_wolverine]="idem_inbox, Wolverine's middleware"
-    [cap]="CAP⁵"
-    [masstransit]="MassTransit alone²"
-    [wolverine]="Wolverine alone²"
-    [wolverine_inline]="Wolverine, EF Core transactions³"
-    [wolverine_durable]="Wolverine, durable inbox⁴"
-    [wolverine_partitioned]="Wolverine, durable inbox, partitioned⁴"
+    [cap]="CAP"
+    [masstransit]="MassTransit alone"
+    [wolverine]="Wolverine alone"
+    [wolverine_inline]="Wolverine, EF Core transactions"
+    [wolverine_durable]="Wolverine, durable inbox"
+    [wolverine_partitioned]="Wolverine, durable inbox, partitioned"
 )
 warm=500
 
@@ -305,62 +307,55 @@ version()
     sed -n "s/.*Include=\"$1\" Version=\"\(.*\)\".*/\1/p" "$here/frameworks/Frameworks.csproj"
 }
 
+systems=${SYSTEMS:-npgsql efcore idem_npgsql idem_batch idem_efcore idem_masstransit idem_wolverine
+    masstransit cap wolverine wolverine_inline wolverine_durable wolverine_partitioned}
+
 cat <<EOF
-## Run side by side
+## Frameworks
 
-One handler, which does one UPDATE; one queue of RabbitMQ $(/usr/lib/rabbitmq/bin/rabbitmqctl -q version), one
-PostgreSQL $(sql -c "SHOW server_version" | cut -d ' ' -f 1); Npgsql and EF Core $(version Npgsql.EntityFrameworkCore.PostgreSQL), MassTransit
-$(version MassTransit.RabbitMQ), Wolverine $(version WolverineFx.Postgresql), CAP $(version DotNetCore.CAP.PostgreSql).
-$messages messages, every tenth delivered twice, 16 handlers, commits on disk. *Lost* and
-*doubled* are the messages without an effect, and with more than one, after the
-program was killed (SIGKILL) two seconds after its first effect, $kills times at most, and
-PostgreSQL crashed once; without an inbox every copy is an effect, crash or not.
+Real programs consume $messages messages from RabbitMQ $(/usr/lib/rabbitmq/bin/rabbitmqctl -q version), every tenth delivered twice, with
+16 handlers, one UPDATE each and durable commits. Throughput is the median and range of $rounds
+alternating runs. The other figures are per message in the last run, without full-page images.
 
-| | lost | doubled | statements | commits | WAL, bytes | inbox, bytes | clean-up: WAL, bytes |
-|---|---|---|---|---|---|---|---|
+| System | Per second | Statements | Commits | WAL bytes | Disk bytes | Cleanup WAL bytes |
+|---|---|--:|--:|--:|--:|--:|
 EOF
-for system in ${SYSTEMS:-npgsql efcore idem_npgsql idem_batch idem_efcore \
-    idem_masstransit idem_wolverine masstransit cap wolverine wolverine_inline wolverine_durable \
-    wolverine_partitioned}; do
-    survive "$system"
-    many_handlers "$system"
-    echo "| ${names[$system]} | $survived | $costs |"
-    [ "${TIMINGS:-yes}" = yes ] || continue
-    one_handler "$system"
-    echo "| ${names[$system]} | $one | $many | $client | $server | $latency | $cleaning |" >>"$work/timings"
+for round in $(seq "$rounds"); do
+    for system in $systems; do
+        many_handlers "$system"
+        echo "$many" >>"$work/rates.$system"
+        [ "$round" = "$rounds" ] || continue
+        echo "| ${names[$system]} | $(spread %d <"$work/rates.$system") | $costs |"
+        [ "${TIMINGS:-yes}" = yes ] || continue
+        one_handler "$system"
+        echo "| ${names[$system]} | $one | $client | $server | $latency | $cleaning |" >>"$work/timings"
+    done
 done
-cat <<EOF
-
-All but the first two columns are per message, its copies included, without kills. They are
-counted, not timed; a message of Wolverine's pays for what its agents ask the server meanwhile.
-*Statements* are those that the server sees, BEGIN, COMMIT and savepoints included.
-EOF
 if [ "${TIMINGS:-yes}" = yes ]; then
     cat <<EOF
 
-These are timings of one run each, on two cores that broker, program and server share:
-differences below a factor of two say little. CAP and Wolverine's durable inbox acknowledge
-a message when it is stored, the others when it is done. idem_inbox's clean-up takes as long
-[for a million messages](benchmarks.md#expiry).
+These timings are single runs. Latencies are the median and 99th percentile from publication.
 
-| | per second, 1 handler | 16 handlers | CPU of the program, µs | of PostgreSQL, µs | publish to commit, ms: median; 99 % | to acknowledgement | clean-up of all, ms |
-|---|---|---|---|---|---|---|---|
+| System | Per second, one handler | Client CPU, µs | Server CPU, µs | To commit, ms | To acknowledgement, ms | Cleanup, ms |
+|---|---|---|---|---|---|---|
 $(cat "$work/timings")
 EOF
 fi
+if [ "$kills" -gt 0 ]; then
+    cat <<EOF
+
+With the consumer killed up to $kills times, and PostgreSQL crashed before the second kill:
+
+| System | Lost | Processed twice |
+|---|--:|--:|
+EOF
+    for system in $systems; do
+        survive "$system"
+        echo "| ${names[$system]} | $survived |"
+    done
+fi
 cat <<EOF
 
-¹ INSERT of message and consumer in the handler's transaction; a unique violation is a
-duplicate. EF Core guards it with a savepoint; ON CONFLICT DO NOTHING would save that. ² No
-inbox, which is the default; retries were asked for. Wolverine's handler and CAP's use
-Npgsql, MassTransit's EF Core, which costs more than a claim.
-MassTransit's own inbox is in a package for Entity Framework that was not at hand.
-³ With a message store and \`AutoApplyTransactions(IdempotencyStyle.Eager)\`.
-⁴ \`UseDurableInbox()\` and the same transactions; *partitioned*: \`EnableInboxPartitioning\`.
-Wolverine keeps a message's id for five minutes unless told otherwise. ⁵ It stores messages
-and does not deduplicate; what a killed process left is done after 30 seconds here, after four
-minutes by default. Its package for RabbitMQ was not at hand: a transport of sixty lines stood
-in. Nor were those of Rebus, Brighter and NServiceBus, which were not run.
-
-Command: \`make bench BENCH=frameworks MESSAGES=$messages KILLS=$kills\`.
+Command: \`make bench BENCH=frameworks\`.
+Built with Npgsql's EF Core provider $(version Npgsql.EntityFrameworkCore.PostgreSQL), Wolverine $(version WolverineFx.Postgresql), MassTransit $(version MassTransit.RabbitMQ) and CAP $(version DotNetCore.CAP.PostgreSql).
 EOF

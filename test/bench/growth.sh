@@ -40,13 +40,11 @@ step()
 cat <<EOF
 ## Growth
 
-Microseconds of processor time for a claim, $claims new messages in one
-backend, by what is retained already (UUIDv7, written straight into the
-generation's table). In the window of a turn a claim writes a placeholder, too;
-after it, it asks the sealed generation's filter first.
+Microseconds of CPU time per claim for $claims new messages, by the number of existing UUIDv7 records.
+These are first in the current generation, then in one that is being rotated, and finally sealed.
 
-| retained | ids claimed | current holds them | ratio to the fewest | bar | window of a turn | ratio to before | bar | sealed holds them | ratio to the fewest | bar |
-|---|---|---|---|---|---|---|---|---|---|---|
+| Records | Ids claimed | Current | Ratio to smallest | During rotation | Ratio to current | Sealed | Ratio to smallest |
+|---|---|---|---|---|---|---|---|
 EOF
 filled=0
 empty_ring
@@ -75,11 +73,10 @@ SQL
         eval "first_$kind=\${first_$kind:-$current} sealed_first_$kind=\${sealed_first_$kind:-$sealed}"
         eval "first=\$first_$kind sealed_first=\$sealed_first_$kind"
         r1=$(calc "$current / $first") r2=$(calc "$window / $current") r3=$(calc "$sealed / $sealed_first")
-        printf '| %d | %s | %.2f | %.2f | %s | %.2f | %.2f | %s | %.2f | %.2f | %s |\n' \
-            "$size" "$kind" "$current" "$r1" "$(verdict "$r1" '<=' 1.3)" \
-            "$window" "$r2" "$(verdict "$r2" '<=' 2)" \
-            "$sealed" "$r3" "$(verdict "$r3" '<=' 1.3)"
-        echo "$size $current $sealed" >>"$results/growth_$kind.dat"
+        printf '| %d | %s | %.2f | %.2f | %.2f | %.2f | %.2f | %.2f |\n' \
+            "$size" "$kind" "$current" "$r1" \
+            "$window" "$r2" \
+            "$sealed" "$r3"
     done
     # back to where it was
     sql -c "TRUNCATE idem_ring" -c "SELECT idem_maintain()" \

@@ -43,13 +43,13 @@ cat <<EOF
 ## Idle databases
 
 Processor time of launcher and workers, $databases databases with the extension,
-to none of which anybody writes, \`idem_inbox.naptime\` 10 s.
+all idle, \`idem_inbox.naptime\` 10 s.
 
 | | ms per second |
 |---|---|
 EOF
 cost "each is visited in each round (\`track_counts = off\`)" off
-cost "they are left alone" on
+cost "idle databases are skipped" on
 cat <<EOF
 
 Command: \`make bench BENCH=idle\`. One round of $seconds s.

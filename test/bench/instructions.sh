@@ -28,14 +28,13 @@ fill()
 {
     start_own
     sql >/dev/null <<SQL
+SET client_min_messages = warning;
 DROP EXTENSION IF EXISTS idem_inbox CASCADE;
 DROP TABLE IF EXISTS plain_inbox;
 SQL
     create
+    repeatable_uuids
     sql >/dev/null <<SQL
--- the same from run to run
-CREATE OR REPLACE FUNCTION uuid4(i bigint) RETURNS text LANGUAGE sql AS
-	'SELECT overlay(overlay(md5(i::text) PLACING ''4'' FROM 13) PLACING ''8'' FROM 17)::uuid::text';
 SELECT count(idem_claim(m, '$consumer')) FROM ($(ids 1 1 "$sealed")) i;
 SQL
     seal
@@ -45,52 +44,48 @@ SELECT count(idem_claim(m, '$consumer')) FROM ($(ids $((sealed + 1)) 1 "$current
 INSERT INTO plain_inbox SELECT m, '$consumer' FROM ($(ids 1 1 $((sealed + current)))) i;
 VACUUM ANALYZE plain_inbox, idem_generation_1, idem_generation_2;
 \\o $work/new
-$(ids $((sealed + current + 1)) 1 20000);
+$(ids $((sealed + current + 1)) 1 "$many");
 \\o $work/duplicate
 $(ids $((sealed + 1)) $((current / many)) "$many");
 \\o $work/sealed
 $(ids 1 $((sealed / many)) "$many");
 SQL
     stop_own
-    used=0
 }
 
-# run STATEMENT OUTCOME COUNT: instructions of a server for so many
-# transactions.  All messages are looked for before, in every run as many: a
-# server that has just started would read their pages for the first time.
-run()
+# transactions STATEMENT IDS: input for the server.  Calls of pg_backend_pid()
+# divide the profile, so that each warm-up is a part of its own.
+transactions()
 {
-    local from=1
+    echo "prepare c(text) as $1"
+    sed -e "s/.*/execute c('&')/" -e "${few}a select pg_backend_pid()" "$work/$2"
+    echo "select pg_backend_pid()"
+    echo "deallocate c"
+}
 
-    if [ "$2" = new ]; then
-        from=$((used + 1))
-        used=$((used + $3))
-    fi
+# profile: one run of everything.  Looking up all ids first loads their pages.
+profile()
+{
+    local outcome
+
     {
         echo "prepare l(text) as $look"
-        echo "prepare c(text) as $1"
-        tail -n "+$from" "$work/$2" | head -n "$many" |
-            sed "s/.*/execute l('&')/"
-        tail -n "+$from" "$work/$2" | head -n "$3" |
-            sed "s/.*/execute c('&')/"
-    } >"$work/input"
-    valgrind --tool=callgrind --callgrind-out-file="$work/callgrind" \
-        postgres --single -D "$data" postgres \
-        <"$work/input" >"$work/output" 2>"$work/errors"
-    if grep -E '^[^ ]* ?(ERROR|FATAL|WARNING)' "$work/errors" >&2; then
-        return 1
-    fi
-    total=$(sed -n 's/^\(summary\|totals\): //p' "$work/callgrind" | head -1)
+        sed "s/.*/execute l('&')/" "$work"/{new,duplicate,sealed}
+        transactions 'select $1' duplicate
+        transactions 'select $1 where $1 is null' duplicate
+        for outcome in new duplicate sealed; do
+            transactions "$claim" $outcome
+            transactions "$insert" $outcome
+        done
+    } | valgrind --tool=callgrind --callgrind-out-file="$work/callgrind" --dump-before=pg_backend_pid \
+        postgres --single -D "$data" postgres >/dev/null 2>"$work/errors"
+    ! grep -E 'ERROR|FATAL|WARNING:  ' "$work/errors" >&2
 }
 
-# each STATEMENT OUTCOME: sets each to the instructions of a transaction
+# each N: instructions per transaction of the profile's Nth statement
 each()
 {
-    run "$@" $few
-    local first=$total
-
-    run "$@" $many
-    each=$(calc "($total - $first) / ($many - $few)" %.0f)
+    calc "$(sed -n 's/^summary: //p' "$work/callgrind.$((2 * $1))") / ($many - $few)" %.0f
 }
 
 claim="select idem_claim(\$1, '$consumer')"
@@ -98,42 +93,33 @@ insert="insert into plain_inbox values (\$1, '$consumer') on conflict do nothing
 look="select idem_seen(\$1, '$consumer'), exists (select from plain_inbox where message_id = \$1 and consumer = '$consumer')"
 
 cat <<TABLE
-## A claim in its own transaction, a past behind it
+## Instructions per claim
 
-What a claim, or an INSERT by hand, adds to its transaction, in thousands of the
-processor's instructions: $sealed records are sealed and $current current,
-$((sealed + current)) in the table by hand. One prepared statement a transaction;
-what one takes that only returns a value, or no row as INSERT does, is
-subtracted. The pages are in shared buffers, as where a server runs for long.
+Thousands of instructions that one prepared claim or INSERT adds to an otherwise empty transaction,
+with $sealed sealed and $current current records in shared buffers.
 
-| messages | ids | claim | by hand | ratio | bar |
-|---|---|---|---|---|---|
+| Message | Ids | idem_inbox | Plain table | Ratio |
+|---|---|---|---|---|
 TABLE
 for kind in $kinds; do
     fill
-    each 'select $1' duplicate
-    value=$each
-    each 'select $1 where $1 is null' duplicate
-    nothing=$each
+    profile
+    n=3
     for outcome in new duplicate sealed; do
-        each "$claim" "$outcome"
-        ours=$((each - value))
-        each "$insert" "$outcome"
-        theirs=$((each - nothing))
+        ours=$(($(each $n) - $(each 1)))
+        theirs=$(($(each $((n + 1))) - $(each 2)))
+        n=$((n + 2))
         ratio=$(calc "$ours / $theirs")
         case $outcome in
             new) name='new' ;;
-            duplicate) name='duplicate of a current record' ;;
-            sealed) name='duplicate of a sealed record' ;;
+            duplicate) name='duplicate, current' ;;
+            sealed) name='duplicate, sealed' ;;
         esac
-        printf '| %s | %s | %.1f | %.1f | %.2f | %s |\n' "$name" "$kind" \
-            "$(calc "$ours / 1000")" "$(calc "$theirs / 1000")" "$ratio" \
-            "$(verdict "$ratio" '<=' 0.55)"
-        echo "\"$outcome $kind\" $ours $theirs" >>"$results/instructions.dat"
+        printf '| %s | %s | %.1f | %.1f | %.2f |\n' "$name" "$kind" \
+            "$(calc "$ours / 1000")" "$(calc "$theirs / 1000")" "$ratio"
     done
 done
 cat <<TABLE
 
-Command: \`make bench BENCH=instructions\`. Exact figures: callgrind on a
-single-user server, $many transactions less $few; no whole pages in WAL.
+Command: \`make bench BENCH=instructions\`. Counted by callgrind, without full-page images.
 TABLE

@@ -1,7 +1,6 @@
 # What the measurements share.
 
 here=$(cd "$(dirname "$0")" && pwd)
-results=${results:-$(mktemp -d)}
 work=$(mktemp -d)
 trap 'kill $(jobs -p) 2>/dev/null || true; rm -rf "$work"' EXIT
 
@@ -22,12 +21,11 @@ median()
     sort -n | awk '{ v[NR] = $1 } END { print v[int((NR + 1) / 2)] }'
 }
 
-# verdict RATIO OPERATOR BAR: the bar, and whether the ratio meets it
-verdict()
+# spread FORMAT: "median (lowest–highest)" of the numbers in standard input
+spread()
 {
-    awk -v r="$1" -v op="$2" -v bar="$3" 'BEGIN {
-        met = op == "<=" ? r <= bar : r >= bar
-        printf "%s %.2f: %s", op == "<=" ? "≤" : "≥", bar, met ? "met" : "**missed**" }'
+    sort -n | awk -v f="$1" '{ v[NR] = $1 }
+        END { printf f " (" f "–" f ")", v[int((NR + 1) / 2)], v[1], v[NR] }'
 }
 
 # alternate ROUNDS OURS THEIRS: runs the two commands in turn, each of which
@@ -141,6 +139,15 @@ seal()
             sql -c "UPDATE idem_ring SET current_age = '1 year'"
         done
     done
+}
+
+# repeatable_uuids: makes uuid4(i) the same in every run
+repeatable_uuids()
+{
+    sql <<'SQL'
+CREATE OR REPLACE FUNCTION uuid4(i bigint) RETURNS text LANGUAGE sql AS
+	$$SELECT overlay(overlay(md5(i::text) PLACING '4' FROM 13) PLACING '8' FROM 17)::uuid::text$$;
+SQL
 }
 
 # create: the extension, and what is measured with it and beside it

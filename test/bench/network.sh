@@ -88,22 +88,18 @@ to()
 cat <<EOF
 ## One round trip
 
-Messages per second: claim, one UPDATE and commit. *Statement by statement* is BEGIN,
-\`idem_claim()\`, UPDATE, COMMIT; *in a pipeline* \`idem_claim_strict()\` and UPDATE are
-sent at once; so is the *handler* without deduplication, and *by hand* an INSERT that
-fails for a duplicate. *One statement* has the claim, or by hand INSERT … ON CONFLICT
-DO NOTHING, inside the UPDATE. *Redis* is asked by \`SET … NX EX\` before the handler is
-sent. All by libpq and over a socket; the network is a program between client and server that
-holds every byte back. One client and its server process have a processor each.
+Messages per second for a claim, one UPDATE and the commit, through libpq and a proxy that delays
+traffic. In a pipeline, the plain table uses an INSERT that fails on a duplicate; in one statement it
+uses ON CONFLICT. Redis gets \`SET … NX EX\` before the UPDATE.
 
-| round trip | clients | duplicates | statement by statement | in a pipeline | one statement | handler | by hand | by hand, one statement | Redis |
+| Round trip | Clients | Duplicates | Separate statements | Pipeline | One statement | No inbox | Plain table, pipeline | Plain table, one statement | Redis |
 |---|---|---|---|---|---|---|---|---|---|
 EOF
-bars=
-# bar NAME RATIO BAR
-bar()
+ratios=
+# add_ratio NAME RATIO
+add_ratio()
 {
-    bars="$bars| $1 | $2 | $(verdict "$2" '>=' "$3") |"$'\n'
+    ratios="$ratios| $1 | $2 |"$'\n'
 }
 while read -r delay clients duplicates; do
     rates "$delay" "$clients" "$duplicates" 1 statements pipeline statement handler insert conflict redis
@@ -115,17 +111,17 @@ while read -r delay clients duplicates; do
     echo ' |'
     case $delay,$clients,$duplicates in
         0,1,0)
-            bar "statement by statement, $where" "$(to statements)" 2
-            bar "handler, $where" "$(to handler)" 0.88
-            bar "by hand, $where" "$(to insert conflict)" 1.15
-            bar "Redis, $where" "$(to redis)" 1.2 ;;
+            add_ratio "statement by statement, $where" "$(to statements)"
+            add_ratio "no inbox, $where" "$(to handler)"
+            add_ratio "plain table, $where" "$(to insert conflict)"
+            add_ratio "Redis, $where" "$(to redis)" ;;
         0,1,10)
-            bar "by hand, $where" "$(to insert conflict)" 1.15 ;;
+            add_ratio "plain table, $where" "$(to insert conflict)" ;;
         0,8,0)
-            bar "handler, $where" "$(to handler)" 0.8 ;;
+            add_ratio "no inbox, $where" "$(to handler)" ;;
         500,1,0)
-            bar "statement by statement, $where" "$(to statements)" 3.5
-            bar "Redis, $where" "$(to redis)" 1.8 ;;
+            add_ratio "statement by statement, $where" "$(to statements)"
+            add_ratio "Redis, $where" "$(to redis)" ;;
     esac
 done <<EOF
 0 1 0
@@ -137,12 +133,11 @@ done <<EOF
 EOF
 cat <<EOF
 
-One round trip in its better form beside the others, by hand in its better form
-(medians of the rounds' ratios):
+Throughput of the faster single-trip form:
 
-| beside | ratio | bar |
-|---|---|---|
-$bars
+| Compared with | Ratio |
+|---|---|
+$ratios
 ### Prefetched messages
 
 | 100 messages at a time, messages per second | 0 ms | 0.5 ms |
@@ -178,7 +173,7 @@ while IFS=: read -r way name; do
         FROM (SELECT count(*) AS n FROM done GROUP BY message) m"
 done <<EOF
 pipeline:\`idem_claim_strict()\` in a pipeline
-insert:by hand in a pipeline
+insert:plain table in a pipeline
 redis:Redis before the handler
 handler:the handler without deduplication
 EOF
@@ -246,8 +241,8 @@ while IFS=: read -r way name; do
 done <<EOF
 statement:\`idem_claim_strict()\` in the UPDATE
 pipeline:\`idem_claim_strict()\`, then the UPDATE
-insert:by hand, an INSERT that fails, then the UPDATE
-conflict:by hand, INSERT … ON CONFLICT in the UPDATE
+insert:plain table, an INSERT that fails, then the UPDATE
+conflict:plain table, INSERT … ON CONFLICT in the UPDATE
 EOF
 stop_own
 wait

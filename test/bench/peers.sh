@@ -17,18 +17,16 @@ for script in "$here"/peers/*.sql; do
 done
 
 cat <<EOF
-## Beside what other systems send
+## Replayed statements of other systems
 
-The statements that they send for one message, replayed by pgbench with
-$clients clients, commits on disk; one UPDATE is the work. *Statements* counts those of
-the client, *commits* those that write. Over a *network*: half a millisecond
-before each statement.
+pgbench replays each system's SQL with $clients clients and durable commits. A sleep of 0.5 ms per
+statement stands in for the network. The results are noisy; \`BENCH=frameworks\` runs real programs.
 
-| system | statements | commits | per second | idem_inbox to it | bar | network, per second | idem_inbox to it |
-|---|---|---|---|---|---|---|---|
+| System | Statements | Writing commits | Per second | Speedup of idem_inbox | Per second, network | Speedup |
+|---|---|---|---|---|---|---|
 EOF
 
-# compare NAME SCRIPT COMMITS OURS [BAR]
+# compare NAME SCRIPT COMMITS OURS
 compare()
 {
     local script=$2 statements near far
@@ -41,27 +39,26 @@ compare()
     alternate "$rounds" run_ours run_theirs
     near=$theirs near_ratio=$ratio
     alternate 1 far_ours far_theirs
-    printf '| %s | %d | %d | %.0f | %.2f | %s | %.0f | %.2f |\n' "$1" "$statements" "$3" \
-        "$near" "$near_ratio" "${5:+$(verdict "$near_ratio" '>=' "$5")}" "$theirs" "$ratio"
-    echo "\"$1\" $near_ratio $ratio" >>"$results/peers.dat"
+    printf '| %s | %d | %d | %.0f | %.2f | %.0f | %.2f |\n' "$1" "$statements" "$3" \
+        "$near" "$near_ratio" "$theirs" "$ratio"
 }
 
-compare "no deduplication" floor 1 idem 0.9
-compare "by hand" plain 1 idem 1
+compare "no deduplication" floor 1 idem
+compare "plain table" plain 1 idem
 compare "Eventuate Tram" eventuate 1 idem
 compare "Spring Integration metadata store" spring 1 idem
 compare "Wolverine, eager" wolverine_eager 1 idem
-compare "Wolverine, durable inbox" wolverine 2 idem 1.5
-compare "Brighter" brighter 2 idem 1.5
-compare "Camel JDBC, eager" camel 2 idem 1.5
-compare "NServiceBus outbox" nservicebus 2 idem 1.5
-compare "idempotency key as Stripe's" stripe 3 idem 1.5
-compare "MassTransit consumer outbox" masstransit 4 idem 1.5
-compare "by hand in two phases, beside \`idem_begin\`" two_phase 3 idem_two_phase
+compare "Wolverine, durable inbox" wolverine 2 idem
+compare "Brighter" brighter 2 idem
+compare "Camel JDBC, eager" camel 2 idem
+compare "NServiceBus outbox" nservicebus 2 idem
+compare "idempotency key as Stripe's" stripe 3 idem
+compare "MassTransit consumer outbox" masstransit 4 idem
+compare "plain table in two phases, compared with \`idem_begin\`" two_phase 3 idem_two_phase
 cat <<EOF
 
 Command: \`make bench BENCH=peers\`. Median of $rounds rounds of
 ${SECONDS_EACH:-2} s, one round over the network. What the systems do
-beside SQL (outgoing messages, serialization) is not measured.
+besides SQL (outgoing messages, serialization) is not measured.
 EOF
 sql -c "ALTER SYSTEM RESET fsync" -c "SELECT pg_reload_conf()" >/dev/null

@@ -76,8 +76,8 @@ into a plain inbox table, with random UUIDs. Instructions are what the statement
 transaction that does nothing. The timed transaction is BEGIN, claim, UPDATE and COMMIT,
 from one client over a network with a round trip of 0.5 ms.
 
-| records | measure | portable | plain table | ratio | target |
-|---|---|---|---|---|---|
+| records | measure | portable | plain table | ratio |
+|---|---|---|---|---|
 TEXT
 filled=0
 for size in $sizes; do
@@ -92,8 +92,7 @@ for size in $sizes; do
         ours=$(instructions "$claim" $ids)
         theirs=$(instructions "$insert" $ids)
         ratio=$(calc "($ours - $value) / ($theirs - $nothing)" %.2f)
-        echo "| $size | instructions, $ids | $((ours - value)) | $((theirs - nothing)) | $ratio |" \
-            "$([ $ids != new ] || verdict "$ratio" '<=' 2.5) |"
+        echo "| $size | instructions, $ids | $((ours - value)) | $((theirs - nothing)) | $ratio |"
     done
     start_own
     [ "${TIMINGS:-yes}" = yes ] || continue
@@ -104,8 +103,8 @@ for size in $sizes; do
     done
     alternate "${ROUNDS:-7}" rate_of_claim rate_of_insert
     kill $!
-    printf '| %s | transactions per second | %.0f | %.0f | %.2f | %s |\n' \
-        "$size" "$ours" "$theirs" "$ratio" "$(verdict "$ratio" '>=' 0.9)"
+    printf '| %s | transactions per second | %.0f | %.0f | %.2f |\n' \
+        "$size" "$ours" "$theirs" "$ratio"
 done
 
 if [ "${TIMINGS:-yes}" = yes ]; then

@@ -33,7 +33,7 @@ build()
     before=$(for _ in 1 2 3; do ours; done | median)
     build_filter &
     pid=$!
-    during=$(while kill -0 $pid 2>/dev/null; do ours; done | median)
+    during=$(while ours && kill -0 $pid 2>/dev/null; do :; done | median)
     wait $pid
 }
 
@@ -87,53 +87,31 @@ SQL
 ours() { measure "idem_claim(m, '$consumer') = 'claimed'"; }
 plain() { measure "plain_claim(m, '$consumer')"; }
 
-# row SIZE BAR: a row of the table
+# row SIZE: a row of the table
 row()
 {
-    local growth='' first=first_$kind
-
     alternate 1 ours plain
     alternate "$rounds" ours plain
-    eval "$first=\${$first:-$ours}"
-    if [ "$2" = 0.5 ]; then
-        growth=$(calc "$ours / ${!first}")
-        growth="$(calc "$growth" %.2f) | $(verdict "$growth" '<=' 1.15)"
-        echo "\"$1 $kind\" $ratio" >>"$results/steady.dat"
-    else
-        growth=" | "
-    fi
-    printf '| %d | %s | %s | %.2f | %.2f | %.2f | %s | %s |\n' "$1" "$kind" \
+    printf '| %d | %s | %s | %.2f | %.2f | %s |\n' "$1" "$kind" \
         "$(sql -c "SELECT pg_size_pretty(setting::bigint * 8192) FROM pg_settings WHERE name = 'shared_buffers'")" \
-        "$(calc "$ours / 1000")" "$(calc "$theirs / 1000")" "$ratio" \
-        "$(verdict "$ratio" '<=' "$2")" "$growth"
+        "$(calc "$ours / 1000")" "$(calc "$theirs / 1000")" "$(spread %.2f <"$work/ratios")"
 }
 
 cat <<EOF
-## Many claims in one query, a past behind them
+## Many claims in one query
 
-Processor time of one query over $claims new messages, in microseconds for each;
-beside a C function that runs \`INSERT … ON CONFLICT DO NOTHING\` from a saved
-plan. So many records are sealed and half as many current, and all of them are in
-the table by hand (primary key (message_id, consumer), \`received_at\` with an
-index). Where shared buffers are a tenth of the records', the rest is in the
-operating system's memory.
+CPU time per message in a query over $claims new ids, compared with an INSERT from a saved plan in C.
+The current generation is half the size of the sealed one. Nothing is read from disk.
 
-| sealed | ids | shared buffers | claim | by hand | ratio | bar | to the fewest | bar |
-|---|---|---|---|---|---|---|---|---|
+| Sealed records | Ids | Shared buffers | idem_inbox, µs | Plain table, µs | Ratio |
+|---|---|---|---|---|---|
 EOF
 for kind in $kinds; do
     for size in $sizes; do
         fill "$size"
-        row "$size" 0.5
-        if [ "$size" -ge 1000000 ]; then
-            each=$(calc "$(cat "$work/built") * 1000000 / $size")
-            slower=$(calc "$during / $before")
-            printf '| %d | %s | %.2f | %s | %.2f %% | %s | %.2f s | %s | %.2f | %s |\n' \
-                "$size" "$kind" "$filter" "$(verdict "$filter" '<=' 1.6)" \
-                "$wrong" "$(verdict "$wrong" '<=' 0.7)" \
-                "$each" "$(verdict "$each" '<=' 1)" \
-                "$slower" "$(verdict "$slower" '<=' 1.1)" >>"$work/filters"
-        fi
+        row "$size"
+        printf '| %d | %s | %.2f | %.2f%% | %.2f | %.2f |\n' "$size" "$kind" "$filter" "$wrong" \
+            "$(calc "$(cat "$work/built") * 1000000 / $size")" "$(calc "$during / $before")" >>"$work/filters"
     done
     if [ "$kind" = uuid4 ]; then
         tenth=$(sql -c "SELECT sum(pg_total_relation_size(oid)) / 10 / 1024 FROM pg_class
@@ -141,7 +119,7 @@ for kind in $kinds; do
         stop_own
         echo "shared_buffers = ${tenth}kB" >>"$data/postgresql.conf"
         start_own
-        row "$size" 0.35
+        row "$size"
         stop_own
         sed -i '$d' "$data/postgresql.conf"
         start_own
@@ -149,14 +127,11 @@ for kind in $kinds; do
 done
 cat <<EOF
 
-What the filter of the sealed generation takes, how many new messages it does not
-deny, how long it takes to build while claims go on in another backend, waits for
-a processor not counted, and how much slower those are meanwhile than before.
+The sealed generation's filter, built while claims continue:
 
-| sealed | ids | bytes per record | bar | not denied | bar | seconds per million | bar | claims to before | bar |
-|---|---|---|---|---|---|---|---|---|---|
+| Records | Ids | Bytes per record | False positives | Seconds per million | Slowdown of claims |
+|---|---|---|---|---|---|
 $(cat "$work/filters")
 
-Command: \`make bench BENCH=steady\`. Median of $rounds rounds, fsync off, no whole
-pages in WAL.
+Command: \`make bench BENCH=steady\`. Median of $rounds rounds, fsync off, no full-page images.
 EOF

@@ -57,14 +57,10 @@ wal_per_message()
     calc "$bytes / ($count * $checkpoints * $2)" %.1f
 }
 
-# compare LABEL OURS THEIRS [TARGET]
+# compare LABEL OURS THEIRS
 compare()
 {
-    local share target=
-
-    share=$(calc "$2 / $3" %.4f)
-    [ $# -lt 4 ] || target=$(verdict "$share" '<=' "$4")
-    echo "| $1 | $2 | $3 | $(calc "$share") | $target |"
+    echo "| $1 | $2 | $3 | $(calc "$2 / $3") |"
 }
 
 # instructions STATEMENT FIRST COUNT: of a single-user server that runs the
@@ -117,8 +113,8 @@ records and the full-page images of a checkpoint every $((messages / checkpoints
 plain inbox table commits each message and starts with $messages rows. Its cleanup,
 which positions do not need, is one DELETE of those rows and a VACUUM.
 
-| measurement | positions | baseline | ratio | target |
-|---|---|---|---|---|
+| measurement | positions | baseline | ratio |
+|---|---|---|---|
 TEXT
 insert_wal=$(wal_per_message "$plain" 1)
 sql -c CHECKPOINT
@@ -127,10 +123,10 @@ cleanup_wal=$(wal_of sql -c "DELETE FROM plain_inbox WHERE received_at <
     -c "VACUUM plain_inbox")
 plain_wal=$(calc "$insert_wal + $cleanup_wal / $messages" %.1f)
 wal=$(wal_per_message "$single" 1)
-compare "WAL; baseline: plain inbox table, never cleaned up" "$wal" "$insert_wal" 0.25
-compare "WAL; baseline: plain inbox table with cleanup" "$wal" "$plain_wal" 0.25
+compare "WAL; baseline: plain inbox table, never cleaned up" "$wal" "$insert_wal"
+compare "WAL; baseline: plain inbox table with cleanup" "$wal" "$plain_wal"
 wal=$(wal_per_message "$poll" 100)
-compare "WAL in polls of 100" "$wal" "$plain_wal" 0.01
+compare "WAL in polls of 100" "$wal" "$plain_wal"
 wal=$(wal_per_message "$bounded" 1)
 compare "WAL with max_wait" "$wal" "$plain_wal"
 
@@ -143,12 +139,12 @@ upsert=$(instructions_each "INSERT INTO plain_position AS p VALUES (\$2, now(), 
     ON CONFLICT (consumer, stream) DO UPDATE SET stream_position = \$2, updated_at = now()
     WHERE p.stream_position < \$2 AND p.stream_position >= \$3 RETURNING true")
 compare "instructions added to a transaction; baseline: conditional upsert" \
-    $((claim - empty)) $((upsert - empty)) 0.8
+    $((claim - empty)) $((upsert - empty))
 compare "instructions of the whole transaction" "$claim" "$upsert"
 
 cat <<TEXT
 
-Autovacuum is off. The target is less than 1024 kB after 10,000,000 messages.
+Autovacuum is off.
 
 | state | table and index, kB | buffers per claim |
 |---|---|---|

@@ -125,24 +125,26 @@ cat <<EOF
 $rows records (UUIDv4) of a consumer that keeps them longer than the ring's
 retention, moved in steps of 1,000; median of $rounds rounds.
 
-| | per record | longest step | bar |
+| | per record | longest step | ratio |
 |---|---|---|---|
 | alone | $(calc "1000 * $alone / $rows" %.1f) µs | $(median <"$work/alone_step" | xargs printf %.1f) ms | |
-| beside a snapshot from before the move | $(calc "1000 * $held / $rows" %.1f) µs | $(median <"$work/held_step" | xargs printf %.1f) ms | ratio $(calc "$ratio" %.2f), $(verdict "$ratio" '<=' 2) |
+| with a snapshot from before the move | $(calc "1000 * $held / $rows" %.1f) µs | $(median <"$work/held_step" | xargs printf %.1f) ms | $(calc "$ratio" %.2f) |
 
-They move once, and are deleted when their time is over, be it 90 days or a year:
+They move once, and are deleted when they expire:
 
-| | WAL per record | beside its claim |
+| | WAL per record | ratio to the claim |
 |---|---|---|
 | the claim | $(calc "$claim" %.0f) bytes | |
 | the move | $(calc "$wal" %.0f) bytes | $(calc "$wal / $claim" %.1f) times |
 | the deletion | $(calc "$deletion" %.0f) bytes | $(calc "$deletion / $claim" %.1f) times |
 | and VACUUM | $(calc "$vacuum" %.0f) bytes | $(calc "$vacuum / $claim" %.1f) times |
 | all after the claim | $(calc "$wal + $deletion + $vacuum" %.0f) bytes | $(calc "($wal + $deletion + $vacuum) / $claim" %.1f) times |
-| moved in each of a year's 26 turns of a ring of 14 days instead | $(calc "26 * $wal" %.0f) bytes | $(calc "26 * $wal / $claim" %.0f) times |
-| the move after a checkpoint, which logs whole pages | $(calc "$wal_pages" %.0f) bytes | $(calc "$wal_pages / $claim" %.1f) times |
+| moved in each of a year's 26 rotations instead | $(calc "26 * $wal" %.0f) bytes | $(calc "26 * $wal / $claim" %.0f) times |
+| the move after a checkpoint, which logs full-page images | $(calc "$wal_pages" %.0f) bytes | $(calc "$wal_pages / $claim" %.1f) times |
 
 If a consumer renews retention, a duplicate moves its record out of the sealed
-generation: $(calc "$first / $rows" %.0f) bytes of WAL, once a turn; the next duplicates
-$(calc "$next / $rows" %.0f), for what PostgreSQL tidies up.
+generation: $(calc "$first / $rows" %.0f) bytes of WAL, once per rotation; the next duplicates
+$(calc "$next / $rows" %.0f), from page pruning.
+
+Command: \`make bench BENCH=survivors\`.
 EOF

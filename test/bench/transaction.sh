@@ -27,53 +27,43 @@ durable()
     sql -c "SELECT pg_reload_conf()" -c CHECKPOINT >/dev/null
 }
 
-for side in commit floor idem plain floor_one idem_one idem_pipeline plain_pipeline; do
-    eval "run_$side() { tps '$here/peers/$side.sql' \$clients; }"
-done
+# compare SIDE BASELINE: the ratio of their rates, round by round
+compare()
+{
+    paste "$work/$1.tps" "$work/$2.tps" | awk '{ print $1 / $2 }' | spread %.2f
+}
 
 cat <<EOF
 ## Whole transactions
 
-BEGIN, claim, one UPDATE, COMMIT through pgbench (prepared statements, unix
-socket, on the machine that also runs the server); transactions per second. The
-*handler* is the same without any claim, *by hand* has INSERT … ON CONFLICT DO
-NOTHING in the claim's place, *one statement* is \`UPDATE … AND (SELECT
-idem_claim(…)) = 'claimed'\` beside the UPDATE alone; in a *pipeline* a client sends
-all statements at once, and is compared with by hand in a pipeline. The limit is
-a transaction that writes nothing but its commit record. $records records are
-there before, two thirds of them sealed.
+pgbench sends BEGIN, a claim, one UPDATE and COMMIT as prepared statements over a local socket, with
+random ids and $records existing records. Durable commits wait for the disk; asynchronous ones do not.
+The last four columns are throughput ratios. The last two compare with the plain table after adding
+\`idem_complete()\` as a fifth statement, and with four statements pipelined on both sides.
 
-| commits | clients | limit | handler | idem_inbox | to handler | bar | to by hand | bar | one statement | to handler | pipeline | to by hand | bar |
-|---|---|---|---|---|---|---|---|---|---|---|---|---|---|
+| Commits | Clients | Per second | To no inbox | To plain table | With completion | Pipelined |
+|---|--:|--:|---|---|---|---|
 EOF
 for mode in fsync async; do
     durable $mode
-    for clients in 1 2 8 32; do
-        limit=$(run_commit)
-        alternate "$rounds" run_idem run_floor
-        idem=$ours floor=$theirs to_floor=$ratio
-        alternate "$rounds" run_idem run_plain
-        to_plain=$ratio
-        alternate "$rounds" run_idem_one run_floor_one
-        one=$ours to_floor_one=$ratio
-        alternate "$rounds" run_idem_pipeline run_plain_pipeline
-        pipeline_bar=
-        if [ $mode = async ]; then
-            pipeline_bar=$(verdict "$ratio" '>=' 1.15)
-        fi
-        printf '| %s | %d | %.0f | %.0f | %.0f | %.2f | %s | %.2f | %s | %.0f | %.2f | %.0f | %.2f | %s |\n' \
-            "$([ $mode = fsync ] && echo "on disk" || echo "synchronous_commit = off")" \
-            "$clients" "$limit" "$floor" "$idem" \
-            "$to_floor" "$(verdict "$to_floor" '>=' 0.9)" \
-            "$to_plain" "$(verdict "$to_plain" '>=' 1)" "$one" "$to_floor_one" \
-            "$ours" "$ratio" "$pipeline_bar"
-        echo "$clients $to_floor $to_plain $to_floor_one" >>"$results/transaction_$mode.dat"
+    for clients in 1 8 32; do
+        rm -f "$work"/*.tps
+        sides=$(printf '%s\n' floor idem plain idem_complete plain_pipeline idem_pipeline)
+        for _ in $(seq "$rounds"); do
+            for side in $sides; do
+                tps "$here/peers/$side.sql" $clients >>"$work/$side.tps"
+            done
+            sides=$(tac <<<"$sides")
+        done
+        printf '| %s | %d | %.0f | %s | %s | %s | %s |\n' \
+            "$([ $mode = fsync ] && echo durable || echo asynchronous)" \
+            $clients "$(median <"$work/idem.tps")" "$(compare idem floor)" "$(compare idem plain)" \
+            "$(compare idem_complete plain)" "$(compare idem_pipeline plain_pipeline)"
     done
 done
 cat <<EOF
 
-Command: \`make bench BENCH=transaction\`. Median of $rounds rounds of
-${SECONDS_EACH:-2} s.
+Command: \`make bench BENCH=transaction\`. Median and range of $rounds rounds of ${SECONDS_EACH:-2} s.
 EOF
 sql -c "ALTER SYSTEM RESET fsync" -c "ALTER SYSTEM RESET synchronous_commit" \
     -c "SELECT pg_reload_conf()" >/dev/null

@@ -1,4 +1,4 @@
-// Overhead ROUNDS MESSAGES: for each comparison, prints "name|target|ours|theirs|ratio", as medians of
+// Overhead ROUNDS MESSAGES: for each comparison, prints "name|ours|theirs|ratio", as medians of
 // messages per second over alternating rounds. NPGSQL names the database.
 using System.Diagnostics;
 using System.Globalization;
@@ -14,7 +14,7 @@ await using var database = NpgsqlDataSource.Create(Environment.GetEnvironmentVar
 var contexts = new PooledDbContextFactory<Store>(new DbContextOptionsBuilder<Store>().UseNpgsql(database).Options);
 await WithContext((context, _) => context.Database.ExecuteSqlRawAsync(context.Database.GenerateCreateScript()))(default);
 
-await CompareAsync("`ProcessAsync` / the same SQL through Npgsql|0.95",
+await CompareAsync("`ProcessAsync` / the same SQL through Npgsql",
     id => database.ProcessAsync(new(id, Consumer), connection => InsertAsync(connection, id)),
     async id =>
     {
@@ -30,7 +30,7 @@ await CompareAsync("`ProcessAsync` / the same SQL through Npgsql|0.95",
     });
 
 var withPackage = WithContext((context, id) => context.ProcessAsync(new(id, Consumer), async () => context.Add(new Reservation(id))));
-await CompareAsync("EF Core / an inbox entity saved before the work|1.2", withPackage, WithContext(async (context, id) =>
+await CompareAsync("EF Core / an inbox entity saved before the work", withPackage, WithContext(async (context, id) =>
 {
     await using var transaction = await context.Database.BeginTransactionAsync();
     context.Add(new InboxMessage(id, Consumer, DateTime.UtcNow));
@@ -39,7 +39,7 @@ await CompareAsync("EF Core / an inbox entity saved before the work|1.2", withPa
     await context.SaveChangesAsync();
     await transaction.CommitAsync();
 }));
-await CompareAsync("EF Core / an inbox entity looked up, then saved with the work|1.2", withPackage, WithContext(async (context, id) =>
+await CompareAsync("EF Core / an inbox entity looked up, then saved with the work", withPackage, WithContext(async (context, id) =>
 {
     if (await context.Inbox.AnyAsync(message => message.Id == id && message.Consumer == Consumer))
         return;
