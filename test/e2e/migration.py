@@ -140,7 +140,7 @@ def move(queue, heading, acknowledges_first=False, deduplicates=True):
     work.end()
 
 
-move("table.v1", "A table by hand")
+move("table.v1", "A plain inbox table")
 move("wolverine.v1", "Wolverine", acknowledges_first=True)
 move("cap.v1", "CAP", acknowledges_first=True, deduplicates=False)
 finish()

@@ -447,7 +447,7 @@ sub pages
 # docs/ring.md tells of every broken model.
 sub check_models
 {
-	my @shown = slurp_file("$top/docs/ring.md") =~ /^\| `(\w+)`:/mg;
+	my @shown = slurp_file("$top/docs/ring.md") =~ /^\| `([A-Z_]+)` \|/mg;
 	my ($models) = run_command([ "$top/test/model/run", '--list' ]);
 
 	# What is in lower case holds, and so do these.
