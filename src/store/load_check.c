@@ -12,13 +12,16 @@
 #include "store/manifest.h"
 
 #include "access/htup_details.h"
+#include "catalog/namespace.h"
 #include "commands/trigger.h"
 #include "funcapi.h"
+#include "parser/parsetree.h"
 #include "storage/bufmgr.h"
 #include "tcop/pquery.h"
 #include "utils/builtins.h"
 #include "utils/inval.h"
 #include "utils/rel.h"
+#include "utils/rls.h"
 
 #define LOAD_HINT \
 	"Load the missing tables, or empty all of the extension's tables and restore them together. To continue with the data as it is, run SELECT idem_accept_load()."
@@ -285,6 +288,82 @@ is_being_restored(Relation table)
 	}
 	return relid == idem_relation(IDEM_STREAM_TABLE) ||
 		relid == idem_relation(IDEM_RING_TABLE);
+}
+
+/* Whether the running statement is a dump's COPY or INSERT into this table. */
+static bool
+is_restore_target(Relation table)
+{
+	const PlannedStmt *plan;
+
+	if (ActivePortal == NULL || ActivePortal->stmts == NIL)
+		return false;
+	plan = linitial_node(PlannedStmt, ActivePortal->stmts);
+
+	/* Only the settings tell a dump's INSERT from one meant for this inbox. */
+	if (plan->commandType == CMD_INSERT)
+		return !row_security && namespace_search_path[0] == '\0' &&
+			rt_fetch(1, plan->rtable)->relid == RelationGetRelid(table);
+
+	return ActivePortal->commandTag == CMDTAG_COPY && is_being_restored(table) &&
+		castNode(CopyStmt, plan->utilityStmt)->is_from &&
+		strcmp(castNode(CopyStmt, plan->utilityStmt)->relation->relname,
+			   RelationGetRelationName(table)) == 0;
+}
+
+/* The consumer ids whose records this statement cannot load without a note. */
+static List *
+ids_to_watch(Relation table)
+{
+	List	   *ids = NIL;
+	ListCell   *lc;
+	int			n = 0;
+
+	if (!is_restore_target(table))
+		return NIL;
+	while (idem_relation(IDEM_GENERATION(n)) != RelationGetRelid(table))
+	{
+		if (++n == IDEM_RECORD_TABLES)
+			return NIL;
+	}
+	foreach(lc, idem_manifest_read())
+	{
+		const IdemManifestEntry *entry = lfirst(lc);
+
+		if (idem_manifest_notes(entry, IDEM_GENERATION(n)))
+			return NIL;
+		if (entry->relation == IDEM_CONSUMER_TABLE && !entry->loaded &&
+			entry->position == IDEM_REGISTERED)
+			ids = lappend_int(ids, entry->consumer_id);
+	}
+	return ids;
+}
+
+/*
+ * Called by the idem_text index, which sees rows even with triggers disabled.
+ * Notes a load under the id of a consumer that was registered here.  Any other
+ * consumer may have arrived, unnoticed, in the same restore.
+ */
+void
+idem_note_record(Relation table, int32 consumer_id, IndexInfo *info)
+{
+	List	  **ids = (List **) info->ii_AmCache;
+
+	if (ids == NULL)
+	{
+		MemoryContext old = MemoryContextSwitchTo(info->ii_Context);
+
+		ids = (List **) palloc(sizeof(List *));
+		*ids = ids_to_watch(table);
+		info->ii_AmCache = (void *) ids;
+		MemoryContextSwitchTo(old);
+	}
+	if (list_member_int(*ids, consumer_id))
+	{
+		*ids = NIL;
+		idem_manifest_note_copy(RelationGetRelationName(table));
+		CacheInvalidateRelcacheByRelid(idem_relation(IDEM_MANIFEST_TABLE));
+	}
 }
 
 /*

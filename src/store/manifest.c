@@ -167,7 +167,8 @@ idem_manifest_add_consumer(int32 id, const char *name, TimestampTz created_at)
 		.relation = IDEM_CONSUMER_TABLE,
 		.consumer_id = id,
 		.name = name,
-		.since = created_at
+		.since = created_at,
+		.position = name != NULL ? IDEM_REGISTERED : 0
 	};
 	IdemManifestEntry ring = {
 		.relation = IDEM_RING_TABLE,
@@ -347,6 +348,9 @@ replace_entries(const List *manifest, IdemRelation relation, const List *wanted)
 		successor = idem_manifest_find(wanted, entry);
 		if (successor == NULL && relation == IDEM_CONSUMER_TABLE)
 			successor = &retired;
+		else if (relation == IDEM_CONSUMER_TABLE && !entry->loaded &&
+				 entry->since == successor->since)
+			unconstify(IdemManifestEntry *, successor)->position = entry->position;
 
 		if (successor != NULL && !entry->loaded && states_the_same(entry, successor))
 		{

@@ -18,13 +18,16 @@
 
 #include "store/store.h"
 
+#include "nodes/execnodes.h"
+
 /*
  * One fact about one table:
  *
  * idem_ring: its retention, and in "since" when it was last sealed.
  * idem_consumer: a consumer's id, name, creation time and retention.  Without
- * a name the consumer is gone, but may have left records.
- * idem_manifest: a note that COPY wrote the named table, and when.
+ * a name the consumer is gone, but may have left records.  Its position is
+ * IDEM_REGISTERED if it was registered rather than found in the table.
+ * idem_manifest: a note that a load wrote the named table, and when.
  * Any other: a witness, the key of one row that the table holds.  An older
  * copy of idem_stream has the same keys, so its witness includes the position.
  */
@@ -39,6 +42,8 @@ typedef struct IdemManifestEntry
 	bool		loaded;			/* written by a restore or a subscription */
 	ItemPointerData tid;
 } IdemManifestEntry;
+
+#define IDEM_REGISTERED 1
 
 /* The tables that have a witness: the record tables and idem_stream. */
 #define IDEM_WITNESSED_TABLES (IDEM_RECORD_TABLES + 1)
@@ -76,5 +81,6 @@ extern const char *idem_load_mismatch(const List *manifest);
 extern bool idem_load_lacks_consumers(const List *manifest,
 									  IdemManifestEntry *orphan);
 extern void idem_require_whole_load(void);
+extern void idem_note_record(Relation table, int32 consumer_id, IndexInfo *info);
 
 #endif							/* IDEM_MANIFEST_H */

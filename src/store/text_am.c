@@ -10,6 +10,7 @@
  *
  *-------------------------------------------------------------------------
  */
+#include "store/manifest.h"
 #include "store/store_internal.h"
 
 #include "access/amapi.h"
@@ -72,6 +73,7 @@ static bool
 insert(Relation index, Datum *values, bool *isnull, ItemPointer tid,
 	   Relation table, IndexUniqueCheck check, bool unchanged, IndexInfo *info)
 {
+	idem_note_record(table, DatumGetInt32(values[CONSUMER_COLUMN - 1]), info);
 	return false;
 }
 

@@ -25,6 +25,29 @@ sub copy_of
 
 $node->safe_psql('postgres', "$claims SELECT idem_claim_position('idle', 1, 'other'); SELECT idem_maintain()");
 
+# Loads that no trigger notes.
+my $target = copy_of('postgres');
+my $empty = 'TRUNCATE idem_consumer, idem_manifest, idem_ring, idem_generation_1, idem_stream RESTART IDENTITY;';
+foreach my $option (qw(--disable-triggers --inserts))
+{
+	my ($consumers, $records) =
+	  map { (run_command([ 'pg_dump', '--data-only', $option, "--table=$_", $node->connstr('postgres') ]))[0] }
+	  qw(idem_consumer idem_generation_1);
+	my @result = $node->psql($target, qq{$empty
+		SELECT idem_register('stranger');
+		UPDATE idem_consumer SET retention = '1 year';
+		SELECT idem_maintain();
+		SELECT idem_seen('m', 'stranger');\n$records
+		RESET ALL; SELECT idem_claim('m', 'stranger')});
+
+	like($result[2], qr/without idem_consumer or idem_manifest/, "$option: records alone are refused");
+	like(
+		$node->safe_psql($target, qq{$empty\n$consumers
+			RESET ALL; SELECT idem_maintain();\n$records
+			RESET ALL; SELECT idem_claim('m', 'c')}),
+		qr/^duplicate\z/m, "$option: with their consumers they are accepted");
+}
+
 # A target that is an older copy rejects the table of positions.
 my @older = map { copy_of('postgres') } 1 .. 2;
 $node->safe_psql($older[0], 'SELECT idem_maintain()');
