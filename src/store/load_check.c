@@ -294,7 +294,7 @@ is_being_restored(Relation table)
 static bool
 is_restore_target(Relation table)
 {
-	const PlannedStmt *plan;
+	PlannedStmt *plan;
 
 	if (ActivePortal == NULL || ActivePortal->stmts == NIL)
 		return false;

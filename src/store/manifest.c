@@ -4,7 +4,8 @@
  *	  Reads idem_manifest and keeps it up to date.
  *
  * Registration adds its consumer at once.  Everything else is as of the last
- * maintenance step, so that claims never write here.
+ * maintenance step, so that claims never write here.  A dump replaces the
+ * witnesses with current ones; see the table's dump condition.
  *
  *-------------------------------------------------------------------------
  */

@@ -48,6 +48,37 @@ foreach my $option (qw(--disable-triggers --inserts))
 		qr/^duplicate\z/m, "$option: with their consumers they are accepted");
 }
 
+# A dump's witnesses do not depend on maintenance, the schema's name or a superuser.
+my $source = copy_of('template0');
+$node->safe_psql($source, q{
+	CREATE ROLE backup IN ROLE pg_read_all_data;
+	CREATE SCHEMA old;
+	CREATE EXTENSION idem_inbox SCHEMA old;
+	DROP SCHEMA public;
+	ALTER SCHEMA old RENAME TO public;
+	SELECT idem_claim(E'a ''b\\\\\n', 'c'), idem_claim_position('a b', 1, 'c')});
+
+sub problem_after
+{
+	my ($prepare, @options) = @_;
+	my ($script, $errors) = run_command([ qw(pg_dump --data-only --role=backup), @options, $node->connstr($source) ]);
+
+	die $errors if $errors;
+	$node->psql($target, "$prepare\n$script", on_error_stop => 0);
+	return $node->safe_psql($target, $problem);
+}
+
+like(problem_after($empty, "--exclude-table-data=$_"), qr/$_ were not/, "$_ is missed before any maintenance")
+  foreach qw(idem_generation_1 idem_stream);
+is(problem_after("$empty SELECT idem_register('c');", '--inserts'), '', 'the witnesses match the rows');
+$node->safe_psql($source, q{
+	SELECT idem_claim_position('s' || n, 1, 'c') FROM generate_series(1, 300) n;
+	SELECT idem_maintain();
+	TRUNCATE idem_generation_1});
+is(problem_after($empty), '', 'a table emptied before the dump is not missed');
+$node->safe_psql($source, q{SELECT idem_claim_position('a b', 2, 'c'); SELECT idem_maintain()});
+like(problem_after('SELECT idem_maintain();'), qr/idem_stream were not/, 'one rejected position among many is missed');
+
 # A target that is an older copy rejects the table of positions.
 my @older = map { copy_of('postgres') } 1 .. 2;
 $node->safe_psql($older[0], 'SELECT idem_maintain()');

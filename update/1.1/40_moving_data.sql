@@ -26,7 +26,29 @@ CREATE TABLE idem_manifest (
 	stream_position int8
 ) USING heap;
 ALTER TABLE idem_manifest REPLICA IDENTITY FULL;
-SELECT pg_catalog.pg_extension_config_dump('idem_manifest', '');
+
+-- A dump chooses its own witnesses: the last record of each table and the
+-- stream that moved last.  Those of a load not yet adopted (stamp 0) stay.
+-- The schema may be renamed, so the condition cannot name our tables.
+-- ts_stat() runs the queries; unlike query_to_xml(), it is in every build.
+SELECT pg_catalog.pg_extension_config_dump('idem_manifest', $condition$
+WHERE stamp = 0 OR relation IN ('idem_consumer', 'idem_manifest', 'idem_ring')
+UNION ALL
+SELECT 0, c.relname::text, witness[1]::int4, witness[3], NULL, NULL, witness[2]::int8
+FROM pg_extension e
+	JOIN pg_class c ON c.oid = ANY (e.extconfig),
+	ts_stat(format(CASE
+		WHEN NOT has_table_privilege(c.oid, 'SELECT') THEN NULL
+		WHEN c.relname = 'idem_stream' THEN
+			$$SELECT array_to_tsvector(ARRAY[concat_ws(' ', consumer_id, stream_position, stream)])
+			FROM (SELECT * FROM %s ORDER BY updated_at DESC LIMIT 1) s$$
+		WHEN c.relname ~ '^idem_(generation_[123]|kept)$' THEN
+			$$SELECT array_to_tsvector(ARRAY[concat_ws(' ', consumer_id, 0, message_id)])
+			FROM (SELECT consumer_id, message_id FROM %s
+				  WHERE completed_at IS DISTINCT FROM '-infinity' ORDER BY ctid DESC LIMIT 1) r$$
+		END, c.oid::regclass)) s,
+	regexp_match(s.word, '^([^ ]+) ([^ ]+) (.*)$') witness
+WHERE e.extname = 'idem_inbox'$condition$);
 COMMENT ON TABLE idem_manifest IS
 'what a copy of this inbox must contain: the retention, the consumers, and one key from each table of records or positions; written by the extension';
 COMMENT ON COLUMN idem_manifest.stamp IS
