@@ -41,11 +41,15 @@ class MailSink:
 
     def __init__(self):
         self.slow = queue.Queue()
+        self.stalls = collections.Counter()
 
     async def be_slow(self, when):
-        if random.random() < max(0.05, 20 / FEW):
+        if random.random() < max(0.05, 20 / FEW) and self.stalls[when] < 4:
+            self.stalls[when] += 1
             self.slow.put(when)
-            await asyncio.sleep(0.3)
+            # Hold the mailer until it has been killed.
+            while self.slow.unfinished_tasks:
+                await asyncio.sleep(0.02)
 
     async def handle_MAIL(self, server, session, envelope, address, options):
         await self.be_slow("begun")
@@ -104,11 +108,11 @@ try:
             continue
         try:
             when = sink.slow.get_nowait()
-            if mail_kills[when] < 4:
-                for consumer in consumers:
-                    if consumer.name == "mail":
-                        consumer.kill()
-                mail_kills[when] += 1
+            for consumer in consumers:
+                if consumer.name == "mail":
+                    consumer.kill()
+            mail_kills[when] += 1
+            sink.slow.task_done()
         except queue.Empty:
             pass
         # and at any time
@@ -126,7 +130,7 @@ try:
             looked = time.monotonic()
             if not any(own_queues().values()):
                 break
-        if time.monotonic() > began + 200:
+        if time.monotonic() > began + 600:
             print("#", done, own_queues())
             break
         time.sleep(0.02)
