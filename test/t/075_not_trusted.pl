@@ -48,7 +48,7 @@ is( landlord(
 			EXECUTE format('DROP FUNCTION %s', new::regprocedure);
 			DROP PROCEDURE IF EXISTS pg_temp.replace_function(regprocedure, regprocedure);
 		END $$;
-		ALTER EXTENSION idem_inbox UPDATE;
+		ALTER EXTENSION idem_inbox UPDATE TO '1.0';
 		SELECT rolsuper FROM pg_roles WHERE rolname = 'landlord'}),
 	't', 'he would make himself a superuser');
 
