@@ -18,6 +18,7 @@ EXPECTED = {
     "40001": "serialization", "55P03": "lock_timeout", "57014": "statement_timeout",
     "57P01": "terminated", "57P02": "crash", "57P03": "not yet up", "08006": "connection lost",
     "08000": "connection lost", "08003": "connection lost",
+    "40P01 with pg_repack": "deadlock with pg_repack's cleanup",
     "P0002": "no record", "55000": "another attempt"}
 # What those who claim nothing may be told besides.
 EXPECTED_OF_OTHERS = {

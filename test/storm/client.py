@@ -27,7 +27,8 @@ def fingerprint(message, content):
 
 
 class Client:
-    def __init__(self, directory, database, number, seed, started, over):
+    def __init__(self, directory, database, number, seed, started, over, repacked=False):
+        self.repacked = repacked
         self.name = f"client{number}"
         self.random = random.Random(f"{seed} {database} {number}")
         self.history = Writer(directory, database, self.name)
@@ -160,10 +161,17 @@ class Client:
         try:
             getattr(self, verb)(start, consumer, message, attempt)
         except psycopg2.Error as error:
+            error.caused_by_repack = self.deadlocked_with_repack(error)
             self.note(verb, consumer, message if isinstance(message, str) else None,
                       "!" + sqlstate(error), attempt, None, start)
             self.write_words(error)
             raise
+
+    def deadlocked_with_repack(self, error):
+        """ROLLBACK TO releases the table's lock, but not that of the sequence used by
+        pg_repack's trigger.  Its cleanup needs both, so the next write can deadlock."""
+        return (self.repacked and error.pgcode == "40P01" and any(op[6] for op in self.ops)
+                and "AccessExclusiveLock on relation" in error.diag.message_detail)
 
     def write_words(self, error):
         self.history.write("W", self.txn, sqlstate(error), str(error).split("\n")[0])

@@ -9,6 +9,8 @@ def now():
 
 
 def sqlstate(error):
+    if getattr(error, "caused_by_repack", False):
+        return "40P01 with pg_repack"
     return getattr(error, "pgcode", None) or "08006"
 
 

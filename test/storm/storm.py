@@ -76,7 +76,8 @@ class Round:
         over = context.RawValue("b", 0)
         workers = []
         for database in self.databases:
-            workers += [Client(self.directory, database, i, self.seed, started, over)
+            workers += [Client(self.directory, database, i, self.seed, started, over,
+                               repacked=database == self.databases[0])
                         for i in range(CLIENTS)]
             kinds = (others.Observer, others.Maintenance)
             if HAS_REPACK and database == self.databases[0]:
