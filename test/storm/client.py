@@ -34,7 +34,6 @@ class Client:
         self.history = Writer(directory, database, self.name)
         self.session = Session(database, self.name, over, (
             "SET lock_timeout = '2s'", "SET statement_timeout = '30s'"))
-        self.run = self.session.run
         self.started = started
         self.database = database
         self.transactions = 0
@@ -161,10 +160,16 @@ class Client:
         try:
             getattr(self, verb)(start, consumer, message, attempt)
         except psycopg2.Error as error:
-            error.caused_by_repack = self.deadlocked_with_repack(error)
             self.note(verb, consumer, message if isinstance(message, str) else None,
                       "!" + sqlstate(error), attempt, None, start)
             self.write_words(error)
+            raise
+
+    def run(self, *statement):
+        try:
+            return self.session.run(*statement)
+        except psycopg2.Error as error:
+            error.caused_by_repack = self.deadlocked_with_repack(error)
             raise
 
     def deadlocked_with_repack(self, error):
