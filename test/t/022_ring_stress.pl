@@ -64,6 +64,12 @@ BEGIN
 			IF NOT idem_complete(message, 'ledger.book') THEN
 				RETURN;
 			END IF;
+			-- Completing a claim of this transaction leaves its record as it is.
+			IF EXISTS (SELECT FROM idem_claims() c, idem_status(message, 'ledger.book') s
+					   WHERE c.message_id = message AND NOT c.two_phase
+						 AND s.completed_at = s.received_at) THEN
+				RETURN;
+			END IF;
 		WHEN 'abandon' THEN
 			IF NOT idem_abandon(message, 'ledger.book') THEN
 				RETURN;

@@ -28,6 +28,8 @@ sub step
 		DECLARE
 			plan jsonb;
 		BEGIN
+			-- Keep a new session's catalog lookups out of the count.
+			PERFORM idem_load_problem(), idem_filter_rows();
 			EXECUTE 'EXPLAIN (ANALYZE, BUFFERS, FORMAT JSON) INSERT INTO done SELECT idem_maintain()' INTO plan;
 			INSERT INTO cost VALUES (plan -> 0 -> 'Plan',
 				pg_stat_get_xact_tuples_returned('idem_generation_1_pkey'::regclass) +
