@@ -107,13 +107,16 @@ maintain('batches', 'opened');
 maintain('batches', 'sealed');
 age('batches', 'previous');
 
-# Jobs that start at once are open transactions to each other.  A step that has
-# to wait for transactions waits now already, for one that will have ended.
-my $blocker = $node->background_psql('postgres');
-$blocker->query_safe('BEGIN; SELECT pg_current_xact_id()');
-maintain($_, 'waiting') foreach qw(sealed moved batches);
-$blocker->query_safe('COMMIT');
-$blocker->quit;
+# A step that had to wait for a transaction is left to the job.
+foreach my $database (qw(sealed moved batches))
+{
+	my $blocker = $node->background_psql($database);
+
+	$blocker->query_safe('BEGIN; SELECT pg_current_xact_id()');
+	maintain($database, 'waiting');
+	$blocker->query_safe('COMMIT');
+	$blocker->quit;
+}
 
 my @databases = qw(counted opened sealed moved emptied);
 $node->safe_psql(

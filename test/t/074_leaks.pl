@@ -54,6 +54,9 @@ my %values = (
 	idem_id => q{'id ' || i},
 	uuid => q{md5(i::text)},
 	bigint => 'i',
+	'bigint[]' => 'ARRAY[3 * i, 3 * i + i % 3]',
+	after => 'CASE i % 4 WHEN 0 THEN i - 1 END',
+	json => 'json_build_array(i, i::text)',
 	boolean => 'i % 2 = 0');
 
 # The half-done records that the calls of phase two, and people's, are about.
