@@ -442,10 +442,13 @@ BEGIN
 	IF FOUND THEN
 		RETURN latest IS NOT DISTINCT FROM r;
 	END IF;
-	-- Wait without keeping the lock, or the loser of a race would block the winner.
+	-- Keep the lock only if nothing changed, or the loser of a race would block the winner.
 	BEGIN
-		PERFORM FROM @schema@.idem_record
+		SELECT * INTO latest FROM @schema@.idem_record
 		WHERE (consumer_id, message_id) = (r.consumer_id, r.message_id) FOR UPDATE;
+		IF FOUND AND latest IS NOT DISTINCT FROM r THEN
+			RETURN true;
+		END IF;
 		RAISE SQLSTATE 'ID002';
 	EXCEPTION WHEN SQLSTATE 'ID002' THEN
 		RETURN false;
