@@ -14,6 +14,8 @@
 #	```psql	is extracted and run by the test of its subject
 #
 # Where output is shown, "..." stands for anything on that line.
+#
+# Tags: slow
 
 use strict;
 use warnings;
