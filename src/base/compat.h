@@ -92,6 +92,15 @@ typedef bool IdemUpdatedIndexes;
 	((rte)->updatedCols = (updated), ExecInitRangeTable(estate, list_make1(rte)))
 #endif
 
+/* 16 passes the permissions to ExecutorCheckPerms_hook in a list of their own. */
+#if PG_VERSION_NUM >= 160000
+#define IDEM_PERMS_PARAMETERS List *range_table, List *permissions, bool report
+#define IDEM_PERMS_ARGUMENTS range_table, permissions, report
+#else
+#define IDEM_PERMS_PARAMETERS List *range_table, bool report
+#define IDEM_PERMS_ARGUMENTS range_table, report
+#endif
+
 /*
  * Whether commits wait for standbys.  The minor releases of May 2025 added a
  * bit that says whether the checkpointer has published this yet.

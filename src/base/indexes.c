@@ -25,7 +25,7 @@ enum IndexKind
 {
 	CONSTRAINT_INDEX,
 	REQUIRED_INDEX,
-	OPTIONAL_INDEX				/* the inbox is only slower without it */
+	OPTIONAL_INDEX				/* claims are correct without it */
 };
 
 struct IndexDefinition
@@ -51,12 +51,19 @@ struct IndexDefinition
 	{table, table "_filter", OPTIONAL_INDEX, \
 	 "USING idem_filter (consumer_id, message_id)"}
 
+#define LOAD_INDEX(table) \
+	{table, table "_load", OPTIONAL_INDEX, \
+	 "USING idem_text ((''::text), consumer_id)"}
+
 static const struct IndexDefinition definitions[] = {
 	PRIMARY_KEY("idem_consumer", "consumer_id"),
 	{"idem_consumer", "idem_consumer_name_key", CONSTRAINT_INDEX, "UNIQUE (name)"},
 	PRIMARY_KEY("idem_ring", "only_row"),
 	PRIMARY_KEY("idem_quarantine", "consumer_id, message_id, fingerprint"),
 	PRIMARY_KEY("idem_stream", "consumer_id, stream"),
+	LOAD_INDEX("idem_consumer"),
+	LOAD_INDEX("idem_manifest"),
+	LOAD_INDEX("idem_stream"),
 	GENERATION_INDEXES("idem_generation_1"),
 	GENERATION_INDEXES("idem_generation_2"),
 	GENERATION_INDEXES("idem_generation_3"),

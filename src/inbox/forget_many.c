@@ -10,7 +10,6 @@
  *-------------------------------------------------------------------------
  */
 #include "inbox/inbox_internal.h"
-#include "store/manifest.h"
 
 #include "access/htup_details.h"
 #include "executor/spi.h"
@@ -142,7 +141,6 @@ forget_all(Selection *selection)
 			? forget_named(selection) : forget_next(selection, lasting);
 		if (!selection->dry_run)
 		{
-			idem_manifest_drop_witnesses(consumer.id, false);
 			SPI_commit();
 			EnsurePortalSnapshotExists();
 		}

@@ -11,7 +11,6 @@
  *-------------------------------------------------------------------------
  */
 #include "inbox/inbox_internal.h"
-#include "store/manifest.h"
 #include "base/settings.h"
 #include "base/tally.h"
 #include "ring/ring.h"
@@ -381,7 +380,6 @@ idem_call_forget(IdemCall *call)
 		if (!idem_call_find(call, RowExclusiveLock, &consumer, &record))
 			return false;
 	} while (!idem_record_give_up(&record));
-	idem_manifest_drop_witnesses(consumer.id, false);
 
 	return true;
 }

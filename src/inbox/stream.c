@@ -187,6 +187,7 @@ decide(PositionClaim *claim, int64 first, int64 last)
 		if (!idem_consumer_find_or_register(base->call.consumer_name,
 											&base->patience, &base->consumer))
 			return IDEM_BUSY;
+		idem_require_whole_load(true);
 		stream->consumer_id = base->key.consumer_id = base->consumer.id;
 		idem_stream_probe(stream);
 
@@ -442,6 +443,7 @@ idem_position(PG_FUNCTION_ARGS)
 	stream.name = stream_arg(fcinfo);
 	if (idem_consumer_find(call.consumer_name, &consumer))
 	{
+		idem_require_whole_load(true);
 		stream.consumer_id = consumer.id;
 		stream.table = idem_table_open(IDEM_STREAM_TABLE, AccessShareLock);
 		idem_stream_read(&stream);
@@ -493,11 +495,10 @@ idem_rewind(PG_FUNCTION_ARGS)
 
 	if (idem_consumer_find(claim.base.call.consumer_name, &claim.base.consumer))
 	{
+		idem_require_whole_load(true);
 		claim.stream.consumer_id = claim.base.consumer.id;
 		claim.stream.table = idem_table_open(IDEM_STREAM_TABLE, RowExclusiveLock);
 		changed = move_back(&claim.stream, position);
-		if (changed)
-			idem_manifest_drop_witnesses(claim.stream.consumer_id, true);
 		table_close(claim.stream.table, NoLock);
 	}
 	idem_note_resolution(&claim.base.call, "rewind", changed);

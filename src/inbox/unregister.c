@@ -119,7 +119,7 @@ idem_unregister(PG_FUNCTION_ARGS)
 	{
 		idem_streams_delete(consumer.id);
 		idem_consumer_delete(name);
-		idem_manifest_retire_consumer(consumer.id, created_at);
+		idem_manifest_set_consumer(consumer.id, NULL, created_at);
 	}
 	SPI_commit();
 	EnsurePortalSnapshotExists();

@@ -25,12 +25,12 @@
 static bool
 known_to_have_rows(IdemRelation table)
 {
-	IdemManifestEntry row;
+	int32		consumer_id;
 	bool		result;
 
 	if (!idem_lock(table, AccessShareLock, false))
 		return false;
-	result = idem_choose_witness(table, &row);
+	result = idem_find_any_row(table, &consumer_id);
 	idem_unlock(table, AccessShareLock);
 	return result;
 }
@@ -46,12 +46,9 @@ idem_clear_placeholders(int generation)
 							 DT_NOBEGIN);
 }
 
-/*
- * Logical replication copies the consumers but not their sequence.  Call this
- * after the step: it may assign an xid, which the step would wait for.
- */
-void
-idem_catch_up_sequence(const List *manifest)
+/* Logical replication copies the consumers but not their sequence. */
+static void
+catch_up_sequence(const List *manifest)
 {
 	int64		highest = 0;
 	ListCell   *lc;
@@ -85,21 +82,43 @@ idem_catch_up_sequence(const List *manifest)
 	SetUserIdAndSecContext(userid, context);
 }
 
-/* Whether the inbox has consumers or records apart from a pending load. */
+/* Records without any consumer will no longer look like a partial load. */
+static void
+accept_orphans(const List *manifest)
+{
+	int32		orphan;
+
+	if (idem_load_lacks_consumers(manifest, &orphan))
+		idem_manifest_set_consumer(orphan, NULL, DT_NOBEGIN);
+}
+
+/* Call this after the step: it may assign an xid, which the step would wait for. */
+void
+idem_finish_adoption(const List *manifest)
+{
+	catch_up_sequence(manifest);
+	if (idem_load_is_pending(manifest) && idem_load_has_consumers(manifest))
+		accept_orphans(manifest);
+	idem_ledger_adopt(manifest);
+}
+
+/* Whether the inbox has consumers apart from a pending load. */
 static bool
 is_merge(const List *manifest)
 {
+	IdemLedgerSums sums;
 	ListCell   *lc;
 
 	foreach(lc, manifest)
 	{
 		const IdemManifestEntry *entry = lfirst(lc);
 
-		if (!entry->loaded && entry->relation != IDEM_RING_TABLE &&
-			entry->relation != IDEM_MANIFEST_TABLE)
+		if (IDEM_IS_STATE_OF(entry, IDEM_CONSUMER_TABLE) && !entry->loaded)
 			return true;
 	}
-	return false;
+	idem_ledger_sum(manifest, false, &sums);
+	return sums.entries[IDEM_CONSUMER_TABLE][IDEM_ENTRY_MERGED] > 0 ||
+		sums.arrived[IDEM_CONSUMER_TABLE] < sums.dumped[IDEM_CONSUMER_TABLE];
 }
 
 /* Whether the ring's row came from the same inbox as the loaded manifest. */
@@ -113,7 +132,7 @@ ring_was_loaded(const IdemRing *ring, const List *manifest)
 	{
 		const IdemManifestEntry *entry = lfirst(lc);
 
-		if (!entry->loaded || entry->relation != IDEM_RING_TABLE ||
+		if (!entry->loaded || !IDEM_IS_STATE_OF(entry, IDEM_RING_TABLE) ||
 			entry->since == 0)
 			continue;
 		if (entry->since != ring->sealed_at)
@@ -187,7 +206,6 @@ PG_FUNCTION_INFO_V1(idem_accept_load);
 Datum
 idem_accept_load(PG_FUNCTION_ARGS)
 {
-	IdemManifestEntry orphan;
 	IdemRing	ring;
 	Relation	table;
 	List	   *manifest;
@@ -199,11 +217,11 @@ idem_accept_load(PG_FUNCTION_ARGS)
 
 	table = idem_table_open(IDEM_RING_TABLE, ExclusiveLock);
 	(void) idem_lock(IDEM_CONSUMER_TABLE, AccessShareLock, true);
-	for (int i = 0; i < IDEM_WITNESSED_TABLES; i++)
-		(void) idem_lock(IDEM_WITNESSED(i), RowExclusiveLock, true);
+	for (int i = 0; i < IDEM_DATA_TABLES; i++)
+		(void) idem_lock(IDEM_DATA_TABLE(i), RowExclusiveLock, true);
 
-	manifest = idem_manifest_read();
-	partial = idem_load_mismatch(manifest) != NULL;
+	manifest = idem_load_read_manifest();
+	partial = idem_find_load_problem(manifest, true) != NULL;
 	if (partial)
 	{
 		/* With the locks above, neither the reset nor the write can fail. */
@@ -214,11 +232,11 @@ idem_accept_load(PG_FUNCTION_ARGS)
 		if (ring.exists)
 			(void) idem_ring_write(table, &ring, true);
 		idem_manifest_refresh(manifest, ring.retention, ring.sealed_at);
-	}
-	if (idem_load_lacks_consumers(manifest, &orphan))
-	{
-		idem_manifest_retire_consumer(orphan.consumer_id, DT_NOBEGIN);
-		partial = true;
+		idem_ledger_clear(manifest);
+		accept_orphans(manifest);
+
+		/* If this rolls back, the session must check again. */
+		CacheInvalidateRelcacheByRelid(idem_relation(IDEM_MANIFEST_TABLE));
 	}
 	table_close(table, NoLock);
 

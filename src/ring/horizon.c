@@ -42,7 +42,7 @@ has_passed(TransactionId oldest, FullTransactionId horizon)
 
 /* A PGPROC's xid if it belongs to this database and precedes limit. */
 static TransactionId
-xid_before(const PGPROC * proc, TransactionId limit)
+xid_before(const PGPROC *proc, TransactionId limit)
 {
 	TransactionId xid = READ_XID(proc->xid);
 
@@ -98,7 +98,7 @@ standbys_passed(FullTransactionId horizon)
 	LWLockAcquire(ProcArrayLock, LW_SHARED);
 	for (uint32 i = 0; i < ProcGlobal->allProcCount; i++)
 	{
-		const		PGPROC *proc = &ProcGlobal->allProcs[i];
+		const PGPROC *proc = &ProcGlobal->allProcs[i];
 
 		if (proc->pid != 0 && (proc->statusFlags & PROC_AFFECTS_ALL_HORIZONS))
 			oldest = TransactionIdOlder(oldest, READ_XID(proc->xmin));
@@ -116,7 +116,7 @@ reader_id(uint32 procno)
 }
 
 static bool
-has_older_snapshot(const PGPROC * proc, FullTransactionId horizon)
+has_older_snapshot(const PGPROC *proc, FullTransactionId horizon)
 {
 	TransactionId xmin = READ_XID(proc->xmin);
 
@@ -136,7 +136,7 @@ begin_round(IdemReaders *readers, FullTransactionId horizon)
 	LWLockAcquire(ProcArrayLock, LW_SHARED);
 	for (uint32 i = 0; i < ProcGlobal->allProcCount; i++)
 	{
-		const		PGPROC *proc = &ProcGlobal->allProcs[i];
+		const PGPROC *proc = &ProcGlobal->allProcs[i];
 
 		if (has_older_snapshot(proc, horizon) &&
 			(proc != MyProc || readers->round == 1))

@@ -389,11 +389,11 @@ idem_maintain_step(int64 *due_in, const char **paused)
 
 	if (!ring.exists)
 		start_ring(&ring);
-	manifest = idem_manifest_read();
+	manifest = idem_load_read_manifest();
 	if (idem_adopt_load(&ring, manifest))
 	{
 		done = advance(&ring, &view_changed);
-		idem_catch_up_sequence(manifest);
+		idem_finish_adoption(manifest);
 		idem_manifest_refresh(manifest, ring.retention, ring.sealed_at);
 		if (view_changed && ring.next_open)
 			idem_manifest_prune();

@@ -117,7 +117,7 @@ extern bool idem_ring_write_added(Relation table, const IdemRing *ring);
 
 /* adopt.c */
 extern bool idem_adopt_load(IdemRing *ring, const List *manifest);
-extern void idem_catch_up_sequence(const List *manifest);
+extern void idem_finish_adoption(const List *manifest);
 extern bool idem_clear_placeholders(int generation);
 
 /* horizon.c */

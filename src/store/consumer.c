@@ -226,7 +226,7 @@ find_cached(const char *name, IdemConsumer *consumer)
 
 	if (cached == NULL)
 	{
-		idem_require_whole_load();
+		idem_require_whole_load(false);
 		if (!find_in_table(name, consumer))
 			return false;
 

@@ -79,9 +79,9 @@ try_load_check(LOCKMODE manifest_mode, List **held)
 	if (idem_has_blocks(IDEM_CONSUMER_TABLE))
 		return true;
 
-	for (int i = 0; i < IDEM_WITNESSED_TABLES; i++)
+	for (int i = 0; i < IDEM_DATA_TABLES; i++)
 	{
-		if (!try_relation(IDEM_WITNESSED(i), AccessShareLock, held))
+		if (!try_relation(IDEM_DATA_TABLE(i), AccessShareLock, held))
 			return false;
 	}
 	return true;

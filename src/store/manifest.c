@@ -4,8 +4,8 @@
  *	  Reads idem_manifest and keeps it up to date.
  *
  * Registration adds its consumer at once.  Everything else is as of the last
- * maintenance step, so that claims never write here.  A dump replaces the
- * witnesses with current ones; see the table's dump condition.
+ * maintenance step, so that claims never write here.  A dump adds current
+ * entries; see the table's dump condition.
  *
  *-------------------------------------------------------------------------
  */
@@ -21,19 +21,30 @@
 #include "miscadmin.h"
 #include "utils/builtins.h"
 
-/* Records copied this soon after their consumers are the same restore. */
-#define RESTORE_USECS USECS_PER_DAY
-
 enum
 {
 	MANIFEST_STAMP,
+	MANIFEST_KIND,
 	MANIFEST_RELATION,
 	MANIFEST_CONSUMER_ID,
 	MANIFEST_NAME,
 	MANIFEST_SINCE,
 	MANIFEST_RETENTION,
-	MANIFEST_POSITION,
+	MANIFEST_ROW_COUNT,
+	MANIFEST_HOPS,
+	MANIFEST_ADOPTED,
 	MANIFEST_COLUMNS
+};
+
+static const char *const kind_names[IDEM_ENTRY_KINDS] = {
+	[IDEM_ENTRY_STATE] = "state",
+	[IDEM_ENTRY_DUMPED] = "dumped",
+	[IDEM_ENTRY_COPIED] = "copied",
+	[IDEM_ENTRY_INSERTED] = "inserted",
+	[IDEM_ENTRY_SUBSCRIBED] = "subscribed",
+	[IDEM_ENTRY_ABSENT] = "absent",
+	[IDEM_ENTRY_MERGED] = "merged",
+	[IDEM_ENTRY_MISSING] = "missing"
 };
 
 static bool
@@ -59,18 +70,30 @@ idem_manifest_try_lock(void)
 }
 
 /* False for a name that this version writes no entries for. */
-static bool
-parse_relation(const char *name, IdemRelation *relation)
+bool
+idem_manifest_table_named(const char *name, IdemRelation *relation)
 {
 	static const IdemRelation others[] = {
 		IDEM_CONSUMER_TABLE, IDEM_RING_TABLE, IDEM_MANIFEST_TABLE
 	};
 
-	for (int i = 0; i < IDEM_WITNESSED_TABLES + (int) lengthof(others); i++)
+	for (int i = 0; i < IDEM_DATA_TABLES + (int) lengthof(others); i++)
 	{
-		*relation = i < IDEM_WITNESSED_TABLES
-			? IDEM_WITNESSED(i) : others[i - IDEM_WITNESSED_TABLES];
+		*relation = i < IDEM_DATA_TABLES
+			? IDEM_DATA_TABLE(i) : others[i - IDEM_DATA_TABLES];
 		if (strcmp(name, idem_relation_name(*relation)) == 0)
+			return true;
+	}
+	return false;
+}
+
+static bool
+parse_kind(const char *name, IdemEntryKind *kind)
+{
+	for (int i = 0; i < IDEM_ENTRY_KINDS; i++)
+	{
+		*kind = (IdemEntryKind) i;
+		if (strcmp(name, kind_names[i]) == 0)
 			return true;
 	}
 	return false;
@@ -96,10 +119,12 @@ idem_manifest_read(void)
 		bool		isnull[MANIFEST_COLUMNS];
 
 		idem_row_read(table, row, MANIFEST_COLUMNS, values, isnull);
-		if (!parse_relation(TextDatumGetCString(values[MANIFEST_RELATION]),
-							&entry->relation))
+		if (!parse_kind(TextDatumGetCString(values[MANIFEST_KIND]), &entry->kind) ||
+			!idem_manifest_table_named(TextDatumGetCString(values[MANIFEST_RELATION]),
+									   &entry->relation))
 			continue;
-		entry->consumer_id = DatumGetInt32(values[MANIFEST_CONSUMER_ID]);
+		if (!isnull[MANIFEST_CONSUMER_ID])
+			entry->consumer_id = DatumGetInt32(values[MANIFEST_CONSUMER_ID]);
 		if (!isnull[MANIFEST_NAME])
 			entry->name = TextDatumGetCString(values[MANIFEST_NAME]);
 		if (!isnull[MANIFEST_SINCE])
@@ -107,8 +132,12 @@ idem_manifest_read(void)
 		if (!isnull[MANIFEST_RETENTION])
 			entry->retention =
 				idem_interval_microseconds(DatumGetIntervalP(values[MANIFEST_RETENTION]));
-		if (!isnull[MANIFEST_POSITION])
-			entry->position = DatumGetInt64(values[MANIFEST_POSITION]);
+		if (!isnull[MANIFEST_ROW_COUNT])
+			entry->rows = DatumGetInt64(values[MANIFEST_ROW_COUNT]);
+		if (!isnull[MANIFEST_HOPS])
+			entry->hops = DatumGetInt32(values[MANIFEST_HOPS]);
+		entry->adopted = !isnull[MANIFEST_ADOPTED] &&
+			DatumGetBool(values[MANIFEST_ADOPTED]);
 		entry->loaded = DatumGetInt64(values[MANIFEST_STAMP]) !=
 			stamp_of(HeapTupleHeaderGetRawXmin(row->t_data));
 		entry->tid = row->t_self;
@@ -119,39 +148,62 @@ idem_manifest_read(void)
 	return entries;
 }
 
-static void
-insert_entry(const IdemManifestEntry *entry)
+static bool
+write_entry(const IdemManifestEntry *entry, bool update)
 {
+	Relation	table = idem_table_open(IDEM_MANIFEST_TABLE, RowExclusiveLock);
 	Interval	retention = {.time = entry->retention};
-	Datum		values[MANIFEST_COLUMNS] = {0};
-	bool		isnull[MANIFEST_COLUMNS] = {0};
-	ItemPointerData tid;
-	Relation	table;
+	ItemPointerData tid = entry->tid;
+	Datum		values[MANIFEST_COLUMNS] = {
+		[MANIFEST_STAMP] = Int64GetDatum(stamp_of(GetCurrentTransactionId())),
+		[MANIFEST_KIND] = CStringGetTextDatum(kind_names[entry->kind]),
+		[MANIFEST_RELATION] = CStringGetTextDatum(idem_relation_name(entry->relation)),
+		[MANIFEST_CONSUMER_ID] = Int32GetDatum(entry->consumer_id),
+		[MANIFEST_NAME] = CStringGetTextDatum(entry->name ? entry->name : ""),
+		[MANIFEST_SINCE] = TimestampTzGetDatum(entry->since),
+		[MANIFEST_RETENTION] = IntervalPGetDatum(&retention),
+		[MANIFEST_ROW_COUNT] = Int64GetDatum(entry->rows),
+		[MANIFEST_HOPS] = Int32GetDatum(entry->hops),
+		[MANIFEST_ADOPTED] = BoolGetDatum(entry->adopted)
+	};
+	bool		isnull[MANIFEST_COLUMNS] = {
+		[MANIFEST_CONSUMER_ID] = !IDEM_IS_STATE_OF(entry, IDEM_CONSUMER_TABLE),
+		[MANIFEST_NAME] = entry->name == NULL,
+		[MANIFEST_SINCE] = entry->since == 0,
+		[MANIFEST_RETENTION] = entry->retention == 0,
+		[MANIFEST_ROW_COUNT] = entry->kind == IDEM_ENTRY_STATE,
+		[MANIFEST_HOPS] = entry->kind == IDEM_ENTRY_STATE,
+		[MANIFEST_ADOPTED] = entry->kind == IDEM_ENTRY_STATE
+	};
+	bool		written;
 
-	if (!manifest_exists())
-		return;
-
-	values[MANIFEST_STAMP] = Int64GetDatum(stamp_of(GetCurrentTransactionId()));
-	values[MANIFEST_RELATION] = CStringGetTextDatum(idem_relation_name(entry->relation));
-	values[MANIFEST_CONSUMER_ID] = Int32GetDatum(entry->consumer_id);
-	isnull[MANIFEST_NAME] = entry->name == NULL;
-	if (entry->name != NULL)
-		values[MANIFEST_NAME] = CStringGetTextDatum(entry->name);
-	values[MANIFEST_SINCE] = TimestampTzGetDatum(entry->since);
-	isnull[MANIFEST_SINCE] = entry->since == 0;
-	values[MANIFEST_RETENTION] = IntervalPGetDatum(&retention);
-	isnull[MANIFEST_RETENTION] = entry->retention == 0;
-	values[MANIFEST_POSITION] = Int64GetDatum(entry->position);
-	isnull[MANIFEST_POSITION] = entry->position == 0;
-
-	table = idem_table_open(IDEM_MANIFEST_TABLE, RowExclusiveLock);
-	(void) idem_insert_row(table, MANIFEST_COLUMNS, values, isnull, InvalidOid, &tid);
+	if (update)
+		written = idem_update_row(table, &tid, MANIFEST_COLUMNS, values, isnull,
+								  false) == TM_Ok;
+	else
+		written = idem_insert_row(table, MANIFEST_COLUMNS, values, isnull,
+								  InvalidOid, &tid);
 	table_close(table, NoLock);
+	return written;
+}
+
+void
+idem_manifest_insert(const IdemManifestEntry *entry)
+{
+	if (manifest_exists())
+		(void) write_entry(entry, false);
+}
+
+/* False if another transaction has changed the entry since it was read. */
+bool
+idem_manifest_update(const IdemManifestEntry *entry)
+{
+	return write_entry(entry, true);
 }
 
 /* An entry that another transaction holds is left to the next refresh. */
-static void
-delete_entry(const IdemManifestEntry *entry)
+void
+idem_manifest_delete(const IdemManifestEntry *entry)
 {
 	Relation	table = idem_table_open(IDEM_MANIFEST_TABLE, RowExclusiveLock);
 	ItemPointerData tid = entry->tid;
@@ -160,99 +212,34 @@ delete_entry(const IdemManifestEntry *entry)
 	table_close(table, NoLock);
 }
 
-/* The retention is stated in case a dump precedes the first maintenance. */
+/* Note that a consumer was registered or, without a name, removed on purpose. */
 void
-idem_manifest_add_consumer(int32 id, const char *name, TimestampTz created_at)
+idem_manifest_set_consumer(int32 id, const char *name, TimestampTz created_at)
 {
-	IdemManifestEntry entry = {
+	IdemManifestEntry consumer = {
 		.relation = IDEM_CONSUMER_TABLE,
 		.consumer_id = id,
 		.name = name,
-		.since = created_at,
-		.position = name != NULL ? IDEM_REGISTERED : 0
+		.since = created_at
 	};
 	IdemManifestEntry ring = {
 		.relation = IDEM_RING_TABLE,
 		.retention = (int64) idem_retention * USECS_PER_SEC
 	};
+	ListCell   *lc;
 
-	insert_entry(&entry);
+	foreach(lc, idem_manifest_read())
+	{
+		const IdemManifestEntry *entry = lfirst(lc);
+
+		if (IDEM_IS_STATE_OF(entry, IDEM_CONSUMER_TABLE) && entry->consumer_id == id)
+			idem_manifest_delete(entry);
+	}
+	idem_manifest_insert(&consumer);
+
+	/* In case a dump precedes the first maintenance. */
 	if (name != NULL)
-		insert_entry(&ring);
-}
-
-/* Note that a consumer was removed on purpose. */
-void
-idem_manifest_retire_consumer(int32 id, TimestampTz created_at)
-{
-	ListCell   *lc;
-
-	foreach(lc, idem_manifest_read())
-	{
-		const IdemManifestEntry *entry = lfirst(lc);
-
-		if (entry->relation != IDEM_RING_TABLE && entry->consumer_id == id)
-			delete_entry(entry);
-	}
-	idem_manifest_add_consumer(id, NULL, created_at);
-}
-
-/*
- * After forgetting a consumer's records or rewinding its streams, drop the
- * witnesses that no longer hold.  They would look like a failed load.
- */
-void
-idem_manifest_drop_witnesses(int32 consumer_id, bool streams)
-{
-	IdemRelation first = streams ? IDEM_STREAM_TABLE : IDEM_GENERATION(0);
-	IdemRelation last = streams ? IDEM_STREAM_TABLE : IDEM_GENERATION(IDEM_KEPT);
-	ListCell   *lc;
-
-	foreach(lc, idem_manifest_read())
-	{
-		const IdemManifestEntry *entry = lfirst(lc);
-
-		if (entry->relation >= first && entry->relation <= last &&
-			entry->consumer_id == consumer_id && !idem_witness_exists(entry))
-			delete_entry(entry);
-	}
-}
-
-void
-idem_manifest_note_copy(const char *table_name)
-{
-	IdemManifestEntry note = {
-		.relation = IDEM_MANIFEST_TABLE,
-		.name = table_name,
-		.since = GetCurrentTimestamp()
-	};
-
-	insert_entry(&note);
-}
-
-/* Whether an entry says that a table was copied into this database. */
-bool
-idem_manifest_notes(const IdemManifestEntry *entry, IdemRelation table)
-{
-	return entry->relation == IDEM_MANIFEST_TABLE && !entry->loaded &&
-		entry->name != NULL &&
-		strcmp(entry->name, idem_relation_name(table)) == 0;
-}
-
-static void
-delete_notes(const List *manifest)
-{
-	ListCell   *lc;
-
-	foreach(lc, manifest)
-	{
-		const IdemManifestEntry *entry = lfirst(lc);
-
-		if (entry->relation == IDEM_MANIFEST_TABLE &&
-			(!idem_manifest_notes(entry, IDEM_CONSUMER_TABLE) ||
-			 entry->since < GetCurrentTimestamp() - RESTORE_USECS))
-			delete_entry(entry);
-	}
+		idem_manifest_insert(&ring);
 }
 
 static int
@@ -323,7 +310,6 @@ static bool
 states_the_same(const IdemManifestEntry *a, const IdemManifestEntry *b)
 {
 	return a->since == b->since && a->retention == b->retention &&
-		a->position == b->position &&
 		(a->name == NULL || b->name == NULL
 		 ? a->name == b->name : strcmp(a->name, b->name) == 0);
 }
@@ -341,7 +327,7 @@ replace_entries(const List *manifest, IdemRelation relation, const List *wanted)
 		IdemManifestEntry retired = *entry;
 		const IdemManifestEntry *successor;
 
-		if (entry->relation != relation)
+		if (!IDEM_IS_STATE_OF(entry, relation))
 			continue;
 
 		retired.name = NULL;
@@ -349,30 +335,27 @@ replace_entries(const List *manifest, IdemRelation relation, const List *wanted)
 		successor = idem_manifest_find(wanted, entry);
 		if (successor == NULL && relation == IDEM_CONSUMER_TABLE)
 			successor = &retired;
-		else if (relation == IDEM_CONSUMER_TABLE && !entry->loaded &&
-				 entry->since == successor->since)
-			unconstify(IdemManifestEntry *, successor)->position = entry->position;
 
 		if (successor != NULL && !entry->loaded && states_the_same(entry, successor))
 		{
 			unchanged = lappend(unchanged, entry);
 			continue;
 		}
-		delete_entry(entry);
+		idem_manifest_delete(entry);
 		if (successor == &retired)
-			insert_entry(&retired);
+			idem_manifest_insert(&retired);
 	}
 
 	list_sort(unchanged, compare_cells);
 	foreach(lc, wanted)
 	{
 		if (idem_manifest_find(unchanged, lfirst(lc)) == NULL)
-			insert_entry(lfirst(lc));
+			idem_manifest_insert(lfirst(lc));
 	}
 }
 
 /*
- * Replace the given entries with what holds now.  Entries loaded since they
+ * Replace the given states with what holds now.  Entries loaded since they
  * were read stay, to be checked, and so do those of a table that is locked.
  */
 void
@@ -388,24 +371,11 @@ idem_manifest_refresh(const List *manifest, int64 retention,
 	if (!manifest_exists())
 		return;
 
-	delete_notes(manifest);
 	replace_entries(manifest, IDEM_RING_TABLE, list_make1(&ring));
 	if (idem_lock(IDEM_CONSUMER_TABLE, AccessShareLock, false))
 	{
 		replace_entries(manifest, IDEM_CONSUMER_TABLE, idem_manifest_consumers());
 		idem_unlock(IDEM_CONSUMER_TABLE, AccessShareLock);
-	}
-	for (int i = 0; i < IDEM_WITNESSED_TABLES; i++)
-	{
-		IdemRelation relation = IDEM_WITNESSED(i);
-		IdemManifestEntry witness;
-
-		if (!idem_lock(relation, AccessShareLock, false))
-			continue;
-		replace_entries(manifest, relation,
-						idem_choose_witness(relation, &witness)
-						? list_make1(&witness) : NIL);
-		idem_unlock(relation, AccessShareLock);
 	}
 }
 
@@ -419,9 +389,9 @@ idem_manifest_prune(void)
 	{
 		const IdemManifestEntry *entry = lfirst(lc);
 
-		if (entry->relation == IDEM_CONSUMER_TABLE && entry->name == NULL &&
+		if (IDEM_IS_STATE_OF(entry, IDEM_CONSUMER_TABLE) && entry->name == NULL &&
 			!entry->loaded && idem_contents_try_lock() &&
 			!idem_consumer_has_rows(entry->consumer_id))
-			delete_entry(entry);
+			idem_manifest_delete(entry);
 	}
 }

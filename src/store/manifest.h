@@ -5,9 +5,9 @@
  *
  * A restore or a subscription copies each table separately, and any of them
  * may be left out or rejected.  idem_manifest has no key, so its rows are
- * always accepted next to those already there.  Rows that arrived in a load
- * are compared with the other tables before any consumer is served;
- * maintenance then replaces them with rows of its own.
+ * always accepted next to those already there.  A dump adds the row count of
+ * each table, and a load adds what arrived.  The two are compared before any
+ * consumer is served.
  *
  * With the SQL objects of version 1.0 the manifest is always empty.
  *
@@ -20,48 +20,76 @@
 
 #include "nodes/execnodes.h"
 
+/* All kinds but the first describe a load, and make up the ledger. */
+typedef enum IdemEntryKind
+{
+	IDEM_ENTRY_STATE,			/* see below */
+	IDEM_ENTRY_DUMPED,			/* the source table had this many rows */
+	IDEM_ENTRY_COPIED,			/* one COPY brought this many rows */
+	IDEM_ENTRY_INSERTED,		/* a dump's INSERTs brought this many rows */
+	IDEM_ENTRY_SUBSCRIBED,		/* a subscription copied the table */
+	IDEM_ENTRY_ABSENT,			/* the source's version has no such table */
+	IDEM_ENTRY_MERGED,			/* there were other consumers already */
+	IDEM_ENTRY_MISSING,			/* an earlier load lacked idem_stream */
+	IDEM_ENTRY_KINDS
+} IdemEntryKind;
+
 /*
- * One fact about one table:
+ * One fact about one table.
  *
- * idem_ring: its retention, and in "since" when it was last sealed.
- * idem_consumer: a consumer's id, name, creation time and retention.  Without
- * a name the consumer is gone, but may have left records.  Its position is
- * IDEM_REGISTERED if it was registered rather than found in the table.
- * idem_manifest: a note that a load wrote the named table, and when.
- * Any other: a witness, the key of one row that the table holds.  An older
- * copy of idem_stream has the same keys, so its witness includes the position.
+ * The state of idem_ring is its retention, and in "since" when it was last
+ * sealed.  That of idem_consumer is one consumer's id, name, creation time and
+ * retention; without a name the consumer is gone, but may have left records.
  */
 typedef struct IdemManifestEntry
 {
+	IdemEntryKind kind;
 	IdemRelation relation;
 	int32		consumer_id;
 	const char *name;
-	TimestampTz since;
+	TimestampTz since;			/* in the ledger: when it was adopted */
 	int64		retention;		/* microseconds; 0 if not stated */
-	int64		position;		/* of a stream; 0 if not stated */
+	int64		rows;
+	int32		hops;			/* dumps since the load */
+	bool		adopted;		/* maintenance found the load complete */
 	bool		loaded;			/* written by a restore or a subscription */
 	ItemPointerData tid;
 } IdemManifestEntry;
 
-#define IDEM_REGISTERED 1
+#define IDEM_IS_STATE_OF(entry, table) \
+	((entry)->kind == IDEM_ENTRY_STATE && (entry)->relation == (table))
 
-/* The tables that have a witness: the record tables and idem_stream. */
-#define IDEM_WITNESSED_TABLES (IDEM_RECORD_TABLES + 1)
-#define IDEM_WITNESSED(n) \
+/* The tables that decide outcomes: the record tables and idem_stream. */
+#define IDEM_DATA_TABLES (IDEM_RECORD_TABLES + 1)
+#define IDEM_DATA_TABLE(n) \
 	((n) < IDEM_RECORD_TABLES ? IDEM_GENERATION(n) : IDEM_STREAM_TABLE)
+
+/* Ledger entries, added up. */
+typedef struct IdemLedgerSums
+{
+	int			entries[IDEM_RELATIONS][IDEM_ENTRY_KINDS];
+	int64		dumped[IDEM_RELATIONS];
+	int64		arrived[IDEM_RELATIONS];
+} IdemLedgerSums;
+
+typedef struct IdemVerdict
+{
+	const char *problem;		/* why to refuse every call, or NULL */
+	bool		lacks_streams;	/* refuse the calls for streams */
+} IdemVerdict;
 
 /* manifest.c */
 extern bool idem_manifest_try_lock(void);
+extern bool idem_manifest_table_named(const char *name, IdemRelation *relation);
 extern List *idem_manifest_read(void);
+extern void idem_manifest_insert(const IdemManifestEntry *entry);
+extern bool idem_manifest_update(const IdemManifestEntry *entry);
+extern void idem_manifest_delete(const IdemManifestEntry *entry);
 extern List *idem_manifest_consumers(void);
 extern const IdemManifestEntry *idem_manifest_find(const List *entries,
 												   const IdemManifestEntry *like);
-extern void idem_manifest_add_consumer(int32 id, const char *name,
+extern void idem_manifest_set_consumer(int32 id, const char *name,
 									   TimestampTz created_at);
-extern void idem_manifest_retire_consumer(int32 id, TimestampTz created_at);
-extern void idem_manifest_drop_witnesses(int32 consumer_id, bool streams);
-extern void idem_manifest_note_copy(const char *table_name);
-extern bool idem_manifest_notes(const IdemManifestEntry *entry, IdemRelation table);
 extern void idem_manifest_refresh(const List *manifest, int64 retention,
 								  TimestampTz sealed_at);
 extern void idem_manifest_prune(void);
@@ -69,18 +97,34 @@ extern void idem_manifest_prune(void);
 /* contents.c */
 extern bool idem_contents_try_lock(void);
 extern bool idem_has_blocks(IdemRelation relation);
-extern bool idem_has_rows(IdemRelation relation);
 extern bool idem_consumer_has_rows(int32 id);
-extern bool idem_choose_witness(IdemRelation relation, IdemManifestEntry *witness);
-extern bool idem_witness_exists(const IdemManifestEntry *witness);
+extern bool idem_find_any_row(IdemRelation relation, int32 *consumer_id);
+
+/* load_ledger.c */
+extern void idem_ledger_sum(const List *manifest, bool with_adopted,
+							IdemLedgerSums *sums);
+extern IdemVerdict idem_ledger_verdict(const List *manifest);
+extern void idem_ledger_adopt(const List *manifest);
+extern void idem_ledger_clear(const List *manifest);
+
+/* load_count.c */
+extern void idem_load_count_statement(IdemRelation table, IdemEntryKind kind);
+extern void idem_load_count_row(IdemRelation table, IdemEntryKind kind);
+extern bool idem_load_merges(IdemRelation table);
+extern List *idem_load_read_manifest(void);
+
+/* load_detect.c */
+extern void idem_load_detect_init(void);
+extern void idem_note_row(Relation index, Relation table, ItemPointer tid,
+						  IndexInfo *info);
 
 /* load_check.c */
 extern void idem_load_check_init(void);
 extern bool idem_load_is_pending(const List *manifest);
 extern const char *idem_load_mismatch(const List *manifest);
-extern bool idem_load_lacks_consumers(const List *manifest,
-									  IdemManifestEntry *orphan);
-extern void idem_require_whole_load(void);
-extern void idem_note_record(Relation table, int32 consumer_id, IndexInfo *info);
+extern bool idem_load_lacks_consumers(const List *manifest, int32 *orphan);
+extern bool idem_load_has_consumers(const List *manifest);
+extern const char *idem_find_load_problem(const List *manifest, bool streams);
+extern void idem_require_whole_load(bool streams);
 
 #endif							/* IDEM_MANIFEST_H */

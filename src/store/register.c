@@ -140,7 +140,7 @@ idem_consumer_insert(const char *name, const char *owner,
 			table_close(table, NoLock);
 			return IDEM_FOUND;
 		}
-		idem_manifest_add_consumer(DatumGetInt32(values[CONSUMER_ID]), name,
+		idem_manifest_set_consumer(DatumGetInt32(values[CONSUMER_ID]), name,
 								   GetCurrentTransactionStartTimestamp());
 
 		/*

@@ -73,7 +73,7 @@ static bool
 insert(Relation index, Datum *values, bool *isnull, ItemPointer tid,
 	   Relation table, IndexUniqueCheck check, bool unchanged, IndexInfo *info)
 {
-	idem_note_record(table, DatumGetInt32(values[CONSUMER_COLUMN - 1]), info);
+	idem_note_row(index, table, tid, info);
 	return false;
 }
 

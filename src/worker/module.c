@@ -11,6 +11,7 @@
 #include "ring/ring.h"
 #include "store/consumer.h"
 #include "store/filter.h"
+#include "store/manifest.h"
 #include "watch/watch.h"
 
 #include "utils/builtins.h"
@@ -35,6 +36,7 @@ _PG_init(void)
 	idem_strict_init();
 	idem_launcher_init();
 	idem_registrar_init();
+	idem_load_detect_init();
 }
 
 /*

@@ -6,8 +6,9 @@ use strict;
 use warnings;
 
 use Exporter 'import';
+use PostgreSQL::Test::Utils;
 
-our @EXPORT_OK = qw(claim_sql pass_days_sql);
+our @EXPORT_OK = qw(claim_sql dump_tables empty_sql outcome_function pass_days_sql);
 
 # SQL that claims the messages PREFIX-1 to PREFIX-20 and prints their distinct
 # outcomes.
@@ -36,6 +37,41 @@ sub pass_days_sql
 		} . $step x 12;
 	}
 	return $sql;
+}
+
+# Dumps a database's data, and maps each table to a psql script that restores
+# it.  The scripts print nothing and leave the settings at their defaults.
+sub dump_tables
+{
+	my ($node, $database, @options) = @_;
+	my ($dump, $errors) = run_command([ qw(pg_dump --data-only), @options, $node->connstr($database) ]);
+
+	die $errors if $errors;
+	$dump =~ s/^(\\(un)?restrict |SELECT pg_catalog\.setval).*//gm;
+	$dump =~ s/^(SELECT pg_catalog\.set_config.*);$/$1 \\gset/m;
+	my ($settings, %data) = split /^-- Data for Name: (\w+);.*/m, $dump;
+	return { map { $_ => "$settings$data{$_}\nRESET ALL;\n" } keys %data };
+}
+
+# SQL that empties the inbox.
+sub empty_sql
+{
+	my @tables = qw(consumer generation_1 generation_2 generation_3 kept manifest ring stream);
+
+	return 'TRUNCATE ' . join(', ', map { "idem_$_" } @tables) . " RESTART IDENTITY;\n";
+}
+
+# SQL that creates outcome(call), which returns the call's result or SQLSTATE.
+sub outcome_function
+{
+	return <<'SQL';
+CREATE FUNCTION outcome(call text, OUT result text) LANGUAGE plpgsql AS $$
+BEGIN
+	EXECUTE 'SELECT ' || call INTO result;
+EXCEPTION WHEN others THEN
+	result := SQLSTATE;
+END $$;
+SQL
 }
 
 1;

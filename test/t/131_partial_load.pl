@@ -148,7 +148,7 @@ foreach my $triggers (qw(enabled disabled))
 
 empty_target(q{SELECT idem_register('other')});
 load('enabled', 'idem_generation_3');
-is_refused('without idem_consumer or idem_manifest', 'records alone under an id in use');
+is_refused('idem_consumer was not loaded', 'records alone under an id in use');
 
 empty_target(pass_days_sql(15) . claim_sql('own', 'c'));
 load('enabled', 'idem_ring');

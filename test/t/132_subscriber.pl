@@ -5,7 +5,7 @@ use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../lib";
-use IdemLoadTest qw(claim_sql pass_days_sql);
+use IdemLoadTest qw(claim_sql outcome_function pass_days_sql);
 use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
@@ -56,6 +56,26 @@ ok($subscriber->poll_query_until('postgres', q{SELECT NOT idem_seen('m-1', 'c')}
 	'records expire again');
 my @pauses = slurp_file($subscriber->logfile) =~ /maintenance is paused in database/g;
 is(scalar @pauses, 1, 'the pause was logged once');
+
+# A publication that lists only some tables.
+my $calls = q{SELECT outcome($$idem_claim('m-1', 'd')$$), outcome($$idem_claim_position('s', 1, 'd')$$)};
+$publisher->safe_psql('postgres', q{
+	SELECT idem_claim_position('s', 1, 'd');
+	CREATE PUBLICATION part FOR TABLE idem_consumer, idem_generation_1, idem_generation_3, idem_kept});
+$subscriber->safe_psql('postgres', outcome_function() . qq{
+	DROP EXTENSION idem_inbox;
+	CREATE EXTENSION idem_inbox;
+	CREATE SUBSCRIPTION part CONNECTION '$connstr' PUBLICATION part});
+foreach my $step ([ ring => '55000|55000' ], [ generation_2 => 'duplicate|55000' ],
+	[ stream => 'duplicate|duplicate' ])
+{
+	my ($table, $expected) = @$step;
+
+	$publisher->safe_psql('postgres', "ALTER PUBLICATION part ADD TABLE idem_$table");
+	$subscriber->safe_psql('postgres', 'ALTER SUBSCRIPTION part REFRESH PUBLICATION');
+	$subscriber->wait_for_subscription_sync($publisher, 'part');
+	is($subscriber->safe_psql('postgres', $calls), $expected, "a partial publication, after adding idem_$table");
+}
 
 $_->stop foreach $subscriber, $publisher;
 done_testing();

@@ -40,15 +40,14 @@ foreach my $option (qw(--disable-triggers --inserts))
 		SELECT idem_seen('m', 'stranger');\n$records
 		RESET ALL; SELECT idem_claim('m', 'stranger')});
 
-	like($result[2], qr/without idem_consumer or idem_manifest/, "$option: records alone are refused");
-	like(
-		$node->safe_psql($target, qq{$empty\n$consumers
-			RESET ALL; SELECT idem_maintain();\n$records
-			RESET ALL; SELECT idem_claim('m', 'c')}),
-		qr/^duplicate\z/m, "$option: with their consumers they are accepted");
+	like($result[2], qr/idem_consumer was not loaded/, "$option: records alone are refused");
+	@result = $node->psql($target, qq{$empty\n$consumers
+		RESET ALL; SELECT idem_maintain();\n$records
+		RESET ALL; SELECT idem_claim('m', 'c')});
+	like($result[2], qr/was not loaded/, "$option: with their consumers, other records may still be missing");
 }
 
-# A dump's witnesses do not depend on maintenance, the schema's name or a superuser.
+# A dump's counts do not depend on maintenance, the schema's name or a superuser.
 my $source = copy_of('template0');
 $node->safe_psql($source, q{
 	CREATE ROLE backup IN ROLE pg_read_all_data;
@@ -70,7 +69,7 @@ sub problem_after
 
 like(problem_after($empty, "--exclude-table-data=$_"), qr/$_ were not/, "$_ is missed before any maintenance")
   foreach qw(idem_generation_1 idem_stream);
-is(problem_after("$empty SELECT idem_register('c');", '--inserts'), '', 'the witnesses match the rows');
+is(problem_after("$empty SELECT idem_register('c');", '--inserts'), '', 'the counts match the rows');
 $node->safe_psql($source, q{
 	SELECT idem_claim_position('s' || n, 1, 'c') FROM generate_series(1, 300) n;
 	SELECT idem_maintain();
@@ -83,6 +82,7 @@ like(problem_after('SELECT idem_maintain();'), qr/idem_stream were not/, 'one re
 my @older = map { copy_of('postgres') } 1 .. 2;
 $node->safe_psql($older[0], 'SELECT idem_maintain()');
 $node->safe_psql('postgres', q{SELECT idem_claim_position('s', 9, 'c'); SELECT idem_maintain()});
+$node->safe_psql($_, 'TRUNCATE idem_generation_1') foreach @older;
 my ($dump) = run_command([ 'pg_dump', '--data-only', $node->connstr('postgres') ]);
 foreach my $database (@older)
 {
@@ -107,9 +107,12 @@ foreach my $case (
 	is(($node->psql(copy_of($copy), $claims))[1], $outcomes, "just before copying: $change");
 }
 
-$node->safe_psql('postgres', q{SELECT idem_claim('n', 'c'); SELECT idem_forget('n', 'c')});
-like($node->safe_psql(copy_of('postgres'), "TRUNCATE idem_generation_1; $problem"),
-	qr/idem_generation_1/, 'forgetting another record keeps the check in place');
+is($node->safe_psql(copy_of('postgres'), "TRUNCATE idem_generation_1; $claims"),
+	'claimed|duplicate', 'a copy may be emptied on purpose');
+is( $node->safe_psql(copy_of('postgres'), qq{
+		TRUNCATE idem_consumer, idem_generation_1, idem_stream RESTART IDENTITY;
+		SELECT idem_claim('m', 'new'); $problem $claims}),
+	"claimed\n\nclaimed|claimed", 'and its consumer ids used again');
 
 my $updated = copy_of('template0');
 $node->safe_psql($updated, q{

@@ -160,7 +160,9 @@ is(sql($definitions), $installed, 'the hints restore indexes and triggers as ins
 
 # A load that lacks a table
 is_cured('ring', qr/^error: The inbox is only partly loaded: .*idem_kept.*\. Load/,
-	q{INSERT INTO idem_manifest (stamp, relation, consumer_id, name) VALUES (0, 'idem_kept', 1, 'lost')});
+	q{INSERT INTO idem_manifest (stamp, kind, relation, row_count, hops)
+	  SELECT 0, 'dumped', 'idem_' || t, (t = 'kept')::int, 0
+	  FROM unnest('{consumer,generation_1,generation_2,generation_3,kept,stream}'::text[]) t});
 
 # Version 1.0 has no idem_health(), so give it a copy of the check.
 sql('CREATE DATABASE older');

@@ -15,85 +15,124 @@ COMMENT ON COLUMN idem_ring.reader_round IS
 COMMENT ON COLUMN idem_ring.readers IS
 'the transactions whose snapshots keep the sealed generation from being emptied';
 
+-- A restore applies the default only if the dump is older than 1.1.
+ALTER TABLE idem_consumer
+	ADD COLUMN tracked_since timestamptz NOT NULL DEFAULT pg_catalog.now();
+COMMENT ON COLUMN idem_consumer.tracked_since IS
+'when version 1.1 or later first stored this row; tells a restore to expect idem_manifest';
+
 -- No key, so that no load into this table is ever rejected.
 CREATE TABLE idem_manifest (
 	stamp		int8 NOT NULL,
-	relation	text COLLATE "C" NOT NULL,
-	consumer_id	int4 NOT NULL,
-	name		text COLLATE "C",
+	kind		text NOT NULL,
+	relation	text NOT NULL,
+	consumer_id	int4,
+	name		text,
 	since		timestamptz,
 	retention	interval,
-	stream_position int8
+	row_count	int8,
+	hops		int4,
+	adopted		bool
 ) USING heap;
 ALTER TABLE idem_manifest REPLICA IDENTITY FULL;
-
--- A dump chooses its own witnesses: the last record of each table and the
--- stream that moved last.  Those of a load not yet adopted (stamp 0) stay.
--- The schema may be renamed, so the condition cannot name our tables.
--- ts_stat() runs the queries; unlike query_to_xml(), it is in every build.
-SELECT pg_catalog.pg_extension_config_dump('idem_manifest', $condition$
-WHERE stamp = 0 OR relation IN ('idem_consumer', 'idem_manifest', 'idem_ring')
-UNION ALL
-SELECT 0, c.relname::text, witness[1]::int4, witness[3], NULL, NULL, witness[2]::int8
-FROM pg_extension e
-	JOIN pg_class c ON c.oid = ANY (e.extconfig),
-	ts_stat(format(CASE
-		WHEN NOT has_table_privilege(c.oid, 'SELECT') THEN NULL
-		WHEN c.relname = 'idem_stream' THEN
-			$$SELECT array_to_tsvector(ARRAY[concat_ws(' ', consumer_id, stream_position, stream)])
-			FROM (SELECT * FROM %s ORDER BY updated_at DESC LIMIT 1) s$$
-		WHEN c.relname ~ '^idem_(generation_[123]|kept)$' THEN
-			$$SELECT array_to_tsvector(ARRAY[concat_ws(' ', consumer_id, 0, message_id)])
-			FROM (SELECT consumer_id, message_id FROM %s
-				  WHERE completed_at IS DISTINCT FROM '-infinity' ORDER BY ctid DESC LIMIT 1) r$$
-		END, c.oid::regclass)) s,
-	regexp_match(s.word, '^([^ ]+) ([^ ]+) (.*)$') witness
-WHERE e.extname = 'idem_inbox'$condition$);
 COMMENT ON TABLE idem_manifest IS
-'what a copy of this inbox must contain: the retention, the consumers, and one key from each table of records or positions; written by the extension';
+'what a copy of this inbox must contain, and what recent loads brought; written by the extension';
 COMMENT ON COLUMN idem_manifest.stamp IS
 'tells rows written in this database from rows that were loaded';
+COMMENT ON COLUMN idem_manifest.hops IS
+'for a row about a load: how many times it has been dumped since';
+COMMENT ON COLUMN idem_manifest.adopted IS
+'for a row about a load: whether maintenance has found the load complete';
 
--- Records that outlived the last consumer must not look like a partial load.
-INSERT INTO idem_manifest (stamp, relation, consumer_id)
-	SELECT 0, 'idem_consumer', r.consumer_id
-	FROM (SELECT consumer_id FROM idem_generation_1
-		  UNION ALL SELECT consumer_id FROM idem_generation_2
-		  UNION ALL SELECT consumer_id FROM idem_generation_3
-		  UNION ALL SELECT consumer_id FROM idem_kept) r
-	WHERE NOT EXISTS (SELECT FROM idem_consumer)
-	LIMIT 1;
+-- A dump adds, as of its snapshot, the consumers, the ids that only records
+-- still have, and each table's row count.  The counts come last, so a restore
+-- that has them has the rest.  Rows about earlier loads get one more hop.
+--
+-- The schema may be renamed, so the condition cannot name our tables.
+-- ts_stat() runs the queries; unlike query_to_xml(), it is in every build.
+-- It keeps distinct words in an unbalanced tree, hence the random prefix.
+-- The join matches nothing: it is a UNION that tolerates added columns.
+SELECT pg_catalog.pg_extension_config_dump('idem_manifest', $condition$
+stored FULL JOIN (
+	SELECT 0::int8 AS stamp, added.*, substring(word, '[|](.*)') AS name
+	FROM pg_extension e
+		JOIN pg_class t ON t.oid = ANY (e.extconfig)
+		JOIN pg_class c ON c.oid = ANY (e.extconfig) AND c.relname = 'idem_consumer'
+		JOIN (VALUES
+			('manifest',
+			 $$SELECT kind, relation, name, since, row_count, hops + 1 AS hops, adopted
+			   FROM %1$s WHERE hops IS NOT NULL$$),
+			('consumer',
+			 $$SELECT 'state' AS kind, %2$L AS relation, consumer_id, name,
+					  created_at AS since, retention FROM %1$s$$),
+			('consumer|generation|kept|stream',
+			 $$WITH owner AS (SELECT consumer_id, count(*) FROM %1$s GROUP BY 1)
+			   SELECT 'dumped' AS kind, %2$L AS relation, NULL::int4 AS consumer_id,
+					  NULL AS name, sum(count) AS row_count, 0 AS hops FROM owner
+			   UNION ALL
+			   SELECT 'state', 'idem_consumer', consumer_id, NULL, NULL, NULL
+			   FROM owner LEFT JOIN %3$s c USING (consumer_id) WHERE c.name IS NULL$$)
+		) part(tables, query) ON t.relname ~ tables AND t.relkind = 'r',
+		ts_stat(CASE WHEN has_table_privilege(t.oid, 'SELECT') AND has_table_privilege(c.oid, 'SELECT')
+			THEN format($$SELECT array_to_tsvector(ARRAY[concat(gen_random_uuid(),
+							  to_jsonb(r) - 'name', '|' || name)]) FROM (%s) r$$,
+						format(query, t.oid::regclass, t.relname, c.oid::regclass)) END),
+		jsonb_to_record(substring(word, '[{][^|]*')::jsonb)
+			added(kind text, relation text, consumer_id int4, since timestamptz,
+				  retention interval, row_count int8, hops int4, adopted bool)
+	WHERE e.extname = 'idem_inbox'
+) dumped USING (stamp, kind, relation, consumer_id, name, since, retention, row_count, hops, adopted)
+WHERE stored.hops IS NULL
+ORDER BY hops DESC, relation, consumer_id, kind, stamp, since, row_count, name, retention$condition$);
+
+-- Records of unregistered consumers must not look like a partial load.  The
+-- recursion reads one index entry per id and table.
+INSERT INTO idem_manifest (stamp, kind, relation, consumer_id)
+	WITH RECURSIVE record AS NOT MATERIALIZED (
+		SELECT consumer_id FROM idem_generation_1
+		UNION ALL SELECT consumer_id FROM idem_generation_2
+		UNION ALL SELECT consumer_id FROM idem_generation_3
+		UNION ALL SELECT consumer_id FROM idem_kept
+	), owner(id) AS (
+		SELECT pg_catalog.min(consumer_id) FROM record
+		UNION ALL
+		SELECT (SELECT pg_catalog.min(consumer_id) FROM record
+				WHERE consumer_id OPERATOR(pg_catalog.>) id)
+		FROM owner WHERE id IS NOT NULL
+	)
+	SELECT 0, 'state', 'idem_consumer', id
+	FROM (SELECT id FROM owner WHERE id IS NOT NULL
+		  EXCEPT SELECT consumer_id FROM idem_consumer) unregistered;
+
+-- Like those on the tables of records, these indexes store nothing and count
+-- loaded rows even while triggers are disabled.  No query matches the constant.
+CREATE INDEX idem_consumer_load ON idem_consumer
+	USING idem_text ((''::text), consumer_id);
+CREATE INDEX idem_stream_load ON idem_stream
+	USING idem_text ((''::text), consumer_id);
+CREATE INDEX idem_manifest_load ON idem_manifest
+	USING idem_text ((''::text), consumer_id);
 
 CREATE FUNCTION idem_note_load() RETURNS trigger
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_note_load() IS
-'trigger: makes open sessions notice loaded rows, and notes a COPY in idem_manifest';
+'trigger: makes open sessions notice loaded rows, and notes the load in idem_manifest';
 
 -- Claims do not fire these triggers.
-CREATE TRIGGER idem_note_load AFTER INSERT ON idem_ring
-	FOR EACH STATEMENT EXECUTE FUNCTION idem_note_load();
-ALTER TABLE idem_ring ENABLE ALWAYS TRIGGER idem_note_load;
-CREATE TRIGGER idem_note_load AFTER INSERT ON idem_manifest
-	FOR EACH STATEMENT EXECUTE FUNCTION idem_note_load();
-ALTER TABLE idem_manifest ENABLE ALWAYS TRIGGER idem_note_load;
-CREATE TRIGGER idem_note_load AFTER INSERT ON idem_consumer
-	FOR EACH STATEMENT EXECUTE FUNCTION idem_note_load();
-ALTER TABLE idem_consumer ENABLE ALWAYS TRIGGER idem_note_load;
-CREATE TRIGGER idem_note_load AFTER INSERT ON idem_generation_1
-	FOR EACH STATEMENT EXECUTE FUNCTION idem_note_load();
-ALTER TABLE idem_generation_1 ENABLE ALWAYS TRIGGER idem_note_load;
-CREATE TRIGGER idem_note_load AFTER INSERT ON idem_generation_2
-	FOR EACH STATEMENT EXECUTE FUNCTION idem_note_load();
-ALTER TABLE idem_generation_2 ENABLE ALWAYS TRIGGER idem_note_load;
-CREATE TRIGGER idem_note_load AFTER INSERT ON idem_generation_3
-	FOR EACH STATEMENT EXECUTE FUNCTION idem_note_load();
-ALTER TABLE idem_generation_3 ENABLE ALWAYS TRIGGER idem_note_load;
-CREATE TRIGGER idem_note_load AFTER INSERT ON idem_kept
-	FOR EACH STATEMENT EXECUTE FUNCTION idem_note_load();
-ALTER TABLE idem_kept ENABLE ALWAYS TRIGGER idem_note_load;
-CREATE TRIGGER idem_note_load AFTER INSERT ON idem_stream
-	FOR EACH STATEMENT EXECUTE FUNCTION idem_note_load();
-ALTER TABLE idem_stream ENABLE ALWAYS TRIGGER idem_note_load;
+DO $$
+DECLARE
+	suffix pg_catalog.text;
+BEGIN
+	FOREACH suffix IN ARRAY ARRAY['ring', 'manifest', 'consumer', 'generation_1',
+								  'generation_2', 'generation_3', 'kept', 'stream']
+	LOOP
+		EXECUTE pg_catalog.format('
+			CREATE TRIGGER idem_note_load AFTER INSERT ON idem_%1$s
+				FOR EACH STATEMENT EXECUTE FUNCTION idem_note_load();
+			ALTER TABLE idem_%1$s ENABLE ALWAYS TRIGGER idem_note_load', suffix);
+	END LOOP;
+END
+$$;
 
 CREATE FUNCTION idem_load_problem(OUT problem text, OUT hint text) RETURNS record
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
