@@ -192,6 +192,8 @@ is_cured('publications', qr/^warning: .*filter or column list on .*idem_generati
 	'ALTER PUBLICATION "A part" SET TABLE idem_generation_1 WHERE (consumer_id = 1), idem_kept (consumer_id, message_id)');
 is_cured('publications', qr/^warning: Publication everything does not publish all/,
 	q{ALTER PUBLICATION everything SET (publish = 'insert, update, delete')});
+is_cured('publications', qr/^error: .*idem_kept .*idem_manifest .*no replica identity/s,
+	'ALTER TABLE idem_manifest REPLICA IDENTITY DEFAULT; ALTER TABLE idem_kept REPLICA IDENTITY NOTHING');
 sql('DROP PUBLICATION books, everything, by_schema, "A part"');
 
 # Privileges

@@ -59,7 +59,7 @@ BEGIN
 	ELSIF ring.overdue > tolerance AND ring.waits_for ~ '^(prepared |transaction|lock )' THEN
 		status := 'warning';
 		detail := format('The next step is %s overdue and waits for: %s.',
-						 date_trunc('second', ring.overdue), ring.waits_for);
+						 justify_hours(date_trunc('second', ring.overdue)), ring.waits_for);
 		hint := COALESCE(
 			'SELECT pg_terminate_backend(' ||
 				substring(ring.waits_for FROM '^(?:transaction of|lock held by) pid ([0-9]+)') ||

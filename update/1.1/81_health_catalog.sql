@@ -88,7 +88,8 @@ CREATE FUNCTION idem_health_publications()
 	SET search_path = pg_catalog, pg_temp
 AS $$
 	WITH member AS (
-		SELECT p.pubname, c.oid::regclass::text AS relation,
+		SELECT p.pubname, c.oid::regclass::text AS relation, c.relreplident,
+			   EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisprimary) AS has_key,
 			   p.pubinsert AND p.pubupdate AND p.pubdelete AND p.pubtruncate AS all_operations,
 			   p.puballtables OR n.oid IS NOT NULL OR r.oid IS NOT NULL AS published,
 			   n.oid IS NULL AND (r.prqual IS NOT NULL OR r.prattrs IS NOT NULL) AS filtered
@@ -119,9 +120,14 @@ AS $$
 		   format('ALTER PUBLICATION %I SET (publish = %L); -- then copy the inbox to its subscribers again',
 				  pubname, 'insert, update, delete, truncate')
 	FROM publication WHERE NOT all_operations
+	UNION ALL
+	SELECT DISTINCT 'error', format('%s is published but has no replica identity.', relation),
+		   format('ALTER TABLE %s REPLICA IDENTITY %s;', relation,
+				  CASE WHEN has_key THEN 'DEFAULT' ELSE 'FULL' END)
+	FROM member WHERE published AND (relreplident = 'n' OR (relreplident = 'd' AND NOT has_key))
 $$;
 COMMENT ON FUNCTION idem_health_publications() IS
-'for idem_health(): publications that contain only part of the inbox';
+'for idem_health(): publications that contain only part of the inbox, or a table without a replica identity';
 
 CREATE FUNCTION idem_health_privileges()
 	RETURNS TABLE (status text, detail text, hint text)
