@@ -374,7 +374,10 @@ idem_maintain_step(int64 *due_in, const char **paused)
 	/* On a subscriber even the ring's row is the publisher's to write. */
 	*paused = idem_subscription_pause();
 	if (*paused != NULL)
+	{
+		idem_subscription_note(InvalidOid);
 		return "waiting";
+	}
 
 	table = idem_table_open(IDEM_RING_TABLE, NoLock);
 	CommandCounterIncrement();

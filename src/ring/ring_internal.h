@@ -128,9 +128,6 @@ extern bool idem_snapshots_passed(IdemRing *ring, Relation table);
 extern int64 idem_retention_in_force(const IdemRing *ring);
 extern void idem_apply_retention(IdemRing *ring);
 
-/* subscription.c */
-extern const char *idem_subscription_pause(void);
-
 /* history.c */
 extern bool idem_delete_until(IdemRelation relation, AttrNumber time_column,
 							  TimestampTz limit);

@@ -140,8 +140,7 @@ idem_load_has_consumers(const List *manifest)
 	IdemLedgerSums sums;
 
 	idem_ledger_sum(manifest, true, &sums);
-	return sums.entries[IDEM_CONSUMER_TABLE][IDEM_ENTRY_COPIED] > 0 ||
-		sums.entries[IDEM_CONSUMER_TABLE][IDEM_ENTRY_SUBSCRIBED] > 0;
+	return sums.entries[IDEM_CONSUMER_TABLE][IDEM_ENTRY_COPIED] > 0;
 }
 
 /* Why calls for messages, or else for streams, are refused; NULL if not. */

@@ -174,7 +174,7 @@ describe_consumers(IdemEntryKind kind, int64 rows)
 		idem_ledger_sum(idem_manifest_read(), true, &sums);
 		rows += sums.arrived[IDEM_CONSUMER_TABLE];
 	}
-	if (kind != IDEM_ENTRY_SUBSCRIBED && total > rows)
+	if (total > rows)
 		note(IDEM_CONSUMER_TABLE, IDEM_ENTRY_MERGED, 0);
 }
 

@@ -13,15 +13,12 @@
 
 #include "access/heapam.h"
 #include "access/htup_details.h"
-#include "catalog/dependency.h"
 #include "catalog/namespace.h"
-#include "catalog/pg_subscription_rel.h"
 #include "commands/extension.h"
 #include "commands/trigger.h"
 #include "executor/executor.h"
 #include "parser/parsetree.h"
 #include "replication/logicalworker.h"
-#include "replication/worker_internal.h"
 #include "storage/bufmgr.h"
 #include "tcop/pquery.h"
 #include "utils/guc.h"
@@ -44,26 +41,6 @@ struct Load
 };
 
 static ExecutorCheckPerms_hook_type next_permission_hook = NULL;
-
-/*
- * Which table of an inbox with a manifest this is.  idem_relation() would fail
- * without the extension, and the portable edition has tables of these names.
- */
-static bool
-identify(Oid relid, IdemRelation *table)
-{
-	const char *name = get_rel_name(relid);
-	Oid			extension;
-	Oid			manifest;
-
-	if (name == NULL || !idem_manifest_table_named(name, table))
-		return false;
-	manifest = get_relname_relid(idem_relation_name(IDEM_MANIFEST_TABLE),
-								 get_rel_namespace(relid));
-	extension = getExtensionOfObject(RelationRelationId, manifest);
-	return OidIsValid(extension) &&
-		extension == get_extension_oid("idem_inbox", true);
-}
 
 /* The client's statement, if it has this tag. */
 static const PlannedStmt *
@@ -97,7 +74,7 @@ is_dump_copy(const CopyStmt *copy, Oid relid, IdemRelation *table)
 {
 	int			columns = list_length(copy->attlist);
 
-	if (!identify(relid, table))
+	if (!idem_manifest_identify(relid, table))
 		return false;
 	if (*table == IDEM_CONSUMER_TABLE)
 		return columns == 0 || columns >= EARLY_CONSUMER_COLUMNS;
@@ -112,7 +89,7 @@ is_dump_insert(Oid relid, IdemRelation *table)
 
 	return plan != NULL && !row_security && !check_function_bodies &&
 		plan->commandType == CMD_INSERT &&
-		rt_fetch(1, plan->rtable)->relid == relid && identify(relid, table);
+		rt_fetch(1, plan->rtable)->relid == relid && idem_manifest_identify(relid, table);
 }
 
 static void
@@ -219,6 +196,9 @@ begin_statement(Relation index, Relation table, MemoryContext context)
 	Oid			copied;
 	const CopyStmt *copy = running_copy(&copied);
 
+	if (IsLogicalWorker() && idem_subscription_changed())
+		idem_subscription_note(relid);
+
 	load->kind = copy != NULL ? IDEM_ENTRY_COPIED : IDEM_ENTRY_INSERTED;
 	load->counted = copy != NULL
 		? copied == relid && is_dump_copy(copy, relid, &load->table)
@@ -260,23 +240,6 @@ idem_note_row(Relation index, Relation table, ItemPointer tid, IndexInfo *info)
 	}
 }
 
-/* A table may join a subscription that copied the others under version 1.0. */
-static void
-note_subscription(Oid relid)
-{
-	for (int i = 0; i < IDEM_RELATIONS; i++)
-	{
-		Oid			member = idem_relation((IdemRelation) i);
-		IdemRelation table;
-		XLogRecPtr	lsn;
-
-		if (identify(member, &table) &&
-			(member == relid ||
-			 GetSubscriptionRelState(MySubscription->oid, member, &lsn) == SUBREL_STATE_READY))
-			idem_load_count_statement(table, IDEM_ENTRY_SUBSCRIBED);
-	}
-}
-
 /*
  * idem_note_load() → trigger
  *
@@ -303,6 +266,8 @@ idem_note_load(PG_FUNCTION_ARGS)
 	if (is_dump_insert(relid, &table))
 		note_statement(relid, table, IDEM_ENTRY_INSERTED);
 	else if (IsLogicalWorker())
-		note_subscription(relid);
+		idem_subscription_note(relid);
+	else if (creating_extension)
+		idem_subscription_note(InvalidOid);
 	return PointerGetDatum(NULL);
 }

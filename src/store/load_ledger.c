@@ -118,8 +118,12 @@ require_tables(const IdemLedgerSums *sums, IdemEntryKind kind, int times,
 	for (int i = 0; i < IDEM_DATA_TABLES && verdict->problem == NULL; i++)
 	{
 		IdemRelation table = IDEM_DATA_TABLE(i);
+		int			found = sums->entries[table][kind];
 
-		if (sums->entries[table][kind] + sums->entries[table][IDEM_ENTRY_ABSENT] >= times)
+		/* Unlike a dump, a publisher may be updated and gain tables. */
+		if (kind == IDEM_ENTRY_COPIED)
+			found += sums->entries[table][IDEM_ENTRY_ABSENT];
+		if (found >= times)
 			continue;
 		if (table == IDEM_STREAM_TABLE)
 			verdict->lacks_streams = true;
@@ -203,7 +207,7 @@ judge_from(const List *manifest, int32 first)
 		verdict.lacks_streams |= part.lacks_streams;
 		if (part.problem != NULL)
 			verdict.problem = lfirst_int(lc) == 0 ? part.problem
-				: psprintf("in the source of the dump, %s", part.problem);
+				: psprintf("in its source, %s", part.problem);
 	}
 	return verdict;
 }

@@ -17,9 +17,12 @@
 #include "access/table.h"
 #include "access/xact.h"
 #include "access/xlog.h"
+#include "catalog/dependency.h"
+#include "commands/extension.h"
 #include "common/hashfn.h"
 #include "miscadmin.h"
 #include "utils/builtins.h"
+#include "utils/lsyscache.h"
 
 enum
 {
@@ -70,8 +73,8 @@ idem_manifest_try_lock(void)
 }
 
 /* False for a name that this version writes no entries for. */
-bool
-idem_manifest_table_named(const char *name, IdemRelation *relation)
+static bool
+parse_relation(const char *name, IdemRelation *relation)
 {
 	static const IdemRelation others[] = {
 		IDEM_CONSUMER_TABLE, IDEM_RING_TABLE, IDEM_MANIFEST_TABLE
@@ -85,6 +88,26 @@ idem_manifest_table_named(const char *name, IdemRelation *relation)
 			return true;
 	}
 	return false;
+}
+
+/*
+ * Which table of an inbox with a manifest this is.  idem_relation() would fail
+ * without the extension, and the portable edition has tables of these names.
+ */
+bool
+idem_manifest_identify(Oid relid, IdemRelation *table)
+{
+	const char *name = get_rel_name(relid);
+	Oid			extension;
+	Oid			manifest;
+
+	if (name == NULL || !parse_relation(name, table))
+		return false;
+	manifest = get_relname_relid(idem_relation_name(IDEM_MANIFEST_TABLE),
+								 get_rel_namespace(relid));
+	extension = getExtensionOfObject(RelationRelationId, manifest);
+	return OidIsValid(extension) &&
+		extension == get_extension_oid("idem_inbox", true);
 }
 
 static bool
@@ -120,8 +143,8 @@ idem_manifest_read(void)
 
 		idem_row_read(table, row, MANIFEST_COLUMNS, values, isnull);
 		if (!parse_kind(TextDatumGetCString(values[MANIFEST_KIND]), &entry->kind) ||
-			!idem_manifest_table_named(TextDatumGetCString(values[MANIFEST_RELATION]),
-									   &entry->relation))
+			!parse_relation(TextDatumGetCString(values[MANIFEST_RELATION]),
+							&entry->relation))
 			continue;
 		if (!isnull[MANIFEST_CONSUMER_ID])
 			entry->consumer_id = DatumGetInt32(values[MANIFEST_CONSUMER_ID]);
@@ -141,6 +164,10 @@ idem_manifest_read(void)
 		entry->loaded = DatumGetInt64(values[MANIFEST_STAMP]) !=
 			stamp_of(HeapTupleHeaderGetRawXmin(row->t_data));
 		entry->tid = row->t_self;
+
+		/* A publisher's own subscription says nothing about ours. */
+		if (entry->kind == IDEM_ENTRY_SUBSCRIBED && entry->loaded)
+			entry->hops = Max(entry->hops, 1);
 		entries = lappend(entries, entry);
 	}
 	table_close(table, AccessShareLock);

@@ -80,7 +80,7 @@ typedef struct IdemVerdict
 
 /* manifest.c */
 extern bool idem_manifest_try_lock(void);
-extern bool idem_manifest_table_named(const char *name, IdemRelation *relation);
+extern bool idem_manifest_identify(Oid relid, IdemRelation *table);
 extern List *idem_manifest_read(void);
 extern void idem_manifest_insert(const IdemManifestEntry *entry);
 extern bool idem_manifest_update(const IdemManifestEntry *entry);
@@ -99,6 +99,11 @@ extern bool idem_contents_try_lock(void);
 extern bool idem_has_blocks(IdemRelation relation);
 extern bool idem_consumer_has_rows(int32 id);
 extern bool idem_find_any_row(IdemRelation relation, int32 *consumer_id);
+
+/* subscription.c */
+extern const char *idem_subscription_pause(void);
+extern bool idem_subscription_changed(void);
+extern void idem_subscription_note(Oid copying);
 
 /* load_ledger.c */
 extern void idem_ledger_sum(const List *manifest, bool with_adopted,

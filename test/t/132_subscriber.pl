@@ -12,9 +12,10 @@ use Test::More;
 
 my $publisher = IdemTest::new_node('publisher',
 	init => { allows_streaming => 'logical' },
-	conf => [ 'autovacuum = off', q{idem_inbox.retention = '90d'} ]);
+	conf => [ 'autovacuum = off', q{idem_inbox.retention = '90d'}, q{wal_retrieve_retry_interval = '50ms'} ]);
 my $subscriber = IdemTest::new_node('subscriber',
 	preload => 1,
+	init => { allows_streaming => 'logical' },
 	conf => [ 'autovacuum = off', q{idem_inbox.naptime = '1s'}, q{wal_retrieve_retry_interval = '50ms'} ]);
 my $reason = 'the tables belong to subscription "Move"';
 
@@ -57,6 +58,13 @@ ok($subscriber->poll_query_until('postgres', q{SELECT NOT idem_seen('m-1', 'c')}
 my @pauses = slurp_file($subscriber->logfile) =~ /maintenance is paused in database/g;
 is(scalar @pauses, 1, 'the pause was logged once');
 
+sub refresh
+{
+	$subscriber->safe_psql('postgres', 'ALTER SUBSCRIPTION part REFRESH PUBLICATION');
+	$subscriber->wait_for_subscription_sync($publisher, 'part');
+	return;
+}
+
 # A publication that lists only some tables.
 my $calls = q{SELECT outcome($$idem_claim('m-1', 'd')$$), outcome($$idem_claim_position('s', 1, 'd')$$)};
 $publisher->safe_psql('postgres', q{
@@ -72,10 +80,48 @@ foreach my $step ([ ring => '55000|55000' ], [ generation_2 => 'duplicate|55000'
 	my ($table, $expected) = @$step;
 
 	$publisher->safe_psql('postgres', "ALTER PUBLICATION part ADD TABLE idem_$table");
-	$subscriber->safe_psql('postgres', 'ALTER SUBSCRIPTION part REFRESH PUBLICATION');
-	$subscriber->wait_for_subscription_sync($publisher, 'part');
+	refresh();
 	is($subscriber->safe_psql('postgres', $calls), $expected, "a partial publication, after adding idem_$table");
 }
+
+# The subscriber's own list of copied tables does not vouch for a further copy.
+my $onward = $subscriber->connstr . ' dbname=postgres';
+$subscriber->safe_psql('postgres', 'CREATE PUBLICATION onward FOR TABLE idem_consumer, idem_manifest');
+$publisher->safe_psql('postgres', 'CREATE DATABASE third');
+$publisher->safe_psql('third', outcome_function() . qq{
+	CREATE EXTENSION idem_inbox;
+	CREATE SUBSCRIPTION onward CONNECTION '$onward' PUBLICATION onward});
+$publisher->wait_for_subscription_sync($subscriber, 'onward', 'third');
+is($publisher->safe_psql('third', "DROP SUBSCRIPTION onward; $calls"), '55000|55000', 'a partial copy of a subscriber');
+
+$subscriber->safe_psql('postgres', 'ALTER SYSTEM SET idem_inbox.worker = off');
+$subscriber->restart;
+$publisher->safe_psql('postgres', 'ALTER PUBLICATION part DROP TABLE idem_stream');
+refresh();
+is($subscriber->safe_psql('postgres', pass_days_sql() . $calls),
+	'duplicate|55000', 'maintenance notices a table that left the subscription');
+foreach my $table (qw(idem_kept idem_generation_1))
+{
+	$publisher->safe_psql('postgres', "ALTER PUBLICATION part DROP TABLE $table");
+	refresh();
+	$publisher->safe_psql('postgres', claim_sql($table, 'd'));
+	$publisher->wait_for_catchup('part');
+	is($subscriber->safe_psql('postgres', 'SELECT problem FROM idem_load_problem()'),
+		"table $table was not loaded", "so does the next replicated record: $table");
+}
+
+# A subscription that began under version 1.0 lacks the new tables.
+my $old = q{DROP EXTENSION idem_inbox; CREATE EXTENSION idem_inbox VERSION '1.0';};
+$subscriber->safe_psql('postgres', "DROP SUBSCRIPTION part; $old");
+$publisher->safe_psql('postgres', $old . claim_sql('m', 'd'));
+$subscriber->safe_psql('postgres', "CREATE SUBSCRIPTION part CONNECTION '$connstr' PUBLICATION move");
+$subscriber->wait_for_subscription_sync($publisher, 'part');
+$_->safe_psql('postgres', 'ALTER EXTENSION idem_inbox UPDATE') foreach $subscriber, $publisher;
+$publisher->safe_psql('postgres', q{SELECT idem_claim_position('s', 1, 'd')});
+is($subscriber->safe_psql('postgres', $calls), 'duplicate|55000', 'after an update, streams are refused');
+refresh();
+is($subscriber->safe_psql('postgres', 'DROP SUBSCRIPTION part;' . pass_days_sql() . $calls),
+	'duplicate|duplicate', 'until the subscription is refreshed');
 
 $_->stop foreach $subscriber, $publisher;
 done_testing();

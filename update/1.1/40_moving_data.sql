@@ -85,25 +85,6 @@ stored FULL JOIN (
 WHERE stored.hops IS NULL
 ORDER BY hops DESC, relation, consumer_id, kind, stamp, since, row_count, name, retention$condition$);
 
--- Records of unregistered consumers must not look like a partial load.  The
--- recursion reads one index entry per id and table.
-INSERT INTO idem_manifest (stamp, kind, relation, consumer_id)
-	WITH RECURSIVE record AS NOT MATERIALIZED (
-		SELECT consumer_id FROM idem_generation_1
-		UNION ALL SELECT consumer_id FROM idem_generation_2
-		UNION ALL SELECT consumer_id FROM idem_generation_3
-		UNION ALL SELECT consumer_id FROM idem_kept
-	), owner(id) AS (
-		SELECT pg_catalog.min(consumer_id) FROM record
-		UNION ALL
-		SELECT (SELECT pg_catalog.min(consumer_id) FROM record
-				WHERE consumer_id OPERATOR(pg_catalog.>) id)
-		FROM owner WHERE id IS NOT NULL
-	)
-	SELECT 0, 'state', 'idem_consumer', id
-	FROM (SELECT id FROM owner WHERE id IS NOT NULL
-		  EXCEPT SELECT consumer_id FROM idem_consumer) unregistered;
-
 -- Like those on the tables of records, these indexes store nothing and count
 -- loaded rows even while triggers are disabled.  No query matches the constant.
 CREATE INDEX idem_consumer_load ON idem_consumer
@@ -133,6 +114,26 @@ BEGIN
 	END LOOP;
 END
 $$;
+
+-- Records of unregistered consumers must not look like a partial load.  The
+-- recursion reads one index entry per id and table.  On a subscriber, the
+-- trigger also lists the tables that are subscribed.
+INSERT INTO idem_manifest (stamp, kind, relation, consumer_id)
+	WITH RECURSIVE record AS NOT MATERIALIZED (
+		SELECT consumer_id FROM idem_generation_1
+		UNION ALL SELECT consumer_id FROM idem_generation_2
+		UNION ALL SELECT consumer_id FROM idem_generation_3
+		UNION ALL SELECT consumer_id FROM idem_kept
+	), owner(id) AS (
+		SELECT pg_catalog.min(consumer_id) FROM record
+		UNION ALL
+		SELECT (SELECT pg_catalog.min(consumer_id) FROM record
+				WHERE consumer_id OPERATOR(pg_catalog.>) id)
+		FROM owner WHERE id IS NOT NULL
+	)
+	SELECT 0, 'state', 'idem_consumer', id
+	FROM (SELECT id FROM owner WHERE id IS NOT NULL
+		  EXCEPT SELECT consumer_id FROM idem_consumer) unregistered;
 
 CREATE FUNCTION idem_load_problem(OUT problem text, OUT hint text) RETURNS record
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
