@@ -118,7 +118,7 @@ is_merge(const List *manifest)
 	}
 	idem_ledger_sum(manifest, false, &sums);
 	return sums.entries[IDEM_CONSUMER_TABLE][IDEM_ENTRY_MERGED] > 0 ||
-		sums.arrived[IDEM_CONSUMER_TABLE] < sums.dumped[IDEM_CONSUMER_TABLE];
+		idem_ledger_lost_consumers(manifest);
 }
 
 /* Whether the ring's row came from the same inbox as the loaded manifest. */
@@ -154,7 +154,16 @@ reset_ring(IdemRing *ring, const List *manifest)
 
 	/* The sealed generation may now hold records of any age. */
 	if (is_merge(manifest) || !ring_was_loaded(ring, manifest))
+	{
+		TimestampTz now = GetCurrentTimestamp();
+
 		ring->previous_age = 0;
+		if (ring->previous_sealed && ring->counted_at < now)
+		{
+			ring->skipped += now - ring->counted_at;
+			ring->counted_at = now;
+		}
+	}
 
 	/* As idem_replace_ring() does, unless triggers were disabled. */
 	ring->has_horizon = false;

@@ -17,7 +17,6 @@
 #include "access/genam.h"
 #include "access/table.h"
 #include "catalog/pg_collation.h"
-#include "catalog/pg_type.h"
 #include "commands/trigger.h"
 #include "common/int.h"
 #include "miscadmin.h"
@@ -104,39 +103,6 @@ cache_lookup(const char *name, HASHACTION action)
 	return last;
 }
 
-/*
- * The column "renew", in C's numbering; -1: the extension's SQL is older.  By
- * its name: a column that somebody has added before an update comes before it.
- */
-int
-idem_consumer_renew_column(Relation table)
-{
-	TupleDesc	desc = RelationGetDescr(table);
-
-	for (int i = CONSUMER_COLUMNS; i < desc->natts; i++)
-	{
-		Form_pg_attribute column = TupleDescAttr(desc, i);
-
-		if (!column->attisdropped && column->atttypid == BOOLOID &&
-			strcmp(NameStr(column->attname), "renew") == 0)
-			return i;
-	}
-	return -1;
-}
-
-static bool
-renews(Relation table, HeapTuple tuple)
-{
-	int			column = idem_consumer_renew_column(table);
-	bool		isnull;
-	Datum		renew;
-
-	if (column < 0)
-		return false;
-	renew = heap_getattr(tuple, column + 1, RelationGetDescr(table), &isnull);
-	return !isnull && DatumGetBool(renew);
-}
-
 /* Fill in what calls need of a row of idem_consumer. */
 static void
 read_consumer(Relation table, HeapTuple tuple, IdemConsumer *consumer)
@@ -148,7 +114,7 @@ read_consumer(Relation table, HeapTuple tuple, IdemConsumer *consumer)
 	consumer->id = DatumGetInt32(values[CONSUMER_ID]);
 	consumer->owner =
 		get_role_oid(NameStr(*DatumGetName(values[CONSUMER_OWNER])), true);
-	consumer->renews = renews(table, tuple);
+	consumer->renews = idem_consumer_renews(table, tuple);
 	consumer->has_lease = !isnull[CONSUMER_LEASE];
 	if (consumer->has_lease)
 		consumer->lease = *DatumGetIntervalP(values[CONSUMER_LEASE]);
@@ -329,7 +295,7 @@ idem_consumers_kept_longer(int64 microseconds)
 		policy = palloc(sizeof(IdemPolicy));
 		policy->consumer_id = DatumGetInt32(values[CONSUMER_ID]);
 		policy->retention = *retention;
-		if (renews(table, (HeapTuple) lfirst(lc)) &&
+		if (idem_consumer_renews(table, (HeapTuple) lfirst(lc)) &&
 			!pg_add_s64_overflow(retention->time, microseconds, &with_lag))
 			policy->retention.time = with_lag;
 		policies = lappend(policies, policy);

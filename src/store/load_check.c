@@ -16,7 +16,7 @@
 #include "utils/builtins.h"
 
 #define LOAD_HINT \
-	"Load the missing tables, or empty all of the extension's tables and restore them together. To continue with the data as it is, run SELECT idem_accept_load()."
+	"Load just the missing tables, or empty all of the extension's tables and restore them together. To continue with the data as it is, run SELECT idem_accept_load()."
 
 /* The check holds until the manifest is next invalidated. */
 static uint64 manifest_version = 1;
@@ -52,31 +52,47 @@ idem_load_is_pending(const List *manifest)
 }
 
 static const char *
-consumer_mismatch(const IdemManifestEntry *entry, const List *consumers)
+policy_mismatch(const IdemManifestEntry *entry, const IdemManifestEntry *actual)
+{
+	/* A policy set after the load is deliberate. */
+	if (TransactionIdFollows(actual->xmin, entry->xmin))
+		return NULL;
+	if (actual->retention < entry->retention)
+		return psprintf("consumer \"%s\" has a shorter retention than in the source",
+						actual->name);
+	if (entry->renew && !actual->renew)
+		return psprintf("consumer \"%s\" does not renew retention as in the source",
+						actual->name);
+	return NULL;
+}
+
+/*
+ * An entry may be out of date, so some differences count only if rows of
+ * idem_consumer were lost.
+ */
+static const char *
+consumer_mismatch(const IdemManifestEntry *entry, const List *consumers, bool lost)
 {
 	const IdemManifestEntry *actual = idem_manifest_find(consumers, entry);
-
-	if (actual == NULL)
-		return entry->name != NULL && idem_consumer_has_rows(entry->consumer_id)
-			? psprintf("consumer \"%s\" has records but is missing from table idem_consumer",
-					   entry->name)
-			: NULL;
+	bool		has_rows;
 
 	/* A renamed consumer is recognized by its creation time. */
-	if (actual->since == entry->since)
-		return NULL;
-	if (entry->name != NULL && strcmp(actual->name, entry->name) == 0)
-		return actual->retention < entry->retention
-			? psprintf("consumer \"%s\" has a shorter retention than in the source",
-					   entry->name)
-			: NULL;
-	if (!idem_consumer_has_rows(entry->consumer_id))
-		return NULL;
-	return psprintf("consumer \"%s\" shares its id %d with the records of %s",
-					actual->name, entry->consumer_id,
-					entry->name != NULL
-					? psprintf("consumer \"%s\"", entry->name)
-					: "a removed consumer");
+	if (actual != NULL && actual->since == entry->since)
+		return lost ? policy_mismatch(entry, actual) : NULL;
+	if (actual != NULL && entry->name != NULL && strcmp(actual->name, entry->name) == 0)
+		return policy_mismatch(entry, actual);
+
+	has_rows = idem_consumer_has_rows(entry->consumer_id);
+	if (actual != NULL && has_rows)
+		return psprintf("consumer \"%s\" shares its id %d with the records of %s",
+						actual->name, entry->consumer_id,
+						entry->name != NULL
+						? psprintf("consumer \"%s\"", entry->name)
+						: "a removed consumer");
+	if (entry->name != NULL && (has_rows || lost))
+		return psprintf("consumer \"%s\" with id %d is missing from table idem_consumer",
+						entry->name, entry->consumer_id);
+	return NULL;
 }
 
 /* What is wrong with a pending load; NULL if nothing is. */
@@ -84,12 +100,14 @@ const char *
 idem_load_mismatch(const List *manifest)
 {
 	List	   *consumers;
+	bool		lost;
 	ListCell   *lc;
 
 	if (!idem_load_is_pending(manifest))
 		return NULL;
 
 	consumers = idem_manifest_consumers();
+	lost = idem_ledger_lost_consumers(manifest);
 	foreach(lc, manifest)
 	{
 		const IdemManifestEntry *entry = lfirst(lc);
@@ -98,7 +116,7 @@ idem_load_mismatch(const List *manifest)
 		/* A loaded consumer may take the id of one removed here. */
 		if (IDEM_IS_STATE_OF(entry, IDEM_CONSUMER_TABLE) &&
 			(entry->loaded || entry->name == NULL))
-			mismatch = consumer_mismatch(entry, consumers);
+			mismatch = consumer_mismatch(entry, consumers, lost);
 		if (mismatch != NULL)
 			return mismatch;
 	}

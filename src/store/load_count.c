@@ -252,15 +252,17 @@ static bool
 may_merge(IdemRelation table)
 {
 	const int64 *own = counts_of(IDEM_CONSUMER_TABLE)->rows;
+	int64		others = list_length(idem_manifest_consumers());
 	IdemLedgerSums sums;
 
-	if (own[IDEM_ENTRY_COPIED] + own[IDEM_ENTRY_INSERTED] > 0 ||
-		idem_manifest_consumers() == NIL)
-		return false;
-
 	/* Consumers that came with this load have no other records. */
+	others -= own[IDEM_ENTRY_COPIED] + own[IDEM_ENTRY_INSERTED];
+	if (others <= 0)
+		return false;
 	idem_ledger_sum(idem_manifest_read(), false, &sums);
-	return sums.arrived[IDEM_CONSUMER_TABLE] == 0 ||
+
+	/* If the table has all its rows, they came with an earlier load. */
+	return others > sums.arrived[IDEM_CONSUMER_TABLE] ||
 		(sums.entries[table][IDEM_ENTRY_DUMPED] > 0 &&
 		 sums.arrived[table] >= sums.dumped[table]);
 }

@@ -55,6 +55,19 @@ idem_ledger_sum(const List *manifest, bool with_adopted, IdemLedgerSums *sums)
 	sum_entries(manifest, 0, with_adopted ? ALL_ENTRIES : NEW_ENTRIES, sums);
 }
 
+/* Whether a pending dump lists more consumers than arrived. */
+bool
+idem_ledger_lost_consumers(const List *manifest)
+{
+	IdemLedgerSums fresh;
+	IdemLedgerSums all;
+
+	sum_entries(manifest, 0, NEW_ENTRIES, &fresh);
+	sum_entries(manifest, 0, ALL_ENTRIES, &all);
+	return fresh.arrived[IDEM_CONSUMER_TABLE] < fresh.dumped[IDEM_CONSUMER_TABLE] &&
+		all.arrived[IDEM_CONSUMER_TABLE] < all.dumped[IDEM_CONSUMER_TABLE];
+}
+
 /* The most entries of a kind that any table has.  The ring is optional. */
 static int
 most_entries(const IdemLedgerSums *sums, IdemEntryKind kind)
@@ -84,8 +97,9 @@ count_mismatch(const IdemLedgerSums *sums, IdemRelation table)
 	if (sums->entries[table][IDEM_ENTRY_DUMPED] < most_entries(sums, IDEM_ENTRY_DUMPED))
 		return psprintf("idem_manifest has no row count for table %s",
 						idem_relation_name(table));
-	if (arrived > dumped)
-		return psprintf("table %s received more rows than idem_manifest lists",
+	if (arrived > dumped ||
+		sums->entries[table][IDEM_ENTRY_COPIED] > sums->entries[table][IDEM_ENTRY_DUMPED])
+		return psprintf("table %s received data that idem_manifest does not list",
 						idem_relation_name(table));
 
 	/* Migrations may have registered the same consumers; see load_check.c. */

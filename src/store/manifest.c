@@ -33,6 +33,7 @@ enum
 	MANIFEST_NAME,
 	MANIFEST_SINCE,
 	MANIFEST_RETENTION,
+	MANIFEST_RENEW,
 	MANIFEST_ROW_COUNT,
 	MANIFEST_HOPS,
 	MANIFEST_ADOPTED,
@@ -155,6 +156,7 @@ idem_manifest_read(void)
 		if (!isnull[MANIFEST_RETENTION])
 			entry->retention =
 				idem_interval_microseconds(DatumGetIntervalP(values[MANIFEST_RETENTION]));
+		entry->renew = !isnull[MANIFEST_RENEW] && DatumGetBool(values[MANIFEST_RENEW]);
 		if (!isnull[MANIFEST_ROW_COUNT])
 			entry->rows = DatumGetInt64(values[MANIFEST_ROW_COUNT]);
 		if (!isnull[MANIFEST_HOPS])
@@ -163,6 +165,7 @@ idem_manifest_read(void)
 			DatumGetBool(values[MANIFEST_ADOPTED]);
 		entry->loaded = DatumGetInt64(values[MANIFEST_STAMP]) !=
 			stamp_of(HeapTupleHeaderGetRawXmin(row->t_data));
+		entry->xmin = HeapTupleHeaderGetXmin(row->t_data);
 		entry->tid = row->t_self;
 
 		/* A publisher's own subscription says nothing about ours. */
@@ -189,6 +192,7 @@ write_entry(const IdemManifestEntry *entry, bool update)
 		[MANIFEST_NAME] = CStringGetTextDatum(entry->name ? entry->name : ""),
 		[MANIFEST_SINCE] = TimestampTzGetDatum(entry->since),
 		[MANIFEST_RETENTION] = IntervalPGetDatum(&retention),
+		[MANIFEST_RENEW] = BoolGetDatum(entry->renew),
 		[MANIFEST_ROW_COUNT] = Int64GetDatum(entry->rows),
 		[MANIFEST_HOPS] = Int32GetDatum(entry->hops),
 		[MANIFEST_ADOPTED] = BoolGetDatum(entry->adopted)
@@ -198,6 +202,7 @@ write_entry(const IdemManifestEntry *entry, bool update)
 		[MANIFEST_NAME] = entry->name == NULL,
 		[MANIFEST_SINCE] = entry->since == 0,
 		[MANIFEST_RETENTION] = entry->retention == 0,
+		[MANIFEST_RENEW] = entry->name == NULL,
 		[MANIFEST_ROW_COUNT] = entry->kind == IDEM_ENTRY_STATE,
 		[MANIFEST_HOPS] = entry->kind == IDEM_ENTRY_STATE,
 		[MANIFEST_ADOPTED] = entry->kind == IDEM_ENTRY_STATE
@@ -275,8 +280,6 @@ compare_cells(const ListCell *a, const ListCell *b)
 	const IdemManifestEntry *x = lfirst(a);
 	const IdemManifestEntry *y = lfirst(b);
 
-	if (x->relation != y->relation)
-		return x->relation < y->relation ? -1 : 1;
 	return (x->consumer_id > y->consumer_id) - (x->consumer_id < y->consumer_id);
 }
 
@@ -286,7 +289,7 @@ compare_for_search(const void *a, const void *b)
 	return compare_cells(a, b);
 }
 
-/* The entry of a sorted list with the same relation and consumer, or NULL. */
+/* The entry of a sorted list with the same consumer id, or NULL. */
 const IdemManifestEntry *
 idem_manifest_find(const List *entries, const IdemManifestEntry *like)
 {
@@ -325,6 +328,8 @@ idem_manifest_consumers(void)
 		if (!isnull[CONSUMER_RETENTION])
 			entry->retention =
 				idem_interval_microseconds(DatumGetIntervalP(values[CONSUMER_RETENTION]));
+		entry->renew = idem_consumer_renews(table, lfirst(lc));
+		entry->xmin = HeapTupleHeaderGetXmin(((HeapTuple) lfirst(lc))->t_data);
 		entries = lappend(entries, entry);
 	}
 	table_close(table, AccessShareLock);
@@ -337,6 +342,7 @@ static bool
 states_the_same(const IdemManifestEntry *a, const IdemManifestEntry *b)
 {
 	return a->since == b->since && a->retention == b->retention &&
+		a->renew == b->renew &&
 		(a->name == NULL || b->name == NULL
 		 ? a->name == b->name : strcmp(a->name, b->name) == 0);
 }
@@ -359,6 +365,7 @@ replace_entries(const List *manifest, IdemRelation relation, const List *wanted)
 
 		retired.name = NULL;
 		retired.retention = 0;
+		retired.renew = false;
 		successor = idem_manifest_find(wanted, entry);
 		if (successor == NULL && relation == IDEM_CONSUMER_TABLE)
 			successor = &retired;

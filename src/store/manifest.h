@@ -39,7 +39,7 @@ typedef enum IdemEntryKind
  *
  * The state of idem_ring is its retention, and in "since" when it was last
  * sealed.  That of idem_consumer is one consumer's id, name, creation time and
- * retention; without a name the consumer is gone, but may have left records.
+ * policy; without a name the consumer is gone, but may have left records.
  */
 typedef struct IdemManifestEntry
 {
@@ -49,10 +49,12 @@ typedef struct IdemManifestEntry
 	const char *name;
 	TimestampTz since;			/* in the ledger: when it was adopted */
 	int64		retention;		/* microseconds; 0 if not stated */
+	bool		renew;
 	int64		rows;
 	int32		hops;			/* dumps since the load */
 	bool		adopted;		/* maintenance found the load complete */
 	bool		loaded;			/* written by a restore or a subscription */
+	TransactionId xmin;
 	ItemPointerData tid;
 } IdemManifestEntry;
 
@@ -108,6 +110,7 @@ extern void idem_subscription_note(Oid copying);
 /* load_ledger.c */
 extern void idem_ledger_sum(const List *manifest, bool with_adopted,
 							IdemLedgerSums *sums);
+extern bool idem_ledger_lost_consumers(const List *manifest);
 extern IdemVerdict idem_ledger_verdict(const List *manifest);
 extern void idem_ledger_adopt(const List *manifest);
 extern void idem_ledger_clear(const List *manifest);

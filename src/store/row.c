@@ -70,6 +70,39 @@ idem_row_read(Relation table, HeapTuple tuple,
 	pfree(all_null);
 }
 
+/*
+ * The column "renew", in C's numbering; -1: the extension's SQL is older.  By
+ * its name: a column that somebody has added before an update comes before it.
+ */
+int
+idem_consumer_renew_column(Relation table)
+{
+	TupleDesc	desc = RelationGetDescr(table);
+
+	for (int i = CONSUMER_COLUMNS; i < desc->natts; i++)
+	{
+		Form_pg_attribute column = TupleDescAttr(desc, i);
+
+		if (!column->attisdropped && column->atttypid == BOOLOID &&
+			strcmp(NameStr(column->attname), "renew") == 0)
+			return i;
+	}
+	return -1;
+}
+
+bool
+idem_consumer_renews(Relation table, HeapTuple tuple)
+{
+	int			column = idem_consumer_renew_column(table);
+	bool		isnull;
+	Datum		renew;
+
+	if (column < 0)
+		return false;
+	renew = heap_getattr(tuple, column + 1, RelationGetDescr(table), &isnull);
+	return !isnull && DatumGetBool(renew);
+}
+
 /* What INSERT would put into a column that it does not name. */
 static Datum
 default_value(Relation table, int column, bool *isnull)

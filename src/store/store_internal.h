@@ -30,6 +30,8 @@ enum
 };
 
 /* row.c */
+extern int	idem_consumer_renew_column(Relation table);
+extern bool idem_consumer_renews(Relation table, HeapTuple tuple);
 extern HeapTuple idem_row_make(Relation table,
 							   int columns, Datum *values, bool *isnull,
 							   HeapTuple replaced, TupleDesc replaced_desc);
@@ -80,6 +82,5 @@ extern bool idem_insert_record(Relation table, Relation key_index,
 extern void idem_consumer_name_key(ScanKey key, AttrNumber attno,
 								   const char *name);
 extern HeapTuple idem_consumer_row(Relation table, const char *name);
-extern int	idem_consumer_renew_column(Relation table);
 
 #endif							/* IDEM_STORE_INTERNAL_H */

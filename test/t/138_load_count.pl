@@ -9,7 +9,8 @@ use IdemLoadTest qw(dump_tables empty_sql outcome_function pass_days_sql);
 use IdemTest;
 use Test::More;
 
-my $node = IdemTest::new_node('main', conf => [ 'autovacuum = off', 'max_prepared_transactions = 1' ]);
+my $node = IdemTest::new_node('main',
+	conf => [ 'autovacuum = off', 'max_prepared_transactions = 1', q{idem_inbox.naptime = '1h'} ]);
 my $calls = q{SELECT outcome($$idem_claim('m', 'c')$$), outcome($$idem_claim_position('s', 5, 'c')$$);};
 my $problem = 'SELECT problem FROM idem_load_problem();';
 my $maintain = pass_days_sql();
@@ -70,6 +71,14 @@ is( target($empty, 'CREATE INDEX twin ON idem_generation_1 USING idem_text ((mes
 	'duplicate|duplicate', 'a second index does not count them again');
 is(target($maintain, $records =~ s/\t(m|other)\t/\tstray-$1\t/gr, $calls),
 	'55000|55000', 'records that follow a complete restore are not part of it');
+is(target($empty, all_but($dump), $maintain, all_but($dump, 'manifest'), $calls),
+	'55000|55000', 'nor do its counts vouch for a later load that fails');
+is(target($empty, 'BEGIN;', all_but($dump, 'manifest'), $records =~ s/\t(m|other)\t/\tstray-$1\t/gr, "COMMIT; $calls"),
+	'55000|55000', 'a table copied twice in one transaction');
+is(target($empty, (map { s/^.*\tdumped\tidem_kept\t.*\n//mr } all_but($dump)), $problem),
+	'idem_manifest has no row count for table idem_kept', 'an incomplete manifest');
+is(target($empty, "INSERT INTO idem_stream VALUES (5, now(), 1, 's'); $calls"),
+	'55000|55000', 'rows without any consumer, even if they were not counted');
 
 # A COPY that loads the library, as in a parallel restore
 target($empty);
@@ -100,6 +109,39 @@ foreach my $load ($dump, $inserts)
 		'55000|55000', 'a merge cannot give a message two records');
 	like($errors, qr/cannot load a record that the inbox already has\n.*idem_generation_2/, 'the load fails');
 }
+
+$node->safe_psql('postgres', q{SELECT idem_register('idle', retention => '400 days', renew => true)});
+foreach my $begin ('', 'BEGIN;')
+{
+	target($empty, pass_days_sql(15), q{SELECT idem_begin('m', 'c');},
+		$begin, all_but(dump_tables($node, 'postgres', qw(--inserts --on-conflict-do-nothing))));
+	like($errors, qr/cannot load a record/, "also if it brings a new consumer $begin");
+}
+
+# The time before a merge does not count toward the age of its records.
+is( target($empty, q{SELECT idem_register('c') \gset}, pass_days_sql(15),
+		q{UPDATE idem_ring SET counted_at = counted_at - interval '2 hours';}, all_but($dump, 'ring'),
+		$maintain, q{SELECT previous_sealed, previous_age < '1 hour' FROM idem_ring}),
+	't|t', 'a merge restarts the age of the sealed generation');
+
+# Policies in a rejected idem_consumer
+my $policies = dump_tables($node, 'postgres');
+is(target($empty, q{SELECT idem_register('c') \gset}, all_but($policies), $problem),
+	'consumer "idle" with id 2 is missing from table idem_consumer', 'a consumer without records is missed too');
+foreach my $case ([ 'retention = NULL', qr/shorter retention/ ], [ 'renew = false', qr/does not renew/ ])
+{
+	my ($change, $reason) = @$case;
+
+	like(target($empty, $policies->{idem_consumer}, "TRUNCATE idem_manifest; UPDATE idem_consumer SET $change;",
+			all_but($policies), $problem), $reason, "an older copy with $change");
+	is(target("UPDATE idem_consumer SET retention = '60 days'; $calls"),
+		'duplicate|duplicate', 'a policy set after the load is deliberate');
+}
+$node->safe_psql('postgres', q{CALL idem_unregister('idle'); ALTER TABLE idem_consumer ALTER consumer_id RESTART});
+
+$node->safe_psql('postgres', q{ALTER DATABASE postgres SET idem_inbox.retention = '90d'});
+is(target($empty, all_but(dump_tables($node, 'postgres')), 'SELECT DISTINCT retention FROM idem_generation'),
+	'90 days', 'a dump has the retention that was set since the last maintenance');
 
 # Records of a consumer that was unregistered under version 1.0
 $node->safe_psql('old', q{

@@ -30,6 +30,7 @@ CREATE TABLE idem_manifest (
 	name		text,
 	since		timestamptz,
 	retention	interval,
+	renew		bool,
 	row_count	int8,
 	hops		int4,
 	adopted		bool
@@ -44,9 +45,10 @@ COMMENT ON COLUMN idem_manifest.hops IS
 COMMENT ON COLUMN idem_manifest.adopted IS
 'for a row about a load: whether maintenance has found the load complete';
 
--- A dump adds, as of its snapshot, the consumers, the ids that only records
--- still have, and each table's row count.  The counts come last, so a restore
--- that has them has the rest.  Rows about earlier loads get one more hop.
+-- A dump adds the retention setting and, as of its snapshot, the consumers, the
+-- ids that only records still have, and each table's row count.  The counts
+-- come last, so a restore that has them has the rest.  Rows about earlier loads
+-- get one more hop.
 --
 -- The schema may be renamed, so the condition cannot name our tables.
 -- ts_stat() runs the queries; unlike query_to_xml(), it is in every build.
@@ -64,7 +66,10 @@ stored FULL JOIN (
 			   FROM %1$s WHERE hops IS NOT NULL$$),
 			('consumer',
 			 $$SELECT 'state' AS kind, %2$L AS relation, consumer_id, name,
-					  created_at AS since, retention FROM %1$s$$),
+					  created_at AS since, retention, renew FROM %1$s$$),
+			('ring',
+			 $$SELECT 'state' AS kind, %2$L AS relation, NULL AS name, setting AS retention
+			   FROM pg_settings WHERE name = 'idem_inbox.retention' AND source <> 'default'$$),
 			('consumer|generation|kept|stream',
 			 $$WITH owner AS (SELECT consumer_id, count(*) FROM %1$s GROUP BY 1)
 			   SELECT 'dumped' AS kind, %2$L AS relation, NULL::int4 AS consumer_id,
@@ -79,11 +84,11 @@ stored FULL JOIN (
 						format(query, t.oid::regclass, t.relname, c.oid::regclass)) END),
 		jsonb_to_record(substring(word, '[{][^|]*')::jsonb)
 			added(kind text, relation text, consumer_id int4, since timestamptz,
-				  retention interval, row_count int8, hops int4, adopted bool)
+				  retention interval, renew bool, row_count int8, hops int4, adopted bool)
 	WHERE e.extname = 'idem_inbox'
-) dumped USING (stamp, kind, relation, consumer_id, name, since, retention, row_count, hops, adopted)
+) dumped USING (stamp, kind, relation, consumer_id, name, since, retention, renew, row_count, hops, adopted)
 WHERE stored.hops IS NULL
-ORDER BY hops DESC, relation, consumer_id, kind, stamp, since, row_count, name, retention$condition$);
+ORDER BY hops DESC, relation, consumer_id, kind, stamp, since, row_count, name, retention, renew$condition$);
 
 -- Like those on the tables of records, these indexes store nothing and count
 -- loaded rows even while triggers are disabled.  No query matches the constant.
