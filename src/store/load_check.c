@@ -16,7 +16,7 @@
 #include "utils/builtins.h"
 
 #define LOAD_HINT \
-	"Load just the missing tables, or empty all of the extension's tables and restore them together. To continue with the data as it is, run SELECT idem_accept_load()."
+	"Load just the missing tables, correct idem_consumer with UPDATE, or empty all of the extension's tables and restore them together. To continue with the data as it is, run SELECT idem_accept_load()."
 
 /* The check holds until the manifest is next invalidated. */
 static uint64 manifest_version = 1;
@@ -95,6 +95,24 @@ consumer_mismatch(const IdemManifestEntry *entry, const List *consumers, bool lo
 	return NULL;
 }
 
+/* Whether a consumer was removed later, as by the publisher after a dump. */
+static bool
+was_removed(const IdemManifestEntry *consumer, const List *manifest)
+{
+	ListCell   *lc;
+
+	foreach(lc, manifest)
+	{
+		const IdemManifestEntry *entry = lfirst(lc);
+
+		if (IDEM_IS_STATE_OF(entry, IDEM_CONSUMER_TABLE) && entry->name == NULL &&
+			entry->loaded && entry->consumer_id == consumer->consumer_id &&
+			entry->since == consumer->since)
+			return true;
+	}
+	return false;
+}
+
 /* What is wrong with a pending load; NULL if nothing is. */
 const char *
 idem_load_mismatch(const List *manifest)
@@ -117,7 +135,7 @@ idem_load_mismatch(const List *manifest)
 		if (IDEM_IS_STATE_OF(entry, IDEM_CONSUMER_TABLE) &&
 			(entry->loaded || entry->name == NULL))
 			mismatch = consumer_mismatch(entry, consumers, lost);
-		if (mismatch != NULL)
+		if (mismatch != NULL && (entry->name == NULL || !was_removed(entry, manifest)))
 			return mismatch;
 	}
 	return idem_ledger_verdict(manifest).problem;

@@ -64,32 +64,46 @@ running_copy(Oid *relid)
 	copy = (const CopyStmt *) plan->utilityStmt;
 	if (!copy->is_from || strncmp(copy->relation->relname, "idem_", strlen("idem_")) != 0)
 		return NULL;
-	*relid = RangeVarGetRelid(copy->relation, NoLock, true);
+
+	/* No permission check: a trigger may be running as another role. */
+	*relid = copy->relation->schemaname == NULL
+		? RelnameGetRelid(copy->relation->relname)
+		: get_relname_relid(copy->relation->relname,
+							get_namespace_oid(copy->relation->schemaname, true));
 	return copy;
 }
 
 /* A dump fills every column; other rows were prepared for this inbox. */
 static bool
-is_dump_copy(const CopyStmt *copy, Oid relid, IdemRelation *table)
+fills_all_columns(IdemRelation table, int columns)
 {
-	int			columns = list_length(copy->attlist);
-
-	if (!idem_manifest_identify(relid, table))
-		return false;
-	if (*table == IDEM_CONSUMER_TABLE)
-		return columns == 0 || columns >= EARLY_CONSUMER_COLUMNS;
-	return *table < IDEM_FIRST_GENERATION || columns == 0 || columns >= IDEM_COLUMNS;
+	if (table == IDEM_CONSUMER_TABLE)
+		return columns >= EARLY_CONSUMER_COLUMNS;
+	return table < IDEM_FIRST_GENERATION || columns >= IDEM_COLUMNS;
 }
 
-/* Only the settings tell a dump's INSERT from one meant for this inbox. */
+static bool
+is_dump_copy(const CopyStmt *copy, Oid relid, IdemRelation *table)
+{
+	return idem_manifest_identify(relid, table) &&
+		(copy->attlist == NIL || fills_all_columns(*table, list_length(copy->attlist)));
+}
+
+/* A dump may leave row security on, and users often edit its search_path. */
+static bool
+has_dump_settings(void)
+{
+	return !check_function_bodies && (!row_security || namespace_search_path[0] == '\0');
+}
+
 static bool
 is_dump_insert(Oid relid, IdemRelation *table)
 {
 	const PlannedStmt *plan = running_statement(CMDTAG_INSERT);
 
-	return plan != NULL && !row_security && !check_function_bodies &&
-		plan->commandType == CMD_INSERT &&
-		rt_fetch(1, plan->rtable)->relid == relid && idem_manifest_identify(relid, table);
+	return plan != NULL && has_dump_settings() && plan->commandType == CMD_INSERT &&
+		rt_fetch(1, plan->rtable)->relid == relid && idem_manifest_identify(relid, table) &&
+		fills_all_columns(*table, bms_num_members(idem_inserted_columns(plan)));
 }
 
 static void

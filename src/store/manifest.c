@@ -267,7 +267,8 @@ idem_manifest_set_consumer(int32 id, const char *name, TimestampTz created_at)
 		if (IDEM_IS_STATE_OF(entry, IDEM_CONSUMER_TABLE) && entry->consumer_id == id)
 			idem_manifest_delete(entry);
 	}
-	idem_manifest_insert(&consumer);
+	if (name != NULL || (manifest_exists() && idem_consumer_has_rows(id)))
+		idem_manifest_insert(&consumer);
 
 	/* In case a dump precedes the first maintenance. */
 	if (name != NULL)
@@ -347,6 +348,13 @@ states_the_same(const IdemManifestEntry *a, const IdemManifestEntry *b)
 		 ? a->name == b->name : strcmp(a->name, b->name) == 0);
 }
 
+/* Whether an id has no rows; false if finding out would mean waiting. */
+static bool
+known_to_be_unused(int32 consumer_id)
+{
+	return idem_contents_try_lock() && !idem_consumer_has_rows(consumer_id);
+}
+
 /* Make a sorted list the entries of one table, writing only what differs. */
 static void
 replace_entries(const List *manifest, IdemRelation relation, const List *wanted)
@@ -376,7 +384,7 @@ replace_entries(const List *manifest, IdemRelation relation, const List *wanted)
 			continue;
 		}
 		idem_manifest_delete(entry);
-		if (successor == &retired)
+		if (successor == &retired && !known_to_be_unused(entry->consumer_id))
 			idem_manifest_insert(&retired);
 	}
 
@@ -424,8 +432,7 @@ idem_manifest_prune(void)
 		const IdemManifestEntry *entry = lfirst(lc);
 
 		if (IDEM_IS_STATE_OF(entry, IDEM_CONSUMER_TABLE) && entry->name == NULL &&
-			!entry->loaded && idem_contents_try_lock() &&
-			!idem_consumer_has_rows(entry->consumer_id))
+			!entry->loaded && known_to_be_unused(entry->consumer_id))
 			idem_manifest_delete(entry);
 	}
 }

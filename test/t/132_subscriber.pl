@@ -5,7 +5,7 @@ use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../lib";
-use IdemLoadTest qw(claim_sql outcome_function pass_days_sql);
+use IdemLoadTest qw(claim_sql dump_tables empty_sql outcome_function pass_days_sql);
 use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
@@ -122,6 +122,16 @@ is($subscriber->safe_psql('postgres', $calls), 'duplicate|55000', 'after an upda
 refresh();
 is($subscriber->safe_psql('postgres', 'DROP SUBSCRIPTION part;' . pass_days_sql() . $calls),
 	'duplicate|duplicate', 'until the subscription is refreshed');
+
+# The dump that seeded a subscriber goes out of date before it is adopted.
+$publisher->safe_psql('postgres', claim_sql('m', 'gone'));
+my $seed = dump_tables($publisher, 'postgres');
+$subscriber->safe_psql('postgres', join '', empty_sql(), @{$seed}{ sort keys %$seed },
+	"CREATE SUBSCRIPTION part CONNECTION '$connstr' PUBLICATION move WITH (copy_data = false)");
+$publisher->safe_psql('postgres', q{CALL idem_unregister('gone')});
+$publisher->wait_for_catchup('part');
+is($subscriber->safe_psql('postgres', "DROP SUBSCRIPTION part; $calls"),
+	'duplicate|duplicate', 'a consumer unregistered since the dump is not missed');
 
 $_->stop foreach $subscriber, $publisher;
 done_testing();

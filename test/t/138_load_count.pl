@@ -85,6 +85,35 @@ target($empty);
 target($_) foreach all_but(dump_tables($node, 'postgres', '--disable-triggers'), 'manifest');
 is(target($calls), 'duplicate|duplicate', 'each table in a session of its own');
 
+# What is a load, and what is not
+is(target($empty, all_but(dump_tables($node, 'postgres', qw(--inserts --enable-row-security))), $calls),
+	'duplicate|duplicate', 'a dump that leaves row security on');
+is( target($empty, all_but($dump), qq{
+		SET row_security = off; SET check_function_bodies = off;
+		INSERT INTO idem_consumer (consumer_id, name, owner) VALUES (9, 'new', user); $calls}),
+	'duplicate|duplicate', 'a migration with the settings of a dump');
+is( target(q{
+		LOAD 'idem_inbox';
+		CREATE ROLE outsider;
+		CREATE TABLE parent AS SELECT 1 AS id;
+		ALTER TABLE parent ADD PRIMARY KEY (id), OWNER TO outsider;
+		CREATE SCHEMA app CREATE TABLE idem_kept (id int REFERENCES parent);},
+		"COPY app.idem_kept FROM stdin;\n1\n\\.", 'TABLE app.idem_kept; DROP SCHEMA app CASCADE; DROP TABLE parent'),
+	'1', 'a COPY into an unrelated table of the same name');
+is(target($empty, q{SELECT idem_register('c') \gset}, $_, all_but($dump), $calls),
+	'duplicate|duplicate', 'a consumer that was removed without records is no conflict')
+  foreach q{DO $$ BEGIN CALL idem_unregister('c'); END $$;}, "DELETE FROM idem_consumer; $maintain";
+is(target("INSERT INTO idem_manifest (stamp, kind, relation, hops) VALUES (0, 'future', 'idem_kept', 0); $calls"),
+	'duplicate|duplicate', 'entries of a later version are ignored');
+
+target($empty, all_but($dump), q{BEGIN; LOCK idem_kept; PREPARE TRANSACTION 'lock'});
+is(target(q{SELECT idem_maintain(); ROLLBACK PREPARED 'lock'; SELECT idem_maintain()}),
+	"waiting\nnothing", 'maintenance does not queue for a lock to adopt a load');
+
+target('DELETE FROM idem_consumer');
+is(target($empty, all_but(dump_tables($node, 'target')), $calls),
+	'claimed|claimed', 'a consumer deleted just before the dump is not missed');
+
 # Copies of a copy
 foreach my $case ([ [], 'duplicate|duplicate' ], [ ['generation_1'], '55000|55000' ],
 	[ ['manifest'], 'duplicate|duplicate' ], [ [qw(manifest stream)], 'duplicate|55000' ])
@@ -109,6 +138,10 @@ foreach my $load ($dump, $inserts)
 		'55000|55000', 'a merge cannot give a message two records');
 	like($errors, qr/cannot load a record that the inbox already has\n.*idem_generation_2/, 'the load fails');
 }
+
+target($empty, pass_days_sql(15), q{SELECT idem_claim('m', 'c');},
+	$records =~ s/^([^\t\n]+)\t[^\t]+/$1\t-infinity/gmr);
+is($errors, '', 'a placeholder is not a second record');
 
 $node->safe_psql('postgres', q{SELECT idem_register('idle', retention => '400 days', renew => true)});
 foreach my $begin ('', 'BEGIN;')

@@ -48,7 +48,7 @@ COMMENT ON COLUMN idem_manifest.adopted IS
 -- A dump adds the retention setting and, as of its snapshot, the consumers, the
 -- ids that only records still have, and each table's row count.  The counts
 -- come last, so a restore that has them has the rest.  Rows about earlier loads
--- get one more hop.
+-- get one more hop.  Stored consumers stay only if a pending load brought them.
 --
 -- The schema may be renamed, so the condition cannot name our tables.
 -- ts_stat() runs the queries; unlike query_to_xml(), it is in every build.
@@ -87,7 +87,7 @@ stored FULL JOIN (
 				  retention interval, renew bool, row_count int8, hops int4, adopted bool)
 	WHERE e.extname = 'idem_inbox'
 ) dumped USING (stamp, kind, relation, consumer_id, name, since, retention, renew, row_count, hops, adopted)
-WHERE stored.hops IS NULL
+WHERE stored.hops IS NULL AND (stored.name IS NULL OR stored.stamp = 0)
 ORDER BY hops DESC, relation, consumer_id, kind, stamp, since, row_count, name, retention, renew$condition$);
 
 -- Like those on the tables of records, these indexes store nothing and count
