@@ -111,7 +111,8 @@ idem_subscription_note(Oid copying)
 		if (!idem_manifest_identify(member->srrelid, &table))
 			continue;
 		subscribed = bms_add_member(subscribed, table);
-		if (member->srrelid == copying || member->srsubstate == SUBREL_STATE_READY)
+		if (member->srrelid == copying || member->srsubstate == SUBREL_STATE_READY ||
+			member->srsubstate == SUBREL_STATE_SYNCDONE)
 			to_add = bms_add_member(to_add, table);
 	}
 	if (subscribed == NULL)

@@ -116,6 +116,14 @@ $subscriber->safe_psql('postgres', "DROP SUBSCRIPTION part; $old");
 $publisher->safe_psql('postgres', $old . claim_sql('m', 'd'));
 $subscriber->safe_psql('postgres', "CREATE SUBSCRIPTION part CONNECTION '$connstr' PUBLICATION move");
 $subscriber->wait_for_subscription_sync($publisher, 'part');
+IdemTest::poll($subscriber, q{SELECT bool_and(srsubstate = 'r') FROM pg_subscription_rel});
+is( $subscriber->safe_psql('postgres', q{
+		BEGIN;
+		UPDATE pg_subscription_rel SET srsubstate = 's' WHERE srrelid = 'idem_kept'::regclass;
+		ALTER EXTENSION idem_inbox UPDATE;
+		SELECT problem FROM idem_load_problem();
+		ROLLBACK}),
+	'table idem_stream was not loaded', 'a synchronized table counts before it is marked ready');
 $_->safe_psql('postgres', 'ALTER EXTENSION idem_inbox UPDATE') foreach $subscriber, $publisher;
 $publisher->safe_psql('postgres', q{SELECT idem_claim_position('s', 1, 'd')});
 is($subscriber->safe_psql('postgres', $calls), 'duplicate|55000', 'after an update, streams are refused');
