@@ -97,9 +97,16 @@ sub half_build
 	return;
 }
 
-# What is lost with a crash is only what was not committed; the pages may be.
 fill();
 seal();
+my $holder = $node->background_psql('postgres');
+$holder->query_safe('BEGIN; LOCK idem_generation_1');
+is($node->safe_psql('postgres', q{SET lock_timeout = '1s'; SELECT idem_maintain()}),
+	'nothing', 'maintenance skips the filter of a locked generation');
+$holder->query_safe('ROLLBACK');
+$holder->quit;
+
+# What is lost with a crash is only what was not committed; the pages may be.
 my @states;
 while (1)
 {

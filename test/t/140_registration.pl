@@ -37,6 +37,18 @@ CREATE ROLE tuesday LOGIN IN ROLE "Order service";
 GRANT EXECUTE ON FUNCTION idem_claim, idem_register TO "Order service";
 SQL
 
+# Until there is a consumer, the load check looks for records in every table.
+my $holder = $node->background_psql('postgres');
+foreach my $table ('idem_generation_3', 'idem_quarantine', 'idem_stream')
+{
+	$holder->query_safe("BEGIN; LOCK $table");
+	is(run_as('admin', q{SET lock_timeout = '1s'; SELECT idem_claim('m', 'first', max_wait => '0')}),
+		'busy', "max_wait applies to the first consumer while $table is locked");
+	$holder->query_safe('ROLLBACK');
+}
+is(run_as('admin', q{SELECT idem_claim('m', 'first', max_wait => '1 hour')}),
+	'claimed', 'the first consumer is registered once the tables are free');
+
 # Rotating credentials
 run_as('monday', q{SELECT idem_claim('m', 'personal')});
 like(
@@ -84,7 +96,6 @@ SELECT idem_claim_position('s', 1, 'successor');
 SQL
 
 # max_wait.  A claim that joined a lock queue would run into lock_timeout.
-my $holder = $node->background_psql('postgres');
 foreach my $statement (
 	'LOCK idem_consumer IN SHARE MODE',
 	'LOCK idem_consumer',
