@@ -86,6 +86,7 @@ for exchange, names in EXCHANGES.items():
 equal(own_queues()["java"], MANY, f"{MANY} messages are published")
 
 expected = {name: MANY * 4 // 5 for name in LANGUAGES} | {name: FEW * 4 // 5 for name in SLOW}
+Killer.prepare()
 consumers = [Consumer(name, slot, command) for name, command in COMMANDS.items()
              for slot in (1, 2)]
 killer = Killer([c for c in consumers if c.name != "mail"])

@@ -103,11 +103,14 @@ class Killer:
     SHARE = 50 / int(os.environ.get("MESSAGES") or 5000)
     SETUP = f"""
         CREATE UNLOGGED TABLE IF NOT EXISTS seen (pid int, xact_start timestamptz, kind text);
+        DELETE FROM seen;
         CREATE OR REPLACE FUNCTION wait_to_be_seen() RETURNS trigger LANGUAGE plpgsql
         SECURITY DEFINER SET search_path = public AS $$
         BEGIN
             IF random() < (CASE WHEN NEW.consumer IN ('shell', 'dotnet') THEN {min(10 * SHARE, 0.3)} ELSE {SHARE} END) THEN
-                FOR i IN 1..100 LOOP
+                -- Gives up after three minutes, in case the test has died.
+                FOR i IN 1..3600 LOOP
+                    EXIT WHEN EXISTS (SELECT FROM seen WHERE kind = 'stop');
                     EXIT WHEN EXISTS (SELECT FROM seen WHERE pid = pg_backend_pid()
                                       AND xact_start = transaction_timestamp() AND kind = TG_NAME);
                     PERFORM pg_sleep(0.05);
@@ -121,14 +124,20 @@ class Killer:
         CREATE CONSTRAINT TRIGGER commit AFTER INSERT ON reservation
             DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION wait_to_be_seen()"""
 
+    @classmethod
+    def prepare(cls):
+        """Call before starting the consumers, so that no work escapes the triggers."""
+        with connect() as database:
+            database.execute(cls.SETUP)
+
     def __init__(self, consumers, most=3):
         self.consumers = {c.application(): c for c in consumers}
         self.most = most
         self.kills = {(c.name, kind): 0 for c in consumers for kind in ("work", "commit")}
         self.database = connect()
-        self.database.execute(self.SETUP)
 
     def stop(self):
+        self.database.execute("INSERT INTO seen (kind) VALUES ('stop')")
         self.database.execute("DROP TRIGGER work ON reservation; DROP TRIGGER commit ON reservation")
 
     def step(self):

@@ -36,6 +36,7 @@ for message in messages:
 # A consumer that starts again has another name, so that nobody but XAUTOCLAIM
 # delivers what the killed one had read.
 command = ["/usr/bin/python3", EXAMPLES + "/python/redis_stream.py", STREAM, "{generation}"]
+Killer.prepare()
 consumers = [Consumer(STREAM, slot, command) for slot in (1, 2)]
 killer = Killer(consumers)
 database = connect()

@@ -31,9 +31,7 @@ def drained():
 
 
 subprocess.run([EXAMPLES + "/publish.py", "orders", str(MESSAGES), *COMMANDS], check=True)
-# No work may commit before the killer's triggers exist.
-with connect() as database:
-    database.execute(Killer.SETUP)
+Killer.prepare()
 consumers = [Consumer(name, slot, command) for name, command in COMMANDS.items() for slot in (1, 2)]
 try:
     killer = Killer(consumers, most=1)
