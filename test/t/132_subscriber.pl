@@ -141,5 +141,15 @@ $publisher->wait_for_catchup('part');
 is($subscriber->safe_psql('postgres', "DROP SUBSCRIPTION part; $calls"),
 	'duplicate|duplicate', 'a consumer unregistered since the dump is not missed');
 
+$publisher->safe_psql('postgres', 'CREATE TABLE price (id int); CREATE PUBLICATION prices FOR TABLE price');
+is( $subscriber->safe_psql('postgres', qq{
+		CREATE TABLE price (id int);
+		CREATE SUBSCRIPTION prices CONNECTION '$connstr' PUBLICATION prices;
+		SELECT count(subscription) FROM idem_generation;
+		$calls}),
+	"0\nduplicate|duplicate", 'a subscription to other tables does not affect the inbox');
+(undef, undef, $err) = $subscriber->psql('postgres', 'SELECT idem_maintain()');
+is($err, '', 'or pause maintenance');
+
 $_->stop foreach $subscriber, $publisher;
 done_testing();
