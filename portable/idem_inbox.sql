@@ -3,12 +3,14 @@
 --
 -- This file is one statement.  It installs into the current schema, or updates
 -- an installation there, keeping data and grants.  It has three parts: the
--- tables, the functions and views, and the installer, which replaces @schema@
--- and @ledger@ in the first two and runs them.
+-- tables, the functions and views, and the installer, which fills in the
+-- placeholders of the first two and runs them.
 --
 -- Functions named idem_* are the interface.  Those that use the tables are
 -- SECURITY DEFINER and check who owns the consumer.  Functions named _idem_*
 -- are private, and run with their caller's privileges and search_path.
+--
+-- "make portable" joins this file from portable/src; edit the files there.
 
 DO $install$
 DECLARE
@@ -163,7 +165,7 @@ RETURN id_type = ANY ('{text,uuid,int8,int4,int2,varchar,bpchar}'::regtype[]);
 
 -- Must precede any cast of an id: a cast from the caller's own type would run
 -- the caller's code with the privileges of the inbox's owner.
-CREATE OR REPLACE FUNCTION @schema@._idem_check_id_type(id_type regtype) RETURNS void
+CREATE OR REPLACE FUNCTION @schema@._idem_base_id_type(id_type regtype) RETURNS regtype
 LANGUAGE plpgsql AS $$
 DECLARE
 	base regtype;
@@ -179,17 +181,22 @@ BEGIN
 		END IF;
 		id_type := base;
 	END LOOP;
+	RETURN id_type;
 END $$;
 
-CREATE OR REPLACE FUNCTION @schema@._idem_id(message_id anyelement) RETURNS text
+-- Checks a message id of any type, and returns it as text.  The placeholder "id"
+-- calls it for the argument message_id.  No private function is polymorphic,
+-- because an overload for one type would take its calls.
+CREATE OR REPLACE FUNCTION @schema@._idem_id(id_type regtype, printed text, is_null bool) RETURNS text
 LANGUAGE plpgsql AS $$
 BEGIN
-	IF message_id IS NULL THEN
-		RETURN @schema@._idem_check_name('message id', NULL::text);
-	ELSIF NOT @schema@._idem_is_id_type(pg_typeof(message_id)) THEN
-		PERFORM @schema@._idem_check_id_type(pg_typeof(message_id));
+	IF is_null THEN
+		printed := NULL;
+	ELSIF id_type <> ALL ('{text,uuid,int8,int4}'::regtype[]) THEN
+		printed := CASE @schema@._idem_base_id_type(id_type) WHEN 'bpchar'::regtype THEN rtrim(printed) ELSE printed END;
 	END IF;
-	RETURN @schema@._idem_check_name('message id', message_id::text);
+	RETURN CASE WHEN octet_length(printed) BETWEEN 1 AND 1024 THEN printed
+				ELSE @schema@._idem_check_name('message id', printed) END;
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@._idem_is_bad_fingerprint(fingerprint bytea) RETURNS bool
@@ -356,42 +363,38 @@ END $$;
 
 ---- The current transaction's claims
 --
--- Transaction-local parameters hold the counts and the keys of the first
+-- Two transaction-local parameters hold the counts and the keys of the first
 -- 1000 claims, so they roll back with a savepoint.  A client can set them too,
 -- so they never decide whether a message is new, or who may write a record.
+-- The keys are a list of {kind,consumer,id}, where kind is m for a message,
+-- p for a stream position and a for a completed attempt.
 
-CREATE OR REPLACE FUNCTION @schema@._idem_ledger() RETURNS @schema@._idem_counts LANGUAGE plpgsql AS $$
-DECLARE
-	counts text := nullif(current_setting('@ledger@', true), '');
-BEGIN
-	-- The fast path of idem_claim() leaves only its key, in place of the counts.
-	IF NOT starts_with(counts, '(') THEN
-		PERFORM set_config('@ledger@_messages', parse_ident(counts)::text, true);
-		counts := set_config('@ledger@', '(1,0,1,1,0,0)', true);
-	END IF;
-	RETURN coalesce(counts, '(0,0,0,0,0,0)')::@schema@._idem_counts;
-END $$;
+CREATE OR REPLACE FUNCTION @schema@._idem_ledger() RETURNS @schema@._idem_counts LANGUAGE sql
+RETURN coalesce(nullif(current_setting('@ledger@', true), ''), '(0,0,0,0,0,0)')::@schema@._idem_counts;
 
 CREATE OR REPLACE FUNCTION @schema@._idem_save_ledger(ledger @schema@._idem_counts) RETURNS text
 LANGUAGE sql RETURN set_config('@ledger@', ledger::text, true);
 
--- Lists the claim that follows number "made", and returns its number.
-CREATE OR REPLACE FUNCTION @schema@._idem_remember(list text, made int, consumer text, id text)
-RETURNS int LANGUAGE plpgsql AS $$
+-- Counts and lists a claim.
+CREATE OR REPLACE FUNCTION @schema@._idem_list_claim(kind text, consumer text, id text)
+RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+	l @schema@._idem_counts := @schema@._idem_ledger();
+	m int := (kind = 'm')::int;
+	p int := (kind = 'p')::int;
 BEGIN
-	IF made < 1000 THEN
-		PERFORM set_config('@ledger@_' || list,
-			concat_ws(',', nullif(current_setting('@ledger@_' || list, true), ''), ARRAY[consumer, id]), true);
-	END IF;
-	RETURN made + 1;
+	l := ROW(l.made + 1, l.completed, l.messages + m, l.open_messages + m, l.positions + p, l.open_positions + p);
+	PERFORM @schema@._idem_save_ledger(l), CASE WHEN l.made <= 1000 THEN set_config('@ledger@_keys',
+		concat_ws(',', nullif(current_setting('@ledger@_keys', true), ''), ARRAY[kind, consumer, id]), true) END;
 END $$;
 
-CREATE OR REPLACE FUNCTION @schema@._idem_remembered(list text) RETURNS TABLE (consumer text, id text)
-LANGUAGE plpgsql ROWS 1 AS $$
+-- The list, which includes released claims; number is that of a key's latest claim.
+CREATE OR REPLACE FUNCTION @schema@._idem_listed_claims()
+RETURNS TABLE (kind text, consumer text, id text, number int) LANGUAGE plpgsql ROWS 1 AS $$
 DECLARE
-	keys text[] := concat('{', current_setting('@ledger@_' || list, true), '}');
+	keys text[] := concat('{', current_setting('@ledger@_keys', true), '}');
 BEGIN
-	RETURN QUERY SELECT DISTINCT keys[i][1], keys[i][2] FROM generate_subscripts(keys, 1) i;
+	RETURN QUERY SELECT keys[i][1], keys[i][2], keys[i][3], max(i) FROM generate_subscripts(keys, 1) i GROUP BY 1, 2, 3;
 END $$;
 
 -- Whether this transaction wrote a visible row: only then can its xmin still be
@@ -414,6 +417,41 @@ BEGIN
 	RETURN EXISTS (SELECT FROM @schema@.idem_record
 				   WHERE (consumer_id, message_id) = (r.consumer_id, r.message_id)
 					 AND isfinite(completed_at) AND @schema@._idem_written_here(xmin, written_at));
+END $$;
+
+-- Whether this transaction has claimed a message or a "stream@position", or completed an attempt.
+CREATE OR REPLACE FUNCTION @schema@._idem_holds(c @schema@.idem_consumer, id text) RETURNS bool
+LANGUAGE plpgsql AS $$
+DECLARE
+	r @schema@.idem_record := @schema@._idem_find(c, id);
+BEGIN
+	RETURN coalesce(r.claim_number, r.attempt) IS NOT NULL AND @schema@._idem_completed_here(r)
+		OR @schema@._idem_position_claimed_here(c, id);
+END $$;
+
+-- What this transaction holds of its first 1000 claims, in order.  A claim is
+-- open until idem_complete() or idem_finish().
+CREATE OR REPLACE FUNCTION @schema@._idem_held_claims()
+RETURNS TABLE (consumer text, id text, is_open bool) LANGUAGE plpgsql ROWS 1 AS $$
+DECLARE
+	completed int := (@schema@._idem_ledger()).completed;
+	c @schema@.idem_consumer;
+	r @schema@.idem_record;
+	kind text;
+	number int;
+BEGIN
+	FOR kind, consumer, id, number IN SELECT * FROM @schema@._idem_listed_claims() ORDER BY 4 LOOP
+		SELECT * INTO c FROM @schema@.idem_consumer WHERE name = consumer COLLATE "C";
+		IF kind = 'p' THEN
+			CONTINUE WHEN NOT @schema@._idem_moved_here(c, regexp_replace(id COLLATE "C", '@[0-9]+$', ''));
+		ELSE
+			r := @schema@._idem_find(c, id);
+			CONTINUE WHEN NOT @schema@._idem_completed_here(r) OR (kind = 'a') <> (r.claim_number IS NULL);
+			number := coalesce(r.claim_number, 0);
+		END IF;
+		is_open := number > completed;
+		RETURN NEXT;
+	END LOOP;
 END $$;
 
 ---- Records
@@ -610,10 +648,7 @@ BEGIN
 		WHERE consumer_id = c.consumer_id AND message_id = id COLLATE "C";
 		INSERT INTO @schema@.idem_unfinished VALUES (c.consumer_id, moment, id);
 	ELSIF kind = 'claim' THEN
-		ledger.made := @schema@._idem_remember('messages', ledger.made, c.name, id);
-		ledger.messages := ledger.messages + 1;
-		ledger.open_messages := ledger.open_messages + 1;
-		PERFORM @schema@._idem_save_ledger(ledger);
+		PERFORM @schema@._idem_list_claim('m', c.name, id);
 	END IF;
 	RETURN 'claimed';
 END $$;
@@ -648,7 +683,7 @@ CREATE OR REPLACE FUNCTION @schema@._idem_claim(
 RETURNS @schema@.idem_outcome LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
 	RETURN @schema@._idem_deliver(@schema@._idem_get_consumer(consumer, 'idem_claim'),
-		@schema@._idem_id(message_id), @schema@._idem_check_fingerprint(fingerprint),
+		@id@, @schema@._idem_check_fingerprint(fingerprint),
 		'claim', NULL::interval, @schema@._idem_deadline('max_wait', max_wait));
 END $$;
 
@@ -682,8 +717,9 @@ BEGIN
 		ON CONFLICT DO NOTHING;
 		IF FOUND THEN
 			-- One expression costs less than two statements; the result is never NULL.
-			RETURN CASE WHEN pg_catalog.set_config('@ledger@',
-							pg_catalog.format('%I.%I', consumer, message_id::pg_catalog.text), true) IS NOT NULL
+			RETURN CASE WHEN pg_catalog.set_config('@ledger@', '(1,0,1,1,0,0)', true) IS NOT NULL AND
+							 pg_catalog.set_config('@ledger@_keys',
+								ARRAY['m', consumer, message_id::pg_catalog.text]::pg_catalog.text, true) IS NOT NULL
 						THEN 'claimed'::@schema@.idem_outcome END;
 		END IF;
 	END;
@@ -741,7 +777,7 @@ DECLARE
 	e record;
 BEGIN
 	PERFORM @schema@._idem_check_array('message_ids', message_ids),
-			@schema@._idem_check_id_type(pg_typeof(message_ids[1]));
+			@schema@._idem_base_id_type(pg_typeof(message_ids[1]));
 	ids := ARRAY(SELECT @schema@._idem_check_name('message id', m::text) FROM unnest(message_ids) m);
 	PERFORM @schema@._idem_check_array('fingerprints', fingerprints) WHERE fingerprints IS NOT NULL;
 	IF cardinality(fingerprints) <> cardinality(ids) THEN
@@ -765,7 +801,7 @@ BEGIN
 		RAISE datetime_field_overflow USING MESSAGE = 'received_at must be finite',
 			HINT = 'Pass NULL if it is unknown.';
 	END IF;
-	RETURN @schema@._idem_decide(@schema@._idem_get_consumer(consumer, 'idem_import'), @schema@._idem_id(message_id),
+	RETURN @schema@._idem_decide(@schema@._idem_get_consumer(consumer, 'idem_import'), @id@,
 		@schema@._idem_check_fingerprint(fingerprint), 'import', NULL::interval, received_at) = 'claimed';
 END $$;
 
@@ -787,7 +823,7 @@ BEGIN
 			RAISE feature_not_supported USING MESSAGE = 'cannot store a result with a stream position',
 				HINT = 'Complete it without a result.';
 		END IF;
-		FOR claim IN SELECT * FROM @schema@._idem_remembered('messages') LOOP
+		FOR claim IN SELECT * FROM @schema@._idem_listed_claims() WHERE kind = 'm' LOOP
 			UPDATE @schema@.idem_record SET detail = coalesce(detail, result)
 			WHERE consumer_id = (SELECT consumer_id FROM @schema@.idem_consumer WHERE name = claim.consumer)
 			  AND message_id = claim.id AND @schema@._idem_written_here(xmin, written_at)
@@ -840,7 +876,11 @@ BEGIN
 	UPDATE @schema@.idem_record
 	SET written_at = now(), completed_at = clock_timestamp(), lease_until = NULL, detail = result
 	WHERE (consumer_id, message_id) = (r.consumer_id, r.message_id);
-	RETURN FOUND;
+	IF NOT FOUND THEN
+		RETURN false;
+	END IF;
+	PERFORM @schema@._idem_list_claim('a', c.name, id);
+	RETURN true;
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_complete(
@@ -866,7 +906,7 @@ BEGIN
 	END IF;
 
 	c := @schema@._idem_get_consumer(consumer);
-	id := @schema@._idem_id(message_id);
+	id := @id@;
 	PERFORM @schema@._idem_check_result(result);
 	r := @schema@._idem_own_claim(c, id);
 	ledger := @schema@._idem_ledger();
@@ -884,7 +924,7 @@ CREATE OR REPLACE FUNCTION @schema@.idem_release(message_id anycompatible, consu
 RETURNS bool LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
 	RETURN @schema@._idem_remove(@schema@._idem_own_claim(
-		@schema@._idem_get_consumer(consumer, 'idem_release'), @schema@._idem_id(message_id)));
+		@schema@._idem_get_consumer(consumer, 'idem_release'), @id@));
 END $$;
 
 ---- Two-phase records
@@ -895,7 +935,7 @@ CREATE OR REPLACE FUNCTION @schema@.idem_begin(
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_begin');
-	id text := @schema@._idem_id(message_id);
+	id text := @id@;
 BEGIN
 	PERFORM @schema@._idem_deadline('lease', lease);
 	outcome := @schema@._idem_deliver(c, id, @schema@._idem_check_fingerprint(fingerprint), 'begin', lease,
@@ -910,7 +950,7 @@ CREATE OR REPLACE FUNCTION @schema@.idem_extend(
 RETURNS timestamptz LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_extend');
-	id text := @schema@._idem_id(message_id);
+	id text := @id@;
 	r @schema@.idem_record;
 BEGIN
 	PERFORM @schema@._idem_deadline('lease', lease);
@@ -942,7 +982,7 @@ CREATE OR REPLACE FUNCTION @schema@.idem_takeover(
 RETURNS int LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_takeover');
-	r @schema@.idem_record := @schema@._idem_find(c, @schema@._idem_id(message_id));
+	r @schema@.idem_record := @schema@._idem_find(c, @id@);
 	seen int := r.attempt;
 BEGIN
 	PERFORM @schema@._idem_deadline('lease', lease);
@@ -982,7 +1022,7 @@ CREATE OR REPLACE FUNCTION @schema@.idem_abandon(message_id anycompatible, consu
 RETURNS bool LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
 	RETURN @schema@._idem_remove(@schema@._idem_lock_attempt(
-		@schema@._idem_get_consumer(consumer, 'idem_abandon'), @schema@._idem_id(message_id), attempt, false));
+		@schema@._idem_get_consumer(consumer, 'idem_abandon'), @id@, attempt, false));
 END $$;
 
 ---- Ordered streams
@@ -1030,7 +1070,7 @@ BEGIN
 	IF (@schema@._idem_ledger()).made > 1000 AND @schema@._idem_moved_here(c, part[1]) THEN
 		RETURN part[2]::numeric <= @schema@.idem_position(part[1], c.name);
 	END IF;
-	RETURN (c.name, id) IN (SELECT * FROM @schema@._idem_remembered('positions'));
+	RETURN EXISTS (SELECT FROM @schema@._idem_listed_claims() l WHERE (l.kind, l.consumer, l.id) = ('p', c.name, $2));
 END $$;
 
 -- Locks a stream and moves it to the last of the positions.  Returns where it
@@ -1106,18 +1146,14 @@ RETURNS SETOF record LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_cata
 DECLARE
 	decision record := @schema@._idem_decide_positions(
 		@schema@._idem_get_consumer(consumer, 'idem_claim_positions'), stream, stream_positions, after, max_wait);
-	ledger @schema@._idem_counts := @schema@._idem_ledger();
 BEGIN
 	FOREACH stream_position IN ARRAY stream_positions LOOP
 		outcome := CASE WHEN stream_position <= decision.stored THEN 'duplicate' ELSE decision.outcome END;
 		IF outcome = 'claimed' THEN
-			ledger.made := @schema@._idem_remember('positions', ledger.made, consumer, stream || '@' || stream_position);
-			ledger.positions := ledger.positions + 1;
-			ledger.open_positions := ledger.open_positions + 1;
+			PERFORM @schema@._idem_list_claim('p', consumer, stream || '@' || stream_position);
 		END IF;
 		RETURN NEXT;
 	END LOOP;
-	PERFORM @schema@._idem_save_ledger(ledger);
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_claim_position(
@@ -1150,7 +1186,7 @@ BEGIN
 	RETURN (SELECT s.stream_position FROM @schema@.idem_stream s WHERE (s.consumer_id, s.stream) = (c.consumer_id, name));
 END $$;
 
----- Dead-lettering and manual intervention
+---- Dead-lettering
 
 CREATE OR REPLACE FUNCTION @schema@._idem_describe_failure(reason text, payload jsonb) RETURNS jsonb
 LANGUAGE plpgsql AS $$
@@ -1168,7 +1204,7 @@ CREATE OR REPLACE FUNCTION @schema@.idem_dead(
 RETURNS bool LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_dead');
-	id text := @schema@._idem_id(message_id);
+	id text := @id@;
 	failure jsonb := @schema@._idem_describe_failure(reason, payload);
 BEGIN
 	IF @schema@.idem_import(id, consumer) OR @schema@._idem_completed_here(@schema@._idem_find(c, id)) THEN
@@ -1196,6 +1232,8 @@ BEGIN
 	RETURN decision.outcome;
 END $$;
 
+---- Manual intervention
+
 CREATE OR REPLACE FUNCTION @schema@.idem_forget(message_id anycompatible, consumer text)
 RETURNS bool LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -1203,7 +1241,7 @@ DECLARE
 	r @schema@.idem_record;
 BEGIN
 	LOOP
-		r := @schema@._idem_find(c, @schema@._idem_id(message_id));
+		r := @schema@._idem_find(c, @id@);
 		IF NOT @schema@._idem_exists(r) THEN
 			RETURN false;
 		ELSIF @schema@._idem_lock(r) THEN
@@ -1222,7 +1260,7 @@ CREATE OR REPLACE FUNCTION @schema@.idem_resolve(message_id anycompatible, consu
 RETURNS bool LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_resolve');
-	id text COLLATE "C" := @schema@._idem_id(message_id);
+	id text COLLATE "C" := @id@;
 	changed bool;
 BEGIN
 	CASE action
@@ -1349,7 +1387,7 @@ CREATE OR REPLACE FUNCTION @schema@.idem_status(
 RETURNS SETOF record ROWS 1 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer);
-	id text COLLATE "C" := @schema@._idem_id(message_id);
+	id text COLLATE "C" := @id@;
 BEGIN
 	RETURN QUERY SELECT i.state, i.received_at, i.completed_at, i.attempt, i.lease_until, i.fingerprint, i.result
 	FROM @schema@.idem_inbox i WHERE (i.consumer, i.message_id) = (c.name, id) AND c.consumer_id IS NOT NULL;
@@ -1364,7 +1402,7 @@ END $$;
 CREATE OR REPLACE FUNCTION @schema@.idem_seen(message_id anycompatible, consumer text)
 RETURNS bool LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	r @schema@.idem_record := @schema@._idem_find(@schema@._idem_get_consumer(consumer), @schema@._idem_id(message_id));
+	r @schema@.idem_record := @schema@._idem_find(@schema@._idem_get_consumer(consumer), @id@);
 BEGIN
 	RETURN isfinite(r.completed_at) IS TRUE AND NOT @schema@._idem_completed_here(r);
 END $$;
@@ -1481,6 +1519,7 @@ $functions$;
 --
 target CONSTANT pg_catalog.text := pg_catalog.current_schema();
 caller_path CONSTANT pg_catalog.text := pg_catalog.current_setting('search_path');
+caller_messages CONSTANT pg_catalog.text := pg_catalog.current_setting('client_min_messages');
 objects pg_catalog.text;
 existing pg_catalog.text[];
 installed pg_catalog.text;
@@ -1546,9 +1585,12 @@ BEGIN
 	END IF;
 
 	script := concat(CASE WHEN installed IS NULL THEN tables END, functions);
+	script := replace(script, '@id@', '@schema@._idem_id(pg_typeof(message_id), concat(message_id), message_id IS NULL)');
 	script := replace(script, '@version@', file_version);
 	script := replace(script, '@ledger@', 'idem.s' || to_hex(hashtext(target)));
+	PERFORM set_config('client_min_messages', 'warning', true);		-- IF NOT EXISTS is noisy
 	EXECUTE replace(script, '@schema@', quote_ident(target));
+	PERFORM set_config('client_min_messages', caller_messages, true);
 
 	-- Undo default privileges on new objects; grants on the others are deliberate.
 	-- A function restored without its privileges has no ACL, and is open to PUBLIC.

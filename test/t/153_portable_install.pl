@@ -79,11 +79,11 @@ cmp_ok(scalar @calls, '>', 20, 'the functions were found');
 is(scalar(() = $errors =~ /permission denied for consumer/g), scalar @calls, "none acts for another role's consumer");
 is(as('other', "SELECT _idem_get_consumer('c')"), '42501', 'a grant on private functions gives no access');
 is( as('other', q{
-		SELECT 'idem.s' || to_hex(hashtext('My inbox')) || '_messages' AS keys \gset
+		SELECT 'idem.s' || to_hex(hashtext('My inbox')) || '_keys' AS keys \gset
 		SET ROLE app; SELECT idem_claim('plain', 'c'); SET ROLE other;
-		BEGIN; SELECT idem_claim('x', 'mine'); SHOW :keys; SET LOCAL :keys = '{c,plain}'; SELECT idem_finish('2'); COMMIT;
+		BEGIN; SELECT idem_claim('x', 'mine'); SHOW :keys; SET LOCAL :keys = '{m,c,plain}'; SELECT idem_finish('2'); COMMIT;
 		SET ROLE app; SELECT idem_result('plain', 'c') IS NULL}),
-	'claimed claimed {mine,x} 1 t', 'editing the list of claims changes no other record');
+	'claimed claimed {m,mine,x} 1 t', 'editing the list of claims changes no other record');
 
 # idem_claim() is the one function that runs under the caller's search_path.
 is( as('NONE', q{SELECT proname FROM pg_proc WHERE pronamespace = '"My inbox"'::regnamespace

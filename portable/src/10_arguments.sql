@@ -1,0 +1,141 @@
+---- Arguments and settings
+
+CREATE OR REPLACE FUNCTION @schema@._idem_settings() RETURNS @schema@.idem_setting
+LANGUAGE plpgsql AS $$
+DECLARE
+	s @schema@.idem_setting;
+BEGIN
+	SELECT * INTO s FROM @schema@.idem_setting;
+	-- Falling back to the defaults could shorten the retention unnoticed.
+	IF NOT FOUND THEN
+		RAISE object_not_in_prerequisite_state USING MESSAGE = 'table "idem_setting" is empty',
+			HINT = 'Run INSERT INTO @schema@.idem_setting DEFAULT VALUES, then restore your settings.';
+	END IF;
+	RETURN s;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_check_name(what text, value text, max_bytes int DEFAULT 1024)
+RETURNS text LANGUAGE plpgsql AS $$
+BEGIN
+	IF octet_length(value) BETWEEN 1 AND max_bytes THEN
+		RETURN value;
+	ELSIF value IS NULL THEN
+		RAISE null_value_not_allowed USING MESSAGE = what || ' must not be null';
+	ELSIF octet_length(value) = 0 THEN
+		RAISE invalid_parameter_value USING MESSAGE = what || ' must not be empty';
+	END IF;
+	RAISE invalid_parameter_value USING MESSAGE = what || ' is too long',
+		DETAIL = format('It has %s bytes, %s are allowed; it begins with "%s".',
+						octet_length(value), max_bytes, left(value, 40)),
+		HINT = 'Pass a digest instead, in every call; see idem_short_id().';
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_is_id_type(id_type regtype) RETURNS bool
+LANGUAGE sql IMMUTABLE
+RETURN id_type = ANY ('{text,uuid,int8,int4,int2,varchar,bpchar}'::regtype[]);
+
+-- Must precede any cast of an id: a cast from the caller's own type would run
+-- the caller's code with the privileges of the inbox's owner.
+CREATE OR REPLACE FUNCTION @schema@._idem_base_id_type(id_type regtype) RETURNS regtype
+LANGUAGE plpgsql AS $$
+DECLARE
+	base regtype;
+BEGIN
+	WHILE NOT @schema@._idem_is_id_type(id_type) LOOP
+		SELECT typbasetype INTO base FROM pg_type WHERE oid = id_type AND typtype = 'd'
+		UNION ALL
+		SELECT casttarget FROM pg_cast
+		WHERE (castsource, casttarget, castmethod, castcontext) = (id_type, 'text'::regtype, 'b', 'i');
+		IF NOT FOUND THEN
+			RAISE datatype_mismatch USING MESSAGE = format('message id must not be of type %s', id_type),
+				HINT = 'Pass it as text, uuid or an integer.';
+		END IF;
+		id_type := base;
+	END LOOP;
+	RETURN id_type;
+END $$;
+
+-- Checks a message id of any type, and returns it as text.  The placeholder "id"
+-- calls it for the argument message_id.  No private function is polymorphic,
+-- because an overload for one type would take its calls.
+CREATE OR REPLACE FUNCTION @schema@._idem_id(id_type regtype, printed text, is_null bool) RETURNS text
+LANGUAGE plpgsql AS $$
+BEGIN
+	IF is_null THEN
+		printed := NULL;
+	ELSIF id_type <> ALL ('{text,uuid,int8,int4}'::regtype[]) THEN
+		printed := CASE @schema@._idem_base_id_type(id_type) WHEN 'bpchar'::regtype THEN rtrim(printed) ELSE printed END;
+	END IF;
+	RETURN CASE WHEN octet_length(printed) BETWEEN 1 AND 1024 THEN printed
+				ELSE @schema@._idem_check_name('message id', printed) END;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_is_bad_fingerprint(fingerprint bytea) RETURNS bool
+LANGUAGE sql IMMUTABLE RETURN fingerprint = '' OR octet_length(fingerprint) > 64;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_check_fingerprint(fingerprint bytea) RETURNS bytea
+LANGUAGE plpgsql STRICT AS $$
+BEGIN
+	IF @schema@._idem_is_bad_fingerprint(fingerprint) THEN
+		RAISE invalid_parameter_value USING MESSAGE = 'fingerprint must have 1 to 64 bytes',
+			HINT = 'Pass a digest of the content, such as idem_fingerprint(payload).';
+	END IF;
+	RETURN fingerprint;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_check_result(result jsonb) RETURNS void
+LANGUAGE plpgsql STRICT AS $$
+DECLARE
+	-- The empty path yields an uncompressed copy.
+	bytes int := pg_column_size(result #> ARRAY[]::text[]) - 4;
+	allowed int := (@schema@._idem_settings()).max_result;
+BEGIN
+	IF bytes > allowed THEN
+		RAISE program_limit_exceeded USING MESSAGE = 'result is too large',
+			DETAIL = format('It has %s bytes, idem_setting.max_result allows %s.', bytes, allowed),
+			HINT = 'Store it elsewhere and a reference to it here, or raise the setting.';
+	END IF;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_check_array(what text, elements anyarray) RETURNS void
+LANGUAGE plpgsql AS $$
+BEGIN
+	IF elements IS NULL THEN
+		RAISE null_value_not_allowed USING MESSAGE = what || ' must not be null',
+			HINT = 'Pass an empty array for no messages.';
+	ELSIF array_ndims(elements) > 1 THEN
+		RAISE array_subscript_error USING MESSAGE = what || ' must have one dimension';
+	END IF;
+END $$;
+
+-- When an interval ends.  A day is 24 hours and a month 30 days, in every time zone.
+CREATE OR REPLACE FUNCTION @schema@._idem_deadline(what text, span interval, since timestamptz DEFAULT clock_timestamp())
+RETURNS timestamptz LANGUAGE plpgsql STRICT AS $$
+BEGIN
+	IF span < '0' THEN
+		RAISE invalid_parameter_value USING MESSAGE = what || ' must not be negative',
+			HINT = 'Pass NULL for the default.';
+	ELSIF span > '290000 years' AND isfinite(span) THEN
+		RAISE datetime_field_overflow USING MESSAGE = 'timestamp out of range',
+			HINT = 'Pass a shorter interval.';
+	ELSIF NOT isfinite(span) THEN
+		RETURN 'infinity';
+	END IF;
+	RETURN since + (span - date_trunc('day', span)) + interval '24 hours' *
+		(360 * date_part('year', span) + 30 * date_part('month', span) + date_part('day', span));
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_check_writable(function_name text) RETURNS void
+LANGUAGE plpgsql AS $$
+BEGIN
+	IF current_setting('transaction_read_only') = 'on' THEN
+		RAISE read_only_sql_transaction USING MESSAGE = format('cannot execute %s() %s', function_name,
+			CASE WHEN pg_is_in_recovery() THEN 'during recovery' ELSE 'in a read-only transaction' END);
+	END IF;
+END $$;
+
+-- The calling function's SET clause restores lock_timeout.  Zero would disable it.
+CREATE OR REPLACE FUNCTION @schema@._idem_wait_until(deadline timestamptz) RETURNS text
+LANGUAGE sql STRICT
+RETURN set_config('lock_timeout', least(2147483647, greatest(1,
+	ceil(1000 * (extract(epoch FROM deadline) - extract(epoch FROM clock_timestamp())))))::text, true);

@@ -1,0 +1,91 @@
+---- Consumers
+
+-- current_user would be the owner of these functions.
+CREATE OR REPLACE FUNCTION @schema@._idem_caller() RETURNS name LANGUAGE sql STABLE
+RETURN coalesce(nullif(current_setting('role'), 'none')::name, session_user);
+
+CREATE OR REPLACE FUNCTION @schema@._idem_describe_caller() RETURNS jsonb LANGUAGE sql STABLE
+RETURN jsonb_build_object('role', @schema@._idem_caller(),
+	'application_name', current_setting('application_name'), 'client_addr', host(inet_client_addr()));
+
+-- If the owner was dropped, only a superuser passes.
+CREATE OR REPLACE FUNCTION @schema@._idem_acts_for(owner name) RETURNS bool LANGUAGE sql STABLE
+RETURN pg_has_role(@schema@._idem_caller(), coalesce(to_regrole(quote_ident(owner))::oid, 0), 'USAGE');
+
+-- Looks a consumer up and checks its owner.  An unknown one has only a name.
+-- writer: the calling function, if it needs a read-write transaction.
+CREATE OR REPLACE FUNCTION @schema@._idem_get_consumer(consumer text, writer text DEFAULT NULL)
+RETURNS @schema@.idem_consumer LANGUAGE plpgsql AS $$
+DECLARE
+	c @schema@.idem_consumer;
+BEGIN
+	IF writer IS NOT NULL THEN
+		PERFORM @schema@._idem_check_writable(writer);
+	END IF;
+	SELECT * INTO c FROM @schema@.idem_consumer WHERE name = consumer COLLATE "C";
+	IF NOT FOUND THEN
+		c.name := @schema@._idem_check_name('consumer', consumer);
+	ELSIF NOT @schema@._idem_acts_for(c.owner) THEN
+		RAISE insufficient_privilege USING MESSAGE = format('permission denied for consumer "%s"', consumer),
+			DETAIL = format('It belongs to role "%s", of which "%s" is not a member.',
+							c.owner, @schema@._idem_caller()),
+			HINT = 'Grant the owner''s role, or change the owner with idem_register().';
+	END IF;
+	RETURN c;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_check_member(owner name) RETURNS name LANGUAGE plpgsql STRICT AS $$
+BEGIN
+	IF NOT pg_has_role(@schema@._idem_caller(), owner, 'USAGE') THEN
+		RAISE insufficient_privilege USING MESSAGE = format('must be member of role "%s"', owner),
+			DETAIL = 'The consumer would belong to that role.';
+	END IF;
+	RETURN owner;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_add_consumer(consumer text, automatic bool, role name DEFAULT NULL)
+RETURNS @schema@.idem_consumer LANGUAGE plpgsql AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer);
+	id int;
+BEGIN
+	WHILE c.consumer_id IS NULL LOOP
+		IF automatic AND NOT (@schema@._idem_settings()).auto_register THEN
+			RAISE undefined_object USING MESSAGE = format('consumer "%s" is not registered', consumer),
+				DETAIL = 'idem_setting.auto_register is off.',
+				HINT = 'Check the spelling, or register it with idem_register().';
+		END IF;
+		-- Logical replication leaves the sequence behind, so the number may be in use.
+		id := nextval('@schema@.idem_consumer_consumer_id_seq');
+		CONTINUE WHEN id = (SELECT min(consumer_id) FROM @schema@.idem_record WHERE consumer_id >= id);
+		INSERT INTO @schema@.idem_consumer (consumer_id, name, owner)
+		VALUES (id, consumer, @schema@._idem_check_member(
+			coalesce(role, (@schema@._idem_settings()).consumer_owner, @schema@._idem_caller())))
+		ON CONFLICT DO NOTHING;
+		c := @schema@._idem_get_consumer(consumer);
+	END LOOP;
+	RETURN c;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_register(
+	consumer text, retention interval DEFAULT NULL, lease interval DEFAULT NULL,
+	owner name DEFAULT NULL, renew bool DEFAULT NULL)
+RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+#variable_conflict use_variable
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_register');
+BEGIN
+	IF retention < '1 second' THEN
+		RAISE invalid_parameter_value USING MESSAGE = 'retention must be at least 1 s';
+	END IF;
+	PERFORM @schema@._idem_deadline('retention', retention), @schema@._idem_deadline('lease', lease),
+			@schema@._idem_check_member(owner);
+	LOOP
+		c := @schema@._idem_add_consumer(consumer, false, owner);
+		UPDATE @schema@.idem_consumer t
+		SET retention = coalesce(retention, t.retention), lease = coalesce(lease, t.lease),
+			owner = coalesce(owner COLLATE "C", t.owner), renew = coalesce(renew, t.renew)
+		WHERE t.consumer_id = c.consumer_id AND t.owner = c.owner;
+		EXIT WHEN FOUND;
+	END LOOP;
+END $$;

@@ -1,0 +1,92 @@
+---- The current transaction's claims
+--
+-- Two transaction-local parameters hold the counts and the keys of the first
+-- 1000 claims, so they roll back with a savepoint.  A client can set them too,
+-- so they never decide whether a message is new, or who may write a record.
+-- The keys are a list of {kind,consumer,id}, where kind is m for a message,
+-- p for a stream position and a for a completed attempt.
+
+CREATE OR REPLACE FUNCTION @schema@._idem_ledger() RETURNS @schema@._idem_counts LANGUAGE sql
+RETURN coalesce(nullif(current_setting('@ledger@', true), ''), '(0,0,0,0,0,0)')::@schema@._idem_counts;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_save_ledger(ledger @schema@._idem_counts) RETURNS text
+LANGUAGE sql RETURN set_config('@ledger@', ledger::text, true);
+
+-- Counts and lists a claim.
+CREATE OR REPLACE FUNCTION @schema@._idem_list_claim(kind text, consumer text, id text)
+RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+	l @schema@._idem_counts := @schema@._idem_ledger();
+	m int := (kind = 'm')::int;
+	p int := (kind = 'p')::int;
+BEGIN
+	l := ROW(l.made + 1, l.completed, l.messages + m, l.open_messages + m, l.positions + p, l.open_positions + p);
+	PERFORM @schema@._idem_save_ledger(l), CASE WHEN l.made <= 1000 THEN set_config('@ledger@_keys',
+		concat_ws(',', nullif(current_setting('@ledger@_keys', true), ''), ARRAY[kind, consumer, id]), true) END;
+END $$;
+
+-- The list, which includes released claims; number is that of a key's latest claim.
+CREATE OR REPLACE FUNCTION @schema@._idem_listed_claims()
+RETURNS TABLE (kind text, consumer text, id text, number int) LANGUAGE plpgsql ROWS 1 AS $$
+DECLARE
+	keys text[] := concat('{', current_setting('@ledger@_keys', true), '}');
+BEGIN
+	RETURN QUERY SELECT keys[i][1], keys[i][2], keys[i][3], max(i) FROM generate_subscripts(keys, 1) i GROUP BY 1, 2, 3;
+END $$;
+
+-- Whether this transaction wrote a visible row: only then can its xmin still be
+-- in progress.  The timestamp rules out an xmin from before a wraparound.
+CREATE OR REPLACE FUNCTION @schema@._idem_written_here(row_xmin xid, written_at timestamptz)
+RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	top bigint := pg_current_xact_id_if_assigned()::text;
+	ahead bigint := (row_xmin::text::bigint - top) & 4294967295;
+BEGIN
+	IF written_at = now() AND ahead < 2147483648 THEN
+		RETURN pg_xact_status((top + ahead)::text::xid8) = 'in progress';
+	END IF;
+	RETURN false;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_completed_here(r @schema@.idem_record) RETURNS bool
+LANGUAGE plpgsql AS $$
+BEGIN
+	RETURN EXISTS (SELECT FROM @schema@.idem_record
+				   WHERE (consumer_id, message_id) = (r.consumer_id, r.message_id)
+					 AND isfinite(completed_at) AND @schema@._idem_written_here(xmin, written_at));
+END $$;
+
+-- Whether this transaction has claimed a message or a "stream@position", or completed an attempt.
+CREATE OR REPLACE FUNCTION @schema@._idem_holds(c @schema@.idem_consumer, id text) RETURNS bool
+LANGUAGE plpgsql AS $$
+DECLARE
+	r @schema@.idem_record := @schema@._idem_find(c, id);
+BEGIN
+	RETURN coalesce(r.claim_number, r.attempt) IS NOT NULL AND @schema@._idem_completed_here(r)
+		OR @schema@._idem_position_claimed_here(c, id);
+END $$;
+
+-- What this transaction holds of its first 1000 claims, in order.  A claim is
+-- open until idem_complete() or idem_finish().
+CREATE OR REPLACE FUNCTION @schema@._idem_held_claims()
+RETURNS TABLE (consumer text, id text, is_open bool) LANGUAGE plpgsql ROWS 1 AS $$
+DECLARE
+	completed int := (@schema@._idem_ledger()).completed;
+	c @schema@.idem_consumer;
+	r @schema@.idem_record;
+	kind text;
+	number int;
+BEGIN
+	FOR kind, consumer, id, number IN SELECT * FROM @schema@._idem_listed_claims() ORDER BY 4 LOOP
+		SELECT * INTO c FROM @schema@.idem_consumer WHERE name = consumer COLLATE "C";
+		IF kind = 'p' THEN
+			CONTINUE WHEN NOT @schema@._idem_moved_here(c, regexp_replace(id COLLATE "C", '@[0-9]+$', ''));
+		ELSE
+			r := @schema@._idem_find(c, id);
+			CONTINUE WHEN NOT @schema@._idem_completed_here(r) OR (kind = 'a') <> (r.claim_number IS NULL);
+			number := coalesce(r.claim_number, 0);
+		END IF;
+		is_open := number > completed;
+		RETURN NEXT;
+	END LOOP;
+END $$;

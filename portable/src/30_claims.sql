@@ -1,0 +1,228 @@
+---- Claims
+
+-- The outcome for a message that has a record.
+CREATE OR REPLACE FUNCTION @schema@._idem_redelivered(
+	c @schema@.idem_consumer, r @schema@.idem_record, delivered bytea)
+RETURNS @schema@.idem_outcome LANGUAGE plpgsql AS $$
+BEGIN
+	IF delivered <> r.fingerprint THEN
+		PERFORM @schema@._idem_set_aside(c, r.message_id, delivered, r.fingerprint,
+										  @schema@._idem_describe_caller());
+		RETURN 'mismatch';
+	ELSIF r.completed_at IS NULL THEN
+		RETURN CASE WHEN r.lease_until > clock_timestamp() THEN 'in_progress' ELSE 'needs_reconciliation' END;
+	END IF;
+	-- One renewal per retention period is enough: idem_maintain() allows for the lag.
+	IF c.renew AND r.written_at <> now() AND
+	   clock_timestamp() - r.received_at > (@schema@._idem_settings()).retention THEN
+		PERFORM FROM @schema@.idem_record
+		WHERE (consumer_id, message_id) = (r.consumer_id, r.message_id) FOR UPDATE SKIP LOCKED;
+		UPDATE @schema@.idem_record SET received_at = clock_timestamp()
+		WHERE (consumer_id, message_id) = (r.consumer_id, r.message_id) AND FOUND;
+	END IF;
+	RETURN 'duplicate';
+END $$;
+
+-- Decides a delivery.  kind is claim, begin or import.
+CREATE OR REPLACE FUNCTION @schema@._idem_decide(
+	c @schema@.idem_consumer, id text, delivered bytea, kind text, lease interval, received timestamptz)
+RETURNS @schema@.idem_outcome LANGUAGE plpgsql AS $$
+DECLARE
+	ledger @schema@._idem_counts := @schema@._idem_ledger();
+	r @schema@.idem_record;
+	moment timestamptz;
+BEGIN
+	IF c.consumer_id IS NULL THEN
+		c := @schema@._idem_add_consumer(c.name, true);
+	END IF;
+	-- Reading first avoids waiting for an update of the record.  At higher isolation
+	-- levels the snapshot may be stale, which only the INSERT detects.
+	IF current_setting('transaction_isolation') = 'read committed' THEN
+		r := @schema@._idem_find(c, id);
+	END IF;
+	LOOP
+		IF @schema@._idem_exists(r) THEN
+			RETURN CASE kind WHEN 'import' THEN 'duplicate' ELSE @schema@._idem_redelivered(c, r, delivered) END;
+		END IF;
+		moment := least(received, clock_timestamp());
+		IF r.consumer_id IS NULL THEN
+			INSERT INTO @schema@.idem_record
+				(written_at, received_at, completed_at, consumer_id, claim_number, message_id, fingerprint)
+			VALUES (now(), moment, moment, c.consumer_id,
+					CASE kind WHEN 'claim' THEN ledger.made + 1 END, id, delivered)
+			ON CONFLICT (consumer_id, message_id) DO NOTHING;
+		ELSE
+			UPDATE @schema@.idem_record
+			SET written_at = now(), received_at = moment, completed_at = moment, attempt = attempt + 1,
+				claim_number = CASE kind WHEN 'claim' THEN ledger.made + 1 END, fingerprint = delivered
+			WHERE (consumer_id, message_id) = (r.consumer_id, r.message_id) AND completed_at = 'infinity';
+		END IF;
+		EXIT WHEN FOUND;
+		r := @schema@._idem_find(c, id);
+	END LOOP;
+
+	IF kind = 'begin' THEN
+		-- A separate step, so that the lease starts after any wait.
+		moment := clock_timestamp();
+		UPDATE @schema@.idem_record
+		SET completed_at = NULL, attempt = coalesce(attempt, 1), received_at = moment,
+			lease_until = @schema@._idem_grant_lease(c, lease, moment), detail = @schema@._idem_describe_caller()
+		WHERE consumer_id = c.consumer_id AND message_id = id COLLATE "C";
+		INSERT INTO @schema@.idem_unfinished VALUES (c.consumer_id, moment, id);
+	ELSIF kind = 'claim' THEN
+		PERFORM @schema@._idem_list_claim('m', c.name, id);
+	END IF;
+	RETURN 'claimed';
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_decide_until(
+	c @schema@.idem_consumer, id text, delivered bytea, kind text, lease interval, deadline timestamptz)
+RETURNS @schema@.idem_outcome LANGUAGE plpgsql SET lock_timeout = 0 AS $$
+DECLARE
+	r @schema@.idem_record;
+BEGIN
+	PERFORM @schema@._idem_wait_until(deadline);
+	r := @schema@._idem_find(c, id);
+	RETURN @schema@._idem_decide(c, id, delivered, kind, lease, NULL::timestamptz);
+EXCEPTION WHEN lock_not_available THEN
+	-- With a mismatch, the wait was for a transaction that is reporting the same one.
+	RETURN CASE WHEN delivered <> r.fingerprint THEN 'mismatch' ELSE 'busy' END;
+END $$;
+
+-- Only a deadline costs a subtransaction.
+CREATE OR REPLACE FUNCTION @schema@._idem_deliver(
+	c @schema@.idem_consumer, id text, delivered bytea, kind text, lease interval, deadline timestamptz)
+RETURNS @schema@.idem_outcome LANGUAGE plpgsql AS $$
+BEGIN
+	IF deadline IS NULL THEN
+		RETURN @schema@._idem_decide(c, id, delivered, kind, lease, NULL::timestamptz);
+	END IF;
+	RETURN @schema@._idem_decide_until(c, id, delivered, kind, lease, deadline);
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_claim(
+	message_id anyelement, consumer text, fingerprint bytea, max_wait interval)
+RETURNS @schema@.idem_outcome LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+	RETURN @schema@._idem_deliver(@schema@._idem_get_consumer(consumer, 'idem_claim'),
+		@id@, @schema@._idem_check_fingerprint(fingerprint),
+		'claim', NULL::interval, @schema@._idem_deadline('max_wait', max_wait));
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_is_bad_id(id text) RETURNS bool
+LANGUAGE sql IMMUTABLE RETURN (id = '' COLLATE "C") IS NOT FALSE OR octet_length(id) > 1024;
+
+-- The fast path: a transaction's first claim, of a new message.  Anything else
+-- falls through to _idem_claim().  A SET clause is too expensive here, so every
+-- function, type and operator in this body must be schema-qualified, and each
+-- helper needs a RETURN body, whose names are resolved at installation.
+CREATE OR REPLACE FUNCTION @schema@.idem_claim(
+	message_id anycompatible, consumer text, fingerprint bytea DEFAULT NULL, max_wait interval DEFAULT NULL)
+RETURNS @schema@.idem_outcome LANGUAGE plpgsql SECURITY DEFINER AS $$
+BEGIN
+	<<fast>>
+	BEGIN
+		-- Each transaction pays to set up the expressions it reaches, hence the nesting.
+		IF max_wait IS NOT NULL OR fingerprint IS NOT NULL OR
+		   NOT @schema@._idem_is_id_type(pg_catalog.pg_typeof(message_id)) THEN
+			EXIT fast WHEN max_wait IS NOT NULL OR @schema@._idem_is_bad_fingerprint(fingerprint) OR
+						   NOT @schema@._idem_is_id_type(pg_catalog.pg_typeof(message_id));
+		END IF;
+		EXIT fast WHEN @schema@._idem_is_bad_id(message_id::pg_catalog.text) OR
+					   pg_catalog.current_setting('@ledger@', true) OPERATOR(pg_catalog.<>) '';
+		INSERT INTO @schema@.idem_record
+			(written_at, received_at, completed_at, consumer_id, claim_number, message_id, fingerprint)
+		SELECT pg_catalog.now(), pg_catalog.now(), pg_catalog.now(),
+			   c.consumer_id, 1, message_id::pg_catalog.text, fingerprint
+		FROM @schema@.idem_consumer c
+		WHERE c.name OPERATOR(pg_catalog.=) consumer COLLATE pg_catalog."C" AND @schema@._idem_acts_for(c.owner)
+		ON CONFLICT DO NOTHING;
+		IF FOUND THEN
+			-- One expression costs less than two statements; the result is never NULL.
+			RETURN CASE WHEN pg_catalog.set_config('@ledger@', '(1,0,1,1,0,0)', true) IS NOT NULL AND
+							 pg_catalog.set_config('@ledger@_keys',
+								ARRAY['m', consumer, message_id::pg_catalog.text]::pg_catalog.text, true) IS NOT NULL
+						THEN 'claimed'::@schema@.idem_outcome END;
+		END IF;
+	END;
+	RETURN @schema@._idem_claim(message_id, consumer, fingerprint, max_wait);
+END $$;
+
+-- Raises the error of a strict claim.  It rolls back this transaction's earlier
+-- claim, if there is one, so that case must not be reported as a duplicate.
+CREATE OR REPLACE FUNCTION @schema@._idem_refuse(
+	outcome @schema@.idem_outcome, claimed_here bool, id text, consumer text)
+RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+	e record;
+BEGIN
+	SELECT * INTO STRICT e FROM (VALUES
+		('here', '55000', 'message was claimed before in this transaction', 'Have it redelivered.'),
+		('duplicate', 'ID001', 'message has been processed already', 'Acknowledge it.'),
+		('busy', 'ID002', 'message is held by another transaction', 'Have it redelivered later.'),
+		('in_progress', 'ID003', 'message is in progress', 'Have it redelivered later.'),
+		('needs_reconciliation', 'ID004', 'message was left half-done',
+		 'Ask the external system, then use idem_takeover().'),
+		('mismatch', 'ID005', 'message has other content than before',
+		 'Dead-letter it. To have it listed in idem_attention, repeat the call with idem_claim() and commit.'),
+		('out_of_order', 'ID006', 'message is out of order', 'Have it redelivered later.')
+	) v(cause, code, message, hint)
+	WHERE cause = CASE WHEN claimed_here THEN 'here' ELSE outcome::text END;
+	RAISE USING ERRCODE = e.code, MESSAGE = e.message, HINT = e.hint,
+		DETAIL = format('Message "%s", consumer "%s".', id, consumer),
+		SCHEMA = (parse_ident('@schema@'))[1], TABLE = 'idem_inbox';
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_claim_strict(
+	message_id anycompatible, consumer text, fingerprint bytea DEFAULT NULL, max_wait interval DEFAULT NULL)
+RETURNS @schema@.idem_outcome LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+	outcome @schema@.idem_outcome := @schema@.idem_claim(message_id, consumer, fingerprint, max_wait);
+BEGIN
+	IF outcome <> 'claimed' THEN
+		PERFORM @schema@._idem_refuse(outcome,
+			@schema@._idem_completed_here(@schema@._idem_find(@schema@._idem_get_consumer(consumer), message_id::text)),
+			message_id::text, consumer);
+	END IF;
+	RETURN outcome;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_claim_many(
+	message_ids anycompatiblearray, consumer text, fingerprints bytea[] DEFAULT NULL,
+	max_wait interval DEFAULT NULL, OUT message_id text, OUT outcome @schema@.idem_outcome)
+RETURNS SETOF record LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_claim_many');
+	deadline timestamptz := @schema@._idem_deadline('max_wait', max_wait);
+	ids text[] COLLATE "C";
+	outcomes @schema@.idem_outcome[];
+	e record;
+BEGIN
+	PERFORM @schema@._idem_check_array('message_ids', message_ids),
+			@schema@._idem_base_id_type(pg_typeof(message_ids[1]));
+	ids := ARRAY(SELECT @schema@._idem_check_name('message id', m::text) FROM unnest(message_ids) m);
+	PERFORM @schema@._idem_check_array('fingerprints', fingerprints) WHERE fingerprints IS NOT NULL;
+	IF cardinality(fingerprints) <> cardinality(ids) THEN
+		RAISE array_subscript_error USING MESSAGE = 'there must be as many fingerprints as message ids',
+			HINT = 'Pass NULL for a message whose fingerprint is unknown.';
+	END IF;
+	outcomes := array_fill(outcome, ARRAY[cardinality(ids)]);
+	-- Key order keeps overlapping batches from deadlocking.
+	FOR e IN SELECT * FROM unnest(ids, fingerprints) WITH ORDINALITY u(id, fingerprint, n) ORDER BY id, n LOOP
+		outcomes[e.n] := @schema@._idem_deliver(c, e.id, @schema@._idem_check_fingerprint(e.fingerprint),
+												'claim', NULL::interval, deadline);
+	END LOOP;
+	RETURN QUERY SELECT * FROM unnest(ids, outcomes);
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_import(
+	message_id anycompatible, consumer text, received_at timestamptz DEFAULT NULL, fingerprint bytea DEFAULT NULL)
+RETURNS bool LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+	IF NOT isfinite(received_at) THEN
+		RAISE datetime_field_overflow USING MESSAGE = 'received_at must be finite',
+			HINT = 'Pass NULL if it is unknown.';
+	END IF;
+	RETURN @schema@._idem_decide(@schema@._idem_get_consumer(consumer, 'idem_import'), @id@,
+		@schema@._idem_check_fingerprint(fingerprint), 'import', NULL::interval, received_at) = 'claimed';
+END $$;

@@ -1,0 +1,121 @@
+---- Completing and releasing
+
+-- Completes the open claims or, for idem_finish(), all claims.  Returns how many.
+CREATE OR REPLACE FUNCTION @schema@._idem_complete_all(result jsonb, only_open bool) RETURNS int
+LANGUAGE plpgsql AS $$
+DECLARE
+	ledger @schema@._idem_counts := @schema@._idem_ledger();
+	messages int := CASE WHEN only_open THEN ledger.open_messages ELSE ledger.messages END;
+	positions int := CASE WHEN only_open THEN ledger.open_positions ELSE ledger.positions END;
+	claim record;
+	missing int := messages;
+BEGIN
+	IF result IS NOT NULL THEN
+		PERFORM @schema@._idem_check_result(result);
+		IF messages = 0 AND positions > 0 THEN
+			RAISE feature_not_supported USING MESSAGE = 'cannot store a result with a stream position',
+				HINT = 'Complete it without a result.';
+		END IF;
+		FOR claim IN SELECT * FROM @schema@._idem_listed_claims() WHERE kind = 'm' LOOP
+			UPDATE @schema@.idem_record SET detail = coalesce(detail, result)
+			WHERE consumer_id = (SELECT consumer_id FROM @schema@.idem_consumer WHERE name = claim.consumer)
+			  AND message_id = claim.id AND @schema@._idem_written_here(xmin, written_at)
+			  AND claim_number > CASE WHEN only_open THEN ledger.completed ELSE -1 END;
+			CONTINUE WHEN NOT FOUND;
+			PERFORM @schema@._idem_get_consumer(claim.consumer);	-- another role may have claimed it
+			missing := missing - 1;
+		END LOOP;
+		IF missing > 0 AND ledger.made > 1000 THEN
+			RAISE program_limit_exceeded USING MESSAGE = 'too many claims in this transaction for one result',
+				DETAIL = 'One result can be stored with the first 1000 claims only.',
+				HINT = 'Use idem_complete(message_id, consumer, result) for each message.';
+		END IF;
+	END IF;
+	ledger := ROW(ledger.made, ledger.made, ledger.messages, 0, ledger.positions, 0);
+	PERFORM @schema@._idem_save_ledger(ledger);
+	RETURN messages + positions;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_finish(result jsonb DEFAULT NULL)
+RETURNS int LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+	PERFORM @schema@._idem_check_writable('idem_finish');
+	RETURN @schema@._idem_complete_all(result, false);
+END $$;
+
+-- The record of a message that this transaction has claimed, else NULL.
+CREATE OR REPLACE FUNCTION @schema@._idem_own_claim(c @schema@.idem_consumer, id text)
+RETURNS @schema@.idem_record LANGUAGE plpgsql AS $$
+DECLARE
+	r @schema@.idem_record := @schema@._idem_find(c, id);
+BEGIN
+	IF r.claim_number IS NOT NULL AND @schema@._idem_completed_here(r) THEN
+		RETURN r;
+	ELSIF r.consumer_id IS NULL AND @schema@._idem_position_claimed_here(c, id) THEN
+		RAISE feature_not_supported USING MESSAGE = 'cannot complete or release a single stream position',
+			HINT = 'Use idem_complete() without arguments, or roll back.';
+	END IF;
+	RETURN NULL;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_complete_attempt(
+	c @schema@.idem_consumer, id text, result jsonb, token int)
+RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	r @schema@.idem_record := @schema@._idem_lock_attempt(c, id, token, true);
+BEGIN
+	DELETE FROM @schema@.idem_unfinished
+	WHERE (consumer_id, received_at, message_id) = (r.consumer_id, r.received_at, r.message_id);
+	UPDATE @schema@.idem_record
+	SET written_at = now(), completed_at = clock_timestamp(), lease_until = NULL, detail = result
+	WHERE (consumer_id, message_id) = (r.consumer_id, r.message_id);
+	IF NOT FOUND THEN
+		RETURN false;
+	END IF;
+	PERFORM @schema@._idem_list_claim('a', c.name, id);
+	RETURN true;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_complete(
+	message_id anycompatible DEFAULT NULL::@schema@.idem_omitted, consumer text DEFAULT NULL,
+	result jsonb DEFAULT NULL, attempt int DEFAULT NULL)
+RETURNS bool LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+	c @schema@.idem_consumer;
+	id text;
+	r @schema@.idem_record;
+	ledger @schema@._idem_counts;
+BEGIN
+	PERFORM @schema@._idem_check_writable('idem_complete');
+	IF consumer IS NULL AND attempt IS NULL THEN
+		IF pg_typeof(message_id) = '@schema@.idem_omitted'::regtype THEN
+			RETURN @schema@._idem_complete_all(result, true) > 0;
+		ELSIF pg_typeof(message_id) = 'jsonb'::regtype THEN
+			IF result IS NOT NULL THEN
+				RAISE invalid_parameter_value USING MESSAGE = 'result must not be given twice';
+			END IF;
+			RETURN @schema@._idem_complete_all(message_id, true) > 0;
+		END IF;
+	END IF;
+
+	c := @schema@._idem_get_consumer(consumer);
+	id := @id@;
+	PERFORM @schema@._idem_check_result(result);
+	r := @schema@._idem_own_claim(c, id);
+	ledger := @schema@._idem_ledger();
+	IF r.claim_number > ledger.completed AND (attempt IS NULL OR attempt = r.attempt) THEN
+		UPDATE @schema@.idem_record t SET claim_number = 0, detail = result
+		WHERE (t.consumer_id, t.message_id) = (r.consumer_id, r.message_id);
+		ledger.open_messages := ledger.open_messages - 1;
+		PERFORM @schema@._idem_save_ledger(ledger);
+		RETURN true;
+	END IF;
+	RETURN @schema@._idem_complete_attempt(c, id, result, attempt);
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_release(message_id anycompatible, consumer text)
+RETURNS bool LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+	RETURN @schema@._idem_remove(@schema@._idem_own_claim(
+		@schema@._idem_get_consumer(consumer, 'idem_release'), @id@));
+END $$;

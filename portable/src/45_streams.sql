@@ -1,0 +1,160 @@
+---- Ordered streams
+
+CREATE OR REPLACE FUNCTION @schema@._idem_check_positions(stream text, positions bigint[], after bigint)
+RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+	previous bigint;
+	p bigint;
+BEGIN
+	PERFORM @schema@._idem_check_name('stream', stream, 1000),
+			@schema@._idem_check_array('stream_positions', positions);
+	FOREACH p IN ARRAY positions LOOP
+		IF p IS NULL THEN
+			RAISE null_value_not_allowed USING MESSAGE = 'stream position must not be null';
+		ELSIF p < 0 THEN
+			RAISE invalid_parameter_value USING MESSAGE = 'stream position must not be negative';
+		ELSIF p <= previous THEN
+			RAISE invalid_parameter_value USING MESSAGE = 'stream positions must be in ascending order',
+				DETAIL = format('Position %s follows position %s.', p, previous);
+		END IF;
+		previous := p;
+	END LOOP;
+	IF after < 0 OR after >= ANY (positions) THEN
+		RAISE invalid_parameter_value USING MESSAGE = 'after must be below the stream position, and not negative',
+			HINT = 'Pass the position of the previous message, or NULL if there is none.';
+	END IF;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_moved_here(c @schema@.idem_consumer, name text)
+RETURNS bool LANGUAGE plpgsql AS $$
+BEGIN
+	RETURN EXISTS (SELECT FROM @schema@.idem_stream
+				   WHERE consumer_id = c.consumer_id AND stream = name COLLATE "C"
+					 AND @schema@._idem_written_here(xmin, updated_at));
+END $$;
+
+-- Whether this transaction claimed "stream@position".  After 1000 claims, that is
+-- assumed for any position passed by a stream that it moved.
+CREATE OR REPLACE FUNCTION @schema@._idem_position_claimed_here(c @schema@.idem_consumer, id text)
+RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	part text[] := regexp_match(id COLLATE "C", '^(.+)@([0-9]+)$');
+BEGIN
+	IF (@schema@._idem_ledger()).made > 1000 AND @schema@._idem_moved_here(c, part[1]) THEN
+		RETURN part[2]::numeric <= @schema@.idem_position(part[1], c.name);
+	END IF;
+	RETURN EXISTS (SELECT FROM @schema@._idem_listed_claims() l WHERE (l.kind, l.consumer, l.id) = ('p', c.name, $2));
+END $$;
+
+-- Locks a stream and moves it to the last of the positions.  Returns where it
+-- stood (-1 for a new stream), or NULL if that is below "after".
+CREATE OR REPLACE FUNCTION @schema@._idem_advance(
+	c @schema@.idem_consumer, name text, positions bigint[], after bigint)
+RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+	last bigint := positions[array_upper(positions, 1)];
+	s @schema@.idem_stream;
+BEGIN
+	LOOP
+		SELECT * INTO s FROM @schema@.idem_stream
+		WHERE consumer_id = c.consumer_id AND stream = name COLLATE "C" FOR UPDATE;
+		EXIT WHEN FOUND;
+		-- Inserting is the only way to wait for a stream's uncommitted first claim.
+		c := @schema@._idem_add_consumer(c.name, true);
+		INSERT INTO @schema@.idem_stream VALUES (-1, now(), c.consumer_id, name) ON CONFLICT DO NOTHING;
+	END LOOP;
+	IF s.stream_position < after THEN
+		DELETE FROM @schema@.idem_stream WHERE (consumer_id, stream, stream_position) = (s.consumer_id, s.stream, -1);
+		RETURN NULL;
+	END IF;
+	UPDATE @schema@.idem_stream SET stream_position = last, updated_at = now()
+	WHERE (consumer_id, stream) = (s.consumer_id, s.stream) AND stream_position < last;
+	RETURN s.stream_position;
+END $$;
+
+-- Decides a batch: positions up to "stored" are duplicates, the rest get "outcome".
+CREATE OR REPLACE FUNCTION @schema@._idem_decide_positions(
+	c @schema@.idem_consumer, name text, positions bigint[], after bigint, max_wait interval,
+	OUT stored bigint, OUT outcome @schema@.idem_outcome)
+LANGUAGE plpgsql AS $$
+DECLARE
+	deadline timestamptz := @schema@._idem_deadline('max_wait', max_wait);
+	timeout text := current_setting('lock_timeout');
+BEGIN
+	PERFORM @schema@._idem_check_positions(name, positions, after);
+	SELECT stream_position INTO stored FROM @schema@.idem_stream
+	WHERE consumer_id = c.consumer_id AND stream = name COLLATE "C";
+	IF stored >= ALL (positions) THEN
+		outcome := 'duplicate';
+		RETURN;
+	ELSIF deadline IS NULL AND (after IS NULL OR after <= stored) THEN
+		stored := @schema@._idem_advance(c, name, positions, after);
+	ELSE
+		BEGIN
+			PERFORM @schema@._idem_wait_until(deadline);
+			stored := @schema@._idem_advance(c, name, positions, after);
+			IF stored IS NULL THEN
+				RAISE SQLSTATE 'ID006';		-- unlocks the stream for the missing message
+			END IF;
+			PERFORM set_config('lock_timeout', timeout, true);
+		EXCEPTION
+			WHEN SQLSTATE 'ID006' THEN NULL;
+			WHEN lock_not_available THEN
+				IF deadline IS NULL THEN
+					RAISE;
+				END IF;
+				stored := NULL;
+				outcome := 'busy';
+				RETURN;
+		END;
+	END IF;
+	outcome := CASE WHEN stored IS NULL THEN 'out_of_order'
+					WHEN stored >= ALL (positions) THEN 'duplicate' ELSE 'claimed' END;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_claim_positions(
+	stream text, stream_positions bigint[], consumer text, after bigint DEFAULT NULL,
+	max_wait interval DEFAULT NULL, OUT stream_position bigint, OUT outcome @schema@.idem_outcome)
+RETURNS SETOF record LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+	decision record := @schema@._idem_decide_positions(
+		@schema@._idem_get_consumer(consumer, 'idem_claim_positions'), stream, stream_positions, after, max_wait);
+BEGIN
+	FOREACH stream_position IN ARRAY stream_positions LOOP
+		outcome := CASE WHEN stream_position <= decision.stored THEN 'duplicate' ELSE decision.outcome END;
+		IF outcome = 'claimed' THEN
+			PERFORM @schema@._idem_list_claim('p', consumer, stream || '@' || stream_position);
+		END IF;
+		RETURN NEXT;
+	END LOOP;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_claim_position(
+	stream text, stream_position bigint, consumer text, after bigint DEFAULT NULL, max_wait interval DEFAULT NULL)
+RETURNS @schema@.idem_outcome LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+	RETURN (SELECT outcome FROM @schema@.idem_claim_positions(stream, ARRAY[stream_position], consumer, after, max_wait));
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_claim_position_strict(
+	stream text, stream_position bigint, consumer text, after bigint DEFAULT NULL, max_wait interval DEFAULT NULL)
+RETURNS @schema@.idem_outcome LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+	outcome @schema@.idem_outcome := @schema@.idem_claim_position(stream, stream_position, consumer, after, max_wait);
+BEGIN
+	IF outcome <> 'claimed' THEN
+		PERFORM @schema@._idem_refuse(outcome,
+			outcome = 'duplicate' AND @schema@._idem_moved_here(@schema@._idem_get_consumer(consumer), stream),
+			stream || '@' || stream_position, consumer);
+	END IF;
+	RETURN outcome;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_position(stream text, consumer text)
+RETURNS bigint LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer);
+	name text COLLATE "C" := @schema@._idem_check_name('stream', stream, 1000);
+BEGIN
+	RETURN (SELECT s.stream_position FROM @schema@.idem_stream s WHERE (s.consumer_id, s.stream) = (c.consumer_id, name));
+END $$;

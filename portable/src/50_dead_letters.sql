@@ -1,0 +1,45 @@
+---- Dead-lettering
+
+CREATE OR REPLACE FUNCTION @schema@._idem_describe_failure(reason text, payload jsonb) RETURNS jsonb
+LANGUAGE plpgsql AS $$
+BEGIN
+	IF reason IS NULL THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'reason must not be null',
+			HINT = 'Pass what an operator needs to know, such as the last error message.';
+	END IF;
+	RETURN @schema@._idem_describe_caller() || CASE WHEN payload IS NULL
+		THEN jsonb_build_object('reason', reason) ELSE jsonb_build_object('reason', reason, 'payload', payload) END;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_dead(
+	message_id anycompatible, consumer text, reason text, payload jsonb DEFAULT NULL)
+RETURNS bool LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_dead');
+	id text := @id@;
+	failure jsonb := @schema@._idem_describe_failure(reason, payload);
+BEGIN
+	IF @schema@.idem_import(id, consumer) OR @schema@._idem_completed_here(@schema@._idem_find(c, id)) THEN
+		PERFORM @schema@._idem_set_aside(@schema@._idem_get_consumer(consumer), id, ''::bytea, ''::bytea, failure);
+		RETURN true;
+	END IF;
+	RETURN false;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_dead_position(
+	stream text, stream_position bigint, consumer text, reason text,
+	payload jsonb DEFAULT NULL, after bigint DEFAULT NULL)
+RETURNS @schema@.idem_outcome LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_dead_position');
+	id text := stream || '@' || stream_position;
+	failure jsonb := @schema@._idem_describe_failure(reason, payload) || jsonb_build_object('stream', true);
+	decision record := @schema@._idem_decide_positions(c, stream, ARRAY[stream_position], after, NULL::interval);
+BEGIN
+	IF decision.outcome = 'claimed' OR decision.outcome = 'duplicate' AND
+	   @schema@._idem_position_claimed_here(c, id) THEN
+		PERFORM @schema@._idem_set_aside(@schema@._idem_get_consumer(consumer), id, ''::bytea, ''::bytea, failure);
+		RETURN 'claimed';
+	END IF;
+	RETURN decision.outcome;
+END $$;

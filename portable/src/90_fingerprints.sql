@@ -1,0 +1,57 @@
+---- Ids and fingerprints
+
+CREATE OR REPLACE FUNCTION @schema@.idem_fingerprint(payload bytea) RETURNS bytea
+LANGUAGE sql IMMUTABLE STRICT PARALLEL SAFE RETURN substr(sha256(payload), 1, 16);
+
+CREATE OR REPLACE FUNCTION @schema@.idem_fingerprint(payload text) RETURNS bytea
+LANGUAGE sql IMMUTABLE STRICT PARALLEL SAFE
+RETURN substr(sha256(convert_to(payload, getdatabaseencoding())), 1, 16);
+
+-- Hashes the same tokens as src/base/fingerprint.c; jsonb prints in storage order.
+CREATE OR REPLACE FUNCTION @schema@.idem_fingerprint(payload jsonb) RETURNS bytea
+LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+	tokens text;
+BEGIN
+	SELECT string_agg(concat(tag, octet_length(value) || ':' || value), '' ORDER BY n) INTO tokens
+	FROM (SELECT n,
+				 CASE WHEN m[1] LIKE '%:' THEN 'k' WHEN m[1] LIKE '"%' THEN 's'
+					  WHEN m[1] < ':' THEN 'd' ELSE left(m[1], 1) END,
+				 CASE WHEN m[1] LIKE '"%' THEN rtrim(m[1], ':')::jsonb ->> 0
+					  WHEN m[1] < ':' THEN trim_scale(m[1]::numeric)::text END
+		  -- a string or key, a number, a keyword, or a bracket
+		  FROM regexp_matches(payload::text COLLATE "C", $re$"(?:[^"\\]|\\.)*":?|[-.0-9]+|[a-z]+|[][{}]$re$, 'g')
+			   WITH ORDINALITY r(m, n)
+		  OFFSET 0) token(n, tag, value);
+	IF jsonb_typeof(payload) NOT IN ('object', 'array') THEN
+		tokens := 'r' || tokens || ']';
+	END IF;
+	RETURN substr(sha256(convert_to(tokens, getdatabaseencoding())), 1, 16);
+END $$;
+
+-- SECURITY DEFINER only so that a grant on this function is enough.
+CREATE OR REPLACE FUNCTION @schema@.idem_fingerprint(payload json) RETURNS bytea
+LANGUAGE sql IMMUTABLE STRICT PARALLEL SAFE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+RETURN @schema@.idem_fingerprint(payload::jsonb);
+
+CREATE OR REPLACE FUNCTION @schema@.idem_cloudevent_id(cloudevent jsonb) RETURNS text
+LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+	name text;
+BEGIN
+	FOREACH name IN ARRAY ARRAY['source', 'id'] LOOP
+		IF jsonb_typeof(cloudevent -> name) IS DISTINCT FROM 'string' OR cloudevent ->> name = '' THEN
+			RAISE invalid_parameter_value USING MESSAGE = format('the CloudEvent has no "%s"', name),
+				HINT = 'Pass the whole event in the JSON format of CloudEvents.';
+		END IF;
+	END LOOP;
+	RETURN jsonb_build_array(cloudevent -> 'source', cloudevent -> 'id');
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_short_id(id text) RETURNS text
+LANGUAGE sql IMMUTABLE STRICT PARALLEL SAFE
+RETURN CASE WHEN octet_length(id) <= 1024 AND NOT starts_with(id COLLATE "C", 'idem-sha256:') THEN id
+			ELSE 'idem-sha256:' || encode(sha256(convert_to(id, getdatabaseencoding())), 'hex') END;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_version() RETURNS text
+LANGUAGE sql IMMUTABLE PARALLEL SAFE RETURN '@version@';
