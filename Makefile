@@ -13,6 +13,7 @@
 # make check-storm	an hour of claims beside maintenance, kills and restarts
 # make check-package	the Debian package and the PGXN archive
 # make dist	that archive
+# make portable	joins portable/src into portable/idem_inbox.sql
 # make demo	the bookstore story, on a throw-away server
 # make example-dotnet	the same told in C#, if there is a .NET SDK
 # make pack-dotnet	the NuGet packages, into clients/dotnet/packages or NUPKG_DIR
@@ -26,7 +27,7 @@
 
 own_targets = check check-e2e check-all check-dates check-package check-storm dist \
 	check-full check-releases check-portable check-schema-tools \
-	demo example-dotnet pack-dotnet \
+	demo example-dotnet pack-dotnet portable \
 	bench model analyse coverage lint fuzz sqlsmith sanitize valgrind
 
 ifneq ($(filter $(own_targets),$(MAKECMDGOALS)),)
@@ -55,6 +56,9 @@ dist:
 
 demo bench model fuzz sqlsmith:
 	@test/$@/run
+
+portable:
+	@portable/join >portable/idem_inbox.sql
 
 example-dotnet:
 	@test/demo/dotnet
