@@ -80,9 +80,11 @@ source := $(patsubst ./,,$(dir $(firstword $(MAKEFILE_LIST))))
 find = $(sort $(patsubst $(source)$(1),$(2),$(wildcard $(source)$(subst %,*,$(1)))))
 
 EXTENSION = idem_inbox idem_inbox_compat
-DATA_built = idem_inbox--1.0--1.1.sql
-DATA = $(filter-out $(DATA_built),$(call find,idem_inbox--%.sql,idem_inbox--%.sql)) \
-	idem_inbox_compat--1.1.sql update/idem_inbox_early_dump.sed
+# Released scripts are files in update/.  Those of this version are assembled.
+update_script = idem_inbox--1.1--1.2.sql
+install_script = idem_inbox--1.2.sql
+DATA_built = $(install_script) $(update_script)
+DATA = $(call find,update/%.sql,update/%.sql) update/idem_inbox_early_dump.sed
 MODULE_big = idem_inbox
 # A folder for each layer, see docs/architecture.md.
 OBJS = $(sort $(patsubst $(source)%.c,%.o,$(wildcard $(source)src/*/*.c)))
@@ -119,8 +121,13 @@ TAP_TESTS = 1
 endif
 include $(PGXS)
 
-idem_inbox--1.0--1.1.sql: $(sort $(wildcard $(source)update/1.1/*.sql))
-	cat $^ >$@
+# The folders are prerequisites so that removing a file counts as a change.
+schema = $(source)update/assemble.awk $(sort $(wildcard $(source)schema/*.sql)) $(source)schema
+$(install_script): $(schema)
+	awk -f $< $(filter %.sql,$^) >$@
+
+$(update_script): $(schema) $(sort $(wildcard $(source)update/1.2/*.sql)) $(source)update/1.2
+	awk -v update=1 -f $< $(filter %.sql,$^) >$@
 
 # A claim makes many small calls, within the library and into the server.
 ifeq ($(PORTNAME),linux)

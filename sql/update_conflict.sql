@@ -20,7 +20,7 @@ BEGIN
 		BEGIN
 			EXECUTE format('CREATE FUNCTION %I(point) RETURNS bool RETURN true', name);
 			ALTER EXTENSION idem_inbox UPDATE;
-			RAISE '% is missing from update/1.1/02_conflicts.sql', name;
+			RAISE 'the update does not check %', name;
 		EXCEPTION WHEN duplicate_function THEN
 			NULL;
 		END;

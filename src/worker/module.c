@@ -18,7 +18,7 @@
 
 PG_MODULE_MAGIC;
 
-#define IDEM_VERSION "1.1.0"
+#define IDEM_VERSION "1.2.0"
 
 void		_PG_init(void);
 

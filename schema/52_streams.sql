@@ -1,7 +1,6 @@
 --
 -- Ordered streams: one row per stream and consumer
 --
-
 -- The columns that change are adjacent, which keeps an update's WAL record
 -- short.  The fillfactor leaves room for HOT updates.
 CREATE TABLE idem_stream (
@@ -15,17 +14,13 @@ COMMENT ON TABLE idem_stream IS
 'the last claimed position of each stream and consumer; read the view idem_streams';
 SELECT pg_catalog.pg_extension_config_dump('idem_stream', '');
 
--- This also makes running sessions look up the new table.
-ALTER TYPE idem_outcome ADD VALUE 'out_of_order';
-COMMENT ON TYPE idem_outcome IS
-'outcome of a claim: claimed = do the work, commit, acknowledge; duplicate = acknowledge; busy, in_progress, out_of_order = retry later; needs_reconciliation = ask the external system first; mismatch = dead-letter and alert';
-
 CREATE VIEW idem_streams AS
 	SELECT s.stream, c.name AS consumer, s.stream_position, s.updated_at
 	FROM idem_stream s
 		 JOIN idem_consumer c ON c.consumer_id OPERATOR(pg_catalog.=) s.consumer_id;
 COMMENT ON VIEW idem_streams IS
 'the last claimed position of each stream and consumer, and when it last changed';
+GRANT SELECT ON idem_streams TO pg_monitor;
 
 CREATE FUNCTION idem_claim_position(
 	stream text, stream_position int8, consumer text,
@@ -34,6 +29,7 @@ CREATE FUNCTION idem_claim_position(
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_claim_position(text, int8, text, int8, interval) IS
 'claims a position of an ordered stream in the transaction that does the work: claimed above the stored position, otherwise duplicate. after: the position that the caller saw before this one; out_of_order unless the stream has reached it. max_wait and errors: as idem_claim()';
+REVOKE ALL ON FUNCTION idem_claim_position(text, int8, text, int8, interval) FROM PUBLIC;
 
 CREATE FUNCTION idem_claim_position_strict(
 	stream text, stream_position int8, consumer text,
@@ -42,6 +38,7 @@ CREATE FUNCTION idem_claim_position_strict(
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_claim_position_strict(text, int8, text, int8, interval) IS
 'idem_claim_position() for pipelines: returns claimed or raises an error. Errors: ID001 duplicate (acknowledge), ID002 busy, ID006 out of order (retry later), 55000 instead of ID001 if this transaction has moved the stream (redeliver)';
+REVOKE ALL ON FUNCTION idem_claim_position_strict(text, int8, text, int8, interval) FROM PUBLIC;
 
 CREATE FUNCTION idem_claim_positions(
 	stream text, stream_positions int8[], consumer text,
@@ -51,6 +48,7 @@ CREATE FUNCTION idem_claim_positions(
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_claim_positions(text, int8[], text, int8, interval) IS
 'claims strictly ascending positions of one stream with a single write, and returns the outcome of each. after: the position before the first. Errors: 22023 if they do not ascend, 2202E for a multidimensional array, otherwise as idem_claim_position()';
+REVOKE ALL ON FUNCTION idem_claim_positions(text, int8[], text, int8, interval) FROM PUBLIC;
 
 CREATE FUNCTION idem_dead_position(
 	stream text, stream_position int8, consumer text,
@@ -59,42 +57,17 @@ CREATE FUNCTION idem_dead_position(
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_dead_position(text, int8, text, text, jsonb, int8) IS
 'dead-letters a position that always fails. claimed: the stream moves past it, and idem_attention lists it as stream@position; duplicate, out_of_order: nothing changes. Errors: 22004 without a reason, otherwise as idem_claim_position()';
+REVOKE ALL ON FUNCTION idem_dead_position(text, int8, text, text, jsonb, int8) FROM PUBLIC;
 
 CREATE FUNCTION idem_position(stream text, consumer text) RETURNS int8
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_position(text, text) IS
 'the last claimed position of a stream, or NULL; resume reading after it. Works on a hot standby';
+REVOKE ALL ON FUNCTION idem_position(text, text) FROM PUBLIC;
 
 CREATE FUNCTION idem_rewind(stream text, stream_position int8, consumer text)
 	RETURNS bool
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_rewind(text, int8, text) IS
 'for the administrator: lets this position and all later ones be claimed again; 0 removes the stream. False if the stream has not reached the position. Recorded in idem_resolution';
-
--- idem_stats_rows() cannot gain a column without breaking its callers.
-CREATE FUNCTION idem_stream_stats_rows(OUT consumer_id int4, OUT out_of_order int8)
-	RETURNS SETOF record
-	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL SAFE;
-COMMENT ON FUNCTION idem_stream_stats_rows() IS
-'the counters behind the view idem_stream_stats';
-
-CREATE VIEW idem_stream_stats AS
-	SELECT c.name AS consumer, s.out_of_order
-	FROM idem_stream_stats_rows() s
-		 LEFT JOIN idem_consumer c ON c.consumer_id OPERATOR(pg_catalog.=) s.consumer_id
-	WHERE c.name IS NOT NULL OR s.consumer_id IS NULL;
-COMMENT ON VIEW idem_stream_stats IS
-'out_of_order outcomes per consumer; collected and reset with idem_stats, which counts the other outcomes';
-
-REVOKE ALL ON FUNCTION
-	idem_claim_position(text, int8, text, int8, interval),
-	idem_claim_position_strict(text, int8, text, int8, interval),
-	idem_claim_positions(text, int8[], text, int8, interval),
-	idem_dead_position(text, int8, text, text, jsonb, int8),
-	idem_position(text, text),
-	idem_rewind(text, int8, text),
-	idem_stream_stats_rows()
-FROM PUBLIC;
-GRANT SELECT ON idem_streams, idem_stream_stats TO pg_monitor;
-GRANT EXECUTE ON FUNCTION idem_stream_stats_rows() TO pg_monitor;
-
+REVOKE ALL ON FUNCTION idem_rewind(text, int8, text) FROM PUBLIC;

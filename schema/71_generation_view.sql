@@ -1,9 +1,8 @@
 --
--- idem_generation shows the retention and why maintenance is paused, and names
--- only transactions that count.  It calls no new function, so that roles which
--- could read it before need no new grant.
+-- The view idem_generation.  It calls no function but idem_next_step(), so that
+-- its readers need no other grant.
 --
-CREATE OR REPLACE VIEW idem_generation AS
+CREATE VIEW idem_generation AS
 	WITH ring AS (
 		SELECT COALESCE(pg_catalog.max(r.current), 1) AS current,
 			   COALESCE(pg_catalog.bool_or(r.next_open), false) AS next_open,
@@ -116,6 +115,8 @@ CREATE OR REPLACE VIEW idem_generation AS
 	FROM member m
 		 CROSS JOIN pause
 		 LEFT JOIN idem_next_step() n ON n.generation OPERATOR(pg_catalog.=) m.generation;
+COMMENT ON VIEW idem_generation IS
+'the ring''s generations: role (current, next, previous, spare; kept: no generation, but where records of consumers with a longer retention are kept, if there are any), since when, the age that counts towards retention, rows (estimated) and bytes; for the one that the next maintenance step changes, that step and what it waits for; for the current one, when maintenance last ran';
 COMMENT ON COLUMN idem_generation."table" IS
 'the same as relation, under its name in the first release';
 COMMENT ON COLUMN idem_generation.retention IS
@@ -126,4 +127,4 @@ COMMENT ON COLUMN idem_generation.paused IS
 'why maintenance stands still until an operator acts; normally NULL';
 COMMENT ON COLUMN idem_generation.subscription IS
 'the subscription that writes the extension''s tables, if any';
-
+GRANT SELECT ON idem_generation TO pg_monitor;

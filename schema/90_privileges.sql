@@ -1,5 +1,6 @@
 --
--- Privileges on the extension's objects.  This must follow all DDL.
+-- Privileges on new relations that depend on the database.  This must follow
+-- all DDL; the update runs it too.
 --
 CREATE PROCEDURE idem_execute_outside_extension(statement text)
 	AS 'MODULE_PATHNAME' LANGUAGE C;
@@ -22,7 +23,7 @@ BEGIN
 
 	-- Default privileges are meant for the application's tables: keep only
 	-- SELECT.  On an older relation the same grant may have been deliberate, so
-	-- it stays and is reported below.  The views are not updatable.
+	-- it stays.  The views are not updatable.
 	FOR command IN
 		SELECT format('REVOKE %s ON %s %s FROM %s',
 					  string_agg(DISTINCT a.privilege_type, ', '),
@@ -44,19 +45,14 @@ BEGIN
 
 	-- Without SELECT, the database owner's pg_dump and GRANT ON ALL TABLES fail.
 	FOR command, has_user_grants IN
-		SELECT g.statement, g.acl <> COALESCE(i.initprivs, g.owner_acl)
-		FROM (SELECT c.tableoid, c.oid, c.relacl,
-					 acldefault(CASE c.relkind WHEN 'S' THEN 's' ELSE 'r' END::"char", c.relowner),
-					 format('GRANT SELECT ON %s TO pg_database_owner', c.oid::regclass)
-			  FROM pg_depend d JOIN pg_class c ON (c.tableoid, c.oid) = (d.classid, d.objid)
-			  WHERE d.refobjid = inbox.oid AND d.deptype = 'e' AND c.relkind IN ('r', 'v', 'S')
-			  UNION ALL
-			  SELECT p.tableoid, p.oid, p.proacl, NULL,
-					 format('GRANT EXECUTE ON FUNCTION %s TO pg_monitor', p.oid::regprocedure)
-			  FROM pg_proc p
-			  WHERE p.oid = format('%s.idem_version()', inbox.home)::regprocedure
-			 ) g(class, object, acl, owner_acl, statement)
-			 LEFT JOIN pg_init_privs i ON (i.classoid, i.objoid, i.objsubid) = (g.class, g.object, 0)
+		SELECT format('GRANT SELECT ON %s TO pg_database_owner', c.oid::regclass),
+			   c.relacl <> COALESCE(i.initprivs,
+									acldefault(CASE c.relkind WHEN 'S' THEN 's' ELSE 'r' END::"char", c.relowner))
+		FROM pg_depend d
+			 JOIN pg_class c ON (c.tableoid, c.oid) = (d.classid, d.objid)
+			 LEFT JOIN pg_init_privs i ON (i.classoid, i.objoid, i.objsubid) = (c.tableoid, c.oid, 0)
+		WHERE d.refobjid = inbox.oid AND d.deptype = 'e' AND d.xmin = this_transaction
+		  AND c.relkind IN ('r', 'v', 'S')
 	LOOP
 		-- A GRANT by the script would hide the users' grants from pg_dump.
 		IF has_user_grants THEN
@@ -93,4 +89,3 @@ END
 $$;
 
 DROP PROCEDURE idem_execute_outside_extension(text);
-

@@ -1,26 +1,6 @@
 --
--- What an inbox needs to know after a restore or a replication cutover
+-- The manifest, which tells a complete restore or subscription from a partial one
 --
-ALTER TABLE idem_ring
-	ADD COLUMN retention interval,
-	ADD COLUMN paused text,
-	ADD COLUMN reader_round int4,
-	ADD COLUMN readers int8[];
-COMMENT ON COLUMN idem_ring.retention IS
-'the retention at the last maintenance step; only an explicit idem_inbox.retention shortens it';
-COMMENT ON COLUMN idem_ring.paused IS
-'what the last maintenance step found wrong with a load; see idem_load_problem()';
-COMMENT ON COLUMN idem_ring.reader_round IS
-'how many times readers has been filled since snapshot_horizon was stored';
-COMMENT ON COLUMN idem_ring.readers IS
-'the transactions whose snapshots keep the sealed generation from being emptied';
-
--- A restore applies the default only if the dump is older than 1.1.
-ALTER TABLE idem_consumer
-	ADD COLUMN tracked_since timestamptz NOT NULL DEFAULT pg_catalog.now();
-COMMENT ON COLUMN idem_consumer.tracked_since IS
-'when version 1.1 or later first stored this row; tells a restore to expect idem_manifest';
-
 -- No key, so that no load into this table is ever rejected.
 CREATE TABLE idem_manifest (
 	stamp		int8 NOT NULL,
@@ -103,6 +83,7 @@ CREATE FUNCTION idem_note_load() RETURNS trigger
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_note_load() IS
 'trigger: makes open sessions notice loaded rows, and notes the load in idem_manifest';
+REVOKE ALL ON FUNCTION idem_note_load() FROM PUBLIC;
 
 -- Claims do not fire these triggers.
 DO $$
@@ -120,36 +101,15 @@ BEGIN
 END
 $$;
 
--- Records of unregistered consumers must not look like a partial load.  The
--- recursion reads one index entry per id and table.  On a subscriber, the
--- trigger also lists the tables that are subscribed.
-INSERT INTO idem_manifest (stamp, kind, relation, consumer_id)
-	WITH RECURSIVE record AS NOT MATERIALIZED (
-		SELECT consumer_id FROM idem_generation_1
-		UNION ALL SELECT consumer_id FROM idem_generation_2
-		UNION ALL SELECT consumer_id FROM idem_generation_3
-		UNION ALL SELECT consumer_id FROM idem_kept
-	), owner(id) AS (
-		SELECT pg_catalog.min(consumer_id) FROM record
-		UNION ALL
-		SELECT (SELECT pg_catalog.min(consumer_id) FROM record
-				WHERE consumer_id OPERATOR(pg_catalog.>) id)
-		FROM owner WHERE id IS NOT NULL
-	)
-	SELECT 0, 'state', 'idem_consumer', id
-	FROM (SELECT id FROM owner WHERE id IS NOT NULL
-		  EXCEPT SELECT consumer_id FROM idem_consumer) unregistered;
-
 CREATE FUNCTION idem_load_problem(OUT problem text, OUT hint text) RETURNS record
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_load_problem() IS
 'what is missing or in conflict after a restore, for which calls are refused with 55000; NULL if nothing is';
+REVOKE ALL ON FUNCTION idem_load_problem() FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION idem_load_problem() TO pg_monitor;
 
 CREATE FUNCTION idem_accept_load() RETURNS bool
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_accept_load() IS
 'continues with a partly loaded inbox as it is: messages whose records are missing can be claimed again, and records belong to the consumer that has their id here. False if there was no problem. Errors: 42501 for roles other than the extension''s owner, 25006 when read-only';
-
-REVOKE ALL ON FUNCTION idem_note_load(), idem_load_problem(), idem_accept_load() FROM PUBLIC;
-GRANT EXECUTE ON FUNCTION idem_load_problem() TO pg_monitor;
-
+REVOKE ALL ON FUNCTION idem_accept_load() FROM PUBLIC;

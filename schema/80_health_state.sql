@@ -75,6 +75,8 @@ END
 $$;
 COMMENT ON FUNCTION idem_health_maintenance() IS
 'for idem_health(): whether maintenance runs and makes progress';
+REVOKE ALL ON FUNCTION idem_health_maintenance() FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION idem_health_maintenance() TO pg_monitor;
 
 CREATE FUNCTION idem_health_retention()
 	RETURNS TABLE (status text, detail text, hint text)
@@ -102,6 +104,8 @@ END
 $$;
 COMMENT ON FUNCTION idem_health_retention() IS
 'for idem_health(): the retention in force and its source';
+REVOKE ALL ON FUNCTION idem_health_retention() FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION idem_health_retention() TO pg_monitor;
 
 CREATE FUNCTION idem_health_ring()
 	RETURNS TABLE (status text, detail text, hint text)
@@ -119,6 +123,15 @@ END
 $$;
 COMMENT ON FUNCTION idem_health_ring() IS
 'for idem_health(): tables that are missing or in conflict after a load';
+REVOKE ALL ON FUNCTION idem_health_ring() FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION idem_health_ring() TO pg_monitor;
+
+CREATE FUNCTION idem_version() RETURNS text
+	AS 'MODULE_PATHNAME' LANGUAGE C IMMUTABLE STRICT PARALLEL SAFE;
+COMMENT ON FUNCTION idem_version() IS
+'the version of the loaded library; extversion in pg_extension is that of the SQL objects';
+REVOKE ALL ON FUNCTION idem_version() FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION idem_version() TO pg_monitor;
 
 CREATE FUNCTION idem_health_version()
 	RETURNS TABLE (status text, detail text, hint text)
@@ -150,4 +163,5 @@ END
 $$;
 COMMENT ON FUNCTION idem_health_version() IS
 'for idem_health(): whether the SQL objects match the library';
-
+REVOKE ALL ON FUNCTION idem_health_version() FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION idem_health_version() TO pg_monitor;

@@ -9,6 +9,8 @@ CREATE FUNCTION idem_index_rows(
 	AS 'MODULE_PATHNAME' LANGUAGE C STABLE PARALLEL SAFE ROWS 20;
 COMMENT ON FUNCTION idem_index_rows() IS
 'for idem_health(): the indexes that should exist, and the statements that create them';
+REVOKE ALL ON FUNCTION idem_index_rows() FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION idem_index_rows() TO pg_monitor;
 
 CREATE FUNCTION idem_health_indexes()
 	RETURNS TABLE (status text, detail text, hint text)
@@ -52,6 +54,8 @@ END
 $$;
 COMMENT ON FUNCTION idem_health_indexes() IS
 'for idem_health(): missing, invalid and redefined indexes';
+REVOKE ALL ON FUNCTION idem_health_indexes() FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION idem_health_indexes() TO pg_monitor;
 
 CREATE FUNCTION idem_health_triggers()
 	RETURNS TABLE (status text, detail text, hint text)
@@ -81,6 +85,8 @@ AS $$
 $$;
 COMMENT ON FUNCTION idem_health_triggers() IS
 'for idem_health(): triggers that are disabled, or that pg_restore --disable-triggers has reset';
+REVOKE ALL ON FUNCTION idem_health_triggers() FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION idem_health_triggers() TO pg_monitor;
 
 CREATE FUNCTION idem_health_publications()
 	RETURNS TABLE (status text, detail text, hint text)
@@ -128,6 +134,8 @@ AS $$
 $$;
 COMMENT ON FUNCTION idem_health_publications() IS
 'for idem_health(): publications that contain only part of the inbox, or a table without a replica identity';
+REVOKE ALL ON FUNCTION idem_health_publications() FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION idem_health_publications() TO pg_monitor;
 
 CREATE FUNCTION idem_health_privileges()
 	RETURNS TABLE (status text, detail text, hint text)
@@ -161,6 +169,8 @@ AS $$
 $$;
 COMMENT ON FUNCTION idem_health_privileges() IS
 'for idem_health(): roles that may write the tables directly';
+REVOKE ALL ON FUNCTION idem_health_privileges() FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION idem_health_privileges() TO pg_monitor;
 
 -- idem_id is a domain, so its operators are candidates for every string.  They
 -- compete with the operator that an implicit cast would otherwise select.
@@ -209,6 +219,8 @@ AS $$
 $$;
 COMMENT ON FUNCTION idem_health_casts() IS
 'for idem_health(): implicit casts that conflict with the operators on idem_id';
+REVOKE ALL ON FUNCTION idem_health_casts() FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION idem_health_casts() TO pg_monitor;
 
 CREATE FUNCTION idem_health_persistence()
 	RETURNS TABLE (status text, detail text, hint text)
@@ -223,4 +235,5 @@ AS $$
 $$;
 COMMENT ON FUNCTION idem_health_persistence() IS
 'for idem_health(): unlogged tables and sequences';
-
+REVOKE ALL ON FUNCTION idem_health_persistence() FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION idem_health_persistence() TO pg_monitor;

@@ -53,17 +53,5 @@ END
 $$;
 COMMENT ON FUNCTION idem_health() IS
 'checks whether the inbox is sound, without scanning the records: one row per check, with status ok, warning or error; hint: SQL for a superuser to review and run, NULL if ok. For members of pg_monitor, also on a hot standby';
-
-REVOKE ALL ON FUNCTION
-	idem_health(), idem_health_maintenance(), idem_health_retention(),
-	idem_health_indexes(), idem_health_triggers(), idem_health_ring(),
-	idem_health_version(), idem_health_publications(), idem_health_privileges(),
-	idem_health_casts(), idem_health_persistence(), idem_index_rows()
-FROM PUBLIC;
-GRANT EXECUTE ON FUNCTION
-	idem_health(), idem_health_maintenance(), idem_health_retention(),
-	idem_health_indexes(), idem_health_triggers(), idem_health_ring(),
-	idem_health_version(), idem_health_publications(), idem_health_privileges(),
-	idem_health_casts(), idem_health_persistence(), idem_index_rows()
-TO pg_monitor;
-
+REVOKE ALL ON FUNCTION idem_health() FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION idem_health() TO pg_monitor;

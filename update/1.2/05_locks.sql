@@ -58,4 +58,3 @@ BEGIN
 			set_config('search_path', script_path, true);
 END
 $$;
-

@@ -1,0 +1,120 @@
+--
+-- What needs a person: quarantined deliveries, dead letters, expired leases
+--
+-- Deliveries with other content than their record's: one row a content. One
+-- without a fingerprint is a message that was given up.
+CREATE TABLE idem_quarantine (
+	consumer_id		int4 NOT NULL,
+	message_id		idem_id COLLATE "C" NOT NULL,
+	fingerprint		bytea NOT NULL,
+	known_fingerprint bytea NOT NULL,
+	deliveries		int8 NOT NULL,
+	first_at		timestamptz NOT NULL,
+	last_at			timestamptz NOT NULL,
+	delivered_to	jsonb NOT NULL,
+	dismissed_at	timestamptz,
+	CONSTRAINT idem_quarantine_pkey
+		PRIMARY KEY (consumer_id, message_id, fingerprint)
+) USING heap;
+COMMENT ON TABLE idem_quarantine IS
+'deliveries whose fingerprint differs from the record''s, counted, and messages that were given up, with an empty fingerprint; read idem_attention, settle with idem_resolve(). A row not delivered again for twice idem_inbox.retention is deleted';
+SELECT pg_catalog.pg_extension_config_dump('idem_quarantine', '');
+
+-- What people decided with idem_resolve().
+CREATE TABLE idem_resolution (
+	resolved_at	timestamptz NOT NULL,
+	consumer	text COLLATE "C" NOT NULL,
+	message_id	idem_id NOT NULL,
+	action		text NOT NULL,
+	changed		bool NOT NULL,
+	role		name NOT NULL
+) USING heap;
+-- No key, but a subscription must find the rows that are deleted.
+ALTER TABLE idem_resolution REPLICA IDENTITY FULL;
+COMMENT ON TABLE idem_resolution IS
+'decisions taken with idem_resolve(), and what idem_forget_many() forgot, by whom and when; kept for twice idem_inbox.retention';
+SELECT pg_catalog.pg_extension_config_dump('idem_resolution', '');
+
+CREATE FUNCTION idem_dead(
+	message_id anycompatible, consumer text,
+	reason text, payload jsonb DEFAULT NULL
+) RETURNS bool
+	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
+COMMENT ON FUNCTION idem_dead(anycompatible, text, text, jsonb) IS
+'gives a message up that fails every time: from the commit on it is a duplicate, to be acknowledged, and idem_attention lists it with the reason, until somebody settles it with idem_resolve(); false if it has a record already, which stays. payload: to process it later, if the broker will not have it any more. Errors: 22004 without a reason, else as idem_claim()';
+REVOKE ALL ON FUNCTION idem_dead(anycompatible, text, text, jsonb) FROM PUBLIC;
+
+CREATE FUNCTION idem_resolve(message_id anycompatible, consumer text, action text)
+	RETURNS bool
+	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
+COMMENT ON FUNCTION idem_resolve(anycompatible, text, text) IS
+'a person''s decision on what idem_attention lists, recorded with role and time in idem_resolution: complete (the side effect happened), abandon (it certainly did not), forget (process the message again), dismiss (leave it at that: a delivery with other content, or a message that was given up); true if it changed anything. Errors: 22023 for another action, P0002 to complete without a record, else as idem_claim()';
+REVOKE ALL ON FUNCTION idem_resolve(anycompatible, text, text) FROM PUBLIC;
+
+CREATE FUNCTION idem_attention_after() RETURNS interval
+	AS 'MODULE_PATHNAME', 'idem_attention_after_interval'
+	LANGUAGE C STABLE PARALLEL SAFE;
+COMMENT ON FUNCTION idem_attention_after() IS
+'the setting idem_inbox.attention_after';
+REVOKE ALL ON FUNCTION idem_attention_after() FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION idem_attention_after() TO pg_monitor;
+
+CREATE VIEW idem_attention AS
+	WITH home AS (
+		SELECT e.extnamespace::pg_catalog.regnamespace AS schema
+		FROM pg_catalog.pg_extension e
+		WHERE e.extname OPERATOR(pg_catalog.=) 'idem_inbox'
+	)
+	SELECT CASE
+			   WHEN r.lease_until OPERATOR(pg_catalog.>) pg_catalog.clock_timestamp()
+			   THEN 'in progress for long'
+			   ELSE 'lease ran out'
+		   END AS reason,
+		   r.message_id::idem_id AS message_id,
+		   c.name AS consumer,
+		   r.received_at AS since,
+		   pg_catalog.clock_timestamp() OPERATOR(pg_catalog.-) r.received_at AS age,
+		   r.attempt,
+		   NULL::int8 AS deliveries,
+		   r.detail OPERATOR(pg_catalog.->>) 'role' AS role,
+		   r.detail OPERATOR(pg_catalog.->>) 'application_name' AS application_name,
+		   r.detail OPERATOR(pg_catalog.->>) 'client_addr' AS client_addr,
+		   pg_catalog.format('SELECT %s.idem_resolve(%L, %L, ''complete''); -- or ''abandon'', if it certainly did not happen',
+							 home.schema, r.message_id, c.name) AS resolve,
+		   NULL::text AS error,
+		   NULL::jsonb AS payload
+	FROM (SELECT * FROM idem_generation_1 WHERE completed_at IS NULL
+		  UNION ALL
+		  SELECT * FROM idem_generation_2 WHERE completed_at IS NULL
+		  UNION ALL
+		  SELECT * FROM idem_generation_3 WHERE completed_at IS NULL) r
+		 CROSS JOIN home
+		 JOIN idem_consumer c ON c.consumer_id OPERATOR(pg_catalog.=) r.consumer_id
+	WHERE r.lease_until IS NULL
+	   OR r.lease_until OPERATOR(pg_catalog.<=) pg_catalog.clock_timestamp()
+	   OR r.received_at OPERATOR(pg_catalog.+) idem_attention_after() OPERATOR(pg_catalog.<=) pg_catalog.clock_timestamp()
+	UNION ALL
+	SELECT CASE WHEN q.given_up THEN 'given up' ELSE 'mismatch' END,
+		   q.message_id, c.name, q.first_at,
+		   pg_catalog.clock_timestamp() OPERATOR(pg_catalog.-) q.first_at,
+		   NULL, q.deliveries,
+		   q.delivered_to OPERATOR(pg_catalog.->>) 'role',
+		   q.delivered_to OPERATOR(pg_catalog.->>) 'application_name',
+		   q.delivered_to OPERATOR(pg_catalog.->>) 'client_addr',
+		   pg_catalog.format(CASE
+								 WHEN q.delivered_to OPERATOR(pg_catalog.?) 'stream' THEN 'SELECT %s.idem_resolve(%L, %L, ''dismiss''); -- to process it, publish it again first'
+								 WHEN q.given_up THEN 'SELECT %s.idem_resolve(%L, %L, ''forget''); -- to process it when it is sent again; or ''dismiss'', to leave it at that'
+								 ELSE 'SELECT %s.idem_resolve(%L, %L, ''dismiss''); -- or ''forget'', to process the new content'
+							 END,
+							 home.schema, q.message_id, c.name),
+		   q.delivered_to OPERATOR(pg_catalog.->>) 'reason',
+		   CASE WHEN pg_catalog.has_table_privilege(q.tableoid, 'SELECT')
+				THEN q.delivered_to OPERATOR(pg_catalog.->) 'payload' END
+	FROM (SELECT tableoid, *, fingerprint OPERATOR(pg_catalog.=) '' AS given_up
+		  FROM idem_quarantine) q
+		 CROSS JOIN home
+		 JOIN idem_consumer c ON c.consumer_id OPERATOR(pg_catalog.=) q.consumer_id
+	WHERE q.dismissed_at IS NULL;
+COMMENT ON VIEW idem_attention IS
+'what a person should look at: attempts whose lease ran out, attempts in progress for longer than idem_inbox.attention_after, deliveries with other content, messages that were given up (error: why; payload: only for who may read idem_quarantine); who claimed or delivered, as of then, and the call that resolves each';
+GRANT SELECT ON idem_attention TO pg_monitor;

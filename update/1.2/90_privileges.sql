@@ -1,0 +1,1 @@
+-- @include 90_privileges.sql

@@ -1,0 +1,127 @@
+# Joins SQL files into one script of the extension:
+#
+#     awk -f update/assemble.awk schema/*.sql                the installation
+#     awk -v update=1 -f update/assemble.awk schema/*.sql update/VERSION/*.sql
+#
+# An update takes its definitions from schema/ with these lines:
+#
+#     -- @include FILE   a whole file
+#     -- @create NAME    a new function, procedure, view, table, index or type
+#     -- @replace NAME   a changed function, procedure or view
+#     -- @comment NAME   only the comments of an object
+#
+# An object is its CREATE and what follows up to the next CREATE, DO or empty
+# line between statements.  For an overloaded function, NAME continues into the
+# arguments as they are written: idem_fingerprint(payload json).
+#
+# @replace leaves out GRANT and REVOKE.  On an existing object they would record
+# the users' grants as the extension's own, and pg_dump would omit those.
+#
+# @created_functions@ becomes the names of the functions that the update creates.
+
+function fail(message)
+{
+	print FILENAME ":" FNR ": " message >"/dev/stderr"
+	failed = 1
+	exit 1
+}
+
+function count(text, pattern)
+{
+	return gsub(pattern, "", text)
+}
+
+# Files one line of schema/ under its object.
+function read_definition(line)
+{
+	if (!in_statement) {
+		if (line ~ /^(CREATE |DO |$)/)
+			object = 0
+		if (line ~ /^CREATE /) {
+			object = ++objects
+			heading[object] = line
+			sub(/^CREATE (UNIQUE )?[A-Z]+ /, "", heading[object])
+		}
+		verb = $1
+	}
+	whole[object] = whole[object] line "\n"
+	if (verb == "CREATE" || verb == "COMMENT")
+		definition[object] = definition[object] line "\n"
+	if (verb == "COMMENT")
+		comments[object] = comments[object] line "\n"
+
+	if (line !~ /^[ \t]*(--|\\|$)/) {
+		dollar_quotes += count(line, "[$][a-z_]*[$]")
+		in_statement = (dollar_quotes % 2 || line !~ /;$/)
+	}
+}
+
+function find_object(name,    i, found)
+{
+	for (i = 1; i <= objects; i++) {
+		if (index(heading[i], name) != 1 || substr(heading[i], length(name) + 1) ~ /^[a-z0-9_]/)
+			continue
+		if (found)
+			fail("schema/ defines " name " more than once; add its first arguments")
+		found = i
+	}
+	if (!found)
+		fail("schema/ does not define " name)
+	return found
+}
+
+function expand(directive, name,    text)
+{
+	if (directive == "@create")
+		return whole[find_object(name)]
+	if (directive == "@comment")
+		return comments[find_object(name)]
+	if (directive == "@replace") {
+		text = definition[find_object(name)]
+		sub(/^CREATE/, "CREATE OR REPLACE", text)
+		return text
+	}
+	if (directive != "@include")
+		fail("unknown directive " directive)
+	if (!(name in files))
+		fail("schema/ has no file " name)
+	return files[name]
+}
+
+function created_functions(    lines, total, i, names)
+{
+	total = split(script, lines, "\n")
+	for (i = 1; i <= total; i++) {
+		if (sub(/^CREATE (FUNCTION|PROCEDURE) /, "", lines[i]) && sub(/\(.*/, "", lines[i]))
+			names = names (names ? ", " : "") lines[i]
+	}
+	return names
+}
+
+update && FILENAME ~ /(^|\/)schema\/[^\/]*$/ {
+	file = FILENAME
+	sub(/.*\//, "", file)
+	files[file] = files[file] $0 "\n"
+	read_definition($0)
+	next
+}
+
+FNR == 1 && script {
+	script = script "\n"
+}
+
+/^-- @/ {
+	script = script expand($2, substr($0, length($2) + 5))
+	next
+}
+
+{
+	script = script $0 "\n"
+}
+
+END {
+	if (failed)
+		exit 1
+	sub(/@created_functions@/, created_functions(), script)
+	printf "%s", script
+}
