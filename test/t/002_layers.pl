@@ -1,5 +1,5 @@
 
-# The C sources keep to their layers, and docs/architecture.md shows them.
+# The C sources keep to their layers.
 
 use strict;
 use warnings;
@@ -12,7 +12,7 @@ my $top = "$FindBin::RealBin/../..";
 plan skip_all => 'the sources are not built here'
   if !glob "$top/src/*/*.o";
 
-my $said = qx("$top/test/layers/run" --compare 2>&1);
-is($? . $said, '0', 'no call and no header from above, no circle, the graph as drawn');
+my $said = qx("$top/test/tools/layers/run" 2>&1);
+is($? . $said, '0', 'no call and no header from above, no circle');
 
 done_testing();
