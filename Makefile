@@ -45,8 +45,14 @@ check-full:
 check-all:
 	@test/versions/run
 
-check-dates check-e2e check-package check-portable check-releases check-schema-tools check-storm:
+check-dates check-e2e check-package check-portable check-schema-tools check-storm:
 	@test/$(@:check-%=%)/run
+
+check-releases:
+	@test/update/run
+
+bench:
+	@bench/run
 
 # As it was committed: two runs give the same bytes.
 dist:
@@ -54,7 +60,7 @@ dist:
 	git archive --format zip --prefix "idem_inbox-$$version/" \
 		--output "idem_inbox-$$version.zip" HEAD
 
-demo bench model fuzz sqlsmith:
+demo model fuzz sqlsmith:
 	@test/$@/run
 
 portable:
@@ -106,10 +112,12 @@ export PGOPTIONS += -c idem_inbox.lone_claim=off -c idem_inbox.lease=0
 # The outputs are those of one encoding and one collation.
 ENCODING = UTF8
 NO_LOCALE = 1
+launcher = --launcher='$(srcdir)/test/lib/launcher $(bindir)/psql'
 REGRESS = $(call find,sql/%.sql,%)
 ISOLATION = $(call find,test/specs/%.spec,%)
+REGRESS_OPTS = $(launcher)
 # PostgreSQL 16 took the expected outputs out of --inputdir.
-ISOLATION_OPTS = --inputdir=$(srcdir)/test \
+ISOLATION_OPTS = $(launcher) --inputdir=$(srcdir)/test \
 	$(if $(filter-out 15,$(MAJORVERSION)),--expecteddir=$(srcdir)/test)
 PROVE_TESTS = test/t/*.pl
 

@@ -2,38 +2,26 @@
 -- The filter of a sealed generation
 --
 CREATE EXTENSION idem_inbox;
-CREATE PROCEDURE maintain(INOUT step text DEFAULT NULL)
-LANGUAGE plpgsql AS $$
-BEGIN
-	-- others on the server, such as autovacuum, may be in the way
-	FOR i IN 1 .. 3000 LOOP
-		step := idem_maintain();
-		COMMIT;
-		EXIT WHEN step <> 'waiting';
-		PERFORM pg_sleep(0.01);
-	END LOOP;
-END
-$$;
 -- records with holes, so that there are ids which no record has
 SELECT count(*) FROM idem_claim_many(ARRAY(SELECT 'm-' || 2 * i FROM generate_series(1, 20000) i), 'mail')
 WHERE outcome = 'claimed';
 SELECT idem_begin('m-begun', 'mail', lease => '0');
 SELECT generation, state FROM idem_filter_rows();
-CALL maintain();
+CALL test.maintain();
 UPDATE idem_ring SET current_age = '1 year';
-CALL maintain();
-CALL maintain();
+CALL test.maintain();
+CALL test.maintain();
 SELECT generation, state FROM idem_filter_rows();
 
 -- it is built in steps: first whoever inserts is told
-CALL maintain();
+CALL test.maintain();
 SELECT generation, state FROM idem_filter_rows();
 INSERT INTO idem_generation_1 (received_at, completed_at, consumer_id, message_id)
 SELECT now(), now(), consumer_id, 'm-late' FROM idem_consumer;
-CALL maintain();
+CALL test.maintain();
 SELECT generation, state FROM idem_filter_rows();
 SELECT bytes < 1.6 * 20000 + 2 * 8192 AS small FROM idem_filter_rows() WHERE generation = 1;
-CALL maintain();
+CALL test.maintain();
 
 -- nothing that is there is denied
 SELECT * FROM idem_check();
@@ -99,13 +87,13 @@ REINDEX TABLE idem_generation_1;
 SELECT reltuples > 20000 AS counted FROM pg_class WHERE relname = 'idem_generation_1';
 SELECT generation, state FROM idem_filter_rows();
 SELECT idem_claim('m-4', 'mail'), idem_claim('m-4001', 'mail');
-CALL maintain();
+CALL test.maintain();
 REINDEX INDEX CONCURRENTLY idem_generation_1_filter;
-CALL maintain();
-CALL maintain();
+CALL test.maintain();
+CALL test.maintain();
 SELECT generation, state FROM idem_filter_rows();
-CALL maintain();
-CALL maintain();
+CALL test.maintain();
+CALL test.maintain();
 SELECT generation, state FROM idem_filter_rows();
 SELECT * FROM idem_check();
 SELECT idem_claim('m-4', 'mail'), idem_claim('m-4003', 'mail');
@@ -125,13 +113,12 @@ SELECT * FROM idem_check();
 DROP INDEX idem_generation_1_filter;
 SELECT generation FROM idem_filter_rows();
 SELECT idem_claim('m-4', 'mail'), idem_claim('m-4007', 'mail');
-CALL maintain();
+CALL test.maintain();
 
 -- emptied with its generation
 UPDATE idem_ring SET current_age = '0', previous_age = '1 year';
-CALL maintain();
-CALL maintain();
+CALL test.maintain();
+CALL test.maintain();
 SELECT generation, state, bytes FROM idem_filter_rows();
 SELECT idem_claim('m-4', 'mail');
 DROP EXTENSION idem_inbox;
-DROP PROCEDURE maintain;

@@ -4,18 +4,6 @@
 CREATE EXTENSION idem_inbox;
 SET idem_inbox.retention = '1 h';
 
--- Others on the server, such as autovacuum, may be in the way for a moment.
-CREATE PROCEDURE maintain(INOUT step text DEFAULT NULL)
-LANGUAGE plpgsql AS $$
-BEGIN
-	FOR i IN 1 .. 3000 LOOP
-		step := idem_maintain();
-		COMMIT;
-		EXIT WHEN step <> 'waiting';
-		PERFORM pg_sleep(0.01);
-	END LOOP;
-END
-$$;
 CREATE VIEW generation_row AS
 	SELECT generation, message_id, completed_at IS NULL AS in_progress,
 		   completed_at = '-infinity' AS placeholder
@@ -29,19 +17,19 @@ CREATE VIEW generation_row AS
 -- as created: no row, and the first call makes one
 SELECT count(*) FROM idem_ring;
 SELECT relation, role, next_step FROM idem_generation ORDER BY relation;
-CALL maintain();
+CALL test.maintain();
 SELECT current, next_open, previous_sealed, horizon IS NOT NULL AS horizon,
 	   current_age, previous_age, sealed_at
 FROM idem_ring;
-CALL maintain();
+CALL test.maintain();
 
 -- a turn
 SELECT idem_claim('m-1', 'inventory.reserve');
 SELECT idem_begin('m-2', 'inventory.reserve');
 UPDATE idem_ring SET current_age = '59 min 50 s';
-CALL maintain();
+CALL test.maintain();
 UPDATE idem_ring SET current_age = '1 h';
-CALL maintain();
+CALL test.maintain();
 SELECT relation, role, next_step FROM idem_generation ORDER BY relation;
 SELECT idem_claim('m-1', 'inventory.reserve');
 SELECT idem_claim('m-2', 'inventory.reserve');
@@ -52,37 +40,37 @@ SELECT * FROM generation_row;
 SELECT message_id, state FROM idem_inbox ORDER BY message_id;
 
 -- which goes on by itself, as soon as nobody is under the view before
-CALL maintain();
+CALL test.maintain();
 SELECT relation, role, next_step FROM idem_generation ORDER BY relation;
 SELECT id, idem_claim(id, 'inventory.reserve')
 FROM (VALUES ('m-1'), ('m-2'), ('m-3'), ('m-4'), ('m-5')) AS delivery(id);
-CALL maintain();
+CALL test.maintain();
 UPDATE idem_ring SET previous_age = '59 min 50 s';
-CALL maintain();
+CALL test.maintain();
 SELECT idem_claim('m-1', 'inventory.reserve');
 
 -- expired: what is completed goes, what is in progress stays
 UPDATE idem_ring SET previous_age = '1 h';
-CALL maintain();
+CALL test.maintain();
 SELECT * FROM generation_row;
-CALL maintain();
+CALL test.maintain();
 SELECT * FROM generation_row;
 SELECT relation, role, next_step FROM idem_generation ORDER BY relation;
 SELECT id, idem_claim(id, 'inventory.reserve')
 FROM (VALUES ('m-1'), ('m-2'), ('m-3'), ('m-4'), ('m-5')) AS delivery(id);
 SELECT idem_complete('m-2', 'inventory.reserve');
-CALL maintain();
+CALL test.maintain();
 
 -- previous counts from its seal, current from its opening
 SELECT current_age < '1 min' AS young, previous_age FROM idem_ring;
 UPDATE idem_ring SET current_age = '1 h';
-CALL maintain();
-CALL maintain();
+CALL test.maintain();
+CALL test.maintain();
 UPDATE idem_ring SET current_age = '1 h';
-CALL maintain();
+CALL test.maintain();
 UPDATE idem_ring SET previous_age = '1 h';
-CALL maintain();
-CALL maintain();
+CALL test.maintain();
+CALL test.maintain();
 SELECT relation, role, next_step FROM idem_generation ORDER BY relation;
 SELECT * FROM generation_row;
 
@@ -91,26 +79,26 @@ SELECT * FROM generation_row;
 --
 UPDATE idem_ring SET current_age = '1 day';
 SET idem_inbox.retention = '2d';
-CALL maintain();
+CALL test.maintain();
 SET idem_inbox.retention = '1d';
-CALL maintain();
-CALL maintain();
+CALL test.maintain();
+CALL test.maintain();
 SELECT current_database() AS db \gset
 ALTER DATABASE :"db" SET idem_inbox.retention = '3d';
 \c -
 UPDATE idem_ring SET previous_age = '2 days 23:59';
-CALL maintain();
+CALL test.maintain();
 -- in a session that uses the library only now
 \c -
 UPDATE idem_ring SET previous_age = '3 days';
 \c -
-CALL maintain();
-CALL maintain();
+CALL test.maintain();
+CALL test.maintain();
 SHOW idem_inbox.retention;
 ALTER DATABASE :"db" RESET idem_inbox.retention;
 \c -
 UPDATE idem_ring SET current_age = '13 days';
-CALL maintain();
+CALL test.maintain();
 SHOW idem_inbox.retention;
 DELETE FROM idem_generation_1;
 DELETE FROM idem_generation_2;
@@ -142,23 +130,23 @@ CREATE TABLE before AS SELECT * FROM idem_generation_1;
 SELECT pg_relation_size(reltoastrelid) > 0 AS out_of_line
 FROM pg_class WHERE oid = 'idem_generation_1'::regclass;
 
-CALL maintain();
+CALL test.maintain();
 UPDATE idem_ring SET current_age = '1 h';
-CALL maintain();
-CALL maintain();
+CALL test.maintain();
+CALL test.maintain();
 UPDATE idem_ring SET previous_age = '1 h';
 -- first claims are told to look where the records go
-CALL maintain();
+CALL test.maintain();
 SELECT count(*) FROM idem_kept;
-CALL maintain();
+CALL test.maintain();
 SELECT count(*) FROM idem_kept;
-CALL maintain();
-CALL maintain();
+CALL test.maintain();
+CALL test.maintain();
 SELECT count(*) FROM idem_kept;
-CALL maintain();
+CALL test.maintain();
 -- and what has expired of those that came before is deleted
-CALL maintain();
-CALL maintain();
+CALL test.maintain();
+CALL test.maintain();
 SELECT relation, role FROM idem_generation ORDER BY relation;
 -- what is gone, and what has changed
 CREATE VIEW after AS TABLE idem_kept UNION ALL TABLE idem_generation_2;
@@ -189,13 +177,13 @@ UPDATE idem_kept SET received_at = received_at - interval '24 hours'
 WHERE message_id IN ('l-1', 'l-2', 'l-3');
 CREATE TABLE places AS SELECT ctid AS place, message_id FROM idem_kept;
 UPDATE idem_ring SET current_age = '1 h';
-CALL maintain();
-CALL maintain();
+CALL test.maintain();
+CALL test.maintain();
 UPDATE idem_ring SET previous_age = '1 h';
-CALL maintain();
-CALL maintain();
-CALL maintain();
-CALL maintain();
+CALL test.maintain();
+CALL test.maintain();
+CALL test.maintain();
+CALL test.maintain();
 SELECT count(*) FROM idem_inbox WHERE consumer = 'ledger.book';
 SELECT message_id FROM (SELECT ctid, message_id FROM idem_kept EXCEPT TABLE places) moved;
 SELECT id, idem_claim(id, 'ledger.book')
@@ -206,68 +194,68 @@ DROP TABLE places;
 SELECT count(*) FROM generate_series(1, 1500) i
 WHERE idem_claim('n-' || i, 'ledger.book') = 'claimed';
 UPDATE idem_ring SET current_age = '1 h';
-CALL maintain();
-CALL maintain();
+CALL test.maintain();
+CALL test.maintain();
 UPDATE idem_ring SET previous_age = '1 h';
-CALL maintain();
+CALL test.maintain();
 SELECT idem_register('ledger.book', retention => '1 min');
-CALL maintain();
+CALL test.maintain();
 SELECT count(*) BETWEEN 900 AND 1000 FROM idem_kept WHERE message_id::text LIKE 'n-%';
 -- those that were moved are as old as any other may get, and not older
-CALL maintain();
+CALL test.maintain();
 SELECT count(*) BETWEEN 900 AND 1000 FROM idem_kept WHERE message_id::text LIKE 'n-%';
 SELECT look_in_kept, kept_block FROM idem_ring;
 UPDATE idem_kept SET received_at = received_at - interval '61 min', completed_at = completed_at - interval '61 min';
 UPDATE idem_ring SET kept_block = 0;
-CALL maintain();
-CALL maintain();
-CALL maintain();
-CALL maintain();
+CALL test.maintain();
+CALL test.maintain();
+CALL test.maintain();
+CALL test.maintain();
 SELECT count(*) FROM idem_kept;
 -- no claim looks there any more, once its last block is gone, by VACUUM or so
 TRUNCATE idem_kept;
 UPDATE idem_ring SET current_age = '1 h';
-CALL maintain();
-CALL maintain();
+CALL test.maintain();
+CALL test.maintain();
 UPDATE idem_ring SET previous_age = '1 h';
-CALL maintain();
-CALL maintain();
+CALL test.maintain();
+CALL test.maintain();
 SELECT look_in_kept, kept_block FROM idem_ring;
-CALL maintain();
+CALL test.maintain();
 SELECT relation, role FROM idem_generation ORDER BY relation;
 -- until a consumer is kept longer again
 SELECT idem_claim('n-1', 'ledger.book');
 SELECT idem_register('ledger.book', retention => '100 years');
 UPDATE idem_ring SET current_age = '1 h';
-CALL maintain();
-CALL maintain();
+CALL test.maintain();
+CALL test.maintain();
 UPDATE idem_ring SET previous_age = '1 h';
-CALL maintain();
-CALL maintain();
-CALL maintain();
-CALL maintain();
-CALL maintain();
+CALL test.maintain();
+CALL test.maintain();
+CALL test.maintain();
+CALL test.maintain();
+CALL test.maintain();
 SELECT idem_claim('n-1', 'ledger.book');
 -- a retention that ends after the end of time, as plain SQL may write it
 UPDATE idem_consumer SET retention = '250000 years' WHERE name = 'ledger.book';
 UPDATE idem_ring SET kept_block = 0;
-CALL maintain();
+CALL test.maintain();
 UPDATE idem_consumer SET retention = '1000000 years' WHERE name = 'ledger.book';
 UPDATE idem_ring SET kept_block = 0;
-CALL maintain();
+CALL test.maintain();
 SELECT count(*) FROM idem_kept;
 -- the retention of all, longer than any consumer's
 SET idem_inbox.retention = '20 d';
 UPDATE idem_consumer SET retention = '1 day' WHERE name = 'ledger.book';
 UPDATE idem_kept SET received_at = received_at - interval '240 hours';
 UPDATE idem_ring SET kept_block = 0;
-CALL maintain();
+CALL test.maintain();
 SELECT count(*) FROM idem_kept;
 -- and a consumer that is not known any more
 SET idem_inbox.retention = '1 h';
 DELETE FROM idem_consumer WHERE name = 'ledger.book';
 UPDATE idem_ring SET kept_block = 0;
-CALL maintain();
+CALL test.maintain();
 SELECT count(*) FROM idem_kept;
 DROP TABLE before;
 
@@ -282,14 +270,14 @@ CREATE UNIQUE INDEX by_text ON idem_generation_2 ((message_id::text COLLATE "C")
 CREATE INDEX by_time ON idem_generation_2 (received_at) WHERE completed_at > '-infinity';
 CREATE INDEX by_brin ON idem_generation_1 USING brin (received_at);
 SELECT idem_claim('u-1', 'mail.confirm'), idem_begin('u-2', 'mail.confirm');
-CALL maintain();
+CALL test.maintain();
 UPDATE idem_ring SET current_age = '1 h';
-CALL maintain();
-CALL maintain();
+CALL test.maintain();
+CALL test.maintain();
 UPDATE idem_ring SET previous_age = '1 h';
-CALL maintain();
+CALL test.maintain();
 SELECT idem_complete('u-2', 'mail.confirm'), idem_claim('u-3', 'mail.confirm');
-CALL maintain();
+CALL test.maintain();
 SET enable_seqscan = off;
 SELECT message_id FROM idem_generation_2 WHERE message_id::text = 'u-2';
 SELECT message_id FROM idem_generation_2 WHERE received_at > now() - interval '1 hour'
@@ -302,8 +290,8 @@ DROP INDEX by_text, by_time, by_brin;
 -- A cursor of the very session that maintains
 --
 UPDATE idem_ring SET current_age = '1 h';
-CALL maintain();
-CALL maintain();
+CALL test.maintain();
+CALL test.maintain();
 UPDATE idem_ring SET previous_age = '1 h';
 BEGIN;
 DECLARE records CURSOR FOR SELECT message_id FROM idem_inbox ORDER BY message_id;
@@ -314,7 +302,7 @@ SELECT idem_maintain();
 FETCH records;
 FETCH rows;
 COMMIT;
-CALL maintain();
+CALL test.maintain();
 SELECT * FROM generation_row;
 
 --
@@ -332,7 +320,7 @@ BEGIN
 END
 $$;
 SELECT role FROM idem_generation WHERE role = 'next';
-CALL maintain();
+CALL test.maintain();
 SELECT role FROM idem_generation WHERE role = 'next';
 
 --
@@ -360,5 +348,4 @@ RESET ROLE;
 DROP ROLE regress_idem_scheduler;
 
 DROP VIEW generation_row;
-DROP PROCEDURE maintain;
 DROP EXTENSION idem_inbox;

@@ -134,22 +134,6 @@ SELECT reason, message_id, deliveries FROM idem_attention WHERE message_id = 'b-
 -- What is not delivered again for twice the retention is deleted when a
 -- generation is emptied, and so are old decisions
 --
-CREATE PROCEDURE turn_until(wanted text) LANGUAGE plpgsql AS $$
-DECLARE
-	step text;
-BEGIN
-	UPDATE idem_ring SET current_age = '1 year', previous_age = '1 year';
-	COMMIT;
-	-- another transaction, such as autovacuum's, may be in the way
-	FOR i IN 1 .. 6000 LOOP
-		step := idem_maintain();
-		COMMIT;
-		EXIT WHEN step = wanted;
-		PERFORM pg_sleep(0.01);
-	END LOOP;
-	ASSERT step = wanted, step;
-END
-$$;
 TRUNCATE idem_quarantine, idem_resolution;
 SELECT idem_claim('m-1', 'orders', f) FROM (VALUES ('\x02'::bytea), ('\x03'), ('\x04')) v (f);
 SELECT idem_resolve('m-1', 'orders', 'dismiss'), idem_resolve('m-1', 'billing', 'dismiss');
@@ -159,12 +143,12 @@ UPDATE idem_quarantine SET last_at = now() - interval '671:50' WHERE fingerprint
 UPDATE idem_quarantine SET last_at = now() - interval '672:10' WHERE fingerprint = '\x03';
 UPDATE idem_resolution SET resolved_at = now() - interval '671:50' WHERE consumer = 'orders';
 UPDATE idem_resolution SET resolved_at = now() - interval '672:10' WHERE consumer = 'billing';
-CALL turn_until('nothing');
-CALL turn_until('opened');
-CALL turn_until('sealed');
+CALL test.turn_until('nothing');
+CALL test.turn_until('opened');
+CALL test.turn_until('sealed');
 SELECT count(*) FROM idem_quarantine;
 SELECT count(*) FROM idem_resolution;
-CALL turn_until('emptied');
+CALL test.turn_until('emptied');
 SELECT fingerprint FROM quarantined;
 SELECT consumer FROM idem_resolution;
 
@@ -193,6 +177,5 @@ SELECT idem_begin('m-1', 'orders', decode(repeat('00', 65), 'hex'));
 
 DROP VIEW quarantined;
 DROP TABLE redelivery;
-DROP PROCEDURE turn_until;
 DROP EXTENSION idem_inbox;
 DROP ROLE regress_idem_owner, regress_idem_registrar;

@@ -10,22 +10,6 @@ SELECT name, retention, renew FROM idem_consumer ORDER BY name;
 SELECT idem_register('export', lease => '5 min');
 SELECT name, renew FROM idem_consumer ORDER BY name;
 
-CREATE PROCEDURE turn(wanted text, age interval DEFAULT '1 year') LANGUAGE plpgsql AS $$
-DECLARE
-	step text;
-BEGIN
-	UPDATE idem_ring SET current_age = age, previous_age = age;
-	COMMIT;
-	-- another transaction, such as autovacuum's, may be in the way
-	FOR i IN 1 .. 6000 LOOP
-		step := idem_maintain();
-		COMMIT;
-		EXIT WHEN step = wanted;
-		PERFORM pg_sleep(0.01);
-	END LOOP;
-	ASSERT step = wanted, step;
-END
-$$;
 CREATE VIEW places AS
 SELECT c.name AS consumer, r.message_id, r.place, r.received_at > r.completed_at AS renewed, r.attempt
 FROM (SELECT 1 AS place, * FROM idem_generation_1 UNION ALL
@@ -43,11 +27,11 @@ SELECT idem_claim('m-1', 'mail');
 SELECT outcome FROM idem_begin('t-1', 'export');
 SELECT outcome FROM idem_begin('t-2', 'export', lease => '1 hour');
 SELECT idem_complete('t-1', 'export');
-CALL turn('nothing');
+CALL test.turn_until('nothing');
 -- a duplicate of a current record writes nothing
 SELECT idem_claim('m-1', 'export'), pg_current_xact_id_if_assigned() IS NULL AS wrote_nothing;
-CALL turn('opened');
-CALL turn('sealed');
+CALL test.turn_until('opened');
+CALL test.turn_until('sealed');
 
 -- of a sealed one, it moves the record, the first time
 BEGIN;
@@ -79,7 +63,7 @@ SELECT idem_claim('m-6', 'export');
 SELECT message_id, place FROM places WHERE message_id IN ('m-5', 'm-6');
 
 -- when the generation is emptied, what was delivered again stays
-CALL turn('emptied');
+CALL test.turn_until('emptied');
 SELECT message_id, consumer, state, result FROM idem_inbox ORDER BY consumer, message_id;
 SELECT message_id, outcome FROM idem_claim_many('{m-1,m-2,m-4}', 'export');
 
@@ -91,19 +75,19 @@ SELECT idem_claim('k-' || days, 'ledger') FROM unnest(ARRAY[13, 15, 103, 105]) d
 UPDATE idem_generation_2 SET received_at = now() - ltrim(message_id::text, 'k-')::int * interval '1 day',
 	completed_at = now() - interval '200 days'
 WHERE starts_with(message_id::text, 'k-');
-CALL turn('opened');
-CALL turn('sealed');
-CALL turn('emptied');
+CALL test.turn_until('opened');
+CALL test.turn_until('sealed');
+CALL test.turn_until('emptied');
 -- 14 days longer than 90, since the last delivery may have been noted as late
 SELECT message_id, place FROM places WHERE consumer = 'ledger';
 SELECT idem_claim('k-13', 'ledger'), idem_claim('k-15', 'ledger');
 SELECT message_id, received_at > now() - interval '1 day' AS renewed FROM idem_kept ORDER BY message_id;
-CALL turn('expired', '0');
+CALL test.turn_until('expired', '0');
 SELECT message_id FROM idem_kept ORDER BY message_id;
 -- without renewal 90 days are 90 days
 UPDATE idem_consumer SET renew = false;
 UPDATE idem_ring SET kept_block = 0;
-CALL turn('expired', '0');
+CALL test.turn_until('expired', '0');
 SELECT message_id FROM idem_kept ORDER BY message_id;
 -- an old one that the same command has brought
 SET statement_timeout = '1 min';
@@ -114,6 +98,5 @@ RESET statement_timeout;
 SELECT message_id, received_at > now() - interval '1 day' AS renewed FROM idem_inbox
 WHERE message_id LIKE 'i-%' ORDER BY message_id;
 
-DROP PROCEDURE turn;
 DROP VIEW places;
 DROP EXTENSION idem_inbox;

@@ -41,20 +41,8 @@ SELECT count(*) FROM idem_consumer WHERE name = 'mail.unknown';
 
 -- from all generations, oldest first, where they are
 SELECT idem_begin('g-1', 'ring');
-CREATE PROCEDURE turn() LANGUAGE plpgsql AS $$
-DECLARE
-	done text := '';
-BEGIN
-	WHILE done <> 'sealed' LOOP
-		UPDATE idem_ring SET current_age = '1 year', previous_age = '0';
-		COMMIT;
-		done := idem_maintain();
-		COMMIT;
-	END LOOP;
-END
-$$;
 SELECT idem_maintain();
-CALL turn();
+CALL test.turn_until('sealed');
 SELECT idem_begin('g-2', 'ring');
 SELECT tableoid::regclass, message_id FROM idem_generation_1 WHERE message_id::text LIKE 'g-%'
 UNION ALL SELECT tableoid::regclass, message_id FROM idem_generation_2 WHERE message_id::text LIKE 'g-%';
@@ -77,6 +65,5 @@ SET ROLE regress_idem_reconciler;
 SELECT idem_takeover_next('ring');
 RESET ROLE;
 
-DROP PROCEDURE turn;
 DROP EXTENSION idem_inbox;
 DROP ROLE regress_idem_reconciler, regress_idem_registrar;

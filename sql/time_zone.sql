@@ -81,22 +81,6 @@ SELECT idem_claim('s-2', 'short', max_wait => '1 month -30 days');
 -- Retention of a consumer: what has ten minutes left stays
 --
 SET idem_inbox.retention = '1d';
-CREATE PROCEDURE empty() LANGUAGE plpgsql AS $$
-DECLARE
-	step text;
-	emptied bool := false;
-BEGIN
-	-- others on the server, such as autovacuum, may be in the way
-	FOR i IN 1 .. 3000 LOOP
-		step := idem_maintain();
-		COMMIT;
-		emptied := emptied OR step = 'emptied';
-		EXIT WHEN step = 'nothing';
-		PERFORM pg_sleep(0.01) WHERE step = 'waiting';
-	END LOOP;
-	ASSERT step = 'nothing' AND emptied, step;
-END
-$$;
 CREATE PROCEDURE expire(zone text) LANGUAGE plpgsql AS $$
 BEGIN
 	PERFORM set_config('timezone', zone, false);
@@ -109,7 +93,8 @@ BEGIN
 	FROM length;
 	INSERT INTO idem_ring (current, previous_sealed, previous_age) VALUES (2, true, '1 day');
 	COMMIT;
-	CALL empty();
+	CALL test.turn_until('emptied', age => NULL);
+	CALL test.turn_until('nothing', age => NULL);
 END
 $$;
 CREATE VIEW kept AS
@@ -129,11 +114,12 @@ FROM idem_consumer c, (VALUES ('for 30', timestamptz '294276-12-30'), ('for 60',
 	('for 90', '4713-01-01 BC'), ('for 120', '-infinity')) AS far(consumer, at)
 WHERE r.consumer_id = c.consumer_id AND c.name = far.consumer;
 UPDATE idem_ring SET current = 3, previous_sealed = true, previous_age = '1 day';
-CALL empty();
+CALL test.turn_until('emptied', age => NULL);
+CALL test.turn_until('nothing', age => NULL);
 SELECT consumer, received_at IN ('infinity', '-infinity') AS infinite FROM idem_inbox
 WHERE consumer IN ('for 30', 'for 60', 'for 90', 'for 120') ORDER BY consumer;
 
-DROP PROCEDURE expire, empty;
+DROP PROCEDURE expire;
 DROP FUNCTION clocks_change, leases;
 DROP VIEW kept, length;
 DROP TABLE zone;

@@ -57,7 +57,7 @@ idem_begin_attempt(PG_FUNCTION_ARGS)
 }
 
 /*
- * The same with only the outcome, as version 0.9 declared it; a session may go
+ * The same with only the outcome, as early 1.0 declared it; a session may go
  * on with that until its client connects anew.
  */
 PG_FUNCTION_INFO_V1(idem_begin);

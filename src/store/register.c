@@ -361,7 +361,7 @@ idem_consumer_delete(const char *name)
  *				 renew bool) → void
  *
  * Creates a consumer or changes its policy.  What is not named stays: losing
- * a retention by naming only a lease would lose records.  Version 0.9 declared
+ * a retention by naming only a lease would lose records.  Early 1.0 declared
  * it without "renew".
  */
 PG_FUNCTION_INFO_V1(idem_register);

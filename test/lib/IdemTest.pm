@@ -91,6 +91,15 @@ sub take_step
 		SELECT idem_maintain()});
 }
 
+# create_maintenance_loop NODE: the procedures of maintain.sql.
+sub create_maintenance_loop
+{
+	my ($node) = @_;
+
+	$node->safe_psql('postgres', slurp_file(__FILE__ =~ s/IdemTest\.pm$/maintain.sql/r));
+	return;
+}
+
 # await_no_standby NODE: from here on a synchronous commit waits for a standby
 # that never comes.
 sub await_no_standby
@@ -167,22 +176,6 @@ sub script_directory
 		return $directory if -e "$directory/idem_inbox.control";
 	}
 	return "$sharedir/extension";
-}
-
-# write_update NODE, FROM, TO, CHANGES: the update script between two versions,
-# with what the one from 0.9 brings to make changes; returns its path.
-sub write_update
-{
-	my ($node, $from, $to, $changes) = @_;
-	my $directory = script_directory($node);
-	my $script = "$directory/idem_inbox--$from--$to.sql";
-	my $text = slurp_file("$directory/idem_inbox--0.9--1.0.sql");
-
-	$text =~ s/^(-- What differs .* begins here\.\n).*^(?=-- What differs .* ends)/$1$changes/ms
-	  or die 'idem_inbox--0.9--1.0.sql does not say what differs';
-	unlink $script;
-	append_to_file($script, $text);
-	return $script;
 }
 
 1;

@@ -24,23 +24,6 @@ CREATE FUNCTION idem_test_stop_at_row(generation regclass, key bigint, nth int D
 	RETURNS void
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE STRICT;
 
--- Retention passes, as far as the ring knows, and a step is taken.  Others on
--- the server, such as autovacuum, may be in its way for a moment, so it is
--- tried again and again unless the test expects it to wait.
-CREATE PROCEDURE idem_test_turn(tries int DEFAULT 3000, INOUT step text DEFAULT NULL)
-LANGUAGE plpgsql AS $$
-BEGIN
-	FOR i IN 1 .. tries LOOP
-		UPDATE idem_ring SET current_age = '1 year', previous_age = '1 year';
-		COMMIT;
-		step := idem_maintain();
-		COMMIT;
-		EXIT WHEN step <> 'waiting';
-		PERFORM pg_sleep(0.01);
-	END LOOP;
-END
-$$;
-
 -- The sealed generation's filter is built.
 CREATE PROCEDURE idem_test_filter(tries int DEFAULT 3000)
 LANGUAGE plpgsql AS $$

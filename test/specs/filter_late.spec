@@ -5,16 +5,6 @@
 setup
 {
 	CREATE EXTENSION idem_inbox;
-	CREATE PROCEDURE maintain(tries int DEFAULT 3000, INOUT step text DEFAULT NULL)
-	LANGUAGE plpgsql AS $$
-	BEGIN
-		FOR i IN 1 .. tries LOOP
-			step := idem_maintain();
-			COMMIT;
-			EXIT WHEN step <> 'waiting';
-			PERFORM pg_sleep(0.01);
-		END LOOP;
-	END $$;
 }
 setup
 {
@@ -22,18 +12,17 @@ setup
 	SELECT idem_maintain();
 	UPDATE idem_ring SET current_age = '1 year';
 }
-setup					{ CALL maintain(); }
-setup					{ CALL maintain(); }
+setup					{ CALL test.maintain(); }
+setup					{ CALL test.maintain(); }
 
 teardown
 {
-	DROP PROCEDURE maintain;
 	DROP EXTENSION idem_inbox;
 }
 
 session ring
-step maintain			{ CALL maintain(); }
-step try				{ CALL maintain(1); }
+step maintain			{ CALL test.maintain(); }
+step try				{ CALL test.maintain(1); }
 step state				{ SELECT state FROM idem_filter_rows() WHERE generation = 1; }
 step check				{ SELECT * FROM idem_check(); }
 

@@ -4,23 +4,6 @@
 setup
 {
 	CREATE EXTENSION idem_inbox;
-	-- Retention passes, as far as the ring knows, and a step is taken.  Others
-	-- on the server may be in its way for a moment, so it is tried again.
-	CREATE PROCEDURE turn(tries int DEFAULT 3000, ages bool DEFAULT true,
-						  INOUT step text DEFAULT NULL)
-	LANGUAGE plpgsql AS $$
-	BEGIN
-		FOR i IN 1 .. tries LOOP
-			IF ages THEN
-				UPDATE idem_ring SET current_age = '1 year', previous_age = '1 year';
-				COMMIT;
-			END IF;
-			step := idem_maintain();
-			COMMIT;
-			EXIT WHEN step <> 'waiting';
-			PERFORM pg_sleep(0.01);
-		END LOOP;
-	END $$;
 
 	CREATE TABLE taken (attempt int);
 	CREATE VIEW generation_row AS
@@ -42,7 +25,6 @@ setup
 
 teardown
 {
-	DROP PROCEDURE turn;
 	DROP VIEW generation_row;
 	DROP TABLE taken;
 	DROP EXTENSION idem_inbox;
@@ -76,10 +58,10 @@ step elder_begin		{ BEGIN; SELECT pg_current_xact_id() IS NOT NULL AS has_xid; }
 step elder_end			{ COMMIT; }
 
 session ring
-step turn				{ CALL turn(); }
-step try_turn			{ CALL turn(1); }
+step turn				{ CALL test.turn(); }
+step try_turn			{ CALL test.turn(1); }
 # has nothing to do, but stores the horizon of the step before
-step nothing_yet		{ CALL turn(ages => false); }
+step nothing_yet		{ CALL test.maintain(); }
 step age				{ UPDATE idem_ring SET current_age = '1 year', previous_age = '1 year'; }
 step block				{ BEGIN; }
 step maintain			{ SELECT idem_maintain(); }

@@ -5,20 +5,6 @@
 setup
 {
 	CREATE EXTENSION idem_inbox;
-	-- Retention passes, as far as the ring knows, and a step is taken.  Others
-	-- on the server may be in its way for a moment, so it is tried again.
-	CREATE PROCEDURE turn(tries int DEFAULT 3000, INOUT step text DEFAULT NULL)
-	LANGUAGE plpgsql AS $$
-	BEGIN
-		FOR i IN 1 .. tries LOOP
-			UPDATE idem_ring SET current_age = '1 year', previous_age = '1 year';
-			COMMIT;
-			step := idem_maintain();
-			COMMIT;
-			EXIT WHEN step <> 'waiting';
-			PERFORM pg_sleep(0.01);
-		END LOOP;
-	END $$;
 }
 setup
 {
@@ -28,7 +14,6 @@ setup
 
 teardown
 {
-	DROP PROCEDURE turn;
 	DROP EXTENSION idem_inbox;
 }
 
@@ -72,8 +57,8 @@ step guest_register		{ SELECT idem_register('inventory.reserve', retention => '1
 step guest_end			{ COMMIT; }
 
 session ring
-step turn				{ CALL turn(); }
-step try_turn			{ CALL turn(1); }
+step turn				{ CALL test.turn(); }
+step try_turn			{ CALL test.turn(1); }
 step age				{ UPDATE idem_ring SET current_age = '1 year', previous_age = '1 year'; }
 step records			{ SELECT message_id, state FROM idem_inbox ORDER BY message_id; }
 

@@ -4,20 +4,6 @@
 setup
 {
 	CREATE EXTENSION idem_inbox;
-	-- Retention passes, as far as the ring knows, and a step is taken.  Others
-	-- on the server may be in its way for a moment, so it is tried again.
-	CREATE PROCEDURE turn(tries int DEFAULT 3000, INOUT step text DEFAULT NULL)
-	LANGUAGE plpgsql AS $$
-	BEGIN
-		FOR i IN 1 .. tries LOOP
-			UPDATE idem_ring SET current_age = '1 year', previous_age = '1 year';
-			COMMIT;
-			step := idem_maintain();
-			COMMIT;
-			EXIT WHEN step <> 'waiting';
-			PERFORM pg_sleep(0.01);
-		END LOOP;
-	END $$;
 	-- a pid and a duration differ from run to run
 	CREATE VIEW ring AS
 		SELECT relation, role, next_step,
@@ -36,7 +22,6 @@ setup
 
 teardown
 {
-	DROP PROCEDURE turn;
 	DROP VIEW ring;
 	DROP EXTENSION idem_inbox;
 }
@@ -58,8 +43,8 @@ step reader_begin		{ BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM
 step reader_end			{ COMMIT; }
 
 session ring
-step turn				{ CALL turn(); }
-step try_turn			{ CALL turn(1); }
+step turn				{ CALL test.turn(); }
+step try_turn			{ CALL test.turn(1); }
 step look				{ SELECT * FROM ring; }
 step ages
 {

@@ -4,35 +4,20 @@
 setup
 {
 	CREATE EXTENSION idem_inbox;
-	SELECT idem_register('export', renew => true);
-	-- Retention passes, as far as the ring knows, and a step is taken.  Others
-	-- on the server may be in its way for a moment, so it is tried again.
-	CREATE PROCEDURE turn(tries int DEFAULT 3000, INOUT step text DEFAULT NULL)
-	LANGUAGE plpgsql AS $$
-	BEGIN
-		FOR i IN 1 .. tries LOOP
-			UPDATE idem_ring SET current_age = '1 year', previous_age = '1 year';
-			COMMIT;
-			step := idem_maintain();
-			COMMIT;
-			EXIT WHEN step <> 'waiting';
-			PERFORM pg_sleep(0.01);
-		END LOOP;
-	END $$;
+	DO $$ BEGIN PERFORM idem_register('export', renew => true); END $$;
 }
 setup
 {
 	SELECT outcome FROM idem_claim_many(ARRAY['m-1', 'm-2'], 'export');
 	SELECT idem_maintain();
 }
-setup					{ CALL turn(); }
-setup					{ CALL turn(); }
+setup					{ CALL test.turn(); }
+setup					{ CALL test.turn(); }
 # stores the horizon of the step before
 setup					{ SELECT idem_maintain(); }
 
 teardown
 {
-	DROP PROCEDURE turn;
 	DROP EXTENSION idem_inbox;
 }
 
@@ -61,8 +46,8 @@ step reader_begin		{ BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM
 step reader_end			{ COMMIT; }
 
 session ring
-step turn				{ CALL turn(); }
-step try_turn			{ CALL turn(1); }
+step turn				{ CALL test.turn(); }
+step try_turn			{ CALL test.turn(1); }
 step rows
 {
 	SELECT 'sealed' AS place, message_id FROM idem_generation_1

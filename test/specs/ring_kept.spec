@@ -5,19 +5,13 @@ setup
 {
 	CREATE EXTENSION idem_inbox;
 	SELECT idem_register('ledger.book', retention => '100 days');
-	-- Retention passes, as far as the ring knows, and a step is taken.  Others
-	-- on the server may be in its way for a moment, so it is tried again.
+	-- Only the sealed generation grows old.
 	CREATE PROCEDURE turn(tries int DEFAULT 3000, INOUT step text DEFAULT NULL)
 	LANGUAGE plpgsql AS $$
 	BEGIN
-		FOR i IN 1 .. tries LOOP
-			UPDATE idem_ring SET previous_age = '1 year';
-			COMMIT;
-			step := idem_maintain();
-			COMMIT;
-			EXIT WHEN step <> 'waiting';
-			PERFORM pg_sleep(0.01);
-		END LOOP;
+		UPDATE idem_ring SET previous_age = '1 year';
+		COMMIT;
+		CALL test.maintain(tries, NULL, NULL, step);
 	END $$;
 }
 setup

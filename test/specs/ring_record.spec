@@ -5,23 +5,6 @@
 setup
 {
 	CREATE EXTENSION idem_inbox;
-	-- Retention passes, as far as the ring knows, and a step is taken.  Others
-	-- on the server may be in its way for a moment, so it is tried again.
-	CREATE PROCEDURE turn(tries int DEFAULT 3000, ages bool DEFAULT true,
-						  INOUT step text DEFAULT NULL)
-	LANGUAGE plpgsql AS $$
-	BEGIN
-		FOR i IN 1 .. tries LOOP
-			IF ages THEN
-				UPDATE idem_ring SET current_age = '1 year', previous_age = '1 year';
-				COMMIT;
-			END IF;
-			step := idem_maintain();
-			COMMIT;
-			EXIT WHEN step <> 'waiting';
-			PERFORM pg_sleep(0.01);
-		END LOOP;
-	END $$;
 
 	CREATE VIEW generation_row AS
 		SELECT generation, message_id, completed_at IS NOT NULL AS completed,
@@ -42,7 +25,6 @@ setup
 
 teardown
 {
-	DROP PROCEDURE turn;
 	DROP VIEW generation_row;
 	DROP EXTENSION idem_inbox;
 }
@@ -73,10 +55,10 @@ step status
 }
 
 session ring
-step turn				{ CALL turn(); }
-step try_turn			{ CALL turn(1); }
+step turn				{ CALL test.turn(); }
+step try_turn			{ CALL test.turn(1); }
 # has nothing to do, but stores the horizon of the step before
-step nothing_yet		{ CALL turn(ages => false); }
+step nothing_yet		{ CALL test.maintain(); }
 step age				{ UPDATE idem_ring SET current_age = '1 year', previous_age = '1 year'; }
 step move_begin			{ BEGIN; }
 step move				{ SELECT idem_maintain(); }

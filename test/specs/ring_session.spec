@@ -4,20 +4,6 @@
 setup
 {
 	CREATE EXTENSION idem_inbox;
-	-- Retention passes, as far as the ring knows, and a step is taken.  Others
-	-- on the server may be in its way for a moment, so it is tried again.
-	CREATE PROCEDURE turn(tries int DEFAULT 3000, INOUT step text DEFAULT NULL)
-	LANGUAGE plpgsql AS $$
-	BEGIN
-		FOR i IN 1 .. tries LOOP
-			UPDATE idem_ring SET current_age = '1 year', previous_age = '1 year';
-			COMMIT;
-			step := idem_maintain();
-			COMMIT;
-			EXIT WHEN step <> 'waiting';
-			PERFORM pg_sleep(0.01);
-		END LOOP;
-	END $$;
 }
 setup
 {
@@ -28,7 +14,6 @@ setup
 
 teardown
 {
-	DROP PROCEDURE turn;
 	DROP EXTENSION idem_inbox;
 }
 
@@ -54,8 +39,8 @@ step other_no_wait		{ SELECT idem_claim('m-1', 'inventory.reserve', max_wait => 
 step other_rollback		{ ROLLBACK; }
 
 session ring
-step turn				{ CALL turn(); }
-step try_turn			{ CALL turn(1); }
+step turn				{ CALL test.turn(); }
+step try_turn			{ CALL test.turn(1); }
 step records			{ SELECT message_id, state FROM idem_inbox ORDER BY message_id; }
 
 # A snapshot from before the turn: the ring does not wait for it, and what a

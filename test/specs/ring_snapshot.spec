@@ -5,20 +5,6 @@
 setup
 {
 	CREATE EXTENSION idem_inbox;
-	-- Retention passes, as far as the ring knows, and a step is taken.  Others
-	-- on the server may be in its way for a moment, so it is tried again.
-	CREATE PROCEDURE turn(tries int DEFAULT 3000, INOUT step text DEFAULT NULL)
-	LANGUAGE plpgsql AS $$
-	BEGIN
-		FOR i IN 1 .. tries LOOP
-			UPDATE idem_ring SET current_age = '1 year', previous_age = '1 year';
-			COMMIT;
-			step := idem_maintain();
-			COMMIT;
-			EXIT WHEN step <> 'waiting';
-			PERFORM pg_sleep(0.01);
-		END LOOP;
-	END $$;
 }
 setup
 {
@@ -26,12 +12,11 @@ setup
 	SELECT idem_claim('m-done', 'inventory.reserve');
 	SELECT idem_maintain();
 }
-setup					{ CALL turn(); }
-setup					{ CALL turn(); }
+setup					{ CALL test.turn(); }
+setup					{ CALL test.turn(); }
 
 teardown
 {
-	DROP PROCEDURE turn;
 	DROP EXTENSION idem_inbox;
 }
 
@@ -66,8 +51,8 @@ step forget_done		{ SELECT idem_forget('m-done', 'inventory.reserve'); }
 step abandon_new		{ SELECT idem_begin('m-new', 'inventory.reserve'), idem_abandon('m-new', 'inventory.reserve'); }
 
 session ring
-step turn				{ CALL turn(); }
-step try_turn			{ CALL turn(1); }
+step turn				{ CALL test.turn(); }
+step try_turn			{ CALL test.turn(1); }
 step records			{ SELECT message_id, state FROM idem_inbox ORDER BY message_id; }
 
 permutation dump_begin turn try_turn dump dump_end turn records

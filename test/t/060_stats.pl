@@ -143,19 +143,8 @@ is(stats("'answers'", 'other'), 'claimed 1', '... but its own');
 $node->restart;
 
 # Expired: what went with its generation, as far as it was stored since then.
+IdemTest::create_maintenance_loop($node);
 sql(<<'SQL');
-CREATE PROCEDURE turn() LANGUAGE plpgsql AS $$
-DECLARE
-	done text := '';
-BEGIN
-	WHILE done <> 'emptied' LOOP
-		UPDATE idem_ring SET current_age = '1 year', previous_age = '1 year';
-		COMMIT;
-		done := idem_maintain();
-		COMMIT;
-	END LOOP;
-END
-$$;
 SELECT idem_maintain();
 SELECT idem_claim('e-' || i, 'answers') FROM generate_series(1, 10) i;
 SELECT idem_begin('e-11', 'answers');
@@ -163,14 +152,14 @@ SELECT idem_forget('e-1', 'answers');
 BEGIN;
 SELECT idem_claim('e-12', 'answers');
 ROLLBACK;
-CALL turn();
+CALL test.turn_until('emptied');
 SQL
 is(stats("'answers'"), 'claimed 11, rolled_back 1, expired 9',
 	'nine have expired, one was forgotten, one survives');
-sql('CALL turn(); CALL turn()');
+sql(q{CALL test.turn_until('emptied'); CALL test.turn_until('emptied')});
 like(stats("'answers'"), qr/expired 9$/, 'that one goes on to survive');
 sql("SELECT idem_complete('e-11', 'answers')");
-sql('CALL turn(); CALL turn()');
+sql(q{CALL test.turn_until('emptied'); CALL test.turn_until('emptied')});
 like(stats("'answers'"), qr/expired 10$/, '... until it is completed');
 
 # Of an attempt that is given up only a number stays, which is no record.
@@ -178,12 +167,12 @@ sql(<<'SQL');
 SELECT idem_begin('g-' || i, 'answers') FROM generate_series(1, 4) i;
 SELECT idem_abandon('g-' || i, 'answers') FROM generate_series(1, 2) i;
 SELECT idem_claim('g-1', 'answers');
-CALL turn();
+CALL test.turn_until('emptied');
 SELECT idem_abandon('g-3', 'answers');
 SELECT idem_complete('g-4', 'answers');
 SELECT idem_forget('g-4', 'answers');
-CALL turn();
-CALL turn();
+CALL test.turn_until('emptied');
+CALL test.turn_until('emptied');
 SQL
 like(stats("'answers'"), qr/expired 11$/, 'an attempt that was given up does not expire');
 

@@ -10,8 +10,8 @@ setup
 setup					{ SELECT idem_begin('m-1', 'payment'); }
 setup					{ SELECT idem_abandon('m-1', 'payment'); }
 setup					{ SELECT idem_maintain(); }
-setup					{ CALL idem_test_turn(); }
-setup					{ CALL idem_test_turn(); }
+setup					{ CALL test.turn(); }
+setup					{ CALL test.turn(); }
 # stores the horizon, so that the step need not wait for what comes later
 setup					{ SELECT idem_maintain(); }
 
@@ -34,8 +34,8 @@ session other
 step other_begin		{ SELECT * FROM idem_begin('m-1', 'payment'); }
 
 session ring
-step turn				{ CALL idem_test_turn(); }
-step try_turn			{ CALL idem_test_turn(1); }
+step turn				{ CALL test.turn(); }
+step try_turn			{ CALL test.turn(1); }
 step rows				{ SELECT * FROM idem_test_rows; }
 
 session control

@@ -37,8 +37,8 @@ step other_no_wait		{ SELECT * FROM idem_begin('m-1', 'payment', max_wait => '0'
 step other_abandon		{ SELECT idem_abandon('m-1', 'payment'); }
 
 session ring
-step turn				{ CALL idem_test_turn(); }
-step try_turn			{ CALL idem_test_turn(1); }
+step turn				{ CALL test.turn(); }
+step try_turn			{ CALL test.turn(1); }
 step rows				{ SELECT * FROM idem_test_rows; }
 step block				{ BEGIN; }
 step maintain			{ SELECT idem_maintain(); }

@@ -11,8 +11,8 @@ setup
 	SELECT idem_claim('m-1', 'mail');
 	SELECT idem_maintain();
 }
-setup					{ CALL idem_test_turn(); }
-setup					{ CALL idem_test_turn(); }
+setup					{ CALL test.turn(); }
+setup					{ CALL test.turn(); }
 setup					{ CALL idem_test_filter(); }
 
 teardown

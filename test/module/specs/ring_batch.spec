@@ -33,8 +33,8 @@ session third
 step third_claim		{ SELECT idem_claim('m-3', 'inventory.reserve'); }
 
 session ring
-step turn				{ CALL idem_test_turn(); }
-step try_turn			{ CALL idem_test_turn(1); }
+step turn				{ CALL test.turn(); }
+step try_turn			{ CALL test.turn(1); }
 step rows				{ SELECT * FROM idem_test_rows; }
 
 session control

@@ -10,8 +10,8 @@ setup
 		   idem_begin('m-begun', 'inventory.reserve');
 	SELECT idem_maintain();
 }
-setup					{ CALL idem_test_turn(); }
-setup					{ CALL idem_test_turn(); }
+setup					{ CALL test.turn(); }
+setup					{ CALL test.turn(); }
 # stores the horizon, so that the step need not wait for what comes later
 setup					{ SELECT idem_maintain(); }
 
@@ -50,8 +50,8 @@ step other_commit		{ COMMIT; }
 step other_rollback		{ ROLLBACK; }
 
 session ring
-step turn				{ CALL idem_test_turn(); }
-step try_turn			{ CALL idem_test_turn(1); }
+step turn				{ CALL test.turn(); }
+step try_turn			{ CALL test.turn(1); }
 step rows				{ SELECT * FROM idem_test_rows; }
 
 session control

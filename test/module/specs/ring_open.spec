@@ -34,8 +34,8 @@ step other_commit		{ COMMIT; }
 step other_rollback		{ ROLLBACK; }
 
 session ring
-step turn				{ CALL idem_test_turn(); }
-step try_turn			{ CALL idem_test_turn(1); }
+step turn				{ CALL test.turn(); }
+step try_turn			{ CALL test.turn(1); }
 step rows				{ SELECT * FROM idem_test_rows; }
 
 session control

@@ -30,8 +30,8 @@ step other_no_wait		{ SELECT idem_claim('m-1', 'inventory.reserve', max_wait => 
 step other_maintain		{ SELECT idem_maintain(); }
 
 session ring
-step turn				{ CALL idem_test_turn(); }
-step try_turn			{ CALL idem_test_turn(1); }
+step turn				{ CALL test.turn(); }
+step try_turn			{ CALL test.turn(1); }
 step look
 {
 	SELECT relation, role, next_step,

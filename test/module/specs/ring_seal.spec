@@ -9,7 +9,7 @@ setup
 	SELECT idem_register('inventory.reserve');
 	SELECT idem_maintain();
 }
-setup					{ CALL idem_test_turn(); }
+setup					{ CALL test.turn(); }
 
 teardown
 {
@@ -44,8 +44,8 @@ session third
 step third_claim		{ SELECT idem_claim('m-1', 'inventory.reserve'); }
 
 session ring
-step turn				{ CALL idem_test_turn(); }
-step try_turn			{ CALL idem_test_turn(1); }
+step turn				{ CALL test.turn(); }
+step try_turn			{ CALL test.turn(1); }
 step rows				{ SELECT * FROM idem_test_rows; }
 
 session control

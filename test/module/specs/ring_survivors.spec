@@ -14,9 +14,9 @@ setup
 	SELECT now() - interval '1000 days', now(), consumer_id, 'm-1' FROM idem_consumer;
 	SELECT idem_maintain();
 }
-setup					{ CALL idem_test_turn(); }
-setup					{ CALL idem_test_turn(); }
-setup					{ CALL idem_test_turn(); }
+setup					{ CALL test.turn(); }
+setup					{ CALL test.turn(); }
+setup					{ CALL test.turn(); }
 
 teardown
 {
@@ -26,7 +26,7 @@ teardown
 session ring
 step stop_at_first		{ SELECT idem_test_stop_at_row('idem_generation_1', 1, 1); }
 step stop_at_second		{ SELECT idem_test_stop_at_row('idem_generation_1', 1, 2); }
-step turn				{ CALL idem_test_turn(); }
+step turn				{ CALL test.turn(); }
 
 session consumer
 step claim				{ SELECT idem_claim('m-2', 'ledger.book'); }

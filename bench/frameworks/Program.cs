@@ -1,4 +1,4 @@
-// What test/bench/frameworks.sh plays: one handler, under one inbox after the other.
+// What bench/frameworks.sh plays: one handler, under one inbox after the other.
 //
 //     Frameworks publish FIRST LAST PER_SECOND    publishes messages
 //     Frameworks SYSTEM HANDLERS                  consumes them until it is ended

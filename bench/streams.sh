@@ -6,7 +6,7 @@
 
 set -eu -o pipefail
 shopt -s inherit_errexit
-# shellcheck source=test/bench/lib.sh
+# shellcheck source=bench/lib.sh
 . "$(dirname "$0")/lib.sh"
 
 messages=${MESSAGES:-30000}

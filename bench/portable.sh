@@ -4,9 +4,9 @@
 # TIMINGS=no counts instructions only.
 
 set -eu
-# shellcheck source=test/bench/lib.sh
+# shellcheck source=bench/lib.sh
 . "$(dirname "$0")/lib.sh"
-. "$here/../lib/rabbitmq.sh"
+. "$here/../test/lib/rabbitmq.sh"
 
 sizes=${SIZES:-1000000 10000000}
 few=50 many=450
@@ -21,12 +21,12 @@ export PGPORT=$port
 start_own
 create
 # An ordinary role, since a superuser skips the privilege checks.
-sql -c "CREATE SCHEMA portable" -c "SET search_path = portable" -f "$here/../../portable/idem_inbox.sql" \
+sql -c "CREATE SCHEMA portable" -c "SET search_path = portable" -f "$here/../portable/idem_inbox.sql" \
     -c "CREATE ROLE app LOGIN; GRANT USAGE ON SCHEMA portable TO app;
         GRANT EXECUTE ON FUNCTION idem_claim TO app; GRANT INSERT ON public.plain_inbox TO app;
         CREATE TABLE public.stock AS SELECT 0 AS reserved; GRANT ALL ON public.stock TO app;
         SELECT idem_register('$consumer', owner => 'app')" >/dev/null
-gcc -O2 -pthread -o "$work/wire" "$here/../lib/wire.c"
+gcc -O2 -pthread -o "$work/wire" "$here/../test/lib/wire.c"
 
 # fill FIRST LAST: the same random UUIDs in both tables
 fill()

@@ -2,7 +2,7 @@
 # The .NET packages compared with bare Npgsql and with an inbox entity in EF Core.
 
 set -eu -o pipefail
-# shellcheck source=test/bench/lib.sh
+# shellcheck source=bench/lib.sh
 . "$(dirname "$0")/lib.sh"
 
 program=$IDEM_SANDBOX/dotnet/Overhead/Overhead.dll

@@ -6,7 +6,7 @@ set -eu
 . "$(dirname "$0")/lib.sh"
 
 rounds=${ROUNDS:-3}
-sql -f "$here/peers.sql" >/dev/null
+sql -f "$here/transaction/setup.sql" >/dev/null
 
 # as many records as by hand, two thirds of them sealed
 records=$(sql -c "SELECT count(*) FROM plain_inbox")
@@ -51,7 +51,7 @@ for mode in fsync async; do
         sides=$(printf '%s\n' floor idem plain idem_complete plain_pipeline idem_pipeline)
         for _ in $(seq "$rounds"); do
             for side in $sides; do
-                tps "$here/peers/$side.sql" $clients >>"$work/$side.tps"
+                tps "$here/transaction/$side.sql" $clients >>"$work/$side.tps"
             done
             sides=$(tac <<<"$sides")
         done

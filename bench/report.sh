@@ -4,7 +4,7 @@
 # variables that are set become part of the command shown.
 
 set -eu
-top=$(cd "$(dirname "$0")/../.." && pwd)
+top=$(cd "$(dirname "$0")/.." && pwd)
 document=$top/docs/benchmarks.md
 
 options=

@@ -4,7 +4,7 @@
 
 set -eu
 shopt -s inherit_errexit
-# shellcheck source=test/bench/lib.sh
+# shellcheck source=bench/lib.sh
 . "$(dirname "$0")/lib.sh"
 
 rows=${ROWS:-1000000}

@@ -1,5 +1,5 @@
 # Fills databases with the release built in $RELEASE_DIR, then brings them to
-# this build in place and by dump.  Run by test/releases/run.
+# this build in place and by dump.  Run by test/update/run.
 
 use strict;
 use warnings;
@@ -159,8 +159,8 @@ like($messages, $early ? qr/WARNING: .*CREATE EXTENSION idem_inbox_compat/s : qr
 	'only the early layout gets a warning');
 $node->safe_psql('postgres', 'CREATE DATABASE fresh');
 $node->safe_psql('fresh', 'CREATE EXTENSION idem_inbox');
-same_lines(run_script('postgres', '../upgrade/catalog.sql'),
-	run_script('fresh', '../upgrade/catalog.sql'),
+same_lines(run_script('postgres', 'catalog.sql'),
+	run_script('fresh', 'catalog.sql'),
 	'the catalog matches a fresh installation');
 
 foreach my $source (sort keys %schemas)

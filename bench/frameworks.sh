@@ -6,8 +6,8 @@
 
 set -eu
 . "$(dirname "$0")/lib.sh"
-. "$here/../lib/sandbox.sh"
-. "$here/../lib/rabbitmq.sh"
+. "$here/../test/lib/sandbox.sh"
+. "$here/../test/lib/rabbitmq.sh"
 
 sandbox=$IDEM_SANDBOX
 program=$sandbox/dotnet/Frameworks/Frameworks.dll
