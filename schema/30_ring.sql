@@ -33,6 +33,7 @@ CREATE TABLE idem_ring (
 	paused			text,
 	reader_round	int4,
 	readers			int8[],
+	configured_retention interval,
 	CHECK (NOT (next_open AND previous_sealed))
 ) USING heap;
 COMMENT ON TABLE idem_ring IS
@@ -51,6 +52,8 @@ COMMENT ON COLUMN idem_ring.filter_collects IS
 'whether all who insert into the sealed generation know that its filter collects';
 COMMENT ON COLUMN idem_ring.kept_block IS
 'from which block on idem_kept is yet to be looked through for what has expired; NULL: not before the next turn';
+COMMENT ON COLUMN idem_ring.configured_retention IS
+'what idem_set_retention() stored; applies unless idem_inbox.retention is set';
 COMMENT ON COLUMN idem_ring.retention IS
 'the retention at the last maintenance step; only an explicit idem_inbox.retention shortens it';
 COMMENT ON COLUMN idem_ring.paused IS

@@ -1,5 +1,6 @@
 --
--- Deriving fingerprints and message ids from a message
+-- Deriving fingerprints and message ids from a message.  Revoking first gives
+-- the same list of privileges as an update from 1.1.
 --
 CREATE FUNCTION idem_fingerprint(payload jsonb) RETURNS bytea
 	AS 'MODULE_PATHNAME', 'idem_fingerprint_jsonb'
@@ -7,6 +8,7 @@ CREATE FUNCTION idem_fingerprint(payload jsonb) RETURNS bytea
 COMMENT ON FUNCTION idem_fingerprint(jsonb) IS
 '16-byte digest (of SHA-256) of a payload, the same for any order of keys, any blanks and any spelling of a number';
 REVOKE ALL ON FUNCTION idem_fingerprint(jsonb) FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION idem_fingerprint(jsonb) TO PUBLIC;
 
 CREATE FUNCTION idem_fingerprint(payload text) RETURNS bytea
 	AS 'MODULE_PATHNAME', 'idem_fingerprint_text'
@@ -14,6 +16,7 @@ CREATE FUNCTION idem_fingerprint(payload text) RETURNS bytea
 COMMENT ON FUNCTION idem_fingerprint(text) IS
 '16-byte digest (of SHA-256) of a payload, exact to the byte';
 REVOKE ALL ON FUNCTION idem_fingerprint(text) FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION idem_fingerprint(text) TO PUBLIC;
 
 CREATE FUNCTION idem_fingerprint(payload bytea) RETURNS bytea
 	AS 'MODULE_PATHNAME', 'idem_fingerprint_bytea'
@@ -21,6 +24,7 @@ CREATE FUNCTION idem_fingerprint(payload bytea) RETURNS bytea
 COMMENT ON FUNCTION idem_fingerprint(bytea) IS
 '16-byte digest (of SHA-256) of a payload, exact to the byte';
 REVOKE ALL ON FUNCTION idem_fingerprint(bytea) FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION idem_fingerprint(bytea) TO PUBLIC;
 
 CREATE FUNCTION idem_fingerprint(payload json) RETURNS bytea
 	AS 'MODULE_PATHNAME', 'idem_fingerprint_json'
@@ -28,15 +32,18 @@ CREATE FUNCTION idem_fingerprint(payload json) RETURNS bytea
 COMMENT ON FUNCTION idem_fingerprint(json) IS
 'the fingerprint of the payload converted to jsonb';
 REVOKE ALL ON FUNCTION idem_fingerprint(json) FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION idem_fingerprint(json) TO PUBLIC;
 
 CREATE FUNCTION idem_cloudevent_id(cloudevent jsonb) RETURNS text
 	AS 'MODULE_PATHNAME' LANGUAGE C IMMUTABLE STRICT PARALLEL SAFE;
 COMMENT ON FUNCTION idem_cloudevent_id(jsonb) IS
 'the message id of a CloudEvent: source and id as a JSON array, which together identify the event (CloudEvents 1.0, "id"). Error: 22023 if either is missing or empty';
 REVOKE ALL ON FUNCTION idem_cloudevent_id(jsonb) FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION idem_cloudevent_id(jsonb) TO PUBLIC;
 
 CREATE FUNCTION idem_short_id(id text) RETURNS text
 	AS 'MODULE_PATHNAME' LANGUAGE C IMMUTABLE STRICT PARALLEL SAFE;
 COMMENT ON FUNCTION idem_short_id(text) IS
 'an id that may be too long, such as a mail''s Message-ID: up to 1024 bytes as it is, else its digest (SHA-256). No two ids give one. Pass each call of a consumer the same: what the producer sent, shortened once';
 REVOKE ALL ON FUNCTION idem_short_id(text) FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION idem_short_id(text) TO PUBLIC;

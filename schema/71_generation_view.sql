@@ -14,6 +14,7 @@ CREATE VIEW idem_generation AS
 			   pg_catalog.max(r.sealed_at) AS sealed_at,
 			   pg_catalog.max(r.counted_at) AS counted_at,
 			   pg_catalog.max(r.retention) AS retention,
+			   pg_catalog.max(r.configured_retention) AS configured_retention,
 			   pg_catalog.max(r.paused) AS paused
 		FROM idem_ring r
 	), retention AS (
@@ -21,12 +22,14 @@ CREATE VIEW idem_generation AS
 		SELECT c.retention, c.source
 		FROM ring, pg_catalog.pg_settings s, LATERAL (VALUES
 			(pg_catalog.make_interval(secs => s.setting::pg_catalog.int4), s.source, false),
+			(ring.configured_retention, 'idem_set_retention', true),
 			(GREATEST(ring.retention, (SELECT pg_catalog.max(f.retention) FROM idem_manifest f
 									   WHERE f.relation OPERATOR(pg_catalog.=) 'idem_ring')), 'stored', true)
 		) c(retention, source, is_stored)
 		WHERE s.name OPERATOR(pg_catalog.=) 'idem_inbox.retention'
 		  AND (NOT c.is_stored OR s.source OPERATOR(pg_catalog.=) 'default')
-		ORDER BY c.retention DESC NULLS LAST, c.is_stored
+		  AND c.retention IS NOT NULL
+		ORDER BY c.source OPERATOR(pg_catalog.<>) 'idem_set_retention', c.retention DESC, c.is_stored
 		LIMIT 1
 	), subscription AS (
 		SELECT s.subname
@@ -122,7 +125,7 @@ COMMENT ON COLUMN idem_generation."table" IS
 COMMENT ON COLUMN idem_generation.retention IS
 'the retention that maintenance applies with this session''s settings';
 COMMENT ON COLUMN idem_generation.retention_source IS
-'the source of idem_inbox.retention as in pg_settings, or stored if it is not set and a longer retention is stored with the data';
+'the source of idem_inbox.retention as in pg_settings, or else idem_set_retention, or stored if an earlier, longer setting is stored with the data';
 COMMENT ON COLUMN idem_generation.paused IS
 'why maintenance stands still until an operator acts; normally NULL';
 COMMENT ON COLUMN idem_generation.subscription IS

@@ -39,7 +39,7 @@ BEGIN
 	-- Reading the view has loaded the library, which defines these settings.
 	tolerance := 10 * current_setting('idem_inbox.naptime')::interval;
 	worker_on := current_setting('idem_inbox.worker');
-	preloaded := current_setting('shared_preload_libraries') ~ '[[:<:]]idem_inbox[[:>:]]';
+	preloaded := current_setting('idem_inbox.max_consumers', true) IS NOT NULL;
 
 	status := 'ok';
 	detail := concat_ws(' ',
@@ -87,23 +87,59 @@ DECLARE
 	home regnamespace := (SELECT extnamespace FROM pg_extension WHERE extname = 'idem_inbox');
 	retention interval;
 	source text;
+	set_retention text := 'SELECT %s.idem_set_retention(%L);';
+	reset_setting text;
 BEGIN
 	EXECUTE format('SELECT retention, retention_source FROM %s.idem_generation LIMIT 1', home)
 	INTO retention, source;
+	reset_setting := CASE source
+		WHEN 'database' THEN format('ALTER DATABASE %I RESET idem_inbox.retention; ', current_database())
+		WHEN 'configuration file' THEN E'ALTER SYSTEM RESET idem_inbox.retention; -- or edit the file\nSELECT pg_reload_conf(); '
+	END;
 
-	status := 'ok';
+	status := 'warning';
 	detail := format('The retention is %s (source: %s).', retention, source);
 	IF source = 'stored' THEN
-		status := 'warning';
 		detail := detail || ' idem_inbox.retention is no longer set; a restore may have lost other settings too.';
-		hint := format('ALTER DATABASE %I SET idem_inbox.retention = %L; -- applies to new sessions',
-					   current_database(), extract(epoch FROM retention)::int8 || 's');
+		hint := format(set_retention, home, retention);
+	ELSIF retention < '1 hour' THEN
+		detail := detail || ' That is under an hour; a number without a unit means seconds.';
+		hint := concat(reset_setting, format(set_retention, home, '14 days'), ' -- or your longest redelivery delay');
+	ELSE
+		status := 'ok';
 	END IF;
 	RETURN NEXT;
+
+	-- Unless the library is loaded, ALTER DATABASE and ALTER ROLE accept any name and value.
+	RETURN QUERY
+		SELECT 'warning', format('The setting %s = %L is not valid, and is ignored.', m[1], m[2]),
+			   format('ALTER ROLE %s%s RESET %s;', COALESCE(NULLIF(s.setrole, 0)::regrole::text, 'ALL'),
+					  ' IN DATABASE ' || quote_ident(d.datname), quote_ident(m[1]))
+		FROM pg_db_role_setting s
+			 LEFT JOIN pg_database d ON d.oid = s.setdatabase,
+			 unnest(s.setconfig) item,
+			 regexp_match(item, '^(idem_inbox[.][^=]*)=(.*)') m,
+			 regexp_match(m[2], '^ *[+]?([0-9]+[.]?[0-9]*) *(us|ms|s|min|h|d)? *$') value
+		WHERE (s.setdatabase = 0 OR d.datname = current_database())
+		  AND CASE m[1]
+				  WHEN 'idem_inbox.retention' THEN
+					  round(value[1]::numeric * extract(epoch FROM ('1' || COALESCE(value[2], 's'))::interval))
+					  BETWEEN 1 AND 2147483647 IS NOT TRUE
+				  ELSE m IS NOT NULL AND m[1] NOT IN (SELECT name FROM pg_settings)
+			  END;
+
+	IF has_table_privilege('pg_file_settings', 'SELECT') AND
+	   has_function_privilege('pg_show_all_file_settings()', 'EXECUTE') THEN
+		RETURN QUERY
+			SELECT 'warning', format('The setting %s = %L is not valid, and is ignored.', f.name, f.setting),
+				   format('-- Correct line %s of %s, and reload.', f.sourceline, f.sourcefile)
+			FROM pg_file_settings f
+			WHERE f.name = 'idem_inbox.retention' AND f.error IS NOT NULL;
+	END IF;
 END
 $$;
 COMMENT ON FUNCTION idem_health_retention() IS
-'for idem_health(): the retention in force and its source';
+'for idem_health(): the retention in force and its source, and settings that are ignored';
 REVOKE ALL ON FUNCTION idem_health_retention() FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_health_retention() TO pg_monitor;
 

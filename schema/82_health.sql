@@ -37,7 +37,7 @@ BEGIN
 		EXCEPTION
 			WHEN insufficient_privilege THEN
 				RAISE insufficient_privilege USING MESSAGE = SQLERRM,
-					HINT = 'idem_health() requires the privileges of pg_monitor.';
+					HINT = 'idem_health() requires the privileges of pg_monitor, or idem_grant(role, ''monitor'').';
 			WHEN lock_not_available THEN
 				status := 'warning';
 				detail := 'The check could not run because a table is locked.';

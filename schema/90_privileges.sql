@@ -43,6 +43,16 @@ BEGIN
 		EXECUTE outside USING command;
 	END LOOP;
 
+	-- Nor are they meant for functions that act on every consumer's data.
+	FOR command IN
+		SELECT format('REVOKE ALL ON FUNCTION %s FROM %s', p.oid::regprocedure, a.grantee::regrole)
+		FROM pg_depend d JOIN pg_proc p ON (p.tableoid, p.oid) = (d.classid, d.objid), aclexplode(p.proacl) a
+		WHERE d.refobjid = inbox.oid AND d.deptype = 'e' AND d.xmin = this_transaction
+		  AND p.prosecdef AND a.grantee <> p.proowner
+	LOOP
+		EXECUTE command;
+	END LOOP;
+
 	-- Without SELECT, the database owner's pg_dump and GRANT ON ALL TABLES fail.
 	FOR command, has_user_grants IN
 		SELECT format('GRANT SELECT ON %s TO pg_database_owner', c.oid::regclass),

@@ -162,7 +162,7 @@ SELECT idem_claim('<17@mail.example>', 'mail'), idem_claim(idem_short_id('<17@ma
 	   idem_claim(idem_short_id(repeat('m', 2000) || 1), 'mail'), idem_claim(idem_short_id(repeat('m', 2000) || 2), 'mail'),
 	   idem_claim(idem_short_id(repeat('m', 2000) || 1), 'mail');
 
--- not for PUBLIC
+-- open to PUBLIC
 CREATE ROLE regress_idem_stranger;
 SET ROLE regress_idem_stranger;
 SELECT idem_fingerprint('a'::text);

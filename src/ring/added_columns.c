@@ -56,7 +56,12 @@ idem_ring_read_added(Relation table, HeapTuple row, IdemRing *ring)
 	Datum		values[ADDED_COLUMNS];
 	bool		isnull[ADDED_COLUMNS];
 	Datum	   *ids;
+	int			configured = SPI_fnumber(desc, "configured_retention");
 
+	if (configured > 0 && SPI_gettypeid(desc, configured) == INTERVALOID &&
+		!heap_attisnull(row, configured, desc))
+		ring->configured_retention =
+			idem_interval_microseconds(DatumGetIntervalP(heap_getattr(row, configured, desc, isnull)));
 	if (!find_columns(desc, attnums))
 		return;
 	for (int i = 0; i < ADDED_COLUMNS; i++)

@@ -4,8 +4,8 @@
  *	  Chooses between idem_inbox.retention and the stored retention.
  *
  * Settings are neither dumped nor replicated, so the retention is stored with
- * the data, and only an explicit setting shortens it.  The view
- * idem_generation applies the same rule.
+ * the data, and only an explicit setting or idem_set_retention() shortens it.
+ * The view idem_generation applies the same rule.
  *
  *-------------------------------------------------------------------------
  */
@@ -39,6 +39,8 @@ idem_retention_in_force(const IdemRing *ring)
 
 	if (idem_setting_source("idem_inbox.retention") != PGC_S_DEFAULT)
 		return setting;
+	if (ring->configured_retention > 0)
+		return Min(ring->configured_retention, PG_INT32_MAX * USECS_PER_SEC);
 	stored = stored_retention(ring);
 	return Max(setting, stored);
 }
@@ -49,7 +51,7 @@ idem_apply_retention(IdemRing *ring)
 {
 	int64		retention = idem_retention_in_force(ring);
 
-	if (retention < ring->retention)
+	if (retention < ring->retention && retention != ring->configured_retention)
 		ereport(LOG,
 				(errmsg("idem_inbox.retention shortens the stored retention from %lld s to %lld s",
 						(long long) (ring->retention / USECS_PER_SEC),

@@ -80,6 +80,7 @@ typedef struct IdemRing
 	TimestampTz opened_at;
 	TimestampTz sealed_at;		/* DT_NOBEGIN: nothing is sealed */
 	int64		retention;		/* 0: none is stored */
+	int64		configured_retention;	/* by idem_set_retention(), or 0 */
 	const char *paused;			/* what is wrong with a load, or NULL */
 	IdemReaders readers;
 } IdemRing;

@@ -142,6 +142,7 @@ FROM pg_depend d JOIN pg_proc p ON p.oid = d.objid
 LEFT JOIN unnest(p.proargtypes) WITH ORDINALITY a(type, i) ON true
 WHERE d.classid = 'pg_proc'::regclass AND d.refclassid = 'pg_extension'::regclass AND d.deptype = 'e'
   AND d.refobjid = (SELECT oid FROM pg_extension WHERE extname = 'idem_inbox')
+  AND p.proname NOT IN ('idem_reset', 'idem_age') -- they would remove the journal's records
   AND p.proargtypes::oid[] && ARRAY['internal'::regtype, 'cstring'::regtype]::oid[] IS FALSE
 GROUP BY p.oid, p.proname ORDER BY p.proname, p.oid::regprocedure::text
 SQL

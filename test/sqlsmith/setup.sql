@@ -32,7 +32,7 @@ CREATE VIEW smith.pg_proc AS
 SELECT oid, proname, pronamespace, prorettype, proargtypes, prokind,
 	   false AS proretset
 FROM pg_catalog.pg_proc p
-WHERE proname LIKE 'idem\_%' AND prorettype <> 'trigger'::regtype
+WHERE proname LIKE 'idem\_%' AND proname <> 'idem_reset' AND prorettype <> 'trigger'::regtype
    OR pronamespace = 'pg_catalog'::regnamespace AND NOT proretset
 	  AND proname IN ('concat', 'md5', 'now', 'length', 'repeat', 'to_jsonb',
 					  'jsonb_build_array', 'make_interval', 'array_append',

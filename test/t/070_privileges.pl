@@ -15,9 +15,9 @@ my $node = IdemTest::new_node('main',
 	preload => 1,
 	conf => [ 'idem_inbox.worker = off', 'fsync = off' ]);
 
-# What PUBLIC may call: the message id's own functions, which see nothing but
-# their arguments, and the clock, for whoever may read the view.
-my $for_public = qr/^(idem_message_id(_\w+)?|text|idem_clock)\(/;
+# What PUBLIC may call: the functions for ids and fingerprints, which see nothing
+# but their arguments, and the clock, for whoever may read the view.
+my $for_public = qr/^(idem_message_id(_\w+)?|text|idem_(clock|fingerprint|cloudevent_id|short_id))\(/;
 
 # Members of the extension, a row each: class, identity, oid.
 $node->safe_psql(
@@ -103,7 +103,7 @@ my @protected = rows(
 									   ELSE t END AS t, n
 						   FROM unnest(types) WITH ORDINALITY u(t, n)) u))
 	  FROM test.function
-	  WHERE NOT is_trigger AND name !~ '^(idem_message_id(_\w+)?|text|idem_clock|idem_(filter|text)_handler)$'});
+	  WHERE NOT is_trigger AND name !~ '^(idem_message_id(_\w+)?|text|idem_(clock|fingerprint|cloudevent_id|short_id)|idem_(filter|text)_handler)$'});
 
 #
 # A role without grants
@@ -115,7 +115,7 @@ is( join(' ', rows('SELECT DISTINCT class FROM test.member ORDER BY 1')),
 is( join(' ', grep { !/$for_public/ } rows(
 			q{SELECT signature FROM test.function
 			  WHERE has_function_privilege('stranger', oid, 'EXECUTE')})),
-	'', 'PUBLIC may execute the message id and the clock only');
+	'', 'PUBLIC may execute only pure functions and the clock');
 is( join(' ', rows(
 			q{SELECT what FROM test.member JOIN pg_operator o USING (oid)
 			  WHERE class = 'pg_operator' AND NOT (oprleft = oprright AND oprleft = 'idem_message_id'::regtype)
@@ -141,8 +141,9 @@ is( join(' ', rows(
 	'', 'pg_monitor may change nothing');
 is( join(' ', rows(
 			q{SELECT signature FROM test.function
-			  WHERE oid IN (SELECT p.oid FROM pg_proc p WHERE p.prosecdef)})),
-	'', 'no function of the extension is SECURITY DEFINER');
+			  WHERE oid IN (SELECT p.oid FROM pg_proc p WHERE p.prosecdef) ORDER BY 1})),
+	'idem_age(interval) idem_reset() idem_set_retention(interval)',
+	'only those that change the whole inbox are SECURITY DEFINER');
 
 refused('stranger', 'permission denied for (function|procedure)', 'functions', @protected);
 refused(
@@ -219,7 +220,7 @@ $node->safe_psql(
 	DECLARE
 		f text;
 	BEGIN
-		FOR f IN SELECT signature FROM test.function LOOP
+		FOR f IN SELECT signature FROM test.function JOIN pg_proc USING (oid) WHERE NOT prosecdef LOOP
 			EXECUTE format('GRANT EXECUTE ON ROUTINE %s TO victim, mallory', f);
 		END LOOP;
 	END
@@ -285,10 +286,11 @@ is( join(' ', rows(
 				AND NOT has_function_privilege('stranger', oid, 'EXECUTE')
 			  ORDER BY 1})),
 	join(' ', sort qw(
+		  idem_age idem_grant idem_reset idem_set_retention
 		  idem_accept_load idem_load_problem idem_note_load
-		  idem_attention_after idem_check idem_claims idem_cloudevent_id idem_finish
-		  idem_failing_rows idem_filter_handler idem_filter_rows idem_fingerprint idem_invalidate idem_maintain
-		  idem_next_step idem_replace_ring idem_require_claim idem_short_id idem_stats_rows
+		  idem_attention_after idem_check idem_claims idem_finish
+		  idem_failing_rows idem_filter_handler idem_filter_rows idem_invalidate idem_maintain
+		  idem_next_step idem_replace_ring idem_require_claim idem_stats_rows
 		  idem_stream_stats_rows idem_text_handler
 		  idem_version
 		  idem_health idem_health_casts idem_health_indexes idem_health_maintenance idem_health_persistence

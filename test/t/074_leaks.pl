@@ -29,7 +29,8 @@ my $allowed_process = 512 * 1024;
 my $node = IdemTest::new_node('leaks', preload => 1,
 	init => { extra => [ '-E', 'UTF8' ] },
 	conf => [ 'fsync = off', 'synchronous_commit = off', 'log_statement = none',
-		'log_min_messages = fatal', 'idem_inbox.worker = off', 'max_wal_size = 4GB' ]);
+		'log_min_messages = fatal', 'client_min_messages = error',
+		'idem_inbox.worker = off', 'max_wal_size = 4GB' ]);
 
 # Arguments by name or type, for call number i.  Some are wrong.
 my %values = (
@@ -57,6 +58,7 @@ my %values = (
 	'bigint[]' => 'ARRAY[3 * i, 3 * i + i % 3]',
 	after => 'CASE i % 4 WHEN 0 THEN i - 1 END',
 	json => 'json_build_array(i, i::text)',
+	name => 'current_user',
 	boolean => 'i % 2 = 0');
 
 # The half-done records that the calls of phase two, and people's, are about.
@@ -113,8 +115,8 @@ foreach my $function (grep { $_->{verb} eq 'SELECT' } IdemRandomCalls::functions
 	my $pid = $session->query_safe('SELECT pg_backend_pid()');
 	my $contexts = 'SELECT sum(total_bytes) FROM pg_backend_memory_contexts';
 	my (@contexts, @process);
-	# The health checks are written in SQL and take milliseconds each.
-	my $times = $name =~ /^idem_health/ ? min($calls, 300) : $calls;
+	# These are written in SQL and take milliseconds each.
+	my $times = $name =~ /^idem_(health|set_retention)/ ? min($calls, 300) : $calls;
 
 	# whatever the call before has left; 'leak' stays
 	$node->safe_psql('postgres', "TRUNCATE run, idem_generation_1, idem_generation_2, idem_generation_3, idem_kept, idem_quarantine, idem_resolution; $records");

@@ -108,7 +108,13 @@ sql("$path UPDATE idem_ring SET current_age = '0', previous_age = '0'");
 is((health('retention'))[0], 'ok: The retention is 14 days (source: default).', 'the default retention');
 is_cured('retention', qr/^warning: The retention is 400 days \(source: stored\)/,
 	q{SET idem_inbox.retention = '400d'; SELECT idem_maintain()});
-is((health('retention'))[0], 'ok: The retention is 400 days (source: database).', 'the hint keeps the value');
+is((health('retention'))[0], 'ok: The retention is 400 days (source: idem_set_retention).', 'the hint keeps the value');
+is_cured('retention', qr/^warning: The retention is 00:00:30 .* under an hour/,
+	'ALTER DATABASE postgres SET idem_inbox.retention = 30');
+$node->append_conf('postgresql.conf', q{idem_inbox.retention = '90 days'});
+like(sql(qq{SELECT detail FROM $home.idem_health() WHERE status = 'warning'}),
+	qr/idem_inbox.retention = '90 days' is not valid/, 'a superuser sees mistakes in the configuration file');
+$node->adjust_conf('postgresql.conf', 'idem_inbox.retention', undef);
 
 # Indexes and triggers are taken from the catalog, so that new ones are covered.
 my $ours = q{ANY (SELECT unnest(extconfig) FROM pg_extension WHERE extname = 'idem_inbox')};

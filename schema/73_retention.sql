@@ -1,0 +1,48 @@
+--
+-- Storing the retention with the data
+--
+CREATE FUNCTION idem_set_retention(retention interval) RETURNS void
+	LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
+	SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+	home regnamespace := (SELECT extnamespace FROM pg_extension WHERE extname = 'idem_inbox');
+	override record;
+BEGIN
+	IF retention IS NULL THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'retention must not be null';
+	ELSIF retention NOT BETWEEN '1 second' AND '68 years' THEN
+		RAISE invalid_parameter_value USING MESSAGE = 'retention must be between 1 second and 68 years';
+	END IF;
+
+	-- The lock is the one that maintenance takes.
+	EXECUTE format($q$
+		LOCK TABLE %1$s.idem_ring IN SHARE UPDATE EXCLUSIVE MODE;
+		INSERT INTO %1$s.idem_ring SELECT WHERE NOT EXISTS (SELECT FROM %1$s.idem_ring);
+		UPDATE %1$s.idem_ring SET configured_retention = $1$q$, home)
+	USING retention;
+
+	-- Loading the library defines the setting.
+	EXECUTE format('SELECT %s.idem_version()', home);
+
+	-- A value for the database may be newer than this session.
+	FOR override IN
+		SELECT current_setting(name) AS value, source FROM pg_settings
+		WHERE name = 'idem_inbox.retention' AND source NOT IN ('default', 'database')
+		  AND setting::interval <> retention
+		UNION ALL
+		SELECT substr(item, strpos(item, '=') + 1), 'database'
+		FROM pg_db_role_setting s JOIN pg_database d ON d.oid = s.setdatabase, unnest(s.setconfig) item
+		WHERE d.datname = current_database() AND s.setrole = 0
+		  AND starts_with(item, 'idem_inbox.retention=')
+		LIMIT 1
+	LOOP
+		RAISE WARNING 'the setting idem_inbox.retention overrides the stored retention'
+		USING DETAIL = format('It is %s (source: %s).', override.value, override.source),
+			  HINT = 'Reset the setting.';
+	END LOOP;
+END
+$$;
+COMMENT ON FUNCTION idem_set_retention(interval) IS
+'stores how long records are kept at least; the setting idem_inbox.retention overrides it';
+REVOKE ALL ON FUNCTION idem_set_retention(interval) FROM PUBLIC;

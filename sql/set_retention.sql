@@ -1,0 +1,62 @@
+--
+-- idem_set_retention(), and what idem_health() says about the retention
+--
+CREATE EXTENSION idem_inbox;
+\set VERBOSITY terse
+\pset format unaligned
+\pset tuples_only on
+CREATE VIEW health AS SELECT status, detail FROM idem_health() WHERE "check" = 'retention';
+CREATE PROCEDURE pass(step interval, steps int) LANGUAGE plpgsql AS $$
+BEGIN
+	FOR i IN 1..steps LOOP
+		PERFORM idem_age(step);
+		COMMIT;
+		PERFORM idem_maintain();
+		COMMIT;
+	END LOOP;
+END
+$$;
+
+-- longer than the default, then shorter
+SELECT idem_set_retention('90 days'), idem_claim('m', 'c');
+TABLE health;
+CALL pass('3 days', 29);
+SELECT idem_seen('m', 'c');
+SELECT idem_set_retention('1 day');
+TABLE health;
+SELECT idem_claim('n', 'c');
+CALL pass('8 hours', 30);
+SELECT idem_seen('m', 'c'), idem_seen('n', 'c');
+
+-- a setting wins, also one that only new sessions have
+SET idem_inbox.retention = '20d';
+SELECT idem_set_retention('20 days');
+SELECT idem_set_retention('30 days');
+TABLE health;
+RESET idem_inbox.retention;
+TABLE health;
+ALTER DATABASE :"DBNAME" SET idem_inbox.retention = '20d';
+SELECT idem_set_retention('30 days');
+ALTER DATABASE :"DBNAME" RESET idem_inbox.retention;
+
+SELECT idem_set_retention(NULL);
+SELECT idem_set_retention('0');
+SELECT idem_set_retention('69 years');
+SELECT idem_set_retention('30');
+TABLE health;
+SELECT idem_set_retention('1 hour');
+
+-- PostgreSQL accepts any name and value before the library is loaded.
+\c
+ALTER DATABASE :"DBNAME" SET idem_inbox.retention = '90 days';
+ALTER DATABASE :"DBNAME" SET idem_inbox.retension = '90d';
+ALTER ROLE CURRENT_USER IN DATABASE :"DBNAME" SET idem_inbox.retention = 0;
+SET client_min_messages = error;
+TABLE health;
+SELECT hint FROM idem_health() WHERE "check" = 'retention' \gset
+:hint
+TABLE health;
+
+DROP VIEW health;
+DROP PROCEDURE pass;
+DROP EXTENSION idem_inbox;

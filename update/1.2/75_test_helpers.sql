@@ -1,0 +1,1 @@
+-- @include 75_test_helpers.sql
