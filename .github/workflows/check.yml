@@ -1,16 +1,29 @@
-# For forks: make check-full on the PostgreSQL of each Debian, which is 15, 17 and 18.
 name: check
 on: [push, pull_request]
+permissions:
+  contents: read
 jobs:
   check:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
     strategy:
       fail-fast: false
       matrix:
-        debian: [bookworm, trixie, forky]
-    runs-on: ubuntu-latest
-    container: debian:${{ matrix.debian }}
+        postgres: [15, 16, 17, 18]
+    env:
+      PG_CONFIG: /usr/lib/postgresql/${{ matrix.postgres }}/bin/pg_config
     steps:
-      - run: apt-get update && apt-get install -y ca-certificates git make
       - uses: actions/checkout@v4
-      - run: make check
-      - run: make check SUITE=rest
+      - uses: ankane/setup-postgres@v1
+        with:
+          postgres-version: ${{ matrix.postgres }}
+          dev-files: true
+      # Naming the shell turns on pipefail.
+      - run: make check SUITE=server 2>&1 | tee "$RUNNER_TEMP/check.log"
+        shell: bash
+      # The log has the diffs of failed tests, and the server logs of failed TAP tests.
+      - if: ${{ failure() }}
+        uses: actions/upload-artifact@v4
+        with:
+          name: postgres-${{ matrix.postgres }}
+          path: ${{ runner.temp }}/check.log
