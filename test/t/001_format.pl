@@ -11,11 +11,16 @@ use warnings;
 use FindBin;
 use Test::More;
 
-plan skip_all => 'pg_bsd_indent 2.1.1 is not installed, and later ones format otherwise'
-  if qx(pg_bsd_indent --version 2>&1) !~ /^pg_bsd_indent 2\.1\.1 /;
+my $diff;
 
-my $diff = qx("$FindBin::RealBin/../tools/format/run" 2>&1);
-is($? . $diff, '0', 'sources are formatted (test/tools/format/run --fix)');
+SKIP:
+{
+	skip 'pg_bsd_indent 2.1.1 is not installed, and later ones format otherwise', 1
+	  if (qx(pg_bsd_indent --version 2>&1) // '') !~ /^pg_bsd_indent 2\.1\.1 /;
+
+	$diff = qx("$FindBin::RealBin/../tools/format/run" 2>&1);
+	is($? . $diff, '0', 'sources are formatted (make format)');
+}
 
 SKIP:
 {
