@@ -20,6 +20,8 @@
 # make bench, make model	measurements; the model of the ring
 # make coverage	which lines the tests reach, by gcov (ten minutes)
 # make lint	linters, on the files added after 1.0 (FILES=... for some)
+# make format	formats the C sources as pgindent does
+# make version	copies the version from META.json to the files that need it
 # make analyse	static analysis (half a minute)
 # make fuzz	libFuzzer around what reads a stranger's input
 # make sqlsmith	random SQL statements over the extension, ten minutes
@@ -28,13 +30,30 @@
 own_targets = check check-e2e check-all check-dates check-package check-storm dist \
 	check-full check-releases check-portable check-schema-tools \
 	demo example-dotnet pack-dotnet portable \
-	bench model analyse coverage lint fuzz sqlsmith sanitize valgrind
+	bench model analyse coverage lint format version fuzz sqlsmith sanitize valgrind
+
+# The sources may lie elsewhere: make -f THERE/Makefile builds here.
+source := $(patsubst ./,,$(dir $(firstword $(MAKEFILE_LIST))))
+version := $(shell sed -n 's/^   "version": "\(.*\)",$$/\1/p' $(source)META.json)
+PG_CONFIG ?= pg_config
 
 ifneq ($(filter $(own_targets),$(MAKECMDGOALS)),)
 
 # These bring what they need, PostgreSQL included, so they must work where
 # there is no PGXS to include yet.
 .PHONY: $(own_targets)
+
+# The other goals, as in "make clean check", go to PGXS one after the other.
+# Without PGXS nothing was built, so there is nothing to clean.
+pgxs_goals = $(filter-out $(own_targets),$(MAKECMDGOALS))
+ifneq ($(pgxs_goals),)
+.NOTPARALLEL:
+.PHONY: $(pgxs_goals)
+$(pgxs_goals):
+	@if [ $@ != clean ] || [ -e "$$($(PG_CONFIG) --pgxs 2>/dev/null)" ]; then \
+		$(MAKE) --no-print-directory -f $(firstword $(MAKEFILE_LIST)) $@; \
+	fi
+endif
 
 check:
 	@test/run
@@ -56,9 +75,8 @@ bench:
 
 # As it was committed: two runs give the same bytes.
 dist:
-	@version=$$(sed -n 's/^   "version": "\(.*\)",$$/\1/p' META.json) && \
-	git archive --format zip --prefix "idem_inbox-$$version/" \
-		--output "idem_inbox-$$version.zip" HEAD
+	@git archive --format zip --prefix idem_inbox-$(version)/ \
+		--output idem_inbox-$(version).zip HEAD
 
 demo model fuzz sqlsmith:
 	@test/$@/run
@@ -76,19 +94,22 @@ pack-dotnet:
 analyse coverage lint:
 	@test/tools/$@/run
 
+format version:
+	@test/tools/$@/run --fix
+
 sanitize valgrind:
 	@test/sanitize/run $@
 
 else
 
-# The sources may lie elsewhere: make -f THERE/Makefile builds here.
-source := $(patsubst ./,,$(dir $(firstword $(MAKEFILE_LIST))))
 find = $(sort $(patsubst $(source)$(1),$(2),$(wildcard $(source)$(subst %,*,$(1)))))
 
 EXTENSION = idem_inbox idem_inbox_compat
 # Released scripts are files in update/.  Those of this version are assembled.
-update_script = idem_inbox--1.1--1.2.sql
-install_script = idem_inbox--1.2.sql
+last_release = 1.1
+sql_version = $(basename $(version))
+update_script = idem_inbox--$(last_release)--$(sql_version).sql
+install_script = idem_inbox--$(sql_version).sql
 DATA_built = $(install_script) $(update_script)
 DATA = $(call find,update/%.sql,update/%.sql) update/idem_inbox_early_dump.sed
 MODULE_big = idem_inbox
@@ -121,7 +142,6 @@ ISOLATION_OPTS = $(launcher) --inputdir=$(srcdir)/test \
 	$(if $(filter-out 15,$(MAJORVERSION)),--expecteddir=$(srcdir)/test)
 PROVE_TESTS = test/t/*.pl
 
-PG_CONFIG ?= pg_config
 PGXS := $(shell $(PG_CONFIG) --pgxs)
 # Not every package of the server brings the modules that TAP tests use.
 ifneq ($(wildcard $(dir $(PGXS))../test/perl/PostgreSQL/Test/Cluster.pm),)
@@ -134,8 +154,12 @@ schema = $(source)update/assemble.awk $(sort $(wildcard $(source)schema/*.sql)) 
 $(install_script): $(schema)
 	awk -f $< $(filter %.sql,$^) >$@
 
-$(update_script): $(schema) $(sort $(wildcard $(source)update/1.2/*.sql)) $(source)update/1.2
+steps = $(source)update/$(sql_version)
+$(update_script): $(schema) $(sort $(wildcard $(steps)/*.sql)) $(steps)
 	awk -v update=1 -f $< $(filter %.sql,$^) >$@
+
+src/worker/module.o src/worker/module.bc: override CPPFLAGS += -DIDEM_VERSION='"$(version)"'
+src/worker/module.o src/worker/module.bc: $(source)META.json
 
 # A claim makes many small calls, within the library and into the server.
 ifeq ($(PORTNAME),linux)

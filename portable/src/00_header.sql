@@ -14,4 +14,4 @@
 
 DO $install$
 DECLARE
-file_version CONSTANT pg_catalog.text := '1.1.0';
+file_version CONSTANT pg_catalog.text := '1.2.0';

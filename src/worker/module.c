@@ -18,8 +18,6 @@
 
 PG_MODULE_MAGIC;
 
-#define IDEM_VERSION "1.2.0"
-
 void		_PG_init(void);
 
 void
@@ -42,7 +40,8 @@ _PG_init(void)
 /*
  * idem_version() → text
  *
- * The library's version; pg_extension.extversion is that of the SQL objects.
+ * The library's version, which the Makefile reads from META.json.
+ * pg_extension.extversion is that of the SQL objects.
  */
 PG_FUNCTION_INFO_V1(idem_version);
 Datum

@@ -461,7 +461,7 @@ sub check_models
 sub check_targets
 {
 	my ($file) = @_;
-	my %targets = map { $_ => 1 } qw(install installcheck);
+	my %targets = map { $_ => 1 } qw(clean install installcheck);
 	my ($own) = slurp_file("$top/Makefile") =~ /^own_targets = ((?:.*\\\n)*.*)$/m;
 
 	$targets{$_} = 1 foreach $own =~ /([a-z0-9-]+)/g;

@@ -1,0 +1,14 @@
+# Every copy of the version agrees with META.json.
+
+use strict;
+use warnings;
+
+use FindBin;
+use IPC::Run;
+use Test::More;
+
+my $output;
+ok(IPC::Run::run(["$FindBin::RealBin/../tools/version/run"], '>&', \$output),
+	'the copies of the version are current (make version)') or diag $output;
+
+done_testing();
