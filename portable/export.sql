@@ -55,6 +55,15 @@ BEGIN
 	CREATE TABLE idem_export_resolution AS
 	SELECT resolved_at, consumer, message_id::text, action, changed, role FROM idem_resolution;
 
+	-- Version 1.1 has no outbox.
+	CREATE TABLE idem_export_outbox (
+		stored_at timestamptz, id uuid, consumer_id int, message_id text, destination text, headers jsonb, body bytea);
+	IF to_regproc(format('%I.idem_unsent_next', current_schema())) IS NOT NULL THEN
+		LOCK idem_outbox;
+		INSERT INTO idem_export_outbox
+		SELECT stored_at, id, consumer_id, message_id, destination, headers, body FROM idem_outbox;
+	END IF;
+
 	-- Default privileges must not expose the copy.
 	FOR revocation IN
 		SELECT DISTINCT format('REVOKE ALL ON %s FROM %s', c.oid::regclass,

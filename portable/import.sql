@@ -52,10 +52,13 @@ BEGIN
 	INSERT INTO idem_quarantine
 	SELECT new_id, message_id, fingerprint, known_fingerprint, deliveries, first_at, last_at, delivered_to, dismissed_at
 	FROM idem_export_quarantine JOIN idem_export_number USING (consumer_id);
+	INSERT INTO idem_outbox (stored_at, id, consumer_id, message_id, destination, headers, body)
+	SELECT stored_at, id, new_id, message_id, destination, headers, body
+	FROM idem_export_outbox JOIN idem_export_number USING (consumer_id);
 	INSERT INTO idem_resolution TABLE idem_export_resolution;
 
 	DROP VIEW idem_export_number;
 	DROP TABLE idem_export_setting, idem_export_consumer, idem_export_record, idem_export_stream,
-		idem_export_quarantine, idem_export_resolution;
+		idem_export_quarantine, idem_export_outbox, idem_export_resolution;
 END
 $$;

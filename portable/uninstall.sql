@@ -16,7 +16,7 @@ BEGIN
 	EXECUTE 'DROP ROUTINE ' || routines;
 	DROP VIEW idem_inbox, idem_attention, idem_streams;
 	DROP TABLE idem_consumer, idem_record, idem_stream, idem_quarantine, idem_resolution,
-		idem_unfinished, idem_setting, idem_sweep;
+		idem_outbox, idem_unfinished, idem_setting, idem_sweep;
 	DROP TYPE idem_outcome, idem_omitted, _idem_counts;
 END
 $$;

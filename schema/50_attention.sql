@@ -114,7 +114,20 @@ CREATE VIEW idem_attention AS
 		  FROM idem_quarantine) q
 		 CROSS JOIN home
 		 JOIN idem_consumer c ON c.consumer_id OPERATOR(pg_catalog.=) q.consumer_id
-	WHERE q.dismissed_at IS NULL;
+	WHERE q.dismissed_at IS NULL
+	UNION ALL
+	SELECT 'unsent', o.message_id, c.name, o.since,
+		   pg_catalog.clock_timestamp() OPERATOR(pg_catalog.-) o.since,
+		   NULL, NULL, NULL, NULL, NULL,
+		   pg_catalog.format('SELECT %s.idem_resolve(%L, %L, ''dismiss''); -- deletes them; to publish them instead, see idem_unsent()',
+							 home.schema, o.message_id, c.name),
+		   NULL, NULL
+	FROM (SELECT consumer_id, message_id, pg_catalog.min(stored_at) AS since
+		  FROM idem_outbox
+		  WHERE stored_at OPERATOR(pg_catalog.+) idem_attention_after() OPERATOR(pg_catalog.<=) pg_catalog.clock_timestamp()
+		  GROUP BY consumer_id, message_id) o
+		 CROSS JOIN home
+		 JOIN idem_consumer c ON c.consumer_id OPERATOR(pg_catalog.=) o.consumer_id;
 COMMENT ON VIEW idem_attention IS
-'what a person should look at: attempts whose lease ran out, attempts in progress for longer than idem_inbox.attention_after, deliveries with other content, messages that were given up (error: why; payload: only for who may read idem_quarantine); who claimed or delivered, as of then, and the call that resolves each';
+'what a person should look at: attempts whose lease ran out, attempts in progress for longer than idem_inbox.attention_after, deliveries with other content, messages that were given up (error: why; payload: only for who may read idem_quarantine), unsent messages older than that setting; who claimed or delivered, as of then, and the call that resolves each';
 GRANT SELECT ON idem_attention TO pg_monitor;

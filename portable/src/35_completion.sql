@@ -115,7 +115,10 @@ END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_release(message_id anycompatible, consumer text)
 RETURNS bool LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_release');
+	r @schema@.idem_record := @schema@._idem_own_claim(c, @id@);
 BEGIN
-	RETURN @schema@._idem_remove(@schema@._idem_own_claim(
-		@schema@._idem_get_consumer(consumer, 'idem_release'), @id@));
+	PERFORM @schema@._idem_discard_unsent(c, r.message_id);
+	RETURN @schema@._idem_remove(r);
 END $$;

@@ -21,6 +21,7 @@ DECLARE
 BEGIN
 	IF @schema@.idem_import(id, consumer) OR @schema@._idem_completed_here(@schema@._idem_find(c, id)) THEN
 		PERFORM @schema@._idem_set_aside(@schema@._idem_get_consumer(consumer), id, ''::bytea, ''::bytea, failure);
+		PERFORM @schema@._idem_discard_unsent(c, id);
 		RETURN true;
 	END IF;
 	RETURN false;
@@ -39,6 +40,7 @@ BEGIN
 	IF decision.outcome = 'claimed' OR decision.outcome = 'duplicate' AND
 	   @schema@._idem_position_claimed_here(c, id) THEN
 		PERFORM @schema@._idem_set_aside(@schema@._idem_get_consumer(consumer), id, ''::bytea, ''::bytea, failure);
+		PERFORM @schema@._idem_discard_unsent(c, id);
 		RETURN 'claimed';
 	END IF;
 	RETURN decision.outcome;

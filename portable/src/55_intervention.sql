@@ -48,6 +48,10 @@ BEGIN
 			  AND (seen.consumer_id, seen.message_id, seen.fingerprint, seen.deliveries) =
 				  (q.consumer_id, q.message_id, q.fingerprint, q.deliveries);
 			changed := changed OR FOUND;
+			-- Closing a mismatch must not also delete the only copy of a message.
+			IF action = 'dismiss' AND NOT changed THEN
+				changed := @schema@._idem_dismiss_unsent(c, id);
+			END IF;
 		ELSE
 			RAISE invalid_parameter_value USING MESSAGE = format('unrecognized action "%s"', action),
 				HINT = 'Use complete, abandon, forget or dismiss.';
@@ -98,6 +102,10 @@ BEGIN
 		RAISE object_not_in_prerequisite_state USING
 			MESSAGE = format('consumer "%s" has messages that are not completed', consumer),
 			HINT = 'Resolve them (see idem_attention), or pass unfinished => true to forget them.';
+	END IF;
+	IF EXISTS (SELECT FROM @schema@.idem_outbox WHERE consumer_id = c.consumer_id) THEN
+		RAISE object_not_in_prerequisite_state USING MESSAGE = format('consumer "%s" has unsent messages', consumer),
+			HINT = 'Publish what idem_unsent_next() returns, or delete it with idem_sent().';
 	END IF;
 	DELETE FROM @schema@.idem_stream WHERE consumer_id = c.consumer_id;
 	DELETE FROM @schema@.idem_quarantine WHERE consumer_id = c.consumer_id;

@@ -23,6 +23,7 @@ SELECT reason, message_id, c.name AS consumer, since, clock_timestamp() - since 
 	   format('SELECT %s.idem_resolve(%L, %L, %s', '@schema@', message_id, c.name, CASE
 		   WHEN detail ? 'stream' THEN $$'dismiss'); -- to process it, publish it again first$$
 		   WHEN reason = 'given up' THEN $$'forget'); -- to process it when it is sent again; or 'dismiss', to leave it at that$$
+		   WHEN reason = 'unsent' THEN $$'dismiss'); -- deletes them; to publish them instead, see idem_unsent()$$
 		   WHEN reason = 'mismatch' THEN $$'dismiss'); -- or 'forget', to process the new content$$
 		   ELSE $$'complete'); -- or 'abandon', if it certainly did not happen$$ END) AS resolve,
 	   detail ->> 'reason' AS error,
@@ -37,6 +38,10 @@ FROM (SELECT CASE WHEN lease_until > clock_timestamp() THEN 'in progress for lon
 	  SELECT CASE fingerprint WHEN '' THEN 'given up' ELSE 'mismatch' END,
 			 consumer_id, message_id, first_at, NULL, deliveries, delivered_to
 	  FROM @schema@.idem_quarantine WHERE dismissed_at IS NULL
+	  UNION ALL
+	  SELECT 'unsent', consumer_id, message_id, min(stored_at), NULL, NULL, NULL FROM @schema@.idem_outbox
+	  WHERE clock_timestamp() - stored_at >= (SELECT attention_after FROM @schema@.idem_setting)
+	  GROUP BY consumer_id, message_id
 	 ) a(reason, consumer_id, message_id, since, attempt, deliveries, detail)
 	 JOIN @schema@.idem_consumer c USING (consumer_id);
 

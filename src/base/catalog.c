@@ -23,6 +23,7 @@
 #include "access/genam.h"
 #include "access/htup_details.h"
 #include "access/table.h"
+#include "catalog/dependency.h"
 #include "catalog/index.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_enum.h"
@@ -57,6 +58,10 @@ static const char *const relation_names[IDEM_RELATIONS] = {
 	[IDEM_STREAM_TABLE] = "idem_stream",
 	[IDEM_STREAM_KEY] = "idem_stream_pkey",
 	[IDEM_MANIFEST_TABLE] = "idem_manifest",
+	[IDEM_OUTBOX_TABLE] = "idem_outbox",
+	[IDEM_OUTBOX_KEY] = "idem_outbox_pkey",
+	[IDEM_OUTBOX_CLAIM_INDEX] = "idem_outbox_claim",
+	[IDEM_OUTBOX_AGE_INDEX] = "idem_outbox_age",
 	[IDEM_FIRST_GENERATION] = "idem_generation_1",
 	[IDEM_FIRST_GENERATION + 1] = "idem_generation_2",
 	[IDEM_FIRST_GENERATION + 2] = "idem_generation_3",
@@ -227,6 +232,12 @@ relation_named(Oid schema, IdemRelation relation)
 	/* Before 1.1, a relation with one of these names is not ours. */
 	if (relation >= IDEM_STREAM_TABLE && relation <= IDEM_MANIFEST_TABLE &&
 		!OidIsValid(catalog.outcomes[IDEM_OUT_OF_ORDER]))
+		return InvalidOid;
+
+	/* Nor, before 1.2, one of these. */
+	if (relation >= IDEM_OUTBOX_TABLE && relation <= IDEM_OUTBOX_AGE_INDEX &&
+		!OidIsValid(getExtensionOfObject(RelationRelationId,
+										 get_relname_relid("idem_outbox", schema))))
 		return InvalidOid;
 
 	if (relation >= IDEM_FIRST_GENERATION_UNFINISHED && !is_on_generation(relid))

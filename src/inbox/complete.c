@@ -11,6 +11,7 @@
  */
 #include "inbox/inbox_internal.h"
 #include "base/tally.h"
+#include "store/outbox_table.h"
 #include "watch/watch.h"
 
 #include "access/htup_details.h"
@@ -368,6 +369,7 @@ release_claim(HeldClaim *claim, const char *consumer)
 	idem_tally_add(consumer_id, IDEM_COUNT_ROLLED_BACK, 1);
 	if (claim->open)
 		idem_tally_add(consumer_id, IDEM_COUNT_UNDECLARED, -1);
+	idem_outbox_discard(&claim->key);
 	if (!idem_record_give_up(&claim->record))
 		elog(ERROR, "could not remove a record that this transaction inserted");
 }

@@ -10,6 +10,7 @@
  *-------------------------------------------------------------------------
  */
 #include "inbox/inbox_internal.h"
+#include "store/outbox_table.h"
 #include "watch/watch.h"
 
 /* Why a message is dead-lettered.  Error: 22004 if null. */
@@ -30,6 +31,7 @@ idem_dead_letter(const IdemClaim *claim, IdemClaimKind kind, text *reason,
 				 Jsonb *payload)
 {
 	idem_quarantine_dead(&claim->call, &claim->key, kind, reason, payload);
+	idem_outbox_discard(&claim->key);
 
 	/* If this rolls back, its failures are counted anew. */
 	idem_failing_claim_ended(idem_relation(IDEM_CONSUMER_TABLE),

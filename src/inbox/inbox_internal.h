@@ -45,6 +45,12 @@ typedef struct IdemClaim
 	TimestampTz received_at;	/* of an imported record */
 } IdemClaim;
 
+/* xact_attempts.c */
+#define IDEM_MAX_COMPLETED_ATTEMPTS 1000
+
+extern List *idem_completed_attempts(void);
+extern void idem_remember_completed_attempt(int32 consumer_id, Datum message_id);
+
 /* record.c */
 extern bool idem_call_find(IdemCall *call, LOCKMODE lockmode,
 						   IdemConsumer *consumer, IdemRecord *record);

@@ -214,6 +214,7 @@ idem_call_complete(IdemCall *call, const Datum *result, const int32 *attempt)
 	} while (!store_ended(&record));
 
 	idem_tally_add(consumer.id, IDEM_COUNT_COMPLETED, 1);
+	idem_remember_completed_attempt(consumer.id, call->message_id);
 	return true;
 }
 

@@ -7,6 +7,7 @@
  */
 #include "inbox/inbox_internal.h"
 #include "ring/ring.h"
+#include "store/outbox_table.h"
 
 #include "access/table.h"
 #include "miscadmin.h"
@@ -94,7 +95,10 @@ dismiss(IdemCall *call, bool forgotten)
 	if (!idem_consumer_find(call->consumer_name, &consumer))
 		return false;
 	key.consumer_id = consumer.id;
-	return idem_quarantine_dismiss(&key, forgotten);
+
+	/* Closing a mismatch must not also delete the only copy of a message. */
+	return idem_quarantine_dismiss(&key, forgotten) ||
+		(!forgotten && idem_outbox_dismiss(&key));
 }
 
 /*

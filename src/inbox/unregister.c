@@ -16,6 +16,7 @@
  */
 #include "inbox/inbox_internal.h"
 #include "store/manifest.h"
+#include "store/outbox_table.h"
 #include "store/stream_table.h"
 #include "watch/watch.h"
 
@@ -67,8 +68,13 @@ has_unfinished(IdemCall *call, int32 consumer_id, bool forget)
 }
 
 static void
-refuse(const char *name)
+refuse(const char *name, int32 consumer_id)
 {
+	if (idem_outbox_has_any(consumer_id))
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("consumer \"%s\" has unsent messages", name),
+				 errhint("Publish what idem_unsent_next() returns, or delete it with idem_sent().")));
 	ereport(ERROR,
 			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 			 errmsg("consumer \"%s\" has messages that are not completed", name),
@@ -80,8 +86,8 @@ refuse(const char *name)
  *
  * A procedure.  The consumer's finished records go with their generation.
  *
- * Errors: 42704 for an unknown consumer; 55000 if it has unfinished records,
- * unless they are to go, too; 25001 in a transaction block.
+ * Errors: 42704 for an unknown consumer; 55000 if it has unsent messages, or
+ * unfinished records that are not to go, too; 25001 in a transaction block.
  */
 PG_FUNCTION_INFO_V1(idem_unregister);
 Datum
@@ -101,8 +107,9 @@ idem_unregister(PG_FUNCTION_ARGS)
 				(errcode(ERRCODE_UNDEFINED_OBJECT),
 				 errmsg("consumer \"%s\" is not registered", name)));
 	idem_prevent_in_transaction_block(call.function, fcinfo);
-	if (!forget && has_unfinished(&call, consumer.id, false))
-		refuse(name);
+	if (idem_outbox_has_any(consumer.id) ||
+		(!forget && has_unfinished(&call, consumer.id, false)))
+		refuse(name, consumer.id);
 
 	SPI_connect_ext(SPI_OPT_NONATOMIC);
 	created_at = idem_consumer_set_created(name, DT_NOEND);
@@ -110,8 +117,9 @@ idem_unregister(PG_FUNCTION_ARGS)
 	wait_for_older();
 	EnsurePortalSnapshotExists();
 
-	/* Some may have been begun by now. */
-	stays = has_unfinished(&call, consumer.id, forget);
+	/* Some may have been begun by now, or completed and have sent something. */
+	stays = has_unfinished(&call, consumer.id, forget) ||
+		idem_outbox_has_any(consumer.id);
 	if (stays)
 		(void) idem_consumer_set_created(name, TIMESTAMP_IS_NOEND(created_at)
 										 ? GetCurrentTimestamp() : created_at);
@@ -125,7 +133,7 @@ idem_unregister(PG_FUNCTION_ARGS)
 	EnsurePortalSnapshotExists();
 	SPI_finish();
 	if (stays)
-		refuse(name);
+		refuse(name, consumer.id);
 	idem_stats_forget(consumer.id, name);
 	idem_call_end(&call);
 

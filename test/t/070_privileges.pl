@@ -292,7 +292,7 @@ is( join(' ', rows(
 		  idem_failing_rows idem_filter_handler idem_filter_rows idem_invalidate idem_maintain
 		  idem_next_step idem_replace_ring idem_require_claim idem_stats_rows
 		  idem_stream_stats_rows idem_text_handler
-		  idem_version
+		  idem_sent idem_version
 		  idem_health idem_health_casts idem_health_indexes idem_health_maintenance idem_health_persistence
 		  idem_health_privileges idem_health_publications idem_health_retention idem_health_ring
 		  idem_health_triggers idem_health_version idem_index_rows)),

@@ -15,7 +15,7 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 
 my @tests = qw(attempt attention batch claim claim_complete complete consumer dead error
-  fingerprint id_type import lease one_statement privilege quarantine record result stream
+  fingerprint id_type import lease one_statement privilege quarantine record result sending stream
   stream_entry strict synchronous_commit takeover_next unregister);
 
 my $extension_only = join '|', qw(

@@ -70,7 +70,7 @@ is(as('installer', $script), '55000', 'an older version is refused');
 as('installer', 'GRANT EXECUTE ON ALL ROUTINES IN SCHEMA "My inbox" TO other');
 my @calls = split /\n/, $node->safe_psql('postgres', <<'SQL');
 SELECT format('%s %s(%s);', CASE prokind WHEN 'p' THEN 'CALL' ELSE 'SELECT' END, proname,
-	(SELECT string_agg(CASE WHEN name = 'consumer' THEN '''c''' WHEN name LIKE '%s' THEN 'ARRAY[1]' ELSE '''1''' END, ', ')
+	(SELECT string_agg(CASE WHEN name = 'consumer' THEN '''c''' WHEN name LIKE '%\_%s' THEN 'ARRAY[1]' ELSE '''1''' END, ', ')
 	 FROM unnest(proargnames[:greatest(pronargs - pronargdefaults, array_position(proargnames, 'consumer'))]) name))
 FROM pg_proc WHERE pronamespace = '"My inbox"'::regnamespace AND proname ~ '^idem' AND 'consumer' = ANY (proargnames)
 SQL

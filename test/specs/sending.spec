@@ -1,0 +1,66 @@
+# Outgoing messages, between a consumer, a second copy and sweepers.
+
+setup
+{
+	CREATE EXTENSION idem_inbox;
+	DO $$
+	BEGIN
+		PERFORM idem_claim('a', 'stock');
+		PERFORM idem_send('a' || i, '', NULL, 'a', 'stock') FROM generate_series(1, 3) i;
+		PERFORM idem_claim('b', 'stock');
+		PERFORM idem_send('b1', '', NULL, 'b', 'stock');
+	END
+	$$;
+}
+
+teardown
+{
+	DROP EXTENSION idem_inbox;
+}
+
+session one
+step one_begin			{ BEGIN; }
+step one_serializable	{ BEGIN ISOLATION LEVEL SERIALIZABLE; }
+step one_claim			{ SELECT idem_claim('c', 'stock'); }
+step one_send			{ SELECT count(idem_send('c1', '')); }
+step one_sweep			{ SELECT destination FROM idem_unsent_next('stock', 2, '0'); }
+step one_sent			{ SELECT idem_sent(ARRAY(SELECT id FROM idem_unsent('a', 'stock') LIMIT 2)); }
+step one_commit			{ COMMIT; }
+step one_rollback		{ ROLLBACK; }
+
+session two
+step two_begin			{ BEGIN; }
+step two_repeatable		{ BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1; }
+step two_serializable	{ BEGIN ISOLATION LEVEL SERIALIZABLE; }
+step two_claim			{ SELECT idem_claim('c', 'stock'); }
+step two_claim_other	{ SELECT idem_claim('d', 'stock'); }
+step two_send			{ SELECT count(idem_send('d1', '')); }
+step two_unsent			{ SELECT destination FROM idem_unsent('c', 'stock'); }
+step two_sweep			{ SELECT destination FROM idem_unsent_next('stock', 100, '0'); }
+step two_sent			{ SELECT idem_sent(ARRAY(SELECT id FROM idem_unsent('a', 'stock'))); }
+step two_unregister		{ CALL idem_unregister('mail'); }
+step two_register		{ SELECT idem_register('mail'); }
+step two_commit			{ COMMIT; }
+
+session three
+step three_send			{ BEGIN; SELECT idem_claim('e', 'mail'); SELECT count(idem_send('e1', '')); }
+step three_commit		{ COMMIT; }
+
+# Nobody publishes before the commit, and the copy that waited does after it.
+permutation one_begin one_claim one_send two_unsent two_sweep two_begin two_claim one_commit two_unsent two_commit
+
+# A duplicate's messages are found even if the snapshot is older than they are.
+permutation two_repeatable one_begin one_claim one_send one_commit two_claim two_unsent two_commit
+
+# The second sweeper leaves a3 alone while the first has a1 and a2.
+permutation one_begin one_sweep two_sweep one_sent two_sweep one_commit two_sweep
+permutation one_begin one_sweep one_rollback two_sweep
+
+# The consumer and a sweeper both publish; each message is deleted once.
+permutation one_begin one_sweep two_sent one_sent one_commit two_sweep
+
+# Senders do not conflict.
+permutation one_serializable two_serializable one_claim two_claim_other one_send two_send one_send two_send one_commit two_commit
+
+# A consumer stays if a claim that was open sent something.
+permutation two_register three_send two_unregister(three_commit) three_commit
