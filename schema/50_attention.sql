@@ -17,7 +17,7 @@ CREATE TABLE idem_quarantine (
 		PRIMARY KEY (consumer_id, message_id, fingerprint)
 ) USING heap;
 COMMENT ON TABLE idem_quarantine IS
-'deliveries whose fingerprint differs from the record''s, counted, and messages that were given up, with an empty fingerprint; read idem_attention, settle with idem_resolve(). A row not delivered again for twice idem_inbox.retention is deleted';
+'deliveries whose fingerprint differs from the record''s, counted, and messages that were given up, with an empty fingerprint; read idem_attention, settle with idem_resolve(). A row is deleted two retentions after it was settled';
 SELECT pg_catalog.pg_extension_config_dump('idem_quarantine', '');
 
 -- What people decided with idem_resolve().
@@ -41,8 +41,29 @@ CREATE FUNCTION idem_dead(
 ) RETURNS bool
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_dead(anycompatible, text, text, jsonb) IS
-'gives a message up that fails every time: from the commit on it is a duplicate, to be acknowledged, and idem_attention lists it with the reason, until somebody settles it with idem_resolve(); false if it has a record already, which stays. payload: to process it later, if the broker will not have it any more. Errors: 22004 without a reason, else as idem_claim()';
+'gives a message up that fails every time: from the commit on it is a duplicate, to be acknowledged, and idem_attention lists it with the reason, until somebody settles it with idem_resolve(); false if it has a record already, which stays; reason and payload then go to its open mismatch, if any. payload: to process it later, if the broker will not have it any more. Errors: 22004 without a reason, else as idem_claim()';
 REVOKE ALL ON FUNCTION idem_dead(anycompatible, text, text, jsonb) FROM PUBLIC;
+
+CREATE FUNCTION idem_dead_attempt(
+	message_id anycompatible, consumer text, attempt int4,
+	reason text, payload jsonb DEFAULT NULL
+) RETURNS bool
+	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
+COMMENT ON FUNCTION idem_dead_attempt(anycompatible, text, int4, text, jsonb) IS
+'dead-letters a two-phase record whose side effect can never succeed; false if it is completed already. attempt: the fencing token. Errors: 22004 without a reason, P0002 without a record, 55000 at another attempt, else as idem_claim()';
+REVOKE ALL ON FUNCTION idem_dead_attempt(anycompatible, text, int4, text, jsonb) FROM PUBLIC;
+
+CREATE VIEW idem_dead_letters AS
+	SELECT q.message_id, c.name AS consumer,
+		   q.delivered_to OPERATOR(pg_catalog.->>) 'reason' AS error,
+		   CASE WHEN pg_catalog.has_table_privilege(q.tableoid, 'SELECT')
+				THEN q.delivered_to OPERATOR(pg_catalog.->) 'payload' END AS payload,
+		   q.first_at AS since, q.dismissed_at AS settled_at
+	FROM idem_quarantine q
+		 LEFT JOIN idem_consumer c ON c.consumer_id OPERATOR(pg_catalog.=) q.consumer_id
+	WHERE q.delivered_to OPERATOR(pg_catalog.?) 'reason';
+COMMENT ON VIEW idem_dead_letters IS
+'dead letters, including those settled in the last two retentions; payload: only for roles that may read idem_quarantine; consumer: NULL once it is unregistered';
 
 CREATE FUNCTION idem_resolve(message_id anycompatible, consumer text, action text)
 	RETURNS bool

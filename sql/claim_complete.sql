@@ -102,6 +102,7 @@ BEGIN
 	ASSERT (idem_begin('retried', c)).attempt = 3;
 END
 $$;
+SET client_min_messages = error;	-- releasing what is not claimed warns
 CALL exercise('small', 0);
 CALL exercise('at the limit', 997);
 CALL exercise('large', 1200);
@@ -118,6 +119,7 @@ COMMIT;
 SELECT idem_claim('r-1', 'c'), idem_claim('r-2', 'c'), idem_complete();
 CALL exercise('large, sealed', 1200);
 DROP PROCEDURE exercise;
+RESET client_min_messages;
 
 -- every message of a large batch gets its own result
 BEGIN;

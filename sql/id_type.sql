@@ -72,6 +72,7 @@ INSERT INTO call VALUES
 	('idem_abandon($1, ''c'')', 'true', 'SELECT idem_begin($1, ''c'')'),
 	('idem_resolve($1, ''c'', ''abandon'')', 'true', 'SELECT idem_begin($1, ''c'')'),
 	('idem_filter_denies(1, ''c'', $1)', 'false', NULL),
+	('idem_dead_attempt($1, ''c'', 1, ''reason'')', 'true', 'SELECT idem_begin($1, ''c'')'),
 	('idem_claim_strict($1, ''c'')', 'claimed', NULL),
 	('idem_dead($1, ''c'', ''reason'')', 'true', NULL);
 -- none is missing but the one that needs the library preloaded

@@ -131,7 +131,7 @@ SELECT * FROM quarantined WHERE message_id = 'b-3';
 SELECT reason, message_id, deliveries FROM idem_attention WHERE message_id = 'b-3';
 
 --
--- What is not delivered again for twice the retention is deleted when a
+-- What has been settled for twice the retention is deleted when a
 -- generation is emptied, and so are old decisions
 --
 TRUNCATE idem_quarantine, idem_resolution;
@@ -139,8 +139,8 @@ SELECT idem_claim('m-1', 'orders', f) FROM (VALUES ('\x02'::bytea), ('\x03'), ('
 SELECT idem_resolve('m-1', 'orders', 'dismiss'), idem_resolve('m-1', 'billing', 'dismiss');
 SHOW idem_inbox.retention;
 UPDATE idem_quarantine SET first_at = first_at - interval '100 days';
-UPDATE idem_quarantine SET last_at = now() - interval '671:50' WHERE fingerprint = '\x02';
-UPDATE idem_quarantine SET last_at = now() - interval '672:10' WHERE fingerprint = '\x03';
+UPDATE idem_quarantine SET dismissed_at = now() - interval '671:50' WHERE fingerprint = '\x02';
+UPDATE idem_quarantine SET dismissed_at = now() - interval '672:10' WHERE fingerprint = '\x03';
 UPDATE idem_resolution SET resolved_at = now() - interval '671:50' WHERE consumer = 'orders';
 UPDATE idem_resolution SET resolved_at = now() - interval '672:10' WHERE consumer = 'billing';
 CALL test.turn_until('nothing');

@@ -173,7 +173,10 @@ extern Relation idem_index_open(IdemRelation index, LOCKMODE lockmode);
 
 /* durable.c */
 extern void idem_durable_init(void);
+extern Size idem_durable_size(void);
+extern void idem_durable_start(void);
 extern void idem_durable_note_write(void);
+extern bool idem_await_all_durable(const IdemPatience *patience);
 extern bool idem_await_durable(HeapTuple row, const IdemPatience *patience);
 
 /* sequence.c */

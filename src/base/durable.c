@@ -14,6 +14,7 @@
  * is durable.  It advances by samples: all transactions older than the oldest
  * running one ended before the current end of WAL, so they are durable once
  * that position is.  A horizon that lags costs a wait, never a wrong answer.
+ * So without preloading, each backend simply keeps horizons of its own.
  *
  *-------------------------------------------------------------------------
  */
@@ -44,29 +45,37 @@ typedef struct DurableHorizon
 	XLogRecPtr	sample_lsn;
 } DurableHorizon;
 
-static DurableHorizon *horizons = NULL;
+static DurableHorizon private_horizons[LEVELS];
+static DurableHorizon *horizons = private_horizons;
 static bool advance_at_commit = false;
 
-/* Small enough for the server's spare shared memory: needs no preloading. */
 static void
-attach(void)
+init_horizons(void)
 {
-	bool		found;
-
-	if (likely(horizons != NULL))
-		return;
-
-	LWLockAcquire(AddinShmemInitLock, LW_EXCLUSIVE);
-	horizons = ShmemInitStruct("idem_inbox durability",
-							   LEVELS * sizeof(DurableHorizon), &found);
-	for (int i = 0; !found && i < LEVELS; i++)
+	for (int i = 0; i < LEVELS; i++)
 	{
 		pg_atomic_init_u64(&horizons[i].xid, 0);
 		SpinLockInit(&horizons[i].mutex);
 		horizons[i].sample_xid = 0;
 		horizons[i].sample_lsn = InvalidXLogRecPtr;
 	}
-	LWLockRelease(AddinShmemInitLock);
+}
+
+Size
+idem_durable_size(void)
+{
+	return sizeof(private_horizons);
+}
+
+/* For the shmem_startup_hook, which holds AddinShmemInitLock. */
+void
+idem_durable_start(void)
+{
+	bool		found;
+
+	horizons = ShmemInitStruct("idem_inbox durability", idem_durable_size(), &found);
+	if (!found)
+		init_horizons();
 }
 
 static bool
@@ -158,10 +167,35 @@ is_known_durable(TransactionId xid, int level)
 {
 	uint64		full = with_epoch(xid);
 
-	attach();
 	if (full >= pg_atomic_read_u64(&horizons[level].xid))
 		advance_horizons();
 	return full < pg_atomic_read_u64(&horizons[level].xid);
+}
+
+/*
+ * Whether the synchronous standbys have confirmed a position.  durable_lsn()
+ * only advances when one of them replies, which an idle one that has just been
+ * made synchronous has no reason to do.
+ */
+static bool
+standbys_have(XLogRecPtr lsn, int level)
+{
+	SyncRepStandbyData *standbys;
+	int			confirmed = 0;
+	int			n;
+
+	if (lsn <= durable_lsn(level))
+		return true;
+	if (SyncRepConfig == NULL)
+		return false;
+
+	n = SyncRepGetCandidateStandbys(&standbys);
+	for (int i = 0; i < n; i++)
+		confirmed += lsn <= (level == SYNC_REP_WAIT_WRITE ? standbys[i].write :
+							 level == SYNC_REP_WAIT_FLUSH ? standbys[i].flush :
+							 standbys[i].apply);
+	pfree(standbys);
+	return confirmed >= SyncRepConfig->num_sync;
 }
 
 /*
@@ -174,12 +208,12 @@ await_standbys(int level, const IdemPatience *patience)
 	XLogRecPtr	lsn = GetFlushRecPtr(NULL);
 	long		pause = 1;
 
-	if (lsn <= durable_lsn(level))
+	if (standbys_have(lsn, level))
 		return true;
 
 	/* That position may lie inside a record, which no standby can apply. */
 	XLogFlush(end_of_wal());
-	while (lsn > durable_lsn(level) && has_sync_standbys())
+	while (!standbys_have(lsn, level) && has_sync_standbys())
 	{
 		if (!idem_pause(patience, &pause, WAIT_EVENT_SYNC_REP))
 			return false;
@@ -211,6 +245,18 @@ idem_await_durable(HeapTuple row, const IdemPatience *patience)
 	return level == LOCAL_FLUSH || await_standbys(level, patience);
 }
 
+/* The same for every commit so far. */
+bool
+idem_await_all_durable(const IdemPatience *patience)
+{
+	int			level = required_level();
+
+	if (synchronous_commit == SYNCHRONOUS_COMMIT_OFF)
+		return true;
+	XLogFlush(end_of_wal());
+	return level == LOCAL_FLUSH || await_standbys(level, patience);
+}
+
 /*
  * Called for each write.  Sampling at commit keeps the horizon current, so
  * duplicates of replicated records are still answered if the standby fails.
@@ -219,10 +265,7 @@ void
 idem_durable_note_write(void)
 {
 	if (has_sync_standbys())
-	{
-		attach();
 		advance_at_commit = true;
-	}
 }
 
 static void
@@ -238,5 +281,6 @@ transaction_ends(XactEvent event, void *arg)
 void
 idem_durable_init(void)
 {
+	init_horizons();
 	RegisterXactCallback(transaction_ends, NULL);
 }

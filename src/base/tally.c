@@ -63,6 +63,14 @@ idem_tally_add(int32 consumer_id, IdemCount what, int64 n)
 	tally->counts[what] += n;
 }
 
+/* The tallies so far, n of them. */
+const IdemTally *
+idem_tallies(int *n)
+{
+	*n = ntallies;
+	return tallies;
+}
+
 /* The transaction's count, for one consumer or, with NULL, for all. */
 int64
 idem_tally_get(const int32 *consumer_id, IdemCount what)

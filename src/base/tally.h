@@ -62,6 +62,7 @@ typedef struct IdemTally
 
 extern void idem_tally_add(int32 consumer_id, IdemCount what, int64 n);
 extern int64 idem_tally_get(const int32 *consumer_id, IdemCount what);
+extern const IdemTally *idem_tallies(int *n);
 extern void idem_tally_declare(void);
 extern void idem_tally_end_sub(bool committed, SubTransactionId subid,
 							   SubTransactionId parent);

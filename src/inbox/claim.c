@@ -331,6 +331,7 @@ idem_call_claim(IdemClaim *claim, const char *function, FunctionCallInfo fcinfo)
 {
 	IdemOutcome outcome;
 
+	idem_watch_cursor(fcinfo);
 	idem_call_start(&claim->call, function, fcinfo, 0, 1, true);
 	claim->key.message_id = claim->call.message_id;
 	claim->fingerprint = fingerprint_arg(fcinfo, 2);

@@ -239,6 +239,24 @@ complete_claim(HeldClaim *claim, const Datum *result, const int32 *attempt)
 	return true;
 }
 
+/* Without a number, a process that lost the message completes its successor's attempt. */
+static void
+warn_if_unfenced(IdemCall *call)
+{
+	IdemConsumer consumer;
+	IdemRecord	record;
+
+	if (idem_call_find(call, AccessShareLock, &consumer, &record) &&
+		DatumGetInt32(record.values[IDEM_ATTEMPT]) > 1)
+		ereport(WARNING,
+				(errcode(ERRCODE_WARNING),
+				 errmsg("message \"%s\" of consumer \"%s\" was completed without an attempt number",
+						idem_message_id_text(call->message_id), call->consumer_name),
+				 errdetail("It is at attempt %d, which may belong to another process.",
+						   DatumGetInt32(record.values[IDEM_ATTEMPT])),
+				 errhint("Pass the number by name, as attempt => N; the third argument is the result.")));
+}
+
 /* idem_complete() with a message id. */
 static bool
 complete_message(FunctionCallInfo fcinfo)
@@ -256,7 +274,11 @@ complete_message(FunctionCallInfo fcinfo)
 	if (find_claim(&call, &claim))
 		completed = complete_claim(&claim, result, attempt);
 	else
+	{
 		completed = idem_call_complete(&call, result, attempt);
+		if (completed && attempt == NULL)
+			warn_if_unfenced(&call);
+	}
 	idem_call_end(&call);
 
 	return completed;
@@ -392,6 +414,13 @@ idem_release(PG_FUNCTION_ARGS)
 	held = find_claim(&call, &claim);
 	if (held)
 		release_claim(&claim, call.consumer_name);
+	else
+		ereport(WARNING,
+				(errcode(ERRCODE_WARNING),
+				 errmsg("message \"%s\" is not claimed for consumer \"%s\" in this transaction",
+						idem_message_id_text(call.message_id), call.consumer_name),
+				 errdetail("Nothing was released."),
+				 errhint("Pass the id exactly as it was claimed; some drivers send binary values in an array as hexadecimal text.")));
 	idem_call_end(&call);
 
 	PG_RETURN_BOOL(held);

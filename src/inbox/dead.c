@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * dead.c
- *	  idem_dead(): give a message up that its handler never gets done.
+ *	  idem_dead(), idem_dead_attempt(): dead-letter a message.
  *
  * It gets a record as a processed one does: whoever is delivered it again has
  * to acknowledge it, or it would come for ever.  That it was not processed, a
@@ -39,10 +39,29 @@ idem_dead_letter(const IdemClaim *claim, IdemClaimKind kind, text *reason,
 							 claim->key.message_id, true);
 }
 
+/* The caller will acknowledge the message, so do not drop its payload silently. */
+static void
+keep_with_mismatch(IdemClaim *claim, text *reason, Jsonb *payload)
+{
+	IdemRecord	record;
+
+	if (!idem_quarantine_explain(&claim->key, reason, payload) &&
+		idem_record_find(&claim->key, AccessShareLock, &record) &&
+		record.isnull[IDEM_COMPLETED_AT])
+		ereport(WARNING,
+				(errcode(ERRCODE_WARNING),
+				 errmsg("message \"%s\" of consumer \"%s\" was not dead-lettered",
+						idem_message_id_text(claim->key.message_id),
+						claim->call.consumer_name),
+				 errdetail("It has an unfinished attempt."),
+				 errhint("Use idem_dead_attempt().")));
+}
+
 /*
  * idem_dead(message_id, consumer text, reason text, payload jsonb) → bool
  *
- * False: the message has a record already, which stays as it is.
+ * False: the message has a record already, which stays as it is.  If it also
+ * has an open mismatch, the reason and payload are kept there.
  *
  * Error: 22004 without a reason.
  */
@@ -52,6 +71,7 @@ idem_dead(PG_FUNCTION_ARGS)
 {
 	/* As an import: a record, but no claim whose work must follow. */
 	IdemClaim	claim = {.imported = true};
+	Jsonb	   *payload = PG_ARGISNULL(3) ? NULL : PG_GETARG_JSONB_P(3);
 	text	   *reason;
 	bool		given_up;
 
@@ -62,8 +82,43 @@ idem_dead(PG_FUNCTION_ARGS)
 	claim.received_at = GetCurrentTimestamp();
 	given_up = idem_import_record(&claim) || idem_completed_here(&claim.key);
 	if (given_up)
-		idem_dead_letter(&claim, IDEM_KIND_MESSAGE, reason,
-						 PG_ARGISNULL(3) ? NULL : PG_GETARG_JSONB_P(3));
+		idem_dead_letter(&claim, IDEM_KIND_MESSAGE, reason, payload);
+	else
+		keep_with_mismatch(&claim, reason, payload);
+	idem_call_end(&claim.call);
+
+	PG_RETURN_BOOL(given_up);
+}
+
+/*
+ * idem_dead_attempt(message_id, consumer text, attempt int, reason text,
+ *					 payload jsonb) → bool
+ *
+ * Ends a two-phase record whose side effect can never succeed.  False if it is
+ * completed already.
+ *
+ * Errors: 22004 without a reason, P0002 without a record, 55000 if the record
+ * is at another attempt.
+ */
+PG_FUNCTION_INFO_V1(idem_dead_attempt);
+Datum
+idem_dead_attempt(PG_FUNCTION_ARGS)
+{
+	IdemClaim	claim = {0};
+	int32		attempt = PG_GETARG_INT32(2);
+	text	   *reason;
+	bool		given_up;
+
+	idem_call_start(&claim.call, "idem_dead_attempt()", fcinfo, 0, 1, true);
+	reason = idem_reason_arg(fcinfo, 3);
+	given_up = idem_call_complete(&claim.call, NULL, PG_ARGISNULL(2) ? NULL : &attempt);
+	if (given_up && idem_consumer_find(claim.call.consumer_name, &claim.consumer))
+	{
+		claim.key.consumer_id = claim.consumer.id;
+		claim.key.message_id = claim.call.message_id;
+		idem_dead_letter(&claim, IDEM_KIND_TWO_PHASE, reason,
+						 PG_ARGISNULL(4) ? NULL : PG_GETARG_JSONB_P(4));
+	}
 	idem_call_end(&claim.call);
 
 	PG_RETURN_BOOL(given_up);

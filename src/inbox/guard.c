@@ -33,7 +33,10 @@ subtransaction_ends(SubXactEvent event, SubTransactionId subid,
 					SubTransactionId parent, void *arg)
 {
 	if (event == SUBXACT_EVENT_ABORT_SUB)
+	{
 		idem_claims_abort_sub(subid);
+		idem_cursors_abort_sub(subid);
+	}
 	if (event == SUBXACT_EVENT_ABORT_SUB || event == SUBXACT_EVENT_COMMIT_SUB)
 		idem_tally_end_sub(event == SUBXACT_EVENT_COMMIT_SUB, subid, parent);
 }
@@ -159,6 +162,20 @@ set_synchronous_commit(void)
 								 GUC_ACTION_LOCAL, true, 0, false);
 }
 
+/* A reused number must start from zero, before others can count under it. */
+static void
+clear_new_consumers(void)
+{
+	int			n;
+	const IdemTally *tallies = idem_tallies(&n);
+
+	for (int i = 0; i < n; i++)
+	{
+		if (tallies[i].counts[IDEM_COUNT_REGISTERED] > 0)
+			idem_stats_forget(tallies[i].consumers, tallies[i].consumer_id, NULL);
+	}
+}
+
 /* Hand what was counted to the counters that all sessions share. */
 static void
 report_tallies(bool committed)
@@ -198,11 +215,13 @@ transaction_ends(XactEvent event, void *arg)
 			check_lone_claim();
 			check_completed();
 			set_synchronous_commit();
+			clear_new_consumers();
 			break;
 
 		case XACT_EVENT_PRE_PREPARE:
 			check_completed();
 			set_synchronous_commit();
+			clear_new_consumers();
 			break;
 
 		case XACT_EVENT_COMMIT:

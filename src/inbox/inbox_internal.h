@@ -70,7 +70,13 @@ extern void idem_quarantine(const IdemCall *call, const IdemKey *key,
 							const IdemPatience *patience);
 extern void idem_quarantine_dead(const IdemCall *call, const IdemKey *key,
 								 IdemClaimKind kind, text *reason, Jsonb *payload);
+extern bool idem_quarantine_explain(const IdemKey *key, text *reason,
+									Jsonb *payload);
 extern bool idem_quarantine_dismiss(const IdemKey *key, bool forgotten);
+
+/* cursor.c */
+extern void idem_watch_cursor(FunctionCallInfo fcinfo);
+extern void idem_cursors_abort_sub(SubTransactionId subid);
 
 /* guard.c */
 extern void idem_commit_synchronously(void);

@@ -13,6 +13,7 @@
 #include "base/settings.h"
 #include "base/tally.h"
 #include "ring/ring.h"
+#include "watch/watch.h"
 
 #include "utils/builtins.h"
 
@@ -178,6 +179,10 @@ idem_call_abandon(IdemCall *call, const int32 *attempt)
 	} while (!idem_record_give_up(&record));
 
 	idem_tally_add(consumer.id, IDEM_COUNT_ABANDONED, 1);
+
+	/* Counted now, so that the caller can consult idem_failures(). */
+	idem_failing_claim_ended(idem_relation(IDEM_CONSUMER_TABLE),
+							 call->consumer_name, call->message_id, false);
 	return true;
 }
 

@@ -37,7 +37,7 @@ enum
 	QUARANTINE_COLUMNS
 };
 
-StaticAssertDecl(QUARANTINE_LAST_AT + 1 == IDEM_QUARANTINE_LAST_AT,
+StaticAssertDecl(QUARANTINE_DISMISSED_AT + 1 == IDEM_QUARANTINE_DISMISSED_AT,
 				 "column number in ring.h");
 
 #define KEY_COLUMNS 3
@@ -85,7 +85,9 @@ count_delivery(Relation table, HeapTuple tuple, Datum delivered_to, bool wait)
 	values[QUARANTINE_DELIVERIES] =
 		Int64GetDatum(DatumGetInt64(values[QUARANTINE_DELIVERIES]) + 1);
 	values[QUARANTINE_LAST_AT] = TimestampTzGetDatum(GetCurrentTimestamp());
-	values[QUARANTINE_DELIVERED_TO] = delivered_to;
+	/* A delivery without a reason or payload must not erase the stored ones. */
+	values[QUARANTINE_DELIVERED_TO] =
+		DirectFunctionCall2(jsonb_concat, values[QUARANTINE_DELIVERED_TO], delivered_to);
 	isnull[QUARANTINE_DISMISSED_AT] = true;
 	result = idem_update_row(table, &tuple->t_self, QUARANTINE_COLUMNS, values,
 							 isnull, wait);
@@ -165,17 +167,10 @@ idem_quarantine(const IdemCall *call, const IdemKey *key,
 			 errhint("See idem_attention.")));
 }
 
-/*
- * Record that a message was given up.
- *
- * payload: NULL: unknown.
- */
-void
-idem_quarantine_dead(const IdemCall *call, const IdemKey *key,
-					 IdemClaimKind kind, text *reason, Jsonb *payload)
+/* The caller, and why it dead-letters a message, as jsonb.  payload may be NULL. */
+static Datum
+describe_dead_letter(IdemClaimKind kind, text *reason, Jsonb *payload)
 {
-	const IdemPatience patient = {.bounded = false};
-	Datum		none = PointerGetDatum(cstring_to_text(""));
 	StringInfoData why;
 
 	initStringInfo(&why);
@@ -189,12 +184,21 @@ idem_quarantine_dead(const IdemCall *call, const IdemKey *key,
 		(void) JsonbToCString(&why, &payload->root, VARSIZE(payload));
 	}
 	appendStringInfoChar(&why, '}');
-	keep(call, key, none, none,
-		 DirectFunctionCall2(jsonb_concat, idem_describe_caller(),
-							 DirectFunctionCall1(jsonb_in,
-												 CStringGetDatum(why.data))),
-		 &patient);
+	return DirectFunctionCall2(jsonb_concat, idem_describe_caller(),
+							   DirectFunctionCall1(jsonb_in,
+												   CStringGetDatum(why.data)));
+}
 
+/* Record that a message was given up. */
+void
+idem_quarantine_dead(const IdemCall *call, const IdemKey *key,
+					 IdemClaimKind kind, text *reason, Jsonb *payload)
+{
+	const IdemPatience patient = {.bounded = false};
+	Datum		none = PointerGetDatum(cstring_to_text(""));
+
+	keep(call, key, none, none, describe_dead_letter(kind, reason, payload),
+		 &patient);
 	ereport(LOG,
 			(errmsg("message \"%s\" of consumer \"%s\" was given up",
 					idem_message_id_text(key->message_id),
@@ -203,9 +207,84 @@ idem_quarantine_dead(const IdemCall *call, const IdemKey *key,
 			 errhint("See idem_attention.")));
 }
 
+/* 2 if an entry has the payload already, 1 if it has none, 0 for another. */
+static int
+fit(Datum entry, Jsonb *payload)
+{
+	Jsonb	   *stored = DatumGetJsonbP(entry);
+
+	if (getKeyJsonValueFromContainer(&stored->root, "payload", strlen("payload"), NULL) == NULL)
+		return 1;
+	return payload != NULL &&
+		DatumGetBool(DirectFunctionCall2(jsonb_eq, JsonbPGetDatum(payload),
+										 DirectFunctionCall2(jsonb_object_field, entry,
+															 CStringGetTextDatum("payload")))) ? 2 : 0;
+}
+
 /*
- * Dismiss all that is quarantined under a message's id; false if there is
- * nothing.
+ * The open mismatch of a message that a payload belongs to, or NULL.  The
+ * caller names no fingerprint, so avoid overwriting another content's payload.
+ */
+static HeapTuple
+find_mismatch(Relation table, const IdemKey *key, Jsonb *payload)
+{
+	HeapTuple	best = NULL;
+	int			best_fit = -1;
+	TimestampTz best_at = 0;
+	ScanKeyData keys[2];
+	ListCell   *lc;
+
+	scan_keys(table, keys, key);
+	foreach(lc, idem_read_rows(table, idem_relation(IDEM_QUARANTINE_KEY), keys, 2))
+	{
+		Datum		values[QUARANTINE_COLUMNS];
+		bool		isnull[QUARANTINE_COLUMNS];
+		int			this_fit;
+
+		idem_row_read(table, lfirst(lc), QUARANTINE_COLUMNS, values, isnull);
+		if (!isnull[QUARANTINE_DISMISSED_AT] ||
+			VARSIZE_ANY_EXHDR(DatumGetByteaPP(values[QUARANTINE_FINGERPRINT])) == 0)
+			continue;
+		this_fit = fit(values[QUARANTINE_DELIVERED_TO], payload);
+		if (this_fit > best_fit ||
+			(this_fit == best_fit && DatumGetTimestampTz(values[QUARANTINE_LAST_AT]) > best_at))
+		{
+			best = lfirst(lc);
+			best_fit = this_fit;
+			best_at = DatumGetTimestampTz(values[QUARANTINE_LAST_AT]);
+		}
+	}
+	return best;
+}
+
+/* Store a reason and payload with a message's open mismatch; false without one. */
+bool
+idem_quarantine_explain(const IdemKey *key, text *reason, Jsonb *payload)
+{
+	Relation	table = idem_table_open(IDEM_QUARANTINE_TABLE, RowExclusiveLock);
+	HeapTuple	tuple;
+
+	while ((tuple = find_mismatch(table, key, payload)) != NULL)
+	{
+		Datum		values[QUARANTINE_COLUMNS];
+		bool		isnull[QUARANTINE_COLUMNS];
+
+		idem_row_read(table, tuple, QUARANTINE_COLUMNS, values, isnull);
+		values[QUARANTINE_DELIVERED_TO] =
+			DirectFunctionCall2(jsonb_concat, values[QUARANTINE_DELIVERED_TO],
+								describe_dead_letter(IDEM_KIND_MESSAGE, reason, payload));
+		if (idem_update_row(table, &tuple->t_self, QUARANTINE_COLUMNS, values,
+							isnull, true) == TM_Ok)
+			break;
+	}
+	table_close(table, NoLock);
+
+	return tuple != NULL;
+}
+
+/*
+ * Dismiss all that is quarantined under a message's id, or under any if the key
+ * has none; false if there is nothing.
  *
  * forgotten: the caller expects the message to be processed again.  That is
  * error 0A000 for a stream position, which would remain a duplicate.
@@ -219,8 +298,13 @@ idem_quarantine_dismiss(const IdemKey *key, bool forgotten)
 	List	   *rows;
 	ListCell   *lc;
 
-	scan_keys(table, keys, key);
-	rows = idem_read_rows(table, idem_relation(IDEM_QUARANTINE_KEY), keys, 2);
+	if (key->message_id != 0)
+		scan_keys(table, keys, key);
+	else
+		ScanKeyInit(keys, 1, BTEqualStrategyNumber, F_INT4EQ,
+					Int32GetDatum(key->consumer_id));
+	rows = idem_read_rows(table, idem_relation(IDEM_QUARANTINE_KEY), keys,
+						  key->message_id != 0 ? 2 : 1);
 	foreach(lc, rows)
 	{
 		HeapTuple	tuple = (HeapTuple) lfirst(lc);

@@ -14,6 +14,7 @@
 #include "base/settings.h"
 #include "base/tally.h"
 #include "ring/ring.h"
+#include "watch/watch.h"
 
 #include "access/detoast.h"
 #include "access/xact.h"
@@ -215,6 +216,8 @@ idem_call_complete(IdemCall *call, const Datum *result, const int32 *attempt)
 
 	idem_tally_add(consumer.id, IDEM_COUNT_COMPLETED, 1);
 	idem_remember_completed_attempt(consumer.id, call->message_id);
+	idem_failing_claim_ended(idem_relation(IDEM_CONSUMER_TABLE),
+							 call->consumer_name, call->message_id, true);
 	return true;
 }
 

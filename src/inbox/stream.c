@@ -119,23 +119,29 @@ positions_arg(FunctionCallInfo fcinfo, int *n)
 	return positions;
 }
 
-/* The position that precedes "first".  Error: 22023 if it cannot. */
 static int64
-after_arg(FunctionCallInfo fcinfo, int argno, int64 first)
+after_arg(FunctionCallInfo fcinfo, int argno)
 {
-	int64		after;
+	return PG_ARGISNULL(argno) ? IDEM_NO_POSITION : PG_GETARG_INT64(argno);
+}
 
-	if (PG_ARGISNULL(argno))
-		return IDEM_NO_POSITION;
-
-	after = PG_GETARG_INT64(argno);
-	if (after < 0 || after >= first)
+/*
+ * Check that "after" can precede the first position that is not a duplicate.
+ * After a redelivery it need not precede those that are.
+ *
+ * Error: 22023.
+ */
+static void
+check_after(const PositionClaim *claim, const Datum *positions)
+{
+	while (DatumGetInt64(*positions) <= claim->stream.position)
+		positions++;
+	if (claim->after < IDEM_NO_POSITION || claim->after >= DatumGetInt64(*positions))
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-				 errmsg("\"after\" must be at least 0 and less than the stream position"),
-				 errdetail("It is %lld.", (long long) after),
-				 errhint("Pass the position of the previous message, or NULL for the first one.")));
-	return after;
+				 errmsg("\"after\" must be at least -1 and less than the stream position"),
+				 errdetail("It is %lld.", (long long) claim->after),
+				 errhint("Pass the position of the previous message, or the result of idem_position() after seeking back. Do not dead-letter the message.")));
 }
 
 /* Set the claim's message id to "stream@position". */
@@ -172,10 +178,33 @@ start_call(PositionClaim *claim, const char *function, FunctionCallInfo fcinfo)
 	return position;
 }
 
+/* Had this transaction already moved the stream? */
+static bool
+moved_here(const IdemStream *stream)
+{
+	return stream->row != NULL &&
+		TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetXmin(stream->row->t_data));
+}
+
+/*
+ * Wait until the commit that passed the named position is durable.  If we have
+ * moved the stream on since, its row no longer tells which commit that was.
+ */
+static bool
+await_durable(const PositionClaim *claim)
+{
+	if (moved_here(&claim->stream) &&
+		idem_remembered_claim(&claim->base.key, IDEM_KIND_POSITION) == NULL)
+		return idem_await_all_durable(&claim->base.patience);
+	return idem_await_durable(claim->stream.row, &claim->base.patience);
+}
+
 /* The body of advance(), with the table open. */
 static IdemOutcome
-decide(PositionClaim *claim, int64 first, int64 last)
+decide(PositionClaim *claim, const Datum *positions, int n)
 {
+	int64		first = DatumGetInt64(positions[0]);
+	int64		last = DatumGetInt64(positions[n - 1]);
 	IdemClaim  *base = &claim->base;
 	IdemStream *stream = &claim->stream;
 
@@ -192,8 +221,7 @@ decide(PositionClaim *claim, int64 first, int64 last)
 		idem_stream_probe(stream);
 
 		/* Duplicates are acknowledged even if the rest of a batch fails. */
-		if (first <= stream->position &&
-			!idem_await_durable(stream->row, &base->patience))
+		if (first <= stream->position && !await_durable(claim))
 			return IDEM_BUSY;
 		if (last <= stream->position)
 			return IDEM_DUPLICATE;
@@ -205,8 +233,13 @@ decide(PositionClaim *claim, int64 first, int64 last)
 				return IDEM_BUSY;
 			continue;
 		}
+		check_after(claim, positions);
 		if (stream->position < claim->after)
 			return IDEM_OUT_OF_ORDER;
+
+		/* The handler must see the work of the positions before this one. */
+		if (IsolationUsesXactSnapshot() && stream->row != NULL)
+			idem_require_visible(HeapTupleHeaderGetXmin(stream->row->t_data));
 		IDEM_AT_POINT("looked");
 
 		/* idem_unregister() relies on this order. */
@@ -223,14 +256,14 @@ decide(PositionClaim *claim, int64 first, int64 last)
 	}
 }
 
-/* Claim the positions from first to last; returns the outcome of the last. */
+/* Claim ascending positions; returns the outcome of the last. */
 static IdemOutcome
-advance(PositionClaim *claim, int64 first, int64 last)
+advance(PositionClaim *claim, const Datum *positions, int n)
 {
 	IdemOutcome outcome;
 
 	claim->stream.table = idem_table_open(IDEM_STREAM_TABLE, RowExclusiveLock);
-	outcome = decide(claim, first, last);
+	outcome = decide(claim, positions, n);
 	table_close(claim->stream.table, NoLock);
 	return outcome;
 }
@@ -245,23 +278,16 @@ track(const PositionClaim *claim, IdemOutcome outcome)
 		(void) idem_claim_answer(&claim->base, outcome);
 }
 
-/* Had this transaction already moved the stream? */
-static bool
-moved_here(const IdemStream *stream)
-{
-	return stream->row != NULL &&
-		TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetXmin(stream->row->t_data));
-}
-
 static IdemOutcome
 claim_one(PositionClaim *claim, const char *function, FunctionCallInfo fcinfo)
 {
-	int64		position = start_call(claim, function, fcinfo);
+	Datum		position = Int64GetDatum(start_call(claim, function, fcinfo));
 	IdemOutcome outcome;
 
-	claim->after = after_arg(fcinfo, ARG_AFTER, position);
+	idem_watch_cursor(fcinfo);
+	claim->after = after_arg(fcinfo, ARG_AFTER);
 	idem_patience_arg(fcinfo, ARG_MAX_WAIT, &claim->base.patience);
-	outcome = advance(claim, position, position);
+	outcome = advance(claim, &position, 1);
 	track(claim, outcome);
 	idem_call_end(&claim->base.call);
 
@@ -307,8 +333,7 @@ claim_batch(PositionClaim *claim, const Datum *positions, int n,
 	IdemOutcome last;
 
 	name_position(claim, DatumGetInt64(positions[0]));
-	last = advance(claim, DatumGetInt64(positions[0]),
-				   DatumGetInt64(positions[n - 1]));
+	last = advance(claim, positions, n);
 
 	for (int i = 0; i < n; i++)
 	{
@@ -343,12 +368,12 @@ idem_claim_positions(PG_FUNCTION_ARGS)
 	int			n;
 
 	InitMaterializedSRF(fcinfo, 0);
+	idem_watch_cursor(fcinfo);
 	idem_call_start(&claim.base.call, "idem_claim_positions()", fcinfo, -1,
 					ARG_CONSUMER, true);
 	claim.stream.name = stream_arg(fcinfo);
 	positions = positions_arg(fcinfo, &n);
-	claim.after = after_arg(fcinfo, ARG_AFTER,
-							n > 0 ? DatumGetInt64(positions[0]) : PG_INT64_MAX);
+	claim.after = after_arg(fcinfo, ARG_AFTER);
 	idem_patience_arg(fcinfo, ARG_MAX_WAIT, &claim.base.patience);
 	if (n > 0)
 		claim_batch(&claim, positions, n, (ReturnSetInfo *) fcinfo->resultinfo);
@@ -409,12 +434,12 @@ Datum
 idem_dead_position(PG_FUNCTION_ARGS)
 {
 	PositionClaim claim = {0};
-	int64		position = start_call(&claim, "idem_dead_position()", fcinfo);
+	Datum		position = Int64GetDatum(start_call(&claim, "idem_dead_position()", fcinfo));
 	text	   *reason = idem_reason_arg(fcinfo, 3);
 	IdemOutcome outcome;
 
-	claim.after = after_arg(fcinfo, 5, position);
-	outcome = advance(&claim, position, position);
+	claim.after = after_arg(fcinfo, 5);
+	outcome = advance(&claim, &position, 1);
 	if (outcome == IDEM_DUPLICATE && idem_position_claimed_here(&claim.base.key))
 		outcome = IDEM_CLAIMED;
 	if (outcome == IDEM_CLAIMED)

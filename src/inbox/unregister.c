@@ -125,6 +125,14 @@ idem_unregister(PG_FUNCTION_ARGS)
 										 ? GetCurrentTimestamp() : created_at);
 	else
 	{
+		IdemKey		all = {.consumer_id = consumer.id};
+
+		/* Nobody could settle them afterwards, so they would stay forever. */
+		if (idem_quarantine_dismiss(&all, false))
+			ereport(WARNING,
+					(errcode(ERRCODE_WARNING),
+					 errmsg("consumer \"%s\" had unsettled dead letters or mismatches", name),
+					 errhint("Their payloads stay in idem_dead_letters for two retention periods.")));
 		idem_streams_delete(consumer.id);
 		idem_consumer_delete(name);
 		idem_manifest_set_consumer(consumer.id, NULL, created_at);
@@ -134,7 +142,7 @@ idem_unregister(PG_FUNCTION_ARGS)
 	SPI_finish();
 	if (stays)
 		refuse(name, consumer.id);
-	idem_stats_forget(consumer.id, name);
+	idem_stats_forget(idem_relation(IDEM_CONSUMER_TABLE), consumer.id, name);
 	idem_call_end(&call);
 
 	PG_RETURN_VOID();

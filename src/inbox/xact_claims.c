@@ -140,6 +140,10 @@ report_end(const RememberedClaim *claim, bool committed)
 {
 	if (committed ? idem_claim_is_released(claim) : claim->failure_counted)
 		return;
+
+	/* A committed attempt has not succeeded yet. */
+	if (committed && claim->kind == IDEM_KIND_TWO_PHASE)
+		return;
 	if (committed || nlisted++ < MAX_LISTED)
 		idem_failing_claim_ended(consumers, claim->consumer,
 								 claim->key.message_id, committed);

@@ -67,8 +67,8 @@ idem_delete_until(IdemRelation relation, AttrNumber time_column,
 }
 
 /*
- * Delete mismatches and decisions that are older than any ordinary record
- * can be, so that the extension's own history does not grow without bound.
+ * Delete old decisions, and quarantine entries that were settled as long ago.
+ * An unsettled one may be the only copy of a message, and stays.
  */
 void
 idem_trim_history(const IdemRing *ring)
@@ -77,6 +77,6 @@ idem_trim_history(const IdemRing *ring)
 	TimestampTz limit = GetCurrentTimestamp() - kept;
 
 	limit -= idem_ring_skipped_since(ring, limit);
-	(void) idem_delete_until(IDEM_QUARANTINE_TABLE, IDEM_QUARANTINE_LAST_AT, limit);
+	(void) idem_delete_until(IDEM_QUARANTINE_TABLE, IDEM_QUARANTINE_DISMISSED_AT, limit);
 	(void) idem_delete_until(IDEM_RESOLUTION_TABLE, IDEM_RESOLUTION_RESOLVED_AT, limit);
 }

@@ -37,8 +37,8 @@ typedef struct IdemView
 	uint32		spares;			/* a bit for each spare that is not empty */
 } IdemView;
 
-/* The columns that tell the time of a mismatch and of a decision. */
-#define IDEM_QUARANTINE_LAST_AT 7
+/* The columns that tell when an entry was settled and a decision made. */
+#define IDEM_QUARANTINE_DISMISSED_AT 9
 #define IDEM_RESOLUTION_RESOLVED_AT 1
 
 /* ring.c */

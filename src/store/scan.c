@@ -133,8 +133,15 @@ idem_read_rows(Relation table, Oid index_oid, ScanKey keys, int nkeys)
 void
 idem_check_serializable(TransactionId xmin)
 {
-	if (!IsolationIsSerializable() ||
-		TransactionIdIsCurrentTransactionId(xmin) ||
+	if (IsolationIsSerializable())
+		idem_require_visible(xmin);
+}
+
+/* Error: 40001 if the transaction's snapshot cannot see this commit. */
+void
+idem_require_visible(TransactionId xmin)
+{
+	if (TransactionIdIsCurrentTransactionId(xmin) ||
 		!XidInMVCCSnapshot(xmin, GetTransactionSnapshot()))
 		return;
 

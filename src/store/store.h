@@ -119,6 +119,7 @@ extern IdemProbe idem_probe_unique(Relation table, Relation index,
 extern List *idem_read_rows(Relation table, Oid index_oid, ScanKey keys,
 							int nkeys);
 extern void idem_check_serializable(TransactionId xmin);
+extern void idem_require_visible(TransactionId xmin);
 
 /* write.c */
 extern bool idem_insert_row(Relation table,

@@ -3,10 +3,8 @@
  * stats.c
  *	  Counters per database and consumer, in shared memory: idem_stats.
  *
- * A backend finds a consumer's counters once, under a lock, and keeps the
- * pointer: they stay where they are until the server stops.  From then on it
- * adds to them without a lock, and not before its transaction has ended, so a
- * claim itself touches no shared memory (tally.c).
+ * A backend adds to them under a shared lock, and not before its transaction
+ * has ended, so a claim itself touches no shared memory (tally.c).
  *
  * Memory is allotted at the server's start, so the library must be preloaded;
  * else nothing is counted.
@@ -19,17 +17,23 @@
 #include "store/consumer.h"
 #include "store/store.h"
 
+#include "access/table.h"
 #include "access/xact.h"
 #include "funcapi.h"
 #include "miscadmin.h"
 #include "port/atomics.h"
 #include "storage/ipc.h"
+#include "storage/lmgr.h"
 #include "storage/lwlock.h"
 #include "storage/shmem.h"
 #include "utils/acl.h"
 #include "utils/builtins.h"
+#include "utils/fmgroids.h"
 #include "utils/hsearch.h"
-#include "utils/memutils.h"
+#include "utils/inval.h"
+#include "utils/rel.h"
+#include "utils/snapmgr.h"
+#include "utils/syscache.h"
 
 /*
  * Consumers are numbered by a table, which DROP EXTENSION drops: a new one
@@ -50,13 +54,6 @@ typedef struct Stats
 	pg_atomic_uint64 last_claim;	/* a TimestampTz; 0: none */
 	pg_atomic_uint64 since;		/* a TimestampTz */
 } Stats;
-
-/* Where a backend has found a consumer's counters. */
-typedef struct KnownStats
-{
-	StatsKey	key;			/* hash key */
-	Stats	   *stats;
-} KnownStats;
 
 /* Columns of idem_stats_rows(), in C's numbering. */
 enum
@@ -84,8 +81,6 @@ enum
 static Stats *others = NULL;	/* of all consumers that found no place */
 static HTAB *all_stats = NULL;
 static LWLock *lock = NULL;		/* guards all_stats */
-
-static HTAB *known_stats = NULL;
 
 static shmem_request_hook_type next_request_hook = NULL;
 static shmem_startup_hook_type next_startup_hook = NULL;
@@ -121,6 +116,7 @@ request_memory(void)
 									hash_estimate_size(idem_max_consumers,
 													   sizeof(Stats))));
 	RequestAddinShmemSpace(idem_failing_size());
+	RequestAddinShmemSpace(idem_durable_size());
 	RequestNamedLWLockTranche("idem_inbox", 2);
 }
 
@@ -148,6 +144,7 @@ start_memory(void)
 								HASH_ELEM | HASH_BLOBS);
 	lock = &GetNamedLWLockTranche("idem_inbox")[0].lock;
 	idem_failing_start(&GetNamedLWLockTranche("idem_inbox")[1].lock);
+	idem_durable_start();
 	LWLockRelease(AddinShmemInitLock);
 }
 
@@ -155,18 +152,8 @@ start_memory(void)
 void
 idem_stats_init(void)
 {
-	HASHCTL		ctl = {
-		.keysize = sizeof(StatsKey),
-		.entrysize = sizeof(KnownStats),
-		.hcxt = TopMemoryContext
-	};
-
 	if (!process_shared_preload_libraries_in_progress)
 		return;
-
-	/* Here and not at its first use, which is in the end of a transaction. */
-	known_stats = hash_create("idem_inbox known counters", 16, &ctl,
-							  HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
 
 	next_request_hook = shmem_request_hook;
 	shmem_request_hook = request_memory;
@@ -174,44 +161,26 @@ idem_stats_init(void)
 	shmem_startup_hook = start_memory;
 }
 
-/* Find a consumer's counters in shared memory, or make them. */
+/* Find or make a consumer's counters.  The caller must release the lock. */
 static Stats *
-find_shared(const StatsKey *key)
+find_and_lock(const StatsKey *key)
 {
 	Stats	   *stats;
 	bool		found;
 
 	LWLockAcquire(lock, LW_SHARED);
 	stats = hash_search(all_stats, key, HASH_FIND, NULL);
-	LWLockRelease(lock);
-	if (stats != NULL)
-		return stats;
-
-	LWLockAcquire(lock, LW_EXCLUSIVE);
-	if (hash_get_num_entries(all_stats) < idem_max_consumers)
-		stats = hash_search(all_stats, key, HASH_ENTER_NULL, &found);
-	if (stats != NULL && !found)
-		init(stats);
-	LWLockRelease(lock);
-
+	if (stats == NULL && hash_get_num_entries(all_stats) < idem_max_consumers)
+	{
+		LWLockRelease(lock);
+		LWLockAcquire(lock, LW_EXCLUSIVE);
+		stats = hash_search(all_stats, key,
+							hash_get_num_entries(all_stats) < idem_max_consumers
+							? HASH_ENTER_NULL : HASH_FIND, &found);
+		if (stats != NULL && !found)
+			init(stats);
+	}
 	return stats != NULL ? stats : others;
-}
-
-/* Find a consumer's counters. */
-static Stats *
-find(Oid consumers, int32 consumer_id)
-{
-	StatsKey	key = {MyDatabaseId, consumers, consumer_id};
-	KnownStats *known;
-	bool		found;
-
-	/* The transaction has ended: no error, also when memory is short. */
-	known = hash_search(known_stats, &key, HASH_ENTER_NULL, &found);
-	if (known == NULL)
-		return find_shared(&key);
-	if (!found)
-		known->stats = find_shared(&key);
-	return known->stats;
 }
 
 /*
@@ -222,6 +191,7 @@ find(Oid consumers, int32 consumer_id)
 void
 idem_stats_add(Oid consumers, int32 consumer_id, const int64 *counts)
 {
+	StatsKey	key = {MyDatabaseId, consumers, consumer_id};
 	Stats	   *stats;
 	int			last = IDEM_SHARED_COUNTS;
 
@@ -229,7 +199,7 @@ idem_stats_add(Oid consumers, int32 consumer_id, const int64 *counts)
 		return;
 
 	/* Whose records the others' are, nobody knows. */
-	stats = find(consumers, consumer_id);
+	stats = find_and_lock(&key);
 	if (stats == others)
 		last = IDEM_COUNT_STORED;
 	for (int i = 0; i < last; i++)
@@ -240,6 +210,7 @@ idem_stats_add(Oid consumers, int32 consumer_id, const int64 *counts)
 	if (counts[IDEM_COUNT_CLAIMED] > 0)
 		pg_atomic_write_u64(&stats->last_claim,
 							GetCurrentTransactionStopTimestamp());
+	LWLockRelease(lock);
 }
 
 /* A generation was emptied: what was stored there has expired. */
@@ -405,14 +376,89 @@ reset(Oid consumers, const int32 *consumer_id)
 		clear(others);
 }
 
-/* A consumer is gone: nothing was counted of it, and none of its messages fails. */
+/*
+ * Free a consumer's slot.  Without a name, the number is about to be given to a
+ * new consumer, whose messages may have failed already.
+ */
 void
-idem_stats_forget(int32 consumer_id, const char *consumer)
+idem_stats_forget(Oid consumers, int32 consumer_id, const char *consumer)
 {
-	Oid			consumers = idem_relation(IDEM_CONSUMER_TABLE);
+	StatsKey	key = {MyDatabaseId, consumers, consumer_id};
 
-	reset(consumers, &consumer_id);
-	idem_failing_forget(consumers, consumer);
+	if (all_stats == NULL)
+		return;
+
+	LWLockAcquire(lock, LW_EXCLUSIVE);
+	(void) hash_search(all_stats, &key, HASH_REMOVE, NULL);
+	LWLockRelease(lock);
+	if (consumer != NULL)
+		idem_failing_forget(consumers, consumer);
+}
+
+/* Copy the keys of all slots.  Callers check them without holding the lock. */
+static StatsKey *
+list_slots(int *n)
+{
+	StatsKey   *keys = palloc(idem_max_consumers * sizeof(StatsKey));
+	HASH_SEQ_STATUS status;
+	Stats	   *stats;
+
+	*n = 0;
+	LWLockAcquire(lock, LW_SHARED);
+	hash_seq_init(&status, all_stats);
+	while ((stats = hash_seq_search(&status)) != NULL)
+		keys[(*n)++] = stats->key;
+	LWLockRelease(lock);
+	return keys;
+}
+
+/* Whether a slot's database, extension or consumer is known to be gone. */
+static bool
+is_stale(const StatsKey *key)
+{
+	Relation	table;
+	ScanKeyData id;
+	bool		gone;
+
+	if (key->database != MyDatabaseId)
+		return !SearchSysCacheExists1(DATABASEOID, ObjectIdGetDatum(key->database));
+	if (!ConditionalLockRelationOid(key->consumers, AccessShareLock))
+		return false;
+	table = try_table_open(key->consumers, NoLock);
+	if (table == NULL)
+		return true;
+
+	ScanKeyInit(&id, 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(key->consumer_id));
+	(void) RelationGetIndexList(table);
+	gone = idem_read_rows(table, table->rd_pkindex, &id, 1) == NIL;
+	table_close(table, NoLock);
+	return gone;
+}
+
+/*
+ * Free stale slots, in a transaction of its own.  They are listed first, so
+ * that none is newer than what is read about it.
+ */
+void
+idem_stats_prune(void)
+{
+	StatsKey   *keys;
+	int			n;
+
+	StartTransactionCommand();
+	keys = list_slots(&n);
+	AcceptInvalidationMessages();
+	PushActiveSnapshot(GetTransactionSnapshot());
+	for (int i = 0; i < n; i++)
+	{
+		if (!is_stale(&keys[i]))
+			continue;
+		LWLockAcquire(lock, LW_EXCLUSIVE);
+		(void) hash_search(all_stats, &keys[i], HASH_REMOVE, NULL);
+		LWLockRelease(lock);
+	}
+	PopActiveSnapshot();
+	CommitTransactionCommand();
 }
 
 /*

@@ -11,9 +11,8 @@
  * Invariants.  What is told at the end of a transaction comes when nothing can
  * be undone: no error, no look at a catalog; shared memory was allotted at the
  * server's start.  Locks: one LWLock at a time, and under it nobody is waited
- * for.  A consumer's counters stay where
- * they are until the server stops.  The log of what needs attention takes its
- * table locks only if they are free.
+ * for.  The log of what needs attention takes its table locks only if they are
+ * free.
  *
  *-------------------------------------------------------------------------
  */
@@ -27,7 +26,9 @@ extern void idem_stats_init(void);
 extern void idem_stats_add(Oid consumers, int32 consumer_id,
 						   const int64 *counts);
 extern void idem_stats_emptied(Oid consumers, int generation);
-extern void idem_stats_forget(int32 consumer_id, const char *consumer);
+extern void idem_stats_forget(Oid consumers, int32 consumer_id,
+							  const char *consumer);
+extern void idem_stats_prune(void);
 
 /* failing.c */
 extern void idem_failing_claim_ended(Oid consumers, const char *consumer,

@@ -24,6 +24,7 @@
  */
 #include "worker/worker_internal.h"
 #include "base/settings.h"
+#include "watch/watch.h"
 
 #include "access/heapam.h"
 #include "access/table.h"
@@ -447,6 +448,7 @@ idem_launcher_main(Datum arg)
 
 		if (left <= 0)
 		{
+			idem_stats_prune();
 			if (idem_worker)
 				go_round(context);
 			MemoryContextSwitchTo(TopMemoryContext);

@@ -272,6 +272,7 @@ idem_worker_main(Datum arg)
 
 		/* An error there shall not take the step back. */
 		(void) perform("looking for what needs attention", log_attention);
+		idem_stats_prune();
 
 		if (visit->last_error != 0)
 			ereport(LOG,

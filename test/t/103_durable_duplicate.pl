@@ -12,7 +12,9 @@ use Test::More;
 
 my $primary = IdemTest::new_node('primary',
 	init => { allows_streaming => 1 },
-	conf => [ 'autovacuum = off', 'wal_writer_delay = 10s', 'wal_receiver_status_interval = 1s',
+	preload => 1,
+	conf => [ 'autovacuum = off', 'idem_inbox.worker = off',
+		'wal_writer_delay = 10s', 'wal_receiver_status_interval = 1s',
 		# Writing a dirty page would flush WAL too.
 		'shared_buffers = 32MB', 'bgwriter_lru_maxpages = 0' ]);
 

@@ -68,6 +68,12 @@ SELECT idem_claim('p', 'c'), idem_release('p', 'c'),
 	   (idem_failures('p', 'c')).times, idem_dead('p', 'c', 'poison')
 SQL
 
+# An abandoned attempt is a failure, though its transactions commit.
+my $times = "SELECT times FROM idem_failures('mail', 'c')";
+query("SELECT idem_begin('mail', 'c'); SELECT idem_abandon('mail', 'c', $_)") foreach 1, 2;
+is(query("SELECT idem_begin('mail', 'c'); $times"), "(claimed,3)\n2", 'abandoned attempts add up');
+is(query("SELECT idem_complete('mail', 'c', attempt => 3); $times"), "t\n0", 'until one completes');
+
 my $session = $node->background_psql('postgres');
 my $try = "SELECT idem_claim('m', 'c', max_wait => '0'), idem_complete()";
 

@@ -125,6 +125,12 @@ BEGIN;
 SELECT outcome FROM idem_claim_positions('1', '{202,203}', 'c', max_wait => '0');
 ROLLBACK;
 SQL
+is(query(<<'SQL'), "claimed\nbusy\nduplicate", 'nor after this transaction has moved the stream on');
+BEGIN;
+SELECT idem_claim_position('1', 203, 'c');
+SELECT idem_claim_position('1', p, 'c', max_wait => '0') FROM generate_series(202, 203) p;
+ROLLBACK;
+SQL
 $standby->start;
 is(query(q{SELECT idem_claim_position('1', 202, 'c')}),
 	'duplicate', 'it is once the standby has it');

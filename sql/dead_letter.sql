@@ -1,0 +1,71 @@
+--
+-- A dead letter may be the only copy of a message
+--
+CREATE EXTENSION idem_inbox;
+\set VERBOSITY terse
+\pset format unaligned
+\pset tuples_only on
+CREATE VIEW open_entries AS
+	SELECT message_id::text, reason, deliveries, error, payload FROM idem_attention ORDER BY 1, 2, 5;
+CREATE VIEW letters AS
+	SELECT message_id::text, consumer, payload, settled_at IS NOT NULL AS settled FROM idem_dead_letters ORDER BY 1, 3;
+CREATE PROCEDURE pass(days int) LANGUAGE plpgsql AS $$
+BEGIN
+	FOR i IN 1..days LOOP
+		PERFORM idem_age('1 day');
+		COMMIT;
+		PERFORM idem_maintain();
+		COMMIT;
+	END LOOP;
+END
+$$;
+
+-- a mismatch keeps reason and payload, also when it is delivered again
+SELECT idem_claim('m', 'c', '\x01');
+SELECT idem_claim('m', 'c', '\x02'), idem_dead('m', 'c', 'other content', '2');
+SELECT idem_claim('m', 'c', '\x02'), idem_dead('m', 'c', 'still other content');
+TABLE open_entries;
+
+-- no content overwrites another, in whatever order the calls arrive
+SELECT idem_claim('m', 'c', '\x03'), idem_claim('m', 'c', '\x04');
+SELECT idem_dead('m', 'c', 'third', '3'), idem_dead('m', 'c', 'third again', '3'), idem_dead('m', 'c', 'fourth', '4');
+TABLE open_entries;
+
+-- a processed message without an open mismatch is no dead letter
+SELECT idem_resolve('m', 'c', 'dismiss'), idem_dead('m', 'c', 'late', '5');
+TABLE letters;
+SELECT idem_reset();
+
+-- a side effect that can never succeed
+SELECT idem_begin('e', 'c', lease => '0');
+SELECT idem_dead('e', 'c', 'wrong function');
+SELECT idem_takeover('e', 'c', '1 hour');
+SELECT idem_dead_attempt('e', 'c', 1, 'stale');
+SELECT idem_dead_attempt('e', 'c', 2, NULL);
+SELECT idem_dead_attempt('unknown', 'c', 1, 'never begun');
+SELECT idem_dead_attempt('e', 'c', 2, 'no such address', '{"to": "x"}');
+SELECT idem_dead_attempt('e', 'c', 2, 'repeated', '{}');
+SELECT outcome FROM idem_begin('e', 'c');
+TABLE open_entries;
+
+-- only settled entries expire, counting from when they were settled
+SELECT idem_dead('dead', 'c', 'poison', '"body"'), idem_dead_position('s', 0, 'c', 'poison', '0');
+SELECT idem_claim('m', 'c', '\x01'), idem_claim('m', 'c', '\x02');
+CALL pass(70);
+TABLE open_entries;
+SELECT idem_resolve('dead', 'c', 'forget'), idem_resolve('m', 'c', 'dismiss');
+CALL pass(27);
+TABLE letters;
+CALL pass(30);
+TABLE letters;
+SELECT count(*) FROM idem_quarantine;
+
+-- removing the consumer settles the rest
+CALL idem_unregister('c');
+TABLE letters;
+CALL pass(60);
+SELECT count(*) FROM idem_quarantine;
+
+DROP VIEW open_entries, letters;
+DROP PROCEDURE pass;
+DROP EXTENSION idem_inbox;

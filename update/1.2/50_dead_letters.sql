@@ -1,0 +1,4 @@
+-- @comment idem_quarantine
+-- @comment idem_dead
+-- @create idem_dead_attempt
+-- @create idem_dead_letters
