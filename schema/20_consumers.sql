@@ -29,7 +29,7 @@ COMMENT ON COLUMN idem_consumer.renew IS
 COMMENT ON COLUMN idem_consumer.created_at IS
 'infinity: idem_unregister() is about to delete the consumer';
 COMMENT ON COLUMN idem_consumer.tracked_since IS
-'when version 1.1 or later first stored this row; tells a restore to expect idem_manifest';
+'when version 1.1 or later first stored this row';
 SELECT pg_catalog.pg_extension_config_dump('idem_consumer', '');
 SELECT pg_catalog.pg_extension_config_dump('idem_consumer_consumer_id_seq', '');
 

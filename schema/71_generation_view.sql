@@ -36,7 +36,9 @@ CREATE VIEW idem_generation AS
 		FROM pg_catalog.pg_extension e
 			 JOIN pg_catalog.pg_subscription_rel r ON r.srrelid OPERATOR(pg_catalog.=) ANY (e.extconfig)
 			 JOIN pg_catalog.pg_subscription s ON s.oid OPERATOR(pg_catalog.=) r.srsubid
+			 JOIN pg_catalog.pg_database d ON d.oid OPERATOR(pg_catalog.=) s.subdbid
 		WHERE e.extname OPERATOR(pg_catalog.=) 'idem_inbox'
+		  AND d.datname OPERATOR(pg_catalog.=) pg_catalog.current_database()
 		ORDER BY s.subname
 		LIMIT 1
 	), pause AS (

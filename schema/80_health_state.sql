@@ -155,6 +155,29 @@ BEGIN
 		SELECT 'error', 'The inbox is only partly loaded: ' || problem || '. ' || hint, $1
 		FROM %s.idem_load_problem() WHERE problem IS NOT NULL$q$, home)
 	USING format('SELECT %s.idem_accept_load(); -- only if the load cannot be repeated: messages may be processed twice', home);
+
+	-- Grants made for version 1.1 lack this function.
+	IF NOT FOUND AND has_function_privilege(home || '.idem_load_warning()', 'EXECUTE') THEN
+		RETURN QUERY EXECUTE format($q$
+			SELECT 'warning', 'A load may have failed: ' || warning || '.', $1
+			FROM %s.idem_load_warning() warning WHERE warning IS NOT NULL$q$, home)
+		USING format('SELECT %s.idem_accept_load(); -- only if the load cannot be repeated', home);
+	END IF;
+
+	RETURN QUERY
+		SELECT 'warning',
+			   format('Subscription %I copies part of the inbox, but not %s.', min(s.subname),
+					  string_agg(c.relname, ', ' ORDER BY c.relname) FILTER (WHERE r.srrelid IS NULL)),
+			   format('ALTER SUBSCRIPTION %I REFRESH PUBLICATION; -- after adding them on the publisher',
+					  min(s.subname))
+		FROM pg_extension e
+			 JOIN pg_class c ON c.oid = ANY (e.extconfig) AND c.relkind = 'r'
+			 LEFT JOIN (pg_subscription_rel r
+						JOIN pg_subscription s ON s.oid = r.srsubid
+						JOIN pg_database d ON d.oid = s.subdbid AND d.datname = current_database())
+			   ON r.srrelid = c.oid
+		WHERE e.extname = 'idem_inbox'
+		HAVING count(r.srrelid) NOT IN (0, count(*));
 END
 $$;
 COMMENT ON FUNCTION idem_health_ring() IS

@@ -78,7 +78,9 @@ AS $$
 		 LATERAL (SELECT CASE t.tgname
 							 WHEN 'idem_invalidate' THEN 'O'
 							 WHEN 'idem_invalidate_row' THEN 'R'
+							 WHEN 'idem_note_consumer' THEN 'A'
 							 WHEN 'idem_note_load' THEN 'A'
+							 WHEN 'idem_note_truncate' THEN 'A'
 							 WHEN 'idem_replace_ring' THEN 'A'
 						 END::"char") installed(mode)
 	WHERE e.extname = 'idem_inbox' AND t.tgenabled <> installed.mode AND t.tgenabled <> 'A'
@@ -166,9 +168,17 @@ AS $$
 		   format('REVOKE pg_write_all_data FROM %I;', r.rolname)
 	FROM pg_auth_members m JOIN pg_roles r ON r.oid = m.member
 	WHERE m.roleid = 'pg_write_all_data'::regrole AND NOT r.rolsuper
+	UNION ALL
+	SELECT 'warning',
+		   format('Row security is enabled on %s, so pg_dump fails or omits rows unless its role bypasses it.',
+				  string_agg(c.relname, ', ' ORDER BY c.relname)),
+		   string_agg(format('ALTER TABLE %s DISABLE ROW LEVEL SECURITY;', c.oid::regclass), E'\n' ORDER BY c.relname)
+	FROM pg_extension e JOIN pg_class c ON c.oid = ANY (e.extconfig)
+	WHERE e.extname = 'idem_inbox' AND c.relrowsecurity
+	HAVING count(*) > 0
 $$;
 COMMENT ON FUNCTION idem_health_privileges() IS
-'for idem_health(): roles that may write the tables directly';
+'for idem_health(): roles that may write the tables directly, and row security';
 REVOKE ALL ON FUNCTION idem_health_privileges() FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_health_privileges() TO pg_monitor;
 

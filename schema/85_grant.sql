@@ -14,7 +14,7 @@ DECLARE
 		dead, dead_attempt, dead_position, claims, require_claim, register,
 		send, unsent, unsent_next, sent}';
 	monitor text[] := '{
-		health, health_%, index_rows, load_problem, version,
+		health, health_%, index_rows, load_problem, load_warning, version,
 		attention, attention_after, generation, next_step, segments, streams,
 		stats, stats_rows, stream_stats, stream_stats_rows, failing, failing_rows}';
 	operator text[] := monitor || lookups || '{

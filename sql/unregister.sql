@@ -22,7 +22,7 @@ ALTER TABLE idem_consumer ALTER consumer_id RESTART;
 SELECT idem_claim('m-1', 'shop');
 SELECT idem_claim('m-1', 'mail');
 SELECT count(*) AS others_number FROM idem_consumer JOIN gone USING (consumer_id);
-TRUNCATE idem_generation_1;
+TRUNCATE idem_generation_1, idem_manifest;
 ALTER TABLE idem_consumer ALTER consumer_id RESTART;
 SELECT idem_claim('m-1', 'stock');
 SELECT count(*) AS others_number FROM idem_consumer JOIN gone USING (consumer_id);

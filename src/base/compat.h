@@ -92,18 +92,6 @@ typedef bool IdemUpdatedIndexes;
 	((rte)->updatedCols = (updated), ExecInitRangeTable(estate, list_make1(rte)))
 #endif
 
-/* 16 keeps permissions in a list of their own, for plans and for the hook. */
-#if PG_VERSION_NUM >= 160000
-#define IDEM_PERMS_PARAMETERS List *range_table, List *permissions, bool report
-#define IDEM_PERMS_ARGUMENTS range_table, permissions, report
-#define idem_inserted_columns(plan) \
-	(linitial_node(RTEPermissionInfo, (plan)->permInfos)->insertedCols)
-#else
-#define IDEM_PERMS_PARAMETERS List *range_table, bool report
-#define IDEM_PERMS_ARGUMENTS range_table, report
-#define idem_inserted_columns(plan) (rt_fetch(1, (plan)->rtable)->insertedCols)
-#endif
-
 /*
  * Whether commits wait for standbys.  The minor releases of May 2025 added a
  * bit that says whether the checkpointer has published this yet.

@@ -51,10 +51,6 @@ struct IndexDefinition
 	{table, table "_filter", OPTIONAL_INDEX, \
 	 "USING idem_filter (consumer_id, message_id)"}
 
-#define LOAD_INDEX(table) \
-	{table, table "_load", OPTIONAL_INDEX, \
-	 "USING idem_text ((''::text), consumer_id)"}
-
 static const struct IndexDefinition definitions[] = {
 	PRIMARY_KEY("idem_consumer", "consumer_id"),
 	{"idem_consumer", "idem_consumer_name_key", CONSTRAINT_INDEX, "UNIQUE (name)"},
@@ -64,9 +60,9 @@ static const struct IndexDefinition definitions[] = {
 	PRIMARY_KEY("idem_outbox", "id"),
 	{"idem_outbox", "idem_outbox_claim", REQUIRED_INDEX, "(message_id, consumer_id, stored_at)"},
 	{"idem_outbox", "idem_outbox_age", REQUIRED_INDEX, "(consumer_id, stored_at)"},
-	LOAD_INDEX("idem_consumer"),
-	LOAD_INDEX("idem_manifest"),
-	LOAD_INDEX("idem_stream"),
+	{"idem_manifest", "idem_manifest_id", OPTIONAL_INDEX, "(relation COLLATE \"C\", consumer_id)"},
+	{"idem_manifest", "idem_manifest_name", OPTIONAL_INDEX,
+	"(relation COLLATE \"C\", name COLLATE \"C\")"},
 	GENERATION_INDEXES("idem_generation_1"),
 	GENERATION_INDEXES("idem_generation_2"),
 	GENERATION_INDEXES("idem_generation_3"),

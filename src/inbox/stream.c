@@ -10,7 +10,6 @@
  *-------------------------------------------------------------------------
  */
 #include "inbox/inbox_internal.h"
-#include "store/manifest.h"
 #include "store/stream_table.h"
 
 #include <ctype.h>
@@ -216,7 +215,6 @@ decide(PositionClaim *claim, const Datum *positions, int n)
 		if (!idem_consumer_find_or_register(base->call.consumer_name,
 											&base->patience, &base->consumer))
 			return IDEM_BUSY;
-		idem_require_whole_load(true);
 		stream->consumer_id = base->key.consumer_id = base->consumer.id;
 		idem_stream_probe(stream);
 
@@ -468,7 +466,6 @@ idem_position(PG_FUNCTION_ARGS)
 	stream.name = stream_arg(fcinfo);
 	if (idem_consumer_find(call.consumer_name, &consumer))
 	{
-		idem_require_whole_load(true);
 		stream.consumer_id = consumer.id;
 		stream.table = idem_table_open(IDEM_STREAM_TABLE, AccessShareLock);
 		idem_stream_read(&stream);
@@ -520,7 +517,6 @@ idem_rewind(PG_FUNCTION_ARGS)
 
 	if (idem_consumer_find(claim.base.call.consumer_name, &claim.base.consumer))
 	{
-		idem_require_whole_load(true);
 		claim.stream.consumer_id = claim.base.consumer.id;
 		claim.stream.table = idem_table_open(IDEM_STREAM_TABLE, RowExclusiveLock);
 		changed = move_back(&claim.stream, position);

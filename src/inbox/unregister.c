@@ -15,7 +15,6 @@
  *-------------------------------------------------------------------------
  */
 #include "inbox/inbox_internal.h"
-#include "store/manifest.h"
 #include "store/outbox_table.h"
 #include "store/stream_table.h"
 #include "watch/watch.h"
@@ -135,7 +134,6 @@ idem_unregister(PG_FUNCTION_ARGS)
 					 errhint("Their payloads stay in idem_dead_letters for two retention periods.")));
 		idem_streams_delete(consumer.id);
 		idem_consumer_delete(name);
-		idem_manifest_set_consumer(consumer.id, NULL, created_at);
 	}
 	SPI_commit();
 	EnsurePortalSnapshotExists();

@@ -355,7 +355,6 @@ idem_maintain_step(int64 *due_in, const char **paused)
 {
 	Relation	table;
 	IdemRing	ring;
-	List	   *manifest;
 	bool		view_changed = false;
 	const char *done;
 
@@ -368,16 +367,13 @@ idem_maintain_step(int64 *due_in, const char **paused)
 	 * step's invalidation was sent: whoever has it knows that.
 	 */
 	if (!idem_lock(IDEM_RING_TABLE, ShareUpdateExclusiveLock, false) ||
-		!idem_manifest_try_lock())
+		!idem_manifest_lock(false))
 		return "waiting";
 
 	/* On a subscriber even the ring's row is the publisher's to write. */
 	*paused = idem_subscription_pause();
 	if (*paused != NULL)
-	{
-		idem_subscription_note(InvalidOid);
 		return "waiting";
-	}
 
 	table = idem_table_open(IDEM_RING_TABLE, NoLock);
 	CommandCounterIncrement();
@@ -392,14 +388,13 @@ idem_maintain_step(int64 *due_in, const char **paused)
 
 	if (!ring.exists)
 		start_ring(&ring);
-	manifest = idem_load_read_manifest();
-	if (idem_adopt_load(&ring, manifest))
+	if (idem_adopt_load(&ring))
 	{
 		done = advance(&ring, &view_changed);
-		idem_finish_adoption(manifest);
-		idem_manifest_refresh(manifest, ring.retention, ring.sealed_at);
-		if (view_changed && ring.next_open)
-			idem_manifest_prune();
+
+		/* This may assign an xid, which the step would have waited for. */
+		idem_manifest_set_retention(ring.retention, ring.configured_retention > 0 ||
+									idem_setting_source("idem_inbox.retention") != PGC_S_DEFAULT);
 	}
 	else
 		done = "waiting";

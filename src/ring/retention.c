@@ -17,16 +17,9 @@
 static int64
 stored_retention(const IdemRing *ring)
 {
-	int64		stored = ring->retention;
-	ListCell   *lc;
+	int64		stated = idem_manifest_retention(NULL);
+	int64		stored = Max(ring->retention, stated);
 
-	foreach(lc, idem_manifest_read())
-	{
-		const IdemManifestEntry *entry = lfirst(lc);
-
-		if (entry->relation == IDEM_RING_TABLE)
-			stored = Max(stored, entry->retention);
-	}
 	return Min(stored, PG_INT32_MAX * USECS_PER_SEC);
 }
 

@@ -13,12 +13,12 @@
  *-------------------------------------------------------------------------
  */
 #include "ring/ring_internal.h"
-#include "store/manifest.h"
 
 #include "access/table.h"
 #include "access/xact.h"
 #include "catalog/pg_type.h"
 #include "commands/trigger.h"
+#include "storage/bufmgr.h"
 #include "storage/lmgr.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
@@ -334,6 +334,16 @@ idem_view_of_ring(const IdemRing *ring)
 	result.previous = ring->previous_sealed ? before : -1;
 	result.next = ring->next_open ? after : -1;
 	result.kept = ring->look_in_kept ? IDEM_KEPT : -1;
+	return result;
+}
+
+bool
+idem_has_blocks(IdemRelation relation)
+{
+	Relation	table = idem_table_open(relation, AccessShareLock);
+	bool		result = RelationGetNumberOfBlocks(table) > 0;
+
+	table_close(table, AccessShareLock);
 	return result;
 }
 

@@ -103,6 +103,7 @@ typedef enum IdemFilterStep
 } IdemFilterStep;
 
 /* ring.c */
+extern bool idem_has_blocks(IdemRelation relation);
 extern void idem_ring_read(Relation table, IdemRing *ring);
 extern bool idem_ring_write(Relation table, IdemRing *ring, bool view_changed);
 extern void idem_ring_note_turn(IdemRing *ring);
@@ -117,8 +118,7 @@ extern void idem_ring_read_added(Relation table, HeapTuple row, IdemRing *ring);
 extern bool idem_ring_write_added(Relation table, const IdemRing *ring);
 
 /* adopt.c */
-extern bool idem_adopt_load(IdemRing *ring, const List *manifest);
-extern void idem_finish_adoption(const List *manifest);
+extern bool idem_adopt_load(IdemRing *ring);
 extern bool idem_clear_placeholders(int generation);
 
 /* horizon.c */

@@ -3,7 +3,7 @@
  * consumer.c
  *	  The consumers: number, policy, and who may act for them.
  *
- * Consumers are few and change seldom, so each backend keeps those it met.
+ * Consumers seldom change, so each backend keeps those it met.
  * How one comes to be is in register.c.  Any change may come as plain SQL on
  * the table, too, whose trigger invalidates every backend's cache.
  *
@@ -16,13 +16,12 @@
 
 #include "access/genam.h"
 #include "access/table.h"
-#include "catalog/pg_collation.h"
+#include "access/xact.h"
 #include "commands/trigger.h"
 #include "common/int.h"
 #include "miscadmin.h"
 #include "utils/acl.h"
 #include "utils/builtins.h"
-#include "utils/fmgroids.h"
 #include "utils/hsearch.h"
 #include "utils/inval.h"
 #include "utils/memutils.h"
@@ -37,6 +36,7 @@ typedef struct CachedConsumer
 
 static HTAB *cache = NULL;
 static bool cache_stale = false;
+static bool registered_here = false;	/* in the current transaction */
 
 /*
  * Forget all cached consumers.  Called from invalidation callbacks, also in
@@ -65,13 +65,41 @@ idem_consumers_changed(void)
 	return cache_stale;
 }
 
+/*
+ * Call this after inserting a consumer.  Unknown names are not cached, so only
+ * this backend has anything to forget, and only if the insert does not commit.
+ */
+void
+idem_consumer_forget_on_abort(void)
+{
+	registered_here = true;
+}
+
+static void
+transaction_ends(XactEvent event, void *arg)
+{
+	if (registered_here && (event == XACT_EVENT_ABORT || event == XACT_EVENT_PREPARE))
+		forget_all();
+	if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT || event == XACT_EVENT_PREPARE)
+		registered_here = false;
+}
+
+static void
+subtransaction_ends(SubXactEvent event, SubTransactionId id,
+					SubTransactionId parent, void *arg)
+{
+	if (registered_here && event == SUBXACT_EVENT_ABORT_SUB)
+		forget_all();
+}
+
 void
 idem_consumer_init(void)
 {
 	idem_call_on_change(IDEM_CONSUMER_TABLE, forget_all);
 	idem_call_on_change(IDEM_MANIFEST_TABLE, forget_all);
-	idem_load_check_init();
 	CacheRegisterSyscacheCallback(AUTHOID, role_changed, (Datum) 0);
+	RegisterXactCallback(transaction_ends, NULL);
+	RegisterSubXactCallback(subtransaction_ends, NULL);
 }
 
 static CachedConsumer *
@@ -86,7 +114,7 @@ cache_lookup(const char *name, HASHACTION action)
 		cache = NULL;
 		last = NULL;
 	}
-	if (last != NULL && strcmp(last->name, name) == 0)
+	if (last != NULL && action != HASH_REMOVE && strcmp(last->name, name) == 0)
 		return last;
 	if (cache == NULL)
 	{
@@ -100,6 +128,8 @@ cache_lookup(const char *name, HASHACTION action)
 		cache_stale = false;
 	}
 	last = hash_search(cache, name, action, NULL);
+	if (action == HASH_REMOVE)
+		last = NULL;
 	return last;
 }
 
@@ -122,15 +152,6 @@ read_consumer(Relation table, HeapTuple tuple, IdemConsumer *consumer)
 		TIMESTAMP_IS_NOEND(DatumGetTimestampTz(values[CONSUMER_CREATED_AT]));
 }
 
-/* Scan key for a consumer's name, which is column attno of what is scanned. */
-void
-idem_consumer_name_key(ScanKey key, AttrNumber attno, const char *name)
-{
-	ScanKeyEntryInitialize(key, 0, attno, BTEqualStrategyNumber, InvalidOid,
-						   C_COLLATION_OID, F_TEXTEQ,
-						   CStringGetTextDatum(name));
-}
-
 /*
  * A copy of the row of a committed consumer, or this transaction's; NULL if
  * there is none.
@@ -141,7 +162,7 @@ idem_consumer_row(Relation table, const char *name)
 	ScanKeyData key;
 	List	   *rows;
 
-	idem_consumer_name_key(&key, CONSUMER_NAME + 1, name);
+	idem_text_key(&key, CONSUMER_NAME + 1, name);
 	rows = idem_read_rows(table, idem_relation(IDEM_CONSUMER_NAME_KEY), &key, 1);
 	return rows == NIL ? NULL : (HeapTuple) linitial(rows);
 }
@@ -192,8 +213,10 @@ find_cached(const char *name, IdemConsumer *consumer)
 
 	if (cached == NULL)
 	{
-		idem_require_whole_load(false);
-		if (!find_in_table(name, consumer))
+		bool		found = find_in_table(name, consumer);
+
+		idem_check_load(name, found ? consumer->id : IDEM_NO_CONSUMER);
+		if (!found)
 			return false;
 
 		/* Not what an invalidation has overtaken while it was read. */
@@ -220,6 +243,13 @@ idem_consumer_find(const char *name, IdemConsumer *consumer)
 	return true;
 }
 
+/* Drop one consumer from this backend's cache. */
+void
+idem_consumer_forget(const char *name)
+{
+	(void) cache_lookup(name, HASH_REMOVE);
+}
+
 /* Whether idem_consumer_find() can answer without reading the table. */
 bool
 idem_consumer_is_cached(const char *name)
@@ -240,26 +270,9 @@ idem_consumer_id(const char *name)
 const char *
 idem_consumer_name(int32 id)
 {
-	Relation	table = idem_table_open(IDEM_CONSUMER_TABLE, AccessShareLock);
-	const char *name = "(deleted)";
-	ScanKeyData key;
-	List	   *rows;
+	List	   *found = idem_consumer_entries(id, NULL);
 
-	ScanKeyInit(&key, CONSUMER_ID + 1, BTEqualStrategyNumber, F_INT4EQ,
-				Int32GetDatum(id));
-	rows = idem_read_rows(table, InvalidOid, &key, 1);
-	if (rows != NIL)
-	{
-		bool		isnull;
-		Datum		datum = heap_getattr((HeapTuple) linitial(rows),
-										 CONSUMER_NAME + 1,
-										 RelationGetDescr(table), &isnull);
-
-		name = TextDatumGetCString(datum);
-	}
-	table_close(table, AccessShareLock);
-
-	return name;
+	return found != NIL ? ((const IdemManifestEntry *) linitial(found))->name : "(deleted)";
 }
 
 /*

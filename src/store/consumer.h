@@ -41,6 +41,18 @@ typedef struct IdemPolicy
  */
 typedef bool (*IdemRegistrar) (const char *name, const char *owner);
 
+/* A table whose rows are filed under a consumer's number. */
+typedef struct IdemFiledTable
+{
+	IdemRelation table;
+	IdemRelation index;
+} IdemFiledTable;
+
+/* contents.c */
+extern const IdemFiledTable idem_filed_tables[];
+extern const int idem_filed_table_count;
+extern bool idem_consumer_has_rows(int32 id);
+
 /* consumer.c */
 extern bool idem_consumer_find(const char *name, IdemConsumer *consumer);
 extern bool idem_consumer_is_cached(const char *name);
@@ -53,6 +65,7 @@ extern List *idem_consumers_kept_longer(int64 microseconds);
 /* consumer_lock.c */
 extern bool idem_consumer_lock(bool to_register, const IdemPatience *patience,
 							   List **held);
+extern bool idem_consumer_try_lock_rows(List **held);
 extern void idem_consumer_unlock(List *held);
 
 /* register.c */

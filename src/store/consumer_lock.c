@@ -10,7 +10,6 @@
  *-------------------------------------------------------------------------
  */
 #include "store/consumer.h"
-#include "store/manifest.h"
 #include "store/store_internal.h"
 
 #include "access/table.h"
@@ -67,21 +66,15 @@ try_table(IdemRelation name, LOCKMODE mode, List **held)
 	return locked;
 }
 
-/* What idem_require_whole_load() reads, unless a load is pending. */
+/* Lock what idem_consumer_has_rows() reads. */
 static bool
-try_load_check(LOCKMODE manifest_mode, List **held)
+try_filed_tables(List **held)
 {
-	if (!OidIsValid(idem_relation(IDEM_MANIFEST_TABLE)))
-		return true;
-	if (!try_relation(IDEM_MANIFEST_TABLE, manifest_mode, held) ||
-		!try_relation(IDEM_CONSUMER_TABLE, AccessShareLock, held))
-		return false;
-	if (idem_has_blocks(IDEM_CONSUMER_TABLE))
-		return true;
-
-	for (int i = 0; i < IDEM_DATA_TABLES; i++)
+	for (int i = 0; i < idem_filed_table_count; i++)
 	{
-		if (!try_relation(IDEM_DATA_TABLE(i), AccessShareLock, held))
+		IdemRelation table = idem_filed_tables[i].table;
+
+		if (OidIsValid(idem_relation(table)) && !try_table(table, AccessShareLock, held))
 			return false;
 	}
 	return true;
@@ -90,24 +83,27 @@ try_load_check(LOCKMODE manifest_mode, List **held)
 static bool
 try_all(bool to_register, List **held)
 {
-	if (!try_load_check(to_register ? RowExclusiveLock : AccessShareLock, held))
+	LOCKMODE	mode = to_register ? RowExclusiveLock : AccessShareLock;
+
+	if (!try_table(IDEM_CONSUMER_TABLE, mode, held) ||
+		(OidIsValid(idem_relation(IDEM_MANIFEST_TABLE)) &&
+		 !try_table(IDEM_MANIFEST_TABLE, mode, held)))
 		return false;
-	if (!to_register)
-		return try_relation(IDEM_CONSUMER_TABLE, AccessShareLock, held) &&
-			try_relation(IDEM_CONSUMER_NAME_KEY, AccessShareLock, held);
 
 	/* A new consumer's number is checked against all stored records. */
-	for (int i = 0; i < IDEM_RECORD_TABLES; i++)
-	{
-		if (!try_table(IDEM_GENERATION(i), AccessShareLock, held))
-			return false;
-	}
-	if (OidIsValid(idem_relation(IDEM_STREAM_TABLE)) &&
-		!try_table(IDEM_STREAM_TABLE, AccessShareLock, held))
-		return false;
-	return try_table(IDEM_QUARANTINE_TABLE, AccessShareLock, held) &&
-		try_table(IDEM_CONSUMER_TABLE, RowExclusiveLock, held) &&
-		try_relation(IDEM_CONSUMER_NUMBERS, RowExclusiveLock, held);
+	return !to_register ||
+		(try_filed_tables(held) && try_relation(IDEM_CONSUMER_NUMBERS, RowExclusiveLock, held));
+}
+
+/* Lock the consumers and their rows for reading, or nothing; never waits. */
+bool
+idem_consumer_try_lock_rows(List **held)
+{
+	*held = NIL;
+	if (try_all(false, held) && try_filed_tables(held))
+		return true;
+	idem_consumer_unlock(*held);
+	return false;
 }
 
 /*

@@ -1,134 +1,63 @@
 /*-------------------------------------------------------------------------
  *
  * contents.c
- *	  Cheap questions about what the tables hold, for the manifest.
- *
- * Each function waits for the locks it needs and releases them.  Maintenance,
- * which must not wait, takes them beforehand.
+ *	  Finds out whether anything is filed under a consumer's number.
  *
  *-------------------------------------------------------------------------
  */
-#include "store/manifest.h"
-#include "store/stream_table.h"
+#include "store/consumer.h"
+#include "base/tally.h"
 
 #include "access/table.h"
-#include "access/xact.h"
-#include "storage/bufmgr.h"
 #include "utils/fmgroids.h"
-#include "utils/rel.h"
 #include "utils/snapmgr.h"
 
-static IdemRelation
-key_index(int n)
-{
-	return n < IDEM_RECORD_TABLES
-		? IDEM_GENERATION_KEY(n) : IDEM_STREAM_KEY;
-}
-
-/* Lock what this file reads until the transaction ends, without waiting. */
-bool
-idem_contents_try_lock(void)
-{
-	for (int i = 0; i < IDEM_DATA_TABLES; i++)
-	{
-		if (!idem_lock(IDEM_DATA_TABLE(i), AccessShareLock, false) ||
-			!idem_lock(key_index(i), AccessShareLock, false))
-			return false;
-	}
-	return idem_lock(IDEM_CONSUMER_TABLE, AccessShareLock, false);
-}
-
-bool
-idem_has_blocks(IdemRelation relation)
-{
-	Relation	table = idem_table_open(relation, AccessShareLock);
-	bool		result = RelationGetNumberOfBlocks(table) > 0;
-
-	table_close(table, AccessShareLock);
-	return result;
-}
+/* Each index begins with the number.  Older SQL objects lack some of them. */
+const IdemFiledTable idem_filed_tables[] = {
+	{IDEM_GENERATION(0), IDEM_GENERATION_KEY(0)},
+	{IDEM_GENERATION(1), IDEM_GENERATION_KEY(1)},
+	{IDEM_GENERATION(2), IDEM_GENERATION_KEY(2)},
+	{IDEM_GENERATION(IDEM_KEPT), IDEM_GENERATION_KEY(IDEM_KEPT)},
+	{IDEM_STREAM_TABLE, IDEM_STREAM_KEY},
+	{IDEM_QUARANTINE_TABLE, IDEM_QUARANTINE_KEY},
+	{IDEM_OUTBOX_TABLE, IDEM_OUTBOX_AGE_INDEX}
+};
+const int	idem_filed_table_count = lengthof(idem_filed_tables);
 
 static bool
-has_row(int n, ScanKey key)
+has_row(const IdemFiledTable *filed, ScanKey key, int nkeys)
 {
-	Relation	table = idem_table_open(IDEM_DATA_TABLE(n), AccessShareLock);
-	Relation	index = idem_index_open(key_index(n), AccessShareLock);
-	Snapshot	snapshot = RegisterSnapshot(GetLatestSnapshot());
+	Relation	table = idem_table_open(filed->table, AccessShareLock);
+	Relation	index = idem_index_open(filed->index, AccessShareLock);
 	TupleTableSlot *slot = table_slot_create(table, NULL);
-	IndexScanDesc scan = idem_index_beginscan(table, index, snapshot, 1);
+	SnapshotData dirty;
+	IndexScanDesc scan;
 	bool		found;
 
-	index_rescan(scan, key, 1, NULL, 0);
+	InitDirtySnapshot(dirty);
+	scan = idem_index_beginscan(table, index, &dirty, nkeys);
+	index_rescan(scan, key, nkeys, NULL, 0);
 	found = index_getnext_slot(scan, ForwardScanDirection, slot);
 	index_endscan(scan);
 	ExecDropSingleTupleTableSlot(slot);
-	UnregisterSnapshot(snapshot);
 	index_close(index, AccessShareLock);
 	table_close(table, AccessShareLock);
 
 	return found;
 }
 
-/* Whether any record or stream position is stored under a consumer id. */
+/* Uncommitted rows count.  IDEM_NO_CONSUMER stands for any number. */
 bool
 idem_consumer_has_rows(int32 id)
 {
 	ScanKeyData key;
 
 	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(id));
-	for (int i = 0; i < IDEM_DATA_TABLES; i++)
+	for (int i = 0; i < idem_filed_table_count; i++)
 	{
-		if (has_row(i, &key))
+		if (OidIsValid(idem_relation(idem_filed_tables[i].index)) &&
+			has_row(&idem_filed_tables[i], &key, id != IDEM_NO_CONSUMER))
 			return true;
 	}
 	return false;
-}
-
-/* The consumer that a row belongs to; false for a placeholder. */
-static bool
-read_owner(IdemRelation relation, TupleTableSlot *slot, int32 *consumer_id)
-{
-	const Datum *values = slot->tts_values;
-
-	slot_getallattrs(slot);
-	if (relation == IDEM_STREAM_TABLE)
-	{
-		*consumer_id = DatumGetInt32(values[STREAM_CONSUMER_ID]);
-		return true;
-	}
-	*consumer_id = DatumGetInt32(values[IDEM_CONSUMER_ID]);
-	return slot->tts_isnull[IDEM_COMPLETED_AT] ||
-		!TIMESTAMP_IS_NOBEGIN(DatumGetTimestampTz(values[IDEM_COMPLETED_AT]));
-}
-
-/* Sample a table from its end, where loaded rows are; false if none is found. */
-bool
-idem_find_any_row(IdemRelation relation, int32 *consumer_id)
-{
-	Relation	table = idem_table_open(relation, AccessShareLock);
-	TupleTableSlot *slot = table_slot_create(table, NULL);
-	BlockNumber blocks = RelationGetNumberOfBlocks(table);
-	BlockNumber end = blocks;
-	Snapshot	snapshot;
-	bool		found = false;
-
-	CommandCounterIncrement();
-	snapshot = RegisterSnapshot(GetLatestSnapshot());
-
-	/* The stride doubles, to get past a long tail of dead rows. */
-	while (end > 0 && !found)
-	{
-		TableScanDesc scan = idem_scan_blocks(table, snapshot, end - 1, end);
-
-		while (!found &&
-			   table_scan_getnextslot_tidrange(scan, ForwardScanDirection, slot))
-			found = read_owner(relation, slot, consumer_id);
-		table_endscan(scan);
-		end -= Max(1, Min(blocks - end, end / 2));
-	}
-	UnregisterSnapshot(snapshot);
-	ExecDropSingleTupleTableSlot(slot);
-	table_close(table, AccessShareLock);
-
-	return found;
 }

@@ -1,249 +1,190 @@
 /*-------------------------------------------------------------------------
  *
  * load_check.c
- *	  Refuses to serve consumers from a partly loaded inbox.
+ *	  Refuses a consumer that idem_manifest contradicts.
  *
- * Missing records would be claimed again, and records filed under another
- * consumer's id would be reported as that consumer's duplicates.  Every call
- * looks its consumer up, so the check is made when that misses the cache.
+ * It would not find its own records, or take another consumer's for its own.
+ * Every call looks its consumer up, so the check is made when that misses the
+ * cache.
  *
  *-------------------------------------------------------------------------
  */
+#include "store/consumer.h"
 #include "store/manifest.h"
 
 #include "access/htup_details.h"
 #include "funcapi.h"
+#include "miscadmin.h"
+#include "utils/acl.h"
 #include "utils/builtins.h"
+#include "utils/inval.h"
+#include "utils/snapmgr.h"
 
 #define LOAD_HINT \
-	"Load just the missing tables, correct idem_consumer with UPDATE, or empty all of the extension's tables and restore them together. To continue with the data as it is, run SELECT idem_accept_load()."
+	"Empty all of the extension's tables and restore them together. To continue with the data as it is, run SELECT idem_accept_load()."
 
-/* The check holds until the manifest is next invalidated. */
-static uint64 manifest_version = 1;
-static uint64 checked_for_messages = 0;
-static uint64 checked_for_streams = 0;
-
-static void
-manifest_changed(void)
-{
-	manifest_version++;
-}
-
-void
-idem_load_check_init(void)
-{
-	idem_call_on_change(IDEM_MANIFEST_TABLE, manifest_changed);
-}
-
-/* Whether there is a load that maintenance has not adopted yet. */
-bool
-idem_load_is_pending(const List *manifest)
-{
-	ListCell   *lc;
-
-	foreach(lc, manifest)
-	{
-		const IdemManifestEntry *entry = lfirst(lc);
-
-		if (entry->kind == IDEM_ENTRY_STATE ? entry->loaded : !entry->adopted)
-			return true;
-	}
-	return false;
-}
-
+/* What an entry contradicts, given the consumer that has its number, or NULL. */
 static const char *
-policy_mismatch(const IdemManifestEntry *entry, const IdemManifestEntry *actual)
+contradiction(const IdemManifestEntry *entry, const IdemManifestEntry *consumer)
 {
-	/* A policy set after the load is deliberate. */
-	if (TransactionIdFollows(actual->xmin, entry->xmin))
-		return NULL;
-	if (actual->retention < entry->retention)
-		return psprintf("consumer \"%s\" has a shorter retention than in the source",
-						actual->name);
-	if (entry->renew && !actual->renew)
-		return psprintf("consumer \"%s\" does not renew retention as in the source",
-						actual->name);
-	return NULL;
-}
-
-/*
- * An entry may be out of date, so some differences count only if rows of
- * idem_consumer were lost.
- */
-static const char *
-consumer_mismatch(const IdemManifestEntry *entry, const List *consumers, bool lost)
-{
-	const IdemManifestEntry *actual = idem_manifest_find(consumers, entry);
-	bool		has_rows;
-
-	/* A renamed consumer is recognized by its creation time. */
-	if (actual != NULL && actual->since == entry->since)
-		return lost ? policy_mismatch(entry, actual) : NULL;
-	if (actual != NULL && entry->name != NULL && strcmp(actual->name, entry->name) == 0)
-		return policy_mismatch(entry, actual);
-
-	has_rows = idem_consumer_has_rows(entry->consumer_id);
-	if (actual != NULL && has_rows)
+	if (consumer != NULL && !idem_manifest_describes(entry, consumer))
 		return psprintf("consumer \"%s\" shares its id %d with the records of %s",
-						actual->name, entry->consumer_id,
-						entry->name != NULL
-						? psprintf("consumer \"%s\"", entry->name)
-						: "a removed consumer");
-	if (entry->name != NULL && (has_rows || lost))
+						consumer->name, entry->id,
+						entry->removed ? "a removed consumer"
+						: psprintf("consumer \"%s\"", entry->name));
+	if (consumer == NULL && !entry->removed && idem_consumer_has_rows(entry->id))
 		return psprintf("consumer \"%s\" with id %d is missing from table idem_consumer",
-						entry->name, entry->consumer_id);
+						entry->name, entry->id);
 	return NULL;
 }
 
-/* Whether a consumer was removed later, as by the publisher after a dump. */
-static bool
-was_removed(const IdemManifestEntry *consumer, const List *manifest)
-{
-	ListCell   *lc;
-
-	foreach(lc, manifest)
-	{
-		const IdemManifestEntry *entry = lfirst(lc);
-
-		if (IDEM_IS_STATE_OF(entry, IDEM_CONSUMER_TABLE) && entry->name == NULL &&
-			entry->loaded && entry->consumer_id == consumer->consumer_id &&
-			entry->since == consumer->since)
-			return true;
-	}
-	return false;
-}
-
-/* What is wrong with a pending load; NULL if nothing is. */
-const char *
-idem_load_mismatch(const List *manifest)
-{
-	List	   *consumers;
-	bool		lost;
-	ListCell   *lc;
-
-	if (!idem_load_is_pending(manifest))
-		return NULL;
-
-	consumers = idem_manifest_consumers();
-	lost = idem_ledger_lost_consumers(manifest);
-	foreach(lc, manifest)
-	{
-		const IdemManifestEntry *entry = lfirst(lc);
-		const char *mismatch = NULL;
-
-		/* A loaded consumer may take the id of one removed here. */
-		if (IDEM_IS_STATE_OF(entry, IDEM_CONSUMER_TABLE) &&
-			(entry->loaded || entry->name == NULL))
-			mismatch = consumer_mismatch(entry, consumers, lost);
-		if (mismatch != NULL && (entry->name == NULL || !was_removed(entry, manifest)))
-			return mismatch;
-	}
-	return idem_ledger_verdict(manifest).problem;
-}
-
-/*
- * Whether there are records although there has never been a consumer, however
- * they got here.  *orphan is the consumer id of one of them.
- */
-bool
-idem_load_lacks_consumers(const List *manifest, int32 *orphan)
-{
-	ListCell   *lc;
-
-	if (!OidIsValid(idem_relation(IDEM_MANIFEST_TABLE)))
-		return false;
-	foreach(lc, manifest)
-	{
-		if (IDEM_IS_STATE_OF((const IdemManifestEntry *) lfirst(lc), IDEM_CONSUMER_TABLE))
-			return false;
-	}
-	if (idem_has_blocks(IDEM_CONSUMER_TABLE))
-		return false;
-
-	for (int i = 0; i < IDEM_DATA_TABLES; i++)
-	{
-		/* The first consumer may have registered and claimed meanwhile. */
-		if (idem_find_any_row(IDEM_DATA_TABLE(i), orphan))
-			return !idem_has_blocks(IDEM_CONSUMER_TABLE);
-	}
-	return false;
-}
-
-/* Whether a load brought idem_consumer, even if that was empty. */
-bool
-idem_load_has_consumers(const List *manifest)
-{
-	IdemLedgerSums sums;
-
-	idem_ledger_sum(manifest, true, &sums);
-	return sums.entries[IDEM_CONSUMER_TABLE][IDEM_ENTRY_COPIED] > 0;
-}
-
-/* Why calls for messages, or else for streams, are refused; NULL if not. */
-const char *
-idem_find_load_problem(const List *manifest, bool streams)
-{
-	const char *problem = idem_load_mismatch(manifest);
-	int32		orphan;
-
-	if (problem != NULL)
-		return problem;
-	if (!idem_load_has_consumers(manifest) && idem_load_lacks_consumers(manifest, &orphan))
-		return "there are records, but table idem_consumer was not loaded";
-	if (streams && idem_ledger_verdict(manifest).lacks_streams)
-		return "table idem_stream was not loaded";
-	return NULL;
-}
-
-/* Raise 55000 if the inbox is only partly loaded. */
+/* Raise 55000 if an entry with this name or number is contradicted. */
 void
-idem_require_whole_load(bool streams)
+idem_check_load(const char *name, int32 id)
 {
-	uint64		version = manifest_version;
-	const char *problem;
-	List	   *manifest;
+	Snapshot	snapshot;
+	List	   *entries;
+	ListCell   *lc;
 
-	if (version == (streams ? checked_for_streams : checked_for_messages))
+	if (!idem_manifest_is_current())
 		return;
 
-	manifest = idem_load_read_manifest();
-	problem = idem_find_load_problem(manifest, streams);
-	if (problem != NULL)
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("the inbox is only partly loaded: %s", problem),
-				 errdetail("Messages could be processed twice or dropped as duplicates."),
-				 errhint(LOAD_HINT)));
+	snapshot = RegisterSnapshot(GetLatestSnapshot());
+	entries = idem_manifest_entries(id, name, snapshot);
+	if (id != IDEM_NO_CONSUMER)
+		entries = list_concat(entries, idem_manifest_entries(id, NULL, snapshot));
+	foreach(lc, entries)
+	{
+		const IdemManifestEntry *entry = lfirst(lc);
+		List	   *holder;
+		const char *problem;
 
-	/* Until there is a consumer, any INSERT could change the verdict. */
-	if (idem_has_blocks(IDEM_CONSUMER_TABLE))
-		checked_for_messages = version;
-	if (!idem_ledger_verdict(manifest).lacks_streams)
-		checked_for_streams = version;
+		/* The name of a removed consumer is free, but its number is not. */
+		if (entry->removed && entry->id != id)
+			continue;
+		holder = idem_consumer_entries(entry->id, snapshot);
+		problem = contradiction(entry, holder != NIL ? linitial(holder) : NULL);
+		if (problem != NULL)
+			ereport(ERROR,
+					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+					 errmsg("the inbox is only partly loaded: %s", problem),
+					 errdetail("Messages could be processed twice or dropped as duplicates."),
+					 errhint(LOAD_HINT)));
+	}
+	UnregisterSnapshot(snapshot);
+}
+
+/* The first contradiction in a list of IdemManifestGroup, or NULL. */
+const char *
+idem_find_load_problem(const List *groups)
+{
+	const char *problem = NULL;
+
+	for (int i = 0; i < list_length(groups) && problem == NULL; i++)
+	{
+		const IdemManifestGroup *group = list_nth(groups, i);
+
+		for (int j = 0; j < list_length(group->entries) && problem == NULL; j++)
+			problem = contradiction(list_nth(group->entries, j), group->consumer);
+	}
+	return problem;
 }
 
 /*
  * idem_load_problem() → (problem text, hint text)
  *
- * Why consumers are refused; both are NULL if they are not.
+ * Why a consumer is refused; both are NULL if none is.
  */
 PG_FUNCTION_INFO_V1(idem_load_problem);
 Datum
 idem_load_problem(PG_FUNCTION_ARGS)
 {
-	const char *problem = idem_find_load_problem(idem_load_read_manifest(), true);
-	Datum		values[2] = {0};
-	bool		isnull[2] = {problem == NULL, problem == NULL};
+	const char *problem = idem_find_load_problem(idem_manifest_groups());
+	Datum		values[] = {
+		CStringGetTextDatum(problem != NULL ? problem : ""), CStringGetTextDatum(LOAD_HINT)
+	};
+	bool		isnull[] = {problem == NULL, problem == NULL};
 	TupleDesc	desc;
 
 	if (get_call_result_type(fcinfo, NULL, &desc) != TYPEFUNC_COMPOSITE)
 		elog(ERROR, "return type must be a row type");
 	idem_check_result_columns(desc, lengthof(values));
-
-	if (problem != NULL)
-	{
-		values[0] = CStringGetTextDatum(problem);
-		values[1] = CStringGetTextDatum(LOAD_HINT);
-	}
 	PG_RETURN_DATUM(HeapTupleGetDatum(heap_form_tuple(desc, values, isnull)));
+}
+
+/*
+ * idem_load_warning() → text
+ *
+ * For idem_health(): a sign that idem_consumer was not loaded, or NULL.
+ */
+PG_FUNCTION_INFO_V1(idem_load_warning);
+Datum
+idem_load_warning(PG_FUNCTION_ARGS)
+{
+	List	   *groups = idem_manifest_groups();
+	ListCell   *lc;
+
+	/* The first consumer may have registered and claimed meanwhile. */
+	if (groups == NIL && idem_consumer_has_rows(IDEM_NO_CONSUMER) && idem_manifest_groups() == NIL)
+		PG_RETURN_TEXT_P(cstring_to_text("there are records, but table idem_consumer is empty"));
+	foreach(lc, groups)
+	{
+		const IdemManifestGroup *group = lfirst(lc);
+
+		for (int i = 0; group->consumer == NULL && i < list_length(group->entries); i++)
+		{
+			const IdemManifestEntry *entry = list_nth(group->entries, i);
+
+			if (!entry->removed)
+				PG_RETURN_TEXT_P(cstring_to_text(psprintf("consumer \"%s\" is missing from table idem_consumer",
+														  entry->name)));
+		}
+	}
+	PG_RETURN_NULL();
+}
+
+/*
+ * idem_accept_load() → bool
+ *
+ * Makes the manifest agree with idem_consumer; false if no consumer was refused.
+ *
+ * Errors: 42501 for roles other than the extension's owner, 25006 when
+ * read-only.
+ */
+PG_FUNCTION_INFO_V1(idem_accept_load);
+Datum
+idem_accept_load(PG_FUNCTION_ARGS)
+{
+	const IdemManifestEntry unknown = {.id = IDEM_NO_CONSUMER,.removed = true};
+	List	   *groups;
+	bool		refused;
+	ListCell   *lc;
+
+	idem_prevent_if_read_only("idem_accept_load()");
+	if (!has_privs_of_role(GetUserId(), idem_catalog()->owner))
+		aclcheck_error(ACLCHECK_NOT_OWNER, OBJECT_EXTENSION, "idem_inbox");
+
+	(void) idem_manifest_lock(true);
+	groups = idem_manifest_groups();
+	refused = idem_find_load_problem(groups) != NULL;
+	foreach(lc, groups)
+	{
+		const IdemManifestGroup *group = lfirst(lc);
+
+		for (int i = 0; i < list_length(group->entries); i++)
+		{
+			const IdemManifestEntry *entry = list_nth(group->entries, i);
+
+			if (group->consumer == NULL && !entry->removed)
+				idem_manifest_retire(entry);
+			else if (group->consumer != NULL && !idem_manifest_describes(entry, group->consumer))
+				(void) idem_manifest_delete(entry, true);
+		}
+	}
+	if (groups == NIL && idem_consumer_has_rows(IDEM_NO_CONSUMER))
+		idem_manifest_insert(&unknown);
+
+	/* If this rolls back, the session must check again. */
+	CacheInvalidateRelcacheByRelid(idem_relation(IDEM_MANIFEST_TABLE));
+	PG_RETURN_BOOL(refused);
 }

@@ -26,7 +26,6 @@
 #include "storage/lmgr.h"
 #include "utils/acl.h"
 #include "utils/builtins.h"
-#include "utils/fmgroids.h"
 #include "utils/inval.h"
 #include "utils/rel.h"
 
@@ -46,58 +45,22 @@ idem_call_to_register(IdemRegistrar function)
 	registrar = function;
 }
 
-/* Whether an index begins with the number of a consumer, maybe a gone one. */
-static bool
-has_entry(IdemRelation table_name, IdemRelation index_name, int32 id)
-{
-	Relation	table = idem_table_open(table_name, AccessShareLock);
-	Relation	index = idem_index_open(index_name, AccessShareLock);
-	IndexScanDesc scan = idem_index_beginscan(table, index, SnapshotAny, 1);
-	ScanKeyData key;
-	bool		found;
-
-	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(id));
-	index_rescan(scan, &key, 1, NULL, 0);
-	found = index_getnext_tid(scan, ForwardScanDirection) != NULL;
-	index_endscan(scan);
-	index_close(index, AccessShareLock);
-	table_close(table, AccessShareLock);
-
-	return found;
-}
-
-/* Whether anything is left of a consumer that had this number. */
-static bool
-has_records(int32 id)
-{
-	for (int i = 0; i < IDEM_RECORD_TABLES; i++)
-	{
-		if (has_entry(IDEM_GENERATION(i), IDEM_GENERATION_KEY(i), id))
-			return true;
-	}
-	if (OidIsValid(idem_relation(IDEM_STREAM_TABLE)) &&
-		has_entry(IDEM_STREAM_TABLE, IDEM_STREAM_KEY, id))
-		return true;
-	return has_entry(IDEM_QUARANTINE_TABLE, IDEM_QUARANTINE_KEY, id);
-}
-
 /*
  * The next number that no consumer has, nor one that is gone has left records
  * under: where logical replication copied them, the sequence stayed behind.
  */
 static int32
-next_number(Relation table)
+next_number(void)
 {
 	int32		id;
-	ScanKeyData key;
 
 	do
 	{
+		CHECK_FOR_INTERRUPTS();
 		id = (int32) idem_sequence_next(IDEM_CONSUMER_NUMBERS);
-		ScanKeyInit(&key, CONSUMER_ID + 1, BTEqualStrategyNumber, F_INT4EQ,
-					Int32GetDatum(id));
-	} while (idem_read_rows(table, InvalidOid, &key, 1) != NIL ||
-			 has_records(id));
+	} while (idem_consumer_entries(id, NULL) != NIL ||
+			 idem_manifest_entries(id, NULL, NULL) != NIL ||
+			 idem_consumer_has_rows(id));
 
 	return id;
 }
@@ -116,7 +79,7 @@ idem_consumer_insert(const char *name, const char *owner,
 	ScanKeyData key;
 	IdemProbe	probe;
 
-	idem_consumer_name_key(&key, 1, name);
+	idem_text_key(&key, 1, name);
 	probe = idem_probe_unique(table, index, &key, 1, NULL, pending);
 	index_close(index, AccessShareLock);
 	if (probe == IDEM_NOTHING)
@@ -127,7 +90,7 @@ idem_consumer_insert(const char *name, const char *owner,
 		ItemPointerData tid;
 
 		namestrcpy(&owner_name, owner);
-		values[CONSUMER_ID] = Int32GetDatum(next_number(table));
+		values[CONSUMER_ID] = Int32GetDatum(next_number());
 		values[CONSUMER_NAME] = CStringGetTextDatum(name);
 		isnull[CONSUMER_RETENTION] = true;
 		isnull[CONSUMER_LEASE] = true;
@@ -140,15 +103,12 @@ idem_consumer_insert(const char *name, const char *owner,
 			table_close(table, NoLock);
 			return IDEM_FOUND;
 		}
-		idem_manifest_set_consumer(DatumGetInt32(values[CONSUMER_ID]), name,
-								   GetCurrentTransactionStartTimestamp());
+		idem_consumer_forget_on_abort();
+		idem_manifest_insert(idem_consumer_entry(table, idem_consumer_row(table, name)));
 
-		/*
-		 * If this (sub)transaction rolls back, so must the cache: local
-		 * invalidations are repeated at abort once a command has processed
-		 * them.
-		 */
-		CacheInvalidateRelcache(table);
+		/* In case a dump precedes the first maintenance. */
+		if (idem_manifest_retention(NULL) == 0)
+			idem_manifest_set_retention((int64) idem_retention * USECS_PER_SEC, false);
 		CommandCounterIncrement();
 		idem_tally_add(DatumGetInt32(values[CONSUMER_ID]),
 					   IDEM_COUNT_REGISTERED, 1);
@@ -351,6 +311,8 @@ idem_consumer_delete(const char *name)
 		tuple = idem_consumer_row(table, name);
 	while (tuple != NULL &&
 		   idem_delete_row(table, &tuple->t_self, true) != TM_Ok);
+	if (tuple != NULL)
+		idem_manifest_replace(idem_consumer_entry(table, tuple), NULL);
 	CacheInvalidateRelcache(table);
 	CommandCounterIncrement();
 	table_close(table, NoLock);
@@ -381,6 +343,8 @@ idem_register(PG_FUNCTION_ARGS)
 	IdemConsumer consumer;
 	Datum	   *values;
 	bool	   *isnull;
+	bool		known;
+	bool		renew_given = PG_NARGS() > 4 && !PG_ARGISNULL(4);
 
 	idem_call_start(&call, "idem_register()", fcinfo, -1, 0, true);
 	name = call.consumer_name;
@@ -397,6 +361,7 @@ idem_register(PG_FUNCTION_ARGS)
 	columns = Max(CONSUMER_COLUMNS, renew_column + 1);
 	values = palloc(columns * sizeof(Datum));
 	isnull = palloc(columns * sizeof(bool));
+	known = idem_consumer_id(name) != IDEM_NO_CONSUMER;
 	do
 	{
 		(void) find_or_register(name, owner, &patient, &consumer);
@@ -417,12 +382,23 @@ idem_register(PG_FUNCTION_ARGS)
 		}
 		if (!PG_ARGISNULL(3))
 			values[CONSUMER_OWNER] = PG_GETARG_DATUM(3);
-		if (PG_NARGS() > 4 && !PG_ARGISNULL(4) && renew_column >= 0)
+		if (renew_given && renew_column >= 0)
 			values[renew_column] = PG_GETARG_DATUM(4);
 	} while (tuple == NULL ||
 			 idem_update_row(table, &tuple->t_self, columns, values, isnull,
 							 true) != TM_Ok);
-	CacheInvalidateRelcache(table);
+	if (retention != NULL || renew_given)
+	{
+		const IdemManifestEntry *entry = idem_consumer_entry(table, idem_consumer_row(table, name));
+
+		idem_manifest_replace(entry, entry);
+	}
+
+	/* No other session has cached a consumer that this call inserted. */
+	if (!known && TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetXmin(tuple->t_data)))
+		idem_consumer_forget(name);
+	else if (lease != NULL || owner != NULL || renew_given)
+		CacheInvalidateRelcache(table);
 	CommandCounterIncrement();
 	table_close(table, NoLock);
 	idem_call_end(&call);

@@ -8,7 +8,11 @@
 #include "store/store_internal.h"
 
 #include "access/xact.h"
+#include "catalog/pg_am.h"
+#include "catalog/pg_collation.h"
 #include "miscadmin.h"
+#include "utils/builtins.h"
+#include "utils/fmgroids.h"
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
 
@@ -119,6 +123,63 @@ idem_read_rows(Relation table, Oid index_oid, ScanKey keys, int nkeys)
 	else
 		rows = scan_table(table, snapshot, keys, nkeys);
 	UnregisterSnapshot(snapshot);
+
+	return rows;
+}
+
+/* Scan key for a text column that is compared byte by byte. */
+void
+idem_text_key(ScanKey key, AttrNumber attno, const char *value)
+{
+	ScanKeyEntryInitialize(key, 0, attno, BTEqualStrategyNumber, InvalidOid,
+						   C_COLLATION_OID, F_TEXTEQ, CStringGetTextDatum(value));
+}
+
+static bool
+serves_keys(Relation index, const ScanKeyData *keys, int nkeys)
+{
+	bool		serves = index->rd_rel->relam == BTREE_AM_OID &&
+	index->rd_index->indisvalid && RelationGetIndexPredicate(index) == NIL &&
+	IndexRelationGetNumberOfKeyAttributes(index) >= nkeys;
+
+	for (int i = 0; i < nkeys && serves; i++)
+		serves = index->rd_index->indkey.values[i] == keys[i].sk_attno &&
+			(!OidIsValid(index->rd_indcollation[i]) ||
+			 index->rd_indcollation[i] == keys[i].sk_collation);
+	return serves;
+}
+
+/*
+ * Copies of the rows that match equality keys on the table's columns, found
+ * through an index if there is a suitable one.
+ *
+ * snapshot: NULL for the rows that idem_read_rows() would see.
+ */
+List *
+idem_find_rows(Relation table, Snapshot snapshot, ScanKey keys, int nkeys)
+{
+	List	   *indexes = nkeys > 0 ? RelationGetIndexList(table) : NIL;
+	List	   *rows = NIL;
+	bool		scanned = false;
+
+	if (snapshot == NULL)
+		CommandCounterIncrement();
+	snapshot = RegisterSnapshot(snapshot != NULL ? snapshot : GetLatestSnapshot());
+	for (int n = 0; n < list_length(indexes) && !scanned; n++)
+	{
+		Relation	index = index_open(list_nth_oid(indexes, n), AccessShareLock);
+
+		scanned = serves_keys(index, keys, nkeys);
+		for (int i = 0; i < nkeys && scanned; i++)
+			keys[i].sk_attno = (AttrNumber) (i + 1);
+		if (scanned)
+			rows = idem_scan_index(table, index, snapshot, keys, nkeys);
+		index_close(index, AccessShareLock);
+	}
+	if (!scanned)
+		rows = scan_table(table, snapshot, keys, nkeys);
+	UnregisterSnapshot(snapshot);
+	list_free(indexes);
 
 	return rows;
 }

@@ -53,6 +53,9 @@ extern IdemEntries idem_descend(Relation index, const IdemKey *key,
 								ItemPointer tid, Buffer *leaf);
 
 /* scan.c */
+extern void idem_text_key(ScanKey key, AttrNumber attno, const char *value);
+extern List *idem_find_rows(Relation table, Snapshot snapshot, ScanKey keys,
+							int nkeys);
 extern List *idem_scan_index(Relation table, Relation index, Snapshot snapshot,
 							 ScanKey keys, int nkeys);
 
@@ -79,8 +82,8 @@ extern bool idem_insert_record(Relation table, Relation key_index,
 							   IdemRecord *record, Relation origin);
 
 /* consumer.c */
-extern void idem_consumer_name_key(ScanKey key, AttrNumber attno,
-								   const char *name);
+extern void idem_consumer_forget(const char *name);
+extern void idem_consumer_forget_on_abort(void);
 extern HeapTuple idem_consumer_row(Relation table, const char *name);
 
 #endif							/* IDEM_STORE_INTERNAL_H */

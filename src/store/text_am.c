@@ -10,7 +10,6 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "store/manifest.h"
 #include "store/store_internal.h"
 
 #include "access/amapi.h"
@@ -73,7 +72,6 @@ static bool
 insert(Relation index, Datum *values, bool *isnull, ItemPointer tid,
 	   Relation table, IndexUniqueCheck check, bool unchanged, IndexInfo *info)
 {
-	idem_note_row(index, table, tid, info);
 	return false;
 }
 

@@ -11,7 +11,6 @@
 #include "ring/ring.h"
 #include "store/consumer.h"
 #include "store/filter.h"
-#include "store/manifest.h"
 #include "watch/watch.h"
 
 #include "utils/builtins.h"
@@ -34,7 +33,6 @@ _PG_init(void)
 	idem_strict_init();
 	idem_launcher_init();
 	idem_registrar_init();
-	idem_load_detect_init();
 }
 
 /*

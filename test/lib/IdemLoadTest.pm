@@ -56,9 +56,11 @@ sub dump_tables
 # SQL that empties the inbox.
 sub empty_sql
 {
-	my @tables = qw(consumer generation_1 generation_2 generation_3 kept manifest ring stream);
-
-	return 'TRUNCATE ' . join(', ', map { "idem_$_" } @tables) . " RESTART IDENTITY;\n";
+	return <<'SQL';
+SELECT format('TRUNCATE %s RESTART IDENTITY', string_agg(c.oid::regclass::text, ', '))
+FROM pg_extension e JOIN pg_class c ON c.oid = ANY (e.extconfig)
+WHERE e.extname = 'idem_inbox' AND c.relkind = 'r' \gexec
+SQL
 }
 
 # SQL that creates outcome(call), which returns the call's result or SQLSTATE.

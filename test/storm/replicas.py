@@ -18,8 +18,6 @@ APPLY_ERROR = re.compile(
 # A subscriber resets these, since they describe the publisher's transactions and indexes.
 LOCAL_COLUMNS = {
     ("subscriber", "idem_ring"): ["horizon", "snapshot_horizon", "search_phase", "filter_collects"]}
-# A subscriber also lists the tables that it has copied.
-LOCAL_ROWS = {("subscriber", "idem_manifest"): "kind = 'subscribed'"}
 
 
 class Standby(Server):
@@ -117,8 +115,7 @@ class Replicas:
             self.findings.append(f"the {server.name} could not apply a change: {errors[0]}")
             return
         for table in self.tables:
-            local = LOCAL_ROWS.get((server.name, table), "false")
-            query = f"SELECT (to_jsonb(t) - %s::text[])::text FROM {table} t WHERE NOT ({local})"
+            query = f"SELECT (to_jsonb(t) - %s::text[])::text FROM {table} t"
             ignored = LOCAL_COLUMNS.get((server.name, table), [])
             expected, actual = (Counter(s.execute(query, self.database, (ignored,)))
                                 for s in (self.primary, server))

@@ -198,6 +198,8 @@ $publisher->safe_psql('postgres', 'SELECT pg_current_xact_id()');
 $subscriber->safe_psql('postgres', 'DROP SUBSCRIPTION move');
 $publisher->stop;
 
+# The first run advances the sequence, and then waits for its own transaction.
+step($subscriber, 'waiting');
 step($subscriber, 'sealed');
 step($subscriber, 'moved');
 step($subscriber, 'emptied');

@@ -287,7 +287,7 @@ is( join(' ', rows(
 			  ORDER BY 1})),
 	join(' ', sort qw(
 		  idem_age idem_grant idem_reset idem_set_retention
-		  idem_accept_load idem_load_problem idem_note_load
+		  idem_accept_load idem_load_problem idem_load_warning idem_note_consumer idem_note_load
 		  idem_attention_after idem_check idem_claims idem_finish
 		  idem_failing_rows idem_filter_handler idem_filter_rows idem_invalidate idem_maintain
 		  idem_next_step idem_replace_ring idem_require_claim idem_stats_rows

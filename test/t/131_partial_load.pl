@@ -1,207 +1,157 @@
-# After a partial or merging load, a call either answers correctly or is refused.
+# A load into an inbox that has consumers: only a contradiction refuses, and
+# only the consumers concerned.
 
 use strict;
 use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../lib";
-use IdemLoadTest qw(claim_sql pass_days_sql);
+use IdemLoadTest qw(dump_tables empty_sql outcome_function pass_days_sql);
 use IdemTest;
-use PostgreSQL::Test::Utils;
+use List::Util qw(shuffle);
 use Test::More;
 
 my $node = IdemTest::new_node('main', conf => ['autovacuum = off']);
-my $dump = $node->basedir . '/dump';
-my %data;
-
-sub target
-{
-	my ($sql) = @_;
-
-	return $node->safe_psql('target', $sql);
-}
-
-sub take_dump
-{
-	$node->command_ok([ qw(pg_dump --data-only -d postgres -f), $dump ], 'dump');
-	%data = reverse slurp_file($dump) =~ /^(COPY public\.(\w+) .*?^\\\.\n)/gms;
-	return;
-}
-
-sub empty_target
-{
-	my ($then) = @_;
-
-	return target('TRUNCATE ' . join(', ', keys %data) . " RESTART IDENTITY; $then");
-}
+my $maintain = "SELECT idem_maintain() \\gset\n";
+my $problem = 'SELECT problem FROM idem_load_problem();';
+my $health = q{SELECT status, detail FROM idem_health() WHERE "check" = 'ring';};
+my $errors;
 
 # Like pg_restore, this goes on after an error.
-sub load
+sub target
 {
-	my ($triggers, @tables) = @_;
-	my @statements = map {
-		$triggers eq 'enabled'
-		  ? $data{$_}
-		  : "ALTER TABLE $_ DISABLE TRIGGER ALL;\n$data{$_}ALTER TABLE $_ ENABLE TRIGGER ALL;\n"
-	} @tables;
-	my @result = $node->psql('target', join('', @statements), on_error_stop => 0);
+	my @statements = @_;
+	my $out;
 
-	return $result[2];
+	(undef, $out, $errors) = $node->psql('postgres', join("\n", @statements), on_error_stop => 0);
+	return $out;
+}
+
+# SQL that empties the inbox and registers consumers, as migrations would.
+sub migrated
+{
+	my @consumers = @_;
+
+	return empty_sql(), map { "SELECT idem_register('$_') \\gset" } @consumers;
+}
+
+# SQL that prints what each consumer makes of the message, and stores nothing.
+sub deliver
+{
+	my @consumers = @_;
+
+	return 'BEGIN; SELECT ' . join(', ', map { "outcome(\$\$idem_claim('m', '$_')\$\$)" } @consumers) . '; ROLLBACK;';
 }
 
 sub all_but
 {
-	my @tables = @_;
-	my %omitted = map { $_ => 1 } @tables;
+	my ($dump, @omitted) = @_;
+	my %tables = %$dump;
 
-	return grep { !$omitted{$_} } sort keys %data;
+	delete @tables{ map { "idem_$_" } @omitted };
+	return @tables{ sort keys %tables };
 }
 
-my $redeliver = claim_sql('kept', 'long') . claim_sql('sealed', 'c') . claim_sql('current', 'c') . q{
-	SELECT DISTINCT outcome FROM idem_claim_many('{sealed-1,current-1}'::text[], 'c');
-	SELECT idem_claim_position('s', 5, 'c');};
-my $duplicates = join "\n", ('duplicate') x 5;
-
-sub is_refused
+# Consumers 1 to 3 have the message; the third is gone.
+$node->safe_psql('postgres', outcome_function());
+my @versions = ('1.0', '1.1', $node->safe_psql('postgres', q{SELECT extversion FROM pg_extension WHERE extname = 'idem_inbox'}));
+foreach my $version (@versions)
 {
-	my ($reason, $name) = @_;
-	my (undef, $out, $err) = $node->psql(
-		'target', "$redeliver SELECT idem_seen('current-1', 'other');",
-		on_error_stop => 0,
-		extra_params => [qw(-v VERBOSITY=verbose)]);
-
-	is($out, '', "$name: no call answers");
-	like($err, qr/55000: the inbox is only partly loaded: .*$reason.*HINT: .*idem_accept_load/s,
-		"$name: the error says why");
-	return;
+	$node->safe_psql('postgres', qq{CREATE DATABASE "$version"});
+	$node->safe_psql($version, qq{
+		CREATE EXTENSION idem_inbox VERSION '$version';
+		SELECT idem_register('c'), idem_register('long', retention => '10 years', renew => true), idem_register('gone');
+		SELECT idem_claim('m', name) FROM idem_consumer;
+		CALL idem_unregister('gone'); $maintain});
 }
+my $dump = dump_tables($node, $versions[-1]);
 
-# Records in idem_kept and in generations 2 (sealed) and 3 (current).
-$node->safe_psql('postgres', q{
-	CREATE DATABASE target TEMPLATE postgres;
-	SET idem_inbox.retention = '90d';
-	SELECT idem_register('c'), idem_register('long', retention => '10 years');
-	SELECT idem_claim_position('s', 5, 'c');}
-	  . claim_sql('kept', 'long') . pass_days_sql(90)
-	  . claim_sql('sealed', 'c') . pass_days_sql(90)
-	  . claim_sql('current', 'c') . pass_days_sql(10));
-take_dump();
-
-empty_target(pass_days_sql());
-$node->command_ok([ qw(pg_dump -Fc -d postgres -f), $dump ], 'custom dump');
-$node->command_fails_like([ qw(pg_restore --data-only --disable-triggers -d target), $dump ],
-	qr/idem_ring_pkey/, 'without triggers the row of the ring is rejected');
-is(target($redeliver), $duplicates, 'records in spare generations are found at once');
-is(target(pass_days_sql(30, 30, 29) . $redeliver), $duplicates, 'and for the whole retention');
-is(target(pass_days_sql((90) x 4) . 'SELECT DISTINCT consumer FROM idem_inbox'),
-	'long', 'then they expire');
-
-my %needed = map { ("idem_$_" => 1) } qw(consumer generation_2 generation_3 kept stream);
-foreach my $triggers (qw(enabled disabled))
+srand 1;
+foreach my $version (@versions)
 {
-	foreach my $table (all_but())
+	foreach my $option (qw(--data-only --disable-triggers --inserts))
 	{
-		my $name = "triggers $triggers, no $table";
+		my $whole = dump_tables($node, $version, $option);
+		my @loads = map { join $maintain, empty_sql(), @{$whole}{ shuffle sort keys %$whole } } 1 .. 3;
 
-		empty_target('');
-		load($triggers, all_but($table));
-		if ($needed{$table})
-		{
-			like(target(pass_days_sql() . 'SELECT max(waits_for) FROM idem_generation'),
-				qr/^paused: .*$table/, "$name: maintenance says why it stands still");
-			is_refused($table, $name);
-			load($triggers, $table);
-		}
-		is(target(pass_days_sql(15, 15) . $redeliver), $duplicates, "$name: duplicates in the end");
-	}
-
-	empty_target('');
-	load($triggers, 'idem_generation_3');
-	is_refused('idem_consumer was not loaded', "triggers $triggers, records alone");
-	is(target('SELECT idem_accept_load();' . claim_sql('current', 'new')),
-		"t\nclaimed", 'once accepted, they are not given to a new consumer');
-
-	empty_target(q{SELECT idem_register('other')});
-	load($triggers, all_but());
-	is_refused('consumer "other" shares its id 1', "triggers $triggers, id in use");
-
-	empty_target(q{SELECT idem_register('c'), idem_register('long', retention => '10 years')});
-	load($triggers, all_but());
-	is(target($redeliver), $duplicates, "triggers $triggers: migrations registered the same consumers");
-
-	empty_target(q{SELECT idem_register('c'), idem_register('long')});
-	load($triggers, all_but());
-	is_refused('consumer "long" has a shorter retention', "triggers $triggers, policy lost");
-
-	# Merge into an inbox at each position of the ring, about to rotate.
-	foreach my $turns (0 .. 3)
-	{
-		empty_target(q{
-			SET idem_inbox.retention = '90d';
-			SELECT idem_register('c'), idem_register('long', retention => '10 years');}
-			  . pass_days_sql((90) x $turns, 89) . claim_sql('own', 'c'));
-		load($triggers, all_but());
-		is(target(pass_days_sql(2, 85) . $redeliver . claim_sql('own', 'c')),
-			"$duplicates\nduplicate", "triggers $triggers: a merge after $turns rotations keeps both sides");
+		is(target(map { $_ . deliver(qw(c long gone)) } @loads), join("\n", ('duplicate|duplicate|claimed') x 3),
+			"$version $option: a whole dump in any order, with maintenance in between");
 	}
 }
 
-empty_target(q{SELECT idem_register('other')});
-load('enabled', 'idem_generation_3');
-is_refused('idem_consumer was not loaded', 'records alone under an id in use');
+foreach my $source ([ 'current', $dump ], [ '1.1', dump_tables($node, '1.1') ],
+	[ 'no triggers', dump_tables($node, $versions[-1], '--disable-triggers') ])
+{
+	my ($name, $tables) = @$source;
 
-empty_target(pass_days_sql(15) . claim_sql('own', 'c'));
-load('enabled', 'idem_ring');
-is(target(pass_days_sql(85) . claim_sql('own', 'c')),
-	'duplicate', 'the age in a loaded ring does not apply to records already there');
+	is(target(migrated('other'), all_but($tables), deliver(qw(other c long new))),
+		'55000|55000|55000|claimed', "$name: an id in use refuses its holder and the missing consumers");
+	is(target(migrated(qw(long c)), all_but($tables), deliver(qw(c long))),
+		'55000|55000', "$name: consumers registered in another order");
+	is(target(migrated(qw(c long new)), all_but($tables), deliver(qw(c long new)), $problem),
+		qq{duplicate|duplicate|55000\nconsumer "new" shares its id 3 with the records of a removed consumer},
+		"$name: nobody inherits the records of a removed consumer");
+	is( target(migrated(qw(c long)), all_but($tables), q{SELECT idem_register('long') \gset}, $maintain,
+			deliver(qw(c long)), q{SELECT retention, renew FROM idem_consumer WHERE name = 'long'}),
+		"duplicate|duplicate\n10 years|t", "$name: the same consumers are served, and get the longer retention");
+}
+is(target(pass_days_sql(15, 15, 15), deliver(qw(c long))), 'claimed|duplicate', 'which is applied');
+is( target(migrated(qw(c long)), all_but($dump), q{SELECT idem_register('long', retention => '20 days') \gset},
+		$maintain, 'SELECT max(retention) FROM idem_consumer'),
+	'20 days', 'a retention set after the load is deliberate');
 
-empty_target(claim_sql('current', 'other') . q{CALL idem_unregister('other')});
-load('enabled', all_but());
-is_refused('records of a removed consumer', 'a loaded consumer inherits records');
+# A refusal, and the ways out of it
+my $session = $node->background_psql('postgres');
+target(migrated('other'));
+is($session->query_safe(deliver('other')), 'claimed', 'a session is open');
+target(all_but($dump));
+is($session->query_safe(deliver('other')), '55000', 'it is refused after the load');
+target(q{SELECT idem_claim_position('s', 1, 'other')});
+like($errors, qr/consumer "other" shares its id 1 with the records of consumer "c".*HINT: .*idem_accept_load/s,
+	'the error says why');
+like(target(pass_days_sql(), 'SELECT max(paused) FROM idem_generation'), qr/shares its id 1/, 'maintenance pauses');
+like(target($health), qr/^error\|.*shares its id 1/, 'idem_health() reports it');
 
-empty_target(pass_days_sql(15, 15) . q{
-	SELECT idem_claim('current-1', 'c'), idem_register('long', retention => '10 years')});
-my $session = $node->background_psql('target', on_error_stop => 0);
-is($session->query_safe(q{SELECT idem_claim('current-1', 'c')}), 'duplicate', 'a session is open');
-like(load('enabled', all_but()), qr/idem_generation_3_pkey/, 'an overlapping table is rejected');
-is_refused('idem_generation_3 were not loaded', 'rejected records');
-$session->query(q{SELECT idem_claim('current-2', 'c')});
-like($session->{stderr}, qr/only partly loaded/, 'the open session is refused too');
-$session->{stderr} = '';
-
-my @denied = $node->psql('target', q{
-	CREATE ROLE app;
-	GRANT EXECUTE ON FUNCTION idem_accept_load TO app;
-	SET ROLE app;
-	SELECT idem_accept_load()});
-like($denied[2], qr/must be owner of extension/, 'only the owner may accept a loss');
-is( target(q{
-		SELECT idem_accept_load();
-		SELECT idem_accept_load(), problem FROM idem_load_problem();
-		SELECT DISTINCT paused, retention FROM idem_generation}),
-	"t\nf|\n|90 days", 'the loss is accepted once');
-is($session->query_safe(q{SELECT idem_claim('current-2', 'c')}), 'claimed', 'and claims go on');
+target('CREATE ROLE app; GRANT EXECUTE ON FUNCTION idem_accept_load TO app; SET ROLE app; SELECT idem_accept_load()');
+like($errors, qr/must be owner of extension/, 'only the owner may accept it');
+is(target(q{BEGIN; SELECT idem_accept_load(), idem_seen('x', 'other'); ROLLBACK;}, deliver('other')),
+	"t|f\n55000", 'an acceptance can be rolled back');
+is(target('SELECT idem_accept_load(); SELECT idem_accept_load();', $problem, $health),
+	"t\nf\n\nok|The ring is consistent with the data.", 'it is accepted once');
+is($session->query_safe(deliver(qw(other c long))), 'duplicate|claimed|claimed', 'ids decide from then on');
 $session->quit;
+is(target(pass_days_sql(), deliver(qw(other c long)), 'SELECT count(paused) FROM idem_generation'),
+	"duplicate|claimed|claimed\n0", 'also after maintenance');
+is(target(empty_sql(), all_but(dump_tables($node, 'postgres')), deliver(qw(other c long))),
+	'duplicate|claimed|claimed', 'and in a dump');
 
-# The worker may come by between any two tables of a parallel restore.
-foreach my $order ([ all_but() ], [ reverse all_but() ])
+is( target(migrated('other'), all_but($dump), 'UPDATE idem_consumer SET consumer_id = 9;',
+		$dump->{idem_consumer}, deliver(qw(other c long))),
+	'claimed|duplicate|duplicate', 'renumbering the holder and loading the consumers resolves it');
+
+# Tables that were left out
+is(target(empty_sql(), all_but($dump, 'consumer'), deliver(qw(c new)), $dump->{idem_consumer}, deliver('c')),
+	"55000|claimed\nduplicate", 'without idem_consumer, its consumers are refused until it is loaded');
+is(target(empty_sql(), all_but($dump, 'manifest'), deliver('c'), $problem), "duplicate\n", 'the manifest is optional');
+foreach my $case ([ $dump->{idem_manifest}, qr/consumer "c" is missing/ ],
+	[ join('', all_but($dump, qw(consumer manifest))), qr/there are records/ ])
 {
-	empty_target(join pass_days_sql(), @data{@$order});
-	is(target(pass_days_sql(15, 15) . $redeliver),
-		$duplicates, "maintenance during a restore that begins with $order->[0]");
+	my ($load, $finding) = @$case;
+
+	like(target(empty_sql(), $load, $maintain, q{SELECT idem_seen('m', 'c');}, $health), qr/^f\nwarning\|.*$finding/,
+		"a suspicion is only reported: $finding");
+	like(target('SELECT idem_accept_load();', $maintain, $health), qr/^f\nok\|/, 'until it is accepted');
 }
 
-# A placeholder whose record was forgotten, dumped during a rotation.
-$node->safe_psql('postgres', 'TRUNCATE ' . join(', ', keys %data) . q{;
-	INSERT INTO idem_ring (next_open) VALUES (true);}
-	  . claim_sql('m', 'c') . q{SELECT idem_forget('m-1', 'c')});
-take_dump();
-foreach my $turns (0, 2)
+# A script may empty each table just before it loads it.
+foreach my $empty ('TRUNCATE', 'DELETE FROM')
 {
-	empty_target(pass_days_sql((15) x $turns));
-	load('enabled', all_but('idem_ring'));
-	is(target(pass_days_sql($turns ? 15 : 0) . q{SELECT idem_claim('m-1', 'c'), idem_claim('m-2', 'c')}),
-		$turns ? 'claimed|claimed' : 'claimed|duplicate', "loaded placeholders block no claim after $turns rotations");
+	my @tables = sort keys %$dump;
+
+	is( target(migrated('other'), q{SELECT idem_claim('x', 'other') \gset},
+			(map { "$empty $_; $dump->{$_}" } @$_), deliver(qw(c long other))),
+		'duplicate|duplicate|claimed', "$empty and load, beginning with $_->[0]")
+	  foreach [@tables], [ reverse @tables ];
 }
 
 $node->stop;

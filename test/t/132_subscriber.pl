@@ -58,78 +58,28 @@ ok($subscriber->poll_query_until('postgres', q{SELECT NOT idem_seen('m-1', 'c')}
 my @pauses = slurp_file($subscriber->logfile) =~ /maintenance is paused in database/g;
 is(scalar @pauses, 1, 'the pause was logged once');
 
-sub refresh
-{
-	$subscriber->safe_psql('postgres', 'ALTER SUBSCRIPTION part REFRESH PUBLICATION');
-	$subscriber->wait_for_subscription_sync($publisher, 'part');
-	return;
-}
-
-# A publication that lists only some tables.
+# A publication that lists only some tables is the operator's decision.
 my $calls = q{SELECT outcome($$idem_claim('m-1', 'd')$$), outcome($$idem_claim_position('s', 1, 'd')$$)};
+my $health = q{SELECT status, detail FROM idem_health() WHERE "check" = 'ring'};
 $publisher->safe_psql('postgres', q{
 	SELECT idem_claim_position('s', 1, 'd');
-	CREATE PUBLICATION part FOR TABLE idem_consumer, idem_generation_1, idem_generation_3, idem_kept});
-$subscriber->safe_psql('postgres', outcome_function() . qq{
-	DROP EXTENSION idem_inbox;
-	CREATE EXTENSION idem_inbox;
+	CREATE PUBLICATION part FOR TABLE idem_consumer});
+$subscriber->safe_psql('postgres', outcome_function() . empty_sql() . qq{
 	CREATE SUBSCRIPTION part CONNECTION '$connstr' PUBLICATION part});
-foreach my $step ([ ring => '55000|55000' ], [ generation_2 => 'duplicate|55000' ],
-	[ stream => 'duplicate|duplicate' ])
-{
-	my ($table, $expected) = @$step;
+$subscriber->wait_for_subscription_sync($publisher, 'part');
+is($subscriber->safe_psql('postgres', pass_days_sql() . "BEGIN; $calls; ROLLBACK"),
+	'claimed|claimed', 'a subscription to some tables refuses nothing');
+like($subscriber->safe_psql('postgres', $health),
+	qr/^warning\|Subscription part copies part of the inbox, but not .*idem_stream/, 'but is reported');
 
-	$publisher->safe_psql('postgres', "ALTER PUBLICATION part ADD TABLE idem_$table");
-	refresh();
-	is($subscriber->safe_psql('postgres', $calls), $expected, "a partial publication, after adding idem_$table");
-}
-
-# The subscriber's own list of copied tables does not vouch for a further copy.
-my $onward = $subscriber->connstr . ' dbname=postgres';
-$subscriber->safe_psql('postgres', 'CREATE PUBLICATION onward FOR TABLE idem_consumer, idem_manifest');
-$publisher->safe_psql('postgres', 'CREATE DATABASE third');
-$publisher->safe_psql('third', outcome_function() . qq{
-	CREATE EXTENSION idem_inbox;
-	CREATE SUBSCRIPTION onward CONNECTION '$onward' PUBLICATION onward});
-$publisher->wait_for_subscription_sync($subscriber, 'onward', 'third');
-is($publisher->safe_psql('third', "DROP SUBSCRIPTION onward; $calls"), '55000|55000', 'a partial copy of a subscriber');
-
+# CREATE DATABASE copies the list of subscribed tables, but not the subscription.
+$subscriber->safe_psql('postgres', 'ALTER SUBSCRIPTION part DISABLE');
 $subscriber->safe_psql('postgres', 'ALTER SYSTEM SET idem_inbox.worker = off');
 $subscriber->restart;
-$publisher->safe_psql('postgres', 'ALTER PUBLICATION part DROP TABLE idem_stream');
-refresh();
-is($subscriber->safe_psql('postgres', pass_days_sql() . $calls),
-	'duplicate|55000', 'maintenance notices a table that left the subscription');
-foreach my $table (qw(idem_kept idem_generation_1))
-{
-	$publisher->safe_psql('postgres', "ALTER PUBLICATION part DROP TABLE $table");
-	refresh();
-	$publisher->safe_psql('postgres', claim_sql($table, 'd'));
-	$publisher->wait_for_catchup('part');
-	is($subscriber->safe_psql('postgres', 'SELECT problem FROM idem_load_problem()'),
-		"table $table was not loaded", "so does the next replicated record: $table");
-}
-
-# A subscription that began under version 1.0 lacks the new tables.
-my $old = q{DROP EXTENSION idem_inbox; CREATE EXTENSION idem_inbox VERSION '1.0';};
-$subscriber->safe_psql('postgres', "DROP SUBSCRIPTION part; $old");
-$publisher->safe_psql('postgres', $old . claim_sql('m', 'd'));
-$subscriber->safe_psql('postgres', "CREATE SUBSCRIPTION part CONNECTION '$connstr' PUBLICATION move");
-$subscriber->wait_for_subscription_sync($publisher, 'part');
-IdemTest::poll($subscriber, q{SELECT bool_and(srsubstate = 'r') FROM pg_subscription_rel});
-is( $subscriber->safe_psql('postgres', q{
-		BEGIN;
-		UPDATE pg_subscription_rel SET srsubstate = 's' WHERE srrelid = 'idem_kept'::regclass;
-		ALTER EXTENSION idem_inbox UPDATE;
-		SELECT problem FROM idem_load_problem();
-		ROLLBACK}),
-	'table idem_stream was not loaded', 'a synchronized table counts before it is marked ready');
-$_->safe_psql('postgres', 'ALTER EXTENSION idem_inbox UPDATE') foreach $subscriber, $publisher;
-$publisher->safe_psql('postgres', q{SELECT idem_claim_position('s', 1, 'd')});
-is($subscriber->safe_psql('postgres', $calls), 'duplicate|55000', 'after an update, streams are refused');
-refresh();
-is($subscriber->safe_psql('postgres', 'DROP SUBSCRIPTION part;' . pass_days_sql() . $calls),
-	'duplicate|duplicate', 'until the subscription is refreshed');
+$subscriber->safe_psql('postgres', 'CREATE DATABASE clone TEMPLATE postgres');
+like($subscriber->safe_psql('clone', "SELECT idem_maintain(); SELECT count(paused) FROM idem_generation; $health"),
+	qr/^nothing\n0\nok\|/, 'a clone of a subscriber is maintained');
+$subscriber->safe_psql('postgres', 'DROP SUBSCRIPTION part');
 
 # The dump that seeded a subscriber goes out of date before it is adopted.
 $publisher->safe_psql('postgres', claim_sql('m', 'gone'));
@@ -140,6 +90,18 @@ $publisher->safe_psql('postgres', q{CALL idem_unregister('gone')});
 $publisher->wait_for_catchup('part');
 is($subscriber->safe_psql('postgres', "DROP SUBSCRIPTION part; $calls"),
 	'duplicate|duplicate', 'a consumer unregistered since the dump is not missed');
+
+# A publisher that has not been updated yet.
+$publisher->safe_psql('postgres', q{CREATE DATABASE older});
+$publisher->safe_psql('older', q{
+	CREATE EXTENSION idem_inbox VERSION '1.1';
+	CREATE PUBLICATION move FOR ALL TABLES;
+	SELECT idem_claim('m-1', 'd'), idem_claim_position('s', 1, 'd'), idem_maintain()});
+$subscriber->safe_psql('postgres',
+	empty_sql() . "CREATE SUBSCRIPTION part CONNECTION '$connstr dbname=older' PUBLICATION move");
+$subscriber->wait_for_subscription_sync($publisher, 'part');
+is($subscriber->safe_psql('postgres', 'DROP SUBSCRIPTION part;' . pass_days_sql() . $calls),
+	'duplicate|duplicate', 'a cutover from version 1.1');
 
 $publisher->safe_psql('postgres', 'CREATE TABLE price (id int); CREATE PUBLICATION prices FOR TABLE price');
 is( $subscriber->safe_psql('postgres', qq{

@@ -1,128 +1,107 @@
-# The load check tells deliberate changes from lost data.
+# The manifest follows every deliberate change, so a healthy inbox is never
+# refused, and it costs the same with few consumers and with many.
 
 use strict;
 use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../lib";
+use IdemLoadTest qw(dump_tables empty_sql);
 use IdemTest;
-use PostgreSQL::Test::Utils;
 use Test::More;
 
-my $node = IdemTest::new_node('main', conf => ['autovacuum = off']);
-my $claims = q{SELECT idem_claim('m', 'c'), idem_claim_position('s', 5, 'c');};
-my $problem = 'SELECT problem FROM idem_load_problem();';
-my $copies = 0;
+my $node = IdemTest::new_node('main', conf => [ 'autovacuum = off', 'max_prepared_transactions = 1' ]);
+my $maintain = "SELECT idem_maintain() \\gset\n";
+my $start = empty_sql() . q{SELECT idem_claim('m', 'c'), idem_claim('m', 'd') \gset} . "\n";
+my $claims = q{SELECT idem_claim('m', 'c'), idem_claim('m', 'd'), problem FROM idem_load_problem();};
+my $entries = q{
+	SELECT string_agg(concat_ws(' ', kind, consumer_id, name, retention), ', ' ORDER BY consumer_id)
+	FROM idem_manifest WHERE relation = 'idem_consumer';};
 
-sub copy_of
+sub sql
 {
-	my ($source) = @_;
-	my $name = 'copy' . ++$copies;
+	my @statements = @_;
 
-	$node->safe_psql('postgres', "CREATE DATABASE $name TEMPLATE $source");
-	return $name;
+	return $node->safe_psql('postgres', join "\n", @statements);
 }
 
-$node->safe_psql('postgres', "$claims SELECT idem_claim_position('idle', 1, 'other'); SELECT idem_maintain()");
-
-# Loads that no trigger notes.
-my $target = copy_of('postgres');
-my $empty = 'TRUNCATE idem_consumer, idem_manifest, idem_ring, idem_generation_1, idem_stream RESTART IDENTITY;';
-foreach my $option (qw(--disable-triggers --inserts))
-{
-	my ($consumers, $records) =
-	  map { (run_command([ 'pg_dump', '--data-only', $option, "--table=$_", $node->connstr('postgres') ]))[0] }
-	  qw(idem_consumer idem_generation_1);
-	my @result = $node->psql($target, qq{$empty
-		SELECT idem_register('stranger');
-		UPDATE idem_consumer SET retention = '1 year';
-		SELECT idem_maintain();
-		SELECT idem_seen('m', 'stranger');\n$records
-		RESET ALL; SELECT idem_claim('m', 'stranger')});
-
-	like($result[2], qr/idem_consumer was not loaded/, "$option: records alone are refused");
-	@result = $node->psql($target, qq{$empty\n$consumers
-		RESET ALL; SELECT idem_maintain();\n$records
-		RESET ALL; SELECT idem_claim('m', 'c')});
-	like($result[2], qr/was not loaded/, "$option: with their consumers, other records may still be missing");
-}
-
-# A dump's counts do not depend on maintenance, the schema's name or a superuser.
-my $source = copy_of('template0');
-$node->safe_psql($source, q{
-	CREATE ROLE backup IN ROLE pg_read_all_data;
-	CREATE SCHEMA old;
-	CREATE EXTENSION idem_inbox SCHEMA old;
-	DROP SCHEMA public;
-	ALTER SCHEMA old RENAME TO public;
-	SELECT idem_claim(E'a ''b\\\\\n', 'c'), idem_claim_position('a b', 1, 'c')});
-
-sub problem_after
-{
-	my ($prepare, @options) = @_;
-	my ($script, $errors) = run_command([ qw(pg_dump --data-only --role=backup), @options, $node->connstr($source) ]);
-
-	die $errors if $errors;
-	$node->psql($target, "$prepare\n$script", on_error_stop => 0);
-	return $node->safe_psql($target, $problem);
-}
-
-like(problem_after($empty, "--exclude-table-data=$_"), qr/$_ were not/, "$_ is missed before any maintenance")
-  foreach qw(idem_generation_1 idem_stream);
-is(problem_after("$empty SELECT idem_register('c');", '--inserts'), '', 'the counts match the rows');
-$node->safe_psql($source, q{
-	SELECT idem_claim_position('s' || n, 1, 'c') FROM generate_series(1, 300) n;
-	SELECT idem_maintain();
-	TRUNCATE idem_generation_1});
-is(problem_after($empty), '', 'a table emptied before the dump is not missed');
-$node->safe_psql($source, q{SELECT idem_claim_position('a b', 2, 'c'); SELECT idem_maintain()});
-like(problem_after('SELECT idem_maintain();'), qr/idem_stream were not/, 'one rejected position among many is missed');
-
-# A target that is an older copy rejects the table of positions.
-my @older = map { copy_of('postgres') } 1 .. 2;
-$node->safe_psql($older[0], 'SELECT idem_maintain()');
-$node->safe_psql('postgres', q{SELECT idem_claim_position('s', 9, 'c'); SELECT idem_maintain()});
-$node->safe_psql($_, 'TRUNCATE idem_generation_1') foreach @older;
-my ($dump) = run_command([ 'pg_dump', '--data-only', $node->connstr('postgres') ]);
-foreach my $database (@older)
-{
-	like(($node->psql($database, $dump, on_error_stop => 0))[2],
-		qr/idem_stream_pkey/, "$database: newer positions are rejected");
-	like(($node->psql($database, q{SELECT idem_claim_position('s', 9, 'c')}))[2],
-		qr/rows of table idem_stream were not loaded/, "$database: and are not claimed again");
-}
-
-$node->safe_psql('postgres', q{CALL idem_unregister('other')});
+my $delete = q{DELETE FROM idem_consumer WHERE name = 'c';};
 foreach my $case (
-	[ q{SELECT idem_forget('m', 'c')}, 'claimed|duplicate' ],
-	[ q{CALL idem_forget_many('c', '-infinity')}, 'claimed|duplicate' ],
-	[ q{SELECT idem_rewind('s', 0, 'c')}, 'duplicate|claimed' ])
+	[ $delete, 'claimed|duplicate|' ],
+	[ "SET session_replication_role = replica; $delete", 'claimed|duplicate|' ],
+	[ q{CALL idem_unregister('c');}, 'claimed|duplicate|' ],
+	[ 'TRUNCATE idem_consumer RESTART IDENTITY;', 'claimed|claimed|' ],
+	[ q{UPDATE idem_consumer SET name = 'e', created_at = now() WHERE name = 'c';}, 'claimed|duplicate|' ],
+	[ q{UPDATE idem_consumer SET consumer_id = 9 WHERE name = 'c';}, 'claimed|duplicate|' ],
+	[ "COPY idem_stream FROM stdin;\n41\t2026-01-01\t1\ts\n\\.\n", 'duplicate|duplicate|' ],
+	[ "COPY idem_kept FROM stdin;\n\\.\n", 'duplicate|duplicate|' ])
 {
 	my ($change, $outcomes) = @$case;
-	my $copy = copy_of('postgres');
+	my $name = $change =~ s/\n.*//sr;
 
-	$node->safe_psql($copy, $change);
-	is(($node->psql($copy, $claims))[1], $outcomes, "just after copying: $change");
-	$node->safe_psql($copy, "SELECT idem_maintain(); $change");
-	is(($node->psql(copy_of($copy), $claims))[1], $outcomes, "just before copying: $change");
+	sql($start, $change);
+	my $dump = dump_tables($node, 'postgres');
+	is(sql($claims, $maintain, $claims), "$outcomes\nduplicate|duplicate|", "after $name");
+	is(sql(empty_sql(), @{$dump}{ sort keys %$dump }, $claims), $outcomes, "in a dump after $name");
+}
+sql($start, $delete, 'CREATE DATABASE clone TEMPLATE postgres');
+is($node->safe_psql('clone', $claims), 'claimed|duplicate|', 'a physical copy is not a load');
+
+is(sql($start, q{UPDATE idem_consumer SET retention = '2 days';}, q{SELECT idem_register('c', '1 day') \gset}, $maintain, $entries),
+	'state 1 c 1 day, state 2 d 2 days', 'the entries state the current retention');
+is(sql(q{SELECT idem_register('idle') \gset}, 'DELETE FROM idem_consumer WHERE consumer_id > 1;', $entries),
+	'state 1 c 1 day, removed 2 d 2 days', 'a removed consumer has an entry only if it left rows');
+
+# Maintenance must not state a consumer that is being deleted.
+my $session = $node->background_psql('postgres');
+sql(empty_sql(), q{INSERT INTO idem_consumer (name, owner) VALUES ('c', user), ('d', user);}, $claims);
+$session->query_safe("BEGIN; $delete");
+sql($maintain);
+$session->query_safe('COMMIT');
+is(sql($entries, $claims), "state 2 d\nclaimed|duplicate|", 'maintenance adds the entries that are missing');
+
+# Version 1.1 left stale entries until the next maintenance.
+sql('CREATE DATABASE older');
+is( $node->safe_psql('older', qq{
+		CREATE EXTENSION idem_inbox VERSION '1.1';
+		SELECT idem_register('d', '1 year'), idem_claim('m', 'c'), idem_claim('m', 'd') \\gset
+		$delete UPDATE idem_consumer SET retention = '1 day';
+		$claims ALTER EXTENSION idem_inbox UPDATE; $claims $maintain $entries}),
+	"claimed|duplicate|\nduplicate|duplicate|\nstate 1 d 1 day, removed 2 c, state 3 c",
+	'before and after the update');
+
+# Only the session that registered a consumer can have cached it.
+foreach my $undo ('ROLLBACK TO s; COMMIT', 'ROLLBACK', q{PREPARE TRANSACTION 'p'; ROLLBACK PREPARED 'p'})
+{
+	is( sql(empty_sql(), q{BEGIN; SAVEPOINT s; SELECT idem_register('c'), idem_claim('m', 'c') \gset}, "$undo;",
+			q{SELECT idem_claim('m', 'c'); SELECT count(*) FROM idem_consumer}),
+		"claimed\n1", "a registration is forgotten after $undo");
 }
 
-is($node->safe_psql(copy_of('postgres'), "TRUNCATE idem_generation_1; $claims"),
-	'claimed|duplicate', 'a copy may be emptied on purpose');
-is( $node->safe_psql(copy_of('postgres'), qq{
-		TRUNCATE idem_consumer, idem_generation_1, idem_stream RESTART IDENTITY;
-		SELECT idem_claim('m', 'new'); $problem $claims}),
-	"claimed\n\nclaimed|claimed", 'and its consumer ids used again');
+# How many rows of the two tables a call reads.
+sub rows_read
+{
+	my ($call) = @_;
+	my $read = q{
+		SELECT sum(seq_tup_read + idx_tup_fetch) FROM pg_stat_xact_user_tables
+		WHERE relname IN ('idem_consumer', 'idem_manifest');};
+	my @lines = split /\n/, $session->query_safe("BEGIN; $read $call; $read COMMIT");
 
-my $updated = copy_of('template0');
-$node->safe_psql($updated, q{
-	CREATE EXTENSION idem_inbox VERSION '1.0';
-	SELECT idem_claim('m', 'c');
-	CALL idem_unregister('c');
-	VACUUM FULL idem_consumer;
-	ALTER EXTENSION idem_inbox UPDATE});
-is(($node->psql($updated, "$problem SELECT idem_maintain(); $claims"))[1],
-	"\nnothing\nclaimed|claimed", 'an update after the last consumer was unregistered');
+	return $lines[-1] - $lines[0];
+}
+
+my %cost;
+sql(empty_sql());
+foreach my $n (10, 1000)
+{
+	sql("SELECT count(idem_register('$n-' || i)) FROM generate_series(1, $n) i");
+	$cost{$n} = [ map { rows_read("SELECT $_") } "idem_register('new-$n', '1 year')", "idem_claim('m', '$n-1')" ];
+}
+is_deeply($cost{1000}, $cost{10}, 'registration and a first claim read as much with 1,000 consumers as with 10');
+cmp_ok($cost{10}[1], '>', 0, 'which is not nothing');
+sql(q{SELECT idem_register('tenant', lease => '1 min'), idem_claim('m', 'automatic'), idem_register('10-1')});
+is(rows_read(q{SELECT idem_claim('n', '1000-1')}), 0, "a registration leaves other sessions' caches alone");
+$session->quit;
 
 $node->stop;
 done_testing();

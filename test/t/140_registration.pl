@@ -37,7 +37,7 @@ CREATE ROLE tuesday LOGIN IN ROLE "Order service";
 GRANT EXECUTE ON FUNCTION idem_claim, idem_register TO "Order service";
 SQL
 
-# Until there is a consumer, the load check looks for records in every table.
+# A new consumer's number is checked against the rows of every table.
 my $holder = $node->background_psql('postgres');
 foreach my $table ('idem_generation_3', 'idem_quarantine', 'idem_stream')
 {

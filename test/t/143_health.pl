@@ -164,11 +164,10 @@ is_cured('triggers', qr/^warning: .* does not fire during replication/,
 	"SELECT format('ALTER TABLE %I ENABLE TRIGGER ALL', relname) $alter_all");
 is(sql($definitions), $installed, 'the hints restore indexes and triggers as installed');
 
-# A load that lacks a table
-is_cured('ring', qr/^error: The inbox is only partly loaded: .*idem_kept.*\. Load/,
-	q{INSERT INTO idem_manifest (stamp, kind, relation, row_count, hops)
-	  SELECT 0, 'dumped', 'idem_' || t, (t = 'kept')::int, 0
-	  FROM unnest('{consumer,generation_1,generation_2,generation_3,kept,stream}'::text[]) t});
+# A load whose consumers were rejected
+is_cured('ring', qr/^error: The inbox is only partly loaded: consumer "c" shares.*\. Empty/,
+	q{INSERT INTO idem_manifest (stamp, kind, relation, consumer_id, name)
+	  VALUES (0, 'state', 'idem_consumer', 1, 'loaded')});
 
 # Version 1.0 has no idem_health(), so give it a copy of the check.
 sql('CREATE DATABASE older');
@@ -210,6 +209,8 @@ is(sql(qq{$path SELECT has_table_privilege('Web user', 'idem_kept', 'SELECT')}),
 is_cured('privileges', qr/^warning: Role PUBLIC .*idem_ring/, 'GRANT UPDATE (current) ON idem_ring TO PUBLIC');
 is_cured('privileges', qr/^warning: .*idem_departures/, 'GRANT ALL ON idem_departures TO intern');
 is_cured('privileges', qr/^warning: .*pg_write_all_data/, 'GRANT pg_write_all_data TO intern');
+is_cured('privileges', qr/^warning: Row security is enabled on idem_consumer, idem_stream,/,
+	'ALTER TABLE idem_consumer ENABLE ROW LEVEL SECURITY; ALTER TABLE idem_stream ENABLE ROW LEVEL SECURITY');
 
 # Casts
 sql("CREATE CAST (varchar AS uuid) WITH INOUT AS IMPLICIT; ALTER ROLE monitor $path");
