@@ -14,7 +14,7 @@ BEGIN
 			HINT = 'Put its schema first in search_path.';
 	END IF;
 	EXECUTE 'DROP ROUTINE ' || routines;
-	DROP VIEW idem_inbox, idem_attention, idem_streams;
+	DROP VIEW idem_inbox, idem_attention, idem_streams, idem_dead_letters;
 	DROP TABLE idem_consumer, idem_record, idem_stream, idem_quarantine, idem_resolution,
 		idem_outbox, idem_unfinished, idem_setting, idem_sweep;
 	DROP TYPE idem_outcome, idem_omitted, _idem_counts;

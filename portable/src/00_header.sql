@@ -10,6 +10,12 @@
 -- SECURITY DEFINER and check who owns the consumer.  Functions named _idem_*
 -- are private, and run with their caller's privileges and search_path.
 --
+-- Two rules hold throughout.  A call within the schema has exactly the declared
+-- argument types, and never goes to a polymorphic function, so that no overload
+-- can take it.  And the file has nothing that migration runners take for a
+-- parameter or an escape: no question mark, no backslash, and no colon or
+-- dollar sign before a name or number.
+--
 -- "make portable" joins this file from portable/src; edit the files there.
 
 DO $install$

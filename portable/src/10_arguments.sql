@@ -1,18 +1,4 @@
----- Arguments and settings
-
-CREATE OR REPLACE FUNCTION @schema@._idem_settings() RETURNS @schema@.idem_setting
-LANGUAGE plpgsql AS $$
-DECLARE
-	s @schema@.idem_setting;
-BEGIN
-	SELECT * INTO s FROM @schema@.idem_setting;
-	-- Falling back to the defaults could shorten the retention unnoticed.
-	IF NOT FOUND THEN
-		RAISE object_not_in_prerequisite_state USING MESSAGE = 'table "idem_setting" is empty',
-			HINT = 'Run INSERT INTO @schema@.idem_setting DEFAULT VALUES, then restore your settings.';
-	END IF;
-	RETURN s;
-END $$;
+---- Arguments
 
 CREATE OR REPLACE FUNCTION @schema@._idem_check_name(what text, value text, max_bytes int DEFAULT 1024)
 RETURNS text LANGUAGE plpgsql AS $$
@@ -56,8 +42,7 @@ BEGIN
 END $$;
 
 -- Checks a message id of any type, and returns it as text.  The placeholder "id"
--- calls it for the argument message_id.  No private function is polymorphic,
--- because an overload for one type would take its calls.
+-- calls it for the argument message_id.
 CREATE OR REPLACE FUNCTION @schema@._idem_id(id_type regtype, printed text, is_null bool) RETURNS text
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -97,13 +82,13 @@ BEGIN
 	END IF;
 END $$;
 
-CREATE OR REPLACE FUNCTION @schema@._idem_check_array(what text, elements anyarray) RETURNS void
+CREATE OR REPLACE FUNCTION @schema@._idem_check_array(what text, is_null bool, dimensions int) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
-	IF elements IS NULL THEN
+	IF is_null THEN
 		RAISE null_value_not_allowed USING MESSAGE = what || ' must not be null',
 			HINT = 'Pass an empty array for no messages.';
-	ELSIF array_ndims(elements) > 1 THEN
+	ELSIF dimensions > 1 THEN
 		RAISE array_subscript_error USING MESSAGE = what || ' must have one dimension';
 	END IF;
 END $$;
@@ -134,7 +119,7 @@ BEGIN
 	END IF;
 END $$;
 
--- The calling function's SET clause restores lock_timeout.  Zero would disable it.
+-- The caller restores lock_timeout.  Zero would disable it.
 CREATE OR REPLACE FUNCTION @schema@._idem_wait_until(deadline timestamptz) RETURNS text
 LANGUAGE sql STRICT
 RETURN set_config('lock_timeout', least(2147483647, greatest(1,

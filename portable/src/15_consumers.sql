@@ -8,11 +8,12 @@ CREATE OR REPLACE FUNCTION @schema@._idem_describe_caller() RETURNS jsonb LANGUA
 RETURN jsonb_build_object('role', @schema@._idem_caller(),
 	'application_name', current_setting('application_name'), 'client_addr', host(inet_client_addr()));
 
--- If the owner was dropped, only a superuser passes.
+-- Whether the caller is a member of a role.  If that was dropped, only a superuser passes.
 CREATE OR REPLACE FUNCTION @schema@._idem_acts_for(owner name) RETURNS bool LANGUAGE sql STABLE
 RETURN pg_has_role(@schema@._idem_caller(), coalesce(to_regrole(quote_ident(owner))::oid, 0), 'USAGE');
 
--- Looks a consumer up and checks its owner.  An unknown one has only a name.
+-- Looks a consumer up and checks its owner; the inbox's owner acts for all.
+-- An unknown consumer has only a name.
 -- writer: the calling function, if it needs a read-write transaction.
 CREATE OR REPLACE FUNCTION @schema@._idem_get_consumer(consumer text, writer text DEFAULT NULL)
 RETURNS @schema@.idem_consumer LANGUAGE plpgsql AS $$
@@ -20,23 +21,28 @@ DECLARE
 	c @schema@.idem_consumer;
 BEGIN
 	IF writer IS NOT NULL THEN
-		PERFORM @schema@._idem_check_writable(writer);
+		IF current_setting('transaction_read_only') = 'on' THEN
+			PERFORM @schema@._idem_check_writable(writer);
+		END IF;
+		LOCK @schema@.idem_record IN ROW EXCLUSIVE MODE;	-- see _idem_wait_for_writers()
 	END IF;
 	SELECT * INTO c FROM @schema@.idem_consumer WHERE name = consumer COLLATE "C";
 	IF NOT FOUND THEN
 		c.name := @schema@._idem_check_name('consumer', consumer);
-	ELSIF NOT @schema@._idem_acts_for(c.owner) THEN
+	ELSIF @schema@._idem_acts_for(c.owner) THEN
+		RETURN c;
+	ELSIF NOT @schema@._idem_acts_for(current_user) THEN
 		RAISE insufficient_privilege USING MESSAGE = format('permission denied for consumer "%s"', consumer),
 			DETAIL = format('It belongs to role "%s", of which "%s" is not a member.',
 							c.owner, @schema@._idem_caller()),
-			HINT = 'Grant the owner''s role, or change the owner with idem_register().';
+			HINT = 'Grant that role, or have the inbox''s owner change the consumer''s with idem_register().';
 	END IF;
 	RETURN c;
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@._idem_check_member(owner name) RETURNS name LANGUAGE plpgsql STRICT AS $$
 BEGIN
-	IF NOT pg_has_role(@schema@._idem_caller(), owner, 'USAGE') THEN
+	IF NOT pg_has_role(@schema@._idem_caller(), owner, 'USAGE') AND NOT @schema@._idem_acts_for(current_user) THEN
 		RAISE insufficient_privilege USING MESSAGE = format('must be member of role "%s"', owner),
 			DETAIL = 'The consumer would belong to that role.';
 	END IF;
@@ -57,7 +63,8 @@ BEGIN
 		END IF;
 		-- Logical replication leaves the sequence behind, so the number may be in use.
 		id := nextval('@schema@.idem_consumer_consumer_id_seq');
-		CONTINUE WHEN id = (SELECT min(consumer_id) FROM @schema@.idem_record WHERE consumer_id >= id);
+		CONTINUE WHEN id = (SELECT min(consumer_id) FROM @schema@.idem_record WHERE consumer_id >= id)
+				   OR id = (SELECT min(consumer_id) FROM @schema@.idem_quarantine WHERE consumer_id >= id);
 		INSERT INTO @schema@.idem_consumer (consumer_id, name, owner)
 		VALUES (id, consumer, @schema@._idem_check_member(
 			coalesce(role, (@schema@._idem_settings()).consumer_owner, @schema@._idem_caller())))
@@ -70,7 +77,7 @@ END $$;
 CREATE OR REPLACE FUNCTION @schema@.idem_register(
 	consumer text, retention interval DEFAULT NULL, lease interval DEFAULT NULL,
 	owner name DEFAULT NULL, renew bool DEFAULT NULL)
-RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+RETURNS void LANGUAGE plpgsql @definer@ AS $$
 #variable_conflict use_variable
 DECLARE
 	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_register');

@@ -17,12 +17,20 @@ CREATE OR REPLACE FUNCTION @schema@._idem_list_claim(kind text, consumer text, i
 RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
 	l @schema@._idem_counts := @schema@._idem_ledger();
-	m int := (kind = 'm')::int;
-	p int := (kind = 'p')::int;
+	ignored text;		-- an assignment costs less than PERFORM
 BEGIN
-	l := ROW(l.made + 1, l.completed, l.messages + m, l.open_messages + m, l.positions + p, l.open_positions + p);
-	PERFORM @schema@._idem_save_ledger(l), CASE WHEN l.made <= 1000 THEN set_config('@ledger@_keys',
-		concat_ws(',', nullif(current_setting('@ledger@_keys', true), ''), ARRAY[kind, consumer, id]), true) END;
+	IF l.made < 1000 THEN
+		ignored := set_config('@ledger@_keys',
+			concat_ws(',', nullif(current_setting('@ledger@_keys', true), ''), ARRAY[kind, consumer, id]), true);
+	END IF;
+	IF kind = 'm' THEN
+		l := ROW(l.made + 1, l.completed, l.messages + 1, l.open_messages + 1, l.positions, l.open_positions);
+	ELSIF kind = 'p' THEN
+		l := ROW(l.made + 1, l.completed, l.messages, l.open_messages, l.positions + 1, l.open_positions + 1);
+	ELSE
+		l.made := l.made + 1;
+	END IF;
+	ignored := @schema@._idem_save_ledger(l);
 END $$;
 
 -- The list, which includes released claims; number is that of a key's latest claim.

@@ -113,7 +113,8 @@ BEGIN
 	INSERT INTO @schema@.idem_quarantine AS q
 	VALUES (c.consumer_id, id, delivered, known, 1, moment, moment, details)
 	ON CONFLICT (consumer_id, message_id, fingerprint) DO UPDATE
-	SET deliveries = q.deliveries + 1, last_at = clock_timestamp(), delivered_to = details, dismissed_at = NULL;
+	SET deliveries = q.deliveries + 1, last_at = clock_timestamp(), delivered_to = q.delivered_to || details,
+		dismissed_at = NULL;
 	RAISE LOG 'message "%" of consumer "%" %', id, c.name,
 		CASE delivered WHEN '' THEN 'was dead-lettered' ELSE 'was delivered again with different content' END;
 	PERFORM pg_notify('idem_inbox',

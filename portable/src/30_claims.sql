@@ -2,10 +2,16 @@
 
 -- The outcome for a message that has a record.
 CREATE OR REPLACE FUNCTION @schema@._idem_redelivered(
-	c @schema@.idem_consumer, r @schema@.idem_record, delivered bytea)
+	c @schema@.idem_consumer, r @schema@.idem_record, delivered bytea, bounded bool)
 RETURNS @schema@.idem_outcome LANGUAGE plpgsql AS $$
 BEGIN
-	IF delivered <> r.fingerprint THEN
+	IF delivered <> r.fingerprint AND bounded THEN
+		BEGIN
+			RETURN @schema@._idem_redelivered(c, r, delivered, false);
+		EXCEPTION WHEN lock_not_available THEN
+			RETURN 'mismatch';		-- another transaction is reporting the same one
+		END;
+	ELSIF delivered <> r.fingerprint THEN
 		PERFORM @schema@._idem_set_aside(c, r.message_id, delivered, r.fingerprint,
 										  @schema@._idem_describe_caller());
 		RETURN 'mismatch';
@@ -23,97 +29,111 @@ BEGIN
 	RETURN 'duplicate';
 END $$;
 
--- Decides a delivery.  kind is claim, begin or import.
+-- Decides a delivery.  kind is claim, begin or import.  bounded: within a deadline.
 CREATE OR REPLACE FUNCTION @schema@._idem_decide(
-	c @schema@.idem_consumer, id text, delivered bytea, kind text, lease interval, received timestamptz)
-RETURNS @schema@.idem_outcome LANGUAGE plpgsql AS $$
+	c @schema@.idem_consumer, id text, delivered bytea, kind text, deadline timestamptz DEFAULT NULL,
+	lease interval DEFAULT NULL, received timestamptz DEFAULT NULL, bounded bool DEFAULT false,
+	OUT outcome @schema@.idem_outcome, OUT new_attempt int)
+LANGUAGE plpgsql AS $$
 DECLARE
-	ledger @schema@._idem_counts := @schema@._idem_ledger();
 	r @schema@.idem_record;
+	number int;
 	moment timestamptz;
+	location tid;
+	timeout text;
+	decision record;
 BEGIN
+	-- Only a deadline costs a subtransaction.
+	IF deadline IS NOT NULL THEN
+		timeout := current_setting('lock_timeout');
+		BEGIN
+			PERFORM @schema@._idem_wait_until(deadline);
+			decision := @schema@._idem_decide(c, id, delivered, kind, NULL::timestamptz, lease, received, true);
+			timeout := set_config('lock_timeout', timeout, true);
+			outcome := decision.outcome;
+			new_attempt := decision.new_attempt;
+		EXCEPTION WHEN lock_not_available THEN
+			outcome := 'busy';
+		END;
+		RETURN;
+	END IF;
+
 	IF c.consumer_id IS NULL THEN
 		c := @schema@._idem_add_consumer(c.name, true);
 	END IF;
 	-- Reading first avoids waiting for an update of the record.  At higher isolation
-	-- levels the snapshot may be stale, which only the INSERT detects.
+	-- levels the snapshot may be stale, which only the INSERT detects, and a read
+	-- would make SERIALIZABLE claims of neighboring ids fail each other.
 	IF current_setting('transaction_isolation') = 'read committed' THEN
-		r := @schema@._idem_find(c, id);
+		SELECT * INTO r FROM @schema@.idem_record WHERE consumer_id = c.consumer_id AND message_id = id COLLATE "C";
 	END IF;
 	LOOP
 		IF @schema@._idem_exists(r) THEN
-			RETURN CASE kind WHEN 'import' THEN 'duplicate' ELSE @schema@._idem_redelivered(c, r, delivered) END;
+			outcome := CASE kind WHEN 'import' THEN 'duplicate'
+								 ELSE @schema@._idem_redelivered(c, r, delivered, bounded) END;
+			RETURN;
 		END IF;
 		moment := least(received, clock_timestamp());
+		number := CASE kind WHEN 'claim' THEN (@schema@._idem_ledger()).made + 1 END;
 		IF r.consumer_id IS NULL THEN
 			INSERT INTO @schema@.idem_record
 				(written_at, received_at, completed_at, consumer_id, claim_number, message_id, fingerprint)
-			VALUES (now(), moment, moment, c.consumer_id,
-					CASE kind WHEN 'claim' THEN ledger.made + 1 END, id, delivered)
-			ON CONFLICT (consumer_id, message_id) DO NOTHING;
+			VALUES (now(), moment, moment, c.consumer_id, number, id, delivered)
+			ON CONFLICT (consumer_id, message_id) DO NOTHING RETURNING ctid INTO location;
 		ELSE
 			UPDATE @schema@.idem_record
 			SET written_at = now(), received_at = moment, completed_at = moment, attempt = attempt + 1,
-				claim_number = CASE kind WHEN 'claim' THEN ledger.made + 1 END, fingerprint = delivered
-			WHERE (consumer_id, message_id) = (r.consumer_id, r.message_id) AND completed_at = 'infinity';
+				claim_number = number, fingerprint = delivered
+			WHERE (consumer_id, message_id) = (r.consumer_id, r.message_id) AND completed_at = 'infinity'
+			RETURNING ctid INTO location;
 		END IF;
 		EXIT WHEN FOUND;
 		r := @schema@._idem_find(c, id);
 	END LOOP;
 
-	IF kind = 'begin' THEN
+	IF kind = 'claim' THEN
+		PERFORM @schema@._idem_list_claim('m', c.name, id);
+	ELSIF kind = 'begin' THEN
 		-- A separate step, so that the lease starts after any wait.
 		moment := clock_timestamp();
 		UPDATE @schema@.idem_record
 		SET completed_at = NULL, attempt = coalesce(attempt, 1), received_at = moment,
 			lease_until = @schema@._idem_grant_lease(c, lease, moment), detail = @schema@._idem_describe_caller()
-		WHERE consumer_id = c.consumer_id AND message_id = id COLLATE "C";
+		WHERE ctid = location RETURNING attempt INTO new_attempt;
 		INSERT INTO @schema@.idem_unfinished VALUES (c.consumer_id, moment, id);
-	ELSIF kind = 'claim' THEN
-		PERFORM @schema@._idem_list_claim('m', c.name, id);
 	END IF;
-	RETURN 'claimed';
+	outcome := 'claimed';
 END $$;
 
-CREATE OR REPLACE FUNCTION @schema@._idem_decide_until(
-	c @schema@.idem_consumer, id text, delivered bytea, kind text, lease interval, deadline timestamptz)
-RETURNS @schema@.idem_outcome LANGUAGE plpgsql SET lock_timeout = 0 AS $$
-DECLARE
-	r @schema@.idem_record;
-BEGIN
-	PERFORM @schema@._idem_wait_until(deadline);
-	r := @schema@._idem_find(c, id);
-	RETURN @schema@._idem_decide(c, id, delivered, kind, lease, NULL::timestamptz);
-EXCEPTION WHEN lock_not_available THEN
-	-- With a mismatch, the wait was for a transaction that is reporting the same one.
-	RETURN CASE WHEN delivered <> r.fingerprint THEN 'mismatch' ELSE 'busy' END;
-END $$;
-
--- Only a deadline costs a subtransaction.
-CREATE OR REPLACE FUNCTION @schema@._idem_deliver(
-	c @schema@.idem_consumer, id text, delivered bytea, kind text, lease interval, deadline timestamptz)
-RETURNS @schema@.idem_outcome LANGUAGE plpgsql AS $$
-BEGIN
-	IF deadline IS NULL THEN
-		RETURN @schema@._idem_decide(c, id, delivered, kind, lease, NULL::timestamptz);
-	END IF;
-	RETURN @schema@._idem_decide_until(c, id, delivered, kind, lease, deadline);
-END $$;
-
+-- A claim that the fast path has left; the first three arguments are for _idem_id().
 CREATE OR REPLACE FUNCTION @schema@._idem_claim(
-	message_id anyelement, consumer text, fingerprint bytea, max_wait interval)
-RETURNS @schema@.idem_outcome LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+	id_type regtype, printed text, is_null bool, consumer text, fingerprint bytea, max_wait interval)
+RETURNS @schema@.idem_outcome LANGUAGE plpgsql @settings@ AS $$
 BEGIN
-	RETURN @schema@._idem_deliver(@schema@._idem_get_consumer(consumer, 'idem_claim'),
-		@id@, @schema@._idem_check_fingerprint(fingerprint),
-		'claim', NULL::interval, @schema@._idem_deadline('max_wait', max_wait));
+	RETURN (@schema@._idem_decide(@schema@._idem_get_consumer(consumer, 'idem_claim'),
+		@schema@._idem_id(id_type, printed, is_null), @schema@._idem_check_fingerprint(fingerprint),
+		'claim', @schema@._idem_deadline('max_wait', max_wait))).outcome;
+END $$;
+
+-- Whether a message is a duplicate for which nothing has to be written.  Part of the fast path.
+CREATE OR REPLACE FUNCTION @schema@._idem_is_duplicate(id text, consumer text, delivered bytea)
+RETURNS bool LANGUAGE plpgsql SET enable_seqscan = off AS $$
+DECLARE
+	r record;
+BEGIN
+	SELECT t.owner, t.renew, m.completed_at, m.fingerprint INTO r
+	FROM @schema@.idem_consumer t, @schema@.idem_record m
+	WHERE t.name OPERATOR(pg_catalog.=) consumer COLLATE pg_catalog."C"
+	  AND m.consumer_id OPERATOR(pg_catalog.=) t.consumer_id AND m.message_id OPERATOR(pg_catalog.=) id COLLATE pg_catalog."C";
+	RETURN pg_catalog.isfinite(r.completed_at) AND NOT r.renew AND @schema@._idem_acts_for(r.owner) AND
+		   (delivered OPERATOR(pg_catalog.<>) r.fingerprint) IS NOT TRUE;
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@._idem_is_bad_id(id text) RETURNS bool
 LANGUAGE sql IMMUTABLE RETURN (id = '' COLLATE "C") IS NOT FALSE OR octet_length(id) > 1024;
 
--- The fast path: a transaction's first claim, of a new message.  Anything else
--- falls through to _idem_claim().  A SET clause is too expensive here, so every
+-- The fast path: a transaction's first claim, if new or a duplicate.  Anything else
+-- falls through to _idem_claim().  Setting search_path is too expensive here, so every
 -- function, type and operator in this body must be schema-qualified, and each
 -- helper needs a RETURN body, whose names are resolved at installation.
 CREATE OR REPLACE FUNCTION @schema@.idem_claim(
@@ -143,9 +163,21 @@ BEGIN
 							 pg_catalog.set_config('@ledger@_keys',
 								ARRAY['m', consumer, message_id::pg_catalog.text]::pg_catalog.text, true) IS NOT NULL
 						THEN 'claimed'::@schema@.idem_outcome END;
+		ELSIF @schema@._idem_is_duplicate(message_id::pg_catalog.text, consumer, fingerprint) THEN
+			RETURN 'duplicate'::@schema@.idem_outcome;
 		END IF;
 	END;
-	RETURN @schema@._idem_claim(message_id, consumer, fingerprint, max_wait);
+	RETURN @schema@._idem_claim(pg_catalog.pg_typeof(message_id), pg_catalog.concat(message_id), message_id IS NULL,
+								consumer, fingerprint, max_wait);
+END $$;
+
+-- The same body for internal calls, which must not go to a polymorphic function.
+DO $$
+BEGIN
+	EXECUTE format('CREATE OR REPLACE FUNCTION @schema@._idem_claim_text(
+			message_id text, consumer text, fingerprint bytea, max_wait interval)
+		RETURNS @schema@.idem_outcome LANGUAGE plpgsql AS %L', prosrc)
+	FROM pg_proc WHERE oid = '@schema@.idem_claim(anycompatible, text, bytea, interval)'::regprocedure;
 END $$;
 
 -- Raises the error of a strict claim.  It rolls back this transaction's earlier
@@ -175,14 +207,14 @@ END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_claim_strict(
 	message_id anycompatible, consumer text, fingerprint bytea DEFAULT NULL, max_wait interval DEFAULT NULL)
-RETURNS @schema@.idem_outcome LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+RETURNS @schema@.idem_outcome LANGUAGE plpgsql @definer@ AS $$
 DECLARE
-	outcome @schema@.idem_outcome := @schema@.idem_claim(message_id, consumer, fingerprint, max_wait);
+	id text := @id@;
+	outcome @schema@.idem_outcome := @schema@._idem_claim_text(id, consumer, fingerprint, max_wait);
 BEGIN
 	IF outcome <> 'claimed' THEN
 		PERFORM @schema@._idem_refuse(outcome,
-			@schema@._idem_completed_here(@schema@._idem_find(@schema@._idem_get_consumer(consumer), message_id::text)),
-			message_id::text, consumer);
+			@schema@._idem_completed_here(@schema@._idem_find(@schema@._idem_get_consumer(consumer), id)), id, consumer);
 	END IF;
 	RETURN outcome;
 END $$;
@@ -190,7 +222,7 @@ END $$;
 CREATE OR REPLACE FUNCTION @schema@.idem_claim_many(
 	message_ids anycompatiblearray, consumer text, fingerprints bytea[] DEFAULT NULL,
 	max_wait interval DEFAULT NULL, OUT message_id text, OUT outcome @schema@.idem_outcome)
-RETURNS SETOF record LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+RETURNS SETOF record LANGUAGE plpgsql @definer@ AS $$
 DECLARE
 	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_claim_many');
 	deadline timestamptz := @schema@._idem_deadline('max_wait', max_wait);
@@ -198,10 +230,10 @@ DECLARE
 	outcomes @schema@.idem_outcome[];
 	e record;
 BEGIN
-	PERFORM @schema@._idem_check_array('message_ids', message_ids),
+	PERFORM @schema@._idem_check_array('message_ids', message_ids IS NULL, array_ndims(message_ids)),
 			@schema@._idem_base_id_type(pg_typeof(message_ids[1]));
 	ids := ARRAY(SELECT @schema@._idem_check_name('message id', m::text) FROM unnest(message_ids) m);
-	PERFORM @schema@._idem_check_array('fingerprints', fingerprints) WHERE fingerprints IS NOT NULL;
+	PERFORM @schema@._idem_check_array('fingerprints', false, array_ndims(fingerprints));
 	IF cardinality(fingerprints) <> cardinality(ids) THEN
 		RAISE array_subscript_error USING MESSAGE = 'there must be as many fingerprints as message ids',
 			HINT = 'Pass NULL for a message whose fingerprint is unknown.';
@@ -209,20 +241,20 @@ BEGIN
 	outcomes := array_fill(outcome, ARRAY[cardinality(ids)]);
 	-- Key order keeps overlapping batches from deadlocking.
 	FOR e IN SELECT * FROM unnest(ids, fingerprints) WITH ORDINALITY u(id, fingerprint, n) ORDER BY id, n LOOP
-		outcomes[e.n] := @schema@._idem_deliver(c, e.id, @schema@._idem_check_fingerprint(e.fingerprint),
-												'claim', NULL::interval, deadline);
+		outcomes[e.n] := (@schema@._idem_decide(
+			c, e.id, @schema@._idem_check_fingerprint(e.fingerprint), 'claim', deadline)).outcome;
 	END LOOP;
 	RETURN QUERY SELECT * FROM unnest(ids, outcomes);
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_import(
 	message_id anycompatible, consumer text, received_at timestamptz DEFAULT NULL, fingerprint bytea DEFAULT NULL)
-RETURNS bool LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+RETURNS bool LANGUAGE plpgsql @definer@ AS $$
 BEGIN
 	IF NOT isfinite(received_at) THEN
 		RAISE datetime_field_overflow USING MESSAGE = 'received_at must be finite',
 			HINT = 'Pass NULL if it is unknown.';
 	END IF;
-	RETURN @schema@._idem_decide(@schema@._idem_get_consumer(consumer, 'idem_import'), @id@,
-		@schema@._idem_check_fingerprint(fingerprint), 'import', NULL::interval, received_at) = 'claimed';
+	RETURN (@schema@._idem_decide(@schema@._idem_get_consumer(consumer, 'idem_import'), @id@,
+		@schema@._idem_check_fingerprint(fingerprint), 'import', received => received_at)).outcome = 'claimed';
 END $$;

@@ -37,7 +37,7 @@ BEGIN
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_finish(result jsonb DEFAULT NULL)
-RETURNS int LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+RETURNS int LANGUAGE plpgsql @definer@ AS $$
 BEGIN
 	PERFORM @schema@._idem_check_writable('idem_finish');
 	RETURN @schema@._idem_complete_all(result, false);
@@ -79,13 +79,18 @@ END $$;
 CREATE OR REPLACE FUNCTION @schema@.idem_complete(
 	message_id anycompatible DEFAULT NULL::@schema@.idem_omitted, consumer text DEFAULT NULL,
 	result jsonb DEFAULT NULL, attempt int DEFAULT NULL)
-RETURNS bool LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+RETURNS bool LANGUAGE plpgsql @definer@ AS $$
 DECLARE
 	c @schema@.idem_consumer;
 	id text;
 	r @schema@.idem_record;
 	ledger @schema@._idem_counts;
 BEGIN
+	-- The fast path: one open claim of a message, and no arguments.
+	IF current_setting('@ledger@', true) = '(1,0,1,1,0,0)' AND pg_typeof(message_id) = '@schema@.idem_omitted'::regtype AND
+	   consumer IS NULL AND result IS NULL AND attempt IS NULL THEN
+		RETURN set_config('@ledger@', '(1,1,1,0,0,0)', true) IS NOT NULL;
+	END IF;
 	PERFORM @schema@._idem_check_writable('idem_complete');
 	IF consumer IS NULL AND attempt IS NULL THEN
 		IF pg_typeof(message_id) = '@schema@.idem_omitted'::regtype THEN
@@ -94,11 +99,11 @@ BEGIN
 			IF result IS NOT NULL THEN
 				RAISE invalid_parameter_value USING MESSAGE = 'result must not be given twice';
 			END IF;
-			RETURN @schema@._idem_complete_all(message_id, true) > 0;
+			RETURN @schema@._idem_complete_all(message_id::jsonb, true) > 0;
 		END IF;
 	END IF;
 
-	c := @schema@._idem_get_consumer(consumer);
+	c := @schema@._idem_get_consumer(consumer, 'idem_complete');
 	id := @id@;
 	PERFORM @schema@._idem_check_result(result);
 	r := @schema@._idem_own_claim(c, id);
@@ -110,15 +115,32 @@ BEGIN
 		PERFORM @schema@._idem_save_ledger(ledger);
 		RETURN true;
 	END IF;
-	RETURN @schema@._idem_complete_attempt(c, id, result, attempt);
+	IF NOT @schema@._idem_complete_attempt(c, id, result, attempt) THEN
+		RETURN false;
+	ELSIF attempt IS NULL THEN
+		r := @schema@._idem_find(c, id);
+		IF r.attempt > 1 THEN
+			RAISE WARNING 'message "%" of consumer "%" was completed without an attempt number', id, consumer USING
+				DETAIL = format('It is at attempt %s, which may belong to another process.', r.attempt),
+				HINT = 'Pass the number by name, as attempt => N; the third argument is the result.';
+		END IF;
+	END IF;
+	RETURN true;
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_release(message_id anycompatible, consumer text)
-RETURNS bool LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+RETURNS bool LANGUAGE plpgsql @definer@ AS $$
 DECLARE
 	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_release');
-	r @schema@.idem_record := @schema@._idem_own_claim(c, @id@);
+	id text := @id@;
+	r @schema@.idem_record := @schema@._idem_own_claim(c, id);
 BEGIN
 	PERFORM @schema@._idem_discard_unsent(c, r.message_id);
-	RETURN @schema@._idem_remove(r);
+	IF NOT @schema@._idem_remove(r) THEN
+		RAISE WARNING 'message "%" is not claimed for consumer "%" in this transaction', id, consumer USING
+			DETAIL = 'Nothing was released.',
+			HINT = 'Pass the id exactly as it was claimed; some drivers send binary values in an array as hexadecimal text.';
+		RETURN false;
+	END IF;
+	RETURN true;
 END $$;

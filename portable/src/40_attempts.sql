@@ -3,22 +3,19 @@
 CREATE OR REPLACE FUNCTION @schema@.idem_begin(
 	message_id anycompatible, consumer text, fingerprint bytea DEFAULT NULL, lease interval DEFAULT NULL,
 	max_wait interval DEFAULT NULL, OUT outcome @schema@.idem_outcome, OUT attempt int)
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql @definer@ AS $$
 DECLARE
 	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_begin');
 	id text := @id@;
 BEGIN
 	PERFORM @schema@._idem_deadline('lease', lease);
-	outcome := @schema@._idem_deliver(c, id, @schema@._idem_check_fingerprint(fingerprint), 'begin', lease,
-									  @schema@._idem_deadline('max_wait', max_wait));
-	IF outcome = 'claimed' THEN
-		attempt := (@schema@._idem_find(@schema@._idem_get_consumer(consumer), id)).attempt;
-	END IF;
+	SELECT * INTO outcome, attempt FROM @schema@._idem_decide(c, id, @schema@._idem_check_fingerprint(fingerprint),
+		'begin', @schema@._idem_deadline('max_wait', max_wait), lease);
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_extend(
 	message_id anycompatible, consumer text, lease interval, attempt int DEFAULT NULL)
-RETURNS timestamptz LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+RETURNS timestamptz LANGUAGE plpgsql @definer@ AS $$
 DECLARE
 	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_extend');
 	id text := @id@;
@@ -50,7 +47,7 @@ END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_takeover(
 	message_id anycompatible, consumer text, lease interval DEFAULT NULL)
-RETURNS int LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+RETURNS int LANGUAGE plpgsql @definer@ AS $$
 DECLARE
 	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_takeover');
 	r @schema@.idem_record := @schema@._idem_find(c, @id@);
@@ -70,7 +67,7 @@ END $$;
 CREATE OR REPLACE FUNCTION @schema@.idem_takeover_next(
 	consumer text, how_many int DEFAULT 1, lease interval DEFAULT NULL,
 	OUT message_id text, OUT attempt int, OUT received_at timestamptz, OUT claimed_by jsonb)
-RETURNS SETOF record LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+RETURNS SETOF record LANGUAGE plpgsql @definer@ AS $$
 DECLARE
 	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_takeover_next');
 	moment timestamptz := clock_timestamp();
@@ -90,7 +87,7 @@ BEGIN
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_abandon(message_id anycompatible, consumer text, attempt int DEFAULT NULL)
-RETURNS bool LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+RETURNS bool LANGUAGE plpgsql @definer@ AS $$
 BEGIN
 	RETURN @schema@._idem_remove(@schema@._idem_lock_attempt(
 		@schema@._idem_get_consumer(consumer, 'idem_abandon'), @id@, attempt, false));

@@ -1,13 +1,13 @@
 ---- Ordered streams
 
-CREATE OR REPLACE FUNCTION @schema@._idem_check_positions(stream text, positions bigint[], after bigint)
+CREATE OR REPLACE FUNCTION @schema@._idem_check_positions(stream text, positions bigint[])
 RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
 	previous bigint;
 	p bigint;
 BEGIN
 	PERFORM @schema@._idem_check_name('stream', stream, 1000),
-			@schema@._idem_check_array('stream_positions', positions);
+			@schema@._idem_check_array('stream_positions', positions IS NULL, array_ndims(positions));
 	FOREACH p IN ARRAY positions LOOP
 		IF p IS NULL THEN
 			RAISE null_value_not_allowed USING MESSAGE = 'stream position must not be null';
@@ -19,10 +19,6 @@ BEGIN
 		END IF;
 		previous := p;
 	END LOOP;
-	IF after < 0 OR after >= ANY (positions) THEN
-		RAISE invalid_parameter_value USING MESSAGE = 'after must be below the stream position, and not negative',
-			HINT = 'Pass the position of the previous message, or NULL if there is none.';
-	END IF;
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@._idem_moved_here(c @schema@.idem_consumer, name text)
@@ -37,23 +33,25 @@ END $$;
 -- assumed for any position passed by a stream that it moved.
 CREATE OR REPLACE FUNCTION @schema@._idem_position_claimed_here(c @schema@.idem_consumer, id text)
 RETURNS bool LANGUAGE plpgsql AS $$
+#variable_conflict use_variable
 DECLARE
 	part text[] := regexp_match(id COLLATE "C", '^(.+)@([0-9]+)$');
 BEGIN
 	IF (@schema@._idem_ledger()).made > 1000 AND @schema@._idem_moved_here(c, part[1]) THEN
 		RETURN part[2]::numeric <= @schema@.idem_position(part[1], c.name);
 	END IF;
-	RETURN EXISTS (SELECT FROM @schema@._idem_listed_claims() l WHERE (l.kind, l.consumer, l.id) = ('p', c.name, $2));
+	RETURN ('p', c.name, id) IN (SELECT l.kind, l.consumer, l.id FROM @schema@._idem_listed_claims() l);
 END $$;
 
--- Locks a stream and moves it to the last of the positions.  Returns where it
--- stood (-1 for a new stream), or NULL if that is below "after".
+-- Locks a stream and moves it to the last of the positions, unless it stands
+-- below "after".  Returns where it stood, -1 for a new stream.
 CREATE OR REPLACE FUNCTION @schema@._idem_advance(
 	c @schema@.idem_consumer, name text, positions bigint[], after bigint)
 RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
 	last bigint := positions[array_upper(positions, 1)];
 	s @schema@.idem_stream;
+	p bigint;
 BEGIN
 	LOOP
 		SELECT * INTO s FROM @schema@.idem_stream
@@ -63,12 +61,20 @@ BEGIN
 		c := @schema@._idem_add_consumer(c.name, true);
 		INSERT INTO @schema@.idem_stream VALUES (-1, now(), c.consumer_id, name) ON CONFLICT DO NOTHING;
 	END LOOP;
+	FOREACH p IN ARRAY positions LOOP
+		CONTINUE WHEN p <= s.stream_position;
+		IF after < -1 OR after >= p THEN
+			RAISE invalid_parameter_value USING MESSAGE = '"after" must be at least -1 and less than the stream position',
+				HINT = 'Pass the position of the previous message, or NULL if there is none.';
+		END IF;
+		EXIT;
+	END LOOP;
 	IF s.stream_position < after THEN
 		DELETE FROM @schema@.idem_stream WHERE (consumer_id, stream, stream_position) = (s.consumer_id, s.stream, -1);
-		RETURN NULL;
+	ELSE
+		UPDATE @schema@.idem_stream SET stream_position = last, updated_at = now()
+		WHERE (consumer_id, stream) = (s.consumer_id, s.stream) AND stream_position < last;
 	END IF;
-	UPDATE @schema@.idem_stream SET stream_position = last, updated_at = now()
-	WHERE (consumer_id, stream) = (s.consumer_id, s.stream) AND stream_position < last;
 	RETURN s.stream_position;
 END $$;
 
@@ -81,19 +87,28 @@ DECLARE
 	deadline timestamptz := @schema@._idem_deadline('max_wait', max_wait);
 	timeout text := current_setting('lock_timeout');
 BEGIN
-	PERFORM @schema@._idem_check_positions(name, positions, after);
+	PERFORM @schema@._idem_check_positions(name, positions);
+	-- Looking for new streams would make those with neighboring names fail each other.
+	IF current_setting('transaction_isolation') = 'serializable' AND coalesce(after, -1) = -1 AND deadline IS NULL AND
+	   c.consumer_id IS NOT NULL AND cardinality(positions) > 0 THEN
+		INSERT INTO @schema@.idem_stream VALUES (positions[array_upper(positions, 1)], now(), c.consumer_id, name)
+		ON CONFLICT DO NOTHING RETURNING -1, 'claimed' INTO stored, outcome;
+		IF FOUND THEN
+			RETURN;
+		END IF;
+	END IF;
 	SELECT stream_position INTO stored FROM @schema@.idem_stream
 	WHERE consumer_id = c.consumer_id AND stream = name COLLATE "C";
 	IF stored >= ALL (positions) THEN
 		outcome := 'duplicate';
 		RETURN;
-	ELSIF deadline IS NULL AND (after IS NULL OR after <= stored) THEN
+	ELSIF deadline IS NULL AND coalesce(after, -1) <= coalesce(stored, -1) THEN
 		stored := @schema@._idem_advance(c, name, positions, after);
 	ELSE
 		BEGIN
 			PERFORM @schema@._idem_wait_until(deadline);
 			stored := @schema@._idem_advance(c, name, positions, after);
-			IF stored IS NULL THEN
+			IF stored < after THEN
 				RAISE SQLSTATE 'ID006';		-- unlocks the stream for the missing message
 			END IF;
 			PERFORM set_config('lock_timeout', timeout, true);
@@ -108,14 +123,14 @@ BEGIN
 				RETURN;
 		END;
 	END IF;
-	outcome := CASE WHEN stored IS NULL THEN 'out_of_order'
-					WHEN stored >= ALL (positions) THEN 'duplicate' ELSE 'claimed' END;
+	outcome := CASE WHEN stored >= ALL (positions) THEN 'duplicate'
+					WHEN stored < after THEN 'out_of_order' ELSE 'claimed' END;
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_claim_positions(
 	stream text, stream_positions bigint[], consumer text, after bigint DEFAULT NULL,
 	max_wait interval DEFAULT NULL, OUT stream_position bigint, OUT outcome @schema@.idem_outcome)
-RETURNS SETOF record LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+RETURNS SETOF record LANGUAGE plpgsql @definer@ AS $$
 DECLARE
 	decision record := @schema@._idem_decide_positions(
 		@schema@._idem_get_consumer(consumer, 'idem_claim_positions'), stream, stream_positions, after, max_wait);
@@ -131,14 +146,29 @@ END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_claim_position(
 	stream text, stream_position bigint, consumer text, after bigint DEFAULT NULL, max_wait interval DEFAULT NULL)
-RETURNS @schema@.idem_outcome LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+RETURNS @schema@.idem_outcome LANGUAGE plpgsql @definer@ AS $$
+#variable_conflict use_variable
 BEGIN
+	-- The fast path: a known stream moves on.  The conditions rule out every error.
+	IF max_wait IS NULL AND coalesce(after, -1) >= -1 AND
+	   (after >= 0 OR current_setting('transaction_isolation') <> 'serializable') THEN
+		LOCK @schema@.idem_record IN ROW EXCLUSIVE MODE;	-- see _idem_wait_for_writers()
+		UPDATE @schema@.idem_stream s SET stream_position = stream_position, updated_at = now()
+		WHERE s.consumer_id = (SELECT c.consumer_id FROM @schema@.idem_consumer c
+							   WHERE c.name = consumer COLLATE "C" AND @schema@._idem_acts_for(c.owner))
+		  AND s.stream = stream COLLATE "C" AND s.stream_position < stream_position
+		  AND s.stream_position >= coalesce(after, -1);
+		IF FOUND THEN
+			PERFORM @schema@._idem_list_claim('p', consumer, stream || '@' || stream_position);
+			RETURN 'claimed';
+		END IF;
+	END IF;
 	RETURN (SELECT outcome FROM @schema@.idem_claim_positions(stream, ARRAY[stream_position], consumer, after, max_wait));
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_claim_position_strict(
 	stream text, stream_position bigint, consumer text, after bigint DEFAULT NULL, max_wait interval DEFAULT NULL)
-RETURNS @schema@.idem_outcome LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+RETURNS @schema@.idem_outcome LANGUAGE plpgsql @definer@ AS $$
 DECLARE
 	outcome @schema@.idem_outcome := @schema@.idem_claim_position(stream, stream_position, consumer, after, max_wait);
 BEGIN
@@ -151,10 +181,17 @@ BEGIN
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_position(stream text, consumer text)
-RETURNS bigint LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+RETURNS bigint LANGUAGE plpgsql @definer@ AS $$
 DECLARE
 	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer);
 	name text COLLATE "C" := @schema@._idem_check_name('stream', stream, 1000);
 BEGIN
 	RETURN (SELECT s.stream_position FROM @schema@.idem_stream s WHERE (s.consumer_id, s.stream) = (c.consumer_id, name));
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_import_position(stream text, stream_position bigint, consumer text)
+RETURNS bool LANGUAGE plpgsql @definer@ AS $$
+BEGIN
+	RETURN (@schema@._idem_decide_positions(@schema@._idem_get_consumer(consumer, 'idem_import_position'),
+		stream, ARRAY[stream_position], NULL::bigint, NULL::interval)).outcome = 'claimed';
 END $$;

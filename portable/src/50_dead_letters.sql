@@ -13,24 +13,53 @@ END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_dead(
 	message_id anycompatible, consumer text, reason text, payload jsonb DEFAULT NULL)
-RETURNS bool LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+RETURNS bool LANGUAGE plpgsql @definer@ AS $$
 DECLARE
 	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_dead');
-	id text := @id@;
+	id text COLLATE "C" := @id@;
 	failure jsonb := @schema@._idem_describe_failure(reason, payload);
 BEGIN
-	IF @schema@.idem_import(id, consumer) OR @schema@._idem_completed_here(@schema@._idem_find(c, id)) THEN
+	IF (@schema@._idem_decide(c, id, NULL::bytea, 'import')).outcome = 'claimed' OR
+	   @schema@._idem_completed_here(@schema@._idem_find(c, id)) THEN
 		PERFORM @schema@._idem_set_aside(@schema@._idem_get_consumer(consumer), id, ''::bytea, ''::bytea, failure);
 		PERFORM @schema@._idem_discard_unsent(c, id);
 		RETURN true;
 	END IF;
+	-- A mismatch keeps the reason and payload, preferably without replacing another payload.
+	c := @schema@._idem_get_consumer(consumer);
+	UPDATE @schema@.idem_quarantine q SET delivered_to = q.delivered_to || failure
+	WHERE (q.consumer_id, q.message_id) = (c.consumer_id, id) AND q.fingerprint = (
+		SELECT m.fingerprint FROM @schema@.idem_quarantine m
+		WHERE (m.consumer_id, m.message_id) = (c.consumer_id, id) AND m.fingerprint <> '' AND m.dismissed_at IS NULL
+		ORDER BY (m.delivered_to -> 'payload' = payload) IS TRUE DESC, m.delivered_to -> 'payload' IS NULL DESC,
+				 m.last_at DESC
+		LIMIT 1);
+	IF NOT FOUND AND (@schema@._idem_find(c, id)).completed_at IS NULL THEN
+		RAISE WARNING 'message "%" of consumer "%" was not dead-lettered', id, consumer USING
+			DETAIL = 'It has an unfinished attempt.', HINT = 'Use idem_dead_attempt().';
+	END IF;
 	RETURN false;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_dead_attempt(
+	message_id anycompatible, consumer text, attempt int, reason text, payload jsonb DEFAULT NULL)
+RETURNS bool LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_dead_attempt');
+	id text := @id@;
+	failure jsonb := @schema@._idem_describe_failure(reason, payload);
+BEGIN
+	IF NOT @schema@._idem_complete_attempt(c, id, NULL::jsonb, attempt) THEN
+		RETURN false;
+	END IF;
+	PERFORM @schema@._idem_set_aside(c, id, ''::bytea, ''::bytea, failure);
+	RETURN true;
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_dead_position(
 	stream text, stream_position bigint, consumer text, reason text,
 	payload jsonb DEFAULT NULL, after bigint DEFAULT NULL)
-RETURNS @schema@.idem_outcome LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+RETURNS @schema@.idem_outcome LANGUAGE plpgsql @definer@ AS $$
 DECLARE
 	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_dead_position');
 	id text := stream || '@' || stream_position;

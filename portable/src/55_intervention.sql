@@ -1,19 +1,70 @@
 ---- Manual intervention
 
-CREATE OR REPLACE FUNCTION @schema@.idem_forget(message_id anycompatible, consumer text)
-RETURNS bool LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION @schema@._idem_forget(c @schema@.idem_consumer, id text) RETURNS bool
+LANGUAGE plpgsql AS $$
 DECLARE
-	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_forget');
 	r @schema@.idem_record;
 BEGIN
 	LOOP
-		r := @schema@._idem_find(c, @id@);
+		r := @schema@._idem_find(c, id);
 		IF NOT @schema@._idem_exists(r) THEN
 			RETURN false;
 		ELSIF @schema@._idem_lock(r) THEN
 			RETURN @schema@._idem_remove(r);
 		END IF;
 	END LOOP;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_forget(message_id anycompatible, consumer text)
+RETURNS bool LANGUAGE plpgsql @definer@ AS $$
+BEGIN
+	RETURN @schema@._idem_forget(@schema@._idem_get_consumer(consumer, 'idem_forget'), @id@);
+END $$;
+
+-- One transaction, because a SECURITY DEFINER procedure cannot commit.
+CREATE OR REPLACE PROCEDURE @schema@.idem_forget_many(
+	consumer text, received_from timestamptz DEFAULT NULL, received_to timestamptz DEFAULT NULL,
+	message_ids anycompatiblearray DEFAULT NULL::text[], two_phase bool DEFAULT false, dry_run bool DEFAULT false,
+	INOUT records bigint DEFAULT NULL)
+LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, CASE WHEN NOT dry_run THEN 'idem_forget_many' END);
+	ids text[] COLLATE "C";
+	selection text := $query$
+		SELECT message_id, attempt FROM @schema@.idem_record
+		WHERE consumer_id = %L AND (%L OR message_id = ANY (%L::text[])) AND (%L OR attempt IS NULL)
+		  AND isfinite(completed_at) AND received_at >= %L AND received_at < %L
+		  AND NOT (written_at = now() AND @schema@._idem_written_here(xmin, written_at))$query$;
+BEGIN
+	IF message_ids IS NOT NULL THEN
+		PERFORM @schema@._idem_check_array('message_ids', false, array_ndims(message_ids)),
+				@schema@._idem_base_id_type(pg_typeof(message_ids[1]));
+		ids := ARRAY(SELECT @schema@._idem_check_name('message id', m::text) FROM unnest(message_ids) m);
+	ELSIF received_from IS NULL THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'received_from and message_ids must not both be null',
+			HINT = 'Pass ''-infinity'' for all records of the consumer.';
+	END IF;
+	-- JSON prints a time unambiguously under any DateStyle.
+	selection := format(selection, c.consumer_id, ids IS NULL, ids, two_phase,
+		to_jsonb(coalesce(received_from, '-infinity')) ->> 0, to_jsonb(least(received_to, clock_timestamp())) ->> 0);
+	IF dry_run IS NOT FALSE THEN
+		EXECUTE format('SELECT count(*) FROM (%s) chosen', selection) INTO records;
+		RETURN;
+	END IF;
+	EXECUTE format($query$
+		WITH chosen AS (%s ORDER BY message_id FOR UPDATE),
+		deleted AS (
+			DELETE FROM @schema@.idem_record r USING chosen
+			WHERE (r.consumer_id, r.message_id) = (%2$L, chosen.message_id) AND chosen.attempt IS NULL),
+		abandoned AS (
+			UPDATE @schema@.idem_record r
+			SET received_at = clock_timestamp(), completed_at = 'infinity',
+				claim_number = NULL, fingerprint = NULL, detail = NULL
+			FROM chosen WHERE (r.consumer_id, r.message_id) = (%2$L, chosen.message_id) AND chosen.attempt IS NOT NULL)
+		INSERT INTO @schema@.idem_resolution
+		SELECT clock_timestamp(), %3$L, message_id, 'forget', true, @schema@._idem_caller() FROM chosen$query$,
+		selection, c.consumer_id, consumer);
+	GET DIAGNOSTICS records = ROW_COUNT;
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@._idem_audit(consumer text, id text, action text, changed bool)
@@ -23,7 +74,7 @@ RETURNS bool LANGUAGE sql AS $$
 $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_resolve(message_id anycompatible, consumer text, action text)
-RETURNS bool LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+RETURNS bool LANGUAGE plpgsql @definer@ AS $$
 DECLARE
 	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_resolve');
 	id text COLLATE "C" := @id@;
@@ -31,16 +82,16 @@ DECLARE
 BEGIN
 	CASE action
 		WHEN 'complete' THEN changed := @schema@._idem_complete_attempt(c, id, NULL::jsonb, NULL::int);
-		WHEN 'abandon' THEN changed := @schema@.idem_abandon(id, consumer);
+		WHEN 'abandon' THEN changed := @schema@._idem_remove(@schema@._idem_lock_attempt(c, id, NULL::int, false));
 		WHEN 'forget', 'dismiss' THEN
 			PERFORM FROM @schema@.idem_quarantine q
 			WHERE (q.consumer_id, q.message_id) = (c.consumer_id, id) AND q.dismissed_at IS NULL
-			  AND q.delivered_to ? 'stream';
+			  AND q.delivered_to -> 'stream' IS NOT NULL;
 			IF FOUND AND action = 'forget' THEN
 				RAISE feature_not_supported USING MESSAGE = 'cannot forget a single stream position',
 					HINT = 'Publish the message again or use idem_rewind(), then resolve it with ''dismiss''.';
 			END IF;
-			changed := CASE action WHEN 'forget' THEN @schema@.idem_forget(id, consumer) ELSE false END;
+			changed := CASE action WHEN 'forget' THEN @schema@._idem_forget(c, id) ELSE false END;
 			-- The self-join spares a delivery that commits while this waits.
 			UPDATE @schema@.idem_quarantine q SET dismissed_at = clock_timestamp()
 			FROM @schema@.idem_quarantine seen
@@ -60,17 +111,17 @@ BEGIN
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_rewind(stream text, stream_position bigint, consumer text)
-RETURNS bool LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+RETURNS bool LANGUAGE plpgsql @definer@ AS $$
 #variable_conflict use_variable
 DECLARE
 	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_rewind');
 	name text COLLATE "C" := stream;
 	changed bool := false;
 BEGIN
-	PERFORM @schema@._idem_check_positions(stream, ARRAY[stream_position], NULL::bigint);
+	PERFORM @schema@._idem_check_positions(stream, ARRAY[stream_position]);
 	IF c.consumer_id IS NOT NULL THEN
 		-- An empty batch only locks the stream, which waits for an open claim.
-		changed := @schema@._idem_advance(c, name, ARRAY[]::bigint[], stream_position) IS NOT NULL;
+		changed := @schema@._idem_advance(c, name, ARRAY[]::bigint[], stream_position) >= stream_position;
 	END IF;
 	IF changed AND stream_position = 0 THEN
 		DELETE FROM @schema@.idem_stream s WHERE (s.consumer_id, s.stream) = (c.consumer_id, name);
@@ -82,20 +133,46 @@ BEGIN
 	RETURN @schema@._idem_audit(consumer, stream || '@' || stream_position, 'rewind', changed);
 END $$;
 
+-- Waits until no transaction writes to the inbox, and keeps new ones out; each locks
+-- idem_record before it reads its consumer.  Readers such as pg_dump do not count.
+-- Claims queue behind the request, so it is withdrawn for four fifths of the time.
+CREATE OR REPLACE FUNCTION @schema@._idem_wait_for_writers() RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+	timeout text := current_setting('lock_timeout');
+	deadline timestamptz := clock_timestamp() + nullif(timeout, '0')::interval;
+	wait interval := '1.25 s';		-- autovacuum yields after deadlock_timeout
+BEGIN
+	LOOP
+		BEGIN
+			PERFORM @schema@._idem_wait_until(least(deadline, clock_timestamp() + wait));
+			LOCK @schema@.idem_record IN SHARE ROW EXCLUSIVE MODE;
+			PERFORM set_config('lock_timeout', timeout, true);
+			RETURN;
+		EXCEPTION WHEN lock_not_available THEN
+			IF clock_timestamp() + 4 * wait >= deadline THEN
+				RAISE;
+			END IF;
+		END;
+		PERFORM pg_sleep_for(4 * wait);
+		wait := least(2 * wait, '10 s');
+	END LOOP;
+END $$;
+
 -- The consumer's records leave the views at once; idem_maintain() deletes them.
 CREATE OR REPLACE PROCEDURE @schema@.idem_unregister(consumer text, unfinished bool DEFAULT false)
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql @definer@ AS $$
 DECLARE
-	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_unregister');
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer);
 BEGIN
+	PERFORM @schema@._idem_check_writable('idem_unregister');
 	IF c.consumer_id IS NULL THEN
 		RAISE undefined_object USING MESSAGE = format('consumer "%s" is not registered', consumer);
 	ELSIF current_setting('transaction_isolation') <> 'read committed' THEN
 		RAISE feature_not_supported USING MESSAGE = 'idem_unregister() requires isolation level READ COMMITTED',
 			DETAIL = 'It must see the claims that it waits for.';
 	END IF;
-	-- Every call reads this table, so the lock waits for all open claims.
-	LOCK @schema@.idem_consumer;
+	PERFORM @schema@._idem_wait_for_writers();
+	c := @schema@._idem_get_consumer(consumer);
 	PERFORM @schema@._idem_audit(consumer, r.message_id, 'forget', @schema@._idem_remove(r))
 	FROM @schema@.idem_unfinished NATURAL JOIN @schema@.idem_record r WHERE r.consumer_id = c.consumer_id;
 	IF FOUND AND unfinished IS NOT TRUE THEN
@@ -108,6 +185,11 @@ BEGIN
 			HINT = 'Publish what idem_unsent_next() returns, or delete it with idem_sent().';
 	END IF;
 	DELETE FROM @schema@.idem_stream WHERE consumer_id = c.consumer_id;
-	DELETE FROM @schema@.idem_quarantine WHERE consumer_id = c.consumer_id;
+	UPDATE @schema@.idem_quarantine SET dismissed_at = clock_timestamp()
+	WHERE consumer_id = c.consumer_id AND dismissed_at IS NULL;
+	IF FOUND THEN
+		RAISE WARNING 'consumer "%" had unsettled dead letters or mismatches', consumer USING
+			HINT = 'Their payloads stay in idem_dead_letters for two retention periods.';
+	END IF;
 	DELETE FROM @schema@.idem_consumer WHERE consumer_id = c.consumer_id;
 END $$;

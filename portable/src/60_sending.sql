@@ -1,8 +1,7 @@
 ---- Sending
 --
--- The table is normally empty, so a plan based on its statistics would scan it
--- however large it has become: hence enable_seqscan.  Vacuum must not truncate
--- it, because that takes an exclusive lock on every visit.
+-- The table is normally empty.  Vacuum must not truncate it, because that takes
+-- an exclusive lock on every visit.
 
 DO $$
 BEGIN
@@ -77,8 +76,7 @@ END $$;
 CREATE OR REPLACE FUNCTION @schema@.idem_send(
 	destination text, body bytea, headers jsonb DEFAULT NULL,
 	message_id anycompatible DEFAULT NULL::text, consumer text DEFAULT NULL)
-RETURNS uuid LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
-SET enable_seqscan = off SET jit = off AS $$
+RETURNS uuid LANGUAGE plpgsql @definer@ AS $$
 DECLARE
 	-- The time orders the messages, so it must ascend even if the clock does not.
 	microseconds bigint := greatest(1000000 * extract(epoch FROM greatest(clock_timestamp(), now())),
@@ -110,7 +108,7 @@ LANGUAGE sql RETURN @schema@._idem_written_here(row_xmin, least(stored_at, now()
 
 -- "+ 0" keeps the planner from idem_outbox_age, here and below.
 CREATE OR REPLACE FUNCTION @schema@._idem_unsent(c @schema@.idem_consumer, claim_id text)
-RETURNS SETOF @schema@.idem_outbox LANGUAGE plpgsql SET enable_seqscan = off SET jit = off AS $$
+RETURNS SETOF @schema@.idem_outbox LANGUAGE plpgsql AS $$
 BEGIN
 	RETURN QUERY SELECT * FROM @schema@.idem_outbox
 	WHERE message_id = claim_id COLLATE "C" AND consumer_id + 0 = c.consumer_id
@@ -122,7 +120,7 @@ END $$;
 CREATE OR REPLACE FUNCTION @schema@.idem_unsent(
 	message_id anycompatible, consumer text, OUT id uuid, OUT destination text, OUT body bytea,
 	OUT headers jsonb, OUT message_id text, OUT stored_at timestamptz)
-RETURNS SETOF record ROWS 1 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+RETURNS SETOF record ROWS 1 LANGUAGE sql @definer@ AS $$
 	SELECT u.id, u.destination, u.body, u.headers, u.message_id, u.stored_at
 	FROM (SELECT @id@ AS claim_id OFFSET 0) argument,
 		 @schema@._idem_unsent(@schema@._idem_get_consumer(consumer), claim_id) u
@@ -132,8 +130,7 @@ CREATE OR REPLACE FUNCTION @schema@.idem_unsent_next(
 	consumer text, how_many int DEFAULT 100, older_than interval DEFAULT '1 min',
 	OUT id uuid, OUT destination text, OUT body bytea, OUT headers jsonb,
 	OUT message_id text, OUT stored_at timestamptz)
-RETURNS SETOF record ROWS 100 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
-SET enable_seqscan = off SET enable_sort = off SET jit = off AS $$
+RETURNS SETOF record ROWS 100 LANGUAGE plpgsql @definer@ SET enable_sort = off AS $$
 DECLARE
 	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_unsent_next');
 	until timestamptz := clock_timestamp();
@@ -166,8 +163,7 @@ BEGIN
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_sent(ids uuid[])
-RETURNS int LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
-SET enable_seqscan = off SET jit = off AS $$
+RETURNS int LANGUAGE plpgsql @definer@ AS $$
 DECLARE
 	sent uuid;
 	sender int;
@@ -197,7 +193,7 @@ END $$;
 -- Deletes what this transaction stored under a claim.  Messages from an earlier
 -- claim of the same key stay: their work has committed.
 CREATE OR REPLACE FUNCTION @schema@._idem_discard_unsent(c @schema@.idem_consumer, claim_id text)
-RETURNS void LANGUAGE plpgsql SET enable_seqscan = off SET jit = off AS $$
+RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
 	IF current_setting('@ledger@_sent', true) <> '' THEN
 		DELETE FROM @schema@.idem_outbox
@@ -208,7 +204,7 @@ END $$;
 
 -- Deletes what idem_attention lists under a claim; false if nothing.
 CREATE OR REPLACE FUNCTION @schema@._idem_dismiss_unsent(c @schema@.idem_consumer, claim_id text)
-RETURNS bool LANGUAGE plpgsql SET enable_seqscan = off SET jit = off AS $$
+RETURNS bool LANGUAGE plpgsql AS $$
 DECLARE
 	attention_after interval := (@schema@._idem_settings()).attention_after;
 BEGIN

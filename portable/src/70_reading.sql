@@ -17,11 +17,13 @@ SELECT s.stream, c.name AS consumer, s.stream_position, s.updated_at
 FROM @schema@.idem_stream s JOIN @schema@.idem_consumer c USING (consumer_id);
 
 CREATE OR REPLACE VIEW @schema@.idem_attention AS
+WITH attention_after AS (
+	SELECT coalesce((SELECT attention_after FROM @schema@.idem_setting ORDER BY retention DESC, ctid DESC LIMIT 1), '1 hour'))
 SELECT reason, message_id, c.name AS consumer, since, clock_timestamp() - since AS age, attempt, deliveries,
 	   detail ->> 'role' AS role, detail ->> 'application_name' AS application_name,
 	   detail ->> 'client_addr' AS client_addr,
 	   format('SELECT %s.idem_resolve(%L, %L, %s', '@schema@', message_id, c.name, CASE
-		   WHEN detail ? 'stream' THEN $$'dismiss'); -- to process it, publish it again first$$
+		   WHEN detail -> 'stream' IS NOT NULL THEN $$'dismiss'); -- to process it, publish it again first$$
 		   WHEN reason = 'given up' THEN $$'forget'); -- to process it when it is sent again; or 'dismiss', to leave it at that$$
 		   WHEN reason = 'unsent' THEN $$'dismiss'); -- deletes them; to publish them instead, see idem_unsent()$$
 		   WHEN reason = 'mismatch' THEN $$'dismiss'); -- or 'forget', to process the new content$$
@@ -33,23 +35,29 @@ FROM (SELECT CASE WHEN lease_until > clock_timestamp() THEN 'in progress for lon
 			 consumer_id, message_id, received_at, attempt, NULL::bigint, detail
 	  FROM @schema@.idem_unfinished NATURAL JOIN @schema@.idem_record
 	  WHERE lease_until <= clock_timestamp()
-		 OR clock_timestamp() - received_at >= (SELECT attention_after FROM @schema@.idem_setting)
+		 OR clock_timestamp() - received_at >= (TABLE attention_after)
 	  UNION ALL
 	  SELECT CASE fingerprint WHEN '' THEN 'given up' ELSE 'mismatch' END,
 			 consumer_id, message_id, first_at, NULL, deliveries, delivered_to
 	  FROM @schema@.idem_quarantine WHERE dismissed_at IS NULL
 	  UNION ALL
 	  SELECT 'unsent', consumer_id, message_id, min(stored_at), NULL, NULL, NULL FROM @schema@.idem_outbox
-	  WHERE clock_timestamp() - stored_at >= (SELECT attention_after FROM @schema@.idem_setting)
+	  WHERE clock_timestamp() - stored_at >= (TABLE attention_after)
 	  GROUP BY consumer_id, message_id
 	 ) a(reason, consumer_id, message_id, since, attempt, deliveries, detail)
 	 JOIN @schema@.idem_consumer c USING (consumer_id);
+
+CREATE OR REPLACE VIEW @schema@.idem_dead_letters AS
+SELECT q.message_id, c.name AS consumer, q.delivered_to ->> 'reason' AS error, q.delivered_to -> 'payload' AS payload,
+	   q.first_at AS since, q.dismissed_at AS settled_at
+FROM @schema@.idem_quarantine q LEFT JOIN @schema@.idem_consumer c USING (consumer_id)
+WHERE q.delivered_to -> 'reason' IS NOT NULL;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_status(
 	message_id anycompatible, consumer text, OUT state text, OUT received_at timestamptz,
 	OUT completed_at timestamptz, OUT attempt int, OUT lease_until timestamptz, OUT fingerprint bytea,
 	OUT result jsonb)
-RETURNS SETOF record ROWS 1 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+RETURNS SETOF record ROWS 1 LANGUAGE plpgsql @definer@ AS $$
 DECLARE
 	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer);
 	id text COLLATE "C" := @id@;
@@ -59,13 +67,15 @@ BEGIN
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_result(message_id anycompatible, consumer text)
-RETURNS jsonb LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+RETURNS jsonb LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	r @schema@.idem_record := @schema@._idem_find(@schema@._idem_get_consumer(consumer), @id@);
 BEGIN
-	RETURN (SELECT result FROM @schema@.idem_status(message_id, consumer));
+	RETURN CASE WHEN r.completed_at IS NOT NULL THEN r.detail END;
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_seen(message_id anycompatible, consumer text)
-RETURNS bool LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+RETURNS bool LANGUAGE plpgsql @definer@ AS $$
 DECLARE
 	r @schema@.idem_record := @schema@._idem_find(@schema@._idem_get_consumer(consumer), @id@);
 BEGIN

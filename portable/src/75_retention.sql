@@ -1,10 +1,14 @@
 ---- Retention
 
+-- The subscription that fills the inbox.  Its publisher expires the records.
+CREATE OR REPLACE FUNCTION @schema@._idem_subscription() RETURNS name LANGUAGE sql STABLE
+RETURN (SELECT min(s.subname::text) FROM pg_subscription_rel r JOIN pg_subscription s ON s.oid = r.srsubid
+		WHERE r.srrelid = '@schema@.idem_record'::regclass);
+
 -- Deletes what has expired in the next 256 blocks of each table.  A sweep starts
 -- ten times per retention period, which spares every claim an index on time.
 CREATE OR REPLACE FUNCTION @schema@.idem_maintain()
-RETURNS text LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
-SET lock_timeout = '100ms' SET enable_seqscan = off SET jit = off AS $$
+RETURNS text LANGUAGE plpgsql @definer@ SET lock_timeout = '100ms' AS $$
 DECLARE
 	keep interval;
 	sweep @schema@.idem_sweep;
@@ -13,8 +17,12 @@ DECLARE
 BEGIN
 	PERFORM @schema@._idem_check_writable('idem_maintain');
 	LOCK @schema@.idem_sweep IN EXCLUSIVE MODE NOWAIT;
-	keep := (@schema@._idem_settings()).retention;
-	SELECT * INTO sweep FROM @schema@.idem_sweep;
+	-- Without a stored retention, the default could expire records too early.
+	keep := (SELECT max(retention) FROM @schema@.idem_setting);
+	IF keep IS NULL OR @schema@._idem_subscription() IS NOT NULL THEN
+		RETURN 'waiting';
+	END IF;
+	SELECT * INTO sweep FROM @schema@.idem_sweep ORDER BY started_at LIMIT 1;
 	IF NOT FOUND OR sweep.next_block >= sweep.end_block THEN
 		IF now() - sweep.started_at BETWEEN '0' AND keep / 10 THEN
 			RETURN 'nothing';
@@ -35,7 +43,7 @@ BEGIN
 		FOR UPDATE OF r SKIP LOCKED));
 	DELETE FROM @schema@.idem_quarantine WHERE ctid = ANY (ARRAY(
 		SELECT ctid FROM @schema@.idem_quarantine
-		WHERE ctid >= low AND ctid < high AND now() - last_at > 2 * keep FOR UPDATE SKIP LOCKED));
+		WHERE ctid >= low AND ctid < high AND now() - dismissed_at > 2 * keep FOR UPDATE SKIP LOCKED));
 	DELETE FROM @schema@.idem_resolution WHERE ctid >= low AND ctid < high AND now() - resolved_at > 2 * keep;
 
 	DELETE FROM @schema@.idem_sweep WHERE only_row;
@@ -44,3 +52,6 @@ BEGIN
 EXCEPTION WHEN lock_not_available THEN
 	RETURN 'waiting';
 END $$;
+
+-- This edition keeps every record in one table, so there is never anything to pack.
+CREATE OR REPLACE FUNCTION @schema@.idem_pack() RETURNS bigint LANGUAGE sql RETURN 0;

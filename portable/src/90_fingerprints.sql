@@ -19,8 +19,9 @@ BEGIN
 					  WHEN m[1] < ':' THEN 'd' ELSE left(m[1], 1) END,
 				 CASE WHEN m[1] LIKE '"%' THEN rtrim(m[1], ':')::jsonb ->> 0
 					  WHEN m[1] < ':' THEN trim_scale(m[1]::numeric)::text END
-		  -- a string or key, a number, a keyword, or a bracket
-		  FROM regexp_matches(payload::text COLLATE "C", $re$"(?:[^"\\]|\\.)*":?|[-.0-9]+|[a-z]+|[][{}]$re$, 'g')
+		  -- A string or key, a number, a keyword, or a bracket.  Q is a question mark, B a backslash.
+		  FROM regexp_matches(payload::text COLLATE "C",
+							  translate('"(Q:[^"BB]|BB.)*"[:]Q|[-.0-9]+|[a-z]+|[][{}]', 'QB', chr(63) || chr(92)), 'g')
 			   WITH ORDINALITY r(m, n)
 		  OFFSET 0) token(n, tag, value);
 	IF jsonb_typeof(payload) NOT IN ('object', 'array') THEN
@@ -29,9 +30,8 @@ BEGIN
 	RETURN substr(sha256(convert_to(tokens, getdatabaseencoding())), 1, 16);
 END $$;
 
--- SECURITY DEFINER only so that a grant on this function is enough.
 CREATE OR REPLACE FUNCTION @schema@.idem_fingerprint(payload json) RETURNS bytea
-LANGUAGE sql IMMUTABLE STRICT PARALLEL SAFE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+LANGUAGE sql IMMUTABLE STRICT PARALLEL SAFE
 RETURN @schema@.idem_fingerprint(payload::jsonb);
 
 CREATE OR REPLACE FUNCTION @schema@.idem_cloudevent_id(cloudevent jsonb) RETURNS text

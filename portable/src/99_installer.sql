@@ -8,6 +8,9 @@ caller_path CONSTANT pg_catalog.text := pg_catalog.current_setting('search_path'
 caller_messages CONSTANT pg_catalog.text := pg_catalog.current_setting('client_min_messages');
 objects pg_catalog.text;
 existing pg_catalog.text[];
+previous pg_catalog.tid[];
+mark CONSTANT pg_catalog.text := 'part of idem_inbox, portable edition';	-- uninstall.sql looks for it
+fingerprint pg_catalog.text;
 installed pg_catalog.text;
 script pg_catalog.text;
 o pg_catalog.record;
@@ -28,14 +31,6 @@ BEGIN
 		RAISE duplicate_object USING MESSAGE = format('schema "%s" holds the extension idem_inbox', target),
 			HINT = 'Use the extension, or install this file into another schema.';
 	END IF;
-	FOR grantee IN SELECT CASE a.grantee WHEN 0 THEN 'PUBLIC' ELSE a.grantee::regrole::text END
-				   FROM pg_namespace n, aclexplode(n.nspacl) a
-				   WHERE n.nspname = target AND a.privilege_type = 'CREATE' AND a.grantee <> n.nspowner
-					 AND pg_get_userbyid(a.grantee) <> current_user LOOP
-		RAISE WARNING '% can create objects in schema "%"', grantee, target USING
-			DETAIL = 'A function that overloads one of the inbox''s would run with your privileges.',
-			HINT = 'Revoke CREATE on the schema, or give the inbox a schema of its own.';
-	END LOOP;
 	-- Several instances of an application may migrate at once.
 	PERFORM pg_advisory_xact_lock(hashtext('idem_inbox'), hashtext(target));
 
@@ -70,7 +65,17 @@ BEGIN
 			MESSAGE = format('idem_inbox %s is installed, which is newer than this file (%s)', installed, file_version);
 	END IF;
 
+	previous := ARRAY(SELECT ctid FROM pg_proc
+					  WHERE pronamespace = quote_ident(target)::regnamespace AND starts_with(proname, '_idem_')
+						AND pg_get_userbyid(proowner) = current_user AND obj_description(oid, 'pg_proc') = mark);
+
 	script := concat(CASE WHEN installed IS NULL THEN tables END, functions);
+	-- Plans are cached, and one made while a table was small would go on scanning it.
+	-- Without jit = off, the penalty on the remaining scans would have them compiled.
+	script := replace(script, '@definer@', 'SECURITY DEFINER @settings@');
+	script := replace(script, '@settings@', 'SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off');
+	script := replace(script, '@tables@', ARRAY(
+		SELECT m[2] FROM regexp_matches(tables || functions, 'CREATE TABLE (IF NOT EXISTS |)@schema@[.]([a-z_]+)', 'g') m)::text);
 	script := replace(script, '@id@', '@schema@._idem_id(pg_typeof(message_id), concat(message_id), message_id IS NULL)');
 	script := replace(script, '@version@', file_version);
 	script := replace(script, '@ledger@', 'idem.s' || to_hex(hashtext(target)));
@@ -78,18 +83,37 @@ BEGIN
 	EXECUTE replace(script, '@schema@', quote_ident(target));
 	PERFORM set_config('client_min_messages', caller_messages, true);
 
+	-- Private functions that were not replaced belong to an earlier version.
+	script := (SELECT string_agg(oid::regprocedure::text, ', ') FROM pg_proc WHERE ctid = ANY (previous));
+	IF script IS NOT NULL THEN
+		EXECUTE 'DROP FUNCTION ' || script;
+	END IF;
+
+	EXECUTE format('SELECT encode(%I.idem_fingerprint(%L::jsonb), ''hex'')', target,
+				   jsonb_build_object('a', '[1.50, -2, true, null, {}]'::jsonb, 'b"' || chr(92), 'x: y')) INTO fingerprint;
+	IF fingerprint IS DISTINCT FROM 'dd44f4b9fdec73b4678e9f23f38da1d7' THEN
+		RAISE data_corrupted USING MESSAGE = 'idem_fingerprint() gives a wrong result',
+			HINT = 'Run this file unchanged, and without parameter substitution.';
+	END IF;
+
 	-- Undo default privileges on new objects; grants on the others are deliberate.
 	-- A function restored without its privileges has no ACL, and is open to PUBLIC.
 	FOR o IN EXECUTE objects LOOP
 		CONTINUE WHEN o.identity = ANY (existing) AND o.acl IS NOT NULL;
-		IF o.kind = 'ROUTINE' THEN		-- uninstall.sql looks for this comment
-			EXECUTE format('COMMENT ON ROUTINE %s IS %L', o.identity, 'part of idem_inbox, portable edition');
+		IF o.kind = 'ROUTINE' THEN
+			EXECUTE format('COMMENT ON ROUTINE %s IS %L', o.identity, mark);
 		END IF;
 		FOR grantee IN SELECT 'PUBLIC' UNION
 			SELECT a.grantee::regrole::text FROM aclexplode(o.acl) a WHERE a.grantee NOT IN (0, o.owner) LOOP
 			EXECUTE format('REVOKE ALL ON %s %s FROM %s', o.kind, o.identity, grantee);
 		END LOOP;
 	END LOOP;
+	EXECUTE format('GRANT EXECUTE ON FUNCTION %1$I.idem_fingerprint(bytea), %1$I.idem_fingerprint(text),
+		%1$I.idem_fingerprint(jsonb), %1$I.idem_fingerprint(json), %1$I.idem_cloudevent_id(jsonb),
+		%1$I.idem_short_id(text) TO PUBLIC', target);
+	IF format('%I.idem_health()', target) = ANY (existing) IS NOT TRUE THEN
+		EXECUTE format('GRANT EXECUTE ON FUNCTION %I.idem_health() TO pg_monitor', target);
+	END IF;
 	IF installed IS NULL THEN
 		EXECUTE format('INSERT INTO %I.idem_setting DEFAULT VALUES', target);
 		EXECUTE format('GRANT SELECT ON %1$I.idem_attention, %1$I.idem_streams TO pg_monitor', target);

@@ -15,8 +15,8 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 
 my @tests = qw(attempt attention batch claim claim_complete complete consumer dead error
-  fingerprint id_type import lease one_statement privilege quarantine record result sending stream
-  stream_entry strict synchronous_commit takeover_next unregister);
+  fingerprint forget_many id_type import lease one_statement privilege quarantine record result sending stream
+  stream_entry strict synchronous_commit takeover_next test_helpers unregister);
 
 my $extension_only = join '|', qw(
   idem_ring idem_generation idem_kept idem_maintain idem_message_id idem_stats idem_fail

@@ -154,6 +154,23 @@ my $node = IdemTest::new_node('main', conf => ['log_statement = none'],
 $node->safe_psql('postgres', 'CREATE ROLE app; CREATE DATABASE portable');
 IdemPortable::install($node, 'portable');
 
+# Another role's overloads must never be called: give each private function one
+# for each argument and each type that could be passed there.
+$node->safe_psql('portable', <<'SQL');
+CREATE ROLE neighbor; GRANT CREATE ON SCHEMA public TO neighbor; SET ROLE neighbor;
+SELECT DISTINCT format('CREATE FUNCTION %I(%s) RETURNS %s LANGUAGE plpgsql AS %L;', proname,
+	array_to_string(types[:n - 1] || other || types[n + 1:], ', '), prorettype::regtype, 'BEGIN RAISE ''overload''; END')
+FROM (SELECT proname, prorettype, ARRAY(SELECT unnest(proargtypes)::regtype) FROM pg_proc WHERE proname ~ '^_idem_') f(proname, prorettype, types),
+	 generate_subscripts(types, 1) n, unnest('{text,name,varchar,int4,int8,anyelement}'::regtype[]) other
+WHERE other <> types[n] \gexec
+SQL
+is( $node->safe_psql('portable', q{
+		SELECT caller.proname, callee.proname FROM pg_proc caller, pg_proc callee
+		WHERE callee.proowner = 'portable_owner'::regrole AND caller.proowner = callee.proowner
+		  AND oidvectortypes(callee.proargtypes) ~ 'any'
+		  AND strpos(caller.prosrc, 'public.' || callee.proname || '(') > 0}),
+	'', 'no function calls a polymorphic one');
+
 my @extension = IdemPortable::answers($node, 'postgres', @statements);
 my @portable = IdemPortable::answers($node, 'portable', @statements);
 my ($first) = grep { $extension[$_] ne $portable[$_] } keys @statements;
@@ -187,7 +204,8 @@ my $declarations = q{
 	UNION ALL
 	SELECT concat(enum_range(NULL::idem_outcome), idem_version())};
 my %declared = map { $_ => 1 } split /\n/, $node->safe_psql('postgres', $declarations);
-is_deeply([ grep { !$declared{$_} } split /\n/, $node->safe_psql('portable', $declarations) ],
+is_deeply([ grep { !$declared{$_} && !IdemPortable::known_difference('declarations', $_) }
+	  split /\n/, $node->safe_psql('portable', $declarations) ],
 	[], 'the extension declares everything the same way');
 
 $node->stop;

@@ -39,7 +39,9 @@ is(as('NONE', "SET search_path = public; $script"), '42710', "the extension's sc
 is(as('NONE', "SET search_path = taken; $script"), '42710', 'an unrelated table is not adopted');
 is(as('NONE', "SET search_path = missing; $script"), '3F000', 'a schema is required');
 is(as('NONE', qq{SET search_path = "it's"; $script}), '3F000', 'a quote in its name is refused');
-is(as('NONE', "SET search_path = shared; $script"), '01000', 'a schema that others can write draws a warning');
+is(as('NONE', "SET search_path = shared; $script"), '', 'a schema that others can write is accepted');
+is(as('NONE', 'SET search_path = own;' . $script =~ s/[|]\[a-z\][+]//r),
+	'XX001', 'a file that computes wrong fingerprints does not install');
 is(as('installer', "BEGIN; $script SHOW search_path; COMMIT"),
 	'"My inbox"', 'CREATE on the schema is enough, and search_path is left alone');
 
@@ -49,7 +51,8 @@ my $open_to_anon = q{
 	UNION ALL
 	SELECT relname FROM pg_class, aclexplode(relacl)
 	WHERE relnamespace = '"My inbox"'::regnamespace AND grantee NOT IN (relowner, 'pg_monitor'::regrole)};
-is(as('NONE', $open_to_anon), '', 'default privileges open nothing');
+is( as('NONE', "SELECT DISTINCT * FROM ($open_to_anon) o ORDER BY 1"),
+	'idem_cloudevent_id idem_fingerprint idem_short_id', 'default privileges open nothing but the pure functions');
 is(as('anon', "SELECT idem_claim('m', 'c')"), '42501', 'a role without grants cannot claim');
 
 as('installer', "GRANT EXECUTE ON FUNCTION idem_claim, idem_complete, idem_result TO app;
@@ -132,15 +135,8 @@ is( as('NONE', "UPDATE idem_setting SET consumer_owner = 'app'; SELECT idem_clai
 sub pass_days
 {
 	my ($days) = @_;
-	my $span = "interval '$days days'";
 
-	$node->safe_psql('postgres', "$path
-		UPDATE idem_record SET written_at = written_at - $span, received_at = received_at - $span,
-			completed_at = completed_at - $span;
-		UPDATE idem_unfinished SET received_at = received_at - $span;
-		UPDATE idem_quarantine SET last_at = last_at - $span;
-		UPDATE idem_resolution SET resolved_at = resolved_at - $span;
-		UPDATE idem_sweep SET started_at = started_at - $span");
+	$node->safe_psql('postgres', "$path SELECT idem_age('$days days')");
 	return;
 }
 
@@ -166,8 +162,13 @@ $session->query_safe('ROLLBACK');
 pass_days(50);
 is(as('NONE', $sweep), 'long renewed unfinished', 'a longer retention and a renewal count');
 pass_days(1000);
-is( as('NONE', "$sweep SELECT idem_position('s', 'c'); TABLE idem_quarantine; TABLE idem_resolution"),
-	'unfinished 7', 'only unfinished records and positions stay for ever');
+is( as('NONE', "$sweep SELECT idem_position('s', 'c'); SELECT error FROM idem_dead_letters; TABLE idem_resolution"),
+	'unfinished 7 why', 'only unfinished records, positions and open dead letters stay for ever');
+as('NONE', "SELECT idem_resolve('dead', 'c', 'forget')");
+pass_days(59);
+is(as('NONE', "$sweep SELECT error FROM idem_dead_letters"), 'unfinished why', 'a settled one stays for two retentions');
+pass_days(2);
+is(as('NONE', "$sweep SELECT error FROM idem_dead_letters"), 'unfinished', 'and no longer');
 
 is( as('NONE', q{
 		INSERT INTO idem_record (written_at, received_at, completed_at, consumer_id, message_id)
@@ -178,7 +179,13 @@ $session->query_safe('BEGIN; SELECT idem_maintain()');
 is(as('NONE', 'SELECT idem_maintain()'), 'waiting', 'a second call does not wait for the first');
 $session->query_safe('ROLLBACK');
 is(as('NONE', $sweep), 'unfinished', 'further calls delete the rest');
-is(as('NONE', 'DELETE FROM idem_setting; SELECT idem_maintain()'), '55000', 'without settings nothing expires');
+is( as('NONE', q{DELETE FROM idem_setting; DELETE FROM idem_sweep; SELECT idem_maintain();
+		SELECT idem_begin('m', 'newest'), idem_complete('m', 'newest', '1');
+		SELECT status FROM idem_health() WHERE "check" = 'retention';
+		SELECT idem_set_retention('1 day'); SELECT idem_maintain()}),
+	'waiting (claimed,1)|t warning expired', 'without settings claims work, and nothing expires until a retention is set');
+is( as('NONE', 'DELETE FROM idem_setting; SELECT _idem_settings()'),
+	as('NONE', 'INSERT INTO idem_setting DEFAULT VALUES RETURNING idem_setting'), 'an empty table means the defaults');
 
 $session->quit;
 $node->stop;

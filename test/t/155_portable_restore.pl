@@ -13,7 +13,8 @@ my $node = IdemTest::new_node('main', extension => 0, conf => ['log_statement = 
 my $script = IdemPortable::script();
 my $dump = $node->basedir . '/inbox.dump';
 my $open = q{SELECT count(*) FROM pg_proc
-	WHERE pronamespace = 'public'::regnamespace AND has_function_privilege('public', oid, 'EXECUTE')};
+	WHERE pronamespace = 'public'::regnamespace AND has_function_privilege('public', oid, 'EXECUTE')
+	  AND proname NOT IN ('idem_fingerprint', 'idem_cloudevent_id', 'idem_short_id')};
 
 $node->safe_psql('postgres', "$script SELECT idem_claim('m', 'c'); CREATE DATABASE copy");
 $node->command_ok([ 'pg_dump', '-Fc', '--no-sync', '-f', $dump, 'postgres' ], 'dump');

@@ -1,4 +1,5 @@
-# portable/idem_inbox.sql is what "make portable" would write.
+# portable/idem_inbox.sql is what "make portable" would write, and has nothing
+# that migration runners rewrite.
 
 use strict;
 use warnings;
@@ -13,5 +14,9 @@ my $script = IdemPortable::script();
 my ($joined) = run_command([ 'sh', IdemPortable::path('portable/join') ]);
 
 ok("$joined\n" eq $script, 'the file is current; if not, run "make portable"');
+unlike($script, qr/[?]/, 'no question mark, a parameter for knex, JDBC and others');
+unlike($script, qr/(?<![:\w]):\w/, 'no named parameter, as in SQLAlchemy');
+unlike($script, qr/[\$][\d{]/, 'no numbered parameter, and no placeholder of Flyway or Liquibase');
+unlike($script, qr/[\\]|[^\n\t -~]/, 'only ASCII, without backslashes');
 
 done_testing();

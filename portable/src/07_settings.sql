@@ -1,0 +1,42 @@
+---- Settings
+
+-- In 1.1 these tables had a key, which rejected the row of a restore or a subscription.
+DO $$
+DECLARE
+	k record;
+BEGIN
+	FOR k IN SELECT conrelid::regclass, conname FROM pg_constraint
+			 WHERE contype = 'p' AND conrelid IN ('@schema@.idem_setting'::regclass, '@schema@.idem_sweep'::regclass) LOOP
+		EXECUTE format('ALTER TABLE %s DROP CONSTRAINT %I, REPLICA IDENTITY FULL', k.conrelid, k.conname);
+	END LOOP;
+END $$;
+
+COMMENT ON TABLE @schema@.idem_setting IS
+	'settings of the inbox; change them with UPDATE. Of several rows, the one with the longest retention applies';
+
+CREATE OR REPLACE FUNCTION @schema@._idem_settings() RETURNS @schema@.idem_setting
+LANGUAGE plpgsql AS $$
+DECLARE
+	s @schema@.idem_setting;
+BEGIN
+	SELECT * INTO s FROM @schema@.idem_setting ORDER BY retention DESC, ctid DESC LIMIT 1;
+	IF NOT FOUND THEN
+		s := ROW(true, '14 days', '5 minutes', '1 hour', 8192, true, NULL);		-- the columns' defaults
+	END IF;
+	RETURN s;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_set_retention(retention interval)
+RETURNS void LANGUAGE plpgsql @definer@ AS $$
+#variable_conflict use_variable
+BEGIN
+	IF retention IS NULL THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'retention must not be null';
+	ELSIF retention NOT BETWEEN '1 second' AND '68 years' THEN
+		RAISE invalid_parameter_value USING MESSAGE = 'retention must be between 1 second and 68 years';
+	END IF;
+	UPDATE @schema@.idem_setting SET retention = retention WHERE only_row;
+	IF NOT FOUND THEN
+		INSERT INTO @schema@.idem_setting (retention) VALUES (retention);
+	END IF;
+END $$;

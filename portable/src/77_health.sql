@@ -1,0 +1,150 @@
+---- Health checks
+
+-- The tables that this file creates.
+CREATE OR REPLACE FUNCTION @schema@._idem_tables() RETURNS regclass[] LANGUAGE sql STABLE
+RETURN ARRAY(SELECT oid::regclass FROM pg_class
+			 WHERE relnamespace = '@schema@'::regnamespace AND relname = ANY ('@tables@') ORDER BY relname);
+
+-- Each check returns its findings; a check without any is ok.
+
+CREATE OR REPLACE FUNCTION @schema@._idem_health_maintenance(OUT status text, OUT detail text, OUT hint text)
+RETURNS SETOF record LANGUAGE plpgsql AS $$
+DECLARE
+	subscription name := @schema@._idem_subscription();
+	started timestamptz := (SELECT max(started_at) FROM @schema@.idem_sweep);
+BEGIN
+	IF subscription IS NOT NULL THEN
+		RETURN QUERY
+		SELECT CASE WHEN subenabled THEN 'ok' ELSE 'warning' END,
+			   format('Maintenance is paused: subscription %I fills the inbox.', subname),
+			   CASE WHEN NOT subenabled THEN format('ALTER SUBSCRIPTION %I ENABLE; -- after a cutover, drop it instead', subname) END
+		FROM pg_subscription
+		WHERE subname = subscription AND subdbid = (SELECT oid FROM pg_database WHERE datname = current_database());
+	-- A sweep is due ten times per retention period; allow for a daily job.
+	ELSIF started IS NULL OR now() - started > (@schema@._idem_settings()).retention / 10 + '25 hours' THEN
+		RETURN QUERY SELECT 'warning',
+			coalesce('The last sweep started at ' || date_trunc('second', started) || '.', 'Maintenance has never run.'),
+			'SELECT @schema@.idem_maintain(); -- schedule this, repeated while it returns expired';
+	END IF;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_health_retention(OUT status text, OUT detail text, OUT hint text)
+RETURNS SETOF record LANGUAGE sql AS $$
+	SELECT CASE WHEN keep >= '1 hour' THEN 'ok' ELSE 'warning' END,
+		   CASE WHEN keep IS NULL THEN 'The table idem_setting is empty, so nothing expires.'
+				WHEN keep < '1 hour' THEN format('The retention is only %s.', keep)
+				ELSE format('The retention is %s.', keep) END,
+		   CASE WHEN keep IS NULL OR keep < '1 hour'
+				THEN 'SELECT @schema@.idem_set_retention(''14 days''); -- or as long as a message can be redelivered' END
+	FROM (SELECT max(retention) FROM @schema@.idem_setting) s(keep)
+$$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_health_indexes(OUT status text, OUT detail text, OUT hint text)
+RETURNS SETOF record LANGUAGE sql AS $$
+	SELECT 'error', format('Table %s has no unique index on (%s).', k.relation, k.columns),
+		   format('ALTER TABLE @schema@.%s ADD %s (%s); -- after deleting any duplicate rows', k.relation, k.kind, k.columns)
+	FROM (VALUES ('idem_record', 'PRIMARY KEY', 'consumer_id, message_id'),
+				 ('idem_stream', 'PRIMARY KEY', 'consumer_id, stream'),
+				 ('idem_quarantine', 'PRIMARY KEY', 'consumer_id, message_id, fingerprint'),
+				 ('idem_consumer', 'PRIMARY KEY', 'consumer_id'),
+				 ('idem_consumer', 'UNIQUE', 'name')) k(relation, kind, columns)
+	WHERE NOT EXISTS (SELECT FROM pg_index
+					  WHERE indrelid = ('@schema@.' || k.relation)::regclass AND indisunique AND indisvalid AND indimmediate
+						AND pg_get_indexdef(indexrelid) LIKE format('%%USING btree (%s)', k.columns))
+	UNION ALL
+	SELECT 'warning', format('Index %s is not valid.', indexrelid::regclass),
+		   format('DROP INDEX CONCURRENTLY %s; -- unless it is being built', indexrelid::regclass)
+	FROM pg_index WHERE indrelid = ANY (@schema@._idem_tables()) AND NOT indisvalid
+$$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_health_publications(OUT status text, OUT detail text, OUT hint text)
+RETURNS SETOF record LANGUAGE sql AS $$
+	WITH member AS (
+		SELECT p.pubname, t.relation, p.pubinsert AND p.pubupdate AND p.pubdelete AS all_operations,
+			   p.puballtables OR n.oid IS NOT NULL OR r.oid IS NOT NULL AS published,
+			   n.oid IS NULL AND (r.prqual IS NOT NULL OR r.prattrs IS NOT NULL) AS filtered
+		FROM pg_publication p CROSS JOIN unnest(@schema@._idem_tables()) t(relation)
+			 LEFT JOIN pg_publication_namespace n ON (n.pnpubid, n.pnnspid) = (p.oid, '@schema@'::regnamespace)
+			 LEFT JOIN pg_publication_rel r ON (r.prpubid, r.prrelid) = (p.oid, t.relation))
+	SELECT 'warning', format('Publication %I lacks %s.', pubname, relation),
+		   format('ALTER PUBLICATION %I ADD TABLE %s; -- then refresh its subscriptions', pubname, relation)
+	FROM member WHERE NOT published AND pubname IN (SELECT pubname FROM member WHERE published)
+	UNION
+	SELECT 'warning', format('Publication %I has a row filter or column list on %s.', pubname, relation),
+		   format('ALTER PUBLICATION %I DROP TABLE %s; -- then add it whole', pubname, relation)
+	FROM member WHERE filtered
+	UNION
+	SELECT 'warning', format('Publication %I does not publish all operations.', pubname),
+		   format('ALTER PUBLICATION %I SET (publish = %L);', pubname, 'insert, update, delete, truncate')
+	FROM member WHERE published AND NOT all_operations
+	UNION
+	SELECT 'warning', format('Table %s has not been copied from the publisher.', srrelid::regclass),
+		   'SELECT * FROM pg_stat_subscription_stats; -- if the copy fails, the log says why'
+	FROM pg_subscription_rel WHERE srrelid = ANY (@schema@._idem_tables()) AND srsubstate NOT IN ('s', 'r')
+$$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_health_privileges(OUT status text, OUT detail text, OUT hint text)
+RETURNS SETOF record LANGUAGE sql AS $$
+	SELECT DISTINCT 'warning', format('Role %s may write to %s.', grantee, relation),
+		   format('REVOKE INSERT, UPDATE, DELETE, TRUNCATE, TRIGGER ON %s FROM %s CASCADE;', relation, grantee)
+	FROM (SELECT c.oid::regclass, CASE a.grantee WHEN 0 THEN 'PUBLIC' ELSE a.grantee::regrole::text END
+		  FROM pg_class c, aclexplode(c.relacl) a
+		  WHERE c.oid = ANY (@schema@._idem_tables()) AND a.grantee <> c.relowner
+			AND a.privilege_type IN ('INSERT', 'UPDATE', 'DELETE', 'TRUNCATE', 'TRIGGER')) w(relation, grantee)
+	UNION ALL
+	SELECT 'warning', format('PUBLIC may execute %s.', oid::regprocedure),
+		   format('REVOKE ALL ON ROUTINE %s FROM PUBLIC;', oid::regprocedure)
+	FROM pg_proc
+	WHERE pronamespace = '@schema@'::regnamespace AND prosecdef AND has_function_privilege('public', oid, 'EXECUTE')
+	  AND obj_description(oid, 'pg_proc') = 'part of idem_inbox, portable edition'
+	UNION ALL
+	SELECT 'warning', format('Role %s owns the schema, so it can drop and replace parts of the inbox.', owner::regrole),
+		   format('ALTER SCHEMA @schema@ OWNER TO %I;', current_user)
+	FROM (SELECT CASE n.nspowner WHEN 'pg_database_owner'::regrole THEN d.datdba ELSE n.nspowner END
+		  FROM pg_namespace n, pg_database d
+		  WHERE n.oid = '@schema@'::regnamespace AND d.datname = current_database()) s(owner)
+	WHERE NOT pg_has_role(owner, current_user, 'MEMBER')
+	UNION ALL
+	-- The functions run as the tables' owner, whom row security affects only if it is forced.
+	SELECT 'error', format('Row security hides rows of %s from its owner.', relation),
+		   format('ALTER TABLE %s NO FORCE ROW LEVEL SECURITY;', relation)
+	FROM unnest(@schema@._idem_tables()) relation WHERE row_security_active(relation)
+$$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_health_persistence(OUT status text, OUT detail text, OUT hint text)
+RETURNS SETOF record LANGUAGE sql AS $$
+	SELECT 'error', format('%s is unlogged, so a crash empties it.', oid::regclass),
+		   format('ALTER TABLE %s SET LOGGED;', oid::regclass)
+	FROM pg_class WHERE oid = ANY (@schema@._idem_tables()) AND relpersistence <> 'p'
+$$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_health()
+RETURNS TABLE ("check" text, status text, detail text, hint text)
+LANGUAGE plpgsql @definer@ SET lock_timeout = '250ms' AS $$
+DECLARE
+	no_finding text;
+BEGIN
+	FOR "check", no_finding IN VALUES
+		('maintenance', 'Maintenance is up to date.'),
+		('retention', NULL),
+		('indexes', 'All indexes are present and valid.'),
+		('publications', 'No publication contains only part of the inbox.'),
+		('privileges', 'Only the owner and superusers may write to the tables.'),
+		('persistence', 'All tables are logged.')
+	LOOP
+		BEGIN
+			EXECUTE format($query$
+				SELECT CASE WHEN bool_or(status = 'error') THEN 'error'
+							WHEN bool_or(status = 'warning') THEN 'warning' ELSE 'ok' END,
+					   coalesce(string_agg(detail, chr(10) ORDER BY status, detail), %L),
+					   string_agg(hint, chr(10) ORDER BY status, detail)
+				FROM @schema@.%I()$query$, no_finding, '_idem_health_' || "check")
+			INTO status, detail, hint;
+		EXCEPTION WHEN lock_not_available THEN
+			status := 'warning';
+			detail := 'The check could not run because a table is locked.';
+			hint := 'SELECT pid, relation::regclass, granted FROM pg_locks WHERE mode = ''AccessExclusiveLock'';';
+		END;
+		RETURN NEXT;
+	END LOOP;
+END $$;
