@@ -1,5 +1,5 @@
 #!/bin/bash
-# The portable edition compared with a plain inbox table: instructions per claim,
+# The portable edition compared with a plain inbox table: instructions per call,
 # transactions per second over a 0.5 ms network, and the speed of expiry.
 # TIMINGS=no counts instructions only.
 
@@ -8,11 +8,22 @@ set -eu
 . "$(dirname "$0")/lib.sh"
 . "$here/../test/lib/rabbitmq.sh"
 
-sizes=${SIZES:-1000000 10000000}
-few=50 many=450
+sizes=${SIZES:-1000000}
+few=20 many=220
 consumer=inventory.reserve-stock
 claim="SELECT portable.idem_claim(ID, '$consumer')"
 insert="INSERT INTO plain_inbox VALUES (ID, '$consumer') ON CONFLICT DO NOTHING"
+
+# Label, kind of argument, the portable edition's statement, and the plain one.
+calls=(
+    "new|new|$claim|$insert"
+    "duplicate|duplicate|$claim|$insert"
+    "new, with \`idem_complete()\`|new|$claim; SELECT portable.idem_complete()|$insert"
+    "new, with \`max_wait\`|new|${claim%)}, max_wait => '1 s')|$insert"
+    "new uuid, with the fingerprint of a short text|uuid|${claim%)}, portable.idem_fingerprint(ID::text))|$insert"
+    "stream position|position|SELECT portable.idem_claim_position('orders/0', ID, '$consumer')|UPDATE plain_offsets \
+SET position = ID WHERE consumer = '$consumer' AND stream = 'orders/0' AND position < ID"
+)
 
 read -r port far_port <<<"$(free_ports 2)"
 own_server "listen_addresses = '127.0.0.1'" "port = $port" "shared_preload_libraries = ''" \
@@ -22,10 +33,12 @@ start_own
 create
 # An ordinary role, since a superuser skips the privilege checks.
 sql -c "CREATE SCHEMA portable" -c "SET search_path = portable" -f "$here/../portable/idem_inbox.sql" \
-    -c "CREATE ROLE app LOGIN; GRANT USAGE ON SCHEMA portable TO app;
-        GRANT EXECUTE ON FUNCTION idem_claim TO app; GRANT INSERT ON public.plain_inbox TO app;
-        CREATE TABLE public.stock AS SELECT 0 AS reserved; GRANT ALL ON public.stock TO app;
-        SELECT idem_register('$consumer', owner => 'app')" >/dev/null
+    -c "CREATE ROLE app LOGIN; SELECT idem_grant('app', 'consumer');
+        CREATE TABLE public.stock AS SELECT 0 AS reserved;
+        CREATE TABLE public.plain_offsets (consumer text, stream text, position bigint, PRIMARY KEY (consumer, stream));
+        INSERT INTO public.plain_offsets VALUES ('$consumer', 'orders/0', 0);
+        GRANT ALL ON public.plain_inbox, public.stock, public.plain_offsets TO app;
+        SELECT idem_register('$consumer', owner => 'app'), idem_claim_position('orders/0', 0, '$consumer')" >/dev/null
 gcc -O2 -pthread -o "$work/wire" "$here/../test/lib/wire.c"
 
 # fill FIRST LAST: the same random UUIDs in both tables
@@ -41,21 +54,58 @@ VACUUM ANALYZE;
 SQL
 }
 
-# instructions STATEMENT IDS: per transaction, in a single-user server.  Calls of
-# pg_backend_pid() divide the profile, which leaves out the start and the warm-up.
-instructions()
+# transactions KIND STATEMENTS: a transaction per line, with a fresh argument for ID.
+# Calls of pg_backend_pid() divide the profile, which leaves out the warm-up.
+transactions()
 {
-    {
-        echo "SET ROLE app"
-        echo "PREPARE c(text) AS ${1//ID/\$1}"
-        sed -e "s/.*/EXECUTE c('&')/" -e "${few}a SELECT pg_backend_pid()" "$work/$2"
-        echo "SELECT pg_backend_pid()"
-    } | valgrind --tool=callgrind --callgrind-out-file="$work/callgrind" --dump-before=pg_backend_pid \
-        postgres --single -D "$data" -c shared_buffers=64MB postgres >/dev/null 2>"$work/errors"
+    local type=text value="md5(random()::text)::uuid" statements line='' n
+
+    case $1 in
+        duplicate) value="md5(i::text)::uuid" ;;
+        uuid) type=uuid ;;
+        position) type=bigint value="$size + i" ;;
+    esac
+    IFS=';' read -ra statements <<<"${2//ID/\$1}"
+    echo "DEALLOCATE ALL"
+    for n in "${!statements[@]}"; do
+        echo "PREPARE s$n($type) AS ${statements[n]}"
+        line+="EXECUTE s$n('&');"
+    done
+    sql -c "SELECT $value FROM generate_series(1, $many) i" |
+        sed -e "s/.*/$line/" -e "${few}a SELECT pg_backend_pid()"
+    echo "SELECT pg_backend_pid()"
+}
+
+# count_instructions: a row per call, less the same number of statements that do nothing.
+count_instructions()
+{
+    local call label kind portable plain part=0 counts
+
+    echo "SET ROLE app" >"$work/input"
+    for call in "${calls[@]}"; do
+        IFS='|' read -r label kind portable plain <<<"$call"
+        transactions "$kind" "$portable"
+        transactions "$kind" "SELECT ID$([[ $portable != *';'* ]] || echo '; SELECT true')"
+        transactions "$kind" "$plain"
+        transactions "$kind" "SELECT ID WHERE ID IS NULL"
+    done >>"$work/input"
+    stop_own
+    valgrind --tool=callgrind --callgrind-out-file="$work/callgrind" --dump-before=pg_backend_pid \
+        postgres --single -D "$data" -c shared_buffers=64MB postgres <"$work/input" >/dev/null 2>"$work/errors"
     if grep -E 'ERROR|FATAL' "$work/errors" >&2; then
         return 1
     fi
-    calc "$(sed -n 's/^summary: //p' "$work/callgrind.2") / ($many - $few)" %.0f
+    start_own
+    for call in "${calls[@]}"; do
+        counts=()
+        while [ ${#counts[@]} -lt 4 ]; do
+            part=$((part + 2))
+            counts+=("$(sed -n 's/^summary: //p' "$work/callgrind.$part")")
+        done
+        ours=$(((counts[0] - counts[1]) / (many - few)))
+        theirs=$(((counts[2] - counts[3]) / (many - few)))
+        echo "| $size | instructions, ${call%%|*} | $ours | $theirs | $(calc "$ours / $theirs" %.2f) |"
+    done
 }
 
 # rate STATEMENT: with BEGIN, an UPDATE and COMMIT, a round trip each
@@ -72,8 +122,9 @@ cat <<'TEXT'
 ## The portable edition
 
 `idem_claim()` of `portable/idem_inbox.sql` compared with `INSERT … ON CONFLICT DO NOTHING`
-into a plain inbox table, with random UUIDs. Instructions are what the statement adds to a
-transaction that does nothing. The timed transaction is BEGIN, claim, UPDATE and COMMIT,
+into a plain inbox table, with random UUIDs as text; a position is compared with an UPDATE of
+an offsets table. Instructions are what the calls add to statements that do nothing.
+The timed transaction is BEGIN, claim, UPDATE and COMMIT,
 from one client over a network with a round trip of 0.5 ms.
 
 | records | measure | portable | plain table | ratio |
@@ -83,18 +134,7 @@ filled=0
 for size in $sizes; do
     fill $((filled + 1)) "$size"
     filled=$size
-    sql -c "SELECT md5('$size-' || i)::uuid FROM generate_series(1, $many) i" >"$work/new"
-    sql -c "SELECT md5(i::text)::uuid FROM generate_series(1, $many) i" >"$work/duplicate"
-    stop_own
-    value=${value:-$(instructions 'SELECT ID' new)}
-    nothing=${nothing:-$(instructions 'SELECT ID WHERE ID IS NULL' new)}
-    for ids in new duplicate; do
-        ours=$(instructions "$claim" $ids)
-        theirs=$(instructions "$insert" $ids)
-        ratio=$(calc "($ours - $value) / ($theirs - $nothing)" %.2f)
-        echo "| $size | instructions, $ids | $((ours - value)) | $((theirs - nothing)) | $ratio |"
-    done
-    start_own
+    count_instructions
     [ "${TIMINGS:-yes}" = yes ] || continue
 
     "$work/wire" "$far_port" "$port" 500 >"$work/wire.$size" &

@@ -299,11 +299,10 @@ BEGIN
 	END IF;
 END $$;
 
--- The caller restores lock_timeout.  Zero would disable it.
-CREATE OR REPLACE FUNCTION @schema@._idem_wait_until(deadline timestamptz) RETURNS text
-LANGUAGE sql STRICT
-RETURN set_config('lock_timeout', least(2147483647, greatest(1,
-	ceil(1000 * (extract(epoch FROM deadline) - extract(epoch FROM clock_timestamp())))))::text, true);
+-- The caller restores lock_timeout.  Zero would disable it.  STRICT would prevent inlining.
+CREATE OR REPLACE FUNCTION @schema@._idem_wait_until(deadline timestamptz) RETURNS text LANGUAGE sql
+RETURN CASE WHEN deadline IS NOT NULL THEN set_config('lock_timeout', least(2147483647, greatest(1,
+	ceil(1000 * (date_part('epoch', deadline) - date_part('epoch', clock_timestamp())))))::int::text, true) END;
 
 ---- Consumers
 
@@ -412,8 +411,10 @@ END $$;
 -- The keys are a list of {kind,consumer,id}, where kind is m for a message,
 -- p for a stream position and a for a completed attempt.
 
+-- The counts are not stored while the list has only one open message.
 CREATE OR REPLACE FUNCTION @schema@._idem_ledger() RETURNS @schema@._idem_counts LANGUAGE sql
-RETURN coalesce(nullif(current_setting('@ledger@', true), ''), '(0,0,0,0,0,0)')::@schema@._idem_counts;
+RETURN coalesce(nullif(current_setting('@ledger@', true), ''),
+	CASE WHEN current_setting('@ledger@_keys', true) <> '' THEN '(1,0,1,1,0,0)' ELSE '(0,0,0,0,0,0)' END)::@schema@._idem_counts;
 
 CREATE OR REPLACE FUNCTION @schema@._idem_save_ledger(ledger @schema@._idem_counts) RETURNS text
 LANGUAGE sql RETURN set_config('@ledger@', ledger::text, true);
@@ -745,18 +746,12 @@ BEGIN
 		'claim', @schema@._idem_deadline('max_wait', max_wait))).outcome;
 END $$;
 
--- Whether a message is a duplicate for which nothing has to be written.  Part of the fast path.
-CREATE OR REPLACE FUNCTION @schema@._idem_is_duplicate(id text, consumer text, delivered bytea)
-RETURNS bool LANGUAGE plpgsql SET enable_seqscan = off AS $$
-DECLARE
-	r record;
+-- False, at a high cost per row: in a filter, it makes the planner prefer an index even
+-- on a table of two rows.  For the fast path, where setting enable_seqscan costs too much.
+CREATE OR REPLACE FUNCTION @schema@._idem_scan_penalty(consumer_id int) RETURNS bool
+LANGUAGE plpgsql COST 100000 AS $$
 BEGIN
-	SELECT t.owner, t.renew, m.completed_at, m.fingerprint INTO r
-	FROM @schema@.idem_consumer t, @schema@.idem_record m
-	WHERE t.name OPERATOR(pg_catalog.=) consumer COLLATE pg_catalog."C"
-	  AND m.consumer_id OPERATOR(pg_catalog.=) t.consumer_id AND m.message_id OPERATOR(pg_catalog.=) id COLLATE pg_catalog."C";
-	RETURN pg_catalog.isfinite(r.completed_at) AND NOT r.renew AND @schema@._idem_acts_for(r.owner) AND
-		   (delivered OPERATOR(pg_catalog.<>) r.fingerprint) IS NOT TRUE;
+	RETURN false;
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@._idem_is_bad_id(id text) RETURNS bool
@@ -769,6 +764,7 @@ LANGUAGE sql IMMUTABLE RETURN (id = '' COLLATE "C") IS NOT FALSE OR octet_length
 CREATE OR REPLACE FUNCTION @schema@.idem_claim(
 	message_id anycompatible, consumer text, fingerprint bytea DEFAULT NULL, max_wait interval DEFAULT NULL)
 RETURNS @schema@.idem_outcome LANGUAGE plpgsql SECURITY DEFINER AS $$
+#variable_conflict use_variable
 BEGIN
 	<<fast>>
 	BEGIN
@@ -779,21 +775,29 @@ BEGIN
 						   NOT @schema@._idem_is_id_type(pg_catalog.pg_typeof(message_id));
 		END IF;
 		EXIT fast WHEN @schema@._idem_is_bad_id(message_id::pg_catalog.text) OR
-					   pg_catalog.current_setting('@ledger@', true) OPERATOR(pg_catalog.<>) '';
+					   pg_catalog.current_setting('@ledger@_keys', true) OPERATOR(pg_catalog.<>) '';
 		INSERT INTO @schema@.idem_record
 			(written_at, received_at, completed_at, consumer_id, claim_number, message_id, fingerprint)
-		SELECT pg_catalog.now(), pg_catalog.now(), pg_catalog.now(),
+		SELECT CURRENT_TIMESTAMP, CURRENT_TIMESTAMP, CURRENT_TIMESTAMP,
 			   c.consumer_id, 1, message_id::pg_catalog.text, fingerprint
 		FROM @schema@.idem_consumer c
 		WHERE c.name OPERATOR(pg_catalog.=) consumer COLLATE pg_catalog."C" AND @schema@._idem_acts_for(c.owner)
 		ON CONFLICT DO NOTHING;
 		IF FOUND THEN
 			-- One expression costs less than two statements; the result is never NULL.
-			RETURN CASE WHEN pg_catalog.set_config('@ledger@', '(1,0,1,1,0,0)', true) IS NOT NULL AND
-							 pg_catalog.set_config('@ledger@_keys',
-								ARRAY['m', consumer, message_id::pg_catalog.text]::pg_catalog.text, true) IS NOT NULL
+			RETURN CASE WHEN pg_catalog.set_config('@ledger@_keys',
+							ARRAY['m', consumer, message_id::pg_catalog.text]::pg_catalog.text, true) IS NOT NULL
 						THEN 'claimed'::@schema@.idem_outcome END;
-		ELSIF @schema@._idem_is_duplicate(message_id::pg_catalog.text, consumer, fingerprint) THEN
+		END IF;
+		PERFORM FROM @schema@.idem_record r
+		WHERE r.consumer_id OPERATOR(pg_catalog.=) (
+				SELECT c.consumer_id FROM @schema@.idem_consumer c
+				WHERE c.name OPERATOR(pg_catalog.=) consumer COLLATE pg_catalog."C"
+				  AND NOT c.renew AND @schema@._idem_acts_for(c.owner))
+		  AND r.message_id OPERATOR(pg_catalog.=) message_id::pg_catalog.text COLLATE pg_catalog."C"
+		  AND (r.fingerprint OPERATOR(pg_catalog.<>) fingerprint) IS NOT TRUE
+		  AND (pg_catalog.isfinite(r.completed_at) OR @schema@._idem_scan_penalty(r.consumer_id));
+		IF FOUND THEN
 			RETURN 'duplicate'::@schema@.idem_outcome;
 		END IF;
 	END;
@@ -922,8 +926,10 @@ BEGIN
 				HINT = 'Use idem_complete(message_id, consumer, result) for each message.';
 		END IF;
 	END IF;
-	ledger := ROW(ledger.made, ledger.made, ledger.messages, 0, ledger.positions, 0);
-	PERFORM @schema@._idem_save_ledger(ledger);
+	IF ledger.made > 0 THEN
+		ledger := ROW(ledger.made, ledger.made, ledger.messages, 0, ledger.positions, 0);
+		PERFORM @schema@._idem_save_ledger(ledger);
+	END IF;
 	RETURN messages + positions;
 END $$;
 
@@ -978,8 +984,8 @@ DECLARE
 	ledger @schema@._idem_counts;
 BEGIN
 	-- The fast path: one open claim of a message, and no arguments.
-	IF current_setting('@ledger@', true) = '(1,0,1,1,0,0)' AND pg_typeof(message_id) = '@schema@.idem_omitted'::regtype AND
-	   consumer IS NULL AND result IS NULL AND attempt IS NULL THEN
+	IF current_setting('@ledger@_keys', true) <> '' AND (current_setting('@ledger@', true) <> '') IS NOT TRUE AND
+	   pg_typeof(message_id) = '@schema@.idem_omitted'::regtype AND consumer IS NULL AND result IS NULL AND attempt IS NULL THEN
 		RETURN set_config('@ledger@', '(1,1,1,0,0,0)', true) IS NOT NULL;
 	END IF;
 	PERFORM @schema@._idem_check_writable('idem_complete');
@@ -1905,9 +1911,11 @@ END $$;
 ---- Retention
 
 -- The subscription that fills the inbox.  Its publisher expires the records.
+-- A copy made with TEMPLATE has the original's pg_subscription_rel.
 CREATE OR REPLACE FUNCTION @schema@._idem_subscription() RETURNS name LANGUAGE sql STABLE
 RETURN (SELECT min(s.subname::text) FROM pg_subscription_rel r JOIN pg_subscription s ON s.oid = r.srsubid
-		WHERE r.srrelid = '@schema@.idem_record'::regclass);
+		WHERE r.srrelid = '@schema@.idem_record'::regclass
+		  AND s.subdbid = (SELECT oid FROM pg_database WHERE datname = current_database()));
 
 -- Deletes what has expired in the next 256 blocks of each table.  A sweep starts
 -- ten times per retention period, which spares every claim an index on time.
@@ -2043,6 +2051,7 @@ RETURNS SETOF record LANGUAGE sql AS $$
 	SELECT 'warning', format('Table %s has not been copied from the publisher.', srrelid::regclass),
 		   'SELECT * FROM pg_stat_subscription_stats; -- if the copy fails, the log says why'
 	FROM pg_subscription_rel WHERE srrelid = ANY (@schema@._idem_tables()) AND srsubstate NOT IN ('s', 'r')
+	  AND @schema@._idem_subscription() IS NOT NULL
 $$;
 
 CREATE OR REPLACE FUNCTION @schema@._idem_health_privileges(OUT status text, OUT detail text, OUT hint text)
@@ -2203,9 +2212,10 @@ END $$;
 CREATE OR REPLACE FUNCTION @schema@.idem_fingerprint(payload bytea) RETURNS bytea
 LANGUAGE sql IMMUTABLE STRICT PARALLEL SAFE RETURN substr(sha256(payload), 1, 16);
 
+-- convert_to() is only stable, which would prevent inlining.
 CREATE OR REPLACE FUNCTION @schema@.idem_fingerprint(payload text) RETURNS bytea
 LANGUAGE sql IMMUTABLE STRICT PARALLEL SAFE
-RETURN substr(sha256(convert_to(payload, getdatabaseencoding())), 1, 16);
+RETURN substr(sha256(decode(replace(payload COLLATE "C", chr(92), repeat(chr(92), 2)), 'escape')), 1, 16);
 
 -- Hashes the same tokens as src/base/fingerprint.c; jsonb prints in storage order.
 CREATE OR REPLACE FUNCTION @schema@.idem_fingerprint(payload jsonb) RETURNS bytea

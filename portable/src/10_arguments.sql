@@ -119,8 +119,7 @@ BEGIN
 	END IF;
 END $$;
 
--- The caller restores lock_timeout.  Zero would disable it.
-CREATE OR REPLACE FUNCTION @schema@._idem_wait_until(deadline timestamptz) RETURNS text
-LANGUAGE sql STRICT
-RETURN set_config('lock_timeout', least(2147483647, greatest(1,
-	ceil(1000 * (extract(epoch FROM deadline) - extract(epoch FROM clock_timestamp())))))::text, true);
+-- The caller restores lock_timeout.  Zero would disable it.  STRICT would prevent inlining.
+CREATE OR REPLACE FUNCTION @schema@._idem_wait_until(deadline timestamptz) RETURNS text LANGUAGE sql
+RETURN CASE WHEN deadline IS NOT NULL THEN set_config('lock_timeout', least(2147483647, greatest(1,
+	ceil(1000 * (date_part('epoch', deadline) - date_part('epoch', clock_timestamp())))))::int::text, true) END;

@@ -6,8 +6,10 @@
 -- The keys are a list of {kind,consumer,id}, where kind is m for a message,
 -- p for a stream position and a for a completed attempt.
 
+-- The counts are not stored while the list has only one open message.
 CREATE OR REPLACE FUNCTION @schema@._idem_ledger() RETURNS @schema@._idem_counts LANGUAGE sql
-RETURN coalesce(nullif(current_setting('@ledger@', true), ''), '(0,0,0,0,0,0)')::@schema@._idem_counts;
+RETURN coalesce(nullif(current_setting('@ledger@', true), ''),
+	CASE WHEN current_setting('@ledger@_keys', true) <> '' THEN '(1,0,1,1,0,0)' ELSE '(0,0,0,0,0,0)' END)::@schema@._idem_counts;
 
 CREATE OR REPLACE FUNCTION @schema@._idem_save_ledger(ledger @schema@._idem_counts) RETURNS text
 LANGUAGE sql RETURN set_config('@ledger@', ledger::text, true);

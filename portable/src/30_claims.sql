@@ -115,18 +115,12 @@ BEGIN
 		'claim', @schema@._idem_deadline('max_wait', max_wait))).outcome;
 END $$;
 
--- Whether a message is a duplicate for which nothing has to be written.  Part of the fast path.
-CREATE OR REPLACE FUNCTION @schema@._idem_is_duplicate(id text, consumer text, delivered bytea)
-RETURNS bool LANGUAGE plpgsql SET enable_seqscan = off AS $$
-DECLARE
-	r record;
+-- False, at a high cost per row: in a filter, it makes the planner prefer an index even
+-- on a table of two rows.  For the fast path, where setting enable_seqscan costs too much.
+CREATE OR REPLACE FUNCTION @schema@._idem_scan_penalty(consumer_id int) RETURNS bool
+LANGUAGE plpgsql COST 100000 AS $$
 BEGIN
-	SELECT t.owner, t.renew, m.completed_at, m.fingerprint INTO r
-	FROM @schema@.idem_consumer t, @schema@.idem_record m
-	WHERE t.name OPERATOR(pg_catalog.=) consumer COLLATE pg_catalog."C"
-	  AND m.consumer_id OPERATOR(pg_catalog.=) t.consumer_id AND m.message_id OPERATOR(pg_catalog.=) id COLLATE pg_catalog."C";
-	RETURN pg_catalog.isfinite(r.completed_at) AND NOT r.renew AND @schema@._idem_acts_for(r.owner) AND
-		   (delivered OPERATOR(pg_catalog.<>) r.fingerprint) IS NOT TRUE;
+	RETURN false;
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@._idem_is_bad_id(id text) RETURNS bool
@@ -139,6 +133,7 @@ LANGUAGE sql IMMUTABLE RETURN (id = '' COLLATE "C") IS NOT FALSE OR octet_length
 CREATE OR REPLACE FUNCTION @schema@.idem_claim(
 	message_id anycompatible, consumer text, fingerprint bytea DEFAULT NULL, max_wait interval DEFAULT NULL)
 RETURNS @schema@.idem_outcome LANGUAGE plpgsql SECURITY DEFINER AS $$
+#variable_conflict use_variable
 BEGIN
 	<<fast>>
 	BEGIN
@@ -149,21 +144,29 @@ BEGIN
 						   NOT @schema@._idem_is_id_type(pg_catalog.pg_typeof(message_id));
 		END IF;
 		EXIT fast WHEN @schema@._idem_is_bad_id(message_id::pg_catalog.text) OR
-					   pg_catalog.current_setting('@ledger@', true) OPERATOR(pg_catalog.<>) '';
+					   pg_catalog.current_setting('@ledger@_keys', true) OPERATOR(pg_catalog.<>) '';
 		INSERT INTO @schema@.idem_record
 			(written_at, received_at, completed_at, consumer_id, claim_number, message_id, fingerprint)
-		SELECT pg_catalog.now(), pg_catalog.now(), pg_catalog.now(),
+		SELECT CURRENT_TIMESTAMP, CURRENT_TIMESTAMP, CURRENT_TIMESTAMP,
 			   c.consumer_id, 1, message_id::pg_catalog.text, fingerprint
 		FROM @schema@.idem_consumer c
 		WHERE c.name OPERATOR(pg_catalog.=) consumer COLLATE pg_catalog."C" AND @schema@._idem_acts_for(c.owner)
 		ON CONFLICT DO NOTHING;
 		IF FOUND THEN
 			-- One expression costs less than two statements; the result is never NULL.
-			RETURN CASE WHEN pg_catalog.set_config('@ledger@', '(1,0,1,1,0,0)', true) IS NOT NULL AND
-							 pg_catalog.set_config('@ledger@_keys',
-								ARRAY['m', consumer, message_id::pg_catalog.text]::pg_catalog.text, true) IS NOT NULL
+			RETURN CASE WHEN pg_catalog.set_config('@ledger@_keys',
+							ARRAY['m', consumer, message_id::pg_catalog.text]::pg_catalog.text, true) IS NOT NULL
 						THEN 'claimed'::@schema@.idem_outcome END;
-		ELSIF @schema@._idem_is_duplicate(message_id::pg_catalog.text, consumer, fingerprint) THEN
+		END IF;
+		PERFORM FROM @schema@.idem_record r
+		WHERE r.consumer_id OPERATOR(pg_catalog.=) (
+				SELECT c.consumer_id FROM @schema@.idem_consumer c
+				WHERE c.name OPERATOR(pg_catalog.=) consumer COLLATE pg_catalog."C"
+				  AND NOT c.renew AND @schema@._idem_acts_for(c.owner))
+		  AND r.message_id OPERATOR(pg_catalog.=) message_id::pg_catalog.text COLLATE pg_catalog."C"
+		  AND (r.fingerprint OPERATOR(pg_catalog.<>) fingerprint) IS NOT TRUE
+		  AND (pg_catalog.isfinite(r.completed_at) OR @schema@._idem_scan_penalty(r.consumer_id));
+		IF FOUND THEN
 			RETURN 'duplicate'::@schema@.idem_outcome;
 		END IF;
 	END;

@@ -31,8 +31,10 @@ BEGIN
 				HINT = 'Use idem_complete(message_id, consumer, result) for each message.';
 		END IF;
 	END IF;
-	ledger := ROW(ledger.made, ledger.made, ledger.messages, 0, ledger.positions, 0);
-	PERFORM @schema@._idem_save_ledger(ledger);
+	IF ledger.made > 0 THEN
+		ledger := ROW(ledger.made, ledger.made, ledger.messages, 0, ledger.positions, 0);
+		PERFORM @schema@._idem_save_ledger(ledger);
+	END IF;
 	RETURN messages + positions;
 END $$;
 
@@ -87,8 +89,8 @@ DECLARE
 	ledger @schema@._idem_counts;
 BEGIN
 	-- The fast path: one open claim of a message, and no arguments.
-	IF current_setting('@ledger@', true) = '(1,0,1,1,0,0)' AND pg_typeof(message_id) = '@schema@.idem_omitted'::regtype AND
-	   consumer IS NULL AND result IS NULL AND attempt IS NULL THEN
+	IF current_setting('@ledger@_keys', true) <> '' AND (current_setting('@ledger@', true) <> '') IS NOT TRUE AND
+	   pg_typeof(message_id) = '@schema@.idem_omitted'::regtype AND consumer IS NULL AND result IS NULL AND attempt IS NULL THEN
 		RETURN set_config('@ledger@', '(1,1,1,0,0,0)', true) IS NOT NULL;
 	END IF;
 	PERFORM @schema@._idem_check_writable('idem_complete');

@@ -1,9 +1,11 @@
 ---- Retention
 
 -- The subscription that fills the inbox.  Its publisher expires the records.
+-- A copy made with TEMPLATE has the original's pg_subscription_rel.
 CREATE OR REPLACE FUNCTION @schema@._idem_subscription() RETURNS name LANGUAGE sql STABLE
 RETURN (SELECT min(s.subname::text) FROM pg_subscription_rel r JOIN pg_subscription s ON s.oid = r.srsubid
-		WHERE r.srrelid = '@schema@.idem_record'::regclass);
+		WHERE r.srrelid = '@schema@.idem_record'::regclass
+		  AND s.subdbid = (SELECT oid FROM pg_database WHERE datname = current_database()));
 
 -- Deletes what has expired in the next 256 blocks of each table.  A sweep starts
 -- ten times per retention period, which spares every claim an index on time.

@@ -81,6 +81,7 @@ RETURNS SETOF record LANGUAGE sql AS $$
 	SELECT 'warning', format('Table %s has not been copied from the publisher.', srrelid::regclass),
 		   'SELECT * FROM pg_stat_subscription_stats; -- if the copy fails, the log says why'
 	FROM pg_subscription_rel WHERE srrelid = ANY (@schema@._idem_tables()) AND srsubstate NOT IN ('s', 'r')
+	  AND @schema@._idem_subscription() IS NOT NULL
 $$;
 
 CREATE OR REPLACE FUNCTION @schema@._idem_health_privileges(OUT status text, OUT detail text, OUT hint text)

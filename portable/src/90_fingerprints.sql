@@ -3,9 +3,10 @@
 CREATE OR REPLACE FUNCTION @schema@.idem_fingerprint(payload bytea) RETURNS bytea
 LANGUAGE sql IMMUTABLE STRICT PARALLEL SAFE RETURN substr(sha256(payload), 1, 16);
 
+-- convert_to() is only stable, which would prevent inlining.
 CREATE OR REPLACE FUNCTION @schema@.idem_fingerprint(payload text) RETURNS bytea
 LANGUAGE sql IMMUTABLE STRICT PARALLEL SAFE
-RETURN substr(sha256(convert_to(payload, getdatabaseencoding())), 1, 16);
+RETURN substr(sha256(decode(replace(payload COLLATE "C", chr(92), repeat(chr(92), 2)), 'escape')), 1, 16);
 
 -- Hashes the same tokens as src/base/fingerprint.c; jsonb prints in storage order.
 CREATE OR REPLACE FUNCTION @schema@.idem_fingerprint(payload jsonb) RETURNS bytea

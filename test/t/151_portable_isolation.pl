@@ -16,8 +16,8 @@ use Test::More;
 my @tests = qw(attempt claim_begin claim_completed claim_consumers claim_deadlock
   claim_isolation_level claim_lock_timeout claim_max_wait claim_prepared claim_savepoint
   claim_terminate claim_visible claim_wait dead import lease_abandon lease_clock one_statement
-  quarantine_concurrent quarantine_notify record_complete record_uncommitted sending stream takeover_complete
-  takeover_extend takeover_next takeover_takeover);
+  quarantine_concurrent quarantine_notify record_complete record_uncommitted sending stream stream_snapshot
+  takeover_complete takeover_extend takeover_next takeover_takeover);
 
 my $tester = dirname((run_command([ 'pg_config', '--pgxs' ]))[0]) . '/../test/isolation/isolationtester';
 plan skip_all => 'isolationtester is not installed' unless -x $tester;
@@ -66,11 +66,7 @@ my $node = IdemTest::new_node('main', extension => 0,
 IdemPortable::install($node, 'postgres');
 $node->safe_psql('postgres', q{
 	CREATE PROCEDURE empty_inbox() LANGUAGE sql AS $$
-		DELETE FROM idem_record;
-		DELETE FROM idem_unfinished;
-		DELETE FROM idem_stream;
-		DELETE FROM idem_quarantine;
-		DELETE FROM idem_resolution;
+		SELECT idem_reset();
 		DELETE FROM idem_consumer;
 	$$});
 

@@ -60,7 +60,7 @@ my %valid = (
 	position => sub { 3 + int rand 6 },
 	positions => sub { "'{" . join(',', grep { rand() < 0.4 } 3 .. 8) . "}'" },
 	rewind => sub { pick(0, 1, 2, 5) },
-	after => sub { pick('NULL', 'NULL', 0, 2) });
+	after => sub { pick('NULL', 'NULL', -1, 0, 2, 3, 5) });
 my %invalid = (
 	id => [ 'NULL', "''", "repeat('x', 1025)", '1.5' ],
 	ids => [ 'NULL::text[]', "ARRAY['x', NULL, 'y']", 'ARRAY[[1], [2], [3]]', 'ARRAY[1.5, 2, 3]' ],
@@ -77,7 +77,7 @@ my %invalid = (
 	position => [ 'NULL', -1 ],
 	positions => [ 'NULL', "'{4,3}'", "'{3,3}'", "'{3,NULL}'", "'{{3}}'" ],
 	rewind => [ 'NULL', -1 ],
-	after => [ -1, 8 ]);
+	after => [ -2, 8 ]);
 my @templates = (
 	('idem_claim(<id>, <consumer>, <fingerprint>)') x 2,
 	('idem_begin(<id>, <consumer>, <fingerprint>, <interval>, <interval>)') x 4,
@@ -98,6 +98,7 @@ my @templates = (
 	'state, attempt, fingerprint, result, completed_at IS NULL FROM idem_status(<id>, <consumer>)',
 	'idem_result(<id>, <consumer>)',
 	'idem_dead(<id>, <consumer>, <reason>, <result>)',
+	'idem_dead_attempt(<id>, <consumer>, <attempt>, <reason>, <result>)',
 	'idem_forget(<id>, <consumer>)',
 	'idem_resolve(<id>, <consumer>, <action>)',
 	'idem_import(<id>, <consumer>, <time>, <fingerprint>)',
@@ -114,6 +115,7 @@ my @templates = (
 my @views = (
 	'SELECT consumer, message_id, state, attempt, fingerprint, result FROM idem_inbox',
 	'SELECT reason, attempt, deliveries, role, resolve, error, payload FROM idem_attention',
+	'SELECT consumer, message_id, error, payload, settled_at IS NULL FROM idem_dead_letters',
 	'SELECT consumer, stream, stream_position FROM idem_streams',
 	'SELECT consumer, message_id, action, changed, role FROM idem_resolution');
 
@@ -200,7 +202,7 @@ my $declarations = q{
 	FROM pg_proc WHERE proname ~ '^idem_'
 	UNION ALL
 	SELECT attrelid::regclass || string_agg(' ' || attname, '' ORDER BY attnum) FROM pg_attribute
-	WHERE attrelid = ANY ('{idem_inbox,idem_attention,idem_streams}'::regclass[]) GROUP BY attrelid
+	WHERE attrelid = ANY ('{idem_inbox,idem_attention,idem_dead_letters,idem_streams}'::regclass[]) GROUP BY attrelid
 	UNION ALL
 	SELECT concat(enum_range(NULL::idem_outcome), idem_version())};
 my %declared = map { $_ => 1 } split /\n/, $node->safe_psql('postgres', $declarations);
