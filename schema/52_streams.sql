@@ -65,6 +65,13 @@ COMMENT ON FUNCTION idem_position(text, text) IS
 'the last claimed position of a stream, or NULL; resume reading after it. Works on a hot standby';
 REVOKE ALL ON FUNCTION idem_position(text, text) FROM PUBLIC;
 
+CREATE FUNCTION idem_import_position(stream text, stream_position int8, consumer text)
+	RETURNS bool
+	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
+COMMENT ON FUNCTION idem_import_position(text, int8, text) IS
+'for a migration: marks this position and all earlier ones as processed, without a claim. False if the stream has already reached it; never moves a stream back';
+REVOKE ALL ON FUNCTION idem_import_position(text, int8, text) FROM PUBLIC;
+
 CREATE FUNCTION idem_rewind(stream text, stream_position int8, consumer text)
 	RETURNS bool
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;

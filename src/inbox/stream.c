@@ -449,6 +449,24 @@ idem_dead_position(PG_FUNCTION_ARGS)
 }
 
 /*
+ * idem_import_position(stream text, stream_position bigint, consumer text) → bool
+ *
+ * Moves a stream forward as a claim would, but opens and counts no claim.
+ */
+PG_FUNCTION_INFO_V1(idem_import_position);
+Datum
+idem_import_position(PG_FUNCTION_ARGS)
+{
+	PositionClaim claim = {.after = IDEM_NO_POSITION};
+	Datum		position = Int64GetDatum(start_call(&claim, "idem_import_position()", fcinfo));
+	bool		moved = advance(&claim, &position, 1) == IDEM_CLAIMED;
+
+	idem_call_end(&claim.base.call);
+
+	PG_RETURN_BOOL(moved);
+}
+
+/*
  * idem_position(stream text, consumer text) → bigint
  *
  * The last claimed position, or NULL.

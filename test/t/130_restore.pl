@@ -52,12 +52,20 @@ ok($node->log_contains('shortens the stored retention from 7776000 s to 1209600 
 	'which is logged');
 is($node->safe_psql('maintained', $retention), '14 days|default', 'and stored');
 
+# The manual's query summarizes source and copy.
+my $manual = slurp_file("$FindBin::RealBin/../../docs/backup.md");
+my ($compare) = $manual =~ /^(SELECT 'records'.*?;)$/ms;
+$node->safe_psql('postgres', q{SELECT idem_claim_position('s', 5, 'c')});
+copy_to('compared');
+is($node->safe_psql($_, $compare), "positions|c|5\nquarantine||0\nrecords|c|20\nunsent||0", "$_: summary")
+  foreach qw(postgres compared);
+
 # Rewinding one schema.
 $node->safe_psql('postgres', 'CREATE TABLE work AS SELECT 1 AS done');
 $node->command_ok([ qw(pg_dump -Fc -d postgres -f), $dump ], 'dump before more work');
 $node->safe_psql('postgres', claim_sql('later', 'c') . 'UPDATE work SET done = 2');
 $node->command_fails([ qw(pg_restore --clean -n public -d postgres), $dump ], 'restore over the full inbox');
-my ($recipe) = slurp_file("$FindBin::RealBin/../../docs/backup.md") =~ /^(SELECT format\('TRUNCATE.*?\\gexec)$/ms;
+my ($recipe) = $manual =~ /^(SELECT format\('TRUNCATE.*?\\gexec)$/ms;
 $node->safe_psql('postgres', $recipe);
 $node->command_ok([ qw(pg_restore --clean --single-transaction -n public -d postgres), $dump ],
 	'restore over the emptied inbox');

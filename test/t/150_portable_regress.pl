@@ -16,7 +16,7 @@ use Test::More;
 
 my @tests = qw(attempt attention batch claim claim_complete complete consumer dead dead_letter error
   fingerprint forget_many id_type import lease mistakes one_statement privilege quarantine record result
-  sending stream stream_after stream_entry strict synchronous_commit takeover_next test_helpers unregister);
+  sending stream stream_after stream_entry stream_import strict synchronous_commit takeover_next test_helpers unregister);
 
 my $extension_only = join '|', qw(
   idem_ring idem_generation idem_kept idem_maintain idem_message_id idem_stats idem_fail
