@@ -12,7 +12,9 @@ CREATE VIEW idem_generation AS
 			   pg_catalog.max(r.previous_age) AS previous_age,
 			   pg_catalog.max(r.opened_at) AS opened_at,
 			   pg_catalog.max(r.sealed_at) AS sealed_at,
-			   pg_catalog.max(r.counted_at) AS counted_at,
+			   -- idem_set_retention() can create the row before maintenance has run.
+			   pg_catalog.max(r.counted_at)
+				   FILTER (WHERE r.retention IS NOT NULL OR r.configured_retention IS NULL) AS counted_at,
 			   pg_catalog.max(r.retention) AS retention,
 			   pg_catalog.max(r.configured_retention) AS configured_retention,
 			   pg_catalog.max(r.paused) AS paused

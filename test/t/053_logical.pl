@@ -142,7 +142,7 @@ check_subscriber('survivors have been moved',
 # What is older than twice the retention goes with the generation.
 $publisher->safe_psql(
 	'postgres', q{
-	UPDATE idem_quarantine SET last_at = last_at - interval '100 years'
+	UPDATE idem_quarantine SET dismissed_at = last_at - interval '100 years'
 	WHERE message_id = 'first plain';
 	INSERT INTO idem_resolution
 	SELECT resolved_at - interval '100 years', consumer, message_id || ' long ago',

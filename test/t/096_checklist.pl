@@ -1,0 +1,70 @@
+# Runs docs/production.md twice as written, on both editions, and restores a
+# dump of the result.  Only the extension's installation has a superuser.
+
+use strict;
+use warnings;
+
+use FindBin;
+use lib "$FindBin::RealBin/../lib";
+use IdemPortable;
+use IdemTest;
+use PostgreSQL::Test::Utils;
+use Test::More;
+
+my $page = slurp_file(IdemPortable::path('docs/production.md'));
+my ($install, $grant, $configure, $check) = $page =~ /^```psql\n(.*?)^```$/msg;
+my $node = IdemTest::new_node('main',
+	extension => 0,
+	conf => [ $page =~ /^```ini\n(.*?)^```$/msg, 'idem_inbox.worker = off' ]);
+
+sub as
+{
+	my ($role, $database, $sql) = @_;
+
+	return $node->safe_psql($database, $sql, extra_params => [ '-U', $role ]);
+}
+
+$node->safe_psql('postgres', q{
+	CREATE ROLE root LOGIN SUPERUSER;
+	CREATE ROLE master LOGIN CREATEDB CREATEROLE});
+as('master', 'postgres', "CREATE ROLE $_ LOGIN") foreach qw(app ops exporter);
+
+foreach my $edition (qw(portable extension))
+{
+	my ($installer, $script) = $edition eq 'extension'
+	  ? ('root', $install)
+	  : ('master', "CREATE SCHEMA IF NOT EXISTS inbox; SET search_path = inbox;\n" . IdemPortable::script());
+
+	as('master', 'postgres', "CREATE DATABASE $edition; CREATE DATABASE restored_$edition");
+	foreach my $round (1, 2)
+	{
+		as($installer, $edition, "$script\n$grant");
+		as('ops', $edition, $configure);
+	}
+	like(as('exporter', $edition, $check), qr/\Amaintenance\|warning\|/, "$edition: maintenance has not run yet");
+	as('ops', $edition, 'SELECT inbox.idem_maintain()');
+	is(as('exporter', $edition, $check), '', "$edition: then the inbox is healthy");
+
+	as('app', $edition, q{SELECT inbox.idem_dead('poison', 'inventory', 'bad', '1')});
+	my $dump = $node->basedir . "/$edition.dump";
+	$node->command_ok([ 'pg_dump', '-U', 'master', '-Fc', '-f', $dump, $edition ], "$edition: the owner can dump");
+	$node->command_ok([ 'pg_restore', '-U', 'root', '-d', "restored_$edition", $dump ], "$edition: restore");
+
+	foreach my $database ($edition, "restored_$edition")
+	{
+		is( as('ops', $database, q{
+				SELECT inbox.idem_resolve('poison', 'inventory', 'forget');
+				SELECT payload FROM inbox.idem_dead_letters}),
+			"t\n1", "$database: the operator replays a dead letter");
+		is( as('app', $database, q{
+				BEGIN;
+				SELECT inbox.idem_claim('poison', 'inventory', inbox.idem_fingerprint('1')), inbox.idem_complete();
+				COMMIT}),
+			'claimed|t', "$database: the consumer processes it");
+		like(as('exporter', $database, q{SELECT * FROM inbox.idem_health() WHERE "check" = 'retention'}),
+			qr/\Aretention\|ok\|.* 30 days/, "$database: the retention is stored");
+	}
+}
+
+$node->stop;
+done_testing();
