@@ -341,7 +341,7 @@ claim_batch(PositionClaim *claim, const Datum *positions, int n,
 		bool		isnull[lengthof(values)] = {0};
 
 		CHECK_FOR_INTERRUPTS();
-		if (last == IDEM_CLAIMED && position <= claim->stream.position)
+		if (last != IDEM_BUSY && position <= claim->stream.position)
 			outcome = IDEM_DUPLICATE;
 		name_position(claim, position);
 		track(claim, outcome);
