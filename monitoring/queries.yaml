@@ -99,7 +99,7 @@ idem_inbox_attention:
   metrics:
     - datname: {usage: LABEL, description: "database"}
     - consumer: {usage: LABEL, description: "consumer"}
-    - reason: {usage: LABEL, description: "lease ran out, in progress for long, mismatch, or given up"}
+    - reason: {usage: LABEL, description: "lease ran out, in progress for long, mismatch, given up, or unsent"}
     - records: {usage: GAUGE, description: "records that a person should look at"}
     - oldest_seconds: {usage: GAUGE, description: "age of the oldest of them"}
 

@@ -18,6 +18,9 @@ my @expected = split /\n/, <<'END';
 [inbox]              crash before commit -> reserved 0; redelivered -> Dune reserved: 2
 [inbox]              two copies at once -> claimed, duplicate; Dune reserved: 2; second waited for the first: yes
 [pub/sub]            one message, two consumers -> claimed, claimed
+[publish]            crash after commit, redelivered -> duplicate; Dune reserved: 2; events published: 0
+[idem_send]          crash after commit, redelivered -> duplicate; Dune reserved: 2; events published: 1
+[idem_send]          crash after publishing, redelivered -> events published: 2; the next service's inbox: claimed, duplicate
 [claim last]         two copies at once -> Dune reserved: 2; second copy waited on: the stock row
 [email]              crash after send, redelivered -> emails sent: 1; second delivery: needs_reconciliation
 [email]              takeover -> attempt 2; provider asked by idempotency key: executed -> complete; redelivered -> duplicate; emails sent: 1

@@ -35,6 +35,7 @@ sub start_command
 my $contents = join '', map { "SELECT v::text FROM ($_) v ORDER BY 1;" } 'TABLE idem_inbox',
   'TABLE idem_streams', 'TABLE idem_resolution',
   'SELECT reason, message_id, consumer, since, attempt, deliveries, role, error, payload FROM idem_attention',
+  q{SELECT * FROM idem_unsent_next('long', 100, '0')},
   'SELECT name, lease, owner, created_at, renew FROM idem_consumer';
 
 sub fill
@@ -43,7 +44,8 @@ sub fill
 
 	return sql(<<"SQL");
 SELECT idem_claim(md5('$n')::uuid, 'c', idem_fingerprint('[1]'::jsonb)), idem_complete(result => '$n');
-SELECT idem_claim(md5('$n')::uuid, 'c', 'other'), idem_dead('dead$n', 'c', 'why', '{}'), idem_claim($n, 'long');
+SELECT idem_claim(md5('$n')::uuid, 'c', 'other'), idem_dead('dead$n', 'c', 'why', '{}'), idem_claim($n, 'long'),
+	   idem_send('d', '\\x00', '{"n": $n}', $n, 'long');
 SELECT idem_begin('leased$n', 'c'), idem_takeover('leased$n', 'c', '1 day'), idem_begin('expired$n', 'c');
 SELECT idem_begin('abandoned$n', 'c'), idem_resolve('abandoned$n', 'c', 'abandon'), idem_claim_position('s$n', 5, 'c');
 SQL
