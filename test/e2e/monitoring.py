@@ -65,6 +65,7 @@ def happen(inbox):
                                        (message, message)).fetchone()
             if outcome == "claimed":
                 inbox.execute("INSERT INTO effect VALUES (%s)", (message,))
+                inbox.execute("SELECT idem_send('booked', '')")
     inbox.execute("SELECT idem_claim('m-3', 'ledger', idem_fingerprint('other'))")
     for _ in range(5):
         inbox.execute("BEGIN")
@@ -72,6 +73,7 @@ def happen(inbox):
         inbox.execute("ROLLBACK")
     inbox.execute("SELECT idem_begin('half-done', 'mail', lease => '0')")
     inbox.execute("SELECT idem_begin('half-done', 'mail')")
+    inbox.execute("UPDATE idem_outbox SET stored_at = stored_at - interval '2 hours' WHERE message_id = 'm-1'")
     inbox.execute("SELECT idem_maintain()")
 
 
@@ -91,6 +93,7 @@ def check_metrics():
         ("consumer_claimed_total", "mail"): 1,
         ("consumer_needs_reconciliation_total", "mail"): 1,
         ("attention_records", "ledger", "mismatch"): 1,
+        ("attention_records", "ledger", "unsent"): 1,
         ("attention_records", "mail", "lease ran out"): 1,
         ("failing_messages", "ledger"): 1,
         ("failing_times_max", "ledger"): 5,
@@ -129,6 +132,7 @@ scrape_configs:
                 for labels in (alert["labels"] for alert in json.loads(get(PROMETHEUS, "/api/v1/alerts"))["data"]["alerts"])}
 
     expected = {("IdemInboxAttention", "ledger", "mismatch"),
+                ("IdemInboxAttention", "ledger", "unsent"),
                 ("IdemInboxAttention", "mail", "lease ran out"),
                 ("IdemInboxMessageFails", "ledger", None),
                 # the extension is there, and that is all
