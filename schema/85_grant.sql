@@ -21,7 +21,7 @@ DECLARE
 		register, unregister, require_claim, resolve, forget, forget_many, rewind,
 		import, import_position, set_retention, maintain, pack, stats_reset,
 		check, filter_rows, filter_denies,
-		inbox, dead_letters, quarantine, resolution, consumer}';
+		inbox, dead_letters, outbox, quarantine, resolution, consumer}';
 	test text[] := '{reset, age, maintain}';
 
 	patterns text[] := CASE kind WHEN 'consumer' THEN consumer WHEN 'monitor' THEN monitor

@@ -73,6 +73,8 @@ INSERT INTO call VALUES
 	('idem_resolve($1, ''c'', ''abandon'')', 'true', 'SELECT idem_begin($1, ''c'')'),
 	('idem_filter_denies(1, ''c'', $1)', 'false', NULL),
 	('idem_dead_attempt($1, ''c'', 1, ''reason'')', 'true', 'SELECT idem_begin($1, ''c'')'),
+	('(SELECT idem_send(''d'', '''', NULL, $1, ''c'') IS NOT NULL)', 'true', 'SELECT idem_claim($1, ''c'')'),
+	('(SELECT count(*) FROM idem_unsent($1, ''c''))', '0', NULL),
 	('idem_claim_strict($1, ''c'')', 'claimed', NULL),
 	('idem_dead($1, ''c'', ''reason'')', 'true', NULL);
 -- none is missing but the one that needs the library preloaded

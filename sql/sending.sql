@@ -183,7 +183,7 @@ RESET default_transaction_read_only;
 -- old messages need attention, and can be dismissed
 SELECT idem_claim('old', 'stock', '\x01'), idem_send('a', '') <> idem_send('b', '') AS sent;
 SELECT idem_resolve('old', 'stock', 'dismiss'), (SELECT count(*) FROM idem_attention);
-UPDATE idem_outbox SET stored_at = stored_at - interval '2 hours';
+SELECT idem_age('2 hours');
 SELECT reason, message_id, consumer, age > '2 hours' AS age, resolve FROM idem_attention;
 -- a mismatch of the same message is dismissed first, and alone
 SELECT idem_claim('old', 'stock', '\x02');
@@ -210,6 +210,16 @@ SELECT idem_register('stock', owner => 'regress_idem_sender');
 SET ROLE regress_idem_sender;
 SELECT destination FROM idem_unsent('old', 'stock');
 RESET ROLE;
+-- an operator can see what a dismissal would delete
+SELECT idem_grant('regress_idem_sender', 'operator');
+SET ROLE regress_idem_sender;
+SELECT count(*) FROM idem_outbox;
+RESET ROLE;
+
+BEGIN;
+SELECT idem_reset();
+TABLE stored;
+ROLLBACK;
 
 CALL idem_unregister('stock', unfinished => true);
 CALL idem_unregister('mail');
@@ -220,4 +230,5 @@ CALL idem_unregister('stock');
 DROP VIEW stored;
 DROP FUNCTION sweep;
 DROP EXTENSION idem_inbox;
+DROP OWNED BY regress_idem_sender;
 DROP ROLE regress_idem_sender;

@@ -13,7 +13,7 @@ DECLARE
 			dead_position,register,send,unsent,unsent_next,sent}'
 		WHEN 'monitor' THEN monitoring
 		WHEN 'operator' THEN monitoring || lookups || '{register,unregister,resolve,forget,forget_many,rewind,import,
-			import_position,set_retention,maintain,pack,inbox,dead_letters,quarantine,resolution,consumer,setting}'
+			import_position,set_retention,maintain,pack,inbox,dead_letters,outbox,quarantine,resolution,consumer,setting}'
 		WHEN 'test' THEN '{reset,age,maintain}' END;
 	privilege text;
 BEGIN

@@ -235,10 +235,15 @@ relation_named(Oid schema, IdemRelation relation)
 		return InvalidOid;
 
 	/* Nor, before 1.2, one of these. */
-	if (relation >= IDEM_OUTBOX_TABLE && relation <= IDEM_OUTBOX_AGE_INDEX &&
-		!OidIsValid(getExtensionOfObject(RelationRelationId,
-										 get_relname_relid("idem_outbox", schema))))
-		return InvalidOid;
+	if (relation >= IDEM_OUTBOX_TABLE && relation <= IDEM_OUTBOX_AGE_INDEX)
+	{
+		Oid			outbox = get_relname_relid("idem_outbox", schema);
+
+		if (!OidIsValid(getExtensionOfObject(RelationRelationId, outbox)))
+			return InvalidOid;
+		if (relid != outbox && IndexGetRelation(relid, true) != outbox)
+			relid = InvalidOid;
+	}
 
 	if (relation >= IDEM_FIRST_GENERATION_UNFINISHED && !is_on_generation(relid))
 		relid = InvalidOid;

@@ -58,14 +58,16 @@ my $round = q{
 		(idem_begin($1 || 'f', 'm')).outcome, idem_abandon($1 || 'f', 'm'),
 		idem_import($1 || 'g', 'm'), idem_import('old', 'm'),
 		idem_resolve($1 || 'b', 'm', 'dismiss'), idem_forget($1 || 'a', 'm'),
+		idem_sent(ARRAY[idem_send('d', '', NULL, $1 || 'c', 'm')]),
+		(SELECT count(*) FROM idem_unsent('old', 'm'), idem_unsent_next('m')),
 		idem_finish('2'::jsonb), idem_result($1 || 'c', 'm'),
 		(SELECT count(*) FROM idem_claims()), idem_maintain() IN ('nothing', 'filtered', 'waiting'),
 		(SELECT state FROM idem_inbox WHERE message_id = 'old'),
 		(SELECT count(*) FROM idem_generation), (SELECT count(*) FROM idem_attention),
-		(SELECT count(*) > 0 FROM idem_stats), (SELECT count(*) FROM idem_failing))};
+		(SELECT count(*) > 0 FROM idem_stats), (SELECT count(*) FROM idem_failing WHERE message_id = 'old'))};
 my $answers = 'claimed duplicate duplicate duplicate needs_reconciliation claimed mismatch'
   . ' claimed claimed duplicate claimed t 2'
-  . '|2 t 1 t completed claimed t t f t t 3 2 6 t completed 4 1 t 0';
+  . '|2 t 1 t completed claimed t t f t t 1 0 3 2 6 t completed 4 1 t 0';
 
 # One that has been there from the beginning, with prepared statements, and one
 # that is in the middle of a transaction.
@@ -107,7 +109,7 @@ my @tables = split /\n/, $node->safe_psql('postgres', q{
 	JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e'
 	WHERE c.relkind = 'r' ORDER BY 1});
 is("@tables",
-	'idem_consumer idem_generation_1 idem_generation_2 idem_generation_3 idem_kept idem_manifest idem_quarantine idem_resolution idem_ring idem_stream',
+	'idem_consumer idem_generation_1 idem_generation_2 idem_generation_3 idem_kept idem_manifest idem_outbox idem_quarantine idem_resolution idem_ring idem_stream',
 	'the tables');
 
 foreach my $table (@tables)

@@ -227,7 +227,7 @@ $node->safe_psql('postgres', q{
 	CREATE EXTENSION idem_inbox SCHEMA landlord});
 my $indexes = q{
 	SELECT indexrelid::regclass::text FROM pg_index
-	WHERE indrelid::regclass::text ~ '^landlord\.idem_' AND NOT indisunique ORDER BY 1};
+	WHERE indrelid::regclass::text ~ '^landlord\.idem_(?!outbox)' AND NOT indisunique ORDER BY 1};
 foreach my $index (split /\n/, $node->safe_psql('postgres', $indexes))
 {
 	my $name = $index =~ s/.*\.//r;

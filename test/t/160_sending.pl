@@ -149,5 +149,12 @@ is( sql('postgres', q{
 	"claimed|t|f\nclaimed\n2",
 	'a session works without the table before the update, and with it afterwards');
 
+my (undef, undef, $error) = $node->psql('postgres', q{
+	DROP INDEX idem_outbox_age;
+	CREATE TABLE other (consumer_id int, stored_at timestamptz);
+	CREATE INDEX idem_outbox_age ON other (consumer_id, stored_at);} . $everything);
+like($error, qr/HINT: .* CREATE INDEX idem_outbox_age ON public.idem_outbox /,
+	"another table's index does not replace a dropped one");
+
 $node->stop;
 done_testing();
