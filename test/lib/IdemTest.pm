@@ -161,6 +161,19 @@ SQL
 	return;
 }
 
+# same_lines GOT, EXPECTED, NAME: checks that two texts differ at most in the
+# order of their lines.
+sub same_lines
+{
+	my ($got, $expected, $name) = @_;
+	my %surplus;
+
+	$surplus{$_}++ foreach split /\n/, $got;
+	$surplus{$_}-- foreach split /\n/, $expected;
+	return is(join("\n", map { "$surplus{$_}: $_" } grep { $surplus{$_} } sort keys %surplus),
+		'', $name);
+}
+
 # script_directory NODE: where the server finds the extension's scripts.
 sub script_directory
 {

@@ -30,17 +30,6 @@ sub run_script
 	return $node->safe_psql($database, $preamble . slurp_file("$here/$file"));
 }
 
-sub same_lines
-{
-	my ($got, $expected, $name) = @_;
-	my %surplus;
-
-	$surplus{$_}++ foreach split /\n/, $got;
-	$surplus{$_}-- foreach split /\n/, $expected;
-	return is(join("\n", map { "$surplus{$_}: $_" } grep { $surplus{$_} } sort keys %surplus),
-		'', $name);
-}
-
 sub maintain_until
 {
 	my ($database, $step) = @_;
@@ -104,6 +93,10 @@ $node->safe_psql('postgres', q{
 	CREATE ROLE app; CREATE ROLE delegate; CREATE ROLE admin SUPERUSER;
 	CREATE EXTENSION idem_inbox});
 my $release_version = $node->safe_psql('postgres', 'SELECT idem_version()');
+my $tables = q{
+	SELECT relname FROM pg_extension, pg_class c
+	WHERE extname = 'idem_inbox' AND c.oid = ANY (extconfig)};
+my %released_tables = map { $_ => 1 } split /\n/, $node->safe_psql('postgres', $tables);
 foreach my $database (sort keys %schemas)
 {
 	$node->safe_psql('postgres', "CREATE DATABASE $database");
@@ -112,6 +105,10 @@ foreach my $database (sort keys %schemas)
 	run_script($database, 'fill.sql', round => 'first');
 	maintain_until($database, $database);
 	run_script($database, 'fill.sql', round => 'second');
+	$node->safe_psql($database, q{
+		SELECT idem_claim_position('orders', 7, 'ledger');
+		SELECT idem_dead_position('orders', 8, 'ledger', 'unreadable', '{"order": 8}')})
+	  if $released_tables{idem_stream};
 	run_script($database, 'application.sql', schema => $schemas{$database});
 	$contents{$database} = run_script($database, 'contents.sql');
 	$dumps{$database} = dump_of($database, $database eq 'opened' ? '--quote-all-identifiers' : ());
@@ -146,7 +143,7 @@ if ($early)
 else
 {
 	$node->safe_psql('postgres', 'CREATE DATABASE not_updated TEMPLATE sealed');
-	same_lines(run_script('not_updated', 'contents.sql'), $contents{sealed},
+	IdemTest::same_lines(run_script('not_updated', 'contents.sql'), $contents{sealed},
 		'contents before the update');
 	check_redelivery('not_updated', 'before the update');
 	maintain_until('not_updated', 'emptied') foreach 1 .. 2;
@@ -159,7 +156,7 @@ like($messages, $early ? qr/WARNING: .*CREATE EXTENSION idem_inbox_compat/s : qr
 	'only the early layout gets a warning');
 $node->safe_psql('postgres', 'CREATE DATABASE fresh');
 $node->safe_psql('fresh', 'CREATE EXTENSION idem_inbox');
-same_lines(run_script('postgres', 'catalog.sql'),
+IdemTest::same_lines(run_script('postgres', 'catalog.sql'),
 	run_script('fresh', 'catalog.sql'),
 	'the catalog matches a fresh installation');
 
@@ -179,12 +176,15 @@ foreach my $source (sort keys %schemas)
 		# The role could read every table, so the update lets it read the new ones.
 		if ($database ne "${source}_restored")
 		{
-			ok($got =~ s{^\(idem_$_,app=r/\w+\)\n}{}m, "$database: app can read idem_$_")
-			  foreach qw(manifest stream), $early ? qw(kept departures) : ();
+			ok($got =~ s{^\($_,app=r/\w+\)\n}{}m, "$database: app can read $_")
+			  foreach grep { !$released_tables{$_} } split /\n/, $node->safe_psql('fresh', $tables);
 		}
-		same_lines($got, $contents{$source},
+		IdemTest::same_lines($got, $contents{$source},
 			"$database: records, policies, grants and dependent objects");
 		check_redelivery($database, 'at once');
+		is($node->safe_psql($database, q{SET ROLE app; SELECT idem_position('orders', 'ledger')}),
+			8, "$database: stream positions")
+		  if $released_tables{idem_stream};
 		maintain_until($database, 'emptied') foreach 1 .. 2;
 		check_redelivery($database, 'after two rotations');
 		is($node->safe_psql($database, q{SELECT count(*) FROM idem_inbox WHERE consumer = 'mailer'}),
