@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Selects and runs the TAP tests.  test/README.md describes their tags.
+# Selects and runs the TAP tests.  CONTRIBUTING.md describes their tags.
 
 # tap_files SUITE: prints the suite's files, the slow ones first so that they
 # do not run alone at the end.

@@ -436,7 +436,7 @@ sub check_links
 # The project's Markdown files, without those that builds leave behind.
 sub pages
 {
-	my @pages = glob("$top/*.md $top/test/*.md");
+	my @pages = glob("$top/*.md");
 
 	find(
 		sub {
