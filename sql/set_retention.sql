@@ -46,12 +46,10 @@ SELECT idem_set_retention('30');
 TABLE health;
 SELECT idem_set_retention('1 hour');
 
--- PostgreSQL accepts any name and value before the library is loaded.
-\c
-ALTER DATABASE :"DBNAME" SET idem_inbox.retention = '90 days';
-ALTER DATABASE :"DBNAME" SET idem_inbox.retension = '90d';
-ALTER ROLE CURRENT_USER IN DATABASE :"DBNAME" SET idem_inbox.retention = 0;
-SET client_min_messages = error;
+-- ALTER DATABASE accepts these before the library is loaded, but it may be preloaded here.
+UPDATE pg_db_role_setting
+SET setconfig = setconfig || '{idem_inbox.retention=90 days, idem_inbox.retension=90d}'
+WHERE setrole = 0 AND setdatabase = (SELECT oid FROM pg_database WHERE datname = current_database());
 TABLE health;
 SELECT hint FROM idem_health() WHERE "check" = 'retention' \gset
 :hint

@@ -20,6 +20,7 @@
 #include "executor/executor.h"
 #include "lib/ilist.h"
 #include "tcop/pquery.h"
+#include "utils/tuplestore.h"
 
 /* Lives in the memory of the cursor's executor. */
 typedef struct ClaimingCursor

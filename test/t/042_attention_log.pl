@@ -68,7 +68,7 @@ my $dsn = $node->connstr('postgres') =~ s/host=\S+/host=127.0.0.1/r;
 command_like(
 	[ 'psql', '-XAt', '-d', $dsn, '-c', q{SELECT outcome FROM idem_begin('m-1', 'remote')},
 		'-c', q{SELECT claimed_by ->> 'client_addr' FROM idem_takeover_next('remote')},
-		'-c', q{SELECT idem_complete('m-1', 'remote')} ],
+		'-c', q{SELECT idem_complete('m-1', 'remote', attempt => 2)} ],
 	qr/^claimed\n127\.0\.0\.1\nt$/, 'who claimed by TCP, from where');
 
 # Taken over, it is another attempt.
