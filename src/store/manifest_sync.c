@@ -100,14 +100,16 @@ idem_note_load(PG_FUNCTION_ARGS)
 static void
 write_policy(Relation table, const IdemManifestEntry *consumer)
 {
-	int			columns = idem_consumer_renew_column(table) + 1;
+	int			renew_column = idem_consumer_renew_column(table);
+	int			columns = Max(CONSUMER_COLUMNS, renew_column + 1);
 	Datum	   *values = palloc(columns * sizeof(Datum));
 	bool	   *isnull = palloc(columns * sizeof(bool));
 
 	idem_row_read(table, consumer->row, columns, values, isnull);
 	values[CONSUMER_RETENTION] = IntervalPGetDatum(&consumer->retention);
 	isnull[CONSUMER_RETENTION] = IDEM_STATED_RETENTION(consumer) == 0;
-	values[columns - 1] = BoolGetDatum(consumer->renew);
+	if (renew_column >= 0)
+		values[renew_column] = BoolGetDatum(consumer->renew);
 	(void) idem_update_row(table, &consumer->row->t_self, columns, values, isnull, false);
 	CacheInvalidateRelcache(table);
 	ereport(LOG,
