@@ -1,0 +1,77 @@
+"""What goes in and comes out, and its conversion to SQL values."""
+from dataclasses import dataclass
+from typing import Any, Literal
+from uuid import UUID
+
+from ._errors import InvalidMessage, UsageError
+
+Body = bytes | bytearray | memoryview | str | None
+Verdict = Literal["ack", "retry", "dead"]
+
+
+@dataclass
+class Message:
+    """Ids with the same text are the same message. Bytes must be UTF-8."""
+
+    id: str | bytes | UUID | int | None
+    body: Body = None
+
+
+@dataclass
+class Position:
+    """A message of an ordered stream. after is the previous position, or None for the first."""
+
+    stream: str
+    position: int
+    after: int | None
+    body: Body = None
+
+
+@dataclass(frozen=True)
+class Result:
+    """What to tell the broker, with the claim's outcome or else the error."""
+
+    verdict: Verdict
+    outcome: str | None = None
+    error: Exception | None = None
+
+
+@dataclass(frozen=True)
+class Outgoing:
+    """A message that a handler sent. Publish it with this id, so that copies are recognized."""
+
+    id: str
+    destination: str
+    body: bytes
+    headers: dict[str, Any]
+
+
+def key_of(message: Message | Position) -> str:
+    """Returns the id as text. Decodes strictly: replacing bytes could make two ids equal."""
+    if isinstance(message, Position):
+        return f"{message.stream}@{message.position}"
+    value = message.id
+    if isinstance(value, bytes | bytearray | memoryview):
+        value = bytes(value).decode()
+    elif isinstance(value, UUID | int) and not isinstance(value, bool):
+        value = str(value)
+    if not isinstance(value, str) or "\0" in value:
+        raise InvalidMessage("the message id is missing or is not text")
+    return value
+
+
+def bytes_of(body: Body) -> bytes | None:
+    if isinstance(body, bytes) or body is None:
+        return body
+    if isinstance(body, str):
+        return body.encode(errors="surrogatepass")
+    if isinstance(body, bytearray | memoryview):
+        return bytes(body)
+    raise UsageError(f"a body must be bytes, str or None, not {type(body).__name__}")
+
+
+def shares_claim(first: Message | Position, second: Message | Position) -> bool:
+    """Whether one SQL call can claim these consecutive messages."""
+    if isinstance(first, Position) and isinstance(second, Position):
+        return (second.stream, second.after) == (first.stream, first.position)
+    return isinstance(first, Message) and isinstance(second, Message)

@@ -1,0 +1,64 @@
+"""The statements. Casts keep them independent of how a driver types its parameters."""
+
+FINGERPRINTS = {
+    "bytes": "{0}idem_fingerprint({1})",
+    "json": "{0}idem_fingerprint(convert_from({1}, 'UTF8')::jsonb)",
+    "none": "{1}",
+}
+
+
+class Statements:
+    def __init__(self, schema: str | None, fingerprint: str) -> None:
+        if fingerprint not in FINGERPRINTS:
+            raise ValueError('fingerprint must be "bytes", "json" or "none"')
+        s = prefix(schema)
+        key = "%s::text, %s::text"
+        digest = FINGERPRINTS[fingerprint].format(s, "%s::bytea")
+        digests = (f"ARRAY(SELECT {FINGERPRINTS[fingerprint].format(s, 'body')}"
+                   " FROM unnest(%s::bytea[]) WITH ORDINALITY u (body, n) ORDER BY n)")
+        failure = "%s::text, to_jsonb(encode(%s::bytea, 'escape'))"
+        outgoing = "o.id::text, o.destination, o.body, o.headers::text, o.message_id"
+
+        self.claim = f"SELECT {s}idem_claim({key}, {digest}, %s::interval)::text"
+        self.claim_many = (f"SELECT outcome::text FROM {s}idem_claim_many"
+                           f"(%s::text[], %s::text, {digests}, %s::interval)")
+        self.claim_positions = (f"SELECT outcome::text FROM {s}idem_claim_positions"
+                                "(%s::text, %s::int8[], %s::text, %s::int8, %s::interval)")
+        self.position = f"SELECT {s}idem_position({key})"
+        self.finish = f"SELECT {s}idem_finish()"
+
+        self.dead = f"SELECT {s}idem_dead({key}, {failure})"
+        # On a known id, idem_dead() could replace the payload of an earlier mismatch.
+        self.dead_if_new = (f"{self.dead} WHERE NOT EXISTS"
+                            f" (SELECT FROM {s}idem_status({key}) WHERE state <> 'abandoned')")
+        self.dead_position = (f"SELECT {s}idem_dead_position"
+                              f"(%s::text, %s::int8, %s::text, {failure}, %s::int8)::text")
+        self.dead_attempt = f"SELECT {s}idem_dead_attempt({key}, %s::int, {failure})"
+
+        self.begin = (f"SELECT outcome::text, attempt FROM {s}idem_begin"
+                      f"({key}, {digest}, %s::interval, %s::interval)")
+        self.takeover = f"SELECT {s}idem_takeover({key}, %s::interval)"
+        self.extend = f"SELECT {s}idem_extend({key}, %s::interval, %s::int) IS NULL"
+        self.complete = f"SELECT {s}idem_complete({key}, attempt => %s::int)"
+        self.is_completed = f"SELECT state = 'completed' FROM {s}idem_status({key})"
+        self.abandon = f"SELECT {s}idem_abandon({key}, %s::int)"
+
+        self.send = f"SELECT {s}idem_send(%s::text, %s::bytea, %s::text::jsonb, {key})::text"
+        self.unsent = (f"SELECT {outgoing} FROM unnest(%s::text[]) WITH ORDINALITY m (id, n),"
+                       f" {s}idem_unsent(m.id, %s::text) WITH ORDINALITY o"
+                       " ORDER BY m.n, o.ordinality")
+        self.unsent_next = (f"SELECT {outgoing} FROM {s}idem_unsent_next"
+                            "(%s::text, %s::int, %s::interval) o")
+        self.sent = f"SELECT {s}idem_sent(%s::text[]::uuid[])"
+
+
+def interval(seconds: float) -> str:
+    return f"{seconds:f} seconds"
+
+
+def prefix(schema: str | None) -> str:
+    if schema is None:
+        return ""
+    if not schema or "%" in schema:
+        raise ValueError('schema must not be empty or contain "%"')
+    return '"' + schema.replace('"', '""') + '".'

@@ -1,0 +1,67 @@
+"""The inbox on Django. Pass a database alias; handlers run in atomic() and get the connection."""
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from typing import Any
+
+from django.db import connections, router, transaction
+from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.migrations.operations.base import Operation
+
+from ._core import Rows
+from ._errors import UsageError
+from ._install import install_sql
+from ._sql import prefix
+from ._sync import SyncBase
+
+
+class Inbox(SyncBase[str, BaseDatabaseWrapper]):
+    @contextmanager
+    def _transaction(self) -> Iterator[BaseDatabaseWrapper]:
+        connection = connections[self._database]
+        outermost = not connection.in_atomic_block
+        if outermost and connection.errors_occurred:
+            # Django does this between requests, and a consumer has none.
+            connection.close_if_unusable_or_obsolete()
+        if outermost and not connection.get_autocommit():
+            raise UsageError("autocommit is off, so the inbox could not commit")
+        with ExitStack() as stack:
+            try:
+                # A durable block may be nested in TestCase's, but in no other.
+                stack.enter_context(transaction.atomic(self._database, durable=True))
+            except RuntimeError as error:
+                raise UsageError("inside atomic(), the inbox could not commit") from error
+            yield connection
+
+    async def _query(self, tx: BaseDatabaseWrapper, sql: str, *values: object) -> Rows:
+        with tx.cursor() as cursor:
+            cursor.execute(sql, values)
+            return list(cursor.fetchall())
+
+    def _end_thread(self) -> None:
+        connections[self._database].close()
+
+
+class InstallInbox(Operation):
+    """Installs or updates the portable edition. Reversing it keeps the inbox and its records."""
+
+    def __init__(self, schema: str | None = None) -> None:
+        self.schema = schema
+
+    def describe(self) -> str:
+        return "Install idem_inbox"
+
+    def state_forwards(self, app_label: str, state: Any) -> None:
+        pass
+
+    def database_forwards(self, app_label: str, schema_editor: Any, *states: Any) -> None:
+        if router.allow_migrate(schema_editor.connection.alias, app_label):
+            schema_editor.execute(install_sql(self.schema), params=None)
+
+    def database_backwards(self, app_label: str, schema_editor: Any, *states: Any) -> None:
+        pass
+
+
+def reset(using: str = "default", schema: str | None = None) -> None:
+    """Empties the inbox, which the flush after a TransactionTestCase does not. For tests only."""
+    with connections[using].cursor() as cursor:
+        cursor.execute(f"SELECT {prefix(schema)}idem_reset()")

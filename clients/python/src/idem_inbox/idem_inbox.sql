@@ -1,0 +1,1 @@
+../../../../portable/idem_inbox.sql

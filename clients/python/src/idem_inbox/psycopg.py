@@ -1,0 +1,79 @@
+"""The inbox on psycopg 3. Pass a connection or a psycopg_pool pool; handlers get a connection."""
+import threading
+from collections.abc import AsyncIterator, Iterator
+from contextlib import (
+    AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, contextmanager,
+)
+from typing import Any, Protocol
+from weakref import WeakKeyDictionary
+
+from psycopg import AsyncConnection, AsyncCursor, Connection, Cursor
+from psycopg.pq import TransactionStatus
+from psycopg.rows import tuple_row
+
+from ._async import AsyncBase
+from ._core import Rows
+from ._errors import UsageError
+from ._install import install_sql
+from ._sync import SyncBase
+
+# Threads that share a connection take turns, or their transactions would merge.
+_turns: "WeakKeyDictionary[Connection[Any], threading.RLock]" = WeakKeyDictionary()
+
+
+class Pool(Protocol):
+    def connection(self) -> AbstractContextManager[Connection[Any]]: ...
+
+
+class AsyncPool(Protocol):
+    def connection(self) -> AbstractAsyncContextManager[AsyncConnection[Any]]: ...
+
+
+def _require_idle(connection: Connection[Any] | AsyncConnection[Any]) -> None:
+    if connection.pgconn.transaction_status == TransactionStatus.IDLE:
+        return
+    if connection.closed:
+        raise UsageError("the connection is closed; pass a pool to reconnect after an outage")
+    raise UsageError("the connection is already in a transaction, so the inbox could not commit")
+
+
+class Inbox(SyncBase[Connection[Any] | Pool, Connection[Any]]):
+    @contextmanager
+    def _transaction(self) -> Iterator[Connection[Any]]:
+        database = self._database
+        if isinstance(database, Connection):
+            with _turns.get(database) or _turns.setdefault(database, threading.RLock()):
+                _require_idle(database)
+                with database.transaction():
+                    yield database
+        else:
+            with database.connection() as connection, connection.transaction():
+                yield connection
+
+    async def _query(self, tx: Connection[Any], sql: str, *values: object) -> Rows:
+        return Cursor(tx, row_factory=tuple_row).execute(sql, values).fetchall()
+
+
+class AsyncInbox(AsyncBase[AsyncConnection[Any] | AsyncPool, AsyncConnection[Any]]):
+    """Concurrent calls need a pool."""
+
+    @asynccontextmanager
+    async def _transaction(self) -> AsyncIterator[AsyncConnection[Any]]:
+        database = self._database
+        if isinstance(database, AsyncConnection):
+            _require_idle(database)
+            async with database.transaction():
+                yield database
+        else:
+            async with database.connection() as connection, connection.transaction():
+                yield connection
+
+    async def _query(self, tx: AsyncConnection[Any], sql: str, *values: object) -> Rows:
+        cursor = await AsyncCursor(tx, row_factory=tuple_row).execute(sql, values)
+        return await cursor.fetchall()
+
+
+def install(connection: Connection[Any], schema: str | None = None) -> None:
+    """Installs or updates the portable edition, and commits unless a transaction is open."""
+    with connection.transaction():
+        connection.execute(install_sql(schema))

@@ -1,0 +1,74 @@
+"""The inbox on SQLAlchemy with psycopg. Pass a sessionmaker; handlers get a session."""
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
+from typing import TYPE_CHECKING
+
+from sqlalchemy import event
+from sqlalchemy.engine import Connection
+from sqlalchemy.orm import Session
+
+from ._async import AsyncBase
+from ._core import Rows
+from ._errors import UsageError
+from ._sync import SyncBase
+
+if TYPE_CHECKING:  # importing it requires greenlet
+    from sqlalchemy.ext.asyncio import AsyncSession
+
+
+def _require_idle(session: Session) -> None:
+    bind = session.bind
+    if session.in_transaction() or (isinstance(bind, Connection) and bind.in_transaction()):
+        raise UsageError("the session is already in a transaction, so the inbox could not commit")
+
+
+def _refuse_commit(session: Session) -> None:
+    if not session.in_nested_transaction():
+        raise UsageError("a handler must not commit; use session.flush()")
+
+
+def _refuse_autocommit(session: Session) -> None:
+    if getattr(session.connection().connection, "autocommit", False):
+        raise UsageError("under AUTOCOMMIT, the claim would commit without the work")
+
+
+@contextmanager
+def _without_commits(session: Session) -> Iterator[None]:
+    event.listen(session, "before_commit", _refuse_commit)
+    try:
+        yield
+    finally:
+        event.remove(session, "before_commit", _refuse_commit)
+
+
+def _execute(session: Session, sql: str, values: tuple[object, ...]) -> Rows:
+    session.flush()  # so that an error belongs to the handler that caused it
+    # A list of one row, or version 1.4 would take a leading array for several rows.
+    return session.connection().exec_driver_sql(sql, [values] if values else None).fetchall()
+
+
+class Inbox(SyncBase[Callable[[], Session], Session]):
+    @contextmanager
+    def _transaction(self) -> Iterator[Session]:
+        session = self._database()
+        _require_idle(session)
+        with session, session.begin(), _without_commits(session):
+            _refuse_autocommit(session)
+            yield session
+
+    async def _query(self, tx: Session, sql: str, *values: object) -> Rows:
+        return _execute(tx, sql, values)
+
+
+class AsyncInbox(AsyncBase[Callable[[], "AsyncSession"], "AsyncSession"]):
+    @asynccontextmanager
+    async def _transaction(self) -> AsyncIterator["AsyncSession"]:
+        session = self._database()
+        _require_idle(session.sync_session)
+        async with session, session.begin():
+            await session.run_sync(_refuse_autocommit)
+            with _without_commits(session.sync_session):
+                yield session
+
+    async def _query(self, tx: "AsyncSession", sql: str, *values: object) -> Rows:
+        return await tx.run_sync(_execute, sql, values)
