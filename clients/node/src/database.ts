@@ -1,0 +1,83 @@
+// One consumer's access to the database.
+
+import { setTimeout as sleep } from 'node:timers/promises';
+import { CONFLICT, UsageError, asError, sqlstate } from './errors.js';
+import { bytesOf } from './messages.js';
+import { interval, statements } from './sql.js';
+import type { Adapter, Message, Options, Position, Result } from './types.js';
+
+const CONFLICT_RETRIES = 10;
+
+export interface Value<T> {
+  value: T;
+}
+
+/** 2 ** 31 is the limit of timers. */
+export function isDuration(milliseconds: number): boolean {
+  return milliseconds >= 0 && milliseconds < 2 ** 31;
+}
+
+export class Database<Tx> {
+  readonly sql;
+  readonly attempts;
+  readonly pauseMs;
+  readonly maxWait;
+
+  constructor(
+    private readonly adapter: Adapter<Tx>, readonly consumer: string, readonly options: Options,
+  ) {
+    const { fingerprint = 'bytes', attempts = 3, pauseMs = 200, maxWaitMs } = options;
+    // The database would reject some of these as invalid data, which looks like a bad message.
+    if (!consumer || Buffer.byteLength(consumer) > 1024 || consumer.includes('\0')) {
+      throw new UsageError('consumer must have 1 to 1024 bytes, and no NUL');
+    }
+    if (!(attempts >= 1 && isDuration(pauseMs) && isDuration(maxWaitMs ?? 0))) {
+      throw new UsageError('attempts must be positive; pauseMs and maxWaitMs finite, not negative');
+    }
+    if (!['bytes', 'json', 'none'].includes(fingerprint)) {
+      throw new UsageError("fingerprint must be 'bytes', 'json' or 'none'");
+    }
+    if (typeof adapter.transaction !== 'function' || 'exec' in adapter) {
+      throw new UsageError('pass an adapter, such as fromPool(pool) or fromPGlite(db)');
+    }
+    this.sql = statements(options.schema, fingerprint);
+    this.attempts = attempts;
+    this.pauseMs = pauseMs;
+    this.maxWait = maxWaitMs === undefined ? null : interval(maxWaitMs);
+  }
+
+  content(message: Message | Position): Buffer | null {
+    return this.options.fingerprint === 'none' ? null : bytesOf(message.body);
+  }
+
+  async commit<T>(work: (tx: Tx) => Promise<T>): Promise<T> {
+    for (let conflicts = 1; ; conflicts++) {
+      try {
+        return await this.adapter.transaction(work);
+      } catch (error) {
+        if (!CONFLICT.test(sqlstate(error)) || conflicts > CONFLICT_RETRIES) throw error;
+      }
+      await sleep(Math.random() * 2 ** conflicts);
+    }
+  }
+
+  async rows<Row>(tx: Tx, text: string, ...values: unknown[]): Promise<readonly Row[]> {
+    return (await this.adapter.query(tx, text, values)).rows as readonly Row[];
+  }
+
+  async value<T>(tx: Tx, text: string, ...values: unknown[]): Promise<T | undefined> {
+    return (await this.rows<Value<T | null>>(tx, text, ...values))[0]?.value ?? undefined;
+  }
+
+  /** Runs a statement in a transaction of its own. Its first parameters are key and consumer. */
+  call<T>(text: string, key: string, ...values: unknown[]): Promise<T | undefined> {
+    return this.commit((tx) => this.value<T>(tx, text, key, this.consumer, ...values));
+  }
+
+  /** Pauses, because a broker may redeliver at once. */
+  async retry(error: unknown): Promise<Result> {
+    if (error instanceof UsageError) throw error;
+    await sleep(this.pauseMs);
+    return { verdict: 'retry', error: asError(error) };
+  }
+}

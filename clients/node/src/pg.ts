@@ -1,0 +1,37 @@
+// The adapter for node-postgres.
+
+import type { Pool, PoolClient } from 'pg';
+import { UsageError } from './errors.js';
+import type { Adapter } from './types.js';
+
+// Without a listener, a lost connection would end the process. Its next query fails anyway.
+const ignore = () => undefined;
+
+/** Handlers get a client of the pool, which they must not release. */
+export function fromPool(pool: Pool): Adapter<PoolClient> {
+  if (!('totalCount' in pool)) {
+    throw new UsageError('pass a Pool: on a Client, other queries could join the transaction');
+  }
+  if (pool.listenerCount('error') === 0) pool.on('error', ignore);
+  return {
+    async transaction(work) {
+      const client = await pool.connect();
+      let broken = false;
+      client.on('error', ignore);
+      try {
+        await client.query('BEGIN');
+        const result = await work(client);
+        if ((await client.query('COMMIT')).command !== 'COMMIT') {
+          throw new UsageError('a query that the handler did not await aborted the transaction');
+        }
+        return result;
+      } catch (error) {
+        await client.query('ROLLBACK').catch(() => { broken = true; });
+        throw error;
+      } finally {
+        client.off('error', ignore).release(broken);
+      }
+    },
+    query: (client, text, values) => client.query(text, values),
+  };
+}

@@ -1,0 +1,51 @@
+// The statements. Casts keep them independent of how a driver types parameters and results.
+// A single result column is named "value".
+
+export function statements(schema: string | undefined, fingerprint: 'bytes' | 'json' | 'none') {
+  const s = schema === undefined ? '' : `"${schema.replaceAll('"', '""')}".`;
+  const key = '$1::text, $2::text';
+  const digest = (body: string) => ({
+    bytes: `${s}idem_fingerprint(${body})`,
+    json: `${s}idem_fingerprint(convert_from(${body}, 'UTF8')::jsonb)`,
+    none: body,
+  })[fingerprint];
+  const failure = "$3::text, to_jsonb(encode($4::bytea, 'escape'))";
+  const outgoing = 'o.id::text, o.destination, o.body, o.headers::text, o.message_id AS key';
+  const dead = `SELECT ${s}idem_dead(${key}, ${failure}) AS value`;
+
+  return {
+    claim: `SELECT ${s}idem_claim(${key}, ${digest('$3::bytea')}, $4::interval)::text AS value`,
+    claimMany: `SELECT outcome::text AS value FROM ${s}idem_claim_many($1::text[], $2::text,
+      ARRAY(SELECT ${digest('body')} FROM unnest($3::bytea[]) WITH ORDINALITY u (body, n) ORDER BY n),
+      $4::interval)`,
+    claimPositions: `SELECT outcome::text AS value FROM ${s}idem_claim_positions(
+      $1::text, $3::text[]::int8[], $2::text, $4::text::int8, $5::interval)`,
+    position: `SELECT ${s}idem_position(${key})::text AS value`,
+    finish: `SELECT ${s}idem_finish() AS value`,
+
+    dead,
+    // On a known id, idem_dead() could replace the payload of an earlier mismatch.
+    deadIfNew: `${dead} WHERE NOT EXISTS (SELECT FROM ${s}idem_status(${key}) WHERE state <> 'abandoned')`,
+    deadPosition: `SELECT ${s}idem_dead_position(
+      $1::text, $5::text::int8, $2::text, ${failure}, $6::text::int8)::text AS value`,
+    deadAttempt: `SELECT ${s}idem_dead_attempt(${key}, $5::int, ${failure})`,
+
+    begin: `SELECT outcome::text, attempt FROM ${s}idem_begin(
+      ${key}, ${digest('$3::bytea')}, $4::interval, $5::interval)`,
+    takeover: `SELECT ${s}idem_takeover(${key}, $3::interval) AS value`,
+    extend: `SELECT ${s}idem_extend(${key}, $3::interval, $4::int)`,
+    complete: `SELECT ${s}idem_complete(${key}, attempt => $3::int) AS value`,
+    isCompleted: `SELECT state = 'completed' AS value FROM ${s}idem_status(${key})`,
+    abandon: `SELECT ${s}idem_abandon(${key}, $3::int)`,
+
+    send: `SELECT ${s}idem_send($3::text, $4::bytea, $5::text::jsonb, ${key})::text AS value`,
+    unsent: `SELECT ${outgoing} FROM unnest($1::text[]) WITH ORDINALITY m (id, n),
+      ${s}idem_unsent(m.id, $2::text) WITH ORDINALITY o ORDER BY m.n, o.ordinality`,
+    unsentNext: `SELECT ${outgoing} FROM ${s}idem_unsent_next($1::text, 100, $2::interval) o`,
+    sent: `SELECT ${s}idem_sent($1::text[]::uuid[])`,
+  };
+}
+
+export function interval(milliseconds: number): string {
+  return `${milliseconds.toFixed(3)} ms`;
+}
