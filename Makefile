@@ -7,6 +7,7 @@
 # make check-all	check-full, then the tests on every other major version
 # make check-releases	updates from each released version
 # make check-portable	the portable edition
+# make check-clients	the Python and Node.js packages
 # make check-schema-tools	migrations with Alembic, Rails, Django and EF Core
 # make check-e2e	the programs in examples/ against real brokers and poolers
 # make check-dates	the tests where the calendar does something, in three zones
@@ -17,6 +18,7 @@
 # make demo	the bookstore story, on a throw-away server
 # make example-dotnet	the same told in C#, if there is a .NET SDK
 # make pack-dotnet	the NuGet packages, into clients/dotnet/packages or NUPKG_DIR
+# make pack-python, make pack-node	into clients/packages or PACKAGE_DIR
 # make bench, make model	measurements; the model of the ring
 # make coverage	which lines the tests reach, by gcov (ten minutes)
 # make lint	linters, on the files added after 1.0 (FILES=... for some)
@@ -28,8 +30,8 @@
 # make sanitize, make valgrind	the tests with ASan and UBSan; under valgrind
 
 own_targets = check check-e2e check-all check-dates check-package check-storm dist \
-	check-full check-releases check-portable check-schema-tools \
-	demo example-dotnet pack-dotnet portable \
+	check-full check-releases check-portable check-schema-tools check-clients \
+	demo example-dotnet pack-dotnet pack-python pack-node portable \
 	bench model analyse coverage lint format version fuzz sqlsmith sanitize valgrind
 
 # The sources may lie elsewhere: make -f THERE/Makefile builds here.
@@ -64,7 +66,7 @@ check-full:
 check-all:
 	@test/versions/run
 
-check-dates check-e2e check-package check-portable check-schema-tools check-storm:
+check-clients check-dates check-e2e check-package check-portable check-schema-tools check-storm:
 	@test/$(@:check-%=%)/run
 
 check-releases:
@@ -90,6 +92,10 @@ example-dotnet:
 NUPKG_DIR ?= clients/dotnet/packages
 pack-dotnet:
 	dotnet pack clients/dotnet/IdemInbox.slnx --output "$(NUPKG_DIR)"
+
+PACKAGE_DIR ?= clients/packages
+pack-python pack-node:
+	@clients/pack $(@:pack-%=%) "$(PACKAGE_DIR)"
 
 analyse coverage lint:
 	@test/tools/$@/run

@@ -113,7 +113,7 @@ sub examples_of
 		{
 			is_example($where, $text) if $file eq 'README.md';
 		}
-		elsif ($language !~ /^(sh|psql|js|perl|yaml|dockerfile)$/)
+		elsif ($language !~ /^(sh|psql|js|ts|python|perl|yaml|dockerfile)$/)
 		{
 			die "$where: what is a block of \"$language\"?";
 		}

@@ -1,0 +1,40 @@
+// The package on PGlite, loaded as an ES module.
+'use strict';
+
+const assert = require('node:assert/strict');
+const { test } = require('node:test');
+
+test('a handler can be tested without a server', async (t) => {
+  const { Inbox, InvalidMessage, install } = await import('idem-inbox');
+  const { createTestDatabase, fromPGlite } = await import('idem-inbox/pglite');
+  assert.equal(InvalidMessage, require('idem-inbox').InvalidMessage);
+
+  const db = await createTestDatabase();
+  t.after(() => db.close());
+  const rows = async (text) => (await db.query(text, [], { rowMode: 'array' })).rows.flat();
+  await db.exec('CREATE TABLE reservation (copies int CHECK (copies > 0))');
+  const published = [];
+  const inbox = new Inbox(fromPGlite(db), 'c', { pauseMs: 0, publish: ({ body }) => published.push(`${body}`) });
+  async function reserve(tx, message) {
+    await tx.query('INSERT INTO reservation VALUES ($1)', [message.body]);
+    await inbox.send(tx, message, 'out', message.body);
+  }
+
+  const results = await inbox.processBatch([
+    { id: Buffer.from('a'), body: '1' }, { id: 'a', body: '1' }, { id: 'b', body: '0' },
+    { id: 'a', body: '2' }, { stream: 's', position: 2n ** 62n, after: null, body: '3' }], reserve);
+  assert.deepEqual(results.map(({ verdict, outcome, error }) => `${verdict} ${outcome ?? error.code}`),
+    ['ack claimed', 'ack duplicate', 'dead 23514', 'dead mismatch', 'ack claimed']);
+  assert.deepEqual([await rows('TABLE reservation'), published], [[1, 3], ['1', '3']]);
+  assert.deepEqual(await rows('SELECT payload FROM idem_attention ORDER BY 1'), ['0', '2']);
+  assert.equal(await inbox.position('s'), 2n ** 62n);
+  assert.equal((await inbox.act({ id: 'mail' }, () => {})).outcome, 'claimed');
+
+  await db.exec('SELECT idem_reset()');
+  assert.equal((await inbox.process({ id: 'a', body: '1' }, reserve)).outcome, 'claimed');
+
+  await db.exec('BEGIN; SET search_path = public, pg_temp');
+  await install(db, 'Other inbox é');
+  assert.deepEqual(await rows('SHOW search_path'), ['public, pg_temp']);
+  assert.deepEqual(await rows(`SELECT "Other inbox é".idem_seen('a', 'c'), idem_seen('a', 'c')`), [false, true]);
+});

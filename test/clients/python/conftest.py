@@ -1,0 +1,47 @@
+import uuid
+
+import psycopg
+import pytest
+
+from drivers import DRIVERS
+
+
+@pytest.fixture(scope="session", params=DRIVERS)
+def driver(request):
+    kind, edition, options = DRIVERS[request.param]
+    made = kind(edition, **options)
+    made.edition = edition
+    yield made
+    made.close()
+
+
+class World:
+    """A new consumer, and a second session that sees what became of its messages."""
+
+    def __init__(self, edition):
+        self.consumer = uuid.uuid4().hex
+        self.other = psycopg.connect(dbname=edition, autocommit=True)
+        self.execute("SELECT start_scenario(), idem_register($consumer, owner => 'app')")
+
+    def expand(self, sql):
+        return sql.replace("$consumer", f"'{self.consumer}'")
+
+    def execute(self, sql, *values):
+        return self.other.execute(self.expand(sql), values or None)
+
+    def value(self, sql):
+        return self.execute(sql).fetchone()[0]
+
+    def effects(self):
+        return self.value("SELECT effects()")
+
+    def dead(self):
+        return self.value("SELECT dead($consumer)")
+
+
+@pytest.fixture
+def world(request):
+    has_driver = "driver" in request.fixturenames
+    made = World(request.getfixturevalue("driver").edition if has_driver else "extension")
+    yield made
+    made.other.close()

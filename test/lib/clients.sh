@@ -1,0 +1,24 @@
+# shellcheck shell=bash disable=SC2154,SC2034
+# The Python and Node.js packages, for scripts that run programs built on them.
+
+export PYTHONPATH=$top/clients/python/src${PYTHONPATH:+:$PYTHONPATH}
+
+# What building the Node.js package takes; add it to sandbox_npm.
+node_client_tools=$(sed -n '/"devDependencies"/,/}/s/^ *"\(.*\)": "\(.*\)",\?$/\1@\2/p' \
+    "$top/clients/node/package.json" | tr '\n' ' ')
+
+# Builds the tarball into $sandbox/packages, and unpacks it in the copy of the work tree.
+install_node_client()
+{
+    "$top/clients/pack" node "$sandbox/packages" >"$sandbox/pack.log" 2>&1 ||
+        { cat "$sandbox/pack.log" >&2; die "could not build the Node.js package"; }
+    mkdir -p "$top/node_modules/idem-inbox"
+    tar -C "$top/node_modules/idem-inbox" --strip-components=1 -xf "$sandbox"/packages/*.tgz
+}
+
+# Current Python libraries, in $cache/python-client.  Needs cache.sh.
+install_python_latest()
+{
+    conda_install python-client python=3.12 psycopg=3.3 psycopg-c psycopg-pool sqlalchemy=2.1 \
+        greenlet django=6.0 pytest=9 mypy=1.20
+}
