@@ -2,66 +2,77 @@
 -- idem_export_*, which import.sql reads.  See docs/portable.md.
 --
 -- The inbox stays locked until the transaction ends.  Remove it in the same
--- transaction, or a later claim will be missing from the copy.
+-- transaction, or a later claim will be missing from the copy.  The tables are
+-- unlogged, so no publication carries them, and a crash empties them.
 
-DO $$
+DO $export$
 DECLARE
+script CONSTANT pg_catalog.text := $script$
+DECLARE
+	-- The tables that can hold unfinished records.
+	record_tables regclass[] := ARRAY(
+		SELECT oid FROM pg_class WHERE relnamespace = '@schema@'::regnamespace AND relkind = 'r'
+		  AND relname IN ('idem_record', 'idem_generation_1', 'idem_generation_2', 'idem_generation_3', 'idem_kept'));
+	relation regclass;
 	revocation text;
 BEGIN
 	IF current_setting('transaction_isolation') <> 'read committed' THEN
 		RAISE feature_not_supported USING MESSAGE = 'the export requires isolation level READ COMMITTED',
 			DETAIL = 'It must see the claims that it waits for.';
-	ELSIF to_regclass(format('%I.idem_stream', current_schema())) IS NULL THEN
-		RAISE undefined_object USING
-			MESSAGE = format('schema "%s" does not hold idem_inbox 1.1 or later', current_schema()),
+	ELSIF to_regclass('@schema@.idem_stream') IS NULL THEN
+		RAISE undefined_object USING MESSAGE = 'schema @schema@ does not hold idem_inbox 1.1 or later',
 			HINT = 'Put its schema first in search_path, or run ALTER EXTENSION idem_inbox UPDATE.';
 	END IF;
 	-- Locking a view locks its tables.
-	LOCK idem_consumer, idem_inbox, idem_stream, idem_quarantine, idem_resolution;
+	EXECUTE 'LOCK ' || array_to_string(record_tables, ', ');
+	LOCK @schema@.idem_consumer, @schema@.idem_inbox, @schema@.idem_stream,
+		 @schema@.idem_quarantine, @schema@.idem_resolution;
 
-	IF to_regclass(format('%I.idem_record', current_schema())) IS NOT NULL THEN
-		CREATE TABLE idem_export_setting AS
-		SELECT retention, lease, attention_after, max_result, auto_register, consumer_owner FROM idem_setting;
-
-		CREATE TABLE idem_export_record AS
-		SELECT received_at, completed_at, lease_until, consumer_id, attempt, message_id, fingerprint, detail
-		FROM idem_record;
+	IF to_regclass('@schema@.idem_setting') IS NOT NULL THEN
+		CREATE UNLOGGED TABLE @schema@.idem_export_setting AS
+		SELECT retention, lease, attention_after, max_result, auto_register, consumer_owner
+		FROM @schema@._idem_settings();
 	ELSE
-		PERFORM idem_version();		-- loads the library, which defines the settings
-		CREATE TABLE idem_export_setting AS
-		SELECT retention,
+		PERFORM @schema@.idem_version();		-- loads the library, which defines the settings
+		CREATE UNLOGGED TABLE @schema@.idem_export_setting AS
+		SELECT max(retention) AS retention,
 			   current_setting('idem_inbox.lease')::interval AS lease,
 			   current_setting('idem_inbox.attention_after')::interval AS attention_after,
 			   (SELECT setting::int FROM pg_settings WHERE name = 'idem_inbox.max_result') AS max_result,
 			   current_setting('idem_inbox.auto_register')::bool AS auto_register,
 			   nullif(current_setting('idem_inbox.consumer_owner'), '')::name AS consumer_owner
-		FROM idem_generation WHERE role = 'current';
-
-		CREATE TABLE idem_export_record AS
-		SELECT received_at, completed_at, lease_until, consumer_id, attempt, message_id::text, fingerprint, detail
-		FROM (TABLE idem_generation_1 UNION ALL TABLE idem_generation_2
-			  UNION ALL TABLE idem_generation_3 UNION ALL TABLE idem_kept) r
-		WHERE completed_at IS DISTINCT FROM '-infinity';	-- placeholders of a rotation
+		FROM @schema@.idem_generation;
 	END IF;
 
-	CREATE TABLE idem_export_consumer AS
-	SELECT consumer_id, name, retention, lease, owner, created_at, renew FROM idem_consumer;
-	CREATE TABLE idem_export_stream AS
-	SELECT consumer_id, stream, stream_position, updated_at FROM idem_stream;
-	CREATE TABLE idem_export_quarantine AS
+	CREATE UNLOGGED TABLE @schema@.idem_export_record AS
+	SELECT i.received_at, CASE i.state WHEN 'abandoned' THEN 'infinity' ELSE i.completed_at END AS completed_at,
+		   i.lease_until, c.consumer_id, i.attempt, i.message_id::text COLLATE "C", i.fingerprint, i.result AS detail
+	FROM @schema@.idem_inbox i JOIN @schema@.idem_consumer c ON c.name = i.consumer;
+	-- The view does not say who began an unfinished attempt.
+	FOREACH relation IN ARRAY record_tables LOOP
+		EXECUTE format('UPDATE @schema@.idem_export_record e SET detail = r.detail FROM %s r
+			WHERE (r.consumer_id, r.message_id::text, r.attempt) = (e.consumer_id, e.message_id, e.attempt)
+			  AND r.completed_at IS NULL AND e.completed_at IS NULL', relation);
+	END LOOP;
+
+	CREATE UNLOGGED TABLE @schema@.idem_export_consumer AS
+	SELECT consumer_id, name, retention, lease, owner, created_at, renew FROM @schema@.idem_consumer;
+	CREATE UNLOGGED TABLE @schema@.idem_export_stream AS
+	SELECT consumer_id, stream, stream_position, updated_at FROM @schema@.idem_stream;
+	CREATE UNLOGGED TABLE @schema@.idem_export_quarantine AS
 	SELECT consumer_id, message_id::text, fingerprint, known_fingerprint, deliveries, first_at, last_at,
 		   delivered_to, dismissed_at
-	FROM idem_quarantine;
-	CREATE TABLE idem_export_resolution AS
-	SELECT resolved_at, consumer, message_id::text, action, changed, role FROM idem_resolution;
+	FROM @schema@.idem_quarantine;
+	CREATE UNLOGGED TABLE @schema@.idem_export_resolution AS
+	SELECT resolved_at, consumer, message_id::text, action, changed, role FROM @schema@.idem_resolution;
 
 	-- Version 1.1 has no outbox.
-	CREATE TABLE idem_export_outbox (
+	CREATE UNLOGGED TABLE @schema@.idem_export_outbox (
 		stored_at timestamptz, id uuid, consumer_id int, message_id text, destination text, headers jsonb, body bytea);
-	IF to_regproc(format('%I.idem_unsent_next', current_schema())) IS NOT NULL THEN
-		LOCK idem_outbox;
-		INSERT INTO idem_export_outbox
-		SELECT stored_at, id, consumer_id, message_id, destination, headers, body FROM idem_outbox;
+	IF to_regproc('@schema@.idem_unsent_next') IS NOT NULL THEN
+		LOCK @schema@.idem_outbox;
+		INSERT INTO @schema@.idem_export_outbox
+		SELECT stored_at, id, consumer_id, message_id, destination, headers, body FROM @schema@.idem_outbox;
 	END IF;
 
 	-- Default privileges must not expose the copy.
@@ -69,10 +80,24 @@ BEGIN
 		SELECT DISTINCT format('REVOKE ALL ON %s FROM %s', c.oid::regclass,
 							   CASE a.grantee WHEN 0 THEN 'PUBLIC' ELSE a.grantee::regrole::text END)
 		FROM pg_class c, aclexplode(c.relacl) a
-		WHERE c.relnamespace = quote_ident(current_schema())::regnamespace
+		WHERE c.relnamespace = '@schema@'::regnamespace
 		  AND starts_with(c.relname, 'idem_export_') AND a.grantee <> c.relowner
 	LOOP
 		EXECUTE revocation;
 	END LOOP;
 END
-$$;
+$script$;
+
+target CONSTANT pg_catalog.text := pg_catalog.current_schema();
+caller_path CONSTANT pg_catalog.text := pg_catalog.current_setting('search_path');
+BEGIN
+	-- With the schema in search_path, another role's overloads could be called.
+	PERFORM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
+	IF (translate(target, '"$''' || chr(92), '') = target) IS NOT TRUE THEN
+		RAISE invalid_schema_name USING MESSAGE = format('cannot export from schema "%s"', target),
+			HINT = 'Put the inbox''s schema first in search_path. Its name must not contain quotes, dollar signs or backslashes.';
+	END IF;
+	EXECUTE format('DO %L', replace(script, '@schema@', quote_ident(target)));
+	PERFORM set_config('search_path', caller_path, true);
+END
+$export$;

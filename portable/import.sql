@@ -1,64 +1,91 @@
 -- Moves the tables that export.sql made into the empty inbox in the current
 -- schema, of either edition, and drops them.  See docs/portable.md.
 
-DO $$
+DO $import$
+DECLARE
+script CONSTANT pg_catalog.text := $script$
 DECLARE
 	old record;
-	records regclass := to_regclass(format('%I.idem_record', current_schema()));
-	portable bool := records IS NOT NULL;
+	portable bool := to_regclass('@schema@.idem_setting') IS NOT NULL;
+	records regclass := to_regclass('@schema@.idem_record');
 	longer_retention interval;
 BEGIN
-	LOCK idem_consumer, idem_inbox;
-	IF EXISTS (SELECT FROM idem_consumer) THEN
+	LOCK @schema@.idem_consumer, @schema@.idem_inbox;
+	IF EXISTS (SELECT FROM @schema@.idem_consumer) THEN
 		RAISE object_not_in_prerequisite_state USING MESSAGE = 'the inbox is not empty',
 			HINT = 'Import into a new installation, before its consumers start.';
 	END IF;
 
-	SELECT * INTO STRICT old FROM idem_export_setting;
-	IF portable THEN
-		UPDATE idem_setting
-		SET (retention, lease, attention_after, max_result, auto_register, consumer_owner) =
-			(TABLE idem_export_setting)
-		WHERE only_row;
+	SELECT * INTO old FROM @schema@.idem_export_setting;
+	IF NOT FOUND THEN
+		RAISE object_not_in_prerequisite_state USING MESSAGE = 'the exported tables are empty',
+			DETAIL = 'They are unlogged, and do not survive a crash or a failover.',
+			HINT = 'Restore the inbox, then export and import it in one transaction.';
+	ELSIF portable THEN
+		DELETE FROM @schema@.idem_setting WHERE only_row;
+		INSERT INTO @schema@.idem_setting (retention, lease, attention_after, max_result, auto_register, consumer_owner)
+		TABLE @schema@.idem_export_setting;
 	ELSE
-		PERFORM idem_version();		-- loads the library, which defines the settings
-		SELECT relation, CASE WHEN old.retention > retention THEN old.retention END
-		INTO STRICT records, longer_retention FROM idem_generation WHERE role = 'current';
-		RAISE NOTICE 'set the parameters idem_inbox.* to match the previous settings: %', to_json(old);
+		PERFORM @schema@.idem_set_retention(least(old.retention, interval '68 years'));
+		SELECT CASE WHEN old.retention > max(retention) THEN old.retention END INTO longer_retention
+		FROM @schema@.idem_generation;
+		RAISE NOTICE 'set the parameters idem_inbox.* to match the previous settings: %', to_jsonb(old) - 'retention';
 	END IF;
 
-	-- If the extension's retention is shorter, each consumer keeps the previous one.
-	PERFORM idem_register(name, owner => current_user) FROM idem_export_consumer ORDER BY consumer_id;
-	UPDATE idem_consumer c
+	-- If idem_inbox.retention is set and shorter, each consumer keeps the previous retention.
+	PERFORM @schema@.idem_register(name::text, NULL::interval, NULL::interval, current_user, NULL::bool)
+	FROM @schema@.idem_export_consumer ORDER BY consumer_id;
+	UPDATE @schema@.idem_consumer c
 	SET retention = greatest(e.retention, longer_retention), lease = e.lease, owner = e.owner,
 		created_at = e.created_at, renew = e.renew
-	FROM idem_export_consumer e WHERE e.name = c.name;
+	FROM @schema@.idem_export_consumer e WHERE e.name = c.name;
 
-	CREATE VIEW idem_export_number AS
-	SELECT e.consumer_id, c.consumer_id AS new_id FROM idem_export_consumer e JOIN idem_consumer c USING (name);
+	CREATE VIEW @schema@.idem_export_number AS
+	SELECT e.consumer_id, c.consumer_id AS new_id
+	FROM @schema@.idem_export_consumer e JOIN @schema@.idem_consumer c USING (name);
 
+	-- The only statement that writes records: no function can set all of their fields.
+	IF records IS NULL THEN
+		SELECT relation INTO STRICT records FROM @schema@.idem_generation WHERE role = 'current';
+	END IF;
 	EXECUTE format('
 		INSERT INTO %s (%s received_at, completed_at, lease_until, consumer_id, attempt, message_id, fingerprint, detail)
 		SELECT %s received_at, completed_at, lease_until, new_id, attempt, message_id, fingerprint, detail
-		FROM idem_export_record JOIN idem_export_number USING (consumer_id)',
+		FROM @schema@.idem_export_record JOIN @schema@.idem_export_number USING (consumer_id)',
 		records, CASE WHEN portable THEN 'written_at,' END, CASE WHEN portable THEN 'now(),' END);
-	IF portable THEN
-		INSERT INTO idem_unfinished
-		SELECT consumer_id, received_at, message_id FROM idem_record WHERE completed_at IS NULL;
-	END IF;
-	INSERT INTO idem_stream (consumer_id, stream, stream_position, updated_at)
-	SELECT new_id, stream, stream_position, updated_at
-	FROM idem_export_stream JOIN idem_export_number USING (consumer_id);
-	INSERT INTO idem_quarantine
-	SELECT new_id, message_id, fingerprint, known_fingerprint, deliveries, first_at, last_at, delivered_to, dismissed_at
-	FROM idem_export_quarantine JOIN idem_export_number USING (consumer_id);
-	INSERT INTO idem_outbox (stored_at, id, consumer_id, message_id, destination, headers, body)
-	SELECT stored_at, id, new_id, message_id, destination, headers, body
-	FROM idem_export_outbox JOIN idem_export_number USING (consumer_id);
-	INSERT INTO idem_resolution TABLE idem_export_resolution;
 
-	DROP VIEW idem_export_number;
-	DROP TABLE idem_export_setting, idem_export_consumer, idem_export_record, idem_export_stream,
-		idem_export_quarantine, idem_export_outbox, idem_export_resolution;
+	IF portable THEN
+		INSERT INTO @schema@.idem_unfinished
+		SELECT consumer_id, received_at, message_id FROM @schema@.idem_record WHERE completed_at IS NULL;
+	END IF;
+	INSERT INTO @schema@.idem_stream (consumer_id, stream, stream_position, updated_at)
+	SELECT new_id, stream, stream_position, updated_at
+	FROM @schema@.idem_export_stream JOIN @schema@.idem_export_number USING (consumer_id);
+	INSERT INTO @schema@.idem_quarantine
+	SELECT new_id, message_id, fingerprint, known_fingerprint, deliveries, first_at, last_at, delivered_to, dismissed_at
+	FROM @schema@.idem_export_quarantine JOIN @schema@.idem_export_number USING (consumer_id);
+	INSERT INTO @schema@.idem_outbox (stored_at, id, consumer_id, message_id, destination, headers, body)
+	SELECT stored_at, id, new_id, message_id, destination, headers, body
+	FROM @schema@.idem_export_outbox JOIN @schema@.idem_export_number USING (consumer_id);
+	INSERT INTO @schema@.idem_resolution TABLE @schema@.idem_export_resolution;
+
+	DROP VIEW @schema@.idem_export_number;
+	DROP TABLE @schema@.idem_export_setting, @schema@.idem_export_consumer, @schema@.idem_export_record,
+		@schema@.idem_export_stream, @schema@.idem_export_quarantine, @schema@.idem_export_outbox,
+		@schema@.idem_export_resolution;
 END
-$$;
+$script$;
+
+target CONSTANT pg_catalog.text := pg_catalog.current_schema();
+caller_path CONSTANT pg_catalog.text := pg_catalog.current_setting('search_path');
+BEGIN
+	-- With the schema in search_path, another role's overloads could be called.
+	PERFORM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
+	IF (translate(target, '"$''' || chr(92), '') = target) IS NOT TRUE THEN
+		RAISE invalid_schema_name USING MESSAGE = format('cannot import into schema "%s"', target),
+			HINT = 'Put the inbox''s schema first in search_path. Its name must not contain quotes, dollar signs or backslashes.';
+	END IF;
+	EXECUTE format('DO %L', replace(script, '@schema@', quote_ident(target)));
+	PERFORM set_config('search_path', caller_path, true);
+END
+$import$;

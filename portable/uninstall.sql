@@ -3,20 +3,26 @@
 
 DO $$
 DECLARE
-	routines text := (
-		SELECT string_agg(oid::regprocedure::text, ', ') FROM pg_proc
-		WHERE pronamespace = quote_ident(current_schema())::regnamespace
-		  AND obj_description(oid, 'pg_proc') = 'part of idem_inbox, portable edition');
+	target CONSTANT pg_catalog.text := pg_catalog.current_schema();
+	caller_path CONSTANT pg_catalog.text := pg_catalog.current_setting('search_path');
+	routines pg_catalog.text;
 BEGIN
+	-- With the schema in search_path, another role's overloads could be called.
+	PERFORM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
+	SELECT string_agg(oid::regprocedure::text, ', ') INTO routines FROM pg_proc
+	WHERE pronamespace = quote_ident(target)::regnamespace
+	  AND obj_description(oid, 'pg_proc') = 'part of idem_inbox, portable edition';
 	IF routines IS NULL THEN
 		RAISE undefined_object USING
-			MESSAGE = format('schema "%s" does not hold the portable edition of idem_inbox', current_schema()),
+			MESSAGE = format('schema "%s" does not hold the portable edition of idem_inbox', target),
 			HINT = 'Put its schema first in search_path.';
 	END IF;
-	EXECUTE 'DROP ROUTINE ' || routines;
-	DROP VIEW idem_inbox, idem_attention, idem_streams, idem_dead_letters;
-	DROP TABLE idem_consumer, idem_record, idem_stream, idem_quarantine, idem_resolution,
-		idem_outbox, idem_unfinished, idem_setting, idem_sweep;
-	DROP TYPE idem_outcome, idem_omitted, _idem_counts;
+	-- Version 1.1 lacks some of these.
+	EXECUTE format('DROP ROUTINE %2$s;
+		DROP VIEW IF EXISTS %1$I.idem_inbox, %1$I.idem_attention, %1$I.idem_streams, %1$I.idem_dead_letters;
+		DROP TABLE IF EXISTS %1$I.idem_consumer, %1$I.idem_record, %1$I.idem_stream, %1$I.idem_quarantine,
+			%1$I.idem_resolution, %1$I.idem_outbox, %1$I.idem_unfinished, %1$I.idem_setting, %1$I.idem_sweep;
+		DROP TYPE %1$I.idem_outcome, %1$I.idem_omitted, %1$I._idem_counts', target, routines);
+	PERFORM set_config('search_path', caller_path, true);
 END
 $$;

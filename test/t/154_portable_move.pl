@@ -13,7 +13,8 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 
 my $node = IdemTest::new_node('main', extension => 0,
-	conf => [ 'search_path = inbox', 'autovacuum = off', 'log_statement = none' ]);
+	conf => [ 'search_path = inbox', 'autovacuum = off', 'log_statement = none', 'wal_level = logical',
+		'max_replication_slots = 1', 'max_wal_senders = 1' ]);
 my ($to_portable, $to_extension) =
   slurp_file(IdemPortable::path('docs/portable.md')) =~ /^(psql .*export\.sql.*\\\n.*)/gm;
 
@@ -90,6 +91,7 @@ fill(1);
 is(IdemTest::take_step($node, 'postgres'), 'opened', 'the records are spread over a rotation');
 fill(2);
 
+sql("CREATE PUBLICATION everything FOR ALL TABLES; SELECT pg_create_logical_replication_slot('changes', 'pgoutput')");
 move($to_portable, 'to the portable edition');
 check_answers($_, 'postgres', "the portable edition answers from records $_") foreach 1, 2;
 is(sql('SELECT retention FROM idem_setting'), '40 days', 'the retention is kept');
@@ -103,8 +105,17 @@ ok(!start_command('psql -X1 -v ON_ERROR_STOP=1 -f export.sql -f import.sql')->fi
 sql('ALTER DATABASE postgres RESET ALL');
 move($to_extension, 'to the extension');
 check_answers($_, 'postgres', "the extension answers from records $_") foreach 1 .. 3;
+is(sql('SELECT max(retention) FROM idem_generation'), '40 days', 'a shorter default does not shorten the retention');
+is( sql(q{SELECT DISTINCT substring(encode(data, 'escape') FROM 'idem_(export|consumer)')
+		FROM pg_logical_slot_get_binary_changes('changes', NULL, NULL, 'proto_version', '1', 'publication_names', 'everything')
+		WHERE encode(data, 'escape') ~ '^R.*idem_(export|consumer)'}),
+	'consumer', "a publication carries the inbox's tables, but not the exported copies");
+
+move($to_portable, 'to the portable edition again');
+sql("ALTER DATABASE postgres SET idem_inbox.retention = '7d'");
+move($to_extension, 'to the extension again');
 is(sql('SELECT name, retention FROM idem_consumer ORDER BY 1'),
-	"c|40 days\nlong|1 year", 'a shorter default does not shorten the retention');
+	"c|40 days\nlong|1 year", 'nor does a shorter setting');
 IdemTest::take_step($node, 'postgres') foreach 1 .. 12;
 check_answers(3, 'postgres', 'the records survive a rotation');
 
