@@ -68,14 +68,15 @@ BEGIN
 END $$;
 
 -- Makes the message of a locked record claimable again; false without a record.
-CREATE OR REPLACE FUNCTION @schema@._idem_remove(r @schema@.idem_record) RETURNS bool
-LANGUAGE plpgsql AS $$
+-- This transaction's claim of it stays open unless it is released.
+CREATE OR REPLACE FUNCTION @schema@._idem_remove(r @schema@.idem_record, released bool DEFAULT false)
+RETURNS bool LANGUAGE plpgsql AS $$
 DECLARE
 	ledger @schema@._idem_counts := @schema@._idem_ledger();
 BEGIN
 	IF r.claim_number IS NOT NULL AND @schema@._idem_completed_here(r) THEN
 		ledger.messages := ledger.messages - 1;
-		ledger.open_messages := ledger.open_messages - (r.claim_number > ledger.completed)::int;
+		ledger.open_messages := ledger.open_messages - (released AND r.claim_number > ledger.completed)::int;
 		PERFORM @schema@._idem_save_ledger(ledger);
 	END IF;
 	DELETE FROM @schema@.idem_unfinished

@@ -12,10 +12,6 @@ DECLARE
 BEGIN
 	IF result IS NOT NULL THEN
 		PERFORM @schema@._idem_check_result(result);
-		IF messages = 0 AND positions > 0 THEN
-			RAISE feature_not_supported USING MESSAGE = 'cannot store a result with a stream position',
-				HINT = 'Complete it without a result.';
-		END IF;
 		FOR claim IN SELECT * FROM @schema@._idem_listed_claims() WHERE kind = 'm' LOOP
 			UPDATE @schema@.idem_record SET detail = coalesce(detail, result)
 			WHERE consumer_id = (SELECT consumer_id FROM @schema@.idem_consumer WHERE name = claim.consumer)
@@ -29,6 +25,9 @@ BEGIN
 			RAISE program_limit_exceeded USING MESSAGE = 'too many claims in this transaction for one result',
 				DETAIL = 'One result can be stored with the first 1000 claims only.',
 				HINT = 'Use idem_complete(message_id, consumer, result) for each message.';
+		ELSIF missing = messages AND positions > 0 THEN
+			RAISE feature_not_supported USING MESSAGE = 'cannot store a result with a stream position',
+				HINT = 'Complete it without a result.';
 		END IF;
 	END IF;
 	IF ledger.made > 0 THEN
@@ -138,7 +137,7 @@ DECLARE
 	r @schema@.idem_record := @schema@._idem_own_claim(c, id);
 BEGIN
 	PERFORM @schema@._idem_discard_unsent(c, r.message_id);
-	IF NOT @schema@._idem_remove(r) THEN
+	IF NOT @schema@._idem_remove(r, true) THEN
 		RAISE WARNING 'message "%" is not claimed for consumer "%" in this transaction', id, consumer USING
 			DETAIL = 'Nothing was released.',
 			HINT = 'Pass the id exactly as it was claimed; some drivers send binary values in an array as hexadecimal text.';

@@ -106,6 +106,7 @@ my @templates = (
 	'idem_claim_position(<stream>, <position>, <consumer>, <after>, <interval>)',
 	'idem_claim_position_strict(<stream>, <position>, <consumer>, <after>)',
 	'* FROM idem_claim_positions(<stream>, <positions>, <consumer>, <after>, <interval>)',
+	'idem_import_position(<stream>, <position>, <consumer>)',
 	'idem_position(<stream>, <consumer>)',
 	'idem_rewind(<stream>, <rewind>, <consumer>)',
 	'idem_dead_position(<stream>, <position>, <consumer>, <reason>, <result>, <after>)',
