@@ -79,11 +79,11 @@ transactions()
 # count_instructions: a row per call, less the same number of statements that do nothing.
 count_instructions()
 {
-    local call label kind portable plain part=0 counts
+    local call kind portable plain part=0 counts
 
     echo "SET ROLE app" >"$work/input"
     for call in "${calls[@]}"; do
-        IFS='|' read -r label kind portable plain <<<"$call"
+        IFS='|' read -r _ kind portable plain <<<"$call"
         transactions "$kind" "$portable"
         transactions "$kind" "SELECT ID$([[ $portable != *';'* ]] || echo '; SELECT true')"
         transactions "$kind" "$plain"

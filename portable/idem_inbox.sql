@@ -1,10 +1,11 @@
 -- idem_inbox, portable edition: the consumer's interface in SQL and PL/pgSQL,
 -- for PostgreSQL 15 and later.  See docs/portable.md.
 --
--- This file is one statement.  It installs into the current schema, or updates
--- an installation there, keeping data and grants.  It has three parts: the
--- tables, the functions and views, and the installer, which fills in the
--- placeholders of the first two and runs them.
+-- This file is one statement.  It installs into the schema that the parameter
+-- idem.schema names, by default the current one, or updates an installation
+-- there, keeping data and grants.  It has three parts: the tables, the functions
+-- and views, and the installer, which fills in the placeholders of the first two
+-- and runs them.
 --
 -- Functions named idem_* are the interface.  Those that use the tables are
 -- SECURITY DEFINER and check who owns the consumer.  Functions named _idem_*
@@ -576,14 +577,15 @@ BEGIN
 END $$;
 
 -- Makes the message of a locked record claimable again; false without a record.
-CREATE OR REPLACE FUNCTION @schema@._idem_remove(r @schema@.idem_record) RETURNS bool
-LANGUAGE plpgsql AS $$
+-- This transaction's claim of it stays open unless it is released.
+CREATE OR REPLACE FUNCTION @schema@._idem_remove(r @schema@.idem_record, released bool DEFAULT false)
+RETURNS bool LANGUAGE plpgsql AS $$
 DECLARE
 	ledger @schema@._idem_counts := @schema@._idem_ledger();
 BEGIN
 	IF r.claim_number IS NOT NULL AND @schema@._idem_completed_here(r) THEN
 		ledger.messages := ledger.messages - 1;
-		ledger.open_messages := ledger.open_messages - (r.claim_number > ledger.completed)::int;
+		ledger.open_messages := ledger.open_messages - (released AND r.claim_number > ledger.completed)::int;
 		PERFORM @schema@._idem_save_ledger(ledger);
 	END IF;
 	DELETE FROM @schema@.idem_unfinished
@@ -907,10 +909,6 @@ DECLARE
 BEGIN
 	IF result IS NOT NULL THEN
 		PERFORM @schema@._idem_check_result(result);
-		IF messages = 0 AND positions > 0 THEN
-			RAISE feature_not_supported USING MESSAGE = 'cannot store a result with a stream position',
-				HINT = 'Complete it without a result.';
-		END IF;
 		FOR claim IN SELECT * FROM @schema@._idem_listed_claims() WHERE kind = 'm' LOOP
 			UPDATE @schema@.idem_record SET detail = coalesce(detail, result)
 			WHERE consumer_id = (SELECT consumer_id FROM @schema@.idem_consumer WHERE name = claim.consumer)
@@ -924,6 +922,9 @@ BEGIN
 			RAISE program_limit_exceeded USING MESSAGE = 'too many claims in this transaction for one result',
 				DETAIL = 'One result can be stored with the first 1000 claims only.',
 				HINT = 'Use idem_complete(message_id, consumer, result) for each message.';
+		ELSIF missing = messages AND positions > 0 THEN
+			RAISE feature_not_supported USING MESSAGE = 'cannot store a result with a stream position',
+				HINT = 'Complete it without a result.';
 		END IF;
 	END IF;
 	IF ledger.made > 0 THEN
@@ -1033,7 +1034,7 @@ DECLARE
 	r @schema@.idem_record := @schema@._idem_own_claim(c, id);
 BEGIN
 	PERFORM @schema@._idem_discard_unsent(c, r.message_id);
-	IF NOT @schema@._idem_remove(r) THEN
+	IF NOT @schema@._idem_remove(r, true) THEN
 		RAISE WARNING 'message "%" is not claimed for consumer "%" in this transaction', id, consumer USING
 			DETAIL = 'Nothing was released.',
 			HINT = 'Pass the id exactly as it was claimed; some drivers send binary values in an array as hexadecimal text.';
@@ -2271,7 +2272,7 @@ $functions$;
 --
 -- Part 3: the installer
 --
-target CONSTANT pg_catalog.text := pg_catalog.current_schema();
+target pg_catalog.text := pg_catalog.current_schema();
 caller_path CONSTANT pg_catalog.text := pg_catalog.current_setting('search_path');
 caller_messages CONSTANT pg_catalog.text := pg_catalog.current_setting('client_min_messages');
 objects pg_catalog.text;
@@ -2286,11 +2287,12 @@ grantee pg_catalog.text;
 
 BEGIN
 	PERFORM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
+	target := coalesce(nullif(current_setting('idem.schema', true), ''), target);
 	IF current_setting('server_version_num')::int < 150000 THEN
 		RAISE feature_not_supported USING MESSAGE = 'idem_inbox requires PostgreSQL 15 or later';
 	ELSIF target IS NULL THEN
 		RAISE invalid_schema_name USING MESSAGE = 'no schema has been selected to create in',
-			HINT = 'Set search_path to a schema on which you have USAGE and CREATE.';
+			HINT = 'Set search_path or idem.schema to a schema on which you have USAGE and CREATE.';
 	ELSIF translate(target, '"$''' || chr(92), '') <> target THEN
 		RAISE invalid_schema_name USING MESSAGE = format('cannot install into schema "%s"', target),
 			DETAIL = 'The name must not contain quotes, dollar signs or backslashes.';

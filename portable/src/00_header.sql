@@ -1,10 +1,11 @@
 -- idem_inbox, portable edition: the consumer's interface in SQL and PL/pgSQL,
 -- for PostgreSQL 15 and later.  See docs/portable.md.
 --
--- This file is one statement.  It installs into the current schema, or updates
--- an installation there, keeping data and grants.  It has three parts: the
--- tables, the functions and views, and the installer, which fills in the
--- placeholders of the first two and runs them.
+-- This file is one statement.  It installs into the schema that the parameter
+-- idem.schema names, by default the current one, or updates an installation
+-- there, keeping data and grants.  It has three parts: the tables, the functions
+-- and views, and the installer, which fills in the placeholders of the first two
+-- and runs them.
 --
 -- Functions named idem_* are the interface.  Those that use the tables are
 -- SECURITY DEFINER and check who owns the consumer.  Functions named _idem_*

@@ -3,7 +3,7 @@ $functions$;
 --
 -- Part 3: the installer
 --
-target CONSTANT pg_catalog.text := pg_catalog.current_schema();
+target pg_catalog.text := pg_catalog.current_schema();
 caller_path CONSTANT pg_catalog.text := pg_catalog.current_setting('search_path');
 caller_messages CONSTANT pg_catalog.text := pg_catalog.current_setting('client_min_messages');
 objects pg_catalog.text;
@@ -18,11 +18,12 @@ grantee pg_catalog.text;
 
 BEGIN
 	PERFORM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
+	target := coalesce(nullif(current_setting('idem.schema', true), ''), target);
 	IF current_setting('server_version_num')::int < 150000 THEN
 		RAISE feature_not_supported USING MESSAGE = 'idem_inbox requires PostgreSQL 15 or later';
 	ELSIF target IS NULL THEN
 		RAISE invalid_schema_name USING MESSAGE = 'no schema has been selected to create in',
-			HINT = 'Set search_path to a schema on which you have USAGE and CREATE.';
+			HINT = 'Set search_path or idem.schema to a schema on which you have USAGE and CREATE.';
 	ELSIF translate(target, '"$''' || chr(92), '') <> target THEN
 		RAISE invalid_schema_name USING MESSAGE = format('cannot install into schema "%s"', target),
 			DETAIL = 'The name must not contain quotes, dollar signs or backslashes.';
