@@ -84,7 +84,8 @@ def main() -> None:
                 path = Path(directory, name)
                 path.parent.mkdir(parents=True, exist_ok=True)
                 path.write_text(text, encoding="utf-8")
-            subprocess.check_call(command, cwd=directory, env={**os.environ, "PGDATABASE": database})
+            environment = {**os.environ, "PGDATABASE": database}
+            subprocess.check_call(command, cwd=directory, env=environment)
         noted = psql(database, f"SELECT count(*) FROM public.{table}")
         check(f"{tool} notes the migration", noted, "1")
         check(f"{tool} changes no function", psql(database, DEFINITIONS), reference)
