@@ -124,8 +124,6 @@ cat <<'TEXT'
 `idem_claim()` of `portable/idem_inbox.sql` compared with `INSERT … ON CONFLICT DO NOTHING`
 into a plain inbox table, with random UUIDs as text; a position is compared with an UPDATE of
 an offsets table. Instructions are what the calls add to statements that do nothing.
-The timed transaction is BEGIN, claim, UPDATE and COMMIT,
-from one client over a network with a round trip of 0.5 ms.
 
 | records | measure | portable | plain table | ratio |
 |---|---|---|---|---|
@@ -158,8 +156,10 @@ SELECT count(portable.idem_maintain()) FROM generate_series(1, 20) \gset
 SELECT round((:records - count(*)) / extract(epoch FROM now() - :'started')) FROM portable.idem_record;
 SQL
     )
-    printf '\nMaintenance deletes %s records per second; a local client that only claims adds %.0f.\n' \
+    printf '\n%s\n%s\n' "The timed transaction is BEGIN, claim, UPDATE and COMMIT, from one client over a network" \
+        "with a round trip of 0.5 ms. Rates are medians, with fsync off."
+    printf 'Maintenance deletes %s records per second; a local client that only claims adds %.0f.\n' \
         "$deleted" "$claims"
 fi
 echo
-echo "Command: \`make bench BENCH=portable\`. Counted by callgrind; rates are medians, with fsync off."
+echo "Command: \`make bench BENCH=portable\`. Counted by callgrind."
