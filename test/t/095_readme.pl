@@ -11,6 +11,7 @@
 #	```sh	is not run, but every "make TARGET" in it has to be one
 #	```csharp	is part of a program in examples/dotnet, which runs it
 #			(checked for README.md only)
+#	```python, ```ts	in README.md are lines of the package's tested example
 #	```psql	is extracted and run by the test of its subject
 #
 # Where output is shown, "..." stands for anything on that line.
@@ -113,7 +114,15 @@ sub examples_of
 		{
 			is_example($where, $text) if $file eq 'README.md';
 		}
-		elsif ($language !~ /^(sh|psql|js|ts|python|perl|yaml|dockerfile)$/)
+		elsif (my $client = { python => 'python', ts => 'node' }->{$language})
+		{
+			next if $file ne 'README.md';
+			my $example = (blocks_of("clients/$client/README.md"))[0][2];
+
+			is(join('', grep { index($example, $_) < 0 } $text =~ /^ *(.+)$/mg),
+				'', "$where is in the package's example");
+		}
+		elsif ($language !~ /^(sh|psql|js|perl|yaml|dockerfile)$/)
 		{
 			die "$where: what is a block of \"$language\"?";
 		}
