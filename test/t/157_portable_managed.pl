@@ -71,7 +71,8 @@ is(as('master', q{
 			   idem_complete(), idem_claim_position('s', 7, 'c'), idem_pack()}),
 	't|f|t|f|duplicate|0', 'an imported position never moves back, and is no claim');
 
-# Plans made while the tables are small
+# Plans made while the tables are small.  The fast paths are for members of a consumer's owner.
+as('NONE', 'GRANT app TO master');
 as('master', "SELECT idem_claim(i, 'c'), idem_claim_position('p' || i, 0, 'c') FROM generate_series(1, 12) i; ANALYZE");
 foreach my $call ("idem_import('x' || i, 'c')", "idem_claim('x' || i, 'c')", "idem_claim(i % 12 + 1, 'c')",
 	"idem_claim_many(ARRAY['x' || i], 'c')", "idem_begin('x' || i, 'c'), idem_complete('x' || i, 'c')",
@@ -88,7 +89,8 @@ my @sessions = map { $node->background_psql('postgres', on_error_stop => 0) } 1,
 foreach my $call ("idem_claim_position('pN', 1, 'c')", "idem_claim_position('pN', 2, 'c', after => 1, max_wait => '1 s')",
 	"idem_claim_position('newN', 0, 'c')", "idem_claim('waitN', 'c', max_wait => '1 s')", "idem_begin('beginN', 'c')")
 {
-	$sessions[ $_ - 1 ]->query("BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT " . $call =~ s/N/$_/r) foreach 1, 2;
+	$_->query('BEGIN ISOLATION LEVEL SERIALIZABLE') foreach @sessions;
+	$sessions[ $_ % 2 ]->query('SELECT ' . $call =~ s/N/$_/r) foreach 1 .. 4;
 	$_->query('SELECT idem_complete(); COMMIT') foreach @sessions;
 	is(join('', map { $_->{stderr} } @sessions), '', "$call does not fail its neighbor");
 	$_->{stderr} = '' foreach @sessions;
