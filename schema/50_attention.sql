@@ -104,11 +104,17 @@ CREATE VIEW idem_attention AS
 							 home.schema, r.message_id, c.name) AS resolve,
 		   NULL::text AS error,
 		   NULL::jsonb AS payload
-	FROM (SELECT * FROM idem_generation_1 WHERE completed_at IS NULL
+	FROM (SELECT consumer_id, message_id, received_at, lease_until, attempt, detail
+		  FROM idem_record WHERE completed_at IS NULL
 		  UNION ALL
-		  SELECT * FROM idem_generation_2 WHERE completed_at IS NULL
+		  SELECT consumer_id, message_id, received_at, lease_until, attempt, detail
+		  FROM idem_generation_1 WHERE completed_at IS NULL
 		  UNION ALL
-		  SELECT * FROM idem_generation_3 WHERE completed_at IS NULL) r
+		  SELECT consumer_id, message_id, received_at, lease_until, attempt, detail
+		  FROM idem_generation_2 WHERE completed_at IS NULL
+		  UNION ALL
+		  SELECT consumer_id, message_id, received_at, lease_until, attempt, detail
+		  FROM idem_generation_3 WHERE completed_at IS NULL) r
 		 CROSS JOIN home
 		 JOIN idem_consumer c ON c.consumer_id OPERATOR(pg_catalog.=) r.consumer_id
 	WHERE r.lease_until IS NULL

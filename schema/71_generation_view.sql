@@ -4,14 +4,8 @@
 --
 CREATE VIEW idem_generation AS
 	WITH ring AS (
-		SELECT COALESCE(pg_catalog.max(r.current), 1) AS current,
-			   COALESCE(pg_catalog.bool_or(r.next_open), false) AS next_open,
-			   COALESCE(pg_catalog.bool_or(r.previous_sealed), false) AS previous_sealed,
-			   COALESCE(pg_catalog.bool_or(r.look_in_kept), false) AS look_in_kept,
-			   pg_catalog.max(r.current_age) AS current_age,
-			   pg_catalog.max(r.previous_age) AS previous_age,
+		SELECT pg_catalog.max(r.due_in) AS due_in,
 			   pg_catalog.max(r.opened_at) AS opened_at,
-			   pg_catalog.max(r.sealed_at) AS sealed_at,
 			   -- idem_set_retention() can create the row before maintenance has run.
 			   pg_catalog.max(r.counted_at)
 				   FILTER (WHERE r.retention IS NOT NULL OR r.configured_retention IS NULL) AS counted_at,
@@ -20,7 +14,7 @@ CREATE VIEW idem_generation AS
 			   pg_catalog.max(r.paused) AS paused
 		FROM idem_ring r
 	), retention AS (
-		-- The rule of ring/retention.c.
+		-- The rule of maintenance/retention.c.
 		SELECT c.retention, c.source
 		FROM ring, pg_catalog.pg_settings s, LATERAL (VALUES
 			(pg_catalog.make_interval(secs => s.setting::pg_catalog.int4), s.source, false),
@@ -48,22 +42,25 @@ CREATE VIEW idem_generation AS
 						 FROM subscription s), ring.paused) COLLATE pg_catalog."default" AS reason
 		FROM ring
 	), member AS (
-		SELECT g.generation, g.name,
-			   CASE (g.generation OPERATOR(pg_catalog.-) ring.current OPERATOR(pg_catalog.+) 3) OPERATOR(pg_catalog.%) 3
-				   WHEN 0 THEN 'current'
-				   WHEN 1 THEN CASE WHEN ring.next_open THEN 'next' ELSE 'spare' END
-				   ELSE CASE WHEN ring.previous_sealed THEN 'previous' ELSE 'spare' END
-			   END AS role,
-			   ring.opened_at, ring.sealed_at, ring.current_age, ring.previous_age,
-			   ring.counted_at
-		FROM ring, (VALUES (1, 'idem_generation_1'::pg_catalog.regclass),
-						   (2, 'idem_generation_2'::pg_catalog.regclass),
-						   (3, 'idem_generation_3'::pg_catalog.regclass)) g(generation, name)
+		SELECT 'idem_record'::pg_catalog.regclass AS name, 'current' AS role,
+			   (SELECT pg_catalog.max(s.packed_at) FROM idem_segments s) AS last_packed_at,
+			   NULL::pg_catalog.interval AS age,
+			   pg_catalog.pg_stat_get_live_tuples('idem_record'::pg_catalog.regclass) AS records,
+			   pg_catalog.pg_total_relation_size('idem_record') AS bytes
 		UNION ALL
-		SELECT NULL, 'idem_kept'::pg_catalog.regclass, 'kept',
-			   NULL, NULL, NULL, NULL, NULL
-		FROM ring
-		WHERE ring.look_in_kept
+		SELECT 'idem_history_block', 'previous', pg_catalog.max(s.packed_at), pg_catalog.max(s.max_age),
+			   pg_catalog.sum(s.records)::pg_catalog.int8,
+			   pg_catalog.pg_total_relation_size('idem_history_block') OPERATOR(pg_catalog.+)
+			   pg_catalog.pg_total_relation_size('idem_history_filter') OPERATOR(pg_catalog.+)
+			   pg_catalog.pg_total_relation_size('idem_history_segment')
+		FROM idem_segments s
+		HAVING pg_catalog.count(*) OPERATOR(pg_catalog.>) 0
+		UNION ALL
+		SELECT old.name, 'draining', NULL, NULL,
+			   pg_catalog.pg_stat_get_live_tuples(old.name), pg_catalog.pg_total_relation_size(old.name)
+		FROM (VALUES ('idem_generation_1'::pg_catalog.regclass), ('idem_generation_2'),
+					 ('idem_generation_3'), ('idem_kept')) old(name)
+		WHERE pg_catalog.pg_relation_size(old.name) OPERATOR(pg_catalog.>) 0
 	), holder AS (
 		SELECT pg_catalog.format('transaction of pid %s, open for %s', a.pid,
 								 pg_catalog.date_trunc('second', pg_catalog.clock_timestamp() OPERATOR(pg_catalog.-) a.xact_start)) AS name,
@@ -84,12 +81,12 @@ CREATE VIEW idem_generation AS
 	)
 	SELECT m.name AS relation,
 		   m.role,
-		   CASE m.role WHEN 'current' THEN m.opened_at END AS opened_at,
-		   CASE m.role WHEN 'previous' THEN m.sealed_at END AS sealed_at,
-		   CASE m.role WHEN 'current' THEN m.current_age
-					   WHEN 'previous' THEN m.previous_age END AS age,
-		   pg_catalog.pg_stat_get_live_tuples(m.name) AS rows_estimate,
-		   pg_catalog.pg_total_relation_size(m.name) AS bytes,
+		   CASE m.role WHEN 'current' THEN COALESCE(m.last_packed_at, ring.opened_at) END AS opened_at,
+		   CASE m.role WHEN 'previous' THEN m.last_packed_at END AS sealed_at,
+		   CASE m.role WHEN 'current' THEN ring.counted_at OPERATOR(pg_catalog.-) COALESCE(m.last_packed_at, ring.opened_at)
+					   ELSE m.age END AS age,
+		   m.records AS rows_estimate,
+		   m.bytes,
 		   n.step AS next_step,
 		   CASE
 			   WHEN n.step IS NOT NULL AND pause.reason IS NOT NULL THEN
@@ -104,26 +101,32 @@ CREATE VIEW idem_generation AS
 			   WHEN n.step IS NOT NULL THEN
 				   COALESCE((SELECT pg_catalog.format('lock held by pid %s', pg_catalog.min(l.pid))
 							 FROM pg_catalog.pg_locks l
-							 WHERE n.step OPERATOR(pg_catalog.=) 'empty'
-							   AND l.granted
+							 WHERE l.granted
+							   AND l.mode OPERATOR(pg_catalog.~) '^(Share|ShareRowExclusive|Exclusive|AccessExclusive)Lock$'
 							   AND l.locktype OPERATOR(pg_catalog.=) 'relation'
-							   AND l.relation OPERATOR(pg_catalog.=) m.name::pg_catalog.oid
+							   AND l.relation OPERATOR(pg_catalog.=) ANY (
+								   SELECT pg_catalog.unnest(e.extconfig) FROM pg_catalog.pg_extension e
+								   WHERE e.extname OPERATOR(pg_catalog.=) 'idem_inbox')
 							   AND l.database OPERATOR(pg_catalog.=) (SELECT d.oid FROM pg_catalog.pg_database d WHERE d.datname OPERATOR(pg_catalog.=) pg_catalog.current_database())
 							   AND l.pid OPERATOR(pg_catalog.<>) pg_catalog.pg_backend_pid()
 							 HAVING pg_catalog.count(*) OPERATOR(pg_catalog.>) 0),
 							'the next maintenance run')
 		   END AS waits_for,
-		   CASE m.role WHEN 'current' THEN m.counted_at END AS maintained_at,
+		   CASE m.role WHEN 'current' THEN ring.counted_at END AS maintained_at,
 		   m.name AS "table",
 		   (SELECT pg_catalog.justify_hours(r.retention) FROM retention r) AS retention,
 		   (SELECT r.source FROM retention r) AS retention_source,
 		   pause.reason AS paused,
-		   (SELECT s.subname FROM subscription s) AS subscription
+		   (SELECT s.subname FROM subscription s) AS subscription,
+		   CASE WHEN n.step IS NOT NULL THEN GREATEST(OPERATOR(pg_catalog.-) ring.due_in, '0') END AS overdue
 	FROM member m
+		 CROSS JOIN ring
 		 CROSS JOIN pause
-		 LEFT JOIN idem_next_step() n ON n.generation OPERATOR(pg_catalog.=) m.generation;
+		 LEFT JOIN idem_next_step() n ON m.role OPERATOR(pg_catalog.=) 'current';
 COMMENT ON VIEW idem_generation IS
-'the ring''s generations: role (current, next, previous, spare; kept: no generation, but where records of consumers with a longer retention are kept, if there are any), since when, the age that counts towards retention, rows (estimated) and bytes; for the one that the next maintenance step changes, that step and what it waits for; for the current one, when maintenance last ran';
+'where records are stored, with estimated rows and bytes. role: current (recent and unfinished records; this row also shows the next maintenance step and what it waits for), previous (packed history; age is that of its oldest record) or draining (a table of an older version that maintenance is emptying)';
+COMMENT ON COLUMN idem_generation.overdue IS
+'how long the next step has been waiting';
 COMMENT ON COLUMN idem_generation."table" IS
 'the same as relation, under its name in the first release';
 COMMENT ON COLUMN idem_generation.retention IS

@@ -50,10 +50,9 @@ BEGIN
 		INSERT INTO %1$s.idem_ring SELECT WHERE NOT EXISTS (SELECT FROM %1$s.idem_ring);
 		UPDATE %1$s.idem_ring
 		SET current_age = current_age + $1,
-			previous_age = previous_age + CASE WHEN previous_sealed THEN $1 ELSE '0' END,
-			opened_at = opened_at - $1,
-			sealed_at = sealed_at - $1,
-			turned_at = ARRAY(SELECT t - $1 FROM unnest(turned_at) t)$q$, home)
+			previous_age = previous_age + $1,
+			turned_at = ARRAY(SELECT t - $1 FROM unnest(COALESCE(NULLIF(turned_at, '{}'), ARRAY[clock_timestamp()])) t),
+			turned_skipped = COALESCE(NULLIF(turned_skipped, '{}'), ARRAY[skipped])$q$, home)
 	USING age;
 
 	FOR command IN

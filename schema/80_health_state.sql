@@ -17,7 +17,7 @@ BEGIN
 	EXECUTE format($q$
 		SELECT max(maintained_at) AS maintained_at, max(paused) AS paused,
 			   max(subscription) AS subscription, max(waits_for) AS waits_for,
-			   max(age - retention) AS overdue
+			   max(overdue) AS overdue
 		FROM %s.idem_generation$q$, home) INTO ring;
 
 	IF ring.paused IS NOT NULL THEN

@@ -62,7 +62,7 @@ BEGIN
 			 JOIN pg_class c ON (c.tableoid, c.oid) = (d.classid, d.objid)
 			 LEFT JOIN pg_init_privs i ON (i.classoid, i.objoid, i.objsubid) = (c.tableoid, c.oid, 0)
 		WHERE d.refobjid = inbox.oid AND d.deptype = 'e' AND d.xmin = this_transaction
-		  AND c.relkind IN ('r', 'v', 'S')
+		  AND c.relkind IN ('r', 'v', 'f', 'S')
 	LOOP
 		-- A GRANT by the script would hide the users' grants from pg_dump.
 		IF has_user_grants THEN

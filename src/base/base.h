@@ -25,6 +25,7 @@
 #include "datatype/timestamp.h"
 #include "fmgr.h"
 #include "storage/lockdefs.h"
+#include "utils/array.h"
 #include "utils/relcache.h"
 #include "utils/timestamp.h"
 
@@ -36,15 +37,15 @@
 /* The longest fingerprint, in bytes: SHA-512. */
 #define IDEM_MAX_FINGERPRINT_BYTES 64
 
-/* The ring has this many generations; they are numbered from 0 in C. */
-#define IDEM_GENERATIONS 3
-
 /*
- * Records that are kept longer move from there into a table that is none of
- * the ring, but has the shape of one, and the number after theirs.
+ * The tables of records are numbered: first the three generations and
+ * idem_kept, which older versions filled, and then idem_record.
  */
+#define IDEM_GENERATIONS 3
 #define IDEM_KEPT IDEM_GENERATIONS
-#define IDEM_RECORD_TABLES (IDEM_KEPT + 1)
+#define IDEM_OLD_TABLES (IDEM_KEPT + 1)
+#define IDEM_RECENT IDEM_OLD_TABLES
+#define IDEM_RECORD_TABLES (IDEM_RECENT + 1)
 
 typedef enum IdemOutcome
 {
@@ -59,11 +60,7 @@ typedef enum IdemOutcome
 
 #define IDEM_OUTCOMES (IDEM_OUT_OF_ORDER + 1)
 
-/*
- * The extension's relations; their names are in catalog.c.  Those of a
- * generation are named by its number: IDEM_GENERATION(n) and so on, as are
- * those of IDEM_KEPT, in which nothing is unfinished.
- */
+/* The extension's relations; their names are in catalog.c. */
 typedef enum IdemRelation
 {
 	IDEM_RING_TABLE,
@@ -74,35 +71,27 @@ typedef enum IdemRelation
 	IDEM_QUARANTINE_TABLE,
 	IDEM_QUARANTINE_KEY,
 	IDEM_RESOLUTION_TABLE,
-	IDEM_DEPARTURES,			/* a sequence, see departure.c */
 	IDEM_STREAM_TABLE,			/* these three are missing before 1.1 */
 	IDEM_STREAM_KEY,
 	IDEM_MANIFEST_TABLE,
-	IDEM_OUTBOX_TABLE,			/* these four are missing before 1.2 */
+	IDEM_OUTBOX_TABLE,			/* these ten are missing before 1.2 */
 	IDEM_OUTBOX_KEY,
 	IDEM_OUTBOX_CLAIM_INDEX,
 	IDEM_OUTBOX_AGE_INDEX,
-	IDEM_FIRST_GENERATION,
-	IDEM_FIRST_GENERATION_KEY = IDEM_FIRST_GENERATION + IDEM_RECORD_TABLES,
-	IDEM_FIRST_GENERATION_UNFINISHED =
-	IDEM_FIRST_GENERATION_KEY + IDEM_RECORD_TABLES,
-	/* from here on, those that may be missing */
-	IDEM_FIRST_GENERATION_FILTER =
-	IDEM_FIRST_GENERATION_UNFINISHED + IDEM_GENERATIONS,
-	IDEM_FIRST_GENERATION_TEXT =
-	IDEM_FIRST_GENERATION_FILTER + IDEM_GENERATIONS,
-	IDEM_RELATIONS = IDEM_FIRST_GENERATION_TEXT + IDEM_RECORD_TABLES
+	IDEM_SEGMENT_TABLE,
+	IDEM_SEGMENT_KEY,
+	IDEM_BLOCK_TABLE,
+	IDEM_BLOCK_KEY,
+	IDEM_FILTER_TABLE,
+	IDEM_FILTER_KEY,
+	IDEM_FIRST_RECORDS,
+	IDEM_RELATIONS = IDEM_FIRST_RECORDS + 3 * IDEM_RECORD_TABLES
 } IdemRelation;
 
-#define IDEM_GENERATION(n) ((IdemRelation) (IDEM_FIRST_GENERATION + (n)))
-#define IDEM_GENERATION_KEY(n) \
-	((IdemRelation) (IDEM_FIRST_GENERATION_KEY + (n)))
-#define IDEM_GENERATION_UNFINISHED(n) \
-	((IdemRelation) (IDEM_FIRST_GENERATION_UNFINISHED + (n)))
-#define IDEM_GENERATION_FILTER(n) \
-	((IdemRelation) (IDEM_FIRST_GENERATION_FILTER + (n)))
-#define IDEM_GENERATION_TEXT(n) \
-	((IdemRelation) (IDEM_FIRST_GENERATION_TEXT + (n)))
+/* A table of records and its indexes.  Nothing in idem_kept is unfinished. */
+#define IDEM_RECORDS(n) ((IdemRelation) (IDEM_FIRST_RECORDS + 3 * (n)))
+#define IDEM_RECORDS_KEY(n) ((IdemRelation) (IDEM_RECORDS(n) + 1))
+#define IDEM_RECORDS_UNFINISHED(n) ((IdemRelation) (IDEM_RECORDS(n) + 2))
 
 /* The extension's objects in this database. */
 typedef struct IdemCatalog
@@ -136,7 +125,7 @@ typedef struct IdemCall
 
 /*
  * For tests only, which know it by its name: called at the points of a claim
- * where a turn of the ring could hurt.
+ * where packing could hurt.
  */
 typedef void (*IdemClaimHook) (const char *point);
 extern PGDLLEXPORT IdemClaimHook idem_claim_hook;
@@ -155,6 +144,7 @@ extern void idem_patience_arg(FunctionCallInfo fcinfo, int argno,
 							  IdemPatience *patience);
 extern const Interval *idem_interval_arg(FunctionCallInfo fcinfo, int argno,
 										 const char *name, int least_seconds);
+extern Datum *idem_array_elements(ArrayType *array, Oid *type, bool **isnull, int *n);
 extern int64 idem_interval_microseconds(const Interval *interval);
 extern TimestampTz idem_interval_end(const Interval *interval,
 									 TimestampTz now);
@@ -165,6 +155,7 @@ extern const IdemCatalog *idem_catalog(void);
 extern void idem_catalog_init(void);
 extern void idem_call_on_change(IdemRelation relation, void (*function) (void));
 extern Oid	idem_relation(IdemRelation relation);
+extern bool idem_has_history(void);
 extern const char *idem_relation_name(IdemRelation relation);
 extern bool idem_lock(IdemRelation table, LOCKMODE lockmode, bool wait);
 extern void idem_unlock(IdemRelation table, LOCKMODE lockmode);
@@ -176,6 +167,7 @@ extern void idem_durable_init(void);
 extern Size idem_durable_size(void);
 extern void idem_durable_start(void);
 extern void idem_durable_note_write(void);
+extern bool idem_await_xid_durable(TransactionId xid, const IdemPatience *patience);
 extern bool idem_await_all_durable(const IdemPatience *patience);
 extern bool idem_await_durable(HeapTuple row, const IdemPatience *patience);
 
@@ -186,6 +178,7 @@ extern int64 idem_sequence_next(IdemRelation name);
 /* wait.c */
 extern bool idem_pause(const IdemPatience *patience, long *pause,
 					   uint32 wait_event);
+extern void idem_wait_for_older(void);
 extern uint32 idem_claim_wait_event(void);
 extern bool idem_wait_for_xact(TransactionId xid, const IdemPatience *patience);
 

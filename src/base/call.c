@@ -17,6 +17,7 @@
 #include "utils/inval.h"
 #include "utils/json.h"
 #include "utils/jsonb.h"
+#include "utils/lsyscache.h"
 
 PGDLLEXPORT IdemClaimHook idem_claim_hook = NULL;
 
@@ -264,6 +265,21 @@ idem_interval_arg(FunctionCallInfo fcinfo, int argno, const char *name,
 				 : errmsg("%s must be at least %d s", name, least_seconds),
 				 errhint("Pass NULL to leave it to the consumer's policy and the settings.")));
 	return interval;
+}
+
+/* The elements of an array, and their type. */
+Datum *
+idem_array_elements(ArrayType *array, Oid *type, bool **isnull, int *n)
+{
+	Datum	   *elements;
+	int16		len;
+	bool		byval;
+	char		align;
+
+	*type = ARR_ELEMTYPE(array);
+	get_typlenbyvalalign(*type, &len, &byval, &align);
+	deconstruct_array(array, *type, len, byval, align, &elements, isnull, n);
+	return elements;
 }
 
 /*

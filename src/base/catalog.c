@@ -39,7 +39,7 @@
 #include "utils/syscache.h"
 #include "utils/typcache.h"
 
-StaticAssertDecl(IDEM_GENERATIONS == 3, "name all generations");
+#define RECORD_TABLE(name) name, name "_pkey", name "_unfinished"
 
 /*
  * All relations whose OIDs are kept.  Whatever is listed here is both loaded
@@ -54,7 +54,6 @@ static const char *const relation_names[IDEM_RELATIONS] = {
 	[IDEM_QUARANTINE_TABLE] = "idem_quarantine",
 	[IDEM_QUARANTINE_KEY] = "idem_quarantine_pkey",
 	[IDEM_RESOLUTION_TABLE] = "idem_resolution",
-	[IDEM_DEPARTURES] = "idem_departures",
 	[IDEM_STREAM_TABLE] = "idem_stream",
 	[IDEM_STREAM_KEY] = "idem_stream_pkey",
 	[IDEM_MANIFEST_TABLE] = "idem_manifest",
@@ -62,24 +61,17 @@ static const char *const relation_names[IDEM_RELATIONS] = {
 	[IDEM_OUTBOX_KEY] = "idem_outbox_pkey",
 	[IDEM_OUTBOX_CLAIM_INDEX] = "idem_outbox_claim",
 	[IDEM_OUTBOX_AGE_INDEX] = "idem_outbox_age",
-	[IDEM_FIRST_GENERATION] = "idem_generation_1",
-	[IDEM_FIRST_GENERATION + 1] = "idem_generation_2",
-	[IDEM_FIRST_GENERATION + 2] = "idem_generation_3",
-	[IDEM_FIRST_GENERATION + IDEM_KEPT] = "idem_kept",
-	[IDEM_FIRST_GENERATION_KEY] = "idem_generation_1_pkey",
-	[IDEM_FIRST_GENERATION_KEY + 1] = "idem_generation_2_pkey",
-	[IDEM_FIRST_GENERATION_KEY + 2] = "idem_generation_3_pkey",
-	[IDEM_FIRST_GENERATION_KEY + IDEM_KEPT] = "idem_kept_pkey",
-	[IDEM_FIRST_GENERATION_UNFINISHED] = "idem_generation_1_unfinished",
-	[IDEM_FIRST_GENERATION_UNFINISHED + 1] = "idem_generation_2_unfinished",
-	[IDEM_FIRST_GENERATION_UNFINISHED + 2] = "idem_generation_3_unfinished",
-	[IDEM_FIRST_GENERATION_FILTER] = "idem_generation_1_filter",
-	[IDEM_FIRST_GENERATION_FILTER + 1] = "idem_generation_2_filter",
-	[IDEM_FIRST_GENERATION_FILTER + 2] = "idem_generation_3_filter",
-	[IDEM_FIRST_GENERATION_TEXT] = "idem_generation_1_text",
-	[IDEM_FIRST_GENERATION_TEXT + 1] = "idem_generation_2_text",
-	[IDEM_FIRST_GENERATION_TEXT + 2] = "idem_generation_3_text",
-	[IDEM_FIRST_GENERATION_TEXT + IDEM_KEPT] = "idem_kept_text"
+	[IDEM_SEGMENT_TABLE] = "idem_history_segment",
+	[IDEM_SEGMENT_KEY] = "idem_history_segment_pkey",
+	[IDEM_BLOCK_TABLE] = "idem_history_block",
+	[IDEM_BLOCK_KEY] = "idem_history_block_pkey",
+	[IDEM_FILTER_TABLE] = "idem_history_filter",
+	[IDEM_FILTER_KEY] = "idem_history_filter_pkey",
+	[IDEM_FIRST_RECORDS] = RECORD_TABLE("idem_generation_1"),
+	RECORD_TABLE("idem_generation_2"),
+	RECORD_TABLE("idem_generation_3"),
+	"idem_kept", "idem_kept_pkey", NULL,
+	RECORD_TABLE("idem_record")
 };
 
 /* All types of which something is kept. */
@@ -207,27 +199,30 @@ extension_schema(void)
 }
 
 /*
- * Whether an index is on a generation.  The schema's owner, who may be a
- * stranger to the inbox, may drop it, and give its name to one of his own.
+ * The schema's owner may drop an index that backs no constraint, and give its
+ * name to an index of its own.
  */
 static bool
-is_on_generation(Oid index)
+is_foreign_index(IdemRelation relation, Oid relid)
 {
-	Oid			table = IndexGetRelation(index, true);
+	IdemRelation table = IDEM_OUTBOX_TABLE;
 
-	for (int i = 0; i < IDEM_RECORD_TABLES; i++)
-	{
-		if (table == catalog.relations[IDEM_GENERATION(i)])
-			return true;
-	}
-	return false;
+	if (relation >= IDEM_FIRST_RECORDS)
+		table = IDEM_RECORDS((relation - IDEM_FIRST_RECORDS) / 3);
+	else if (relation < IDEM_OUTBOX_TABLE || relation > IDEM_OUTBOX_AGE_INDEX)
+		return false;
+	return relation != table && IndexGetRelation(relid, true) != catalog.relations[table];
 }
 
 static Oid
 relation_named(Oid schema, IdemRelation relation)
 {
 	const char *name = relation_names[relation];
-	Oid			relid = get_relname_relid(name, schema);
+	Oid			relid;
+
+	if (name == NULL)
+		return InvalidOid;
+	relid = get_relname_relid(name, schema);
 
 	/* Before 1.1, a relation with one of these names is not ours. */
 	if (relation >= IDEM_STREAM_TABLE && relation <= IDEM_MANIFEST_TABLE &&
@@ -235,20 +230,17 @@ relation_named(Oid schema, IdemRelation relation)
 		return InvalidOid;
 
 	/* Nor, before 1.2, one of these. */
-	if (relation >= IDEM_OUTBOX_TABLE && relation <= IDEM_OUTBOX_AGE_INDEX)
-	{
-		Oid			outbox = get_relname_relid("idem_outbox", schema);
+	if (relation == IDEM_OUTBOX_TABLE
+		? !OidIsValid(getExtensionOfObject(RelationRelationId, relid))
+		: ((relation > IDEM_OUTBOX_TABLE && relation < IDEM_FIRST_RECORDS) ||
+		   relation >= IDEM_RECORDS(IDEM_RECENT)) &&
+		!OidIsValid(catalog.relations[IDEM_OUTBOX_TABLE]))
+		return InvalidOid;
 
-		if (!OidIsValid(getExtensionOfObject(RelationRelationId, outbox)))
-			return InvalidOid;
-		if (relid != outbox && IndexGetRelation(relid, true) != outbox)
-			relid = InvalidOid;
-	}
-
-	if (relation >= IDEM_FIRST_GENERATION_UNFINISHED && !is_on_generation(relid))
+	if (is_foreign_index(relation, relid))
 		relid = InvalidOid;
 	idem_require_index(schema, name, relid);
-	if (!OidIsValid(relid) && relation < IDEM_FIRST_GENERATION_FILTER)
+	if (!OidIsValid(relid))
 		ereport(ERROR,
 				(errcode(ERRCODE_UNDEFINED_TABLE),
 				 errmsg("relation \"%s\" of extension \"idem_inbox\" does not exist",
@@ -348,13 +340,20 @@ idem_catalog(void)
 }
 
 /*
- * A relation's OID; an index's is right while its table is locked.  A filter
- * or an index of ids' text may be missing: InvalidOid.
+ * A relation's OID; an index's is right while its table is locked.  InvalidOid
+ * if the SQL objects are too old to have it.
  */
 Oid
 idem_relation(IdemRelation relation)
 {
 	return idem_catalog()->relations[relation];
+}
+
+/* False until the SQL objects have been updated to version 1.2. */
+bool
+idem_has_history(void)
+{
+	return OidIsValid(idem_relation(IDEM_SEGMENT_TABLE));
 }
 
 const char *

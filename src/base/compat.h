@@ -157,7 +157,7 @@ typedef bool IdemUpdatedIndexes;
 					   wait, failure, false)
 #endif
 
-/* Later versions get an index scan until store/descent.c is tested there. */
+/* Later versions get an index scan until table/descent.c is tested there. */
 #ifndef IDEM_DESCENT_TESTED
 #define IDEM_DESCENT_TESTED (PG_VERSION_NUM < 200000)
 #endif
@@ -187,13 +187,6 @@ typedef RelFileNode IdemLocator;
 #else
 #define idem_rows_written(entry) \
 	((entry)->n_tuples_inserted + (entry)->n_tuples_updated + (entry)->n_tuples_deleted)
-#endif
-
-/* 17 groups the parts of a backend's virtual xid. */
-#if PG_VERSION_NUM >= 170000
-#define idem_proc_lxid(proc) ((proc)->vxid.lxid)
-#else
-#define idem_proc_lxid(proc) ((proc)->lxid)
 #endif
 
 /* Where a setting's value comes from.  16 exports the lookup by name. */
@@ -259,13 +252,16 @@ idem_setting_source(const char *name)
 #define idem_pgstat_relid(status) ((status)->t_id)
 #endif
 
-/* 16 can run as the table's owner, which matters for subscriptions only. */
-#if PG_VERSION_NUM >= 160000
-#define idem_execute_truncate(tables, relids, logged) \
-	ExecuteTruncateGuts(tables, relids, logged, DROP_RESTRICT, false, false)
+/* 17 added pushed-down clauses to a foreign path, and 18 disabled nodes. */
+#if PG_VERSION_NUM >= 180000
+#define idem_foreign_path(root, rel, rows, cost, outer) \
+	create_foreignscan_path(root, rel, NULL, rows, 0, 0, cost, NIL, outer, NULL, NIL, NIL)
+#elif PG_VERSION_NUM >= 170000
+#define idem_foreign_path(root, rel, rows, cost, outer) \
+	create_foreignscan_path(root, rel, NULL, rows, 0, cost, NIL, outer, NULL, NIL, NIL)
 #else
-#define idem_execute_truncate(tables, relids, logged) \
-	ExecuteTruncateGuts(tables, relids, logged, DROP_RESTRICT, false)
+#define idem_foreign_path(root, rel, rows, cost, outer) \
+	create_foreignscan_path(root, rel, NULL, rows, 0, cost, NIL, outer, NULL, NIL)
 #endif
 
 #endif							/* IDEM_COMPAT_H */

@@ -245,6 +245,15 @@ idem_await_durable(HeapTuple row, const IdemPatience *patience)
 	return level == LOCAL_FLUSH || await_standbys(level, patience);
 }
 
+/* The same for a transaction that the commit log may no longer cover. */
+bool
+idem_await_xid_durable(TransactionId xid, const IdemPatience *patience)
+{
+	return RecoveryInProgress() || TransactionIdIsCurrentTransactionId(xid) ||
+		is_known_durable(xid, required_level()) ||
+		idem_await_all_durable(patience);
+}
+
 /* The same for every commit so far. */
 bool
 idem_await_all_durable(const IdemPatience *patience)

@@ -41,15 +41,8 @@ struct IndexDefinition
 
 #define RECORD_INDEXES(table) \
 	PRIMARY_KEY(table, "consumer_id, message_id"), \
-	{table, table "_text", OPTIONAL_INDEX, \
-	 "USING idem_text ((message_id::text), consumer_id)"}
-
-#define GENERATION_INDEXES(table) \
-	RECORD_INDEXES(table), \
 	{table, table "_unfinished", REQUIRED_INDEX, \
-	 "(consumer_id, received_at) WHERE completed_at IS NULL"}, \
-	{table, table "_filter", OPTIONAL_INDEX, \
-	 "USING idem_filter (consumer_id, message_id)"}
+	 "(consumer_id, received_at) WHERE completed_at IS NULL"}
 
 static const struct IndexDefinition definitions[] = {
 	PRIMARY_KEY("idem_consumer", "consumer_id"),
@@ -63,10 +56,14 @@ static const struct IndexDefinition definitions[] = {
 	{"idem_manifest", "idem_manifest_id", OPTIONAL_INDEX, "(relation COLLATE \"C\", consumer_id)"},
 	{"idem_manifest", "idem_manifest_name", OPTIONAL_INDEX,
 	"(relation COLLATE \"C\", name COLLATE \"C\")"},
-	GENERATION_INDEXES("idem_generation_1"),
-	GENERATION_INDEXES("idem_generation_2"),
-	GENERATION_INDEXES("idem_generation_3"),
-	RECORD_INDEXES("idem_kept")
+	RECORD_INDEXES("idem_generation_1"),
+	RECORD_INDEXES("idem_generation_2"),
+	RECORD_INDEXES("idem_generation_3"),
+	PRIMARY_KEY("idem_kept", "consumer_id, message_id"),
+	RECORD_INDEXES("idem_record"),
+	PRIMARY_KEY("idem_history_segment", "segment_id"),
+	PRIMARY_KEY("idem_history_block", "segment_id, last_hash"),
+	PRIMARY_KEY("idem_history_filter", "segment_id, part")
 };
 
 static char *

@@ -93,7 +93,7 @@ idem_settings_init(void)
 
 	DefineCustomIntVariable("idem_inbox.retention",
 							"How long records are kept at least.",
-							"It must exceed the time in which a message can be redelivered. A record lives between one and two times as long.",
+							"It must exceed the time in which a message can be redelivered. A record lives up to an eighth longer.",
 							&idem_retention,
 							14 * SECS_PER_DAY, 1, INT_MAX,
 							PGC_SUSET,

@@ -34,21 +34,19 @@ typedef enum IdemCount
 	IDEM_COUNT_TAKEN_OVER,
 	IDEM_COUNT_ABANDONED,
 	IDEM_COUNT_EXPIRED,			/* records */
-	IDEM_COUNT_STORED,			/* records in generation 0, 1, ..., net */
-	IDEM_SHARED_COUNTS = IDEM_COUNT_STORED + IDEM_RECORD_TABLES,
+	IDEM_SHARED_COUNTS,
 
 	/* for the transaction itself */
 	IDEM_COUNT_UNDECLARED = IDEM_SHARED_COUNTS, /* claims, not completed */
 	IDEM_COUNT_OVERFLOWED,		/* claims that are not remembered by key */
 	IDEM_COUNT_COMPLETED_BEFORE,	/* a command id, see overflow.c */
-	IDEM_COUNT_EMPTIED,			/* generation 0 counts as 1, ... */
 	IDEM_COUNT_REGISTERED,		/* the consumer, whose number goes else */
 	IDEM_COUNTS
 } IdemCount;
 
 #define IDEM_FIRST_EFFECT IDEM_COUNT_CLAIMED
 
-/* What is counted of the ring as a whole; consumers are numbered from 1. */
+/* What is counted of the inbox as a whole; consumers are numbered from 1. */
 #define IDEM_NO_CONSUMER 0
 
 /* The counts of one consumer in one open subtransaction. */

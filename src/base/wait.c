@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * wait.c
- *	  Waits that are limited by max_wait.
+ *	  Waits for other transactions, which max_wait may limit.
  *
  * A lock queue can be left only with an error, so a bounded wait polls.
  *
@@ -9,8 +9,10 @@
  */
 #include "base/base.h"
 
+#include "access/twophase.h"
 #include "miscadmin.h"
 #include "storage/latch.h"
+#include "storage/proc.h"
 
 #define MAX_POLL_MS 16
 
@@ -71,4 +73,62 @@ idem_wait_for_xact(TransactionId xid, const IdemPatience *patience)
 			return false;
 	}
 	return true;
+}
+
+/* Other backends change their fields without holding ProcArrayLock. */
+#define READ_XID(field) (*(const volatile TransactionId *) &(field))
+
+/* A PGPROC's xid if it belongs to this database and precedes limit. */
+static TransactionId
+xid_before(const PGPROC *proc, TransactionId limit)
+{
+	TransactionId xid = READ_XID(proc->xid);
+
+	return proc->databaseId == MyDatabaseId && TransactionIdIsNormal(xid) &&
+		TransactionIdPrecedes(xid, limit) ? xid : InvalidTransactionId;
+}
+
+/* The oldest xid running or prepared in this database, or else the next. */
+static TransactionId
+oldest_active_xid(void)
+{
+	/* Taking XidGenLock ensures that every older xid is in its PGPROC. */
+	TransactionId oldest = ReadNextTransactionId();
+
+	LWLockAcquire(ProcArrayLock, LW_SHARED);
+	for (uint32 i = 0; i < ProcGlobal->allProcCount; i++)
+	{
+		TransactionId xid = xid_before(&ProcGlobal->allProcs[i], oldest);
+
+		if (TransactionIdIsValid(xid))
+			oldest = xid;
+	}
+	LWLockRelease(ProcArrayLock);
+
+	/*
+	 * These come second because PREPARE fills one before it clears the
+	 * backend's.  They keep their xid after the transaction has ended.
+	 */
+	for (int i = 0; i < max_prepared_xacts; i++)
+	{
+		TransactionId xid = xid_before(&PreparedXactProcs[i], oldest);
+
+		if (TransactionIdIsValid(xid) && TransactionIdIsInProgress(xid))
+			oldest = xid;
+	}
+	return oldest;
+}
+
+/* Wait until this database's transactions that have an id by now have ended. */
+void
+idem_wait_for_older(void)
+{
+	TransactionId horizon = ReadNextTransactionId();
+	TransactionId oldest;
+
+	while (TransactionIdPrecedes(oldest = oldest_active_xid(), horizon))
+	{
+		CHECK_FOR_INTERRUPTS();
+		XactLockTableWait(oldest, NULL, NULL, XLTW_None);
+	}
 }

@@ -17,7 +17,6 @@
 #include "miscadmin.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
-#include "utils/lsyscache.h"
 #include "utils/memutils.h"
 
 /* One message of a batch. */
@@ -55,10 +54,6 @@ idem_array_arg(FunctionCallInfo fcinfo, int argno, const char *name,
 			   Oid *type, bool **isnull, int *n)
 {
 	ArrayType  *array;
-	Datum	   *elements;
-	int16		len;
-	bool		byval;
-	char		align;
 
 	if (PG_ARGISNULL(argno))
 		return NULL;
@@ -69,10 +64,7 @@ idem_array_arg(FunctionCallInfo fcinfo, int argno, const char *name,
 				(errcode(ERRCODE_ARRAY_SUBSCRIPT_ERROR),
 				 errmsg("%s must have one dimension", name),
 				 errdetail("It has %d.", ARR_NDIM(array))));
-	*type = ARR_ELEMTYPE(array);
-	get_typlenbyvalalign(*type, &len, &byval, &align);
-	deconstruct_array(array, *type, len, byval, align, &elements, isnull, n);
-	return elements;
+	return idem_array_elements(array, type, isnull, n);
 }
 
 /* Say in errors which message they are about. */

@@ -3,26 +3,19 @@
  * claim.c
  *	  Decide the outcome of a delivery; idem_claim().
  *
- * First look, then write.  The look needs no transaction id, so a duplicate
- * writes nothing at all.  Only when it found nothing does the claim get its
- * transaction id, accept invalidations and, if the ring still stands as it
- * did under the look, insert.  What a concurrent claim does between look and
- * insertion shows in the insertion's failure; then everything starts again
- * and finds it.
+ * The lookup comes first and needs no transaction id, so a duplicate writes
+ * nothing.  Whatever a concurrent claim or maintenance does between the lookup
+ * and the insert makes the insert fail, and the claim starts over.
  *
  *-------------------------------------------------------------------------
  */
 #include "inbox/inbox_internal.h"
 #include "base/tally.h"
-#include "ring/ring.h"
 
 #include "access/xact.h"
 #include "miscadmin.h"
 #include "utils/builtins.h"
 #include "utils/inval.h"
-
-/* A placeholder can be met under a stale view; this often it is an error. */
-#define MAX_STRAYS 10
 
 /* Whether both fingerprints are known and differ. */
 static bool
@@ -61,56 +54,6 @@ outcome_of_record(const IdemClaim *claim, const IdemRecord *record)
 	if (idem_lease_runs(record, GetCurrentTimestamp()))
 		return IDEM_IN_PROGRESS;
 	return IDEM_NEEDS_RECONCILIATION;
-}
-
-/*
- * Look for the message's record under a view.
- *
- * placeholder: set if a committed placeholder stands in current; whether
- * there is a record as well, next tells.
- * kept: the look at current, if nothing was found there and no next generation
- * is open.
- */
-static IdemProbe
-look(const IdemView *view, const IdemKey *key, IdemRecord *record,
-	 bool *placeholder, TransactionId *pending, IdemLookup *kept)
-{
-	IdemProbe	probe;
-
-	*placeholder = false;
-
-	if (unlikely(view->spares != 0) && idem_find_in_spares(view, key, record))
-		return IDEM_FOUND;
-
-	/*
-	 * What is pending in a sealed generation is no claim: those that could
-	 * write a record there had ended when it was sealed, and a placeholder's
-	 * record is in what is current now.
-	 */
-	if (view->previous >= 0 &&
-		idem_generation_find(view->previous, key, record))
-		return IDEM_FOUND;
-
-	/* After the generation that records come from. */
-	if (view->kept >= 0 && idem_generation_find(view->kept, key, record))
-		return IDEM_FOUND;
-
-	probe = idem_generation_probe(view->current, key, record, pending,
-								  view->next < 0 ? kept : NULL);
-	if (probe == IDEM_FOUND && IDEM_IS_PLACEHOLDER(record))
-	{
-		*placeholder = true;
-		probe = IDEM_NOTHING;
-	}
-	if (probe == IDEM_NOTHING && view->next >= 0)
-	{
-		probe = idem_generation_probe(view->next, key, record, pending, NULL);
-
-		/* Placeholders in next belong to a later turn; the view is stale. */
-		if (probe == IDEM_FOUND && IDEM_IS_PLACEHOLDER(record))
-			probe = IDEM_NOTHING;
-	}
-	return probe;
 }
 
 /* Count a wait for others that has ended. */
@@ -174,6 +117,116 @@ idem_claim_answer(const IdemClaim *claim, IdemOutcome outcome)
 	return outcome;
 }
 
+static void
+set_column(IdemRecord *record, int column, Datum value)
+{
+	record->values[column] = value;
+	record->isnull[column] = false;
+}
+
+/* Fill in the values of a claim's record. */
+static void
+make_record(const IdemClaim *claim, int32 attempt, IdemRecord *record)
+{
+	TimestampTz now = GetCurrentTimestamp();
+	Datum		since = TimestampTzGetDatum(claim->imported ? claim->received_at : now);
+
+	memset(record->isnull, true, sizeof(record->isnull));
+	set_column(record, IDEM_RECEIVED_AT, since);
+	set_column(record, IDEM_CONSUMER_ID, Int32GetDatum(claim->key.consumer_id));
+	set_column(record, IDEM_MESSAGE_ID, claim->key.message_id);
+	if (claim->fingerprint != NULL)
+		set_column(record, IDEM_FINGERPRINT, PointerGetDatum(claim->fingerprint));
+	if (attempt != 0)
+		set_column(record, IDEM_ATTEMPT, Int32GetDatum(attempt));
+	if (claim->two_phase)
+	{
+		set_column(record, IDEM_LEASE_UNTIL,
+				   TimestampTzGetDatum(idem_lease_end(claim->lease, &claim->consumer, now)));
+		set_column(record, IDEM_DETAIL, idem_describe_caller());
+	}
+	else
+		set_column(record, IDEM_COMPLETED_AT, since);
+
+	/* Its retention begins now; see retained_from() in pack.c. */
+	if (claim->imported && idem_has_history())
+		set_column(record, IDEM_LEASE_UNTIL, TimestampTzGetDatum(now));
+}
+
+/*
+ * Store a claim's record; false if the lookup has to be repeated.
+ *
+ * left: what an earlier attempt has left, locked if it is a row; or NULL.
+ */
+static bool
+store_claim(IdemClaim *claim, IdemLookup *lookup, IdemRecord *left)
+{
+	IdemRecord	record;
+
+	claim->attempt = left != NULL && !left->isnull[IDEM_ATTEMPT]
+		? DatumGetInt32(left->values[IDEM_ATTEMPT]) + 1 : claim->two_phase;
+
+	/* idem_unregister() relies on this order. */
+	(void) GetCurrentTransactionId();
+	AcceptInvalidationMessages();
+	if (idem_consumers_changed())
+		return false;
+	IDEM_AT_POINT("insert");
+
+	/* idem_kept cannot hold an unfinished record. */
+	if (left != NULL && left->table != IDEM_PACKED && left->table != IDEM_KEPT)
+	{
+		make_record(claim, claim->attempt, left);
+		return idem_record_update(left);
+	}
+	make_record(claim, claim->attempt, &record);
+	if (!idem_record_insert(&record, lookup))
+		return false;
+	if (left != NULL && left->table == IDEM_KEPT)
+		(void) idem_record_delete(left);
+	return true;
+}
+
+/* One round of lookup and insert; false if it has to be repeated. */
+static bool
+try_claim(IdemClaim *claim, IdemLookup *lookup, IdemOutcome *outcome)
+{
+	IdemRecord	record;
+	TransactionId pending;
+	IdemProbe	probe = idem_record_probe(&claim->key, lookup, &record, &pending);
+
+	*outcome = IDEM_BUSY;
+	if (probe == IDEM_PENDING)
+	{
+		idem_lookup_end(lookup);
+		return !idem_claim_wait(claim, pending);
+	}
+	if (probe == IDEM_FOUND)
+		idem_record_check_serializable(&record);
+
+	if (probe == IDEM_FOUND && !IDEM_IS_ABANDONED(&record) && !IDEM_IS_PLACEHOLDER(&record))
+	{
+		idem_lookup_end(lookup);
+		if (!record.isnull[IDEM_COMPLETED_AT] &&
+			!idem_record_await_durable(&record, &claim->patience))
+			return true;
+		*outcome = outcome_of_record(claim, &record);
+		return *outcome != IDEM_DUPLICATE || idem_renew(claim, &record);
+	}
+
+	IDEM_AT_POINT(probe == IDEM_FOUND ? "abandoned" : "looked");
+	if (probe == IDEM_FOUND && record.table != IDEM_PACKED)
+	{
+		/* Exactly one of many takes its place. */
+		TM_Result	locked = lock_abandoned(claim, &record);
+
+		if (locked != TM_Ok)
+			return locked == TM_WouldBlock;
+	}
+	*outcome = IDEM_CLAIMED;
+	return store_claim(claim, lookup, probe == IDEM_FOUND ? &record : NULL);
+}
+
 /*
  * Claim a message, or say why not.
  *
@@ -182,111 +235,33 @@ idem_claim_answer(const IdemClaim *claim, IdemOutcome outcome)
 IdemOutcome
 idem_claim_message(IdemClaim *claim)
 {
-	IdemRecord	record;
-	IdemRecord	abandoned;
 	IdemOutcome outcome;
-	int32		attempt = claim->two_phase ? 1 : 0;
-	int			strays = 0;
+	bool		decided;
 
-	for (;;)
+	do
 	{
-		IdemView	view;
-		IdemView	latest;
-		TransactionId pending;
-		TM_Result	locked;
-		bool		placeholder;
-		bool		counts_on = false;
-		IdemLookup	kept = {0};
+		IdemLookup	lookup;
 
 		CHECK_FOR_INTERRUPTS();
-
 		if (!idem_consumer_find_or_register(claim->call.consumer_name,
 											&claim->patience,
 											&claim->consumer))
 			return IDEM_BUSY;
 		claim->key.consumer_id = claim->consumer.id;
+		decided = try_claim(claim, &lookup, &outcome);
+		idem_lookup_end(&lookup);
+	} while (!decided);
 
-		view = idem_ring_view();
-		switch (look(&view, &claim->key, &record, &placeholder, &pending,
-					 &kept))
-		{
-			case IDEM_FOUND:
-				idem_check_serializable(record.xmin);
-				if (!IDEM_IS_ABANDONED(&record))
-				{
-					if (!record.isnull[IDEM_COMPLETED_AT] &&
-						!idem_await_durable(record.row, &claim->patience))
-						return idem_claim_answer(claim, IDEM_BUSY);
-					outcome = outcome_of_record(claim, &record);
-					if (outcome == IDEM_DUPLICATE &&
-						!idem_renew(claim, &view, &record))
-						continue;
-					return idem_claim_answer(claim, outcome);
-				}
-
-				IDEM_AT_POINT("abandoned");
-				if (!idem_ring_hold(&view, record.generation))
-					continue;
-
-				/* Exactly one of many takes its place. */
-				locked = lock_abandoned(claim, &record);
-				if (locked == TM_WouldBlock)
-					return idem_claim_answer(claim, IDEM_BUSY);
-				if (locked != TM_Ok)
-					continue;
-				abandoned = record;
-				attempt = DatumGetInt32(record.values[IDEM_ATTEMPT]) + 1;
-				counts_on = true;
-				break;
-			case IDEM_PENDING:
-				if (!idem_claim_wait(claim, pending))
-					return idem_claim_answer(claim, IDEM_BUSY);
-				continue;
-			case IDEM_NOTHING:
-				break;
-		}
-		IDEM_AT_POINT("looked");
-
-		/*
-		 * A placeholder tells of an open next generation before the
-		 * invalidation that does; so the state is read whether or not it
-		 * arrived.
-		 */
-		if (placeholder && view.next < 0)
-		{
-			if (++strays > MAX_STRAYS)
-				elog(ERROR, "placeholder in generation %d while no next one is open",
-					 view.current + 1);
-			idem_ring_forget_view();
-			continue;
-		}
-
-		/*
-		 * The order of these three is the ring's waiting rule, see ring.c,
-		 * and idem_unregister()'s.
-		 */
-		(void) GetCurrentTransactionId();
-		AcceptInvalidationMessages();
-		latest = idem_ring_view();
-		if (!idem_view_equal(&view, &latest) || idem_consumers_changed())
-		{
-			idem_lookup_end(&kept);
-			continue;
-		}
-		IDEM_AT_POINT("view");
-
-		idem_make_record(claim, attempt, GetCurrentTimestamp(), &record);
-		if (idem_store_claim(claim, &view, counts_on ? &abandoned : NULL,
-							 placeholder, &kept, &record))
-			break;
+	if (outcome != IDEM_CLAIMED)
+	{
+		claim->attempt = 0;
+		return idem_claim_answer(claim, outcome);
 	}
-
-	claim->attempt = attempt;
 	if (claim->two_phase)
 		idem_commit_synchronously();
 	if (!claim->imported)
 		idem_remember_claim(&claim->key, claim->call.consumer_name,
-							claim->two_phase, attempt);
+							claim->two_phase, claim->attempt);
 	return IDEM_CLAIMED;
 }
 

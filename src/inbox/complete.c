@@ -11,7 +11,7 @@
  */
 #include "inbox/inbox_internal.h"
 #include "base/tally.h"
-#include "store/outbox_table.h"
+#include "table/outbox_table.h"
 #include "watch/watch.h"
 
 #include "access/htup_details.h"
@@ -69,7 +69,7 @@ find_claim(const IdemCall *call, HeldClaim *claim)
 
 	claim->remembered = idem_remembered_claim(&claim->key, IDEM_KIND_MESSAGE);
 	if ((claim->remembered != NULL || idem_claims_overflowed(&consumer.id)) &&
-		idem_record_find(&claim->key, RowExclusiveLock, &claim->record))
+		idem_record_find(&claim->key, &claim->record))
 	{
 		if (claim->remembered != NULL &&
 			is_record_of(claim->remembered, &claim->record))
@@ -86,7 +86,7 @@ find_claim(const IdemCall *call, HeldClaim *claim)
 	}
 
 	if (idem_position_claimed_here(&claim->key) &&
-		!idem_record_find(&claim->key, AccessShareLock, &claim->record))
+		!idem_record_find(&claim->key, &claim->record))
 		ereport(ERROR,
 				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 				 errmsg("cannot complete or release a single stream position"),
@@ -146,7 +146,7 @@ finish_remembered(const Datum *result, bool only_open)
 
 		/* The record may have been forgotten since. */
 		if (claim->kind != IDEM_KIND_MESSAGE ||
-			!idem_record_find(&claim->key, RowExclusiveLock, &record) ||
+			!idem_record_find(&claim->key, &record) ||
 			!is_record_of(claim, &record))
 			continue;
 		messages++;
@@ -246,7 +246,7 @@ warn_if_unfenced(IdemCall *call)
 	IdemConsumer consumer;
 	IdemRecord	record;
 
-	if (idem_call_find(call, AccessShareLock, &consumer, &record) &&
+	if (idem_call_find(call, &consumer, &record) &&
 		DatumGetInt32(record.values[IDEM_ATTEMPT]) > 1)
 		ereport(WARNING,
 				(errcode(ERRCODE_WARNING),
@@ -365,10 +365,6 @@ idem_complete_claims(PG_FUNCTION_ARGS)
 	PG_RETURN_INT32((int32) count);
 }
 
-/*
- * Withdraw a claim.  If it was made during a rotation its placeholder stays, as
- * after idem_forget(); a placeholder alone never makes a duplicate.
- */
 static void
 release_claim(HeldClaim *claim, const char *consumer)
 {

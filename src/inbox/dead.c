@@ -10,7 +10,7 @@
  *-------------------------------------------------------------------------
  */
 #include "inbox/inbox_internal.h"
-#include "store/outbox_table.h"
+#include "table/outbox_table.h"
 #include "watch/watch.h"
 
 /* Why a message is dead-lettered.  Error: 22004 if null. */
@@ -46,7 +46,7 @@ keep_with_mismatch(IdemClaim *claim, text *reason, Jsonb *payload)
 	IdemRecord	record;
 
 	if (!idem_quarantine_explain(&claim->key, reason, payload) &&
-		idem_record_find(&claim->key, AccessShareLock, &record) &&
+		idem_record_find(&claim->key, &record) &&
 		record.isnull[IDEM_COMPLETED_AT])
 		ereport(WARNING,
 				(errcode(ERRCODE_WARNING),

@@ -4,14 +4,15 @@
  *	  idem_forget_many(): have many messages of a consumer processed again.
  *
  * Batch by batch, each in a transaction of its own: nobody waits for long, and
- * what was done stays done.  In between, records may move from table to table,
- * as the ring turns; so the place to go on from is a message id, not a table.
+ * what was done stays done.  Records may be packed in between, so the ids are
+ * collected first.
  *
  *-------------------------------------------------------------------------
  */
 #include "inbox/inbox_internal.h"
 
 #include "access/htup_details.h"
+#include "catalog/pg_type.h"
 #include "executor/spi.h"
 #include "funcapi.h"
 #include "miscadmin.h"
@@ -20,8 +21,10 @@
 #include "utils/builtins.h"
 #include "utils/datum.h"
 #include "utils/memutils.h"
+#include "utils/snapmgr.h"
+#include "utils/tuplestore.h"
 
-/* So many records are looked at in one transaction, at most. */
+/* So many records are forgotten in one transaction, at most. */
 #define BATCH 10000
 
 typedef struct Selection
@@ -32,10 +35,8 @@ typedef struct Selection
 	TimestampTz to;				/* received before */
 	bool		two_phase;		/* those with an attempt's number, too */
 	bool		dry_run;		/* only count */
-	Datum	   *ids;			/* the messages in key order; NULL: all */
-	int			n;				/* of ids */
-	int			next;			/* the first of ids that is left */
-	Datum		last;			/* without ids, the last that was looked at */
+	Tuplestorestate *ids;		/* the messages that are left */
+	TupleTableSlot *slot;
 	int64		count;			/* of the records that were forgotten */
 } Selection;
 
@@ -48,7 +49,7 @@ is_selected(const IdemRecord *record, const void *arg)
 	DatumGetTimestampTz(record->values[IDEM_RECEIVED_AT]);
 
 	return !record->isnull[IDEM_COMPLETED_AT] &&
-		!IDEM_IS_PLACEHOLDER(record) && !IDEM_IS_ABANDONED(record) &&
+		!IDEM_IS_ABANDONED(record) &&
 		(selection->two_phase || record->isnull[IDEM_ATTEMPT]) &&
 		received_at >= selection->from && received_at < selection->to;
 }
@@ -56,66 +57,82 @@ is_selected(const IdemRecord *record, const void *arg)
 static void
 forget(Selection *selection, IdemRecord *record)
 {
-	if (selection->dry_run && is_selected(record, selection))
-	{
-		idem_check_serializable(record->xmin);
-		selection->count++;
-	}
-	else if (!selection->dry_run &&
-			 idem_forget_if(&selection->call, record, is_selected, selection))
+	if (selection->dry_run ? is_selected(record, selection)
+		: idem_forget_if(&selection->call, record, is_selected, selection))
 		selection->count++;
 }
 
-static LOCKMODE
-lockmode_for(const Selection *selection)
+static int
+compare_ids(const void *a, const void *b)
 {
-	return selection->dry_run ? AccessShareLock : RowExclusiveLock;
+	return idem_message_id_compare(*(const Datum *) a, *(const Datum *) b);
 }
 
-/* Go through the next batch of the consumer's records; false after the last. */
-static bool
-forget_next(Selection *selection, MemoryContext context)
+static void
+add_id(Selection *selection, Datum id)
 {
-	IdemMerge  *merge = idem_merge_all(selection->consumer_id, selection->last,
-									   lockmode_for(selection));
-	IdemRecord *record;
-	Datum		last = 0;
-	int			looked = 0;
+	bool		isnull = false;
 
-	while (looked < BATCH && (record = idem_merge_next(merge)) != NULL)
+	tuplestore_putvalues(selection->ids, selection->slot->tts_tupleDescriptor, &id, &isnull);
+}
+
+/* Collect the messages that the argument names, each once. */
+static void
+collect_named(Selection *selection, Datum *ids, int n)
+{
+	qsort(ids, n, sizeof(Datum), compare_ids);
+	for (int i = 0; i < n; i++)
 	{
-		last = record->values[IDEM_MESSAGE_ID];
-		forget(selection, record);
-		looked++;
+		if (i == 0 || compare_ids(&ids[i], &ids[i - 1]) != 0)
+			add_id(selection, ids[i]);
 	}
-	idem_merge_end(merge);
-
-	if (looked < BATCH)
-		return false;
-	context = MemoryContextSwitchTo(context);
-	selection->last = datumCopy(last, false, -1);
-	MemoryContextSwitchTo(context);
-	return true;
 }
 
-/* Go through the next batch of the messages named; false after the last. */
-static bool
-forget_named(Selection *selection)
+static void
+collect_selected(Selection *selection)
 {
-	for (int looked = 0; looked < BATCH; looked++)
+	MemoryContext per_record = AllocSetContextCreate(CurrentMemoryContext, "idem_forget_many",
+													 ALLOCSET_DEFAULT_SIZES);
+	Snapshot	snapshot = RegisterSnapshot(GetLatestSnapshot());
+	IdemDirectory *directory = idem_records_at(snapshot);
+	IdemScan   *scan = idem_scan_begin(directory, snapshot, &selection->consumer_id);
+	MemoryContext caller = MemoryContextSwitchTo(per_record);
+	IdemRecord	record;
+
+	while (idem_scan_next(scan, &record))
 	{
+		if (is_selected(&record, selection))
+			add_id(selection, record.values[IDEM_MESSAGE_ID]);
+		MemoryContextReset(per_record);
+	}
+	MemoryContextSwitchTo(caller);
+	MemoryContextDelete(per_record);
+	idem_scan_end(scan);
+	UnregisterSnapshot(snapshot);
+}
+
+/* Go through the next batch, in key order; false after the last. */
+static bool
+forget_batch(Selection *selection)
+{
+	Datum	   *ids = palloc(BATCH * sizeof(Datum));
+	int			n = 0;
+	bool		isnull;
+
+	while (n < BATCH && tuplestore_gettupleslot(selection->ids, true, false, selection->slot))
+		ids[n++] = datumCopy(slot_getattr(selection->slot, 1, &isnull), false, -1);
+	ExecClearTuple(selection->slot);
+	qsort(ids, n, sizeof(Datum), compare_ids);
+	for (int i = 0; i < n; i++)
+	{
+		IdemKey		key = {selection->consumer_id, ids[i]};
 		IdemRecord	record;
-		IdemKey		key;
 
-		if (selection->next == selection->n)
-			return false;
 		CHECK_FOR_INTERRUPTS();
-		key.consumer_id = selection->consumer_id;
-		key.message_id = selection->ids[selection->next++];
-		if (idem_record_find(&key, lockmode_for(selection), &record))
+		if (idem_record_find(&key, &record))
 			forget(selection, &record);
 	}
-	return true;
+	return n == BATCH;
 }
 
 /* Go through all, batch by batch. */
@@ -137,8 +154,7 @@ forget_all(Selection *selection)
 	while (more && idem_consumer_find(selection->call.consumer_name, &consumer))
 	{
 		selection->consumer_id = consumer.id;
-		more = selection->ids != NULL
-			? forget_named(selection) : forget_next(selection, lasting);
+		more = forget_batch(selection);
 		if (!selection->dry_run)
 		{
 			SPI_commit();
@@ -154,30 +170,6 @@ forget_all(Selection *selection)
 		SPI_finish();
 	MemoryContextSwitchTo(lasting);
 	MemoryContextDelete(context);
-}
-
-static int
-compare_ids(const void *a, const void *b)
-{
-	return idem_message_id_compare(*(const Datum *) a, *(const Datum *) b);
-}
-
-/* Take the argument as the messages, each once, in key order. */
-static void
-take_messages(Selection *selection, FunctionCallInfo fcinfo, int argno)
-{
-	int			n;
-	Datum	   *ids = idem_message_ids_arg(fcinfo, argno, &selection->call, &n);
-
-	selection->ids = ids;
-	if (ids == NULL)
-		return;
-	qsort(ids, n, sizeof(Datum), compare_ids);
-	for (int i = 0; i < n; i++)
-	{
-		if (i == 0 || compare_ids(&ids[i], &ids[selection->n - 1]) != 0)
-			ids[selection->n++] = ids[i];
-	}
 }
 
 /*
@@ -216,16 +208,19 @@ idem_forget_many(PG_FUNCTION_ARGS)
 {
 	Selection	selection = {0};
 	IdemConsumer consumer;
-	TupleDesc	desc;
+	TupleDesc	desc = CreateTemplateTupleDesc(1);
+	Datum	   *named;
+	int			n;
+	bool		known;
 	Datum		records;
 	bool		isnull = false;
 
 	selection.dry_run = PG_ARGISNULL(5) || PG_GETARG_BOOL(5);
 	idem_call_start(&selection.call, "idem_forget_many()", fcinfo, -1, 0,
 					!selection.dry_run);
-	(void) idem_consumer_find(selection.call.consumer_name, &consumer);
-	take_messages(&selection, fcinfo, 3);
-	if (PG_ARGISNULL(1) && selection.ids == NULL)
+	known = idem_consumer_find(selection.call.consumer_name, &consumer);
+	named = idem_message_ids_arg(fcinfo, 3, &selection.call, &n);
+	if (PG_ARGISNULL(1) && named == NULL)
 		ereport(ERROR,
 				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
 				 errmsg("received_from and message_ids must not both be null"),
@@ -238,7 +233,24 @@ idem_forget_many(PG_FUNCTION_ARGS)
 	if (!selection.dry_run)
 		idem_prevent_in_transaction_block(selection.call.function, fcinfo);
 
-	forget_all(&selection);
+	/* The list's temporary file has to outlast the commits. */
+	TupleDescInitEntry(desc, 1, "message_id", BYTEAOID, -1, 0);
+	selection.slot = MakeSingleTupleTableSlot(desc, &TTSOpsMinimalTuple);
+	selection.ids = tuplestore_begin_heap(false, true, work_mem);
+	selection.consumer_id = known ? consumer.id : 0;
+	PG_TRY();
+	{
+		if (named != NULL)
+			collect_named(&selection, named, n);
+		else if (known)
+			collect_selected(&selection);
+		forget_all(&selection);
+	}
+	PG_FINALLY();
+	{
+		tuplestore_end(selection.ids);
+	}
+	PG_END_TRY();
 	idem_call_end(&selection.call);
 
 	if (get_call_result_type(fcinfo, NULL, &desc) != TYPEFUNC_COMPOSITE)

@@ -187,9 +187,6 @@ report_tallies(bool committed)
 	{
 		const IdemTally *tally = &tallies[i];
 
-		if (tally->counts[IDEM_COUNT_EMPTIED] > 0)
-			idem_stats_emptied(tally->consumers,
-							   (int) tally->counts[IDEM_COUNT_EMPTIED] - 1);
 		if (tally->consumer_id != IDEM_NO_CONSUMER)
 			idem_stats_add(tally->consumers, tally->consumer_id,
 						   tally->counts);

@@ -9,10 +9,8 @@
  * who looks at the counters.
  *
  * Invariants.  A verb decides on the latest version of a record and changes
- * that very version, or starts again.  Order of a claim's locks and rows: the
- * consumer's row, a placeholder in current, the record in next; of its steps:
- * transaction id, invalidations, view, insertion (see ring.h).  No buffer is
- * held between two steps.  What is remembered of a transaction's claims lives
+ * that very version, or starts again.  A claim locks the consumer's row before the
+ * record.  No buffer is held between two steps.  What is remembered of a transaction's claims lives
  * in TopTransactionContext; all else in the call's memory context.
  *
  *-------------------------------------------------------------------------

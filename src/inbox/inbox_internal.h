@@ -4,7 +4,7 @@
  *	  What the verbs have among themselves.
  *
  * The order, lower ones first: record and quarantine, guard, lease, renew,
- * place, claim, then begin, strict, batch, import, dead, reconcile, resolve,
+ * claim, then begin, strict, batch, import, dead, reconcile, resolve,
  * stream, complete, forget_many and unregister.  A function named idem_call_...
  * does what an SQL function of that name does, within another one's call.
  *
@@ -15,9 +15,8 @@
 
 #include "inbox/inbox.h"
 #include "inbox/xact_claims.h"
-#include "ring/ring.h"
-#include "store/consumer.h"
-#include "store/store.h"
+#include "record/record.h"
+#include "consumer/consumer.h"
 
 #include "utils/jsonb.h"
 
@@ -52,8 +51,7 @@ extern List *idem_completed_attempts(void);
 extern void idem_remember_completed_attempt(int32 consumer_id, Datum message_id);
 
 /* record.c */
-extern bool idem_call_find(IdemCall *call, LOCKMODE lockmode,
-						   IdemConsumer *consumer, IdemRecord *record);
+extern bool idem_call_find(IdemCall *call, IdemConsumer *consumer, IdemRecord *record);
 extern void idem_call_find_to_change(IdemCall *call, IdemConsumer *consumer,
 									 IdemRecord *record);
 extern bool idem_completed_here(const IdemKey *key);
@@ -61,7 +59,6 @@ extern void idem_check_attempt(const int32 *attempt, const IdemRecord *record);
 extern void idem_check_result(Datum result);
 extern bool idem_call_complete(IdemCall *call, const Datum *result,
 							   const int32 *attempt);
-extern bool idem_record_give_up(IdemRecord *record);
 extern bool idem_call_forget(IdemCall *call);
 
 /* quarantine.c */
@@ -91,15 +88,7 @@ extern void idem_record_take_over(IdemRecord *record, int32 attempt,
 extern bool idem_call_abandon(IdemCall *call, const int32 *attempt);
 
 /* renew.c */
-extern bool idem_renew(const IdemClaim *claim, const IdemView *view,
-					   IdemRecord *record);
-
-/* place.c */
-extern void idem_make_record(const IdemClaim *claim, int32 attempt,
-							 TimestampTz now, IdemRecord *record);
-extern bool idem_store_claim(const IdemClaim *claim, const IdemView *view,
-							 const IdemRecord *abandoned, bool placeholder,
-							 IdemLookup *kept, IdemRecord *record);
+extern bool idem_renew(const IdemClaim *claim, IdemRecord *record);
 
 /* claim.c */
 extern bool idem_claim_wait(const IdemClaim *claim, TransactionId pending);

@@ -12,7 +12,6 @@
 #include "inbox/inbox_internal.h"
 #include "base/settings.h"
 #include "base/tally.h"
-#include "ring/ring.h"
 #include "watch/watch.h"
 
 #include "utils/builtins.h"
@@ -124,7 +123,7 @@ idem_takeover(PG_FUNCTION_ARGS)
 		IdemRecord	record;
 		TimestampTz now;
 
-		if (!idem_call_find(&call, RowExclusiveLock, &consumer, &record))
+		if (!idem_call_find(&call, &consumer, &record))
 			break;
 
 		/*
@@ -171,7 +170,7 @@ idem_call_abandon(IdemCall *call, const int32 *attempt)
 
 	do
 	{
-		if (!idem_call_find(call, RowExclusiveLock, &consumer, &record))
+		if (!idem_call_find(call, &consumer, &record))
 			return false;
 		idem_check_attempt(attempt, &record);
 		if (!record.isnull[IDEM_COMPLETED_AT])

@@ -6,7 +6,7 @@
  * Claims beyond IDEM_MAX_REMEMBERED take no memory.  When one is completed or
  * released by id, its state is derived from its record.
  *
- * A claim's record was written by this transaction, is in a generation, and has
+ * A claim's record was written by this transaction, is not in idem_kept, and has
  * equal received_at and completed_at; renewing a record or completing a
  * two-phase one changes only one of the two.  idem_import() and idem_dead()
  * write records that look the same, so their command ids are excluded.
@@ -34,7 +34,7 @@ typedef struct CommandRange
 
 typedef struct CompletedRow
 {
-	uint64		location;		/* hash key: generation and TID */
+	uint64		location;		/* hash key: table and TID */
 	TransactionId xid;			/* stops being current if rolled back */
 } CompletedRow;
 
@@ -119,7 +119,7 @@ idem_overflow_is_claim(const IdemRecord *record)
 
 	return idem_claims_overflowed(&consumer_id) &&
 		TransactionIdIsCurrentTransactionId(record->xmin) &&
-		record->generation != IDEM_KEPT &&
+		record->table != IDEM_KEPT &&
 		!record->isnull[IDEM_COMPLETED_AT] &&
 		DatumGetTimestampTz(record->values[IDEM_COMPLETED_AT]) ==
 		DatumGetTimestampTz(record->values[IDEM_RECEIVED_AT]) &&
@@ -129,7 +129,7 @@ idem_overflow_is_claim(const IdemRecord *record)
 static CompletedRow *
 search_completed(const IdemRecord *record, HASHACTION action)
 {
-	uint64		location = (uint64) record->generation << 48;
+	uint64		location = (uint64) record->table << 48;
 
 	location |= (uint64) ItemPointerGetBlockNumber(&record->tid) << 16;
 	location |= ItemPointerGetOffsetNumber(&record->tid);

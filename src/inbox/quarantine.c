@@ -13,7 +13,7 @@
  *-------------------------------------------------------------------------
  */
 #include "inbox/inbox_internal.h"
-#include "ring/ring.h"
+#include "maintenance/maintenance.h"
 
 #include "access/table.h"
 #include "commands/async.h"
@@ -38,7 +38,7 @@ enum
 };
 
 StaticAssertDecl(QUARANTINE_DISMISSED_AT + 1 == IDEM_QUARANTINE_DISMISSED_AT,
-				 "column number in ring.h");
+				 "column number in maintenance.h");
 
 #define KEY_COLUMNS 3
 

@@ -33,7 +33,7 @@ take(IdemRecord *record, const Interval *lease, const IdemConsumer *consumer,
 	if (idem_record_lock_within(record, &none) != TM_Ok)
 		return false;
 
-	idem_check_serializable(record->xmin);
+	idem_record_check_serializable(record);
 	idem_record_take_over(record, attempt, lease, consumer);
 	if (!idem_record_update(record))
 		return false;
@@ -48,17 +48,17 @@ static void
 take_over_next(const IdemConsumer *consumer, int32 how_many,
 			   const Interval *lease, ReturnSetInfo *rsinfo)
 {
-	IdemMerge  *merge = idem_merge_unfinished(consumer->id, RowExclusiveLock);
+	IdemUnfinished *scan = idem_unfinished_begin(consumer->id);
 	TimestampTz now = GetCurrentTimestamp();
 	IdemRecord *record;
 
-	while (how_many > 0 && (record = idem_merge_next(merge)) != NULL)
+	while (how_many > 0 && (record = idem_unfinished_next(scan)) != NULL)
 	{
 		if (!idem_lease_runs(record, now) &&
 			take(record, lease, consumer, rsinfo))
 			how_many--;
 	}
-	idem_merge_end(merge);
+	idem_unfinished_end(scan);
 }
 
 /*

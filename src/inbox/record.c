@@ -5,24 +5,21 @@
  *	  idem_result(), idem_forget().
  *
  * A change is decided on one version of the record and made on that version
- * or not at all: if another transaction was faster, or the record moved to
- * another generation, everything starts again on the latest.
+ * or not at all: if another transaction was faster, or the record was
+ * packed, everything starts again on the latest.
  *
  *-------------------------------------------------------------------------
  */
 #include "inbox/inbox_internal.h"
 #include "base/settings.h"
 #include "base/tally.h"
-#include "ring/ring.h"
 #include "watch/watch.h"
 
 #include "access/detoast.h"
 #include "access/xact.h"
-#include "access/xlog.h"
 #include "funcapi.h"
 #include "miscadmin.h"
 #include "utils/builtins.h"
-#include "utils/inval.h"
 #include "utils/jsonb.h"
 
 /* Columns of idem_status(), in C's numbering. */
@@ -43,8 +40,7 @@ enum
  * number; false if there is none.
  */
 static bool
-find_row(IdemCall *call, LOCKMODE lockmode, IdemConsumer *consumer,
-		 IdemRecord *record)
+find_row(IdemCall *call, IdemConsumer *consumer, IdemRecord *record)
 {
 	IdemKey		key;
 
@@ -54,19 +50,14 @@ find_row(IdemCall *call, LOCKMODE lockmode, IdemConsumer *consumer,
 	if (!idem_consumer_find(call->consumer_name, consumer))
 		return false;
 	key.consumer_id = consumer->id;
-	return idem_record_find(&key, lockmode, record);
+	return idem_record_find(&key, record);
 }
 
-/*
- * The record that a call is about; false if there is none.
- *
- * lockmode: as for idem_record_find().
- */
+/* The record that a call is about; false if there is none. */
 bool
-idem_call_find(IdemCall *call, LOCKMODE lockmode, IdemConsumer *consumer,
-			   IdemRecord *record)
+idem_call_find(IdemCall *call, IdemConsumer *consumer, IdemRecord *record)
 {
-	return find_row(call, lockmode, consumer, record) &&
+	return find_row(call, consumer, record) &&
 		!IDEM_IS_ABANDONED(record);
 }
 
@@ -79,7 +70,7 @@ void
 idem_call_find_to_change(IdemCall *call, IdemConsumer *consumer,
 						 IdemRecord *record)
 {
-	if (!idem_call_find(call, RowExclusiveLock, consumer, record))
+	if (!idem_call_find(call, consumer, record))
 		ereport(ERROR,
 				(errcode(ERRCODE_NO_DATA_FOUND),
 				 errmsg("message \"%s\" has no record for consumer \"%s\"",
@@ -98,7 +89,7 @@ idem_completed_here(const IdemKey *key)
 	IdemRecord	record;
 
 	return TransactionIdIsValid(GetTopTransactionIdIfAny()) &&
-		idem_record_find(key, AccessShareLock, &record) &&
+		idem_record_find(key, &record) &&
 		!record.isnull[IDEM_COMPLETED_AT] &&
 		TransactionIdIsCurrentTransactionId(record.xmin);
 }
@@ -157,32 +148,6 @@ idem_check_result(Datum result)
 }
 
 /*
- * Store a record that was completed or given up; false to look again.
- *
- * Its retention begins now, whenever it was received, so one in the sealed
- * generation, which may be emptied at any time, moves into the current one:
- * else the next redelivery of a message that took long would be claimed.
- * That generation stays what it is, sealed and not to be emptied, while this
- * transaction holds the record's; so the view cannot be too old.
- */
-static bool
-store_ended(IdemRecord *record)
-{
-	IdemView	view;
-
-	(void) GetCurrentTransactionId();
-	AcceptInvalidationMessages();
-	view = idem_ring_view();
-	if (record->generation != view.previous)
-		return idem_record_update(record);
-
-	if (!idem_record_lock(record))
-		return false;
-	return idem_record_move(record, view.current) ||
-		idem_record_update(record);
-}
-
-/*
  * Complete a two-phase record; false if it is completed already.
  *
  * result: NULL: none; attempt: NULL: not checked.
@@ -201,7 +166,7 @@ idem_call_complete(IdemCall *call, const Datum *result, const int32 *attempt)
 		{
 			const IdemPatience unbounded = {.bounded = false};
 
-			(void) idem_await_durable(record.row, &unbounded);
+			(void) idem_record_await_durable(&record, &unbounded);
 			return false;
 		}
 
@@ -212,7 +177,7 @@ idem_call_complete(IdemCall *call, const Datum *result, const int32 *attempt)
 		record.isnull[IDEM_DETAIL] = result == NULL;
 		if (result != NULL)
 			record.values[IDEM_DETAIL] = *result;
-	} while (!store_ended(&record));
+	} while (!idem_record_update(&record));
 
 	idem_tally_add(consumer.id, IDEM_COUNT_COMPLETED, 1);
 	idem_remember_completed_attempt(consumer.id, call->message_id);
@@ -238,15 +203,7 @@ idem_seen(PG_FUNCTION_ARGS)
 	bool		seen;
 
 	idem_call_start(&call, "idem_seen()", fcinfo, 0, 1, false);
-	if (RecoveryInProgress() && idem_consumer_find(call.consumer_name, &consumer))
-	{
-		IdemKey		key = {consumer.id, call.message_id};
-
-		seen = idem_standby_find(&key, &record) && !IDEM_IS_ABANDONED(&record);
-	}
-	else
-		seen = idem_call_find(&call, AccessShareLock, &consumer, &record);
-	seen = seen &&
+	seen = idem_call_find(&call, &consumer, &record) &&
 		!record.isnull[IDEM_COMPLETED_AT] &&
 		!TransactionIdIsCurrentTransactionId(record.xmin);
 	if (seen)
@@ -254,7 +211,7 @@ idem_seen(PG_FUNCTION_ARGS)
 		/* False is always safe: the claim that follows decides. */
 		IdemPatience timeout = {true, GetCurrentTimestamp() + USECS_PER_SEC};
 
-		seen = idem_await_durable(record.row, &timeout);
+		seen = idem_record_await_durable(&record, &timeout);
 	}
 	idem_call_end(&call);
 
@@ -287,7 +244,7 @@ idem_status(PG_FUNCTION_ARGS)
 
 	InitMaterializedSRF(fcinfo, 0);
 	idem_call_start(&call, "idem_status()", fcinfo, 0, 1, false);
-	if (find_row(&call, AccessShareLock, &consumer, &record))
+	if (find_row(&call, &consumer, &record))
 	{
 		static const int columns[STATUS_COLUMNS] = {
 			[STATUS_RECEIVED_AT] = IDEM_RECEIVED_AT,
@@ -311,6 +268,8 @@ idem_status(PG_FUNCTION_ARGS)
 		/* Until then, the detail says who claimed. */
 		if (record.isnull[IDEM_COMPLETED_AT])
 			isnull[STATUS_RESULT] = true;
+		else
+			isnull[STATUS_LEASE_UNTIL] = true;
 		if (IDEM_IS_ABANDONED(&record))
 			isnull[STATUS_COMPLETED_AT] = true;
 
@@ -334,42 +293,12 @@ idem_result(PG_FUNCTION_ARGS)
 	bool		found;
 
 	idem_call_start(&call, "idem_result()", fcinfo, 0, 1, false);
-	found = idem_call_find(&call, AccessShareLock, &consumer, &record);
+	found = idem_call_find(&call, &consumer, &record);
 	idem_call_end(&call);
 
 	if (!found || record.isnull[IDEM_COMPLETED_AT] || record.isnull[IDEM_DETAIL])
 		PG_RETURN_NULL();
 	PG_RETURN_DATUM(record.values[IDEM_DETAIL]);
-}
-
-/*
- * Let the message be claimed again; false to look again.
- *
- * If the record had attempts, the last one's number stays, so that whoever
- * still acts as one of them never passes for a later one.
- */
-bool
-idem_record_give_up(IdemRecord *record)
-{
-	int			generation = record->generation;
-
-	if (record->isnull[IDEM_ATTEMPT])
-		return idem_record_delete(record);
-
-	record->values[IDEM_RECEIVED_AT] =
-		TimestampTzGetDatum(GetCurrentTimestamp());
-	record->values[IDEM_COMPLETED_AT] = TimestampTzGetDatum(DT_NOEND);
-	record->isnull[IDEM_COMPLETED_AT] = false;
-	record->isnull[IDEM_LEASE_UNTIL] = true;
-	record->isnull[IDEM_FINGERPRINT] = true;
-	record->isnull[IDEM_DETAIL] = true;
-	if (!store_ended(record))
-		return false;
-
-	/* What is stored instead does not count. */
-	idem_tally_add(DatumGetInt32(record->values[IDEM_CONSUMER_ID]),
-				   IDEM_COUNT_STORED + generation, -1);
-	return true;
 }
 
 /* Forget the record, in whatever state; false without one. */
@@ -381,7 +310,7 @@ idem_call_forget(IdemCall *call)
 
 	do
 	{
-		if (!idem_call_find(call, RowExclusiveLock, &consumer, &record))
+		if (!idem_call_find(call, &consumer, &record))
 			return false;
 	} while (!idem_record_give_up(&record));
 

@@ -6,7 +6,7 @@
  *-------------------------------------------------------------------------
  */
 #include "base/tally.h"
-#include "store/consumer.h"
+#include "consumer/consumer.h"
 
 #include "commands/trigger.h"
 #include "lib/stringinfo.h"

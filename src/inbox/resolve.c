@@ -6,8 +6,8 @@
  *-------------------------------------------------------------------------
  */
 #include "inbox/inbox_internal.h"
-#include "ring/ring.h"
-#include "store/outbox_table.h"
+#include "maintenance/maintenance.h"
+#include "table/outbox_table.h"
 
 #include "access/table.h"
 #include "miscadmin.h"
@@ -27,7 +27,7 @@ enum
 };
 
 StaticAssertDecl(RESOLUTION_RESOLVED_AT + 1 == IDEM_RESOLUTION_RESOLVED_AT,
-				 "column number in ring.h");
+				 "column number in maintenance.h");
 
 /* Record a decision on the call's message, with role and time. */
 void
@@ -75,9 +75,9 @@ idem_forget_if(IdemCall *call, IdemRecord *record,
 	{
 		if (!is_meant(record, arg))
 			break;
-		idem_check_serializable(record->xmin);
+		idem_record_check_serializable(record);
 		forgotten = idem_record_give_up(record);
-	} while (!forgotten && idem_record_find(&key, RowExclusiveLock, record));
+	} while (!forgotten && idem_record_find(&key, record));
 
 	if (forgotten)
 		idem_note_resolution(call, "forget", true);

@@ -7,7 +7,7 @@
  */
 #include "inbox/inbox_internal.h"
 #include "base/tally.h"
-#include "store/outbox_table.h"
+#include "table/outbox_table.h"
 
 #include "access/detoast.h"
 #include "utils/builtins.h"

@@ -10,7 +10,7 @@
  *-------------------------------------------------------------------------
  */
 #include "inbox/inbox_internal.h"
-#include "store/stream_table.h"
+#include "table/stream_table.h"
 
 #include <ctype.h>
 

@@ -15,29 +15,13 @@
  *-------------------------------------------------------------------------
  */
 #include "inbox/inbox_internal.h"
-#include "store/outbox_table.h"
-#include "store/stream_table.h"
+#include "table/outbox_table.h"
+#include "table/stream_table.h"
 #include "watch/watch.h"
 
-#include "access/transam.h"
 #include "executor/spi.h"
 #include "miscadmin.h"
 #include "tcop/pquery.h"
-
-/* Wait until this database's transactions that have an id by now have ended. */
-static void
-wait_for_older(void)
-{
-	IdemPatience endless = {.bounded = false};
-	TransactionId horizon = ReadNextTransactionId();
-	TransactionId oldest;
-
-	while (TransactionIdPrecedes(oldest = idem_oldest_active_xid(), horizon))
-	{
-		CHECK_FOR_INTERRUPTS();
-		(void) idem_wait_for_xact(oldest, &endless);
-	}
-}
 
 static bool
 is_unfinished(const IdemRecord *record, const void *arg)
@@ -54,15 +38,13 @@ is_unfinished(const IdemRecord *record, const void *arg)
 static bool
 has_unfinished(IdemCall *call, int32 consumer_id, bool forget)
 {
-	IdemMerge  *merge = idem_merge_unfinished(consumer_id, forget
-											  ? RowExclusiveLock
-											  : AccessShareLock);
-	IdemRecord *record = idem_merge_next(merge);
+	IdemUnfinished *scan = idem_unfinished_begin(consumer_id);
+	IdemRecord *record = idem_unfinished_next(scan);
 	bool		found = !forget && record != NULL;
 
-	for (; forget && record != NULL; record = idem_merge_next(merge))
+	for (; forget && record != NULL; record = idem_unfinished_next(scan))
 		(void) idem_forget_if(call, record, is_unfinished, NULL);
-	idem_merge_end(merge);
+	idem_unfinished_end(scan);
 	return found;
 }
 
@@ -83,7 +65,7 @@ refuse(const char *name, int32 consumer_id)
 /*
  * idem_unregister(consumer text, unfinished bool)
  *
- * A procedure.  The consumer's finished records go with their generation.
+ * A procedure.  The consumer's finished records expire as usual.
  *
  * Errors: 42704 for an unknown consumer; 55000 if it has unsent messages, or
  * unfinished records that are not to go, too; 25001 in a transaction block.
@@ -113,7 +95,7 @@ idem_unregister(PG_FUNCTION_ARGS)
 	SPI_connect_ext(SPI_OPT_NONATOMIC);
 	created_at = idem_consumer_set_created(name, DT_NOEND);
 	SPI_commit();
-	wait_for_older();
+	idem_wait_for_older();
 	EnsurePortalSnapshotExists();
 
 	/* Some may have been begun by now, or completed and have sent something. */

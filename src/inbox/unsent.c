@@ -11,7 +11,7 @@
  */
 #include "inbox/inbox_internal.h"
 #include "base/tally.h"
-#include "store/outbox_table.h"
+#include "table/outbox_table.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"

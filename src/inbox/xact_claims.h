@@ -8,7 +8,7 @@
 #ifndef IDEM_XACT_CLAIMS_H
 #define IDEM_XACT_CLAIMS_H
 
-#include "store/store.h"
+#include "table/table.h"
 
 /* Only the first claims are remembered by key; see overflow.c for the rest. */
 #define IDEM_MAX_REMEMBERED 1000

@@ -10,8 +10,8 @@
  */
 #include "watch/watch.h"
 #include "base/settings.h"
-#include "store/consumer.h"
-#include "store/store.h"
+#include "consumer/consumer.h"
+#include "table/table.h"
 
 #include "access/genam.h"
 #include "access/table.h"
@@ -101,14 +101,14 @@ log_record(const IdemRecord *record)
 }
 
 /*
- * Log the records of one locked generation until *logged reaches MAX_LOGGED.
+ * Log the records of one locked table until *logged reaches MAX_LOGGED.
  * Returns whether an unfinished record was read.
  */
 static bool
-log_generation(int generation, TimestampTz now, int *logged)
+log_table(int number, TimestampTz now, int *logged)
 {
-	Relation	table = idem_table_open(IDEM_GENERATION(generation), NoLock);
-	Relation	index = idem_index_open(IDEM_GENERATION_UNFINISHED(generation),
+	Relation	table = idem_table_open(IDEM_RECORDS(number), NoLock);
+	Relation	index = idem_index_open(IDEM_RECORDS_UNFINISHED(number),
 										AccessShareLock);
 	Snapshot	snapshot = RegisterSnapshot(GetLatestSnapshot());
 	IndexScanDesc scan = idem_index_beginscan(table, index, snapshot, 0);
@@ -127,7 +127,7 @@ log_generation(int generation, TimestampTz now, int *logged)
 
 		CHECK_FOR_INTERRUPTS();
 		unfinished = true;
-		idem_record_read(table, ExecCopySlotHeapTuple(slot), generation, &record);
+		idem_record_read(table, ExecCopySlotHeapTuple(slot), number, &record);
 		if (to_be_logged(&record, now) && mark_logged(table, &record))
 		{
 			log_record(&record);
@@ -161,10 +161,11 @@ idem_log_attention(void)
 	int			logged = 0;
 	bool		unfinished = false;
 
-	for (int i = 0; i < IDEM_GENERATIONS; i++)
+	for (int i = 0; i < IDEM_RECORD_TABLES; i++)
 	{
-		if (!idem_lock(IDEM_GENERATION(i), RowExclusiveLock, false) ||
-			log_generation(i, now, &logged))
+		if (OidIsValid(idem_relation(IDEM_RECORDS_UNFINISHED(i))) &&
+			(!idem_lock(IDEM_RECORDS(i), RowExclusiveLock, false) ||
+			 log_table(i, now, &logged)))
 			unfinished = true;
 	}
 	return unfinished;

@@ -14,8 +14,8 @@
  */
 #include "watch/watch_internal.h"
 #include "base/settings.h"
-#include "store/consumer.h"
-#include "store/store.h"
+#include "consumer/consumer.h"
+#include "table/table.h"
 
 #include "access/htup_details.h"
 #include "common/hashfn.h"

@@ -14,8 +14,8 @@
 #include "watch/watch_internal.h"
 #include "base/settings.h"
 #include "base/tally.h"
-#include "store/consumer.h"
-#include "store/store.h"
+#include "consumer/consumer.h"
+#include "table/table.h"
 
 #include "access/table.h"
 #include "access/xact.h"
@@ -89,8 +89,7 @@ static shmem_startup_hook_type next_startup_hook = NULL;
 static void
 clear(Stats *stats)
 {
-	/* What is stored stays stored. */
-	for (int i = 0; i < IDEM_COUNT_STORED; i++)
+	for (int i = 0; i < IDEM_SHARED_COUNTS; i++)
 		pg_atomic_write_u64(&stats->counts[i], 0);
 	pg_atomic_write_u64(&stats->last_claim, 0);
 	pg_atomic_write_u64(&stats->since, GetCurrentTimestamp());
@@ -193,16 +192,12 @@ idem_stats_add(Oid consumers, int32 consumer_id, const int64 *counts)
 {
 	StatsKey	key = {MyDatabaseId, consumers, consumer_id};
 	Stats	   *stats;
-	int			last = IDEM_SHARED_COUNTS;
 
 	if (all_stats == NULL)
 		return;
 
-	/* Whose records the others' are, nobody knows. */
 	stats = find_and_lock(&key);
-	if (stats == others)
-		last = IDEM_COUNT_STORED;
-	for (int i = 0; i < last; i++)
+	for (int i = 0; i < IDEM_SHARED_COUNTS; i++)
 	{
 		if (counts[i] != 0)
 			pg_atomic_fetch_add_u64(&stats->counts[i], counts[i]);
@@ -210,35 +205,6 @@ idem_stats_add(Oid consumers, int32 consumer_id, const int64 *counts)
 	if (counts[IDEM_COUNT_CLAIMED] > 0)
 		pg_atomic_write_u64(&stats->last_claim,
 							GetCurrentTransactionStopTimestamp());
-	LWLockRelease(lock);
-}
-
-/* A generation was emptied: what was stored there has expired. */
-void
-idem_stats_emptied(Oid consumers, int generation)
-{
-	HASH_SEQ_STATUS status;
-	Stats	   *stats;
-
-	if (all_stats == NULL)
-		return;
-
-	LWLockAcquire(lock, LW_SHARED);
-	hash_seq_init(&status, all_stats);
-	while ((stats = hash_seq_search(&status)) != NULL)
-	{
-		int64		stored;
-
-		if (stats->key.database != MyDatabaseId ||
-			stats->key.consumers != consumers)
-			continue;
-
-		/* Less than nothing: what was stored before the server's start went. */
-		stored = (int64) pg_atomic_exchange_u64(&stats->counts[IDEM_COUNT_STORED + generation], 0);
-		if (stored > 0)
-			pg_atomic_fetch_add_u64(&stats->counts[IDEM_COUNT_EXPIRED],
-									stored);
-	}
 	LWLockRelease(lock);
 }
 
@@ -281,7 +247,7 @@ put_row(ReturnSetInfo *rsinfo, Stats *stats)
 static bool
 is_used(Stats *stats)
 {
-	for (int i = 0; i < IDEM_COUNT_STORED; i++)
+	for (int i = 0; i < IDEM_SHARED_COUNTS; i++)
 	{
 		if (pg_atomic_read_u64(&stats->counts[i]) != 0)
 			return true;

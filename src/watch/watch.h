@@ -25,7 +25,6 @@
 extern void idem_stats_init(void);
 extern void idem_stats_add(Oid consumers, int32 consumer_id,
 						   const int64 *counts);
-extern void idem_stats_emptied(Oid consumers, int generation);
 extern void idem_stats_forget(Oid consumers, int32 consumer_id,
 							  const char *consumer);
 extern void idem_stats_prune(void);

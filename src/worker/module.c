@@ -7,10 +7,9 @@
  */
 #include "worker/worker.h"
 #include "base/settings.h"
+#include "history/history.h"
 #include "inbox/inbox.h"
-#include "ring/ring.h"
-#include "store/consumer.h"
-#include "store/filter.h"
+#include "consumer/consumer.h"
 #include "watch/watch.h"
 
 #include "utils/builtins.h"
@@ -26,8 +25,7 @@ _PG_init(void)
 	idem_stats_init();
 	idem_catalog_init();
 	idem_durable_init();
-	idem_filter_init();
-	idem_ring_init();
+	idem_directory_init();
 	idem_consumer_init();
 	idem_guard_init();
 	idem_strict_init();

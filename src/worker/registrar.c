@@ -14,7 +14,7 @@
  *-------------------------------------------------------------------------
  */
 #include "worker/worker_internal.h"
-#include "store/consumer.h"
+#include "consumer/consumer.h"
 
 #include "miscadmin.h"
 #include "postmaster/bgworker.h"

@@ -8,7 +8,7 @@
  */
 #include "worker/worker_internal.h"
 #include "base/settings.h"
-#include "ring/ring.h"
+#include "maintenance/maintenance.h"
 #include "watch/watch.h"
 
 #include <limits.h>

@@ -3,42 +3,29 @@
 SET client_min_messages = warning;
 CREATE SCHEMA IF NOT EXISTS test;
 
--- Takes one step, or with "wanted" all steps up to that one.  It retries
--- because another transaction, such as autovacuum's, may be in the way; pass
--- tries => 1 to see 'waiting'.  "age" is given to the generations before each try.
-CREATE OR REPLACE PROCEDURE test.maintain(
-	tries int DEFAULT 6000, wanted text DEFAULT NULL, age interval DEFAULT NULL,
-	INOUT step text DEFAULT NULL
-) LANGUAGE plpgsql AS $$
-BEGIN
-	FOR i IN 1 .. tries LOOP
-		IF age IS NOT NULL THEN
-			UPDATE idem_ring SET current_age = age, previous_age = age;
-			COMMIT;
-		END IF;
-		step := idem_maintain();
-		COMMIT;
-		EXIT WHEN COALESCE(step = wanted, step <> 'waiting');
-		PERFORM pg_sleep(0.01) WHERE step = 'waiting';
-	END LOOP;
-	ASSERT wanted IS NULL OR step = wanted, step;
-END
-$$;
-
--- Lets the retention pass and takes one step.
-CREATE OR REPLACE PROCEDURE test.turn(tries int DEFAULT 6000, INOUT step text DEFAULT NULL)
-LANGUAGE plpgsql AS $$
-BEGIN
-	CALL test.maintain(tries, NULL, '1 year', step);
-END
-$$;
-
--- Takes steps up to the wanted one, and prints nothing.
-CREATE OR REPLACE PROCEDURE test.turn_until(wanted text, age interval DEFAULT '1 year')
+-- Makes everything older by "age", then takes steps until none is left.  It does
+-- not wait for vacuuming, which any snapshot on the server can delay.
+CREATE OR REPLACE PROCEDURE test.maintain(age interval DEFAULT NULL)
 LANGUAGE plpgsql AS $$
 DECLARE
 	step text;
 BEGIN
-	CALL test.maintain(6000, wanted, age, step);
+	IF age IS NOT NULL THEN
+		PERFORM idem_age(age);
+		COMMIT;
+	END IF;
+	FOR i IN 1 .. 6000 LOOP
+		-- A step would give up if autovacuum or the worker had this lock.
+		LOCK idem_ring IN SHARE UPDATE EXCLUSIVE MODE;
+		step := idem_maintain();
+		COMMIT;
+		IF step IN ('nothing', 'waiting') THEN
+			RETURN;
+		END IF;
+	END LOOP;
+	RAISE 'maintenance does not end: %', step;
 END
 $$;
+
+-- idem_pack() without output.
+CREATE OR REPLACE PROCEDURE test.pack() LANGUAGE sql AS 'SELECT idem_pack()';

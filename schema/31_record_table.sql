@@ -1,0 +1,30 @@
+--
+-- Recent and unfinished records
+--
+-- Column order keeps a plain claim of a UUID at 64 bytes: fixed-width columns
+-- first, and the nullable ones cost nothing when NULL.  With at most eight
+-- columns, the null bitmap stays inside the 24-byte tuple header.
+--
+-- Maintenance vacuums after it has deleted rows.  Vacuuming inserted ones would
+-- be wasted, and truncation would lock out claims.
+CREATE TABLE idem_record (
+	received_at		timestamptz NOT NULL,
+	completed_at	timestamptz,
+	lease_until		timestamptz,
+	consumer_id		int4 NOT NULL,
+	attempt			int4,
+	message_id		idem_message_id NOT NULL,
+	fingerprint		bytea,
+	detail			jsonb,
+	CONSTRAINT idem_record_pkey PRIMARY KEY (consumer_id, message_id)
+) USING heap WITH (autovacuum_vacuum_insert_threshold = -1, vacuum_truncate = off);
+COMMENT ON TABLE idem_record IS
+'recent and unfinished records; read the view idem_inbox';
+COMMENT ON COLUMN idem_record.completed_at IS
+'infinity if the attempt was abandoned or the record forgotten';
+COMMENT ON COLUMN idem_record.lease_until IS
+'for an imported record, when it was imported';
+SELECT pg_catalog.pg_extension_config_dump('idem_record', '');
+
+CREATE INDEX idem_record_unfinished ON idem_record
+	(consumer_id, received_at) WHERE completed_at IS NULL;

@@ -1,0 +1,86 @@
+/*-------------------------------------------------------------------------
+ *
+ * consumers.c
+ *	  Which consumers a segment has records of, without reading its blocks.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "history/history.h"
+
+#include "access/xact.h"
+#include "catalog/pg_type.h"
+#include "utils/array.h"
+#include "utils/fmgroids.h"
+#include "utils/snapmgr.h"
+
+static const void *
+array_values(TupleTableSlot *slot, int column, Oid type, int *count)
+{
+	bool		isnull;
+	Datum		value = slot_getattr(slot, column + 1, &isnull);
+	ArrayType  *array = isnull ? construct_empty_array(type) : DatumGetArrayTypePCopy(value);
+
+	if (ARR_HASNULL(array) || ARR_ELEMTYPE(array) != type)
+		elog(ERROR, "invalid array in table \"%s\"", idem_relation_name(IDEM_SEGMENT_TABLE));
+	*count = Min(*count, ArrayGetNItems(ARR_NDIM(array), ARR_DIMS(array)));
+	return (char *) array + ARR_OVERHEAD_NONULLS(ARR_NDIM(array));
+}
+
+/*
+ * The consumers of a segment and, relative to its packed_at, the oldest record
+ * of each.  Returns how many they are.
+ */
+int
+idem_segment_consumers(const IdemNode *segment, Snapshot snapshot,
+					   const int32 **ids, const int64 **oldest)
+{
+	IdemIndexScan scan;
+	ScanKeyData key;
+	int			count = 0;
+
+	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(segment->id));
+	idem_index_scan_begin(&scan, IDEM_SEGMENT_TABLE, IDEM_SEGMENT_KEY, snapshot, &key, 1);
+	if (idem_index_scan_next(&scan) != NULL)
+	{
+		count = INT_MAX;
+		*ids = array_values(scan.slot, SEGMENT_CONSUMER_IDS, INT4OID, &count);
+		if (oldest != NULL)
+			*oldest = array_values(scan.slot, SEGMENT_CONSUMER_OLDEST, INT8OID, &count);
+	}
+	idem_index_scan_end(&scan);
+	return count;
+}
+
+bool
+idem_segment_has_consumer(const IdemNode *segment, Snapshot snapshot,
+						  int32 consumer_id)
+{
+	const int32 *ids;
+	int			count = 0;
+
+	/* This spares a new consumer all the arrays. */
+	if (!segment->is_group && consumer_id <= segment->highest_consumer)
+		count = idem_segment_consumers(segment, snapshot, &ids, NULL);
+	while (count > 0 && ids[count - 1] != consumer_id)
+		count--;
+	return count > 0;
+}
+
+/* Whether any segment has records of a consumer; NULL stands for any. */
+bool
+idem_history_has_consumer(const int32 *consumer_id)
+{
+	Snapshot	snapshot;
+	IdemDirectory *directory;
+	bool		found = false;
+
+	CommandCounterIncrement();
+	snapshot = RegisterSnapshot(GetLatestSnapshot());
+	directory = idem_directory_read(snapshot);
+	for (int i = 0; i < directory->count && !found; i++)
+		found = consumer_id == NULL ||
+			idem_segment_has_consumer(&directory->nodes[i], snapshot, *consumer_id);
+	UnregisterSnapshot(snapshot);
+	pfree(directory->nodes);
+	return found;
+}

@@ -1,0 +1,201 @@
+/*-------------------------------------------------------------------------
+ *
+ * expire.c
+ *	  Decides when a record expires, and removes those in history.
+ *
+ * A segment that is due is deleted, and its records that have not expired
+ * become a new one.  Usually there are none.  Retentions are read at that
+ * moment, so a change also applies to what is already packed.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "history/state.h"
+
+#include "utils/memutils.h"
+#include "utils/snapmgr.h"
+
+/* Expiry lags by up to this fraction of the retention, to work in bulk. */
+#define SLACK 20
+
+/* Survivors join an earlier segment of survivors while it is this small. */
+#define SMALL_SEGMENT 2000
+
+static int
+compare_policies(const void *id, const void *policy)
+{
+	int32		a = *(const int32 *) id;
+	int32		b = ((const IdemPolicy *) policy)->consumer_id;
+
+	return a < b ? -1 : a > b;
+}
+
+/* NULL for a consumer that has been removed. */
+static IdemPolicy *
+policy_of(const IdemStep *step, int32 consumer_id)
+{
+	if (step->npolicies == 0)
+		return NULL;
+	return bsearch(&consumer_id, step->policies, step->npolicies,
+				   sizeof(IdemPolicy), compare_policies);
+}
+
+static int64
+retention_of(const IdemStep *step, int32 consumer_id)
+{
+	const IdemPolicy *policy = policy_of(step, consumer_id);
+
+	return policy != NULL ? policy->retention : step->state.retention;
+}
+
+bool
+idem_has_expired(const IdemStep *step, int32 consumer_id, TimestampTz retained_from)
+{
+	int64		age = idem_clock_age(&step->state, retained_from);
+
+	return age >= step->state.retention && age >= retention_of(step, consumer_id);
+}
+
+/* How long until a record must be removed. */
+int64
+idem_expiry_due_in(const IdemStep *step, int32 consumer_id, TimestampTz retained_from)
+{
+	int64		retention = retention_of(step, consumer_id);
+
+	return retention + retention / SLACK - idem_clock_age(&step->state, retained_from);
+}
+
+void
+idem_count_expired(IdemStep *step, int32 consumer_id)
+{
+	IdemPolicy *policy = policy_of(step, consumer_id);
+
+	if (policy != NULL)
+		policy->expired++;
+}
+
+/* Until one of its records must be removed, or all of them can be. */
+static int64
+segment_due_in(const IdemStep *step, const IdemNode *segment)
+{
+	int64		due_in = step->state.retention - idem_clock_age(&step->state, segment->oldest);
+	int64		longest = 0;
+	const int32 *ids;
+	const int64 *oldest;
+
+	/* No consumer's retention is shorter than the inbox's. */
+	if (due_in > 0)
+		return due_in;
+
+	due_in = PG_INT64_MAX;
+	for (int i = idem_segment_consumers(segment, SnapshotSelf, &ids, &oldest) - 1; i >= 0; i--)
+	{
+		due_in = Min(due_in, idem_expiry_due_in(step, ids[i], segment->packed_at + oldest[i]));
+		longest = Max(longest, retention_of(step, ids[i]));
+	}
+	return Min(due_in, longest - idem_clock_age(&step->state, segment->newest));
+}
+
+static IdemPacked *
+next_survivor(IdemStep *step, IdemBlockScan *scan)
+{
+	IdemPacked *record;
+
+	while ((record = idem_blocks_next_record(scan)) != NULL &&
+		   idem_has_expired(step, record->consumer_id, record->retained_from))
+	{
+		if (!TIMESTAMP_IS_NOEND(record->completed_at))
+			idem_count_expired(step, record->consumer_id);
+	}
+	return record;
+}
+
+/*
+ * Replace a segment with its survivors.  If there are any, and *small is not
+ * NULL, that segment is replaced along with it and *small is cleared.
+ */
+static void
+rewrite(IdemStep *step, const IdemNode *segment, const IdemNode **small, bool salvage)
+{
+	IdemBlockScan *scans = palloc(2 * sizeof(IdemBlockScan));
+	IdemSegmentWriter *writer = palloc(sizeof(IdemSegmentWriter));
+	IdemPacked *next[2] = {NULL, NULL};
+	int			count = 1;
+
+	idem_blocks_begin(&scans[0], segment, SnapshotSelf, 0);
+	scans[0].salvage = salvage;
+	next[0] = next_survivor(step, &scans[0]);
+	if (next[0] != NULL && *small != NULL)
+	{
+		idem_blocks_begin(&scans[count++], *small, SnapshotSelf, 0);
+		next[1] = next_survivor(step, &scans[1]);
+		*small = NULL;
+	}
+
+	idem_segment_begin(writer);
+	while (next[0] != NULL || next[1] != NULL)
+	{
+		int			i = next[0] == NULL ||
+		(next[1] != NULL && idem_packed_compare(next[1], next[0]) < 0);
+
+		idem_segment_add(writer, next[i]);
+		next[i] = next_survivor(step, &scans[i]);
+	}
+	idem_segment_end(writer);
+
+	while (count-- > 0)
+	{
+		idem_blocks_end(&scans[count]);
+		idem_node_delete(scans[count].segment);
+	}
+	step->deleted = true;
+}
+
+/* Expire the segments that are due, up to a step's limit; false if none is. */
+bool
+idem_expire_segments(IdemStep *step)
+{
+	IdemDirectory *directory = idem_directory_read(SnapshotSelf);
+	MemoryContext scratch = AllocSetContextCreate(CurrentMemoryContext, "idem_inbox expiry",
+												  ALLOCSET_DEFAULT_SIZES);
+	bool	   *due = palloc0(directory->count + 1);
+	MemoryContext caller = MemoryContextSwitchTo(scratch);
+	const IdemNode *small = NULL;
+	int64		handled = 0;
+
+	for (int i = 0; i < directory->count; i++)
+	{
+		const IdemNode *segment = &directory->nodes[i];
+		int64		due_in = segment->is_group ? PG_INT64_MAX : segment_due_in(step, segment);
+
+		due[i] = due_in <= 0;
+		step->due_in = Min(step->due_in, due_in);
+		if (!due[i] && !segment->is_group && segment->records < SMALL_SEGMENT &&
+			idem_clock_age(&step->state, segment->oldest) >= step->state.retention)
+			small = segment;
+		MemoryContextReset(scratch);
+	}
+	for (int i = 0; i < directory->count && handled < IDEM_STEP_RECORDS; i++)
+	{
+		if (!due[i])
+			continue;
+		rewrite(step, &directory->nodes[i], &small, false);
+		handled += directory->nodes[i].records + 1;
+		MemoryContextReset(scratch);
+	}
+	MemoryContextSwitchTo(caller);
+	MemoryContextDelete(scratch);
+
+	if (handled > 0)
+		idem_prune_groups();
+	return handled > 0;
+}
+
+/* Replace a segment with what can still be read of it. */
+void
+idem_salvage_segment(const IdemNode *segment)
+{
+	IdemStep	keep_all = {.state.retention = PG_INT64_MAX};
+	const IdemNode *none = NULL;
+
+	rewrite(&keep_all, segment, &none, true);
+}

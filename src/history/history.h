@@ -1,0 +1,171 @@
+/*-------------------------------------------------------------------------
+ *
+ * history.h
+ *	  Packed records: segments, their filters, and the directory of both.
+ *
+ * Only maintenance writes history.  Each transaction that does also updates
+ * the row of idem_ring, so that row's version identifies the directory.
+ *
+ * History holds a key at most once, and a row in a table takes precedence over
+ * it.  Forgetting or renewing a packed record therefore inserts a row, and
+ * packing that row removes the older record.  See docs/storage.md.
+ *
+ *-------------------------------------------------------------------------
+ */
+#ifndef IDEM_HISTORY_H
+#define IDEM_HISTORY_H
+
+#include "history/format.h"
+#include "table/table.h"
+
+#include "utils/hsearch.h"
+
+/* The leading columns of idem_history_segment, in C's numbering. */
+enum
+{
+	SEGMENT_ID,
+	SEGMENT_PARENT_ID,
+	SEGMENT_RECORDS,
+	SEGMENT_FILTER_KEYS,
+	SEGMENT_LOWEST_ID,
+	SEGMENT_HIGHEST_ID,
+	SEGMENT_PACKED_AT,
+	SEGMENT_HIGHEST_CONSUMER,
+	SEGMENT_OLDEST,
+	SEGMENT_NEWEST,
+	SEGMENT_BYTES,
+	SEGMENT_CONSUMER_IDS,
+	SEGMENT_CONSUMER_OLDEST,
+	SEGMENT_COLUMNS
+};
+
+/* A segment, or a group of them with a common filter. */
+typedef struct IdemNode
+{
+	int64		id;
+	int64		parent_id;		/* 0 for a root */
+	bool		is_group;
+	int64		records;		/* of a group: in all its segments */
+	int64		filter_keys;	/* what its filter was sized for */
+	int64		lowest_id;		/* see idem_id_prefix() */
+	int64		highest_id;
+	TimestampTz packed_at;
+	int32		highest_consumer;
+	TimestampTz oldest;			/* a segment's range of retained_from */
+	TimestampTz newest;
+	List	   *children;
+	IdemRowRef *parts;			/* where its filter's rows were last seen */
+	MemoryContext context;		/* for parts */
+} IdemNode;
+
+typedef struct IdemDirectory
+{
+	int			count;
+	IdemNode   *nodes;			/* by id */
+	List	   *roots;
+
+	/* only in the directory that idem_directory() returns */
+	int			active;			/* the table that claims insert into */
+	uint32		old_tables;		/* a bit for each other table with blocks */
+	int64		retention;		/* as last applied; 0 if unknown */
+	uint64		version;		/* counts this backend's reloads */
+} IdemDirectory;
+
+/* Reads the blocks of one segment in order. */
+typedef struct IdemBlockScan
+{
+	const IdemNode *segment;
+	IdemIndexScan rows;
+	int64		from;			/* the first hash not yet covered */
+	bool		done;
+	bool		missing;
+	bool		salvage;		/* skip what cannot be read */
+	IdemBlockHeader header;		/* of the current block */
+	ItemPointerData tid;
+	TransactionId xmin;
+	TransactionId committed_by;
+	bytea	   *data;
+	IdemCodec	codec;
+	MemoryContext context;
+} IdemBlockScan;
+
+/* Writes records, in order, as blocks. */
+typedef struct IdemBlockWriter
+{
+	IdemBlockHeader header;
+	StringInfoData block;
+	IdemCodec	codec;
+	int			records;		/* in the current block */
+	TransactionId committed_by;
+	TransactionId next_xid;		/* for telling which id is the newest */
+	int64		bytes;			/* written so far */
+} IdemBlockWriter;
+
+typedef struct IdemSegmentWriter
+{
+	IdemNode	node;
+	IdemBlockWriter blocks;
+	HTAB	   *consumers;
+} IdemSegmentWriter;
+
+/* convert.c */
+extern bool idem_pack_key(const IdemKey *key, IdemPacked *packed);
+extern bool idem_pack_record(const IdemRecord *record, IdemPacked *packed);
+extern bool idem_unpack_record(const IdemPacked *packed, IdemRecord *record);
+
+/* directory.c */
+extern void idem_directory_init(void);
+extern IdemDirectory *idem_directory_read(Snapshot snapshot);
+extern IdemDirectory *idem_directory(void);
+extern bool idem_directory_unchanged(uint64 version);
+extern int	idem_active_table(void);
+extern IdemNode *idem_directory_node(const IdemDirectory *directory, int64 id);
+extern bool idem_history_lock(LOCKMODE lockmode, bool wait);
+extern void idem_history_unlock(LOCKMODE lockmode);
+
+/* consumers.c */
+extern int	idem_segment_consumers(const IdemNode *segment, Snapshot snapshot,
+								   const int32 **ids, const int64 **oldest);
+extern bool idem_segment_has_consumer(const IdemNode *segment,
+									  Snapshot snapshot, int32 consumer_id);
+extern bool idem_history_has_consumer(const int32 *consumer_id);
+
+/* block.c */
+extern void idem_blocks_begin(IdemBlockScan *scan, const IdemNode *segment,
+							  Snapshot snapshot, int64 from);
+extern bool idem_blocks_next(IdemBlockScan *scan);
+extern IdemPacked *idem_block_record(IdemBlockScan *scan);
+extern const char *idem_blocks_problem(const IdemBlockScan *scan);
+extern void idem_blocks_check(const IdemBlockScan *scan);
+extern IdemPacked *idem_blocks_next_record(IdemBlockScan *scan);
+extern void idem_blocks_end(IdemBlockScan *scan);
+extern void idem_block_writer_begin(IdemBlockWriter *writer,
+									const IdemBlockHeader *header);
+extern void idem_block_writer_add(IdemBlockWriter *writer,
+								  const IdemPacked *record);
+extern void idem_block_writer_end(IdemBlockWriter *writer, int64 last_hash);
+
+/* filter.c */
+extern int64 idem_filter_bytes(const IdemNode *node);
+extern void idem_filter_build(const IdemNode *node);
+extern int	idem_filter_select(IdemNode *node, IdemPacked **keys, int count,
+							   IdemPacked **selected);
+extern bool idem_filter_is_whole(IdemNode *node, Snapshot snapshot);
+
+/* search.c */
+extern bool idem_history_may_have(const IdemDirectory *directory,
+								  const IdemKey *key);
+extern bool idem_history_find(const IdemDirectory *directory, Snapshot snapshot,
+							  const IdemKey *key, IdemRecord *record);
+
+/* segment.c */
+extern void idem_node_start(IdemNode *node);
+extern void idem_group_insert(const IdemNode *group);
+extern void idem_history_written(TM_Result result);
+extern void idem_node_update(const IdemNode *node);
+extern void idem_node_delete(const IdemNode *node);
+extern void idem_segment_begin(IdemSegmentWriter *writer);
+extern void idem_segment_add(IdemSegmentWriter *writer, const IdemPacked *record);
+extern void idem_segment_end(IdemSegmentWriter *writer);
+
+#endif							/* IDEM_HISTORY_H */

@@ -1,0 +1,86 @@
+/*-------------------------------------------------------------------------
+ *
+ * search.c
+ *	  Finds a key in history: down the tree of filters, then in one block.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "history/history.h"
+
+/* Whether any filter that claims probe admits the key. */
+bool
+idem_history_may_have(const IdemDirectory *directory, const IdemKey *key)
+{
+	IdemPacked	packed;
+	IdemPacked *keys = &packed;
+	ListCell   *lc;
+
+	if (directory->roots == NIL || !idem_pack_key(key, &packed))
+		return false;
+	foreach(lc, directory->roots)
+	{
+		if (idem_filter_select(lfirst(lc), &keys, 1, &keys) > 0)
+			return true;
+	}
+	return false;
+}
+
+static bool
+search_segment(const IdemNode *segment, Snapshot snapshot,
+			   const IdemPacked *key, IdemRecord *record)
+{
+	IdemBlockScan scan;
+	IdemPacked *packed;
+	bool		found;
+
+	idem_blocks_begin(&scan, segment, snapshot, key->hash);
+	(void) idem_blocks_next(&scan);
+	while ((packed = idem_block_record(&scan)) != NULL)
+	{
+		if (packed->consumer_id == key->consumer_id &&
+			packed->id.length == key->id.length &&
+			memcmp(packed->id.data, key->id.data, key->id.length) == 0)
+			break;
+	}
+	found = packed != NULL && idem_unpack_record(packed, record);
+	if (found)
+		record->packed_by = scan.xmin;
+	else if (idem_blocks_problem(&scan) != NULL &&
+			 idem_segment_has_consumer(segment, snapshot, key->consumer_id))
+		idem_blocks_check(&scan);
+	idem_blocks_end(&scan);
+
+	return found;
+}
+
+static bool
+search_nodes(const List *nodes, Snapshot snapshot, IdemPacked *key,
+			 IdemRecord *record)
+{
+	/* Redeliveries are mostly recent. */
+	for (int i = list_length(nodes) - 1; i >= 0; i--)
+	{
+		IdemNode   *node = list_nth(nodes, i);
+
+		if (idem_filter_select(node, &key, 1, &key) > 0 &&
+			(node->is_group ? search_nodes(node->children, snapshot, key, record)
+			 : search_segment(node, snapshot, key, record)))
+			return true;
+	}
+	return false;
+}
+
+/*
+ * Find a packed record.  The directory must be what the snapshot sees.
+ *
+ * Errors: see idem_blocks_check().
+ */
+bool
+idem_history_find(const IdemDirectory *directory, Snapshot snapshot,
+				  const IdemKey *key, IdemRecord *record)
+{
+	IdemPacked	packed;
+
+	return directory->roots != NIL && idem_pack_key(key, &packed) &&
+		search_nodes(directory->roots, snapshot, &packed, record);
+}

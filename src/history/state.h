@@ -1,0 +1,113 @@
+/*-------------------------------------------------------------------------
+ *
+ * state.h
+ *	  The state of maintenance, and the steps that change history.
+ *
+ * The caller of a step holds ShareUpdateExclusiveLock on idem_ring and has
+ * locked the tables.  It writes the state in the same transaction.
+ *
+ *-------------------------------------------------------------------------
+ */
+#ifndef IDEM_STATE_H
+#define IDEM_STATE_H
+
+#include "history/history.h"
+
+#include "access/transam.h"
+
+#define IDEM_MAX_MARKS 100
+
+/* About how many records one step packs, and how many it expires. */
+#define IDEM_STEP_RECORDS 250000
+
+/* How much time had been skipped by a moment; see clock.c. */
+typedef struct IdemMark
+{
+	TimestampTz at;
+	int64		skipped;
+} IdemMark;
+
+/* The row of idem_ring.  Durations are in microseconds. */
+typedef struct IdemState
+{
+	HeapTuple	row;			/* NULL if there is none yet */
+	int			generation;		/* the current one before version 1.2 */
+	TimestampTz counted_at;
+	int64		skipped;
+	int64		age;			/* no record counts as older than this */
+	int64		since_trim;
+	int			nmarks;
+	IdemMark	marks[IDEM_MAX_MARKS];
+	int64		retention;		/* as last applied, or 0 */
+	int64		configured_retention;	/* by idem_set_retention(), or 0 */
+	const char *paused;			/* what is wrong with a load, or NULL */
+	bool		packing;		/* a pass over the tables is under way */
+	int			packing_table;
+	BlockNumber packing_block;
+	FullTransactionId vacuum_after; /* deleted rows; invalid if none did */
+	int64		due_in;			/* until the next step; negative if overdue */
+} IdemState;
+
+typedef struct IdemPolicy
+{
+	int32		consumer_id;
+	int64		retention;
+	int64		expired;		/* counted by the current step */
+} IdemPolicy;
+
+/* What a step goes by. */
+typedef struct IdemStep
+{
+	IdemState	state;
+	int			npolicies;
+	IdemPolicy *policies;		/* of all consumers, by number */
+	int64		due_in;			/* the least that any part has reported */
+	bool		deleted;		/* some rows will need vacuuming */
+} IdemStep;
+
+/* salvage.c */
+extern const char *idem_history_problem(void);
+extern bool idem_history_salvage(void);
+
+/* state.c */
+extern HeapTuple idem_state_row(Snapshot snapshot);
+extern void idem_state_read(Relation table, Snapshot snapshot, IdemState *state);
+extern void idem_state_write(Relation table, IdemState *state);
+
+/* clock.c */
+extern int64 idem_clock_advance(IdemState *state);
+extern TimestampTz idem_clock_at(const IdemState *state, TimestampTz time);
+extern int64 idem_clock_age(const IdemState *state, TimestampTz reading);
+
+/* expire.c */
+extern int64 idem_expiry_due_in(const IdemStep *step, int32 consumer_id,
+								TimestampTz retained_from);
+extern bool idem_has_expired(const IdemStep *step, int32 consumer_id,
+							 TimestampTz retained_from);
+extern void idem_count_expired(IdemStep *step, int32 consumer_id);
+extern bool idem_expire_segments(IdemStep *step);
+extern void idem_salvage_segment(const IdemNode *segment);
+
+/* merge.c */
+extern void idem_prune_groups(void);
+extern bool idem_merge_filters(void);
+
+/* supersede.c */
+extern void idem_supersede(const List *nodes, IdemPacked **keys, int count);
+
+/* pack.c */
+typedef enum IdemTableNeed
+{
+	IDEM_TABLE_EMPTY,
+	IDEM_TABLE_FINE,
+	IDEM_TABLE_EXPIRE,
+	IDEM_TABLE_PACK
+} IdemTableNeed;
+
+extern IdemTableNeed idem_survey_table(IdemStep *step, bool has_history);
+extern void idem_pack_start(IdemState *state, int table);
+extern bool idem_pass_is_long(const IdemState *state);
+extern int64 idem_pack_batch(IdemStep *step, int64 *packed);
+extern bool idem_expire_rows(IdemStep *step);
+
+#endif							/* IDEM_STATE_H */

@@ -1,0 +1,34 @@
+/*-------------------------------------------------------------------------
+ *
+ * maintenance.h
+ *	  Maintenance: what a step does, and by which retention.
+ *
+ *-------------------------------------------------------------------------
+ */
+#ifndef IDEM_MAINTENANCE_H
+#define IDEM_MAINTENANCE_H
+
+#include "history/state.h"
+
+/* A duplicate renews its record at most this often per retention period. */
+#define IDEM_RENEWALS 16
+
+/* The columns that tell when an entry was settled and a decision made. */
+#define IDEM_QUARANTINE_DISMISSED_AT 9
+#define IDEM_RESOLUTION_RESOLVED_AT 1
+
+/* retention.c */
+extern void idem_apply_retention(IdemStep *step);
+
+/* step.c */
+extern const char *idem_maintain_step(int64 *due_in, const char **paused);
+
+/* trim.c */
+extern void idem_trim_settled(IdemStep *step);
+
+/* vacuum.c */
+extern bool idem_vacuum_is_possible(const IdemState *state);
+extern bool idem_vacuum_tables(void);
+extern bool idem_vacuum_old_tables(uint32 tables);
+
+#endif							/* IDEM_MAINTENANCE_H */

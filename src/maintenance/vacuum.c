@@ -1,0 +1,105 @@
+/*-------------------------------------------------------------------------
+ *
+ * vacuum.c
+ *	  Vacuums the tables that maintenance has deleted from.
+ *
+ * The index of idem_record stays small only if that happens after each packing,
+ * whether autovacuum is busy, slow or off.  The VACUUM command cannot run in a
+ * function, so this calls the table's access method, as that command does.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "maintenance/maintenance.h"
+
+#include "access/table.h"
+#include "commands/vacuum.h"
+#include "miscadmin.h"
+#include "storage/bufmgr.h"
+#include "storage/lmgr.h"
+#include "utils/guc.h"
+
+/* A table this large holds a backlog, or did.  Truncating it takes a lock. */
+#define OVERSIZE_BLOCKS 16384
+
+/* Whether no snapshot needs the rows that were last deleted. */
+bool
+idem_vacuum_is_possible(const IdemState *state)
+{
+	Relation	table = idem_table_open(IDEM_RING_TABLE, AccessShareLock);
+	TransactionId horizon = GetOldestNonRemovableTransactionId(table);
+	uint64		next = U64FromFullTransactionId(ReadNextFullTransactionId());
+	uint64		deleter = U64FromFullTransactionId(state->vacuum_after);
+
+	table_close(table, AccessShareLock);
+
+	/* An id in the future was restored from another cluster. */
+	return deleter >= next || deleter < next - ((uint32) next - horizon);
+}
+
+/* Vacuum a table and its TOAST table unless in use; true if it has shrunk. */
+static bool
+vacuum_table(Oid relid, BlockNumber truncate_above)
+{
+	VacuumParams params = {
+		.options = VACOPT_VACUUM,
+		.freeze_min_age = -1,.freeze_table_age = -1,
+		.multixact_freeze_min_age = -1,.multixact_freeze_table_age = -1,
+		.index_cleanup = VACOPTVALUE_ENABLED,
+		.nworkers = -1
+	};
+	Relation	table;
+	BlockNumber blocks;
+	Oid			toast;
+	Oid			userid;
+	int			context;
+	int			level;
+	bool		shrunk;
+
+	if (!OidIsValid(relid) || !ConditionalLockRelationOid(relid, ShareUpdateExclusiveLock))
+		return false;
+	table = table_open(relid, NoLock);
+	toast = table->rd_rel->reltoastrelid;
+	blocks = RelationGetNumberOfBlocks(table);
+	params.truncate = blocks > truncate_above ? VACOPTVALUE_ENABLED : VACOPTVALUE_DISABLED;
+
+	/* This transaction must have no open scan of the table, and no DDL on it. */
+	if (table->rd_refcnt == 1 && !CheckRelationLockedByMe(table, ShareLock, true))
+	{
+		GetUserIdAndSecContext(&userid, &context);
+		SetUserIdAndSecContext(table->rd_rel->relowner, context | SECURITY_RESTRICTED_OPERATION);
+		level = NewGUCNestLevel();
+		table_relation_vacuum(table, &params, NULL);
+		AtEOXact_GUC(false, level);
+		SetUserIdAndSecContext(userid, context);
+	}
+	shrunk = RelationGetNumberOfBlocks(table) < blocks;
+	table_close(table, NoLock);
+	return vacuum_table(toast, truncate_above) || shrunk;
+}
+
+/*
+ * Vacuum idem_record and history.  If that has truncated anything, the result
+ * is true and the transaction should end, which releases the lock on standbys.
+ */
+bool
+idem_vacuum_tables(void)
+{
+	(void) vacuum_table(idem_relation(IDEM_SEGMENT_TABLE), MaxBlockNumber);
+	(void) vacuum_table(idem_relation(IDEM_FILTER_TABLE), MaxBlockNumber);
+	(void) vacuum_table(idem_relation(IDEM_BLOCK_TABLE), MaxBlockNumber);
+	return vacuum_table(idem_relation(IDEM_RECORDS(IDEM_RECENT)), OVERSIZE_BLOCKS);
+}
+
+/* Truncate drained tables, so that claims stop searching them; true if any. */
+bool
+idem_vacuum_old_tables(uint32 tables)
+{
+	bool		shrunk = false;
+
+	for (int i = 0; i < IDEM_OLD_TABLES; i++)
+	{
+		if (tables & 1U << i)
+			shrunk |= vacuum_table(idem_relation(IDEM_RECORDS(i)), 0);
+	}
+	return shrunk;
+}

@@ -1,0 +1,199 @@
+/*-------------------------------------------------------------------------
+ *
+ * find.c
+ *	  Finds the record of a key.
+ *
+ * Lookups go from the table to history, the direction in which records move.
+ * Nearly all end there, with a row or with filters that exclude the key.  The
+ * others are repeated under one snapshot, in which nothing moves.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "record/record.h"
+#include "legacy/legacy.h"
+
+#include "access/xact.h"
+#include "miscadmin.h"
+#include "utils/snapmgr.h"
+
+/* As idem_directory_read(), with the tables that idem_record_find_at() needs. */
+IdemDirectory *
+idem_records_at(Snapshot snapshot)
+{
+	IdemDirectory *directory = idem_directory_read(snapshot);
+
+	directory->active = idem_active_table();
+	directory->old_tables = idem_old_tables() & ~(1U << directory->active);
+	return directory;
+}
+
+/* Find a record as of a snapshot and its directory.  It may be abandoned. */
+bool
+idem_record_find_at(const IdemDirectory *directory, Snapshot snapshot,
+					const IdemKey *key, IdemRecord *record)
+{
+	return idem_table_find(directory->active, snapshot, key, record) ||
+		idem_find_old(directory->old_tables, snapshot, key, record) ||
+		idem_history_find(directory, snapshot, key, record);
+}
+
+/* Lock or unlock the record tables in a set. */
+static void
+lock_tables(uint32 tables, bool lock)
+{
+	for (int i = 0; i < IDEM_RECORD_TABLES; i++)
+	{
+		if ((tables & 1U << i) && lock)
+			(void) idem_lock(IDEM_RECORDS(i), AccessShareLock, true);
+		else if (tables & 1U << i)
+			idem_unlock(IDEM_RECORDS(i), AccessShareLock);
+	}
+}
+
+/*
+ * Search the other places for a key that the active table lacked.  Sets
+ * record->version, whether or not it is found.
+ */
+static bool
+find_elsewhere(const IdemKey *key, int active, IdemRecord *record)
+{
+	for (;;)
+	{
+		IdemDirectory *directory = idem_directory();
+		uint64		version = directory->version;
+		uint32		tables = directory->old_tables | 1U << directory->active;
+		bool		packed = idem_history_may_have(directory, key);
+		bool		unchanged = true;
+		bool		found = false;
+
+		if (packed || tables != 1U << active)
+		{
+			Snapshot	snapshot;
+
+			/* Locks come first: pg_repack's swap is not MVCC-safe. */
+			lock_tables(tables, true);
+			if (packed)
+				(void) idem_history_lock(AccessShareLock, true);
+			IDEM_AT_POINT("history");
+			CommandCounterIncrement();
+			snapshot = RegisterSnapshot(GetLatestSnapshot());
+			unchanged = idem_directory_unchanged(version);
+			found = unchanged && idem_record_find_at(directory, snapshot, key, record);
+			UnregisterSnapshot(snapshot);
+			if (packed)
+				idem_history_unlock(AccessShareLock);
+			lock_tables(tables, false);
+		}
+		record->version = version;
+		if (unchanged)
+			return found;
+		CHECK_FOR_INTERRUPTS();
+	}
+}
+
+/*
+ * The lookup of a claim; see idem_probe_unique().  What is found may be
+ * abandoned or a placeholder.  The lookup stays open.
+ */
+IdemProbe
+idem_record_probe(const IdemKey *key, IdemLookup *lookup, IdemRecord *record,
+				  TransactionId *pending)
+{
+	int			active = idem_active_table();
+	IdemProbe	probe = idem_table_probe(lookup, active, key, record, pending);
+	IdemRecord	other;
+
+	if (probe == IDEM_FOUND && !IDEM_IS_PLACEHOLDER(record))
+		return probe;
+	IDEM_AT_POINT("table");
+	if (active != IDEM_RECENT && probe != IDEM_PENDING &&
+		idem_old_claim_is_pending(idem_directory()->old_tables, key, pending))
+		return IDEM_PENDING;
+
+	/*
+	 * If there is a packed record, an uncommitted row only renews or forgets
+	 * it, which a duplicate does not wait for.
+	 */
+	if (find_elsewhere(key, active, &other) &&
+		(probe != IDEM_PENDING || !IDEM_IS_ABANDONED(&other)))
+	{
+		*record = other;
+		probe = IDEM_FOUND;
+	}
+
+	/* If the update to 1.2 came in between, make the insert fail. */
+	lookup->version = active == idem_active_table() ? other.version : 0;
+	return probe;
+}
+
+/*
+ * Find the committed record of a key, or this transaction's.  It may be that of
+ * an abandoned attempt.
+ *
+ * Error: 40001 under SERIALIZABLE for a record the transaction cannot see.
+ */
+bool
+idem_record_find(const IdemKey *key, IdemRecord *record)
+{
+	int			active = idem_active_table();
+	Snapshot	snapshot;
+	bool		found;
+
+	(void) idem_lock(IDEM_RECORDS(active), AccessShareLock, true);
+
+	/* The current command may have claimed the message. */
+	CommandCounterIncrement();
+	snapshot = RegisterSnapshot(GetLatestSnapshot());
+	found = idem_table_find(active, snapshot, key, record) ||
+		find_elsewhere(key, active, record);
+	if (!found || record->table != IDEM_PACKED)
+		idem_table_note_read(found ? record->table : active, snapshot, key,
+							 found ? record : NULL);
+	UnregisterSnapshot(snapshot);
+	idem_unlock(IDEM_RECORDS(active), AccessShareLock);
+
+	if (found)
+		idem_record_check_serializable(record);
+	return found && !IDEM_IS_FORGOTTEN(record);
+}
+
+static bool
+same_time(const IdemRecord *a, const IdemRecord *b, int column)
+{
+	return !a->isnull[column] && !b->isnull[column] &&
+		DatumGetTimestampTz(a->values[column]) == DatumGetTimestampTz(b->values[column]);
+}
+
+/* As idem_check_serializable().  Packing a record does not count as a change. */
+void
+idem_record_check_serializable(const IdemRecord *record)
+{
+	IdemKey		key = idem_record_key(record);
+	IdemRecord	seen;
+	Snapshot	snapshot;
+
+	if (!IsolationIsSerializable())
+		return;
+	if (record->table != IDEM_PACKED)
+	{
+		idem_require_visible(record->xmin);
+		return;
+	}
+
+	snapshot = RegisterSnapshot(GetTransactionSnapshot());
+	if (XidInMVCCSnapshot(record->packed_by, snapshot) &&
+		!(idem_record_find_at(idem_records_at(snapshot), snapshot, &key, &seen) &&
+		  same_time(record, &seen, IDEM_RECEIVED_AT) &&
+		  same_time(record, &seen, IDEM_COMPLETED_AT)))
+		idem_require_visible(record->packed_by);
+	UnregisterSnapshot(snapshot);
+}
+
+/* As idem_await_durable(). */
+bool
+idem_record_await_durable(const IdemRecord *record, const IdemPatience *patience)
+{
+	return record->table == IDEM_PACKED
+		? idem_await_xid_durable(record->committed_by, patience)
+		: idem_await_durable(record->row, patience);
+}

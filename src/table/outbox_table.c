@@ -1,0 +1,169 @@
+/*-------------------------------------------------------------------------
+ *
+ * outbox_table.c
+ *	  Access to idem_outbox, the table of unsent messages.
+ *
+ * Rows are inserted and deleted, never updated.  They do not depend on the
+ * record of their claim, which may expire or be forgotten first.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "table/outbox_table.h"
+#include "base/settings.h"
+
+#include "access/genam.h"
+#include "access/htup_details.h"
+#include "access/table.h"
+#include "access/xact.h"
+#include "utils/fmgroids.h"
+#include "utils/rel.h"
+#include "utils/uuid.h"
+
+/* The last transaction of this session that stored a message, and when. */
+static FullTransactionId last_sender;
+static TimestampTz last_stored_at;
+
+static bool
+has_stored(void)
+{
+	return FullTransactionIdIsValid(last_sender) &&
+		FullTransactionIdEquals(last_sender, GetTopFullTransactionIdIfAny());
+}
+
+/* The value of a NOT NULL column. */
+Datum
+idem_outbox_column(Relation table, HeapTuple row, int column)
+{
+	bool		isnull;
+
+	return heap_getattr(row, column + 1, RelationGetDescr(table), &isnull);
+}
+
+/* A version 7 UUID: ascending ids are cheap to index, also for the receiver. */
+static Datum
+make_id(TimestampTz now)
+{
+	Datum		id = OidFunctionCall0(F_GEN_RANDOM_UUID);
+	unsigned char *bytes = DatumGetUUIDP(id)->data;
+	uint64		ms = (now - SetEpochTimestamp()) / 1000;
+
+	for (int i = 5; i >= 0; i--, ms >>= 8)
+		bytes[i] = (unsigned char) ms;
+	bytes[6] = (bytes[6] & 0x0f) | 0x70;
+	return id;
+}
+
+/*
+ * Store a message, filling in the columns before its destination.
+ *
+ * The time orders a transaction's messages, so it must ascend even if the clock
+ * does not.  Numbering them from the table would take predicate locks on an
+ * almost empty index, and make all SERIALIZABLE senders conflict.
+ */
+void
+idem_outbox_insert(const IdemKey *key, Datum *values, bool *isnull)
+{
+	Relation	table = idem_table_open(IDEM_OUTBOX_TABLE, RowExclusiveLock);
+	TimestampTz now = GetCurrentTimestamp();
+	ItemPointerData tid;
+
+	last_stored_at = has_stored() ? Max(now, last_stored_at + 1) : now;
+	last_sender = GetTopFullTransactionId();
+
+	values[OUTBOX_STORED_AT] = TimestampTzGetDatum(last_stored_at);
+	values[OUTBOX_ID] = make_id(now);
+	values[OUTBOX_CONSUMER_ID] = Int32GetDatum(key->consumer_id);
+	values[OUTBOX_MESSAGE_ID] = idem_message_id_text_datum(key->message_id);
+	(void) idem_insert_row(table, OUTBOX_COLUMNS, values, isnull, InvalidOid,
+						   &tid);
+	table_close(table, NoLock);
+}
+
+/* The rows under a claim in order: this transaction's, or committed by now. */
+List *
+idem_outbox_read(Relation table, const IdemKey *key)
+{
+	ScanKeyData keys[2];
+
+	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_TEXTEQ,
+				idem_message_id_text_datum(key->message_id));
+	ScanKeyInit(&keys[1], 2, BTEqualStrategyNumber, F_INT4EQ,
+				Int32GetDatum(key->consumer_id));
+	return idem_read_rows(table, idem_relation(IDEM_OUTBOX_CLAIM_INDEX), keys,
+						  lengthof(keys));
+}
+
+static bool
+delete_if(const IdemKey *key, bool (*is_meant) (Relation table, HeapTuple row))
+{
+	Relation	table = idem_table_open(IDEM_OUTBOX_TABLE, RowExclusiveLock);
+	bool		deleted = false;
+	ListCell   *lc;
+
+	foreach(lc, idem_outbox_read(table, key))
+	{
+		HeapTuple	row = lfirst(lc);
+
+		if (is_meant(table, row))
+			deleted |= idem_delete_row(table, &row->t_self, true) == TM_Ok;
+	}
+	table_close(table, NoLock);
+	return deleted;
+}
+
+static bool
+is_uncommitted(Relation table, HeapTuple row)
+{
+	return TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetXmin(row->t_data));
+}
+
+/*
+ * Delete what this transaction stored under a claim.  Messages from an earlier
+ * claim of the same key stay: their work has committed.
+ */
+void
+idem_outbox_discard(const IdemKey *key)
+{
+	if (has_stored())
+		(void) delete_if(key, is_uncommitted);
+}
+
+static bool
+needs_attention(Relation table, HeapTuple row)
+{
+	Datum		stored_at = idem_outbox_column(table, row, OUTBOX_STORED_AT);
+
+	return DatumGetTimestampTz(stored_at) <=
+		GetCurrentTimestamp() - idem_attention_after * USECS_PER_SEC;
+}
+
+/* Delete what idem_attention lists under a claim; false if nothing. */
+bool
+idem_outbox_dismiss(const IdemKey *key)
+{
+	return OidIsValid(idem_relation(IDEM_OUTBOX_TABLE)) &&
+		delete_if(key, needs_attention);
+}
+
+/* Does a consumer have unsent messages? */
+bool
+idem_outbox_has_any(int32 consumer_id)
+{
+	Relation	table;
+	Relation	index;
+	ScanKeyData key;
+	TransactionId pending;
+	IdemProbe	probe;
+
+	if (!OidIsValid(idem_relation(IDEM_OUTBOX_TABLE)))
+		return false;
+
+	table = idem_table_open(IDEM_OUTBOX_TABLE, AccessShareLock);
+	index = idem_index_open(IDEM_OUTBOX_AGE_INDEX, AccessShareLock);
+	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT4EQ,
+				Int32GetDatum(consumer_id));
+	probe = idem_probe_unique(table, index, &key, 1, NULL, &pending);
+	index_close(index, AccessShareLock);
+	table_close(table, AccessShareLock);
+	return probe == IDEM_FOUND;
+}
