@@ -3,13 +3,13 @@
 \echo Use "CREATE EXTENSION idem_test" to load this file. \quit
 
 -- Stop this session's next claim at a point, until the advisory lock is free:
--- 'peek': it has looked into a filter without locking that,
--- 'row': it has found an entry in a sealed generation and will read its row,
+-- 'row': it has found an index entry and will read its row,
+-- 'table': the table has no committed row, and it will look at the filters,
+-- 'history': a filter admits the key, and it will search under one snapshot,
 -- 'looked': it found nothing,
 -- 'abandoned': it has found what an abandoned attempt has left,
 -- 'renew': it has found a record that it will renew,
--- 'view': it is about to insert under the view it has just read again,
--- 'placeholder': the record is missing yet.
+-- 'insert': it has a transaction id and is about to write.
 CREATE FUNCTION idem_test_stop_at(point text, key bigint) RETURNS void
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE STRICT;
 
@@ -18,39 +18,20 @@ CREATE FUNCTION idem_test_stop_at(point text, key bigint) RETURNS void
 CREATE FUNCTION idem_test_linger(microseconds int) RETURNS void
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE STRICT;
 
--- Stop this session between a generation's index and the row it points to, the
+-- Stop this session between a table's index and the row it points to, the
 -- nth one that it reads.
-CREATE FUNCTION idem_test_stop_at_row(generation regclass, key bigint, nth int DEFAULT 1)
+CREATE FUNCTION idem_test_stop_at_row(relation regclass, key bigint, nth int DEFAULT 1)
 	RETURNS void
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE STRICT;
 
--- The sealed generation's filter is built.
-CREATE PROCEDURE idem_test_filter(tries int DEFAULT 3000)
-LANGUAGE plpgsql AS $$
-BEGIN
-	FOR i IN 1 .. tries LOOP
-		EXIT WHEN EXISTS (SELECT FROM idem_filter_rows() WHERE state = 'ready');
-		PERFORM idem_maintain();
-		COMMIT;
-	END LOOP;
-END
-$$;
-
--- What the generations hold, placeholders included, and as a fourth what is
--- kept longer.
+-- The rows of idem_record, including those that the view idem_inbox hides.
 CREATE VIEW idem_test_rows AS
-	SELECT generation, message_id,
+	SELECT message_id, attempt,
 		   CASE
 			   WHEN completed_at IS NULL THEN 'in progress'
-			   WHEN completed_at = '-infinity' THEN 'placeholder'
-			   WHEN completed_at = 'infinity' THEN 'abandoned'
-			   ELSE 'completed'
+			   WHEN completed_at < 'infinity' THEN 'completed'
+			   WHEN attempt IS NULL THEN 'forgotten'
+			   ELSE 'abandoned'
 		   END AS row
-	FROM (SELECT 1 AS generation, * FROM idem_generation_1
-		  UNION ALL
-		  SELECT 2, * FROM idem_generation_2
-		  UNION ALL
-		  SELECT 3, * FROM idem_generation_3
-		  UNION ALL
-		  SELECT 4, * FROM idem_kept) r
-	ORDER BY message_id, generation;
+	FROM idem_record
+	ORDER BY message_id;

@@ -57,12 +57,9 @@ stop_claim(const char *point)
 	wait_for_lock(point_key);
 }
 
-/* Not at a row: the sealed generation is locked there, and is never emptied. */
 static void
 linger(const char *point)
 {
-	if (strcmp(point, "row") == 0)
-		return;
 	if (pg_prng_uint64_range(&pg_global_prng_state, 1, LINGER_ONE_IN) == 1)
 		pg_usleep(pg_prng_uint64_range(&pg_global_prng_state, 0,
 									   linger_limit));
@@ -127,7 +124,7 @@ stop_at_row(struct IndexFetchTableData *scan, ItemPointer tid,
 }
 
 /*
- * idem_test_stop_at_row(generation regclass, key bigint, nth int) → void
+ * idem_test_stop_at_row(relation regclass, key bigint, nth int) → void
  *
  * Makes the session wait for the lock when it has read an index of the table
  * and is about to read the row that the index points to, for the nth time.
