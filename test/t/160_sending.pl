@@ -92,6 +92,10 @@ foreach my $edition (@editions)
 	is(sql("subscriber_$edition", $everything), sql($edition, $everything), "$edition: a subscriber follows");
 	sql("subscriber_$edition", "DROP SUBSCRIPTION $edition");
 
+	sql($edition, q{SELECT idem_age('1 year'); SELECT idem_maintain();} x 20);
+	is(sql($edition, q{SELECT idem_seen('later', 'c')}) . ' ' . unsent($edition, 'later'),
+		'f one two', "$edition: they outlive their record");
+
 	# The plans are made, and cached, while the table is empty.
 	my $cycle = join '',
 	  map { handle("n$_") . "SELECT idem_sent(ARRAY(SELECT id FROM idem_unsent('n$_', 'c'))) \\gset\n" } 1 .. 7;
