@@ -21,22 +21,15 @@ sub claim_sql
 		FROM generate_series(1, 20) i, idem_claim('$prefix-' || i, '$consumer') outcome;};
 }
 
-# SQL that ages the ring by each number of days in turn, and takes the steps
-# that become due.  It prints nothing.
+# SQL that packs the records, then ages them by each number of days in turn and
+# takes the steps that become due.  It prints nothing.
 sub pass_days_sql
 {
 	my @periods = @_;
-	my $step = "SELECT idem_maintain() \\gset\n";
-	my $sql = "SET client_min_messages = warning;\n" . $step x 2;
+	my $steps = "SELECT idem_maintain() \\gset\n" x 3;
 
-	foreach my $days (@periods)
-	{
-		$sql .= qq{
-			UPDATE idem_ring SET current_age = current_age + '$days days',
-								 previous_age = previous_age + '$days days';
-		} . $step x 12;
-	}
-	return $sql;
+	return "SET client_min_messages = warning;\nSELECT idem_pack() \\gset\n" . join '', $steps,
+	  map { "SELECT idem_age('$_ days') \\gset\n$steps" } @periods;
 }
 
 # Dumps a database's data, and maps each table to a psql script that restores

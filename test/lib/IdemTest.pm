@@ -76,21 +76,6 @@ sub poll
 	return;
 }
 
-# take_step NODE, DATABASE, BEFORE: lets the generations be old enough for the
-# ring's next step; returns what maintenance has done.  BEFORE is what the
-# session runs first, such as a SET search_path.
-sub take_step
-{
-	my ($node, $database, $before) = @_;
-
-	return $node->safe_psql($database, ($before // '') . q{
-		UPDATE idem_ring
-		SET current_age = '100 years',
-			previous_age = CASE WHEN previous_sealed THEN '100 years'::interval
-								ELSE '0' END;
-		SELECT idem_maintain()});
-}
-
 # create_maintenance_loop NODE: the procedures of maintain.sql.
 sub create_maintenance_loop
 {
@@ -136,14 +121,17 @@ sub check_waits_for_standby
 	return $session;
 }
 
-# create_keep_turning NODE: the procedure keep_turning(pause), which turns the
-# ring until somebody ends it, with so many seconds between two steps.
+# create_keep_turning NODE: the procedure keep_turning(pause), which packs,
+# merges and expires until somebody ends it, with so many seconds between two
+# steps.  A day passes on the inbox's clock with each; leases are not affected.
 sub create_keep_turning
 {
 	my ($node) = @_;
 	my $make_due = $portable
 	  ? 'DELETE FROM idem_sweep'
-	  : "UPDATE idem_ring SET current_age = '1 year', previous_age = '1 year'";
+	  : q{PERFORM idem_pack();
+		UPDATE idem_ring SET skipped = skipped - '24 h', current_age = current_age + '24 h',
+							 previous_age = previous_age + '24 h'};
 
 	$node->safe_psql('postgres', sprintf(<<'SQL', $make_due));
 CREATE PROCEDURE keep_turning(pause float8) LANGUAGE plpgsql AS $$
