@@ -322,7 +322,9 @@ RETURN pg_has_role(@schema@._idem_caller(), coalesce(to_regrole(quote_ident(owne
 -- Looks a consumer up and checks its owner; the inbox's owner acts for all.
 -- An unknown consumer has only a name.
 -- writer: the calling function, if it needs a read-write transaction.
-CREATE OR REPLACE FUNCTION @schema@._idem_get_consumer(consumer text, writer text DEFAULT NULL)
+-- bounded: it has a max_wait, and repeats this call once lock_timeout is set.
+CREATE OR REPLACE FUNCTION @schema@._idem_get_consumer(
+	consumer text, writer text DEFAULT NULL, bounded bool DEFAULT false)
 RETURNS @schema@.idem_consumer LANGUAGE plpgsql AS $$
 DECLARE
 	c @schema@.idem_consumer;
@@ -330,8 +332,9 @@ BEGIN
 	IF writer IS NOT NULL THEN
 		IF current_setting('transaction_read_only') = 'on' THEN
 			PERFORM @schema@._idem_check_writable(writer);
+		ELSIF NOT bounded THEN
+			LOCK @schema@.idem_record IN ROW EXCLUSIVE MODE;	-- see _idem_wait_for_writers()
 		END IF;
-		LOCK @schema@.idem_record IN ROW EXCLUSIVE MODE;	-- see _idem_wait_for_writers()
 	END IF;
 	SELECT * INTO c FROM @schema@.idem_consumer WHERE name = consumer COLLATE "C";
 	IF NOT FOUND THEN
@@ -681,7 +684,8 @@ BEGIN
 		timeout := current_setting('lock_timeout');
 		BEGIN
 			PERFORM @schema@._idem_wait_until(deadline);
-			decision := @schema@._idem_decide(c, id, delivered, kind, NULL::timestamptz, lease, received, true);
+			decision := @schema@._idem_decide(@schema@._idem_get_consumer(c.name, 'idem_claim'),
+				id, delivered, kind, NULL::timestamptz, lease, received, true);
 			timeout := set_config('lock_timeout', timeout, true);
 			outcome := decision.outcome;
 			new_attempt := decision.new_attempt;
@@ -742,9 +746,15 @@ END $$;
 CREATE OR REPLACE FUNCTION @schema@._idem_claim(
 	id_type regtype, printed text, is_null bool, consumer text, fingerprint bytea, max_wait interval)
 RETURNS @schema@.idem_outcome LANGUAGE plpgsql @settings@ AS $$
+DECLARE
+	c @schema@.idem_consumer;
 BEGIN
-	RETURN (@schema@._idem_decide(@schema@._idem_get_consumer(consumer, 'idem_claim'),
-		@schema@._idem_id(id_type, printed, is_null), @schema@._idem_check_fingerprint(fingerprint),
+	IF max_wait IS NULL THEN
+		c := @schema@._idem_get_consumer(consumer, 'idem_claim');
+	ELSE
+		c.name := consumer;		-- looked up within the deadline
+	END IF;
+	RETURN (@schema@._idem_decide(c, @schema@._idem_id(id_type, printed, is_null), @schema@._idem_check_fingerprint(fingerprint),
 		'claim', @schema@._idem_deadline('max_wait', max_wait))).outcome;
 END $$;
 
@@ -860,7 +870,7 @@ CREATE OR REPLACE FUNCTION @schema@.idem_claim_many(
 	max_wait interval DEFAULT NULL, OUT message_id text, OUT outcome @schema@.idem_outcome)
 RETURNS SETOF record LANGUAGE plpgsql @definer@ AS $$
 DECLARE
-	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_claim_many');
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_claim_many', max_wait IS NOT NULL);
 	deadline timestamptz := @schema@._idem_deadline('max_wait', max_wait);
 	ids text[] COLLATE "C";
 	outcomes @schema@.idem_outcome[];
@@ -1050,7 +1060,7 @@ CREATE OR REPLACE FUNCTION @schema@.idem_begin(
 	max_wait interval DEFAULT NULL, OUT outcome @schema@.idem_outcome, OUT attempt int)
 LANGUAGE plpgsql @definer@ AS $$
 DECLARE
-	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_begin');
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_begin', max_wait IS NOT NULL);
 	id text := @id@;
 BEGIN
 	PERFORM @schema@._idem_deadline('lease', lease);
@@ -1247,6 +1257,7 @@ BEGIN
 	ELSE
 		BEGIN
 			PERFORM @schema@._idem_wait_until(deadline);
+			c := @schema@._idem_get_consumer(c.name, 'idem_claim_positions');
 			stored := @schema@._idem_advance(c, name, positions, after);
 			IF stored < after THEN
 				RAISE SQLSTATE 'ID006';		-- unlocks the stream for the missing message
@@ -1273,7 +1284,8 @@ CREATE OR REPLACE FUNCTION @schema@.idem_claim_positions(
 RETURNS SETOF record LANGUAGE plpgsql @definer@ AS $$
 DECLARE
 	decision record := @schema@._idem_decide_positions(
-		@schema@._idem_get_consumer(consumer, 'idem_claim_positions'), stream, stream_positions, after, max_wait);
+		@schema@._idem_get_consumer(consumer, 'idem_claim_positions', max_wait IS NOT NULL),
+		stream, stream_positions, after, max_wait);
 BEGIN
 	FOREACH stream_position IN ARRAY stream_positions LOOP
 		outcome := CASE WHEN stream_position <= decision.stored THEN 'duplicate' ELSE decision.outcome END;

@@ -15,7 +15,9 @@ RETURN pg_has_role(@schema@._idem_caller(), coalesce(to_regrole(quote_ident(owne
 -- Looks a consumer up and checks its owner; the inbox's owner acts for all.
 -- An unknown consumer has only a name.
 -- writer: the calling function, if it needs a read-write transaction.
-CREATE OR REPLACE FUNCTION @schema@._idem_get_consumer(consumer text, writer text DEFAULT NULL)
+-- bounded: it has a max_wait, and repeats this call once lock_timeout is set.
+CREATE OR REPLACE FUNCTION @schema@._idem_get_consumer(
+	consumer text, writer text DEFAULT NULL, bounded bool DEFAULT false)
 RETURNS @schema@.idem_consumer LANGUAGE plpgsql AS $$
 DECLARE
 	c @schema@.idem_consumer;
@@ -23,8 +25,9 @@ BEGIN
 	IF writer IS NOT NULL THEN
 		IF current_setting('transaction_read_only') = 'on' THEN
 			PERFORM @schema@._idem_check_writable(writer);
+		ELSIF NOT bounded THEN
+			LOCK @schema@.idem_record IN ROW EXCLUSIVE MODE;	-- see _idem_wait_for_writers()
 		END IF;
-		LOCK @schema@.idem_record IN ROW EXCLUSIVE MODE;	-- see _idem_wait_for_writers()
 	END IF;
 	SELECT * INTO c FROM @schema@.idem_consumer WHERE name = consumer COLLATE "C";
 	IF NOT FOUND THEN

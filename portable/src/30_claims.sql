@@ -48,7 +48,8 @@ BEGIN
 		timeout := current_setting('lock_timeout');
 		BEGIN
 			PERFORM @schema@._idem_wait_until(deadline);
-			decision := @schema@._idem_decide(c, id, delivered, kind, NULL::timestamptz, lease, received, true);
+			decision := @schema@._idem_decide(@schema@._idem_get_consumer(c.name, 'idem_claim'),
+				id, delivered, kind, NULL::timestamptz, lease, received, true);
 			timeout := set_config('lock_timeout', timeout, true);
 			outcome := decision.outcome;
 			new_attempt := decision.new_attempt;
@@ -109,9 +110,15 @@ END $$;
 CREATE OR REPLACE FUNCTION @schema@._idem_claim(
 	id_type regtype, printed text, is_null bool, consumer text, fingerprint bytea, max_wait interval)
 RETURNS @schema@.idem_outcome LANGUAGE plpgsql @settings@ AS $$
+DECLARE
+	c @schema@.idem_consumer;
 BEGIN
-	RETURN (@schema@._idem_decide(@schema@._idem_get_consumer(consumer, 'idem_claim'),
-		@schema@._idem_id(id_type, printed, is_null), @schema@._idem_check_fingerprint(fingerprint),
+	IF max_wait IS NULL THEN
+		c := @schema@._idem_get_consumer(consumer, 'idem_claim');
+	ELSE
+		c.name := consumer;		-- looked up within the deadline
+	END IF;
+	RETURN (@schema@._idem_decide(c, @schema@._idem_id(id_type, printed, is_null), @schema@._idem_check_fingerprint(fingerprint),
 		'claim', @schema@._idem_deadline('max_wait', max_wait))).outcome;
 END $$;
 
@@ -227,7 +234,7 @@ CREATE OR REPLACE FUNCTION @schema@.idem_claim_many(
 	max_wait interval DEFAULT NULL, OUT message_id text, OUT outcome @schema@.idem_outcome)
 RETURNS SETOF record LANGUAGE plpgsql @definer@ AS $$
 DECLARE
-	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_claim_many');
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_claim_many', max_wait IS NOT NULL);
 	deadline timestamptz := @schema@._idem_deadline('max_wait', max_wait);
 	ids text[] COLLATE "C";
 	outcomes @schema@.idem_outcome[];

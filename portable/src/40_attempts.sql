@@ -5,7 +5,7 @@ CREATE OR REPLACE FUNCTION @schema@.idem_begin(
 	max_wait interval DEFAULT NULL, OUT outcome @schema@.idem_outcome, OUT attempt int)
 LANGUAGE plpgsql @definer@ AS $$
 DECLARE
-	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_begin');
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_begin', max_wait IS NOT NULL);
 	id text := @id@;
 BEGIN
 	PERFORM @schema@._idem_deadline('lease', lease);

@@ -107,6 +107,7 @@ BEGIN
 	ELSE
 		BEGIN
 			PERFORM @schema@._idem_wait_until(deadline);
+			c := @schema@._idem_get_consumer(c.name, 'idem_claim_positions');
 			stored := @schema@._idem_advance(c, name, positions, after);
 			IF stored < after THEN
 				RAISE SQLSTATE 'ID006';		-- unlocks the stream for the missing message
@@ -133,7 +134,8 @@ CREATE OR REPLACE FUNCTION @schema@.idem_claim_positions(
 RETURNS SETOF record LANGUAGE plpgsql @definer@ AS $$
 DECLARE
 	decision record := @schema@._idem_decide_positions(
-		@schema@._idem_get_consumer(consumer, 'idem_claim_positions'), stream, stream_positions, after, max_wait);
+		@schema@._idem_get_consumer(consumer, 'idem_claim_positions', max_wait IS NOT NULL),
+		stream, stream_positions, after, max_wait);
 BEGIN
 	FOREACH stream_position IN ARRAY stream_positions LOOP
 		outcome := CASE WHEN stream_position <= decision.stored THEN 'duplicate' ELSE decision.outcome END;

@@ -100,6 +100,11 @@ foreach my $call ("idem_claim_position('pN', 1, 'c')", "idem_claim_position('pN'
 my ($holder, $remover) = @sessions;
 $holder->query_safe('BEGIN; LOCK idem_consumer, idem_record, idem_stream, idem_inbox IN ACCESS SHARE MODE');
 is(as('master', "SET lock_timeout = '10 s'; CALL idem_unregister('web')"), '', 'a backup does not delay idem_unregister()');
+$holder->query_safe('LOCK idem_record IN SHARE MODE');
+is(as('app', q{SET statement_timeout = '30 s';
+		SELECT idem_claim('locked', 'c', max_wait => '0'), idem_begin('locked', 'c', max_wait => '0'),
+			   idem_claim_many(ARRAY['locked'], 'c', max_wait => '0'), idem_claim_position('p1', 9, 'c', max_wait => '0')}),
+	'busy|(busy,)|(locked,busy)|busy', 'max_wait limits the wait for its lock');
 $holder->query_safe("ROLLBACK; BEGIN; SELECT idem_claim_position('p1', 9, 'c')");
 $remover->query_until(qr/started/, "\\echo started\nCALL idem_unregister('mail');\n");
 IdemTest::poll($node, "SELECT count(*) = 1 FROM pg_stat_activity WHERE query ~ '^CALL' AND wait_event IS NOT NULL AND state = 'active'");
