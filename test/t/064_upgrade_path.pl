@@ -76,6 +76,10 @@ foreach my $release (@releases)
 
 	cmp_ok(scalar @remaining, '>', 50, "$release: grants are dumped");
 	is(join(' ', grep { !$after{$_} } @remaining), '', 'also after the update');
+
+	$database = database_after($create, 'ALTER DEFAULT PRIVILEGES GRANT ALL ON FUNCTIONS TO app');
+	like(($node->psql($database, $update))[2], qr/WARNING: +default privileges grant EXECUTE .* to app$/m,
+		"$release: the update warns that new functions are granted by default");
 }
 
 foreach my $mistake (
