@@ -34,7 +34,7 @@ BEGIN
 			 JOIN pg_default_acl def
 			   ON def.defaclrole = quote_ident(current_user)::regrole
 			  AND def.defaclnamespace IN (0, c.relnamespace)
-			  AND def.defaclobjtype = c.relkind,
+			  AND def.defaclobjtype = CASE c.relkind WHEN 'f' THEN 'r' ELSE c.relkind END,
 			 aclexplode(def.defaclacl) a
 		WHERE d.refobjid = inbox.oid AND d.deptype = 'e' AND d.xmin = this_transaction
 		  AND a.grantee <> c.relowner AND a.privilege_type <> 'SELECT'
