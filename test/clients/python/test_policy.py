@@ -52,6 +52,12 @@ def test_unusable_ids_get_substitutes(call, world):
     assert world.dead() == ["body"] * 6
 
 
+def test_an_integer_subclass_is_the_same_id(call):
+    ulong = type("ulong", (int,), {"__repr__": lambda _: "ulong(7)"})
+    results = call("process_batch", [Message("7"), Message(ulong(7))], nothing)
+    assert [result.outcome for result in results] == ["claimed", "duplicate"]
+
+
 def test_json_fingerprints(call, world):
     bodies = ['{"a": 1, "b": 2}', '{"b":2,"a":1}', '{"a": 2}', "{", '"\\u0000"', b'"\xff"']
     results = [call("process", Message("a", body), nothing, inbox={"fingerprint": "json"})

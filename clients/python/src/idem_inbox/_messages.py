@@ -53,8 +53,10 @@ def key_of(message: Message | Position) -> str:
     value = message.id
     if isinstance(value, bytes | bytearray | memoryview):
         value = bytes(value).decode()
-    elif isinstance(value, UUID | int) and not isinstance(value, bool):
+    elif isinstance(value, UUID):
         value = str(value)
+    elif isinstance(value, int) and not isinstance(value, bool):
+        value = str(int(value))  # a subclass, such as AMQP's ulong, prints differently
     if not isinstance(value, str) or "\0" in value:
         raise InvalidMessage("the message id is missing or is not text")
     return value
