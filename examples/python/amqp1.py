@@ -11,39 +11,28 @@ rejects it (for the dead letters) or is gone: then it is delivered again.
 """
 import os
 import sys
-import uuid
 
 import psycopg
+from idem_inbox import Message
+from idem_inbox.psycopg import Inbox
 from proton import Delivery
 from proton.utils import BlockingConnection
 
-from poison import PoisonError, retry, text
+from bookstore import report, reserve
 
+SETTLEMENTS = {"ack": Delivery.ACCEPTED, "retry": Delivery.RELEASED, "dead": Delivery.REJECTED}
 address = sys.argv[1]
-database = psycopg.connect("", autocommit=True)
-
-
-def process(message):
-    """Claim, work and commit in one statement."""
-    message_id = str(message.id) if isinstance(message.id, (int, uuid.UUID)) else text(message.id)
-    values = {"id": message_id, "address": address, "body": text(message.body)}
-    try:
-        database.execute(
-            """INSERT INTO reservation
-               SELECT %(address)s, (d->>'order_id')::int, d->>'title', (d->>'copies')::int
-               FROM (SELECT %(body)s::jsonb->'data') AS message (d)
-               WHERE (SELECT idem_claim_strict(%(id)s, %(address)s,
-                                               idem_fingerprint(%(body)s::jsonb))) = 'claimed'""",
-            values)
-    except psycopg.DatabaseError as error:
-        if error.sqlstate != "ID001":  # a duplicate
-            raise
-
-
+inbox = Inbox(psycopg.connect(), address, fingerprint="json", store_dead=False)
 receiver = BlockingConnection(os.environ["AMQP1_URL"]).create_receiver(address)
 while True:
+    received = receiver.receive(timeout=None)
     try:
-        retry(process, receiver.receive(timeout=None))
-        receiver.settle(Delivery.ACCEPTED)
-    except PoisonError:
-        receiver.settle(Delivery.REJECTED)
+        message_id = received.id
+    except UnicodeDecodeError:
+        message_id = None
+    # A body can be any AMQP value.
+    body = received.body if isinstance(received.body, bytes | memoryview) else (
+        str(received.body).encode())
+    result = inbox.process(Message(message_id, body), reserve(address))
+    report(result)
+    receiver.settle(SETTLEMENTS[result.verdict])

@@ -19,9 +19,12 @@ import sys
 import time
 
 import psycopg
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Message, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, TopicPartition
+from confluent_kafka import Message as Record
+from idem_inbox import Message, Position
+from idem_inbox.psycopg import Inbox
 
-from poison import PoisonError, record, retry, text
+from bookstore import report, reserve
 
 parser = argparse.ArgumentParser()
 parser.add_argument("topic")
@@ -35,21 +38,15 @@ topic = options.topic
 database = psycopg.connect("", autocommit=True)
 # A consumer that freezes inside a transaction would block the partition's next owner.
 database.execute("SET idle_in_transaction_session_timeout = '5min'")
+inbox = Inbox(database, topic, fingerprint="json", max_wait=1)
 previous: dict[int, int | None] = {}  # by partition: the offset before the next message
 
 
-def process(message: Message, claim: str, values: dict[str, object]) -> str:
-    """Runs the claim and, for a new message, the work in one transaction."""
-    values = {**values, "topic": topic, "body": text(message.value())}
-    with database.transaction():
-        [[outcome]] = database.execute(claim, values)
-        if outcome == "claimed":
-            database.execute(
-                """INSERT INTO reservation
-                   SELECT %(topic)s, (d->>'order_id')::int, d->>'title', (d->>'copies')::int
-                   FROM (SELECT %(body)s::jsonb->'data') AS message (d)""", values)
-            database.execute("SELECT idem_complete()")
-    return outcome
+def process(message: Message | Position) -> bool:
+    """Returns whether the partition can move on. Dead letters go to idem_attention."""
+    result = inbox.process(message, reserve(topic))
+    report(result)
+    return result.verdict != "retry"
 
 
 def read_again(partition: int, offset: int) -> None:
@@ -57,23 +54,13 @@ def read_again(partition: int, offset: int) -> None:
     broker.seek(TopicPartition(topic, partition, offset))
 
 
-def handle_by_id(message: Message) -> None:
+def handle_by_id(message: Record) -> None:
     place = f"{topic}-{message.partition()}:{message.offset()}"
     try:
         message_id = dict(message.headers() or []).get("message_id", place)
     except (UnicodeDecodeError, SystemError):  # how the client reports a binary header name
         message_id = None
-    try:
-        outcome = retry(
-            process, message,
-            "SELECT idem_claim(%(id)s, %(topic)s, idem_fingerprint(%(body)s::jsonb),"
-            " max_wait => '1 s')",
-            {"id": text(message_id)})
-    except PoisonError as error:
-        record(database, topic, message_id, message.value(), f"{place}: {error}")
-        outcome = "poison"
-    # The claim has listed a mismatch in idem_attention.
-    if outcome in ("claimed", "duplicate", "mismatch", "poison"):
+    if process(Message(message_id, message.value())):
         broker.store_offsets(message)
     else:
         read_again(message.partition(), message.offset())
@@ -85,9 +72,9 @@ def stream(partition: int) -> str:
 
 def resume(partition: int) -> int:
     """Returns the offset to read next, according to the database."""
-    [[stored]] = database.execute("SELECT idem_position(%s, %s)", (stream(partition), topic))
+    stored = inbox.position(stream(partition))
     previous[partition] = stored
-    return OFFSET_BEGINNING if stored is None else stored + 1
+    return int(OFFSET_BEGINNING) if stored is None else stored + 1
 
 
 def on_assign(_broker: Consumer, partitions: list[TopicPartition]) -> None:
@@ -105,24 +92,14 @@ def on_assign(_broker: Consumer, partitions: list[TopicPartition]) -> None:
     broker.assign(partitions)
 
 
-def handle_by_position(message: Message) -> None:
+def handle_by_position(message: Record) -> None:
     partition, offset = message.partition(), message.offset()
     # Not offset - 1: compaction and transaction markers leave gaps.
     after = previous[partition]
     if after is not None and after >= offset:
         read_again(partition, resume(partition))
         return
-    values = {"stream": stream(partition), "offset": offset, "after": after}
-    try:
-        outcome = retry(
-            process, message,
-            """SELECT idem_claim_position(%(stream)s, %(offset)s, %(topic)s,
-                                          after => %(after)s, max_wait => '1 s')""", values)
-    except PoisonError as error:
-        [[outcome]] = database.execute(
-            "SELECT idem_dead_position(%s, %s, %s, %s, to_jsonb(encode(%s, 'escape')), after => %s)",
-            (stream(partition), offset, topic, str(error), message.value(), after))
-    if outcome in ("claimed", "duplicate"):
+    if process(Position(stream(partition), offset, after, message.value())):
         previous[partition] = offset
         broker.store_offsets(message)  # keeps the group's lag visible
     else:

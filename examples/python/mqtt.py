@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""The same consumer on MQTT, with QoS 1; claim, work and commit are one statement.
+"""The same consumer on MQTT, with QoS 1.
 
     MQTT_HOST=... MQTT_PORT=... PGHOST=... mqtt.py TOPIC
 
@@ -7,40 +7,38 @@ The session's name is fixed, and the broker keeps the session: what comes while
 nobody is connected, and what was not acknowledged, is delivered at the next
 connection.  MQTT has no message ids, so the messages are CloudEvents.
 """
+import json
 import os
 import sys
 
 import psycopg
-from paho.mqtt.client import Client
+from idem_inbox import Message
+from idem_inbox.psycopg import Inbox
+from paho.mqtt.client import Client, MQTTMessage
 
-from poison import PoisonError, record, retry, text
+from bookstore import report, reserve
 
 topic = sys.argv[1]
-database = psycopg.connect("", autocommit=True)
+inbox = Inbox(psycopg.connect(), topic, fingerprint="json")
 
 
-def process(body):
+def event_id(body: bytes) -> str | None:
+    """The same text as idem_cloudevent_id() returns, or None."""
     try:
-        database.execute(
-            """INSERT INTO reservation
-               SELECT %(topic)s, (d->>'order_id')::int, d->>'title', (d->>'copies')::int
-               FROM (SELECT %(body)s::jsonb->'data') AS message (d)
-               WHERE (SELECT idem_claim_strict(idem_cloudevent_id(%(body)s::jsonb), %(topic)s,
-                                               idem_fingerprint(%(body)s::jsonb))) = 'claimed'""",
-            {"topic": topic, "body": text(body)})
-    except psycopg.DatabaseError as error:
-        if error.sqlstate != "ID001":  # a duplicate
-            raise
+        event = json.loads(body)
+        parts = [event["source"], event["id"]]
+    except (ValueError, TypeError, KeyError, RecursionError):
+        return None
+    valid = all(part and isinstance(part, str) for part in parts)
+    return json.dumps(parts, ensure_ascii=False) if valid else None
 
 
-def on_message(_broker, _userdata, message):
-    """Acknowledged when this returns (by paho-mqtt before 1.6, already now).
-    An error ends the program instead."""
-    try:
-        retry(process, message.payload)
-    except PoisonError as error:
-        # The id is inside the body, which may be unreadable.
-        record(database, topic, None, message.payload, str(error))
+def on_message(_broker: Client, _userdata: object, message: MQTTMessage) -> None:
+    """Acknowledged when this returns (by paho-mqtt before 1.6, already now)."""
+    result = inbox.process(Message(event_id(message.payload), message.payload), reserve(topic))
+    report(result)
+    if result.verdict == "retry":
+        sys.exit("MQTT redelivers only after reconnecting")
 
 
 broker = Client(client_id=topic, clean_session=False)

@@ -13,41 +13,23 @@ import sys
 
 import psycopg
 import redis
+from idem_inbox import Message
+from idem_inbox.psycopg import Inbox
 
-from poison import PoisonError, retry, text
+from bookstore import report, reserve
 
 stream, name = sys.argv[1:]
 IDLE = 1000  # milliseconds after which an entry's reader counts as dead
-database = psycopg.connect("", autocommit=True)
+inbox = Inbox(psycopg.connect(), stream, fingerprint="json", store_dead=False)
 broker = redis.Redis.from_url(os.environ["REDIS_URL"])
 
 
-def process(entry):
-    message_id, body = text(entry.get(b"message_id")), text(entry.get(b"body"))
-    with database.transaction():
-        outcome = database.execute(
-            "SELECT idem_claim(%s, %s, idem_fingerprint(%s::jsonb))", (message_id, stream, body)
-        ).fetchone()[0]
-        if outcome == "claimed":
-            database.execute(
-                """INSERT INTO reservation
-                   SELECT %s, (d->>'order_id')::int, d->>'title', (d->>'copies')::int
-                   FROM (SELECT %s::jsonb->'data') AS message (d)""",
-                (stream, body),
-            )
-            database.execute("SELECT idem_complete()")
-    return outcome
-
-
-def handle(entry_id, entry):
-    try:
-        outcome = retry(process, entry)
-    except PoisonError as error:
-        print(entry_id, error, file=sys.stderr)
-        outcome = "poison"
-    if outcome in ("mismatch", "poison"):
+def handle(entry_id: bytes, entry: dict[bytes, bytes]) -> None:
+    result = inbox.process(Message(entry.get(b"message_id"), entry.get(b"body")), reserve(stream))
+    report(result)
+    if result.verdict == "dead":
         broker.xadd(stream + ".dead", entry)
-    if outcome in ("claimed", "duplicate", "mismatch", "poison"):
+    if result.verdict != "retry":
         broker.xack(stream, stream, entry_id)
 
 

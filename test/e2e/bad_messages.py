@@ -87,7 +87,7 @@ def check(name):
             consumer.kill()
 
 
-def check_release():
+def check_batch():
     """Failing work takes only its own message out of a batch."""
     titles = {3: "always-fails", 7: "fails-once", 11: "always-fails"}
     messages = [build(n, "", DEAD if n in (3, 11) else PROCESSED,
@@ -98,7 +98,7 @@ def check_release():
         consumer = Consumer(transport.name, 1, [PYTHON + "batch.py", transport.name])
         try:
             equal(fates(transport, consumer, messages), [[message.fate] for message in messages],
-                  "batch: released messages are retried, and none is lost")
+                  "batch: failed messages are retried, and none is lost")
         finally:
             consumer.kill()
     equal(database.execute("SELECT count(DISTINCT xact) < count(*) FROM reservation"
@@ -114,5 +114,5 @@ for selected in os.environ.get("CONSUMERS", "").split() or CONSUMERS:
     else:
         check(selected)
     if selected == "batch":
-        check_release()
+        check_batch()
 finish()

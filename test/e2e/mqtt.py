@@ -51,7 +51,7 @@ try:
     publish(0, b'{"source": "\xff\0", "id": "1"}')
     publish(COUNT + 3)
     wait_until(lambda: work.done(COUNT + 3), "what was sent after dead letters")
-    equal(work.one("SELECT count(*) FROM idem_attention WHERE consumer = %s AND reason = 'given up'"),
+    equal(work.one("SELECT count(*) FROM idem_attention WHERE consumer = %s AND payload IS NOT NULL"),
           (3,), "other content, no JSON, no text: kept by the inbox")
     equal(work.effects(), (COUNT + 3, COUNT + 3), "without effect")
 

@@ -13,7 +13,7 @@ from paho.mqtt.client import Client
 
 from brokers import Nats, start_kafka, wait_for_port
 from lib import EXAMPLES, connect, wait_until
-from message_table import MESSAGES, PROCESSED
+from message_table import PROCESSED
 
 
 class Transport:
@@ -39,7 +39,7 @@ class Transport:
     def dead_letters(self):
         return [body for body, in self.database.execute(
             """SELECT decode(payload #>> '{}', 'escape') FROM idem_attention
-               WHERE consumer = %s AND reason = 'given up'""", (self.consumer,))]
+               WHERE consumer = %s AND error IS NOT NULL""", (self.consumer,))]
 
     def close(self):
         self.database.close()
@@ -205,14 +205,6 @@ class Kafka(Transport):
         self.producer.produce(self.name, message.body,
                               headers={} if message.id is None else {"message_id": message.id})
         self.producer.flush(20)
-
-    def dead_letters(self):
-        """A mismatch is listed by the claim itself, without its body, which the topic keeps."""
-        mismatches = self.database.execute(
-            "SELECT FROM idem_attention WHERE consumer = %s AND reason = 'mismatch'",
-            (self.consumer,)).rowcount
-        other_content = [m.body for m in MESSAGES if m.name == "known id, other content"]
-        return super().dead_letters() + other_content * mismatches
 
     def close(self):
         self.cluster.kill()
