@@ -28,4 +28,4 @@ END
 $$;
 
 -- idem_pack() without output.
-CREATE OR REPLACE PROCEDURE test.pack() LANGUAGE sql AS 'SELECT idem_pack()';
+CREATE OR REPLACE PROCEDURE test.pack() LANGUAGE plpgsql AS 'BEGIN PERFORM idem_pack(); END';
