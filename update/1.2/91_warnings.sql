@@ -1,0 +1,1 @@
+-- @include 91_warnings.sql
