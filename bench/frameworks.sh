@@ -143,10 +143,11 @@ clean()
             sql <<'SQL'
 DO $$
 BEGIN
-	LOOP
-		UPDATE idem_ring SET current_age = '1 year', previous_age = '1 year';
-		COMMIT;
-		EXIT WHEN idem_maintain() = 'emptied';
+	-- Unlike idem_age(), this rewrites no records.
+	PERFORM idem_maintain();
+	PERFORM idem_pack();
+	UPDATE idem_ring SET skipped = skipped - '1 year', current_age = '1 year';
+	WHILE idem_maintain() <> 'nothing' LOOP
 		COMMIT;
 	END LOOP;
 END

@@ -1,90 +1,101 @@
 #!/bin/bash
-# Whether a claim's cost grows with what is retained: 10,000, 1,000,000 and
-# 10,000,000 records in the current generation, in the window of a turn, and in
-# the sealed one.
+# How the cost of a claim, the disk space and the memory of maintenance grow with
+# the inbox, and what packing and merging do to the latency of claims.
 
-set -eu
-. "$(dirname "$0")/lib.sh"
+# shellcheck source=bench/inbox.sh
+. "$(dirname "$0")/inbox.sh"
 
-claims=200000
-rounds=${ROUNDS:-3}
-sizes=${SIZES:-10000 1000000 10000000}
+seconds=${SECONDS_EACH:-20}
+own_server "shared_buffers = 1GB" "jit = off"
+start_own
 
-# claim KIND: median of ticks for so many new messages, in microseconds each
-claim()
+# peak_memory COMMAND...: the most private memory of any backend meanwhile, in MB
+peak_memory()
 {
-    for i in $(seq "$rounds"); do
-        # ids that no round before has had, rolled back or not
-        sql <<SQL
-CREATE TEMP TABLE ids AS SELECT $1($(date +%s%6N) + i) AS m FROM generate_series(1, $claims) i;
+    local pid peak=0 size
+
+    "$@" >&2 &
+    while kill -0 $! 2>/dev/null; do
+        for pid in $(pgrep -P "$(head -n 1 "$data/postmaster.pid")"); do
+            size=$(awk '/^RssAnon/ { print $2 }' "/proc/$pid/status" 2>/dev/null || true)
+            peak=$((${size:-0} > peak ? size : peak))
+        done
+        sleep 0.2
+    done
+    wait $!
+    echo $((peak / 1024))
+}
+
+# cpu_per_claim FIRST STEP: microseconds, after a run that warms the session up
+cpu_per_claim()
+{
+    local cpu="split_part(pg_read_file('/proc/self/schedstat'), ' ', 1)::bigint"
+    local claims="SELECT count(idem_claim(id($1 + i * $2), '$consumer')) FROM generate_series"
+
+    sql <<SQL | tail -n 1
 BEGIN;
-SELECT cpu() AS before \\gset
-SELECT count(*) AS claimed FROM ids WHERE idem_claim(m, 'inventory.reserve-stock') = 'claimed' \\gset
-SELECT (cpu() - :before) * 10000.0 / :claimed;
+$claims(0, 49999) i;
+SELECT $cpu AS before \\gset
+$claims(50000, 99999) i;
+SELECT round(($cpu - :before) / 50000000.0, 1);
 ROLLBACK;
 SQL
-    done | median
 }
 
-# step NAME: a step of the ring
-step()
+# latency [COMMAND...]: the 99th percentile at 1,000 claims a second, in ms
+latency()
 {
-    local done=
-
-    until [ "$done" = "$1" ]; do
-        sql -c "UPDATE idem_ring SET current_age = '1 year', previous_age = '1 year'"
-        done=$(sql -c "SELECT idem_maintain()")
-    done
+    printf '%s\n' '\set m random(1000000000, 1000000000000000)' \
+        "$(claim_in inbox "id(:m)" "")" >"$work/claim.sql"
+    rm -f "$work"/latency.*
+    "${@:-true}" &
+    pgbench -n -M prepared -c 2 -R 1000 -T "$seconds" -l --log-prefix="$work/latency" \
+        -f "$work/claim.sql" >/dev/null
+    wait $!
+    awk '{ print $3 - $7 }' "$work"/latency.* | sort -n |
+        awk '{ v[NR] = $1 } END { printf "%.2f", v[int(NR * 0.99)] / 1000 }'
 }
 
-cat <<EOF
+# Packs what has arrived, and rebuilds the largest filter, without a pause.
+churn()
+{
+    sql <<SQL
+DO \$\$
+DECLARE
+    stop timestamptz := clock_timestamp() + '$seconds s';
+    largest bigint;
+BEGIN
+    WHILE clock_timestamp() < stop LOOP
+        SELECT segment_id INTO largest FROM idem_history_segment ORDER BY filter_keys DESC LIMIT 1;
+        DELETE FROM idem_history_segment WHERE segment_id = largest;
+        DELETE FROM idem_history_filter WHERE segment_id = largest;
+        PERFORM idem_maintain();
+        COMMIT;
+        PERFORM idem_pack();
+        COMMIT;
+    END LOOP;
+END \$\$;
+SQL
+}
+
+cat <<TEXT
 ## Growth
 
-Microseconds of CPU time per claim for $claims new messages, by the number of existing UUIDv7 records.
-These are first in the current generation, then in one that is being rotated, and finally sealed.
+Random UUIDs, with 1 GB of shared buffers. CPU time is per claim within one query. Memory is the peak of
+the backend that filled and maintained the inbox. Latency is the 99th percentile at 1,000 claims a
+second, without maintenance and during continuous packing and merging.
 
-| Records | Ids claimed | Current | Ratio to smallest | During rotation | Ratio to current | Sealed | Ratio to smallest |
-|---|---|---|---|---|---|---|---|
-EOF
-filled=0
-empty_ring
-sql -c "SELECT idem_register('inventory.reserve-stock')" -c "SELECT idem_maintain()" >/dev/null
-for size in $sizes; do
-    sql >/dev/null <<SQL
-INSERT INTO idem_generation_1 (received_at, completed_at, consumer_id, message_id)
-SELECT now(), now(), c.consumer_id, uuid7(i)
-FROM generate_series($filled + 1, $size) i, (SELECT consumer_id FROM idem_consumer WHERE name = 'inventory.reserve-stock') c;
-VACUUM ANALYZE idem_generation_1;
-CHECKPOINT;
-SQL
-    filled=$size
-    for kind in uuid7 uuid4; do
-        eval "current_$kind=$(claim $kind)"
-    done
-    step opened
-    for kind in uuid7 uuid4; do
-        eval "window_$kind=$(claim $kind)"
-    done
-    step sealed
-    build_filter
-    for kind in uuid7 uuid4; do
-        eval "sealed_$kind=$(claim $kind)"
-        eval "current=\$current_$kind window=\$window_$kind sealed=\$sealed_$kind"
-        eval "first_$kind=\${first_$kind:-$current} sealed_first_$kind=\${sealed_first_$kind:-$sealed}"
-        eval "first=\$first_$kind sealed_first=\$sealed_first_$kind"
-        r1=$(calc "$current / $first") r2=$(calc "$window / $current") r3=$(calc "$sealed / $sealed_first")
-        printf '| %d | %s | %.2f | %.2f | %.2f | %.2f | %.2f | %.2f |\n' \
-            "$size" "$kind" "$current" "$r1" \
-            "$window" "$r2" \
-            "$sealed" "$r3"
-    done
-    # back to where it was
-    sql -c "TRUNCATE idem_ring" -c "SELECT idem_maintain()" \
-        -c "TRUNCATE idem_generation_2, idem_generation_3" >/dev/null
+| Records | Filters probed | New, µs | Packed duplicate, µs | Bytes per record | Memory, MB | Latency, ms | With maintenance |
+|--:|--:|--:|--:|--:|--:|--:|--:|
+TEXT
+for rows in ${SIZES:-1000000 10000000 100000000}; do
+    memory=$(peak_memory fill "$rows" uuid4 inbox)
+    filters=$(sql -c "SELECT count(*) FROM idem_history_segment WHERE parent_id IS NULL")
+    bytes=$(bytes_per_record inbox)
+    echo "| $rows | $filters | $(cpu_per_claim $((rows + 1)) 1) | $(cpu_per_claim 1 $((rows / 100000))) |" \
+        "$bytes | $memory | $(latency) | $(latency churn) |"
 done
-cat <<EOF
+cat <<TEXT
 
-Command: \`make bench BENCH=growth\`. Median of $rounds rounds, fsync off,
-all of it in shared buffers (2 GB).
-EOF
-empty_ring
+Command: \`make bench BENCH=growth\`.
+TEXT

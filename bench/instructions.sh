@@ -1,125 +1,98 @@
 #!/bin/bash
-# What a claim adds to its transaction where it is really used: one claim a
-# transaction, with a sealed generation behind the current one.  Instructions of
-# the processor, counted by callgrind on a single-user server: the same from run
-# to run, whoever else uses the machine.
+# The instructions that a claim adds to its transaction in a full inbox, counted
+# by callgrind on a single-user server.  They do not depend on the machine's load.
 
-set -eu
-. "$(dirname "$0")/lib.sh"
+# shellcheck source=bench/inbox.sh
+. "$(dirname "$0")/inbox.sh"
 
-sealed=${SEALED:-100000}
-current=${CURRENT:-50000}
-kinds=${KINDS:-uuid4 uuid7}
-few=200 many=1200
-consumer=inventory.reserve-stock
+rows=${ROWS:-1000000}
+recent=1200 warm_up=200
+own_server "shared_buffers = 512MB"
 
-# How far the last checkpoint is must not matter: no whole pages in WAL.
-own_server "shared_buffers = 256MB"
-
-# ids FIRST STEP COUNT: a query for so many ids
+# ids FILE FIRST STEP
 ids()
 {
-    echo "SELECT $kind(i) AS m FROM generate_series($1, $1 + ($3 - 1) * $2, $2) i"
+    sql -c "SELECT id($2 + i * $3) FROM generate_series(0, $recent - 1) i" >"$work/$1"
 }
 
-# fill: so many records in a sealed generation and in the current one, and as
-# many rows by hand; leaves the ids to measure with in files.
-fill()
+prepare()
 {
+    local system
+
     start_own
-    sql >/dev/null <<SQL
-SET client_min_messages = warning;
-DROP EXTENSION IF EXISTS idem_inbox CASCADE;
-DROP TABLE IF EXISTS plain_inbox;
-SQL
-    create
-    repeatable_uuids
-    sql >/dev/null <<SQL
-SELECT count(idem_claim(m, '$consumer')) FROM ($(ids 1 1 "$sealed")) i;
-SQL
-    seal
-    build_filter
-    sql >/dev/null <<SQL
-SELECT count(idem_claim(m, '$consumer')) FROM ($(ids $((sealed + 1)) 1 "$current")) i;
-INSERT INTO plain_inbox SELECT m, '$consumer' FROM ($(ids 1 1 $((sealed + current)))) i;
-VACUUM ANALYZE plain_inbox, idem_generation_1, idem_generation_2;
-\\o $work/new
-$(ids $((sealed + current + 1)) 1 "$many");
-\\o $work/duplicate
-$(ids $((sealed + 1)) $((current / many)) "$many");
-\\o $work/sealed
-$(ids 1 $((sealed / many)) "$many");
-SQL
+    fill "$rows" "$1" inbox tuned plain
+    for system in inbox tuned plain; do
+        claim_in "$system" "id(:i)" "now()" >"$work/claim"
+        for ((i = rows + 1; i <= rows + recent; i++)); do
+            printf '\\set i %d\n%s;\n' "$i" "$(<"$work/claim")"
+        done | sql >/dev/null
+    done
+    ids new $((rows + recent + 1)) 1
+    ids recent $((rows + 1)) 1
+    ids packed 1 $((rows / recent))
     stop_own
 }
 
-# transactions STATEMENT IDS: input for the server.  Calls of pg_backend_pid()
-# divide the profile, so that each warm-up is a part of its own.
+# transactions STATEMENT IDS.  pg_backend_pid() ends a part of the profile.
 transactions()
 {
     echo "prepare c(text) as $1"
-    sed -e "s/.*/execute c('&')/" -e "${few}a select pg_backend_pid()" "$work/$2"
+    sed -e "s/.*/execute c('&')/" -e "${warm_up}a select pg_backend_pid()" "$work/$2"
     echo "select pg_backend_pid()"
     echo "deallocate c"
 }
 
-# profile: one run of everything.  Looking up all ids first loads their pages.
+# The lookups at the start load the pages, as a session in use would have.
 profile()
 {
     local outcome
 
     {
-        echo "prepare l(text) as $look"
-        sed "s/.*/execute l('&')/" "$work"/{new,duplicate,sealed}
-        transactions 'select $1' duplicate
-        transactions 'select $1 where $1 is null' duplicate
-        for outcome in new duplicate sealed; do
-            transactions "$claim" $outcome
-            transactions "$insert" $outcome
+        echo "prepare l(text) as select idem_seen(\$1, '$consumer')," \
+            "exists (select from tuned_inbox where id = \$1::uuid and consumer = 1)," \
+            "exists (select from plain_inbox where message_id = \$1 and consumer = '$consumer')"
+        sed "s/.*/execute l('&')/" "$work"/{new,recent,packed}
+        transactions "select \$1" new
+        transactions "select \$1 where \$1 is null" new
+        for outcome in new recent packed; do
+            transactions "$(claim_in inbox "\$1" "")" $outcome
+            transactions "$(claim_in tuned "\$1::uuid" "now()")" $outcome
+            transactions "$(claim_in plain "\$1" "now()")" $outcome
         done
     } | valgrind --tool=callgrind --callgrind-out-file="$work/callgrind" --dump-before=pg_backend_pid \
         postgres --single -D "$data" postgres >/dev/null 2>"$work/errors"
     ! grep -E 'ERROR|FATAL|WARNING:  ' "$work/errors" >&2
 }
 
-# each N: instructions per transaction of the profile's Nth statement
+# each N: thousands of instructions per transaction of the profile's Nth statement
 each()
 {
-    calc "$(sed -n 's/^summary: //p' "$work/callgrind.$((2 * $1))") / ($many - $few)" %.0f
+    calc "$(sed -n 's/^summary: //p' "$work/callgrind.$((2 * $1))") / ($recent - $warm_up) / 1000"
 }
 
-claim="select idem_claim(\$1, '$consumer')"
-insert="insert into plain_inbox values (\$1, '$consumer') on conflict do nothing"
-look="select idem_seen(\$1, '$consumer'), exists (select from plain_inbox where message_id = \$1 and consumer = '$consumer')"
-
-cat <<TABLE
+cat <<TEXT
 ## Instructions per claim
 
 Thousands of instructions that one prepared claim or INSERT adds to an otherwise empty transaction,
-with $sealed sealed and $current current records in shared buffers.
+with $rows records in shared buffers.
 
-| Message | Ids | idem_inbox | Plain table | Ratio |
-|---|---|---|---|---|
-TABLE
-for kind in $kinds; do
-    fill
+| Message | Ids | idem_inbox | Tuned table | Plain table | To tuned | To plain |
+|---|---|--:|--:|--:|--:|--:|
+TEXT
+for kind in ${KINDS:-uuid4 uuid7}; do
+    prepare "$kind"
     profile
     n=3
-    for outcome in new duplicate sealed; do
-        ours=$(($(each $n) - $(each 1)))
-        theirs=$(($(each $((n + 1))) - $(each 2)))
-        n=$((n + 2))
-        ratio=$(calc "$ours / $theirs")
-        case $outcome in
-            new) name='new' ;;
-            duplicate) name='duplicate, current' ;;
-            sealed) name='duplicate, sealed' ;;
-        esac
-        printf '| %s | %s | %.1f | %.1f | %.2f |\n' "$name" "$kind" \
-            "$(calc "$ours / 1000")" "$(calc "$theirs / 1000")" "$ratio"
+    for name in "new" "duplicate, recent" "duplicate, packed"; do
+        ours=$(calc "$(each $n) - $(each 1)")
+        tuned=$(calc "$(each $((n + 1))) - $(each 2)")
+        plain=$(calc "$(each $((n + 2))) - $(each 2)")
+        n=$((n + 3))
+        printf '| %s | %s | %.1f | %.1f | %.1f | %.2f | %.2f |\n' "$name" "$kind" \
+            "$ours" "$tuned" "$plain" "$(calc "$ours / $tuned")" "$(calc "$ours / $plain")"
     done
 done
-cat <<TABLE
+cat <<TEXT
 
 Command: \`make bench BENCH=instructions\`. Counted by callgrind, without full-page images.
-TABLE
+TEXT

@@ -38,20 +38,19 @@ done
 mkdir -p "$top/docs/benchmarks"
 gnuplot <<PLOT
 \$wal <<DATA
-$(awk -F ' *[|] *' '$3 == "off" { print $2, $4, $5 }' "$results/wal.md" | sed 's/^uuid/UUIDv/')
+$(awk -F ' *[|] *' '$3 == "off" { print $2, $4, $5, $6 }' "$results/wal.md" | sed 's/^uuid/UUIDv/')
 DATA
 set terminal svg size 680,320 font "sans-serif,13" background "white" noenhanced
 set output "$top/docs/benchmarks/wal.svg"
 set border 3
 set tics nomirror
 set style fill solid
-set boxwidth 0.3
+set boxwidth 0.24
 set offsets 0.3, 0.3, graph 0.1, 0
 set yrange [0:*]
 set ylabel "bytes of WAL per message"
-plot \$wal using (\$0 - 0.16):2 with boxes title "idem_inbox" lc rgb "#2a7f62", \
-     "" using (\$0 + 0.16):3 with boxes title "plain inbox table" lc rgb "#aaaaaa", \
-     "" using 0:(0):xtic(1) with dots notitle, \
-     "" using (\$0 - 0.16):2:2 with labels offset 0,0.6 notitle, \
-     "" using (\$0 + 0.16):3:3 with labels offset 0,0.6 notitle
+plot \$wal using (\$0 - 0.26):2 with boxes title "idem_inbox" lc rgb "#2a7f62", \
+     "" using 0:3:xtic(1) with boxes title "tuned table" lc rgb "#777777", \
+     "" using (\$0 + 0.26):4 with boxes title "plain table" lc rgb "#bbbbbb", \
+     for [i = 2:4] "" using (\$0 + 0.26 * (i - 3)):i:i with labels offset 0,0.6 notitle
 PLOT

@@ -1,69 +1,101 @@
 #!/bin/bash
-# Whole transactions: claim, work, commit, beside the same without any
-# deduplication and with the inbox written by hand; a past behind them.
+# Durable throughput of a full inbox compared with the tuned table.  While either
+# side runs, it expires as many records as it receives.
 
-set -eu
-. "$(dirname "$0")/lib.sh"
+# shellcheck source=bench/inbox.sh
+. "$(dirname "$0")/inbox.sh"
 
-rounds=${ROUNDS:-3}
-sql -f "$here/transaction/setup.sql" >/dev/null
+rows=${ROWS:-20000000}
+rounds=${ROUNDS:-5}
+export SECONDS_EACH=${SECONDS_EACH:-30}
 
-# as many records as by hand, two thirds of them sealed
-records=$(sql -c "SELECT count(*) FROM plain_inbox")
-sql -c "SELECT count(idem_claim(message_id, consumer)) FROM (SELECT * FROM plain_inbox LIMIT $records * 2 / 3) m" >/dev/null
-seal
-build_filter
-sql -c "SELECT count(idem_claim(message_id, consumer)) FROM plain_inbox" \
-    -c "VACUUM ANALYZE plain_inbox, idem_generation_1, idem_generation_2" >/dev/null
+own_server
+start_own
+fill "$rows" uuid4 inbox tuned
+sql <<SQL
+CREATE TABLE stock_item (id int PRIMARY KEY, reserved bigint NOT NULL DEFAULT 0) WITH (fillfactor = 50);
+INSERT INTO stock_item SELECT generate_series(1, 10000);
+CREATE TABLE progress AS SELECT 0::bigint AS expired;
+SQL
+sed -i '/^\(autovacuum\|fsync\|max_wal_size\|full_page_writes\) = /d' "$data/postgresql.conf"
 
-# durable MODE: fsync and synchronous commits, or not waiting for the disk
-durable()
+# script SYSTEM BATCH
+script()
 {
-    if [ "$1" = fsync ]; then
-        sql -c "ALTER SYSTEM SET fsync = on" -c "ALTER SYSTEM SET synchronous_commit = on"
-    else
-        sql -c "ALTER SYSTEM SET fsync = on" -c "ALTER SYSTEM SET synchronous_commit = off"
-    fi
-    sql -c "SELECT pg_reload_conf()" -c CHECKPOINT >/dev/null
+    local ids="ARRAY(SELECT uuid4_of(:m + i) FROM generate_series(1, $2) i)"
+
+    printf '%s\n' '\set m random(1000000000, 1000000000000000)' '\set item random(1, 10000)' 'BEGIN;'
+    case $1,$2 in
+        *,1) claim_in "$1" "uuid4_of(:m)" "now()" ;;
+        inbox,*) echo "SELECT count(*) FROM idem_claim_many($ids, '$consumer')" ;;
+        tuned,*) echo "INSERT INTO tuned_inbox SELECT unnest($ids), now(), 1 ON CONFLICT DO NOTHING" ;;
+    esac
+    printf '%s\n' ';' 'UPDATE stock_item SET reserved = reserved + 1 WHERE id = :item;' 'COMMIT;'
 }
 
-# compare SIDE BASELINE: the ratio of their rates, round by round
-compare()
+# upkeep SYSTEM BATCH: maintenance, once a second.  Each transaction id stands for one batch.
+upkeep()
 {
-    paste "$work/$1.tps" "$work/$2.tps" | awk '{ print $1 / $2 }' | spread %.2f
+    local step="CALL pass(duration(messages)); COMMIT; CALL maintain();"
+
+    [ "$1" = inbox ] || step="UPDATE progress SET expired = expired + messages RETURNING expired INTO messages;
+        DELETE FROM tuned_inbox WHERE received_at <= arrival(messages);"
+    sql <<SQL
+DO \$\$
+DECLARE
+    stop timestamptz := clock_timestamp() + '$SECONDS_EACH s';
+    seen bigint := txid_current();
+    messages bigint;
+BEGIN
+    WHILE clock_timestamp() < stop LOOP
+        COMMIT;
+        PERFORM pg_sleep(1);
+        COMMIT;
+        messages := (txid_current() - seen) * $2;
+        seen := txid_current();
+        $step
+    END LOOP;
+END \$\$;
+SQL
 }
 
-cat <<EOF
-## Whole transactions
+# rate SYSTEM BATCH: messages per second
+rate()
+{
+    local transactions
 
-pgbench sends BEGIN, a claim, one UPDATE and COMMIT as prepared statements over a local socket, with
-random ids and $records existing records. Durable commits wait for the disk; asynchronous ones do not.
-The last four columns are throughput ratios. The last two compare with the plain table after adding
-\`idem_complete()\` as a fifth statement, and with four statements pipelined on both sides.
+    script "$1" "$2" >"$work/script.sql"
+    sql -c CHECKPOINT
+    upkeep "$1" "$2" &
+    transactions=$(tps "$work/script.sql" 8)
+    wait $!
+    calc "$transactions * $2" %.0f
+}
 
-| Commits | Clients | Per second | To no inbox | To plain table | With completion | Pipelined |
-|---|--:|--:|---|---|---|---|
-EOF
-for mode in fsync async; do
-    durable $mode
-    for clients in 1 8 32; do
-        rm -f "$work"/*.tps
-        sides=$(printf '%s\n' floor idem plain idem_complete plain_pipeline idem_pipeline)
-        for _ in $(seq "$rounds"); do
-            for side in $sides; do
-                tps "$here/transaction/$side.sql" $clients >>"$work/$side.tps"
-            done
-            sides=$(tac <<<"$sides")
-        done
-        printf '| %s | %d | %.0f | %s | %s | %s | %s |\n' \
-            "$([ $mode = fsync ] && echo durable || echo asynchronous)" \
-            $clients "$(median <"$work/idem.tps")" "$(compare idem floor)" "$(compare idem plain)" \
-            "$(compare idem_complete plain)" "$(compare idem_pipeline plain_pipeline)"
+cat <<TEXT
+## Throughput
+
+Eight pgbench clients send BEGIN, a claim of random UUIDs, one UPDATE and a durable COMMIT, to a server
+with stock settings and $rows records. Meanwhile each side expires as many records as arrive, and
+idem_inbox packs, merges and vacuums. The runs are too short for autovacuum to reach the tuned table.
+
+| \`shared_buffers\` | Batch | idem_inbox, messages per second | Tuned table | Ratio |
+|---|--:|--:|--:|---|
+TEXT
+for buffers in 128MB 4GB; do
+    echo "shared_buffers = $buffers" >>"$data/postgresql.conf"
+    stop_own
+    start_own
+    [ $buffers = 128MB ] || sql >/dev/null <<SQL
+CREATE EXTENSION pg_prewarm;
+SELECT pg_prewarm(oid) FROM pg_class WHERE relname ~ '^(tuned_inbox|idem_history)' AND relkind IN ('r', 'i');
+SQL
+    for batch in 1 100; do
+        alternate "$rounds" "rate inbox $batch" "rate tuned $batch"
+        echo "| $buffers | $batch | $ours | $theirs | $(spread %.2f <"$work/ratios") |"
     done
 done
-cat <<EOF
+cat <<TEXT
 
-Command: \`make bench BENCH=transaction\`. Median and range of $rounds rounds of ${SECONDS_EACH:-2} s.
-EOF
-sql -c "ALTER SYSTEM RESET fsync" -c "ALTER SYSTEM RESET synchronous_commit" \
-    -c "SELECT pg_reload_conf()" >/dev/null
+Command: \`make bench BENCH=transaction\`. Median and range of $rounds alternating rounds of $SECONDS_EACH s.
+TEXT

@@ -5,8 +5,8 @@
 -- first, and the nullable ones cost nothing when NULL.  With at most eight
 -- columns, the null bitmap stays inside the 24-byte tuple header.
 --
--- Maintenance vacuums after it has deleted rows.  Vacuuming inserted ones would
--- be wasted, and truncation would lock out claims.
+-- Maintenance vacuums after it has deleted rows.  Vacuuming or analyzing rows
+-- that will soon be packed would only write WAL, and truncation locks out claims.
 CREATE TABLE idem_record (
 	received_at		timestamptz NOT NULL,
 	completed_at	timestamptz,
@@ -17,7 +17,8 @@ CREATE TABLE idem_record (
 	fingerprint		bytea,
 	detail			jsonb,
 	CONSTRAINT idem_record_pkey PRIMARY KEY (consumer_id, message_id)
-) USING heap WITH (autovacuum_vacuum_insert_threshold = -1, vacuum_truncate = off);
+) USING heap WITH (autovacuum_vacuum_insert_threshold = -1,
+				   autovacuum_analyze_threshold = 2000000000, vacuum_truncate = off);
 COMMENT ON TABLE idem_record IS
 'recent and unfinished records; read the view idem_inbox';
 COMMENT ON COLUMN idem_record.completed_at IS

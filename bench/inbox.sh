@@ -1,0 +1,47 @@
+# shellcheck shell=bash
+# For the benchmarks of a full inbox; see inbox.sql.
+
+set -eu
+shopt -s inherit_errexit
+# shellcheck source=bench/lib.sh
+. "$(dirname "$0")/lib.sh"
+
+consumer=inventory.reserve-stock
+
+# fill ROWS KIND SYSTEM...: each system (inbox, tuned or plain) gets the same ids.
+fill()
+{
+    local rows=$1 kind=$2 system fill=70
+
+    [ "$kind" = uuid4 ] || fill=90
+    sql -v rows="$rows" -v kind="${kind}_of" -f "$here/inbox.sql"
+    for system in "${@:3}"; do
+        if [ "$system" = inbox ]; then
+            sql -c "CALL fill_inbox($rows)"
+        else
+            sql -c "SET maintenance_work_mem = '1GB'" -c "CALL fill_$system($rows, $fill)" \
+                -c "VACUUM ANALYZE ${system}_inbox"
+        fi
+    done
+}
+
+# claim_in SYSTEM ID TIME: the statement with which a system claims a uuid
+claim_in()
+{
+    case $1 in
+        inbox) echo "SELECT idem_claim($2, '$consumer')" ;;
+        tuned) echo "INSERT INTO tuned_inbox VALUES ($2, $3, 1) ON CONFLICT DO NOTHING" ;;
+        plain) echo "INSERT INTO plain_inbox VALUES ($2, '$consumer', $3) ON CONFLICT DO NOTHING" ;;
+    esac
+}
+
+# bytes_per_record SYSTEM
+bytes_per_record()
+{
+    if [ "$1" = inbox ]; then
+        sql -c "SELECT round(sum(bytes) / ((SELECT sum(records) FROM idem_segments) +
+                                           (SELECT count(*) FROM idem_record)), 1) FROM idem_generation"
+    else
+        sql -c "SELECT round(pg_total_relation_size('$1_inbox') / count(*)::numeric) FROM $1_inbox"
+    fi
+}
