@@ -2,7 +2,8 @@
 -- The state of maintenance
 --
 -- One row at most.  The script inserts none, so that a restored dump brings its
--- own.  Columns without a comment exist only for dumps of older versions.
+-- own.  Columns without a comment exist only for dumps of older versions.  The
+-- fill factor has old row versions pruned early, which keeps page images small.
 CREATE TABLE idem_ring (
 	only_row		bool CONSTRAINT idem_ring_pkey PRIMARY KEY
 					DEFAULT true CHECK (only_row),
@@ -38,7 +39,7 @@ CREATE TABLE idem_ring (
 	due_in			interval,
 	configured_retention interval,
 	CHECK (NOT (next_open AND previous_sealed))
-) USING heap;
+) USING heap WITH (fillfactor = 10);
 COMMENT ON TABLE idem_ring IS
 'the state of maintenance, one row; every change of history updates it';
 COMMENT ON COLUMN idem_ring.counted_at IS
@@ -50,7 +51,7 @@ COMMENT ON COLUMN idem_ring.turned_at IS
 COMMENT ON COLUMN idem_ring.current_age IS
 'time counted since the inbox was last empty; no record counts as older';
 COMMENT ON COLUMN idem_ring.previous_age IS
-'time counted since settled entries were last trimmed';
+'time counted since history was last vacuumed and settled entries trimmed';
 COMMENT ON COLUMN idem_ring.packing_table IS
 'the table that is being packed: 1 to 3 for a generation, 4 for idem_kept, 5 for idem_record';
 COMMENT ON COLUMN idem_ring.packing_block IS

@@ -147,7 +147,6 @@ rewrite(IdemStep *step, const IdemNode *segment, const IdemNode **small, bool sa
 		idem_blocks_end(&scans[count]);
 		idem_node_delete(scans[count].segment);
 	}
-	step->deleted = true;
 }
 
 /* Expire the segments that are due, up to a step's limit; false if none is. */

@@ -62,7 +62,7 @@ typedef struct IdemStep
 	int			npolicies;
 	IdemPolicy *policies;		/* of all consumers, by number */
 	int64		due_in;			/* the least that any part has reported */
-	bool		deleted;		/* some rows will need vacuuming */
+	bool		deleted;		/* rows of records, which need vacuuming */
 } IdemStep;
 
 /* salvage.c */

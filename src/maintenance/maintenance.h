@@ -24,11 +24,12 @@ extern void idem_apply_retention(IdemStep *step);
 extern const char *idem_maintain_step(int64 *due_in, const char **paused);
 
 /* trim.c */
-extern void idem_trim_settled(IdemStep *step);
+extern void idem_trim_settled(const IdemState *state);
 
 /* vacuum.c */
 extern bool idem_vacuum_is_possible(const IdemState *state);
-extern bool idem_vacuum_tables(void);
+extern bool idem_vacuum_records(void);
+extern void idem_vacuum_history(void);
 extern bool idem_vacuum_old_tables(uint32 tables);
 
 #endif							/* IDEM_MAINTENANCE_H */

@@ -21,6 +21,12 @@
 #include "utils/snapmgr.h"
 #include "utils/xid8.h"
 
+/*
+ * How often per retention period history is vacuumed and settled entries are
+ * trimmed.  Each vacuum logs several pages, however little it finds.
+ */
+#define CLEANUPS 64
+
 static bool
 lock_tables(bool wait)
 {
@@ -121,23 +127,27 @@ work(IdemStep *step)
 	IdemState  *state = &step->state;
 	const char *done = NULL;
 	const char *in_tables;
+	bool		cleanup_is_due = state->since_trim >= state->retention / CLEANUPS;
 
 	if (FullTransactionIdIsValid(state->vacuum_after) && !idem_pass_is_long(state) &&
 		idem_vacuum_is_possible(state))
 	{
 		state->vacuum_after = InvalidFullTransactionId;
 		done = "vacuumed";
-		if (idem_vacuum_tables())
+		if (idem_vacuum_records())
 			return done;
 	}
-	if (idem_merge_filters())
+	if (cleanup_is_due)
 	{
-		step->deleted = true;
-		done = "merged";
+		idem_vacuum_history();
+		idem_trim_settled(state);
 	}
+	if (idem_merge_filters())
+		done = "merged";
 	if (idem_expire_segments(step))
 		done = "expired";
-	idem_trim_settled(step);
+	else if (cleanup_is_due)
+		state->since_trim = 0;
 
 	/* This comes last, because it locks rows that callers may wait for. */
 	if ((in_tables = maintain_tables(step)) != NULL)

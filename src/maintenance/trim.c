@@ -16,7 +16,6 @@
 #include "utils/snapmgr.h"
 
 #define RETENTIONS_KEPT 2
-#define TRIMS_PER_RETENTION 16
 
 /* Delete rows by the age of one column, except those in use. */
 static void
@@ -61,15 +60,9 @@ trim(const IdemState *state, IdemRelation relation, AttrNumber time_column)
 	MemoryContextDelete(per_row);
 }
 
-/* Both tables are read in full, so this happens only now and then. */
 void
-idem_trim_settled(IdemStep *step)
+idem_trim_settled(const IdemState *state)
 {
-	IdemState  *state = &step->state;
-
-	if (state->since_trim < state->retention / TRIMS_PER_RETENTION)
-		return;
 	trim(state, IDEM_QUARANTINE_TABLE, IDEM_QUARANTINE_DISMISSED_AT);
 	trim(state, IDEM_RESOLUTION_TABLE, IDEM_RESOLUTION_RESOLVED_AT);
-	state->since_trim = 0;
 }

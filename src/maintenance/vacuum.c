@@ -78,16 +78,21 @@ vacuum_table(Oid relid, BlockNumber truncate_above)
 }
 
 /*
- * Vacuum idem_record and history.  If that has truncated anything, the result
- * is true and the transaction should end, which releases the lock on standbys.
+ * True if the table was truncated.  The transaction should then end, which
+ * releases the lock on standbys.
  */
 bool
-idem_vacuum_tables(void)
+idem_vacuum_records(void)
+{
+	return vacuum_table(idem_relation(IDEM_RECORDS(IDEM_RECENT)), OVERSIZE_BLOCKS);
+}
+
+void
+idem_vacuum_history(void)
 {
 	(void) vacuum_table(idem_relation(IDEM_SEGMENT_TABLE), MaxBlockNumber);
 	(void) vacuum_table(idem_relation(IDEM_FILTER_TABLE), MaxBlockNumber);
 	(void) vacuum_table(idem_relation(IDEM_BLOCK_TABLE), MaxBlockNumber);
-	return vacuum_table(idem_relation(IDEM_RECORDS(IDEM_RECENT)), OVERSIZE_BLOCKS);
 }
 
 /* Truncate drained tables, so that claims stop searching them; true if any. */

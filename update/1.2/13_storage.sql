@@ -8,7 +8,8 @@ ALTER TABLE idem_ring
 	ADD COLUMN packing_table int2,
 	ADD COLUMN packing_block int8,
 	ADD COLUMN vacuum_after xid8,
-	ADD COLUMN due_in interval;
+	ADD COLUMN due_in interval,
+	SET (fillfactor = 10);
 COMMENT ON COLUMN idem_ring.departures IS NULL;
 COMMENT ON COLUMN idem_ring.search_phase IS NULL;
 COMMENT ON COLUMN idem_ring.look_in_kept IS NULL;
