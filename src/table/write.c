@@ -393,6 +393,12 @@ idem_delete_row(Relation table, ItemPointer tid, bool wait)
 		idem_durable_note_write();
 		result = idem_tuple_delete(table, tid, GetCurrentCommandId(true), wait,
 								   &failure);
+
+		/* Without waiting, the heap gives up at this transaction's lock too. */
+		if (result == TM_BeingModified &&
+			(result = idem_lock_row(table, tid, LockTupleExclusive, LockWaitSkip)) == TM_Ok)
+			result = idem_tuple_delete(table, tid, GetCurrentCommandId(true), true,
+									   &failure);
 	}
 	else
 	{
