@@ -8,6 +8,7 @@
 #include "history/state.h"
 
 #include "access/table.h"
+#include "utils/fmgroids.h"
 #include "utils/snapmgr.h"
 
 /* What keeps the blocks from a hash on from being read, or NULL. */
@@ -30,18 +31,24 @@ problem_of(const IdemNode *segment, Snapshot snapshot, int64 from)
 	return problem;
 }
 
-/* The segment that the first block belongs to; 0 if there is none. */
+/* The first segment that has blocks but is not in the directory, or 0. */
 static int64
-first_stored_segment(Snapshot snapshot)
+first_orphan(const IdemDirectory *directory, Snapshot snapshot)
 {
-	IdemIndexScan scan;
 	int64		id = 0;
-	bool		isnull;
 
-	idem_index_scan_begin(&scan, IDEM_BLOCK_TABLE, IDEM_BLOCK_KEY, snapshot, NULL, 0);
-	if (idem_index_scan_next(&scan) != NULL)
-		id = DatumGetInt64(slot_getattr(scan.slot, 1, &isnull));
-	idem_index_scan_end(&scan);
+	do
+	{
+		IdemIndexScan scan;
+		ScanKeyData key;
+		bool		isnull;
+
+		ScanKeyInit(&key, 1, BTGreaterStrategyNumber, F_INT8GT, Int64GetDatum(id));
+		idem_index_scan_begin(&scan, IDEM_BLOCK_TABLE, IDEM_BLOCK_KEY, snapshot, &key, 1);
+		id = idem_index_scan_next(&scan) != NULL
+			? DatumGetInt64(slot_getattr(scan.slot, 1, &isnull)) : 0;
+		idem_index_scan_end(&scan);
+	} while (id != 0 && idem_directory_node(directory, id) != NULL);
 	return id;
 }
 
@@ -63,8 +70,8 @@ idem_history_problem(void)
 	(void) idem_history_lock(AccessShareLock, true);
 	snapshot = RegisterSnapshot(GetLatestSnapshot());
 	directory = idem_directory_read(snapshot);
-	first = first_stored_segment(snapshot);
-	if (first != 0 && idem_directory_node(directory, first) == NULL)
+	first = first_orphan(directory, snapshot);
+	if (first != 0)
 		problem = psprintf("segment %lld is missing from table %s", (long long) first,
 						   idem_relation_name(IDEM_SEGMENT_TABLE));
 	for (int i = 0; i < directory->count && problem == NULL; i++)
@@ -99,8 +106,7 @@ idem_history_salvage(void)
 	ring = idem_table_open(IDEM_RING_TABLE, ShareUpdateExclusiveLock);
 	(void) idem_history_lock(RowExclusiveLock, true);
 	directory = idem_directory_read(SnapshotSelf);
-	while ((orphan.id = first_stored_segment(SnapshotSelf)) != 0 &&
-		   idem_directory_node(directory, orphan.id) == NULL)
+	while ((orphan.id = first_orphan(directory, SnapshotSelf)) != 0)
 	{
 		idem_node_delete(&orphan);
 		found = true;
