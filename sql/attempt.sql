@@ -67,48 +67,24 @@ SELECT * FROM records WHERE message_id::text LIKE 'b-%' ORDER BY message_id;
 -- a claim without a number is deleted
 SELECT idem_claim('plain', 'mail');
 SELECT idem_forget('plain', 'mail');
-SELECT count(*) FROM idem_generation_1 WHERE message_id = 'plain';
+SELECT count(*) FROM idem_record WHERE message_id = 'plain';
 
 --
--- Wherever the number lies, the next attempt is where records go
+-- Packing keeps the number
 --
-CREATE VIEW places AS
-	SELECT tableoid::regclass, message_id, attempt,
-		   CASE completed_at WHEN '-infinity' THEN 'placeholder' WHEN 'infinity' THEN 'abandoned' ELSE 'record' END AS row
-	FROM (SELECT tableoid, * FROM idem_generation_1 UNION ALL SELECT tableoid, * FROM idem_generation_2
-		  UNION ALL SELECT tableoid, * FROM idem_generation_3 UNION ALL SELECT tableoid, * FROM idem_kept) r
-	WHERE message_id::text LIKE 'p-%'
-	ORDER BY message_id, tableoid;
-SELECT idem_begin('p-' || i, 'mail'), i <= 3 AND idem_abandon('p-' || i, 'mail') AS abandoned FROM generate_series(1, 6) i;
--- while the next generation is being opened
-INSERT INTO idem_ring (current, next_open) VALUES (1, true);
+SELECT idem_begin('p-' || i, 'mail'), i = 1 AND idem_abandon('p-' || i, 'mail') AS abandoned FROM generate_series(1, 2) i;
+CALL test.pack();
 SELECT * FROM idem_begin('p-1', 'mail');
-SELECT idem_abandon('p-4', 'mail');
-SELECT * FROM places;
-SELECT idem_abandon('p-1', 'mail');
+SELECT idem_abandon('p-1', 'mail'), idem_abandon('p-2', 'mail');
+CALL test.pack();
 SELECT * FROM idem_begin('p-1', 'mail');
-SELECT * FROM places WHERE message_id = 'p-1';
--- sealed
-UPDATE idem_ring SET current = 2, next_open = false, previous_sealed = true;
 SELECT * FROM idem_begin('p-2', 'mail');
-SELECT idem_abandon('p-5', 'mail');
-SELECT * FROM places;
-SELECT * FROM idem_begin('p-4', 'mail');
-SELECT * FROM idem_begin('p-5', 'mail');
--- kept longer
-INSERT INTO idem_kept SELECT * FROM idem_generation_1 WHERE message_id = 'p-3';
-DELETE FROM idem_generation_1 WHERE message_id = 'p-3';
-UPDATE idem_ring SET look_in_kept = true;
-SELECT * FROM idem_begin('p-3', 'mail');
-SELECT * FROM places;
-SELECT idem_complete('p-3', 'mail', attempt => 2);
-INSERT INTO idem_kept SELECT * FROM idem_generation_2 WHERE message_id = 'p-3';
-DELETE FROM idem_generation_2 WHERE message_id = 'p-3';
-SELECT idem_forget('p-3', 'mail');
-SELECT * FROM places WHERE message_id = 'p-3';
-UPDATE idem_ring SET current = 2, next_open = true, previous_sealed = false;
-SELECT idem_claim('p-3', 'mail');
-SELECT * FROM places WHERE message_id = 'p-3';
+SELECT idem_complete('p-2', 'mail', attempt => 2);
+CALL test.pack();
+SELECT idem_forget('p-2', 'mail');
+CALL test.pack();
+SELECT idem_claim('p-2', 'mail');
+SELECT * FROM records WHERE message_id::text LIKE 'p-%' ORDER BY message_id;
 
-DROP VIEW records, places;
+DROP VIEW records;
 DROP EXTENSION idem_inbox;

@@ -52,7 +52,7 @@ SET application_name = 'reconciler';
 SELECT idem_takeover('a-1', 'mail', '30 min');
 RESET ROLE;
 SELECT * FROM attention WHERE message_id = 'a-1';
-UPDATE idem_generation_1 SET lease_until = now() WHERE message_id = 'a-1';
+UPDATE idem_record SET lease_until = now() WHERE message_id = 'a-1';
 SELECT * FROM attention WHERE message_id = 'a-1';
 
 --
@@ -61,9 +61,9 @@ SELECT * FROM attention WHERE message_id = 'a-1';
 --
 SHOW idem_inbox.attention_after;
 SELECT idem_attention_after();
-UPDATE idem_generation_1 SET received_at = now() - interval '59 min' WHERE message_id = 'ok-in-progress';
+UPDATE idem_record SET received_at = now() - interval '59 min' WHERE message_id = 'ok-in-progress';
 SELECT * FROM attention WHERE reason = 'in progress for long';
-UPDATE idem_generation_1 SET received_at = now() - interval '61 min' WHERE message_id = 'ok-in-progress';
+UPDATE idem_record SET received_at = now() - interval '61 min' WHERE message_id = 'ok-in-progress';
 SELECT * FROM attention WHERE reason = 'in progress for long';
 SELECT age BETWEEN '60 min' AND '62 min' AS age FROM idem_attention WHERE message_id = 'ok-in-progress';
 SET idem_inbox.attention_after = '2h';
@@ -82,17 +82,16 @@ ALTER DATABASE :"db" RESET idem_inbox.attention_after;
 SELECT count(*) FROM idem_attention WHERE reason = 'in progress for long';
 
 --
--- The ring's every generation is looked at, placeholders are nothing
+-- Packing leaves unfinished records in view
 --
 SELECT idem_begin('g-1', 'ring');
-INSERT INTO idem_ring (current, previous_sealed) VALUES (2, true);
+CALL test.pack();
 SELECT idem_begin('g-2', 'ring');
-UPDATE idem_ring SET previous_sealed = false, next_open = true;
+CALL test.pack();
 SELECT idem_begin('g-3', 'ring');
 SELECT message_id FROM attention WHERE consumer = 'ring';
 SELECT idem_complete('g-' || n, 'ring') FROM generate_series(1, 3) n;
 SELECT message_id FROM attention WHERE consumer = 'ring';
-DELETE FROM idem_ring;
 
 --
 -- The person's decision

@@ -47,12 +47,12 @@ SELECT message_id, fingerprint FROM idem_inbox WHERE message_id::text LIKE 'f-%'
 SELECT message_id, known_fingerprint, fingerprint, deliveries FROM idem_quarantine ORDER BY 1;
 
 -- indexes that somebody has added are served, too
-CREATE INDEX by_time ON idem_generation_1 (received_at);
+CREATE INDEX by_time ON idem_record (received_at);
 SELECT count(*) FROM idem_claim_many(ARRAY(SELECT 'i-' || i FROM generate_series(1, 200) i), 'orders')
 WHERE outcome = 'claimed';
 SET enable_seqscan = off;
 SET enable_bitmapscan = off;
-SELECT count(*) FROM idem_generation_1 WHERE received_at > '-infinity' AND message_id::text LIKE 'i-%';
+SELECT count(*) FROM idem_record WHERE received_at > '-infinity' AND message_id::text LIKE 'i-%';
 RESET enable_seqscan;
 RESET enable_bitmapscan;
 DROP INDEX by_time;

@@ -167,11 +167,10 @@ BEGIN;
 SELECT idem_claim('f-6', 'inventory.reserve', '\x01');
 SELECT idem_claim('f-6', 'inventory.reserve', '\x02');
 COMMIT;
--- in the sealed generation
-INSERT INTO idem_ring (current, previous_sealed) VALUES (2, true);
+-- of a packed record
+CALL test.pack();
 SELECT idem_claim('f-1', 'inventory.reserve', '\x02');
 SELECT idem_claim('f-1', 'inventory.reserve', '\x01');
-DELETE FROM idem_ring;
 -- the first content stays
 SELECT message_id, consumer, fingerprint FROM idem_inbox
 WHERE message_id >= 'f-' AND message_id < 'g' ORDER BY message_id, consumer;
@@ -200,16 +199,16 @@ SELECT pg_current_xact_id_if_assigned();
 SELECT count(*) AS locks FROM pg_locks
 WHERE pid = pg_backend_pid() AND relation::regclass::text LIKE 'idem%';
 COMMIT;
--- a claim has a transaction id, and locks the generation that it writes
+-- a claim has a transaction id, and locks the table that it writes
 BEGIN;
 SELECT idem_claim('w-2', 'inventory.reserve');
 SELECT pg_current_xact_id_if_assigned() IS NOT NULL AS has_xid;
 SELECT relation::regclass, mode FROM pg_locks
-WHERE pid = pg_backend_pid() AND relation::regclass::text LIKE 'idem\_generation\__'
+WHERE pid = pg_backend_pid() AND relation::regclass::text ~ '^idem_(record$|history|generation)'
 ORDER BY relation::regclass::text;
 COMMIT;
--- no lock on the sealed generation is left behind
-INSERT INTO idem_ring (current, previous_sealed) VALUES (2, true);
+-- no lock on history is left behind
+CALL test.pack();
 BEGIN;
 SELECT idem_claim('w-1', 'inventory.reserve');
 SELECT pg_current_xact_id_if_assigned();
@@ -217,7 +216,7 @@ SELECT count(*) AS locks FROM pg_locks
 WHERE pid = pg_backend_pid() AND relation::regclass::text LIKE 'idem%';
 SELECT idem_claim('w-3', 'inventory.reserve');
 SELECT relation::regclass, mode FROM pg_locks
-WHERE pid = pg_backend_pid() AND relation::regclass::text LIKE 'idem\_generation\__'
+WHERE pid = pg_backend_pid() AND relation::regclass::text ~ '^idem_(record$|history|generation)'
 ORDER BY relation::regclass::text;
 COMMIT;
 DROP FUNCTION wal_records;

@@ -107,17 +107,14 @@ CALL exercise('small', 0);
 CALL exercise('at the limit', 997);
 CALL exercise('large', 1200);
 
--- and at each stage of a rotation
-INSERT INTO idem_ring (current, next_open) VALUES (1, true);
-CALL exercise('small, opening', 0);
-CALL exercise('large, opening', 1200);
+-- packing leaves open claims alone
 BEGIN;
 SELECT idem_claim('r-1', 'c'), idem_claim('r-2', 'c');
-UPDATE idem_ring SET current = 2, next_open = false, previous_sealed = true;
+CALL test.pack();
 SELECT idem_release('r-1', 'c'), idem_complete('r-2', 'c', '1');
 COMMIT;
 SELECT idem_claim('r-1', 'c'), idem_claim('r-2', 'c'), idem_complete();
-CALL exercise('large, sealed', 1200);
+CALL exercise('large, with history', 1200);
 DROP PROCEDURE exercise;
 RESET client_min_messages;
 

@@ -101,19 +101,14 @@ END
 $$;
 SELECT consumer, result FROM idem_inbox WHERE message_id = 'h-1' ORDER BY consumer;
 
--- claims in the sealed generation's time and after the turn
+-- claims before and after packing
 BEGIN;
 SELECT idem_claim('r-1', 'inventory.reserve');
-INSERT INTO idem_ring (current, previous_sealed) VALUES (2, true);
+CALL test.pack();
 SELECT idem_claim('r-2', 'inventory.reserve');
 SELECT idem_finish('"r"'::jsonb);
-DELETE FROM idem_ring;
 COMMIT;
-SELECT tableoid::regclass, message_id, detail FROM idem_generation_1
-WHERE message_id >= 'r-' AND message_id < 's'
-UNION ALL
-SELECT tableoid::regclass, message_id, detail FROM idem_generation_2;
-TRUNCATE idem_generation_2;
+SELECT message_id, result FROM idem_inbox WHERE message_id LIKE 'r-%' ORDER BY message_id;
 
 -- as many claims as a transaction likes, but a result for 1000 at most
 BEGIN;

@@ -148,8 +148,8 @@ SELECT idem_complete('m-1', 'mail.confirm', attempt => 7);
 SELECT idem_stats_reset('nobody');
 \echo :LAST_ERROR_SQLSTATE
 BEGIN;
-ALTER TABLE idem_generation_1 ADD tenant int NOT NULL DEFAULT 0;
-ALTER TABLE idem_generation_1 ALTER tenant DROP DEFAULT;
+ALTER TABLE idem_record ADD tenant int NOT NULL DEFAULT 0;
+ALTER TABLE idem_record ALTER tenant DROP DEFAULT;
 \set VERBOSITY terse
 SELECT idem_claim('m-4', 'mail.confirm');
 \set VERBOSITY default

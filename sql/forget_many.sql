@@ -49,13 +49,12 @@ CALL idem_forget_many('bulk', '-infinity', dry_run => true);
 CALL idem_forget_many('bulk', '-infinity');
 SELECT count(*) FROM idem_inbox WHERE consumer = 'bulk';
 
--- from whichever table the records are in
+-- whether the records are packed or not
 SELECT count(idem_claim(i, 'ring')) FROM generate_series(1, 4) i;
-INSERT INTO idem_ring (current, previous_sealed) VALUES (2, true);
+CALL test.pack();
 SELECT count(idem_claim(i, 'ring')) FROM generate_series(5, 8) i;
 CALL idem_forget_many('ring', '-infinity');
 SELECT count(*) FROM idem_inbox WHERE consumer = 'ring';
-DELETE FROM idem_ring;
 
 -- nobody's
 CALL idem_forget_many('nobody', '-infinity');

@@ -10,7 +10,7 @@ FROM idem_inbox ORDER BY message_id;
 
 -- an attempt's lease runs out
 CREATE FUNCTION expire(id text) RETURNS void LANGUAGE sql AS $$
-	UPDATE idem_generation_1 SET lease_until = clock_timestamp() WHERE message_id = id
+	UPDATE idem_record SET lease_until = clock_timestamp() WHERE message_id = id
 $$;
 
 --
@@ -209,10 +209,10 @@ COMMIT;
 SELECT * FROM records WHERE message_id = 'x-1';
 
 --
--- In a sealed generation, and while the next one is being opened
+-- With packing between the calls
 --
 SELECT idem_begin('p-1', 'mail.confirm'), idem_begin('p-2', 'mail.confirm');
-INSERT INTO idem_ring (current, previous_sealed) VALUES (2, true);
+CALL test.pack();
 SELECT idem_takeover('p-1', 'mail.confirm', '1 hour');
 SELECT idem_begin('p-1', 'mail.confirm');
 SELECT idem_extend('p-1', 'mail.confirm', '2 hours', attempt => 2) IS NOT NULL;
@@ -221,17 +221,16 @@ SELECT idem_complete('p-1', 'mail.confirm', attempt => 2);
 SELECT idem_begin('p-1', 'mail.confirm');
 SELECT idem_abandon('p-2', 'mail.confirm');
 SELECT idem_begin('p-2', 'mail.confirm');
-SELECT tableoid::regclass, message_id FROM idem_generation_2;
-UPDATE idem_ring SET previous_sealed = false, next_open = true;
+CALL test.pack();
 SELECT idem_begin('p-3', 'mail.confirm');
 SELECT idem_takeover('p-3', 'mail.confirm', '1 hour');
 SELECT idem_extend('p-3', 'mail.confirm', '2 hours', attempt => 2) IS NOT NULL;
 SELECT idem_abandon('p-3', 'mail.confirm', attempt => 2);
+CALL test.pack();
 SELECT idem_begin('p-3', 'mail.confirm');
 SELECT idem_complete('p-3', 'mail.confirm', attempt => 3);
 SELECT idem_begin('p-3', 'mail.confirm');
 SELECT message_id, state FROM records WHERE message_id::text LIKE 'p-%';
-DELETE FROM idem_ring;
 
 --
 -- Errors

@@ -43,7 +43,7 @@ SELECT idem_forget('m-1', 'inventory.reserve');
 SELECT idem_register('inventory.reserve');
 SELECT idem_version();
 SELECT * FROM idem_inbox;
-SELECT * FROM idem_generation_1;
+SELECT * FROM idem_record;
 SELECT * FROM idem_consumer;
 SELECT * FROM idem_ring;
 -- a trigger function is no back door
@@ -73,7 +73,7 @@ SELECT idem_register('inventory.reserve', lease => '1 hour');
 SELECT idem_forget('m-1', 'inventory.reserve');
 SELECT idem_claim('m-1', 'inventory.reserve');
 SELECT * FROM idem_inbox;
-SELECT * FROM idem_generation_1;
+SELECT * FROM idem_record;
 RESET ROLE;
 SELECT name, owner FROM idem_consumer;
 

@@ -78,11 +78,10 @@ BEGIN;
 SELECT idem_claim('b-3', 'orders', '\x01');
 SELECT idem_claim('b-3', 'orders', '\x02');
 COMMIT;
--- and from the sealed generation
-INSERT INTO idem_ring (current, previous_sealed) VALUES (2, true);
+-- and of a packed record
+CALL test.pack();
 SELECT idem_claim('b-3', 'orders', '\x02'), idem_claim('b-3', 'orders', '\x01');
 SELECT message_id, fingerprint, deliveries FROM quarantined WHERE message_id IN ('b-2', 'b-3');
-DELETE FROM idem_ring;
 
 --
 -- Without a fingerprint, the record's or the delivery's, there is no mismatch
@@ -131,24 +130,22 @@ SELECT * FROM quarantined WHERE message_id = 'b-3';
 SELECT reason, message_id, deliveries FROM idem_attention WHERE message_id = 'b-3';
 
 --
--- What has been settled for twice the retention is deleted when a
--- generation is emptied, and so are old decisions
+-- What has been settled for twice the retention is deleted, and so are old
+-- decisions
 --
 TRUNCATE idem_quarantine, idem_resolution;
 SELECT idem_claim('m-1', 'orders', f) FROM (VALUES ('\x02'::bytea), ('\x03'), ('\x04')) v (f);
 SELECT idem_resolve('m-1', 'orders', 'dismiss'), idem_resolve('m-1', 'billing', 'dismiss');
 SHOW idem_inbox.retention;
+CALL test.maintain('1 day');
 UPDATE idem_quarantine SET first_at = first_at - interval '100 days';
-UPDATE idem_quarantine SET dismissed_at = now() - interval '671:50' WHERE fingerprint = '\x02';
-UPDATE idem_quarantine SET dismissed_at = now() - interval '672:10' WHERE fingerprint = '\x03';
-UPDATE idem_resolution SET resolved_at = now() - interval '671:50' WHERE consumer = 'orders';
-UPDATE idem_resolution SET resolved_at = now() - interval '672:10' WHERE consumer = 'billing';
-CALL test.turn_until('nothing');
-CALL test.turn_until('opened');
-CALL test.turn_until('sealed');
+UPDATE idem_quarantine SET dismissed_at = now() + interval '10 min' WHERE fingerprint <> '\x03' AND dismissed_at IS NOT NULL;
+UPDATE idem_quarantine SET dismissed_at = now() - interval '10 min' WHERE fingerprint = '\x03';
+UPDATE idem_resolution SET resolved_at = now() + interval '10 min' WHERE consumer = 'orders';
+UPDATE idem_resolution SET resolved_at = now() - interval '10 min' WHERE consumer = 'billing';
 SELECT count(*) FROM idem_quarantine;
 SELECT count(*) FROM idem_resolution;
-CALL test.turn_until('emptied');
+CALL test.maintain('28 days');
 SELECT fingerprint FROM quarantined;
 SELECT consumer FROM idem_resolution;
 

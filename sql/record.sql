@@ -96,7 +96,7 @@ SELECT idem_claim('l-1', 'mail.confirm');
 SELECT state, lease_until - received_at BETWEEN '59 min' AND '61 min' AS one_hour
 FROM idem_status('l-1', 'mail.confirm');
 -- the lease runs out
-UPDATE idem_generation_1 SET lease_until = clock_timestamp() WHERE message_id = 'l-1';
+UPDATE idem_record SET lease_until = clock_timestamp() WHERE message_id = 'l-1';
 SELECT idem_begin('l-1', 'mail.confirm');
 SELECT state FROM idem_status('l-1', 'mail.confirm');
 SELECT state FROM idem_inbox WHERE message_id = 'l-1';
@@ -147,17 +147,16 @@ SELECT idem_claim('m-2', 'mail.confirm');
 ROLLBACK;
 SELECT idem_claim('m-2', 'mail.confirm');
 
--- from the sealed generation
+-- after packing
 SELECT idem_begin('p-1', 'mail.confirm', '\x01');
 SELECT idem_claim('p-2', 'mail.confirm');
-INSERT INTO idem_ring (current, previous_sealed) VALUES (2, true);
+CALL test.pack();
 SELECT state, fingerprint FROM idem_status('p-1', 'mail.confirm');
 SELECT idem_complete('p-1', 'mail.confirm', '1', attempt => 1);
 SELECT idem_seen('p-1', 'mail.confirm');
 SELECT state, result FROM idem_status('p-1', 'mail.confirm');
 SELECT idem_forget('p-2', 'mail.confirm');
 SELECT idem_claim('p-2', 'mail.confirm');
-DELETE FROM idem_ring;
 
 --
 -- What this transaction has not committed

@@ -10,14 +10,9 @@ SELECT name, retention, renew FROM idem_consumer ORDER BY name;
 SELECT idem_register('export', lease => '5 min');
 SELECT name, renew FROM idem_consumer ORDER BY name;
 
-CREATE VIEW places AS
-SELECT c.name AS consumer, r.message_id, r.place, r.received_at > r.completed_at AS renewed, r.attempt
-FROM (SELECT 1 AS place, * FROM idem_generation_1 UNION ALL
-	  SELECT 2, * FROM idem_generation_2 UNION ALL
-	  SELECT 3, * FROM idem_generation_3 UNION ALL
-	  SELECT 4, * FROM idem_kept) r JOIN idem_consumer c USING (consumer_id)
-WHERE r.completed_at IS DISTINCT FROM '-infinity'
-ORDER BY c.name, r.message_id;
+CREATE VIEW renewed AS
+SELECT consumer, message_id, received_at > completed_at AS renewed, attempt
+FROM idem_inbox ORDER BY consumer, message_id;
 
 BEGIN;
 SELECT outcome FROM idem_claim_many('{m-1,m-2,m-3,m-4,m-5,m-6}', 'export');
@@ -25,15 +20,14 @@ SELECT idem_finish('{"rows": 7}');
 COMMIT;
 SELECT idem_claim('m-1', 'mail');
 SELECT outcome FROM idem_begin('t-1', 'export');
-SELECT outcome FROM idem_begin('t-2', 'export', lease => '1 hour');
+SELECT outcome FROM idem_begin('t-2', 'export', lease => '30 days');
 SELECT idem_complete('t-1', 'export');
-CALL test.turn_until('nothing');
--- a duplicate of a current record writes nothing
+-- a duplicate within a sixteenth of the retention writes nothing
+CALL test.maintain('20 hours');
 SELECT idem_claim('m-1', 'export'), pg_current_xact_id_if_assigned() IS NULL AS wrote_nothing;
-CALL test.turn_until('opened');
-CALL test.turn_until('sealed');
+CALL test.maintain('2 hours');
 
--- of a sealed one, it moves the record, the first time
+-- a later one renews the record, the first time
 BEGIN;
 SELECT idem_claim('m-1', 'export'), idem_claim('m-1', 'export');
 COMMIT;
@@ -41,7 +35,7 @@ BEGIN;
 SELECT idem_claim('m-1', 'export');
 SELECT pg_current_xact_id_if_assigned() IS NULL AS wrote_nothing;
 COMMIT;
-SELECT * FROM places;
+SELECT * FROM renewed;
 -- in a batch, by idem_begin(), and with an attempt's number, too
 SELECT message_id, outcome FROM idem_claim_many('{m-3,m-2,m-3,m-9}', 'export');
 SELECT outcome FROM idem_begin('t-1', 'export');
@@ -54,41 +48,37 @@ SELECT idem_import('m-4', 'export'), idem_seen('m-4', 'export'), (idem_status('m
 SELECT idem_claim('t-2', 'export');
 -- nor of a consumer that does not want it
 SELECT idem_claim('m-1', 'mail');
-SELECT * FROM places;
+SELECT * FROM renewed;
 -- edited by SQL, it counts at once
 UPDATE idem_consumer SET renew = false WHERE name = 'export';
 SELECT idem_claim('m-5', 'export');
 UPDATE idem_consumer SET renew = true WHERE name = 'export';
 SELECT idem_claim('m-6', 'export');
-SELECT message_id, place FROM places WHERE message_id IN ('m-5', 'm-6');
+SELECT message_id, renewed FROM renewed WHERE message_id IN ('m-5', 'm-6');
 
--- when the generation is emptied, what was delivered again stays
-CALL test.turn_until('emptied');
+-- when the others expire, what was delivered again stays
+CALL test.maintain('14 days 20 hours');
 SELECT message_id, consumer, state, result FROM idem_inbox ORDER BY consumer, message_id;
 SELECT message_id, outcome FROM idem_claim_many('{m-1,m-2,m-4}', 'export');
 
 --
--- With a longer retention: by the record's time, once in idem_inbox.retention
+-- With a longer retention
 --
 SHOW idem_inbox.retention;
-SELECT idem_claim('k-' || days, 'ledger') FROM unnest(ARRAY[13, 15, 103, 105]) days;
-UPDATE idem_generation_2 SET received_at = now() - ltrim(message_id::text, 'k-')::int * interval '1 day',
-	completed_at = now() - interval '200 days'
-WHERE starts_with(message_id::text, 'k-');
-CALL test.turn_until('opened');
-CALL test.turn_until('sealed');
-CALL test.turn_until('emptied');
--- 14 days longer than 90, since the last delivery may have been noted as late
-SELECT message_id, place FROM places WHERE consumer = 'ledger';
-SELECT idem_claim('k-13', 'ledger'), idem_claim('k-15', 'ledger');
-SELECT message_id, received_at > now() - interval '1 day' AS renewed FROM idem_kept ORDER BY message_id;
-CALL test.turn_until('expired', '0');
-SELECT message_id FROM idem_kept ORDER BY message_id;
--- without renewal 90 days are 90 days
+SELECT idem_claim('k-1', 'ledger'), idem_claim('k-2', 'ledger');
+CALL test.maintain('20 hours');
+SELECT idem_claim('k-1', 'ledger');
+-- 90 days from that delivery, although it wrote nothing
+CALL test.maintain('90 days');
+SELECT idem_seen('k-1', 'ledger'), idem_claim('k-2', 'ledger');
+CALL test.maintain('6 days');
+SELECT * FROM renewed WHERE consumer = 'ledger';
+-- without renewal 90 days are 90 days, and up to a twentieth more
 UPDATE idem_consumer SET renew = false;
-UPDATE idem_ring SET kept_block = 0;
-CALL test.turn_until('expired', '0');
-SELECT message_id FROM idem_kept ORDER BY message_id;
+CALL test.maintain('83 days 23 hours');
+SELECT idem_claim('k-2', 'ledger');
+CALL test.maintain('4 days 14 hours');
+SELECT idem_seen('k-2', 'ledger');
 -- an old one that the same command has brought
 SET statement_timeout = '1 min';
 SELECT idem_import('i-1', 'ledger', now() - interval '1 year'), idem_claim('i-1', 'ledger');
@@ -98,5 +88,5 @@ RESET statement_timeout;
 SELECT message_id, received_at > now() - interval '1 day' AS renewed FROM idem_inbox
 WHERE message_id LIKE 'i-%' ORDER BY message_id;
 
-DROP VIEW places;
+DROP VIEW renewed;
 DROP EXTENSION idem_inbox;

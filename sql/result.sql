@@ -141,7 +141,7 @@ SELECT idem_complete('m-1', 'secret', '"4712"');
 \echo :LAST_ERROR_SQLSTATE
 SELECT result FROM idem_inbox;
 \echo :LAST_ERROR_SQLSTATE
-SELECT detail FROM idem_generation_1;
+SELECT detail FROM idem_record;
 \echo :LAST_ERROR_SQLSTATE
 RESET ROLE;
 -- nor by the monitor's views

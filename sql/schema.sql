@@ -52,11 +52,11 @@ LANGUAGE sql AS $$ SELECT evil.trap(); SELECT 1 $$;
 CREATE TABLE evil.idem_consumer (consumer_id int, name text, retention interval,
 								 lease interval, owner name, created_at timestamptz);
 CREATE TABLE evil.idem_ring (current int2, next_open bool, previous_sealed bool);
-CREATE TABLE evil.idem_generation_1 (LIKE "Odd; schema".idem_generation_1);
+CREATE TABLE evil.idem_record (LIKE "Odd; schema".idem_record);
 CREATE TYPE evil.idem_outcome AS ENUM ('duplicate');
 CREATE TYPE evil.idem_message_id AS (x int);
 CREATE TEMP TABLE idem_consumer (LIKE evil.idem_consumer);
-CREATE TEMP TABLE idem_generation_1 (LIKE evil.idem_generation_1);
+CREATE TEMP TABLE idem_record (LIKE evil.idem_record);
 
 SET search_path = pg_temp, evil, "Odd; schema", pg_catalog;
 SELECT idem_claim('m-3', 'inventory.reserve');
@@ -76,9 +76,9 @@ SELECT message_id, consumer, state FROM idem_inbox
 WHERE message_id OPERATOR("Odd; schema".=) 'm-3';
 RESET search_path;
 SELECT (SELECT count(*) FROM evil.idem_consumer) AS consumers,
-	   (SELECT count(*) FROM evil.idem_generation_1) AS records,
+	   (SELECT count(*) FROM evil.idem_record) AS records,
 	   (SELECT count(*) FROM pg_temp.idem_consumer) AS temp_consumers,
-	   (SELECT count(*) FROM pg_temp.idem_generation_1) AS temp_records;
+	   (SELECT count(*) FROM pg_temp.idem_record) AS temp_records;
 SELECT name FROM "Odd; schema".idem_consumer ORDER BY name;
 
 -- a schema with a new name is still the same; the extension does not move
@@ -89,7 +89,7 @@ ALTER EXTENSION idem_inbox SET SCHEMA evil;
 SET client_min_messages = warning;
 DROP SCHEMA evil CASCADE;
 RESET client_min_messages;
-DROP TABLE pg_temp.idem_consumer, pg_temp.idem_generation_1;
+DROP TABLE pg_temp.idem_consumer, pg_temp.idem_record;
 
 --
 -- Dropped and created again, in a session that remembers

@@ -1,5 +1,5 @@
 --
--- Storage: three generations of one shape, each with one unique index
+-- Storage: one table with one unique index, and history
 --
 CREATE EXTENSION idem_inbox;
 
@@ -7,24 +7,24 @@ CREATE EXTENSION idem_inbox;
 SELECT idem_version() LIKE extversion || '.%' AS same_version
 FROM pg_extension WHERE extname = 'idem_inbox';
 
--- three tables, one shape
-SELECT count(DISTINCT relname) AS generations, count(DISTINCT shape) AS shapes
+-- the tables of older versions have the shape of idem_record
+SELECT count(DISTINCT relname) AS tables, count(DISTINCT shape) AS shapes
 FROM (SELECT c.relname,
 			 array_agg((a.attnum, a.attname, a.atttypid, a.attnotnull,
 						a.attstorage, a.atthasdef)::text ORDER BY a.attnum) AS shape
 	  FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid
-	  WHERE c.relname LIKE 'idem\_generation\__' AND a.attnum > 0
+	  WHERE c.relname ~ '^idem_(record|generation_.|kept)$' AND a.attnum > 0
 	  GROUP BY c.relname) s;
 SELECT attname, format_type(atttypid, atttypmod) AS type, attnotnull
 FROM pg_attribute
-WHERE attrelid = 'idem_generation_1'::regclass AND attnum > 0
+WHERE attrelid = 'idem_record'::regclass AND attnum > 0
 ORDER BY attnum;
 
--- one unique index and one small partial index each
+-- one unique index and one small partial index
 SELECT indexrelid::regclass, indisunique, indisprimary,
 	   pg_get_indexdef(indexrelid)
 FROM pg_index
-WHERE indrelid::regclass::text LIKE 'idem\_generation\__'
+WHERE indrelid = 'idem_record'::regclass
 ORDER BY indexrelid::regclass::text;
 
 -- logical replication finds a row by its primary key
@@ -53,10 +53,8 @@ WHERE e.extname = 'idem_inbox' AND c.relkind IN ('r', 'S', 'p', 'm')
 -- a restore would insert again what the install script inserted
 SELECT (SELECT count(*) FROM idem_consumer) AS consumers,
 	   (SELECT count(*) FROM idem_ring) AS ring,
-	   (SELECT count(*) FROM idem_generation_1) AS generation_1,
-	   (SELECT count(*) FROM idem_generation_2) AS generation_2,
-	   (SELECT count(*) FROM idem_generation_3) AS generation_3,
-	   (SELECT count(*) FROM idem_kept) AS kept;
+	   (SELECT count(*) FROM idem_record) AS records,
+	   (SELECT count(*) FROM idem_history_segment) AS segments;
 
 -- everything that people meet says what it is
 SELECT pg_describe_object(d.classid, d.objid, 0) AS without_comment
@@ -83,16 +81,16 @@ ORDER BY 1;
 --
 SELECT idem_claim('0192f0c1-0000-7000-8000-000000000001', 'inventory.reserve');
 SELECT pg_column_size(g.*) AS row_bytes, pg_column_size(message_id) AS id_bytes
-FROM idem_generation_1 g;
+FROM idem_record g;
 -- an empty B-tree is one page
-SELECT pg_relation_size('idem_generation_1_pkey') / current_setting('block_size')::int AS key_pages,
-	   pg_relation_size('idem_generation_1_unfinished') / current_setting('block_size')::int AS unfinished_pages;
+SELECT pg_relation_size('idem_record_pkey') / current_setting('block_size')::int AS key_pages,
+	   pg_relation_size('idem_record_unfinished') / current_setting('block_size')::int AS unfinished_pages;
 SELECT idem_begin('m-begun', 'inventory.reserve');
-SELECT pg_relation_size('idem_generation_1_unfinished') / current_setting('block_size')::int AS unfinished_pages;
+SELECT pg_relation_size('idem_record_unfinished') / current_setting('block_size')::int AS unfinished_pages;
 SET enable_seqscan = off;
-SELECT message_id FROM idem_generation_1 WHERE completed_at IS NULL;
+SELECT message_id FROM idem_record WHERE completed_at IS NULL;
 EXPLAIN (COSTS OFF)
-SELECT message_id FROM idem_generation_1
+SELECT message_id FROM idem_record
 WHERE completed_at IS NULL AND consumer_id = 1 ORDER BY received_at;
 RESET enable_seqscan;
 SELECT idem_forget('0192f0c1-0000-7000-8000-000000000001', 'inventory.reserve'),
@@ -104,21 +102,11 @@ SELECT idem_forget('0192f0c1-0000-7000-8000-000000000001', 'inventory.reserve'),
 SELECT count(*) FROM generate_series(1, 3000) i
 WHERE idem_claim('m-' || i, 'inventory.reserve') = 'claimed';
 SELECT idem_claim('m-4242', 'mail.confirm');
--- as the ring will turn
-INSERT INTO idem_ring (current, previous_sealed) VALUES (2, true);
+SELECT idem_pack();
 SELECT count(*) FROM generate_series(3001, 6000) i
 WHERE idem_claim('m-' || i, 'inventory.reserve') = 'claimed';
-UPDATE idem_ring SET current = 3;
-SELECT count(*) FROM generate_series(6001, 9000) i
-WHERE idem_claim('m-' || i, 'inventory.reserve') = 'claimed';
-SELECT tableoid::regclass, count(*)
-FROM (SELECT tableoid FROM idem_generation_1 WHERE completed_at < 'infinity'
-	  UNION ALL SELECT tableoid FROM idem_generation_2
-	  UNION ALL SELECT tableoid FROM idem_generation_3) g
-GROUP BY 1 ORDER BY 1;
-INSERT INTO idem_kept (received_at, completed_at, consumer_id, message_id)
-SELECT now(), now(), consumer_id, 'm-' || i
-FROM idem_consumer, generate_series(9001, 12000) i WHERE name = 'inventory.reserve';
+SELECT idem_pack();
+SELECT idem_claim('m-8888', 'inventory.reserve');
 
 SELECT message_id, consumer, state FROM idem_inbox
 WHERE message_id = 'm-4242' AND consumer = 'inventory.reserve';
@@ -138,28 +126,5 @@ DEALLOCATE record_of;
 -- people search as in text
 SELECT message_id FROM idem_inbox
 WHERE message_id LIKE 'm-424%' AND consumer = 'mail.confirm';
-
---
--- A claim probes the sealed generation and inserts into the current one
---
-TRUNCATE idem_generation_1, idem_generation_2, idem_generation_3, idem_kept, idem_ring;
-SELECT idem_claim('m-1', 'inventory.reserve');
-INSERT INTO idem_ring (current, previous_sealed) VALUES (2, true);
-SELECT idem_claim('m-1', 'inventory.reserve');
-SELECT idem_claim('m-1', 'mail.confirm');
-SELECT idem_begin('m-2', 'inventory.reserve');
-UPDATE idem_ring SET current = 3;
-SELECT idem_claim('m-2', 'inventory.reserve');
-SELECT idem_complete('m-2', 'inventory.reserve');
-SELECT idem_claim('m-2', 'inventory.reserve');
-SELECT 1 AS generation, message_id FROM idem_generation_1
-UNION ALL
-SELECT 2, message_id FROM idem_generation_2
-UNION ALL
-SELECT 3, message_id FROM idem_generation_3
-ORDER BY 1, 2;
--- the ring's state can go back to its default
-DELETE FROM idem_ring;
-SELECT idem_claim('m-1', 'inventory.reserve');
 
 DROP EXTENSION idem_inbox;

@@ -1,14 +1,14 @@
 --
--- Indexes that a user adds to a generation, and values out of line
+-- Indexes that a user adds to idem_record, and values out of line
 --
 CREATE EXTENSION idem_inbox;
 
 -- a plain one, one on an expression, a partial one, a hash index, BRIN
-CREATE INDEX user_received ON idem_generation_1 (received_at);
-CREATE INDEX user_prefix ON idem_generation_1 ((pg_catalog.substr(message_id::text, 1, 2)));
-CREATE INDEX user_digest ON idem_generation_1 (fingerprint) WHERE fingerprint IS NOT NULL;
-CREATE INDEX user_attempt ON idem_generation_1 USING hash (attempt);
-CREATE INDEX user_brin ON idem_generation_1 USING brin (completed_at);
+CREATE INDEX user_received ON idem_record (received_at);
+CREATE INDEX user_prefix ON idem_record ((pg_catalog.substr(message_id::text, 1, 2)));
+CREATE INDEX user_digest ON idem_record (fingerprint) WHERE fingerprint IS NOT NULL;
+CREATE INDEX user_attempt ON idem_record USING hash (attempt);
+CREATE INDEX user_brin ON idem_record USING brin (completed_at);
 
 SELECT idem_claim('a-' || i, 'inventory.reserve',
 				  CASE WHEN i % 2 = 0 THEN decode(to_hex(i + 16), 'hex') END)
@@ -22,66 +22,66 @@ SELECT idem_complete('b-1', 'inventory.reserve', '{"sent": true}');
 
 SET enable_seqscan = off;
 EXPLAIN (COSTS OFF)
-SELECT message_id FROM idem_generation_1 WHERE substr(message_id::text, 1, 2) = 'a-';
-SELECT message_id FROM idem_generation_1
+SELECT message_id FROM idem_record WHERE substr(message_id::text, 1, 2) = 'a-';
+SELECT message_id FROM idem_record
 WHERE substr(message_id::text, 1, 2) = 'a-' ORDER BY message_id;
-SELECT message_id, detail FROM idem_generation_1
+SELECT message_id, detail FROM idem_record
 WHERE substr(message_id::text, 1, 2) = 'b-';
-SELECT message_id FROM idem_generation_1
+SELECT message_id FROM idem_record
 WHERE substr(message_id::text, 1, 2) = 'c-';
 EXPLAIN (COSTS OFF)
-SELECT message_id FROM idem_generation_1 WHERE fingerprint = '\x12';
-SELECT message_id FROM idem_generation_1 WHERE fingerprint = '\x12';
-SELECT message_id FROM idem_generation_1 WHERE fingerprint = '\xff';
+SELECT message_id FROM idem_record WHERE fingerprint = '\x12';
+SELECT message_id FROM idem_record WHERE fingerprint = '\x12';
+SELECT message_id FROM idem_record WHERE fingerprint = '\xff';
 EXPLAIN (COSTS OFF)
-SELECT count(*) FROM idem_generation_1 WHERE received_at > '-infinity';
-SELECT count(*) FROM idem_generation_1 WHERE received_at > '-infinity';
+SELECT count(*) FROM idem_record WHERE received_at > '-infinity';
+SELECT count(*) FROM idem_record WHERE received_at > '-infinity';
 EXPLAIN (COSTS OFF)
-SELECT message_id FROM idem_generation_1 WHERE attempt = 1;
+SELECT message_id FROM idem_record WHERE attempt = 1;
 SELECT message_id, completed_at IS NOT NULL AS completed
-FROM idem_generation_1 WHERE attempt = 1;
+FROM idem_record WHERE attempt = 1;
 SET enable_indexscan = off;
 SET enable_indexonlyscan = off;
 EXPLAIN (COSTS OFF)
-SELECT count(*) FROM idem_generation_1 WHERE completed_at > '-infinity';
-SELECT count(*) FROM idem_generation_1 WHERE completed_at > '-infinity';
+SELECT count(*) FROM idem_record WHERE completed_at > '-infinity';
+SELECT count(*) FROM idem_record WHERE completed_at > '-infinity';
 RESET enable_indexscan;
 RESET enable_indexonlyscan;
 RESET enable_seqscan;
 
 -- A user's own unique index is a rule for the business; its violation is an
 -- error, never taken for a duplicate.
-CREATE UNIQUE INDEX user_unique ON idem_generation_1 (fingerprint);
+CREATE UNIQUE INDEX user_unique ON idem_record (fingerprint);
 SELECT idem_claim('d-1', 'inventory.reserve', '\x12');
 \echo :LAST_ERROR_SQLSTATE
 SELECT idem_claim('d-1', 'inventory.reserve', '\x13');
 SELECT idem_claim('d-1', 'inventory.reserve', '\x13');
 
 -- an index that fails fails the claim, and leaves nothing
-CREATE INDEX user_fails ON idem_generation_1 ((1 / (pg_catalog.length(message_id::text) - 1)));
+CREATE INDEX user_fails ON idem_record ((1 / (pg_catalog.length(message_id::text) - 1)));
 SELECT idem_claim('e', 'inventory.reserve');
 \echo :LAST_ERROR_SQLSTATE
 DROP INDEX user_fails;
 SELECT idem_claim('e', 'inventory.reserve');
 
 -- an exclusion constraint
-ALTER TABLE idem_generation_1 ADD CONSTRAINT user_exclusion
+ALTER TABLE idem_record ADD CONSTRAINT user_exclusion
 	EXCLUDE USING btree ((pg_catalog.upper(message_id::text)) WITH =);
 SELECT idem_claim('D-1', 'inventory.reserve');
 \echo :LAST_ERROR_SQLSTATE
-ALTER TABLE idem_generation_1 DROP CONSTRAINT user_exclusion;
+ALTER TABLE idem_record DROP CONSTRAINT user_exclusion;
 SELECT idem_claim('D-1', 'inventory.reserve');
 
 -- indexes that come and go in a session that has already claimed
 DROP INDEX user_received, user_prefix, user_digest, user_attempt, user_brin, user_unique;
 SELECT idem_claim('f-1', 'inventory.reserve', '\x12');
-REINDEX TABLE idem_generation_1;
+REINDEX TABLE idem_record;
 SELECT idem_claim('f-1', 'inventory.reserve', '\x12');
 SELECT idem_claim('f-2', 'inventory.reserve');
-VACUUM FULL idem_generation_1;
+VACUUM FULL idem_record;
 SELECT idem_claim('f-2', 'inventory.reserve');
 SELECT idem_claim('f-3', 'inventory.reserve');
-TRUNCATE idem_generation_1;
+TRUNCATE idem_record;
 SELECT idem_claim('f-3', 'inventory.reserve');
 
 --
@@ -106,7 +106,7 @@ WHERE message_id >= 'long-' ORDER BY message_id;
 SELECT idem_forget('long', 'inventory.reserve');
 SELECT idem_forget('long-' || i, 'inventory.reserve') FROM generate_series(1, 3) i;
 SELECT reltoastrelid::regclass AS toast FROM pg_class
-WHERE oid = 'idem_generation_1'::regclass \gset
+WHERE oid = 'idem_record'::regclass \gset
 SELECT count(*) FROM :toast;
 
 -- the longest id and fingerprint

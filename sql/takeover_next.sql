@@ -39,13 +39,10 @@ COMMIT;
 SELECT * FROM idem_takeover_next('mail.unknown');
 SELECT count(*) FROM idem_consumer WHERE name = 'mail.unknown';
 
--- from all generations, oldest first, where they are
+-- oldest first, whatever was packed in between
 SELECT idem_begin('g-1', 'ring');
-SELECT idem_maintain();
-CALL test.turn_until('sealed');
+CALL test.pack();
 SELECT idem_begin('g-2', 'ring');
-SELECT tableoid::regclass, message_id FROM idem_generation_1 WHERE message_id::text LIKE 'g-%'
-UNION ALL SELECT tableoid::regclass, message_id FROM idem_generation_2 WHERE message_id::text LIKE 'g-%';
 SELECT message_id, attempt FROM idem_takeover_next('ring', 5, '1 hour');
 
 -- errors

@@ -84,17 +84,15 @@ SET idem_inbox.retention = '1d';
 CREATE PROCEDURE expire(zone text) LANGUAGE plpgsql AS $$
 BEGIN
 	PERFORM set_config('timezone', zone, false);
-	DELETE FROM idem_generation_1;
-	DELETE FROM idem_kept;
-	DELETE FROM idem_ring;
-	PERFORM idem_register('for ' || days, retention => make_interval(days => days)),
-		idem_import('young', 'for ' || days, now() - make_interval(hours => 24 * days, mins => -10)),
-		idem_import('old', 'for ' || days, now() - make_interval(hours => 24 * days, mins => 10))
-	FROM length;
-	INSERT INTO idem_ring (current, previous_sealed, previous_age) VALUES (2, true, '1 day');
+	PERFORM idem_reset(), idem_age('400 days');
+	PERFORM idem_register('for ' || days, retention => make_interval(days => days)) FROM length;
+	INSERT INTO idem_record (received_at, completed_at, consumer_id, message_id)
+	SELECT at, at, consumer_id, id
+	FROM length JOIN idem_consumer ON name = 'for ' || days, (VALUES ('young', -10), ('old', 10)) r(id, minutes),
+		 LATERAL (VALUES (now() - make_interval(hours => 24 * days, mins => minutes))) t(at);
 	COMMIT;
-	CALL test.turn_until('emptied', age => NULL);
-	CALL test.turn_until('nothing', age => NULL);
+	-- Packing drops expired records at once.
+	CALL test.pack();
 END
 $$;
 CREATE VIEW kept AS
@@ -109,15 +107,15 @@ TABLE kept;
 CALL expire('Europe/Berlin');
 TABLE kept;
 -- times at the ends of what a timestamp can tell do not stop it
-UPDATE idem_kept r SET received_at = far.at
+INSERT INTO idem_record (received_at, completed_at, consumer_id, message_id)
+SELECT far.at, now() - interval '399 days', consumer_id, 'far'
 FROM idem_consumer c, (VALUES ('for 30', timestamptz '294276-12-30'), ('for 60', 'infinity'),
 	('for 90', '4713-01-01 BC'), ('for 120', '-infinity')) AS far(consumer, at)
-WHERE r.consumer_id = c.consumer_id AND c.name = far.consumer;
-UPDATE idem_ring SET current = 3, previous_sealed = true, previous_age = '1 day';
-CALL test.turn_until('emptied', age => NULL);
-CALL test.turn_until('nothing', age => NULL);
+WHERE c.name = far.consumer;
+CALL test.pack();
+CALL test.maintain();
 SELECT consumer, received_at IN ('infinity', '-infinity') AS infinite FROM idem_inbox
-WHERE consumer IN ('for 30', 'for 60', 'for 90', 'for 120') ORDER BY consumer;
+WHERE message_id = 'far' ORDER BY consumer;
 
 DROP PROCEDURE expire;
 DROP FUNCTION clocks_change, leases;

@@ -22,7 +22,7 @@ ALTER TABLE idem_consumer ALTER consumer_id RESTART;
 SELECT idem_claim('m-1', 'shop');
 SELECT idem_claim('m-1', 'mail');
 SELECT count(*) AS others_number FROM idem_consumer JOIN gone USING (consumer_id);
-TRUNCATE idem_generation_1, idem_manifest;
+TRUNCATE idem_record, idem_history_segment, idem_history_block, idem_history_filter, idem_manifest;
 ALTER TABLE idem_consumer ALTER consumer_id RESTART;
 SELECT idem_claim('m-1', 'stock');
 SELECT count(*) AS others_number FROM idem_consumer JOIN gone USING (consumer_id);
@@ -33,7 +33,7 @@ CALL idem_unregister('mail');
 \echo :LAST_ERROR_SQLSTATE
 SELECT idem_claim('m-2', 'mail');
 CALL idem_unregister('mail', unfinished => true);
-SELECT count(*) AS unfinished FROM idem_generation_1 WHERE completed_at IS NULL;
+SELECT count(*) AS unfinished FROM idem_record WHERE completed_at IS NULL;
 SELECT consumer, message_id, action, changed FROM idem_resolution;
 
 -- while it is going, nothing is claimed for it

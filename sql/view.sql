@@ -1,17 +1,17 @@
 --
 -- The view idem_inbox reads like a table with a column of text: everything that
--- works on text works, and an id is found by index, whatever it is compared with
+-- works on text works, and an id is looked up, whatever it is compared with
 --
 CREATE EXTENSION idem_inbox;
 
--- ids of several forms, for consumers that share them, in all four tables
+-- ids of several forms, for consumers that share them, packed, as rows and in an old table
 INSERT INTO idem_consumer (consumer_id, name, owner)
 SELECT n, name, current_user
 FROM (VALUES (1, 'mail'), (2, 'stock'), (7, 'pay'), (-2147483648, 'first'), (2147483647, 'last')) c(n, name);
 CREATE TABLE given AS
 SELECT i, CASE WHEN i % 1000 = 0 THEN i::text WHEN i % 3 = 0 THEN 'order-' || i WHEN i % 3 = 1 THEN md5(i::text)::uuid::text
 		  ELSE upper(md5(i::text)::uuid::text) END AS id
-FROM generate_series(1, 8000) i;
+FROM generate_series(1, 2000) i;
 CREATE FUNCTION fill(target regclass, remainder int) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
 	EXECUTE format('INSERT INTO %s (received_at, completed_at, consumer_id, message_id)
@@ -19,7 +19,15 @@ BEGIN
 		WHERE (i + abs(consumer_id %% 5)) %% 5 = %s', target, remainder);
 END
 $$;
-SELECT fill('idem_generation_1', 0), fill('idem_generation_2', 1), fill('idem_generation_3', 2), fill('idem_kept', 3);
+SELECT fill('idem_record', 0);
+SELECT idem_pack();
+SELECT fill('idem_record', 1);
+SELECT idem_pack();
+SELECT fill('idem_record', 2), fill('idem_kept', 3);
+-- rows that take the place of packed records
+SELECT count(*) FILTER (WHERE idem_forget(id, 'stock')) FROM given WHERE i % 50 IN (8, 9, 10);
+SELECT count(*) FILTER (WHERE idem_forget(id, 'mail') AND idem_claim(id, 'mail') = 'claimed') FROM given WHERE i % 50 IN (5, 6);
+SELECT count(*), count(DISTINCT (consumer, message_id)) AS different FROM idem_inbox;
 CREATE TABLE ids AS SELECT id, CASE WHEN id ~ '^[0-9a-f]{8}-' THEN id::uuid END AS uuid, id::varchar AS varchar
 FROM given WHERE i IN (3, 4, 5);
 ALTER TABLE ids ADD number int;
@@ -27,31 +35,25 @@ INSERT INTO ids VALUES ('2000', NULL, '2000', 2000);
 INSERT INTO ids VALUES ('unknown', '00000000-0000-0000-0000-000000000000', 'unknown'), ('', NULL, ''), (repeat('x', 1025), NULL, 'x');
 CREATE INDEX ON ids (id);
 VACUUM ANALYZE;
--- as for disks that do not turn: these tables are small
-SET random_page_cost = 1.1;
+CREATE TABLE plain AS TABLE idem_inbox;
+CREATE INDEX ON plain (message_id);
 
--- How many of the four tables are searched by index, by which condition, how
--- many rows that finds, and whether it is those that are found without.
-CREATE FUNCTION found(query text, OUT tables int, OUT condition text, OUT rows int, OUT same bool) LANGUAGE plpgsql AS $$
+-- Whether a query looks its ids up, how many rows it returns, and whether it
+-- returns the same from a plain copy of the view.
+CREATE FUNCTION found(query text, OUT looked_up bool, OUT rows int, OUT same bool) LANGUAGE plpgsql AS $$
 DECLARE
-	line text;
 	all_rows text := format('SELECT array_agg(r::text ORDER BY r::text COLLATE "C") FROM (%s) r', query);
-	by_index text[];
-	by_scan text[];
+	plan jsonb;
+	from_view text[];
+	from_copy text[];
 BEGIN
-	tables := 0;
-	FOR line IN EXECUTE 'EXPLAIN (COSTS OFF) ' || query LOOP
-		IF line ~ 'Index Cond: .*message_id' THEN
-			tables := tables + 1;
-			condition := regexp_replace(line, '.*Index Cond: ', '');
-		END IF;
-	END LOOP;
-	EXECUTE all_rows INTO by_index;
-	PERFORM set_config('enable_bitmapscan', 'off', true), set_config('enable_indexscan', 'off', true);
-	EXECUTE all_rows INTO by_scan;
-	PERFORM set_config('enable_bitmapscan', 'on', true), set_config('enable_indexscan', 'on', true);
-	rows := coalesce(cardinality(by_index), 0);
-	same := by_index IS NOT DISTINCT FROM by_scan;
+	EXECUTE 'EXPLAIN (ANALYZE, FORMAT JSON) ' || query INTO plan;
+	SELECT bool_and((scan->'Actual Rows')::numeric + coalesce((scan->'Rows Removed by Filter')::numeric, 0) < 20)
+	INTO looked_up FROM jsonb_path_query(plan, 'strict $.** ? (@."Node Type" == "Foreign Scan")', silent => true) scan;
+	EXECUTE all_rows INTO from_view;
+	EXECUTE replace(all_rows, 'idem_inbox', 'plain') INTO from_copy;
+	rows := coalesce(cardinality(from_view), 0);
+	same := from_view IS NOT DISTINCT FROM from_copy;
 END
 $$;
 \set uuid 'a87ff679-a2f3-e71d-9181-a67b7542122c'
@@ -99,14 +101,38 @@ DEALLOCATE ALL;
 -- an id is its bytes; what is none finds nothing
 SELECT * FROM found($$SELECT * FROM idem_inbox WHERE message_id = upper('a87ff679-a2f3-e71d-9181-a67b7542122c')$$);
 SELECT * FROM found($$SELECT * FROM idem_inbox WHERE message_id = ''$$);
-SELECT tables, rows, same FROM found($$SELECT * FROM idem_inbox WHERE message_id = repeat('x', 1025)$$);
+SELECT * FROM found($$SELECT * FROM idem_inbox WHERE message_id = repeat('x', 1025)$$);
+
+-- conditions that no lookup can serve
+SELECT * FROM found($$SELECT * FROM idem_inbox WHERE message_id = 'order-3' OR consumer = 'pay'$$);
+SELECT * FROM found($$SELECT * FROM idem_inbox WHERE message_id <> ALL ('{order-3}') AND consumer = 'first'$$);
+SELECT * FROM found($$SELECT * FROM idem_inbox WHERE message_id = consumer$$);
+SELECT rows, same FROM found($$SELECT * FROM idem_inbox WHERE consumer = 'unknown'$$);
+
+-- a forgotten record, an id given twice, and rescans that change the consumer or stop early
+SELECT * FROM found($$SELECT * FROM idem_inbox WHERE message_id IN ('order-9', 'order-6', 'order-9')$$);
+SELECT * FROM found($$SELECT name, (SELECT count(*) FROM idem_inbox WHERE consumer = name) FROM idem_consumer$$);
+SELECT * FROM found($$SELECT name FROM idem_consumer, LATERAL (SELECT FROM idem_inbox WHERE consumer = name LIMIT 900) i$$);
+SELECT * FROM found($$SELECT * FROM idem_inbox a JOIN idem_inbox b USING (message_id) WHERE a.message_id = 'order-3'$$);
+SELECT * FROM found($$SELECT id, consumer FROM ids, LATERAL (SELECT consumer FROM idem_inbox WHERE message_id = ANY (ARRAY[id, 'order-9']) OFFSET 0) i$$);
+
+-- a cursor keeps its snapshot while its own session packs, and can go back
+BEGIN;
+DECLARE records SCROLL CURSOR FOR SELECT FROM idem_inbox;
+MOVE 10 IN records;
+SELECT idem_pack(), idem_forget('order-9', 'pay'), idem_claim('new', 'pay');
+MOVE ALL IN records;
+SELECT count(*) = 10 + :ROW_COUNT AS each_once FROM plain;
+MOVE BACKWARD ALL IN records;
+SELECT count(*) = :ROW_COUNT AS each_once FROM plain;
+ROLLBACK;
 
 -- what people do with text
 SELECT DISTINCT message_id FROM idem_inbox WHERE message_id LIKE 'order-42%' ORDER BY message_id DESC LIMIT 3;
 SELECT message_id, count(*), upper(message_id) AS upper, length(message_id), message_id || '!' AS joined,
 	   coalesce(message_id, 'none'), split_part(message_id, '-', 2) AS part
 FROM idem_inbox WHERE message_id ~ '^order-3?$|^order-6$' GROUP BY message_id ORDER BY message_id;
-SELECT string_agg(message_id, ', ' ORDER BY message_id) FROM idem_inbox WHERE consumer = 'mail' AND message_id LIKE 'order-700_';
+SELECT string_agg(message_id, ', ' ORDER BY message_id) FROM idem_inbox WHERE consumer = 'mail' AND message_id LIKE 'order-70_';
 SELECT message_id FROM idem_inbox WHERE message_id = 'order-3' UNION SELECT 'text' ORDER BY 1;
 SELECT idem_forget(message_id, consumer) FROM idem_inbox WHERE message_id = 'order-6' AND consumer = 'mail';
 
@@ -119,24 +145,6 @@ SELECT * FROM idem_claim_many((SELECT array_agg(DISTINCT message_id) FROM idem_i
 SELECT table_name, data_type FROM information_schema.columns
 WHERE column_name = 'message_id' AND table_name ~ '^idem_' ORDER BY 1;
 
--- a table alone, and consumers at both ends
-SELECT * FROM found($$SELECT consumer_id FROM idem_generation_1 WHERE message_id::text = 'order-3'$$);
-SELECT * FROM found($$SELECT consumer_id FROM idem_generation_1 WHERE message_id::text = 'order-3' AND consumer_id = 2147483647$$);
-SELECT * FROM found($$SELECT consumer_id FROM idem_generation_1 WHERE message_id::text = 'order-12' AND consumer_id IN (-2147483648, 7)$$);
-
--- the index holds nothing; without it all rows are read
-SELECT pg_relation_size('idem_generation_1_text');
-DROP INDEX idem_generation_1_text;
-SELECT * FROM found($$SELECT * FROM idem_inbox WHERE message_id = 'order-6'$$);
-SELECT idem_claim('new', 'mail'), idem_claim('new', 'mail');
-SELECT * FROM found($$SELECT * FROM idem_inbox WHERE message_id = 'new'$$);
-
--- nobody else's table has records
-CREATE INDEX ON ids USING idem_text (id);
-CREATE TABLE copy (LIKE idem_generation_1 INCLUDING ALL);
-INSERT INTO copy SELECT * FROM idem_generation_1 WHERE message_id = 'new';
-SELECT message_id FROM copy WHERE message_id::text = 'new';
-
-DROP TABLE given, ids, copy;
+DROP TABLE given, ids, plain;
 DROP FUNCTION fill, found;
 DROP EXTENSION idem_inbox;

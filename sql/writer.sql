@@ -17,14 +17,14 @@ BEGIN
 	RETURN CASE TG_OP WHEN 'DELETE' THEN OLD ELSE NEW END;
 END $$;
 BEGIN;
-CREATE TRIGGER a BEFORE INSERT OR UPDATE OR DELETE ON idem_generation_1 EXECUTE FUNCTION trace();
-CREATE TRIGGER b BEFORE INSERT OR UPDATE OR DELETE ON idem_generation_1 FOR EACH ROW EXECUTE FUNCTION trace();
-CREATE TRIGGER c AFTER INSERT OR UPDATE OR DELETE ON idem_generation_1 FOR EACH ROW EXECUTE FUNCTION trace();
-CREATE TRIGGER d AFTER INSERT OR UPDATE OR DELETE ON idem_generation_1 EXECUTE FUNCTION trace();
-CREATE TRIGGER of_detail AFTER UPDATE OF detail ON idem_generation_1 FOR EACH ROW EXECUTE FUNCTION trace();
-CREATE TRIGGER of_attempt AFTER UPDATE OF attempt ON idem_generation_1 FOR EACH ROW EXECUTE FUNCTION trace();
-CREATE TRIGGER when_m2 AFTER INSERT ON idem_generation_1 FOR EACH ROW WHEN (NEW.message_id = 'm-2') EXECUTE FUNCTION trace();
-CREATE TRIGGER transition AFTER INSERT ON idem_generation_1 REFERENCING NEW TABLE AS inserted EXECUTE FUNCTION trace();
+CREATE TRIGGER a BEFORE INSERT OR UPDATE OR DELETE ON idem_record EXECUTE FUNCTION trace();
+CREATE TRIGGER b BEFORE INSERT OR UPDATE OR DELETE ON idem_record FOR EACH ROW EXECUTE FUNCTION trace();
+CREATE TRIGGER c AFTER INSERT OR UPDATE OR DELETE ON idem_record FOR EACH ROW EXECUTE FUNCTION trace();
+CREATE TRIGGER d AFTER INSERT OR UPDATE OR DELETE ON idem_record EXECUTE FUNCTION trace();
+CREATE TRIGGER of_detail AFTER UPDATE OF detail ON idem_record FOR EACH ROW EXECUTE FUNCTION trace();
+CREATE TRIGGER of_attempt AFTER UPDATE OF attempt ON idem_record FOR EACH ROW EXECUTE FUNCTION trace();
+CREATE TRIGGER when_m2 AFTER INSERT ON idem_record FOR EACH ROW WHEN (NEW.message_id = 'm-2') EXECUTE FUNCTION trace();
+CREATE TRIGGER transition AFTER INSERT ON idem_record REFERENCING NEW TABLE AS inserted EXECUTE FUNCTION trace();
 SELECT idem_claim('m-1', 'c');
 SELECT idem_finish('1');
 SELECT * FROM idem_claim_many(ARRAY['m-1', 'm-2'], 'c');
@@ -51,14 +51,14 @@ BEGIN
 		WHEN 'key BEFORE' THEN NEW.message_id := 'other';
 		WHEN 'state BEFORE' THEN NEW.completed_at := 'infinity';
 		WHEN 'result BEFORE' THEN NEW.detail := '"redacted"';
-		WHEN 'delete AFTER' THEN DELETE FROM idem_generation_1 WHERE message_id = NEW.message_id;
+		WHEN 'delete AFTER' THEN DELETE FROM idem_record WHERE message_id = NEW.message_id;
 		ELSE NULL;
 	END CASE;
 	RETURN CASE TG_OP WHEN 'DELETE' THEN OLD ELSE NEW END;
 END $$;
 SELECT idem_claim('done', 'c'), idem_begin('begun', 'c');
-CREATE TRIGGER early BEFORE INSERT OR UPDATE OR DELETE ON idem_generation_1 FOR EACH ROW EXECUTE FUNCTION meddle();
-CREATE TRIGGER late AFTER INSERT ON idem_generation_1 FOR EACH ROW EXECUTE FUNCTION meddle();
+CREATE TRIGGER early BEFORE INSERT OR UPDATE OR DELETE ON idem_record FOR EACH ROW EXECUTE FUNCTION meddle();
+CREATE TRIGGER late AFTER INSERT ON idem_record FOR EACH ROW EXECUTE FUNCTION meddle();
 \set VERBOSITY default
 SET test.meddle = 'skip';
 SELECT idem_claim('m-1', 'c');
@@ -78,40 +78,40 @@ SELECT message_id, state, result FROM idem_inbox ORDER BY 1;
 DROP FUNCTION meddle, trace CASCADE;
 
 -- Constraints
-TRUNCATE idem_generation_1;
-ALTER TABLE idem_generation_1 ALTER fingerprint SET NOT NULL;
+TRUNCATE idem_record;
+ALTER TABLE idem_record ALTER fingerprint SET NOT NULL;
 SELECT idem_claim('m-1', 'c');
-ALTER TABLE idem_generation_1 ALTER fingerprint DROP NOT NULL,
+ALTER TABLE idem_record ALTER fingerprint DROP NOT NULL,
 	ADD CONSTRAINT mine CHECK (message_id <> 'bad' AND detail <> '0');
 SELECT idem_claim('bad', 'c');
 SELECT * FROM idem_claim_many(ARRAY['bad', 'm-1'], 'c');
 SELECT idem_claim('m-1', 'c'), idem_finish('0');
 CREATE TABLE allowed (digest bytea PRIMARY KEY);
-ALTER TABLE idem_generation_1 DROP CONSTRAINT mine,
+ALTER TABLE idem_record DROP CONSTRAINT mine,
 	ADD CONSTRAINT mine FOREIGN KEY (fingerprint) REFERENCES allowed;
 SELECT idem_claim('m-1', 'c', 'x');
-ALTER TABLE idem_generation_1 DROP CONSTRAINT mine,
+ALTER TABLE idem_record DROP CONSTRAINT mine,
 	ADD CONSTRAINT mine UNIQUE (fingerprint) DEFERRABLE INITIALLY DEFERRED;
 BEGIN;
 SELECT idem_claim('m-1', 'c', 'x'), idem_claim('m-2', 'c', 'x');
 COMMIT;
-ALTER TABLE idem_generation_1 DROP CONSTRAINT mine;
+ALTER TABLE idem_record DROP CONSTRAINT mine;
 DROP TABLE allowed;
 
 -- Generated columns
 BEGIN;
-ALTER TABLE idem_generation_1 ADD total int GENERATED ALWAYS AS (coalesce(detail::int, 0) + 1) STORED;
+ALTER TABLE idem_record ADD total int GENERATED ALWAYS AS (coalesce(detail::int, 0) + 1) STORED;
 SELECT idem_claim('m-1', 'c');
-SELECT total FROM idem_generation_1;
+SELECT total FROM idem_record;
 SELECT idem_finish('41');
-SELECT total FROM idem_generation_1;
+SELECT total FROM idem_record;
 ROLLBACK;
 
 -- A published table needs a replica identity.
 SET client_min_messages = error;
-CREATE PUBLICATION writer FOR TABLE idem_generation_1;
+CREATE PUBLICATION writer FOR TABLE idem_record;
 RESET client_min_messages;
-ALTER TABLE idem_generation_1 REPLICA IDENTITY NOTHING;
+ALTER TABLE idem_record REPLICA IDENTITY NOTHING;
 SELECT idem_claim('m-1', 'c'), idem_finish('1');
 SELECT idem_claim('m-1', 'c'), idem_forget('m-1', 'c');
 DROP PUBLICATION writer;
@@ -119,33 +119,33 @@ DROP PUBLICATION writer;
 -- What cannot be honored is an error.
 \set VERBOSITY default
 BEGIN;
-CREATE RULE nothing AS ON INSERT TO idem_generation_1 DO INSTEAD NOTHING;
+CREATE RULE nothing AS ON INSERT TO idem_record DO INSTEAD NOTHING;
 SELECT idem_claim('m-1', 'c');
 ROLLBACK;
 BEGIN;
 CREATE ACCESS METHOD other TYPE TABLE HANDLER heap_tableam_handler;
-ALTER TABLE idem_generation_1 SET ACCESS METHOD other;
+ALTER TABLE idem_record SET ACCESS METHOD other;
 SELECT idem_claim('m-1', 'c');
 ROLLBACK;
 BEGIN;
-ALTER TABLE idem_generation_1 DROP CONSTRAINT idem_generation_1_pkey;
-CREATE INDEX idem_generation_1_pkey ON idem_generation_1 (consumer_id, message_id);
+ALTER TABLE idem_record DROP CONSTRAINT idem_record_pkey;
+CREATE INDEX idem_record_pkey ON idem_record (consumer_id, message_id);
 SELECT idem_claim('m-1', 'c');
 ROLLBACK;
 BEGIN;
-ALTER TABLE idem_generation_1 DROP CONSTRAINT idem_generation_1_pkey, ADD PRIMARY KEY (message_id, consumer_id);
+ALTER TABLE idem_record DROP CONSTRAINT idem_record_pkey, ADD PRIMARY KEY (message_id, consumer_id);
 SELECT idem_claim('m-1', 'c');
 ROLLBACK;
 BEGIN;
-DROP INDEX idem_generation_1_unfinished;
-CREATE INDEX idem_generation_1_unfinished ON idem_generation_1 (consumer_id, received_at);
+DROP INDEX idem_record_unfinished;
+CREATE INDEX idem_record_unfinished ON idem_record (consumer_id, received_at);
 SELECT idem_claim('m-1', 'c');
 ROLLBACK;
 
 -- A stale copy of the key, such as an invalid index that pg_repack skipped
 BEGIN;
 SELECT idem_claim('m-1', 'c');
-CREATE UNIQUE INDEX stale ON idem_generation_1 (consumer_id, (replace(message_id::text, '1', '2')::idem_message_id));
+CREATE UNIQUE INDEX stale ON idem_record (consumer_id, (replace(message_id::text, '1', '2')::idem_message_id));
 UPDATE pg_index SET indkey = '4 6', indexprs = NULL WHERE indexrelid = 'stale'::regclass;
 COMMIT;
 \connect
