@@ -19,7 +19,7 @@ my @tests = qw(attempt attention batch claim claim_complete complete consumer de
   sending stream stream_after stream_entry stream_import strict synchronous_commit takeover_next test_helpers unregister);
 
 my $extension_only = join '|', qw(
-  idem_ring idem_generation idem_kept idem_maintain idem_message_id idem_stats idem_fail
+  idem_ring idem_generation idem_record idem_history \btest\.(pack|maintain) idem_maintain idem_message_id idem_stats idem_fail
   idem_stream_stats idem_invalidate pg_locks pg_proc idem_claims\b idem_require_claim idem_attention_after pg_extension
   auto_registre lone_claim require_finish require_complete ^ALTER.EXTENSION ^SHOW\sidem ^.set\s(VERBOSITY|SHOW_CONTEXT));
 
