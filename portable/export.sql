@@ -23,10 +23,8 @@ BEGIN
 		RAISE undefined_object USING MESSAGE = 'schema @schema@ does not hold idem_inbox 1.1 or later',
 			HINT = 'Put its schema first in search_path, or run ALTER EXTENSION idem_inbox UPDATE.';
 	END IF;
-	-- Locking a view locks its tables.
 	EXECUTE 'LOCK ' || array_to_string(record_tables, ', ');
-	LOCK @schema@.idem_consumer, @schema@.idem_inbox, @schema@.idem_stream,
-		 @schema@.idem_quarantine, @schema@.idem_resolution;
+	LOCK @schema@.idem_consumer, @schema@.idem_stream, @schema@.idem_quarantine, @schema@.idem_resolution;
 
 	IF to_regclass('@schema@.idem_setting') IS NOT NULL THEN
 		CREATE UNLOGGED TABLE @schema@.idem_export_setting AS

@@ -7,10 +7,9 @@ script CONSTANT pg_catalog.text := $script$
 DECLARE
 	old record;
 	portable bool := to_regclass('@schema@.idem_setting') IS NOT NULL;
-	records regclass := to_regclass('@schema@.idem_record');
 	longer_retention interval;
 BEGIN
-	LOCK @schema@.idem_consumer, @schema@.idem_inbox;
+	LOCK @schema@.idem_consumer, @schema@.idem_record;
 	IF EXISTS (SELECT FROM @schema@.idem_consumer) THEN
 		RAISE object_not_in_prerequisite_state USING MESSAGE = 'the inbox is not empty',
 			HINT = 'Import into a new installation, before its consumers start.';
@@ -44,17 +43,19 @@ BEGIN
 	SELECT e.consumer_id, c.consumer_id AS new_id
 	FROM @schema@.idem_export_consumer e JOIN @schema@.idem_consumer c USING (name);
 
-	-- The only statement that writes records: no function can set all of their fields.
-	IF records IS NULL THEN
-		SELECT relation INTO STRICT records FROM @schema@.idem_generation WHERE role = 'current';
-	END IF;
-	EXECUTE format('
-		INSERT INTO %s (%s received_at, completed_at, lease_until, consumer_id, attempt, message_id, fingerprint, detail)
-		SELECT %s received_at, completed_at, lease_until, new_id, attempt, message_id, fingerprint, detail
-		FROM @schema@.idem_export_record JOIN @schema@.idem_export_number USING (consumer_id)',
-		records, CASE WHEN portable THEN 'written_at,' END, CASE WHEN portable THEN 'now(),' END);
-
-	IF portable THEN
+	-- No function can set all fields of a record.  Its retention starts again, because
+	-- an imported one may have been received long before it was stored.
+	IF NOT portable THEN
+		INSERT INTO @schema@.idem_record
+			(received_at, completed_at, lease_until, consumer_id, attempt, message_id, fingerprint, detail)
+		SELECT received_at, completed_at, CASE WHEN isfinite(completed_at) THEN now() ELSE lease_until END,
+			   new_id, attempt, message_id, fingerprint, detail
+		FROM @schema@.idem_export_record JOIN @schema@.idem_export_number USING (consumer_id);
+	ELSE
+		INSERT INTO @schema@.idem_record
+			(written_at, received_at, completed_at, lease_until, consumer_id, attempt, message_id, fingerprint, detail)
+		SELECT now(), received_at, completed_at, lease_until, new_id, attempt, message_id, fingerprint, detail
+		FROM @schema@.idem_export_record JOIN @schema@.idem_export_number USING (consumer_id);
 		INSERT INTO @schema@.idem_unfinished
 		SELECT consumer_id, received_at, message_id FROM @schema@.idem_record WHERE completed_at IS NULL;
 	END IF;

@@ -1,5 +1,6 @@
 # Sends the same random transactions to both editions and compares every answer,
-# so the SQL file is the executable specification of the C code.
+# so the SQL file is the executable specification of the C code.  The extension
+# gets them twice, the second time with its records packed after every transaction.
 #
 # RANDOM_SEED and RANDOM_CALLS select another or a longer sequence.
 
@@ -145,16 +146,22 @@ my @statements = (
 	"SELECT idem_register('foreign');",
 	'SET ROLE app;',
 	"SELECT idem_register('first'), idem_register('second');");
+my %ends_transaction;
 while (@statements < $calls)
 {
 	$round++;
-	push @statements, map { transaction() } 1 .. 6;
+	foreach (1 .. 6)
+	{
+		push @statements, transaction();
+		$ends_transaction{$#statements} = 1;
+	}
 }
 push @statements, 'RESET ROLE;', map { "SELECT v::text FROM ($_) v ORDER BY 1;" } @views;
 
 my $node = IdemTest::new_node('main', conf => ['log_statement = none'],
 	init => { extra => [ '--encoding=UTF8', '--locale=C' ] });
-$node->safe_psql('postgres', 'CREATE ROLE app; CREATE DATABASE portable');
+$node->safe_psql('postgres', 'CREATE ROLE app; CREATE DATABASE portable; CREATE DATABASE packed');
+$node->safe_psql('packed', 'CREATE EXTENSION idem_inbox');
 IdemPortable::install($node, 'portable');
 
 # Another role's overloads must never be called: give each private function one
@@ -174,15 +181,23 @@ is( $node->safe_psql('portable', q{
 		  AND strpos(caller.prosrc, 'public.' || callee.proname || '(') > 0}),
 	'', 'no function calls a polymorphic one');
 
-my @extension = IdemPortable::answers($node, 'postgres', @statements);
 my @portable = IdemPortable::answers($node, 'portable', @statements);
-my ($first) = grep { $extension[$_] ne $portable[$_] } keys @statements;
 
-if (!ok(!defined $first, @statements . " statements get the same answers with seed $seed"))
+sub compare
 {
+	my ($name, @extension) = @_;
+	my ($first) = grep { $extension[$_] ne $portable[$_] } keys @statements;
+
+	return if ok(!defined $first, "$name: " . @statements . " statements get the same answers with seed $seed");
 	diag "$statements[$_] -- " . $extension[$_] =~ s/^.*\n//r foreach max(0, $first - 20) .. $first;
 	diag "but the portable edition says: $portable[$first]";
+	return;
 }
+
+compare('rows', IdemPortable::answers($node, 'postgres', @statements));
+compare('packed', IdemPortable::answers($node, 'packed',
+	map { $statements[$_] . ($ends_transaction{$_} ? "\nSELECT idem_pack() \\g /dev/null" : '') } keys @statements));
+cmp_ok($node->safe_psql('packed', 'SELECT sum(records) FROM idem_segments'), '>', 100, 'the records were packed');
 
 my %seen = map { $_ => 1 } map { /\w+/g } @portable;
 is_deeply(
@@ -207,8 +222,7 @@ my $declarations = q{
 	UNION ALL
 	SELECT concat(enum_range(NULL::idem_outcome), idem_version())};
 my %declared = map { $_ => 1 } split /\n/, $node->safe_psql('postgres', $declarations);
-is_deeply([ grep { !$declared{$_} && !IdemPortable::known_difference('declarations', $_) }
-	  split /\n/, $node->safe_psql('portable', $declarations) ],
+is_deeply([ grep { !$declared{$_} } split /\n/, $node->safe_psql('portable', $declarations) ],
 	[], 'the extension declares everything the same way');
 
 $node->stop;

@@ -88,7 +88,7 @@ sql(q{CREATE SCHEMA inbox; CREATE EXTENSION idem_inbox; CREATE ROLE app;
 	SELECT idem_register('gone'), idem_register('c'), idem_register('long', '1 year', '1 hour', 'app', true);
 	SELECT idem_claim('new', 'gone'); CALL idem_unregister('gone'); SELECT idem_maintain()});
 fill(1);
-is(IdemTest::take_step($node, 'postgres'), 'opened', 'the records are spread over a rotation');
+cmp_ok(sql('SELECT idem_pack()'), '>', 0, 'some records are packed');
 fill(2);
 
 sql("CREATE PUBLICATION everything FOR ALL TABLES; SELECT pg_create_logical_replication_slot('changes', 'pgoutput')");
@@ -96,6 +96,7 @@ move($to_portable, 'to the portable edition');
 check_answers($_, 'postgres', "the portable edition answers from records $_") foreach 1, 2;
 is(sql('SELECT retention FROM idem_setting'), '40 days', 'the retention is kept');
 fill(3);
+sql("SELECT idem_import('ancient', 'c', '2000-01-01')");
 
 ok(start_command('createdb copy && pg_dump | psql -Xq -v ON_ERROR_STOP=1 copy')->finish, 'a dump restores');
 check_answers(3, 'copy', 'and the copy answers');
@@ -116,8 +117,10 @@ sql("ALTER DATABASE postgres SET idem_inbox.retention = '7d'");
 move($to_extension, 'to the extension again');
 is(sql('SELECT name, retention FROM idem_consumer ORDER BY 1'),
 	"c|40 days\nlong|1 year", 'nor does a shorter setting');
-IdemTest::take_step($node, 'postgres') foreach 1 .. 12;
-check_answers(3, 'postgres', 'the records survive a rotation');
+IdemTest::create_maintenance_loop($node);
+sql("CALL test.maintain(); CALL test.pack(); CALL test.maintain('1 hour')");
+check_answers(3, 'postgres', 'the records survive packing');
+is(sql("SELECT idem_seen('ancient', 'c')"), 't', 'an imported record does not expire early');
 
 $node->stop;
 done_testing();
