@@ -198,12 +198,13 @@ def effects():
 
 
 def goes_on(what):
-    """Work is done, and the worker on this primary turns the ring."""
-    before, current = effects(), query("SELECT current FROM idem_ring")
-    query("UPDATE idem_ring SET current_age = '1 year', previous_age = '1 year'")
+    """Work is done, records are packed, and the worker on this primary runs."""
+    before, [(now,)] = effects(), query("SELECT now()::text")
     wait_until(lambda: effects() > before + 100, "work after " + what)
-    wait_until(lambda: query("SELECT current FROM idem_ring") != current, "a turn after " + what)
-    ok(True, f"{what}: work goes on, and the ring turns")
+    wait_until(lambda: query("SELECT counted_at > %s::timestamptz FROM idem_ring", (now,))
+               == [(True,)], "maintenance after " + what)
+    wait_until(lambda: query("SELECT idem_pack()") > [(0,)], "packing after " + what)
+    ok(True, f"{what}: work and maintenance go on")
     note(what)
 
 
@@ -306,7 +307,7 @@ def check_everything():
     end = storm.End("postgres", HISTORY)
     end.finish_prepared()
     end.work()
-    equal(end.findings, [], "records, work, indexes and ring agree")
+    equal(end.findings, [], "records, work, indexes and history agree")
     equal(query("""SELECT consumer, message_id, done, count(txn)
                    FROM item LEFT JOIN effect USING (consumer, message_id)
                    WHERE verb IS NULL OR verb = 'claim' GROUP BY 1, 2, 3

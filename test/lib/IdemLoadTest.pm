@@ -8,7 +8,7 @@ use warnings;
 use Exporter 'import';
 use PostgreSQL::Test::Utils;
 
-our @EXPORT_OK = qw(claim_sql dump_tables empty_sql outcome_function pass_days_sql);
+our @EXPORT_OK = qw(claim_sql drain_sql dump_tables empty_sql outage_sql outcome_function pass_days_sql);
 
 # SQL that claims the messages PREFIX-1 to PREFIX-20 and prints their distinct
 # outcomes.
@@ -30,6 +30,26 @@ sub pass_days_sql
 
 	return "SET client_min_messages = warning;\nSELECT idem_pack() \\gset\n" . join '', $steps,
 	  map { "SELECT idem_age('$_ days') \\gset\n$steps" } @periods;
+}
+
+# SQL that makes it look as if maintenance last ran so many days ago.
+sub outage_sql
+{
+	my ($days) = @_;
+
+	return qq{
+		SELECT idem_age('$days days') \\gset
+		UPDATE idem_ring
+		SET counted_at = counted_at - $days * interval '24 h', current_age = current_age - '$days days',
+			previous_age = previous_age - '$days days';};
+}
+
+# SQL that maintains until the tables of older versions are empty, and then
+# prints "drained".  Other snapshots in the database would prevent that.
+sub drain_sql
+{
+	return "SELECT idem_maintain() \\gset\n" x 12
+	  . q{SELECT COALESCE(string_agg(relation::text, ' '), 'drained') FROM idem_generation WHERE role = 'draining';};
 }
 
 # Dumps a database's data, and maps each table to a psql script that restores

@@ -19,6 +19,7 @@ $primary->safe_psql(
 	SELECT idem_begin('m-2', 'inventory.reserve', '\x01', lease => '1 hour');
 	SELECT idem_begin('m-3', 'inventory.reserve');
 	SELECT idem_complete('m-3', 'inventory.reserve', '{"sent": true}');
+	SELECT idem_pack();
 });
 
 $primary->backup('base');
@@ -37,6 +38,7 @@ foreach my $call (
 	q{idem_complete('m-2', 'inventory.reserve')},
 	q{idem_complete('m-9', 'inventory.reserve')},
 	q{idem_finish()},
+	q{idem_pack()},
 	q{idem_forget('m-1', 'inventory.reserve')},
 	q{idem_dead('m-1', 'inventory.reserve', 'fails')},
 	q{idem_register('inventory.reserve')},

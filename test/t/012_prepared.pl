@@ -73,7 +73,7 @@ sub start_second
 }
 
 my $second = start_second('m-1');
-$node->safe_psql('postgres', q{COMMIT PREPARED 'committed'});
+$node->safe_psql('postgres', q{COMMIT PREPARED 'committed'; SELECT idem_pack()});
 is($second->query_safe(''), 'duplicate',
 	'the prepared transaction commits: the second copy is a duplicate');
 $second->quit;

@@ -202,6 +202,12 @@ is( $node->safe_psql(
 	FROM (SELECT rank, idem_claim(given, 'property') AS outcome
 		  FROM given) s}),
 	't|t', 'each id is claimed once');
+is($node->safe_psql('postgres', 'SELECT idem_pack()'), scalar keys %rank, 'and packed');
+none_wrong('after which it is a duplicate',
+	q{SELECT count(*) FROM given WHERE idem_claim(given, 'property') <> 'duplicate'});
+none_wrong('with the same text',
+	q{SELECT count(*) FROM (SELECT given FROM given
+							EXCEPT SELECT message_id::text COLLATE "C" FROM idem_inbox) s});
 none_wrong('and seen, and found in the view',
 	q{SELECT count(*) FROM given
 	  WHERE n % 100 = 0

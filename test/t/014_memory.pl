@@ -56,7 +56,8 @@ memory_stays('claims in autocommit',
 	$count . q{idem_claim('b-' || i, 'memory') = 'claimed'});
 memory_stays('duplicates in a transaction',
 	$count . q{idem_claim('b-' || i, 'memory') = 'duplicate'});
-memory_stays('a duplicate with a fingerprint',
+$node->safe_psql('postgres', 'SELECT idem_pack()');
+memory_stays('a packed duplicate with a fingerprint',
 	$count . q{idem_claim('b-' || i, 'memory', '\x01') = 'duplicate'});
 memory_stays('two-phase records in a transaction',
 	$count . q{(idem_begin('c-' || i, 'memory', '\x01')).outcome = 'claimed'});

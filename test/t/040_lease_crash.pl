@@ -153,6 +153,7 @@ foreach my $crash (sort keys %crash)
 			}
 		}
 	}
+	$node->safe_psql('postgres', 'SELECT idem_pack()');
 	$crash{$crash}->(@sessions);
 
 	$n = 0;

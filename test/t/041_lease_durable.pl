@@ -47,7 +47,7 @@ $node->safe_psql(
 	'postgres', q{
 	CHECKPOINT;
 	SET synchronous_commit = off;
-	UPDATE idem_generation_1 SET attempt = 9 WHERE message_id = 'm-3'});
+	UPDATE idem_record SET attempt = 9 WHERE message_id = 'm-3'});
 $node->stop('immediate');
 $node->start;
 is(attempt('m-3'), '1', 'an asynchronous commit does not');

@@ -1,5 +1,5 @@
 # A dump takes the memory of the inbox along: restored in another cluster, what
-# was claimed is a duplicate, and the ring turns on from where it stood.
+# was claimed is a duplicate, and expires no earlier than in the original.
 
 use strict;
 use warnings;
@@ -7,12 +7,16 @@ use warnings;
 use FindBin;
 use lib "$FindBin::RealBin/../lib";
 use IPC::Run;
+use IdemLoadTest qw(outage_sql pass_days_sql);
 use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-my $old = IdemTest::new_node('old', extension => 0);
-my $new = IdemTest::new_node('new', extension => 0);
+my ($old, $new) = map {
+	IdemTest::new_node($_, extension => 0, preload => 1,
+		init => { extra => [ '--encoding=UTF8', '--locale=C' ] },
+		conf => [ 'autovacuum = off', 'idem_inbox.worker = off', 'idem_inbox.naptime = 1s' ])
+} qw(old new);
 
 # Not the default schema, and one that has to be quoted.
 my $create_extension = q{
@@ -57,7 +61,7 @@ sub fill
 		SET ROLE mail;
 		SELECT idem_claim('$batch plain', 'mail.confirm');
 		SELECT idem_begin('$batch half', 'mail.confirm');
-		SELECT idem_begin('$batch leased', 'mail.confirm', lease => '1 day');
+		SELECT idem_begin('$batch leased', 'mail.confirm', lease => '10 years');
 		SELECT idem_begin('$batch done', 'mail.confirm');
 		SELECT idem_complete('$batch done', 'mail.confirm', '{"to": "me"}');
 		SELECT idem_begin('$batch undone', 'mail.confirm');
@@ -67,7 +71,7 @@ sub fill
 	return;
 }
 
-# Everything that is to be kept; what the ring waits for is found anew.
+# Everything that is to be kept.
 sub contents
 {
 	my ($node, $database) = @_;
@@ -77,10 +81,8 @@ sub contents
 		join ';',
 		$path,
 		(map { qq{SELECT '$_', t.* FROM $_ t ORDER BY t::text COLLATE "C"} }
-			  qw(idem_consumer idem_generation_1 idem_generation_2
-			  idem_generation_3 idem_kept idem_quarantine idem_resolution)),
-		q{SELECT to_jsonb(t) - '{horizon,snapshot_horizon,search_phase}'::text[] FROM idem_ring t},
-		'SELECT last_value, is_called FROM idem_departures',
+			  qw(idem_consumer idem_inbox idem_quarantine idem_resolution)),
+		'SELECT * FROM idem_check()',
 		'SELECT last_value, is_called FROM idem_consumer_consumer_id_seq');
 }
 
@@ -98,7 +100,36 @@ my %restore = (
 			],
 			"$database: restored");
 	},
-	custom => sub {
+	inserts => sub {
+		my ($database) = @_;
+
+		$new->safe_psql($database, slurp_file("$dump.inserts"));
+	},
+	# The worker comes by after each table, in an order that a parallel restore
+	# could take: history before the consumers, their retentions and the clock.
+	worker => sub {
+		my ($database) = @_;
+		my @restore = ('pg_restore', '-e', '-d', $new->connstr($database));
+		my ($list) = run_command([ 'pg_restore', '-l', "$dump.custom" ]);
+		my @first = map { $list =~ /^(.* TABLE DATA .* idem_$_ .*)$/m }
+		  qw(history_segment history_block record ring consumer);
+
+		$list =~ s/^\Q$_\E$//m foreach @first;
+		$new->command_ok([ @restore, '--section=pre-data', "$dump.custom" ], "$database: schema restored");
+		$new->safe_psql($database, 'ALTER SYSTEM SET idem_inbox.worker = on; SELECT pg_reload_conf()');
+		foreach my $part (@first, $list)
+		{
+			$new->poll_query_until($database,
+				q{SELECT counted_at > '} . $new->safe_psql($database, 'SELECT now()') . q{' FROM "In box".idem_ring})
+			  or die 'timed out waiting for the worker';
+			unlink "$dump.list";
+			append_to_file("$dump.list", "$part\n");
+			system_or_bail(@restore, '--section=data', '--section=post-data', '-L', "$dump.list", "$dump.custom");
+		}
+		$new->safe_psql($database, 'ALTER SYSTEM RESET idem_inbox.worker; SELECT pg_reload_conf()');
+		IdemTest::poll($new, q{SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type = 'idem_inbox worker'});
+	},
+	parallel => sub {
 		my ($database) = @_;
 
 		$new->command_ok(
@@ -130,7 +161,7 @@ my %restore = (
 	});
 
 # Check the answers in a restored database; what is known of those records
-# that a turn of the ring may expire, batch by batch.
+# that may expire, batch by batch.
 sub check_answers
 {
 	my ($database, $when, %known) = @_;
@@ -172,84 +203,13 @@ sub check_answers
 	return;
 }
 
-# Take steps of maintenance in a restored database, each as soon as its age
-# allows.
-sub turn_ring
-{
-	my ($database, @steps) = @_;
-
-	# A horizon of another cluster says nothing here.
-	if ($steps[0] eq 'waiting')
-	{
-		my $blocker = $new->background_psql($database);
-
-		is( $new->safe_psql(
-				$database, qq{
-			$path
-			SELECT horizon IS NULL AND snapshot_horizon IS NULL
-			FROM idem_ring}),
-			't', "$database: the horizon is to be stored anew");
-		$blocker->query_safe('BEGIN; SELECT pg_current_xact_id()');
-		is($new->safe_psql($database, "$path SELECT idem_maintain()"),
-			shift @steps, "$database: a transaction of this database is open");
-		$blocker->query_safe('ROLLBACK');
-		$blocker->quit;
-	}
-	foreach my $step (@steps)
-	{
-		is(IdemTest::take_step($new, $database, $path), $step, "$database: $step");
-	}
-	return;
-}
-
-# Dump the old database at a moment of the ring's turn, restore it in every
-# way, and go on there.
-sub moment
-{
-	my ($moment, $batches, @steps) = @_;
-	my $contents = contents($old, 'shop');
-
-	$old->command_ok([ 'pg_dump', '-d', 'shop', '-f', "$dump.sql" ],
-		"$moment: plain dump");
-	$old->command_ok([ 'pg_dump', '-d', 'shop', '-Fc', '-f', "$dump.custom" ],
-		"$moment: custom dump");
-
-	foreach my $way (sort keys %restore)
-	{
-		my $database = "${moment}_$way";
-		my %known = map { $_ => 'duplicate' } @$batches;
-
-		$new->safe_psql('postgres', "CREATE DATABASE $database");
-		$restore{$way}->($database);
-		is(contents($new, $database), $contents, "$database: all of it is there");
-		check_answers($database, 'after the restore', %known);
-		is( $new->safe_psql(
-				$database, qq{
-			$path
-			SET ROLE inventory;
-			SELECT idem_claim('fresh plain', 'stock.count');
-			RESET ROLE;
-			SELECT consumer_id, name, owner FROM idem_consumer ORDER BY 1}),
-			join("\n",
-				'claimed', '1|inventory.reserve|inventory',
-				'2|mail.confirm|mail', '4|stock.count|inventory'),
-			"$database: consumers keep their numbers, a new one gets the next");
-
-		turn_ring($database, @steps);
-		$known{fresh} = 'claimed';
-		check_answers($database, 'after the turn', %known);
-		$new->safe_psql('postgres', "DROP DATABASE $database");
-	}
-	return;
-}
-
 # Before anything else, the old cluster hands out many transaction ids.
 $old->safe_psql(
 	'postgres', q{
 	CREATE DATABASE shop;
 	DO $$
 	BEGIN
-		FOR i IN 1 .. 20000 LOOP
+		FOR i IN 1 .. 3000 LOOP
 			PERFORM pg_current_xact_id();
 			COMMIT;
 		END LOOP;
@@ -283,80 +243,82 @@ is( $old->safe_psql(
 	ROLLBACK}),
 	"duplicate\nneeds_reconciliation\nneeds_reconciliation\nt\ncompleted",
 	'a schema that is not in the search_path');
-moment('fresh', ['fresh'], 'nothing', 'opened', 'sealed', 'opened', 'moved', 'emptied');
 
-# Maintain the old database while a transaction is open, so that the horizon
-# is stored and the step still to be taken.
-sub wait_in_vain
+# Four segments in a group, a fifth, and rows, one of which hides a packed record.
+shop(q{SELECT idem_claim('forgotten', 'mail.confirm');} . pass_days_sql(10));
+foreach my $batch (qw(second third fourth fifth))
 {
-	my $blocker = $old->background_psql('shop');
-
-	$blocker->query_safe('BEGIN; SELECT pg_current_xact_id()');
-	is(shop('SELECT idem_maintain()'), 'waiting', 'a step waits');
-	$blocker->quit;
-	return;
+	fill($batch);
+	shop(pass_days_sql());
 }
+fill('rows');
+shop(q{SELECT idem_forget('forgotten', 'mail.confirm')});
+is(shop('SELECT count(*), count(group_id) FROM idem_segments'), '5|4', 'there is history');
 
-is(shop('SELECT idem_maintain()'), 'nothing', 'the ring begins');
-shop(q{UPDATE idem_ring SET current_age = '100 years'});
-is(shop('SELECT idem_maintain()'), 'opened', 'the next generation is opened');
-fill('open');
-wait_in_vain();
-moment('open', [ 'fresh', 'open' ], 'waiting', 'sealed', 'opened', 'moved', 'emptied');
+# The dump is restored long after it was taken.
+shop(outage_sql(400));
+my $contents = contents($old, 'shop');
+$old->command_ok([ qw(pg_dump -d shop --inserts -f), "$dump.inserts" ], 'dump with INSERTs');
+$old->command_ok([ qw(pg_dump -d shop -Fc -f), "$dump.custom" ], 'custom dump');
 
-is(shop('SELECT idem_maintain()'), 'sealed', 'the current one is sealed');
-shop(q{UPDATE idem_ring SET previous_age = '100 years'});
-fill('sealed');
-wait_in_vain();
-moment('sealed', [ 'fresh', 'open', 'sealed' ],
-	'waiting', 'opened', 'moved', 'emptied');
-
-# The worker, or a job, may come by while a restore takes its time, and write
-# the ring's first state.
-$new->safe_psql('postgres', 'CREATE DATABASE overtaken');
-$new->run_log([ 'pg_restore', '--section=pre-data', '-d', 'overtaken',
-	"$dump.custom" ]);
-$new->safe_psql('overtaken', "$path SELECT idem_maintain()");
-$new->command_ok(
-	[ 'pg_restore', '--section=data', '-d', 'overtaken', "$dump.custom" ],
-	'overtaken: data restored');
-is(contents($new, 'overtaken'), contents($old, 'shop'), 'overtaken: all of it is there');
-is( $new->safe_psql(
-		'overtaken', "$path SELECT idem_claim('sealed plain', 'mail.confirm')"
-	),
-	'duplicate',
-	'overtaken: what was claimed is a duplicate');
-
-is(shop('SELECT idem_maintain()'), 'opened', 'claims are told to look where records are kept');
-
-# A dump has its snapshot before it has locked all tables; here it waits for
-# one that somebody alters, while survivors are moved and it is time to empty
-# their generation.
+# A dump has its snapshot before it has locked all tables.  Here it waits for
+# one, while records are packed and expired.
 my $alter = $old->background_psql('shop');
 $alter->query_safe('BEGIN; LOCK TABLE stock_item');
-my $late = IPC::Run::start(
-	[ 'pg_dump', '-d', $old->connstr . ' dbname=shop', '-f', "$dump.sql" ]);
-IdemTest::poll(
-	$old, q{
-	SELECT EXISTS (SELECT FROM pg_locks
-				   WHERE locktype = 'relation' AND NOT granted)});
-is(shop('SELECT idem_maintain()'), 'moved', 'late: survivors are moved');
-is(shop('SELECT idem_maintain()'),
-	'waiting', 'late: and are not emptied under an older snapshot');
+my $late = IPC::Run::start([ 'pg_dump', '-d', $old->connstr('shop'), '-f', "$dump.sql" ]);
+IdemTest::poll($old, q{SELECT EXISTS (SELECT FROM pg_locks WHERE locktype = 'relation' AND NOT granted)});
+is(shop(pass_days_sql(15) . q{SELECT idem_seen('rows plain', 'mail.confirm')}), 'f', 'maintenance overtakes a dump');
 $alter->quit;
-ok($late->finish, 'late: plain dump');
-$new->safe_psql('postgres', 'CREATE DATABASE late');
-$restore{plain}->('late');
-is( $new->safe_psql(
-		'late',
-		"$path SET ROLE mail; SELECT (idem_begin('fresh half', 'mail.confirm')).outcome"
-	),
-	'needs_reconciliation',
-	'late: the unfinished attempt survived');
+ok($late->finish, 'plain dump');
 
-# Records in the table that does not turn
-is($old->safe_psql('shop', "$path SELECT count(*) > 0 FROM idem_kept"), 't', 'some are kept longer');
-moment('kept', [ 'fresh', 'open', 'sealed' ], 'waiting', 'emptied', 'opened', 'sealed');
+foreach my $way (sort keys %restore)
+{
+	my %known = map { $_ => 'duplicate' } qw(fresh second fifth rows);
+
+	$new->safe_psql('postgres', "CREATE DATABASE $way");
+	$restore{$way}->($way);
+	is(contents($new, $way), $contents, "$way: all of it is there");
+	is( $new->safe_psql(
+			$way, qq{
+		$path
+		SET ROLE inventory;
+		SELECT idem_claim('fresh plain', 'stock.count');
+		RESET ROLE;
+		SELECT idem_claim('forgotten', 'mail.confirm');
+		SELECT consumer_id, name, owner FROM idem_consumer ORDER BY 1}),
+		join("\n", 'claimed', 'claimed', '1|inventory.reserve|inventory', '2|mail.confirm|mail', '4|stock.count|inventory'),
+		"$way: consumers keep their numbers, a new one gets the next");
+
+	$new->safe_psql($way, $path . pass_days_sql(3));
+	check_answers($way, 'on day 13', %known);
+
+	# Maintenance in mid-restore may restart the retention.
+	next if $way eq 'worker';
+	$new->safe_psql($way, $path . pass_days_sql(2));
+	check_answers($way, 'on day 15', %known, fresh => 'claimed');
+}
+
+# Packed text is not converted by a dump.
+$new->safe_psql('postgres', "CREATE DATABASE $_->[0] ENCODING $_->[1] TEMPLATE template0")
+  foreach [qw(latin LATIN1)], [qw(unicode UTF8)], [qw(back LATIN1)];
+my $utf8 = q{SET client_encoding = 'UTF8';};
+$new->safe_psql('latin', 'CREATE EXTENSION idem_inbox');
+my @ids;
+foreach my $copy ([qw(latin unicode)], [qw(unicode back)])
+{
+	my ($from, $to) = @$copy;
+
+	push @ids, "größe $from";
+	$new->safe_psql($from, qq{$utf8 SELECT idem_claim('$ids[-1]', 'café'), idem_finish('{"é": "ÿ"}'); SELECT idem_pack()});
+	$new->safe_psql($from, qq{$utf8 SELECT idem_claim('€', 'café'); SELECT idem_pack()}) if $from eq 'unicode';
+	$new->command_ok([ qw(pg_dump -Fc -d), $from, '-f', "$dump.custom" ], "$from: dumped");
+	$new->command_ok([ qw(pg_restore -e -d), $to, "$dump.custom" ], "$to: restored");
+	is( $new->safe_psql($to, qq{
+			$utf8
+			SELECT message_id, result, idem_claim(message_id::text, consumer) FROM idem_inbox ORDER BY 1;
+			SELECT * FROM idem_check()}),
+		join("\n", map { qq{$_|{"é": "ÿ"}|duplicate} } @ids), "$to: ids and results are the same text");
+}
 
 $_->stop foreach ($old, $new);
 done_testing();

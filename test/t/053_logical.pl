@@ -7,6 +7,7 @@ use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../lib";
+use IdemLoadTest qw(pass_days_sql);
 use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
@@ -17,16 +18,16 @@ my $publisher = IdemTest::new_node(
 	conf => ['autovacuum = off']);
 my $subscriber = IdemTest::new_node('subscriber', conf => ['autovacuum = off']);
 
-my @tables = qw(idem_consumer idem_ring idem_generation_1 idem_generation_2
-  idem_generation_3 idem_kept idem_quarantine);
+my @tables = split /\n/, $publisher->safe_psql('postgres', q{
+	SELECT relname FROM pg_extension, pg_class c WHERE c.oid = ANY (extconfig) AND relkind = 'r'});
 
+# Both servers state the retention in idem_manifest, hence DISTINCT.
 sub contents
 {
-	my ($node, @of) = @_;
+	my ($node) = @_;
 
-	# What the ring waits for, each server finds for itself.
-	return $node->safe_psql('postgres', join ';',
-		map { qq{SELECT '$_', to_jsonb(t) - '{horizon,snapshot_horizon,search_phase}'::text[] FROM $_ t ORDER BY t::text COLLATE "C"} } @of);
+	return $node->safe_psql('postgres', join ';', 'SELECT * FROM idem_check()',
+		map { qq{SELECT DISTINCT '$_', t::text COLLATE "C" FROM $_ t ORDER BY 2} } @tables, 'idem_inbox');
 }
 
 # Records of all kinds under ids of their own.
@@ -48,14 +49,6 @@ sub fill
 	return;
 }
 
-sub step
-{
-	my ($node, $expected) = @_;
-
-	is(IdemTest::take_step($node, 'postgres'), $expected, "maintenance: $expected");
-	return;
-}
-
 # A session of the subscriber that is there all the time.
 my $session = $subscriber->background_psql('postgres');
 
@@ -67,9 +60,7 @@ sub check_subscriber
 	my $batches = join ',', sort keys %known;
 
 	$publisher->wait_for_catchup('move');
-	is(contents($subscriber, @tables),
-		contents($publisher, @tables),
-		"$when: the rows are there");
+	is(contents($subscriber), contents($publisher), "$when: the rows are there");
 	is( $session->query_safe(qq{
 		BEGIN;
 		SELECT b, idem_claim(b || ' plain', 'inventory.reserve'),
@@ -91,15 +82,14 @@ $publisher->safe_psql(
 	'postgres', q{
 	DO $$
 	BEGIN
-		FOR i IN 1 .. 20000 LOOP
+		FOR i IN 1 .. 3000 LOOP
 			PERFORM pg_current_xact_id();
 			COMMIT;
 		END LOOP;
 	END $$});
 
 fill('first');
-is($publisher->safe_psql('postgres', 'SELECT idem_maintain()'),
-	'nothing', 'maintenance: nothing');
+$publisher->safe_psql('postgres', pass_days_sql(10));
 
 # The session learns that there is nothing, and keeps that in mind.
 is( $session->query_safe(q{
@@ -110,7 +100,7 @@ is( $session->query_safe(q{
 
 $publisher->safe_psql('postgres',
 	'CREATE PUBLICATION move FOR TABLE '
-	  . join(', ', @tables, 'idem_resolution'));
+	  . join(', ', @tables));
 $subscriber->safe_psql('postgres',
 	    q{CREATE SUBSCRIPTION move CONNECTION '}
 	  . $publisher->connstr
@@ -124,41 +114,25 @@ is( $sleeper->query_safe(q{SELECT idem_claim('first plain', 'inventory.reserve')
 	'duplicate',
 	'another session knows them');
 
-# The ring turns on the publisher.
-step($publisher, 'opened');
 fill('second');
-check_subscriber('next is open', first => $all, second => $all);
-step($publisher, 'sealed');
-fill('third');
-check_subscriber('the first is sealed',
-	first => $all, second => $all, third => $all);
+check_subscriber('rows', first => $all, second => $all);
+foreach my $batch (qw(third other another))
+{
+	$publisher->safe_psql('postgres', pass_days_sql());
+	fill($batch);
+}
+$publisher->safe_psql('postgres', pass_days_sql());
+is($publisher->safe_psql('postgres', 'SELECT count(group_id) > 0 FROM idem_segments'), 't', 'segments are merged');
+check_subscriber('packed and merged', first => $all, second => $all, third => $all);
 is( $sleeper->query_safe(q{SELECT idem_claim('third plain', 'inventory.reserve')}),
-	'duplicate',
-	'the first is sealed: the other session knows where to look');
+	'duplicate', 'the other session knows where to look');
 $sleeper->quit;
-step($publisher, 'moved');
-check_subscriber('survivors have been moved',
-	first => $all, second => $all, third => $all);
-# What is older than twice the retention goes with the generation.
-$publisher->safe_psql(
-	'postgres', q{
-	UPDATE idem_quarantine SET dismissed_at = last_at - interval '100 years'
-	WHERE message_id = 'first plain';
-	INSERT INTO idem_resolution
-	SELECT resolved_at - interval '100 years', consumer, message_id || ' long ago',
-		   action, changed, role
-	FROM idem_resolution WHERE message_id = 'first resolved'});
-check_subscriber('before the first is emptied',
-	first => $all, second => $all, third => $all);
-is(contents($subscriber, 'idem_resolution'),
-	contents($publisher, 'idem_resolution'),
-	'before the first is emptied: the decisions are there');
-step($publisher, 'emptied');
-check_subscriber('the first is emptied',
-	first => $left, second => $all, third => $all);
-is(contents($subscriber, 'idem_resolution'),
-	contents($publisher, 'idem_resolution'),
-	'the first is emptied: the decisions too old are gone');
+
+$publisher->safe_psql('postgres', q{
+	UPDATE idem_quarantine SET dismissed_at = last_at - interval '100 years' WHERE message_id = 'first plain';
+	SELECT idem_forget('other plain', 'inventory.reserve');} . pass_days_sql(5));
+check_subscriber('expired and forgotten',
+	first => $left, second => $all, other => $all =~ s/duplicate/claimed/r, third => $all);
 
 # The session has the consumers in its cache.
 is( $session->query_safe(q{
@@ -179,7 +153,7 @@ $publisher->safe_psql(
 	UPDATE idem_consumer SET name = 'inventory.reserve'
 	WHERE name = 'stock.reserve'});
 $publisher->safe_psql('postgres',
-	q{SELECT idem_register('mail.confirm', lease => '1 day')});
+	q{SELECT idem_register('mail.confirm', lease => '1 year')});
 $publisher->wait_for_catchup('move');
 is( $session->query_safe(q{
 	BEGIN;
@@ -188,8 +162,7 @@ is( $session->query_safe(q{
 	ROLLBACK}),
 	"claimed\nin_progress", 'and so does its lease');
 
-# The move: consumers go over to the subscriber in the middle of a turn.
-step($publisher, 'opened');
+# The move: consumers go over to the subscriber.
 fill('fourth');
 check_subscriber('before the move',
 	second => $all, third => $all,
@@ -198,11 +171,9 @@ $publisher->safe_psql('postgres', 'SELECT pg_current_xact_id()');
 $subscriber->safe_psql('postgres', 'DROP SUBSCRIPTION move');
 $publisher->stop;
 
-# The first run advances the sequence, and then waits for its own transaction.
-step($subscriber, 'waiting');
-step($subscriber, 'sealed');
-step($subscriber, 'moved');
-step($subscriber, 'emptied');
+is($subscriber->safe_psql('postgres', pass_days_sql(8) . q{SELECT idem_seen('third plain', 'inventory.reserve')}),
+	't', 'the move expires nothing early');
+$subscriber->safe_psql('postgres', pass_days_sql(2));
 is( $session->query_safe(q{
 	SELECT b, idem_claim(b || ' plain', 'inventory.reserve'),
 		   (idem_begin(b || ' half', 'mail.confirm')).outcome,
@@ -211,7 +182,7 @@ is( $session->query_safe(q{
 	join("\n",
 		'third|claimed|needs_reconciliation|claimed',
 		'fourth|duplicate|in_progress|duplicate'),
-	'the ring has turned to the end on the subscriber');
+	'expiry goes on on the subscriber');
 
 # Logical replication leaves sequences out.
 is( scalar $subscriber->psql(

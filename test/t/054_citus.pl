@@ -69,6 +69,7 @@ my $routed_past = 'ERROR:  write to "reservation" in a transaction without'
   $node->psql('b', "INSERT INTO reservation VALUES (1043, 'Dune', 2)");
 like($stderr, qr/\Q$routed_past\E/, 'work on a node without its claim');
 
+$node->safe_psql('a', 'SELECT idem_pack()');
 $node->command_like([ "$examples/carry", 'dbname=a', 'dbname=b' ],
 	qr/^\s+1$/m, 'records follow a shard');
 is((reserve('b', 'm-1', 'Dune'))[0], 'duplicate', 'and are known there');

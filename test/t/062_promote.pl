@@ -65,7 +65,7 @@ foreach my $client (0 .. $clients - 1)
 		'>' => $logs[-1],
 		'2>' => "$file.err");
 }
-IdemTest::poll($primary, 'SELECT count(*) > 300 FROM effect');
+IdemTest::poll($primary, 'SELECT idem_pack() >= 0 AND count(*) > 300 FROM effect');
 $primary->stop('immediate');
 foreach my $run (@runs)
 {

@@ -1,17 +1,18 @@
-# ALTER EXTENSION UPDATE through every version while sessions claim.  No claim
-# fails, and records and consumers stay.
+# ALTER EXTENSION UPDATE through every version, and draining, while sessions claim.
+# No claim fails, and records and consumers stay.
 
 use strict;
 use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../lib";
+use IdemLoadTest qw(drain_sql);
 use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
 my $node = IdemTest::new_node('main', preload => 1, extension => 0,
-	conf => ['idem_inbox.naptime = 1h']);
+	conf => ['idem_inbox.worker = off', 'autovacuum = off']);
 
 $node->safe_psql('postgres', q{
 	CREATE ROLE app LOGIN;
@@ -81,13 +82,18 @@ foreach my $protocol (qw(simple extended prepared))
 }
 my $more = sub {
 	my $now = $node->safe_psql('postgres', 'SELECT last_value FROM delivery');
-	IdemTest::poll($node, "SELECT last_value > $now + 1000 FROM delivery");
+	IdemTest::poll($node, "SELECT last_value > $now + 400 FROM delivery");
 };
 IdemTest::poll($node, q{SELECT count(*) = 6 FROM pg_stat_activity WHERE usename = 'app'});
 $more->();
 foreach my $target (q{TO '1.1'}, '')
 {
 	$node->safe_psql('postgres', "ALTER EXTENSION idem_inbox UPDATE $target");
+	$more->();
+}
+foreach (1 .. 3)
+{
+	$node->safe_psql('postgres', 'SELECT idem_pack(); SELECT idem_maintain()');
 	$more->();
 }
 
@@ -100,6 +106,7 @@ foreach my $load (@load)
 	ok($run->finish && $$said =~ /^number of failed transactions: 0 /m,
 		"no claim failed, protocol $protocol") or diag $$said;
 }
+is($node->safe_psql('postgres', drain_sql()), 'drained', 'the old tables are emptied');
 is( $node->safe_psql('postgres', q{
 		SELECT count(*) - count(DISTINCT message), count(DISTINCT message) - (SELECT last_value / 2 FROM delivery),
 			   count(*) - (SELECT count(*) FROM idem_inbox WHERE starts_with(message_id::text, 'load-') AND consumer = 'mailer')

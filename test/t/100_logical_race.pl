@@ -44,16 +44,17 @@ $first->query_safe('COMMIT');
 is($publisher->safe_psql('postgres', q{SELECT idem_claim('m', 'c')}), 'claimed', 'and is free afterwards');
 same_rows('after a release');
 
-$publisher->pgbench('-n -c 6 -j 2 -t 1000 --random-seed=1', 0, [qr{6000/6000}], [], 'racing claims', {
-	single => q{SELECT idem_claim(nextval('n') / 3, 'c')},
-	batch => q{SELECT count(*) FROM nextval('n') n, idem_claim_many(ARRAY[n / 3, n / 3 + 1], 'c')}});
+$publisher->pgbench('-n -c 6 -j 2 -t 500 --random-seed=1', 0, [qr{3000/3000}], [], 'racing claims', {
+	'single@50' => q{SELECT idem_claim(nextval('n') / 3, 'c')},
+	'pack@1' => q{SELECT idem_pack()},
+	'batch@50' => q{SELECT count(*) FROM nextval('n') n, idem_claim_many(ARRAY[n / 3, n / 3 + 1], 'c')}});
 same_rows('after racing claims');
 
 # A trigger stops one copy between its lookup and its insert, so it surely loses.
 $publisher->safe_psql('postgres', q{
 	CREATE FUNCTION pause() RETURNS trigger LANGUAGE plpgsql AS
 		'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NEW; END';
-	CREATE TRIGGER pause BEFORE INSERT ON idem_generation_1 FOR EACH ROW EXECUTE FUNCTION pause()});
+	CREATE TRIGGER pause BEFORE INSERT ON idem_record FOR EACH ROW EXECUTE FUNCTION pause()});
 my $loser = $publisher->background_psql('postgres');
 $first->query_safe('BEGIN; SELECT pg_advisory_xact_lock(1)');
 $loser->query_until(qr/started/, "\\echo started\nSELECT idem_claim('raced', 'c');\n");

@@ -77,6 +77,9 @@ $standby->start;
 sql(q{SELECT idem_claim('old', 'c'); SELECT idem_begin('begun', 'c'); SELECT idem_claim('later', 'c')});
 $standby->stop;
 
+cmp_ok(sql('SET synchronous_commit = local; SELECT idem_pack()'), '>', 0, 'packing without the standby');
+is(redeliver('old'), 'duplicate', 'does not delay a record that the standby has');
+
 like(cancel_waiting(q{SELECT idem_claim('delayed', 'c'), idem_complete('begun', 'c')}),
 	qr/claimed.*committed locally/s, 'a commit that no standby has');
 is(redeliver('old'), 'duplicate', 'an old record needs no standby');
@@ -89,8 +92,13 @@ like(cancel_waiting("SELECT $_"), qr/\A\S* ?ERROR:  canceling statement/, "a can
   foreach q{idem_claim('delayed', 'c')}, q{idem_claim_strict('delayed', 'c')},
   q{idem_begin('delayed', 'c')}, q{idem_dead('delayed', 'c', 'x')}, q{idem_complete('begun', 'c')};
 
-sql('SET synchronous_commit = local; VACUUM FREEZE idem_generation_1');
+sql('SET synchronous_commit = local; VACUUM FREEZE idem_record');
 is(redeliver('delayed'), 'busy', 'freezing does not make it durable');
+is(sql('SET synchronous_commit = local; SELECT idem_pack()'), 2, 'it is packed');
+is(redeliver('delayed'), 'busy', 'which does not either');
+is(sql(q{SELECT idem_seen('old', 'c'), idem_seen('delayed', 'c')}), 't|f', 'for idem_seen too');
+sql('SET synchronous_commit = local; VACUUM (FULL, FREEZE) idem_history_block');
+is(redeliver('delayed'), 'busy', 'nor does rewriting history');
 $primary->restart;
 is(redeliver('delayed'), 'busy', 'nor does a restart');
 
@@ -105,6 +113,7 @@ is(sql(q{SELECT idem_claim('old', 'c')}), 'duplicate', 'as are old records');
 # Cut the standby off, end a commit's wait, redeliver, and fail over.
 $standby->stop;
 cancel_waiting(q{SELECT idem_claim('lost', 'c')});
+sql('SET synchronous_commit = local; SELECT idem_pack()');
 my @acknowledged = grep { redeliver($_) eq 'duplicate' } qw(old delayed lost);
 
 $session = start_waiting(q{SELECT idem_claim('lost', 'c')});

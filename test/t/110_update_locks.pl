@@ -1,4 +1,4 @@
-# The update to 1.1 holds no lock while it waits, so it cannot deadlock with a
+# The update holds no lock while it waits, so it cannot deadlock with a
 # transaction, whichever relation that transaction locked first.
 
 use strict;
@@ -9,7 +9,7 @@ use lib "$FindBin::RealBin/../lib";
 use IdemTest;
 use Test::More;
 
-my $node = IdemTest::new_node('main', extension => 0, conf => ['autovacuum = off']);
+my $node = IdemTest::new_node('main', extension => 0, conf => [ 'autovacuum = off', 'max_prepared_transactions = 1' ]);
 $node->safe_psql('postgres', q{
 	CREATE EXTENSION idem_inbox VERSION '1.0';
 	SELECT idem_register('c')});
@@ -39,6 +39,12 @@ foreach my $first (q{SELECT idem_claim('first', 'c')},
 $consumer->query_safe(q{BEGIN; SELECT idem_claim('first', 'c')});
 like(($node->psql('postgres', q{SET lock_timeout = '10ms'; ALTER EXTENSION idem_inbox UPDATE}))[2],
 	qr/canceling statement due to lock timeout/, 'the update obeys lock_timeout');
+
+$consumer->query_safe(q{PREPARE TRANSACTION 'claim'});
+$admin->query_until(qr/started/, "\\echo started\nALTER EXTENSION idem_inbox UPDATE;\n");
+IdemTest::poll($node, "SELECT EXISTS (SELECT FROM pg_locks WHERE pid = $pid AND NOT granted)");
+$consumer->query_safe(q{COMMIT PREPARED 'claim'});
+is($admin->query_safe(q{SELECT idem_claim('first', 'c')}), 'duplicate', 'it waits for a prepared transaction');
 
 $_->quit foreach $consumer, $admin;
 $node->stop;

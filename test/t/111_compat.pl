@@ -40,8 +40,8 @@ $node->safe_psql('postgres', 'ALTER EXTENSION idem_inbox UPDATE');
 like(run_as('NONE', 'BEGIN; CREATE SCHEMA idem_compat AUTHORIZATION app; CREATE EXTENSION idem_inbox_compat'),
 	qr/schema "idem_compat" already exists/, "another role's schema is not adopted");
 
-is(run_as('NONE', 'SELECT count(*) FROM idem_generation WHERE "table" = relation'),
-	3, 'idem_generation has both column names');
+is(run_as('NONE', 'SELECT bool_and("table" = relation) FROM idem_generation'),
+	't', 'idem_generation has both column names');
 is(run_as('NONE', 'SHOW idem_inbox.max_failing'), 10_001, 'max_failing may exceed 10000');
 my $claim = q{SET idem_inbox.require_complete = on; BEGIN; SELECT idem_claim(gen_random_uuid()::text, 'c')};
 like(run_as('app', "$claim; COMMIT"), qr/did not complete 1 claim/, 'require_complete is enforced');
@@ -70,6 +70,7 @@ like(run_as('reader', "SELECT idem_compat.$_"), qr/permission denied for functio
 	"$_ needs a grant")
   foreach q{idem_begin('m', 'c')}, q{idem_status('m', 'c')}, 'idem_complete()', q{idem_complete('1')};
 
+$node->safe_psql('postgres', 'SELECT idem_pack()');
 my ($dump) = run_command([ 'pg_dump', $node->connstr('postgres') ]);
 $node->safe_psql('postgres', 'CREATE DATABASE restored');
 $node->safe_psql('restored', $dump);

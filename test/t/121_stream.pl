@@ -28,8 +28,7 @@ foreach my $database (qw(subscriber restored))
 	query("CREATE DATABASE $database");
 }
 query(<<'SQL');
-CREATE PUBLICATION positions FOR TABLE idem_consumer, idem_stream,
-	idem_generation_1, idem_generation_2, idem_generation_3, idem_kept;
+CREATE PUBLICATION positions FOR TABLE idem_consumer, idem_stream, idem_record;
 SELECT pg_create_logical_replication_slot('positions', 'pgoutput');
 SQL
 my $connection = $node->connstr . ' dbname=postgres';

@@ -42,8 +42,8 @@ foreach my $database (qw(unmaintained maintained))
 	is($node->safe_psql($database, pass_days_sql(15, 15) . claim_sql('m', 'c')),
 		'duplicate', "$database: records are kept on day 30");
 }
-is($node->safe_psql('unmaintained', pass_days_sql(60, 90) . $count),
-	'0', 'records expire by the stored retention');
+is($node->safe_psql('unmaintained', pass_days_sql(59) . $count . pass_days_sql(6) . $count),
+	"20\n0", 'records expire by the stored retention');
 is( $node->safe_psql('maintained',
 		q{SET idem_inbox.retention = '14d';} . pass_days_sql(0, 15) . $count . $retention),
 	"0\n14 days|session",

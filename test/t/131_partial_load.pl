@@ -57,12 +57,14 @@ $node->safe_psql('postgres', outcome_function());
 my @versions = ('1.0', '1.1', $node->safe_psql('postgres', q{SELECT extversion FROM pg_extension WHERE extname = 'idem_inbox'}));
 foreach my $version (@versions)
 {
+	my $pack = $version eq $versions[-1] ? 'SELECT idem_pack();' : '';
+
 	$node->safe_psql('postgres', qq{CREATE DATABASE "$version"});
 	$node->safe_psql($version, qq{
 		CREATE EXTENSION idem_inbox VERSION '$version';
 		SELECT idem_register('c'), idem_register('long', retention => '10 years', renew => true), idem_register('gone');
 		SELECT idem_claim('m', name) FROM idem_consumer;
-		CALL idem_unregister('gone'); $maintain});
+		$pack CALL idem_unregister('gone'); $maintain});
 }
 my $dump = dump_tables($node, $versions[-1]);
 

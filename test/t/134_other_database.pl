@@ -32,30 +32,25 @@ $neighbor->query_safe('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT pg_current_
 is(sql(claim_sql('m', 'c') . pass_days_sql(15, 15) . $count), "claimed\n0", 'records expire');
 is(sql(q{CALL idem_unregister('c'); SELECT count(*) FROM idem_consumer}), '0', 'idem_unregister() returns');
 
-# Snapshots of this database still count, though all have the same xmin.
-sql(claim_sql('m', 'c') . q{SELECT idem_begin('unfinished', 'c');} . pass_days_sql(15));
-my ($exporter, $importer, $newer) = map { $node->background_psql('postgres') } 1 .. 3;
-my $begin = 'BEGIN ISOLATION LEVEL REPEATABLE READ;';
-my ($pid, $snapshot) = split /\|/,
-  $exporter->query_safe("$begin SELECT pg_backend_pid(), pg_export_snapshot()");
-like(sql(pass_days_sql(15) . $count . $waits_for),
-	qr/^21\ntransaction of pid $pid,/, 'an older snapshot is waited for, and named');
-$importer->query_safe("$begin SET TRANSACTION SNAPSHOT '$snapshot'");
-$exporter->query_safe('COMMIT');
-sql(pass_days_sql(0));
-is($importer->query_safe($count), '21', 'so is a transaction that imported it');
-$newer->query_safe("$begin SELECT 1");
-$importer->query_safe('COMMIT');
-is(sql(pass_days_sql(0) . $count), '1', 'a newer snapshot is not');
-$_->quit foreach $exporter, $importer, $newer;
+# A snapshot of this database delays only vacuuming, and keeps its records.
+my $reader = $node->background_psql('postgres');
+sql(claim_sql('m', 'c') . pass_days_sql());
+$reader->query_safe('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1');
+is(sql(pass_days_sql(15) . $count), '0', 'records expire beside an older snapshot');
+is($reader->query_safe($count), '20', 'which still sees them');
+$reader->quit;
 
-like( sql(q{
-		BEGIN; SELECT pg_current_xact_id(); PREPARE TRANSACTION 'ours';
-		UPDATE idem_ring SET current = current;} . pass_days_sql(15) . $waits_for),
-	qr/prepared transaction 'ours'/, 'a prepared transaction of this database is waited for, and named');
-is(sql(q{COMMIT PREPARED 'ours'; SELECT idem_maintain()}), 'moved', 'until it ends');
 $neighbor->query_safe('COMMIT');
 $node->safe_psql('other', q{ROLLBACK PREPARED 'forgotten'});
+
+my $older = $node->background_psql('postgres');
+my $pid = $older->query_safe('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT pg_backend_pid()');
+like(sql(claim_sql('m', 'c') . pass_days_sql() . $waits_for), qr/transaction of pid $pid,/,
+	'vacuuming waits for a snapshot, and names it');
+$older->quit;
+like( sql(q{BEGIN; SELECT pg_current_xact_id(); PREPARE TRANSACTION 'ours';} . pass_days_sql(15) . $waits_for),
+	qr/prepared transaction 'ours'/, 'or a prepared transaction');
+is(sql(q{COMMIT PREPARED 'ours'; SELECT idem_maintain()}), 'vacuumed', 'until it ends');
 
 sub is_maintained
 {
@@ -86,8 +81,8 @@ $neighbor->query_safe(q{
 	EXCEPTION WHEN query_canceled THEN
 		PERFORM pg_sleep(10000);
 	END $$;
-	CREATE TRIGGER hang BEFORE TRUNCATE ON idem_generation_1 EXECUTE FUNCTION hang();
-	INSERT INTO idem_ring (current, previous_sealed, previous_age) VALUES (2, true, '1 year');
+	INSERT INTO idem_ring DEFAULT VALUES;
+	CREATE TRIGGER hang BEFORE UPDATE ON idem_ring EXECUTE FUNCTION hang();
 	COMMIT});
 my $workers = q{FROM pg_stat_activity WHERE backend_type = 'idem_inbox worker' AND datname = 'other'};
 IdemTest::poll($node, "SELECT wait_event = 'PgSleep' $workers");

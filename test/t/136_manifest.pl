@@ -12,7 +12,7 @@ use Test::More;
 
 my $node = IdemTest::new_node('main', conf => [ 'autovacuum = off', 'max_prepared_transactions = 1' ]);
 my $maintain = "SELECT idem_maintain() \\gset\n";
-my $start = empty_sql() . q{SELECT idem_claim('m', 'c'), idem_claim('m', 'd') \gset} . "\n";
+my $start = empty_sql() . q{SELECT idem_claim('m', 'c'), idem_claim('m', 'd') \gset} . "\nSELECT idem_pack() \\gset\n";
 my $claims = q{SELECT idem_claim('m', 'c'), idem_claim('m', 'd'), problem FROM idem_load_problem();};
 my $entries = q{
 	SELECT string_agg(concat_ws(' ', kind, consumer_id, name, retention), ', ' ORDER BY consumer_id)

@@ -39,7 +39,7 @@ SQL
 
 # A new consumer's number is checked against the rows of every table.
 my $holder = $node->background_psql('postgres');
-foreach my $table ('idem_generation_3', 'idem_quarantine', 'idem_stream')
+foreach my $table ('idem_generation_3', 'idem_record', 'idem_history_segment', 'idem_quarantine', 'idem_stream')
 {
 	$holder->query_safe("BEGIN; LOCK $table");
 	is(run_as('admin', q{SET lock_timeout = '1s'; SELECT idem_claim('m', 'first', max_wait => '0')}),
@@ -103,6 +103,8 @@ foreach my $statement (
 	'REINDEX INDEX idem_consumer_name_key',
 	'REINDEX INDEX idem_consumer_pkey',
 	'LOCK idem_generation_3',
+	'LOCK idem_record',
+	'LOCK idem_history_segment',
 	'LOCK idem_stream',
 	'LOCK idem_manifest',
 	'LOCK idem_quarantine')

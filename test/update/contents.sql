@@ -24,7 +24,7 @@ WITH acl(name, acl) AS (
 	UNION ALL SELECT (relname, relowner::regrole, reloptions)::text FROM pg_class WHERE relname = 'paid'
 	UNION ALL SELECT (paid, paid_count, rotation, was_seen())::text FROM paid, paid_count, rotation
 	UNION ALL SELECT mismatches::text FROM mismatches
-	UNION ALL SELECT (name, role)::text FROM generations g(name)
+	UNION ALL SELECT role FROM generations WHERE role = 'current'
 	UNION ALL SELECT note FROM notes
 )
 SELECT fact FROM facts ORDER BY fact COLLATE "C";

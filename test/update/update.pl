@@ -1,11 +1,12 @@
 # Fills databases with the release built in $RELEASE_DIR, then brings them to
-# this build in place and by dump.  Run by test/update/run.
+# this build in place, by dump and by subscription.  Run by test/update/run.
 
 use strict;
 use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../lib";
+use IdemLoadTest qw(drain_sql pass_days_sql);
 use IdemTest;
 use IPC::Run;
 use PostgreSQL::Test::Utils;
@@ -17,10 +18,16 @@ my $update = 'ALTER EXTENSION idem_inbox UPDATE';
 my $node = IdemTest::new_node('main', preload => 1, extension => 0,
 	conf => [ slurp_file("$ENV{RELEASE_DIR}/load.conf"),
 		'idem_inbox.worker = off', 'autovacuum = off', 'wal_level = logical',
+		'max_wal_senders = 10', 'max_prepared_transactions = 2',
 		q{search_path = '"My Inbox", public'} ]);
+my $subscriber = IdemTest::new_node('subscriber', extension => 0,
+	conf => [ 'autovacuum = off', 'wal_retrieve_retry_interval = 50ms' ]);
 
 # Each database is named for the last maintenance step that the release took.
-my %schemas = (sealed => 'public', opened => 'My Inbox');
+my %schemas = (sealed => 'public', opened => 'My Inbox', emptied => 'public');
+my $records = q{
+	SELECT consumer, message_id, state, received_at, completed_at, attempt, lease_until, fingerprint, result
+	FROM idem_inbox;};
 
 sub run_script
 {
@@ -30,13 +37,18 @@ sub run_script
 	return $node->safe_psql($database, $preamble . slurp_file("$here/$file"));
 }
 
+# Turns the release's ring.
 sub maintain_until
 {
 	my ($database, $step) = @_;
 
 	foreach (1 .. 100)
 	{
-		return if IdemTest::take_step($node, $database) eq $step;
+		return if $step eq $node->safe_psql($database, q{
+			UPDATE idem_ring
+			SET current_age = '100 years',
+				previous_age = CASE WHEN previous_sealed THEN '100 years'::interval ELSE '0' END;
+			SELECT idem_maintain()});
 	}
 	die "$database: maintenance never reported \"$step\"\n";
 }
@@ -88,7 +100,17 @@ sub check_redelivery
 		"$database: redelivery $name");
 }
 
-my (%contents, %dumps);
+sub check_draining
+{
+	my ($server, $database, $expected) = @_;
+
+	is($server->safe_psql($database, drain_sql() . 'SELECT * FROM idem_check()'),
+		'drained', "$database: the old tables are emptied");
+	return IdemTest::same_lines($server->safe_psql($database, $records), $expected,
+		"$database: no record is lost, changed or doubled");
+}
+
+my (%contents, %dumps, %records);
 $node->safe_psql('postgres', q{
 	CREATE ROLE app; CREATE ROLE delegate; CREATE ROLE admin SUPERUSER;
 	CREATE EXTENSION idem_inbox});
@@ -103,8 +125,27 @@ foreach my $database (sort keys %schemas)
 	$node->safe_psql($database,
 		qq{CREATE SCHEMA IF NOT EXISTS "$schemas{$database}"; CREATE EXTENSION idem_inbox});
 	run_script($database, 'fill.sql', round => 'first');
+	$node->safe_psql($database,
+		'CREATE PUBLICATION move FOR TABLE ' . join ', ', grep { !/_seq$|departures/ } keys %released_tables);
+	$subscriber->safe_psql('postgres', "CREATE DATABASE ${database}_subscribed");
+	$subscriber->safe_psql("${database}_subscribed", sprintf q{
+		CREATE EXTENSION idem_inbox;
+		CREATE SUBSCRIPTION move CONNECTION '%s dbname=%s' PUBLICATION move}, $node->connstr, $database);
+	$subscriber->wait_for_subscription_sync($node, 'move', "${database}_subscribed");
+
 	maintain_until($database, $database);
 	run_script($database, 'fill.sql', round => 'second');
+	$records{$database} = $node->safe_psql($database, $records);
+	$node->wait_for_catchup('move');
+	IdemTest::same_lines($subscriber->safe_psql("${database}_subscribed", "DROP SUBSCRIPTION move; $records"),
+		$records{$database}, "$database: a subscriber has the records");
+	check_draining($subscriber, "${database}_subscribed", $records{$database});
+	is( $subscriber->safe_psql("${database}_subscribed", pass_days_sql(13) . q{
+			SELECT DISTINCT idem_claim(message_id::text, consumer) FROM idem_inbox WHERE state = 'completed';
+			SELECT count(*) FROM idem_inbox}),
+		"duplicate\n" . split(/\n/, $records{$database}), "$database: and keeps them after the cutover");
+	$node->safe_psql($database, 'DROP PUBLICATION move');
+
 	$node->safe_psql($database, q{
 		SELECT idem_claim_position('orders', 7, 'ledger');
 		SELECT idem_dead_position('orders', 8, 'ledger', 'unreadable', '{"order": 8}')})
@@ -112,6 +153,19 @@ foreach my $database (sort keys %schemas)
 	run_script($database, 'application.sql', schema => $schemas{$database});
 	$contents{$database} = run_script($database, 'contents.sql');
 	$dumps{$database} = dump_of($database, $database eq 'opened' ? '--quote-all-identifiers' : ());
+}
+$subscriber->stop;
+isnt($node->safe_psql('opened', q{SELECT count(*) FROM idem_generation_1 WHERE completed_at = '-infinity'}),
+	0, 'there are placeholders');
+isnt($node->safe_psql('emptied', 'SELECT count(*) FROM idem_kept'), 0, 'and kept records') unless $early;
+
+foreach my $source (qw(opened sealed))
+{
+	$node->safe_psql('postgres', "CREATE DATABASE ${source}_pending TEMPLATE $source");
+	$node->safe_psql("${source}_pending", qq{
+		BEGIN;
+		SELECT idem_claim('pending', 'ledger'), idem_complete('first-stalled', 'ledger', attempt => 2);
+		PREPARE TRANSACTION '$source'});
 }
 
 $node->append_conf('postgresql.conf', slurp_file($ENV{TEMP_CONFIG}));
@@ -146,8 +200,26 @@ else
 	IdemTest::same_lines(run_script('not_updated', 'contents.sql'), $contents{sealed},
 		'contents before the update');
 	check_redelivery('not_updated', 'before the update');
-	maintain_until('not_updated', 'emptied') foreach 1 .. 2;
-	check_redelivery('not_updated', 'after two rotations');
+	like(join('', $node->psql('not_updated', 'SELECT idem_maintain()')), qr/waiting.*paused.*$update/s,
+		'maintenance asks for the update');
+}
+
+foreach my $case ([ 'opened', 'COMMIT', 'duplicate|duplicate' ], [ 'sealed', 'ROLLBACK', 'claimed|needs_reconciliation' ])
+{
+	my ($source, $end, $outcomes) = @$case;
+	my $database = "${source}_pending";
+	my $claims = q{SELECT idem_claim('pending', 'ledger', max_wait => '0')};
+
+	is($node->safe_psql($database, "$claims, idem_claim('meanwhile', 'ledger')"),
+		'busy|claimed', "$database: a prepared claim holds its message")
+	  unless $early;
+	like(($node->psql($database, "SET lock_timeout = '100ms'; $update"))[2], qr/lock timeout/,
+		"$database: the update waits for it");
+	is( $node->safe_psql($database, qq{
+			$end PREPARED '$source'; $update;} . drain_sql() . qq{
+			$claims, idem_claim('first-stalled', 'ledger');
+			SELECT idem_claim('meanwhile', 'ledger')}),
+		"drained\n$outcomes\n" . ($early ? 'claimed' : 'duplicate'), "$database: after $end PREPARED");
 }
 
 my ($status, undef, $messages) = $node->psql('postgres', $update);
@@ -185,10 +257,15 @@ foreach my $source (sort keys %schemas)
 		is($node->safe_psql($database, q{SET ROLE app; SELECT idem_position('orders', 'ledger')}),
 			8, "$database: stream positions")
 		  if $released_tables{idem_stream};
-		maintain_until($database, 'emptied') foreach 1 .. 2;
-		check_redelivery($database, 'after two rotations');
-		is($node->safe_psql($database, q{SELECT count(*) FROM idem_inbox WHERE consumer = 'mailer'}),
-			0, "$database: records with the default retention expire");
+		$node->safe_psql($database, 'SELECT idem_maintain()');
+		check_redelivery($database, 'while draining');
+		check_draining($node, $database, $records{$source});
+
+		my $seen = q{SELECT idem_seen(md5('second1')::uuid::text, 'mailer');};
+		is( $node->safe_psql($database, pass_days_sql(13) . $seen . pass_days_sql(2)
+				  . q{SELECT count(*) FROM idem_inbox WHERE consumer = 'mailer'}),
+			"t\n0", "$database: records expire after the default retention");
+		check_redelivery($database, 'with a longer one');
 	}
 }
 

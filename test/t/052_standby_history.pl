@@ -1,11 +1,12 @@
-# The ring turns on the primary, and a hot standby's answers follow; it holds
-# up no turn itself; promoted in the middle of one, it goes on with it.
+# A hot standby's answers follow packing, merging and expiry on the primary;
+# once promoted, it goes on with them.
 
 use strict;
 use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../lib";
+use IdemLoadTest qw(pass_days_sql);
 use IdemTest;
 use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
@@ -16,32 +17,22 @@ use Test::More;
 my $primary = IdemTest::new_node(
 	'primary',
 	init => { allows_streaming => 1 },
-	conf => [ 'autovacuum = off', 'max_standby_streaming_delay = -1' ]);
+	conf => [ 'autovacuum = off', 'max_standby_streaming_delay = -1', 'wal_receiver_status_interval = 1' ]);
 $primary->backup('base');
 my $standby = PostgreSQL::Test::Cluster->new('standby');
 $standby->init_from_backup($primary, 'base', has_streaming => 1);
 $standby->start;
 
-my $node = $primary;
-
 sub fill
 {
 	my ($batch) = @_;
 
-	$node->safe_psql(
+	$primary->safe_psql(
 		'postgres', qq{
 		SELECT idem_claim('$batch plain', 'inventory.reserve');
 		SELECT idem_begin('$batch half', 'inventory.reserve');
 		SELECT idem_begin('$batch done', 'inventory.reserve');
 		SELECT idem_complete('$batch done', 'inventory.reserve', '"$batch"')});
-	return;
-}
-
-sub step
-{
-	my ($expected) = @_;
-
-	is(IdemTest::take_step($node, 'postgres'), $expected, "maintenance: $expected");
 	return;
 }
 
@@ -62,16 +53,13 @@ sub standby_says
 				   idem_result('$batch done', 'inventory.reserve')}),
 			$expected{$batch}, "$when: $batch");
 	}
-	is( $session->query_safe(q{
-		SELECT relation, role, next_step FROM idem_generation ORDER BY role}),
-		$primary->safe_psql('postgres', q{
-		SELECT relation, role, next_step FROM idem_generation ORDER BY role}),
-		"$when: the ring");
-	is( $session->query_safe(q{
-		SELECT message_id, reason, resolve FROM idem_attention ORDER BY 1}),
-		$primary->safe_psql('postgres', q{
-		SELECT message_id, reason, resolve FROM idem_attention ORDER BY 1}),
-		"$when: what needs attention");
+	my $views = q{
+		SELECT * FROM idem_inbox ORDER BY message_id;
+		SELECT relation, role, next_step FROM idem_generation ORDER BY role;
+		SELECT * FROM idem_segments ORDER BY 1;
+		SELECT message_id, reason, resolve FROM idem_attention ORDER BY 1;
+		SELECT * FROM idem_check()};
+	is($session->query_safe($views), $primary->safe_psql('postgres', $views), "$when: the views");
 	return;
 }
 
@@ -90,52 +78,44 @@ foreach my $call (
 	like($stderr, qr/ERROR:\s+25006$/, "$call is refused");
 }
 
-is($primary->safe_psql('postgres', 'SELECT idem_maintain()'),
-	'nothing', 'maintenance: nothing');
-step('opened');
-fill('second');
-my %known = (
-	first => 't|needs_reconciliation|"first"',
-	second => 't|needs_reconciliation|"second"');
-standby_says('next is open', %known);
-step('sealed');
-standby_says('the first is sealed', %known);
+my %known = (first => 't|needs_reconciliation|"first"');
+$primary->safe_psql('postgres', pass_days_sql(10));
+standby_says('packed', %known);
+foreach my $batch (qw(second third fourth))
+{
+	fill($batch);
+	$primary->safe_psql('postgres', pass_days_sql());
+	$known{$batch} = qq{t|needs_reconciliation|"$batch"};
+}
+is($primary->safe_psql('postgres', 'SELECT count(group_id) FROM idem_segments'), 4, 'the segments are merged');
+standby_says('merged', %known);
+$primary->safe_psql('postgres', q{SELECT idem_forget('fourth plain', 'inventory.reserve')});
+$known{fourth} =~ s/t/f/;
+standby_says('forgotten', %known);
 
-# Somebody who looks for long.  A transaction that kept the generation locked
-# would stop replay at its TRUNCATE.
-my $looker = $standby->background_psql('postgres');
-is( $looker->query_safe(q{
-	BEGIN ISOLATION LEVEL REPEATABLE READ;
-	SELECT idem_seen('first plain', 'inventory.reserve'),
-		   state, idem_result('first done', 'inventory.reserve')
-	FROM idem_status('first half', 'inventory.reserve')}),
-	't|needs_reconciliation|"first"', 'somebody looks');
-step('moved');
-standby_says('survivors have been moved', %known);
-step('emptied');
+# A report keeps its snapshot and its locks, and holds up neither expiry nor replay.
+$standby->append_conf('postgresql.conf', 'hot_standby_feedback = on');
+$standby->reload;
+my $report = $standby->background_psql('postgres');
+my $records = $report->query_safe('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM idem_inbox');
+IdemTest::poll($primary, 'SELECT backend_xmin IS NOT NULL FROM pg_stat_replication');
+$primary->safe_psql('postgres', pass_days_sql(5));
 $known{first} = 'f|needs_reconciliation|';
-standby_says('the first is emptied', %known);
-is( $looker->query_safe(
-		q{SELECT idem_seen('second plain', 'inventory.reserve'); COMMIT}),
-	't', 'and was in nobody\'s way');
-$looker->quit;
+standby_says('expired', %known);
+is($report->query_safe('SELECT count(*) FROM idem_inbox'), $records, 'an older snapshot keeps its records');
+$report->quit;
 
-# Another turn, which the primary does not survive.
-step('opened');
-fill('third');
-$known{third} = 't|needs_reconciliation|"third"';
-standby_says('the last step of the primary', %known);
 my $claimer = $primary->background_psql('postgres');
 $claimer->query_safe(q{
 	BEGIN;
-	SELECT idem_claim('lost', 'inventory.reserve')});
+	SELECT idem_claim('lost', 'inventory.reserve');
+	SELECT idem_pack()});
 $primary->wait_for_catchup($standby);
 $primary->stop('immediate');
 $claimer->{run}->finish;
 $standby->promote;
-$node = $standby;
 
-# The session was there before; its claims go by the view that it has now.
+# The session was there before.
 is( $session->query_safe(q{
 	SELECT idem_claim(b || ' plain', 'inventory.reserve'),
 		   (idem_begin(b || ' half', 'inventory.reserve')).outcome,
@@ -145,13 +125,11 @@ is( $session->query_safe(q{
 	'after promotion: what was claimed is known');
 is( $session->query_safe(q{
 	SELECT idem_claim('lost', 'inventory.reserve'),
-		   idem_claim('fourth', 'inventory.reserve'),
+		   idem_claim('fourth plain', 'inventory.reserve'),
 		   (idem_begin('first half', 'inventory.reserve')).outcome}),
 	'claimed|claimed|needs_reconciliation',
 	'after promotion: what was not committed can be claimed');
-step('sealed');
-step('moved');
-step('emptied');
+$standby->safe_psql('postgres', pass_days_sql(10));
 is( $session->query_safe(q{
 	SELECT (idem_begin(b || ' half', 'inventory.reserve')).outcome
 	FROM unnest('{first,second,third}'::text[]) b}),
@@ -160,9 +138,9 @@ is( $session->query_safe(q{
 	SELECT idem_claim('second plain', 'inventory.reserve'),
 		   idem_claim('third plain', 'inventory.reserve'),
 		   idem_claim('lost', 'inventory.reserve'),
-		   idem_claim('fourth', 'inventory.reserve')}),
-	'claimed|duplicate|duplicate|duplicate',
-	'the ring has turned to the end on the new primary');
+		   idem_claim('fourth plain', 'inventory.reserve')}),
+	'claimed|claimed|duplicate|duplicate',
+	'expiry goes on on the new primary');
 $session->quit;
 
 $standby->stop;

@@ -1,0 +1,82 @@
+# History that lacks rows refuses only the consumers in it, is reported, and can
+# be accepted for good.
+
+use strict;
+use warnings;
+
+use FindBin;
+use lib "$FindBin::RealBin/../lib";
+use IdemLoadTest qw(claim_sql dump_tables empty_sql outcome_function pass_days_sql);
+use IdemTest;
+use Test::More;
+
+my $node = IdemTest::new_node('main', conf => ['autovacuum = off']);
+my $findings = q{
+	SELECT regexp_replace(problem, '\d+', 'N') FROM idem_load_problem();
+	SELECT status FROM idem_health() WHERE "check" = 'ring';
+	SELECT count(*) > 0 FROM idem_check();};
+
+sub sql
+{
+	my @statements = @_;
+
+	return $node->safe_psql('postgres', join "\n", @statements);
+}
+
+# SQL that prints the distinct outcomes of each consumer's messages, and stores nothing.
+my $deliver = q{
+	BEGIN;
+	SELECT string_agg(DISTINCT outcome(format('idem_claim(%L, %L)', md5(i::text), c)), ',')
+	FROM unnest('{damaged,whole}'::text[]) c, generate_series(1, 800) i GROUP BY c ORDER BY c;
+	ROLLBACK;};
+
+sql(outcome_function(), map { "SELECT count(idem_claim(md5(i::text), '$_')) FROM generate_series(1, 800) i; SELECT idem_pack();" }
+	  qw(whole damaged));
+my $dump = dump_tables($node, 'postgres');
+my $segment = sql('SELECT max(segment_id) FROM idem_segments');
+my @blocks = split /\n/, sql("SELECT last_hash FROM idem_history_block WHERE segment_id = $segment ORDER BY 1");
+cmp_ok(scalar @blocks, '>=', 3, 'a segment has several blocks');
+
+sub load_without
+{
+	my ($omitted) = @_;
+
+	return empty_sql(), map { $dump->{$_} } grep { $_ ne $omitted } sort keys %$dump;
+}
+
+my $lacks_rows = "segment N of the history lacks rows\nerror\nt";
+my $session = $node->background_psql('postgres');
+foreach my $case ([ 'last', $blocks[-1], $lacks_rows ], [ 'second', $blocks[1], "\nok\nt" ])
+{
+	my ($name, $block, $reported) = @$case;
+
+	sql(load_without(''), "DELETE FROM idem_history_block WHERE segment_id = $segment AND last_hash = $block");
+	is($session->query_safe($deliver), "55000,duplicate\nduplicate", "without the $name block, only its consumer is refused");
+	is(sql($findings), $reported, 'the findings');
+	is(sql('SELECT idem_accept_load(); SELECT idem_accept_load()'), "t\nf", 'it is accepted once');
+	is($session->query_safe($deliver), "claimed,duplicate\nduplicate", 'and only its records are lost');
+}
+is(sql(pass_days_sql(1), $findings, $deliver), "\nok\nf\nclaimed,duplicate\nduplicate", 'that lasts through maintenance');
+my $accepted = dump_tables($node, 'postgres');
+is(sql(empty_sql(), @{$accepted}{ sort keys %$accepted }, $findings, $deliver),
+	"\nok\nf\nclaimed,duplicate\nduplicate", 'and in a dump');
+$session->quit;
+
+# The COPY of one table has failed.
+foreach my $case (
+	[ 'block', "$lacks_rows\n55000\n55000", 'claimed' ],
+	[ 'segment', "segment N is missing from table idem_history_segment\nerror\nt\nclaimed\nclaimed", 'claimed' ],
+	[ 'filter', "\nok\nt\nduplicate\nduplicate", 'duplicate' ])
+{
+	my ($table, $before, $after) = @$case;
+
+	is(sql(load_without("idem_history_$table"), $findings, $deliver, claim_sql('m', 'new')),
+		"$before\nclaimed", "without idem_history_$table");
+	is(sql('SELECT idem_accept_load();', pass_days_sql(1), $findings, $deliver),
+		"t\n\nok\nf\n$after\n$after", 'and after accepting that');
+}
+is(sql(load_without('idem_history_block'), $dump->{idem_history_block}, $findings, $deliver),
+	"\nok\nf\nduplicate\nduplicate", 'loading the missing table also ends the refusal');
+
+$node->stop;
+done_testing();
