@@ -84,7 +84,13 @@ BEGIN;
 DELETE FROM idem_history_segment WHERE segment_id IN (:second, :last);
 SELECT count(*) FROM idem_check() WHERE problem LIKE '% is missing';
 SELECT replace(problem, :'second', 'N') FROM idem_load_problem();
+SAVEPOINT refused;
+\set VERBOSITY sqlstate
+SELECT idem_claim('it may have been there', 'anyone');
+ROLLBACK TO refused;
+\set VERBOSITY default
 SELECT idem_accept_load();
+SELECT idem_claim('it may have been there', 'anyone'), idem_release('it may have been there', 'anyone');
 TABLE problems;
 SELECT count(*) FROM idem_inbox;
 ROLLBACK;

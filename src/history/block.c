@@ -130,16 +130,22 @@ idem_blocks_problem(const IdemBlockScan *scan)
 #define SALVAGE_HINT \
 	"Restore the inbox again, or call idem_accept_load() to continue without those records."
 
+void
+idem_segment_lacks_rows(int64 id, IdemRelation table)
+{
+	ereport(ERROR,
+			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+			 errmsg("segment %lld of the history lacks rows", (long long) id),
+			 errdetail("Table \"%s\" is incomplete.", idem_relation_name(table)),
+			 errhint(SALVAGE_HINT)));
+}
+
 /* Errors: 55000 if rows are missing, XX001 if one is damaged. */
 void
 idem_blocks_check(const IdemBlockScan *scan)
 {
 	if (scan->missing)
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("segment %lld of the history lacks rows", (long long) scan->segment->id),
-				 errdetail("Table \"idem_history_block\" is incomplete."),
-				 errhint(SALVAGE_HINT)));
+		idem_segment_lacks_rows(scan->segment->id, IDEM_BLOCK_TABLE);
 	if (idem_blocks_problem(scan) != NULL)
 		ereport(ERROR,
 				(errcode(ERRCODE_DATA_CORRUPTED),

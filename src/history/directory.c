@@ -18,6 +18,7 @@
 #include "access/xact.h"
 #include "miscadmin.h"
 #include "storage/bufmgr.h"
+#include "utils/fmgroids.h"
 #include "utils/inval.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
@@ -155,6 +156,38 @@ idem_directory_read(Snapshot snapshot)
 	return directory;
 }
 
+/* The first segment that has blocks but is not in the directory, or 0. */
+int64
+idem_first_orphan(const IdemDirectory *directory, Snapshot snapshot)
+{
+	IdemIndexScan rows;
+	ScanKeyData key;
+	int64		id = 0;
+	bool		isnull;
+
+	ScanKeyInit(&key, 1, BTGreaterStrategyNumber, F_INT8GT, Int64GetDatum(id));
+	idem_index_scan_begin(&rows, IDEM_BLOCK_TABLE, IDEM_BLOCK_KEY, snapshot, &key, 1);
+	rows.scan->xs_want_itup = true;
+	index_rescan(rows.scan, &key, 1, NULL, 0);
+
+	/* Skip from segment to segment, and read only rows of unknown ones. */
+	while (id == 0 && index_getnext_tid(rows.scan, ForwardScanDirection) != NULL)
+	{
+		id = DatumGetInt64(index_getattr(rows.scan->xs_itup, 1, rows.scan->xs_itupdesc, &isnull));
+		if (idem_directory_node(directory, id) != NULL)
+		{
+			key.sk_argument = Int64GetDatum(id);
+			index_rescan(rows.scan, &key, 1, NULL, 0);
+			id = 0;
+		}
+		else if (!index_fetch_heap(rows.scan, rows.slot) ||
+				 !table_tuple_satisfies_snapshot(rows.table, rows.slot, snapshot))
+			id = 0;
+	}
+	idem_index_scan_end(&rows);
+	return id;
+}
+
 /* Keep what is known about the filters that still exist. */
 static void
 replace_cache(IdemDirectory *directory, MemoryContext context)
@@ -188,7 +221,10 @@ reload(void)
 	MemoryContext caller = MemoryContextSwitchTo(context);
 	Relation	ring = idem_table_open(IDEM_RING_TABLE, AccessShareLock);
 	bool		has_history = idem_has_history();
-	uint64		before;
+	uint64		before = invalidations;
+
+	/* Maintenance leaves no orphans, and other writers invalidate. */
+	bool		check = has_history && !(valid && cached->orphan == 0);
 	Snapshot	snapshot;
 	IdemState	state;
 	IdemDirectory *directory;
@@ -199,11 +235,14 @@ reload(void)
 											  ALLOCSET_SMALL_SIZES);
 	if (has_history)
 		(void) idem_lock(IDEM_SEGMENT_TABLE, AccessShareLock, true);
-	before = invalidations;
+	if (check)
+		(void) idem_lock(IDEM_BLOCK_TABLE, AccessShareLock, true);
 	CommandCounterIncrement();
 	snapshot = RegisterSnapshot(GetLatestSnapshot());
 	idem_state_read(ring, snapshot, &state);
 	directory = idem_directory_read(snapshot);
+	if (check)
+		directory->orphan = idem_first_orphan(directory, snapshot);
 	UnregisterSnapshot(snapshot);
 
 	directory->active = has_history ? IDEM_RECENT : state.generation;
@@ -216,6 +255,8 @@ reload(void)
 	memset(&state_row, 0, sizeof(state_row));
 	if (state.row != NULL)
 		idem_row_remember(&state_row, ring, state.row);
+	if (check)
+		idem_unlock(IDEM_BLOCK_TABLE, AccessShareLock);
 	if (has_history)
 		idem_unlock(IDEM_SEGMENT_TABLE, AccessShareLock);
 	table_close(ring, AccessShareLock);

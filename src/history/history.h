@@ -68,6 +68,7 @@ typedef struct IdemDirectory
 	int			active;			/* the table that claims insert into */
 	uint32		old_tables;		/* a bit for each other table with blocks */
 	int64		retention;		/* as last applied; 0 if unknown */
+	int64		orphan;			/* see idem_first_orphan() */
 	uint64		version;		/* counts this backend's reloads */
 } IdemDirectory;
 
@@ -120,6 +121,7 @@ extern IdemDirectory *idem_directory(void);
 extern bool idem_directory_unchanged(uint64 version);
 extern int	idem_active_table(void);
 extern IdemNode *idem_directory_node(const IdemDirectory *directory, int64 id);
+extern int64 idem_first_orphan(const IdemDirectory *directory, Snapshot snapshot);
 extern bool idem_history_lock(LOCKMODE lockmode, bool wait);
 extern void idem_history_unlock(LOCKMODE lockmode);
 
@@ -131,6 +133,7 @@ extern bool idem_segment_has_consumer(const IdemNode *segment,
 extern bool idem_history_has_consumer(const int32 *consumer_id);
 
 /* block.c */
+extern void idem_segment_lacks_rows(int64 id, IdemRelation table);
 extern void idem_blocks_begin(IdemBlockScan *scan, const IdemNode *segment,
 							  Snapshot snapshot, int64 from);
 extern bool idem_blocks_next(IdemBlockScan *scan);

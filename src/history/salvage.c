@@ -8,7 +8,6 @@
 #include "history/state.h"
 
 #include "access/table.h"
-#include "utils/fmgroids.h"
 #include "utils/snapmgr.h"
 
 /* What keeps the blocks from a hash on from being read, or NULL. */
@@ -31,27 +30,6 @@ problem_of(const IdemNode *segment, Snapshot snapshot, int64 from)
 	return problem;
 }
 
-/* The first segment that has blocks but is not in the directory, or 0. */
-static int64
-first_orphan(const IdemDirectory *directory, Snapshot snapshot)
-{
-	int64		id = 0;
-
-	do
-	{
-		IdemIndexScan scan;
-		ScanKeyData key;
-		bool		isnull;
-
-		ScanKeyInit(&key, 1, BTGreaterStrategyNumber, F_INT8GT, Int64GetDatum(id));
-		idem_index_scan_begin(&scan, IDEM_BLOCK_TABLE, IDEM_BLOCK_KEY, snapshot, &key, 1);
-		id = idem_index_scan_next(&scan) != NULL
-			? DatumGetInt64(slot_getattr(scan.slot, 1, &isnull)) : 0;
-		idem_index_scan_end(&scan);
-	} while (id != 0 && idem_directory_node(directory, id) != NULL);
-	return id;
-}
-
 /*
  * A sign that one of history's tables was not restored, or NULL.  Only the ends
  * are examined; idem_check() reads everything.
@@ -70,7 +48,7 @@ idem_history_problem(void)
 	(void) idem_history_lock(AccessShareLock, true);
 	snapshot = RegisterSnapshot(GetLatestSnapshot());
 	directory = idem_directory_read(snapshot);
-	first = first_orphan(directory, snapshot);
+	first = idem_first_orphan(directory, snapshot);
 	if (first != 0)
 		problem = psprintf("segment %lld is missing from table %s", (long long) first,
 						   idem_relation_name(IDEM_SEGMENT_TABLE));
@@ -106,7 +84,7 @@ idem_history_salvage(void)
 	ring = idem_table_open(IDEM_RING_TABLE, ShareUpdateExclusiveLock);
 	(void) idem_history_lock(RowExclusiveLock, true);
 	directory = idem_directory_read(SnapshotSelf);
-	while ((orphan.id = first_orphan(directory, SnapshotSelf)) != 0)
+	while ((orphan.id = idem_first_orphan(directory, SnapshotSelf)) != 0)
 	{
 		idem_node_delete(&orphan);
 		found = true;

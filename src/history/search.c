@@ -15,6 +15,8 @@ idem_history_may_have(const IdemDirectory *directory, const IdemKey *key)
 	IdemPacked *keys = &packed;
 	ListCell   *lc;
 
+	if (unlikely(directory->orphan != 0))
+		return true;
 	if (directory->roots == NIL || !idem_pack_key(key, &packed))
 		return false;
 	foreach(lc, directory->roots)
@@ -81,6 +83,12 @@ idem_history_find(const IdemDirectory *directory, Snapshot snapshot,
 {
 	IdemPacked	packed;
 
-	return directory->roots != NIL && idem_pack_key(key, &packed) &&
-		search_nodes(directory->roots, snapshot, &packed, record);
+	if (directory->roots != NIL && idem_pack_key(key, &packed) &&
+		search_nodes(directory->roots, snapshot, &packed, record))
+		return true;
+
+	/* Without its row, nothing tells which consumers a segment has. */
+	if (directory->orphan != 0)
+		idem_segment_lacks_rows(directory->orphan, IDEM_SEGMENT_TABLE);
+	return false;
 }
