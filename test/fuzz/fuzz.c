@@ -19,6 +19,7 @@
 #include "base/base.h"
 
 #include "catalog/pg_type.h"
+#include "fuzz.h"
 #include "lib/stringinfo.h"
 #include "libpq/pqformat.h"
 #include "mb/pg_wchar.h"
@@ -47,17 +48,6 @@ extern Datum idem_cloudevent_id(PG_FUNCTION_ARGS);
 
 static Target target;
 static MemoryContext context;
-
-/* In assertion-free servers, too. */
-static void
-check(bool holds, const char *what)
-{
-	if (!holds)
-	{
-		fprintf(stderr, "does not hold: %s\n", what);
-		abort();
-	}
-}
 
 static void
 check_error(void)
@@ -347,6 +337,8 @@ idem_fuzz(PG_FUNCTION_ARGS)
 		target = fuzz_documents;
 	else if (strcmp(name, "cloudevent") == 0)
 		target = fuzz_cloudevent;
+	else if (strcmp(name, "block") == 0)
+		target = fuzz_block;
 	else
 		elog(ERROR, "no target \"%s\"", name);
 
