@@ -8,6 +8,17 @@ SELECT idem_begin('b-' || i, 'mail', lease => CASE WHEN i % 2 = 0 THEN '0' ELSE 
 FROM generate_series(1, 50) i;
 SELECT idem_claim('m-1', 'ledger', idem_fingerprint('other'));
 
+-- Four segments under one filter, and rows that hide records in them.
+SELECT idem_pack();
+SELECT idem_complete('b-3', 'mail', '{"sent": true}'), idem_abandon('b-5', 'mail');
+SELECT idem_pack();
+SELECT idem_claim(md5(i::text)::uuid, 'ledger') FROM generate_series(1, 20) i;
+SELECT idem_pack();
+SELECT idem_claim(1, 'mail');
+SELECT idem_pack();
+SELECT idem_maintain();
+SELECT idem_forget('m-2', 'ledger'), idem_forget('b-3', 'mail'), idem_claim('m-201', 'ledger');
+
 CREATE TABLE argument (
 	message_id text, consumer text, max_wait interval, fingerprint bytea,
 	payload jsonb, n int, at timestamptz, message_ids text[],
