@@ -47,6 +47,7 @@ SELECT message_id, fingerprint FROM idem_inbox WHERE message_id::text LIKE 'f-%'
 SELECT message_id, known_fingerprint, fingerprint, deliveries FROM idem_quarantine ORDER BY 1;
 
 -- indexes that somebody has added are served, too
+BEGIN;
 CREATE INDEX by_time ON idem_record (received_at);
 SELECT count(*) FROM idem_claim_many(ARRAY(SELECT 'i-' || i FROM generate_series(1, 200) i), 'orders')
 WHERE outcome = 'claimed';
@@ -56,6 +57,7 @@ SELECT count(*) FROM idem_record WHERE received_at > '-infinity' AND message_id:
 RESET enable_seqscan;
 RESET enable_bitmapscan;
 DROP INDEX by_time;
+COMMIT;
 
 -- all of it rolls back, with a transaction or a savepoint
 BEGIN;
