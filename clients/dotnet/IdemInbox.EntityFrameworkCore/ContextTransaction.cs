@@ -13,15 +13,18 @@ internal sealed class ContextTransaction : IAsyncDisposable
 {
     private readonly DbContext context;
     private readonly IDbContextTransaction transaction;
+    private readonly SavepointTransactions? savepoints;
     private IClaim? held;
 
     private ContextTransaction(DbContext context, IDbContextTransaction transaction)
     {
         (this.context, this.transaction) = (context, transaction);
         context.SavingChanges += OnSavingChanges;
+        savepoints = context.GetService<IDbContextTransactionManager>() as SavepointTransactions;
+        savepoints?.NestIn(transaction);
     }
 
-    private NpgsqlConnection Connection => (NpgsqlConnection)context.Database.GetDbConnection();
+    public NpgsqlConnection Connection => (NpgsqlConnection)context.Database.GetDbConnection();
 
     public static async Task<ContextTransaction> BeginAsync(DbContext context, CancellationToken cancellation) =>
         new(context, await context.Database.BeginTransactionAsync(cancellation));
@@ -33,10 +36,14 @@ internal sealed class ContextTransaction : IAsyncDisposable
         return outcome;
     }
 
+    // Rolls back what the work began and did not commit.
+    public ValueTask EndWorkAsync() => savepoints?.RollBackOpenAsync() ?? default;
+
     public async Task SaveAsync(CancellationToken cancellation)
     {
+        await EndWorkAsync();
         // Any error here rolls everything back, so a savepoint would only cost a round trip.
-        var savepoints = context.Database.AutoSavepointsEnabled;
+        var enabled = context.Database.AutoSavepointsEnabled;
         context.Database.AutoSavepointsEnabled = false;
         try
         {
@@ -44,8 +51,18 @@ internal sealed class ContextTransaction : IAsyncDisposable
         }
         finally
         {
-            context.Database.AutoSavepointsEnabled = savepoints;
+            context.Database.AutoSavepointsEnabled = enabled;
         }
+    }
+
+    // Completes the claim, for a framework that commits the context's transaction itself.
+    public async Task FinishAsync(CancellationToken cancellation)
+    {
+        await EndWorkAsync();
+        EnsureOpen();
+        if (held != null)
+            await ClaimTransaction.FinishAsync(Connection, held.Schema, commit: false, cancellation);
+        context.SavingChanges -= OnSavingChanges;
     }
 
     public async Task CommitAsync(CancellationToken cancellation)
@@ -66,12 +83,15 @@ internal sealed class ContextTransaction : IAsyncDisposable
     public ValueTask DisposeAsync()
     {
         context.SavingChanges -= OnSavingChanges;
+        savepoints?.NestIn(null);
         return transaction.DisposeAsync();
     }
 
-    private void OnSavingChanges(object? sender, SavingChangesEventArgs arguments)
+    private void OnSavingChanges(object? sender, SavingChangesEventArgs arguments) => EnsureOpen();
+
+    private void EnsureOpen()
     {
-        if (context.Database.CurrentTransaction != transaction)
+        if (context.GetService<IRelationalConnection>().CurrentTransaction != transaction)
             throw ClaimTransaction.Ended();
         ClaimTransaction.EnsureOpen(transaction.GetDbTransaction());
     }

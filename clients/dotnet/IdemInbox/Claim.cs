@@ -6,7 +6,7 @@ namespace IdemInbox;
 /// <param name="MessageId">A Guid, string, int or long. Ids with the same text are the same message.</param>
 /// <param name="Consumer">The subscriber's name. Each consumer processes the message once.</param>
 /// <param name="Content">The body, to detect an id that is reused. Only its fingerprint is stored.</param>
-/// <param name="MaxWait">How long to wait for a concurrent copy. Null waits until lock_timeout.</param>
+/// <param name="MaxWait">How long to wait for a concurrent copy. Null leaves it to lock_timeout and the command timeout.</param>
 public sealed record Claim(
     object MessageId, string Consumer, string? Content = null, TimeSpan? MaxWait = null) : IClaim
 {
@@ -31,7 +31,9 @@ public sealed record Claim(
 /// <param name="After">
 /// The position seen before this one, so that a skipped message is detected. Null for the stream's first.
 /// </param>
-/// <param name="MaxWait">How long to wait for another transaction on the stream. Null waits until lock_timeout.</param>
+/// <param name="MaxWait">
+/// How long to wait for another transaction on the stream. Null leaves it to lock_timeout and the command timeout.
+/// </param>
 public sealed record PositionClaim(
     string Stream, long Position, string Consumer, long? After, TimeSpan? MaxWait = null) : IClaim
 {
@@ -52,6 +54,8 @@ internal interface IClaim
     string Consumer { get; }
 
     string? Schema { get; }
+
+    TimeSpan? MaxWait { get; }
 
     (string Expression, NpgsqlParameter[] Parameters) ToCall(bool strict);
 }

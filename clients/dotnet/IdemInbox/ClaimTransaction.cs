@@ -10,11 +10,12 @@ internal static class ClaimTransaction
         NpgsqlConnection connection, IClaim claim, CancellationToken cancellation)
     {
         var (call, parameters) = claim.ToCall(strict: false);
-        return Sql.ToOutcome(await ClaimErrors.MarkAsync(connection.ScalarAsync($"SELECT {call}::text", parameters, cancellation)));
+        return Sql.ToOutcome(await connection.RunClaimAsync($"SELECT {call}::text", parameters, claim.MaxWait, cancellation));
     }
 
     public static async Task<Outcome> ProcessAsync(
-        NpgsqlDataSource database, IClaim claim, Func<NpgsqlConnection, Task> work, CancellationToken cancellation)
+        NpgsqlDataSource database, IClaim claim, Func<NpgsqlConnection, Task> work, UnsentMessagePublisher? publish,
+        CancellationToken cancellation)
     {
         using var trace = InboxTrace.Start(claim);
         await using var connection = await OpenAsync(database, cancellation);
@@ -27,7 +28,10 @@ internal static class ClaimTransaction
         }
         else
             await transaction.CommitAsync(cancellation);    // keeps the record of a mismatch
-        return trace.Record(outcome);
+        trace.Record(outcome);
+        if (publish != null && outcome is Outcome.Claimed or Outcome.Duplicate)
+            await new ClaimOutbox(connection, claim).PublishAsync(publish, cancellation);
+        return outcome;
     }
 
     public static async Task<Outcome> ProcessAtOnceAsync(
@@ -36,6 +40,7 @@ internal static class ClaimTransaction
         using var trace = InboxTrace.Start(claim);
         await using var connection = await OpenAsync(database, cancellation);
         await using var batch = connection.CreateBatch();
+        batch.Timeout = connection.TimeoutAfter(claim.MaxWait);
         var (call, parameters) = claim.ToCall(strict: true);
         var strict = new NpgsqlBatchCommand($"SELECT {call}");
         strict.Parameters.AddRange(parameters);

@@ -8,7 +8,7 @@ public sealed class IdemInboxClient(NpgsqlDataSource database, IOptions<IdemInbo
 {
     private readonly string? schema = options.Value.Schema;
 
-    /// <inheritdoc cref="Inbox.ProcessAsync"/>
+    /// <inheritdoc cref="Inbox.ProcessAsync(NpgsqlDataSource, Claim, Func{NpgsqlConnection, Task}, CancellationToken)"/>
     public Task<Outcome> ProcessAsync(
         Claim claim, Func<NpgsqlConnection, Task> work, CancellationToken cancellation = default) =>
         database.ProcessAsync(InSchema(claim), work, cancellation);
@@ -35,7 +35,7 @@ public sealed class IdemInboxClient(NpgsqlDataSource database, IOptions<IdemInbo
         Claim claim, string reason, string? payload = null, CancellationToken cancellation = default) =>
         database.DeadLetterAsync(InSchema(claim), reason, payload, cancellation);
 
-    /// <inheritdoc cref="Inbox.ProcessPositionAsync"/>
+    /// <inheritdoc cref="Inbox.ProcessPositionAsync(NpgsqlDataSource, PositionClaim, Func{NpgsqlConnection, Task}, CancellationToken)"/>
     public Task<Outcome> ProcessPositionAsync(
         PositionClaim claim, Func<NpgsqlConnection, Task> work, CancellationToken cancellation = default) =>
         database.ProcessPositionAsync(InSchema(claim), work, cancellation);
@@ -60,6 +60,23 @@ public sealed class IdemInboxClient(NpgsqlDataSource database, IOptions<IdemInbo
     public Task<Outcome> DeadLetterPositionAsync(
         PositionClaim claim, string reason, string? payload = null, CancellationToken cancellation = default) =>
         database.DeadLetterPositionAsync(InSchema(claim), reason, payload, cancellation);
+
+    /// <summary>Processes a message once, and publishes what its work sends after the commit.</summary>
+    public Task<Outcome> ProcessAsync(
+        Claim claim, Func<NpgsqlConnection, ClaimOutbox, Task> work, UnsentMessagePublisher publish,
+        CancellationToken cancellation = default) =>
+        database.ProcessAsync(InSchema(claim), work, publish, cancellation);
+
+    /// <summary>Processes a position once, and publishes what its work sends after the commit.</summary>
+    public Task<Outcome> ProcessPositionAsync(
+        PositionClaim claim, Func<NpgsqlConnection, ClaimOutbox, Task> work, UnsentMessagePublisher publish,
+        CancellationToken cancellation = default) =>
+        database.ProcessPositionAsync(InSchema(claim), work, publish, cancellation);
+
+    /// <inheritdoc cref="Inbox.SweepAsync"/>
+    public Task<int> SweepAsync(
+        string consumer, UnsentMessagePublisher publish, TimeSpan olderThan, CancellationToken cancellation = default) =>
+        database.SweepAsync(consumer, publish, olderThan, schema, cancellation);
 
     private Claim InSchema(Claim claim) => claim with { Schema = claim.Schema ?? schema };
 

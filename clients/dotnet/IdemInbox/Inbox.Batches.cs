@@ -73,7 +73,7 @@ public static partial class Inbox
         await using var transaction = await connection.BeginTransactionAsync(cancellation);
         var outcomes = await connection.OutcomesAsync(
             $"{prefix}idem_claim_many($1, $2, ARRAY(SELECT {prefix}idem_fingerprint(c) FROM unnest($3) c), $4)",
-            [Sql.Value(ids), Sql.Text(first.Consumer), Sql.Value(contents), Sql.Interval(first.MaxWait)], cancellation);
+            [Sql.Value(ids), Sql.Text(first.Consumer), Sql.Value(contents), Sql.Interval(first.MaxWait)], first.MaxWait, cancellation);
 
         var errors = new Dictionary<string, Exception>();
         for (var i = 0; i < ids.Length; i++)

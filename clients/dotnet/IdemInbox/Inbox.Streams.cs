@@ -14,7 +14,7 @@ public static partial class Inbox
     public static Task<Outcome> ProcessPositionAsync(
         this NpgsqlDataSource database, PositionClaim claim,
         Func<NpgsqlConnection, Task> work, CancellationToken cancellation = default) =>
-        ClaimTransaction.ProcessAsync(database, claim, work, cancellation);
+        ClaimTransaction.ProcessAsync(database, claim, work, publish: null, cancellation);
 
     /// <summary>Like <see cref="ProcessAtOnceAsync"/>, for a position.</summary>
     public static Task<Outcome> ProcessPositionAtOnceAsync(
@@ -45,7 +45,7 @@ public static partial class Inbox
         await using var transaction = await connection.BeginTransactionAsync(cancellation);
         var outcomes = await connection.OutcomesAsync($"{Sql.Prefix(first.Schema)}idem_claim_positions($1, $2, $3, $4, $5)",
             [Sql.Text(first.Stream), Sql.Value(claims.Select(claim => claim.Position).ToArray()),
-                Sql.Text(first.Consumer), Sql.Bigint(first.After), Sql.Interval(first.MaxWait)], cancellation);
+                Sql.Text(first.Consumer), Sql.Bigint(first.After), Sql.Interval(first.MaxWait)], first.MaxWait, cancellation);
         for (var i = 0; i < outcomes.Length; i++)
             if (outcomes[i] == Outcome.Claimed)
             {

@@ -29,7 +29,7 @@ public static partial class Inbox
     public static Task<Outcome> ProcessAsync(
         this NpgsqlDataSource database, Claim claim,
         Func<NpgsqlConnection, Task> work, CancellationToken cancellation = default) =>
-        ClaimTransaction.ProcessAsync(database, claim, work, cancellation);
+        ClaimTransaction.ProcessAsync(database, claim, work, publish: null, cancellation);
 
     /// <summary>
     /// Claims, runs the commands and commits in one round trip. A mismatch is not recorded in idem_attention.

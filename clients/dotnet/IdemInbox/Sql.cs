@@ -20,9 +20,18 @@ internal static class Sql
 
     public static NpgsqlParameter Interval(TimeSpan? value) => Typed(value, NpgsqlDbType.Interval);
 
-    public static NpgsqlCommand Command(this NpgsqlConnection connection, string sql, NpgsqlParameter[] parameters)
+    // The command timeout starts after the wait for another copy, which must end as Busy. Zero is no limit.
+    public static int TimeoutAfter(this NpgsqlConnection connection, TimeSpan? wait)
+    {
+        var seconds = connection.CommandTimeout + Math.Ceiling(Math.Max(wait?.TotalSeconds ?? 0, 0));
+        return connection.CommandTimeout == 0 || seconds > int.MaxValue / 1000 ? 0 : (int)seconds;
+    }
+
+    public static NpgsqlCommand Command(
+        this NpgsqlConnection connection, string sql, NpgsqlParameter[] parameters, TimeSpan? wait = null)
     {
         var command = connection.CreateCommand();
+        command.CommandTimeout = connection.TimeoutAfter(wait);
         command.CommandText = sql;
         command.Parameters.AddRange(parameters);
         return command;
@@ -35,12 +44,18 @@ internal static class Sql
         return await command.ExecuteScalarAsync(cancellation);
     }
 
+    public static async Task<object?> RunClaimAsync(
+        this NpgsqlConnection connection, string sql, NpgsqlParameter[] parameters, TimeSpan? wait, CancellationToken cancellation)
+    {
+        await using var command = connection.Command(sql, parameters, wait);
+        return await ClaimErrors.MarkAsync(command.ExecuteScalarAsync(cancellation));
+    }
+
     // Runs a batch claim, which returns one row per element.
     public static async Task<Outcome[]> OutcomesAsync(
-        this NpgsqlConnection connection, string call, NpgsqlParameter[] parameters, CancellationToken cancellation)
+        this NpgsqlConnection connection, string call, NpgsqlParameter[] parameters, TimeSpan? wait, CancellationToken cancellation)
     {
-        var labels = await ClaimErrors.MarkAsync(connection.ScalarAsync(
-            $"SELECT ARRAY(SELECT outcome::text FROM {call})", parameters, cancellation));
+        var labels = await connection.RunClaimAsync($"SELECT ARRAY(SELECT outcome::text FROM {call})", parameters, wait, cancellation);
         return Array.ConvertAll((string[])labels!, ToOutcome);
     }
 

@@ -48,7 +48,7 @@ public abstract class Edition(InboxEdition kind) : IAsyncLifetime
         {
             if (retries)
                 npgsql.EnableRetryOnFailure();
-        }));
+        }).UseIdemInboxSavepoints());
 
     public async Task<object?> AskAsync(string sql)
     {
