@@ -18,6 +18,17 @@ internal sealed record CapturedResponse(int Status, Dictionary<string, string?[]
         return stored with { Body = body.ToArray() };
     }
 
+    // What to store, best first. A 200 without a Location would say nothing without its body.
+    public IEnumerable<CapturedResponse> Fallbacks()
+    {
+        yield return this;
+        var kept = Headers.Where(header => header.Key.Equals("Location", StringComparison.OrdinalIgnoreCase)).ToDictionary();
+        if (kept.Count == 0 && Status == StatusCodes.Status200OK)
+            yield break;
+        kept["Idempotent-Body-Omitted"] = ["true"];
+        yield return new(Status, kept, []);
+    }
+
     public string ToJson()
     {
         using var body = new MemoryStream();

@@ -1,11 +1,10 @@
-using System.Data;
-using System.Data.Common;
-using System.Reflection;
 using Microsoft.AspNetCore.Builder;
 using Microsoft.AspNetCore.Http;
 using Microsoft.AspNetCore.Mvc.Controllers;
 using Microsoft.AspNetCore.Routing;
 using Microsoft.EntityFrameworkCore;
+using Microsoft.Extensions.DependencyInjection;
+using Microsoft.Extensions.Options;
 using Npgsql;
 
 namespace IdemInbox;
@@ -21,7 +20,7 @@ public static class IdempotencyKeyEndpoints
     public static TBuilder RequireIdempotencyKey<TBuilder>(this TBuilder builder, Action<IdempotencyKeyOptions>? configure = null)
         where TBuilder : IEndpointConventionBuilder
     {
-        builder.Finally(endpoint => Wrap(endpoint, () => FindContextType(endpoint), configure));
+        builder.Finally(endpoint => Wrap(endpoint, () => HandlerContext.Find(endpoint.Metadata, endpoint.DisplayName), configure));
         return builder;
     }
 
@@ -29,7 +28,7 @@ public static class IdempotencyKeyEndpoints
     public static IEndpointConventionBuilder RequireIdempotencyKey<TContext>(
         this IEndpointConventionBuilder builder, Action<IdempotencyKeyOptions>? configure = null) where TContext : DbContext
     {
-        builder.Finally(endpoint => Wrap(endpoint, () => typeof(TContext), configure));
+        builder.Finally(endpoint => Wrap(endpoint, () => new(typeof(TContext)), configure));
         return builder;
     }
 
@@ -37,38 +36,26 @@ public static class IdempotencyKeyEndpoints
     public static NpgsqlConnection GetInboxConnection(this HttpContext http) => http.Features.Get<Lazy<NpgsqlConnection>>()?.Value
         ?? throw new InvalidOperationException("This request holds no Idempotency-Key; see RequireIdempotencyKey().");
 
-    private static void Wrap(EndpointBuilder endpoint, Func<Type?> contextType, Action<IdempotencyKeyOptions>? configure)
+    // Starts from what the application set with services.Configure<IdempotencyKeyOptions>().
+    internal static IdempotencyKeyOptions OptionsFor(string? route, IServiceProvider services, Action<IdempotencyKeyOptions>? configure)
     {
-        // An endpoint's own call comes before its group's, and wins.
-        if (endpoint.RequestDelegate == null || endpoint.Metadata.OfType<IdempotencyKeyOptions>().Any())
-            return;
-        var options = new IdempotencyKeyOptions();
+        var options = services.GetService<IOptionsFactory<IdempotencyKeyOptions>>()?.Create(Options.DefaultName) ?? new();
         configure?.Invoke(options);
-        options.Consumer ??= "http " + ((endpoint as RouteEndpointBuilder)?.RoutePattern.RawText ?? endpoint.DisplayName);
-        endpoint.Metadata.Add(options);
-        endpoint.RequestDelegate = new IdempotentEndpoint(endpoint.RequestDelegate, new(contextType), options).InvokeAsync;
+        options.Consumer ??= "http " + route;
+        return options;
     }
 
-    private static Type? FindContextType(EndpointBuilder endpoint)
+    private static void Wrap(EndpointBuilder endpoint, Func<HandlerContext?> context, Action<IdempotencyKeyOptions>? configure)
     {
-        var types = endpoint.Metadata.SelectMany<object, MethodBase>(item => item switch
-        {
-            MethodInfo handler => [handler],
-            ControllerActionDescriptor action => [action.MethodInfo, .. action.ControllerTypeInfo.GetConstructors()],
-            _ => [],
-        }).SelectMany(method => method.GetParameters()).Select(parameter => parameter.ParameterType).Distinct().ToList();
-
-        return types.FindAll(typeof(DbContext).IsAssignableFrom) switch
-        {
-            [var only] => only,
-            [] when !types.Exists(HasOwnConnection) => null,
-            _ => throw new InvalidOperationException(
-                $"{endpoint.DisplayName} could write outside the transaction of its Idempotency-Key. " +
-                "Use HttpContext.GetInboxConnection(), or name the DbContext with RequireIdempotencyKey<TContext>()."),
-        };
+        // An endpoint's own call comes before its group's, and wins. So does a controller's attribute.
+        if (endpoint.RequestDelegate is not { } handler || endpoint.Metadata.OfType<IdempotencyKeyOptions>().Any()
+            || endpoint.Metadata.OfType<ControllerActionDescriptor>().Any(
+                action => action.EndpointMetadata.OfType<RequireIdempotencyKeyAttribute>().Any()))
+            return;
+        var options = OptionsFor(
+            (endpoint as RouteEndpointBuilder)?.RoutePattern.RawText ?? endpoint.DisplayName, endpoint.ApplicationServices, configure);
+        endpoint.Metadata.Add(options);
+        var idempotent = new IdempotentEndpoint(new(context), options);
+        endpoint.RequestDelegate = http => idempotent.InvokeAsync(http, handler);
     }
-
-    private static bool HasOwnConnection(Type type) =>
-        type.IsAssignableTo(typeof(IDbConnection)) || type.IsAssignableTo(typeof(DbDataSource))
-        || (type.IsGenericType && type.GetGenericTypeDefinition() == typeof(IDbContextFactory<>));
 }

@@ -9,25 +9,24 @@ using Npgsql;
 namespace IdemInbox;
 
 // Claims the key, runs the handler, commits, and only then responds.
-internal sealed partial class IdempotentEndpoint(RequestDelegate handler, Lazy<Type?> contextType, IdempotencyKeyOptions options)
+internal sealed partial class IdempotentEndpoint(Lazy<HandlerContext?> handlerContext, IdempotencyKeyOptions options)
 {
-    public async Task InvokeAsync(HttpContext http)
+    public async Task InvokeAsync(HttpContext http, RequestDelegate handler)
     {
         if (http.Request.Method is "GET" or "HEAD" or "OPTIONS")
             await handler(http);
         else
-            await (await RespondAsync(http)).ExecuteAsync(http);
+            await (await RespondAsync(http, handler)).ExecuteAsync(http);
     }
 
-    private async Task<IResult> RespondAsync(HttpContext http)
+    private async Task<IResult> RespondAsync(HttpContext http, RequestDelegate handler)
     {
         if (RequestIdentity.Key(http.Request) is not { } key)
             return Results.Problem(statusCode: 400, title: "Idempotency-Key is missing or malformed",
                 detail: "Send one Idempotency-Key header with 1 to 255 printable ASCII characters in double quotes.");
         var claim = await ClaimOfAsync(http, key);
-        var context = contextType.Value is { } type ? (DbContext)http.RequestServices.GetRequiredService(type) : null;
+        var context = handlerContext.Value?.Resolve(http.RequestServices);
 
-        var log = http.RequestServices.GetRequiredService<ILogger<IdempotentEndpoint>>();
         CapturedResponse? response = null;
         Outcome outcome;
         try
@@ -42,8 +41,8 @@ internal sealed partial class IdempotentEndpoint(RequestDelegate handler, Lazy<T
                 if (!options.IsFinal(response.Status))
                     throw new RollbackException();
                 if (context == null && !offered.IsValueCreated)
-                    LogUnused(log, claim.Consumer);
-                await StoreAsync(http, connection, claim, response);
+                    LogUnused(Log(http), claim.Consumer);
+                return response;
             });
         }
         catch (RollbackException)
@@ -87,40 +86,70 @@ internal sealed partial class IdempotentEndpoint(RequestDelegate handler, Lazy<T
     }
 
     private static async Task<Outcome> ProcessAsync(
-        HttpContext http, DbContext? context, Claim claim, Func<NpgsqlConnection, Task> work)
+        HttpContext http, DbContext? context, Claim claim, Func<NpgsqlConnection, Task<CapturedResponse>> work)
     {
         if (context == null)
-            return await DataSource(http).ProcessAsync(claim, work, http.RequestAborted);
+            return await DataSource(http).ProcessAsync(
+                claim, async connection => await StoreAsync(http, connection, claim, await work(connection)), http.RequestAborted);
+        var saved = false;
+        void OnSaving(object? sender, SavingChangesEventArgs arguments) => saved = true;
+        context.SavingChanges += OnSaving;
         try
         {
-            return await new SingleTry(context).ExecuteAsync(() => InboxOfDbContext.ProcessOnceAsync(
-                context, claim, () => work((NpgsqlConnection)context.Database.GetDbConnection()), http.RequestAborted));
+            return await new SingleTry(context).ExecuteAsync(() => InboxOfDbContext.ProcessOnceAsync(context, claim, async transaction =>
+            {
+                var response = await work(transaction.Connection);
+                await transaction.EndWorkAsync();
+                if (!saved && HasExplicitChanges(context))
+                    await transaction.SaveAsync(http.RequestAborted);
+                else if (!saved && context.ChangeTracker.HasChanges())
+                    LogUnsaved(Log(http), claim.Consumer);
+                await StoreAsync(http, transaction.Connection, claim, response);
+            }, http.RequestAborted));
         }
         catch
         {
             context.ChangeTracker.Clear();      // later middleware must not save a failed request's changes
             throw;
         }
+        finally
+        {
+            context.SavingChanges -= OnSaving;
+        }
+    }
+
+    // A handler that calls Add(), Update() or Remove() and never saves relies on the commit to do so.
+    // An assignment to a property shows no such intent: it may only shape the response.
+    private static bool HasExplicitChanges(DbContext context)
+    {
+        var detects = context.ChangeTracker.AutoDetectChangesEnabled;
+        context.ChangeTracker.AutoDetectChangesEnabled = false;
+        var changed = context.ChangeTracker.HasChanges();
+        context.ChangeTracker.AutoDetectChangesEnabled = detects;
+        return changed;
     }
 
     // A response over idem_inbox.max_result must not undo the work: every retry would fail the same way.
     private static async Task StoreAsync(HttpContext http, NpgsqlConnection connection, Claim claim, CapturedResponse response)
     {
-        await using var batch = connection.CreateBatch();
-        batch.BatchCommands.Add(new("SAVEPOINT idem_inbox_response"));
-        batch.BatchCommands.Add(new($"SELECT {Sql.Prefix(claim.Schema)}idem_finish($1)")
+        foreach (var stored in response.Fallbacks())
         {
-            Parameters = { Sql.Jsonb(response.ToJson()) },
-        });
-        try
-        {
-            await batch.ExecuteNonQueryAsync(http.RequestAborted);
-        }
-        catch (PostgresException error) when (error.SqlState == PostgresErrorCodes.ProgramLimitExceeded)
-        {
-            await connection.ScalarAsync("ROLLBACK TO idem_inbox_response", [], http.RequestAborted);
-            var log = http.RequestServices.GetRequiredService<ILogger<IdempotentEndpoint>>();
-            LogTooLarge(log, claim.Consumer);
+            await using var batch = connection.CreateBatch();
+            batch.BatchCommands.Add(new("SAVEPOINT idem_inbox_response"));
+            batch.BatchCommands.Add(new($"SELECT {Sql.Prefix(claim.Schema)}idem_finish($1)")
+            {
+                Parameters = { Sql.Jsonb(stored.ToJson()) },
+            });
+            try
+            {
+                await batch.ExecuteNonQueryAsync(http.RequestAborted);
+                return;
+            }
+            catch (PostgresException error) when (error.SqlState == PostgresErrorCodes.ProgramLimitExceeded)
+            {
+                await connection.ScalarAsync("ROLLBACK TO idem_inbox_response", [], http.RequestAborted);
+                LogTooLarge(Log(http), claim.Consumer);
+            }
         }
     }
 
@@ -133,10 +162,15 @@ internal sealed partial class IdempotentEndpoint(RequestDelegate handler, Lazy<T
             [Sql.Value(claim.MessageId), Sql.Text(claim.Consumer)], http.RequestAborted) as string;
     }
 
+    private static ILogger Log(HttpContext http) => http.RequestServices.GetRequiredService<ILogger<IdempotentEndpoint>>();
+
     private static NpgsqlDataSource DataSource(HttpContext http) => http.RequestServices.GetRequiredService<NpgsqlDataSource>();
 
-    [LoggerMessage(LogLevel.Warning, "A response of {Consumer} exceeds idem_inbox.max_result; a retry will get status 410")]
+    [LoggerMessage(LogLevel.Warning, "A response of {Consumer} exceeds idem_inbox.max_result; a retry will not get its body")]
     private static partial void LogTooLarge(ILogger log, string consumer);
+
+    [LoggerMessage(LogLevel.Warning, "{Consumer} changed entities without calling SaveChanges(); the changes were not saved")]
+    private static partial void LogUnsaved(ILogger log, string consumer);
 
     [LoggerMessage(LogLevel.Warning,
         "{Consumer} did not use its key's transaction; call GetInboxConnection() or RequireIdempotencyKey<TContext>()")]

@@ -4,6 +4,8 @@ using System.Text.RegularExpressions;
 using Microsoft.AspNetCore.Http;
 using Microsoft.AspNetCore.Http.Extensions;
 using Microsoft.AspNetCore.Http.Features;
+using Microsoft.AspNetCore.WebUtilities;
+using Microsoft.Net.Http.Headers;
 
 namespace IdemInbox;
 
@@ -36,10 +38,39 @@ internal static partial class RequestIdentity
         {
             request.EnableBuffering();
             request.Body.Position = 0;
-            parts.Add(await SHA256.HashDataAsync(request.Body, cancellation));
+            if (await SectionsAsync(request, cancellation) is { } sections)
+                parts.Add(sections);
+            else
+            {
+                request.Body.Position = 0;
+                parts.Add(await SHA256.HashDataAsync(request.Body, cancellation));
+            }
             request.Body.Position = 0;
         }
         return Digest(parts);
+    }
+
+    // Clients choose a new boundary for each try. Null if the body is not multipart. Unlike ReadFormAsync(),
+    // this leaves the body to a handler that streams it.
+    private static async Task<byte[]?> SectionsAsync(HttpRequest request, CancellationToken cancellation)
+    {
+        if (!MediaTypeHeaderValue.TryParse(request.ContentType, out var type)
+            || !type.Type.Equals("multipart", StringComparison.OrdinalIgnoreCase)
+            || HeaderUtilities.RemoveQuotes(type.Boundary).Value is not { Length: > 0 and <= 70 } boundary)
+            return null;
+        using var digest = IncrementalHash.CreateHash(HashAlgorithmName.SHA256);
+        var reader = new MultipartReader(boundary, request.Body);
+        try
+        {
+            while (await reader.ReadNextSectionAsync(cancellation) is { } section)
+                digest.AppendData(JsonSerializer.SerializeToUtf8Bytes<object?[]>(
+                    [section.Headers, await SHA256.HashDataAsync(section.Body, cancellation)]));
+        }
+        catch (Exception error) when (error is InvalidDataException or IOException and not BadHttpRequestException)
+        {
+            return null;    // malformed, which is for the handler to answer
+        }
+        return digest.GetHashAndReset();
     }
 
     private static string Digest(List<object> parts) =>

@@ -23,11 +23,29 @@ public class OrdersController(BookstoreContext context) : ControllerBase
     public IActionResult Post(Reservation reservation) => Created("/orders/1", context.Add(reservation).Entity);
 }
 
+[ApiController, RequireIdempotencyKey]
+public class AttributedController(IServiceProvider services) : ControllerBase
+{
+    [HttpPost("/class")]
+    public async Task<IActionResult> Post(Reservation reservation, [FromServices] BookstoreContext context)
+    {
+        context.Add(reservation);
+        await context.SaveChangesAsync();
+        return reservation.Title == "Emma" ? throw new FormatException() : Created("/orders/1", Guid.NewGuid());
+    }
+
+    [HttpPost("/action"), RequireIdempotencyKey(Context = typeof(BookstoreContext), Consumer = "named")]
+    public Task<IActionResult> Indirect(Reservation reservation) => Post(reservation, services.GetRequiredService<BookstoreContext>());
+}
+
 public abstract class HttpTests(Edition edition) : EditionTests(edition), IAsyncLifetime
 {
     static readonly HttpClient Http = new(new SocketsHttpHandler { UseProxy = false, UseCookies = false });
 
+    public record Arguments(HttpContext Http, BookstoreContext Context);
+
     WebApplication app = null!;
+    Func<BookstoreContext, Reservation, Task> work = null!;
     Func<HttpContext, Task> respond = http => http.Response.WriteAsync($"{Guid.NewGuid()}");
     int finished;
 
@@ -36,6 +54,7 @@ public abstract class HttpTests(Edition edition) : EditionTests(edition), IAsync
         var builder = WebApplication.CreateSlimBuilder();
         builder.Logging.ClearProviders();
         Server.AddTo(builder.Services).AddControllers();
+        builder.Services.AddKeyedScoped<BookstoreContext>("key");
         app = builder.Build();
         app.Urls.Add("http://127.0.0.1:0");
         app.Use(async (http, next) =>
@@ -43,7 +62,7 @@ public abstract class HttpTests(Edition edition) : EditionTests(edition), IAsync
             http.Response.Headers.RequestId = $"{Guid.NewGuid()}";
             if (http.Request.Headers["User"] is [{ Length: > 0 } user])
                 http.User = new(new ClaimsIdentity([new("sub", Name + user)], "test"));
-            if (http.Request.HasFormContentType)
+            if (http.Request.HasFormContentType && http.Request.Path == "/any")
                 await http.Request.ReadFormAsync();
             try
             {
@@ -75,7 +94,22 @@ public abstract class HttpTests(Edition edition) : EditionTests(edition), IAsync
         group.MapPost("/outside", (NpgsqlDataSource source) => source.CreateCommand(Edition.Insert(Name, 1)).ExecuteNonQueryAsync());
         group.MapPost("/factory", ([FromServices] IDbContextFactory<BookstoreContext>? contexts) => "done");
         group.Map("/any", () => "any");
+        group.MapPost("/upload", async (HttpRequest request) => $"{(await request.ReadFormAsync()).Files[0].Length} {Guid.NewGuid()}");
+        group.MapPost("/work", (Reservation order, BookstoreContext context) => work(context, order));
+        group.MapPost("/arguments", async ([AsParameters] Arguments arguments, Reservation order) =>
+        {
+            arguments.Context.Add(order);
+            await arguments.Context.SaveChangesAsync();
+            await respond(arguments.Http);
+        });
+        group.MapPost("/keyed", async (HttpContext http, Reservation order, [FromKeyedServices("key")] BookstoreContext context) =>
+        {
+            context.Add(order);
+            await context.SaveChangesAsync();
+            await respond(http);
+        });
         app.MapControllers().RequireIdempotencyKey();
+        app.MapGroup("/opt-in").MapControllers();
         await app.StartAsync();
     }
 
@@ -112,6 +146,9 @@ public abstract class HttpTests(Edition edition) : EditionTests(edition), IAsync
     [InlineData("/ef", 200)]
     [InlineData("/indirect", 200)]
     [InlineData("/controller", 201)]
+    [InlineData("/class", 201)]
+    [InlineData("/opt-in/class", 201)]
+    [InlineData("/opt-in/action", 201)]
     public async Task Once_per_key_and_caller(string path, int status)
     {
         Assert.Equal(await Expect(status, Post(path)), await Expect(status, Post(path, key: "k")));
@@ -160,20 +197,23 @@ public abstract class HttpTests(Edition edition) : EditionTests(edition), IAsync
         Assert.Empty(await Orders());
     }
 
-    [Fact]
-    public async Task A_form_that_middleware_has_read_is_compared()
+    [Theory]
+    [InlineData("/any")]        // read by middleware
+    [InlineData("/upload")]
+    public async Task A_form_is_compared_without_its_boundary(string path)
     {
         static MultipartFormDataContent Form(string field, string file) =>
             new() { { new StringContent(field), "field" }, { new StringContent(file), "file", "name" } };
-        await Expect(200, Post("/any", content: Form("a", "a")));
-        await Expect(200, Post("/any", content: Form("a", "a")));
-        await Expect(422, Post("/any", content: Form("b", "a")));
-        await Expect(422, Post("/any", content: Form("a", "b")));
+        Assert.Equal(await Expect(200, Post(path, content: Form("a", "a"))), await Expect(200, Post(path, content: Form("a", "a"))));
+        await Expect(422, Post(path, content: Form("b", "a")));
+        await Expect(422, Post(path, content: Form("a", "b")));
     }
 
     [Theory]
     [InlineData("/npgsql")]
     [InlineData("/ef")]
+    [InlineData("/arguments")]
+    [InlineData("/keyed")]
     public async Task A_failed_request_sends_no_success_and_leaves_its_key_free(string path)
     {
         respond = _ => throw new TimeoutException();
@@ -213,6 +253,25 @@ public abstract class HttpTests(Edition edition) : EditionTests(edition), IAsync
     }
 
     [Fact]
+    public async Task The_attribute_applies_to_its_controller_and_rolls_back_a_failure()
+    {
+        await Expect(201, Post("/opt-in/controller", key: null));
+        await Expect(400, Post("/opt-in/class", key: null));
+        await Expect(500, Post("/opt-in/class", title: "Emma"));
+        Assert.Empty(await Orders());
+        await Expect(201, Post("/opt-in/class"));
+        Assert.Equal("1", await Orders());
+    }
+
+    [Fact]
+    public async Task A_malformed_form_reaches_the_handler()
+    {
+        var content = new StringContent("--b\r\nno header", new System.Net.Http.Headers.MediaTypeHeaderValue("multipart/mixed"));
+        content.Headers.ContentType!.Parameters.Add(new("boundary", "b"));
+        await Expect(200, Post("/any", content: content));
+    }
+
+    [Fact]
     public async Task A_refusal_can_be_final()
     {
         respond = Results.StatusCode(402).ExecuteAsync;
@@ -233,5 +292,78 @@ public abstract class HttpTests(Edition edition) : EditionTests(edition), IAsync
         Assert.Equal(Convert.ToHexString(body), await Expect(200, Post("/ef")));
         await Expect(retried, Post("/ef"));
         Assert.Equal("1", await Orders());
+    }
+
+    [Fact]
+    public async Task A_large_201_keeps_its_status_and_location()
+    {
+        var noise = new byte[12_000];
+        new Random(1).NextBytes(noise);
+        respond = async http =>
+        {
+            (http.Response.StatusCode, http.Response.Headers.Location) = (201, "/orders/1");
+            http.Response.Headers.Link = Convert.ToBase64String(noise);
+            await Results.Bytes(noise).ExecuteAsync(http);
+        };
+        await Expect(201, Post("/ef"));
+        var retry = await Post("/ef");
+        Assert.Equal("/orders/1", $"{retry.Headers.Location}");
+        Assert.Empty(await Expect(201, Task.FromResult(retry)));
+        Assert.Equal("1", await Orders());
+    }
+
+    [Fact]
+    public async Task A_change_that_the_handler_does_not_save_is_not_saved()
+    {
+        work = async (context, order) =>
+        {
+            context.Add(order);
+            await context.SaveChangesAsync();
+            order.Copies = -1;
+        };
+        await Expect(200, Post("/work"));
+        work = async (context, _) => (await context.Reservations.SingleAsync(order => order.Consumer == Name)).Copies = -2;
+        await Expect(200, Post("/work", key: "another"));
+        Assert.Equal(0, await Server.AskAsync($"SELECT copies FROM reservation WHERE consumer = '{Name}'"));
+    }
+
+    [Fact]
+    public async Task A_handler_may_catch_a_unique_violation()
+    {
+        await Server.AskAsync($"CREATE UNIQUE INDEX ON reservation (order_id) WHERE consumer = '{Name}'");
+        await Server.AskAsync(Edition.Insert(Name, 1));
+        work = (context, order) => Assert.ThrowsAsync<DbUpdateException>(() => context.Add(order).Context.SaveChangesAsync());
+        await Expect(200, Post("/work"));
+        Assert.Equal("1", await Orders());
+    }
+
+    [Fact]
+    public async Task A_transaction_of_the_handler_is_a_savepoint()
+    {
+        work = async (context, _) =>
+        {
+            Task Insert(int order) => context.Database.ExecuteSqlRawAsync(Edition.Insert(Name, order));
+            await using (var committed = await context.Database.BeginTransactionAsync())
+            {
+                context.Add(new Reservation { Consumer = Name, OrderId = 1, Title = "Dune" });
+                await context.SaveChangesAsync();
+                await committed.CommitAsync();
+            }
+            await using (await context.Database.BeginTransactionAsync(System.Data.IsolationLevel.ReadCommitted))
+            {
+                await Insert(2);
+                await Assert.ThrowsAsync<PostgresException>(() => context.Database.ExecuteSqlRawAsync("SELECT 1 / 0"));
+            }
+            context.Database.BeginTransaction();
+            await Insert(3);
+            context.Database.CommitTransaction();
+            await Assert.ThrowsAsync<InvalidOperationException>(
+                () => context.Database.BeginTransactionAsync(System.Data.IsolationLevel.Serializable));
+            await context.Database.BeginTransactionAsync();
+            await Insert(4);
+        };
+        await Expect(200, Post("/work"));
+        await Expect(200, Post("/work"));
+        Assert.Equal("1 3", await Orders());
     }
 }
