@@ -18,8 +18,7 @@ public static class WithWolverine
 {
     public static void Add(IServiceCollection services, string postgres, Uri broker)
     {
-        services.AddDbContext<BookstoreContext>(
-            options => options.UseNpgsql(postgres), optionsLifetime: ServiceLifetime.Singleton);
+        services.AddDbContext<BookstoreContext>(options => options.UseNpgsql(postgres));
         services.AddWolverine(options =>
         {
             options.UseRabbitMq(broker).AutoProvision();

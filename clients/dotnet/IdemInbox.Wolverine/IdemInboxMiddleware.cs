@@ -2,59 +2,75 @@ using System.Diagnostics.CodeAnalysis;
 using System.Runtime.CompilerServices;
 using Microsoft.EntityFrameworkCore;
 using Wolverine;
+using Wolverine.Attributes;
+using Wolverine.Runtime;
 
 namespace IdemInbox;
 
-/// <summary>Claims a message before its handlers run, and commits their DbContext with the claim.</summary>
+/// <summary>
+/// Claims a message before its handlers run, and commits their DbContext with the claim. A handler that
+/// they call with InvokeAsync() runs in a savepoint of the same transaction.
+/// </summary>
 [SuppressMessage("Design", "CA1000", Justification = "Wolverine calls these methods by convention.")]
 public static class IdemInboxMiddleware<TContext> where TContext : DbContext
 {
-    private static readonly ConditionalWeakTable<TContext, Delivery> Deliveries = [];
+    private static readonly ConditionalWeakTable<TContext, HandlerScope> Scopes = [];
+    private static readonly AsyncLocal<HandlerScope?> Current = new();
 
     /// <summary>Begins the transaction and claims. Stops at a duplicate, and throws for any other refusal.</summary>
-    public static async Task<HandlerContinuation> BeforeAsync(
-        TContext database, Envelope envelope, CancellationToken cancellation)
-    {
-        var claim = ClaimOf(database, envelope);
-        var transaction = await ContextTransaction.BeginAsync(database, cancellation);
-        var trace = claim == null ? null : InboxTrace.Start(claim);
-        Deliveries.AddOrUpdate(database, new(transaction, trace));
-        try
-        {
-            var outcome = claim == null ? Outcome.Claimed : await transaction.ClaimAsync(claim, cancellation);
-            if (outcome == Outcome.Claimed)
-                return HandlerContinuation.Continue;
-            await transaction.CommitAsync(cancellation);    // keeps the record of a mismatch
-            trace?.Record(outcome);
-            return outcome == Outcome.Duplicate
-                ? HandlerContinuation.Stop : throw ClaimTransaction.Refused(envelope.Id, outcome);
-        }
-        catch
-        {
-            await FinallyAsync(database);   // Wolverine calls it only once this method has returned
-            throw;
-        }
-    }
+    public static Task<HandlerContinuation> BeforeAsync(TContext database, MessageContext context, CancellationToken cancellation) =>
+        Enter(database, context.Envelope!, context, cancellation);
 
-    /// <summary>Saves the changes and commits.</summary>
-    public static async Task AfterAsync(TContext database, CancellationToken cancellation)
-    {
-        if (!Deliveries.TryGetValue(database, out var delivery))
-            throw new InvalidOperationException("BeforeAsync() was not called with this DbContext.");
-        await delivery.Transaction.SaveAsync(cancellation);
-        await delivery.Transaction.CommitAsync(cancellation);
-        delivery.Trace?.Record(Outcome.Claimed);
-        await FinallyAsync(database);
-    }
+    /// <summary>For handler code that was generated with version 1.1.</summary>
+    [WolverineIgnore]
+    public static Task<HandlerContinuation> BeforeAsync(TContext database, Envelope envelope, CancellationToken cancellation) =>
+        Enter(database, envelope, null, cancellation);
+
+    /// <summary>Saves the changes and commits, unless Wolverine's EF Core middleware is about to.</summary>
+    public static Task AfterAsync(TContext database, CancellationToken cancellation) => ScopeOf(database).FinishAsync(cancellation);
+
+    /// <summary>Completes what <see cref="AfterAsync"/> left to Wolverine's EF Core middleware.</summary>
+    public static Task AfterCommitAsync(TContext database, CancellationToken cancellation) =>
+        ScopeOf(database).CompleteAsync(cancellation);
 
     /// <summary>Rolls back whatever was not committed.</summary>
     public static async Task FinallyAsync(TContext database)
     {
-        if (!Deliveries.Remove(database, out var delivery))
-            return;
-        delivery.Trace?.Dispose();
-        await delivery.Transaction.DisposeAsync();
+        if (Scopes.Remove(database, out var scope))
+            await scope.DisposeAsync();
     }
+
+    // Not async, or the handler would not see the new value of Current.
+    private static Task<HandlerContinuation> Enter(
+        TContext database, Envelope envelope, MessageContext? context, CancellationToken cancellation)
+    {
+        var scope = new HandlerScope(database, context);
+        var caller = envelope.Destination == null ? Current.Value : null;
+        Current.Value = scope;
+        Scopes.AddOrUpdate(database, scope);
+        return BeginAsync();
+
+        async Task<HandlerContinuation> BeginAsync()
+        {
+            try
+            {
+                return await scope.BeginAsync(ClaimOf(database, envelope), caller, cancellation) switch
+                {
+                    Outcome.Claimed => HandlerContinuation.Continue,
+                    Outcome.Duplicate => HandlerContinuation.Stop,
+                    var outcome => throw ClaimTransaction.Refused(envelope.Id, outcome),
+                };
+            }
+            catch
+            {
+                await FinallyAsync(database);   // Wolverine calls it only once BeforeAsync() has returned
+                throw;
+            }
+        }
+    }
+
+    private static HandlerScope ScopeOf(TContext database) => Scopes.TryGetValue(database, out var scope)
+        ? scope : throw new InvalidOperationException("BeforeAsync() was not called with this DbContext.");
 
     // Null for a message from this process, which no broker redelivers.
     private static Claim? ClaimOf(TContext database, Envelope envelope)
@@ -67,6 +83,4 @@ public static class IdemInboxMiddleware<TContext> where TContext : DbContext
         var consumer = options?.ConsumerPrefix + envelope.Destination.Segments[^1];
         return new(envelope.Id, consumer, Convert.ToBase64String(envelope.Data!)) { Schema = options?.Schema };
     }
-
-    private sealed record Delivery(ContextTransaction Transaction, InboxTrace? Trace);
 }
