@@ -5,6 +5,10 @@ namespace Bookstore;
 
 public record OrderPlaced(int OrderId, string Title, int Copies);
 
+public record StockReserved(OrderPlaced Order);
+
+public record OrderConfirmed(int OrderId);
+
 // The table has no key, see ../schema.sql; EF Core wants to know of one.
 [Table("reservation"), PrimaryKey(nameof(Consumer), nameof(OrderId))]
 public class Reservation

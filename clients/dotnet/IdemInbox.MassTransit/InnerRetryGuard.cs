@@ -2,7 +2,8 @@ using MassTransit;
 
 namespace IdemInbox;
 
-// A retry policy on a consumer runs inside the filter, so the work of all its tries would commit together.
+// A retry or redelivery policy on a consumer runs inside the filter, where it would hide a failure and let the
+// failed try's work commit.
 internal sealed class InnerRetryGuard : IConsumerConfigurationObserver
 {
     // Allows one run of the consumer in the transaction that has just begun.
@@ -14,11 +15,20 @@ internal sealed class InnerRetryGuard : IConsumerConfigurationObserver
     }
 
     public void ConsumerMessageConfigured<TConsumer, TMessage>(IConsumerMessageConfigurator<TConsumer, TMessage> configurator)
-        where TConsumer : class where TMessage : class => configurator.UseExecute(context =>
+        where TConsumer : class where TMessage : class => configurator.UseInlineFilter(async (context, next) =>
     {
         if (context.ReceiveContext.TryGetPayload(out Runs<TMessage>? runs) && ++runs.Count > 1)
             throw new InvalidOperationException(
                 "The consumer was retried inside its transaction. Move UseMessageRetry() to the endpoint or the bus.");
+        try
+        {
+            await next.Send(context);
+        }
+        catch when (context.TryGetPayload(out Delivery<TMessage>? delivery))
+        {
+            await delivery.FailAsync();
+            throw;
+        }
     });
 
     private sealed class Runs<T>

@@ -1,4 +1,7 @@
 using MassTransit;
+using MassTransit.DependencyInjection;
+using MassTransit.Middleware;
+using MassTransit.Serialization;
 using Microsoft.EntityFrameworkCore;
 using Microsoft.Extensions.DependencyInjection;
 
@@ -7,33 +10,79 @@ namespace IdemInbox;
 /// <summary>Adds the inbox to MassTransit.</summary>
 public static class MassTransitInbox
 {
-    /// <summary>Runs the consumers of a bus or an endpoint inside <see cref="IdemInboxFilter{T}"/>.</summary>
+    private static readonly OutboxConsumeOptions OutboxOptions = new()
+    {
+        ConsumerType = nameof(IdemInbox),
+        MessageDeliveryLimit = int.MaxValue,
+        MessageDeliveryTimeout = TimeSpan.FromSeconds(30),
+    };
+
+    /// <summary>Runs the consumers of a bus or an endpoint as <see cref="IdemInboxFilter{T}"/> does.</summary>
     /// <typeparam name="TContext">The scoped DbContext that the consumers work on.</typeparam>
     /// <param name="configurator">The bus or the endpoint, before its consumers are configured.</param>
     /// <param name="context">The registration context.</param>
     /// <param name="messageTypes">Selects message types. Null selects all.</param>
     public static void UseIdemInbox<TContext>(
         this IConsumePipeConfigurator configurator, IRegistrationContext context,
-        Action<IMessageTypeFilterConfigurator>? messageTypes = null) where TContext : DbContext
+        Action<IMessageTypeFilterConfigurator>? messageTypes = null) where TContext : DbContext =>
+        Use(configurator, context, new(typeof(TContext), new(context), storesMessages: false), messageTypes);
+
+    /// <summary>
+    /// Like <see cref="UseIdemInbox"/>, but what a consumer sends commits with its claim and goes out afterwards.
+    /// A redelivery sends what is left. Sending needs idem_inbox 1.2 in the database.
+    /// </summary>
+    /// <inheritdoc cref="UseIdemInbox"/>
+    public static void UseIdemInboxAndOutbox<TContext>(
+        this IConsumePipeConfigurator configurator, IRegistrationContext context,
+        Action<IMessageTypeFilterConfigurator>? messageTypes = null) where TContext : DbContext =>
+        Use(configurator, context, new(typeof(TContext), new(context), storesMessages: true), messageTypes);
+
+    /// <summary>Sends a message that <see cref="UseIdemInboxAndOutbox"/> stored. This is a sweeper's publisher.</summary>
+    public static async Task SendUnsentAsync(this IBus bus, UnsentMessage message, CancellationToken cancellation)
     {
-        // A scoped filter can have only the message as a type parameter, so TContext travels as a payload.
-        var payload = new ContextType(typeof(TContext));
+        var stored = StoredMessage.From(message);
+        var endpoint = await stored.GetEndpointAsync(bus, bus);
+        await endpoint.Send(new SerializedMessageBody(), new OutboxMessageSendPipe(stored, stored.DestinationAddress), cancellation);
+    }
+
+    private static void Use(
+        IConsumePipeConfigurator configurator, IRegistrationContext context, Registration payload,
+        Action<IMessageTypeFilterConfigurator>? messageTypes)
+    {
+        // A scoped filter can have only the message as a type parameter, so the rest travels as a payload.
         configurator.UseExecute(consume => consume.AddOrUpdatePayload(() => payload, existing => existing == payload
             ? existing : throw new InvalidOperationException("UseIdemInbox() was called twice for this endpoint.")));
         configurator.UseConsumeFilter(typeof(ScopedFilter<>), context, types => messageTypes?.Invoke(types));
         configurator.ConnectConsumerConfigurationObserver(new InnerRetryGuard());
     }
 
-    private sealed class ContextType(Type value)
+    private sealed class Registration(Type contextType, ConsumeScopeProvider scopes, bool storesMessages)
     {
-        public Type Value => value;
+        public Task SendAsync<T>(ConsumeContext<T> context, IPipe<ConsumeContext<T>> next, IServiceProvider services) where T : class =>
+            storesMessages ? StoreAsync(context, next, services) : HoldAsync(context, next, services);
+
+        private async Task StoreAsync<T>(ConsumeContext<T> context, IPipe<ConsumeContext<T>> next, IServiceProvider services)
+            where T : class
+        {
+            await using var scope = await scopes.GetScope(context);
+            await new OutboxContextFactory(contextType, services, scopes)
+                .Send(context, OutboxOptions, new OutboxMessagePipe<T>(OutboxOptions, scope, next));
+        }
+
+        private async Task HoldAsync<T>(ConsumeContext<T> context, IPipe<ConsumeContext<T>> next, IServiceProvider services)
+            where T : class
+        {
+            var delivery = new Delivery<T>(context);
+            var messages = new HeldMessages<T>(delivery, next);
+            await using var scope = await scopes.GetScope(messages.Context);
+            await delivery.ProcessAsync(() => (DbContext)services.GetRequiredService(contextType), messages);
+        }
     }
 
     private sealed class ScopedFilter<T>(IServiceProvider scope) : IFilter<ConsumeContext<T>> where T : class
     {
         public Task Send(ConsumeContext<T> context, IPipe<ConsumeContext<T>> next) =>
-            new IdemInboxFilter<T>((DbContext)scope.GetRequiredService(context.GetPayload<ContextType>().Value))
-                .Send(context, next);
+            context.GetPayload<Registration>().SendAsync(context, next, scope);
 
         public void Probe(ProbeContext context) => context.CreateFilterScope("idem_inbox");
     }

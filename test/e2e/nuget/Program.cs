@@ -10,7 +10,7 @@ var builder = WebApplication.CreateSlimBuilder();
 var (mode, services) = (args[0], builder.Services);
 var (postgres, broker) = (builder.Configuration["NPGSQL"]!, new Uri(builder.Configuration["AMQP_URL"]!));
 if (mode == "masstransit")
-    WithMassTransit.Add(services, postgres, broker);
+    WithMassTransit.Add<ReserveStock>(services, postgres, broker);
 else if (mode == "wolverine")
     WithWolverine.Add(services, postgres, broker);
 else

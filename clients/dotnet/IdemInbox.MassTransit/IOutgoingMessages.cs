@@ -1,0 +1,23 @@
+using Microsoft.EntityFrameworkCore;
+
+namespace IdemInbox;
+
+// Runs a consumer, and decides when its messages go out.
+internal interface IOutgoingMessages
+{
+    bool SendsBeforeCommit { get; }
+
+    // One try, in the claim's transaction. EnableRetryOnFailure() may make several.
+    Task ConsumeAsync(DbContext database);
+
+    Task DiscardAsync();
+
+    // The changes are saved.
+    Task BeforeCommitAsync(DbContext database, Claim claim);
+
+    // The outcome is Claimed or Duplicate.
+    Task AfterCommitAsync(DbContext database, Claim claim, Outcome outcome);
+
+    // The consumer failed, but a filter inside the inbox's has dealt with that, and may have sent a redelivery.
+    Task AfterRollbackAsync();
+}

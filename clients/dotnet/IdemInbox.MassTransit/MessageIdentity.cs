@@ -1,0 +1,75 @@
+using System.Diagnostics.CodeAnalysis;
+using System.Globalization;
+using MassTransit;
+
+namespace IdemInbox;
+
+// The id under which a delivery is claimed. MassTransit's own does not do for redeliveries: a policy gives a
+// failed message a new id, while Defer() keeps the id of a message whose claim commits. So redeliveries carry
+// a header. After a failure it names the same claim; after Defer() or Redeliver(), the next: "id/1", "id/2".
+internal sealed record MessageIdentity(Guid Original, int Postponements, string Consumer)
+{
+    // MassTransit does not pass "MT-" headers on to the messages that a consumer sends.
+    private const string Header = "MT-IdemInbox-Claim";
+
+    public string Id => Postponements == 0 ? $"{Original}" : $"{Original}/{Postponements}";
+
+    // It names the consumer, because Forward() takes it to other queues.
+    private string MarkText => $"{Original} {Postponements} {Consumer}";
+
+    public static MessageIdentity Of(ConsumeContext context, string consumer) =>
+        context.GetHeader(Header)?.Split(' ', 3) is [var id, var count, var name] && name == consumer
+            && Guid.TryParse(id, out var original) && int.TryParse(count, NumberStyles.None, null, out var postponements)
+            ? new(original, postponements, consumer)
+            : new(context.MessageId ?? throw new InvalidDataException("The message has no id."), 0, consumer);
+
+    public MessageIdentity Postponed() => this with { Postponements = Postponements + 1 };
+
+    public Headers AddTo(Headers received) => new MarkedHeaders(received, MarkText);
+
+    // A redelivery policy runs outside the filter, and shares only the receive context's payloads with it.
+    public void KeepInRedeliveries(ConsumeContext context)
+    {
+        if (context.ReceiveContext.TryGetPayload(out MessageRedeliveryContext? policy) && policy is not MarkedRedelivery)
+        {
+            var marked = Mark(policy, hold: null);
+            context.ReceiveContext.AddOrUpdatePayload(() => marked, _ => marked);
+        }
+    }
+
+    public MessageRedeliveryContext Mark(MessageRedeliveryContext policy, Action<Func<Task>>? hold) =>
+        new MarkedRedelivery(policy, MarkText, hold);
+
+    private sealed class MarkedRedelivery(MessageRedeliveryContext policy, string mark, Action<Func<Task>>? hold) : MessageRedeliveryContext
+    {
+        public Task ScheduleRedelivery(TimeSpan delay, Action<ConsumeContext, SendContext>? callback = null)
+        {
+            Task Schedule() => policy.ScheduleRedelivery(delay, (consumed, sent) =>
+            {
+                sent.Headers.Set(Header, mark);
+                callback?.Invoke(consumed, sent);
+            });
+            if (hold == null)
+                return Schedule();
+            hold(Schedule);
+            return Task.CompletedTask;
+        }
+    }
+
+    // Only a copy of all headers includes the mark; the consumer's own lookups go to the received ones.
+    private sealed class MarkedHeaders(Headers received, string mark) : Headers
+    {
+        public IEnumerable<KeyValuePair<string, object>> GetAll() =>
+            received.GetAll().Where(header => header.Key != Header).Append(new(Header, mark));
+
+        public bool TryGetHeader(string key, [NotNullWhen(true)] out object? value) => received.TryGetHeader(key, out value);
+
+        public TValue? Get<TValue>(string key, TValue? defaultValue = null) where TValue : class => received.Get(key, defaultValue);
+
+        public TValue? Get<TValue>(string key, TValue? defaultValue = null) where TValue : struct => received.Get(key, defaultValue);
+
+        public IEnumerator<HeaderValue> GetEnumerator() => received.GetEnumerator();
+
+        System.Collections.IEnumerator System.Collections.IEnumerable.GetEnumerator() => GetEnumerator();
+    }
+}

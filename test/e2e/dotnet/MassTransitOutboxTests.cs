@@ -1,0 +1,139 @@
+// UseIdemInboxAndOutbox(), beyond what every registration does.
+using Bookstore;
+using IdemInbox;
+using MassTransit;
+using Microsoft.Extensions.DependencyInjection;
+
+namespace Packages;
+
+public class MassTransitOutboxOnExtension(ExtensionEdition edition) : MassTransitOutboxTests(edition);
+
+public class MassTransitOutboxOnPortable(PortableEdition edition) : MassTransitOutboxTests(edition);
+
+// RabbitMQ binds an event's exchange to those of its base types only when the event is first published.
+public class MassTransitOutboxOnRabbitMq(PortableEdition edition) : EditionTests(edition)
+{
+    public record Start;
+
+    public record General;
+
+    public record Particular : General;
+
+    public class Publisher : IConsumer<Start>
+    {
+        public Task Consume(ConsumeContext<Start> context) => context.Publish(new Particular());
+    }
+
+    [Fact]
+    public async Task A_stored_event_reaches_the_subscribers_of_its_base_type()
+    {
+        var heard = new TaskCompletionSource(TaskCreationOptions.RunContinuationsAsynchronously);
+        await using var services = Server.AddTo(new ServiceCollection()).AddMassTransit(bus =>
+        {
+            bus.AddConsumer<Publisher>();
+            bus.UsingRabbitMq((context, rabbit) =>
+            {
+                rabbit.Host(TestQueue.Broker.Uri);
+                rabbit.ReceiveEndpoint(Name, endpoint =>
+                {
+                    endpoint.AutoDelete = true;
+                    endpoint.UseIdemInboxAndOutbox<BookstoreContext>(context);
+                    endpoint.ConfigureConsumers(context);
+                    endpoint.Handler<General>(async _ => heard.TrySetResult());
+                });
+            });
+        }).BuildServiceProvider();
+        var control = services.GetRequiredService<IBusControl>();
+        await control.StartAsync();
+        await control.Publish(new Start());
+        await heard.Task.WaitAsync(TimeSpan.FromMinutes(3));
+        await control.StopAsync();
+    }
+}
+
+public abstract class MassTransitOutboxTests(Edition edition) : MassTransitTests(edition)
+{
+    public record Special : Accepted;
+
+    int refusals;
+
+    protected override void Register(IReceiveEndpointConfigurator endpoint, IRegistrationContext context) =>
+        endpoint.UseIdemInboxAndOutbox<BookstoreContext>(context);
+
+    Task<object?> Unsent() => Server.AskAsync($"SELECT count(*) FROM {Edition.Quoted}.idem_unsent('{Id}'::text, '{Name}.work')");
+
+    // The transport refuses the stored reply once.
+    async Task FailToReplyAsync()
+    {
+        await StartAsync(async (context, database, run) =>
+        {
+            Add(database, run);
+            await context.Publish(new Special(), message => message.Headers.Set("Note", "\0é"));
+            await context.RespondAsync(new Reply());
+        });
+        Bus.ConnectSendObserver(new Refusal(context =>
+            context.SupportedMessageTypes.Contains(MessageUrn.ForTypeString<Reply>()) && refusals++ == 0));
+        await DeliverAsync(1);
+        Assert.Equal(("event\0é fault", 1L), (await HeardAsync(), await Unsent()));
+    }
+
+    [Theory]
+    [InlineData(false)]
+    [InlineData(true)]
+    public async Task A_redelivery_sends_what_is_left(bool inMemoryOutbox)
+    {
+        if (inMemoryOutbox)
+            Endpoint = (endpoint, context) => endpoint.UseInMemoryOutbox(context);
+        await FailToReplyAsync();
+        await DeliverAsync(2);
+        await DeliverAsync(3);
+        Assert.Equal(("1", "reply", 0L), (await Orders(), await HeardAsync(), await Unsent()));
+    }
+
+    [Fact]
+    public async Task A_sweeper_sends_what_is_left()
+    {
+        await FailToReplyAsync();
+        Assert.Equal(1, await Client.SweepAsync(Name + ".work", Bus.SendUnsentAsync, TimeSpan.Zero));
+        Assert.Equal(("reply", 0L), (await HeardAsync(), await Unsent()));
+    }
+
+    [Fact]
+    public async Task A_delay_is_kept()
+    {
+        await StartAsync(async (context, _, _) =>
+        {
+            await context.Publish(new Accepted(), message => message.Delay = TimeSpan.FromHours(1));
+            await context.RespondAsync(new Reply());
+        });
+        await DeliverAsync(1);
+        Assert.Equal("reply", await HeardAsync());
+    }
+
+    [Fact]
+    public async Task A_context_may_publish_while_it_saves()
+    {
+        More = services => services.AddScoped(scope =>
+        {
+            var (database, events) = (ActivatorUtilities.CreateInstance<BookstoreContext>(scope), scope.GetRequiredService<IPublishEndpoint>());
+            database.SavingChanges += (_, _) => events.Publish(new Accepted()).Wait();
+            return database;
+        });
+        await StartAsync(async (_, database, run) => Add(database, run, run == 1 ? "fails at the commit" : "Dune"));
+        await DeliverAsync(1);
+        await DeliverAsync(2);
+        Assert.Equal("fault event", await HeardAsync());
+    }
+
+    [Fact]
+    public Task Redelivery_on_a_consumer_rolls_back() => RedeliveryOnAConsumerAsync();
+
+    sealed class Refusal(Func<SendContext, bool> applies) : ISendObserver
+    {
+        public Task PreSend<T>(SendContext<T> context) where T : class => applies(context) ? throw new IOException() : Task.CompletedTask;
+
+        public Task PostSend<T>(SendContext<T> context) where T : class => Task.CompletedTask;
+
+        public Task SendFault<T>(SendContext<T> context, Exception exception) where T : class => Task.CompletedTask;
+    }
+}

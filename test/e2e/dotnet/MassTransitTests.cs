@@ -1,0 +1,270 @@
+// Redeliveries, faults and outgoing messages with MassTransit, under each way to register the inbox.
+using System.Collections.Concurrent;
+using Bookstore;
+using IdemInbox;
+using MassTransit;
+using Microsoft.EntityFrameworkCore;
+using Microsoft.Extensions.DependencyInjection;
+
+namespace Packages;
+
+public class MassTransitWithFilter(PortableEdition edition) : MassTransitTests(edition)
+{
+    protected override void Register(IReceiveEndpointConfigurator endpoint, IRegistrationContext context) =>
+        endpoint.UseConsumeFilter(typeof(IdemInboxFilter<>), context);
+}
+
+public class MassTransitWithInbox(PortableEdition edition) : MassTransitTests(edition)
+{
+    protected override void Register(IReceiveEndpointConfigurator endpoint, IRegistrationContext context) =>
+        endpoint.UseIdemInbox<BookstoreContext>(context);
+
+    [Fact]
+    public Task Redelivery_on_a_consumer_rolls_back() => RedeliveryOnAConsumerAsync();
+}
+
+public abstract class MassTransitTests(Edition edition) : EditionTests(edition), IAsyncDisposable
+{
+    public record Work;
+
+    public record Accepted;
+
+    public record Reply;
+
+    public delegate Task Handler(ConsumeContext<Work> context, BookstoreContext database, int run);
+
+    public class Worker(BookstoreContext database, MassTransitTests test) : IConsumer<Work>
+    {
+        public Task Consume(ConsumeContext<Work> context) => test.handler(context, database, Interlocked.Increment(ref test.runs));
+    }
+
+    // Counts the deliveries to the worker that have ended.
+    sealed class Deliveries : IReceiveObserver
+    {
+        public int Ended;
+
+        public async Task PostReceive(ReceiveContext context) =>
+            Interlocked.Add(ref Ended, context.InputAddress.Segments[^1] == "work" ? 1 : 0);
+
+        public Task ReceiveFault(ReceiveContext context, Exception exception) => Task.CompletedTask;
+
+        public Task PreReceive(ReceiveContext context) => Task.CompletedTask;
+
+        public Task PostConsume<T>(ConsumeContext<T> context, TimeSpan duration, string consumerType)
+            where T : class => Task.CompletedTask;
+
+        public Task ConsumeFault<T>(ConsumeContext<T> context, TimeSpan duration, string consumerType, Exception exception)
+            where T : class => Task.CompletedTask;
+    }
+
+    record End;
+
+    protected static readonly TimeSpan Moment = TimeSpan.FromMilliseconds(1);
+
+    readonly Deliveries deliveries = new();
+    readonly ConcurrentQueue<string> heard = [];
+    ServiceProvider services = null!;
+    Handler handler = null!;
+    int runs;
+
+    protected IBusControl Bus => services.GetRequiredService<IBusControl>();
+
+    protected Guid Id { get; } = Guid.NewGuid();
+
+    protected Action<IInMemoryReceiveEndpointConfigurator, IRegistrationContext>? Endpoint { get; set; }
+
+    protected Action<IServiceCollection>? More { get; set; }
+
+    Action<IConsumerConfigurator<Worker>>? Consumer { get; set; }
+
+    protected abstract void Register(IReceiveEndpointConfigurator endpoint, IRegistrationContext context);
+
+    public async ValueTask DisposeAsync()
+    {
+        GC.SuppressFinalize(this);
+        await Bus.StopAsync();
+        await services.DisposeAsync();
+    }
+
+    protected async Task StartAsync(Handler work)
+    {
+        handler = work;
+        var collection = Server.AddTo(new ServiceCollection()).AddSingleton(this)
+            .AddScoped<DbContext>(scope => scope.GetRequiredService<BookstoreContext>())
+            .AddIdemInbox(options => options.ConsumerPrefix = Name + ".")
+            .AddMassTransit(bus =>
+            {
+                bus.AddConsumer<Worker>();
+                bus.UsingInMemory((context, memory) =>
+                {
+                    memory.UseDelayedMessageScheduler();
+                    memory.ReceiveEndpoint("work", endpoint =>
+                    {
+                        endpoint.ConcurrentMessageLimit = 1;
+                        Endpoint?.Invoke(endpoint, context);
+                        Register(endpoint, context);
+                        endpoint.ConfigureConsumer(context, Consumer);
+                    });
+                    memory.ReceiveEndpoint("listener", endpoint =>
+                    {
+                        endpoint.ConcurrentMessageLimit = 1;
+                        endpoint.Handler<Accepted>(async message => heard.Enqueue("event" + message.Headers.Get("Note", "")));
+                        endpoint.Handler<Reply>(async _ => heard.Enqueue("reply"));
+                        endpoint.Handler<Fault<Work>>(async _ => heard.Enqueue("fault"));
+                        endpoint.Handler<End>(async _ => heard.Enqueue("end"));
+                    });
+                });
+            });
+        More?.Invoke(collection);
+        services = collection.BuildServiceProvider();
+        Bus.ConnectReceiveObserver(deliveries);
+        await Bus.StartAsync();
+    }
+
+    // Sends a copy, and waits until so many deliveries have ended in all.
+    protected async Task DeliverAsync(int ended, Action<SendContext>? configure = null)
+    {
+        await Bus.Publish(new Work(), message =>
+        {
+            (message.MessageId, message.ResponseAddress) = (Id, new("loopback://localhost/listener"));
+            configure?.Invoke(message);
+        });
+        await Wait.UntilAsync(async () => deliveries.Ended >= ended);
+    }
+
+    protected async Task<string> HeardAsync()
+    {
+        await Bus.Publish(new End());
+        await Wait.UntilAsync(async () => heard.Contains("end"));
+        var all = string.Join(' ', heard.Where(name => name != "end"));
+        heard.Clear();
+        return all;
+    }
+
+    protected void Add(BookstoreContext database, int order, string title = "Dune") =>
+        database.Add(new Reservation { Consumer = Name, OrderId = order, Title = title });
+
+    [Theory]
+    [InlineData("Defer", null)]
+    [InlineData("Redeliver", null)]
+    [InlineData("Redeliver", true)]
+    [InlineData("Redeliver", false)]
+    public async Task A_message_that_the_consumer_postpones_comes_back(string method, bool? policyReplacesId)
+    {
+        if (policyReplacesId is { } replace)
+            Endpoint = (endpoint, _) => endpoint.UseDelayedRedelivery(policy =>
+            {
+                policy.ReplaceMessageId = replace;
+                policy.Intervals(Moment);
+            });
+        await StartAsync(async (context, database, run) =>
+        {
+            Add(database, run);
+            if (run < 3)
+                await (method == "Defer" ? context.Defer(Moment) : context.Redeliver(Moment));
+        });
+        await DeliverAsync(3);
+        await DeliverAsync(4);
+        Assert.Equal("1 2 3", await Orders());
+    }
+
+    [Theory]
+    [InlineData(true, false)]
+    [InlineData(false, false)]
+    [InlineData(true, true)]
+    public async Task A_redelivery_after_a_failure_is_the_same_message(bool scheduled, bool deferred)
+    {
+        Endpoint = (endpoint, _) =>
+        {
+            if (scheduled)
+                endpoint.UseScheduledRedelivery(policy => policy.Intervals(Moment, Moment, Moment));
+            else
+                endpoint.UseDelayedRedelivery(policy => policy.Intervals(Moment, Moment, Moment));
+        };
+        await StartAsync(async (context, database, run) =>
+        {
+            if (deferred && run == 1)
+                await context.Defer(Moment);
+            else if (run < 3)
+                throw new FormatException();
+            else
+                Add(database, 1);
+        });
+        await DeliverAsync(3);
+        await DeliverAsync(4);
+        Assert.Equal("1", await Orders());
+    }
+
+    [Fact]
+    public async Task A_mismatch_stays_one_when_it_is_redelivered()
+    {
+        Endpoint = (endpoint, _) => endpoint.UseDelayedRedelivery(policy => policy.Intervals(Moment));
+        await StartAsync(async (_, database, run) => Add(database, run));
+        await Client.ProcessAsync(new(Id, Name + ".work", "other content"), Nothing);
+        await DeliverAsync(2);
+        Assert.Empty(await Orders());
+        Assert.Equal(2L, await Server.AskAsync(
+            $"SELECT sum(deliveries)::int8 FROM {Edition.Quoted}.idem_attention WHERE consumer = '{Name}.work'"));
+    }
+
+    [Fact]
+    public async Task A_message_that_release_1_1_postponed_is_processed()
+    {
+        await StartAsync(async (_, database, run) => Add(database, run));
+        await DeliverAsync(1);
+        await DeliverAsync(2, message =>
+        {
+            message.MessageId = Guid.NewGuid();
+            message.Headers.Set(MessageHeaders.OriginalMessageId, $"{Id}");
+            message.Headers.Set(MessageHeaders.RedeliveryCount, 1);
+        });
+        Assert.Equal("1 2", await Orders());
+    }
+
+    [Theory]
+    [InlineData("Dune", false, "event reply")]
+    [InlineData("a\0b", false, "fault")]
+    [InlineData("a\0b", true, "fault")]
+    [InlineData("fails at the commit", true, "fault")]
+    public async Task Work_that_cannot_be_saved_sends_only_the_fault(string title, bool retries, string sent)
+    {
+        if (retries)
+            Endpoint = (endpoint, _) => endpoint.UseMessageRetry(retry => retry.Immediate(2));
+        await StartAsync(async (context, database, _) =>
+        {
+            Add(database, 1, title);
+            await context.GetPayload<IServiceProvider>().GetRequiredService<IPublishEndpoint>().Publish(new Accepted());
+            context.Respond(new Reply());
+        });
+        await DeliverAsync(1);
+        Assert.Equal(sent, await HeardAsync());
+    }
+
+    [Fact]
+    public async Task A_try_that_EF_Core_repeats_sends_nothing()
+    {
+        await StartAsync(async (context, _, run) =>
+        {
+            await context.Publish(new Accepted());
+            if (run == 1)
+                throw new TimeoutException();
+        });
+        await DeliverAsync(1);
+        Assert.Equal("event", await HeardAsync());
+    }
+
+    protected async Task RedeliveryOnAConsumerAsync()
+    {
+        Consumer = consumer => consumer.UseDelayedRedelivery(policy => policy.Intervals(Moment));
+        await StartAsync(async (context, database, run) =>
+        {
+            Add(database, run);
+            await context.Publish(new Accepted());
+            if (run == 1)
+                throw new FormatException();
+        });
+        await DeliverAsync(2);
+        await DeliverAsync(3);
+        Assert.Equal(("2", "event"), (await Orders(), await HeardAsync()));
+    }
+}
