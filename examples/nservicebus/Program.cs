@@ -28,7 +28,7 @@ persistence.SqlDialect<SqlDialect.PostgreSql>()
     .JsonBParameterModifier(parameter => ((NpgsqlParameter)parameter).NpgsqlDbType = NpgsqlDbType.Jsonb);
 
 if (mode == "inbox")
-    endpoint.Pipeline.Register(new IdemInboxBehavior("Sales"), "Processes each message once");
+    endpoint.UseIdemInbox(database);
 if (mode == "outbox")
     endpoint.EnableOutbox();
 

@@ -63,7 +63,7 @@ def test_bad_messages(transport):
               f"NServiceBus: {message.name}: {fate}")
 
 
-def compare(mode, doubled, unsent):
+def compare(mode, doubled):
     work.database.execute("DELETE FROM reservation WHERE consumer = 'Sales'")
     transport = Transport()
     consumer = Consumer("nservicebus", mode, ["dotnet", PROGRAM, mode, str(transport.root)])
@@ -77,26 +77,27 @@ def compare(mode, doubled, unsent):
         rows, orders = work.effects()
         equal((orders, rows - orders, transport.bodies("error")), (len(ORDERS), doubled, []),
               f"NServiceBus, {mode}: no order lost, {doubled} extra reservations")
-        equal(len(ORDERS) - len(set(transport.bodies("Statistics"))), unsent,
-              f"NServiceBus, {mode}: {unsent} outgoing messages lost")
+        equal(len(ORDERS) - len(set(transport.bodies("Statistics"))), 0,
+              f"NServiceBus, {mode}: no outgoing message lost")
         if mode == "inbox":
+            equal(work.one("SELECT count(*) FROM idem_unsent_next(%s, 100, '0')"), (0,),
+                  "NServiceBus: dispatched messages are deleted")
             test_bad_messages(transport)
     finally:
         consumer.kill()
 
 
 work = Work("Sales")
-work.database.execute(
-    """CREATE TABLE "Sales_OutboxData" (
-           "MessageId" varchar(200) PRIMARY KEY, "Dispatched" boolean NOT NULL DEFAULT false,
-           "DispatchedAt" timestamp, "PersistenceVersion" varchar(23), "Operations" jsonb)""")
 try:
-    # The kill after the commit loses what the handler sent, unless an outbox has stored it.
-    compare("inbox", doubled=0, unsent=1)
-    compare("outbox", doubled=0, unsent=0)
+    compare("inbox", doubled=0)
+    work.database.execute(
+        """CREATE TABLE "Sales_OutboxData" (
+               "MessageId" varchar(200) PRIMARY KEY, "Dispatched" boolean NOT NULL DEFAULT false,
+               "DispatchedAt" timestamp, "PersistenceVersion" varchar(23), "Operations" jsonb)""")
+    compare("outbox", doubled=0)
     # 20 second copies, 3 third copies, and the redelivery after the commit.
-    compare("none", doubled=24, unsent=0)
+    compare("none", doubled=24)
 finally:
     work.end()
-    work.database.execute('DROP TABLE "Sales_OutboxData"')
+    work.database.execute('DROP TABLE IF EXISTS "Sales_OutboxData"')
 finish()
