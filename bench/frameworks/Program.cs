@@ -1,10 +1,17 @@
 // What bench/frameworks.sh plays: one handler, under one inbox after the other.
 //
 //     Frameworks publish FIRST LAST PER_SECOND    publishes messages
+//     Frameworks fill COUNT                       creates the queue with one copy of each
 //     Frameworks SYSTEM HANDLERS                  consumes them until it is ended
 //
 // NPGSQL names the database, AMQP_URL the broker, QUEUE the queue.
 using Frameworks;
+
+if (args[0] == "fill")
+{
+    await Publisher.FillAsync(int.Parse(args[1]));
+    return;
+}
 
 if (args[0] == "publish")
 {
@@ -28,6 +35,10 @@ await (args[0] switch
     "wolverine_inline" => WithWolverine.InlineAsync(handlers),
     "wolverine_durable" => WithWolverine.DurableAsync(handlers, partitioned: false),
     "wolverine_partitioned" => WithWolverine.DurableAsync(handlers, partitioned: true),
+    "send_npgsql" => Sending.NpgsqlAsync(handlers),
+    "send_masstransit" => WithMassTransit.SendingAsync(handlers),
+    "send_wolverine_inline" => WithWolverine.SendingAsync(handlers, durableInbox: false),
+    "send_wolverine_durable" => WithWolverine.SendingAsync(handlers, durableInbox: true),
     _ => throw new ArgumentException("no such system: " + args[0]),
 });
 Console.WriteLine("ready");

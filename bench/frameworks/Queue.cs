@@ -18,30 +18,41 @@ public static class Publisher
         using var output = new StreamWriter(Console.OpenStandardOutput());
         var started = DateTime.UtcNow;
 
-        async Task Send(int item)
-        {
-            var properties = new BasicProperties
-            {
-                MessageId = new Guid(item, 0, 0x7000, 0x80, 0, 0, 0, 0, 0, 0, 0).ToString(),
-                ContentType = "application/json",
-                Persistent = true,
-            };
-            await channel.BasicPublishAsync("", Stock.Queue, mandatory: true, properties,
-                JsonSerializer.SerializeToUtf8Bytes(new Reserve(item)));
-        }
-
         for (var item = first; item <= last; item++)
         {
             var early = started.AddSeconds((double)(item - first) / perSecond) - DateTime.UtcNow;
             if (early > TimeSpan.Zero)
                 await Task.Delay(early);
             output.WriteLine($"{item}\t{DateTime.UtcNow:O}");
-            await Send(item);
+            await SendAsync(channel, item);
             if (item % 20 == 0 && item <= last - 400)
-                await Send(item);
+                await SendAsync(channel, item);
             if (item % 20 == 10 && item - 300 >= first && item <= last - 100)
-                await Send(item - 300);
+                await SendAsync(channel, item - 300);
         }
+    }
+
+    public static async Task FillAsync(int count)
+    {
+        await using var connection = await new ConnectionFactory { Uri = Stock.Broker }.CreateConnectionAsync();
+        await using var channel = await connection.CreateChannelAsync();
+        await Consumer.DeclareAsync(channel);
+        for (var item = 1; item <= count; item++)
+            await SendAsync(channel, item);
+        while (await channel.MessageCountAsync(Stock.Queue) < count)
+            await Task.Delay(50);
+    }
+
+    private static async Task SendAsync(IChannel channel, int item)
+    {
+        var properties = new BasicProperties
+        {
+            MessageId = new Guid(item, 0, 0x7000, 0x80, 0, 0, 0, 0, 0, 0, 0).ToString(),
+            ContentType = "application/json",
+            Persistent = true,
+        };
+        await channel.BasicPublishAsync("", Stock.Queue, mandatory: true, properties,
+            JsonSerializer.SerializeToUtf8Bytes(new Reserve(item)));
     }
 }
 

@@ -16,13 +16,16 @@ public class ReserveConsumer(StockContext context) : IConsumer<Reserve>
 
 public static class WithMassTransit
 {
-    public static Task WithoutInboxAsync(int handlers) => StartAsync(handlers, (_, _) => { });
+    public static Task WithoutInboxAsync(int handlers) => StartAsync<ReserveConsumer>(handlers, (_, _) => { });
 
     public static Task IdemInboxAsync(int handlers) =>
-        StartAsync(handlers, (endpoint, context) => endpoint.UseConsumeFilter(typeof(IdemInboxFilter<>), context));
+        StartAsync<ReserveConsumer>(handlers, (endpoint, context) => endpoint.UseConsumeFilter(typeof(IdemInboxFilter<>), context));
 
-    private static async Task StartAsync(
-        int handlers, Action<IReceiveEndpointConfigurator, IRegistrationContext> configure)
+    public static Task SendingAsync(int handlers) =>
+        StartAsync<SendingConsumer>(handlers, (endpoint, context) => endpoint.UseIdemInboxAndOutbox<StockContext>(context));
+
+    private static async Task StartAsync<TConsumer>(
+        int handlers, Action<IReceiveEndpointConfigurator, IRegistrationContext> configure) where TConsumer : class, IConsumer
     {
         var host = Host.CreateApplicationBuilder();
         host.Logging.SetMinimumLevel(LogLevel.Critical);
@@ -30,7 +33,7 @@ public static class WithMassTransit
         host.Services.AddScoped<DbContext>(scope => scope.GetRequiredService<StockContext>());
         host.Services.AddMassTransit(bus =>
         {
-            bus.AddConsumer<ReserveConsumer>();
+            bus.AddConsumer<TConsumer>();
             bus.UsingRabbitMq((context, rabbit) =>
             {
                 rabbit.Host(Stock.Broker);
@@ -42,7 +45,7 @@ public static class WithMassTransit
                     endpoint.ConcurrentMessageLimit = handlers;
                     endpoint.UseMessageRetry(retry => retry.Intervals(100, 1000, 5000));
                     configure(endpoint, context);
-                    endpoint.ConfigureConsumer<ReserveConsumer>(context);
+                    endpoint.ConfigureConsumer<TConsumer>(context);
                 });
             });
         });

@@ -63,6 +63,19 @@ public static class WithWolverine
             Listen(options).UseDurableInbox().MaximumParallelMessages(handlers);
         });
 
+    public static Task SendingAsync(int handlers, bool durableInbox) =>
+        StartAsync(typeof(SendingHandler), options =>
+        {
+            KeepMessages(options);
+            options.UseRabbitMq().ConfigureChannelCreation(channel =>
+                (channel.PublisherConfirmationsEnabled, channel.PublisherConfirmationTrackingEnabled) = (true, true));
+            options.PublishMessage<Reserved>().ToRabbitQueue(Sending.Queue).UseDurableOutbox();
+            if (durableInbox)
+                Listen(options).UseDurableInbox().MaximumParallelMessages(handlers);
+            else
+                Listen(options).ListenerCount(handlers);
+        });
+
     private static void KeepMessages(WolverineOptions options)
     {
         options.PersistMessagesWithPostgresql(Stock.Database);
