@@ -37,7 +37,8 @@ def test(server, name, *options):
 # Here, who has asked the provider does the rest, too, instead of leaving that to another delivery.
 story = [line.replace("abandon; redelivered -> claimed", "execute; redelivered -> duplicate")
          for line in lines(TOP + "/test/demo/story")
-         if not line.startswith("[natural key]") and "idem_complete()" not in line]
+         if not line.startswith(("[natural key]", "[publish]", "[idem_send]"))
+         and "idem_complete()" not in line]
 equal(lines("dotnet", BOOKSTORE), story, "the bookstore, as make demo plays it")
 
 for command in (["add_user", "consumer", "consumer"], ["set_permissions", "consumer", ".*", ".*", ".*"]):

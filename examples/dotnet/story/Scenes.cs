@@ -131,7 +131,7 @@ class Scenes(Stage stage, Approaches approaches, Provider provider, Mark afterUp
 
         await approaches.ReserveStock(message);
         await CrashAsync(provider.After, () => approaches.ConfirmOrder(message));
-        await stage.RetentionPassesAsync();
+        await stage.RetentionPassesAsync(async () => await Kept(Approaches.Reservation) == "expired");
         Say("retention", $"retention over -> record of the reservation: {await Kept(Approaches.Reservation)};"
             + $" of the unfinished email: {await Kept(Approaches.Mail)}");
 

@@ -98,25 +98,12 @@ class Stage(NpgsqlDataSource database)
         return (await deliver(), await second!, waitedOn);
     }
 
-    // Lets the retention pass, twice: of the generation that takes the records, and of the same one
-    // after it was sealed. Ages are counted, not read off the clock, so a count of a hundred years
-    // is all it takes.
-    public async Task RetentionPassesAsync()
+    // Makes everything a month older, and takes maintenance steps until the records have expired.
+    // A step can be blocked, as by autovacuum.
+    public async Task RetentionPassesAsync(Func<Task<bool>> expired)
     {
-        await AskAsync<string>("SELECT idem_maintain()");
-        await AskAsync<object>("UPDATE idem_ring SET current_age = '100 years'");
-        await MaintainUntilAsync("previous_sealed");
-        await AskAsync<object>("UPDATE idem_ring SET previous_age = '100 years'");
-        await MaintainUntilAsync("NOT previous_sealed");
-    }
-
-    // A step waits for transactions that are open, such as autovacuum's.
-    async Task MaintainUntilAsync(string state)
-    {
-        while (!await AskAsync<bool>($"SELECT {state} FROM idem_ring"))
-        {
+        await AskAsync<object>("SELECT idem_age('30 days')");
+        while (await AskAsync<string>("SELECT idem_maintain()") != "nothing" && !await expired())
             await Task.Delay(10);
-            await AskAsync<string>("SELECT idem_maintain()");
-        }
     }
 }
