@@ -171,6 +171,7 @@ idem_maintain_step(int64 *due_in, const char **paused)
 	const char *done = "waiting";
 	IdemStep	step;
 	Relation	ring;
+	HeapTuple	row;
 	bool		possible;
 
 	*due_in = 0;
@@ -181,6 +182,12 @@ idem_maintain_step(int64 *due_in, const char **paused)
 		return done;
 
 	ring = idem_table_open(IDEM_RING_TABLE, NoLock);
+	if ((row = idem_state_row(SnapshotSelf)) != NULL &&
+		idem_lock_row(ring, &row->t_self, LockTupleNoKeyExclusive, LockWaitSkip) != TM_Ok)
+	{
+		table_close(ring, NoLock);
+		return done;
+	}
 	possible = begin_step(&step, ring, false);
 	if (possible)
 		done = work(&step);
