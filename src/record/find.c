@@ -135,6 +135,7 @@ idem_record_probe(const IdemKey *key, IdemLookup *lookup, IdemRecord *record,
 bool
 idem_record_find(const IdemKey *key, IdemRecord *record)
 {
+	static uint64 known_version = 0;
 	int			active = idem_active_table();
 	Snapshot	snapshot;
 	bool		found;
@@ -144,14 +145,21 @@ idem_record_find(const IdemKey *key, IdemRecord *record)
 	/* The current command may have claimed the message. */
 	CommandCounterIncrement();
 	snapshot = RegisterSnapshot(GetLatestSnapshot());
-	found = idem_table_find(active, snapshot, key, record) ||
-		find_elsewhere(key, active, record);
+	found = idem_table_find(active, snapshot, key, record);
+	IDEM_AT_POINT("table");
+	found = found || find_elsewhere(key, active, record);
 	if (!found || record->table != IDEM_PACKED)
 		idem_table_note_read(found ? record->table : active, snapshot, key,
 							 found ? record : NULL);
 	UnregisterSnapshot(snapshot);
 	idem_unlock(IDEM_RECORDS(active), AccessShareLock);
 
+	/* It may have been renewed behind the lookup, and then expired ahead of it. */
+	if (!found && record->version != known_version)
+	{
+		known_version = record->version;
+		return idem_record_find(key, record);
+	}
 	if (found)
 		idem_record_check_serializable(record);
 	return found && !IDEM_IS_FORGOTTEN(record);
