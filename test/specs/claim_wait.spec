@@ -52,7 +52,7 @@ step third_processes
 
 session observer
 # What a waiting second copy holds: nothing that anybody could wait for but
-# its own transaction id, and no lock on a generation beyond reading it.
+# its own transaction id, and no lock on the records beyond reading it.
 step waiter_locks
 {
 	SELECT l.locktype, l.relation::regclass, l.mode, l.granted
@@ -61,7 +61,7 @@ step waiter_locks
 	WHERE a.application_name LIKE 'isolation/%/second'
 	  AND (l.locktype IN ('transactionid', 'tuple', 'advisory')
 		   OR l.locktype = 'relation'
-			  AND l.relation::regclass::text ~ '^(idem_generation_.$|effect)')
+			  AND l.relation::regclass::text ~ '^(idem_record$|effect)')
 	  AND l.mode NOT IN ('AccessShareLock')
 	  AND NOT (l.locktype = 'transactionid' AND l.granted)
 	ORDER BY l.locktype, l.relation::regclass::text, l.mode;

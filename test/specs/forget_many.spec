@@ -1,4 +1,4 @@
-# Many records are forgotten beside consumers that go on: a record that moves
+# Many records are forgotten beside consumers that go on: a record that is packed
 # between two batches is found where it is then, and a message that is claimed
 # after the call has begun stays claimed.
 
@@ -8,9 +8,7 @@ setup
 }
 setup
 {
-	INSERT INTO idem_ring (current) VALUES (3);
 	SELECT outcome FROM idem_begin('z', 'mail', lease => '1 hour');
-	UPDATE idem_ring SET current = 1, previous_sealed = true;
 	SELECT count(idem_import(i, 'mail')) FROM generate_series(1, 10000) i;
 }
 
@@ -24,14 +22,15 @@ step forget		{ CALL idem_forget_many('mail', '-infinity', two_phase => true); }
 
 session holder
 setup			{ BEGIN; }
-step hold		{ SELECT message_id FROM idem_generation_1 WHERE message_id = '5000' FOR UPDATE; }
+step hold		{ SELECT message_id FROM idem_record WHERE message_id = '5000' FOR UPDATE; }
 step release	{ COMMIT; }
 
 session consumer
 step complete	{ SELECT idem_complete('z', 'mail'); }
 step claim_new	{ SELECT idem_claim('y', 'mail'); }
 step claim_old	{ SELECT idem_claim(1, 'mail'); }
+step pack		{ CALL test.pack(); }
 step records	{ SELECT message_id, state FROM idem_inbox ORDER BY 1; }
 
 # the first batch is under way: what it has deleted is not committed
-permutation hold forget claim_old claim_new complete release claim_old records
+permutation hold forget claim_old claim_new complete pack release claim_old records

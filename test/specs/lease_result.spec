@@ -1,4 +1,4 @@
-# A result that a transaction has read is its own: the generation that it was
+# A result that a transaction has read is its own: the table that it was
 # read from may be emptied before the transaction uses it.
 
 setup
@@ -25,7 +25,6 @@ setup
 	SET idem_inbox.max_result = '1MB';
 	SELECT idem_begin('m-1', 'api');
 	SELECT idem_complete('m-1', 'api', (SELECT jsonb_agg(md5(i::text)) FROM generate_series(1, 1000) i));
-	INSERT INTO idem_ring (current, previous_sealed) VALUES (2, true);
 }
 
 teardown
@@ -42,9 +41,12 @@ session retry
 step result				{ SELECT answer(1); }
 step status				{ SELECT answer(2); }
 
-session ring
-step empty				{ TRUNCATE idem_generation_1; }
+session maintenance
+step pack				{ CALL test.pack(); }
+step empty				{ TRUNCATE idem_record, idem_history_segment, idem_history_filter, idem_history_block; }
 
 permutation result lock unlock
 permutation lock result empty unlock
 permutation lock status empty unlock
+permutation pack lock result empty unlock
+permutation pack lock status empty unlock

@@ -1,74 +1,45 @@
-# idem_generation says which generation plays which role, and who holds the
-# next step up.
+# idem_generation says who holds up the vacuum that follows packing.
 
 setup
 {
 	CREATE EXTENSION idem_inbox;
-	-- a pid and a duration differ from run to run
-	CREATE VIEW ring AS
-		SELECT relation, role, next_step,
+	-- A pid and a duration differ from run to run.
+	CREATE VIEW next_step AS
+		SELECT relation, next_step,
 			   regexp_replace(regexp_replace(waits_for, '(open for|due in) .*', '\1 ...'),
 							  'pid \d+',
 							  COALESCE(regexp_replace(a.application_name, '.*/', 'pid of '), '')) AS waits_for
 		FROM idem_generation g
 			 LEFT JOIN pg_stat_activity a ON g.waits_for ~ ('pid ' || a.pid || '\M')
-		ORDER BY relation;
-}
-setup
-{
-	SELECT idem_begin('m-begun', 'inventory.reserve');
-	SELECT idem_maintain();
+		WHERE next_step IS NOT NULL;
+	SELECT idem_claim('m-1', 'c');
 }
 
-teardown
-{
-	DROP VIEW ring;
-	DROP EXTENSION idem_inbox;
-}
+teardown			{ DROP VIEW next_step; DROP EXTENSION idem_inbox; }
 
 session elder
-step elder_begin		{ BEGIN; }
-step elder_xid			{ SELECT pg_current_xact_id() IS NOT NULL AS has_xid; }
-step elder_savepoint	{ SAVEPOINT s; }
-step elder_reads		{ SELECT count(*) FROM idem_generation_1; }
-step elder_end			{ COMMIT; }
+step elder_begin	{ BEGIN; SAVEPOINT s; SELECT pg_current_xact_id() IS NOT NULL AS has_xid; }
+step elder_prepare	{ PREPARE TRANSACTION 'elder'; }
+step elder_end_2pc	{ COMMIT PREPARED 'elder'; }
+step elder_end		{ COMMIT; }
 
 session younger
-step younger_begin		{ BEGIN; SELECT pg_current_xact_id() IS NOT NULL AS has_xid; }
-step younger_end		{ COMMIT; }
+step younger_begin	{ BEGIN; SELECT pg_current_xact_id() IS NOT NULL AS has_xid; }
+step younger_end	{ COMMIT; }
 
-# A snapshot without a transaction id.
 session reader
-step reader_begin		{ BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM pg_am; }
-step reader_end			{ COMMIT; }
+step reader_begin	{ BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1 AS snapshot; }
+step reader_end		{ COMMIT; }
 
-session ring
-step turn				{ CALL test.turn(); }
-step try_turn			{ CALL test.turn(1); }
-step look				{ SELECT * FROM ring; }
-step ages
-{
-	SELECT role, opened_at IS NOT NULL AS opened, sealed_at IS NOT NULL AS sealed,
-		   age < '1 minute' AS young, bytes > 0 AS has_bytes, rows_estimate >= 0 AS has_rows
-	FROM idem_generation ORDER BY relation;
-}
+session maintenance
+step pack			{ SELECT idem_pack(); }
+step maintain		{ SELECT idem_maintain(); }
+step look			{ SELECT * FROM next_step; }
 
-# the roles, all the way round
-permutation look ages turn look ages turn look ages turn look turn look turn turn turn look
+# The eldest is named.
+permutation elder_begin younger_begin pack maintain look elder_end look younger_end maintain maintain look
+permutation elder_begin elder_prepare pack maintain look elder_end_2pc maintain
+permutation reader_begin pack maintain look reader_end maintain
 
-# a transaction id from before the step, also in a savepoint
-permutation turn elder_begin elder_xid try_turn look elder_end look turn look
-permutation turn elder_begin elder_savepoint elder_xid try_turn look elder_end turn
-
-# the eldest of two is named
-permutation turn elder_begin elder_xid younger_begin try_turn look elder_end look younger_end look turn
-
-# a younger one than the horizon holds nothing up
-permutation turn elder_begin elder_xid try_turn younger_begin look elder_end look turn younger_end
-
-# a snapshot holds up nothing but emptying after a move
-permutation turn reader_begin younger_begin younger_end elder_begin elder_xid try_turn look elder_end turn reader_end
-permutation turn turn reader_begin turn try_turn look reader_end look turn
-
-# a lock on the generation that is to be emptied
-permutation turn turn turn elder_begin elder_reads try_turn look elder_end turn look
+# A transaction that began after packing holds nothing up.
+permutation pack younger_begin look maintain younger_end

@@ -17,7 +17,7 @@ teardown
 
 # It has looked, found nothing, and is about to insert.
 session stopped
-step stop				{ SELECT idem_test_stop_at('view', 1); BEGIN; }
+step stop				{ SELECT idem_test_stop_at('insert', 1); BEGIN; }
 step claim				{ SELECT idem_claim('m-50-a', 'inventory.reserve'); }
 step commit				{ COMMIT; }
 
@@ -26,12 +26,12 @@ step other_claim		{ SELECT idem_claim('m-50-a', 'inventory.reserve'); }
 step other_claims		{ SELECT count(idem_claim('m-50-' || i, 'inventory.reserve')) FROM generate_series(1, 500) i; }
 
 session changing
-step rebuild			{ REINDEX INDEX idem_generation_1_pkey; }
-step swap				{ REINDEX INDEX CONCURRENTLY idem_generation_1_pkey; }
-step move				{ ALTER INDEX idem_generation_1_pkey SET TABLESPACE pg_default; }
-step add				{ CREATE UNIQUE INDEX same_key ON idem_generation_1 (consumer_id, message_id); }
-step clean				{ VACUUM (INDEX_CLEANUP ON) idem_generation_1; }
-step drop				{ ALTER TABLE idem_generation_1 DROP CONSTRAINT idem_generation_1_pkey; }
+step rebuild			{ REINDEX INDEX idem_record_pkey; }
+step swap				{ REINDEX INDEX CONCURRENTLY idem_record_pkey; }
+step move				{ ALTER INDEX idem_record_pkey SET TABLESPACE pg_default; }
+step add				{ CREATE UNIQUE INDEX same_key ON idem_record (consumer_id, message_id); }
+step clean				{ VACUUM (INDEX_CLEANUP ON) idem_record; }
+step drop				{ ALTER TABLE idem_record DROP CONSTRAINT idem_record_pkey; }
 
 session control
 step hold				{ SELECT pg_advisory_lock(1); }
@@ -40,7 +40,7 @@ step again				{ SELECT idem_claim('m-50-a', 'inventory.reserve'); }
 step found
 {
 	SET enable_seqscan = off;
-	SELECT count(*) FROM idem_generation_1
+	SELECT count(*) FROM idem_record
 	WHERE consumer_id = 1 AND message_id = 'm-50-a';
 }
 teardown				{ SELECT pg_advisory_unlock_all(); }

@@ -15,10 +15,10 @@ setup
 		END IF;
 		RETURN 0;
 	END $$;
-	CREATE INDEX pausing ON idem_generation_1 (pause(completed_at, attempt));
+	CREATE INDEX pausing ON idem_record (pause(completed_at, attempt));
 }
-setup					{ REINDEX INDEX CONCURRENTLY idem_generation_1_pkey; }
-setup					{ CREATE UNIQUE INDEX covering ON idem_generation_1 (consumer_id, message_id) INCLUDE (fingerprint); }
+setup					{ REINDEX INDEX CONCURRENTLY idem_record_pkey; }
+setup					{ CREATE UNIQUE INDEX covering ON idem_record (consumer_id, message_id) INCLUDE (fingerprint); }
 
 teardown
 {
@@ -35,7 +35,7 @@ step commit				{ COMMIT; }
 session claimer
 step claim_now			{ SELECT idem_claim('m-1', 'inventory.reserve'); }
 step no_wait			{ SELECT idem_claim('m-1', 'inventory.reserve', max_wait => '0'); }
-step stop				{ SELECT idem_test_stop_at('view', 1), idem_test_stop_at_row('idem_generation_1', 2, 2); BEGIN; }
+step stop				{ SELECT idem_test_stop_at('insert', 1), idem_test_stop_at_row('idem_record', 2, 2); BEGIN; }
 step claim				{ SELECT idem_claim('m-1', 'inventory.reserve'); }
 step claimer_commit		{ COMMIT; }
 

@@ -15,7 +15,7 @@ teardown
 
 session stopped
 step stop_looked		{ SELECT idem_test_stop_at('looked', 1); BEGIN; }
-step stop_view			{ SELECT idem_test_stop_at('view', 1); BEGIN; }
+step stop_insert		{ SELECT idem_test_stop_at('insert', 1); BEGIN; }
 step claim				{ SELECT idem_claim('m-1', 'mail'); }
 step claim_many			{ SELECT * FROM idem_claim_many(ARRAY['m-1'], 'mail'); }
 step begin				{ SELECT * FROM idem_begin('m-1', 'mail', lease => '0'); }
@@ -47,8 +47,8 @@ permutation elder_begin hold stop_looked claim unregister release commit elder_e
 permutation elder_begin hold stop_looked claim_many unregister release commit elder_end records
 
 # It is about to insert: the consumer goes after it.
-permutation hold stop_view claim unregister other_claim release commit other_claim records
-permutation hold stop_view claim_many unregister other_claim release commit other_claim records
+permutation hold stop_insert claim unregister other_claim release commit other_claim records
+permutation hold stop_insert claim_many unregister other_claim release commit other_claim records
 
 # What has been begun meanwhile keeps the consumer.
-permutation hold stop_view begin unregister release commit consumers other_claim records
+permutation hold stop_insert begin unregister release commit consumers other_claim records

@@ -1,4 +1,4 @@
-# A second unique index over a generation's key, as REINDEX CONCURRENTLY makes
+# A second unique index over the table's key, as REINDEX CONCURRENTLY makes
 # one and leaves one behind if it is cancelled, and as somebody may add: who
 # loses a race in one of them is told what the winner's record says, not 23505.
 
@@ -7,8 +7,8 @@ setup
 	CREATE EXTENSION idem_inbox;
 	CREATE EXTENSION idem_test;
 	SELECT idem_register('inventory.reserve');
-	CREATE UNIQUE INDEX same_key ON idem_generation_1 (consumer_id, message_id);
-	CREATE UNIQUE INDEX other_key ON idem_generation_1 (message_id, consumer_id);
+	CREATE UNIQUE INDEX same_key ON idem_record (consumer_id, message_id);
+	CREATE UNIQUE INDEX other_key ON idem_record (message_id, consumer_id);
 }
 
 teardown
@@ -18,7 +18,7 @@ teardown
 
 # It has looked, found nothing, and is about to insert.
 session stopped
-step stop				{ SELECT idem_test_stop_at('view', 1); BEGIN; }
+step stop				{ SELECT idem_test_stop_at('insert', 1); BEGIN; }
 step claim				{ SELECT idem_claim('m-1', 'inventory.reserve'); }
 step claim_no_wait		{ SELECT idem_claim('m-1', 'inventory.reserve', max_wait => '0'); }
 step claim_many			{ SELECT * FROM idem_claim_many(ARRAY['m-1', 'm-0'], 'inventory.reserve'); }
@@ -36,8 +36,8 @@ step other_rollback		{ ROLLBACK; }
 session control
 step hold				{ SELECT pg_advisory_lock(1); }
 step release			{ SELECT pg_advisory_unlock(1); }
-step swap				{ REINDEX INDEX CONCURRENTLY idem_generation_1_pkey; }
-step add_changing		{ CREATE UNIQUE INDEX changing ON idem_generation_1 (consumer_id, message_id, completed_at); }
+step swap				{ REINDEX INDEX CONCURRENTLY idem_record_pkey; }
+step add_changing		{ CREATE UNIQUE INDEX changing ON idem_record (consumer_id, message_id, completed_at); }
 step rows				{ SELECT * FROM idem_test_rows; }
 teardown				{ SELECT pg_advisory_unlock_all(); }
 
