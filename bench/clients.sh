@@ -8,8 +8,8 @@ sandbox=$IDEM_SANDBOX
 . "$top/bench/lib.sh"
 . "$top/test/lib/clients.sh"
 
-rounds=${ROUNDS:-401}
-messages=${MESSAGES:-20}
+rounds=${ROUNDS:-801}
+messages=${MESSAGES:-10}
 
 install_node_client
 sql -c "CREATE DATABASE clients"

@@ -4,6 +4,7 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import (
     AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, contextmanager,
 )
+from functools import cached_property
 from typing import Any, Protocol
 from weakref import WeakKeyDictionary
 
@@ -38,6 +39,11 @@ def _require_idle(connection: Connection[Any] | AsyncConnection[Any]) -> None:
 
 
 class Inbox(SyncBase[Connection[Any] | Pool, Connection[Any]]):
+    @cached_property
+    def _cursors(self) -> dict[str, Cursor[Any]]:
+        """By statement: a cursor that repeats one need not look up its adapters again."""
+        return {}
+
     @contextmanager
     def _transaction(self) -> Iterator[Connection[Any]]:
         database = self._database
@@ -51,11 +57,18 @@ class Inbox(SyncBase[Connection[Any] | Pool, Connection[Any]]):
                 yield connection
 
     async def _query(self, tx: Connection[Any], sql: str, *values: object) -> Rows:
-        return Cursor(tx, row_factory=tuple_row).execute(sql, values).fetchall()
+        cursor = self._cursors.get(sql)
+        if cursor is None or cursor.connection is not tx:
+            cursor = self._cursors[sql] = Cursor(tx, row_factory=tuple_row)
+        return cursor.execute(sql, values).fetchall()
 
 
 class AsyncInbox(AsyncBase[AsyncConnection[Any] | AsyncPool, AsyncConnection[Any]]):
     """Concurrent calls need a pool."""
+
+    @cached_property
+    def _cursors(self) -> dict[str, AsyncCursor[Any]]:
+        return {}
 
     @asynccontextmanager
     async def _transaction(self) -> AsyncIterator[AsyncConnection[Any]]:
@@ -69,7 +82,10 @@ class AsyncInbox(AsyncBase[AsyncConnection[Any] | AsyncPool, AsyncConnection[Any
                 yield connection
 
     async def _query(self, tx: AsyncConnection[Any], sql: str, *values: object) -> Rows:
-        cursor = await AsyncCursor(tx, row_factory=tuple_row).execute(sql, values)
+        cursor = self._cursors.get(sql)
+        if cursor is None or cursor.connection is not tx:
+            cursor = self._cursors[sql] = AsyncCursor(tx, row_factory=tuple_row)
+        await cursor.execute(sql, values)
         return await cursor.fetchall()
 
 
