@@ -39,8 +39,9 @@ export async function act<Tx, M extends Message>(
   let key: string, outcome: string, attempt: number | null;
   try {
     key = keyOf(message);
-    [{ outcome, attempt }] = await db.commit((tx) => db.rows(
-      tx, db.sql.begin, key, db.consumer, db.content(message), lease, db.maxWait)) as [Begun];
+    const { rows } = await db.commit((tx) => db.query(
+      tx, db.sql.begin, key, db.consumer, db.content(message), lease, db.maxWait));
+    [{ outcome, attempt }] = rows as [Begun];
   } catch (error) {
     return classify(error) === 'invalid' ? deadLetter(db, message, asError(error)) : db.retry(error);
   }

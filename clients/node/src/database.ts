@@ -8,6 +8,10 @@ import type { Adapter, Message, Options, Position, Result } from './types.js';
 
 const CONFLICT_RETRIES = 10;
 
+export interface Rows<Row> {
+  rows: Row[];
+}
+
 export interface Value<T> {
   value: T;
 }
@@ -61,12 +65,12 @@ export class Database<Tx> {
     }
   }
 
-  async rows<Row>(tx: Tx, text: string, ...values: unknown[]): Promise<readonly Row[]> {
-    return (await this.adapter.query(tx, text, values)).rows as readonly Row[];
+  query<Row>(tx: Tx, text: string, ...values: unknown[]): Promise<Rows<Row>> {
+    return this.adapter.query(tx, text, values) as Promise<Rows<Row>>;
   }
 
   async value<T>(tx: Tx, text: string, ...values: unknown[]): Promise<T | undefined> {
-    return (await this.rows<Value<T | null>>(tx, text, ...values))[0]?.value ?? undefined;
+    return (await this.query<Value<T | null>>(tx, text, ...values)).rows[0]?.value ?? undefined;
   }
 
   /** Runs a statement in a transaction of its own. Its first parameters are key and consumer. */

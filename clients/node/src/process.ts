@@ -16,21 +16,21 @@ export type Run<M> = [M, ...M[]];
 function claim<Tx>(db: Database<Tx>, tx: Tx, messages: Run<Message | Position>) {
   const [first] = messages;
   if (isPosition(first)) {
-    return db.rows<Value<string>>(tx, db.sql.claimPositions, first.stream, db.consumer,
+    return db.query<Value<string>>(tx, db.sql.claimPositions, first.stream, db.consumer,
       messages.filter(isPosition).map(({ position }) => String(position)),
       first.after?.toString() ?? null, db.maxWait);
   }
   if (messages.length === 1) {
-    return db.rows<Value<string>>(
+    return db.query<Value<string>>(
       tx, db.sql.claim, keyOf(first), db.consumer, db.content(first), db.maxWait);
   }
-  return db.rows<Value<string>>(tx, db.sql.claimMany, messages.map(keyOf), db.consumer,
+  return db.query<Value<string>>(tx, db.sql.claimMany, messages.map(keyOf), db.consumer,
     messages.map((message) => db.content(message)), db.maxWait);
 }
 
 /** Drivers report a lost connection with a plain Error, just like a handler's own. */
 function isConnected<Tx>(db: Database<Tx>, tx: Tx): Promise<boolean> {
-  return db.rows(tx, 'SELECT').then(
+  return db.query(tx, 'SELECT').then(
     () => true, (error: unknown) => sqlstate(error) === IN_FAILED_TRANSACTION);
 }
 
@@ -43,7 +43,7 @@ export async function processRun<Tx, M extends Message | Position>(
     try {
       await db.commit(async (tx) => {
         progress.outcomes = [];
-        progress.outcomes = (await claim(db, tx, messages)).map(({ value }) => value);
+        progress.outcomes = (await claim(db, tx, messages)).rows.map(({ value }) => value);
         for (const [i, message] of messages.entries()) {
           if (progress.outcomes[i] !== 'claimed') continue;
           try {
@@ -53,7 +53,8 @@ export async function processRun<Tx, M extends Message | Position>(
             throw error;
           }
           // Fails after a swallowed error, where COMMIT would roll back silently.
-          if (!await db.value(tx, db.sql.finish)) throw new TransactionEnded();
+          const { rows } = await db.query<Value<number>>(tx, db.sql.finish);
+          if (!rows[0]?.value) throw new TransactionEnded();
         }
       });
     } catch (error) {
@@ -86,7 +87,7 @@ export async function processRun<Tx, M extends Message | Position>(
       await sleep(db.pauseMs * failures);
       continue;
     }
-    return settle(db, messages, progress.outcomes);
+    return await settle(db, messages, progress.outcomes);
   }
 }
 

@@ -1,6 +1,6 @@
 // Publishes the messages that handlers have stored.
 
-import type { Database } from './database.js';
+import type { Database, Rows } from './database.js';
 import { UsageError } from './errors.js';
 import { interval } from './sql.js';
 import type { Outgoing } from './types.js';
@@ -14,7 +14,7 @@ interface Unsent {
   key: string;
 }
 
-async function publishAll<Tx>(db: Database<Tx>, rows: readonly Unsent[]) {
+async function publishAll<Tx>(db: Database<Tx>, { rows }: Rows<Unsent>) {
   const { publish } = db.options;
   if (!publish) throw new UsageError('the inbox has no publish callback');
   const published: string[] = [];
@@ -39,8 +39,8 @@ export async function resend<Tx>(db: Database<Tx>, keys: string[]): Promise<Map<
   if (keys.length === 0) return new Map();
   try {
     const { published, errors } = await publishAll(db, await db.commit(
-      (tx) => db.rows<Unsent>(tx, db.sql.unsent, [...new Set(keys)], db.consumer)));
-    if (published.length > 0) await db.commit((tx) => db.rows(tx, db.sql.sent, published));
+      (tx) => db.query<Unsent>(tx, db.sql.unsent, [...new Set(keys)], db.consumer)));
+    if (published.length > 0) await db.commit((tx) => db.query(tx, db.sql.sent, published));
     return errors;
   } catch (error) {
     return new Map(keys.map((key) => [key, error]));
@@ -51,8 +51,8 @@ export async function sweep<Tx>(db: Database<Tx>, olderThanMs: number): Promise<
   for (let total = 0; ;) {
     const { published, errors } = await db.commit(async (tx) => {
       const round = await publishAll(
-        db, await db.rows<Unsent>(tx, db.sql.unsentNext, db.consumer, interval(olderThanMs)));
-      if (round.published.length > 0) await db.rows(tx, db.sql.sent, round.published);
+        db, await db.query<Unsent>(tx, db.sql.unsentNext, db.consumer, interval(olderThanMs)));
+      if (round.published.length > 0) await db.query(tx, db.sql.sent, round.published);
       return round;
     });
     total += published.length;

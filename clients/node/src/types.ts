@@ -39,7 +39,7 @@ export interface Adapter<Tx> {
   /** Runs work in a transaction of its own, not a savepoint. Commits, or rolls back and rethrows. */
   transaction<T>(work: (tx: Tx) => Promise<T>): Promise<T>;
   /** Runs a statement with the placeholders $1, $2 and so on. */
-  query(tx: Tx, text: string, values: unknown[]): PromiseLike<{ rows: readonly unknown[] }>;
+  query(tx: Tx, text: string, values: unknown[]): Promise<{ rows: readonly unknown[] }>;
 }
 
 export interface Options {
