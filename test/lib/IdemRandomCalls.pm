@@ -192,6 +192,7 @@ sub script
 				next;
 			}
 			push @lines, $next->();
+			push @lines, 'SELECT count(*) FROM idem_inbox WHERE message_id = ' . typed_message() . ';' if rand() < 0.1;
 			push @lines, 'SELECT pg_sleep(0.01);' if rand() < 0.3;
 		}
 		push @lines, rand() < 0.05

@@ -10,10 +10,7 @@ use IdemTest;
 use PostgreSQL::Test::Utils;
 
 our @EXPORT = qw(new_worker_node set_conf worker_of worker_in visits
-  wait_for_visits count_in_log age keep_busy $busy_records);
-
-# What a worker moves for some seconds; less does where all is slower.
-our $busy_records = $ENV{BUSY_RECORDS} || 100_000;
+  wait_for_visits count_in_log age keep_busy wait_for_packing);
 
 # new_worker_node NAME, LINE...: a server with the worker at a quick pace, the
 # extension in the database postgres, and these lines in postgresql.conf.  Each
@@ -90,39 +87,44 @@ sub count_in_log
 	return scalar @found;
 }
 
-# age NODE, DATABASE: lets the ring's retention have passed.
+# age NODE, DATABASE, INTERVAL: lets that time pass, by default the retention.
 sub age
 {
-	my ($node, $database) = @_;
+	my ($node, $database, $interval) = @_;
 
-	# not to wait for a standby here; the row may not be there yet
-	$node->safe_psql($database, q{
-		SET synchronous_commit = local;
-		UPDATE idem_ring SET current_age = '30 days', previous_age = '30 days';
-		INSERT INTO idem_ring (current_age)
-			SELECT '30 days' WHERE NOT EXISTS (SELECT FROM idem_ring)});
+	$interval //= '30 days';
+	# not to wait for a standby here
+	$node->safe_psql($database, "SET synchronous_commit = local; SELECT idem_age('$interval')");
 	return;
 }
 
-# keep_busy NODE, DATABASE: $busy_records to move, so that the worker can be met
-# there.
+# keep_busy NODE, DATABASE: 5,000 records to pack, and a trigger that slows every
+# step until busy() is dropped, so that the worker can be met there.
 sub keep_busy
 {
 	my ($node, $database) = @_;
 
-	$node->safe_psql($database, qq{
+	$node->safe_psql($database, q{
 		BEGIN;
 		LOCK TABLE idem_ring;
-		TRUNCATE idem_generation_1;
-		INSERT INTO idem_generation_1
-			(received_at, lease_until, consumer_id, attempt, message_id)
-		SELECT now(), now(), 1, 1, 'unfinished-' || i
-		FROM generate_series(1, $busy_records) i;
-		DELETE FROM idem_ring;
-		INSERT INTO idem_ring (current, previous_sealed, previous_age, sealed_at)
-			VALUES (2, true, '30 days', now());
+		SELECT count(*) FROM idem_claim_many(ARRAY(SELECT generate_series(1, 5000)), 'busy');
+		SELECT idem_age('1 hour');
+		CREATE OR REPLACE FUNCTION busy() RETURNS trigger LANGUAGE plpgsql AS
+			'BEGIN PERFORM pg_sleep(0.3); RETURN NULL; END';
+		CREATE TRIGGER busy AFTER UPDATE ON idem_ring EXECUTE FUNCTION busy();
 		COMMIT});
 	return;
+}
+
+# wait_for_packing NODE, DATABASE: returns the number of packed records.
+sub wait_for_packing
+{
+	my ($node, $database) = @_;
+
+	$node->poll_query_until($database,
+		'SELECT NOT EXISTS (SELECT FROM idem_record WHERE completed_at IS NOT NULL)')
+	  or die "nothing is packed in $database";
+	return $node->safe_psql($database, 'SELECT sum(records) FROM idem_segments');
 }
 
 1;

@@ -1,4 +1,4 @@
-# The launcher and its workers turn the ring, take up new settings, and come
+# The launcher and its workers maintain the inbox, take up new settings, and come
 # back after whatever ended them.
 
 use strict;
@@ -59,10 +59,10 @@ IdemTest::poll($node, 'SELECT count(*) = 1 FROM idem_ring');
 pass('a shorter naptime holds at once');
 
 $node->safe_psql('postgres', "SELECT idem_claim('m-1', 'c')");
-age($node, 'postgres');
-IdemTest::poll($node, 'SELECT current = 2 AND previous_sealed FROM idem_ring');
+age($node, 'postgres', '13 days');
+wait_for_run();
 is($node->safe_psql('postgres', "SELECT idem_seen('m-1', 'c')"),
-	't', 'the ring turns, and the record is kept');
+	't', 'a record is kept for the retention');
 
 set_conf($node, 'idem_inbox.retention', '1s');
 IdemTest::poll($node, "SELECT NOT idem_seen('m-1', 'c')");
@@ -115,10 +115,8 @@ IdemTest::poll($node,
 	  . worker_of($node, 'postgres') . "'");
 $node->wait_for_log(
 	qr/FATAL: .*terminating background worker "idem_inbox worker/, $offset);
-IdemTest::poll($node, 'SELECT NOT previous_sealed FROM idem_ring');
-is( $node->safe_psql(
-		'postgres', "SELECT count(*) FROM idem_inbox WHERE message_id::text LIKE 'unfinished-%'"),
-	$busy_records, 'a worker is terminated, and another one moves on');
+$node->safe_psql('postgres', 'DROP FUNCTION busy CASCADE');
+is(wait_for_packing($node, 'postgres'), 5001, 'a worker is terminated, and another one packs');
 is($node->safe_psql('postgres', $launcher),
 	$pid, 'which did not concern the launcher');
 $node->wait_for_log(qr/worker no longer fails in database "postgres"/, $offset);

@@ -37,18 +37,12 @@ keep_busy($node, 'app');
 IdemTest::poll($node, 'SELECT EXISTS (' . worker_in('app') . ')');
 $node->safe_psql('postgres', 'CREATE DATABASE copy TEMPLATE app');
 pass('a database is copied while a worker is in it');
-foreach my $database (qw(app copy))
-{
-	$node->poll_query_until($database, 'SELECT NOT previous_sealed FROM idem_ring')
-	  or die 'timed out';
-	is( $node->safe_psql($database, 'SELECT count(*) FROM idem_generation_2'),
-		$busy_records, "the worker finishes its work in $database");
-}
+is(wait_for_packing($node, $_), 5000, "the worker finishes its work in $_") foreach qw(app copy);
+$node->safe_psql('app', 'DROP FUNCTION busy CASCADE');
 
 #
 # DROP DATABASE, while a worker is in it
 #
-keep_busy($node, 'copy');
 IdemTest::poll($node, 'SELECT EXISTS (' . worker_in('copy') . ')');
 $node->safe_psql('postgres', 'DROP DATABASE copy');
 pass('a database is dropped while a worker is in it');
@@ -79,10 +73,7 @@ $node->safe_psql('hanging', q{
 		PERFORM pg_sleep(10000);
 		RETURN NULL;
 	END $$;
-	CREATE TRIGGER hang BEFORE TRUNCATE ON idem_generation_1 EXECUTE FUNCTION hang()});
-age($node, 'hanging');
-$node->poll_query_until('hanging', 'SELECT previous_sealed FROM idem_ring')
-  or die 'the ring does not turn';
+	CREATE TRIGGER hang BEFORE DELETE ON idem_record EXECUTE FUNCTION hang()});
 my $healthy = -s $node->logfile;
 age($node, 'hanging');
 $node->wait_for_log(

@@ -34,8 +34,9 @@ $session->query_safe('BEGIN; DROP EXTENSION idem_inbox');
 wait_for_visits($node, $worker, 1);
 pass('a worker does not wait for who drops the extension');
 $session->query_safe('ROLLBACK');
+$node->safe_psql('postgres', "SELECT idem_claim('m-1', 'c')");
 age($node, 'postgres');
-IdemTest::poll($node, 'SELECT previous_sealed FROM idem_ring');
+IdemTest::poll($node, "SELECT NOT idem_seen('m-1', 'c')");
 pass('and works on when it is not dropped after all');
 
 keep_busy($node, 'postgres');
@@ -56,31 +57,15 @@ $node->safe_psql('old', 'ALTER TABLE renamed RENAME TO idem_ring');
 
 #
 # An update's script takes strong locks one after the other, ALTER EXTENSION
-# UPDATE none on the extension.  Here it asks for what the worker has at the
-# moment that the worker waits for what it has.
+# UPDATE none on the extension.  The worker takes them in another order.
 #
-$session->query_safe(q{
-	BEGIN;
-	UPDATE idem_ring SET current = 2, previous_sealed = true,
-		previous_age = '30 days', sealed_at = now();
-	COMMIT;
-	BEGIN;
-	LOCK TABLE idem_generation_1;
-	DO $$
-	BEGIN
-		FOR i IN 1..200 LOOP	-- or it may not even wait
-			EXIT WHEN EXISTS (SELECT FROM pg_locks
-							  WHERE relation = 'idem_generation_1'::regclass
-								AND NOT granted);
-			PERFORM pg_sleep(0.01);
-		END LOOP;
-		SET LOCAL lock_timeout = '800ms';	-- a deadlock is looked for after 1s
-		LOCK TABLE idem_ring;
-	END
-	$$;
-	COMMIT});
+$node->safe_psql('postgres', "SELECT idem_claim('m-2', 'c')");
+$session->query_safe('BEGIN; LOCK TABLE idem_record');
+wait_for_visits($node, $worker, 1);
+$session->query_safe('LOCK TABLE idem_ring; COMMIT');
 pass('a worker gives way to who takes locks in another order');
-IdemTest::poll($node, 'SELECT NOT previous_sealed FROM idem_ring');
+age($node, 'postgres');
+IdemTest::poll($node, "SELECT NOT idem_seen('m-2', 'c')");
 pass('and works on');
 
 #
@@ -105,16 +90,13 @@ $node->safe_psql('postgres', q{
 	GRANT INSERT ON who TO tenant;
 	CREATE FUNCTION note_who() RETURNS trigger LANGUAGE plpgsql AS
 		$$ BEGIN INSERT INTO public.who VALUES (current_user); RETURN NULL; END $$;
-	CREATE TRIGGER note_who AFTER TRUNCATE ON idem_generation_1
+	CREATE TRIGGER note_who AFTER INSERT ON idem_history_segment
 		EXECUTE FUNCTION note_who();
-	ALTER TABLE idem_consumer OWNER TO tenant;
-	ALTER TABLE idem_ring OWNER TO tenant;
-	ALTER TABLE idem_generation_1 OWNER TO tenant;
-	ALTER TABLE idem_generation_2 OWNER TO tenant;
-	ALTER TABLE idem_generation_3 OWNER TO tenant;
-	UPDATE idem_ring SET current = 2, previous_sealed = true,
-		previous_age = '30 days', sealed_at = now()});
-IdemTest::poll($node, 'SELECT count(*) = 1 FROM who');
+	SELECT format('ALTER TABLE %s OWNER TO tenant', oid::regclass)
+	FROM pg_class WHERE relname ~ '^idem_' AND relkind = 'r' \gexec
+	SELECT count(*) FROM idem_claim_many(ARRAY(SELECT generate_series(1, 5000)), 'c');
+	SELECT idem_age('1 hour')});
+wait_for_packing($node, 'postgres');
 is($node->safe_psql('postgres', 'SELECT name FROM who'),
 	'tenant', 'a trigger does not run with the rights of a superuser');
 

@@ -73,7 +73,7 @@ is( $node->safe_psql('postgres', "
 	"claimed\nduplicate\non\n0", 'without preloading all but the worker is there');
 age($node, 'postgres');
 is($node->safe_psql('postgres', 'SELECT idem_maintain()'),
-	'opened', 'and the ring is turned by hand');
+	'expired', 'and maintenance is run by hand');
 
 $node->stop;
 done_testing();

@@ -22,19 +22,19 @@ $standby->start;
 
 # A commit does not wait for a standby that is not there: it would keep its
 # locks.
-$primary->safe_psql('postgres', "SELECT idem_claim('m-1', 'c')");
+$primary->safe_psql('postgres',
+	"SELECT count(idem_claim('m-' || i, 'c')) FROM generate_series(1, 5000) i");
 set_conf($primary, 'synchronous_standby_names', 'absent');
-age($primary, 'postgres');
-IdemTest::poll($primary, 'SELECT current = 2 AND previous_sealed FROM idem_ring');
-pass('the ring turns while a synchronous standby is missing');
+age($primary, 'postgres', '1 hour');
+is(wait_for_packing($primary, 'postgres'), 5000, 'the worker packs while a synchronous standby is missing');
 set_conf($primary, 'synchronous_standby_names', '');
 
 $primary->wait_for_catchup($standby);
 is( $standby->safe_psql('postgres', "
-		SELECT idem_seen('m-1', 'c'), current, (
+		SELECT idem_seen('m-1', 'c'), records, (
 			SELECT count(*) FROM pg_stat_activity WHERE backend_type LIKE 'idem_inbox%')
-		FROM idem_ring"),
-	't|2|0', 'a standby follows, without a launcher');
+		FROM idem_segments"),
+	't|5000|0', 'a standby follows, without a launcher');
 
 $primary->stop;
 $standby->promote;

@@ -101,20 +101,13 @@ is(logged(), 'leased left left', 'in progress for long: logged once');
 is(attention(), 'leased in progress for long 1 mailer mailer 1',
 	'and listed');
 
-# Another worker, another server, another generation.
+# Another worker, another server, and the finished records packed.
 $node->restart;
+$node->safe_psql('postgres', 'SELECT idem_pack()');
+is($node->safe_psql('postgres', 'SELECT message_id FROM idem_record'),
+	'leased', 'an unfinished record stays a row');
 wait_for_runs();
-$node->safe_psql('postgres',
-	q{UPDATE idem_ring SET current_age = '1 year'});
-IdemTest::poll($node, 'SELECT previous_sealed FROM idem_ring');
-$node->safe_psql('postgres',
-	q{UPDATE idem_ring SET previous_age = '1 year'});
-IdemTest::poll($node, 'SELECT NOT previous_sealed FROM idem_ring');
-is($node->safe_psql('postgres', 'SELECT message_id FROM idem_generation_2'),
-	'leased', 'moved to another generation');
-wait_for_runs();
-is(logged(), 'leased left left',
-	'not logged again after a restart and a turn of the ring');
+is(logged(), 'leased left left', 'not logged again after a restart and packing');
 
 # The worker does not wait for who is just completing it.
 my $session = $node->background_psql('postgres');

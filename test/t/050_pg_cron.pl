@@ -30,7 +30,6 @@ my $node = IdemTest::new_node(
 		'max_worker_processes = 20',
 		# as often as the job runs
 		q{idem_inbox.naptime = '1 min'},
-		# its transactions would make steps wait
 		'autovacuum = off'
 	]);
 
@@ -47,145 +46,50 @@ $node->safe_psql(
 	CREATE TABLE step (id int GENERATED ALWAYS AS IDENTITY, done text);
 	GRANT INSERT ON step TO janitor});
 
-# One database for each step that a job has to take, a template of the next.
-sub keep_database
+sub shop
 {
-	my ($name) = @_;
+	my ($query) = @_;
 
-	$node->safe_psql('postgres', "CREATE DATABASE $name TEMPLATE shop");
-	return;
+	return $node->safe_psql('shop', $query);
 }
 
-sub maintain
-{
-	my ($database, $expected) = @_;
-
-	is($node->safe_psql($database, 'SELECT idem_maintain()'),
-		$expected, "$database, by hand: $expected");
-	return;
-}
-
-# Let the time pass that a generation is kept.
-sub age
-{
-	my ($database, $which) = @_;
-
-	$node->safe_psql($database,
-		"UPDATE idem_ring SET ${which}_age = '100 years'");
-	return;
-}
-
-$node->safe_psql(
-	'shop', q{
-	SELECT idem_claim('m-1', 'inventory.reserve');
-	SELECT idem_begin('m-2', 'mail.confirm')});
-maintain('shop', 'nothing');
-# The server was down for an hour.
-$node->safe_psql(
-	'shop', q{
-	UPDATE idem_ring SET counted_at = counted_at - interval '1 hour',
-						 current_age = '0', skipped = '0'});
-keep_database('counted');
-keep_database('batches');
-age('shop', 'current');
-keep_database('opened');
-maintain('shop', 'opened');
-keep_database('sealed');
-maintain('shop', 'sealed');
-age('shop', 'previous');
-keep_database('moved');
-maintain('shop', 'moved');
-keep_database('emptied');
-
-# One with more survivors than a step moves.
-$node->safe_psql(
-	'batches', q{
-	SELECT count(idem_begin('many-' || i, 'mail.confirm'))
-	FROM generate_series(1, 2500) i});
-age('batches', 'current');
-maintain('batches', 'opened');
-maintain('batches', 'sealed');
-age('batches', 'previous');
-
-# A step that had to wait for a transaction is left to the job.
-foreach my $database (qw(sealed moved batches))
-{
-	my $blocker = $node->background_psql($database);
-
-	$blocker->query_safe('BEGIN; SELECT pg_current_xact_id()');
-	maintain($database, 'waiting');
-	$blocker->query_safe('COMMIT');
-	$blocker->quit;
-}
-
-my @databases = qw(counted opened sealed moved emptied);
-$node->safe_psql(
-	'postgres', qq{
-	SELECT cron.schedule_in_database('idem_inbox in $_', '* * * * *',
-		'INSERT INTO step (done) SELECT idem_maintain()', '$_', 'janitor')
-}) foreach @databases;
-
-# A job may also take many steps, each in a transaction of its own.
+# The job runs at each start, which is quicker than waiting for the next minute.
 $node->safe_psql(
 	'postgres', q{
-	SELECT cron.schedule_in_database('idem_inbox in batches', '* * * * *', $job$
-		DO $$
-		BEGIN
-			FOR i IN 1 .. 10 LOOP
-				INSERT INTO step (done) SELECT idem_maintain();
-				COMMIT;
-			END LOOP;
-		END $$
-	$job$, 'batches', 'janitor')});
+	SELECT cron.schedule_in_database('idem_inbox', '@reboot',
+		'INSERT INTO step (done) SELECT idem_maintain()', 'shop', 'janitor')});
 
-# A job starts within a minute; a second round does no harm.
-IdemTest::poll(
-	$node, q{
-	SELECT count(*) = (SELECT count(*) FROM cron.job)
-	FROM (SELECT DISTINCT jobid FROM cron.job_run_details
-		  WHERE status IN ('succeeded', 'failed')) done});
-is( $node->safe_psql(
-		'postgres', q{
-	SELECT DISTINCT status, username FROM cron.job_run_details
-	WHERE status NOT IN ('starting', 'running')}),
-	'succeeded|janitor', 'the jobs succeeded');
-
-sub first_step
+sub run_job
 {
-	my ($database) = @_;
+	my $id = shop('SELECT count(*) + 1 FROM step');
 
-	return $node->safe_psql($database,
-		q{SELECT done FROM step WHERE done <> 'waiting' ORDER BY id LIMIT 1});
+	$node->restart;
+	$node->poll_query_until('shop', "SELECT count(*) = $id FROM step")
+	  or die 'the job did not succeed';
+	return shop("SELECT done FROM step WHERE id = $id");
 }
 
-is(first_step('counted'), 'nothing', 'a job finds nothing to do');
-is( $node->safe_psql(
-		'counted', q{
-	SELECT current_age BETWEEN '10 min' AND '15 min',
-		   skipped BETWEEN '50 min' AND '55 min'
-	FROM idem_ring}),
-	't|t', 'it counted ten naptimes of an hour');
+# Everything is due at once.
+shop(q{
+	SELECT idem_claim('old', 'c'), idem_begin('unfinished', 'c');
+	SELECT idem_pack(), idem_age('30 days');}
+	  . join('', map { "SELECT idem_claim('packed-$_', 'c'); SELECT idem_pack();" } 1 .. 4) . q{
+	SELECT count(idem_claim(i, 'c')) FROM generate_series(1, 5000) i;
+	SELECT idem_age('1 hour')});
+my $vacuums = q{SELECT vacuum_count FROM pg_stat_user_tables WHERE relname = 'idem_record'};
 
-# A generation is emptied once older snapshots are gone, those of the other
-# jobs included; then it takes another round.
-$node->poll_query_until($_->[0],
-	"SELECT EXISTS (SELECT FROM step WHERE done = '$_->[1]')")
-  or die "no step $_->[1] in $_->[0]"
-  foreach [ 'emptied', 'emptied' ], [ 'batches', 'nothing' ];
+is(run_job(), 'packed', 'one call packs');
+is(shop('SELECT message_id FROM idem_record'), 'unfinished', 'all that is finished');
+is(shop($vacuums), 1, 'and vacuums');
+is(shop('SELECT count(group_id) FROM idem_segments'), 4, 'and merges');
+is(shop(q{SELECT idem_seen('old', 'c'), idem_seen('packed-1', 'c')}), 'f|t', 'and expires');
 
-is(first_step($_), $_, "a job has it $_") foreach qw(opened sealed moved emptied);
-
-is( $node->safe_psql(
-		'batches', q{SELECT done FROM step WHERE done <> 'waiting' ORDER BY id LIMIT 5}),
-	join("\n", qw(moved moved moved emptied nothing)),
-	'a job moves many survivors');
-
-is( $node->safe_psql(
-		'emptied', q{
-	SELECT idem_claim('m-1', 'inventory.reserve'),
-		   (idem_begin('m-2', 'mail.confirm')).outcome}),
-	'claimed|needs_reconciliation',
-	'after the turn, the record has expired and the unfinished one survived');
+# The server was down for an hour.
+shop(q{UPDATE idem_ring SET counted_at = counted_at - interval '1 hour', current_age = '0', skipped = '0'});
+is(run_job(), 'vacuumed', 'the next call vacuums what that one deleted');
+is(shop(q{SELECT current_age, skipped BETWEEN '50 min' AND '55 min' FROM idem_ring}),
+	'00:10:00|t', 'it counted ten naptimes of an hour');
+is(shop('SELECT idem_maintain()'), 'nothing', 'and nothing is left to do');
 
 $node->stop;
 done_testing();

@@ -142,24 +142,25 @@ sql("SELECT idem_claim('m-3', 'answers')", 'other');
 is(stats("'answers'", 'other'), 'claimed 1', '... but its own');
 $node->restart;
 
-# Expired: what went with its generation, as far as it was stored since then.
+# Expired: rows and packed records alike.
 IdemTest::create_maintenance_loop($node);
 sql(<<'SQL');
-SELECT idem_maintain();
+SELECT idem_reset();
 SELECT idem_claim('e-' || i, 'answers') FROM generate_series(1, 10) i;
 SELECT idem_begin('e-11', 'answers');
+SELECT idem_pack();
 SELECT idem_forget('e-1', 'answers');
 BEGIN;
 SELECT idem_claim('e-12', 'answers');
 ROLLBACK;
-CALL test.turn_until('emptied');
+CALL test.maintain('30 days');
 SQL
 is(stats("'answers'"), 'claimed 11, rolled_back 1, expired 9',
 	'nine have expired, one was forgotten, one survives');
-sql(q{CALL test.turn_until('emptied'); CALL test.turn_until('emptied')});
+sql(q{CALL test.maintain('30 days')});
 like(stats("'answers'"), qr/expired 9$/, 'that one goes on to survive');
 sql("SELECT idem_complete('e-11', 'answers')");
-sql(q{CALL test.turn_until('emptied'); CALL test.turn_until('emptied')});
+sql(q{CALL test.maintain('30 days')});
 like(stats("'answers'"), qr/expired 10$/, '... until it is completed');
 
 # Of an attempt that is given up only a number stays, which is no record.
@@ -167,12 +168,11 @@ sql(<<'SQL');
 SELECT idem_begin('g-' || i, 'answers') FROM generate_series(1, 4) i;
 SELECT idem_abandon('g-' || i, 'answers') FROM generate_series(1, 2) i;
 SELECT idem_claim('g-1', 'answers');
-CALL test.turn_until('emptied');
+SELECT idem_pack();
 SELECT idem_abandon('g-3', 'answers');
 SELECT idem_complete('g-4', 'answers');
 SELECT idem_forget('g-4', 'answers');
-CALL test.turn_until('emptied');
-CALL test.turn_until('emptied');
+CALL test.maintain('30 days');
 SQL
 like(stats("'answers'"), qr/expired 11$/, 'an attempt that was given up does not expire');
 

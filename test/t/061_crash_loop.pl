@@ -1,4 +1,4 @@
-# Crashes at random moments, under load and while the ring turns: a claiming
+# Crashes at random moments, under load and while records are packed: a claiming
 # backend is killed, the postmaster is killed, the server is stopped at once.
 # After each, the inbox and the work agree for every message, and nothing is
 # broken on disk.
@@ -27,7 +27,7 @@ my $node = IdemTest::new_node('crash',
 	conf => [ 'restart_after_crash = on', 'checkpoint_timeout = 30s',
 		'log_statement = none' ]);
 
-# The records are kept for ever, so each turn of the ring moves all of them.
+# The records are kept for ever, so expiry must spare all of them.
 IdemTest::create_keep_turning($node);
 $node->safe_psql('postgres', <<'SQL');
 CREATE EXTENSION amcheck;
@@ -148,6 +148,8 @@ is( $node->safe_psql('postgres',
 	'duplicate', 'redelivered, everything is a duplicate');
 cmp_ok($node->safe_psql('postgres', 'SELECT count(*) FROM effect'),
 	'>', 100, 'there was work');
+is($node->safe_psql('postgres', 'SELECT count(*) > 0 FROM idem_segments; SELECT * FROM idem_check()'),
+	't', 'history is intact');
 $node->command_ok(
 	[
 		'pg_amcheck', '--heapallindexed', '--parent-check',

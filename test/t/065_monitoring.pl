@@ -119,11 +119,15 @@ sub buffers
 
 my %few = map { ($_ => buffers($_)) } keys %queries;
 $node->safe_psql('postgres',
-	q{SELECT count(idem_claim('many-' || i, 'orders')) FROM generate_series(1, 20000) i});
+	q{SELECT count(idem_claim('many-' || i, 'orders')) FROM generate_series(1, 20000) i;
+	  SELECT idem_pack();
+	  SELECT count(idem_claim('more-' || i, 'orders')) FROM generate_series(1, 5000) i});
 foreach my $name (sort keys %queries)
 {
-	cmp_ok(buffers($name), '<=', $few{$name} + 10, "$name: 20,000 records are not read");
+	cmp_ok(buffers($name), '<=', $few{$name} + 10, "$name: neither rows nor history are read");
 }
+is(value($node, 'idem_inbox_generation', q{string_agg(generation || ' ' || role, ', '), max(rows)}),
+	'idem_record current, idem_history_block previous|20000', 'history has metrics of its own');
 
 # Who waits, for a session and for a prepared transaction.
 my $cheatsheet = slurp_file("$top/monitoring/cheatsheet.sql");

@@ -12,8 +12,8 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 
 my $node = IdemTest::new_node('main');
-my @tables = qw(idem_consumer idem_ring idem_generation_1 idem_generation_2
-  idem_generation_3 idem_kept idem_quarantine idem_resolution);
+my @tables = qw(idem_consumer idem_ring idem_record idem_history_block idem_history_filter
+  idem_history_segment idem_quarantine idem_resolution);
 
 # More of them than whatever lies behind an array on the stack forgives.
 my $add = join ', ', map { "ADD COLUMN other_$_ text DEFAULT 'other ' || current_setting('server_version_num')" } 1 .. 50;
@@ -39,28 +39,22 @@ is( $session->query_safe(q{
 $session->query_safe(q{
 	SELECT idem_register('new', retention => '90 days');
 	SELECT idem_begin('t-2', 'new', lease => '0')});
-my @steps;
-foreach (1 .. 5)
-{
-	$node->safe_psql('postgres',
-		"UPDATE idem_ring SET current_age = '31 days', previous_age = '31 days'");
-	push @steps, $session->query_safe('SELECT idem_maintain()');
-}
-is("@steps", 'nothing opened sealed opened moved', 'the ring turns');
+$session->query_safe(q{SELECT idem_pack(); SELECT idem_age('20 days')});
+is($session->query_safe(q{SELECT idem_maintain(), idem_seen('m-1', 'c')}),
+	'expired|f', 'records are packed, and expire');
 is( $session->query_safe(q{
 		SELECT (idem_status('b-1', 'new')).state, idem_claim('b-300', 'new'),
-			   idem_claim('m-2', 'c', fingerprint => 'd'), (idem_begin('t-2', 'new')).outcome,
+			   (idem_begin('t-2', 'new')).outcome,
 			   (SELECT string_agg(message_id, ' ') FROM idem_takeover_next('new', 10)),
 			   idem_abandon('t-2', 'new')}),
-	'completed|duplicate|mismatch|needs_reconciliation|t-2|t', 'and moved what is kept longer');
+	'completed|duplicate|needs_reconciliation|t-2|t', 'but for what is kept longer');
 $session->quit;
 
 # What was written since has the defaults, and an update keeps what is there.
 foreach my $table (@tables)
 {
 	is( $node->safe_psql('postgres', "SELECT count(*) > 0, bool_and($others) FROM $table"),
-		't|t', "$table: the other columns are filled")
-	  unless $table =~ /_[123]$/;
+		't|t', "$table: the other columns are filled");
 }
 is($node->safe_psql('postgres', 'SELECT deliveries, other_2 FROM idem_quarantine ORDER BY 1 DESC LIMIT 1'),
 	'2|kept', 'a row that was there is changed, and keeps the rest');
@@ -70,7 +64,7 @@ is($node->safe_psql('postgres', 'SELECT deliveries, other_2 FROM idem_quarantine
 #
 foreach my $column (
 	[ "ADD COLUMN strict text NOT NULL DEFAULT ''", undef, 'claimed' ],
-	[ 'ALTER COLUMN strict DROP DEFAULT', qr/23502: null value in column "strict" of relation "idem_generation_2" violates not-null/ ],
+	[ 'ALTER COLUMN strict DROP DEFAULT', qr/23502: null value in column "strict" of relation "idem_record" violates not-null/ ],
 	[ 'DROP COLUMN strict', undef, 'claimed' ],
 	[ "ADD COLUMN sum int GENERATED ALWAYS AS (consumer_id + attempt) STORED",
 		undef, 'claimed' ],
@@ -78,7 +72,7 @@ foreach my $column (
 {
 	my ($change, $error, $expected) = @$column;
 
-	$node->safe_psql('postgres', "ALTER TABLE idem_generation_2 $change");
+	$node->safe_psql('postgres', "ALTER TABLE idem_record $change");
 	my ($rc, $out, $err) = $node->psql('postgres',
 		"\\set VERBOSITY verbose\nSELECT idem_claim('after $change', 'c')");
 	if ($error)

@@ -20,22 +20,11 @@ $node->safe_psql('postgres', q{
 	CREATE ROLE somebody SUPERUSER;
 	SELECT idem_register('m', retention => '90 days');
 	SELECT idem_claim('kept', 'm');
-	SELECT idem_maintain();
-	UPDATE idem_ring SET current_age = '1 year';
-	SELECT idem_maintain();
-	SELECT idem_maintain();
-	UPDATE idem_ring SET previous_age = '1 year';
-	SELECT idem_maintain();
-	SELECT idem_maintain();
-	SELECT idem_maintain();
-	SELECT idem_maintain();
+	SELECT idem_pack(), idem_age('30 days'), idem_maintain();
 	SELECT idem_claim('old', 'm');
-	SELECT idem_begin('half', 'm', lease => '0');
-	UPDATE idem_ring SET current_age = '1 year';
-	SELECT idem_maintain();
-	SELECT idem_maintain()});
-is($node->safe_psql('postgres', 'SELECT previous_sealed, look_in_kept, kept_block FROM idem_ring'),
-	't|t|', 'a generation is sealed, and a record is kept longer');
+	SELECT idem_begin('half', 'm', lease => '0')});
+is($node->safe_psql('postgres', 'SELECT idem_pack(); SELECT sum(records) FROM idem_segments'),
+	"1\n2", 'two records are packed, one of which is kept longer');
 
 # Every function once, in order; $1 makes the ids new ones.  Those that register a
 # consumer come apart: they make every session look at the catalogs again, which
@@ -61,13 +50,13 @@ my $round = q{
 		idem_sent(ARRAY[idem_send('d', '', NULL, $1 || 'c', 'm')]),
 		(SELECT count(*) FROM idem_unsent('old', 'm'), idem_unsent_next('m')),
 		idem_finish('2'::jsonb), idem_result($1 || 'c', 'm'),
-		(SELECT count(*) FROM idem_claims()), idem_maintain() IN ('nothing', 'filtered', 'waiting'),
+		(SELECT count(*) FROM idem_claims()), idem_maintain() IS NOT NULL,
 		(SELECT state FROM idem_inbox WHERE message_id = 'old'),
 		(SELECT count(*) FROM idem_generation), (SELECT count(*) FROM idem_attention),
 		(SELECT count(*) > 0 FROM idem_stats), (SELECT count(*) FROM idem_failing WHERE message_id = 'old'))};
 my $answers = 'claimed duplicate duplicate duplicate needs_reconciliation claimed mismatch'
   . ' claimed claimed duplicate claimed t 2'
-  . '|2 t 1 t completed claimed t t f t t 1 0 3 2 6 t completed 4 1 t 0';
+  . '|2 t 1 t completed claimed t t f t t 1 0 3 2 6 t completed 2 1 t 0';
 
 # One that has been there from the beginning, with prepared statements, and one
 # that is in the middle of a transaction.
@@ -109,10 +98,11 @@ my @tables = split /\n/, $node->safe_psql('postgres', q{
 	JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e'
 	WHERE c.relkind = 'r' ORDER BY 1});
 is("@tables",
-	'idem_consumer idem_generation_1 idem_generation_2 idem_generation_3 idem_kept idem_manifest idem_outbox idem_quarantine idem_resolution idem_ring idem_stream',
+	'idem_consumer idem_generation_1 idem_generation_2 idem_generation_3 idem_history_block idem_history_filter idem_history_segment idem_kept idem_manifest idem_outbox idem_quarantine idem_record idem_resolution idem_ring idem_stream',
 	'the tables');
 
-foreach my $table (@tables)
+# One stands for the tables of older versions.
+foreach my $table (grep { !/_[23]$|_kept/ } @tables)
 {
 	my @indexes = split /\n/, $node->safe_psql('postgres',
 		"SELECT indexrelid::regclass FROM pg_index WHERE indrelid = '$table'::regclass ORDER BY 1");
@@ -133,6 +123,7 @@ foreach my $table (@tables)
 	try("ALTER TABLE $table SET (fillfactor = 90)");
 	try("ALTER TABLE $table OWNER TO somebody");
 	try("VACUUM (FREEZE, ANALYZE) $table");
+	try("SELECT idem_pack()") if $table =~ /history|record/;
 	try("TRUNCATE $table")
 	  if $node->safe_psql('postgres', "SELECT count(*) FROM $table") eq '0';
 }
@@ -152,12 +143,12 @@ try('ALTER SEQUENCE idem_departures OWNER TO somebody');
 try('ALTER SEQUENCE idem_departures SET LOGGED');
 try('ALTER ROLE somebody RENAME TO nobody');
 
-# The ring goes on, too.
+# Maintenance goes on, too.
 $sessions[0]->query_safe($_)
-  foreach ("UPDATE idem_ring SET previous_age = '1 year'",
+  foreach ("SELECT idem_claim('brief', 'other')", "SELECT idem_pack(), idem_age('30 days')",
 	'VACUUM FULL idem_ring');
-my @steps = map { $sessions[0]->query_safe('SELECT idem_maintain()') } 1 .. 4;
-is("@steps", 'moved emptied expired nothing', 'the sealed generation is emptied');
+is($sessions[0]->query_safe("SELECT idem_maintain(), idem_seen('brief', 'other')"),
+	'expired|f', 'a packed record expires');
 is( $sessions[1]->query_safe(q{
 		SELECT idem_claim('old', 'm'), idem_claim('r1.c', 'm'), idem_claim('r3.d', 'm'), (idem_status('half', 'm')).attempt > 1}),
 	'duplicate|duplicate|duplicate|t', 'and what is kept longer is there');

@@ -1,4 +1,4 @@
-# A second unique index over a generation, which REINDEX CONCURRENTLY builds,
+# A second unique index on idem_record, which REINDEX CONCURRENTLY builds,
 # and leaves behind when it is cancelled: sessions that race for the same
 # messages while it is there are told claimed or duplicate, never 23505.
 
@@ -48,8 +48,8 @@ my $reader = $node->background_psql('postgres');
 my $reindex = $node->background_psql('postgres', on_error_stop => 0);
 my $building = "FROM pg_stat_activity WHERE query LIKE 'REINDEX%' AND wait_event = 'virtualxid'";
 
-$reader->query_safe('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM idem_generation_1');
-$reindex->query_until(qr/started/, "\\echo started\nREINDEX TABLE CONCURRENTLY idem_generation_1;\n");
+$reader->query_safe('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM idem_record');
+$reindex->query_until(qr/started/, "\\echo started\nREINDEX TABLE CONCURRENTLY idem_record;\n");
 IdemTest::poll($node, "SELECT count(*) = 1 $building");
 race('built');
 is($node->safe_psql('postgres', "SELECT pg_cancel_backend(pid) $building"),
@@ -57,7 +57,7 @@ is($node->safe_psql('postgres', "SELECT pg_cancel_backend(pid) $building"),
 $reader->query_safe('COMMIT');
 my $leftover = q{
 	SELECT count(*), bool_and(indisunique AND indisready AND NOT indisvalid) FROM pg_index
-	WHERE indexrelid::regclass::text ~ '^idem_generation_1_pkey_cc'};
+	WHERE indexrelid::regclass::text ~ '^idem_record_pkey_cc'};
 IdemTest::poll($node, "SELECT count(*) = 0 $building");
 is($node->safe_psql('postgres', $leftover), '1|t', 'and left over');
 race('leftover');
@@ -65,7 +65,7 @@ race('leftover');
 # The new index takes the old one's place, over and over.
 my $turn = $node->background_psql('postgres', on_error_stop => 0);
 $turn->query_until(qr/started/, join '', "\\echo started\n",
-	map { "REINDEX TABLE CONCURRENTLY idem_generation_1;\n" } 1 .. 20);
+	map { "REINDEX TABLE CONCURRENTLY idem_record;\n" } 1 .. 20);
 race('replaced');
 $turn->quit;
 $reindex->quit;

@@ -103,13 +103,13 @@ my @protected = rows(
 									   ELSE t END AS t, n
 						   FROM unnest(types) WITH ORDINALITY u(t, n)) u))
 	  FROM test.function
-	  WHERE NOT is_trigger AND name !~ '^(idem_message_id(_\w+)?|text|idem_(clock|fingerprint|cloudevent_id|short_id)|idem_(filter|text)_handler)$'});
+	  WHERE NOT is_trigger AND name !~ '^(idem_message_id(_\w+)?|text|idem_(clock|fingerprint|cloudevent_id|short_id)|idem_(filter|text|records)_handler)$'});
 
 #
 # A role without grants
 #
 is( join(' ', rows('SELECT DISTINCT class FROM test.member ORDER BY 1')),
-	'pg_am pg_cast pg_class pg_opclass pg_operator pg_opfamily pg_proc pg_type',
+	'pg_cast pg_class pg_foreign_data_wrapper pg_foreign_server pg_opclass pg_operator pg_opfamily pg_proc pg_type',
 	'no other kinds of members than those below')
   or note 'members of a new kind need a test of who may use them';
 is( join(' ', grep { !/$for_public/ } rows(
@@ -155,7 +155,7 @@ refused(
 		  FROM test.function WHERE is_trigger}));
 refused(
 	'stranger',
-	'permission denied for (table|view|sequence)',
+	'permission denied for (table|foreign table|view|sequence)',
 	'tables, views, sequences',
 	rows(
 		q{SELECT format(s, c.name)
@@ -164,7 +164,7 @@ refused(
 							'INSERT INTO %s DEFAULT VALUES', 'DELETE FROM %s',
 							'TRUNCATE %s', 'LOCK TABLE %s IN ACCESS SHARE MODE',
 							'LOCK TABLE %s']) s
-		  WHERE kind = 'r' OR (kind = 'v' AND s ~ '^(SELECT|TABLE)')
+		  WHERE kind = 'r' OR (kind IN ('v', 'f') AND s ~ '^(SELECT|TABLE)')
 		  UNION ALL
 		  SELECT format('SELECT %s(%L)', f, c.name)
 		  FROM test.relation c, unnest(ARRAY['nextval', 'pg_sequence_last_value']) f
@@ -180,7 +180,7 @@ refused(
 		  UNION ALL
 		  SELECT format('SELECT %I FROM %s', a.attname, c.name)
 		  FROM test.relation c JOIN pg_attribute a ON a.attrelid = c.oid
-		  WHERE a.attnum > 0 AND c.kind IN ('r', 'v')}));
+		  WHERE a.attnum > 0 AND c.kind IN ('r', 'v', 'f')}));
 refused(
 	'stranger',
 	'(must be|permission denied)',
@@ -199,17 +199,21 @@ refused(
 		  UNION ALL
 		  VALUES ('DROP EXTENSION idem_inbox'), ('ALTER EXTENSION idem_inbox UPDATE'),
 				 ('ALTER EXTENSION idem_inbox DROP TABLE idem_ring'),
+				 ('CREATE FOREIGN TABLE lair.f (x int) SERVER idem_records'),
+				 ('CREATE SERVER mine FOREIGN DATA WRAPPER idem_records'),
+				 ('IMPORT FOREIGN SCHEMA public FROM SERVER idem_records INTO lair'),
+				 ('ALTER FOREIGN TABLE idem_all_records ADD x int'),
 				 ('DROP TYPE idem_message_id CASCADE'), ('ALTER TYPE idem_outcome ADD VALUE ''stolen'''),
 				 ('CREATE OPERATOR CLASS lair.o DEFAULT FOR TYPE idem_message_id USING hash AS OPERATOR 1 =, FUNCTION 1 hashtext(text)'),
 				 ('CREATE CAST (bytea AS idem_message_id) WITHOUT FUNCTION')}));
 # A view of one's own reads with one's own privileges.
 refused(
 	'stranger',
-	'permission denied for (table|view)',
+	'permission denied for (table|foreign table|view)',
 	'views of others',
 	rows(
 		q{SELECT format('CREATE VIEW lair.v AS TABLE %s; TABLE lair.v', name)
-		  FROM test.relation WHERE kind IN ('r', 'v')}));
+		  FROM test.relation WHERE kind IN ('r', 'v', 'f')}));
 
 #
 # A role that may execute everything, and another owner's consumer
@@ -234,6 +238,7 @@ $node->safe_psql(
 	SELECT idem_begin('leased', 'mail');
 	SELECT idem_begin('completed', 'mail'), idem_complete('completed', 'mail', '"sent"');
 	SELECT idem_claim('claimed', 'mail', '\x02');
+	SELECT idem_pack();
 	BEGIN; SELECT idem_claim('failed', 'mail'); ROLLBACK},
 	extra_params => [ '-U', 'victim' ]);
 
@@ -243,8 +248,8 @@ sub possessions
 	return $node->safe_psql('postgres',
 		q{SELECT format('SELECT %L, t.* FROM %s t', name, name)
 		  FROM test.relation
-		  WHERE kind IN ('r', 'v', 'S')
-			AND name NOT IN ('idem_ring', 'idem_manifest', 'idem_generation', 'idem_attention')
+		  WHERE kind IN ('r', 'v', 'f', 'S')
+			AND name NOT IN ('idem_ring', 'idem_manifest', 'idem_generation', 'idem_segments', 'idem_attention')
 		  ORDER BY name \\gexec});
 }
 
@@ -290,7 +295,7 @@ is( join(' ', rows(
 		  idem_accept_load idem_load_problem idem_load_warning idem_note_consumer idem_note_load
 		  idem_attention_after idem_check idem_claims idem_finish
 		  idem_failing_rows idem_filter_handler idem_filter_rows idem_invalidate idem_maintain
-		  idem_next_step idem_replace_ring idem_require_claim idem_stats_rows
+		  idem_next_step idem_pack idem_records_handler idem_replace_ring idem_require_claim idem_stats_rows
 		  idem_stream_stats_rows idem_text_handler
 		  idem_sent idem_version
 		  idem_health idem_health_casts idem_health_indexes idem_health_maintenance idem_health_persistence
@@ -302,8 +307,8 @@ refused(
 	'mallory',
 	'permission denied to reset the counters',
 	'the counters of all', 'SELECT idem_stats_reset(NULL)');
-is(join(' ', attempt('mallory', 'SELECT idem_maintain()')),
-	'done', 'maintenance goes by the settings');
+is(join(' ', attempt('mallory', 'SELECT idem_maintain()', 'SELECT idem_pack()')),
+	'done done', 'maintenance goes by the settings');
 refused(
 	'mallory',
 	'permission denied to set parameter',

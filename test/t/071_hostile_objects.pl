@@ -40,15 +40,15 @@ sub create_fails_with
 }
 create_fails_with('CREATE TABLE idem_ring (LIKE pg_class)',
 	'relation "idem_ring" already exists');
-create_fails_with('CREATE TABLE idem_generation_2 (x int)',
-	'relation "idem_generation_2" already exists');
+create_fails_with("CREATE TABLE $_ (x int)", qq{relation "$_" already exists})
+  foreach qw(idem_record idem_history_block idem_all_records);
 # Those that belong to a table have names of the library's choice, too.
 create_fails_with(
 	"CREATE TABLE mine (x int, y int CONSTRAINT $_ UNIQUE)",
 	qq{relation "$_" already exists})
   foreach qw(idem_consumer_pkey idem_consumer_name_key idem_ring_pkey
-  idem_generation_1_pkey idem_generation_2_pkey idem_generation_3_pkey
-  idem_generation_1_unfinished idem_kept_pkey idem_quarantine_pkey);
+  idem_record_pkey idem_record_unfinished idem_history_segment_pkey
+  idem_generation_1_pkey idem_quarantine_pkey);
 create_fails_with('CREATE SEQUENCE idem_consumer_consumer_id_seq',
 	'relation "idem_consumer_consumer_id_seq" already exists');
 create_fails_with('CREATE VIEW idem_attention AS SELECT 1',
@@ -111,7 +111,7 @@ sub traps
 }
 
 # Traps in the extension's own schema, while its script runs and later; the
-# views and the ring's table are made with their operators and functions.
+# views and the tables are made with their operators and functions.
 $node->safe_psql('postgres', "CREATE SCHEMA inbox;\n" . traps('inbox'));
 $node->safe_psql(
 	'postgres', q{
@@ -126,7 +126,7 @@ is( $node->safe_psql(
 		  AND NOT pg_describe_object(d.refclassid, d.refobjid, 0) ~ 'inbox\.(idem_|text\(inbox\.idem_message_id\)|[<>=]+\(inbox\.idem_message_id)'}),
 	'', 'nothing of the extension depends on what was there before');
 
-# The whole life of some messages, and of the ring; what comes of it.
+# The whole life of some messages, in rows and in history; what comes of it.
 my $life = q{
 	SELECT inbox.idem_register('mail'::text, retention => '1 day', lease => '1 hour');
 	SELECT inbox.idem_claim('a', 'mail', '\x01'), inbox.idem_claim('a', 'mail', '\x01'), inbox.idem_claim('a', 'mail', '\x02');
@@ -143,11 +143,11 @@ my $life = q{
 	SELECT message_id, consumer, state FROM inbox.idem_inbox ORDER BY message_id::pg_catalog.text, state;
 	SELECT reason, message_id, resolve FROM inbox.idem_attention ORDER BY message_id::pg_catalog.text;
 	SELECT inbox.idem_resolve('a', 'mail', 'dismiss'), inbox.idem_resolve('f', 'mail', 'complete');
-	SELECT inbox.idem_maintain();
-	UPDATE inbox.idem_ring SET current_age = '1 year';
-	SELECT inbox.idem_maintain(); SELECT inbox.idem_maintain(); SELECT inbox.idem_maintain(); SELECT inbox.idem_maintain();
-	UPDATE inbox.idem_ring SET previous_age = '1 year';
-	SELECT inbox.idem_maintain(); SELECT inbox.idem_maintain(); SELECT inbox.idem_maintain(); SELECT inbox.idem_maintain();
+	SELECT inbox.idem_pack(), inbox.idem_claim('b', 'mail'), inbox.idem_result('e', 'mail');
+	SELECT message_id, consumer, state FROM inbox.idem_inbox ORDER BY message_id::pg_catalog.text;
+	SELECT records, consumers FROM inbox.idem_segments;
+	SELECT * FROM inbox.idem_check();
+	SELECT inbox.idem_age('1 year'), inbox.idem_maintain();
 	SELECT relation, role, next_step FROM inbox.idem_generation ORDER BY relation::pg_catalog.text;
 	SELECT consumer, claimed, duplicate, mismatch FROM inbox.idem_stats;
 	SELECT consumer FROM inbox.idem_failing;
@@ -171,8 +171,8 @@ sub life
 # From here on the schema that has nothing but the extension is the measure.
 $node->safe_psql('postgres', 'DROP SCHEMA inbox CASCADE; CREATE SCHEMA inbox; CREATE EXTENSION idem_inbox SCHEMA inbox');
 my $expected = life('pg_catalog');
-like($expected, qr/claimed\|duplicate\|mismatch.*emptied/s,
-	'messages and ring have lived');
+like($expected, qr/claimed\|duplicate\|mismatch.*expired/s,
+	'messages have lived and expired');
 
 $node->safe_psql('postgres', "CREATE SCHEMA evil;\n" . traps('evil')
 	. "CREATE TYPE evil.idem_outcome AS ENUM ('duplicate')");
@@ -189,16 +189,17 @@ my $doubles = q{
 	INSERT INTO %1$s.idem_consumer VALUES (1, 'mail', NULL, NULL, 'pg_monitor', now());
 	CREATE TABLE %1$s.idem_ring (LIKE inbox.idem_ring INCLUDING DEFAULTS);
 	INSERT INTO %1$s.idem_ring VALUES (true, 3, true);
-	CREATE TABLE %1$s.idem_generation_1 (LIKE inbox.idem_generation_1);
-	CREATE TABLE %1$s.idem_generation_2 (LIKE inbox.idem_generation_1);
-	CREATE TABLE %1$s.idem_generation_3 (LIKE inbox.idem_generation_1);
-	CREATE TABLE %1$s.idem_kept (LIKE inbox.idem_kept);
-	INSERT INTO %1$s.idem_generation_1 SELECT now(), now(), NULL, 1, NULL, m::inbox.idem_message_id FROM unnest('{a,b,c,d,e,f,g}'::text[]) m;
+	CREATE TABLE %1$s.idem_record (LIKE inbox.idem_record);
+	CREATE TABLE %1$s.idem_history_block (LIKE inbox.idem_history_block, CHECK (false));
+	CREATE TABLE %1$s.idem_history_filter (LIKE inbox.idem_history_filter, CHECK (false));
+	CREATE TABLE %1$s.idem_history_segment (LIKE inbox.idem_history_segment, CHECK (false));
+	CREATE TABLE %1$s.idem_all_records (LIKE inbox.idem_all_records);
+	INSERT INTO %1$s.idem_record SELECT now(), now(), NULL, 1, NULL, m::inbox.idem_message_id FROM unnest('{a,b,c,d,e,f,g}'::text[]) m;
 	CREATE TABLE %1$s.idem_quarantine (LIKE inbox.idem_quarantine);
 	CREATE TABLE %1$s.idem_resolution (LIKE inbox.idem_resolution);
 	CREATE TRIGGER t BEFORE INSERT OR UPDATE OR DELETE ON %1$s.idem_consumer FOR EACH ROW EXECUTE FUNCTION %1$s.trap_row();
 	CREATE TRIGGER t BEFORE INSERT OR UPDATE OR DELETE ON %1$s.idem_ring FOR EACH ROW EXECUTE FUNCTION %1$s.trap_row();
-	CREATE TRIGGER t BEFORE INSERT OR UPDATE OR DELETE ON %1$s.idem_generation_1 FOR EACH ROW EXECUTE FUNCTION %1$s.trap_row();
+	CREATE TRIGGER t BEFORE INSERT OR UPDATE OR DELETE ON %1$s.idem_record FOR EACH ROW EXECUTE FUNCTION %1$s.trap_row();
 	CREATE TRIGGER t BEFORE INSERT OR UPDATE OR DELETE ON %1$s.idem_quarantine FOR EACH ROW EXECUTE FUNCTION %1$s.trap_row();
 };
 sub doubles
@@ -227,7 +228,7 @@ $node->safe_psql('postgres', q{
 	CREATE EXTENSION idem_inbox SCHEMA landlord});
 my $indexes = q{
 	SELECT indexrelid::regclass::text FROM pg_index
-	WHERE indrelid::regclass::text ~ '^landlord\.idem_(?!outbox)' AND NOT indisunique ORDER BY 1};
+	WHERE indrelid::regclass::text ~ '^landlord\.idem_(record|manifest)' AND NOT indisunique ORDER BY 1};
 foreach my $index (split /\n/, $node->safe_psql('postgres', $indexes))
 {
 	my $name = $index =~ s/.*\.//r;
@@ -243,25 +244,23 @@ foreach my $index (split /\n/, $node->safe_psql('postgres', $indexes))
 is($node->safe_psql('postgres', $indexes), '', 'the landlord has put his indexes in place of the inbox\'s');
 foreach my $call (
 	q{idem_claim('a', 'mail')}, q{idem_begin('b', 'mail')}, q{idem_takeover_next('mail')},
-	q{idem_maintain()}, q{idem_next_step()})
+	q{idem_maintain()}, q{idem_pack()})
 {
 	$node->psql('postgres', "SET search_path = landlord; SELECT * FROM $call", stderr => \$stderr);
-	like($stderr, qr/ERROR: +relation "idem_generation_1_unfinished" of extension "idem_inbox" does not exist/,
+	like($stderr, qr/ERROR: +relation "idem_record_unfinished" of extension "idem_inbox" does not exist/,
 		"$call does not take it for the inbox's");
 }
 # Without the others an inbox is slower, no more.
-$node->safe_psql('postgres', "SET search_path = landlord; DROP TABLE mine_idem_generation_${_}_unfinished;
-	CREATE INDEX idem_generation_${_}_unfinished ON idem_generation_$_ (consumer_id, received_at) WHERE completed_at IS NULL")
-  foreach 1 .. 3;
+$node->safe_psql('postgres', 'SET search_path = landlord; DROP TABLE mine_idem_record_unfinished;
+	CREATE INDEX idem_record_unfinished ON idem_record (consumer_id, received_at) WHERE completed_at IS NULL');
 is( $node->safe_psql(
 		'postgres', q{
 		SET search_path = landlord;
 		SELECT idem_claim('a', 'mail'), idem_maintain();
-		UPDATE idem_ring SET current_age = '1 year';
-		SELECT idem_maintain(); SELECT idem_maintain(); SELECT idem_maintain();
+		SELECT idem_pack();
 		SELECT idem_claim('a', 'mail');
 		SELECT state FROM idem_inbox WHERE message_id = 'a'}),
-	"claimed|nothing\nopened\nsealed\nnothing\nduplicate\ncompleted", 'and does without the rest of them');
+	"claimed|nothing\n1\nduplicate\ncompleted", 'and does without the rest of them');
 $node->safe_psql('postgres', 'DROP SCHEMA landlord CASCADE; CREATE EXTENSION idem_inbox SCHEMA inbox');
 
 #
@@ -278,8 +277,9 @@ $node->reload;
 $node->wait_for_log(qr/message "e" of consumer "mail" needs attention/);
 $node->safe_psql('postgres', q{
 	SET search_path = pg_catalog;
-	UPDATE inbox.idem_ring SET current_age = '1 year'});
-IdemTest::poll($node, 'SELECT previous_sealed FROM inbox.idem_ring');
+	SELECT count(inbox.idem_claim(i, 'mail')) FROM generate_series(1, 5000) i;
+	SELECT inbox.idem_age('1 hour')});
+IdemTest::poll($node, 'SELECT EXISTS (SELECT FROM inbox.idem_segments)');
 my $log = slurp_file($node->logfile);
 my $sprung = () = $log =~ /ERROR: +the trap has sprung/g;
 is($sprung, 1, 'the worker springs no trap');

@@ -156,21 +156,21 @@ is(session('victim', q{SELECT idem_seen('s-1', 'mail')}),
 # see a record would process the message again.
 $node->safe_psql(
 	'postgres', q{
-	ALTER TABLE idem_generation_1 ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+	ALTER TABLE idem_record ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 	ALTER TABLE idem_consumer ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 	CREATE POLICY own ON idem_consumer USING (pg_has_role(owner, 'MEMBER'));
-	CREATE POLICY own ON idem_generation_1 USING (consumer_id IN (SELECT consumer_id FROM idem_consumer));
-	GRANT SELECT ON idem_generation_1, idem_consumer TO mallory, victim});
-is(session('mallory', 'SELECT name FROM idem_consumer; SELECT message_id FROM idem_generation_1'),
+	CREATE POLICY own ON idem_record USING (consumer_id IN (SELECT consumer_id FROM idem_consumer));
+	GRANT SELECT ON idem_record, idem_consumer TO mallory, victim});
+is(session('mallory', 'SELECT name FROM idem_consumer; SELECT message_id FROM idem_record'),
 	"mallory's s-1", 'a policy shows each role its own records');
 is( session('victim', q{
 		SELECT idem_claim('m-1', 'mail'), idem_claim('m-6', 'mail'), idem_seen('m-6', 'mail');
-		SELECT count(*) FROM idem_generation_1}),
+		SELECT count(*) FROM idem_record}),
 	'duplicate|claimed|f 6', 'and takes nothing from the functions');
-$node->safe_psql('postgres', q{CREATE POLICY none ON idem_generation_1 AS RESTRICTIVE USING (false)});
+$node->safe_psql('postgres', q{CREATE POLICY none ON idem_record AS RESTRICTIVE USING (false)});
 is( session('victim', q{
 		SELECT idem_claim('m-1', 'mail'), idem_claim('m-7', 'mail'), idem_forget('m-7', 'mail');
-		SELECT count(*) FROM idem_generation_1}),
+		SELECT count(*) FROM idem_record}),
 	'duplicate|claimed|t 0', 'even one that shows nothing to anybody');
 
 # On a business table it works with claims as without.

@@ -1,5 +1,5 @@
 # Thousands of random calls, most of them wrong, in every state of a
-# transaction, while waits are cancelled and the ring turns: no crash, no
+# transaction, while waits are cancelled and records are packed: no crash, no
 # internal error, no wrong outcome.
 #
 # RANDOM_CALLS=100000 make check-full for more; RANDOM_SEED repeats the calls, if
@@ -126,6 +126,7 @@ FROM (SELECT message_id, sum(change) AS told FROM journal GROUP BY 1) j
 FULL JOIN (SELECT message_id::text, count(*) AS there FROM idem_inbox WHERE consumer = 'checked' AND state <> 'abandoned' GROUP BY 1) i USING (message_id)
 WHERE coalesce(told, 0) <> coalesce(there, 0) OR there > 1
 SQL
+is($node->safe_psql('postgres', 'SELECT * FROM idem_check()'), '', 'history is intact');
 my $log = slurp_file($node->logfile);
 unlike($log, qr/PANIC|TRAP|was terminated by signal/, 'no crash');
 $node->command_ok(

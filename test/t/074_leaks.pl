@@ -63,8 +63,10 @@ my %values = (
 	name => 'current_user',
 	boolean => 'i % 2 = 0');
 
-# The half-done records that the calls of phase two, and people's, are about.
-my $records = q{SELECT count(idem_begin('m-' || i, 'leak', lease => '0')) FROM generate_series(1, :calls) i};
+# The half-done records that the calls of phase two, and people's, are about,
+# and history for every lookup to search.
+my $records = q{SELECT count(idem_claim('n-' || i, 'leak')) FROM generate_series(1, 200) i; SELECT idem_pack();
+	SELECT count(idem_begin('m-' || i, 'leak', lease => '0')) FROM generate_series(1, :calls) i};
 $records =~ s/:calls/$calls/;
 
 # Each call in a transaction of its own within one of a thousand: one with
@@ -102,9 +104,15 @@ sub process_memory
 
 $node->safe_psql('postgres', q{CREATE TABLE run (calls int, failed int);
 	SELECT idem_register('leak', retention => '10 years')});
+
+# The foreign table is read through its view.
+$node->safe_psql('postgres', q{
+	CREATE FUNCTION read_view(integer) RETURNS bigint
+		RETURN (SELECT count(*) FROM idem_inbox WHERE message_id = 'n-' || $1)});
+my $read_view = { name => 'read_view', arguments => [ { name => '', type => 'integer' } ] };
 my $errors = 0;
 # Procedures end transactions, and cannot be called in a block with exceptions.
-foreach my $function (grep { $_->{verb} eq 'SELECT' } IdemRandomCalls::functions($node))
+foreach my $function ($read_view, grep { $_->{verb} eq 'SELECT' } IdemRandomCalls::functions($node))
 {
 	my @arguments = map {
 		my $value = $values{ $_->{name} } // $values{ $_->{type} } // die "no value for $_->{type}";
@@ -117,11 +125,11 @@ foreach my $function (grep { $_->{verb} eq 'SELECT' } IdemRandomCalls::functions
 	my $pid = $session->query_safe('SELECT pg_backend_pid()');
 	my $contexts = 'SELECT sum(total_bytes) FROM pg_backend_memory_contexts';
 	my (@contexts, @process);
-	# These are written in SQL and take milliseconds each.
-	my $times = $name =~ /^idem_(health|set_retention)/ ? min($calls, 300) : $calls;
+	# These are written in SQL or read whole tables, and take milliseconds each.
+	my $times = $name =~ /^idem_(health|set_retention|check|maintain|pack)/ ? min($calls, 300) : $calls;
 
 	# whatever the call before has left; 'leak' stays
-	$node->safe_psql('postgres', "TRUNCATE run, idem_generation_1, idem_generation_2, idem_generation_3, idem_kept, idem_quarantine, idem_resolution; $records");
+	$node->safe_psql('postgres', "TRUNCATE run, idem_record, idem_history_block, idem_history_filter, idem_history_segment, idem_quarantine, idem_resolution; $records");
 	$session->query_safe(procedure("$function->{name}(" . join(', ', @arguments) . ')'));
 	foreach my $range ([ 1, $times / 10 ], [ $times / 10 + 1, $times / 2 ], [ $times / 2 + 1, $times ])
 	{

@@ -1,4 +1,4 @@
-# Trimming the history takes no more memory for many rows than for one.
+# Trimming old decisions takes no more memory for many rows than for one.
 # HISTORY_ROWS lists the sizes to compare.
 
 use strict;
@@ -6,31 +6,29 @@ use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../lib";
-use IdemLoadTest qw(pass_days_sql);
 use IdemTest;
 use Test::More;
 
 my $node = IdemTest::new_node('main', conf => ['autovacuum = off']);
 
-# The TRUNCATE follows the trimming in the same call.
+# The update of the state follows the trimming in the same call.
 $node->safe_psql('postgres', <<'SQL');
 CREATE FUNCTION report_memory() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
 	PERFORM set_config('test.bytes', sum(total_bytes)::text, false) FROM pg_backend_memory_contexts;
 	RETURN NULL;
 END $$;
-CREATE TRIGGER report_memory BEFORE TRUNCATE ON idem_generation_1 EXECUTE FUNCTION report_memory();
+CREATE TRIGGER report_memory BEFORE UPDATE ON idem_ring EXECUTE FUNCTION report_memory();
 SQL
 
 sub bytes_with
 {
 	my ($rows) = @_;
 	my ($remaining, $bytes) = split /\|/, $node->safe_psql('postgres', qq{
-		TRUNCATE idem_ring;
 		INSERT INTO idem_resolution
-		SELECT now() - interval '1 year', 'mail', n, 'forget', true, user FROM generate_series(1, $rows) n;}
-		  . pass_days_sql(15, 15)
-		  . q{SELECT count(*), current_setting('test.bytes') FROM idem_resolution});
+		SELECT now(), 'mail', n, 'forget', true, user FROM generate_series(1, $rows) n;
+		SELECT idem_age('30 days'), idem_maintain() \\gset
+		SELECT count(*), current_setting('test.bytes') FROM idem_resolution});
 
 	is($remaining, 0, "$rows old rows are deleted");
 	note "$rows rows: $bytes bytes";

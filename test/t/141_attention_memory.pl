@@ -21,7 +21,7 @@ BEGIN
 	RAISE LOG 'allocated: % bytes', (SELECT sum(total_bytes) FROM pg_backend_memory_contexts);
 	RETURN 0;
 END $$;
-CREATE INDEX ON idem_generation_1 (report_memory(detail)) WHERE detail ? 'logged';
+CREATE INDEX ON idem_record (report_memory(detail)) WHERE detail ? 'logged';
 SELECT idem_register('mail');
 SQL
 
@@ -32,8 +32,8 @@ sub bytes_with
 	my $offset = -s $node->logfile;
 
 	$node->safe_psql('postgres', <<"SQL");
-TRUNCATE idem_generation_1;
-INSERT INTO idem_generation_1 (received_at, lease_until, consumer_id, attempt, message_id, detail)
+TRUNCATE idem_record;
+INSERT INTO idem_record (received_at, lease_until, consumer_id, attempt, message_id, detail)
 SELECT now() - interval '1 min' + n * interval '1 us',
 	   CASE WHEN n < $rows THEN now() + interval '1 day' END, 1, 1, n::text, '{"role": "app"}'
 FROM generate_series(1, $rows) n;

@@ -69,7 +69,7 @@ sql("SET ROLE boss; GRANT ALL ON ALL $_ IN SCHEMA public TO anon") foreach qw(TA
 is(sql(q{SELECT has_table_privilege('anon', 'book', 'DELETE')}),
 	't', "the owner's GRANT ON ALL TABLES works");
 is(sql($grants), '', 'and grants nothing on the inbox');
-like(messages('SET ROLE boss; DELETE FROM idem_generation_1'),
+like(messages('SET ROLE boss; DELETE FROM idem_record'),
 	qr/permission denied/, 'the owner cannot change records');
 use_copy();
 is(sql(q{SELECT idem_claim('m', 'c')}), 'duplicate', "the owner's dump has the records");
@@ -102,14 +102,14 @@ is(sql($on_tables), 'SELECT', 'also after a restore');
 use_new_database('updated');
 sql(<<'SQL');
 CREATE EXTENSION idem_inbox VERSION '1.0';
-GRANT SELECT ON idem_generation_1, idem_stats TO auditor WITH GRANT OPTION;
+GRANT SELECT ON idem_record, idem_stats TO auditor WITH GRANT OPTION;
 GRANT DELETE ON idem_quarantine TO anon;
 GRANT UPDATE (lease) ON idem_consumer TO "Web user";
 GRANT SELECT ON idem_departures TO PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_version TO anon;
 ALTER DEFAULT PRIVILEGES GRANT DELETE ON TABLES TO anon;
 SET ROLE auditor;
-GRANT SELECT ON idem_generation_1 TO anon;
+GRANT SELECT ON idem_record TO anon;
 SQL
 my $before = sql($grants);
 like(

@@ -95,14 +95,23 @@ is_cured('maintenance', qr/^warning: Maintenance last ran/,
 my $session = $node->background_psql('postgres');
 my $pid = $session->query_safe('SELECT pg_backend_pid()');
 $session->query_safe("$path BEGIN; SELECT idem_claim('open', 'c')");
+# Packing goes on meanwhile, which must not hide that vacuuming does not.
 my $overdue = q{
-	UPDATE idem_ring SET current_age = '1 year', previous_age = '1 year';
-	SELECT idem_maintain();} x 12;
+	SELECT count(idem_claim(gen_random_uuid(), 'c')) FROM generate_series(1, 500);
+	UPDATE idem_ring SET counted_at = counted_at - interval '9 hours';
+	SELECT idem_age('1 hour'), idem_maintain();} x 3;
+sql("$path SELECT idem_pack()");
 is_cured('maintenance', qr/^warning: .*overdue.*pid $pid,/, $overdue);
 $session->{run}->kill_kill;
 is_cured('maintenance', qr/^warning: .*overdue.*prepared transaction/,
 	"BEGIN; SELECT idem_claim('open', 'c'); PREPARE TRANSACTION 'it''s pid 1'; $overdue");
-sql("$path UPDATE idem_ring SET current_age = '0', previous_age = '0'");
+sql("$path SELECT idem_maintain()");
+$session = $node->background_psql('postgres');
+$pid = $session->query_safe('SELECT pg_backend_pid()');
+$session->query_safe("$path BEGIN; LOCK idem_history_block IN SHARE MODE");
+is_cured('maintenance', qr/^warning: .*overdue.*lock held by pid $pid\./,
+	q{UPDATE idem_ring SET counted_at = counted_at - interval '9 hours'; SELECT idem_maintain();} x 3);
+$session->{run}->kill_kill;
 
 # Retention
 is((health('retention'))[0], 'ok: The retention is 14 days (source: default).', 'the default retention');
@@ -125,23 +134,23 @@ my $definitions = qq{
 	ORDER BY 1};
 my $installed = sql($definitions);
 
-is_cured('indexes', qr/^warning: Index idem_kept_text is missing\.$/, 'DROP INDEX idem_kept_text');
+is_cured('indexes', qr/^warning: Index idem_manifest_name is missing\.$/, 'DROP INDEX idem_manifest_name');
 is_cured('indexes', qr/^error: Index idem_consumer_name_key is missing/, qq{
 	SELECT format('ALTER TABLE %s DROP CONSTRAINT %I', conrelid::regclass, conname)
 	FROM pg_constraint WHERE conrelid = $ours AND contype IN ('p', 'u') \\gexec
 	SELECT format('DROP INDEX %s', indexrelid::regclass) FROM pg_index WHERE indrelid = $ours \\gexec});
 
-is_cured('indexes', qr/^error: Index idem_generation_1_unfinished has the wrong definition\.$/, q{
-	DROP INDEX idem_generation_1_unfinished;
-	CREATE INDEX idem_generation_1_unfinished ON idem_generation_1 (consumer_id, received_at)});
-is_cured('indexes', qr/^error: Index idem_kept_pkey has the wrong definition\.$/, q{
-	ALTER TABLE idem_kept DROP CONSTRAINT idem_kept_pkey, ADD PRIMARY KEY (message_id, consumer_id)});
+is_cured('indexes', qr/^error: Index idem_record_unfinished has the wrong definition\.$/, q{
+	DROP INDEX idem_record_unfinished;
+	CREATE INDEX idem_record_unfinished ON idem_history_block (consumer_id, received_at)});
+is_cured('indexes', qr/^error: Index idem_record_pkey has the wrong definition\.$/, q{
+	ALTER TABLE idem_record DROP CONSTRAINT idem_record_pkey, ADD PRIMARY KEY (message_id, consumer_id)});
 
 my $invalidate = q{
-	UPDATE pg_index SET indisvalid = false WHERE indexrelid = 'idem_generation_2_unfinished'::regclass};
-is_cured('indexes', qr/^error: Index idem_generation_2_unfinished is not valid\.$/, $invalidate);
-foreach my $damage ('DROP INDEX idem_generation_1_unfinished',
-	'ALTER TABLE idem_kept DROP CONSTRAINT idem_kept_pkey', $invalidate)
+	UPDATE pg_index SET indisvalid = false WHERE indexrelid = 'idem_record_unfinished'::regclass};
+is_cured('indexes', qr/^error: Index idem_record_unfinished is not valid\.$/, $invalidate);
+foreach my $damage ('DROP INDEX idem_record_unfinished',
+	'ALTER TABLE idem_record DROP CONSTRAINT idem_record_pkey', $invalidate)
 {
 	my $claim = "$path SELECT idem_claim('unfinished', 'c')";
 
@@ -152,10 +161,10 @@ foreach my $damage ('DROP INDEX idem_generation_1_unfinished',
 }
 
 $session = $node->background_psql('postgres');
-$session->query_safe("$path BEGIN; LOCK idem_kept IN ROW EXCLUSIVE MODE");
-$node->psql('postgres', "$path SET lock_timeout = 1; REINDEX INDEX CONCURRENTLY idem_kept_pkey");
+$session->query_safe("$path BEGIN; LOCK idem_record IN ROW EXCLUSIVE MODE");
+$node->psql('postgres', "$path SET lock_timeout = 1; REINDEX INDEX CONCURRENTLY idem_record_pkey");
 $session->query_safe('ROLLBACK');
-is_cured('indexes', qr/^warning: Index idem_kept_pkey_ccnew is left over/);
+is_cured('indexes', qr/^warning: Index idem_record_pkey_ccnew is left over/);
 
 my $alter_all = "FROM pg_class WHERE oid = $ours AND relkind = 'r' \\gexec";
 is_cured('triggers', qr/^warning: .* is disabled/,
@@ -192,20 +201,20 @@ CREATE PUBLICATION by_schema FOR TABLES IN SCHEMA $home;
 SQL
 is(findings(), '', 'a publication may contain all of the inbox or none of it');
 is_cured('publications', qr/^warning: Publication "A part" lacks .*idem_ring/,
-	'CREATE PUBLICATION "A part" FOR TABLE idem_generation_1');
-is_cured('publications', qr/^warning: .*filter or column list on .*idem_generation_1, .*idem_kept\./,
-	'ALTER PUBLICATION "A part" SET TABLE idem_generation_1 WHERE (consumer_id = 1), idem_kept (consumer_id, message_id)');
+	'CREATE PUBLICATION "A part" FOR TABLE idem_history_block');
+is_cured('publications', qr/^warning: .*filter or column list on .*idem_history_block, .*idem_record\./,
+	'ALTER PUBLICATION "A part" SET TABLE idem_history_block WHERE (segment_id = 1), idem_record (consumer_id, message_id)');
 is_cured('publications', qr/^warning: Publication everything does not publish all/,
 	q{ALTER PUBLICATION everything SET (publish = 'insert, update, delete')});
-is_cured('publications', qr/^error: .*idem_kept .*idem_manifest .*no replica identity/s,
-	'ALTER TABLE idem_manifest REPLICA IDENTITY DEFAULT; ALTER TABLE idem_kept REPLICA IDENTITY NOTHING');
+is_cured('publications', qr/^error: .*idem_manifest .*idem_record .*no replica identity/s,
+	'ALTER TABLE idem_manifest REPLICA IDENTITY DEFAULT; ALTER TABLE idem_record REPLICA IDENTITY NOTHING');
 sql('DROP PUBLICATION books, everything, by_schema, "A part"');
 
 # Privileges
-is_cured('privileges', qr/^warning: .*Role intern may write to [^,]*idem_kept\./s, qq{
+is_cured('privileges', qr/^warning: .*Role intern may write to [^,]*idem_record\./s, qq{
 	GRANT ALL ON ALL TABLES IN SCHEMA $home TO "Web user" WITH GRANT OPTION;
-	SET ROLE "Web user"; GRANT DELETE ON idem_kept TO intern});
-is(sql(qq{$path SELECT has_table_privilege('Web user', 'idem_kept', 'SELECT')}), 't', 'read access stays');
+	SET ROLE "Web user"; GRANT DELETE ON idem_record TO intern});
+is(sql(qq{$path SELECT has_table_privilege('Web user', 'idem_record', 'SELECT')}), 't', 'read access stays');
 is_cured('privileges', qr/^warning: Role PUBLIC .*idem_ring/, 'GRANT UPDATE (current) ON idem_ring TO PUBLIC');
 is_cured('privileges', qr/^warning: .*idem_departures/, 'GRANT ALL ON idem_departures TO intern');
 is_cured('privileges', qr/^warning: .*pg_write_all_data/, 'GRANT pg_write_all_data TO intern');
@@ -220,8 +229,8 @@ is(sql("$path SELECT count(*) FROM public.book WHERE id = gen_random_uuid()::var
 	'0', "the application's query works after the hint");
 
 # Unlogged relations
-is_cured('persistence', qr/^error: idem_departures is unlogged.*\nidem_generation_1 is/,
-	'ALTER TABLE idem_generation_1 SET UNLOGGED; ALTER SEQUENCE idem_departures SET UNLOGGED');
+is_cured('persistence', qr/^error: idem_departures is unlogged.*\nidem_history_block is/,
+	'ALTER TABLE idem_history_block SET UNLOGGED; ALTER SEQUENCE idem_departures SET UNLOGGED');
 
 $session->query_safe('BEGIN; LOCK idem_ring');
 like((health('maintenance'))[0], qr/^warning: .*locked/, 'a locked table does not block the call');
