@@ -193,7 +193,12 @@ idem_maintain_step(int64 *due_in, const char **paused)
 		done = work(&step);
 	if (strcmp(done, "nothing") == 0)
 		*due_in = step.due_in;
-	step.state.due_in = strcmp(done, "waiting") == 0 ? Min(step.state.due_in, 0) : *due_in;
+
+	/* A vacuum that is held up stays overdue, even while packing goes on. */
+	if (strcmp(done, "waiting") == 0 || FullTransactionIdIsValid(step.state.vacuum_after))
+		step.state.due_in = Min(step.state.due_in, 0);
+	else
+		step.state.due_in = *due_in;
 	*paused = step.state.paused;
 	end_step(&step, ring, possible);
 	return done;
