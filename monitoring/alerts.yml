@@ -48,8 +48,8 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "the ring's step {{ $labels.step }} waits for a transaction or a lock"
-          description: "Nothing breaks, but records stay longer than the retention. SELECT next_step, waits_for FROM idem_generation; names the session."
+          summary: "maintenance step {{ $labels.step }} waits for a transaction or a lock"
+          description: "Nothing breaks, but the inbox grows. SELECT next_step, waits_for FROM idem_generation; names the session."
 
       - alert: IdemInboxConsumersUncounted
         expr: max by (server) (idem_inbox_consumer_claimed_total{consumer="(others)"}) > 0

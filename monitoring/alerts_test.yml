@@ -83,19 +83,19 @@ tests:
   # age and the next maintenance run are no reason to worry
   - interval: 1m
     input_series:
-      - {series: 'idem_inbox_step_waiting{server="a", datname="d", step="open", cause="age"}', values: '1x120'}
-      - {series: 'idem_inbox_step_waiting{server="a", datname="d", step="seal", cause="maintenance"}', values: '1x120'}
-      - {series: 'idem_inbox_step_waiting{server="a", datname="d", step="empty", cause="lock"}', values: '_x29 1x30 _x60'}
-      - {series: 'idem_inbox_step_waiting{server="a", datname="d", step="empty", cause="transaction"}', values: '_x60 1x60'}
+      - {series: 'idem_inbox_step_waiting{server="a", datname="d", step="expire", cause="age"}', values: '1x120'}
+      - {series: 'idem_inbox_step_waiting{server="a", datname="d", step="pack", cause="maintenance"}', values: '1x120'}
+      - {series: 'idem_inbox_step_waiting{server="a", datname="d", step="vacuum", cause="lock"}', values: '_x29 1x30 _x60'}
+      - {series: 'idem_inbox_step_waiting{server="a", datname="d", step="vacuum", cause="transaction"}', values: '_x60 1x60'}
     alert_rule_test:
       - {eval_time: 85m, alertname: IdemInboxRingBlocked}
       - eval_time: 95m
         alertname: IdemInboxRingBlocked
         exp_alerts:
-          - exp_labels: {severity: warning, server: a, datname: d, step: empty}
+          - exp_labels: {severity: warning, server: a, datname: d, step: vacuum}
             exp_annotations:
-              summary: "the ring's step empty waits for a transaction or a lock"
-              description: "Nothing breaks, but records stay longer than the retention. SELECT next_step, waits_for FROM idem_generation; names the session."
+              summary: "maintenance step vacuum waits for a transaction or a lock"
+              description: "Nothing breaks, but the inbox grows. SELECT next_step, waits_for FROM idem_generation; names the session."
 
   # a lasting finding alerts; a brief one, or late maintenance, does not
   - interval: 1m

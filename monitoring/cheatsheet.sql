@@ -24,6 +24,6 @@ SELECT consumer, claimed, duplicate, round(100.0 * duplicate / nullif(claimed + 
        rolled_back, mismatch, waits, round(waited_ms) AS waited_ms, last_claim
 FROM idem_stats ORDER BY claimed DESC LIMIT 20;
 
-\echo 5. Does the ring turn, and what does it wait for?
+\echo 5. Where are the records, and what does maintenance wait for?
 SELECT relation, role, date_trunc('second', age) AS age, rows_estimate, pg_size_pretty(bytes) AS size, next_step, waits_for
 FROM idem_generation;

@@ -34,10 +34,10 @@ idem_inbox_consumer:
     - completed_total: {usage: COUNTER, description: "two-phase records completed"}
     - taken_over_total: {usage: COUNTER, description: "two-phase records taken over"}
     - abandoned_total: {usage: COUNTER, description: "two-phase records abandoned"}
-    - expired_total: {usage: COUNTER, description: "records that went with their generation, or were deleted from idem_kept"}
+    - expired_total: {usage: COUNTER, description: "records that maintenance removed after their retention"}
     - last_claim_timestamp_seconds: {usage: GAUGE, description: "when the last claim was committed; 0: none was"}
 
-# From statistics and file sizes: the tables themselves are not read.
+# From statistics, file sizes and the list of segments: no record is read.
 idem_inbox_generation:
   query: |
     SELECT current_database() AS datname, relation::text AS generation, role, rows_estimate AS rows, bytes,
@@ -46,10 +46,10 @@ idem_inbox_generation:
   metrics:
     - datname: {usage: LABEL, description: "database"}
     - generation: {usage: LABEL, description: "table"}
-    - role: {usage: LABEL, description: "current, next, previous, spare or kept"}
-    - rows: {usage: GAUGE, description: "records, estimated; a crash forgets them until ANALYZE"}
+    - role: {usage: LABEL, description: "current (rows), previous (packed history) or draining (an older version's table)"}
+    - rows: {usage: GAUGE, description: "records; exact for history, else an estimate that a crash resets"}
     - bytes: {usage: GAUGE, description: "size with indexes"}
-    - age_seconds: {usage: GAUGE, description: "age that maintenance has counted, of the current and the previous one"}
+    - age_seconds: {usage: GAUGE, description: "current: time since the last packing; previous: age of the oldest record"}
 
 # The statistics of waits count one when it ends: this is what waits now.
 idem_inbox_waiting:
@@ -86,7 +86,7 @@ idem_inbox_step:
     FROM idem_generation WHERE next_step IS NOT NULL
   metrics:
     - datname: {usage: LABEL, description: "database"}
-    - step: {usage: LABEL, description: "the ring's next step: open, seal or empty"}
+    - step: {usage: LABEL, description: "the next maintenance step: pack, vacuum or expire"}
     - cause: {usage: LABEL, description: "what it waits for: age, transaction, lock or maintenance"}
     - waiting: {usage: GAUGE, description: "1"}
 

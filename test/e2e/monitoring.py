@@ -74,7 +74,8 @@ def happen(inbox):
     inbox.execute("SELECT idem_begin('half-done', 'mail', lease => '0')")
     inbox.execute("SELECT idem_begin('half-done', 'mail')")
     inbox.execute("UPDATE idem_outbox SET stored_at = stored_at - interval '2 hours' WHERE message_id = 'm-1'")
-    inbox.execute("SELECT idem_maintain()")
+    inbox.execute("SELECT idem_pack()")
+    wait_until(lambda: inbox.execute("SELECT idem_maintain()").fetchone()[0] == "nothing", "maintenance is done")
 
 
 def check_metrics():
@@ -97,13 +98,13 @@ def check_metrics():
         ("attention_records", "mail", "lease ran out"): 1,
         ("failing_messages", "ledger"): 1,
         ("failing_times_max", "ledger"): 5,
-        ("step_waiting", "age", "open"): 1,
-        ("generation_age_seconds", "idem_generation_1", "current"): 0,
+        ("step_waiting", "age", "expire"): 1,
+        ("generation_rows", "idem_history_block", "previous"): 3,
         ("maintenance_interval_seconds",): 60,
         ("waiting_sessions",): 0,
     }.items():
         equal(found.get(name), value, "metric " + " ".join(name))
-    ok(found.get(("generation_bytes", "idem_generation_1", "current"), 0) > 8192, "the size is there", found)
+    ok(found.get(("generation_bytes", "idem_record", "current"), 0) > 8192, "the size is there", found)
     ok(not any("m-" in label or "poison" in label for name in found for label in name),
        "no label names a message", found)
 
@@ -163,7 +164,7 @@ def check_cheat_sheet(inbox):
         (2, r"^ledger\|poison\|5\|", "a message that fails"),
         (3, rf"^\d+\|[^|]+\|{holder}\|", "who waits for whom"),
         (4, r"^ledger\|3\|2\|40\.0\|5\|1\|", "what a consumer does"),
-        (5, r"^idem_generation_2\|spare\|.*\|open\|age: due in", "what the ring waits for"),
+        (5, r"^idem_record\|current\|.*\|expire\|age: due in", "what maintenance waits for"),
     ):
         ok(re.search(pattern, sections[number - 1], re.MULTILINE), f"query {number}: {name}", sections[number - 1])
 

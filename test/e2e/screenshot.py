@@ -37,9 +37,9 @@ SELECT idem_claim('slow at {}', 'warehouse');
 SELECT pg_sleep(2);
 COMMIT
 """
+# idem_age() would also end the leases, and wait for the consumers.
 OLDER = """
-UPDATE idem_ring
-SET current_age = current_age + '8 hours', previous_age = previous_age + '8 hours'
+UPDATE idem_ring SET skipped = skipped - '8 hours', current_age = current_age + '8 hours'
 """
 
 

@@ -150,6 +150,7 @@ SELECT idem_claim('e-' || i, 'answers') FROM generate_series(1, 10) i;
 SELECT idem_begin('e-11', 'answers');
 SELECT idem_pack();
 SELECT idem_forget('e-1', 'answers');
+SELECT idem_pack();	-- until then, the forgotten record is still in its segment
 BEGIN;
 SELECT idem_claim('e-12', 'answers');
 ROLLBACK;

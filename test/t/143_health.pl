@@ -97,9 +97,10 @@ my $pid = $session->query_safe('SELECT pg_backend_pid()');
 $session->query_safe("$path BEGIN; SELECT idem_claim('open', 'c')");
 # Packing goes on meanwhile, which must not hide that vacuuming does not.
 my $overdue = q{
-	SELECT count(idem_claim(gen_random_uuid(), 'c')) FROM generate_series(1, 500);
+	SELECT count(*) FROM idem_claim_many(ARRAY(SELECT gen_random_uuid() FROM generate_series(1, 500)), 'c');
 	UPDATE idem_ring SET counted_at = counted_at - interval '9 hours';
-	SELECT idem_age('1 hour'), idem_maintain();} x 3;
+	SELECT idem_age('1 hour');
+	SELECT idem_maintain();} x 3;
 sql("$path SELECT idem_pack()");
 is_cured('maintenance', qr/^warning: .*overdue.*pid $pid,/, $overdue);
 $session->{run}->kill_kill;
@@ -142,7 +143,7 @@ is_cured('indexes', qr/^error: Index idem_consumer_name_key is missing/, qq{
 
 is_cured('indexes', qr/^error: Index idem_record_unfinished has the wrong definition\.$/, q{
 	DROP INDEX idem_record_unfinished;
-	CREATE INDEX idem_record_unfinished ON idem_history_block (consumer_id, received_at)});
+	CREATE INDEX idem_record_unfinished ON idem_record (consumer_id, received_at)});
 is_cured('indexes', qr/^error: Index idem_record_pkey has the wrong definition\.$/, q{
 	ALTER TABLE idem_record DROP CONSTRAINT idem_record_pkey, ADD PRIMARY KEY (message_id, consumer_id)});
 
