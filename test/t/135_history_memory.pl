@@ -27,7 +27,8 @@ sub bytes_with
 	my ($remaining, $bytes) = split /\|/, $node->safe_psql('postgres', qq{
 		INSERT INTO idem_resolution
 		SELECT now(), 'mail', n, 'forget', true, user FROM generate_series(1, $rows) n;
-		SELECT idem_age('30 days'), idem_maintain() \\gset
+		SELECT idem_age('30 days') \\gset
+		SELECT idem_maintain() \\gset
 		SELECT count(*), current_setting('test.bytes') FROM idem_resolution});
 
 	is($remaining, 0, "$rows old rows are deleted");
