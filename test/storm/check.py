@@ -1,8 +1,9 @@
 """Checks the histories of a storm.
 
 Knows nothing of how idem_inbox works, only what it promises: per message and
-consumer at most one claim that is committed, none lost that was acknowledged,
-each effect exactly once, and no answer that nothing committed stands behind.
+consumer at most one claim that is committed until it is forgotten, none lost
+that was acknowledged, each effect exactly once, and no answer that nothing
+committed stands behind.
 An unknown commit counts as either, until its effects tell which it was.
 
     check.py DIRECTORY
@@ -23,7 +24,7 @@ EXPECTED = {
 # What those who claim nothing may be told besides.
 EXPECTED_OF_OTHERS = {
     **EXPECTED,
-    "40P01": "maintenance may lose a deadlock", "55006": "the ring was changed meanwhile",
+    "40P01": "maintenance may lose a deadlock",
     "42704": "somebody else was first", "42P01": "somebody else was first",
     "42P07": "somebody else was first", "42809": "somebody else was first"}
 
@@ -59,7 +60,7 @@ class Transaction:
 def succeeded(op):
     if op.verb in ("claim", "begin"):
         return op.answer == "claimed"
-    return op.verb in ("takeover", "complete", "abandon") and op.answer is True
+    return op.verb in ("takeover", "complete", "abandon", "forget") and op.answer is True
 
 
 def is_effect(op):
@@ -120,9 +121,8 @@ class Check:
         self.told(sqlstate, EXPECTED_OF_OTHERS, f"{verb} PREPARED {name} was told")
 
     def read_X(self, sqlstate, verb, message):
-        allowed = EXPECTED if verb == "idem_maintain" else EXPECTED_OF_OTHERS
-        if verb == "idem_maintain" and sqlstate == "55006":
-            allowed = EXPECTED_OF_OTHERS
+        ours = verb == "claim" or verb.startswith("idem_")
+        allowed = EXPECTED if ours else EXPECTED_OF_OTHERS
         self.told(sqlstate, allowed, f"{verb} was told", "others ", message)
 
     def read_O(self, key, what):
@@ -200,15 +200,18 @@ class Check:
     def check_key(self, key, events):
         count = Counter(op.verb for op in events)
         finished = count["claim"] + count["complete"]
-        if finished > 1:
+        given_up = count["abandon"] + count["forget"]
+        if finished > 1 + count["forget"]:
             self.found("a message processed twice", self.story(key, events))
-        if count["claim"] + count["begin"] > 1 + count["abandon"]:
+        if count["claim"] + count["begin"] > 1 + given_up:
             self.found("a message claimed twice", self.story(key, events))
+        if given_up > count["claim"] + count["begin"]:
+            self.found("an answer that nothing stands behind", "given up: " + self.story(key, events))
         attempts = Counter(op.attempt for op in events if op.verb in ("begin", "takeover"))
         if attempts and max(attempts.values()) > 1 + (
                 0 if self.numbers_go_on else count["abandon"]):
             self.found("an attempt held twice", self.story(key, events))
-        if count["abandon"] or finished > 1:
+        if given_up or finished > 1:
             return
         for late in events:
             if late.verb == "complete" and late.attempt is not None:
@@ -239,7 +242,9 @@ class Check:
             done = [e for e in events if self.ended(e) < op.start]
             count = Counter(e.verb for e in done)
             abandons = sum(e.verb == "abandon" for e in events)
-            if count["claim"] + count["complete"] or count["begin"] > abandons:
+            forgets = sum(e.verb == "forget" for e in events)
+            if count["claim"] + count["complete"] > forgets or \
+                    count["claim"] + count["begin"] > abandons + forgets:
                 self.found("a claim of what was acknowledged", self.story(key, [*events, op]))
             return
         if op.answer in ("busy", "mismatch") or op.answer[0] == "!":
@@ -277,12 +282,19 @@ class Check:
             self.found("an answer that nothing stands behind",
                        f"seen, told {op.txn} " + self.story(key, events))
         if op.answer is False and op.end - op.start < SEEN_TIMEOUT and \
-                self.is_acknowledged(op, events, *done):
+                self.is_acknowledged(op, events, *done) and \
+                not self.is_backed(op, events, own, "forget"):
             self.found("a record that was lost for a while",
                        f"not seen by {op.txn} " + self.story(key, events))
 
+    def check_forget(self, op, key, events, own):
+        if op.answer is False and self.is_acknowledged(op, events, "claim", "begin") and \
+                not self.is_backed(op, events, own, "abandon", "forget"):
+            self.found("a record that was lost for a while",
+                       f"not forgotten by {op.txn} " + self.story(key, events))
+
     def check_change(self, op, key, events, own):
-        abandoned = self.is_backed(op, events, own, "abandon")
+        abandoned = self.is_backed(op, events, own, "abandon", "forget")
         if op.answer == "!P0002" and not abandoned and \
                 self.is_acknowledged(op, events, "claim", "begin"):
             self.found("a record that was lost for a while", f"{op.txn} " + self.story(key, events))
@@ -307,12 +319,14 @@ class Check:
         for number, answers in self.final.items():
             for key, answer in answers.items():
                 count = Counter(e.verb for e in self.events.get(key, ()))
-                if count["claim"] + count["complete"]:
-                    expected = ("duplicate",)
-                elif count["begin"] > count["abandon"]:
-                    expected = ("in_progress", "needs_reconciliation")
-                else:
+                if count["claim"] + count["begin"] <= count["abandon"] + count["forget"]:
                     expected = ("claimed",)
+                elif count["claim"] + count["complete"] > count["forget"]:
+                    expected = ("duplicate",)
+                elif count["claim"] + count["complete"]:
+                    expected = ("duplicate", "in_progress", "needs_reconciliation")
+                else:
+                    expected = ("in_progress", "needs_reconciliation")
                 if answer not in expected:
                     self.found("a final claim with another answer", f"pass {number}: {answer} for "
                                + self.story(key, self.events.get(key, ())))

@@ -27,8 +27,9 @@ def fingerprint(message, content):
 
 
 class Client:
-    def __init__(self, directory, database, number, seed, started, over, repacked=False):
-        self.repacked = repacked
+    def __init__(self, directory, database, number, seed, started, over, repacked=False,
+                 forgets=False):
+        self.repacked, self.forgets = repacked, forgets
         self.name = f"client{number}"
         self.random = random.Random(f"{seed} {database} {number}")
         self.history = Writer(directory, database, self.name)
@@ -55,6 +56,8 @@ class Client:
 
     def verb(self, consumer):
         two_phase = {"stock": 0.05, "mail": 0.4, "pay": 0.9}[consumer]
+        if self.forgets and self.random.random() < 0.02:
+            return "forget"
         if self.random.random() > two_phase:
             return "claim"
         return self.random.choice(("begin", "begin", "takeover", "takeover", "extend", "complete",
@@ -260,6 +263,12 @@ class Client:
 
     def abandon(self, start, consumer, message, attempt):
         self.change("abandon", "SELECT idem_abandon(%s, %s, %s)", start, consumer, message, attempt)
+
+    def forget(self, start, consumer, message, _):
+        (answer,), = self.run("SELECT idem_forget(%s, %s)", (message, consumer))
+        op = self.note("forget", consumer, message, answer, None, None, start)
+        if answer:
+            self.effect(op)
 
     def change(self, verb, sql, start, consumer, message, attempt):
         (answer,), = self.run(sql, (message, consumer, attempt))

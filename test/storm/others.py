@@ -1,4 +1,4 @@
-"""The others in a storm: they turn the ring, finish what is prepared, maintain and look on."""
+"""The others in a storm: they pack, finish what is prepared, maintain and look on."""
 import random
 import time
 
@@ -7,10 +7,13 @@ import psycopg2
 from history import Writer
 from session import Session, now, sqlstate
 
-GENERATIONS = [f"idem_generation_{i}" for i in (1, 2, 3)]
-KEYS = {table: table + "_pkey" for table in GENERATIONS +
-        ["idem_kept", "idem_consumer", "idem_ring", "idem_quarantine"]}
+RECORD_TABLES = ["idem_record", "idem_history_block", "idem_history_filter", "idem_history_segment"]
+KEYS = {table: table + "_pkey" for table in RECORD_TABLES +
+        ["idem_consumer", "idem_ring", "idem_quarantine"]}
 TABLES = [*KEYS, "idem_resolution"]
+
+# The only consumer whose records expire.  They share segments with all others.
+BRIEF = "brief"
 
 
 class Other:
@@ -33,8 +36,8 @@ class Other:
             self.history.write("N", what, count)
         self.session.close()
 
-    def count(self, what):
-        self.figures[what] = self.figures.get(what, 0) + 1
+    def count(self, what, times=1):
+        self.figures[what] = self.figures.get(what, 0) + times
 
     def attempt(self, verb, sql, arguments=None):
         """The rows, or None if it was refused."""
@@ -48,29 +51,49 @@ class Other:
         time.sleep(self.random.random() * seconds)
 
 
-class Turner(Other):
-    """Takes the ring's steps, at once where one leads to the next.
-
-    It makes the ring old, or leaves what is sealed alone until its filter is built.
-    """
+class Packer(Other):
+    """Packs, moves the inbox's clock, and takes the steps that are then due."""
     setup = ("SET lock_timeout = '1s'",)
+    turns, batch = 0, None
+
+    # idem_age() would also end leases, and wait for every open claim.
+    ADVANCE = """
+        LOCK idem_ring IN SHARE UPDATE EXCLUSIVE MODE;
+        UPDATE idem_ring SET skipped = skipped - %(by)s, current_age = current_age + %(by)s,
+                             previous_age = previous_age + %(by)s"""
 
     def turn(self):
-        filters, built = self.random.random() < 0.5, 0
-        self.attempt("age", "UPDATE idem_ring SET current_age = '1 year', previous_age = "
-                     + ("'0'" if filters else "'1 year'"))
-        while not self.session.over() and not self.session.lost():
-            rows = self.attempt("idem_maintain", "SELECT idem_maintain()")
-            if not rows:
-                break
+        # A step packs by itself once there are enough rows of some age.
+        by_step = self.random.random() < 0.1
+        self.deliver(600 if by_step else 5)
+        self.steps()
+        if not by_step:
+            rows = self.attempt("idem_pack", "SELECT idem_pack()")
+            self.count("records packed by idem_pack()", rows[0][0] if rows else 0)
+        self.attempt("age", self.ADVANCE, {"by": "25 min" if by_step else "10 min"})
+        self.steps()
+        self.pause(0.1)
+
+    def deliver(self, count):
+        """The last batch again, which is well within its retention, and a new one."""
+        claim = """SELECT message_id FROM idem_claim_many(%s, %s) WHERE outcome <> %s"""
+        if self.batch:
+            for (message,) in self.attempt("claim", claim, (self.batch, BRIEF, "duplicate")) or ():
+                self.history.write("O", f"{BRIEF} {message}", "gone within its retention")
+        self.turns += 1
+        self.batch = [f"{self.turns}-{i}" for i in range(count)]
+        rows = self.attempt("claim", claim, (self.batch, BRIEF, "claimed"))
+        for (message,) in rows or ():
+            self.history.write("O", f"{BRIEF} {message}", "known before its first delivery")
+        if rows is None:
+            self.batch = None
+
+    def steps(self):
+        while rows := self.attempt("idem_maintain", "SELECT idem_maintain()"):
             (done,), = rows
-            self.count("ring: " + done)
-            built += done == "filtered"
-            if done == "nothing" and built:
-                self.count("ring: filter ready")
-            if done not in ("moved", "expired", "filtered"):
+            self.count("step: " + done)
+            if done in ("nothing", "waiting") or self.session.over():
                 break
-        self.pause(0.05)
 
 
 class Finisher(Other):
@@ -103,15 +126,15 @@ class Observer(Other):
     """
     setup = ("SET lock_timeout = '2s'",)
     isolation = "REPEATABLE READ"
-    look = """
+    look = f"""
         SELECT consumer, message_id, sum(work), sum(record)
         FROM (SELECT consumer, message_id,
                      CASE verb WHEN 'claim' THEN 1 WHEN 'begin' THEN 1 WHEN 'abandon' THEN -1
-                     ELSE 0 END AS work, 0 AS record
+                     WHEN 'forget' THEN -1 ELSE 0 END AS work, 0 AS record
               FROM effect
               UNION ALL
               SELECT consumer, message_id::text, 0, 1 FROM idem_inbox
-              WHERE state <> 'abandoned') AS every
+              WHERE state <> 'abandoned' AND consumer <> '{BRIEF}') AS every
         GROUP BY 1, 2 HAVING sum(work) <> sum(record)"""
 
     def turn(self):
@@ -126,6 +149,11 @@ class Observer(Other):
                                f"{work} in force by its work, {record} records")
         if not self.session.lost():
             self.attempt("rollback", "ROLLBACK")
+        problems = self.attempt("idem_check", "SELECT * FROM idem_check()")
+        if problems is not None:
+            self.count("idem_check() done")
+        for problem in problems or ():
+            self.history.write("O", "idem_check()", str(problem))
         self.pause(1)
 
 
@@ -134,7 +162,7 @@ class Maintenance(Other):
     setup = ("SET lock_timeout = '300ms'",)
 
     def turn(self):
-        table = self.random.choice(GENERATIONS * 3 + TABLES)
+        table = self.random.choice(["idem_record"] * 4 + RECORD_TABLES + TABLES)
         what, sql = self.random.choice(self.commands(table))
         if sql is None:
             return
@@ -169,14 +197,11 @@ class Maintenance(Other):
                 ("CLUSTER", f"CLUSTER {table} USING {KEYS[table]}"),
                 ("SET TABLESPACE of an index",
                  f"ALTER INDEX {KEYS[table]} SET TABLESPACE {space}")]
-        if table in GENERATIONS:
+        if table == "idem_record":
             commands += [
                 ("CREATE UNIQUE INDEX", "CREATE UNIQUE INDEX CONCURRENTLY IF NOT EXISTS "
                  f"{table}_own ON {table} (message_id, consumer_id)"),
-                ("DROP INDEX", f"DROP INDEX CONCURRENTLY IF EXISTS {table}_own"),
-                ("REINDEX of a filter", f"REINDEX INDEX {table}_filter"),
-                ("REINDEX of a filter CONCURRENTLY",
-                 f"REINDEX INDEX CONCURRENTLY {table}_filter")]
+                ("DROP INDEX", f"DROP INDEX CONCURRENTLY IF EXISTS {table}_own")]
         return commands
 
     def left_over(self):

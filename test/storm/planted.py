@@ -29,6 +29,8 @@ def final(answer):
 CLAIM = transaction("a.1", 10, ("claim", "claimed", None, "right"))
 BEGIN = transaction("a.1", 10, ("begin", "claimed", 1))
 TAKEOVER = transaction("b.1", 20, ("takeover", True, 2))
+FORGET = transaction("f.1", 20, ("forget", True))
+AGAIN = transaction("g.1", 30, ("claim", "claimed"))
 LOST = transaction("c.1", 30, ("complete", "!P0002", 1), how="refused", sqlstate="P0002")
 
 SOUND = (
@@ -36,10 +38,19 @@ SOUND = (
     + transaction("0.2", 4, ("begin", "claimed", 1))
     + transaction("0.3", 7, ("abandon", True, 1))
     + CLAIM + transaction("b.1", 20, ("claim", "duplicate"), ("claim", "mismatch", None, "wrong"))
+    + transaction("c.1", 30, ("forget", True)) + transaction("c.2", 40, ("claim", "claimed"))
     + final("duplicate"))
 
 # Faults of a kind that is planted already.
 MORE = (
+    ("a message processed twice",
+     CLAIM + FORGET + AGAIN + transaction("h.1", 31, ("claim", "claimed")) + final("duplicate")),
+    ("a final claim with another answer", CLAIM + FORGET + final("duplicate")),
+    ("a final claim with another answer", CLAIM + FORGET + AGAIN + final("claimed")),
+    ("an answer that nothing stands behind",
+     CLAIM + FORGET + transaction("g.1", 30, ("forget", True)) + final("claimed")),
+    ("a record that was lost for a while",
+     CLAIM + transaction("b.1", 20, ("forget", False)) + final("duplicate")),
     ("a record that was lost for a while",
      CLAIM + transaction("b.1", 20, ("seen", False)) + final("duplicate")),
     ("an answer that nothing stands behind",

@@ -1,9 +1,9 @@
-"""Runs pg_repack on the record tables while they are written."""
+"""Runs pg_repack on the tables of records and state while they are written."""
 import multiprocessing
 import os
 import subprocess
 
-from others import GENERATIONS, Maintenance, Observer
+from others import RECORD_TABLES, Maintenance, Observer
 
 # Once pg_repack has copied a table, give the clients time to change it, and
 # report whether pg_repack's trigger logged a change.
@@ -15,7 +15,7 @@ SETUP = """
     BEGIN
         IF log IS NULL THEN RETURN; END IF;
         SET storm.repack_log = '';
-        FOR i IN 1..20 LOOP
+        FOR i IN 1..60 LOOP
             EXECUTE format('SELECT EXISTS (TABLE %s)', log) INTO changed;
             IF changed THEN RAISE INFO 'changes were logged'; RETURN; END IF;
             PERFORM pg_sleep(0.05);
@@ -33,9 +33,10 @@ LEFTOVERS = """
     SELECT format('DROP INDEX %s', indexrelid::regclass)
     FROM pg_index WHERE NOT indisvalid AND indrelid::regclass::text LIKE 'idem%'"""
 RESET = "DROP EXTENSION IF EXISTS pg_repack CASCADE; CREATE EXTENSION pg_repack"
-UNDER_LOAD = "pg_repack: done with concurrent changes"
+TABLES = [*RECORD_TABLES, "idem_ring"]
+UNDER_LOAD = "pg_repack: done with concurrent changes of "
 
-# How often that has happened, in any process.
+# How often that has happened, in any process.  The tables take turns.
 successes = multiprocessing.RawValue("i", 0)
 
 
@@ -43,7 +44,7 @@ class Repacker(Maintenance):
     """Alternates pg_repack with other maintenance, since it forbids concurrent DDL."""
 
     def turn(self) -> None:
-        if successes.value and self.random.random() < 0.8:
+        if successes.value >= len(TABLES) and self.random.random() < 0.8:
             super().turn()
         elif self.clean_up():
             self.repack()
@@ -55,14 +56,11 @@ class Repacker(Maintenance):
             for (sql,) in [*rows, (RESET,)])
 
     def repack(self) -> None:
-        # None stands for the current generation, which receives the claims.
-        choice = self.random.choice([None] * 6 + [*GENERATIONS, "idem_kept"])
-        rows = self.attempt("maintenance", """
-            SELECT relname, oid FROM pg_class, idem_ring
-            WHERE relname = coalesce(%s, 'idem_generation_' || current)""", (choice,))
+        table = TABLES[successes.value % len(TABLES)]
+        rows = self.attempt("maintenance", "SELECT %s::regclass::oid", (table,))
         if not rows:
             return
-        ((table, oid),) = rows
+        ((oid,),) = rows
         result = subprocess.run(
             ["pg_repack", "--no-kill-backend", "--wait-timeout=10", "--echo", "--no-order",
              "--table", table, self.database],
@@ -72,7 +70,7 @@ class Repacker(Maintenance):
         if result.returncode != 0 or "repack.repack_swap" not in result.stderr:
             self.count("pg_repack: interrupted")
         elif "changes were logged" in result.stderr:
-            self.count(UNDER_LOAD)
+            self.count(UNDER_LOAD + table)
             successes.value += 1
         else:
             self.count("pg_repack: done without concurrent changes")

@@ -6,6 +6,7 @@ from collections import Counter
 import psycopg2
 
 from decoding import Slot
+from others import RECORD_TABLES
 from server import Server, command
 from session import Session
 
@@ -14,10 +15,6 @@ TABLES = """SELECT c.relname FROM pg_extension e JOIN pg_class c ON c.oid = ANY 
 MARKER = "CREATE TABLE marker (number serial)"
 APPLY_ERROR = re.compile(
     r"ERROR: .*\n(?:(?:.*(?:DETAIL|HINT): |\t).*\n)*.*processing remote data.*")
-
-# A subscriber resets these, since they describe the publisher's transactions and indexes.
-LOCAL_COLUMNS = {
-    ("subscriber", "idem_ring"): ["horizon", "snapshot_horizon", "search_phase", "filter_collects"]}
 
 
 class Standby(Server):
@@ -115,11 +112,10 @@ class Replicas:
             self.findings.append(f"the {server.name} could not apply a change: {errors[0]}")
             return
         for table in self.tables:
-            query = f"SELECT (to_jsonb(t) - %s::text[])::text FROM {table} t"
-            ignored = LOCAL_COLUMNS.get((server.name, table), [])
-            expected, actual = (Counter(s.execute(query, self.database, (ignored,)))
+            query = f"SELECT to_jsonb(t)::text FROM {table} t"
+            expected, actual = (Counter(s.execute(query, self.database))
                                 for s in (self.primary, server))
-            kind = "records" if table in Slot.TABLES else "other rows"
+            kind = "records" if table in RECORD_TABLES else "other rows"
             self.figures[f"{server.name}: {kind} compared"] += actual.total()
             if actual != expected:
                 self.findings.append(

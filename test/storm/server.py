@@ -33,6 +33,7 @@ class Server:
                 idem_inbox.naptime = 1s
                 idem_inbox.lone_claim = off
                 idem_inbox.lease = 0
+                idem_inbox.retention = 1min
                 fsync = off
                 restart_after_crash = on
                 max_connections = 200

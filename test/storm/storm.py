@@ -28,13 +28,15 @@ ROUND = 120         # seconds
 EXTRA_ROUNDS = 5    # at most, until everything in REQUIRED has happened
 HAS_REPACK = shutil.which("pg_repack", path=os.path.dirname(shutil.which("initdb") or "")) is not None
 REQUIRED = (
-    "ring: emptied", "ring: moved", "ring: filter ready", "killed", "terminated", "restarted",
+    "step: packed", "step: merged", "step: expired", "step: vacuumed",
+    "records packed by idem_pack()", "idem_check() done", "killed", "terminated", "restarted",
     "claim claimed", "claim duplicate", "complete True", "takeover True", "abandon True",
-    "snapshots compared", "COMMIT PREPARED done",
+    "forget True", "snapshots compared", "COMMIT PREPARED done",
     "maintenance: REINDEX TABLE CONCURRENTLY done", "maintenance: VACUUM FULL done",
     "standby_restarted", "standby: records compared", "subscriber: records compared",
-    "decoded: INSERT", "decoded: UPDATE", "decoded: DELETE", "decoded: TRUNCATE",
-    "decoded: records compared", *[repack.UNDER_LOAD] * HAS_REPACK)
+    "decoded: INSERT", "decoded: UPDATE", "decoded: DELETE", "decoded: records compared",
+    "decoded: packed records forgotten", "decoded: packed records renewed",
+    *[repack.UNDER_LOAD + table for table in repack.TABLES if HAS_REPACK])
 SETUP = """
     CREATE EXTENSION idem_inbox;
     CREATE EXTENSION amcheck;
@@ -63,8 +65,10 @@ class Round:
             server.execute("CREATE DATABASE " + database)
             server.execute(SETUP, database)
             for consumer in CONSUMERS:
-                server.execute("SELECT idem_register(%s, retention => '10 years')", database,
-                               (consumer,))
+                server.execute("SELECT idem_register(%s, retention => '10 years', renew => %s)",
+                               database, (consumer, consumer != "pay"))
+            server.execute("SELECT idem_register(%s, retention => '2 hours')", database,
+                           (others.BRIEF,))
         server.execute(repack.SETUP, self.databases[0])
         self.replicas = Replicas(standby, subscriber, self.databases[0], SETUP)
         self.blow(seconds)
@@ -77,22 +81,22 @@ class Round:
         workers = []
         for database in self.databases:
             workers += [Client(self.directory, database, i, self.seed, started, over,
-                               repacked=database == self.databases[0])
+                               repacked=database == self.databases[0], forgets=True)
                         for i in range(CLIENTS)]
             kinds = (others.Observer, others.Maintenance)
             if HAS_REPACK and database == self.databases[0]:
                 kinds = (repack.RepackObserver, repack.Repacker)
             workers += [kind(self.directory, database, 1, self.seed, over)
-                        for kind in (others.Turner, others.Finisher, *kinds)]
+                        for kind in (others.Packer, others.Finisher, *kinds)]
         self.killer = Killer(self.server, self.standby, self.seed, seconds)
         processes = [context.Process(target=guarded, args=(w.work,), daemon=True) for w in workers]
-        repack.successes.value = 0
         for process in processes:
             process.start()
         self.killer.work()
         # On a slow machine pg_repack needs longer than the time between crashes.
         deadline = time.monotonic() + ROUND
-        while HAS_REPACK and not repack.successes.value and time.monotonic() < deadline:
+        while HAS_REPACK and repack.successes.value < len(repack.TABLES) and \
+                time.monotonic() < deadline:
             time.sleep(0.1)
         over.value = 1
         for worker, process in zip(workers, processes):
@@ -110,7 +114,6 @@ class Round:
                WHERE datname LIKE 'storm%' AND backend_type = 'client backend'""") == [(0,)],
             "sessions that do not end")
         ends = [End(database, self.directory) for database in self.databases]
-        # in all of them first: the ring waits for those of other databases, too
         for end in ends:
             end.finish_prepared()
         self.replicas.compare()
@@ -149,13 +152,14 @@ class End:
                          "SELECT gid FROM pg_prepared_xacts WHERE database = current_database()")
         for row in self.rows("SELECT txn, op, verb, consumer, message_id, attempt FROM effect"):
             self.history.write("R", *row)
-        (placeholders,), = self.rows(f"SELECT count(*) FROM ({PLACEHOLDERS}) AS p")
-        self.history.write("N", "placeholders left by open turns", placeholders)
         self.look()
         self.claim_all(1)
-        self.turn()
+        self.pass_a_year()
         self.look()
-        self.expect_none("placeholders after a turn", PLACEHOLDERS)
+        self.expect_none("records past their retention",
+                         f"SELECT message_id FROM idem_inbox WHERE consumer = '{others.BRIEF}'")
+        self.expect_none("finished records that are not packed",
+                         "SELECT * FROM idem_record WHERE isfinite(completed_at)")
         self.claim_all(2)
         self.session.close()
 
@@ -165,19 +169,9 @@ class End:
             others.finish(self.session, self.history, gid, i % 2 == 0)
 
     def look(self):
-        self.expect_none("placeholders that no open turn explains",
-                         f"""SELECT p.* FROM ({PLACEHOLDERS}) AS p, idem_ring AS r
-                             WHERE NOT CASE WHEN next_open THEN number = current
-                                       WHEN previous_sealed THEN number = (current + 1) % 3 + 1
-                                       ELSE false END""")
-        self.expect_none("placeholders whose claimer has not committed",
-                         f"""SELECT p.* FROM ({PLACEHOLDERS}) AS p
-                             WHERE NOT EXISTS (SELECT FROM effect e
-                                               WHERE e.consumer = p.consumer AND
-                                                     e.message_id = p.message_id)""")
         self.rows("SET enable_indexscan = off; SET enable_bitmapscan = off;"
                   "SET enable_indexonlyscan = off")
-        self.expect_none("records that a filter denies", "SELECT * FROM idem_check()")
+        self.expect_none("problems that idem_check() reports", "SELECT * FROM idem_check()")
         self.expect_none("two records of a message", """
             SELECT consumer, message_id::text, count(*) FROM idem_inbox
             GROUP BY 1, 2 HAVING count(*) > 1""")
@@ -202,25 +196,15 @@ class End:
                 self.history.write("F", number, consumer, message, answer)
         self.rows("ROLLBACK")
 
-    def turn(self):
-        """Until what is sealed now, or will be, has been emptied."""
-        emptied, steps = 0, 0
-        while emptied < 2:
-            self.rows("UPDATE idem_ring SET current_age = '1 year', previous_age = '1 year'")
-            (done,), = self.rows("SELECT idem_maintain()")
-            emptied += done == "emptied"
-            steps += 1
-            if done == "waiting":
-                # for a worker or for an autovacuum
-                time.sleep(0.01)
-            if steps > 30000:
-                raise TimeoutError(f"the ring does not turn: {self.rows('TABLE idem_generation')}")
-
-
-PLACEHOLDERS = " UNION ALL ".join(
-    f"""SELECT {n} AS number, c.name AS consumer, g.message_id::text AS message_id
-        FROM idem_generation_{n} AS g JOIN idem_consumer AS c USING (consumer_id)
-        WHERE completed_at = '-infinity'""" for n in (1, 2, 3))
+    def pass_a_year(self):
+        self.rows("SELECT idem_pack(); SELECT idem_age('1 year')")
+        # The lock keeps a step from giving way to the worker or to autovacuum.
+        for _ in range(10000):
+            (done,), = self.rows("LOCK idem_ring IN SHARE UPDATE EXCLUSIVE MODE;"
+                                 "SELECT idem_maintain()")
+            if done in ("nothing", "waiting"):
+                return
+        raise TimeoutError(f"maintenance does not end: {done}")
 
 
 def main():
@@ -262,7 +246,7 @@ def main():
             findings[kind] += len(texts)
             examples.setdefault(kind, []).extend(texts[:3])
         commits = counted["transactions committed"] + counted["COMMIT PREPARED done"]
-        print(f"# round {number}: {commits} commits, {counted['ring: emptied']} turns, "
+        print(f"# round {number}: {commits} commits, {counted['step: merged']} merges, "
               + (", ".join(f"{len(t)} x {k}" for k, t in bad.items()) or "nothing found"), flush=True)
         for texts in bad.values():
             print("#   ", texts[0].strip().replace("\n", "\n#"), flush=True)

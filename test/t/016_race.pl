@@ -114,7 +114,7 @@ is( $node->safe_psql(
 		'postgres', q{
 	SET enable_indexscan = off; SET enable_indexonlyscan = off;
 	SET enable_bitmapscan = off;
-	SELECT consumer_id, message_id FROM idem_generation_1
+	SELECT consumer_id, message_id FROM idem_record
 	GROUP BY 1, 2 HAVING count(*) > 1 LIMIT 5}),
 	'', 'no key is there twice');
 

@@ -1,5 +1,5 @@
-# A short storm: sessions of several databases claim at random while the ring
-# turns, tables are rebuilt beneath them, and backends and the server are
+# A short storm: sessions of several databases claim at random while records
+# are packed, tables are rebuilt beneath them, and backends and the server are
 # killed.  "make check-storm" is a longer one.
 #
 # STORM_SECONDS=300 make check TESTS=tap PROVE_TESTS=test/t/023_storm.pl

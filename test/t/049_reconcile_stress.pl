@@ -1,6 +1,6 @@
 # Payments under fire: consumers and reconcilers are killed between any two
-# calls, messages are redelivered at random, the server crashes, the ring
-# turns.  The provider counts what it executes for each idempotency key, the
+# calls, messages are redelivered at random, the server crashes, records are
+# packed.  The provider counts what it executes for each idempotency key, the
 # message's id, and answers queries, as real ones do; it does not refuse a
 # second execution, so that one would show.
 #
@@ -40,8 +40,8 @@ my $stall = 0.4;
 my $node = IdemTest::new_node('main', conf => ['max_connections = 50']);
 $node->safe_psql(
 	'postgres', qq{
-	-- records in progress and completed ones both live through every turn
-	SELECT idem_register('pay', retention => '10 years', lease => '$lease');
+	-- records in progress and completed ones both outlive the test
+	SELECT idem_register('pay', retention => '100 years', lease => '$lease');
 	CREATE TABLE call (
 		n bigserial, message_id text, op text, attempt int, who text,
 		-- whether the lease of the call before it had run out
@@ -396,7 +396,7 @@ sub end_worker
 }
 
 my %steps;
-my $ring = Connection->open;
+my $maintenance = Connection->open;
 my $crashes = 0;
 while (time() < $started + $seconds)
 {
@@ -405,11 +405,13 @@ while (time() < $started + $seconds)
 	end_worker($i);
 	$pids[$i] = start($workers[$i]);
 
-	# Retention passes, as far as the ring knows.
+	# Days pass on the inbox's clock, but not for leases.
 	foreach (1 .. 2)
 	{
-		$ring->ask(q{UPDATE idem_ring SET current_age = '1 year', previous_age = '1 year'});
-		$steps{ $ring->ask('SELECT idem_maintain()') }++;
+		$steps{records} += $maintenance->ask('SELECT idem_pack()');
+		$maintenance->ask(
+			q{UPDATE idem_ring SET skipped = skipped - '12 h', current_age = current_age + '12 h'});
+		$steps{ $maintenance->ask('SELECT idem_maintain()') }++;
 		sleep(rand 0.06);
 	}
 
@@ -418,7 +420,7 @@ while (time() < $started + $seconds)
 	{
 		$node->stop('immediate');
 		$node->start;
-		$ring = Connection->open;
+		$maintenance = Connection->open;
 		$crashes++;
 	}
 }
@@ -546,8 +548,9 @@ is_deeply(\@twice, [], 'nothing was executed twice without a take-over');
 cmp_ok($ended{killed}, '>', 0, 'processes were killed');
 cmp_ok($count->{$_} // 0, '>', 0, "calls of $_")
   foreach qw(begin extend takeover abandon complete);
-cmp_ok($steps{emptied} // 0, '>', 0, 'generations were emptied');
-cmp_ok($steps{moved} // 0, '>', 0, 'records were moved');
+cmp_ok($steps{records}, '>', 0, 'records were packed');
+cmp_ok($steps{merged} // 0, '>', 0, 'filters were merged');
+is($node->safe_psql('postgres', 'SELECT * FROM idem_check()'), '', 'history is sound');
 diag(sprintf '%d messages, %s; %s; executed again after a take-over: %d; refused: %s; %s',
 	$newest,
 	join(', ', map { "$_ $count->{$_}" } sort keys %$count),
