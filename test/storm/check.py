@@ -19,11 +19,13 @@ EXPECTED = {
     "40001": "serialization", "55P03": "lock_timeout", "57014": "statement_timeout",
     "57P01": "terminated", "57P02": "crash", "57P03": "not yet up", "08006": "connection lost",
     "08000": "connection lost", "08003": "connection lost",
-    "40P01 with pg_repack": "deadlock with pg_repack's cleanup",
-    "P0002": "no record", "55000": "another attempt"}
+    "40P01 with pg_repack": "deadlock with pg_repack's cleanup"}
+# What those who change an attempt may be told besides.
+CHANGES = ("complete", "extend", "abandon")
+EXPECTED_OF_CHANGES = {**EXPECTED, "P0002": "no record", "55000": "another attempt"}
 # What those who claim nothing may be told besides.
 EXPECTED_OF_OTHERS = {
-    **EXPECTED,
+    **EXPECTED_OF_CHANGES,
     "40P01": "maintenance may lose a deadlock",
     "42704": "somebody else was first", "42P01": "somebody else was first",
     "42P07": "somebody else was first", "42809": "somebody else was first"}
@@ -107,7 +109,8 @@ class Check:
             # a mismatch notifies, and what notifies cannot be prepared
             self.figures["PREPARE refused for a mismatch"] += 1
             return
-        self.told(sqlstate, EXPECTED, f"{name} was told", words=self.words.get((name, sqlstate)))
+        allowed = EXPECTED_OF_CHANGES if txn.ops and txn.ops[-1].verb in CHANGES else EXPECTED
+        self.told(sqlstate, allowed, f"{name} was told", words=self.words.get((name, sqlstate)))
 
     def read_W(self, name, sqlstate, message):
         self.words[name, sqlstate] = message
@@ -121,8 +124,12 @@ class Check:
         self.told(sqlstate, EXPECTED_OF_OTHERS, f"{verb} PREPARED {name} was told")
 
     def read_X(self, sqlstate, verb, message):
-        ours = verb == "claim" or verb.startswith("idem_")
-        allowed = EXPECTED if ours else EXPECTED_OF_OTHERS
+        allowed = EXPECTED_OF_OTHERS
+        if verb in ("claim", "look", "idem_check", "idem_maintain"):
+            allowed = EXPECTED
+        elif verb == "idem_pack":
+            # It holds a snapshot while it waits, which REINDEX CONCURRENTLY waits for.
+            allowed = {*EXPECTED, "40P01"}
         self.told(sqlstate, allowed, f"{verb} was told", "others ", message)
 
     def read_O(self, key, what):
@@ -175,7 +182,8 @@ class Check:
                 if isinstance(op.answer, str) and op.answer[0] == "!":
                     state = op.answer[1:]
                     if op.number < len(txn.ops) - 1 or state != txn.sqlstate:
-                        self.told(state, EXPECTED, f"{txn.name} {op.verb} was told",
+                        self.told(state, EXPECTED_OF_CHANGES if op.verb in CHANGES else EXPECTED,
+                                  f"{txn.name} {op.verb} was told",
                                   words=self.words.get((txn.name, state)))
                 if op.message is not None:
                     self.answers.append(op)

@@ -56,7 +56,7 @@ class Client:
 
     def verb(self, consumer):
         two_phase = {"stock": 0.05, "mail": 0.4, "pay": 0.9}[consumer]
-        if self.forgets and self.random.random() < 0.02:
+        if self.forgets and self.random.random() < 0.05:
             return "forget"
         if self.random.random() > two_phase:
             return "claim"

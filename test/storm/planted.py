@@ -43,6 +43,8 @@ SOUND = (
 
 # Faults of a kind that is planted already.
 MORE = (
+    ("an error that nobody caused",
+     transaction("a.1", 10, ("claim", "!55000"), how="refused", sqlstate="55000")),
     ("a message processed twice",
      CLAIM + FORGET + AGAIN + transaction("h.1", 31, ("claim", "claimed")) + final("duplicate")),
     ("a final claim with another answer", CLAIM + FORGET + final("duplicate")),
