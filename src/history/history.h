@@ -63,6 +63,7 @@ typedef struct IdemDirectory
 	int			count;
 	IdemNode   *nodes;			/* by id */
 	List	   *roots;
+	bool		missing_ok;		/* a search skips missing and damaged blocks */
 
 	/* only in the directory that idem_directory() returns */
 	int			active;			/* the table that claims insert into */

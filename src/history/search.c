@@ -28,7 +28,7 @@ idem_history_may_have(const IdemDirectory *directory, const IdemKey *key)
 }
 
 static bool
-search_segment(const IdemNode *segment, Snapshot snapshot,
+search_segment(const IdemNode *segment, Snapshot snapshot, bool missing_ok,
 			   const IdemPacked *key, IdemRecord *record)
 {
 	IdemBlockScan scan;
@@ -47,7 +47,7 @@ search_segment(const IdemNode *segment, Snapshot snapshot,
 	found = packed != NULL && idem_unpack_record(packed, record);
 	if (found)
 		record->packed_by = scan.xmin;
-	else if (idem_blocks_problem(&scan) != NULL &&
+	else if (!missing_ok && idem_blocks_problem(&scan) != NULL &&
 			 idem_segment_has_consumer(segment, snapshot, key->consumer_id))
 		idem_blocks_check(&scan);
 	idem_blocks_end(&scan);
@@ -56,8 +56,8 @@ search_segment(const IdemNode *segment, Snapshot snapshot,
 }
 
 static bool
-search_nodes(const List *nodes, Snapshot snapshot, IdemPacked *key,
-			 IdemRecord *record)
+search_nodes(const List *nodes, Snapshot snapshot, bool missing_ok,
+			 IdemPacked *key, IdemRecord *record)
 {
 	/* Redeliveries are mostly recent. */
 	for (int i = list_length(nodes) - 1; i >= 0; i--)
@@ -65,8 +65,8 @@ search_nodes(const List *nodes, Snapshot snapshot, IdemPacked *key,
 		IdemNode   *node = list_nth(nodes, i);
 
 		if (idem_filter_select(node, &key, 1, &key) > 0 &&
-			(node->is_group ? search_nodes(node->children, snapshot, key, record)
-			 : search_segment(node, snapshot, key, record)))
+			(node->is_group ? search_nodes(node->children, snapshot, missing_ok, key, record)
+			 : search_segment(node, snapshot, missing_ok, key, record)))
 			return true;
 	}
 	return false;
@@ -84,7 +84,7 @@ idem_history_find(const IdemDirectory *directory, Snapshot snapshot,
 	IdemPacked	packed;
 
 	if (directory->roots != NIL && idem_pack_key(key, &packed) &&
-		search_nodes(directory->roots, snapshot, &packed, record))
+		search_nodes(directory->roots, snapshot, directory->missing_ok, &packed, record))
 		return true;
 
 	/* Without its row, nothing tells which consumers a segment has. */

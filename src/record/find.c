@@ -177,7 +177,6 @@ void
 idem_record_check_serializable(const IdemRecord *record)
 {
 	IdemKey		key = idem_record_key(record);
-	IdemRecord	seen;
 	Snapshot	snapshot;
 
 	if (!IsolationIsSerializable())
@@ -189,11 +188,18 @@ idem_record_check_serializable(const IdemRecord *record)
 	}
 
 	snapshot = RegisterSnapshot(GetTransactionSnapshot());
-	if (XidInMVCCSnapshot(record->packed_by, snapshot) &&
-		!(idem_record_find_at(idem_records_at(snapshot), snapshot, &key, &seen) &&
-		  same_time(record, &seen, IDEM_RECEIVED_AT) &&
-		  same_time(record, &seen, IDEM_COMPLETED_AT)))
-		idem_require_visible(record->packed_by);
+	if (XidInMVCCSnapshot(record->packed_by, snapshot))
+	{
+		IdemDirectory *directory = idem_records_at(snapshot);
+		IdemRecord	seen;
+
+		/* After pg_repack, an older snapshot misses blocks. */
+		directory->missing_ok = true;
+		if (!idem_record_find_at(directory, snapshot, &key, &seen) ||
+			!same_time(record, &seen, IDEM_RECEIVED_AT) ||
+			!same_time(record, &seen, IDEM_COMPLETED_AT))
+			idem_require_visible(record->packed_by);
+	}
 	UnregisterSnapshot(snapshot);
 }
 

@@ -115,11 +115,22 @@ pages_of(IdemRelation table)
 	return pages;
 }
 
+/* As a query on the tables would, hold their locks until the transaction ends. */
+static void
+lock_tables(void)
+{
+	for (int i = 0; i < IDEM_RECORD_TABLES; i++)
+		(void) idem_lock(IDEM_RECORDS(i), AccessShareLock, true);
+	(void) idem_history_lock(AccessShareLock, true);
+}
+
 static void
 estimate_size(PlannerInfo *root, RelOptInfo *rel, Oid table)
 {
 	double		pages = 10 + pages_of(IDEM_BLOCK_TABLE);
 
+	/* Before the statement's snapshot: pg_repack's swap is not MVCC-safe. */
+	lock_tables();
 	for (int i = 0; i < IDEM_RECORD_TABLES; i++)
 		pages += pages_of(IDEM_RECORDS(i)) / 3;
 	rel->tuples = pages * RECORDS_PER_PAGE;
@@ -204,13 +215,10 @@ begin_scan(ForeignScanState *node, int flags)
 										  ALLOCSET_SMALL_SIZES);
 }
 
-/* As a query on the tables would, hold their locks until the transaction ends. */
 static void
 open_inbox(ViewScan *scan, Snapshot snapshot)
 {
-	for (int i = 0; i < IDEM_RECORD_TABLES; i++)
-		(void) idem_lock(IDEM_RECORDS(i), AccessShareLock, true);
-	(void) idem_history_lock(AccessShareLock, true);
+	lock_tables();
 	scan->directory = idem_records_at(snapshot);
 	if (scan->consumer_sought == NULL)
 	{
