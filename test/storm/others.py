@@ -70,7 +70,7 @@ class Packer(Other):
         if not by_step:
             rows = self.attempt("idem_pack", "SELECT idem_pack()")
             self.count("records packed by idem_pack()", rows[0][0] if rows else 0)
-        self.attempt("age", self.ADVANCE, {"by": "25 min" if by_step else "10 min"})
+        self.attempt("age", self.ADVANCE, {"by": "1 hour" if by_step else "10 min"})
         self.steps()
         self.pause(0.1)
 
