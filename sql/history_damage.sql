@@ -1,5 +1,5 @@
 --
--- A missing or damaged block of history is an error, never a new message
+-- A missing or damaged row of history is an error, never a new message
 --
 CREATE EXTENSION idem_inbox;
 \pset format unaligned
@@ -67,7 +67,7 @@ SELECT try('DELETE FROM ' || :'block');
 SELECT try('UPDATE idem_history_block SET data = set_byte(data, 100, 255 - get_byte(data, 100))' || :'where');
 SELECT try('UPDATE idem_history_block SET data = substr(data, 1, 3)' || :'where');
 SELECT try('UPDATE idem_history_block SET data = set_byte(data, 0, 2)' || :'where');
-SELECT try('UPDATE idem_history_block SET last_hash = last_hash - 1' || :'where');
+SELECT try('UPDATE idem_history_block SET first_hash = -1' || :'where');
 
 -- a filter that cannot be read excludes nothing
 SELECT try('DELETE FROM idem_history_filter WHERE segment_id = ' || :second);
@@ -79,10 +79,11 @@ SELECT try('UPDATE idem_history_segment SET filter_keys = filter_keys + 1000');
 -- a group holds no records
 SELECT try('DELETE FROM idem_history_segment WHERE segment_id = ' || :group);
 
--- a segment that the directory lacks is reported, wherever it was
+-- a segment that the directory lacks, wherever it was
 BEGIN;
 DELETE FROM idem_history_segment WHERE segment_id IN (:second, :last);
 SELECT count(*) FROM idem_check() WHERE problem LIKE '% is missing';
+SELECT claims();
 SELECT replace(problem, :'second', 'N') FROM idem_load_problem();
 SAVEPOINT refused;
 \set VERBOSITY sqlstate

@@ -26,24 +26,24 @@ SELECT fill('b-', 1);
 SELECT idem_maintain();
 TABLE stored;
 
--- later ones need 500, of which one has waited for 20 minutes
+-- later ones need 500, of which one has waited for 30 minutes
 SELECT fill('c-', 499);
 CALL test.maintain('1 hour');
 TABLE stored;
 SELECT fill('d-', 1);
 CALL test.maintain();
 SELECT fill('e-', 500);
-CALL test.maintain('15 min');
+CALL test.maintain('25 min');
 TABLE stored;
 CALL test.maintain('5 min');
 TABLE stored;
 
 -- what the views say
 SELECT records, consumers, group_id, bytes / records < 20 AS small, packed_at < now() AS packed,
-	   round(extract(epoch FROM min_age) / 3600) AS min_hours, round(extract(epoch FROM max_age) / 3600) AS max_hours
+	   trunc(extract(epoch FROM min_age) / 3600) AS min_hours, trunc(extract(epoch FROM max_age) / 3600) AS max_hours
 FROM idem_segments ORDER BY segment_id;
 SELECT relation, role, CASE role WHEN 'previous' THEN rows_estimate END AS records, bytes > 0 AS has_bytes,
-	   round(extract(epoch FROM age) / 3600) AS hours, opened_at IS NOT NULL AS opened, sealed_at IS NOT NULL AS sealed
+	   trunc(extract(epoch FROM age) / 3600) AS hours, opened_at IS NOT NULL AS opened, sealed_at IS NOT NULL AS sealed
 FROM idem_generation ORDER BY role;
 
 -- idem_pack() takes any number, but not what its own transaction wrote

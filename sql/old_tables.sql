@@ -25,7 +25,7 @@ VALUES (now(), '-infinity', 1, 'done 2'), (now(), '-infinity', 1, 'unclaimed');
 CREATE VIEW answers AS
 	SELECT idem_claim('done ' || n, 'c', '\x01') AS done, idem_claim('running ' || n, 'c') AS running,
 		   idem_seen('abandoned ' || n, 'c') AS abandoned, idem_seen('unclaimed', 'c') AS unclaimed, count(*)
-	FROM generate_series(1, 4) n GROUP BY 1, 2, 3, 4;
+	FROM generate_series(1, 4) n GROUP BY 1, 2, 3, 4 ORDER BY 1, 2;
 SELECT state, count(*) FROM idem_inbox GROUP BY 1 ORDER BY 1;
 TABLE answers;
 SELECT relation, role FROM idem_generation ORDER BY relation::text;
