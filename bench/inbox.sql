@@ -22,7 +22,7 @@ CREATE OR REPLACE FUNCTION arrival(i bigint) RETURNS timestamptz LANGUAGE sql ST
 CREATE OR REPLACE PROCEDURE pass(elapsed interval) LANGUAGE sql AS $$
 	LOCK idem_ring IN SHARE UPDATE EXCLUSIVE MODE;
 	UPDATE idem_ring
-	SET skipped = skipped - elapsed, current_age = current_age + elapsed,
+	SET skipped = skipped - elapsed, current_age = current_age + elapsed, previous_age = previous_age + elapsed,
 		turned_at = turned_at[cardinality(turned_at) - 8:] || clock_timestamp(),
 		turned_skipped = turned_skipped[cardinality(turned_at) - 8:] || (skipped - elapsed)
 $$;
