@@ -19,7 +19,7 @@
 # make example-dotnet	the same told in C#, if there is a .NET SDK
 # make pack-dotnet	the NuGet packages, into clients/dotnet/packages or NUPKG_DIR
 # make pack-python, make pack-node	into clients/packages or PACKAGE_DIR
-# make bench, make model	measurements; the model of the ring
+# make bench, make model	measurements; the model of the storage
 # make coverage	which lines the tests reach, by gcov (ten minutes)
 # make lint	linters, on the files added after 1.0 (FILES=... for some)
 # make format	formats the C sources as pgindent does

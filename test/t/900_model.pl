@@ -1,4 +1,4 @@
-# The models of ring and filter hold, and fail with any of their rules broken.
+# The model of the storage holds, and fails with each planted fault.
 #
 # Tags: slow host
 # Packages: spin
@@ -13,8 +13,8 @@ my $run = "$FindBin::RealBin/../model/run";
 
 if (system('spin -V > /dev/null 2>&1') != 0)
 {
-	diag('spin is missing, the model of the ring is NOT checked');
-	plan skip_all => 'spin is missing, the model of the ring is NOT checked';
+	diag('spin is missing, the model of the storage is NOT checked');
+	plan skip_all => 'spin is missing, the model of the storage is NOT checked';
 }
 
 open(my $list, '-|', $run, '--list') or die "could not run $run: $!";
