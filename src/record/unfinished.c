@@ -47,12 +47,13 @@ idem_unfinished_begin(int32 consumer_id)
 	IdemUnfinished *scan = palloc0(sizeof(IdemUnfinished));
 	ScanKeyData key;
 
+	/* Upgrading the lock with an index open could deadlock with REINDEX. */
 	for (int i = 0; i < IDEM_RECORD_TABLES; i++)
 	{
 		if (!OidIsValid(idem_relation(IDEM_RECORDS_UNFINISHED(i))))
 			continue;
 		scan->sources[scan->count].number = i;
-		scan->sources[scan->count++].table = idem_table_open(IDEM_RECORDS(i), AccessShareLock);
+		scan->sources[scan->count++].table = idem_table_open(IDEM_RECORDS(i), RowExclusiveLock);
 	}
 
 	/* The current command may have begun one. */
@@ -102,7 +103,7 @@ idem_unfinished_end(IdemUnfinished *scan)
 		index_endscan(source->scan);
 		ExecDropSingleTupleTableSlot(source->slot);
 		index_close(source->index, AccessShareLock);
-		table_close(source->table, AccessShareLock);
+		table_close(source->table, RowExclusiveLock);
 	}
 	UnregisterSnapshot(scan->snapshot);
 	pfree(scan);
