@@ -21,7 +21,7 @@ my $node = IdemTest::new_node('main', preload => 1, extension => 0,
 		'max_wal_senders = 10', 'max_prepared_transactions = 2',
 		q{search_path = '"My Inbox", public'} ]);
 my $subscriber = IdemTest::new_node('subscriber', extension => 0,
-	conf => [ 'autovacuum = off', 'wal_retrieve_retry_interval = 50ms' ]);
+	conf => [ 'autovacuum = off', 'wal_retrieve_retry_interval = 50ms', q{search_path = '"My Inbox", public'} ]);
 
 # Each database is named for the last maintenance step that the release took.
 my %schemas = (sealed => 'public', opened => 'My Inbox', emptied => 'public');
@@ -110,6 +110,7 @@ sub check_draining
 		"$database: no record is lost, changed or doubled");
 }
 
+my $publisher = $node->connstr;
 my (%contents, %dumps, %records);
 $node->safe_psql('postgres', q{
 	CREATE ROLE app; CREATE ROLE delegate; CREATE ROLE admin SUPERUSER;
@@ -128,9 +129,10 @@ foreach my $database (sort keys %schemas)
 	$node->safe_psql($database,
 		'CREATE PUBLICATION move FOR TABLE ' . join ', ', grep { !/_seq$|departures/ } keys %released_tables);
 	$subscriber->safe_psql('postgres', "CREATE DATABASE ${database}_subscribed");
-	$subscriber->safe_psql("${database}_subscribed", sprintf q{
+	$subscriber->safe_psql("${database}_subscribed", qq{
+		CREATE SCHEMA IF NOT EXISTS "$schemas{$database}";
 		CREATE EXTENSION idem_inbox;
-		CREATE SUBSCRIPTION move CONNECTION '%s dbname=%s' PUBLICATION move}, $node->connstr, $database);
+		CREATE SUBSCRIPTION move CONNECTION '$publisher dbname=$database' PUBLICATION move});
 	$subscriber->wait_for_subscription_sync($node, 'move', "${database}_subscribed");
 
 	maintain_until($database, $database);
