@@ -90,7 +90,10 @@ sub check_redelivery
 	return is($node->safe_psql($database, q{
 			BEGIN;
 			SET LOCAL ROLE app;
-			SELECT * FROM idem_attention, idem_generation, idem_stats, idem_failing \g /dev/null
+			TABLE idem_attention \g /dev/null
+			TABLE idem_generation \g /dev/null
+			TABLE idem_stats \g /dev/null
+			TABLE idem_failing \g /dev/null
 			SELECT idem_claim(message_id::text, consumer), count(*)
 			FROM idem_inbox WHERE consumer = 'ledger' GROUP BY 1 ORDER BY 1;
 			SELECT idem_claim('new', 'ledger'), idem_claim('first-paid', 'ledger', 'different'),
@@ -218,10 +221,11 @@ foreach my $case ([ 'opened', 'COMMIT', 'duplicate|duplicate' ], [ 'sealed', 'RO
 	like(($node->psql($database, "SET lock_timeout = '100ms'; $update"))[2], qr/lock timeout/,
 		"$database: the update waits for it");
 	is( $node->safe_psql($database, qq{
-			$end PREPARED '$source'; $update;} . drain_sql() . qq{
+			$end PREPARED '$source'; $update;
+			SELECT idem_pack() > 0;
 			$claims, idem_claim('first-stalled', 'ledger');
 			SELECT idem_claim('meanwhile', 'ledger')}),
-		"drained\n$outcomes\n" . ($early ? 'claimed' : 'duplicate'), "$database: after $end PREPARED");
+		"t\n$outcomes\n" . ($early ? 'claimed' : 'duplicate'), "$database: after $end PREPARED");
 }
 
 my ($status, undef, $messages) = $node->psql('postgres', $update);
