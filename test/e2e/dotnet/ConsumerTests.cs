@@ -269,9 +269,9 @@ public class ConsumerTests(Database test)
             NpgsqlDataSource.Create(Database.Name + ";Username=stranger;Pooling=false"))
         {
             Assert.Equal(HealthStatus.Unhealthy, await Check(stranger));
-            await test.ExecuteAsync("GRANT EXECUTE ON FUNCTION idem_claim, idem_finish TO stranger");
+            await test.ExecuteAsync("GRANT EXECUTE ON FUNCTION idem_claim TO stranger");
             Assert.Equal(HealthStatus.Unhealthy, await Check(stranger));
-            await test.ExecuteAsync("GRANT EXECUTE ON FUNCTION idem_fingerprint(text) TO stranger");
+            await test.ExecuteAsync("GRANT EXECUTE ON FUNCTION idem_finish TO stranger");
             Assert.Equal(HealthStatus.Healthy, await Check(stranger));
             Assert.Equal(Outcome.Claimed,
                 await stranger.ProcessAsync(new(1, "stranger"), _ => Task.CompletedTask));
