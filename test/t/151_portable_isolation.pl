@@ -22,12 +22,14 @@ my @tests = qw(attempt claim_begin claim_completed claim_consumers claim_deadloc
 my $tester = dirname((run_command([ 'pg_config', '--pgxs' ]))[0]) . '/../test/isolation/isolationtester';
 plan skip_all => 'isolationtester is not installed' unless -x $tester;
 
-# max_wait polls in the extension, but is a lock wait here.
+# max_wait polls in the extension, but is a lock wait here.  A waiting claim is
+# an INSERT here, so it keeps its lock on idem_record.
 sub read_file
 {
 	my ($name) = @_;
 
-	return slurp_file(IdemPortable::path($name)) =~ s/wait_event_type = 'Extension'/wait_event_type = 'Lock'/gr;
+	return slurp_file(IdemPortable::path($name)) =~ s/wait_event_type = 'Extension'/wait_event_type = 'Lock'/gr
+	  =~ s/idem_record\$\|//gr;
 }
 
 sub for_portable
