@@ -154,7 +154,7 @@ idem_record_find(const IdemKey *key, IdemRecord *record)
 	UnregisterSnapshot(snapshot);
 	idem_unlock(IDEM_RECORDS(active), AccessShareLock);
 
-	/* It may have been renewed behind the lookup, and then expired ahead of it. */
+	/* A renewal and then expiry may have moved it past the lookup. */
 	if (!found && record->version != known_version)
 	{
 		known_version = record->version;
