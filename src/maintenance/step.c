@@ -86,7 +86,12 @@ end_step(IdemStep *step, Relation ring, bool worked)
 	if (worked)
 		idem_manifest_set_retention(state->retention, state->configured_retention > 0 ||
 									idem_setting_source("idem_inbox.retention") != PGC_S_DEFAULT);
-	if (step->deleted)
+
+	/*
+	 * Moving this forward would let overlapping snapshots put it off for
+	 * ever.
+	 */
+	if (step->deleted && !FullTransactionIdIsValid(state->vacuum_after))
 		state->vacuum_after = GetTopFullTransactionId();
 	idem_state_write(ring, state);
 	table_close(ring, NoLock);

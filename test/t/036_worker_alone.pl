@@ -71,23 +71,31 @@ IdemTest::poll($node, 'SELECT NOT EXISTS (SELECT FROM idem_history_segment)');
 is(sql(q{SELECT message_id FROM idem_inbox; SELECT expired FROM idem_stats}),
 	"unfinished\n9000", 'it expires all but the unfinished record');
 
-# One row per page makes a backlog of 128 MB cheap.
 IdemTest::poll($node, $vacuumed);
 set_conf($node, 'idem_inbox.worker', 'off');
 IdemTest::poll($node, q{
 	SELECT array_agg(query) = '{idem_inbox.worker is off}' FROM pg_stat_activity
 	WHERE backend_type LIKE 'idem_inbox%'});
+
+# Some snapshot is always older than the latest packing.
+sql(q{SELECT idem_claim('early', 'c'); SELECT idem_pack()});
+$session->query_safe('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1');
+sql(q{SELECT idem_claim('late', 'c'); SELECT idem_pack()});
+is(sql('SELECT idem_maintain()'), 'vacuumed', 'a snapshot does not delay the vacuuming of earlier packings');
+$session->query_safe('COMMIT');
+
+# One row per page makes a backlog of 128 MB cheap.
 sql('ALTER TABLE idem_record SET (fillfactor = 10)');
 claim('x' x 400, 16_500);
 $session->query_safe('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1');
 set_conf($node, 'idem_inbox.worker', 'on');
-is(wait_for_packing($node, 'postgres'), 16_500, 'a restarted worker packs the backlog');
+is(wait_for_packing($node, 'postgres'), 16_502, 'a restarted worker packs the backlog');
 ok(waits_for('vacuum', "^transaction of pid $pid,"), 'idem_generation names the holder of a snapshot');
 is($session->query_safe('SELECT count(*) FROM idem_record'), 16_501, 'who still sees the rows');
 cmp_ok(sql("SELECT $size"), '>', 128 * 1024 * 1024, 'so the table stays large');
 $session->query_safe('COMMIT');
 ok($node->poll_query_until('postgres', "SELECT $size <= $first_size"), 'and shrinks afterwards');
-is(sql('SELECT count(*) FROM idem_inbox; SELECT * FROM idem_check()'), 16_501, 'with no record lost');
+is(sql('SELECT count(*) FROM idem_inbox; SELECT * FROM idem_check()'), 16_503, 'with no record lost');
 
 $session->quit;
 $node->stop;
