@@ -6,7 +6,7 @@ use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../lib";
-use IdemLoadTest qw(claim_sql dump_tables empty_sql outcome_function pass_days_sql);
+use IdemLoadTest qw(dump_tables empty_sql outcome_function pass_days_sql);
 use IdemTest;
 use Test::More;
 
@@ -62,16 +62,17 @@ is(sql(empty_sql(), @{$accepted}{ sort keys %$accepted }, $findings, $deliver),
 	"\nok\nf\nclaimed,duplicate\nduplicate", 'and in a dump');
 $session->quit;
 
-# The COPY of one table has failed.
+# The COPY of one table has failed.  Without a segment's row, its consumers are
+# unknown, so all are refused.
 foreach my $case (
 	[ 'block', "$lacks_rows\n55000\n55000", 'claimed' ],
-	[ 'segment', "segment N is missing from table idem_history_segment\nerror\nt\nclaimed\nclaimed", 'claimed' ],
+	[ 'segment', "segment N is missing from table idem_history_segment\nerror\nt\n55000\n55000", 'claimed' ],
 	[ 'filter', "\nok\nt\nduplicate\nduplicate", 'duplicate' ])
 {
 	my ($table, $before, $after) = @$case;
 
-	is(sql(load_without("idem_history_$table"), $findings, $deliver, claim_sql('m', 'new')),
-		"$before\nclaimed", "without idem_history_$table");
+	is(sql(load_without("idem_history_$table"), $findings, $deliver, q{SELECT outcome($$idem_claim('m', 'new')$$)}),
+		"$before\n" . ($table eq 'segment' ? '55000' : 'claimed'), "without idem_history_$table");
 	is(sql('SELECT idem_accept_load();', pass_days_sql(1), $findings, $deliver),
 		"t\n\nok\nf\n$after\n$after", 'and after accepting that');
 }

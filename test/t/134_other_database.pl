@@ -48,7 +48,8 @@ my $pid = $older->query_safe('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT pg_b
 like(sql(claim_sql('m', 'c') . pass_days_sql() . $waits_for), qr/transaction of pid $pid,/,
 	'vacuuming waits for a snapshot, and names it');
 $older->quit;
-like( sql(q{BEGIN; SELECT pg_current_xact_id(); PREPARE TRANSACTION 'ours';} . pass_days_sql(15) . $waits_for),
+like( sql(q{BEGIN; SELECT pg_current_xact_id(); PREPARE TRANSACTION 'ours';}
+		  . claim_sql('n', 'c') . pass_days_sql() . $waits_for),
 	qr/prepared transaction 'ours'/, 'or a prepared transaction');
 is(sql(q{COMMIT PREPARED 'ours'; SELECT idem_maintain()}), 'vacuumed', 'until it ends');
 

@@ -3,6 +3,3 @@
 CREATE EXTENSION idem_inbox_compat;\
 ALTER ROLE ALL SET search_path = idem_compat, public;\
 SET search_path = idem_compat, public;
-# idem_generation keeps its columns, but lists today's tables.
-/^ *idem_generation_[23] +\| spare/,/rows\)$/d
-s/^ *idem_generation_1 +\| current +\| +\| *$/ idem_record | current | expire | ...\n(1 row)/
