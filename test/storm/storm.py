@@ -26,7 +26,7 @@ DATABASES = 4
 CLIENTS = 9         # in each
 ROUND = 120         # seconds
 EXTRA_ROUNDS = 5    # at most, until everything in REQUIRED has happened
-HAS_REPACK = shutil.which("pg_repack", path=os.path.dirname(shutil.which("initdb") or "")) is not None
+HAS_REPACK = shutil.which("pg_repack", path=os.path.dirname(shutil.which("pg_ctl") or "")) is not None
 REQUIRED = (
     "step: packed", "step: merged", "step: expired", "step: vacuumed",
     "records packed by idem_pack()", "idem_check() done", "killed", "terminated", "restarted",
