@@ -616,6 +616,14 @@ BEGIN
 	RETURN @schema@._idem_deadline('lease', coalesce(lease, c.lease, (@schema@._idem_settings()).lease), since);
 END $$;
 
+-- An unsettled payload that a delivery replaces is appended to the list "earlier".
+CREATE OR REPLACE FUNCTION @schema@._idem_add_details(stored jsonb, dismissed_at timestamptz, details jsonb)
+RETURNS jsonb LANGUAGE sql IMMUTABLE AS $$
+	SELECT CASE WHEN dismissed_at IS NULL AND stored -> 'payload' <> details -> 'payload'
+		THEN jsonb_set(stored, '{earlier}', coalesce(stored -> 'earlier', '[]') || (stored - 'earlier'))
+		ELSE stored END || details
+$$;
+
 CREATE OR REPLACE FUNCTION @schema@._idem_set_aside(
 	c @schema@.idem_consumer, id text, delivered bytea, known bytea, details jsonb)
 RETURNS void LANGUAGE plpgsql AS $$
@@ -626,8 +634,8 @@ BEGIN
 	INSERT INTO @schema@.idem_quarantine AS q
 	VALUES (c.consumer_id, id, delivered, known, 1, moment, moment, details)
 	ON CONFLICT (consumer_id, message_id, fingerprint) DO UPDATE
-	SET deliveries = q.deliveries + 1, last_at = clock_timestamp(), delivered_to = q.delivered_to || details,
-		dismissed_at = NULL;
+	SET deliveries = q.deliveries + 1, last_at = clock_timestamp(), dismissed_at = NULL,
+		delivered_to = @schema@._idem_add_details(q.delivered_to, q.dismissed_at, details);
 	RAISE LOG 'message "%" of consumer "%" %', id, c.name,
 		CASE delivered WHEN '' THEN 'was dead-lettered' ELSE 'was delivered again with different content' END;
 	PERFORM pg_notify('idem_inbox',
@@ -1377,7 +1385,7 @@ BEGIN
 	END IF;
 	-- A mismatch keeps the reason and payload, preferably without replacing another payload.
 	c := @schema@._idem_get_consumer(consumer);
-	UPDATE @schema@.idem_quarantine q SET delivered_to = q.delivered_to || failure
+	UPDATE @schema@.idem_quarantine q SET delivered_to = @schema@._idem_add_details(q.delivered_to, q.dismissed_at, failure)
 	WHERE (q.consumer_id, q.message_id) = (c.consumer_id, id) AND q.fingerprint = (
 		SELECT m.fingerprint FROM @schema@.idem_quarantine m
 		WHERE (m.consumer_id, m.message_id) = (c.consumer_id, id) AND m.fingerprint <> '' AND m.dismissed_at IS NULL
@@ -1887,9 +1895,10 @@ FROM (SELECT CASE WHEN lease_until > clock_timestamp() THEN 'in progress for lon
 	 JOIN @schema@.idem_consumer c USING (consumer_id);
 
 CREATE OR REPLACE VIEW @schema@.idem_dead_letters AS
-SELECT q.message_id, c.name AS consumer, q.delivered_to ->> 'reason' AS error, q.delivered_to -> 'payload' AS payload,
+SELECT q.message_id, c.name AS consumer, d.letter ->> 'reason' AS error, d.letter -> 'payload' AS payload,
 	   q.first_at AS since, q.dismissed_at AS settled_at
-FROM @schema@.idem_quarantine q LEFT JOIN @schema@.idem_consumer c USING (consumer_id)
+FROM @schema@.idem_quarantine q LEFT JOIN @schema@.idem_consumer c USING (consumer_id),
+	 jsonb_array_elements(coalesce(q.delivered_to -> 'earlier', '[]') || q.delivered_to) d(letter)
 WHERE q.delivered_to -> 'reason' IS NOT NULL;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_status(

@@ -55,12 +55,14 @@ REVOKE ALL ON FUNCTION idem_dead_attempt(anycompatible, text, int4, text, jsonb)
 
 CREATE VIEW idem_dead_letters AS
 	SELECT q.message_id, c.name AS consumer,
-		   q.delivered_to OPERATOR(pg_catalog.->>) 'reason' AS error,
+		   d.letter OPERATOR(pg_catalog.->>) 'reason' AS error,
 		   CASE WHEN pg_catalog.has_table_privilege(q.tableoid, 'SELECT')
-				THEN q.delivered_to OPERATOR(pg_catalog.->) 'payload' END AS payload,
+				THEN d.letter OPERATOR(pg_catalog.->) 'payload' END AS payload,
 		   q.first_at AS since, q.dismissed_at AS settled_at
 	FROM idem_quarantine q
-		 LEFT JOIN idem_consumer c ON c.consumer_id OPERATOR(pg_catalog.=) q.consumer_id
+		 LEFT JOIN idem_consumer c ON c.consumer_id OPERATOR(pg_catalog.=) q.consumer_id,
+		 pg_catalog.jsonb_array_elements(COALESCE(q.delivered_to OPERATOR(pg_catalog.->) 'earlier', '[]')
+										 OPERATOR(pg_catalog.||) q.delivered_to) d(letter)
 	WHERE q.delivered_to OPERATOR(pg_catalog.?) 'reason';
 COMMENT ON VIEW idem_dead_letters IS
 'dead letters, including those settled in the last two retentions; payload: only for roles that may read idem_quarantine; consumer: NULL once it is unregistered';

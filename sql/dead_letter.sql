@@ -66,6 +66,19 @@ TABLE letters;
 CALL pass(60);
 SELECT count(*) FROM idem_quarantine;
 
+-- no unsettled payload is overwritten: not after a mismatch that was rolled
+-- back, nor after the record has expired
+SELECT idem_claim('j', 'd', '\x01');
+SELECT idem_claim('j', 'd', '\x02'), idem_dead('j', 'd', 'reused', '"two"');
+BEGIN;
+SELECT idem_claim('j', 'd', '\x03');
+ROLLBACK;
+SELECT idem_dead('j', 'd', 'reused', '"three"'), idem_dead('j', 'd', 'reused', '"three"');
+SELECT idem_dead('j', 'd', 'reused', '[4]'), idem_dead('p', 'd', 'poison', '"first"');
+CALL pass(20);
+SELECT idem_dead('p', 'd', 'poison', '"second"');
+TABLE letters;
+
 DROP VIEW open_entries, letters;
 DROP PROCEDURE pass;
 DROP EXTENSION idem_inbox;

@@ -104,6 +104,14 @@ BEGIN
 	RETURN @schema@._idem_deadline('lease', coalesce(lease, c.lease, (@schema@._idem_settings()).lease), since);
 END $$;
 
+-- An unsettled payload that a delivery replaces is appended to the list "earlier".
+CREATE OR REPLACE FUNCTION @schema@._idem_add_details(stored jsonb, dismissed_at timestamptz, details jsonb)
+RETURNS jsonb LANGUAGE sql IMMUTABLE AS $$
+	SELECT CASE WHEN dismissed_at IS NULL AND stored -> 'payload' <> details -> 'payload'
+		THEN jsonb_set(stored, '{earlier}', coalesce(stored -> 'earlier', '[]') || (stored - 'earlier'))
+		ELSE stored END || details
+$$;
+
 CREATE OR REPLACE FUNCTION @schema@._idem_set_aside(
 	c @schema@.idem_consumer, id text, delivered bytea, known bytea, details jsonb)
 RETURNS void LANGUAGE plpgsql AS $$
@@ -114,8 +122,8 @@ BEGIN
 	INSERT INTO @schema@.idem_quarantine AS q
 	VALUES (c.consumer_id, id, delivered, known, 1, moment, moment, details)
 	ON CONFLICT (consumer_id, message_id, fingerprint) DO UPDATE
-	SET deliveries = q.deliveries + 1, last_at = clock_timestamp(), delivered_to = q.delivered_to || details,
-		dismissed_at = NULL;
+	SET deliveries = q.deliveries + 1, last_at = clock_timestamp(), dismissed_at = NULL,
+		delivered_to = @schema@._idem_add_details(q.delivered_to, q.dismissed_at, details);
 	RAISE LOG 'message "%" of consumer "%" %', id, c.name,
 		CASE delivered WHEN '' THEN 'was dead-lettered' ELSE 'was delivered again with different content' END;
 	PERFORM pg_notify('idem_inbox',

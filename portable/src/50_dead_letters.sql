@@ -27,7 +27,7 @@ BEGIN
 	END IF;
 	-- A mismatch keeps the reason and payload, preferably without replacing another payload.
 	c := @schema@._idem_get_consumer(consumer);
-	UPDATE @schema@.idem_quarantine q SET delivered_to = q.delivered_to || failure
+	UPDATE @schema@.idem_quarantine q SET delivered_to = @schema@._idem_add_details(q.delivered_to, q.dismissed_at, failure)
 	WHERE (q.consumer_id, q.message_id) = (c.consumer_id, id) AND q.fingerprint = (
 		SELECT m.fingerprint FROM @schema@.idem_quarantine m
 		WHERE (m.consumer_id, m.message_id) = (c.consumer_id, id) AND m.fingerprint <> '' AND m.dismissed_at IS NULL

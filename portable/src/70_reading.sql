@@ -48,9 +48,10 @@ FROM (SELECT CASE WHEN lease_until > clock_timestamp() THEN 'in progress for lon
 	 JOIN @schema@.idem_consumer c USING (consumer_id);
 
 CREATE OR REPLACE VIEW @schema@.idem_dead_letters AS
-SELECT q.message_id, c.name AS consumer, q.delivered_to ->> 'reason' AS error, q.delivered_to -> 'payload' AS payload,
+SELECT q.message_id, c.name AS consumer, d.letter ->> 'reason' AS error, d.letter -> 'payload' AS payload,
 	   q.first_at AS since, q.dismissed_at AS settled_at
-FROM @schema@.idem_quarantine q LEFT JOIN @schema@.idem_consumer c USING (consumer_id)
+FROM @schema@.idem_quarantine q LEFT JOIN @schema@.idem_consumer c USING (consumer_id),
+	 jsonb_array_elements(coalesce(q.delivered_to -> 'earlier', '[]') || q.delivered_to) d(letter)
 WHERE q.delivered_to -> 'reason' IS NOT NULL;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_status(

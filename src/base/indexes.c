@@ -12,6 +12,7 @@
 
 #include "access/htup_details.h"
 #include "access/table.h"
+#include "catalog/dependency.h"
 #include "catalog/objectaddress.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_index.h"
@@ -203,6 +204,12 @@ idem_require_index(Oid schema, const char *name, Oid relid)
 						 quote_qualified_identifier(get_namespace_name(schema), name))));
 }
 
+static bool
+is_member(Oid table)
+{
+	return OidIsValid(getExtensionOfObject(RelationRelationId, table));
+}
+
 /*
  * idem_index_rows() → setof (relation regclass, name text, required bool,
  *							  statement text, redefined bool)
@@ -216,6 +223,9 @@ idem_index_rows(PG_FUNCTION_ARGS)
 {
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 	Oid			schema = get_func_namespace(fcinfo->flinfo->fn_oid);
+
+	/* The optional indexes came with this table, in version 1.2. */
+	bool		updated = is_member(get_relname_relid("idem_outbox", schema));
 
 	InitMaterializedSRF(fcinfo, 0);
 	for (size_t i = 0; i < lengthof(definitions); i++)
@@ -234,7 +244,7 @@ idem_index_rows(PG_FUNCTION_ARGS)
 
 		if (rsinfo->setDesc->natts != lengthof(values))
 			elog(ERROR, "incorrect number of output arguments");
-		if (OidIsValid(table))
+		if (is_member(table) && (updated || index->kind != OPTIONAL_INDEX))
 			tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, isnull);
 	}
 	return (Datum) 0;

@@ -73,6 +73,49 @@ notify(const char *message_id, const char *consumer)
 	Async_Notify("idem_inbox", payload.data);
 }
 
+static JsonbValue *
+field_of(Datum details, const char *name)
+{
+	return getKeyJsonValueFromContainer(&DatumGetJsonbP(details)->root, name,
+										(int) strlen(name), NULL);
+}
+
+static Datum
+payload_of(Datum details)
+{
+	JsonbValue *payload = field_of(details, "payload");
+
+	return payload != NULL ? JsonbPGetDatum(JsonbValueToJsonb(payload)) : (Datum) 0;
+}
+
+/*
+ * Add the details of a delivery to an entry's.  What it does not mention stays.
+ * An unsettled payload that it replaces is appended to the list "earlier".
+ */
+static void
+add_details(Datum *values, const bool *isnull, Datum details)
+{
+	Datum		stored = values[QUARANTINE_DELIVERED_TO];
+	Datum		old = payload_of(stored);
+	Datum		new = payload_of(details);
+	JsonbValue *earlier = field_of(stored, "earlier");
+
+	if (isnull[QUARANTINE_DISMISSED_AT] && old != 0 && new != 0 &&
+		!DatumGetBool(DirectFunctionCall2(jsonb_eq, old, new)))
+	{
+		Datum		list = earlier != NULL ? JsonbPGetDatum(JsonbValueToJsonb(earlier))
+		: DirectFunctionCall1(jsonb_in, CStringGetDatum("[]"));
+		char	   *json;
+
+		list = DirectFunctionCall2(jsonb_concat, list,
+								   DirectFunctionCall2(jsonb_delete, stored, CStringGetTextDatum("earlier")));
+		json = psprintf("{\"earlier\": %s}", DatumGetCString(DirectFunctionCall1(jsonb_out, list)));
+		stored = DirectFunctionCall2(jsonb_concat, stored,
+									 DirectFunctionCall1(jsonb_in, CStringGetDatum(json)));
+	}
+	values[QUARANTINE_DELIVERED_TO] = DirectFunctionCall2(jsonb_concat, stored, details);
+}
+
 /* Count another delivery in the row; false to look again. */
 static bool
 count_delivery(Relation table, HeapTuple tuple, Datum delivered_to, bool wait)
@@ -85,9 +128,7 @@ count_delivery(Relation table, HeapTuple tuple, Datum delivered_to, bool wait)
 	values[QUARANTINE_DELIVERIES] =
 		Int64GetDatum(DatumGetInt64(values[QUARANTINE_DELIVERIES]) + 1);
 	values[QUARANTINE_LAST_AT] = TimestampTzGetDatum(GetCurrentTimestamp());
-	/* A delivery without a reason or payload must not erase the stored ones. */
-	values[QUARANTINE_DELIVERED_TO] =
-		DirectFunctionCall2(jsonb_concat, values[QUARANTINE_DELIVERED_TO], delivered_to);
+	add_details(values, isnull, delivered_to);
 	isnull[QUARANTINE_DISMISSED_AT] = true;
 	result = idem_update_row(table, &tuple->t_self, QUARANTINE_COLUMNS, values,
 							 isnull, wait);
@@ -211,14 +252,12 @@ idem_quarantine_dead(const IdemCall *call, const IdemKey *key,
 static int
 fit(Datum entry, Jsonb *payload)
 {
-	Jsonb	   *stored = DatumGetJsonbP(entry);
+	Datum		stored = payload_of(entry);
 
-	if (getKeyJsonValueFromContainer(&stored->root, "payload", strlen("payload"), NULL) == NULL)
+	if (stored == 0)
 		return 1;
 	return payload != NULL &&
-		DatumGetBool(DirectFunctionCall2(jsonb_eq, JsonbPGetDatum(payload),
-										 DirectFunctionCall2(jsonb_object_field, entry,
-															 CStringGetTextDatum("payload")))) ? 2 : 0;
+		DatumGetBool(DirectFunctionCall2(jsonb_eq, JsonbPGetDatum(payload), stored)) ? 2 : 0;
 }
 
 /*
@@ -270,9 +309,7 @@ idem_quarantine_explain(const IdemKey *key, text *reason, Jsonb *payload)
 		bool		isnull[QUARANTINE_COLUMNS];
 
 		idem_row_read(table, tuple, QUARANTINE_COLUMNS, values, isnull);
-		values[QUARANTINE_DELIVERED_TO] =
-			DirectFunctionCall2(jsonb_concat, values[QUARANTINE_DELIVERED_TO],
-								describe_dead_letter(IDEM_KIND_MESSAGE, reason, payload));
+		add_details(values, isnull, describe_dead_letter(IDEM_KIND_MESSAGE, reason, payload));
 		if (idem_update_row(table, &tuple->t_self, QUARANTINE_COLUMNS, values,
 							isnull, true) == TM_Ok)
 			break;

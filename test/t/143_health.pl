@@ -259,6 +259,15 @@ is_cured('maintenance', qr/^warning: Maintenance is paused: .*subscription "From
 	CREATE SUBSCRIPTION "From there" CONNECTION '$publisher dbname=postgres' PUBLICATION inbox
 	WITH (slot_name = 'inbox', enabled = false, copy_data = false)});
 
+# Creating a newer version's index beforehand would make the update fail.
+$node->safe_psql('postgres', 'CREATE DATABASE outdated');
+is( $node->safe_psql(
+		'outdated', q{
+		CREATE EXTENSION idem_inbox VERSION '1.1';
+		SELECT status FROM idem_health() WHERE "check" = 'indexes'}),
+	'ok',
+	'no index is missing before the update');
+
 $node->stop;
 $copy->stop;
 done_testing();
