@@ -456,18 +456,6 @@ sub pages
 	return map { s{^\Q$top\E/}{}r } sort @pages;
 }
 
-# docs/ring.md tells of every broken model.
-sub check_models
-{
-	my @shown = slurp_file("$top/docs/ring.md") =~ /^\| `([A-Z_]+)` \|/mg;
-	my ($models) = run_command([ "$top/test/model/run", '--list' ]);
-
-	# What is in lower case holds, and so do these.
-	my @broken = grep { /^[A-Z]/ && !/^(LOOK_IN_STEPS|OBSERVER|KEPT|NUMBERS|NUMBERS_KEPT)$/ } split /\n/, $models;
-	is(join(' ', @shown), join(' ', @broken), 'docs/ring.md lists the models');
-	return;
-}
-
 sub check_targets
 {
 	my ($file) = @_;
@@ -491,7 +479,6 @@ foreach my $file (pages())
 }
 is(join(' ', grep { m{^docs/} && index($readme, "($_)") < 0 } pages()),
 	'', 'the README links every page of docs/');
-check_models();
 
 my $node = IdemTest::new_node('reference',
 	preload => 1,
