@@ -43,11 +43,14 @@ $reader->quit;
 $neighbor->query_safe('COMMIT');
 $node->safe_psql('other', q{ROLLBACK PREPARED 'forgotten'});
 
+sql(pass_days_sql());
 my $older = $node->background_psql('postgres');
 my $pid = $older->query_safe('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT pg_backend_pid()');
 like(sql(claim_sql('m', 'c') . pass_days_sql() . $waits_for), qr/transaction of pid $pid,/,
 	'vacuuming waits for a snapshot, and names it');
+$older->query_safe('COMMIT');
 $older->quit;
+is(sql('SELECT idem_maintain()'), 'vacuumed', 'until it is gone');
 like( sql(q{BEGIN; SELECT pg_current_xact_id(); PREPARE TRANSACTION 'ours';}
 		  . claim_sql('n', 'c') . pass_days_sql() . $waits_for),
 	qr/prepared transaction 'ours'/, 'or a prepared transaction');
