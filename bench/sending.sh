@@ -30,7 +30,7 @@ start_own
 read -r amqp dist epmd <<<"$(free_ports 3)"
 start_rabbitmq "$amqp" "$dist" "$epmd"
 export AMQP_URL=amqp://guest:guest@127.0.0.1:$amqp/%2F
-export NPGSQL="Host=$work;Username=postgres;Database=shop"
+export NPGSQL="Host=$work;Port=${PGPORT:-5432};Username=postgres;Database=shop"
 
 create_database()
 {

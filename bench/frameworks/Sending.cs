@@ -9,12 +9,12 @@ namespace Frameworks;
 
 public record Reserved(int Item);
 
-public class SendingConsumer(StockContext context) : IConsumer<Reserve>
+public class SendingConsumer(StockContext stock) : IConsumer<Reserve>
 {
-    public async Task Consume(ConsumeContext<Reserve> message)
+    public async Task Consume(ConsumeContext<Reserve> context)
     {
-        await context.ReserveAsync(message.Message);
-        await message.Send(new Uri("queue:" + Sending.Queue), new Reserved(message.Message.Item));
+        await stock.ReserveAsync(context.Message);
+        await context.Send(new Uri("queue:" + Sending.Queue), new Reserved(context.Message.Item));
     }
 }
 

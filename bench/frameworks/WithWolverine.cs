@@ -67,7 +67,8 @@ public static class WithWolverine
         StartAsync(typeof(SendingHandler), options =>
         {
             KeepMessages(options);
-            options.UseRabbitMq().ConfigureChannelCreation(channel =>
+            // The queue exists already, without a dead-letter exchange.
+            options.UseRabbitMq().DisableDeadLetterQueueing().ConfigureChannelCreation(channel =>
                 (channel.PublisherConfirmationsEnabled, channel.PublisherConfirmationTrackingEnabled) = (true, true));
             options.PublishMessage<Reserved>().ToRabbitQueue(Sending.Queue).UseDurableOutbox();
             if (durableInbox)

@@ -21,6 +21,12 @@ def blocked_by(session):
     return row and row[0]
 
 
+def awaits_outbox(mode):
+    return database.execute(
+        "SELECT 1 FROM pg_locks WHERE relation = 'idem_outbox'::regclass AND NOT granted"
+        " AND mode = %s", [mode]).fetchone()
+
+
 def kill_at(point, service, consumer, message):
     """Delivers one copy of the message, and kills the service where a lock has stopped it."""
     with connect() as holder, connect() as second, ThreadPoolExecutor() as background:
@@ -31,13 +37,9 @@ def kill_at(point, service, consumer, message):
         if point == "after publishing":
             # Granted as the handler commits, this lock stops idem_sent().
             background.submit(second.execute, "BEGIN; LOCK idem_outbox IN SHARE MODE")
-            wait_until(lambda: database.execute(
-                "SELECT 1 FROM pg_locks WHERE relation = 'idem_outbox'::regclass AND NOT granted").fetchone(),
-                "the lock request")
+            wait_until(lambda: awaits_outbox("ShareLock"), "the lock request")
             holder.execute("ROLLBACK")
-            wait_until(lambda: database.execute(
-                "SELECT 1 FROM pg_locks WHERE relation = 'idem_outbox'::regclass AND NOT granted"
-                " AND mode = 'RowExclusiveLock'").fetchone(), "the deletion", 180)
+            wait_until(lambda: awaits_outbox("RowExclusiveLock"), "the deletion", 180)
             backend = blocked_by(second)
         service.kill()
         if point == "after publishing":
@@ -45,22 +47,24 @@ def kill_at(point, service, consumer, message):
         holder.rollback()
         second.rollback()
     wait_until(lambda: not database.execute(
-        "SELECT 1 FROM pg_stat_activity WHERE pid = %s", [backend]).fetchone(), "its session to end")
+        "SELECT 1 FROM pg_stat_activity WHERE pid = %s", [backend]).fetchone(), "its session's end")
     equal(unsent(consumer), 1, f"{consumer}, killed {point}: its message is stored")
     service.start()
 
 
 def unsent(consumer):
-    return database.execute("SELECT count(*) FROM idem_unsent_next(%s, 100, '0')", [consumer]).fetchone()[0]
+    return database.execute(
+        "SELECT count(*) FROM idem_unsent_next(%s, 100, '0')", [consumer]).fetchone()[0]
 
 
 def effects(consumer):
     return [row[0] for row in database.execute(
-        "SELECT order_id FROM reservation WHERE consumer = %s AND order_id = ANY (%s) ORDER BY 1", [consumer, ORDERS])]
+        "SELECT order_id FROM reservation WHERE consumer = %s AND order_id = ANY (%s) ORDER BY 1",
+        [consumer, ORDERS])]
 
 
 def play(mode, consumer, messages, output):
-    """Kills the service once per message, and returns all that it has published, copies included."""
+    """Kills the service once per message, and returns what it published, with copies."""
     channel.queue_declare(consumer, durable=True)
     service = Consumer("chain", mode, ["dotnet", PROGRAM, mode])
     try:
@@ -79,10 +83,12 @@ def play(mode, consumer, messages, output):
     published = {}
     while (delivery := channel.basic_get(output, auto_ack=True))[0]:
         message = json.loads(delivery[2])["message"]
-        published.setdefault(message.get("order", message)["orderId"], []).append((delivery[2], delivery[1]))
-    equal({order: len({properties.message_id for _, properties in copies}) for order, copies in published.items()},
+        order = message.get("order", message)["orderId"]
+        published.setdefault(order, []).append((delivery[2], delivery[1]))
+    equal({order: len({properties.message_id for _, properties in copies})
+           for order, copies in published.items()},
           dict.fromkeys(ORDERS, 1), f"{consumer}: one message id published per order")
-    ok(len(published[ORDERS[-1]]) > 1, f"{consumer}: a message that was not deleted is published again")
+    ok(len(published[ORDERS[-1]]) > 1, f"{consumer}: an undeleted message is published again")
     return published
 
 
@@ -96,13 +102,14 @@ for event in ("StockReserved", "OrderConfirmed"):
 work = Work("ReserveStock")
 database = work.database
 try:
-    placed = {order: [envelope("masstransit", message_id(order), {"order_id": order, "title": "Dune", "copies": 1})]
+    placed = {order: [envelope("masstransit", message_id(order),
+                               {"order_id": order, "title": "Dune", "copies": 1})]
               for order in ORDERS}
     reserved = play("masstransit", "ReserveStock", placed, "StockReserved")
     play("confirm", "ConfirmOrder", reserved, "OrderConfirmed")
 finally:
     work.end()
-    database.execute("DELETE FROM reservation WHERE order_id >= %s AND consumer IN ('ReserveStock', 'ConfirmOrder')",
-                     [ORDERS[0]])
+    database.execute("DELETE FROM reservation WHERE order_id = ANY (%s)"
+                     " AND consumer IN ('ReserveStock', 'ConfirmOrder')", [ORDERS])
     channel.queue_delete("ConfirmOrder")
 finish()

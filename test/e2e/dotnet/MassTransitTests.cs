@@ -57,7 +57,7 @@ public abstract class MassTransitTests(Edition edition) : EditionTests(edition),
             where T : class => Task.CompletedTask;
     }
 
-    record End;
+    sealed record End;
 
     protected static readonly TimeSpan Moment = TimeSpan.FromMilliseconds(1);
 
