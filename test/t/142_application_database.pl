@@ -102,14 +102,14 @@ is(sql($on_tables), 'SELECT', 'also after a restore');
 use_new_database('updated');
 sql(<<'SQL');
 CREATE EXTENSION idem_inbox VERSION '1.0';
-GRANT SELECT ON idem_record, idem_stats TO auditor WITH GRANT OPTION;
+GRANT SELECT ON idem_generation_1, idem_stats TO auditor WITH GRANT OPTION;
 GRANT DELETE ON idem_quarantine TO anon;
 GRANT UPDATE (lease) ON idem_consumer TO "Web user";
 GRANT SELECT ON idem_departures TO PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_version TO anon;
 ALTER DEFAULT PRIVILEGES GRANT DELETE ON TABLES TO anon;
 SET ROLE auditor;
-GRANT SELECT ON idem_record TO anon;
+GRANT SELECT ON idem_generation_1 TO anon;
 SQL
 my $before = sql($grants);
 like(
