@@ -396,7 +396,7 @@ sub check_reference
 	my $relations = $node->safe_psql(
 		'postgres', qq{
 		SELECT c.relname FROM pg_class c
-		WHERE c.relkind IN ('r', 'v')
+		WHERE c.relkind IN ('r', 'v', 'f')
 		  AND c.oid IN (SELECT objid $in_extension
 						AND d.classid = 'pg_class'::regclass)});
 	($section) = $reference =~ /^## Views and tables\n(.*)/ms;
