@@ -3,7 +3,7 @@
 import { type Database, isDuration } from './database.js';
 import { deadLetter, reasonOf } from './dead.js';
 import {
-  InvalidMessage, RetryLater, TransactionEnded, UsageError, asError, classify,
+  InvalidMessage, RetryLater, TransactionEnded, UsageError, asError, classify, requireFunction,
 } from './errors.js';
 import { bytesOf, keyOf } from './messages.js';
 import { settle } from './process.js';
@@ -35,6 +35,9 @@ export async function act<Tx, M extends Message>(
   { wasDone, onDone, leaseMs = 60_000 }: ActOptions<Tx, M>,
 ): Promise<Result> {
   if (!isDuration(leaseMs) || !leaseMs) throw new UsageError('leaseMs must be positive and finite');
+  requireFunction('the effect', effect);
+  if (wasDone !== undefined) requireFunction('wasDone', wasDone);
+  if (onDone !== undefined) requireFunction('onDone', onDone);
   const lease = interval(leaseMs);
   let key: string, outcome: string, attempt: number | null;
   try {
@@ -51,8 +54,9 @@ export async function act<Tx, M extends Message>(
   });
 
   async function ask(): Promise<boolean> {
-    const answer = await wasDone?.(message);
-    if (answer || answer === false) return answer;
+    const answer: unknown = await wasDone?.(message);
+    if (typeof answer === 'boolean') return answer;
+    if (answer != null) throw new UsageError('wasDone must return true, false or undefined');
     throw new Error('it is unknown whether the side effect has happened');
   }
 

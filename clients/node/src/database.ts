@@ -1,7 +1,7 @@
 // One consumer's access to the database.
 
 import { setTimeout as sleep } from 'node:timers/promises';
-import { CONFLICT, UsageError, asError, sqlstate } from './errors.js';
+import { CONFLICT, UsageError, asError, requireFunction, sqlstate } from './errors.js';
 import { bytesOf } from './messages.js';
 import { interval, statements } from './sql.js';
 import type { Adapter, Message, Options, Position, Result } from './types.js';
@@ -19,6 +19,28 @@ export interface Value<T> {
 /** 2 ** 31 is the limit of timers. */
 export function isDuration(milliseconds: number): boolean {
   return milliseconds >= 0 && milliseconds < 2 ** 31;
+}
+
+/** Refuses calls after the work, which would commit on their own or join another transaction. */
+async function lend<Tx, T>(tx: Tx, work: (tx: Tx) => Promise<T>): Promise<T> {
+  let ended = false;
+  // Getters and methods get the original, because private fields do not work through a proxy.
+  const traps: ProxyHandler<Tx & (() => unknown)> = {
+    get(target, key) {
+      const value: unknown = Reflect.get(target, key);
+      return typeof value === 'function' ? new Proxy(value, traps) : value;
+    },
+    apply(method, self: unknown, values): unknown {
+      if (ended) throw new UsageError('the transaction has ended; await every query in the handler');
+      return Reflect.apply(method, self === lent ? tx : self, values);
+    },
+  };
+  const lent = tx === Object(tx) ? new Proxy(tx as Tx & (() => unknown), traps) : tx;
+  try {
+    return await work(lent);
+  } finally {
+    ended = true;
+  }
 }
 
 export class Database<Tx> {
@@ -44,6 +66,7 @@ export class Database<Tx> {
     if (typeof adapter.transaction !== 'function' || 'exec' in adapter) {
       throw new UsageError('pass an adapter, such as fromPool(pool) or fromPGlite(db)');
     }
+    if (options.publish != null) requireFunction('publish', options.publish);
     this.sql = statements(options.schema, fingerprint);
     this.attempts = attempts;
     this.pauseMs = pauseMs;
@@ -57,7 +80,7 @@ export class Database<Tx> {
   async commit<T>(work: (tx: Tx) => Promise<T>): Promise<T> {
     for (let conflicts = 1; ; conflicts++) {
       try {
-        return await this.adapter.transaction(work);
+        return await this.adapter.transaction((tx) => lend(tx, work));
       } catch (error) {
         if (!CONFLICT.test(sqlstate(error)) || conflicts > CONFLICT_RETRIES) throw error;
       }

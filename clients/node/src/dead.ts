@@ -3,7 +3,7 @@
 import { randomUUID } from 'node:crypto';
 import { inspect } from 'node:util';
 import type { Database } from './database.js';
-import { classify, describe } from './errors.js';
+import { NO_COMMIT, TransactionEnded, UsageError, classify, describe } from './errors.js';
 import { bytesOf, isPosition, keyOf } from './messages.js';
 import type { Message, Position, Result } from './types.js';
 
@@ -13,8 +13,12 @@ export async function deadLetter<Tx>(
 ): Promise<Result> {
   const reason = error ? reasonOf(error) : 'mismatch';
   const body = bytesOf(message.body);
-  const asSubstitute = (id: unknown) => db.call(
-    db.sql.dead, `substitute:${randomUUID()}`, `id ${describe(inspect(id))}: ${reason}`, body);
+  async function asSubstitute(id: unknown): Promise<void> {
+    await db.call(
+      db.sql.dead, `substitute:${randomUUID()}`, `id ${describe(inspect(id))}: ${reason}`, body);
+    // The id is known because the handler committed.
+    if (error instanceof TransactionEnded) throw new UsageError(NO_COMMIT);
+  }
   try {
     if (isPosition(message)) { // always stored: the stream must move on
       const outcome = await db.call<string>(db.sql.deadPosition, message.stream, reason, body,

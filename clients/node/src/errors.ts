@@ -6,6 +6,7 @@ export const CONFLICT = /^(40001|40P01)/;
 const INVALID = /^(22|54)/;
 // The server, the schema or another transaction is at fault.
 const OUTAGE = /^(08|0A|25006|26|3F|40|42|53|55|57P|58|XX)/;
+export const NO_COMMIT = 'a handler must not commit or roll back';
 
 /** Throw it to dead-letter the message without further attempts. */
 export class InvalidMessage extends Error {
@@ -27,6 +28,10 @@ export class TransactionEnded extends Error {
   override message = 'the handler ended the transaction';
 }
 
+export function requireFunction(name: string, value: unknown): void {
+  if (typeof value !== 'function') throw new UsageError(`${name} must be a function`);
+}
+
 export function asError(thrown: unknown): Error {
   return thrown instanceof Error ? thrown : new Error(inspect(thrown), { cause: thrown });
 }
@@ -42,6 +47,7 @@ export function sqlstate(error: unknown): string {
 
 export function classify(error: unknown): 'invalid' | 'later' | 'outage' | 'failure' {
   if (error instanceof RetryLater) return 'later';
+  if (error instanceof TransactionEnded) return 'invalid';
   const state = sqlstate(error);
   if (error instanceof InvalidMessage || INVALID.test(state)) return 'invalid';
   return OUTAGE.test(state) ? 'outage' : 'failure';

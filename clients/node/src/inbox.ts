@@ -57,7 +57,7 @@ export class Inbox<Tx> {
     headers?: Record<string, unknown>,
   ): Promise<string> {
     return String(await this.db.value(tx, this.db.sql.send, keyOf(cause), this.db.consumer,
-      destination, bytesOf(body), headers ? JSON.stringify(headers) : null));
+      destination, bytesOf(body ?? ''), headers ? JSON.stringify(headers) : null));
   }
 
   /** Publishes and counts what has been unsent for that long. Throws if some fail. */

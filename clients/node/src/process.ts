@@ -2,13 +2,16 @@
 
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Database, Value } from './database.js';
-import { deadLetter } from './dead.js';
-import { TransactionEnded, UsageError, asError, classify, sqlstate } from './errors.js';
+import { deadLetter, reasonOf } from './dead.js';
+import {
+  NO_COMMIT, TransactionEnded, UsageError, asError, classify, requireFunction, sqlstate,
+} from './errors.js';
 import { isPosition, keyOf } from './messages.js';
 import { resend } from './publish.js';
 import type { Handler, Message, Position, Result } from './types.js';
 
 const IN_FAILED_TRANSACTION = '25P02';
+const UNDEFINED_OBJECT = '42704';
 
 /** Messages that share a claim. */
 export type Run<M> = [M, ...M[]];
@@ -37,6 +40,8 @@ function isConnected<Tx>(db: Database<Tx>, tx: Tx): Promise<boolean> {
 export async function processRun<Tx, M extends Message | Position>(
   db: Database<Tx>, messages: Run<M>, handler: Handler<Tx, M>,
 ): Promise<Result[]> {
+  requireFunction('the handler', handler);
+  const isBatch = messages.length > 1;
   for (let failures = 1; ; failures++) {
     // Until a handler throws, an error without a SQLSTATE comes from the driver.
     const progress = { outcomes: [] as string[], handlerFailed: false };
@@ -44,6 +49,7 @@ export async function processRun<Tx, M extends Message | Position>(
       await db.commit(async (tx) => {
         progress.outcomes = [];
         progress.outcomes = (await claim(db, tx, messages)).rows.map(({ value }) => value);
+        if (isBatch) await db.query(tx, db.sql.forbidCommit);
         for (const [i, message] of messages.entries()) {
           if (progress.outcomes[i] !== 'claimed') continue;
           try {
@@ -54,19 +60,14 @@ export async function processRun<Tx, M extends Message | Position>(
           }
           // Fails after a swallowed error, where COMMIT would roll back silently.
           const { rows } = await db.query<Value<number>>(tx, db.sql.finish);
-          if (!rows[0]?.value) throw new TransactionEnded();
+          if (!rows[0]?.value) throw isBatch ? new UsageError(NO_COMMIT) : new TransactionEnded();
         }
+        if (isBatch) await db.query(tx, db.sql.allowCommit);
       });
     } catch (error) {
       if (error instanceof UsageError) throw error;
-      if (error instanceof TransactionEnded) {
-        // A claim may have committed without its work, or work without its claim.
-        const results: Result[] = [];
-        for (const [i, message] of messages.entries()) {
-          results.push(progress.outcomes[i] === 'claimed'
-            ? await deadLetter(db, message, error) : { verdict: 'retry', error });
-        }
-        return results;
+      if (sqlstate(error) === UNDEFINED_OBJECT && reasonOf(asError(error)).includes(NO_COMMIT)) {
+        throw new UsageError(NO_COMMIT, { cause: error });
       }
       const kind = classify(error);
       const counts = progress.handlerFailed || (progress.outcomes.length > 0 && sqlstate(error));
@@ -74,7 +75,7 @@ export async function processRun<Tx, M extends Message | Position>(
         const result = await db.retry(error);
         return messages.map(() => result);
       }
-      if (messages.length > 1) {
+      if (isBatch) {
         // Halving finds the culprit without savepoints, even if it fails at commit.
         const half = messages.length >> 1;
         return [...await processRun(db, messages.slice(0, half) as Run<M>, handler),

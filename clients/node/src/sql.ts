@@ -1,6 +1,8 @@
 // The statements. Casts keep them independent of how a driver types parameters and results.
 // A single result column is named "value".
 
+import { NO_COMMIT } from './errors.js';
+
 export function statements(schema: string | undefined, fingerprint: 'bytes' | 'json' | 'none') {
   const s = schema === undefined ? '' : `"${schema.replaceAll('"', '""')}".`;
   const key = '$1::text, $2::text';
@@ -22,6 +24,10 @@ export function statements(schema: string | undefined, fingerprint: 'bytes' | 'j
       $1::text, $3::text[]::int8[], $2::text, $4::text::int8, $5::interval)`,
     position: `SELECT ${s}idem_position(${key})::text AS value`,
     finish: `SELECT ${s}idem_finish() AS value`,
+    // A handler's COMMIT would keep the claims of messages that have not run. It fails instead,
+    // because it runs the query of an open WITH HOLD cursor.
+    forbidCommit: `DECLARE idem_batch CURSOR WITH HOLD FOR SELECT current_setting('${NO_COMMIT}')`,
+    allowCommit: 'CLOSE idem_batch',
 
     dead,
     // On a known id, idem_dead() could replace the payload of an earlier mismatch.

@@ -4,6 +4,8 @@
 const assert = require('node:assert/strict');
 const { once } = require('node:events');
 const { setTimeout: sleep } = require('node:timers/promises');
+const { sql } = require('drizzle-orm');
+const { drizzle } = require('drizzle-orm/node-postgres');
 const { Inbox, InvalidMessage, RetryLater, UsageError, install } = require('idem-inbox');
 const { fromPool } = require('idem-inbox/pg');
 const { Pool } = require('pg');
@@ -127,6 +129,55 @@ testDrivers('the sweeper passes a failing message and keeps the order', async ({
   refused = null;
   assert.equal(await sweeper.sweep(0), 2);
   assert.deepEqual(published, ['b1', 'b2', 'a1', 'a2']);
+});
+
+testDrivers('no body is sent as an empty one', async ({ inbox }) => {
+  const published = [];
+  const sender = inbox({ publish: ({ body }) => published.push(body) });
+  const result = await sender.process({ id: 'a' }, (tx, message) => sender.send(tx, message, 'out', null));
+  assert.deepEqual([result.verdict, published], ['ack', [Buffer.alloc(0)]]);
+});
+
+testDrivers('a transaction that has ended refuses queries', async ({ adapter, inbox, effects }) => {
+  const kept = [];
+  const keep = (tx) => { kept.push(tx); };
+  await inbox({ attempts: 1 }).process({ id: 'a' }, (tx) => { keep(tx); throw new Error(); });
+  await inbox().process({ id: 'b' }, keep);
+  await inbox().act({ id: 'c' }, nothing, { onDone: keep });
+  assert.equal(kept.length, 3);
+  const result = await inbox().process({ id: 'd' }, async () => { // on the same connection
+    for (const tx of kept) {
+      await assert.rejects(async () => adapter.query(tx, "INSERT INTO effect VALUES ('late')", []), UsageError);
+    }
+  });
+  assert.deepEqual([result.verdict, await effects()], ['ack', []]);
+});
+
+testDrivers('query builders work in a handler', async ({ inbox, effects }) => {
+  const result = await inbox().process({ id: 'a' }, (tx) => {
+    if (tx.insertInto) return tx.insertInto('effect').expression(tx.selectNoFrom(tx.fn.countAll().as('n'))).execute();
+    const insert = (db) => db.execute(sql`INSERT INTO effect VALUES (1)`);
+    return tx.transaction ? tx.transaction(insert) : insert(drizzle(tx));
+  });
+  assert.deepEqual([result, await effects()], [{ verdict: 'ack', outcome: 'claimed' }, ['1']]);
+});
+
+testPool('only a boolean says whether an effect was done', async ({ inbox, execute }) => {
+  await execute("SELECT idem_begin('a', $consumer)");
+  for (const answer of [[], 'no', 1, 0]) {
+    await execute(EXPIRE);
+    await assert.rejects(inbox().act({ id: 'a' }, nothing, { wasDone: async () => answer }), UsageError);
+  }
+});
+
+testPool('a callback that is no function is not held against the message', async ({ inbox }) => {
+  await assert.rejects(inbox().process({ id: 'a' }), UsageError);
+  await assert.rejects(inbox().processBatch([{ id: 'a' }], 'reserve'), UsageError);
+  await assert.rejects(inbox().act({ id: 'a' }), UsageError);
+  await assert.rejects(inbox().act({ id: 'a' }, nothing, { wasDone: false }), UsageError);
+  await assert.rejects(inbox().act({ id: 'a' }, nothing, { onDone: 'record' }), UsageError);
+  assert.throws(() => inbox({ publish: {} }), UsageError);
+  assert.equal((await inbox().process({ id: 'a' }, nothing)).outcome, 'claimed');
 });
 
 testPool('a connection lost between queries is no failure of the message', async ({ inbox, execute }) => {

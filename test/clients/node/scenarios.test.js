@@ -49,6 +49,11 @@ async function call(world, step, published) {
   return results.map(({ verdict, outcome, error }) => `${verdict} ${error ? 'error' : outcome}`);
 }
 
+function refused(error) {
+  if (error instanceof UsageError) return ['refused'];
+  throw error;
+}
+
 for (const scenario of scenarios.filter(({ only }) => only?.includes('node') ?? true)) {
   testDrivers(scenario.name, async (world) => {
     const published = [];
@@ -58,7 +63,7 @@ for (const scenario of scenarios.filter(({ only }) => only?.includes('node') ?? 
         continue;
       }
       const [verdicts] = await Promise.all(
-        [call(world, step, published), step.meanwhile && world.execute(step.meanwhile)]);
+        [call(world, step, published).catch(refused), step.meanwhile && world.execute(step.meanwhile)]);
       assert.deepEqual(verdicts, step.expect);
     }
     assert.deepEqual([await world.effects(), await world.dead(), published],

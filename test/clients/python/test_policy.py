@@ -168,3 +168,16 @@ def test_the_sweeper_passes_a_failing_message_and_keeps_the_order(call, driver, 
     refused.clear()
     assert call("sweep", 0, inbox={"publish": publish}) == 2
     assert published == [b"b1", b"b2", b"a1", b"a2"]
+
+
+def test_no_body_is_sent_as_an_empty_one(call, driver, world):
+    sender, published = driver.inbox(world.consumer), []
+
+    async def handler(tx, message):
+        await resolved(sender.send(tx, message, "out", message.body))
+
+    async def publish(outgoing):
+        published.append(outgoing.body)
+
+    assert call("process", Message("a"), handler, inbox={"publish": publish}).verdict == "ack"
+    assert published == [b""]

@@ -51,9 +51,8 @@ def call(driver, world, step, published):
     handler = driver.callback(lambda tx, message: work(
         tx, message, lambda *statement: driver.execute(tx, *statement)))
     if step.get("enclosed"):
-        with driver.enclosed(world.consumer) as inbox, pytest.raises(UsageError):
-            driver.run(inbox.process(to_message(step["process"]), handler))
-        return ["refused"]
+        with driver.enclosed(world.consumer) as inbox:
+            return [driver.run(inbox.process(to_message(step["process"]), handler))]
 
     inbox = driver.inbox(world.consumer, publish=driver.callback(publish),
                          max_wait=step["max_wait"] / 1000 if "max_wait" in step else None)
@@ -79,7 +78,11 @@ def test_scenario(driver, world, scenario):
                 world.execute(step["other"])
                 continue
             meanwhile = "meanwhile" in step and background.submit(world.execute, step["meanwhile"])
-            assert call(driver, world, step, published) == step["expect"]
+            try:
+                verdicts = call(driver, world, step, published)
+            except UsageError:
+                verdicts = ["refused"]
+            assert verdicts == step["expect"]
             if meanwhile:
                 meanwhile.result()
     assert (world.effects(), world.dead(), published) == tuple(

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mappin
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 
 from ._core import Core, Db, M, T, Tx
+from ._errors import UsageError
 from ._messages import Body, Message, Position, Result
 
 
@@ -41,9 +42,10 @@ class AsyncBase(Core[Db, Tx]):
             return await work(tx)
         raise RuntimeError("the handler rolled back")  # psycopg swallows its Rollback
 
-    async def _call(self, callback: Callable[..., object], *arguments: object) -> object:
-        result = callback(*arguments)
-        return await result if inspect.isawaitable(result) else result
+    async def _resolve(self, result: object) -> object:
+        if not inspect.isawaitable(result):
+            raise UsageError("the callback returned nothing to await; define it with async def")
+        return await result
 
     async def _sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)

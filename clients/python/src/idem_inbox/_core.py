@@ -12,7 +12,8 @@ from typing import Any, Generic, Literal, TypeVar
 from uuid import uuid4
 
 from ._errors import (
-    CONFLICT, InvalidMessage, RetryLater, TransactionEnded, UsageError, classify, sqlstate,
+    CONFLICT, NO_COMMIT, InvalidMessage, RetryLater, TransactionEnded, UsageError, classify,
+    is_refused_commit, sqlstate,
 )
 from ._messages import Body, Message, Outgoing, Position, Result, bytes_of, key_of, shares_claim
 from ._sql import Statements, interval
@@ -67,7 +68,7 @@ class Core(ABC, Generic[Db, Tx]):
     async def _query(self, tx: Tx, sql: str, *values: object) -> Rows: ...
 
     @abstractmethod
-    async def _call(self, callback: Callable[..., object], *arguments: object) -> object: ...
+    async def _resolve(self, result: object) -> object: ...
 
     @abstractmethod
     async def _sleep(self, seconds: float) -> None: ...
@@ -75,6 +76,17 @@ class Core(ABC, Generic[Db, Tx]):
     @abstractmethod
     def _repeating(self, seconds: float,
                    job: Callable[[], Awaitable[None]]) -> AbstractAsyncContextManager[None]: ...
+
+    async def _call(self, callback: Callable[..., object], *arguments: object) -> object:
+        try:
+            return await self._resolve(callback(*arguments))
+        except Exception as error:
+            if is_refused_commit(error):
+                raise UsageError(NO_COMMIT) from error
+            # Without a deeper frame, the callback was never entered.
+            if isinstance(error, TypeError) and not getattr(error.__traceback__, "tb_next", None):
+                raise UsageError(f"cannot call the callback: {error}") from error
+            raise
 
     async def _commit(self, work: Callable[[Tx], Awaitable[T]]) -> T:
         conflicts = 0
@@ -113,16 +125,22 @@ class Core(ABC, Generic[Db, Tx]):
 
     async def _process(self, messages: list[M], handler: Callable[[Tx, M], object]) -> list[Result]:
         outcomes: list[str] = []
+        is_batch = len(messages) > 1
 
         async def work(tx: Tx) -> None:
             outcomes.clear()
             outcomes.extend([row[0] for row in await self._claim(tx, messages)])
+            if is_batch:
+                await self._query(tx, self._sql.forbid_commit)
             for message, outcome in zip(messages, outcomes, strict=True):
                 if outcome == "claimed":
                     await self._call(handler, tx, message)
                     # Fails after a swallowed error, where COMMIT would roll back silently.
                     if not (await self._query(tx, self._sql.finish))[0][0]:
-                        raise TransactionEnded("the handler ended the transaction")
+                        raise (UsageError(NO_COMMIT) if is_batch
+                               else TransactionEnded("the handler ended the transaction"))
+            if is_batch:
+                await self._query(tx, self._sql.allow_commit)
 
         failures = 0
         while True:
@@ -132,11 +150,6 @@ class Core(ABC, Generic[Db, Tx]):
                 break
             except UsageError:
                 raise
-            except TransactionEnded as error:
-                # A claim may have committed without its work, or work without its claim.
-                return [await self._dead(message, error) if outcome == "claimed"
-                        else Result("retry", error=error)
-                        for message, outcome in zip(messages, outcomes, strict=True)]
             except Exception as error:
                 kind = classify(error)
                 if kind == "outage" or (kind != "invalid" and not outcomes):
@@ -199,11 +212,11 @@ class Core(ABC, Generic[Db, Tx]):
                 if outcome not in ACKS:
                     return Result("retry", outcome)
                 if outcome == "duplicate":
-                    await self._dead_as_substitute(key_of(message), *failure)
+                    await self._dead_as_substitute(key_of(message), error, *failure)
             elif self._store_dead and not error:
                 await self._statement(self._sql.dead, key_of(message), self._consumer, *failure)
             elif self._store_dead and not await self._dead_if_new(message, *failure):
-                await self._dead_as_substitute(message.id, *failure)
+                await self._dead_as_substitute(message.id, error, *failure)
         except Exception as storing_error:
             return await self._retry(storing_error)
         return Result("dead", None if error else "mismatch", error)
@@ -218,9 +231,12 @@ class Core(ABC, Generic[Db, Tx]):
             return False
         return bool(rows and rows[0][0])
 
-    async def _dead_as_substitute(self, own_id: object, reason: str, body: bytes | None) -> None:
+    async def _dead_as_substitute(self, own_id: object, error: Exception | None, reason: str,
+                                  body: bytes | None) -> None:
         await self._statement(self._sql.dead, f"substitute:{uuid4()}", self._consumer,
                               f"id {own_id!a:.1100}: {reason}", body)
+        if isinstance(error, TransactionEnded):  # the id is known because the handler committed
+            raise UsageError(NO_COMMIT) from error
 
     # Side effects
 
@@ -229,6 +245,8 @@ class Core(ABC, Generic[Db, Tx]):
                    lease: float) -> Result:
         if not 0 < lease < 1e9:
             raise ValueError("lease must be positive and finite")
+        if not callable(effect) or not all(f is None or callable(f) for f in (was_done, on_done)):
+            raise UsageError("effect, was_done and on_done must be callable")
         try:
             key = (key_of(message), self._consumer)
             [[outcome, attempt]] = await self._statement(
@@ -268,9 +286,11 @@ class Core(ABC, Generic[Db, Tx]):
 
     async def _ask(self, was_done: Callable[..., object] | None, message: Message) -> bool:
         answer = was_done and await self._call(was_done, message)
-        if not answer and answer is not False:
+        if answer is None:
             raise RuntimeError("it is unknown whether the side effect has happened")
-        return bool(answer)
+        if not isinstance(answer, bool):
+            raise UsageError("was_done must return True, False or None")
+        return answer
 
     async def _try(self, message: Message, effect: Callable[..., object],
                    was_done: Callable[..., object] | None, attempt: int) -> Exception | None:
@@ -302,7 +322,7 @@ class Core(ABC, Generic[Db, Tx]):
     async def _send(self, tx: Tx, cause: Message | Position, destination: str, body: Body,
                     headers: Mapping[str, object] | None) -> str:
         [[new_id]] = await self._query(
-            tx, self._sql.send, destination, bytes_of(body),
+            tx, self._sql.send, destination, bytes_of(body) or b"",
             json.dumps(dict(headers)) if headers else None, key_of(cause), self._consumer)
         return str(new_id)
 

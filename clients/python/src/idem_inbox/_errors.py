@@ -6,6 +6,7 @@ CONFLICT = ("40001", "40P01")
 INVALID = ("22", "54")
 # The server, the schema or another transaction is at fault.
 OUTAGE = ("08", "0A", "25006", "26", "3F", "40", "42", "53", "55", "57P", "58", "XX")
+NO_COMMIT = "a handler must not commit or roll back"
 
 
 class InvalidMessage(Exception):
@@ -38,6 +39,14 @@ def sqlstate(error: Exception) -> str:
         if state := getattr(cause, "sqlstate", None) or getattr(cause, "pgcode", None):
             return str(state)
     return ""
+
+
+def is_refused_commit(error: Exception) -> bool:
+    """Refused by Statements.forbid_commit, psycopg or Django. None has an error of its own."""
+    if state := sqlstate(error):
+        return state == "42704" and NO_COMMIT in str(error)
+    return (type(error).__name__ in ("ProgrammingError", "TransactionManagementError")
+            and str(error).startswith(("Explicit ", "This is forbidden when")))
 
 
 def classify(error: Exception) -> Literal["invalid", "later", "outage", "failure"]:

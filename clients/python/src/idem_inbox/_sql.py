@@ -1,4 +1,5 @@
 """The statements. Casts keep them independent of how a driver types its parameters."""
+from ._errors import NO_COMMIT
 
 FINGERPRINTS = {
     "bytes": "{0}idem_fingerprint({1})",
@@ -26,6 +27,11 @@ class Statements:
                                 "(%s::text, %s::int8[], %s::text, %s::int8, %s::interval)")
         self.position = f"SELECT {s}idem_position({key})"
         self.finish = f"SELECT {s}idem_finish()"
+        # A handler's COMMIT would keep the claims of messages that have not run. It fails instead,
+        # because it runs the query of an open WITH HOLD cursor.
+        self.forbid_commit = (
+            f"DECLARE idem_batch CURSOR WITH HOLD FOR SELECT current_setting('{NO_COMMIT}')")
+        self.allow_commit = "CLOSE idem_batch"
 
         self.dead = f"SELECT {s}idem_dead({key}, {failure})"
         # On a known id, idem_dead() could replace the payload of an earlier mismatch.

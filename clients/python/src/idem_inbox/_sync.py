@@ -66,8 +66,7 @@ class SyncBase(Core[Db, Tx]):
             return await work(tx)
         raise RuntimeError("the handler rolled back")  # psycopg swallows its Rollback
 
-    async def _call(self, callback: Callable[..., object], *arguments: object) -> object:
-        result = callback(*arguments)
+    async def _resolve(self, result: object) -> object:
         if result is not None and (inspect.isawaitable(result) or inspect.isgenerator(result)):
             raise UsageError("the callback returned before doing its work; is it async?")
         return result

@@ -35,7 +35,7 @@ class Inbox(SyncBase[str, BaseDatabaseWrapper]):
     async def _query(self, tx: BaseDatabaseWrapper, sql: str, *values: object) -> Rows:
         with tx.cursor() as cursor:
             cursor.execute(sql, values)
-            return list(cursor.fetchall())
+            return list(cursor.fetchall()) if cursor.description else []
 
     def _end_thread(self) -> None:
         connections[self._database].close()

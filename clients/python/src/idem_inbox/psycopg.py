@@ -60,7 +60,8 @@ class Inbox(SyncBase[Connection[Any] | Pool, Connection[Any]]):
         cursor = self._cursors.get(sql)
         if cursor is None or cursor.connection is not tx:
             cursor = self._cursors[sql] = Cursor(tx, row_factory=tuple_row)
-        return cursor.execute(sql, values).fetchall()
+        cursor.execute(sql, values)
+        return [] if cursor.rownumber is None else cursor.fetchall()
 
 
 class AsyncInbox(AsyncBase[AsyncConnection[Any] | AsyncPool, AsyncConnection[Any]]):
@@ -86,7 +87,7 @@ class AsyncInbox(AsyncBase[AsyncConnection[Any] | AsyncPool, AsyncConnection[Any
         if cursor is None or cursor.connection is not tx:
             cursor = self._cursors[sql] = AsyncCursor(tx, row_factory=tuple_row)
         await cursor.execute(sql, values)
-        return await cursor.fetchall()
+        return [] if cursor.rownumber is None else await cursor.fetchall()
 
 
 def install(connection: Connection[Any], schema: str | None = None) -> None:

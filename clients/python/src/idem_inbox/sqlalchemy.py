@@ -44,7 +44,8 @@ def _without_commits(session: Session) -> Iterator[None]:
 def _execute(session: Session, sql: str, values: tuple[object, ...]) -> Rows:
     session.flush()  # so that an error belongs to the handler that caused it
     # A list of one row, or version 1.4 would take a leading array for several rows.
-    return session.connection().exec_driver_sql(sql, [values] if values else None).fetchall()
+    result = session.connection().exec_driver_sql(sql, [values] if values else None)
+    return result.fetchall() if result.returns_rows else []
 
 
 class Inbox(SyncBase[Callable[[], Session], Session]):
