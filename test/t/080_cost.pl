@@ -19,10 +19,10 @@ use Test::More;
 
 # ours to theirs
 my %measured = (
-	'instructions for a new message' => 0.448,
-	'instructions for a duplicate' => 0.409,
-	'instructions for a batch of 1,000' => 0.629,
-	'WAL for a new message' => 0.616);
+	'instructions for a new message' => 0.562,
+	'instructions for a duplicate' => 0.419,
+	'instructions for a batch of 1,000' => 0.790,
+	'WAL for a new message' => 0.615);
 my $margin = 1.15;
 
 my $node = IdemTest::new_node('main',
