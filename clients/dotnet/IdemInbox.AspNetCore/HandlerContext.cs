@@ -32,8 +32,8 @@ internal sealed record HandlerContext(Type Type, object? Key = null)
             [] when !services.Exists(service => HasOwnConnection(service.Type)) => null,
             _ => throw new InvalidOperationException(
                 $"{handlerName} could write outside the transaction of its Idempotency-Key. " +
-                "Use HttpContext.GetInboxConnection(), or name the DbContext with RequireIdempotencyKey<TContext>() " +
-                "or [RequireIdempotencyKey(Context = ...)]."),
+                "Use HttpContext.GetInboxConnection() instead of a parameter that has its own connection, or name " +
+                "the DbContext with RequireIdempotencyKey<TContext>() or [RequireIdempotencyKey(Context = ...)]."),
         };
     }
 
