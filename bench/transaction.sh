@@ -9,7 +9,7 @@ rows=${ROWS:-20000000}
 rounds=${ROUNDS:-5}
 export SECONDS_EACH=${SECONDS_EACH:-30}
 
-own_server
+own_server "checkpoint_timeout = 5min"
 start_own
 fill "$rows" uuid4 inbox tuned
 sql <<SQL

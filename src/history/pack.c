@@ -121,6 +121,17 @@ add_item(Batch *batch, const IdemPacked *packed)
 	batch->items[batch->count++] = item;
 }
 
+/*
+ * An open claim may still be changed, and a restore may still bring what a
+ * forgotten record hides.
+ */
+static bool
+must_stay(const Batch *batch, IdemRecord *record, const IdemKey *key)
+{
+	return TransactionIdIsCurrentTransactionId(record->xmin) ||
+		(IDEM_IS_FORGOTTEN(record) && !idem_history_may_have(batch->directory, key));
+}
+
 /* Take a row out of its table and into the batch, if it belongs there. */
 static void
 take_row(Batch *batch, Relation table, IdemRecord *record)
@@ -137,10 +148,8 @@ take_row(Batch *batch, Relation table, IdemRecord *record)
 		expired = false;
 	else if (expired)
 		has_key = idem_pack_key(&key, &packed);
-	else if (batch->only_expired || TransactionIdIsCurrentTransactionId(record->xmin))
-		return;					/* an open claim may still be changed */
-	else if (IDEM_IS_FORGOTTEN(record) && !idem_history_may_have(batch->directory, &key))
-		return;					/* a restore may still bring what it hides */
+	else if (batch->only_expired || must_stay(batch, record, &key))
+		return;
 	else if (!(has_key = finished && idem_pack_record(record, &packed)))
 	{
 		if (record->table != IDEM_RECENT)

@@ -215,13 +215,13 @@ extern bool idem_record_scan_next(IdemRecordScan *scan, IdemRecord *record);
 extern void idem_record_scan_end(IdemRecordScan *scan);
 
 /* lookup.c */
-extern IdemProbe idem_table_probe(IdemLookup *lookup, int table,
+extern IdemProbe idem_table_probe(IdemLookup *lookup, int number,
 								  const IdemKey *key, IdemRecord *record,
 								  TransactionId *pending);
 extern void idem_lookup_end(IdemLookup *lookup);
-extern bool idem_table_find(int table, Snapshot snapshot, const IdemKey *key,
+extern bool idem_table_find(int number, Snapshot snapshot, const IdemKey *key,
 							IdemRecord *record);
-extern void idem_table_note_read(int table, Snapshot snapshot, const IdemKey *key,
+extern void idem_table_note_read(int number, Snapshot snapshot, const IdemKey *key,
 								 const IdemRecord *found);
 
 #endif							/* IDEM_TABLE_H */
