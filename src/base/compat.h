@@ -140,6 +140,11 @@ typedef bool IdemUpdatedIndexes;
 	table_beginscan_tidrange(table, snapshot, from, to)
 #endif
 
+/* 19 requires this call after a descriptor's attributes have been set. */
+#if PG_VERSION_NUM < 190000
+#define TupleDescFinalize(desc) ((void) 0)
+#endif
+
 /* 19 has options, and no flag for moving to another partition. */
 #if PG_VERSION_NUM >= 190000
 #define idem_tuple_update(table, tid, slot, cid, wait, failure, lockmode, updated) \

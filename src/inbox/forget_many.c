@@ -235,6 +235,7 @@ idem_forget_many(PG_FUNCTION_ARGS)
 
 	/* The list's temporary file has to outlast the commits. */
 	TupleDescInitEntry(desc, 1, "message_id", BYTEAOID, -1, 0);
+	TupleDescFinalize(desc);
 	selection.slot = MakeSingleTupleTableSlot(desc, &TTSOpsMinimalTuple);
 	selection.ids = tuplestore_begin_heap(false, true, work_mem);
 	selection.consumer_id = known ? consumer.id : 0;
