@@ -92,11 +92,14 @@ idem_directory_node(const IdemDirectory *directory, int64 id)
 static void
 read_node(TupleTableSlot *slot, IdemNode *node)
 {
-	int64		number[SEGMENT_NEWEST + 1];
+	int64		number[SEGMENT_NEWEST + 1] = {0};
 
 	slot_getsomeattrs(slot, lengthof(number));
 	for (size_t i = 0; i < lengthof(number); i++)
-		number[i] = slot->tts_isnull[i] ? 0 : DatumGetInt64(slot->tts_values[i]);
+	{
+		if (!slot->tts_isnull[i])
+			number[i] = DatumGetInt64(slot->tts_values[i]);
+	}
 
 	*node = (IdemNode)
 	{

@@ -243,7 +243,7 @@ idem_sent(PG_FUNCTION_ARGS)
 	Relation	index;
 
 	idem_prevent_if_read_only("idem_sent()");
-	if (ids == NULL || memchr(isnull, true, n) != NULL)
+	if (ids == NULL || memchr(isnull, 1, n) != NULL)
 		ereport(ERROR,
 				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
 				 errmsg("ids must not be null or contain nulls"),

@@ -294,6 +294,8 @@ next_record(ViewScan *scan, Snapshot snapshot, ExprContext *context, IdemRecord 
 {
 	int			count = list_length(scan->consumers);
 
+	if (count == 0)
+		return NULL;
 	for (; scan->next_key < scan->keys; ResetExprContext(context))
 	{
 		const IdemManifestEntry *consumer = list_nth(scan->consumers, (int) (scan->next_key % count));

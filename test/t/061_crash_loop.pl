@@ -148,8 +148,12 @@ is( $node->safe_psql('postgres',
 	'duplicate', 'redelivered, everything is a duplicate');
 cmp_ok($node->safe_psql('postgres', 'SELECT count(*) FROM effect'),
 	'>', 100, 'there was work');
-is($node->safe_psql('postgres', 'SELECT count(*) > 0 FROM idem_segments; SELECT * FROM idem_check()'),
-	't', 'history is intact');
+SKIP:
+{
+	skip 'the portable edition has no history', 1 if ($ENV{IDEM_EDITION} // '') eq 'portable';
+	is($node->safe_psql('postgres', 'SELECT count(*) > 0 FROM idem_segments; SELECT * FROM idem_check()'),
+		't', 'history is intact');
+}
 $node->command_ok(
 	[
 		'pg_amcheck', '--heapallindexed', '--parent-check',
