@@ -46,7 +46,7 @@ def pgwatch():
                          f"FROM ({query}) q\n"},
             "gauges": [value for value, what in values.items() if what["usage"] == "GAUGE"]}
     return {"metrics": metrics, "presets": {"idem_inbox": {
-        "description": "an inbox: what consumers do, what needs a person, whether the ring turns",
+        "description": "an inbox: what consumers do, what needs a person, whether maintenance runs",
         "metrics": {name: 30 for name in metrics}}}}
 
 
