@@ -66,7 +66,9 @@ DECLARE
     largest bigint;
 BEGIN
     WHILE clock_timestamp() < stop LOOP
-        SELECT segment_id INTO largest FROM idem_history_segment ORDER BY filter_keys DESC LIMIT 1;
+        SELECT segment_id INTO largest FROM idem_history_segment
+        WHERE parent_id IS NULL ORDER BY filter_keys DESC LIMIT 1;
+        UPDATE idem_history_segment SET parent_id = NULL WHERE parent_id = largest;
         DELETE FROM idem_history_segment WHERE segment_id = largest;
         DELETE FROM idem_history_filter WHERE segment_id = largest;
         PERFORM idem_maintain();
@@ -92,8 +94,11 @@ for rows in ${SIZES:-1000000 10000000 100000000}; do
     memory=$(peak_memory fill "$rows" uuid4 inbox)
     filters=$(sql -c "SELECT count(*) FROM idem_history_segment WHERE parent_id IS NULL")
     bytes=$(bytes_per_record inbox)
-    echo "| $rows | $filters | $(cpu_per_claim $((rows + 1)) 1) | $(cpu_per_claim 1 $((rows / 100000))) |" \
-        "$bytes | $memory | $(latency) | $(latency churn) |"
+    new=$(cpu_per_claim $((rows + 1)) 1)
+    packed=$(cpu_per_claim 1 $((rows / 100000)))
+    quiet=$(latency)
+    busy=$(latency churn)
+    echo "| $rows | $filters | $new | $packed | $bytes | $memory | $quiet | $busy |"
 done
 cat <<TEXT
 

@@ -22,7 +22,7 @@ sed -i '/^\(autovacuum\|fsync\|max_wal_size\|full_page_writes\) = /d' "$data/pos
 # script SYSTEM BATCH
 script()
 {
-    local ids="ARRAY(SELECT uuid4_of(:m + i) FROM generate_series(1, $2) i)"
+    local ids="ARRAY(SELECT uuid4_of(:m + i) FROM generate_series(1, $2::bigint) i)"
 
     printf '%s\n' '\set m random(1000000000, 1000000000000000)' '\set item random(1, 10000)' 'BEGIN;'
     case $1,$2 in
