@@ -56,21 +56,15 @@ latency()
         awk '{ v[NR] = $1 } END { printf "%.2f", v[int(NR * 0.99)] / 1000 }'
 }
 
-# Packs what has arrived, and rebuilds the largest filter, without a pause.
+# Packs what has arrived, and merges, without a pause.
 churn()
 {
     sql <<SQL
 DO \$\$
 DECLARE
     stop timestamptz := clock_timestamp() + '$seconds s';
-    largest bigint;
 BEGIN
     WHILE clock_timestamp() < stop LOOP
-        SELECT segment_id INTO largest FROM idem_history_segment
-        WHERE parent_id IS NULL ORDER BY filter_keys DESC LIMIT 1;
-        UPDATE idem_history_segment SET parent_id = NULL WHERE parent_id = largest;
-        DELETE FROM idem_history_segment WHERE segment_id = largest;
-        DELETE FROM idem_history_filter WHERE segment_id = largest;
         PERFORM idem_maintain();
         COMMIT;
         PERFORM idem_pack();
