@@ -34,7 +34,7 @@ CREATE FUNCTION idem_claims(
 ) RETURNS SETOF record
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_claims() IS
-'the claims of this transaction in the order in which they were made, the first 1000; two_phase: by idem_begin()';
+'the claims of this transaction in the order in which they were made; two_phase: by idem_begin()';
 REVOKE ALL ON FUNCTION idem_claims() FROM PUBLIC;
 
 CREATE FUNCTION idem_require_claim() RETURNS trigger
@@ -61,12 +61,12 @@ CREATE FUNCTION idem_complete(
 ) RETURNS bool
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_complete(anycompatible, text, jsonb, int4) IS
-'completes the open claims of this transaction or, given a message id and a consumer, that claim or two-phase record; false if nothing was left to complete. result: stored for duplicates, see idem_result(). attempt: the fencing token; NULL: not checked. Errors: P0002 without a record, 55000 for the wrong attempt, 54000 for one result with more than 1000 claims, otherwise as idem_claim()';
+'completes the open claims of this transaction or, given a message id and a consumer, that claim or two-phase record; false if nothing was left to complete. result: stored for duplicates, see idem_result(). attempt: the fencing token; NULL: not checked. Errors: P0002 without a record, 55000 for the wrong attempt, otherwise as idem_claim()';
 REVOKE ALL ON FUNCTION idem_complete(anycompatible, text, jsonb, int4) FROM PUBLIC;
 
 CREATE FUNCTION idem_finish(result jsonb DEFAULT NULL) RETURNS int4
 	AS 'MODULE_PATHNAME', 'idem_complete_claims'
 	LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_finish(jsonb) IS
-'completes the one-transaction claims of this transaction, stores the result with those that have none, and returns the number of claims. Errors: 54000 for a result with more than 1000 claims, 42501 for a result with a claim of another role''s consumer';
+'completes the one-transaction claims of this transaction, stores the result with those that have none, and returns the number of claims. Errors: 42501 for a result with a claim of another role''s consumer';
 REVOKE ALL ON FUNCTION idem_finish(jsonb) FROM PUBLIC;

@@ -57,7 +57,7 @@ SELECT idem_release('a', NULL);
 SELECT idem_complete('{"n": 1}');
 SELECT idem_release('a', 'unknown');
 
--- The same rules hold for remembered claims and for those after the first 1000.
+-- The same rules hold in small and large transactions.
 CREATE PROCEDURE exercise(c text, earlier int) LANGUAGE plpgsql AS $$
 BEGIN
 	PERFORM idem_register(c, renew => true);
@@ -104,7 +104,7 @@ END
 $$;
 SET client_min_messages = error;	-- releasing what is not claimed warns
 CALL exercise('small', 0);
-CALL exercise('at the limit', 997);
+CALL exercise('around 1000', 997);
 CALL exercise('large', 1200);
 
 -- packing leaves open claims alone
@@ -123,10 +123,40 @@ BEGIN;
 SELECT count(*) FROM idem_claim_many(ARRAY(SELECT generate_series(1, 3000)), 'batch');
 SAVEPOINT s;
 SELECT idem_complete(result => '0');
+SELECT count(*) FROM idem_inbox WHERE consumer = 'batch' AND result = '0';
 ROLLBACK TO s;
 SELECT count(*) FROM generate_series(1, 3000) i WHERE idem_complete(i, 'batch', to_jsonb(i));
 COMMIT;
 SELECT count(*) FROM idem_inbox WHERE consumer = 'batch' AND result::text = message_id;
+
+-- a savepoint per message undoes its own claims, completions and releases only
+DO $$
+BEGIN
+	PERFORM idem_claim_many(ARRAY(SELECT generate_series(1, 1500)), 'savepoints');
+	FOR i IN 1 .. 1500 LOOP
+		BEGIN
+			PERFORM idem_claim(-i, 'savepoints');
+			BEGIN
+				ASSERT idem_complete(i, 'savepoints') AND idem_complete(-i, 'savepoints');
+				ASSERT i % 2 = 0 OR idem_release(i, 'savepoints');
+			EXCEPTION WHEN division_by_zero THEN
+			END;
+			IF i % 3 = 0 THEN
+				PERFORM idem_complete();
+				RAISE division_by_zero;
+			END IF;
+		EXCEPTION WHEN division_by_zero THEN
+		END;
+	END LOOP;
+	ASSERT bool_and(idem_complete(i, 'savepoints')) FROM generate_series(3, 1500, 3) i;
+	ASSERT NOT idem_complete();
+END
+$$;
+SELECT count(*) FROM idem_inbox WHERE consumer = 'savepoints';
+BEGIN;
+SELECT count(idem_claim(i, 'listed')) FROM generate_series(1, 1500) i;
+SELECT count(*) FROM idem_claims();
+ROLLBACK;
 
 -- the function's name is still unique, and one grant is enough
 CREATE ROLE regress_idem_completer;

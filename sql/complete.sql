@@ -110,24 +110,21 @@ SELECT idem_finish('"r"'::jsonb);
 COMMIT;
 SELECT message_id, result FROM idem_inbox WHERE message_id LIKE 'r-%' ORDER BY message_id;
 
--- as many claims as a transaction likes, but a result for 1000 at most
+-- a result for any number of claims; those that have one keep it
 BEGIN;
-SELECT count(*) FROM generate_series(1, 1000) i
-WHERE idem_claim('n-' || i, 'inventory.reserve') = 'claimed';
-SELECT idem_finish('"thousand"'::jsonb);
-COMMIT;
-SELECT count(*) FROM idem_inbox WHERE result = '"thousand"';
-BEGIN;
-SELECT count(*) FROM generate_series(1001, 2001) i
+SELECT count(*) FROM generate_series(1, 2001) i
 WHERE idem_claim('n-' || i, 'inventory.reserve') = 'claimed';
 SAVEPOINT s;
-SELECT idem_finish('"too many"'::jsonb);
-\echo :LAST_ERROR_SQLSTATE
+SELECT idem_finish('"undone"'::jsonb);
 ROLLBACK TO SAVEPOINT s;
 SELECT idem_finish();
-SELECT idem_finish();
+SELECT idem_claim('n-2002', 'inventory.reserve'), idem_complete(result => '"open"');
+SELECT idem_finish('"all"'::jsonb);
+SELECT idem_claim('n-2003', 'inventory.reserve'), idem_finish('"later"'::jsonb);
+SELECT idem_release('n-2003', 'inventory.reserve');
+SELECT idem_claim('n-2004', 'inventory.reserve'), idem_finish('"last"'::jsonb);
 COMMIT;
-SELECT count(*) AS records, count(result) AS results FROM idem_inbox
-WHERE message_id >= 'n-' AND message_id < 'o';
+SELECT result, count(*) FROM idem_inbox
+WHERE message_id >= 'n-' AND message_id < 'o' GROUP BY 1 ORDER BY 1;
 
 DROP EXTENSION idem_inbox;

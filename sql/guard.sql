@@ -14,7 +14,7 @@ SELECT idem_claim('l-1', 'orders');
 SELECT * FROM idem_claim_many(ARRAY['l-2', 'l-3'], 'orders');
 SELECT idem_claim('l-4', 'new consumer');
 DO $$ BEGIN PERFORM idem_claim('l-5', 'orders'); END $$;
--- more than are remembered
+-- a large batch
 SELECT count(*) FROM idem_claim_many(ARRAY(SELECT 'n-' || i FROM generate_series(1, 1100) i), 'orders');
 -- no claim was made
 SELECT idem_claim('l-1', 'orders');

@@ -1,10 +1,11 @@
 ---- The current transaction's claims
 --
--- Two transaction-local parameters hold the counts and the keys of the first
--- 1000 claims, so they roll back with a savepoint.  A client can set them too,
--- so they never decide whether a message is new, or who may write a record.
+-- Transaction-local parameters hold the counts and the keys of the claims, so
+-- they roll back with a savepoint.  A client can set them too, so they never
+-- decide whether a message is new, or who may write a record.
 -- The keys are a list of {kind,consumer,id}, where kind is m for a message,
--- p for a stream position and a for a completed attempt.
+-- p for a stream position and a for a completed attempt.  Appending copies a
+-- parameter, so each holds 1000 keys: _keys, _keys1, _keys2 and so on.
 
 -- The counts are not stored while the list has only one open message.
 CREATE OR REPLACE FUNCTION @schema@._idem_ledger() RETURNS @schema@._idem_counts LANGUAGE sql
@@ -19,12 +20,11 @@ CREATE OR REPLACE FUNCTION @schema@._idem_list_claim(kind text, consumer text, i
 RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
 	l @schema@._idem_counts := @schema@._idem_ledger();
+	list text := concat('@ledger@_keys', nullif(l.made / 1000, 0));
 	ignored text;		-- an assignment costs less than PERFORM
 BEGIN
-	IF l.made < 1000 THEN
-		ignored := set_config('@ledger@_keys',
-			concat_ws(',', nullif(current_setting('@ledger@_keys', true), ''), ARRAY[kind, consumer, id]), true);
-	END IF;
+	ignored := set_config(list,
+		concat_ws(',', CASE WHEN l.made % 1000 > 0 THEN nullif(current_setting(list, true), '') END, ARRAY[kind, consumer, id]), true);
 	IF kind = 'm' THEN
 		l := ROW(l.made + 1, l.completed, l.messages + 1, l.open_messages + 1, l.positions, l.open_positions);
 	ELSIF kind = 'p' THEN
@@ -35,13 +35,21 @@ BEGIN
 	ignored := @schema@._idem_save_ledger(l);
 END $$;
 
--- The list, which includes released claims; number is that of a key's latest claim.
-CREATE OR REPLACE FUNCTION @schema@._idem_listed_claims()
+-- The claims after the given number, including released ones; number is that of
+-- a key's latest claim.
+CREATE OR REPLACE FUNCTION @schema@._idem_listed_claims(after int DEFAULT 0)
 RETURNS TABLE (kind text, consumer text, id text, number int) LANGUAGE plpgsql ROWS 1 AS $$
 DECLARE
-	keys text[] := concat('{', current_setting('@ledger@_keys', true), '}');
+	keys text[];
+	skipped int := after - after % 1000;
 BEGIN
-	RETURN QUERY SELECT keys[i][1], keys[i][2], keys[i][3], max(i) FROM generate_subscripts(keys, 1) i GROUP BY 1, 2, 3;
+	FOR part IN after / 1000 .. ((@schema@._idem_ledger()).made - 1) / 1000 LOOP
+		keys := keys || concat('{', current_setting(concat('@ledger@_keys', nullif(part, 0)), true), '}')::text[];
+	END LOOP;
+	-- Subscripting would scan the array from its start each time.
+	RETURN QUERY SELECT k.kind, k.consumer, k.id, skipped + max(k.n)::int
+	FROM unnest(keys[:][1:1], keys[:][2:2], keys[:][3:3]) WITH ORDINALITY k(kind, consumer, id, n)
+	WHERE skipped + k.n > after GROUP BY 1, 2, 3;
 END $$;
 
 -- Whether this transaction wrote a visible row: only then can its xmin still be
@@ -76,8 +84,8 @@ BEGIN
 		OR @schema@._idem_position_claimed_here(c, id);
 END $$;
 
--- What this transaction holds of its first 1000 claims, in order.  A claim is
--- open until idem_complete() or idem_finish().
+-- The claims that this transaction holds, in order.  A claim is open until
+-- idem_complete() or idem_finish().
 CREATE OR REPLACE FUNCTION @schema@._idem_held_claims()
 RETURNS TABLE (consumer text, id text, is_open bool) LANGUAGE plpgsql ROWS 1 AS $$
 DECLARE

@@ -12,7 +12,8 @@ DECLARE
 BEGIN
 	IF result IS NOT NULL THEN
 		PERFORM @schema@._idem_check_result(result);
-		FOR claim IN SELECT * FROM @schema@._idem_listed_claims() WHERE kind = 'm' LOOP
+		FOR claim IN SELECT * FROM @schema@._idem_listed_claims(CASE WHEN only_open THEN ledger.completed ELSE 0 END)
+					 WHERE kind = 'm' LOOP
 			UPDATE @schema@.idem_record SET detail = coalesce(detail, result)
 			WHERE consumer_id = (SELECT consumer_id FROM @schema@.idem_consumer WHERE name = claim.consumer)
 			  AND message_id = claim.id AND @schema@._idem_written_here(xmin, written_at)
@@ -21,11 +22,7 @@ BEGIN
 			PERFORM @schema@._idem_get_consumer(claim.consumer);	-- another role may have claimed it
 			missing := missing - 1;
 		END LOOP;
-		IF missing > 0 AND ledger.made > 1000 THEN
-			RAISE program_limit_exceeded USING MESSAGE = 'too many claims in this transaction for one result',
-				DETAIL = 'One result can be stored with the first 1000 claims only.',
-				HINT = 'Use idem_complete(message_id, consumer, result) for each message.';
-		ELSIF missing = messages AND positions > 0 THEN
+		IF missing = messages AND positions > 0 THEN
 			RAISE feature_not_supported USING MESSAGE = 'cannot store a result with a stream position',
 				HINT = 'Complete it without a result.';
 		END IF;

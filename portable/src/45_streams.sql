@@ -37,7 +37,10 @@ RETURNS bool LANGUAGE plpgsql AS $$
 DECLARE
 	part text[] := regexp_match(id COLLATE "C", '^(.+)@([0-9]+)$');
 BEGIN
-	IF (@schema@._idem_ledger()).made > 1000 AND @schema@._idem_moved_here(c, part[1]) THEN
+	IF (@schema@._idem_ledger()).made > 1000 THEN
+		IF NOT @schema@._idem_moved_here(c, part[1]) THEN
+			RETURN false;
+		END IF;
 		RETURN part[2]::numeric <= @schema@.idem_position(part[1], c.name);
 	END IF;
 	RETURN ('p', c.name, id) IN (SELECT l.kind, l.consumer, l.id FROM @schema@._idem_listed_claims() l);

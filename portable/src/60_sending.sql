@@ -58,7 +58,8 @@ BEGIN
 	ELSE
 		SELECT count(*), min(h.consumer), min(h.id) INTO matches, name, id
 		FROM (SELECT DISTINCT l.consumer, l.id FROM @schema@._idem_held_claims() l) h
-		WHERE (h.consumer = name) IS NOT FALSE AND (h.id = wanted) IS NOT FALSE;
+		WHERE (h.consumer = name) IS NOT FALSE AND (h.id = wanted) IS NOT FALSE
+		  AND (@schema@._idem_ledger()).made <= 1000;	-- a longer list is too slow to search
 		IF matches > 1 OR (@schema@._idem_ledger()).made > 1000 THEN
 			RAISE cardinality_violation USING MESSAGE = 'transaction holds several claims to send under',
 				HINT = 'Choose one by passing message_id and consumer.';

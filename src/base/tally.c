@@ -86,24 +86,6 @@ idem_tally_get(const int32 *consumer_id, IdemCount what)
 }
 
 /*
- * Count every one-transaction claim as declared finished.  If that is rolled
- * back with a savepoint, so are the claims after it, but not those before.
- */
-void
-idem_tally_declare(void)
-{
-	int			n = ntallies;
-
-	for (int i = 0; i < n; i++)
-	{
-		int32		consumer_id = tallies[i].consumer_id;
-
-		idem_tally_add(consumer_id, IDEM_COUNT_UNDECLARED,
-					   -idem_tally_get(&consumer_id, IDEM_COUNT_UNDECLARED));
-	}
-}
-
-/*
  * Take the effects back; false if the consumer was registered by what is
  * rolled back: nobody will know it by this number.
  */

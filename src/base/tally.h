@@ -37,16 +37,13 @@ typedef enum IdemCount
 	IDEM_SHARED_COUNTS,
 
 	/* for the transaction itself */
-	IDEM_COUNT_UNDECLARED = IDEM_SHARED_COUNTS, /* claims, not completed */
-	IDEM_COUNT_OVERFLOWED,		/* claims that are not remembered by key */
-	IDEM_COUNT_COMPLETED_BEFORE,	/* a command id, see overflow.c */
-	IDEM_COUNT_REGISTERED,		/* the consumer, whose number goes else */
+	IDEM_COUNT_REGISTERED = IDEM_SHARED_COUNTS, /* the consumer itself */
 	IDEM_COUNTS
 } IdemCount;
 
 #define IDEM_FIRST_EFFECT IDEM_COUNT_CLAIMED
 
-/* What is counted of the inbox as a whole; consumers are numbered from 1. */
+/* Consumers are numbered from 1. */
 #define IDEM_NO_CONSUMER 0
 
 /* The counts of one consumer in one open subtransaction. */
@@ -61,7 +58,6 @@ typedef struct IdemTally
 extern void idem_tally_add(int32 consumer_id, IdemCount what, int64 n);
 extern int64 idem_tally_get(const int32 *consumer_id, IdemCount what);
 extern const IdemTally *idem_tallies(int *n);
-extern void idem_tally_declare(void);
 extern void idem_tally_end_sub(bool committed, SubTransactionId subid,
 							   SubTransactionId parent);
 extern const IdemTally *idem_tally_end(bool committed, int *n);

@@ -261,7 +261,8 @@ idem_claim_message(IdemClaim *claim)
 		idem_commit_synchronously();
 	if (!claim->imported)
 		idem_remember_claim(&claim->key, claim->call.consumer_name,
-							claim->two_phase, claim->attempt);
+							claim->two_phase ? IDEM_KIND_TWO_PHASE : IDEM_KIND_MESSAGE,
+							claim->attempt);
 	return IDEM_CLAIMED;
 }
 

@@ -22,6 +22,12 @@
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
 
+/*
+ * With more claims than this, idem_finish() does not revisit them all to leave
+ * out forgotten records; a call after every claim would take quadratic time.
+ */
+#define MAX_CHECKED_CLAIMS 1000
+
 /* Arguments of idem_complete(). */
 enum
 {
@@ -36,8 +42,7 @@ typedef struct HeldClaim
 {
 	IdemKey		key;
 	IdemRecord	record;
-	RememberedClaim *remembered;	/* or NULL; valid until the next write */
-	bool		open;
+	RememberedClaim *remembered;	/* valid until the next write */
 } HeldClaim;
 
 /* Is this the record that was claimed, and not a later one with its key? */
@@ -68,24 +73,12 @@ find_claim(const IdemCall *call, HeldClaim *claim)
 	claim->key.message_id = call->message_id;
 
 	claim->remembered = idem_remembered_claim(&claim->key, IDEM_KIND_MESSAGE);
-	if ((claim->remembered != NULL || idem_claims_overflowed(&consumer.id)) &&
-		idem_record_find(&claim->key, &claim->record))
-	{
-		if (claim->remembered != NULL &&
-			is_record_of(claim->remembered, &claim->record))
-		{
-			claim->open = idem_claim_is_open(claim->remembered);
-			return true;
-		}
-		claim->remembered = NULL;
-		if (idem_overflow_is_claim(&claim->record))
-		{
-			claim->open = idem_overflow_is_open(&claim->record);
-			return true;
-		}
-	}
+	if (claim->remembered != NULL &&
+		idem_record_find(&claim->key, &claim->record) &&
+		is_record_of(claim->remembered, &claim->record))
+		return true;
 
-	if (idem_position_claimed_here(&claim->key) &&
+	if (idem_remembered_claim(&claim->key, IDEM_KIND_POSITION) != NULL &&
 		!idem_record_find(&claim->key, &claim->record))
 		ereport(ERROR,
 				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
@@ -101,7 +94,6 @@ store_result(IdemRecord *record, Datum result)
 	record->isnull[IDEM_DETAIL] = false;
 	if (!idem_record_update(record))
 		elog(ERROR, "could not update a record that this transaction inserted");
-	idem_overflow_claim_written();
 }
 
 /*
@@ -121,25 +113,25 @@ check_role(const RememberedClaim *claim)
 }
 
 /*
- * Count the remembered claims that are still held, and store the result, if
- * not NULL, with those that have none.
+ * Count the claims from number "first" on that are still held, and store the
+ * result, if not NULL, with those that have none.
  *
  * Error: 0A000 for a result if all of them are stream positions.
  */
 static int
-finish_remembered(const Datum *result, bool only_open)
+finish_claims(int first, const Datum *result, bool only_open)
 {
 	int			messages = 0;
 	int			positions = 0;
-	int			n;
+	int			last = -1;
+	const RememberedClaim *claim;
 
-	(void) idem_remembered_claims(&n);
-	for (int i = 0; i < n; i++)
+	for (int i = first; (claim = idem_nth_claim(i)) != NULL; i++)
 	{
-		const RememberedClaim *claim = &idem_remembered_claims(&n)[i];
 		IdemRecord	record;
 
-		if (only_open ? !idem_claim_is_open(claim) : idem_claim_is_released(claim))
+		CHECK_FOR_INTERRUPTS();
+		if (only_open ? !idem_claim_is_open(claim) : claim->state == IDEM_CLAIM_RELEASED)
 			continue;
 		if (claim->kind == IDEM_KIND_POSITION)
 			positions++;
@@ -150,6 +142,7 @@ finish_remembered(const Datum *result, bool only_open)
 			!is_record_of(claim, &record))
 			continue;
 		messages++;
+		last = i;
 		if (result != NULL && record.isnull[IDEM_DETAIL])
 		{
 			check_role(claim);
@@ -162,40 +155,21 @@ finish_remembered(const Datum *result, bool only_open)
 				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 				 errmsg("cannot store a result with a stream position"),
 				 errhint("Complete without a result, or claim the message with idem_claim().")));
+	if (result != NULL && !only_open && last >= 0)
+		idem_claim_set_state(idem_nth_claim(last), IDEM_CLAIM_FINISHED);
 	return messages + positions;
 }
 
-/* Mark all open claims as completed; returns how many were remembered. */
+/* The number of the claim up to which idem_finish() has stored results. */
 static int
-close_all(void)
+last_finished(void)
 {
-	int			closed = 0;
-	int			n;
-	RememberedClaim *claims = idem_remembered_claims(&n);
+	const RememberedClaim *claim = idem_previous_claim(NULL, 0);
+	const RememberedClaim *first = idem_nth_claim(0);
 
-	for (int i = 0; i < n; i++)
-	{
-		if (idem_claim_is_open(&claims[i]))
-		{
-			claims[i].completed_in = GetCurrentSubTransactionId();
-			closed++;
-		}
-	}
-	idem_overflow_complete_all();
-	idem_tally_declare();
-	return closed;
-}
-
-static void
-report_too_many_claims(void)
-{
-	ereport(ERROR,
-			(errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
-			 errmsg("too many claims in this transaction for one result"),
-			 errdetail("The transaction holds %lld claims, a result is stored with %d at most.",
-					   (long long) idem_tally_get(NULL, IDEM_COUNT_CLAIMED),
-					   IDEM_MAX_REMEMBERED),
-			 errhint("Commit more often, complete without a result, or pass each message id to idem_complete().")));
+	while (claim > first && claim->state != IDEM_CLAIM_FINISHED)
+		claim--;
+	return (int) (claim - first);
 }
 
 /* A result argument, or NULL if it is null.  Error: 54000 if too large. */
@@ -212,28 +186,20 @@ result_arg(FunctionCallInfo fcinfo, int argno)
 static bool
 complete_open_claims(const Datum *result)
 {
-	int64		open = idem_tally_get(NULL, IDEM_COUNT_UNDECLARED);
-
 	idem_prevent_if_read_only("idem_complete()");
 	if (result != NULL)
-		(void) finish_remembered(result, true);
-	if (close_all() < open && result != NULL)
-		report_too_many_claims();
-	return open > 0;
+		(void) finish_claims(idem_completed_before(), result, true);
+	return idem_complete_all();
 }
 
 static bool
 complete_claim(HeldClaim *claim, const Datum *result, const int32 *attempt)
 {
 	idem_check_attempt(attempt, &claim->record);
-	if (!claim->open)
+	if (!idem_claim_is_open(claim->remembered))
 		return false;
 
-	if (claim->remembered != NULL)
-		claim->remembered->completed_in = GetCurrentSubTransactionId();
-	else if (result == NULL)
-		idem_overflow_complete(&claim->record);
-	idem_tally_add(claim->key.consumer_id, IDEM_COUNT_UNDECLARED, -1);
+	idem_claim_set_state(claim->remembered, IDEM_CLAIM_COMPLETED);
 	if (result != NULL)
 		store_result(&claim->record, *result);
 	return true;
@@ -351,16 +317,16 @@ idem_complete_claims(PG_FUNCTION_ARGS)
 
 	idem_prevent_if_read_only("idem_finish()");
 	result = result_arg(fcinfo, 0);
-	if (idem_claims_overflowed(NULL))
+	if (idem_nth_claim(MAX_CHECKED_CLAIMS) == NULL)
+		count = finish_claims(0, result, false);
+	else
 	{
 		if (result != NULL)
-			report_too_many_claims();
+			(void) finish_claims(last_finished(), result, false);
 		count = idem_tally_get(NULL, IDEM_COUNT_CLAIMED) -
 			idem_tally_get(NULL, IDEM_COUNT_BEGUN);
 	}
-	else
-		count = finish_remembered(result, false);
-	(void) close_all();
+	(void) idem_complete_all();
 
 	PG_RETURN_INT32((int32) count);
 }
@@ -369,24 +335,17 @@ static void
 release_claim(HeldClaim *claim, const char *consumer)
 {
 	int32		consumer_id = claim->key.consumer_id;
-	bool		failure_counted = false;
 
-	if (claim->remembered != NULL)
-	{
-		claim->remembered->released_in = GetCurrentSubTransactionId();
-		failure_counted = claim->remembered->failure_counted;
-		claim->remembered->failure_counted = true;
-	}
+	idem_claim_set_state(claim->remembered, IDEM_CLAIM_RELEASED);
 
 	/* Counted now, so that the caller can consult idem_failures(). */
-	if (!failure_counted)
+	if (!claim->remembered->failure_counted)
 		idem_failing_claim_ended(idem_relation(IDEM_CONSUMER_TABLE), consumer,
 								 claim->key.message_id, false);
+	claim->remembered->failure_counted = true;
 
 	idem_tally_add(consumer_id, IDEM_COUNT_CLAIMED, -1);
 	idem_tally_add(consumer_id, IDEM_COUNT_ROLLED_BACK, 1);
-	if (claim->open)
-		idem_tally_add(consumer_id, IDEM_COUNT_UNDECLARED, -1);
 	idem_outbox_discard(&claim->key);
 	if (!idem_record_give_up(&claim->record))
 		elog(ERROR, "could not remove a record that this transaction inserted");

@@ -80,7 +80,8 @@ idem_dead(PG_FUNCTION_ARGS)
 
 	claim.key.message_id = claim.call.message_id;
 	claim.received_at = GetCurrentTimestamp();
-	given_up = idem_import_record(&claim) || idem_completed_here(&claim.key);
+	given_up = idem_claim_message(&claim) == IDEM_CLAIMED ||
+		idem_completed_here(&claim.key);
 	if (given_up)
 		idem_dead_letter(&claim, IDEM_KIND_MESSAGE, reason, payload);
 	else

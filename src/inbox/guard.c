@@ -41,23 +41,6 @@ subtransaction_ends(SubXactEvent event, SubTransactionId subid,
 		idem_tally_end_sub(event == SUBXACT_EVENT_COMMIT_SUB, subid, parent);
 }
 
-/* The first or the last open claim that is remembered; NULL if none is. */
-static const RememberedClaim *
-open_claim(bool first)
-{
-	int			n;
-	const RememberedClaim *claims = idem_remembered_claims(&n);
-
-	for (int i = 0; i < n; i++)
-	{
-		const RememberedClaim *claim = &claims[first ? i : n - 1 - i];
-
-		if (idem_claim_is_open(claim))
-			return claim;
-	}
-	return NULL;
-}
-
 /*
  * Whether this transaction has written to anything but the extension's own
  * tables, catalogs included.  That is what PostgreSQL counts for its
@@ -97,20 +80,18 @@ wrote_elsewhere(void)
 static void
 check_lone_claim(void)
 {
-	const RememberedClaim *claim;
+	const RememberedClaim *first;
+	const RememberedClaim *last;
 
-	if (idem_lone_claim == 0 || IsTransactionBlock() || !idem_has_open_claims() ||
-		wrote_elsewhere())
+	if (idem_lone_claim == 0 || IsTransactionBlock() ||
+		idem_open_claims(&first, &last) == 0 || wrote_elsewhere())
 		return;
 
-	claim = open_claim(true);
 	ereport(idem_lone_claim,
 			(errcode(ERRCODE_NO_ACTIVE_SQL_TRANSACTION),
-			 claim != NULL
-			 ? errmsg("message \"%s\" was claimed for consumer \"%s\" in a transaction that did nothing else",
-					  idem_message_id_text(claim->key.message_id),
-					  idem_consumer_name(claim->key.consumer_id))
-			 : errmsg("messages were claimed in a transaction that did nothing else"),
+			 errmsg("message \"%s\" was claimed for consumer \"%s\" in a transaction that did nothing else",
+					idem_message_id_text(first->key.message_id),
+					idem_consumer_name(first->key.consumer_id)),
 			 errdetail("The claim is committed by itself; work that fails from now on will not be done again."),
 			 errhint("Turn the driver's autocommit off, or send BEGIN, the claim, the work and COMMIT; for a side effect outside the database use idem_begin(). See the setting idem_inbox.lone_claim.")));
 }
@@ -123,26 +104,24 @@ check_lone_claim(void)
 static void
 check_completed(void)
 {
-	const RememberedClaim *claim;
-	int64		undeclared;
+	const RememberedClaim *first;
+	const RememberedClaim *last;
+	int			n;
 	const char *verb = idem_require_finish ? "finish" : "complete";
 
-	if (!(idem_require_finish || idem_require_complete) ||
-		!idem_has_open_claims())
+	if (!(idem_require_finish || idem_require_complete))
 		return;
-	undeclared = idem_tally_get(NULL, IDEM_COUNT_UNDECLARED);
-	claim = open_claim(false);
+	n = idem_open_claims(&first, &last);
+	if (n == 0)
+		return;
 	ereport(ERROR,
 			(errcode(ERRCODE_INVALID_TRANSACTION_TERMINATION),
 			 errmsg_plural("transaction did not complete %lld claim",
 						   "transaction did not complete %lld claims",
-						   (unsigned long) undeclared,
-						   (long long) undeclared),
-			 claim != NULL
-			 ? errdetail("The setting idem_inbox.require_%s is on, and message \"%s\" was claimed for consumer \"%s\" without idem_%s() after it.",
-						 verb, idem_message_id_text(claim->key.message_id),
-						 idem_consumer_name(claim->key.consumer_id), verb)
-			 : errdetail("The setting idem_inbox.require_%s is on.", verb),
+						   n, (long long) n),
+			 errdetail("The setting idem_inbox.require_%s is on, and message \"%s\" was claimed for consumer \"%s\" without idem_%s() after it.",
+					   verb, idem_message_id_text(last->key.message_id),
+					   idem_consumer_name(last->key.consumer_id), verb),
 			 errhint("Call idem_complete() or idem_finish() as the last statement of the work; a handler that failed must roll back.")));
 }
 
@@ -184,13 +163,8 @@ report_tallies(bool committed)
 	const IdemTally *tallies = idem_tally_end(committed, &n);
 
 	for (int i = 0; i < n; i++)
-	{
-		const IdemTally *tally = &tallies[i];
-
-		if (tally->consumer_id != IDEM_NO_CONSUMER)
-			idem_stats_add(tally->consumers, tally->consumer_id,
-						   tally->counts);
-	}
+		idem_stats_add(tallies[i].consumers, tallies[i].consumer_id,
+					   tallies[i].counts);
 }
 
 /* What other sessions see of the claims begins or ends here. */

@@ -37,19 +37,6 @@ received_at_arg(FunctionCallInfo fcinfo, int argno)
 	return Min(received_at, now);
 }
 
-/* Store a record that is not a claim; false if the message already has one. */
-bool
-idem_import_record(IdemClaim *claim)
-{
-	CommandId	first = idem_overflow_exclude_begin();
-
-	Assert(claim->imported);
-	if (idem_claim_message(claim) != IDEM_CLAIMED)
-		return false;
-	idem_overflow_exclude_end(first);
-	return true;
-}
-
 /*
  * idem_import(message_id, consumer text, received_at timestamptz,
  *			   fingerprint bytea) → bool
@@ -68,7 +55,7 @@ idem_import(PG_FUNCTION_ARGS)
 	claim.received_at = received_at_arg(fcinfo, 2);
 	if (!PG_ARGISNULL(3))
 		claim.fingerprint = idem_check_fingerprint(PG_GETARG_BYTEA_PP(3));
-	stored = idem_import_record(&claim);
+	stored = idem_claim_message(&claim) == IDEM_CLAIMED;
 	idem_call_end(&claim.call);
 
 	PG_RETURN_BOOL(stored);

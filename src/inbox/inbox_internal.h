@@ -44,12 +44,6 @@ typedef struct IdemClaim
 	TimestampTz received_at;	/* of an imported record */
 } IdemClaim;
 
-/* xact_attempts.c */
-#define IDEM_MAX_COMPLETED_ATTEMPTS 1000
-
-extern List *idem_completed_attempts(void);
-extern void idem_remember_completed_attempt(int32 consumer_id, Datum message_id);
-
 /* record.c */
 extern bool idem_call_find(IdemCall *call, IdemConsumer *consumer, IdemRecord *record);
 extern void idem_call_find_to_change(IdemCall *call, IdemConsumer *consumer,
@@ -109,9 +103,6 @@ extern Datum *idem_array_arg(FunctionCallInfo fcinfo, int argno, const char *nam
 extern Datum *idem_message_ids_arg(FunctionCallInfo fcinfo, int argno,
 								   IdemCall *call, int *n);
 
-/* import.c */
-extern bool idem_import_record(IdemClaim *claim);
-
 /* dead.c */
 extern text *idem_reason_arg(FunctionCallInfo fcinfo, int argno);
 extern void idem_dead_letter(const IdemClaim *claim, IdemClaimKind kind,
@@ -124,9 +115,6 @@ extern bool idem_forget_if(IdemCall *call, IdemRecord *record,
 						   bool (*is_meant) (const IdemRecord *record,
 											 const void *arg),
 						   const void *arg);
-
-/* stream.c */
-extern bool idem_position_claimed_here(const IdemKey *key);
 
 /* forget_many.c */
 extern void idem_prevent_in_transaction_block(const char *function,

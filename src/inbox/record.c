@@ -12,7 +12,6 @@
  */
 #include "inbox/inbox_internal.h"
 #include "base/settings.h"
-#include "base/tally.h"
 #include "watch/watch.h"
 
 #include "access/detoast.h"
@@ -155,6 +154,7 @@ idem_check_result(Datum result)
 bool
 idem_call_complete(IdemCall *call, const Datum *result, const int32 *attempt)
 {
+	IdemKey		key = {.message_id = call->message_id};
 	IdemConsumer consumer;
 	IdemRecord	record;
 
@@ -179,8 +179,8 @@ idem_call_complete(IdemCall *call, const Datum *result, const int32 *attempt)
 			record.values[IDEM_DETAIL] = *result;
 	} while (!idem_record_update(&record));
 
-	idem_tally_add(consumer.id, IDEM_COUNT_COMPLETED, 1);
-	idem_remember_completed_attempt(consumer.id, call->message_id);
+	key.consumer_id = consumer.id;
+	idem_remember_claim(&key, call->consumer_name, IDEM_KIND_COMPLETION, 0);
 	idem_failing_claim_ended(idem_relation(IDEM_CONSUMER_TABLE),
 							 call->consumer_name, call->message_id, true);
 	return true;

@@ -21,7 +21,7 @@ is_due(const IdemRecord *record)
 	int64		retention = (int64) idem_retention * USECS_PER_SEC;
 	int64		stored = idem_directory()->retention;
 
-	/* An open claim is recognized by its times, which must not change. */
+	/* This transaction has already recorded a delivery. */
 	if (since >= GetCurrentTransactionStartTimestamp() &&
 		TransactionIdIsCurrentTransactionId(record->xmin))
 		return false;

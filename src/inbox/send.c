@@ -25,13 +25,6 @@ enum
 	ARG_CONSUMER
 };
 
-/* The search for the claim that the arguments name. */
-typedef struct ClaimChoice
-{
-	IdemKey		wanted;			/* IDEM_NO_CONSUMER and 0 match any */
-	IdemKey		chosen;			/* message_id is 0 until one is found */
-} ClaimChoice;
-
 /* Errors: 22004 if null, 54000 above the limit. */
 static Size
 check_size(FunctionCallInfo fcinfo, int argno, const char *name, int limit)
@@ -77,73 +70,42 @@ check_message(FunctionCallInfo fcinfo)
 				 errhint("Pass NULL for no headers.")));
 }
 
-static bool
-matches(const IdemKey *pattern, const IdemKey *key)
+/*
+ * Find the one claim that is wanted; IDEM_NO_CONSUMER and a message id of 0
+ * match any.  Returns NULL if there is none.
+ *
+ * Error: 21000 if there are more.
+ */
+static const IdemKey *
+choose_claim(const IdemKey *wanted)
 {
-	return (pattern->consumer_id == IDEM_NO_CONSUMER ||
-			pattern->consumer_id == key->consumer_id) &&
-		(pattern->message_id == 0 ||
-		 idem_message_id_compare(pattern->message_id, key->message_id) == 0);
-}
+	bool		any_consumer = wanted->consumer_id == IDEM_NO_CONSUMER;
+	const RememberedClaim *claim = NULL;
+	const IdemKey *chosen = NULL;
 
-static void
-report_several_claims(void)
-{
-	ereport(ERROR,
-			(errcode(ERRCODE_CARDINALITY_VIOLATION),
-			 errmsg("transaction holds several claims to send under"),
-			 errhint("Choose one by passing message_id and consumer.")));
-}
-
-/* Take a claim into account; true if there is no need to look further. */
-static bool
-consider(ClaimChoice *choice, const IdemKey *key, bool is_position)
-{
-	bool		found = choice->chosen.message_id != 0;
-
-	/* A record may have been forgotten since, and even claimed again. */
-	if (!matches(&choice->wanted, key) ||
-		(found && matches(&choice->chosen, key)) ||
-		!(is_position || idem_completed_here(key)))
-		return false;
-	if (found)
-		report_several_claims();
-	choice->chosen = *key;
-	return choice->wanted.consumer_id != IDEM_NO_CONSUMER &&
-		choice->wanted.message_id != 0;
-}
-
-/* Find the one claim that is wanted.  Error: 21000 if there are more. */
-static bool
-choose_claim(ClaimChoice *choice)
-{
-	const IdemKey *wanted = &choice->wanted;
-	List	   *attempts = idem_completed_attempts();
-	int			n;
-	const RememberedClaim *claims = idem_remembered_claims(&n);
-
-	for (int i = list_length(attempts) - 1; i >= 0; i--)
+	while ((claim = idem_previous_claim(claim, wanted->message_id)) != NULL)
 	{
-		if (consider(choice, list_nth(attempts, i), false))
-			return true;
-	}
-	for (int i = n - 1; i >= 0; i--)
-	{
-		if (claims[i].kind != IDEM_KIND_TWO_PHASE &&
-			!idem_claim_is_released(&claims[i]) &&
-			consider(choice, &claims[i].key, claims[i].kind == IDEM_KIND_POSITION))
-			return true;
-	}
+		const IdemKey *key = &claim->key;
 
-	/* Beyond what is remembered, only the record or the stream can tell. */
-	if (idem_claims_overflowed(NULL) ||
-		list_length(attempts) == IDEM_MAX_COMPLETED_ATTEMPTS)
-	{
-		if (wanted->consumer_id == IDEM_NO_CONSUMER || wanted->message_id == 0)
-			report_several_claims();
-		return consider(choice, wanted, idem_position_claimed_here(wanted));
+		if (claim->kind == IDEM_KIND_TWO_PHASE || claim->state == IDEM_CLAIM_RELEASED ||
+			!(any_consumer || key->consumer_id == wanted->consumer_id))
+			continue;
+
+		/* A record may have been forgotten since, and even claimed again. */
+		if ((chosen != NULL && chosen->consumer_id == key->consumer_id &&
+			 idem_message_id_compare(chosen->message_id, key->message_id) == 0) ||
+			!(claim->kind == IDEM_KIND_POSITION || idem_completed_here(key)))
+			continue;
+		if (chosen != NULL)
+			ereport(ERROR,
+					(errcode(ERRCODE_CARDINALITY_VIOLATION),
+					 errmsg("transaction holds several claims to send under"),
+					 errhint("Choose one by passing message_id and consumer.")));
+		chosen = key;
+		if (!any_consumer && wanted->message_id != 0)
+			break;
 	}
-	return choice->chosen.message_id != 0;
+	return chosen;
 }
 
 /*
@@ -155,7 +117,8 @@ choose_claim(ClaimChoice *choice)
 static IdemKey
 claim_arg(FunctionCallInfo fcinfo)
 {
-	ClaimChoice choice = {.wanted.consumer_id = IDEM_NO_CONSUMER};
+	IdemKey		wanted = {.consumer_id = IDEM_NO_CONSUMER};
+	const IdemKey *chosen;
 	IdemConsumer consumer;
 	IdemCall	call;
 	bool		known = true;
@@ -165,7 +128,7 @@ claim_arg(FunctionCallInfo fcinfo)
 		idem_call_start(&call, "idem_send()", fcinfo, -1, ARG_CONSUMER, true);
 		known = idem_consumer_find(call.consumer_name, &consumer);
 		if (known)
-			choice.wanted.consumer_id = consumer.id;
+			wanted.consumer_id = consumer.id;
 		idem_call_end(&call);
 	}
 	if (!PG_ARGISNULL(ARG_MESSAGE_ID))
@@ -173,18 +136,19 @@ claim_arg(FunctionCallInfo fcinfo)
 		idem_call_take_message(&call, PG_GETARG_DATUM(ARG_MESSAGE_ID),
 							   idem_id_type(get_fn_expr_argtype(fcinfo->flinfo,
 																ARG_MESSAGE_ID)));
-		choice.wanted.message_id = call.message_id;
+		wanted.message_id = call.message_id;
 	}
 
-	if (!known || !choose_claim(&choice))
+	chosen = known ? choose_claim(&wanted) : NULL;
+	if (chosen == NULL)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("transaction holds no claim to send under"),
 				 errhint("Claim, or complete the attempt, in this transaction first. After a duplicate, call idem_unsent().")));
 	if (PG_ARGISNULL(ARG_CONSUMER))
-		(void) idem_consumer_find(idem_consumer_name(choice.chosen.consumer_id),
+		(void) idem_consumer_find(idem_consumer_name(chosen->consumer_id),
 								  &consumer);
-	return choice.chosen;
+	return *chosen;
 }
 
 /*

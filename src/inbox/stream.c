@@ -12,8 +12,6 @@
 #include "inbox/inbox_internal.h"
 #include "table/stream_table.h"
 
-#include <ctype.h>
-
 #include "access/htup_details.h"
 #include "access/table.h"
 #include "access/xact.h"
@@ -271,7 +269,8 @@ static void
 track(const PositionClaim *claim, IdemOutcome outcome)
 {
 	if (outcome == IDEM_CLAIMED)
-		idem_remember_position(&claim->base.key, claim->base.call.consumer_name);
+		idem_remember_claim(&claim->base.key, claim->base.call.consumer_name,
+							IDEM_KIND_POSITION, 0);
 	else
 		(void) idem_claim_answer(&claim->base, outcome);
 }
@@ -380,46 +379,6 @@ idem_claim_positions(PG_FUNCTION_ARGS)
 	return (Datum) 0;
 }
 
-/* Split "stream@position"; false if the id has another form. */
-static bool
-parse_position(Datum message_id, text **stream, int64 *position)
-{
-	const char *id = idem_message_id_text(message_id);
-	const char *at = strrchr(id, '@');
-	char	   *end;
-
-	if (at == NULL || !isdigit((unsigned char) at[1]))
-		return false;
-	*stream = cstring_to_text_with_len(id, (int) (at - id));
-	errno = 0;
-	*position = strtoi64(at + 1, &end, 10);
-	return errno == 0 && *end == '\0';
-}
-
-/*
- * Does the key name a position that this transaction claimed?  If there are too
- * many claims to tell, assume so for any position passed by a stream that it
- * moved: a wrong "no" could lose the message.
- */
-bool
-idem_position_claimed_here(const IdemKey *key)
-{
-	IdemStream	stream = {.consumer_id = key->consumer_id};
-	int64		position;
-
-	if (idem_remembered_claim(key, IDEM_KIND_POSITION) != NULL)
-		return true;
-	if (!idem_claims_overflowed(&key->consumer_id) ||
-		!OidIsValid(idem_relation(IDEM_STREAM_TABLE)) ||
-		!parse_position(key->message_id, &stream.name, &position))
-		return false;
-
-	stream.table = idem_table_open(IDEM_STREAM_TABLE, AccessShareLock);
-	idem_stream_read(&stream);
-	table_close(stream.table, AccessShareLock);
-	return moved_here(&stream) && position <= stream.position;
-}
-
 /*
  * idem_dead_position(stream text, stream_position bigint, consumer text,
  *					  reason text, payload jsonb, after bigint) → idem_outcome
@@ -438,7 +397,8 @@ idem_dead_position(PG_FUNCTION_ARGS)
 
 	claim.after = after_arg(fcinfo, 5);
 	outcome = advance(&claim, &position, 1);
-	if (outcome == IDEM_DUPLICATE && idem_position_claimed_here(&claim.base.key))
+	if (outcome == IDEM_DUPLICATE &&
+		idem_remembered_claim(&claim.base.key, IDEM_KIND_POSITION) != NULL)
 		outcome = IDEM_CLAIMED;
 	if (outcome == IDEM_CLAIMED)
 		idem_dead_letter(&claim.base, IDEM_KIND_POSITION, reason,

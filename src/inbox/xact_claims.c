@@ -3,9 +3,10 @@
  * xact_claims.c
  *	  Tracks the claims of the current transaction; idem_claims().
  *
- * All claims are counted (tally.c), but only the first IDEM_MAX_REMEMBERED are
- * remembered by key, so memory use is bounded.  Rolling back to a savepoint
- * undoes the claims, completions and releases made since.
+ * Claims are kept in an array, oldest first, which grows with the transaction.
+ * The hash table over it is filled by the first lookup by id, so a transaction
+ * that needs none pays nothing for it.  Rolling back to a savepoint undoes the
+ * claims, completions and releases made since, without visiting the others.
  *
  *-------------------------------------------------------------------------
  */
@@ -14,6 +15,7 @@
 #include "watch/watch.h"
 
 #include "access/xact.h"
+#include "common/hashfn.h"
 #include "funcapi.h"
 #include "miscadmin.h"
 #include "utils/builtins.h"
@@ -27,9 +29,21 @@
  */
 #define MAX_LISTED 100
 
+/* What to restore if a subtransaction rolls back. */
+typedef struct ClaimUndo
+{
+	SubTransactionId subid;
+	int			claim;			/* whose state, or -1 for completed_before */
+	int			value;
+} ClaimUndo;
+
 static RememberedClaim *remembered = NULL;
 static int	nremembered = 0;
-static int	max_remembered = 0;
+static int	max_remembered = 0; /* a power of two */
+static int	completed_before = 0;	/* the claims before it are not open */
+static int *buckets = NULL;		/* the latest claim of each, or -1 */
+static int	nhashed = 0;		/* claims that are in the buckets */
+static List *undo_log = NIL;	/* of ClaimUndo, oldest first */
 static Oid	consumers = InvalidOid; /* idem_consumer, as of the claims */
 static int	nlisted = 0;
 
@@ -43,35 +57,38 @@ keep_name(int32 consumer_id, const char *name)
 	return MemoryContextStrdup(TopTransactionContext, name);
 }
 
+/* Make room for a claim.  There are as many buckets as places for claims. */
 static void
-remember(const IdemKey *key, const char *consumer, IdemClaimKind kind,
-		 int32 attempt)
+grow(void)
+{
+	int			size = remembered == NULL ? 8 : 2 * max_remembered;
+
+	remembered = remembered == NULL
+		? palloc(size * sizeof(RememberedClaim))
+		: repalloc_huge(remembered, size * sizeof(RememberedClaim));
+	max_remembered = size;
+	if (buckets != NULL)
+		pfree(buckets);
+	buckets = NULL;
+	nhashed = 0;
+}
+
+/* Count and track a claim.  attempt is 0 if it has no number. */
+void
+idem_remember_claim(const IdemKey *key, const char *consumer,
+					IdemClaimKind kind, int32 attempt)
 {
 	RememberedClaim claim = {.key = *key,.kind = kind,.attempt = attempt};
 	MemoryContext context;
 
-	idem_tally_add(key->consumer_id, IDEM_COUNT_CLAIMED, 1);
-	idem_tally_add(key->consumer_id, kind == IDEM_KIND_TWO_PHASE
-				   ? IDEM_COUNT_BEGUN : IDEM_COUNT_UNDECLARED, 1);
-	if (nremembered == IDEM_MAX_REMEMBERED)
-	{
-		idem_tally_add(key->consumer_id, IDEM_COUNT_OVERFLOWED, 1);
-		return;
-	}
+	idem_tally_add(key->consumer_id, kind == IDEM_KIND_COMPLETION
+				   ? IDEM_COUNT_COMPLETED : IDEM_COUNT_CLAIMED, 1);
+	if (kind == IDEM_KIND_TWO_PHASE)
+		idem_tally_add(key->consumer_id, IDEM_COUNT_BEGUN, 1);
 
 	context = MemoryContextSwitchTo(TopTransactionContext);
-	if (remembered == NULL)
-	{
-		max_remembered = 8;
-		remembered = palloc(max_remembered * sizeof(RememberedClaim));
-	}
-	else if (nremembered == max_remembered)
-	{
-		int			size = Min(2 * max_remembered, IDEM_MAX_REMEMBERED);
-
-		remembered = repalloc(remembered, size * sizeof(RememberedClaim));
-		max_remembered = size;
-	}
+	if (nremembered == max_remembered)
+		grow();
 	consumers = idem_relation(IDEM_CONSUMER_TABLE);
 	claim.claimed_in = GetCurrentSubTransactionId();
 	claim.role = GetUserId();
@@ -81,64 +98,158 @@ remember(const IdemKey *key, const char *consumer, IdemClaimKind kind,
 	MemoryContextSwitchTo(context);
 }
 
-/* Track a claimed message.  attempt is 0 if it has no number. */
-void
-idem_remember_claim(const IdemKey *key, const char *consumer, bool two_phase,
-					int32 attempt)
+/* A claim by its number from 0; NULL if there is none. */
+RememberedClaim *
+idem_nth_claim(int n)
 {
-	idem_overflow_claim_written();
-	remember(key, consumer,
-			 two_phase ? IDEM_KIND_TWO_PHASE : IDEM_KIND_MESSAGE, attempt);
+	return n >= 0 && n < nremembered ? &remembered[n] : NULL;
 }
 
-/* Track a claimed stream position. */
-void
-idem_remember_position(const IdemKey *key, const char *consumer)
+/* The consumer is not hashed, because idem_send() may omit it. */
+static int *
+bucket_of(Datum message_id)
 {
-	remember(key, consumer, IDEM_KIND_POSITION, 0);
+	const char *id = DatumGetPointer(message_id);
+	uint32		hash = hash_bytes((const unsigned char *) VARDATA_ANY(id),
+								  VARSIZE_ANY_EXHDR(id));
+
+	return &buckets[hash & (max_remembered - 1)];
+}
+
+/* Add the claims made since the last lookup to the hash table. */
+static void
+hash_new_claims(void)
+{
+	if (buckets == NULL)
+	{
+		buckets = MemoryContextAllocHuge(TopTransactionContext,
+										 max_remembered * sizeof(int));
+		memset(buckets, -1, max_remembered * sizeof(int));
+	}
+	while (nhashed < nremembered)
+	{
+		int		   *bucket = bucket_of(remembered[nhashed].key.message_id);
+
+		remembered[nhashed].older = *bucket;
+		*bucket = nhashed++;
+	}
 }
 
 /*
- * The remembered claims, oldest first.  The array moves when a claim is added,
- * which a trigger can do during any write.
+ * Iterate backward over the claims with a message id, or over all if it is 0.
+ * claim is the previous result, or NULL to start.  Returns NULL at the end.
  */
 RememberedClaim *
-idem_remembered_claims(int *n)
+idem_previous_claim(const RememberedClaim *claim, Datum message_id)
 {
-	*n = nremembered;
-	return remembered;
+	int			i;
+
+	if (message_id == 0 || nremembered == 0)
+		return idem_nth_claim((claim != NULL ? (int) (claim - remembered) : nremembered) - 1);
+
+	hash_new_claims();
+	i = claim != NULL ? claim->older : *bucket_of(message_id);
+	while (i >= 0 &&
+		   idem_message_id_compare(remembered[i].key.message_id, message_id) != 0)
+		i = remembered[i].older;
+	return idem_nth_claim(i);
 }
 
 /* The latest unreleased claim with this key and kind, or NULL. */
 RememberedClaim *
 idem_remembered_claim(const IdemKey *key, IdemClaimKind kind)
 {
-	for (int i = nremembered - 1; i >= 0; i--)
-	{
-		RememberedClaim *claim = &remembered[i];
+	RememberedClaim *claim = NULL;
 
-		if (claim->kind == kind && !idem_claim_is_released(claim) &&
-			claim->key.consumer_id == key->consumer_id &&
-			idem_message_id_compare(claim->key.message_id,
-									key->message_id) == 0)
-			return claim;
+	while ((claim = idem_previous_claim(claim, key->message_id)) != NULL)
+	{
+		if (claim->kind == kind && claim->state != IDEM_CLAIM_RELEASED &&
+			claim->key.consumer_id == key->consumer_id)
+			break;
 	}
-	return NULL;
+	return claim;
 }
 
-/* Are any claims open?  Dropping the extension discards them. */
-bool
-idem_has_open_claims(void)
+static void
+log_undo(int claim, int value)
 {
-	return idem_tally_get(NULL, IDEM_COUNT_UNDECLARED) > 0 &&
-		SearchSysCacheExists1(RELOID, ObjectIdGetDatum(consumers));
+	MemoryContext context = MemoryContextSwitchTo(TopTransactionContext);
+	ClaimUndo  *undo = palloc(sizeof(ClaimUndo));
+
+	undo->subid = GetCurrentSubTransactionId();
+	undo->claim = claim;
+	undo->value = value;
+	undo_log = lappend(undo_log, undo);
+	MemoryContextSwitchTo(context);
+}
+
+/* Mark a claim as completed or released. */
+void
+idem_claim_set_state(RememberedClaim *claim, IdemClaimState state)
+{
+	/* Otherwise a rollback removes the claim itself. */
+	if (claim->claimed_in < GetCurrentSubTransactionId())
+		log_undo((int) (claim - remembered), claim->state);
+	claim->state = state;
+}
+
+/* Is this a one-transaction claim that still has to be completed? */
+bool
+idem_claim_is_open(const RememberedClaim *claim)
+{
+	return (claim->kind == IDEM_KIND_MESSAGE || claim->kind == IDEM_KIND_POSITION) &&
+		claim->state == IDEM_CLAIM_MADE && claim - remembered >= completed_before;
+}
+
+/* The number of the first claim that may be open. */
+int
+idem_completed_before(void)
+{
+	return completed_before;
+}
+
+/* Complete all claims; false if none was open. */
+bool
+idem_complete_all(void)
+{
+	int			last = nremembered - 1;
+	bool		any_open;
+
+	while (last >= completed_before && !idem_claim_is_open(&remembered[last]))
+		last--;
+	any_open = last >= completed_before;
+	if (completed_before < nremembered && IsSubTransaction())
+		log_undo(-1, completed_before);
+	completed_before = nremembered;
+	return any_open;
+}
+
+/*
+ * Count the open claims and, if there are any, set the first and the last.
+ * Dropping the extension discards them.
+ */
+int
+idem_open_claims(const RememberedClaim **first, const RememberedClaim **last)
+{
+	int			n = 0;
+
+	for (int i = completed_before; i < nremembered; i++)
+	{
+		if (!idem_claim_is_open(&remembered[i]))
+			continue;
+		*last = &remembered[i];
+		if (n++ == 0)
+			*first = *last;
+	}
+	return n > 0 && SearchSysCacheExists1(RELOID, ObjectIdGetDatum(consumers)) ? n : 0;
 }
 
 /* Tell idem_failing how a claim ended, unless idem_release() already has. */
 static void
 report_end(const RememberedClaim *claim, bool committed)
 {
-	if (committed ? idem_claim_is_released(claim) : claim->failure_counted)
+	if (claim->kind == IDEM_KIND_COMPLETION ||
+		(committed ? claim->state == IDEM_CLAIM_RELEASED : claim->failure_counted))
 		return;
 
 	/* A committed attempt has not succeeded yet. */
@@ -153,19 +264,29 @@ report_end(const RememberedClaim *claim, bool committed)
 void
 idem_claims_abort_sub(SubTransactionId subid)
 {
+	while (undo_log != NIL && ((ClaimUndo *) llast(undo_log))->subid >= subid)
+	{
+		ClaimUndo  *undo = llast(undo_log);
+
+		if (undo->claim < 0)
+			completed_before = undo->value;
+		else
+			remembered[undo->claim].state = undo->value;
+		undo_log = list_delete_last(undo_log);
+		pfree(undo);
+	}
 	while (nremembered > 0 && remembered[nremembered - 1].claimed_in >= subid)
 	{
 		RememberedClaim *claim = &remembered[--nremembered];
 
+		/* The latest claim is the first of its bucket. */
+		if (nhashed > nremembered)
+		{
+			*bucket_of(claim->key.message_id) = claim->older;
+			nhashed--;
+		}
 		report_end(claim, false);
 		pfree(DatumGetPointer(claim->key.message_id));
-	}
-	for (int i = 0; i < nremembered; i++)
-	{
-		if (remembered[i].completed_in >= subid)
-			remembered[i].completed_in = InvalidSubTransactionId;
-		if (remembered[i].released_in >= subid)
-			remembered[i].released_in = InvalidSubTransactionId;
 	}
 }
 
@@ -176,15 +297,15 @@ idem_claims_end(bool committed)
 	for (int i = 0; i < nremembered; i++)
 		report_end(&remembered[i], committed);
 	remembered = NULL;
-	nremembered = 0;
-	nlisted = 0;
-	idem_overflow_reset();
+	buckets = NULL;
+	undo_log = NIL;
+	nremembered = max_remembered = completed_before = nhashed = nlisted = 0;
 }
 
 /*
  * idem_claims() → setof (message_id text, consumer text, two_phase bool)
  *
- * The first 1000 claims of this transaction in order, except released ones.
+ * The claims of this transaction in order, except released ones.
  */
 PG_FUNCTION_INFO_V1(idem_claims);
 Datum
@@ -196,15 +317,15 @@ idem_claims(PG_FUNCTION_ARGS)
 	for (int i = 0; i < nremembered; i++)
 	{
 		const RememberedClaim *claim = &remembered[i];
-		Datum		values[] = {
-			idem_message_id_text_datum(claim->key.message_id),
-			CStringGetTextDatum(idem_consumer_name(claim->key.consumer_id)),
-			BoolGetDatum(claim->kind == IDEM_KIND_TWO_PHASE)
-		};
+		Datum		values[3];
 		bool		isnull[lengthof(values)] = {0};
 
-		if (!idem_claim_is_released(claim))
-			idem_row_put(rsinfo, lengthof(values), values, isnull);
+		if (claim->kind == IDEM_KIND_COMPLETION || claim->state == IDEM_CLAIM_RELEASED)
+			continue;
+		values[0] = idem_message_id_text_datum(claim->key.message_id);
+		values[1] = CStringGetTextDatum(idem_consumer_name(claim->key.consumer_id));
+		values[2] = BoolGetDatum(claim->kind == IDEM_KIND_TWO_PHASE);
+		idem_row_put(rsinfo, lengthof(values), values, isnull);
 	}
 	return (Datum) 0;
 }

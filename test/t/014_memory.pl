@@ -1,5 +1,5 @@
-# The memory of a session does not grow with the number of claims, in one
-# transaction nor over many.
+# A transaction keeps a small entry per claim until it ends.  Nothing else makes
+# the memory of a session grow with the number of calls.
 #
 # Tags: slow
 
@@ -18,15 +18,16 @@ my $node = IdemTest::new_node('main',
 # What a session holds, in bytes, all of its memory contexts together.
 my $memory = 'SELECT sum(total_bytes) FROM pg_backend_memory_contexts';
 
-# Once caches are filled, less than a byte a claim.
+# Once caches are filled, less than a byte a call, apart from those entries.
 my $claims = 100_000;
 my $allowed = 65536;
+my $entries = 200 * $claims;
 
 # Run SQL that calls something for the numbers from :from to :to, for some and
 # then for many, and compare the memory.
 sub memory_stays
 {
-	my ($name, $sql) = @_;
+	my ($name, $sql, $kept) = @_;
 	my $session = $node->background_psql('postgres');
 	my @bytes;
 
@@ -41,7 +42,7 @@ sub memory_stays
 		push @bytes, $session->query_safe($memory);
 	}
 	cmp_ok($bytes[1] - $bytes[0],
-		'<', $allowed, "$name: memory stays ($bytes[0], then $bytes[1])");
+		'<', $allowed + ($kept // 0), "$name: memory is within bounds ($bytes[0], then $bytes[1])");
 	$session->quit;
 	return;
 }
@@ -49,7 +50,7 @@ sub memory_stays
 my $count = q{SELECT count(*) FROM generate_series(:from, :to) i WHERE };
 
 memory_stays('claims in a transaction',
-	$count . q{idem_claim('a-' || i, 'memory') = 'claimed'});
+	$count . q{idem_claim('a-' || i, 'memory') = 'claimed'}, $entries);
 is($node->safe_psql('postgres', 'SELECT count(*) FROM idem_inbox'),
 	0, 'that transaction did not commit');
 memory_stays('claims in autocommit',
@@ -60,14 +61,14 @@ $node->safe_psql('postgres', 'SELECT idem_pack()');
 memory_stays('a packed duplicate with a fingerprint',
 	$count . q{idem_claim('b-' || i, 'memory', '\x01') = 'duplicate'});
 memory_stays('two-phase records in a transaction',
-	$count . q{(idem_begin('c-' || i, 'memory', '\x01')).outcome = 'claimed'});
+	$count . q{(idem_begin('c-' || i, 'memory', '\x01')).outcome = 'claimed'}, $entries);
 memory_stays('two-phase records in autocommit',
 	$count . q{(idem_begin('c-' || i, 'memory', '\x01')).outcome = 'claimed'});
 
 # Phase two of what was begun before: PostgreSQL itself keeps a word for each
 # row that a transaction both inserts and updates.
 memory_stays('completions in a transaction',
-	$count . q{idem_complete('c-' || i, 'memory', '1')});
+	$count . q{idem_complete('c-' || i, 'memory', '1')}, $entries);
 memory_stays('looking',
 	$count . q{idem_seen('b-' || i, 'memory')
 			   AND EXISTS (SELECT FROM idem_status('b-' || i, 'memory'))});
@@ -79,16 +80,16 @@ memory_stays(
 			PERFORM idem_claim('d-' || i, 'memory');
 		END LOOP;
 	END
-	$$});
+	$$}, $entries);
 
 # While the statement runs, too: what it holds in the end and near its start.
 is( $node->safe_psql(
 		'postgres', qq{
-	SELECT max(bytes) - min(bytes) < $allowed
+	SELECT max(bytes) - min(bytes) < $entries
 	FROM (SELECT CASE WHEN i IN (2000, $claims) THEN ($memory) END AS bytes
 		  FROM generate_series(1, $claims) i
 		  WHERE idem_claim('e-' || i, 'memory') = 'claimed') s}),
-	't', 'claims in one statement: memory stays');
+	't', 'claims in one statement: only their entries stay');
 
 $node->stop;
 done_testing();

@@ -21,7 +21,7 @@ SELECT sum(total_bytes) FROM pg_backend_memory_contexts;
 COMMIT;
 SQL
 is($claimed, $streams, 'each stream takes its first version');
-cmp_ok($bytes, '<', 8 * $streams, 'the transaction keeps nothing per stream');
+cmp_ok($bytes, '<', 200 * $streams, 'the transaction keeps only a small entry per claim');
 
 is($node->safe_psql('postgres', <<"SQL"), "0|out_of_order\n1|claimed\n2|duplicate", 'each has its own order');
 SELECT DISTINCT i % 3, idem_claim_position('order-' || i, 2, 'c', after => 1)

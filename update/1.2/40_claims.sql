@@ -1,0 +1,3 @@
+-- @comment idem_claims
+-- @comment idem_complete
+-- @comment idem_finish
