@@ -40,6 +40,7 @@ fresh()
     sql -c "SET client_min_messages = warning" \
         -c "DROP DATABASE IF EXISTS shop WITH (FORCE)" -c "CREATE DATABASE shop"
     export PGDATABASE=shop
+    sql -f "$here/../test/lib/maintain.sql"
     sql >/dev/null <<SQL
 SET client_min_messages = warning;
 CREATE EXTENSION idem_inbox;
@@ -143,10 +144,9 @@ clean()
             sql <<'SQL'
 DO $$
 BEGIN
-	-- Unlike idem_age(), this rewrites no records.
 	PERFORM idem_maintain();
 	PERFORM idem_pack();
-	UPDATE idem_ring SET skipped = skipped - '1 year', current_age = '1 year';
+	CALL test.advance_clock('1 year');
 	WHILE idem_maintain() <> 'nothing' LOOP
 		COMMIT;
 	END LOOP;

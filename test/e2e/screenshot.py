@@ -37,10 +37,6 @@ SELECT idem_claim('slow at {}', 'warehouse');
 SELECT pg_sleep(2);
 COMMIT
 """
-# idem_age() would also end the leases, and wait for the consumers.
-OLDER = """
-UPDATE idem_ring SET skipped = skipped - '8 hours', current_age = current_age + '8 hours'
-"""
 
 
 def load(name, script, rate):
@@ -53,6 +49,8 @@ def load(name, script, rate):
 
 def happen(inbox):
     """Some minutes that look like days."""
+    with open(TOP + "/test/lib/maintain.sql", encoding="utf-8") as procedures:
+        inbox.execute(procedures.read())
     for claims, mails in HOURS:
         running = [load("claim", CLAIM, claims), load("mail", MAIL, mails)]
         while running[0].poll() is None:
@@ -60,7 +58,7 @@ def happen(inbox):
             copies = [subprocess.Popen(slow, stdout=subprocess.DEVNULL) for _ in range(2)]
             for copy in copies:
                 copy.wait()
-            inbox.execute(OLDER)
+            inbox.execute("CALL test.advance_clock('8 hours')")
             inbox.execute("SELECT idem_maintain()")
         for process in running:
             assert process.wait() == 0, process.args

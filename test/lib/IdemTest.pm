@@ -129,10 +129,9 @@ sub create_keep_turning
 	my ($node) = @_;
 	my $make_due = $portable
 	  ? 'DELETE FROM idem_sweep'
-	  : q{PERFORM idem_pack();
-		UPDATE idem_ring SET skipped = skipped - '24 h', current_age = current_age + '24 h',
-							 previous_age = previous_age + '24 h'};
+	  : q{PERFORM idem_pack(); CALL test.advance_clock('24 h')};
 
+	create_maintenance_loop($node) unless $portable;
 	$node->safe_psql('postgres', sprintf(<<'SQL', $make_due));
 CREATE PROCEDURE keep_turning(pause float8) LANGUAGE plpgsql AS $$
 BEGIN

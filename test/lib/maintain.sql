@@ -1,4 +1,4 @@
--- The tests' maintenance loop.  Regression and isolation tests get it from
+-- The tests' maintenance procedures.  Regression and isolation tests get them from
 -- test/lib/launcher, TAP tests from IdemTest::create_maintenance_loop.
 SET client_min_messages = warning;
 CREATE SCHEMA IF NOT EXISTS test;
@@ -24,6 +24,22 @@ BEGIN
 		END IF;
 	END LOOP;
 	RAISE 'maintenance does not end: %', step;
+END
+$$;
+
+-- Advances the inbox's clock.  Unlike idem_age(), this ends no lease, waits for
+-- no claim and rewrites no record.  Without the new mark, rows written before the
+-- next step would age by this much too.  Old marks go, to stay below IDEM_MAX_MARKS.
+CREATE OR REPLACE PROCEDURE test.advance_clock(elapsed interval)
+LANGUAGE plpgsql AS $$
+BEGIN
+	LOCK idem_ring IN SHARE UPDATE EXCLUSIVE MODE;
+	UPDATE idem_ring
+	SET skipped = skipped - elapsed,
+		current_age = current_age + elapsed,
+		previous_age = previous_age + elapsed,
+		turned_at = turned_at[cardinality(turned_at) - 90:] || clock_timestamp(),
+		turned_skipped = turned_skipped[cardinality(turned_at) - 90:] || (skipped - elapsed);
 END
 $$;
 

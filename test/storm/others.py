@@ -56,16 +56,6 @@ class Packer(Other):
     setup = ("SET lock_timeout = '1s'",)
     turns, batch = 0, None
 
-    # idem_age() would also end leases, and wait for every open claim.  Without
-    # the mark, rows written before the next step would age by this much too.
-    ADVANCE = """
-        LOCK idem_ring IN SHARE UPDATE EXCLUSIVE MODE;
-        UPDATE idem_ring
-        SET skipped = skipped - %(by)s, current_age = current_age + %(by)s,
-            previous_age = previous_age + %(by)s,
-            turned_at = turned_at[cardinality(turned_at) - 90:] || clock_timestamp(),
-            turned_skipped = turned_skipped[cardinality(turned_at) - 90:] || (skipped - %(by)s)"""
-
     def turn(self):
         # A step packs by itself once there are enough rows of some age.
         by_step = self.random.random() < 0.1
@@ -74,7 +64,7 @@ class Packer(Other):
         if not by_step:
             rows = self.attempt("idem_pack", "SELECT idem_pack()")
             self.count("records packed by idem_pack()", rows[0][0] if rows else 0)
-        self.attempt("age", self.ADVANCE, {"by": "1 hour" if by_step else "10 min"})
+        self.attempt("age", "CALL test.advance_clock(%s)", ("1 hour" if by_step else "10 min",))
         self.steps()
         self.pause(0.1)
 

@@ -11,6 +11,7 @@ import shutil
 import sys
 import time
 from collections import Counter
+from pathlib import Path
 
 import check
 import others
@@ -41,6 +42,7 @@ SETUP = """
     CREATE EXTENSION idem_inbox;
     CREATE EXTENSION amcheck;
     CREATE TABLE effect (txn text, op int, verb text, consumer text, message_id text, attempt int)"""
+PROCEDURES = (Path(__file__).parent / "../lib/maintain.sql").read_text(encoding="utf-8")
 
 
 def guarded(work):
@@ -64,6 +66,7 @@ class Round:
         for database in self.databases:
             server.execute("CREATE DATABASE " + database)
             server.execute(SETUP, database)
+            server.execute(PROCEDURES, database)
             for consumer in CONSUMERS:
                 server.execute("SELECT idem_register(%s, retention => '10 years', renew => %s)",
                                database, (consumer, consumer != "pay"))

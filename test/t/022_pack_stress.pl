@@ -28,6 +28,7 @@ my $clients = 8;
 my $node = IdemTest::new_node('stress',
 	conf => [ 'deadlock_timeout = 50ms', 'max_connections = 20' ]);
 
+IdemTest::create_maintenance_loop($node);
 $node->safe_psql('postgres', <<'SQL');
 SELECT idem_register('ledger.book', retention => '20 days');
 
@@ -104,7 +105,7 @@ DECLARE
 	today bigint := nextval('latest_day');
 	packed bigint := idem_pack();
 BEGIN
-	UPDATE idem_ring SET skipped = skipped - '24 h', current_age = current_age + '24 h';
+	CALL test.advance_clock('24 h');
 	INSERT INTO step VALUES (today, idem_maintain(), packed);
 END
 $$;

@@ -21,6 +21,9 @@ use Test::More;
 use Time::HiRes qw(sleep time);
 
 my $seconds = $ENV{STRESS_SECONDS} || 60;
+my $seed = $ENV{RANDOM_SEED} || 1;
+srand $seed;
+note "RANDOM_SEED=$seed";
 my $consumers = 4;
 my $reconcilers = 3;
 
@@ -38,6 +41,7 @@ my $stall = 0.4;
 # happened.  "who" is one attempt by one process.
 #
 my $node = IdemTest::new_node('main', conf => ['max_connections = 50']);
+IdemTest::create_maintenance_loop($node);
 $node->safe_psql(
 	'postgres', qq{
 	-- records in progress and completed ones both outlive the test
@@ -344,10 +348,11 @@ sub reconciler
 sub start
 {
 	my ($work, @arguments) = @_;
+	my $own_seed = int rand 2**31;
 	my $pid = fork() // die "could not fork: $!";
 
 	return $pid if $pid > 0;
-	srand;
+	srand $own_seed;
 	$SIG{TERM} = $SIG{INT} = 'DEFAULT';
 	eval { $work->(@arguments); 1 } or do
 	{
@@ -409,8 +414,7 @@ while (time() < $started + $seconds)
 	foreach (1 .. 2)
 	{
 		$steps{records} += $maintenance->ask('SELECT idem_pack()');
-		$maintenance->ask(
-			q{UPDATE idem_ring SET skipped = skipped - '12 h', current_age = current_age + '12 h'});
+		$maintenance->ask(q{CALL test.advance_clock('12 h')});
 		$steps{ $maintenance->ask('SELECT idem_maintain()') }++;
 		sleep(rand 0.06);
 	}
