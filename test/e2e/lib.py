@@ -1,5 +1,6 @@
 """What the end-to-end tests share: results, waiting, processes to kill."""
 import os
+import random
 import signal
 import subprocess
 import sys
@@ -11,6 +12,7 @@ TOP = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))
 EXAMPLES = TOP + "/examples"
 SANDBOX = os.environ["SANDBOX"]
 failures = 0
+random.seed(os.environ.get("RANDOM_SEED", "1"))
 
 
 def ok(condition, name, detail=""):

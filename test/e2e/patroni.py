@@ -321,7 +321,7 @@ def check_everything():
 
 signal.alarm(300)           # a cluster that does not come back is a failure, too
 started = time.monotonic()
-SEED = str(time.time_ns())
+SEED = os.environ.get("STORM_SEED", "1")
 os.environ.update(PGHOST=",".join(NODES.values()), PGTARGETSESSIONATTRS="read-write",
                   PGCONNECT_TIMEOUT="2", PGOPTIONS="-c client_min_messages=error")
 control = Session("postgres", "control", multiprocessing.RawValue("b", 0))

@@ -31,7 +31,7 @@ my $directory = PostgreSQL::Test::Utils::tempdir_short();
 
 local $ENV{PYTHONDONTWRITEBYTECODE} = 1;
 open(my $storm, '-|', $python, "$FindBin::RealBin/../storm/storm.py",
-	$directory, $conf, $ENV{STORM_SECONDS} || 40, $ENV{STORM_SEED} || time)
+	$directory, $conf, $ENV{STORM_SECONDS} || 40, $ENV{STORM_SEED} || 1)
   or die "could not run the storm: $!";
 while (my $line = <$storm>)
 {

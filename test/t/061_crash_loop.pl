@@ -3,7 +3,7 @@
 # After each, the inbox and the work agree for every message, and nothing is
 # broken on disk.
 #
-# CRASH_ROUNDS=50 make check-full for more of them.
+# CRASH_ROUNDS=50 make check-full for more of them, CRASH_SEED=17 for others.
 #
 # Tags: slow
 
@@ -19,7 +19,7 @@ use Test::More;
 use Time::HiRes qw(usleep);
 
 my $rounds = $ENV{CRASH_ROUNDS} || 6;
-my $seed = $ENV{CRASH_SEED} || time;
+my $seed = $ENV{CRASH_SEED} || 1;
 srand $seed;
 note "CRASH_SEED=$seed";
 

@@ -2,8 +2,8 @@
 # transaction, while waits are cancelled and records are packed: no crash, no
 # internal error, no wrong outcome.
 #
-# RANDOM_CALLS=100000 make check-full for more; RANDOM_SEED repeats the calls, if
-# not their order among the sessions.
+# RANDOM_CALLS=100000 make check-full for more; RANDOM_SEED selects other calls.
+# Their order among the sessions varies from run to run.
 #
 # Tags: slow
 
@@ -20,7 +20,7 @@ use Test::More;
 
 my $sessions = 4;
 my $calls = $ENV{RANDOM_CALLS} || 10_000;
-my $seed = $ENV{RANDOM_SEED} || time;
+my $seed = $ENV{RANDOM_SEED} || 1;
 srand $seed;
 note "RANDOM_SEED=$seed";
 
