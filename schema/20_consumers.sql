@@ -25,7 +25,7 @@ COMMENT ON COLUMN idem_consumer.lease IS
 COMMENT ON COLUMN idem_consumer.owner IS
 'the role whose members may act for this consumer, by name';
 COMMENT ON COLUMN idem_consumer.renew IS
-'whether a record''s retention begins anew when a duplicate is delivered';
+'whether a record''s retention restarts when a duplicate is delivered';
 COMMENT ON COLUMN idem_consumer.created_at IS
 'infinity: idem_unregister() is about to delete the consumer';
 COMMENT ON COLUMN idem_consumer.tracked_since IS
@@ -34,7 +34,7 @@ SELECT pg_catalog.pg_extension_config_dump('idem_consumer', '');
 SELECT pg_catalog.pg_extension_config_dump('idem_consumer_consumer_id_seq', '');
 
 -- Backends cache the consumers and the ring's view; whoever writes these
--- tables (a person, a restore, a subscription) must make them read anew.
+-- tables (an operator, a restore, a subscription) must invalidate that cache.
 CREATE FUNCTION idem_invalidate() RETURNS trigger
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_invalidate() IS
@@ -57,7 +57,7 @@ CREATE FUNCTION idem_register(
 ) RETURNS void
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_register(text, interval, interval, name, bool) IS
-'creates a consumer or changes its policy; what is NULL stays as it is, in a new consumer as the settings say. retention: how long its records are kept if longer than idem_inbox.retention; lease: of attempts that name none; owner: the role whose members may act for it, of a new consumer the current role; renew: whether retention begins anew at each duplicate. To go back to a setting, set the column of idem_consumer to NULL. Errors: 42501 if the current role is no member of the present or the new owner, 42704 for an unknown role';
+'creates a consumer or changes its policy; what is NULL stays as it is, in a new consumer as the settings say. retention: how long its records are kept if longer than idem_inbox.retention; lease: of attempts that name none; owner: the role whose members may act for it, of a new consumer the current role; renew: whether retention restarts at each duplicate. To go back to a setting, set the column of idem_consumer to NULL. Errors: 42501 if the current role is no member of the present or the new owner, 42704 for an unknown role';
 REVOKE ALL ON FUNCTION idem_register(text, interval, interval, name, bool) FROM PUBLIC;
 
 CREATE PROCEDURE idem_unregister(consumer text, unfinished bool DEFAULT false)

@@ -205,7 +205,7 @@ idem_check_result_columns(TupleDesc desc, int columns)
 				 errmsg("the library and the SQL objects of extension \"idem_inbox\" are of different versions"),
 				 errdetail("The function was created with %d result columns, the library returns %d.",
 						   desc->natts, columns),
-				 errhint("Run ALTER EXTENSION idem_inbox UPDATE if that has not been done, and connect anew.")));
+				 errhint("Run ALTER EXTENSION idem_inbox UPDATE if that has not been done, and reconnect.")));
 }
 
 /* Add a row to the result of a function. */

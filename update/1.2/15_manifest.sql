@@ -28,6 +28,7 @@ $$;
 
 -- @comment idem_manifest
 -- @comment idem_consumer
+-- @comment idem_register
 -- @create idem_manifest_id
 -- @create idem_manifest_name
 -- @create idem_note_consumer()
