@@ -176,6 +176,7 @@ extern int64 idem_sequence_last(IdemRelation name);
 extern int64 idem_sequence_next(IdemRelation name);
 
 /* wait.c */
+extern void idem_sleep(long ms, uint32 wait_event);
 extern bool idem_pause(const IdemPatience *patience, long *pause,
 					   uint32 wait_event);
 extern void idem_wait_for_older(void);

@@ -16,6 +16,16 @@
 
 #define MAX_POLL_MS 16
 
+/* Sleep until the time is up or the latch is set. */
+void
+idem_sleep(long ms, uint32 wait_event)
+{
+	(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH,
+					 ms, wait_event);
+	ResetLatch(MyLatch);
+	CHECK_FOR_INTERRUPTS();
+}
+
 /*
  * Sleep between two polls; false if the timeout has expired.
  *
@@ -32,11 +42,7 @@ idem_pause(const IdemPatience *patience, long *pause, uint32 wait_event)
 	if (left <= 0)
 		return false;
 
-	(void) WaitLatch(MyLatch,
-					 WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH,
-					 Min(left, *pause), wait_event);
-	ResetLatch(MyLatch);
-	CHECK_FOR_INTERRUPTS();
+	idem_sleep(Min(left, *pause), wait_event);
 	*pause = Min(*pause * 2, MAX_POLL_MS);
 	return true;
 }

@@ -38,7 +38,6 @@
 #include "postmaster/bgworker.h"
 #include "postmaster/interrupt.h"
 #include "storage/ipc.h"
-#include "storage/latch.h"
 #include "storage/sinval.h"
 #include "tcop/tcopprot.h"
 #include "utils/builtins.h"
@@ -316,12 +315,7 @@ end_visit(Known *this, int timeout_ms)
 			this->quiet = false;
 			return false;
 		}
-		(void) WaitLatch(MyLatch,
-						 WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH,
-						 (long) left + 1,
-						 idem_wait_event(&wait_event, "IdemInboxLauncher"));
-		ResetLatch(MyLatch);
-		CHECK_FOR_INTERRUPTS();
+		idem_sleep((long) left + 1, idem_wait_event(&wait_event, "IdemInboxLauncher"));
 	}
 
 	note_outcome(this, dsm_segment_address(this->segment));
@@ -460,12 +454,7 @@ idem_launcher_main(Datum arg)
 		pgstat_report_activity(STATE_IDLE, idem_worker
 							   ? "waiting for idem_inbox.naptime to pass"
 							   : "idem_inbox.worker is off");
-		(void) WaitLatch(MyLatch,
-						 WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH,
-						 (long) left + 1,
-						 idem_wait_event(&wait_event, "IdemInboxLauncher"));
-		ResetLatch(MyLatch);
-		CHECK_FOR_INTERRUPTS();
+		idem_sleep((long) left + 1, idem_wait_event(&wait_event, "IdemInboxLauncher"));
 		ProcessCatchupInterrupt();
 
 		if (ConfigReloadPending)

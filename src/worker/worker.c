@@ -19,7 +19,6 @@
 #include "miscadmin.h"
 #include "pgstat.h"
 #include "postmaster/bgworker.h"
-#include "storage/latch.h"
 #include "tcop/tcopprot.h"
 #include "utils/guc.h"
 #include "utils/memutils.h"
@@ -210,12 +209,7 @@ wait_for_step(double started)
 	if (due <= 0 || due >= left)
 		return false;
 
-	(void) WaitLatch(MyLatch,
-					 WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH,
-					 (long) due + 1,
-					 idem_wait_event(&wait_event, "IdemInboxWorker"));
-	ResetLatch(MyLatch);
-	CHECK_FOR_INTERRUPTS();
+	idem_sleep((long) due + 1, idem_wait_event(&wait_event, "IdemInboxWorker"));
 	return true;
 }
 
