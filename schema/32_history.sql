@@ -68,5 +68,5 @@ CREATE VIEW idem_segments AS
 						  '1 microsecond'::pg_catalog.interval)) c(elapsed, unit)
 	WHERE s.records IS NOT NULL;
 COMMENT ON VIEW idem_segments IS
-'the segments of packed records: how many records and consumers each has, its size when it was written, the group whose filter covers it, and the ages of its records at the last maintenance run';
+'the segments of packed records: how many records and consumers each has, its size when it was written, the group it belongs to, and the ages of its records at the last maintenance run';
 GRANT SELECT ON idem_segments TO pg_monitor;

@@ -62,6 +62,48 @@ TABLE tree;
 SELECT claim(1, 70);
 
 --
+-- Groups of ordered ids need no filter, even if neighbors overlap
+--
+SELECT idem_reset();
+CREATE FUNCTION ordered(i int) RETURNS uuid LANGUAGE sql
+	RETURN (lpad(to_hex(i), 12, '0') || left(md5(i::text), 20))::uuid;
+DO $$
+BEGIN
+	FOR i IN 0..63 LOOP
+		-- every third id arrives half a segment late
+		PERFORM idem_claim(ordered(2 * (j + (j % 3 > 0)::int * 150)), 'c')
+		FROM generate_series(i * 300, i * 300 + 299) j;
+		COMMIT;
+		CALL test.pack();
+		CALL test.maintain('4 hours');
+	END LOOP;
+END
+$$;
+TABLE tree;
+SELECT max(filter_keys) FROM idem_history_segment WHERE records IS NULL;
+SELECT idem_claim(message_id::uuid, 'c') AS outcome, count(*) FROM idem_inbox GROUP BY 1;
+SELECT count(*) < 20 FROM generate_series(1, 38400, 10) i WHERE NOT idem_filter_denies(2, 'c', ordered(i));
+SELECT idem_forget(ordered(600), 'c');
+SELECT idem_pack(), idem_seen(ordered(600), 'c'), idem_accept_load();
+TABLE tree;
+
+-- random ids that follow get a filter again
+DO $$
+BEGIN
+	FOR i IN 0..3 LOOP
+		PERFORM claim(i * 300 + 1, i * 300 + 300);
+		COMMIT;
+		CALL test.pack();
+		CALL test.maintain();
+	END LOOP;
+END
+$$;
+SELECT max(filter_keys) FROM idem_history_segment WHERE records IS NULL;
+CALL test.maintain('15 days');
+TABLE tree;
+DROP FUNCTION ordered;
+
+--
 -- With little memory, a pass takes several steps, each with its own segment
 --
 SELECT idem_reset();

@@ -47,13 +47,13 @@ typedef struct Part
 static inline uint32
 count_lines(const IdemNode *node)
 {
-	return (uint32) (node->filter_keys / KEYS_PER_LINE) + 1;
+	return (uint32) (node->filter_keys / KEYS_PER_LINE) + (node->filter_keys > 0);
 }
 
 static uint32
 count_parts(const IdemNode *node)
 {
-	return (count_lines(node) - 1) / PART_LINES + 1;
+	return (count_lines(node) + PART_LINES - 1) / PART_LINES;
 }
 
 static inline Size
@@ -242,15 +242,14 @@ idem_filter_select(IdemNode *node, IdemPacked **keys, int count,
 
 	for (int k = 0; k < count; k++)
 	{
-		int64		prefix = idem_id_prefix(keys[k]->id);
 		uint32		line = line_of(node, keys[k]->hash);
 		uint64		bits = idem_mix(keys[k]->hash);
 		bool		possible = true;
 
 		/* New ids of an ascending series need no page at all. */
-		if (prefix < node->lowest_id || prefix > node->highest_id)
+		if (!idem_node_covers(node, idem_id_prefix(keys[k]->id)))
 			continue;
-		if (line / PART_LINES != part.number)
+		if (node->filter_keys > 0 && line / PART_LINES != part.number)
 		{
 			close_part(&part);
 			open_part(node, line / PART_LINES, &part);

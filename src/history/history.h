@@ -46,7 +46,7 @@ typedef struct IdemNode
 	int64		parent_id;		/* 0 for a root */
 	bool		is_group;
 	int64		records;		/* of a group: in all its segments */
-	int64		filter_keys;	/* what its filter was sized for */
+	int64		filter_keys;	/* what its filter was sized for; 0 if none */
 	int64		lowest_id;		/* see idem_id_prefix() */
 	int64		highest_id;
 	TimestampTz packed_at;
@@ -57,6 +57,12 @@ typedef struct IdemNode
 	IdemRowRef *parts;			/* where its filter's rows were last seen */
 	MemoryContext context;		/* for parts */
 } IdemNode;
+
+static inline bool
+idem_node_covers(const IdemNode *node, int64 prefix)
+{
+	return prefix >= node->lowest_id && prefix <= node->highest_id;
+}
 
 typedef struct IdemDirectory
 {

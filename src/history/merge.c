@@ -5,7 +5,8 @@
  *
  * A claim probes the roots of a tree.  Four roots of about the same size become
  * the children of a group, which gets a filter over all their keys.  Segments
- * are not rewritten, because that would log each record again.
+ * are not rewritten, because that would log each record again.  With ordered
+ * ids, the children's ranges of ids do the job of the group's filter.
  *
  *-------------------------------------------------------------------------
  */
@@ -71,6 +72,24 @@ compare_roots(const ListCell *a, const ListCell *b)
 	return x->id < y->id ? -1 : 1;
 }
 
+/* Whether some id lies in the ranges of more than two of the nodes. */
+static bool
+ranges_overlap(const List *nodes)
+{
+	for (int i = 0; i < list_length(nodes); i++)
+	{
+		int64		id = ((const IdemNode *) list_nth(nodes, i))->lowest_id;
+		int			covering = 0;
+		ListCell   *lc;
+
+		foreach(lc, nodes)
+			covering += idem_node_covers(lfirst(lc), id);
+		if (covering > 2)
+			return true;
+	}
+	return false;
+}
+
 static void
 create_group(List *children, int64 keys)
 {
@@ -79,7 +98,7 @@ create_group(List *children, int64 keys)
 
 	idem_node_start(&group);
 	group.is_group = true;
-	group.filter_keys = keys;
+	group.filter_keys = ranges_overlap(children) ? keys : 0;
 	group.children = children;
 	foreach(lc, children)
 	{
@@ -95,7 +114,7 @@ create_group(List *children, int64 keys)
 	{
 		IdemNode   *child = lfirst(lc);
 
-		if (child->is_group && list_length(child->children) <= FANOUT)
+		if (group.filter_keys > 0 && child->is_group && list_length(child->children) <= FANOUT)
 			dissolve(child, group.id);
 		else
 			set_parent(child, group.id);

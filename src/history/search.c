@@ -7,24 +7,32 @@
  */
 #include "history/history.h"
 
+static bool
+nodes_may_have(const List *nodes, IdemPacked *key)
+{
+	ListCell   *lc;
+
+	foreach(lc, nodes)
+	{
+		IdemNode   *node = lfirst(lc);
+
+		if (idem_filter_select(node, &key, 1, &key) > 0 &&
+			(node->filter_keys > 0 || !node->is_group || nodes_may_have(node->children, key)))
+			return true;
+	}
+	return false;
+}
+
 /* Whether any filter that claims probe admits the key. */
 bool
 idem_history_may_have(const IdemDirectory *directory, const IdemKey *key)
 {
 	IdemPacked	packed;
-	IdemPacked *keys = &packed;
-	ListCell   *lc;
 
 	if (unlikely(directory->orphan != 0))
 		return true;
-	if (directory->roots == NIL || !idem_pack_key(key, &packed))
-		return false;
-	foreach(lc, directory->roots)
-	{
-		if (idem_filter_select(lfirst(lc), &keys, 1, &keys) > 0)
-			return true;
-	}
-	return false;
+	return directory->roots != NIL && idem_pack_key(key, &packed) &&
+		nodes_may_have(directory->roots, &packed);
 }
 
 static bool
