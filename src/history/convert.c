@@ -99,7 +99,7 @@ datum_of(IdemBytes bytes)
 	return PointerGetDatum(cstring_to_text_with_len(bytes.data, (int) bytes.length));
 }
 
-/* Set the key and its hash; false if history cannot hold this key. */
+/* Set the key, its hash and its prefix; false if history cannot hold this key. */
 bool
 idem_pack_key(const IdemKey *key, IdemPacked *packed)
 {
@@ -110,6 +110,7 @@ idem_pack_key(const IdemKey *key, IdemPacked *packed)
 	if (packed->id.data[0] != '\0' && !to_utf8(&packed->id))
 		return false;
 	packed->hash = idem_key_hash(packed->consumer_id, packed->id);
+	packed->prefix = idem_id_prefix(packed->id);
 	return true;
 }
 

@@ -26,6 +26,9 @@
 #define PART_BYTES (PART_LINES * LINE_BYTES)
 #define MAX_SLICE_PARTS 256
 
+/* The size of the columns before a row's bits. */
+#define PART_HEADER (sizeof(int64) + 2 * sizeof(int32))
+
 enum
 {
 	FILTER_SEGMENT_ID,
@@ -151,7 +154,6 @@ idem_filter_build(const IdemNode *node)
 static inline bool
 peek_part(const IdemNode *node, Part *part)
 {
-	const Size	header = sizeof(int64) + 2 * sizeof(int32);
 	Size		size = part_bytes(node, part->number);
 	HeapTupleData row;
 	const char *data;
@@ -162,12 +164,12 @@ peek_part(const IdemNode *node, Part *part)
 
 	/* The same transaction may have put another row there after a VACUUM. */
 	data = (const char *) row.t_data + row.t_data->t_hoff;
-	if (row.t_len >= row.t_data->t_hoff + header + VARHDRSZ_SHORT + size &&
+	if (row.t_len >= row.t_data->t_hoff + PART_HEADER + VARHDRSZ_SHORT + size &&
 		*(const int64 *) data == node->id &&
 		*(const uint32 *) (data + sizeof(int64)) == part->number &&
-		!VARATT_IS_COMPRESSED(data + header) && !VARATT_IS_EXTERNAL(data + header))
+		!VARATT_IS_COMPRESSED(data + PART_HEADER) && !VARATT_IS_EXTERNAL(data + PART_HEADER))
 	{
-		part->bits = (const uint8 *) VARDATA_ANY(data + header);
+		part->bits = (const uint8 *) VARDATA_ANY(data + PART_HEADER);
 		return true;
 	}
 	UnlockReleaseBuffer(part->buffer);
@@ -229,6 +231,29 @@ close_part(Part *part)
 		pfree(part->copy);
 }
 
+/* A probe is a chain of cache misses.  This lets those of several overlap. */
+void
+idem_filter_prefetch(const IdemNode *node, const IdemPacked *key)
+{
+	uint32		line = line_of(node, key->hash);
+
+	if (node->parts != NULL && idem_node_covers(node, key->prefix))
+		idem_row_prefetch(&node->parts[line / PART_LINES],
+						  PART_HEADER + VARHDRSZ + line % PART_LINES * LINE_BYTES);
+}
+
+static inline bool
+line_admits(const uint8 *line, int64 hash)
+{
+	uint64		bits = idem_mix(hash);
+	int			all = 1;
+
+	/* Stopping at the first zero would be mispredicted half of the time. */
+	for (int i = 0; i < LINE_BYTES; i += 8, bits >>= 6)
+		all &= line[i + (bits >> 3 & 7)] >> (bits & 7);
+	return all;
+}
+
 /*
  * Copy the keys that a segment or group may hold to selected, and return how
  * many they are.  Keys in hash order are the cheapest.
@@ -243,20 +268,19 @@ idem_filter_select(IdemNode *node, IdemPacked **keys, int count,
 	for (int k = 0; k < count; k++)
 	{
 		uint32		line = line_of(node, keys[k]->hash);
-		uint64		bits = idem_mix(keys[k]->hash);
-		bool		possible = true;
+
+		if (k + 8 < count)
+			__builtin_prefetch(keys[k + 8]);
 
 		/* New ids of an ascending series need no page at all. */
-		if (!idem_node_covers(node, idem_id_prefix(keys[k]->id)))
+		if (!idem_node_covers(node, keys[k]->prefix))
 			continue;
 		if (node->filter_keys > 0 && line / PART_LINES != part.number)
 		{
 			close_part(&part);
 			open_part(node, line / PART_LINES, &part);
 		}
-		for (int i = 0; part.bits && possible && i < LINE_BYTES; i += 8, bits >>= 6)
-			possible = part.bits[line % PART_LINES * LINE_BYTES + i + (bits >> 3 & 7)] >> (bits & 7) & 1;
-		if (possible)
+		if (part.bits == NULL || line_admits(part.bits + line % PART_LINES * LINE_BYTES, keys[k]->hash))
 			selected[found++] = keys[k];
 	}
 	close_part(&part);

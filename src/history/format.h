@@ -30,6 +30,8 @@ typedef struct IdemBytes
 typedef struct IdemPacked
 {
 	int64		hash;			/* of the key; never negative */
+	int64		prefix;			/* of a key to search for; see
+								 * idem_id_prefix() */
 	int32		consumer_id;
 	int32		attempt;		/* 0 if it has no number */
 	IdemBytes	id;				/* the contents of an idem_message_id */

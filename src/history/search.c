@@ -13,6 +13,8 @@ nodes_may_have(const List *nodes, IdemPacked *key)
 	ListCell   *lc;
 
 	foreach(lc, nodes)
+		idem_filter_prefetch(lfirst(lc), key);
+	foreach(lc, nodes)
 	{
 		IdemNode   *node = lfirst(lc);
 
@@ -67,6 +69,9 @@ static bool
 search_nodes(const List *nodes, Snapshot snapshot, bool missing_ok,
 			 IdemPacked *key, IdemRecord *record)
 {
+	for (int i = 0; i < list_length(nodes); i++)
+		idem_filter_prefetch(list_nth(nodes, i), key);
+
 	/* Redeliveries are mostly recent. */
 	for (int i = list_length(nodes) - 1; i >= 0; i--)
 	{

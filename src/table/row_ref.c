@@ -32,7 +32,7 @@ idem_row_remember(IdemRowRef *ref, Relation table, HeapTuple row)
 
 /* Lock the pinned buffer and find the row in it, or else release it. */
 static inline Buffer
-lock_row(const IdemRowRef *ref, HeapTuple row)
+lock_row(IdemRowRef *ref, HeapTuple row)
 {
 	Page		page = BufferGetPage(ref->buffer);
 	OffsetNumber offset = ItemPointerGetOffsetNumberNoCheck(&ref->tid);
@@ -44,11 +44,27 @@ lock_row(const IdemRowRef *ref, HeapTuple row)
 		row->t_data = (HeapTupleHeader) PageGetItem(page, item);
 		row->t_len = ItemIdGetLength(item);
 		row->t_self = ref->tid;
+		ref->data_offset = ItemIdGetOffset(item) + row->t_data->t_hoff;
 		if (HeapTupleHeaderGetRawXmin(row->t_data) == ref->xmin)
 			return ref->buffer;
 	}
 	UnlockReleaseBuffer(ref->buffer);
 	return InvalidBuffer;
+}
+
+/* Start fetching what idem_row_peek() reads, and a line of the row's data. */
+void
+idem_row_prefetch(const IdemRowRef *ref, Size offset)
+{
+	const char *page;
+
+	if (ref->buffer <= 0)
+		return;
+	page = BufferGetPage(ref->buffer);
+	__builtin_prefetch(GetBufferDescriptor(ref->buffer - 1), 1);
+	__builtin_prefetch(page);
+	__builtin_prefetch(page + ref->data_offset);
+	__builtin_prefetch(page + ref->data_offset + offset);
 }
 
 /*
@@ -57,7 +73,7 @@ lock_row(const IdemRowRef *ref, HeapTuple row)
  * locked, so may its file.
  */
 Buffer
-idem_row_peek(const IdemRowRef *ref, HeapTuple row)
+idem_row_peek(IdemRowRef *ref, HeapTuple row)
 {
 	if (ref->buffer <= 0 ||
 		BUF_STATE_GET_USAGECOUNT(idem_buffer_state(GetBufferDescriptor(ref->buffer - 1))) < ENOUGH_USAGE ||

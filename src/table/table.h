@@ -150,11 +150,13 @@ typedef struct IdemRowRef
 	TransactionId xmin;
 	Buffer		buffer;
 	ItemPointerData tid;
+	uint16		data_offset;	/* in the page; only for prefetching */
 } IdemRowRef;
 
 /* row_ref.c */
 extern void idem_row_remember(IdemRowRef *ref, Relation table, HeapTuple row);
-extern Buffer idem_row_peek(const IdemRowRef *ref, HeapTuple row);
+extern void idem_row_prefetch(const IdemRowRef *ref, Size offset);
+extern Buffer idem_row_peek(IdemRowRef *ref, HeapTuple row);
 extern Buffer idem_row_fetch(IdemRowRef *ref, Relation table, HeapTuple row);
 
 /* index_scan.c */
