@@ -17,26 +17,34 @@
 /* Expiry lags by up to this fraction of the retention, to work in bulk. */
 #define SLACK 20
 
+/*
+ * How often per retention period history is expired and vacuumed, and settled
+ * entries are trimmed.  Each time logs several pages, however little it finds.
+ */
+#define CLEANUPS 64
+
 /* Survivors join an earlier segment of survivors while it is this small. */
 #define SMALL_SEGMENT 2000
 
-static int
-compare_policies(const void *id, const void *policy)
+int
+idem_policy_compare(const void *a, const void *b)
 {
-	int32		a = *(const int32 *) id;
-	int32		b = ((const IdemPolicy *) policy)->consumer_id;
+	int32		x = ((const IdemPolicy *) a)->consumer_id;
+	int32		y = ((const IdemPolicy *) b)->consumer_id;
 
-	return a < b ? -1 : a > b;
+	return x < y ? -1 : x > y;
 }
 
 /* NULL for a consumer that has been removed. */
 static IdemPolicy *
 policy_of(const IdemStep *step, int32 consumer_id)
 {
+	IdemPolicy	key = {.consumer_id = consumer_id};
+
 	if (step->npolicies == 0)
 		return NULL;
-	return bsearch(&consumer_id, step->policies, step->npolicies,
-				   sizeof(IdemPolicy), compare_policies);
+	return bsearch(&key, step->policies, step->npolicies,
+				   sizeof(IdemPolicy), idem_policy_compare);
 }
 
 static int64
@@ -53,6 +61,12 @@ idem_has_expired(const IdemStep *step, int32 consumer_id, TimestampTz retained_f
 	int64		age = idem_clock_age(&step->state, retained_from);
 
 	return age >= step->state.retention && age >= retention_of(step, consumer_id);
+}
+
+int64
+idem_cleanup_due_in(const IdemState *state)
+{
+	return state->retention / CLEANUPS - state->since_trim;
 }
 
 /* How long until a record must be removed. */
@@ -73,7 +87,7 @@ idem_count_expired(IdemStep *step, int32 consumer_id)
 		policy->expired++;
 }
 
-/* Until one of its records must be removed, or all of them can be. */
+/* Until one of its records must be removed, or a cleanup can remove all. */
 static int64
 segment_due_in(const IdemStep *step, const IdemNode *segment)
 {
@@ -92,7 +106,8 @@ segment_due_in(const IdemStep *step, const IdemNode *segment)
 		due_in = Min(due_in, idem_expiry_due_in(step, ids[i], segment->packed_at + oldest[i]));
 		longest = Max(longest, retention_of(step, ids[i]));
 	}
-	return Min(due_in, longest - idem_clock_age(&step->state, segment->newest));
+	return Min(due_in, Max(longest - idem_clock_age(&step->state, segment->newest),
+						   idem_cleanup_due_in(&step->state)));
 }
 
 static IdemPacked *

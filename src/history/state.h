@@ -80,6 +80,8 @@ extern TimestampTz idem_clock_at(const IdemState *state, TimestampTz time);
 extern int64 idem_clock_age(const IdemState *state, TimestampTz reading);
 
 /* expire.c */
+extern int	idem_policy_compare(const void *a, const void *b);
+extern int64 idem_cleanup_due_in(const IdemState *state);
 extern int64 idem_expiry_due_in(const IdemStep *step, int32 consumer_id,
 								TimestampTz retained_from);
 extern bool idem_has_expired(const IdemStep *step, int32 consumer_id,

@@ -38,15 +38,6 @@ retention_in_force(const IdemState *state)
 	return Max(setting, stored);
 }
 
-static int
-compare_policies(const void *a, const void *b)
-{
-	int32		x = ((const IdemPolicy *) a)->consumer_id;
-	int32		y = ((const IdemPolicy *) b)->consumer_id;
-
-	return x < y ? -1 : x > y;
-}
-
 static void
 read_policies(IdemStep *step)
 {
@@ -66,7 +57,7 @@ read_policies(IdemStep *step)
 		if (consumer->renew)
 			policy->retention += least / IDEM_RENEWALS;
 	}
-	qsort(step->policies, step->npolicies, sizeof(IdemPolicy), compare_policies);
+	qsort(step->policies, step->npolicies, sizeof(IdemPolicy), idem_policy_compare);
 }
 
 /* Store the retention in force, and read those of the consumers. */

@@ -21,12 +21,6 @@
 #include "utils/snapmgr.h"
 #include "utils/xid8.h"
 
-/*
- * How often per retention period history is vacuumed and settled entries are
- * trimmed.  Each vacuum logs several pages, however little it finds.
- */
-#define CLEANUPS 64
-
 static bool
 lock_tables(bool wait)
 {
@@ -132,7 +126,7 @@ work(IdemStep *step)
 	IdemState  *state = &step->state;
 	const char *done = NULL;
 	const char *in_tables;
-	bool		cleanup_is_due = state->since_trim >= state->retention / CLEANUPS;
+	bool		cleanup_is_due = idem_cleanup_due_in(state) <= 0;
 
 	if (FullTransactionIdIsValid(state->vacuum_after) && !idem_pass_is_long(state) &&
 		idem_vacuum_is_possible(state))
