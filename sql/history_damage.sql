@@ -102,6 +102,8 @@ UPDATE idem_history_segment SET records = 1 WHERE segment_id = :first;
 UPDATE idem_history_segment SET consumer_ids = '{99}' WHERE segment_id = :second;
 UPDATE idem_history_segment SET highest_id = lowest_id WHERE segment_id = :last;
 TABLE problems;
+UPDATE idem_history_segment SET consumer_ids = '{NULL}' WHERE segment_id = :second;
+SELECT answer('TABLE problems');
 ROLLBACK;
 
 -- other consumers go on, and so does packing

@@ -340,17 +340,11 @@ longest_retention(const List *entries)
  * The longest retention stated for the whole inbox, in microseconds.  These
  * entries cover a dump taken before the first maintenance, and a load whose
  * row of idem_ring was rejected.
- *
- * count: receives their number, unless NULL.
  */
 int64
-idem_manifest_retention(int *count)
+idem_manifest_retention(void)
 {
-	List	   *entries = retention_entries();
-
-	if (count != NULL)
-		*count = list_length(entries);
-	return longest_retention(entries);
+	return longest_retention(retention_entries());
 }
 
 /* Replace those entries by one.  A longer retention wins unless "shorten". */

@@ -56,7 +56,7 @@ extern void idem_manifest_insert(const IdemManifestEntry *entry);
 extern bool idem_manifest_lock(bool wait);
 extern bool idem_manifest_delete(const IdemManifestEntry *entry, bool wait);
 extern void idem_manifest_retire(const IdemManifestEntry *entry);
-extern int64 idem_manifest_retention(int *count);
+extern int64 idem_manifest_retention(void);
 extern void idem_manifest_set_retention(int64 retention, bool shorten);
 
 /* manifest_sync.c */

@@ -107,7 +107,7 @@ idem_consumer_insert(const char *name, const char *owner,
 		idem_manifest_insert(idem_consumer_entry(table, idem_consumer_row(table, name)));
 
 		/* In case a dump precedes the first maintenance. */
-		if (idem_manifest_retention(NULL) == 0)
+		if (idem_manifest_retention() == 0)
 			idem_manifest_set_retention((int64) idem_retention * USECS_PER_SEC, false);
 		CommandCounterIncrement();
 		idem_tally_add(DatumGetInt32(values[CONSUMER_ID]),

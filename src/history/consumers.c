@@ -21,7 +21,11 @@ array_values(TupleTableSlot *slot, int column, Oid type, int *count)
 	ArrayType  *array = isnull ? construct_empty_array(type) : DatumGetArrayTypePCopy(value);
 
 	if (ARR_HASNULL(array) || ARR_ELEMTYPE(array) != type)
-		elog(ERROR, "invalid array in table \"%s\"", idem_relation_name(IDEM_SEGMENT_TABLE));
+		ereport(ERROR,
+				(errcode(ERRCODE_DATA_CORRUPTED),
+				 errmsg("invalid array in table \"%s\"", idem_relation_name(IDEM_SEGMENT_TABLE)),
+				 errdetail("The array has a null element or the wrong type."),
+				 errhint("Restore the inbox again.")));
 	*count = Min(*count, ArrayGetNItems(ARR_NDIM(array), ARR_DIMS(array)));
 	return (char *) array + ARR_OVERHEAD_NONULLS(ARR_NDIM(array));
 }

@@ -17,7 +17,7 @@
 static int64
 stored_retention(const IdemState *state)
 {
-	int64		stated = idem_manifest_retention(NULL);
+	int64		stated = idem_manifest_retention();
 	int64		stored = Max(state->retention, stated);
 
 	return Min(stored, PG_INT32_MAX * USECS_PER_SEC);
