@@ -56,17 +56,22 @@ latency()
         awk '{ v[NR] = $1 } END { printf "%.2f", v[int(NR * 0.99)] / 1000 }'
 }
 
-# Packs what has arrived, and merges, without a pause.
+# Packs what has arrived, and makes maintenance rebuild the largest filter, without a pause.
 churn()
 {
     sql <<SQL
 DO \$\$
 DECLARE
     stop timestamptz := clock_timestamp() + '$seconds s';
+    largest bigint;
 BEGIN
     WHILE clock_timestamp() < stop LOOP
-        PERFORM idem_maintain();
-        COMMIT;
+        SELECT segment_id INTO largest FROM idem_history_segment
+        WHERE parent_id IS NULL AND records IS NULL ORDER BY filter_keys DESC LIMIT 1;
+        UPDATE idem_history_segment SET parent_id = NULL WHERE parent_id = largest;
+        DELETE FROM idem_history_segment WHERE segment_id = largest;
+        DELETE FROM idem_history_filter WHERE segment_id = largest;
+        CALL maintain();
         PERFORM idem_pack();
         COMMIT;
     END LOOP;
@@ -79,7 +84,7 @@ cat <<TEXT
 
 Random UUIDs, with 1 GB of shared buffers. CPU time is per claim within one query. Memory is the peak of
 the backend that filled and maintained the inbox. Latency is the 99th percentile at 1,000 claims a
-second, without maintenance and during continuous packing and merging.
+second, without maintenance and while it keeps packing and rebuilding the largest filter.
 
 | Records | Filters probed | New, µs | Packed duplicate, µs | Bytes per record | Memory, MB | Latency, ms | With maintenance |
 |--:|--:|--:|--:|--:|--:|--:|--:|
