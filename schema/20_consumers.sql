@@ -33,7 +33,7 @@ COMMENT ON COLUMN idem_consumer.tracked_since IS
 SELECT pg_catalog.pg_extension_config_dump('idem_consumer', '');
 SELECT pg_catalog.pg_extension_config_dump('idem_consumer_consumer_id_seq', '');
 
--- Backends cache the consumers and the ring's view; whoever writes these
+-- Backends cache the consumers and the directory; whoever writes these
 -- tables (an operator, a restore, a subscription) must invalidate that cache.
 CREATE FUNCTION idem_invalidate() RETURNS trigger
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
@@ -63,5 +63,5 @@ REVOKE ALL ON FUNCTION idem_register(text, interval, interval, name, bool) FROM 
 CREATE PROCEDURE idem_unregister(consumer text, unfinished bool DEFAULT false)
 	AS 'MODULE_PATHNAME' LANGUAGE C;
 COMMENT ON PROCEDURE idem_unregister(text, bool) IS
-'for the administrator: a consumer goes, with its policy and counters; its records are no longer shown and go with their generation. Waits for the transactions that are open; meanwhile claims for it are error 55006, afterwards they are a new consumer''s. unfinished: forget its records that are not completed. Errors: 42704 for an unknown consumer, 55000 if it has such records and unfinished is not set, 25001 in a transaction block, else as idem_claim()';
+'for the administrator: a consumer goes, with its policy and counters; its records are no longer shown, and expire as usual. Waits for the transactions that are open; meanwhile claims for it are error 55006, afterwards they are a new consumer''s. unfinished: forget its records that are not completed. Errors: 42704 for an unknown consumer, 55000 if it has such records and unfinished is not set, 25001 in a transaction block, else as idem_claim()';
 REVOKE ALL ON PROCEDURE idem_unregister(text, bool) FROM PUBLIC;

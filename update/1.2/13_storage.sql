@@ -40,3 +40,4 @@ COMMENT ON COLUMN idem_ring.readers IS NULL;
 -- @comment idem_check
 -- @comment idem_maintain
 -- @comment idem_next_step
+-- @comment idem_stats

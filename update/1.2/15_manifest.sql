@@ -29,6 +29,7 @@ $$;
 -- @comment idem_manifest
 -- @comment idem_consumer
 -- @comment idem_register
+-- @comment idem_unregister
 -- @create idem_manifest_id
 -- @create idem_manifest_name
 -- @create idem_note_consumer()
