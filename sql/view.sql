@@ -72,6 +72,14 @@ SELECT * FROM found($$SELECT * FROM idem_inbox WHERE message_id IN ('order-3', '
 SELECT * FROM found($$SELECT * FROM idem_inbox WHERE message_id = 2000$$);
 SELECT * FROM found($$SELECT * FROM idem_inbox WHERE message_id = ANY ('{1000,2000}'::int8[]) AND consumer = 'last'$$);
 
+-- alternatives, which is also what IN makes of numbers, uuids and rows
+SELECT * FROM found($$SELECT * FROM idem_inbox WHERE message_id IN (1000, 2000, 2000)$$);
+SELECT * FROM found($$SELECT * FROM idem_inbox WHERE message_id = 'order-6' OR message_id = 'a87ff679-a2f3-e71d-9181-a67b7542122c'::uuid$$);
+SELECT * FROM found($$SELECT * FROM idem_inbox WHERE (message_id, consumer) IN (('order-6', 'mail'), ('order-3', 'stock'))$$);
+SELECT rows, same FROM found($$SELECT i.* FROM ids JOIN idem_inbox i ON message_id = id OR message_id = number$$);
+SELECT rows, same FROM found($$SELECT * FROM idem_inbox WHERE message_id = ANY ('{order-3,order-6}') OR message_id = 2000$$);
+SELECT * FROM found($$SELECT * FROM idem_inbox WHERE message_id = 'order-6' AND (consumer = 'mail' OR consumer = 'pay')$$);
+
 -- joins, in either direction
 SELECT * FROM found($$SELECT i.* FROM ids JOIN idem_inbox i ON message_id = id$$);
 SELECT * FROM found($$SELECT i.* FROM ids JOIN idem_inbox i ON message_id = id WHERE consumer = 'stock'$$);

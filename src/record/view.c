@@ -16,6 +16,8 @@
 #include "executor/executor.h"
 #include "foreign/fdwapi.h"
 #include "lib/qunique.h"
+#include "miscadmin.h"
+#include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
 #include "optimizer/clauses.h"
 #include "optimizer/optimizer.h"
@@ -73,6 +75,31 @@ is_equality(Oid function, Oid collation, AttrNumber attnum)
 		  strcmp(get_func_name(function), "idem_message_id_eq_int8") == 0));
 }
 
+static Node *sought_value(PlannerInfo *root, const RelOptInfo *rel, List *clauses,
+						  AttrNumber attnum);
+
+/* An array of the one id that each alternative names, or NULL. */
+static Node *
+sought_alternatives(PlannerInfo *root, const RelOptInfo *rel, List *alternatives)
+{
+	ArrayExpr  *array = makeNode(ArrayExpr);
+	ListCell   *lc;
+
+	check_stack_depth();
+	foreach(lc, alternatives)
+	{
+		Node	   *id = sought_value(root, rel, make_ands_implicit(lfirst(lc)), ID_ATTNUM);
+
+		if (id == NULL || exprType(id) != TEXTOID)
+			return NULL;
+		array->elements = lappend(array->elements, id);
+	}
+	array->array_typeid = TEXTARRAYOID;
+	array->element_typeid = TEXTOID;
+	array->location = -1;
+	return (Node *) array;
+}
+
 /* What some clauses say that a column equals, or NULL. */
 static Node *
 sought_value(PlannerInfo *root, const RelOptInfo *rel, List *clauses, AttrNumber attnum)
@@ -81,9 +108,10 @@ sought_value(PlannerInfo *root, const RelOptInfo *rel, List *clauses, AttrNumber
 
 	foreach(lc, clauses)
 	{
-		RestrictInfo *info = lfirst(lc);
-		OpExpr	   *op = (OpExpr *) info->clause;
-		ScalarArrayOpExpr *any = (ScalarArrayOpExpr *) info->clause;
+		Expr	   *clause = IsA(lfirst(lc), RestrictInfo)
+		? ((RestrictInfo *) lfirst(lc))->clause : lfirst(lc);
+		OpExpr	   *op = (OpExpr *) clause;
+		ScalarArrayOpExpr *any = (ScalarArrayOpExpr *) clause;
 		Node	   *value = NULL;
 
 		if (IsA(op, OpExpr) && list_length(op->args) == 2 &&
@@ -94,6 +122,8 @@ sought_value(PlannerInfo *root, const RelOptInfo *rel, List *clauses, AttrNumber
 				 is_column(linitial(any->args), rel, attnum) &&
 				 is_equality(get_opcode(any->opno), any->inputcollid, attnum))
 			value = lsecond(any->args);
+		else if (is_orclause(clause) && attnum == ID_ATTNUM)
+			value = sought_alternatives(root, rel, ((BoolExpr *) clause)->args);
 		if (value != NULL && !bms_is_member((int) rel->relid, pull_varnos(root, value)) &&
 			!contain_volatile_functions(value) && !contain_subplans(value))
 			return value;
