@@ -83,7 +83,8 @@ CREATE VIEW idem_generation AS
 		   m.role,
 		   CASE m.role WHEN 'current' THEN COALESCE(m.last_packed_at, ring.opened_at) END AS opened_at,
 		   CASE m.role WHEN 'previous' THEN m.last_packed_at END AS sealed_at,
-		   CASE m.role WHEN 'current' THEN ring.counted_at OPERATOR(pg_catalog.-) COALESCE(m.last_packed_at, ring.opened_at)
+		   CASE m.role WHEN 'current' THEN ring.counted_at OPERATOR(pg_catalog.-)
+										   LEAST(ring.counted_at, COALESCE(m.last_packed_at, ring.opened_at))
 					   ELSE m.age END AS age,
 		   m.records AS rows_estimate,
 		   m.bytes,

@@ -111,7 +111,7 @@ SET maintenance_work_mem = '1MB';
 SELECT claim(1, 20000);
 SELECT idem_age('1 hour');
 SELECT idem_maintain();
-SELECT next_step FROM idem_generation WHERE role = 'current';
+SELECT next_step, age FROM idem_generation WHERE role = 'current';
 SELECT count(*) BETWEEN 10000 AND 19000 FROM idem_record;
 SELECT claim(1, 20000);
 CALL test.maintain();
