@@ -87,5 +87,5 @@ GRANT EXECUTE ON FUNCTION idem_load_warning() TO pg_monitor;
 CREATE FUNCTION idem_accept_load() RETURNS bool
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_accept_load() IS
-'continues with the loaded data as it is: messages whose records are missing can be claimed again, and records belong to the consumer that has their id here. False if no consumer was refused. Errors: 42501 for roles other than the extension''s owner, 25006 when read-only';
+'continues with the loaded data as it is: messages whose records are missing can be claimed again, and records belong to the consumer that has their id here. Also replaces damaged filters. False if there was nothing to accept. Errors: 42501 for roles other than the extension''s owner, 25006 when read-only';
 REVOKE ALL ON FUNCTION idem_accept_load() FROM PUBLIC;
