@@ -120,6 +120,22 @@ SELECT claim(1, 30000);
 SELECT idem_pack();
 SELECT records, problems FROM tree;
 
+-- a filter that exceeds the memory is built in slices
+SELECT idem_reset();
+RESET maintenance_work_mem;
+DO $$
+BEGIN
+	FOR i IN 0..3 LOOP
+		PERFORM claim(i * 33000 + 1, i * 33000 + 33000);
+		COMMIT;
+		CALL test.pack();
+	END LOOP;
+END
+$$;
+SET maintenance_work_mem = '1MB';
+CALL test.maintain();
+TABLE tree;
+
 DROP VIEW tree;
 DROP FUNCTION claim;
 DROP EXTENSION idem_inbox;
