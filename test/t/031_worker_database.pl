@@ -82,7 +82,6 @@ $node->wait_for_log(
 pass('a step that hangs is cancelled');
 wait_for_visits($node, worker_of($node, 'postgres'), 1);
 pass('and the others are maintained');
-$node->safe_psql('postgres', 'DROP DATABASE hanging');
 
 $node->stop;
 unlike(substr(slurp_file($node->logfile), 0, $healthy),
