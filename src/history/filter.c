@@ -233,13 +233,19 @@ close_part(Part *part)
 
 /* A probe is a chain of cache misses.  This lets those of several overlap. */
 void
-idem_filter_prefetch(const IdemNode *node, const IdemPacked *key)
+idem_filter_prefetch(const List *nodes, const IdemPacked *key)
 {
-	uint32		line = line_of(node, key->hash);
+	ListCell   *lc;
 
-	if (node->parts != NULL && idem_node_covers(node, key->prefix))
-		idem_row_prefetch(&node->parts[line / PART_LINES],
-						  PART_HEADER + VARHDRSZ + line % PART_LINES * LINE_BYTES);
+	foreach(lc, nodes)
+	{
+		const IdemNode *node = lfirst(lc);
+		uint32		line = line_of(node, key->hash);
+
+		if (node->parts != NULL && idem_node_covers(node, key->prefix))
+			idem_row_prefetch(&node->parts[line / PART_LINES],
+							  PART_HEADER + VARHDRSZ + line % PART_LINES * LINE_BYTES);
+	}
 }
 
 static inline bool

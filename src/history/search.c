@@ -12,8 +12,7 @@ nodes_may_have(const List *nodes, IdemPacked *key)
 {
 	ListCell   *lc;
 
-	foreach(lc, nodes)
-		idem_filter_prefetch(lfirst(lc), key);
+	idem_filter_prefetch(nodes, key);
 	foreach(lc, nodes)
 	{
 		IdemNode   *node = lfirst(lc);
@@ -69,8 +68,7 @@ static bool
 search_nodes(const List *nodes, Snapshot snapshot, bool missing_ok,
 			 IdemPacked *key, IdemRecord *record)
 {
-	for (int i = 0; i < list_length(nodes); i++)
-		idem_filter_prefetch(list_nth(nodes, i), key);
+	idem_filter_prefetch(nodes, key);
 
 	/* Redeliveries are mostly recent. */
 	for (int i = list_length(nodes) - 1; i >= 0; i--)
