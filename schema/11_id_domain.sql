@@ -81,7 +81,7 @@ COMMENT ON OPERATOR <> (uuid, idem_id) IS 'the id is not the UUID';
 COMMENT ON OPERATOR <> (idem_id, int8) IS 'the id is not the number';
 COMMENT ON OPERATOR <> (int8, idem_id) IS 'the id is not the number';
 
--- A comparison of rows, (message_id, consumer) IN …, asks a btree family what
+-- A comparison of rows, (message_id, consumer) IN (...), asks a btree family what
 -- its operators mean.
 CREATE OPERATOR FAMILY idem_id_ops USING btree;
 COMMENT ON OPERATOR FAMILY idem_id_ops USING btree IS

@@ -1,1 +1,0 @@
--- @include 45_outbox.sql

@@ -1,3 +1,0 @@
--- @comment idem_claims
--- @comment idem_complete
--- @comment idem_finish

@@ -1,4 +1,0 @@
--- @comment idem_quarantine
--- @comment idem_dead
--- @create idem_dead_attempt
--- @create idem_dead_letters

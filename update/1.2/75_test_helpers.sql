@@ -1,1 +1,0 @@
--- @include 75_test_helpers.sql

@@ -1,1 +1,0 @@
--- @include 85_grant.sql
