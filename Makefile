@@ -16,6 +16,7 @@
 # make dist	that archive
 # make portable	joins portable/src into portable/idem_inbox.sql
 # make demo	the bookstore story, on a throw-away server
+# make try	psql on a throw-away server with the inbox installed
 # make example-dotnet	the same told in C#, if there is a .NET SDK
 # make pack-dotnet	the NuGet packages, into clients/dotnet/packages or NUPKG_DIR
 # make pack-python, make pack-node	into clients/packages or PACKAGE_DIR
@@ -31,7 +32,7 @@
 
 own_targets = check check-e2e check-all check-dates check-package check-storm dist \
 	check-full check-releases check-portable check-schema-tools check-clients \
-	demo example-dotnet pack-dotnet pack-python pack-node portable \
+	demo try example-dotnet pack-dotnet pack-python pack-node portable \
 	bench model analyse coverage lint format version fuzz sqlsmith sanitize valgrind
 
 # The sources may lie elsewhere: make -f THERE/Makefile builds here.
@@ -80,7 +81,7 @@ dist:
 	@git archive --format zip --prefix idem_inbox-$(version)/ \
 		--output idem_inbox-$(version).zip HEAD
 
-demo model fuzz sqlsmith:
+demo try model fuzz sqlsmith:
 	@test/$@/run
 
 portable:

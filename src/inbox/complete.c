@@ -9,11 +9,12 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "inbox/inbox_internal.h"
+#include "inbox/inbox.h"
+#include "base/settings.h"
 #include "base/tally.h"
-#include "table/outbox_table.h"
 #include "watch/watch.h"
 
+#include "access/detoast.h"
 #include "access/htup_details.h"
 #include "access/xact.h"
 #include "catalog/pg_type.h"
@@ -172,13 +173,34 @@ last_finished(void)
 	return (int) (claim - first);
 }
 
+/*
+ * Check a result that is to be stored.
+ *
+ * Error: 54000 if it is larger than idem_inbox.max_result.
+ */
+static void
+check_result(Datum result)
+{
+	Size		size = toast_raw_datum_size(result) - VARHDRSZ;
+
+	if (size <= (Size) idem_max_result)
+		return;
+
+	ereport(ERROR,
+			(errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
+			 errmsg("result is too large"),
+			 errdetail("It has %zu bytes, idem_inbox.max_result allows %d.",
+					   size, idem_max_result),
+			 errhint("Store it elsewhere and a reference to it here, or raise the setting.")));
+}
+
 /* A result argument, or NULL if it is null.  Error: 54000 if too large. */
 static const Datum *
 result_arg(FunctionCallInfo fcinfo, int argno)
 {
 	if (PG_ARGISNULL(argno))
 		return NULL;
-	idem_check_result(PG_GETARG_DATUM(argno));
+	check_result(PG_GETARG_DATUM(argno));
 	return &fcinfo->args[argno].value;
 }
 

@@ -9,7 +9,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "inbox/inbox_internal.h"
+#include "inbox/inbox.h"
 
 #include "access/htup_details.h"
 #include "catalog/pg_type.h"

@@ -1,29 +1,31 @@
 /*-------------------------------------------------------------------------
  *
  * inbox.h
- *	  The verbs: what SQL calls to claim, complete, take over, resolve.
- *
- * Promises that a message is claimed once while its record is kept, and what
- * a transaction's end says of its claims: checks before the commit, counters
- * and failing messages after it.  It does not know when maintenance comes, nor
- * who looks at the counters.
- *
- * Invariants.  A verb decides on the latest version of a record and changes
- * that very version, or starts again.  A claim locks the consumer's row before the
- * record.  No buffer is held between two steps.  What is remembered of a transaction's claims lives
- * in TopTransactionContext; all else in the call's memory context.
+ *	  The functions that span several subjects: completing, and operators' tools.
  *
  *-------------------------------------------------------------------------
  */
 #ifndef IDEM_INBOX_H
 #define IDEM_INBOX_H
 
-#include "base/base.h"
+#include "attempt/attempt.h"
+#include "letter/letter.h"
+#include "outbox/outbox.h"
+#include "stream/stream.h"
 
-/* guard.c */
-extern void idem_guard_init(void);
+/* resolution.c */
+extern void idem_note_resolution(const IdemCall *call, const char *action,
+								 bool changed);
 
-/* strict.c */
-extern void idem_strict_init(void);
+/* forget.c */
+extern bool idem_call_forget(IdemCall *call);
+extern bool idem_forget_if(IdemCall *call, IdemRecord *record,
+						   bool (*is_meant) (const IdemRecord *record,
+											 const void *arg),
+						   const void *arg);
+
+/* forget_many.c */
+extern void idem_prevent_in_transaction_block(const char *function,
+											  FunctionCallInfo fcinfo);
 
 #endif							/* IDEM_INBOX_H */

@@ -5,85 +5,9 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "inbox/inbox_internal.h"
-#include "maintenance/maintenance.h"
-#include "table/outbox_table.h"
+#include "inbox/inbox.h"
 
-#include "access/table.h"
-#include "miscadmin.h"
 #include "utils/builtins.h"
-#include "utils/rel.h"
-
-/* Columns of idem_resolution, in C's numbering. */
-enum
-{
-	RESOLUTION_RESOLVED_AT,
-	RESOLUTION_CONSUMER,
-	RESOLUTION_MESSAGE_ID,
-	RESOLUTION_ACTION,
-	RESOLUTION_CHANGED,
-	RESOLUTION_ROLE,
-	RESOLUTION_COLUMNS
-};
-
-StaticAssertDecl(RESOLUTION_RESOLVED_AT + 1 == IDEM_RESOLUTION_RESOLVED_AT,
-				 "column number in maintenance.h");
-
-/* Record a decision on the call's message, with role and time. */
-void
-idem_note_resolution(const IdemCall *call, const char *action, bool changed)
-{
-	Relation	table = idem_table_open(IDEM_RESOLUTION_TABLE,
-										RowExclusiveLock);
-	NameData	role;
-	ItemPointerData tid;
-	Datum		values[RESOLUTION_COLUMNS];
-	bool		isnull[RESOLUTION_COLUMNS] = {0};
-
-	namestrcpy(&role, GetUserNameFromId(GetUserId(), false));
-	values[RESOLUTION_RESOLVED_AT] = TimestampTzGetDatum(GetCurrentTimestamp());
-	values[RESOLUTION_CONSUMER] = CStringGetTextDatum(call->consumer_name);
-	values[RESOLUTION_MESSAGE_ID] =
-		idem_row_id(table, RESOLUTION_MESSAGE_ID, call->message_id);
-	values[RESOLUTION_ACTION] = CStringGetTextDatum(action);
-	values[RESOLUTION_CHANGED] = BoolGetDatum(changed);
-	values[RESOLUTION_ROLE] = NameGetDatum(&role);
-	(void) idem_insert_row(table, RESOLUTION_COLUMNS, values, isnull,
-						   InvalidOid, &tid);
-	table_close(table, NoLock);
-}
-
-/*
- * Forget a record that was read, or its latest version if somebody changes it
- * meanwhile, and note that; false if it is gone or no longer to be forgotten.
- *
- * call: which is about no message by itself.
- * is_meant: whether a version is to be forgotten; gets arg, too.
- */
-bool
-idem_forget_if(IdemCall *call, IdemRecord *record,
-			   bool (*is_meant) (const IdemRecord *record, const void *arg),
-			   const void *arg)
-{
-	IdemKey		key;
-	bool		forgotten = false;
-
-	key.consumer_id = DatumGetInt32(record->values[IDEM_CONSUMER_ID]);
-	key.message_id = record->values[IDEM_MESSAGE_ID];
-	call->message_id = key.message_id;
-	do
-	{
-		if (!is_meant(record, arg))
-			break;
-		idem_record_check_serializable(record);
-		forgotten = idem_record_give_up(record);
-	} while (!forgotten && idem_record_find(&key, record));
-
-	if (forgotten)
-		idem_note_resolution(call, "forget", true);
-	call->message_id = 0;
-	return forgotten;
-}
 
 static bool
 dismiss(IdemCall *call, bool forgotten)

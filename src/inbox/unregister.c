@@ -14,9 +14,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "inbox/inbox_internal.h"
-#include "table/outbox_table.h"
-#include "table/stream_table.h"
+#include "inbox/inbox.h"
 #include "watch/watch.h"
 
 #include "executor/spi.h"

@@ -118,8 +118,8 @@ idem_record_update(IdemRecord *record)
 }
 
 /* Delete a record that is a row. */
-bool
-idem_record_delete(IdemRecord *record)
+static bool
+delete_row(IdemRecord *record)
 {
 	Relation	table = open_table(record);
 	TM_Result	result;
@@ -129,6 +129,38 @@ idem_record_delete(IdemRecord *record)
 	result = idem_delete_row(table, &record->tid, true);
 	table_close(table, NoLock);
 	return result == TM_Ok;
+}
+
+/*
+ * Store a record in place of one that was found by the lookup, and locked if it
+ * is a row.  False if the lookup has to be repeated.
+ */
+bool
+idem_record_replace(IdemRecord *old, IdemRecord *record, IdemLookup *lookup)
+{
+	/* idem_kept cannot hold an unfinished record. */
+	if (old->table != IDEM_PACKED && old->table != IDEM_KEPT)
+	{
+		memcpy(old->values, record->values, sizeof(old->values));
+		memcpy(old->isnull, record->isnull, sizeof(old->isnull));
+		return idem_record_update(old);
+	}
+	if (!idem_record_insert(record, lookup))
+		return false;
+	if (old->table == IDEM_KEPT)
+		(void) delete_row(old);
+	return true;
+}
+
+/*
+ * Let a finished record's retention begin later than its own times say; see
+ * retained_from() in pack.c.  The older tables have no way to tell.
+ */
+void
+idem_record_retain_from(IdemRecord *record, TimestampTz since)
+{
+	record->values[IDEM_LEASE_UNTIL] = TimestampTzGetDatum(since);
+	record->isnull[IDEM_LEASE_UNTIL] = !idem_has_history();
 }
 
 /*
@@ -142,7 +174,7 @@ idem_record_give_up(IdemRecord *record)
 
 	if (record->isnull[IDEM_ATTEMPT] && record->table != IDEM_PACKED &&
 		!idem_history_may_have(idem_directory(), &key))
-		return idem_record_delete(record);
+		return delete_row(record);
 
 	record->values[IDEM_RECEIVED_AT] = TimestampTzGetDatum(GetCurrentTimestamp());
 	record->values[IDEM_COMPLETED_AT] = TimestampTzGetDatum(DT_NOEND);

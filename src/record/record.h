@@ -35,7 +35,9 @@ extern bool idem_record_lock(const IdemRecord *record);
 extern TM_Result idem_record_update_within(IdemRecord *record,
 										   const IdemPatience *patience);
 extern bool idem_record_update(IdemRecord *record);
-extern bool idem_record_delete(IdemRecord *record);
+extern bool idem_record_replace(IdemRecord *old, IdemRecord *record,
+								IdemLookup *lookup);
+extern void idem_record_retain_from(IdemRecord *record, TimestampTz since);
 extern bool idem_record_give_up(IdemRecord *record);
 
 /* scan.c */

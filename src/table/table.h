@@ -89,6 +89,14 @@ typedef struct IdemRecord
 #define IDEM_IS_FORGOTTEN(record) \
 	(IDEM_IS_ABANDONED(record) && (record)->isnull[IDEM_ATTEMPT])
 
+/*
+ * The record of an open dead letter: a copy is a duplicate, but the message has
+ * not been processed.  It stays a row, and does not expire.
+ */
+#define IDEM_IS_DEAD_LETTER(record) \
+	(!(record)->isnull[IDEM_LEASE_UNTIL] && !(record)->isnull[IDEM_COMPLETED_AT] && \
+	 DatumGetTimestampTz((record)->values[IDEM_LEASE_UNTIL]) == DT_NOEND)
+
 static inline IdemKey
 idem_record_key(const IdemRecord *record)
 {

@@ -8,7 +8,7 @@
 #include "worker/worker.h"
 #include "base/settings.h"
 #include "history/history.h"
-#include "inbox/inbox.h"
+#include "claim/claim.h"
 #include "consumer/consumer.h"
 #include "watch/watch.h"
 

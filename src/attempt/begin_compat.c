@@ -5,7 +5,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "inbox/inbox_internal.h"
+#include "attempt/attempt.h"
 
 extern PGDLLEXPORT Datum idem_begin(PG_FUNCTION_ARGS);
 

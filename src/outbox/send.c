@@ -5,9 +5,8 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "inbox/inbox_internal.h"
+#include "outbox/outbox.h"
 #include "base/tally.h"
-#include "table/outbox_table.h"
 
 #include "access/detoast.h"
 #include "utils/builtins.h"

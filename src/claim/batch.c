@@ -11,7 +11,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "inbox/inbox_internal.h"
+#include "claim/claim.h"
 
 #include "funcapi.h"
 #include "miscadmin.h"

@@ -12,7 +12,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "inbox/inbox_internal.h"
+#include "claim/claim.h"
 #include "maintenance/maintenance.h"
 
 #include "access/table.h"

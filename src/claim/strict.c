@@ -10,7 +10,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "inbox/inbox_internal.h"
+#include "claim/claim.h"
 #include "base/settings.h"
 
 #include "catalog/namespace.h"

@@ -14,7 +14,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "inbox/inbox_internal.h"
+#include "claim/claim.h"
 
 #include "access/xact.h"
 #include "executor/executor.h"

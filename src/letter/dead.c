@@ -9,8 +9,9 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "inbox/inbox_internal.h"
-#include "table/outbox_table.h"
+#include "letter/letter.h"
+#include "attempt/attempt.h"
+#include "outbox/outbox.h"
 #include "watch/watch.h"
 
 /* Why a message is dead-lettered.  Error: 22004 if null. */

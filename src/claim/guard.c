@@ -6,7 +6,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "inbox/inbox_internal.h"
+#include "claim/claim.h"
 #include "base/settings.h"
 #include "base/tally.h"
 #include "watch/watch.h"

@@ -9,7 +9,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "inbox/inbox_internal.h"
+#include "claim/claim.h"
 
 #include "utils/builtins.h"
 

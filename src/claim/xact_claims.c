@@ -10,7 +10,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "inbox/inbox_internal.h"
+#include "claim/claim.h"
 #include "base/tally.h"
 #include "watch/watch.h"
 

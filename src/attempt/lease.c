@@ -9,27 +9,11 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "inbox/inbox_internal.h"
-#include "base/settings.h"
+#include "attempt/attempt.h"
 #include "base/tally.h"
 #include "watch/watch.h"
 
 #include "utils/builtins.h"
-
-/*
- * When a lease taken now ends: the call's, else the consumer's, else the
- * setting's.
- */
-TimestampTz
-idem_lease_end(const Interval *lease, const IdemConsumer *consumer,
-			   TimestampTz now)
-{
-	if (lease == NULL && consumer->has_lease)
-		lease = &consumer->lease;
-	if (lease != NULL)
-		return idem_interval_end(lease, now);
-	return TimestampTzPlusMilliseconds(now, idem_lease);
-}
 
 /*
  * idem_extend(message_id, consumer text, lease interval, attempt int)

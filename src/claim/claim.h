@@ -1,20 +1,23 @@
 /*-------------------------------------------------------------------------
  *
- * inbox_internal.h
- *	  What the verbs have among themselves.
+ * claim.h
+ *	  Claims, and what the end of their transaction does with them.
  *
- * The order, lower ones first: record and quarantine, guard, lease, renew,
- * claim, then begin, strict, batch, import, dead, reconcile, resolve,
- * stream, complete, forget_many and unregister.  A function named idem_call_...
- * does what an SQL function of that name does, within another one's call.
+ * A message is claimed once while its record is kept.  A function decides on
+ * the latest version of a record and changes that very version, or starts
+ * again.  No buffer is held between two steps.  What is remembered of a
+ * transaction's claims lives in TopTransactionContext; all else in the call's
+ * memory context.
+ *
+ * A function named idem_call_... does what the SQL function of that name does,
+ * within another one's call.
  *
  *-------------------------------------------------------------------------
  */
-#ifndef IDEM_INBOX_INTERNAL_H
-#define IDEM_INBOX_INTERNAL_H
+#ifndef IDEM_CLAIM_H
+#define IDEM_CLAIM_H
 
-#include "inbox/inbox.h"
-#include "inbox/xact_claims.h"
+#include "claim/xact_claims.h"
 #include "record/record.h"
 #include "consumer/consumer.h"
 
@@ -44,16 +47,12 @@ typedef struct IdemClaim
 	TimestampTz received_at;	/* of an imported record */
 } IdemClaim;
 
-/* record.c */
+/* target.c */
+extern bool idem_call_find_row(IdemCall *call, IdemConsumer *consumer, IdemRecord *record);
 extern bool idem_call_find(IdemCall *call, IdemConsumer *consumer, IdemRecord *record);
 extern void idem_call_find_to_change(IdemCall *call, IdemConsumer *consumer,
 									 IdemRecord *record);
 extern bool idem_completed_here(const IdemKey *key);
-extern void idem_check_attempt(const int32 *attempt, const IdemRecord *record);
-extern void idem_check_result(Datum result);
-extern bool idem_call_complete(IdemCall *call, const Datum *result,
-							   const int32 *attempt);
-extern bool idem_call_forget(IdemCall *call);
 
 /* quarantine.c */
 extern void idem_quarantine(const IdemCall *call, const IdemKey *key,
@@ -70,21 +69,16 @@ extern void idem_watch_cursor(FunctionCallInfo fcinfo);
 extern void idem_cursors_abort_sub(SubTransactionId subid);
 
 /* guard.c */
+extern void idem_guard_init(void);
 extern void idem_commit_synchronously(void);
-
-/* lease.c */
-extern TimestampTz idem_lease_end(const Interval *lease,
-								  const IdemConsumer *consumer,
-								  TimestampTz now);
-extern void idem_record_take_over(IdemRecord *record, int32 attempt,
-								  const Interval *lease,
-								  const IdemConsumer *consumer);
-extern bool idem_call_abandon(IdemCall *call, const int32 *attempt);
 
 /* renew.c */
 extern bool idem_renew(const IdemClaim *claim, IdemRecord *record);
 
 /* claim.c */
+extern TimestampTz idem_lease_end(const Interval *lease,
+								  const IdemConsumer *consumer,
+								  TimestampTz now);
 extern bool idem_claim_wait(const IdemClaim *claim, TransactionId pending);
 extern IdemOutcome idem_claim_answer(const IdemClaim *claim, IdemOutcome outcome);
 extern bytea *idem_check_fingerprint(bytea *fingerprint);
@@ -94,6 +88,7 @@ extern IdemOutcome idem_call_claim(IdemClaim *claim, const char *function,
 extern Datum idem_outcome_datum(IdemOutcome outcome);
 
 /* strict.c */
+extern void idem_strict_init(void);
 extern void idem_require_claimed(const IdemClaim *claim, IdemOutcome outcome,
 								 bool claimed_here);
 
@@ -103,21 +98,4 @@ extern Datum *idem_array_arg(FunctionCallInfo fcinfo, int argno, const char *nam
 extern Datum *idem_message_ids_arg(FunctionCallInfo fcinfo, int argno,
 								   IdemCall *call, int *n);
 
-/* dead.c */
-extern text *idem_reason_arg(FunctionCallInfo fcinfo, int argno);
-extern void idem_dead_letter(const IdemClaim *claim, IdemClaimKind kind,
-							 text *reason, Jsonb *payload);
-
-/* resolve.c */
-extern void idem_note_resolution(const IdemCall *call, const char *action,
-								 bool changed);
-extern bool idem_forget_if(IdemCall *call, IdemRecord *record,
-						   bool (*is_meant) (const IdemRecord *record,
-											 const void *arg),
-						   const void *arg);
-
-/* forget_many.c */
-extern void idem_prevent_in_transaction_block(const char *function,
-											  FunctionCallInfo fcinfo);
-
-#endif							/* IDEM_INBOX_INTERNAL_H */
+#endif							/* IDEM_CLAIM_H */

@@ -8,7 +8,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "table/outbox_table.h"
+#include "outbox/outbox.h"
 #include "base/settings.h"
 
 #include "access/genam.h"

@@ -8,7 +8,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "inbox/inbox_internal.h"
+#include "claim/claim.h"
 #include "base/settings.h"
 #include "maintenance/maintenance.h"
 

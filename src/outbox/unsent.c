@@ -9,9 +9,8 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "inbox/inbox_internal.h"
+#include "outbox/outbox.h"
 #include "base/tally.h"
-#include "table/outbox_table.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"

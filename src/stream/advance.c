@@ -1,120 +1,19 @@
 /*-------------------------------------------------------------------------
  *
- * stream.c
- *	  Ordered streams: claiming, reading and rewinding positions.
- *
- * A stream stores only its last claimed position, so nothing here involves the
- * ring or expires.  Where a message id is needed (idem_claims(), idem_failing,
- * idem_attention, error messages), a position is called "stream@position".
+ * advance.c
+ *	  Moves a stream forward: claiming, dead-lettering and importing positions.
  *
  *-------------------------------------------------------------------------
  */
-#include "inbox/inbox_internal.h"
-#include "table/stream_table.h"
+#include "stream/stream.h"
+#include "letter/letter.h"
 
 #include "access/htup_details.h"
 #include "access/table.h"
 #include "access/xact.h"
 #include "funcapi.h"
 #include "miscadmin.h"
-#include "utils/builtins.h"
 #include "utils/inval.h"
-
-#define MAX_STREAM_BYTES 1000
-
-StaticAssertDecl(MAX_STREAM_BYTES + 1 + MAXINT8LEN <= IDEM_MAX_ID_BYTES,
-				 "stream@position must be a valid message id");
-
-/* Arguments of the claim functions; the first three are shared by others. */
-enum
-{
-	ARG_STREAM,
-	ARG_POSITION,
-	ARG_CONSUMER,
-	ARG_AFTER,
-	ARG_MAX_WAIT
-};
-
-typedef struct PositionClaim
-{
-	IdemClaim	base;
-	IdemStream	stream;			/* as it was before the claim */
-	int64		after;			/* IDEM_NO_POSITION if not given */
-} PositionClaim;
-
-/* The stream's name.  Errors: 22004 if null, 22023 if empty or too long. */
-static text *
-stream_arg(FunctionCallInfo fcinfo)
-{
-	text	   *name;
-	Size		length;
-
-	if (PG_ARGISNULL(ARG_STREAM))
-		ereport(ERROR,
-				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
-				 errmsg("stream must not be null"),
-				 errhint("Name the sequence that the positions belong to, such as a topic and partition.")));
-
-	name = PG_GETARG_TEXT_PP(ARG_STREAM);
-	length = VARSIZE_ANY_EXHDR(name);
-	if (length == 0 || length > MAX_STREAM_BYTES)
-		ereport(ERROR,
-				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-				 errmsg("stream must have 1 to %d bytes", MAX_STREAM_BYTES),
-				 errdetail("It has %zu bytes.", length),
-				 errhint("Name the sequence that the positions belong to, such as a topic and partition.")));
-	return name;
-}
-
-/* Errors: 22004 if null, 22023 if negative. */
-static int64
-check_position(Datum position, bool isnull)
-{
-	if (isnull)
-		ereport(ERROR,
-				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
-				 errmsg("stream position must not be null"),
-				 errhint("Pass the message's offset or sequence number.")));
-	if (DatumGetInt64(position) < 0)
-		ereport(ERROR,
-				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-				 errmsg("stream position must not be negative"),
-				 errdetail("It is %lld.", (long long) DatumGetInt64(position)),
-				 errhint("Pass the message's offset or sequence number.")));
-	return DatumGetInt64(position);
-}
-
-/* The positions of a batch.  Errors: 22004, 22023, 2202E. */
-static Datum *
-positions_arg(FunctionCallInfo fcinfo, int *n)
-{
-	Oid			type;
-	bool	   *isnull;
-	Datum	   *positions = idem_array_arg(fcinfo, ARG_POSITION,
-										   "stream_positions", &type, &isnull, n);
-	int64		previous = IDEM_NO_POSITION;
-
-	if (positions == NULL)
-		ereport(ERROR,
-				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
-				 errmsg("stream_positions must not be null"),
-				 errhint("Pass an empty array for no messages.")));
-
-	for (int i = 0; i < *n; i++)
-	{
-		int64		position = check_position(positions[i], isnull[i]);
-
-		if (position <= previous)
-			ereport(ERROR,
-					(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-					 errmsg("stream_positions must be strictly ascending"),
-					 errdetail("Element %d is %lld and follows %lld.", i + 1,
-							   (long long) position, (long long) previous),
-					 errhint("Claim each stream separately, in the order of delivery.")));
-		previous = position;
-	}
-	return positions;
-}
 
 static int64
 after_arg(FunctionCallInfo fcinfo, int argno)
@@ -139,40 +38,6 @@ check_after(const PositionClaim *claim, const Datum *positions)
 				 errmsg("\"after\" must be at least -1 and less than the stream position"),
 				 errdetail("It is %lld.", (long long) claim->after),
 				 errhint("Pass the position of the previous message, or the result of idem_position() after seeking back. Do not dead-letter the message.")));
-}
-
-/* Set the claim's message id to "stream@position". */
-static void
-name_position(PositionClaim *claim, int64 position)
-{
-	Size		length = VARSIZE_ANY_EXHDR(claim->stream.name);
-	text	   *id = palloc(VARHDRSZ + length + 1 + MAXINT8LEN + 1);
-	Datum		previous = claim->base.key.message_id;
-
-	memcpy(VARDATA(id), VARDATA_ANY(claim->stream.name), length);
-	VARDATA(id)[length++] = '@';
-	length += pg_lltoa(position, VARDATA(id) + length);
-	SET_VARSIZE(id, VARHDRSZ + length);
-
-	claim->base.key.message_id = idem_message_id_make(id);
-	claim->base.call.message_id = claim->base.key.message_id;
-	pfree(id);
-	if (previous != 0)
-		pfree(DatumGetPointer(previous));
-}
-
-/* Start a call about a single position, and return that position. */
-static int64
-start_call(PositionClaim *claim, const char *function, FunctionCallInfo fcinfo)
-{
-	int64		position;
-
-	idem_call_start(&claim->base.call, function, fcinfo, -1, ARG_CONSUMER, true);
-	claim->stream.name = stream_arg(fcinfo);
-	position = check_position(PG_GETARG_DATUM(ARG_POSITION),
-							  PG_ARGISNULL(ARG_POSITION));
-	name_position(claim, position);
-	return position;
 }
 
 /* Had this transaction already moved the stream? */
@@ -278,12 +143,12 @@ track(const PositionClaim *claim, IdemOutcome outcome)
 static IdemOutcome
 claim_one(PositionClaim *claim, const char *function, FunctionCallInfo fcinfo)
 {
-	Datum		position = Int64GetDatum(start_call(claim, function, fcinfo));
+	Datum		position = Int64GetDatum(idem_position_call_start(claim, function, fcinfo));
 	IdemOutcome outcome;
 
 	idem_watch_cursor(fcinfo);
-	claim->after = after_arg(fcinfo, ARG_AFTER);
-	idem_patience_arg(fcinfo, ARG_MAX_WAIT, &claim->base.patience);
+	claim->after = after_arg(fcinfo, STREAM_ARG_AFTER);
+	idem_patience_arg(fcinfo, STREAM_ARG_MAX_WAIT, &claim->base.patience);
 	outcome = advance(claim, &position, 1);
 	track(claim, outcome);
 	idem_call_end(&claim->base.call);
@@ -329,7 +194,7 @@ claim_batch(PositionClaim *claim, const Datum *positions, int n,
 {
 	IdemOutcome last;
 
-	name_position(claim, DatumGetInt64(positions[0]));
+	idem_name_position(claim, DatumGetInt64(positions[0]));
 	last = advance(claim, positions, n);
 
 	for (int i = 0; i < n; i++)
@@ -342,7 +207,7 @@ claim_batch(PositionClaim *claim, const Datum *positions, int n,
 		CHECK_FOR_INTERRUPTS();
 		if (last != IDEM_BUSY && position <= claim->stream.position)
 			outcome = IDEM_DUPLICATE;
-		name_position(claim, position);
+		idem_name_position(claim, position);
 		track(claim, outcome);
 
 		values[0] = positions[i];
@@ -367,11 +232,11 @@ idem_claim_positions(PG_FUNCTION_ARGS)
 	InitMaterializedSRF(fcinfo, 0);
 	idem_watch_cursor(fcinfo);
 	idem_call_start(&claim.base.call, "idem_claim_positions()", fcinfo, -1,
-					ARG_CONSUMER, true);
-	claim.stream.name = stream_arg(fcinfo);
-	positions = positions_arg(fcinfo, &n);
-	claim.after = after_arg(fcinfo, ARG_AFTER);
-	idem_patience_arg(fcinfo, ARG_MAX_WAIT, &claim.base.patience);
+					STREAM_ARG_CONSUMER, true);
+	claim.stream.name = idem_stream_arg(fcinfo);
+	positions = idem_positions_arg(fcinfo, &n);
+	claim.after = after_arg(fcinfo, STREAM_ARG_AFTER);
+	idem_patience_arg(fcinfo, STREAM_ARG_MAX_WAIT, &claim.base.patience);
 	if (n > 0)
 		claim_batch(&claim, positions, n, (ReturnSetInfo *) fcinfo->resultinfo);
 	idem_call_end(&claim.base.call);
@@ -391,7 +256,7 @@ Datum
 idem_dead_position(PG_FUNCTION_ARGS)
 {
 	PositionClaim claim = {0};
-	Datum		position = Int64GetDatum(start_call(&claim, "idem_dead_position()", fcinfo));
+	Datum		position = Int64GetDatum(idem_position_call_start(&claim, "idem_dead_position()", fcinfo));
 	text	   *reason = idem_reason_arg(fcinfo, 3);
 	IdemOutcome outcome;
 
@@ -418,90 +283,10 @@ Datum
 idem_import_position(PG_FUNCTION_ARGS)
 {
 	PositionClaim claim = {.after = IDEM_NO_POSITION};
-	Datum		position = Int64GetDatum(start_call(&claim, "idem_import_position()", fcinfo));
+	Datum		position = Int64GetDatum(idem_position_call_start(&claim, "idem_import_position()", fcinfo));
 	bool		moved = advance(&claim, &position, 1) == IDEM_CLAIMED;
 
 	idem_call_end(&claim.base.call);
 
 	PG_RETURN_BOOL(moved);
-}
-
-/*
- * idem_position(stream text, consumer text) → bigint
- *
- * The last claimed position, or NULL.
- */
-PG_FUNCTION_INFO_V1(idem_position);
-Datum
-idem_position(PG_FUNCTION_ARGS)
-{
-	const IdemPatience endless = {.bounded = false};
-	IdemCall	call;
-	IdemConsumer consumer;
-	IdemStream	stream = {0};
-
-	idem_call_start(&call, "idem_position()", fcinfo, -1, 1, false);
-	stream.name = stream_arg(fcinfo);
-	if (idem_consumer_find(call.consumer_name, &consumer))
-	{
-		stream.consumer_id = consumer.id;
-		stream.table = idem_table_open(IDEM_STREAM_TABLE, AccessShareLock);
-		idem_stream_read(&stream);
-		table_close(stream.table, AccessShareLock);
-	}
-
-	/* Seeking past a position skips messages just as a duplicate does. */
-	if (stream.row != NULL)
-		(void) idem_await_durable(stream.row, &endless);
-	idem_call_end(&call);
-
-	if (stream.row == NULL)
-		PG_RETURN_NULL();
-	PG_RETURN_INT64(stream.position);
-}
-
-/* Move a stream back to just before a position; false if it is not past it. */
-static bool
-move_back(IdemStream *stream, int64 position)
-{
-	const IdemPatience endless = {.bounded = false};
-
-	for (;;)
-	{
-		CHECK_FOR_INTERRUPTS();
-		idem_stream_probe(stream);
-		if (TransactionIdIsValid(stream->writer))
-			(void) idem_wait_for_xact(stream->writer, &endless);
-		else if (stream->position < position)
-			return false;
-		else if (idem_stream_write(stream, position - 1, &endless) == TM_Ok)
-			return true;
-	}
-}
-
-/*
- * idem_rewind(stream text, stream_position bigint, consumer text) → bool
- *
- * Lets this position and later ones be claimed again, and records the call in
- * idem_resolution.  Never moves a stream forward.
- */
-PG_FUNCTION_INFO_V1(idem_rewind);
-Datum
-idem_rewind(PG_FUNCTION_ARGS)
-{
-	PositionClaim claim = {0};
-	int64		position = start_call(&claim, "idem_rewind()", fcinfo);
-	bool		changed = false;
-
-	if (idem_consumer_find(claim.base.call.consumer_name, &claim.base.consumer))
-	{
-		claim.stream.consumer_id = claim.base.consumer.id;
-		claim.stream.table = idem_table_open(IDEM_STREAM_TABLE, RowExclusiveLock);
-		changed = move_back(&claim.stream, position);
-		table_close(claim.stream.table, NoLock);
-	}
-	idem_note_resolution(&claim.base.call, "rewind", changed);
-	idem_call_end(&claim.base.call);
-
-	PG_RETURN_BOOL(changed);
 }

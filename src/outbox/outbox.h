@@ -1,14 +1,14 @@
 /*-------------------------------------------------------------------------
  *
- * outbox_table.h
+ * outbox.h
  *	  Access to idem_outbox, the table of unsent messages.
  *
  *-------------------------------------------------------------------------
  */
-#ifndef IDEM_OUTBOX_TABLE_H
-#define IDEM_OUTBOX_TABLE_H
+#ifndef IDEM_OUTBOX_H
+#define IDEM_OUTBOX_H
 
-#include "table/table.h"
+#include "claim/claim.h"
 
 /* Columns of idem_outbox, from 0. */
 enum
@@ -30,4 +30,4 @@ extern void idem_outbox_discard(const IdemKey *key);
 extern bool idem_outbox_dismiss(const IdemKey *key);
 extern bool idem_outbox_has_any(int32 consumer_id);
 
-#endif							/* IDEM_OUTBOX_TABLE_H */
+#endif							/* IDEM_OUTBOX_H */

@@ -9,7 +9,8 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "inbox/inbox_internal.h"
+#include "claim/claim.h"
+#include "base/settings.h"
 #include "base/tally.h"
 
 #include "access/xact.h"
@@ -124,6 +125,21 @@ set_column(IdemRecord *record, int column, Datum value)
 	record->isnull[column] = false;
 }
 
+/*
+ * When a lease taken now ends: the call's, else the consumer's, else the
+ * setting's.
+ */
+TimestampTz
+idem_lease_end(const Interval *lease, const IdemConsumer *consumer,
+			   TimestampTz now)
+{
+	if (lease == NULL && consumer->has_lease)
+		lease = &consumer->lease;
+	if (lease != NULL)
+		return idem_interval_end(lease, now);
+	return TimestampTzPlusMilliseconds(now, idem_lease);
+}
+
 /* Fill in the values of a claim's record. */
 static void
 make_record(const IdemClaim *claim, int32 attempt, IdemRecord *record)
@@ -147,10 +163,8 @@ make_record(const IdemClaim *claim, int32 attempt, IdemRecord *record)
 	}
 	else
 		set_column(record, IDEM_COMPLETED_AT, since);
-
-	/* Its retention begins now; see retained_from() in pack.c. */
-	if (claim->imported && idem_has_history())
-		set_column(record, IDEM_LEASE_UNTIL, TimestampTzGetDatum(now));
+	if (claim->imported)
+		idem_record_retain_from(record, now);
 }
 
 /*
@@ -173,18 +187,9 @@ store_claim(IdemClaim *claim, IdemLookup *lookup, IdemRecord *left)
 		return false;
 	IDEM_AT_POINT("insert");
 
-	/* idem_kept cannot hold an unfinished record. */
-	if (left != NULL && left->table != IDEM_PACKED && left->table != IDEM_KEPT)
-	{
-		make_record(claim, claim->attempt, left);
-		return idem_record_update(left);
-	}
 	make_record(claim, claim->attempt, &record);
-	if (!idem_record_insert(&record, lookup))
-		return false;
-	if (left != NULL && left->table == IDEM_KEPT)
-		(void) idem_record_delete(left);
-	return true;
+	return left != NULL ? idem_record_replace(left, &record, lookup)
+		: idem_record_insert(&record, lookup);
 }
 
 /* One round of lookup and insert; false if it has to be repeated. */

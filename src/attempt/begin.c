@@ -5,7 +5,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "inbox/inbox_internal.h"
+#include "attempt/attempt.h"
 
 #include "access/htup_details.h"
 #include "funcapi.h"

@@ -8,7 +8,7 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "inbox/inbox_internal.h"
+#include "attempt/attempt.h"
 #include "base/tally.h"
 
 #include "funcapi.h"

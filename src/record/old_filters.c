@@ -1,6 +1,6 @@
 /*-------------------------------------------------------------------------
  *
- * filters.c
+ * old_filters.c
  *	  The SQL functions that show the filters of history.
  *
  * Their arguments and results name generations, so all of history is shown as

@@ -1,0 +1,70 @@
+/*-------------------------------------------------------------------------
+ *
+ * target.c
+ *	  Finds the record that a call is about.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "claim/claim.h"
+
+#include "access/xact.h"
+#include "miscadmin.h"
+
+/*
+ * The row that a call is about, be it a record or only an abandoned attempt's
+ * number; false if there is none.
+ */
+bool
+idem_call_find_row(IdemCall *call, IdemConsumer *consumer, IdemRecord *record)
+{
+	IdemKey		key;
+
+	CHECK_FOR_INTERRUPTS();
+
+	key.message_id = call->message_id;
+	if (!idem_consumer_find(call->consumer_name, consumer))
+		return false;
+	key.consumer_id = consumer->id;
+	return idem_record_find(&key, record);
+}
+
+/* The record that a call is about; false if there is none. */
+bool
+idem_call_find(IdemCall *call, IdemConsumer *consumer, IdemRecord *record)
+{
+	return idem_call_find_row(call, consumer, record) &&
+		!IDEM_IS_ABANDONED(record);
+}
+
+/*
+ * As idem_call_find(), to change the record.
+ *
+ * Error: P0002 without a record.
+ */
+void
+idem_call_find_to_change(IdemCall *call, IdemConsumer *consumer,
+						 IdemRecord *record)
+{
+	if (!idem_call_find(call, consumer, record))
+		ereport(ERROR,
+				(errcode(ERRCODE_NO_DATA_FOUND),
+				 errmsg("message \"%s\" has no record for consumer \"%s\"",
+						idem_message_id_text(call->message_id),
+						call->consumer_name),
+				 errhint("Begin it with idem_begin(), and commit.")));
+}
+
+/*
+ * Whether the message's record says completed, but by this very transaction:
+ * if that rolls back, it was not processed.
+ */
+bool
+idem_completed_here(const IdemKey *key)
+{
+	IdemRecord	record;
+
+	return TransactionIdIsValid(GetTopTransactionIdIfAny()) &&
+		idem_record_find(key, &record) &&
+		!record.isnull[IDEM_COMPLETED_AT] &&
+		TransactionIdIsCurrentTransactionId(record.xmin);
+}
