@@ -36,6 +36,9 @@ internal sealed class ContextTransaction : IAsyncDisposable
         return outcome;
     }
 
+    // For a claim that the caller has made on Connection.
+    public void Hold(IClaim? claim) => held = claim;
+
     // Rolls back what the work began and did not commit.
     public ValueTask EndWorkAsync() => savepoints?.RollBackOpenAsync() ?? default;
 
