@@ -416,10 +416,23 @@ END $$;
 -- p for a stream position and a for a completed attempt.  Appending copies a
 -- parameter, so each holds 1000 keys: _keys, _keys1, _keys2 and so on.
 
+-- Lists the claim of a 1.1 idem_claim() that waited for the update, and left its key
+-- in place of the counts.  Today's fast path may have listed one more since.
+CREATE OR REPLACE FUNCTION @schema@._idem_adopt_claim() RETURNS text LANGUAGE plpgsql AS $$
+DECLARE
+	later text := nullif(current_setting('@ledger@_keys', true), '');
+BEGIN
+	PERFORM set_config('@ledger@_keys',
+		concat_ws(',', array_prepend('m', parse_ident(current_setting('@ledger@'))), later), true);
+	RETURN set_config('@ledger@', CASE WHEN later IS NULL THEN '(1,0,1,1,0,0)' ELSE '(2,0,2,2,0,0)' END, true);
+END $$;
+
 -- The counts are not stored while the list has only one open message.
 CREATE OR REPLACE FUNCTION @schema@._idem_ledger() RETURNS @schema@._idem_counts LANGUAGE sql
-RETURN coalesce(nullif(current_setting('@ledger@', true), ''),
-	CASE WHEN current_setting('@ledger@_keys', true) <> '' THEN '(1,0,1,1,0,0)' ELSE '(0,0,0,0,0,0)' END)::@schema@._idem_counts;
+RETURN CASE left(coalesce(current_setting('@ledger@', true), ''), 1)
+	WHEN '(' THEN current_setting('@ledger@')
+	WHEN '' THEN CASE WHEN current_setting('@ledger@_keys', true) <> '' THEN '(1,0,1,1,0,0)' ELSE '(0,0,0,0,0,0)' END
+	ELSE @schema@._idem_adopt_claim() END::@schema@._idem_counts;
 
 CREATE OR REPLACE FUNCTION @schema@._idem_save_ledger(ledger @schema@._idem_counts) RETURNS text
 LANGUAGE sql RETURN set_config('@ledger@', ledger::text, true);
@@ -2297,6 +2310,47 @@ RETURN CASE WHEN octet_length(id) <= 1024 AND NOT starts_with(id COLLATE "C", 'i
 CREATE OR REPLACE FUNCTION @schema@.idem_version() RETURNS text
 LANGUAGE sql IMMUTABLE PARALLEL SAFE RETURN '@version@';
 
+---- Calls that waited for an update
+--
+-- A call that has started goes on in its old body, but reaches the new private
+-- functions.  These are the ones that the claims of 1.1 need, and nothing else
+-- calls them.  Without its functions a call fails, and its transaction rolls back.
+
+CREATE OR REPLACE FUNCTION @schema@._idem_id(message_id anyelement) RETURNS text LANGUAGE plpgsql AS $$
+BEGIN
+	RETURN @id@;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_check_id_type(id_type regtype) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+	PERFORM @schema@._idem_base_id_type(id_type);
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_check_array(what text, elements anyarray) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+	PERFORM @schema@._idem_check_array(what, elements IS NULL, array_ndims(elements));
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_claim(message_id anyelement, consumer text, fingerprint bytea, max_wait interval)
+RETURNS @schema@.idem_outcome LANGUAGE plpgsql @settings@ AS $$
+BEGIN
+	RETURN @schema@._idem_claim(pg_typeof(message_id), concat(message_id), message_id IS NULL, consumer, fingerprint, max_wait);
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_deliver(
+	c @schema@.idem_consumer, id text, delivered bytea, kind text, lease interval, deadline timestamptz)
+RETURNS @schema@.idem_outcome LANGUAGE plpgsql AS $$
+BEGIN
+	RETURN (@schema@._idem_decide(c, id, delivered, kind, deadline, lease)).outcome;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_remember(list text, made int, consumer text, id text)
+RETURNS int LANGUAGE plpgsql AS $$
+BEGIN
+	PERFORM @schema@._idem_list_claim(left(list, 1), consumer, id);
+	RETURN made + 1;
+END $$;
+
 $functions$;
 
 --
@@ -2314,6 +2368,10 @@ installed pg_catalog.text;
 script pg_catalog.text;
 o pg_catalog.record;
 grantee pg_catalog.text;
+caller_timeout CONSTANT pg_catalog.text := pg_catalog.current_setting('lock_timeout');
+deadline pg_catalog.timestamptz;
+busy pg_catalog.oid := 0;
+holding pg_catalog.bool;
 
 BEGIN
 	PERFORM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
@@ -2364,6 +2422,43 @@ BEGIN
 		RAISE object_not_in_prerequisite_state USING
 			MESSAGE = format('idem_inbox %s is installed, which is newer than this file (%s)', installed, file_version);
 	END IF;
+
+	-- Lock what will change: the views, and for another minor version the tables.  That
+	-- also waits for open claims, which versions list differently.  Calls take their
+	-- locks in no fixed order, so wait only while holding nothing: if another relation
+	-- is busy, release all and wait for that.  A claim locks idem_record and idem_consumer
+	-- in either order, so only the one that stops every writer at its start is locked.
+	deadline := clock_timestamp() + nullif(caller_timeout, '0')::interval;
+	WHILE installed IS NOT NULL LOOP
+		holding := false;
+		BEGIN
+			FOR o IN SELECT oid::regclass, relkind, relowner::regrole FROM pg_class
+					 WHERE relnamespace = quote_ident(target)::regnamespace AND oid::regclass::text = ANY (existing)
+					   AND (relkind = 'v' OR relkind = 'r'
+							AND (string_to_array(installed, '.'))[1:2] <> (string_to_array(file_version, '.'))[1:2]
+							AND relname <> CASE WHEN starts_with(installed, '1.1.') THEN 'idem_record' ELSE 'idem_consumer' END)
+					 ORDER BY oid <> busy, relname NOT IN ('idem_record', 'idem_consumer'), oid LOOP
+				busy := o.oid;
+				-- A holder that is itself waiting may run its deadlock check at any moment.
+				IF holding AND EXISTS (
+					SELECT FROM pg_locks held JOIN pg_locks awaited USING (pid) JOIN pg_database db ON db.oid = held.database
+					WHERE held.relation = busy AND db.datname = current_database() AND held.granted AND NOT awaited.granted)
+				THEN
+					RAISE lock_not_available USING MESSAGE = format('could not obtain lock on relation %s', o.oid);
+				END IF;
+				-- LOCK on a view would also lock its tables.
+				EXECUTE format(CASE o.relkind WHEN 'v' THEN 'ALTER VIEW %s OWNER TO %s' ELSE 'LOCK TABLE %s' END, o.oid, o.relowner);
+				holding := true;
+				PERFORM set_config('lock_timeout', '50ms', true);
+			END LOOP;
+			PERFORM set_config('lock_timeout', caller_timeout, true);
+			EXIT;
+		EXCEPTION WHEN lock_not_available THEN
+			IF NOT holding OR clock_timestamp() >= deadline THEN
+				RAISE;
+			END IF;
+		END;
+	END LOOP;
 
 	previous := ARRAY(SELECT ctid FROM pg_proc
 					  WHERE pronamespace = quote_ident(target)::regnamespace AND starts_with(proname, '_idem_')

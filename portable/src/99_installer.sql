@@ -15,6 +15,10 @@ installed pg_catalog.text;
 script pg_catalog.text;
 o pg_catalog.record;
 grantee pg_catalog.text;
+caller_timeout CONSTANT pg_catalog.text := pg_catalog.current_setting('lock_timeout');
+deadline pg_catalog.timestamptz;
+busy pg_catalog.oid := 0;
+holding pg_catalog.bool;
 
 BEGIN
 	PERFORM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
@@ -65,6 +69,43 @@ BEGIN
 		RAISE object_not_in_prerequisite_state USING
 			MESSAGE = format('idem_inbox %s is installed, which is newer than this file (%s)', installed, file_version);
 	END IF;
+
+	-- Lock what will change: the views, and for another minor version the tables.  That
+	-- also waits for open claims, which versions list differently.  Calls take their
+	-- locks in no fixed order, so wait only while holding nothing: if another relation
+	-- is busy, release all and wait for that.  A claim locks idem_record and idem_consumer
+	-- in either order, so only the one that stops every writer at its start is locked.
+	deadline := clock_timestamp() + nullif(caller_timeout, '0')::interval;
+	WHILE installed IS NOT NULL LOOP
+		holding := false;
+		BEGIN
+			FOR o IN SELECT oid::regclass, relkind, relowner::regrole FROM pg_class
+					 WHERE relnamespace = quote_ident(target)::regnamespace AND oid::regclass::text = ANY (existing)
+					   AND (relkind = 'v' OR relkind = 'r'
+							AND (string_to_array(installed, '.'))[1:2] <> (string_to_array(file_version, '.'))[1:2]
+							AND relname <> CASE WHEN starts_with(installed, '1.1.') THEN 'idem_record' ELSE 'idem_consumer' END)
+					 ORDER BY oid <> busy, relname NOT IN ('idem_record', 'idem_consumer'), oid LOOP
+				busy := o.oid;
+				-- A holder that is itself waiting may run its deadlock check at any moment.
+				IF holding AND EXISTS (
+					SELECT FROM pg_locks held JOIN pg_locks awaited USING (pid) JOIN pg_database db ON db.oid = held.database
+					WHERE held.relation = busy AND db.datname = current_database() AND held.granted AND NOT awaited.granted)
+				THEN
+					RAISE lock_not_available USING MESSAGE = format('could not obtain lock on relation %s', o.oid);
+				END IF;
+				-- LOCK on a view would also lock its tables.
+				EXECUTE format(CASE o.relkind WHEN 'v' THEN 'ALTER VIEW %s OWNER TO %s' ELSE 'LOCK TABLE %s' END, o.oid, o.relowner);
+				holding := true;
+				PERFORM set_config('lock_timeout', '50ms', true);
+			END LOOP;
+			PERFORM set_config('lock_timeout', caller_timeout, true);
+			EXIT;
+		EXCEPTION WHEN lock_not_available THEN
+			IF NOT holding OR clock_timestamp() >= deadline THEN
+				RAISE;
+			END IF;
+		END;
+	END LOOP;
 
 	previous := ARRAY(SELECT ctid FROM pg_proc
 					  WHERE pronamespace = quote_ident(target)::regnamespace AND starts_with(proname, '_idem_')

@@ -59,13 +59,18 @@ as('installer', "GRANT EXECUTE ON FUNCTION idem_claim, idem_complete, idem_resul
 	UPDATE idem_setting SET retention = '30 days'; CREATE VIEW report AS TABLE idem_inbox");
 is(as('app', "SELECT idem_claim('m', 'c'), idem_complete(result => '1')"), 'claimed|t', 'EXECUTE is enough');
 
+my $patched = $script =~ s/(file_version CONSTANT.*\.)\d+'/${1}99'/r;
 my $later = $script =~ s/(file_version CONSTANT.*)'[\d.]+'/$1'99.0'/r;
 like(as('NONE', $script), qr/42501$/, 'only the owner may run the file again');
 my $session = $node->background_psql('postgres');
-$session->query_safe("$path BEGIN; SELECT idem_claim('open', 'c')");
-is(as('installer', "$script $later SELECT idem_version(), retention, count(*) FROM idem_setting, report GROUP BY 2"),
-	'99.0|30 days|1', 'the same and a later version keep settings and views, and wait for no claim');
+$session->query_safe("$path BEGIN; SELECT idem_claim('open', 'c'), idem_send('queue', 'body')");
+is(as('installer', "SET lock_timeout = '10s'; $script $patched SELECT split_part(idem_version(), '.', 3)"),
+	'99', 'the same version and a patch release wait for no claim');
+is(as('installer', "SET lock_timeout = '100ms'; $later"), '55P03', 'another version waits, until lock_timeout');
 $session->query_safe('ROLLBACK');
+is( as('installer', "SET lock_timeout = '1h'; BEGIN; $later
+		SELECT idem_version(), retention, count(*) FROM idem_setting, report GROUP BY 2; SHOW lock_timeout; COMMIT"),
+	'99.0|30 days|1 1h', 'updates keep settings and views');
 is(as('app', "SELECT idem_claim('m', 'c'), idem_result('m', 'c')"), 'duplicate|1', 'and keep records and grants');
 is(as('installer', $script), '55000', 'an older version is refused');
 
