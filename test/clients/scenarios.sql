@@ -12,31 +12,37 @@
 --   process	a message
 --   batch		a list of messages
 --   act		a message whose work is a side effect: it runs on the second session
+--   retry		the "work" of the handler with which due letters are retried
+--   sweep		true: sweeps with an age of zero
+--   check		SQL for the second session that must return true
 -- and may have:
---   expect		"VERDICT OUTCOME" for each message, or "VERDICT error" without an
---				outcome, or "refused" if the call must raise
+--   expect		"VERDICT OUTCOME" for each message, or "VERDICT error" if there is
+--				an error, or "refused" if the call must raise; for retry and sweep,
+--				the number returned, or "error"
 --   meanwhile	SQL for the second session, run concurrently with the call
---   max_wait	in milliseconds
+--   max_wait, retry_for	options, in milliseconds
+--   attempts, fingerprint	options
 --   enclosed	true: the caller has a transaction open, and rolls it back
---   publish	"fails": the publish callback raises
+--   publish	"fails": the publish callback raises; "invalid": InvalidMessage
 --   was_done	the reconciliation callback's answer; there is none if missing
 --
 -- A message has "id" (a string, an integer, {"uuid": ...} or {"hex": bytes}), or
--- "stream", "position" and "after".  "body" is its content.  The handler inserts
--- the body into effect, and then does each item of "work":
+-- "stream", "position" and "after".  "body" is its content, and "headers" maps
+-- names to strings or {"hex": bytes}.  The handler inserts the body into effect,
+-- and then does each item of "work":
 --   throw			raises an ordinary exception
+--   refuse			raises the error of a refused connection
+--   invalid, later	raise InvalidMessage and RetryLater
 --   send			sends the body to the destination "out"
+--   send null		sends no body
+--   send headers	sends the body with the message's headers
 --   swallow SQL	runs the statement and ignores its error
 --   SQL			runs the statement
 --
--- The policy, which the .NET runner has to apply itself:
---   mismatch, an invalid id, SQLSTATE class 22		dead-lettered at once
---   40001, 40P01									repeated, and not counted
---   a lost connection, SQLSTATE classes 53, 57P	retry
---   any error of a side effect or of publishing	retry
---   any other error								dead-lettered after 3 attempts
--- A dead letter's payload is to_jsonb(encode(body, 'escape')).  It gets a
--- substitute id if its own is invalid.
+-- A missing body is recorded as "null".  A retried or published message with
+-- the header h is recorded as BODY|VALUE, with bytes in hexadecimal.
+--
+-- docs/clients.md describes the policy.
 
 CREATE TABLE effect (body text NOT NULL);
 CREATE TABLE at_commit (statement text NOT NULL);

@@ -45,3 +45,23 @@ def world(request):
     made = World(request.getfixturevalue("driver").edition if has_driver else "extension")
     yield made
     made.other.close()
+
+
+@pytest.fixture
+def connection():
+    with psycopg.connect(dbname="extension", user="app", autocommit=True,
+                         options="-c idem_inbox.require_finish=on") as made:
+        yield made
+
+
+@pytest.fixture
+def call(driver, world):
+    """Calls a method of a new inbox, adapting the callbacks to the driver."""
+    def adapt(value):
+        return driver.callback(value) if callable(value) else value
+
+    def run(method, *arguments, inbox=None, **options):
+        made = driver.inbox(world.consumer, **{k: adapt(v) for k, v in (inbox or {}).items()})
+        return driver.run(getattr(made, method)(
+            *map(adapt, arguments), **{k: adapt(v) for k, v in options.items()}))
+    return run

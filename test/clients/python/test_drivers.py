@@ -17,13 +17,6 @@ from idem_inbox.psycopg import Inbox, install
 
 
 @pytest.fixture
-def connection():
-    with psycopg.connect(dbname="extension", user="app", autocommit=True,
-                         options="-c idem_inbox.require_finish=on") as made:
-        yield made
-
-
-@pytest.fixture
 def inbox(connection, world):
     return Inbox(connection, world.consumer, schema=SCHEMA, pause=0)
 

@@ -2,12 +2,9 @@
 import django.db
 import pytest
 
+from callbacks import nothing
 from drivers import Async, Django, resolved
 from idem_inbox import Message, UsageError
-
-
-async def nothing(*_):
-    pass
 
 
 @pytest.fixture

@@ -1,39 +1,11 @@
 """Dead letters, side effects and sending beyond the shared scenarios, on every driver."""
 import pytest
 
+from callbacks import answering, nothing, raising
 from drivers import resolved
 from idem_inbox import InvalidMessage, Message, Position, RetryLater
 
 ALL_BYTES = bytes(range(256)) + b"\\000"
-
-
-async def nothing(*_):
-    pass
-
-
-def raising(error):
-    async def callback(*_):
-        raise error
-    return callback
-
-
-def answering(answer):
-    async def callback(_message):
-        return answer
-    return callback
-
-
-@pytest.fixture
-def call(driver, world):
-    """Calls a method of a new inbox, adapting the callbacks to the driver."""
-    def adapt(value):
-        return driver.callback(value) if callable(value) else value
-
-    def run(method, *arguments, inbox=None, **options):
-        made = driver.inbox(world.consumer, **{k: adapt(v) for k, v in (inbox or {}).items()})
-        return driver.run(getattr(made, method)(
-            *map(adapt, arguments), **{k: adapt(v) for k, v in options.items()}))
-    return run
 
 
 def test_a_dead_letter_keeps_every_byte(call, world):
@@ -63,8 +35,8 @@ def test_json_fingerprints(call, world):
     results = [call("process", Message("a", body), nothing, inbox={"fingerprint": "json"})
                for body in bodies]
     assert [result.outcome for result in results] == [
-        "claimed", "duplicate", "mismatch", None, None, None]
-    assert len(world.dead()) == 4  # none has replaced the mismatch
+        "claimed", "duplicate", "mismatch", "mismatch", "mismatch", "mismatch"]
+    assert len(world.dead()) == 4  # none has replaced another
 
 
 def test_without_fingerprints_or_bodies(call):
@@ -170,7 +142,7 @@ def test_the_sweeper_passes_a_failing_message_and_keeps_the_order(call, driver, 
     assert published == [b"b1", b"b2", b"a1", b"a2"]
 
 
-def test_no_body_is_sent_as_an_empty_one(call, driver, world):
+def test_no_body_differs_from_an_empty_one(call, driver, world):
     sender, published = driver.inbox(world.consumer), []
 
     async def handler(tx, message):
@@ -179,5 +151,5 @@ def test_no_body_is_sent_as_an_empty_one(call, driver, world):
     async def publish(outgoing):
         published.append(outgoing.body)
 
-    assert call("process", Message("a"), handler, inbox={"publish": publish}).verdict == "ack"
-    assert published == [b""]
+    call("process_batch", [Message("a"), Message("b", "")], handler, inbox={"publish": publish})
+    assert published == [None, b""]

@@ -8,10 +8,12 @@ from pathlib import Path
 import pytest
 
 from drivers import resolved
-from idem_inbox import Message, Position, UsageError
+from idem_inbox import InvalidMessage, Message, Position, RetryLater, UsageError
 
 SCENARIOS = [each for each in json.loads(Path(__file__).parents[1].joinpath("scenarios.json")
                                          .read_bytes()) if "python" in each.get("only", ["python"])]
+ERRORS = {"throw": ValueError, "refuse": ConnectionRefusedError, "invalid": InvalidMessage,
+          "later": RetryLater, "fails": ConnectionError}
 
 
 def to_message(spec):
@@ -23,22 +25,35 @@ def to_message(spec):
     else:
         message = Message(given, spec["body"])
     message.work = spec.get("work", [])
+    message.headers = {name: value if isinstance(value, str) else bytes.fromhex(value["hex"])
+                       for name, value in spec.get("headers", {}).items()}
     return message
+
+
+def recorded(body, headers):
+    text = "null" if body is None else body if isinstance(body, str) else body.decode()
+    if (value := headers.get("h")) is None:
+        return text
+    return f"{text}|{value if isinstance(value, str) else value.hex()}"
 
 
 def call(driver, world, step, published):
     async def publish(outgoing):
-        if step.get("publish") == "fails":
-            raise ConnectionError("the broker is down")
-        published.append(outgoing.body.decode())
+        if "publish" in step:
+            raise ERRORS[step["publish"]]("planned failure")
+        published.append(recorded(outgoing.body, outgoing.headers))
 
     async def work(tx, message, execute):
-        await resolved(execute("INSERT INTO effect VALUES (%s)", message.body))
-        for item in message.work:
-            if item == "throw":
-                raise ValueError("planned failure")
-            if item == "send":
-                await resolved(inbox.send(tx, message, "out", message.body))
+        is_retry = "retry" in step
+        await resolved(execute("INSERT INTO effect VALUES (%s)",
+                               recorded(message.body, message.headers if is_retry else {})))
+        for item in step["retry"] if is_retry else message.work:
+            if item in ERRORS:
+                raise ERRORS[item]("planned failure")
+            if item.startswith("send"):
+                await resolved(inbox.send(
+                    tx, message, "out", None if item == "send null" else message.body,
+                    message.headers if item == "send headers" else None))
             elif item.startswith("swallow "):
                 with contextlib.suppress(Exception):
                     await resolved(execute(item.removeprefix("swallow ")))
@@ -54,8 +69,17 @@ def call(driver, world, step, published):
         with driver.enclosed(world.consumer) as inbox:
             return [driver.run(inbox.process(to_message(step["process"]), handler))]
 
-    inbox = driver.inbox(world.consumer, publish=driver.callback(publish),
-                         max_wait=step["max_wait"] / 1000 if "max_wait" in step else None)
+    inbox = driver.inbox(
+        world.consumer, publish=driver.callback(publish),
+        **{name: step[name] / 1000 for name in ("max_wait", "retry_for") if name in step},
+        **{name: step[name] for name in ("attempts", "fingerprint") if name in step})
+    if "retry" in step:
+        return [str(driver.run(inbox.retry_due(handler)))]
+    if "sweep" in step:
+        try:
+            return [str(driver.run(inbox.sweep(0)))]
+        except (ConnectionError, InvalidMessage):
+            return ["error"]
     if "batch" in step:
         results = driver.run(inbox.process_batch(map(to_message, step["batch"]), handler))
     elif "act" in step:
@@ -77,12 +101,15 @@ def test_scenario(driver, world, scenario):
             if "other" in step:
                 world.execute(step["other"])
                 continue
+            if "check" in step:
+                assert world.value(step["check"]), step["check"]
+                continue
             meanwhile = "meanwhile" in step and background.submit(world.execute, step["meanwhile"])
             try:
                 verdicts = call(driver, world, step, published)
             except UsageError:
                 verdicts = ["refused"]
-            assert verdicts == step["expect"]
+            assert verdicts == step["expect"], step
             if meanwhile:
                 meanwhile.result()
     assert (world.effects(), world.dead(), published) == tuple(

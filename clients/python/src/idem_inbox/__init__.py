@@ -4,9 +4,9 @@ Import Inbox from the module for your driver: psycopg, sqlalchemy or django.
 """
 from ._errors import InvalidMessage, RetryLater, UsageError
 from ._install import install_sql
-from ._messages import Message, Outgoing, Position, Result, Verdict
+from ._messages import Call, Message, Outgoing, Position, Result, Verdict
 
 __all__ = [
-    "InvalidMessage", "Message", "Outgoing", "Position", "Result", "RetryLater", "UsageError",
-    "Verdict", "install_sql",
+    "Call", "InvalidMessage", "Message", "Outgoing", "Position", "Result", "RetryLater",
+    "UsageError", "Verdict", "install_sql",
 ]

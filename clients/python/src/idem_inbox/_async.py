@@ -4,28 +4,41 @@ import inspect
 from abc import abstractmethod
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from typing import Any
 
-from ._core import Core, Db, M, T, Tx
-from ._errors import UsageError
+from ._base import Db, M, T, Tx
+from ._core import Core
+from ._errors import AfterCommit, UsageError
 from ._messages import Body, Message, Position, Result
 
 
 class AsyncBase(Core[Db, Tx]):
     async def process(self, message: M, handler: Callable[[Tx, M], Awaitable[object]]) -> Result:
-        return (await self._process([message], handler))[0]
+        return (await self._deliver("process", [message], self._process([message], handler)))[0]
 
     async def process_batch(self, messages: Iterable[M],
                             handler: Callable[[Tx, M], Awaitable[object]]) -> list[Result]:
-        return await self._process_batch(messages, handler)
+        batch = list(messages)
+        return await self._deliver("process", batch, self._process_batch(batch, handler))
+
+    async def retry_due(self, handler: Callable[[Tx, Message], Awaitable[object]],
+                        limit: int = 100) -> int:
+        return await self._retry_due(handler, limit)
+
+    async def run_due(self, handler: Callable[[Tx, Message], Awaitable[object]],
+                      every: float = 5) -> None:
+        await self._run_due(handler, every)
 
     async def position(self, stream: str) -> int | None:
         return await self._position(stream)
 
     async def act(self, message: Message, effect: Callable[[Message], Awaitable[object]], *,
                   was_done: Callable[[Message], Awaitable[bool | None]] | None = None,
-                  on_done: Callable[[Tx, Message], Awaitable[object]] | None = None,
+                  on_done: Callable[[Tx, Message], Awaitable[object]]
+                  | Callable[[Tx, Message, Any], Awaitable[object]] | None = None,
                   lease: float = 60) -> Result:
-        return await self._act(message, effect, was_done, on_done, lease)
+        return (await self._deliver("act", [message],
+                                    self._act(message, effect, was_done, on_done, lease)))[0]
 
     async def send(self, tx: Tx, cause: Message | Position, destination: str, body: Body,
                    headers: Mapping[str, object] | None = None) -> str:
@@ -37,15 +50,28 @@ class AsyncBase(Core[Db, Tx]):
     @abstractmethod
     def _transaction(self) -> AbstractAsyncContextManager[Tx]: ...
 
-    async def _transact(self, work: Callable[[Tx], Awaitable[T]]) -> T:
-        async with self._transaction() as tx:
-            return await work(tx)
+    async def _transact(self, work: Callable[[Tx], Awaitable[T]], late: list[Exception]) -> T:
+        try:
+            async with self._transaction() as tx:
+                return (result := await work(tx))
+        except AfterCommit as failure:
+            late.append(failure.error)
+            return result
         raise RuntimeError("the handler rolled back")  # psycopg swallows its Rollback
 
     async def _resolve(self, result: object) -> object:
         if not inspect.isawaitable(result):
             raise UsageError("the callback returned nothing to await; define it with async def")
         return await result
+
+    async def _within(self, seconds: float, call: Callable[[], Awaitable[object]]) -> None:
+        try:
+            async with asyncio.timeout(seconds) as timeout:
+                await call()
+        except TimeoutError:
+            if timeout.expired():
+                raise TimeoutError(f"no confirmation within {seconds:g} seconds") from None
+            raise
 
     async def _sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)

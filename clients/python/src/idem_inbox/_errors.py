@@ -1,16 +1,32 @@
 """Decides whether an error is the message's fault."""
+import errno
+import re
 from collections.abc import Iterator
 from typing import Literal
 
+Kind = Literal["invalid", "later", "disconnected", "transient", "failure"]
+
 CONFLICT = ("40001", "40P01")
 INVALID = ("22", "54")
+DISCONNECTED = ("08", "57P")
 # The server, the schema or another transaction is at fault.
-OUTAGE = ("08", "0A", "25006", "26", "3F", "40", "42", "53", "55", "57P", "58", "XX")
+TRANSIENT = ("0A", "25006", "25P03", "26", "3F", "40", "42", "53", "55", "57014", "58", "XX")
+# By name, because most network libraries define their own.
+NETWORK = re.compile(r"Connect(ion)?(Error|Failure)|Timeout|NetworkError|Disconnected|gaierror"
+                     r"|RemoteProtocolError|ChunkedEncodingError|IncompleteRead|ServiceUnavailable")
+UNREACHABLE = (errno.ENETDOWN, errno.ENETUNREACH, errno.EHOSTDOWN, errno.EHOSTUNREACH)
+HTTP_TRY_AGAIN = (408, 429, 502, 503, 504)
+# Task queues steer a task by exceptions, which must reach them.
+TASK_SIGNALS = {
+    ("celery", "TaskPredicate"), ("billiard", "SoftTimeLimitExceeded"), ("dramatiq", "Retry"),
+    ("huey", "RetryTask"), ("huey", "CancelExecution"), ("arq", "Retry"),
+    ("rq", "BaseTimeoutException"),
+}
 NO_COMMIT = "a handler must not commit or roll back"
 
 
 class InvalidMessage(Exception):
-    """Raise it to dead-letter the message without further attempts."""
+    """Raise it to park the message without further attempts."""
 
 
 class RetryLater(Exception):
@@ -25,17 +41,24 @@ class TransactionEnded(RuntimeError):
     """The handler committed or rolled back, so part of its work may have taken effect."""
 
 
-def _causes(error: BaseException | None) -> Iterator[BaseException]:
+class AfterCommit(Exception):
+    """The transaction committed, and then one of the application's callbacks raised."""
+
+    def __init__(self, error: Exception) -> None:
+        self.error = error
+
+
+def causes(error: object) -> Iterator[BaseException]:
     for _ in range(10):  # a chain can be circular
-        if error is None:
+        if not isinstance(error, BaseException):
             return
         yield error
-        error = error.__cause__
+        error = error.__cause__ or getattr(error, "reason", None)  # as in urllib
 
 
 def sqlstate(error: Exception) -> str:
     """Django and SQLAlchemy wrap the driver's error."""
-    for cause in _causes(error):
+    for cause in causes(error):
         if state := getattr(cause, "sqlstate", None) or getattr(cause, "pgcode", None):
             return str(state)
     return ""
@@ -49,7 +72,24 @@ def is_refused_commit(error: Exception) -> bool:
             and str(error).startswith(("Explicit ", "This is forbidden when")))
 
 
-def classify(error: Exception) -> Literal["invalid", "later", "outage", "failure"]:
+def raise_if_no_verdict(error: Exception) -> None:
+    """Raises an error that is meant for the caller."""
+    if isinstance(error, UsageError) or any(
+            (kind.__module__.partition(".")[0], kind.__name__) in TASK_SIGNALS
+            for kind in type(error).__mro__):
+        raise error
+
+
+def _is_network_error(error: BaseException) -> bool:
+    response = getattr(error, "response", None)
+    statuses = [getattr(each, name, None) for each in (error, response)
+                for name in ("status", "status_code")]
+    return (any(NETWORK.search(kind.__name__) for kind in type(error).__mro__)
+            or (isinstance(error, OSError) and error.errno in UNREACHABLE)
+            or any(status in HTTP_TRY_AGAIN for status in statuses))
+
+
+def classify(error: Exception) -> Kind:
     if isinstance(error, InvalidMessage | UnicodeError | TransactionEnded):
         return "invalid"
     if isinstance(error, RetryLater):
@@ -57,7 +97,16 @@ def classify(error: Exception) -> Literal["invalid", "later", "outage", "failure
     if state := sqlstate(error):
         if state.startswith(INVALID):
             return "invalid"
-        return "outage" if state.startswith(OUTAGE) else "failure"
+        if state.startswith(DISCONNECTED):
+            return "disconnected"
+        return "transient" if state.startswith(TRANSIENT) else "failure"
     # By name, because each DB-API module defines its own.
-    names = {kind.__name__ for cause in _causes(error) for kind in type(cause).__mro__}
-    return "outage" if names & {"OperationalError", "InterfaceError"} else "failure"
+    names = {kind.__name__ for cause in causes(error) for kind in type(cause).__mro__}
+    if names & {"OperationalError", "InterfaceError"}:
+        return "disconnected"
+    return "transient" if any(map(_is_network_error, causes(error))) else "failure"
+
+
+def describe(error: Exception) -> str:
+    """In ASCII, because the error may quote the very bytes that PostgreSQL rejected."""
+    return f"{type(error).__name__}: {ascii(str(error))[1:-1]:.2000}"

@@ -1,5 +1,6 @@
 """What goes in and comes out, and its conversion to SQL values."""
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import Any, Literal
 from uuid import UUID
 
@@ -11,10 +12,15 @@ Verdict = Literal["ack", "retry", "dead"]
 
 @dataclass
 class Message:
-    """Ids with the same text are the same message. Bytes must be UTF-8."""
+    """Ids with the same text are the same message. Bytes must be UTF-8.
+
+    The headers are kept with a dead letter, for its retry. They are not compared.
+    """
 
     id: str | bytes | UUID | int | None
     body: Body = None
+    # By keyword, so that the fields of a subclass keep their positions.
+    headers: Mapping[str, Any] | None = field(default=None, kw_only=True, repr=False)
 
 
 @dataclass
@@ -29,11 +35,25 @@ class Position:
 
 @dataclass(frozen=True)
 class Result:
-    """What to tell the broker, with the claim's outcome or else the error."""
+    """What to tell the broker, with the claim's outcome or else the error.
+
+    An ack has an error if something failed after the commit. value is what the handler returned.
+    """
 
     verdict: Verdict
     outcome: str | None = None
     error: Exception | None = None
+    value: Any = field(default=None, kw_only=True, compare=False, repr=False)
+
+
+@dataclass(frozen=True)
+class Call:
+    """What the observe hook gets. results has one for each message once the call has ended."""
+
+    consumer: str
+    operation: Literal["process", "act", "retry"]
+    messages: Sequence[Message | Position]
+    results: list[Result] = field(default_factory=list)
 
 
 @dataclass(frozen=True)
@@ -42,7 +62,7 @@ class Outgoing:
 
     id: str
     destination: str
-    body: bytes
+    body: bytes | None
     headers: dict[str, Any]
 
 
@@ -50,7 +70,10 @@ def key_of(message: Message | Position) -> str:
     """Returns the id as text. Decodes strictly: replacing bytes could make two ids equal."""
     if isinstance(message, Position):
         return f"{message.stream}@{message.position}"
-    value = message.id
+    try:
+        value = message.id
+    except AttributeError:
+        raise UsageError(f"pass a Message or a Position, not {type(message).__name__}") from None
     if isinstance(value, bytes | bytearray | memoryview):
         value = bytes(value).decode()
     elif isinstance(value, UUID):
@@ -60,6 +83,14 @@ def key_of(message: Message | Position) -> str:
     if not isinstance(value, str) or "\0" in value:
         raise InvalidMessage("the message id is missing or is not text")
     return value
+
+
+def label_of(message: Message | Position) -> str:
+    """Returns the id as text, even an invalid one."""
+    try:
+        return key_of(message)
+    except (InvalidMessage, UnicodeError):
+        return ascii(getattr(message, "id", None))
 
 
 def bytes_of(body: Body) -> bytes | None:

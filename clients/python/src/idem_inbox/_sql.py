@@ -1,5 +1,8 @@
 """The statements. Casts keep them independent of how a driver types its parameters."""
+from codecs import BOM_UTF8
+
 from ._errors import NO_COMMIT
+from ._messages import Message, Position, bytes_of
 
 FINGERPRINTS = {
     "bytes": "{0}idem_fingerprint({1})",
@@ -12,7 +15,8 @@ class Statements:
     def __init__(self, schema: str | None, fingerprint: str) -> None:
         if fingerprint not in FINGERPRINTS:
             raise ValueError('fingerprint must be "bytes", "json" or "none"')
-        s = prefix(schema)
+        self._fingerprint = fingerprint
+        self.prefix = s = prefix(schema)
         key = "%s::text, %s::text"
         digest = FINGERPRINTS[fingerprint].format(s, "%s::bytea")
         digests = (f"ARRAY(SELECT {FINGERPRINTS[fingerprint].format(s, 'body')}"
@@ -33,6 +37,13 @@ class Statements:
             f"DECLARE idem_batch CURSOR WITH HOLD FOR SELECT current_setting('{NO_COMMIT}')")
         self.allow_commit = "CLOSE idem_batch"
 
+        self.fail = (f"SELECT {s}idem_fail({key}, %s::text, %s::bytea, %s::text::jsonb,"
+                     f" {digest}, %s::bool)")
+        self.fail_again = f"SELECT {s}idem_fail({key}, %s::text, NULL::bytea, retry => %s::bool)"
+        self.retry_next = ("SELECT message_id, body, headers::text, payload::text, reason"
+                           f" FROM {s}idem_retry_next(%s::text, 1)")
+        self.claim_retry = f"SELECT {s}idem_claim_retry({key}, %s::interval)::text"
+
         self.dead = f"SELECT {s}idem_dead({key}, {failure})"
         # On a known id, idem_dead() could replace the payload of an earlier mismatch.
         self.dead_if_new = (f"{self.dead} WHERE NOT EXISTS"
@@ -50,12 +61,24 @@ class Statements:
         self.abandon = f"SELECT {s}idem_abandon({key}, %s::int)"
 
         self.send = f"SELECT {s}idem_send(%s::text, %s::bytea, %s::text::jsonb, {key})::text"
-        self.unsent = (f"SELECT {outgoing} FROM unnest(%s::text[]) WITH ORDINALITY m (id, n),"
-                       f" {s}idem_unsent(m.id, %s::text) WITH ORDINALITY o"
-                       " ORDER BY m.n, o.ordinality")
-        self.unsent_next = (f"SELECT {outgoing} FROM {s}idem_unsent_next"
+        self.can_send_null = "SELECT to_regproc(%s::text || 'idem_unsent_take') IS NOT NULL"
+        self.unsent, self.unsent_ready = (
+            f"SELECT {outgoing}, %s::text FROM unnest(%s::text[]) WITH ORDINALITY m (id, n),"
+            f" {s}{function}(m.id, %s::text) WITH ORDINALITY o ORDER BY m.n, o.ordinality"
+            for function in ("idem_unsent", "idem_unsent_ready"))
+        self.unsent_next = (f"SELECT {outgoing}, NULL FROM {s}idem_unsent_next"
                             "(%s::text, %s::int, %s::interval) o")
+        self.unsent_take = (f"SELECT {outgoing}, o.stream FROM {s}idem_unsent_take"
+                            "(%s::text, %s::int, %s::interval, %s::interval) o")
+        self.unsent_fail = f"SELECT {s}idem_unsent_fail(%s::text::uuid, %s::text, %s::bool)"
         self.sent = f"SELECT {s}idem_sent(%s::text[]::uuid[])"
+
+    def content(self, message: Message | Position) -> bytes | None:
+        """Returns the value from which these statements compute the fingerprint."""
+        if self._fingerprint == "none":
+            return None
+        body = bytes_of(message.body)
+        return body.removeprefix(BOM_UTF8) if body and self._fingerprint == "json" else body
 
 
 def interval(seconds: float) -> str:

@@ -7,16 +7,23 @@ from django.db import connections, router, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.migrations.operations.base import Operation
 
-from ._core import Rows
-from ._errors import UsageError
+from ._base import Rows
+from ._errors import AfterCommit, UsageError
 from ._install import install_sql
 from ._sql import prefix
 from ._sync import SyncBase
 
 
 class Inbox(SyncBase[str, BaseDatabaseWrapper]):
+    _takes = 'a database alias, such as "default"'
+
+    def _accepts(self, database: object) -> bool:
+        return isinstance(database, str)
+
     @contextmanager
     def _transaction(self) -> Iterator[BaseDatabaseWrapper]:
+        if self._database not in connections:
+            raise UsageError(f"settings.DATABASES has no alias {self._database!r}")
         connection = connections[self._database]
         outermost = not connection.in_atomic_block
         if outermost and connection.errors_occurred:
@@ -24,13 +31,21 @@ class Inbox(SyncBase[str, BaseDatabaseWrapper]):
             connection.close_if_unusable_or_obsolete()
         if outermost and not connection.get_autocommit():
             raise UsageError("autocommit is off, so the inbox could not commit")
-        with ExitStack() as stack:
-            try:
-                # A durable block may be nested in TestCase's, but in no other.
-                stack.enter_context(transaction.atomic(self._database, durable=True))
-            except RuntimeError as error:
-                raise UsageError("inside atomic(), the inbox could not commit") from error
-            yield connection
+        committed: list[bool] = []
+        try:
+            with ExitStack() as stack:
+                try:
+                    # A durable block may be nested in TestCase's, but in no other.
+                    stack.enter_context(transaction.atomic(self._database, durable=True))
+                except RuntimeError as error:
+                    raise UsageError("inside atomic(), the inbox could not commit") from error
+                if outermost:  # runs before the handler's callbacks
+                    connection.on_commit(lambda: committed.append(True))
+                yield connection
+        except Exception as error:
+            if committed:
+                raise AfterCommit(error) from None
+            raise
 
     async def _query(self, tx: BaseDatabaseWrapper, sql: str, *values: object) -> Rows:
         with tx.cursor() as cursor:

@@ -1,4 +1,5 @@
 """The inbox on psycopg 3. Pass a connection or a psycopg_pool pool; handlers get a connection."""
+import inspect
 import threading
 from collections.abc import AsyncIterator, Iterator
 from contextlib import (
@@ -13,7 +14,7 @@ from psycopg.pq import TransactionStatus
 from psycopg.rows import tuple_row
 
 from ._async import AsyncBase
-from ._core import Rows
+from ._base import Rows
 from ._errors import UsageError
 from ._install import install_sql
 from ._sync import SyncBase
@@ -30,6 +31,13 @@ class AsyncPool(Protocol):
     def connection(self) -> AbstractAsyncContextManager[AsyncConnection[Any]]: ...
 
 
+def _is_pool(database: object, asynchronous: bool) -> bool:
+    getconn = getattr(database, "getconn", None)  # a pool of the user's own may have none
+    return (callable(getattr(database, "connection", None))
+            and not hasattr(type(database), "get_bind")  # a session of SQLAlchemy
+            and (getconn is None or inspect.iscoroutinefunction(getconn) == asynchronous))
+
+
 def _require_idle(connection: Connection[Any] | AsyncConnection[Any]) -> None:
     if connection.pgconn.transaction_status == TransactionStatus.IDLE:
         return
@@ -39,6 +47,11 @@ def _require_idle(connection: Connection[Any] | AsyncConnection[Any]) -> None:
 
 
 class Inbox(SyncBase[Connection[Any] | Pool, Connection[Any]]):
+    _takes = "a psycopg 3 Connection or ConnectionPool"
+
+    def _accepts(self, database: object) -> bool:
+        return isinstance(database, Connection) or _is_pool(database, asynchronous=False)
+
     @cached_property
     def _cursors(self) -> dict[str, Cursor[Any]]:
         """By statement: a cursor that repeats one need not look up its adapters again."""
@@ -66,6 +79,11 @@ class Inbox(SyncBase[Connection[Any] | Pool, Connection[Any]]):
 
 class AsyncInbox(AsyncBase[AsyncConnection[Any] | AsyncPool, AsyncConnection[Any]]):
     """Concurrent calls need a pool."""
+
+    _takes = "a psycopg 3 AsyncConnection or AsyncConnectionPool"
+
+    def _accepts(self, database: object) -> bool:
+        return isinstance(database, AsyncConnection) or _is_pool(database, asynchronous=True)
 
     @cached_property
     def _cursors(self) -> dict[str, AsyncCursor[Any]]:

@@ -8,8 +8,8 @@ from sqlalchemy.engine import Connection
 from sqlalchemy.orm import Session
 
 from ._async import AsyncBase
-from ._core import Rows
-from ._errors import UsageError
+from ._base import Rows
+from ._errors import AfterCommit, UsageError
 from ._sync import SyncBase
 
 if TYPE_CHECKING:  # importing it requires greenlet
@@ -41,6 +41,18 @@ def _without_commits(session: Session) -> Iterator[None]:
         event.remove(session, "before_commit", _refuse_commit)
 
 
+def _raise_if_committed(transaction: object, error: Exception) -> None:
+    """A listener of our own could not tell: the application's may run first, and raise."""
+    if getattr(getattr(transaction, "_state", None), "name", None) == "COMMITTED":
+        raise AfterCommit(error) from None
+
+
+def _makes(database: object, method: str) -> bool:
+    """Whether it makes sessions with that method. Only a sessionmaker tells beforehand."""
+    kind = getattr(database, "class_", None)
+    return callable(database) and (not isinstance(kind, type) or hasattr(kind, method))
+
+
 def _execute(session: Session, sql: str, values: tuple[object, ...]) -> Rows:
     session.flush()  # so that an error belongs to the handler that caused it
     # A list of one row, or version 1.4 would take a leading array for several rows.
@@ -49,27 +61,53 @@ def _execute(session: Session, sql: str, values: tuple[object, ...]) -> Rows:
 
 
 class Inbox(SyncBase[Callable[[], Session], Session]):
+    _takes = "a sessionmaker, such as sessionmaker(engine)"
+
+    def _accepts(self, database: object) -> bool:
+        return _makes(database, "query")
+
     @contextmanager
     def _transaction(self) -> Iterator[Session]:
         session = self._database()
+        if not isinstance(session, Session):
+            raise self._wrong_database(session)
         _require_idle(session)
-        with session, session.begin(), _without_commits(session):
-            _refuse_autocommit(session)
-            yield session
+        with session:
+            transaction = session.begin()
+            try:
+                with transaction, _without_commits(session):
+                    _refuse_autocommit(session)
+                    yield session
+            except Exception as error:
+                _raise_if_committed(transaction, error)
+                raise
 
     async def _query(self, tx: Session, sql: str, *values: object) -> Rows:
         return _execute(tx, sql, values)
 
 
 class AsyncInbox(AsyncBase[Callable[[], "AsyncSession"], "AsyncSession"]):
+    _takes = "an async_sessionmaker, such as async_sessionmaker(engine)"
+
+    def _accepts(self, database: object) -> bool:
+        return _makes(database, "run_sync")
+
     @asynccontextmanager
     async def _transaction(self) -> AsyncIterator["AsyncSession"]:
         session = self._database()
+        if not hasattr(session, "sync_session"):
+            raise self._wrong_database(session)
         _require_idle(session.sync_session)
-        async with session, session.begin():
-            await session.run_sync(_refuse_autocommit)
-            with _without_commits(session.sync_session):
-                yield session
+        async with session:
+            transaction = session.begin()
+            try:
+                async with transaction:
+                    await session.run_sync(_refuse_autocommit)
+                    with _without_commits(session.sync_session):
+                        yield session
+            except Exception as error:
+                _raise_if_committed(transaction.sync_transaction, error)
+                raise
 
     async def _query(self, tx: "AsyncSession", sql: str, *values: object) -> Rows:
         return await tx.run_sync(_execute, sql, values)
