@@ -1,38 +1,39 @@
 // Side effects outside the database, with a two-phase record.
 
 import { type Database, isDuration } from './database.js';
-import { deadLetter, reasonOf } from './dead.js';
+import { deadLetter } from './dead.js';
 import {
-  InvalidMessage, RetryLater, TransactionEnded, UsageError, asError, classify, requireFunction,
+  InvalidMessage, RetryLater, TransactionEnded, UsageError, asError, classify, reasonOf, requireFunction,
 } from './errors.js';
-import { bytesOf, keyOf } from './messages.js';
+import { failuresOf, isOverdue } from './failures.js';
+import { bytesOf, contentOf, keyOf } from './messages.js';
 import { settle } from './process.js';
+import { claimFailed, retry, withValue } from './report.js';
 import { interval } from './sql.js';
-import type { ActOptions, Message, Result } from './types.js';
+import { repeating } from './timers.js';
+import type { ActOptions, Fingerprint, Message, Result } from './types.js';
 
 interface Begun {
   outcome: string;
   attempt: number | null;
 }
 
-async function repeating<T>(
-  milliseconds: number, job: () => Promise<unknown>, work: () => Promise<T>,
-): Promise<T> {
-  let running: Promise<unknown> | undefined;
-  const timer = setInterval(() => {
-    running ??= job().finally(() => { running = undefined; });
-  }, milliseconds);
+async function begin<Tx>(
+  db: Database<Tx>, message: Message, lease: string, fingerprint: Fingerprint,
+): Promise<Begun> {
   try {
-    return await work();
-  } finally {
-    clearInterval(timer);
-    await running;
+    const rows = await db.rows(db.sqlFor(fingerprint).begin,
+      keyOf(message), db.consumer, contentOf(message, fingerprint), lease, db.maxWait);
+    return rows[0] as Begun;
+  } catch (error) {
+    if (fingerprint !== 'json' || classify(error) !== 'invalid') throw error;
+    return begin(db, message, lease, 'bytes');
   }
 }
 
-export async function act<Tx, M extends Message>(
-  db: Database<Tx>, message: M, effect: (message: M) => unknown,
-  { wasDone, onDone, leaseMs = 60_000 }: ActOptions<Tx, M>,
+export async function act<Tx, M extends Message, T>(
+  db: Database<Tx>, message: M, effect: (message: M) => T,
+  { wasDone, onDone, leaseMs = 60_000 }: ActOptions<Tx, M, Awaited<T>>,
 ): Promise<Result> {
   if (!isDuration(leaseMs) || !leaseMs) throw new UsageError('leaseMs must be positive and finite');
   requireFunction('the effect', effect);
@@ -42,12 +43,11 @@ export async function act<Tx, M extends Message>(
   let key: string, outcome: string, attempt: number | null;
   try {
     key = keyOf(message);
-    const { rows } = await db.commit((tx) => db.query(
-      tx, db.sql.begin, key, db.consumer, db.content(message), lease, db.maxWait));
-    [{ outcome, attempt }] = rows as [Begun];
+    ({ outcome, attempt } = await begin(db, message, lease, db.fingerprint));
   } catch (error) {
-    return classify(error) === 'invalid' ? deadLetter(db, message, asError(error)) : db.retry(error);
+    return classify(error) === 'invalid' ? deadLetter(db, message, asError(error)) : claimFailed(error);
   }
+  let value: Awaited<T> | undefined;
 
   const renew = () => db.call(db.sql.extend, key, lease, attempt).catch((error: unknown) => {
     process.emitWarning(`could not renew the lease of ${JSON.stringify(key)}: ${String(error)}`);
@@ -61,21 +61,32 @@ export async function act<Tx, M extends Message>(
   }
 
   /** Returns the error of a side effect that did not happen; throws if that is unknown. */
-  async function perform(isLast: boolean): Promise<Error | undefined> {
+  async function perform(): Promise<Error | undefined> {
     try {
-      await effect(message);
+      value = await effect(message);
       return undefined;
     } catch (error) {
       if (error instanceof InvalidMessage || error instanceof RetryLater) return error;
-      if (error instanceof UsageError || !isLast || !wasDone) throw error;
-      return await ask() ? undefined : asError(error);
+      // The effect may still be under way, so wasDone cannot tell before the lease has ended.
+      if (classify(error) !== 'transient' || isOverdue(db, message)) {
+        failuresOf(db, message).error = asError(error);
+      }
+      throw error;
     }
+  }
+
+  /** As perform(), after a takeover. */
+  async function reconcile(earlierAttempts: number): Promise<Error | undefined> {
+    if (await ask()) return undefined;
+    const { error, postponed } = failuresOf(db, message);
+    return error && earlierAttempts - postponed >= db.attempts ? error : perform();
   }
 
   async function giveUp(error: Error): Promise<Result> {
     if (error instanceof RetryLater) {
       await db.call(db.sql.abandon, key, attempt);
-      return db.retry(error);
+      failuresOf(db, message).postponed++;
+      return retry(error);
     }
     if (db.options.storeDead !== false) {
       await db.call(db.sql.deadAttempt, key, reasonOf(error), bytesOf(message.body), attempt);
@@ -87,7 +98,7 @@ export async function act<Tx, M extends Message>(
 
   async function complete(tx: Tx): Promise<void> {
     if (!await db.value(tx, db.sql.complete, key, db.consumer, attempt) || !onDone) return;
-    await onDone(tx, message);
+    await onDone(tx, message, value);
     if (!await db.value(tx, db.sql.isCompleted, key, db.consumer)) throw new TransactionEnded();
   }
 
@@ -98,15 +109,15 @@ export async function act<Tx, M extends Message>(
       outcome = 'in_progress';
     }
     if (attempt !== null) {
-      const isLast = attempt >= db.attempts;
-      const failure = await repeating(leaseMs / 3, renew,
-        async () => interrupted && await ask() ? undefined : perform(isLast));
+      const earlier = attempt - 1;
+      const failure = await repeating(leaseMs / 3, renew, () => interrupted ? reconcile(earlier) : perform());
       if (failure) return await giveUp(failure);
       await db.commit(complete);
       outcome = 'claimed';
     }
   } catch (error) {
-    return db.retry(error); // the attempt stays open until its lease ends
+    return retry(error); // the attempt stays open until its lease ends
   }
-  return (await settle(db, [message], [outcome]) as [Result])[0];
+  const [result] = await settle(db, [message], [outcome]) as [Result];
+  return outcome === 'claimed' ? withValue(result, value) : result;
 }

@@ -1,12 +1,14 @@
 // One consumer's access to the database.
 
 import { setTimeout as sleep } from 'node:timers/promises';
-import { CONFLICT, UsageError, asError, requireFunction, sqlstate } from './errors.js';
-import { bytesOf } from './messages.js';
+import { CONFLICT, UsageError, reasonOf, requireFunction, sqlstate } from './errors.js';
+import { lend } from './lend.js';
 import { interval, statements } from './sql.js';
-import type { Adapter, Message, Options, Position, Result } from './types.js';
+import type { Adapter, Fingerprint, Options } from './types.js';
 
 const CONFLICT_RETRIES = 10;
+const MISSING_OR_FORBIDDEN = ['42883', '42501'];
+const RECHECK_MS = 60_000;
 
 export interface Rows<Row> {
   rows: Row[];
@@ -21,38 +23,34 @@ export function isDuration(milliseconds: number): boolean {
   return milliseconds >= 0 && milliseconds < 2 ** 31;
 }
 
-/** Refuses calls after the work, which would commit on their own or join another transaction. */
-async function lend<Tx, T>(tx: Tx, work: (tx: Tx) => Promise<T>): Promise<T> {
-  let ended = false;
-  // Getters and methods get the original, because private fields do not work through a proxy.
-  const traps: ProxyHandler<Tx & (() => unknown)> = {
-    get(target, key) {
-      const value: unknown = Reflect.get(target, key);
-      return typeof value === 'function' ? new Proxy(value, traps) : value;
-    },
-    apply(method, self: unknown, values): unknown {
-      if (ended) throw new UsageError('the transaction has ended; await every query in the handler');
-      return Reflect.apply(method, self === lent ? tx : self, values);
-    },
-  };
-  const lent = tx === Object(tx) ? new Proxy(tx as Tx & (() => unknown), traps) : tx;
-  try {
-    return await work(lent);
-  } finally {
-    ended = true;
-  }
+/** PGlite, Sequelize and TypeORM have methods of the same names. */
+function isAdapter(value: unknown): boolean {
+  const fields = Object(value) as Record<string, unknown>;
+  return typeof fields.transaction === 'function' && typeof fields.query === 'function' &&
+    !['exec', 'getDialect', 'createQueryRunner'].some((name) => name in fields);
 }
 
 export class Database<Tx> {
   readonly sql;
+  /** The statements for a body that turns out to be no JSON. */
+  private readonly bytesSql;
+  readonly fingerprint;
   readonly attempts;
   readonly pauseMs;
+  readonly retryForMs;
+  readonly publishTimeoutMs;
   readonly maxWait;
+  readonly logger;
+  /** When each function was last found to be unavailable. */
+  private readonly missing = new Map<string, number>();
 
   constructor(
     private readonly adapter: Adapter<Tx>, readonly consumer: string, readonly options: Options,
   ) {
-    const { fingerprint = 'bytes', attempts = 3, pauseMs = 200, maxWaitMs } = options;
+    const {
+      fingerprint = 'bytes', attempts = 3, pauseMs = 200, maxWaitMs, retryForMs = 300_000,
+      publishTimeoutMs = 30_000, logger = console,
+    } = options;
     // The database would reject some of these as invalid data, which looks like a bad message.
     if (!consumer || Buffer.byteLength(consumer) > 1024 || consumer.includes('\0')) {
       throw new UsageError('consumer must have 1 to 1024 bytes, and no NUL');
@@ -60,21 +58,32 @@ export class Database<Tx> {
     if (!(attempts >= 1 && isDuration(pauseMs) && isDuration(maxWaitMs ?? 0))) {
       throw new UsageError('attempts must be positive; pauseMs and maxWaitMs finite, not negative');
     }
+    if (!(retryForMs >= 0 && publishTimeoutMs > 0 && isDuration(publishTimeoutMs))) {
+      throw new UsageError('retryForMs must not be negative; publishTimeoutMs positive and finite');
+    }
     if (!['bytes', 'json', 'none'].includes(fingerprint)) {
       throw new UsageError("fingerprint must be 'bytes', 'json' or 'none'");
     }
-    if (typeof adapter.transaction !== 'function' || 'exec' in adapter) {
-      throw new UsageError('pass an adapter, such as fromPool(pool) or fromPGlite(db)');
+    if (!isAdapter(adapter)) {
+      throw new UsageError('pass an adapter, such as fromPool(pool) or fromDrizzle(db)');
     }
     if (options.publish != null) requireFunction('publish', options.publish);
+    if (options.observe != null) requireFunction('observe', options.observe);
+    for (const name of ['warn', 'error']) requireFunction(`logger.${name}`, Reflect.get(Object(logger), name));
     this.sql = statements(options.schema, fingerprint);
+    this.bytesSql = fingerprint === 'json' ? statements(options.schema, 'bytes') : this.sql;
+    this.fingerprint = fingerprint;
     this.attempts = attempts;
     this.pauseMs = pauseMs;
+    this.retryForMs = retryForMs;
+    this.publishTimeoutMs = publishTimeoutMs;
     this.maxWait = maxWaitMs === undefined ? null : interval(maxWaitMs);
+    this.logger = logger;
   }
 
-  content(message: Message | Position): Buffer | null {
-    return this.options.fingerprint === 'none' ? null : bytesOf(message.body);
+  /** The statements that compute this kind of fingerprint. */
+  sqlFor(fingerprint: Fingerprint) {
+    return fingerprint === this.fingerprint ? this.sql : this.bytesSql;
   }
 
   async commit<T>(work: (tx: Tx) => Promise<T>): Promise<T> {
@@ -101,10 +110,29 @@ export class Database<Tx> {
     return this.commit((tx) => this.value<T>(tx, text, key, this.consumer, ...values));
   }
 
-  /** Pauses, because a broker may redeliver at once. */
-  async retry(error: unknown): Promise<Result> {
-    if (error instanceof UsageError) throw error;
-    await sleep(this.pauseMs);
-    return { verdict: 'retry', error: asError(error) };
+  /** Runs a statement in a transaction of its own. */
+  async rows<Row>(text: string, ...values: unknown[]): Promise<Row[]> {
+    return (await this.commit((tx) => this.query<Row>(tx, text, ...values))).rows;
+  }
+
+  /** Calls a function of 1.3. Returns undefined if the inbox is older, or the role lacks the grant. */
+  async ifAvailable<T>(name: string, consequence: string, job: () => Promise<T>): Promise<T | undefined> {
+    if (performance.now() < (this.missing.get(name) ?? -Infinity) + RECHECK_MS) return undefined;
+    try {
+      return await job();
+    } catch (error) {
+      if (!MISSING_OR_FORBIDDEN.includes(sqlstate(error))) throw error;
+      this.unavailable(name, reasonOf(error), consequence);
+      return undefined;
+    }
+  }
+
+  /** Warns once. */
+  unavailable(name: string, reason: string, consequence: string): void {
+    if (!this.missing.has(name)) {
+      this.logger.warn(`${name} is unavailable (${reason}), so ${consequence}. ` +
+        'Update the inbox to 1.3 and repeat idem_grant() for this role.');
+    }
+    this.missing.set(name, performance.now());
   }
 }

@@ -3,13 +3,22 @@
 import { randomUUID } from 'node:crypto';
 import { inspect } from 'node:util';
 import type { Database } from './database.js';
-import { NO_COMMIT, TransactionEnded, UsageError, classify, describe } from './errors.js';
-import { bytesOf, isPosition, keyOf } from './messages.js';
-import type { Message, Position, Result } from './types.js';
+import { NO_COMMIT, TransactionEnded, UsageError, classify, describe, reasonOf } from './errors.js';
+import { encodeIncoming } from './headers.js';
+import { bytesOf, contentOf, isPosition, keyOf } from './messages.js';
+import { retry } from './report.js';
+import type { Fingerprint, Message, Position, Result } from './types.js';
 
-/** Without an error, the message is a mismatch. */
+/** The claim that a retry will replace. */
+export interface Claim {
+  fingerprint: Fingerprint;
+  /** False if the claim itself raised the error. */
+  returned: boolean;
+}
+
+/** Without an error, the message is a mismatch. Without a claim, it is not scheduled for a retry. */
 export async function deadLetter<Tx>(
-  db: Database<Tx>, message: Message | Position, error?: Error,
+  db: Database<Tx>, message: Message | Position, error?: Error, claim?: Claim,
 ): Promise<Result> {
   const reason = error ? reasonOf(error) : 'mismatch';
   const body = bytesOf(message.body);
@@ -26,19 +35,35 @@ export async function deadLetter<Tx>(
       if (outcome === 'duplicate') await asSubstitute(keyOf(message));
       else if (outcome !== 'claimed') return { verdict: 'retry', outcome };
     } else if (db.options.storeDead !== false) {
-      if (!error) await db.call(db.sql.dead, keyOf(message), reason, body);
-      else if (!await storeIfNew(db, message, reason)) await asSubstitute(message.id);
+      const stored = claim && await storeWhole(
+        db, message, reason, claim.fingerprint, classify(error) !== 'invalid');
+      if (stored === undefined) {
+        if (!error) await db.call(db.sql.dead, keyOf(message), reason, body);
+        else if (!await storeIfNew(db, message, reason)) await asSubstitute(message.id);
+      } else if (!stored && error) {
+        // A copy was processed meanwhile. The redelivery tells a duplicate from a mismatch.
+        if (claim?.returned && !(error instanceof TransactionEnded)) return retry(error);
+        await asSubstitute(message.id);
+      }
     }
   } catch (storingError) {
-    return db.retry(storingError);
+    return retry(storingError);
   }
   return error ? { verdict: 'dead', error } : { verdict: 'dead', outcome: 'mismatch' };
 }
 
-export function reasonOf(error: Error): string {
-  // A query builder's error may only quote the statement.
-  const cause = error.cause instanceof Error ? `${String(error.cause)}; ` : '';
-  return describe(cause + String(error));
+/** Returns false if the id has been processed, and undefined if idem_fail() cannot take the message. */
+async function storeWhole<Tx>(
+  db: Database<Tx>, message: Message, reason: string, fingerprint: Fingerprint, mayRetry: boolean,
+): Promise<boolean | undefined> {
+  try {
+    return await db.ifAvailable('idem_fail()', 'dead letters are not retried', () => db.call<boolean>(
+      db.sqlFor(fingerprint).fail, keyOf(message), reason, bytesOf(message.body),
+      encodeIncoming(message), contentOf(message, fingerprint), mayRetry));
+  } catch (error) {
+    if (classify(error) !== 'invalid') throw error;
+    return undefined;
+  }
 }
 
 async function storeIfNew<Tx>(db: Database<Tx>, message: Message, reason: string): Promise<boolean> {

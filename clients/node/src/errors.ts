@@ -5,10 +5,15 @@ import { inspect } from 'node:util';
 export const CONFLICT = /^(40001|40P01)/;
 const INVALID = /^(22|54)/;
 // The server, the schema or another transaction is at fault.
-const OUTAGE = /^(08|0A|25006|26|3F|40|42|53|55|57P|58|XX)/;
+const OUTAGE = /^(08|0A|25006|25P03|26|3F|40|42|53|55|57014|57P|58|XX)/;
+// The codes of Node.js, fetch() and Prisma for a peer that is unreachable or slow.
+const NETWORK = new RegExp('^(ECONN(REFUSED|RESET|ABORTED)|ETIMEDOUT|EPIPE|ENOTFOUND|EAI_AGAIN' +
+  '|E(HOST|NET)(UNREACH|DOWN)|UND_ERR_(SOCKET|[A-Z]+_TIMEOUT)|P100[128]|P1017|P202[48])$');
+const HTTP_UNAVAILABLE: unknown[] = [408, 429, 502, 503, 504];
 export const NO_COMMIT = 'a handler must not commit or roll back';
+export const NOT_AWAITED = 'a query that the handler did not await aborted the transaction';
 
-/** Throw it to dead-letter the message without further attempts. */
+/** Throw it if repeating cannot help: the message is parked without further attempts. */
 export class InvalidMessage extends Error {
   override name = 'InvalidMessage';
 }
@@ -36,21 +41,57 @@ export function asError(thrown: unknown): Error {
   return thrown instanceof Error ? thrown : new Error(inspect(thrown), { cause: thrown });
 }
 
-/** Query builders wrap the driver's error. Only PostgreSQL's errors have a severity. */
+type Fields = Record<string, unknown>;
+
+// Where libraries keep the error that they wrap: most in cause, Sequelize in parent, TypeORM in
+// driverError, Prisma in meta.driverAdapterError, and an AggregateError in errors[0].
+const WRAPPED = ['cause', 'parent', 'driverError', 'meta', 'driverAdapterError', 'errors', '0'];
+
+/** Returns the error and what it wraps, outermost first. */
+export function causes(error: unknown): Fields[] {
+  const found = new Set([error]);
+  const objects: Fields[] = [];
+  for (const each of found) {
+    if (typeof each !== 'object' || !each || objects.length === 20) continue;
+    objects.push(each as Fields);
+    for (const key of WRAPPED) found.add(Reflect.get(each, key));
+  }
+  return objects;
+}
+
+/** Only PostgreSQL's errors have a severity. Prisma has its own codes, and keeps the original. */
 export function sqlstate(error: unknown): string {
-  for (let depth = 0; typeof error === 'object' && error && depth < 10; depth++) {
-    if ('severity' in error && 'code' in error) return String(error.code);
-    error = 'cause' in error ? error.cause : undefined;
+  for (const each of causes(error)) {
+    const code = 'severity' in each ? each.code : each.originalCode;
+    if (typeof code === 'string') return code;
   }
   return '';
 }
 
-export function classify(error: unknown): 'invalid' | 'later' | 'outage' | 'failure' {
-  if (error instanceof RetryLater) return 'later';
-  if (error instanceof TransactionEnded) return 'invalid';
+function isUnreachable(error: Fields): boolean {
+  // HTTP clients have the status in the error or in its response.
+  const holders = [error, error.response].map((each) => Object(each) as Fields);
+  return (typeof error.code === 'string' && NETWORK.test(error.code)) || error.name === 'TimeoutError' ||
+    holders.some((each) => HTTP_UNAVAILABLE.includes(each.status ?? each.statusCode));
+}
+
+/** The outermost error that is recognized decides. */
+export function classify(error: unknown): 'invalid' | 'later' | 'transient' | 'failure' {
+  for (const each of causes(error)) {
+    if (each instanceof RetryLater) return 'later';
+    if (each instanceof InvalidMessage || each instanceof TransactionEnded) return 'invalid';
+    if (isUnreachable(each)) return 'transient';
+  }
   const state = sqlstate(error);
-  if (error instanceof InvalidMessage || INVALID.test(state)) return 'invalid';
-  return OUTAGE.test(state) ? 'outage' : 'failure';
+  if (INVALID.test(state)) return 'invalid';
+  return OUTAGE.test(state) ? 'transient' : 'failure';
+}
+
+export function reasonOf(thrown: unknown): string {
+  const error = asError(thrown);
+  // A query builder's error may only quote the statement.
+  const cause = causes(error).slice(1).findLast((each) => each instanceof Error);
+  return describe((cause ? `${String(cause)}; ` : '') + String(error));
 }
 
 /** In ASCII, because the error may quote the very bytes that PostgreSQL rejected. */

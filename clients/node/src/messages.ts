@@ -1,8 +1,11 @@
 // Converts messages to SQL values.
 
 import { isUtf8 } from 'node:buffer';
+import { inspect } from 'node:util';
 import { InvalidMessage, UsageError } from './errors.js';
-import type { Body, Message, Position } from './types.js';
+import type { Body, Fingerprint, Message, Position } from './types.js';
+
+const BOM = Buffer.from('\ufeff');
 
 export function isPosition(message: Message | Position): message is Position {
   return 'stream' in message && 'position' in message && 'after' in message;
@@ -22,10 +25,25 @@ export function keyOf(message: Message | Position): string {
   return id;
 }
 
+/** Identifies a message in the log and in memory, even if its id is invalid. */
+export function nameOf(message: Message | Position): string {
+  try {
+    return keyOf(message);
+  } catch {
+    return inspect((message as Message).id);
+  }
+}
+
 export function bytesOf(body: Body): Buffer | null {
   if (body == null || Buffer.isBuffer(body)) return body ?? null;
   if (typeof body === 'string' || body instanceof Uint8Array) return Buffer.from(body);
   throw new UsageError('a body must be a string, a Uint8Array or null');
+}
+
+/** Returns what the fingerprint is computed from. PostgreSQL's JSON has no byte order mark. */
+export function contentOf(message: Message | Position, fingerprint: Fingerprint): Buffer | null {
+  const body = fingerprint === 'none' ? null : bytesOf(message.body);
+  return fingerprint === 'json' && body?.subarray(0, 3).equals(BOM) ? body.subarray(3) : body;
 }
 
 /** Whether one SQL call can claim these consecutive messages. */

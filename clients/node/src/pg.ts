@@ -1,7 +1,7 @@
 // The adapter for node-postgres.
 
 import type { Pool, PoolClient } from 'pg';
-import { UsageError } from './errors.js';
+import { NOT_AWAITED, UsageError } from './errors.js';
 import type { Adapter } from './types.js';
 
 // Without a listener, a lost connection would end the process. Its next query fails anyway.
@@ -22,7 +22,7 @@ export function fromPool(pool: Pool): Adapter<PoolClient> {
         await client.query('BEGIN');
         const result = await work(client);
         if ((await client.query('COMMIT')).command !== 'COMMIT') {
-          throw new UsageError('a query that the handler did not await aborted the transaction');
+          throw new UsageError(NOT_AWAITED);
         }
         return result;
       } catch (error) {

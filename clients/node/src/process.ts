@@ -1,110 +1,159 @@
 // Claims messages and runs their handlers in one transaction.
 
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Database, Value } from './database.js';
-import { deadLetter, reasonOf } from './dead.js';
+import type { Database, Rows, Value } from './database.js';
+import { deadLetter } from './dead.js';
 import {
-  NO_COMMIT, TransactionEnded, UsageError, asError, classify, requireFunction, sqlstate,
+  NO_COMMIT, TransactionEnded, UsageError, asError, causes, classify, reasonOf, sqlstate,
 } from './errors.js';
-import { isPosition, keyOf } from './messages.js';
+import { isOverdue } from './failures.js';
+import { contentOf, isPosition, keyOf } from './messages.js';
 import { resend } from './publish.js';
-import type { Handler, Message, Position, Result } from './types.js';
+import { claimFailed, retry, withValue } from './report.js';
+import type { Fingerprint, Handler, Message, Position, Result } from './types.js';
 
 const IN_FAILED_TRANSACTION = '25P02';
 const UNDEFINED_OBJECT = '42704';
+const CONNECTION_LOST = /^(08|57P)/;
+const PRISMA_TIMEOUT = 'P2028';
 
 /** Messages that share a claim. */
 export type Run<M> = [M, ...M[]];
 
-function claim<Tx>(db: Database<Tx>, tx: Tx, messages: Run<Message | Position>) {
+/** How far a transaction got. */
+interface Progress {
+  /** Empty until the claim has returned. */
+  outcomes: string[];
+  values: unknown[];
+  /** Until a handler throws, an error without a SQLSTATE comes from the driver. */
+  handlerFailed: boolean;
+  /** Unset after a commit. */
+  error?: Error;
+}
+
+function claim<Tx>(db: Database<Tx>, tx: Tx, messages: Run<Message | Position>, fingerprint: Fingerprint) {
   const [first] = messages;
+  const sql = db.sqlFor(fingerprint);
   if (isPosition(first)) {
-    return db.query<Value<string>>(tx, db.sql.claimPositions, first.stream, db.consumer,
+    return db.query<Value<string>>(tx, sql.claimPositions, first.stream, db.consumer,
       messages.filter(isPosition).map(({ position }) => String(position)),
       first.after?.toString() ?? null, db.maxWait);
   }
   if (messages.length === 1) {
     return db.query<Value<string>>(
-      tx, db.sql.claim, keyOf(first), db.consumer, db.content(first), db.maxWait);
+      tx, sql.claim, keyOf(first), db.consumer, contentOf(first, fingerprint), db.maxWait);
   }
-  return db.query<Value<string>>(tx, db.sql.claimMany, messages.map(keyOf), db.consumer,
-    messages.map((message) => db.content(message)), db.maxWait);
+  return db.query<Value<string>>(tx, sql.claimMany, messages.map(keyOf), db.consumer,
+    messages.map((message) => contentOf(message, fingerprint)), db.maxWait);
 }
 
 /** Drivers report a lost connection with a plain Error, just like a handler's own. */
 function isConnected<Tx>(db: Database<Tx>, tx: Tx): Promise<boolean> {
-  return db.query(tx, 'SELECT').then(
+  return db.query(tx, 'SELECT 1').then(
     () => true, (error: unknown) => sqlstate(error) === IN_FAILED_TRANSACTION);
 }
 
-export async function processRun<Tx, M extends Message | Position>(
+/** Tries once to commit the claim with the handlers' work. Throws only UsageError. */
+export async function tryOnce<Tx, M>(
   db: Database<Tx>, messages: Run<M>, handler: Handler<Tx, M>,
-): Promise<Result[]> {
-  requireFunction('the handler', handler);
+  claimAll: (tx: Tx) => Promise<Rows<Value<string>>>,
+): Promise<Progress> {
   const isBatch = messages.length > 1;
-  for (let failures = 1; ; failures++) {
-    // Until a handler throws, an error without a SQLSTATE comes from the driver.
-    const progress = { outcomes: [] as string[], handlerFailed: false };
-    try {
-      await db.commit(async (tx) => {
-        progress.outcomes = [];
-        progress.outcomes = (await claim(db, tx, messages)).rows.map(({ value }) => value);
-        if (isBatch) await db.query(tx, db.sql.forbidCommit);
-        for (const [i, message] of messages.entries()) {
-          if (progress.outcomes[i] !== 'claimed') continue;
-          try {
-            await handler(tx, message);
-          } catch (error) {
-            progress.handlerFailed = !sqlstate(error) && await isConnected(db, tx);
-            throw error;
-          }
-          // Fails after a swallowed error, where COMMIT would roll back silently.
-          const { rows } = await db.query<Value<number>>(tx, db.sql.finish);
-          if (!rows[0]?.value) throw isBatch ? new UsageError(NO_COMMIT) : new TransactionEnded();
+  const progress: Progress = { outcomes: [], values: [], handlerFailed: false };
+  try {
+    await db.commit(async (tx) => {
+      progress.outcomes = [];
+      progress.outcomes = (await claimAll(tx)).rows.map(({ value }) => value);
+      if (isBatch) await db.query(tx, db.sql.forbidCommit);
+      for (const [i, message] of messages.entries()) {
+        if (progress.outcomes[i] !== 'claimed') continue;
+        try {
+          progress.values[i] = await handler(tx, message);
+        } catch (error) {
+          progress.handlerFailed = !sqlstate(error) && await isConnected(db, tx);
+          throw error;
         }
-        if (isBatch) await db.query(tx, db.sql.allowCommit);
-      });
-    } catch (error) {
-      if (error instanceof UsageError) throw error;
-      if (sqlstate(error) === UNDEFINED_OBJECT && reasonOf(asError(error)).includes(NO_COMMIT)) {
-        throw new UsageError(NO_COMMIT, { cause: error });
+        // Fails after a swallowed error, where COMMIT would roll back silently.
+        const { rows } = await db.query<Value<number>>(tx, db.sql.finish);
+        if (!rows[0]?.value) throw isBatch ? new UsageError(NO_COMMIT) : new TransactionEnded();
       }
-      const kind = classify(error);
-      const counts = progress.handlerFailed || (progress.outcomes.length > 0 && sqlstate(error));
-      if (kind === 'outage' || (kind !== 'invalid' && !counts)) {
-        const result = await db.retry(error);
-        return messages.map(() => result);
-      }
-      if (isBatch) {
-        // Halving finds the culprit without savepoints, even if it fails at commit.
-        const half = messages.length >> 1;
-        return [...await processRun(db, messages.slice(0, half) as Run<M>, handler),
-          ...await processRun(db, messages.slice(half) as Run<M>, handler)];
-      }
-      if (kind === 'later') return [await db.retry(error)];
-      if (kind === 'invalid' || failures >= db.attempts) {
-        return [await deadLetter(db, messages[0], asError(error))];
-      }
-      await sleep(db.pauseMs * failures);
-      continue;
+      if (isBatch) await db.query(tx, db.sql.allowCommit);
+    });
+  } catch (error) {
+    if (error instanceof UsageError) throw error;
+    if (sqlstate(error) === UNDEFINED_OBJECT && reasonOf(error).includes(NO_COMMIT)) {
+      throw new UsageError(NO_COMMIT, { cause: error });
     }
-    return await settle(db, messages, progress.outcomes);
+    progress.error = asError(error);
+  }
+  return progress;
+}
+
+/** Whether the connection failed, which says nothing about any one message. */
+function isLost(error: Error, { handlerFailed }: Progress): boolean {
+  const state = sqlstate(error);
+  if (state) return CONNECTION_LOST.test(state);
+  return !handlerFailed && !causes(error).some(({ code }) => code === PRISMA_TIMEOUT);
+}
+
+export async function processRun<Tx, M extends Message | Position>(
+  db: Database<Tx>, messages: Run<M>, handler: Handler<Tx, M>, fingerprint = db.fingerprint,
+): Promise<Result[]> {
+  const [first] = messages;
+  for (let failures = 1; ; failures++) {
+    const progress = await tryOnce(db, messages, handler, (tx) => claim(db, tx, messages, fingerprint));
+    const { outcomes, values, error } = progress;
+    if (!error) {
+      const results = await settle(db, messages, outcomes, fingerprint);
+      return results.map((result, i) => outcomes[i] === 'claimed' ? withValue(result, values[i]) : result);
+    }
+
+    const kind = classify(error);
+    const returned = outcomes.length > 0;
+    if (!returned && kind !== 'invalid') return messages.map(() => claimFailed(error));
+    const lost = (kind === 'transient' || kind === 'failure') && isLost(error, progress);
+    if (lost && !messages.map((message) => isOverdue(db, message)).includes(true)) {
+      return messages.map(() => retry(error));
+    }
+    if (messages.length > 1) {
+      // Halving finds the culprit without savepoints, even if it fails at commit.
+      const half = messages.length >> 1;
+      return [...await processRun(db, messages.slice(0, half) as Run<M>, handler),
+        ...await processRun(db, messages.slice(half) as Run<M>, handler)];
+    }
+    if (!returned && fingerprint === 'json') return processRun(db, messages, handler, 'bytes');
+
+    // A position cannot be retried later, so it is given more time.
+    const isPatient = kind === 'transient' ||
+      (kind === 'failure' && isPosition(first) && db.options.attempts === undefined);
+    if (kind === 'later' || (isPatient && !isOverdue(db, first))) return [retry(error)];
+    if (kind === 'invalid' || failures >= db.attempts) {
+      return [await deadLetter(db, first, error, { fingerprint, returned })];
+    }
+    await sleep(db.pauseMs * failures);
   }
 }
 
-/** Turns committed outcomes into verdicts. Retrying is safe for any future outcome. */
+/**
+ * Turns committed outcomes into verdicts. Retrying is safe for any future outcome. A side effect
+ * passes no fingerprint, because its dead letters must not reach a handler.
+ */
 export async function settle<Tx>(
-  db: Database<Tx>, messages: (Message | Position)[], outcomes: string[],
+  db: Database<Tx>, messages: (Message | Position)[], outcomes: string[], fingerprint?: Fingerprint,
 ): Promise<Result[]> {
   const isDone = (outcome?: string) => outcome === 'claimed' || outcome === 'duplicate';
-  const errors = db.options.publish &&
-    await resend(db, messages.filter((_, i) => isDone(outcomes[i])).map(keyOf));
+  const failures = db.options.publish && await resend(db, messages.filter((_, i) => isDone(outcomes[i])));
   const results: Result[] = [];
   for (const [i, message] of messages.entries()) {
     const outcome = outcomes[i] ?? '';
-    if (outcome === 'mismatch') results.push(await deadLetter(db, message));
-    else if (errors?.has(keyOf(message))) results.push(await db.retry(errors.get(keyOf(message))));
-    else results.push({ verdict: isDone(outcome) ? 'ack' : 'retry', outcome });
+    const failure = isDone(outcome) && failures?.get(keyOf(message));
+    if (outcome === 'mismatch') {
+      results.push(await deadLetter(db, message, undefined, fingerprint && { fingerprint, returned: true }));
+    } else if (failure) {
+      results.push(failure.parked ? { verdict: 'ack', outcome, error: failure.error } : retry(failure.error));
+    } else {
+      results.push({ verdict: isDone(outcome) ? 'ack' : 'retry', outcome });
+    }
   }
   return results;
 }

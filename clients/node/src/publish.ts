@@ -1,63 +1,131 @@
 // Publishes the messages that handlers have stored.
 
-import type { Database, Rows } from './database.js';
-import { UsageError } from './errors.js';
-import { interval } from './sql.js';
-import type { Outgoing } from './types.js';
+import type { Database } from './database.js';
+import { InvalidMessage, UsageError, asError, causes, reasonOf } from './errors.js';
+import { decodeHeaders } from './headers.js';
+import { isPosition, keyOf } from './messages.js';
+import { within } from './timers.js';
+import type { Message, Outgoing, Position } from './types.js';
 
-interface Unsent {
+const MAX_REMEMBERED = 1000;
+const UNCONFIRMED = "publish returned a boolean without waiting for the broker; return a promise of the broker's " +
+  'confirmation. With amqplib, use a confirm channel and the callback of publish().';
+
+export interface Unsent {
   id: string;
   destination: string;
-  body: Uint8Array;
+  body: Uint8Array | null;
   headers: string | null;
   /** Of the incoming message. */
   key: string;
+  stream?: string | null;
 }
 
-async function publishAll<Tx>(db: Database<Tx>, { rows }: Rows<Unsent>) {
-  const { publish } = db.options;
-  if (!publish) throw new UsageError('the inbox has no publish callback');
-  const published: string[] = [];
-  const errors = new Map<string, unknown>();
-  for (const { id, destination, body, headers, key } of rows) {
-    if (errors.has(key)) continue; // keeps one handler's messages in order
-    try {
-      await publish({
-        id, destination, body: Buffer.from(body),
-        headers: JSON.parse(headers ?? '{}') as Outgoing['headers'],
-      });
-      published.push(id);
-    } catch (error) {
-      errors.set(key, error);
+export interface Failure {
+  /** Of the incoming message. */
+  key: string;
+  error: Error;
+  parked: boolean;
+}
+
+/** The incoming messages with a failed publish in this process, as "consumer NUL key". */
+export const failedRecently = new Set<string>();
+
+/**
+ * A boolean that is there before any I/O could happen is that of a socket's write(), not a
+ * confirmation. Some libraries do resolve to a boolean once the broker has answered.
+ */
+async function confirmation(returned: unknown): Promise<void> {
+  const pending = new Promise((resolve) => { process.nextTick(resolve); }); // after all microtasks
+  if (typeof await Promise.race([returned, pending]) === 'boolean') throw new UsageError(UNCONFIRMED);
+  await returned;
+}
+
+/** Publishes rows in order. A failure holds back the later ones of its claim or stream. */
+export class Round<Tx> {
+  readonly failures: Failure[] = [];
+  /** Confirmed, but not yet deleted. */
+  readonly confirmed: string[] = [];
+  published = 0;
+
+  /** With a timeout, a publish takes at most that long, and none starts later than that. */
+  constructor(private readonly db: Database<Tx>, private readonly timeoutMs?: number) {}
+
+  async publish(rows: Unsent[], { record = true } = {}): Promise<void> {
+    const deadline = performance.now() + (this.timeoutMs ?? Infinity);
+    const blocked = new Set<string>();
+    for (const row of rows) {
+      const line = row.stream == null ? `claim ${row.key}` : `stream ${row.stream}`;
+      if (blocked.has(line)) continue;
+      if (performance.now() > deadline) break;
+      try {
+        await this.publishOne(row);
+        this.confirmed.push(row.id);
+        this.published++;
+      } catch (thrown) {
+        blocked.add(line);
+        const error = asError(thrown);
+        const parked = record && await this.record(row, error);
+        if (error instanceof UsageError) throw error;
+        this.failures.push({ key: row.key, error, parked });
+      }
     }
   }
-  return { published, errors };
+
+  async deleteConfirmed(): Promise<void> {
+    const ids = [...this.confirmed];
+    if (ids.length > 0) await this.db.rows(this.db.sql.sent, ids);
+    this.confirmed.splice(0, ids.length);
+  }
+
+  private async publishOne({ id, destination, body, headers }: Unsent): Promise<void> {
+    const message = { id, destination, body: body && Buffer.from(body), headers: decodeHeaders(headers) };
+    const { publish } = this.db.options;
+    const confirmed = confirmation(publish?.(message as Outgoing));
+    await (this.timeoutMs ? within(this.timeoutMs, 'publish', confirmed) : confirmed);
+  }
+
+  /** Returns whether the message is now parked. */
+  private async record({ id, key }: Unsent, error: Error): Promise<boolean> {
+    const { db } = this;
+    const isInvalid = causes(error).some((each) => each instanceof InvalidMessage);
+    if (!isInvalid) failedRecently.add(`${db.consumer}\0${key}`);
+    if (failedRecently.size > MAX_REMEMBERED) failedRecently.delete(failedRecently.keys().next().value as string);
+    const recorded = await db.ifAvailable('idem_unsent_fail()', 'failed publishes are not recorded or parked',
+      () => db.rows(db.sql.unsentFail, id, reasonOf(error), !isInvalid));
+    return isInvalid && recorded !== undefined;
+  }
 }
 
-/** Returns the errors by incoming message. */
-export async function resend<Tx>(db: Database<Tx>, keys: string[]): Promise<Map<string, unknown>> {
-  if (keys.length === 0) return new Map();
+/** For positions, the last one stands for the whole stream up to it. */
+export async function readUnsent<Tx>(db: Database<Tx>, keys: string[], stream?: string): Promise<Unsent[]> {
+  const rows = await db.ifAvailable('idem_unsent_ready()', "a stream's messages may leave out of order",
+    () => db.rows<Unsent>(db.sql.unsentReady, stream === undefined ? keys : keys.slice(-1), db.consumer)) ??
+    await db.rows<Unsent>(db.sql.unsent, keys, db.consumer);
+  return [...new Map(rows.map((row) => [row.id, { ...row, stream: stream ?? null }])).values()];
+}
+
+/** Publishes what the messages of one claim have left. Returns the failures by incoming message. */
+export async function resend<Tx>(
+  db: Database<Tx>, messages: (Message | Position)[],
+): Promise<Map<string, Failure>> {
+  const [first] = messages;
+  if (!first) return new Map();
+  const keys = [...new Set(messages.map(keyOf))];
+  const stream = isPosition(first) ? first.stream : undefined;
+  const round = new Round(db);
   try {
-    const { published, errors } = await publishAll(db, await db.commit(
-      (tx) => db.query<Unsent>(tx, db.sql.unsent, [...new Set(keys)], db.consumer)));
-    if (published.length > 0) await db.commit((tx) => db.query(tx, db.sql.sent, published));
-    return errors;
+    try {
+      await round.publish(await readUnsent(db, keys, stream));
+    } finally {
+      await round.deleteConfirmed();
+    }
   } catch (error) {
-    return new Map(keys.map((key) => [key, error]));
+    return new Map(keys.map((key) => [key, { key, error: asError(error), parked: false }]));
   }
-}
-
-export async function sweep<Tx>(db: Database<Tx>, olderThanMs: number): Promise<number> {
-  for (let total = 0; ;) {
-    const { published, errors } = await db.commit(async (tx) => {
-      const round = await publishAll(
-        db, await db.query<Unsent>(tx, db.sql.unsentNext, db.consumer, interval(olderThanMs)));
-      if (round.published.length > 0) await db.query(tx, db.sql.sent, round.published);
-      return round;
-    });
-    total += published.length;
-    if (published.length > 0) continue;
-    if (errors.size > 0) throw errors.values().next().value;
-    return total;
-  }
+  const [failure] = round.failures;
+  if (stream === undefined || !failure) return new Map(round.failures.map((each) => [each.key, each]));
+  // It may belong to an earlier position, and it holds back the later ones.
+  const from = Math.max(0, keys.indexOf(failure.key));
+  return new Map(keys.slice(from, failure.parked ? from + 1 : undefined).map((key) => [key, failure]));
 }

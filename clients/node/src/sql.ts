@@ -2,8 +2,9 @@
 // A single result column is named "value".
 
 import { NO_COMMIT } from './errors.js';
+import type { Fingerprint } from './types.js';
 
-export function statements(schema: string | undefined, fingerprint: 'bytes' | 'json' | 'none') {
+export function statements(schema: string | undefined, fingerprint: Fingerprint) {
   const s = schema === undefined ? '' : `"${schema.replaceAll('"', '""')}".`;
   const key = '$1::text, $2::text';
   const digest = (body: string) => ({
@@ -13,9 +14,14 @@ export function statements(schema: string | undefined, fingerprint: 'bytes' | 'j
   })[fingerprint];
   const failure = "$3::text, to_jsonb(encode($4::bytea, 'escape'))";
   const outgoing = 'o.id::text, o.destination, o.body, o.headers::text, o.message_id AS key';
+  const ofKeys = (name: string) => `SELECT ${outgoing} FROM unnest($1::text[]) WITH ORDINALITY m (id, n),
+    ${s}${name}(m.id, $2::text) WITH ORDINALITY o ORDER BY m.n, o.ordinality`;
   const dead = `SELECT ${s}idem_dead(${key}, ${failure}) AS value`;
 
   return {
+    prefix: s,
+    exists: 'SELECT to_regproc($1::text) IS NOT NULL AS value',
+
     claim: `SELECT ${s}idem_claim(${key}, ${digest('$3::bytea')}, $4::interval)::text AS value`,
     claimMany: `SELECT outcome::text AS value FROM ${s}idem_claim_many($1::text[], $2::text,
       ARRAY(SELECT ${digest('body')} FROM unnest($3::bytea[]) WITH ORDINALITY u (body, n) ORDER BY n),
@@ -29,6 +35,12 @@ export function statements(schema: string | undefined, fingerprint: 'bytes' | 'j
     forbidCommit: `DECLARE idem_batch CURSOR WITH HOLD FOR SELECT current_setting('${NO_COMMIT}')`,
     allowCommit: 'CLOSE idem_batch',
 
+    fail: `SELECT ${s}idem_fail(
+      ${key}, $3::text, $4::bytea, $5::text::jsonb, ${digest('$6::bytea')}, $7::bool) AS value`,
+    failAgain: `SELECT ${s}idem_fail(${key}, $3::text, NULL::bytea, retry => $4::bool) AS value`,
+    retryNext: `SELECT message_id AS id, body, headers::text, payload::text, reason
+      FROM ${s}idem_retry_next($1::text, 1)`,
+    claimRetry: `SELECT ${s}idem_claim_retry(${key}, $3::interval)::text AS value`,
     dead,
     // On a known id, idem_dead() could replace the payload of an earlier mismatch.
     deadIfNew: `${dead} WHERE NOT EXISTS (SELECT FROM ${s}idem_status(${key}) WHERE state <> 'abandoned')`,
@@ -45,8 +57,11 @@ export function statements(schema: string | undefined, fingerprint: 'bytes' | 'j
     abandon: `SELECT ${s}idem_abandon(${key}, $3::int)`,
 
     send: `SELECT ${s}idem_send($3::text, $4::bytea, $5::text::jsonb, ${key})::text AS value`,
-    unsent: `SELECT ${outgoing} FROM unnest($1::text[]) WITH ORDINALITY m (id, n),
-      ${s}idem_unsent(m.id, $2::text) WITH ORDINALITY o ORDER BY m.n, o.ordinality`,
+    unsent: ofKeys('idem_unsent'),
+    unsentReady: ofKeys('idem_unsent_ready'),
+    unsentTake: `SELECT ${outgoing}, o.stream
+      FROM ${s}idem_unsent_take($1::text, $2::int, $3::interval, $4::interval) o`,
+    unsentFail: `SELECT ${s}idem_unsent_fail($1::text::uuid, $2::text, $3::bool)`,
     unsentNext: `SELECT ${outgoing} FROM ${s}idem_unsent_next($1::text, 100, $2::interval) o`,
     sent: `SELECT ${s}idem_sent($1::text[]::uuid[])`,
   };

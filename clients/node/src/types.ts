@@ -1,9 +1,24 @@
 export type Body = Uint8Array | string | null | undefined;
 
+/** JSON values and bytes. */
+// eslint-disable-next-line @typescript-eslint/no-explicit-any -- unknown would refuse an interface
+export type Headers = Record<string, any>;
+
+export type Fingerprint = 'bytes' | 'json' | 'none';
+
 /** Ids with the same text are the same message. Bytes must be UTF-8. */
 export interface Message {
   id: string | Uint8Array | number | bigint | null | undefined;
   body?: Body;
+  /** Kept with a dead letter, for its retry. */
+  headers?: Headers | null | undefined;
+}
+
+/** A dead letter, as retryDue() passes it to the handler. The body is a string if it was one. */
+export interface Letter<B extends Buffer | string = Buffer | string> extends Message {
+  id: string;
+  body: B;
+  headers: Headers;
 }
 
 /** A message of an ordered stream. */
@@ -18,21 +33,42 @@ export interface Position {
 export type Verdict = 'ack' | 'retry' | 'dead';
 
 /** What to tell the broker, with the claim's outcome or else the error. */
-export interface Result {
+export interface Result<T = unknown> {
   verdict: Verdict;
   outcome?: string;
+  /** With 'ack': a message that the handler sent could not be published, and is parked. */
   error?: Error;
+  /** What the handler or effect returned, if it ran and committed. It is not enumerable. */
+  value?: T;
 }
 
-/** A message that a handler sent. Publish it with this id, so that copies are recognized. */
-export interface Outgoing {
+/** What the observe option is told. */
+export interface Call {
+  consumer: string;
+  operation: 'process' | 'act' | 'retry';
+  messages: readonly (Message | Position)[];
+  /** One for each message once run() has resolved; empty if it throws. */
+  results: readonly Result[];
+}
+
+/** Gets one string, with the stack trace if there is an error. */
+export interface Logger {
+  warn(text: string): unknown;
+  error(text: string): unknown;
+}
+
+/**
+ * A message that a handler sent. Publish it with this id, so that copies are recognized. A program
+ * that sends null bodies declares Outgoing<Buffer | null>.
+ */
+export interface Outgoing<B extends Buffer | null = Buffer> {
   id: string;
   destination: string;
-  body: Buffer;
+  body: B;
   headers: Record<string, unknown>;
 }
 
-export type Handler<Tx, M> = (tx: Tx, message: M) => unknown;
+export type Handler<Tx, M, T = unknown> = (tx: Tx, message: M) => T;
 
 /** What the inbox needs from a driver or query builder. */
 export interface Adapter<Tx> {
@@ -46,24 +82,32 @@ export interface Options {
   /** Where the inbox is installed. By default, the search path finds it. */
   schema?: string | undefined;
   /** How to compare the bodies of two messages with the same id. Default: 'bytes'. */
-  fingerprint?: 'bytes' | 'json' | 'none' | undefined;
+  fingerprint?: Fingerprint | undefined;
   /** How often a message may fail before it is dead. Default: 3. */
   attempts?: number | undefined;
-  /** The wait after an error, times the number of failures. Default: 200. */
+  /** The wait after an error or before a retry verdict. It grows with failures. Default: 200. */
   pauseMs?: number | undefined;
+  /** How long a message's transient errors are not counted as failures. Default: 300,000. */
+  retryForMs?: number | undefined;
   /** The wait for a concurrent copy. By default, lock_timeout applies. */
   maxWaitMs?: number | undefined;
   /** Keep dead letters in the database; false leaves that to the broker. Default: true. */
   storeDead?: boolean | undefined;
   /** Publishes what handlers send, and resolves once the broker has confirmed it. */
   publish?: ((message: Outgoing) => unknown) | undefined;
+  /** How long a sweep waits for one confirmation. Default: 30,000. */
+  publishTimeoutMs?: number | undefined;
+  /** Gets every verdict but a plain 'ack'. Default: console. */
+  logger?: Logger | undefined;
+  /** Wraps each call and each retried letter, for metrics and traces. It must await run(). */
+  observe?: ((call: Call, run: () => Promise<void>) => unknown) | undefined;
 }
 
-export interface ActOptions<Tx, M> {
+export interface ActOptions<Tx, M, T = unknown> {
   /** Tells whether an interrupted attempt succeeded; undefined means unknown. */
   wasDone?: ((message: M) => boolean | undefined | PromiseLike<boolean | undefined>) | undefined;
-  /** Runs in the transaction that completes the record. */
-  onDone?: Handler<Tx, M> | undefined;
+  /** Runs in the transaction that completes the record. There is no value if wasDone decided. */
+  onDone?: ((tx: Tx, message: M, value: T | undefined) => unknown) | undefined;
   /** Default: 60,000. */
   leaseMs?: number | undefined;
 }

@@ -2,21 +2,16 @@
 'use strict';
 
 const { randomUUID } = require('node:crypto');
-const { readFileSync } = require('node:fs');
 const { after, test } = require('node:test');
-const { sql } = require('drizzle-orm');
 const { drizzle } = require('drizzle-orm/node-postgres');
 const { Inbox } = require('idem-inbox');
+const { fromDrizzle } = require('idem-inbox/drizzle');
+const { fromKysely } = require('idem-inbox/kysely');
 const { fromPool } = require('idem-inbox/pg');
-const { CamelCasePlugin, CompiledQuery, Kysely, PostgresDialect } = require('kysely');
+const { fromPrisma } = require('idem-inbox/prisma');
+const { CamelCasePlugin, Kysely, ParseJSONResultsPlugin, PostgresDialect } = require('kysely');
 const { Client, Pool } = require('pg');
-
-/** Returns an adapter as the README shows it. */
-function fromReadme(name, db) {
-  const readme = readFileSync(`${__dirname}/../../../clients/node/README.md`, 'utf8');
-  const [, source] = readme.match(new RegExp(`^const ${name}[^=]* = (\\{.*?^\\});`, 'ms'));
-  return new Function('db', 'sql', 'CompiledQuery', `return ${source}`)(db, sql, CompiledQuery);
-}
+const { newPrisma } = require('./prisma');
 
 function newPool(database, options) {
   const pool = new Pool({ database, user: 'app', ...options });
@@ -24,20 +19,24 @@ function newPool(database, options) {
   return pool;
 }
 
-/** As the README says to for a query builder. */
-function survivingOutages(pool) {
-  return pool.on('error', () => {}).on('connect', (client) => client.on('error', () => {}));
-}
+/** Each makes an adapter from a pool. */
+const ADAPTERS = {
+  pg: fromPool,
+  Drizzle: (pool) => fromDrizzle(drizzle(pool)),
+  Kysely: (pool) => fromKysely(new Kysely({
+    dialect: new PostgresDialect({ pool }),
+    plugins: [new CamelCasePlugin(), new ParseJSONResultsPlugin()],
+  }), pool),
+  Prisma: (pool) => fromPrisma(newPrisma(pool), { maxWait: 60_000, timeout: 120_000 }),
+};
 
 const bouncer = { host: '127.0.0.1', port: process.env.BOUNCER_PORT };
 const DRIVERS = [
   ['pg', 'extension', fromPool(newPool('extension'))],
   ['pg behind PgBouncer', 'portable', fromPool(newPool('portable', bouncer))],
-  ['Drizzle', 'portable', fromReadme('drizzleAdapter', drizzle(survivingOutages(newPool('portable'))))],
-  ['Kysely behind PgBouncer', 'extension', fromReadme('kyselyAdapter', new Kysely({
-    dialect: new PostgresDialect({ pool: survivingOutages(newPool('extension', bouncer)) }),
-    plugins: [new CamelCasePlugin()],
-  }))],
+  ['Drizzle', 'portable', ADAPTERS.Drizzle(newPool('portable'))],
+  ['Kysely behind PgBouncer', 'extension', ADAPTERS.Kysely(newPool('extension', bouncer))],
+  ['Prisma behind PgBouncer', 'extension', ADAPTERS.Prisma(newPool('extension', bouncer))],
 ];
 
 /** Runs the body on each driver, with a new consumer. */
@@ -52,9 +51,12 @@ function testDrivers(title, body, drivers = DRIVERS) {
       const execute = (text, values) => other.query({ text: expand(text), values, rowMode: 'array' });
       const value = async (text) => (await execute(text)).rows[0][0];
       await execute("SELECT start_scenario(), idem_register($consumer, owner => 'app')");
+      const logged = [];
+      const logger = { warn: (text) => logged.push(`warn ${text}`), error: (text) => logged.push(`error ${text}`) };
       await body({
-        adapter, consumer, other, expand, execute, value,
-        inbox: (options) => new Inbox(adapter, consumer, { schema: 'In box', pauseMs: 0, ...options }),
+        t, adapter, database, consumer, other, expand, execute, value, logged,
+        inbox: (options, own = adapter) => new Inbox(
+          own, consumer, { schema: 'In box', pauseMs: 0, logger, ...options }),
         effects: () => value('SELECT effects()'),
         dead: () => value('SELECT dead($consumer)'),
       });
@@ -62,4 +64,11 @@ function testDrivers(title, body, drivers = DRIVERS) {
   }
 }
 
-module.exports = { DRIVERS, testDrivers };
+/** For what depends on neither the driver nor the edition. */
+const testPool = (title, body) => testDrivers(title, body, DRIVERS.slice(0, 1));
+
+const nothing = () => {};
+const throwing = (error) => () => { throw error; };
+const verdicts = (results) => results.map(({ verdict }) => verdict);
+
+module.exports = { ADAPTERS, DRIVERS, newPool, nothing, testDrivers, testPool, throwing, verdicts };

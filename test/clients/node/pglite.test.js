@@ -14,7 +14,9 @@ test('a handler can be tested without a server', async (t) => {
   const rows = async (text) => (await db.query(text, [], { rowMode: 'array' })).rows.flat();
   await db.exec('CREATE TABLE reservation (copies int CHECK (copies > 0))');
   const published = [];
-  const inbox = new Inbox(fromPGlite(db), 'c', { pauseMs: 0, publish: ({ body }) => published.push(`${body}`) });
+  const inbox = new Inbox(fromPGlite(db), 'c', {
+    pauseMs: 0, logger: { warn() {}, error() {} }, publish: ({ body }) => published.push(`${body}`),
+  });
   async function reserve(tx, message) {
     await tx.query('INSERT INTO reservation VALUES ($1)', [message.body]);
     await inbox.send(tx, message, 'out', message.body);
@@ -37,4 +39,14 @@ test('a handler can be tested without a server', async (t) => {
   await install(db, 'Other inbox é');
   assert.deepEqual(await rows('SHOW search_path'), ['public, pg_temp']);
   assert.deepEqual(await rows(`SELECT "Other inbox é".idem_seen('a', 'c'), idem_seen('a', 'c')`), [false, true]);
+
+  const inboxes = () => rows("SELECT count(*)::int FROM pg_proc WHERE proname = 'idem_version'");
+  await db.exec('CREATE SCHEMA empty; SET search_path = empty, public');
+  await install(db);
+  assert.deepEqual(await inboxes(), [2]);
+  await db.exec('SET search_path = empty; SAVEPOINT s');
+  await assert.rejects(install(db), /several inboxes/);
+  await db.exec('ROLLBACK TO s; DROP SCHEMA public CASCADE');
+  await install(db);
+  assert.deepEqual(await inboxes(), [1]);
 });

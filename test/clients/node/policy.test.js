@@ -4,19 +4,13 @@
 const assert = require('node:assert/strict');
 const { once } = require('node:events');
 const { setTimeout: sleep } = require('node:timers/promises');
-const { sql } = require('drizzle-orm');
-const { drizzle } = require('drizzle-orm/node-postgres');
 const { Inbox, InvalidMessage, RetryLater, UsageError, install } = require('idem-inbox');
 const { fromPool } = require('idem-inbox/pg');
 const { Pool } = require('pg');
-const { DRIVERS, testDrivers } = require('./drivers');
+const { nothing, testDrivers, testPool, throwing, verdicts } = require('./drivers');
 
 const ALL_BYTES = Buffer.from([...Array(256).keys(), ...Buffer.from('\\000')]);
 const EXPIRE = "SELECT idem_extend('a', $consumer, '0')";
-const nothing = () => {};
-const throwing = (error) => () => { throw error; };
-const verdicts = (results) => results.map(({ verdict }) => verdict);
-const testPool = (title, body) => testDrivers(title, body, DRIVERS.slice(0, 1));
 
 testDrivers('a dead letter keeps every byte', async ({ inbox, execute }) => {
   const error = new Error('\0\udcff');
@@ -35,13 +29,18 @@ testDrivers('unusable ids get substitutes', async ({ inbox, dead }) => {
   assert.deepEqual(await dead(), ids.map(() => 'body'));
 });
 
-testDrivers('JSON fingerprints', async ({ inbox, dead }) => {
-  const outcomes = [];
-  for (const body of ['{"a": 1, "b": 2}', '{"b":2,"a":1}', '{"a": 2}', '{', '"\\u0000"', ALL_BYTES]) {
-    outcomes.push((await inbox({ fingerprint: 'json' }).process({ id: 'a', body }, nothing)).outcome);
+testDrivers('JSON fingerprints', async ({ inbox }) => {
+  const json = inbox({ fingerprint: 'json' });
+  const outcomes = (results) => results.map(({ outcome }) => outcome);
+  const copies = ['{"a": 1, "b": 2}', '{"b":2,"a":1}', '\ufeff{"a":1,"b":2}', '{"a": 2}', '{'];
+  assert.deepEqual(outcomes(await json.processBatch(copies.map((body) => ({ id: 'a', body })), nothing)),
+    ['claimed', 'duplicate', 'duplicate', 'mismatch', 'mismatch']);
+
+  const noJson = ['{', '"\\u0000"', '"\\ud83d"', ALL_BYTES].map((body, id) => ({ id, body }));
+  for (const outcome of ['claimed', 'duplicate']) {
+    assert.deepEqual(outcomes(await json.processBatch(noJson, nothing)), noJson.map(() => outcome));
+    assert.equal((await json.act({ id: 'b', body: '{' }, nothing)).outcome, outcome);
   }
-  assert.deepEqual(outcomes, ['claimed', 'duplicate', 'mismatch', undefined, undefined, undefined]);
-  assert.equal((await dead()).length, 4); // none has replaced the mismatch
 });
 
 testDrivers('without fingerprints or bodies', async ({ inbox }) => {
@@ -112,32 +111,6 @@ testDrivers('onDone commits with the completion', async ({ adapter, inbox, execu
   assert.deepEqual(published, [['out', ALL_BYTES, { trace_id: 'é' }]]);
 });
 
-testDrivers('the sweeper passes a failing message and keeps the order', async ({ inbox }) => {
-  const published = [];
-  let refused = 'a1';
-  const sweeper = inbox({
-    publish({ body }) {
-      if (String(body) === refused) throw new Error('refused');
-      published.push(String(body));
-    },
-  });
-  await inbox().processBatch([{ id: 'a' }, { id: 'b' }], async (tx, message) => {
-    for (const number of [1, 2]) await sweeper.send(tx, message, 'out', message.id + number);
-  });
-  assert.equal(await sweeper.sweep(3_600_000), 0);
-  await assert.rejects(sweeper.sweep(0), /refused/);
-  refused = null;
-  assert.equal(await sweeper.sweep(0), 2);
-  assert.deepEqual(published, ['b1', 'b2', 'a1', 'a2']);
-});
-
-testDrivers('no body is sent as an empty one', async ({ inbox }) => {
-  const published = [];
-  const sender = inbox({ publish: ({ body }) => published.push(body) });
-  const result = await sender.process({ id: 'a' }, (tx, message) => sender.send(tx, message, 'out', null));
-  assert.deepEqual([result.verdict, published], ['ack', [Buffer.alloc(0)]]);
-});
-
 testDrivers('a transaction that has ended refuses queries', async ({ adapter, inbox, effects }) => {
   const kept = [];
   const keep = (tx) => { kept.push(tx); };
@@ -153,13 +126,25 @@ testDrivers('a transaction that has ended refuses queries', async ({ adapter, in
   assert.deepEqual([result.verdict, await effects()], ['ack', []]);
 });
 
-testDrivers('query builders work in a handler', async ({ inbox, effects }) => {
-  const result = await inbox().process({ id: 'a' }, (tx) => {
-    if (tx.insertInto) return tx.insertInto('effect').expression(tx.selectNoFrom(tx.fn.countAll().as('n'))).execute();
-    const insert = (db) => db.execute(sql`INSERT INTO effect VALUES (1)`);
-    return tx.transaction ? tx.transaction(insert) : insert(drizzle(tx));
-  });
-  assert.deepEqual([result, await effects()], [{ verdict: 'ack', outcome: 'claimed' }, ['1']]);
+testPool('wasDone is not asked within the lease, and RetryLater is no failure', async ({ inbox, execute }) => {
+  let asked = 0;
+  const act = (error) => inbox().act({ id: 'a', body: 'x' }, throwing(error), { wasDone: () => !++asked });
+  const results = [];
+  for (const error of [new RetryLater(), new RetryLater(), new Error('no answer')]) results.push(await act(error));
+  assert.deepEqual([verdicts(results), asked], [['retry', 'retry', 'retry'], 0]);
+  for (const verdict of ['retry', 'retry', 'dead']) {
+    await execute(EXPIRE);
+    assert.equal((await act(new Error('no answer'))).verdict, verdict);
+  }
+});
+
+testPool('values get through', async ({ inbox }) => {
+  const batch = await inbox().processBatch([{ id: 'a' }, { id: 'a' }, { id: 'b' }], async (_, { id }) => id);
+  assert.deepEqual(batch.map(({ value }) => value), ['a', undefined, 'b']);
+  assert.equal((await inbox().process({ id: 'c' }, () => 7)).value, 7);
+  let recorded;
+  const paid = await inbox().act({ id: 'd' }, async () => 'payment-1', { onDone: (_, __, id) => { recorded = id; } });
+  assert.deepEqual([paid.value, recorded, paid], ['payment-1', 'payment-1', { verdict: 'ack', outcome: 'claimed' }]);
 });
 
 testPool('only a boolean says whether an effect was done', async ({ inbox, execute }) => {
@@ -189,16 +174,12 @@ testPool('a connection lost between queries is no failure of the message', async
 });
 
 testPool('nor is a server that is down, or a missing inbox', async ({ inbox }) => {
-  const down = new Inbox(fromPool(new Pool({ host: __dirname })), 'c', { attempts: 1, storeDead: false });
-  for (const each of [down, inbox({ schema: 'missing', attempts: 1, storeDead: false })]) {
+  const down = new Inbox(fromPool(new Pool({ host: __dirname })), 'c', {
+    attempts: 1, storeDead: false, retryForMs: 0, logger: { warn: nothing, error: nothing },
+  });
+  for (const each of [down, inbox({ schema: 'missing', attempts: 1, storeDead: false, retryForMs: 0 })]) {
     assert.equal((await each.process({ id: 'a' }, nothing)).verdict, 'retry');
   }
-});
-
-testPool('a failing query that was not awaited is not acknowledged', async ({ inbox }) => {
-  await assert.rejects(inbox().process({ id: 'a' }, (client) => {
-    client.query('SELECT').then(() => client.query('SELECT 1 / 0')).catch(nothing);
-  }), UsageError);
 });
 
 testPool('concurrent copies take effect once', async ({ inbox, effects }) => {
@@ -209,15 +190,20 @@ testPool('concurrent copies take effect once', async ({ inbox, effects }) => {
 });
 
 testPool('mistakes are thrown', async ({ adapter, inbox }) => {
-  for (const options of [{ attempts: 0 }, { maxWaitMs: -1 }, { fingerprint: 'md5' }]) {
+  for (const options of [{ attempts: 0 }, { maxWaitMs: -1 }, { fingerprint: 'md5' },
+    { retryForMs: -1 }, { publishTimeoutMs: 0 }, { observe: {} }, { logger: nothing }]) {
     assert.throws(() => inbox(options), UsageError);
   }
   assert.throws(() => new Inbox(adapter, ''), UsageError);
-  assert.throws(() => new Inbox(new Pool(), 'c'), UsageError);
+  for (const database of [new Pool(), undefined, { transaction: nothing, query: {} }]) {
+    assert.throws(() => new Inbox(database, 'c'), UsageError);
+  }
   await assert.rejects(inbox().process({ id: 'a', body: { parsed: true } }, nothing), UsageError);
 });
 
-testPool('installing leaves the extension alone', async ({ other, value }) => {
+testPool('installing leaves the extension alone, in whichever schema', async ({ execute, other, value }) => {
+  await execute('SET search_path = public');
   await install(other, 'In box');
-  assert.equal(await value("SELECT to_regclass('idem_setting')"), null);
+  await install(other);
+  assert.equal(await value("SELECT count(*)::int FROM pg_proc WHERE proname = 'idem_version'"), 1);
 });

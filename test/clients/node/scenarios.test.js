@@ -2,14 +2,29 @@
 'use strict';
 
 const assert = require('node:assert/strict');
-const { UsageError } = require('idem-inbox');
+const { InvalidMessage, RetryLater, UsageError } = require('idem-inbox');
 const { fromPool } = require('idem-inbox/pg');
 const { testDrivers } = require('./drivers');
 const scenarios = require('../scenarios.json');
 
+const ERRORS = {
+  throw: () => new Error('planned failure'),
+  refuse: () => Object.assign(new Error('connection refused'), { code: 'ECONNREFUSED' }),
+  invalid: () => new InvalidMessage('planned failure'),
+  later: () => new RetryLater(),
+};
+
+const toValue = (spec) => spec?.hex ? Buffer.from(spec.hex, 'hex') : spec?.uuid ?? spec;
+
 function toMessage(spec) {
-  if (spec.id?.hex) return { ...spec, id: Buffer.from(spec.id.hex, 'hex') };
-  return spec.id?.uuid ? { ...spec, id: spec.id.uuid } : spec;
+  const headers = Object.entries(spec.headers ?? {}).map(([name, value]) => [name, toValue(value)]);
+  return { ...spec, id: toValue(spec.id), headers: spec.headers && Object.fromEntries(headers) };
+}
+
+/** The body, and the header h if there is one. */
+function textOf({ body, headers }) {
+  const h = headers?.h;
+  return String(body) + (h === undefined ? '' : `|${Buffer.isBuffer(h) ? h.toString('hex') : h}`);
 }
 
 async function call(world, step, published) {
@@ -21,17 +36,22 @@ async function call(world, step, published) {
   }
   const inbox = world.inbox({
     maxWaitMs: step.max_wait,
-    publish({ body }) {
-      if (step.publish === 'fails') throw new Error('the broker is down');
-      published.push(body.toString());
+    retryForMs: step.retry_for,
+    attempts: step.attempts,
+    fingerprint: step.fingerprint,
+    publish(message) {
+      if (step.publish) throw step.publish === 'invalid' ? ERRORS.invalid() : new Error('the broker is down');
+      published.push(textOf(message));
     },
   });
 
   async function work(tx, message, execute) {
-    await execute('INSERT INTO effect VALUES ($1)', [message.body]);
-    for (const item of message.work ?? []) {
-      if (item === 'throw') throw new Error('planned failure');
+    await execute('INSERT INTO effect VALUES ($1)', [step.retry ? textOf(message) : String(message.body)]);
+    for (const item of step.retry ?? message.work ?? []) {
+      if (item in ERRORS) throw ERRORS[item]();
       if (item === 'send') await inbox.send(tx, message, 'out', message.body);
+      else if (item === 'send null') await inbox.send(tx, message, 'out', null);
+      else if (item === 'send headers') await inbox.send(tx, message, 'out', message.body, message.headers);
       else if (item.startsWith('swallow ')) await execute(item.slice(8)).catch(() => {});
       else await execute(world.expand(item));
     }
@@ -39,6 +59,8 @@ async function call(world, step, published) {
 
   const handler = (tx, message) => work(
     tx, message, async (text, values = []) => world.adapter.query(tx, text, values));
+  if (step.retry) return [String(await inbox.retryDue(handler))];
+  if (step.sweep) return [await inbox.sweep(0).then(String, () => 'error')];
   let results;
   if (step.batch) results = await inbox.processBatch(step.batch.map(toMessage), handler);
   else if (step.process) results = [await inbox.process(toMessage(step.process), handler)];
@@ -60,6 +82,10 @@ for (const scenario of scenarios.filter(({ only }) => only?.includes('node') ?? 
     for (const step of scenario.steps) {
       if (step.other) {
         await world.execute(step.other);
+        continue;
+      }
+      if (step.check) {
+        assert.equal(await world.value(step.check), true, step.check);
         continue;
       }
       const [verdicts] = await Promise.all(

@@ -1,0 +1,51 @@
+// The adapter for Drizzle on node-postgres. Like the other adapters for query builders, it imports
+// nothing from its library, whose ES module and CommonJS builds have incompatible types.
+
+import type { Pool, PoolClient } from 'pg';
+import { UsageError } from './errors.js';
+import { lend } from './lend.js';
+import { fromPool } from './pg.js';
+import type { Adapter } from './types.js';
+
+interface Transactions<Tx> {
+  transaction<T>(work: (tx: Tx) => Promise<T>): Promise<T>;
+}
+
+interface Session<Tx> extends Transactions<Tx> {
+  client: Pick<PoolClient, 'query'>;
+}
+
+/** A database and a transaction both have one. */
+function sessionOf<Tx>(owner: unknown): Session<Tx> | undefined {
+  return (owner as { _?: { session?: Session<Tx> } })._?.session;
+}
+
+/** Takes what drizzle() from drizzle-orm/node-postgres returns. Handlers get its transaction. */
+export function fromDrizzle<Tx>(db: Transactions<Tx>): Adapter<Tx> {
+  const session = sessionOf<Tx>(db);
+  if (!session?.client || !('totalCount' in session.client)) {
+    throw new UsageError(
+      'pass drizzle(pool) from drizzle-orm/node-postgres: not a transaction, a Client or another driver');
+  }
+  // Drizzle's own transaction() leaks its client if BEGIN fails, and misses a COMMIT that rolls back.
+  const pool = fromPool(session.client as Pool);
+
+  /** Lets Drizzle build its transaction object, without sending BEGIN and COMMIT. */
+  async function wrap(client: PoolClient): Promise<Tx> {
+    const own = Object.assign(
+      Object.create(session ?? null) as Session<Tx>, { client: { query: () => ({ rows: [] }) } });
+    const tx = await own.transaction((created) => Promise.resolve(created));
+    Object.assign(own, { client });
+    return tx;
+  }
+
+  return {
+    transaction: (work) => pool.transaction(
+      (client) => lend(client, async (lent) => work(await wrap(lent)))),
+    query(tx, text, values) {
+      const client = sessionOf(tx)?.client;
+      if (!client || 'totalCount' in client) throw new UsageError("pass the handler's transaction");
+      return client.query(text, values);
+    },
+  };
+}

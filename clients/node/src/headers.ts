@@ -1,0 +1,67 @@
+// Converts headers to JSON and back. Bytes are stored as {"$idem_bytes": "<base64>"}.
+
+import { describe } from './errors.js';
+import type { Headers, Message } from './types.js';
+
+const BYTES = '$idem_bytes';
+/** Marks a dead letter whose body was a string, which is how its handler expects it. */
+export const IS_TEXT = '$idem_text';
+const NOT_IN_JSONB = /[\0\p{Surrogate}]/u;
+
+const marked = (bytes: Buffer) => ({ [BYTES]: bytes.toString('base64') });
+
+/** Converts what JSON.stringify() would mangle, and then lets adjust() see each value. */
+function encode(headers: Headers, adjust: (value: unknown) => unknown): string {
+  return JSON.stringify(headers, function (this: Record<string, unknown>, key, value: unknown) {
+    const original = this[key]; // before toJSON()
+    if (ArrayBuffer.isView(original)) {
+      return marked(Buffer.from(original.buffer, original.byteOffset, original.byteLength));
+    }
+    if (original instanceof ArrayBuffer) return marked(Buffer.from(original));
+    if (value instanceof Set) return [...value as Set<unknown>];
+    const isMap = value instanceof Map || value instanceof globalThis.Headers;
+    return adjust(isMap ? Object.fromEntries(value as Iterable<[string, unknown]>) : value);
+  });
+}
+
+function isBeyondJson(value: unknown): boolean {
+  return typeof value === 'bigint' || (typeof value === 'number' && !Number.isFinite(value));
+}
+
+/** Never throws, because no header may keep a dead letter from being stored. */
+function encodeLeniently(headers: Headers): string {
+  try {
+    return encode(headers, (value) => {
+      if (isBeyondJson(value)) return String(value);
+      if (typeof value === 'string' && NOT_IN_JSONB.test(value)) return marked(Buffer.from(value));
+      if (typeof value !== 'object' || !value) return value;
+      if (!Object.keys(value).some((name) => NOT_IN_JSONB.test(name))) return value;
+      return Object.fromEntries(Object.entries(value).map(
+        ([name, item]) => [NOT_IN_JSONB.test(name) ? describe(name) : name, item]));
+    });
+  } catch {
+    return '{}'; // circular
+  }
+}
+
+export function encodeIncoming({ headers, body }: Message): string {
+  const encoded = typeof headers === 'object' && headers ? JSON.parse(encodeLeniently(headers)) as object : {};
+  return JSON.stringify({ ...encoded, [IS_TEXT]: typeof body === 'string' || undefined });
+}
+
+export function encodeOutgoing(headers: Headers | undefined): string | null {
+  if (!headers) return null;
+  return encode(headers, (value) => {
+    if (isBeyondJson(value)) throw new TypeError(`JSON cannot hold the header ${String(value)}; pass a string`);
+    return value;
+  });
+}
+
+export function decodeHeaders(json: string | null): Headers {
+  return JSON.parse(json ?? '{}', (_, value: unknown) => {
+    const text = (value as Record<string, unknown> | null)?.[BYTES];
+    if (typeof text !== 'string' || Object.keys(value as object).length > 1) return value;
+    const bytes = Buffer.from(text, 'base64');
+    return bytes.toString('base64') === text ? bytes : value;
+  }) as Headers;
+}

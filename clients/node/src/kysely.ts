@@ -1,0 +1,36 @@
+// The adapter for Kysely on node-postgres.
+
+import type { Pool } from 'pg';
+import { NOT_AWAITED, UsageError } from './errors.js';
+import type { Adapter } from './types.js';
+
+interface Executor {
+  withoutPlugins(): { executeQuery(query: never): Promise<{ rows: readonly unknown[] }> };
+}
+
+interface Kysely<Tx> {
+  readonly isTransaction: boolean;
+  transaction(): { execute<T>(work: (tx: Tx) => Promise<T>): Promise<T> };
+}
+
+// Without a listener, a lost connection would end the process. Its next query fails anyway.
+const ignore = () => undefined;
+
+/** Takes the pool of the PostgresDialect too, which Kysely hides. Handlers get its transaction. */
+export function fromKysely<Tx extends Executor>(db: Kysely<Tx>, pool: Pool): Adapter<Tx> {
+  if (db.isTransaction) throw new UsageError('pass the Kysely instance, not a transaction');
+  if (!('totalCount' in Object(pool))) throw new UsageError("pass the dialect's Pool as well");
+  if (pool.listenerCount('error') === 0) pool.on('error', ignore);
+  pool.on('acquire', (client) => client.off('error', ignore).on('error', ignore));
+  return {
+    transaction: (work) => db.transaction().execute(work).catch((error: unknown) => {
+      const aborted = error instanceof Error && error.name === 'AbortedTransactionError';
+      throw aborted ? new UsageError(NOT_AWAITED, { cause: error }) : error;
+    }),
+    // A plugin could rename the result's columns, or parse an id that looks like JSON.
+    query: (tx, sql, parameters) => tx.withoutPlugins().executeQuery({
+      sql, parameters, queryId: { queryId: 'idem_inbox' },
+      query: { kind: 'RawNode', sqlFragments: [sql], parameters: [] },
+    } as never),
+  };
+}

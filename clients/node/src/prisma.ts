@@ -1,0 +1,53 @@
+// The adapter for Prisma 7 with @prisma/adapter-pg.
+
+import { UsageError } from './errors.js';
+import type { Adapter } from './types.js';
+
+/** The options of $transaction(). By default, Prisma ends a transaction after 5 seconds. */
+export interface TransactionOptions {
+  maxWait?: number;
+  timeout?: number;
+  isolationLevel?: 'ReadCommitted' | 'RepeatableRead' | 'Serializable';
+}
+
+interface Executor {
+  $queryRawUnsafe(text: string, ...values: unknown[]): PromiseLike<unknown>;
+}
+
+interface Client<Tx> {
+  $transaction<T>(work: (tx: Tx) => Promise<T>, options?: TransactionOptions): Promise<T>;
+}
+
+interface Operation {
+  args: unknown;
+  query: (args: unknown) => PromiseLike<unknown>;
+}
+
+/** Handlers get the client of an interactive transaction. */
+export function fromPrisma<Tx extends Executor>(
+  prisma: Client<Tx>, options?: TransactionOptions,
+): Adapter<Tx> {
+  // A transaction's client has no $extends(), and its $transaction() only makes a savepoint.
+  if (!('$extends' in prisma)) throw new UsageError('pass the PrismaClient, not a transaction');
+  const extensible = prisma as { $extends(extension: object): Client<Tx> };
+  return {
+    transaction(work) {
+      // Prisma misses a COMMIT that rolls back, so no query may be left that could still fail.
+      let running = 0;
+      async function $allOperations({ args, query }: Operation): Promise<unknown> {
+        running++;
+        try {
+          return await query(args);
+        } finally {
+          running--;
+        }
+      }
+      return extensible.$extends({ query: { $allOperations } }).$transaction(async (tx) => {
+        const result = await work(tx);
+        if (running > 0) throw new UsageError('a query that the handler did not await is still running');
+        return result;
+      }, options);
+    },
+    query: async (tx, text, values) => ({ rows: await tx.$queryRawUnsafe(text, ...values) as unknown[] }),
+  };
+}

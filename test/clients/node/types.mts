@@ -1,0 +1,31 @@
+// Compiled, not run, by "installed": the adapters infer their libraries' types.
+
+import { drizzle } from 'drizzle-orm/node-postgres';
+import { pgTable, text } from 'drizzle-orm/pg-core';
+import { Inbox, type Outgoing } from 'idem-inbox';
+import { fromDrizzle } from 'idem-inbox/drizzle';
+import { fromKysely } from 'idem-inbox/kysely';
+import { type Kysely, type Transaction } from 'kysely';
+import type { Pool } from 'pg';
+
+interface Tables { reservation: { title: string } }
+declare const pool: Pool;
+declare const kysely: Kysely<Tables>;
+const reservation = pgTable('reservation', { title: text().notNull() });
+
+const first = new Inbox(fromDrizzle(drizzle(pool, { schema: { reservation } })), 'c', {
+  publish: ({ body }) => body.length,
+});
+const { value } = await first.process({ id: 1 }, (tx) => tx.query.reservation.findMany());
+value satisfies { title: string }[] | undefined;
+// @ts-expect-error: no such table
+await first.process({ id: 1 }, (tx) => tx.query.missing);
+
+const second = new Inbox(fromKysely(kysely, pool), 'c', {
+  publish: ({ body }: Outgoing<Buffer | null>) => body?.length,
+});
+const reserve = (tx: Transaction<Tables>, { body }: { body: string }) =>
+  tx.insertInto('reservation').values({ title: body }).execute();
+await second.process({ id: 1, body: 'Dune' }, reserve);
+await second.runDue(reserve);
+await second.act({ id: 1 }, () => Promise.resolve(7), { onDone: (_, __, paid) => paid?.toFixed() });
