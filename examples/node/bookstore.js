@@ -11,12 +11,3 @@ exports.reserve = (consumer) => (tx, message) => tx.query(
    SELECT $1, (d->>'order_id')::int, d->>'title', (d->>'copies')::int
    FROM (SELECT convert_from($2, 'UTF8')::jsonb->'data') AS message (d)`,
   [consumer, message.body]);
-
-/**
- * Logs a dead letter. An outage ends the process, for a supervisor to restart it.
- * @param {import('idem-inbox').Result} result
- */
-exports.report = ({ verdict, outcome, error }) => {
-  if (verdict === 'dead') console.error('dead letter:', JSON.stringify(error?.message ?? outcome));
-  else if (error) throw error;
-};

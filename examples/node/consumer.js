@@ -5,21 +5,21 @@ const amqp = require('amqplib');
 const { Inbox } = require('idem-inbox');
 const { fromPool } = require('idem-inbox/pg');
 const { Pool } = require('pg');
-const { report, reserve } = require('./bookstore');
+const { reserve } = require('./bookstore');
 
 const queue = process.argv[2];
-// Rejected messages go to the queue's dead-letter exchange.
-const inbox = new Inbox(fromPool(new Pool({ max: 4 })), queue, { fingerprint: 'json', storeDead: false });
-
 amqp.connect(process.env.AMQP_URL).then(async (connection) => {
   connection.on('close', () => process.exit(1)); // an orderly shutdown is no error to amqplib
-  const channel = await connection.createChannel();
+  const channel = await connection.createConfirmChannel();
+  const publish = ({ id, destination, body, headers }) => new Promise((resolve, reject) => channel.publish('amq.topic',
+    destination, body, { messageId: id, headers, persistent: true }, (error) => error ? reject(error) : resolve()));
+  const inbox = new Inbox(fromPool(new Pool({ max: 4 })), queue, { fingerprint: 'json', publish });
+  setInterval(() => inbox.runDue(reserve(queue)), 5000); // retries dead letters, and sweeps
   await channel.prefetch(20);
   await channel.consume(queue, async (delivery) => {
-    const message = { id: delivery.properties.messageId, body: delivery.content };
-    const result = await inbox.process(message, reserve(queue));
-    report(result);
-    if (result.verdict === 'ack') channel.ack(delivery);
-    else channel.nack(delivery, false, result.verdict === 'retry');
+    const { messageId: id, headers } = delivery.properties;
+    const { verdict } = await inbox.process({ id, body: delivery.content, headers }, reserve(queue));
+    if (verdict === 'retry') channel.nack(delivery);
+    else channel.ack(delivery); // a dead letter is kept in the database
   });
 });

@@ -11,10 +11,11 @@ const { Inbox } = require('idem-inbox');
 const { fromPool } = require('idem-inbox/pg');
 const { AckPolicy, connect, nanos } = require('nats');
 const { Pool } = require('pg');
-const { report, reserve } = require('./bookstore');
+const { reserve } = require('./bookstore');
 
 const stream = process.argv[2];
 const inbox = new Inbox(fromPool(new Pool()), stream, { fingerprint: 'json' });
+setInterval(() => inbox.runDue(reserve(stream)), 5000); // retries dead letters
 
 /** @param {import('nats').JsMsg} message */
 function idOf(message) {
@@ -34,7 +35,6 @@ connect({ servers: process.env.NATS_URL, reconnect: false }).then(async (broker)
   const consumer = await broker.jetstream().consumers.get(stream, stream);
   for await (const message of await consumer.consume({ max_messages: 20 })) {
     const result = await inbox.process({ id: idOf(message), body: Buffer.from(message.data) }, reserve(stream));
-    report(result);
     if (result.verdict === 'ack') message.ack();
     else if (result.verdict === 'dead') message.term();
     else message.nak(1000); // milliseconds until it comes again
