@@ -3,7 +3,8 @@
 import { type Database, isDuration } from './database.js';
 import { deadLetter } from './dead.js';
 import {
-  InvalidMessage, RetryLater, TransactionEnded, UsageError, asError, classify, reasonOf, requireFunction,
+  InvalidMessage, RetryLater, TransactionEnded, UsageError, asError, classify, reasonOf,
+  requireFunction, throwIfNoVerdict,
 } from './errors.js';
 import { failuresOf, isOverdue } from './failures.js';
 import { bytesOf, contentOf, keyOf } from './messages.js';
@@ -67,6 +68,7 @@ export async function act<Tx, M extends Message, T>(
       return undefined;
     } catch (error) {
       if (error instanceof InvalidMessage || error instanceof RetryLater) return error;
+      throwIfNoVerdict(error);
       // The effect may still be under way, so wasDone cannot tell before the lease has ended.
       if (classify(error) !== 'transient' || isOverdue(db, message)) {
         failuresOf(db, message).error = asError(error);

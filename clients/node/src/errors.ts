@@ -10,6 +10,7 @@ const OUTAGE = /^(08|0A|25006|25P03|26|3F|40|42|53|55|57014|57P|58|XX)/;
 const NETWORK = new RegExp('^(ECONN(REFUSED|RESET|ABORTED)|ETIMEDOUT|EPIPE|ENOTFOUND|EAI_AGAIN' +
   '|E(HOST|NET)(UNREACH|DOWN)|UND_ERR_(SOCKET|[A-Z]+_TIMEOUT)|P100[128]|P1017|P202[48])$');
 const HTTP_UNAVAILABLE: unknown[] = [408, 429, 502, 503, 504];
+const JOB_MOVED = ['DelayedError', 'WaitingError', 'WaitingChildrenError'];
 export const NO_COMMIT = 'a handler must not commit or roll back';
 export const NOT_AWAITED = 'a query that the handler did not await aborted the transaction';
 
@@ -31,6 +32,13 @@ export class UsageError extends Error {
 /** Part of the handler's work may have taken effect. */
 export class TransactionEnded extends Error {
   override message = 'the handler ended the transaction';
+}
+
+/** Throws an error that is meant for the caller. With its own, a BullMQ job asks to run later. */
+export function throwIfNoVerdict(error: unknown): void {
+  if (error instanceof UsageError) throw error;
+  if (!(error instanceof Error)) return;
+  if (JOB_MOVED.includes(error.name) || error.message === 'bullmq:rateLimitExceeded') throw error;
 }
 
 export function requireFunction(name: string, value: unknown): void {

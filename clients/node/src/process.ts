@@ -5,11 +5,12 @@ import type { Database, Rows, Value } from './database.js';
 import { deadLetter } from './dead.js';
 import {
   NO_COMMIT, TransactionEnded, UsageError, asError, causes, classify, reasonOf, sqlstate,
+  throwIfNoVerdict,
 } from './errors.js';
 import { isOverdue } from './failures.js';
-import { contentOf, isPosition, keyOf } from './messages.js';
+import { contentOf, isPosition, keyOf, nameOf } from './messages.js';
 import { resend } from './publish.js';
-import { claimFailed, retry, withValue } from './report.js';
+import { claimFailed, explain, log, retry, withValue } from './report.js';
 import type { Fingerprint, Handler, Message, Position, Result } from './types.js';
 
 const IN_FAILED_TRANSACTION = '25P02';
@@ -27,6 +28,8 @@ interface Progress {
   values: unknown[];
   /** Until a handler throws, an error without a SQLSTATE comes from the driver. */
   handlerFailed: boolean;
+  /** Only the commit remained. */
+  finished: boolean;
   /** Unset after a commit. */
   error?: Error;
 }
@@ -53,16 +56,17 @@ function isConnected<Tx>(db: Database<Tx>, tx: Tx): Promise<boolean> {
     () => true, (error: unknown) => sqlstate(error) === IN_FAILED_TRANSACTION);
 }
 
-/** Tries once to commit the claim with the handlers' work. Throws only UsageError. */
+/** Tries once to commit the claim with the handlers' work. */
 export async function tryOnce<Tx, M>(
   db: Database<Tx>, messages: Run<M>, handler: Handler<Tx, M>,
   claimAll: (tx: Tx) => Promise<Rows<Value<string>>>,
 ): Promise<Progress> {
   const isBatch = messages.length > 1;
-  const progress: Progress = { outcomes: [], values: [], handlerFailed: false };
+  const progress: Progress = { outcomes: [], values: [], handlerFailed: false, finished: false };
   try {
     await db.commit(async (tx) => {
       progress.outcomes = [];
+      progress.finished = false;
       progress.outcomes = (await claimAll(tx)).rows.map(({ value }) => value);
       if (isBatch) await db.query(tx, db.sql.forbidCommit);
       for (const [i, message] of messages.entries()) {
@@ -78,9 +82,10 @@ export async function tryOnce<Tx, M>(
         if (!rows[0]?.value) throw isBatch ? new UsageError(NO_COMMIT) : new TransactionEnded();
       }
       if (isBatch) await db.query(tx, db.sql.allowCommit);
+      progress.finished = true;
     });
   } catch (error) {
-    if (error instanceof UsageError) throw error;
+    throwIfNoVerdict(error);
     if (sqlstate(error) === UNDEFINED_OBJECT && reasonOf(error).includes(NO_COMMIT)) {
       throw new UsageError(NO_COMMIT, { cause: error });
     }
@@ -108,6 +113,10 @@ export async function processRun<Tx, M extends Message | Position>(
       return results.map((result, i) => outcomes[i] === 'claimed' ? withValue(result, values[i]) : result);
     }
 
+    // An adapter also throws if a hook fails after the commit, which the next try would hide.
+    if (progress.finished && !isLost(error, progress)) {
+      log(db, 'warn', `error at commit ${explain(error)}`, messages.length > 1 ? undefined : nameOf(first));
+    }
     const kind = classify(error);
     const returned = outcomes.length > 0;
     if (!returned && kind !== 'invalid') return messages.map(() => claimFailed(error));
@@ -142,7 +151,8 @@ export async function settle<Tx>(
   db: Database<Tx>, messages: (Message | Position)[], outcomes: string[], fingerprint?: Fingerprint,
 ): Promise<Result[]> {
   const isDone = (outcome?: string) => outcome === 'claimed' || outcome === 'duplicate';
-  const failures = db.options.publish && await resend(db, messages.filter((_, i) => isDone(outcomes[i])));
+  const failures = db.options.publish && await resend(db,
+    messages.filter((_, i) => isDone(outcomes[i])), messages.filter((_, i) => outcomes[i] === 'duplicate'));
   const results: Result[] = [];
   for (const [i, message] of messages.entries()) {
     const outcome = outcomes[i] ?? '';

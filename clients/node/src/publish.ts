@@ -97,34 +97,35 @@ export class Round<Tx> {
   }
 }
 
-/** For positions, the last one stands for the whole stream up to it. */
-export async function readUnsent<Tx>(db: Database<Tx>, keys: string[], stream?: string): Promise<Unsent[]> {
-  const rows = await db.ifAvailable('idem_unsent_ready()', "a stream's messages may leave out of order",
-    () => db.rows<Unsent>(db.sql.unsentReady, stream === undefined ? keys : keys.slice(-1), db.consumer)) ??
+/** Before 1.3, every key has to be asked for; since then, the needed ones bring along the others. */
+export async function readUnsent<Tx>(db: Database<Tx>, keys: string[], needed = keys): Promise<Unsent[]> {
+  return await db.ifAvailable('idem_unsent_ready()', "a stream's messages may leave out of order",
+    () => db.rows<Unsent>(db.sql.unsentReady, needed, db.consumer)) ??
     await db.rows<Unsent>(db.sql.unsent, keys, db.consumer);
-  return [...new Map(rows.map((row) => [row.id, { ...row, stream: stream ?? null }])).values()];
 }
 
 /** Publishes what the messages of one claim have left. Returns the failures by incoming message. */
 export async function resend<Tx>(
-  db: Database<Tx>, messages: (Message | Position)[],
+  db: Database<Tx>, messages: (Message | Position)[], duplicates: (Message | Position)[],
 ): Promise<Map<string, Failure>> {
-  const [first] = messages;
-  if (!first) return new Map();
+  const last = messages.at(-1);
+  if (!last) return new Map();
   const keys = [...new Set(messages.map(keyOf))];
-  const stream = isPosition(first) ? first.stream : undefined;
+  const stream = isPosition(last) ? last.stream : null;
+  // A position brings along the earlier ones' messages, except those that 1.2 stored.
+  const needed = stream === null ? keys : [...new Set([...duplicates, last].map(keyOf))];
   const round = new Round(db);
   try {
-    try {
-      await round.publish(await readUnsent(db, keys, stream));
-    } finally {
-      await round.deleteConfirmed();
+    for (let isPartial = true; isPartial && round.failures.length === 0;) {
+      const rows = await readUnsent(db, keys, needed);
+      await round.publish(rows.map((row) => ({ ...row, stream }))).finally(() => round.deleteConfirmed());
+      isPartial = stream !== null && rows.length > 0 && rows.at(-1)?.key !== keyOf(last);
     }
   } catch (error) {
     return new Map(keys.map((key) => [key, { key, error: asError(error), parked: false }]));
   }
   const [failure] = round.failures;
-  if (stream === undefined || !failure) return new Map(round.failures.map((each) => [each.key, each]));
+  if (stream === null || !failure) return new Map(round.failures.map((each) => [each.key, each]));
   // It may belong to an earlier position, and it holds back the later ones.
   const from = Math.max(0, keys.indexOf(failure.key));
   return new Map(keys.slice(from, failure.parked ? from + 1 : undefined).map((key) => [key, failure]));

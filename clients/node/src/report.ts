@@ -1,7 +1,7 @@
 // Makes verdicts visible: in the log, and to the observe option.
 
 import type { Database } from './database.js';
-import { UsageError, asError, causes, describe, reasonOf, sqlstate } from './errors.js';
+import { UsageError, asError, causes, describe, reasonOf, sqlstate, throwIfNoVerdict } from './errors.js';
 import { forgetFailures } from './failures.js';
 import { nameOf } from './messages.js';
 import type { Call, Message, Position, Result } from './types.js';
@@ -12,7 +12,7 @@ const NOT_INSTALLED = ['42883', '3F000'];
 const notInstalled = new WeakSet<Error>();
 
 export function retry(error: unknown): Result {
-  if (error instanceof UsageError) throw error;
+  throwIfNoVerdict(error);
   return { verdict: 'retry', error: asError(error) };
 }
 

@@ -14,8 +14,8 @@ export function statements(schema: string | undefined, fingerprint: Fingerprint)
   })[fingerprint];
   const failure = "$3::text, to_jsonb(encode($4::bytea, 'escape'))";
   const outgoing = 'o.id::text, o.destination, o.body, o.headers::text, o.message_id AS key';
-  const ofKeys = (name: string) => `SELECT ${outgoing} FROM unnest($1::text[]) WITH ORDINALITY m (id, n),
-    ${s}${name}(m.id, $2::text) WITH ORDINALITY o ORDER BY m.n, o.ordinality`;
+  const ofKeys = (name: string) => `unnest($1::text[]) WITH ORDINALITY m (id, n),
+    ${s}${name}(m.id, $2::text) WITH ORDINALITY o`;
   const dead = `SELECT ${s}idem_dead(${key}, ${failure}) AS value`;
 
   return {
@@ -57,8 +57,11 @@ export function statements(schema: string | undefined, fingerprint: Fingerprint)
     abandon: `SELECT ${s}idem_abandon(${key}, $3::int)`,
 
     send: `SELECT ${s}idem_send($3::text, $4::bytea, $5::text::jsonb, ${key})::text AS value`,
-    unsent: ofKeys('idem_unsent'),
-    unsentReady: ofKeys('idem_unsent_ready'),
+    unsent: `SELECT ${outgoing} FROM ${ofKeys('idem_unsent')} ORDER BY m.n, o.ordinality`,
+    // Positions of one stream may return the same message.
+    unsentReady: `SELECT ${outgoing} FROM (
+      SELECT DISTINCT ON (o.id) o.*, m.n FROM ${ofKeys('idem_unsent_ready')} ORDER BY o.id, m.n) o
+      ORDER BY o.n, o.ordinality`,
     unsentTake: `SELECT ${outgoing}, o.stream
       FROM ${s}idem_unsent_take($1::text, $2::int, $3::interval, $4::interval) o`,
     unsentFail: `SELECT ${s}idem_unsent_fail($1::text::uuid, $2::text, $3::bool)`,

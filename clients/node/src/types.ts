@@ -36,7 +36,7 @@ export type Verdict = 'ack' | 'retry' | 'dead';
 export interface Result<T = unknown> {
   verdict: Verdict;
   outcome?: string;
-  /** With 'ack': a message that the handler sent could not be published, and is parked. */
+  /** With 'ack': a message that the handler sent is invalid for the broker, and is parked. */
   error?: Error;
   /** What the handler or effect returned, if it ran and committed. It is not enumerable. */
   value?: T;

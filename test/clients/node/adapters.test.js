@@ -46,7 +46,7 @@ async function checkUniqueViolation({ t, execute, effects, value }, inbox, handl
 testDrivers('a unique violation is a failure of its message', (world) =>
   checkUniqueViolation(world, world.inbox(), insert));
 
-testPool("so is one under Sequelize, with the user's adapter", async (world) => {
+testPool("Sequelize's wrapped errors are understood, and those of its hooks logged", async (world) => {
   const sequelize = new Sequelize(world.database, 'app', null, {
     dialect: 'postgres', host: process.env.PGHOST, port: process.env.PGPORT, logging: false,
   });
@@ -58,6 +58,11 @@ testPool("so is one under Sequelize, with the user's adapter", async (world) => 
   };
   await checkUniqueViolation(world, world.inbox({}, adapter),
     (tx, { body }) => adapter.query(tx, 'INSERT INTO effect VALUES ($1)', [body]));
+
+  const result = await world.inbox({}, adapter).process({ id: 'hook', body: 'x' },
+    (tx) => tx.afterCommit(() => sequelize.query("SELECT fail('P0001')")));
+  assert.equal(result.verdict, 'ack');
+  assert.match(world.logged.at(-1), /'hook': error at commit .*planned failure/);
 });
 
 testDrivers('a failing query that was not awaited is not acknowledged', async ({ adapter, inbox }) => {
