@@ -10,6 +10,7 @@
  */
 #include "history/history.h"
 
+#include "access/detoast.h"
 #include "catalog/namespace.h"
 #include "mb/pg_wchar.h"
 #include "utils/builtins.h"
@@ -20,18 +21,22 @@
 #define MAX_TEXT_BYTES (MaxAllocSize / 32)
 
 static bool
+is_ascii(IdemBytes text)
+{
+	for (uint32 i = 0; i < text.length; i++)
+	{
+		if (IS_HIGHBIT_SET(text.data[i]))
+			return false;
+	}
+	return true;
+}
+
+static bool
 needs_conversion(IdemBytes text)
 {
 	int			encoding = GetDatabaseEncoding();
 
-	if (encoding == PG_UTF8 || encoding == PG_SQL_ASCII)
-		return false;
-	for (uint32 i = 0; i < text.length; i++)
-	{
-		if (IS_HIGHBIT_SET(text.data[i]))
-			return true;
-	}
-	return false;
+	return encoding != PG_UTF8 && encoding != PG_SQL_ASCII && !is_ascii(text);
 }
 
 /* Convert text in place of itself; false if a character has no equivalent. */
@@ -143,7 +148,25 @@ idem_pack_record(const IdemRecord *record, IdemPacked *packed)
 		if (packed->result.length > MAX_TEXT_BYTES || !to_utf8(&packed->result))
 			return false;
 	}
-	return !TIMESTAMP_NOT_FINITE(packed->received_at) && idem_pack_key(&key, packed);
+	if (TIMESTAMP_NOT_FINITE(packed->received_at) || !idem_pack_key(&key, packed))
+		return false;
+
+	/*
+	 * SQL_ASCII text gets its encoding only from pg_dump -E.  Version 1.2
+	 * packed it, so idem_pack_key() still accepts it.
+	 */
+	return GetDatabaseEncoding() != PG_SQL_ASCII ||
+		((packed->id.data[0] == '\0' || is_ascii(packed->id)) && is_ascii(packed->result));
+}
+
+/* A quick test; if it fails, only idem_pack_record() can tell. */
+bool
+idem_is_surely_packable(const IdemRecord *record)
+{
+	return GetDatabaseEncoding() == PG_UTF8 &&
+		!TIMESTAMP_NOT_FINITE(DatumGetTimestampTz(record->values[IDEM_RECEIVED_AT])) &&
+		(record->isnull[IDEM_DETAIL] ||
+		 toast_raw_datum_size(record->values[IDEM_DETAIL]) < MAX_TEXT_BYTES / 32);
 }
 
 /*

@@ -119,6 +119,7 @@ typedef struct IdemSegmentWriter
 /* convert.c */
 extern bool idem_pack_key(const IdemKey *key, IdemPacked *packed);
 extern bool idem_pack_record(const IdemRecord *record, IdemPacked *packed);
+extern bool idem_is_surely_packable(const IdemRecord *record);
 extern bool idem_unpack_record(const IdemPacked *packed, IdemRecord *record);
 
 /* directory.c */

@@ -63,39 +63,99 @@ retained_from(const IdemState *state, const IdemRecord *record)
 	return idem_clock_at(state, record->table == IDEM_RECENT ? since : DT_NOEND);
 }
 
-/* What idem_record needs; also lowers step->due_in. */
-IdemTableNeed
-idem_survey_table(IdemStep *step, bool has_history)
+/* Whether a record's retention runs.  That of an open dead letter does not. */
+static bool
+is_finished(const IdemRecord *record)
 {
-	int			enough = has_history ? ENOUGH_ROWS : ENOUGH_FOR_FIRST_SEGMENT;
-	int64		expiry_in = PG_INT64_MAX;
-	int64		pack_in = PACK_AFTER;
-	int			finished = 0;
-	bool		empty = true;
+	return !record->isnull[IDEM_COMPLETED_AT] && !IDEM_IS_DEAD_LETTER(record);
+}
+
+/*
+ * Convert a finished row that has not expired; false if it has to stay.  An
+ * open claim may still be changed, and a restore may still bring what a
+ * forgotten record hides.
+ */
+static bool
+pack_row(const IdemDirectory *directory, const IdemRecord *record, IdemPacked *packed)
+{
+	IdemKey		key = idem_record_key(record);
+
+	if (TransactionIdIsCurrentTransactionId(record->xmin))
+		return false;
+	if (IDEM_IS_FORGOTTEN(record))
+		return idem_history_may_have(directory, &key) && idem_pack_key(&key, packed);
+	return idem_pack_record(record, packed);
+}
+
+typedef struct Survey
+{
+	bool		empty;
+	int64		pack_in;
+	int64		expiry_in;
+} Survey;
+
+/* exact: leave out the rows that have to stay, which takes longer. */
+static Survey
+survey_rows(const IdemStep *step, const IdemDirectory *directory, bool exact)
+{
+	MemoryContext per_row = AllocSetContextCreate(CurrentMemoryContext, "idem_inbox row",
+												  ALLOCSET_DEFAULT_SIZES);
+	int			enough = directory->count > 0 ? ENOUGH_ROWS : ENOUGH_FOR_FIRST_SEGMENT;
+	Survey		survey = {true, PACK_AFTER, PG_INT64_MAX};
+	int			rows = 0;
 	IdemRecordScan scan;
 	IdemRecord	record;
 
 	idem_record_scan_begin(&scan, IDEM_RECENT, SnapshotSelf, 0);
-	while (finished < MANY_ROWS && idem_record_scan_next(&scan, &record))
+	while (rows < MANY_ROWS && idem_record_scan_next(&scan, &record))
 	{
 		TimestampTz since;
+		IdemPacked	packed;
+		bool		stays = false;
 
-		empty = false;
-		if (record.isnull[IDEM_COMPLETED_AT])
+		survey.empty = false;
+		if (!is_finished(&record))
 			continue;
 		since = retained_from(&step->state, &record);
-		expiry_in = Min(expiry_in, idem_expiry_due_in(step, idem_record_key(&record).consumer_id, since));
-		pack_in = Min(pack_in, PACK_AFTER - idem_clock_age(&step->state, since));
-		finished++;
+		survey.expiry_in = Min(survey.expiry_in,
+							   idem_expiry_due_in(step, idem_record_key(&record).consumer_id, since));
+		if (exact && !IDEM_IS_PLACEHOLDER(&record) &&
+			(IDEM_IS_FORGOTTEN(&record) || !idem_is_surely_packable(&record)))
+		{
+			MemoryContext caller = MemoryContextSwitchTo(per_row);
+
+			stays = !pack_row(directory, &record, &packed);
+			MemoryContextSwitchTo(caller);
+			MemoryContextReset(per_row);
+		}
+		if (stays)
+			continue;
+		survey.pack_in = Min(survey.pack_in, PACK_AFTER - idem_clock_age(&step->state, since));
+		rows++;
 	}
 	idem_record_scan_end(&scan);
+	MemoryContextDelete(per_row);
 
-	if (finished < enough)
-		pack_in = PG_INT64_MAX;
-	step->due_in = Min(step->due_in, Min(pack_in, expiry_in));
-	if (finished == MANY_ROWS || pack_in <= 0)
+	survey.pack_in = rows == MANY_ROWS ? 0 : rows < enough ? PG_INT64_MAX : survey.pack_in;
+	return survey;
+}
+
+/* What idem_record needs; also lowers step->due_in. */
+IdemTableNeed
+idem_survey_table(IdemStep *step, const IdemDirectory *directory)
+{
+	Survey		survey = survey_rows(step, directory, false);
+
+	/* Rows that stay would be due for ever, and each step would pack a few. */
+	if (survey.pack_in <= 0)
+		survey = survey_rows(step, directory, true);
+
+	step->due_in = Min(step->due_in, Min(survey.pack_in, survey.expiry_in));
+	if (survey.pack_in <= 0)
 		return IDEM_TABLE_PACK;
-	return expiry_in <= 0 ? IDEM_TABLE_EXPIRE : empty ? IDEM_TABLE_EMPTY : IDEM_TABLE_FINE;
+	if (survey.expiry_in <= 0)
+		return IDEM_TABLE_EXPIRE;
+	return survey.empty ? IDEM_TABLE_EMPTY : IDEM_TABLE_FINE;
 }
 
 static char *
@@ -121,24 +181,13 @@ add_item(Batch *batch, const IdemPacked *packed)
 	batch->items[batch->count++] = item;
 }
 
-/*
- * An open claim may still be changed, and a restore may still bring what a
- * forgotten record hides.
- */
-static bool
-must_stay(const Batch *batch, IdemRecord *record, const IdemKey *key)
-{
-	return TransactionIdIsCurrentTransactionId(record->xmin) ||
-		(IDEM_IS_FORGOTTEN(record) && !idem_history_may_have(batch->directory, key));
-}
-
 /* Take a row out of its table and into the batch, if it belongs there. */
 static void
 take_row(Batch *batch, Relation table, IdemRecord *record)
 {
 	IdemStep   *step = batch->step;
 	IdemKey		key = idem_record_key(record);
-	bool		finished = !record->isnull[IDEM_COMPLETED_AT];
+	bool		finished = is_finished(record);
 	TimestampTz since = finished ? retained_from(&step->state, record) : 0;
 	bool		expired = finished && idem_has_expired(step, key.consumer_id, since);
 	bool		has_key = false;
@@ -148,11 +197,11 @@ take_row(Batch *batch, Relation table, IdemRecord *record)
 		expired = false;
 	else if (expired)
 		has_key = idem_pack_key(&key, &packed);
-	else if (batch->only_expired || must_stay(batch, record, &key))
+	else if (batch->only_expired)
 		return;
-	else if (!(has_key = finished && idem_pack_record(record, &packed)))
+	else if (!(has_key = finished && pack_row(batch->directory, record, &packed)))
 	{
-		if (record->table != IDEM_RECENT)
+		if (record->table != IDEM_RECENT && !TransactionIdIsCurrentTransactionId(record->xmin))
 			batch->deleted += idem_move_old_row(table, record);
 		return;
 	}

@@ -106,7 +106,7 @@ typedef enum IdemTableNeed
 	IDEM_TABLE_PACK
 } IdemTableNeed;
 
-extern IdemTableNeed idem_survey_table(IdemStep *step, bool has_history);
+extern IdemTableNeed idem_survey_table(IdemStep *step, const IdemDirectory *directory);
 extern void idem_pack_start(IdemState *state, int table);
 extern bool idem_pass_is_long(const IdemState *state);
 extern int64 idem_pack_batch(IdemStep *step, int64 *packed);

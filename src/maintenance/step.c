@@ -101,14 +101,14 @@ maintain_tables(IdemStep *step)
 
 	if (!state->packing)
 	{
-		bool		has_history = idem_directory_read(SnapshotSelf)->count > 0;
-		IdemTableNeed need = idem_survey_table(step, has_history);
+		IdemDirectory *directory = idem_directory_read(SnapshotSelf);
+		IdemTableNeed need = idem_survey_table(step, directory);
 
 		if (need == IDEM_TABLE_EXPIRE && idem_expire_rows(step))
 			return "expired";
 		if (need == IDEM_TABLE_PACK || old_tables != 0)
 			idem_pack_start(state, need == IDEM_TABLE_PACK ? IDEM_RECENT : 0);
-		else if (need == IDEM_TABLE_EMPTY && !has_history)
+		else if (need == IDEM_TABLE_EMPTY && directory->count == 0)
 			state->age = 0;
 	}
 	if (idem_pack_batch(step, &packed) > 0)
