@@ -1,3 +1,4 @@
+using System.Text;
 using Npgsql;
 
 namespace IdemInbox;
@@ -8,6 +9,8 @@ namespace IdemInbox;
 /// </summary>
 public sealed class ClaimOutbox
 {
+    private static readonly UTF8Encoding StrictUtf8 = new(encoderShouldEmitUTF8Identifier: false, throwOnInvalidBytes: true);
+
     private readonly NpgsqlConnection connection;
     private readonly IClaim claim;
 
@@ -26,41 +29,38 @@ public sealed class ClaimOutbox
     /// <summary>Stores a message in the transaction that holds the claim, and returns its id.</summary>
     /// <param name="destination">Whatever the publisher needs to route it.</param>
     /// <param name="body">At most 16 MB.</param>
-    /// <param name="headers">A JSON object.</param>
+    /// <param name="headers">A JSON object. For binary values, use <see cref="InboxHeaders.ToJson"/>.</param>
     /// <param name="cancellation">Cancels the statement.</param>
-    public async Task<Guid> SendAsync(
+    public Task<Guid> SendAsync(
         string destination, ReadOnlyMemory<byte> body, string? headers = null, CancellationToken cancellation = default) =>
-        (Guid)(await connection.ScalarAsync($"SELECT {Sql.Prefix(claim.Schema)}idem_send($1, $2, $3, $4, $5)",
-            [Sql.Text(destination), Sql.Value(body), Sql.Jsonb(headers), Sql.Value(claim.MessageId), Sql.Text(claim.Consumer)],
-            cancellation))!;
+        StoreAsync(destination, Sql.Value(body), headers, cancellation);
+
+    /// <summary>Like <see cref="SendAsync"/>, storing the body as UTF-8.</summary>
+    public Task<Guid> SendTextAsync(string destination, string body, string? headers = null, CancellationToken cancellation = default) =>
+        StoreAsync(destination, Sql.Bytes(StrictUtf8.GetBytes(body)), headers, cancellation);
+
+    /// <summary>Like <see cref="SendAsync"/>, with a NULL body; see <see cref="UnsentMessage.HasBody"/>. Needs idem_inbox 1.3.</summary>
+    public Task<Guid> SendWithoutBodyAsync(string destination, string? headers = null, CancellationToken cancellation = default) =>
+        StoreAsync(destination, Sql.Bytes(null), headers, cancellation);
 
     /// <summary>
     /// Publishes the committed messages in order, and deletes those that went out. Call it after the commit,
-    /// also of a duplicate, and before acknowledging.
+    /// also of a duplicate, and before acknowledging. The publisher's error is recorded and thrown, except that an
+    /// <see cref="InvalidMessageException"/> parks its message instead.
     /// </summary>
-    public async Task PublishAsync(UnsentMessagePublisher publish, CancellationToken cancellation = default)
-    {
-        var published = new List<Guid>();
-        try
-        {
-            foreach (var message in await GetUnsentAsync(cancellation))
-            {
-                await publish(message, cancellation);
-                published.Add(message.Id);
-            }
-        }
-        finally
-        {
-            await MarkSentAsync(published);
-        }
-    }
+    public Task PublishAsync(UnsentMessagePublisher publish, CancellationToken cancellation = default) =>
+        PublishOrParkAsync(publish, cancellation);
 
-    /// <summary>Returns the committed messages in order, for a framework that publishes them itself.</summary>
+    /// <summary>
+    /// Returns the committed messages in order, for a framework that publishes them itself. Those of a stream's earlier
+    /// positions come first, and those that are parked or behind a parked one are left out.
+    /// </summary>
     public async Task<IReadOnlyList<UnsentMessage>> GetUnsentAsync(CancellationToken cancellation = default)
     {
+        var function = await InboxFeature.Sending.IsAvailableAsync(connection, claim.Schema, cancellation) ? "idem_unsent_ready" : "idem_unsent";
         try
         {
-            return await UnsentMessage.ReadAsync(connection, $"{Sql.Prefix(claim.Schema)}idem_unsent($1, $2)",
+            return await UnsentMessage.ReadAsync(connection, $"{Sql.Prefix(claim.Schema)}{function}($1, $2)",
                 [Sql.Value(claim.MessageId), Sql.Text(claim.Consumer)], cancellation);
         }
         catch (PostgresException error) when (error.SqlState == PostgresErrorCodes.UndefinedFunction)
@@ -71,4 +71,50 @@ public sealed class ClaimOutbox
 
     /// <summary>Deletes messages that the broker has confirmed.</summary>
     public Task MarkSentAsync(IEnumerable<Guid> ids) => UnsentMessage.DeleteAsync(connection, claim.Schema, [.. ids]);
+
+    /// <summary>Records why a message was not published. An <see cref="InvalidMessageException"/> parks it.</summary>
+    /// <returns>True if it was parked: acknowledge the incoming message. Otherwise have that redelivered.</returns>
+    public async Task<bool> MarkFailedAsync(Guid id, Exception error)
+    {
+        try
+        {
+            if (!await InboxFeature.Sending.IsAvailableAsync(connection, claim.Schema, CancellationToken.None))
+                return false;
+            if (await UnsentMessage.FailAsync(connection, claim.Schema, id, error))
+                return true;
+            OutboxSweep.Remember(connection, claim.Schema, claim.Consumer, $"{claim.MessageId}");
+        }
+        catch (Exception failure) when (failure is NpgsqlException or InvalidOperationException)
+        {
+            // The caller goes on to report the publisher's error, which this one would hide.
+        }
+        return false;
+    }
+
+    // Returns the error of a message that it parked.
+    internal async Task<Exception?> PublishOrParkAsync(UnsentMessagePublisher publish, CancellationToken cancellation)
+    {
+        var messages = await GetUnsentAsync(cancellation);
+        var published = 0;
+        try
+        {
+            for (; published < messages.Count; published++)
+                await publish(messages[published], cancellation);
+            return null;
+        }
+        catch (Exception error) when (!cancellation.IsCancellationRequested)
+        {
+            if (await MarkFailedAsync(messages[published].Id, error))
+                return error;
+            throw;
+        }
+        finally
+        {
+            await MarkSentAsync(messages.Take(published).Select(message => message.Id));
+        }
+    }
+
+    private async Task<Guid> StoreAsync(string destination, NpgsqlParameter body, string? headers, CancellationToken cancellation) =>
+        (Guid)(await connection.ScalarAsync($"SELECT {Sql.Prefix(claim.Schema)}idem_send($1, $2, $3, $4, $5)",
+            [Sql.Text(destination), body, Sql.Jsonb(headers), Sql.Value(claim.MessageId), Sql.Text(claim.Consumer)], cancellation))!;
 }

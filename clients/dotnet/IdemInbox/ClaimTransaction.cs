@@ -6,6 +6,8 @@ namespace IdemInbox;
 // The transaction around a claim, for message ids and stream positions alike.
 internal static class ClaimTransaction
 {
+    private const string EndedKey = "IdemInbox.TransactionEnded";
+
     public static async Task<Outcome> ClaimAsync(
         NpgsqlConnection connection, IClaim claim, CancellationToken cancellation)
     {
@@ -83,7 +85,9 @@ internal static class ClaimTransaction
         : new InvalidOperationException($"Message {id} cannot be processed now: {outcome}.");
 
     public static InvalidOperationException Ended() =>
-        new("The work has ended the claim's transaction. Throw an exception to roll back.");
+        new("The work has ended the claim's transaction. Throw an exception to roll back.") { Data = { [EndedKey] = true } };
+
+    public static bool WasEnded(Exception? error) => error is InvalidOperationException && error.Data.Contains(EndedKey);
 
     // In an ambient transaction, Claimed would not mean committed, and a strict claim would abort other work.
     public static ValueTask<NpgsqlConnection> OpenAsync(NpgsqlDataSource database, CancellationToken cancellation)

@@ -7,6 +7,7 @@ namespace IdemInbox;
 public sealed class IdemInboxClient(NpgsqlDataSource database, IOptions<IdemInboxOptions> options)
 {
     private readonly string? schema = options.Value.Schema;
+    private readonly TimeSpan publishTimeout = options.Value.PublishTimeout;
 
     /// <inheritdoc cref="Inbox.ProcessAsync(NpgsqlDataSource, Claim, Func{NpgsqlConnection, Task}, CancellationToken)"/>
     public Task<Outcome> ProcessAsync(
@@ -76,7 +77,11 @@ public sealed class IdemInboxClient(NpgsqlDataSource database, IOptions<IdemInbo
     /// <inheritdoc cref="Inbox.SweepAsync"/>
     public Task<int> SweepAsync(
         string consumer, UnsentMessagePublisher publish, TimeSpan olderThan, CancellationToken cancellation = default) =>
-        database.SweepAsync(consumer, publish, olderThan, schema, cancellation);
+        SweepAsync(consumer, publish, olderThan, null, cancellation);
+
+    internal Task<int> SweepAsync(
+        string consumer, UnsentMessagePublisher publish, TimeSpan olderThan, ConsumerLog? log, CancellationToken cancellation) =>
+        Inbox.SweepWithinAsync(database, consumer, publish, olderThan, schema, publishTimeout, log, cancellation);
 
     private Claim InSchema(Claim claim) => claim with { Schema = claim.Schema ?? schema };
 

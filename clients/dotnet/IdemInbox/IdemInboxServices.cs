@@ -1,6 +1,9 @@
 using Microsoft.Extensions.DependencyInjection;
 using Microsoft.Extensions.DependencyInjection.Extensions;
 using Microsoft.Extensions.Hosting;
+using Microsoft.Extensions.Logging;
+using Microsoft.Extensions.Options;
+using Npgsql;
 
 namespace IdemInbox;
 
@@ -24,6 +27,9 @@ public sealed class IdemInboxOptions
 
     /// <summary>How long a sweeper leaves an unsent message to its handler. The default is 1 minute.</summary>
     public TimeSpan SweepAfter { get; set; } = TimeSpan.FromMinutes(1);
+
+    /// <summary>How long a sweeper waits for the broker to confirm a message. The default is 30 seconds.</summary>
+    public TimeSpan PublishTimeout { get; set; } = OutboxSweep.DefaultTimeout;
 }
 
 /// <summary>Registers the inbox's services, which use the container's NpgsqlDataSource.</summary>
@@ -38,6 +44,7 @@ public static class IdemInboxServices
             .Validate(options => options.MaintenanceInterval > TimeSpan.Zero, "MaintenanceInterval must be positive.")
             .Validate(options => options.SweepInterval > TimeSpan.Zero, "SweepInterval must be positive.")
             .Validate(options => options.SweepAfter >= TimeSpan.Zero, "SweepAfter must not be negative.")
+            .Validate(options => options.PublishTimeout.TotalDays is > 0 and <= 1, "PublishTimeout must be positive, and at most one day.")
             .ValidateOnStart();
         // A factory, so that an EF Core application without a data source passes ValidateOnBuild.
         services.TryAddSingleton(provider => ActivatorUtilities.CreateInstance<IdemInboxClient>(provider));
@@ -61,7 +68,47 @@ public static class IdemInboxServices
         services.AddIdemInbox().AddSingleton<IHostedService>(
             provider => ActivatorUtilities.CreateInstance<SweeperService>(provider, consumer, publisher(provider)));
 
+    /// <summary>
+    /// Registers an <see cref="InboxConsumer"/> with its name as the service key, and a hosted service that retries its
+    /// dead letters and, if it has a publisher, sweeps its unsent messages.
+    /// </summary>
+    /// <param name="services">The application's services.</param>
+    /// <param name="name">The consumer's whole name.</param>
+    /// <param name="handler">Does the work of new messages and of retries.</param>
+    /// <param name="configure">Schema, SweepAfter and PublishTimeout start as in <see cref="IdemInboxOptions"/>.</param>
+    public static IServiceCollection AddIdemInboxConsumer(
+        this IServiceCollection services, string name, InboxHandler handler,
+        Action<IServiceProvider, InboxConsumerOptions>? configure = null)
+    {
+        ArgumentNullException.ThrowIfNull(handler);
+        return services.AddConsumer(
+            name, provider => new ConsumerDataSource(provider.GetRequiredService<NpgsqlDataSource>(), handler, provider), configure);
+    }
+
     /// <summary>Adds <see cref="InboxHealthCheck"/>.</summary>
     public static IHealthChecksBuilder AddIdemInbox(this IHealthChecksBuilder checks, string name = "idem_inbox") =>
         checks.AddCheck<InboxHealthCheck>(name);
+
+    internal static IServiceCollection AddConsumer(
+        this IServiceCollection services, string name, Func<IServiceProvider, IConsumerDatabase> database,
+        Action<IServiceProvider, InboxConsumerOptions>? configure)
+    {
+        // A second handler would get the dead letters of the first.
+        if (services.Any(service => service.ServiceType == typeof(InboxConsumer) && name.Equals(service.ServiceKey as string, StringComparison.Ordinal)))
+            throw new InvalidOperationException($"Consumer '{name}' is already registered. Each handler needs a name of its own.");
+        return services.AddIdemInbox()
+            .AddKeyedSingleton(name, (provider, _) =>
+            {
+                var shared = provider.GetRequiredService<IOptions<IdemInboxOptions>>().Value;
+                var options = new InboxConsumerOptions { Schema = shared.Schema, SweepAfter = shared.SweepAfter, PublishTimeout = shared.PublishTimeout };
+                configure?.Invoke(provider, options);
+                return new InboxConsumer(database(provider), name, provider.GetRequiredService<ILogger<InboxConsumer>>(), options);
+            })
+            .AddSingleton<IHostedService>(provider => new ConsumerService(provider.GetRequiredKeyedService<InboxConsumer>(name)));
+    }
+
+    private sealed class ConsumerService(InboxConsumer consumer) : BackgroundService
+    {
+        protected override Task ExecuteAsync(CancellationToken stoppingToken) => consumer.RunAsync(stoppingToken);
+    }
 }

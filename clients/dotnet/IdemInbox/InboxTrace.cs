@@ -12,6 +12,8 @@ internal sealed class InboxTrace : IDisposable
     private static readonly Meter Meter = new("IdemInbox");
     private static readonly Counter<long> Messages =
         Meter.CreateCounter<long>("idem_inbox.messages", "{message}", "Messages by consumer and outcome.");
+    private static readonly Counter<long> Verdicts =
+        Meter.CreateCounter<long>("idem_inbox.verdicts", "{message}", "An InboxConsumer's messages by verdict.");
     private static readonly Histogram<double> Duration = Meter.CreateHistogram<double>(
         "idem_inbox.process.duration", "s", "Time for the claim, the work and the commit.", tags: null,
         advice: new() { HistogramBucketBoundaries = [0.001, 0.005, 0.01, 0.05, 0.1, 0.5, 1, 5, 10] });
@@ -34,6 +36,14 @@ internal sealed class InboxTrace : IDisposable
     }
 
     public static InboxTrace Start(IClaim claim, int count = 1) => new(claim, count);
+
+    public static void Count(string consumer, Verdict verdict)
+    {
+        if (Verdicts.Enabled)
+            Verdicts.Add(1, new(ConsumerTag, consumer), new("idem_inbox.verdict", verdict.ToString()));
+    }
+
+    public void Fail(Exception error) => activity?.AddException(error);
 
     public Outcome Record(Outcome outcome)
     {

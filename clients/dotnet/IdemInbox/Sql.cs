@@ -16,9 +16,15 @@ internal static class Sql
 
     public static NpgsqlParameter Jsonb(string? value) => Typed(value, NpgsqlDbType.Jsonb);
 
+    public static NpgsqlParameter Bytes(byte[]? value) => Typed(value, NpgsqlDbType.Bytea);
+
     public static NpgsqlParameter Bigint(long? value) => Typed(value, NpgsqlDbType.Bigint);
 
     public static NpgsqlParameter Interval(TimeSpan? value) => Typed(value, NpgsqlDbType.Interval);
+
+    // PostgreSQL's text holds neither NUL nor half a surrogate pair.
+    public static bool IsText(string value) =>
+        !value.Contains('\0') && (!value.AsSpan().ContainsAnyInRange('\uD800', '\uDFFF') || string.Concat(value.EnumerateRunes()) == value);
 
     // The command timeout starts after the wait for another copy, which must end as Busy. Zero is no limit.
     public static int TimeoutAfter(this NpgsqlConnection connection, TimeSpan? wait)
@@ -42,6 +48,15 @@ internal static class Sql
     {
         await using var command = connection.Command(sql, parameters);
         return await command.ExecuteScalarAsync(cancellation);
+    }
+
+    // For bookkeeping, which a stricter default isolation level would only make fail.
+    public static async Task<T> InTransactionAsync<T>(this NpgsqlConnection connection, Func<Task<T>> work, CancellationToken cancellation)
+    {
+        await using var transaction = await connection.BeginTransactionAsync(System.Data.IsolationLevel.ReadCommitted, cancellation);
+        var result = await work();
+        await transaction.CommitAsync(cancellation);
+        return result;
     }
 
     public static async Task<object?> RunClaimAsync(

@@ -4,26 +4,14 @@ using Microsoft.Extensions.Options;
 
 namespace IdemInbox;
 
-internal sealed partial class SweeperService(
+internal sealed class SweeperService(
     string consumer, UnsentMessagePublisher publish,
-    IdemInboxClient inbox, IOptions<IdemInboxOptions> options, ILogger<SweeperService> log) : BackgroundService
+    IdemInboxClient inbox, IOptions<IdemInboxOptions> options, ILogger<SweeperService> logger) : BackgroundService
 {
-    protected override async Task ExecuteAsync(CancellationToken stoppingToken)
+    protected override Task ExecuteAsync(CancellationToken stoppingToken)
     {
-        while (true)
-        {
-            try
-            {
-                await inbox.SweepAsync(consumer, publish, options.Value.SweepAfter, stoppingToken);
-            }
-            catch (Exception error) when (!stoppingToken.IsCancellationRequested)
-            {
-                LogFailure(log, consumer, error);   // an unhandled exception would stop the host
-            }
-            await Task.Delay(options.Value.SweepInterval, stoppingToken);
-        }
+        var log = new ConsumerLog(logger, consumer);
+        return log.RepeatAsync(OutboxSweep.Job, () => inbox.SweepAsync(consumer, publish, options.Value.SweepAfter, log, stoppingToken),
+            options.Value.SweepInterval, stoppingToken);
     }
-
-    [LoggerMessage(LogLevel.Warning, "Publishing the unsent messages of {Consumer} failed and will be retried")]
-    private static partial void LogFailure(ILogger log, string consumer, Exception error);
 }

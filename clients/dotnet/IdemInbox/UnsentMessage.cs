@@ -5,19 +5,30 @@ namespace IdemInbox;
 /// <summary>A message that a handler stored, and that the broker has not yet confirmed.</summary>
 /// <param name="Id">Publish it with this id, so that the receiver's inbox drops the copies.</param>
 /// <param name="Destination">As given to SendAsync.</param>
-/// <param name="Body">As given to SendAsync.</param>
-/// <param name="Headers">A JSON object, or null.</param>
+/// <param name="Body">As given to SendAsync. Empty unless <see cref="HasBody"/>.</param>
+/// <param name="Headers">A JSON object, or null. See <see cref="InboxHeaders"/>.</param>
 /// <param name="IncomingId">The id of the message whose handler stored it.</param>
 public sealed record UnsentMessage(Guid Id, string Destination, byte[] Body, string? Headers, string IncomingId)
 {
+    /// <summary>False if the body is NULL, as in a Kafka tombstone.</summary>
+    public bool HasBody { get; init; } = true;
+
+    // Only idem_unsent_take() reports it.
+    internal string? Stream { get; private init; }
+
     internal static async Task<List<UnsentMessage>> ReadAsync(
-        NpgsqlConnection connection, string call, NpgsqlParameter[] parameters, CancellationToken cancellation)
+        NpgsqlConnection connection, string call, NpgsqlParameter[] parameters, CancellationToken cancellation, bool withStream = false)
     {
-        await using var command = connection.Command($"SELECT id, destination, body, headers::text, message_id FROM {call}", parameters);
+        await using var command = connection.Command(
+            $"SELECT id, destination, body, headers::text, message_id, {(withStream ? "stream" : "NULL")} FROM {call}", parameters);
         await using var rows = await command.ExecuteReaderAsync(cancellation);
         var messages = new List<UnsentMessage>();
         while (await rows.ReadAsync(cancellation))
-            messages.Add(new(rows.GetGuid(0), rows.GetString(1), rows.GetFieldValue<byte[]>(2), rows[3] as string, rows.GetString(4)));
+            messages.Add(new(rows.GetGuid(0), rows.GetString(1), rows[2] as byte[] ?? [], rows[3] as string, rows.GetString(4))
+            {
+                HasBody = !rows.IsDBNull(2),
+                Stream = rows[5] as string,
+            });
         return messages;
     }
 
@@ -25,7 +36,19 @@ public sealed record UnsentMessage(Guid Id, string Destination, byte[] Body, str
     internal static Task DeleteAsync(NpgsqlConnection connection, string? schema, Guid[] ids) => ids.Length == 0
         ? Task.CompletedTask
         : connection.ScalarAsync($"SELECT {Sql.Prefix(schema)}idem_sent($1)", [Sql.Value(ids)], CancellationToken.None);
+
+    // Returns whether it parked the message.
+    internal static async Task<bool> FailAsync(NpgsqlConnection connection, string? schema, Guid id, Exception error)
+    {
+        var park = error.Find<InvalidMessageException>() != null;
+        await connection.ScalarAsync($"SELECT {Sql.Prefix(schema)}idem_unsent_fail($1, $2, $3)",
+            [Sql.Value(id), Sql.Text(error.Describe()), Sql.Value(!park)], CancellationToken.None);
+        return park;
+    }
 }
 
-/// <summary>Publishes a stored message. Return only once the broker has confirmed it, and throw otherwise.</summary>
+/// <summary>
+/// Publishes a stored message. Return only once the broker has confirmed it, and throw otherwise:
+/// <see cref="InvalidMessageException"/> if the broker will never accept it.
+/// </summary>
 public delegate Task UnsentMessagePublisher(UnsentMessage message, CancellationToken cancellation);

@@ -1,0 +1,20 @@
+using Npgsql;
+
+namespace IdemInbox;
+
+// A handler's COMMIT in a batch would keep the claims of messages that have not run. It fails instead, because it
+// runs the query of an open WITH HOLD cursor.
+internal static class CommitGuard
+{
+    private const string Rule = "a handler must not commit or roll back";
+
+    public static Task SetAsync(NpgsqlConnection connection, CancellationToken cancellation) =>
+        connection.ScalarAsync($"DECLARE idem_batch CURSOR WITH HOLD FOR SELECT current_setting('{Rule}')", [], cancellation);
+
+    public static Task RemoveAsync(NpgsqlConnection connection, CancellationToken cancellation) =>
+        connection.ScalarAsync("CLOSE idem_batch", [], cancellation);
+
+    public static bool WasTriggered(Exception error) => ClaimTransaction.WasEnded(error)
+        || error.Find<PostgresException>() is { SqlState: PostgresErrorCodes.UndefinedObject } refusal
+            && refusal.MessageText.Contains(Rule, StringComparison.Ordinal);
+}

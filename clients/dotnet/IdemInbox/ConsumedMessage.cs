@@ -1,0 +1,106 @@
+using System.Globalization;
+using System.Text;
+using System.Text.Unicode;
+using Npgsql;
+
+namespace IdemInbox;
+
+/// <summary>A message for an <see cref="InboxConsumer"/>. A dead letter keeps all of it.</summary>
+public sealed class ConsumedMessage
+{
+    /// <summary>A message that is recognized by its id.</summary>
+    /// <param name="id">A string, Guid, int, long or UTF-8 bytes. Without a valid one, the message is dead-lettered.</param>
+    /// <param name="body">Up to 16 MB are kept for retries.</param>
+    /// <param name="headers">See <see cref="InboxHeaders.FromJson"/> for the types that a retry gets.</param>
+    /// <exception cref="ArgumentException">The id has another type.</exception>
+    public ConsumedMessage(object? id, byte[]? body, IEnumerable<KeyValuePair<string, object?>>? headers = null)
+    {
+        Id = id switch
+        {
+            byte[] bytes => Utf8.IsValid(bytes) ? Encoding.UTF8.GetString(bytes) : "",
+            null or string or Guid or short or int or long => Convert.ToString(id, CultureInfo.InvariantCulture)!,
+            _ => throw new ArgumentException($"A message id cannot be of type {id.GetType()}.", nameof(id)),
+        };
+        Body = body;
+        var copy = new Dictionary<string, object?>();
+        foreach (var (name, value) in headers ?? [])
+            copy[name] = value;
+        Headers = copy;
+    }
+
+    /// <summary>The id as text, or <c>stream@position</c>. Empty if there is none.</summary>
+    public string Id { get; }
+
+    /// <summary>Null if the message has none.</summary>
+    public byte[]? Body { get; }
+
+    /// <summary>Of headers with the same name, the last one.</summary>
+    public IReadOnlyDictionary<string, object?> Headers { get; }
+
+    /// <summary>Null unless the message is a position of a stream.</summary>
+    public string? Stream { get; private init; }
+
+    /// <summary>The position in <see cref="Stream"/>.</summary>
+    public long Position { get; private init; }
+
+    internal long? After { get; private init; }
+
+    /// <summary>A position of an ordered stream. The first arguments are those of <see cref="PositionClaim"/>.</summary>
+    public static ConsumedMessage AtPosition(
+        string stream, long position, long? after, byte[]? body, IEnumerable<KeyValuePair<string, object?>>? headers = null) =>
+        new(string.Create(CultureInfo.InvariantCulture, $"{stream}@{position}"), body, headers)
+        {
+            Stream = stream ?? throw new ArgumentNullException(nameof(stream)),
+            Position = position,
+            After = after,
+        };
+}
+
+/// <summary>Does a message's work in the claim's transaction. Throw to roll it back.</summary>
+public delegate Task InboxHandler(InboxWork work, CancellationToken cancellation);
+
+/// <summary>What a handler works with, on a delivery and on a retry alike.</summary>
+public sealed class InboxWork
+{
+    private readonly PendingMessage pending;
+    private readonly IServiceProvider? services;
+
+    internal InboxWork(PendingMessage pending, NpgsqlConnection connection, IServiceProvider? services) =>
+        (this.pending, Connection, this.services) = (pending, connection, services);
+
+    /// <summary>The message that has been claimed.</summary>
+    public ConsumedMessage Message => pending.Message;
+
+    /// <summary>Has the claim's transaction open.</summary>
+    public NpgsqlConnection Connection { get; }
+
+    /// <summary>Stores messages to publish after the commit.</summary>
+    public ClaimOutbox Outbox => new(Connection, pending);
+
+    /// <summary>A scope that lasts as long as the transaction.</summary>
+    public IServiceProvider Services =>
+        services ?? throw new InvalidOperationException("Only a consumer from AddIdemInboxConsumer() has services.");
+
+    /// <summary>Becomes <see cref="InboxResult.Value"/> if the work commits.</summary>
+    public object? Value { get => pending.Value; set => pending.Value = value; }
+}
+
+/// <summary>What to tell the broker.</summary>
+public enum Verdict
+{
+    /// <summary>Have it redelivered. The consumer has already paused.</summary>
+    Retry,
+
+    /// <summary>Processed, now or before. Acknowledge.</summary>
+    Ack,
+
+    /// <summary>Stored as a dead letter. Acknowledge.</summary>
+    Dead,
+}
+
+/// <summary>What became of a message.</summary>
+/// <param name="Verdict">What to tell the broker.</param>
+/// <param name="Outcome">The claim's outcome, or null if the message failed.</param>
+/// <param name="Error">Why it failed. With Ack: what failed after the commit, such as a publish that was parked.</param>
+/// <param name="Value">What the handler assigned to <see cref="InboxWork.Value"/>.</param>
+public readonly record struct InboxResult(Verdict Verdict, Outcome? Outcome = null, Exception? Error = null, object? Value = null);

@@ -1,0 +1,64 @@
+using System.Collections.Concurrent;
+using Microsoft.Extensions.Logging;
+using Npgsql;
+
+namespace IdemInbox;
+
+// What operators are told about one consumer.
+internal sealed partial class ConsumerLog(ILogger log, string consumer)
+{
+    private readonly ConcurrentDictionary<InboxFeature, bool> reported = [];
+
+    public void Report(string id, InboxResult result)
+    {
+        InboxTrace.Count(consumer, result.Verdict);
+        if (result is { Verdict: Verdict.Ack, Error: null })
+            return;
+        var level = result.Verdict == Verdict.Retry ? LogLevel.Warning : LogLevel.Error;
+        var cause = result.Error is { } error ? error.Describe() + Remedy(error.Find<PostgresException>()) : $"{result.Outcome}";
+        var shown = MessageErrors.Printable(id, 200);
+        LogVerdict(log, level, consumer, shown, result.Verdict, cause, result.Error);
+    }
+
+    public void Unavailable(InboxFeature feature)
+    {
+        if (reported.TryAdd(feature, true))
+            LogUnavailable(log, consumer, feature.Functions, feature.Consequence);
+    }
+
+    // For a hosted service, whose unhandled exception would stop the host.
+    public async Task RepeatAsync(string job, Func<Task> run, TimeSpan interval, CancellationToken stopping)
+    {
+        while (true)
+        {
+            try
+            {
+                await run();
+            }
+            catch (Exception error) when (!stopping.IsCancellationRequested)
+            {
+                LogFailure(log, job, consumer, error);
+            }
+            await Task.Delay(interval, stopping);
+        }
+    }
+
+    private static string Remedy(PostgresException? error) => error switch
+    {
+        { SqlState: "42883" or "3F000" } when error.WasRaisedByClaim() => ". Install the inbox, or set its Schema.",
+        { Hint: { } hint } => ". " + MessageErrors.Printable(hint, 1000),
+        { SqlState: "42501" } when error.WasRaisedByClaim() => ". Call idem_grant() for this role.",
+        _ => "",
+    };
+
+    [LoggerMessage("Consumer '{Consumer}', message '{MessageId}': {Verdict} ({Cause})")]
+    private static partial void LogVerdict(
+        ILogger log, LogLevel level, string consumer, string messageId, Verdict verdict, string cause, Exception? error);
+
+    [LoggerMessage(LogLevel.Warning, "Consumer '{Consumer}' cannot call all of {Functions}, so {Consequence}. " +
+        "Check the schema, update the inbox to 1.3, and repeat idem_grant() for this role.")]
+    private static partial void LogUnavailable(ILogger log, string consumer, string functions, string consequence);
+
+    [LoggerMessage(LogLevel.Warning, "{Job} of {Consumer} failed and will be retried")]
+    private static partial void LogFailure(ILogger log, string job, string consumer, Exception error);
+}

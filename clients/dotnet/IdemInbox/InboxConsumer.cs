@@ -1,0 +1,231 @@
+using System.Transactions;
+using Microsoft.Extensions.Logging;
+using Npgsql;
+
+namespace IdemInbox;
+
+/// <summary>
+/// Runs one consumer's handler once per message, and turns each failure into a verdict for the broker. Dead letters
+/// are stored in the database, from where <see cref="RunAsync"/> retries them. Thread-safe.
+/// </summary>
+public sealed partial class InboxConsumer
+{
+    private const int ConflictRetries = 10, DefaultAttempts = 3;
+    private static readonly TimeSpan LongestPause = TimeSpan.FromSeconds(5);
+
+    // Since when a message has had transient errors. Static, so that it outlasts a short-lived consumer.
+    private static readonly RecentKeys<(string Consumer, string Id)> Failing = new(10_000);
+
+    private readonly IConsumerDatabase database;
+    private readonly InboxConsumerOptions options;
+    private readonly ConsumerLog log;
+    private readonly DeadLetterStore letters;
+    private int failedCalls;
+
+    /// <summary>For an application without a host; others call AddIdemInboxConsumer().</summary>
+    /// <param name="database">The database with the inbox.</param>
+    /// <param name="name">The subscriber's name.</param>
+    /// <param name="handler">Does the work of new messages and of retries.</param>
+    /// <param name="logger">Gets every verdict other than a clean Ack.</param>
+    /// <param name="options">Null uses the defaults.</param>
+    public InboxConsumer(NpgsqlDataSource database, string name, InboxHandler handler, ILogger logger, InboxConsumerOptions? options = null)
+        : this(new ConsumerDataSource(database ?? throw new ArgumentNullException(nameof(database)),
+            handler ?? throw new ArgumentNullException(nameof(handler)), null), name, logger, options ?? new())
+    {
+    }
+
+    internal InboxConsumer(IConsumerDatabase database, string name, ILogger logger, InboxConsumerOptions options)
+    {
+        ArgumentNullException.ThrowIfNull(name);
+        ArgumentNullException.ThrowIfNull(logger);
+        (this.database, Name, this.options, log) = (database, name, options.Validated(name), new(logger, name));
+        letters = new(database, name, options.Schema, log);
+    }
+
+    /// <summary>The subscriber's name.</summary>
+    public string Name { get; }
+
+    /// <summary>Runs the handler if the message is new, commits, and publishes what it sent.</summary>
+    /// <exception cref="InvalidOperationException">In a TransactionScope, or the handler committed.</exception>
+    public async Task<InboxResult> HandleAsync(ConsumedMessage message, CancellationToken cancellation = default) =>
+        (await HandleBatchAsync([message], cancellation))[0];
+
+    /// <summary>The same with one commit for all. After a failure, each half is processed separately.</summary>
+    /// <returns>One result per message, in order.</returns>
+    /// <exception cref="InvalidOperationException">In a TransactionScope, or the handler ended a batch's transaction.</exception>
+    public async Task<IReadOnlyList<InboxResult>> HandleBatchAsync(
+        IReadOnlyList<ConsumedMessage> messages, CancellationToken cancellation = default)
+    {
+        RefuseAmbientTransaction();
+        PendingMessage[] all = [.. messages.Select(message => new PendingMessage(message, Name, options))];
+        for (int start = 0, end = 1; end <= all.Length; end++)
+            if (end == all.Length || !all[end].SharesClaimWith(all[end - 1]))
+            {
+                await DecideAsync(all[start..end], cancellation);
+                start = end;
+            }
+        foreach (var pending in all)
+        {
+            if (pending.Result.Verdict != Verdict.Retry)
+                Failing.Remove((Name, pending.Message.Id));
+            log.Report(pending.Message.Id, pending.Result);
+        }
+        if (Array.Exists(all, pending => pending.CommittedByHandler))
+            throw ClaimTransaction.Ended();
+        var results = Array.ConvertAll(all, pending => pending.Result);
+        await PauseAsync(results, cancellation);
+        return results;
+    }
+
+    // Ack would not mean committed.
+    private static void RefuseAmbientTransaction()
+    {
+        if (Transaction.Current != null)
+            throw new InvalidOperationException("An InboxConsumer commits its own transactions and cannot run inside a TransactionScope.");
+    }
+
+    private async Task DecideAsync(PendingMessage[] run, CancellationToken cancellation)
+    {
+        var first = run[0];
+        for (var failures = 0; await TryCommitAsync(run, cancellation) is { } error;)
+        {
+            var (kind, claimed) = (error.Kind(), first.Outcome != null);
+            if (run.Length > 1 && CommitGuard.WasTriggered(error))
+                throw ClaimTransaction.Ended();
+
+            // Only the handler's errors and invalid data say anything about a message. Every clock is started.
+            var blameless = !claimed ? kind != ErrorKind.Invalid
+                : kind == ErrorKind.LostConnection && run.Count(HasTimeLeft) == run.Length;
+            if (run.Length > 1 && !blameless)
+            {
+                // Halving finds the culprit without savepoints, even if it fails at the commit.
+                await DecideAsync(run[..(run.Length / 2)], cancellation);
+                await DecideAsync(run[(run.Length / 2)..], cancellation);
+                return;
+            }
+            if (blameless || kind == ErrorKind.Later || (IsWorthWaiting(first, kind) && HasTimeLeft(first)))
+            {
+                Array.ForEach(run, pending => pending.Result = new(Verdict.Retry, Error: error));
+                return;
+            }
+            if (!claimed && first.FallBackToBytes())
+                continue;
+            if (kind == ErrorKind.Invalid || ++failures >= (options.Attempts ?? DefaultAttempts))
+            {
+                first.Result = await DeadLetterAsync(first, error, cancellation);
+                return;
+            }
+            await Task.Delay(options.Pause * failures, cancellation);
+        }
+        await SettleAsync(run, cancellation);
+    }
+
+    private bool IsWorthWaiting(PendingMessage pending, ErrorKind kind) =>
+        kind is ErrorKind.Transient or ErrorKind.LostConnection
+        || (kind == ErrorKind.Other && pending.Message.Stream != null && options.Attempts == null);
+
+    private bool HasTimeLeft(PendingMessage pending) => Failing.Add((Name, pending.Message.Id)) < options.RetryFor;
+
+    // Returns the error, if any. Serialization failures and deadlocks are repeated.
+    private async Task<Exception?> TryCommitAsync(PendingMessage[] run, CancellationToken cancellation)
+    {
+        for (var conflicts = 1; ; conflicts++)
+        {
+            foreach (var pending in run)
+                (pending.Outcome, pending.Value) = (null, null);
+            using (var trace = InboxTrace.Start(run[0], run.Length))
+                try
+                {
+                    await database.CommitAsync((connection, handle) => WorkAsync(connection, run, handle, cancellation), cancellation);
+                    foreach (var pending in run)
+                        trace.Record(pending.Outcome!.Value);
+                    return null;
+                }
+                catch (Exception error) when (!cancellation.IsCancellationRequested)
+                {
+                    trace.Fail(error);
+                    foreach (var pending in run.Where(pending => pending.Outcome == Outcome.Claimed))
+                        pending.Error = error;
+                    if (error.Find<PostgresException>()?.SqlState is not ("40001" or "40P01") || conflicts > ConflictRetries)
+                        return error;
+                }
+            await Task.Delay(Random.Shared.Next(1 << conflicts), cancellation);
+        }
+    }
+
+    private static async Task<IClaim?> WorkAsync(
+        NpgsqlConnection connection, PendingMessage[] run, Func<PendingMessage, Task> handle, CancellationToken cancellation)
+    {
+        var outcomes = await PendingMessage.ClaimAsync(connection, run, cancellation);
+        for (var i = 0; i < run.Length; i++)
+            run[i].Outcome = outcomes[i];
+        var claimed = Array.FindAll(run, pending => pending.Outcome == Outcome.Claimed);
+        var guarded = claimed.Length > 0 && run.Length > 1;
+        if (guarded)
+            await CommitGuard.SetAsync(connection, cancellation);
+        foreach (var pending in claimed)
+            await handle(pending);
+        if (guarded)
+            await CommitGuard.RemoveAsync(connection, cancellation);
+        return claimed.FirstOrDefault();
+    }
+
+    // Turns committed outcomes into verdicts. Retrying is safe for any future outcome.
+    private async Task SettleAsync(PendingMessage[] run, CancellationToken cancellation)
+    {
+        Exception? streamError = null;
+        foreach (var pending in run)
+        {
+            pending.Result = pending.Outcome switch
+            {
+                Outcome.Mismatch => await DeadLetterAsync(pending, null, cancellation),
+                not (Outcome.Claimed or Outcome.Duplicate) => new(Verdict.Retry, pending.Outcome),
+                _ when streamError != null => new(Verdict.Retry, Error: streamError),
+                _ => await PublishAsync(pending, cancellation),
+            };
+            if (pending.Message.Stream != null && pending.Result.Verdict == Verdict.Retry)
+                streamError ??= pending.Result.Error;
+        }
+    }
+
+    private async Task<InboxResult> PublishAsync(PendingMessage pending, CancellationToken cancellation)
+    {
+        // A duplicate after a failed try: the error may have followed the commit, as that of an EF Core interceptor does.
+        var error = pending.Outcome == Outcome.Duplicate ? pending.Error : null;
+        try
+        {
+            if (options.Publisher is { } publish)
+                error = await database.UseAsync(
+                    connection => new ClaimOutbox(connection, pending).PublishOrParkAsync(publish, cancellation), cancellation) ?? error;
+            return new(Verdict.Ack, pending.Outcome, error, pending.Value);
+        }
+        catch (Exception failure) when (!cancellation.IsCancellationRequested)
+        {
+            return new(Verdict.Retry, Error: failure, Value: pending.Value);
+        }
+    }
+
+    private async Task<InboxResult> DeadLetterAsync(PendingMessage pending, Exception? error, CancellationToken cancellation)
+    {
+        try
+        {
+            return await letters.StoreAsync(pending, error, cancellation);
+        }
+        catch (Exception failure) when (!cancellation.IsCancellationRequested)
+        {
+            return new(Verdict.Retry, Error: error == null ? failure : new AggregateException("The dead letter was not stored.", failure, error));
+        }
+    }
+
+    // A broker may redeliver at once. Any Ack resets the pause, so one bad message does not slow down the others.
+    private Task PauseAsync(InboxResult[] results, CancellationToken cancellation)
+    {
+        if (Array.Exists(results, result => result.Verdict == Verdict.Ack))
+            Volatile.Write(ref failedCalls, 0);
+        if (!Array.Exists(results, result => result.Verdict == Verdict.Retry))
+            return Task.CompletedTask;
+        var failed = Array.Exists(results, result => result is { Verdict: Verdict.Retry, Error: { } error } && error.Kind() != ErrorKind.Later);
+        var pause = options.Pause * (1 << (failed ? Math.Clamp(Interlocked.Increment(ref failedCalls) - 1, 0, 20) : 0));
+        return Task.Delay(TimeSpan.FromTicks(Math.Min(pause.Ticks, Math.Max(options.Pause.Ticks, LongestPause.Ticks))), cancellation);
+    }
+}

@@ -1,0 +1,162 @@
+using System.Data;
+using System.Diagnostics;
+using Npgsql;
+
+namespace IdemInbox;
+
+// One sweep. It takes messages under a lease in a short transaction, and publishes them outside of it.
+internal sealed class OutboxSweep(
+    NpgsqlConnection connection, string consumer, string? schema, UnsentMessagePublisher publish, TimeSpan timeout,
+    CancellationToken cancellation)
+{
+    public const string Job = "Publishing the unsent messages";
+    public static readonly TimeSpan DefaultTimeout = TimeSpan.FromSeconds(30);
+
+    private const int Size = 100;
+
+    // A sweep with an age of zero repeats what failed in this process without waiting for the schedule, as in 1.2.
+    private static readonly RecentKeys<(string Database, string? Schema, string Consumer, string Id)> Failed = new(1000);
+
+    private readonly Stopwatch running = Stopwatch.StartNew();
+    private readonly List<Exception> errors = [];
+    private readonly HashSet<string> failedIds = [];
+    private int total;
+
+    public static void Remember(NpgsqlConnection connection, string? schema, string consumer, string incomingId) =>
+        Failed.Add((connection.ConnectionString, schema, consumer, incomingId));
+
+    public async Task<int> RunAsync(TimeSpan olderThan, ConsumerLog? log)
+    {
+        if (await InboxFeature.Sending.IsAvailableAsync(connection, schema, cancellation))
+        {
+            await SweepDueAsync(olderThan);
+            if (olderThan == TimeSpan.Zero)
+                await SweepRememberedAsync();
+        }
+        else
+        {
+            log?.Unavailable(InboxFeature.Sending);
+            await SweepLockedAsync(olderThan);
+        }
+        return errors.Count == 0 ? total : throw new AggregateException("Some messages were not published.", errors);
+    }
+
+    private async Task SweepDueAsync(TimeSpan olderThan)
+    {
+        for (var size = 10; ;)
+        {
+            // No publish starts after half of the lease, so each ends within it.
+            var leased = Stopwatch.StartNew();
+            var messages = await connection.InTransactionAsync(() => UnsentMessage.ReadAsync(
+                connection, $"{Sql.Prefix(schema)}idem_unsent_take($1, $2, $3, $4)",
+                [Sql.Text(consumer), Sql.Value(size), Sql.Interval(olderThan), Sql.Interval(2 * timeout)],
+                cancellation, withStream: true), cancellation);
+            if (messages.Count == 0)
+                return;
+            var published = await PublishAsync(
+                messages.TakeWhile((_, index) => index == 0 || leased.Elapsed < timeout), message => message.Stream ?? message.IncomingId);
+            if (published == 0 && running.Elapsed > timeout)
+                return;     // the broker seems to be down
+            // Taking a message counts as a try, so take only what the broker can confirm in time.
+            size = leased.Elapsed < timeout ? Math.Min(2 * size, Size) : 1;
+        }
+    }
+
+    private async Task SweepRememberedAsync()
+    {
+        foreach (var key in Failed.ToArray().Where(key => key == (connection.ConnectionString, schema, consumer, key.Id)))
+        {
+            if (errors.Count > 0 && running.Elapsed > timeout)
+                return;
+            var messages = await new ClaimOutbox(connection, new Claim(key.Id, consumer) { Schema = schema }).GetUnsentAsync(cancellation);
+            if (messages.Any(message => failedIds.Contains(message.IncomingId)))
+                continue;
+            Failed.Remove(key);
+            await PublishAsync(messages, _ => key.Id);
+        }
+    }
+
+    // After a failure, the later messages of the same sequence wait, to keep their order.
+    private async Task<int> PublishAsync(IEnumerable<UnsentMessage> messages, Func<UnsentMessage, string> sequence)
+    {
+        var (before, stopped, published, undeleted) = (total, new HashSet<string>(), new List<Guid>(), Stopwatch.StartNew());
+        async Task DeleteAsync()
+        {
+            Guid[] ids = [.. published];
+            published.Clear();
+            await UnsentMessage.DeleteAsync(connection, schema, ids);
+            undeleted.Restart();
+        }
+
+        try
+        {
+            foreach (var message in messages)
+            {
+                if (stopped.Contains(sequence(message)))
+                    Remember(connection, schema, consumer, message.IncomingId);
+                else if (await TryPublishAsync(message) is { } error)
+                {
+                    stopped.Add(sequence(message));
+                    await DeleteAsync();
+                    if (!await UnsentMessage.FailAsync(connection, schema, message.Id, error))
+                        Remember(connection, schema, consumer, message.IncomingId);
+                }
+                else
+                {
+                    published.Add(message.Id);
+                    if (undeleted.Elapsed.TotalSeconds >= 1)
+                        await DeleteAsync();
+                }
+            }
+        }
+        finally
+        {
+            await DeleteAsync();
+        }
+        return total - before;
+    }
+
+    // Before 1.3, only row locks keep other sweepers away, and what fails stays at the front.
+    private async Task SweepLockedAsync(TimeSpan olderThan)
+    {
+        var skipped = 0;
+        while (true)
+        {
+            await using var transaction = await connection.BeginTransactionAsync(IsolationLevel.ReadCommitted, cancellation);
+            var wanted = Size + skipped;
+            var messages = await UnsentMessage.ReadAsync(connection, $"{Sql.Prefix(schema)}idem_unsent_next($1, $2, $3)",
+                [Sql.Text(consumer), Sql.Value(wanted), Sql.Interval(olderThan)], cancellation);
+            var published = new List<Guid>();
+            foreach (var message in messages)
+                if (!failedIds.Contains(message.IncomingId) && await TryPublishAsync(message) == null)
+                    published.Add(message.Id);
+            await UnsentMessage.DeleteAsync(connection, schema, [.. published]);
+            await transaction.CommitAsync(CancellationToken.None);
+            skipped = messages.Count - published.Count;
+            // So many failures suggest that the broker is down.
+            if (messages.Count < wanted || failedIds.Count > Size)
+                return;
+        }
+    }
+
+    private async Task<Exception?> TryPublishAsync(UnsentMessage message)
+    {
+        using var limit = CancellationTokenSource.CreateLinkedTokenSource(cancellation);
+        limit.CancelAfter(timeout);
+        try
+        {
+            await publish(message, limit.Token).WaitAsync(limit.Token);     // the publisher may ignore its token
+            total++;
+            return null;
+        }
+        catch (Exception error) when (!cancellation.IsCancellationRequested)
+        {
+            var reported = error is OperationCanceledException && limit.IsCancellationRequested
+                ? new TimeoutException($"The broker did not confirm the message within {timeout}.") : error;
+            failedIds.Add(message.IncomingId);
+            if (errors.Count <= Size)
+                errors.Add(reported);
+            return reported;
+        }
+    }
+}

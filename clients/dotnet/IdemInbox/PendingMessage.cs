@@ -1,0 +1,77 @@
+using System.Text;
+using Npgsql;
+
+namespace IdemInbox;
+
+// A message on its way through an InboxConsumer, and its claim.
+internal sealed class PendingMessage(ConsumedMessage message, string consumer, InboxConsumerOptions options, bool isLetter = false) : IClaim
+{
+    private bool asJson = options.Fingerprint == BodyComparison.Json;
+
+    public ConsumedMessage Message => message;
+
+    public object MessageId => message.Id;
+
+    public string Consumer => consumer;
+
+    public string? Schema => options.Schema;
+
+    public TimeSpan? MaxWait => options.MaxWait;
+
+    public bool HasValidId => message.Id != "" && Sql.IsText(message.Id);
+
+    // Of the latest transaction. Null if its claim failed.
+    public Outcome? Outcome { get; set; }
+
+    // The latest error of a transaction that had claimed this message.
+    public Exception? Error { get; set; }
+
+    public object? Value { get; set; }
+
+    public InboxResult Result { get; set; }
+
+    public bool CommittedByHandler { get; set; }
+
+    // What the fingerprint is taken of.
+    public byte[]? Content => options.Fingerprint == BodyComparison.None ? null
+        : asJson && message.Body.AsSpan().StartsWith(Encoding.UTF8.Preamble) ? message.Body![3..] : message.Body;
+
+    // The server decides what is JSON, so that all packages agree.
+    public bool FallBackToBytes()
+    {
+        (var changed, asJson) = (asJson, false);
+        return changed;
+    }
+
+    public string Fingerprint(string bytes) =>
+        $"{Sql.Prefix(Schema)}idem_fingerprint({(asJson ? $"convert_from({bytes}, 'UTF8')::jsonb" : bytes)})";
+
+    public (string, NpgsqlParameter[]) ToCall(bool strict) =>
+        message.Stream is { } stream
+            ? ((IClaim)new PositionClaim(stream, message.Position, consumer, message.After, MaxWait) { Schema = Schema }).ToCall(strict)
+        : isLetter
+            ? ($"{Sql.Prefix(Schema)}idem_claim_retry($1, $2, $3)", [Sql.Text(message.Id), Sql.Text(consumer), Sql.Interval(MaxWait)])
+            : ($"{Sql.Prefix(Schema)}idem_claim($1, $2, {Fingerprint("$3")}, $4)",
+                [Sql.Text(message.Id), Sql.Text(consumer), Sql.Bytes(Content), Sql.Interval(MaxWait)]);
+
+    public bool SharesClaimWith(PendingMessage previous) =>
+        message.Stream == previous.Message.Stream && (message.Stream == null || message.After == previous.Message.Position);
+
+    // Claims messages that share a claim, in one call.
+    public static async Task<Outcome[]> ClaimAsync(NpgsqlConnection connection, PendingMessage[] run, CancellationToken cancellation)
+    {
+        var (first, prefix) = (run[0], Sql.Prefix(run[0].Schema));
+        if (first.Message.Stream == null && !Array.TrueForAll(run, each => each.HasValidId))
+            throw new InvalidMessageException("The message id is missing or is not text.");
+        if (run.Length == 1)
+            return [await ClaimTransaction.ClaimAsync(connection, first, cancellation)];
+        if (first.Message.Stream is { } stream)
+            return await connection.OutcomesAsync($"{prefix}idem_claim_positions($1, $2, $3, $4, $5)",
+                [Sql.Text(stream), Sql.Value(Array.ConvertAll(run, each => each.Message.Position)), Sql.Text(first.Consumer),
+                    Sql.Bigint(first.Message.After), Sql.Interval(first.MaxWait)], first.MaxWait, cancellation);
+        return await connection.OutcomesAsync(
+            $"{prefix}idem_claim_many($1, $2, ARRAY(SELECT {first.Fingerprint("c")} FROM unnest($3) c), $4)",
+            [Sql.Value(Array.ConvertAll(run, each => each.Message.Id)), Sql.Text(first.Consumer),
+                Sql.Value(Array.ConvertAll(run, each => each.Content)), Sql.Interval(first.MaxWait)], first.MaxWait, cancellation);
+    }
+}
