@@ -9,7 +9,8 @@
  * or so.  So there is no list of databases to keep, one worker slot is
  * enough, and nobody stays connected who is in the way of DROP DATABASE or
  * CREATE DATABASE ... TEMPLATE, which wait five seconds for others to leave.
- * A worker that takes longer is left running while the round goes on.
+ * A worker that takes longer is left running while the round goes on, and one
+ * that leaves a backlog is followed by another without waiting for a round.
  * Whether a database has the extension can only be told from inside; so one
  * that never had it is visited too, for the price of a short connection.
  * A database that nobody writes to is left alone until something is due there,
@@ -75,6 +76,7 @@ typedef struct Known
 	PgStat_Counter written;		/* rows, in all, when it ended */
 	double		due;			/* time of the next one if no more are */
 	bool		paused;			/* see IdemVisit */
+	bool		unfinished;		/* likewise */
 	/* while a visit lasts: */
 	BackgroundWorkerHandle *worker;
 	dsm_segment *segment;		/* holds its IdemVisit */
@@ -93,6 +95,15 @@ idem_monotonic_ms(void)
 
 	INSTR_TIME_SET_CURRENT(now);
 	return INSTR_TIME_GET_MILLISEC(now);
+}
+
+/* A step that never fits into transaction_timeout would be repeated forever. */
+void
+idem_worker_lift_timeout(void)
+{
+	/* The setting exists from PostgreSQL 17 on. */
+	if (GetConfigOption("transaction_timeout", true, false) != NULL)
+		SetConfigOption("transaction_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
 }
 
 /* What a launcher's and a worker's registration have in common. */
@@ -255,6 +266,7 @@ begin_visit(Known *this, const NameData *name)
 	visit->database = *name;
 	visit->last_error = this->error;
 	visit->paused = this->paused;
+	visit->unfinished = false;
 
 	/* This is what remains if the worker is not able to say. */
 	visit->error = ERRCODE_CONNECTION_FAILURE;
@@ -274,6 +286,7 @@ note_outcome(Known *this, const IdemVisit *visit)
 {
 	this->paused = visit->paused;
 	this->error = visit->error;
+	this->unfinished = visit->unfinished && visit->error == 0;
 	if (visit->error == 0)
 	{
 		/*
@@ -282,7 +295,7 @@ note_outcome(Known *this, const IdemVisit *visit)
 		 */
 		this->visits = 0;
 		this->written = rows_written(this->database);
-		this->due = this->quiet
+		this->due = this->quiet && !this->unfinished
 			? idem_monotonic_ms() + Min(visit->due_in / 1000.0,
 										MOST_NAPTIMES * 1000.0 * idem_naptime)
 			: 0;
@@ -369,6 +382,30 @@ forget_due(void)
 		this->due = 0;
 }
 
+/* Visit each database that has a backlog once more; false if none has. */
+static bool
+catch_up(void)
+{
+	bool		visited = false;
+	HASH_SEQ_STATUS status;
+	Known	   *this;
+	List	   *databases = NIL;
+	ListCell   *lc;
+
+	/* A visit commits, which a hash scan must not outlast. */
+	hash_seq_init(&status, known);
+	while ((this = hash_seq_search(&status)) != NULL)
+	{
+		if (end_visit(this, 0) && this->unfinished)
+			databases = lappend_oid(databases, this->database);
+		this->unfinished = false;
+	}
+	foreach(lc, databases)
+		visited |= visit_database(lfirst_oid(lc));
+	list_free(databases);
+	return visited;
+}
+
 /* Visit all databases, one after the other. */
 static void
 go_round(MemoryContext context)
@@ -425,6 +462,7 @@ idem_launcher_main(Datum arg)
 	pqsignal(SIGHUP, SignalHandlerForConfigReload);
 	pqsignal(SIGTERM, die);
 	BackgroundWorkerUnblockSignals();
+	idem_worker_lift_timeout();
 
 	/* No database: the shared catalogs are all that is needed. */
 	BackgroundWorkerInitializeConnection(NULL, NULL, 0);
@@ -450,6 +488,9 @@ idem_launcher_main(Datum arg)
 			last_round = idem_monotonic_ms();
 			left = idem_naptime * 1000.0;
 		}
+
+		if (idem_worker && catch_up())
+			left = 0;
 
 		pgstat_report_activity(STATE_IDLE, idem_worker
 							   ? "waiting for idem_inbox.naptime to pass"

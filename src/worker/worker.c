@@ -25,7 +25,10 @@
 #include "utils/snapmgr.h"
 #include "utils/timeout.h"
 
-/* A worker leaves its database after this time, even with more to do. */
+/*
+ * A worker leaves its database after this time, so that it never blocks DROP
+ * DATABASE.  With more to do, the launcher starts the next one at once.
+ */
 #define WORKER_TIME_MS 1000
 
 /*
@@ -226,6 +229,7 @@ idem_worker_attach(void)
 	/* A reload does not matter to it. */
 	pqsignal(SIGTERM, die);
 	BackgroundWorkerUnblockSignals();
+	idem_worker_lift_timeout();
 	memcpy(&handle, MyBgworkerEntry->bgw_extra, sizeof(handle));
 	segment = dsm_attach(handle);
 	return segment != NULL ? dsm_segment_address(segment) : NULL;
@@ -259,10 +263,12 @@ idem_worker_main(Datum arg)
 
 	PG_TRY();
 	{
-		while ((perform("taking a maintenance step", take_step) ||
-				wait_for_step(started)) &&
-			   idem_monotonic_ms() - started < WORKER_TIME_MS)
+		do
+		{
 			CHECK_FOR_INTERRUPTS();
+			visit->unfinished = perform("taking a maintenance step", take_step);
+		} while ((visit->unfinished || wait_for_step(started)) &&
+				 idem_monotonic_ms() - started < WORKER_TIME_MS);
 
 		/* An error there shall not take the step back. */
 		(void) perform("looking for what needs attention", log_attention);

@@ -23,11 +23,13 @@ typedef struct IdemVisit
 	int			error;			/* how this one did */
 	int64		due_in;			/* microseconds until there is something to
 								 * do, if nobody writes */
+	bool		unfinished;		/* time ran out while steps were still due */
 	bool		paused;			/* a pause has been logged, but not its end */
 } IdemVisit;
 
 /* launcher.c */
 extern double idem_monotonic_ms(void);
+extern void idem_worker_lift_timeout(void);
 extern bool idem_run_worker(const char *type, const char *function,
 							Oid database, dsm_segment *segment);
 
