@@ -34,20 +34,24 @@ idem_note_resolution(const IdemCall *call, const char *action, bool changed)
 {
 	Relation	table = idem_table_open(IDEM_RESOLUTION_TABLE,
 										RowExclusiveLock);
+	TimestampTz now = GetCurrentTimestamp();
 	NameData	role;
 	ItemPointerData tid;
 	Datum		values[RESOLUTION_COLUMNS];
 	bool		isnull[RESOLUTION_COLUMNS] = {0};
 
 	namestrcpy(&role, GetUserNameFromId(GetUserId(), false));
-	values[RESOLUTION_RESOLVED_AT] = TimestampTzGetDatum(GetCurrentTimestamp());
+	values[RESOLUTION_RESOLVED_AT] = TimestampTzGetDatum(now);
 	values[RESOLUTION_CONSUMER] = CStringGetTextDatum(call->consumer_name);
 	values[RESOLUTION_MESSAGE_ID] =
 		idem_row_id(table, RESOLUTION_MESSAGE_ID, call->message_id);
 	values[RESOLUTION_ACTION] = CStringGetTextDatum(action);
 	values[RESOLUTION_CHANGED] = BoolGetDatum(changed);
 	values[RESOLUTION_ROLE] = NameGetDatum(&role);
-	(void) idem_insert_row(table, RESOLUTION_COLUMNS, values, isnull,
-						   InvalidOid, &tid);
+
+	/* The time is part of the key, which is missing before version 1.3. */
+	list_free(RelationGetIndexList(table));
+	while (!idem_insert_row(table, RESOLUTION_COLUMNS, values, isnull, table->rd_pkindex, &tid))
+		values[RESOLUTION_RESOLVED_AT] = TimestampTzGetDatum(++now);
 	table_close(table, NoLock);
 }

@@ -24,7 +24,7 @@ extern void idem_apply_retention(IdemStep *step);
 extern const char *idem_maintain_step(int64 *due_in, const char **paused);
 
 /* trim.c */
-extern void idem_trim_settled(const IdemState *state);
+extern bool idem_trim_settled(const IdemState *state);
 
 /* vacuum.c */
 extern bool idem_vacuum_is_possible(const IdemState *state);

@@ -17,8 +17,11 @@
 
 #define RETENTIONS_KEPT 2
 
-/* Delete rows by the age of one column, except those in use. */
-static void
+/* A step deletes at most this many rows of each table. */
+#define BATCH_ROWS 50000
+
+/* Delete rows by one column's age, except those in use; true if more may be due. */
+static bool
 trim(const IdemState *state, IdemRelation relation, AttrNumber time_column)
 {
 	TimestampTz limit = idem_clock_at(state, DT_NOEND) - RETENTIONS_KEPT * state->retention;
@@ -27,9 +30,10 @@ trim(const IdemState *state, IdemRelation relation, AttrNumber time_column)
 	Snapshot	snapshot;
 	TupleTableSlot *slot;
 	TableScanDesc scan;
+	int			deleted = 0;
 
 	if (!idem_lock(relation, RowExclusiveLock, false))
-		return;
+		return false;
 
 	per_row = AllocSetContextCreate(CurrentMemoryContext, "idem_inbox deletion",
 									ALLOCSET_DEFAULT_SIZES);
@@ -38,7 +42,7 @@ trim(const IdemState *state, IdemRelation relation, AttrNumber time_column)
 	snapshot = RegisterSnapshot(GetLatestSnapshot());
 	slot = table_slot_create(table, NULL);
 	scan = idem_beginscan(table, snapshot);
-	while (table_scan_getnextslot(scan, ForwardScanDirection, slot))
+	while (deleted < BATCH_ROWS && table_scan_getnextslot(scan, ForwardScanDirection, slot))
 	{
 		bool		isnull;
 		Datum		at = slot_getattr(slot, time_column, &isnull);
@@ -48,7 +52,7 @@ trim(const IdemState *state, IdemRelation relation, AttrNumber time_column)
 		{
 			MemoryContext caller = MemoryContextSwitchTo(per_row);
 
-			(void) idem_delete_row(table, &slot->tts_tid, false);
+			deleted += idem_delete_row(table, &slot->tts_tid, false) == TM_Ok;
 			MemoryContextSwitchTo(caller);
 			MemoryContextReset(per_row);
 		}
@@ -58,11 +62,15 @@ trim(const IdemState *state, IdemRelation relation, AttrNumber time_column)
 	UnregisterSnapshot(snapshot);
 	table_close(table, NoLock);
 	MemoryContextDelete(per_row);
+	return deleted == BATCH_ROWS;
 }
 
-void
+/* Returns whether the next step has to go on. */
+bool
 idem_trim_settled(const IdemState *state)
 {
-	trim(state, IDEM_QUARANTINE_TABLE, IDEM_QUARANTINE_DISMISSED_AT);
-	trim(state, IDEM_RESOLUTION_TABLE, IDEM_RESOLUTION_RESOLVED_AT);
+	bool		more = trim(state, IDEM_QUARANTINE_TABLE, IDEM_QUARANTINE_DISMISSED_AT);
+
+	more |= trim(state, IDEM_RESOLUTION_TABLE, IDEM_RESOLUTION_RESOLVED_AT);
+	return more;
 }
