@@ -40,6 +40,7 @@ BEGIN
 	DELETE FROM @schema@.idem_record WHERE ctid = ANY (ARRAY(
 		SELECT r.ctid FROM @schema@.idem_record r LEFT JOIN @schema@.idem_consumer c USING (consumer_id)
 		WHERE r.ctid >= low AND r.ctid < high AND r.completed_at IS NOT NULL
+		  AND r.lease_until IS DISTINCT FROM 'infinity'		-- an open dead letter
 		  AND now() - greatest(r.written_at, r.received_at, nullif(r.completed_at, 'infinity'))
 			  > greatest(keep, c.retention) + CASE WHEN c.renew THEN keep ELSE '0' END
 		FOR UPDATE OF r SKIP LOCKED));

@@ -7,14 +7,19 @@ DECLARE
 	owner oid := (SELECT relowner FROM pg_class WHERE (relnamespace, relname) = (home, 'idem_record'));
 	lookups text[] := '{seen,status,result,position,version}';
 	monitoring text[] := '{health,version,attention,streams}';
+	stored text[] := ARRAY(SELECT substr(unnest('@tables@'::text[]), 6)) || '{consumer_consumer_id_seq}';
 	names text[] := CASE kind
 		WHEN 'consumer' THEN lookups || '{claim,claim_strict,claim_many,claim_position,claim_position_strict,
 			claim_positions,begin,complete,finish,release,extend,takeover,takeover_next,abandon,dead,dead_attempt,
-			dead_position,register,send,unsent,unsent_next,sent}'
+			dead_position,fail,retry_next,claim_retry,register,send,send_text,unsent,unsent_next,unsent_ready,
+			unsent_take,unsent_fail,sent}'
 		WHEN 'monitor' THEN monitoring
 		WHEN 'operator' THEN monitoring || lookups || '{register,unregister,resolve,forget,forget_many,rewind,import,
-			import_position,set_retention,maintain,pack,inbox,dead_letters,outbox,quarantine,resolution,consumer,setting}'
-		WHEN 'test' THEN '{reset,age,maintain}' END;
+			import_position,replay,settle,erase,set_retention,maintain,pack,
+			inbox,dead_letters,letter,outbox,quarantine,resolution,consumer,setting}'
+		WHEN 'test' THEN '{reset,age,maintain}'
+		WHEN 'backup' THEN stored
+		WHEN 'replication' THEN stored END;
 	privilege text;
 BEGIN
 	IF NOT pg_has_role(owner, 'USAGE') THEN
@@ -24,7 +29,7 @@ BEGIN
 		RAISE null_value_not_allowed USING MESSAGE = 'role and kind must not be null';
 	ELSIF names IS NULL THEN
 		RAISE invalid_parameter_value USING MESSAGE = format('unrecognized kind "%s"', kind),
-			HINT = 'Use consumer, operator, monitor or test.';
+			HINT = 'Use consumer, operator, monitor, backup, replication or test.';
 	ELSIF NOT EXISTS (SELECT FROM pg_roles WHERE rolname = role) THEN
 		RAISE undefined_object USING MESSAGE = format('role "%s" does not exist', role);
 	END IF;

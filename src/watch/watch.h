@@ -32,6 +32,7 @@ extern void idem_stats_prune(void);
 /* failing.c */
 extern void idem_failing_claim_ended(Oid consumers, const char *consumer,
 									 Datum message_id, bool committed);
+extern void idem_failing_forget(Oid consumers, const char *consumer);
 
 /* attention.c */
 extern bool idem_log_attention(void);

@@ -16,6 +16,5 @@
 /* failing.c */
 extern Size idem_failing_size(void);
 extern void idem_failing_start(LWLock *lock);
-extern void idem_failing_forget(Oid consumers, const char *consumer);
 
 #endif							/* IDEM_WATCH_INTERNAL_H */

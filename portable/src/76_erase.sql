@@ -1,0 +1,52 @@
+---- Erasing data
+
+CREATE OR REPLACE PROCEDURE @schema@.idem_erase(
+	consumer text, message_ids anycompatiblearray DEFAULT NULL::text[], everything bool DEFAULT false)
+LANGUAGE plpgsql @definer@ SET plan_cache_mode = force_custom_plan AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_erase');
+	ids text[] COLLATE "C";
+	records bigint;
+	unfinished bool;
+BEGIN
+	IF c.consumer_id IS NULL THEN
+		RAISE undefined_object USING MESSAGE = format('consumer "%s" is not registered', consumer);
+	ELSIF message_ids IS NOT NULL THEN
+		PERFORM @schema@._idem_check_array('message_ids', false, array_ndims(message_ids)),
+				@schema@._idem_base_id_type(pg_typeof(message_ids[1]));
+		ids := ARRAY(SELECT @schema@._idem_check_name('message id', m::text) FROM unnest(message_ids) m);
+	END IF;
+	IF (everything IS TRUE) = (ids IS NOT NULL) THEN
+		RAISE invalid_parameter_value USING MESSAGE = 'exactly one of message_ids and everything must be given',
+			HINT = 'Pass everything => true to erase all messages of the consumer.';
+	ELSIF @schema@._idem_subscription() IS NOT NULL THEN
+		RAISE object_not_in_prerequisite_state USING MESSAGE = 'cannot erase messages on a subscriber',
+			HINT = 'Erase them on the publisher.';
+	END IF;
+
+	-- One statement, so that a record never parts from its letter or its messages.
+	WITH record AS (
+		DELETE FROM @schema@.idem_record WHERE consumer_id = c.consumer_id AND (ids IS NULL OR message_id = ANY (ids))
+		RETURNING completed_at),
+	mismatch AS (
+		DELETE FROM @schema@.idem_quarantine WHERE consumer_id = c.consumer_id AND (ids IS NULL OR message_id = ANY (ids))),
+	stream AS (
+		DELETE FROM @schema@.idem_stream WHERE consumer_id = c.consumer_id AND ids IS NULL),
+	decision AS (
+		DELETE FROM @schema@.idem_resolution r
+		WHERE r.consumer = c.name AND r.action <> 'erase' AND (ids IS NULL OR r.message_id = ANY (ids)))
+	SELECT count(*), bool_or(completed_at IS NULL) INTO records, unfinished FROM record;
+
+	IF EXISTS (SELECT FROM @schema@.idem_outbox
+			   WHERE consumer_id = c.consumer_id AND (ids IS NULL OR message_id = ANY (ids))) THEN
+		RAISE object_not_in_prerequisite_state USING
+			MESSAGE = format('cannot erase unsent messages of consumer "%s"', consumer),
+			HINT = 'Publish them first, or delete them with idem_sent().';
+	ELSIF unfinished THEN
+		RAISE object_not_in_prerequisite_state USING
+			MESSAGE = format('cannot erase unfinished attempts of consumer "%s"', consumer),
+			HINT = 'Complete or abandon them first; see idem_attention.';
+	END IF;
+	INSERT INTO @schema@.idem_resolution
+	VALUES (clock_timestamp(), c.name, 'records: ' || records, 'erase', records > 0, @schema@._idem_caller());
+END $$;

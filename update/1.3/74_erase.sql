@@ -1,0 +1,1 @@
+-- @include 74_erase.sql
