@@ -1454,6 +1454,42 @@ BEGIN
 	RETURN decision.outcome;
 END $$;
 
+---- The key of idem_resolution
+
+-- Older versions' data and a coarse clock can bring a key twice.
+CREATE OR REPLACE FUNCTION @schema@._idem_separate_decisions() RETURNS trigger LANGUAGE plpgsql @settings@ AS $$
+BEGIN
+	WHILE isfinite(NEW.resolved_at) AND EXISTS (
+		SELECT FROM @schema@.idem_resolution
+		WHERE (resolved_at, consumer, message_id) = (NEW.resolved_at, NEW.consumer, NEW.message_id))
+	LOOP
+		NEW.resolved_at := NEW.resolved_at + '1 microsecond';
+	END LOOP;
+	RETURN NEW;
+END $$;
+
+-- The key lets a subscriber find a deleted row.  It has only columns that older
+-- publishers send.  Rows that share it are inserted again, through the trigger.
+DO $$
+DECLARE
+	copies @schema@.idem_resolution[];
+BEGIN
+	IF EXISTS (SELECT FROM pg_constraint WHERE contype = 'p' AND conrelid = '@schema@.idem_resolution'::regclass) THEN
+		RETURN;
+	END IF;
+	CREATE OR REPLACE TRIGGER idem_separate_decisions BEFORE INSERT ON @schema@.idem_resolution
+		FOR EACH ROW EXECUTE FUNCTION @schema@._idem_separate_decisions();
+	ALTER TABLE @schema@.idem_resolution ENABLE ALWAYS TRIGGER idem_separate_decisions;
+	WITH copy AS (
+		DELETE FROM @schema@.idem_resolution r WHERE ctid = ANY (ARRAY(
+			SELECT unnest((array_agg(ctid ORDER BY ctid))[2 : count(*)]) FROM @schema@.idem_resolution
+			GROUP BY resolved_at, consumer, message_id HAVING count(*) > 1))
+		RETURNING r)
+	SELECT array_agg(r) INTO copies FROM copy;
+	ALTER TABLE @schema@.idem_resolution ADD PRIMARY KEY (resolved_at, consumer, message_id);
+	INSERT INTO @schema@.idem_resolution SELECT * FROM unnest(copies);
+END $$;
+
 ---- Manual intervention
 
 CREATE OR REPLACE FUNCTION @schema@._idem_forget(c @schema@.idem_consumer, id text) RETURNS bool
@@ -1994,6 +2030,7 @@ BEGIN
 	DELETE FROM @schema@.idem_record WHERE ctid = ANY (ARRAY(
 		SELECT r.ctid FROM @schema@.idem_record r LEFT JOIN @schema@.idem_consumer c USING (consumer_id)
 		WHERE r.ctid >= low AND r.ctid < high AND r.completed_at IS NOT NULL
+		  AND r.lease_until IS DISTINCT FROM 'infinity'		-- an open dead letter
 		  AND now() - greatest(r.written_at, r.received_at, nullif(r.completed_at, 'infinity'))
 			  > greatest(keep, c.retention) + CASE WHEN c.renew THEN keep ELSE '0' END
 		FOR UPDATE OF r SKIP LOCKED));
@@ -2012,6 +2049,59 @@ END $$;
 -- This edition keeps every record in one table, so there is never anything to pack.
 CREATE OR REPLACE FUNCTION @schema@.idem_pack() RETURNS bigint LANGUAGE sql RETURN 0;
 
+---- Erasing data
+
+CREATE OR REPLACE PROCEDURE @schema@.idem_erase(
+	consumer text, message_ids anycompatiblearray DEFAULT NULL::text[], everything bool DEFAULT false)
+LANGUAGE plpgsql @definer@ SET plan_cache_mode = force_custom_plan AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_erase');
+	ids text[] COLLATE "C";
+	records bigint;
+	unfinished bool;
+BEGIN
+	IF c.consumer_id IS NULL THEN
+		RAISE undefined_object USING MESSAGE = format('consumer "%s" is not registered', consumer);
+	ELSIF message_ids IS NOT NULL THEN
+		PERFORM @schema@._idem_check_array('message_ids', false, array_ndims(message_ids)),
+				@schema@._idem_base_id_type(pg_typeof(message_ids[1]));
+		ids := ARRAY(SELECT @schema@._idem_check_name('message id', m::text) FROM unnest(message_ids) m);
+	END IF;
+	IF (everything IS TRUE) = (ids IS NOT NULL) THEN
+		RAISE invalid_parameter_value USING MESSAGE = 'exactly one of message_ids and everything must be given',
+			HINT = 'Pass everything => true to erase all messages of the consumer.';
+	ELSIF @schema@._idem_subscription() IS NOT NULL THEN
+		RAISE object_not_in_prerequisite_state USING MESSAGE = 'cannot erase messages on a subscriber',
+			HINT = 'Erase them on the publisher.';
+	END IF;
+
+	-- One statement, so that a record never parts from its letter or its messages.
+	WITH record AS (
+		DELETE FROM @schema@.idem_record WHERE consumer_id = c.consumer_id AND (ids IS NULL OR message_id = ANY (ids))
+		RETURNING completed_at),
+	mismatch AS (
+		DELETE FROM @schema@.idem_quarantine WHERE consumer_id = c.consumer_id AND (ids IS NULL OR message_id = ANY (ids))),
+	stream AS (
+		DELETE FROM @schema@.idem_stream WHERE consumer_id = c.consumer_id AND ids IS NULL),
+	decision AS (
+		DELETE FROM @schema@.idem_resolution r
+		WHERE r.consumer = c.name AND r.action <> 'erase' AND (ids IS NULL OR r.message_id = ANY (ids)))
+	SELECT count(*), bool_or(completed_at IS NULL) INTO records, unfinished FROM record;
+
+	IF EXISTS (SELECT FROM @schema@.idem_outbox
+			   WHERE consumer_id = c.consumer_id AND (ids IS NULL OR message_id = ANY (ids))) THEN
+		RAISE object_not_in_prerequisite_state USING
+			MESSAGE = format('cannot erase unsent messages of consumer "%s"', consumer),
+			HINT = 'Publish them first, or delete them with idem_sent().';
+	ELSIF unfinished THEN
+		RAISE object_not_in_prerequisite_state USING
+			MESSAGE = format('cannot erase unfinished attempts of consumer "%s"', consumer),
+			HINT = 'Complete or abandon them first; see idem_attention.';
+	END IF;
+	INSERT INTO @schema@.idem_resolution
+	VALUES (clock_timestamp(), c.name, 'records: ' || records, 'erase', records > 0, @schema@._idem_caller());
+END $$;
+
 ---- Health checks
 
 -- The tables that this file creates.
@@ -2026,6 +2116,9 @@ RETURNS SETOF record LANGUAGE plpgsql AS $$
 DECLARE
 	subscription name := @schema@._idem_subscription();
 	started timestamptz := (SELECT max(started_at) FROM @schema@.idem_sweep);
+	period interval := (@schema@._idem_settings()).retention / 10;
+	catch_up text := format('DO %L; -- schedule this',
+		'BEGIN WHILE @schema@.idem_maintain() = ''expired'' LOOP COMMIT; END LOOP; END');
 BEGIN
 	IF subscription IS NOT NULL THEN
 		RETURN QUERY
@@ -2035,10 +2128,14 @@ BEGIN
 		FROM pg_subscription
 		WHERE subname = subscription AND subdbid = (SELECT oid FROM pg_database WHERE datname = current_database());
 	-- A sweep is due ten times per retention period; allow for a daily job.
-	ELSIF started IS NULL OR now() - started > (@schema@._idem_settings()).retention / 10 + '25 hours' THEN
+	ELSIF started IS NULL OR now() - started > period + '25 hours' THEN
 		RETURN QUERY SELECT 'warning',
 			coalesce('The last sweep started at ' || date_trunc('second', started) || '.', 'Maintenance has never run.'),
-			'SELECT @schema@.idem_maintain(); -- schedule this, repeated while it returns expired';
+			catch_up;
+	ELSIF now() - started > greatest(period, '10 min') AND EXISTS (SELECT FROM @schema@.idem_sweep WHERE next_block < end_block) THEN
+		RETURN QUERY SELECT 'warning',
+			format('The sweep that started at %s has not finished, so records can outlive their retention.', date_trunc('second', started)),
+			catch_up;
 	END IF;
 END $$;
 
@@ -2079,23 +2176,33 @@ RETURNS SETOF record LANGUAGE sql AS $$
 			   n.oid IS NULL AND (r.prqual IS NOT NULL OR r.prattrs IS NOT NULL) AS filtered
 		FROM pg_publication p CROSS JOIN unnest(@schema@._idem_tables()) t(relation)
 			 LEFT JOIN pg_publication_namespace n ON (n.pnpubid, n.pnnspid) = (p.oid, '@schema@'::regnamespace)
-			 LEFT JOIN pg_publication_rel r ON (r.prpubid, r.prrelid) = (p.oid, t.relation))
+			 LEFT JOIN pg_publication_rel r ON (r.prpubid, r.prrelid) = (p.oid, t.relation)),
+	-- The outbox alone is for change data capture, not for a copy of the inbox.
+	copy AS (
+		SELECT * FROM member
+		WHERE pubname IN (SELECT pubname FROM member WHERE published AND relation <> '@schema@.idem_outbox'::regclass))
 	SELECT 'warning', format('Publication %I lacks %s.', pubname, relation),
 		   format('ALTER PUBLICATION %I ADD TABLE %s; -- then refresh its subscriptions', pubname, relation)
-	FROM member WHERE NOT published AND pubname IN (SELECT pubname FROM member WHERE published)
+	FROM copy WHERE NOT published
 	UNION
 	SELECT 'warning', format('Publication %I has a row filter or column list on %s.', pubname, relation),
 		   format('ALTER PUBLICATION %I DROP TABLE %s; -- then add it whole', pubname, relation)
-	FROM member WHERE filtered
+	FROM copy WHERE filtered
 	UNION
 	SELECT 'warning', format('Publication %I does not publish all operations.', pubname),
 		   format('ALTER PUBLICATION %I SET (publish = %L);', pubname, 'insert, update, delete, truncate')
-	FROM member WHERE published AND NOT all_operations
+	FROM copy WHERE NOT all_operations
 	UNION
 	SELECT 'warning', format('Table %s has not been copied from the publisher.', srrelid::regclass),
-		   'SELECT * FROM pg_stat_subscription_stats; -- if the copy fails, the log says why'
+		   'SELECT * FROM pg_stat_subscription_stats; -- if the copy fails, see the log; '
+		   'on the publisher, the role needs idem_grant(role, ''replication'')'
 	FROM pg_subscription_rel WHERE srrelid = ANY (@schema@._idem_tables()) AND srsubstate NOT IN ('s', 'r')
 	  AND @schema@._idem_subscription() IS NOT NULL
+	UNION
+	SELECT 'warning', format('Subscription %I copies part of the inbox, but not %s.', subname, relation),
+		   format('ALTER SUBSCRIPTION %I REFRESH PUBLICATION; -- after adding it on the publisher', subname)
+	FROM @schema@._idem_subscription() subname, unnest(@schema@._idem_tables()) relation
+	WHERE subname IS NOT NULL AND relation NOT IN (SELECT srrelid FROM pg_subscription_rel)
 $$;
 
 CREATE OR REPLACE FUNCTION @schema@._idem_health_privileges(OUT status text, OUT detail text, OUT hint text)
@@ -2173,14 +2280,19 @@ DECLARE
 	owner oid := (SELECT relowner FROM pg_class WHERE (relnamespace, relname) = (home, 'idem_record'));
 	lookups text[] := '{seen,status,result,position,version}';
 	monitoring text[] := '{health,version,attention,streams}';
+	stored text[] := ARRAY(SELECT substr(unnest('@tables@'::text[]), 6)) || '{consumer_consumer_id_seq}';
 	names text[] := CASE kind
 		WHEN 'consumer' THEN lookups || '{claim,claim_strict,claim_many,claim_position,claim_position_strict,
 			claim_positions,begin,complete,finish,release,extend,takeover,takeover_next,abandon,dead,dead_attempt,
-			dead_position,register,send,unsent,unsent_next,sent}'
+			dead_position,fail,retry_next,claim_retry,register,send,send_text,unsent,unsent_next,unsent_ready,
+			unsent_take,unsent_fail,sent}'
 		WHEN 'monitor' THEN monitoring
 		WHEN 'operator' THEN monitoring || lookups || '{register,unregister,resolve,forget,forget_many,rewind,import,
-			import_position,set_retention,maintain,pack,inbox,dead_letters,outbox,quarantine,resolution,consumer,setting}'
-		WHEN 'test' THEN '{reset,age,maintain}' END;
+			import_position,replay,settle,erase,set_retention,maintain,pack,
+			inbox,dead_letters,letter,outbox,quarantine,resolution,consumer,setting}'
+		WHEN 'test' THEN '{reset,age,maintain}'
+		WHEN 'backup' THEN stored
+		WHEN 'replication' THEN stored END;
 	privilege text;
 BEGIN
 	IF NOT pg_has_role(owner, 'USAGE') THEN
@@ -2190,7 +2302,7 @@ BEGIN
 		RAISE null_value_not_allowed USING MESSAGE = 'role and kind must not be null';
 	ELSIF names IS NULL THEN
 		RAISE invalid_parameter_value USING MESSAGE = format('unrecognized kind "%s"', kind),
-			HINT = 'Use consumer, operator, monitor or test.';
+			HINT = 'Use consumer, operator, monitor, backup, replication or test.';
 	ELSIF NOT EXISTS (SELECT FROM pg_roles WHERE rolname = role) THEN
 		RAISE undefined_object USING MESSAGE = format('role "%s" does not exist', role);
 	END IF;

@@ -62,22 +62,28 @@ CREATE VIEW idem_generation AS
 					 ('idem_generation_3'), ('idem_kept')) old(name)
 		WHERE pg_catalog.pg_relation_size(old.name) OPERATOR(pg_catalog.>) 0
 	), holder AS (
+		-- A transaction id, in any database, holds back every snapshot and standby
+		-- that has seen it running.  So those come last, as they may be innocent.
 		SELECT pg_catalog.format('transaction of pid %s, open for %s', a.pid,
 								 pg_catalog.date_trunc('second', pg_catalog.clock_timestamp() OPERATOR(pg_catalog.-) a.xact_start)) AS name,
-			   pg_catalog.age(COALESCE(a.backend_xid, a.backend_xmin)) AS age,
-			   a.backend_xid IS NULL AS only_snapshot,
-			   a.xact_start AS since
-		FROM pg_catalog.pg_stat_activity a
+			   pg_catalog.age(x.id) AS age, x.rank, a.xact_start AS since
+		FROM pg_catalog.pg_stat_activity a,
+			 LATERAL (VALUES (a.backend_xid, 1), (a.backend_xmin, 3)) x(id, rank)
 		WHERE a.pid OPERATOR(pg_catalog.<>) pg_catalog.pg_backend_pid()
-		  AND (a.backend_xid IS NOT NULL OR a.backend_xmin IS NOT NULL)
-		  -- A standby's feedback belongs to no database.
-		  AND (a.datname OPERATOR(pg_catalog.=) pg_catalog.current_database() OR a.datid IS NULL)
+		  AND (x.rank OPERATOR(pg_catalog.=) 1 OR a.datname OPERATOR(pg_catalog.=) pg_catalog.current_database())
+		  AND NOT EXISTS (SELECT FROM pg_catalog.pg_stat_progress_vacuum v WHERE v.pid OPERATOR(pg_catalog.=) a.pid)
 		UNION ALL
 		SELECT pg_catalog.format('prepared transaction %L, open for %s', p.gid,
 								 pg_catalog.date_trunc('second', pg_catalog.clock_timestamp() OPERATOR(pg_catalog.-) p.prepared)),
-			   pg_catalog.age(p.transaction), false, p.prepared
+			   pg_catalog.age(p.transaction), 1, p.prepared
 		FROM pg_catalog.pg_prepared_xacts p
-		WHERE p.database OPERATOR(pg_catalog.=) pg_catalog.current_database()
+		UNION ALL
+		SELECT pg_catalog.format('replication slot %s', s.slot_name COLLATE pg_catalog."default"), pg_catalog.age(s.xmin), 2, NULL
+		FROM pg_catalog.pg_replication_slots s
+		UNION ALL
+		SELECT pg_catalog.format('standby of WAL sender %s', r.pid), pg_catalog.age(a.backend_xmin), 2, NULL
+		FROM pg_catalog.pg_stat_replication r JOIN pg_catalog.pg_stat_activity a ON a.pid OPERATOR(pg_catalog.=) r.pid
+		WHERE a.datid IS NULL
 	)
 	SELECT m.name AS relation,
 		   m.role,
@@ -96,8 +102,8 @@ CREATE VIEW idem_generation AS
 				   pg_catalog.format('age: due in %s', pg_catalog.date_trunc('second', n.due_in))
 			   WHEN n.older_than IS NOT NULL THEN
 				   COALESCE((SELECT h.name FROM holder h
-							 WHERE n.snapshots OR NOT h.only_snapshot
-							 ORDER BY h.age DESC, h.since LIMIT 1),
+							 WHERE h.age OPERATOR(pg_catalog.>=) pg_catalog.age(n.older_than::pg_catalog.xid)
+							 ORDER BY h.rank, h.age DESC, h.since LIMIT 1),
 							pg_catalog.format('transactions older than %s', n.older_than))
 			   WHEN n.step IS NOT NULL THEN
 				   COALESCE((SELECT pg_catalog.format('lock held by pid %s', pg_catalog.min(l.pid))
@@ -127,7 +133,7 @@ CREATE VIEW idem_generation AS
 COMMENT ON VIEW idem_generation IS
 'where records are stored, with estimated rows and bytes. role: current (recent and unfinished records; this row also shows the next maintenance step and what it waits for), previous (packed history; age is that of its oldest record) or draining (a table of an older version that maintenance is emptying)';
 COMMENT ON COLUMN idem_generation.overdue IS
-'how long the next step has been waiting';
+'how long the next step has been waiting, or a backlog has lasted';
 COMMENT ON COLUMN idem_generation."table" IS
 'the same as relation, under its name in the first release';
 COMMENT ON COLUMN idem_generation.retention IS

@@ -17,13 +17,13 @@ BEGIN
 	EXECUTE format($q$
 		SELECT max(maintained_at) AS maintained_at, max(paused) AS paused,
 			   max(subscription) AS subscription, max(waits_for) AS waits_for,
-			   max(overdue) AS overdue
+			   max(overdue) AS overdue, max(next_step) AS next_step
 		FROM %s.idem_generation$q$, home) INTO ring;
 
 	IF ring.paused IS NOT NULL THEN
 		detail := format('Maintenance is paused: %s.', rtrim(ring.paused, '.'));
 		IF ring.subscription IS NULL THEN
-			hint := format('SELECT %s.idem_maintain(); -- once the ring check is ok', home);
+			hint := format('SELECT %s.idem_maintain(); -- once the failed restore is repaired', home);
 		ELSE
 			SELECT format('ALTER SUBSCRIPTION %I ENABLE; -- after a cutover, drop it instead', s.subname)
 			INTO hint
@@ -56,7 +56,7 @@ BEGIN
 			CASE WHEN preloaded AND NOT worker_on
 				 THEN E'ALTER SYSTEM SET idem_inbox.worker = on;\nSELECT pg_reload_conf();' END,
 			format('SELECT %s.idem_maintain();', home));
-	ELSIF ring.overdue > tolerance AND ring.waits_for ~ '^(prepared |transaction|lock )' THEN
+	ELSIF ring.overdue > tolerance AND ring.waits_for ~ '^(prepared |transaction|lock |replication |standby )' THEN
 		status := 'warning';
 		detail := format('The next step is %s overdue and waits for: %s.',
 						 justify_hours(date_trunc('second', ring.overdue)), ring.waits_for);
@@ -64,11 +64,21 @@ BEGIN
 			'SELECT pg_terminate_backend(' ||
 				substring(ring.waits_for FROM '^(?:transaction of|lock held by) pid ([0-9]+)') ||
 				', 60000); -- rolls back that session''s transaction',
-			(SELECT format('ROLLBACK PREPARED %L; -- or COMMIT PREPARED, as its coordinator decided', gid)
+			(SELECT format('ROLLBACK PREPARED %L; -- %sor COMMIT PREPARED, as its coordinator decided', gid,
+						   CASE WHEN database <> current_database() THEN 'in its own database; ' END)
 			 FROM pg_prepared_xacts
 			 WHERE starts_with(ring.waits_for, format('prepared transaction %L,', gid))
 			 LIMIT 1),
-			'SELECT slot_name, active, xmin FROM pg_replication_slots WHERE xmin IS NOT NULL;');
+			(SELECT format('SELECT pg_drop_replication_slot(%L); -- only if its standby is gone for good', slot_name)
+			 FROM pg_replication_slots
+			 WHERE ring.waits_for = 'replication slot ' || slot_name AND NOT active),
+			'SELECT pid, application_name, client_addr FROM pg_stat_replication; -- then end the oldest query on the standby');
+	ELSIF ring.overdue > tolerance AND ring.next_step = 'pack' THEN
+		status := 'warning';
+		detail := format('Maintenance runs, but has had a backlog for %s, so records can outlive their retention.',
+						 justify_hours(date_trunc('second', ring.overdue)));
+		hint := format('DO %L; -- have a scheduled job do the same, or raise maintenance_work_mem',
+					   format($q$BEGIN WHILE %s.idem_maintain() NOT IN ('nothing', 'waiting') LOOP COMMIT; END LOOP; END$q$, home));
 	END IF;
 	RETURN NEXT;
 END
@@ -152,16 +162,16 @@ DECLARE
 	home regnamespace := (SELECT extnamespace FROM pg_extension WHERE extname = 'idem_inbox');
 BEGIN
 	RETURN QUERY EXECUTE format($q$
-		SELECT 'error', 'The inbox is only partly loaded: ' || problem || '. ' || hint, $1
+		SELECT 'error', 'The inbox is only partly restored: ' || problem || '. ' || hint, $1
 		FROM %s.idem_load_problem() WHERE problem IS NOT NULL$q$, home)
-	USING format('SELECT %s.idem_accept_load(); -- only if the load cannot be repeated: messages may be processed twice', home);
+	USING format('SELECT %s.idem_accept_load(); -- only if the restore cannot be repeated: messages may be processed twice', home);
 
 	-- Grants made for version 1.1 lack this function.
 	IF NOT FOUND AND has_function_privilege(home || '.idem_load_warning()', 'EXECUTE') THEN
 		RETURN QUERY EXECUTE format($q$
-			SELECT 'warning', 'A load may have failed: ' || warning || '.', $1
+			SELECT 'warning', 'A restore may have failed: ' || warning || '.', $1
 			FROM %s.idem_load_warning() warning WHERE warning IS NOT NULL$q$, home)
-		USING format('SELECT %s.idem_accept_load(); -- only if the load cannot be repeated', home);
+		USING format('SELECT %s.idem_accept_load(); -- only if the restore cannot be repeated', home);
 	END IF;
 
 	RETURN QUERY
@@ -178,10 +188,24 @@ BEGIN
 			   ON r.srrelid = c.oid
 		WHERE e.extname = 'idem_inbox'
 		HAVING count(r.srrelid) NOT IN (0, count(*));
+
+	RETURN QUERY
+		SELECT 'warning',
+			   format('Subscription %I has not finished copying %s. Do not cut over yet.', s.subname,
+					  string_agg(c.relname, ', ' ORDER BY c.relname)),
+			   'SELECT * FROM pg_stat_subscription_stats; -- if the copy fails, see the log; '
+			   'on the publisher, the role needs idem_grant(role, ''replication'')'
+		FROM pg_extension e
+			 JOIN pg_class c ON c.oid = ANY (e.extconfig)
+			 JOIN pg_subscription_rel r ON r.srrelid = c.oid AND r.srsubstate NOT IN ('s', 'r')
+			 JOIN pg_subscription s ON s.oid = r.srsubid
+			 JOIN pg_database d ON d.oid = s.subdbid AND d.datname = current_database()
+		WHERE e.extname = 'idem_inbox'
+		GROUP BY s.subname;
 END
 $$;
 COMMENT ON FUNCTION idem_health_ring() IS
-'for idem_health(): tables that are missing or in conflict after a load';
+'for idem_health(): tables that are missing or in conflict after a load, or on a subscriber';
 REVOKE ALL ON FUNCTION idem_health_ring() FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_health_ring() TO pg_monitor;
 

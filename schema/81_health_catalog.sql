@@ -82,6 +82,7 @@ AS $$
 							 WHEN 'idem_note_load' THEN 'A'
 							 WHEN 'idem_note_truncate' THEN 'A'
 							 WHEN 'idem_replace_ring' THEN 'A'
+							 WHEN 'idem_separate_decisions' THEN 'A'
 						 END::"char") installed(mode)
 	WHERE e.extname = 'idem_inbox' AND t.tgenabled <> installed.mode AND t.tgenabled <> 'A'
 $$;
@@ -96,7 +97,7 @@ CREATE FUNCTION idem_health_publications()
 	SET search_path = pg_catalog, pg_temp
 AS $$
 	WITH member AS (
-		SELECT p.pubname, c.oid::regclass::text AS relation, c.relreplident,
+		SELECT p.pubname, c.oid::regclass::text AS relation, c.relname, c.relreplident,
 			   EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisprimary) AS has_key,
 			   p.pubinsert AND p.pubupdate AND p.pubdelete AND p.pubtruncate AS all_operations,
 			   p.puballtables OR n.oid IS NOT NULL OR r.oid IS NOT NULL AS published,
@@ -113,7 +114,8 @@ AS $$
 			   string_agg(relation, ', ' ORDER BY relation) FILTER (WHERE filtered) AS filtered
 		FROM member
 		GROUP BY pubname, all_operations
-		HAVING bool_or(published)
+		-- The outbox alone is for change data capture, not for a copy of the inbox.
+		HAVING bool_or(published AND relname <> 'idem_outbox')
 	)
 	SELECT 'warning', format('Publication %I lacks %s.', pubname, missing),
 		   format('ALTER PUBLICATION %I ADD TABLE %s; -- then refresh its subscriptions', pubname, missing)

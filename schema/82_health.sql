@@ -18,7 +18,7 @@ BEGIN
 		('retention', NULL),
 		('indexes', 'All indexes are present and valid.'),
 		('triggers', 'All triggers are enabled.'),
-		('ring', 'No load is incomplete or in conflict.'),
+		('ring', 'No restore is incomplete or in conflict.'),
 		('version', NULL),
 		('publications', 'No publication contains only part of the inbox.'),
 		('privileges', 'Only the owner and superusers may write to the tables.'),

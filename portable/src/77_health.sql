@@ -12,6 +12,9 @@ RETURNS SETOF record LANGUAGE plpgsql AS $$
 DECLARE
 	subscription name := @schema@._idem_subscription();
 	started timestamptz := (SELECT max(started_at) FROM @schema@.idem_sweep);
+	period interval := (@schema@._idem_settings()).retention / 10;
+	catch_up text := format('DO %L; -- schedule this',
+		'BEGIN WHILE @schema@.idem_maintain() = ''expired'' LOOP COMMIT; END LOOP; END');
 BEGIN
 	IF subscription IS NOT NULL THEN
 		RETURN QUERY
@@ -21,10 +24,14 @@ BEGIN
 		FROM pg_subscription
 		WHERE subname = subscription AND subdbid = (SELECT oid FROM pg_database WHERE datname = current_database());
 	-- A sweep is due ten times per retention period; allow for a daily job.
-	ELSIF started IS NULL OR now() - started > (@schema@._idem_settings()).retention / 10 + '25 hours' THEN
+	ELSIF started IS NULL OR now() - started > period + '25 hours' THEN
 		RETURN QUERY SELECT 'warning',
 			coalesce('The last sweep started at ' || date_trunc('second', started) || '.', 'Maintenance has never run.'),
-			'SELECT @schema@.idem_maintain(); -- schedule this, repeated while it returns expired';
+			catch_up;
+	ELSIF now() - started > greatest(period, '10 min') AND EXISTS (SELECT FROM @schema@.idem_sweep WHERE next_block < end_block) THEN
+		RETURN QUERY SELECT 'warning',
+			format('The sweep that started at %s has not finished, so records can outlive their retention.', date_trunc('second', started)),
+			catch_up;
 	END IF;
 END $$;
 
@@ -65,23 +72,33 @@ RETURNS SETOF record LANGUAGE sql AS $$
 			   n.oid IS NULL AND (r.prqual IS NOT NULL OR r.prattrs IS NOT NULL) AS filtered
 		FROM pg_publication p CROSS JOIN unnest(@schema@._idem_tables()) t(relation)
 			 LEFT JOIN pg_publication_namespace n ON (n.pnpubid, n.pnnspid) = (p.oid, '@schema@'::regnamespace)
-			 LEFT JOIN pg_publication_rel r ON (r.prpubid, r.prrelid) = (p.oid, t.relation))
+			 LEFT JOIN pg_publication_rel r ON (r.prpubid, r.prrelid) = (p.oid, t.relation)),
+	-- The outbox alone is for change data capture, not for a copy of the inbox.
+	copy AS (
+		SELECT * FROM member
+		WHERE pubname IN (SELECT pubname FROM member WHERE published AND relation <> '@schema@.idem_outbox'::regclass))
 	SELECT 'warning', format('Publication %I lacks %s.', pubname, relation),
 		   format('ALTER PUBLICATION %I ADD TABLE %s; -- then refresh its subscriptions', pubname, relation)
-	FROM member WHERE NOT published AND pubname IN (SELECT pubname FROM member WHERE published)
+	FROM copy WHERE NOT published
 	UNION
 	SELECT 'warning', format('Publication %I has a row filter or column list on %s.', pubname, relation),
 		   format('ALTER PUBLICATION %I DROP TABLE %s; -- then add it whole', pubname, relation)
-	FROM member WHERE filtered
+	FROM copy WHERE filtered
 	UNION
 	SELECT 'warning', format('Publication %I does not publish all operations.', pubname),
 		   format('ALTER PUBLICATION %I SET (publish = %L);', pubname, 'insert, update, delete, truncate')
-	FROM member WHERE published AND NOT all_operations
+	FROM copy WHERE NOT all_operations
 	UNION
 	SELECT 'warning', format('Table %s has not been copied from the publisher.', srrelid::regclass),
-		   'SELECT * FROM pg_stat_subscription_stats; -- if the copy fails, the log says why'
+		   'SELECT * FROM pg_stat_subscription_stats; -- if the copy fails, see the log; '
+		   'on the publisher, the role needs idem_grant(role, ''replication'')'
 	FROM pg_subscription_rel WHERE srrelid = ANY (@schema@._idem_tables()) AND srsubstate NOT IN ('s', 'r')
 	  AND @schema@._idem_subscription() IS NOT NULL
+	UNION
+	SELECT 'warning', format('Subscription %I copies part of the inbox, but not %s.', subname, relation),
+		   format('ALTER SUBSCRIPTION %I REFRESH PUBLICATION; -- after adding it on the publisher', subname)
+	FROM @schema@._idem_subscription() subname, unnest(@schema@._idem_tables()) relation
+	WHERE subname IS NOT NULL AND relation NOT IN (SELECT srrelid FROM pg_subscription_rel)
 $$;
 
 CREATE OR REPLACE FUNCTION @schema@._idem_health_privileges(OUT status text, OUT detail text, OUT hint text)

@@ -68,7 +68,7 @@ idem_check_load(const char *name, int32 id)
 		if (problem != NULL)
 			ereport(ERROR,
 					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-					 errmsg("the inbox is only partly loaded: %s", problem),
+					 errmsg("the inbox is only partly restored: %s", problem),
 					 errdetail("Messages could be processed twice or dropped as duplicates."),
 					 errhint(LOAD_HINT)));
 	}

@@ -113,7 +113,7 @@ write_policy(Relation table, const IdemManifestEntry *consumer)
 	(void) idem_update_row(table, &consumer->row->t_self, columns, values, isnull, false);
 	CacheInvalidateRelcache(table);
 	ereport(LOG,
-			(errmsg("consumer \"%s\" takes over the longer retention of loaded data",
+			(errmsg("consumer \"%s\" takes over the longer retention of restored data",
 					consumer->name)));
 }
 

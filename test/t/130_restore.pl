@@ -54,11 +54,12 @@ is($node->safe_psql('maintained', $retention), '14 days|default', 'and stored');
 
 # The manual's query summarizes source and copy.
 my $manual = slurp_file("$FindBin::RealBin/../../docs/backup.md");
-my ($compare) = $manual =~ /^(SELECT 'records'.*?;)$/ms;
+my ($compare) = $manual =~ /^(SELECT kind, count.*?;)$/ms;
 $node->safe_psql('postgres', q{SELECT idem_claim_position('s', 5, 'c')});
 copy_to('compared');
-is($node->safe_psql($_, $compare), "positions|c|5\nquarantine||0\nrecords|c|20\nunsent||0", "$_: summary")
-  foreach qw(postgres compared);
+my $summary = $node->safe_psql('postgres', $compare);
+like($summary, qr/^positions\|1\|-?\d+\nrecords\|20\|-?\d+$/, 'summary');
+is($node->safe_psql('compared', $compare), $summary, 'the copy has the same');
 
 # Rewinding one schema.
 $node->safe_psql('postgres', 'CREATE TABLE work AS SELECT 1 AS done');

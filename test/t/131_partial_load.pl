@@ -119,7 +119,7 @@ like($errors, qr/must be owner of extension/, 'only the owner may accept it');
 is(target(q{BEGIN; SELECT idem_accept_load(), idem_seen('x', 'other'); ROLLBACK;}, deliver('other')),
 	"t|f\n55000", 'an acceptance can be rolled back');
 is(target('SELECT idem_accept_load(); SELECT idem_accept_load();', $problem, $health),
-	"t\nf\n\nok|No load is incomplete or in conflict.", 'it is accepted once');
+	"t\nf\n\nok|No restore is incomplete or in conflict.", 'it is accepted once');
 is($session->query_safe(deliver(qw(other c long))), 'duplicate|claimed|claimed', 'ids decide from then on');
 $session->quit;
 is(target(pass_days_sql(), deliver(qw(other c long)), 'SELECT count(paused) FROM idem_generation'),
