@@ -75,6 +75,9 @@ public static partial class Inbox
             $"{prefix}idem_claim_many($1, $2, ARRAY(SELECT {prefix}idem_fingerprint(c) FROM unnest($3) c), $4)",
             [Sql.Value(ids), Sql.Text(first.Consumer), Sql.Value(contents), Sql.Interval(first.MaxWait)], first.MaxWait, cancellation);
 
+        var guarded = outcomes.Count(outcome => outcome == Outcome.Claimed) > 1;
+        if (guarded)
+            await CommitGuard.SetAsync(connection, cancellation);
         var errors = new Dictionary<string, Exception>();
         for (var i = 0; i < ids.Length; i++)
         {
@@ -89,6 +92,7 @@ public static partial class Inbox
             catch (Exception error)
                 when (!cancellation.IsCancellationRequested && connection.State == System.Data.ConnectionState.Open)
             {
+                ClaimTransaction.EnsureOpen(transaction);
                 errors.Add(ids[i], error);
                 await transaction.RollbackAsync(Savepoint, cancellation);
                 await transaction.ReleaseAsync(Savepoint, cancellation);
@@ -96,6 +100,8 @@ public static partial class Inbox
                     [Sql.Text(ids[i]), Sql.Text(first.Consumer)], cancellation);
             }
         }
+        if (guarded)
+            await CommitGuard.RemoveAsync(connection, cancellation);
         await connection.FinishAsync(first.Schema, cancellation);
         await transaction.CommitAsync(cancellation);
 

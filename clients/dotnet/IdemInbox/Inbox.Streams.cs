@@ -46,12 +46,24 @@ public static partial class Inbox
         var outcomes = await connection.OutcomesAsync($"{Sql.Prefix(first.Schema)}idem_claim_positions($1, $2, $3, $4, $5)",
             [Sql.Text(first.Stream), Sql.Value(claims.Select(claim => claim.Position).ToArray()),
                 Sql.Text(first.Consumer), Sql.Bigint(first.After), Sql.Interval(first.MaxWait)], first.MaxWait, cancellation);
-        for (var i = 0; i < outcomes.Length; i++)
-            if (outcomes[i] == Outcome.Claimed)
-            {
-                await work(connection, i);
-                ClaimTransaction.EnsureOpen(transaction);
-            }
+        var guarded = outcomes.Count(outcome => outcome == Outcome.Claimed) > 1;
+        if (guarded)
+            await CommitGuard.SetAsync(connection, cancellation);
+        try
+        {
+            for (var i = 0; i < outcomes.Length; i++)
+                if (outcomes[i] == Outcome.Claimed)
+                {
+                    await work(connection, i);
+                    ClaimTransaction.EnsureOpen(transaction);
+                }
+        }
+        catch (PostgresException error) when (CommitGuard.WasTriggered(error))
+        {
+            throw ClaimTransaction.Ended();
+        }
+        if (guarded)
+            await CommitGuard.RemoveAsync(connection, cancellation);
         await (outcomes.Contains(Outcome.Claimed)
             ? ClaimTransaction.FinishAsync(connection, first.Schema, commit: true, cancellation)
             : transaction.CommitAsync(cancellation));
