@@ -52,8 +52,8 @@ public sealed class ClaimOutbox
         PublishOrParkAsync(publish, cancellation);
 
     /// <summary>
-    /// Returns the committed messages in order, for a framework that publishes them itself. Those of a stream's earlier
-    /// positions come first, and those that are parked or behind a parked one are left out.
+    /// Returns the committed messages in order, for a framework that publishes them itself. Those that are parked or
+    /// behind a parked one are left out. Those of a stream's earlier positions come first, about 100 at a time.
     /// </summary>
     public async Task<IReadOnlyList<UnsentMessage>> GetUnsentAsync(CancellationToken cancellation = default)
     {
@@ -78,23 +78,30 @@ public sealed class ClaimOutbox
     {
         try
         {
-            if (!await InboxFeature.Sending.IsAvailableAsync(connection, claim.Schema, CancellationToken.None))
-                return false;
-            if (await UnsentMessage.FailAsync(connection, claim.Schema, id, error))
-                return true;
-            OutboxSweep.Remember(connection, claim.Schema, claim.Consumer, $"{claim.MessageId}");
+            return await InboxFeature.Sending.IsAvailableAsync(connection, claim.Schema, CancellationToken.None)
+                && await UnsentMessage.FailAsync(connection, claim.Schema, id, error);
         }
         catch (Exception failure) when (failure is NpgsqlException or InvalidOperationException)
         {
-            // The caller goes on to report the publisher's error, which this one would hide.
+            return false;       // the caller reports the publisher's error, which this one would hide
         }
-        return false;
     }
 
     // Returns the error of a message that it parked.
     internal async Task<Exception?> PublishOrParkAsync(UnsentMessagePublisher publish, CancellationToken cancellation)
     {
-        var messages = await GetUnsentAsync(cancellation);
+        while (await GetUnsentAsync(cancellation) is [.., var last] messages)
+        {
+            var parked = await PublishEachAsync(messages, publish, cancellation);
+            if (parked != null || last.IncomingId == $"{claim.MessageId}")
+                return parked;
+        }
+        return null;
+    }
+
+    private async Task<Exception?> PublishEachAsync(
+        IReadOnlyList<UnsentMessage> messages, UnsentMessagePublisher publish, CancellationToken cancellation)
+    {
         var published = 0;
         try
         {

@@ -14,16 +14,13 @@ internal sealed class OutboxSweep(
 
     private const int Size = 100;
 
-    // A sweep with an age of zero repeats what failed in this process without waiting for the schedule, as in 1.2.
+    // A sweep with an age of zero repeats what this process failed to sweep without waiting for the schedule, as in 1.2.
     private static readonly RecentKeys<(string Database, string? Schema, string Consumer, string Id)> Failed = new(1000);
 
     private readonly Stopwatch running = Stopwatch.StartNew();
     private readonly List<Exception> errors = [];
     private readonly HashSet<string> failedIds = [];
     private int total;
-
-    public static void Remember(NpgsqlConnection connection, string? schema, string consumer, string incomingId) =>
-        Failed.Add((connection.ConnectionString, schema, consumer, incomingId));
 
     public async Task<int> RunAsync(TimeSpan olderThan, ConsumerLog? log)
     {
@@ -76,6 +73,8 @@ internal sealed class OutboxSweep(
         }
     }
 
+    private void Remember(UnsentMessage message) => Failed.Add((connection.ConnectionString, schema, consumer, message.IncomingId));
+
     // After a failure, the later messages of the same sequence wait, to keep their order.
     private async Task<int> PublishAsync(IEnumerable<UnsentMessage> messages, Func<UnsentMessage, string> sequence)
     {
@@ -93,13 +92,13 @@ internal sealed class OutboxSweep(
             foreach (var message in messages)
             {
                 if (stopped.Contains(sequence(message)))
-                    Remember(connection, schema, consumer, message.IncomingId);
+                    Remember(message);
                 else if (await TryPublishAsync(message) is { } error)
                 {
                     stopped.Add(sequence(message));
                     await DeleteAsync();
                     if (!await UnsentMessage.FailAsync(connection, schema, message.Id, error))
-                        Remember(connection, schema, consumer, message.IncomingId);
+                        Remember(message);
                 }
                 else
                 {
