@@ -69,7 +69,7 @@ class Outbox(Base[Db, Tx]):
                 await delete()
                 raise_if_no_verdict(error)
                 held.add(group)
-                parked = tx is None and await self._record(new_id, key, error)
+                parked = tx is None and await self._record(new_id, error)
                 progress.failures[key] = Result("ack" if parked else "retry", error=error)
             else:
                 confirmed.append(new_id)
@@ -80,22 +80,17 @@ class Outbox(Base[Db, Tx]):
                 await delete()
         await delete()
 
-    async def _record(self, new_id: str, key: str, error: Exception) -> bool:
+    async def _record(self, new_id: str, error: Exception) -> bool:
         """Returns whether the outgoing message is parked now."""
         again = not isinstance(error, InvalidMessage)
         rows = await self._if_available(
             "idem_unsent_fail", self._sql.unsent_fail, new_id, describe(error), again)
-        if again:
-            _memory.note_unpublished((self._consumer, key))
         return not again and rows is not None
 
     async def _unsent(self, keys: list[str], stream: str | None) -> Rows:
-        # A position's rows begin with those of all earlier positions.
-        rows = await self._if_available("idem_unsent_ready", self._sql.unsent_ready, stream,
-                                        keys if stream is None else keys[-1:], self._consumer)
-        if rows is None:
-            return await self._statement(self._sql.unsent, stream, keys, self._consumer)
-        return rows
+        values = (stream, keys, self._consumer)
+        rows = await self._if_available("idem_unsent_ready", self._sql.unsent_ready, *values)
+        return await self._statement(self._sql.unsent, *values) if rows is None else rows
 
     async def _publish_for(self, messages: Sequence[Message | Position]) -> dict[str, Result]:
         """Publishes what these processed messages have sent. Returns the failures by id."""
@@ -105,7 +100,11 @@ class Outbox(Base[Db, Tx]):
         stream = messages[0].stream if isinstance(messages[0], Position) else None
         progress = Progress()
         try:
-            await self._publish_rows(await self._unsent(keys, stream), progress)
+            while rows := await self._unsent(keys, stream):
+                await self._publish_rows(rows, progress)
+                # A stream's backlog comes first, a part at a time.
+                if stream is None or progress.failures or rows[-1][4] == keys[-1]:
+                    break
         except Exception as error:
             return dict.fromkeys(keys, retry(error))
         if stream is None or not progress.failures:
@@ -118,15 +117,17 @@ class Outbox(Base[Db, Tx]):
         if self._publish is None:
             raise UsageError("the inbox has no publish callback")
         progress = Progress()
-        # An age of zero asks for everything now, including what this process has failed to
-        # publish before, which the schedule would delay.
+        # An age of zero asks for everything now, including what this process's earlier sweeps
+        # failed to publish, which the schedule would delay.
         overdue = [] if older_than else _memory.take_unpublished(self._consumer)
         if await self._sweep_due(older_than, progress):
             await self._sweep_overdue(overdue, progress)
         else:
             await self._sweep_locked(older_than, progress)
         for key, failure in progress.failures.items():
-            if failure.verdict == "ack":
+            if failure.verdict == "retry":
+                _memory.note_unpublished((self._consumer, key))
+            else:
                 log.error("consumer %a, message %.200a: an outgoing message was parked",
                           self._consumer, key, exc_info=failure.error)
         for failure in progress.failures.values():

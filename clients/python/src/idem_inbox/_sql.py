@@ -62,9 +62,12 @@ class Statements:
 
         self.send = f"SELECT {s}idem_send(%s::text, %s::bytea, %s::text::jsonb, {key})::text"
         self.can_send_null = "SELECT to_regproc(%s::text || 'idem_unsent_take') IS NOT NULL"
+        # Each position's rows begin with those of earlier positions, so drop the repetitions.
         self.unsent, self.unsent_ready = (
-            f"SELECT {outgoing}, %s::text FROM unnest(%s::text[]) WITH ORDINALITY m (id, n),"
-            f" {s}{function}(m.id, %s::text) WITH ORDINALITY o ORDER BY m.n, o.ordinality"
+            f"SELECT {outgoing}, %s::text FROM (SELECT DISTINCT ON (u.id) u.*, m.n"
+            " FROM unnest(%s::text[]) WITH ORDINALITY m (id, n),"
+            f" {s}{function}(m.id, %s::text) WITH ORDINALITY u"
+            " ORDER BY u.id, m.n) o ORDER BY o.n, o.ordinality"
             for function in ("idem_unsent", "idem_unsent_ready"))
         self.unsent_next = (f"SELECT {outgoing}, NULL FROM {s}idem_unsent_next"
                             "(%s::text, %s::int, %s::interval) o")
