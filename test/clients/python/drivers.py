@@ -48,6 +48,7 @@ class Driver:
             except StopIteration as end:
                 return end.value
             raise AssertionError("suspended")
+        call.__signature__ = inspect.signature(function)
         return call
 
     def sleep(self, seconds):

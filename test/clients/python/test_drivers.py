@@ -142,3 +142,31 @@ def test_django_migration_and_test_cases():
     subprocess.run([sys.executable, "-m", "django", "test", "--noinput", "shop.cases"], check=True,
                    cwd=Path(__file__).parent,
                    env=os.environ | {"DJANGO_SETTINGS_MODULE": "shop.settings"})
+
+
+@pytest.mark.parametrize("edition", ["extension", "portable"])
+def test_an_inbox_off_the_search_path_is_not_shadowed(edition):
+    with psycopg.connect(dbname=edition, options="-c search_path=public") as connection:
+        def inboxes():
+            return connection.execute(
+                "SELECT count(*) FROM pg_proc WHERE proname = 'idem_version'").fetchone()[0]
+
+        assert inboxes() == 1
+        install(connection)
+        assert inboxes() == 1
+        if edition == "portable":
+            install(connection, "second")
+            with pytest.raises(psycopg.errors.InvalidSchemaName, match="several inboxes"):
+                install(connection)
+        connection.rollback()
+
+
+def test_installing_runs_no_function_of_another_role(inbox_database):
+    notices = []
+    inbox_database.add_notice_handler(lambda notice: notices.append(notice.message_primary))
+    inbox_database.execute("""
+        DROP SCHEMA public CASCADE; CREATE SCHEMA public; CREATE SCHEMA theirs;
+        CREATE FUNCTION theirs.idem_version() RETURNS text RETURN (1 / (random() * 0))::text;
+        ALTER FUNCTION theirs.idem_version() OWNER TO app""")
+    install(inbox_database)
+    assert notices[-1] == "the inbox in schema theirs was not updated"

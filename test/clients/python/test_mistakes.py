@@ -1,6 +1,8 @@
 """A mistake in a callback raises UsageError, and is not held against the message."""
 import django.db
+import psycopg_pool
 import pytest
+import sqlalchemy.orm
 
 from callbacks import nothing
 from drivers import Async, Django, resolved
@@ -68,3 +70,19 @@ def test_only_a_boolean_says_whether_an_effect_was_done(driver, inbox, world):
         with pytest.raises(UsageError, match="was_done"):
             driver.run(inbox.act(Message("a"), driver.callback(nothing),
                                  was_done=driver.callback(was_done)))
+
+
+def test_a_database_of_the_wrong_type_is_refused_at_once(driver):
+    others = [sqlalchemy.create_engine("sqlite://"), sqlalchemy.orm.Session(), None]
+    if not isinstance(driver, Django):
+        others.append("dbname=shop")
+    if isinstance(driver, Async):
+        others += [sqlalchemy.orm.sessionmaker(), psycopg_pool.ConnectionPool(open=False)]
+    for database in others:
+        with pytest.raises(UsageError, match="this inbox takes"):
+            driver.kind(database, "c")
+
+
+def test_a_message_of_the_wrong_type(driver, inbox):
+    with pytest.raises(UsageError, match="Message"):
+        driver.run(inbox.process({"id": "a"}, driver.callback(nothing)))
