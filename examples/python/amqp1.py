@@ -7,7 +7,7 @@ The address, which serves as the consumer's name, is that of a queue, such as
 /amq/queue/orders on RabbitMQ 3, or the queue's name on Azure Service Bus.
 
 The broker locks a message for the one who receives it, until that accepts it,
-rejects it (for the dead letters) or is gone: then it is delivered again.
+releases it or is gone. In the last two cases it is delivered again.
 """
 import os
 import sys
@@ -15,17 +15,20 @@ import sys
 import psycopg
 from idem_inbox import Message
 from idem_inbox.psycopg import Inbox
-from proton import Delivery
+from proton import Delivery, Timeout
 from proton.utils import BlockingConnection
 
-from bookstore import report, reserve
+from bookstore import reserve
 
-SETTLEMENTS = {"ack": Delivery.ACCEPTED, "retry": Delivery.RELEASED, "dead": Delivery.REJECTED}
 address = sys.argv[1]
-inbox = Inbox(psycopg.connect(), address, fingerprint="json", store_dead=False)
+inbox = Inbox(psycopg.connect(), address, fingerprint="json")
 receiver = BlockingConnection(os.environ["AMQP1_URL"]).create_receiver(address)
 while True:
-    received = receiver.receive(timeout=None)
+    inbox.run_due(reserve(address))
+    try:
+        received = receiver.receive(timeout=1)
+    except Timeout:
+        continue
     try:
         message_id = received.id
     except UnicodeDecodeError:
@@ -34,5 +37,4 @@ while True:
     body = received.body if isinstance(received.body, bytes | memoryview) else (
         str(received.body).encode())
     result = inbox.process(Message(message_id, body), reserve(address))
-    report(result)
-    receiver.settle(SETTLEMENTS[result.verdict])
+    receiver.settle(Delivery.RELEASED if result.verdict == "retry" else Delivery.ACCEPTED)

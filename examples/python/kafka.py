@@ -24,13 +24,15 @@ from confluent_kafka import Message as Record
 from idem_inbox import Message, Position
 from idem_inbox.psycopg import Inbox
 
-from bookstore import report, reserve
+from bookstore import reserve
 
 parser = argparse.ArgumentParser()
 parser.add_argument("topic")
 parser.add_argument("--positions", metavar="TOPIC_ID", help="store one offset per partition")
 parser.add_argument("--from-beginning", action="store_true",
                     help="with --positions: read from the oldest offset, skipping duplicates")
+parser.add_argument("--attempts", type=int,
+                    help="with --positions: skip a message after so many tries, not 5 minutes")
 options = parser.parse_args()
 if options.positions == "" or (options.from_beginning and not options.positions):
     parser.error("--positions TOPIC_ID is required")
@@ -38,15 +40,13 @@ topic = options.topic
 database = psycopg.connect("", autocommit=True)
 # A consumer that freezes inside a transaction would block the partition's next owner.
 database.execute("SET idle_in_transaction_session_timeout = '5min'")
-inbox = Inbox(database, topic, fingerprint="json", max_wait=1)
+inbox = Inbox(database, topic, fingerprint="json", max_wait=1, attempts=options.attempts)
 previous: dict[int, int | None] = {}  # by partition: the offset before the next message
 
 
 def process(message: Message | Position) -> bool:
     """Returns whether the partition can move on. Dead letters go to idem_attention."""
-    result = inbox.process(message, reserve(topic))
-    report(result)
-    return result.verdict != "retry"
+    return inbox.process(message, reserve(topic)).verdict != "retry"
 
 
 def read_again(partition: int, offset: int) -> None:
@@ -88,7 +88,7 @@ def on_assign(_broker: Consumer, partitions: list[TopicPartition]) -> None:
             # A mistyped TOPIC_ID or a switch from ids would process everything twice.
             sys.exit(f"the group has read up to offset {committed}, but stream "
                      f"{stream(assigned.partition)} has no position: set one with "
-                     "idem_claim_position(), or pass --from-beginning to process everything")
+                     "idem_import_position(), or pass --from-beginning to process everything")
     broker.assign(partitions)
 
 
@@ -124,6 +124,7 @@ else:
     broker.subscribe([topic])
 handle = handle_by_position if options.positions else handle_by_id
 while True:
+    inbox.run_due(reserve(topic))
     received = broker.poll(1)
     if received is None:
         continue

@@ -80,8 +80,6 @@ broker.confirm_delivery()
 broker.basic_qos(prefetch_count=20)
 for delivery, properties, body in broker.consume(queue):
     result = inbox.act(Message(properties.message_id, body), send, was_done=was_sent, lease=LEASE)
-    if result.error:
-        print(ascii(properties.message_id), ascii(result.error), file=sys.stderr)
     if result.verdict == "dead":
         broker.basic_reject(delivery.delivery_tag, requeue=False)
         continue

@@ -10,13 +10,15 @@ connection.  MQTT has no message ids, so the messages are CloudEvents.
 import json
 import os
 import sys
+import threading
+import time
 
 import psycopg
 from idem_inbox import Message
 from idem_inbox.psycopg import Inbox
 from paho.mqtt.client import Client, MQTTMessage
 
-from bookstore import report, reserve
+from bookstore import reserve
 
 topic = sys.argv[1]
 inbox = Inbox(psycopg.connect(), topic, fingerprint="json")
@@ -35,10 +37,15 @@ def event_id(body: bytes) -> str | None:
 
 def on_message(_broker: Client, _userdata: object, message: MQTTMessage) -> None:
     """Acknowledged when this returns (by paho-mqtt before 1.6, already now)."""
-    result = inbox.process(Message(event_id(message.payload), message.payload), reserve(topic))
-    report(result)
-    if result.verdict == "retry":
-        sys.exit("MQTT redelivers only after reconnecting")
+    received = Message(event_id(message.payload), message.payload)
+    while inbox.process(received, reserve(topic)).verdict == "retry":
+        pass  # MQTT would redeliver only after reconnecting
+
+
+def retry_dead_letters() -> None:
+    while True:
+        inbox.run_due(reserve(topic))
+        time.sleep(1)
 
 
 broker = Client(client_id=topic, clean_session=False)
@@ -46,4 +53,5 @@ broker = Client(client_id=topic, clean_session=False)
 broker.on_connect = lambda *_: broker.subscribe(topic, qos=1)
 broker.on_message = on_message
 broker.connect(os.environ["MQTT_HOST"], int(os.environ["MQTT_PORT"]))
+threading.Thread(target=retry_dead_letters, daemon=True).start()
 broker.loop_forever()

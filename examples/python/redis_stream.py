@@ -16,19 +16,16 @@ import redis
 from idem_inbox import Message
 from idem_inbox.psycopg import Inbox
 
-from bookstore import report, reserve
+from bookstore import reserve
 
 stream, name = sys.argv[1:]
 IDLE = 1000  # milliseconds after which an entry's reader counts as dead
-inbox = Inbox(psycopg.connect(), stream, fingerprint="json", store_dead=False)
+inbox = Inbox(psycopg.connect(), stream, fingerprint="json")
 broker = redis.Redis.from_url(os.environ["REDIS_URL"])
 
 
 def handle(entry_id: bytes, entry: dict[bytes, bytes]) -> None:
     result = inbox.process(Message(entry.get(b"message_id"), entry.get(b"body")), reserve(stream))
-    report(result)
-    if result.verdict == "dead":
-        broker.xadd(stream + ".dead", entry)
     if result.verdict != "retry":
         broker.xack(stream, stream, entry_id)
 
@@ -39,6 +36,7 @@ except redis.ResponseError as error:
     if not str(error).startswith("BUSYGROUP"):
         raise
 while True:
+    inbox.run_due(reserve(stream))
     # first what the dead have left behind, then what is new
     left_behind = broker.xautoclaim(stream, stream, name, IDLE, count=20)[1]
     new = broker.xreadgroup(stream, name, {stream: ">"}, count=20, block=200)

@@ -21,14 +21,13 @@ def publish(order, body=None, known=True):
 
 
 def dead():
-    return channel.queue_declare(QUEUE + ".dead", passive=True).method.message_count
+    return work.one(
+        "SELECT count(*) FROM idem_attention WHERE consumer = %s AND payload IS NOT NULL")[0]
 
 
 channel = pika.BlockingConnection(pika.URLParameters(os.environ["AMQP_URL"])).channel()
 channel.confirm_delivery()
-channel.queue_declare(QUEUE + ".dead")
-channel.queue_declare(QUEUE, arguments={
-    "x-dead-letter-exchange": "", "x-dead-letter-routing-key": QUEUE + ".dead"})
+channel.queue_declare(QUEUE)
 work = Work(ADDRESS)
 consumer = Consumer(QUEUE, 1, ["/usr/bin/python3", EXAMPLES + "/python/amqp1.py", ADDRESS])
 try:

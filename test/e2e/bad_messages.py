@@ -13,10 +13,10 @@ PYTHON = EXAMPLES + "/python/"
 BOOKSTORE = SANDBOX + "/dotnet/Bookstore/Bookstore.dll"
 # The transport, and the command line before and after the consumer's name.
 CONSUMERS = {
-    "python": (transports.RabbitMq, [PYTHON + "consumer.py"], []),
-    "batch": (transports.RabbitMq, [PYTHON + "batch.py"], []),
+    "python": (transports.RabbitMqWithPackage, [PYTHON + "consumer.py"], []),
+    "batch": (transports.RabbitMqWithPackage, [PYTHON + "batch.py"], []),
     "mail": (transports.Mail, [PYTHON + "mail.py"], []),
-    "node": (transports.RabbitMq, ["node", EXAMPLES + "/node/consumer.js"], []),
+    "node": (transports.RabbitMqWithPackage, ["node", EXAMPLES + "/node/consumer.js"], []),
     "java": (transports.RabbitMq, ["java", "-XX:TieredStopAtLevel=1", "Consumer"], []),
     "c": (transports.RabbitMq, [SANDBOX + "/consumer"], []),
     "shell": (transports.Shell, [EXAMPLES + "/shell/consumer"], []),
@@ -26,8 +26,11 @@ CONSUMERS = {
     "jetstream": (transports.JetStream, ["node", EXAMPLES + "/node/jetstream.js"], []),
     "mqtt": (transports.Mqtt, [PYTHON + "mqtt.py"], []),
     "kafka": (transports.Kafka, [PYTHON + "kafka.py"], []),
-    "kafka-positions": (transports.KafkaPositions, [PYTHON + "kafka.py"], ["--positions", "id"]),
+    "kafka-positions": (transports.KafkaPositions, [PYTHON + "kafka.py"],
+                        ["--positions", "id", "--attempts", "3"]),
 }
+# These exit during an outage. The consumers that use a package wait for its end.
+INLINE = ("java", "c", "shell")
 
 
 def send(transport, messages):
@@ -65,13 +68,23 @@ def check_table(name, transport, consumer):
 
 
 def check_outage(name, transport, consumer):
+    def retries():
+        with open(f"{SANDBOX}/{transport.name}.1.log", "rb") as log:
+            return log.read().count(b": retry (")
+
+    before = retries()
     messages = send(transport, [DURING_OUTAGE])
-    equal(fates(transport, consumer, messages), [[]], f"{name}: an outage dead-letters nothing")
-    ok(consumer.process.poll(), f"{name}: the consumer exits with an error")
+    if name in INLINE:
+        equal(fates(transport, consumer, messages), [[]], f"{name}: an outage dead-letters nothing")
+        ok(consumer.process.poll(), f"{name}: the consumer exits with an error")
+    else:
+        wait_until(lambda: retries() > before, "a logged retry")
+        ok(messages[0].body not in transport.dead_letters() and consumer.process.poll() is None,
+           f"{name}: an outage dead-letters nothing, and the consumer keeps running")
     database.execute("DROP TRIGGER disk_full ON reservation")
     consumer.revive()
     equal(fates(transport, consumer, messages), [[PROCESSED]],
-          f"{name}: the message is processed after a restart")
+          f"{name}: the message is processed afterwards")
 
 
 def check(name):
@@ -93,7 +106,8 @@ def check_batch():
     messages = [build(n, "", DEAD if n in (3, 11) else PROCESSED,
                       {"data": {"title": titles.get(n, "Dune")}}) for n in range(20)]
     database.execute("ALTER TABLE reservation ADD xact xid8 DEFAULT pg_current_xact_id()")
-    with failing_work(database), contextlib.closing(transports.RabbitMq("release")) as transport:
+    with (failing_work(database),
+          contextlib.closing(transports.RabbitMqWithPackage("release")) as transport):
         send(transport, [*messages, messages[7]])
         consumer = Consumer(transport.name, 1, [PYTHON + "batch.py", transport.name])
         try:

@@ -28,6 +28,7 @@ COMMANDS = {
 }
 LANGUAGES = ["python", "batch", "node", "java", "c"]
 SLOW = ["shell"]
+STORING = ["python", "batch", "node"]  # keep dead letters in the database
 BOOKSTORE = SANDBOX + "/dotnet/Bookstore/Bookstore.dll"
 if os.path.exists(BOOKSTORE):
     COMMANDS["dotnet"] = ["dotnet", BOOKSTORE, "dotnet"]
@@ -171,7 +172,7 @@ try:
            BEGIN RAISE 'refused at the commit' USING ERRCODE = 'check_violation'; END $$;
            CREATE CONSTRAINT TRIGGER refused AFTER INSERT ON reservation DEFERRABLE INITIALLY DEFERRED
                FOR EACH ROW WHEN (NEW.order_id = 0) EXECUTE FUNCTION refuse()""")
-    refused = len(COMMANDS) - 1  # a mail needs no reservation
+    rejected = 4 * (len(COMMANDS) - len(STORING)) - 1  # a mail needs no reservation
     before = database.execute("SELECT count(*) FROM reservation").fetchone()[0]
     channel = pika.BlockingConnection(pika.URLParameters(os.environ["AMQP_URL"])).channel()
     for exchange, names in EXCHANGES.items():
@@ -191,11 +192,15 @@ try:
         for consumer in consumers:
             consumer.revive()
         left = own_queues()
-        return left.pop("dead-letters") >= 3 * len(COMMANDS) + refused and not any(left.values())
+        return left.pop("dead-letters") >= rejected and not any(left.values())
 
     wait_until(answered, "dead letters", 30)
-    equal({name: n for name, n in own_queues().items() if n}, {"dead-letters": 3 * len(COMMANDS) + refused},
+    equal({name: n for name, n in own_queues().items() if n}, {"dead-letters": rejected},
           "other content, no JSON, no id, refused at the commit: in the dead letters")
+    equal(dict(database.execute(
+        "SELECT consumer, count(*) FROM idem_attention WHERE payload IS NOT NULL"
+        " AND consumer = ANY (%s) GROUP BY 1", [STORING])), dict.fromkeys(STORING, 4),
+        "or, with a package, in the database")
     equal(database.execute(
         "SELECT array_agg(DISTINCT consumer ORDER BY consumer) FROM idem_attention"
         " WHERE reason = 'mismatch' AND consumer = ANY (%s)", [list(COMMANDS)]).fetchone()[0], sorted(COMMANDS),

@@ -63,8 +63,13 @@ try:
     broker.xadd(STREAM, {"message_id": "poison", "body": "{"})
     broker.xadd(STREAM, {"message_id": "latin-1", "body": b'"\xe9"'})
     broker.xadd(STREAM, {"body": messages[0]["body"]})
-    wait_until(lambda: broker.xlen(STREAM + ".dead") >= 4 and drained(), "dead letters", 20)
-    equal(broker.xlen(STREAM + ".dead"), 4, "other content, no JSON, no UTF-8, no id: among the dead")
+
+    def dead():
+        return database.execute("SELECT count(*) FROM idem_attention WHERE consumer = %s"
+                                " AND payload IS NOT NULL", (STREAM,)).fetchone()[0]
+
+    wait_until(lambda: dead() >= 4 and drained(), "dead letters", 20)
+    equal(dead(), 4, "other content, no JSON, no UTF-8, no id: among the dead")
     equal(database.execute("SELECT count(*) FROM reservation WHERE consumer = %s",
                            (STREAM,)).fetchone()[0], number, "none of them had an effect")
 finally:

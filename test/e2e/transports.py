@@ -72,6 +72,12 @@ class RabbitMq(Transport):
         super().close()
 
 
+class RabbitMqWithPackage(RabbitMq):
+    """The packages keep dead letters in the database."""
+
+    dead_letters = Transport.dead_letters
+
+
 class Shell(RabbitMq):
     """The id is in the body, so AMQP does not limit its length."""
 
@@ -82,7 +88,7 @@ class Shell(RabbitMq):
         self.channel.basic_publish("", self.name, message.body)
 
 
-class Amqp1(RabbitMq):
+class Amqp1(RabbitMqWithPackage):
     def __init__(self, name):
         super().__init__(name)
         self.consumer = "/amq/queue/" + name
@@ -135,9 +141,6 @@ class Redis(Transport):
     def send(self, message):
         fields = {"message_id": message.id, "body": message.body}
         self.broker.xadd(self.name, {k: v for k, v in fields.items() if v is not None})
-
-    def dead_letters(self):
-        return [entry.get(b"body") for _, entry in self.broker.xrange(self.name + ".dead")]
 
 
 class JetStream(Transport):
