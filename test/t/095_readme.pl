@@ -1,20 +1,15 @@
 # Runs the examples of each Markdown page in order, compares the reference with
-# the catalogs, and checks all links.  A page that does not create the
-# extension starts with it installed.
+# the catalogs, and checks all links.  A page starts as the production checklist
+# leaves a database: the extension is in the schema inbox, which only psql has
+# in its search path, and a claim in autocommit is an error.
 #
 #	```sql	is run in the reader's session; in a second one if its first line is
-#			"-- another session".  "-- → X" at the end of its lines are all
-#			that it prints, in psql's unaligned format.
-#	```text	is what the block before it printed.  Without that, and without
-#			arrows, a block may print what it likes, but no error, no warning.
+#			"-- another session".  IdemManual.pm explains the arrows.
 #	```ini	goes into postgresql.conf, and the server is restarted
 #	```sh	is not run, but every "make TARGET" in it has to be one
-#	```csharp	is part of a program in examples/dotnet, which runs it
-#			(checked for README.md only)
-#	```python, ```ts	in README.md are lines of the package's tested example
 #	```psql	is extracted and run by the test of its subject
 #
-# Where output is shown, "..." stands for anything on that line.
+# PAGES="docs/claims.md ..." checks only those pages.
 #
 # Tags: slow
 
@@ -24,186 +19,25 @@ use warnings;
 use File::Find;
 use FindBin;
 use lib "$FindBin::RealBin/../lib";
+use IdemManual qw(blocks_of start_session run_block end_session);
 use IdemTest;
-use IPC::Run;
 use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
 my $top = "$FindBin::RealBin/../..";
 
-# The blocks of a Markdown file, as [ language, first line's number, text ].
-sub blocks_of
-{
-	my ($file) = @_;
-	my (@blocks, $block);
-	my $number = 0;
-
-	foreach my $line (split /^/, slurp_file("$top/$file"))
-	{
-		$number++;
-		if ($line !~ /^```(\w*)$/)
-		{
-			$block->[2] .= $line if $block;
-		}
-		elsif ($block)
-		{
-			push @blocks, $block;
-			undef $block;
-		}
-		else
-		{
-			$block = [ $1, $number + 1, '' ];
-		}
-	}
-	die "$file: a block does not end" if $block;
-	return @blocks;
-}
-
-# Whether the code is in a program, however far indented there.
-sub is_example
-{
-	my ($where, $code) = @_;
-	my $programs = join '', map { slurp_file($_) } glob("$top/examples/dotnet/*.cs");
-
-	ok(index($programs =~ s/^ +//mgr, $code =~ s/^ +//mgr) >= 0,
-		"$where is in examples/dotnet");
-	return;
-}
-
-# The examples of a file, as hashes:
-#	where	file and line
-#	conf	for postgresql.conf; or
-#	sql, session	to be run, and in which session
-#	output	what that prints; undef: no matter what
-#	terse	the output is made of arrows
-sub examples_of
-{
-	my ($file) = @_;
-	my @examples;
-
-	foreach my $block (blocks_of($file))
-	{
-		my ($language, $line, $text) = @$block;
-		my $where = "$file:$line";
-
-		if ($language eq 'sql')
-		{
-			my @arrows = $text =~ /-- \xe2\x86\x92 (.*)$/mg;
-
-			push @examples,
-			  {
-				where => $where,
-				sql => $text,
-				session => $text =~ /\A-- another session\n/ ? 2 : 1,
-				output => @arrows ? join("\n", @arrows, '') : undef,
-				terse => scalar(@arrows)
-			  };
-		}
-		elsif ($language eq 'ini')
-		{
-			push @examples, { where => $where, conf => $text };
-		}
-		elsif ($language eq 'text')
-		{
-			die "$where: nothing prints this"
-			  if !@examples || !$examples[-1]{sql} || $examples[-1]{output};
-			$examples[-1]{output} = $text;
-		}
-		elsif ($language eq 'csharp')
-		{
-			is_example($where, $text) if $file eq 'README.md';
-		}
-		elsif (my $client = { python => 'python', ts => 'node' }->{$language})
-		{
-			next if $file ne 'README.md';
-			my $example = (blocks_of("clients/$client/README.md"))[0][2];
-
-			is(join('', grep { index($example, $_) < 0 } $text =~ /^ *(.+)$/mg),
-				'', "$where is in the package's example");
-		}
-		elsif ($language !~ /^(sh|psql|js|perl|yaml|dockerfile)$/)
-		{
-			die "$where: what is a block of \"$language\"?";
-		}
-	}
-	return @examples;
-}
-
 #
 # Running the examples
 #
-my $mark = 'the block ends here';
-
-sub start_session
+sub examples_of
 {
-	my ($node, $database) = @_;
-	my %session = (
-		in => '',
-		out => '',
-		timer => IPC::Run::timer($PostgreSQL::Test::Utils::timeout_default));
+	my ($file) = @_;
+	my @blocks = blocks_of($file);
 
-	$session{run} = IPC::Run::start(
-		[ 'psql', '-X', '-q', '-d', $node->connstr($database) ],
-		'<' => \$session{in},
-		'>&' => \$session{out},
-		$session{timer});
-	return \%session;
-}
-
-# run_block SESSION, SQL, TERSE: what psql prints, errors among it; if terse,
-# values and errors alone.
-sub run_block
-{
-	my ($session, $sql, $terse) = @_;
-	my @settings = $terse
-	  ? qw(unaligned on terse) : qw(aligned off default);
-
-	$session->{in} .= sprintf "\\pset format %s\n\\pset tuples_only %s\n"
-	  . "\\set VERBOSITY %s\n", @settings;
-	$session->{out} = '';
-	$session->{in} .= "$sql\n;\n\\echo $mark\n";
-	$session->{timer}->reset;
-	until ($session->{out} =~ s/^\Q$mark\E\n\z//m)
-	{
-		die "psql timed out, or ended, in:\n$sql\nafter:\n$session->{out}"
-		  if $session->{timer}->is_expired || !$session->{run}->pumpable;
-		$session->{run}->pump;
-	}
-	return $session->{out};
-}
-
-sub end_session
-{
-	my ($session) = @_;
-
-	$session->{in} .= "\\q\n";
-	$session->{run}->finish;
-	return;
-}
-
-# Output without what only its alignment makes.
-sub normalized
-{
-	my ($text) = @_;
-
-	$text =~ s/-{3,}/---/g;
-	$text =~ s/[ \t]+/ /g;
-	$text =~ s/^ //mg;
-	$text =~ s/ $//mg;
-	$text =~ s/\n+/\n/g;
-	$text =~ s/^\n//;
-	return $text;
-}
-
-sub is_shown
-{
-	my ($got, $shown, $name) = @_;
-	my $pattern = join '.*?', map { quotemeta } split /\.\.\./,
-	  normalized($shown), -1;
-
-	like(normalized($got), qr/\A$pattern\z/, $name);
-	return;
+	die "$_->{where}: what is a block of \"$_->{language}\"?"
+	  foreach grep { $_->{language} !~ /^(sql|ini|sh|psql|csharp|python|ts|js|perl|yaml|dockerfile)$/ } @blocks;
+	return grep { $_->{language} =~ /^(sql|ini)$/ } @blocks;
 }
 
 sub pg_cron_is_available
@@ -232,7 +66,7 @@ sub configure
 # Installs what the page takes for granted.
 sub prepare_database
 {
-	my ($node, $database, $file, @examples) = @_;
+	my ($node, $database, $file) = @_;
 
 	$node->safe_psql('postgres', "CREATE DATABASE $database");
 	if ($file eq 'docs/portable.md')
@@ -246,9 +80,9 @@ sub prepare_database
 			  . 'cron.use_background_workers = on');
 		$node->safe_psql($database, 'CREATE EXTENSION pg_cron');
 	}
-	elsif (!grep { ($_->{sql} // '') =~ /CREATE EXTENSION .*idem_inbox/ } @examples)
+	elsif ($file ne 'README.md')
 	{
-		$node->safe_psql($database, 'CREATE EXTENSION idem_inbox');
+		$node->safe_psql($database, 'CREATE SCHEMA inbox; CREATE EXTENSION idem_inbox SCHEMA inbox');
 	}
 	return;
 }
@@ -265,42 +99,31 @@ sub run_file
 			# its transactions would make steps wait
 			'autovacuum = off',
 			# what readers get, unlike the other tests
-			'idem_inbox.lone_claim = warning', 'idem_inbox.lease = 5min'
+			'idem_inbox.lone_claim = error', 'idem_inbox.lease = 5min'
 		]);
 	my $database = 'bookstore';
 	my %sessions;
 
-	prepare_database($node, $database, $file, @examples);
+	prepare_database($node, $database, $file);
 	foreach my $example (@examples)
 	{
-		my $where = $example->{where};
-
 	  SKIP:
 		{
-			skip "$where: pg_cron is not installed", 1
-			  if ($example->{conf} // $example->{sql}) =~ /cron/
-			  && !pg_cron_is_available($node);
+			skip "$example->{where}: pg_cron is not installed", 1
+			  if $example->{text} =~ /cron/ && !pg_cron_is_available($node);
 
-			if ($example->{conf})
+			if ($example->{language} eq 'ini')
 			{
 				end_session($_) foreach values %sessions;
 				%sessions = ();
-				configure($node, $example->{conf});
+				configure($node, $example->{text});
 				next;
 			}
 
-			my $session = $sessions{ $example->{session} } //=
-			  start_session($node, $database);
-			my $output = run_block($session, $example->{sql}, $example->{terse});
-
-			if (defined $example->{output})
-			{
-				is_shown($output, $example->{output}, "$where prints this");
-			}
-			else
-			{
-				unlike($output, qr/^(ERROR|FATAL|WARNING)/m, "$where succeeds");
-			}
+			my $which = $example->{text} =~ /\A-- another session\n/ ? 2 : 1;
+			$sessions{$which} //= start_session('psql', '-X', '-d',
+				$node->connstr($database) . " options='-c search_path=public,inbox'");
+			run_block($sessions{$which}, $example);
 		}
 	}
 	end_session($_) foreach values %sessions;
@@ -404,6 +227,20 @@ sub check_reference
 	is(join("\n", sort @shown), join("\n", sort split /\n/, $relations),
 		'the reference lists the views and tables');
 
+	# The columns of the views are promised, and so are those of idem_consumer.
+	my %columns = $section =~ /^\| `(\w+)` \|.*\| (`.*`) \|$/mg;
+	foreach my $row (split /\n/, $node->safe_psql('postgres', qq{
+		SELECT c.relname, string_agg('`' || a.attname || '`', ', ' ORDER BY a.attnum)
+		FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped
+		WHERE (c.relkind = 'v' OR c.relname = 'idem_consumer')
+		  AND c.oid IN (SELECT objid $in_extension AND d.classid = 'pg_class'::regclass)
+		GROUP BY 1}))
+	{
+		my ($name, $names) = split /\|/, $row;
+
+		is($columns{$name}, $names, "the reference lists the columns of $name");
+	}
+
 	my $outcomes = $node->safe_psql('postgres',
 		'SELECT unnest(enum_range(NULL::idem_outcome))');
 	($section) = $readme =~ /^## Outcomes\n(.*?)^## /ms;
@@ -465,20 +302,28 @@ sub check_targets
 	$targets{$_} = 1 foreach $own =~ /([a-z0-9-]+)/g;
 	my @wrong = grep { !$targets{$_} }
 	  prose_of("$top/$file") =~ /`make +([a-z][a-z0-9-]*)/g,
-	  map { $_->[2] =~ /^make +([a-z][a-z0-9-]*)/mg }
-	  grep { $_->[0] eq 'sh' } blocks_of($file);
+	  map { $_->{text} =~ /^make +([a-z][a-z0-9-]*)/mg }
+	  grep { $_->{language} eq 'sh' } blocks_of($file);
 	is(join(' ', @wrong), '', "the make targets in $file exist");
 	return;
 }
 
-foreach my $file (pages())
+foreach my $file ($ENV{PAGES} ? split(' ', $ENV{PAGES}) : pages())
 {
 	check_links($file);
 	check_targets($file);
-	run_file($file);
+	# 097_tutorial.pl runs that one.
+	run_file($file) if $file ne 'docs/tutorial.md';
 }
-is(join(' ', grep { m{^docs/} && index($readme, "($_)") < 0 } pages()),
-	'', 'the README links every page of docs/');
+if ($ENV{PAGES} && $ENV{PAGES} !~ /reference/)
+{
+	done_testing();
+	exit;
+}
+
+my $index = slurp_file("$top/docs/README.md");
+is(join(' ', grep { m{^docs/(?!README)(.*)} && index($index, "($1)") < 0 } pages()),
+	'', 'the index links every page of docs/');
 
 my $node = IdemTest::new_node('reference',
 	preload => 1,
