@@ -17,7 +17,6 @@ MANY = 400
 channel = pika.BlockingConnection(pika.URLParameters(os.environ["AMQP_URL"])).channel()
 database = connect()
 
-
 class Page:
     """A section of docs/migration.md."""
 
@@ -31,12 +30,14 @@ class Page:
         with open(TOP + "/docs/migration.md", encoding="utf-8") as page:
             section = page.read().split(f"\n## {heading}\n")[1].split("\n## ")[0]
         self.blocks = re.findall(r"^```sql\n(.*?)^```", section, re.DOTALL | re.MULTILINE)
+        with open(TOP + "/test/manual/migration.sql", encoding="utf-8") as tables:
+            self.table = tables.read().split(f"\n-- ## {heading}\n")[1].split("\n-- ## ")[0]
 
     def check_table(self):
-        """The page begins with the table, as the old consumer has made it."""
+        """The page's sample table is as the old consumer has made it."""
         database.execute("CREATE DATABASE page")
         with connect(dbname="page") as page:
-            page.execute(self.blocks[0])
+            page.execute(self.table)
             [name] = page.execute(
                 "SELECT oid::regclass::text FROM pg_class WHERE relkind = 'r' AND oid >= 16384").fetchone()
             equal(page.execute(self.COLUMNS, [name]).fetchall(),
@@ -54,7 +55,6 @@ class Page:
         if psql.returncode:
             raise RuntimeError(f"step {step}")
         return output
-
 
 class Messages:
     """Orders, of which a queue gets some twice."""
@@ -74,7 +74,6 @@ class Messages:
         messages = messages + random.sample(messages, len(messages) // 2)
         random.shuffle(messages)
         self.publish(messages)
-
 
 def move(queue, heading, acknowledges_first=False, deduplicates=True):
     page = Page(heading)
@@ -138,7 +137,6 @@ def move(queue, heading, acknowledges_first=False, deduplicates=True):
     equal(work.effects(), (MANY, MANY), f"{queue}: every message was processed once")
     new.kill()
     work.end()
-
 
 move("table.v1", "A plain inbox table")
 move("wolverine.v1", "Wolverine", acknowledges_first=True)

@@ -84,6 +84,9 @@ sub prepare_database
 	{
 		$node->safe_psql($database, 'CREATE SCHEMA inbox; CREATE EXTENSION idem_inbox SCHEMA inbox');
 	}
+
+	my $samples = $file =~ s{^docs/(.*)\.md$}{$top/test/manual/$1.sql}r;
+	$node->safe_psql($database, slurp_file($samples)) if $samples ne $file && -e $samples;
 	return;
 }
 
