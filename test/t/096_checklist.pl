@@ -26,7 +26,8 @@ sub as
 
 $node->safe_psql('postgres', q{
 	CREATE ROLE root LOGIN SUPERUSER;
-	CREATE ROLE master LOGIN CREATEDB CREATEROLE});
+	CREATE ROLE master LOGIN CREATEDB CREATEROLE;
+	GRANT pg_monitor TO master WITH ADMIN OPTION});
 as('master', 'postgres', "CREATE ROLE $_ LOGIN") foreach qw(app ops exporter);
 
 foreach my $edition (qw(portable extension))
