@@ -26,8 +26,10 @@ internal sealed class ContextTransaction : IAsyncDisposable
 
     public NpgsqlConnection Connection => (NpgsqlConnection)context.Database.GetDbConnection();
 
+    // A claim inside another must not become a savepoint, since its COMMIT would end both.
     public static async Task<ContextTransaction> BeginAsync(DbContext context, CancellationToken cancellation) =>
-        new(context, await context.Database.BeginTransactionAsync(cancellation));
+        context.Database.CurrentTransaction == null ? new(context, await context.Database.BeginTransactionAsync(cancellation))
+            : throw new InvalidOperationException(RelationalStrings.TransactionAlreadyStarted);
 
     public async Task<Outcome> ClaimAsync(IClaim claim, CancellationToken cancellation)
     {
@@ -40,7 +42,7 @@ internal sealed class ContextTransaction : IAsyncDisposable
     public void Hold(IClaim? claim) => held = claim;
 
     // Rolls back what the work began and did not commit.
-    public ValueTask EndWorkAsync() => savepoints?.RollBackOpenAsync() ?? default;
+    public ValueTask EndWorkAsync() => savepoints?.EndWorkAsync() ?? default;
 
     public async Task SaveAsync(CancellationToken cancellation)
     {

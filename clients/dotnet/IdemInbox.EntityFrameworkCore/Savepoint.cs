@@ -5,7 +5,7 @@ using Microsoft.EntityFrameworkCore.Storage;
 namespace IdemInbox;
 
 // A savepoint that behaves like a transaction: it rolls back unless it is committed.
-internal sealed class Savepoint(DbTransaction outer) : IDbContextTransaction, IInfrastructure<DbTransaction>
+internal sealed class Savepoint(DbTransaction outer, Action? rolledBack = null) : IDbContextTransaction, IInfrastructure<DbTransaction>
 {
     public Guid TransactionId { get; } = Guid.NewGuid();
 
@@ -41,12 +41,14 @@ internal sealed class Savepoint(DbTransaction outer) : IDbContextTransaction, II
     {
         outer.Rollback(Name);
         Commit();
+        rolledBack?.Invoke();
     }
 
     public async Task RollbackAsync(CancellationToken cancellationToken = default)
     {
         await outer.RollbackAsync(Name, cancellationToken);
         await CommitAsync(cancellationToken);
+        rolledBack?.Invoke();
     }
 
     public void Dispose()

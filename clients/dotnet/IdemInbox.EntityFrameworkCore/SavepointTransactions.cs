@@ -1,13 +1,17 @@
 using System.Data;
 using System.Data.Common;
+using Microsoft.EntityFrameworkCore;
+using Microsoft.EntityFrameworkCore.Infrastructure;
 using Microsoft.EntityFrameworkCore.Storage;
+using Microsoft.Extensions.Logging;
 
 namespace IdemInbox;
 
 // Stands between DbContext.Database and the connection. Under a claim, a transaction becomes a savepoint.
-internal sealed class SavepointTransactions(IRelationalConnection connection)
+internal sealed partial class SavepointTransactions(IRelationalConnection connection, ICurrentDbContext current, ILoggerFactory logs)
     : IRelationalTransactionManager, ITransactionEnlistmentManager
 {
+    private readonly AbandonedChanges rolledBack = new(current.Context);
     private IDbContextTransaction? claimed;
     private Savepoint? latest;
 
@@ -21,9 +25,23 @@ internal sealed class SavepointTransactions(IRelationalConnection connection)
 
     private ITransactionEnlistmentManager Enlistment => (ITransactionEnlistmentManager)connection;
 
-    public void NestIn(IDbContextTransaction? transaction) => (claimed, latest) = (transaction, null);
+    public void NestIn(IDbContextTransaction? transaction)
+    {
+        (claimed, latest) = (transaction, null);
+        rolledBack.Clear();
+        current.Context.SavedChanges -= OnSaved;
+        if (transaction != null)
+            current.Context.SavedChanges += OnSaved;
+    }
 
-    public ValueTask RollBackOpenAsync() => Open?.DisposeAsync() ?? default;
+    // Leaves nothing of a transaction that was not committed, in the database or in the change tracker.
+    public async ValueTask EndWorkAsync()
+    {
+        if (Open is { } savepoint)
+            await savepoint.DisposeAsync();
+        if (rolledBack.Discard() is { Count: > 0 and var count } && logs.CreateLogger(nameof(IdemInbox)) is var log)
+            LogDiscarded(log, count);
+    }
 
     public IDbContextTransaction BeginTransaction() => Nest(IsolationLevel.Unspecified) ?? connection.BeginTransaction();
 
@@ -93,6 +111,12 @@ internal sealed class SavepointTransactions(IRelationalConnection connection)
         var outer = claimed.GetDbTransaction();
         if (level > outer.IsolationLevel)
             throw new InvalidOperationException($"The claim's transaction is {outer.IsolationLevel}; a savepoint cannot be {level}.");
-        return latest = new Savepoint(outer).Begin();
+        var pending = rolledBack.Pending();
+        return latest = new Savepoint(outer, () => rolledBack.AbandonSince(pending)).Begin();
     }
+
+    private void OnSaved(object? sender, SavedChangesEventArgs arguments) => rolledBack.Clear();
+
+    [LoggerMessage(LogLevel.Information, "Changes to {Count} entities were not saved, because the handler rolled their transaction back")]
+    private static partial void LogDiscarded(ILogger log, int count);
 }

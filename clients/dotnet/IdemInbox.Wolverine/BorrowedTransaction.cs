@@ -31,7 +31,7 @@ internal sealed class BorrowedTransaction(DbContext context) : IAsyncDisposable
     public async Task HideAsync()
     {
         if (savepoints != null)
-            await savepoints.RollBackOpenAsync();
+            await savepoints.EndWorkAsync();
         context.Database.AutoTransactionBehavior = AutoTransactionBehavior.Never;
         if (context.Database.CurrentTransaction is { } wrapper)
             await wrapper.DisposeAsync();
