@@ -33,8 +33,12 @@ public static class IdempotencyKeyEndpoints
     }
 
     /// <summary>Returns the connection whose transaction holds this request's key. Do not commit or dispose it.</summary>
-    public static NpgsqlConnection GetInboxConnection(this HttpContext http) => http.Features.Get<Lazy<NpgsqlConnection>>()?.Value
-        ?? throw new InvalidOperationException("This request holds no Idempotency-Key; see RequireIdempotencyKey().");
+    public static NpgsqlConnection GetInboxConnection(this HttpContext http) => HeldKeyOf(http).Connection;
+
+    /// <summary>
+    /// Returns the outbox of this request's key. Its messages commit with the response; see <see cref="IdempotencyKeyOptions.Publisher"/>.
+    /// </summary>
+    public static ClaimOutbox GetInboxOutbox(this HttpContext http) => HeldKeyOf(http).Outbox;
 
     // Starts from what the application set with services.Configure<IdempotencyKeyOptions>().
     internal static IdempotencyKeyOptions OptionsFor(string? route, IServiceProvider services, Action<IdempotencyKeyOptions>? configure)
@@ -45,6 +49,9 @@ public static class IdempotencyKeyEndpoints
         return options;
     }
 
+    private static HeldKey HeldKeyOf(HttpContext http) => http.Features.Get<Lazy<HeldKey>>()?.Value
+        ?? throw new InvalidOperationException("This request holds no Idempotency-Key; see RequireIdempotencyKey().");
+
     private static void Wrap(EndpointBuilder endpoint, Func<HandlerContext?> context, Action<IdempotencyKeyOptions>? configure)
     {
         // An endpoint's own call comes before its group's, and wins. So does a controller's attribute.
@@ -52,10 +59,11 @@ public static class IdempotencyKeyEndpoints
             || endpoint.Metadata.OfType<ControllerActionDescriptor>().Any(
                 action => action.EndpointMetadata.OfType<RequireIdempotencyKeyAttribute>().Any()))
             return;
-        var options = OptionsFor(
-            (endpoint as RouteEndpointBuilder)?.RoutePattern.RawText ?? endpoint.DisplayName, endpoint.ApplicationServices, configure);
+        var attribute = endpoint.Metadata.OfType<RequireIdempotencyKeyAttribute>().LastOrDefault();
+        var options = OptionsFor((endpoint as RouteEndpointBuilder)?.RoutePattern.RawText ?? endpoint.DisplayName,
+            endpoint.ApplicationServices, attribute == null ? configure : configure + attribute.Configure);
         endpoint.Metadata.Add(options);
-        var idempotent = new IdempotentEndpoint(new(context), options);
+        var idempotent = new IdempotentEndpoint(new(() => attribute?.Context is { } type ? new(type) : context()), options);
         endpoint.RequestDelegate = http => idempotent.InvokeAsync(http, handler);
     }
 }

@@ -22,6 +22,15 @@ public sealed class IdempotencyKeyOptions
     /// <summary>The consumer's name. The default is "http" and the route, so changing the route forgets its keys.</summary>
     public string? Consumer { get; set; }
 
+    /// <inheritdoc cref="IdemInbox.UnsavedChanges"/>
+    public UnsavedChanges UnsavedChanges { get; set; } = UnsavedChanges.Auto;
+
+    /// <summary>
+    /// Returns the callback that publishes the messages of <see cref="IdempotencyKeyEndpoints.GetInboxOutbox"/> after the
+    /// commit. If it fails, the error is logged and the response stands. Without it, they wait for the consumer's sweeper.
+    /// </summary>
+    public Func<IServiceProvider, UnsentMessagePublisher>? Publisher { get; set; }
+
     private static string? AuthenticatedUser(HttpContext http) =>
         http.User.Identities.Where(identity => identity.IsAuthenticated).SelectMany(identity => identity.Claims)
             .FirstOrDefault(claim => claim.Type is ClaimTypes.NameIdentifier or "sub") is { Value: not "" } user

@@ -8,6 +8,9 @@ using Npgsql;
 
 namespace IdemInbox;
 
+// What a handler can work on while its request holds the key.
+internal sealed record HeldKey(NpgsqlConnection Connection, ClaimOutbox Outbox);
+
 // Claims the key, runs the handler, commits, and only then responds.
 internal sealed partial class IdempotentEndpoint(Lazy<HandlerContext?> handlerContext, IdempotencyKeyOptions options)
 {
@@ -33,7 +36,7 @@ internal sealed partial class IdempotentEndpoint(Lazy<HandlerContext?> handlerCo
         {
             outcome = await ProcessAsync(http, context, claim, async connection =>
             {
-                var offered = new Lazy<NpgsqlConnection>(() => connection);
+                var offered = new Lazy<HeldKey>(() => new(connection, new(connection, claim)));
                 http.Features.Set(offered);
                 response = await ResponseBuffer.CaptureAsync(http, handler);
                 // ASP.NET Core stops writing without an error when the client leaves; never store half a body.
@@ -51,9 +54,11 @@ internal sealed partial class IdempotentEndpoint(Lazy<HandlerContext?> handlerCo
         }
         finally
         {
-            http.Features.Set<Lazy<NpgsqlConnection>>(null);
+            http.Features.Set<Lazy<HeldKey>>(null);
         }
 
+        if (options.Publisher != null && outcome is Outcome.Claimed or Outcome.Duplicate)
+            await PublishAsync(http, context, claim, options.Publisher);
         switch (outcome)
         {
             case Outcome.Claimed:
@@ -85,25 +90,23 @@ internal sealed partial class IdempotentEndpoint(Lazy<HandlerContext?> handlerCo
         };
     }
 
-    private static async Task<Outcome> ProcessAsync(
+    private async Task<Outcome> ProcessAsync(
         HttpContext http, DbContext? context, Claim claim, Func<NpgsqlConnection, Task<CapturedResponse>> work)
     {
         if (context == null)
             return await DataSource(http).ProcessAsync(
                 claim, async connection => await StoreAsync(http, connection, claim, await work(connection)), http.RequestAborted);
-        var saved = false;
-        void OnSaving(object? sender, SavingChangesEventArgs arguments) => saved = true;
-        context.SavingChanges += OnSaving;
+        using var changes = new HandlerChanges(context, options.UnsavedChanges);
         try
         {
             return await new SingleTry(context).ExecuteAsync(() => InboxOfDbContext.ProcessOnceAsync(context, claim, async transaction =>
             {
                 var response = await work(transaction.Connection);
                 await transaction.EndWorkAsync();
-                if (!saved && HasExplicitChanges(context))
+                if (changes.MustSave())
                     await transaction.SaveAsync(http.RequestAborted);
-                else if (!saved && context.ChangeTracker.HasChanges())
-                    LogUnsaved(Log(http), claim.Consumer);
+                if (changes.Dropped.Count > 0)
+                    LogUnsaved(Log(http), claim.Consumer, changes.Dropped);
                 await StoreAsync(http, transaction.Connection, claim, response);
             }, http.RequestAborted));
         }
@@ -112,21 +115,23 @@ internal sealed partial class IdempotentEndpoint(Lazy<HandlerContext?> handlerCo
             context.ChangeTracker.Clear();      // later middleware must not save a failed request's changes
             throw;
         }
-        finally
-        {
-            context.SavingChanges -= OnSaving;
-        }
     }
 
-    // A handler that calls Add(), Update() or Remove() and never saves relies on the commit to do so.
-    // An assignment to a property shows no such intent: it may only shape the response.
-    private static bool HasExplicitChanges(DbContext context)
+    // The work has committed, so a failure here must not look like a failed request.
+    private static async Task PublishAsync(
+        HttpContext http, DbContext? context, Claim claim, Func<IServiceProvider, UnsentMessagePublisher> publisher)
     {
-        var detects = context.ChangeTracker.AutoDetectChangesEnabled;
-        context.ChangeTracker.AutoDetectChangesEnabled = false;
-        var changed = context.ChangeTracker.HasChanges();
-        context.ChangeTracker.AutoDetectChangesEnabled = detects;
-        return changed;
+        Task Publish(NpgsqlConnection connection) =>
+            new ClaimOutbox(connection, claim).PublishAsync(publisher(http.RequestServices), http.RequestAborted);
+        try
+        {
+            await using var own = context == null ? await DataSource(http).OpenConnectionAsync(http.RequestAborted) : null;
+            await (own != null ? Publish(own) : InboxOfDbContext.WithConnectionAsync(context!, Publish, http.RequestAborted));
+        }
+        catch (Exception error)
+        {
+            LogUnsent(Log(http), claim.Consumer, error);
+        }
     }
 
     // A response over idem_inbox.max_result must not undo the work: every retry would fail the same way.
@@ -169,8 +174,12 @@ internal sealed partial class IdempotentEndpoint(Lazy<HandlerContext?> handlerCo
     [LoggerMessage(LogLevel.Warning, "A response of {Consumer} exceeds idem_inbox.max_result; a retry will not get its body")]
     private static partial void LogTooLarge(ILogger log, string consumer);
 
-    [LoggerMessage(LogLevel.Warning, "{Consumer} changed entities without calling SaveChanges(); the changes were not saved")]
-    private static partial void LogUnsaved(ILogger log, string consumer);
+    [LoggerMessage(LogLevel.Warning, "{Consumer} left changes to {Entities} that were not saved; " +
+        "to keep them, call SaveChanges() or set IdempotencyKeyOptions.UnsavedChanges")]
+    private static partial void LogUnsaved(ILogger log, string consumer, IEnumerable<string> entities);
+
+    [LoggerMessage(LogLevel.Warning, "A message of {Consumer} was not published, and waits for that consumer's sweeper")]
+    private static partial void LogUnsent(ILogger log, string consumer, Exception error);
 
     [LoggerMessage(LogLevel.Warning,
         "{Consumer} did not use its key's transaction; call GetInboxConnection() or RequireIdempotencyKey<TContext>()")]

@@ -8,8 +8,7 @@ using Microsoft.AspNetCore.Routing;
 namespace IdemInbox;
 
 /// <summary>
-/// RequireIdempotencyKey() for a controller or one of its actions.
-/// Like any MVC filter, it has no effect on a minimal API's handler. Set the other options with
+/// RequireIdempotencyKey() for a controller, an action or a minimal API's handler. Set the other options with
 /// <c>services.Configure&lt;IdempotencyKeyOptions&gt;()</c>.
 /// </summary>
 [AttributeUsage(AttributeTargets.Class | AttributeTargets.Method)]
@@ -17,11 +16,17 @@ public sealed class RequireIdempotencyKeyAttribute : Attribute, IAsyncResourceFi
 {
     private readonly ConditionalWeakTable<ActionDescriptor, IdempotentEndpoint> endpoints = [];
 
+    /// <summary>Requires the header.</summary>
+    public RequireIdempotencyKeyAttribute() => AttributedHandlers.Watch();
+
     /// <summary>The DbContext's type, if the action reaches it through other services.</summary>
     public Type? Context { get; set; }
 
     /// <inheritdoc cref="IdempotencyKeyOptions.Consumer"/>
     public string? Consumer { get; set; }
+
+    /// <inheritdoc cref="IdempotencyKeyOptions.UnsavedChanges"/>
+    public UnsavedChanges UnsavedChanges { get; set; }
 
     /// <inheritdoc/>
     public Task OnResourceExecutionAsync(ResourceExecutingContext context, ResourceExecutionDelegate next)
@@ -30,14 +35,23 @@ public sealed class RequireIdempotencyKeyAttribute : Attribute, IAsyncResourceFi
         if (!context.IsEffectivePolicy(this))
             return next();
         var http = context.HttpContext;
-        var endpoint = endpoints.GetValue(context.ActionDescriptor, action => new(
-            new(() => Context == null ? HandlerContext.Find([action], action.DisplayName) : new(Context)),
-            IdempotencyKeyEndpoints.OptionsFor((http.GetEndpoint() as RouteEndpoint)?.RoutePattern.RawText ?? action.DisplayName,
-                http.RequestServices, options => options.Consumer = Consumer ?? options.Consumer)));
+        var endpoint = endpoints.GetValue(context.ActionDescriptor, action =>
+            CreateEndpoint([action], action.DisplayName, (http.GetEndpoint() as RouteEndpoint)?.RoutePattern.RawText, http.RequestServices));
         return endpoint.InvokeAsync(http, async _ =>
         {
             if (await next() is { Exception: { } error, ExceptionHandled: false })
                 ExceptionDispatchInfo.Throw(error);
         });
+    }
+
+    internal IdempotentEndpoint CreateEndpoint(IEnumerable<object> metadata, string? name, string? route, IServiceProvider services) => new(
+        new(() => Context == null ? HandlerContext.Find(metadata, name) : new(Context)),
+        IdempotencyKeyEndpoints.OptionsFor(route ?? name, services, Configure));
+
+    internal void Configure(IdempotencyKeyOptions options)
+    {
+        options.Consumer = Consumer ?? options.Consumer;
+        if (UnsavedChanges != default)
+            options.UnsavedChanges = UnsavedChanges;
     }
 }

@@ -108,10 +108,18 @@ public abstract class HttpTests(Edition edition) : EditionTests(edition), IAsync
             await context.SaveChangesAsync();
             await respond(http);
         });
+        app.MapPost("/lambda", [RequireIdempotencyKey] (Reservation order, BookstoreContext context) => context.Add(order).Entity);
+        app.MapPost("/method", Attributed);
+        group.MapPost("/both", Attributed);
+        app.MapPost("/short", Attributed).ShortCircuit();
         app.MapControllers().RequireIdempotencyKey();
         app.MapGroup("/opt-in").MapControllers();
         await app.StartAsync();
     }
+
+    [RequireIdempotencyKey(Context = typeof(BookstoreContext))]
+    static Reservation Attributed(HttpContext http, Reservation order) =>
+        http.RequestServices.GetRequiredService<BookstoreContext>().Add(order).Entity;
 
     public ValueTask DisposeAsync()
     {
@@ -145,6 +153,9 @@ public abstract class HttpTests(Edition edition) : EditionTests(edition), IAsync
     [InlineData("/npgsql", 200)]
     [InlineData("/ef", 200)]
     [InlineData("/indirect", 200)]
+    [InlineData("/lambda", 200)]
+    [InlineData("/method", 200)]
+    [InlineData("/both", 200)]
     [InlineData("/controller", 201)]
     [InlineData("/class", 201)]
     [InlineData("/opt-in/class", 201)]
@@ -193,6 +204,7 @@ public abstract class HttpTests(Edition edition) : EditionTests(edition), IAsync
             await Expect(400, Post("/ef", key));
         await Expect(500, Post("/outside"));
         await Expect(500, Post("/factory"));
+        await Expect(500, Post("/short"));
         await Expect(200, Http.GetAsync(app.Urls.Single() + "/any"));
         Assert.Empty(await Orders());
     }
@@ -310,21 +322,6 @@ public abstract class HttpTests(Edition edition) : EditionTests(edition), IAsync
         Assert.Equal("/orders/1", $"{retry.Headers.Location}");
         Assert.Empty(await Expect(201, Task.FromResult(retry)));
         Assert.Equal("1", await Orders());
-    }
-
-    [Fact]
-    public async Task A_change_that_the_handler_does_not_save_is_not_saved()
-    {
-        work = async (context, order) =>
-        {
-            context.Add(order);
-            await context.SaveChangesAsync();
-            order.Copies = -1;
-        };
-        await Expect(200, Post("/work"));
-        work = async (context, _) => (await context.Reservations.SingleAsync(order => order.Consumer == Name)).Copies = -2;
-        await Expect(200, Post("/work", key: "another"));
-        Assert.Equal(0, await Server.AskAsync($"SELECT copies FROM reservation WHERE consumer = '{Name}'"));
     }
 
     [Fact]

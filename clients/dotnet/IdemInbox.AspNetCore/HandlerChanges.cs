@@ -1,0 +1,166 @@
+using System.Collections;
+using Microsoft.EntityFrameworkCore;
+using Microsoft.EntityFrameworkCore.ChangeTracking;
+using Microsoft.EntityFrameworkCore.Infrastructure;
+using Microsoft.EntityFrameworkCore.Metadata;
+using Microsoft.EntityFrameworkCore.Update;
+
+namespace IdemInbox;
+
+// Watches a handler's saves, and applies UnsavedChanges to what it leaves in its context.
+internal sealed class HandlerChanges : IDisposable
+{
+    private readonly DbContext context;
+    private readonly UnsavedChanges policy;
+    private readonly AbandonedChanges failed;
+    private readonly HashSet<object> collections = new(ReferenceEqualityComparer.Instance);
+    private bool tried, saving, written;
+
+    public HandlerChanges(DbContext context, UnsavedChanges policy)
+    {
+        (this.context, this.policy, failed) = (context, policy, new(context));
+        if (policy != UnsavedChanges.Auto)
+            return;
+        context.SavingChanges += OnSaving;
+        context.SavedChanges += OnSaved;
+        context.SaveChangesFailed += OnFailed;
+        context.ChangeTracker.Tracked += OnTracked;
+    }
+
+    // The entity types with changes that are not saved.
+    public SortedSet<string> Dropped { get; } = new(StringComparer.Ordinal);
+
+    // Call it once the handler has returned. It takes out of the context what must not be saved.
+    public bool MustSave()
+    {
+        Dispose();
+        if (policy == UnsavedChanges.Discard)
+        {
+            context.ChangeTracker.Entries().Where(entry => entry.State != EntityState.Unchanged).ToList().ForEach(Drop);
+            return false;
+        }
+        if (!tried)
+            return true;
+        if (saving)
+            failed.AbandonSince(null);      // an interceptor threw, which raises no event
+        failed.Discard().Where(_ => !written).ToList().ForEach(Drop);
+        UndoAssignments();
+        return context.ChangeTracker.HasChanges();
+    }
+
+    public void Dispose()
+    {
+        context.SavingChanges -= OnSaving;
+        context.SavedChanges -= OnSaved;
+        context.SaveChangesFailed -= OnFailed;
+        context.ChangeTracker.Tracked -= OnTracked;
+    }
+
+    private void OnSaving(object? sender, SavingChangesEventArgs arguments) => (tried, saving, written) = (true, true, false);
+
+    private void OnSaved(object? sender, SavedChangesEventArgs arguments)
+    {
+        (saving, written) = (false, true);
+        failed.Clear();
+        if (!arguments.AcceptAllChangesOnSuccess)
+            failed.AbandonSince(null);      // still tracked as changes, and must not be written twice
+        Entries().ForEach(NoteCollections);
+    }
+
+    private void OnFailed(object? sender, SaveChangesFailedEventArgs arguments)
+    {
+        saving = false;
+        failed.AbandonSince(null);
+    }
+
+    private void OnTracked(object? sender, EntityTrackedEventArgs arguments) => NoteCollections(arguments.Entry.Metadata, arguments.Entry.Entity);
+
+    private void NoteCollections(IUpdateEntry entry) => NoteCollections(entry.EntityType, entry.ToEntityEntry().Entity);
+
+    // A removal from one of these is a change. Replacing one is an assignment.
+    private void NoteCollections(IEntityType type, object entity)
+    {
+        foreach (var navigation in NavigationsOf(type).Where(navigation => navigation.IsCollection))
+            if (navigation.GetGetter().GetClrValue(entity) is { } collection)
+                collections.Add(collection);
+    }
+
+    private void UndoAssignments()
+    {
+        // Keys and navigations come first, because change detection would act on them: "line.Order = null" deletes the line.
+        var detects = context.ChangeTracker.AutoDetectChangesEnabled;
+        context.ChangeTracker.AutoDetectChangesEnabled = false;
+        var entries = Entries().FindAll(entry => entry.EntityState is EntityState.Unchanged or EntityState.Modified && !IsUpdated(entry));
+        try
+        {
+            entries.FindAll(HasSnapshot).ForEach(RestoreRelationships);
+        }
+        finally
+        {
+            context.ChangeTracker.AutoDetectChangesEnabled = detects;
+        }
+        if (detects)
+            context.ChangeTracker.DetectChanges();
+        foreach (var entry in entries.Where(entry => entry.EntityState == EntityState.Modified).Select(entry => entry.ToEntityEntry()))
+        {
+            // A foreign key that has changed by now belongs to an addition or a removal.
+            foreach (var member in entry.ModifiedMembers().Where(member => member.Metadata is not IProperty property || !property.IsForeignKey()))
+            {
+                member.Revert();
+                Drop(entry);
+            }
+        }
+    }
+
+    private void RestoreRelationships(IUpdateEntry tracked)
+    {
+        var entry = tracked.ToEntityEntry();
+        foreach (var key in entry.Properties.Where(property => property.Metadata.IsKey() || property.Metadata.IsForeignKey()))
+            if (!key.IsModified && !IsOriginal(key) && key.Metadata.FieldInfo is { } field)
+            {
+                field.SetValue(entry.Entity, key.OriginalValue);    // EF Core refuses to set a key
+                Drop(entry);
+            }
+        foreach (var navigation in NavigationsOf(entry.Metadata))
+        {
+            var (before, now) = (tracked.GetRelationshipSnapshotValue(navigation), navigation.GetGetter().GetClrValue(entry.Entity));
+            if (before == null || before == now || (navigation.IsCollection && !WasReplaced(before, now)))
+                continue;
+            entry.Navigation(navigation).CurrentValue = navigation.IsCollection ? Rebuild(navigation, before) : before;
+            Drop(entry);
+        }
+    }
+
+    private bool WasReplaced(object before, object? now) =>
+        (now == null || !collections.Contains(now)) && Items(before).Except(Items(now), ReferenceEqualityComparer.Instance).Any();
+
+    private static object Rebuild(INavigationBase navigation, object items)
+    {
+        var accessor = navigation.GetCollectionAccessor()!;
+        var collection = accessor.Create();
+        foreach (var item in Items(items))
+            accessor.AddStandalone(collection, item);
+        return collection;
+    }
+
+    // Update() also marks the properties that have not changed, which change detection never does.
+    private static bool IsUpdated(IUpdateEntry entry) =>
+        entry.EntityState == EntityState.Modified && HasSnapshot(entry)
+        && entry.ToEntityEntry().AllProperties().Any(property => property.IsModified && IsOriginal(property));
+
+    // An entity that announces its changes need not keep its original values.
+    private static bool HasSnapshot(IUpdateEntry entry) => entry.EntityType.GetChangeTrackingStrategy() == ChangeTrackingStrategy.Snapshot;
+
+    private static bool IsOriginal(PropertyEntry property) =>
+        property.Metadata.GetValueComparer().Equals(property.CurrentValue, property.OriginalValue);
+
+    private static IEnumerable<object> Items(object? collection) => (collection as IEnumerable)?.Cast<object>() ?? [];
+
+    private static IEnumerable<INavigationBase> NavigationsOf(IEntityType type) =>
+        type.GetNavigations().Concat<INavigationBase>(type.GetSkipNavigations()).Where(navigation => !navigation.IsShadowProperty());
+
+    // Unlike ChangeTracker.Entries(), this detects no changes, and shows what each navigation held when they were last detected.
+    private List<IUpdateEntry> Entries() => [.. context.GetService<IUpdateAdapterFactory>().Create().Entries];
+
+    private void Drop(EntityEntry entry) => Dropped.Add(entry.Metadata.DisplayName());
+}

@@ -1,0 +1,17 @@
+namespace IdemInbox;
+
+/// <summary>What happens to the changes that a handler leaves in its DbContext. Those that are not saved are logged.</summary>
+public enum UnsavedChanges
+{
+    /// <summary>
+    /// Saves them if the handler never called SaveChanges(). Otherwise saves what it added, removed or passed to Update()
+    /// afterwards, but neither an assignment, which may only shape the response, nor the changes of a save that failed.
+    /// </summary>
+    Auto = 1,
+
+    /// <summary>Saves them all.</summary>
+    Save,
+
+    /// <summary>Saves none. The handler must call SaveChanges().</summary>
+    Discard,
+}
