@@ -1,6 +1,4 @@
 using Microsoft.EntityFrameworkCore;
-using Wolverine.Configuration;
-using Wolverine.Persistence.Durability;
 using Wolverine.Runtime;
 
 namespace IdemInbox;
@@ -19,16 +17,11 @@ internal sealed class HandlerScope(DbContext database, MessageContext? messages)
 
     private DbContext Database => database;
 
-    private MessageContext? Messages => messages;
-
-    // Wolverine's EF Core middleware then collects domain events, saves and commits, after FinishAsync().
-    // The property is read by name, because WolverineFx.EntityFrameworkCore is optional.
-    private bool IsInWolverinesOutbox =>
-        messages?.Transaction is { } outbox and not MessageContext && outbox.GetType().GetProperty("DbContext")?.GetValue(outbox) == database;
+    private OutgoingEnvelopes? Outgoing { get; } = messages == null ? null : new(messages);
 
     public async Task<Outcome> BeginAsync(Claim? claim, HandlerScope? invokedBy, CancellationToken cancellation)
     {
-        if (messages != null && invokedBy != null && await JoinAsync(invokedBy, cancellation))
+        if (Outgoing != null && invokedBy != null && await JoinAsync(invokedBy, cancellation))
             return Outcome.Claimed;
         own = await ContextTransaction.BeginAsync(database, cancellation);
         if (claim == null)
@@ -46,9 +39,10 @@ internal sealed class HandlerScope(DbContext database, MessageContext? messages)
         await CloseAsync();
         if (borrowed != null)
             await borrowed.HideAsync();
-        else if (IsInWolverinesOutbox)
+        else if (Outgoing?.AreInOutboxOf(database) == true)
             await own!.FinishAsync(cancellation);
-        else
+        // A claim that committed before the other transaction failed would make the retry a duplicate.
+        else if (Outgoing?.AreInAnotherOutbox(database) != true)
             await CommitAsync(cancellation);
     }
 
@@ -57,7 +51,7 @@ internal sealed class HandlerScope(DbContext database, MessageContext? messages)
         if (borrowed != null)
         {
             await borrowed.CommitAsync(cancellation);
-            await HandOverAsync(messages!, caller!.Messages!);
+            await Outgoing!.HandOverAsync(caller!.Outgoing!);
         }
         else if (own != null && database.Database.CurrentTransaction != null)
             await CommitAsync(cancellation);
@@ -80,23 +74,11 @@ internal sealed class HandlerScope(DbContext database, MessageContext? messages)
         }
     }
 
-    // Wolverine would send an invoked handler's messages as it returns, before the caller's commit.
-    private static async Task HandOverAsync(MessageContext from, MessageContext to)
-    {
-        if (from.Transaction is MessageContext && to.Transaction is { } outbox and not MessageContext)
-            foreach (var envelope in from.Outstanding)
-                if (from.Runtime.Endpoints.EndpointFor(envelope.Destination!)?.Mode == EndpointMode.Durable)
-                    await outbox.PersistAsync(envelope);
-        from.EnlistInOutbox(from);
-        await from.EnlistInOutboxAsync(to);     // copies them
-        await from.ClearAllAsync();
-    }
-
     private async Task<bool> JoinAsync(HandlerScope other, CancellationToken cancellation)
     {
         await other.turn.WaitAsync(cancellation);
         caller = other;
-        if (!other.closed && other.Messages != null && BorrowedTransaction.CanShare(other.Database, database))
+        if (!other.closed && other.Outgoing != null && BorrowedTransaction.CanShare(other.Database, database))
         {
             borrowed = new(database);
             await borrowed.BeginAsync(other.Database, cancellation);
@@ -118,9 +100,13 @@ internal sealed class HandlerScope(DbContext database, MessageContext? messages)
     private async Task CommitAsync(CancellationToken cancellation)
     {
         await own!.SaveAsync(cancellation);
+        if (Outgoing != null)
+            await Outgoing.BeforeCommitAsync(database);
         await own.CommitAsync(cancellation);
         trace?.Record(Outcome.Claimed);
         await EndOwnAsync();
+        if (Outgoing != null)
+            await Outgoing.AfterCommitAsync();
     }
 
     private ValueTask EndOwnAsync()

@@ -20,6 +20,10 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
 
     public record Reservation(string Consumer, string Plan);
 
+    public record Relay(string Consumer, string Plan);
+
+    public record Entry(string Consumer, string Plan);
+
     public record Confirmation(string Consumer);
 
     [Table("reservation"), PrimaryKey(nameof(Consumer), nameof(OrderId))]
@@ -31,6 +35,11 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
     }
 
     public class Shop(DbContextOptions<Shop> options) : DbContext(options)
+    {
+        public DbSet<Row> Rows => Set<Row>();
+    }
+
+    public class Ledger(DbContextOptions<Ledger> options) : DbContext(options)
     {
         public DbSet<Row> Rows => Set<Row>();
     }
@@ -58,10 +67,31 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
             var row = orders.Add(new Row { Consumer = order.Consumer, OrderId = 1 });
             if (order.Plan.Contains("event"))
                 row.Events.Add(new Confirmation(order.Consumer));
+            if (order.Plan.Contains("nested"))
+                await bus.InvokeAsync(new Relay(order.Consumer, "invoke, return"));
             Task Invoke() => bus.InvokeAsync(new Reservation(order.Consumer, order.Plan));
             if (order.Plan.Contains("invoke"))
                 await (order.Plan.Contains("twice") ? Task.WhenAll(Invoke(), Invoke()) : Invoke());
             failures.Once(order.Plan, "outer fails");
+        }
+
+        public static void Handle(Entry entry, Ledger ledger, Failures failures)
+        {
+            ledger.Add(new Row { Consumer = entry.Consumer, OrderId = 1 });
+            ledger.SavingChanges += (_, _) => failures.Once(entry.Plan, "save fails");
+        }
+
+        // It takes no DbContext, so Wolverine's EF Core middleware skips it.
+        public static async Task<Confirmation?> Handle(Relay relay, IMessageBus bus, Failures failures)
+        {
+            if (relay.Plan.Contains("invoke"))
+                await bus.InvokeAsync(new Reservation(relay.Consumer, relay.Plan));
+            if (relay.Plan.Contains("nested"))
+                await bus.InvokeAsync(new Relay(relay.Consumer, "invoke, return"));
+            if (relay.Plan.Contains("schedule"))
+                await bus.ScheduleAsync(new Confirmation(relay.Consumer), TimeSpan.FromMilliseconds(500));
+            failures.Once(relay.Plan, "outer fails");
+            return relay.Plan.Contains("return") ? new(relay.Consumer) : null;
         }
 
         public static async Task<Confirmation> Handle(Reservation reservation, Shop shop, Failures failures)
@@ -73,7 +103,7 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
         }
     }
 
-    async Task<IHost> StartAsync(TestQueue input, TestQueue output, string setup)
+    async Task<IHost> StartAsync(TestQueue input, TestQueue output, string setup, Type? incoming = null)
     {
         var builder = Host.CreateEmptyApplicationBuilder(null);
         builder.Services.AddSingleton<Failures>().AddScoped<Repository>().AddIdemInbox(options => options.Schema = Edition.Schema);
@@ -81,13 +111,21 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
         {
             options.Discovery.DisableConventionalDiscovery().IncludeType(typeof(Handlers));
             options.Durability.Mode = DurabilityMode.Solo;
+            options.Durability.ScheduledJobFirstExecution = options.Durability.ScheduledJobPollingTime = TimeSpan.FromMilliseconds(200);
             options.UseRabbitMq(TestQueue.Broker.Uri);
-            options.ListenToRabbitQueue(input.Name).ProcessInline().DefaultIncomingMessage<Order>();
+            options.ListenToRabbitQueue(input.Name).ProcessInline().DefaultIncomingMessage(incoming ?? typeof(Order));
             var confirmations = options.PublishMessage<Confirmation>().ToRabbitQueue(output.Name);
             options.UseIdemInbox<Shop>();
             options.OnException<FormatException>().RetryWithCooldown(TimeSpan.Zero, TimeSpan.Zero);
+            options.Services.AddDbContext<Ledger>(ledger => ledger.UseNpgsql(Server.Name), optionsLifetime: ServiceLifetime.Singleton);
             if (setup == "pool")
                 options.Services.AddDbContextPool<Shop>(shop => shop.UseNpgsql(Server.Name));
+            else if (setup == "store only")
+            {
+                confirmations.UseDurableOutbox();
+                options.PersistMessagesWithPostgresql(Server.Name, "wolverine");
+                options.Services.AddDbContext<Shop>(shop => shop.UseNpgsql(Server.Name));
+            }
             else if (setup == "plain")
                 options.Services.AddDbContext<Shop>(shop => shop.UseNpgsql(Server.Name), optionsLifetime: ServiceLifetime.Singleton);
             else
@@ -134,6 +172,66 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
         await Wait.UntilAsync(async () => (await output.CountAsync()).Item1 >= 5);
         await host.StopAsync();
         Assert.Equal(5u, (await output.CountAsync()).Item1);
+    }
+
+    [Theory]
+    [InlineData("outbox", typeof(Relay))]
+    [InlineData("store only", typeof(Relay))]
+    [InlineData("outbox", typeof(Order))]
+    public async Task A_handler_without_a_context_stores_each_message_once_with_the_claim(string setup, Type incoming)
+    {
+        await using var input = await TestQueue.CreateAsync();
+        await using var output = await TestQueue.CreateAsync();
+        using var host = await StartAsync(input, output, setup, incoming);
+        // A sequence counts the attempts that are rolled back, too. A transaction with a claim has locked the inbox's tables.
+        await Server.AskAsync($"""
+            CREATE SEQUENCE outside;
+            CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
+                PERFORM nextval('outside') WHERE NOT EXISTS (SELECT FROM pg_locks JOIN pg_class c ON c.oid = relation
+                    WHERE pid = pg_backend_pid() AND relnamespace = '{Edition.Quoted}'::regnamespace);
+                RETURN NEW;
+            END$$;
+            CREATE TRIGGER noted BEFORE INSERT ON wolverine.wolverine_outgoing_envelopes FOR EACH ROW EXECUTE FUNCTION note();
+            """);
+        var sent = 0u;
+        async Task Expect(uint messages, string plan)
+        {
+            var id = Guid.NewGuid();
+            for (var copy = 0; copy < 2; copy++)
+                await input.PublishAsync($"{id}", $$"""{"Consumer": "{{id}}", "Plan": "{{plan}}"}""");
+            sent += messages;
+            await Wait.UntilAsync(async () => (await output.CountAsync()).Item1 >= sent || await StoredOutside());
+            Assert.False(await StoredOutside(), plan);
+        }
+        async Task<bool> StoredOutside() => await Server.AskAsync("SELECT is_called FROM outside") is true;
+        try
+        {
+            await Expect(2, "nested");
+            if (incoming == typeof(Relay))
+            {
+                await Expect(1, "return");
+                await Expect(1, "invoke");
+                await Expect(2, "invoke, return, outer fails");
+                await Server.AskAsync("DROP TRIGGER noted ON wolverine.wolverine_outgoing_envelopes");    // it is stored again when due
+                await Expect(2, "schedule, return");
+            }
+        }
+        finally
+        {
+            await host.StopAsync();
+            await Server.AskAsync("DROP FUNCTION note CASCADE; DROP SEQUENCE outside");
+        }
+        Assert.Equal(sent, (await output.CountAsync()).Item1);
+    }
+
+    [Fact]
+    public async Task Work_on_another_context_is_retried_after_its_save_fails()
+    {
+        await using var input = await TestQueue.CreateAsync();
+        await using var output = await TestQueue.CreateAsync();
+        using var host = await StartAsync(input, output, "outbox", typeof(Entry));
+        Assert.Equal("1", await PlayAsync(input, "save fails"));
+        await host.StopAsync();
     }
 
     [Theory]
