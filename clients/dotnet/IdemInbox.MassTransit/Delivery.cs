@@ -1,7 +1,10 @@
 using System.Text.Json.Nodes;
 using MassTransit;
 using MassTransit.Context;
+using MassTransit.Courier.Contracts;
+using MassTransit.DependencyInjection;
 using Microsoft.EntityFrameworkCore;
+using Microsoft.Extensions.DependencyInjection;
 
 namespace IdemInbox;
 
@@ -21,14 +24,22 @@ internal sealed class Delivery<T> : ConsumeContextScope<T> where T : class
     // Defer() copies these, and so does Redeliver() on an endpoint without a redelivery policy.
     public override Headers Headers => identity == null ? base.Headers : (failed ? identity : identity.Postponed()).AddTo(base.Headers);
 
+    // Set while the consumer runs.
+    public ContextTransaction Transaction { get; private set; } = null!;
+
     // Set while stored messages go out.
     public Func<Uri, Task<ISendEndpoint>>? Route { get; set; }
+
+    private bool IsActivity => received.TryGetPayload(out ActivityObserver? _);
 
     public override Task<ISendEndpoint> GetSendEndpoint(Uri address) => Route?.Invoke(address) ?? base.GetSendEndpoint(address);
 
     public override Task NotifyFaulted<TMessage>(
         ConsumeContext<TMessage> context, TimeSpan duration, string consumerType, Exception exception)
     {
+        // An activity's fault is a result that commits, and its tries have savepoints.
+        if (IsActivity)
+            return base.NotifyFaulted(context, duration, consumerType, exception);
         fault = (consumerType, exception);
         return FailAsync();
     }
@@ -36,16 +47,23 @@ internal sealed class Delivery<T> : ConsumeContextScope<T> where T : class
     public Task FailAsync()
     {
         failed = true;
+        return DiscardAsync();
+    }
+
+    public Task DiscardAsync()
+    {
         redeliveries.Clear();
         return outgoing.DiscardAsync();
     }
 
-    public async Task ProcessAsync(Func<DbContext> database, IOutgoingMessages messages)
+    // The scope is given if the holder of the messages is its current context.
+    public async Task ProcessAsync(Func<DbContext> resolve, IOutgoingMessages messages, IServiceProvider? scope = null)
     {
         outgoing = messages;
+        DbContext? database = null;
         try
         {
-            await ClaimAndConsumeAsync(database());
+            await ClaimAndConsumeAsync(database = resolve(), scope);
         }
         catch (HandledFailureException)
         {
@@ -56,32 +74,38 @@ internal sealed class Delivery<T> : ConsumeContextScope<T> where T : class
         catch (Exception error)
         {
             await outgoing.DiscardAsync();
-            identity?.KeepInRedeliveries(received);
-            // For a message that reached no consumer, MassTransit publishes a ReceiveFault instead.
             if (ran)
+                database!.ChangeTracker.Clear();    // under UseServiceScope(), a retry gets the same context
+            // For a message that reached no consumer, MassTransit publishes a ReceiveFault instead.
+            if (ran && error is not ActivityObserver.OwnTransactionException)
                 await received.NotifyFaulted(ReceiveContext.ElapsedTime, fault?.ConsumerType ?? nameof(IdemInbox), fault?.Error ?? error);
             throw;
         }
     }
 
-    private async Task ClaimAndConsumeAsync(DbContext database)
+    private async Task ClaimAndConsumeAsync(DbContext database, IServiceProvider? scope)
     {
         var claim = Identify(InboxOfDbContext.OptionsOf(database));
+        // Now, because an outer filter such as UseInMemoryOutbox() can still fail after the commit.
+        identity!.KeepInRedeliveries(received);
         if (received.TryGetPayload(out MessageRedeliveryContext? policy))
         {
-            var postpone = identity!.Postponed().Mark(policy, redeliveries.Add);
+            var postpone = identity.Postponed().Mark(policy, redeliveries.Add);
             AddOrUpdatePayload(() => postpone, _ => postpone);
         }
 
         var outcome = await InboxOfDbContext.RetryAsync(database, claim, async transaction =>
         {
-            (ran, failed, fault) = (true, false, null);
+            (ran, failed, fault, Transaction) = (true, false, null, transaction);
             redeliveries.Clear();
             InnerRetryGuard.Arm(received);
-            await outgoing.ConsumeAsync(database);
-            if (failed)
-                throw new HandledFailureException();
-            await transaction.SaveAsync(CancellationToken);
+            using (new EarlierContexts(outgoing.Holder, received, scope?.GetService<IScopedBusContextProvider<IBus>>()?.Context.PublishEndpoint))
+            {
+                await outgoing.ConsumeAsync(database);
+                if (failed)
+                    throw new HandledFailureException();
+                await transaction.SaveAsync(CancellationToken);
+            }
             // What is sent before the commit must not announce work that a deferred constraint will undo.
             if (redeliveries.Count > 0 || outgoing.SendsBeforeCommit)
                 await transaction.Connection.ScalarAsync("SET CONSTRAINTS ALL IMMEDIATE", [], CancellationToken);
@@ -103,16 +127,18 @@ internal sealed class Delivery<T> : ConsumeContextScope<T> where T : class
     {
         if (typeof(T).IsGenericType && typeof(T).GetGenericTypeDefinition() == typeof(Batch<>))
             throw new InvalidDataException("A batch has only one message id. Exclude it and use ProcessBatchAsync().");
-        identity = MessageIdentity.Of(received, options?.ConsumerPrefix + ReceiveContext.InputAddress.Segments[^1]);
+        var consumer = options?.ConsumerPrefix + ReceiveContext.InputAddress.Segments[^1];
+        var slip = IsActivity ? (RoutingSlip)Message : null;
+        identity = slip == null ? MessageIdentity.Of(received, consumer) : MessageIdentity.Of(received, slip, consumer);
 
         // A second consumer on this endpoint would see a duplicate and miss the message.
         var consumers = ReceiveContext.GetOrAddPayload(() => new ConsumersOfDelivery());
         if ((received.GetRetryAttempt() == 0 ? Interlocked.Increment(ref consumers.Count) : consumers.Count) > 1)
             throw new InvalidDataException($"Message {identity.Id} has another consumer on the same endpoint.");
 
-        // The envelope is left out of the fingerprint, because it changes when a message is sent again.
+        // The envelope is left out of the fingerprint, because it changes when a message is sent again. So do a slip's logs.
         received.TryGetMessage<JsonObject>(out var content);
-        return new(identity.Id, identity.Consumer, content?.Message.ToJsonString()) { Schema = options?.Schema };
+        return new(identity.Id, identity.Consumer, slip == null ? content?.Message.ToJsonString() : null) { Schema = options?.Schema };
     }
 
     private sealed class HandledFailureException : Exception;

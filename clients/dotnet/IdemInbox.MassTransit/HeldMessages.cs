@@ -1,4 +1,5 @@
 using MassTransit;
+using MassTransit.Context;
 using MassTransit.Middleware.InMemoryOutbox;
 using Microsoft.EntityFrameworkCore;
 using Microsoft.EntityFrameworkCore.Storage;
@@ -21,9 +22,18 @@ internal sealed class HeldMessages<T> : IOutgoingMessages where T : class
         this.next = next;
         outbox = delivery.TryGetPayload<OutboxContext>(out var existing) ? existing : own = new(delivery);
         Context = (ConsumeContext<T>?)own ?? delivery;
+        // The in-memory outbox schedules at once and cancels after a failure, which delayed messages do not support.
+        // Azure Service Bus does, and knows the token for cancelling only once it has sent the message.
+        if (delivery.ReceiveContext.InputAddress.Scheme != "sb" && delivery.TryGetPayload<MessageSchedulerContext>(out var scheduler))
+        {
+            scheduler = new ConsumeMessageSchedulerContext(Context, scheduler.SchedulerFactory);
+            delivery.AddOrUpdatePayload(() => scheduler, _ => scheduler);
+        }
     }
 
     public ConsumeContext<T> Context { get; }
+
+    public ConsumeContext Holder => Context;
 
     public bool SendsBeforeCommit => own is { IsUsed: true };
 

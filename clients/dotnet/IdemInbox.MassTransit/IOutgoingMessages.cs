@@ -1,3 +1,4 @@
+using MassTransit;
 using Microsoft.EntityFrameworkCore;
 
 namespace IdemInbox;
@@ -5,6 +6,9 @@ namespace IdemInbox;
 // Runs a consumer, and decides when its messages go out.
 internal interface IOutgoingMessages
 {
+    // The context that holds what is sent through it.
+    ConsumeContext Holder { get; }
+
     bool SendsBeforeCommit { get; }
 
     // One try, in the claim's transaction. EnableRetryOnFailure() may make several.

@@ -1,4 +1,6 @@
 using MassTransit;
+using MassTransit.Configuration;
+using MassTransit.Courier.Contracts;
 using MassTransit.DependencyInjection;
 using MassTransit.Middleware;
 using MassTransit.Serialization;
@@ -17,11 +19,11 @@ public static class MassTransitInbox
         MessageDeliveryTimeout = TimeSpan.FromSeconds(30),
     };
 
-    /// <summary>Runs the consumers of a bus or an endpoint as <see cref="IdemInboxFilter{T}"/> does.</summary>
+    /// <summary>Runs the consumers and activities of a bus or an endpoint as <see cref="IdemInboxFilter{T}"/> does.</summary>
     /// <typeparam name="TContext">The scoped DbContext that the consumers work on.</typeparam>
     /// <param name="configurator">The bus or the endpoint, before its consumers are configured.</param>
     /// <param name="context">The registration context.</param>
-    /// <param name="messageTypes">Selects message types. Null selects all.</param>
+    /// <param name="messageTypes">Selects message types; that of all activities is RoutingSlip. Null selects all.</param>
     public static void UseIdemInbox<TContext>(
         this IConsumePipeConfigurator configurator, IRegistrationContext context,
         Action<IMessageTypeFilterConfigurator>? messageTypes = null) where TContext : DbContext =>
@@ -41,7 +43,7 @@ public static class MassTransitInbox
     public static async Task SendUnsentAsync(this IBus bus, UnsentMessage message, CancellationToken cancellation)
     {
         var stored = StoredMessage.From(message);
-        var endpoint = await stored.GetEndpointAsync(bus, bus);
+        var endpoint = await stored.GetEndpointAsync(bus, bus).WaitAsync(cancellation);
         await endpoint.Send(new SerializedMessageBody(), new OutboxMessageSendPipe(stored, stored.DestinationAddress), cancellation);
     }
 
@@ -54,10 +56,16 @@ public static class MassTransitInbox
             ? existing : throw new InvalidOperationException("UseIdemInbox() was called twice for this endpoint.")));
         configurator.UseConsumeFilter(typeof(ScopedFilter<>), context, types => messageTypes?.Invoke(types));
         configurator.ConnectConsumerConfigurationObserver(new InnerRetryGuard());
+        var selected = new MessageTypeFilterConfigurator();
+        messageTypes?.Invoke(selected);
+        if (selected.Filter.Matches(typeof(RoutingSlip)))
+            configurator.ConnectActivityConfigurationObserver(payload.ObserveActivities());
     }
 
     private sealed class Registration(Type contextType, ConsumeScopeProvider scopes, bool storesMessages)
     {
+        public ActivityObserver ObserveActivities() => new(contextType, scopes, SendAsync);
+
         public Task SendAsync<T>(ConsumeContext<T> context, IPipe<ConsumeContext<T>> next, IServiceProvider services) where T : class =>
             storesMessages ? StoreAsync(context, next, services) : HoldAsync(context, next, services);
 
@@ -75,7 +83,7 @@ public static class MassTransitInbox
             var delivery = new Delivery<T>(context);
             var messages = new HeldMessages<T>(delivery, next);
             await using var scope = await scopes.GetScope(messages.Context);
-            await delivery.ProcessAsync(() => (DbContext)services.GetRequiredService(contextType), messages);
+            await delivery.ProcessAsync(() => (DbContext)services.GetRequiredService(contextType), messages, services);
         }
     }
 

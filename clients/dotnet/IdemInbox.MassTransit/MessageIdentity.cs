@@ -1,44 +1,59 @@
 using System.Diagnostics.CodeAnalysis;
 using System.Globalization;
+using System.Reflection;
 using MassTransit;
+using MassTransit.Courier.Contracts;
 
 namespace IdemInbox;
 
 // The id under which a delivery is claimed. MassTransit's own does not do for redeliveries: a policy gives a
 // failed message a new id, while Defer() keeps the id of a message whose claim commits. So redeliveries carry
 // a header. After a failure it names the same claim; after Defer() or Redeliver(), the next: "id/1", "id/2".
-internal sealed record MessageIdentity(Guid Original, int Postponements, string Consumer)
+internal sealed record MessageIdentity(string Original, int Postponements, string Consumer)
 {
     // MassTransit does not pass "MT-" headers on to the messages that a consumer sends.
     private const string Header = "MT-IdemInbox-Claim";
 
-    public string Id => Postponements == 0 ? $"{Original}" : $"{Original}/{Postponements}";
+    public string Id => Postponements == 0 ? Original : $"{Original}/{Postponements}";
 
     // It names the consumer, because Forward() takes it to other queues.
     private string MarkText => $"{Original} {Postponements} {Consumer}";
 
     public static MessageIdentity Of(ConsumeContext context, string consumer) =>
-        context.GetHeader(Header)?.Split(' ', 3) is [var id, var count, var name] && name == consumer
-            && Guid.TryParse(id, out var original) && int.TryParse(count, NumberStyles.None, null, out var postponements)
-            ? new(original, postponements, consumer)
-            : new(context.MessageId ?? throw new InvalidDataException("The message has no id."), 0, consumer);
+        MarkOf(context, consumer) is { } mark && Guid.TryParse(mark.Original, out _) ? mark
+            : new($"{context.MessageId ?? throw new InvalidDataException("The message has no id.")}", 0, consumer);
+
+    // A slip keeps its message id and headers from step to step, and may come to the same activity again. Its tracking
+    // number alone could be an order's, and used for a second slip.
+    public static MessageIdentity Of(ConsumeContext context, RoutingSlip slip, string consumer)
+    {
+        var step = FormattableString.Invariant(
+            $"{slip.TrackingNumber}:{slip.CreateTimestamp.Ticks}:{slip.ActivityLogs?.Count ?? 0}:{slip.CompensateLogs?.Count ?? 0}");
+        return MarkOf(context, consumer) is { } mark && mark.Original == step ? mark : new(step, 0, consumer);
+    }
 
     public MessageIdentity Postponed() => this with { Postponements = Postponements + 1 };
 
     public Headers AddTo(Headers received) => new MarkedHeaders(received, MarkText);
 
-    // A redelivery policy runs outside the filter, and shares only the receive context's payloads with it.
+    // A redelivery policy runs outside the filter, and finds its sender among the payloads of its own context. No public
+    // member leads there from an inner context, but the sender refers to it.
     public void KeepInRedeliveries(ConsumeContext context)
     {
-        if (context.ReceiveContext.TryGetPayload(out MessageRedeliveryContext? policy) && policy is not MarkedRedelivery)
-        {
-            var marked = Mark(policy, hold: null);
-            context.ReceiveContext.AddOrUpdatePayload(() => marked, _ => marked);
-        }
+        if (!context.TryGetPayload(out MessageRedeliveryContext? policy) || policy is MarkedRedelivery)
+            return;
+        var marked = Mark(policy, hold: null);
+        var owner = policy.GetType().GetFields(BindingFlags.Instance | BindingFlags.NonPublic)
+            .Select(field => field.GetValue(policy)).OfType<PipeContext>().FirstOrDefault() ?? context.ReceiveContext;
+        owner.AddOrUpdatePayload(() => marked, _ => marked);
     }
 
     public MessageRedeliveryContext Mark(MessageRedeliveryContext policy, Action<Func<Task>>? hold) =>
         new MarkedRedelivery(policy, MarkText, hold);
+
+    private static MessageIdentity? MarkOf(ConsumeContext context, string consumer) =>
+        context.GetHeader(Header)?.Split(' ', 3) is [var id, var count, var name] && name == consumer
+            && int.TryParse(count, NumberStyles.None, null, out var postponements) ? new(id, postponements, consumer) : null;
 
     private sealed class MarkedRedelivery(MessageRedeliveryContext policy, string mark, Action<Func<Task>>? hold) : MessageRedeliveryContext
     {

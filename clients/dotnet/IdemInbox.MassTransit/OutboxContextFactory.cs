@@ -17,7 +17,7 @@ internal sealed class OutboxContextFactory(Type contextType, IServiceProvider se
         var messages = new StoredMessages<T>(delivery, options, services, next);
         // Before the DbContext is created, which may take an IPublishEndpoint for its domain events.
         await using var scope = await scopes.GetScope(messages);
-        await delivery.ProcessAsync(() => (DbContext)services.GetRequiredService(contextType), messages);
+        await delivery.ProcessAsync(() => (DbContext)services.GetRequiredService(contextType), messages, services);
     }
 
     public void Probe(ProbeContext context) => context.CreateFilterScope("outboxContextFactory").Add("provider", "idem_inbox");

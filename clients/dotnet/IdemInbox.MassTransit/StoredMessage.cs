@@ -79,12 +79,22 @@ internal sealed record StoredMessage : OutboxMessageContext
         };
     }
 
-    public static StoredMessage From(UnsentMessage row) => JsonSerializer.Deserialize<StoredMessage>(row.Headers ?? "{}", Json)! with
+    public static StoredMessage From(UnsentMessage row)
     {
-        StoredId = row.Id,
-        DestinationAddress = new(row.Destination),
-        Body = Encoding.UTF8.GetString(row.Body),
-    };
+        try
+        {
+            return JsonSerializer.Deserialize<StoredMessage>(row.Headers ?? "{}", Json)! with
+            {
+                StoredId = row.Id,
+                DestinationAddress = new(row.Destination),
+                Body = Encoding.UTF8.GetString(row.Body),
+            };
+        }
+        catch (Exception error) when (error is JsonException or UriFormatException)
+        {
+            throw new InvalidMessageException($"Message {row.Id} was not stored by UseIdemInboxAndOutbox().", error);
+        }
+    }
 
     public async Task StoreAsync(ClaimOutbox outbox, CancellationToken cancellation) => StoredId = await outbox.SendAsync(
         DestinationAddress!.OriginalString, Encoding.UTF8.GetBytes(Body), JsonSerializer.Serialize(this, Json), cancellation);

@@ -15,6 +15,8 @@ internal sealed class StoredMessages<T>(
     private readonly List<Guid> delivered = [];
     private bool consumed, finished;
 
+    public ConsumeContext Holder => this;
+
     public bool SendsBeforeCommit => false;
 
     public override bool ContinueProcessing { get; set; } = true;
@@ -85,6 +87,12 @@ internal sealed class StoredMessages<T>(
             try
             {
                 await DeliverAsync();
+            }
+            catch (Exception error) when (delivered.Count < messages.Count && !CancellationToken.IsCancellationRequested)
+            {
+                // No redelivery can help a parked message.
+                if (!await outbox.MarkFailedAsync(messages[delivered.Count].StoredId!.Value, error))
+                    throw;
             }
             finally
             {

@@ -62,6 +62,11 @@ public abstract class MassTransitOutboxTests(Edition edition) : MassTransitTests
 
     Task<object?> Unsent() => Server.AskAsync($"SELECT count(*) FROM {Edition.Quoted}.idem_unsent('{Id}'::text, '{Name}.work')");
 
+    Task<object?> AgeAsync() => Server.AskAsync($"SELECT {Edition.Quoted}.idem_age('1 min')");
+
+    Task<object?> Parked() =>
+        Server.AskAsync($"SELECT count(*) FROM {Edition.Quoted}.idem_attention WHERE consumer = '{Name}.work' AND state = 'parked'");
+
     // The transport refuses the stored reply once.
     async Task FailToReplyAsync()
     {
@@ -71,8 +76,7 @@ public abstract class MassTransitOutboxTests(Edition edition) : MassTransitTests
             await context.Publish(new Special(), message => message.Headers.Set("Note", "\0é"));
             await context.RespondAsync(new Reply());
         });
-        Bus.ConnectSendObserver(new Refusal(context =>
-            context.SupportedMessageTypes.Contains(MessageUrn.ForTypeString<Reply>()) && refusals++ == 0));
+        Bus.ConnectSendObserver(new Refusal(context => IsReply(context) && refusals++ == 0));
         await DeliverAsync(1);
         Assert.Equal(("event\0é fault", 1L), (await HeardAsync(), await Unsent()));
     }
@@ -94,8 +98,33 @@ public abstract class MassTransitOutboxTests(Edition edition) : MassTransitTests
     public async Task A_sweeper_sends_what_is_left()
     {
         await FailToReplyAsync();
+        await AgeAsync();
         Assert.Equal(1, await Client.SweepAsync(Name + ".work", Bus.SendUnsentAsync, TimeSpan.Zero));
         Assert.Equal(("reply", 0L), (await HeardAsync(), await Unsent()));
+    }
+
+    [Fact]
+    public async Task An_invalid_message_is_parked_and_its_cause_acknowledged()
+    {
+        await StartAsync((context, _, _) => context.RespondAsync(new Reply()));
+        using (Bus.ConnectSendObserver(new Refusal(IsReply, new InvalidMessageException("too large"))))
+            await DeliverAsync(1);
+        await DeliverAsync(2);
+        Assert.Equal(("", 1L), (await HeardAsync(), await Parked()));
+        await Server.AskAsync($"SELECT {Edition.Quoted}.idem_replay('{Name}.work')");
+        Assert.Equal(1, await Client.SweepAsync(Name + ".work", Bus.SendUnsentAsync, TimeSpan.Zero));
+        Assert.Equal("reply", await HeardAsync());
+    }
+
+    [Fact]
+    public async Task A_sweeper_parks_what_MassTransit_did_not_store_and_sends_the_rest()
+    {
+        await Assert.ThrowsAsync<IOException>(() => Client.ProcessAsync(new(1, Name + ".work"),
+            (_, outbox) => outbox.SendAsync("topic", "body"u8.ToArray()), (_, _) => throw new IOException()));
+        await FailToReplyAsync();
+        await AgeAsync();
+        await Assert.ThrowsAsync<AggregateException>(() => Client.SweepAsync(Name + ".work", Bus.SendUnsentAsync, TimeSpan.Zero));
+        Assert.Equal(("reply", 1L), (await HeardAsync(), await Parked()));
     }
 
     [Fact]
@@ -127,13 +156,4 @@ public abstract class MassTransitOutboxTests(Edition edition) : MassTransitTests
 
     [Fact]
     public Task Redelivery_on_a_consumer_rolls_back() => RedeliveryOnAConsumerAsync();
-
-    sealed class Refusal(Func<SendContext, bool> applies) : ISendObserver
-    {
-        public Task PreSend<T>(SendContext<T> context) where T : class => applies(context) ? throw new IOException() : Task.CompletedTask;
-
-        public Task PostSend<T>(SendContext<T> context) where T : class => Task.CompletedTask;
-
-        public Task SendFault<T>(SendContext<T> context, Exception exception) where T : class => Task.CompletedTask;
-    }
 }

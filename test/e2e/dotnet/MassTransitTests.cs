@@ -31,11 +31,36 @@ public abstract class MassTransitTests(Edition edition) : EditionTests(edition),
 
     public record Reply;
 
+    public record Question;
+
+    public record Answer;
+
     public delegate Task Handler(ConsumeContext<Work> context, BookstoreContext database, int run);
 
     public class Worker(BookstoreContext database, MassTransitTests test) : IConsumer<Work>
     {
         public Task Consume(ConsumeContext<Work> context) => test.handler(context, database, Interlocked.Increment(ref test.runs));
+    }
+
+    public class TakesPublisher<T>(IPublishEndpoint events) : IFilter<ConsumeContext<T>> where T : class
+    {
+        public IPublishEndpoint Events => events;
+
+        public Task Send(ConsumeContext<T> context, IPipe<ConsumeContext<T>> next) => next.Send(context);
+
+        public void Probe(ProbeContext context)
+        {
+        }
+    }
+
+    protected sealed class Refusal(Func<SendContext, bool> applies, Exception? error = null) : ISendObserver
+    {
+        public Task PreSend<T>(SendContext<T> context) where T : class =>
+            applies(context) ? throw error ?? new IOException() : Task.CompletedTask;
+
+        public Task PostSend<T>(SendContext<T> context) where T : class => Task.CompletedTask;
+
+        public Task SendFault<T>(SendContext<T> context, Exception exception) where T : class => Task.CompletedTask;
     }
 
     // Counts the deliveries to the worker that have ended.
@@ -75,6 +100,8 @@ public abstract class MassTransitTests(Edition edition) : EditionTests(edition),
 
     protected Action<IServiceCollection>? More { get; set; }
 
+    protected Action<IInMemoryBusFactoryConfigurator, IRegistrationContext>? Factory { get; set; }
+
     Action<IConsumerConfigurator<Worker>>? Consumer { get; set; }
 
     protected abstract void Register(IReceiveEndpointConfigurator endpoint, IRegistrationContext context);
@@ -98,6 +125,7 @@ public abstract class MassTransitTests(Edition edition) : EditionTests(edition),
                 bus.UsingInMemory((context, memory) =>
                 {
                     memory.UseDelayedMessageScheduler();
+                    Factory?.Invoke(memory, context);
                     memory.ReceiveEndpoint("work", endpoint =>
                     {
                         endpoint.ConcurrentMessageLimit = 1;
@@ -111,6 +139,7 @@ public abstract class MassTransitTests(Edition edition) : EditionTests(edition),
                         endpoint.Handler<Accepted>(async message => heard.Enqueue("event" + message.Headers.Get("Note", "")));
                         endpoint.Handler<Reply>(async _ => heard.Enqueue("reply"));
                         endpoint.Handler<Fault<Work>>(async _ => heard.Enqueue("fault"));
+                        endpoint.Handler<Question>(question => question.RespondAsync(new Answer()));
                         endpoint.Handler<End>(async _ => heard.Enqueue("end"));
                     });
                 });
@@ -140,6 +169,8 @@ public abstract class MassTransitTests(Edition edition) : EditionTests(edition),
         heard.Clear();
         return all;
     }
+
+    protected static bool IsReply(SendContext context) => context.SupportedMessageTypes.Contains(MessageUrn.ForTypeString<Reply>());
 
     protected void Add(BookstoreContext database, int order, string title = "Dune") =>
         database.Add(new Reservation { Consumer = Name, OrderId = order, Title = title });
@@ -193,6 +224,97 @@ public abstract class MassTransitTests(Edition edition) : EditionTests(edition),
         await DeliverAsync(3);
         await DeliverAsync(4);
         Assert.Equal("1", await Orders());
+    }
+
+    [Theory]
+    [InlineData("retry", true)]
+    [InlineData("retry", false)]
+    [InlineData("scope", true)]
+    [InlineData("in-memory outbox", true)]
+    public async Task A_redelivery_after_a_failed_send_is_the_same_message(string around, bool scheduled)
+    {
+        Factory = (bus, context) =>
+        {
+            if (around == "retry")
+                bus.UseMessageRetry(retry => retry.Immediate(1));
+            else if (around == "scope")
+                bus.UseServiceScope(context);
+        };
+        Endpoint = (endpoint, context) =>
+        {
+            if (scheduled)
+                endpoint.UseScheduledRedelivery(policy => policy.Intervals(Moment));
+            else
+                endpoint.UseDelayedRedelivery(policy =>
+                {
+                    policy.ReplaceMessageId = true;
+                    policy.Intervals(Moment);
+                });
+            if (around == "in-memory outbox")
+                endpoint.UseInMemoryOutbox(context);
+        };
+        await StartAsync((context, database, _) =>
+        {
+            Add(database, 1);
+            return context.RespondAsync(new Reply());
+        });
+        var replies = 0;
+        Bus.ConnectSendObserver(new Refusal(context => IsReply(context) && replies++ == 0));
+        await DeliverAsync(2);
+        await DeliverAsync(3);
+        Assert.Equal("1", await Orders());
+    }
+
+    [Theory]
+    [InlineData(true, false)]
+    [InlineData(false, true)]
+    [InlineData(true, true)]
+    public async Task What_was_injected_earlier_sends_with_the_try_that_commits(bool filter, bool sharedScope)
+    {
+        Endpoint = (endpoint, context) =>
+        {
+            if (sharedScope)
+                endpoint.UseServiceScope(context);
+            endpoint.UseMessageRetry(retry => retry.Immediate(1));
+            if (filter)
+                endpoint.UseConsumeFilter(typeof(TakesPublisher<>), context);
+        };
+        await StartAsync(async (context, database, run) =>
+        {
+            var scope = context.GetPayload<IServiceProvider>();
+            Add(database, run);
+            await scope.GetRequiredService<IRequestClient<Question>>().GetResponse<Answer>(new Question());     // never held
+            await scope.GetRequiredService<IPublishEndpoint>().Publish(new Accepted(), message => message.Headers.Set("Note", $"{run}"));
+            await (await scope.GetRequiredService<ISendEndpointProvider>().GetSendEndpoint(context.ResponseAddress!)).Send(new Reply());
+            if (run == 1)
+                throw new FormatException();
+        });
+        await DeliverAsync(1);
+        Assert.Equal(("2", "event2 reply"), (await Orders(), await HeardAsync()));
+    }
+
+    [Theory]
+    [InlineData(false)]
+    [InlineData(true)]
+    public async Task A_failed_try_schedules_nothing(bool inMemoryOutbox)
+    {
+        Endpoint = (endpoint, context) =>
+        {
+            endpoint.UseMessageRetry(retry => retry.Immediate(1));
+            if (inMemoryOutbox)
+                endpoint.UseInMemoryOutbox(context);
+        };
+        await StartAsync(async (context, _, run) =>
+        {
+            await context.ScheduleSend(context.ResponseAddress!, Moment, new Reply());
+            if (run == 1)
+                throw new FormatException();
+        });
+        var replies = 0;
+        Bus.ConnectSendObserver(new Refusal(context => IsReply(context) && ++replies < 0));
+        await DeliverAsync(1);
+        await Wait.UntilAsync(async () => heard.Contains("reply"));
+        Assert.Equal(1, replies);
     }
 
     [Fact]

@@ -1,0 +1,107 @@
+using System.Runtime.ExceptionServices;
+using MassTransit;
+using MassTransit.Context;
+using MassTransit.Courier.Contracts;
+using MassTransit.DependencyInjection;
+using Microsoft.EntityFrameworkCore;
+using Microsoft.EntityFrameworkCore.Diagnostics;
+using Microsoft.EntityFrameworkCore.Storage;
+using Microsoft.Extensions.DependencyInjection;
+
+namespace IdemInbox;
+
+// Puts the inbox around routing-slip activities. The claim covers the whole step, so that the slip moves on once, whether
+// forwards or to compensation. MassTransit retries an activity within that step, so each try gets a savepoint.
+internal sealed class ActivityObserver(
+    Type contextType, ConsumeScopeProvider scopes,
+    Func<ConsumeContext<RoutingSlip>, IPipe<ConsumeContext<RoutingSlip>>, IServiceProvider, Task> inbox) : IActivityConfigurationObserver
+{
+    // Validation may announce an activity more than once.
+    private readonly HashSet<object> configured = [];
+
+    public void ActivityConfigured<TActivity, TArguments>(IExecuteActivityConfigurator<TActivity, TArguments> configurator, Uri compensateAddress)
+        where TActivity : class, IExecuteActivity<TArguments> where TArguments : class => ExecuteActivityConfigured(configurator);
+
+    public void ExecuteActivityConfigured<TActivity, TArguments>(IExecuteActivityConfigurator<TActivity, TArguments> configurator)
+        where TActivity : class, IExecuteActivity<TArguments> where TArguments : class => Configure(configurator, configurator.RoutingSlip);
+
+    public void CompensateActivityConfigured<TActivity, TLog>(ICompensateActivityConfigurator<TActivity, TLog> configurator)
+        where TActivity : class, ICompensateActivity<TLog> where TLog : class => Configure(configurator, configurator.RoutingSlip);
+
+    private void Configure<T>(IPipeConfigurator<T> tries, Action<Action<IRoutingSlipConfigurator>> configureStep) where T : class, PipeContext
+    {
+        if (!configured.Add(tries))
+            return;
+        var hasOwnTransaction = false;
+        configureStep(step => step.UseInlineFilter(async (context, next) =>
+        {
+            if (!hasOwnTransaction && await TryStepAsync(context, next))
+                return;
+            hasOwnTransaction = true;
+            await next.Send(context);
+        }));
+        tries.UseInlineFilter((context, next) => context.TryGetPayload(out Step? step)
+            ? step.TryAsync(context.GetPayload<Delivery<RoutingSlip>>(), () => next.Send(context)) : next.Send(context));
+    }
+
+    // False, with nothing done, for an activity that cannot run under a claim. It may make its own, with ProcessAsync().
+    private async Task<bool> TryStepAsync(ConsumeContext<RoutingSlip> context, IPipe<ConsumeContext<RoutingSlip>> host)
+    {
+        await using var scope = await scopes.GetScope(context);
+        var services = scope.Context.GetPayload<IServiceScope>().ServiceProvider;
+        try
+        {
+            await inbox(new ConsumeContextScope<RoutingSlip>(scope.Context, this), Pipe.ExecuteAsync<ConsumeContext<RoutingSlip>>(async claimed =>
+            {
+                var step = new Step((DbContext)services.GetRequiredService(contextType));
+                await host.Send(new ConsumeContextScope<RoutingSlip>(claimed, step));
+                if (step.Interruption != null)
+                    ExceptionDispatchInfo.Throw(step.Interruption);
+            }), services);
+            return true;
+        }
+        catch (OwnTransactionException)
+        {
+            LogContext.Warning?.Log("The activity at {InputAddress} begins its own transaction, so it runs without the inbox. " +
+                "Add UseIdemInboxSavepoints() to the options of its DbContext", context.ReceiveContext.InputAddress);
+            return false;
+        }
+    }
+
+    internal sealed class OwnTransactionException : Exception;
+
+    private sealed class Step(DbContext database)
+    {
+        // An error of the whole step. MassTransit would take it for the activity's, and compensate.
+        public Exception? Interruption { get; private set; }
+
+        public async Task TryAsync(Delivery<RoutingSlip> delivery, Func<Task> activity)
+        {
+            var transaction = delivery.Transaction;
+            var savepoint = new Savepoint(database.Database.CurrentTransaction!.GetDbTransaction()).Begin();
+            try
+            {
+                await activity();
+                await transaction.SaveAsync(delivery.CancellationToken);
+                await transaction.Connection.ScalarAsync("SET CONSTRAINTS ALL IMMEDIATE", [], delivery.CancellationToken);
+                await savepoint.CommitAsync(delivery.CancellationToken);
+            }
+            catch (InvalidOperationException error) when (error.Message == RelationalStrings.TransactionAlreadyStarted)
+            {
+                Interruption = new OwnTransactionException();
+            }
+            catch (Exception error) when (transaction.Connection.State != System.Data.ConnectionState.Open)
+            {
+                Interruption = error;
+            }
+            catch
+            {
+                await transaction.EndWorkAsync();
+                await savepoint.RollbackAsync();
+                database.ChangeTracker.Clear();
+                await delivery.DiscardAsync();
+                throw;
+            }
+        }
+    }
+}

@@ -1,0 +1,141 @@
+// Activities of MassTransit's routing slips.
+using System.Collections.Concurrent;
+using System.Text.Json.Nodes;
+using Bookstore;
+using IdemInbox;
+using MassTransit;
+using MassTransit.Courier.Contracts;
+using Microsoft.EntityFrameworkCore;
+using Microsoft.Extensions.DependencyInjection;
+
+namespace Packages;
+
+public class RoutingSlipWithInbox(PortableEdition edition) : RoutingSlipTests(edition, stores: false);
+
+public class RoutingSlipWithOutbox(ExtensionEdition edition) : RoutingSlipTests(edition, stores: true);
+
+public abstract class RoutingSlipTests(Edition edition, bool stores) : EditionTests(edition), IReceiveObserver
+{
+    public record Step(int Order, string Plan);
+
+    public record Reserved;
+
+    public class Reserves(BookstoreContext database, IPublishEndpoint events, RoutingSlipTests test) : IActivity<Step, Step>
+    {
+        public async Task<ExecutionResult> Execute(ExecuteContext<Step> context)
+        {
+            var (order, plan) = context.Arguments;
+            if (plan == "claims")
+            {
+                await database.ProcessAsync(new(context.TrackingNumber, test.Name), () => Add(order));
+                return context.Completed();
+            }
+            await Add(order, plan == "cannot commit" ? "Emma" : "Dune");
+            await database.SaveChangesAsync();
+            await events.Publish(new Reserved());
+            var run = test.runs.AddOrUpdate(order, 1, (_, count) => count + 1);
+            if (plan == "loses the connection" && run == 1)
+                await database.Database.ExecuteSqlRawAsync("SELECT pg_terminate_backend(pg_backend_pid())");
+            return plan == $"fails {run}" || (plan == "fails 2" && run == 1) ? throw new FormatException() : context.Completed(context.Arguments);
+        }
+
+        public async Task<CompensationResult> Compensate(CompensateContext<Step> context)
+        {
+            await Add(-context.Log.Order);
+            return context.Compensated();
+        }
+
+        async Task Add(int order, string title = "Dune") =>
+            await database.AddAsync(new Reservation { Consumer = test.Name, OrderId = order, Title = title });
+    }
+
+    public class Passes : IExecuteActivity<Reserved>
+    {
+        public async Task<ExecutionResult> Execute(ExecuteContext<Reserved> context) => context.Completed();
+    }
+
+    readonly ConcurrentDictionary<int, int> runs = [];
+    readonly ConcurrentQueue<string> heard = [];
+    int firstSteps;
+
+    // The slip has order 1, another activity, and order 2 with the plan. It is delivered twice, and tries twice.
+    [Theory]
+    [InlineData("", false, "1 2", "reserved reserved completed")]
+    [InlineData("fails 1", false, "1 2", "reserved reserved completed")]
+    [InlineData("fails 2", false, "-1 1", "reserved faulted")]
+    [InlineData("fails 2", true, "1 2", "reserved reserved completed")]
+    [InlineData("cannot commit", false, "-1 1", "reserved faulted")]
+    [InlineData("loses the connection", false, "1 2", "reserved reserved completed")]
+    public async Task Each_step_takes_effect_once(string plan, bool redelivers, string orders, string events)
+    {
+        await PlayAsync(redelivers, new(1, ""), new(2, plan));
+        Assert.Equal((orders, events), (await Orders(), string.Join(' ', heard)));
+    }
+
+    [Fact]
+    public async Task An_activity_may_make_its_own_claim()
+    {
+        await PlayAsync(false, new Step(1, "claims"));
+        Assert.Equal("1", await Orders());
+    }
+
+    async Task PlayAsync(bool redelivers, params Step[] steps)
+    {
+        await using var services = Server.AddTo(new ServiceCollection()).AddSingleton(this)
+            .AddIdemInbox(options => options.ConsumerPrefix = Name + ".").AddMassTransit(bus =>
+            {
+                bus.AddActivity<Reserves, Step, Step>();
+                bus.AddExecuteActivity<Passes, Reserved>();
+                bus.UsingInMemory((context, memory) =>
+                {
+                    if (redelivers)
+                        memory.UseDelayedRedelivery(policy => policy.Intervals(1));
+                    memory.UseMessageRetry(retry => retry.Immediate(1));
+                    if (stores)
+                        memory.UseIdemInboxAndOutbox<BookstoreContext>(context);
+                    else
+                        memory.UseIdemInbox<BookstoreContext>(context);
+                    memory.ConfigureEndpoints(context);
+                    memory.ReceiveEndpoint("listener", endpoint =>
+                    {
+                        endpoint.ConcurrentMessageLimit = 1;
+                        endpoint.Handler<Reserved>(async _ => heard.Enqueue("reserved"));
+                        endpoint.Handler<RoutingSlipCompleted>(async _ => heard.Enqueue("completed"));
+                        endpoint.Handler<RoutingSlipFaulted>(async _ => heard.Enqueue("faulted"));
+                    });
+                });
+            }).BuildServiceProvider();
+        var control = services.GetRequiredService<IBusControl>();
+        control.ConnectReceiveObserver(this);
+        await control.StartAsync();
+        var builder = new RoutingSlipBuilder(Guid.NewGuid());
+        foreach (var step in steps)
+        {
+            builder.AddActivity("reserve", new("queue:Reserves_execute"), step);
+            builder.AddActivity("pass", new("queue:Passes_execute"));
+        }
+        var (slip, id) = (builder.Build(), Guid.NewGuid());
+        var first = await control.GetSendEndpoint(slip.Itinerary[0].Address);
+        for (var copy = 1; copy <= 2; copy++)
+        {
+            await first.Send(slip, message => message.MessageId = id);
+            await Wait.UntilAsync(async () => firstSteps >= copy && heard.Any(name => name != "reserved"));
+        }
+        await control.StopAsync();
+    }
+
+    public async Task PostReceive(ReceiveContext context)
+    {
+        if (JsonNode.Parse(context.Body.GetString())!["message"]!["activityLogs"] is JsonArray { Count: 0 })
+            Interlocked.Increment(ref firstSteps);
+    }
+
+    public Task PreReceive(ReceiveContext context) => Task.CompletedTask;
+
+    public Task ReceiveFault(ReceiveContext context, Exception exception) => Task.CompletedTask;
+
+    public Task PostConsume<T>(ConsumeContext<T> context, TimeSpan duration, string consumerType) where T : class => Task.CompletedTask;
+
+    public Task ConsumeFault<T>(ConsumeContext<T> context, TimeSpan duration, string consumerType, Exception exception)
+        where T : class => Task.CompletedTask;
+}
