@@ -2615,6 +2615,21 @@ BEGIN
 			EXECUTE format('REVOKE ALL ON %s %s FROM %s', o.kind, o.identity, grantee);
 		END LOOP;
 	END LOOP;
+	-- A new object that continues the job of an old one is granted to the same roles.
+	FOR o IN EXECUTE format($$
+		WITH object AS (%s)
+		SELECT DISTINCT heir.kind, heir.identity, a.privilege_type, a.grantee, a.is_grantable
+		FROM (VALUES ('idem_dead', '{idem_fail,idem_retry_next,idem_claim_retry}'::name[]),
+					 ('idem_send', '{idem_send_text}'), ('idem_unsent', '{idem_unsent_ready}'),
+					 ('idem_unsent_next', '{idem_unsent_take}'), ('idem_sent', '{idem_unsent_fail}'),
+					 ('idem_resolve', '{idem_settle,idem_replay}'), ('idem_quarantine', '{idem_letter}')) s(name, heirs)
+			 JOIN object source USING (name) JOIN object heir ON heir.name = ANY (s.heirs), aclexplode(source.acl) a
+		WHERE heir.identity <> ALL (%L::text[]) AND a.grantee <> source.owner
+		  AND a.privilege_type IN ('EXECUTE', 'SELECT')$$, objects, existing) LOOP
+		EXECUTE format('GRANT %s ON %s %s TO %s %s', o.privilege_type, o.kind, o.identity,
+					   CASE o.grantee WHEN 0 THEN 'PUBLIC' ELSE o.grantee::regrole::text END,
+					   CASE WHEN o.is_grantable THEN 'WITH GRANT OPTION' END);
+	END LOOP;
 	EXECUTE format('GRANT EXECUTE ON FUNCTION %1$I.idem_fingerprint(bytea), %1$I.idem_fingerprint(text),
 		%1$I.idem_fingerprint(jsonb), %1$I.idem_fingerprint(json), %1$I.idem_cloudevent_id(jsonb),
 		%1$I.idem_short_id(text) TO PUBLIC', target);
