@@ -38,6 +38,8 @@ CREATE TABLE idem_ring (
 	vacuum_after	xid8,
 	due_in			interval,
 	configured_retention interval,
+	last_segment_id	int8,
+	packed_records	int8,
 	CHECK (NOT (next_open AND previous_sealed))
 ) USING heap WITH (fillfactor = 10);
 COMMENT ON TABLE idem_ring IS
@@ -66,6 +68,10 @@ COMMENT ON COLUMN idem_ring.retention IS
 'the retention at the last maintenance step; only an explicit idem_inbox.retention shortens it';
 COMMENT ON COLUMN idem_ring.paused IS
 'what the last maintenance step found wrong with a load; see idem_load_problem()';
+COMMENT ON COLUMN idem_ring.last_segment_id IS
+'the highest id that a segment or group has had';
+COMMENT ON COLUMN idem_ring.packed_records IS
+'how many records history had when this row was written; a subscriber compares it with its own';
 SELECT pg_catalog.pg_extension_config_dump('idem_ring', '');
 
 CREATE TRIGGER idem_invalidate

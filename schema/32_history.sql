@@ -41,7 +41,9 @@ CREATE TABLE idem_history_segment (
 	newest			int8,
 	bytes			int8,
 	consumer_ids	int4[],
-	consumer_oldest	int8[]
+	consumer_oldest	int8[],
+	first_received	int8,
+	last_received	int8
 ) USING heap;
 COMMENT ON TABLE idem_history_segment IS
 'the segments of history and, without records, their groups; read the view idem_segments';

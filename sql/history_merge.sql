@@ -46,7 +46,7 @@ SELECT claim(13501, 14400);
 CALL test.maintain('3 days');
 TABLE tree;
 
--- many segments at once, as after frequent calls of idem_pack()
+-- tiny segments, as after frequent calls of idem_pack(), are combined
 DO $$
 BEGIN
 	FOR i IN 1..70 LOOP
@@ -60,6 +60,36 @@ TABLE tree;
 CALL test.maintain();
 TABLE tree;
 SELECT claim(1, 70);
+
+-- Ids only grow, even after the newest segment is gone, and whatever the clock says.
+SELECT max(segment_id) AS highest FROM idem_history_segment \gset
+SELECT idem_reset();
+SELECT claim(1, 1);
+SELECT idem_pack();
+SELECT segment_id - :highest BETWEEN 1 AND 2 ^ 24 FROM idem_segments;
+UPDATE idem_ring SET last_segment_id = 9000000000000000;
+SELECT idem_reset();
+SELECT claim(1, 1);
+SELECT idem_pack();
+SELECT segment_id > 9000000000000000, segment_id = last_segment_id, packed_records FROM idem_segments, idem_ring;
+
+-- A group is limited in bytes, because its filter is built from all its blocks.
+SELECT idem_reset();
+DO $$
+BEGIN
+	FOR i IN 0..3 LOOP
+		PERFORM claim(i * 300 + 1, i * 300 + 300);
+		COMMIT;
+		CALL test.pack();
+	END LOOP;
+END
+$$;
+UPDATE idem_history_segment SET bytes = 300000000;
+CALL test.maintain();
+TABLE tree;
+UPDATE idem_history_segment SET bytes = 200000000;
+CALL test.maintain();
+TABLE tree;
 
 --
 -- Groups of ordered ids need no filter, even if neighbors overlap

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * block.c
- *	  Reads and writes the rows of idem_history_block.
+ *	  Reads the rows of idem_history_block.
  *
  * The blocks of a segment cover all hashes without a gap, so a reader notices
  * a missing row.
@@ -16,90 +16,117 @@
 #include "history/history.h"
 
 #include "access/table.h"
-#include "access/xact.h"
 #include "miscadmin.h"
+#include "storage/bufmgr.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
-
-/* With the other columns, the largest row that fits on a page. */
-#define BLOCK_BYTES 8096
-
-enum
-{
-	BLOCK_SEGMENT_ID,
-	BLOCK_FIRST_HASH,
-	BLOCK_LAST_HASH,
-	BLOCK_WRITTEN_BY,
-	BLOCK_COMMITTED_BY,
-	BLOCK_DATA,
-	BLOCK_COLUMNS
-};
 
 /* Start with the block that covers a hash. */
 void
 idem_blocks_begin(IdemBlockScan *scan, const IdemNode *segment,
 				  Snapshot snapshot, int64 from)
 {
-	ScanKeyData keys[2];
-
 	memset(scan, 0, offsetof(IdemBlockScan, codec));
 	scan->segment = segment;
+	scan->snapshot = snapshot;
 	scan->from = from;
 	scan->context = CurrentMemoryContext;
-	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT8EQ,
-				Int64GetDatum(segment->id));
-	ScanKeyInit(&keys[1], 2, BTGreaterEqualStrategyNumber, F_INT8GE,
-				Int64GetDatum(from));
-	idem_index_scan_begin(&scan->rows, IDEM_BLOCK_TABLE, IDEM_BLOCK_KEY,
-						  snapshot, keys, 2);
 }
 
 static void
-read_block(IdemBlockScan *scan, HeapTuple row)
+start_decoding(IdemBlockScan *scan)
 {
-	MemoryContext caller = MemoryContextSwitchTo(scan->context);
+	IdemBytes	bytes = {VARDATA(scan->data), VARSIZE(scan->data) - VARHDRSZ};
+
+	idem_decode_start(&scan->codec, &scan->header, bytes);
+	scan->codec.context = scan->context;
+}
+
+/* Make a row the current block.  guessed: only if it covers scan->from. */
+static void
+read_block(IdemBlockScan *scan, Relation table, HeapTuple row, bool guessed)
+{
 	TransactionId xmin = HeapTupleHeaderGetRawXmin(row->t_data);
 	Datum		values[BLOCK_COLUMNS];
 	bool		isnull[BLOCK_COLUMNS];
-	IdemBytes	bytes;
+	IdemBlockHeader header = {.origin = scan->segment->packed_at};
 
-	idem_row_read(scan->rows.table, row, BLOCK_COLUMNS, values, isnull);
-	scan->header.segment_id = scan->segment->id;
-	scan->header.first_hash = DatumGetInt64(values[BLOCK_FIRST_HASH]);
-	scan->header.last_hash = DatumGetInt64(values[BLOCK_LAST_HASH]);
-	scan->header.origin = scan->segment->packed_at;
+	idem_row_read(table, row, BLOCK_COLUMNS, values, isnull);
+	header.segment_id = DatumGetInt64(values[BLOCK_SEGMENT_ID]);
+	header.first_hash = DatumGetInt64(values[BLOCK_FIRST_HASH]);
+	header.last_hash = DatumGetInt64(values[BLOCK_LAST_HASH]);
+	if (guessed && (header.segment_id != scan->segment->id ||
+					header.first_hash > scan->from || header.last_hash < scan->from))
+		return;
+
+	scan->header = header;
 	scan->tid = row->t_self;
 	scan->xmin = HeapTupleHeaderGetXmin(row->t_data);
 	scan->committed_by = DatumGetTransactionId(values[BLOCK_WRITTEN_BY]) == xmin
 		? DatumGetTransactionId(values[BLOCK_COMMITTED_BY]) : xmin;
 	scan->data = isnull[BLOCK_DATA]
 		? cstring_to_text("") : DatumGetByteaPCopy(values[BLOCK_DATA]);
-	bytes = (IdemBytes)
+	start_decoding(scan);
+}
+
+/* An index scan would read the rest of its leaf, which costs more than all else. */
+static void
+guess_block(IdemBlockScan *scan)
+{
+	Relation	table = idem_table_open(IDEM_BLOCK_TABLE, AccessShareLock);
+	HeapTupleData row;
+	Buffer		buffer = idem_guess_row(table, IDEM_BLOCK_KEY, scan->segment->id, scan->from,
+										scan->snapshot, &row);
+
+	if (BufferIsValid(buffer))
 	{
-		VARDATA(scan->data), VARSIZE(scan->data) - VARHDRSZ
-	};
-	idem_decode_start(&scan->codec, &scan->header, bytes);
-	MemoryContextSwitchTo(caller);
+		read_block(scan, table, &row, true);
+		ReleaseBuffer(buffer);
+	}
+	table_close(table, AccessShareLock);
+}
+
+static void
+search_block(IdemBlockScan *scan)
+{
+	ScanKeyData keys[2];
+	IdemIndexScan rows;
+	HeapTuple	row;
+
+	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(scan->segment->id));
+	ScanKeyInit(&keys[1], 2, BTGreaterEqualStrategyNumber, F_INT8GE, Int64GetDatum(scan->from));
+	idem_index_scan_begin(&rows, IDEM_BLOCK_TABLE, IDEM_BLOCK_KEY, scan->snapshot, keys, 2);
+	if ((row = idem_index_scan_next(&rows)) != NULL)
+		read_block(scan, rows.table, row, false);
+	idem_index_scan_end(&rows);
 }
 
 /*
  * Advance to the next block; false after the last.  If rows are missing before
  * it, or at the end, scan->missing is set until the next call.
+ *
+ * Each block is looked up anew: a pin that an idle cursor kept on the index
+ * would hold up vacuuming, and with it a step.
  */
 bool
 idem_blocks_next(IdemBlockScan *scan)
 {
-	HeapTuple	row = scan->done ? NULL : idem_index_scan_next(&scan->rows);
+	MemoryContext caller;
 
 	CHECK_FOR_INTERRUPTS();
-	if (scan->data != NULL)
-		pfree(scan->data);
-	scan->data = NULL;
+	idem_blocks_end(scan);
 	scan->missing = !scan->done;
-	if (row == NULL)
+	if (scan->done)
 		return false;
 
-	read_block(scan, row);
+	caller = MemoryContextSwitchTo(scan->context);
+	guess_block(scan);
+	if (scan->data == NULL)
+		search_block(scan);
+	MemoryContextSwitchTo(caller);
+	if (scan->data == NULL)
+		return false;
+
 	scan->missing = scan->header.first_hash > scan->from;
 	scan->done = scan->header.last_hash == IDEM_LAST_HASH;
 	if (!scan->done)
@@ -107,15 +134,34 @@ idem_blocks_next(IdemBlockScan *scan)
 	return true;
 }
 
+static IdemPacked *
+with_writer(const IdemBlockScan *scan, IdemPacked *record)
+{
+	if (record != NULL)
+		record->committed_by = scan->committed_by;
+	return record;
+}
+
 /* The current block's next record, without its hash; see idem_decode_record(). */
 IdemPacked *
 idem_block_record(IdemBlockScan *scan)
 {
-	IdemPacked *record = scan->data ? idem_decode_record(&scan->codec) : NULL;
+	return with_writer(scan, scan->data ? idem_decode_record(&scan->codec) : NULL);
+}
 
-	if (record != NULL)
-		record->committed_by = scan->committed_by;
-	return record;
+/* Search the current block, of which nothing has been read yet. */
+IdemPacked *
+idem_block_find(IdemBlockScan *scan, const IdemPacked *key)
+{
+	return with_writer(scan, scan->data ? idem_decode_find(&scan->codec, key) : NULL);
+}
+
+/* Go back to the current block's first record. */
+void
+idem_block_rewind(IdemBlockScan *scan)
+{
+	idem_decode_end(&scan->codec);
+	start_decoding(scan);
 }
 
 /* What is wrong at the scan's position, or NULL. */
@@ -179,82 +225,13 @@ idem_blocks_next_record(IdemBlockScan *scan)
 	return record;
 }
 
+/* Free the current block. */
 void
 idem_blocks_end(IdemBlockScan *scan)
 {
-	if (scan->data != NULL)
-		pfree(scan->data);
-	idem_index_scan_end(&scan->rows);
-}
-
-static void
-start_block(IdemBlockWriter *writer)
-{
-	idem_encode_start(&writer->codec, writer->header.origin, &writer->block);
-	writer->records = 0;
-	writer->committed_by = FrozenTransactionId;
-}
-
-/* Start writing blocks at header->first_hash. */
-void
-idem_block_writer_begin(IdemBlockWriter *writer, const IdemBlockHeader *header)
-{
-	writer->header = *header;
-	writer->bytes = 0;
-	writer->next_xid = ReadNextTransactionId();
-	initStringInfo(&writer->block);
-	start_block(writer);
-}
-
-static void
-insert_block(IdemBlockWriter *writer, int64 last_hash)
-{
-	Datum		values[BLOCK_COLUMNS];
-	bool		isnull[BLOCK_COLUMNS] = {0};
-	text	   *data;
-
-	writer->header.last_hash = last_hash;
-	idem_encode_finish(&writer->header, &writer->block);
-	data = cstring_to_text_with_len(writer->block.data, writer->block.len);
-	values[BLOCK_SEGMENT_ID] = Int64GetDatum(writer->header.segment_id);
-	values[BLOCK_FIRST_HASH] = Int64GetDatum(writer->header.first_hash);
-	values[BLOCK_LAST_HASH] = Int64GetDatum(last_hash);
-	values[BLOCK_WRITTEN_BY] = TransactionIdGetDatum(GetCurrentTransactionId());
-	values[BLOCK_COMMITTED_BY] = TransactionIdGetDatum(writer->committed_by);
-	values[BLOCK_DATA] = PointerGetDatum(data);
-	idem_insert_into(IDEM_BLOCK_TABLE, BLOCK_COLUMNS, values, isnull);
-	pfree(data);
-	writer->bytes += writer->block.len;
-}
-
-void
-idem_block_writer_add(IdemBlockWriter *writer, const IdemPacked *record)
-{
-	TransactionId next = writer->next_xid;
-	int64		previous_hash = writer->codec.previous.hash;
-	int			length = writer->block.len;
-
-	idem_encode_record(&writer->codec, record, &writer->block);
-
-	/* Records with the same hash have to share a block. */
-	if (writer->block.len > BLOCK_BYTES && writer->records > 0 &&
-		record->hash != previous_hash)
-	{
-		writer->block.len = length;
-		insert_block(writer, previous_hash);
-		writer->header.first_hash = previous_hash + 1;
-		start_block(writer);
-		idem_encode_record(&writer->codec, record, &writer->block);
-	}
-	if (writer->records++ == 0 ||
-		next - record->committed_by < next - writer->committed_by)
-		writer->committed_by = record->committed_by;
-}
-
-/* Write the last block, which extends to last_hash even if it is empty. */
-void
-idem_block_writer_end(IdemBlockWriter *writer, int64 last_hash)
-{
-	insert_block(writer, last_hash);
-	pfree(writer->block.data);
+	if (scan->data == NULL)
+		return;
+	idem_decode_end(&scan->codec);
+	pfree(scan->data);
+	scan->data = NULL;
 }

@@ -11,6 +11,7 @@
 #include "catalog/pg_type.h"
 #include "utils/array.h"
 #include "utils/fmgroids.h"
+#include "utils/memutils.h"
 #include "utils/snapmgr.h"
 
 static const void *
@@ -59,14 +60,22 @@ bool
 idem_segment_has_consumer(const IdemNode *segment, Snapshot snapshot,
 						  int32 consumer_id)
 {
+	MemoryContext caller = CurrentMemoryContext;
+	MemoryContext scratch;
 	const int32 *ids;
-	int			count = 0;
+	int			count;
 
 	/* This spares a new consumer all the arrays. */
-	if (!segment->is_group && consumer_id <= segment->highest_consumer)
-		count = idem_segment_consumers(segment, snapshot, &ids, NULL);
+	if (segment->is_group || consumer_id > segment->highest_consumer)
+		return false;
+
+	scratch = AllocSetContextCreate(caller, "idem_inbox consumers", ALLOCSET_DEFAULT_SIZES);
+	MemoryContextSwitchTo(scratch);
+	count = idem_segment_consumers(segment, snapshot, &ids, NULL);
 	while (count > 0 && ids[count - 1] != consumer_id)
 		count--;
+	MemoryContextSwitchTo(caller);
+	MemoryContextDelete(scratch);
 	return count > 0;
 }
 

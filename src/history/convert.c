@@ -170,18 +170,33 @@ idem_is_surely_packable(const IdemRecord *record)
 }
 
 /*
- * Copy a packed record; false if it came from a database with another encoding
- * and its id cannot exist in this one.
+ * Copy a packed record's key; false if it came from a database with another
+ * encoding and its id cannot exist in this one.
+ */
+bool
+idem_unpack_key(const IdemPacked *packed, IdemKey *key)
+{
+	IdemBytes	id = packed->id;
+
+	if (id.data[0] != '\0' && (!from_utf8(&id) || id.length > 1 + IDEM_MAX_ID_BYTES))
+		return false;
+	key->consumer_id = packed->consumer_id;
+	key->message_id = datum_of(id);
+	return true;
+}
+
+/*
+ * Copy a packed record; false if its key cannot be copied.
  *
  * Error: 22P05 if only its result cannot.
  */
 bool
 idem_unpack_record(const IdemPacked *packed, IdemRecord *record)
 {
-	IdemBytes	id = packed->id;
 	IdemBytes	result = packed->result;
+	IdemKey		key;
 
-	if (id.data[0] != '\0' && (!from_utf8(&id) || id.length > 1 + IDEM_MAX_ID_BYTES))
+	if (!idem_unpack_key(packed, &key))
 		return false;
 	if (result.data != NULL && (result.length > MAX_TEXT_BYTES || !from_utf8(&result)))
 		ereport(ERROR,
@@ -198,7 +213,7 @@ idem_unpack_record(const IdemPacked *packed, IdemRecord *record)
 	record->values[IDEM_COMPLETED_AT] = TimestampTzGetDatum(packed->completed_at);
 	record->values[IDEM_CONSUMER_ID] = Int32GetDatum(packed->consumer_id);
 	record->values[IDEM_ATTEMPT] = Int32GetDatum(packed->attempt);
-	record->values[IDEM_MESSAGE_ID] = datum_of(id);
+	record->values[IDEM_MESSAGE_ID] = key.message_id;
 	record->isnull[IDEM_LEASE_UNTIL] = true;
 	record->isnull[IDEM_ATTEMPT] = packed->attempt == 0;
 	record->isnull[IDEM_FINGERPRINT] = packed->fingerprint.data == NULL;

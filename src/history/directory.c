@@ -89,10 +89,29 @@ idem_directory_node(const IdemDirectory *directory, int64 id)
 				   compare_nodes);
 }
 
-static void
-read_node(TupleTableSlot *slot, IdemNode *node)
+/* False before version 1.3, or if a user's column came before those. */
+bool
+idem_segments_have_times(Relation table)
 {
-	int64		number[SEGMENT_NEWEST + 1] = {0};
+	TupleDesc	desc = RelationGetDescr(table);
+
+	return desc->natts >= SEGMENT_COLUMNS &&
+		strcmp(NameStr(TupleDescAttr(desc, SEGMENT_FIRST_RECEIVED)->attname), "first_received") == 0;
+}
+
+static TimestampTz
+read_time(TupleTableSlot *slot, int column, const IdemNode *node, TimestampTz unknown)
+{
+	bool		isnull;
+	Datum		value = slot_getattr(slot, column + 1, &isnull);
+
+	return isnull ? unknown : node->packed_at + DatumGetInt64(value);
+}
+
+static void
+read_node(TupleTableSlot *slot, bool has_times, IdemNode *node)
+{
+	int64		number[SEGMENT_BYTES + 1] = {0};
 
 	slot_getsomeattrs(slot, lengthof(number));
 	for (size_t i = 0; i < lengthof(number); i++)
@@ -115,6 +134,10 @@ read_node(TupleTableSlot *slot, IdemNode *node)
 	node->packed_at = number[SEGMENT_PACKED_AT];
 	node->oldest = node->packed_at + number[SEGMENT_OLDEST];
 	node->newest = node->packed_at + number[SEGMENT_NEWEST];
+	node->bytes = number[SEGMENT_BYTES];
+	node->first_received = has_times ? read_time(slot, SEGMENT_FIRST_RECEIVED, node, DT_NOBEGIN) : DT_NOBEGIN;
+	node->last_received = has_times ? read_time(slot, SEGMENT_LAST_RECEIVED, node, DT_NOEND) : DT_NOEND;
+	node->xmin = HeapTupleHeaderGetRawXmin(ExecFetchSlotHeapTuple(slot, false, NULL)->t_data);
 }
 
 /* The segments and groups that a snapshot sees, in the caller's memory. */
@@ -124,17 +147,19 @@ idem_directory_read(Snapshot snapshot)
 	IdemDirectory *directory = palloc0(sizeof(IdemDirectory));
 	IdemIndexScan scan;
 	int			size = 16;
+	bool		has_times;
 
 	directory->nodes = palloc(size * sizeof(IdemNode));
 	if (!idem_has_history())
 		return directory;
 
 	idem_index_scan_begin(&scan, IDEM_SEGMENT_TABLE, IDEM_SEGMENT_KEY, snapshot, NULL, 0);
+	has_times = idem_segments_have_times(scan.table);
 	while (idem_index_scan_next(&scan) != NULL)
 	{
 		if (directory->count == size)
 			directory->nodes = repalloc(directory->nodes, (size *= 2) * sizeof(IdemNode));
-		read_node(scan.slot, &directory->nodes[directory->count++]);
+		read_node(scan.slot, has_times, &directory->nodes[directory->count++]);
 	}
 	idem_index_scan_end(&scan);
 
@@ -149,6 +174,7 @@ idem_directory_read(Snapshot snapshot)
 		{
 			parent->children = lappend(parent->children, node);
 			parent->records += node->records;
+			parent->bytes += node->bytes;
 		}
 		else
 		{
@@ -176,6 +202,7 @@ idem_first_orphan(const IdemDirectory *directory, Snapshot snapshot)
 	/* Skip from segment to segment, and read only rows of unknown ones. */
 	while (id == 0 && index_getnext_tid(rows.scan, ForwardScanDirection) != NULL)
 	{
+		CHECK_FOR_INTERRUPTS();
 		id = DatumGetInt64(index_getattr(rows.scan->xs_itup, 1, rows.scan->xs_itupdesc, &isnull));
 		if (idem_directory_node(directory, id) != NULL)
 		{
@@ -191,7 +218,10 @@ idem_first_orphan(const IdemDirectory *directory, Snapshot snapshot)
 	return id;
 }
 
-/* Keep what is known about the filters that still exist. */
+/*
+ * Keep what is known about the filters that still exist.  The id is not enough
+ * to tell: a restore can bring another filter with the same one.
+ */
 static void
 replace_cache(IdemDirectory *directory, MemoryContext context)
 {
@@ -202,7 +232,7 @@ replace_cache(IdemDirectory *directory, MemoryContext context)
 		IdemNode   *old = &cached->nodes[i];
 		IdemNode   *same = old->parts ? idem_directory_node(directory, old->id) : NULL;
 
-		if (same != NULL && same->filter_keys == old->filter_keys)
+		if (same != NULL && same->xmin == old->xmin && same->filter_keys == old->filter_keys)
 			same->parts = old->parts;
 		else if (old->parts != NULL)
 			pfree(old->parts);

@@ -25,6 +25,7 @@
 
 /* Survivors join an earlier segment of survivors while it is this small. */
 #define SMALL_SEGMENT 2000
+#define SMALL_SEGMENT_BYTES (1024 * 1024)
 
 int
 idem_policy_compare(const void *a, const void *b)
@@ -110,60 +111,6 @@ segment_due_in(const IdemStep *step, const IdemNode *segment)
 						   idem_cleanup_due_in(&step->state)));
 }
 
-static IdemPacked *
-next_survivor(IdemStep *step, IdemBlockScan *scan)
-{
-	IdemPacked *record;
-
-	while ((record = idem_blocks_next_record(scan)) != NULL &&
-		   idem_has_expired(step, record->consumer_id, record->retained_from))
-	{
-		if (!TIMESTAMP_IS_NOEND(record->completed_at))
-			idem_count_expired(step, record->consumer_id);
-	}
-	return record;
-}
-
-/*
- * Replace a segment with its survivors.  If there are any, and *small is not
- * NULL, that segment is replaced along with it and *small is cleared.
- */
-static void
-rewrite(IdemStep *step, const IdemNode *segment, const IdemNode **small, bool salvage)
-{
-	IdemBlockScan *scans = palloc(2 * sizeof(IdemBlockScan));
-	IdemSegmentWriter *writer = palloc(sizeof(IdemSegmentWriter));
-	IdemPacked *next[2] = {NULL, NULL};
-	int			count = 1;
-
-	idem_blocks_begin(&scans[0], segment, SnapshotSelf, 0);
-	scans[0].salvage = salvage;
-	next[0] = next_survivor(step, &scans[0]);
-	if (next[0] != NULL && *small != NULL)
-	{
-		idem_blocks_begin(&scans[count++], *small, SnapshotSelf, 0);
-		next[1] = next_survivor(step, &scans[1]);
-		*small = NULL;
-	}
-
-	idem_segment_begin(writer);
-	while (next[0] != NULL || next[1] != NULL)
-	{
-		int			i = next[0] == NULL ||
-		(next[1] != NULL && idem_packed_compare(next[1], next[0]) < 0);
-
-		idem_segment_add(writer, next[i]);
-		next[i] = next_survivor(step, &scans[i]);
-	}
-	idem_segment_end(writer);
-
-	while (count-- > 0)
-	{
-		idem_blocks_end(&scans[count]);
-		idem_node_delete(scans[count].segment);
-	}
-}
-
 /* Expire the segments that are due, up to a step's limit; false if none is. */
 bool
 idem_expire_segments(IdemStep *step)
@@ -173,26 +120,30 @@ idem_expire_segments(IdemStep *step)
 												  ALLOCSET_DEFAULT_SIZES);
 	bool	   *due = palloc0(directory->count + 1);
 	MemoryContext caller = MemoryContextSwitchTo(scratch);
-	const IdemNode *small = NULL;
+	IdemNode   *small = NULL;
 	int64		handled = 0;
+	int64		bytes = 0;
 
 	for (int i = 0; i < directory->count; i++)
 	{
-		const IdemNode *segment = &directory->nodes[i];
+		IdemNode   *segment = &directory->nodes[i];
 		int64		due_in = segment->is_group ? PG_INT64_MAX : segment_due_in(step, segment);
 
 		due[i] = due_in <= 0;
 		step->due_in = Min(step->due_in, due_in);
 		if (!due[i] && !segment->is_group && segment->records < SMALL_SEGMENT &&
+			segment->bytes < SMALL_SEGMENT_BYTES &&
 			idem_clock_age(&step->state, segment->oldest) >= step->state.retention)
 			small = segment;
 		MemoryContextReset(scratch);
 	}
-	for (int i = 0; i < directory->count && handled < IDEM_STEP_RECORDS; i++)
+	for (int i = 0; i < directory->count && handled < IDEM_STEP_RECORDS && bytes < IDEM_STEP_BYTES; i++)
 	{
 		if (!due[i])
 			continue;
-		rewrite(step, &directory->nodes[i], &small, false);
+		if (idem_rewrite_segments(step, &directory->nodes[i], small ? list_make1(small) : NIL))
+			small = NULL;
+		bytes += directory->nodes[i].bytes;
 		handled += directory->nodes[i].records + 1;
 		MemoryContextReset(scratch);
 	}
@@ -202,14 +153,4 @@ idem_expire_segments(IdemStep *step)
 	if (handled > 0)
 		idem_prune_groups();
 	return handled > 0;
-}
-
-/* Replace a segment with what can still be read of it. */
-void
-idem_salvage_segment(const IdemNode *segment)
-{
-	IdemStep	keep_all = {.state.retention = PG_INT64_MAX};
-	const IdemNode *none = NULL;
-
-	rewrite(&keep_all, segment, &none, true);
 }

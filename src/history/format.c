@@ -10,12 +10,18 @@
  */
 #include "history/format.h"
 
+#include "common/pg_lzcompress.h"
+#include "port/pg_bitutils.h"
 #include "port/pg_bswap.h"
 #include "port/pg_crc32c.h"
+#include "utils/memutils.h"
 #include "utils/uuid.h"
 
-#define FORMAT_VERSION 1
-#define HEADER_BYTES (1 + sizeof(uint32))
+#define VERSION_ONE_RUN 1
+#define VERSION_MANY_RUNS 2
+
+/* pglz needs three bytes for at most 273. */
+#define MAX_EXPANSION 91
 
 /* The first byte of a record says which fields follow. */
 #define HAS_CONSUMER	0x01
@@ -110,7 +116,7 @@ block_checksum(const IdemBlockHeader *header, const char *data, Size length)
 	int64		numbers[] = {header->segment_id, header->first_hash, header->last_hash};
 
 	return pg_hton32(idem_checksum(numbers, lengthof(numbers),
-								   data + HEADER_BYTES, length - HEADER_BYTES));
+								   data + IDEM_BLOCK_HEADER_BYTES, length - IDEM_BLOCK_HEADER_BYTES));
 }
 
 static void
@@ -148,16 +154,16 @@ put_bytes(StringInfo block, const char *data, uint32 length)
 	appendBinaryStringInfo(block, data, length);
 }
 
+/* Start a run. */
 void
-idem_encode_start(IdemCodec *codec, TimestampTz origin, StringInfo block)
+idem_encode_start(IdemCodec *codec, TimestampTz origin, StringInfo records)
 {
 	start(codec, origin);
-	resetStringInfo(block);
-	appendStringInfoSpaces(block, HEADER_BYTES);
+	resetStringInfo(records);
 }
 
 void
-idem_encode_record(IdemCodec *codec, const IdemPacked *record, StringInfo block)
+idem_encode_record(IdemCodec *codec, const IdemPacked *record, StringInfo records)
 {
 	IdemPacked *previous = &codec->previous;
 	IdemBytes	id = record->id;
@@ -182,96 +188,153 @@ idem_encode_record(IdemCodec *codec, const IdemPacked *record, StringInfo block)
 		(record->fingerprint.data != NULL ? HAS_FINGERPRINT : 0) |
 		(record->result.data != NULL ? HAS_RESULT : 0);
 
-	appendStringInfoCharMacro(block, (char) flags);
+	appendStringInfoCharMacro(records, (char) flags);
 	if (flags & HAS_CONSUMER)
-		put_unsigned(block, (uint32) record->consumer_id);
+		put_unsigned(records, (uint32) record->consumer_id);
 	if (flags & HAS_PLAIN_UUID)
-		appendBinaryStringInfo(block, id.data + 1, UUID_LEN);
+		appendBinaryStringInfo(records, id.data + 1, UUID_LEN);
 	else
 	{
-		put_unsigned(block, shared);
-		put_bytes(block, id.data + shared, id.length - shared);
+		put_unsigned(records, shared);
+		put_bytes(records, id.data + shared, id.length - shared);
 	}
-	put_signed(block, MINUS(record->received_at, previous->received_at));
+	put_signed(records, MINUS(record->received_at, previous->received_at));
 	if (flags & HAS_DURATION)
-		put_signed(block, MINUS(record->completed_at, record->received_at));
+		put_signed(records, MINUS(record->completed_at, record->received_at));
 	if (flags & HAS_OFFSET)
-		put_signed(block, retention_offset(record));
+		put_signed(records, retention_offset(record));
 	if (flags & HAS_ATTEMPT)
-		put_unsigned(block, (uint32) record->attempt);
+		put_unsigned(records, (uint32) record->attempt);
 	if (flags & HAS_FINGERPRINT)
-		put_bytes(block, record->fingerprint.data, record->fingerprint.length);
+		put_bytes(records, record->fingerprint.data, record->fingerprint.length);
 	if (flags & HAS_RESULT)
-		put_bytes(block, record->result.data, record->result.length);
+		put_bytes(records, record->result.data, record->result.length);
 
 	*previous = *record;
 	previous->id.data = memcpy(codec->id, id.data, id.length);
 }
 
+/* Append encoded records as a run.  They stay as they are if pglz gains little. */
 void
-idem_encode_finish(const IdemBlockHeader *header, StringInfo block)
+idem_encode_run(IdemBytes records, int64 last_hash, bool compress, StringInfo runs)
 {
-	uint32		checksum = block_checksum(header, block->data, block->len);
+	uint64		hash = pg_hton64((uint64) last_hash);
+	char	   *compressed = compress ? palloc(PGLZ_MAX_OUTPUT(records.length)) : NULL;
+	int32		length = compress
+	? pglz_compress(records.data, (int32) records.length, compressed, PGLZ_strategy_default) : -1;
 
-	block->data[0] = FORMAT_VERSION;
-	memcpy(block->data + 1, &checksum, sizeof(checksum));
+	appendBinaryStringInfo(runs, (const char *) &hash, sizeof(hash));
+	put_unsigned(runs, records.length);
+	if (length >= 0)
+		put_bytes(runs, compressed, (uint32) length);
+	else
+		put_bytes(runs, records.data, records.length);
+	if (compressed != NULL)
+		pfree(compressed);
 }
 
-static inline uint64
-get_unsigned(IdemCodec *codec)
+/* A local variable of this type stays in registers. */
+typedef struct Reader
+{
+	const uint8 *next;
+	const uint8 *end;
+	bool		damaged;
+} Reader;
+
+static pg_attribute_always_inline uint64
+get_unsigned(Reader *reader)
 {
 	uint64		value = 0;
 
-	for (int shift = 0; shift < 64 && codec->next < codec->end; shift += 7)
+	for (int shift = 0; shift < 64 && reader->next < reader->end; shift += 7)
 	{
-		value |= (uint64) (*codec->next & 0x7f) << shift;
-		if (*codec->next++ < 0x80)
+		value |= (uint64) (*reader->next & 0x7f) << shift;
+		if (*reader->next++ < 0x80)
 			return value;
 	}
-	codec->damaged = true;
+	reader->damaged = true;
 	return 0;
 }
 
-static inline int64
-get_signed(IdemCodec *codec)
+/* A time has several bytes, and a loop would mispredict how many. */
+static pg_attribute_always_inline int64
+get_signed(Reader *reader)
 {
-	uint64		value = get_unsigned(codec);
+	uint64		value = 0;
+	uint64		ends = 0;
 
-	return (int64) (value & 1 ? ~(value >> 1) : value >> 1);
+	if (likely(reader->end - reader->next >= (int) sizeof(value)))
+	{
+		value = pg_bswap64(read_word((const char *) reader->next, sizeof(value)));
+		ends = ~value & UINT64CONST(0x8080808080808080);
+	}
+	if (likely(ends != 0))
+	{
+		reader->next += pg_rightmost_one_pos64(ends) / 8 + 1;
+		value &= ends ^ (ends - 1);
+		value = (value & UINT64CONST(0x007f007f007f007f)) | (value & UINT64CONST(0x7f007f007f007f00)) >> 1;
+		value = (value & UINT64CONST(0x00003fff00003fff)) | (value & UINT64CONST(0x3fff00003fff0000)) >> 2;
+		value = (value & UINT64CONST(0x000000000fffffff)) | (value >> 32) << 28;
+	}
+	else
+		value = get_unsigned(reader);
+	return (int64) (value >> 1 ^ -(value & 1));
 }
 
-static inline IdemBytes
-get_bytes(IdemCodec *codec, uint64 length)
+static pg_attribute_always_inline IdemBytes
+get_bytes(Reader *reader, uint64 length)
 {
-	IdemBytes	bytes = {(const char *) codec->next, 0};
+	IdemBytes	bytes = {(const char *) reader->next, 0};
 
-	if (length > (uint64) (codec->end - codec->next))
-		codec->damaged = true;
+	if (unlikely(length > (uint64) (reader->end - reader->next)))
+		reader->damaged = true;
 	else
 		bytes.length = (uint32) length;
-	codec->next += bytes.length;
+	reader->next += bytes.length;
 	return bytes;
 }
 
-static void
-get_id(IdemCodec *codec, bool plain_uuid)
+typedef struct Run
 {
-	uint64		shared = plain_uuid ? 1 : get_unsigned(codec);
-	IdemBytes	rest = get_bytes(codec, plain_uuid ? UUID_LEN : get_unsigned(codec));
-	IdemBytes  *id = &codec->previous.id;
+	int64		last_hash;
+	uint64		length;			/* of its records */
+	IdemBytes	stored;			/* compressed if it is shorter */
+} Run;
 
-	if (plain_uuid)
-		codec->id[0] = '\0';
-	else if (shared > id->length || shared + rest.length > IDEM_MAX_PACKED_ID)
-		codec->damaged = true;
-	if (codec->damaged)
-		return;
+static Run
+get_run(Reader *reader)
+{
+	IdemBytes	hash = get_bytes(reader, sizeof(int64));
+	Run			run = {.last_hash = (int64) read_word(hash.data, hash.length)};
 
-	memcpy(codec->id + shared, rest.data, rest.length);
-	id->length = (uint32) shared + rest.length;
-	if (id->length < 2 ||
-		(codec->id[0] == '\0' ? id->length != 1 + UUID_LEN : codec->id[0] != '\1'))
-		codec->damaged = true;
+	run.length = get_unsigned(reader);
+	run.stored = get_bytes(reader, get_unsigned(reader));
+	if (run.length < run.stored.length ||
+		run.length > Min((uint64) run.stored.length * MAX_EXPANSION, MaxAllocSize))
+		reader->damaged = true;
+	return run;
+}
+
+/* Make a block of runs, in version 1 if that can hold them. */
+bytea *
+idem_encode_block(const IdemBlockHeader *header, IdemBytes runs)
+{
+	Reader		reader = {(const uint8 *) runs.data, (const uint8 *) runs.data + runs.length, false};
+	Run			first = get_run(&reader);
+	bool		one_run = runs.length == 0 ||
+	(!reader.damaged && reader.next == reader.end && first.length == first.stored.length);
+	IdemBytes	body = one_run ? first.stored : runs;
+	Size		length = IDEM_BLOCK_HEADER_BYTES + (Size) body.length;
+	bytea	   *block = palloc(VARHDRSZ + length);
+	char	   *data = VARDATA(block);
+	uint32		checksum;
+
+	SET_VARSIZE(block, VARHDRSZ + length);
+	data[0] = one_run ? VERSION_ONE_RUN : VERSION_MANY_RUNS;
+	memcpy(data + IDEM_BLOCK_HEADER_BYTES, body.data, body.length);
+	checksum = block_checksum(header, data, length);
+	memcpy(data + 1, &checksum, sizeof(checksum));
+	return block;
 }
 
 /* The block must outlive the records that are decoded from it. */
@@ -282,14 +345,134 @@ idem_decode_start(IdemCodec *codec, const IdemBlockHeader *header,
 	uint32		checksum;
 
 	start(codec, header->origin);
-	codec->next = codec->end = (const uint8 *) block.data + block.length;
-	codec->damaged = block.length < HEADER_BYTES || block.data[0] != FORMAT_VERSION;
+	codec->origin = header->origin;
+	codec->expanded = NULL;
+	codec->context = CurrentMemoryContext;
+	codec->block_end = (const uint8 *) block.data + block.length;
+	codec->next = codec->end = codec->next_run = codec->block_end;
+	codec->first_hash = header->first_hash;
+	codec->last_hash = header->last_hash;
+	codec->damaged = block.length < IDEM_BLOCK_HEADER_BYTES ||
+		(block.data[0] != VERSION_ONE_RUN && block.data[0] != VERSION_MANY_RUNS);
 	if (codec->damaged)
 		return;
 
 	checksum = block_checksum(header, block.data, block.length);
 	codec->damaged = memcmp(block.data + 1, &checksum, sizeof(checksum)) != 0;
-	codec->next = (const uint8 *) block.data + HEADER_BYTES;
+	if (block.data[0] == VERSION_ONE_RUN)
+		codec->next = (const uint8 *) block.data + IDEM_BLOCK_HEADER_BYTES;
+	else
+	{
+		codec->next_run = (const uint8 *) block.data + IDEM_BLOCK_HEADER_BYTES;
+		codec->last_hash = MINUS(header->first_hash, 1);
+	}
+}
+
+void
+idem_decode_end(IdemCodec *codec)
+{
+	if (codec->expanded != NULL)
+		pfree(codec->expanded);
+	codec->expanded = NULL;
+}
+
+/* Advance to the next run that does not end before a hash, if there is one. */
+static void
+open_run(IdemCodec *codec, int64 hash)
+{
+	Reader		reader = {codec->next_run, codec->block_end, false};
+	Run			run;
+
+	idem_decode_end(codec);
+	codec->next = codec->end = codec->block_end;
+	do
+	{
+		if (reader.next == reader.end)
+			return;
+		run = get_run(&reader);
+		codec->next_run = reader.next;
+		codec->first_hash = PLUS(codec->last_hash, 1);
+		codec->last_hash = run.last_hash;
+		if (reader.damaged)
+		{
+			codec->damaged = true;
+			return;
+		}
+	} while (run.last_hash < hash);
+
+	start(codec, codec->origin);
+	if (run.stored.length < run.length)
+	{
+		codec->expanded = MemoryContextAlloc(codec->context, run.length);
+		if (pglz_decompress(run.stored.data, (int32) run.stored.length, codec->expanded,
+							(int32) run.length, true) != (int32) run.length)
+			codec->damaged = true;
+		run.stored.data = codec->expanded;
+	}
+	codec->next = (const uint8 *) run.stored.data;
+	codec->end = codec->next + run.length;
+}
+
+/* Read a record's flags, consumer and id; the id replaces the one in buffer. */
+static pg_attribute_always_inline uint8
+get_key(Reader *reader, IdemPacked *record, char *buffer)
+{
+	uint8		flags = *reader->next++;
+	uint64		shared;
+	IdemBytes	rest;
+
+	if (flags & HAS_CONSUMER)
+		record->consumer_id = (int32) get_unsigned(reader);
+	if (likely(flags & HAS_PLAIN_UUID))
+	{
+		rest = get_bytes(reader, UUID_LEN);
+		buffer[0] = '\0';
+		if (likely(rest.length == UUID_LEN))
+			memcpy(buffer + 1, rest.data, UUID_LEN);
+		record->id.length = 1 + UUID_LEN;
+		return flags;
+	}
+
+	shared = get_unsigned(reader);
+	rest = get_bytes(reader, get_unsigned(reader));
+	if (shared > record->id.length || shared + rest.length > IDEM_MAX_PACKED_ID)
+	{
+		reader->damaged = true;
+		return flags;
+	}
+	memcpy(buffer + shared, rest.data, rest.length);
+	record->id.length = (uint32) shared + rest.length;
+	if (record->id.length < 2 ||
+		(buffer[0] == '\0' ? record->id.length != 1 + UUID_LEN : buffer[0] != '\1'))
+		reader->damaged = true;
+	return flags;
+}
+
+/* Read the rest of a record in place of the previous one's. */
+static pg_attribute_always_inline void
+get_fields(Reader *reader, uint8 flags, IdemPacked *record)
+{
+	const IdemBytes null = {NULL, 0};
+	int64		elapsed = get_signed(reader);
+
+	record->received_at = PLUS(record->received_at, elapsed);
+	record->retained_from = PLUS(record->retained_from, elapsed);
+	record->completed_at = flags & IS_ABANDONED ? DT_NOEND : record->received_at;
+	record->attempt = 0;
+	record->fingerprint = record->result = null;
+	if (flags < HAS_DURATION)
+		return;
+
+	if (flags & HAS_DURATION)
+		record->completed_at = PLUS(record->received_at, get_signed(reader));
+	if (flags & HAS_OFFSET)
+		record->retained_from = PLUS(record->received_at, get_signed(reader));
+	if (flags & HAS_ATTEMPT)
+		record->attempt = (int32) get_unsigned(reader);
+	if (flags & HAS_FINGERPRINT)
+		record->fingerprint = get_bytes(reader, get_unsigned(reader));
+	if (flags & HAS_RESULT)
+		record->result = get_bytes(reader, get_unsigned(reader));
 }
 
 /*
@@ -299,30 +482,63 @@ idem_decode_start(IdemCodec *codec, const IdemBlockHeader *header,
 IdemPacked *
 idem_decode_record(IdemCodec *codec)
 {
-	const IdemBytes null = {NULL, 0};
-	IdemPacked *record = &codec->previous;
-	int64		offset = retention_offset(record);
-	uint8		flags;
+	Reader		reader;
 
+	while (!codec->damaged && codec->next == codec->end && codec->next_run != codec->block_end)
+		open_run(codec, PG_INT64_MIN);
 	if (codec->damaged || codec->next == codec->end)
 		return NULL;
 
-	flags = *codec->next++;
-	if (flags & HAS_CONSUMER)
-		record->consumer_id = (int32) get_unsigned(codec);
-	get_id(codec, (flags & HAS_PLAIN_UUID) != 0);
-	record->received_at = PLUS(record->received_at, get_signed(codec));
-	record->completed_at = flags & IS_ABANDONED ? DT_NOEND : record->received_at;
-	if (flags & HAS_DURATION)
-		record->completed_at = PLUS(record->received_at, get_signed(codec));
-	if (flags & HAS_OFFSET)
-		offset = get_signed(codec);
-	record->retained_from = PLUS(record->received_at, offset);
-	record->attempt = flags & HAS_ATTEMPT ? (int32) get_unsigned(codec) : 0;
-	record->fingerprint =
-		flags & HAS_FINGERPRINT ? get_bytes(codec, get_unsigned(codec)) : null;
-	record->result =
-		flags & HAS_RESULT ? get_bytes(codec, get_unsigned(codec)) : null;
+	reader = (Reader)
+	{
+		codec->next, codec->end, false
+	};
+	get_fields(&reader, get_key(&reader, &codec->previous, codec->id), &codec->previous);
+	codec->next = reader.next;
+	codec->damaged = reader.damaged;
+	return codec->damaged ? NULL : &codec->previous;
+}
 
-	return codec->damaged ? NULL : record;
+/*
+ * In place of idem_decode_record(), for a block that has just been started: the
+ * record with a key, or NULL.  The compiler drops most of the work for the
+ * records that are skipped, because their fields are never read.
+ */
+IdemPacked *
+idem_decode_find(IdemCodec *codec, const IdemPacked *key)
+{
+	const char *last_byte = &codec->id[Min(key->id.length, IDEM_MAX_PACKED_ID) - 1];
+	char		expected = key->id.data[key->id.length - 1];
+	IdemPacked	skipped;
+	Reader		reader;
+
+	if (!codec->damaged && codec->next_run != codec->block_end)
+		open_run(codec, key->hash);
+	skipped = codec->previous;
+	reader = (Reader)
+	{
+		codec->next, codec->end, codec->damaged
+	};
+	while (reader.next < reader.end && !reader.damaged)
+	{
+		uint8		flags = get_key(&reader, &skipped, codec->id);
+
+		if (skipped.id.length == key->id.length && !reader.damaged && unlikely(*last_byte == expected) &&
+			skipped.consumer_id == key->consumer_id &&
+			memcmp(codec->id, key->id.data, key->id.length) == 0)
+		{
+			IdemPacked *record = &codec->previous;
+
+			record->consumer_id = skipped.consumer_id;
+			record->id.length = skipped.id.length;
+			record->received_at = skipped.received_at;
+			record->retained_from = skipped.retained_from;
+			get_fields(&reader, flags, record);
+			codec->damaged = reader.damaged;
+			return codec->damaged ? NULL : record;
+		}
+		get_fields(&reader, flags, &skipped);
+	}
+	codec->damaged = reader.damaged;
+	return NULL;
 }

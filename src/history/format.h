@@ -20,6 +20,9 @@
 /* A form byte, and an id in which every byte became a UTF-8 character. */
 #define IDEM_MAX_PACKED_ID (1 + 4 * IDEM_MAX_ID_BYTES)
 
+/* A block starts with its version and its checksum. */
+#define IDEM_BLOCK_HEADER_BYTES 5
+
 typedef struct IdemBytes
 {
 	const char *data;			/* NULL stands for SQL's null */
@@ -52,14 +55,27 @@ typedef struct IdemBlockHeader
 	TimestampTz origin;			/* the segment's packed_at */
 } IdemBlockHeader;
 
-/* Each record is encoded relative to the previous one in its block. */
+/*
+ * Each record is encoded relative to the previous one in its run.  A block of
+ * version 1 is one run.  Version 2 has several, which may be compressed.
+ */
 typedef struct IdemCodec
 {
 	IdemPacked	previous;
-	char		id[IDEM_MAX_PACKED_ID];
-	const uint8 *next;			/* only for reading */
+
+	/* only for reading */
+	const uint8 *next;			/* in the current run */
 	const uint8 *end;
+	const uint8 *next_run;
+	const uint8 *block_end;
+	int64		first_hash;		/* what a search expects in the current run */
+	int64		last_hash;
+	TimestampTz origin;
+	char	   *expanded;		/* the current run, if it was compressed */
+	MemoryContext context;		/* for that */
 	bool		damaged;
+
+	char		id[IDEM_MAX_PACKED_ID];
 } IdemCodec;
 
 extern uint64 idem_mix(uint64 value);
@@ -70,12 +86,17 @@ extern uint32 idem_checksum(const int64 *numbers, int count,
 							const char *data, Size length);
 
 extern void idem_encode_start(IdemCodec *codec, TimestampTz origin,
-							  StringInfo block);
+							  StringInfo records);
 extern void idem_encode_record(IdemCodec *codec, const IdemPacked *record,
-							   StringInfo block);
-extern void idem_encode_finish(const IdemBlockHeader *header, StringInfo block);
+							   StringInfo records);
+extern void idem_encode_run(IdemBytes records, int64 last_hash, bool compress,
+							StringInfo runs);
+extern bytea *idem_encode_block(const IdemBlockHeader *header, IdemBytes runs);
+
 extern void idem_decode_start(IdemCodec *codec, const IdemBlockHeader *header,
 							  IdemBytes block);
 extern IdemPacked *idem_decode_record(IdemCodec *codec);
+extern IdemPacked *idem_decode_find(IdemCodec *codec, const IdemPacked *key);
+extern void idem_decode_end(IdemCodec *codec);
 
 #endif							/* IDEM_FORMAT_H */

@@ -36,7 +36,21 @@ enum
 	SEGMENT_BYTES,
 	SEGMENT_CONSUMER_IDS,
 	SEGMENT_CONSUMER_OLDEST,
+	SEGMENT_FIRST_RECEIVED,		/* see idem_segments_have_times() */
+	SEGMENT_LAST_RECEIVED,
 	SEGMENT_COLUMNS
+};
+
+/* The columns of idem_history_block. */
+enum
+{
+	BLOCK_SEGMENT_ID,
+	BLOCK_FIRST_HASH,
+	BLOCK_LAST_HASH,
+	BLOCK_WRITTEN_BY,
+	BLOCK_COMMITTED_BY,
+	BLOCK_DATA,
+	BLOCK_COLUMNS
 };
 
 /* A segment, or a group of them with a common filter. */
@@ -46,6 +60,7 @@ typedef struct IdemNode
 	int64		parent_id;		/* 0 for a root */
 	bool		is_group;
 	int64		records;		/* of a group: in all its segments */
+	int64		bytes;			/* likewise; as they were written */
 	int64		filter_keys;	/* what its filter was sized for; 0 if none */
 	int64		lowest_id;		/* see idem_id_prefix() */
 	int64		highest_id;
@@ -53,6 +68,9 @@ typedef struct IdemNode
 	int32		highest_consumer;
 	TimestampTz oldest;			/* a segment's range of retained_from */
 	TimestampTz newest;
+	TimestampTz first_received; /* its range of received_at, or infinite */
+	TimestampTz last_received;
+	TransactionId xmin;			/* of its row */
 	List	   *children;
 	IdemRowRef *parts;			/* where its filter's rows were last seen */
 	MemoryContext context;		/* for parts */
@@ -79,11 +97,11 @@ typedef struct IdemDirectory
 	uint64		version;		/* counts this backend's reloads */
 } IdemDirectory;
 
-/* Reads the blocks of one segment in order. */
+/* Reads the blocks of one segment in order.  It holds no lock and no buffer. */
 typedef struct IdemBlockScan
 {
 	const IdemNode *segment;
-	IdemIndexScan rows;
+	Snapshot	snapshot;
 	int64		from;			/* the first hash not yet covered */
 	bool		done;
 	bool		missing;
@@ -93,18 +111,24 @@ typedef struct IdemBlockScan
 	TransactionId xmin;
 	TransactionId committed_by;
 	bytea	   *data;
-	IdemCodec	codec;
 	MemoryContext context;
+	IdemCodec	codec;
 } IdemBlockScan;
 
 /* Writes records, in order, as blocks. */
 typedef struct IdemBlockWriter
 {
 	IdemBlockHeader header;
-	StringInfoData block;
-	IdemCodec	codec;
-	int			records;		/* in the current block */
+	bool		compress;		/* format version 2 may be written */
+	StringInfoData block;		/* the runs that have ended */
+	int64		block_hash;		/* of the last record in them */
 	TransactionId committed_by;
+	StringInfoData run;			/* the records that follow */
+	int			run_limit;
+	int			run_records;
+	Size		run_results;	/* bytes */
+	TransactionId run_committed_by;
+	IdemCodec	codec;
 	TransactionId next_xid;		/* for telling which id is the newest */
 	int64		bytes;			/* written so far */
 } IdemBlockWriter;
@@ -120,6 +144,7 @@ typedef struct IdemSegmentWriter
 extern bool idem_pack_key(const IdemKey *key, IdemPacked *packed);
 extern bool idem_pack_record(const IdemRecord *record, IdemPacked *packed);
 extern bool idem_is_surely_packable(const IdemRecord *record);
+extern bool idem_unpack_key(const IdemPacked *packed, IdemKey *key);
 extern bool idem_unpack_record(const IdemPacked *packed, IdemRecord *record);
 
 /* directory.c */
@@ -127,6 +152,7 @@ extern void idem_directory_init(void);
 extern IdemDirectory *idem_directory_read(Snapshot snapshot);
 extern IdemDirectory *idem_directory(void);
 extern bool idem_directory_unchanged(uint64 version);
+extern bool idem_segments_have_times(Relation table);
 extern int	idem_active_table(void);
 extern IdemNode *idem_directory_node(const IdemDirectory *directory, int64 id);
 extern int64 idem_first_orphan(const IdemDirectory *directory, Snapshot snapshot);
@@ -146,10 +172,14 @@ extern void idem_blocks_begin(IdemBlockScan *scan, const IdemNode *segment,
 							  Snapshot snapshot, int64 from);
 extern bool idem_blocks_next(IdemBlockScan *scan);
 extern IdemPacked *idem_block_record(IdemBlockScan *scan);
+extern void idem_block_rewind(IdemBlockScan *scan);
+extern IdemPacked *idem_block_find(IdemBlockScan *scan, const IdemPacked *key);
 extern const char *idem_blocks_problem(const IdemBlockScan *scan);
 extern void idem_blocks_check(const IdemBlockScan *scan);
 extern IdemPacked *idem_blocks_next_record(IdemBlockScan *scan);
 extern void idem_blocks_end(IdemBlockScan *scan);
+
+/* block_write.c */
 extern void idem_block_writer_begin(IdemBlockWriter *writer,
 									const IdemBlockHeader *header);
 extern void idem_block_writer_add(IdemBlockWriter *writer,

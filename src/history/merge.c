@@ -17,8 +17,9 @@
 
 #define FANOUT 4
 
-/* Limits a step to a few seconds. */
+/* A group's filter is built from all its blocks; these limit that step. */
 #define MAX_GROUP_KEYS 32000000
+#define MAX_GROUP_BYTES (INT64CONST(1) << 30)
 
 static void
 set_parent(IdemNode *node, int64 parent_id)
@@ -133,15 +134,18 @@ idem_merge_filters(void)
 		int			class = size_class(list_nth(roots, first));
 		List	   *children = NIL;
 		int64		keys = 0;
+		int64		bytes = 0;
 
 		for (int i = first; i < list_length(roots) && i < first + FANOUT * FANOUT; i++)
 		{
 			IdemNode   *root = list_nth(roots, i);
 
-			if (size_class(root) != class || keys + root->records > MAX_GROUP_KEYS)
+			if (size_class(root) != class || keys + root->records > MAX_GROUP_KEYS ||
+				bytes + root->bytes > MAX_GROUP_BYTES)
 				break;
 			children = lappend(children, root);
 			keys += root->records;
+			bytes += root->bytes;
 		}
 		if (list_length(children) >= FANOUT)
 		{

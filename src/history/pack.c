@@ -281,13 +281,29 @@ run_batch(Batch *batch, int table, BlockNumber * block)
 	return writer.node.records;
 }
 
-/* table: IDEM_RECENT, or 0 for all the older ones. */
-void
-idem_pack_start(IdemState *state, int table)
+static void
+start_pass(IdemState *state, int table)
 {
 	state->packing = true;
 	state->packing_table = table;
 	state->packing_block = 0;
+}
+
+/* Start a pass over idem_record. */
+void
+idem_pack_start(IdemState *state)
+{
+	start_pass(state, IDEM_RECENT);
+}
+
+/* Start a pass over the tables of older versions; false if they are empty. */
+bool
+idem_drain_start(IdemState *state)
+{
+	if (idem_old_tables() == 0)
+		return false;
+	start_pass(state, 0);
+	return true;
 }
 
 /*

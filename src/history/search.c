@@ -46,13 +46,7 @@ search_segment(const IdemNode *segment, Snapshot snapshot, bool missing_ok,
 
 	idem_blocks_begin(&scan, segment, snapshot, key->hash);
 	(void) idem_blocks_next(&scan);
-	while ((packed = idem_block_record(&scan)) != NULL)
-	{
-		if (packed->consumer_id == key->consumer_id &&
-			packed->id.length == key->id.length &&
-			memcmp(packed->id.data, key->id.data, key->id.length) == 0)
-			break;
-	}
+	packed = idem_block_find(&scan, key);
 	found = packed != NULL && idem_unpack_record(packed, record);
 	if (found)
 		record->packed_by = scan.xmin;

@@ -5,13 +5,17 @@
  *
  *-------------------------------------------------------------------------
  */
-#include "history/history.h"
+#include "history/state.h"
 
 #include "access/table.h"
 #include "catalog/pg_type.h"
+#include "common/pg_prng.h"
 #include "utils/array.h"
 #include "utils/fmgroids.h"
 #include "utils/snapmgr.h"
+
+#define MAX_FIRST_ID (INT64CONST(1) << 48)
+#define MAX_ID_STEP (INT64CONST(1) << 24)
 
 typedef struct SegmentConsumer
 {
@@ -32,28 +36,51 @@ scan_rows_of(IdemIndexScan *scan, IdemRelation table, IdemRelation index,
 }
 
 /*
- * Initialize a node with a new id.  Ids come from the clock, so that they do
+ * An id above all that there have been.  The steps are random, so that it does
  * not collide with those of a restore that is still running.
  */
+static int64
+next_id(void)
+{
+	Relation	ring = idem_table_open(IDEM_RING_TABLE, AccessShareLock);
+	IdemState	state;
+	IdemIndexScan scan;
+	int64		last;
+	bool		isnull;
+
+	idem_state_read(ring, SnapshotSelf, &state);
+	table_close(ring, AccessShareLock);
+
+	last = state.last_segment_id;
+	scan_rows_of(&scan, IDEM_SEGMENT_TABLE, IDEM_SEGMENT_KEY, BTGreaterEqualStrategyNumber, last);
+	while (idem_index_scan_next(&scan) != NULL)
+		last = DatumGetInt64(slot_getattr(scan.slot, SEGMENT_ID + 1, &isnull));
+	idem_index_scan_end(&scan);
+
+	return last + (int64) pg_prng_uint64_range(&pg_global_prng_state, 1,
+											   last == 0 ? MAX_FIRST_ID : MAX_ID_STEP);
+}
+
+/* Initialize a node with a new id. */
 void
 idem_node_start(IdemNode *node)
 {
-	static int64 last_id = 0;
-	IdemIndexScan scan;
-	bool		isnull;
-
 	memset(node, 0, sizeof(*node));
+	node->id = next_id();
 	node->packed_at = GetCurrentTimestamp();
-	node->lowest_id = node->oldest = PG_INT64_MAX;
-	node->highest_id = node->newest = PG_INT64_MIN;
+	node->lowest_id = node->oldest = node->first_received = PG_INT64_MAX;
+	node->highest_id = node->newest = node->last_received = PG_INT64_MIN;
+}
 
-	node->id = Max(node->packed_at, last_id + 1);
-	scan_rows_of(&scan, IDEM_SEGMENT_TABLE, IDEM_SEGMENT_KEY,
-				 BTGreaterEqualStrategyNumber, node->id);
-	while (idem_index_scan_next(&scan) != NULL)
-		node->id = DatumGetInt64(slot_getattr(scan.slot, SEGMENT_ID + 1, &isnull)) + 1;
-	idem_index_scan_end(&scan);
-	last_id = node->id;
+static void
+insert_node(Datum *values, bool *isnull)
+{
+	Relation	table = idem_table_open(IDEM_SEGMENT_TABLE, RowExclusiveLock);
+
+	idem_insert_into(IDEM_SEGMENT_TABLE,
+					 idem_segments_have_times(table) ? SEGMENT_COLUMNS : SEGMENT_FIRST_RECEIVED,
+					 values, isnull);
+	table_close(table, NoLock);
 }
 
 static void
@@ -80,7 +107,7 @@ idem_group_insert(const IdemNode *group)
 
 	idem_filter_build(group);
 	set_columns(group, values, isnull);
-	idem_insert_into(IDEM_SEGMENT_TABLE, SEGMENT_COLUMNS, values, isnull);
+	insert_node(values, isnull);
 }
 
 /* Error: 55006 unless a write of history succeeded. */
@@ -170,6 +197,8 @@ idem_segment_add(IdemSegmentWriter *writer, const IdemPacked *record)
 		consumer->oldest = record->retained_from;
 	node->oldest = Min(node->oldest, record->retained_from);
 	node->newest = Max(node->newest, record->retained_from);
+	node->first_received = Min(node->first_received, record->received_at);
+	node->last_received = Max(node->last_received, record->received_at);
 	node->lowest_id = Min(node->lowest_id, prefix);
 	node->highest_id = Max(node->highest_id, prefix);
 	node->highest_consumer = Max(node->highest_consumer, record->consumer_id);
@@ -198,6 +227,8 @@ set_segment_columns(const IdemSegmentWriter *writer, Datum *values)
 	values[SEGMENT_HIGHEST_CONSUMER] = Int64GetDatum(node->highest_consumer);
 	values[SEGMENT_OLDEST] = Int64GetDatum(node->oldest - node->packed_at);
 	values[SEGMENT_NEWEST] = Int64GetDatum(node->newest - node->packed_at);
+	values[SEGMENT_FIRST_RECEIVED] = Int64GetDatum(node->first_received - node->packed_at);
+	values[SEGMENT_LAST_RECEIVED] = Int64GetDatum(node->last_received - node->packed_at);
 	values[SEGMENT_BYTES] = Int64GetDatum(writer->blocks.bytes + idem_filter_bytes(node));
 	values[SEGMENT_CONSUMER_IDS] =
 		PointerGetDatum(construct_array(ids, n, INT4OID, sizeof(int32), true,
@@ -220,7 +251,7 @@ idem_segment_end(IdemSegmentWriter *writer)
 		idem_filter_build(&writer->node);
 		set_columns(&writer->node, values, isnull);
 		set_segment_columns(writer, values);
-		idem_insert_into(IDEM_SEGMENT_TABLE, SEGMENT_COLUMNS, values, isnull);
+		insert_node(values, isnull);
 	}
 	hash_destroy(writer->consumers);
 }

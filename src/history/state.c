@@ -171,6 +171,29 @@ idem_state_read(Relation table, Snapshot snapshot, IdemState *state)
 	if ((value = get(&row, "vacuum_after", XID8OID)) != 0)
 		state->vacuum_after = DatumGetFullTransactionId(value);
 	state->due_in = microseconds(get(&row, "due_in", INTERVALOID));
+	if ((value = get(&row, "last_segment_id", INT8OID)) != 0)
+		state->last_segment_id = DatumGetInt64(value);
+}
+
+/* Without the lock, this transaction has not changed history. */
+static void
+summarize_history(Row *row, const IdemState *state)
+{
+	IdemDirectory *directory;
+	int64		last = state->last_segment_id;
+	int64		records = 0;
+
+	if (find_column(row, "last_segment_id", INT8OID) < 0 ||
+		!idem_lock(IDEM_SEGMENT_TABLE, RowExclusiveLock, false))
+		return;
+	directory = idem_directory_read(SnapshotSelf);
+	for (int i = 0; i < directory->count; i++)
+	{
+		last = Max(last, directory->nodes[i].id);
+		records += directory->nodes[i].is_group ? 0 : directory->nodes[i].records;
+	}
+	set(row, "last_segment_id", INT8OID, Int64GetDatum(last), last == 0);
+	set(row, "packed_records", INT8OID, Int64GetDatum(records), false);
 }
 
 /* Write the state.  Error: 55006 if another transaction has changed it. */
@@ -206,6 +229,7 @@ idem_state_write(Relation table, IdemState *state)
 	set(&row, "vacuum_after", XID8OID, FullTransactionIdGetDatum(state->vacuum_after),
 		!FullTransactionIdIsValid(state->vacuum_after));
 	set(&row, "due_in", INTERVALOID, interval_of(state->due_in), false);
+	summarize_history(&row, state);
 
 	tid = tuple->t_self;
 	idem_history_written(idem_update_row(table, &tid, row.desc->natts, row.values,

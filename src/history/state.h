@@ -20,6 +20,9 @@
 /* About how many records one step packs, and how many it expires. */
 #define IDEM_STEP_RECORDS 250000
 
+/* About how many bytes of history one step expires. */
+#define IDEM_STEP_BYTES (64 * 1024 * 1024)
+
 /* How much time had been skipped by a moment; see clock.c. */
 typedef struct IdemMark
 {
@@ -46,6 +49,7 @@ typedef struct IdemState
 	BlockNumber packing_block;
 	FullTransactionId vacuum_after; /* deleted rows; invalid if none did */
 	int64		due_in;			/* until the next step; negative if overdue */
+	int64		last_segment_id;	/* only read; 0 if unknown */
 } IdemState;
 
 typedef struct IdemPolicy
@@ -88,7 +92,12 @@ extern bool idem_has_expired(const IdemStep *step, int32 consumer_id,
 							 TimestampTz retained_from);
 extern void idem_count_expired(IdemStep *step, int32 consumer_id);
 extern bool idem_expire_segments(IdemStep *step);
+
+/* rewrite.c */
+extern bool idem_rewrite_segments(IdemStep *step, const IdemNode *segment,
+								  const List *others);
 extern void idem_salvage_segment(const IdemNode *segment);
+extern bool idem_combine_segments(void);
 
 /* merge.c */
 extern void idem_prune_groups(void);
@@ -107,7 +116,8 @@ typedef enum IdemTableNeed
 } IdemTableNeed;
 
 extern IdemTableNeed idem_survey_table(IdemStep *step, const IdemDirectory *directory);
-extern void idem_pack_start(IdemState *state, int table);
+extern void idem_pack_start(IdemState *state);
+extern bool idem_drain_start(IdemState *state);
 extern bool idem_pass_is_long(const IdemState *state);
 extern int64 idem_pack_batch(IdemStep *step, int64 *packed);
 extern bool idem_expire_rows(IdemStep *step);

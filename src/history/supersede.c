@@ -10,6 +10,8 @@
  */
 #include "history/state.h"
 
+#include "access/table.h"
+#include "miscadmin.h"
 #include "utils/snapmgr.h"
 
 /* Whether a record has one of the sorted keys; skips those that precede it. */
@@ -26,9 +28,9 @@ is_among(IdemPacked *record, IdemPacked **keys, int count, int *next)
 static int
 remove_from_block(IdemBlockScan *scan, IdemPacked **keys, int count)
 {
-	IdemBytes	bytes = {VARDATA(scan->data), VARSIZE(scan->data) - VARHDRSZ};
 	IdemBlockWriter writer;
 	IdemPacked *record;
+	Relation	table;
 	int			removed = 0;
 	int			next = 0;
 
@@ -38,8 +40,10 @@ remove_from_block(IdemBlockScan *scan, IdemPacked **keys, int count)
 	if (removed == 0)
 		return 0;
 
-	idem_history_written(idem_delete_row(scan->rows.table, &scan->tid, false));
-	idem_decode_start(&scan->codec, &scan->header, bytes);
+	table = idem_table_open(IDEM_BLOCK_TABLE, RowExclusiveLock);
+	idem_history_written(idem_delete_row(table, &scan->tid, false));
+	table_close(table, NoLock);
+	idem_block_rewind(scan);
 	idem_block_writer_begin(&writer, &scan->header);
 	next = 0;
 	while ((record = idem_block_record(scan)) != NULL)
@@ -47,6 +51,7 @@ remove_from_block(IdemBlockScan *scan, IdemPacked **keys, int count)
 		if (!is_among(record, keys, count, &next))
 			idem_block_writer_add(&writer, record);
 	}
+	idem_blocks_check(scan);
 	idem_block_writer_end(&writer, scan->header.last_hash);
 	return removed;
 }
@@ -86,6 +91,7 @@ idem_supersede(const List *nodes, IdemPacked **keys, int count)
 		IdemNode   *node = lfirst(lc);
 		int			found = idem_filter_select(node, keys, count, selected);
 
+		CHECK_FOR_INTERRUPTS();
 		if (found > 0 && node->is_group)
 			idem_supersede(node->children, selected, found);
 		else if (found > 0)

@@ -62,7 +62,7 @@ count_copies(const Check *check, const List *nodes, const IdemKey *key, IdemPack
 }
 
 static void
-check_record(const Check *check, IdemNode *segment, const IdemBlockHeader *block,
+check_record(const Check *check, IdemNode *segment, const IdemBlockScan *block,
 			 const IdemPacked *stored, const Bitmapset *consumers, bool others_readable)
 {
 	IdemPacked	sought;
@@ -74,8 +74,8 @@ check_record(const Check *check, IdemNode *segment, const IdemBlockHeader *block
 		return;
 	key.consumer_id = stored->consumer_id;
 	key.message_id = idem_message_id_make(DatumGetTextPP(idem_message_id_text_datum(record.values[IDEM_MESSAGE_ID])));
-	if (!idem_pack_key(&key, &sought) || sought.hash < block->first_hash ||
-		sought.hash > block->last_hash)
+	if (!idem_pack_key(&key, &sought) || sought.hash < Max(block->header.first_hash, block->codec.first_hash) ||
+		sought.hash > Min(block->header.last_hash, block->codec.last_hash))
 	{
 		report(check, IDEM_BLOCK_TABLE, &key, segment->id, "has this record in the wrong row");
 		return;
@@ -83,7 +83,8 @@ check_record(const Check *check, IdemNode *segment, const IdemBlockHeader *block
 
 	if (key.consumer_id > segment->highest_consumer ||
 		!bms_is_member((uint16) key.consumer_id, consumers) ||
-		stored->retained_from < segment->oldest || stored->retained_from > segment->newest)
+		stored->retained_from < segment->oldest || stored->retained_from > segment->newest ||
+		stored->received_at < segment->first_received || stored->received_at > segment->last_received)
 		report(check, IDEM_SEGMENT_TABLE, &key, segment->id, "does not account for this record");
 	for (IdemNode *node = segment; node != NULL;
 		 node = idem_directory_node(check->directory, node->parent_id))
@@ -99,7 +100,9 @@ check_record(const Check *check, IdemNode *segment, const IdemBlockHeader *block
 static bool
 check_segment(const Check *check, IdemNode *segment, bool others_readable)
 {
+	MemoryContext caller = MemoryContextSwitchTo(check->per_record);
 	const int32 *ids;
+	int			count = idem_segment_consumers(segment, check->snapshot, &ids, NULL);
 	Bitmapset  *consumers = NULL;
 	IdemBlockScan scan;
 	IdemPacked *record;
@@ -107,7 +110,8 @@ check_segment(const Check *check, IdemNode *segment, bool others_readable)
 	bool		readable = true;
 
 	/* The low bits suffice for a check, and keep the set small. */
-	for (int i = idem_segment_consumers(segment, check->snapshot, &ids, NULL) - 1; i >= 0; i--)
+	MemoryContextSwitchTo(caller);
+	for (int i = 0; i < count; i++)
 		consumers = bms_add_member(consumers, (uint16) ids[i]);
 
 	idem_blocks_begin(&scan, segment, check->snapshot, 0);
@@ -116,9 +120,8 @@ check_segment(const Check *check, IdemNode *segment, bool others_readable)
 		more = idem_blocks_next(&scan);
 		for (; (record = idem_block_record(&scan)) != NULL; records++)
 		{
-			MemoryContext caller = MemoryContextSwitchTo(check->per_record);
-
-			check_record(check, segment, &scan.header, record, consumers, others_readable);
+			MemoryContextSwitchTo(check->per_record);
+			check_record(check, segment, &scan, record, consumers, others_readable);
 			MemoryContextSwitchTo(caller);
 			MemoryContextReset(check->per_record);
 		}

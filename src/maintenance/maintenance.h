@@ -30,6 +30,6 @@ extern bool idem_trim_settled(const IdemState *state);
 extern bool idem_vacuum_is_possible(const IdemState *state);
 extern bool idem_vacuum_records(void);
 extern void idem_vacuum_history(void);
-extern bool idem_vacuum_old_tables(uint32 tables);
+extern bool idem_vacuum_drained(void);
 
 #endif							/* IDEM_MAINTENANCE_H */

@@ -10,7 +10,7 @@
  *-------------------------------------------------------------------------
  */
 #include "maintenance/maintenance.h"
-#include "legacy/legacy.h"
+#include "record/record.h"
 #include "consumer/manifest.h"
 
 #include "access/table.h"
@@ -24,12 +24,7 @@
 static bool
 lock_tables(bool wait)
 {
-	for (int i = 0; i < IDEM_RECORD_TABLES; i++)
-	{
-		if (!idem_lock(IDEM_RECORDS(i), RowExclusiveLock, wait))
-			return false;
-	}
-	return idem_history_lock(RowExclusiveLock, wait) &&
+	return idem_records_lock(RowExclusiveLock, wait) &&
 		idem_lock(IDEM_CONSUMER_TABLE, AccessShareLock, wait);
 }
 
@@ -96,7 +91,6 @@ static const char *
 maintain_tables(IdemStep *step)
 {
 	IdemState  *state = &step->state;
-	uint32		old_tables = idem_old_tables();
 	int64		packed = 0;
 
 	if (!state->packing)
@@ -106,15 +100,15 @@ maintain_tables(IdemStep *step)
 
 		if (need == IDEM_TABLE_EXPIRE && idem_expire_rows(step))
 			return "expired";
-		if (need == IDEM_TABLE_PACK || old_tables != 0)
-			idem_pack_start(state, need == IDEM_TABLE_PACK ? IDEM_RECENT : 0);
-		else if (need == IDEM_TABLE_EMPTY && directory->count == 0)
+		if (need == IDEM_TABLE_PACK)
+			idem_pack_start(state);
+		else if (!idem_drain_start(state) && need == IDEM_TABLE_EMPTY && directory->count == 0)
 			state->age = 0;
 	}
 	if (idem_pack_batch(step, &packed) > 0)
 		return "packed";
 	if (!step->deleted && !FullTransactionIdIsValid(state->vacuum_after) &&
-		idem_vacuum_old_tables(old_tables))
+		idem_vacuum_drained())
 		return "vacuumed";
 	return NULL;
 }
@@ -139,9 +133,15 @@ work(IdemStep *step)
 	if (cleanup_is_due)
 	{
 		idem_vacuum_history();
-		idem_trim_settled(state);
+
+		/* With rows left, the cleanup stays due for the next step. */
+		if (idem_trim_settled(state))
+		{
+			done = "expired";
+			cleanup_is_due = false;
+		}
 	}
-	if (idem_merge_filters())
+	if (idem_combine_segments() || idem_merge_filters())
 		done = "merged";
 	if (idem_expire_segments(step))
 		done = "expired";
@@ -172,6 +172,7 @@ idem_maintain_step(int64 *due_in, const char **paused)
 	Relation	ring;
 	HeapTuple	row;
 	bool		possible;
+	bool		behind;
 
 	*due_in = 0;
 	*paused = NULL;
@@ -188,13 +189,15 @@ idem_maintain_step(int64 *due_in, const char **paused)
 		return done;
 	}
 	possible = begin_step(&step, ring, false);
+	behind = step.state.packing;
 	if (possible)
 		done = work(&step);
+	behind |= step.state.packing;
 	if (strcmp(done, "nothing") == 0)
 		*due_in = step.due_in;
 
-	/* A vacuum that is held up stays overdue, even while packing goes on. */
-	if (strcmp(done, "waiting") == 0 || FullTransactionIdIsValid(step.state.vacuum_after))
+	/* Work stays overdue until one step is enough, and no vacuum is held up. */
+	if (behind || strcmp(done, "waiting") == 0 || FullTransactionIdIsValid(step.state.vacuum_after))
 		step.state.due_in = Min(step.state.due_in, 0);
 	else
 		step.state.due_in = *due_in;
@@ -227,6 +230,17 @@ idem_maintain(PG_FUNCTION_ARGS)
 	PG_RETURN_TEXT_P(cstring_to_text(done));
 }
 
+/* Returns the number of records packed. */
+static int64
+finish_pass(IdemStep *step)
+{
+	int64		packed = 0;
+
+	while (idem_pack_batch(step, &packed) > 0)
+		continue;
+	return packed;
+}
+
 /*
  * idem_pack() → bigint
  *
@@ -237,7 +251,6 @@ PG_FUNCTION_INFO_V1(idem_pack);
 Datum
 idem_pack(PG_FUNCTION_ARGS)
 {
-	const int	passes[] = {0, IDEM_RECENT};
 	const char *paused;
 	IdemStep	step;
 	Relation	ring;
@@ -253,11 +266,12 @@ idem_pack(PG_FUNCTION_ARGS)
 
 	ring = idem_table_open(IDEM_RING_TABLE, NoLock);
 	possible = begin_step(&step, ring, true);
-	for (size_t i = 0; possible && i < lengthof(passes); i++)
+	if (possible)
 	{
-		idem_pack_start(&step.state, passes[i]);
-		while (idem_pack_batch(&step, &packed) > 0)
-			continue;
+		if (idem_drain_start(&step.state))
+			packed += finish_pass(&step);
+		idem_pack_start(&step.state);
+		packed += finish_pass(&step);
 	}
 	report_pause(step.state.paused);
 	end_step(&step, ring, possible);

@@ -10,6 +10,7 @@
  *-------------------------------------------------------------------------
  */
 #include "maintenance/maintenance.h"
+#include "record/record.h"
 
 #include "access/table.h"
 #include "commands/vacuum.h"
@@ -97,14 +98,12 @@ idem_vacuum_history(void)
 
 /* Truncate drained tables, so that claims stop searching them; true if any. */
 bool
-idem_vacuum_old_tables(uint32 tables)
+idem_vacuum_drained(void)
 {
 	bool		shrunk = false;
+	ListCell   *lc;
 
-	for (int i = 0; i < IDEM_OLD_TABLES; i++)
-	{
-		if (tables & 1U << i)
-			shrunk |= vacuum_table(idem_relation(IDEM_RECORDS(i)), 0);
-	}
+	foreach(lc, idem_drained_tables())
+		shrunk |= vacuum_table(lfirst_oid(lc), 0);
 	return shrunk;
 }

@@ -72,6 +72,18 @@ idem_record_lock(const IdemRecord *record)
 	return idem_record_lock_within(record, &unbounded) == TM_Ok;
 }
 
+/* As idem_record_insert(), for a key that history has. */
+static bool
+insert_over_packed(IdemRecord *record, IdemLookup *lookup)
+{
+	IdemKey		key = idem_record_key(record);
+
+	if (!idem_record_insert(record, lookup))
+		return false;
+	idem_record_note_override(&key);
+	return true;
+}
+
 /* Insert a row that takes precedence over a packed record. */
 static TM_Result
 override_packed(IdemRecord *record, const IdemPatience *patience)
@@ -83,7 +95,7 @@ override_packed(IdemRecord *record, const IdemPatience *patience)
 	IdemProbe	probe = idem_table_probe(&lookup, IDEM_RECENT, &key, &other, &pending);
 
 	if (probe == IDEM_NOTHING)
-		return idem_record_insert(record, &lookup) ? TM_Ok : TM_Updated;
+		return insert_over_packed(record, &lookup) ? TM_Ok : TM_Updated;
 	idem_lookup_end(&lookup);
 	return probe == IDEM_PENDING && !idem_wait_for_xact(pending, patience)
 		? TM_WouldBlock : TM_Updated;
@@ -138,8 +150,11 @@ delete_row(IdemRecord *record)
 bool
 idem_record_replace(IdemRecord *old, IdemRecord *record, IdemLookup *lookup)
 {
+	if (old->table == IDEM_PACKED)
+		return insert_over_packed(record, lookup);
+
 	/* idem_kept cannot hold an unfinished record. */
-	if (old->table != IDEM_PACKED && old->table != IDEM_KEPT)
+	if (old->table != IDEM_KEPT)
 	{
 		memcpy(old->values, record->values, sizeof(old->values));
 		memcpy(old->isnull, record->isnull, sizeof(old->isnull));
@@ -147,8 +162,7 @@ idem_record_replace(IdemRecord *old, IdemRecord *record, IdemLookup *lookup)
 	}
 	if (!idem_record_insert(record, lookup))
 		return false;
-	if (old->table == IDEM_KEPT)
-		(void) delete_row(old);
+	(void) delete_row(old);
 	return true;
 }
 

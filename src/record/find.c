@@ -4,8 +4,9 @@
  *	  Finds the record of a key.
  *
  * Lookups go from the table to history, the direction in which records move.
- * Nearly all end there, with a row or with filters that exclude the key.  The
- * others are repeated under one snapshot, in which nothing moves.
+ * If the table had no row, a record in history was either valid at that moment
+ * or has been packed since, and was valid then.  But with an uncommitted row or
+ * with older tables, the lookup is repeated under one snapshot.
  *
  *-------------------------------------------------------------------------
  */
@@ -53,9 +54,11 @@ lock_tables(uint32 tables, bool lock)
 /*
  * Search the other places for a key that the active table lacked.  Sets
  * record->version, whether or not it is found.
+ *
+ * pending: the active table had an uncommitted row.
  */
 static bool
-find_elsewhere(const IdemKey *key, int active, IdemRecord *record)
+find_elsewhere(const IdemKey *key, int active, bool pending, IdemRecord *record)
 {
 	for (;;)
 	{
@@ -70,6 +73,9 @@ find_elsewhere(const IdemKey *key, int active, IdemRecord *record)
 		{
 			Snapshot	snapshot;
 
+			if (tables == 1U << active && !pending)
+				tables = 0;
+
 			/* Locks come first: pg_repack's swap is not MVCC-safe. */
 			lock_tables(tables, true);
 			if (packed)
@@ -78,7 +84,9 @@ find_elsewhere(const IdemKey *key, int active, IdemRecord *record)
 			CommandCounterIncrement();
 			snapshot = RegisterSnapshot(GetLatestSnapshot());
 			unchanged = idem_directory_unchanged(version);
-			found = unchanged && idem_record_find_at(directory, snapshot, key, record);
+			found = unchanged &&
+				(tables != 0 ? idem_record_find_at(directory, snapshot, key, record)
+				 : idem_history_find(directory, snapshot, key, record));
 			UnregisterSnapshot(snapshot);
 			if (packed)
 				idem_history_unlock(AccessShareLock);
@@ -114,7 +122,7 @@ idem_record_probe(const IdemKey *key, IdemLookup *lookup, IdemRecord *record,
 	 * If there is a packed record, an uncommitted row only renews or forgets
 	 * it, which a duplicate does not wait for.
 	 */
-	if (find_elsewhere(key, active, &other) &&
+	if (find_elsewhere(key, active, probe == IDEM_PENDING, &other) &&
 		(probe != IDEM_PENDING || !IDEM_IS_ABANDONED(&other)))
 	{
 		*record = other;
@@ -147,10 +155,8 @@ idem_record_find(const IdemKey *key, IdemRecord *record)
 	snapshot = RegisterSnapshot(GetLatestSnapshot());
 	found = idem_table_find(active, snapshot, key, record);
 	IDEM_AT_POINT("table");
-	found = found || find_elsewhere(key, active, record);
-	if (!found || record->table != IDEM_PACKED)
-		idem_table_note_read(found ? record->table : active, snapshot, key,
-							 found ? record : NULL);
+	found = found || find_elsewhere(key, active, false, record);
+	idem_record_note_read(snapshot, key, found ? record : NULL);
 	UnregisterSnapshot(snapshot);
 	idem_unlock(IDEM_RECORDS(active), AccessShareLock);
 
@@ -163,44 +169,6 @@ idem_record_find(const IdemKey *key, IdemRecord *record)
 	if (found)
 		idem_record_check_serializable(record);
 	return found && !IDEM_IS_FORGOTTEN(record);
-}
-
-static bool
-same_time(const IdemRecord *a, const IdemRecord *b, int column)
-{
-	return !a->isnull[column] && !b->isnull[column] &&
-		DatumGetTimestampTz(a->values[column]) == DatumGetTimestampTz(b->values[column]);
-}
-
-/* As idem_check_serializable().  Packing a record does not count as a change. */
-void
-idem_record_check_serializable(const IdemRecord *record)
-{
-	IdemKey		key = idem_record_key(record);
-	Snapshot	snapshot;
-
-	if (!IsolationIsSerializable())
-		return;
-	if (record->table != IDEM_PACKED)
-	{
-		idem_require_visible(record->xmin);
-		return;
-	}
-
-	snapshot = RegisterSnapshot(GetTransactionSnapshot());
-	if (XidInMVCCSnapshot(record->packed_by, snapshot))
-	{
-		IdemDirectory *directory = idem_records_at(snapshot);
-		IdemRecord	seen;
-
-		/* After pg_repack, an older snapshot misses blocks. */
-		directory->missing_ok = true;
-		if (!idem_record_find_at(directory, snapshot, &key, &seen) ||
-			!same_time(record, &seen, IDEM_RECEIVED_AT) ||
-			!same_time(record, &seen, IDEM_COMPLETED_AT))
-			idem_require_visible(record->packed_by);
-	}
-	UnregisterSnapshot(snapshot);
 }
 
 /* As idem_await_durable(). */

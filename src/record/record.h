@@ -23,7 +23,6 @@ extern bool idem_record_find(const IdemKey *key, IdemRecord *record);
 extern IdemDirectory *idem_records_at(Snapshot snapshot);
 extern bool idem_record_find_at(const IdemDirectory *directory, Snapshot snapshot,
 								const IdemKey *key, IdemRecord *record);
-extern void idem_record_check_serializable(const IdemRecord *record);
 extern bool idem_record_await_durable(const IdemRecord *record,
 									  const IdemPatience *patience);
 
@@ -40,14 +39,26 @@ extern bool idem_record_replace(IdemRecord *old, IdemRecord *record,
 extern void idem_record_retain_from(IdemRecord *record, TimestampTz since);
 extern bool idem_record_give_up(IdemRecord *record);
 
+/* serializable.c */
+extern void idem_record_note_read(Snapshot snapshot, const IdemKey *key,
+								  const IdemRecord *found);
+extern void idem_record_note_override(const IdemKey *key);
+extern void idem_record_check_serializable(const IdemRecord *record);
+
+/* tables.c */
+extern bool idem_records_lock(LOCKMODE lockmode, bool wait);
+extern List *idem_drained_tables(void);
+
 /* scan.c */
 extern IdemScan *idem_scan_begin(const IdemDirectory *directory, Snapshot snapshot,
 								 const int32 *consumer_id);
+extern void idem_scan_restrict(IdemScan *scan, TimestampTz first, TimestampTz last);
 extern bool idem_scan_next(IdemScan *scan, IdemRecord *record);
 extern void idem_scan_end(IdemScan *scan);
 
 /* unfinished.c */
 extern IdemUnfinished *idem_unfinished_begin(int32 consumer_id);
+extern IdemUnfinished *idem_unfinished_try_all(void);
 extern IdemRecord *idem_unfinished_next(IdemUnfinished *scan);
 extern void idem_unfinished_end(IdemUnfinished *scan);
 

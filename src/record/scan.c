@@ -10,6 +10,7 @@
 
 #include "lib/bloomfilter.h"
 #include "miscadmin.h"
+#include "utils/memutils.h"
 
 struct IdemScan
 {
@@ -17,7 +18,10 @@ struct IdemScan
 	Snapshot	snapshot;
 	bool		all_consumers;
 	int32		consumer_id;
+	TimestampTz first;			/* the range of received_at */
+	TimestampTz last;
 	MemoryContext context;
+	MemoryContext scratch;		/* for records that may be skipped */
 	int			position;		/* the tables, and then the nodes */
 	bool		open;			/* what is at the position */
 	bloom_filter *row_keys;		/* those that may hide a packed record */
@@ -36,10 +40,43 @@ idem_scan_begin(const IdemDirectory *directory, Snapshot snapshot,
 	scan->snapshot = snapshot;
 	scan->all_consumers = consumer_id == NULL;
 	scan->consumer_id = consumer_id != NULL ? *consumer_id : 0;
+	scan->first = DT_NOBEGIN;
+	scan->last = DT_NOEND;
 	scan->context = CurrentMemoryContext;
+	scan->scratch = AllocSetContextCreate(CurrentMemoryContext, "idem_inbox scan",
+										  ALLOCSET_DEFAULT_SIZES);
 	if (directory->roots != NIL)
+	{
+		(void) idem_history_lock(AccessShareLock, true);
 		scan->row_keys = bloom_create(1000000, work_mem, 0);
+	}
 	return scan;
+}
+
+/* Return only the records that were received from first to last, inclusive. */
+void
+idem_scan_restrict(IdemScan *scan, TimestampTz first, TimestampTz last)
+{
+	scan->first = first;
+	scan->last = last;
+}
+
+static bool
+is_in_range(const IdemScan *scan, TimestampTz received_at)
+{
+	return received_at >= scan->first && received_at <= scan->last;
+}
+
+static void
+remember_key(IdemScan *scan, const IdemKey *key)
+{
+	MemoryContext caller = MemoryContextSwitchTo(scan->scratch);
+	IdemPacked	packed;
+
+	if (idem_pack_key(key, &packed))
+		bloom_add_element(scan->row_keys, (unsigned char *) &packed.hash, sizeof(int64));
+	MemoryContextSwitchTo(caller);
+	MemoryContextReset(scan->scratch);
 }
 
 static bool
@@ -48,40 +85,49 @@ next_row(IdemScan *scan, IdemRecord *record)
 	while (idem_record_scan_next(&scan->rows, record))
 	{
 		IdemKey		key = idem_record_key(record);
-		IdemPacked	packed;
 
 		if (IDEM_IS_PLACEHOLDER(record) ||
 			!(scan->all_consumers || key.consumer_id == scan->consumer_id))
 			continue;
-		if (scan->row_keys != NULL && idem_pack_key(&key, &packed))
-			bloom_add_element(scan->row_keys, (unsigned char *) &packed.hash, sizeof(int64));
-		if (!IDEM_IS_FORGOTTEN(record))
+		if (scan->row_keys != NULL)
+			remember_key(scan, &key);
+		if (!IDEM_IS_FORGOTTEN(record) &&
+			is_in_range(scan, DatumGetTimestampTz(record->values[IDEM_RECEIVED_AT])))
 			return true;
 	}
 	return false;
 }
 
+/* Whether a row takes precedence over a packed record. */
+static bool
+is_hidden(IdemScan *scan, IdemPacked *packed)
+{
+	IdemKey		key;
+	IdemRecord	row;
+
+	return !bloom_lacks_element(scan->row_keys, (unsigned char *) &packed->hash, sizeof(int64)) &&
+		idem_unpack_key(packed, &key) &&
+		(idem_table_find(scan->directory->active, scan->snapshot, &key, &row) ||
+		 idem_find_old(scan->directory->old_tables, scan->snapshot, &key, &row));
+}
+
 static bool
 next_packed(IdemScan *scan, IdemRecord *record)
 {
+	MemoryContext caller = MemoryContextSwitchTo(scan->scratch);
 	IdemPacked *packed;
 
 	while ((packed = idem_blocks_next_record(&scan->blocks)) != NULL)
 	{
-		IdemRecord	row;
-		IdemKey		key;
-
-		if (!(scan->all_consumers || packed->consumer_id == scan->consumer_id) ||
-			!idem_unpack_record(packed, record))
-			continue;
-		record->packed_by = scan->blocks.xmin;
-		key = idem_record_key(record);
-		if (bloom_lacks_element(scan->row_keys, (unsigned char *) &packed->hash, sizeof(int64)) ||
-			!(idem_table_find(scan->directory->active, scan->snapshot, &key, &row) ||
-			  idem_find_old(scan->directory->old_tables, scan->snapshot, &key, &row)))
-			return true;
+		MemoryContextReset(scan->scratch);
+		if ((scan->all_consumers || packed->consumer_id == scan->consumer_id) &&
+			is_in_range(scan, packed->received_at) && !is_hidden(scan, packed) &&
+			idem_unpack_record(packed, record))
+			break;
 	}
-	return false;
+	MemoryContextSwitchTo(caller);
+	record->packed_by = scan->blocks.xmin;
+	return packed != NULL;
 }
 
 /* Open the table or segment at the position, if it may have anything. */
@@ -100,7 +146,7 @@ open_source(IdemScan *scan)
 	}
 
 	node = &directory->nodes[scan->position - IDEM_RECORD_TABLES];
-	if (node->is_group ||
+	if (node->is_group || node->last_received < scan->first || node->first_received > scan->last ||
 		!(scan->all_consumers || idem_segment_has_consumer(node, scan->snapshot, scan->consumer_id)))
 		return false;
 	idem_blocks_begin(&scan->blocks, node, scan->snapshot, 0);
@@ -117,7 +163,7 @@ close_source(IdemScan *scan)
 	scan->open = false;
 }
 
-/* The record is valid until the next call, and may use the caller's memory. */
+/* The record is valid until the next call. */
 bool
 idem_scan_next(IdemScan *scan, IdemRecord *record)
 {
@@ -144,5 +190,6 @@ idem_scan_end(IdemScan *scan)
 	close_source(scan);
 	if (scan->row_keys != NULL)
 		bloom_free(scan->row_keys);
+	MemoryContextDelete(scan->scratch);
 	pfree(scan);
 }

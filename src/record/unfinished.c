@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * unfinished.c
- *	  A consumer's unfinished records in all tables, oldest first.
+ *	  Unfinished records in all tables; for one consumer, oldest first.
  *
  *-------------------------------------------------------------------------
  */
@@ -20,12 +20,13 @@ typedef struct Source
 	Relation	index;
 	IndexScanDesc scan;
 	TupleTableSlot *slot;
-	bool		found;
-	IdemRecord	record;			/* the next one, if found */
+	HeapTuple	copy;			/* of the next row; NULL after the last */
+	IdemRecord	record;
 } Source;
 
 struct IdemUnfinished
 {
+	MemoryContext context;
 	Snapshot	snapshot;
 	Source	   *returned;		/* the source of the last record */
 	int			count;
@@ -33,42 +34,71 @@ struct IdemUnfinished
 };
 
 static void
-find_next(Source *source)
+find_next(const IdemUnfinished *scan, Source *source)
 {
-	source->found = index_getnext_slot(source->scan, ForwardScanDirection, source->slot);
-	if (source->found)
-		idem_record_read(source->table, ExecCopySlotHeapTuple(source->slot),
-						 source->number, &source->record);
+	MemoryContext caller = MemoryContextSwitchTo(scan->context);
+
+	if (source->copy != NULL)
+		pfree(source->copy);
+	source->copy = NULL;
+	if (index_getnext_slot(source->scan, ForwardScanDirection, source->slot))
+	{
+		source->copy = ExecCopySlotHeapTuple(source->slot);
+		idem_record_read(source->table, source->copy, source->number, &source->record);
+	}
+	MemoryContextSwitchTo(caller);
 }
 
-IdemUnfinished *
-idem_unfinished_begin(int32 consumer_id)
+static IdemUnfinished *
+begin(ScanKey keys, int nkeys, bool wait)
 {
 	IdemUnfinished *scan = palloc0(sizeof(IdemUnfinished));
-	ScanKeyData key;
 
 	/* Upgrading the lock with an index open could deadlock with REINDEX. */
 	for (int i = 0; i < IDEM_RECORD_TABLES; i++)
 	{
 		if (!OidIsValid(idem_relation(IDEM_RECORDS_UNFINISHED(i))))
 			continue;
+		if (!idem_lock(IDEM_RECORDS(i), RowExclusiveLock, wait))
+		{
+			while (scan->count-- > 0)
+				table_close(scan->sources[scan->count].table, RowExclusiveLock);
+			pfree(scan);
+			return NULL;
+		}
 		scan->sources[scan->count].number = i;
-		scan->sources[scan->count++].table = idem_table_open(IDEM_RECORDS(i), RowExclusiveLock);
+		scan->sources[scan->count++].table = idem_table_open(IDEM_RECORDS(i), NoLock);
 	}
 
 	/* The current command may have begun one. */
 	CommandCounterIncrement();
+	scan->context = CurrentMemoryContext;
 	scan->snapshot = RegisterSnapshot(GetLatestSnapshot());
-	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(consumer_id));
 	for (Source *source = scan->sources; source < scan->sources + scan->count; source++)
 	{
 		source->index = idem_index_open(IDEM_RECORDS_UNFINISHED(source->number), AccessShareLock);
 		source->slot = table_slot_create(source->table, NULL);
-		source->scan = idem_index_beginscan(source->table, source->index, scan->snapshot, 1);
-		index_rescan(source->scan, &key, 1, NULL, 0);
-		find_next(source);
+		source->scan = idem_index_beginscan(source->table, source->index, scan->snapshot, nkeys);
+		index_rescan(source->scan, keys, nkeys, NULL, 0);
+		find_next(scan, source);
 	}
 	return scan;
+}
+
+IdemUnfinished *
+idem_unfinished_begin(int32 consumer_id)
+{
+	ScanKeyData key;
+
+	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(consumer_id));
+	return begin(&key, 1, true);
+}
+
+/* Those of all consumers, in any order; NULL if a table is locked. */
+IdemUnfinished *
+idem_unfinished_try_all(void)
+{
+	return begin(NULL, 0, false);
 }
 
 static TimestampTz
@@ -77,7 +107,7 @@ received_at(const Source *source)
 	return DatumGetTimestampTz(source->record.values[IDEM_RECEIVED_AT]);
 }
 
-/* The next record, which the caller may change; NULL after the last. */
+/* The next record, which the caller may change until the next call; or NULL. */
 IdemRecord *
 idem_unfinished_next(IdemUnfinished *scan)
 {
@@ -85,10 +115,10 @@ idem_unfinished_next(IdemUnfinished *scan)
 
 	CHECK_FOR_INTERRUPTS();
 	if (scan->returned != NULL)
-		find_next(scan->returned);
+		find_next(scan, scan->returned);
 	for (Source *source = scan->sources; source < scan->sources + scan->count; source++)
 	{
-		if (source->found && (next == NULL || received_at(source) < received_at(next)))
+		if (source->copy != NULL && (next == NULL || received_at(source) < received_at(next)))
 			next = source;
 	}
 	scan->returned = next;

@@ -3,46 +3,29 @@
  * view.c
  *	  The foreign table behind the view idem_inbox.
  *
- * A foreign scan receives the query's conditions, so it can look up a message id
- * instead of unpacking all of history.  The executor checks them all again.
+ * It looks up the message ids that the plan names, or else scans the records.
  *
  *-------------------------------------------------------------------------
  */
-#include "record/record.h"
+#include "record/view.h"
 #include "consumer/manifest.h"
 
-#include "access/htup_details.h"
 #include "catalog/pg_type.h"
 #include "executor/executor.h"
-#include "foreign/fdwapi.h"
 #include "lib/qunique.h"
 #include "miscadmin.h"
-#include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
-#include "optimizer/clauses.h"
-#include "optimizer/optimizer.h"
-#include "optimizer/pathnode.h"
-#include "optimizer/paths.h"
-#include "optimizer/planmain.h"
-#include "optimizer/restrictinfo.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
-#include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
-#include "utils/syscache.h"
-
-/* The table has the columns of idem_record, with these two as text. */
-#define ID_ATTNUM (IDEM_MESSAGE_ID + 1)
-#define CONSUMER_ATTNUM (IDEM_CONSUMER_ID + 1)
-
-#define RECORDS_PER_PAGE 300
-#define LOOKUP_COST 10.0
 
 typedef struct ViewScan
 {
 	ExprState  *ids_sought;		/* one id or an array, or NULL */
 	ExprState  *consumer_sought;
+	ExprState  *first_sought;	/* bounds of received_at, or NULL */
+	ExprState  *last_sought;
 	IdemDirectory *directory;
 	List	   *all_consumers;	/* of IdemManifestEntry, by number */
 	MemoryContext context;		/* of the following, reset at a rescan */
@@ -53,163 +36,6 @@ typedef struct ViewScan
 	int64		next_key;
 	IdemScan   *records;		/* without ids */
 } ViewScan;
-
-static bool
-is_column(Node *node, const RelOptInfo *rel, AttrNumber attnum)
-{
-	while (IsA(node, RelabelType))
-		node = (Node *) ((RelabelType *) node)->arg;
-	return IsA(node, Var) && ((Var *) node)->varno == (int) rel->relid &&
-		((Var *) node)->varattno == attnum && ((Var *) node)->varlevelsup == 0;
-}
-
-/* Whether a function compares an id's text, directly or as a uuid or number. */
-static bool
-is_equality(Oid function, Oid collation, AttrNumber attnum)
-{
-	if (OidIsValid(collation) && !get_collation_isdeterministic(collation))
-		return false;
-	return function == F_TEXTEQ ||
-		(attnum == ID_ATTNUM &&
-		 (strcmp(get_func_name(function), "idem_message_id_eq_uuid") == 0 ||
-		  strcmp(get_func_name(function), "idem_message_id_eq_int8") == 0));
-}
-
-static Node *sought_value(PlannerInfo *root, const RelOptInfo *rel, List *clauses,
-						  AttrNumber attnum);
-
-/* An array of the one id that each alternative names, or NULL. */
-static Node *
-sought_alternatives(PlannerInfo *root, const RelOptInfo *rel, List *alternatives)
-{
-	ArrayExpr  *array = makeNode(ArrayExpr);
-	ListCell   *lc;
-
-	check_stack_depth();
-	foreach(lc, alternatives)
-	{
-		Node	   *id = sought_value(root, rel, make_ands_implicit(lfirst(lc)), ID_ATTNUM);
-
-		if (id == NULL || exprType(id) != TEXTOID)
-			return NULL;
-		array->elements = lappend(array->elements, id);
-	}
-	array->array_typeid = TEXTARRAYOID;
-	array->element_typeid = TEXTOID;
-	array->location = -1;
-	return (Node *) array;
-}
-
-/* What some clauses say that a column equals, or NULL. */
-static Node *
-sought_value(PlannerInfo *root, const RelOptInfo *rel, List *clauses, AttrNumber attnum)
-{
-	ListCell   *lc;
-
-	foreach(lc, clauses)
-	{
-		Expr	   *clause = IsA(lfirst(lc), RestrictInfo)
-		? ((RestrictInfo *) lfirst(lc))->clause : lfirst(lc);
-		OpExpr	   *op = (OpExpr *) clause;
-		ScalarArrayOpExpr *any = (ScalarArrayOpExpr *) clause;
-		Node	   *value = NULL;
-
-		if (IsA(op, OpExpr) && list_length(op->args) == 2 &&
-			is_equality(get_opcode(op->opno), op->inputcollid, 0))
-			value = is_column(linitial(op->args), rel, attnum) ? lsecond(op->args)
-				: is_column(lsecond(op->args), rel, attnum) ? linitial(op->args) : NULL;
-		else if (IsA(any, ScalarArrayOpExpr) && any->useOr && attnum == ID_ATTNUM &&
-				 is_column(linitial(any->args), rel, attnum) &&
-				 is_equality(get_opcode(any->opno), any->inputcollid, attnum))
-			value = lsecond(any->args);
-		else if (is_orclause(clause) && attnum == ID_ATTNUM)
-			value = sought_alternatives(root, rel, ((BoolExpr *) clause)->args);
-		if (value != NULL && !bms_is_member((int) rel->relid, pull_varnos(root, value)) &&
-			!contain_volatile_functions(value) && !contain_subplans(value))
-			return value;
-	}
-	return NULL;
-}
-
-static double
-pages_of(IdemRelation table)
-{
-	HeapTuple	tuple = SearchSysCache1(RELOID, ObjectIdGetDatum(idem_relation(table)));
-	double		pages = 0;
-
-	if (HeapTupleIsValid(tuple))
-	{
-		pages = ((Form_pg_class) GETSTRUCT(tuple))->relpages;
-		ReleaseSysCache(tuple);
-	}
-	return pages;
-}
-
-/* As a query on the tables would, hold their locks until the transaction ends. */
-static void
-lock_tables(void)
-{
-	for (int i = 0; i < IDEM_RECORD_TABLES; i++)
-		(void) idem_lock(IDEM_RECORDS(i), AccessShareLock, true);
-	(void) idem_history_lock(AccessShareLock, true);
-}
-
-static void
-estimate_size(PlannerInfo *root, RelOptInfo *rel, Oid table)
-{
-	double		pages = 10 + pages_of(IDEM_BLOCK_TABLE);
-
-	/* Before the statement's snapshot: pg_repack's swap is not MVCC-safe. */
-	lock_tables();
-	for (int i = 0; i < IDEM_RECORD_TABLES; i++)
-		pages += pages_of(IDEM_RECORDS(i)) / 3;
-	rel->tuples = pages * RECORDS_PER_PAGE;
-	rel->rows = sought_value(root, rel, rel->baserestrictinfo, ID_ATTNUM) != NULL ? 1
-		: clamp_row_est(rel->tuples * (rel->baserestrictinfo != NIL ? 0.5 : 1));
-}
-
-static bool
-is_id_member(PlannerInfo *root, RelOptInfo *rel, EquivalenceClass *class,
-			 EquivalenceMember *member, void *arg)
-{
-	return is_column((Node *) member->em_expr, rel, ID_ATTNUM);
-}
-
-/* A path of its own, and one for each join that supplies the id. */
-static void
-add_paths(PlannerInfo *root, RelOptInfo *rel, Oid table)
-{
-	bool		has_id = sought_value(root, rel, rel->baserestrictinfo, ID_ATTNUM) != NULL;
-	List	   *joins = list_concat_copy(rel->joininfo,
-										 generate_implied_equalities_for_column(root, rel, is_id_member, NULL,
-																				rel->lateral_referencers));
-	ListCell   *lc;
-
-	add_path(rel, (Path *) idem_foreign_path(root, rel, rel->rows,
-											 has_id ? LOOKUP_COST : rel->tuples * 0.1,
-											 rel->lateral_relids));
-	foreach(lc, joins)
-	{
-		RestrictInfo *info = lfirst(lc);
-		Relids		outer = bms_del_member(bms_union(info->clause_relids, rel->lateral_relids),
-										   (int) rel->relid);
-
-		if (!bms_is_empty(outer) && join_clause_is_movable_to(info, rel) &&
-			sought_value(root, rel, list_make1(info), ID_ATTNUM) != NULL)
-			add_path(rel, (Path *) idem_foreign_path(root, rel, 1, LOOKUP_COST, outer));
-	}
-}
-
-static ForeignScan *
-make_plan(PlannerInfo *root, RelOptInfo *rel, Oid table, ForeignPath *path,
-		  List *targets, List *clauses, Plan *outer)
-{
-	List	   *sought = list_make2(sought_value(root, rel, clauses, ID_ATTNUM),
-									sought_value(root, rel, clauses, CONSUMER_ATTNUM));
-
-	return make_foreignscan(targets, extract_actual_clauses(clauses, false), rel->relid,
-							copyObject(sought), NIL, NIL, NIL, outer);
-}
 
 static int
 compare_consumers(const ListCell *a, const ListCell *b)
@@ -241,6 +67,8 @@ begin_scan(ForeignScanState *node, int flags)
 	}
 	scan->ids_sought = ExecInitExpr(linitial(sought), &node->ss.ps);
 	scan->consumer_sought = ExecInitExpr(lsecond(sought), &node->ss.ps);
+	scan->first_sought = ExecInitExpr(lthird(sought), &node->ss.ps);
+	scan->last_sought = ExecInitExpr(lfourth(sought), &node->ss.ps);
 	scan->context = AllocSetContextCreate(CurrentMemoryContext, "idem_inbox view",
 										  ALLOCSET_SMALL_SIZES);
 }
@@ -248,7 +76,7 @@ begin_scan(ForeignScanState *node, int flags)
 static void
 open_inbox(ViewScan *scan, Snapshot snapshot)
 {
-	lock_tables();
+	(void) idem_records_lock(AccessShareLock, true);
 	scan->directory = idem_records_at(snapshot);
 	if (scan->consumer_sought == NULL)
 	{
@@ -291,6 +119,15 @@ take_ids(ViewScan *scan, Datum value, Oid type)
 	return (int) qunique(scan->ids, valid, sizeof(Datum), compare_ids);
 }
 
+static TimestampTz
+evaluate_bound(ExprState *bound, ExprContext *context, TimestampTz none)
+{
+	bool		isnull = true;
+	Datum		value = bound != NULL ? ExecEvalExprSwitchContext(bound, context, &isnull) : 0;
+
+	return isnull ? none : DatumGetTimestampTz(value);
+}
+
 static void
 start(ForeignScanState *node, ViewScan *scan, Snapshot snapshot)
 {
@@ -314,8 +151,12 @@ start(ForeignScanState *node, ViewScan *scan, Snapshot snapshot)
 				take_ids(scan, value, exprType((Node *) scan->ids_sought->expr));
 	}
 	else if (scan->consumers != NIL)
+	{
 		scan->records = idem_scan_begin(scan->directory, snapshot, scan->consumer_sought == NULL ? NULL
 										: &((IdemManifestEntry *) linitial(scan->consumers))->id);
+		idem_scan_restrict(scan->records, evaluate_bound(scan->first_sought, context, DT_NOBEGIN),
+						   evaluate_bound(scan->last_sought, context, DT_NOEND));
+	}
 }
 
 /* The next record; returns its consumer, or NULL after the last. */
@@ -399,9 +240,7 @@ idem_records_handler(PG_FUNCTION_ARGS)
 {
 	FdwRoutine *routine = makeNode(FdwRoutine);
 
-	routine->GetForeignRelSize = estimate_size;
-	routine->GetForeignPaths = add_paths;
-	routine->GetForeignPlan = make_plan;
+	idem_view_planning(routine);
 	routine->BeginForeignScan = begin_scan;
 	routine->IterateForeignScan = next_row;
 	routine->ReScanForeignScan = reset_scan;

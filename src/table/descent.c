@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * descent.c
- *	  A read-only B-tree descent for the primary key of a record table.
+ *	  A read-only B-tree descent for the primary keys of records and blocks.
  *
  * Most lookups find no entry or exactly one, and setting up an index scan costs
  * as much as the descent itself.  This file handles those two cases.  For any
@@ -35,12 +35,15 @@ typedef struct Sought
 } Sought;
 
 /*
- * Compare an index tuple with the key.  Truncated columns of a pivot tuple,
+ * Compares an index tuple with a key.  Truncated columns of a pivot tuple,
  * including the heap TID, sort before any value.
  */
+typedef int (*Comparator) (Page page, OffsetNumber offset, const void *key, bool pivot);
+
 static pg_attribute_always_inline int
-compare(Page page, OffsetNumber offset, const Sought *key, bool pivot)
+compare_record(Page page, OffsetNumber offset, const void *sought, bool pivot)
 {
+	const Sought *key = sought;
 	IndexTuple	entry = (IndexTuple) PageGetItem(page,
 												 PageGetItemId(page, offset));
 
@@ -72,9 +75,27 @@ compare(Page page, OffsetNumber offset, const Sought *key, bool pivot)
 	return cmp == 0 && pivot && BTreeTupleGetHeapTID(entry) == NULL ? -1 : cmp;
 }
 
+static pg_attribute_always_inline int
+compare_numbers(Page page, OffsetNumber offset, const void *sought, bool pivot)
+{
+	IndexTuple	entry = (IndexTuple) PageGetItem(page, PageGetItemId(page, offset));
+	const int64 *data = (const int64 *) ((char *) entry + MAXALIGN(sizeof(IndexTupleData)));
+	const int64 *key = sought;
+	int			columns = 2;
+
+	if (pivot && BTreeTupleIsPivot(entry))
+		columns = ItemPointerGetOffsetNumberNoCheck(&entry->t_tid) & BT_OFFSET_MASK;
+	for (int i = 0; i < Min(columns, 2); i++)
+	{
+		if (data[i] != key[i])
+			return data[i] < key[i] ? -1 : 1;
+	}
+	return pivot && BTreeTupleGetHeapTID(entry) == NULL ? -1 : 0;
+}
+
 /* The first tuple from "low" on that is not less than the key. */
 static pg_attribute_always_inline OffsetNumber
-lower_bound(Page page, int low, const Sought *key, bool pivot)
+lower_bound(Page page, int low, Comparator compare, const void *key, bool pivot)
 {
 	int			high = (int) PageGetMaxOffsetNumber(page) + 1;
 
@@ -123,7 +144,7 @@ lock_rightmost_leaf(Relation index, const Sought *key)
 	opaque = BTPageGetOpaque(page);
 	if (P_ISLEAF(opaque) && !P_IGNORE(opaque) && P_RIGHTMOST(opaque) &&
 		PageGetMaxOffsetNumber(page) >= P_FIRSTDATAKEY(opaque) &&
-		compare(page, P_FIRSTDATAKEY(opaque), key, false) < 0)
+		compare_record(page, P_FIRSTDATAKEY(opaque), key, false) < 0)
 		return buffer;
 
 	_bt_relbuf(index, buffer);
@@ -132,8 +153,8 @@ lock_rightmost_leaf(Relation index, const Sought *key)
 }
 
 /* Lock the only leaf that can hold the key, or return InvalidBuffer. */
-static Buffer
-lock_leaf(Relation index, BlockNumber root, uint32 level, const Sought *key)
+static pg_attribute_always_inline Buffer
+lock_leaf(Relation index, BlockNumber root, uint32 level, Comparator compare, const void *key)
 {
 	for (BlockNumber block = root;; level--)
 	{
@@ -159,7 +180,7 @@ lock_leaf(Relation index, BlockNumber root, uint32 level, const Sought *key)
 		}
 
 		/* The first downlink has no lower bound. */
-		child = lower_bound(page, P_FIRSTDATAKEY(opaque) + 1, key, true) - 1;
+		child = lower_bound(page, P_FIRSTDATAKEY(opaque) + 1, compare, key, true) - 1;
 		block = BTreeTupleGetDownLink((IndexTuple)
 									  PageGetItem(page, PageGetItemId(page, child)));
 		_bt_relbuf(index, buffer);
@@ -171,15 +192,15 @@ read_leaf(Page page, const Sought *key, ItemPointer tid)
 {
 	OffsetNumber last = PageGetMaxOffsetNumber(page);
 	OffsetNumber offset = lower_bound(page, P_FIRSTDATAKEY(BTPageGetOpaque(page)),
-									  key, false);
+									  compare_record, key, false);
 	IndexTuple	entry;
 
-	if (offset > last || compare(page, offset, key, false) != 0)
+	if (offset > last || compare_record(page, offset, key, false) != 0)
 		return IDEM_NO_ENTRY;
 
 	entry = (IndexTuple) PageGetItem(page, PageGetItemId(page, offset));
 	if (ItemIdIsDead(PageGetItemId(page, offset)) || BTreeTupleIsPosting(entry) ||
-		(offset < last && compare(page, offset + 1, key, false) == 0))
+		(offset < last && compare_record(page, offset + 1, key, false) == 0))
 		return IDEM_NEEDS_SCAN;
 
 	*tid = entry->t_tid;
@@ -207,7 +228,7 @@ idem_descend(Relation index, const IdemKey *key, ItemPointer tid, Buffer *leaf)
 	memcpy(&sought.prefix, sought.id, Min((Size) sought.length, sizeof(uint64)));
 	*leaf = lock_rightmost_leaf(index, &sought);
 	if (!BufferIsValid(*leaf))
-		*leaf = lock_leaf(index, meta->btm_fastroot, meta->btm_fastlevel, &sought);
+		*leaf = lock_leaf(index, meta->btm_fastroot, meta->btm_fastlevel, compare_record, &sought);
 	if (!BufferIsValid(*leaf))
 		return IDEM_NEEDS_SCAN;
 
@@ -219,12 +240,48 @@ idem_descend(Relation index, const IdemKey *key, ItemPointer tid, Buffer *leaf)
 	return entries;
 }
 
+/*
+ * The TID of the first entry that is not less than a key of two bigints; false
+ * if that takes an index scan.  Nothing stays pinned.
+ */
+bool
+idem_descend_numbers(Relation index, int64 first, int64 second, ItemPointer tid)
+{
+	const		BTMetaPageData *meta = index->rd_amcache;
+	int64		key[] = {first, second};
+	OffsetNumber offset;
+	Buffer		leaf;
+	Page		page;
+	bool		found;
+
+	if (!index->rd_index->indisprimary || meta == NULL || meta->btm_version != KNOWN_BTREE_VERSION)
+		return false;
+	leaf = lock_leaf(index, meta->btm_fastroot, meta->btm_fastlevel, compare_numbers, key);
+	if (!BufferIsValid(leaf))
+		return false;
+
+	pgstat_count_index_scan(index);
+	page = BufferGetPage(leaf);
+	offset = lower_bound(page, P_FIRSTDATAKEY(BTPageGetOpaque(page)), compare_numbers, key, false);
+	found = offset <= PageGetMaxOffsetNumber(page);
+	if (found)
+		*tid = *BTreeTupleGetHeapTID((IndexTuple) PageGetItem(page, PageGetItemId(page, offset)));
+	_bt_relbuf(index, leaf);
+	return found;
+}
+
 #else
 
 IdemEntries
 idem_descend(Relation index, const IdemKey *key, ItemPointer tid, Buffer *leaf)
 {
 	return IDEM_NEEDS_SCAN;
+}
+
+bool
+idem_descend_numbers(Relation index, int64 first, int64 second, ItemPointer tid)
+{
+	return false;
 }
 
 #endif							/* IDEM_DESCENT_TESTED */

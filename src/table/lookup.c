@@ -165,3 +165,28 @@ idem_table_note_read(int number, Snapshot snapshot, const IdemKey *key,
 	}
 	table_close(table, AccessShareLock);
 }
+
+/*
+ * At SERIALIZABLE, note the conflict with whoever has inserted a row for the key
+ * that the snapshot does not see.  Locks no page of the index.
+ */
+void
+idem_table_note_unseen(int number, Snapshot snapshot, const IdemKey *key)
+{
+	ScanKeyData keys[IDEM_KEY_COLUMNS];
+	IdemIndexScan scan;
+	HeapTuple	version;
+
+	idem_key_scan_keys(keys, key);
+	idem_index_scan_begin(&scan, IDEM_RECORDS(number), IDEM_RECORDS_KEY(number),
+						  SnapshotAny, keys, IDEM_KEY_COLUMNS);
+	while ((version = idem_index_scan_next(&scan)) != NULL)
+	{
+		HeapTupleData row = {.t_self = version->t_self};
+		Buffer		buffer;
+
+		if (heap_fetch(scan.table, snapshot, &row, &buffer, false))
+			ReleaseBuffer(buffer);
+	}
+	idem_index_scan_end(&scan);
+}

@@ -173,6 +173,8 @@ extern void idem_index_scan_begin(IdemIndexScan *scan, IdemRelation table,
 								  ScanKey keys, int nkeys);
 extern HeapTuple idem_index_scan_next(IdemIndexScan *scan);
 extern void idem_index_scan_end(IdemIndexScan *scan);
+extern Buffer idem_guess_row(Relation table, IdemRelation key_index, int64 first,
+							 int64 second, Snapshot snapshot, HeapTuple row);
 
 /* row.c */
 extern void idem_row_read(Relation table, HeapTuple tuple,
@@ -233,5 +235,6 @@ extern bool idem_table_find(int number, Snapshot snapshot, const IdemKey *key,
 							IdemRecord *record);
 extern void idem_table_note_read(int number, Snapshot snapshot, const IdemKey *key,
 								 const IdemRecord *found);
+extern void idem_table_note_unseen(int number, Snapshot snapshot, const IdemKey *key);
 
 #endif							/* IDEM_TABLE_H */

@@ -29,6 +29,8 @@ typedef enum IdemEntries
 
 extern IdemEntries idem_descend(Relation index, const IdemKey *key,
 								ItemPointer tid, Buffer *leaf);
+extern bool idem_descend_numbers(Relation index, int64 first, int64 second,
+								 ItemPointer tid);
 
 /* scan.c */
 extern List *idem_scan_index(Relation table, Relation index, Snapshot snapshot,

@@ -34,6 +34,7 @@ byte	row_changed = ALL;		/* since the session found the row */
 byte	state_changed;			/* idem_ring, since it cached the directory */
 byte	filter_deleted = ALL;	/* likewise, a filter */
 byte	invalidated;
+byte	cached_denial;			/* has a filter with the current id that denies the key */
 
 /* What should be true.  The protocol does not read these. */
 bool	on_record;
@@ -75,7 +76,8 @@ inline history_may_have()
 {
 	atomic {
 		reloaded = reloaded || (call == FORGET && !directory_is_current);
-		admitted = admitting;
+		admitted = admitting && !has_me(cached_denial);
+		cached_denial = cached_denial | !admitted << _pid;
 		leave(state_changed);
 		leave(filter_deleted);
 		leave(invalidated)
@@ -100,7 +102,7 @@ inline table_probe()
 	}
 }
 
-/* The filters, and if they admit the key, everything under one snapshot. */
+/* The filters, and if they admit the key, history; after an uncommitted row, the table too. */
 inline find_elsewhere()
 {
 	do
@@ -113,11 +115,11 @@ inline find_elsewhere()
 			admitted = false;
 			if
 			:: !directory_is_current
-			:: directory_is_current && row != ABSENT ->
-				found = (found == PENDING && row == FORGOTTEN -> PENDING : row);
+			:: directory_is_current && found == PENDING && row != ABSENT ->
+				found = (row == FORGOTTEN -> PENDING : row);
 				leave(row_changed);
 				break
-			:: directory_is_current && row == ABSENT ->
+			:: directory_is_current && (found != PENDING || row == ABSENT) ->
 				found = (holding != 0 -> PACKED : found);
 				break
 			fi
@@ -259,6 +261,15 @@ done:
 	goto next
 }
 
+/* Sessions keep the filters whose ids they know, so an id must never return. */
+inline node_start(admits)
+{
+#ifndef ID_RETURNS
+	cached_denial = 0;
+#endif
+	admitting = admits
+}
+
 inline remove_packed()
 {
 	holding = false;
@@ -291,7 +302,7 @@ active proctype Maintenance()
 					row == COMPLETED;
 					take_row();
 					holding = true;
-					admitting = true;
+					node_start(true);
 					commit_step()
 				}
 			:: atomic {			/* drop it, if it is forgotten or has expired */
@@ -302,11 +313,11 @@ active proctype Maintenance()
 			:: writer = 0		/* roll back */
 			fi
 		::	atomic {			/* pack other keys, with a false positive */
-				admitting = true;
+				node_start(true);
 				commit_step()
 			}
 		::	atomic {			/* merge: a new filter replaces older ones */
-				admitting = holding;
+				node_start(holding);
 				filter_deleted = ALL;
 				commit_step()
 			}
