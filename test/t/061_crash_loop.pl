@@ -124,7 +124,8 @@ foreach my $round (1 .. $rounds)
 	my @load = start_load($round);
 
 	# at a random moment after something has happened
-	$node->poll_query_until('postgres', "SELECT count(*) > $before FROM effect");
+	ok($node->poll_query_until('postgres', "SELECT count(*) > $before FROM effect"),
+		"round $round: there is new work");
 	usleep(rand(500_000));
 	$ways{$way}->();
 	foreach my $run (@load)
