@@ -7,6 +7,7 @@ shopt -s inherit_errexit
 . "$(dirname "$0")/lib.sh"
 
 consumer=inventory.reserve-stock
+fingerprint=false
 
 # fill ROWS KIND SYSTEM...: each system (inbox, tuned or plain) gets the same ids.
 fill()
@@ -14,7 +15,7 @@ fill()
     local rows=$1 kind=$2 system fill=70
 
     [ "$kind" = uuid4 ] || fill=90
-    sql -v rows="$rows" -v kind="${kind}_of" -f "$here/inbox.sql"
+    sql -v rows="$rows" -v kind="${kind}_of" -v fingerprint="$fingerprint" -f "$here/inbox.sql"
     for system in "${@:3}"; do
         if [ "$system" = inbox ]; then
             sql -c "CALL fill_inbox($rows)"
@@ -25,13 +26,13 @@ fill()
     done
 }
 
-# claim_in SYSTEM ID TIME: the statement with which a system claims a uuid
+# claim_in SYSTEM ID TIME [FINGERPRINT]: the statement with which a system claims a uuid
 claim_in()
 {
     case $1 in
-        inbox) echo "SELECT idem_claim($2, '$consumer')" ;;
-        tuned) echo "INSERT INTO tuned_inbox VALUES ($2, $3, 1) ON CONFLICT DO NOTHING" ;;
-        plain) echo "INSERT INTO plain_inbox VALUES ($2, '$consumer', $3) ON CONFLICT DO NOTHING" ;;
+        inbox) echo "SELECT idem_claim($2, '$consumer'${4:+, $4})" ;;
+        tuned) echo "INSERT INTO tuned_inbox VALUES ($2, $3, 1${4:+, $4}) ON CONFLICT DO NOTHING" ;;
+        plain) echo "INSERT INTO plain_inbox VALUES ($2, '$consumer', $3${4:+, $4}) ON CONFLICT DO NOTHING" ;;
     esac
 }
 

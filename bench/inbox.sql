@@ -1,5 +1,6 @@
 -- A full inbox and its two baselines, on a simulated clock.  :rows messages
 -- arrive in one retention period of 14 days, and :kind is their id function.
+-- If :fingerprint is true, each has one of 16 bytes.
 SET client_min_messages = warning;
 DROP EXTENSION IF EXISTS idem_inbox CASCADE;
 DROP TABLE IF EXISTS plain_inbox, tuned_inbox;
@@ -13,6 +14,8 @@ CREATE OR REPLACE FUNCTION uuid7_of(i bigint) RETURNS uuid LANGUAGE sql IMMUTABL
 				  int8send(hashint8extended(i, 2)), 'hex')::uuid;
 CREATE OR REPLACE FUNCTION id(i bigint) RETURNS uuid LANGUAGE sql IMMUTABLE
 	RETURN :"kind"(i);
+CREATE OR REPLACE FUNCTION fingerprint_of(i bigint) RETURNS bytea LANGUAGE sql IMMUTABLE
+	RETURN CASE WHEN :fingerprint THEN decode(md5(i::text), 'hex') END;
 CREATE OR REPLACE FUNCTION duration(messages bigint) RETURNS interval LANGUAGE sql IMMUTABLE
 	RETURN make_interval(secs => messages * 1209600.0 / :rows);
 CREATE OR REPLACE FUNCTION arrival(i bigint) RETURNS timestamptz LANGUAGE sql STABLE
@@ -44,8 +47,8 @@ DECLARE
 BEGIN
 	FOR low IN 1 .. total BY size LOOP
 		CALL pass(duration(size));
-		INSERT INTO idem_record (received_at, completed_at, consumer_id, message_id)
-		SELECT t, t, 1, id(i)::text
+		INSERT INTO idem_record (received_at, completed_at, consumer_id, message_id, fingerprint)
+		SELECT t, t, 1, id(i)::text, fingerprint_of(i)
 		FROM generate_series(low, least(total, low + size - 1)) i,
 			 LATERAL (VALUES (now() + duration(i - low))) v(t);
 		COMMIT;
@@ -56,11 +59,16 @@ BEGIN
 END
 $$;
 
+-- The last column of a baseline, if it has that.
+CREATE OR REPLACE FUNCTION fingerprint_column() RETURNS text LANGUAGE sql
+	RETURN CASE WHEN :fingerprint THEN ', fingerprint_of(i) AS fingerprint' END;
+
 -- Indexes that have grown by random inserts are about 70% full.
 CREATE OR REPLACE PROCEDURE fill_tuned(total bigint, fill int) LANGUAGE plpgsql AS $$
 BEGIN
-	CREATE TABLE tuned_inbox AS
-		SELECT id(i), arrival(i) AS received_at, 1::smallint AS consumer FROM generate_series(1, total) i;
+	EXECUTE format('CREATE TABLE tuned_inbox AS
+		SELECT id(i), arrival(i) AS received_at, 1::smallint AS consumer %s FROM generate_series(1, %s::bigint) i',
+		fingerprint_column(), total);
 	EXECUTE format('ALTER TABLE tuned_inbox ADD PRIMARY KEY (consumer, id) WITH (fillfactor = %s)', fill);
 	ALTER INDEX tuned_inbox_pkey RESET (fillfactor);
 	CREATE INDEX ON tuned_inbox USING brin (received_at) WITH (autosummarize = on);
@@ -69,9 +77,9 @@ $$;
 
 CREATE OR REPLACE PROCEDURE fill_plain(total bigint, fill int) LANGUAGE plpgsql AS $$
 BEGIN
-	CREATE TABLE plain_inbox AS
-		SELECT id(i)::text AS message_id, text 'inventory.reserve-stock' AS consumer, arrival(i) AS received_at
-		FROM generate_series(1, total) i;
+	EXECUTE format('CREATE TABLE plain_inbox AS
+		SELECT id(i)::text AS message_id, text %L AS consumer, arrival(i) AS received_at %s
+		FROM generate_series(1, %s::bigint) i', 'inventory.reserve-stock', fingerprint_column(), total);
 	EXECUTE format('ALTER TABLE plain_inbox ADD PRIMARY KEY (message_id, consumer) WITH (fillfactor = %s)', fill);
 	ALTER INDEX plain_inbox_pkey RESET (fillfactor);
 	CREATE INDEX ON plain_inbox (received_at);

@@ -38,7 +38,7 @@ done
 mkdir -p "$top/docs/benchmarks"
 gnuplot <<PLOT
 \$wal <<DATA
-$(awk -F ' *[|] *' '$3 == "off" { print $2, $4, $5, $6 }' "$results/wal.md" | sed 's/^uuid/UUIDv/')
+$(awk -F ' *[|] *' '$2 !~ /,/ && $3 == "off" { print $2, $4, $5, $6 }' "$results/wal.md" | sed 's/^uuid/UUIDv/')
 DATA
 set terminal svg size 680,320 font "sans-serif,13" background "white" noenhanced
 set output "$top/docs/benchmarks/wal.svg"

@@ -5,11 +5,16 @@
 # shellcheck source=bench/inbox.sh
 . "$(dirname "$0")/inbox.sh"
 
-rows=${ROWS:-1000000}
-between=$((rows * 5 / (14 * 24 * 60)))
-[ "$between" -gt 0 ] || { echo "ROWS must be at least 4032" >&2; exit 1; }
-# By default, autovacuum starts when a fifth of a table is dead.
-intervals=$((rows / 5 / between))
+# set_rate ROWS
+set_rate()
+{
+    rows=$1
+    between=$((rows * 5 / (14 * 24 * 60)))
+    [ "$between" -gt 0 ] || { echo "ROWS must be at least 4032" >&2; exit 1; }
+    # By default, autovacuum starts when a fifth of a table is dead.
+    intervals=$((rows / 5 / between))
+}
+set_rate "${ROWS:-1000000}"
 
 own_server "full_page_writes = on" "checkpoint_timeout = 1d" "shared_buffers = 1GB" "jit = off"
 start_own
@@ -17,9 +22,10 @@ start_own
 # wal_per_message SYSTEM COMPRESSION
 wal_per_message()
 {
-    local claim tick="" upkeep vacuum=""
+    local claim digest="" tick="" upkeep vacuum=""
 
-    claim=$(claim_in "$1" "id(i)" "arrival(i)")
+    [ "$fingerprint" = false ] || digest="fingerprint_of(i)"
+    claim=$(claim_in "$1" "id(i)" "arrival(i)" "$digest")
     if [ "$1" = inbox ]; then
         tick="CALL pass(duration($between)); COMMIT;"
         upkeep="FOR minute IN 1 .. 5 LOOP CALL maintain(); END LOOP;"
@@ -65,17 +71,25 @@ maintenance. The tables get an hourly DELETE and one VACUUM, as from autovacuum'
 | Ids | \`wal_compression\` | idem_inbox | Tuned table | Plain table |
 |---|---|--:|--:|--:|
 TEXT
-for run in ${KINDS:-uuid4:off uuid4:lz4 uuid7:off}; do
-    kind=${run%:*} line="| ${run%:*} | ${run#*:} |" sizes="| ${run%:*} |"
+# A run is IDS:COMPRESSION, and optionally :fingerprint or :slow.
+for run in ${KINDS:-uuid4:off uuid4:lz4 uuid7:off uuid4:off:fingerprint uuid4:off:slow}; do
+    IFS=: read -r kind compression variant <<<"$run"
+    name=$kind fingerprint=false
+    set_rate "${ROWS:-1000000}"
+    case $variant in
+        fingerprint) name+=", with a fingerprint" fingerprint=true ;;
+        slow) name+=", two messages a minute" && set_rate $((2 * 14 * 24 * 60)) ;;
+    esac
+    line="| $name | $compression |" sizes="| $name |"
     for system in inbox tuned plain; do
         if [[ " ${SYSTEMS:-$system} " == *" $system "* ]]; then
             fill "$rows" "$kind" "$system"
-            line+=" $(wal_per_message "$system" "${run#*:}") |"
+            line+=" $(wal_per_message "$system" "$compression") |"
             sizes+=" $(bytes_per_record "$system") |"
         fi
     done
     echo "$line"
-    [ "${run#*:}" != off ] || echo "$sizes" >>"$work/sizes"
+    [ "$compression" != off ] || echo "$sizes" >>"$work/sizes"
 done
 cat <<TEXT
 
