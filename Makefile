@@ -157,7 +157,8 @@ endif
 include $(PGXS)
 
 # The folders are prerequisites so that removing a file counts as a change.
-schema = $(source)update/assemble.awk $(sort $(wildcard $(source)schema/*.sql)) $(source)schema
+schema = $(source)update/assemble.awk \
+	$(foreach folder,$(source)schema/shared $(source)schema,$(sort $(wildcard $(folder)/*.sql)) $(folder))
 $(install_script): $(schema)
 	awk -f $< $(filter %.sql,$^) >$@
 

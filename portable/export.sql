@@ -73,6 +73,27 @@ BEGIN
 		SELECT stored_at, id, consumer_id, message_id, destination, headers, body FROM @schema@.idem_outbox;
 	END IF;
 
+	-- Versions before 1.3 have neither letters nor a schedule.
+	IF to_regproc('@schema@.idem_retry_next') IS NOT NULL THEN
+		LOCK @schema@.idem_letter;
+		CREATE UNLOGGED TABLE @schema@.idem_export_letter AS
+		SELECT consumer_id, message_id::text, settled_at, first_at, last_at, due_at, retry_until, delay, deliveries, failures, superseded, kind, reason,
+			   role, application_name, client_addr, fingerprint, offered, headers, payload, body
+		FROM @schema@.idem_letter;
+		CREATE UNLOGGED TABLE @schema@.idem_export_schedule AS
+		SELECT id, stream, stream_position, due_at, retry_until, delay, failures, taken, parked, error FROM @schema@.idem_outbox;
+		-- The view does not show every record of an open letter.
+		FOREACH relation IN ARRAY record_tables LOOP
+			EXECUTE format($$
+				DELETE FROM @schema@.idem_export_record e USING %1$s r
+				WHERE (r.consumer_id, r.message_id::text) = (e.consumer_id, e.message_id)
+				  AND r.completed_at IS NOT NULL AND r.lease_until = 'infinity';
+				INSERT INTO @schema@.idem_export_record
+				SELECT received_at, completed_at, lease_until, consumer_id, attempt, message_id::text, fingerprint, detail
+				FROM %1$s WHERE completed_at IS NOT NULL AND lease_until = 'infinity'$$, relation);
+		END LOOP;
+	END IF;
+
 	-- Default privileges must not expose the copy.
 	FOR revocation IN
 		SELECT DISTINCT format('REVOKE ALL ON %s FROM %s', c.oid::regclass,

@@ -374,7 +374,8 @@ BEGIN
 		-- Logical replication leaves the sequence behind, so the number may be in use.
 		id := nextval('@schema@.idem_consumer_consumer_id_seq');
 		CONTINUE WHEN id = (SELECT min(consumer_id) FROM @schema@.idem_record WHERE consumer_id >= id)
-				   OR id = (SELECT min(consumer_id) FROM @schema@.idem_quarantine WHERE consumer_id >= id);
+				   OR id = (SELECT min(consumer_id) FROM @schema@.idem_quarantine WHERE consumer_id >= id)
+				   OR id = (SELECT min(consumer_id) FROM @schema@.idem_letter WHERE consumer_id >= id);
 		INSERT INTO @schema@.idem_consumer (consumer_id, name, owner)
 		VALUES (id, consumer, @schema@._idem_check_member(
 			coalesce(role, (@schema@._idem_settings()).consumer_owner, @schema@._idem_caller())))
@@ -546,6 +547,10 @@ END $$;
 CREATE OR REPLACE FUNCTION @schema@._idem_exists(r @schema@.idem_record) RETURNS bool
 LANGUAGE sql IMMUTABLE RETURN r.consumer_id IS NOT NULL AND r.completed_at IS DISTINCT FROM 'infinity';
 
+-- The record of an open dead letter.  It does not expire, even if it is abandoned.
+CREATE OR REPLACE FUNCTION @schema@._idem_is_marked(r @schema@.idem_record) RETURNS bool
+LANGUAGE sql IMMUTABLE RETURN (r.completed_at IS NOT NULL AND r.lease_until = 'infinity') IS TRUE;
+
 -- Locks a record.  False if it may have changed since it was read: the caller starts over.
 CREATE OR REPLACE FUNCTION @schema@._idem_lock(r @schema@.idem_record) RETURNS bool
 LANGUAGE plpgsql AS $$
@@ -606,7 +611,11 @@ CREATE OR REPLACE FUNCTION @schema@._idem_remove(r @schema@.idem_record, release
 RETURNS bool LANGUAGE plpgsql AS $$
 DECLARE
 	ledger @schema@._idem_counts := @schema@._idem_ledger();
+	marked bool := @schema@._idem_is_marked(r);
 BEGIN
+	IF released THEN
+		marked := @schema@._idem_reopen_letter(r.consumer_id, r.message_id) OR marked;
+	END IF;
 	IF r.claim_number IS NOT NULL AND @schema@._idem_completed_here(r) THEN
 		ledger.messages := ledger.messages - 1;
 		ledger.open_messages := ledger.open_messages - (released AND r.claim_number > ledger.completed)::int;
@@ -614,12 +623,12 @@ BEGIN
 	END IF;
 	DELETE FROM @schema@.idem_unfinished
 	WHERE (consumer_id, received_at, message_id) = (r.consumer_id, r.received_at, r.message_id);
-	IF r.attempt IS NULL THEN
+	IF r.attempt IS NULL AND NOT marked THEN
 		DELETE FROM @schema@.idem_record WHERE (consumer_id, message_id) = (r.consumer_id, r.message_id);
 	ELSE
 		UPDATE @schema@.idem_record
 		SET received_at = clock_timestamp(), completed_at = 'infinity',
-			lease_until = NULL, claim_number = NULL, fingerprint = NULL, detail = NULL
+			lease_until = CASE WHEN marked THEN timestamptz 'infinity' END, claim_number = NULL, fingerprint = NULL, detail = NULL
 		WHERE (consumer_id, message_id) = (r.consumer_id, r.message_id);
 	END IF;
 	RETURN FOUND;
@@ -645,11 +654,20 @@ RETURNS jsonb LANGUAGE sql IMMUTABLE AS $$
 		ELSE stored END || details
 $$;
 
+CREATE OR REPLACE FUNCTION @schema@._idem_announce(c @schema@.idem_consumer, id text, what text)
+RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+	notice jsonb := jsonb_build_object('consumer', c.name, 'message_id', id);
+BEGIN
+	RAISE LOG 'message "%" of consumer "%" %', id, c.name, what;
+	PERFORM pg_notify('idem_inbox',
+		CASE WHEN octet_length(notice::text) < 8000 THEN notice ELSE notice - 'message_id' END::text);
+END $$;
+
 CREATE OR REPLACE FUNCTION @schema@._idem_set_aside(
 	c @schema@.idem_consumer, id text, delivered bytea, known bytea, details jsonb)
 RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-	notice jsonb := jsonb_build_object('consumer', c.name, 'message_id', id);
 	moment timestamptz := clock_timestamp();
 BEGIN
 	INSERT INTO @schema@.idem_quarantine AS q
@@ -657,10 +675,7 @@ BEGIN
 	ON CONFLICT (consumer_id, message_id, fingerprint) DO UPDATE
 	SET deliveries = q.deliveries + 1, last_at = clock_timestamp(), dismissed_at = NULL,
 		delivered_to = @schema@._idem_add_details(q.delivered_to, q.dismissed_at, details);
-	RAISE LOG 'message "%" of consumer "%" %', id, c.name,
-		CASE delivered WHEN '' THEN 'was dead-lettered' ELSE 'was delivered again with different content' END;
-	PERFORM pg_notify('idem_inbox',
-		CASE WHEN octet_length(notice::text) < 8000 THEN notice ELSE notice - 'message_id' END::text);
+	PERFORM @schema@._idem_announce(c, id, 'was delivered again with different content');
 END $$;
 
 ---- Claims
@@ -694,7 +709,7 @@ BEGIN
 	RETURN 'duplicate';
 END $$;
 
--- Decides a delivery.  kind is claim, begin or import.  bounded: within a deadline.
+-- Decides a delivery.  kind is claim, retry, begin or import.  bounded: within a deadline.
 CREATE OR REPLACE FUNCTION @schema@._idem_decide(
 	c @schema@.idem_consumer, id text, delivered bytea, kind text, deadline timestamptz DEFAULT NULL,
 	lease interval DEFAULT NULL, received timestamptz DEFAULT NULL, bounded bool DEFAULT false,
@@ -730,17 +745,25 @@ BEGIN
 	-- Reading first avoids waiting for an update of the record.  At higher isolation
 	-- levels the snapshot may be stale, which only the INSERT detects, and a read
 	-- would make SERIALIZABLE claims of neighboring ids fail each other.
-	IF current_setting('transaction_isolation') = 'read committed' THEN
+	IF current_setting('transaction_isolation') = 'read committed' OR kind = 'retry' THEN
 		SELECT * INTO r FROM @schema@.idem_record WHERE consumer_id = c.consumer_id AND message_id = id COLLATE "C";
 	END IF;
 	LOOP
-		IF @schema@._idem_exists(r) THEN
+		IF kind = 'retry' THEN
+			IF NOT @schema@._idem_is_marked(r) THEN
+				outcome := 'duplicate';
+				RETURN;
+			ELSIF r.attempt IS NOT NULL THEN
+				RAISE feature_not_supported USING MESSAGE = 'cannot replay a two-phase attempt',
+					HINT = 'If its side effect certainly did not happen, use ''forget'' and publish the message again.';
+			END IF;
+		ELSIF @schema@._idem_exists(r) THEN
 			outcome := CASE kind WHEN 'import' THEN 'duplicate'
 								 ELSE @schema@._idem_redelivered(c, r, delivered, bounded) END;
 			RETURN;
 		END IF;
 		moment := least(received, clock_timestamp());
-		number := CASE kind WHEN 'claim' THEN (@schema@._idem_ledger()).made + 1 END;
+		number := CASE WHEN kind IN ('claim', 'retry') THEN (@schema@._idem_ledger()).made + 1 END;
 		IF r.consumer_id IS NULL THEN
 			INSERT INTO @schema@.idem_record
 				(written_at, received_at, completed_at, consumer_id, claim_number, message_id, fingerprint)
@@ -749,15 +772,20 @@ BEGIN
 		ELSE
 			UPDATE @schema@.idem_record
 			SET written_at = now(), received_at = moment, completed_at = moment, attempt = attempt + 1,
-				claim_number = number, fingerprint = delivered
-			WHERE (consumer_id, message_id) = (r.consumer_id, r.message_id) AND completed_at = 'infinity'
+				claim_number = number, fingerprint = delivered, lease_until = NULL, detail = NULL
+			WHERE (consumer_id, message_id) = (r.consumer_id, r.message_id)
+			  AND completed_at = r.completed_at AND lease_until IS NOT DISTINCT FROM r.lease_until
 			RETURNING ctid INTO location;
 		END IF;
 		EXIT WHEN FOUND;
 		r := @schema@._idem_find(c, id);
 	END LOOP;
 
-	IF kind = 'claim' THEN
+	IF @schema@._idem_is_marked(r) THEN
+		delivered := @schema@._idem_close_letter(c.consumer_id, id, delivered, kind = 'retry');
+		UPDATE @schema@.idem_record SET fingerprint = delivered WHERE ctid = location AND kind = 'retry';
+	END IF;
+	IF kind IN ('claim', 'retry') THEN
 		PERFORM @schema@._idem_list_claim('m', c.name, id);
 	ELSIF kind = 'begin' THEN
 		-- A separate step, so that the lease starts after any wait.
@@ -869,7 +897,7 @@ BEGIN
 		('busy', 'ID002', 'message is held by another transaction', 'Have it redelivered later.'),
 		('in_progress', 'ID003', 'message is in progress', 'Have it redelivered later.'),
 		('needs_reconciliation', 'ID004', 'message was left half-done',
-		 'Ask the external system, then use idem_takeover().'),
+		 'Call idem_takeover() first, then ask the external system whether the side effect happened.'),
 		('mismatch', 'ID005', 'message has other content than before',
 		 'Dead-letter it. To have it listed in idem_attention, repeat the call with idem_claim() and commit.'),
 		('out_of_order', 'ID006', 'message is out of order', 'Have it redelivered later.')
@@ -1379,6 +1407,38 @@ END $$;
 
 ---- Dead-lettering
 
+DO $$
+BEGIN
+	IF to_regclass('@schema@.idem_letter') IS NULL THEN
+		CREATE TABLE @schema@.idem_letter (
+			settled_at		timestamptz,
+			first_at		timestamptz NOT NULL,
+			last_at			timestamptz NOT NULL,
+			due_at			timestamptz,	-- NULL: parked
+			retry_until		timestamptz,
+			delay			interval,
+			deliveries		bigint NOT NULL,
+			failures		int NOT NULL,
+			consumer_id		int NOT NULL,
+			superseded		int NOT NULL,	-- 0 for the letter; higher for its earlier contents
+			message_id		text COLLATE "C" NOT NULL,
+			kind			text NOT NULL,	-- message, attempt or position
+			reason			text NOT NULL,
+			role			text,
+			application_name text,
+			client_addr		text,
+			fingerprint		bytea,
+			offered			bytea,			-- the fingerprint that idem_retry_next() returned last
+			headers			jsonb,
+			payload			jsonb,
+			body			bytea,
+			PRIMARY KEY (consumer_id, message_id, superseded));
+		CREATE INDEX idem_letter_due ON @schema@.idem_letter (consumer_id, due_at) WHERE due_at IS NOT NULL AND settled_at IS NULL;
+		CREATE INDEX idem_quarantine_letters ON @schema@.idem_quarantine (consumer_id, last_at) WHERE fingerprint = '';
+		COMMENT ON TABLE @schema@.idem_letter IS 'dead letters; read the view idem_dead_letters';
+	END IF;
+END $$;
+
 CREATE OR REPLACE FUNCTION @schema@._idem_describe_failure(reason text, payload jsonb) RETURNS jsonb
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -1388,6 +1448,26 @@ BEGIN
 	END IF;
 	RETURN @schema@._idem_describe_caller() || CASE WHEN payload IS NULL
 		THEN jsonb_build_object('reason', reason) ELSE jsonb_build_object('reason', reason, 'payload', payload) END;
+END $$;
+
+-- Stores a letter, after marking the record that this transaction has written or locked.
+CREATE OR REPLACE FUNCTION @schema@._idem_dead_letter(
+	c @schema@.idem_consumer, id text, failure jsonb, body bytea DEFAULT NULL, headers jsonb DEFAULT NULL,
+	delivered bytea DEFAULT NULL, retry bool DEFAULT false, is_delivery bool DEFAULT true)
+RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+	kind text := 'position';
+BEGIN
+	IF failure -> 'stream' IS NULL THEN
+		UPDATE @schema@.idem_record
+		SET lease_until = 'infinity', fingerprint = CASE WHEN is_delivery THEN coalesce(delivered, fingerprint) ELSE fingerprint END
+		WHERE consumer_id = c.consumer_id AND message_id = id COLLATE "C"
+		RETURNING CASE WHEN attempt IS NULL THEN 'message' ELSE 'attempt' END INTO kind;
+	END IF;
+	IF @schema@._idem_store_letter(c.consumer_id, id, kind, failure, body, headers, delivered, retry, is_delivery) OR NOT retry THEN
+		PERFORM @schema@._idem_announce(c, id, 'was dead-lettered');
+	END IF;
+	PERFORM @schema@._idem_discard_unsent(c, id);
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_dead(
@@ -1400,8 +1480,7 @@ DECLARE
 BEGIN
 	IF (@schema@._idem_decide(c, id, NULL::bytea, 'import')).outcome = 'claimed' OR
 	   @schema@._idem_completed_here(@schema@._idem_find(c, id)) THEN
-		PERFORM @schema@._idem_set_aside(@schema@._idem_get_consumer(consumer), id, ''::bytea, ''::bytea, failure);
-		PERFORM @schema@._idem_discard_unsent(c, id);
+		PERFORM @schema@._idem_dead_letter(@schema@._idem_get_consumer(consumer), id, failure);
 		RETURN true;
 	END IF;
 	-- A mismatch keeps the reason and payload, preferably without replacing another payload.
@@ -1431,7 +1510,7 @@ BEGIN
 	IF NOT @schema@._idem_complete_attempt(c, id, NULL::jsonb, attempt) THEN
 		RETURN false;
 	END IF;
-	PERFORM @schema@._idem_set_aside(c, id, ''::bytea, ''::bytea, failure);
+	PERFORM @schema@._idem_dead_letter(c, id, failure);
 	RETURN true;
 END $$;
 
@@ -1447,11 +1526,124 @@ DECLARE
 BEGIN
 	IF decision.outcome = 'claimed' OR decision.outcome = 'duplicate' AND
 	   @schema@._idem_position_claimed_here(c, id) THEN
-		PERFORM @schema@._idem_set_aside(@schema@._idem_get_consumer(consumer), id, ''::bytea, ''::bytea, failure);
-		PERFORM @schema@._idem_discard_unsent(c, id);
+		PERFORM @schema@._idem_dead_letter(@schema@._idem_get_consumer(consumer), id, failure);
 		RETURN 'claimed';
 	END IF;
 	RETURN decision.outcome;
+END $$;
+
+---- Retrying; see schema/shared for the letters themselves
+
+-- With "forget", lets the next copy be claimed; with "clear", leaves an ordinary
+-- record.  False if the record is not marked.
+CREATE OR REPLACE FUNCTION @schema@._idem_change_mark(c int, id text, change text) RETURNS bool
+LANGUAGE plpgsql AS $$
+DECLARE
+	r @schema@.idem_record;
+BEGIN
+	SELECT * INTO r FROM @schema@.idem_record
+	WHERE consumer_id = c AND message_id = id COLLATE "C" AND completed_at IS NOT NULL AND lease_until = 'infinity' FOR UPDATE;
+	IF NOT FOUND THEN
+		RETURN false;
+	ELSIF change = 'forget' THEN
+		RETURN @schema@._idem_remove(r);
+	END IF;
+	r.lease_until := NULL;
+	IF NOT @schema@._idem_exists(r) THEN
+		RETURN @schema@._idem_remove(r);
+	END IF;
+	-- Its retention starts now.
+	UPDATE @schema@.idem_record SET lease_until = NULL, written_at = greatest(written_at, now() - interval '1 microsecond')
+	WHERE (consumer_id, message_id) = (r.consumer_id, r.message_id);
+	RETURN true;
+END $$;
+
+-- Marks the record of a letter that an older version stored, and returns the
+-- letter's kind.  NULL if the message has been claimed since it failed.
+CREATE OR REPLACE FUNCTION @schema@._idem_adopt_record(c int, id text, failed_at timestamptz) RETURNS text
+LANGUAGE sql AS $$
+	INSERT INTO @schema@.idem_record AS r (written_at, received_at, completed_at, lease_until, consumer_id, message_id)
+	VALUES (now(), now(), 'infinity', 'infinity', c, id)
+	ON CONFLICT (consumer_id, message_id) DO UPDATE SET lease_until = 'infinity'
+	WHERE r.completed_at = 'infinity' OR r.completed_at <= failed_at
+	RETURNING CASE WHEN r.attempt IS NULL THEN 'message' ELSE 'attempt' END
+$$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_fail(
+	message_id anycompatible, consumer text, reason text, body bytea,
+	headers jsonb DEFAULT NULL, fingerprint bytea DEFAULT NULL, retry bool DEFAULT true)
+RETURNS bool LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_fail');
+	id text := @id@;
+	failure jsonb := @schema@._idem_describe_failure(reason, NULL::jsonb);
+	r @schema@.idem_record;
+	is_delivery bool;
+BEGIN
+	PERFORM @schema@._idem_check_fingerprint(fingerprint), @schema@._idem_check_content('dead letter', body, headers);
+	c := @schema@._idem_add_consumer(consumer, true);
+	LOOP
+		is_delivery := (@schema@._idem_decide(c, id, NULL::bytea, 'import')).outcome = 'claimed';
+		r := @schema@._idem_find(c, id);
+		is_delivery := is_delivery OR r.claim_number IS NOT NULL AND @schema@._idem_completed_here(r);
+		EXIT WHEN is_delivery;
+
+		PERFORM @schema@._idem_adopt_letter(c.consumer_id, id);
+		r := @schema@._idem_find(c, id);
+		CONTINUE WHEN NOT @schema@._idem_exists(r);
+		IF @schema@._idem_is_marked(r) THEN
+			CONTINUE WHEN NOT @schema@._idem_lock(r);
+		END IF;
+		-- The caller will acknowledge the message, so keep content that differs.
+		IF fingerprint <> r.fingerprint THEN
+			PERFORM @schema@._idem_keep_mismatch(c.consumer_id, id, failure, body, headers, fingerprint, r.fingerprint);
+		ELSIF r.completed_at IS NULL THEN
+			RAISE object_not_in_prerequisite_state USING
+				MESSAGE = format('message "%s" of consumer "%s" has an unfinished attempt', id, consumer),
+				HINT = 'Use idem_abandon() or idem_dead_attempt().';
+		END IF;
+		EXIT WHEN @schema@._idem_is_marked(r);
+		RETURN false;
+	END LOOP;
+	PERFORM @schema@._idem_dead_letter(c, id, failure, body, headers, fingerprint, retry IS NOT FALSE, is_delivery);
+	IF is_delivery AND body IS NULL THEN
+		PERFORM @schema@._idem_change_mark(c.consumer_id, id, 'forget');
+	END IF;
+	RETURN true;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_retry_next(
+	consumer text, how_many int DEFAULT 10,
+	OUT message_id text, OUT body bytea, OUT headers jsonb, OUT payload jsonb, OUT failures int, OUT reason text)
+RETURNS SETOF record ROWS 10 LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_retry_next');
+BEGIN
+	RETURN QUERY SELECT * FROM @schema@._idem_retry_next(c.consumer_id, how_many);
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_claim_retry(message_id anycompatible, consumer text, max_wait interval DEFAULT NULL)
+RETURNS @schema@.idem_outcome LANGUAGE plpgsql @definer@ AS $$
+BEGIN
+	RETURN (@schema@._idem_decide(@schema@._idem_get_consumer(consumer, 'idem_claim_retry', max_wait IS NOT NULL), @id@,
+		NULL::bytea, 'retry', @schema@._idem_deadline('max_wait', max_wait))).outcome;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_replay(
+	consumer text, message_ids anycompatiblearray DEFAULT NULL::text[], since timestamptz DEFAULT NULL)
+RETURNS bigint LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_replay');
+	ids text[];
+BEGIN
+	IF c.consumer_id IS NULL THEN
+		RAISE undefined_object USING MESSAGE = format('consumer "%s" is not registered', consumer);
+	ELSIF message_ids IS NOT NULL THEN
+		PERFORM @schema@._idem_check_array('message_ids', false, array_ndims(message_ids)),
+				@schema@._idem_base_id_type(pg_typeof(message_ids[1]));
+		ids := ARRAY(SELECT @schema@._idem_check_name('message id', m::text) FROM unnest(message_ids) m);
+	END IF;
+	RETURN @schema@._idem_replay(c.consumer_id, ids, since);
 END $$;
 
 ---- The key of idem_resolution
@@ -1523,7 +1715,7 @@ DECLARE
 	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, CASE WHEN NOT dry_run THEN 'idem_forget_many' END);
 	ids text[] COLLATE "C";
 	selection text := $query$
-		SELECT message_id, attempt FROM @schema@.idem_record
+		SELECT message_id, attempt IS NOT NULL OR lease_until IS NOT NULL AS stays FROM @schema@.idem_record
 		WHERE consumer_id = %L AND (%L OR message_id = ANY (%L::text[])) AND (%L OR attempt IS NULL)
 		  AND isfinite(completed_at) AND received_at >= %L AND received_at < %L
 		  AND NOT (written_at = now() AND @schema@._idem_written_here(xmin, written_at))$query$;
@@ -1547,12 +1739,12 @@ BEGIN
 		WITH chosen AS (%s ORDER BY message_id FOR UPDATE),
 		deleted AS (
 			DELETE FROM @schema@.idem_record r USING chosen
-			WHERE (r.consumer_id, r.message_id) = (%2$L, chosen.message_id) AND chosen.attempt IS NULL),
+			WHERE (r.consumer_id, r.message_id) = (%2$L, chosen.message_id) AND NOT chosen.stays),
 		abandoned AS (
 			UPDATE @schema@.idem_record r
 			SET received_at = clock_timestamp(), completed_at = 'infinity',
 				claim_number = NULL, fingerprint = NULL, detail = NULL
-			FROM chosen WHERE (r.consumer_id, r.message_id) = (%2$L, chosen.message_id) AND chosen.attempt IS NOT NULL)
+			FROM chosen WHERE (r.consumer_id, r.message_id) = (%2$L, chosen.message_id) AND chosen.stays)
 		INSERT INTO @schema@.idem_resolution
 		SELECT clock_timestamp(), %3$L, message_id, 'forget', true, @schema@._idem_caller() FROM chosen$query$,
 		selection, c.consumer_id, consumer);
@@ -1591,14 +1783,43 @@ BEGIN
 			  AND (seen.consumer_id, seen.message_id, seen.fingerprint, seen.deliveries) =
 				  (q.consumer_id, q.message_id, q.fingerprint, q.deliveries);
 			changed := changed OR FOUND;
+			changed := @schema@._idem_settle_letter(c.consumer_id, id, action) OR changed;
 			-- Closing a mismatch must not also delete the only copy of a message.
 			IF action = 'dismiss' AND NOT changed THEN
-				changed := @schema@._idem_dismiss_unsent(c, id);
+				changed := @schema@._idem_dismiss_listed_unsent(c.consumer_id, id);
 			END IF;
 		ELSE
 			RAISE invalid_parameter_value USING MESSAGE = format('unrecognized action "%s"', action),
 				HINT = 'Use complete, abandon, forget or dismiss.';
 	END CASE;
+	RETURN @schema@._idem_audit(consumer, id, action, changed);
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_settle(message_id anycompatible, consumer text, entry text, action text)
+RETURNS bool LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_settle');
+	id text := @id@;
+	token int := @schema@._idem_check_entry(entry, action);
+	r @schema@.idem_record;
+	changed bool;
+BEGIN
+	IF token IS NULL THEN
+		changed := @schema@._idem_settle(c.consumer_id, id, entry, action);
+		IF changed AND action = 'forget' THEN
+			PERFORM @schema@._idem_forget(c, id);
+		END IF;
+	ELSE
+		LOOP
+			r := @schema@._idem_find(c, id);
+			changed := (r.completed_at IS NULL AND r.attempt = token) IS TRUE;
+			EXIT WHEN CASE WHEN changed THEN @schema@._idem_lock(r) ELSE true END;
+		END LOOP;
+		IF changed THEN
+			changed := CASE action WHEN 'complete' THEN @schema@._idem_complete_attempt(c, id, NULL::jsonb, token)
+								   ELSE @schema@._idem_remove(r) END;
+		END IF;
+	END IF;
 	RETURN @schema@._idem_audit(consumer, id, action, changed);
 END $$;
 
@@ -1679,7 +1900,7 @@ BEGIN
 	DELETE FROM @schema@.idem_stream WHERE consumer_id = c.consumer_id;
 	UPDATE @schema@.idem_quarantine SET dismissed_at = clock_timestamp()
 	WHERE consumer_id = c.consumer_id AND dismissed_at IS NULL;
-	IF FOUND THEN
+	IF @schema@._idem_dismiss_all_letters(c.consumer_id) OR FOUND THEN
 		RAISE WARNING 'consumer "%" had unsettled dead letters or mismatches', consumer USING
 			HINT = 'Their payloads stay in idem_dead_letters for two retention periods.';
 	END IF;
@@ -1707,28 +1928,45 @@ BEGIN
 		CREATE INDEX idem_outbox_age ON @schema@.idem_outbox (consumer_id, stored_at);
 		COMMENT ON TABLE @schema@.idem_outbox IS 'unsent messages; see idem_send()';
 	END IF;
+	-- Version 1.3 added these; see schema/shared.  They are NULL in a new message.
+	IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = '@schema@.idem_outbox'::regclass AND attname = 'retry_until') THEN
+		ALTER TABLE @schema@.idem_outbox ALTER body DROP NOT NULL,
+			ADD stream text COLLATE "C", ADD stream_position bigint, ADD due_at timestamptz, ADD retry_until timestamptz,
+			ADD delay interval, ADD failures int, ADD taken bool, ADD parked bool, ADD error text;
+		CREATE INDEX idem_outbox_new ON @schema@.idem_outbox (consumer_id, stored_at NULLS FIRST) WHERE due_at IS NULL;
+		CREATE INDEX idem_outbox_due ON @schema@.idem_outbox (consumer_id, due_at) WHERE due_at IS NOT NULL;
+		CREATE INDEX idem_outbox_stream ON @schema@.idem_outbox (consumer_id, stream, stream_position, stored_at)
+			WHERE stream IS NOT NULL;
+	END IF;
 END $$;
 
-CREATE OR REPLACE FUNCTION @schema@._idem_check_outgoing(destination text, body bytea, headers jsonb)
+CREATE OR REPLACE FUNCTION @schema@._idem_check_content(what text, body bytea, headers jsonb)
 RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
 	-- The empty path yields an uncompressed copy.
 	header_bytes int := pg_column_size(headers #> ARRAY[]::text[]) - 4;
 BEGIN
-	IF destination IS NULL OR body IS NULL THEN
-		RAISE null_value_not_allowed USING MESSAGE = 'destination and body must not be null';
-	ELSIF octet_length(destination) NOT BETWEEN 1 AND 1024 THEN
-		RAISE invalid_parameter_value USING MESSAGE = 'destination must have 1 to 1024 bytes',
-			HINT = 'Name the queue, topic or address to publish to.';
-	ELSIF octet_length(body) > 16777216 OR header_bytes > 1048576 THEN
-		RAISE program_limit_exceeded USING MESSAGE = 'outgoing message is too large',
+	IF octet_length(body) > 16777216 OR header_bytes > 1048576 THEN
+		RAISE program_limit_exceeded USING MESSAGE = what || ' is too large',
 			DETAIL = format('Its body has %s bytes and its headers %s; 16777216 and 1048576 are allowed.',
-							octet_length(body), coalesce(header_bytes, 0)),
-			HINT = 'Store the content elsewhere and send a reference to it.';
+							coalesce(octet_length(body), 0), coalesce(header_bytes, 0)),
+			HINT = 'Store the content elsewhere and pass a reference to it.';
 	ELSIF jsonb_typeof(headers) <> 'object' THEN
 		RAISE invalid_parameter_value USING MESSAGE = 'headers must be a JSON object',
 			HINT = 'Pass NULL for no headers.';
 	END IF;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_check_outgoing(destination text, body bytea, headers jsonb)
+RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+	IF destination IS NULL THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'destination must not be null';
+	ELSIF octet_length(destination) NOT BETWEEN 1 AND 1024 THEN
+		RAISE invalid_parameter_value USING MESSAGE = 'destination must have 1 to 1024 bytes',
+			HINT = 'Name the queue, topic or address to publish to.';
+	END IF;
+	PERFORM @schema@._idem_check_content('outgoing message', body, headers);
 END $$;
 
 -- The one claim of this transaction that matches; a NULL argument matches any.
@@ -1762,28 +2000,28 @@ BEGIN
 	consumer_id := c.consumer_id;
 END $$;
 
-CREATE OR REPLACE FUNCTION @schema@.idem_send(
-	destination text, body bytea, headers jsonb DEFAULT NULL,
-	message_id anycompatible DEFAULT NULL::text, consumer text DEFAULT NULL)
-RETURNS uuid LANGUAGE plpgsql @definer@ AS $$
+CREATE OR REPLACE FUNCTION @schema@._idem_send(destination text, body bytea, headers jsonb, wanted text, consumer text)
+RETURNS uuid LANGUAGE plpgsql AS $$
 DECLARE
 	-- The time orders the messages, so it must ascend even if the clock does not.
 	microseconds bigint := greatest(1000000 * extract(epoch FROM greatest(clock_timestamp(), now())),
 									nullif(current_setting('@ledger@_sent', true), '')::bigint + 1);
 	-- Version 7: ascending ids are cheap to index, also for the receiver.
 	new_id uuid := lpad(to_hex(microseconds / 1000), 12, '0') || '7' || substr(gen_random_uuid()::text, 16);
-	wanted text;
 	claim record;
+	part text[];
 BEGIN
 	PERFORM @schema@._idem_check_writable('idem_send');
-	IF message_id IS NOT NULL THEN
-		wanted := @id@;
-	END IF;
 	claim := @schema@._idem_choose_claim(consumer, wanted);
 	PERFORM @schema@._idem_check_outgoing(destination, body, headers);
-	INSERT INTO @schema@.idem_outbox (stored_at, id, consumer_id, message_id, destination, headers, body)
+	-- A claim without a record is a stream position.
+	IF (@schema@._idem_ledger()).positions > 0 THEN
+		part := regexp_match(claim.id COLLATE "C", '^(.+)@([0-9]+)$') WHERE NOT EXISTS (
+			SELECT FROM @schema@.idem_record r WHERE (r.consumer_id, r.message_id) = (claim.consumer_id, claim.id));
+	END IF;
+	INSERT INTO @schema@.idem_outbox (stored_at, id, consumer_id, message_id, destination, headers, body, stream, stream_position)
 	VALUES (to_timestamp(microseconds / 1000000) + microseconds % 1000000 * interval '1 microsecond',
-			new_id, claim.consumer_id, claim.id, destination, headers, body);
+			new_id, claim.consumer_id, claim.id, destination, headers, body, part[1], part[2]::bigint);
 	PERFORM set_config('@ledger@_sent', microseconds::text, true);
 	-- A commit lost after publishing would be repeated with other ids.
 	IF current_setting('synchronous_commit') NOT IN ('on', 'remote_apply') THEN
@@ -1792,10 +2030,41 @@ BEGIN
 	RETURN new_id;
 END $$;
 
+CREATE OR REPLACE FUNCTION @schema@.idem_send(
+	destination text, body bytea, headers jsonb DEFAULT NULL,
+	message_id anycompatible DEFAULT NULL::text, consumer text DEFAULT NULL)
+RETURNS uuid LANGUAGE plpgsql @definer@ AS $$
+BEGIN
+	RETURN @schema@._idem_send(destination, body, headers, CASE WHEN message_id IS NOT NULL THEN @id@ END, consumer);
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_send_text(
+	destination text, body text, headers jsonb DEFAULT NULL,
+	message_id anycompatible DEFAULT NULL::text, consumer text DEFAULT NULL)
+RETURNS uuid LANGUAGE plpgsql @definer@ AS $$
+BEGIN
+	RETURN @schema@._idem_send(destination, convert_to(body, 'UTF8'), headers, CASE WHEN message_id IS NOT NULL THEN @id@ END, consumer);
+END $$;
+
 CREATE OR REPLACE FUNCTION @schema@._idem_stored_here(row_xmin xid, stored_at timestamptz) RETURNS bool
 LANGUAGE sql RETURN @schema@._idem_written_here(row_xmin, least(stored_at, now()));
 
--- "+ 0" keeps the planner from idem_outbox_age, here and below.
+-- "+ 0" keeps the planner from idem_outbox_age.
+-- Deletes what this transaction stored under a claim.  Messages from an earlier
+-- claim of the same key stay: their work has committed.
+CREATE OR REPLACE FUNCTION @schema@._idem_discard_unsent(c @schema@.idem_consumer, claim_id text)
+RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+	IF current_setting('@ledger@_sent', true) <> '' THEN
+		DELETE FROM @schema@.idem_outbox
+		WHERE message_id = claim_id COLLATE "C" AND consumer_id + 0 = c.consumer_id
+		  AND @schema@._idem_stored_here(xmin, stored_at);
+	END IF;
+END $$;
+
+---- Publishing
+
+-- "+ 0" keeps the planner from idem_outbox_age.
 CREATE OR REPLACE FUNCTION @schema@._idem_unsent(c @schema@.idem_consumer, claim_id text)
 RETURNS SETOF @schema@.idem_outbox LANGUAGE plpgsql AS $$
 BEGIN
@@ -1814,6 +2083,53 @@ RETURNS SETOF record ROWS 1 LANGUAGE sql @definer@ AS $$
 	FROM (SELECT @id@ AS claim_id OFFSET 0) argument,
 		 @schema@._idem_unsent(@schema@._idem_get_consumer(consumer), claim_id) u
 $$;
+
+-- Most claims have only new messages and belong to no stream, which needs no shared query.
+CREATE OR REPLACE FUNCTION @schema@._idem_unsent_ready(c @schema@.idem_consumer, claim_id text)
+RETURNS TABLE (id uuid, destination text, body bytea, headers jsonb, message_id text, stored_at timestamptz)
+LANGUAGE plpgsql AS $$
+BEGIN
+	IF claim_id COLLATE "C" ~ '@[0-9]+$' OR EXISTS (SELECT FROM @schema@._idem_unsent(c, claim_id) u WHERE u.parked) THEN
+		RETURN QUERY SELECT * FROM @schema@._idem_ready(c.consumer_id, claim_id) u
+		WHERE NOT (SELECT @schema@._idem_stored_here(o.xmin, o.stored_at) FROM @schema@.idem_outbox o WHERE o.id = u.id) IS TRUE;
+	ELSE
+		RETURN QUERY SELECT u.id, u.destination, u.body, u.headers, u.message_id, u.stored_at FROM @schema@._idem_unsent(c, claim_id) u;
+	END IF;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_unsent_ready(
+	message_id anycompatible, consumer text, OUT id uuid, OUT destination text, OUT body bytea,
+	OUT headers jsonb, OUT message_id text, OUT stored_at timestamptz)
+RETURNS SETOF record ROWS 1 LANGUAGE sql @definer@ AS $$
+	SELECT u.* FROM (SELECT @id@ AS claim_id OFFSET 0) argument,
+		 @schema@._idem_unsent_ready(@schema@._idem_get_consumer(consumer), claim_id) u
+$$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_unsent_take(
+	consumer text, how_many int DEFAULT 100, older_than interval DEFAULT '1 min',
+	lease interval DEFAULT '1 min', max_bytes bigint DEFAULT 16777216,
+	OUT id uuid, OUT destination text, OUT body bytea, OUT headers jsonb,
+	OUT message_id text, OUT stored_at timestamptz, OUT failures int, OUT stream text)
+RETURNS SETOF record ROWS 100 LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_unsent_take');
+BEGIN
+	RETURN QUERY SELECT * FROM @schema@._idem_take(c.consumer_id, how_many, older_than, lease, max_bytes);
+	-- The caller commits first, which then makes the earlier commits durable.
+	IF current_setting('synchronous_commit') NOT IN ('on', 'remote_apply') THEN
+		SET LOCAL synchronous_commit = on;
+	END IF;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_unsent_fail(id uuid, reason text, retry bool DEFAULT true)
+RETURNS bool LANGUAGE plpgsql @definer@ AS $$
+#variable_conflict use_variable
+BEGIN
+	PERFORM @schema@._idem_check_writable('idem_unsent_fail');
+	RETURN @schema@._idem_unsent_fail((
+		SELECT (@schema@._idem_get_consumer(c.name)).consumer_id
+		FROM @schema@.idem_outbox o JOIN @schema@.idem_consumer c USING (consumer_id) WHERE o.id = id), id, reason, retry);
+END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_unsent_next(
 	consumer text, how_many int DEFAULT 100, older_than interval DEFAULT '1 min',
@@ -1855,7 +2171,8 @@ CREATE OR REPLACE FUNCTION @schema@.idem_sent(ids uuid[])
 RETURNS int LANGUAGE plpgsql @definer@ AS $$
 DECLARE
 	sent uuid;
-	sender int;
+	gone record;
+	scheduled text[];	-- consumer, stream and claim of each
 	allowed int;
 	deleted int := 0;
 BEGIN
@@ -1868,40 +2185,619 @@ BEGIN
 	END IF;
 	-- Key order keeps overlapping calls from deadlocking.
 	FOR sent IN SELECT unnest(ids) ORDER BY 1 LOOP
-		DELETE FROM @schema@.idem_outbox WHERE id = sent RETURNING consumer_id INTO sender;
+		DELETE FROM @schema@.idem_outbox WHERE id = sent RETURNING consumer_id, stream, message_id, due_at INTO gone;
 		CONTINUE WHEN NOT FOUND;
-		IF sender IS DISTINCT FROM allowed THEN
-			PERFORM @schema@._idem_get_consumer(name) FROM @schema@.idem_consumer WHERE consumer_id = sender;
-			allowed := sender;
+		IF gone.consumer_id IS DISTINCT FROM allowed THEN
+			PERFORM @schema@._idem_get_consumer(name) FROM @schema@.idem_consumer WHERE consumer_id = gone.consumer_id;
+			allowed := gone.consumer_id;
+		END IF;
+		IF gone.due_at IS NOT NULL AND (gone.stream IS NOT NULL OR EXISTS (
+				SELECT FROM @schema@.idem_outbox WHERE message_id = gone.message_id)) THEN
+			scheduled := scheduled || ARRAY[[allowed::text, gone.stream, CASE WHEN gone.stream IS NULL THEN gone.message_id END]];
 		END IF;
 		deleted := deleted + 1;
 	END LOOP;
+	IF scheduled IS NOT NULL THEN
+		PERFORM @schema@._idem_wake(c::int, stream, claim)
+		FROM (SELECT DISTINCT * FROM unnest(scheduled[:][1:1], scheduled[:][2:2], scheduled[:][3:3]) ORDER BY 1, 2, 3) q(c, stream, claim);
+	END IF;
 	RETURN deleted;
 END $$;
 
--- Deletes what this transaction stored under a claim.  Messages from an earlier
--- claim of the same key stay: their work has committed.
-CREATE OR REPLACE FUNCTION @schema@._idem_discard_unsent(c @schema@.idem_consumer, claim_id text)
-RETURNS void LANGUAGE plpgsql AS $$
+---- Shared by both editions
+--
+-- These private functions work on the ordinary tables.  Their callers have
+-- checked the consumer's owner.  A body that names the inbox's objects is
+-- BEGIN ATOMIC, so that the names are bound at installation: neither a
+-- search_path nor a renamed schema can redirect them.  The rules at the top of
+-- portable/idem_inbox.sql apply, and each edition fills in the placeholders.
+
+CREATE OR REPLACE FUNCTION @schema@._idem_require(holds bool, code text, problem text, remedy text)
+RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-	IF current_setting('@ledger@_sent', true) <> '' THEN
-		DELETE FROM @schema@.idem_outbox
-		WHERE message_id = claim_id COLLATE "C" AND consumer_id + 0 = c.consumer_id
-		  AND @schema@._idem_stored_here(xmin, stored_at);
+	IF holds IS NOT TRUE THEN
+		RAISE USING ERRCODE = code, MESSAGE = problem, HINT = remedy;
 	END IF;
 END $$;
 
+-- The schedule of dead letters and unsent messages: 10 seconds, doubling up to
+-- 10 minutes, for 6 hours.  A row keeps its last delay and its deadline; both
+-- are NULL before the schedule starts.
+CREATE OR REPLACE FUNCTION @schema@._idem_next_delay(delay interval) RETURNS interval
+LANGUAGE sql IMMUTABLE RETURN least(coalesce(2 * delay, '10 seconds'), '10 minutes');
+
+CREATE OR REPLACE FUNCTION @schema@._idem_retry_until(retry_until timestamptz) RETURNS timestamptz
+LANGUAGE sql RETURN coalesce(retry_until, clock_timestamp() + '6 hours');
+
+-- An interval in seconds, so that its length does not depend on the time zone.
+CREATE OR REPLACE FUNCTION @schema@._idem_exact(span interval) RETURNS interval
+LANGUAGE sql IMMUTABLE RETURN make_interval(secs => date_part('epoch', least(span, '1000 years')));
+
+-- A body as the packages have always stored it in a payload.
+CREATE OR REPLACE FUNCTION @schema@._idem_as_payload(body bytea) RETURNS jsonb
+LANGUAGE sql STABLE RETURN to_jsonb(encode(body, 'escape'));
+
+---- Dead letters of older versions
+
+-- Versions before 1.3 stored letters in idem_quarantine, and their dumps and
+-- publishers still do.  They move when first needed: maintenance cannot tell
+-- whether a restore has yet to bring their records.
+CREATE OR REPLACE FUNCTION @schema@._idem_adopt_letters(c int, ids text[])
+RETURNS void LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
+BEGIN ATOMIC
+	WITH moved AS (
+		DELETE FROM @schema@.idem_quarantine
+		WHERE consumer_id = c AND message_id = ANY (ids) AND fingerprint = ''
+		RETURNING message_id::text, first_at, last_at, deliveries, dismissed_at, delivered_to,
+				  coalesce(delivered_to -> 'earlier', '[]') || delivered_to AS contents
+	), judged AS MATERIALIZED (
+		SELECT *, CASE WHEN delivered_to -> 'stream' IS NOT NULL THEN 'position'
+					   WHEN dismissed_at IS NULL THEN @schema@._idem_adopt_record(c, message_id, last_at) END AS kind,
+			   (SELECT coalesce(max(l.superseded) + 1, 0) FROM @schema@.idem_letter l
+				WHERE l.consumer_id = c AND l.message_id = moved.message_id) AS stored
+		FROM moved)
+	INSERT INTO @schema@.idem_letter
+		(consumer_id, message_id, superseded, kind, first_at, last_at, settled_at, deliveries, failures,
+		 reason, role, application_name, client_addr, payload)
+	SELECT c, message_id, stored + jsonb_array_length(contents) - n, coalesce(kind, 'message'), first_at, last_at,
+		   coalesce(dismissed_at, CASE WHEN kind IS NULL THEN now() END), deliveries, 1,
+		   coalesce(content ->> 'reason', ''), content ->> 'role', content ->> 'application_name',
+		   content ->> 'client_addr', content -> 'payload'
+	FROM judged, jsonb_array_elements(contents) WITH ORDINALITY e(content, n);
+END;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_adopt_letter(c int, id text)
+RETURNS void LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
+BEGIN ATOMIC
+	SELECT @schema@._idem_adopt_letters(c, ARRAY[id]) FROM @schema@.idem_quarantine
+	WHERE consumer_id = c AND message_id = id AND fingerprint = '';
+END;
+
+-- how_many: NULL for all.
+CREATE OR REPLACE FUNCTION @schema@._idem_adopt_some_letters(c int, how_many int)
+RETURNS void LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
+BEGIN ATOMIC
+	SELECT @schema@._idem_adopt_letters(c, array_agg(message_id::text))
+	FROM (SELECT message_id FROM @schema@.idem_quarantine WHERE consumer_id = c AND fingerprint = ''
+		  ORDER BY last_at LIMIT how_many FOR UPDATE SKIP LOCKED) old
+	HAVING count(*) > 0;
+END;
+
+---- Storing and settling dead letters
+--
+-- The record of an open letter carries a mark, lease_until = infinity.  Lock the
+-- record before the letter.  Each edition has its own _idem_change_mark() and
+-- _idem_adopt_record().
+
+-- A claim has taken the place of a marked record, so its commit processes the
+-- message.  A retry has no fingerprint of its own; this returns the one to store.
+CREATE OR REPLACE FUNCTION @schema@._idem_close_letter(c int, id text, delivered bytea, is_retry bool)
+RETURNS bytea LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
+BEGIN ATOMIC
+	WITH closed AS (
+		UPDATE @schema@.idem_letter SET settled_at = now()
+		WHERE consumer_id = c AND message_id = id AND settled_at IS NULL
+		RETURNING superseded, CASE WHEN is_retry THEN coalesce(offered, fingerprint) ELSE delivered END AS processed
+	), dismissed AS (
+		-- A delivery that holds the mismatch may be waiting for the record.
+		UPDATE @schema@.idem_quarantine SET dismissed_at = clock_timestamp()
+		WHERE consumer_id = c AND message_id = id AND fingerprint = (
+			SELECT fingerprint FROM @schema@.idem_quarantine
+			WHERE consumer_id = c AND message_id = id AND dismissed_at IS NULL
+			  AND fingerprint = (SELECT processed FROM closed WHERE superseded = 0)
+			FOR UPDATE SKIP LOCKED)
+	)
+	SELECT processed FROM closed WHERE superseded = 0;
+END;
+
+-- Undoes this transaction's _idem_close_letter(); false if there was none.
+CREATE OR REPLACE FUNCTION @schema@._idem_reopen_letter(c int, id text)
+RETURNS bool LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
+BEGIN ATOMIC
+	WITH reopened AS (
+		UPDATE @schema@.idem_letter SET settled_at = NULL
+		WHERE consumer_id = c AND message_id = id AND settled_at = now() RETURNING 1)
+	SELECT EXISTS (TABLE reopened);
+END;
+
+-- Stores a failure, once the record is marked.  True unless the letter was open.
+-- failure: the caller, the reason, and the payload of idem_dead(), if any.
+-- is_delivery: the message came from the broker, not from a retry.
+CREATE OR REPLACE FUNCTION @schema@._idem_store_letter(
+	c int, id text, new_kind text, failure jsonb, new_body bytea, new_headers jsonb,
+	delivered bytea, retry bool, is_delivery bool)
+RETURNS bool LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
+BEGIN ATOMIC
+	SELECT @schema@._idem_adopt_letter(c, id);
+	SELECT @schema@._idem_reopen_letter(c, id);
+
+	-- Open content is never overwritten, and no content is kept twice.
+	INSERT INTO @schema@.idem_letter
+		(consumer_id, message_id, superseded, kind, first_at, last_at, deliveries, failures,
+		 reason, role, application_name, client_addr, fingerprint, headers, payload, body)
+	SELECT c, id, (SELECT max(superseded) + 1 FROM @schema@.idem_letter WHERE consumer_id = c AND message_id = id),
+		   kind, first_at, last_at, deliveries, failures,
+		   reason, role, application_name, client_addr, fingerprint, headers, payload, body
+	FROM @schema@.idem_letter
+	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL
+	  AND num_nonnulls(body, payload) > 0 AND num_nonnulls(new_body, failure -> 'payload') > 0
+	  AND coalesce(fingerprint <> delivered, (body, payload) IS DISTINCT FROM (new_body, failure -> 'payload'));
+	DELETE FROM @schema@.idem_letter
+	WHERE consumer_id = c AND message_id = id AND superseded > 0 AND settled_at IS NULL
+	  AND (body = new_body OR payload = failure -> 'payload');
+
+	-- What has been settled must not be retried for lack of a newer body.
+	UPDATE @schema@.idem_letter
+	SET body = NULL, headers = NULL, fingerprint = NULL, offered = NULL, payload = CASE WHEN NOT retry THEN payload END
+	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NOT NULL;
+
+	WITH known AS (
+		SELECT num_nonnulls(body, payload) > 0 AS has_content FROM @schema@.idem_letter
+		WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL
+	), stored AS (
+		INSERT INTO @schema@.idem_letter AS l
+			(consumer_id, message_id, superseded, kind, first_at, last_at, deliveries, failures, reason,
+			 role, application_name, client_addr, fingerprint, headers, payload, body, delay, due_at, retry_until)
+		SELECT c, id, 0, new_kind, moment, moment, 1, 1, failure ->> 'reason',
+			   failure ->> 'role', failure ->> 'application_name', failure ->> 'client_addr',
+			   delivered, new_headers, failure -> 'payload', new_body, delay, moment + delay, @schema@._idem_retry_until(NULL::timestamptz)
+		FROM clock_timestamp() moment,
+			 (SELECT CASE WHEN retry AND new_body IS NOT NULL AND new_kind = 'message'
+						  THEN @schema@._idem_next_delay(NULL::interval) END) schedule(delay)
+		ON CONFLICT (consumer_id, message_id, superseded) DO UPDATE
+		SET (kind, last_at, reason, role, application_name, client_addr, settled_at) =
+				(excluded.kind, excluded.last_at, excluded.reason,
+				 excluded.role, excluded.application_name, excluded.client_addr, NULL),
+			deliveries = l.deliveries + is_delivery::int,
+			failures = l.failures + is_delivery::int,
+			(fingerprint, headers, payload, body) = (
+				SELECT excluded.fingerprint, excluded.headers, excluded.payload, excluded.body
+				WHERE num_nonnulls(excluded.body, excluded.payload) > 0
+				UNION ALL SELECT l.fingerprint, l.headers, l.payload, l.body
+				WHERE num_nonnulls(excluded.body, excluded.payload) = 0),
+			(delay, due_at, retry_until) = (
+				SELECT l.delay, l.due_at, l.retry_until WHERE retry AND (TABLE known)
+				UNION ALL SELECT excluded.delay, excluded.due_at, excluded.retry_until
+				WHERE (retry AND (TABLE known)) IS NOT TRUE)
+	)
+	SELECT NOT EXISTS (TABLE known);
+END;
+
+-- Keeps content that differs from its record's.  The claim has usually listed it.
+CREATE OR REPLACE FUNCTION @schema@._idem_keep_mismatch(
+	c int, id text, failure jsonb, body bytea, headers jsonb, delivered bytea, known bytea)
+RETURNS void LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
+BEGIN ATOMIC
+	INSERT INTO @schema@.idem_quarantine AS q
+		(consumer_id, message_id, fingerprint, known_fingerprint, deliveries, first_at, last_at, delivered_to)
+	SELECT c, id, delivered, known, 1, moment, moment, failure || (
+		SELECT coalesce(jsonb_object_agg(name, content), '{}')
+		FROM (VALUES ('payload', @schema@._idem_as_payload(body)), ('headers', headers)) v(name, content)
+		WHERE content IS NOT NULL)
+	FROM clock_timestamp() moment
+	ON CONFLICT (consumer_id, message_id, fingerprint) DO UPDATE
+	SET delivered_to = q.delivered_to || excluded.delivered_to, dismissed_at = NULL;
+END;
+
+-- Closes the letters of these messages without processing them; false if none is open.
+CREATE OR REPLACE FUNCTION @schema@._idem_dismiss_letters(c int, ids text[])
+RETURNS bool LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
+BEGIN ATOMIC
+	SELECT count(@schema@._idem_change_mark(c, id, 'clear')) FROM unnest(ids) id;
+	WITH dismissed AS (
+		UPDATE @schema@.idem_letter SET settled_at = clock_timestamp()
+		WHERE consumer_id = c AND message_id = ANY (ids) AND settled_at IS NULL RETURNING 1)
+	SELECT EXISTS (TABLE dismissed);
+END;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_dismiss_all_letters(c int)
+RETURNS bool LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
+RETURN @schema@._idem_dismiss_letters(c, ARRAY(
+	SELECT DISTINCT message_id::text FROM @schema@.idem_letter WHERE consumer_id = c AND settled_at IS NULL));
+
+---- Retrying dead letters
+
+-- Takes due letters, as many as have 16 MB together but at least one.  Taking
+-- counts the try and schedules the next, so a crash needs no repair.
+CREATE OR REPLACE FUNCTION @schema@._idem_retry_next(c int, how_many int)
+RETURNS TABLE (message_id text, body bytea, headers jsonb, payload jsonb, failures int, reason text)
+LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
+BEGIN ATOMIC
+	SELECT @schema@._idem_require(how_many IS NOT NULL, '22004', 'how_many must not be null', 'Omit it for the default.'),
+		   @schema@._idem_require(how_many > 0, '22023', 'how_many must be positive', 'Omit it for the default.'),
+		   @schema@._idem_adopt_some_letters(c, 100);
+	WITH due AS (
+		SELECT l.message_id::text, l.due_at, coalesce(octet_length(l.body), pg_column_size(l.payload)) AS bytes
+		FROM @schema@.idem_letter l
+		WHERE l.consumer_id = c AND l.due_at <= (SELECT clock_timestamp()) AND l.settled_at IS NULL
+		ORDER BY l.due_at LIMIT how_many FOR UPDATE SKIP LOCKED
+	), chosen AS (
+		SELECT array_agg(d.message_id ORDER BY n) AS ids
+		FROM (SELECT *, row_number() OVER w AS n, sum(bytes) OVER w AS total FROM due
+			  WINDOW w AS (ORDER BY due_at ROWS UNBOUNDED PRECEDING)) d
+		WHERE n = 1 OR total <= 16777216
+	), taken AS (
+		UPDATE @schema@.idem_letter l
+		SET failures = l.failures + 1, offered = l.fingerprint, last_at = clock_timestamp(),
+			delay = @schema@._idem_next_delay(l.delay), retry_until = @schema@._idem_retry_until(l.retry_until),
+			due_at = CASE WHEN clock_timestamp() < @schema@._idem_retry_until(l.retry_until)
+						  THEN clock_timestamp() + @schema@._idem_next_delay(l.delay) END
+		WHERE l.consumer_id = c AND l.message_id = ANY ((TABLE chosen)::text[]) AND l.superseded = 0
+		RETURNING l.message_id::text, l.body, l.headers, l.payload, l.failures - 1, l.reason)
+	SELECT * FROM taken t ORDER BY array_position((TABLE chosen), t.message_id);
+END;
+
+-- Restarts the schedule of the letters that can be retried; returns how many.
+CREATE OR REPLACE FUNCTION @schema@._idem_replay_letters(c int, ids text[], since timestamptz)
+RETURNS bigint LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
+BEGIN ATOMIC
+	WITH replayed AS (
+		UPDATE @schema@.idem_letter SET due_at = clock_timestamp(), delay = NULL, retry_until = NULL
+		WHERE consumer_id = c AND superseded = 0 AND message_id = ANY (ARRAY(
+			-- Key order keeps overlapping calls from deadlocking.
+			SELECT message_id::text FROM @schema@.idem_letter
+			WHERE consumer_id = c AND message_id = ANY (ids) AND superseded = 0 AND settled_at IS NULL
+			  AND kind = 'message' AND num_nonnulls(body, payload) > 0 AND (first_at < since) IS NOT TRUE
+			ORDER BY message_id FOR UPDATE))
+		RETURNING 1)
+	SELECT count(*) FROM replayed;
+END;
+
+---- Taking unsent messages
+--
+-- The messages of a stream, or else of a claim, form a queue, and leave it in
+-- order.  due_at is NULL until a message is first taken.  It is infinity for one
+-- that is parked, and for one that is held behind a message that is not due, so
+-- that neither is read again and again.  Deleting a message wakes those behind it.
+
+-- The first messages of a queue.  Each condition fits the order of only one index.
+CREATE OR REPLACE FUNCTION @schema@._idem_queue(c int, of_stream text, of_claim text, how_many bigint)
+RETURNS TABLE (id uuid, due_at timestamptz, parked bool, stream_position bigint, bytes bigint)
+LANGUAGE sql STABLE ROWS 1 SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
+BEGIN ATOMIC
+	SELECT q.id, q.due_at, q.parked, q.stream_position,
+		   coalesce(octet_length(q.body), 0)::bigint + coalesce(pg_column_size(q.headers), 0)
+	FROM ((SELECT * FROM @schema@.idem_outbox o WHERE o.consumer_id = c AND o.stream = of_stream
+		   ORDER BY o.stream_position, o.stored_at LIMIT how_many)
+		  UNION ALL
+		  (SELECT * FROM @schema@.idem_outbox o
+		   WHERE of_stream IS NULL AND o.message_id BETWEEN of_claim AND of_claim AND o.consumer_id = c
+		   ORDER BY o.message_id, o.stored_at LIMIT how_many)) q;
+END;
+
+-- Whether a message holds back those behind it.
+CREATE OR REPLACE FUNCTION @schema@._idem_blocks(due_at timestamptz, parked bool) RETURNS bool
+LANGUAGE sql RETURN parked IS TRUE OR (isfinite(due_at) AND due_at > clock_timestamp()) IS TRUE;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_messages(ids uuid[])
+RETURNS TABLE (id uuid, destination text, body bytea, headers jsonb, message_id text, stored_at timestamptz,
+			   failures int, stream text)
+LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
+BEGIN ATOMIC
+	SELECT o.id, o.destination, o.body, o.headers, o.message_id::text, o.stored_at, o.failures, o.stream
+	FROM unnest(ids) wanted, LATERAL (SELECT * FROM @schema@.idem_outbox o WHERE o.id = wanted OFFSET 0) o;
+END;
+
+-- Examines how_many due messages, new ones first, and takes as many from the
+-- fronts of their queues.  It waits for no lock.  Returns the ids in order; an
+-- empty array if it has only held messages back; NULL if there was nothing to do.
+CREATE OR REPLACE FUNCTION @schema@._idem_take_round(
+	c int, how_many int, stored_before timestamptz, lease interval, max_bytes bigint)
+RETURNS uuid[] LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
+BEGIN ATOMIC
+	WITH fresh AS (
+		SELECT id, stream, message_id FROM @schema@.idem_outbox
+		WHERE consumer_id = c AND due_at IS NULL AND stored_at <= stored_before
+		ORDER BY stored_at NULLS FIRST LIMIT how_many FOR UPDATE SKIP LOCKED
+	), again AS (
+		SELECT id, stream, message_id FROM @schema@.idem_outbox
+		WHERE consumer_id = c AND due_at <= (SELECT clock_timestamp())
+		ORDER BY due_at LIMIT how_many FOR UPDATE SKIP LOCKED
+	), queue AS (
+		SELECT stream, CASE WHEN stream IS NULL THEN message_id::text END AS claim, min(rank) AS rank, array_agg(id) AS due
+		FROM (SELECT *, row_number() OVER () AS rank FROM (TABLE fresh UNION ALL TABLE again LIMIT how_many) d) d
+		GROUP BY 1, 2
+	), front AS MATERIALIZED (
+		-- blocks is NULL for a message that another transaction holds.
+		SELECT q.rank, q.due, m.ordinality AS n, m.id, m.bytes, @schema@._idem_blocks(l.due_at, l.parked) OR l.unknown AS blocks
+		FROM queue q
+			 CROSS JOIN @schema@._idem_queue(c, q.stream, q.claim, cardinality(q.due)::bigint) WITH ORDINALITY m
+			 LEFT JOIN LATERAL (SELECT o.due_at, o.parked, false AS unknown FROM @schema@.idem_outbox o
+								WHERE o.id = m.id FOR UPDATE SKIP LOCKED) l ON true
+	), free AS (
+		SELECT id, n, row_number() OVER w AS place, sum(bytes) OVER w AS total
+		FROM (SELECT *, bool_and(blocks IS FALSE) OVER (PARTITION BY rank ORDER BY n) AS is_free FROM front) f
+		WHERE is_free WINDOW w AS (ORDER BY rank, n)
+	), chosen AS (
+		SELECT array_agg(id ORDER BY place) AS ids, array_agg(id) FILTER (WHERE n = 1) AS firsts
+		FROM free WHERE place = 1 OR total <= max_bytes
+	), taken AS (
+		-- Only the first of a queue is sure to be tried, so only its schedule advances.
+		UPDATE @schema@.idem_outbox o
+		SET failures = coalesce(o.failures, 0) + 1, taken = true, (delay, retry_until, parked, due_at) = (
+			SELECT CASE WHEN is_first THEN next_delay ELSE o.delay END,
+				   CASE WHEN is_first THEN @schema@._idem_retry_until(o.retry_until) ELSE o.retry_until END,
+				   nullif(is_last_try, false),
+				   CASE WHEN is_last_try THEN 'infinity' ELSE clock_timestamp() + greatest(lease, next_delay) END
+			FROM (SELECT o.id = ANY (firsts), o.id = ANY (firsts) AND o.retry_until <= clock_timestamp(),
+						 @schema@._idem_next_delay(o.delay) FROM chosen) s(is_first, is_last_try, next_delay))
+		WHERE o.id = ANY ((SELECT ids FROM chosen)::uuid[])
+	), held AS (
+		UPDATE @schema@.idem_outbox o SET due_at = 'infinity'
+		WHERE o.id = ANY (ARRAY(
+			SELECT unnest(due) FROM (SELECT DISTINCT ON (rank) due FROM front WHERE blocks) b
+			EXCEPT SELECT id FROM free EXCEPT SELECT id FROM front WHERE blocks))
+		RETURNING 1)
+	SELECT coalesce(ids, CASE WHEN EXISTS (TABLE held) THEN '{}'::uuid[] END) FROM chosen;
+END;
+
+-- idem_unsent_take().  Holding back a very long queue is spread over several
+-- calls, so that a statement_timeout cannot undo it for ever.
+CREATE OR REPLACE FUNCTION @schema@._idem_take(
+	c int, how_many int, older_than interval, lease interval, max_bytes bigint)
+RETURNS TABLE (id uuid, destination text, body bytea, headers jsonb, message_id text, stored_at timestamptz,
+			   failures int, stream text)
+LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
+BEGIN ATOMIC
+	SELECT @schema@._idem_require(num_nulls(how_many, older_than, lease, max_bytes) = 0, '22004',
+				'how_many, older_than, lease and max_bytes must not be null', 'Omit them for the defaults.'),
+		   @schema@._idem_require(least(how_many, max_bytes) > 0 AND least(older_than, lease) >= '0', '22023',
+				'how_many and max_bytes must be positive, and older_than and lease must not be negative',
+				'Omit them for the defaults.');
+	WITH RECURSIVE round(ids, started) AS (
+		SELECT '{}'::uuid[], clock_timestamp()
+		UNION ALL
+		SELECT @schema@._idem_take_round(c, how_many, started - @schema@._idem_exact(older_than),
+										 @schema@._idem_exact(lease), max_bytes), started
+		FROM round WHERE ids = '{}' AND clock_timestamp() < started + '5 seconds')
+	SELECT m.id, m.destination, m.body, m.headers, m.message_id, m.stored_at, m.failures - 1, m.stream
+	FROM @schema@._idem_messages((SELECT max(ids) FROM round)) m;
+END;
+
+-- idem_unsent_ready().  A redelivery retries the claim's own messages whether or
+-- not they are due.  Publishing one twice keeps the order; skipping it would not.
+CREATE OR REPLACE FUNCTION @schema@._idem_ready(c int, claim text)
+RETURNS TABLE (id uuid, destination text, body bytea, headers jsonb, message_id text, stored_at timestamptz)
+LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
+BEGIN ATOMIC
+	WITH earlier AS MATERIALIZED (
+		SELECT q.id, q.ordinality AS n,
+			   @schema@._idem_blocks(q.due_at, q.parked) OR q.ordinality > 100 OR
+			   sum(q.bytes) OVER (ORDER BY q.ordinality) - q.bytes > 16777216 AS stops
+		FROM regexp_match(claim COLLATE "C", '^(.+)@([0-9]{1,19})$') part,
+			 @schema@._idem_queue(c, part[1], NULL::text, 101::bigint) WITH ORDINALITY q
+		WHERE q.stream_position < part[2]::numeric
+	), listed AS (
+		SELECT id, bool_or(stops) OVER w AS stopped, row_number() OVER w AS place
+		FROM (SELECT 1 AS part, * FROM earlier
+			  UNION ALL
+			  SELECT 2, q.id, q.ordinality, q.parked IS TRUE
+			  FROM @schema@._idem_queue(c, NULL::text, claim, NULL::bigint) WITH ORDINALITY q) u
+		WINDOW w AS (ORDER BY part, n))
+	SELECT m.id, m.destination, m.body, m.headers, m.message_id, m.stored_at
+	FROM @schema@._idem_messages(ARRAY(SELECT l.id FROM listed l WHERE NOT stopped ORDER BY place)) m;
+END;
+
+-- Makes held messages due, unless the first of their queue still holds them back.
+CREATE OR REPLACE FUNCTION @schema@._idem_wake(c int, of_stream text, of_claim text)
+RETURNS void LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
+BEGIN ATOMIC
+	UPDATE @schema@.idem_outbox SET due_at = clock_timestamp()
+	WHERE due_at + '0' = 'infinity' AND parked IS NULL AND id = ANY (ARRAY(
+		SELECT q.id FROM @schema@._idem_queue(c, of_stream, of_claim, 100::bigint) q
+		WHERE (SELECT NOT @schema@._idem_blocks(f.due_at, f.parked)
+			   FROM @schema@._idem_queue(c, of_stream, of_claim, 1::bigint) f)));
+END;
+
+-- idem_unsent_fail().  A try is counted when the message is taken, or else here.
+CREATE OR REPLACE FUNCTION @schema@._idem_unsent_fail(c int, failed uuid, reason text, retry bool)
+RETURNS bool LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
+BEGIN ATOMIC
+	SELECT @schema@._idem_require(num_nulls(failed, reason, retry) = 0, '22004', 'id, reason and retry must not be null',
+								  'Pass the message''s id and the publisher''s error.');
+	WITH noted AS (
+		UPDATE @schema@.idem_outbox o
+		SET error = reason, failures = coalesce(o.failures, 0) + (o.taken IS NULL)::int, taken = NULL,
+			retry_until = @schema@._idem_retry_until(o.retry_until), (parked, due_at) = (
+				SELECT CASE WHEN parks THEN true ELSE o.parked END, CASE WHEN parks THEN 'infinity' ELSE o.due_at END
+				FROM (SELECT NOT retry OR o.taken IS NULL AND o.retry_until <= clock_timestamp()) p(parks))
+		WHERE o.id = failed AND o.consumer_id + 0 = c RETURNING 1)
+	SELECT EXISTS (TABLE noted);
+END;
+
+-- Restarts the schedule of unsent messages; returns how many.
+CREATE OR REPLACE FUNCTION @schema@._idem_replay_unsent(ids uuid[])
+RETURNS bigint LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
+BEGIN ATOMIC
+	WITH replayed AS (
+		UPDATE @schema@.idem_outbox SET due_at = clock_timestamp(), parked = NULL, delay = NULL, retry_until = NULL
+		-- In the order of idem_sent(), to avoid a deadlock.
+		WHERE id = ANY (ARRAY(SELECT id FROM @schema@.idem_outbox WHERE id = ANY (ids) ORDER BY id FOR UPDATE))
+		RETURNING 1)
+	SELECT count(*) FROM replayed;
+END;
+
 -- Deletes what idem_attention lists under a claim; false if nothing.
-CREATE OR REPLACE FUNCTION @schema@._idem_dismiss_unsent(c @schema@.idem_consumer, claim_id text)
-RETURNS bool LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION @schema@._idem_dismiss_listed_unsent(c int, claim text)
+RETURNS bool LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
+BEGIN ATOMIC
+	WITH deleted AS (
+		DELETE FROM @schema@.idem_outbox
+		WHERE message_id = claim AND consumer_id + 0 = c AND (parked OR clock_timestamp() - stored_at >= coalesce((SELECT attention_after FROM @schema@.idem_setting ORDER BY retention DESC, ctid DESC LIMIT 1), '1 hour'))
+		RETURNING stream
+	), woken AS MATERIALIZED (SELECT @schema@._idem_wake(c, stream, claim) FROM (SELECT DISTINCT stream FROM deleted) d)
+	SELECT count(*) > 0 FROM woken;
+END;
+
+---- Operators' decisions
+
+-- idem_replay().  ids: NULL for all.
+CREATE OR REPLACE FUNCTION @schema@._idem_replay(c int, ids text[], since timestamptz)
+RETURNS bigint LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
+BEGIN ATOMIC
+	SELECT @schema@._idem_adopt_some_letters(c, NULL::int);
+	SELECT @schema@._idem_replay_letters(c, coalesce(ids, ARRAY(
+			   SELECT message_id::text FROM @schema@.idem_letter WHERE consumer_id = c AND settled_at IS NULL)), since) +
+		   @schema@._idem_replay_unsent(ARRAY(
+			   SELECT id FROM @schema@.idem_outbox
+			   WHERE consumer_id = c AND (ids IS NULL OR message_id IN (SELECT unnest(ids))) AND (stored_at < since) IS NOT TRUE));
+END;
+
+-- Checks the arguments of idem_settle().  Returns the number in an attempt's entry.
+CREATE OR REPLACE FUNCTION @schema@._idem_check_entry(entry text, action text) RETURNS int
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	attention_after interval := (@schema@._idem_settings()).attention_after;
+	attempt int := substring(entry COLLATE "C" FROM '^attempt ([1-9][0-9]{0,8})$');
+	actions text[] := CASE WHEN entry = 'letter' THEN '{replay,forget,dismiss}'
+						   WHEN entry = 'unsent' THEN '{replay,dismiss}'
+						   WHEN entry COLLATE "C" ~ '^mismatch ([0-9a-f]{2})+$' THEN '{dismiss,forget}'
+						   WHEN attempt IS NOT NULL THEN '{complete,abandon}' END;
 BEGIN
-	DELETE FROM @schema@.idem_outbox
-	WHERE message_id = claim_id COLLATE "C" AND consumer_id + 0 = c.consumer_id
-	  AND clock_timestamp() - stored_at >= attention_after;
-	RETURN FOUND;
+	IF entry IS NULL OR action IS NULL THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'entry and action must not be null';
+	ELSIF actions IS NULL THEN
+		RAISE invalid_parameter_value USING MESSAGE = format('unrecognized entry "%s"', entry),
+			HINT = 'Pass the column entry of idem_attention.';
+	ELSIF action <> ALL (actions) THEN
+		RAISE invalid_parameter_value USING MESSAGE = format('unrecognized action "%s" for entry "%s"', action, entry),
+			HINT = format('Use one of %s.', array_to_string(actions, ', '));
+	END IF;
+	RETURN attempt;
 END $$;
+
+-- Replays, forgets or dismisses an open letter; false if there is none.  A replay
+-- also lets the broker's next copy be claimed, for consumers without a retry loop.
+CREATE OR REPLACE FUNCTION @schema@._idem_settle_letter(c int, id text, action text)
+RETURNS bool LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
+BEGIN ATOMIC
+	SELECT @schema@._idem_adopt_letter(c, id);
+	SELECT CASE WHEN kind = 'position'
+				THEN @schema@._idem_require(action = 'dismiss', '0A000', format('cannot %s a single stream position', action),
+						'Publish the message again or use idem_rewind(), then resolve it with ''dismiss''.')
+				ELSE @schema@._idem_require(action <> 'replay' OR kind = 'message', '0A000', 'cannot replay a two-phase attempt',
+						'If its side effect certainly did not happen, use ''forget'' and publish the message again.') END
+	FROM @schema@.idem_letter WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL;
+	SELECT CASE action
+		WHEN 'replay' THEN CASE WHEN @schema@._idem_change_mark(c, id, 'forget')
+								THEN @schema@._idem_replay_letters(c, ARRAY[id], NULL::timestamptz) >= 0 ELSE false END
+		WHEN 'forget' THEN CASE WHEN @schema@._idem_change_mark(c, id, 'forget') IS NOT NULL
+								THEN @schema@._idem_dismiss_letters(c, ARRAY[id]) END
+		ELSE @schema@._idem_dismiss_letters(c, ARRAY[id]) END;
+END;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_dismiss_mismatch(c int, id text, delivered bytea)
+RETURNS bool LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
+BEGIN ATOMIC
+	WITH dismissed AS (
+		UPDATE @schema@.idem_quarantine SET dismissed_at = clock_timestamp()
+		WHERE consumer_id = c AND message_id = id AND fingerprint = delivered AND dismissed_at IS NULL RETURNING 1)
+	SELECT EXISTS (TABLE dismissed);
+END;
+
+-- idem_settle() for any entry but an attempt's.  The caller forgets a mismatch's record.
+CREATE OR REPLACE FUNCTION @schema@._idem_settle(c int, id text, entry text, action text)
+RETURNS bool LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
+RETURN CASE
+	WHEN entry = 'letter' THEN @schema@._idem_settle_letter(c, id, action)
+	WHEN entry <> 'unsent' THEN @schema@._idem_dismiss_mismatch(c, id, decode(split_part(entry, ' ', 2), 'hex'))
+	WHEN action = 'dismiss' THEN @schema@._idem_dismiss_listed_unsent(c, id)
+	ELSE @schema@._idem_replay_unsent(ARRAY(SELECT q.id FROM @schema@._idem_queue(c, NULL::text, id, NULL::bigint) q)) > 0 END;
+
+---- What needs an operator
+--
+-- A view calls functions with its reader's privileges, so these use no private one.
+
+CREATE OR REPLACE VIEW @schema@.idem_attention AS
+SELECT reason, message_id::text COLLATE "C" AS message_id, c.name AS consumer, since, clock_timestamp() - since AS age,
+	   attempt, deliveries, role, application_name, client_addr,
+	   format('SELECT %s.idem_settle(%L, %L, %L, %s', '@schema@', message_id, c.name, entry, CASE kind
+		   WHEN 'unfinished' THEN $$'complete'); -- or 'abandon', if it certainly did not happen$$
+		   WHEN 'mismatch' THEN $$'dismiss'); -- or 'forget', to process the new content$$
+		   WHEN 'unsent' THEN $$'replay'); -- for the next sweep; or 'dismiss', which deletes them$$
+		   WHEN 'position' THEN $$'dismiss'); -- to process it, publish it again first$$
+		   WHEN 'attempt' THEN $$'forget'); -- to process it when it is sent again; or 'dismiss', to leave it at that$$
+		   ELSE $$'replay'); -- to process it by a retry or when it is sent again; or 'dismiss', to leave it at that$$ END) AS resolve,
+	   error, CASE WHEN has_table_privilege('@schema@.idem_quarantine'::regclass, 'SELECT') THEN payload END AS payload, state, failures, due_at, entry
+FROM (SELECT CASE WHEN lease_until > clock_timestamp() THEN 'in progress for long' ELSE 'lease ran out' END,
+			 'unfinished', 'attempt ' || attempt, consumer_id, message_id::text COLLATE "C", received_at, attempt, NULL::bigint,
+			 detail ->> 'role', detail ->> 'application_name', detail ->> 'client_addr',
+			 NULL::text, NULL::jsonb, NULL::text, NULL::int, NULL::timestamptz
+	  FROM (SELECT * FROM @schema@.idem_unfinished NATURAL JOIN @schema@.idem_record) r
+	  WHERE (lease_until > clock_timestamp()) IS NOT TRUE OR clock_timestamp() - received_at >= coalesce((SELECT attention_after FROM @schema@.idem_setting ORDER BY retention DESC, ctid DESC LIMIT 1), '1 hour')
+	  UNION ALL
+	  SELECT 'given up', kind, 'letter', consumer_id, message_id, first_at, NULL, deliveries,
+			 role, application_name, client_addr, reason, coalesce(payload, to_jsonb(encode(body, 'escape'))),
+			 CASE WHEN due_at IS NULL THEN 'parked' ELSE 'retrying' END, failures, due_at
+	  FROM @schema@.idem_letter WHERE settled_at IS NULL AND superseded = 0
+	  UNION ALL
+	  -- An empty fingerprint is a letter of a version before 1.3.
+	  SELECT CASE fingerprint WHEN '' THEN 'given up' ELSE 'mismatch' END,
+			 CASE WHEN fingerprint <> '' THEN 'mismatch' WHEN delivered_to -> 'stream' IS NULL THEN 'message' ELSE 'position' END,
+			 CASE fingerprint WHEN '' THEN 'letter' ELSE 'mismatch ' || encode(fingerprint, 'hex') END,
+			 consumer_id, message_id, first_at, NULL, deliveries,
+			 delivered_to ->> 'role', delivered_to ->> 'application_name', delivered_to ->> 'client_addr',
+			 delivered_to ->> 'reason', delivered_to -> 'payload',
+			 CASE fingerprint WHEN '' THEN 'parked' END, CASE fingerprint WHEN '' THEN 1 END, NULL
+	  FROM @schema@.idem_quarantine WHERE dismissed_at IS NULL
+	  UNION ALL
+	  SELECT 'unsent', 'unsent', 'unsent', consumer_id, message_id, min(stored_at), NULL, NULL, NULL, NULL, NULL,
+			 (array_agg(error ORDER BY stored_at) FILTER (WHERE error IS NOT NULL))[1], NULL,
+			 CASE WHEN bool_or(parked) THEN 'parked' WHEN min(due_at) = 'infinity' THEN 'held'
+				  WHEN max(failures) > 0 THEN 'retrying' END,
+			 coalesce(max(failures), 0), CASE WHEN bool_or(parked) IS NULL THEN nullif(min(due_at), 'infinity') END
+	  FROM @schema@.idem_outbox WHERE parked OR clock_timestamp() - stored_at >= coalesce((SELECT attention_after FROM @schema@.idem_setting ORDER BY retention DESC, ctid DESC LIMIT 1), '1 hour')
+	  GROUP BY consumer_id, message_id
+	 ) e(reason, kind, entry, consumer_id, message_id, since, attempt, deliveries, role, application_name, client_addr,
+		 error, payload, state, failures, due_at)
+	 JOIN @schema@.idem_consumer c USING (consumer_id);
+COMMENT ON VIEW @schema@.idem_attention IS
+'unfinished attempts, mismatches, open dead letters, and messages that are parked or long unsent, each with the statement that settles it';
+
+CREATE OR REPLACE VIEW @schema@.idem_dead_letters AS
+SELECT message_id, c.name AS consumer, error,
+	   CASE WHEN allowed THEN coalesce(payload, to_jsonb(encode(body, 'escape'))) END AS payload, since, settled_at,
+	   CASE WHEN settled_at IS NULL THEN state ELSE 'settled' END AS state, failures,
+	   CASE WHEN settled_at IS NULL THEN due_at END AS due_at,
+	   CASE WHEN allowed THEN body END AS body, CASE WHEN allowed THEN headers END AS headers
+FROM (SELECT consumer_id, message_id, reason, payload, first_at, settled_at,
+			 CASE WHEN superseded > 0 THEN 'superseded' WHEN due_at IS NULL THEN 'parked' ELSE 'retrying' END,
+			 failures, due_at, body, headers
+	  FROM @schema@.idem_letter
+	  UNION ALL
+	  SELECT consumer_id, message_id, content ->> 'reason', content -> 'payload', first_at, dismissed_at,
+			 CASE WHEN fingerprint <> '' THEN 'mismatch' WHEN content = delivered_to THEN 'parked' ELSE 'superseded' END,
+			 CASE fingerprint WHEN '' THEN 1 END, NULL, NULL, content -> 'headers'
+	  FROM @schema@.idem_quarantine q,
+		   jsonb_array_elements(coalesce(delivered_to -> 'earlier', '[]') || delivered_to) content
+	  WHERE delivered_to -> 'reason' IS NOT NULL AND NOT EXISTS (
+		  SELECT FROM @schema@.idem_letter l
+		  WHERE (l.consumer_id, l.message_id, l.fingerprint) = (q.consumer_id, q.message_id, q.fingerprint)
+			AND (l.settled_at IS NULL OR q.dismissed_at IS NOT NULL))
+	 ) d(consumer_id, message_id, error, payload, since, settled_at, state, failures, due_at, body, headers)
+	 LEFT JOIN @schema@.idem_consumer c USING (consumer_id),
+	 (SELECT true) reader(allowed);
+COMMENT ON VIEW @schema@.idem_dead_letters IS
+'dead letters and the contents of mismatches, one row for each content, including those settled in the last two retentions';
 
 ---- Reading
 
@@ -1912,52 +2808,17 @@ SELECT r.message_id, c.name AS consumer,
 			WHEN r.completed_at IS NOT NULL THEN 'completed'
 			WHEN r.lease_until > clock.moment THEN 'in_progress'
 			ELSE 'needs_reconciliation' END AS state,
-	   r.received_at, nullif(r.completed_at, 'infinity') AS completed_at, r.attempt, r.lease_until,
-	   r.fingerprint, CASE WHEN r.completed_at IS NOT NULL THEN r.detail END AS result
+	   r.received_at, nullif(r.completed_at, 'infinity') AS completed_at, r.attempt,
+	   CASE WHEN r.completed_at IS NULL THEN r.lease_until END AS lease_until,
+	   r.fingerprint, CASE WHEN r.completed_at IS NOT NULL THEN r.detail END AS result,
+	   (r.completed_at IS NOT NULL AND r.lease_until = 'infinity') IS TRUE AS dead_letter
 FROM @schema@.idem_record r JOIN @schema@.idem_consumer c USING (consumer_id),
-	 (SELECT clock_timestamp() AS moment) clock;
+	 (SELECT clock_timestamp() AS moment) clock
+WHERE r.completed_at IS DISTINCT FROM 'infinity' OR r.attempt IS NOT NULL;
 
 CREATE OR REPLACE VIEW @schema@.idem_streams AS
 SELECT s.stream, c.name AS consumer, s.stream_position, s.updated_at
 FROM @schema@.idem_stream s JOIN @schema@.idem_consumer c USING (consumer_id);
-
-CREATE OR REPLACE VIEW @schema@.idem_attention AS
-WITH attention_after AS (
-	SELECT coalesce((SELECT attention_after FROM @schema@.idem_setting ORDER BY retention DESC, ctid DESC LIMIT 1), '1 hour'))
-SELECT reason, message_id, c.name AS consumer, since, clock_timestamp() - since AS age, attempt, deliveries,
-	   detail ->> 'role' AS role, detail ->> 'application_name' AS application_name,
-	   detail ->> 'client_addr' AS client_addr,
-	   format('SELECT %s.idem_resolve(%L, %L, %s', '@schema@', message_id, c.name, CASE
-		   WHEN detail -> 'stream' IS NOT NULL THEN $$'dismiss'); -- to process it, publish it again first$$
-		   WHEN reason = 'given up' THEN $$'forget'); -- to process it when it is sent again; or 'dismiss', to leave it at that$$
-		   WHEN reason = 'unsent' THEN $$'dismiss'); -- deletes them; to publish them instead, see idem_unsent()$$
-		   WHEN reason = 'mismatch' THEN $$'dismiss'); -- or 'forget', to process the new content$$
-		   ELSE $$'complete'); -- or 'abandon', if it certainly did not happen$$ END) AS resolve,
-	   detail ->> 'reason' AS error,
-	   CASE WHEN has_table_privilege('@schema@.idem_quarantine'::regclass, 'SELECT')
-			THEN detail -> 'payload' END AS payload
-FROM (SELECT CASE WHEN lease_until > clock_timestamp() THEN 'in progress for long' ELSE 'lease ran out' END,
-			 consumer_id, message_id, received_at, attempt, NULL::bigint, detail
-	  FROM @schema@.idem_unfinished NATURAL JOIN @schema@.idem_record
-	  WHERE lease_until <= clock_timestamp()
-		 OR clock_timestamp() - received_at >= (TABLE attention_after)
-	  UNION ALL
-	  SELECT CASE fingerprint WHEN '' THEN 'given up' ELSE 'mismatch' END,
-			 consumer_id, message_id, first_at, NULL, deliveries, delivered_to
-	  FROM @schema@.idem_quarantine WHERE dismissed_at IS NULL
-	  UNION ALL
-	  SELECT 'unsent', consumer_id, message_id, min(stored_at), NULL, NULL, NULL FROM @schema@.idem_outbox
-	  WHERE clock_timestamp() - stored_at >= (TABLE attention_after)
-	  GROUP BY consumer_id, message_id
-	 ) a(reason, consumer_id, message_id, since, attempt, deliveries, detail)
-	 JOIN @schema@.idem_consumer c USING (consumer_id);
-
-CREATE OR REPLACE VIEW @schema@.idem_dead_letters AS
-SELECT q.message_id, c.name AS consumer, d.letter ->> 'reason' AS error, d.letter -> 'payload' AS payload,
-	   q.first_at AS since, q.dismissed_at AS settled_at
-FROM @schema@.idem_quarantine q LEFT JOIN @schema@.idem_consumer c USING (consumer_id),
-	 jsonb_array_elements(coalesce(q.delivered_to -> 'earlier', '[]') || q.delivered_to) d(letter)
-WHERE q.delivered_to -> 'reason' IS NOT NULL;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_status(
 	message_id anycompatible, consumer text, OUT state text, OUT received_at timestamptz,

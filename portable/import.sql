@@ -48,7 +48,7 @@ BEGIN
 	IF NOT portable THEN
 		INSERT INTO @schema@.idem_record
 			(received_at, completed_at, lease_until, consumer_id, attempt, message_id, fingerprint, detail)
-		SELECT received_at, completed_at, CASE WHEN isfinite(completed_at) THEN now() ELSE lease_until END,
+		SELECT received_at, completed_at, CASE WHEN isfinite(completed_at) THEN greatest(now(), lease_until) ELSE lease_until END,
 			   new_id, attempt, message_id, fingerprint, detail
 		FROM @schema@.idem_export_record JOIN @schema@.idem_export_number USING (consumer_id);
 	ELSE
@@ -68,6 +68,18 @@ BEGIN
 	INSERT INTO @schema@.idem_outbox (stored_at, id, consumer_id, message_id, destination, headers, body)
 	SELECT stored_at, id, new_id, message_id, destination, headers, body
 	FROM @schema@.idem_export_outbox JOIN @schema@.idem_export_number USING (consumer_id);
+	IF to_regclass('@schema@.idem_export_letter') IS NOT NULL THEN
+		INSERT INTO @schema@.idem_letter (
+			   consumer_id, message_id, settled_at, first_at, last_at, due_at, retry_until, delay, deliveries, failures, superseded, kind, reason,
+			   role, application_name, client_addr, fingerprint, offered, headers, payload, body)
+		SELECT new_id, message_id, settled_at, first_at, last_at, due_at, retry_until, delay, deliveries, failures, superseded, kind, reason,
+			   role, application_name, client_addr, fingerprint, offered, headers, payload, body
+		FROM @schema@.idem_export_letter JOIN @schema@.idem_export_number USING (consumer_id);
+		UPDATE @schema@.idem_outbox o SET (stream, stream_position, due_at, retry_until, delay, failures, taken, parked, error) =
+			(e.stream, e.stream_position, e.due_at, e.retry_until, e.delay, e.failures, e.taken, e.parked, e.error)
+		FROM @schema@.idem_export_schedule e WHERE e.id = o.id;
+		DROP TABLE @schema@.idem_export_letter, @schema@.idem_export_schedule;
+	END IF;
 	INSERT INTO @schema@.idem_resolution TABLE @schema@.idem_export_resolution;
 
 	DROP VIEW @schema@.idem_export_number;

@@ -16,7 +16,7 @@ DECLARE
 		FROM pg_catalog.pg_proc p
 			 JOIN pg_catalog.pg_namespace n ON n.oid OPERATOR(pg_catalog.=) p.pronamespace
 		WHERE n.nspname OPERATOR(pg_catalog.=) pg_catalog.current_schema()
-		  AND p.proname OPERATOR(pg_catalog.~~) 'idem\_%');
+		  AND p.proname OPERATOR(pg_catalog.~) '^_?idem_');
 BEGIN
 	IF planted IS NOT NULL THEN
 		RAISE duplicate_function USING

@@ -44,7 +44,8 @@ CREATE VIEW idem_inbox AS
 		   r.attempt,
 		   CASE WHEN r.completed_at IS NULL THEN r.lease_until END AS lease_until,
 		   r.fingerprint,
-		   CASE WHEN r.completed_at IS NOT NULL THEN r.detail END AS result
+		   CASE WHEN r.completed_at IS NOT NULL THEN r.detail END AS result,
+		   (r.completed_at IS NOT NULL AND r.lease_until OPERATOR(pg_catalog.=) 'infinity'::pg_catalog.timestamptz) IS TRUE AS dead_letter
 	FROM idem_all_records r;
 COMMENT ON VIEW idem_inbox IS
 'every record with its consumer''s name, and, as abandoned, the numbers of attempts that were given up; a condition on message_id avoids reading all of them';

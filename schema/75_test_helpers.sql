@@ -51,6 +51,7 @@ BEGIN
 		UPDATE %1$s.idem_ring
 		SET current_age = current_age + $1,
 			previous_age = previous_age + $1,
+			due_in = CASE WHEN packing_table IS NULL THEN due_in ELSE due_in - $1 END,
 			turned_at = ARRAY(SELECT t - $1 FROM unnest(COALESCE(NULLIF(turned_at, '{}'), ARRAY[clock_timestamp()])) t),
 			turned_skipped = COALESCE(NULLIF(turned_skipped, '{}'), ARRAY[skipped])$q$, home)
 	USING age;

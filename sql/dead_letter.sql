@@ -58,16 +58,16 @@ CALL pass(27);
 TABLE letters;
 CALL pass(30);
 TABLE letters;
-SELECT count(*) FROM idem_quarantine;
+SELECT (SELECT count(*) FROM idem_quarantine) + count(*) FROM idem_letter;
 
 -- removing the consumer settles the rest
 CALL idem_unregister('c');
 TABLE letters;
 CALL pass(60);
-SELECT count(*) FROM idem_quarantine;
+SELECT (SELECT count(*) FROM idem_quarantine) + count(*) FROM idem_letter;
 
 -- no unsettled payload is overwritten: not after a mismatch that was rolled
--- back, nor after the record has expired
+-- back, nor after the record was forgotten
 SELECT idem_claim('j', 'd', '\x01');
 SELECT idem_claim('j', 'd', '\x02'), idem_dead('j', 'd', 'reused', '"two"');
 BEGIN;
@@ -76,6 +76,7 @@ ROLLBACK;
 SELECT idem_dead('j', 'd', 'reused', '"three"'), idem_dead('j', 'd', 'reused', '"three"');
 SELECT idem_dead('j', 'd', 'reused', '[4]'), idem_dead('p', 'd', 'poison', '"first"');
 CALL pass(20);
+SELECT idem_forget('p', 'd');
 SELECT idem_dead('p', 'd', 'poison', '"second"');
 TABLE letters;
 

@@ -30,7 +30,7 @@ SELECT count(idem_grant(role, kind)) FROM generate_series(1, 2), (VALUES
 
 -- Every function and view belongs to a kind, except these and what only the server calls.
 SELECT proname FROM pg_proc
-WHERE pronamespace = '"In box"'::regnamespace
+WHERE pronamespace = '"In box"'::regnamespace AND NOT proname ^@ '_idem_'
   AND prorettype NOT IN ('trigger'::regtype, 'index_am_handler'::regtype, 'fdw_handler'::regtype)
   AND NOT EXISTS (SELECT FROM pg_roles r
 				  WHERE rolname ^@ 'regress_idem' AND has_function_privilege(r.oid, pg_proc.oid, 'EXECUTE'))

@@ -75,6 +75,11 @@ INSERT INTO call VALUES
 	('idem_dead_attempt($1, ''c'', 1, ''reason'')', 'true', 'SELECT idem_begin($1, ''c'')'),
 	('(SELECT idem_send(''d'', '''', NULL, $1, ''c'') IS NOT NULL)', 'true', 'SELECT idem_claim($1, ''c'')'),
 	('(SELECT count(*) FROM idem_unsent($1, ''c''))', '0', NULL),
+	('(SELECT idem_send_text(''d'', '''', NULL, $1, ''c'') IS NOT NULL)', 'true', 'SELECT idem_claim($1, ''c'')'),
+	('(SELECT count(*) FROM idem_unsent_ready($1, ''c''))', '0', NULL),
+	('idem_fail($1, ''c'', ''reason'', '''')', 'true', NULL),
+	('idem_claim_retry($1, ''c'')', 'claimed', 'SELECT idem_dead($1, ''c'', ''reason'')'),
+	('idem_settle($1, ''c'', ''letter'', ''dismiss'')', 'true', 'SELECT idem_dead($1, ''c'', ''reason'')'),
 	('idem_claim_strict($1, ''c'')', 'claimed', NULL),
 	('idem_dead($1, ''c'', ''reason'')', 'true', NULL);
 -- none is missing but the one that needs the library preloaded

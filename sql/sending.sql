@@ -158,7 +158,6 @@ SELECT idem_claim('bad', 'stock'), idem_send('a', body || 'b'::bytea) FROM idem_
 SELECT sweep();
 SELECT idem_claim('bad', 'stock'), idem_send('a', '', jsonb_build_object('h', repeat('h', 1048576)));
 SELECT idem_claim('bad', 'stock'), idem_send('a', '', '["a"]');
-SELECT idem_claim('bad', 'stock'), idem_send('a', NULL);
 SELECT idem_claim('bad', 'stock'), idem_send(NULL, '');
 SELECT idem_claim('bad', 'stock'), idem_send('', '');
 SELECT idem_claim('bad', 'stock'), idem_send(repeat('d', 1025), '');

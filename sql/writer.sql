@@ -36,7 +36,7 @@ ROLLBACK;
 -- The other tables fire them too, whatever the trigger is called.
 BEGIN;
 SELECT format('CREATE TRIGGER idem_audit AFTER INSERT OR UPDATE OR DELETE ON %s FOR EACH ROW EXECUTE FUNCTION trace()', t)
-FROM unnest('{idem_consumer,idem_ring,idem_quarantine,idem_resolution}'::text[]) t \gexec
+FROM unnest('{idem_consumer,idem_ring,idem_letter,idem_resolution}'::text[]) t \gexec
 SELECT idem_register('d', lease => '1 min');
 SELECT idem_dead('m-1', 'c', 'poison');
 SELECT idem_resolve('m-1', 'c', 'dismiss');

@@ -17,7 +17,8 @@
 # @replace leaves out GRANT and REVOKE.  On an existing object they would record
 # the users' grants as the extension's own, and pg_dump would omit those.
 #
-# @created_functions@ becomes the names of the functions that the update creates.
+# @created_functions@ becomes the names of the functions that the update creates,
+# and a line @shared@ the files of schema/shared, which must be named first.
 
 function fail(message)
 {
@@ -26,9 +27,17 @@ function fail(message)
 	exit 1
 }
 
-function count(text, pattern)
+# Follows a line's dollar quotes; "quote" is the outermost one that is open.
+function track_quotes(line,    tag)
 {
-	return gsub(pattern, "", text)
+	while (match(line, /[$][a-z_]*[$]/)) {
+		tag = substr(line, RSTART, RLENGTH)
+		line = substr(line, RSTART + RLENGTH)
+		if (!quote)
+			quote = tag
+		else if (quote == tag)
+			quote = ""
+	}
 }
 
 # Files one line of schema/ under its object.
@@ -51,8 +60,8 @@ function read_definition(line)
 		comments[object] = comments[object] line "\n"
 
 	if (line !~ /^[ \t]*(--|\\|$)/) {
-		dollar_quotes += count(line, "[$][a-z_]*[$]")
-		in_statement = (dollar_quotes % 2 || line !~ /;$/)
+		track_quotes(line)
+		in_statement = (quote || line !~ /;$/)
 	}
 }
 
@@ -98,6 +107,11 @@ function created_functions(    lines, total, i, names)
 	return names
 }
 
+FILENAME ~ /(^|\/)schema\/shared\// {
+	shared = shared (FNR == 1 && shared ? "\n" : "") $0 "\n"
+	next
+}
+
 update && FILENAME ~ /(^|\/)schema\/[^\/]*$/ {
 	file = FILENAME
 	sub(/.*\//, "", file)
@@ -123,5 +137,7 @@ END {
 	if (failed)
 		exit 1
 	sub(/@created_functions@/, created_functions(), script)
+	if (at = index(script, "\n@shared@\n"))
+		script = substr(script, 1, at) shared substr(script, at + length("\n@shared@\n"))
 	printf "%s", script
 }

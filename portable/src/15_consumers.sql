@@ -67,7 +67,8 @@ BEGIN
 		-- Logical replication leaves the sequence behind, so the number may be in use.
 		id := nextval('@schema@.idem_consumer_consumer_id_seq');
 		CONTINUE WHEN id = (SELECT min(consumer_id) FROM @schema@.idem_record WHERE consumer_id >= id)
-				   OR id = (SELECT min(consumer_id) FROM @schema@.idem_quarantine WHERE consumer_id >= id);
+				   OR id = (SELECT min(consumer_id) FROM @schema@.idem_quarantine WHERE consumer_id >= id)
+				   OR id = (SELECT min(consumer_id) FROM @schema@.idem_letter WHERE consumer_id >= id);
 		INSERT INTO @schema@.idem_consumer (consumer_id, name, owner)
 		VALUES (id, consumer, @schema@._idem_check_member(
 			coalesce(role, (@schema@._idem_settings()).consumer_owner, @schema@._idem_caller())))

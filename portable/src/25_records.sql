@@ -13,6 +13,10 @@ END $$;
 CREATE OR REPLACE FUNCTION @schema@._idem_exists(r @schema@.idem_record) RETURNS bool
 LANGUAGE sql IMMUTABLE RETURN r.consumer_id IS NOT NULL AND r.completed_at IS DISTINCT FROM 'infinity';
 
+-- The record of an open dead letter.  It does not expire, even if it is abandoned.
+CREATE OR REPLACE FUNCTION @schema@._idem_is_marked(r @schema@.idem_record) RETURNS bool
+LANGUAGE sql IMMUTABLE RETURN (r.completed_at IS NOT NULL AND r.lease_until = 'infinity') IS TRUE;
+
 -- Locks a record.  False if it may have changed since it was read: the caller starts over.
 CREATE OR REPLACE FUNCTION @schema@._idem_lock(r @schema@.idem_record) RETURNS bool
 LANGUAGE plpgsql AS $$
@@ -73,7 +77,11 @@ CREATE OR REPLACE FUNCTION @schema@._idem_remove(r @schema@.idem_record, release
 RETURNS bool LANGUAGE plpgsql AS $$
 DECLARE
 	ledger @schema@._idem_counts := @schema@._idem_ledger();
+	marked bool := @schema@._idem_is_marked(r);
 BEGIN
+	IF released THEN
+		marked := @schema@._idem_reopen_letter(r.consumer_id, r.message_id) OR marked;
+	END IF;
 	IF r.claim_number IS NOT NULL AND @schema@._idem_completed_here(r) THEN
 		ledger.messages := ledger.messages - 1;
 		ledger.open_messages := ledger.open_messages - (released AND r.claim_number > ledger.completed)::int;
@@ -81,12 +89,12 @@ BEGIN
 	END IF;
 	DELETE FROM @schema@.idem_unfinished
 	WHERE (consumer_id, received_at, message_id) = (r.consumer_id, r.received_at, r.message_id);
-	IF r.attempt IS NULL THEN
+	IF r.attempt IS NULL AND NOT marked THEN
 		DELETE FROM @schema@.idem_record WHERE (consumer_id, message_id) = (r.consumer_id, r.message_id);
 	ELSE
 		UPDATE @schema@.idem_record
 		SET received_at = clock_timestamp(), completed_at = 'infinity',
-			lease_until = NULL, claim_number = NULL, fingerprint = NULL, detail = NULL
+			lease_until = CASE WHEN marked THEN timestamptz 'infinity' END, claim_number = NULL, fingerprint = NULL, detail = NULL
 		WHERE (consumer_id, message_id) = (r.consumer_id, r.message_id);
 	END IF;
 	RETURN FOUND;
@@ -112,11 +120,20 @@ RETURNS jsonb LANGUAGE sql IMMUTABLE AS $$
 		ELSE stored END || details
 $$;
 
+CREATE OR REPLACE FUNCTION @schema@._idem_announce(c @schema@.idem_consumer, id text, what text)
+RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+	notice jsonb := jsonb_build_object('consumer', c.name, 'message_id', id);
+BEGIN
+	RAISE LOG 'message "%" of consumer "%" %', id, c.name, what;
+	PERFORM pg_notify('idem_inbox',
+		CASE WHEN octet_length(notice::text) < 8000 THEN notice ELSE notice - 'message_id' END::text);
+END $$;
+
 CREATE OR REPLACE FUNCTION @schema@._idem_set_aside(
 	c @schema@.idem_consumer, id text, delivered bytea, known bytea, details jsonb)
 RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-	notice jsonb := jsonb_build_object('consumer', c.name, 'message_id', id);
 	moment timestamptz := clock_timestamp();
 BEGIN
 	INSERT INTO @schema@.idem_quarantine AS q
@@ -124,8 +141,5 @@ BEGIN
 	ON CONFLICT (consumer_id, message_id, fingerprint) DO UPDATE
 	SET deliveries = q.deliveries + 1, last_at = clock_timestamp(), dismissed_at = NULL,
 		delivered_to = @schema@._idem_add_details(q.delivered_to, q.dismissed_at, details);
-	RAISE LOG 'message "%" of consumer "%" %', id, c.name,
-		CASE delivered WHEN '' THEN 'was dead-lettered' ELSE 'was delivered again with different content' END;
-	PERFORM pg_notify('idem_inbox',
-		CASE WHEN octet_length(notice::text) < 8000 THEN notice ELSE notice - 'message_id' END::text);
+	PERFORM @schema@._idem_announce(c, id, 'was delivered again with different content');
 END $$;

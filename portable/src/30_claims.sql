@@ -29,7 +29,7 @@ BEGIN
 	RETURN 'duplicate';
 END $$;
 
--- Decides a delivery.  kind is claim, begin or import.  bounded: within a deadline.
+-- Decides a delivery.  kind is claim, retry, begin or import.  bounded: within a deadline.
 CREATE OR REPLACE FUNCTION @schema@._idem_decide(
 	c @schema@.idem_consumer, id text, delivered bytea, kind text, deadline timestamptz DEFAULT NULL,
 	lease interval DEFAULT NULL, received timestamptz DEFAULT NULL, bounded bool DEFAULT false,
@@ -65,17 +65,25 @@ BEGIN
 	-- Reading first avoids waiting for an update of the record.  At higher isolation
 	-- levels the snapshot may be stale, which only the INSERT detects, and a read
 	-- would make SERIALIZABLE claims of neighboring ids fail each other.
-	IF current_setting('transaction_isolation') = 'read committed' THEN
+	IF current_setting('transaction_isolation') = 'read committed' OR kind = 'retry' THEN
 		SELECT * INTO r FROM @schema@.idem_record WHERE consumer_id = c.consumer_id AND message_id = id COLLATE "C";
 	END IF;
 	LOOP
-		IF @schema@._idem_exists(r) THEN
+		IF kind = 'retry' THEN
+			IF NOT @schema@._idem_is_marked(r) THEN
+				outcome := 'duplicate';
+				RETURN;
+			ELSIF r.attempt IS NOT NULL THEN
+				RAISE feature_not_supported USING MESSAGE = 'cannot replay a two-phase attempt',
+					HINT = 'If its side effect certainly did not happen, use ''forget'' and publish the message again.';
+			END IF;
+		ELSIF @schema@._idem_exists(r) THEN
 			outcome := CASE kind WHEN 'import' THEN 'duplicate'
 								 ELSE @schema@._idem_redelivered(c, r, delivered, bounded) END;
 			RETURN;
 		END IF;
 		moment := least(received, clock_timestamp());
-		number := CASE kind WHEN 'claim' THEN (@schema@._idem_ledger()).made + 1 END;
+		number := CASE WHEN kind IN ('claim', 'retry') THEN (@schema@._idem_ledger()).made + 1 END;
 		IF r.consumer_id IS NULL THEN
 			INSERT INTO @schema@.idem_record
 				(written_at, received_at, completed_at, consumer_id, claim_number, message_id, fingerprint)
@@ -84,15 +92,20 @@ BEGIN
 		ELSE
 			UPDATE @schema@.idem_record
 			SET written_at = now(), received_at = moment, completed_at = moment, attempt = attempt + 1,
-				claim_number = number, fingerprint = delivered
-			WHERE (consumer_id, message_id) = (r.consumer_id, r.message_id) AND completed_at = 'infinity'
+				claim_number = number, fingerprint = delivered, lease_until = NULL, detail = NULL
+			WHERE (consumer_id, message_id) = (r.consumer_id, r.message_id)
+			  AND completed_at = r.completed_at AND lease_until IS NOT DISTINCT FROM r.lease_until
 			RETURNING ctid INTO location;
 		END IF;
 		EXIT WHEN FOUND;
 		r := @schema@._idem_find(c, id);
 	END LOOP;
 
-	IF kind = 'claim' THEN
+	IF @schema@._idem_is_marked(r) THEN
+		delivered := @schema@._idem_close_letter(c.consumer_id, id, delivered, kind = 'retry');
+		UPDATE @schema@.idem_record SET fingerprint = delivered WHERE ctid = location AND kind = 'retry';
+	END IF;
+	IF kind IN ('claim', 'retry') THEN
 		PERFORM @schema@._idem_list_claim('m', c.name, id);
 	ELSIF kind = 'begin' THEN
 		-- A separate step, so that the lease starts after any wait.
@@ -204,7 +217,7 @@ BEGIN
 		('busy', 'ID002', 'message is held by another transaction', 'Have it redelivered later.'),
 		('in_progress', 'ID003', 'message is in progress', 'Have it redelivered later.'),
 		('needs_reconciliation', 'ID004', 'message was left half-done',
-		 'Ask the external system, then use idem_takeover().'),
+		 'Call idem_takeover() first, then ask the external system whether the side effect happened.'),
 		('mismatch', 'ID005', 'message has other content than before',
 		 'Dead-letter it. To have it listed in idem_attention, repeat the call with idem_claim() and commit.'),
 		('out_of_order', 'ID006', 'message is out of order', 'Have it redelivered later.')

@@ -1,5 +1,37 @@
 ---- Dead-lettering
 
+DO $$
+BEGIN
+	IF to_regclass('@schema@.idem_letter') IS NULL THEN
+		CREATE TABLE @schema@.idem_letter (
+			settled_at		timestamptz,
+			first_at		timestamptz NOT NULL,
+			last_at			timestamptz NOT NULL,
+			due_at			timestamptz,	-- NULL: parked
+			retry_until		timestamptz,
+			delay			interval,
+			deliveries		bigint NOT NULL,
+			failures		int NOT NULL,
+			consumer_id		int NOT NULL,
+			superseded		int NOT NULL,	-- 0 for the letter; higher for its earlier contents
+			message_id		text COLLATE "C" NOT NULL,
+			kind			text NOT NULL,	-- message, attempt or position
+			reason			text NOT NULL,
+			role			text,
+			application_name text,
+			client_addr		text,
+			fingerprint		bytea,
+			offered			bytea,			-- the fingerprint that idem_retry_next() returned last
+			headers			jsonb,
+			payload			jsonb,
+			body			bytea,
+			PRIMARY KEY (consumer_id, message_id, superseded));
+		CREATE INDEX idem_letter_due ON @schema@.idem_letter (consumer_id, due_at) WHERE due_at IS NOT NULL AND settled_at IS NULL;
+		CREATE INDEX idem_quarantine_letters ON @schema@.idem_quarantine (consumer_id, last_at) WHERE fingerprint = '';
+		COMMENT ON TABLE @schema@.idem_letter IS 'dead letters; read the view idem_dead_letters';
+	END IF;
+END $$;
+
 CREATE OR REPLACE FUNCTION @schema@._idem_describe_failure(reason text, payload jsonb) RETURNS jsonb
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -9,6 +41,26 @@ BEGIN
 	END IF;
 	RETURN @schema@._idem_describe_caller() || CASE WHEN payload IS NULL
 		THEN jsonb_build_object('reason', reason) ELSE jsonb_build_object('reason', reason, 'payload', payload) END;
+END $$;
+
+-- Stores a letter, after marking the record that this transaction has written or locked.
+CREATE OR REPLACE FUNCTION @schema@._idem_dead_letter(
+	c @schema@.idem_consumer, id text, failure jsonb, body bytea DEFAULT NULL, headers jsonb DEFAULT NULL,
+	delivered bytea DEFAULT NULL, retry bool DEFAULT false, is_delivery bool DEFAULT true)
+RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+	kind text := 'position';
+BEGIN
+	IF failure -> 'stream' IS NULL THEN
+		UPDATE @schema@.idem_record
+		SET lease_until = 'infinity', fingerprint = CASE WHEN is_delivery THEN coalesce(delivered, fingerprint) ELSE fingerprint END
+		WHERE consumer_id = c.consumer_id AND message_id = id COLLATE "C"
+		RETURNING CASE WHEN attempt IS NULL THEN 'message' ELSE 'attempt' END INTO kind;
+	END IF;
+	IF @schema@._idem_store_letter(c.consumer_id, id, kind, failure, body, headers, delivered, retry, is_delivery) OR NOT retry THEN
+		PERFORM @schema@._idem_announce(c, id, 'was dead-lettered');
+	END IF;
+	PERFORM @schema@._idem_discard_unsent(c, id);
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_dead(
@@ -21,8 +73,7 @@ DECLARE
 BEGIN
 	IF (@schema@._idem_decide(c, id, NULL::bytea, 'import')).outcome = 'claimed' OR
 	   @schema@._idem_completed_here(@schema@._idem_find(c, id)) THEN
-		PERFORM @schema@._idem_set_aside(@schema@._idem_get_consumer(consumer), id, ''::bytea, ''::bytea, failure);
-		PERFORM @schema@._idem_discard_unsent(c, id);
+		PERFORM @schema@._idem_dead_letter(@schema@._idem_get_consumer(consumer), id, failure);
 		RETURN true;
 	END IF;
 	-- A mismatch keeps the reason and payload, preferably without replacing another payload.
@@ -52,7 +103,7 @@ BEGIN
 	IF NOT @schema@._idem_complete_attempt(c, id, NULL::jsonb, attempt) THEN
 		RETURN false;
 	END IF;
-	PERFORM @schema@._idem_set_aside(c, id, ''::bytea, ''::bytea, failure);
+	PERFORM @schema@._idem_dead_letter(c, id, failure);
 	RETURN true;
 END $$;
 
@@ -68,8 +119,7 @@ DECLARE
 BEGIN
 	IF decision.outcome = 'claimed' OR decision.outcome = 'duplicate' AND
 	   @schema@._idem_position_claimed_here(c, id) THEN
-		PERFORM @schema@._idem_set_aside(@schema@._idem_get_consumer(consumer), id, ''::bytea, ''::bytea, failure);
-		PERFORM @schema@._idem_discard_unsent(c, id);
+		PERFORM @schema@._idem_dead_letter(@schema@._idem_get_consumer(consumer), id, failure);
 		RETURN 'claimed';
 	END IF;
 	RETURN decision.outcome;

@@ -31,7 +31,7 @@ DECLARE
 	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, CASE WHEN NOT dry_run THEN 'idem_forget_many' END);
 	ids text[] COLLATE "C";
 	selection text := $query$
-		SELECT message_id, attempt FROM @schema@.idem_record
+		SELECT message_id, attempt IS NOT NULL OR lease_until IS NOT NULL AS stays FROM @schema@.idem_record
 		WHERE consumer_id = %L AND (%L OR message_id = ANY (%L::text[])) AND (%L OR attempt IS NULL)
 		  AND isfinite(completed_at) AND received_at >= %L AND received_at < %L
 		  AND NOT (written_at = now() AND @schema@._idem_written_here(xmin, written_at))$query$;
@@ -55,12 +55,12 @@ BEGIN
 		WITH chosen AS (%s ORDER BY message_id FOR UPDATE),
 		deleted AS (
 			DELETE FROM @schema@.idem_record r USING chosen
-			WHERE (r.consumer_id, r.message_id) = (%2$L, chosen.message_id) AND chosen.attempt IS NULL),
+			WHERE (r.consumer_id, r.message_id) = (%2$L, chosen.message_id) AND NOT chosen.stays),
 		abandoned AS (
 			UPDATE @schema@.idem_record r
 			SET received_at = clock_timestamp(), completed_at = 'infinity',
 				claim_number = NULL, fingerprint = NULL, detail = NULL
-			FROM chosen WHERE (r.consumer_id, r.message_id) = (%2$L, chosen.message_id) AND chosen.attempt IS NOT NULL)
+			FROM chosen WHERE (r.consumer_id, r.message_id) = (%2$L, chosen.message_id) AND chosen.stays)
 		INSERT INTO @schema@.idem_resolution
 		SELECT clock_timestamp(), %3$L, message_id, 'forget', true, @schema@._idem_caller() FROM chosen$query$,
 		selection, c.consumer_id, consumer);
@@ -99,14 +99,43 @@ BEGIN
 			  AND (seen.consumer_id, seen.message_id, seen.fingerprint, seen.deliveries) =
 				  (q.consumer_id, q.message_id, q.fingerprint, q.deliveries);
 			changed := changed OR FOUND;
+			changed := @schema@._idem_settle_letter(c.consumer_id, id, action) OR changed;
 			-- Closing a mismatch must not also delete the only copy of a message.
 			IF action = 'dismiss' AND NOT changed THEN
-				changed := @schema@._idem_dismiss_unsent(c, id);
+				changed := @schema@._idem_dismiss_listed_unsent(c.consumer_id, id);
 			END IF;
 		ELSE
 			RAISE invalid_parameter_value USING MESSAGE = format('unrecognized action "%s"', action),
 				HINT = 'Use complete, abandon, forget or dismiss.';
 	END CASE;
+	RETURN @schema@._idem_audit(consumer, id, action, changed);
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_settle(message_id anycompatible, consumer text, entry text, action text)
+RETURNS bool LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_settle');
+	id text := @id@;
+	token int := @schema@._idem_check_entry(entry, action);
+	r @schema@.idem_record;
+	changed bool;
+BEGIN
+	IF token IS NULL THEN
+		changed := @schema@._idem_settle(c.consumer_id, id, entry, action);
+		IF changed AND action = 'forget' THEN
+			PERFORM @schema@._idem_forget(c, id);
+		END IF;
+	ELSE
+		LOOP
+			r := @schema@._idem_find(c, id);
+			changed := (r.completed_at IS NULL AND r.attempt = token) IS TRUE;
+			EXIT WHEN CASE WHEN changed THEN @schema@._idem_lock(r) ELSE true END;
+		END LOOP;
+		IF changed THEN
+			changed := CASE action WHEN 'complete' THEN @schema@._idem_complete_attempt(c, id, NULL::jsonb, token)
+								   ELSE @schema@._idem_remove(r) END;
+		END IF;
+	END IF;
 	RETURN @schema@._idem_audit(consumer, id, action, changed);
 END $$;
 
@@ -187,7 +216,7 @@ BEGIN
 	DELETE FROM @schema@.idem_stream WHERE consumer_id = c.consumer_id;
 	UPDATE @schema@.idem_quarantine SET dismissed_at = clock_timestamp()
 	WHERE consumer_id = c.consumer_id AND dismissed_at IS NULL;
-	IF FOUND THEN
+	IF @schema@._idem_dismiss_all_letters(c.consumer_id) OR FOUND THEN
 		RAISE WARNING 'consumer "%" had unsettled dead letters or mismatches', consumer USING
 			HINT = 'Their payloads stay in idem_dead_letters for two retention periods.';
 	END IF;

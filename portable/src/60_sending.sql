@@ -19,28 +19,45 @@ BEGIN
 		CREATE INDEX idem_outbox_age ON @schema@.idem_outbox (consumer_id, stored_at);
 		COMMENT ON TABLE @schema@.idem_outbox IS 'unsent messages; see idem_send()';
 	END IF;
+	-- Version 1.3 added these; see schema/shared.  They are NULL in a new message.
+	IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = '@schema@.idem_outbox'::regclass AND attname = 'retry_until') THEN
+		ALTER TABLE @schema@.idem_outbox ALTER body DROP NOT NULL,
+			ADD stream text COLLATE "C", ADD stream_position bigint, ADD due_at timestamptz, ADD retry_until timestamptz,
+			ADD delay interval, ADD failures int, ADD taken bool, ADD parked bool, ADD error text;
+		CREATE INDEX idem_outbox_new ON @schema@.idem_outbox (consumer_id, stored_at NULLS FIRST) WHERE due_at IS NULL;
+		CREATE INDEX idem_outbox_due ON @schema@.idem_outbox (consumer_id, due_at) WHERE due_at IS NOT NULL;
+		CREATE INDEX idem_outbox_stream ON @schema@.idem_outbox (consumer_id, stream, stream_position, stored_at)
+			WHERE stream IS NOT NULL;
+	END IF;
 END $$;
 
-CREATE OR REPLACE FUNCTION @schema@._idem_check_outgoing(destination text, body bytea, headers jsonb)
+CREATE OR REPLACE FUNCTION @schema@._idem_check_content(what text, body bytea, headers jsonb)
 RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
 	-- The empty path yields an uncompressed copy.
 	header_bytes int := pg_column_size(headers #> ARRAY[]::text[]) - 4;
 BEGIN
-	IF destination IS NULL OR body IS NULL THEN
-		RAISE null_value_not_allowed USING MESSAGE = 'destination and body must not be null';
-	ELSIF octet_length(destination) NOT BETWEEN 1 AND 1024 THEN
-		RAISE invalid_parameter_value USING MESSAGE = 'destination must have 1 to 1024 bytes',
-			HINT = 'Name the queue, topic or address to publish to.';
-	ELSIF octet_length(body) > 16777216 OR header_bytes > 1048576 THEN
-		RAISE program_limit_exceeded USING MESSAGE = 'outgoing message is too large',
+	IF octet_length(body) > 16777216 OR header_bytes > 1048576 THEN
+		RAISE program_limit_exceeded USING MESSAGE = what || ' is too large',
 			DETAIL = format('Its body has %s bytes and its headers %s; 16777216 and 1048576 are allowed.',
-							octet_length(body), coalesce(header_bytes, 0)),
-			HINT = 'Store the content elsewhere and send a reference to it.';
+							coalesce(octet_length(body), 0), coalesce(header_bytes, 0)),
+			HINT = 'Store the content elsewhere and pass a reference to it.';
 	ELSIF jsonb_typeof(headers) <> 'object' THEN
 		RAISE invalid_parameter_value USING MESSAGE = 'headers must be a JSON object',
 			HINT = 'Pass NULL for no headers.';
 	END IF;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_check_outgoing(destination text, body bytea, headers jsonb)
+RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+	IF destination IS NULL THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'destination must not be null';
+	ELSIF octet_length(destination) NOT BETWEEN 1 AND 1024 THEN
+		RAISE invalid_parameter_value USING MESSAGE = 'destination must have 1 to 1024 bytes',
+			HINT = 'Name the queue, topic or address to publish to.';
+	END IF;
+	PERFORM @schema@._idem_check_content('outgoing message', body, headers);
 END $$;
 
 -- The one claim of this transaction that matches; a NULL argument matches any.
@@ -74,28 +91,28 @@ BEGIN
 	consumer_id := c.consumer_id;
 END $$;
 
-CREATE OR REPLACE FUNCTION @schema@.idem_send(
-	destination text, body bytea, headers jsonb DEFAULT NULL,
-	message_id anycompatible DEFAULT NULL::text, consumer text DEFAULT NULL)
-RETURNS uuid LANGUAGE plpgsql @definer@ AS $$
+CREATE OR REPLACE FUNCTION @schema@._idem_send(destination text, body bytea, headers jsonb, wanted text, consumer text)
+RETURNS uuid LANGUAGE plpgsql AS $$
 DECLARE
 	-- The time orders the messages, so it must ascend even if the clock does not.
 	microseconds bigint := greatest(1000000 * extract(epoch FROM greatest(clock_timestamp(), now())),
 									nullif(current_setting('@ledger@_sent', true), '')::bigint + 1);
 	-- Version 7: ascending ids are cheap to index, also for the receiver.
 	new_id uuid := lpad(to_hex(microseconds / 1000), 12, '0') || '7' || substr(gen_random_uuid()::text, 16);
-	wanted text;
 	claim record;
+	part text[];
 BEGIN
 	PERFORM @schema@._idem_check_writable('idem_send');
-	IF message_id IS NOT NULL THEN
-		wanted := @id@;
-	END IF;
 	claim := @schema@._idem_choose_claim(consumer, wanted);
 	PERFORM @schema@._idem_check_outgoing(destination, body, headers);
-	INSERT INTO @schema@.idem_outbox (stored_at, id, consumer_id, message_id, destination, headers, body)
+	-- A claim without a record is a stream position.
+	IF (@schema@._idem_ledger()).positions > 0 THEN
+		part := regexp_match(claim.id COLLATE "C", '^(.+)@([0-9]+)$') WHERE NOT EXISTS (
+			SELECT FROM @schema@.idem_record r WHERE (r.consumer_id, r.message_id) = (claim.consumer_id, claim.id));
+	END IF;
+	INSERT INTO @schema@.idem_outbox (stored_at, id, consumer_id, message_id, destination, headers, body, stream, stream_position)
 	VALUES (to_timestamp(microseconds / 1000000) + microseconds % 1000000 * interval '1 microsecond',
-			new_id, claim.consumer_id, claim.id, destination, headers, body);
+			new_id, claim.consumer_id, claim.id, destination, headers, body, part[1], part[2]::bigint);
 	PERFORM set_config('@ledger@_sent', microseconds::text, true);
 	-- A commit lost after publishing would be repeated with other ids.
 	IF current_setting('synchronous_commit') NOT IN ('on', 'remote_apply') THEN
@@ -104,93 +121,26 @@ BEGIN
 	RETURN new_id;
 END $$;
 
+CREATE OR REPLACE FUNCTION @schema@.idem_send(
+	destination text, body bytea, headers jsonb DEFAULT NULL,
+	message_id anycompatible DEFAULT NULL::text, consumer text DEFAULT NULL)
+RETURNS uuid LANGUAGE plpgsql @definer@ AS $$
+BEGIN
+	RETURN @schema@._idem_send(destination, body, headers, CASE WHEN message_id IS NOT NULL THEN @id@ END, consumer);
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_send_text(
+	destination text, body text, headers jsonb DEFAULT NULL,
+	message_id anycompatible DEFAULT NULL::text, consumer text DEFAULT NULL)
+RETURNS uuid LANGUAGE plpgsql @definer@ AS $$
+BEGIN
+	RETURN @schema@._idem_send(destination, convert_to(body, 'UTF8'), headers, CASE WHEN message_id IS NOT NULL THEN @id@ END, consumer);
+END $$;
+
 CREATE OR REPLACE FUNCTION @schema@._idem_stored_here(row_xmin xid, stored_at timestamptz) RETURNS bool
 LANGUAGE sql RETURN @schema@._idem_written_here(row_xmin, least(stored_at, now()));
 
--- "+ 0" keeps the planner from idem_outbox_age, here and below.
-CREATE OR REPLACE FUNCTION @schema@._idem_unsent(c @schema@.idem_consumer, claim_id text)
-RETURNS SETOF @schema@.idem_outbox LANGUAGE plpgsql AS $$
-BEGIN
-	RETURN QUERY SELECT * FROM @schema@.idem_outbox
-	WHERE message_id = claim_id COLLATE "C" AND consumer_id + 0 = c.consumer_id
-	  AND NOT @schema@._idem_stored_here(xmin, stored_at)
-	ORDER BY stored_at;
-END $$;
-
--- In SQL, because PL/pgSQL refuses an argument and a result column of the same name.
-CREATE OR REPLACE FUNCTION @schema@.idem_unsent(
-	message_id anycompatible, consumer text, OUT id uuid, OUT destination text, OUT body bytea,
-	OUT headers jsonb, OUT message_id text, OUT stored_at timestamptz)
-RETURNS SETOF record ROWS 1 LANGUAGE sql @definer@ AS $$
-	SELECT u.id, u.destination, u.body, u.headers, u.message_id, u.stored_at
-	FROM (SELECT @id@ AS claim_id OFFSET 0) argument,
-		 @schema@._idem_unsent(@schema@._idem_get_consumer(consumer), claim_id) u
-$$;
-
-CREATE OR REPLACE FUNCTION @schema@.idem_unsent_next(
-	consumer text, how_many int DEFAULT 100, older_than interval DEFAULT '1 min',
-	OUT id uuid, OUT destination text, OUT body bytea, OUT headers jsonb,
-	OUT message_id text, OUT stored_at timestamptz)
-RETURNS SETOF record ROWS 100 LANGUAGE plpgsql @definer@ SET enable_sort = off AS $$
-DECLARE
-	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_unsent_next');
-	until timestamptz := clock_timestamp();
-	skipped text[] := '{}';
-	candidate record;
-BEGIN
-	IF how_many IS NULL OR older_than IS NULL THEN
-		RAISE null_value_not_allowed USING MESSAGE = 'how_many and older_than must not be null',
-			HINT = 'Omit them for the defaults.';
-	ELSIF how_many <= 0 OR older_than < '0' THEN
-		RAISE invalid_parameter_value USING
-			MESSAGE = 'how_many must be positive, and older_than must not be negative',
-			HINT = 'Omit them for the defaults.';
-	END IF;
-	until := until - make_interval(secs => extract(epoch FROM least(older_than, '1000 years'))::float8);
-	FOR candidate IN SELECT o.id, o.message_id, o.xmin, o.stored_at FROM @schema@.idem_outbox o
-					 WHERE o.consumer_id = c.consumer_id AND o.stored_at <= until ORDER BY o.stored_at LOOP
-		CONTINUE WHEN candidate.message_id = ANY (skipped) OR
-					  @schema@._idem_stored_here(candidate.xmin, candidate.stored_at);
-		RETURN QUERY SELECT o.id, o.destination, o.body, o.headers, o.message_id, o.stored_at
-		FROM @schema@.idem_outbox o WHERE o.id = candidate.id FOR UPDATE SKIP LOCKED;
-		IF FOUND THEN
-			how_many := how_many - 1;
-			EXIT WHEN how_many = 0;
-		ELSE
-			-- The claim's later messages must not overtake this one.
-			skipped := skipped || candidate.message_id;
-		END IF;
-	END LOOP;
-END $$;
-
-CREATE OR REPLACE FUNCTION @schema@.idem_sent(ids uuid[])
-RETURNS int LANGUAGE plpgsql @definer@ AS $$
-DECLARE
-	sent uuid;
-	sender int;
-	allowed int;
-	deleted int := 0;
-BEGIN
-	PERFORM @schema@._idem_check_writable('idem_sent');
-	IF array_ndims(ids) > 1 THEN
-		RAISE array_subscript_error USING MESSAGE = 'ids must have one dimension';
-	ELSIF ids IS NULL OR array_position(ids, NULL) IS NOT NULL THEN
-		RAISE null_value_not_allowed USING MESSAGE = 'ids must not be null or contain nulls',
-			HINT = 'Pass an empty array for no messages.';
-	END IF;
-	-- Key order keeps overlapping calls from deadlocking.
-	FOR sent IN SELECT unnest(ids) ORDER BY 1 LOOP
-		DELETE FROM @schema@.idem_outbox WHERE id = sent RETURNING consumer_id INTO sender;
-		CONTINUE WHEN NOT FOUND;
-		IF sender IS DISTINCT FROM allowed THEN
-			PERFORM @schema@._idem_get_consumer(name) FROM @schema@.idem_consumer WHERE consumer_id = sender;
-			allowed := sender;
-		END IF;
-		deleted := deleted + 1;
-	END LOOP;
-	RETURN deleted;
-END $$;
-
+-- "+ 0" keeps the planner from idem_outbox_age.
 -- Deletes what this transaction stored under a claim.  Messages from an earlier
 -- claim of the same key stay: their work has committed.
 CREATE OR REPLACE FUNCTION @schema@._idem_discard_unsent(c @schema@.idem_consumer, claim_id text)
@@ -201,16 +151,4 @@ BEGIN
 		WHERE message_id = claim_id COLLATE "C" AND consumer_id + 0 = c.consumer_id
 		  AND @schema@._idem_stored_here(xmin, stored_at);
 	END IF;
-END $$;
-
--- Deletes what idem_attention lists under a claim; false if nothing.
-CREATE OR REPLACE FUNCTION @schema@._idem_dismiss_unsent(c @schema@.idem_consumer, claim_id text)
-RETURNS bool LANGUAGE plpgsql AS $$
-DECLARE
-	attention_after interval := (@schema@._idem_settings()).attention_after;
-BEGIN
-	DELETE FROM @schema@.idem_outbox
-	WHERE message_id = claim_id COLLATE "C" AND consumer_id + 0 = c.consumer_id
-	  AND clock_timestamp() - stored_at >= attention_after;
-	RETURN FOUND;
 END $$;

@@ -40,7 +40,7 @@ idem_check_attempt(const int32 *attempt, const IdemRecord *record)
 			 : errdetail("Message \"%s\" of consumer \"%s\" is at attempt %d.",
 						 message_id, consumer,
 						 DatumGetInt32(record->values[IDEM_ATTEMPT])),
-			 errhint("Do not go on with the message; somebody else has taken it over.")));
+			 errhint("Stop working on the message; another process has taken it over.")));
 }
 
 /*

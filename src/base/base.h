@@ -84,6 +84,8 @@ typedef enum IdemRelation
 	IDEM_BLOCK_KEY,
 	IDEM_FILTER_TABLE,
 	IDEM_FILTER_KEY,
+	IDEM_LETTER_TABLE,			/* these two are missing before 1.3 */
+	IDEM_LETTER_KEY,
 	IDEM_FIRST_RECORDS,
 	IDEM_RELATIONS = IDEM_FIRST_RECORDS + 3 * IDEM_RECORD_TABLES
 } IdemRelation;
@@ -156,6 +158,7 @@ extern void idem_catalog_init(void);
 extern void idem_call_on_change(IdemRelation relation, void (*function) (void));
 extern Oid	idem_relation(IdemRelation relation);
 extern bool idem_has_history(void);
+extern bool idem_has_letters(void);
 extern const char *idem_relation_name(IdemRelation relation);
 extern bool idem_lock(IdemRelation table, LOCKMODE lockmode, bool wait);
 extern void idem_unlock(IdemRelation table, LOCKMODE lockmode);

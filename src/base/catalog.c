@@ -67,6 +67,8 @@ static const char *const relation_names[IDEM_RELATIONS] = {
 	[IDEM_BLOCK_KEY] = "idem_history_block_pkey",
 	[IDEM_FILTER_TABLE] = "idem_history_filter",
 	[IDEM_FILTER_KEY] = "idem_history_filter_pkey",
+	[IDEM_LETTER_TABLE] = "idem_letter",
+	[IDEM_LETTER_KEY] = "idem_letter_pkey",
 	[IDEM_FIRST_RECORDS] = RECORD_TABLE("idem_generation_1"),
 	RECORD_TABLE("idem_generation_2"),
 	RECORD_TABLE("idem_generation_3"),
@@ -229,8 +231,10 @@ relation_named(Oid schema, IdemRelation relation)
 		!OidIsValid(catalog.outcomes[IDEM_OUT_OF_ORDER]))
 		return InvalidOid;
 
-	/* Nor, before 1.2, one of these. */
-	if (relation == IDEM_OUTBOX_TABLE
+	/* Nor, before 1.2 or 1.3, one of these. */
+	if (relation == IDEM_LETTER_KEY && !OidIsValid(catalog.relations[IDEM_LETTER_TABLE]))
+		return InvalidOid;
+	if (relation == IDEM_OUTBOX_TABLE || relation == IDEM_LETTER_TABLE
 		? !OidIsValid(getExtensionOfObject(RelationRelationId, relid))
 		: ((relation > IDEM_OUTBOX_TABLE && relation < IDEM_FIRST_RECORDS) ||
 		   relation >= IDEM_RECORDS(IDEM_RECENT)) &&
@@ -354,6 +358,13 @@ bool
 idem_has_history(void)
 {
 	return OidIsValid(idem_relation(IDEM_SEGMENT_TABLE));
+}
+
+/* False until they have been updated to version 1.3. */
+bool
+idem_has_letters(void)
+{
+	return OidIsValid(idem_relation(IDEM_LETTER_TABLE));
 }
 
 const char *

@@ -35,28 +35,41 @@ struct IndexDefinition
 	const char *name;
 	enum IndexKind kind;
 	const char *clause;
+	const char *came_with;		/* a table of the same version; may be NULL */
 };
 
 #define PRIMARY_KEY(table, columns) \
-	{table, table "_pkey", CONSTRAINT_INDEX, "PRIMARY KEY (" columns ")"}
+	{table, table "_pkey", CONSTRAINT_INDEX, "PRIMARY KEY (" columns ")", NULL}
 
 #define RECORD_INDEXES(table) \
 	PRIMARY_KEY(table, "consumer_id, message_id"), \
 	{table, table "_unfinished", REQUIRED_INDEX, \
-	 "(consumer_id, received_at) WHERE completed_at IS NULL"}
+	 "(consumer_id, received_at) WHERE completed_at IS NULL", NULL}
 
 static const struct IndexDefinition definitions[] = {
 	PRIMARY_KEY("idem_consumer", "consumer_id"),
-	{"idem_consumer", "idem_consumer_name_key", CONSTRAINT_INDEX, "UNIQUE (name)"},
+	{"idem_consumer", "idem_consumer_name_key", CONSTRAINT_INDEX, "UNIQUE (name)", NULL},
 	PRIMARY_KEY("idem_ring", "only_row"),
 	PRIMARY_KEY("idem_quarantine", "consumer_id, message_id, fingerprint"),
 	PRIMARY_KEY("idem_stream", "consumer_id, stream"),
 	PRIMARY_KEY("idem_outbox", "id"),
-	{"idem_outbox", "idem_outbox_claim", REQUIRED_INDEX, "(message_id, consumer_id, stored_at)"},
-	{"idem_outbox", "idem_outbox_age", REQUIRED_INDEX, "(consumer_id, stored_at)"},
-	{"idem_manifest", "idem_manifest_id", OPTIONAL_INDEX, "(relation COLLATE \"C\", consumer_id)"},
+	{"idem_outbox", "idem_outbox_claim", REQUIRED_INDEX, "(message_id, consumer_id, stored_at)", NULL},
+	{"idem_outbox", "idem_outbox_age", REQUIRED_INDEX, "(consumer_id, stored_at)", NULL},
+	{"idem_manifest", "idem_manifest_id", OPTIONAL_INDEX,
+	"(relation COLLATE \"C\", consumer_id)", "idem_outbox"},
 	{"idem_manifest", "idem_manifest_name", OPTIONAL_INDEX,
-	"(relation COLLATE \"C\", name COLLATE \"C\")"},
+	"(relation COLLATE \"C\", name COLLATE \"C\")", "idem_outbox"},
+	PRIMARY_KEY("idem_letter", "consumer_id, message_id, superseded"),
+	{"idem_letter", "idem_letter_due", OPTIONAL_INDEX,
+	"(consumer_id, due_at) WHERE due_at IS NOT NULL AND settled_at IS NULL", NULL},
+	{"idem_quarantine", "idem_quarantine_letters", OPTIONAL_INDEX,
+	"(consumer_id, last_at) WHERE fingerprint = ''", "idem_letter"},
+	{"idem_outbox", "idem_outbox_new", OPTIONAL_INDEX,
+	"(consumer_id, stored_at NULLS FIRST) WHERE due_at IS NULL", "idem_letter"},
+	{"idem_outbox", "idem_outbox_due", OPTIONAL_INDEX,
+	"(consumer_id, due_at) WHERE due_at IS NOT NULL", "idem_letter"},
+	{"idem_outbox", "idem_outbox_stream", OPTIONAL_INDEX,
+	"(consumer_id, stream, stream_position, stored_at) WHERE stream IS NOT NULL", "idem_letter"},
 	RECORD_INDEXES("idem_generation_1"),
 	RECORD_INDEXES("idem_generation_2"),
 	RECORD_INDEXES("idem_generation_3"),
@@ -224,9 +237,6 @@ idem_index_rows(PG_FUNCTION_ARGS)
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 	Oid			schema = get_func_namespace(fcinfo->flinfo->fn_oid);
 
-	/* The optional indexes came with this table, in version 1.2. */
-	bool		updated = is_member(get_relname_relid("idem_outbox", schema));
-
 	InitMaterializedSRF(fcinfo, 0);
 	for (size_t i = 0; i < lengthof(definitions); i++)
 	{
@@ -244,7 +254,8 @@ idem_index_rows(PG_FUNCTION_ARGS)
 
 		if (rsinfo->setDesc->natts != lengthof(values))
 			elog(ERROR, "incorrect number of output arguments");
-		if (is_member(table) && (updated || index->kind != OPTIONAL_INDEX))
+		if (is_member(table) &&
+			(index->came_with == NULL || is_member(get_relname_relid(index->came_with, schema))))
 			tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, isnull);
 	}
 	return (Datum) 0;

@@ -19,18 +19,17 @@
 #include "utils/inval.h"
 
 /* Whether both fingerprints are known and differ. */
-static bool
-content_differs(const IdemClaim *claim, const IdemRecord *record)
+bool
+idem_content_differs(const bytea *fingerprint, const IdemRecord *record)
 {
 	bytea	   *known;
 
-	if (claim->fingerprint == NULL || record->isnull[IDEM_FINGERPRINT])
+	if (fingerprint == NULL || record->isnull[IDEM_FINGERPRINT])
 		return false;
 
 	known = DatumGetByteaPP(record->values[IDEM_FINGERPRINT]);
-	return VARSIZE_ANY_EXHDR(known) != VARSIZE_ANY_EXHDR(claim->fingerprint) ||
-		memcmp(VARDATA_ANY(known), VARDATA_ANY(claim->fingerprint),
-			   VARSIZE_ANY_EXHDR(known)) != 0;
+	return VARSIZE_ANY_EXHDR(known) != VARSIZE_ANY_EXHDR(fingerprint) ||
+		memcmp(VARDATA_ANY(known), VARDATA_ANY(fingerprint), VARSIZE_ANY_EXHDR(known)) != 0;
 }
 
 /* The outcome for a message that has a record. */
@@ -40,7 +39,7 @@ outcome_of_record(const IdemClaim *claim, const IdemRecord *record)
 	/* Whatever it is, it is newer than an imported one. */
 	if (claim->imported)
 		return IDEM_DUPLICATE;
-	if (content_differs(claim, record))
+	if (idem_content_differs(claim->fingerprint, record))
 	{
 		/* An error would roll back what is kept of it. */
 		if (!claim->strict)
@@ -176,6 +175,7 @@ static bool
 store_claim(IdemClaim *claim, IdemLookup *lookup, IdemRecord *left)
 {
 	IdemRecord	record;
+	bool		has_letter = left != NULL && IDEM_IS_DEAD_LETTER(left);
 
 	claim->attempt = left != NULL && !left->isnull[IDEM_ATTEMPT]
 		? DatumGetInt32(left->values[IDEM_ATTEMPT]) + 1 : claim->two_phase;
@@ -187,9 +187,36 @@ store_claim(IdemClaim *claim, IdemLookup *lookup, IdemRecord *left)
 		return false;
 	IDEM_AT_POINT("insert");
 
+	/* The record is locked, so replacing it cannot fail afterwards. */
+	if (unlikely(has_letter))
+	{
+		/* An older snapshot would not find the letter. */
+		if (IsolationUsesXactSnapshot())
+			idem_require_visible(left->xmin);
+		idem_letter_close(claim);
+	}
+
 	make_record(claim, claim->attempt, &record);
 	return left != NULL ? idem_record_replace(left, &record, lookup)
 		: idem_record_insert(&record, lookup);
+}
+
+/*
+ * Whether a record, which may be NULL, is that of an open letter.
+ *
+ * Error: 0A000 for a two-phase attempt, whose side effect might be repeated.
+ */
+static bool
+is_retriable(const IdemRecord *record)
+{
+	if (record == NULL || !IDEM_IS_DEAD_LETTER(record))
+		return false;
+	if (!record->isnull[IDEM_ATTEMPT])
+		ereport(ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("cannot replay a two-phase attempt"),
+				 errhint("If its side effect certainly did not happen, use 'forget' and publish the message again.")));
+	return true;
 }
 
 /* One round of lookup and insert; false if it has to be repeated. */
@@ -209,7 +236,15 @@ try_claim(IdemClaim *claim, IdemLookup *lookup, IdemOutcome *outcome)
 	if (probe == IDEM_FOUND)
 		idem_record_check_serializable(&record);
 
-	if (probe == IDEM_FOUND && !IDEM_IS_ABANDONED(&record) && !IDEM_IS_PLACEHOLDER(&record))
+	if (unlikely(claim->retry))
+	{
+		if (!is_retriable(probe == IDEM_FOUND ? &record : NULL))
+		{
+			*outcome = IDEM_DUPLICATE;
+			return true;
+		}
+	}
+	else if (probe == IDEM_FOUND && !IDEM_IS_ABANDONED(&record) && !IDEM_IS_PLACEHOLDER(&record))
 	{
 		idem_lookup_end(lookup);
 		if (!record.isnull[IDEM_COMPLETED_AT] &&
@@ -299,8 +334,8 @@ idem_check_fingerprint(bytea *fingerprint)
 }
 
 /* The argument as a fingerprint; NULL if not given. */
-static bytea *
-fingerprint_arg(FunctionCallInfo fcinfo, int argno)
+bytea *
+idem_fingerprint_arg(FunctionCallInfo fcinfo, int argno)
 {
 	return PG_ARGISNULL(argno)
 		? NULL : idem_check_fingerprint(PG_GETARG_BYTEA_PP(argno));
@@ -315,7 +350,7 @@ idem_call_claim(IdemClaim *claim, const char *function, FunctionCallInfo fcinfo)
 	idem_watch_cursor(fcinfo);
 	idem_call_start(&claim->call, function, fcinfo, 0, 1, true);
 	claim->key.message_id = claim->call.message_id;
-	claim->fingerprint = fingerprint_arg(fcinfo, 2);
+	claim->fingerprint = idem_fingerprint_arg(fcinfo, 2);
 	idem_patience_arg(fcinfo, 3, &claim->patience);
 	outcome = idem_claim_message(claim);
 	idem_call_end(&claim->call);

@@ -40,6 +40,7 @@ typedef struct IdemClaim
 	IdemPatience patience;
 	bytea	   *fingerprint;	/* NULL: unknown */
 	bool		strict;			/* what is not claimed will raise */
+	bool		retry;			/* only if the message has an open dead letter */
 	bool		two_phase;
 	int32		attempt;		/* set upon a claim: its number; 0: none */
 	const Interval *lease;		/* of a two-phase attempt; NULL: unsaid */
@@ -48,6 +49,7 @@ typedef struct IdemClaim
 } IdemClaim;
 
 /* target.c */
+extern int32 idem_call_consumer_id(const IdemCall *call);
 extern bool idem_call_find_row(IdemCall *call, IdemConsumer *consumer, IdemRecord *record);
 extern bool idem_call_find(IdemCall *call, IdemConsumer *consumer, IdemRecord *record);
 extern void idem_call_find_to_change(IdemCall *call, IdemConsumer *consumer,
@@ -58,10 +60,9 @@ extern bool idem_completed_here(const IdemKey *key);
 extern void idem_quarantine(const IdemCall *call, const IdemKey *key,
 							Datum known_fingerprint, Datum fingerprint,
 							const IdemPatience *patience);
-extern void idem_quarantine_dead(const IdemCall *call, const IdemKey *key,
-								 IdemClaimKind kind, text *reason, Jsonb *payload);
-extern bool idem_quarantine_explain(const IdemKey *key, text *reason,
-									Jsonb *payload);
+extern void idem_announce(const IdemCall *call);
+extern void idem_quarantine_dead(const IdemKey *key, Datum failure);
+extern bool idem_quarantine_explain(const IdemKey *key, Datum failure);
 extern bool idem_quarantine_dismiss(const IdemKey *key, bool forgotten);
 
 /* cursor.c */
@@ -75,7 +76,13 @@ extern void idem_commit_synchronously(void);
 /* renew.c */
 extern bool idem_renew(const IdemClaim *claim, IdemRecord *record);
 
+/* returned.c */
+extern void idem_letter_close(IdemClaim *claim);
+extern bool idem_letter_reopen(const IdemKey *key);
+
 /* claim.c */
+extern bool idem_content_differs(const bytea *fingerprint, const IdemRecord *record);
+extern bytea *idem_fingerprint_arg(FunctionCallInfo fcinfo, int argno);
 extern TimestampTz idem_lease_end(const Interval *lease,
 								  const IdemConsumer *consumer,
 								  TimestampTz now);

@@ -33,7 +33,7 @@ received_at_arg(FunctionCallInfo fcinfo, int argno)
 		ereport(ERROR,
 				(errcode(ERRCODE_DATETIME_VALUE_OUT_OF_RANGE),
 				 errmsg("received_at must be finite"),
-				 errhint("Pass NULL if nobody knows; the record is kept for the retention from now on then.")));
+				 errhint("Pass NULL if the time is unknown.")));
 	return Min(received_at, now);
 }
 

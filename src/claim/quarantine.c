@@ -1,11 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * quarantine.c
- *	  Different content under a known id, and messages that were given up:
- *	  kept, counted, logged, notified.
+ *	  Mismatches: other content under a known id, counted, logged and notified.
  *
- * One row a key and content; a redelivery counts up.  A fingerprint without a
- * byte, which no content has, says that the message was given up.
+ * One row a key and content; a redelivery counts up.  Until the SQL objects are
+ * updated to version 1.3, dead letters are kept here too, with an empty
+ * fingerprint.
  *
  * Nothing here makes a bounded claim wait: if another open transaction holds
  * the row, its own delivery stands for both.
@@ -56,14 +56,16 @@ scan_keys(Relation table, ScanKey keys, const IdemKey *key)
 		ScanKeyInit(&keys[1], 2, BTEqualStrategyNumber, F_TEXTEQ, id);
 }
 
-static void
-notify(const char *message_id, const char *consumer)
+/* Notify listeners of a new entry in idem_attention. */
+void
+idem_announce(const IdemCall *call)
 {
+	const char *message_id = idem_message_id_text(call->message_id);
 	StringInfoData payload;
 
 	initStringInfo(&payload);
 	appendStringInfoString(&payload, "{\"consumer\": ");
-	escape_json(&payload, consumer);
+	escape_json(&payload, call->consumer_name);
 	if (payload.len + 6 * strlen(message_id) + 32 <= MAX_PAYLOAD)
 	{
 		appendStringInfoString(&payload, ", \"message_id\": ");
@@ -138,7 +140,7 @@ count_delivery(Relation table, HeapTuple tuple, Datum delivered_to, bool wait)
 
 /* Keep a delivery, or count it if there was one like it. */
 static void
-keep(const IdemCall *call, const IdemKey *key, Datum known_fingerprint,
+keep(const IdemKey *key, Datum known_fingerprint,
 	 Datum fingerprint, Datum delivered_to, const IdemPatience *patience)
 {
 	Relation	table = idem_table_open(IDEM_QUARANTINE_TABLE, RowExclusiveLock);
@@ -187,8 +189,6 @@ keep(const IdemCall *call, const IdemKey *key, Datum known_fingerprint,
 		}
 	}
 	table_close(table, NoLock);
-
-	notify(idem_message_id_text(key->message_id), call->consumer_name);
 }
 
 /*
@@ -199,8 +199,8 @@ idem_quarantine(const IdemCall *call, const IdemKey *key,
 				Datum known_fingerprint, Datum fingerprint,
 				const IdemPatience *patience)
 {
-	keep(call, key, known_fingerprint, fingerprint, idem_describe_caller(),
-		 patience);
+	keep(key, known_fingerprint, fingerprint, idem_describe_caller(), patience);
+	idem_announce(call);
 	ereport(LOG,
 			(errmsg("message \"%s\" was delivered to consumer \"%s\" with other content than before",
 					idem_message_id_text(key->message_id),
@@ -208,44 +208,14 @@ idem_quarantine(const IdemCall *call, const IdemKey *key,
 			 errhint("See idem_attention.")));
 }
 
-/* The caller, and why it dead-letters a message, as jsonb.  payload may be NULL. */
-static Datum
-describe_dead_letter(IdemClaimKind kind, text *reason, Jsonb *payload)
-{
-	StringInfoData why;
-
-	initStringInfo(&why);
-	appendStringInfoString(&why, "{\"reason\": ");
-	escape_json(&why, text_to_cstring(reason));
-	if (kind == IDEM_KIND_POSITION)
-		appendStringInfoString(&why, ", \"stream\": true");
-	if (payload != NULL)
-	{
-		appendStringInfoString(&why, ", \"payload\": ");
-		(void) JsonbToCString(&why, &payload->root, VARSIZE(payload));
-	}
-	appendStringInfoChar(&why, '}');
-	return DirectFunctionCall2(jsonb_concat, idem_describe_caller(),
-							   DirectFunctionCall1(jsonb_in,
-												   CStringGetDatum(why.data)));
-}
-
-/* Record that a message was given up. */
+/* Store a dead letter as the versions before 1.3 did. */
 void
-idem_quarantine_dead(const IdemCall *call, const IdemKey *key,
-					 IdemClaimKind kind, text *reason, Jsonb *payload)
+idem_quarantine_dead(const IdemKey *key, Datum failure)
 {
 	const IdemPatience patient = {.bounded = false};
 	Datum		none = PointerGetDatum(cstring_to_text(""));
 
-	keep(call, key, none, none, describe_dead_letter(kind, reason, payload),
-		 &patient);
-	ereport(LOG,
-			(errmsg("message \"%s\" of consumer \"%s\" was given up",
-					idem_message_id_text(key->message_id),
-					call->consumer_name),
-			 errdetail("%s", text_to_cstring(reason)),
-			 errhint("See idem_attention.")));
+	keep(key, none, none, failure, &patient);
 }
 
 /* 2 if an entry has the payload already, 1 if it has none, 0 for another. */
@@ -298,8 +268,9 @@ find_mismatch(Relation table, const IdemKey *key, Jsonb *payload)
 
 /* Store a reason and payload with a message's open mismatch; false without one. */
 bool
-idem_quarantine_explain(const IdemKey *key, text *reason, Jsonb *payload)
+idem_quarantine_explain(const IdemKey *key, Datum failure)
 {
+	Jsonb	   *payload = (Jsonb *) DatumGetPointer(payload_of(failure));
 	Relation	table = idem_table_open(IDEM_QUARANTINE_TABLE, RowExclusiveLock);
 	HeapTuple	tuple;
 
@@ -309,7 +280,7 @@ idem_quarantine_explain(const IdemKey *key, text *reason, Jsonb *payload)
 		bool		isnull[QUARANTINE_COLUMNS];
 
 		idem_row_read(table, tuple, QUARANTINE_COLUMNS, values, isnull);
-		add_details(values, isnull, describe_dead_letter(IDEM_KIND_MESSAGE, reason, payload));
+		add_details(values, isnull, failure);
 		if (idem_update_row(table, &tuple->t_self, QUARANTINE_COLUMNS, values,
 							isnull, true) == TM_Ok)
 			break;

@@ -111,7 +111,7 @@ idem_require_claimed(const IdemClaim *claim, IdemOutcome outcome,
 					(errcode(IDEM_ERRCODE_NEEDS_RECONCILIATION),
 					 errmsg("message was left half-done"),
 					 about(claim),
-					 errhint("Ask the external system, then use idem_takeover().")));
+					 errhint("Call idem_takeover() first, then ask the external system whether the side effect happened.")));
 			break;
 		case IDEM_MISMATCH:
 			ereport(ERROR,

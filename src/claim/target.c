@@ -6,9 +6,19 @@
  *-------------------------------------------------------------------------
  */
 #include "claim/claim.h"
+#include "base/tally.h"
 
 #include "access/xact.h"
 #include "miscadmin.h"
+
+/* The number of the call's consumer, or IDEM_NO_CONSUMER.  Error: 42501. */
+int32
+idem_call_consumer_id(const IdemCall *call)
+{
+	IdemConsumer consumer;
+
+	return idem_consumer_find(call->consumer_name, &consumer) ? consumer.id : IDEM_NO_CONSUMER;
+}
 
 /*
  * The row that a call is about, be it a record or only an abandoned attempt's

@@ -22,6 +22,7 @@ const IdemFiledTable idem_filed_tables[] = {
 	{IDEM_RECORDS(IDEM_RECENT), IDEM_RECORDS_KEY(IDEM_RECENT)},
 	{IDEM_STREAM_TABLE, IDEM_STREAM_KEY},
 	{IDEM_QUARANTINE_TABLE, IDEM_QUARANTINE_KEY},
+	{IDEM_LETTER_TABLE, IDEM_LETTER_KEY},
 	{IDEM_OUTBOX_TABLE, IDEM_OUTBOX_AGE_INDEX}
 };
 const int	idem_filed_table_count = lengthof(idem_filed_tables);

@@ -369,7 +369,8 @@ release_claim(HeldClaim *claim, const char *consumer)
 	idem_tally_add(consumer_id, IDEM_COUNT_CLAIMED, -1);
 	idem_tally_add(consumer_id, IDEM_COUNT_ROLLED_BACK, 1);
 	idem_outbox_discard(&claim->key);
-	if (!idem_record_give_up(&claim->record))
+	if (!(idem_letter_reopen(&claim->key) ? idem_mark_record(&claim->record, true)
+		  : idem_forget_record(&claim->record)))
 		elog(ERROR, "could not remove a record that this transaction inserted");
 }
 

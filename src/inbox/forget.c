@@ -18,7 +18,7 @@ idem_call_forget(IdemCall *call)
 	{
 		if (!idem_call_find(call, &consumer, &record))
 			return false;
-	} while (!idem_record_give_up(&record));
+	} while (!idem_forget_record(&record));
 
 	return true;
 }
@@ -63,7 +63,7 @@ idem_forget_if(IdemCall *call, IdemRecord *record,
 		if (!is_meant(record, arg))
 			break;
 		idem_record_check_serializable(record);
-		forgotten = idem_record_give_up(record);
+		forgotten = idem_forget_record(record);
 	} while (!forgotten && idem_record_find(&key, record));
 
 	if (forgotten)

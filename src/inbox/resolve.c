@@ -1,28 +1,30 @@
 /*-------------------------------------------------------------------------
  *
  * resolve.c
- *	  idem_resolve(): a person's decision about a message, and its record.
+ *	  idem_resolve(): an operator's decision about all that is listed for a message.
  *
  *-------------------------------------------------------------------------
  */
 #include "inbox/inbox.h"
-
-#include "utils/builtins.h"
+#include "base/tally.h"
+#include "table/shared.h"
 
 static bool
 dismiss(IdemCall *call, bool forgotten)
 {
-	IdemConsumer consumer;
-	IdemKey		key;
+	IdemKey		key = {idem_call_consumer_id(call), call->message_id};
+	bool		dismissed;
 
-	key.message_id = call->message_id;
-	if (!idem_consumer_find(call->consumer_name, &consumer))
+	if (key.consumer_id == IDEM_NO_CONSUMER)
 		return false;
-	key.consumer_id = consumer.id;
+
+	dismissed = idem_quarantine_dismiss(&key, forgotten);
+	if (idem_has_letters())
+		dismissed |= idem_shared_bool("_idem_settle_letter",
+									  IDEM_ARGS(IDEM_KEY_ARGS(&key), IDEM_TEXT_ARG(forgotten ? "forget" : "dismiss")));
 
 	/* Closing a mismatch must not also delete the only copy of a message. */
-	return idem_quarantine_dismiss(&key, forgotten) ||
-		(!forgotten && idem_outbox_dismiss(&key));
+	return dismissed || (!forgotten && idem_outbox_dismiss(&key));
 }
 
 /*

@@ -15,6 +15,7 @@
  *-------------------------------------------------------------------------
  */
 #include "inbox/inbox.h"
+#include "table/shared.h"
 #include "watch/watch.h"
 
 #include "executor/spi.h"
@@ -105,9 +106,12 @@ idem_unregister(PG_FUNCTION_ARGS)
 	else
 	{
 		IdemKey		all = {.consumer_id = consumer.id};
+		bool		unsettled = idem_quarantine_dismiss(&all, false);
 
 		/* Nobody could settle them afterwards, so they would stay forever. */
-		if (idem_quarantine_dismiss(&all, false))
+		if (idem_has_letters())
+			unsettled |= idem_shared_bool("_idem_dismiss_all_letters", IDEM_ARGS(IDEM_INT_ARG(consumer.id)));
+		if (unsettled)
 			ereport(WARNING,
 					(errcode(ERRCODE_WARNING),
 					 errmsg("consumer \"%s\" had unsettled dead letters or mismatches", name),

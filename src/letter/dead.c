@@ -11,42 +11,14 @@
  */
 #include "letter/letter.h"
 #include "attempt/attempt.h"
-#include "outbox/outbox.h"
-#include "watch/watch.h"
-
-/* Why a message is dead-lettered.  Error: 22004 if null. */
-text *
-idem_reason_arg(FunctionCallInfo fcinfo, int argno)
-{
-	if (PG_ARGISNULL(argno))
-		ereport(ERROR,
-				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
-				 errmsg("reason must not be null"),
-				 errhint("Pass what a person needs to know, such as the last error's message.")));
-	return PG_GETARG_TEXT_PP(argno);
-}
-
-/* List a message in idem_attention instead of idem_failing. */
-void
-idem_dead_letter(const IdemClaim *claim, IdemClaimKind kind, text *reason,
-				 Jsonb *payload)
-{
-	idem_quarantine_dead(&claim->call, &claim->key, kind, reason, payload);
-	idem_outbox_discard(&claim->key);
-
-	/* If this rolls back, its failures are counted anew. */
-	idem_failing_claim_ended(idem_relation(IDEM_CONSUMER_TABLE),
-							 claim->call.consumer_name,
-							 claim->key.message_id, true);
-}
 
 /* The caller will acknowledge the message, so do not drop its payload silently. */
 static void
-keep_with_mismatch(IdemClaim *claim, text *reason, Jsonb *payload)
+keep_with_mismatch(IdemClaim *claim, const IdemFailure *failure)
 {
 	IdemRecord	record;
 
-	if (!idem_quarantine_explain(&claim->key, reason, payload) &&
+	if (!idem_quarantine_explain(&claim->key, idem_describe_failure(failure)) &&
 		idem_record_find(&claim->key, &record) &&
 		record.isnull[IDEM_COMPLETED_AT])
 		ereport(WARNING,
@@ -56,6 +28,17 @@ keep_with_mismatch(IdemClaim *claim, text *reason, Jsonb *payload)
 						claim->call.consumer_name),
 				 errdetail("It has an unfinished attempt."),
 				 errhint("Use idem_dead_attempt().")));
+}
+
+/* Whether this transaction completed the message, and did not just renew its record. */
+static bool
+is_own(const IdemKey *key)
+{
+	IdemRecord	record;
+
+	return idem_completed_here(key) && idem_record_find(key, &record) &&
+		DatumGetTimestampTz(record.values[IDEM_RECEIVED_AT]) <=
+		DatumGetTimestampTz(record.values[IDEM_COMPLETED_AT]);
 }
 
 /*
@@ -72,21 +55,19 @@ idem_dead(PG_FUNCTION_ARGS)
 {
 	/* As an import: a record, but no claim whose work must follow. */
 	IdemClaim	claim = {.imported = true};
-	Jsonb	   *payload = PG_ARGISNULL(3) ? NULL : PG_GETARG_JSONB_P(3);
-	text	   *reason;
+	IdemFailure failure = {.payload = PG_ARGISNULL(3) ? NULL : PG_GETARG_JSONB_P(3)};
 	bool		given_up;
 
 	idem_call_start(&claim.call, "idem_dead()", fcinfo, 0, 1, true);
-	reason = idem_reason_arg(fcinfo, 2);
+	failure.reason = idem_reason_arg(fcinfo, 2);
 
 	claim.key.message_id = claim.call.message_id;
 	claim.received_at = GetCurrentTimestamp();
-	given_up = idem_claim_message(&claim) == IDEM_CLAIMED ||
-		idem_completed_here(&claim.key);
+	given_up = idem_claim_message(&claim) == IDEM_CLAIMED || is_own(&claim.key);
 	if (given_up)
-		idem_dead_letter(&claim, IDEM_KIND_MESSAGE, reason, payload);
+		idem_dead_record(&claim, &failure, false);
 	else
-		keep_with_mismatch(&claim, reason, payload);
+		keep_with_mismatch(&claim, &failure);
 	idem_call_end(&claim.call);
 
 	PG_RETURN_BOOL(given_up);
@@ -108,18 +89,20 @@ idem_dead_attempt(PG_FUNCTION_ARGS)
 {
 	IdemClaim	claim = {0};
 	int32		attempt = PG_GETARG_INT32(2);
-	text	   *reason;
+	IdemFailure failure = {
+		.kind = IDEM_KIND_TWO_PHASE,
+		.payload = PG_ARGISNULL(4) ? NULL : PG_GETARG_JSONB_P(4)
+	};
 	bool		given_up;
 
 	idem_call_start(&claim.call, "idem_dead_attempt()", fcinfo, 0, 1, true);
-	reason = idem_reason_arg(fcinfo, 3);
+	failure.reason = idem_reason_arg(fcinfo, 3);
 	given_up = idem_call_complete(&claim.call, NULL, PG_ARGISNULL(2) ? NULL : &attempt);
 	if (given_up && idem_consumer_find(claim.call.consumer_name, &claim.consumer))
 	{
 		claim.key.consumer_id = claim.consumer.id;
 		claim.key.message_id = claim.call.message_id;
-		idem_dead_letter(&claim, IDEM_KIND_TWO_PHASE, reason,
-						 PG_ARGISNULL(4) ? NULL : PG_GETARG_JSONB_P(4));
+		idem_dead_record(&claim, &failure, false);
 	}
 	idem_call_end(&claim.call);
 

@@ -3,6 +3,10 @@
  * letter.h
  *	  Dead letters.
  *
+ * The record of an open letter is marked (IDEM_IS_DEAD_LETTER) and stays.  The
+ * letter itself is a row that the functions of schema/shared maintain.  Lock the
+ * record first.
+ *
  *-------------------------------------------------------------------------
  */
 #ifndef IDEM_LETTER_H
@@ -10,9 +14,28 @@
 
 #include "claim/claim.h"
 
-/* dead.c */
+/* Why and how a message failed.  All pointers but the reason may be NULL. */
+typedef struct IdemFailure
+{
+	IdemClaimKind kind;
+	text	   *reason;
+	Jsonb	   *payload;
+	bytea	   *body;
+	Jsonb	   *headers;
+	bytea	   *fingerprint;
+	bool		retry;
+	bool		is_known;		/* the letter was open, and no copy was
+								 * claimed */
+} IdemFailure;
+
+/* mark.c */
+extern bool idem_mark_record(IdemRecord *record, bool claimable);
+extern bool idem_forget_record(IdemRecord *record);
+
+/* store.c */
 extern text *idem_reason_arg(FunctionCallInfo fcinfo, int argno);
-extern void idem_dead_letter(const IdemClaim *claim, IdemClaimKind kind,
-							 text *reason, Jsonb *payload);
+extern Datum idem_describe_failure(const IdemFailure *failure);
+extern void idem_dead_letter(const IdemClaim *claim, const IdemFailure *failure);
+extern void idem_dead_record(const IdemClaim *claim, IdemFailure *failure, bool claimable);
 
 #endif							/* IDEM_LETTER_H */

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * outbox.h
- *	  Access to idem_outbox, the table of unsent messages.
+ *	  Outgoing messages, stored with a claim until they are published.
  *
  *-------------------------------------------------------------------------
  */
@@ -23,11 +23,18 @@ enum
 	OUTBOX_COLUMNS
 };
 
+/* outbox_table.c */
+extern bool idem_outbox_is_scheduled(Relation table, HeapTuple row);
+extern bool idem_outbox_stored_here(Relation table, HeapTuple row);
+extern void idem_outbox_wake(Relation table, List *rows);
 extern Datum idem_outbox_column(Relation table, HeapTuple row, int column);
-extern void idem_outbox_insert(const IdemKey *key, Datum *values, bool *isnull);
+extern void idem_outbox_insert(const IdemKey *key, bool is_position, Datum *values, bool *isnull);
 extern List *idem_outbox_read(Relation table, const IdemKey *key);
 extern void idem_outbox_discard(const IdemKey *key);
 extern bool idem_outbox_dismiss(const IdemKey *key);
 extern bool idem_outbox_has_any(int32 consumer_id);
+
+/* send.c */
+extern void idem_check_content(const bytea *body, const Jsonb *headers, bool outgoing);
 
 #endif							/* IDEM_OUTBOX_H */

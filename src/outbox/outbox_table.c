@@ -3,24 +3,28 @@
  * outbox_table.c
  *	  Access to idem_outbox, the table of unsent messages.
  *
- * Rows are inserted and deleted, never updated.  They do not depend on the
- * record of their claim, which may expire or be forgotten first.
+ * Rows do not depend on the record of their claim, which may expire or be
+ * forgotten first.  The columns of version 1.3 are found by name, because a
+ * user may have added others before them.
  *
  *-------------------------------------------------------------------------
  */
 #include "outbox/outbox.h"
 #include "base/settings.h"
+#include "table/shared.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"
 #include "access/table.h"
 #include "access/xact.h"
 #include "utils/fmgroids.h"
+#include "utils/lsyscache.h"
 #include "utils/rel.h"
 #include "utils/uuid.h"
 
 /* The last transaction of this session that stored a message, and when. */
 static FullTransactionId last_sender;
+static TimestampTz first_stored_at;
 static TimestampTz last_stored_at;
 
 static bool
@@ -37,6 +41,70 @@ idem_outbox_column(Relation table, HeapTuple row, int column)
 	bool		isnull;
 
 	return heap_getattr(row, column + 1, RelationGetDescr(table), &isnull);
+}
+
+/* A column's number, from 0. */
+static int
+column_named(Relation table, const char *name)
+{
+	AttrNumber	attnum = get_attnum(RelationGetRelid(table), name);
+
+	if (attnum == InvalidAttrNumber)
+		elog(ERROR, "idem_outbox has no column \"%s\"", name);
+	return attnum - 1;
+}
+
+/* Whether a message has ever been taken, held back, parked or replayed. */
+bool
+idem_outbox_is_scheduled(Relation table, HeapTuple row)
+{
+	return idem_has_letters() &&
+		!heap_attisnull(row, column_named(table, "due_at") + 1, RelationGetDescr(table));
+}
+
+/* Make due what was held behind rows that have been deleted. */
+void
+idem_outbox_wake(Relation table, List *rows)
+{
+	const char *previous = "";
+	ListCell   *lc;
+
+	foreach(lc, rows)
+	{
+		bool		isnull;
+		Datum		stream = heap_getattr(lfirst(lc), column_named(table, "stream") + 1, RelationGetDescr(table), &isnull);
+		Datum		claim = idem_outbox_column(table, lfirst(lc), OUTBOX_MESSAGE_ID);
+		IdemKey		key = {
+			DatumGetInt32(idem_outbox_column(table, lfirst(lc), OUTBOX_CONSUMER_ID)),
+			idem_message_id_make(DatumGetTextPP(claim))
+		};
+		char	   *queue = psprintf("%d %d %s", key.consumer_id, isnull, TextDatumGetCString(isnull ? claim : stream));
+
+		/*
+		 * A query costs far more than a lookup, and most queues are empty by
+		 * now.
+		 */
+		if (strcmp(queue, previous) != 0 && (!isnull || idem_outbox_read(table, &key) != NIL))
+			(void) idem_shared_value("_idem_wake",
+									 IDEM_ARGS(IDEM_INT_ARG(key.consumer_id), IDEM_DATUM_ARG(TEXTOID, stream, isnull), IDEM_DATUM_ARG(TEXTOID, claim, false)));
+		previous = queue;
+	}
+}
+
+/* Add the two parts of "stream@position" to a row; returns its new length. */
+static int
+add_position(Relation table, Datum **values, bool **isnull)
+{
+	char	   *name = TextDatumGetCString((*values)[OUTBOX_MESSAGE_ID]);
+	char	   *at = strrchr(name, '@');
+	int			columns = idem_row_extend(table, OUTBOX_COLUMNS, values, isnull);
+	int			stream = column_named(table, "stream");
+	int			position = column_named(table, "stream_position");
+
+	(*values)[stream] = PointerGetDatum(cstring_to_text_with_len(name, (int) (at - name)));
+	(*values)[position] = DirectFunctionCall1(int8in, CStringGetDatum(at + 1));
+	(*isnull)[stream] = (*isnull)[position] = false;
+	return columns;
 }
 
 /* A version 7 UUID: ascending ids are cheap to index, also for the receiver. */
@@ -61,12 +129,15 @@ make_id(TimestampTz now)
  * almost empty index, and make all SERIALIZABLE senders conflict.
  */
 void
-idem_outbox_insert(const IdemKey *key, Datum *values, bool *isnull)
+idem_outbox_insert(const IdemKey *key, bool is_position, Datum *values, bool *isnull)
 {
 	Relation	table = idem_table_open(IDEM_OUTBOX_TABLE, RowExclusiveLock);
 	TimestampTz now = GetCurrentTimestamp();
+	int			columns = OUTBOX_COLUMNS;
 	ItemPointerData tid;
 
+	if (!has_stored())
+		first_stored_at = now;
 	last_stored_at = has_stored() ? Max(now, last_stored_at + 1) : now;
 	last_sender = GetTopFullTransactionId();
 
@@ -74,8 +145,9 @@ idem_outbox_insert(const IdemKey *key, Datum *values, bool *isnull)
 	values[OUTBOX_ID] = make_id(now);
 	values[OUTBOX_CONSUMER_ID] = Int32GetDatum(key->consumer_id);
 	values[OUTBOX_MESSAGE_ID] = idem_message_id_text_datum(key->message_id);
-	(void) idem_insert_row(table, OUTBOX_COLUMNS, values, isnull, InvalidOid,
-						   &tid);
+	if (is_position && idem_has_letters())
+		columns = add_position(table, &values, &isnull);
+	(void) idem_insert_row(table, columns, values, isnull, InvalidOid, &tid);
 	table_close(table, NoLock);
 }
 
@@ -111,10 +183,13 @@ delete_if(const IdemKey *key, bool (*is_meant) (Relation table, HeapTuple row))
 	return deleted;
 }
 
-static bool
-is_uncommitted(Relation table, HeapTuple row)
+/* Whether this transaction stored a message, and did not just update its row. */
+bool
+idem_outbox_stored_here(Relation table, HeapTuple row)
 {
-	return TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetXmin(row->t_data));
+	return has_stored() &&
+		TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetXmin(row->t_data)) &&
+		DatumGetTimestampTz(idem_outbox_column(table, row, OUTBOX_STORED_AT)) >= first_stored_at;
 }
 
 /*
@@ -125,7 +200,7 @@ void
 idem_outbox_discard(const IdemKey *key)
 {
 	if (has_stored())
-		(void) delete_if(key, is_uncommitted);
+		(void) delete_if(key, idem_outbox_stored_here);
 }
 
 static bool
@@ -141,6 +216,8 @@ needs_attention(Relation table, HeapTuple row)
 bool
 idem_outbox_dismiss(const IdemKey *key)
 {
+	if (idem_has_letters())
+		return idem_shared_bool("_idem_dismiss_listed_unsent", IDEM_ARGS(IDEM_KEY_ARGS(key)));
 	return OidIsValid(idem_relation(IDEM_OUTBOX_TABLE)) &&
 		delete_if(key, needs_attention);
 }

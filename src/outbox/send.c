@@ -9,6 +9,7 @@
 #include "base/tally.h"
 
 #include "access/detoast.h"
+#include "mb/pg_wchar.h"
 #include "utils/builtins.h"
 
 #define MAX_DESTINATION_BYTES 1024
@@ -24,49 +25,54 @@ enum
 	ARG_CONSUMER
 };
 
-/* Errors: 22004 if null, 54000 above the limit. */
-static Size
-check_size(FunctionCallInfo fcinfo, int argno, const char *name, int limit)
+/* Error: 54000 above the limit. */
+static void
+check_size(const char *name, Size size, int limit, bool outgoing)
 {
-	Size		size;
-
-	if (PG_ARGISNULL(argno))
-		ereport(ERROR,
-				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
-				 errmsg("%s must not be null", name)));
-	size = toast_raw_datum_size(PG_GETARG_DATUM(argno)) - VARHDRSZ;
-	if (limit > 0 && size > (Size) limit)
+	if (size > (Size) limit)
 		ereport(ERROR,
 				(errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
-				 errmsg("outgoing message is too large"),
+				 errmsg("%s is too large", outgoing ? "outgoing message" : "dead letter"),
 				 errdetail("The %s argument has %zu bytes, %d are allowed.",
 						   name, size, limit),
-				 errhint("Store the content elsewhere and send a reference to it.")));
-	return size;
+				 errhint("Store the content elsewhere and pass a reference to it.")));
+}
+
+/* Check a body and headers, which may be NULL.  Errors: 22023, 54000. */
+void
+idem_check_content(const bytea *body, const Jsonb *headers, bool outgoing)
+{
+	if (body != NULL)
+		check_size("body", VARSIZE_ANY_EXHDR(body), MAX_BODY_BYTES, outgoing);
+	if (headers == NULL)
+		return;
+
+	check_size("headers", VARSIZE(headers) - VARHDRSZ, MAX_HEADERS_BYTES, outgoing);
+	if (!JB_ROOT_IS_OBJECT(headers))
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("headers must be a JSON object"),
+				 errhint("Pass NULL for no headers.")));
 }
 
 /* Errors: 22004, 22023, 54000. */
 static void
-check_message(FunctionCallInfo fcinfo)
+check_message(FunctionCallInfo fcinfo, const bytea *body)
 {
-	Size		size = check_size(fcinfo, ARG_DESTINATION, "destination", 0);
+	Size		size;
 
+	if (PG_ARGISNULL(ARG_DESTINATION) || (body == NULL && !idem_has_letters()))
+		ereport(ERROR,
+				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
+				 errmsg("%s must not be null", PG_ARGISNULL(ARG_DESTINATION) ? "destination" : "body")));
+	size = toast_raw_datum_size(PG_GETARG_DATUM(ARG_DESTINATION)) - VARHDRSZ;
 	if (size == 0 || size > MAX_DESTINATION_BYTES)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("destination must have 1 to %d bytes", MAX_DESTINATION_BYTES),
 				 errdetail("It has %zu bytes.", size),
 				 errhint("Name the queue, topic or address to publish to.")));
-	(void) check_size(fcinfo, ARG_BODY, "body", MAX_BODY_BYTES);
-	if (PG_ARGISNULL(ARG_HEADERS))
-		return;
-
-	(void) check_size(fcinfo, ARG_HEADERS, "headers", MAX_HEADERS_BYTES);
-	if (!JB_ROOT_IS_OBJECT(PG_GETARG_JSONB_P(ARG_HEADERS)))
-		ereport(ERROR,
-				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-				 errmsg("headers must be a JSON object"),
-				 errhint("Pass NULL for no headers.")));
+	idem_check_content(body, PG_ARGISNULL(ARG_HEADERS) ? NULL : PG_GETARG_JSONB_P(ARG_HEADERS), true);
 }
 
 /*
@@ -75,12 +81,12 @@ check_message(FunctionCallInfo fcinfo)
  *
  * Error: 21000 if there are more.
  */
-static const IdemKey *
+static const RememberedClaim *
 choose_claim(const IdemKey *wanted)
 {
 	bool		any_consumer = wanted->consumer_id == IDEM_NO_CONSUMER;
 	const RememberedClaim *claim = NULL;
-	const IdemKey *chosen = NULL;
+	const RememberedClaim *chosen = NULL;
 
 	while ((claim = idem_previous_claim(claim, wanted->message_id)) != NULL)
 	{
@@ -91,8 +97,8 @@ choose_claim(const IdemKey *wanted)
 			continue;
 
 		/* A record may have been forgotten since, and even claimed again. */
-		if ((chosen != NULL && chosen->consumer_id == key->consumer_id &&
-			 idem_message_id_compare(chosen->message_id, key->message_id) == 0) ||
+		if ((chosen != NULL && chosen->key.consumer_id == key->consumer_id &&
+			 idem_message_id_compare(chosen->key.message_id, key->message_id) == 0) ||
 			!(claim->kind == IDEM_KIND_POSITION || idem_completed_here(key)))
 			continue;
 		if (chosen != NULL)
@@ -100,7 +106,7 @@ choose_claim(const IdemKey *wanted)
 					(errcode(ERRCODE_CARDINALITY_VIOLATION),
 					 errmsg("transaction holds several claims to send under"),
 					 errhint("Choose one by passing message_id and consumer.")));
-		chosen = key;
+		chosen = claim;
 		if (!any_consumer && wanted->message_id != 0)
 			break;
 	}
@@ -108,23 +114,23 @@ choose_claim(const IdemKey *wanted)
 }
 
 /*
- * The key of the claim to send under.
+ * The claim to send under.
  *
  * Errors: 55000 without a claim, 21000 with several, 42501 for another role's,
  * which a SECURITY DEFINER function may have made.
  */
-static IdemKey
-claim_arg(FunctionCallInfo fcinfo)
+static RememberedClaim
+claim_arg(FunctionCallInfo fcinfo, const char *function)
 {
 	IdemKey		wanted = {.consumer_id = IDEM_NO_CONSUMER};
-	const IdemKey *chosen;
+	const RememberedClaim *chosen;
 	IdemConsumer consumer;
 	IdemCall	call;
 	bool		known = true;
 
 	if (!PG_ARGISNULL(ARG_CONSUMER))
 	{
-		idem_call_start(&call, "idem_send()", fcinfo, -1, ARG_CONSUMER, true);
+		idem_call_start(&call, function, fcinfo, -1, ARG_CONSUMER, true);
 		known = idem_consumer_find(call.consumer_name, &consumer);
 		if (known)
 			wanted.consumer_id = consumer.id;
@@ -145,9 +151,34 @@ claim_arg(FunctionCallInfo fcinfo)
 				 errmsg("transaction holds no claim to send under"),
 				 errhint("Claim, or complete the attempt, in this transaction first. After a duplicate, call idem_unsent().")));
 	if (PG_ARGISNULL(ARG_CONSUMER))
-		(void) idem_consumer_find(idem_consumer_name(chosen->consumer_id),
+		(void) idem_consumer_find(idem_consumer_name(chosen->key.consumer_id),
 								  &consumer);
 	return *chosen;
+}
+
+static Datum
+send_message(FunctionCallInfo fcinfo, const char *function, const bytea *body)
+{
+	Datum		values[OUTBOX_COLUMNS] = {
+		[OUTBOX_DESTINATION] = PG_GETARG_DATUM(ARG_DESTINATION),
+		[OUTBOX_HEADERS] = PG_GETARG_DATUM(ARG_HEADERS),
+		[OUTBOX_BODY] = PointerGetDatum(body)
+	};
+	bool		isnull[OUTBOX_COLUMNS] = {
+		[OUTBOX_HEADERS] = PG_ARGISNULL(ARG_HEADERS),
+		[OUTBOX_BODY] = body == NULL
+	};
+	RememberedClaim claim;
+
+	idem_prevent_if_read_only(function);
+	claim = claim_arg(fcinfo, function);
+	check_message(fcinfo, body);
+	idem_outbox_insert(&claim.key, claim.kind == IDEM_KIND_POSITION, values, isnull);
+
+	/* A commit lost after publishing would be repeated with other ids. */
+	idem_commit_synchronously();
+
+	return values[OUTBOX_ID];
 }
 
 /*
@@ -158,23 +189,23 @@ PG_FUNCTION_INFO_V1(idem_send);
 Datum
 idem_send(PG_FUNCTION_ARGS)
 {
-	Datum		values[OUTBOX_COLUMNS] = {
-		[OUTBOX_DESTINATION] = PG_GETARG_DATUM(ARG_DESTINATION),
-		[OUTBOX_HEADERS] = PG_GETARG_DATUM(ARG_HEADERS),
-		[OUTBOX_BODY] = PG_GETARG_DATUM(ARG_BODY)
-	};
-	bool		isnull[OUTBOX_COLUMNS] = {
-		[OUTBOX_HEADERS] = PG_ARGISNULL(ARG_HEADERS)
-	};
-	IdemKey		key;
+	return send_message(fcinfo, "idem_send()", PG_ARGISNULL(ARG_BODY) ? NULL : PG_GETARG_BYTEA_PP(ARG_BODY));
+}
 
-	idem_prevent_if_read_only("idem_send()");
-	key = claim_arg(fcinfo);
-	check_message(fcinfo);
-	idem_outbox_insert(&key, values, isnull);
+/*
+ * idem_send_text(), with a body of type text → uuid
+ */
+PG_FUNCTION_INFO_V1(idem_send_text);
+Datum
+idem_send_text(PG_FUNCTION_ARGS)
+{
+	const bytea *body = NULL;
 
-	/* A commit lost after publishing would be repeated with other ids. */
-	idem_commit_synchronously();
+	if (!PG_ARGISNULL(ARG_BODY))
+	{
+		char	   *given = text_to_cstring(PG_GETARG_TEXT_PP(ARG_BODY));
 
-	PG_RETURN_DATUM(values[OUTBOX_ID]);
+		body = cstring_to_text(pg_server_to_any(given, (int) strlen(given), PG_UTF8));
+	}
+	return send_message(fcinfo, "idem_send_text()", body);
 }

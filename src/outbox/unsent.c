@@ -1,16 +1,16 @@
 /*-------------------------------------------------------------------------
  *
  * unsent.c
- *	  Publishing: idem_unsent(), idem_unsent_next(), idem_sent().
+ *	  The functions that return messages to publish.
  *
  * Publishing cannot be undone, so a message is returned only once its commit is
- * durable.  Like claims, these functions see the latest commits whatever the
- * transaction's snapshot is.
+ * durable.  Like claims, idem_unsent() and idem_unsent_next() see the latest
+ * commits whatever the transaction's snapshot is.
  *
  *-------------------------------------------------------------------------
  */
 #include "outbox/outbox.h"
-#include "base/tally.h"
+#include "table/shared.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"
@@ -23,15 +23,23 @@
 #include "utils/guc.h"
 #include "utils/hsearch.h"
 #include "utils/snapmgr.h"
-#include "utils/uuid.h"
+#include "utils/tuplestore.h"
 
-static bool
-is_committed(HeapTuple row)
+/* Wait until a row, or else every commit so far, is as durable as idem_send() asked for. */
+static void
+await_durable(HeapTuple row)
 {
-	return !TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetXmin(row->t_data));
+	const IdemPatience endless = {.bounded = false};
+	int			level = NewGUCNestLevel();
+
+	if (synchronous_commit < SYNCHRONOUS_COMMIT_REMOTE_FLUSH)
+		(void) set_config_option("synchronous_commit", "on", PGC_USERSET,
+								 PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
+	(void) (row != NULL ? idem_await_durable(row, &endless) : idem_await_all_durable(&endless));
+	AtEOXact_GUC(true, level);
 }
 
-/* Return a committed row, once it is as durable as idem_send() asked for. */
+/* Return a committed row, once it is durable. */
 static void
 put_message(FunctionCallInfo fcinfo, Relation table, HeapTuple row)
 {
@@ -39,22 +47,64 @@ put_message(FunctionCallInfo fcinfo, Relation table, HeapTuple row)
 		OUTBOX_ID, OUTBOX_DESTINATION, OUTBOX_BODY, OUTBOX_HEADERS,
 		OUTBOX_MESSAGE_ID, OUTBOX_STORED_AT
 	};
-	const IdemPatience endless = {.bounded = false};
 	Datum		values[lengthof(columns)];
 	bool		isnull[lengthof(columns)];
-	int			level = NewGUCNestLevel();
 
-	if (synchronous_commit < SYNCHRONOUS_COMMIT_REMOTE_FLUSH)
-		(void) set_config_option("synchronous_commit", "on", PGC_USERSET,
-								 PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
-	(void) idem_await_durable(row, &endless);
-	AtEOXact_GUC(true, level);
-
+	await_durable(row);
 	for (size_t i = 0; i < lengthof(columns); i++)
 		values[i] = heap_getattr(row, columns[i] + 1, RelationGetDescr(table),
 								 &isnull[i]);
 	idem_row_put((ReturnSetInfo *) fcinfo->resultinfo, lengthof(columns), values,
 				 isnull);
+}
+
+/* Whether other messages may come before a claim's, or one of them may be parked. */
+static bool
+needs_query(Relation table, const IdemKey *key, List *rows)
+{
+	const char *at = strrchr(idem_message_id_text(key->message_id), '@');
+	bool		needed = at != NULL && isdigit((unsigned char) at[1]) && idem_outbox_has_any(key->consumer_id);
+	ListCell   *lc;
+
+	foreach(lc, rows)
+		needed |= idem_outbox_is_scheduled(table, lfirst(lc));
+	return needed && (rows == NIL || !idem_outbox_stored_here(table, llast(rows)));
+}
+
+static Datum
+put_claims_messages(FunctionCallInfo fcinfo, const char *function, bool in_order)
+{
+	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
+	IdemCall	call;
+	IdemConsumer consumer;
+
+	InitMaterializedSRF(fcinfo, 0);
+	idem_call_start(&call, function, fcinfo, 0, 1, false);
+	if (idem_consumer_find(call.consumer_name, &consumer))
+	{
+		Relation	table = idem_table_open(IDEM_OUTBOX_TABLE, AccessShareLock);
+		IdemKey		key = {consumer.id, call.message_id};
+		List	   *rows = idem_outbox_read(table, &key);
+		ListCell   *lc;
+
+		if (in_order && needs_query(table, &key, rows))
+		{
+			idem_shared_rows("_idem_ready", IDEM_ARGS(IDEM_KEY_ARGS(&key)), rsinfo);
+			if (tuplestore_tuple_count(rsinfo->setResult) > 0)
+				await_durable(rows != NIL ? llast(rows) : NULL);
+			rows = NIL;
+		}
+		foreach(lc, rows)
+		{
+			if (!idem_outbox_stored_here(table, lfirst(lc)))
+				put_message(fcinfo, table, lfirst(lc));
+		}
+		/* The result may point into the TOAST table. */
+		table_close(table, NoLock);
+	}
+	idem_call_end(&call);
+
+	return (Datum) 0;
 }
 
 /*
@@ -66,25 +116,39 @@ PG_FUNCTION_INFO_V1(idem_unsent);
 Datum
 idem_unsent(PG_FUNCTION_ARGS)
 {
+	return put_claims_messages(fcinfo, "idem_unsent()", false);
+}
+
+/*
+ * idem_unsent_ready(message_id, consumer text) → as idem_unsent()
+ */
+PG_FUNCTION_INFO_V1(idem_unsent_ready);
+Datum
+idem_unsent_ready(PG_FUNCTION_ARGS)
+{
+	return put_claims_messages(fcinfo, "idem_unsent_ready()", true);
+}
+
+/*
+ * idem_unsent_take(consumer text, how_many int, older_than interval,
+ *					lease interval, max_bytes bigint)
+ *		→ as idem_unsent(), with failures int and stream text
+ */
+PG_FUNCTION_INFO_V1(idem_unsent_take);
+Datum
+idem_unsent_take(PG_FUNCTION_ARGS)
+{
+	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 	IdemCall	call;
-	IdemConsumer consumer;
 
 	InitMaterializedSRF(fcinfo, 0);
-	idem_call_start(&call, "idem_unsent()", fcinfo, 0, 1, false);
-	if (idem_consumer_find(call.consumer_name, &consumer))
-	{
-		Relation	table = idem_table_open(IDEM_OUTBOX_TABLE, AccessShareLock);
-		IdemKey		key = {consumer.id, call.message_id};
-		ListCell   *lc;
+	idem_call_start(&call, "idem_unsent_take()", fcinfo, -1, 0, true);
+	idem_shared_rows("_idem_take",
+					 IDEM_ARGS(IDEM_INT_ARG(idem_call_consumer_id(&call)), IDEM_CALLERS_ARG(INT4OID, 1), IDEM_CALLERS_ARG(INTERVALOID, 2),
+							   IDEM_CALLERS_ARG(INTERVALOID, 3), IDEM_CALLERS_ARG(INT8OID, 4)), rsinfo);
 
-		foreach(lc, idem_outbox_read(table, &key))
-		{
-			if (is_committed(lfirst(lc)))
-				put_message(fcinfo, table, lfirst(lc));
-		}
-		/* The result may point into the TOAST table. */
-		table_close(table, NoLock);
-	}
+	/* The caller commits first, which then makes the earlier commits durable. */
+	idem_commit_synchronously();
 	idem_call_end(&call);
 
 	return (Datum) 0;
@@ -139,7 +203,7 @@ sweep(FunctionCallInfo fcinfo, int32 consumer_id, int32 how_many,
 		HeapTuple	row = ExecCopySlotHeapTuple(slot);
 
 		CHECK_FOR_INTERRUPTS();
-		if (is_committed(row) && lock_in_order(table, row, skipped))
+		if (!idem_outbox_stored_here(table, row) && lock_in_order(table, row, skipped))
 		{
 			put_message(fcinfo, table, row);
 			how_many--;
@@ -186,79 +250,4 @@ idem_unsent_next(PG_FUNCTION_ARGS)
 	idem_call_end(&call);
 
 	return (Datum) 0;
-}
-
-/*
- * Delete a message; false if there is none.
- *
- * allowed: the consumer of the previous message, or IDEM_NO_CONSUMER.
- * Error: 42501 for another role's.
- */
-static bool
-delete_message(Relation table, Relation index, Datum id, int32 *allowed)
-{
-	ScanKeyData key;
-	HeapTuple	row;
-	TransactionId pending;
-	IdemConsumer consumer;
-	int32		consumer_id;
-
-	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_UUID_EQ, id);
-	if (idem_probe_unique(table, index, &key, 1, &row, &pending) != IDEM_FOUND)
-		return false;
-
-	consumer_id = DatumGetInt32(idem_outbox_column(table, row, OUTBOX_CONSUMER_ID));
-	if (consumer_id != *allowed &&
-		(!idem_consumer_find(idem_consumer_name(consumer_id), &consumer) ||
-		 consumer.id != consumer_id))
-		return false;
-	*allowed = consumer_id;
-	return idem_delete_row(table, &row->t_self, true) == TM_Ok;
-}
-
-static int
-compare_ids(const void *a, const void *b)
-{
-	return memcmp(DatumGetUUIDP(*(const Datum *) a),
-				  DatumGetUUIDP(*(const Datum *) b), UUID_LEN);
-}
-
-/*
- * idem_sent(ids uuid[]) → int
- *
- * Errors: 22004 for NULL, 2202E for more than one dimension.
- */
-PG_FUNCTION_INFO_V1(idem_sent);
-Datum
-idem_sent(PG_FUNCTION_ARGS)
-{
-	Oid			type;
-	bool	   *isnull;
-	int			n;
-	Datum	   *ids = idem_array_arg(fcinfo, 0, "ids", &type, &isnull, &n);
-	int32		allowed = IDEM_NO_CONSUMER;
-	int32		deleted = 0;
-	Relation	table;
-	Relation	index;
-
-	idem_prevent_if_read_only("idem_sent()");
-	if (ids == NULL || memchr(isnull, 1, n) != NULL)
-		ereport(ERROR,
-				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
-				 errmsg("ids must not be null or contain nulls"),
-				 errhint("Pass an empty array for no messages.")));
-
-	/* Key order keeps overlapping calls from deadlocking. */
-	qsort(ids, n, sizeof(Datum), compare_ids);
-	table = idem_table_open(IDEM_OUTBOX_TABLE, RowExclusiveLock);
-	index = idem_index_open(IDEM_OUTBOX_KEY, AccessShareLock);
-	for (int i = 0; i < n; i++)
-	{
-		CHECK_FOR_INTERRUPTS();
-		deleted += delete_message(table, index, ids[i], &allowed);
-	}
-	index_close(index, NoLock);
-	table_close(table, NoLock);
-
-	PG_RETURN_INT32(deleted);
 }

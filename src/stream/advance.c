@@ -257,7 +257,11 @@ idem_dead_position(PG_FUNCTION_ARGS)
 {
 	PositionClaim claim = {0};
 	Datum		position = Int64GetDatum(idem_position_call_start(&claim, "idem_dead_position()", fcinfo));
-	text	   *reason = idem_reason_arg(fcinfo, 3);
+	IdemFailure failure = {
+		.kind = IDEM_KIND_POSITION,
+		.reason = idem_reason_arg(fcinfo, 3),
+		.payload = PG_ARGISNULL(4) ? NULL : PG_GETARG_JSONB_P(4)
+	};
 	IdemOutcome outcome;
 
 	claim.after = after_arg(fcinfo, 5);
@@ -266,8 +270,7 @@ idem_dead_position(PG_FUNCTION_ARGS)
 		idem_remembered_claim(&claim.base.key, IDEM_KIND_POSITION) != NULL)
 		outcome = IDEM_CLAIMED;
 	if (outcome == IDEM_CLAIMED)
-		idem_dead_letter(&claim.base, IDEM_KIND_POSITION, reason,
-						 PG_ARGISNULL(4) ? NULL : PG_GETARG_JSONB_P(4));
+		idem_dead_letter(&claim.base, &failure);
 	idem_call_end(&claim.base.call);
 
 	return idem_outcome_datum(outcome);

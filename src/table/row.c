@@ -179,6 +179,22 @@ idem_row_make(Relation table, int columns, Datum *values, bool *isnull,
 }
 
 /*
+ * Complete the known columns of a new row with the defaults of all others, for
+ * a caller that will set some of those by name.  Returns how many there are.
+ */
+int
+idem_row_extend(Relation table, int columns, Datum **values, bool **isnull)
+{
+	TupleDesc	desc = RelationGetDescr(table);
+	HeapTuple	tuple = idem_row_make(table, columns, *values, *isnull, NULL, NULL);
+
+	*values = palloc(desc->natts * sizeof(Datum));
+	*isnull = palloc(desc->natts * sizeof(bool));
+	heap_deform_tuple(tuple, desc, *values, *isnull);
+	return desc->natts;
+}
+
+/*
  * A message id for a column of a table that people read: its text, or itself if
  * the extension's SQL is older than that.
  */

@@ -1,0 +1,141 @@
+---- Publishing
+
+-- "+ 0" keeps the planner from idem_outbox_age.
+CREATE OR REPLACE FUNCTION @schema@._idem_unsent(c @schema@.idem_consumer, claim_id text)
+RETURNS SETOF @schema@.idem_outbox LANGUAGE plpgsql AS $$
+BEGIN
+	RETURN QUERY SELECT * FROM @schema@.idem_outbox
+	WHERE message_id = claim_id COLLATE "C" AND consumer_id + 0 = c.consumer_id
+	  AND NOT @schema@._idem_stored_here(xmin, stored_at)
+	ORDER BY stored_at;
+END $$;
+
+-- In SQL, because PL/pgSQL refuses an argument and a result column of the same name.
+CREATE OR REPLACE FUNCTION @schema@.idem_unsent(
+	message_id anycompatible, consumer text, OUT id uuid, OUT destination text, OUT body bytea,
+	OUT headers jsonb, OUT message_id text, OUT stored_at timestamptz)
+RETURNS SETOF record ROWS 1 LANGUAGE sql @definer@ AS $$
+	SELECT u.id, u.destination, u.body, u.headers, u.message_id, u.stored_at
+	FROM (SELECT @id@ AS claim_id OFFSET 0) argument,
+		 @schema@._idem_unsent(@schema@._idem_get_consumer(consumer), claim_id) u
+$$;
+
+-- Most claims have only new messages and belong to no stream, which needs no shared query.
+CREATE OR REPLACE FUNCTION @schema@._idem_unsent_ready(c @schema@.idem_consumer, claim_id text)
+RETURNS TABLE (id uuid, destination text, body bytea, headers jsonb, message_id text, stored_at timestamptz)
+LANGUAGE plpgsql AS $$
+BEGIN
+	IF claim_id COLLATE "C" ~ '@[0-9]+$' OR EXISTS (SELECT FROM @schema@._idem_unsent(c, claim_id) u WHERE u.parked) THEN
+		RETURN QUERY SELECT * FROM @schema@._idem_ready(c.consumer_id, claim_id) u
+		WHERE NOT (SELECT @schema@._idem_stored_here(o.xmin, o.stored_at) FROM @schema@.idem_outbox o WHERE o.id = u.id) IS TRUE;
+	ELSE
+		RETURN QUERY SELECT u.id, u.destination, u.body, u.headers, u.message_id, u.stored_at FROM @schema@._idem_unsent(c, claim_id) u;
+	END IF;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_unsent_ready(
+	message_id anycompatible, consumer text, OUT id uuid, OUT destination text, OUT body bytea,
+	OUT headers jsonb, OUT message_id text, OUT stored_at timestamptz)
+RETURNS SETOF record ROWS 1 LANGUAGE sql @definer@ AS $$
+	SELECT u.* FROM (SELECT @id@ AS claim_id OFFSET 0) argument,
+		 @schema@._idem_unsent_ready(@schema@._idem_get_consumer(consumer), claim_id) u
+$$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_unsent_take(
+	consumer text, how_many int DEFAULT 100, older_than interval DEFAULT '1 min',
+	lease interval DEFAULT '1 min', max_bytes bigint DEFAULT 16777216,
+	OUT id uuid, OUT destination text, OUT body bytea, OUT headers jsonb,
+	OUT message_id text, OUT stored_at timestamptz, OUT failures int, OUT stream text)
+RETURNS SETOF record ROWS 100 LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_unsent_take');
+BEGIN
+	RETURN QUERY SELECT * FROM @schema@._idem_take(c.consumer_id, how_many, older_than, lease, max_bytes);
+	-- The caller commits first, which then makes the earlier commits durable.
+	IF current_setting('synchronous_commit') NOT IN ('on', 'remote_apply') THEN
+		SET LOCAL synchronous_commit = on;
+	END IF;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_unsent_fail(id uuid, reason text, retry bool DEFAULT true)
+RETURNS bool LANGUAGE plpgsql @definer@ AS $$
+#variable_conflict use_variable
+BEGIN
+	PERFORM @schema@._idem_check_writable('idem_unsent_fail');
+	RETURN @schema@._idem_unsent_fail((
+		SELECT (@schema@._idem_get_consumer(c.name)).consumer_id
+		FROM @schema@.idem_outbox o JOIN @schema@.idem_consumer c USING (consumer_id) WHERE o.id = id), id, reason, retry);
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_unsent_next(
+	consumer text, how_many int DEFAULT 100, older_than interval DEFAULT '1 min',
+	OUT id uuid, OUT destination text, OUT body bytea, OUT headers jsonb,
+	OUT message_id text, OUT stored_at timestamptz)
+RETURNS SETOF record ROWS 100 LANGUAGE plpgsql @definer@ SET enable_sort = off AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_unsent_next');
+	until timestamptz := clock_timestamp();
+	skipped text[] := '{}';
+	candidate record;
+BEGIN
+	IF how_many IS NULL OR older_than IS NULL THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'how_many and older_than must not be null',
+			HINT = 'Omit them for the defaults.';
+	ELSIF how_many <= 0 OR older_than < '0' THEN
+		RAISE invalid_parameter_value USING
+			MESSAGE = 'how_many must be positive, and older_than must not be negative',
+			HINT = 'Omit them for the defaults.';
+	END IF;
+	until := until - make_interval(secs => extract(epoch FROM least(older_than, '1000 years'))::float8);
+	FOR candidate IN SELECT o.id, o.message_id, o.xmin, o.stored_at FROM @schema@.idem_outbox o
+					 WHERE o.consumer_id = c.consumer_id AND o.stored_at <= until ORDER BY o.stored_at LOOP
+		CONTINUE WHEN candidate.message_id = ANY (skipped) OR
+					  @schema@._idem_stored_here(candidate.xmin, candidate.stored_at);
+		RETURN QUERY SELECT o.id, o.destination, o.body, o.headers, o.message_id, o.stored_at
+		FROM @schema@.idem_outbox o WHERE o.id = candidate.id FOR UPDATE SKIP LOCKED;
+		IF FOUND THEN
+			how_many := how_many - 1;
+			EXIT WHEN how_many = 0;
+		ELSE
+			-- The claim's later messages must not overtake this one.
+			skipped := skipped || candidate.message_id;
+		END IF;
+	END LOOP;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_sent(ids uuid[])
+RETURNS int LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	sent uuid;
+	gone record;
+	scheduled text[];	-- consumer, stream and claim of each
+	allowed int;
+	deleted int := 0;
+BEGIN
+	PERFORM @schema@._idem_check_writable('idem_sent');
+	IF array_ndims(ids) > 1 THEN
+		RAISE array_subscript_error USING MESSAGE = 'ids must have one dimension';
+	ELSIF ids IS NULL OR array_position(ids, NULL) IS NOT NULL THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'ids must not be null or contain nulls',
+			HINT = 'Pass an empty array for no messages.';
+	END IF;
+	-- Key order keeps overlapping calls from deadlocking.
+	FOR sent IN SELECT unnest(ids) ORDER BY 1 LOOP
+		DELETE FROM @schema@.idem_outbox WHERE id = sent RETURNING consumer_id, stream, message_id, due_at INTO gone;
+		CONTINUE WHEN NOT FOUND;
+		IF gone.consumer_id IS DISTINCT FROM allowed THEN
+			PERFORM @schema@._idem_get_consumer(name) FROM @schema@.idem_consumer WHERE consumer_id = gone.consumer_id;
+			allowed := gone.consumer_id;
+		END IF;
+		IF gone.due_at IS NOT NULL AND (gone.stream IS NOT NULL OR EXISTS (
+				SELECT FROM @schema@.idem_outbox WHERE message_id = gone.message_id)) THEN
+			scheduled := scheduled || ARRAY[[allowed::text, gone.stream, CASE WHEN gone.stream IS NULL THEN gone.message_id END]];
+		END IF;
+		deleted := deleted + 1;
+	END LOOP;
+	IF scheduled IS NOT NULL THEN
+		PERFORM @schema@._idem_wake(c::int, stream, claim)
+		FROM (SELECT DISTINCT * FROM unnest(scheduled[:][1:1], scheduled[:][2:2], scheduled[:][3:3]) ORDER BY 1, 2, 3) q(c, stream, claim);
+	END IF;
+	RETURN deleted;
+END $$;

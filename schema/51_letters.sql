@@ -1,0 +1,85 @@
+--
+-- Dead letters
+--
+CREATE TABLE idem_letter (
+	settled_at		timestamptz,
+	first_at		timestamptz NOT NULL,
+	last_at			timestamptz NOT NULL,
+	due_at			timestamptz,
+	retry_until		timestamptz,
+	delay			interval,
+	deliveries		int8 NOT NULL,
+	failures		int4 NOT NULL,
+	consumer_id		int4 NOT NULL,
+	superseded		int4 NOT NULL,
+	message_id		idem_id COLLATE "C" NOT NULL,
+	kind			text NOT NULL,
+	reason			text NOT NULL,
+	role			text,
+	application_name text,
+	client_addr		text,
+	fingerprint		bytea,
+	offered			bytea,
+	headers			jsonb,
+	payload			jsonb,
+	body			bytea,
+	CONSTRAINT idem_letter_pkey PRIMARY KEY (consumer_id, message_id, superseded)
+) USING heap;
+COMMENT ON TABLE idem_letter IS
+'dead letters; read idem_dead_letters or idem_attention. A row is deleted two retentions after it was settled';
+COMMENT ON COLUMN idem_letter.due_at IS 'NULL if the letter is parked';
+COMMENT ON COLUMN idem_letter.superseded IS '0 for the letter; higher for contents that a later delivery has replaced';
+COMMENT ON COLUMN idem_letter.kind IS 'message, attempt or position; only a message is retried';
+COMMENT ON COLUMN idem_letter.offered IS 'the fingerprint of the content that idem_retry_next() returned last';
+SELECT pg_catalog.pg_extension_config_dump('idem_letter', '');
+
+CREATE INDEX idem_letter_due ON idem_letter (consumer_id, due_at) WHERE due_at IS NOT NULL AND settled_at IS NULL;
+
+CREATE INDEX idem_quarantine_letters ON idem_quarantine (consumer_id, last_at)
+	WHERE fingerprint OPERATOR(pg_catalog.=) ''::pg_catalog.bytea;
+
+-- For schema/shared, which cannot reach a record with SQL.
+CREATE FUNCTION _idem_change_mark(consumer_id int4, message_id text, change text) RETURNS bool
+	AS 'MODULE_PATHNAME', 'idem_change_mark' LANGUAGE C VOLATILE STRICT PARALLEL UNSAFE;
+
+CREATE FUNCTION _idem_adopt_record(consumer_id int4, message_id text, failed_at timestamptz) RETURNS text
+	AS 'MODULE_PATHNAME', 'idem_adopt_record' LANGUAGE C VOLATILE STRICT PARALLEL UNSAFE;
+
+CREATE FUNCTION idem_fail(
+	message_id anycompatible, consumer text, reason text, body bytea,
+	headers jsonb DEFAULT NULL, fingerprint bytea DEFAULT NULL, retry bool DEFAULT true
+) RETURNS bool
+	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
+COMMENT ON FUNCTION idem_fail(anycompatible, text, text, bytea, jsonb, bytea, bool) IS
+'after a rollback: stores a message as a dead letter that idem_retry_next() offers on a schedule, or parks it if retry is false; for an open letter, updates the reason. False if the message has been processed. Without a body, its next copy is claimed. Errors: 22004 without a reason, 54000 for a body above 16 MB or headers above 1 MB, 55000 for an unfinished attempt, else as idem_claim()';
+REVOKE ALL ON FUNCTION idem_fail(anycompatible, text, text, bytea, jsonb, bytea, bool) FROM PUBLIC;
+
+CREATE FUNCTION idem_retry_next(
+	consumer text, how_many int4 DEFAULT 10,
+	OUT message_id text, OUT body bytea, OUT headers jsonb, OUT payload jsonb, OUT failures int4, OUT reason text
+) RETURNS SETOF record
+	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE ROWS 10;
+COMMENT ON FUNCTION idem_retry_next(text, int4) IS
+'takes a consumer''s due dead letters and schedules their next try; commit, then process each after idem_claim_retry()';
+REVOKE ALL ON FUNCTION idem_retry_next(text, int4) FROM PUBLIC;
+
+CREATE FUNCTION idem_claim_retry(message_id anycompatible, consumer text, max_wait interval DEFAULT NULL)
+	RETURNS idem_outcome
+	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
+COMMENT ON FUNCTION idem_claim_retry(anycompatible, text, interval) IS
+'claims a message whose dead letter is open, else returns duplicate or busy; the commit settles the letter, and a rollback leaves it. Errors: 0A000 for a two-phase attempt, else as idem_claim()';
+REVOKE ALL ON FUNCTION idem_claim_retry(anycompatible, text, interval) FROM PUBLIC;
+
+CREATE FUNCTION idem_replay(
+	consumer text, message_ids anycompatiblearray DEFAULT NULL::text[], since timestamptz DEFAULT NULL
+) RETURNS int8
+	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
+COMMENT ON FUNCTION idem_replay(text, anycompatiblearray, timestamptz) IS
+'for operators: makes a consumer''s open dead letters and unsent messages due now, and returns how many; since: only those first stored then or later. Errors: 42704 for an unknown consumer';
+REVOKE ALL ON FUNCTION idem_replay(text, anycompatiblearray, timestamptz) FROM PUBLIC;
+
+CREATE FUNCTION idem_settle(message_id anycompatible, consumer text, entry text, action text) RETURNS bool
+	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
+COMMENT ON FUNCTION idem_settle(anycompatible, text, text, text) IS
+'for operators: acts on one entry of idem_attention, and records that in idem_resolution; false if the entry is gone. Errors: 22023 for an action that does not suit the entry, 0A000 to replay a stream position or a two-phase attempt';
+REVOKE ALL ON FUNCTION idem_settle(anycompatible, text, text, text) FROM PUBLIC;

@@ -1,0 +1,195 @@
+--
+-- A failed message comes back by itself, once
+--
+CREATE EXTENSION idem_inbox;
+\set VERBOSITY terse
+\pset format unaligned
+\pset tuples_only on
+CREATE VIEW letters AS
+	SELECT message_id::text, state, failures, error, payload,
+		   round(extract(epoch FROM due_at - clock_timestamp()) / 10 + 0.4) * 10 AS due_in
+	FROM idem_dead_letters ORDER BY 1, 2, 5;
+
+-- the record knows that it is a dead letter, and a copy is a duplicate
+SELECT idem_fail('m', 'c', 'timeout', 'one', '{"k": "v"}', '\x01');
+SELECT idem_claim('m', 'c', '\x01'), idem_seen('m', 'c');
+SELECT state, lease_until, dead_letter FROM idem_inbox;
+TABLE letters;
+SELECT reason, state, entry, resolve FROM idem_attention;
+SELECT count(*) FROM idem_retry_next('c');
+
+-- taking counts a try and doubles the delay; a rollback leaves the letter
+SELECT idem_age('10 s');
+SELECT * FROM idem_retry_next('c');
+SELECT count(*) FROM idem_retry_next('c');
+BEGIN;
+SELECT idem_claim_retry('m', 'c');
+ROLLBACK;
+SELECT idem_fail('m', 'c', 'refused', NULL);
+TABLE letters;
+
+-- so does a release
+BEGIN;
+SELECT idem_claim_retry('m', 'c'), idem_release('m', 'c');
+COMMIT;
+TABLE letters;
+
+-- the commit settles it, with a result and outgoing messages
+BEGIN;
+SELECT idem_claim_retry('m', 'c'), idem_send('q', 'x') IS NOT NULL, idem_complete(result => '7');
+COMMIT;
+SELECT idem_claim_retry('m', 'c'), idem_claim('m', 'c'), idem_fail('m', 'c', 'late', 'one', NULL, '\x01');
+SELECT fingerprint, result, dead_letter FROM idem_inbox;
+TABLE letters;
+SELECT idem_claim_retry('unknown', 'c');
+SELECT idem_reset();
+
+-- the whole schedule: 6 hours, then one last try
+CREATE FUNCTION drain() RETURNS TABLE (delay numeric, tries bigint) LANGUAGE plpgsql AS $$
+DECLARE
+	delays numeric[];
+BEGIN
+	FOR i IN 1 .. 100 LOOP
+		delay := (SELECT due_in FROM letters);
+		EXIT WHEN delay IS NULL;
+		delays := delays || delay;
+		PERFORM idem_age(delay * interval '1 s');
+		PERFORM idem_retry_next('c');
+	END LOOP;
+	RETURN QUERY SELECT d, count(*) FROM unnest(delays) d GROUP BY 1 ORDER BY 1;
+END $$;
+SELECT idem_fail('m', 'c', 'down', 'one');
+SELECT * FROM drain();
+TABLE letters;
+SELECT idem_fail('m', 'c', 'still down', NULL), idem_age('1 day');
+SELECT count(*) FROM idem_retry_next('c');
+
+-- a replay restarts it
+SELECT idem_replay('c', ARRAY['other']), idem_replay('c', since => now()), idem_replay('c');
+SELECT message_id, reason FROM idem_retry_next('c');
+TABLE letters;
+SELECT idem_fail('m', 'c', 'invalid', NULL, retry => false);
+TABLE letters;
+
+-- an open letter's record does not expire; a dismissed one's does
+SELECT idem_claim('processed', 'c');
+SELECT idem_age('40 days');
+DO 'BEGIN PERFORM idem_maintain(), idem_pack(); END';
+SELECT dead_letter FROM idem_inbox WHERE message_id = 'm';
+SELECT idem_resolve('m', 'c', 'dismiss'), idem_claim_retry('m', 'c'), idem_claim('m', 'c');
+SELECT dead_letter FROM idem_inbox WHERE message_id = 'm';
+SELECT idem_reset();
+
+-- after any form of forgetting, the first claim settles the letter
+SELECT idem_fail(id, 'c', 'bug', 'x') FROM unnest('{a,b,c,d}'::text[]) id;
+SELECT idem_forget('a', 'c'), idem_resolve('b', 'c', 'forget');
+CALL idem_forget_many('c', '-infinity');
+SELECT message_id FROM idem_attention ORDER BY 1;
+SELECT count(*) FROM idem_inbox;
+SELECT idem_claim('a', 'c'), idem_claim_retry('a', 'c');
+SELECT idem_claim_retry('b', 'c'), idem_claim('b', 'c');
+SELECT idem_claim_retry('c', 'c'), idem_claim('c', 'c');
+SELECT outcome FROM idem_begin('d', 'c');
+SELECT idem_replay('c'), (SELECT count(*) FROM idem_attention WHERE reason = 'given up');
+SELECT idem_fail('d', 'c', 'unfinished', 'x');
+SELECT idem_reset();
+
+-- other content is kept, and a replay offers the newest
+SELECT idem_fail('m', 'c', 'no address', 'old', NULL, '\x01', false);
+SELECT idem_claim('m', 'c', '\x02'), idem_fail('m', 'c', 'mismatch', 'new', NULL, '\x02');
+SELECT idem_claim('m', 'c', '\x02'), idem_fail('m', 'c', 'mismatch', 'new', NULL, '\x02');
+TABLE letters;
+SELECT idem_replay('c');
+SELECT body FROM idem_retry_next('c');
+-- what arrives after that is not the content that the retry processes
+SELECT idem_fail('m', 'c', 'mismatch', 'newer', NULL, '\x03');
+SELECT idem_claim_retry('m', 'c');
+SELECT fingerprint FROM idem_inbox;
+SELECT entry, payload FROM idem_attention;
+-- a processed message never becomes a dead letter
+SELECT idem_fail('m', 'c', 'late', 'newest', '{"h": 1}', '\x04');
+SELECT payload, headers FROM idem_dead_letters WHERE state = 'mismatch' ORDER BY 1;
+SELECT idem_reset();
+
+-- without a body, the next copy is claimed
+SELECT idem_fail('m', 'c', 'bug', NULL), idem_fail('m', 'c', 'bug again', NULL);
+TABLE letters;
+SELECT idem_seen('m', 'c'), idem_replay('c'), (SELECT count(*) FROM idem_status('m', 'c'));
+SELECT idem_claim('m', 'c');
+TABLE letters;
+SELECT idem_forget('m', 'c'), idem_fail('m', 'c', 'bug', NULL), idem_fail('m', 'c', 'with a body', 'x');
+TABLE letters;
+SELECT idem_reset();
+
+-- in the transaction of the claim, whose messages are discarded
+BEGIN;
+SELECT idem_claim('m', 'c'), idem_send('q', 'x') IS NOT NULL, idem_fail('m', 'c', 'first', 'x');
+COMMIT;
+BEGIN;
+SELECT idem_claim_retry('m', 'c'), idem_fail('m', 'c', 'second', NULL);
+COMMIT;
+TABLE letters;
+SELECT count(*) FROM idem_outbox;
+SELECT idem_reset();
+
+-- idem_dead() parks; attempts and positions are never offered
+SELECT idem_dead('m', 'c', 'poison', '{"a": 1}'), idem_dead('bare', 'c', 'poison'), idem_dead_position('s', 0, 'c', 'poison', '0');
+SELECT idem_begin('e', 'c'), idem_dead_attempt('e', 'c', 1, 'refused', '1');
+SELECT idem_age('1 hour');
+SELECT count(*) FROM idem_retry_next('c');
+SELECT idem_replay('c');
+SELECT * FROM idem_retry_next('c');
+SELECT idem_claim_retry('e', 'c');
+SELECT idem_claim_retry('s@0', 'c');
+SELECT idem_reset();
+
+-- letters that older versions stored: with their record, without one, and processed since
+SELECT idem_import('kept', 'c', now() - interval '2 hours'), idem_claim('done', 'c');
+INSERT INTO idem_quarantine
+SELECT consumer_id, id, '', '', 1, now() - interval '1 hour', now() - interval '1 hour',
+	   jsonb_build_object('reason', 'old', 'payload', id, 'earlier', '[{"reason": "older", "payload": 0}]'::jsonb)
+FROM idem_consumer, unnest('{kept,expired,done}'::text[]) id;
+TABLE letters;
+SELECT count(*) FROM idem_retry_next('c');
+TABLE letters;
+SELECT count(*) FROM idem_quarantine;
+SELECT idem_replay('c');
+SELECT message_id, payload FROM idem_retry_next('c') ORDER BY 1;
+SELECT idem_claim('kept', 'c'), idem_claim_retry('kept', 'c'), idem_claim('expired', 'c'), idem_claim_retry('expired', 'c');
+SELECT count(*) FROM idem_attention;
+SELECT idem_reset();
+
+-- a batch has at most 16 MB, but at least one letter
+SELECT idem_fail(i, 'c', 'large', convert_to(repeat('x', 16 * 1024 * 1024), 'UTF8')) FROM generate_series(1, 2) i;
+SELECT idem_replay('c');
+SELECT count(*) FROM idem_retry_next('c');
+SELECT idem_reset();
+
+-- errors
+\set VERBOSITY sqlstate
+SELECT idem_fail('m', 'c', 'large', convert_to(repeat('x', 16 * 1024 * 1024 + 1), 'UTF8'));
+SELECT idem_fail('m', 'c', NULL, 'x');
+SELECT idem_fail('m', 'c', 'r', 'x', '[]');
+SELECT idem_fail('m', 'c', 'r', 'x', NULL, '');
+SELECT idem_retry_next('c', 0);
+SELECT idem_retry_next('c', NULL);
+SELECT idem_replay('misspelled');
+SELECT idem_replay('c', ARRAY[NULL]::text[]);
+SELECT count(*) FROM idem_retry_next('new');
+
+-- a role acts only for its consumers, and needs no privileges on tables
+CREATE ROLE regress_idem_retry;
+SELECT idem_grant('regress_idem_retry', 'consumer');
+SET ROLE regress_idem_retry;
+SELECT idem_fail('m', 'own', 'r', 'x'), idem_claim_retry('m', 'own'), (SELECT count(*) FROM idem_retry_next('own'));
+SELECT idem_fail('m', 'c', 'r', 'x');
+SELECT idem_retry_next('c');
+SELECT idem_claim_retry('m', 'c');
+SELECT idem_replay('own');
+RESET ROLE;
+
+DROP FUNCTION drain;
+DROP VIEW letters;
+DROP OWNED BY regress_idem_retry;
+DROP EXTENSION idem_inbox;
+DROP ROLE regress_idem_retry;

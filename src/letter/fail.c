@@ -1,0 +1,108 @@
+/*-------------------------------------------------------------------------
+ *
+ * fail.c
+ *	  idem_fail(): dead-letters a message whole, to be retried.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "letter/letter.h"
+#include "outbox/outbox.h"
+#include "table/shared.h"
+
+enum
+{
+	ARG_MESSAGE_ID,
+	ARG_CONSUMER,
+	ARG_REASON,
+	ARG_BODY,
+	ARG_HEADERS,
+	ARG_FINGERPRINT,
+	ARG_RETRY
+};
+
+/* Errors: 22004, 22023, 54000. */
+static void
+failure_args(FunctionCallInfo fcinfo, IdemFailure *failure)
+{
+	failure->reason = idem_reason_arg(fcinfo, ARG_REASON);
+	failure->body = PG_ARGISNULL(ARG_BODY) ? NULL : PG_GETARG_BYTEA_PP(ARG_BODY);
+	failure->headers = PG_ARGISNULL(ARG_HEADERS) ? NULL : PG_GETARG_JSONB_P(ARG_HEADERS);
+	failure->fingerprint = idem_fingerprint_arg(fcinfo, ARG_FINGERPRINT);
+	failure->retry = PG_ARGISNULL(ARG_RETRY) || PG_GETARG_BOOL(ARG_RETRY);
+	idem_check_content(failure->body, failure->headers, false);
+}
+
+/* The caller will acknowledge the message, so keep content that differs. */
+static bool
+keep_if_other(const IdemClaim *claim, const IdemFailure *failure, const IdemRecord *record)
+{
+	if (!idem_content_differs(failure->fingerprint, record))
+		return false;
+	(void) idem_shared_value("_idem_keep_mismatch",
+							 IDEM_ARGS(IDEM_KEY_ARGS(&claim->key), IDEM_DATUM_ARG(JSONBOID, idem_describe_failure(failure), false),
+									   IDEM_POINTER_ARG(BYTEAOID, failure->body), IDEM_POINTER_ARG(JSONBOID, failure->headers),
+									   IDEM_POINTER_ARG(BYTEAOID, failure->fingerprint), IDEM_DATUM_ARG(BYTEAOID, record->values[IDEM_FINGERPRINT], false)));
+	return true;
+}
+
+/* False if the message has been processed.  Error: 55000 for an unfinished attempt. */
+static bool
+fail(IdemClaim *claim, IdemFailure *failure)
+{
+	IdemRecord	record;
+
+	for (;;)
+	{
+		bool		is_other;
+
+		if (idem_claim_message(claim) == IDEM_CLAIMED ||
+			(idem_remembered_claim(&claim->key, IDEM_KIND_MESSAGE) != NULL && idem_completed_here(&claim->key)))
+		{
+			idem_dead_record(claim, failure, failure->body == NULL);
+			return true;
+		}
+
+		(void) idem_shared_value("_idem_adopt_letter", IDEM_ARGS(IDEM_KEY_ARGS(&claim->key)));
+		if (!idem_record_find(&claim->key, &record) || IDEM_IS_ABANDONED(&record) ||
+			(IDEM_IS_DEAD_LETTER(&record) && !idem_record_lock(&record)))
+			continue;
+
+		is_other = keep_if_other(claim, failure, &record);
+		if (record.isnull[IDEM_COMPLETED_AT] && !is_other)
+			ereport(ERROR,
+					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+					 errmsg("message \"%s\" of consumer \"%s\" has an unfinished attempt",
+							idem_message_id_text(claim->key.message_id), claim->call.consumer_name),
+					 errhint("Use idem_abandon() or idem_dead_attempt().")));
+		if (!IDEM_IS_DEAD_LETTER(&record))
+			return false;
+
+		failure->is_known = true;
+		if (!record.isnull[IDEM_ATTEMPT])
+			failure->kind = IDEM_KIND_TWO_PHASE;
+		idem_dead_letter(claim, failure);
+		return true;
+	}
+}
+
+/*
+ * idem_fail(message_id, consumer text, reason text, body bytea, headers jsonb,
+ *			 fingerprint bytea, retry bool) → bool
+ */
+PG_FUNCTION_INFO_V1(idem_fail);
+Datum
+idem_fail(PG_FUNCTION_ARGS)
+{
+	/* As an import: a record, but no claim whose work must follow. */
+	IdemClaim	claim = {.imported = true,.received_at = GetCurrentTimestamp()};
+	IdemFailure failure = {0};
+	bool		stored;
+
+	idem_call_start(&claim.call, "idem_fail()", fcinfo, ARG_MESSAGE_ID, ARG_CONSUMER, true);
+	failure_args(fcinfo, &failure);
+	claim.key.message_id = claim.call.message_id;
+	stored = fail(&claim, &failure);
+	idem_call_end(&claim.call);
+
+	PG_RETURN_BOOL(stored);
+}

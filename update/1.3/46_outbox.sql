@@ -1,0 +1,1 @@
+-- @include 46_outbox_schedule.sql
