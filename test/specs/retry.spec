@@ -1,0 +1,57 @@
+# A dead letter is processed once, whichever way it returns: by a retry, or from
+# the broker after it was forgotten.
+
+setup
+{
+	CREATE EXTENSION idem_inbox;
+	SELECT idem_fail('m', 'c', 'down', 'body');
+	SELECT idem_age('10 s');
+}
+
+teardown
+{
+	DROP EXTENSION idem_inbox;
+}
+
+session retrier
+step take			{ BEGIN; SELECT message_id FROM idem_retry_next('c'); }
+step retry			{ BEGIN; SELECT idem_claim_retry('m', 'c'); }
+step commit			{ COMMIT; }
+step rollback		{ ROLLBACK; }
+
+session broker
+step other_take		{ SELECT message_id FROM idem_retry_next('c'); }
+step other_retry	{ SELECT idem_claim_retry('m', 'c'); }
+step retry_now		{ SELECT idem_claim_retry('m', 'c', '0'); }
+step copy			{ BEGIN; SELECT idem_claim('m', 'c'); }
+step copy_commit	{ COMMIT; }
+step copy_rollback	{ ROLLBACK; }
+step fail			{ SELECT idem_fail('m', 'c', 'down again', 'body'); }
+
+session operator
+step forget			{ SELECT idem_forget('m', 'c'); }
+step replay			{ SELECT idem_settle('m', 'c', 'letter', 'replay'); }
+step dismiss		{ SELECT idem_settle('m', 'c', 'letter', 'dismiss'); }
+step show			{ SELECT l.state, l.error, idem_seen('m', 'c') FROM idem_dead_letters l; }
+
+# a letter that is being taken is skipped
+permutation take other_take rollback other_take
+
+# two retries
+permutation retry retry_now other_retry commit show
+permutation retry other_retry rollback show
+
+# a retry against a forgotten and redelivered copy
+permutation forget retry copy commit copy_commit show
+permutation forget retry copy rollback copy_commit show
+permutation forget copy retry copy_commit commit show
+permutation forget copy retry copy_rollback commit show
+permutation forget copy copy_rollback show
+
+# a processed message never becomes a dead letter
+permutation retry fail commit show
+permutation retry fail rollback show
+
+# an operator's statement does nothing once the letter is gone
+permutation retry replay commit copy copy_commit show
+permutation retry dismiss commit show

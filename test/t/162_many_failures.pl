@@ -1,0 +1,91 @@
+# Taking dead letters and unsent messages reads about as many buffers with
+# 100,000 stuck as with 100, in both editions, whatever the statistics say.
+#
+# Tags: slow
+
+use strict;
+use warnings;
+
+use FindBin;
+use lib "$FindBin::RealBin/../lib";
+use IdemPortable;
+use IdemTest;
+use PostgreSQL::Test::Utils;
+use Test::More;
+
+my $node = IdemTest::new_node('main', conf => [ 'autovacuum = off', 'log_statement = none' ]);
+$node->safe_psql('postgres', 'CREATE DATABASE portable');
+IdemPortable::install($node, 'portable');
+
+# Runs a query twice after the setup, and returns the rows and buffers of the
+# second run, which finds the session's caches filled.
+sub measure
+{
+	my ($database, $setup, $query) = @_;
+	my $round = "$setup; EXPLAIN (ANALYZE, BUFFERS, FORMAT JSON) $query;";
+	my $plan = (split /^\[$/m, $node->safe_psql($database, "$round $round"))[-1];
+	my ($rows, $hit, $read) = map { $plan =~ /"$_": (\d+)/ } 'Actual Rows', 'Shared Hit Blocks', 'Shared Read Blocks';
+
+	return ($rows, $hit + $read);
+}
+
+my $healthy = q{
+	SELECT count(idem_sent(ARRAY[id])) FROM idem_outbox WHERE destination = 'healthy';
+	SELECT count(idem_send('healthy', 'x', NULL, id, 'c'))
+	FROM (SELECT gen_random_uuid() FROM generate_series(1, 20)) g(id) WHERE idem_claim(id, 'c') = 'claimed'};
+my $stuck = q{INSERT INTO idem_outbox (stored_at, id, consumer_id, message_id, destination, body, failures, due_at, parked,
+									   stream, stream_position)
+	SELECT now() - interval '1 hour' + i * interval '1 ms', gen_random_uuid(), consumer_id, 's@' || i, 'gone', 'x', 1, %s
+	FROM idem_consumer, generate_series(1, :stuck) i};
+
+# For each situation: what is stuck, what is healthy, the query and its rows.
+my %situations = (
+	'parked letters' => [
+		q{INSERT INTO idem_letter (first_at, last_at, deliveries, failures, consumer_id, superseded, message_id, kind, reason, body)
+		  SELECT now(), now(), 1, 1, consumer_id, 0, i, 'message', 'bug', 'x' FROM idem_consumer, generate_series(1, :stuck) i},
+		q{SELECT idem_replay('c', array_agg(id))
+		  FROM (SELECT gen_random_uuid() FROM generate_series(1, 10)) g(id) WHERE idem_fail(id, 'c', 'down', 'x')},
+		q{SELECT * FROM idem_retry_next('c')}, 10
+	],
+	'messages that wait for their next try' => [
+		sprintf($stuck, "now() + interval '10 min', NULL, NULL, NULL"), $healthy,
+		q{SELECT * FROM idem_unsent_take('c', older_than => '0')}, 20
+	],
+	'messages that are due again' => [
+		sprintf($stuck, "now() - interval '50 min', NULL, NULL, NULL"), $healthy,
+		q{SELECT * FROM idem_unsent_take('c', 20, '0') WHERE destination = 'healthy'}, 20
+	],
+	'a stream behind a parked message' => [
+		sprintf($stuck, "CASE i WHEN 1 THEN timestamptz 'infinity' END, nullif(i = 1, false), 's', i") . q{;
+		DO $$ BEGIN
+			WHILE EXISTS (SELECT FROM idem_outbox WHERE due_at IS NULL) LOOP
+				PERFORM idem_unsent_take('c', 1000);
+				COMMIT;
+			END LOOP;
+		END $$;
+		VACUUM (INDEX_CLEANUP on) idem_outbox},
+		$healthy, q{SELECT * FROM idem_unsent_take('c', older_than => '0')}, 20
+	]);
+
+foreach my $database (qw(postgres portable))
+{
+	$node->safe_psql($database, "SELECT idem_register('c')");
+	foreach my $situation (sort keys %situations)
+	{
+		my ($fill, $setup, $query, $expected) = @{ $situations{$situation} };
+		my %buffers;
+
+		foreach my $size (100, 100_000)
+		{
+			# The statistics are those of tables that were nearly empty.
+			$node->safe_psql($database, "TRUNCATE idem_outbox, idem_letter; $setup; ANALYZE idem_outbox, idem_letter");
+			$node->safe_psql($database, "SELECT count(*) FROM idem_retry_next('c');\n\\set stuck $size\n$fill");
+			(my $rows, $buffers{$size}) = measure($database, $setup, $query);
+			is($rows, $expected, "$database: the healthy ones are taken past $size $situation");
+		}
+		cmp_ok($buffers{100_000}, '<', 2 * $buffers{100}, "reading $buffers{100_000} buffers instead of $buffers{100}");
+	}
+}
+
+$node->stop;
+done_testing();
