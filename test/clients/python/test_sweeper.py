@@ -83,7 +83,8 @@ def test_messages_are_deleted_during_a_slow_batch(connection, world, monkeypatch
 def test_a_batch_is_limited_in_bytes(connection, world, monkeypatch):
     monkeypatch.setattr("idem_inbox._publish.FIRST_TAKE", 100)
     world.execute("BEGIN; SELECT idem_claim(i, $consumer), idem_send('out',"
-                  " repeat('x', 6000000)::bytea) FROM generate_series(1, 4) i; COMMIT")
+                  " repeat('x', 6000000)::bytea, NULL, i, $consumer)"
+                  " FROM generate_series(1, 4) i; COMMIT")
     inbox, batches = Inbox(connection, world.consumer, schema=SCHEMA, publish=id), []
     publish_rows = inbox._publish_rows
     inbox._publish_rows = lambda rows, *rest: batches.append(len(rows)) or publish_rows(rows, *rest)
