@@ -190,7 +190,7 @@ sub check_reference
 
 	# Internal functions are listed by name, all others with their signature.
 	my ($section) = $reference =~ /^## Internal functions\n(.*?)^## /ms;
-	foreach my $name ($section =~ /`(idem_[\w*]+)`/g)
+	foreach my $name ($section =~ /`(_?idem_[\w*]+)`/g)
 	{
 		my $pattern = $name =~ s/\*/\\w+/r;
 		my $before = @functions;
