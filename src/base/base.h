@@ -100,6 +100,7 @@ typedef struct IdemCatalog
 {
 	Oid			relations[IDEM_RELATIONS];
 	Oid			owner;			/* of the tables */
+	Oid			extension_owner;
 	Oid			outcomes[IDEM_OUTCOMES];
 	FmgrInfo	message_id_eq;
 } IdemCatalog;

@@ -173,9 +173,9 @@ idem_call_on_change(IdemRelation relation, void (*function) (void))
 	nkeepers++;
 }
 
-/* The schema that the extension was created in. */
+/* The schema that the extension was created in, and its owner. */
 static Oid
-extension_schema(void)
+extension_schema(Oid *owner)
 {
 	Relation	rel = table_open(ExtensionRelationId, AccessShareLock);
 	Oid			schema = InvalidOid;
@@ -188,7 +188,10 @@ extension_schema(void)
 	scan = systable_beginscan(rel, ExtensionNameIndexId, true, NULL, 1, &key);
 	tuple = systable_getnext(scan);
 	if (HeapTupleIsValid(tuple))
+	{
 		schema = ((Form_pg_extension) GETSTRUCT(tuple))->extnamespace;
+		*owner = ((Form_pg_extension) GETSTRUCT(tuple))->extowner;
+	}
 	systable_endscan(scan);
 	table_close(rel, AccessShareLock);
 
@@ -288,7 +291,7 @@ type_named(Oid schema, int i)
 static void
 load(void)
 {
-	Oid			schema = extension_schema();
+	Oid			schema = extension_schema(&catalog.extension_owner);
 	Oid			outcome;
 	Oid			message_id;
 

@@ -19,7 +19,7 @@ dismiss(IdemCall *call, bool forgotten)
 		return false;
 
 	dismissed = idem_quarantine_dismiss(&key, forgotten);
-	if (idem_has_letters())
+	if (idem_shared_is_usable())
 		dismissed |= idem_shared_bool("_idem_settle_letter",
 									  IDEM_ARGS(IDEM_KEY_ARGS(&key), IDEM_TEXT_ARG(forgotten ? "forget" : "dismiss")));
 

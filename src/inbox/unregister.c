@@ -109,7 +109,7 @@ idem_unregister(PG_FUNCTION_ARGS)
 		bool		unsettled = idem_quarantine_dismiss(&all, false);
 
 		/* Nobody could settle them afterwards, so they would stay forever. */
-		if (idem_has_letters())
+		if (idem_shared_is_usable())
 			unsettled |= idem_shared_bool("_idem_dismiss_all_letters", IDEM_ARGS(IDEM_INT_ARG(consumer.id)));
 		if (unsettled)
 			ereport(WARNING,

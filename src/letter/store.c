@@ -55,7 +55,7 @@ store(const IdemKey *key, const IdemFailure *failure)
 	const char *kind = failure->kind == IDEM_KIND_POSITION ? "position"
 	: failure->kind == IDEM_KIND_TWO_PHASE ? "attempt" : "message";
 
-	if (!idem_has_letters())
+	if (!idem_shared_is_usable())
 	{
 		idem_quarantine_dead(key, details);
 		return true;
@@ -99,7 +99,7 @@ idem_dead_record(const IdemClaim *claim, IdemFailure *failure, bool claimable)
 {
 	IdemRecord	record;
 
-	if (idem_has_letters() && idem_record_find(&claim->key, &record))
+	if (idem_shared_is_usable() && idem_record_find(&claim->key, &record))
 	{
 		if (!record.isnull[IDEM_ATTEMPT])
 			failure->kind = IDEM_KIND_TWO_PHASE;

@@ -216,7 +216,7 @@ needs_attention(Relation table, HeapTuple row)
 bool
 idem_outbox_dismiss(const IdemKey *key)
 {
-	if (idem_has_letters())
+	if (idem_shared_is_usable())
 		return idem_shared_bool("_idem_dismiss_listed_unsent", IDEM_ARGS(IDEM_KEY_ARGS(key)));
 	return OidIsValid(idem_relation(IDEM_OUTBOX_TABLE)) &&
 		delete_if(key, needs_attention);

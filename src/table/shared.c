@@ -4,7 +4,7 @@
  *	  Calls the SQL functions of schema/shared.
  *
  * Consumers have no privileges on the tables, so these functions run as the
- * tables' owner.  The caller must have checked the consumer's owner.
+ * extension's owner.  The caller must have checked the consumer's owner.
  *
  *-------------------------------------------------------------------------
  */
@@ -25,7 +25,7 @@
 
 #define MAX_ARGS 10
 
-/* Whether a role without the owner's privileges may create triggers on a table. */
+/* Whether a role without the extension owner's privileges may create triggers on a table. */
 static bool
 others_may_add_triggers(Relation table)
 {
@@ -46,34 +46,44 @@ others_may_add_triggers(Relation table)
 		const AclItem *item = (AclItem *) ((char *) items + ARR_OVERHEAD_NONULLS(1)) + i;
 
 		found |= (ACLITEM_GET_PRIVS(*item) & ACL_TRIGGER) != 0 &&
-			!has_privs_of_role(item->ai_grantee, idem_catalog()->owner);
+			!has_privs_of_role(item->ai_grantee, idem_catalog()->extension_owner);
 	}
 	return found;
 }
 
 /*
- * Triggers would run as the owner too, and GRANT ALL lets a role create them.
- * The lock keeps new ones out.
- *
- * Error: 42501.
+ * A table through which another role could have its code run as the extension's
+ * owner, or NULL.  The locks keep new triggers out.
  */
-static void
-check_triggers(IdemRelation name)
+static const char *
+unsafe_table(void)
 {
-	Relation	table = idem_table_open(name, RowExclusiveLock);
+	static const IdemRelation names[] = {IDEM_QUARANTINE_TABLE, IDEM_OUTBOX_TABLE, IDEM_LETTER_TABLE};
 
-	if (idem_has_user_triggers(table) && others_may_add_triggers(table))
-		ereport(ERROR,
-				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-				 errmsg("cannot run the triggers on table \"%s\" as its owner",
-						RelationGetRelationName(table)),
-				 errdetail("Another role has the TRIGGER privilege on it."),
-				 errhint("Review the table's triggers, then revoke TRIGGER from other roles.")));
-	table_close(table, NoLock);
+	for (size_t i = 0; i < lengthof(names); i++)
+	{
+		Relation	table = idem_table_open(names[i], RowExclusiveLock);
+		bool		unsafe = !has_privs_of_role(table->rd_rel->relowner, idem_catalog()->extension_owner) ||
+		(idem_has_user_triggers(table) && others_may_add_triggers(table));
+
+		table_close(table, NoLock);
+		if (unsafe)
+			return idem_relation_name(names[i]);
+	}
+	return NULL;
+}
+
+/* If this is false, the functions of version 1.2 work as they did in that version. */
+bool
+idem_shared_is_usable(void)
+{
+	return idem_has_letters() && unsafe_table() == NULL;
 }
 
 /*
  * Run a function; its rows are in SPI_tuptable until SPI_finish().
+ *
+ * Error: 42501 if another role controls one of the tables.
  */
 static void
 run(const char *function, const IdemArg *args)
@@ -82,15 +92,19 @@ run(const char *function, const IdemArg *args)
 	Datum		values[MAX_ARGS];
 	char		nulls[MAX_ARGS];
 	int			n;
+	const char *unsafe;
 	StringInfoData query;
 	Oid			user;
 	int			context;
 
 	if (!idem_has_letters())
 		elog(ERROR, "%s() requires the SQL objects of version 1.3", function);
-	check_triggers(IDEM_QUARANTINE_TABLE);
-	check_triggers(IDEM_OUTBOX_TABLE);
-	check_triggers(IDEM_LETTER_TABLE);
+	if ((unsafe = unsafe_table()) != NULL)
+		ereport(ERROR,
+				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+				 errmsg("table \"%s\" is controlled by another role than the extension's owner", unsafe),
+				 errdetail("That role's triggers or defaults would run with the owner's privileges."),
+				 errhint("Review the table, give it back to the extension's owner, and revoke TRIGGER from other roles.")));
 
 	SPI_connect();
 	initStringInfo(&query);
@@ -107,7 +121,7 @@ run(const char *function, const IdemArg *args)
 
 	/* An abort restores the user. */
 	GetUserIdAndSecContext(&user, &context);
-	SetUserIdAndSecContext(idem_catalog()->owner,
+	SetUserIdAndSecContext(idem_catalog()->extension_owner,
 						   context | SECURITY_LOCAL_USERID_CHANGE | SECURITY_RESTRICTED_OPERATION);
 	if (SPI_execute_with_args(query.data, n, types, values, nulls, false, 0) != SPI_OK_SELECT)
 		elog(ERROR, "could not call %s()", function);
@@ -155,7 +169,7 @@ idem_shared_rows(const char *function, const IdemArg *args, ReturnSetInfo *rsinf
 void
 idem_require_shared_caller(void)
 {
-	if (!has_privs_of_role(GetUserId(), idem_catalog()->owner))
+	if (!has_privs_of_role(GetUserId(), idem_catalog()->extension_owner))
 		ereport(ERROR,
 				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 				 errmsg("permission denied for an internal function of extension \"idem_inbox\""),

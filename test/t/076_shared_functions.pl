@@ -1,4 +1,4 @@
-# The functions of schema/shared run as the tables' owner.  No other role's code
+# The functions of schema/shared run as the extension's owner.  No other role's code
 # may run with them, and they work after the schema has been renamed.
 
 use strict;
@@ -47,9 +47,13 @@ foreach my $table (qw(idem_letter idem_outbox idem_quarantine))
 			CREATE FUNCTION report() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE ''ran as %'', current_user; END';
 			CREATE TRIGGER report BEFORE INSERT OR UPDATE OR DELETE ON "it's".$table EXECUTE FUNCTION report();
 			SELECT idem_fail('o', 'c', 'down', 'x')}),
-		qr/cannot run the triggers on table "$table" as its owner/,
+		qr/table "$table" is controlled by another role/,
 		"another role's trigger on $table does not run as the owner");
 }
+
+$node->safe_psql('postgres', q{ALTER TABLE "it's".idem_outbox OWNER TO app});
+like(as_app(q{SELECT idem_fail('p', 'c', 'down', 'x')}), qr/table "idem_outbox" is controlled/, 'nor does the code of its owner');
+is(as_app(q{SELECT idem_dead('p', 'c', 'down'), idem_resolve('p', 'c', 'forget')}), 't|t', 'the older functions still work');
 
 $node->stop;
 done_testing();
