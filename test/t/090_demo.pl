@@ -28,6 +28,9 @@ my @expected = split /\n/, <<'END';
 [payment]            takeover -> attempt 2; provider asked by idempotency key: unknown -> abandon; redelivered -> claimed; charges: 1
 [mismatch]           same id, other content -> mismatch
 [natural key]        unique (order_id, book_id), two message ids -> reserved: 2; with the inbox alone -> reserved: 4
+[outage]             1000 orders, 5 bad, the warehouse away for 300 -> shipped: 696, twice: 0; listed: 304 retrying
+[outage]             retried on the schedule, killed twice -> shipped: 995, twice: 0; listed: 5 parked
+[outage]             handler fixed, idem_replay() -> 5; shipped: 1000, twice: 0; listed: none
 [retention]          retention over -> record of the reservation: expired; of the unfinished email: kept
 [retention]          redelivered too late -> claimed, Dune reserved: 4; email: needs_reconciliation, emails sent: 1
 END

@@ -1,0 +1,11 @@
+-- A consumer that retries one dead letter, and has its mark before the commit.
+
+SELECT message_id, body FROM idem_retry_next('shipping', 1) \gset
+
+BEGIN;
+SELECT idem_claim_retry(:'message_id', 'shipping') = 'claimed' AS claimed \gset
+\if :claimed
+	SELECT ship(:'body'), idem_complete() \gset
+\endif
+\! eval "$at_mark"
+COMMIT;
