@@ -9,11 +9,13 @@ from session import Session, now, sqlstate
 
 RECORD_TABLES = ["idem_record", "idem_history_block", "idem_history_filter", "idem_history_segment"]
 KEYS = {table: table + "_pkey" for table in RECORD_TABLES +
-        ["idem_consumer", "idem_ring", "idem_quarantine"]}
+        ["idem_consumer", "idem_ring", "idem_quarantine", "idem_letter"]}
 TABLES = [*KEYS, "idem_resolution"]
 
 # The only consumer whose records expire.  They share segments with all others.
 BRIEF = "brief"
+# The consumer of retries.py.
+RETRIED = "retried"
 
 
 class Other:
@@ -128,7 +130,7 @@ class Observer(Other):
               FROM effect
               UNION ALL
               SELECT consumer, message_id::text, 0, 1 FROM idem_inbox
-              WHERE state <> 'abandoned' AND consumer <> '{BRIEF}') AS every
+              WHERE state <> 'abandoned' AND consumer NOT IN ('{BRIEF}', '{RETRIED}')) AS every
         GROUP BY 1, 2 HAVING sum(work) <> sum(record)"""
 
     def turn(self):

@@ -17,6 +17,7 @@ import check
 import others
 import planted
 import repack
+import retries
 from client import CONSUMERS, Client
 from history import Writer, lines
 from replicas import Replicas, Standby
@@ -34,6 +35,7 @@ REQUIRED = (
     "claim claimed", "claim duplicate", "complete True", "takeover True", "abandon True",
     "forget True", "snapshots compared", "COMMIT PREPARED done",
     "maintenance: REINDEX TABLE CONCURRENTLY done", "maintenance: VACUUM FULL done",
+    "letters stored", "letters replayed", "retries processed", "copies processed",
     "standby_restarted", "standby: records compared", "subscriber: records compared",
     "decoded: INSERT", "decoded: UPDATE", "decoded: DELETE", "decoded: records compared",
     "decoded: packed records forgotten", "decoded: packed records renewed",
@@ -72,6 +74,8 @@ class Round:
                                database, (consumer, consumer != "pay"))
             server.execute("SELECT idem_register(%s, retention => '2 hours')", database,
                            (others.BRIEF,))
+        for database in self.databases[1:]:
+            server.execute(retries.SETUP, database)
         server.execute(repack.SETUP, self.databases[0])
         self.replicas = Replicas(standby, subscriber, self.databases[0], SETUP)
         self.blow(seconds)
@@ -91,6 +95,8 @@ class Round:
                 kinds = (repack.RepackObserver, repack.Repacker)
             workers += [kind(self.directory, database, 1, self.seed, over)
                         for kind in (others.Packer, others.Finisher, *kinds)]
+        workers += [retries.Retrier(self.directory, database, i, self.seed, over)
+                    for database in self.databases[1:] for i in range(2)]
         self.killer = Killer(self.server, self.standby, self.seed, seconds)
         processes = [context.Process(target=guarded, args=(w.work,), daemon=True) for w in workers]
         for process in processes:
@@ -162,7 +168,8 @@ class End:
         self.expect_none("records past their retention",
                          f"SELECT message_id FROM idem_inbox WHERE consumer = '{others.BRIEF}'")
         self.expect_none("finished records that are not packed",
-                         "SELECT * FROM idem_record WHERE isfinite(completed_at)")
+                         "SELECT * FROM idem_record WHERE isfinite(completed_at)"
+                         " AND lease_until IS DISTINCT FROM 'infinity'")
         self.claim_all(2)
         self.session.close()
 
@@ -179,6 +186,8 @@ class End:
             SELECT consumer, message_id::text, count(*) FROM idem_inbox
             GROUP BY 1, 2 HAVING count(*) > 1""")
         self.expect_none("work and record that disagree", others.Observer.look)
+        if self.rows("SELECT to_regclass('retried')") != [(None,)]:
+            self.expect_none("a failed message that is lost or doubled", retries.DISAGREEMENTS)
         self.rows("RESET enable_indexscan; RESET enable_bitmapscan; RESET enable_indexonlyscan")
         self.rows("""SELECT bt_index_check(indexrelid, true)
                      FROM pg_index JOIN pg_class ON pg_class.oid = indexrelid
