@@ -2,6 +2,7 @@ using IdemInbox;
 using MassTransit;
 using Microsoft.EntityFrameworkCore;
 using Microsoft.Extensions.DependencyInjection;
+using Npgsql;
 
 namespace Bookstore;
 
@@ -44,5 +45,8 @@ public static class WithMassTransit
                 rabbit.ConfigureEndpoints(context);
             });
         });
+        // Sends what a consumer stored, if its own message has ended in the error queue.
+        services.AddSingleton(_ => NpgsqlDataSource.Create(postgres))
+            .AddIdemInboxSweeper(typeof(TConsumer).Name, provider => provider.GetRequiredService<IBus>().SendUnsentAsync);
     }
 }

@@ -127,7 +127,7 @@ internal sealed class Delivery<T> : ConsumeContextScope<T> where T : class
     {
         if (typeof(T).IsGenericType && typeof(T).GetGenericTypeDefinition() == typeof(Batch<>))
             throw new InvalidDataException("A batch has only one message id. Exclude it and use ProcessBatchAsync().");
-        var consumer = options?.ConsumerPrefix + ReceiveContext.InputAddress.Segments[^1];
+        var consumer = MessageIdentity.ConsumerOf(received, options?.ConsumerPrefix);
         var slip = IsActivity ? (RoutingSlip)Message : null;
         identity = slip == null ? MessageIdentity.Of(received, consumer) : MessageIdentity.Of(received, slip, consumer);
 

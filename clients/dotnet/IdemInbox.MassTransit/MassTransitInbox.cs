@@ -6,6 +6,7 @@ using MassTransit.Middleware;
 using MassTransit.Serialization;
 using Microsoft.EntityFrameworkCore;
 using Microsoft.Extensions.DependencyInjection;
+using Microsoft.Extensions.Options;
 
 namespace IdemInbox;
 
@@ -54,6 +55,8 @@ public static class MassTransitInbox
         // A scoped filter can have only the message as a type parameter, so the rest travels as a payload.
         configurator.UseExecute(consume => consume.AddOrUpdatePayload(() => payload, existing => existing == payload
             ? existing : throw new InvalidOperationException("UseIdemInbox() was called twice for this endpoint.")));
+        configurator.AddPrePipeSpecification(new FilterPipeSpecification<ConsumeContext>(
+            new RedeliveryMarker(context.GetService<IOptions<IdemInboxOptions>>()?.Value.ConsumerPrefix)));
         configurator.UseConsumeFilter(typeof(ScopedFilter<>), context, types => messageTypes?.Invoke(types));
         configurator.ConnectConsumerConfigurationObserver(new InnerRetryGuard());
         var selected = new MessageTypeFilterConfigurator();

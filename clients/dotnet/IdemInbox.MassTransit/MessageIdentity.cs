@@ -32,6 +32,12 @@ internal sealed record MessageIdentity(string Original, int Postponements, strin
         return MarkOf(context, consumer) is { } mark && mark.Original == step ? mark : new(step, 0, consumer);
     }
 
+    // Null if the message has no id, or already carries its identity.
+    public static MessageIdentity? Unmarked(ConsumeContext context, string? prefix) =>
+        ConsumerOf(context, prefix) is var consumer && context.MessageId is { } id && MarkOf(context, consumer) == null ? new($"{id}", 0, consumer) : null;
+
+    public static string ConsumerOf(ConsumeContext context, string? prefix) => prefix + context.ReceiveContext.InputAddress.Segments[^1];
+
     public MessageIdentity Postponed() => this with { Postponements = Postponements + 1 };
 
     public Headers AddTo(Headers received) => new MarkedHeaders(received, MarkText);

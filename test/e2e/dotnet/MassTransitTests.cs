@@ -21,6 +21,23 @@ public class MassTransitWithInbox(PortableEdition edition) : MassTransitTests(ed
 
     [Fact]
     public Task Redelivery_on_a_consumer_rolls_back() => RedeliveryOnAConsumerAsync();
+
+    [Theory]
+    [InlineData(1)]
+    [InlineData(2)]
+    public async Task A_copy_that_fails_before_the_inbox_is_redelivered_as_the_same_message(int failing)
+    {
+        var copies = 0;
+        Endpoint = (endpoint, _) =>
+        {
+            endpoint.UseScheduledRedelivery(policy => policy.Intervals(Moment));
+            endpoint.UseExecute(_ => Assert.NotEqual(failing, ++copies));
+        };
+        await StartAsync(async (_, database, run) => Add(database, run));
+        await DeliverAsync(failing == 1 ? 2 : 1);
+        await DeliverAsync(3);
+        Assert.Equal("1", await Orders());
+    }
 }
 
 public abstract class MassTransitTests(Edition edition) : EditionTests(edition), IAsyncDisposable
