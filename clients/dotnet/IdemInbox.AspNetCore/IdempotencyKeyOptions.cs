@@ -27,7 +27,8 @@ public sealed class IdempotencyKeyOptions
 
     /// <summary>
     /// Returns the callback that publishes the messages of <see cref="IdempotencyKeyEndpoints.GetInboxOutbox"/> after the
-    /// commit. If it fails, the error is logged and the response stands. Without it, they wait for the consumer's sweeper.
+    /// commit. If it fails or exceeds <see cref="IdemInboxOptions.PublishTimeout"/>, the error is logged and the response
+    /// stands. What it leaves, or everything without it, waits for the consumer's sweeper.
     /// </summary>
     public Func<IServiceProvider, UnsentMessagePublisher>? Publisher { get; set; }
 

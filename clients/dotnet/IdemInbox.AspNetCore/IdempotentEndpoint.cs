@@ -121,8 +121,11 @@ internal sealed partial class IdempotentEndpoint(Lazy<HandlerContext?> handlerCo
     private static async Task PublishAsync(
         HttpContext http, DbContext? context, Claim claim, Func<IServiceProvider, UnsentMessagePublisher> publisher)
     {
-        Task Publish(NpgsqlConnection connection) =>
-            new ClaimOutbox(connection, claim).PublishAsync(publisher(http.RequestServices), http.RequestAborted);
+        // A broker that does not answer must not hold every request and its connection.
+        using var timeout = CancellationTokenSource.CreateLinkedTokenSource(http.RequestAborted);
+        timeout.CancelAfter(http.RequestServices.GetRequiredService<IOptions<IdemInboxOptions>>().Value.PublishTimeout);
+        Task Publish(NpgsqlConnection connection) => new ClaimOutbox(connection, claim).PublishAsync(
+            (message, _) => publisher(http.RequestServices)(message, timeout.Token).WaitAsync(timeout.Token), http.RequestAborted);
         try
         {
             await using var own = context == null ? await DataSource(http).OpenConnectionAsync(http.RequestAborted) : null;

@@ -15,11 +15,11 @@ public sealed class HttpWorkTests(PortableEdition edition) : EditionTests(editio
     readonly ConcurrentQueue<string> warnings = [];
     WebApplication app = null!;
 
-    async Task StartAsync(Delegate handler, Action<IdempotencyKeyOptions>? configure = null)
+    async Task StartAsync(Delegate handler, Action<IdempotencyKeyOptions>? configure = null, Action<IdemInboxOptions>? shared = null)
     {
         var builder = WebApplication.CreateSlimBuilder();
         builder.Logging.ClearProviders().AddProvider(this);
-        Server.AddTo(builder.Services).AddScoped(_ => Baskets.Open(Server));
+        Server.AddTo(builder.Services).AddIdemInbox(shared).AddScoped(_ => Baskets.Open(Server));
         app = builder.Build();
         app.Urls.Add("http://127.0.0.1:0");
         app.MapPost("/", handler).RequireIdempotencyKey(configure + (options => (options.Consumer, options.Caller) = (Name, _ => "caller")));
@@ -114,6 +114,16 @@ public sealed class HttpWorkTests(PortableEdition edition) : EditionTests(editio
         await Server.AskAsync($"SELECT {Edition.Quoted}.idem_age('1 min')");
         await Client.SweepAsync(Name, Publish, TimeSpan.Zero);
         Assert.Equal(["sent", "retried", "swept"], published);
+    }
+
+    [Fact]
+    public async Task A_publisher_that_hangs_does_not_hold_the_response()
+    {
+        await StartAsync((HttpContext http, Baskets _) => http.GetInboxOutbox().SendAsync("topic", "body"u8.ToArray()),
+            options => options.Publisher = _ => (_, _) => new TaskCompletionSource().Task,
+            options => options.PublishTimeout = TimeSpan.FromMilliseconds(1));
+        Assert.Equal(200, await PostAsync());
+        Assert.Contains("was not published", Assert.Single(warnings));
     }
 
     public ValueTask DisposeAsync() => app.DisposeAsync();
