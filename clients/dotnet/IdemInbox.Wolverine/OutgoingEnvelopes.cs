@@ -50,7 +50,7 @@ internal sealed partial class OutgoingEnvelopes(MessageContext messages)
 
     public async Task BeforeCommitAsync(DbContext database)
     {
-        if (Outbox != null || Unstored().Count == 0)
+        if (Outbox != null || messages.Storage is NullMessageStore || Unstored().Count == 0)
             return;
         if (HoldsTheStore(database))
             await StoreAsync((IEnvelopeTransaction)Activator.CreateInstance(
