@@ -56,6 +56,7 @@ idem_segment_consumers(const IdemNode *segment, Snapshot snapshot,
 	return count;
 }
 
+/* Also true if the snapshot misses the segment's row, as it may after pg_repack. */
 bool
 idem_segment_has_consumer(const IdemNode *segment, Snapshot snapshot,
 						  int32 consumer_id)
@@ -64,6 +65,7 @@ idem_segment_has_consumer(const IdemNode *segment, Snapshot snapshot,
 	MemoryContext scratch;
 	const int32 *ids;
 	int			count;
+	bool		found;
 
 	/* This spares a new consumer all the arrays. */
 	if (segment->is_group || consumer_id > segment->highest_consumer)
@@ -72,11 +74,12 @@ idem_segment_has_consumer(const IdemNode *segment, Snapshot snapshot,
 	scratch = AllocSetContextCreate(caller, "idem_inbox consumers", ALLOCSET_DEFAULT_SIZES);
 	MemoryContextSwitchTo(scratch);
 	count = idem_segment_consumers(segment, snapshot, &ids, NULL);
-	while (count > 0 && ids[count - 1] != consumer_id)
-		count--;
+	found = count == 0;
+	for (int i = 0; i < count && !found; i++)
+		found = ids[i] == consumer_id;
 	MemoryContextSwitchTo(caller);
 	MemoryContextDelete(scratch);
-	return count > 0;
+	return found;
 }
 
 /* Whether any segment has records of a consumer; NULL stands for any. */

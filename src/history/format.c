@@ -20,6 +20,8 @@
 #define VERSION_ONE_RUN 1
 #define VERSION_MANY_RUNS 2
 
+#define MAX_NUMBER_BYTES 10
+
 /* pglz needs three bytes for at most 273. */
 #define MAX_EXPANSION 91
 
@@ -475,6 +477,18 @@ get_fields(Reader *reader, uint8 flags, IdemPacked *record)
 		record->result = get_bytes(reader, get_unsigned(reader));
 }
 
+/* Read the next record of the current run, which must have one. */
+static pg_attribute_always_inline IdemPacked *
+read_record(IdemCodec *codec)
+{
+	Reader		reader = {codec->next, codec->end, false};
+
+	get_fields(&reader, get_key(&reader, &codec->previous, codec->id), &codec->previous);
+	codec->next = reader.next;
+	codec->damaged = reader.damaged;
+	return reader.damaged ? NULL : &codec->previous;
+}
+
 /*
  * The next record, valid until the next call; NULL at the end of the block, or
  * if codec->damaged is set.  Its hash is left for the caller to compute.
@@ -482,63 +496,98 @@ get_fields(Reader *reader, uint8 flags, IdemPacked *record)
 IdemPacked *
 idem_decode_record(IdemCodec *codec)
 {
-	Reader		reader;
-
 	while (!codec->damaged && codec->next == codec->end && codec->next_run != codec->block_end)
 		open_run(codec, PG_INT64_MIN);
-	if (codec->damaged || codec->next == codec->end)
-		return NULL;
-
-	reader = (Reader)
-	{
-		codec->next, codec->end, false
-	};
-	get_fields(&reader, get_key(&reader, &codec->previous, codec->id), &codec->previous);
-	codec->next = reader.next;
-	codec->damaged = reader.damaged;
-	return codec->damaged ? NULL : &codec->previous;
+	return codec->damaged || codec->next == codec->end ? NULL : read_record(codec);
 }
 
 /*
- * In place of idem_decode_record(), for a block that has just been started: the
- * record with a key, or NULL.  The compiler drops most of the work for the
- * records that are skipped, because their fields are never read.
+ * Pass over the records with plain UUIDs that cannot be the one sought, keeping
+ * only what the next record is relative to.  A search spends its time here.
  */
+static void
+skip_uuids(IdemCodec *codec, uint64 sought)
+{
+	Reader		reader = {codec->next, codec->end, false};
+	const uint8 *last_uuid = NULL;
+	const uint8 *last_offset = NULL;
+	int32		consumer_id = codec->previous.consumer_id;
+	int64		offset = retention_offset(&codec->previous);
+	TimestampTz received_at = codec->previous.received_at;
+
+	/* The flags, the longest consumer and the UUID need no check of their own. */
+	while (reader.end - reader.next > 1 + MAX_NUMBER_BYTES + UUID_LEN && (*reader.next & HAS_PLAIN_UUID))
+	{
+		const uint8 *first = reader.next;
+		uint8		flags = *reader.next++;
+		uint64		word;
+
+		/* If this is the record, reading its consumer twice does no harm. */
+		if (flags & HAS_CONSUMER)
+			consumer_id = (int32) get_unsigned(&reader);
+		memcpy(&word, reader.next + UUID_LEN - sizeof(word), sizeof(word));
+		if (unlikely(word == sought))
+		{
+			reader.next = first;
+			break;
+		}
+		last_uuid = reader.next;
+		reader.next += UUID_LEN;
+		received_at = PLUS(received_at, get_signed(&reader));
+		if (flags & HAS_DURATION)
+			(void) get_signed(&reader);
+		if (flags & HAS_OFFSET)
+		{
+			last_offset = reader.next;
+			(void) get_signed(&reader);
+		}
+		if (flags < HAS_ATTEMPT)
+			continue;
+		if (flags & HAS_ATTEMPT)
+			(void) get_unsigned(&reader);
+		if (flags & HAS_FINGERPRINT)
+			(void) get_bytes(&reader, get_unsigned(&reader));
+		if (flags & HAS_RESULT)
+			(void) get_bytes(&reader, get_unsigned(&reader));
+	}
+	codec->next = reader.next;
+	codec->damaged |= reader.damaged;
+	if (last_uuid == NULL)
+		return;
+
+	reader.next = last_offset;
+	if (last_offset != NULL)
+		offset = get_signed(&reader);
+	codec->id[0] = '\0';
+	memcpy(codec->id + 1, last_uuid, UUID_LEN);
+	codec->previous.id.length = 1 + UUID_LEN;
+	codec->previous.consumer_id = consumer_id;
+	codec->previous.received_at = received_at;
+	codec->previous.retained_from = PLUS(received_at, offset);
+}
+
+/* The record with a key, or NULL.  The block must have just been started. */
 IdemPacked *
 idem_decode_find(IdemCodec *codec, const IdemPacked *key)
 {
-	const char *last_byte = &codec->id[Min(key->id.length, IDEM_MAX_PACKED_ID) - 1];
-	char		expected = key->id.data[key->id.length - 1];
-	IdemPacked	skipped;
-	Reader		reader;
+	uint32		length = key->id.length;
+	uint64		last_word = 0;
 
+	if (length >= sizeof(last_word))
+		memcpy(&last_word, key->id.data + length - sizeof(last_word), sizeof(last_word));
 	if (!codec->damaged && codec->next_run != codec->block_end)
 		open_run(codec, key->hash);
-	skipped = codec->previous;
-	reader = (Reader)
+	while (!codec->damaged && codec->next < codec->end)
 	{
-		codec->next, codec->end, codec->damaged
-	};
-	while (reader.next < reader.end && !reader.damaged)
-	{
-		uint8		flags = get_key(&reader, &skipped, codec->id);
+		IdemPacked *record;
 
-		if (skipped.id.length == key->id.length && !reader.damaged && unlikely(*last_byte == expected) &&
-			skipped.consumer_id == key->consumer_id &&
-			memcmp(codec->id, key->id.data, key->id.length) == 0)
-		{
-			IdemPacked *record = &codec->previous;
-
-			record->consumer_id = skipped.consumer_id;
-			record->id.length = skipped.id.length;
-			record->received_at = skipped.received_at;
-			record->retained_from = skipped.retained_from;
-			get_fields(&reader, flags, record);
-			codec->damaged = reader.damaged;
-			return codec->damaged ? NULL : record;
-		}
-		get_fields(&reader, flags, &skipped);
+		if (*codec->next & HAS_PLAIN_UUID)
+			skip_uuids(codec, last_word);
+		record = codec->damaged || codec->next == codec->end ? NULL : read_record(codec);
+		if (record != NULL && record->id.length == length &&
+			codec->id[length - 1] == key->id.data[length - 1] &&
+			record->consumer_id == key->consumer_id && memcmp(codec->id, key->id.data, length) == 0)
+			return record;
 	}
-	codec->damaged = reader.damaged;
 	return NULL;
 }

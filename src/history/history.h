@@ -95,7 +95,16 @@ typedef struct IdemDirectory
 	int64		retention;		/* as last applied; 0 if unknown */
 	int64		orphan;			/* see idem_first_orphan() */
 	uint64		version;		/* counts this backend's reloads */
+	IdemNode   *last_found;		/* the segment of the previous search's record */
 } IdemDirectory;
+
+/* A search for a key, between its filters and its blocks. */
+typedef struct IdemSearch
+{
+	IdemPacked	key;
+	IdemNode   *likely;			/* a segment to try first, or NULL */
+	int			first_root;		/* those before it deny the key */
+} IdemSearch;
 
 /* Reads the blocks of one segment in order.  It holds no lock and no buffer. */
 typedef struct IdemBlockScan
@@ -197,6 +206,10 @@ extern bool idem_filter_is_whole(IdemNode *node, Snapshot snapshot);
 /* search.c */
 extern bool idem_history_may_have(const IdemDirectory *directory,
 								  const IdemKey *key);
+extern bool idem_search_begin(IdemSearch *search, IdemDirectory *directory,
+							  const IdemKey *key);
+extern bool idem_search_finish(IdemSearch *search, IdemDirectory *directory,
+							   Snapshot snapshot, IdemRecord *record);
 extern bool idem_history_find(const IdemDirectory *directory, Snapshot snapshot,
 							  const IdemKey *key, IdemRecord *record);
 

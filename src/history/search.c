@@ -7,8 +7,9 @@
  */
 #include "history/history.h"
 
-static bool
-nodes_may_have(const List *nodes, IdemPacked *key)
+/* The position of the first node whose filters admit the key, or -1. */
+static int
+first_admitting(const List *nodes, IdemPacked *key)
 {
 	ListCell   *lc;
 
@@ -18,22 +19,56 @@ nodes_may_have(const List *nodes, IdemPacked *key)
 		IdemNode   *node = lfirst(lc);
 
 		if (idem_filter_select(node, &key, 1, &key) > 0 &&
-			(node->filter_keys > 0 || !node->is_group || nodes_may_have(node->children, key)))
-			return true;
+			(node->filter_keys > 0 || !node->is_group || first_admitting(node->children, key) >= 0))
+			return foreach_current_index(lc);
 	}
-	return false;
+	return -1;
+}
+
+static inline bool
+probe_roots(IdemSearch *search, const IdemDirectory *directory)
+{
+	search->first_root = first_admitting(directory->roots, &search->key);
+	return search->first_root >= 0 || unlikely(directory->orphan != 0);
+}
+
+/* False if there is nothing to probe. */
+static inline bool
+take_key(IdemSearch *search, const IdemDirectory *directory, const IdemKey *key)
+{
+	search->likely = NULL;
+	search->first_root = -1;
+	return directory->roots != NIL && idem_pack_key(key, &search->key);
 }
 
 /* Whether any filter that claims probe admits the key. */
 bool
 idem_history_may_have(const IdemDirectory *directory, const IdemKey *key)
 {
-	IdemPacked	packed;
+	IdemSearch	search;
 
-	if (unlikely(directory->orphan != 0))
+	return take_key(&search, directory, key) ? probe_roots(&search, directory) : directory->orphan != 0;
+}
+
+/*
+ * As idem_history_may_have(), for idem_search_finish() to continue.  Messages
+ * that are read again in order come from one segment, so that is tried first.
+ */
+bool
+idem_search_begin(IdemSearch *search, IdemDirectory *directory, const IdemKey *key)
+{
+	IdemPacked *packed = &search->key;
+
+	if (!take_key(search, directory, key))
+		return directory->orphan != 0;
+	if (directory->last_found != NULL && idem_filter_select(directory->last_found, &packed, 1, &packed) > 0)
+	{
+		search->likely = directory->last_found;
+		search->first_root = 0;
 		return true;
-	return directory->roots != NIL && idem_pack_key(key, &packed) &&
-		nodes_may_have(directory->roots, &packed);
+	}
+	directory->last_found = NULL;
+	return probe_roots(search, directory);
 }
 
 static bool
@@ -58,23 +93,50 @@ search_segment(const IdemNode *segment, Snapshot snapshot, bool missing_ok,
 	return found;
 }
 
-static bool
-search_nodes(const List *nodes, Snapshot snapshot, bool missing_ok,
-			 IdemPacked *key, IdemRecord *record)
+/* The segment below a node that has the key, or NULL. */
+static IdemNode *
+search_node(IdemNode *node, Snapshot snapshot, bool missing_ok,
+			IdemPacked *key, IdemRecord *record)
 {
-	idem_filter_prefetch(nodes, key);
+	IdemNode   *found = NULL;
+
+	if (idem_filter_select(node, &key, 1, &key) == 0)
+		return NULL;
+	if (!node->is_group)
+		return search_segment(node, snapshot, missing_ok, key, record) ? node : NULL;
 
 	/* Redeliveries are mostly recent. */
-	for (int i = list_length(nodes) - 1; i >= 0; i--)
-	{
-		IdemNode   *node = list_nth(nodes, i);
+	idem_filter_prefetch(node->children, key);
+	for (int i = list_length(node->children) - 1; i >= 0 && found == NULL; i--)
+		found = search_node(list_nth(node->children, i), snapshot, missing_ok, key, record);
+	return found;
+}
 
-		if (idem_filter_select(node, &key, 1, &key) > 0 &&
-			(node->is_group ? search_nodes(node->children, snapshot, missing_ok, key, record)
-			 : search_segment(node, snapshot, missing_ok, key, record)))
-			return true;
-	}
-	return false;
+static IdemNode *
+search_roots(IdemSearch *search, const IdemDirectory *directory, Snapshot snapshot,
+			 IdemRecord *record)
+{
+	IdemNode   *found = NULL;
+
+	for (int i = search->first_root; i >= 0 && i < list_length(directory->roots) && found == NULL; i++)
+		found = search_node(list_nth(directory->roots, i), snapshot, directory->missing_ok,
+							&search->key, record);
+
+	/* Without its row, nothing tells which consumers a segment has. */
+	if (found == NULL && directory->orphan != 0)
+		idem_segment_lacks_rows(directory->orphan, IDEM_SEGMENT_TABLE);
+	return found;
+}
+
+/* As idem_history_find(), after idem_search_begin() with the same directory. */
+bool
+idem_search_finish(IdemSearch *search, IdemDirectory *directory, Snapshot snapshot,
+				   IdemRecord *record)
+{
+	if (search->likely == NULL ||
+		!search_segment(search->likely, snapshot, directory->missing_ok, &search->key, record))
+		directory->last_found = search_roots(search, directory, snapshot, record);
+	return directory->last_found != NULL;
 }
 
 /*
@@ -86,14 +148,9 @@ bool
 idem_history_find(const IdemDirectory *directory, Snapshot snapshot,
 				  const IdemKey *key, IdemRecord *record)
 {
-	IdemPacked	packed;
+	IdemSearch	search;
 
-	if (directory->roots != NIL && idem_pack_key(key, &packed) &&
-		search_nodes(directory->roots, snapshot, directory->missing_ok, &packed, record))
-		return true;
-
-	/* Without its row, nothing tells which consumers a segment has. */
-	if (directory->orphan != 0)
-		idem_segment_lacks_rows(directory->orphan, IDEM_SEGMENT_TABLE);
-	return false;
+	if (take_key(&search, directory, key))
+		search.first_root = 0;
+	return search_roots(&search, directory, snapshot, record) != NULL;
 }

@@ -65,7 +65,8 @@ find_elsewhere(const IdemKey *key, int active, bool pending, IdemRecord *record)
 		IdemDirectory *directory = idem_directory();
 		uint64		version = directory->version;
 		uint32		tables = directory->old_tables | 1U << directory->active;
-		bool		packed = idem_history_may_have(directory, key);
+		IdemSearch	search;
+		bool		packed = idem_search_begin(&search, directory, key);
 		bool		unchanged = true;
 		bool		found = false;
 
@@ -79,17 +80,17 @@ find_elsewhere(const IdemKey *key, int active, bool pending, IdemRecord *record)
 			/* Locks come first: pg_repack's swap is not MVCC-safe. */
 			lock_tables(tables, true);
 			if (packed)
-				(void) idem_history_lock(AccessShareLock, true);
+				(void) idem_lock(IDEM_BLOCK_TABLE, AccessShareLock, true);
 			IDEM_AT_POINT("history");
 			CommandCounterIncrement();
 			snapshot = RegisterSnapshot(GetLatestSnapshot());
 			unchanged = idem_directory_unchanged(version);
 			found = unchanged &&
 				(tables != 0 ? idem_record_find_at(directory, snapshot, key, record)
-				 : idem_history_find(directory, snapshot, key, record));
+				 : idem_search_finish(&search, directory, snapshot, record));
 			UnregisterSnapshot(snapshot);
 			if (packed)
-				idem_history_unlock(AccessShareLock);
+				idem_unlock(IDEM_BLOCK_TABLE, AccessShareLock);
 			lock_tables(tables, false);
 		}
 		record->version = version;
