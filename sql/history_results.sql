@@ -60,13 +60,25 @@ TABLE wrong;
 -- A few results do not make the lookups of all other records expand a run.
 CALL try(3000, 'CASE WHEN i % 100 = 0 THEN items(i, 3) END', 1, NULL, NULL);
 
--- A scan needs no memory for the records that it skips.
+-- Neither forgetting records nor skipping them in a scan needs memory for each result.
 CALL try(500, 'items(i, 50)', 1, NULL, NULL);
 SELECT idem_claim('last', 'c');
 SELECT idem_pack();
-SELECT count(idem_forget(id, 'c')) FROM plain;
-BEGIN;
 SELECT sum(total_bytes) AS before FROM pg_backend_memory_contexts \gset
+CREATE FUNCTION note_memory() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN
+	PERFORM set_config('test.bytes', sum(total_bytes)::text, false) FROM pg_backend_memory_contexts;
+	RETURN NEW;
+END
+$$;
+SELECT max(id::text) AS last_id FROM plain \gset
+CREATE TRIGGER note_memory BEFORE INSERT ON idem_record
+	FOR EACH ROW WHEN (NEW.message_id = :'last_id') EXECUTE FUNCTION note_memory();
+SELECT array_agg(id) AS ids FROM plain \gset
+CALL idem_forget_many('c', message_ids => :'ids'::uuid[]);
+SELECT current_setting('test.bytes')::bigint - :before < 4 * 1024 * 1024;
+DROP TRIGGER note_memory ON idem_record;
+BEGIN;
 DECLARE records CURSOR FOR SELECT message_id FROM idem_inbox;
 FETCH records;
 SELECT sum(total_bytes) - :before < 4 * 1024 * 1024 FROM pg_backend_memory_contexts;
@@ -75,5 +87,5 @@ COMMIT;
 DROP VIEW wrong;
 DROP TABLE plain;
 DROP PROCEDURE try;
-DROP FUNCTION items, noise;
+DROP FUNCTION items, noise, note_memory;
 DROP EXTENSION idem_inbox;

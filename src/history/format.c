@@ -515,7 +515,10 @@ skip_uuids(IdemCodec *codec, uint64 sought)
 	int64		offset = retention_offset(&codec->previous);
 	TimestampTz received_at = codec->previous.received_at;
 
-	/* The flags, the longest consumer and the UUID need no check of their own. */
+	/*
+	 * The flags, the longest consumer and the UUID need no check of their
+	 * own.
+	 */
 	while (reader.end - reader.next > 1 + MAX_NUMBER_BYTES + UUID_LEN && (*reader.next & HAS_PLAIN_UUID))
 	{
 		const uint8 *first = reader.next;

@@ -91,22 +91,17 @@ collect_named(Selection *selection, Datum *ids, int n)
 static void
 collect_selected(Selection *selection)
 {
-	MemoryContext per_record = AllocSetContextCreate(CurrentMemoryContext, "idem_forget_many",
-													 ALLOCSET_DEFAULT_SIZES);
 	Snapshot	snapshot = RegisterSnapshot(GetLatestSnapshot());
 	IdemDirectory *directory = idem_records_at(snapshot);
 	IdemScan   *scan = idem_scan_begin(directory, snapshot, &selection->consumer_id);
-	MemoryContext caller = MemoryContextSwitchTo(per_record);
 	IdemRecord	record;
 
+	idem_scan_restrict(scan, selection->from, selection->to);
 	while (idem_scan_next(scan, &record))
 	{
 		if (is_selected(&record, selection))
 			add_id(selection, record.values[IDEM_MESSAGE_ID]);
-		MemoryContextReset(per_record);
 	}
-	MemoryContextSwitchTo(caller);
-	MemoryContextDelete(per_record);
 	idem_scan_end(scan);
 	UnregisterSnapshot(snapshot);
 }
@@ -115,6 +110,8 @@ collect_selected(Selection *selection)
 static bool
 forget_batch(Selection *selection)
 {
+	MemoryContext per_record = AllocSetContextCreate(CurrentMemoryContext, "idem_forget_many record",
+													 ALLOCSET_DEFAULT_SIZES);
 	Datum	   *ids = palloc(BATCH * sizeof(Datum));
 	int			n = 0;
 	bool		isnull;
@@ -125,13 +122,17 @@ forget_batch(Selection *selection)
 	qsort(ids, n, sizeof(Datum), compare_ids);
 	for (int i = 0; i < n; i++)
 	{
+		MemoryContext caller = MemoryContextSwitchTo(per_record);
 		IdemKey		key = {selection->consumer_id, ids[i]};
 		IdemRecord	record;
 
 		CHECK_FOR_INTERRUPTS();
 		if (idem_record_find(&key, &record))
 			forget(selection, &record);
+		MemoryContextSwitchTo(caller);
+		MemoryContextReset(per_record);
 	}
+	MemoryContextDelete(per_record);
 	return n == BATCH;
 }
 
