@@ -11,17 +11,11 @@
 #include "watch/watch.h"
 #include "base/settings.h"
 #include "consumer/consumer.h"
-#include "table/table.h"
+#include "record/record.h"
 
-#include "access/genam.h"
-#include "access/table.h"
-#include "miscadmin.h"
-#include "storage/lmgr.h"
 #include "utils/builtins.h"
 #include "utils/jsonb.h"
 #include "utils/memutils.h"
-#include "utils/rel.h"
-#include "utils/snapmgr.h"
 
 /* So many records are logged in one round; the others in the next ones. */
 #define MAX_LOGGED 100
@@ -74,8 +68,9 @@ to_be_logged(const IdemRecord *record, TimestampTz now)
 
 /* Note in the record that it has been logged; false if somebody has it. */
 static bool
-mark_logged(Relation table, IdemRecord *record)
+mark_logged(IdemRecord *record)
 {
+	const IdemPatience no_wait = {.bounded = true};
 	Datum		mark = DirectFunctionCall1(jsonb_in,
 										   CStringGetDatum("{\"" LOGGED_KEY "\": true}"));
 
@@ -83,8 +78,7 @@ mark_logged(Relation table, IdemRecord *record)
 		? mark
 		: DirectFunctionCall2(jsonb_concat, record->values[IDEM_DETAIL], mark);
 	record->isnull[IDEM_DETAIL] = false;
-	return idem_update_row(table, &record->tid, IDEM_COLUMNS, record->values,
-						   record->isnull, false) == TM_Ok;
+	return idem_record_update_within(record, &no_wait) == TM_Ok;
 }
 
 static void
@@ -101,53 +95,6 @@ log_record(const IdemRecord *record)
 }
 
 /*
- * Log the records of one locked table until *logged reaches MAX_LOGGED.
- * Returns whether an unfinished record was read.
- */
-static bool
-log_table(int number, TimestampTz now, int *logged)
-{
-	Relation	table = idem_table_open(IDEM_RECORDS(number), NoLock);
-	Relation	index = idem_index_open(IDEM_RECORDS_UNFINISHED(number),
-										AccessShareLock);
-	Snapshot	snapshot = RegisterSnapshot(GetLatestSnapshot());
-	IndexScanDesc scan = idem_index_beginscan(table, index, snapshot, 0);
-	TupleTableSlot *slot = table_slot_create(table, NULL);
-	MemoryContext row_context = AllocSetContextCreate(CurrentMemoryContext,
-													  "idem_inbox attention",
-													  ALLOCSET_DEFAULT_SIZES);
-	bool		unfinished = false;
-
-	index_rescan(scan, NULL, 0, NULL, 0);
-	while (*logged < MAX_LOGGED &&
-		   index_getnext_slot(scan, ForwardScanDirection, slot))
-	{
-		MemoryContext caller = MemoryContextSwitchTo(row_context);
-		IdemRecord	record;
-
-		CHECK_FOR_INTERRUPTS();
-		unfinished = true;
-		idem_record_read(table, ExecCopySlotHeapTuple(slot), number, &record);
-		if (to_be_logged(&record, now) && mark_logged(table, &record))
-		{
-			log_record(&record);
-			(*logged)++;
-		}
-		MemoryContextSwitchTo(caller);
-		MemoryContextReset(row_context);
-	}
-
-	MemoryContextDelete(row_context);
-	ExecDropSingleTupleTableSlot(slot);
-	index_endscan(scan);
-	UnregisterSnapshot(snapshot);
-	index_close(index, AccessShareLock);
-	table_close(table, NoLock);
-
-	return unfinished;
-}
-
-/*
  * Log what has come to need attention since the last round, once each; returns
  * whether anything may come to need it, though nobody writes.
  *
@@ -158,15 +105,31 @@ bool
 idem_log_attention(void)
 {
 	TimestampTz now = GetCurrentTimestamp();
+	IdemUnfinished *scan = idem_unfinished_try_all();
+	IdemRecord *record;
+	MemoryContext per_record;
 	int			logged = 0;
 	bool		unfinished = false;
 
-	for (int i = 0; i < IDEM_RECORD_TABLES; i++)
+	if (scan == NULL)
+		return true;
+
+	per_record = AllocSetContextCreate(CurrentMemoryContext, "idem_inbox attention",
+									   ALLOCSET_DEFAULT_SIZES);
+	while (logged < MAX_LOGGED && (record = idem_unfinished_next(scan)) != NULL)
 	{
-		if (OidIsValid(idem_relation(IDEM_RECORDS_UNFINISHED(i))) &&
-			(!idem_lock(IDEM_RECORDS(i), RowExclusiveLock, false) ||
-			 log_table(i, now, &logged)))
-			unfinished = true;
+		MemoryContext caller = MemoryContextSwitchTo(per_record);
+
+		unfinished = true;
+		if (to_be_logged(record, now) && mark_logged(record))
+		{
+			log_record(record);
+			logged++;
+		}
+		MemoryContextSwitchTo(caller);
+		MemoryContextReset(per_record);
 	}
+	MemoryContextDelete(per_record);
+	idem_unfinished_end(scan);
 	return unfinished;
 }
