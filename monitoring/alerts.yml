@@ -3,13 +3,25 @@
 groups:
   - name: idem_inbox
     rules:
+      # Dead letters that are being retried need no operator yet.
       - alert: IdemInboxAttention
-        expr: max by (server, datname, consumer, reason) (idem_inbox_attention_records) > 0
+        expr: >-
+          max by (server, datname, consumer, reason) (
+            idem_inbox_attention_records - idem_inbox_attention_retrying{reason!="unsent"}
+            or idem_inbox_attention_records) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} messages of {{ $labels.consumer }} need a person: {{ $labels.reason }}"
-          description: "SELECT * FROM idem_attention WHERE consumer = '{{ $labels.consumer }}' ORDER BY since; its column resolve has the call that settles one."
+          summary: "{{ $value }} messages of {{ $labels.consumer }} need attention: {{ $labels.reason }}"
+          description: "SELECT * FROM idem_attention WHERE consumer = '{{ $labels.consumer }}' ORDER BY since; the resolve column has the statement that settles each entry."
+
+      - alert: IdemInboxRetriesStalled
+        expr: max by (server, datname, consumer, reason) (idem_inbox_attention_overdue_seconds) > 600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "a retry of {{ $labels.consumer }} has been due for {{ $value | humanizeDuration }}: {{ $labels.reason }}"
+          description: "Check that the application runs its retry loop and its sweeper. SELECT * FROM idem_attention WHERE state = 'retrying';"
 
       - alert: IdemInboxMessageFails
         expr: max by (server, datname, consumer) (idem_inbox_failing_times_max) >= 5
@@ -35,34 +47,50 @@ groups:
           summary: "a claim has waited for {{ $value | humanizeDuration }}"
           description: "The transaction that claimed the message stays open. See who waits for whom in monitoring/cheatsheet.sql."
 
+      # The portable edition has only the health check.
       - alert: IdemInboxNotMaintained
-        expr: time() - max by (server, datname) (idem_inbox_maintenance_last_timestamp_seconds) > 10 * max by (server, datname) (idem_inbox_maintenance_interval_seconds)
+        expr: >-
+          time() - max by (server, datname) (idem_inbox_maintenance_last_timestamp_seconds)
+            > 10 * max by (server, datname) (idem_inbox_maintenance_interval_seconds)
+          or (max by (server, datname) (idem_inbox_health_status{check_name="maintenance"}) > 0
+            unless on (server, datname) idem_inbox_maintenance_last_timestamp_seconds)
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "nobody maintains the inbox: records stay longer than the retention"
-          description: "Is idem_inbox in shared_preload_libraries and its launcher in pg_stat_activity? Else let a scheduler call idem_maintain(). SELECT * FROM idem_generation;"
+          summary: "maintenance is overdue, so records outlive their retention"
+          description: "Preload idem_inbox or schedule idem_maintain(). SELECT * FROM idem_health(); has the details."
 
       - alert: IdemInboxRingBlocked
         expr: max by (server, datname, step) (idem_inbox_step_waiting{cause=~"transaction|lock"}) == 1
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "maintenance step {{ $labels.step }} waits for a transaction or a lock"
-          description: "Nothing breaks, but the inbox grows. SELECT next_step, waits_for FROM idem_generation; names the session."
+          summary: "maintenance step {{ $labels.step }} is blocked by a transaction, a standby, a replication slot or a lock"
+          description: "Claims go on, but the inbox grows. SELECT next_step, waits_for FROM idem_generation; names the blocker."
+
+      - alert: IdemInboxBehind
+        expr: >-
+          max by (server, datname) (idem_inbox_maintenance_overdue_seconds)
+            > 10 * max by (server, datname) (idem_inbox_maintenance_interval_seconds)
+          unless on (server, datname) idem_inbox_step_waiting{cause=~"transaction|lock"}
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "maintenance has had a backlog for {{ $value | humanizeDuration }}"
+          description: "Have the scheduled job repeat idem_maintain() until nothing is due, or raise maintenance_work_mem."
 
       - alert: IdemInboxConsumersUncounted
         expr: max by (server) (idem_inbox_consumer_claimed_total{consumer="(others)"}) > 0
         labels: {severity: info}
         annotations:
           summary: "more consumers than idem_inbox.max_consumers: some are counted as one"
-          description: "Raise idem_inbox.max_consumers, some 200 bytes each; it takes a restart."
+          description: "Raise idem_inbox.max_consumers, which costs about 200 bytes per consumer and needs a restart."
 
-      # Maintenance has two rules of its own above.
+      # Maintenance and retries have rules of their own above.
       - alert: IdemInboxUnhealthy
-        expr: max by (server, datname, check_name) (idem_inbox_health_status{check_name!="maintenance"}) > 0
+        expr: max by (server, datname, check_name) (idem_inbox_health_status{check_name!~"maintenance|retries"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "the inbox's {{ $labels.check_name }} check reports {{ if gt $value 1.0 }}an error{{ else }}a warning{{ end }}"
+          summary: "the inbox's {{ if eq $labels.check_name \"ring\" }}restore and replication{{ else }}{{ $labels.check_name }}{{ end }} check reports {{ if gt $value 1.0 }}an error{{ else }}a warning{{ end }}"
           description: "SELECT * FROM idem_health() WHERE status <> 'ok'; the hint column has the statement to run."

@@ -18,8 +18,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, server: a, datname: d, consumer: mail, reason: lease ran out}
             exp_annotations:
-              summary: "2 messages of mail need a person: lease ran out"
-              description: "SELECT * FROM idem_attention WHERE consumer = 'mail' ORDER BY since; its column resolve has the call that settles one."
+              summary: "2 messages of mail need attention: lease ran out"
+              description: "SELECT * FROM idem_attention WHERE consumer = 'mail' ORDER BY since; the resolve column has the statement that settles each entry."
       - {eval_time: 19m, alertname: IdemInboxMessageFails}
       - eval_time: 26m
         alertname: IdemInboxMessageFails
@@ -51,7 +51,7 @@ tests:
           - exp_labels: {severity: info, server: a}
             exp_annotations:
               summary: "more consumers than idem_inbox.max_consumers: some are counted as one"
-              description: "Raise idem_inbox.max_consumers, some 200 bytes each; it takes a restart."
+              description: "Raise idem_inbox.max_consumers, which costs about 200 bytes per consumer and needs a restart."
 
   # a: maintained every minute until minute 60, then no more; b: every hour, on
   # purpose; c: never
@@ -71,8 +71,8 @@ tests:
           - &unmaintained
             exp_labels: {severity: warning, server: a, datname: d}
             exp_annotations: &why
-              summary: "nobody maintains the inbox: records stay longer than the retention"
-              description: "Is idem_inbox in shared_preload_libraries and its launcher in pg_stat_activity? Else let a scheduler call idem_maintain(). SELECT * FROM idem_generation;"
+              summary: "maintenance is overdue, so records outlive their retention"
+              description: "Preload idem_inbox or schedule idem_maintain(). SELECT * FROM idem_health(); has the details."
       - eval_time: 175m
         alertname: IdemInboxNotMaintained
         exp_alerts:
@@ -94,8 +94,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, server: a, datname: d, step: vacuum}
             exp_annotations:
-              summary: "maintenance step vacuum waits for a transaction or a lock"
-              description: "Nothing breaks, but the inbox grows. SELECT next_step, waits_for FROM idem_generation; names the session."
+              summary: "maintenance step vacuum is blocked by a transaction, a standby, a replication slot or a lock"
+              description: "Claims go on, but the inbox grows. SELECT next_step, waits_for FROM idem_generation; names the blocker."
 
   # a lasting finding alerts; a brief one, or late maintenance, does not
   - interval: 1m
@@ -118,3 +118,46 @@ tests:
               summary: "the inbox's casts check reports a warning"
               description: *health
       - {eval_time: 12m, alertname: IdemInboxUnhealthy}
+
+  # letters that are being retried alert only if nobody takes them; unsent messages always do
+  - interval: 1m
+    input_series:
+      - {series: 'idem_inbox_attention_records{server="a", datname="d", consumer="mail", reason="given up"}', values: '3x30'}
+      - {series: 'idem_inbox_attention_retrying{server="a", datname="d", consumer="mail", reason="given up"}', values: '3x30'}
+      - {series: 'idem_inbox_attention_overdue_seconds{server="a", datname="d", consumer="mail", reason="given up"}', values: '0+60x30'}
+      - {series: 'idem_inbox_attention_records{server="a", datname="d", consumer="mail", reason="unsent"}', values: '2x30'}
+      - {series: 'idem_inbox_attention_retrying{server="a", datname="d", consumer="mail", reason="unsent"}', values: '2x30'}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: IdemInboxAttention
+        exp_alerts:
+          - exp_labels: {severity: warning, server: a, datname: d, consumer: mail, reason: unsent}
+            exp_annotations:
+              summary: "2 messages of mail need attention: unsent"
+              description: "SELECT * FROM idem_attention WHERE consumer = 'mail' ORDER BY since; the resolve column has the statement that settles each entry."
+      - {eval_time: 15m, alertname: IdemInboxRetriesStalled}
+      - eval_time: 16m
+        alertname: IdemInboxRetriesStalled
+        exp_alerts:
+          - exp_labels: {severity: warning, server: a, datname: d, consumer: mail, reason: given up}
+            exp_annotations:
+              summary: "a retry of mail has been due for 16m 0s: given up"
+              description: "Check that the application runs its retry loop and its sweeper. SELECT * FROM idem_attention WHERE state = 'retrying';"
+
+  # a: has a backlog; b: is blocked, which has its own alert
+  - interval: 1m
+    input_series:
+      - {series: 'idem_inbox_maintenance_overdue_seconds{server="a", datname="d"}', values: '0+60x80'}
+      - {series: 'idem_inbox_maintenance_interval_seconds{server="a", datname="d"}', values: '60x80'}
+      - {series: 'idem_inbox_maintenance_overdue_seconds{server="b", datname="d"}', values: '0+60x80'}
+      - {series: 'idem_inbox_maintenance_interval_seconds{server="b", datname="d"}', values: '60x80'}
+      - {series: 'idem_inbox_step_waiting{server="b", datname="d", step="vacuum", cause="transaction"}', values: '1x80'}
+    alert_rule_test:
+      - {eval_time: 70m, alertname: IdemInboxBehind}
+      - eval_time: 71m
+        alertname: IdemInboxBehind
+        exp_alerts:
+          - exp_labels: {severity: warning, server: a, datname: d}
+            exp_annotations:
+              summary: "maintenance has had a backlog for 1h 11m 0s"
+              description: "Have the scheduled job repeat idem_maintain() until nothing is due, or raise maintenance_work_mem."

@@ -1,8 +1,8 @@
 -- The five queries that an operator runs, all of them as a member of pg_monitor.
--- psql -f monitoring/cheatsheet.sql, or one of them by hand.
+-- psql -f monitoring/cheatsheet.sql, or copy one of them.
 
-\echo 1. What needs a person, and the call that settles it?
-SELECT reason, consumer, message_id, date_trunc('second', age) AS age, attempt, deliveries, resolve
+\echo 1. What needs attention, and which statement settles it?
+SELECT reason, consumer, message_id, date_trunc('second', age) AS age, attempt, deliveries, state, resolve
 FROM idem_attention ORDER BY since LIMIT 20;
 
 \echo 2. Which messages fail again and again?

@@ -3,6 +3,7 @@
 
     monitoring/convert.py opentelemetry    receivers of OpenTelemetry's collector
     monitoring/convert.py pgwatch          metrics and a preset of pgwatch 3
+    monitoring/convert.py portable         the exporter's queries that the portable edition answers
 
 It needs PyYAML (Debian's python3-yaml)."""
 import os
@@ -50,7 +51,13 @@ def pgwatch():
         "metrics": {name: 30 for name in metrics}}}}
 
 
-if len(sys.argv) != 2 or sys.argv[1] not in ("opentelemetry", "pgwatch"):
+def portable() -> dict[str, object]:
+    with open(os.path.dirname(os.path.abspath(__file__)) + "/queries.yaml", encoding="utf-8") as file:
+        groups = yaml.safe_load(file)
+    return {name: groups[name] for name in ("idem_inbox_waiting", "idem_inbox_attention", "idem_inbox_health")}
+
+
+if len(sys.argv) != 2 or sys.argv[1] not in ("opentelemetry", "pgwatch", "portable"):
     sys.exit(__doc__)
 # queries as they are written, not as one line
 yaml.SafeDumper.add_representer(str, lambda dumper, text: dumper.represent_scalar(

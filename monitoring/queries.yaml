@@ -3,7 +3,8 @@
 #
 # No metric has a label for a message: there is no bound on them. Without
 # shared_preload_libraries = 'idem_inbox' the consumer and failing metrics are
-# missing. (others) counts for all databases of the server.
+# missing. (others) counts for all databases of the server. For the portable
+# edition, use the output of "convert.py portable".
 
 # Counted since the server's start or idem_stats_reset().
 idem_inbox_consumer:
@@ -62,24 +63,26 @@ idem_inbox_waiting:
   metrics:
     - datname: {usage: LABEL, description: "database"}
     - sessions: {usage: GAUGE, description: "sessions whose claim waits for another transaction"}
-    - longest_seconds: {usage: GAUGE, description: "since when the longest of them runs its statement"}
+    - longest_seconds: {usage: GAUGE, description: "how long the longest of them has run its statement"}
 
 idem_inbox_maintenance:
   query: |
     SELECT current_database() AS datname,
            COALESCE(extract(epoch FROM maintained_at), 0) AS last_timestamp_seconds,
-           COALESCE((SELECT setting::int FROM pg_settings WHERE name = 'idem_inbox.naptime'), 60) AS interval_seconds
+           COALESCE((SELECT setting::int FROM pg_settings WHERE name = 'idem_inbox.naptime'), 60) AS interval_seconds,
+           extract(epoch FROM overdue) AS overdue_seconds
     FROM idem_generation WHERE role = 'current'
   metrics:
     - datname: {usage: LABEL, description: "database"}
     - last_timestamp_seconds: {usage: GAUGE, description: "when maintenance last ran; 0: never"}
     - interval_seconds: {usage: GAUGE, description: "idem_inbox.naptime"}
+    - overdue_seconds: {usage: GAUGE, description: "how long maintenance has been blocked or has had a backlog"}
 
 idem_inbox_step:
   query: |
     SELECT current_database() AS datname, next_step AS step,
            CASE WHEN waits_for LIKE 'age%' THEN 'age'
-                WHEN waits_for LIKE '%transaction%' THEN 'transaction'
+                WHEN waits_for ~ '^(transaction|prepared|replication|standby)' THEN 'transaction'
                 WHEN waits_for LIKE 'lock%' THEN 'lock'
                 ELSE 'maintenance' END AS cause,
            1 AS waiting
@@ -87,21 +90,27 @@ idem_inbox_step:
   metrics:
     - datname: {usage: LABEL, description: "database"}
     - step: {usage: LABEL, description: "the next maintenance step: pack, vacuum or expire"}
-    - cause: {usage: LABEL, description: "what it waits for: age, transaction, lock or maintenance"}
+    - cause: {usage: LABEL, description: "what it waits for: age, transaction (also on a standby or in a replication slot), lock or maintenance"}
     - waiting: {usage: GAUGE, description: "1"}
 
-# By a partial index that completed records are not in.
+# Reads no completed record. Requires version 1.3 of the SQL objects.
 idem_inbox_attention:
   query: |
     SELECT current_database() AS datname, consumer, reason, count(*) AS records,
-           extract(epoch FROM max(age)) AS oldest_seconds
+           extract(epoch FROM max(age)) AS oldest_seconds,
+           count(*) FILTER (WHERE state = 'retrying') AS retrying,
+           count(*) FILTER (WHERE state = 'parked') AS parked,
+           GREATEST(extract(epoch FROM now() - min(COALESCE(due_at, since)) FILTER (WHERE state = 'retrying')), 0) AS overdue_seconds
     FROM idem_attention GROUP BY consumer, reason
   metrics:
     - datname: {usage: LABEL, description: "database"}
     - consumer: {usage: LABEL, description: "consumer"}
     - reason: {usage: LABEL, description: "lease ran out, in progress for long, mismatch, given up, or unsent"}
-    - records: {usage: GAUGE, description: "records that a person should look at"}
+    - records: {usage: GAUGE, description: "entries of idem_attention"}
     - oldest_seconds: {usage: GAUGE, description: "age of the oldest of them"}
+    - retrying: {usage: GAUGE, description: "those that are being retried"}
+    - parked: {usage: GAUGE, description: "those that are parked until an operator replays or settles them"}
+    - overdue_seconds: {usage: GAUGE, description: "how long the earliest retry has been due; 0: none is"}
 
 # Of the last hour: nothing tells the server that a message was dead-lettered.
 idem_inbox_failing:

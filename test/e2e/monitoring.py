@@ -71,6 +71,8 @@ def happen(inbox):
         inbox.execute("BEGIN")
         inbox.execute("SELECT idem_claim('poison', 'ledger')")
         inbox.execute("ROLLBACK")
+    inbox.execute("SELECT idem_fail('retried', 'shipping', 'timeout', 'body')")
+    inbox.execute("SELECT idem_fail('parked', 'shipping', 'no address', 'body', retry => false)")
     inbox.execute("SELECT idem_begin('half-done', 'mail', lease => '0')")
     inbox.execute("SELECT idem_begin('half-done', 'mail')")
     inbox.execute("UPDATE idem_outbox SET stored_at = stored_at - interval '2 hours' WHERE message_id = 'm-1'")
@@ -96,6 +98,9 @@ def check_metrics():
         ("attention_records", "ledger", "mismatch"): 1,
         ("attention_records", "ledger", "unsent"): 1,
         ("attention_records", "mail", "lease ran out"): 1,
+        ("attention_records", "shipping", "given up"): 2,
+        ("attention_retrying", "shipping", "given up"): 1,
+        ("attention_parked", "shipping", "given up"): 1,
         ("failing_messages", "ledger"): 1,
         ("failing_times_max", "ledger"): 5,
         ("step_waiting", "age", "expire"): 1,
@@ -135,6 +140,7 @@ scrape_configs:
     expected = {("IdemInboxAttention", "ledger", "mismatch"),
                 ("IdemInboxAttention", "ledger", "unsent"),
                 ("IdemInboxAttention", "mail", "lease ran out"),
+                ("IdemInboxAttention", "shipping", "given up"),
                 ("IdemInboxMessageFails", "ledger", None),
                 # the extension is there, and that is all
                 ("IdemInboxNotMaintained", "another", None)}
@@ -159,7 +165,7 @@ def check_cheat_sheet(inbox):
     equal((result.returncode, result.stderr), (0, ""), "the cheat sheet runs")
     sections = re.split(r"^\d\. .*\n", result.stdout, flags=re.MULTILINE)[1:]
     for number, pattern, name in (
-        (1, r"^mismatch\|ledger\|m-3\|.*idem_resolve\('m-3', 'ledger', 'dismiss'\)", "a mismatch, and how to settle it"),
+        (1, r"^mismatch\|ledger\|m-3\|.*idem_settle\('m-3', 'ledger', .*'dismiss'\)", "a mismatch, and how to settle it"),
         (1, r"^lease ran out\|mail\|half-done\|", "an attempt left half-done"),
         (2, r"^ledger\|poison\|5\|", "a message that fails"),
         (3, rf"^\d+\|[^|]+\|{holder}\|", "who waits for whom"),
