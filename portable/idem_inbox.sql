@@ -2880,7 +2880,7 @@ BEGIN
 		IF now() - sweep.started_at BETWEEN '0' AND keep / 10 THEN
 			RETURN 'nothing';
 		END IF;
-		sweep := ROW(true, now(), 0, greatest(pg_relation_size('@schema@.idem_record'),
+		sweep := ROW(true, now(), 0, greatest(pg_relation_size('@schema@.idem_record'), pg_relation_size('@schema@.idem_letter'),
 			pg_relation_size('@schema@.idem_quarantine'), pg_relation_size('@schema@.idem_resolution'))
 			/ current_setting('block_size')::int);
 	END IF;
@@ -2898,6 +2898,9 @@ BEGIN
 	DELETE FROM @schema@.idem_quarantine WHERE ctid = ANY (ARRAY(
 		SELECT ctid FROM @schema@.idem_quarantine
 		WHERE ctid >= low AND ctid < high AND now() - dismissed_at > 2 * keep FOR UPDATE SKIP LOCKED));
+	DELETE FROM @schema@.idem_letter WHERE ctid = ANY (ARRAY(
+		SELECT ctid FROM @schema@.idem_letter
+		WHERE ctid >= low AND ctid < high AND now() - settled_at > 2 * keep FOR UPDATE SKIP LOCKED));
 	DELETE FROM @schema@.idem_resolution WHERE ctid >= low AND ctid < high AND now() - resolved_at > 2 * keep;
 
 	DELETE FROM @schema@.idem_sweep WHERE only_row;
@@ -2939,7 +2942,9 @@ BEGIN
 	-- One statement, so that a record never parts from its letter or its messages.
 	WITH record AS (
 		DELETE FROM @schema@.idem_record WHERE consumer_id = c.consumer_id AND (ids IS NULL OR message_id = ANY (ids))
-		RETURNING completed_at),
+		RETURNING completed_at, attempt),
+	letter AS (
+		DELETE FROM @schema@.idem_letter WHERE consumer_id = c.consumer_id AND (ids IS NULL OR message_id = ANY (ids))),
 	mismatch AS (
 		DELETE FROM @schema@.idem_quarantine WHERE consumer_id = c.consumer_id AND (ids IS NULL OR message_id = ANY (ids))),
 	stream AS (
@@ -2947,7 +2952,8 @@ BEGIN
 	decision AS (
 		DELETE FROM @schema@.idem_resolution r
 		WHERE r.consumer = c.name AND r.action <> 'erase' AND (ids IS NULL OR r.message_id = ANY (ids)))
-	SELECT count(*), bool_or(completed_at IS NULL) INTO records, unfinished FROM record;
+	SELECT count(*) FILTER (WHERE completed_at < 'infinity' OR attempt IS NOT NULL), bool_or(completed_at IS NULL)
+	INTO records, unfinished FROM record;
 
 	IF EXISTS (SELECT FROM @schema@.idem_outbox
 			   WHERE consumer_id = c.consumer_id AND (ids IS NULL OR message_id = ANY (ids))) THEN
@@ -3018,6 +3024,7 @@ RETURNS SETOF record LANGUAGE sql AS $$
 	FROM (VALUES ('idem_record', 'PRIMARY KEY', 'consumer_id, message_id'),
 				 ('idem_stream', 'PRIMARY KEY', 'consumer_id, stream'),
 				 ('idem_quarantine', 'PRIMARY KEY', 'consumer_id, message_id, fingerprint'),
+				 ('idem_letter', 'PRIMARY KEY', 'consumer_id, message_id, superseded'),
 				 ('idem_consumer', 'PRIMARY KEY', 'consumer_id'),
 				 ('idem_consumer', 'UNIQUE', 'name')) k(relation, kind, columns)
 	WHERE NOT EXISTS (SELECT FROM pg_index
@@ -3101,6 +3108,18 @@ RETURNS SETOF record LANGUAGE sql AS $$
 	FROM pg_class WHERE oid = ANY (@schema@._idem_tables()) AND relpersistence <> 'p'
 $$;
 
+CREATE OR REPLACE FUNCTION @schema@._idem_health_retries(OUT status text, OUT detail text, OUT hint text)
+RETURNS SETOF record LANGUAGE sql AS $$
+	SELECT CASE WHEN stalled IS NULL THEN 'ok' ELSE 'warning' END,
+		   format('Messages being retried: %s. Parked: %s.', retrying, parked) ||
+		   coalesce(' Retries have been due for over ten minutes for: ' || stalled || '.', ''),
+		   CASE WHEN stalled IS NOT NULL THEN
+				'SELECT * FROM @schema@.idem_attention WHERE state = ''retrying''; -- then start the application''s retry loop or sweeper' END
+	FROM (SELECT count(*) FILTER (WHERE state = 'retrying'), count(*) FILTER (WHERE state = 'parked'),
+				 string_agg(DISTINCT consumer, ', ') FILTER (WHERE state = 'retrying' AND coalesce(due_at, since) < now() - interval '10 min')
+		  FROM @schema@.idem_attention) entries(retrying, parked, stalled)
+$$;
+
 CREATE OR REPLACE FUNCTION @schema@.idem_health()
 RETURNS TABLE ("check" text, status text, detail text, hint text)
 LANGUAGE plpgsql @definer@ SET lock_timeout = '250ms' AS $$
@@ -3113,7 +3132,8 @@ BEGIN
 		('indexes', 'All indexes are present and valid.'),
 		('publications', 'No publication contains only part of the inbox.'),
 		('privileges', 'Only the owner and superusers may write to the tables.'),
-		('persistence', 'All tables are logged.')
+		('persistence', 'All tables are logged.'),
+		('retries', NULL)
 	LOOP
 		BEGIN
 			EXECUTE format($query$

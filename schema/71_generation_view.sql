@@ -11,7 +11,8 @@ CREATE VIEW idem_generation AS
 				   FILTER (WHERE r.retention IS NOT NULL OR r.configured_retention IS NULL) AS counted_at,
 			   pg_catalog.max(r.retention) AS retention,
 			   pg_catalog.max(r.configured_retention) AS configured_retention,
-			   pg_catalog.max(r.paused) AS paused
+			   pg_catalog.max(r.paused) AS paused,
+			   pg_catalog.max(r.packed_records) AS packed_records
 		FROM idem_ring r
 	), retention AS (
 		-- The rule of maintenance/retention.c.
@@ -125,7 +126,8 @@ CREATE VIEW idem_generation AS
 		   (SELECT r.source FROM retention r) AS retention_source,
 		   pause.reason AS paused,
 		   (SELECT s.subname FROM subscription s) AS subscription,
-		   CASE WHEN n.step IS NOT NULL THEN GREATEST(OPERATOR(pg_catalog.-) ring.due_in, '0') END AS overdue
+		   CASE WHEN n.step IS NOT NULL THEN GREATEST(OPERATOR(pg_catalog.-) ring.due_in, '0') END AS overdue,
+		   CASE WHEN EXISTS (SELECT FROM subscription) THEN ring.packed_records END AS publisher_records
 	FROM member m
 		 CROSS JOIN ring
 		 CROSS JOIN pause
@@ -144,4 +146,6 @@ COMMENT ON COLUMN idem_generation.paused IS
 'why maintenance stands still until an operator acts; normally NULL';
 COMMENT ON COLUMN idem_generation.subscription IS
 'the subscription that writes the extension''s tables, if any';
+COMMENT ON COLUMN idem_generation.publisher_records IS
+'on a subscriber, how many packed records the publisher has';
 GRANT SELECT ON idem_generation TO pg_monitor;

@@ -160,6 +160,7 @@ CREATE FUNCTION idem_health_ring()
 AS $$
 DECLARE
 	home regnamespace := (SELECT extnamespace FROM pg_extension WHERE extname = 'idem_inbox');
+	incomplete bool;
 BEGIN
 	RETURN QUERY EXECUTE format($q$
 		SELECT 'error', 'The inbox is only partly restored: ' || problem || '. ' || hint, $1
@@ -188,6 +189,7 @@ BEGIN
 			   ON r.srrelid = c.oid
 		WHERE e.extname = 'idem_inbox'
 		HAVING count(r.srrelid) NOT IN (0, count(*));
+	incomplete := FOUND;
 
 	RETURN QUERY
 		SELECT 'warning',
@@ -202,12 +204,49 @@ BEGIN
 			 JOIN pg_database d ON d.oid = s.subdbid AND d.datname = current_database()
 		WHERE e.extname = 'idem_inbox'
 		GROUP BY s.subname;
+	IF FOUND OR incomplete OR NOT EXISTS (SELECT FROM pg_subscription_rel) THEN
+		RETURN;
+	END IF;
+
+	-- Each step of the publisher replaces the state, but not what was packed here.
+	RETURN QUERY EXECUTE format($q$
+		SELECT 'error',
+			   format('This subscriber has %%s packed records, but its publisher has %%s. Maintenance may have run here before the subscription began.',
+					  here, there),
+			   '-- Do not cut over. Seed the subscriber again, with idem_inbox.worker off until it has subscribed.'
+		FROM (SELECT COALESCE(max(rows_estimate) FILTER (WHERE role = 'previous'), 0), max(publisher_records)
+			  FROM %s.idem_generation) packed(here, there)
+		WHERE here <> there$q$, home);
 END
 $$;
 COMMENT ON FUNCTION idem_health_ring() IS
 'for idem_health(): tables that are missing or in conflict after a load, or on a subscriber';
 REVOKE ALL ON FUNCTION idem_health_ring() FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_health_ring() TO pg_monitor;
+
+CREATE FUNCTION idem_health_retries()
+	RETURNS TABLE (status text, detail text, hint text)
+	LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+	SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+	home regnamespace := (SELECT extnamespace FROM pg_extension WHERE extname = 'idem_inbox');
+BEGIN
+	RETURN QUERY EXECUTE format($q$
+		SELECT CASE WHEN stalled IS NULL THEN 'ok' ELSE 'warning' END,
+			   format('Messages being retried: %%s. Parked: %%s.', retrying, parked) ||
+			   COALESCE(' Retries have been due for over ten minutes for: ' || stalled || '.', ''),
+			   CASE WHEN stalled IS NOT NULL THEN $1 END
+		FROM (SELECT count(*) FILTER (WHERE state = 'retrying'), count(*) FILTER (WHERE state = 'parked'),
+					 string_agg(DISTINCT consumer, ', ') FILTER (WHERE state = 'retrying' AND COALESCE(due_at, since) < now() - interval '10 min')
+			  FROM %s.idem_attention) entries(retrying, parked, stalled)$q$, home)
+	USING format('SELECT * FROM %s.idem_attention WHERE state = ''retrying''; -- then start the application''s retry loop or sweeper', home);
+END
+$$;
+COMMENT ON FUNCTION idem_health_retries() IS
+'for idem_health(): messages that are being retried or parked, and due retries that no application takes';
+REVOKE ALL ON FUNCTION idem_health_retries() FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION idem_health_retries() TO pg_monitor;
 
 CREATE FUNCTION idem_version() RETURNS text
 	AS 'MODULE_PATHNAME' LANGUAGE C IMMUTABLE STRICT PARALLEL SAFE;

@@ -23,8 +23,11 @@ BEGIN
 		('publications', 'No publication contains only part of the inbox.'),
 		('privileges', 'Only the owner and superusers may write to the tables.'),
 		('casts', 'No implicit cast conflicts with the operators on idem_id.'),
-		('persistence', 'All tables and sequences are logged.')
+		('persistence', 'All tables and sequences are logged.'),
+		('retries', NULL)
 	LOOP
+		-- Grants made for version 1.2 lack this function.
+		CONTINUE WHEN "check" = 'retries' AND NOT has_function_privilege(home || '.idem_health_retries()', 'EXECUTE');
 		BEGIN
 			EXECUTE format($q$
 				SELECT CASE WHEN bool_or(status = 'error') THEN 'error'

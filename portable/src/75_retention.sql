@@ -29,7 +29,7 @@ BEGIN
 		IF now() - sweep.started_at BETWEEN '0' AND keep / 10 THEN
 			RETURN 'nothing';
 		END IF;
-		sweep := ROW(true, now(), 0, greatest(pg_relation_size('@schema@.idem_record'),
+		sweep := ROW(true, now(), 0, greatest(pg_relation_size('@schema@.idem_record'), pg_relation_size('@schema@.idem_letter'),
 			pg_relation_size('@schema@.idem_quarantine'), pg_relation_size('@schema@.idem_resolution'))
 			/ current_setting('block_size')::int);
 	END IF;
@@ -47,6 +47,9 @@ BEGIN
 	DELETE FROM @schema@.idem_quarantine WHERE ctid = ANY (ARRAY(
 		SELECT ctid FROM @schema@.idem_quarantine
 		WHERE ctid >= low AND ctid < high AND now() - dismissed_at > 2 * keep FOR UPDATE SKIP LOCKED));
+	DELETE FROM @schema@.idem_letter WHERE ctid = ANY (ARRAY(
+		SELECT ctid FROM @schema@.idem_letter
+		WHERE ctid >= low AND ctid < high AND now() - settled_at > 2 * keep FOR UPDATE SKIP LOCKED));
 	DELETE FROM @schema@.idem_resolution WHERE ctid >= low AND ctid < high AND now() - resolved_at > 2 * keep;
 
 	DELETE FROM @schema@.idem_sweep WHERE only_row;

@@ -27,7 +27,9 @@ BEGIN
 	-- One statement, so that a record never parts from its letter or its messages.
 	WITH record AS (
 		DELETE FROM @schema@.idem_record WHERE consumer_id = c.consumer_id AND (ids IS NULL OR message_id = ANY (ids))
-		RETURNING completed_at),
+		RETURNING completed_at, attempt),
+	letter AS (
+		DELETE FROM @schema@.idem_letter WHERE consumer_id = c.consumer_id AND (ids IS NULL OR message_id = ANY (ids))),
 	mismatch AS (
 		DELETE FROM @schema@.idem_quarantine WHERE consumer_id = c.consumer_id AND (ids IS NULL OR message_id = ANY (ids))),
 	stream AS (
@@ -35,7 +37,8 @@ BEGIN
 	decision AS (
 		DELETE FROM @schema@.idem_resolution r
 		WHERE r.consumer = c.name AND r.action <> 'erase' AND (ids IS NULL OR r.message_id = ANY (ids)))
-	SELECT count(*), bool_or(completed_at IS NULL) INTO records, unfinished FROM record;
+	SELECT count(*) FILTER (WHERE completed_at < 'infinity' OR attempt IS NOT NULL), bool_or(completed_at IS NULL)
+	INTO records, unfinished FROM record;
 
 	IF EXISTS (SELECT FROM @schema@.idem_outbox
 			   WHERE consumer_id = c.consumer_id AND (ids IS NULL OR message_id = ANY (ids))) THEN

@@ -53,6 +53,7 @@ RETURNS SETOF record LANGUAGE sql AS $$
 	FROM (VALUES ('idem_record', 'PRIMARY KEY', 'consumer_id, message_id'),
 				 ('idem_stream', 'PRIMARY KEY', 'consumer_id, stream'),
 				 ('idem_quarantine', 'PRIMARY KEY', 'consumer_id, message_id, fingerprint'),
+				 ('idem_letter', 'PRIMARY KEY', 'consumer_id, message_id, superseded'),
 				 ('idem_consumer', 'PRIMARY KEY', 'consumer_id'),
 				 ('idem_consumer', 'UNIQUE', 'name')) k(relation, kind, columns)
 	WHERE NOT EXISTS (SELECT FROM pg_index
@@ -136,6 +137,18 @@ RETURNS SETOF record LANGUAGE sql AS $$
 	FROM pg_class WHERE oid = ANY (@schema@._idem_tables()) AND relpersistence <> 'p'
 $$;
 
+CREATE OR REPLACE FUNCTION @schema@._idem_health_retries(OUT status text, OUT detail text, OUT hint text)
+RETURNS SETOF record LANGUAGE sql AS $$
+	SELECT CASE WHEN stalled IS NULL THEN 'ok' ELSE 'warning' END,
+		   format('Messages being retried: %s. Parked: %s.', retrying, parked) ||
+		   coalesce(' Retries have been due for over ten minutes for: ' || stalled || '.', ''),
+		   CASE WHEN stalled IS NOT NULL THEN
+				'SELECT * FROM @schema@.idem_attention WHERE state = ''retrying''; -- then start the application''s retry loop or sweeper' END
+	FROM (SELECT count(*) FILTER (WHERE state = 'retrying'), count(*) FILTER (WHERE state = 'parked'),
+				 string_agg(DISTINCT consumer, ', ') FILTER (WHERE state = 'retrying' AND coalesce(due_at, since) < now() - interval '10 min')
+		  FROM @schema@.idem_attention) entries(retrying, parked, stalled)
+$$;
+
 CREATE OR REPLACE FUNCTION @schema@.idem_health()
 RETURNS TABLE ("check" text, status text, detail text, hint text)
 LANGUAGE plpgsql @definer@ SET lock_timeout = '250ms' AS $$
@@ -148,7 +161,8 @@ BEGIN
 		('indexes', 'All indexes are present and valid.'),
 		('publications', 'No publication contains only part of the inbox.'),
 		('privileges', 'Only the owner and superusers may write to the tables.'),
-		('persistence', 'All tables are logged.')
+		('persistence', 'All tables are logged.'),
+		('retries', NULL)
 	LOOP
 		BEGIN
 			EXECUTE format($query$

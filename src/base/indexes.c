@@ -51,6 +51,8 @@ static const struct IndexDefinition definitions[] = {
 	{"idem_consumer", "idem_consumer_name_key", CONSTRAINT_INDEX, "UNIQUE (name)", NULL},
 	PRIMARY_KEY("idem_ring", "only_row"),
 	PRIMARY_KEY("idem_quarantine", "consumer_id, message_id, fingerprint"),
+	{"idem_resolution", "idem_resolution_pkey", CONSTRAINT_INDEX,
+	"PRIMARY KEY (resolved_at, consumer, message_id)", "idem_letter"},
 	PRIMARY_KEY("idem_stream", "consumer_id, stream"),
 	PRIMARY_KEY("idem_outbox", "id"),
 	{"idem_outbox", "idem_outbox_claim", REQUIRED_INDEX, "(message_id, consumer_id, stored_at)", NULL},

@@ -36,7 +36,7 @@ typedef struct Erasure
 	Snapshot	snapshot;
 	bool		raced;			/* a row changed after the snapshot */
 	int64		records;
-}			Erasure;
+} Erasure;
 
 static Datum
 column(Relation table, HeapTuple row, const char *name, bool *isnull)
@@ -57,7 +57,7 @@ column_is(Relation table, HeapTuple row, const char *name, const char *value)
 }
 
 static bool
-is_selected(const Erasure * erasure, Relation table, HeapTuple row)
+is_selected(const Erasure *erasure, Relation table, HeapTuple row)
 {
 	TupleDesc	desc = RelationGetDescr(table);
 	bool		isnull;
@@ -79,7 +79,7 @@ is_selected(const Erasure * erasure, Relation table, HeapTuple row)
 }
 
 static bool
-check_record(Erasure * erasure, Relation table, HeapTuple row)
+check_record(Erasure *erasure, Relation table, HeapTuple row)
 {
 	IdemRecord	record;
 	IdemRecord	packed;
@@ -101,7 +101,7 @@ check_record(Erasure * erasure, Relation table, HeapTuple row)
 }
 
 static bool
-refuse_unsent(Erasure * erasure, Relation table, HeapTuple row)
+refuse_unsent(Erasure *erasure, Relation table, HeapTuple row)
 {
 	ereport(ERROR,
 			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
@@ -111,15 +111,15 @@ refuse_unsent(Erasure * erasure, Relation table, HeapTuple row)
 }
 
 static bool
-names_a_message(Erasure * erasure, Relation table, HeapTuple row)
+names_a_message(Erasure *erasure, Relation table, HeapTuple row)
 {
 	return !column_is(table, row, "action", ERASE_ACTION);
 }
 
 /* Delete a table's rows of the messages, if check is NULL or agrees. */
 static void
-erase_rows(Erasure * erasure, IdemRelation relation,
-		   bool (*check) (Erasure * erasure, Relation table, HeapTuple row))
+erase_rows(Erasure *erasure, IdemRelation relation,
+		   bool (*check) (Erasure *erasure, Relation table, HeapTuple row))
 {
 	Relation	table = idem_table_open(relation, RowExclusiveLock);
 	TupleTableSlot *slot = table_slot_create(table, NULL);
@@ -151,13 +151,14 @@ erase_rows(Erasure * erasure, IdemRelation relation,
 
 /* One snapshot, so that a record never parts from its letter or its messages. */
 static void
-erase_tables(Erasure * erasure)
+erase_tables(Erasure *erasure)
 {
 	CommandCounterIncrement();
 	erasure->snapshot = RegisterSnapshot(GetLatestSnapshot());
 	erase_rows(erasure, IDEM_OUTBOX_TABLE, refuse_unsent);
 	for (int i = 0; i < IDEM_RECORD_TABLES; i++)
 		erase_rows(erasure, IDEM_RECORDS(i), check_record);
+	erase_rows(erasure, IDEM_LETTER_TABLE, NULL);
 	erase_rows(erasure, IDEM_QUARANTINE_TABLE, NULL);
 	erase_rows(erasure, IDEM_STREAM_TABLE, NULL);
 	erase_rows(erasure, IDEM_RESOLUTION_TABLE, names_a_message);
@@ -165,7 +166,7 @@ erase_tables(Erasure * erasure)
 }
 
 static void
-read_arguments(Erasure * erasure, FunctionCallInfo fcinfo)
+read_arguments(Erasure *erasure, FunctionCallInfo fcinfo)
 {
 	bool		everything = !PG_ARGISNULL(2) && PG_GETARG_BOOL(2);
 	IdemConsumer consumer;
@@ -197,9 +198,7 @@ lock_out_maintenance(void)
 				 errmsg("cannot erase messages on a subscriber"),
 				 errhint("Erase them on the publisher.")));
 	(void) idem_lock(IDEM_RING_TABLE, ShareUpdateExclusiveLock, true);
-	for (int i = 0; i < IDEM_RECORD_TABLES; i++)
-		(void) idem_lock(IDEM_RECORDS(i), RowExclusiveLock, true);
-	(void) idem_history_lock(RowExclusiveLock, true);
+	(void) idem_records_lock(RowExclusiveLock, true);
 }
 
 /*

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * trim.c
- *	  Deletes old decisions, and quarantine entries that were settled as long ago.
+ *	  Deletes old decisions, and letters and mismatches that were settled as long ago.
  *
  * An unsettled entry may be the only copy of a message, and stays.
  *
@@ -16,6 +16,7 @@
 #include "utils/snapmgr.h"
 
 #define RETENTIONS_KEPT 2
+#define LETTER_SETTLED_AT 1
 
 /* A step deletes at most this many rows of each table. */
 #define BATCH_ROWS 50000
@@ -72,5 +73,7 @@ idem_trim_settled(const IdemState *state)
 	bool		more = trim(state, IDEM_QUARANTINE_TABLE, IDEM_QUARANTINE_DISMISSED_AT);
 
 	more |= trim(state, IDEM_RESOLUTION_TABLE, IDEM_RESOLUTION_RESOLVED_AT);
+	if (OidIsValid(idem_relation(IDEM_LETTER_TABLE)))
+		more |= trim(state, IDEM_LETTER_TABLE, LETTER_SETTLED_AT);
 	return more;
 }

@@ -40,5 +40,14 @@ my $baseline = bytes_with(1);
 cmp_ok(bytes_with($_) - $baseline, '<', 1024 * 1024, "$_ rows take no more memory than one")
   foreach split ' ', $ENV{HISTORY_ROWS} // '30000';
 
+is( $node->safe_psql('postgres', q{
+		INSERT INTO idem_resolution
+		SELECT now(), 'mail', n, 'forget', true, user FROM generate_series(1, 50010) n;
+		SELECT idem_age('30 days') \gset
+		SELECT idem_maintain(); SELECT count(*) FROM idem_resolution;
+		SELECT idem_maintain() \gset
+		SELECT count(*) FROM idem_resolution}),
+	"expired\n10\n0", 'a step deletes one batch, and the next goes on');
+
 $node->stop;
 done_testing();

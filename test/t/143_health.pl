@@ -80,7 +80,7 @@ GRANT USAGE ON SCHEMA $home TO PUBLIC;
 SELECT $home.idem_claim('m', 'c'), $home.idem_begin('unfinished', 'c');
 SQL
 is( monitor(qq{SELECT string_agg("check", ' ') FROM $home.idem_health()}),
-	'maintenance retention indexes triggers ring version publications privileges casts persistence',
+	'maintenance retention indexes triggers ring version publications privileges casts persistence retries',
 	'one row per check');
 like(
 	($node->psql('postgres', "$path GRANT EXECUTE ON FUNCTION idem_health TO intern; SET ROLE intern; SELECT idem_health()"))[2],
@@ -113,6 +113,14 @@ $session->query_safe("$path BEGIN; LOCK idem_history_block IN SHARE MODE");
 is_cured('maintenance', qr/^warning: .*overdue.*lock held by pid $pid\./,
 	q{UPDATE idem_ring SET counted_at = counted_at - interval '9 hours'; SELECT idem_maintain();} x 3);
 $session->{run}->kill_kill;
+
+# A backlog: each call packs less than has arrived since the last.
+sql(qq{$path SET maintenance_work_mem = '1MB'; SELECT idem_maintain();} . q{
+	SELECT count(*) FROM idem_claim_many(ARRAY(SELECT gen_random_uuid() FROM generate_series(1, 12000)), 'c');
+	SELECT idem_age('11 hours');
+	SELECT idem_maintain();} x 2);
+is_cured('maintenance', qr/^warning: Maintenance runs, but has had a backlog for 11:/);
+is(sql("$path SELECT count(*) FROM idem_record WHERE completed_at IS NOT NULL"), '0', 'the hint catches up');
 
 # Retention
 is((health('retention'))[0], 'ok: The retention is 14 days (source: default).', 'the default retention');
@@ -175,7 +183,7 @@ is_cured('triggers', qr/^warning: .* does not fire during replication/,
 is(sql($definitions), $installed, 'the hints restore indexes and triggers as installed');
 
 # A load whose consumers were rejected
-is_cured('ring', qr/^error: The inbox is only partly loaded: consumer "c" shares.*\. Empty/,
+is_cured('ring', qr/^error: The inbox is only partly restored: consumer "c" shares.*\. Empty/,
 	q{INSERT INTO idem_manifest (stamp, kind, relation, consumer_id, name)
 	  VALUES (0, 'state', 'idem_consumer', 1, 'loaded')});
 
@@ -199,8 +207,9 @@ CREATE TABLE book (id uuid);
 CREATE PUBLICATION books FOR TABLE book WITH (publish = 'insert');
 CREATE PUBLICATION everything FOR ALL TABLES;
 CREATE PUBLICATION by_schema FOR TABLES IN SCHEMA $home;
+CREATE PUBLICATION debezium FOR TABLE $home.idem_outbox WITH (publish = 'insert');
 SQL
-is(findings(), '', 'a publication may contain all of the inbox or none of it');
+is(findings(), '', 'a publication may contain all of the inbox, none of it, or only the outbox');
 is_cured('publications', qr/^warning: Publication "A part" lacks .*idem_ring/,
 	'CREATE PUBLICATION "A part" FOR TABLE idem_history_block');
 is_cured('publications', qr/^warning: .*filter or column list on .*idem_history_block, .*idem_record\./,
@@ -209,7 +218,7 @@ is_cured('publications', qr/^warning: Publication everything does not publish al
 	q{ALTER PUBLICATION everything SET (publish = 'insert, update, delete')});
 is_cured('publications', qr/^error: .*idem_manifest .*idem_record .*no replica identity/s,
 	'ALTER TABLE idem_manifest REPLICA IDENTITY DEFAULT; ALTER TABLE idem_record REPLICA IDENTITY NOTHING');
-sql('DROP PUBLICATION books, everything, by_schema, "A part"');
+sql('DROP PUBLICATION books, everything, by_schema, debezium, "A part"');
 
 # Privileges
 is_cured('privileges', qr/^warning: .*Role intern may write to [^,]*idem_record\./s, qq{

@@ -47,6 +47,7 @@ SELECT idem_claim('NAME-packed', 'CONSUMER', 'a'), idem_complete('NAME-packed', 
 SELECT idem_claim('NAME-forgotten', 'CONSUMER'), idem_claim('NAME-again', 'CONSUMER');
 SELECT idem_begin('NAME-abandoned', 'CONSUMER'), idem_abandon('NAME-abandoned', 'CONSUMER');
 SELECT idem_dead('NAME-dead', 'CONSUMER', 'NAME is unknown', '"NAME"');
+SELECT idem_fail('NAME-failed', 'CONSUMER', 'down', 'NAME', '{"to": "NAME"}'), idem_fail('NAME-bodiless', 'CONSUMER', 'NAME', NULL);
 SELECT idem_pack();
 SELECT idem_resolve('NAME-forgotten', 'CONSUMER', 'forget'), idem_forget('NAME-again', 'CONSUMER');
 SELECT idem_claim('NAME-again', 'CONSUMER'), idem_claim('NAME-row', 'CONSUMER'), idem_claim('NAME-packed', 'CONSUMER', 'b');
@@ -59,7 +60,7 @@ sub ids
 {
 	my ($name) = @_;
 
-	return "'{" . join(',', map { "$name-$_" } qw(packed forgotten again abandoned dead row row row-failing unknown)) . "}'";
+	return "'{" . join(',', map { "$name-$_" } qw(packed forgotten again abandoned dead failed bodiless row row row-failing unknown)) . "}'";
 }
 
 foreach (qw(extension portable))
@@ -85,7 +86,7 @@ foreach (qw(extension portable))
 	is($reader->query_safe(q{BEGIN; SELECT idem_claim('zelda-packed', 'c'), idem_claim('xenia-packed', 'c'); ROLLBACK}),
 		'claimed|duplicate', 'they can be processed again');
 	is(as('ops', q{SELECT consumer, message_id, changed, role FROM idem_resolution WHERE action = 'erase'}),
-		'c|records: 5|t|ops', 'only their number is logged');
+		'c|records: 6|t|ops', 'only their number is logged');
 	is(as('ops', q{CALL idem_erase('d', ARRAY[1, 2]); CALL idem_erase('d', '{}'); SELECT idem_seen(2, 'd'), idem_seen(3, 'd'), idem_seen(2, 'c')}),
 		'f|t|t', 'ids may be numbers, and an empty array erases nothing');
 
@@ -115,7 +116,7 @@ foreach (qw(extension portable))
 	store('xenia-later', 'c');
 	as('ops', q{SELECT idem_abandon('raced', 'c'), idem_claim_position('xenia', 1, 'c'), idem_claim_position('s', 1, 'd')});
 	is(as('ops', q{CALL idem_erase('c', everything => true); SELECT consumer, count(*) FROM idem_inbox GROUP BY 1; SELECT stream FROM idem_streams}),
-		'd|2003 s', 'erasing everything leaves the other consumer');
+		'd|2004 s', 'erasing everything leaves the other consumer');
 	is(tables_with('xenia'), '', 'and no trace');
 	is(as('ops', q{SELECT idem_claim('yusuf-packed', 'd'), idem_result('yusuf-packed', 'd'), idem_claim('yusuf-packed', 'c')}),
 		'duplicate|"yusuf"|claimed', 'even of an id that both had');

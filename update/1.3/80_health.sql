@@ -4,3 +4,4 @@
 -- @replace idem_health_triggers
 -- @replace idem_health_publications
 -- @replace idem_health
+-- @create idem_health_retries
