@@ -26,6 +26,7 @@ step unrelated		{ SELECT idem_forget('other', 'c'), idem_claim('new', 'c'); }
 step forgetter_end	{ COMMIT; }
 
 session maintenance
+step fill			{ SELECT count(idem_claim(i, 'c')) FROM generate_series(1, 3000) i; }
 step pack			{ CALL test.pack(); }
 step cleanup		{ CALL test.advance_clock('6 hours'); SELECT idem_maintain() IS NOT NULL AS done; }
 
@@ -35,4 +36,5 @@ permutation ship pack check forget forgetter_end shipper_end
 permutation pack ship check unrelated forgetter_end shipper_end
 
 # A cursor in the middle of a segment does not hold up the vacuuming of history.
-permutation pack check unrelated forgetter_end pack fetch cleanup shipper_end
+# The dead block has to be on another page than the cursor's.
+permutation fill pack check unrelated forgetter_end pack fetch cleanup shipper_end
