@@ -50,3 +50,17 @@ test('a handler can be tested without a server', async (t) => {
   await install(db);
   assert.deepEqual(await inboxes(), [1]);
 });
+
+test('on an inbox older than 1.3, a null body is sent empty, with one warning', async (t) => {
+  const { Inbox } = require('idem-inbox');
+  const { createTestDatabase, fromPGlite } = require('idem-inbox/pglite');
+  const db = await createTestDatabase();
+  t.after(() => db.close());
+  await db.exec('DROP FUNCTION idem_unsent_take');
+  const [published, warnings] = [[], []];
+  const inbox = new Inbox(fromPGlite(db), 'c', {
+    publish: ({ body }) => published.push(body), logger: { warn: (text) => warnings.push(text), error: assert.fail },
+  });
+  await inbox.processBatch([{ id: 'a' }, { id: 'b' }], (tx, message) => inbox.send(tx, message, 'out', null));
+  assert.deepEqual([published, warnings.length], [[Buffer.alloc(0), Buffer.alloc(0)], 1]);
+});
