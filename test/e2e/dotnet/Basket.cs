@@ -144,10 +144,10 @@ public class Baskets(DbContextOptions<Baskets> options) : DbContext(options)
         }
     }
 
-    protected override void OnModelCreating(ModelBuilder model)
+    protected override void OnModelCreating(ModelBuilder modelBuilder)
     {
-        model.Entity<Tag>().HasChangeTrackingStrategy(ChangeTrackingStrategy.ChangingAndChangedNotifications);
-        var basket = model.Entity<Basket>();
+        modelBuilder.Entity<Tag>().HasChangeTrackingStrategy(ChangeTrackingStrategy.ChangingAndChangedNotifications);
+        var basket = modelBuilder.Entity<Basket>();
         basket.OwnsOne(entity => entity.Address);
         basket.ComplexProperty(entity => entity.Box);
         basket.ComplexCollection(entity => entity.Extras, extras => extras.ToJson());

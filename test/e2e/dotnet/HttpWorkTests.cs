@@ -132,7 +132,7 @@ public sealed class HttpWorkTests(PortableEdition edition) : EditionTests(editio
     {
     }
 
-    ILogger ILoggerProvider.CreateLogger(string categoryName) => categoryName.StartsWith("Microsoft.EntityFrameworkCore")
+    ILogger ILoggerProvider.CreateLogger(string categoryName) => categoryName.StartsWith("Microsoft.EntityFrameworkCore", StringComparison.Ordinal)
         ? Microsoft.Extensions.Logging.Abstractions.NullLogger.Instance : this;
 
     IDisposable? ILogger.BeginScope<TState>(TState state) => null;

@@ -16,13 +16,13 @@ public class RoutingSlipWithOutbox(ExtensionEdition edition) : RoutingSlipTests(
 
 public abstract class RoutingSlipTests(Edition edition, bool stores) : EditionTests(edition), IReceiveObserver
 {
-    public record Step(int Order, string Plan);
+    public record Item(int Order, string Plan);
 
     public record Reserved;
 
-    public class Reserves(BookstoreContext database, IPublishEndpoint events, RoutingSlipTests test) : IActivity<Step, Step>
+    public class Reserves(BookstoreContext database, IPublishEndpoint events, RoutingSlipTests test) : IActivity<Item, Item>
     {
-        public async Task<ExecutionResult> Execute(ExecuteContext<Step> context)
+        public async Task<ExecutionResult> Execute(ExecuteContext<Item> context)
         {
             var (order, plan) = context.Arguments;
             if (plan == "claims")
@@ -39,7 +39,7 @@ public abstract class RoutingSlipTests(Edition edition, bool stores) : EditionTe
             return plan == $"fails {run}" || (plan == "fails 2" && run == 1) ? throw new FormatException() : context.Completed(context.Arguments);
         }
 
-        public async Task<CompensationResult> Compensate(CompensateContext<Step> context)
+        public async Task<CompensationResult> Compensate(CompensateContext<Item> context)
         {
             await Add(-context.Log.Order);
             return context.Compensated();
@@ -75,16 +75,16 @@ public abstract class RoutingSlipTests(Edition edition, bool stores) : EditionTe
     [Fact]
     public async Task An_activity_may_make_its_own_claim()
     {
-        await PlayAsync(false, new Step(1, "claims"));
+        await PlayAsync(false, new Item(1, "claims"));
         Assert.Equal("1", await Orders());
     }
 
-    async Task PlayAsync(bool redelivers, params Step[] steps)
+    async Task PlayAsync(bool redelivers, params Item[] steps)
     {
         await using var services = Server.AddTo(new ServiceCollection()).AddSingleton(this)
             .AddIdemInbox(options => options.ConsumerPrefix = Name + ".").AddMassTransit(bus =>
             {
-                bus.AddActivity<Reserves, Step, Step>();
+                bus.AddActivity<Reserves, Item, Item>();
                 bus.AddExecuteActivity<Passes, Reserved>();
                 bus.UsingInMemory((context, memory) =>
                 {
