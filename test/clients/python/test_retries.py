@@ -146,6 +146,15 @@ def test_the_limit_and_the_interval(make, world):
     assert seen == [1, 1]
 
 
+def test_slow_letters_do_not_keep_run_due_from_returning(make, world, monkeypatch):
+    monkeypatch.setattr("idem_inbox._core.RETRY_SECONDS", 0)
+    inbox = make(attempts=1)
+    inbox.process_batch([Message(n, "x") for n in range(3)], failing(KeyError()))
+    world.execute("SELECT idem_replay($consumer)")
+    inbox.run_due(succeed)
+    assert len(world.dead()) == 2
+
+
 def test_run_due_logs_its_errors(make, caplog):
     make(schema="missing", publish=succeed).run_due(succeed)
     assert "retrying failed" in caplog.text and "sweeping failed" in caplog.text

@@ -22,6 +22,7 @@ Operation = Literal["process", "act", "retry"]
 
 LONGEST_PAUSE = 5.0
 RETRY_LIMIT = 100
+RETRY_SECONDS = 5  # of run_due(), which keeps the consumer from its broker meanwhile
 SWEEP_AFTER = 60
 
 
@@ -67,10 +68,11 @@ class Core(SideEffects[Db, Tx]):
                 _memory.forget_trouble((self._consumer, label_of(message)))
         return results
 
-    async def _retry_due(self, handler: Callable[[Tx, Message], object], limit: int) -> int:
+    async def _retry_due(self, handler: Callable[[Tx, Message], object], limit: int,
+                         seconds: float = float("inf")) -> int:
         if not callable(handler):
             raise UsageError("the handler must be callable")
-        processed = 0
+        processed, deadline = 0, time.monotonic() + seconds
         # One at a time: taking counts an attempt, and a letter may be slow or end the process.
         for _ in range(limit):
             rows = await self._if_available("idem_retry_next", self._sql.retry_next, self._consumer)
@@ -81,6 +83,8 @@ class Core(SideEffects[Db, Tx]):
             [result] = await self._observed(
                 "retry", [message], self._retry_letter(message, reason, handler, done))
             processed += result.verdict != "dead" and done.outcomes == ["claimed"]
+            if time.monotonic() >= deadline:
+                break
         return processed
 
     async def _retry_letter(self, message: Message, reason: str,
@@ -116,7 +120,8 @@ class Core(SideEffects[Db, Tx]):
         if time.monotonic() < self._last_due_run + every or not self._due_run.acquire(False):
             return
         try:
-            processed = await self._logged("retrying", self._retry_due(handler, RETRY_LIMIT))
+            processed = await self._logged(
+                "retrying", self._retry_due(handler, RETRY_LIMIT, RETRY_SECONDS))
             if self._publish:
                 await self._logged("sweeping", self._sweep(SWEEP_AFTER))
             if processed < RETRY_LIMIT:  # otherwise more may be due
