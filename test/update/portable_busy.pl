@@ -1,5 +1,5 @@
 # Updates the portable edition of the release in $RELEASE_DIR while it is in
-# use.  Run by test/update/run.
+# use.  Run by test/update/data.
 
 use strict;
 use warnings;
@@ -99,7 +99,9 @@ my @waiting = (
 	[ q{SELECT idem_dead_position('other gap', 5, 'c', 'why', after => 4)}, 'out_of_order' ],
 	[ q{SELECT state FROM idem_status('old', 'c')}, 'completed' ]);
 push @waiting, [ q{SELECT count(*) FROM idem_unsent_next('c')}, '0' ], [ q{SELECT count(*) FROM idem_unsent('old', 'c')}, '0' ],
-  [ q{SELECT idem_sent(ARRAY[gen_random_uuid()])}, '0' ]
+  [ q{SELECT idem_sent(ARRAY[gen_random_uuid()])}, '0' ],
+  [ q{SELECT idem_dead('j', 'c', 'why', '7'); SELECT idem_replay('c', ARRAY['j']), idem_claim_retry('j', 'c')}, 't 1|claimed' ],
+  [ q{SELECT idem_resolve('k', 'c', 'forget')}, 'f' ]
   if $sends;
 my $database = use_database('waiting');
 my $updater = $node->background_psql($database);

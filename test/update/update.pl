@@ -1,5 +1,5 @@
 # Fills databases with the release built in $RELEASE_DIR, then brings them to
-# this build in place, by dump and by subscription.  Run by test/update/run.
+# this build in place, by dump and by subscription.  Run by test/update/data.
 
 use strict;
 use warnings;
@@ -14,6 +14,7 @@ use Test::More;
 
 my $here = $FindBin::RealBin;
 my $early = $ENV{RELEASE_LAYOUT} eq 'early';
+my $packed = $ENV{RELEASE_LAYOUT} =~ /packed/;
 my $update = 'ALTER EXTENSION idem_inbox UPDATE';
 my $node = IdemTest::new_node('main', preload => 1, extension => 0,
 	conf => [ slurp_file("$ENV{RELEASE_DIR}/load.conf"),
@@ -23,8 +24,10 @@ my $node = IdemTest::new_node('main', preload => 1, extension => 0,
 my $subscriber = IdemTest::new_node('subscriber', extension => 0,
 	conf => [ 'autovacuum = off', 'wal_retrieve_retry_interval = 50ms', q{search_path = '"My Inbox", public'} ]);
 
-# Each database is named for the last maintenance step that the release took.
+# Each database is named for the last maintenance step that the release took.  A
+# release that packs instead leaves them with no segment, one, and an aged one.
 my %schemas = (sealed => 'public', opened => 'My Inbox', emptied => 'public');
+my %packing = (sealed => '', opened => 'SELECT idem_pack()', emptied => pass_days_sql(0.5));
 my $records = q{
 	SELECT consumer, message_id, state, received_at, completed_at, attempt, lease_until, fingerprint, result
 	FROM idem_inbox;};
@@ -138,7 +141,7 @@ foreach my $database (sort keys %schemas)
 		CREATE SUBSCRIPTION move CONNECTION '$publisher dbname=$database' PUBLICATION move});
 	$subscriber->wait_for_subscription_sync($node, 'move', "${database}_subscribed");
 
-	maintain_until($database, $database);
+	$packed ? $node->safe_psql($database, $packing{$database}) : maintain_until($database, $database);
 	run_script($database, 'fill.sql', round => 'second');
 	$records{$database} = $node->safe_psql($database, $records);
 	$node->wait_for_catchup('move');
@@ -160,9 +163,16 @@ foreach my $database (sort keys %schemas)
 	$dumps{$database} = dump_of($database, $database eq 'opened' ? '--quote-all-identifiers' : ());
 }
 $subscriber->stop;
-isnt($node->safe_psql('opened', q{SELECT count(*) FROM idem_generation_1 WHERE completed_at = '-infinity'}),
-	0, 'there are placeholders');
-isnt($node->safe_psql('emptied', 'SELECT count(*) FROM idem_kept'), 0, 'and kept records') unless $early;
+if ($packed)
+{
+	isnt($node->safe_psql('opened', 'SELECT count(*) FROM idem_segments'), 0, 'there are packed records');
+}
+else
+{
+	isnt($node->safe_psql('opened', q{SELECT count(*) FROM idem_generation_1 WHERE completed_at = '-infinity'}),
+		0, 'there are placeholders');
+	isnt($node->safe_psql('emptied', 'SELECT count(*) FROM idem_kept'), 0, 'and kept records') unless $early;
+}
 
 foreach my $source (qw(opened sealed))
 {
@@ -205,8 +215,16 @@ else
 	IdemTest::same_lines(run_script('not_updated', 'contents.sql'), $contents{sealed},
 		'contents before the update');
 	check_redelivery('not_updated', 'before the update');
-	like(join('', $node->psql('not_updated', 'SELECT idem_maintain()')), qr/waiting.*paused.*$update/s,
-		'maintenance asks for the update');
+	if ($packed)
+	{
+		is( $node->safe_psql('not_updated', pass_days_sql(13, 2) . 'SELECT DISTINCT consumer FROM idem_inbox'),
+			'ledger', 'records expire before the update');
+	}
+	else
+	{
+		like(join('', $node->psql('not_updated', 'SELECT idem_maintain()')), qr/waiting.*paused.*$update/s,
+			'maintenance asks for the update');
+	}
 }
 
 foreach my $case ([ 'opened', 'COMMIT', 'duplicate|duplicate' ], [ 'sealed', 'ROLLBACK', 'claimed|needs_reconciliation' ])
@@ -257,6 +275,8 @@ foreach my $source (sort keys %schemas)
 			ok($got =~ s{^\($_,app=r/\w+\)\n}{}m, "$database: app can read $_")
 			  foreach grep { !$released_tables{$_} } split /\n/, $node->safe_psql('fresh', $tables);
 		}
+		# New functions are granted like those that they succeed; letters.pl calls them.
+		$got =~ s{^\(idem_(fail|retry_next|claim_retry|replay|settle|send_text|unsent_(ready|take|fail)),app=X/\w+\)\n}{}gm;
 		IdemTest::same_lines($got, $contents{$source},
 			"$database: records, policies, grants and dependent objects");
 		check_redelivery($database, 'at once');
