@@ -57,8 +57,9 @@ async function call(world, step, published) {
     }
   }
 
-  const handler = (tx, message) => work(
-    tx, message, async (text, values = []) => world.adapter.query(tx, text, values));
+  // Prisma cannot read the result of a function that returns void.
+  const handler = (tx, message) => work(tx, message, async (text, values = []) => tx.$executeRawUnsafe
+    ? tx.$executeRawUnsafe(text, ...values) : world.adapter.query(tx, text, values));
   if (step.retry) return [String(await inbox.retryDue(handler))];
   if (step.sweep) return [await inbox.sweep(0).then(String, () => 'error')];
   let results;
@@ -91,6 +92,8 @@ for (const scenario of scenarios.filter(({ only }) => only?.includes('node') ?? 
       const [verdicts] = await Promise.all(
         [call(world, step, published).catch(refused), step.meanwhile && world.execute(step.meanwhile)]);
       assert.deepEqual(verdicts, step.expect);
+      // Prisma returns a connection that died in COMMIT to its pool, where a pause would let it close.
+      if (verdicts.includes('retry error')) await world.adapter.transaction(async () => {}).catch(() => {});
     }
     assert.deepEqual([await world.effects(), await world.dead(), published],
       [scenario.effects ?? [], scenario.dead ?? [], scenario.published ?? []]);
