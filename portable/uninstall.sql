@@ -17,8 +17,9 @@ BEGIN
 			MESSAGE = format('schema "%s" does not hold the portable edition of idem_inbox', target),
 			HINT = 'Put its schema first in search_path.';
 	END IF;
-	-- Version 1.1 lacks some of these.
-	EXECUTE format('DROP ROUTINE %2$s;
+	-- Older versions lack some of these.
+	EXECUTE format('DROP TRIGGER IF EXISTS idem_separate_decisions ON %1$I.idem_resolution;
+		DROP ROUTINE %2$s;
 		DROP VIEW IF EXISTS %1$I.idem_inbox, %1$I.idem_attention, %1$I.idem_streams, %1$I.idem_dead_letters;
 		DROP TABLE IF EXISTS %1$I.idem_consumer, %1$I.idem_record, %1$I.idem_stream, %1$I.idem_quarantine,
 			%1$I.idem_resolution, %1$I.idem_outbox, %1$I.idem_letter,

@@ -16,14 +16,19 @@ BEGIN
 	script := replace(script, '@plans@', 'SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off');
 	script := replace(script, '@id_type@', '@schema@.idem_id COLLATE "C"');
 	script := replace(script, '@attention_after@', '@schema@.idem_attention_after()');
-	script := replace(script, '@home@', $$(SELECT extnamespace::regnamespace FROM pg_extension WHERE extname = 'idem_inbox')$$);
 	script := replace(script, '@lists_payloads@', '@reads_payloads@');
 	script := replace(script, '@reads_payloads@',
-		$$(SELECT has_table_privilege(typrelid, 'SELECT') FROM pg_type WHERE oid = pg_typeof(NULL::@schema@.idem_quarantine))$$);
+		$$(SELECT has_table_privilege(oid, 'SELECT') FROM pg_class
+		   WHERE relname = 'idem_quarantine' AND relnamespace = @home@)$$);
+	script := replace(script, '@home@', $$(SELECT extnamespace::regnamespace FROM pg_extension WHERE extname = 'idem_inbox')$$);
 	script := replace(script, '@unfinished@', (
 		SELECT string_agg('SELECT consumer_id, message_id, received_at, lease_until, attempt, detail FROM @schema@.idem_' ||
 						  suffix || ' WHERE completed_at IS NULL', ' UNION ALL ')
 		FROM unnest('{record,generation_1,generation_2,generation_3}'::text[]) suffix));
+	-- Only an update finds these objects in place; anybody else's must not be adopted.
+	IF NOT EXISTS (SELECT FROM pg_depend WHERE objid = to_regclass(home || '.idem_attention') AND deptype = 'e') THEN
+		script := replace(script, 'CREATE OR REPLACE', 'CREATE');
+	END IF;
 	EXECUTE replace(script, '@schema@', home::text);
 
 	-- Default privileges do not apply to private functions.

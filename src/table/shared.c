@@ -80,11 +80,23 @@ idem_shared_is_usable(void)
 	return idem_has_letters() && unsafe_table() == NULL;
 }
 
-/*
- * Run a function; its rows are in SPI_tuptable until SPI_finish().
- *
- * Error: 42501 if another role controls one of the tables.
- */
+/* Error: 42501 if another role controls one of the tables. */
+void
+idem_shared_require(void)
+{
+	const char *unsafe;
+
+	if (!idem_has_letters())
+		elog(ERROR, "the SQL objects are older than version 1.3");
+	if ((unsafe = unsafe_table()) != NULL)
+		ereport(ERROR,
+				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+				 errmsg("table \"%s\" is controlled by another role than the extension's owner", unsafe),
+				 errdetail("That role's triggers or defaults would run with the owner's privileges."),
+				 errhint("Review the table, give it back to the extension's owner, and revoke TRIGGER from other roles.")));
+}
+
+/* Run a function; its rows are in SPI_tuptable until SPI_finish(). */
 static void
 run(const char *function, const IdemArg *args)
 {
@@ -92,19 +104,11 @@ run(const char *function, const IdemArg *args)
 	Datum		values[MAX_ARGS];
 	char		nulls[MAX_ARGS];
 	int			n;
-	const char *unsafe;
 	StringInfoData query;
 	Oid			user;
 	int			context;
 
-	if (!idem_has_letters())
-		elog(ERROR, "%s() requires the SQL objects of version 1.3", function);
-	if ((unsafe = unsafe_table()) != NULL)
-		ereport(ERROR,
-				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-				 errmsg("table \"%s\" is controlled by another role than the extension's owner", unsafe),
-				 errdetail("That role's triggers or defaults would run with the owner's privileges."),
-				 errhint("Review the table, give it back to the extension's owner, and revoke TRIGGER from other roles.")));
+	idem_shared_require();
 
 	SPI_connect();
 	initStringInfo(&query);

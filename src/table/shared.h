@@ -32,6 +32,7 @@ typedef struct IdemArg
 	IDEM_INT_ARG((key)->consumer_id), IDEM_DATUM_ARG(TEXTOID, idem_message_id_text_datum((key)->message_id), false)
 
 extern bool idem_shared_is_usable(void);
+extern void idem_shared_require(void);
 extern Datum idem_shared_value(const char *function, const IdemArg *args);
 extern bool idem_shared_bool(const char *function, const IdemArg *args);
 extern void idem_shared_rows(const char *function, const IdemArg *args, ReturnSetInfo *rsinfo);

@@ -100,7 +100,7 @@ my %journal = (
 	idem_claim_many => "SELECT message_id, 1 FROM %s WHERE outcome = 'claimed'");
 
 # The ways to make or end a record that the journal does not know of.
-my %untold = (idem_resolve => 1, idem_register => 1, idem_dead => 1, idem_forget_many => 1);
+my %untold = map { ; "idem_$_" => 1 } qw(resolve register dead forget_many fail claim_retry settle erase);
 
 sub call
 {
@@ -143,6 +143,7 @@ LEFT JOIN unnest(p.proargtypes) WITH ORDINALITY a(type, i) ON true
 WHERE d.classid = 'pg_proc'::regclass AND d.refclassid = 'pg_extension'::regclass AND d.deptype = 'e'
   AND d.refobjid = (SELECT oid FROM pg_extension WHERE extname = 'idem_inbox')
   AND p.proname NOT IN ('idem_reset', 'idem_age') -- they would remove the journal's records
+  AND NOT starts_with(p.proname, '_idem_') -- they trust their callers
   AND p.proargtypes::oid[] && ARRAY['internal'::regtype, 'cstring'::regtype]::oid[] IS FALSE
 GROUP BY p.oid, p.proname ORDER BY p.proname, p.oid::regprocedure::text
 SQL

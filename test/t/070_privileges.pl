@@ -103,7 +103,7 @@ my @protected = rows(
 									   ELSE t END AS t, n
 						   FROM unnest(types) WITH ORDINALITY u(t, n)) u))
 	  FROM test.function
-	  WHERE NOT is_trigger AND name !~ '^(idem_message_id(_\w+)?|text|idem_(clock|fingerprint|cloudevent_id|short_id)|idem_(filter|text|records)_handler)$'});
+	  WHERE NOT is_trigger AND name !~ '^(_idem_(change_mark|adopt_record)|idem_message_id(_\w+)?|text|idem_(clock|fingerprint|cloudevent_id|short_id)|idem_(filter|text|records)_handler)$'});
 
 #
 # A role without grants
@@ -287,7 +287,7 @@ is(possessions(), $before, 'the victim has what it had');
 # The functions without a consumer: these and no others.
 is( join(' ', rows(
 			q{SELECT DISTINCT name FROM test.function
-			  WHERE NOT 'consumer' = ANY (coalesce(arguments, '{}'))
+			  WHERE NOT 'consumer' = ANY (coalesce(arguments, '{}')) AND NOT starts_with(name, '_idem_')
 				AND NOT has_function_privilege('stranger', oid, 'EXECUTE')
 			  ORDER BY 1})),
 	join(' ', sort qw(
@@ -297,7 +297,7 @@ is( join(' ', rows(
 		  idem_failing_rows idem_filter_handler idem_filter_rows idem_invalidate idem_maintain
 		  idem_next_step idem_pack idem_records_handler idem_replace_ring idem_require_claim idem_stats_rows
 		  idem_stream_stats_rows idem_text_handler
-		  idem_sent idem_version
+		  idem_sent idem_unsent_fail idem_version
 		  idem_health idem_health_casts idem_health_indexes idem_health_maintenance idem_health_persistence
 		  idem_health_privileges idem_health_publications idem_health_retention idem_health_ring
 		  idem_health_triggers idem_health_version idem_index_rows)),

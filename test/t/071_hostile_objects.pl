@@ -123,7 +123,7 @@ is( $node->safe_psql(
 		FROM pg_depend d
 		WHERE pg_describe_object(d.refclassid, d.refobjid, 0) ~ 'inbox\.'
 		  AND pg_describe_object(d.classid, d.objid, 0) ~ 'idem_'
-		  AND NOT pg_describe_object(d.refclassid, d.refobjid, 0) ~ 'inbox\.(idem_|text\(inbox\.idem_message_id\)|[<>=]+\(inbox\.idem_message_id)'}),
+		  AND NOT pg_describe_object(d.refclassid, d.refobjid, 0) ~ 'inbox\.(_?idem_|text\(inbox\.idem_message_id\)|[<>=]+\(inbox\.idem_message_id)'}),
 	'', 'nothing of the extension depends on what was there before');
 
 # The whole life of some messages, in rows and in history; what comes of it.

@@ -126,10 +126,11 @@ foreach my $function ($read_view, grep { $_->{verb} eq 'SELECT' } IdemRandomCall
 	my $contexts = 'SELECT sum(total_bytes) FROM pg_backend_memory_contexts';
 	my (@contexts, @process);
 	# These are written in SQL or read whole tables, and take milliseconds each.
-	my $times = $name =~ /^idem_(health|set_retention|check|maintain|pack)/ ? min($calls, 300) : $calls;
+	my $times = $name =~ /^idem_(health|set_retention|check|maintain|pack|dead|fail\b|re(solve|play|try)|settle|unsent_(take|fail))/
+	  ? min($calls, 300) : $calls;
 
 	# whatever the call before has left; 'leak' stays
-	$node->safe_psql('postgres', "TRUNCATE run, idem_record, idem_history_block, idem_history_filter, idem_history_segment, idem_quarantine, idem_resolution; $records");
+	$node->safe_psql('postgres', "TRUNCATE run, idem_record, idem_history_block, idem_history_filter, idem_history_segment, idem_quarantine, idem_letter, idem_resolution; $records");
 	$session->query_safe(procedure("$function->{name}(" . join(', ', @arguments) . ')'));
 	foreach my $range ([ 1, $times / 10 ], [ $times / 10 + 1, $times / 2 ], [ $times / 2 + 1, $times ])
 	{
