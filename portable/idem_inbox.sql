@@ -2739,7 +2739,7 @@ SELECT reason, message_id::text COLLATE "C" AS message_id, c.name AS consumer, s
 		   ELSE $$'replay'); -- to process it by a retry or when it is sent again; or 'dismiss', to leave it at that$$ END) AS resolve,
 	   error, CASE WHEN has_table_privilege('@schema@.idem_quarantine'::regclass, 'SELECT') THEN payload END AS payload, state, failures, due_at, entry
 FROM (SELECT CASE WHEN lease_until > clock_timestamp() THEN 'in progress for long' ELSE 'lease ran out' END,
-			 'unfinished', 'attempt ' || attempt, consumer_id, message_id::text COLLATE "C", received_at, attempt, NULL::bigint,
+			 'unfinished', concat('attempt ', attempt), consumer_id, message_id::text COLLATE "C", received_at, attempt, NULL::bigint,
 			 detail ->> 'role', detail ->> 'application_name', detail ->> 'client_addr',
 			 NULL::text, NULL::jsonb, NULL::text, NULL::int, NULL::timestamptz
 	  FROM (SELECT * FROM @schema@.idem_unfinished NATURAL JOIN @schema@.idem_record) r

@@ -14,7 +14,7 @@ SELECT reason, message_id::@id_type@ AS message_id, c.name AS consumer, since, c
 		   ELSE $$'replay'); -- to process it by a retry or when it is sent again; or 'dismiss', to leave it at that$$ END) AS resolve,
 	   error, CASE WHEN @reads_payloads@ THEN payload END AS payload, state, failures, due_at, entry
 FROM (SELECT CASE WHEN lease_until > clock_timestamp() THEN 'in progress for long' ELSE 'lease ran out' END,
-			 'unfinished', 'attempt ' || attempt, consumer_id, message_id::text COLLATE "C", received_at, attempt, NULL::bigint,
+			 'unfinished', concat('attempt ', attempt), consumer_id, message_id::text COLLATE "C", received_at, attempt, NULL::bigint,
 			 detail ->> 'role', detail ->> 'application_name', detail ->> 'client_addr',
 			 NULL::text, NULL::jsonb, NULL::text, NULL::int, NULL::timestamptz
 	  FROM (@unfinished@) r

@@ -16,7 +16,7 @@ my $pack = "CALL test.pack_between();\n";
 
 my @tests = qw(attempt attention batch claim claim_complete complete cursor_loop dead dead_letter error
   forget_many guard id_type import lease mistakes one_statement quarantine record renew result sending strict
-  takeover_next test_helpers unregister);
+  takeover_next test_helpers unregister settle unsent_take);
 
 sub with_packing
 {
