@@ -144,10 +144,12 @@ public sealed partial class InboxConsumer
                 catch (Exception error) when (!cancellation.IsCancellationRequested)
                 {
                     trace.Fail(error);
-                    foreach (var pending in run.Where(pending => pending.Outcome == Outcome.Claimed))
-                        pending.Error = error;
                     if (error.Find<PostgresException>()?.SqlState is not ("40001" or "40P01") || conflicts > ConflictRetries)
+                    {
+                        foreach (var pending in run.Where(pending => pending.Outcome == Outcome.Claimed))
+                            pending.Error = error;
                         return error;
+                    }
                 }
             await Task.Delay(Random.Shared.Next(1 << conflicts), cancellation);
         }

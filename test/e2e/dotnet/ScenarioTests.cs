@@ -1,8 +1,12 @@
 // Runs test/clients/scenarios.json, which the Python and Node.js packages also run. scenarios.sql has the format.
+using System.Net.Sockets;
 using System.Text;
+using System.Text.Json;
 using System.Text.Json.Nodes;
 using System.Transactions;
+using Bookstore;
 using IdemInbox;
+using Microsoft.Extensions.DependencyInjection;
 using Npgsql;
 
 namespace Packages;
@@ -11,17 +15,17 @@ public class ScenariosOnExtension(ExtensionEdition edition) : ScenarioTests(edit
 
 public class ScenariosOnPortable(PortableEdition edition) : ScenarioTests(edition);
 
-public abstract class ScenarioTests(Edition edition) : EditionTests(edition)
-{
-    const int Attempts = 3;
+public class ScenariosWithEfCore(ExtensionEdition edition) : ScenarioTests(edition, efCore: true);
 
+public abstract class ScenarioTests(Edition edition, bool efCore = false) : EditionTests(edition)
+{
     static readonly Dictionary<string, JsonNode> Scenarios = JsonNode.Parse(Read("scenarios.json"))!.AsArray()
         .Where(scenario => scenario!["only"] == null || Strings(scenario["only"]).Contains("dotnet"))
         .ToDictionary(scenario => (string)scenario!["name"]!, scenario => scenario!);
 
     readonly List<string> published = [];
+    readonly Dictionary<ConsumedMessage, JsonNode> delivered = [];
     NpgsqlConnection other = null!;
-    bool publishFailed;
 
     public static TheoryData<string> Names => [.. Scenarios.Keys];
 
@@ -42,11 +46,16 @@ public abstract class ScenarioTests(Edition edition) : EditionTests(edition)
 
         foreach (var step in scenario["steps"]!.AsArray().Select(step => step!))
         {
+            if ((string?)step["check"] is { } check)
+            {
+                Assert.True(await Run(other, check) is true, check);
+                continue;
+            }
             var sql = (string?)(step["other"] ?? step["meanwhile"]);
             var meanwhile = sql == null ? Task.CompletedTask : Run(other, sql);
-            var verdicts = step["other"] == null ? await CallAsync(step) : [];
+            var answers = step["other"] != null ? [] : step["act"] is { } message ? [await ActAsync(step, message)] : await CallAsync(step);
             await meanwhile;
-            Assert.Equal(Strings(step["expect"]), verdicts);
+            Assert.Equal(Strings(step["expect"]), answers);
         }
         Assert.Equal(Strings(scenario["effects"]), await Run(other, "SELECT effects()"));
         Assert.Equal(Strings(scenario["dead"]), await Run(other, "SELECT dead($consumer)"));
@@ -63,107 +72,117 @@ public abstract class ScenarioTests(Edition edition) : EditionTests(edition)
 
     async Task<string[]> CallAsync(JsonNode step)
     {
-        if (step["enclosed"] != null)
-        {
-            using var scope = new TransactionScope(TransactionScopeAsyncFlowOption.Enabled);
-            return [(await TryAsync(step, step["process"]!)).Error is InvalidOperationException ? "refused" : "accepted"];
-        }
-        if (step["batch"] is not JsonArray batch)
-        {
-            var message = step["process"] ?? step["act"]!;
-            return [await DecideAsync(step, message, await TryAsync(step, message))];
-        }
-
-        IReadOnlyList<ClaimResult> results;
+        await using var services = Configure(step).BuildServiceProvider();
+        var consumer = services.GetRequiredKeyedService<InboxConsumer>(Name);
+        using var scope = step["enclosed"] == null ? null : new TransactionScope(TransactionScopeAsyncFlowOption.Enabled);
         try
         {
-            results = await Client.ProcessBatchAsync(
-                [.. batch.Select(message => ClaimOf(step, message!))], (connection, i) => WorkAsync(connection, null, batch[i]!));
+            if (step["retry"] != null)
+                return [$"{await consumer.RetryDueAsync()}"];
+            if (step["sweep"] != null)
+                return [$"{await consumer.SweepAsync(TimeSpan.Zero)}"];
+            var results = step["batch"] is JsonArray batch
+                ? await consumer.HandleBatchAsync([.. batch.Select(message => MessageOf(message!))])
+                : [await consumer.HandleAsync(MessageOf(step["process"]!))];
+            return [.. results.Select(result => Show(result.Verdict, result.Error == null ? result.Outcome : null))];
         }
-        catch (NpgsqlException error)
+        catch (Exception error) when (error is AggregateException or InvalidOperationException)
         {
-            results = [.. batch.Select(_ => new ClaimResult(null, error))];
+            return [error is AggregateException ? "error" : "refused"];
         }
-        var verdicts = new List<string>();
-        foreach (var (message, result) in batch.Zip(results))
-            verdicts.Add(await DecideAsync(step, message!, result));
-        return [.. verdicts];
     }
 
-    // The policy of scenarios.sql, which the other packages have built in.
-    async Task<string> DecideAsync(JsonNode step, JsonNode message, ClaimResult result)
+    IServiceCollection Configure(JsonNode step)
     {
-        for (var failures = 0; result.Error is { } error; result = await TryAsync(step, message))
+        Task Handle(InboxWork work, CancellationToken _) => step["retry"] is { } items
+            ? WorkAsync(work.Connection, work.Outbox, work.Message, Show(work.Message.Body, work.Message.Headers), items)
+            : WorkAsync(work.Connection, work.Outbox, work.Message, Show(work.Message.Body), delivered[work.Message]["work"]);
+
+        void Options(IServiceProvider _, InboxConsumerOptions options)
         {
-            var code = (error as PostgresException)?.SqlState ?? "";
-            if (step["act"] != null || publishFailed || code is ['5', '3', ..] or ['5', '7', 'P', ..] || (code == "" && error is NpgsqlException))
-                return "retry error";
-            if (code is ['2', '2', ..] || (code is not ("40001" or "40P01") && ++failures == Attempts))
-                return await DeadLetterAsync(step, message, error.Message, error is PostgresException refusal && refusal.WasRaisedByClaim(), "error");
+            options.Pause = TimeSpan.Zero;
+            options.Attempts = (int?)step["attempts"];
+            options.MaxWait = Milliseconds(step["max_wait"]);
+            options.RetryFor = Milliseconds(step["retry_for"]) ?? options.RetryFor;
+            options.Fingerprint = Enum.Parse<BodyComparison>((string?)step["fingerprint"] ?? "bytes", ignoreCase: true);
+            options.Publisher = async (unsent, _) => published.Add((string?)step["publish"] switch
+            {
+                "fails" => throw new IOException(),
+                "invalid" => throw new InvalidMessageException(),
+                _ => Show(unsent.HasBody ? unsent.Body : null, InboxHeaders.FromJson(unsent.Headers)),
+            });
         }
-        return result.Outcome switch
-        {
-            Outcome.Claimed => "ack claimed",
-            Outcome.Duplicate => "ack duplicate",
-            Outcome.Mismatch => await DeadLetterAsync(step, message, "mismatch", invalidId: false, "mismatch"),
-            var outcome => "retry " + System.Text.Json.JsonNamingPolicy.SnakeCaseLower.ConvertName($"{outcome}"),
-        };
+
+        var services = Server.AddTo(new ServiceCollection());
+        return efCore
+            ? services.AddIdemInboxConsumer<BookstoreContext>(Name, (_, work, cancellation) => Handle(work, cancellation), Options)
+            : services.AddIdemInboxConsumer(Name, Handle, Options);
     }
 
-    async Task<string> DeadLetterAsync(JsonNode step, JsonNode message, string reason, bool invalidId, string outcome)
+    // ActAsync has no verdicts: after any error, the message is redelivered.
+    async Task<string> ActAsync(JsonNode step, JsonNode spec)
     {
-        var payload = message["body"]!.ToJsonString();
-        if (message["stream"] != null)
-            await Client.DeadLetterPositionAsync(PositionOf(message), reason, payload);
-        else
-            await Client.DeadLetterAsync(invalidId ? new(Guid.NewGuid(), Name) : ClaimOf(step, message), reason, payload);
-        return "dead " + outcome;
-    }
-
-    async Task<ClaimResult> TryAsync(JsonNode step, JsonNode message)
-    {
-        publishFailed = false;
-        async Task Publish(UnsentMessage unsent, CancellationToken _)
-        {
-            publishFailed = step["publish"] != null;
-            published.Add(publishFailed ? throw new IOException() : Encoding.UTF8.GetString(unsent.Body));
-        }
-        Task Work(NpgsqlConnection connection, ClaimOutbox outbox) => WorkAsync(connection, outbox, message);
+        var message = MessageOf(spec);
         try
         {
-            if (step["act"] != null)
-                return new(await Client.ActAsync(ClaimOf(step, message), () => WorkAsync(other, null, message),
-                    step["was_done"] is { } done ? async () => (bool)done : null));
-            return new(await (message["stream"] != null
-                ? Client.ProcessPositionAsync(PositionOf(message), Work, Publish) : Client.ProcessAsync(ClaimOf(step, message), Work, Publish)));
+            var outcome = await Client.ActAsync(new(message.Id, Name, Show(message.Body)),
+                () => WorkAsync(other, null, message, Show(message.Body), spec["work"]),
+                step["was_done"] is { } done ? async () => (bool)done : null);
+            return Show(outcome is Outcome.Claimed or Outcome.Duplicate ? Verdict.Ack : Verdict.Retry, outcome);
         }
-        catch (Exception error)
+        catch (Exception error) when (error is FormatException or PostgresException)
         {
-            return new(null, error);
+            return "retry error";
         }
     }
 
-    async Task WorkAsync(NpgsqlConnection connection, ClaimOutbox? outbox, JsonNode message)
+    async Task WorkAsync(NpgsqlConnection connection, ClaimOutbox? outbox, ConsumedMessage message, string effect, JsonNode? work)
     {
-        var body = (string)message["body"]!;
-        await Run(connection, "INSERT INTO effect VALUES ($1)", body);
-        foreach (var item in Strings(message["work"]))
+        await Run(connection, "INSERT INTO effect VALUES ($1)", effect);
+        foreach (var item in Strings(work))
             await (item.Split(' ', 2) switch
             {
                 ["throw"] => throw new FormatException(),
-                ["send"] => outbox!.SendAsync("out", Encoding.UTF8.GetBytes(body)),
+                ["refuse"] => throw new SocketException((int)SocketError.ConnectionRefused),
+                ["invalid"] => throw new InvalidMessageException(),
+                ["later"] => throw new RetryLaterException(),
+                ["send"] => outbox!.SendAsync("out", message.Body),
+                ["send", "null"] => outbox!.SendWithoutBodyAsync("out"),
+                ["send", "headers"] => outbox!.SendAsync("out", message.Body, InboxHeaders.ToJson(message.Headers)),
                 ["swallow", var sql] => Assert.ThrowsAsync<PostgresException>(() => Run(connection, sql)),
                 _ => (Task)Run(connection, item),
             });
     }
 
-    Claim ClaimOf(JsonNode step, JsonNode message) => new(message["id"] switch
+    ConsumedMessage MessageOf(JsonNode spec)
     {
-        JsonObject id => (Guid)id["uuid"]!,
-        JsonValue id when id.TryGetValue(out long number) => number,
-        var id => (object)(string)id!,
-    }, Name, (string)message["body"]!, step["max_wait"] is { } wait ? TimeSpan.FromMilliseconds((long)wait) : null);
+        var body = (string?)spec["body"] is { } text ? Encoding.UTF8.GetBytes(text) : null;
+        var headers = spec["headers"]?.AsObject().ToDictionary(header => header.Key, header => ValueOf(header.Value));
+        var message = (string?)spec["stream"] is { } stream
+            ? ConsumedMessage.AtPosition(stream, (long)spec["position"]!, (long?)spec["after"], body, headers)
+            : new(ValueOf(spec["id"]), body, headers);
+        delivered.Add(message, spec);
+        return message;
+    }
 
-    PositionClaim PositionOf(JsonNode message) =>
-        new((string)message["stream"]!, (long)message["position"]!, Name, (long?)message["after"]);
+    static object? ValueOf(JsonNode? node) => node switch
+    {
+        JsonObject when node["uuid"] is { } uuid => (Guid)uuid,
+        JsonObject => Convert.FromHexString((string)node["hex"]!),
+        JsonValue value when value.TryGetValue(out long number) => number,
+        _ => (string?)node,
+    };
+
+    static TimeSpan? Milliseconds(JsonNode? count) => count == null ? null : TimeSpan.FromMilliseconds((long)count);
+
+    static string Show(Verdict verdict, Outcome? outcome) =>
+        $"{verdict} ".ToLowerInvariant() + JsonNamingPolicy.SnakeCaseLower.ConvertName(outcome?.ToString() ?? "error");
+
+    static string Show(byte[]? body, IReadOnlyDictionary<string, object?>? headers = null) =>
+        (body == null ? "null" : Encoding.UTF8.GetString(body)) + headers?.GetValueOrDefault("h") switch
+        {
+            null => "",
+            byte[] bytes => "|" + Convert.ToHexStringLower(bytes),
+            var text => $"|{text}",
+        };
 }
