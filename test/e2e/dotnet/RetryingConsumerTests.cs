@@ -4,6 +4,8 @@ using Bookstore;
 using IdemInbox;
 using RabbitMQ.Client;
 
+namespace Packages;
+
 public class RetryingConsumerTests(Database test)
 {
     [Fact]

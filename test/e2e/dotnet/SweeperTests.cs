@@ -20,7 +20,7 @@ public abstract class SweeperTests(Edition edition) : VerdictsBase(edition)
     // Messages of as many claims, as a process leaves them that is killed after its commits.
     async Task Strand(string destination, int count, int size = 1)
     {
-        var consumer = Consumer((work, _) => work.Outbox.SendAsync(destination, new byte[size]));
+        var consumer = Consumer((work, token) => work.Outbox.SendAsync(destination, new byte[size], null, token));
         await consumer.HandleBatchAsync([.. Enumerable.Range(0, count).Select(number => Message($"{destination}-{number}"))]);
         await Ask("SELECT idem_age('1 s')");
     }
@@ -92,7 +92,7 @@ public abstract class SweeperTests(Edition edition) : VerdictsBase(edition)
     [Fact]
     public async Task A_position_first_publishes_all_that_earlier_ones_left()
     {
-        InboxHandler sends = (work, _) => work.Outbox.SendTextAsync(work.Message.Id, "");
+        InboxHandler sends = (work, token) => work.Outbox.SendTextAsync(work.Message.Id, "", null, token);
         ConsumedMessage[] poll = [.. Enumerable.Range(0, 250).Select(i => ConsumedMessage.AtPosition("s", i, i == 0 ? null : i - 1, []))];
         await Consumer(sends).HandleBatchAsync(poll[..^1]);
         await Consumer(sends, options => options.Publisher = Publish).HandleAsync(poll[^1]);
@@ -103,7 +103,7 @@ public abstract class SweeperTests(Edition edition) : VerdictsBase(edition)
     public async Task Two_sweepers_whose_publishes_fail_keep_the_order_of_each_stream()
     {
         string[] streams = ["s", "t", "u"];
-        var sender = Consumer((work, _) => work.Outbox.SendTextAsync(work.Message.Id, ""));
+        var sender = Consumer((work, token) => work.Outbox.SendTextAsync(work.Message.Id, "", null, token));
         for (var position = 0; position < 20; position++)
             foreach (var stream in streams)
                 await sender.HandleAsync(ConsumedMessage.AtPosition(stream, position, position == 0 ? null : position - 1, []));

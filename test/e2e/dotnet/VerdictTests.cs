@@ -228,7 +228,7 @@ public abstract class VerdictTests(Edition edition) : VerdictsBase(edition)
             """);
         await using var source = NpgsqlDataSource.Create($"{Server.Name};Username={role}");
         var refuses = true;
-        var consumer = Consumer((work, _) => work.Message.Id == "sends" ? work.Outbox.SendTextAsync("out", "") : throw new FormatException(),
+        var consumer = Consumer((work, token) => work.Message.Id == "sends" ? work.Outbox.SendTextAsync("out", "", null, token) : throw new FormatException(),
             options => options.Publisher = (_, _) => refuses ? throw new InvalidMessageException() : Task.CompletedTask, source);
         Assert.Equal(Verdict.Dead, (await consumer.HandleAsync(Message("a"))).Verdict);
         Assert.Equal("\"body\"", await Ask("SELECT payload::text FROM idem_attention WHERE consumer = $consumer"));
