@@ -184,7 +184,7 @@ read_arguments(Erasure *erasure, FunctionCallInfo fcinfo)
 				 errhint("Pass everything => true to erase all messages of the consumer.")));
 
 	erasure->id_texts = palloc(erasure->count * sizeof(char *));
-	for (int i = 0; i < erasure->count; i++)
+	for (int i = 0; erasure->ids != NULL && i < erasure->count; i++)
 		erasure->id_texts[i] = idem_message_id_text(erasure->ids[i]);
 	qsort(erasure->id_texts, erasure->count, sizeof(char *), pg_qsort_strcmp);
 }
@@ -233,7 +233,7 @@ idem_erase(PG_FUNCTION_ARGS)
 	/* The list of failing messages has ids too. */
 	if (erasure.ids == NULL)
 		idem_failing_forget(consumers, erasure.call.consumer_name);
-	for (int i = 0; i < erasure.count; i++)
+	for (int i = 0; erasure.ids != NULL && i < erasure.count; i++)
 		idem_failing_claim_ended(consumers, erasure.call.consumer_name, erasure.ids[i], true);
 
 	summary = psprintf("records: %lld", (long long) erasure.records);
