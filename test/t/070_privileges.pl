@@ -300,7 +300,7 @@ is( join(' ', rows(
 		  idem_sent idem_unsent_fail idem_version
 		  idem_health idem_health_casts idem_health_indexes idem_health_maintenance idem_health_persistence
 		  idem_health_privileges idem_health_publications idem_health_retention idem_health_ring
-		  idem_health_triggers idem_health_version idem_index_rows)),
+		  idem_health_retries idem_health_triggers idem_health_version idem_index_rows idem_separate_decisions)),
 	'no other functions without a consumer')
   or note 'what can a new one do to another owner\'s consumer?';
 refused(

@@ -112,7 +112,9 @@ $node->safe_psql('postgres', q{
 my $read_view = { name => 'read_view', arguments => [ { name => '', type => 'integer' } ] };
 my $errors = 0;
 # Procedures end transactions, and cannot be called in a block with exceptions.
-foreach my $function ($read_view, grep { $_->{verb} eq 'SELECT' } IdemRandomCalls::functions($node))
+# PL/pgSQL itself leaks when a trigger function is called directly.
+foreach my $function ($read_view,
+	grep { $_->{verb} eq 'SELECT' && $_->{name} ne 'idem_separate_decisions' } IdemRandomCalls::functions($node))
 {
 	my @arguments = map {
 		my $value = $values{ $_->{name} } // $values{ $_->{type} } // die "no value for $_->{type}";
