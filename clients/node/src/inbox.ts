@@ -120,13 +120,15 @@ export class Inbox<Tx> {
   private async deliver(
     operation: Call['operation'], messages: (Message | Position)[], job: () => Promise<Result[]>,
   ): Promise<Result[]> {
+    const failedBefore = this.failedCalls;
     const results = await reported(this.db, operation, messages, job);
     if (results.some(({ verdict }) => verdict === 'ack')) this.failedCalls = 0;
     const retries = results.filter(({ verdict }) => verdict === 'retry');
     const { pauseMs } = this.db;
     if (retries.length === 0 || pauseMs === 0) return results;
     const failed = retries.some(({ error }) => error && classify(error) !== 'later');
-    const factor = failed ? 2 ** this.failedCalls++ : 1;
+    const factor = failed ? 2 ** Math.min(failedBefore, this.failedCalls) : 1;
+    if (failed && this.failedCalls <= failedBefore) this.failedCalls++; // concurrent calls count once
     await sleep(Math.min(pauseMs * factor, Math.max(pauseMs, MAX_PAUSE_MS)));
     return results;
   }

@@ -56,8 +56,10 @@ testPool('every retry pauses, and errors double the pause until an ack', async (
   await consumer.process({ id: 'a' }, throwing(new RetryLater()));
   for (let i = 0; i < 3; i++) await consumer.processBatch([{ id: 'a' }, { id: 'b' }], diskFull);
   await consumer.process({ id: 'c' }, nothing);
+  await Promise.all([...'ab'].map((id) => consumer.process({ id }, diskFull)));
   await consumer.process({ id: 'a' }, diskFull);
-  assert.deepEqual(sleep.mock.calls.map((call) => call.arguments[0]), [1500, 1500, 1500, 3000, 5000, 1500]);
+  assert.deepEqual(sleep.mock.calls.map((call) => call.arguments[0]),
+    [1500, 1500, 1500, 3000, 5000, 1500, 1500, 3000]);
 });
 
 testPool("BullMQ's request to run a job later is rolled back and thrown", async ({ inbox, effects }) => {
