@@ -78,6 +78,7 @@ typedef struct IdemCodec
 	char		id[IDEM_MAX_PACKED_ID];
 } IdemCodec;
 
+/* format.c */
 extern uint64 idem_mix(uint64 value);
 extern int64 idem_key_hash(int32 consumer_id, IdemBytes id);
 extern int64 idem_id_prefix(IdemBytes id);
@@ -85,6 +86,7 @@ extern int	idem_packed_compare(const IdemPacked *a, const IdemPacked *b);
 extern uint32 idem_checksum(const int64 *numbers, int count,
 							const char *data, Size length);
 
+/* encode.c */
 extern void idem_encode_start(IdemCodec *codec, TimestampTz origin,
 							  StringInfo records);
 extern void idem_encode_record(IdemCodec *codec, const IdemPacked *record,
@@ -93,6 +95,7 @@ extern void idem_encode_run(IdemBytes records, int64 last_hash, bool compress,
 							StringInfo runs);
 extern bytea *idem_encode_block(const IdemBlockHeader *header, IdemBytes runs);
 
+/* decode.c */
 extern void idem_decode_start(IdemCodec *codec, const IdemBlockHeader *header,
 							  IdemBytes block);
 extern IdemPacked *idem_decode_record(IdemCodec *codec);
