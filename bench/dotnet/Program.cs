@@ -5,6 +5,7 @@ using System.Globalization;
 using IdemInbox;
 using Microsoft.EntityFrameworkCore;
 using Microsoft.EntityFrameworkCore.Infrastructure;
+using Microsoft.Extensions.Logging.Abstractions;
 using Npgsql;
 
 const string Consumer = "inventory.reserve-stock", Insert = """INSERT INTO "Reservations" VALUES ($1)""";
@@ -16,18 +17,13 @@ await WithContext((context, _) => context.Database.ExecuteSqlRawAsync(context.Da
 
 await CompareAsync("`ProcessAsync` / the same SQL through Npgsql",
     id => database.ProcessAsync(new(id, Consumer), connection => InsertAsync(connection, id)),
-    async id =>
-    {
-        await using var connection = await database.OpenConnectionAsync();
-        await using var transaction = await connection.BeginTransactionAsync();
-        await using var claim = new NpgsqlCommand("SELECT idem_claim($1, $2)::text", connection);
-        claim.Parameters.AddWithValue(id);
-        claim.Parameters.AddWithValue(Consumer);
-        if (await claim.ExecuteScalarAsync() is "claimed")
-            await InsertAsync(connection, id);
-        await using var end = new NpgsqlBatch(connection) { BatchCommands = { new("SELECT 1 / idem_finish()"), new("COMMIT") } };
-        await end.ExecuteNonQueryAsync();
-    });
+    id => WithNpgsqlAsync(id, "idem_claim($1, $2)", id, Consumer));
+
+var body = new byte[200];
+var consumer = new InboxConsumer(database, Consumer, (work, _) => InsertAsync(work.Connection, Guid.Parse(work.Message.Id)), NullLogger.Instance);
+await CompareAsync("`InboxConsumer` / the same SQL through Npgsql",
+    id => consumer.HandleAsync(new(id, body)),
+    id => WithNpgsqlAsync(id, "idem_claim($1, $2, idem_fingerprint($3))", $"{id}", Consumer, body));
 
 var withPackage = WithContext((context, id) => context.ProcessAsync(new(id, Consumer), async () => context.Add(new Reservation(id))));
 await CompareAsync("EF Core / an inbox entity saved before the work", withPackage, WithContext(async (context, id) =>
@@ -46,6 +42,19 @@ await CompareAsync("EF Core / an inbox entity looked up, then saved with the wor
     context.AddRange(new InboxMessage(id, Consumer, DateTime.UtcNow), new Reservation(id));
     await context.SaveChangesAsync();
 }));
+
+async Task WithNpgsqlAsync(Guid id, string call, params object[] values)
+{
+    await using var connection = await database.OpenConnectionAsync();
+    await using var transaction = await connection.BeginTransactionAsync();
+    await using var claim = new NpgsqlCommand($"SELECT {call}::text", connection);
+    foreach (var value in values)
+        claim.Parameters.AddWithValue(value);
+    if (await claim.ExecuteScalarAsync() is "claimed")
+        await InsertAsync(connection, id);
+    await using var end = new NpgsqlBatch(connection) { BatchCommands = { new("SELECT 1 / idem_finish()"), new("COMMIT") } };
+    await end.ExecuteNonQueryAsync();
+}
 
 static async Task InsertAsync(NpgsqlConnection connection, Guid id)
 {
