@@ -18,6 +18,7 @@ my $node = IdemTest::new_node('main', preload => 1, extension => 0,
 my %has = map { $_ => 1 } split ' ', $ENV{RELEASE_LAYOUT};
 my %install = (extension => 'CREATE EXTENSION idem_inbox;');
 my %update = (extension => 'ALTER EXTENSION idem_inbox UPDATE', portable => IdemPortable::script());
+$install{extension} .= 'GRANT EXECUTE ON FUNCTION idem_attention_after TO operator;' unless $has{packed};
 $install{portable} = slurp_file("$ENV{RELEASE_DIR}/src/portable/idem_inbox.sql") if $has{portable};
 
 # as ROLE, DATABASE, SQL: the rows and any error, on one line.
@@ -59,11 +60,10 @@ sub fill_sql
 		SELECT idem_claim('$round-reused', 'c', 'first');
 		SELECT idem_claim('$round-reused', 'c', 'second');};
 
+	$sql .= qq{SELECT idem_dead_position('$round', 8, 'c', 'unreadable', '"position"');} if $has{portable};
 	$sql .= qq{
 		SELECT idem_begin('$round-attempt', 'c');
 		SELECT idem_dead_attempt('$round-attempt', 'c', 1, 'declined', '"attempt"');
-		SELECT idem_dead_position('$round', 8, 'c', 'unreadable', '"position"');} if $has{portable};
-	$sql .= qq{
 		SELECT idem_dead('$round-reused', 'c', 'id reused', '"second content"');
 		SELECT idem_dead('$round-reused', 'c', 'id reused', '"third content"');
 		BEGIN;
@@ -124,7 +124,7 @@ sub check_letters
 		'duplicate', "$database: a letter that was $_ is not retried")
 	  foreach qw(dismissed processed resent);
 	is( as('operator', $database, q{SELECT DISTINCT regexp_replace(message_id::text, '^[a-z]+', '') FROM idem_attention ORDER BY 1}),
-		$has{portable} ? '-attempt -empty -reused @8' : '-empty -reused', "$database: the others stay listed");
+		join(' ', $has{packed} ? '-attempt' : (), '-empty -reused', $has{portable} ? '@8' : ()), "$database: the others stay listed");
 	is(as('app', $database, q{SELECT idem_fail('failed', 'c', 'timeout', 'body')}), 't', "$database: new failures are stored");
 	return;
 }
