@@ -225,6 +225,10 @@ many_handlers()
     start=$(sql -c "SELECT pg_current_wal_insert_lsn()")
     client=$(ticks "$consumer") server=$(server_ticks)
     publish $first "$last" 100000
+    if [ "$(sql -c "SELECT count(*) FROM stock_item WHERE reserved = 0")" != 0 ]; then
+        tail -n 40 "$work/consumer.log" >&2
+        die "$1 has processed nothing for ${PATIENCE:-30} s; on a busy machine, raise PATIENCE"
+    fi
     client=$(calc "($(ticks "$consumer") - $client) * 10000 / $messages" %.0f)
     server=$(calc "($(server_ticks) - $server) * 10000 / $messages" %.0f)
     many=$(flow $first "$last")
