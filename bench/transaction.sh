@@ -104,7 +104,7 @@ cat <<TEXT
 Eight pgbench clients send BEGIN, a claim of random UUIDs, one UPDATE and a durable COMMIT, to a server
 with stock settings and $rows records. Meanwhile each side expires as many records as arrive, and
 idem_inbox packs, merges and vacuums. The tuned table is charged $(calc "$vacuum * 1e6" %.1f) µs of one core per message
-for VACUUM, timed with a fifth of it dead. The limit is the ratio for a \`SELECT\` that claims nothing.
+for VACUUM, timed with a fifth of it dead. The limit is the ratio without any deduplication.
 
 | \`shared_buffers\` | Batch | idem_inbox, messages per second | Tuned table | Ratio | Limit |
 |---|--:|--:|--:|---|---|
