@@ -1,5 +1,8 @@
 # A hint may recommend something newer; "..." matches any text.
 s/^HINT: .*/HINT: .../
+# The statement that idem_attention suggests acted on all entries of a message, and
+# could delete unsent ones.  It now settles just its own.
+s/^(resolve +\| SELECT public\.)idem_resolve.*/\1idem_settle(.../
 # idem_generation keeps its columns, but lists today's tables.
 /^ *idem_generation_[23] +\| spare/,/rows\)$/d
 s/^ *idem_generation_1 +\| current +\| +\| *$/ idem_record | current | expire | ...\n(1 row)/
