@@ -2089,7 +2089,7 @@ CREATE OR REPLACE FUNCTION @schema@._idem_unsent_ready(c @schema@.idem_consumer,
 RETURNS TABLE (id uuid, destination text, body bytea, headers jsonb, message_id text, stored_at timestamptz)
 LANGUAGE plpgsql AS $$
 BEGIN
-	IF claim_id COLLATE "C" ~ '@[0-9]+$' OR EXISTS (SELECT FROM @schema@._idem_unsent(c, claim_id) u WHERE u.parked) THEN
+	IF claim_id COLLATE "C" ~ '@[0-9]+$' OR EXISTS (SELECT FROM @schema@._idem_unsent(c, claim_id) u WHERE u.due_at IS NOT NULL) THEN
 		RETURN QUERY SELECT * FROM @schema@._idem_ready(c.consumer_id, claim_id) u
 		WHERE NOT (SELECT @schema@._idem_stored_here(o.xmin, o.stored_at) FROM @schema@.idem_outbox o WHERE o.id = u.id) IS TRUE;
 	ELSE
@@ -2472,10 +2472,10 @@ END;
 
 -- The first messages of a queue.  Each condition fits the order of only one index.
 CREATE OR REPLACE FUNCTION @schema@._idem_queue(c int, of_stream text, of_claim text, how_many bigint)
-RETURNS TABLE (id uuid, due_at timestamptz, parked bool, stream_position bigint, bytes bigint)
+RETURNS TABLE (id uuid, due_at timestamptz, parked bool, stream_position bigint, stored_at timestamptz, bytes bigint)
 LANGUAGE sql STABLE ROWS 1 SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
 BEGIN ATOMIC
-	SELECT q.id, q.due_at, q.parked, q.stream_position,
+	SELECT q.id, q.due_at, q.parked, q.stream_position, q.stored_at,
 		   coalesce(octet_length(q.body), 0)::bigint + coalesce(pg_column_size(q.headers), 0)
 	FROM ((SELECT * FROM @schema@.idem_outbox o WHERE o.consumer_id = c AND o.stream = of_stream
 		   ORDER BY o.stream_position, o.stored_at LIMIT how_many)
@@ -2574,8 +2574,9 @@ BEGIN ATOMIC
 	FROM @schema@._idem_messages((SELECT max(ids) FROM round)) m;
 END;
 
--- idem_unsent_ready().  A redelivery retries the claim's own messages whether or
--- not they are due.  Publishing one twice keeps the order; skipping it would not.
+-- idem_unsent_ready().  A redelivery retries the claim's own messages, but after a
+-- minute it leaves them to a sweeper that has taken them.  Otherwise one that cannot
+-- be published would keep its cause from being acknowledged, and block that queue.
 CREATE OR REPLACE FUNCTION @schema@._idem_ready(c int, claim text)
 RETURNS TABLE (id uuid, destination text, body bytea, headers jsonb, message_id text, stored_at timestamptz)
 LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
@@ -2591,7 +2592,8 @@ BEGIN ATOMIC
 		SELECT id, bool_or(stops) OVER w AS stopped, row_number() OVER w AS place
 		FROM (SELECT 1 AS part, * FROM earlier
 			  UNION ALL
-			  SELECT 2, q.id, q.ordinality, q.parked IS TRUE
+			  SELECT 2, q.id, q.ordinality, q.parked IS TRUE OR
+					 @schema@._idem_blocks(q.due_at, q.parked) AND q.stored_at <= clock_timestamp() - interval '1 minute'
 			  FROM @schema@._idem_queue(c, NULL::text, claim, NULL::bigint) WITH ORDINALITY q) u
 		WINDOW w AS (ORDER BY part, n))
 	SELECT m.id, m.destination, m.body, m.headers, m.message_id, m.stored_at
@@ -2732,9 +2734,10 @@ SELECT reason, message_id::text COLLATE "C" AS message_id, c.name AS consumer, s
 	   attempt, deliveries, role, application_name, client_addr,
 	   format('SELECT %s.idem_settle(%L, %L, %L, %s', '@schema@', message_id, c.name, entry, CASE kind
 		   WHEN 'unfinished' THEN $$'complete'); -- or 'abandon', if it certainly did not happen$$
-		   WHEN 'mismatch' THEN $$'dismiss'); -- or 'forget', to process the new content$$
+		   WHEN 'mismatch' THEN $$'dismiss'); -- or 'forget', and publish the new content again$$
 		   WHEN 'unsent' THEN $$'replay'); -- for the next sweep; or 'dismiss', which deletes them$$
 		   WHEN 'position' THEN $$'dismiss'); -- to process it, publish it again first$$
+		   WHEN 'no body' THEN $$'replay'); -- then publish it again; or 'dismiss', to leave it at that$$
 		   WHEN 'attempt' THEN $$'forget'); -- to process it when it is sent again; or 'dismiss', to leave it at that$$
 		   ELSE $$'replay'); -- to process it by a retry or when it is sent again; or 'dismiss', to leave it at that$$ END) AS resolve,
 	   error, CASE WHEN has_table_privilege('@schema@.idem_quarantine'::regclass, 'SELECT') THEN payload END AS payload, state, failures, due_at, entry
@@ -2745,7 +2748,8 @@ FROM (SELECT CASE WHEN lease_until > clock_timestamp() THEN 'in progress for lon
 	  FROM (SELECT * FROM @schema@.idem_unfinished NATURAL JOIN @schema@.idem_record) r
 	  WHERE (lease_until > clock_timestamp()) IS NOT TRUE OR clock_timestamp() - received_at >= coalesce((SELECT attention_after FROM @schema@.idem_setting ORDER BY retention DESC, ctid DESC LIMIT 1), '1 hour')
 	  UNION ALL
-	  SELECT 'given up', kind, 'letter', consumer_id, message_id, first_at, NULL, deliveries,
+	  SELECT 'given up', CASE WHEN kind = 'message' AND num_nonnulls(body, payload) = 0 THEN 'no body' ELSE kind END,
+			 'letter', consumer_id, message_id, first_at, NULL, deliveries,
 			 role, application_name, client_addr, reason, coalesce(payload, to_jsonb(encode(body, 'escape'))),
 			 CASE WHEN due_at IS NULL THEN 'parked' ELSE 'retrying' END, failures, due_at
 	  FROM @schema@.idem_letter WHERE settled_at IS NULL AND superseded = 0

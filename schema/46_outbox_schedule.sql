@@ -39,7 +39,7 @@ CREATE FUNCTION idem_unsent_ready(message_id anycompatible, consumer text,
 ) RETURNS SETOF record
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE ROWS 1;
 COMMENT ON FUNCTION idem_unsent_ready(anycompatible, text) IS
-'as idem_unsent(), up to the first parked message; for a stream position, the unsent messages of earlier positions come first';
+'as idem_unsent(), up to the first message that is parked or left to a sweeper; for a stream position, the unsent messages of earlier positions come first';
 REVOKE ALL ON FUNCTION idem_unsent_ready(anycompatible, text) FROM PUBLIC;
 
 CREATE FUNCTION idem_unsent_take(

@@ -39,8 +39,11 @@ SELECT take();
 -- it is due again after the lease or the delay, whichever is longer
 SELECT idem_unsent_fail(id_of('a2'), 'no route'), idem_age('50 s');
 SELECT take();
+SELECT ready('a');
 SELECT idem_age('10 s');
 SELECT take();
+-- from then on, a redelivery leaves it to the sweeper
+SELECT ready('a');
 SELECT idem_age('1 hour');
 TABLE entries;
 

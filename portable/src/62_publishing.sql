@@ -25,7 +25,7 @@ CREATE OR REPLACE FUNCTION @schema@._idem_unsent_ready(c @schema@.idem_consumer,
 RETURNS TABLE (id uuid, destination text, body bytea, headers jsonb, message_id text, stored_at timestamptz)
 LANGUAGE plpgsql AS $$
 BEGIN
-	IF claim_id COLLATE "C" ~ '@[0-9]+$' OR EXISTS (SELECT FROM @schema@._idem_unsent(c, claim_id) u WHERE u.parked) THEN
+	IF claim_id COLLATE "C" ~ '@[0-9]+$' OR EXISTS (SELECT FROM @schema@._idem_unsent(c, claim_id) u WHERE u.due_at IS NOT NULL) THEN
 		RETURN QUERY SELECT * FROM @schema@._idem_ready(c.consumer_id, claim_id) u
 		WHERE NOT (SELECT @schema@._idem_stored_here(o.xmin, o.stored_at) FROM @schema@.idem_outbox o WHERE o.id = u.id) IS TRUE;
 	ELSE

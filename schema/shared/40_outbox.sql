@@ -7,10 +7,10 @@
 
 -- The first messages of a queue.  Each condition fits the order of only one index.
 CREATE OR REPLACE FUNCTION @schema@._idem_queue(c int, of_stream text, of_claim text, how_many bigint)
-RETURNS TABLE (id uuid, due_at timestamptz, parked bool, stream_position bigint, bytes bigint)
+RETURNS TABLE (id uuid, due_at timestamptz, parked bool, stream_position bigint, stored_at timestamptz, bytes bigint)
 LANGUAGE sql STABLE ROWS 1 @plans@
 BEGIN ATOMIC
-	SELECT q.id, q.due_at, q.parked, q.stream_position,
+	SELECT q.id, q.due_at, q.parked, q.stream_position, q.stored_at,
 		   coalesce(octet_length(q.body), 0)::bigint + coalesce(pg_column_size(q.headers), 0)
 	FROM ((SELECT * FROM @schema@.idem_outbox o WHERE o.consumer_id = c AND o.stream = of_stream
 		   ORDER BY o.stream_position, o.stored_at LIMIT how_many)
@@ -109,8 +109,9 @@ BEGIN ATOMIC
 	FROM @schema@._idem_messages((SELECT max(ids) FROM round)) m;
 END;
 
--- idem_unsent_ready().  A redelivery retries the claim's own messages whether or
--- not they are due.  Publishing one twice keeps the order; skipping it would not.
+-- idem_unsent_ready().  A redelivery retries the claim's own messages, but after a
+-- minute it leaves them to a sweeper that has taken them.  Otherwise one that cannot
+-- be published would keep its cause from being acknowledged, and block that queue.
 CREATE OR REPLACE FUNCTION @schema@._idem_ready(c int, claim text)
 RETURNS TABLE (id uuid, destination text, body bytea, headers jsonb, message_id text, stored_at timestamptz)
 LANGUAGE sql @plans@
@@ -126,7 +127,8 @@ BEGIN ATOMIC
 		SELECT id, bool_or(stops) OVER w AS stopped, row_number() OVER w AS place
 		FROM (SELECT 1 AS part, * FROM earlier
 			  UNION ALL
-			  SELECT 2, q.id, q.ordinality, q.parked IS TRUE
+			  SELECT 2, q.id, q.ordinality, q.parked IS TRUE OR
+					 @schema@._idem_blocks(q.due_at, q.parked) AND q.stored_at <= clock_timestamp() - interval '1 minute'
 			  FROM @schema@._idem_queue(c, NULL::text, claim, NULL::bigint) WITH ORDINALITY q) u
 		WINDOW w AS (ORDER BY part, n))
 	SELECT m.id, m.destination, m.body, m.headers, m.message_id, m.stored_at

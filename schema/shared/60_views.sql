@@ -7,9 +7,10 @@ SELECT reason, message_id::@id_type@ AS message_id, c.name AS consumer, since, c
 	   attempt, deliveries, role, application_name, client_addr,
 	   format('SELECT %s.idem_settle(%L, %L, %L, %s', @home@, message_id, c.name, entry, CASE kind
 		   WHEN 'unfinished' THEN $$'complete'); -- or 'abandon', if it certainly did not happen$$
-		   WHEN 'mismatch' THEN $$'dismiss'); -- or 'forget', to process the new content$$
+		   WHEN 'mismatch' THEN $$'dismiss'); -- or 'forget', and publish the new content again$$
 		   WHEN 'unsent' THEN $$'replay'); -- for the next sweep; or 'dismiss', which deletes them$$
 		   WHEN 'position' THEN $$'dismiss'); -- to process it, publish it again first$$
+		   WHEN 'no body' THEN $$'replay'); -- then publish it again; or 'dismiss', to leave it at that$$
 		   WHEN 'attempt' THEN $$'forget'); -- to process it when it is sent again; or 'dismiss', to leave it at that$$
 		   ELSE $$'replay'); -- to process it by a retry or when it is sent again; or 'dismiss', to leave it at that$$ END) AS resolve,
 	   error, CASE WHEN @reads_payloads@ THEN payload END AS payload, state, failures, due_at, entry
@@ -20,7 +21,8 @@ FROM (SELECT CASE WHEN lease_until > clock_timestamp() THEN 'in progress for lon
 	  FROM (@unfinished@) r
 	  WHERE (lease_until > clock_timestamp()) IS NOT TRUE OR clock_timestamp() - received_at >= @attention_after@
 	  UNION ALL
-	  SELECT 'given up', kind, 'letter', consumer_id, message_id, first_at, NULL, deliveries,
+	  SELECT 'given up', CASE WHEN kind = 'message' AND num_nonnulls(body, payload) = 0 THEN 'no body' ELSE kind END,
+			 'letter', consumer_id, message_id, first_at, NULL, deliveries,
 			 role, application_name, client_addr, reason, coalesce(payload, to_jsonb(encode(body, 'escape'))),
 			 CASE WHEN due_at IS NULL THEN 'parked' ELSE 'retrying' END, failures, due_at
 	  FROM @schema@.idem_letter WHERE settled_at IS NULL AND superseded = 0
