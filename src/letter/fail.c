@@ -101,7 +101,10 @@ idem_fail(PG_FUNCTION_ARGS)
 	idem_call_start(&claim.call, "idem_fail()", fcinfo, ARG_MESSAGE_ID, ARG_CONSUMER, true);
 	failure_args(fcinfo, &failure);
 
-	/* idem_quarantine, where idem_dead() can go instead, has no place for a body. */
+	/*
+	 * idem_quarantine, where idem_dead() can go instead, has no place for a
+	 * body.
+	 */
 	idem_shared_require();
 	claim.key.message_id = claim.call.message_id;
 	stored = fail(&claim, &failure);
