@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * expire.c
- *	  Decides when a record expires, and removes those in history.
+ *	  Removes the expired records of history.
  *
  * A segment that is due is deleted, and its records that have not expired
  * become a new one.  Usually there are none.  Retentions are read at that
@@ -14,79 +14,9 @@
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 
-/* Expiry lags by up to this fraction of the retention, to work in bulk. */
-#define SLACK 20
-
-/*
- * How often per retention period history is expired and vacuumed, and settled
- * entries are trimmed.  Each time logs several pages, however little it finds.
- */
-#define CLEANUPS 64
-
 /* Survivors join an earlier segment of survivors while it is this small. */
 #define SMALL_SEGMENT 2000
 #define SMALL_SEGMENT_BYTES (1024 * 1024)
-
-int
-idem_policy_compare(const void *a, const void *b)
-{
-	int32		x = ((const IdemPolicy *) a)->consumer_id;
-	int32		y = ((const IdemPolicy *) b)->consumer_id;
-
-	return x < y ? -1 : x > y;
-}
-
-/* NULL for a consumer that has been removed. */
-static IdemPolicy *
-policy_of(const IdemStep *step, int32 consumer_id)
-{
-	IdemPolicy	key = {.consumer_id = consumer_id};
-
-	if (step->npolicies == 0)
-		return NULL;
-	return bsearch(&key, step->policies, step->npolicies,
-				   sizeof(IdemPolicy), idem_policy_compare);
-}
-
-static int64
-retention_of(const IdemStep *step, int32 consumer_id)
-{
-	const IdemPolicy *policy = policy_of(step, consumer_id);
-
-	return policy != NULL ? policy->retention : step->state.retention;
-}
-
-bool
-idem_has_expired(const IdemStep *step, int32 consumer_id, TimestampTz retained_from)
-{
-	int64		age = idem_clock_age(&step->state, retained_from);
-
-	return age >= step->state.retention && age >= retention_of(step, consumer_id);
-}
-
-int64
-idem_cleanup_due_in(const IdemState *state)
-{
-	return state->retention / CLEANUPS - state->since_trim;
-}
-
-/* How long until a record must be removed. */
-int64
-idem_expiry_due_in(const IdemStep *step, int32 consumer_id, TimestampTz retained_from)
-{
-	int64		retention = retention_of(step, consumer_id);
-
-	return retention + retention / SLACK - idem_clock_age(&step->state, retained_from);
-}
-
-void
-idem_count_expired(IdemStep *step, int32 consumer_id)
-{
-	IdemPolicy *policy = policy_of(step, consumer_id);
-
-	if (policy != NULL)
-		policy->expired++;
-}
 
 /* Until one of its records must be removed, or a cleanup can remove all. */
 static int64
@@ -105,7 +35,7 @@ segment_due_in(const IdemStep *step, const IdemNode *segment)
 	for (int i = idem_segment_consumers(segment, SnapshotSelf, &ids, &oldest) - 1; i >= 0; i--)
 	{
 		due_in = Min(due_in, idem_expiry_due_in(step, ids[i], segment->packed_at + oldest[i]));
-		longest = Max(longest, retention_of(step, ids[i]));
+		longest = Max(longest, idem_retention_of(step, ids[i]));
 	}
 	return Min(due_in, Max(longest - idem_clock_age(&step->state, segment->newest),
 						   idem_cleanup_due_in(&step->state)));

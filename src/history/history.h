@@ -216,7 +216,6 @@ extern bool idem_history_find(const IdemDirectory *directory, Snapshot snapshot,
 /* segment.c */
 extern void idem_node_start(IdemNode *node);
 extern void idem_group_insert(const IdemNode *group);
-extern void idem_history_written(TM_Result result);
 extern void idem_node_update(const IdemNode *node);
 extern void idem_node_delete(const IdemNode *node);
 extern void idem_segment_begin(IdemSegmentWriter *writer);

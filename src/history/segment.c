@@ -110,17 +110,6 @@ idem_group_insert(const IdemNode *group)
 	insert_node(values, isnull);
 }
 
-/* Error: 55006 unless a write of history succeeded. */
-void
-idem_history_written(TM_Result result)
-{
-	if (result != TM_Ok)
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_IN_USE),
-				 errmsg("the inbox's history was changed by another transaction"),
-				 errhint("Call idem_maintain() again.")));
-}
-
 /* Store a node's parent and number of records. */
 void
 idem_node_update(const IdemNode *node)

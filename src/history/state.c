@@ -179,21 +179,35 @@ idem_state_read(Relation table, Snapshot snapshot, IdemState *state)
 static void
 summarize_history(Row *row, const IdemState *state)
 {
-	IdemDirectory *directory;
+	IdemIndexScan scan;
 	int64		last = state->last_segment_id;
 	int64		records = 0;
 
 	if (find_column(row, "last_segment_id", INT8OID) < 0 ||
 		!idem_lock(IDEM_SEGMENT_TABLE, RowExclusiveLock, false))
 		return;
-	directory = idem_directory_read(SnapshotSelf);
-	for (int i = 0; i < directory->count; i++)
+	idem_index_scan_begin(&scan, IDEM_SEGMENT_TABLE, IDEM_SEGMENT_KEY, SnapshotSelf, NULL, 0);
+	while (idem_index_scan_next(&scan) != NULL)
 	{
-		last = Max(last, directory->nodes[i].id);
-		records += directory->nodes[i].is_group ? 0 : directory->nodes[i].records;
+		slot_getsomeattrs(scan.slot, SEGMENT_RECORDS + 1);
+		last = Max(last, DatumGetInt64(scan.slot->tts_values[SEGMENT_ID]));
+		if (!scan.slot->tts_isnull[SEGMENT_RECORDS])
+			records += DatumGetInt64(scan.slot->tts_values[SEGMENT_RECORDS]);
 	}
+	idem_index_scan_end(&scan);
 	set(row, "last_segment_id", INT8OID, Int64GetDatum(last), last == 0);
 	set(row, "packed_records", INT8OID, Int64GetDatum(records), false);
+}
+
+/* Error: 55006 unless a write of history succeeded. */
+void
+idem_history_written(TM_Result result)
+{
+	if (result != TM_Ok)
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_IN_USE),
+				 errmsg("the inbox's history was changed by another transaction"),
+				 errhint("Call idem_maintain() again.")));
 }
 
 /* Write the state.  Error: 55006 if another transaction has changed it. */

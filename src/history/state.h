@@ -76,6 +76,7 @@ extern bool idem_history_salvage(void);
 /* state.c */
 extern HeapTuple idem_state_row(Snapshot snapshot);
 extern void idem_state_read(Relation table, Snapshot snapshot, IdemState *state);
+extern void idem_history_written(TM_Result result);
 extern void idem_state_write(Relation table, IdemState *state);
 
 /* clock.c */
@@ -83,7 +84,8 @@ extern int64 idem_clock_advance(IdemState *state);
 extern TimestampTz idem_clock_at(const IdemState *state, TimestampTz time);
 extern int64 idem_clock_age(const IdemState *state, TimestampTz reading);
 
-/* expire.c */
+/* policy.c */
+extern int64 idem_retention_of(const IdemStep *step, int32 consumer_id);
 extern int	idem_policy_compare(const void *a, const void *b);
 extern int64 idem_cleanup_due_in(const IdemState *state);
 extern int64 idem_expiry_due_in(const IdemStep *step, int32 consumer_id,
@@ -91,6 +93,8 @@ extern int64 idem_expiry_due_in(const IdemStep *step, int32 consumer_id,
 extern bool idem_has_expired(const IdemStep *step, int32 consumer_id,
 							 TimestampTz retained_from);
 extern void idem_count_expired(IdemStep *step, int32 consumer_id);
+
+/* expire.c */
 extern bool idem_expire_segments(IdemStep *step);
 
 /* rewrite.c */

@@ -172,6 +172,44 @@ idem_record_find(const IdemKey *key, IdemRecord *record)
 	return found && !IDEM_IS_FORGOTTEN(record);
 }
 
+static bool
+same_time(const IdemRecord *a, const IdemRecord *b, int column)
+{
+	return !a->isnull[column] && !b->isnull[column] &&
+		DatumGetTimestampTz(a->values[column]) == DatumGetTimestampTz(b->values[column]);
+}
+
+/* As idem_check_serializable().  Packing a record does not count as a change. */
+void
+idem_record_check_serializable(const IdemRecord *record)
+{
+	IdemKey		key = idem_record_key(record);
+	Snapshot	snapshot;
+
+	if (!IsolationIsSerializable())
+		return;
+	if (record->table != IDEM_PACKED)
+	{
+		idem_require_visible(record->xmin);
+		return;
+	}
+
+	snapshot = RegisterSnapshot(GetTransactionSnapshot());
+	if (XidInMVCCSnapshot(record->packed_by, snapshot))
+	{
+		IdemDirectory *directory = idem_records_at(snapshot);
+		IdemRecord	seen;
+
+		/* After pg_repack, an older snapshot misses blocks. */
+		directory->missing_ok = true;
+		if (!idem_record_find_at(directory, snapshot, &key, &seen) ||
+			!same_time(record, &seen, IDEM_RECEIVED_AT) ||
+			!same_time(record, &seen, IDEM_COMPLETED_AT))
+			idem_require_visible(record->packed_by);
+	}
+	UnregisterSnapshot(snapshot);
+}
+
 /* As idem_await_durable(). */
 bool
 idem_record_await_durable(const IdemRecord *record, const IdemPatience *patience)

@@ -23,6 +23,7 @@ extern bool idem_record_find(const IdemKey *key, IdemRecord *record);
 extern IdemDirectory *idem_records_at(Snapshot snapshot);
 extern bool idem_record_find_at(const IdemDirectory *directory, Snapshot snapshot,
 								const IdemKey *key, IdemRecord *record);
+extern void idem_record_check_serializable(const IdemRecord *record);
 extern bool idem_record_await_durable(const IdemRecord *record,
 									  const IdemPatience *patience);
 
@@ -43,7 +44,6 @@ extern bool idem_record_give_up(IdemRecord *record);
 extern void idem_record_note_read(Snapshot snapshot, const IdemKey *key,
 								  const IdemRecord *found);
 extern void idem_record_note_override(const IdemKey *key);
-extern void idem_record_check_serializable(const IdemRecord *record);
 
 /* tables.c */
 extern bool idem_records_lock(LOCKMODE lockmode, bool wait);

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * serializable.c
- *	  Reads of records at SERIALIZABLE.
+ *	  The predicate locks for reads of records.
  *
  * A packed record is changed by inserting a row.  A predicate lock on the index
  * page for that row would conflict with claims of unrelated messages, and one on
@@ -15,7 +15,6 @@
 #include "access/table.h"
 #include "access/xact.h"
 #include "storage/predicate.h"
-#include "utils/snapmgr.h"
 
 /* False if history cannot hold the key. */
 static bool
@@ -65,42 +64,4 @@ idem_record_note_override(const IdemKey *key)
 		CheckForSerializableConflictIn(table, NULL, page);
 		table_close(table, AccessShareLock);
 	}
-}
-
-static bool
-same_time(const IdemRecord *a, const IdemRecord *b, int column)
-{
-	return !a->isnull[column] && !b->isnull[column] &&
-		DatumGetTimestampTz(a->values[column]) == DatumGetTimestampTz(b->values[column]);
-}
-
-/* As idem_check_serializable().  Packing a record does not count as a change. */
-void
-idem_record_check_serializable(const IdemRecord *record)
-{
-	IdemKey		key = idem_record_key(record);
-	Snapshot	snapshot;
-
-	if (!IsolationIsSerializable())
-		return;
-	if (record->table != IDEM_PACKED)
-	{
-		idem_require_visible(record->xmin);
-		return;
-	}
-
-	snapshot = RegisterSnapshot(GetTransactionSnapshot());
-	if (XidInMVCCSnapshot(record->packed_by, snapshot))
-	{
-		IdemDirectory *directory = idem_records_at(snapshot);
-		IdemRecord	seen;
-
-		/* After pg_repack, an older snapshot misses blocks. */
-		directory->missing_ok = true;
-		if (!idem_record_find_at(directory, snapshot, &key, &seen) ||
-			!same_time(record, &seen, IDEM_RECEIVED_AT) ||
-			!same_time(record, &seen, IDEM_COMPLETED_AT))
-			idem_require_visible(record->packed_by);
-	}
-	UnregisterSnapshot(snapshot);
 }
