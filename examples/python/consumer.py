@@ -15,8 +15,8 @@ broker = pika.BlockingConnection(pika.URLParameters(os.environ["AMQP_URL"])).cha
 broker.confirm_delivery()
 broker.basic_qos(prefetch_count=20)
 inbox = Inbox(psycopg.connect(), queue, fingerprint="json", publish=lambda m: broker.basic_publish(
-    "amq.topic", m.destination, m.body or b"",
-    pika.BasicProperties(message_id=m.id, headers=m.headers, delivery_mode=2)))
+    "amq.topic", m.destination, m.body or b"", mandatory=True,
+    properties=pika.BasicProperties(message_id=m.id, headers=m.headers, delivery_mode=2)))
 for delivery, properties, body in broker.consume(queue, inactivity_timeout=1):
     inbox.run_due(reserve(queue))  # retries dead letters, and sweeps
     if delivery:

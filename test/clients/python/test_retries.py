@@ -158,5 +158,7 @@ def test_slow_letters_do_not_keep_run_due_from_returning(make, world, monkeypatc
 def test_run_due_logs_its_errors(make, caplog):
     make(schema="missing", publish=succeed).run_due(succeed)
     assert "retrying failed" in caplog.text and "sweeping failed" in caplog.text
+    make(schema=None).run_due(succeed)
+    assert "schema=" in caplog.records[-1].getMessage()
     with pytest.raises(UsageError):
         make().run_due(None)

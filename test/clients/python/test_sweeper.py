@@ -6,14 +6,16 @@ import random
 import signal
 import threading
 import time
+from concurrent.futures import Future
 from multiprocessing.connection import wait
+from types import SimpleNamespace
 
 import psycopg
 import pytest
 
 from conftest import World
 from drivers import SCHEMA, Async, resolved
-from idem_inbox import Message, Position
+from idem_inbox import Message, Position, UsageError
 from idem_inbox.psycopg import Inbox
 
 
@@ -95,6 +97,25 @@ def test_a_header_that_would_be_mangled_is_refused(connection, world):
     inbox = Inbox(connection, world.consumer, schema=SCHEMA, pause=0)
     result = inbox.process(Message("a"), lambda tx, m: inbox.send(tx, m, "out", "", {"h": {1}}))
     assert result.verdict == "dead" and "JSON or bytes, not set" in str(result.error)
+
+
+def test_a_message_is_deleted_only_after_a_confirmation(connection, world):
+    def deliver(returned):
+        inbox = Inbox(connection, world.consumer, schema=SCHEMA, pause=0,
+                      publish=lambda _: returned)
+        return inbox.process(Message("a"), lambda tx, m: inbox.send(tx, m, "out", "")).verdict
+
+    failed, cancelled, confirmed = Future(), Future(), Future()
+    failed.set_exception(KeyError())
+    cancelled.cancel()
+    confirmed.set_result(None)
+    for unconfirmed in (False, Future(), SimpleNamespace(is_done=False)):
+        with pytest.raises(UsageError, match="confirmation"):
+            deliver(unconfirmed)
+    for failure in (failed, cancelled, SimpleNamespace(is_done=True, exception=KeyError())):
+        assert deliver(failure) == "retry"
+    assert len(unsent(world)) == 1
+    assert (deliver(confirmed), unsent(world)) == ("ack", [])
 
 
 def sweep_until_killed(world, edition, broker, seed):

@@ -179,7 +179,8 @@ class Base(ABC, Generic[Db, Tx]):
 
     def _do_without(self, function: str, why: str) -> None:
         if function not in self._unavailable_until:
-            log.warning("consumer %a: %s() of version 1.3 is unavailable (%s), so %s. Update the "
-                        "inbox to 1.3 and repeat idem_grant() for this role.",
+            log.warning("consumer %a: %s() of version 1.3 is unavailable (%s), so %s. If the inbox "
+                        "is in another schema, pass it as schema=...; otherwise update it to 1.3 "
+                        "and repeat idem_grant() for this role.",
                         self._consumer, function, why, WITHOUT[function])
         self._unavailable_until[function] = time.monotonic() + RECHECK_SECONDS

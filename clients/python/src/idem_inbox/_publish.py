@@ -3,6 +3,7 @@ import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
+from typing import Any
 
 from . import _headers, _memory
 from ._base import Base, Db, Rows, Tx, retry
@@ -23,6 +24,22 @@ class Progress:
     failures: dict[str, Result] = field(default_factory=dict)
 
 
+def _require_confirmation(result: Any) -> None:
+    """Checks what publish returned. kafka-python's futures have attributes instead of methods."""
+    def read(name: str) -> object:
+        value = getattr(result, name, None)
+        return value() if callable(value) else value
+
+    if result is False or read("done") is False or read("is_done") is False:
+        raise UsageError("publish must wait for the broker's confirmation, and raise without it;"
+                         f" it returned {'False' if result is False else 'an unfinished future'}")
+    if read("done") is True or read("is_done") is True:
+        if read("cancelled") is True:
+            raise RuntimeError("publishing was cancelled")
+        if isinstance(error := read("exception"), Exception):
+            raise error
+
+
 class Outbox(Base[Db, Tx]):
     async def _send(self, tx: Tx, cause: Message | Position, destination: str, body: Body,
                     headers: Mapping[str, object] | None) -> str:
@@ -35,6 +52,10 @@ class Outbox(Base[Db, Tx]):
             key_of(cause), self._consumer)
         return str(new_id)
 
+    async def _publish_one(self, outgoing: Outgoing) -> None:
+        assert self._publish
+        _require_confirmation(await self._call(self._publish, outgoing))
+
     async def _publish_rows(self, rows: Rows, progress: Progress, deadline: float | None = None,
                             tx: Tx | None = None) -> None:
         """Publishes in order. A failure holds back the rest of its claim or stream.
@@ -42,7 +63,6 @@ class Outbox(Base[Db, Tx]):
         deadline: in a sweep, when the rest of the lease gets too short for another publish.
         tx: the transaction that has locked the rows, on a database older than 1.3.
         """
-        assert self._publish
         run = self._statement if tx is None else partial(self._query, tx)
         confirmed: list[str] = []
         deleted_at = time.monotonic()
@@ -60,7 +80,7 @@ class Outbox(Base[Db, Tx]):
             if group in held:
                 continue
             try:
-                publish = partial(self._call, self._publish, Outgoing(
+                publish = partial(self._publish_one, Outgoing(
                     new_id, destination, None if body is None else bytes(body),
                     _headers.decode(headers)))
                 await (publish() if deadline is None
