@@ -6,13 +6,13 @@ const { Inbox } = require('idem-inbox');
 const { fromPool } = require('idem-inbox/pg');
 const { Pool } = require('pg');
 const { reserve } = require('./bookstore');
+const { publisher } = require('./publisher');
 
 const queue = process.argv[2];
 amqp.connect(process.env.AMQP_URL).then(async (connection) => {
   connection.on('close', () => process.exit(1)); // an orderly shutdown is no error to amqplib
   const channel = await connection.createConfirmChannel();
-  const publish = ({ id, destination, body, headers }) => new Promise((resolve, reject) => channel.publish('amq.topic',
-    destination, body, { messageId: id, headers, persistent: true }, (error) => error ? reject(error) : resolve()));
+  const publish = publisher(channel);
   const inbox = new Inbox(fromPool(new Pool({ max: 4 })), queue, { fingerprint: 'json', publish });
   setInterval(() => inbox.runDue(reserve(queue)), 5000); // retries dead letters, and sweeps
   await channel.prefetch(20);

@@ -1,8 +1,9 @@
 // One consumer's access to the database.
 
 import { setTimeout as sleep } from 'node:timers/promises';
-import { CONFLICT, UsageError, reasonOf, requireFunction, sqlstate } from './errors.js';
+import { CONFLICT, UsageError, asError, reasonOf, requireFunction, sqlstate } from './errors.js';
 import { lend } from './lend.js';
+import { NOT_INSTALLED, notInstalled } from './report.js';
 import { interval, statements } from './sql.js';
 import type { Adapter, Fingerprint, Options } from './types.js';
 
@@ -121,10 +122,18 @@ export class Database<Tx> {
     try {
       return await job();
     } catch (error) {
+      if (NOT_INSTALLED.includes(sqlstate(error)) && !await this.isInstalled()) {
+        notInstalled.add(asError(error));
+        throw error;
+      }
       if (!MISSING_OR_FORBIDDEN.includes(sqlstate(error))) throw error;
       this.unavailable(name, reasonOf(error), consequence);
       return undefined;
     }
+  }
+
+  private isInstalled(): Promise<boolean | undefined> {
+    return this.commit((tx) => this.value(tx, this.sql.exists, `${this.sql.prefix}idem_version`));
   }
 
   /** Warns once. */

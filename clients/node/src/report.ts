@@ -6,10 +6,10 @@ import { forgetFailures } from './failures.js';
 import { nameOf } from './messages.js';
 import type { Call, Message, Position, Result } from './types.js';
 
-const NOT_INSTALLED = ['42883', '3F000'];
+export const NOT_INSTALLED = ['42883', '3F000'];
 
 /** Errors that say that the inbox was not found. The server's hint would mislead. */
-const notInstalled = new WeakSet<Error>();
+export const notInstalled = new WeakSet<Error>();
 
 export function retry(error: unknown): Result {
   throwIfNoVerdict(error);

@@ -143,6 +143,8 @@ testDrivers('a mistake in the setup is logged with its remedy', async ({ inbox, 
   for (const schema of [undefined, 'missing']) {
     assert.equal((await inbox({ schema }).process({ id: 'a' }, nothing)).verdict, 'retry');
     assert.match(logged.pop(), /does not exist.*Install the inbox, or pass its schema/);
+    await inbox({ schema }).runDue(nothing);
+    assert.match(logged.pop(), /retryDue\(\) failed.*Install the inbox, or pass its schema/);
   }
   await execute("SELECT idem_register($consumer, owner => 'postgres')");
   assert.equal((await inbox().process({ id: 'a' }, nothing)).verdict, 'retry');
