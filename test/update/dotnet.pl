@@ -12,7 +12,7 @@ use JSON::PP;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-my $node = IdemTest::new_node('main', preload => 1, extension => 0,
+my $node = IdemTest::new_node('main', preload => 1, extension => 0, init => { extra => [ '--encoding=UTF8' ] },
 	conf => [ 'idem_inbox.worker = off', 'idem_inbox.lone_claim = warning', 'idem_inbox.lease = 5min' ]);
 my $user = $node->safe_psql('postgres', 'CREATE DATABASE tests; SELECT current_user');
 my $results = $node->basedir . '/results.json';
