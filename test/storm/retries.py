@@ -11,7 +11,8 @@ DISAGREEMENTS = f"""
     FROM (SELECT message_id, 1 AS work, 0 AS record, 0 AS letter FROM retried
           UNION ALL SELECT message_id::text, 0, 1, 0 FROM idem_inbox
           WHERE consumer = '{RETRIED}' AND state = 'completed' AND NOT dead_letter
-          UNION ALL SELECT message_id::text, 0, 0, (settled_at IS NULL)::int FROM idem_letter) AS every
+          UNION ALL SELECT message_id::text, 0, 0, (settled_at IS NULL)::int
+          FROM idem_letter) AS every
     GROUP BY 1 HAVING sum(work) <> sum(record) OR sum(work) + sum(letter) <> 1"""
 
 
@@ -20,17 +21,22 @@ class Retrier(Other):
     setup = ("SET lock_timeout = '2s'",)
 
     def turn(self):
-        message = {"id": f"r-{int(time.monotonic() * 2) - self.random.randint(0, 6)}", "c": RETRIED}
+        number = int(time.monotonic() * 2) - self.random.randint(0, 6)
+        message = {"id": f"r-{number}", "c": RETRIED}
         verb = self.random.choice(("fail", "fail", "fail", "retry", "copy", "replay", "replay"))
         if verb == "fail":
-            self.note("letters stored", "SELECT 1 WHERE idem_fail(%(id)s, %(c)s, 'down', 'x')", message)
+            self.note("letters stored",
+                      "SELECT 1 WHERE idem_fail(%(id)s, %(c)s, 'down', 'x')", message)
         elif verb == "replay":
-            self.note("letters replayed", "SELECT 1 WHERE idem_settle(%(id)s, %(c)s, 'letter', 'replay')", message)
+            self.note("letters replayed",
+                      "SELECT 1 WHERE idem_settle(%(id)s, %(c)s, 'letter', 'replay')", message)
         elif verb == "copy":
             self.process("copies processed", "idem_claim(%(id)s, %(c)s)", message)
         else:
-            for (due,) in self.attempt("claim", "SELECT message_id FROM idem_retry_next(%(c)s, 2)", message) or ():
-                self.process("retries processed", "idem_claim_retry(%(id)s, %(c)s)", {**message, "id": due})
+            due = self.attempt("claim", "SELECT message_id FROM idem_retry_next(%(c)s, 2)", message)
+            for (letter,) in due or ():
+                self.process("retries processed", "idem_claim_retry(%(id)s, %(c)s)",
+                             {**message, "id": letter})
         self.pause(0.05)
 
     def note(self, what, sql, message):
