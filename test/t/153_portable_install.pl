@@ -162,13 +162,13 @@ is(as('NONE', 'SELECT idem_maintain()'), 'nothing', 'the next sweep is not due a
 pass_days(4);
 $session->query_safe("BEGIN; SELECT idem_begin('abandoned', 'c')");
 is(as('NONE', "$sweep SELECT idem_claim('renewed', 'renewing')"),
-	'abandoned late long renewed unfinished duplicate', 'expired records go, except one that is being claimed');
+	'abandoned dead late long renewed unfinished duplicate', 'expired records go, except one that is being claimed');
 $session->query_safe('ROLLBACK');
 pass_days(50);
-is(as('NONE', $sweep), 'long renewed unfinished', 'a longer retention and a renewal count');
+is(as('NONE', $sweep), 'dead long renewed unfinished', 'a longer retention and a renewal count');
 pass_days(1000);
 is( as('NONE', "$sweep SELECT idem_position('s', 'c'); SELECT error FROM idem_dead_letters; TABLE idem_resolution"),
-	'unfinished 7 why', 'only unfinished records, positions and open dead letters stay for ever');
+	'dead unfinished 7 why', 'only unfinished records, positions and open dead letters stay for ever');
 as('NONE', "SELECT idem_resolve('dead', 'c', 'forget')");
 pass_days(59);
 is(as('NONE', "$sweep SELECT error FROM idem_dead_letters"), 'unfinished why', 'a settled one stays for two retentions');
