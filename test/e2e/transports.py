@@ -109,6 +109,11 @@ class Mail(RabbitMq):
         needs_trigger = message.data["title"] in ("commit-fails", "disk-full")
         return super().carries(message) and not needs_trigger
 
+    def expected(self, message):
+        """A mail does not contain the title, and a fingerprint accepts what jsonb refuses."""
+        unstorable = message.name in ("\\u0000 in the JSON", "lone surrogate")
+        return PROCESSED if unstorable else message.fate
+
     def send(self, message):
         self.refusals[f"Your order {message.order}"] = {
             "always-fails": ["550 refused"] * 100, "fails-once": ["451 try later"],
