@@ -114,15 +114,19 @@ def check_paused_in_transaction():
 
 
 def check_paused_before_claim():
-    """Cancelling its work makes the paused consumer claim the same offset when it wakes."""
+    """A serialization failure makes the paused consumer claim the same offset when it wakes."""
     with connect() as holder, holder.transaction():
         holder.execute("LOCK reservation IN SHARE MODE")
         send(0)
         paused = blocked()
         paused.process.send_signal(signal.SIGSTOP)
-        holder.execute("SELECT pg_cancel_backend(pid) FROM pg_stat_activity"
-                       " WHERE application_name = %s", [paused.application()])
+        holder.execute(f"""
+            CREATE FUNCTION conflict() RETURNS trigger LANGUAGE plpgsql
+                AS 'BEGIN RAISE serialization_failure; END';
+            CREATE TRIGGER conflict BEFORE INSERT ON reservation FOR EACH ROW
+                WHEN (NEW.worker = '{paused.application()}') EXECUTE FUNCTION conflict()""")
     check("the other consumer takes over from a paused one")
+    work.database.execute("DROP FUNCTION conflict CASCADE")
     before = work.duplicates()
     paused.process.send_signal(signal.SIGCONT)
     wait_until(lambda: work.duplicates() > before, "the stale claim")
