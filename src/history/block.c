@@ -105,7 +105,7 @@ search_block(IdemBlockScan *scan)
  * Advance to the next block; false after the last.  If rows are missing before
  * it, or at the end, scan->missing is set until the next call.
  *
- * Each block is looked up anew: a pin that an idle cursor kept on the index
+ * Each block is looked up again: a pin that an idle cursor kept on the index
  * would hold up vacuuming, and with it a step.
  */
 bool
