@@ -1,1 +1,0 @@
--- @include 46_outbox_schedule.sql

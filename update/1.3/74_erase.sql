@@ -1,1 +1,0 @@
--- @include 74_erase.sql

@@ -1,7 +1,0 @@
--- @replace idem_generation
--- @replace idem_health_maintenance
--- @replace idem_health_ring
--- @replace idem_health_triggers
--- @replace idem_health_publications
--- @replace idem_health
--- @create idem_health_retries
