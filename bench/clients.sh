@@ -1,5 +1,8 @@
 #!/bin/bash
 # The Python and Node.js packages compared with the same SQL through the bare driver.
+#
+# Packages: python3-psycopg npm=npm
+# Npm: pg@8.23.1
 
 set -eu -o pipefail
 top=$(cd "$(dirname "$0")/.." && pwd)

@@ -1,5 +1,7 @@
 #!/bin/bash
 # The .NET packages compared with bare Npgsql and with an inbox entity in EF Core.
+#
+# Dotnet: bench/dotnet/build
 
 set -eu -o pipefail
 # shellcheck source=bench/lib.sh

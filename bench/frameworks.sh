@@ -3,6 +3,9 @@
 # run, fed by RabbitMQ.  Each system plays three times on a database of its own: its
 # process killed again and again, with sixteen handlers, and with one.  KILLS=0 omits
 # the first, and TIMINGS=no the last.
+#
+# Packages: rabbitmq-server
+# Dotnet: bench/frameworks/Frameworks.csproj
 
 set -eu
 . "$(dirname "$0")/lib.sh"

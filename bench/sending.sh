@@ -1,6 +1,9 @@
 #!/bin/bash
 # A handler that writes one row and sends one message, under idem_inbox and under
 # the outboxes of Wolverine and NServiceBus.  Each program drains a full queue.
+#
+# Packages: rabbitmq-server
+# Dotnet: bench/frameworks/Frameworks.csproj examples/nservicebus/Sales.csproj
 
 set -eu -o pipefail
 # shellcheck source=bench/lib.sh
