@@ -1,3 +1,4 @@
+using System.Text;
 using Microsoft.EntityFrameworkCore.Migrations;
 
 namespace IdemInbox;
@@ -15,74 +16,41 @@ public enum InboxEdition
 /// <summary>Installs the inbox from a migration.</summary>
 public static class InboxMigrations
 {
-    // A second inbox would not know what the first has processed. One on the search path comes first.
-    private const string FindInbox = """
-        SELECT array_agg(pronamespace::regnamespace::text), bool_and(pg_function_is_visible(p.oid) OR pg_get_userbyid(proowner) = current_user)
-        INTO found_in, is_ours FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace
-        WHERE proname = 'idem_version' AND pronargs = 0 AND nspname !~ '^pg_temp_'
-          AND p.oid = coalesce(to_regprocedure('idem_version()'), p.oid);
-        IF EXISTS (SELECT FROM pg_extension WHERE extname = 'idem_inbox' AND extnamespace::regnamespace::text = ANY (found_in)) THEN
-            RETURN;
-        ELSIF cardinality(found_in) > 1 THEN
-            RAISE invalid_schema_name USING MESSAGE = 'there are several inboxes, and none is on the search path',
-                DETAIL = 'They are in the schemas ' || array_to_string(found_in, ', ') || '.', HINT = 'Pass the schema.';
-        ELSIF NOT is_ours THEN
-            -- An update would run the functions of that role with our privileges.
-            RAISE WARNING USING MESSAGE = 'the inbox in schema ' || found_in[1] || ' was not updated',
-                DETAIL = 'It belongs to another role.', HINT = 'Pass the schema.';
-            RETURN;
-        END IF;
-        target := coalesce(found_in[1], target);
-        """;
-
-    /// <summary>Installs an edition. Repeating the call keeps all data, and updates the portable edition.</summary>
+    /// <summary>
+    /// Installs an edition. Repeating the call keeps all data, and updates the portable edition
+    /// unless the installed one is newer.
+    /// </summary>
     /// <param name="migration">The argument of Migration.Up.</param>
     /// <param name="edition">What to install.</param>
-    /// <param name="schema">Created if missing. Null accepts an inbox in any schema, and otherwise uses the current one.</param>
-    public static MigrationBuilder InstallIdemInbox(this MigrationBuilder migration, InboxEdition edition, string? schema = null)
+    /// <param name="schema">
+    /// Created if missing. Null accepts an inbox in any schema, and otherwise uses the current one.
+    /// </param>
+    public static MigrationBuilder InstallIdemInbox(
+        this MigrationBuilder migration, InboxEdition edition, string? schema = null)
     {
-        var target = schema == null ? "current_schema()" : Literal(schema);
-        var find = schema == null && edition == InboxEdition.Portable ? FindInbox : "";
-        var install = edition switch
+        var (script, defaultTarget) = edition switch
         {
-            InboxEdition.Extension => "CREATE EXTENSION IF NOT EXISTS idem_inbox",
-            InboxEdition.Portable => PortableScript(),
+            InboxEdition.Extension =>
+                ("CREATE EXTENSION IF NOT EXISTS idem_inbox", "current_schema()"),
+            InboxEdition.Portable => (Read("idem_inbox.sql"), "NULL"),
             _ => throw new ArgumentOutOfRangeException(nameof(edition)),
         };
-        // A single DO block is also valid inside the blocks of "dotnet ef migrations script --idempotent".
-        migration.Sql("DO " + Literal($"""
-            DECLARE
-                target text := quote_ident({target});
-                saved_path text := current_setting('search_path');
-                found_in text[];
-                is_ours bool;
-            BEGIN
-                {find}
-                IF target IS NULL THEN
-                    RAISE invalid_schema_name USING MESSAGE = 'no schema has been selected to create in';
-                ELSIF to_regnamespace(target) IS NULL THEN
-                    EXECUTE 'CREATE SCHEMA ' || target;
-                END IF;
-                PERFORM set_config('search_path', target, true);
-                EXECUTE {Literal(install)};
-                PERFORM set_config('search_path', saved_path, true);
-            END
-            """) + ";");
+        var target = schema == null ? defaultTarget : TextExpression(schema);
+        // A single DO block is also valid inside those of "dotnet ef migrations script --idempotent".
+        migration.Sql(Read("prelude.sql").TrimEnd()
+            .Replace("@target@", target, StringComparison.Ordinal)
+            .Replace("@script@", script, StringComparison.Ordinal) + ";");
         return migration;
     }
 
-    // Dollar quoting keeps a generated script readable.
-    private static string Literal(string text)
-    {
-        var tag = "$idem";
-        while (text.Contains(tag, StringComparison.Ordinal))
-            tag += "_";
-        return $"{tag}${text}{tag}$";
-    }
+    // In hexadecimal, no name can end the quotes around it.
+    private static string TextExpression(string text) =>
+        $"convert_from(decode('{Convert.ToHexString(Encoding.UTF8.GetBytes(text))}', 'hex'), 'UTF8')";
 
-    private static string PortableScript()
+    private static string Read(string resource)
     {
-        using var reader = new StreamReader(typeof(InboxMigrations).Assembly.GetManifestResourceStream("idem_inbox.sql")!);
+        using var stream = typeof(InboxMigrations).Assembly.GetManifestResourceStream(resource)!;
+        using var reader = new StreamReader(stream);
         return reader.ReadToEnd();
     }
 }

@@ -1,4 +1,4 @@
-// InstallIdemInbox() without a schema.
+// InstallIdemInbox(). The cases of the shared prelude are in test/clients/python/test_install.py.
 using IdemInbox;
 using Microsoft.EntityFrameworkCore.Migrations;
 using Microsoft.EntityFrameworkCore.Migrations.Operations;
@@ -24,5 +24,30 @@ public abstract class MigrationTests(Edition edition) : EditionTests(edition)
         await new NpgsqlCommand(before + install.Sql, connection).ExecuteNonQueryAsync();
         Assert.Equal(schemas, await new NpgsqlCommand(
             "SELECT string_agg(pronamespace::regnamespace::text, ' ') FROM pg_proc WHERE proname = 'idem_version'", connection).ExecuteScalarAsync());
+    }
+}
+
+public class MigrationReplicaTests
+{
+    [Theory]
+    [InlineData(InboxEdition.Extension)]
+    [InlineData(InboxEdition.Portable)]
+    public async Task Replicas_install_together_and_leave_a_newer_inbox_alone(InboxEdition edition)
+    {
+        var name = $"replicas_{Guid.NewGuid():N}";
+        await using var server = NpgsqlDataSource.Create(Database.Name);
+        await server.CreateCommand($"CREATE DATABASE {name}").ExecuteNonQueryAsync();
+        await using var source = NpgsqlDataSource.Create(
+            $"{Database.Name};Database={name};Options=-c default_transaction_isolation=serializable");
+        Task<object?> Run(string sql) => source.CreateCommand(sql).ExecuteScalarAsync();
+        var migration = new MigrationBuilder(null).InstallIdemInbox(edition, "inbox");
+        var install = ((SqlOperation)migration.Operations[0]).Sql;
+
+        await Task.WhenAll(Run(install), Run(install), Run(install));
+        Assert.Equal(false, await Run("SELECT inbox.idem_seen('a', 'c')"));
+
+        await Run("CREATE OR REPLACE FUNCTION inbox.idem_version() RETURNS text RETURN '1.99.0'");
+        await Run(install);
+        Assert.Equal("1.99.0", await Run("SELECT inbox.idem_version()"));
     }
 }

@@ -1,0 +1,28 @@
+// The package runs the shared prelude, whose cases are in python/test_install.py.
+'use strict';
+
+const assert = require('node:assert/strict');
+const { test } = require('node:test');
+const { install } = require('idem-inbox');
+const { Pool } = require('pg');
+
+test('replicas install together, and leave a newer inbox alone', async (t) => {
+  const server = new Pool({ database: 'postgres' });
+  await server.query('CREATE DATABASE replicas');
+  const pool = new Pool({
+    database: 'replicas', options: '-c default_transaction_isolation=serializable',
+  });
+  t.after(async () => {
+    await pool.end();
+    await server.query('DROP DATABASE replicas');
+    await server.end();
+  });
+  const value = async (sql) => (await pool.query(`SELECT ${sql} AS value`)).rows[0].value;
+
+  await Promise.all([1, 2, 3].map(() => install(pool, 'inbox')));
+  assert.equal(await value("inbox.idem_claim('a', 'c')"), 'claimed');
+
+  await pool.query("CREATE OR REPLACE FUNCTION inbox.idem_version() RETURNS text RETURN '1.99.0'");
+  await install(pool);
+  assert.equal(await value('inbox.idem_version()'), '1.99.0');
+});
