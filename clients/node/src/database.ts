@@ -1,7 +1,7 @@
 // One consumer's access to the database.
 
 import { setTimeout as sleep } from 'node:timers/promises';
-import { CONFLICT, UsageError, asError, reasonOf, requireFunction, sqlstate } from './errors.js';
+import { UsageError, asError, isConflict, reasonOf, requireFunction, sqlstate } from './errors.js';
 import { lend } from './lend.js';
 import { NOT_INSTALLED, notInstalled } from './report.js';
 import { interval, statements } from './sql.js';
@@ -92,7 +92,7 @@ export class Database<Tx> {
       try {
         return await this.adapter.transaction((tx) => lend(tx, work));
       } catch (error) {
-        if (!CONFLICT.test(sqlstate(error)) || conflicts > CONFLICT_RETRIES) throw error;
+        if (!isConflict(error) || conflicts > CONFLICT_RETRIES) throw error;
       }
       await sleep(Math.random() * 2 ** conflicts);
     }

@@ -2,7 +2,7 @@
 
 import { inspect } from 'node:util';
 
-export const CONFLICT = /^(40001|40P01)/;
+const CONFLICT = /^(40001|40P01)/;
 const INVALID = /^(22|54)/;
 // The server, the schema or another transaction is at fault.
 const OUTAGE = /^(08|0A|25006|25P03|26|3F|40|42|53|55|57014|57P|58|XX)/;
@@ -10,6 +10,7 @@ const OUTAGE = /^(08|0A|25006|25P03|26|3F|40|42|53|55|57014|57P|58|XX)/;
 const NETWORK = new RegExp('^(ECONN(REFUSED|RESET|ABORTED)|ETIMEDOUT|EPIPE|ENOTFOUND|EAI_AGAIN' +
   '|E(HOST|NET)(UNREACH|DOWN)|UND_ERR_(SOCKET|[A-Z]+_TIMEOUT)|P100[128]|P1017|P202[48])$');
 const HTTP_UNAVAILABLE: unknown[] = [408, 429, 502, 503, 504];
+const MAX_CAUSES = 100;
 const JOB_MOVED = ['DelayedError', 'WaitingError', 'WaitingChildrenError'];
 export const NO_COMMIT = 'a handler must not commit or roll back';
 export const NOT_AWAITED = 'a query that the handler did not await aborted the transaction';
@@ -19,9 +20,22 @@ export class InvalidMessage extends Error {
   override name = 'InvalidMessage';
 }
 
-/** Throw it to have the message redelivered without counting a failure. */
+export interface RetryLaterOptions {
+  /** When a runner makes the next try, as for a Retry-After header. Default: on the schedule. */
+  afterMs?: number | undefined;
+  cause?: unknown;
+}
+
+/** Throw it to have the message tried again later. process() does not count it as a failure. */
 export class RetryLater extends Error {
   override name = 'RetryLater';
+  declare readonly afterMs?: number;
+
+  constructor(message?: string, options?: RetryLaterOptions) {
+    super(message, options);
+    // A Retry-After header that is missing or holds a date yields NaN, which must not matter.
+    if (Number.isFinite(options?.afterMs)) this.afterMs = Math.max(0, options?.afterMs ?? 0);
+  }
 }
 
 /** A mistake that would affect every message. It is thrown instead of becoming a verdict. */
@@ -51,29 +65,38 @@ export function asError(thrown: unknown): Error {
 
 type Fields = Record<string, unknown>;
 
-// Where libraries keep the error that they wrap: most in cause, Sequelize in parent, TypeORM in
-// driverError, Prisma in meta.driverAdapterError, and an AggregateError in errors[0].
-const WRAPPED = ['cause', 'parent', 'driverError', 'meta', 'driverAdapterError', 'errors', '0'];
+// Where libraries keep the errors that they wrap: an AggregateError in errors, most in cause,
+// Sequelize in parent, TypeORM in driverError, and Prisma in meta.driverAdapterError.
+const WRAPPED = ['errors', 'cause', 'parent', 'driverError', 'meta', 'driverAdapterError'];
 
-/** Returns the error and what it wraps, outermost first. */
+/** Returns the error and what it wraps, depth first. */
 export function causes(error: unknown): Fields[] {
-  const found = new Set([error]);
-  const objects: Fields[] = [];
-  for (const each of found) {
-    if (typeof each !== 'object' || !each || objects.length === 20) continue;
-    objects.push(each as Fields);
-    for (const key of WRAPPED) found.add(Reflect.get(each, key));
+  const found = new Set<Fields>();
+  function visit(each: unknown): void {
+    if (typeof each !== 'object' || !each) return;
+    if (found.has(each as Fields) || found.size === MAX_CAUSES) return;
+    found.add(each as Fields);
+    if (Array.isArray(each)) each.forEach(visit);
+    else for (const key of WRAPPED) visit(Reflect.get(each, key));
   }
-  return objects;
+  visit(error);
+  return [...found];
 }
 
 /** Only PostgreSQL's errors have a severity. Prisma has its own codes, and keeps the original. */
+function ownSqlstate(error: Fields): string {
+  const code = 'severity' in error ? error.code : error.originalCode;
+  return typeof code === 'string' ? code : '';
+}
+
 export function sqlstate(error: unknown): string {
-  for (const each of causes(error)) {
-    const code = 'severity' in each ? each.code : each.originalCode;
-    if (typeof code === 'string') return code;
-  }
-  return '';
+  return causes(error).map(ownSqlstate).find((state) => state) ?? '';
+}
+
+/** Whether to repeat the transaction at once. The name is Sequelize's, TypeORM's and MikroORM's. */
+export function isConflict(error: unknown): boolean {
+  return CONFLICT.test(sqlstate(error)) ||
+    causes(error).some(({ name }) => typeof name === 'string' && name.includes('OptimisticLock'));
 }
 
 function isUnreachable(error: Fields): boolean {
@@ -83,16 +106,15 @@ function isUnreachable(error: Fields): boolean {
     holders.some((each) => HTTP_UNAVAILABLE.includes(each.status ?? each.statusCode));
 }
 
-/** The outermost error that is recognized decides. */
+/** The first error that is recognized decides. */
 export function classify(error: unknown): 'invalid' | 'later' | 'transient' | 'failure' {
   for (const each of causes(error)) {
     if (each instanceof RetryLater) return 'later';
     if (each instanceof InvalidMessage || each instanceof TransactionEnded) return 'invalid';
-    if (isUnreachable(each)) return 'transient';
+    if (isUnreachable(each) || OUTAGE.test(ownSqlstate(each))) return 'transient';
+    if (INVALID.test(ownSqlstate(each))) return 'invalid';
   }
-  const state = sqlstate(error);
-  if (INVALID.test(state)) return 'invalid';
-  return OUTAGE.test(state) ? 'transient' : 'failure';
+  return 'failure';
 }
 
 export function reasonOf(thrown: unknown): string {
