@@ -1,16 +1,18 @@
 // Side effects outside the database, with a two-phase record.
 
-import { type Database, isDuration } from './database.js';
+import { type Database, type Value, isDuration } from './database.js';
 import { deadLetter } from './dead.js';
 import {
-  InvalidMessage, RetryLater, TransactionEnded, UsageError, asError, classify, reasonOf,
-  requireFunction, throwIfNoVerdict,
+  InvalidMessage, RetryLater, UsageError, asError, classify, reasonOf, requireFunction,
+  throwIfNoVerdict,
 } from './errors.js';
 import { failuresOf, isOverdue } from './failures.js';
+import { type Claimant, checkQuery, translateFailedCheck } from './finish.js';
 import { bytesOf, contentOf, keyOf } from './messages.js';
 import { settle } from './process.js';
 import { claimFailed, retry, withValue } from './report.js';
-import { interval } from './sql.js';
+import { trackSending } from './send.js';
+import { interval, literal } from './sql.js';
 import { repeating } from './timers.js';
 import type { ActOptions, Fingerprint, Message, Result } from './types.js';
 
@@ -99,9 +101,14 @@ export async function act<Tx, M extends Message, T>(
   }
 
   async function complete(tx: Tx): Promise<void> {
-    if (!await db.value(tx, db.sql.complete, key, db.consumer, attempt) || !onDone) return;
+    const { rows: [completed] } = await db.query<Value<boolean> & Claimant>(
+      tx, db.sql.complete, key, db.consumer, attempt);
+    if (!completed?.value || !onDone) return;
+    trackSending(tx, completed.prefix);
     await onDone(tx, message, value);
-    if (!await db.value(tx, db.sql.isCompleted, key, db.consumer)) throw new TransactionEnded();
+    const isCompleted = `(SELECT state = 'completed'
+      FROM ${completed.prefix}idem_status(${literal(key)}::text, ${literal(db.consumer)}))`;
+    await db.query(tx, checkQuery(tx, completed.role, isCompleted)).catch(translateFailedCheck);
   }
 
   try {

@@ -2,6 +2,7 @@
 // nothing from its library, whose ES module and CommonJS builds have incompatible types.
 
 import type { Pool, PoolClient } from 'pg';
+import { DIRECT, directOf } from './direct.js';
 import { UsageError } from './errors.js';
 import { lend } from './lend.js';
 import { fromPool } from './pg.js';
@@ -36,7 +37,7 @@ export function fromDrizzle<Tx>(db: Transactions<Tx>): Adapter<Tx> {
       Object.create(session ?? null) as Session<Tx>, { client: { query: () => ({ rows: [] }) } });
     const tx = await own.transaction((created) => Promise.resolve(created));
     Object.assign(own, { client });
-    return tx;
+    return Object.assign(tx as Tx & object, { [DIRECT]: directOf(client) });
   }
 
   return {

@@ -5,10 +5,20 @@ import type { Headers, Message } from './types.js';
 
 const BYTES = '$idem_bytes';
 /** Marks a dead letter whose body was a string, which is how its handler expects it. */
-export const IS_TEXT = '$idem_text';
+const IS_TEXT = '$idem_text';
+/** Marks a message without a body, which is stored with an empty one. */
+const NO_BODY = '$idem_no_body';
+/** Names the class of headers that are not a plain object: "Headers" or "Map". */
+const CONTAINER = '$idem_container';
 const NOT_IN_JSONB = /[\0\p{Surrogate}]/u;
 
 const marked = (bytes: Buffer) => ({ [BYTES]: bytes.toString('base64') });
+
+/** Frameworks bring their own implementations of fetch's Headers, so instanceof would not do. */
+function containerOf(value: unknown): 'Headers' | 'Map' | undefined {
+  if (value instanceof Map) return 'Map';
+  return Object.prototype.toString.call(value) === '[object Headers]' ? 'Headers' : undefined;
+}
 
 /** Converts what JSON.stringify() would mangle, and then lets adjust() see each value. */
 function encode(headers: Headers, adjust: (value: unknown) => unknown): string {
@@ -19,7 +29,7 @@ function encode(headers: Headers, adjust: (value: unknown) => unknown): string {
     }
     if (original instanceof ArrayBuffer) return marked(Buffer.from(original));
     if (value instanceof Set) return [...value as Set<unknown>];
-    const isMap = value instanceof Map || value instanceof globalThis.Headers;
+    const isMap = containerOf(value) !== undefined;
     return adjust(isMap ? Object.fromEntries(value as Iterable<[string, unknown]>) : value);
   });
 }
@@ -46,7 +56,12 @@ function encodeLeniently(headers: Headers): string {
 
 export function encodeIncoming({ headers, body }: Message): string {
   const encoded = typeof headers === 'object' && headers ? JSON.parse(encodeLeniently(headers)) as object : {};
-  return JSON.stringify({ ...encoded, [IS_TEXT]: typeof body === 'string' || undefined });
+  return JSON.stringify({
+    ...encoded,
+    [IS_TEXT]: typeof body === 'string' || undefined,
+    [NO_BODY]: body == null || undefined,
+    [CONTAINER]: containerOf(headers),
+  });
 }
 
 export function encodeOutgoing(headers: Headers | undefined): string | null {
@@ -64,4 +79,36 @@ export function decodeHeaders(json: string | null): Headers {
     const bytes = Buffer.from(text, 'base64');
     return bytes.toString('base64') === text ? bytes : value;
   }) as Headers;
+}
+
+/**
+ * Rebuilds a Map or fetch's Headers. The entries are also its properties, because handlers written
+ * for version 1.3 expect a plain object in a retry.
+ */
+function inContainer(container: unknown, plain: Headers): Headers {
+  if (container !== 'Headers' && container !== 'Map') return plain;
+  const headers = container === 'Map' ? new Map<string, unknown>() : new globalThis.Headers();
+  for (const [name, value] of Object.entries<unknown>(plain)) {
+    if (!(name in headers)) Reflect.set(headers, name, value);
+    try {
+      headers.set(name, value as string);
+    } catch {
+      // Other implementations allow names that Headers refuses, such as HTTP/2's ":path".
+    }
+  }
+  return headers;
+}
+
+export interface Content {
+  body: Buffer | string | null;
+  headers: Headers;
+}
+
+/** Undoes encodeIncoming(), and gives the body its original type. */
+export function decodeIncoming(bytes: Buffer, json: string | null): Content {
+  const { [IS_TEXT]: isText, [NO_BODY]: hasNoBody, [CONTAINER]: container, ...plain } =
+    decodeHeaders(json) as Record<string, unknown>;
+  const headers = inContainer(container, plain);
+  if (hasNoBody === true && bytes.length === 0) return { body: null, headers };
+  return { body: isText === true ? bytes.toString() : bytes, headers };
 }

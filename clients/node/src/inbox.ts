@@ -1,12 +1,13 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { act } from './act.js';
 import { Database } from './database.js';
+import { Due } from './due.js';
 import { UsageError, classify, requireFunction } from './errors.js';
-import { encodeOutgoing } from './headers.js';
-import { bytesOf, keyOf, sharesClaim } from './messages.js';
+import { sharesClaim } from './messages.js';
 import { type Run, processRun } from './process.js';
-import { explain, log, reported } from './report.js';
+import { reported } from './report.js';
 import { retryDue } from './retry.js';
+import { send } from './send.js';
 import { sweep } from './sweep.js';
 import type {
   ActOptions, Adapter, Body, Call, Handler, Headers, Letter, Message, Options, Position, Result,
@@ -19,10 +20,11 @@ export class Inbox<Tx> {
   private readonly db: Database<Tx>;
   /** The calls that have ended in an error since the last acknowledgement. */
   private failedCalls = 0;
-  private isRunningDue = false;
+  private readonly due: Due<Tx>;
 
   constructor(adapter: Adapter<Tx>, consumer: string, options: Options = {}) {
     this.db = new Database(adapter, consumer, options);
+    this.due = new Due(this.db);
   }
 
   /** Calls the handler if the message is new, and commits its work with the claim. */
@@ -77,12 +79,7 @@ export class Inbox<Tx> {
   async send(
     tx: Tx, cause: Message | Position, destination: string, body: Body, headers?: Headers,
   ): Promise<string> {
-    const { db } = this;
-    // An older idem_send() would abort the transaction.
-    const keepsNull = body === null && await db.value(tx, db.sql.exists, `${db.sql.prefix}idem_unsent_take`);
-    if (body === null && !keepsNull) db.unavailable('A null body', 'the inbox is older', 'it is sent empty');
-    return String(await db.value(tx, db.sql.send, keyOf(cause), db.consumer,
-      destination, keepsNull ? null : bytesOf(body ?? ''), encodeOutgoing(headers)));
+    return send(this.db, tx, cause, destination, body, headers);
   }
 
   /** Publishes and counts what has been unsent for that long. Throws if some fail. */
@@ -94,26 +91,16 @@ export class Inbox<Tx> {
   async retryDue<B extends Buffer | string>(handler: Handler<Tx, Letter<B>>, limit = 100): Promise<number> {
     requireFunction('the handler', handler);
     if (!(Number.isInteger(limit) && limit > 0)) throw new UsageError('limit must be a positive integer');
-    return retryDue(this.db, handler as Handler<Tx, Letter>, limit);
+    return retryDue(this.db, handler as Handler<Tx, Letter>, { limit });
   }
 
   /**
-   * For setInterval(): calls retryDue(), and sweep() if there is a publish option, unless the last
-   * call is still running. Logs errors, and throws only UsageError.
+   * For setInterval(): calls retryDue(), and sweep() if there is a publish option, unless an
+   * earlier call is still making progress. Logs errors, and throws only UsageError.
    */
   async runDue<B extends Buffer | string>(handler: Handler<Tx, Letter<B>>): Promise<void> {
-    if (this.isRunningDue) return;
-    const failed = (name: string) => (error: unknown) => {
-      if (error instanceof UsageError) throw error;
-      log(this.db, 'error', `${name} failed ${explain(error)}`);
-    };
-    this.isRunningDue = true;
-    try {
-      await this.retryDue(handler).catch(failed('retryDue()'));
-      if (this.db.options.publish) await this.sweep().catch(failed('sweep()'));
-    } finally {
-      this.isRunningDue = false;
-    }
+    requireFunction('the handler', handler);
+    await this.due.run(handler as Handler<Tx, Letter>);
   }
 
   /** Pauses before a retry verdict, because a broker may redeliver at once. */

@@ -1,6 +1,7 @@
 // The adapter for node-postgres.
 
 import type { Pool, PoolClient } from 'pg';
+import { DIRECT, type Direct } from './direct.js';
 import { NOT_AWAITED, UsageError } from './errors.js';
 import type { Adapter } from './types.js';
 
@@ -17,19 +18,24 @@ export function fromPool(pool: Pool): Adapter<PoolClient> {
     async transaction(work) {
       const client = await pool.connect();
       let broken = false;
-      client.on('error', ignore);
+      let commit = 'COMMIT';
+      const direct: Direct = {
+        beforeCommit(statements) { commit = `${statements}; COMMIT`; },
+        close() { client.end().catch(ignore); },
+      };
+      Object.assign(client, { [DIRECT]: direct }).on('error', ignore);
       try {
         await client.query('BEGIN');
         const result = await work(client);
-        if ((await client.query('COMMIT')).command !== 'COMMIT') {
-          throw new UsageError(NOT_AWAITED);
-        }
+        const results = [await client.query(commit)].flat();
+        if (results.at(-1)?.command !== 'COMMIT') throw new UsageError(NOT_AWAITED);
         return result;
       } catch (error) {
         await client.query('ROLLBACK').catch(() => { broken = true; });
         throw error;
       } finally {
-        client.off('error', ignore).release(broken);
+        // Other users of the pool, such as Kysely, send their own COMMIT.
+        Object.assign(client, { [DIRECT]: undefined }).off('error', ignore).release(broken);
       }
     },
     query: (client, text, values) => client.query(text, values),

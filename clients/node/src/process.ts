@@ -4,22 +4,24 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { Database, Rows, Value } from './database.js';
 import { deadLetter } from './dead.js';
 import {
-  NO_COMMIT, TransactionEnded, UsageError, asError, causes, classify, reasonOf, sqlstate,
-  throwIfNoVerdict,
+  NO_COMMIT, UsageError, asError, causes, classify, sqlstate, throwIfNoVerdict,
 } from './errors.js';
 import { isOverdue } from './failures.js';
+import { type Claimant, finishQuery, isFailedCheck, translateFailedCheck } from './finish.js';
 import { contentOf, isPosition, keyOf, nameOf } from './messages.js';
 import { resend } from './publish.js';
 import { claimFailed, explain, log, retry, withValue } from './report.js';
+import { trackSending } from './send.js';
 import type { Fingerprint, Handler, Message, Position, Result } from './types.js';
 
 const IN_FAILED_TRANSACTION = '25P02';
-const UNDEFINED_OBJECT = '42704';
 const CONNECTION_LOST = /^(08|57P)/;
 const PRISMA_TIMEOUT = 'P2028';
 
 /** Messages that share a claim. */
 export type Run<M> = [M, ...M[]];
+
+type Claim = Value<string> & Claimant;
 
 /** How far a transaction got. */
 interface Progress {
@@ -38,15 +40,15 @@ function claim<Tx>(db: Database<Tx>, tx: Tx, messages: Run<Message | Position>, 
   const [first] = messages;
   const sql = db.sqlFor(fingerprint);
   if (isPosition(first)) {
-    return db.query<Value<string>>(tx, sql.claimPositions, first.stream, db.consumer,
+    return db.query<Claim>(tx, sql.claimPositions, first.stream, db.consumer,
       messages.filter(isPosition).map(({ position }) => String(position)),
       first.after?.toString() ?? null, db.maxWait);
   }
   if (messages.length === 1) {
-    return db.query<Value<string>>(
+    return db.query<Claim>(
       tx, sql.claim, keyOf(first), db.consumer, contentOf(first, fingerprint), db.maxWait);
   }
-  return db.query<Value<string>>(tx, sql.claimMany, messages.map(keyOf), db.consumer,
+  return db.query<Claim>(tx, sql.claimMany, messages.map(keyOf), db.consumer,
     messages.map((message) => contentOf(message, fingerprint)), db.maxWait);
 }
 
@@ -59,7 +61,7 @@ function isConnected<Tx>(db: Database<Tx>, tx: Tx): Promise<boolean> {
 /** Tries once to commit the claim with the handlers' work. */
 export async function tryOnce<Tx, M>(
   db: Database<Tx>, messages: Run<M>, handler: Handler<Tx, M>,
-  claimAll: (tx: Tx) => Promise<Rows<Value<string>>>,
+  claimAll: (tx: Tx) => Promise<Rows<Claim>>,
 ): Promise<Progress> {
   const isBatch = messages.length > 1;
   const progress: Progress = { outcomes: [], values: [], handlerFailed: false, finished: false };
@@ -67,10 +69,13 @@ export async function tryOnce<Tx, M>(
     await db.commit(async (tx) => {
       progress.outcomes = [];
       progress.finished = false;
-      progress.outcomes = (await claimAll(tx)).rows.map(({ value }) => value);
+      const claims = (await claimAll(tx)).rows;
+      progress.outcomes = claims.map(({ value }) => value);
       if (isBatch) await db.query(tx, db.sql.forbidCommit);
       for (const [i, message] of messages.entries()) {
-        if (progress.outcomes[i] !== 'claimed') continue;
+        const claimed = claims[i];
+        if (claimed?.value !== 'claimed') continue;
+        trackSending(tx, claimed.prefix);
         try {
           progress.values[i] = await handler(tx, message);
         } catch (error) {
@@ -78,17 +83,15 @@ export async function tryOnce<Tx, M>(
           throw error;
         }
         // Fails after a swallowed error, where COMMIT would roll back silently.
-        const { rows } = await db.query<Value<number>>(tx, db.sql.finish);
-        if (!rows[0]?.value) throw isBatch ? new UsageError(NO_COMMIT) : new TransactionEnded();
+        const finishing = db.query(tx, finishQuery(tx, claimed));
+        await (isBatch ? finishing : finishing.catch(translateFailedCheck));
       }
       if (isBatch) await db.query(tx, db.sql.allowCommit);
       progress.finished = true;
     });
   } catch (error) {
     throwIfNoVerdict(error);
-    if (sqlstate(error) === UNDEFINED_OBJECT && reasonOf(error).includes(NO_COMMIT)) {
-      throw new UsageError(NO_COMMIT, { cause: error });
-    }
+    if (isFailedCheck(error)) throw new UsageError(NO_COMMIT, { cause: error });
     progress.error = asError(error);
   }
   return progress;

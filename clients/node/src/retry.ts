@@ -2,7 +2,7 @@
 
 import type { Database } from './database.js';
 import { NO_COMMIT, TransactionEnded, UsageError, classify, describe, reasonOf } from './errors.js';
-import { IS_TEXT, decodeHeaders } from './headers.js';
+import { decodeIncoming } from './headers.js';
 import { settle, tryOnce } from './process.js';
 import { log, reported, retry, withValue } from './report.js';
 import type { Handler, Letter, Result } from './types.js';
@@ -46,8 +46,7 @@ async function retryOne<Tx>(db: Database<Tx>, stored: Stored, handler: Handler<T
     return false;
   }
 
-  const { [IS_TEXT]: isText, ...headers } = decodeHeaders(stored.headers) as Record<string, unknown>;
-  const letter = { id, body: isText === true ? body.toString() : body, headers };
+  const letter = { id, ...decodeIncoming(body, stored.headers) } as Letter;
   let committed = false;
   await reported(db, 'retry', [letter], async () => {
     const { outcomes, values, error } = await tryOnce(
@@ -62,7 +61,8 @@ async function retryOne<Tx>(db: Database<Tx>, stored: Stored, handler: Handler<T
 }
 
 export async function retryDue<Tx>(
-  db: Database<Tx>, handler: Handler<Tx, Letter>, limit: number,
+  db: Database<Tx>, handler: Handler<Tx, Letter>,
+  { limit = 100, onLetter }: { limit?: number; onLetter?: (id: string) => void },
 ): Promise<number> {
   let processed = 0;
   // One at a time, so that a letter that kills the process or takes long costs the others nothing.
@@ -70,6 +70,7 @@ export async function retryDue<Tx>(
     const [letter] = await db.ifAvailable('idem_retry_next()', 'dead letters are not retried',
       () => db.rows<Stored>(db.sql.retryNext, db.consumer)) ?? [];
     if (!letter) break;
+    onLetter?.(letter.id);
     if (await retryOne(db, letter, handler)) processed++;
   }
   return processed;

@@ -50,7 +50,7 @@ async function publishTaken<Tx>(db: Database<Tx>, rows: Unsent[]): Promise<Round
   return round;
 }
 
-export async function sweep<Tx>(db: Database<Tx>, olderThanMs: number): Promise<number> {
+export async function sweep<Tx>(db: Database<Tx>, olderThanMs = 60_000): Promise<number> {
   if (!db.options.publish) throw new UsageError('the inbox has no publish callback');
   const olderThan = interval(olderThanMs);
   const deadline = performance.now() + db.publishTimeoutMs;

@@ -71,4 +71,12 @@ const nothing = () => {};
 const throwing = (error) => () => { throw error; };
 const verdicts = (results) => results.map(({ verdict }) => verdict);
 
-module.exports = { ADAPTERS, DRIVERS, newPool, nothing, testDrivers, testPool, throwing, verdicts };
+function deferred() {
+  let resolve;
+  const promise = new Promise((settle) => { resolve = settle; });
+  return { promise, resolve };
+}
+
+module.exports = {
+  ADAPTERS, DRIVERS, bouncer, deferred, newPool, nothing, testDrivers, testPool, throwing, verdicts,
+};

@@ -6,7 +6,7 @@ const { once } = require('node:events');
 const { createServer } = require('node:http');
 const { InvalidMessage, RetryLater, UsageError } = require('idem-inbox');
 const { fromPool } = require('idem-inbox/pg');
-const { newPool, nothing, testDrivers, testPool, throwing, verdicts } = require('./drivers');
+const { deferred, newPool, nothing, testDrivers, testPool, throwing, verdicts } = require('./drivers');
 
 const ALL_BYTES = Buffer.from([...Array(256).keys(), ...Buffer.from('\\000')]);
 const REPLAY = 'SELECT idem_replay($consumer)';
@@ -93,6 +93,18 @@ testDrivers('a letter returns with every byte and header', async ({ inbox, execu
   await inbox().process({ id: 'b', body: '', headers: circular }, throwing(new Error()));
   await execute(REPLAY);
   assert.deepEqual(await retried(inbox()), [{ id: 'b', body: '', headers: {} }]);
+});
+
+testPool("a retry finds headers as the first try did, and as properties", async ({ inbox, execute }) => {
+  const entries = [['X-GitHub-Event', 'push'], ['get', 'no method']];
+  for (const [headers, name] of [[new Headers(entries), 'x-github-event'], [new Map(entries), 'X-GitHub-Event']]) {
+    await inbox().process({ id: name, body: 'x', headers }, throwing(new Error()));
+    await execute(REPLAY);
+    const [letter] = await retried(inbox());
+    assert.equal(letter.headers.get('X-GitHub-Event'), 'push');
+    assert.deepEqual(new Map(letter.headers), new Map(headers));
+    assert.deepEqual({ ...JSON.parse(JSON.stringify(letter.headers)) }, { [name]: 'push' });
+  }
 });
 
 testDrivers("1.2's payloads are decoded, and substitutes stay parked", async ({ inbox, execute, logged, dead }) => {
@@ -182,6 +194,35 @@ testPool('runDue() retries and sweeps, one call at a time, and logs errors', asy
   assert.equal(calls, 1);
   assert.match(logged.at(-1), /^error .*sweep\(\) failed \(Error: the broker is down\)/);
   await assert.rejects(consumer.runDue(), UsageError);
+});
+
+testPool('a handler that hangs stops neither the sweeps nor the other retries', async (world) => {
+  const { t, inbox, execute, logged } = world;
+  let now = 0;
+  t.mock.method(performance, 'now', () => now);
+  const [published, tried] = [[], []];
+  const consumer = inbox({ publish: ({ body }) => published.push(String(body)) });
+  await inbox().process({ id: 'a' }, (tx, message) => consumer.send(tx, message, 'out', 'x'));
+  for (const id of ['hangs', 'next']) await execute(`SELECT idem_fail('${id}', $consumer, 'failed', 'x')`);
+  await execute("SELECT idem_age('2 min')");
+  const [started, hanging] = [deferred(), deferred()];
+  function handler(_, { id }) {
+    tried.push(id);
+    started.resolve();
+    return id === 'hangs' && hanging.promise;
+  }
+
+  const first = consumer.runDue(handler);
+  t.after(() => { hanging.resolve(); return first; });
+  await started.promise;
+  now = 5000;
+  await consumer.runDue(handler);
+  assert.deepEqual([published, tried, logged], [['x'], ['hangs'], []]);
+  now = 60_000;
+  await consumer.runDue(handler);
+  await consumer.runDue(handler);
+  assert.deepEqual(tried, ['hangs', 'next']);
+  assert.match(logged.join('\n'), /^error .*'hangs': a retry has been running for over a minute.*$/);
 });
 
 testPool("a role with 1.2's grants works as before, and is told once", async (world) => {
