@@ -5,7 +5,7 @@ from collections.abc import Callable
 from . import _memory
 from ._base import Db, Tx, retry
 from ._errors import (
-    InvalidMessage, RetryLater, TransactionEnded, UsageError, classify, describe,
+    ENDED, InvalidMessage, RetryLater, TransactionEnded, UsageError, classify, describe,
     raise_if_no_verdict,
 )
 from ._log import log
@@ -51,8 +51,8 @@ class SideEffects(Processing[Db, Tx]):
         async def complete(tx: Tx) -> None:
             if (await self._query(tx, self._sql.complete, *key, attempt))[0][0] and on_done:
                 await self._call(on_done, tx, message, *[value] * _wants_value(on_done))
-                if not (await self._query(tx, self._sql.is_completed, *key))[0][0]:
-                    raise TransactionEnded("the handler ended the transaction")
+                if not (await self._query_as_consumer(tx, self._sql.is_completed, *key))[0][0]:
+                    raise TransactionEnded(ENDED)
 
         try:
             interrupted = outcome == "needs_reconciliation" and was_done is not None

@@ -9,13 +9,14 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from typing import Any, Generic, Literal, TypeVar
 
+from . import _memory
 from ._errors import (
-    CONFLICT, NO_COMMIT, UsageError, classify, describe, is_refused_commit, raise_if_no_verdict,
-    sqlstate,
+    CONFLICT, NO_COMMIT, ScopeSwitched, UsageError, classify, describe, is_refused_commit,
+    raise_if_no_verdict, sqlstate,
 )
 from ._log import log
 from ._messages import Call, Message, Outgoing, Position, Result
-from ._sql import Statements, interval
+from ._sql import SWAP_SCOPE, Statements, interval
 
 Db = TypeVar("Db")
 Tx = TypeVar("Tx")
@@ -137,10 +138,13 @@ class Base(ABC, Generic[Db, Tx]):
             try:
                 return await self._transact(work, late)
             except Exception as error:
-                if sqlstate(error) not in CONFLICT or conflicts == CONFLICT_RETRIES:
+                if not self._is_worth_repeating(error) or conflicts == CONFLICT_RETRIES:
                     raise
             conflicts += 1
             await self._sleep(random.uniform(0, 0.001 * 2 ** conflicts))
+
+    def _is_worth_repeating(self, error: Exception) -> bool:
+        return sqlstate(error) in CONFLICT or isinstance(error, ScopeSwitched)
 
     async def _own_transaction(self, work: Callable[[Tx], Awaitable[T]]) -> T:
         """For work without a handler, and so without a result to carry a late error."""
@@ -155,6 +159,27 @@ class Base(ABC, Generic[Db, Tx]):
 
     async def _statement(self, sql: str, *values: object) -> Rows:
         return await self._own_transaction(lambda tx: self._query(tx, sql, *values))
+
+    async def _query_as_consumer(self, tx: Tx, sql: str, *values: object) -> Rows:
+        """For a statement in or after a handler, which may have changed the role or search path.
+
+        Checking for that takes a round trip, so it is skipped once the consumer's first handler
+        has changed neither. If a later one does, its transaction is repeated with the check.
+        """
+        if _memory.switches_scope.get(self._consumer) is False:
+            try:
+                return await self._query(tx, sql, *values)
+            except Exception as error:
+                if sqlstate(error) not in UNAVAILABLE:
+                    raise
+                _memory.switches_scope[self._consumer] = True
+                raise ScopeSwitched from error
+        is_switched = bool(await self._query(tx, SWAP_SCOPE))
+        _memory.switches_scope.setdefault(self._consumer, is_switched)
+        rows = await self._query(tx, sql, *values)
+        if is_switched:
+            await self._query(tx, SWAP_SCOPE)
+        return rows
 
     async def _compared(self, run: Callable[[Statements], Awaitable[T]]) -> T:
         """Runs a statement with a fingerprint: that of the bytes, if the body is not JSON."""

@@ -1,5 +1,4 @@
 """What surrounds each call: the hook, the log and the pause. And the retry of dead letters."""
-import threading
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from functools import cached_property, partial
@@ -8,6 +7,7 @@ from typing import Literal
 from . import _memory
 from ._act import SideEffects
 from ._base import Db, Rows, Tx
+from ._chore import Chore
 from ._dead import SUBSTITUTE
 from ._errors import (
     NO_COMMIT, InvalidMessage, RetryLater, TransactionEnded, UsageError, classify, describe,
@@ -17,6 +17,7 @@ from ._letters import to_message
 from ._log import log, log_result
 from ._messages import Call, Message, Position, Result, label_of
 from ._process import Round
+from ._sql import interval
 
 Operation = Literal["process", "act", "retry"]
 
@@ -28,7 +29,6 @@ SWEEP_AFTER = 60
 
 class Core(SideEffects[Db, Tx]):
     _errors_in_a_row = 0
-    _last_due_run = float("-inf")
 
     async def _deliver(self, operation: Operation, messages: Sequence[Message | Position],
                        work: Awaitable[list[Result]]) -> list[Result]:
@@ -69,10 +69,12 @@ class Core(SideEffects[Db, Tx]):
         return results
 
     async def _retry_due(self, handler: Callable[[Tx, Message], object], limit: int,
-                         seconds: float = float("inf")) -> int:
+                         seconds: float | None = None) -> int:
+        """seconds: when to take no more letters, and how long to wait for a letter's holder."""
         if not callable(handler):
             raise UsageError("the handler must be callable")
-        processed, deadline = 0, time.monotonic() + seconds
+        processed, started = 0, time.monotonic()
+        max_wait = self._max_wait or (None if seconds is None else interval(seconds))
         # One at a time: taking counts an attempt, and a letter may be slow or end the process.
         for _ in range(limit):
             rows = await self._if_available("idem_retry_next", self._sql.retry_next, self._consumer)
@@ -81,13 +83,13 @@ class Core(SideEffects[Db, Tx]):
             [[message_id, body, headers, payload, reason]] = rows
             message, done = to_message(message_id, body, headers, payload), Round()
             [result] = await self._observed(
-                "retry", [message], self._retry_letter(message, reason, handler, done))
+                "retry", [message], self._retry_letter(message, reason, max_wait, handler, done))
             processed += result.verdict != "dead" and done.outcomes == ["claimed"]
-            if time.monotonic() >= deadline:
+            if seconds is not None and time.monotonic() >= started + seconds:
                 break
         return processed
 
-    async def _retry_letter(self, message: Message, reason: str,
+    async def _retry_letter(self, message: Message, reason: str, max_wait: str | None,
                             handler: Callable[[Tx, Message], object], done: Round) -> list[Result]:
         key = (message.id, self._consumer)
         # Under a substitute id, the inbox cannot tell whether the work was done before.
@@ -97,7 +99,7 @@ class Core(SideEffects[Db, Tx]):
                 "the letter lacks its own id or its body; publish the message again"))]
 
         def claim(tx: Tx) -> Awaitable[Rows]:
-            return self._query(tx, self._sql.claim_retry, *key, self._max_wait)
+            return self._query(tx, self._sql.claim_retry, *key, max_wait)
 
         try:
             await self._commit(partial(self._work, claim, [message], handler, done), done.late)
@@ -113,27 +115,30 @@ class Core(SideEffects[Db, Tx]):
         return await self._settle([message], done)
 
     @cached_property
-    def _due_run(self) -> threading.Lock:
-        return threading.Lock()
+    def _chores(self) -> tuple[Chore, Chore]:
+        return Chore(self._consumer, "sweeping"), Chore(self._consumer, "retrying")
 
     async def _run_due(self, handler: Callable[[Tx, Message], object], every: float) -> None:
-        if time.monotonic() < self._last_due_run + every or not self._due_run.acquire(False):
-            return
-        try:
-            processed = await self._logged(
-                "retrying", self._retry_due(handler, RETRY_LIMIT, RETRY_SECONDS))
-            if self._publish:
-                await self._logged("sweeping", self._sweep(SWEEP_AFTER))
-            if processed < RETRY_LIMIT:  # otherwise more may be due
-                self._last_due_run = time.monotonic()
-        finally:
-            self._due_run.release()
+        sweeping, retrying = self._chores
+        if self._publish:
+            await self._do(sweeping, every, partial(self._sweep, SWEEP_AFTER))
+        processed = await self._do(
+            retrying, every, partial(self._retry_due, handler, RETRY_LIMIT, RETRY_SECONDS))
+        if processed == RETRY_LIMIT:  # more may be due
+            retrying.hurry()
 
-    async def _logged(self, activity: str, work: Awaitable[int]) -> int:
-        try:
-            return await work
-        except Exception as error:
-            raise_if_no_verdict(error)
-            log.warning("consumer %a: %s failed, and will be repeated (%s)", self._consumer,
-                        activity, describe(error), exc_info=error)
+    async def _do(self, chore: Chore, every: float, work: Callable[[], Awaitable[int]]) -> int:
+        # Calls that overlap on one connection cannot both use it, which is no mistake.
+        overlaps = any(each.is_running for each in self._chores)
+        if (started := chore.start(every)) is None:
             return 0
+        try:
+            return await work()
+        except Exception as error:
+            if not (overlaps and isinstance(error, UsageError)):
+                raise_if_no_verdict(error)
+            log.warning("consumer %a: %s failed, and will be repeated (%s)", self._consumer,
+                        chore.name, describe(error), exc_info=error)
+            return 0
+        finally:
+            chore.end(started)

@@ -22,6 +22,8 @@ TASK_SIGNALS = {
     ("huey", "RetryTask"), ("huey", "CancelExecution"), ("arq", "Retry"),
     ("rq", "BaseTimeoutException"),
 }
+MOST_CAUSES = 100  # a chain can be circular
+ENDED = "the handler ended the transaction"
 NO_COMMIT = "a handler must not commit or roll back"
 
 
@@ -41,6 +43,10 @@ class TransactionEnded(RuntimeError):
     """The handler committed or rolled back, so part of its work may have taken effect."""
 
 
+class ScopeSwitched(Exception):
+    """The handler's role or search path hid the inbox. Repeating the transaction will work."""
+
+
 class AfterCommit(Exception):
     """The transaction committed, and then one of the application's callbacks raised."""
 
@@ -48,20 +54,27 @@ class AfterCommit(Exception):
         self.error = error
 
 
-def causes(error: object) -> Iterator[BaseException]:
-    for _ in range(10):  # a chain can be circular
-        if not isinstance(error, BaseException):
+def causes(error: BaseException) -> Iterator[BaseException]:
+    """Yields the error and what it wraps, depth first. test/clients/errors.json has examples."""
+    pending: list[object] = [error]
+    for _ in range(MOST_CAUSES):
+        if not pending:
             return
-        yield error
-        error = error.__cause__ or getattr(error, "reason", None)  # as in urllib
+        if isinstance(each := pending.pop(), BaseException):
+            yield each
+            if cause := each.__cause__ or getattr(each, "reason", None):  # as in urllib
+                pending.append(cause)
+            if isinstance(each, BaseExceptionGroup):
+                pending.extend(reversed(each.exceptions))
 
 
-def sqlstate(error: Exception) -> str:
+def _own_state(error: BaseException) -> str:
+    return str(getattr(error, "sqlstate", None) or getattr(error, "pgcode", None) or "")
+
+
+def sqlstate(error: BaseException) -> str:
     """Django and SQLAlchemy wrap the driver's error."""
-    for cause in causes(error):
-        if state := getattr(cause, "sqlstate", None) or getattr(cause, "pgcode", None):
-            return str(state)
-    return ""
+    return next(filter(None, map(_own_state, causes(error))), "")
 
 
 def is_refused_commit(error: Exception) -> bool:
@@ -89,24 +102,40 @@ def _is_network_error(error: BaseException) -> bool:
             or any(status in HTTP_TRY_AGAIN for status in statuses))
 
 
-def classify(error: Exception) -> Kind:
-    if isinstance(error, InvalidMessage | UnicodeError | TransactionEnded):
+def _kind_of_state(state: str) -> Kind:
+    if state.startswith(INVALID):
         return "invalid"
-    if isinstance(error, RetryLater):
-        return "later"
-    if state := sqlstate(error):
-        if state.startswith(INVALID):
-            return "invalid"
-        if state.startswith(DISCONNECTED):
-            return "disconnected"
-        return "transient" if state.startswith(TRANSIENT) else "failure"
-    # By name, because each DB-API module defines its own.
-    names = {kind.__name__ for cause in causes(error) for kind in type(cause).__mro__}
-    if names & {"OperationalError", "InterfaceError"}:
+    if state.startswith(DISCONNECTED):
         return "disconnected"
-    return "transient" if any(map(_is_network_error, causes(error))) else "failure"
+    return "transient" if state.startswith(TRANSIENT) else "failure"
 
 
-def describe(error: Exception) -> str:
+def classify(error: Exception) -> Kind:
+    """The first of its causes that is recognized decides."""
+    if isinstance(error, UnicodeError | TransactionEnded):
+        return "invalid"
+    for cause in causes(error):
+        if isinstance(cause, InvalidMessage):
+            return "invalid"
+        if isinstance(cause, RetryLater):
+            return "later"
+        if state := _own_state(cause):
+            return _kind_of_state(state)
+        # By name, because each DB-API module defines its own.
+        if {kind.__name__ for kind in type(cause).__mro__} & {"OperationalError", "InterfaceError"}:
+            return _kind_of_state(state) if (state := sqlstate(cause)) else "disconnected"
+        if _is_network_error(cause):
+            return "transient"
+    return "failure"
+
+
+def describe(error: BaseException) -> str:
     """In ASCII, because the error may quote the very bytes that PostgreSQL rejected."""
-    return f"{type(error).__name__}: {ascii(str(error))[1:-1]:.2000}"
+    try:
+        text = str(error)
+    except Exception:
+        text = "(unprintable)"
+    text = f"{type(error).__name__}: {ascii(text)[1:-1]:.2000}"
+    if isinstance(error, BaseExceptionGroup):  # its own text says nothing about the cause
+        return f"{text}: {describe(error.exceptions[0])}"
+    return text

@@ -9,6 +9,9 @@ from typing import Any
 BYTES = "$idem_bytes"
 # Marks a dead letter whose body was a str, so that the retry gets a str too.
 TEXT_BODY = "$idem_text"
+# Marks headers that came in a case-insensitive container, as those of web frameworks do.
+IGNORE_CASE = "$idem_ignore_case"
+MARKS = (TEXT_BODY, IGNORE_CASE)
 NOT_IN_JSONB = re.compile("[\0\ud800-\udfff]")
 
 
@@ -45,15 +48,51 @@ def _storable(value: object, depth: int = 0) -> object:
     return _wrap(text.encode(errors="surrogatepass")) if NOT_IN_JSONB.search(text) else text
 
 
+class StoredHeaders(dict[str, Any]):
+    """Finds a header by the names that found it before it was stored, such as b"type" or 7."""
+
+    ignores_case = False
+
+    def _find(self, key: object) -> str | None:
+        name = _name(key)
+        if super().__contains__(name):
+            return name
+        if self.ignores_case:
+            # Django also reads an underscore as a hyphen.
+            wanted = (name.lower(), name.lower().replace("_", "-"))
+            return next((each for each in self if each.lower() in wanted), None)
+        return None
+
+    def __missing__(self, key: object) -> Any:
+        if (name := self._find(key)) is None:
+            raise KeyError(key)
+        return self[name]
+
+    def __contains__(self, key: object) -> bool:
+        return self._find(key) is not None
+
+    def get(self, key: object, default: Any = None, /) -> Any:
+        return default if (name := self._find(key)) is None else self[name]
+
+
+def _ignores_case(headers: Any, fields: dict[Any, Any]) -> bool:
+    for name in fields:
+        if isinstance(name, str) and name.swapcase() not in fields:
+            return hasattr(headers, "keys") and name.swapcase() in headers
+    return False
+
+
 def encode_incoming(headers: Any, has_text_body: bool) -> str | None:
     """Accepts anything, because a strange header must not keep a dead letter from being stored."""
     try:
         fields = dict(headers or {})
+        ignores_case = _ignores_case(headers, fields)
     except (TypeError, ValueError):
-        fields = {"headers": headers}
-    fields.pop(TEXT_BODY, None)
-    if has_text_body:
-        fields[TEXT_BODY] = True
+        fields, ignores_case = {"headers": headers}, False
+    for mark, applies in zip(MARKS, (has_text_body, ignores_case), strict=True):
+        fields.pop(mark, None)
+        if applies:
+            fields[mark] = True
     return json.dumps(_storable(fields)) if fields else None
 
 
@@ -63,4 +102,4 @@ def encode_outgoing(headers: Mapping[str, object] | None) -> str | None:
 
 
 def decode(text: str | None) -> Any:
-    return json.loads(text or "{}", object_hook=_unwrap)
+    return json.loads(text, object_hook=_unwrap) if text else {}

@@ -18,6 +18,8 @@ def to_message(message_id: str, body: bytes | memoryview | None, headers: str | 
     fields = _headers.decode(headers)
     if not isinstance(fields, dict):
         fields = json.loads(headers or "{}")
+    fields = _headers.StoredHeaders(fields)
+    fields.ignores_case = bool(fields.pop(_headers.IGNORE_CASE, False))
     if body is None:
         if payload is None:
             return Message(message_id)

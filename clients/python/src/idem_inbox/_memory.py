@@ -29,6 +29,7 @@ class Trouble:
 
 
 troubles: dict[Key, Trouble] = {}
+switches_scope: dict[str, bool] = {}  # by consumer: whether handlers set a role or search path
 _unpublished: dict[Key, None] = {}
 _lock = threading.Lock()
 

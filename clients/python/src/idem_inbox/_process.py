@@ -5,7 +5,7 @@ from functools import partial
 from . import _memory
 from ._base import Db, M, Rows, Tx, retry
 from ._dead import DeadLetters
-from ._errors import NO_COMMIT, TransactionEnded, UsageError, classify, raise_if_no_verdict
+from ._errors import ENDED, NO_COMMIT, TransactionEnded, UsageError, classify, raise_if_no_verdict
 from ._messages import Message, Position, Result, key_of, shares_claim
 from ._publish import Outbox
 from ._sql import Statements
@@ -84,13 +84,15 @@ class Processing(DeadLetters[Db, Tx], Outbox[Db, Tx]):
             value = None
             if outcome == "claimed":
                 value = await self._call(handler, tx, message)
-                # Fails after a swallowed error, where COMMIT would roll back silently.
-                if not (await self._query(tx, self._sql.finish))[0][0]:
-                    raise (UsageError(NO_COMMIT) if is_batch
-                           else TransactionEnded("the handler ended the transaction"))
+                await self._finish(tx, is_batch)
             done.values.append(value)
         if is_batch:
             await self._query(tx, self._sql.allow_commit)
+
+    async def _finish(self, tx: Tx, is_batch: bool) -> None:
+        """Also fails after a swallowed error, where COMMIT would roll back silently."""
+        if not (await self._query_as_consumer(tx, self._sql.finish))[0][0]:
+            raise UsageError(NO_COMMIT) if is_batch else TransactionEnded(ENDED)
 
     def _claim(self, sql: Statements, messages: Sequence[Message | Position],
                tx: Tx) -> Awaitable[Rows]:

@@ -43,11 +43,11 @@ def _require_confirmation(result: Any) -> None:
 class Outbox(Base[Db, Tx]):
     async def _send(self, tx: Tx, cause: Message | Position, destination: str, body: Body,
                     headers: Mapping[str, object] | None) -> str:
-        if body is None and not (
-                await self._query(tx, self._sql.can_send_null, self._sql.prefix))[0][0]:
+        if body is None and not (await self._query_as_consumer(
+                tx, self._sql.can_send_null, self._sql.prefix))[0][0]:
             self._do_without("idem_send", "the inbox is older")
             body = b""
-        [[new_id]] = await self._query(
+        [[new_id]] = await self._query_as_consumer(
             tx, self._sql.send, destination, bytes_of(body), _headers.encode_outgoing(headers),
             key_of(cause), self._consumer)
         return str(new_id)

@@ -10,6 +10,17 @@ FINGERPRINTS = {
     "none": "{1}",
 }
 
+# A handler may enter its tenant's role or search path, where the inbox's functions are out of
+# reach. So a claim saves the transaction's scope. SWAP_SCOPE exchanges the current scope with the
+# saved one, and returns a row unless they are equal; a second swap restores the handler's.
+SCOPE = "ARRAY[current_setting('role'), current_setting('search_path')]"
+SAVED_SCOPE = "nullif(current_setting('idem_client.scope', true), '')::text[]"
+SAVE_SCOPE = f"set_config('idem_client.scope', {SCOPE}::text, true)"
+SAVING_SCOPE = f" WHERE {SAVE_SCOPE} IS NOT NULL"
+SWAP_SCOPE = (f"SELECT {SAVE_SCOPE}, set_config('role', saved[1], true),"
+              " set_config('search_path', saved[2], true)"
+              f" FROM (SELECT {SAVED_SCOPE} OFFSET 0) s (saved) WHERE saved <> {SCOPE}")
+
 
 class Statements:
     def __init__(self, schema: str | None, fingerprint: str) -> None:
@@ -24,11 +35,12 @@ class Statements:
         failure = "%s::text, to_jsonb(encode(%s::bytea, 'escape'))"
         outgoing = "o.id::text, o.destination, o.body, o.headers::text, o.message_id"
 
-        self.claim = f"SELECT {s}idem_claim({key}, {digest}, %s::interval)::text"
+        self.claim = f"SELECT {s}idem_claim({key}, {digest}, %s::interval)::text{SAVING_SCOPE}"
         self.claim_many = (f"SELECT outcome::text FROM {s}idem_claim_many"
-                           f"(%s::text[], %s::text, {digests}, %s::interval)")
+                           f"(%s::text[], %s::text, {digests}, %s::interval){SAVING_SCOPE}")
         self.claim_positions = (f"SELECT outcome::text FROM {s}idem_claim_positions"
-                                "(%s::text, %s::int8[], %s::text, %s::int8, %s::interval)")
+                                "(%s::text, %s::int8[], %s::text, %s::int8, %s::interval)"
+                                + SAVING_SCOPE)
         self.position = f"SELECT {s}idem_position({key})"
         self.finish = f"SELECT {s}idem_finish()"
         # A handler's COMMIT would keep the claims of messages that have not run. It fails instead,
@@ -42,7 +54,7 @@ class Statements:
         self.fail_again = f"SELECT {s}idem_fail({key}, %s::text, NULL::bytea, retry => %s::bool)"
         self.retry_next = ("SELECT message_id, body, headers::text, payload::text, reason"
                            f" FROM {s}idem_retry_next(%s::text, 1)")
-        self.claim_retry = f"SELECT {s}idem_claim_retry({key}, %s::interval)::text"
+        self.claim_retry = f"SELECT {s}idem_claim_retry({key}, %s::interval)::text{SAVING_SCOPE}"
 
         self.dead = f"SELECT {s}idem_dead({key}, {failure})"
         # On a known id, idem_dead() could replace the payload of an earlier mismatch.
@@ -56,7 +68,7 @@ class Statements:
                       f"({key}, {digest}, %s::interval, %s::interval)")
         self.takeover = f"SELECT {s}idem_takeover({key}, %s::interval)"
         self.extend = f"SELECT {s}idem_extend({key}, %s::interval, %s::int) IS NULL"
-        self.complete = f"SELECT {s}idem_complete({key}, attempt => %s::int)"
+        self.complete = f"SELECT {s}idem_complete({key}, attempt => %s::int){SAVING_SCOPE}"
         self.is_completed = f"SELECT state = 'completed' FROM {s}idem_status({key})"
         self.abandon = f"SELECT {s}idem_abandon({key}, %s::int)"
 

@@ -8,6 +8,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.migrations.operations.base import Operation
 
 from ._base import Rows
+from ._connection import EndingQueries
 from ._errors import AfterCommit, UsageError
 from ._install import install_sql
 from ._sql import prefix
@@ -41,7 +42,8 @@ class Inbox(SyncBase[str, BaseDatabaseWrapper]):
                     raise UsageError("inside atomic(), the inbox could not commit") from error
                 if outermost:  # runs before the handler's callbacks
                     connection.on_commit(lambda: committed.append(True))
-                yield connection
+                with EndingQueries(connection.connection):
+                    yield connection
         except Exception as error:
             if committed:
                 raise AfterCommit(error) from None

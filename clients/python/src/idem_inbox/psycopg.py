@@ -15,6 +15,7 @@ from psycopg.rows import tuple_row
 
 from ._async import AsyncBase
 from ._base import Rows
+from ._connection import EndingQueries, end_transaction
 from ._errors import UsageError
 from ._install import install_sql
 from ._sync import SyncBase
@@ -63,11 +64,16 @@ class Inbox(SyncBase[Connection[Any] | Pool, Connection[Any]]):
         if isinstance(database, Connection):
             with _turns.get(database) or _turns.setdefault(database, threading.RLock()):
                 _require_idle(database)
-                with database.transaction():
-                    yield database
+                try:
+                    with database.transaction(), EndingQueries(database):
+                        yield database
+                except BaseException:
+                    end_transaction(database)
+                    raise
         else:
             with database.connection() as connection, connection.transaction():
-                yield connection
+                with EndingQueries(connection):
+                    yield connection
 
     async def _query(self, tx: Connection[Any], sql: str, *values: object) -> Rows:
         cursor = self._cursors.get(sql)
@@ -94,11 +100,17 @@ class AsyncInbox(AsyncBase[AsyncConnection[Any] | AsyncPool, AsyncConnection[Any
         database = self._database
         if isinstance(database, AsyncConnection):
             _require_idle(database)
-            async with database.transaction():
-                yield database
+            try:
+                async with database.transaction():
+                    with EndingQueries(database):
+                        yield database
+            except BaseException:
+                end_transaction(database)
+                raise
         else:
             async with database.connection() as connection, connection.transaction():
-                yield connection
+                with EndingQueries(connection):
+                    yield connection
 
     async def _query(self, tx: AsyncConnection[Any], sql: str, *values: object) -> Rows:
         cursor = self._cursors.get(sql)

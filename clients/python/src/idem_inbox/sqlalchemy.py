@@ -9,6 +9,7 @@ from sqlalchemy.orm import Session
 
 from ._async import AsyncBase
 from ._base import Rows
+from ._connection import EndingQueries
 from ._errors import AfterCommit, UsageError
 from ._sync import SyncBase
 
@@ -77,7 +78,8 @@ class Inbox(SyncBase[Callable[[], Session], Session]):
             try:
                 with transaction, _without_commits(session):
                     _refuse_autocommit(session)
-                    yield session
+                    with EndingQueries(session.connection().connection.driver_connection):
+                        yield session
             except Exception as error:
                 _raise_if_committed(transaction, error)
                 raise

@@ -1,0 +1,73 @@
+"""What must be done on the connection of psycopg 2 or 3 itself, below any ORM."""
+import asyncio
+import inspect
+import selectors
+import threading
+import time
+from contextlib import suppress
+from typing import Any
+
+# libpq's transaction states, and its result states during COPY.
+IDLE, ACTIVE, IN_TRANSACTION, FAILED = range(4)
+COPYING = (3, 4, 8)
+CANCEL_SECONDS = 2
+
+
+def cancel_query(connection: Any) -> None:
+    """Best effort. The request needs a connection of its own, and so may hang too."""
+    def cancel() -> None:
+        with suppress(Exception):
+            if not hasattr(connection, "cancel_safe"):  # before psycopg 3.2
+                connection.cancel()
+            elif inspect.iscoroutine(request := connection.cancel_safe(timeout=CANCEL_SECONDS)):
+                asyncio.run(request)
+
+    thread = threading.Thread(target=cancel, name="idem_inbox cancel", daemon=True)
+    thread.start()
+    thread.join(CANCEL_SECONDS)
+
+
+def end_query(connection: Any) -> None:
+    """Ends a query that an exception has interrupted, such as a task's time limit.
+
+    psycopg 3 leaves it running, and could then neither roll back nor use the connection again.
+    """
+    pgconn = getattr(connection, "pgconn", None)
+    if pgconn is None or pgconn.transaction_status != ACTIVE or pgconn.pipeline_status:
+        return
+    cancel_query(connection)
+    deadline = time.monotonic() + CANCEL_SECONDS
+    with suppress(Exception), selectors.DefaultSelector() as selector:
+        selector.register(pgconn.socket, selectors.EVENT_READ)
+        while time.monotonic() < deadline:
+            if pgconn.is_busy():
+                selector.select(deadline - time.monotonic())
+                pgconn.consume_input()
+            elif (result := pgconn.get_result()) is None or result.status in COPYING:
+                break
+    if pgconn.transaction_status == ACTIVE:
+        pgconn.finish()
+
+
+def end_transaction(connection: Any) -> None:
+    """Rolls back what psycopg 3 leaves open if its own BEGIN or COMMIT is interrupted."""
+    end_query(connection)
+    if connection.pgconn.transaction_status in (IN_TRANSACTION, FAILED):
+        with suppress(Exception):
+            connection.pgconn.exec_(b"ROLLBACK")
+
+
+class EndingQueries:
+    """Encloses a transaction's work, and calls end_query() if that raises."""
+
+    __slots__ = ("_connection",)
+
+    def __init__(self, connection: Any) -> None:
+        self._connection = connection
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        if kind:
+            end_query(self._connection)

@@ -1,0 +1,42 @@
+"""Runs errors.json."""
+import json
+import urllib.error
+from pathlib import Path
+
+import psycopg
+import pytest
+
+from idem_inbox import InvalidMessage, RetryLater
+from idem_inbox._errors import CONFLICT, classify, describe, sqlstate
+
+VECTORS = json.loads(Path(__file__).parents[1].joinpath("errors.json").read_bytes())["vectors"]
+BUILDERS = {
+    "plain": KeyError, "refused": ConnectionRefusedError, "timeout": TimeoutError,
+    "invalid": InvalidMessage, "later": lambda after=None: RetryLater(after),
+    "http": lambda status: urllib.error.HTTPError("", status, "", None, None),
+    "sql": lambda state: psycopg.errors.lookup(state)(),
+    "group": lambda errors: ExceptionGroup("tasks", [build(**each) for each in errors]),
+}
+
+
+def build(type, cause=None, **fields):
+    error = BUILDERS[type](**fields)
+    error.__cause__ = cause and build(**cause)
+    return error
+
+
+@pytest.mark.parametrize("vector", VECTORS, ids=lambda vector: vector["name"])
+def test_vector(vector):
+    error = build(**vector["error"])
+    assert classify(error).replace("disconnected", "transient") == vector["judgment"]
+    assert (sqlstate(error) in CONFLICT) == vector.get("conflict", False)
+
+
+def test_a_circular_chain():
+    error = KeyError()
+    error.__cause__ = ExceptionGroup("tasks", [error])
+    assert classify(error) == "failure"
+
+
+def test_a_group_is_described_by_its_member():
+    assert describe(ExceptionGroup("tasks", [OSError("disk")])).endswith("OSError: disk")
