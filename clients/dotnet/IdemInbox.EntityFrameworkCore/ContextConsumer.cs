@@ -42,8 +42,13 @@ public static class ContextConsumer
             await new SingleTry(context).ExecuteAsync(async () =>
             {
                 await using var transaction = await ContextTransaction.BeginAsync(context, cancellation);
+                var handled = 0;
                 transaction.Hold(await work(transaction.Connection, async pending =>
                 {
+                    // A query returns a tracked entity as it was loaded, even if an earlier
+                    // message of the batch has since changed its row with ExecuteUpdate().
+                    if (handled++ > 0)
+                        context.ChangeTracker.Clear();
                     await handler(context, new(pending, transaction.Connection, scope.ServiceProvider), cancellation);
                     await transaction.SaveAsync(cancellation);
                 }));

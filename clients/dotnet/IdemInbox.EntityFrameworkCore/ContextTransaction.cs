@@ -33,7 +33,8 @@ internal sealed class ContextTransaction : IAsyncDisposable
 
     public async Task<Outcome> ClaimAsync(IClaim claim, CancellationToken cancellation)
     {
-        var outcome = await ClaimTransaction.ClaimAsync(Connection, claim, cancellation);
+        var outcome = await ClaimTransaction.ClaimAsync(
+            Connection, claim, willFinish: true, cancellation);
         held = outcome == Outcome.Claimed ? claim : null;
         return outcome;
     }
@@ -66,7 +67,7 @@ internal sealed class ContextTransaction : IAsyncDisposable
         await EndWorkAsync();
         EnsureOpen();
         if (held != null)
-            await ClaimTransaction.FinishAsync(Connection, held.Schema, commit: false, cancellation);
+            await FinishCursor.RunAsync(Connection, commit: false, cancellation);
         context.SavingChanges -= OnSavingChanges;
     }
 
@@ -76,7 +77,7 @@ internal sealed class ContextTransaction : IAsyncDisposable
         {
             // COMMIT shares the round trip, unless an interceptor expects to see it.
             var direct = context.GetService<IInterceptors>().Aggregate<IDbTransactionInterceptor>() == null;
-            await ClaimTransaction.FinishAsync(Connection, held.Schema, commit: direct, cancellation);
+            await FinishCursor.RunAsync(Connection, commit: direct, cancellation);
             if (direct)
                 return;
         }

@@ -49,7 +49,7 @@ public sealed class ClaimOutbox
     /// <see cref="InvalidMessageException"/> parks its message instead.
     /// </summary>
     public Task PublishAsync(UnsentMessagePublisher publish, CancellationToken cancellation = default) =>
-        PublishOrParkAsync(publish, cancellation);
+        new ClaimPublisher(use => use(this), claim, publish).RunAsync(cancellation);
 
     /// <summary>
     /// Returns the committed messages in order, for a framework that publishes them itself. Those that are parked or
@@ -87,41 +87,15 @@ public sealed class ClaimOutbox
         }
     }
 
-    // Returns the error of a message that it parked.
-    internal async Task<Exception?> PublishOrParkAsync(UnsentMessagePublisher publish, CancellationToken cancellation)
+    private async Task<Guid> StoreAsync(
+        string destination, NpgsqlParameter body, string? headers, CancellationToken cancellation)
     {
-        while (await GetUnsentAsync(cancellation) is [.., var last] messages)
-        {
-            var parked = await PublishEachAsync(messages, publish, cancellation);
-            if (parked != null || last.IncomingId == $"{claim.MessageId}")
-                return parked;
-        }
-        return null;
+        NpgsqlParameter[] parameters =
+        [
+            Sql.Text(destination), body, Sql.Jsonb(headers), Sql.Value(claim.MessageId),
+            Sql.Text(claim.Consumer),
+        ];
+        return (Guid)await connection.CallAsClaimantAsync(
+            $"{Sql.Prefix(claim.Schema)}idem_send($1, $2, $3, $4, $5)", parameters, cancellation);
     }
-
-    private async Task<Exception?> PublishEachAsync(
-        IReadOnlyList<UnsentMessage> messages, UnsentMessagePublisher publish, CancellationToken cancellation)
-    {
-        var published = 0;
-        try
-        {
-            for (; published < messages.Count; published++)
-                await publish(messages[published], cancellation);
-            return null;
-        }
-        catch (Exception error) when (!cancellation.IsCancellationRequested)
-        {
-            if (await MarkFailedAsync(messages[published].Id, error))
-                return error;
-            throw;
-        }
-        finally
-        {
-            await MarkSentAsync(messages.Take(published).Select(message => message.Id));
-        }
-    }
-
-    private async Task<Guid> StoreAsync(string destination, NpgsqlParameter body, string? headers, CancellationToken cancellation) =>
-        (Guid)(await connection.ScalarAsync($"SELECT {Sql.Prefix(claim.Schema)}idem_send($1, $2, $3, $4, $5)",
-            [Sql.Text(destination), body, Sql.Jsonb(headers), Sql.Value(claim.MessageId), Sql.Text(claim.Consumer)], cancellation))!;
 }

@@ -8,11 +8,59 @@ internal static class ClaimTransaction
 {
     private const string EndedKey = "IdemInbox.TransactionEnded";
 
+    // willFinish: the caller ends the work with FinishCursor.
     public static async Task<Outcome> ClaimAsync(
-        NpgsqlConnection connection, IClaim claim, CancellationToken cancellation)
+        NpgsqlConnection connection, IClaim claim, bool willFinish, CancellationToken cancellation)
     {
         var (call, parameters) = claim.ToCall(strict: false);
-        return Sql.ToOutcome(await connection.RunClaimAsync($"SELECT {call}::text", parameters, claim.MaxWait, cancellation));
+        await using var batch = Batch(connection, claim, $"{call}::text", parameters, willFinish);
+        var outcome = (Outcome?)null;
+        try
+        {
+            await ReadAsync(batch, row => outcome = Sql.ToOutcome(row[0]), cancellation);
+        }
+        catch (PostgresException error) when (
+            outcome is not (null or Outcome.Claimed) && error.SqlState is ['4', '2', ..])
+        {
+            // idem_finish() cannot be called here, which matters only to a new message.
+        }
+        return outcome!.Value;
+    }
+
+    // Runs a batch claim, which returns one row per element.
+    public static async Task<Outcome[]> ClaimManyAsync(
+        NpgsqlConnection connection, IClaim first, string call, NpgsqlParameter[] parameters,
+        bool willFinish, CancellationToken cancellation)
+    {
+        await using var batch = Batch(
+            connection, first, $"ARRAY(SELECT outcome::text FROM {call})", parameters, willFinish);
+        var labels = await ReadAsync(batch, row => row.GetFieldValue<string[]>(0), cancellation);
+        return Array.ConvertAll(labels, Sql.ToOutcome);
+    }
+
+    // The statements of a claim's round trip. Its row begins with the given columns.
+    public static NpgsqlBatch Batch(
+        NpgsqlConnection connection, IClaim claim, string columns, NpgsqlParameter[] parameters,
+        bool willFinish)
+    {
+        var batch = connection.CreateBatch().Add($"SELECT {columns}, {Claimant.Save}", parameters);
+        batch.Timeout = connection.TimeoutAfter(claim.MaxWait);
+        return willFinish ? batch.Add(FinishCursor.Declare(claim.Schema)) : batch;
+    }
+
+    public static Task<T> ReadAsync<T>(
+        NpgsqlBatch claim, Func<NpgsqlDataReader, T> read, CancellationToken cancellation)
+    {
+        async Task<T> RunAsync()
+        {
+            await using var results = await claim.ExecuteReaderAsync(cancellation);
+            await results.ReadAsync(cancellation);
+            var value = read(results);
+            await results.DrainAsync(cancellation);
+            return value;
+        }
+
+        return ClaimErrors.MarkAsync(RunAsync());
     }
 
     public static async Task<Outcome> ProcessAsync(
@@ -22,11 +70,11 @@ internal static class ClaimTransaction
         using var trace = InboxTrace.Start(claim);
         await using var connection = await OpenAsync(database, cancellation);
         await using var transaction = await connection.BeginTransactionAsync(cancellation);
-        var outcome = await ClaimAsync(connection, claim, cancellation);
+        var outcome = await ClaimAsync(connection, claim, willFinish: true, cancellation);
         if (outcome == Outcome.Claimed)
         {
             await work(connection);
-            await FinishAsync(connection, claim.Schema, commit: true, cancellation);
+            await FinishCursor.RunAsync(connection, commit: true, cancellation);
         }
         else
             await transaction.CommitAsync(cancellation);    // keeps the record of a mismatch
@@ -44,26 +92,11 @@ internal static class ClaimTransaction
         await using var batch = connection.CreateBatch();
         batch.Timeout = connection.TimeoutAfter(claim.MaxWait);
         var (call, parameters) = claim.ToCall(strict: true);
-        var strict = new NpgsqlBatchCommand($"SELECT {call}");
-        strict.Parameters.AddRange(parameters);
-        batch.BatchCommands.Add(strict);
+        batch.Add($"SELECT {call}", parameters);
         foreach (var command in work)
             batch.BatchCommands.Add(command);
-        var refusal = await DrainAsync(ClaimErrors.MarkAsync(batch.ExecuteReaderAsync(cancellation)), "ID", cancellation);
+        var refusal = await RefusalOfAsync(batch, cancellation);
         return trace.Record(refusal == null ? Outcome.Claimed : Sql.ToOutcome(refusal));
-    }
-
-    // idem_finish() fails in an aborted transaction, and returns 0 in one that holds no claim. The division
-    // makes that an error too, so that the server skips a COMMIT sent in the same round trip.
-    public static async Task FinishAsync(
-        NpgsqlConnection connection, string? schema, bool commit, CancellationToken cancellation)
-    {
-        await using var batch = connection.CreateBatch();
-        batch.BatchCommands.Add(new($"SELECT 1 / {Sql.Prefix(schema)}idem_finish()"));
-        if (commit)
-            batch.BatchCommands.Add(new("COMMIT"));
-        if (await DrainAsync(batch.ExecuteReaderAsync(cancellation), PostgresErrorCodes.DivisionByZero, cancellation) != null)
-            throw Ended();
     }
 
     // Npgsql tracks the server's transaction status, so this detects a ROLLBACK without a round trip.
@@ -99,23 +132,23 @@ internal static class ClaimTransaction
         return database.OpenConnectionAsync(cancellation);
     }
 
-    // Returns the first command's SQLSTATE if it has the expected prefix, or null on success. The same error
-    // from a later command, such as a strict claim in the work, is thrown.
-    private static async Task<string?> DrainAsync(Task<NpgsqlDataReader> batch, string expected, CancellationToken cancellation)
+    // Returns the SQLSTATE with which a strict claim refused the message, or null on success. The
+    // same error from a later command, such as a strict claim in the work, is thrown.
+    private static async Task<string?> RefusalOfAsync(
+        NpgsqlBatch batch, CancellationToken cancellation)
     {
         NpgsqlDataReader results;
         try
         {
-            results = await batch;      // completes at the first row
+            // Completes at the first row.
+            results = await ClaimErrors.MarkAsync(batch.ExecuteReaderAsync(cancellation));
         }
-        catch (PostgresException error) when (error.SqlState.StartsWith(expected, StringComparison.Ordinal))
+        catch (PostgresException error) when (error.SqlState is ['I', 'D', ..])
         {
             return error.SqlState;
         }
         await using (results)
-            while (await results.NextResultAsync(cancellation))
-            {
-            }
+            await results.DrainAsync(cancellation);
         return null;
     }
 }

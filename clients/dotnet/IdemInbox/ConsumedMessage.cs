@@ -11,7 +11,10 @@ public sealed class ConsumedMessage
     /// <summary>A message that is recognized by its id.</summary>
     /// <param name="id">A string, Guid, int, long or UTF-8 bytes. Without a valid one, the message is dead-lettered.</param>
     /// <param name="body">Up to 16 MB are kept for retries.</param>
-    /// <param name="headers">See <see cref="InboxHeaders.FromJson"/> for the types that a retry gets.</param>
+    /// <param name="headers">
+    /// A retry gets text, bytes, numbers, booleans, dates, Guids, lists and dictionaries back as they
+    /// were, and anything else as text.
+    /// </param>
     /// <exception cref="ArgumentException">The id has another type.</exception>
     public ConsumedMessage(object? id, byte[]? body, IEnumerable<KeyValuePair<string, object?>>? headers = null)
     {
@@ -70,6 +73,9 @@ public sealed class InboxWork
 
     /// <summary>The message that has been claimed.</summary>
     public ConsumedMessage Message => pending.Message;
+
+    /// <summary>1 for a delivery. Each try of a stored message gets the next number.</summary>
+    public int TryNumber => pending.TryNumber;
 
     /// <summary>Has the claim's transaction open.</summary>
     public NpgsqlConnection Connection { get; }

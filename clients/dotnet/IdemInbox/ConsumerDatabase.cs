@@ -33,7 +33,7 @@ internal sealed class ConsumerDataSource(NpgsqlDataSource database, InboxHandler
             ClaimTransaction.EnsureOpen(transaction);
         });
         await (held != null
-            ? ClaimTransaction.FinishAsync(connection, held.Schema, commit: true, cancellation)
+            ? FinishCursor.RunAsync(connection, commit: true, cancellation)
             : transaction.CommitAsync(cancellation));   // keeps the record of a mismatch
     }
 }

@@ -26,19 +26,30 @@ internal sealed partial class ConsumerLog(ILogger log, string consumer)
             LogUnavailable(log, consumer, feature.Functions, feature.Consequence);
     }
 
+    public void Slow(string id, TimeSpan time, int room)
+    {
+        var shown = MessageErrors.Printable(id, 200);
+        LogSlow(log, consumer, shown, time, room > 0 ? "go ahead" : "wait for it");
+    }
+
     // For a hosted service, whose unhandled exception would stop the host.
+    public async Task WatchAsync(string job, Func<Task> run, CancellationToken stopping)
+    {
+        try
+        {
+            await run();
+        }
+        catch (Exception error) when (!stopping.IsCancellationRequested)
+        {
+            LogFailure(log, job, consumer, error);
+        }
+    }
+
     public async Task RepeatAsync(string job, Func<Task> run, TimeSpan interval, CancellationToken stopping)
     {
         while (true)
         {
-            try
-            {
-                await run();
-            }
-            catch (Exception error) when (!stopping.IsCancellationRequested)
-            {
-                LogFailure(log, job, consumer, error);
-            }
+            await WatchAsync(job, run, stopping);
             await Task.Delay(interval, stopping);
         }
     }
@@ -58,6 +69,11 @@ internal sealed partial class ConsumerLog(ILogger log, string consumer)
     [LoggerMessage(LogLevel.Warning, "Consumer '{Consumer}' cannot call all of {Functions}, so {Consequence}. " +
         "Check the schema, update the inbox to 1.3, and repeat idem_grant() for this role.")]
     private static partial void LogUnavailable(ILogger log, string consumer, string functions, string consequence);
+
+    [LoggerMessage(LogLevel.Warning, "Consumer '{Consumer}', message '{MessageId}': " +
+        "the retry is still running after {Time}, and the other retries {Consequence}")]
+    private static partial void LogSlow(
+        ILogger log, string consumer, string messageId, TimeSpan time, string consequence);
 
     [LoggerMessage(LogLevel.Warning, "{Job} of {Consumer} failed and will be retried")]
     private static partial void LogFailure(ILogger log, string job, string consumer, Exception error);

@@ -28,7 +28,7 @@ public sealed class IdemInboxOptions
     /// <summary>How long a sweeper leaves an unsent message to its handler. The default is 1 minute.</summary>
     public TimeSpan SweepAfter { get; set; } = TimeSpan.FromMinutes(1);
 
-    /// <summary>How long a sweeper waits for the broker to confirm a message. The default is 30 seconds.</summary>
+    /// <summary>How long to wait for the broker to confirm a message. The default is 30 seconds.</summary>
     public TimeSpan PublishTimeout { get; set; } = OutboxSweep.DefaultTimeout;
 }
 

@@ -71,9 +71,10 @@ public static partial class Inbox
         var contents = claims.Select(claim => claim.Content).ToArray();
         await using var connection = await ClaimTransaction.OpenAsync(database, cancellation);
         await using var transaction = await connection.BeginTransactionAsync(cancellation);
-        var outcomes = await connection.OutcomesAsync(
+        var outcomes = await ClaimTransaction.ClaimManyAsync(connection, first,
             $"{prefix}idem_claim_many($1, $2, ARRAY(SELECT {prefix}idem_fingerprint(c) FROM unnest($3) c), $4)",
-            [Sql.Value(ids), Sql.Text(first.Consumer), Sql.Value(contents), Sql.Interval(first.MaxWait)], first.MaxWait, cancellation);
+            [Sql.Value(ids), Sql.Text(first.Consumer), Sql.Value(contents), Sql.Interval(first.MaxWait)],
+            willFinish: false, cancellation);
 
         var guarded = outcomes.Count(outcome => outcome == Outcome.Claimed) > 1;
         if (guarded)
@@ -96,7 +97,7 @@ public static partial class Inbox
                 errors.Add(ids[i], error);
                 await transaction.RollbackAsync(Savepoint, cancellation);
                 await transaction.ReleaseAsync(Savepoint, cancellation);
-                await connection.ScalarAsync($"SELECT {prefix}idem_release($1, $2)",
+                await connection.CallAsClaimantAsync($"{prefix}idem_release($1, $2)",
                     [Sql.Text(ids[i]), Sql.Text(first.Consumer)], cancellation);
             }
         }

@@ -8,7 +8,7 @@ public static partial class Inbox
     /// <summary>Claims a position in the connection's open transaction. Call FinishAsync before committing.</summary>
     public static Task<Outcome> ClaimPositionAsync(
         this NpgsqlConnection connection, PositionClaim claim, CancellationToken cancellation = default) =>
-        ClaimTransaction.ClaimAsync(connection, claim, cancellation);
+        ClaimTransaction.ClaimAsync(connection, claim, willFinish: false, cancellation);
 
     /// <summary>Runs the work if the position is above the stored one, and commits both together.</summary>
     public static Task<Outcome> ProcessPositionAsync(
@@ -43,9 +43,11 @@ public static partial class Inbox
         using var trace = InboxTrace.Start(first, claims.Count);
         await using var connection = await ClaimTransaction.OpenAsync(database, cancellation);
         await using var transaction = await connection.BeginTransactionAsync(cancellation);
-        var outcomes = await connection.OutcomesAsync($"{Sql.Prefix(first.Schema)}idem_claim_positions($1, $2, $3, $4, $5)",
+        var outcomes = await ClaimTransaction.ClaimManyAsync(connection, first,
+            $"{Sql.Prefix(first.Schema)}idem_claim_positions($1, $2, $3, $4, $5)",
             [Sql.Text(first.Stream), Sql.Value(claims.Select(claim => claim.Position).ToArray()),
-                Sql.Text(first.Consumer), Sql.Bigint(first.After), Sql.Interval(first.MaxWait)], first.MaxWait, cancellation);
+                Sql.Text(first.Consumer), Sql.Bigint(first.After), Sql.Interval(first.MaxWait)],
+            willFinish: true, cancellation);
         var guarded = outcomes.Count(outcome => outcome == Outcome.Claimed) > 1;
         if (guarded)
             await CommitGuard.SetAsync(connection, cancellation);
@@ -65,7 +67,7 @@ public static partial class Inbox
         if (guarded)
             await CommitGuard.RemoveAsync(connection, cancellation);
         await (outcomes.Contains(Outcome.Claimed)
-            ? ClaimTransaction.FinishAsync(connection, first.Schema, commit: true, cancellation)
+            ? FinishCursor.RunAsync(connection, commit: true, cancellation)
             : transaction.CommitAsync(cancellation));
         return Array.ConvertAll(outcomes, trace.Record);
     }

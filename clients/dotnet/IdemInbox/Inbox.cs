@@ -11,7 +11,7 @@ public static partial class Inbox
     /// <summary>Claims a message in the connection's open transaction. Call FinishAsync before committing.</summary>
     public static Task<Outcome> ClaimAsync(
         this NpgsqlConnection connection, Claim claim, CancellationToken cancellation = default) =>
-        ClaimTransaction.ClaimAsync(connection, claim, cancellation);
+        ClaimTransaction.ClaimAsync(connection, claim, willFinish: false, cancellation);
 
     /// <summary>
     /// Completes the transaction's claims. Throws if the work swallowed a PostgreSQL error, after which
@@ -22,7 +22,7 @@ public static partial class Inbox
 
     /// <summary>Completes the transaction's claims, for an inbox that is not on the search path.</summary>
     public static Task FinishAsync(this NpgsqlConnection connection, string? schema, CancellationToken cancellation) =>
-        connection.ScalarAsync($"SELECT {Sql.Prefix(schema)}idem_finish()", [], cancellation);
+        connection.CallAsClaimantAsync($"{Sql.Prefix(schema)}idem_finish()", [], cancellation);
 
     /// <summary>Runs the work if the message is new, and commits it with the claim.</summary>
     /// <exception cref="InvalidOperationException">In a TransactionScope, or the work ended the transaction.</exception>

@@ -4,15 +4,20 @@ namespace IdemInbox;
 
 public sealed partial class InboxConsumer
 {
+    internal const string RetryJob = "Retrying the dead letters";
+
+    private const int MaxSlowRetries = 5;
+
     /// <summary>
     /// Retries due dead letters, and sweeps if there is a publisher, until it is cancelled. Errors are logged.
     /// AddIdemInboxConsumer() runs this in a hosted service. Any number of processes may do so.
+    /// A retry that takes longer than Interval is logged and left running; up to five run at once.
     /// </summary>
     public Task RunAsync(CancellationToken cancellation)
     {
         RefuseAmbientTransaction();
         return Task.WhenAll(
-            log.RepeatAsync("Retrying the dead letters", () => RetryDueAsync(int.MaxValue, cancellation), options.Interval, cancellation),
+            RetryUntilCancelledAsync(cancellation),
             options.Publisher == null ? Task.CompletedTask
                 : log.RepeatAsync(OutboxSweep.Job, () => SweepAsync(options.SweepAfter, cancellation), options.Interval, cancellation));
     }
@@ -26,8 +31,8 @@ public sealed partial class InboxConsumer
         ArgumentOutOfRangeException.ThrowIfNegative(limit);
         RefuseAmbientTransaction();
         var processed = 0;
-        for (var taken = 0; taken < limit && await letters.TakeAsync(cancellation) is var (message, reason); taken++)
-            processed += await RetryAsync(message, reason, cancellation) ? 1 : 0;
+        for (var taken = 0; taken < limit && await letters.TakeNextAsync(cancellation) is { } letter; taken++)
+            processed += await RetryAsync(letter, cancellation) ? 1 : 0;
         return processed;
     }
 
@@ -41,24 +46,61 @@ public sealed partial class InboxConsumer
             new OutboxSweep(connection, Name, options.Schema, publish, options.PublishTimeout, cancellation).RunAsync(olderThan, log), cancellation);
     }
 
-    private async Task<bool> RetryAsync(ConsumedMessage message, string reason, CancellationToken cancellation)
+    // A slow handler is not cancelled, since it has no time limit. Its claim keeps the letter from
+    // being taken again. Each one holds a connection, hence the limit on their number.
+    private async Task RetryUntilCancelledAsync(CancellationToken cancellation)
     {
-        // Under a substitute id, the claim could not tell that the work has been done.
-        if (message.Body == null || message.Id.StartsWith(DeadLetterStore.SubstitutePrefix, StringComparison.Ordinal))
+        var slow = new List<Task>();
+        async Task DrainAsync()
         {
-            log.Report(message.Id, new(Verdict.Dead, Error: new InvalidMessageException(
-                "The dead letter lacks its body or its own id, so it has to be published again.")));
-            await letters.FailAgainAsync(message.Id, reason, retry: false, cancellation);
+            while (await letters.TakeNextAsync(cancellation) is { } letter)
+            {
+                var retry = Task.Run(() => RetryAsync(letter, cancellation), cancellation);
+                if (await retry.EndsWithinAsync(options.Interval, CancellationToken.None))
+                {
+                    await retry;
+                    continue;
+                }
+                slow.RemoveAll(task => task.IsCompleted);
+                slow.Add(log.WatchAsync(RetryJob, () => retry, cancellation));
+                log.Slow(letter.Message.Id, options.Interval, MaxSlowRetries - slow.Count);
+                if (slow.Count == MaxSlowRetries)
+                    await Task.WhenAny(slow).WaitAsync(cancellation);
+            }
+        }
+
+        try
+        {
+            await log.RepeatAsync(RetryJob, DrainAsync, options.Interval, cancellation);
+        }
+        finally
+        {
+            await Task.WhenAll(slow).ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
+        }
+    }
+
+    private async Task<bool> RetryAsync(Letter letter, CancellationToken cancellation)
+    {
+        var message = letter.Message;
+        if (!letter.CanBeTried)
+        {
+            log.Report(message.Id, new(Verdict.Dead, Error: Letter.Incomplete()));
+            await letters.FailAgainAsync(
+                message.Id, letter.Reason, retry: false, after: null, cancellation);
             return false;
         }
 
-        var pending = new PendingMessage(message, Name, options, isLetter: true);
+        var pending = new PendingMessage(message, Name, options, isLetter: true)
+        {
+            TryNumber = letter.TryNumber,
+        };
         if (await TryCommitAsync([pending], cancellation) is { } error)
         {
             if (pending.Outcome == null)
                 ExceptionDispatchInfo.Throw(error);     // every letter's claim would fail
             log.Report(message.Id, new(Verdict.Dead, Error: error));
-            await letters.FailAgainAsync(message.Id, error.Describe(), error.Kind() != ErrorKind.Invalid, cancellation);
+            await letters.FailAgainAsync(message.Id, error.Describe(),
+                retry: error.Kind() != ErrorKind.Invalid, after: null, cancellation);
             return false;
         }
         await SettleAsync([pending], cancellation);

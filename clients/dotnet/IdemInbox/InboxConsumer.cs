@@ -39,7 +39,7 @@ public sealed partial class InboxConsumer
         ArgumentNullException.ThrowIfNull(name);
         ArgumentNullException.ThrowIfNull(logger);
         (this.database, Name, this.options, log) = (database, name, options.Validated(name), new(logger, name));
-        letters = new(database, name, options.Schema, log);
+        letters = new(database, name, options.Schema, CanRetryAsync);
     }
 
     /// <summary>The subscriber's name.</summary>
@@ -67,7 +67,9 @@ public sealed partial class InboxConsumer
         foreach (var pending in all)
         {
             if (pending.Result.Verdict != Verdict.Retry)
+            {
                 Failing.Remove((Name, pending.Message.Id));
+            }
             log.Report(pending.Message.Id, pending.Result);
         }
         if (Array.Exists(all, pending => pending.CommittedByHandler))
@@ -82,6 +84,15 @@ public sealed partial class InboxConsumer
     {
         if (Transaction.Current != null)
             throw new InvalidOperationException("An InboxConsumer commits its own transactions and cannot run inside a TransactionScope.");
+    }
+
+    private async ValueTask<bool> CanRetryAsync(
+        NpgsqlConnection connection, CancellationToken cancellation)
+    {
+        if (await InboxFeature.Retrying.IsAvailableAsync(connection, options.Schema, cancellation))
+            return true;
+        log.Unavailable(InboxFeature.Retrying);
+        return false;
     }
 
     private async Task DecideAsync(PendingMessage[] run, CancellationToken cancellation)
@@ -124,9 +135,10 @@ public sealed partial class InboxConsumer
         kind is ErrorKind.Transient or ErrorKind.LostConnection
         || (kind == ErrorKind.Other && pending.Message.Stream != null && options.Attempts == null);
 
-    private bool HasTimeLeft(PendingMessage pending) => Failing.Add((Name, pending.Message.Id)) < options.RetryFor;
+    private bool HasTimeLeft(PendingMessage pending) =>
+        Failing.Add((Name, pending.Message.Id)).Age < options.RetryFor;
 
-    // Returns the error, if any. Serialization failures and deadlocks are repeated.
+    // Returns the error, if any. A transaction that met a conflict is repeated.
     private async Task<Exception?> TryCommitAsync(PendingMessage[] run, CancellationToken cancellation)
     {
         for (var conflicts = 1; ; conflicts++)
@@ -144,7 +156,7 @@ public sealed partial class InboxConsumer
                 catch (Exception error) when (!cancellation.IsCancellationRequested)
                 {
                     trace.Fail(error);
-                    if (error.Find<PostgresException>()?.SqlState is not ("40001" or "40P01") || conflicts > ConflictRetries)
+                    if (!error.IsConflict() || conflicts > ConflictRetries)
                     {
                         foreach (var pending in run.Where(pending => pending.Outcome == Outcome.Claimed))
                             pending.Error = error;
@@ -197,8 +209,8 @@ public sealed partial class InboxConsumer
         try
         {
             if (options.Publisher is { } publish)
-                error = await database.UseAsync(
-                    connection => new ClaimOutbox(connection, pending).PublishOrParkAsync(publish, cancellation), cancellation) ?? error;
+                error = await database.PublishAsync(
+                    pending, publish.Within(options.PublishTimeout), cancellation) ?? error;
             return new(Verdict.Ack, pending.Outcome, error, pending.Value);
         }
         catch (Exception failure) when (!cancellation.IsCancellationRequested)

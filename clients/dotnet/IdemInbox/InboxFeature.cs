@@ -3,7 +3,7 @@ using Npgsql;
 
 namespace IdemInbox;
 
-// Functions that came with 1.3. They are looked up rather than tried, because an error would abort a caller's transaction.
+// Functions that came after 1.2. They are looked up rather than tried, because an error would abort a caller's transaction.
 internal sealed class InboxFeature(string consequence, params string[] functions)
 {
     public static readonly InboxFeature Retrying =
@@ -11,6 +11,9 @@ internal sealed class InboxFeature(string consequence, params string[] functions
 
     public static readonly InboxFeature Sending =
         new("failed publishes are not recorded, and sweeps hold a transaction", "idem_unsent_ready", "idem_unsent_take", "idem_unsent_fail");
+
+    public static readonly InboxFeature Receiving =
+        new("no copy is kept of a message that is retried", "idem_receive", "idem_postpone");
 
     private readonly ConcurrentDictionary<(string Database, string? Schema), (bool Available, long Until)> known = [];
 

@@ -10,8 +10,9 @@ namespace IdemInbox;
 /// <summary>Converts a broker's headers to and from the JSON object that the inbox stores. Bytes stay bytes.</summary>
 public static class InboxHeaders
 {
+    internal const int MaxDepth = 32;
+
     private const string BytesKey = "$idem_bytes";
-    private const int MaxDepth = 32;
 
     /// <summary>For <see cref="ClaimOutbox.SendAsync"/>.</summary>
     /// <param name="headers">Strings, bytes, numbers, booleans, nulls, and lists and dictionaries of them.</param>

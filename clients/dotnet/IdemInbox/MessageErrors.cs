@@ -7,15 +7,22 @@ using Npgsql;
 namespace IdemInbox;
 
 /// <summary>
-/// From the handler of an <see cref="InboxConsumer"/>, or from a publisher: repeating cannot help, so the message is
-/// parked until an operator replays it.
+/// From a handler or a publisher: repeating cannot help, so the message is parked until an operator
+/// replays it.
 /// </summary>
 public sealed class InvalidMessageException(string? message = null, Exception? innerException = null)
     : Exception(message, innerException);
 
-/// <summary>From the handler of an <see cref="InboxConsumer"/>: redeliver the message, and count no failure.</summary>
+/// <summary>
+/// From a handler: try the message again later. An <see cref="InboxConsumer"/> has it redelivered,
+/// and counts no failure.
+/// </summary>
 public sealed class RetryLaterException(string? message = null, Exception? innerException = null)
-    : Exception(message, innerException);
+    : Exception(message, innerException)
+{
+    /// <summary>When a runner tries again. Null leaves it to the consumer's schedule.</summary>
+    public TimeSpan? After { get; init; }
+}
 
 internal enum ErrorKind
 {
@@ -26,7 +33,8 @@ internal enum ErrorKind
     Other,
 }
 
-// Decides whether an error is the message's fault. EF Core and HttpClient wrap the error that tells.
+// Decides whether an error is the message's fault. EF Core, HttpClient and tasks wrap the error
+// that tells, so the first one that is recognized decides. test/clients/errors.json has examples.
 internal static class MessageErrors
 {
     // The server, the schema or another transaction is at fault.
@@ -34,9 +42,34 @@ internal static class MessageErrors
         ["0A", "25006", "25P03", "26", "3F", "40", "42", "53", "55", "57014", "58", "XX"];
 
     public static T? Find<T>(this Exception? error) where T : Exception =>
-        error as T ?? error?.InnerException.Find<T>();
+        WithCauses(error).OfType<T>().FirstOrDefault();
 
-    public static ErrorKind Kind(this Exception error) => error switch
+    public static ErrorKind Kind(this Exception error) => OwnKind(Decisive(error));
+
+    // Whether the transaction lost to a concurrent one, and may succeed if it is repeated at once.
+    public static bool IsConflict(this Exception error) => IsOwnConflict(Decisive(error));
+
+    // The delay that a RetryLaterException asks for.
+    public static TimeSpan? Delay(this Exception error) =>
+        (Decisive(error) as RetryLaterException)?.After;
+
+    public static Exception Decisive(this Exception error) =>
+        WithCauses(error).FirstOrDefault(each => OwnKind(each) != ErrorKind.Other) ?? error;
+
+    // Depth first.
+    private static IEnumerable<Exception> WithCauses(Exception? error) => error switch
+    {
+        null => [],
+        AggregateException group => group.InnerExceptions.SelectMany(WithCauses).Prepend(error),
+        _ => WithCauses(error.InnerException).Prepend(error),
+    };
+
+    // This package does not reference EF Core.
+    private static bool IsOwnConflict(Exception error) =>
+        error is PostgresException { SqlState: "40001" or "40P01" }
+        || error.GetType().FullName == "Microsoft.EntityFrameworkCore.DbUpdateConcurrencyException";
+
+    private static ErrorKind OwnKind(Exception error) => error switch
     {
         InvalidMessageException or EncoderFallbackException => ErrorKind.Invalid,
         RetryLaterException => ErrorKind.Later,
@@ -51,7 +84,7 @@ internal static class MessageErrors
         HttpRequestException { HttpRequestError: HttpRequestError.ConnectionError or HttpRequestError.NameResolutionError }
             or HttpIOException or SocketException or TimeoutException or DbException { IsTransient: true } => ErrorKind.Transient,
         OperationCanceledException => ErrorKind.Transient,      // a timeout: the caller's own cancellation is not classified
-        _ => error.InnerException?.Kind() ?? ErrorKind.Other,
+        _ => IsOwnConflict(error) ? ErrorKind.Transient : ErrorKind.Other,
     };
 
     public static string Describe(this Exception error)

@@ -140,22 +140,18 @@ internal sealed class OutboxSweep(
 
     private async Task<Exception?> TryPublishAsync(UnsentMessage message)
     {
-        using var limit = CancellationTokenSource.CreateLinkedTokenSource(cancellation);
-        limit.CancelAfter(timeout);
         try
         {
-            await publish(message, limit.Token).WaitAsync(limit.Token);     // the publisher may ignore its token
+            await publish.Within(timeout)(message, cancellation);
             total++;
             return null;
         }
         catch (Exception error) when (!cancellation.IsCancellationRequested)
         {
-            var reported = error is OperationCanceledException && limit.IsCancellationRequested
-                ? new TimeoutException($"The broker did not confirm the message within {timeout}.") : error;
             failedIds.Add(message.IncomingId);
             if (errors.Count <= Size)
-                errors.Add(reported);
-            return reported;
+                errors.Add(error);
+            return error;
         }
     }
 }

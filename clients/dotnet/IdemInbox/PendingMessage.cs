@@ -3,7 +3,7 @@ using Npgsql;
 
 namespace IdemInbox;
 
-// A message on its way through an InboxConsumer, and its claim.
+// A message on its way through an InboxConsumer or an InboxRunner, and its claim.
 internal sealed class PendingMessage(ConsumedMessage message, string consumer, InboxConsumerOptions options, bool isLetter = false) : IClaim
 {
     private bool asJson = options.Fingerprint == BodyComparison.Json;
@@ -18,6 +18,8 @@ internal sealed class PendingMessage(ConsumedMessage message, string consumer, I
 
     public TimeSpan? MaxWait => options.MaxWait;
 
+    public int TryNumber { get; init; } = 1;
+
     public bool HasValidId => message.Id != "" && Sql.IsText(message.Id);
 
     // Of the latest transaction. Null if its claim failed.
@@ -31,6 +33,14 @@ internal sealed class PendingMessage(ConsumedMessage message, string consumer, I
     public InboxResult Result { get; set; }
 
     public bool CommittedByHandler { get; set; }
+
+    // An InboxConsumer stores no missing body, so that such a message is claimed when it comes again.
+    public bool StoresMissingBody { get; init; }
+
+    public byte[]? BodyToStore => message.Body ?? (StoresMissingBody ? [] : null);
+
+    public string? HeadersToStore =>
+        StoredHeaders.Encode(message.Headers, withoutBody: message.Body != BodyToStore);
 
     // What the fingerprint is taken of.
     public byte[]? Content => options.Fingerprint == BodyComparison.None ? null
@@ -64,14 +74,18 @@ internal sealed class PendingMessage(ConsumedMessage message, string consumer, I
         if (first.Message.Stream == null && !Array.TrueForAll(run, each => each.HasValidId))
             throw new InvalidMessageException("The message id is missing or is not text.");
         if (run.Length == 1)
-            return [await ClaimTransaction.ClaimAsync(connection, first, cancellation)];
+            return [await ClaimTransaction.ClaimAsync(
+                connection, first, willFinish: true, cancellation)];
         if (first.Message.Stream is { } stream)
-            return await connection.OutcomesAsync($"{prefix}idem_claim_positions($1, $2, $3, $4, $5)",
+            return await ClaimTransaction.ClaimManyAsync(connection, first,
+                $"{prefix}idem_claim_positions($1, $2, $3, $4, $5)",
                 [Sql.Text(stream), Sql.Value(Array.ConvertAll(run, each => each.Message.Position)), Sql.Text(first.Consumer),
-                    Sql.Bigint(first.Message.After), Sql.Interval(first.MaxWait)], first.MaxWait, cancellation);
-        return await connection.OutcomesAsync(
+                    Sql.Bigint(first.Message.After), Sql.Interval(first.MaxWait)],
+                willFinish: true, cancellation);
+        return await ClaimTransaction.ClaimManyAsync(connection, first,
             $"{prefix}idem_claim_many($1, $2, ARRAY(SELECT {first.Fingerprint("c")} FROM unnest($3) c), $4)",
             [Sql.Value(Array.ConvertAll(run, each => each.Message.Id)), Sql.Text(first.Consumer),
-                Sql.Value(Array.ConvertAll(run, each => each.Content)), Sql.Interval(first.MaxWait)], first.MaxWait, cancellation);
+                Sql.Value(Array.ConvertAll(run, each => each.Content)), Sql.Interval(first.MaxWait)],
+            willFinish: true, cancellation);
     }
 }

@@ -2,31 +2,33 @@ using System.Diagnostics;
 
 namespace IdemInbox;
 
-// A set of limited size that drops its oldest key, and knows each key's age. Thread-safe.
+// A set of limited size that drops its oldest key, and knows each key's age and how often it was
+// added. Thread-safe.
 internal sealed class RecentKeys<T>(int capacity) where T : notnull
 {
-    private readonly OrderedDictionary<T, long> since = [];
+    private readonly OrderedDictionary<T, (long Since, int Times)> keys = [];
 
-    // Returns how long the key has been there.
-    public TimeSpan Add(T key)
+    public (TimeSpan Age, int Times) Add(T key)
     {
-        lock (since)
+        lock (keys)
         {
-            if (since.TryAdd(key, Stopwatch.GetTimestamp()) && since.Count > capacity)
-                since.RemoveAt(0);
-            return Stopwatch.GetElapsedTime(since[key]);
+            var (since, times) = keys.GetValueOrDefault(key, (Stopwatch.GetTimestamp(), 0));
+            keys[key] = (since, times + 1);
+            if (keys.Count > capacity)
+                keys.RemoveAt(0);
+            return (Stopwatch.GetElapsedTime(since), times + 1);
         }
     }
 
     public void Remove(T key)
     {
-        lock (since)
-            since.Remove(key);
+        lock (keys)
+            keys.Remove(key);
     }
 
     public T[] ToArray()
     {
-        lock (since)
-            return [.. since.Keys];
+        lock (keys)
+            return [.. keys.Keys];
     }
 }

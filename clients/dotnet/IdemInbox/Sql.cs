@@ -59,19 +59,22 @@ internal static class Sql
         return result;
     }
 
-    public static async Task<object?> RunClaimAsync(
-        this NpgsqlConnection connection, string sql, NpgsqlParameter[] parameters, TimeSpan? wait, CancellationToken cancellation)
+    public static NpgsqlBatch Add(
+        this NpgsqlBatch batch, string sql, params NpgsqlParameter[] parameters)
     {
-        await using var command = connection.Command(sql, parameters, wait);
-        return await ClaimErrors.MarkAsync(command.ExecuteScalarAsync(cancellation));
+        var command = new NpgsqlBatchCommand(sql);
+        command.Parameters.AddRange(parameters);
+        batch.BatchCommands.Add(command);
+        return batch;
     }
 
-    // Runs a batch claim, which returns one row per element.
-    public static async Task<Outcome[]> OutcomesAsync(
-        this NpgsqlConnection connection, string call, NpgsqlParameter[] parameters, TimeSpan? wait, CancellationToken cancellation)
+    // Throws the error of any remaining statement.
+    public static async Task DrainAsync(
+        this NpgsqlDataReader results, CancellationToken cancellation)
     {
-        var labels = await connection.RunClaimAsync($"SELECT ARRAY(SELECT outcome::text FROM {call})", parameters, wait, cancellation);
-        return Array.ConvertAll((string[])labels!, ToOutcome);
+        while (await results.NextResultAsync(cancellation))
+        {
+        }
     }
 
     // From a label of idem_outcome, or the SQLSTATE of a strict claim. Retrying is safe for any future outcome.

@@ -1,0 +1,35 @@
+using Npgsql;
+
+namespace IdemInbox;
+
+// A handler may enter its tenant's role or search path with SET LOCAL, where the inbox's functions
+// are forbidden or cannot be found. A claim therefore saves both in a transaction-local parameter.
+// A later call exchanges them with the handler's, runs, and exchanges them again, all in one round
+// trip. Without a saved pair, nothing is exchanged.
+internal static class Claimant
+{
+    // An expression for the claim's select list.
+    public const string Save = "set_config('idem_client.claimant', " +
+        "ARRAY[current_setting('role'), current_setting('search_path')]::text, true)";
+
+    private const string Exchange = $"""
+        SELECT {Save}, set_config('role', saved[1], true), set_config('search_path', saved[2], true)
+        FROM CAST(nullif(current_setting('idem_client.claimant', true), '') AS text[]) saved
+        WHERE saved IS NOT NULL
+        """;
+
+    // Returns the value of a call that belongs to the transaction's claim.
+    public static async Task<object> CallAsClaimantAsync(
+        this NpgsqlConnection connection, string call, NpgsqlParameter[] parameters,
+        CancellationToken cancellation)
+    {
+        await using var batch = connection.CreateBatch();
+        batch.Add(Exchange).Add($"SELECT {call}", parameters).Add(Exchange);
+        await using var results = await batch.ExecuteReaderAsync(cancellation);
+        await results.NextResultAsync(cancellation);
+        await results.ReadAsync(cancellation);
+        var value = results.GetValue(0);
+        await results.DrainAsync(cancellation);
+        return value;
+    }
+}

@@ -1,0 +1,40 @@
+using Npgsql;
+
+namespace IdemInbox;
+
+// Calls idem_finish() through a cursor that is declared with the claim and run before the commit.
+// The server resolves the name and checks the privilege at DECLARE, so a handler's SET LOCAL ROLE
+// or search_path does no harm, at a fraction of what Claimant's exchange would cost each message.
+//
+// Running it fails if the handler swallowed an error, ended the transaction (the cursor is gone) or
+// released the claim (idem_finish() returns 0). The server then skips a COMMIT sent along with it.
+internal static class FinishCursor
+{
+    // Also the name of a parameter that does not exist, so that both errors mention it.
+    private const string Name = "idem_finish_claim";
+
+    public static string Declare(string? schema) =>
+        $"DECLARE {Name} NO SCROLL CURSOR FOR " +
+        $"SELECT current_setting('{Name}') WHERE {Sql.Prefix(schema)}idem_finish() = 0";
+
+    public static async Task RunAsync(
+        NpgsqlConnection connection, bool commit, CancellationToken cancellation)
+    {
+        await using var batch = connection.CreateBatch();
+        batch.Add($"MOVE {Name}");
+        if (commit)
+            batch.Add("COMMIT");
+        try
+        {
+            await batch.ExecuteNonQueryAsync(cancellation);
+        }
+        catch (PostgresException error) when (HasNoClaim(error))
+        {
+            throw ClaimTransaction.Ended();
+        }
+    }
+
+    private static bool HasNoClaim(PostgresException error) =>
+        error.SqlState is PostgresErrorCodes.InvalidCursorName or PostgresErrorCodes.UndefinedObject
+        && error.MessageText.Contains(Name, StringComparison.Ordinal);
+}
