@@ -14,6 +14,7 @@ internal sealed class HandlerChanges : IDisposable
     private readonly UnsavedChanges policy;
     private readonly AbandonedChanges failed;
     private readonly HashSet<object> collections = new(ReferenceEqualityComparer.Instance);
+    private DirectWrites? directWrites;
     private bool tried, saving, written;
 
     public HandlerChanges(DbContext context, UnsavedChanges policy)
@@ -30,8 +31,18 @@ internal sealed class HandlerChanges : IDisposable
     // The entity types with changes that are not saved.
     public SortedSet<string> Dropped { get; } = new(StringComparer.Ordinal);
 
+    // The entity types with assignments that Auto saves.
+    public SortedSet<string> Assigned { get; } = new(StringComparer.Ordinal);
+
+    // Call it in the request's transaction, before the handler.
+    public async Task BeginAsync(CancellationToken cancellation)
+    {
+        if (policy == UnsavedChanges.Auto)
+            directWrites = await DirectWrites.WatchAsync(context, cancellation);
+    }
+
     // Call it once the handler has returned. It takes out of the context what must not be saved.
-    public bool MustSave()
+    public async Task<bool> MustSaveAsync(CancellationToken cancellation)
     {
         Dispose();
         if (policy == UnsavedChanges.Discard)
@@ -39,12 +50,20 @@ internal sealed class HandlerChanges : IDisposable
             context.ChangeTracker.Entries().Where(entry => entry.State != EntityState.Unchanged).ToList().ForEach(Drop);
             return false;
         }
-        if (!tried)
+        if (policy != UnsavedChanges.Auto)
             return true;
+        if (!tried)
+        {
+            // Saving a copy that was loaded before such a write would undo it, or those of other requests.
+            var stale = await directWrites!.FindAsync(Entries().FindAll(IsLoaded), cancellation);
+            UndoAssignments(stale.Contains);
+            Assigned.UnionWith(Entries().Where(IsAssigned).Select(entry => entry.EntityType.DisplayName()));
+            return true;
+        }
         if (saving)
             failed.AbandonSince(null);      // an interceptor threw, which raises no event
         failed.Discard().Where(_ => !written).ToList().ForEach(Drop);
-        UndoAssignments();
+        UndoAssignments(_ => true);
         return context.ChangeTracker.HasChanges();
     }
 
@@ -85,12 +104,12 @@ internal sealed class HandlerChanges : IDisposable
                 collections.Add(collection);
     }
 
-    private void UndoAssignments()
+    private void UndoAssignments(Predicate<IUpdateEntry> applies)
     {
         // Keys and navigations come first, because change detection would act on them: "line.Order = null" deletes the line.
         var detects = context.ChangeTracker.AutoDetectChangesEnabled;
         context.ChangeTracker.AutoDetectChangesEnabled = false;
-        var entries = Entries().FindAll(entry => entry.EntityState is EntityState.Unchanged or EntityState.Modified && !IsUpdated(entry));
+        var entries = Entries().FindAll(entry => IsLoaded(entry) && applies(entry) && !IsUpdated(entry));
         try
         {
             entries.FindAll(HasSnapshot).ForEach(RestoreRelationships);
@@ -142,6 +161,13 @@ internal sealed class HandlerChanges : IDisposable
             accessor.AddStandalone(collection, item);
         return collection;
     }
+
+    private static bool IsLoaded(IUpdateEntry entry) =>
+        entry.EntityState is EntityState.Unchanged or EntityState.Modified;
+
+    // An owned entity that was replaced shares its key with the new one.
+    private static bool IsAssigned(IUpdateEntry entry) => entry.EntityState == EntityState.Modified
+        ? !IsUpdated(entry) : entry.EntityType.IsOwned() && entry.SharedIdentityEntry != null;
 
     // Update() also marks the properties that have not changed, which change detection never does.
     private static bool IsUpdated(IUpdateEntry entry) =>

@@ -14,6 +14,8 @@ internal sealed record HeldKey(NpgsqlConnection Connection, ClaimOutbox Outbox);
 // Claims the key, runs the handler, commits, and only then responds.
 internal sealed partial class IdempotentEndpoint(Lazy<HandlerContext?> handlerContext, IdempotencyKeyOptions options)
 {
+    private bool warnedOfAssignment;
+
     public async Task InvokeAsync(HttpContext http, RequestDelegate handler)
     {
         if (http.Request.Method is "GET" or "HEAD" or "OPTIONS")
@@ -101,12 +103,15 @@ internal sealed partial class IdempotentEndpoint(Lazy<HandlerContext?> handlerCo
         {
             return await new SingleTry(context).ExecuteAsync(() => InboxOfDbContext.ProcessOnceAsync(context, claim, async transaction =>
             {
+                await changes.BeginAsync(http.RequestAborted);
                 var response = await work(transaction.Connection);
                 await transaction.EndWorkAsync();
-                if (changes.MustSave())
+                if (await changes.MustSaveAsync(http.RequestAborted))
                     await transaction.SaveAsync(http.RequestAborted);
                 if (changes.Dropped.Count > 0)
                     LogUnsaved(Log(http), claim.Consumer, changes.Dropped);
+                if (changes.Assigned.Count > 0 && !Interlocked.Exchange(ref warnedOfAssignment, true))
+                    LogAssigned(Log(http), claim.Consumer, changes.Assigned);
                 await StoreAsync(http, transaction.Connection, claim, response);
             }, http.RequestAborted));
         }
@@ -180,6 +185,11 @@ internal sealed partial class IdempotentEndpoint(Lazy<HandlerContext?> handlerCo
     [LoggerMessage(LogLevel.Warning, "{Consumer} left changes to {Entities} that were not saved; " +
         "to keep them, call SaveChanges() or set IdempotencyKeyOptions.UnsavedChanges")]
     private static partial void LogUnsaved(ILogger log, string consumer, IEnumerable<string> entities);
+
+    [LoggerMessage(LogLevel.Warning, "{Consumer} assigned to {Entities} without calling SaveChanges(), " +
+        "and that was saved; set IdempotencyKeyOptions.UnsavedChanges to Save if this is intended, " +
+        "or to Discard if it only shapes the response")]
+    private static partial void LogAssigned(ILogger log, string consumer, IEnumerable<string> entities);
 
     [LoggerMessage(LogLevel.Warning, "A message of {Consumer} was not published, and waits for that consumer's sweeper")]
     private static partial void LogUnsent(ILogger log, string consumer, Exception error);

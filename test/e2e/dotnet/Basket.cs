@@ -4,6 +4,7 @@ using IdemInbox;
 using Microsoft.EntityFrameworkCore;
 using Microsoft.EntityFrameworkCore.Infrastructure;
 using Microsoft.EntityFrameworkCore.Storage;
+using Npgsql;
 
 namespace Packages;
 
@@ -125,6 +126,21 @@ public class Baskets(DbContextOptions<Baskets> options) : DbContext(options)
                 "address" => () => basket.Address = new() { Town = "new" },
                 "extra" => () => basket.Extras.Add(new()),
                 "update" => () => Update(basket),
+                "bulk" => () => Set<Basket>().Where(row => row.Id == id)
+                    .ExecuteUpdate(set => set.SetProperty(row => row.Total, row => row.Total + 2)),
+                "bulk lines" => () => Set<BasketLine>().Where(row => row.Id == basket.Lines[0].Id)
+                    .ExecuteUpdate(set => set.SetProperty(row => row.Title, "x")),
+                "bulk delete" => () =>
+                    Set<BasketLine>().Where(row => row.Id == basket.Lines[0].Id).ExecuteDelete(),
+                "raw" => () => Database.ExecuteSql(
+                    $"""UPDATE "Basket" SET "Total" = "Total" + 2 WHERE "Id" = {id}"""),
+                "npgsql" => () => new NpgsqlCommand(
+                    $"""UPDATE "Basket" SET "Total" = "Total" + 2 WHERE "Id" = {id}""",
+                    (NpgsqlConnection)Database.GetDbConnection()).ExecuteNonQuery(),
+                "insert line" => () => Database.ExecuteSql(
+                    $"""INSERT INTO "BasketLine" ("Title", "BasketId") VALUES ('0', {id})"""),
+                "rename first" => () => basket.Lines[0].Title = "y",
+                "rename second" => () => basket.Lines[1].Title = "z",
                 "add" => () => Add(new BasketLine { Title = "c", Basket = basket }),
                 "add invalid" => () => Add(new BasketLine { Title = null!, Basket = basket }),
                 "add line" => () => basket.Lines.Add(new() { Title = "d" }),

@@ -3,6 +3,7 @@ using System.Collections.Concurrent;
 using IdemInbox;
 using Microsoft.AspNetCore.Builder;
 using Microsoft.AspNetCore.Http;
+using Microsoft.EntityFrameworkCore;
 using Microsoft.Extensions.DependencyInjection;
 using Microsoft.Extensions.Logging;
 
@@ -19,7 +20,8 @@ public sealed class HttpWorkTests(PortableEdition edition) : EditionTests(editio
     {
         var builder = WebApplication.CreateSlimBuilder();
         builder.Logging.ClearProviders().AddProvider(this);
-        Server.AddTo(builder.Services).AddIdemInbox(shared).AddScoped(_ => Baskets.Open(Server));
+        Server.AddTo(builder.Services).AddIdemInbox(shared).AddScoped(_ => Baskets.Open(Server))
+            .AddScoped(_ => new Shelves(Server.Name));
         app = builder.Build();
         app.Urls.Add("http://127.0.0.1:0");
         app.MapPost("/", handler).RequireIdempotencyKey(configure + (options => (options.Consumer, options.Caller) = (Name, _ => "caller")));
@@ -32,21 +34,23 @@ public sealed class HttpWorkTests(PortableEdition edition) : EditionTests(editio
         return (int)response.StatusCode;
     }
 
-    async Task ExpectAsync(string plan, string expected, string dropped, Action<IdempotencyKeyOptions>? configure = null)
+    async Task ExpectAsync(
+        string plan, string expected, string dropped, Action<IdempotencyKeyOptions>? configure = null,
+        string assigned = "")
     {
         var id = await Baskets.CreateAsync(Server);
         await StartAsync((Baskets context) => context.Play(id, plan), configure);
         Assert.True(await PostAsync() == 200, string.Join('\n', warnings));
         Assert.Equal(200, await PostAsync());
         Assert.Equal(expected, await Baskets.ShowAsync(Server, id));
-        if (dropped == "")
-            Assert.Empty(warnings);
-        else
-            Assert.StartsWith($"{Name} left changes to {dropped} that were not saved", Assert.Single(warnings));
+        string[] starts = [
+            .. dropped == "" ? [] : new[] { $"{Name} left changes to {dropped} that were not saved" },
+            .. assigned == "" ? [] : new[] { $"{Name} assigned to {assigned} without" }];
+        Assert.Equal(starts, warnings, (start, warning) => warning.StartsWith(start, StringComparison.Ordinal));
     }
 
     [Theory]
-    [InlineData("total", "note 2 ab town 0 0", "")]
+    [InlineData("total, update", "note 2 ab town 0 0", "")]
     [InlineData("add line", "note 0 abd town 0 0", "")]
     [InlineData("total, add, save", "note 2 abc town 0 0", "")]
     [InlineData("total, save, add, add line, receipt", "note 2 abcd town 0 0 receipt", "")]
@@ -71,6 +75,93 @@ public sealed class HttpWorkTests(PortableEdition edition) : EditionTests(editio
     [InlineData("begin, total, add, roll back", Baskets.Unchanged, "")]
     public Task By_default_only_assignments_after_a_save_and_failed_saves_are_dropped(string plan, string expected, string dropped) =>
         ExpectAsync(plan, expected, dropped);
+
+    [Theory]
+    [InlineData("total", "note 2 ab town 0 0", "", "Basket")]
+    [InlineData("address", "note 0 ab new 0 0", "", "Place")]
+    [InlineData("bulk, total, total", "note 2 ab town 0 0", "Basket", "")]
+    [InlineData("raw, total, total", "note 2 ab town 0 0", "Basket", "")]
+    [InlineData("npgsql, total, total", "note 2 ab town 0 0", "Basket", "")]
+    [InlineData("note, detect, bulk", "note 2 ab town 0 0", "Basket", "")]
+    [InlineData("bulk, reload, note", "note 2 ab town 0 0", "Basket", "")]
+    [InlineData("bulk, parts, extra", "note 2 ab town 0 0", "Basket, Place", "")]
+    [InlineData("bulk, address", "note 2 ab town 0 0", "Basket", "")]
+    [InlineData("bulk, note, add, add line", "note 2 abcd town 0 0", "Basket", "")]
+    [InlineData("bulk, note, update", "new 0 ab town 0 0", "", "")]
+    [InlineData("begin, bulk, commit, note", "note 2 ab town 0 0", "Basket", "")]
+    [InlineData("begin, bulk, roll back, note", "new 0 ab town 0 0", "", "Basket")]
+    [InlineData("bulk lines, total", "note 2 bx town 0 0", "", "Basket")]
+    [InlineData("bulk lines, rename first, rename second", "note 0 xz town 0 0", "BasketLine", "BasketLine")]
+    [InlineData("bulk delete, rename first", "note 0 b town 0 0", "BasketLine", "")]
+    [InlineData("insert line, reload, rename first", "note 0 aby town 0 0", "", "BasketLine")]
+    public Task Without_a_save_an_assignment_is_saved_unless_the_request_updated_its_row(
+        string plan, string expected, string dropped, string assigned) =>
+        ExpectAsync(plan, expected, dropped, assigned: assigned);
+
+    [Fact]
+    public async Task Concurrent_requests_do_not_overwrite_their_own_updates()
+    {
+        var id = await Baskets.CreateAsync(Server);
+        await StartAsync(async (Baskets context) =>
+        {
+            var rows = context.Set<Basket>().Where(row => row.Id == id);
+            var basket = await rows.SingleAsync();
+            await rows.ExecuteUpdateAsync(set => set.SetProperty(row => row.Total, row => row.Total + 2));
+            return basket.Total += 2;
+        });
+        // In this edition, any contended lock can cause a 409.
+        await Parallel.ForAsync(0, 100, new ParallelOptions { MaxDegreeOfParallelism = 10 },
+            async (request, _) => await Wait.UntilAsync(async () => await PostAsync($"{request}") != 409));
+        Assert.Equal("note 200 ab town 0 0", await Baskets.ShowAsync(Server, id));
+    }
+
+    [Fact]
+    public async Task A_row_that_another_transaction_updated_meanwhile_is_saved()
+    {
+        var id = await Baskets.CreateAsync(Server);
+        await StartAsync(async (Baskets context) =>
+        {
+            context.Play(id, "bulk lines, rename second");
+            await Server.AskAsync(
+                $"""UPDATE "BasketLine" SET "Title" = 'c' WHERE "BasketId" = {id} AND "Title" = 'b' """);
+        });
+        Assert.Equal(200, await PostAsync());
+        Assert.Equal("note 0 xz town 0 0", await Baskets.ShowAsync(Server, id));
+    }
+
+    [Fact]
+    public async Task A_saved_assignment_warns_once_and_names_the_options()
+    {
+        var id = await Baskets.CreateAsync(Server);
+        await StartAsync((Baskets context) => context.Play(id, "total"));
+        Assert.Equal((200, 200), (await PostAsync("a"), await PostAsync("b")));
+        Assert.Equal("note 4 ab town 0 0", await Baskets.ShowAsync(Server, id));
+        Assert.Matches("UnsavedChanges to Save .* Discard", Assert.Single(warnings));
+    }
+
+    [Fact]
+    public async Task An_updated_row_is_found_in_a_partition_by_a_converted_key_and_for_its_JSON()
+    {
+        await Server.AskAsync("""
+            CREATE SCHEMA "Odd.shop";
+            CREATE TABLE "Odd.shop".shelf ("Day" text, "Number" int, "Label" jsonb) PARTITION BY LIST ("Day");
+            CREATE TABLE "Odd.shop".every_day PARTITION OF "Odd.shop".shelf DEFAULT;
+            INSERT INTO "Odd.shop".shelf SELECT 'Monday', n, '{"Text": "old"}' FROM generate_series(1, 2) n
+            """);
+        await StartAsync((Shelves context) =>
+        {
+            var shelves = context.Set<Shelves.Shelf>().ToList();
+            context.Database.ExecuteSql($"""UPDATE "Odd.shop".shelf SET "Number" = 1 WHERE "Number" = 1""");
+            shelves.ForEach(shelf => shelf.Label.Text = "new");
+        });
+        Assert.True(await PostAsync() == 200, string.Join('\n', warnings));
+        Assert.Equal("old new", await Server.AskAsync(
+            """SELECT string_agg("Label" ->> 'Text', ' ' ORDER BY "Number") FROM "Odd.shop".shelf"""));
+    }
+
+    [Fact]
+    public Task An_explicit_Save_also_saves_an_updated_row_and_does_not_warn() => ExpectAsync(
+        "bulk, note", "new 2 ab town 0 0", "", options => options.UnsavedChanges = UnsavedChanges.Save);
 
     [Fact]
     public Task The_option_can_save_everything() =>
@@ -143,5 +234,29 @@ public sealed class HttpWorkTests(PortableEdition edition) : EditionTests(editio
     {
         if (logLevel >= LogLevel.Warning)
             warnings.Enqueue(formatter(state, exception) + exception);
+    }
+}
+
+public class Shelves(string name) : DbContext(new DbContextOptionsBuilder().UseNpgsql(name).Options)
+{
+    public class Shelf
+    {
+        public DayOfWeek Day { get; set; }
+        public int Number { get; set; }
+        public Label Label { get; set; } = new();
+    }
+
+    public class Label
+    {
+        public string Text { get; set; } = "";
+    }
+
+    protected override void OnModelCreating(ModelBuilder modelBuilder)
+    {
+        var shelf = modelBuilder.Entity<Shelf>().ToTable("shelf", "Odd.shop");
+        shelf.HasKey(entity => new { entity.Day, entity.Number });
+        shelf.Property(entity => entity.Day).HasConversion<string>();
+        shelf.OwnsOne(entity => entity.Label).ToJson();
+        modelBuilder.Entity<Receipt>().ToTable("missing", "nowhere");
     }
 }
