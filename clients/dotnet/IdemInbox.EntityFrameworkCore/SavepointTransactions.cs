@@ -43,17 +43,27 @@ internal sealed partial class SavepointTransactions(IRelationalConnection connec
             LogDiscarded(log, count);
     }
 
-    public IDbContextTransaction BeginTransaction() => Nest(IsolationLevel.Unspecified) ?? connection.BeginTransaction();
+    public IDbContextTransaction BeginTransaction() => BeginTransaction(IsolationLevel.Unspecified);
 
-    public IDbContextTransaction BeginTransaction(IsolationLevel isolationLevel) =>
-        Nest(isolationLevel) ?? connection.BeginTransaction(isolationLevel);
+    public IDbContextTransaction BeginTransaction(IsolationLevel isolationLevel)
+    {
+        if (Nest(isolationLevel) is { } savepoint)
+            return savepoint;
+        HandOverAsync().GetAwaiter().GetResult();
+        return connection.BeginTransaction(isolationLevel);
+    }
 
-    public async Task<IDbContextTransaction> BeginTransactionAsync(CancellationToken cancellationToken = default) =>
-        Nest(IsolationLevel.Unspecified) ?? await connection.BeginTransactionAsync(cancellationToken);
+    public Task<IDbContextTransaction> BeginTransactionAsync(CancellationToken cancellationToken = default) =>
+        BeginTransactionAsync(IsolationLevel.Unspecified, cancellationToken);
 
     public async Task<IDbContextTransaction> BeginTransactionAsync(
-        IsolationLevel isolationLevel, CancellationToken cancellationToken = default) =>
-        Nest(isolationLevel) ?? await connection.BeginTransactionAsync(isolationLevel, cancellationToken);
+        IsolationLevel isolationLevel, CancellationToken cancellationToken = default)
+    {
+        if (Nest(isolationLevel) is { } savepoint)
+            return savepoint;
+        await HandOverAsync();
+        return await connection.BeginTransactionAsync(isolationLevel, cancellationToken);
+    }
 
     public void CommitTransaction()
     {
@@ -110,7 +120,8 @@ internal sealed partial class SavepointTransactions(IRelationalConnection connec
             return null;
         var outer = claimed.GetDbTransaction();
         if (level > outer.IsolationLevel)
-            throw new InvalidOperationException($"The claim's transaction is {outer.IsolationLevel}; a savepoint cannot be {level}.");
+            return endClaim != null ? null : throw new InvalidOperationException(
+                $"The claim's transaction is {outer.IsolationLevel}; a savepoint cannot be {level}.");
         var pending = rolledBack.Pending();
         return latest = new Savepoint(outer, () => rolledBack.AbandonSince(pending)).Begin();
     }

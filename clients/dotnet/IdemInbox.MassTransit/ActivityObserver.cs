@@ -12,6 +12,9 @@ namespace IdemInbox;
 
 // Puts the inbox around routing-slip activities. The claim covers the whole step, so that the slip moves on once, whether
 // forwards or to compensation. MassTransit retries an activity within that step, so each try gets a savepoint.
+//
+// An activity may begin a transaction that cannot be a savepoint. The claim is then released and the activity goes on,
+// since it may already have called another system. Its later steps run without the inbox from the start.
 internal sealed class ActivityObserver(
     Type contextType, ConsumeScopeProvider scopes,
     Func<ConsumeContext<RoutingSlip>, IPipe<ConsumeContext<RoutingSlip>>, IServiceProvider, Task> inbox) : IActivityConfigurationObserver
@@ -35,17 +38,23 @@ internal sealed class ActivityObserver(
         var hasOwnTransaction = false;
         configureStep(step => step.UseInlineFilter(async (context, next) =>
         {
-            if (!hasOwnTransaction && await TryStepAsync(context, next))
-                return;
-            hasOwnTransaction = true;
-            await next.Send(context);
+            void LeaveOut()
+            {
+                if (!Interlocked.Exchange(ref hasOwnTransaction, true))
+                    LogContext.Warning?.Log("The activity at {InputAddress} begins its own transaction, so it runs without the inbox. " +
+                        "Add UseIdemInboxSavepoints() to the options of its DbContext, and keep the default isolation level",
+                        context.ReceiveContext.InputAddress);
+            }
+            if (hasOwnTransaction || !await TryStepAsync(context, next, LeaveOut))
+                await next.Send(context);
         }));
         tries.UseInlineFilter((context, next) => context.TryGetPayload(out Step? step)
             ? step.TryAsync(context.GetPayload<Delivery<RoutingSlip>>(), () => next.Send(context)) : next.Send(context));
     }
 
-    // False, with nothing done, for an activity that cannot run under a claim. It may make its own, with ProcessAsync().
-    private async Task<bool> TryStepAsync(ConsumeContext<RoutingSlip> context, IPipe<ConsumeContext<RoutingSlip>> host)
+    // False, with nothing done, for an activity that makes its own claim, with ProcessAsync().
+    private async Task<bool> TryStepAsync(
+        ConsumeContext<RoutingSlip> context, IPipe<ConsumeContext<RoutingSlip>> host, Action leaveOut)
     {
         await using var scope = await scopes.GetScope(context);
         var services = scope.Context.GetPayload<IServiceScope>().ServiceProvider;
@@ -53,7 +62,7 @@ internal sealed class ActivityObserver(
         {
             await inbox(new ConsumeContextScope<RoutingSlip>(scope.Context, this), Pipe.ExecuteAsync<ConsumeContext<RoutingSlip>>(async claimed =>
             {
-                var step = new Step((DbContext)services.GetRequiredService(contextType));
+                var step = new Step((DbContext)services.GetRequiredService(contextType), leaveOut);
                 await host.Send(new ConsumeContextScope<RoutingSlip>(claimed, step));
                 if (step.Interruption != null)
                     ExceptionDispatchInfo.Throw(step.Interruption);
@@ -62,43 +71,66 @@ internal sealed class ActivityObserver(
         }
         catch (OwnTransactionException)
         {
-            LogContext.Warning?.Log("The activity at {InputAddress} begins its own transaction, so it runs without the inbox. " +
-                "Add UseIdemInboxSavepoints() to the options of its DbContext", context.ReceiveContext.InputAddress);
+            leaveOut();
             return false;
         }
     }
 
     internal sealed class OwnTransactionException : Exception;
 
-    private sealed class Step(DbContext database)
+    private sealed class Step(DbContext database, Action leaveOut)
     {
         // An error of the whole step. MassTransit would take it for the activity's, and compensate.
         public Exception? Interruption { get; private set; }
 
         public async Task TryAsync(Delivery<RoutingSlip> delivery, Func<Task> activity)
         {
+            try
+            {
+                await (delivery.IsReleased ? activity() : TryInSavepointAsync(delivery, activity));
+            }
+            catch
+            {
+                // The next try gets the same context.
+                if (delivery.IsReleased && database.Database.CurrentTransaction is { } abandoned)
+                    await abandoned.DisposeAsync();
+                database.ChangeTracker.Clear();
+                throw;
+            }
+        }
+
+        private async Task TryInSavepointAsync(Delivery<RoutingSlip> delivery, Func<Task> activity)
+        {
             var transaction = delivery.Transaction;
             var savepoint = new Savepoint(database.Database.CurrentTransaction!.GetDbTransaction()).Begin();
+            using var handover = SavepointTransactions.OfferHandover(database, () =>
+            {
+                leaveOut();
+                return delivery.ReleaseAsync();
+            });
             try
             {
                 await activity();
+                if (delivery.IsReleased)
+                    return;
                 await transaction.SaveAsync(delivery.CancellationToken);
                 await transaction.Connection.ScalarAsync("SET CONSTRAINTS ALL IMMEDIATE", [], delivery.CancellationToken);
                 await savepoint.CommitAsync(delivery.CancellationToken);
             }
-            catch (InvalidOperationException error) when (error.Message == RelationalStrings.TransactionAlreadyStarted)
+            catch (InvalidOperationException error)
+                when (!delivery.IsReleased && error.Message == RelationalStrings.TransactionAlreadyStarted)
             {
                 Interruption = new OwnTransactionException();
             }
-            catch (Exception error) when (transaction.Connection.State != System.Data.ConnectionState.Open)
+            catch (Exception error) when (!delivery.IsReleased)
             {
-                Interruption = error;
-            }
-            catch
-            {
+                if (transaction.Connection.State != System.Data.ConnectionState.Open)
+                {
+                    Interruption = error;
+                    return;
+                }
                 await transaction.EndWorkAsync();
                 await savepoint.RollbackAsync();
-                database.ChangeTracker.Clear();
                 await delivery.DiscardAsync();
                 throw;
             }

@@ -16,6 +16,7 @@ internal sealed class Delivery<T> : ConsumeContextScope<T> where T : class
     private readonly List<Func<Task>> redeliveries = [];
     private IOutgoingMessages outgoing = null!;
     private MessageIdentity? identity;
+    private Claim claim = null!;
     private (string ConsumerType, Exception Error)? fault;
     private bool ran, failed;
 
@@ -26,6 +27,9 @@ internal sealed class Delivery<T> : ConsumeContextScope<T> where T : class
 
     // Set while the consumer runs.
     public ContextTransaction Transaction { get; private set; } = null!;
+
+    // Whether the claim was given up, so that the consumer could begin a transaction of its own.
+    public bool IsReleased { get; private set; }
 
     // Set while stored messages go out.
     public Func<Uri, Task<ISendEndpoint>>? Route { get; set; }
@@ -56,6 +60,19 @@ internal sealed class Delivery<T> : ConsumeContextScope<T> where T : class
         return outgoing.DiscardAsync();
     }
 
+    // What the consumer has written so far commits, as it would have without the inbox.
+    public async Task ReleaseAsync()
+    {
+        if (IsReleased)
+            return;
+        await Transaction.Connection.ScalarAsync($"SELECT {Sql.Prefix(claim.Schema)}idem_release($1, $2)",
+            [Sql.Value(claim.MessageId), Sql.Text(claim.Consumer)], CancellationToken);
+        IsReleased = true;
+        await using var transaction = Transaction;
+        transaction.Hold(null);
+        await transaction.CommitAsync(CancellationToken);
+    }
+
     // The scope is given if the holder of the messages is its current context.
     public async Task ProcessAsync(Func<DbContext> resolve, IOutgoingMessages messages, IServiceProvider? scope = null)
     {
@@ -65,7 +82,7 @@ internal sealed class Delivery<T> : ConsumeContextScope<T> where T : class
         {
             await ClaimAndConsumeAsync(database = resolve(), scope);
         }
-        catch (HandledFailureException)
+        catch (NothingToCommitException)
         {
             await outgoing.AfterRollbackAsync();
             if (fault is var (consumerType, error))
@@ -85,7 +102,7 @@ internal sealed class Delivery<T> : ConsumeContextScope<T> where T : class
 
     private async Task ClaimAndConsumeAsync(DbContext database, IServiceProvider? scope)
     {
-        var claim = Identify(InboxOfDbContext.OptionsOf(database));
+        claim = Identify(InboxOfDbContext.OptionsOf(database));
         // Now, because an outer filter such as UseInMemoryOutbox() can still fail after the commit.
         identity!.KeepInRedeliveries(received);
         if (received.TryGetPayload(out MessageRedeliveryContext? policy))
@@ -96,22 +113,26 @@ internal sealed class Delivery<T> : ConsumeContextScope<T> where T : class
 
         var outcome = await InboxOfDbContext.RetryAsync(database, claim, async transaction =>
         {
-            (ran, failed, fault, Transaction) = (true, false, null, transaction);
+            (ran, failed, fault, Transaction, IsReleased) = (true, false, null, transaction, false);
             redeliveries.Clear();
             InnerRetryGuard.Arm(received);
             using (new EarlierContexts(outgoing.Holder, received, scope?.GetService<IScopedBusContextProvider<IBus>>()?.Context.PublishEndpoint))
             {
                 await outgoing.ConsumeAsync(database);
                 if (failed)
-                    throw new HandledFailureException();
+                    throw new NothingToCommitException();
+                if (IsReleased)
+                {
+                    await RedeliverAsync();
+                    throw new NothingToCommitException();
+                }
                 await transaction.SaveAsync(CancellationToken);
             }
             // What is sent before the commit must not announce work that a deferred constraint will undo.
             if (redeliveries.Count > 0 || outgoing.SendsBeforeCommit)
                 await transaction.Connection.ScalarAsync("SET CONSTRAINTS ALL IMMEDIATE", [], CancellationToken);
             await outgoing.BeforeCommitAsync(database, claim);
-            foreach (var redeliver in redeliveries)
-                await redeliver();
+            await RedeliverAsync();
         }, CancellationToken);
 
         fault = null;
@@ -121,6 +142,12 @@ internal sealed class Delivery<T> : ConsumeContextScope<T> where T : class
         // Otherwise the message would move to the _skipped queue.
         if (outcome == Outcome.Duplicate)
             await received.NotifyConsumed(ReceiveContext.ElapsedTime, nameof(IdemInbox));
+    }
+
+    private async Task RedeliverAsync()
+    {
+        foreach (var redeliver in redeliveries)
+            await redeliver();
     }
 
     private Claim Identify(IdemInboxOptions? options)
@@ -141,7 +168,7 @@ internal sealed class Delivery<T> : ConsumeContextScope<T> where T : class
         return new(identity.Id, identity.Consumer, slip == null ? content?.Message.ToJsonString() : null) { Schema = options?.Schema };
     }
 
-    private sealed class HandledFailureException : Exception;
+    private sealed class NothingToCommitException : Exception;
 }
 
 internal sealed class ConsumersOfDelivery

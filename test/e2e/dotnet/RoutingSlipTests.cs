@@ -1,5 +1,6 @@
 // Activities of MassTransit's routing slips.
 using System.Collections.Concurrent;
+using System.Data;
 using System.Text.Json.Nodes;
 using Bookstore;
 using IdemInbox;
@@ -30,6 +31,11 @@ public abstract class RoutingSlipTests(Edition edition, bool stores) : EditionTe
                 await database.ProcessAsync(new(context.TrackingNumber, test.Name), () => Add(order));
                 return context.Completed();
             }
+            if (plan.StartsWith("begins", StringComparison.Ordinal))
+            {
+                await database.Database.CreateExecutionStrategy().ExecuteAsync(() => ChargeAndCommitAsync(order, plan));
+                return context.Completed(context.Arguments);
+            }
             await Add(order, plan == "cannot commit" ? "Emma" : "Dune");
             await database.SaveChangesAsync();
             await events.Publish(new Reserved());
@@ -45,6 +51,33 @@ public abstract class RoutingSlipTests(Edition edition, bool stores) : EditionTe
             return context.Compensated();
         }
 
+        // Counting the run stands for a call to a payment service.
+        async Task ChargeAndCommitAsync(int order, string plan)
+        {
+            var run = test.runs.AddOrUpdate(order, 1, (_, count) => count + 1);
+            if (plan == "begins after a write")
+                await database.Database.ExecuteSqlRawAsync(Edition.Insert(test.Name, 10 * order));
+            try
+            {
+                await using var transaction = plan switch
+                {
+                    "begins synchronously" => database.Database.BeginTransaction(),
+                    "begins serializable" => await database.Database.BeginTransactionAsync(IsolationLevel.Serializable),
+                    _ => await database.Database.BeginTransactionAsync(),
+                };
+                await Add(order);
+                await database.SaveChangesAsync();
+                if (plan == "begins and always fails" || (plan == "begins and fails once" && run == 1))
+                    throw new FormatException();
+                await transaction.CommitAsync();
+            }
+            catch (InvalidOperationException error) when (plan == "begins and wraps errors")
+            {
+                throw new IOException("The payment failed.", error);
+            }
+            await events.Publish(new Reserved());
+        }
+
         async Task Add(int order, string title = "Dune") =>
             await database.AddAsync(new Reservation { Consumer = test.Name, OrderId = order, Title = title });
     }
@@ -56,7 +89,8 @@ public abstract class RoutingSlipTests(Edition edition, bool stores) : EditionTe
 
     readonly ConcurrentDictionary<int, int> runs = [];
     readonly ConcurrentQueue<string> heard = [];
-    int firstSteps;
+    int firstSteps, copies = 2;
+    bool hasSavepoints = true;
 
     // The slip has order 1, another activity, and order 2 with the plan. It is delivered twice, and tries twice.
     [Theory]
@@ -72,6 +106,44 @@ public abstract class RoutingSlipTests(Edition edition, bool stores) : EditionTe
         Assert.Equal((orders, events), (await Orders(), string.Join(' ', heard)));
     }
 
+    // The second step finds that the activity is known to run without the inbox.
+    [Theory]
+    [InlineData("begins", false, "1 2", 2)]
+    [InlineData("begins synchronously", false, "1 2", 2)]
+    [InlineData("begins and wraps errors", false, "1 2", 2)]
+    [InlineData("begins after a write", false, "1 2 10 20", 2)]
+    [InlineData("begins and fails once", false, "1 2", 4)]
+    [InlineData("begins serializable", false, "1 2", 2)]
+    [InlineData("begins serializable", true, "1 2", 2)]
+    public async Task An_activity_with_its_own_transaction_runs_once_per_try(
+        string plan, bool savepoints, string orders, int charges)
+    {
+        (hasSavepoints, copies) = (savepoints, 1);
+        await PlayAsync(false, new(1, plan), new(2, plan));
+        Assert.Equal((orders, charges, "reserved reserved completed"),
+            (await Orders(), runs.Values.Sum(), string.Join(' ', heard)));
+        Assert.Equal(0L, await Server.AskAsync(
+            $"SELECT count(*) FROM {Edition.Quoted}.idem_inbox WHERE consumer = '{Name}.Reserves_execute'"));
+    }
+
+    [Fact]
+    public async Task A_failure_in_its_own_transaction_is_compensated()
+    {
+        (hasSavepoints, copies) = (false, 1);
+        await PlayAsync(false, new(1, ""), new(2, "begins and always fails"));
+        Assert.Equal(("-1 1", "reserved faulted"), (await Orders(), string.Join(' ', heard)));
+    }
+
+    [Theory]
+    [InlineData("begins", true)]
+    [InlineData("", false)]
+    public async Task A_step_stays_claimed_if_it_needs_no_real_transaction(string plan, bool savepoints)
+    {
+        hasSavepoints = savepoints;
+        await PlayAsync(false, new Item(1, plan));
+        Assert.Equal(("1", 1), (await Orders(), runs[1]));
+    }
+
     [Fact]
     public async Task An_activity_may_make_its_own_claim()
     {
@@ -81,7 +153,11 @@ public abstract class RoutingSlipTests(Edition edition, bool stores) : EditionTe
 
     async Task PlayAsync(bool redelivers, params Item[] steps)
     {
-        await using var services = Server.AddTo(new ServiceCollection()).AddSingleton(this)
+        var collection = Server.AddTo(new ServiceCollection());
+        if (!hasSavepoints)
+            collection.AddScoped(provider => new BookstoreContext(new DbContextOptionsBuilder().UseNpgsql(Server.Name)
+                .UseApplicationServiceProvider(provider).Options));
+        await using var services = collection.AddSingleton(this)
             .AddIdemInbox(options => options.ConsumerPrefix = Name + ".").AddMassTransit(bus =>
             {
                 bus.AddActivity<Reserves, Item, Item>();
@@ -116,7 +192,7 @@ public abstract class RoutingSlipTests(Edition edition, bool stores) : EditionTe
         }
         var (slip, id) = (builder.Build(), Guid.NewGuid());
         var first = await control.GetSendEndpoint(slip.Itinerary[0].Address);
-        for (var copy = 1; copy <= 2; copy++)
+        for (var copy = 1; copy <= copies; copy++)
         {
             await first.Send(slip, message => message.MessageId = id);
             await Wait.UntilAsync(async () => firstSteps >= copy && heard.Any(name => name != "reserved"));

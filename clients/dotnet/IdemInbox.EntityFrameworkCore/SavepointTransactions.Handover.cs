@@ -1,0 +1,56 @@
+using System.Reflection;
+using Microsoft.EntityFrameworkCore;
+using Microsoft.EntityFrameworkCore.Infrastructure;
+using Microsoft.EntityFrameworkCore.Storage;
+using Microsoft.Extensions.DependencyInjection;
+
+namespace IdemInbox;
+
+// For work that may also run without a claim. When it needs a real transaction, the claim's is ended
+// at that moment, and the work goes on from where it is.
+internal sealed partial class SavepointTransactions
+{
+    // EF Core refuses a second transaction before it calls any interceptor, and a context's services
+    // are fixed when it is registered. So without UseIdemInboxSavepoints(), the only way to see
+    // BeginTransaction() in time is to replace what DbContext.Database has cached.
+    private static readonly FieldInfo FacadeDependencies = typeof(DatabaseFacade)
+        .GetFields(BindingFlags.Instance | BindingFlags.NonPublic)
+        .Single(field => field.FieldType == typeof(IDatabaseFacadeDependencies));
+
+    private Func<Task>? endClaim;
+
+    // Until the result is disposed, a transaction that cannot be a savepoint first calls endClaim.
+    public static IDisposable OfferHandover(DbContext context, Func<Task> endClaim)
+    {
+        var original = context.GetService<IDatabaseFacadeDependencies>();
+        if (original.TransactionManager is not SavepointTransactions manager)
+        {
+            var services = context.GetInfrastructure();
+            manager = ActivatorUtilities.CreateInstance<SavepointTransactions>(services);
+            FacadeDependencies.SetValue(context.Database, ActivatorUtilities.CreateInstance(
+                new WithManager(services, manager), original.GetType()));
+        }
+        manager.endClaim = endClaim;
+        return new Offer(context, manager, original);
+    }
+
+    // Inside a savepoint of the work's own, EF Core is right to refuse.
+    private Task HandOverAsync() => Open == null ? endClaim?.Invoke() ?? Task.CompletedTask : Task.CompletedTask;
+
+    private sealed class WithManager(IServiceProvider services, SavepointTransactions manager) : IServiceProvider
+    {
+        public object? GetService(Type serviceType) =>
+            serviceType == typeof(IDbContextTransactionManager) ? manager : services.GetService(serviceType);
+    }
+
+    // The context may go back to a pool.
+    private sealed class Offer(
+        DbContext context, SavepointTransactions manager, IDatabaseFacadeDependencies original) : IDisposable
+    {
+        public void Dispose()
+        {
+            manager.endClaim = null;
+            FacadeDependencies.SetValue(context.Database, original);
+        }
+    }
+}
