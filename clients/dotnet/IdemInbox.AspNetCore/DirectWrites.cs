@@ -44,7 +44,8 @@ internal sealed class DirectWrites(
         """;
 
     // Call it in the request's transaction, before the handler.
-    public static async Task<DirectWrites> WatchAsync(DbContext context, CancellationToken cancellation)
+    public static async Task<DirectWrites> WatchAsync(
+        DbContext context, CancellationToken cancellation)
     {
         var connection = (NpgsqlConnection)context.Database.GetDbConnection();
         var tables = context.Model.GetRelationalModel().Tables.ToArray();
@@ -102,12 +103,13 @@ internal sealed class DirectWrites(
         var (check, conditions) = (new NpgsqlBatchCommand(), new List<string>());
         using var parameterFactory = connection.CreateCommand();
         var ownerKey = RowOwner(entry.EntityType).FindPrimaryKey()!.Properties;
-        foreach (var (ownerPart, part) in ownerKey.Zip(entry.EntityType.FindPrimaryKey()!.Properties))
+        var key = entry.EntityType.FindPrimaryKey()!.Properties;
+        foreach (var (ownerPart, part) in ownerKey.Zip(key))
         {
             var column = mapping.ColumnMappings.First(each => each.Property == ownerPart);
             var name = $"@key{conditions.Count}";
-            check.Parameters.Add(
-                column.TypeMapping.CreateParameter(parameterFactory, name, entry.GetOriginalValue(part)));
+            var value = entry.GetOriginalValue(part);
+            check.Parameters.Add(column.TypeMapping.CreateParameter(parameterFactory, name, value));
             conditions.Add($"{Sql.Identifier(column.Column.Name)} = {name}");
         }
         var table = Sql.Prefix(mapping.Table.Schema) + Sql.Identifier(mapping.Table.Name);

@@ -54,10 +54,11 @@ internal sealed class HandlerChanges : IDisposable
             return true;
         if (!tried)
         {
-            // Saving a copy that was loaded before such a write would undo it, or those of other requests.
+            // Saving a stale copy would undo the direct write, and those of concurrent requests.
             var stale = await directWrites!.FindAsync(Entries().FindAll(IsLoaded), cancellation);
             UndoAssignments(stale.Contains);
-            Assigned.UnionWith(Entries().Where(IsAssigned).Select(entry => entry.EntityType.DisplayName()));
+            Assigned.UnionWith(
+                Entries().Where(IsAssigned).Select(entry => entry.EntityType.DisplayName()));
             return true;
         }
         if (saving)
@@ -109,7 +110,8 @@ internal sealed class HandlerChanges : IDisposable
         // Keys and navigations come first, because change detection would act on them: "line.Order = null" deletes the line.
         var detects = context.ChangeTracker.AutoDetectChangesEnabled;
         context.ChangeTracker.AutoDetectChangesEnabled = false;
-        var entries = Entries().FindAll(entry => IsLoaded(entry) && applies(entry) && !IsUpdated(entry));
+        var entries = Entries().FindAll(
+            entry => IsLoaded(entry) && applies(entry) && !IsUpdated(entry));
         try
         {
             entries.FindAll(HasSnapshot).ForEach(RestoreRelationships);

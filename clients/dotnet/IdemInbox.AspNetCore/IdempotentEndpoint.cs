@@ -14,7 +14,7 @@ internal sealed record HeldKey(NpgsqlConnection Connection, ClaimOutbox Outbox);
 // Claims the key, runs the handler, commits, and only then responds.
 internal sealed partial class IdempotentEndpoint(Lazy<HandlerContext?> handlerContext, IdempotencyKeyOptions options)
 {
-    private bool warnedOfAssignment;
+    private bool hasWarned;
 
     public async Task InvokeAsync(HttpContext http, RequestDelegate handler)
     {
@@ -110,7 +110,7 @@ internal sealed partial class IdempotentEndpoint(Lazy<HandlerContext?> handlerCo
                     await transaction.SaveAsync(http.RequestAborted);
                 if (changes.Dropped.Count > 0)
                     LogUnsaved(Log(http), claim.Consumer, changes.Dropped);
-                if (changes.Assigned.Count > 0 && !Interlocked.Exchange(ref warnedOfAssignment, true))
+                if (changes.Assigned.Count > 0 && !Interlocked.Exchange(ref hasWarned, true))
                     LogAssigned(Log(http), claim.Consumer, changes.Assigned);
                 await StoreAsync(http, transaction.Connection, claim, response);
             }, http.RequestAborted));
@@ -186,10 +186,12 @@ internal sealed partial class IdempotentEndpoint(Lazy<HandlerContext?> handlerCo
         "to keep them, call SaveChanges() or set IdempotencyKeyOptions.UnsavedChanges")]
     private static partial void LogUnsaved(ILogger log, string consumer, IEnumerable<string> entities);
 
-    [LoggerMessage(LogLevel.Warning, "{Consumer} assigned to {Entities} without calling SaveChanges(), " +
-        "and that was saved; set IdempotencyKeyOptions.UnsavedChanges to Save if this is intended, " +
+    [LoggerMessage(LogLevel.Warning,
+        "{Consumer} assigned to {Entities} without calling SaveChanges(), and that was saved; " +
+        "set IdempotencyKeyOptions.UnsavedChanges to Save if this is intended, " +
         "or to Discard if it only shapes the response")]
-    private static partial void LogAssigned(ILogger log, string consumer, IEnumerable<string> entities);
+    private static partial void LogAssigned(
+        ILogger log, string consumer, IEnumerable<string> entities);
 
     [LoggerMessage(LogLevel.Warning, "A message of {Consumer} was not published, and waits for that consumer's sweeper")]
     private static partial void LogUnsent(ILogger log, string consumer, Exception error);

@@ -4,11 +4,11 @@ namespace IdemInbox;
 public enum UnsavedChanges
 {
     /// <summary>
-    /// If the handler never called SaveChanges(), saves them, except for assignments to a row that the
-    /// request has updated by other means, such as ExecuteUpdate(). The first assignment that an
-    /// endpoint saves logs a warning. If it did call SaveChanges(), saves what it added, removed or
-    /// passed to Update() afterwards, but neither an assignment, which may only shape the response,
-    /// nor the changes of a save that failed.
+    /// If the handler never called SaveChanges(), saves them, except for assignments to a row
+    /// that the request has updated by other means, such as ExecuteUpdate(). The first assignment
+    /// that an endpoint saves logs a warning. If it did call SaveChanges(), saves what it added,
+    /// removed or passed to Update() afterwards, but neither an assignment, which may only shape
+    /// the response, nor the changes of a save that failed.
     /// </summary>
     Auto = 1,
 

@@ -6,16 +6,16 @@ using Microsoft.Extensions.DependencyInjection;
 
 namespace IdemInbox;
 
-// For work that may also run without a claim. When it needs a real transaction, the claim's is ended
-// at that moment, and the work goes on from where it is.
+// For work that may also run without a claim. When it needs a real transaction, the claim's is
+// ended at that moment, and the work goes on from where it is.
 internal sealed partial class SavepointTransactions
 {
-    // EF Core refuses a second transaction before it calls any interceptor, and a context's services
-    // are fixed when it is registered. So without UseIdemInboxSavepoints(), the only way to see
-    // BeginTransaction() in time is to replace what DbContext.Database has cached.
-    private static readonly FieldInfo FacadeDependencies = typeof(DatabaseFacade)
+    // EF Core refuses a second transaction before it calls any interceptor, and a context's
+    // services are fixed when it is registered. So without UseIdemInboxSavepoints(), the only way
+    // to see BeginTransaction() in time is to replace what DbContext.Database has cached.
+    private static readonly FieldInfo? FacadeDependencies = typeof(DatabaseFacade)
         .GetFields(BindingFlags.Instance | BindingFlags.NonPublic)
-        .Single(field => field.FieldType == typeof(IDatabaseFacadeDependencies));
+        .FirstOrDefault(field => field.FieldType == typeof(IDatabaseFacadeDependencies));
 
     private Func<Task>? endClaim;
 
@@ -27,7 +27,7 @@ internal sealed partial class SavepointTransactions
         {
             var services = context.GetInfrastructure();
             manager = ActivatorUtilities.CreateInstance<SavepointTransactions>(services);
-            FacadeDependencies.SetValue(context.Database, ActivatorUtilities.CreateInstance(
+            FacadeDependencies?.SetValue(context.Database, ActivatorUtilities.CreateInstance(
                 new WithManager(services, manager), original.GetType()));
         }
         manager.endClaim = endClaim;
@@ -35,22 +35,26 @@ internal sealed partial class SavepointTransactions
     }
 
     // Inside a savepoint of the work's own, EF Core is right to refuse.
-    private Task HandOverAsync() => Open == null ? endClaim?.Invoke() ?? Task.CompletedTask : Task.CompletedTask;
+    private Task HandOverAsync() =>
+        Open == null && endClaim != null ? endClaim() : Task.CompletedTask;
 
-    private sealed class WithManager(IServiceProvider services, SavepointTransactions manager) : IServiceProvider
+    private sealed class WithManager(IServiceProvider services, SavepointTransactions manager)
+        : IServiceProvider
     {
         public object? GetService(Type serviceType) =>
-            serviceType == typeof(IDbContextTransactionManager) ? manager : services.GetService(serviceType);
+            serviceType == typeof(IDbContextTransactionManager)
+                ? manager : services.GetService(serviceType);
     }
 
     // The context may go back to a pool.
     private sealed class Offer(
-        DbContext context, SavepointTransactions manager, IDatabaseFacadeDependencies original) : IDisposable
+        DbContext context, SavepointTransactions manager, IDatabaseFacadeDependencies original)
+        : IDisposable
     {
         public void Dispose()
         {
             manager.endClaim = null;
-            FacadeDependencies.SetValue(context.Database, original);
+            FacadeDependencies?.SetValue(context.Database, original);
         }
     }
 }

@@ -53,7 +53,8 @@ internal sealed partial class SavepointTransactions(IRelationalConnection connec
         return connection.BeginTransaction(isolationLevel);
     }
 
-    public Task<IDbContextTransaction> BeginTransactionAsync(CancellationToken cancellationToken = default) =>
+    public Task<IDbContextTransaction> BeginTransactionAsync(
+        CancellationToken cancellationToken = default) =>
         BeginTransactionAsync(IsolationLevel.Unspecified, cancellationToken);
 
     public async Task<IDbContextTransaction> BeginTransactionAsync(

@@ -13,8 +13,9 @@ namespace IdemInbox;
 // Puts the inbox around routing-slip activities. The claim covers the whole step, so that the slip moves on once, whether
 // forwards or to compensation. MassTransit retries an activity within that step, so each try gets a savepoint.
 //
-// An activity may begin a transaction that cannot be a savepoint. The claim is then released and the activity goes on,
-// since it may already have called another system. Its later steps run without the inbox from the start.
+// An activity may begin a transaction that cannot be a savepoint. The claim is then released
+// and the activity goes on, since it may already have called another system. Its later steps run
+// without the inbox from the start.
 internal sealed class ActivityObserver(
     Type contextType, ConsumeScopeProvider scopes,
     Func<ConsumeContext<RoutingSlip>, IPipe<ConsumeContext<RoutingSlip>>, IServiceProvider, Task> inbox) : IActivityConfigurationObserver
@@ -41,8 +42,10 @@ internal sealed class ActivityObserver(
             void LeaveOut()
             {
                 if (!Interlocked.Exchange(ref hasOwnTransaction, true))
-                    LogContext.Warning?.Log("The activity at {InputAddress} begins its own transaction, so it runs without the inbox. " +
-                        "Add UseIdemInboxSavepoints() to the options of its DbContext, and keep the default isolation level",
+                    LogContext.Warning?.Log(
+                        "The activity at {InputAddress} begins its own transaction, so it runs " +
+                        "without the inbox. Add UseIdemInboxSavepoints() to the options of its " +
+                        "DbContext, and keep the default isolation level",
                         context.ReceiveContext.InputAddress);
             }
             if (hasOwnTransaction || !await TryStepAsync(context, next, LeaveOut))

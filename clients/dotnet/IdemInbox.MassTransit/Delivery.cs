@@ -65,7 +65,8 @@ internal sealed class Delivery<T> : ConsumeContextScope<T> where T : class
     {
         if (IsReleased)
             return;
-        await Transaction.Connection.ScalarAsync($"SELECT {Sql.Prefix(claim.Schema)}idem_release($1, $2)",
+        await Transaction.Connection.ScalarAsync(
+            $"SELECT {Sql.Prefix(claim.Schema)}idem_release($1, $2)",
             [Sql.Value(claim.MessageId), Sql.Text(claim.Consumer)], CancellationToken);
         IsReleased = true;
         await using var transaction = Transaction;
