@@ -94,6 +94,17 @@ BEGIN
 		END LOOP;
 	END IF;
 
+	-- Version 1.4 added these columns.
+	IF to_regproc('@schema@.idem_retry_take') IS NOT NULL THEN
+		CREATE UNLOGGED TABLE @schema@.idem_export_delays AS
+		SELECT name, first_delay, longest_delay, give_up_after FROM @schema@.idem_consumer;
+		CREATE UNLOGGED TABLE @schema@.idem_export_tries AS
+		SELECT consumer_id, message_id::text, superseded,
+			   received, leased_until, unreported, pending, stale, settled_as, cause
+		FROM @schema@.idem_letter;
+		CREATE UNLOGGED TABLE @schema@.idem_export_held AS SELECT id, held, cause FROM @schema@.idem_outbox;
+	END IF;
+
 	-- Default privileges must not expose the copy.
 	FOR revocation IN
 		SELECT DISTINCT format('REVOKE ALL ON %s FROM %s', c.oid::regclass,

@@ -126,7 +126,7 @@ COMMENT ON TABLE @schema@.idem_record IS 'one record per consumer and message; r
 COMMENT ON TABLE @schema@.idem_unfinished IS 'keys of the unfinished records';
 COMMENT ON TABLE @schema@.idem_stream IS 'one position per consumer and stream; read the view idem_streams';
 COMMENT ON TABLE @schema@.idem_quarantine IS 'mismatches and dead-lettered messages; read the view idem_attention';
-COMMENT ON TABLE @schema@.idem_resolution IS 'audit log of idem_resolve() and idem_rewind()';
+COMMENT ON TABLE @schema@.idem_resolution IS 'audit log of operators'' decisions';
 COMMENT ON TABLE @schema@.idem_sweep IS 'progress of idem_maintain()';
 
 $tables$;
@@ -291,21 +291,24 @@ BEGIN
 		(360 * date_part('year', span) + 30 * date_part('month', span) + date_part('day', span));
 END $$;
 
-CREATE OR REPLACE FUNCTION @schema@._idem_check_writable(function_name text) RETURNS void
-LANGUAGE plpgsql AS $$
-BEGIN
-	IF current_setting('transaction_read_only') = 'on' THEN
-		RAISE read_only_sql_transaction USING MESSAGE = format('cannot execute %s() %s', function_name,
-			CASE WHEN pg_is_in_recovery() THEN 'during recovery' ELSE 'in a read-only transaction' END);
-	END IF;
-END $$;
-
 -- The caller restores lock_timeout.  Zero would disable it.  STRICT would prevent inlining.
 CREATE OR REPLACE FUNCTION @schema@._idem_wait_until(deadline timestamptz) RETURNS text LANGUAGE sql
 RETURN CASE WHEN deadline IS NOT NULL THEN set_config('lock_timeout', least(2147483647, greatest(1,
 	ceil(1000 * (date_part('epoch', deadline) - date_part('epoch', clock_timestamp())))))::int::text, true) END;
 
 ---- Consumers
+
+-- Version 1.4 added the schedule of idem_set_schedule(); NULL is the default.
+DO $$
+BEGIN
+	IF NOT EXISTS (SELECT FROM pg_attribute
+				   WHERE attrelid = '@schema@.idem_consumer'::regclass AND attname = 'give_up_after') THEN
+		ALTER TABLE @schema@.idem_consumer
+			ADD first_delay interval CHECK (first_delay > '0'),
+			ADD longest_delay interval CHECK (longest_delay > '0'),
+			ADD give_up_after interval CHECK (give_up_after > '0');
+	END IF;
+END $$;
 
 -- current_user would be the owner of these functions.
 CREATE OR REPLACE FUNCTION @schema@._idem_caller() RETURNS name LANGUAGE sql STABLE
@@ -346,6 +349,17 @@ BEGIN
 			DETAIL = format('It belongs to role "%s", of which "%s" is not a member.',
 							c.owner, @schema@._idem_caller()),
 			HINT = 'Grant that role, or have the inbox''s owner change the consumer''s with idem_register().';
+	END IF;
+	RETURN c;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_known_consumer(consumer text, writer text)
+RETURNS @schema@.idem_consumer LANGUAGE plpgsql AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, writer);
+BEGIN
+	IF c.consumer_id IS NULL THEN
+		RAISE undefined_object USING MESSAGE = format('consumer "%s" is not registered', consumer);
 	END IF;
 	RETURN c;
 END $$;
@@ -406,6 +420,17 @@ BEGIN
 		WHERE t.consumer_id = c.consumer_id AND t.owner = c.owner;
 		EXIT WHEN FOUND;
 	END LOOP;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_set_schedule(
+	consumer text, first interval DEFAULT NULL, longest interval DEFAULT NULL,
+	give_up_after interval DEFAULT NULL)
+RETURNS void LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_set_schedule');
+BEGIN
+	c := @schema@._idem_add_consumer(consumer, true);
+	PERFORM @schema@._idem_set_schedule(c.consumer_id, first, longest, give_up_after);
 END $$;
 
 ---- The current transaction's claims
@@ -709,7 +734,8 @@ BEGIN
 	RETURN 'duplicate';
 END $$;
 
--- Decides a delivery.  kind is claim, retry, begin or import.  bounded: within a deadline.
+-- Decides a delivery.  kind is claim, retry, begin, import or receive; the last is an
+-- import that leaves the record of a letter alone.  bounded: within a deadline.
 CREATE OR REPLACE FUNCTION @schema@._idem_decide(
 	c @schema@.idem_consumer, id text, delivered bytea, kind text, deadline timestamptz DEFAULT NULL,
 	lease interval DEFAULT NULL, received timestamptz DEFAULT NULL, bounded bool DEFAULT false,
@@ -757,9 +783,9 @@ BEGIN
 				RAISE feature_not_supported USING MESSAGE = 'cannot replay a two-phase attempt',
 					HINT = 'If its side effect certainly did not happen, use ''forget'' and publish the message again.';
 			END IF;
-		ELSIF @schema@._idem_exists(r) THEN
-			outcome := CASE kind WHEN 'import' THEN 'duplicate'
-								 ELSE @schema@._idem_redelivered(c, r, delivered, bounded) END;
+		ELSIF @schema@._idem_exists(r) OR kind = 'receive' AND @schema@._idem_is_marked(r) THEN
+			outcome := CASE WHEN kind IN ('import', 'receive') THEN 'duplicate'
+							ELSE @schema@._idem_redelivered(c, r, delivered, bounded) END;
 			RETURN;
 		END IF;
 		moment := least(received, clock_timestamp());
@@ -782,7 +808,10 @@ BEGIN
 	END LOOP;
 
 	IF @schema@._idem_is_marked(r) THEN
-		delivered := @schema@._idem_close_letter(c.consumer_id, id, delivered, kind = 'retry');
+		IF kind = 'begin' THEN
+			PERFORM @schema@._idem_keep_received(c.consumer_id, id COLLATE "C");
+		END IF;
+		delivered := @schema@._idem_close_letter(c.consumer_id, id COLLATE "C", delivered, kind = 'retry');
 		UPDATE @schema@.idem_record SET fingerprint = delivered WHERE ctid = location AND kind = 'retry';
 	END IF;
 	IF kind IN ('claim', 'retry') THEN
@@ -1433,9 +1462,18 @@ BEGIN
 			payload			jsonb,
 			body			bytea,
 			PRIMARY KEY (consumer_id, message_id, superseded));
-		CREATE INDEX idem_letter_due ON @schema@.idem_letter (consumer_id, due_at) WHERE due_at IS NOT NULL AND settled_at IS NULL;
 		CREATE INDEX idem_quarantine_letters ON @schema@.idem_quarantine (consumer_id, last_at) WHERE fingerprint = '';
 		COMMENT ON TABLE @schema@.idem_letter IS 'dead letters; read the view idem_dead_letters';
+	END IF;
+	-- Version 1.4 added these; schema/51_letters.sql describes them.
+	IF NOT EXISTS (SELECT FROM pg_attribute
+				   WHERE attrelid = '@schema@.idem_letter'::regclass AND attname = 'leased_until') THEN
+		ALTER TABLE @schema@.idem_letter
+			ADD received bool, ADD leased_until timestamptz, ADD unreported int, ADD pending int,
+			ADD stale bool, ADD settled_as text, ADD cause text;
+		DROP INDEX IF EXISTS @schema@.idem_letter_due;
+		CREATE INDEX idem_letter_next ON @schema@.idem_letter (consumer_id, due_at, first_at)
+			WHERE due_at IS NOT NULL AND settled_at IS NULL;
 	END IF;
 END $$;
 
@@ -1446,6 +1484,7 @@ BEGIN
 		RAISE null_value_not_allowed USING MESSAGE = 'reason must not be null',
 			HINT = 'Pass what an operator needs to know, such as the last error message.';
 	END IF;
+	reason := @schema@._idem_cut_reason(reason);
 	RETURN @schema@._idem_describe_caller() || CASE WHEN payload IS NULL
 		THEN jsonb_build_object('reason', reason) ELSE jsonb_build_object('reason', reason, 'payload', payload) END;
 END $$;
@@ -1464,7 +1503,8 @@ BEGIN
 		WHERE consumer_id = c.consumer_id AND message_id = id COLLATE "C"
 		RETURNING CASE WHEN attempt IS NULL THEN 'message' ELSE 'attempt' END INTO kind;
 	END IF;
-	IF @schema@._idem_store_letter(c.consumer_id, id, kind, failure, body, headers, delivered, retry, is_delivery) OR NOT retry THEN
+	IF @schema@._idem_store_letter(c.consumer_id, id COLLATE "C", kind, failure, body, headers,
+								   delivered, retry, is_delivery) OR NOT retry THEN
 		PERFORM @schema@._idem_announce(c, id, 'was dead-lettered');
 	END IF;
 	PERFORM @schema@._idem_discard_unsent(c, id);
@@ -1532,42 +1572,15 @@ BEGIN
 	RETURN decision.outcome;
 END $$;
 
----- Retrying; see schema/shared for the letters themselves
+---- Receiving and retrying; see schema/shared for the letters themselves
 
--- With "forget", lets the next copy be claimed; with "clear", leaves an ordinary
--- record.  False if the record is not marked.
-CREATE OR REPLACE FUNCTION @schema@._idem_change_mark(c int, id text, change text) RETURNS bool
-LANGUAGE plpgsql AS $$
-DECLARE
-	r @schema@.idem_record;
+CREATE OR REPLACE FUNCTION @schema@._idem_refuse_unfinished(id text, consumer text)
+RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-	SELECT * INTO r FROM @schema@.idem_record
-	WHERE consumer_id = c AND message_id = id COLLATE "C" AND completed_at IS NOT NULL AND lease_until = 'infinity' FOR UPDATE;
-	IF NOT FOUND THEN
-		RETURN false;
-	ELSIF change = 'forget' THEN
-		RETURN @schema@._idem_remove(r);
-	END IF;
-	r.lease_until := NULL;
-	IF NOT @schema@._idem_exists(r) THEN
-		RETURN @schema@._idem_remove(r);
-	END IF;
-	-- Its retention starts now.
-	UPDATE @schema@.idem_record SET lease_until = NULL, written_at = greatest(written_at, now() - interval '1 microsecond')
-	WHERE (consumer_id, message_id) = (r.consumer_id, r.message_id);
-	RETURN true;
+	RAISE object_not_in_prerequisite_state USING
+		MESSAGE = format('message "%s" of consumer "%s" has an unfinished attempt', id, consumer),
+		HINT = 'Use idem_abandon() or idem_dead_attempt().';
 END $$;
-
--- Marks the record of a letter that an older version stored, and returns the
--- letter's kind.  NULL if the message has been claimed since it failed.
-CREATE OR REPLACE FUNCTION @schema@._idem_adopt_record(c int, id text, failed_at timestamptz) RETURNS text
-LANGUAGE sql AS $$
-	INSERT INTO @schema@.idem_record AS r (written_at, received_at, completed_at, lease_until, consumer_id, message_id)
-	VALUES (now(), now(), 'infinity', 'infinity', c, id)
-	ON CONFLICT (consumer_id, message_id) DO UPDATE SET lease_until = 'infinity'
-	WHERE r.completed_at = 'infinity' OR r.completed_at <= failed_at
-	RETURNING CASE WHEN r.attempt IS NULL THEN 'message' ELSE 'attempt' END
-$$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_fail(
 	message_id anycompatible, consumer text, reason text, body bytea,
@@ -1575,7 +1588,7 @@ CREATE OR REPLACE FUNCTION @schema@.idem_fail(
 RETURNS bool LANGUAGE plpgsql @definer@ AS $$
 DECLARE
 	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_fail');
-	id text := @id@;
+	id text COLLATE "C" := @id@;
 	failure jsonb := @schema@._idem_describe_failure(reason, NULL::jsonb);
 	r @schema@.idem_record;
 	is_delivery bool;
@@ -1598,9 +1611,7 @@ BEGIN
 		IF fingerprint <> r.fingerprint THEN
 			PERFORM @schema@._idem_keep_mismatch(c.consumer_id, id, failure, body, headers, fingerprint, r.fingerprint);
 		ELSIF r.completed_at IS NULL THEN
-			RAISE object_not_in_prerequisite_state USING
-				MESSAGE = format('message "%s" of consumer "%s" has an unfinished attempt', id, consumer),
-				HINT = 'Use idem_abandon() or idem_dead_attempt().';
+			PERFORM @schema@._idem_refuse_unfinished(id, consumer);
 		END IF;
 		EXIT WHEN @schema@._idem_is_marked(r);
 		RETURN false;
@@ -1610,6 +1621,58 @@ BEGIN
 		PERFORM @schema@._idem_change_mark(c.consumer_id, id, 'forget');
 	END IF;
 	RETURN true;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_receive(
+	message_id anycompatible, consumer text, body bytea, headers jsonb DEFAULT NULL,
+	fingerprint bytea DEFAULT NULL, after interval DEFAULT '0')
+RETURNS bool LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_receive');
+	id text COLLATE "C" := @id@;
+	caller jsonb := @schema@._idem_describe_failure('mismatch', NULL::jsonb);
+	r @schema@.idem_record;
+	stored text;
+BEGIN
+	PERFORM @schema@._idem_check_fingerprint(fingerprint),
+			@schema@._idem_check_content('dead letter', body, headers),
+			@schema@._idem_deadline('after', least(after, '1000 years'));
+	IF body IS NULL THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'body must not be null',
+			HINT = 'Pass an empty body for a message without one.';
+	END IF;
+	c := @schema@._idem_add_consumer(consumer, true);
+
+	WHILE stored IS NULL LOOP
+		IF (@schema@._idem_decide(c, id, NULL::bytea, 'receive')).outcome = 'claimed' THEN
+			UPDATE @schema@.idem_record t SET completed_at = 'infinity', lease_until = 'infinity'
+			WHERE (t.consumer_id, t.message_id) = (c.consumer_id, id) RETURNING * INTO r;
+			IF r.attempt IS NOT NULL THEN
+				RAISE object_not_in_prerequisite_state USING
+					MESSAGE = format('message "%s" of consumer "%s" has had a two-phase attempt', id, consumer),
+					DETAIL = 'A retry could repeat its side effect.', HINT = 'Use idem_begin().';
+			END IF;
+		END IF;
+		PERFORM @schema@._idem_adopt_letter(c.consumer_id, id);
+		r := @schema@._idem_find(c, id);
+
+		IF @schema@._idem_is_marked(r) THEN
+			stored := @schema@._idem_receive(c.consumer_id, id, caller, body, headers, fingerprint,
+											 after, NOT @schema@._idem_exists(r));
+		ELSIF fingerprint <> r.fingerprint THEN
+			PERFORM @schema@._idem_keep_mismatch(
+				c.consumer_id, id, caller, body, headers, fingerprint, r.fingerprint);
+			stored := 'mismatch';
+		ELSIF @schema@._idem_exists(r) AND r.completed_at IS NULL THEN
+			PERFORM @schema@._idem_refuse_unfinished(id, consumer);
+		ELSIF @schema@._idem_exists(r) THEN
+			RETURN false;
+		END IF;
+	END LOOP;
+	IF stored = 'mismatch' THEN
+		PERFORM @schema@._idem_announce(c, id, 'was delivered again with different content');
+	END IF;
+	RETURN @schema@._idem_is_marked(r);
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_retry_next(
@@ -1622,28 +1685,32 @@ BEGIN
 	RETURN QUERY SELECT * FROM @schema@._idem_retry_next(c.consumer_id, how_many);
 END $$;
 
+CREATE OR REPLACE FUNCTION @schema@.idem_retry_take(
+	consumer text, how_many int DEFAULT 10, lease interval DEFAULT '1 min',
+	max_unreported int DEFAULT NULL,
+	OUT message_id text, OUT body bytea, OUT headers jsonb, OUT payload jsonb,
+	OUT failures int, OUT reason text, OUT is_last bool, OUT was_reported bool)
+RETURNS SETOF record ROWS 10 LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_retry_take');
+BEGIN
+	RETURN QUERY SELECT * FROM @schema@._idem_retry_take(c.consumer_id, how_many, lease, max_unreported);
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_postpone(message_id anycompatible, consumer text, delay interval)
+RETURNS bool LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_postpone');
+	id text COLLATE "C" := @id@;
+BEGIN
+	RETURN @schema@._idem_postpone(c.consumer_id, id, delay);
+END $$;
+
 CREATE OR REPLACE FUNCTION @schema@.idem_claim_retry(message_id anycompatible, consumer text, max_wait interval DEFAULT NULL)
 RETURNS @schema@.idem_outcome LANGUAGE plpgsql @definer@ AS $$
 BEGIN
 	RETURN (@schema@._idem_decide(@schema@._idem_get_consumer(consumer, 'idem_claim_retry', max_wait IS NOT NULL), @id@,
 		NULL::bytea, 'retry', @schema@._idem_deadline('max_wait', max_wait))).outcome;
-END $$;
-
-CREATE OR REPLACE FUNCTION @schema@.idem_replay(
-	consumer text, message_ids anycompatiblearray DEFAULT NULL::text[], since timestamptz DEFAULT NULL)
-RETURNS bigint LANGUAGE plpgsql @definer@ AS $$
-DECLARE
-	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_replay');
-	ids text[];
-BEGIN
-	IF c.consumer_id IS NULL THEN
-		RAISE undefined_object USING MESSAGE = format('consumer "%s" is not registered', consumer);
-	ELSIF message_ids IS NOT NULL THEN
-		PERFORM @schema@._idem_check_array('message_ids', false, array_ndims(message_ids)),
-				@schema@._idem_base_id_type(pg_typeof(message_ids[1]));
-		ids := ARRAY(SELECT @schema@._idem_check_name('message id', m::text) FROM unnest(message_ids) m);
-	END IF;
-	RETURN @schema@._idem_replay(c.consumer_id, ids, since);
 END $$;
 
 ---- The key of idem_resolution
@@ -1773,7 +1840,7 @@ BEGIN
 			  AND q.delivered_to -> 'stream' IS NOT NULL;
 			IF FOUND AND action = 'forget' THEN
 				RAISE feature_not_supported USING MESSAGE = 'cannot forget a single stream position',
-					HINT = 'Publish the message again or use idem_rewind(), then resolve it with ''dismiss''.';
+					HINT = 'Publish the message again or use idem_rewind(), then settle it with ''dismiss''.';
 			END IF;
 			changed := CASE action WHEN 'forget' THEN @schema@._idem_forget(c, id) ELSE false END;
 			-- The self-join spares a delivery that commits while this waits.
@@ -1799,7 +1866,7 @@ CREATE OR REPLACE FUNCTION @schema@.idem_settle(message_id anycompatible, consum
 RETURNS bool LANGUAGE plpgsql @definer@ AS $$
 DECLARE
 	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_settle');
-	id text := @id@;
+	id text COLLATE "C" := @id@;
 	token int := @schema@._idem_check_entry(entry, action);
 	r @schema@.idem_record;
 	changed bool;
@@ -1891,11 +1958,11 @@ BEGIN
 	IF FOUND AND unfinished IS NOT TRUE THEN
 		RAISE object_not_in_prerequisite_state USING
 			MESSAGE = format('consumer "%s" has messages that are not completed', consumer),
-			HINT = 'Resolve them (see idem_attention), or pass unfinished => true to forget them.';
+			HINT = 'Settle them (see idem_attention), or pass unfinished => true to forget them.';
 	END IF;
 	IF EXISTS (SELECT FROM @schema@.idem_outbox WHERE consumer_id = c.consumer_id) THEN
 		RAISE object_not_in_prerequisite_state USING MESSAGE = format('consumer "%s" has unsent messages', consumer),
-			HINT = 'Publish what idem_unsent_next() returns, or delete it with idem_sent().';
+			HINT = 'Publish what idem_unsent_take() returns, or delete it with idem_sent().';
 	END IF;
 	DELETE FROM @schema@.idem_stream WHERE consumer_id = c.consumer_id;
 	UPDATE @schema@.idem_quarantine SET dismissed_at = clock_timestamp()
@@ -1905,6 +1972,51 @@ BEGIN
 			HINT = 'Their payloads stay in idem_dead_letters for two retention periods.';
 	END IF;
 	DELETE FROM @schema@.idem_consumer WHERE consumer_id = c.consumer_id;
+END $$;
+
+---- Replaying and correcting; see schema/shared
+
+CREATE OR REPLACE FUNCTION @schema@.idem_replay(
+	consumer text, message_ids anycompatiblearray DEFAULT NULL::text[], since timestamptz DEFAULT NULL)
+RETURNS bigint LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_known_consumer(consumer, 'idem_replay');
+	ids text[] COLLATE "C";
+	replayed bigint;
+BEGIN
+	IF message_ids IS NOT NULL THEN
+		PERFORM @schema@._idem_check_array('message_ids', false, array_ndims(message_ids)),
+				@schema@._idem_base_id_type(pg_typeof(message_ids[1]));
+		ids := ARRAY(SELECT @schema@._idem_check_name('message id', m::text) FROM unnest(message_ids) m);
+	END IF;
+	replayed := @schema@._idem_replay(c.consumer_id, ids, since);
+	PERFORM @schema@._idem_audit(consumer,
+		CASE cardinality(ids) WHEN 1 THEN ids[1] ELSE 'messages: ' || replayed END, 'replay', replayed > 0);
+	RETURN replayed;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_settle_cause(
+	consumer text, entry text, cause text, action text, until timestamptz DEFAULT NULL)
+RETURNS bigint LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_known_consumer(consumer, 'idem_settle_cause');
+	settled bigint := @schema@._idem_settle_cause(c.consumer_id, entry, cause COLLATE "C", action, until);
+BEGIN
+	PERFORM @schema@._idem_audit(consumer,
+		format('messages: %s, cause: %s', settled, left(cause, 200)), action, settled > 0);
+	RETURN settled;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_correct(
+	message_id anycompatible, consumer text, body bytea DEFAULT NULL, headers jsonb DEFAULT NULL)
+RETURNS bool LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_correct');
+	id text COLLATE "C" := @id@;
+BEGIN
+	PERFORM @schema@._idem_check_content('dead letter', body, headers);
+	RETURN @schema@._idem_audit(
+		consumer, id, 'correct', @schema@._idem_correct(c.consumer_id, id, body, headers));
 END $$;
 
 ---- Sending
@@ -1934,9 +2046,15 @@ BEGIN
 			ADD stream text COLLATE "C", ADD stream_position bigint, ADD due_at timestamptz, ADD retry_until timestamptz,
 			ADD delay interval, ADD failures int, ADD taken bool, ADD parked bool, ADD error text;
 		CREATE INDEX idem_outbox_new ON @schema@.idem_outbox (consumer_id, stored_at NULLS FIRST) WHERE due_at IS NULL;
-		CREATE INDEX idem_outbox_due ON @schema@.idem_outbox (consumer_id, due_at) WHERE due_at IS NOT NULL;
 		CREATE INDEX idem_outbox_stream ON @schema@.idem_outbox (consumer_id, stream, stream_position, stored_at)
 			WHERE stream IS NOT NULL;
+	END IF;
+	-- And version 1.4 these.
+	IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = '@schema@.idem_outbox'::regclass AND attname = 'held') THEN
+		ALTER TABLE @schema@.idem_outbox ADD held bool, ADD cause text;
+		DROP INDEX IF EXISTS @schema@.idem_outbox_due;
+		CREATE INDEX idem_outbox_next ON @schema@.idem_outbox (consumer_id, held, due_at)
+			WHERE due_at IS NOT NULL AND parked IS NULL;
 	END IF;
 END $$;
 
@@ -1995,7 +2113,7 @@ BEGIN
 	END IF;
 	IF id IS NULL THEN
 		RAISE object_not_in_prerequisite_state USING MESSAGE = 'transaction holds no claim to send under',
-			HINT = 'Claim, or complete the attempt, in this transaction first. After a duplicate, call idem_unsent().';
+			HINT = 'Claim, or complete the attempt, in this transaction first. After a duplicate, call idem_unsent_ready().';
 	END IF;
 	consumer_id := c.consumer_id;
 END $$;
@@ -2090,7 +2208,7 @@ RETURNS TABLE (id uuid, destination text, body bytea, headers jsonb, message_id 
 LANGUAGE plpgsql AS $$
 BEGIN
 	IF claim_id COLLATE "C" ~ '@[0-9]+$' OR EXISTS (SELECT FROM @schema@._idem_unsent(c, claim_id) u WHERE u.due_at IS NOT NULL) THEN
-		RETURN QUERY SELECT * FROM @schema@._idem_ready(c.consumer_id, claim_id) u
+		RETURN QUERY SELECT * FROM @schema@._idem_ready(c.consumer_id, claim_id COLLATE "C") u
 		WHERE NOT (SELECT @schema@._idem_stored_here(o.xmin, o.stored_at) FROM @schema@.idem_outbox o WHERE o.id = u.id) IS TRUE;
 	ELSE
 		RETURN QUERY SELECT u.id, u.destination, u.body, u.headers, u.message_id, u.stored_at FROM @schema@._idem_unsent(c, claim_id) u;
@@ -2198,482 +2316,1416 @@ BEGIN
 		deleted := deleted + 1;
 	END LOOP;
 	IF scheduled IS NOT NULL THEN
-		PERFORM @schema@._idem_wake(c::int, stream, claim)
+		PERFORM @schema@._idem_wake(c::int, stream COLLATE "C", claim)
 		FROM (SELECT DISTINCT * FROM unnest(scheduled[:][1:1], scheduled[:][2:2], scheduled[:][3:3]) ORDER BY 1, 2, 3) q(c, stream, claim);
 	END IF;
 	RETURN deleted;
 END $$;
 
+---- What this edition provides for schema/shared
+
+-- With "forget", lets the next copy be claimed; with "clear", leaves an ordinary
+-- record.  False if the record is not marked.
+CREATE OR REPLACE FUNCTION @schema@._idem_change_mark(c int, id text, change text) RETURNS bool
+LANGUAGE plpgsql AS $$
+DECLARE
+	r @schema@.idem_record;
+BEGIN
+	SELECT * INTO r FROM @schema@.idem_record
+	WHERE consumer_id = c AND message_id = id COLLATE "C" AND completed_at IS NOT NULL AND lease_until = 'infinity' FOR UPDATE;
+	IF NOT FOUND THEN
+		RETURN false;
+	ELSIF change = 'forget' THEN
+		RETURN @schema@._idem_remove(r);
+	END IF;
+	r.lease_until := NULL;
+	IF NOT @schema@._idem_exists(r) THEN
+		RETURN @schema@._idem_remove(r);
+	END IF;
+	-- Its retention starts now.
+	UPDATE @schema@.idem_record SET lease_until = NULL, written_at = greatest(written_at, now() - interval '1 microsecond')
+	WHERE (consumer_id, message_id) = (r.consumer_id, r.message_id);
+	RETURN true;
+END $$;
+
+-- Marks the record of a letter that an older version stored, and returns the
+-- letter's kind.  NULL if the message has been claimed since it failed.
+CREATE OR REPLACE FUNCTION @schema@._idem_adopt_record(c int, id text, failed_at timestamptz) RETURNS text
+LANGUAGE sql AS $$
+	INSERT INTO @schema@.idem_record AS r (written_at, received_at, completed_at, lease_until, consumer_id, message_id)
+	VALUES (now(), now(), 'infinity', 'infinity', c, id)
+	ON CONFLICT (consumer_id, message_id) DO UPDATE SET lease_until = 'infinity'
+	WHERE r.completed_at = 'infinity' OR r.completed_at <= failed_at
+	RETURNING CASE WHEN r.attempt IS NULL THEN 'message' ELSE 'attempt' END
+$$;
+
+-- Makes a marked record an ordinary completed one.  False if it is not marked.
+CREATE OR REPLACE FUNCTION @schema@._idem_dismiss_record(c int, id text, known bytea) RETURNS bool
+LANGUAGE plpgsql AS $$
+BEGIN
+	UPDATE @schema@.idem_record SET completed_at = received_at, fingerprint = known
+	WHERE consumer_id = c AND message_id = id COLLATE "C"
+	  AND completed_at = 'infinity' AND lease_until = 'infinity';
+	RETURN @schema@._idem_change_mark(c, id, 'clear');
+END $$;
+
+-- False if there is no record, or another transaction holds it.
+CREATE OR REPLACE FUNCTION @schema@._idem_try_lock_record(c int, id text) RETURNS bool
+LANGUAGE plpgsql AS $$
+BEGIN
+	PERFORM FROM @schema@.idem_record
+	WHERE consumer_id = c AND message_id = id COLLATE "C" FOR UPDATE SKIP LOCKED;
+	RETURN FOUND;
+END $$;
+
+-- The tables that this file creates.
+CREATE OR REPLACE FUNCTION @schema@._idem_tables() RETURNS regclass[] LANGUAGE sql STABLE
+RETURN ARRAY(SELECT oid::regclass FROM pg_class
+			 WHERE relnamespace = '@schema@'::regnamespace AND relname = ANY ('@tables@') ORDER BY relname);
+
+-- The functions run as their owner, who needs every table.
+CREATE OR REPLACE FUNCTION @schema@._idem_require_usable() RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+	relation regclass;
+BEGIN
+	FOREACH relation IN ARRAY @schema@._idem_tables() LOOP
+		IF NOT (has_table_privilege(relation, 'SELECT') AND has_table_privilege(relation, 'INSERT') AND
+				has_table_privilege(relation, 'UPDATE') AND has_table_privilege(relation, 'DELETE')) THEN
+			RAISE insufficient_privilege USING
+				MESSAGE = format('role %I lacks privileges on table %s', current_user, relation),
+				HINT = 'Give the table back to that role, with all privileges.';
+		END IF;
+	END LOOP;
+END $$;
+
+-- The routines and relations on which roles can have grants.
+CREATE OR REPLACE FUNCTION @schema@._idem_members()
+RETURNS TABLE (id oid, name text, privilege text, object text, owner oid, acl aclitem[], is_stored bool)
+LANGUAGE plpgsql STABLE AS $$
+BEGIN
+	RETURN QUERY
+	SELECT m.id, m.name::text COLLATE "default", m.privilege, m.object, m.owner, m.acl, m.is_stored
+	FROM (SELECT oid, proname, 'EXECUTE', 'ROUTINE ' || oid::regprocedure, proowner, proacl, false
+		  FROM pg_proc WHERE pronamespace = '@schema@'::regnamespace
+		  UNION ALL
+		  SELECT oid, relname, 'SELECT', oid::regclass::text, relowner, relacl,
+				 oid = ANY (@schema@._idem_tables()) OR relname = 'idem_consumer_consumer_id_seq'
+		  FROM pg_class WHERE relnamespace = '@schema@'::regnamespace AND relkind IN ('r', 'v', 'S')
+		 ) m(id, name, privilege, object, owner, acl, is_stored)
+	WHERE starts_with(m.name, 'idem_') AND (m.owner = (SELECT proowner::regrole FROM pg_proc WHERE oid = '@schema@.idem_version()'::regprocedure) OR m.is_stored);
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_reset_state() RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+	PERFORM set_config('@ledger@', '', true), set_config('@ledger@_keys', '', true);
+END $$;
+
+-- The next call of idem_maintain() starts a sweep.
+CREATE OR REPLACE FUNCTION @schema@._idem_age_state(age interval) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+	DELETE FROM @schema@.idem_sweep WHERE only_row;
+END $$;
+
 ---- Shared by both editions
 --
--- These private functions work on the ordinary tables.  Their callers have
--- checked the consumer's owner.  A body that names the inbox's objects is
--- BEGIN ATOMIC, so that the names are bound at installation: neither a
--- search_path nor a renamed schema can redirect them.  The rules at the top of
--- portable/idem_inbox.sql apply, and each edition fills in the placeholders.
+-- The functions named _idem_* are private and work on the ordinary tables.  Their
+-- callers have checked the consumer's owner and pinned search_path.  The argument
+-- c is the consumer's number, and id is a message id.  docs/architecture.md draws
+-- the states of a letter and of an unsent message.
+--
+-- The rules at the top of portable/idem_inbox.sql apply, and each edition fills in
+-- the placeholders.  A PL/pgSQL body looks its names up when it runs, so it uses
+-- the placeholder "private"; schema/54_private.sql says why.
 
-CREATE OR REPLACE FUNCTION @schema@._idem_require(holds bool, code text, problem text, remedy text)
-RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION @schema@._idem_check_writable(function_name text)
+RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-	IF holds IS NOT TRUE THEN
-		RAISE USING ERRCODE = code, MESSAGE = problem, HINT = remedy;
+	IF current_setting('transaction_read_only') = 'on' THEN
+		RAISE read_only_sql_transaction USING MESSAGE = format('cannot execute %s() %s',
+			function_name,
+			CASE WHEN pg_is_in_recovery() THEN 'during recovery'
+				 ELSE 'in a read-only transaction' END);
 	END IF;
 END $$;
 
--- The schedule of dead letters and unsent messages: 10 seconds, doubling up to
--- 10 minutes, for 6 hours.  A row keeps its last delay and its deadline; both
--- are NULL before the schedule starts.
-CREATE OR REPLACE FUNCTION @schema@._idem_next_delay(delay interval) RETURNS interval
-LANGUAGE sql IMMUTABLE RETURN least(coalesce(2 * delay, '10 seconds'), '10 minutes');
-
-CREATE OR REPLACE FUNCTION @schema@._idem_retry_until(retry_until timestamptz) RETURNS timestamptz
-LANGUAGE sql RETURN coalesce(retry_until, clock_timestamp() + '6 hours');
-
 -- An interval in seconds, so that its length does not depend on the time zone.
 CREATE OR REPLACE FUNCTION @schema@._idem_exact(span interval) RETURNS interval
-LANGUAGE sql IMMUTABLE RETURN make_interval(secs => date_part('epoch', least(span, '1000 years')));
+LANGUAGE sql IMMUTABLE
+RETURN make_interval(secs => date_part('epoch', least(span, '1000 years')));
+
+-- The size of a value as it is sent; the empty path yields an uncompressed copy.
+CREATE OR REPLACE FUNCTION @schema@._idem_json_bytes(value jsonb) RETURNS bigint
+LANGUAGE sql STABLE RETURN coalesce(pg_column_size(value #> ARRAY[]::text[]), 0);
+
+-- src/letter/store.c has the same limit.
+CREATE OR REPLACE FUNCTION @schema@._idem_cut_reason(reason text) RETURNS text
+LANGUAGE sql IMMUTABLE RETURN left(reason, 10000);
 
 -- A body as the packages have always stored it in a payload.
 CREATE OR REPLACE FUNCTION @schema@._idem_as_payload(body bytea) RETURNS jsonb
 LANGUAGE sql STABLE RETURN to_jsonb(encode(body, 'escape'));
 
----- Dead letters of older versions
+CREATE OR REPLACE FUNCTION @schema@._idem_attention_after() RETURNS interval
+LANGUAGE sql STABLE RETURN coalesce((SELECT attention_after FROM @schema@.idem_setting ORDER BY retention DESC, ctid DESC LIMIT 1), '1 hour');
 
--- Versions before 1.3 stored letters in idem_quarantine, and their dumps and
--- publishers still do.  They move when first needed: maintenance cannot tell
--- whether a restore has yet to bring their records.
-CREATE OR REPLACE FUNCTION @schema@._idem_adopt_letters(c int, ids text[])
-RETURNS void LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
-BEGIN ATOMIC
-	WITH moved AS (
-		DELETE FROM @schema@.idem_quarantine
-		WHERE consumer_id = c AND message_id = ANY (ids) AND fingerprint = ''
-		RETURNING message_id::text, first_at, last_at, deliveries, dismissed_at, delivered_to,
-				  coalesce(delivered_to -> 'earlier', '[]') || delivered_to AS contents
-	), judged AS MATERIALIZED (
-		SELECT *, CASE WHEN delivered_to -> 'stream' IS NOT NULL THEN 'position'
-					   WHEN dismissed_at IS NULL THEN @schema@._idem_adopt_record(c, message_id, last_at) END AS kind,
-			   (SELECT coalesce(max(l.superseded) + 1, 0) FROM @schema@.idem_letter l
-				WHERE l.consumer_id = c AND l.message_id = moved.message_id) AS stored
-		FROM moved)
-	INSERT INTO @schema@.idem_letter
-		(consumer_id, message_id, superseded, kind, first_at, last_at, settled_at, deliveries, failures,
-		 reason, role, application_name, client_addr, payload)
-	SELECT c, message_id, stored + jsonb_array_length(contents) - n, coalesce(kind, 'message'), first_at, last_at,
-		   coalesce(dismissed_at, CASE WHEN kind IS NULL THEN now() END), deliveries, 1,
-		   coalesce(content ->> 'reason', ''), content ->> 'role', content ->> 'application_name',
-		   content ->> 'client_addr', content -> 'payload'
-	FROM judged, jsonb_array_elements(contents) WITH ORDINALITY e(content, n);
-END;
+---- Errors and bodies as an operator reads them
 
-CREATE OR REPLACE FUNCTION @schema@._idem_adopt_letter(c int, id text)
-RETURNS void LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
-BEGIN ATOMIC
-	SELECT @schema@._idem_adopt_letters(c, ARRAY[id]) FROM @schema@.idem_quarantine
-	WHERE consumer_id = c AND message_id = id AND fingerprint = '';
-END;
-
--- how_many: NULL for all.
-CREATE OR REPLACE FUNCTION @schema@._idem_adopt_some_letters(c int, how_many int)
-RETURNS void LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
-BEGIN ATOMIC
-	SELECT @schema@._idem_adopt_letters(c, array_agg(message_id::text))
-	FROM (SELECT message_id FROM @schema@.idem_quarantine WHERE consumer_id = c AND fingerprint = ''
-		  ORDER BY last_at LIMIT how_many FOR UPDATE SKIP LOCKED) old
-	HAVING count(*) > 0;
-END;
-
----- Storing and settling dead letters
+-- The first line of an error, without the parts that differ from message to message:
 --
--- The record of an open letter carries a mark, lease_until = infinity.  Lock the
--- record before the letter.  Each edition has its own _idem_change_mark() and
--- _idem_adopt_record().
+--     KeyError: no price for 'Dune' in order-1042
+--     KeyError: no price for '*' in *
+--
+-- A single quote counts only at the start of a word, so that "can't" stays.  Any word
+-- with a digit is taken for an id or a number, and so is an email address.
+CREATE OR REPLACE FUNCTION @schema@.idem_cause(error text) RETURNS text
+LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+	number CONSTANT text := '[-A-Za-z0-9_]*[0-9][-A-Za-z0-9_]*';
+	first_group CONSTANT text := chr(92) || '1';
+	line text COLLATE "C" := ltrim(left(error, 1000), chr(10) || chr(13) || ' ');
+BEGIN
+	line := rtrim(split_part(line, chr(10), 1), chr(13) || ' ');
+	line := regexp_replace(line, '"[^"]*"', '"*"', 'g');
+	line := regexp_replace(line, '(^|[^A-Za-z0-9])''[^'']*''', first_group || '''*''', 'g');
+	line := regexp_replace(line, '[^ (<=]+@[^ )>,]+', '*', 'g');
+	line := regexp_replace(line, number || '([.,:]' || number || ')*', '*', 'g');
+	RETURN left(line, 200);
+END $$;
 
--- A claim has taken the place of a marked record, so its commit processes the
--- message.  A retry has no fingerprint of its own; this returns the one to store.
-CREATE OR REPLACE FUNCTION @schema@._idem_close_letter(c int, id text, delivered bytea, is_retry bool)
-RETURNS bytea LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
-BEGIN ATOMIC
-	WITH closed AS (
-		UPDATE @schema@.idem_letter SET settled_at = now()
-		WHERE consumer_id = c AND message_id = id AND settled_at IS NULL
-		RETURNING superseded, CASE WHEN is_retry THEN coalesce(offered, fingerprint) ELSE delivered END AS processed
-	), dismissed AS (
-		-- A delivery that holds the mismatch may be waiting for the record.
-		UPDATE @schema@.idem_quarantine SET dismissed_at = clock_timestamp()
-		WHERE consumer_id = c AND message_id = id AND fingerprint = (
-			SELECT fingerprint FROM @schema@.idem_quarantine
-			WHERE consumer_id = c AND message_id = id AND dismissed_at IS NULL
-			  AND fingerprint = (SELECT processed FROM closed WHERE superseded = 0)
-			FOR UPDATE SKIP LOCKED)
-	)
-	SELECT processed FROM closed WHERE superseded = 0;
-END;
+CREATE OR REPLACE FUNCTION @schema@._idem_cause(error text) RETURNS text
+LANGUAGE sql IMMUTABLE RETURN @schema@.idem_cause(error);
+
+-- A body as text, or NULL if it is not text in UTF-8.  Without a body, the payload:
+-- a JSON string is usually a body in the escape format, and anything else is printed.
+CREATE OR REPLACE FUNCTION @schema@.idem_body_text(body bytea, payload jsonb DEFAULT NULL)
+RETURNS text LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+	IF body IS NOT NULL THEN
+		RETURN convert_from(body, 'UTF8');
+	ELSIF jsonb_typeof(payload) = 'string' THEN
+		RETURN convert_from(decode(payload ->> 0, 'escape'), 'UTF8');
+	END IF;
+	RETURN payload::text;
+EXCEPTION
+	WHEN invalid_text_representation THEN
+		RETURN payload ->> 0;
+	WHEN character_not_in_repertoire OR untranslatable_character THEN
+		RETURN NULL;
+END $$;
+
+---- The schedule of dead letters and unsent messages
+--
+-- The delay starts at "first" and doubles up to "longest".  The first try after
+-- "give_up_after" is the last, and leaves the message parked.  By default the delays
+-- are 10, 20, 40, 80, 160, 320, 600, 600, ... seconds, for 6 hours.
+--
+-- A row keeps its latest delay and its deadline, retry_until.  Both are NULL before
+-- the schedule starts, and again after a replay.
+
+CREATE OR REPLACE FUNCTION @schema@._idem_with_defaults(
+	INOUT first interval, INOUT longest interval, INOUT give_up_after interval)
+LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+	first := @schema@._idem_exact(coalesce(first, '10 seconds'));
+	longest := @schema@._idem_exact(coalesce(longest, '10 minutes'));
+	give_up_after := @schema@._idem_exact(coalesce(give_up_after, '6 hours'));
+END $$;
+
+-- Shortens a delay by up to a quarter, so that messages that failed together do not
+-- return together.  It is never longer, because programs may wait for exactly the delay.
+CREATE OR REPLACE FUNCTION @schema@._idem_jitter(delay interval, is_first bool)
+RETURNS interval LANGUAGE sql
+RETURN CASE WHEN is_first THEN delay ELSE delay * (1 - random() / 4) END;
+
+-- Advances a row's delay and deadline by one try.  The next try is due after "wait".
+CREATE OR REPLACE FUNCTION @schema@._idem_next_try(
+	c int, INOUT delay interval, INOUT retry_until timestamptz, OUT wait interval)
+LANGUAGE plpgsql AS $$
+DECLARE
+	is_first bool := delay IS NULL;
+	schedule record;
+BEGIN
+	SELECT first_delay, longest_delay, give_up_after INTO schedule
+	FROM @schema@.idem_consumer WHERE consumer_id = c;
+	schedule := @schema@._idem_with_defaults(
+		schedule.first_delay, schedule.longest_delay, schedule.give_up_after);
+
+	delay := least(greatest(2 * delay, schedule.first), schedule.longest);
+	retry_until := coalesce(retry_until, clock_timestamp() + schedule.give_up_after);
+	wait := @schema@._idem_jitter(delay, is_first);
+END $$;
+
+-- idem_set_schedule()
+CREATE OR REPLACE FUNCTION @schema@._idem_set_schedule(
+	c int, first interval, longest interval, give_up interval)
+RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+	schedule record;
+BEGIN
+	IF least(first, longest, give_up) <= '0' THEN
+		RAISE invalid_parameter_value USING
+			MESSAGE = 'first, longest and give_up_after must be positive',
+			HINT = 'Pass NULL for the default.';
+	END IF;
+	schedule := @schema@._idem_with_defaults(first, longest, give_up);
+	IF schedule.longest < schedule.first THEN
+		RAISE invalid_parameter_value USING
+			MESSAGE = 'the longest delay must not be shorter than the first',
+			DETAIL = format('The first would be %s, and the longest %s.',
+							schedule.first, schedule.longest),
+			HINT = 'Pass both first and longest.';
+	ELSIF give_up < first THEN
+		RAISE invalid_parameter_value USING
+			MESSAGE = 'give_up_after must not be shorter than the first delay',
+			DETAIL = format('The first delay would be %s, and give_up_after %s.', first, give_up),
+			HINT = 'For a single retry, pass the same interval for both.';
+	END IF;
+
+	-- An update makes every session reload its consumers, so skip one that changes nothing.
+	UPDATE @schema@.idem_consumer
+	SET first_delay = first, longest_delay = longest, give_up_after = give_up
+	WHERE consumer_id = c
+	  AND (first_delay, longest_delay, give_up_after) IS DISTINCT FROM (first, longest, give_up);
+END $$;
+
+---- The state of a letter
+--
+-- A letter is the row of idem_letter with superseded = 0; higher numbers hold its
+-- earlier contents.  While it is open, its record carries a mark, lease_until =
+-- infinity.  Lock the record before the letter.  Each edition has its own functions
+-- for records: _idem_change_mark(), _idem_dismiss_record(), _idem_adopt_record() and
+-- _idem_try_lock_record().
+
+-- What the clock adds to the stored columns.  Nothing runs when a lease runs out or a
+-- received message becomes overdue, so readers have to work that out.
+CREATE OR REPLACE VIEW @schema@._idem_letters AS
+SELECT consumer_id, message_id, superseded, kind, first_at, settled_at, settled_as,
+	   deliveries, failures, role, application_name, client_addr, headers, payload, body,
+	   CASE WHEN settled_at IS NOT NULL THEN 'settled'
+			WHEN superseded > 0 THEN 'superseded'
+			WHEN due_at IS NULL AND NOT is_leased THEN 'parked'
+			ELSE 'retrying' END AS state,
+	   CASE WHEN settled_at IS NOT NULL THEN NULL
+			WHEN is_leased THEN coalesce(due_at, leased_until)
+			ELSE due_at END AS due_at,
+	   coalesce(unreported_error, reason) AS error,
+	   coalesce(unreported_error, cause, @schema@.idem_cause(reason)) AS cause,
+	   received IS TRUE AND unreported_error IS NULL AS is_untried,
+	   (received AND unreported_error IS NULL AND
+		(due_at > moment - interval '10 minutes' OR settled_at IS NOT NULL)) IS TRUE AS is_waiting
+FROM (SELECT clock_timestamp()) clock(moment), @schema@.idem_letter,
+	 LATERAL (SELECT (leased_until > moment) IS TRUE,
+					 CASE WHEN leased_until <= moment AND settled_at IS NULL
+						  THEN 'the last try was never reported, so its process probably died' END
+			 ) lease(is_leased, unreported_error);
+
+-- Keeps content that differs from what was processed or stored first.  The claim has
+-- usually listed it.  failure: the caller and the reason.
+CREATE OR REPLACE FUNCTION @schema@._idem_keep_mismatch(
+	c int, id text, failure jsonb, body bytea, headers jsonb, delivered bytea, known bytea)
+RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+	moment timestamptz := clock_timestamp();
+BEGIN
+	IF body IS NOT NULL THEN
+		failure := failure || jsonb_build_object('payload', @schema@._idem_as_payload(body));
+	END IF;
+	IF headers IS NOT NULL THEN
+		failure := failure || jsonb_build_object('headers', headers);
+	END IF;
+	-- The fingerprint is the key, so content without one gets that of idem_fingerprint().
+	delivered := coalesce(delivered, substr(sha256(coalesce(body, '')), 1, 16));
+
+	INSERT INTO @schema@.idem_quarantine AS q
+		(consumer_id, message_id, fingerprint, known_fingerprint,
+		 deliveries, first_at, last_at, delivered_to)
+	VALUES (c, id, delivered, coalesce(known, ''), 1, moment, moment, failure)
+	ON CONFLICT (consumer_id, message_id, fingerprint) DO UPDATE
+	SET delivered_to = q.delivered_to || excluded.delivered_to, dismissed_at = NULL;
+END $$;
+
+-- Copies the letter's content to a row of its own, before the caller replaces it.
+CREATE OR REPLACE FUNCTION @schema@._idem_supersede(c int, id text)
+RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+	number int;
+BEGIN
+	SELECT max(superseded) + 1 INTO number
+	FROM @schema@.idem_letter WHERE consumer_id = c AND message_id = id;
+
+	INSERT INTO @schema@.idem_letter
+		(consumer_id, message_id, superseded, kind, first_at, last_at, deliveries, failures,
+		 reason, cause, role, application_name, client_addr, fingerprint, headers, payload, body)
+	SELECT c, id, number, kind, first_at, last_at, deliveries, failures,
+		   reason, cause, role, application_name, client_addr, fingerprint, headers, payload, body
+	FROM @schema@.idem_letter WHERE consumer_id = c AND message_id = id AND superseded = 0;
+
+	-- A process that took the old content may still claim the letter; see _idem_close_letter().
+	UPDATE @schema@.idem_letter SET stale = true
+	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND pending > 0;
+END $$;
+
+---- Dead letters of older versions
+--
+-- Versions before 1.3 stored letters in idem_quarantine, with an empty fingerprint,
+-- and did not mark their records.  An update moves them to idem_letter.  Those that
+-- come later, from a dump or a publisher, move when they are first needed.
+
+-- Moves one letter, if the message has one.
+CREATE OR REPLACE FUNCTION @schema@._idem_adopt_letter(c int, id text)
+RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+	older @schema@.idem_quarantine;
+	old_kind text := 'message';
+	outcome text;
+	contents jsonb;
+	first_free int;
+BEGIN
+	DELETE FROM @schema@.idem_quarantine
+	WHERE consumer_id = c AND message_id = id AND fingerprint = '' RETURNING * INTO older;
+	IF NOT FOUND THEN
+		RETURN;
+	END IF;
+
+	IF older.delivered_to -> 'stream' IS NOT NULL THEN
+		old_kind := 'position';
+	ELSIF older.dismissed_at IS NULL THEN
+		old_kind := @schema@._idem_adopt_record(c, id, older.last_at);
+	END IF;
+	IF old_kind IS NULL THEN
+		-- The message has been claimed since it failed.
+		old_kind := 'message';
+		outcome := 'processed';
+		older.dismissed_at := now();
+	END IF;
+
+	-- The newest content is last in this array, and gets the lowest number.
+	contents := coalesce(older.delivered_to -> 'earlier', '[]') || older.delivered_to;
+	SELECT coalesce(max(superseded) + 1, 0) INTO first_free
+	FROM @schema@.idem_letter WHERE consumer_id = c AND message_id = id;
+	INSERT INTO @schema@.idem_letter
+		(consumer_id, message_id, superseded, kind, first_at, last_at, settled_at, settled_as,
+		 deliveries, failures, reason, cause, role, application_name, client_addr, payload)
+	SELECT c, id, first_free + jsonb_array_length(contents) - n, old_kind,
+		   older.first_at, older.last_at, older.dismissed_at, outcome, older.deliveries, 1,
+		   coalesce(content ->> 'reason', ''), @schema@._idem_cause(content ->> 'reason'),
+		   content ->> 'role', content ->> 'application_name', content ->> 'client_addr',
+		   content -> 'payload'
+	FROM jsonb_array_elements(contents) WITH ORDINALITY e(content, n);
+END $$;
+
+-- Moves a consumer's oldest letters.  how_many: NULL for all.
+CREATE OR REPLACE FUNCTION @schema@._idem_adopt_some_letters(c int, how_many int)
+RETURNS void LANGUAGE plpgsql SET enable_sort = off SET enable_bitmapscan = off AS $$
+DECLARE
+	id text COLLATE "C";
+BEGIN
+	FOR id IN
+		SELECT message_id FROM @schema@.idem_quarantine
+		WHERE consumer_id = c AND fingerprint = ''
+		ORDER BY last_at LIMIT how_many FOR UPDATE SKIP LOCKED
+	LOOP
+		PERFORM @schema@._idem_adopt_letter(c, id);
+	END LOOP;
+END $$;
+
+-- For an update, which has locked the tables.
+CREATE OR REPLACE FUNCTION @schema@._idem_adopt_all_letters() RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+	PERFORM @schema@._idem_adopt_some_letters(consumer_id, NULL::int) FROM @schema@.idem_consumer;
+END $$;
+
+-- For maintenance, before any record expires: moves the open letters whose records are
+-- here, and returns true if more may be left.  It waits for nobody.  The other letters
+-- stay, because a restore may have yet to bring their records.
+CREATE OR REPLACE FUNCTION @schema@._idem_protect_older_letters() RETURNS bool
+LANGUAGE plpgsql AS $$
+DECLARE
+	older record;
+	moved int := 0;
+BEGIN
+	FOR older IN
+		SELECT consumer_id, message_id::text FROM @schema@.idem_quarantine
+		WHERE fingerprint = '' AND dismissed_at IS NULL
+	LOOP
+		CONTINUE WHEN NOT @schema@._idem_try_lock_record(older.consumer_id, older.message_id);
+		PERFORM FROM @schema@.idem_quarantine
+		WHERE consumer_id = older.consumer_id AND message_id = older.message_id AND fingerprint = ''
+		FOR UPDATE SKIP LOCKED;
+		CONTINUE WHEN NOT FOUND;
+
+		PERFORM @schema@._idem_adopt_letter(older.consumer_id, older.message_id);
+		moved := moved + 1;
+		IF moved = 5000 THEN
+			RETURN true;
+		END IF;
+	END LOOP;
+	RETURN false;
+END $$;
+
+---- A claim settles a letter
+
+-- A claim has taken the place of a marked record, so its commit processes the message.
+-- A retry has no fingerprint of its own; this returns the one to store.
+--
+-- The claim may not be about the letter's content.  Say one process takes "2 copies",
+-- the producer corrects that to "3 copies", and a second process takes those.  A retry
+-- does not tell which of the two it is, so the correction stays listed as a mismatch.
+CREATE OR REPLACE FUNCTION @schema@._idem_close_letter(
+	c int, id text, delivered bytea, is_retry bool)
+RETURNS bytea LANGUAGE plpgsql AS $$
+DECLARE
+	letter @schema@.idem_letter;
+	processed bytea := delivered;
+	doubt text;
+BEGIN
+	UPDATE @schema@.idem_letter SET settled_at = now(), settled_as = 'processed'
+	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL
+	RETURNING * INTO letter;
+	IF NOT FOUND THEN
+		RETURN NULL;
+	END IF;
+	UPDATE @schema@.idem_letter SET settled_at = now()
+	WHERE consumer_id = c AND message_id = id AND superseded > 0 AND settled_at IS NULL;
+
+	IF is_retry AND letter.stale THEN
+		processed := letter.offered;
+		doubt := 'a retry may have processed the earlier content instead';
+	ELSIF is_retry THEN
+		processed := coalesce(letter.offered, letter.fingerprint);
+	ELSIF letter.received AND letter.fingerprint <> delivered THEN
+		doubt := 'a copy with other content was processed first';
+	END IF;
+
+	-- A delivery that has locked the mismatch may be waiting for the record.
+	PERFORM FROM @schema@.idem_quarantine
+	WHERE consumer_id = c AND message_id = id AND fingerprint = processed AND dismissed_at IS NULL
+	FOR UPDATE SKIP LOCKED;
+	IF FOUND THEN
+		PERFORM @schema@._idem_dismiss_mismatch(c, id, processed);
+	END IF;
+	IF doubt IS NOT NULL THEN
+		PERFORM @schema@._idem_keep_mismatch(c, id, jsonb_build_object('reason', doubt),
+			letter.body, letter.headers, letter.fingerprint, processed);
+	END IF;
+	RETURN processed;
+END $$;
 
 -- Undoes this transaction's _idem_close_letter(); false if there was none.
 CREATE OR REPLACE FUNCTION @schema@._idem_reopen_letter(c int, id text)
-RETURNS bool LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
-BEGIN ATOMIC
-	WITH reopened AS (
-		UPDATE @schema@.idem_letter SET settled_at = NULL
-		WHERE consumer_id = c AND message_id = id AND settled_at = now() RETURNING 1)
-	SELECT EXISTS (TABLE reopened);
-END;
+RETURNS bool LANGUAGE plpgsql AS $$
+BEGIN
+	UPDATE @schema@.idem_letter SET settled_at = NULL, settled_as = NULL
+	WHERE consumer_id = c AND message_id = id AND settled_at = now();
+	IF NOT FOUND AND current_setting('idem.deleted_received', true) = 'yes' THEN
+		RAISE object_not_in_prerequisite_state USING
+			MESSAGE = 'cannot undo a claim after SET CONSTRAINTS has deleted a received message',
+			HINT = 'Roll back instead, or leave the constraint idem_delete_received deferred.';
+	END IF;
+	RETURN FOUND;
+END $$;
 
--- Stores a failure, once the record is marked.  True unless the letter was open.
--- failure: the caller, the reason, and the payload of idem_dead(), if any.
--- is_delivery: the message came from the broker, not from a retry.
+-- A message that was received and processed never failed, so nothing is kept of it.
+-- It is deleted only at the commit, because idem_release() or idem_fail() may yet
+-- reopen it.
+CREATE OR REPLACE FUNCTION @schema@._idem_delete_received() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER @settings@ AS $$
+BEGIN
+	PERFORM @schema@._idem_require_usable();
+	DELETE FROM @schema@.idem_letter
+	WHERE consumer_id = NEW.consumer_id AND message_id = NEW.message_id AND superseded = 0
+	  AND received AND settled_at IS NOT NULL;
+	PERFORM set_config('idem.deleted_received', 'yes', true);
+	RETURN NULL;
+END $$;
+
+DO $$
+BEGIN
+	IF NOT EXISTS (SELECT FROM pg_trigger
+				   WHERE tgrelid = '@schema@.idem_letter'::regclass AND tgname = 'idem_delete_received') THEN
+		EXECUTE format($trigger$
+			CREATE CONSTRAINT TRIGGER idem_delete_received AFTER UPDATE OF settled_at ON %s
+			INITIALLY DEFERRED FOR EACH ROW WHEN (NEW.received AND NEW.settled_at IS NOT NULL)
+			EXECUTE FUNCTION @schema@._idem_delete_received()$trigger$, '@schema@.idem_letter'::regclass);
+	END IF;
+END $$;
+
+-- A two-phase attempt commits before its side effect, so its message must outlast that.
+CREATE OR REPLACE FUNCTION @schema@._idem_keep_received(c int, id text)
+RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+	UPDATE @schema@.idem_letter SET received = NULL
+	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND received;
+END $$;
+
+---- Storing a failure
+--
+-- The argument "failure" has the caller, the reason, and the payload of idem_dead(), if any.
+
+-- Stores a message that has no open letter.  It takes the place of a settled one.
+CREATE OR REPLACE FUNCTION @schema@._idem_open_letter(
+	c int, id text, new_kind text, failure jsonb, new_body bytea, new_headers jsonb,
+	delivered bytea, retry bool)
+RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+	moment timestamptz := clock_timestamp();
+	new_payload jsonb := failure -> 'payload';
+	settled @schema@.idem_letter;
+	next_try record := @schema@._idem_next_try(c, NULL::interval, NULL::timestamptz);
+BEGIN
+	DELETE FROM @schema@.idem_letter
+	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NOT NULL
+	RETURNING * INTO settled;
+	-- Its payload may still help an operator, but must not be retried for lack of a body.
+	IF NOT retry AND new_body IS NULL THEN
+		new_payload := coalesce(new_payload, settled.payload);
+	END IF;
+	IF NOT retry OR new_body IS NULL OR new_kind <> 'message' THEN
+		next_try.delay := NULL;		-- parked
+	END IF;
+
+	-- The record's lock rules out a conflict, unless the snapshot is too old to see it.
+	-- ON CONFLICT then raises a serialization failure, which callers know to repeat.
+	INSERT INTO @schema@.idem_letter
+		(consumer_id, message_id, superseded, kind, first_at, last_at, deliveries, failures,
+		 reason, cause, role, application_name, client_addr,
+		 fingerprint, headers, payload, body, delay, due_at, retry_until)
+	VALUES (c, id, 0, new_kind, coalesce(settled.first_at, moment), moment,
+			coalesce(settled.deliveries, 0) + 1, coalesce(settled.failures, 0) + 1,
+			failure ->> 'reason', @schema@._idem_cause(failure ->> 'reason'),
+			failure ->> 'role', failure ->> 'application_name', failure ->> 'client_addr',
+			delivered, new_headers, new_payload, new_body,
+			next_try.delay, moment + next_try.delay, next_try.retry_until)
+	ON CONFLICT DO NOTHING;
+	IF NOT FOUND THEN
+		RAISE serialization_failure USING MESSAGE = 'the dead letter was stored concurrently';
+	END IF;
+END $$;
+
+-- Gives an open letter the content of a new delivery.  Returns true if that differs
+-- from what it had, which is then kept.  No content is kept twice.
+CREATE OR REPLACE FUNCTION @schema@._idem_replace_content(
+	c int, id text, delivered bytea, new_headers jsonb, new_payload jsonb, new_body bytea)
+RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	differs bool;
+BEGIN
+	SELECT num_nonnulls(body, payload) > 0 AND
+		   coalesce(fingerprint <> delivered, (body, payload) IS DISTINCT FROM (new_body, new_payload))
+	INTO differs
+	FROM @schema@.idem_letter WHERE consumer_id = c AND message_id = id AND superseded = 0;
+	IF differs THEN
+		PERFORM @schema@._idem_supersede(c, id);
+	END IF;
+
+	DELETE FROM @schema@.idem_letter
+	WHERE consumer_id = c AND message_id = id AND superseded > 0 AND settled_at IS NULL
+	  AND (body = new_body OR payload = new_payload);
+	UPDATE @schema@.idem_letter
+	SET fingerprint = delivered, headers = new_headers, payload = new_payload, body = new_body
+	WHERE consumer_id = c AND message_id = id AND superseded = 0;
+	RETURN differs;
+END $$;
+
+-- Stores a failure, once the record is marked.  True unless it was a dead letter already.
+-- is_delivery: the record admitted a copy, so the message may have come from the broker.
 CREATE OR REPLACE FUNCTION @schema@._idem_store_letter(
 	c int, id text, new_kind text, failure jsonb, new_body bytea, new_headers jsonb,
 	delivered bytea, retry bool, is_delivery bool)
-RETURNS bool LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
-BEGIN ATOMIC
-	SELECT @schema@._idem_adopt_letter(c, id);
-	SELECT @schema@._idem_reopen_letter(c, id);
+RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	has_content bool := new_body IS NOT NULL OR failure -> 'payload' IS NOT NULL;
+	letter @schema@.idem_letter;
+	is_correction bool := false;
+	ends_lease bool;
+	ends_try bool;
+	next_try record;
+BEGIN
+	PERFORM @schema@._idem_adopt_letter(c, id);
+	PERFORM @schema@._idem_reopen_letter(c, id);
+	SELECT * INTO letter FROM @schema@.idem_letter
+	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL FOR UPDATE;
+	IF NOT FOUND THEN
+		PERFORM @schema@._idem_open_letter(
+			c, id, new_kind, failure, new_body, new_headers, delivered, retry);
+		RETURN true;
+	END IF;
 
-	-- Open content is never overwritten, and no content is kept twice.
-	INSERT INTO @schema@.idem_letter
-		(consumer_id, message_id, superseded, kind, first_at, last_at, deliveries, failures,
-		 reason, role, application_name, client_addr, fingerprint, headers, payload, body)
-	SELECT c, id, (SELECT max(superseded) + 1 FROM @schema@.idem_letter WHERE consumer_id = c AND message_id = id),
-		   kind, first_at, last_at, deliveries, failures,
-		   reason, role, application_name, client_addr, fingerprint, headers, payload, body
-	FROM @schema@.idem_letter
-	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL
-	  AND num_nonnulls(body, payload) > 0 AND num_nonnulls(new_body, failure -> 'payload') > 0
-	  AND coalesce(fingerprint <> delivered, (body, payload) IS DISTINCT FROM (new_body, failure -> 'payload'));
-	DELETE FROM @schema@.idem_letter
-	WHERE consumer_id = c AND message_id = id AND superseded > 0 AND settled_at IS NULL
-	  AND (body = new_body OR payload = failure -> 'payload');
+	IF has_content THEN
+		is_correction := @schema@._idem_replace_content(
+			c, id, delivered, new_headers, failure -> 'payload', new_body);
+	END IF;
 
-	-- What has been settled must not be retried for lack of a newer body.
+	-- A try was counted when it was taken.  Its report has no body, since the letter has one.
+	ends_lease := letter.leased_until IS NOT NULL AND NOT is_correction;
+	ends_try := (letter.pending > 0) IS TRUE AND NOT has_content;
+	IF is_delivery AND NOT ends_lease AND NOT ends_try THEN
+		letter.deliveries := letter.deliveries + 1;
+		letter.failures := letter.failures + 1;
+	END IF;
+
+	IF NOT retry OR new_kind <> 'message' OR
+	   num_nonnulls(new_body, letter.body, letter.payload) = 0 THEN
+		letter.delay := NULL;
+		letter.due_at := NULL;
+	ELSIF num_nonnulls(letter.body, letter.payload) = 0 OR
+		  letter.delay IS NULL AND (letter.received OR ends_lease) THEN
+		-- It has not been on the schedule so far, or was replayed during this try.
+		next_try := @schema@._idem_next_try(c, NULL::interval, NULL::timestamptz);
+		letter.delay := next_try.delay;
+		letter.due_at := clock_timestamp() + next_try.wait;
+		letter.retry_until := next_try.retry_until;
+	ELSIF ends_lease AND letter.last_at < letter.retry_until THEN
+		letter.due_at := clock_timestamp() + @schema@._idem_jitter(letter.delay, letter.failures = 1);
+	END IF;
+
 	UPDATE @schema@.idem_letter
-	SET body = NULL, headers = NULL, fingerprint = NULL, offered = NULL, payload = CASE WHEN NOT retry THEN payload END
-	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NOT NULL;
+	SET kind = new_kind, received = NULL,
+		last_at = CASE WHEN is_correction AND leased_until IS NOT NULL THEN last_at
+					   ELSE clock_timestamp() END,
+		reason = failure ->> 'reason', cause = @schema@._idem_cause(failure ->> 'reason'),
+		role = failure ->> 'role', application_name = failure ->> 'application_name',
+		client_addr = failure ->> 'client_addr',
+		deliveries = letter.deliveries, failures = letter.failures,
+		delay = letter.delay, due_at = letter.due_at, retry_until = letter.retry_until,
+		leased_until = CASE WHEN ends_lease OR NOT retry THEN NULL ELSE leased_until END,
+		unreported = CASE WHEN ends_lease OR NOT retry THEN NULL ELSE unreported END,
+		pending = pending - ends_try::int
+	WHERE consumer_id = c AND message_id = id AND superseded = 0;
+	RETURN letter.received IS TRUE;
+END $$;
 
-	WITH known AS (
-		SELECT num_nonnulls(body, payload) > 0 AS has_content FROM @schema@.idem_letter
+---- Receiving
+
+-- idem_receive(), for a message whose record is marked.  Returns 'stored', 'mismatch',
+-- or NULL if the caller has to look at the record again.
+--
+-- caller: with the reason to give for a mismatch.
+-- admits_copy: the record lets the next copy be claimed.
+CREATE OR REPLACE FUNCTION @schema@._idem_receive(
+	c int, id text, caller jsonb, new_body bytea, new_headers jsonb, delivered bytea,
+	after interval, admits_copy bool)
+RETURNS text LANGUAGE plpgsql AS $$
+DECLARE
+	untried CONSTANT text := 'the message was received, but no retry loop has processed it';
+	moment timestamptz := clock_timestamp();
+	due timestamptz := moment + @schema@._idem_exact(coalesce(after, '0'));
+	letter @schema@.idem_letter;
+BEGIN
+	-- No lock, so that a repeated delivery does not wait for a running try.
+	SELECT * INTO letter FROM @schema@.idem_letter
+	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL;
+
+	IF num_nonnulls(letter.body, letter.payload) > 0 THEN
+		PERFORM FROM @schema@.idem_letter
+		WHERE consumer_id = c AND message_id = id
+		  AND coalesce(fingerprint = delivered, body = new_body,
+					   payload = @schema@._idem_as_payload(new_body));
+		IF FOUND THEN
+			RETURN 'stored';
+		END IF;
+		PERFORM @schema@._idem_keep_mismatch(
+			c, id, caller, new_body, new_headers, delivered, letter.fingerprint);
+		RETURN 'mismatch';
+	ELSIF FOUND THEN
+		-- A letter without a body gets one.  If it was waiting for a copy, this is it.
+		UPDATE @schema@.idem_letter
+		SET fingerprint = delivered, headers = new_headers, body = new_body, retry_until = NULL,
+			due_at = CASE WHEN admits_copy AND kind = 'message' THEN due END
 		WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL
-	), stored AS (
-		INSERT INTO @schema@.idem_letter AS l
-			(consumer_id, message_id, superseded, kind, first_at, last_at, deliveries, failures, reason,
-			 role, application_name, client_addr, fingerprint, headers, payload, body, delay, due_at, retry_until)
-		SELECT c, id, 0, new_kind, moment, moment, 1, 1, failure ->> 'reason',
-			   failure ->> 'role', failure ->> 'application_name', failure ->> 'client_addr',
-			   delivered, new_headers, failure -> 'payload', new_body, delay, moment + delay, @schema@._idem_retry_until(NULL::timestamptz)
-		FROM clock_timestamp() moment,
-			 (SELECT CASE WHEN retry AND new_body IS NOT NULL AND new_kind = 'message'
-						  THEN @schema@._idem_next_delay(NULL::interval) END) schedule(delay)
-		ON CONFLICT (consumer_id, message_id, superseded) DO UPDATE
-		SET (kind, last_at, reason, role, application_name, client_addr, settled_at) =
-				(excluded.kind, excluded.last_at, excluded.reason,
-				 excluded.role, excluded.application_name, excluded.client_addr, NULL),
-			deliveries = l.deliveries + is_delivery::int,
-			failures = l.failures + is_delivery::int,
-			(fingerprint, headers, payload, body) = (
-				SELECT excluded.fingerprint, excluded.headers, excluded.payload, excluded.body
-				WHERE num_nonnulls(excluded.body, excluded.payload) > 0
-				UNION ALL SELECT l.fingerprint, l.headers, l.payload, l.body
-				WHERE num_nonnulls(excluded.body, excluded.payload) = 0),
-			(delay, due_at, retry_until) = (
-				SELECT l.delay, l.due_at, l.retry_until WHERE retry AND (TABLE known)
-				UNION ALL SELECT excluded.delay, excluded.due_at, excluded.retry_until
-				WHERE (retry AND (TABLE known)) IS NOT TRUE)
-	)
-	SELECT NOT EXISTS (TABLE known);
-END;
+		  AND num_nonnulls(body, payload) = 0;
+		RETURN CASE WHEN FOUND THEN 'stored' END;
+	END IF;
 
--- Keeps content that differs from its record's.  The claim has usually listed it.
-CREATE OR REPLACE FUNCTION @schema@._idem_keep_mismatch(
-	c int, id text, failure jsonb, body bytea, headers jsonb, delivered bytea, known bytea)
-RETURNS void LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
-BEGIN ATOMIC
-	INSERT INTO @schema@.idem_quarantine AS q
-		(consumer_id, message_id, fingerprint, known_fingerprint, deliveries, first_at, last_at, delivered_to)
-	SELECT c, id, delivered, known, 1, moment, moment, failure || (
-		SELECT coalesce(jsonb_object_agg(name, content), '{}')
-		FROM (VALUES ('payload', @schema@._idem_as_payload(body)), ('headers', headers)) v(name, content)
-		WHERE content IS NOT NULL)
-	FROM clock_timestamp() moment
-	ON CONFLICT (consumer_id, message_id, fingerprint) DO UPDATE
-	SET delivered_to = q.delivered_to || excluded.delivered_to, dismissed_at = NULL;
-END;
+	-- Unless the caller has just made the record, a claim has probably settled the letter.
+	IF NOT @schema@._idem_change_mark(c, id, 'forget') THEN
+		RETURN NULL;
+	END IF;
+	DELETE FROM @schema@.idem_letter
+	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NOT NULL;
+	INSERT INTO @schema@.idem_letter
+		(consumer_id, message_id, superseded, kind, received, first_at, last_at, due_at,
+		 deliveries, failures, reason, cause, role, application_name, client_addr,
+		 fingerprint, headers, body)
+	VALUES (c, id, 0, 'message', true, moment, moment, due, 1, 0, untried, untried,
+			caller ->> 'role', caller ->> 'application_name', caller ->> 'client_addr',
+			delivered, new_headers, new_body)
+	ON CONFLICT DO NOTHING;
+	RETURN CASE WHEN FOUND THEN 'stored' END;
+END $$;
 
--- Closes the letters of these messages without processing them; false if none is open.
-CREATE OR REPLACE FUNCTION @schema@._idem_dismiss_letters(c int, ids text[])
-RETURNS bool LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
-BEGIN ATOMIC
-	SELECT count(@schema@._idem_change_mark(c, id, 'clear')) FROM unnest(ids) id;
-	WITH dismissed AS (
-		UPDATE @schema@.idem_letter SET settled_at = clock_timestamp()
-		WHERE consumer_id = c AND message_id = ANY (ids) AND settled_at IS NULL RETURNING 1)
-	SELECT EXISTS (TABLE dismissed);
-END;
+---- Taking letters for a retry
 
-CREATE OR REPLACE FUNCTION @schema@._idem_dismiss_all_letters(c int)
-RETURNS bool LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
-RETURN @schema@._idem_dismiss_letters(c, ARRAY(
-	SELECT DISTINCT message_id::text FROM @schema@.idem_letter WHERE consumer_id = c AND settled_at IS NULL));
+-- The due letters, in the order in which they were first stored.
+--
+-- Jitter shuffles their due times, and no index can serve both orders.  So this sorts
+-- only the 500 that have been due longest, in addition to those wanted.  A replay gives
+-- all its letters the same due time, and the index keeps those in order however many
+-- they are.
+CREATE OR REPLACE FUNCTION @schema@._idem_due_letters(c int, how_many int, moment timestamptz)
+RETURNS SETOF text LANGUAGE plpgsql SET enable_sort = off SET enable_bitmapscan = off AS $$
+BEGIN
+	RETURN QUERY
+	SELECT message_id::text
+	FROM (SELECT message_id, first_at FROM @schema@.idem_letter
+		  WHERE consumer_id = c AND due_at <= moment AND settled_at IS NULL
+		  ORDER BY due_at, first_at LIMIT how_many + bigint '500') due
+	ORDER BY first_at;
+END $$;
 
----- Retrying dead letters
+-- Counts a try of a locked letter and schedules the next, so that a crash needs no
+-- repair.  Returns true if the schedule ends with this try.  lease: NULL for none.
+--
+-- The fifth leased try in a row is parked in advance, and a report takes that back.
+-- The processes of those five are then presumed dead, and no longer pending.
+CREATE OR REPLACE FUNCTION @schema@._idem_start_try(letter @schema@.idem_letter, lease interval)
+RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	moment timestamptz := clock_timestamp();
+	is_last bool := (letter.retry_until <= moment) IS TRUE;
+	next_try record := @schema@._idem_next_try(letter.consumer_id, letter.delay, letter.retry_until);
+	earlier int := coalesce(letter.pending, 0);
+	in_a_row int := CASE WHEN lease IS NOT NULL THEN coalesce(letter.unreported, 0) + 1 END;
+	parks bool := (in_a_row >= 5) IS TRUE;
+BEGIN
+	UPDATE @schema@.idem_letter
+	SET failures = failures + 1, last_at = moment, reason = letter.reason, cause = letter.cause,
+		delay = next_try.delay, retry_until = next_try.retry_until,
+		due_at = CASE WHEN NOT is_last AND NOT parks THEN moment + greatest(next_try.wait, lease) END,
+		leased_until = moment + lease, unreported = in_a_row,
+		pending = CASE WHEN parks THEN 0 ELSE earlier + 1 END,
+		-- While an earlier try is pending, it has failed or may yet claim older content.
+		received = CASE WHEN earlier = 0 THEN received END,
+		stale = CASE WHEN earlier > 0 THEN stale END,
+		offered = CASE WHEN earlier > 0 AND stale THEN offered ELSE fingerprint END
+	WHERE consumer_id = letter.consumer_id AND message_id = letter.message_id AND superseded = 0;
+	RETURN is_last;
+END $$;
 
--- Takes due letters, as many as have 16 MB together but at least one.  Taking
--- counts the try and schedules the next, so a crash needs no repair.
+-- Takes due letters, as many as have 16 MB together but at least one.  It waits for no letter.
+CREATE OR REPLACE FUNCTION @schema@._idem_take_letters(
+	c int, how_many int, lease interval, max_unreported int)
+RETURNS TABLE (message_id text, body bytea, headers jsonb, payload jsonb, failures int,
+			   reason text, is_last bool, was_reported bool)
+LANGUAGE plpgsql AS $$
+DECLARE
+	moment timestamptz := clock_timestamp();
+	letter @schema@.idem_letter;
+	id text COLLATE "C";
+	taken int := 0;
+	bytes bigint := 0;
+BEGIN
+	IF how_many IS NULL THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'how_many must not be null',
+			HINT = 'Omit it for the default.';
+	ELSIF how_many <= 0 THEN
+		RAISE invalid_parameter_value USING MESSAGE = 'how_many must be positive',
+			HINT = 'Omit it for the default.';
+	END IF;
+	PERFORM @schema@._idem_adopt_some_letters(c, 100);
+
+	FOR id IN SELECT * FROM @schema@._idem_due_letters(c, how_many, moment) LOOP
+		SELECT * INTO letter FROM @schema@.idem_letter l
+		WHERE l.consumer_id = c AND l.message_id = id AND l.superseded = 0 FOR UPDATE SKIP LOCKED;
+		-- Another process may have been faster.
+		CONTINUE WHEN (letter.due_at <= moment AND letter.settled_at IS NULL) IS NOT TRUE;
+
+		was_reported := letter.leased_until IS NULL;
+		IF NOT was_reported THEN
+			CONTINUE WHEN max_unreported = 0;
+			max_unreported := max_unreported - 1;
+			SELECT l.error, l.cause INTO letter.reason, letter.cause FROM @schema@._idem_letters l
+			WHERE l.consumer_id = c AND l.message_id = id AND l.superseded = 0;
+		END IF;
+
+		bytes := bytes + coalesce(octet_length(letter.body), 0) +
+			@schema@._idem_json_bytes(letter.headers) + @schema@._idem_json_bytes(letter.payload);
+		EXIT WHEN taken > 0 AND bytes > 16777216;
+
+		is_last := @schema@._idem_start_try(letter, lease);
+		message_id := id;
+		body := letter.body;
+		headers := letter.headers;
+		payload := letter.payload;
+		failures := letter.failures;
+		reason := letter.reason;
+		RETURN NEXT;
+		taken := taken + 1;
+		EXIT WHEN taken = how_many;
+	END LOOP;
+END $$;
+
+-- idem_retry_next()
 CREATE OR REPLACE FUNCTION @schema@._idem_retry_next(c int, how_many int)
 RETURNS TABLE (message_id text, body bytea, headers jsonb, payload jsonb, failures int, reason text)
-LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
-BEGIN ATOMIC
-	SELECT @schema@._idem_require(how_many IS NOT NULL, '22004', 'how_many must not be null', 'Omit it for the default.'),
-		   @schema@._idem_require(how_many > 0, '22023', 'how_many must be positive', 'Omit it for the default.'),
-		   @schema@._idem_adopt_some_letters(c, 100);
-	WITH due AS (
-		SELECT l.message_id::text, l.due_at, coalesce(octet_length(l.body), pg_column_size(l.payload)) AS bytes
-		FROM @schema@.idem_letter l
-		WHERE l.consumer_id = c AND l.due_at <= (SELECT clock_timestamp()) AND l.settled_at IS NULL
-		ORDER BY l.due_at LIMIT how_many FOR UPDATE SKIP LOCKED
-	), chosen AS (
-		SELECT array_agg(d.message_id ORDER BY n) AS ids
-		FROM (SELECT *, row_number() OVER w AS n, sum(bytes) OVER w AS total FROM due
-			  WINDOW w AS (ORDER BY due_at ROWS UNBOUNDED PRECEDING)) d
-		WHERE n = 1 OR total <= 16777216
-	), taken AS (
-		UPDATE @schema@.idem_letter l
-		SET failures = l.failures + 1, offered = l.fingerprint, last_at = clock_timestamp(),
-			delay = @schema@._idem_next_delay(l.delay), retry_until = @schema@._idem_retry_until(l.retry_until),
-			due_at = CASE WHEN clock_timestamp() < @schema@._idem_retry_until(l.retry_until)
-						  THEN clock_timestamp() + @schema@._idem_next_delay(l.delay) END
-		WHERE l.consumer_id = c AND l.message_id = ANY ((TABLE chosen)::text[]) AND l.superseded = 0
-		RETURNING l.message_id::text, l.body, l.headers, l.payload, l.failures - 1, l.reason)
-	SELECT * FROM taken t ORDER BY array_position((TABLE chosen), t.message_id);
-END;
+LANGUAGE plpgsql AS $$
+BEGIN
+	RETURN QUERY SELECT t.message_id, t.body, t.headers, t.payload, t.failures, t.reason
+	FROM @schema@._idem_take_letters(c, how_many, NULL::interval, NULL::int) t;
+END $$;
 
--- Restarts the schedule of the letters that can be retried; returns how many.
-CREATE OR REPLACE FUNCTION @schema@._idem_replay_letters(c int, ids text[], since timestamptz)
-RETURNS bigint LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
-BEGIN ATOMIC
-	WITH replayed AS (
-		UPDATE @schema@.idem_letter SET due_at = clock_timestamp(), delay = NULL, retry_until = NULL
-		WHERE consumer_id = c AND superseded = 0 AND message_id = ANY (ARRAY(
-			-- Key order keeps overlapping calls from deadlocking.
-			SELECT message_id::text FROM @schema@.idem_letter
-			WHERE consumer_id = c AND message_id = ANY (ids) AND superseded = 0 AND settled_at IS NULL
-			  AND kind = 'message' AND num_nonnulls(body, payload) > 0 AND (first_at < since) IS NOT TRUE
-			ORDER BY message_id FOR UPDATE))
-		RETURNING 1)
-	SELECT count(*) FROM replayed;
-END;
+-- idem_retry_take()
+CREATE OR REPLACE FUNCTION @schema@._idem_retry_take(
+	c int, how_many int, lease interval, max_unreported int)
+RETURNS TABLE (message_id text, body bytea, headers jsonb, payload jsonb, failures int,
+			   reason text, is_last bool, was_reported bool)
+LANGUAGE plpgsql AS $$
+BEGIN
+	IF lease IS NULL THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'lease must not be null',
+			HINT = 'Omit it for the default.';
+	ELSIF lease < '0' OR max_unreported < 0 THEN
+		RAISE invalid_parameter_value USING MESSAGE = 'lease and max_unreported must not be negative',
+			HINT = 'Omit them for the defaults.';
+	END IF;
+	RETURN QUERY SELECT * FROM @schema@._idem_take_letters(
+		c, how_many, @schema@._idem_exact(lease), max_unreported);
+END $$;
 
----- Taking unsent messages
+-- idem_postpone().  Its caller is alive, so it also reports a leased try.
+CREATE OR REPLACE FUNCTION @schema@._idem_postpone(c int, id text, wait interval)
+RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	letter @schema@.idem_letter;
+	has_next_try bool;
+BEGIN
+	IF wait IS NULL THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'delay must not be null';
+	ELSIF wait < '0' THEN
+		RAISE invalid_parameter_value USING MESSAGE = 'delay must not be negative',
+			HINT = 'Pass ''0'' to make the letter due now.';
+	END IF;
+	SELECT * INTO letter FROM @schema@.idem_letter
+	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL FOR UPDATE;
+	IF letter.due_at IS NULL AND letter.leased_until IS NULL THEN
+		RETURN false;
+	END IF;
+
+	has_next_try := letter.due_at IS NOT NULL OR letter.last_at < letter.retry_until;
+	UPDATE @schema@.idem_letter
+	SET due_at = CASE WHEN has_next_try THEN clock_timestamp() + @schema@._idem_exact(wait) END,
+		pending = greatest(pending - (leased_until IS NOT NULL)::int, 0),
+		leased_until = NULL, unreported = NULL
+	WHERE consumer_id = c AND message_id = id AND superseded = 0;
+	RETURN has_next_try;
+END $$;
+
+---- The order of unsent messages
 --
--- The messages of a stream, or else of a claim, form a queue, and leave it in
--- order.  due_at is NULL until a message is first taken.  It is infinity for one
--- that is parked, and for one that is held behind a message that is not due, so
--- that neither is read again and again.  Deleting a message wakes those behind it.
+-- The messages of a stream, or else of a claim, form a queue and leave it in order.  A
+-- message that is taken or parked blocks those behind it.  A sweeper that meets such a
+-- message marks it as held, so that later sweeps do not read it again:
+--
+--     a1  taken, due again in a minute   blocks a2 and a3
+--     a2  held                           deleting a1 wakes it
+--     a3  new                            the next sweep holds it too
+--     b1  new                            the next sweep takes it
+--
+-- A wake-up can be lost, for example to a snapshot that predates the hold.  So a held
+-- message also has a due_at, when a sweeper looks at it again.  Version 1.3 held a
+-- message by setting due_at to infinity instead, which now means only "parked".
 
--- The first messages of a queue.  Each condition fits the order of only one index.
-CREATE OR REPLACE FUNCTION @schema@._idem_queue(c int, of_stream text, of_claim text, how_many bigint)
-RETURNS TABLE (id uuid, due_at timestamptz, parked bool, stream_position bigint, stored_at timestamptz, bytes bigint)
-LANGUAGE sql STABLE ROWS 1 SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
-BEGIN ATOMIC
-	SELECT q.id, q.due_at, q.parked, q.stream_position, q.stored_at,
-		   coalesce(octet_length(q.body), 0)::bigint + coalesce(pg_column_size(q.headers), 0)
-	FROM ((SELECT * FROM @schema@.idem_outbox o WHERE o.consumer_id = c AND o.stream = of_stream
-		   ORDER BY o.stream_position, o.stored_at LIMIT how_many)
-		  UNION ALL
-		  (SELECT * FROM @schema@.idem_outbox o
-		   WHERE of_stream IS NULL AND o.message_id BETWEEN of_claim AND of_claim AND o.consumer_id = c
-		   ORDER BY o.message_id, o.stored_at LIMIT how_many)) q;
-END;
+-- The first messages of a stream, or of a claim if of_stream is NULL.  how_many: NULL for all.
+CREATE OR REPLACE FUNCTION @schema@._idem_front(
+	c int, of_stream text, of_claim text, how_many int)
+RETURNS SETOF @schema@.idem_outbox LANGUAGE plpgsql STABLE SET enable_sort = off SET enable_bitmapscan = off AS $$
+BEGIN
+	IF of_stream IS NOT NULL THEN
+		RETURN QUERY SELECT * FROM @schema@.idem_outbox
+		WHERE consumer_id = c AND stream = of_stream
+		ORDER BY stream_position, stored_at LIMIT how_many;
+	ELSE
+		-- With "=", idem_outbox_age would have the right order too.  The planner may choose
+		-- it while the table is empty, and would then read all of the consumer's messages.
+		RETURN QUERY SELECT * FROM @schema@.idem_outbox
+		WHERE message_id BETWEEN of_claim AND of_claim AND consumer_id = c
+		ORDER BY message_id, stored_at LIMIT how_many;
+	END IF;
+END $$;
 
--- Whether a message holds back those behind it.
-CREATE OR REPLACE FUNCTION @schema@._idem_blocks(due_at timestamptz, parked bool) RETURNS bool
-LANGUAGE sql RETURN parked IS TRUE OR (isfinite(due_at) AND due_at > clock_timestamp()) IS TRUE;
+CREATE OR REPLACE FUNCTION @schema@._idem_is_held(held bool, due_at timestamptz, parked bool)
+RETURNS bool LANGUAGE sql IMMUTABLE
+RETURN (held OR due_at = 'infinity' AND parked IS NULL) IS TRUE;
 
-CREATE OR REPLACE FUNCTION @schema@._idem_messages(ids uuid[])
-RETURNS TABLE (id uuid, destination text, body bytea, headers jsonb, message_id text, stored_at timestamptz,
-			   failures int, stream text)
-LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
-BEGIN ATOMIC
-	SELECT o.id, o.destination, o.body, o.headers, o.message_id::text, o.stored_at, o.failures, o.stream
-	FROM unnest(ids) wanted, LATERAL (SELECT * FROM @schema@.idem_outbox o WHERE o.id = wanted OFFSET 0) o;
-END;
+CREATE OR REPLACE FUNCTION @schema@._idem_blocks(message @schema@.idem_outbox)
+RETURNS bool LANGUAGE plpgsql AS $$
+BEGIN
+	IF @schema@._idem_is_held(message.held, message.due_at, message.parked) THEN
+		RETURN false;
+	END IF;
+	RETURN (message.due_at > clock_timestamp()) IS TRUE;
+END $$;
 
--- Examines how_many due messages, new ones first, and takes as many from the
--- fronts of their queues.  It waits for no lock.  Returns the ids in order; an
--- empty array if it has only held messages back; NULL if there was nothing to do.
-CREATE OR REPLACE FUNCTION @schema@._idem_take_round(
-	c int, how_many int, stored_before timestamptz, lease interval, max_bytes bigint)
-RETURNS uuid[] LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
-BEGIN ATOMIC
-	WITH fresh AS (
-		SELECT id, stream, message_id FROM @schema@.idem_outbox
-		WHERE consumer_id = c AND due_at IS NULL AND stored_at <= stored_before
-		ORDER BY stored_at NULLS FIRST LIMIT how_many FOR UPDATE SKIP LOCKED
-	), again AS (
-		SELECT id, stream, message_id FROM @schema@.idem_outbox
-		WHERE consumer_id = c AND due_at <= (SELECT clock_timestamp())
-		ORDER BY due_at LIMIT how_many FOR UPDATE SKIP LOCKED
-	), queue AS (
-		SELECT stream, CASE WHEN stream IS NULL THEN message_id::text END AS claim, min(rank) AS rank, array_agg(id) AS due
-		FROM (SELECT *, row_number() OVER () AS rank FROM (TABLE fresh UNION ALL TABLE again LIMIT how_many) d) d
-		GROUP BY 1, 2
-	), front AS MATERIALIZED (
-		-- blocks is NULL for a message that another transaction holds.
-		SELECT q.rank, q.due, m.ordinality AS n, m.id, m.bytes, @schema@._idem_blocks(l.due_at, l.parked) OR l.unknown AS blocks
-		FROM queue q
-			 CROSS JOIN @schema@._idem_queue(c, q.stream, q.claim, cardinality(q.due)::bigint) WITH ORDINALITY m
-			 LEFT JOIN LATERAL (SELECT o.due_at, o.parked, false AS unknown FROM @schema@.idem_outbox o
-								WHERE o.id = m.id FOR UPDATE SKIP LOCKED) l ON true
-	), free AS (
-		SELECT id, n, row_number() OVER w AS place, sum(bytes) OVER w AS total
-		FROM (SELECT *, bool_and(blocks IS FALSE) OVER (PARTITION BY rank ORDER BY n) AS is_free FROM front) f
-		WHERE is_free WINDOW w AS (ORDER BY rank, n)
-	), chosen AS (
-		SELECT array_agg(id ORDER BY place) AS ids, array_agg(id) FILTER (WHERE n = 1) AS firsts
-		FROM free WHERE place = 1 OR total <= max_bytes
-	), taken AS (
-		-- Only the first of a queue is sure to be tried, so only its schedule advances.
-		UPDATE @schema@.idem_outbox o
-		SET failures = coalesce(o.failures, 0) + 1, taken = true, (delay, retry_until, parked, due_at) = (
-			SELECT CASE WHEN is_first THEN next_delay ELSE o.delay END,
-				   CASE WHEN is_first THEN @schema@._idem_retry_until(o.retry_until) ELSE o.retry_until END,
-				   nullif(is_last_try, false),
-				   CASE WHEN is_last_try THEN 'infinity' ELSE clock_timestamp() + greatest(lease, next_delay) END
-			FROM (SELECT o.id = ANY (firsts), o.id = ANY (firsts) AND o.retry_until <= clock_timestamp(),
-						 @schema@._idem_next_delay(o.delay) FROM chosen) s(is_first, is_last_try, next_delay))
-		WHERE o.id = ANY ((SELECT ids FROM chosen)::uuid[])
-	), held AS (
-		UPDATE @schema@.idem_outbox o SET due_at = 'infinity'
-		WHERE o.id = ANY (ARRAY(
-			SELECT unnest(due) FROM (SELECT DISTINCT ON (rank) due FROM front WHERE blocks) b
-			EXCEPT SELECT id FROM free EXCEPT SELECT id FROM front WHERE blocks))
-		RETURNING 1)
-	SELECT coalesce(ids, CASE WHEN EXISTS (TABLE held) THEN '{}'::uuid[] END) FROM chosen;
-END;
+CREATE OR REPLACE FUNCTION @schema@._idem_outgoing_bytes(body bytea, headers jsonb)
+RETURNS bigint LANGUAGE sql STABLE
+RETURN coalesce(octet_length(body), 0) + @schema@._idem_json_bytes(headers);
 
--- idem_unsent_take().  Holding back a very long queue is spread over several
--- calls, so that a statement_timeout cannot undo it for ever.
+-- Makes held messages due.  Skipping those in use rules out deadlocks with other deletions.
+CREATE OR REPLACE FUNCTION @schema@._idem_unhold(ids uuid[]) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+	UPDATE @schema@.idem_outbox SET held = NULL, due_at = clock_timestamp()
+	WHERE id = ANY (ARRAY(
+		SELECT id FROM @schema@.idem_outbox
+		WHERE id = ANY (ids) AND @schema@._idem_is_held(held, due_at, parked)
+		FOR UPDATE SKIP LOCKED));
+END $$;
+
+-- Wakes the front of a queue after a deletion.  It does not ask whether the queue is
+-- still blocked: if two transactions delete a1 and a2 at once, each sees the other's.
+CREATE OR REPLACE FUNCTION @schema@._idem_wake(c int, of_stream text, of_claim text)
+RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+	ids uuid[] := ARRAY(SELECT id FROM @schema@._idem_front(c, of_stream, of_claim, 100)
+						WHERE @schema@._idem_is_held(held, due_at, parked));
+BEGIN
+	IF cardinality(ids) > 0 THEN
+		BEGIN
+			PERFORM @schema@._idem_unhold(ids);
+		EXCEPTION WHEN serialization_failure THEN
+			-- Losing the wake-up only delays a message; losing the deletion repeats one.
+			NULL;
+		END;
+	END IF;
+END $$;
+
+-- Wakes up to 100 messages that have been held long enough, and as many that version 1.3
+-- held.  The limit keeps a long queue behind a parked message from being rewritten for ever.
+CREATE OR REPLACE FUNCTION @schema@._idem_wake_overdue(c int)
+RETURNS void LANGUAGE plpgsql SET enable_sort = off SET enable_bitmapscan = off AS $$
+DECLARE
+	moment timestamptz := clock_timestamp();
+	ids uuid[];
+BEGIN
+	ids := ARRAY(SELECT id FROM @schema@.idem_outbox
+				 WHERE consumer_id = c AND parked IS NULL AND held AND due_at <= moment
+				 ORDER BY due_at LIMIT 100);
+	ids := ids || ARRAY(SELECT id FROM @schema@.idem_outbox
+						WHERE consumer_id = c AND parked IS NULL AND held IS NULL
+						  AND due_at >= 'infinity'
+						ORDER BY held, due_at LIMIT 100);
+	IF cardinality(ids) > 0 THEN
+		PERFORM @schema@._idem_unhold(ids);
+	END IF;
+END $$;
+
+-- idem_unsent_ready(): a claim's messages, after those of its stream's earlier positions.
+CREATE OR REPLACE FUNCTION @schema@._idem_ready(c int, claim text)
+RETURNS TABLE (id uuid, destination text, body bytea, headers jsonb, message_id text,
+			   stored_at timestamptz)
+LANGUAGE plpgsql AS $$
+DECLARE
+	part text[] := regexp_match(claim COLLATE "C", '^(.+)@([0-9]{1,19})$');
+	m @schema@.idem_outbox;
+	earlier int := 0;
+	bytes bigint := 0;
+BEGIN
+	IF part IS NOT NULL THEN
+		FOR m IN SELECT * FROM @schema@._idem_front(c, part[1], NULL::text, 101) LOOP
+			EXIT WHEN m.stream_position >= part[2]::numeric;
+			IF @schema@._idem_blocks(m) OR earlier = 100 OR bytes > 16777216 THEN
+				RETURN;
+			END IF;
+			RETURN QUERY SELECT m.id, m.destination, m.body, m.headers, m.message_id::text, m.stored_at;
+			earlier := earlier + 1;
+			bytes := bytes + @schema@._idem_outgoing_bytes(m.body, m.headers);
+		END LOOP;
+	END IF;
+
+	-- A redelivery retries the claim's own messages, but after a minute it leaves them to
+	-- a sweeper that has taken them.  Otherwise one that cannot be published would keep
+	-- the incoming message from being acknowledged.
+	FOR m IN SELECT * FROM @schema@._idem_front(c, NULL::text, claim, NULL::int) LOOP
+		EXIT WHEN m.parked;
+		EXIT WHEN @schema@._idem_blocks(m) AND m.stored_at <= clock_timestamp() - interval '1 min';
+		RETURN QUERY SELECT m.id, m.destination, m.body, m.headers, m.message_id::text, m.stored_at;
+	END LOOP;
+END $$;
+
+---- Sweeping
+
+-- Locks and returns messages that want to leave: new ones first, then those due again.
+CREATE OR REPLACE FUNCTION @schema@._idem_due_unsent(
+	c int, how_many int, stored_before timestamptz)
+RETURNS TABLE (id uuid, stream text, claim text) LANGUAGE plpgsql SET enable_sort = off SET enable_bitmapscan = off AS $$
+DECLARE
+	moment timestamptz := clock_timestamp();
+	fresh int;
+BEGIN
+	RETURN QUERY SELECT o.id, o.stream, o.message_id::text FROM @schema@.idem_outbox o
+	WHERE o.consumer_id = c AND o.due_at IS NULL AND o.stored_at <= stored_before
+	ORDER BY o.stored_at NULLS FIRST LIMIT how_many FOR UPDATE SKIP LOCKED;
+	GET DIAGNOSTICS fresh = ROW_COUNT;
+
+	RETURN QUERY SELECT o.id, o.stream, o.message_id::text FROM @schema@.idem_outbox o
+	WHERE o.consumer_id = c AND o.parked IS NULL AND o.held IS NULL AND o.due_at <= moment
+	ORDER BY o.held, o.due_at LIMIT how_many - fresh FOR UPDATE SKIP LOCKED;
+END $$;
+
+-- Counts a try of a locked message and schedules the next.  Only the first of a queue is
+-- sure to be tried, so only its schedule advances, and only it can be parked.
+CREATE OR REPLACE FUNCTION @schema@._idem_start_publish(
+	m @schema@.idem_outbox, is_first bool, lease interval)
+RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+	moment timestamptz := clock_timestamp();
+	next_try record := @schema@._idem_next_try(m.consumer_id, m.delay, m.retry_until);
+BEGIN
+	m.due_at := moment + greatest(lease, next_try.wait);
+	IF is_first THEN
+		IF m.retry_until <= moment THEN
+			m.parked := true;
+			m.due_at := 'infinity';
+		END IF;
+		m.delay := next_try.delay;
+		m.retry_until := next_try.retry_until;
+	END IF;
+	UPDATE @schema@.idem_outbox
+	SET failures = coalesce(failures, 0) + 1, taken = true, held = NULL,
+		due_at = m.due_at, parked = m.parked, delay = m.delay, retry_until = m.retry_until
+	WHERE id = m.id;
+END $$;
+
+-- idem_unsent_take().  It waits for no message.
+--
+-- A round groups some due messages by queue.  From the front of each queue it takes as
+-- many as the queue had among them; if it meets one that blocks, it holds the rest.  If
+-- a round has only held messages back, there is another and larger one.  A long backlog
+-- is held over several calls, so that a statement_timeout cannot undo that work for ever.
 CREATE OR REPLACE FUNCTION @schema@._idem_take(
 	c int, how_many int, older_than interval, lease interval, max_bytes bigint)
-RETURNS TABLE (id uuid, destination text, body bytea, headers jsonb, message_id text, stored_at timestamptz,
-			   failures int, stream text)
-LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
-BEGIN ATOMIC
-	SELECT @schema@._idem_require(num_nulls(how_many, older_than, lease, max_bytes) = 0, '22004',
-				'how_many, older_than, lease and max_bytes must not be null', 'Omit them for the defaults.'),
-		   @schema@._idem_require(least(how_many, max_bytes) > 0 AND least(older_than, lease) >= '0', '22023',
-				'how_many and max_bytes must be positive, and older_than and lease must not be negative',
-				'Omit them for the defaults.');
-	WITH RECURSIVE round(ids, started) AS (
-		SELECT '{}'::uuid[], clock_timestamp()
-		UNION ALL
-		SELECT @schema@._idem_take_round(c, how_many, started - @schema@._idem_exact(older_than),
-										 @schema@._idem_exact(lease), max_bytes), started
-		FROM round WHERE ids = '{}' AND clock_timestamp() < started + '5 seconds')
-	SELECT m.id, m.destination, m.body, m.headers, m.message_id, m.stored_at, m.failures - 1, m.stream
-	FROM @schema@._idem_messages((SELECT max(ids) FROM round)) m;
-END;
+RETURNS TABLE (id uuid, destination text, body bytea, headers jsonb, message_id text,
+			   stored_at timestamptz, failures int, stream text)
+LANGUAGE plpgsql AS $$
+DECLARE
+	started timestamptz := clock_timestamp();
+	timeout interval := nullif(current_setting('statement_timeout'), '0');
+	deadline timestamptz := started + least('1 second', timeout / 4);
+	stored_before timestamptz;
+	round_size int := how_many;
+	has_held bool;
+	queue record;
+	is_first bool;
+	m @schema@.idem_outbox;
+	returned int := 0;
+	bytes bigint := 0;
+BEGIN
+	IF num_nulls(how_many, older_than, lease, max_bytes) > 0 THEN
+		RAISE null_value_not_allowed USING
+			MESSAGE = 'how_many, older_than, lease and max_bytes must not be null',
+			HINT = 'Omit them for the defaults.';
+	ELSIF least(how_many, max_bytes) <= 0 OR least(older_than, lease) < '0' THEN
+		RAISE invalid_parameter_value USING
+			MESSAGE = 'how_many and max_bytes must be positive, '
+					  'and older_than and lease must not be negative',
+			HINT = 'Omit them for the defaults.';
+	END IF;
+	stored_before := started - @schema@._idem_exact(older_than);
+	lease := @schema@._idem_exact(lease);
+	PERFORM @schema@._idem_wake_overdue(c);
 
--- idem_unsent_ready().  A redelivery retries the claim's own messages, but after a
--- minute it leaves them to a sweeper that has taken them.  Otherwise one that cannot
--- be published would keep its cause from being acknowledged, and block that queue.
-CREATE OR REPLACE FUNCTION @schema@._idem_ready(c int, claim text)
-RETURNS TABLE (id uuid, destination text, body bytea, headers jsonb, message_id text, stored_at timestamptz)
-LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
-BEGIN ATOMIC
-	WITH earlier AS MATERIALIZED (
-		SELECT q.id, q.ordinality AS n,
-			   @schema@._idem_blocks(q.due_at, q.parked) OR q.ordinality > 100 OR
-			   sum(q.bytes) OVER (ORDER BY q.ordinality) - q.bytes > 16777216 AS stops
-		FROM regexp_match(claim COLLATE "C", '^(.+)@([0-9]{1,19})$') part,
-			 @schema@._idem_queue(c, part[1], NULL::text, 101::bigint) WITH ORDINALITY q
-		WHERE q.stream_position < part[2]::numeric
-	), listed AS (
-		SELECT id, bool_or(stops) OVER w AS stopped, row_number() OVER w AS place
-		FROM (SELECT 1 AS part, * FROM earlier
-			  UNION ALL
-			  SELECT 2, q.id, q.ordinality, q.parked IS TRUE OR
-					 @schema@._idem_blocks(q.due_at, q.parked) AND q.stored_at <= clock_timestamp() - interval '1 minute'
-			  FROM @schema@._idem_queue(c, NULL::text, claim, NULL::bigint) WITH ORDINALITY q) u
-		WINDOW w AS (ORDER BY part, n))
-	SELECT m.id, m.destination, m.body, m.headers, m.message_id, m.stored_at
-	FROM @schema@._idem_messages(ARRAY(SELECT l.id FROM listed l WHERE NOT stopped ORDER BY place)) m;
-END;
+	LOOP
+		has_held := false;
+		FOR queue IN
+			SELECT d.stream, min(d.claim) AS claim, array_agg(d.id) AS due
+			FROM @schema@._idem_due_unsent(c, round_size, stored_before) WITH ORDINALITY d
+			GROUP BY d.stream, CASE WHEN d.stream IS NULL THEN d.claim END
+			ORDER BY min(d.ordinality)
+		LOOP
+			is_first := true;
+			FOR id IN SELECT f.id FROM @schema@._idem_front(
+				c, queue.stream, queue.claim, least(cardinality(queue.due), how_many)) f
+			LOOP
+				-- The lock keeps a blocking message from being deleted before the hold commits.
+				SELECT * INTO m FROM @schema@.idem_outbox o
+				WHERE o.id = _idem_take.id FOR UPDATE SKIP LOCKED;
+				EXIT WHEN NOT FOUND;
+				queue.due := array_remove(queue.due, m.id);
+				IF @schema@._idem_blocks(m) THEN
+					UPDATE @schema@.idem_outbox o SET held = true, due_at = started + '10 minutes'
+					WHERE o.id = ANY (queue.due);
+					has_held := has_held OR FOUND;
+					EXIT;
+				END IF;
 
--- Makes held messages due, unless the first of their queue still holds them back.
-CREATE OR REPLACE FUNCTION @schema@._idem_wake(c int, of_stream text, of_claim text)
-RETURNS void LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
-BEGIN ATOMIC
-	UPDATE @schema@.idem_outbox SET due_at = clock_timestamp()
-	WHERE due_at + '0' = 'infinity' AND parked IS NULL AND id = ANY (ARRAY(
-		SELECT q.id FROM @schema@._idem_queue(c, of_stream, of_claim, 100::bigint) q
-		WHERE (SELECT NOT @schema@._idem_blocks(f.due_at, f.parked)
-			   FROM @schema@._idem_queue(c, of_stream, of_claim, 1::bigint) f)));
-END;
+				bytes := bytes + @schema@._idem_outgoing_bytes(m.body, m.headers);
+				IF returned > 0 AND bytes > max_bytes THEN
+					RETURN;
+				END IF;
+				PERFORM @schema@._idem_start_publish(m, is_first, lease);
+				RETURN QUERY SELECT m.id, m.destination, m.body, m.headers, m.message_id::text,
+									m.stored_at, coalesce(m.failures, 0), m.stream;
+				is_first := false;
+				returned := returned + 1;
+				IF returned = how_many THEN
+					RETURN;
+				END IF;
+			END LOOP;
+			IF has_held AND clock_timestamp() > deadline THEN
+				RETURN;
+			END IF;
+		END LOOP;
+		EXIT WHEN returned > 0 OR NOT has_held;
+		round_size := greatest(how_many, 1000);
+	END LOOP;
+END $$;
 
 -- idem_unsent_fail().  A try is counted when the message is taken, or else here.
 CREATE OR REPLACE FUNCTION @schema@._idem_unsent_fail(c int, failed uuid, reason text, retry bool)
-RETURNS bool LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
-BEGIN ATOMIC
-	SELECT @schema@._idem_require(num_nulls(failed, reason, retry) = 0, '22004', 'id, reason and retry must not be null',
-								  'Pass the message''s id and the publisher''s error.');
-	WITH noted AS (
-		UPDATE @schema@.idem_outbox o
-		SET error = reason, failures = coalesce(o.failures, 0) + (o.taken IS NULL)::int, taken = NULL,
-			retry_until = @schema@._idem_retry_until(o.retry_until), (parked, due_at) = (
-				SELECT CASE WHEN parks THEN true ELSE o.parked END, CASE WHEN parks THEN 'infinity' ELSE o.due_at END
-				FROM (SELECT NOT retry OR o.taken IS NULL AND o.retry_until <= clock_timestamp()) p(parks))
-		WHERE o.id = failed AND o.consumer_id + 0 = c RETURNING 1)
-	SELECT EXISTS (TABLE noted);
-END;
+RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	m @schema@.idem_outbox;
+BEGIN
+	IF num_nulls(failed, reason, retry) > 0 THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'id, reason and retry must not be null',
+			HINT = 'Pass the message''s id and the publisher''s error.';
+	END IF;
+	SELECT * INTO m FROM @schema@.idem_outbox WHERE id = failed FOR UPDATE;
+	IF (m.consumer_id = c) IS NOT TRUE THEN
+		RETURN false;
+	END IF;
 
--- Restarts the schedule of unsent messages; returns how many.
+	IF NOT retry OR (m.taken IS NULL AND m.retry_until <= clock_timestamp()) THEN
+		m.parked := true;
+		m.held := NULL;
+		m.due_at := 'infinity';
+	END IF;
+	UPDATE @schema@.idem_outbox
+	SET error = @schema@._idem_cut_reason(reason), cause = @schema@._idem_cause(reason),
+		failures = coalesce(failures, 0) + (taken IS NULL)::int, taken = NULL,
+		retry_until = (@schema@._idem_next_try(c, delay, retry_until)).retry_until,
+		parked = m.parked, held = m.held, due_at = m.due_at
+	WHERE id = failed;
+	RETURN true;
+END $$;
+
+---- Operators' decisions on a letter
+
+-- Restarts the schedule of a letter; false unless it is open and can be retried.
+-- since: NULL, or the earliest first_at that is meant.
+--
+-- All letters of a statement get the same due time, so they return in their first order.
+-- A running try keeps its lease.
+CREATE OR REPLACE FUNCTION @schema@._idem_replay_letter(c int, id text, since timestamptz)
+RETURNS bool LANGUAGE plpgsql AS $$
+BEGIN
+	UPDATE @schema@.idem_letter
+	SET due_at = greatest(statement_timestamp(), leased_until),
+		delay = NULL, retry_until = NULL, unreported = NULL
+	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL
+	  AND kind = 'message' AND num_nonnulls(body, payload) > 0 AND (first_at < since) IS NOT TRUE
+	  AND (received IS NULL OR NOT (
+			SELECT is_waiting FROM @schema@._idem_letters
+			WHERE consumer_id = c AND message_id = id AND superseded = 0));
+	RETURN FOUND;
+END $$;
+
+-- Closes a letter without processing it; false unless it is open.  Copies of a letter
+-- that is 'dismissed' are duplicates, and the next copy of one that is 'forgotten' is claimed.
+CREATE OR REPLACE FUNCTION @schema@._idem_close_unprocessed(c int, id text, outcome text)
+RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	moment timestamptz;
+BEGIN
+	IF outcome = 'dismissed' THEN
+		PERFORM @schema@._idem_dismiss_record(c, id, (
+			SELECT fingerprint FROM @schema@.idem_letter
+			WHERE consumer_id = c AND message_id = id AND superseded = 0));
+	ELSE
+		PERFORM @schema@._idem_change_mark(c, id, 'forget');
+		PERFORM @schema@._idem_change_mark(c, id, 'clear');
+	END IF;
+
+	moment := clock_timestamp();
+	UPDATE @schema@.idem_letter
+	SET settled_at = moment, settled_as = outcome, received = NULL
+	WHERE consumer_id = c AND message_id = id AND settled_at IS NULL;
+	RETURN FOUND;
+END $$;
+
+-- For idem_unregister(); false if no letter is open.
+CREATE OR REPLACE FUNCTION @schema@._idem_dismiss_all_letters(c int)
+RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	id text COLLATE "C";
+BEGIN
+	FOR id IN
+		SELECT DISTINCT message_id FROM @schema@.idem_letter
+		WHERE consumer_id = c AND settled_at IS NULL ORDER BY message_id
+	LOOP
+		PERFORM @schema@._idem_close_unprocessed(c, id, 'dismissed');
+	END LOOP;
+	RETURN FOUND;
+END $$;
+
+-- Undoes a dismissal, and leaves the letter parked.  False if the letter was not
+-- dismissed, or if its message has been claimed since.
+CREATE OR REPLACE FUNCTION @schema@._idem_restore_letter(c int, id text)
+RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	letter @schema@.idem_letter;
+BEGIN
+	SELECT * INTO letter FROM @schema@.idem_letter
+	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_as = 'dismissed';
+	IF NOT FOUND THEN
+		RETURN false;
+	END IF;
+	IF letter.kind <> 'position' THEN
+		IF @schema@._idem_adopt_record(c, id, letter.settled_at) IS NULL THEN
+			RETURN false;
+		END IF;
+	END IF;
+
+	UPDATE @schema@.idem_letter
+	SET settled_at = NULL, settled_as = NULL, due_at = NULL, delay = NULL,
+		leased_until = NULL, unreported = NULL
+	WHERE consumer_id = c AND message_id = id AND settled_at = letter.settled_at;
+	IF NOT FOUND THEN
+		-- The error takes the mark back.
+		RAISE serialization_failure USING MESSAGE = 'the dead letter was changed concurrently';
+	END IF;
+	RETURN true;
+END $$;
+
+-- idem_settle() for a letter; false if the action finds nothing to do.
+CREATE OR REPLACE FUNCTION @schema@._idem_settle_letter(c int, id text, action text)
+RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	open_kind text;
+BEGIN
+	PERFORM @schema@._idem_adopt_letter(c, id);
+	IF action = 'restore' THEN
+		RETURN @schema@._idem_restore_letter(c, id);
+	END IF;
+
+	SELECT kind INTO open_kind FROM @schema@.idem_letter
+	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL;
+	IF open_kind = 'position' AND action <> 'dismiss' THEN
+		RAISE feature_not_supported USING
+			MESSAGE = format('cannot %s a single stream position', action),
+			HINT = 'Publish the message again or use idem_rewind(), then settle it with ''dismiss''.';
+	ELSIF open_kind = 'attempt' AND action = 'replay' THEN
+		RAISE feature_not_supported USING MESSAGE = 'cannot replay a two-phase attempt',
+			HINT = 'If its side effect certainly did not happen, '
+				   'use ''forget'' and publish the message again.';
+	END IF;
+
+	IF action = 'dismiss' THEN
+		RETURN @schema@._idem_close_unprocessed(c, id, 'dismissed');
+	ELSIF action = 'forget' THEN
+		RETURN @schema@._idem_close_unprocessed(c, id, 'forgotten');
+	END IF;
+	-- A replay also admits the broker's next copy, for consumers without a retry loop.
+	IF NOT @schema@._idem_change_mark(c, id, 'forget') THEN
+		RETURN false;
+	END IF;
+	PERFORM @schema@._idem_replay_letter(c, id, NULL::timestamptz);
+	RETURN true;
+END $$;
+
+-- idem_correct().  A NULL argument keeps that part.  False unless the letter is open.
+CREATE OR REPLACE FUNCTION @schema@._idem_correct(
+	c int, id text, new_body bytea, new_headers jsonb)
+RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	letter @schema@.idem_letter;
+BEGIN
+	IF new_body IS NULL AND new_headers IS NULL THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'body and headers must not both be null',
+			HINT = 'Pass what is to change; NULL keeps the other.';
+	END IF;
+	PERFORM @schema@._idem_adopt_letter(c, id);
+	SELECT * INTO letter FROM @schema@.idem_letter
+	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL FOR UPDATE;
+	IF NOT FOUND THEN
+		RETURN false;
+	ELSIF letter.kind <> 'message' THEN
+		RAISE feature_not_supported USING
+			MESSAGE = 'cannot correct a two-phase attempt or a stream position',
+			DETAIL = 'Such a letter is never retried.',
+			HINT = 'Publish the corrected message instead.';
+	END IF;
+
+	IF num_nonnulls(letter.body, letter.payload, letter.headers) > 0 THEN
+		PERFORM @schema@._idem_supersede(c, id);
+	END IF;
+	-- Without a fingerprint, a late copy of the original is a duplicate and no mismatch.
+	UPDATE @schema@.idem_letter
+	SET body = coalesce(new_body, body), headers = coalesce(new_headers, headers),
+		payload = CASE WHEN new_body IS NULL THEN payload END,
+		fingerprint = CASE WHEN new_body IS NULL THEN fingerprint END, received = NULL
+	WHERE consumer_id = c AND message_id = id AND superseded = 0;
+	RETURN true;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_dismiss_mismatch(c int, id text, delivered bytea)
+RETURNS bool LANGUAGE plpgsql AS $$
+BEGIN
+	UPDATE @schema@.idem_quarantine SET dismissed_at = clock_timestamp()
+	WHERE consumer_id = c AND message_id = id AND fingerprint = delivered AND dismissed_at IS NULL;
+	RETURN FOUND;
+END $$;
+
+---- Operators' decisions on unsent messages
+--
+-- These lock in the order of the ids, as idem_sent() does, so that no two calls deadlock.
+
+-- Restarts their schedule, and returns how many there were.
 CREATE OR REPLACE FUNCTION @schema@._idem_replay_unsent(ids uuid[])
-RETURNS bigint LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
-BEGIN ATOMIC
-	WITH replayed AS (
-		UPDATE @schema@.idem_outbox SET due_at = clock_timestamp(), parked = NULL, delay = NULL, retry_until = NULL
-		-- In the order of idem_sent(), to avoid a deadlock.
-		WHERE id = ANY (ARRAY(SELECT id FROM @schema@.idem_outbox WHERE id = ANY (ids) ORDER BY id FOR UPDATE))
-		RETURNING 1)
-	SELECT count(*) FROM replayed;
-END;
+RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+	wanted uuid;
+	replayed bigint := 0;
+BEGIN
+	FOR wanted IN SELECT DISTINCT unnest(ids) ORDER BY 1 LOOP
+		UPDATE @schema@.idem_outbox
+		SET due_at = clock_timestamp(), parked = NULL, held = NULL, delay = NULL, retry_until = NULL
+		WHERE id = wanted;
+		replayed := replayed + FOUND::int;
+	END LOOP;
+	RETURN replayed;
+END $$;
+
+-- Deletes them, and returns how many there were.
+CREATE OR REPLACE FUNCTION @schema@._idem_dismiss_unsent(ids uuid[])
+RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+	wanted uuid;
+	gone record;
+	deleted bigint := 0;
+BEGIN
+	FOR wanted IN SELECT unnest(ids) ORDER BY 1 LOOP
+		DELETE FROM @schema@.idem_outbox WHERE id = wanted
+		RETURNING consumer_id, stream, message_id::text INTO gone;
+		CONTINUE WHEN NOT FOUND;
+		PERFORM @schema@._idem_wake(gone.consumer_id, gone.stream, gone.message_id);
+		deleted := deleted + 1;
+	END LOOP;
+	RETURN deleted;
+END $$;
 
 -- Deletes what idem_attention lists under a claim; false if nothing.
 CREATE OR REPLACE FUNCTION @schema@._idem_dismiss_listed_unsent(c int, claim text)
-RETURNS bool LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
-BEGIN ATOMIC
-	WITH deleted AS (
-		DELETE FROM @schema@.idem_outbox
-		WHERE message_id = claim AND consumer_id + 0 = c AND (parked OR clock_timestamp() - stored_at >= coalesce((SELECT attention_after FROM @schema@.idem_setting ORDER BY retention DESC, ctid DESC LIMIT 1), '1 hour'))
-		RETURNING stream
-	), woken AS MATERIALIZED (SELECT @schema@._idem_wake(c, stream, claim) FROM (SELECT DISTINCT stream FROM deleted) d)
-	SELECT count(*) > 0 FROM woken;
-END;
+RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	listed uuid[] := ARRAY(
+		SELECT id FROM @schema@._idem_front(c, NULL::text, claim, NULL::int)
+		WHERE parked OR clock_timestamp() - stored_at >= @schema@._idem_attention_after());
+BEGIN
+	RETURN @schema@._idem_dismiss_unsent(listed) > 0;
+END $$;
 
----- Operators' decisions
-
--- idem_replay().  ids: NULL for all.
-CREATE OR REPLACE FUNCTION @schema@._idem_replay(c int, ids text[], since timestamptz)
-RETURNS bigint LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
-BEGIN ATOMIC
-	SELECT @schema@._idem_adopt_some_letters(c, NULL::int);
-	SELECT @schema@._idem_replay_letters(c, coalesce(ids, ARRAY(
-			   SELECT message_id::text FROM @schema@.idem_letter WHERE consumer_id = c AND settled_at IS NULL)), since) +
-		   @schema@._idem_replay_unsent(ARRAY(
-			   SELECT id FROM @schema@.idem_outbox
-			   WHERE consumer_id = c AND (ids IS NULL OR message_id IN (SELECT unnest(ids))) AND (stored_at < since) IS NOT TRUE));
-END;
+---- Settling an entry, a cause or all of a consumer's failures
 
 -- Checks the arguments of idem_settle().  Returns the number in an attempt's entry.
 CREATE OR REPLACE FUNCTION @schema@._idem_check_entry(entry text, action text) RETURNS int
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql AS $$
 DECLARE
 	attempt int := substring(entry COLLATE "C" FROM '^attempt ([1-9][0-9]{0,8})$');
-	actions text[] := CASE WHEN entry = 'letter' THEN '{replay,forget,dismiss}'
-						   WHEN entry = 'unsent' THEN '{replay,dismiss}'
-						   WHEN entry COLLATE "C" ~ '^mismatch ([0-9a-f]{2})+$' THEN '{dismiss,forget}'
-						   WHEN attempt IS NOT NULL THEN '{complete,abandon}' END;
+	actions text[] := CASE
+		WHEN entry = 'letter' THEN '{replay,forget,dismiss,restore}'
+		WHEN entry = 'unsent' THEN '{replay,dismiss}'
+		WHEN entry COLLATE "C" ~ '^mismatch ([0-9a-f]{2})+$' THEN '{dismiss,forget}'
+		WHEN attempt IS NOT NULL THEN '{complete,abandon}' END;
 BEGIN
 	IF entry IS NULL OR action IS NULL THEN
 		RAISE null_value_not_allowed USING MESSAGE = 'entry and action must not be null';
@@ -2681,127 +3733,614 @@ BEGIN
 		RAISE invalid_parameter_value USING MESSAGE = format('unrecognized entry "%s"', entry),
 			HINT = 'Pass the column entry of idem_attention.';
 	ELSIF action <> ALL (actions) THEN
-		RAISE invalid_parameter_value USING MESSAGE = format('unrecognized action "%s" for entry "%s"', action, entry),
+		RAISE invalid_parameter_value USING
+			MESSAGE = format('unrecognized action "%s" for entry "%s"', action, entry),
 			HINT = format('Use one of %s.', array_to_string(actions, ', '));
 	END IF;
 	RETURN attempt;
 END $$;
 
--- Replays, forgets or dismisses an open letter; false if there is none.  A replay
--- also lets the broker's next copy be claimed, for consumers without a retry loop.
-CREATE OR REPLACE FUNCTION @schema@._idem_settle_letter(c int, id text, action text)
-RETURNS bool LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
-BEGIN ATOMIC
-	SELECT @schema@._idem_adopt_letter(c, id);
-	SELECT CASE WHEN kind = 'position'
-				THEN @schema@._idem_require(action = 'dismiss', '0A000', format('cannot %s a single stream position', action),
-						'Publish the message again or use idem_rewind(), then resolve it with ''dismiss''.')
-				ELSE @schema@._idem_require(action <> 'replay' OR kind = 'message', '0A000', 'cannot replay a two-phase attempt',
-						'If its side effect certainly did not happen, use ''forget'' and publish the message again.') END
-	FROM @schema@.idem_letter WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL;
-	SELECT CASE action
-		WHEN 'replay' THEN CASE WHEN @schema@._idem_change_mark(c, id, 'forget')
-								THEN @schema@._idem_replay_letters(c, ARRAY[id], NULL::timestamptz) >= 0 ELSE false END
-		WHEN 'forget' THEN CASE WHEN @schema@._idem_change_mark(c, id, 'forget') IS NOT NULL
-								THEN @schema@._idem_dismiss_letters(c, ARRAY[id]) END
-		ELSE @schema@._idem_dismiss_letters(c, ARRAY[id]) END;
-END;
-
-CREATE OR REPLACE FUNCTION @schema@._idem_dismiss_mismatch(c int, id text, delivered bytea)
-RETURNS bool LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
-BEGIN ATOMIC
-	WITH dismissed AS (
-		UPDATE @schema@.idem_quarantine SET dismissed_at = clock_timestamp()
-		WHERE consumer_id = c AND message_id = id AND fingerprint = delivered AND dismissed_at IS NULL RETURNING 1)
-	SELECT EXISTS (TABLE dismissed);
-END;
-
 -- idem_settle() for any entry but an attempt's.  The caller forgets a mismatch's record.
 CREATE OR REPLACE FUNCTION @schema@._idem_settle(c int, id text, entry text, action text)
-RETURNS bool LANGUAGE sql SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off
-RETURN CASE
-	WHEN entry = 'letter' THEN @schema@._idem_settle_letter(c, id, action)
-	WHEN entry <> 'unsent' THEN @schema@._idem_dismiss_mismatch(c, id, decode(split_part(entry, ' ', 2), 'hex'))
-	WHEN action = 'dismiss' THEN @schema@._idem_dismiss_listed_unsent(c, id)
-	ELSE @schema@._idem_replay_unsent(ARRAY(SELECT q.id FROM @schema@._idem_queue(c, NULL::text, id, NULL::bigint) q)) > 0 END;
+RETURNS bool LANGUAGE plpgsql AS $$
+BEGIN
+	IF entry = 'letter' THEN
+		RETURN @schema@._idem_settle_letter(c, id, action);
+	ELSIF entry <> 'unsent' THEN
+		RETURN @schema@._idem_dismiss_mismatch(c, id, decode(split_part(entry, ' ', 2), 'hex'));
+	ELSIF action = 'dismiss' THEN
+		RETURN @schema@._idem_dismiss_listed_unsent(c, id);
+	END IF;
+	RETURN @schema@._idem_replay_unsent(ARRAY(
+		SELECT m.id FROM @schema@._idem_front(c, NULL::text, _idem_settle.id, NULL::int) m)) > 0;
+END $$;
+
+-- idem_replay().  ids: NULL for all.
+CREATE OR REPLACE FUNCTION @schema@._idem_replay(c int, ids text[], since timestamptz)
+RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+	wanted text COLLATE "C";
+	unsent uuid[];
+	replayed bigint := 0;
+BEGIN
+	IF ids IS NULL THEN
+		PERFORM @schema@._idem_adopt_some_letters(c, NULL::int);
+		ids := ARRAY(SELECT message_id::text FROM @schema@.idem_letter
+					 WHERE consumer_id = c AND superseded = 0 AND settled_at IS NULL);
+		unsent := ARRAY(SELECT id FROM @schema@.idem_outbox
+						WHERE consumer_id = c AND (stored_at < since) IS NOT TRUE);
+	ELSE
+		PERFORM @schema@._idem_adopt_letter(c, named) FROM unnest(ids) named;
+		unsent := ARRAY(
+			SELECT m.id FROM unnest(ids) named, @schema@._idem_front(c, NULL::text, named, NULL::int) m
+			WHERE (m.stored_at < since) IS NOT TRUE);
+	END IF;
+
+	-- Key order keeps overlapping calls from deadlocking.
+	FOR wanted IN SELECT DISTINCT named COLLATE "C" FROM unnest(ids) named ORDER BY 1 LOOP
+		replayed := replayed + @schema@._idem_replay_letter(c, wanted, since)::int;
+	END LOOP;
+	RETURN replayed + @schema@._idem_replay_unsent(unsent);
+END $$;
+
+-- Replays or dismisses the open letters of a cause, and returns how many.  It skips
+-- those that are being retried, because a handler may take a minute.
+CREATE OR REPLACE FUNCTION @schema@._idem_settle_letters(
+	c int, wanted text, action text, until timestamptz)
+RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+	letter record;
+	settled bigint := 0;
+BEGIN
+	PERFORM @schema@._idem_adopt_some_letters(c, NULL::int);
+	FOR letter IN
+		SELECT message_id::text AS id, kind FROM @schema@._idem_letters
+		WHERE consumer_id = c AND superseded = 0 AND settled_at IS NULL AND NOT is_waiting
+		  AND cause = wanted AND (first_at > until) IS NOT TRUE
+		ORDER BY message_id
+	LOOP
+		IF action = 'dismiss' AND letter.kind <> 'position' THEN
+			CONTINUE WHEN NOT @schema@._idem_try_lock_record(c, letter.id);
+		END IF;
+		PERFORM FROM @schema@.idem_letter
+		WHERE consumer_id = c AND message_id = letter.id AND superseded = 0 FOR UPDATE SKIP LOCKED;
+		CONTINUE WHEN NOT FOUND;
+
+		IF action = 'dismiss' THEN
+			settled := settled + @schema@._idem_close_unprocessed(c, letter.id, 'dismissed')::int;
+		ELSE
+			settled := settled + @schema@._idem_replay_letter(c, letter.id, NULL::timestamptz)::int;
+		END IF;
+	END LOOP;
+	RETURN settled;
+END $$;
+
+-- idem_settle_cause().  until: NULL, or the latest time of first storing that is meant.
+CREATE OR REPLACE FUNCTION @schema@._idem_settle_cause(
+	c int, entry text, wanted text, action text, until timestamptz)
+RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+	unsent uuid[];
+BEGIN
+	IF num_nulls(entry, wanted, action) > 0 THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'entry, cause and action must not be null',
+			HINT = 'Pass the columns entry and cause of idem_causes.';
+	ELSIF entry NOT IN ('letter', 'unsent') THEN
+		RAISE invalid_parameter_value USING MESSAGE = format('unrecognized entry "%s"', entry),
+			HINT = 'Use letter or unsent.';
+	ELSIF action NOT IN ('replay', 'dismiss') THEN
+		RAISE invalid_parameter_value USING MESSAGE = format('unrecognized action "%s"', action),
+			HINT = 'Use replay or dismiss.';
+	END IF;
+	IF entry = 'letter' THEN
+		RETURN @schema@._idem_settle_letters(c, wanted, action, until);
+	END IF;
+
+	unsent := ARRAY(
+		SELECT id FROM @schema@.idem_outbox
+		WHERE consumer_id = c AND coalesce(cause, @schema@._idem_cause(error)) = wanted
+		  AND (stored_at > until) IS NOT TRUE);
+	IF action = 'dismiss' THEN
+		RETURN @schema@._idem_dismiss_unsent(unsent);
+	END IF;
+	RETURN @schema@._idem_replay_unsent(unsent);
+END $$;
 
 ---- What needs an operator
 --
 -- A view calls functions with its reader's privileges, so these use no private one.
+-- Whatever reads a body is in the outermost SELECT list, where the planner drops it
+-- unless the query asks for that column.
 
 CREATE OR REPLACE VIEW @schema@.idem_attention AS
-SELECT reason, message_id::text COLLATE "C" AS message_id, c.name AS consumer, since, clock_timestamp() - since AS age,
-	   attempt, deliveries, role, application_name, client_addr,
-	   format('SELECT %s.idem_settle(%L, %L, %L, %s', '@schema@', message_id, c.name, entry, CASE kind
-		   WHEN 'unfinished' THEN $$'complete'); -- or 'abandon', if it certainly did not happen$$
-		   WHEN 'mismatch' THEN $$'dismiss'); -- or 'forget', and publish the new content again$$
-		   WHEN 'unsent' THEN $$'replay'); -- for the next sweep; or 'dismiss', which deletes them$$
-		   WHEN 'position' THEN $$'dismiss'); -- to process it, publish it again first$$
-		   WHEN 'no body' THEN $$'replay'); -- then publish it again; or 'dismiss', to leave it at that$$
-		   WHEN 'attempt' THEN $$'forget'); -- to process it when it is sent again; or 'dismiss', to leave it at that$$
-		   ELSE $$'replay'); -- to process it by a retry or when it is sent again; or 'dismiss', to leave it at that$$ END) AS resolve,
-	   error, CASE WHEN has_table_privilege('@schema@.idem_quarantine'::regclass, 'SELECT') THEN payload END AS payload, state, failures, due_at, entry
-FROM (SELECT CASE WHEN lease_until > clock_timestamp() THEN 'in progress for long' ELSE 'lease ran out' END,
-			 'unfinished', concat('attempt ', attempt), consumer_id, message_id::text COLLATE "C", received_at, attempt, NULL::bigint,
-			 detail ->> 'role', detail ->> 'application_name', detail ->> 'client_addr',
-			 NULL::text, NULL::jsonb, NULL::text, NULL::int, NULL::timestamptz
-	  FROM (SELECT * FROM @schema@.idem_unfinished NATURAL JOIN @schema@.idem_record) r
-	  WHERE (lease_until > clock_timestamp()) IS NOT TRUE OR clock_timestamp() - received_at >= coalesce((SELECT attention_after FROM @schema@.idem_setting ORDER BY retention DESC, ctid DESC LIMIT 1), '1 hour')
-	  UNION ALL
-	  SELECT 'given up', CASE WHEN kind = 'message' AND num_nonnulls(body, payload) = 0 THEN 'no body' ELSE kind END,
-			 'letter', consumer_id, message_id, first_at, NULL, deliveries,
-			 role, application_name, client_addr, reason, coalesce(payload, to_jsonb(encode(body, 'escape'))),
-			 CASE WHEN due_at IS NULL THEN 'parked' ELSE 'retrying' END, failures, due_at
-	  FROM @schema@.idem_letter WHERE settled_at IS NULL AND superseded = 0
-	  UNION ALL
-	  -- An empty fingerprint is a letter of a version before 1.3.
-	  SELECT CASE fingerprint WHEN '' THEN 'given up' ELSE 'mismatch' END,
-			 CASE WHEN fingerprint <> '' THEN 'mismatch' WHEN delivered_to -> 'stream' IS NULL THEN 'message' ELSE 'position' END,
-			 CASE fingerprint WHEN '' THEN 'letter' ELSE 'mismatch ' || encode(fingerprint, 'hex') END,
-			 consumer_id, message_id, first_at, NULL, deliveries,
-			 delivered_to ->> 'role', delivered_to ->> 'application_name', delivered_to ->> 'client_addr',
-			 delivered_to ->> 'reason', delivered_to -> 'payload',
-			 CASE fingerprint WHEN '' THEN 'parked' END, CASE fingerprint WHEN '' THEN 1 END, NULL
-	  FROM @schema@.idem_quarantine WHERE dismissed_at IS NULL
-	  UNION ALL
-	  SELECT 'unsent', 'unsent', 'unsent', consumer_id, message_id, min(stored_at), NULL, NULL, NULL, NULL, NULL,
-			 (array_agg(error ORDER BY stored_at) FILTER (WHERE error IS NOT NULL))[1], NULL,
-			 CASE WHEN bool_or(parked) THEN 'parked' WHEN min(due_at) = 'infinity' THEN 'held'
-				  WHEN max(failures) > 0 THEN 'retrying' END,
-			 coalesce(max(failures), 0), CASE WHEN bool_or(parked) IS NULL THEN nullif(min(due_at), 'infinity') END
-	  FROM @schema@.idem_outbox WHERE parked OR clock_timestamp() - stored_at >= coalesce((SELECT attention_after FROM @schema@.idem_setting ORDER BY retention DESC, ctid DESC LIMIT 1), '1 hour')
-	  GROUP BY consumer_id, message_id
-	 ) e(reason, kind, entry, consumer_id, message_id, since, attempt, deliveries, role, application_name, client_addr,
-		 error, payload, state, failures, due_at)
-	 JOIN @schema@.idem_consumer c USING (consumer_id);
+SELECT reason, message_id::text COLLATE "C" AS message_id, c.name AS consumer,
+	   since, clock_timestamp() - since AS age, attempt, deliveries,
+	   coalesce(role, details ->> 'role') AS role,
+	   coalesce(application_name, details ->> 'application_name') AS application_name,
+	   coalesce(client_addr, details ->> 'client_addr') AS client_addr,
+	   format('SELECT %s.idem_settle(%L, %L, %L, %s', '@schema@', message_id, c.name, entry, CASE
+		   WHEN kind = 'unfinished'
+				THEN $$'complete'); -- or 'abandon', if it certainly did not happen$$
+		   WHEN kind = 'mismatch'
+				THEN $$'dismiss'); -- or 'forget', and publish the new content again$$
+		   WHEN kind = 'unsent'
+				THEN $$'replay'); -- for the next sweep; or 'dismiss', which deletes them$$
+		   WHEN kind = 'position' OR details -> 'stream' IS NOT NULL
+				THEN $$'dismiss'); -- to process it, publish it again first$$
+		   WHEN kind = 'no body'
+				THEN $$'replay'); -- then publish it again; or 'dismiss', to leave it at that$$
+		   WHEN kind = 'attempt'
+				THEN $$'forget'); -- to process it when it is sent again; $$ ||
+					 $$or 'dismiss', to leave it at that$$
+		   ELSE $$'replay'); -- to process it by a retry or when it is sent again; $$ ||
+				$$or 'dismiss', to leave it at that$$ END) AS resolve,
+	   coalesce(error, details ->> 'reason') AS error,
+	   CASE WHEN has_table_privilege('@schema@.idem_quarantine'::regclass, 'SELECT')
+			THEN coalesce(payload, details -> 'payload', to_jsonb(encode(body, 'escape')))
+	   END AS payload,
+	   state, failures, due_at, entry,
+	   coalesce(cause, @schema@.idem_cause(coalesce(error, details ->> 'reason'))) AS cause,
+	   CASE WHEN has_table_privilege('@schema@.idem_quarantine'::regclass, 'SELECT')
+			THEN @schema@.idem_body_text(body, coalesce(payload, details -> 'payload'))
+	   END AS body_text
+FROM (
+	SELECT CASE WHEN lease_until > clock_timestamp() THEN 'in progress for long'
+				ELSE 'lease ran out' END,
+		   'unfinished', concat('attempt ', attempt), consumer_id, message_id::text COLLATE "C",
+		   received_at, attempt, NULL::bigint, NULL::text, NULL::int, NULL::timestamptz,
+		   NULL::text, NULL::text,
+		   detail ->> 'role', detail ->> 'application_name', detail ->> 'client_addr',
+		   NULL::jsonb, NULL::bytea, NULL::jsonb
+	FROM (SELECT * FROM @schema@.idem_unfinished NATURAL JOIN @schema@.idem_record) r
+	WHERE (lease_until > clock_timestamp()) IS NOT TRUE
+	   OR clock_timestamp() - received_at >= coalesce((SELECT attention_after FROM @schema@.idem_setting ORDER BY retention DESC, ctid DESC LIMIT 1), '1 hour')
+	UNION ALL
+	SELECT CASE WHEN is_untried THEN 'overdue' ELSE 'given up' END,
+		   CASE WHEN kind = 'message' AND num_nonnulls(body, payload) = 0 THEN 'no body' ELSE kind END,
+		   'letter', consumer_id, message_id, first_at, NULL, deliveries, state, failures, due_at,
+		   error, cause, role, application_name, client_addr, payload, body, NULL
+	FROM @schema@._idem_letters WHERE settled_at IS NULL AND superseded = 0 AND NOT is_waiting
+	UNION ALL
+	SELECT 'mismatch', 'mismatch', 'mismatch ' || encode(fingerprint, 'hex'), consumer_id,
+		   message_id, first_at, NULL, deliveries, NULL, NULL, NULL,
+		   NULL, NULL, NULL, NULL, NULL, NULL, NULL, delivered_to
+	FROM @schema@.idem_quarantine WHERE dismissed_at IS NULL AND fingerprint <> ''
+	UNION ALL
+	-- Letters of versions before 1.3
+	SELECT 'given up', 'older', 'letter', consumer_id,
+		   message_id, first_at, NULL, deliveries, 'parked', 1, NULL,
+		   NULL, NULL, NULL, NULL, NULL, NULL, NULL, delivered_to
+	FROM @schema@.idem_quarantine WHERE dismissed_at IS NULL AND fingerprint = ''
+	UNION ALL
+	SELECT 'unsent', 'unsent', 'unsent', consumer_id, message_id, min(stored_at), NULL, NULL,
+		   CASE WHEN bool_or(parked) THEN 'parked' WHEN min(next_try) = 'infinity' THEN 'held'
+				WHEN max(failures) > 0 THEN 'retrying' END,
+		   coalesce(max(failures), 0),
+		   CASE WHEN bool_or(parked) IS NULL THEN nullif(min(next_try), 'infinity') END,
+		   (array_agg(error ORDER BY stored_at) FILTER (WHERE error IS NOT NULL))[1],
+		   NULL, NULL, NULL, NULL, NULL, NULL, NULL
+	FROM @schema@.idem_outbox,
+		 LATERAL (SELECT CASE WHEN held THEN 'infinity' ELSE due_at END) o(next_try)
+	WHERE parked OR clock_timestamp() - stored_at >= coalesce((SELECT attention_after FROM @schema@.idem_setting ORDER BY retention DESC, ctid DESC LIMIT 1), '1 hour')
+	GROUP BY consumer_id, message_id
+) entries (reason, kind, entry, consumer_id, message_id, since, attempt, deliveries, state,
+		   failures, due_at, error, cause, role, application_name, client_addr,
+		   payload, body, details)
+JOIN @schema@.idem_consumer c USING (consumer_id);
 COMMENT ON VIEW @schema@.idem_attention IS
-'unfinished attempts, mismatches, open dead letters, and messages that are parked or long unsent, each with the statement that settles it';
+'unfinished attempts, mismatches, open dead letters, and messages that are parked or long unsent, '
+'each with the statement that settles it';
 
 CREATE OR REPLACE VIEW @schema@.idem_dead_letters AS
 SELECT message_id, c.name AS consumer, error,
-	   CASE WHEN allowed THEN coalesce(payload, to_jsonb(encode(body, 'escape'))) END AS payload, since, settled_at,
-	   CASE WHEN settled_at IS NULL THEN state ELSE 'settled' END AS state, failures,
-	   CASE WHEN settled_at IS NULL THEN due_at END AS due_at,
-	   CASE WHEN allowed THEN body END AS body, CASE WHEN allowed THEN headers END AS headers
-FROM (SELECT consumer_id, message_id, reason, payload, first_at, settled_at,
-			 CASE WHEN superseded > 0 THEN 'superseded' WHEN due_at IS NULL THEN 'parked' ELSE 'retrying' END,
-			 failures, due_at, body, headers
-	  FROM @schema@.idem_letter
-	  UNION ALL
-	  SELECT consumer_id, message_id, content ->> 'reason', content -> 'payload', first_at, dismissed_at,
-			 CASE WHEN fingerprint <> '' THEN 'mismatch' WHEN content = delivered_to THEN 'parked' ELSE 'superseded' END,
-			 CASE fingerprint WHEN '' THEN 1 END, NULL, NULL, content -> 'headers'
-	  FROM @schema@.idem_quarantine q,
-		   jsonb_array_elements(coalesce(delivered_to -> 'earlier', '[]') || delivered_to) content
-	  WHERE delivered_to -> 'reason' IS NOT NULL AND NOT EXISTS (
-		  SELECT FROM @schema@.idem_letter l
-		  WHERE (l.consumer_id, l.message_id, l.fingerprint) = (q.consumer_id, q.message_id, q.fingerprint)
-			AND (l.settled_at IS NULL OR q.dismissed_at IS NOT NULL))
-	 ) d(consumer_id, message_id, error, payload, since, settled_at, state, failures, due_at, body, headers)
-	 LEFT JOIN @schema@.idem_consumer c USING (consumer_id),
+	   CASE WHEN allowed THEN coalesce(payload, to_jsonb(encode(body, 'escape'))) END AS payload,
+	   first_at AS since, settled_at, state, failures, due_at,
+	   CASE WHEN allowed THEN body END AS body, CASE WHEN allowed THEN headers END AS headers,
+	   settled_as, coalesce(cause, @schema@.idem_cause(error)) AS cause,
+	   CASE WHEN allowed THEN @schema@.idem_body_text(body, payload) END AS body_text
+FROM (
+	SELECT consumer_id, message_id, error, cause, payload, first_at, settled_at, state,
+		   failures, due_at, body, headers,
+		   CASE WHEN superseded > 0 AND settled_at IS NOT NULL THEN 'superseded'
+				ELSE settled_as END AS settled_as
+	FROM @schema@._idem_letters WHERE NOT is_waiting
+	UNION ALL
+	-- Mismatches that are not also a letter's content, and letters of versions before 1.3
+	SELECT consumer_id, message_id, content ->> 'reason', NULL, content -> 'payload',
+		   first_at, dismissed_at,
+		   CASE WHEN dismissed_at IS NOT NULL THEN 'settled' WHEN fingerprint <> '' THEN 'mismatch'
+				WHEN content = delivered_to THEN 'parked' ELSE 'superseded' END,
+		   CASE fingerprint WHEN '' THEN 1 END, NULL, NULL, content -> 'headers',
+		   CASE WHEN dismissed_at IS NOT NULL AND fingerprint <> '' THEN 'mismatch' END
+	FROM @schema@.idem_quarantine q,
+		 jsonb_array_elements(coalesce(delivered_to -> 'earlier', '[]') || delivered_to) content
+	WHERE delivered_to -> 'reason' IS NOT NULL AND NOT EXISTS (
+		SELECT FROM @schema@.idem_letter l
+		WHERE (l.consumer_id, l.message_id, l.fingerprint) =
+			  (q.consumer_id, q.message_id, q.fingerprint)
+		  AND (l.settled_at IS NULL OR q.dismissed_at IS NOT NULL))
+) contents
+LEFT JOIN @schema@.idem_consumer c USING (consumer_id),
 	 (SELECT true) reader(allowed);
 COMMENT ON VIEW @schema@.idem_dead_letters IS
-'dead letters and the contents of mismatches, one row for each content, including those settled in the last two retentions';
+'dead letters and the contents of mismatches, one row for each content, '
+'including those settled in the last two retentions';
+
+CREATE OR REPLACE VIEW @schema@.idem_causes AS
+SELECT consumer, entry, cause, count(*) AS messages,
+	   count(*) FILTER (WHERE is_parked) AS parked,
+	   count(*) FILTER (WHERE due_at <= clock_timestamp()) AS due,
+	   min(since) AS first_at, max(since) AS last_at
+FROM (
+	SELECT consumer, entry, cause, since, state = 'parked' AS is_parked, due_at
+	FROM @schema@.idem_attention WHERE entry = 'letter'
+	UNION ALL
+	SELECT c.name, 'unsent', coalesce(o.cause, @schema@.idem_cause(o.error)), o.stored_at,
+		   o.parked IS TRUE, CASE WHEN o.held IS NULL THEN o.due_at END
+	FROM @schema@.idem_outbox o JOIN @schema@.idem_consumer c USING (consumer_id)
+	WHERE o.error IS NOT NULL
+) failures
+GROUP BY consumer, entry, cause;
+COMMENT ON VIEW @schema@.idem_causes IS
+'open dead letters and unsent messages that have failed, grouped by consumer and masked error; '
+'see idem_settle_cause()';
+
+CREATE OR REPLACE VIEW @schema@.idem_backlog AS
+SELECT c.name AS consumer,
+	   count(*) FILTER (WHERE kind = 'received') AS received,
+	   count(*) FILTER (WHERE kind = 'retrying') AS retrying,
+	   count(*) FILTER (WHERE kind = 'parked') AS parked,
+	   count(*) FILTER (WHERE kind = 'mismatch') AS mismatches,
+	   count(*) FILTER (WHERE kind = 'unsent') AS unsent,
+	   min(since) AS oldest_at
+FROM @schema@.idem_consumer c LEFT JOIN (
+	SELECT consumer_id, CASE WHEN is_waiting THEN 'received' ELSE state END, first_at
+	FROM @schema@._idem_letters WHERE settled_at IS NULL AND superseded = 0
+	UNION ALL
+	SELECT consumer_id, CASE fingerprint WHEN '' THEN 'parked' ELSE 'mismatch' END, first_at
+	FROM @schema@.idem_quarantine WHERE dismissed_at IS NULL
+	UNION ALL
+	SELECT consumer_id, 'unsent', stored_at FROM @schema@.idem_outbox
+) stored (consumer_id, kind, since)
+USING (consumer_id) GROUP BY c.name;
+COMMENT ON VIEW @schema@.idem_backlog IS
+'for each consumer, how many messages are stored and not yet processed or sent';
+
+---- Granting access
+--
+-- Each edition lists its objects in _idem_members().  A name that an edition lacks is ignored.
+
+CREATE OR REPLACE FUNCTION @schema@.idem_grant(role name, kind text)
+RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+	-- Functions, procedures, views and tables, without the prefix idem_.
+	lookups text[] := '{seen, status, result, position, failures, version}';
+	consumer text[] := lookups || '{
+		claim, claim_strict, claim_many, claim_position, claim_position_strict, claim_positions,
+		begin, complete, finish, release, extend, takeover, takeover_next, abandon,
+		dead, dead_attempt, dead_position, claims, require_claim, register, set_schedule,
+		fail, receive, retry_next, retry_take, claim_retry, postpone,
+		send, send_text, unsent, unsent_next, unsent_ready, unsent_take, unsent_fail, sent}';
+	monitor text[] := '{
+		health, health_%, index_rows, load_problem, load_warning, version,
+		attention, attention_after, causes, backlog, generation, next_step, segments, streams,
+		stats, stats_rows, stream_stats, stream_stats_rows, failing, failing_rows}';
+	operator text[] := monitor || lookups || '{
+		register, set_schedule, unregister, require_claim, resolve, forget, forget_many, rewind,
+		replay, settle, settle_cause, correct, erase, import, import_position,
+		set_retention, maintain, pack, stats_reset, check, filter_rows, filter_denies,
+		inbox, dead_letters, letter, outbox, quarantine, resolution, consumer, setting}';
+	test text[] := '{reset, age, maintain}';
+
+	patterns text[] := CASE kind WHEN 'consumer' THEN consumer WHEN 'monitor' THEN monitor
+								 WHEN 'operator' THEN operator WHEN 'test' THEN test
+								 WHEN 'backup' THEN '{}' WHEN 'replication' THEN '{}' END;
+	home regnamespace := '@schema@';
+	owner regrole := (SELECT proowner::regrole FROM pg_proc WHERE oid = '@schema@.idem_version()'::regprocedure);
+	granted text;
+BEGIN
+	IF NOT pg_has_role(owner::oid, 'USAGE') THEN
+		RAISE insufficient_privilege USING MESSAGE = 'permission denied to grant access to the inbox',
+			HINT = format('Call it as role %s, which owns the inbox.', owner);
+	ELSIF role IS NULL OR kind IS NULL THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'role and kind must not be null';
+	ELSIF patterns IS NULL THEN
+		RAISE invalid_parameter_value USING MESSAGE = format('unrecognized kind "%s"', kind),
+			HINT = 'Use consumer, operator, monitor, backup, replication or test.';
+	ELSIF NOT EXISTS (SELECT FROM pg_roles WHERE rolname = role) THEN
+		RAISE undefined_object USING MESSAGE = format('role "%s" does not exist', role);
+	END IF;
+
+	IF has_schema_privilege(home, 'USAGE WITH GRANT OPTION') THEN
+		EXECUTE format('GRANT USAGE ON SCHEMA %s TO %I', home, role);
+	ELSIF NOT has_schema_privilege(role, home, 'USAGE') THEN
+		RAISE insufficient_privilege USING
+			MESSAGE = format('permission denied to grant USAGE on schema %s', home),
+			HINT = 'Have the schema''s owner grant it first.';
+	END IF;
+	FOR granted IN
+		SELECT format('%s ON %s', m.privilege, m.object) FROM @schema@._idem_members() m
+		WHERE substr(m.name, 6) LIKE ANY (patterns)
+		   OR kind IN ('backup', 'replication') AND m.is_stored
+	LOOP
+		EXECUTE format('GRANT %s TO %I', granted, role);
+	END LOOP;
+END $$;
+
+-- Newer objects that a role lacks although it has their predecessor.  An update grants
+-- those that it creates.  A dump of an older version cannot, so idem_health() reports them.
+CREATE OR REPLACE FUNCTION @schema@._idem_missing_grants()
+RETURNS TABLE (grantee text, name text, command text) LANGUAGE plpgsql AS $$
+BEGIN
+	RETURN QUERY
+	WITH RECURSIVE member AS (
+		SELECT * FROM @schema@._idem_members()
+	), held AS (
+		SELECT m.name, a.grantee, a.is_grantable FROM member m, aclexplode(m.acl) a
+		WHERE a.privilege_type = m.privilege AND a.grantee <> m.owner
+	), successor (older, newer) AS (
+		SELECT 'idem_' || s.older, 'idem_' || unnest(s.newer::text[]) FROM (VALUES
+			('dead', '{fail, retry_next, claim_retry}'), ('fail', '{receive}'),
+			('retry_next', '{retry_take, postpone}'), ('register', '{set_schedule}'),
+			('send', '{send_text}'), ('unsent', '{unsent_ready}'),
+			('unsent_next', '{unsent_take}'), ('sent', '{unsent_fail}'),
+			('resolve', '{settle, replay}'), ('settle', '{settle_cause, correct}'),
+			('health_privileges', '{health_retries}'), ('attention', '{causes, backlog}'),
+			('load_problem', '{load_warning}'), ('quarantine', '{letter}')) s(older, newer)
+	), reader AS (
+		-- A backup role can read these, unlike an operator, and needs every table.
+		SELECT h.grantee FROM held h
+		WHERE h.name IN ('idem_consumer', 'idem_quarantine', 'idem_resolution', 'idem_record')
+		GROUP BY h.grantee HAVING count(DISTINCT h.name) = 4
+	), needed AS (
+		SELECT * FROM held
+		UNION
+		SELECT m.name, r.grantee, false FROM member m, reader r WHERE m.is_stored
+		UNION
+		SELECT s.newer, n.grantee, n.is_grantable
+		FROM needed n JOIN successor s ON s.older = n.name
+	)
+	SELECT role.name, m.name,
+		   format('GRANT %s ON %s TO %s%s;', m.privilege, m.object, role.name,
+				  CASE WHEN bool_or(n.is_grantable) THEN ' WITH GRANT OPTION' END)
+	FROM needed n JOIN member m ON m.name = n.name,
+		 coalesce(nullif(n.grantee, 0)::regrole::text, 'PUBLIC') role(name)
+	WHERE NOT CASE m.privilege WHEN 'EXECUTE' THEN has_function_privilege(n.grantee, m.id, 'EXECUTE')
+							   ELSE has_table_privilege(n.grantee, m.id, 'SELECT') END
+	GROUP BY role.name, m.name, m.privilege, m.object;
+END $$;
+
+---- For users' test suites
+--
+-- Each edition adjusts its own state in _idem_reset_state() and _idem_age_state().
+
+-- The tables that hold data about messages.
+CREATE OR REPLACE FUNCTION @schema@._idem_message_tables() RETURNS SETOF regclass
+LANGUAGE plpgsql STABLE AS $$
+BEGIN
+	RETURN QUERY SELECT oid::regclass FROM pg_class
+	WHERE oid = ANY (@schema@._idem_tables()) AND relkind = 'r'
+	  AND relname NOT IN ('idem_consumer', 'idem_ring', 'idem_manifest', 'idem_setting');
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_reset() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+	relation regclass;
+BEGIN
+	PERFORM @schema@._idem_check_writable('idem_reset');
+	PERFORM @schema@._idem_reset_state();
+	-- TRUNCATE would wait for every idle transaction that has read the inbox.  Some
+	-- services refuse a DELETE or UPDATE without a WHERE clause.
+	FOR relation IN SELECT * FROM @schema@._idem_message_tables() LOOP
+		EXECUTE format('DELETE FROM %s WHERE true', relation);
+	END LOOP;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_age(age interval) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+	seconds numeric;
+	command text;
+BEGIN
+	PERFORM @schema@._idem_check_writable('idem_age');
+	IF age IS NULL THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'age must not be null';
+	ELSIF age NOT BETWEEN '0' AND '1000 years' THEN
+		RAISE invalid_parameter_value USING MESSAGE = 'age must be between 0 and 1000 years';
+	END IF;
+	-- As everywhere, a day is 24 hours and a month 30 days; epoch counts 365.25 a year.
+	seconds := extract(epoch FROM age) - extract(year FROM age) * 5.25 * 86400;
+
+	PERFORM @schema@._idem_age_state(make_interval(secs => seconds));
+	FOR command IN
+		SELECT format('UPDATE %s SET %s WHERE true', relation,
+					  string_agg(format('%1$I = %1$I - interval ''%2$s seconds''', attname, seconds), ', '))
+		FROM @schema@._idem_message_tables() relation JOIN pg_attribute ON attrelid = relation
+		WHERE atttypid = 'timestamptz'::regtype AND attgenerated = ''
+		GROUP BY relation
+	LOOP
+		EXECUTE command;
+	END LOOP;
+END $$;
+
+---- Health checks that read only the system catalogs
+--
+-- A check returns one row per finding.  Each edition lists its tables in _idem_tables().
+
+CREATE OR REPLACE FUNCTION @schema@._idem_health_persistence(
+	OUT status text, OUT detail text, OUT hint text)
+RETURNS SETOF record LANGUAGE sql AS $$
+	SELECT 'error', format('%I is unlogged and would be reset by a crash.', relname),
+		   format('ALTER %s %s SET LOGGED;',
+				  CASE relkind WHEN 'S' THEN 'SEQUENCE' ELSE 'TABLE' END, oid::regclass)
+	FROM pg_class WHERE oid = ANY (@schema@._idem_tables()) AND relpersistence <> 'p'
+$$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_health_publishing(
+	OUT status text, OUT detail text, OUT hint text)
+RETURNS SETOF record LANGUAGE sql AS $$
+	WITH member AS (
+		SELECT p.pubname, c.oid::regclass::text AS relation, c.relname, c.relreplident,
+			   EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisprimary) AS has_key,
+			   p.pubinsert AND p.pubupdate AND p.pubdelete AND p.pubtruncate AS all_operations,
+			   p.puballtables OR n.oid IS NOT NULL OR r.oid IS NOT NULL AS published,
+			   n.oid IS NULL AND (r.prqual IS NOT NULL OR r.prattrs IS NOT NULL) AS filtered
+		FROM pg_class c CROSS JOIN pg_publication p
+			 LEFT JOIN pg_publication_namespace n ON n.pnpubid = p.oid AND n.pnnspid = c.relnamespace
+			 LEFT JOIN pg_publication_rel r ON r.prpubid = p.oid AND r.prrelid = c.oid
+		WHERE c.oid = ANY (@schema@._idem_tables()) AND c.relkind = 'r'
+	), publication AS (
+		SELECT pubname, all_operations,
+			   string_agg(relation, ', ' ORDER BY relation) FILTER (WHERE NOT published) AS missing,
+			   string_agg(relation, ', ' ORDER BY relation) FILTER (WHERE filtered) AS filtered
+		FROM member
+		GROUP BY pubname, all_operations
+		-- The outbox alone is for change data capture, not for a copy of the inbox.
+		HAVING bool_or(published AND relname <> 'idem_outbox')
+	)
+	SELECT 'warning', format('Publication %I lacks %s.', pubname, missing),
+		   format('ALTER PUBLICATION %I ADD TABLE %s; -- then refresh its subscriptions',
+				  pubname, missing)
+	FROM publication WHERE missing IS NOT NULL
+	UNION ALL
+	SELECT 'warning',
+		   format('Publication %I has a row filter or column list on %s.', pubname, filtered),
+		   format('BEGIN; ALTER PUBLICATION %1$I DROP TABLE %2$s; '
+				  'ALTER PUBLICATION %1$I ADD TABLE %2$s; COMMIT; '
+				  '-- then copy the inbox to its subscribers again', pubname, filtered)
+	FROM publication WHERE filtered IS NOT NULL
+	UNION ALL
+	SELECT 'warning', format('Publication %I does not publish all operations.', pubname),
+		   format('ALTER PUBLICATION %I SET (publish = %L); '
+				  '-- then copy the inbox to its subscribers again',
+				  pubname, 'insert, update, delete, truncate')
+	FROM publication WHERE NOT all_operations
+	UNION ALL
+	SELECT DISTINCT 'error', format('%s is published but has no replica identity.', relation),
+		   format('ALTER TABLE %s REPLICA IDENTITY %s;', relation,
+				  CASE WHEN has_key THEN 'DEFAULT' ELSE 'FULL' END)
+	FROM member WHERE published AND (relreplident = 'n' OR (relreplident = 'd' AND NOT has_key))
+$$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_health_grants(
+	OUT status text, OUT detail text, OUT hint text)
+RETURNS SETOF record LANGUAGE sql AS $$
+	SELECT 'warning',
+		   format('Role %s lacks %s, as after restoring a dump of an older version.',
+				  grantee, string_agg(name, ', ' ORDER BY name)),
+		   string_agg(command, chr(10) ORDER BY name)
+	FROM @schema@._idem_missing_grants() GROUP BY grantee
+$$;
+
+---- The health of the failure path
+
+-- Raises the error that a consumer would get for dead-lettering, retrying or sweeping.
+-- The caller rolls back.
+--
+-- The statements match no row, because a transaction that has written waits for
+-- synchronous standbys.  Only what a user has added to a table needs a real row.
+CREATE OR REPLACE FUNCTION @schema@._idem_try_failure_path() RETURNS void
+LANGUAGE plpgsql AS $$
+DECLARE
+	nobody CONSTANT int := 0;
+	relation regclass;
+	c int;
+	id uuid := gen_random_uuid();
+BEGIN
+	FOREACH relation IN ARRAY
+		ARRAY['@schema@.idem_letter', '@schema@.idem_quarantine', '@schema@.idem_outbox']::regclass[]
+	LOOP
+		EXECUTE format('INSERT INTO %s (consumer_id) SELECT 0 WHERE false', relation);
+		EXECUTE format('UPDATE %s SET consumer_id = 0 WHERE false', relation);
+		EXECUTE format('DELETE FROM %s WHERE false', relation);
+	END LOOP;
+	PERFORM @schema@._idem_retry_next(nobody, 1);
+	PERFORM @schema@._idem_take(nobody, 1, interval '0', interval '0', bigint '1');
+
+	IF EXISTS (SELECT FROM pg_trigger
+			   WHERE tgrelid = '@schema@.idem_letter'::regclass AND tgname <> 'idem_delete_received') OR
+	   EXISTS (SELECT FROM pg_constraint
+			   WHERE conrelid = '@schema@.idem_letter'::regclass AND contype IN ('c', 'u', 'x')) OR
+	   EXISTS (SELECT FROM pg_attribute ours JOIN pg_attribute added USING (attrelid)
+			   WHERE attrelid = '@schema@.idem_letter'::regclass AND ours.attname = 'cause'
+				 AND added.attnum > ours.attnum AND added.attnotnull)
+	THEN
+		SELECT coalesce(min(consumer_id), nobody) INTO c FROM @schema@.idem_consumer;
+		PERFORM @schema@._idem_store_letter(c, id::text, 'message', jsonb '{"reason": "health check"}',
+			bytea '{}', NULL::jsonb, NULL::bytea, true, true);
+		PERFORM @schema@._idem_close_letter(c, id::text, NULL::bytea, true);
+	END IF;
+END $$;
+
+-- One finding if the failure path is refused, whatever the cause.
+CREATE OR REPLACE FUNCTION @schema@._idem_health_refusal(
+	OUT status text, OUT detail text, OUT hint text)
+RETURNS SETOF record LANGUAGE plpgsql AS $$
+DECLARE
+	remedy text;
+BEGIN
+	PERFORM @schema@._idem_require_usable();
+	IF current_setting('transaction_read_only') = 'off' THEN
+		PERFORM @schema@._idem_try_failure_path();
+	END IF;
+	RAISE SQLSTATE 'ID001';
+EXCEPTION
+	WHEN SQLSTATE 'ID001' THEN
+		RETURN;
+	WHEN lock_not_available THEN
+		RAISE;
+	WHEN OTHERS THEN
+		GET STACKED DIAGNOSTICS remedy = PG_EXCEPTION_HINT;
+		status := 'error';
+		detail := format('Consumers cannot store or retry failed messages: %s.', SQLERRM);
+		SELECT string_agg(format('ALTER TABLE %s OWNER TO %s;', oid::regclass, (SELECT proowner::regrole FROM pg_proc WHERE oid = '@schema@.idem_version()'::regprocedure)), chr(10)
+						  ORDER BY relname)
+		INTO hint FROM pg_class
+		WHERE oid = ANY (@schema@._idem_tables()) AND relkind = 'r'
+		  AND NOT pg_has_role(relowner, (SELECT proowner::regrole FROM pg_proc WHERE oid = '@schema@.idem_version()'::regprocedure)::oid, 'USAGE');
+		hint := coalesce(hint, '-- ' || translate(
+			coalesce(nullif(remedy, ''), 'Undo the change that causes this error.'),
+			chr(10) || chr(13), '  '));
+		RETURN NEXT;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_health_retries(
+	OUT status text, OUT detail text, OUT hint text)
+RETURNS SETOF record LANGUAGE plpgsql SET enable_seqscan = on AS $$
+DECLARE
+	overdue timestamptz := clock_timestamp() - interval '10 minutes';
+	entries record;
+	stalled text;
+BEGIN
+	RETURN QUERY SELECT * FROM @schema@._idem_health_refusal();
+	IF FOUND THEN
+		RETURN;
+	END IF;
+
+	SELECT count(*) FILTER (WHERE state = 'retrying') AS retrying,
+		   count(*) FILTER (WHERE state = 'parked') AS parked,
+		   array_agg(DISTINCT consumer) FILTER (
+			   WHERE state = 'retrying' AND coalesce(due_at, since) < overdue) AS stalled
+	INTO entries FROM @schema@.idem_attention;
+
+	-- A sweeper would have looked at some of the held messages again.
+	SELECT string_agg(name, ', ' ORDER BY name) INTO stalled FROM @schema@.idem_consumer
+	WHERE name = ANY (entries.stalled) OR consumer_id IN (
+		SELECT consumer_id FROM @schema@.idem_outbox
+		WHERE @schema@._idem_is_held(held, due_at, parked)
+		GROUP BY consumer_id HAVING max(CASE WHEN held THEN due_at ELSE stored_at END) < overdue);
+
+	status := 'ok';
+	detail := format('Messages being retried: %s. Parked: %s.', entries.retrying, entries.parked);
+	IF stalled IS NOT NULL THEN
+		status := 'warning';
+		detail := format('%s Retries have been due for over ten minutes for: %s.', detail, stalled);
+		hint := format('SELECT * FROM %s.idem_backlog; '
+					   '-- then start the application''s retry loop or sweeper', '@schema@');
+	END IF;
+	RETURN NEXT;
+END $$;
 
 ---- Reading
 
@@ -2888,6 +4427,9 @@ BEGIN
 			pg_relation_size('@schema@.idem_quarantine'), pg_relation_size('@schema@.idem_resolution'))
 			/ current_setting('block_size')::int);
 	END IF;
+	IF @schema@._idem_protect_older_letters() THEN
+		RETURN 'expired';
+	END IF;
 	low := format('(%s,0)', sweep.next_block);
 	sweep.next_block := sweep.next_block + 256;
 	high := format('(%s,0)', sweep.next_block);
@@ -2923,14 +4465,12 @@ CREATE OR REPLACE PROCEDURE @schema@.idem_erase(
 	consumer text, message_ids anycompatiblearray DEFAULT NULL::text[], everything bool DEFAULT false)
 LANGUAGE plpgsql @definer@ SET plan_cache_mode = force_custom_plan AS $$
 DECLARE
-	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_erase');
+	c @schema@.idem_consumer := @schema@._idem_known_consumer(consumer, 'idem_erase');
 	ids text[] COLLATE "C";
 	records bigint;
 	unfinished bool;
 BEGIN
-	IF c.consumer_id IS NULL THEN
-		RAISE undefined_object USING MESSAGE = format('consumer "%s" is not registered', consumer);
-	ELSIF message_ids IS NOT NULL THEN
+	IF message_ids IS NOT NULL THEN
 		PERFORM @schema@._idem_check_array('message_ids', false, array_ndims(message_ids)),
 				@schema@._idem_base_id_type(pg_typeof(message_ids[1]));
 		ids := ARRAY(SELECT @schema@._idem_check_name('message id', m::text) FROM unnest(message_ids) m);
@@ -2975,12 +4515,7 @@ END $$;
 
 ---- Health checks
 
--- The tables that this file creates.
-CREATE OR REPLACE FUNCTION @schema@._idem_tables() RETURNS regclass[] LANGUAGE sql STABLE
-RETURN ARRAY(SELECT oid::regclass FROM pg_class
-			 WHERE relnamespace = '@schema@'::regnamespace AND relname = ANY ('@tables@') ORDER BY relname);
-
--- Each check returns its findings; a check without any is ok.
+-- Each check returns its findings; a check without any is ok.  Others are in schema/shared.
 
 CREATE OR REPLACE FUNCTION @schema@._idem_health_maintenance(OUT status text, OUT detail text, OUT hint text)
 RETURNS SETOF record LANGUAGE plpgsql AS $$
@@ -3042,28 +4577,7 @@ $$;
 
 CREATE OR REPLACE FUNCTION @schema@._idem_health_publications(OUT status text, OUT detail text, OUT hint text)
 RETURNS SETOF record LANGUAGE sql AS $$
-	WITH member AS (
-		SELECT p.pubname, t.relation, p.pubinsert AND p.pubupdate AND p.pubdelete AS all_operations,
-			   p.puballtables OR n.oid IS NOT NULL OR r.oid IS NOT NULL AS published,
-			   n.oid IS NULL AND (r.prqual IS NOT NULL OR r.prattrs IS NOT NULL) AS filtered
-		FROM pg_publication p CROSS JOIN unnest(@schema@._idem_tables()) t(relation)
-			 LEFT JOIN pg_publication_namespace n ON (n.pnpubid, n.pnnspid) = (p.oid, '@schema@'::regnamespace)
-			 LEFT JOIN pg_publication_rel r ON (r.prpubid, r.prrelid) = (p.oid, t.relation)),
-	-- The outbox alone is for change data capture, not for a copy of the inbox.
-	copy AS (
-		SELECT * FROM member
-		WHERE pubname IN (SELECT pubname FROM member WHERE published AND relation <> '@schema@.idem_outbox'::regclass))
-	SELECT 'warning', format('Publication %I lacks %s.', pubname, relation),
-		   format('ALTER PUBLICATION %I ADD TABLE %s; -- then refresh its subscriptions', pubname, relation)
-	FROM copy WHERE NOT published
-	UNION
-	SELECT 'warning', format('Publication %I has a row filter or column list on %s.', pubname, relation),
-		   format('ALTER PUBLICATION %I DROP TABLE %s; -- then add it whole', pubname, relation)
-	FROM copy WHERE filtered
-	UNION
-	SELECT 'warning', format('Publication %I does not publish all operations.', pubname),
-		   format('ALTER PUBLICATION %I SET (publish = %L);', pubname, 'insert, update, delete, truncate')
-	FROM copy WHERE NOT all_operations
+	SELECT * FROM @schema@._idem_health_publishing()
 	UNION
 	SELECT 'warning', format('Table %s has not been copied from the publisher.', srrelid::regclass),
 		   'SELECT * FROM pg_stat_subscription_stats; -- if the copy fails, see the log; '
@@ -3103,25 +4617,8 @@ RETURNS SETOF record LANGUAGE sql AS $$
 	SELECT 'error', format('Row security hides rows of %s from its owner.', relation),
 		   format('ALTER TABLE %s NO FORCE ROW LEVEL SECURITY;', relation)
 	FROM unnest(@schema@._idem_tables()) relation WHERE row_security_active(relation)
-$$;
-
-CREATE OR REPLACE FUNCTION @schema@._idem_health_persistence(OUT status text, OUT detail text, OUT hint text)
-RETURNS SETOF record LANGUAGE sql AS $$
-	SELECT 'error', format('%s is unlogged, so a crash empties it.', oid::regclass),
-		   format('ALTER TABLE %s SET LOGGED;', oid::regclass)
-	FROM pg_class WHERE oid = ANY (@schema@._idem_tables()) AND relpersistence <> 'p'
-$$;
-
-CREATE OR REPLACE FUNCTION @schema@._idem_health_retries(OUT status text, OUT detail text, OUT hint text)
-RETURNS SETOF record LANGUAGE sql AS $$
-	SELECT CASE WHEN stalled IS NULL THEN 'ok' ELSE 'warning' END,
-		   format('Messages being retried: %s. Parked: %s.', retrying, parked) ||
-		   coalesce(' Retries have been due for over ten minutes for: ' || stalled || '.', ''),
-		   CASE WHEN stalled IS NOT NULL THEN
-				'SELECT * FROM @schema@.idem_attention WHERE state = ''retrying''; -- then start the application''s retry loop or sweeper' END
-	FROM (SELECT count(*) FILTER (WHERE state = 'retrying'), count(*) FILTER (WHERE state = 'parked'),
-				 string_agg(DISTINCT consumer, ', ') FILTER (WHERE state = 'retrying' AND coalesce(due_at, since) < now() - interval '10 min')
-		  FROM @schema@.idem_attention) entries(retrying, parked, stalled)
+	UNION ALL
+	SELECT * FROM @schema@._idem_health_grants()
 $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_health()
@@ -3147,104 +4644,17 @@ BEGIN
 					   string_agg(hint, chr(10) ORDER BY status, detail)
 				FROM @schema@.%I()$query$, no_finding, '_idem_health_' || "check")
 			INTO status, detail, hint;
-		EXCEPTION WHEN lock_not_available THEN
-			status := 'warning';
-			detail := 'The check could not run because a table is locked.';
-			hint := 'SELECT pid, relation::regclass, granted FROM pg_locks WHERE mode = ''AccessExclusiveLock'';';
+		EXCEPTION
+			WHEN lock_not_available THEN
+				status := 'warning';
+				detail := 'The check could not run because a table is locked.';
+				hint := 'SELECT pid, relation::regclass, granted FROM pg_locks WHERE mode = ''AccessExclusiveLock'';';
+			WHEN OTHERS THEN
+				status := 'error';
+				detail := format('The check could not run: %s.', SQLERRM);
+				hint := format('SELECT * FROM @schema@.%I(); -- shows the full error', '_idem_health_' || "check");
 		END;
 		RETURN NEXT;
-	END LOOP;
-END $$;
-
----- Granting access
-
-CREATE OR REPLACE FUNCTION @schema@.idem_grant(role name, kind text)
-RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-	home regnamespace := '@schema@';
-	owner oid := (SELECT relowner FROM pg_class WHERE (relnamespace, relname) = (home, 'idem_record'));
-	lookups text[] := '{seen,status,result,position,version}';
-	monitoring text[] := '{health,version,attention,streams}';
-	stored text[] := ARRAY(SELECT substr(unnest('@tables@'::text[]), 6)) || '{consumer_consumer_id_seq}';
-	names text[] := CASE kind
-		WHEN 'consumer' THEN lookups || '{claim,claim_strict,claim_many,claim_position,claim_position_strict,
-			claim_positions,begin,complete,finish,release,extend,takeover,takeover_next,abandon,dead,dead_attempt,
-			dead_position,fail,retry_next,claim_retry,register,send,send_text,unsent,unsent_next,unsent_ready,
-			unsent_take,unsent_fail,sent}'
-		WHEN 'monitor' THEN monitoring
-		WHEN 'operator' THEN monitoring || lookups || '{register,unregister,resolve,forget,forget_many,rewind,import,
-			import_position,replay,settle,erase,set_retention,maintain,pack,
-			inbox,dead_letters,letter,outbox,quarantine,resolution,consumer,setting}'
-		WHEN 'test' THEN '{reset,age,maintain}'
-		WHEN 'backup' THEN stored
-		WHEN 'replication' THEN stored END;
-	privilege text;
-BEGIN
-	IF NOT pg_has_role(owner, 'USAGE') THEN
-		RAISE insufficient_privilege USING MESSAGE = 'permission denied to grant access to the inbox',
-			HINT = format('Call it as role %s, which owns the inbox.', owner::regrole);
-	ELSIF role IS NULL OR kind IS NULL THEN
-		RAISE null_value_not_allowed USING MESSAGE = 'role and kind must not be null';
-	ELSIF names IS NULL THEN
-		RAISE invalid_parameter_value USING MESSAGE = format('unrecognized kind "%s"', kind),
-			HINT = 'Use consumer, operator, monitor, backup, replication or test.';
-	ELSIF NOT EXISTS (SELECT FROM pg_roles WHERE rolname = role) THEN
-		RAISE undefined_object USING MESSAGE = format('role "%s" does not exist', role);
-	END IF;
-	IF has_schema_privilege(home, 'USAGE WITH GRANT OPTION') THEN
-		EXECUTE format('GRANT USAGE ON SCHEMA %s TO %I', home, role);
-	ELSIF NOT has_schema_privilege(role, home, 'USAGE') THEN
-		RAISE insufficient_privilege USING MESSAGE = format('permission denied to grant USAGE on schema %s', home),
-			HINT = 'Have the schema''s owner grant it first.';
-	END IF;
-	names := ARRAY(SELECT 'idem_' || unnest(names));
-	FOR privilege IN
-		SELECT 'EXECUTE ON ROUTINE ' || oid::regprocedure FROM pg_proc
-		WHERE (pronamespace, proowner) = (home, owner) AND proname = ANY (names)
-		UNION ALL
-		SELECT 'SELECT ON ' || oid::regclass FROM pg_class
-		WHERE (relnamespace, relowner) = (home, owner) AND relname = ANY (names)
-	LOOP
-		EXECUTE format('GRANT %s TO %I', privilege, role);
-	END LOOP;
-END $$;
-
----- For users' test suites
-
-CREATE OR REPLACE FUNCTION @schema@.idem_reset() RETURNS void LANGUAGE plpgsql @definer@ AS $$
-DECLARE
-	relation regclass;
-BEGIN
-	PERFORM @schema@._idem_check_writable('idem_reset');
-	FOREACH relation IN ARRAY @schema@._idem_tables() LOOP
-		CONTINUE WHEN relation IN ('@schema@.idem_consumer'::regclass, '@schema@.idem_setting'::regclass);
-		EXECUTE format('DELETE FROM %s WHERE true', relation);		-- some services require a WHERE clause
-	END LOOP;
-	PERFORM set_config('@ledger@', '', true), set_config('@ledger@_keys', '', true);
-END $$;
-
-CREATE OR REPLACE FUNCTION @schema@.idem_age(age interval) RETURNS void LANGUAGE plpgsql @definer@ AS $$
-DECLARE
-	seconds numeric;
-	statement text;
-BEGIN
-	PERFORM @schema@._idem_check_writable('idem_age');
-	IF age IS NULL THEN
-		RAISE null_value_not_allowed USING MESSAGE = 'age must not be null';
-	ELSIF age NOT BETWEEN '0' AND '1000 years' THEN
-		RAISE invalid_parameter_value USING MESSAGE = 'age must be between 0 and 1000 years';
-	END IF;
-	seconds := extract(epoch FROM @schema@._idem_deadline('age', age, now()) - now());
-	DELETE FROM @schema@.idem_sweep WHERE only_row;
-	FOR statement IN
-		SELECT format('UPDATE %s SET %s WHERE true', attrelid::regclass,
-					  string_agg(format('%1$I = %1$I - interval ''%2$s seconds''', attname, seconds), ', '))
-		FROM pg_attribute
-		WHERE attrelid = ANY (@schema@._idem_tables()) AND attrelid <> '@schema@.idem_consumer'::regclass
-		  AND atttypid = 'timestamptz'::regtype
-		GROUP BY attrelid
-	LOOP
-		EXECUTE statement;
 	END LOOP;
 END $$;
 
@@ -3369,6 +4779,7 @@ caller_timeout CONSTANT pg_catalog.text := pg_catalog.current_setting('lock_time
 deadline pg_catalog.timestamptz;
 busy pg_catalog.oid := 0;
 holding pg_catalog.bool;
+changes_tables pg_catalog.bool;
 
 BEGIN
 	PERFORM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
@@ -3423,18 +4834,18 @@ BEGIN
 	-- Lock what will change: the views, and for another minor version the tables.  That
 	-- also waits for open claims, which versions list differently.  Calls take their
 	-- locks in no fixed order, so wait only while holding nothing: if another relation
-	-- is busy, release all and wait for that.  A claim locks idem_record and idem_consumer
-	-- in either order, so only the one that stops every writer at its start is locked.
+	-- is busy, release all and wait for that.  Writers start with idem_record, whose lock
+	-- leaves readers alone, since they start with idem_consumer.  In 1.1, writers do too.
+	changes_tables := (string_to_array(installed, '.'))[1:2] <> (string_to_array(file_version, '.'))[1:2];
 	deadline := clock_timestamp() + nullif(caller_timeout, '0')::interval;
 	WHILE installed IS NOT NULL LOOP
 		holding := false;
 		BEGIN
-			FOR o IN SELECT oid::regclass, relkind, relowner::regrole FROM pg_class
+			FOR o IN SELECT oid::regclass, relname, relkind, relowner::regrole FROM pg_class
 					 WHERE relnamespace = quote_ident(target)::regnamespace AND oid::regclass::text = ANY (existing)
-					   AND (relkind = 'v' OR relkind = 'r'
-							AND (string_to_array(installed, '.'))[1:2] <> (string_to_array(file_version, '.'))[1:2]
-							AND relname <> CASE WHEN starts_with(installed, '1.1.') THEN 'idem_record' ELSE 'idem_consumer' END)
-					 ORDER BY oid <> busy, relname NOT IN ('idem_record', 'idem_consumer'), oid LOOP
+					   AND (relkind = 'v' OR relkind = 'r' AND changes_tables)
+					   AND NOT (relname = 'idem_record' AND starts_with(installed, '1.1.'))
+					 ORDER BY oid <> busy, relname <> 'idem_record', relname <> 'idem_consumer', oid LOOP
 				busy := o.oid;
 				-- A holder that is itself waiting may run its deadlock check at any moment.
 				IF holding AND EXISTS (
@@ -3444,7 +4855,9 @@ BEGIN
 					RAISE lock_not_available USING MESSAGE = format('could not obtain lock on relation %s', o.oid);
 				END IF;
 				-- LOCK on a view would also lock its tables.
-				EXECUTE format(CASE o.relkind WHEN 'v' THEN 'ALTER VIEW %s OWNER TO %s' ELSE 'LOCK TABLE %s' END, o.oid, o.relowner);
+				EXECUTE format(CASE WHEN o.relkind = 'v' THEN 'ALTER VIEW %s OWNER TO %s'
+									WHEN o.relname = 'idem_record' THEN 'LOCK TABLE %s IN EXCLUSIVE MODE'
+									ELSE 'LOCK TABLE %s' END, o.oid, o.relowner);
 				holding := true;
 				PERFORM set_config('lock_timeout', '50ms', true);
 			END LOOP;
@@ -3502,28 +4915,24 @@ BEGIN
 	END LOOP;
 	-- A new object that continues the job of an old one is granted to the same roles.
 	FOR o IN EXECUTE format($$
-		WITH object AS (%s)
-		SELECT DISTINCT heir.kind, heir.identity, a.privilege_type, a.grantee, a.is_grantable
-		FROM (VALUES ('idem_dead', '{idem_fail,idem_retry_next,idem_claim_retry}'::name[]),
-					 ('idem_send', '{idem_send_text}'), ('idem_unsent', '{idem_unsent_ready}'),
-					 ('idem_unsent_next', '{idem_unsent_take}'), ('idem_sent', '{idem_unsent_fail}'),
-					 ('idem_resolve', '{idem_settle,idem_replay}'), ('idem_quarantine', '{idem_letter}')) s(name, heirs)
-			 JOIN object source USING (name) JOIN object heir ON heir.name = ANY (s.heirs), aclexplode(source.acl) a
-		WHERE heir.identity <> ALL (%L::text[]) AND a.grantee <> source.owner
-		  AND a.privilege_type IN ('EXECUTE', 'SELECT')$$, objects, existing) LOOP
-		EXECUTE format('GRANT %s ON %s %s TO %s %s', o.privilege_type, o.kind, o.identity,
-					   CASE o.grantee WHEN 0 THEN 'PUBLIC' ELSE o.grantee::regrole::text END,
-					   CASE WHEN o.is_grantable THEN 'WITH GRANT OPTION' END);
+		SELECT command FROM %I._idem_missing_grants()
+		WHERE name IN (SELECT name FROM (%s) object WHERE identity <> ALL (%L::text[]))$$,
+		target, objects, existing) LOOP
+		EXECUTE o.command;
 	END LOOP;
 	EXECUTE format('GRANT EXECUTE ON FUNCTION %1$I.idem_fingerprint(bytea), %1$I.idem_fingerprint(text),
 		%1$I.idem_fingerprint(jsonb), %1$I.idem_fingerprint(json), %1$I.idem_cloudevent_id(jsonb),
-		%1$I.idem_short_id(text) TO PUBLIC', target);
+		%1$I.idem_short_id(text), %1$I.idem_cause(text), %1$I.idem_body_text(bytea, jsonb) TO PUBLIC', target);
 	IF format('%I.idem_health()', target) = ANY (existing) IS NOT TRUE THEN
 		EXECUTE format('GRANT EXECUTE ON FUNCTION %I.idem_health() TO pg_monitor', target);
 	END IF;
 	IF installed IS NULL THEN
 		EXECUTE format('INSERT INTO %I.idem_setting DEFAULT VALUES', target);
-		EXECUTE format('GRANT SELECT ON %1$I.idem_attention, %1$I.idem_streams TO pg_monitor', target);
+		EXECUTE format('GRANT SELECT ON %1$I.idem_attention, %1$I.idem_causes, %1$I.idem_backlog,
+			%1$I.idem_streams TO pg_monitor', target);
+	ELSIF changes_tables THEN
+		-- A subscriber gets this from its publisher.
+		EXECUTE format('SELECT %1$I._idem_adopt_all_letters() WHERE %1$I._idem_subscription() IS NULL', target);
 	END IF;
 	PERFORM set_config('search_path', caller_path, true);
 END

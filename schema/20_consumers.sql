@@ -14,7 +14,10 @@ CREATE TABLE idem_consumer (
 	created_at	timestamptz NOT NULL DEFAULT pg_catalog.now(),
 	renew		bool NOT NULL DEFAULT false,
 	-- A restore applies this default only if the dump is older than 1.1.
-	tracked_since timestamptz NOT NULL DEFAULT pg_catalog.now()
+	tracked_since timestamptz NOT NULL DEFAULT pg_catalog.now(),
+	first_delay	interval CHECK (first_delay > '0'),
+	longest_delay interval CHECK (longest_delay > '0'),
+	give_up_after interval CHECK (give_up_after > '0')
 ) USING heap;
 COMMENT ON TABLE idem_consumer IS
 'consumers, numbered, with their policies; edit with idem_register() or plain SQL';
@@ -30,6 +33,8 @@ COMMENT ON COLUMN idem_consumer.created_at IS
 'infinity: idem_unregister() is about to delete the consumer';
 COMMENT ON COLUMN idem_consumer.tracked_since IS
 'when version 1.1 or later first stored this row';
+COMMENT ON COLUMN idem_consumer.first_delay IS
+'with longest_delay and give_up_after, the schedule of idem_set_schedule(); NULL: the default';
 SELECT pg_catalog.pg_extension_config_dump('idem_consumer', '');
 SELECT pg_catalog.pg_extension_config_dump('idem_consumer_consumer_id_seq', '');
 

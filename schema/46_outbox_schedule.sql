@@ -12,15 +12,19 @@ ALTER TABLE idem_outbox
 	ADD COLUMN failures int4,
 	ADD COLUMN taken bool,
 	ADD COLUMN parked bool,
-	ADD COLUMN error text;
+	ADD COLUMN error text,
+	ADD COLUMN held bool,
+	ADD COLUMN cause text;
 COMMENT ON COLUMN idem_outbox.due_at IS
-'NULL until the message is first taken; infinity if it is parked, or held behind an earlier one';
+'NULL until the message is first taken; infinity if it is parked';
+COMMENT ON COLUMN idem_outbox.held IS 'it waits for an earlier message of its claim or stream';
 COMMENT ON COLUMN idem_outbox.taken IS 'its latest try was counted, and no error has been reported for it';
 
 -- NULLS FIRST gives it an order that idem_outbox_age cannot provide.
 CREATE INDEX idem_outbox_new ON idem_outbox (consumer_id, stored_at NULLS FIRST) WHERE due_at IS NULL;
 
-CREATE INDEX idem_outbox_due ON idem_outbox (consumer_id, due_at) WHERE due_at IS NOT NULL;
+CREATE INDEX idem_outbox_next ON idem_outbox (consumer_id, held, due_at)
+	WHERE due_at IS NOT NULL AND parked IS NULL;
 
 CREATE INDEX idem_outbox_stream ON idem_outbox (consumer_id, stream, stream_position, stored_at) WHERE stream IS NOT NULL;
 

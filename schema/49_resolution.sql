@@ -14,7 +14,7 @@ CREATE TABLE idem_resolution (
 ) USING heap;
 ALTER TABLE idem_resolution REPLICA IDENTITY FULL;
 COMMENT ON TABLE idem_resolution IS
-'decisions taken with idem_resolve(), and what idem_forget_many() forgot, by whom and when; kept for twice idem_inbox.retention';
+'operators'' decisions, such as replays, dismissals and corrections, by whom and when; kept for twice idem_inbox.retention';
 SELECT pg_catalog.pg_extension_config_dump('idem_resolution', '');
 
 CREATE FUNCTION idem_separate_decisions() RETURNS trigger

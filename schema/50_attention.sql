@@ -26,7 +26,7 @@ CREATE FUNCTION idem_dead(
 ) RETURNS bool
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_dead(anycompatible, text, text, jsonb) IS
-'gives a message up that fails every time: from the commit on it is a duplicate, to be acknowledged, and idem_attention lists it with the reason, until somebody settles it with idem_resolve(); false if it has a record already, which stays; reason and payload then go to its open mismatch, if any. payload: to process it later, if the broker will not have it any more. Errors: 22004 without a reason, else as idem_claim()';
+'gives a message up that fails every time: from the commit on it is a duplicate, to be acknowledged, and idem_attention lists it with the reason, until somebody settles it with idem_settle(); false if it has a record already, which stays; reason and payload then go to its open mismatch, if any. payload: to process it later, if the broker will not have it any more. Errors: 22004 without a reason, else as idem_claim()';
 REVOKE ALL ON FUNCTION idem_dead(anycompatible, text, text, jsonb) FROM PUBLIC;
 
 CREATE FUNCTION idem_dead_attempt(

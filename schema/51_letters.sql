@@ -23,6 +23,13 @@ CREATE TABLE idem_letter (
 	headers			jsonb,
 	payload			jsonb,
 	body			bytea,
+	received		bool,
+	leased_until	timestamptz,
+	unreported		int4,
+	pending			int4,
+	stale			bool,
+	settled_as		text,
+	cause			text,
 	CONSTRAINT idem_letter_pkey PRIMARY KEY (consumer_id, message_id, superseded)
 ) USING heap;
 COMMENT ON TABLE idem_letter IS
@@ -30,20 +37,21 @@ COMMENT ON TABLE idem_letter IS
 COMMENT ON COLUMN idem_letter.due_at IS 'NULL if the letter is parked';
 COMMENT ON COLUMN idem_letter.superseded IS '0 for the letter; higher for contents that a later delivery has replaced';
 COMMENT ON COLUMN idem_letter.kind IS 'message, attempt or position; only a message is retried';
-COMMENT ON COLUMN idem_letter.offered IS 'the fingerprint of the content that idem_retry_next() returned last';
+COMMENT ON COLUMN idem_letter.offered IS 'the fingerprint of the content that was taken last, or first if stale';
+COMMENT ON COLUMN idem_letter.received IS 'stored by idem_receive(), and has not failed';
+COMMENT ON COLUMN idem_letter.leased_until IS 'when the lease of an unreported idem_retry_take() ends';
+COMMENT ON COLUMN idem_letter.unreported IS 'how many tries in a row idem_retry_take() took without a report';
+COMMENT ON COLUMN idem_letter.pending IS 'how many tries were taken and not reported, and so may still claim it';
+COMMENT ON COLUMN idem_letter.stale IS 'its content was replaced while a try was pending';
+COMMENT ON COLUMN idem_letter.settled_as IS 'processed, dismissed or forgotten; NULL before version 1.4';
+COMMENT ON COLUMN idem_letter.cause IS 'idem_cause(reason), stored so that grouping is cheap; NULL before version 1.4';
 SELECT pg_catalog.pg_extension_config_dump('idem_letter', '');
 
-CREATE INDEX idem_letter_due ON idem_letter (consumer_id, due_at) WHERE due_at IS NOT NULL AND settled_at IS NULL;
+CREATE INDEX idem_letter_next ON idem_letter (consumer_id, due_at, first_at)
+	WHERE due_at IS NOT NULL AND settled_at IS NULL;
 
 CREATE INDEX idem_quarantine_letters ON idem_quarantine (consumer_id, last_at)
 	WHERE fingerprint OPERATOR(pg_catalog.=) ''::pg_catalog.bytea;
-
--- For schema/shared, which cannot reach a record with SQL.
-CREATE FUNCTION _idem_change_mark(consumer_id int4, message_id text, change text) RETURNS bool
-	AS 'MODULE_PATHNAME', 'idem_change_mark' LANGUAGE C VOLATILE STRICT PARALLEL UNSAFE;
-
-CREATE FUNCTION _idem_adopt_record(consumer_id int4, message_id text, failed_at timestamptz) RETURNS text
-	AS 'MODULE_PATHNAME', 'idem_adopt_record' LANGUAGE C VOLATILE STRICT PARALLEL UNSAFE;
 
 CREATE FUNCTION idem_fail(
 	message_id anycompatible, consumer text, reason text, body bytea,
@@ -75,11 +83,11 @@ CREATE FUNCTION idem_replay(
 ) RETURNS int8
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_replay(text, anycompatiblearray, timestamptz) IS
-'for operators: makes a consumer''s open dead letters and unsent messages due now, and returns how many; since: only those first stored then or later. Errors: 42704 for an unknown consumer';
+'for operators: makes a consumer''s open dead letters and unsent messages due now, records that in idem_resolution, and returns how many; since: only those first stored then or later. Errors: 42704 for an unknown consumer';
 REVOKE ALL ON FUNCTION idem_replay(text, anycompatiblearray, timestamptz) FROM PUBLIC;
 
 CREATE FUNCTION idem_settle(message_id anycompatible, consumer text, entry text, action text) RETURNS bool
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_settle(anycompatible, text, text, text) IS
-'for operators: acts on one entry of idem_attention, and records that in idem_resolution; false if the entry is gone. Errors: 22023 for an action that does not suit the entry, 0A000 to replay a stream position or a two-phase attempt';
+'for operators: acts on one entry of idem_attention or restores a dismissed letter, and records that in idem_resolution; false if the entry is gone. Errors: 22023 for an action that does not suit the entry, 0A000 to replay a stream position or a two-phase attempt';
 REVOKE ALL ON FUNCTION idem_settle(anycompatible, text, text, text) FROM PUBLIC;

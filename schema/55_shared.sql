@@ -13,35 +13,69 @@ BEGIN
 	SET LOCAL search_path = pg_catalog, pg_temp;
 	SELECT extnamespace INTO home FROM pg_extension WHERE extname = 'idem_inbox';
 
-	script := replace(script, '@plans@', 'SET enable_seqscan = off SET enable_sort = off SET enable_bitmapscan = off SET jit = off');
+	-- A table stands for its view in the private schema.
+	script := replace(script, '@private@.idem_', '@private@._idem_');
+	script := replace(script, '@private@', 'idem_inbox_private');
+	script := replace(script, '@settings@',
+		'SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off');
+	script := replace(script, '@index_order@', 'SET enable_sort = off SET enable_bitmapscan = off');
 	script := replace(script, '@id_type@', '@schema@.idem_id COLLATE "C"');
 	script := replace(script, '@attention_after@', '@schema@.idem_attention_after()');
+	script := replace(script, '@oldest_table@', 'idem_generation_1');
+	script := replace(script, '@letter_table@',
+		$$(SELECT oid::regclass FROM pg_class WHERE relname = 'idem_letter' AND relnamespace = @home@)$$);
 	script := replace(script, '@lists_payloads@', '@reads_payloads@');
 	script := replace(script, '@reads_payloads@',
 		$$(SELECT has_table_privilege(oid, 'SELECT') FROM pg_class
 		   WHERE relname = 'idem_quarantine' AND relnamespace = @home@)$$);
-	script := replace(script, '@home@', $$(SELECT extnamespace::regnamespace FROM pg_extension WHERE extname = 'idem_inbox')$$);
+	script := replace(script, '@home@',
+		$$(SELECT extnamespace::regnamespace FROM pg_extension WHERE extname = 'idem_inbox')$$);
+	script := replace(script, '@owner@',
+		$$(SELECT extowner::regrole FROM pg_extension WHERE extname = 'idem_inbox')$$);
 	script := replace(script, '@unfinished@', (
-		SELECT string_agg('SELECT consumer_id, message_id, received_at, lease_until, attempt, detail FROM @schema@.idem_' ||
-						  suffix || ' WHERE completed_at IS NULL', ' UNION ALL ')
+		SELECT string_agg(format('SELECT consumer_id, message_id, received_at, lease_until, attempt, detail
+								  FROM @schema@.idem_%s WHERE completed_at IS NULL', suffix), ' UNION ALL ')
 		FROM unnest('{record,generation_1,generation_2,generation_3}'::text[]) suffix));
 	-- Only an update finds these objects in place; anybody else's must not be adopted.
-	IF NOT EXISTS (SELECT FROM pg_depend WHERE objid = to_regclass(home || '.idem_attention') AND deptype = 'e') THEN
+	IF NOT EXISTS (SELECT FROM pg_depend
+				   WHERE objid = to_regclass(home || '.idem_attention') AND deptype = 'e') THEN
 		script := replace(script, 'CREATE OR REPLACE', 'CREATE');
 	END IF;
 	EXECUTE replace(script, '@schema@', home::text);
+	EXECUTE format('CREATE VIEW idem_inbox_private._idem_attention AS
+					SELECT consumer, state, since, due_at FROM %s.idem_attention', home);
 
-	-- Default privileges do not apply to private functions.
+	-- Default privileges do not apply to private objects.
 	FOR private IN
-		SELECT p.oid::regprocedure AS signature,
-			   concat_ws(', ', 'PUBLIC', (SELECT string_agg(a.grantee::regrole::text, ', ') FROM aclexplode(p.proacl) a
-										  WHERE a.grantee NOT IN (0, p.proowner))) AS grantees
-		FROM pg_proc p JOIN pg_depend d ON (d.classid, d.objid, d.deptype) = (p.tableoid, p.oid, 'e')
-		WHERE d.refobjid = (SELECT oid FROM pg_extension WHERE extname = 'idem_inbox') AND starts_with(p.proname, '_idem_')
+		SELECT o.name, concat_ws(', ', 'PUBLIC', (
+			SELECT string_agg(a.grantee::regrole::text, ', ') FROM aclexplode(o.acl) a
+			WHERE a.grantee NOT IN (0, o.owner))) AS grantees
+		FROM (SELECT 'SCHEMA ' || nspname, oid, nspowner, nspacl FROM pg_namespace
+			  UNION ALL
+			  SELECT 'FUNCTION ' || oid::regprocedure, pronamespace, proowner, proacl FROM pg_proc
+			  UNION ALL
+			  SELECT oid::regclass::text, relnamespace, relowner, relacl FROM pg_class
+			 ) o(name, namespace, owner, acl)
+		WHERE o.namespace = 'idem_inbox_private'::regnamespace
 	LOOP
-		EXECUTE format('REVOKE ALL ON FUNCTION %1$s FROM %2$s; COMMENT ON FUNCTION %1$s IS %3$L',
-					   private.signature, private.grantees, 'internal to idem_inbox');
+		EXECUTE format('REVOKE ALL ON %s FROM %s', private.name, private.grantees);
 	END LOOP;
 	PERFORM set_config('search_path', script_path, true);
 END
 $shared$;
+
+COMMENT ON FUNCTION idem_cause(text) IS
+'the first line of an error, with ids, numbers and quoted values masked; see idem_causes';
+COMMENT ON FUNCTION idem_body_text(bytea, jsonb) IS
+'a body or a payload as text; NULL if it is not text in UTF-8';
+COMMENT ON FUNCTION idem_grant(name, text) IS
+'for the extension''s owner: grants a role what a consumer, operator, monitor, backup, replication '
+'or test suite needs, including USAGE on the schema';
+COMMENT ON FUNCTION idem_reset() IS
+'for tests: deletes the messages of all consumers and resets the counters; '
+'consumers, retention and grants stay';
+COMMENT ON FUNCTION idem_age(interval) IS
+'for tests: makes everything stored that much older, leases included; '
+'idem_maintain() then expires what is due';
+
+GRANT SELECT ON idem_causes, idem_backlog TO pg_monitor;

@@ -226,25 +226,13 @@ GRANT EXECUTE ON FUNCTION idem_health_ring() TO pg_monitor;
 
 CREATE FUNCTION idem_health_retries()
 	RETURNS TABLE (status text, detail text, hint text)
-	LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+	LANGUAGE sql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
 	SET search_path = pg_catalog, pg_temp
 AS $$
-DECLARE
-	home regnamespace := (SELECT extnamespace FROM pg_extension WHERE extname = 'idem_inbox');
-BEGIN
-	RETURN QUERY EXECUTE format($q$
-		SELECT CASE WHEN stalled IS NULL THEN 'ok' ELSE 'warning' END,
-			   format('Messages being retried: %%s. Parked: %%s.', retrying, parked) ||
-			   COALESCE(' Retries have been due for over ten minutes for: ' || stalled || '.', ''),
-			   CASE WHEN stalled IS NOT NULL THEN $1 END
-		FROM (SELECT count(*) FILTER (WHERE state = 'retrying'), count(*) FILTER (WHERE state = 'parked'),
-					 string_agg(DISTINCT consumer, ', ') FILTER (WHERE state = 'retrying' AND COALESCE(due_at, since) < now() - interval '10 min')
-			  FROM %s.idem_attention) entries(retrying, parked, stalled)$q$, home)
-	USING format('SELECT * FROM %s.idem_attention WHERE state = ''retrying''; -- then start the application''s retry loop or sweeper', home);
-END
+	SELECT * FROM idem_inbox_private._idem_health_retries()
 $$;
 COMMENT ON FUNCTION idem_health_retries() IS
-'for idem_health(): messages that are being retried or parked, and due retries that no application takes';
+'for idem_health(): whether failed messages can be stored and retried, how many there are, and due retries that no application takes';
 REVOKE ALL ON FUNCTION idem_health_retries() FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_health_retries() TO pg_monitor;
 

@@ -1,6 +1,7 @@
 --
 -- The checks of idem_health() that read only the system catalogs.  extconfig
--- lists all of the extension's tables and sequences.
+-- lists all of the extension's tables and sequences.  A check that is SECURITY
+-- DEFINER calls one of schema/shared.
 --
 CREATE FUNCTION idem_index_rows(
 	OUT relation regclass, OUT name text, OUT required bool, OUT statement text,
@@ -76,6 +77,7 @@ AS $$
 		 JOIN pg_class c ON c.oid = ANY (e.extconfig)
 		 JOIN pg_trigger t ON t.tgrelid = c.oid,
 		 LATERAL (SELECT CASE t.tgname
+							 WHEN 'idem_delete_received' THEN 'O'
 							 WHEN 'idem_invalidate' THEN 'O'
 							 WHEN 'idem_invalidate_row' THEN 'R'
 							 WHEN 'idem_note_consumer' THEN 'A'
@@ -93,48 +95,10 @@ GRANT EXECUTE ON FUNCTION idem_health_triggers() TO pg_monitor;
 
 CREATE FUNCTION idem_health_publications()
 	RETURNS TABLE (status text, detail text, hint text)
-	LANGUAGE sql VOLATILE PARALLEL UNSAFE
+	LANGUAGE sql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
 	SET search_path = pg_catalog, pg_temp
 AS $$
-	WITH member AS (
-		SELECT p.pubname, c.oid::regclass::text AS relation, c.relname, c.relreplident,
-			   EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisprimary) AS has_key,
-			   p.pubinsert AND p.pubupdate AND p.pubdelete AND p.pubtruncate AS all_operations,
-			   p.puballtables OR n.oid IS NOT NULL OR r.oid IS NOT NULL AS published,
-			   n.oid IS NULL AND (r.prqual IS NOT NULL OR r.prattrs IS NOT NULL) AS filtered
-		FROM pg_extension e
-			 JOIN pg_class c ON c.oid = ANY (e.extconfig) AND c.relkind = 'r'
-			 CROSS JOIN pg_publication p
-			 LEFT JOIN pg_publication_namespace n ON n.pnpubid = p.oid AND n.pnnspid = c.relnamespace
-			 LEFT JOIN pg_publication_rel r ON r.prpubid = p.oid AND r.prrelid = c.oid
-		WHERE e.extname = 'idem_inbox'
-	), publication AS (
-		SELECT pubname, all_operations,
-			   string_agg(relation, ', ' ORDER BY relation) FILTER (WHERE NOT published) AS missing,
-			   string_agg(relation, ', ' ORDER BY relation) FILTER (WHERE filtered) AS filtered
-		FROM member
-		GROUP BY pubname, all_operations
-		-- The outbox alone is for change data capture, not for a copy of the inbox.
-		HAVING bool_or(published AND relname <> 'idem_outbox')
-	)
-	SELECT 'warning', format('Publication %I lacks %s.', pubname, missing),
-		   format('ALTER PUBLICATION %I ADD TABLE %s; -- then refresh its subscriptions', pubname, missing)
-	FROM publication WHERE missing IS NOT NULL
-	UNION ALL
-	SELECT 'warning', format('Publication %I has a row filter or column list on %s.', pubname, filtered),
-		   format('BEGIN; ALTER PUBLICATION %1$I DROP TABLE %2$s; ALTER PUBLICATION %1$I ADD TABLE %2$s; COMMIT; -- then copy the inbox to its subscribers again',
-				  pubname, filtered)
-	FROM publication WHERE filtered IS NOT NULL
-	UNION ALL
-	SELECT 'warning', format('Publication %I does not publish all operations.', pubname),
-		   format('ALTER PUBLICATION %I SET (publish = %L); -- then copy the inbox to its subscribers again',
-				  pubname, 'insert, update, delete, truncate')
-	FROM publication WHERE NOT all_operations
-	UNION ALL
-	SELECT DISTINCT 'error', format('%s is published but has no replica identity.', relation),
-		   format('ALTER TABLE %s REPLICA IDENTITY %s;', relation,
-				  CASE WHEN has_key THEN 'DEFAULT' ELSE 'FULL' END)
-	FROM member WHERE published AND (relreplident = 'n' OR (relreplident = 'd' AND NOT has_key))
+	SELECT * FROM idem_inbox_private._idem_health_publishing()
 $$;
 COMMENT ON FUNCTION idem_health_publications() IS
 'for idem_health(): publications that contain only part of the inbox, or a table without a replica identity';
@@ -143,7 +107,7 @@ GRANT EXECUTE ON FUNCTION idem_health_publications() TO pg_monitor;
 
 CREATE FUNCTION idem_health_privileges()
 	RETURNS TABLE (status text, detail text, hint text)
-	LANGUAGE sql VOLATILE PARALLEL UNSAFE
+	LANGUAGE sql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
 	SET search_path = pg_catalog, pg_temp
 AS $$
 	WITH writer AS (
@@ -178,9 +142,11 @@ AS $$
 	FROM pg_extension e JOIN pg_class c ON c.oid = ANY (e.extconfig)
 	WHERE e.extname = 'idem_inbox' AND c.relrowsecurity
 	HAVING count(*) > 0
+	UNION ALL
+	SELECT * FROM idem_inbox_private._idem_health_grants()
 $$;
 COMMENT ON FUNCTION idem_health_privileges() IS
-'for idem_health(): roles that may write the tables directly, and row security';
+'for idem_health(): roles that may write the tables directly or lack a newer object, and row security';
 REVOKE ALL ON FUNCTION idem_health_privileges() FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_health_privileges() TO pg_monitor;
 
@@ -236,14 +202,10 @@ GRANT EXECUTE ON FUNCTION idem_health_casts() TO pg_monitor;
 
 CREATE FUNCTION idem_health_persistence()
 	RETURNS TABLE (status text, detail text, hint text)
-	LANGUAGE sql VOLATILE PARALLEL UNSAFE
+	LANGUAGE sql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
 	SET search_path = pg_catalog, pg_temp
 AS $$
-	SELECT 'error', format('%I is unlogged and would be reset by a crash.', c.relname),
-		   format('ALTER %s %s SET LOGGED;',
-				  CASE c.relkind WHEN 'S' THEN 'SEQUENCE' ELSE 'TABLE' END, c.oid::regclass)
-	FROM pg_extension e JOIN pg_class c ON c.oid = ANY (e.extconfig)
-	WHERE e.extname = 'idem_inbox' AND c.relpersistence <> 'p'
+	SELECT * FROM idem_inbox_private._idem_health_persistence()
 $$;
 COMMENT ON FUNCTION idem_health_persistence() IS
 'for idem_health(): unlogged tables and sequences';

@@ -37,7 +37,7 @@ BEGIN
 			  AND def.defaclobjtype = CASE c.relkind WHEN 'f' THEN 'r' ELSE c.relkind END,
 			 aclexplode(def.defaclacl) a
 		WHERE d.refobjid = inbox.oid AND d.deptype = 'e' AND d.xmin = this_transaction
-		  AND a.grantee <> c.relowner AND a.privilege_type <> 'SELECT'
+		  AND a.grantee <> c.relowner AND a.privilege_type <> 'SELECT' AND c.relnamespace = inbox.home
 		GROUP BY c.oid, c.relkind, a.grantee
 	LOOP
 		EXECUTE outside USING command;
@@ -48,7 +48,7 @@ BEGIN
 		SELECT format('REVOKE ALL ON FUNCTION %s FROM %s', p.oid::regprocedure, a.grantee::regrole)
 		FROM pg_depend d JOIN pg_proc p ON (p.tableoid, p.oid) = (d.classid, d.objid), aclexplode(p.proacl) a
 		WHERE d.refobjid = inbox.oid AND d.deptype = 'e' AND d.xmin = this_transaction
-		  AND p.prosecdef AND a.grantee <> p.proowner
+		  AND p.prosecdef AND NOT starts_with(p.proname, 'idem_health_') AND a.grantee <> p.proowner
 	LOOP
 		EXECUTE command;
 	END LOOP;
@@ -62,7 +62,7 @@ BEGIN
 			 JOIN pg_class c ON (c.tableoid, c.oid) = (d.classid, d.objid)
 			 LEFT JOIN pg_init_privs i ON (i.classoid, i.objoid, i.objsubid) = (c.tableoid, c.oid, 0)
 		WHERE d.refobjid = inbox.oid AND d.deptype = 'e' AND d.xmin = this_transaction
-		  AND c.relkind IN ('r', 'v', 'f', 'S')
+		  AND c.relkind IN ('r', 'v', 'f', 'S') AND c.relnamespace = inbox.home
 	LOOP
 		-- A GRANT by the script would hide the users' grants from pg_dump.
 		IF has_user_grants THEN
@@ -72,24 +72,12 @@ BEGIN
 		END IF;
 	END LOOP;
 
-	-- A role that could read every table, as for backups or replication, must be
-	-- able to read the new ones too, or its next pg_dump would fail.
+	-- A role that could use an older object may use the new ones that succeed it.
 	FOR command IN
-		WITH member AS (
-			SELECT c.oid, c.relkind, c.relowner, c.relacl, d.xmin = this_transaction AS is_new
-			FROM pg_depend d JOIN pg_class c ON (c.tableoid, c.oid) = (d.classid, d.objid)
-			WHERE d.refobjid = inbox.oid AND d.deptype = 'e' AND c.relkind IN ('r', 'S')
-		), reader AS (
-			SELECT a.grantee
-			FROM member m, aclexplode(m.relacl) a
-			WHERE NOT m.is_new AND m.relkind = 'r' AND a.privilege_type = 'SELECT'
-			  AND a.grantee NOT IN (0, m.relowner, 'pg_database_owner'::regrole)
-			GROUP BY a.grantee
-			HAVING count(DISTINCT m.oid) = (SELECT count(*) FROM member WHERE NOT is_new AND relkind = 'r')
-		)
-		SELECT format('GRANT SELECT ON %s TO %s', m.oid::regclass, r.grantee::regrole)
-		FROM member m, reader r
-		WHERE m.is_new
+		SELECT g.command FROM idem_inbox_private._idem_missing_grants() g
+			 JOIN idem_inbox_private._idem_members() m USING (name)
+			 JOIN pg_depend d ON d.objid = m.id AND d.refobjid = inbox.oid AND d.deptype = 'e'
+		WHERE d.xmin = this_transaction
 	LOOP
 		EXECUTE outside USING command;
 	END LOOP;

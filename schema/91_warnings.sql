@@ -23,7 +23,7 @@ BEGIN
 	-- pg_write_all_data applies to every table and needs no warning here.
 	FOR finding IN EXECUTE format($q$
 		SELECT * FROM %s.idem_health_privileges()
-		WHERE NOT starts_with(hint, 'REVOKE pg_write_all_data')$q$, home)
+		WHERE NOT starts_with(hint, 'REVOKE pg_write_all_data') AND NOT starts_with(hint, 'GRANT')$q$, home)
 	LOOP
 		RAISE WARNING 'a role has write access to the data of extension "idem_inbox"'
 		USING DETAIL = finding.detail,

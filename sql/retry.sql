@@ -5,10 +5,13 @@ CREATE EXTENSION idem_inbox;
 \set VERBOSITY terse
 \pset format unaligned
 \pset tuples_only on
+-- Jitter only shortens the time until a letter is due, so this shows its whole delay.
 CREATE VIEW letters AS
-	SELECT message_id::text, state, failures, error, payload,
-		   round(extract(epoch FROM due_at - clock_timestamp()) / 10 + 0.4) * 10 AS due_in
-	FROM idem_dead_letters ORDER BY 1, 2, 5;
+	SELECT message_id::text, state, d.failures, error, d.payload,
+		   CASE WHEN d.due_at <= clock_timestamp() + delay THEN extract(epoch FROM delay)::int END AS due_in
+	FROM idem_dead_letters d
+		 LEFT JOIN (SELECT message_id, delay FROM idem_letter WHERE superseded = 0) l USING (message_id)
+	ORDER BY 1, 2, 5;
 
 -- the record knows that it is a dead letter, and a copy is a duplicate
 SELECT idem_fail('m', 'c', 'timeout', 'one', '{"k": "v"}', '\x01');
@@ -159,10 +162,69 @@ SELECT idem_claim('kept', 'c'), idem_claim_retry('kept', 'c'), idem_claim('expir
 SELECT count(*) FROM idem_attention;
 SELECT idem_reset();
 
+-- maintenance marks their records before those can expire, but leaves a letter whose record a restore may yet bring
+SELECT idem_import('kept', 'c', now() - interval '2 hours'), idem_claim('done', 'c');
+INSERT INTO idem_quarantine
+SELECT consumer_id, id, '', '', 1, now() - interval '1 hour', now() - interval '1 hour', '{"reason": "old", "payload": 1}'
+FROM idem_consumer, unnest('{kept,absent,done}'::text[]) id;
+DO 'BEGIN FOR i IN 1 .. 8 LOOP PERFORM idem_maintain(), idem_pack(), idem_age(''3 days''); COMMIT; END LOOP; END';
+SELECT message_id FROM idem_quarantine;
+SELECT message_id, state, settled_as FROM idem_dead_letters ORDER BY 1;
+SELECT idem_claim('kept', 'c');
+SELECT idem_reset();
+
 -- a batch has at most 16 MB, but at least one letter
 SELECT idem_fail(i, 'c', 'large', convert_to(repeat('x', 16 * 1024 * 1024), 'UTF8')) FROM generate_series(1, 2) i;
 SELECT idem_replay('c');
 SELECT count(*) FROM idem_retry_next('c');
+SELECT idem_reset();
+
+-- its headers count too
+SELECT idem_fail(i, 'c', 'large', '', jsonb_build_object('h', repeat('x', 1000000))) FROM generate_series(1, 20) i \g /dev/null
+SELECT idem_replay('c');
+SELECT count(*) FROM idem_retry_next('c', 20);
+SELECT idem_reset();
+
+-- a reason is cut
+SELECT idem_fail('m', 'c', repeat('é', 20000), 'x'), idem_dead('n', 'c', repeat('x', 20000));
+SELECT length(error), length(cause) FROM idem_attention;
+SELECT idem_reset();
+
+-- a correction stays listed if a process that took the old content may be the one that claims
+SELECT idem_fail(id, 'c', 'timeout', '2 copies', NULL, fingerprint)
+FROM (VALUES ('with', '\x02'::bytea), ('without', NULL)) v(id, fingerprint);
+SELECT idem_age('10 s');
+SELECT count(*) FROM idem_retry_next('c');
+SELECT idem_fail(id, 'c', 'mismatch', '3 copies', NULL, fingerprint)
+FROM (VALUES ('with', '\x03'::bytea), ('without', NULL)) v(id, fingerprint), generate_series(1, 2);
+SELECT idem_age('20 s');
+SELECT encode(body, 'escape') FROM idem_retry_next('c');
+-- one of the two fails, and the other claims
+SELECT idem_fail(id, 'c', 'timeout', NULL), idem_claim_retry(id, 'c') FROM unnest('{with,without}'::text[]) id;
+SELECT message_id, reason, body_text, error FROM idem_attention ORDER BY 1;
+SELECT idem_reset();
+
+-- but not once the old content's try has been reported
+SELECT idem_fail('m', 'c', 'timeout', '2 copies', NULL, '\x02'), idem_age('10 s');
+SELECT count(*) FROM idem_retry_next('c');
+SELECT idem_claim('m', 'c', '\x03'), idem_fail('m', 'c', 'mismatch', '3 copies', NULL, '\x03');
+SELECT idem_fail('m', 'c', 'timeout', NULL), idem_age('20 s');
+SELECT encode(body, 'escape') FROM idem_retry_next('c');
+SELECT idem_claim_retry('m', 'c'), idem_claim('m', 'c', '\x03');
+SELECT count(*) FROM idem_attention;
+SELECT idem_reset();
+
+-- letters return in the order in which they were first stored, despite jitter and replays
+SELECT count(idem_fail(md5(i::text), 'c', 'down', i::text::bytea)) FROM generate_series(1, 12) i;
+CREATE FUNCTION one_by_one() RETURNS text LANGUAGE sql AS $$
+	SELECT string_agg(encode(body, 'escape'), ' ') FROM generate_series(1, 12) i, idem_retry_next('c', i * 0 + 1) $$;
+SELECT idem_age('10 s'), one_by_one();
+SELECT idem_age('20 s'), one_by_one();
+SELECT idem_replay('c'), one_by_one();
+
+-- each replay leaves one decision
+SELECT idem_replay('c', ARRAY[md5('1')]), idem_replay('c', ARRAY['x', 'y']);
+SELECT message_id, action, changed FROM idem_resolution ORDER BY resolved_at;
 SELECT idem_reset();
 
 -- errors
@@ -188,7 +250,7 @@ SELECT idem_claim_retry('m', 'c');
 SELECT idem_replay('own');
 RESET ROLE;
 
-DROP FUNCTION drain;
+DROP FUNCTION drain, one_by_one;
 DROP VIEW letters;
 DROP OWNED BY regress_idem_retry;
 DROP EXTENSION idem_inbox;

@@ -12,7 +12,8 @@ FROM pg_extension e
 	 JOIN pg_depend d ON d.refclassid = 'pg_extension'::regclass
 		AND d.refobjid = e.oid AND d.deptype = 'e'
 	 JOIN pg_proc p ON d.classid = 'pg_proc'::regclass AND d.objid = p.oid
-WHERE e.extname = 'idem_inbox' AND p.pronamespace <> e.extnamespace;
+WHERE e.extname = 'idem_inbox' AND p.pronamespace <> e.extnamespace
+  AND p.pronamespace <> 'idem_inbox_private'::regnamespace;
 
 -- not in the search_path at all
 SET search_path = '';

@@ -65,6 +65,7 @@ WHERE e.extname = 'idem_inbox'
   AND d.classid IN ('pg_class'::regclass, 'pg_proc'::regclass,
 					'pg_operator'::regclass, 'pg_type'::regclass)
   AND coalesce(obj_description(d.objid, d.classid::regclass::text), '') = ''
+  AND (pg_identify_object(d.classid, d.objid, 0)).schema <> 'idem_inbox_private'
   AND NOT (d.classid = 'pg_proc'::regclass
 		   AND (d.objid::regproc::text LIKE 'idem_message_id%'
 				OR d.objid::regprocedure::text = 'text(idem_message_id)'))

@@ -84,6 +84,36 @@ SELECT idem_settle('s@0', 'c', 'unsent', 'dismiss');
 SELECT take();
 SELECT idem_reset();
 
+-- a held message is looked at again, so a lost wake-up only delays it
+SELECT store('a', 'a1', 'a2'), take(1), take();
+DELETE FROM idem_outbox WHERE body = 'a1';
+SELECT idem_age('9 min'), take();
+SELECT idem_age('1 min'), take();
+SELECT idem_reset();
+
+-- so is one that version 1.3 held
+SELECT store('a', 'a1', 'a2');
+UPDATE idem_outbox SET due_at = 'infinity';
+SELECT take();
+SELECT idem_reset();
+
+-- behind a parked message it is held again, and without a sweeper that is a finding
+SELECT store('a', 'a1', 'a2'), idem_unsent_fail(id_of('a1'), repeat('x', 20000), false), take();
+SELECT idem_age('21 min');
+SELECT status FROM idem_health() WHERE "check" = 'retries';
+SELECT take();
+SELECT status FROM idem_health() WHERE "check" = 'retries';
+SELECT held, length(error) FROM idem_outbox ORDER BY stored_at;
+SELECT idem_reset();
+
+-- headers count by their size as they are sent
+BEGIN;
+SELECT idem_claim('h', 'c');
+SELECT count(idem_send('q', '', jsonb_build_object('h', repeat('x', 100000)))) FROM generate_series(1, 5);
+COMMIT;
+SELECT count(*) FROM idem_unsent_take('c', 100, '0', max_bytes => 250000);
+SELECT idem_reset();
+
 -- a batch is limited in bytes, but has at least one message
 SELECT store('a', 'aaaa', 'bbbb', 'cccc', 'dddd');
 SELECT count(*), idem_sent(array_agg(id)) FROM idem_unsent_take('c', 100, '0', max_bytes => 9);

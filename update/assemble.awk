@@ -101,7 +101,8 @@ function created_functions(    lines, total, i, names)
 {
 	total = split(script, lines, "\n")
 	for (i = 1; i <= total; i++) {
-		if (sub(/^CREATE (FUNCTION|PROCEDURE) /, "", lines[i]) && sub(/\(.*/, "", lines[i]))
+		if (sub(/^CREATE (FUNCTION |PROCEDURE |OR REPLACE FUNCTION @schema@[.])/, "", lines[i]) &&
+			sub(/\(.*/, "", lines[i]))
 			names = names (names ? ", " : "") lines[i]
 	}
 	return names
@@ -136,8 +137,8 @@ FNR == 1 && script {
 END {
 	if (failed)
 		exit 1
-	sub(/@created_functions@/, created_functions(), script)
 	if (at = index(script, "\n@shared@\n"))
 		script = substr(script, 1, at) shared substr(script, at + length("\n@shared@\n"))
+	sub(/@created_functions@/, created_functions(), script)
 	printf "%s", script
 }

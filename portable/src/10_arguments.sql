@@ -110,15 +110,6 @@ BEGIN
 		(360 * date_part('year', span) + 30 * date_part('month', span) + date_part('day', span));
 END $$;
 
-CREATE OR REPLACE FUNCTION @schema@._idem_check_writable(function_name text) RETURNS void
-LANGUAGE plpgsql AS $$
-BEGIN
-	IF current_setting('transaction_read_only') = 'on' THEN
-		RAISE read_only_sql_transaction USING MESSAGE = format('cannot execute %s() %s', function_name,
-			CASE WHEN pg_is_in_recovery() THEN 'during recovery' ELSE 'in a read-only transaction' END);
-	END IF;
-END $$;
-
 -- The caller restores lock_timeout.  Zero would disable it.  STRICT would prevent inlining.
 CREATE OR REPLACE FUNCTION @schema@._idem_wait_until(deadline timestamptz) RETURNS text LANGUAGE sql
 RETURN CASE WHEN deadline IS NOT NULL THEN set_config('lock_timeout', least(2147483647, greatest(1,

@@ -1,5 +1,17 @@
 ---- Consumers
 
+-- Version 1.4 added the schedule of idem_set_schedule(); NULL is the default.
+DO $$
+BEGIN
+	IF NOT EXISTS (SELECT FROM pg_attribute
+				   WHERE attrelid = '@schema@.idem_consumer'::regclass AND attname = 'give_up_after') THEN
+		ALTER TABLE @schema@.idem_consumer
+			ADD first_delay interval CHECK (first_delay > '0'),
+			ADD longest_delay interval CHECK (longest_delay > '0'),
+			ADD give_up_after interval CHECK (give_up_after > '0');
+	END IF;
+END $$;
+
 -- current_user would be the owner of these functions.
 CREATE OR REPLACE FUNCTION @schema@._idem_caller() RETURNS name LANGUAGE sql STABLE
 RETURN coalesce(nullif(current_setting('role'), 'none')::name, session_user);
@@ -39,6 +51,17 @@ BEGIN
 			DETAIL = format('It belongs to role "%s", of which "%s" is not a member.',
 							c.owner, @schema@._idem_caller()),
 			HINT = 'Grant that role, or have the inbox''s owner change the consumer''s with idem_register().';
+	END IF;
+	RETURN c;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_known_consumer(consumer text, writer text)
+RETURNS @schema@.idem_consumer LANGUAGE plpgsql AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, writer);
+BEGIN
+	IF c.consumer_id IS NULL THEN
+		RAISE undefined_object USING MESSAGE = format('consumer "%s" is not registered', consumer);
 	END IF;
 	RETURN c;
 END $$;
@@ -99,4 +122,15 @@ BEGIN
 		WHERE t.consumer_id = c.consumer_id AND t.owner = c.owner;
 		EXIT WHEN FOUND;
 	END LOOP;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_set_schedule(
+	consumer text, first interval DEFAULT NULL, longest interval DEFAULT NULL,
+	give_up_after interval DEFAULT NULL)
+RETURNS void LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_set_schedule');
+BEGIN
+	c := @schema@._idem_add_consumer(consumer, true);
+	PERFORM @schema@._idem_set_schedule(c.consumer_id, first, longest, give_up_after);
 END $$;

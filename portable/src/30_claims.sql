@@ -29,7 +29,8 @@ BEGIN
 	RETURN 'duplicate';
 END $$;
 
--- Decides a delivery.  kind is claim, retry, begin or import.  bounded: within a deadline.
+-- Decides a delivery.  kind is claim, retry, begin, import or receive; the last is an
+-- import that leaves the record of a letter alone.  bounded: within a deadline.
 CREATE OR REPLACE FUNCTION @schema@._idem_decide(
 	c @schema@.idem_consumer, id text, delivered bytea, kind text, deadline timestamptz DEFAULT NULL,
 	lease interval DEFAULT NULL, received timestamptz DEFAULT NULL, bounded bool DEFAULT false,
@@ -77,9 +78,9 @@ BEGIN
 				RAISE feature_not_supported USING MESSAGE = 'cannot replay a two-phase attempt',
 					HINT = 'If its side effect certainly did not happen, use ''forget'' and publish the message again.';
 			END IF;
-		ELSIF @schema@._idem_exists(r) THEN
-			outcome := CASE kind WHEN 'import' THEN 'duplicate'
-								 ELSE @schema@._idem_redelivered(c, r, delivered, bounded) END;
+		ELSIF @schema@._idem_exists(r) OR kind = 'receive' AND @schema@._idem_is_marked(r) THEN
+			outcome := CASE WHEN kind IN ('import', 'receive') THEN 'duplicate'
+							ELSE @schema@._idem_redelivered(c, r, delivered, bounded) END;
 			RETURN;
 		END IF;
 		moment := least(received, clock_timestamp());
@@ -102,7 +103,10 @@ BEGIN
 	END LOOP;
 
 	IF @schema@._idem_is_marked(r) THEN
-		delivered := @schema@._idem_close_letter(c.consumer_id, id, delivered, kind = 'retry');
+		IF kind = 'begin' THEN
+			PERFORM @schema@._idem_keep_received(c.consumer_id, id COLLATE "C");
+		END IF;
+		delivered := @schema@._idem_close_letter(c.consumer_id, id COLLATE "C", delivered, kind = 'retry');
 		UPDATE @schema@.idem_record SET fingerprint = delivered WHERE ctid = location AND kind = 'retry';
 	END IF;
 	IF kind IN ('claim', 'retry') THEN

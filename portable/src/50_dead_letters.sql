@@ -26,9 +26,18 @@ BEGIN
 			payload			jsonb,
 			body			bytea,
 			PRIMARY KEY (consumer_id, message_id, superseded));
-		CREATE INDEX idem_letter_due ON @schema@.idem_letter (consumer_id, due_at) WHERE due_at IS NOT NULL AND settled_at IS NULL;
 		CREATE INDEX idem_quarantine_letters ON @schema@.idem_quarantine (consumer_id, last_at) WHERE fingerprint = '';
 		COMMENT ON TABLE @schema@.idem_letter IS 'dead letters; read the view idem_dead_letters';
+	END IF;
+	-- Version 1.4 added these; schema/51_letters.sql describes them.
+	IF NOT EXISTS (SELECT FROM pg_attribute
+				   WHERE attrelid = '@schema@.idem_letter'::regclass AND attname = 'leased_until') THEN
+		ALTER TABLE @schema@.idem_letter
+			ADD received bool, ADD leased_until timestamptz, ADD unreported int, ADD pending int,
+			ADD stale bool, ADD settled_as text, ADD cause text;
+		DROP INDEX IF EXISTS @schema@.idem_letter_due;
+		CREATE INDEX idem_letter_next ON @schema@.idem_letter (consumer_id, due_at, first_at)
+			WHERE due_at IS NOT NULL AND settled_at IS NULL;
 	END IF;
 END $$;
 
@@ -39,6 +48,7 @@ BEGIN
 		RAISE null_value_not_allowed USING MESSAGE = 'reason must not be null',
 			HINT = 'Pass what an operator needs to know, such as the last error message.';
 	END IF;
+	reason := @schema@._idem_cut_reason(reason);
 	RETURN @schema@._idem_describe_caller() || CASE WHEN payload IS NULL
 		THEN jsonb_build_object('reason', reason) ELSE jsonb_build_object('reason', reason, 'payload', payload) END;
 END $$;
@@ -57,7 +67,8 @@ BEGIN
 		WHERE consumer_id = c.consumer_id AND message_id = id COLLATE "C"
 		RETURNING CASE WHEN attempt IS NULL THEN 'message' ELSE 'attempt' END INTO kind;
 	END IF;
-	IF @schema@._idem_store_letter(c.consumer_id, id, kind, failure, body, headers, delivered, retry, is_delivery) OR NOT retry THEN
+	IF @schema@._idem_store_letter(c.consumer_id, id COLLATE "C", kind, failure, body, headers,
+								   delivered, retry, is_delivery) OR NOT retry THEN
 		PERFORM @schema@._idem_announce(c, id, 'was dead-lettered');
 	END IF;
 	PERFORM @schema@._idem_discard_unsent(c, id);

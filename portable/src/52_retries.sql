@@ -1,39 +1,12 @@
----- Retrying; see schema/shared for the letters themselves
+---- Receiving and retrying; see schema/shared for the letters themselves
 
--- With "forget", lets the next copy be claimed; with "clear", leaves an ordinary
--- record.  False if the record is not marked.
-CREATE OR REPLACE FUNCTION @schema@._idem_change_mark(c int, id text, change text) RETURNS bool
-LANGUAGE plpgsql AS $$
-DECLARE
-	r @schema@.idem_record;
+CREATE OR REPLACE FUNCTION @schema@._idem_refuse_unfinished(id text, consumer text)
+RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-	SELECT * INTO r FROM @schema@.idem_record
-	WHERE consumer_id = c AND message_id = id COLLATE "C" AND completed_at IS NOT NULL AND lease_until = 'infinity' FOR UPDATE;
-	IF NOT FOUND THEN
-		RETURN false;
-	ELSIF change = 'forget' THEN
-		RETURN @schema@._idem_remove(r);
-	END IF;
-	r.lease_until := NULL;
-	IF NOT @schema@._idem_exists(r) THEN
-		RETURN @schema@._idem_remove(r);
-	END IF;
-	-- Its retention starts now.
-	UPDATE @schema@.idem_record SET lease_until = NULL, written_at = greatest(written_at, now() - interval '1 microsecond')
-	WHERE (consumer_id, message_id) = (r.consumer_id, r.message_id);
-	RETURN true;
+	RAISE object_not_in_prerequisite_state USING
+		MESSAGE = format('message "%s" of consumer "%s" has an unfinished attempt', id, consumer),
+		HINT = 'Use idem_abandon() or idem_dead_attempt().';
 END $$;
-
--- Marks the record of a letter that an older version stored, and returns the
--- letter's kind.  NULL if the message has been claimed since it failed.
-CREATE OR REPLACE FUNCTION @schema@._idem_adopt_record(c int, id text, failed_at timestamptz) RETURNS text
-LANGUAGE sql AS $$
-	INSERT INTO @schema@.idem_record AS r (written_at, received_at, completed_at, lease_until, consumer_id, message_id)
-	VALUES (now(), now(), 'infinity', 'infinity', c, id)
-	ON CONFLICT (consumer_id, message_id) DO UPDATE SET lease_until = 'infinity'
-	WHERE r.completed_at = 'infinity' OR r.completed_at <= failed_at
-	RETURNING CASE WHEN r.attempt IS NULL THEN 'message' ELSE 'attempt' END
-$$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_fail(
 	message_id anycompatible, consumer text, reason text, body bytea,
@@ -41,7 +14,7 @@ CREATE OR REPLACE FUNCTION @schema@.idem_fail(
 RETURNS bool LANGUAGE plpgsql @definer@ AS $$
 DECLARE
 	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_fail');
-	id text := @id@;
+	id text COLLATE "C" := @id@;
 	failure jsonb := @schema@._idem_describe_failure(reason, NULL::jsonb);
 	r @schema@.idem_record;
 	is_delivery bool;
@@ -64,9 +37,7 @@ BEGIN
 		IF fingerprint <> r.fingerprint THEN
 			PERFORM @schema@._idem_keep_mismatch(c.consumer_id, id, failure, body, headers, fingerprint, r.fingerprint);
 		ELSIF r.completed_at IS NULL THEN
-			RAISE object_not_in_prerequisite_state USING
-				MESSAGE = format('message "%s" of consumer "%s" has an unfinished attempt', id, consumer),
-				HINT = 'Use idem_abandon() or idem_dead_attempt().';
+			PERFORM @schema@._idem_refuse_unfinished(id, consumer);
 		END IF;
 		EXIT WHEN @schema@._idem_is_marked(r);
 		RETURN false;
@@ -76,6 +47,58 @@ BEGIN
 		PERFORM @schema@._idem_change_mark(c.consumer_id, id, 'forget');
 	END IF;
 	RETURN true;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_receive(
+	message_id anycompatible, consumer text, body bytea, headers jsonb DEFAULT NULL,
+	fingerprint bytea DEFAULT NULL, after interval DEFAULT '0')
+RETURNS bool LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_receive');
+	id text COLLATE "C" := @id@;
+	caller jsonb := @schema@._idem_describe_failure('mismatch', NULL::jsonb);
+	r @schema@.idem_record;
+	stored text;
+BEGIN
+	PERFORM @schema@._idem_check_fingerprint(fingerprint),
+			@schema@._idem_check_content('dead letter', body, headers),
+			@schema@._idem_deadline('after', least(after, '1000 years'));
+	IF body IS NULL THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'body must not be null',
+			HINT = 'Pass an empty body for a message without one.';
+	END IF;
+	c := @schema@._idem_add_consumer(consumer, true);
+
+	WHILE stored IS NULL LOOP
+		IF (@schema@._idem_decide(c, id, NULL::bytea, 'receive')).outcome = 'claimed' THEN
+			UPDATE @schema@.idem_record t SET completed_at = 'infinity', lease_until = 'infinity'
+			WHERE (t.consumer_id, t.message_id) = (c.consumer_id, id) RETURNING * INTO r;
+			IF r.attempt IS NOT NULL THEN
+				RAISE object_not_in_prerequisite_state USING
+					MESSAGE = format('message "%s" of consumer "%s" has had a two-phase attempt', id, consumer),
+					DETAIL = 'A retry could repeat its side effect.', HINT = 'Use idem_begin().';
+			END IF;
+		END IF;
+		PERFORM @schema@._idem_adopt_letter(c.consumer_id, id);
+		r := @schema@._idem_find(c, id);
+
+		IF @schema@._idem_is_marked(r) THEN
+			stored := @schema@._idem_receive(c.consumer_id, id, caller, body, headers, fingerprint,
+											 after, NOT @schema@._idem_exists(r));
+		ELSIF fingerprint <> r.fingerprint THEN
+			PERFORM @schema@._idem_keep_mismatch(
+				c.consumer_id, id, caller, body, headers, fingerprint, r.fingerprint);
+			stored := 'mismatch';
+		ELSIF @schema@._idem_exists(r) AND r.completed_at IS NULL THEN
+			PERFORM @schema@._idem_refuse_unfinished(id, consumer);
+		ELSIF @schema@._idem_exists(r) THEN
+			RETURN false;
+		END IF;
+	END LOOP;
+	IF stored = 'mismatch' THEN
+		PERFORM @schema@._idem_announce(c, id, 'was delivered again with different content');
+	END IF;
+	RETURN @schema@._idem_is_marked(r);
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_retry_next(
@@ -88,26 +111,30 @@ BEGIN
 	RETURN QUERY SELECT * FROM @schema@._idem_retry_next(c.consumer_id, how_many);
 END $$;
 
+CREATE OR REPLACE FUNCTION @schema@.idem_retry_take(
+	consumer text, how_many int DEFAULT 10, lease interval DEFAULT '1 min',
+	max_unreported int DEFAULT NULL,
+	OUT message_id text, OUT body bytea, OUT headers jsonb, OUT payload jsonb,
+	OUT failures int, OUT reason text, OUT is_last bool, OUT was_reported bool)
+RETURNS SETOF record ROWS 10 LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_retry_take');
+BEGIN
+	RETURN QUERY SELECT * FROM @schema@._idem_retry_take(c.consumer_id, how_many, lease, max_unreported);
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_postpone(message_id anycompatible, consumer text, delay interval)
+RETURNS bool LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_postpone');
+	id text COLLATE "C" := @id@;
+BEGIN
+	RETURN @schema@._idem_postpone(c.consumer_id, id, delay);
+END $$;
+
 CREATE OR REPLACE FUNCTION @schema@.idem_claim_retry(message_id anycompatible, consumer text, max_wait interval DEFAULT NULL)
 RETURNS @schema@.idem_outcome LANGUAGE plpgsql @definer@ AS $$
 BEGIN
 	RETURN (@schema@._idem_decide(@schema@._idem_get_consumer(consumer, 'idem_claim_retry', max_wait IS NOT NULL), @id@,
 		NULL::bytea, 'retry', @schema@._idem_deadline('max_wait', max_wait))).outcome;
-END $$;
-
-CREATE OR REPLACE FUNCTION @schema@.idem_replay(
-	consumer text, message_ids anycompatiblearray DEFAULT NULL::text[], since timestamptz DEFAULT NULL)
-RETURNS bigint LANGUAGE plpgsql @definer@ AS $$
-DECLARE
-	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_replay');
-	ids text[];
-BEGIN
-	IF c.consumer_id IS NULL THEN
-		RAISE undefined_object USING MESSAGE = format('consumer "%s" is not registered', consumer);
-	ELSIF message_ids IS NOT NULL THEN
-		PERFORM @schema@._idem_check_array('message_ids', false, array_ndims(message_ids)),
-				@schema@._idem_base_id_type(pg_typeof(message_ids[1]));
-		ids := ARRAY(SELECT @schema@._idem_check_name('message id', m::text) FROM unnest(message_ids) m);
-	END IF;
-	RETURN @schema@._idem_replay(c.consumer_id, ids, since);
 END $$;

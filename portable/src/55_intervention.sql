@@ -89,7 +89,7 @@ BEGIN
 			  AND q.delivered_to -> 'stream' IS NOT NULL;
 			IF FOUND AND action = 'forget' THEN
 				RAISE feature_not_supported USING MESSAGE = 'cannot forget a single stream position',
-					HINT = 'Publish the message again or use idem_rewind(), then resolve it with ''dismiss''.';
+					HINT = 'Publish the message again or use idem_rewind(), then settle it with ''dismiss''.';
 			END IF;
 			changed := CASE action WHEN 'forget' THEN @schema@._idem_forget(c, id) ELSE false END;
 			-- The self-join spares a delivery that commits while this waits.
@@ -115,7 +115,7 @@ CREATE OR REPLACE FUNCTION @schema@.idem_settle(message_id anycompatible, consum
 RETURNS bool LANGUAGE plpgsql @definer@ AS $$
 DECLARE
 	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_settle');
-	id text := @id@;
+	id text COLLATE "C" := @id@;
 	token int := @schema@._idem_check_entry(entry, action);
 	r @schema@.idem_record;
 	changed bool;
@@ -207,11 +207,11 @@ BEGIN
 	IF FOUND AND unfinished IS NOT TRUE THEN
 		RAISE object_not_in_prerequisite_state USING
 			MESSAGE = format('consumer "%s" has messages that are not completed', consumer),
-			HINT = 'Resolve them (see idem_attention), or pass unfinished => true to forget them.';
+			HINT = 'Settle them (see idem_attention), or pass unfinished => true to forget them.';
 	END IF;
 	IF EXISTS (SELECT FROM @schema@.idem_outbox WHERE consumer_id = c.consumer_id) THEN
 		RAISE object_not_in_prerequisite_state USING MESSAGE = format('consumer "%s" has unsent messages', consumer),
-			HINT = 'Publish what idem_unsent_next() returns, or delete it with idem_sent().';
+			HINT = 'Publish what idem_unsent_take() returns, or delete it with idem_sent().';
 	END IF;
 	DELETE FROM @schema@.idem_stream WHERE consumer_id = c.consumer_id;
 	UPDATE @schema@.idem_quarantine SET dismissed_at = clock_timestamp()

@@ -25,9 +25,15 @@ BEGIN
 			ADD stream text COLLATE "C", ADD stream_position bigint, ADD due_at timestamptz, ADD retry_until timestamptz,
 			ADD delay interval, ADD failures int, ADD taken bool, ADD parked bool, ADD error text;
 		CREATE INDEX idem_outbox_new ON @schema@.idem_outbox (consumer_id, stored_at NULLS FIRST) WHERE due_at IS NULL;
-		CREATE INDEX idem_outbox_due ON @schema@.idem_outbox (consumer_id, due_at) WHERE due_at IS NOT NULL;
 		CREATE INDEX idem_outbox_stream ON @schema@.idem_outbox (consumer_id, stream, stream_position, stored_at)
 			WHERE stream IS NOT NULL;
+	END IF;
+	-- And version 1.4 these.
+	IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = '@schema@.idem_outbox'::regclass AND attname = 'held') THEN
+		ALTER TABLE @schema@.idem_outbox ADD held bool, ADD cause text;
+		DROP INDEX IF EXISTS @schema@.idem_outbox_due;
+		CREATE INDEX idem_outbox_next ON @schema@.idem_outbox (consumer_id, held, due_at)
+			WHERE due_at IS NOT NULL AND parked IS NULL;
 	END IF;
 END $$;
 
@@ -86,7 +92,7 @@ BEGIN
 	END IF;
 	IF id IS NULL THEN
 		RAISE object_not_in_prerequisite_state USING MESSAGE = 'transaction holds no claim to send under',
-			HINT = 'Claim, or complete the attempt, in this transaction first. After a duplicate, call idem_unsent().';
+			HINT = 'Claim, or complete the attempt, in this transaction first. After a duplicate, call idem_unsent_ready().';
 	END IF;
 	consumer_id := c.consumer_id;
 END $$;

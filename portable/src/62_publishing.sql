@@ -26,7 +26,7 @@ RETURNS TABLE (id uuid, destination text, body bytea, headers jsonb, message_id 
 LANGUAGE plpgsql AS $$
 BEGIN
 	IF claim_id COLLATE "C" ~ '@[0-9]+$' OR EXISTS (SELECT FROM @schema@._idem_unsent(c, claim_id) u WHERE u.due_at IS NOT NULL) THEN
-		RETURN QUERY SELECT * FROM @schema@._idem_ready(c.consumer_id, claim_id) u
+		RETURN QUERY SELECT * FROM @schema@._idem_ready(c.consumer_id, claim_id COLLATE "C") u
 		WHERE NOT (SELECT @schema@._idem_stored_here(o.xmin, o.stored_at) FROM @schema@.idem_outbox o WHERE o.id = u.id) IS TRUE;
 	ELSE
 		RETURN QUERY SELECT u.id, u.destination, u.body, u.headers, u.message_id, u.stored_at FROM @schema@._idem_unsent(c, claim_id) u;
@@ -134,7 +134,7 @@ BEGIN
 		deleted := deleted + 1;
 	END LOOP;
 	IF scheduled IS NOT NULL THEN
-		PERFORM @schema@._idem_wake(c::int, stream, claim)
+		PERFORM @schema@._idem_wake(c::int, stream COLLATE "C", claim)
 		FROM (SELECT DISTINCT * FROM unnest(scheduled[:][1:1], scheduled[:][2:2], scheduled[:][3:3]) ORDER BY 1, 2, 3) q(c, stream, claim);
 	END IF;
 	RETURN deleted;

@@ -33,6 +33,9 @@ BEGIN
 			pg_relation_size('@schema@.idem_quarantine'), pg_relation_size('@schema@.idem_resolution'))
 			/ current_setting('block_size')::int);
 	END IF;
+	IF @schema@._idem_protect_older_letters() THEN
+		RETURN 'expired';
+	END IF;
 	low := format('(%s,0)', sweep.next_block);
 	sweep.next_block := sweep.next_block + 256;
 	high := format('(%s,0)', sweep.next_block);

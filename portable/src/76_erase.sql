@@ -4,14 +4,12 @@ CREATE OR REPLACE PROCEDURE @schema@.idem_erase(
 	consumer text, message_ids anycompatiblearray DEFAULT NULL::text[], everything bool DEFAULT false)
 LANGUAGE plpgsql @definer@ SET plan_cache_mode = force_custom_plan AS $$
 DECLARE
-	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_erase');
+	c @schema@.idem_consumer := @schema@._idem_known_consumer(consumer, 'idem_erase');
 	ids text[] COLLATE "C";
 	records bigint;
 	unfinished bool;
 BEGIN
-	IF c.consumer_id IS NULL THEN
-		RAISE undefined_object USING MESSAGE = format('consumer "%s" is not registered', consumer);
-	ELSIF message_ids IS NOT NULL THEN
+	IF message_ids IS NOT NULL THEN
 		PERFORM @schema@._idem_check_array('message_ids', false, array_ndims(message_ids)),
 				@schema@._idem_base_id_type(pg_typeof(message_ids[1]));
 		ids := ARRAY(SELECT @schema@._idem_check_name('message id', m::text) FROM unnest(message_ids) m);

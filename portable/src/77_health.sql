@@ -1,11 +1,6 @@
 ---- Health checks
 
--- The tables that this file creates.
-CREATE OR REPLACE FUNCTION @schema@._idem_tables() RETURNS regclass[] LANGUAGE sql STABLE
-RETURN ARRAY(SELECT oid::regclass FROM pg_class
-			 WHERE relnamespace = '@schema@'::regnamespace AND relname = ANY ('@tables@') ORDER BY relname);
-
--- Each check returns its findings; a check without any is ok.
+-- Each check returns its findings; a check without any is ok.  Others are in schema/shared.
 
 CREATE OR REPLACE FUNCTION @schema@._idem_health_maintenance(OUT status text, OUT detail text, OUT hint text)
 RETURNS SETOF record LANGUAGE plpgsql AS $$
@@ -67,28 +62,7 @@ $$;
 
 CREATE OR REPLACE FUNCTION @schema@._idem_health_publications(OUT status text, OUT detail text, OUT hint text)
 RETURNS SETOF record LANGUAGE sql AS $$
-	WITH member AS (
-		SELECT p.pubname, t.relation, p.pubinsert AND p.pubupdate AND p.pubdelete AS all_operations,
-			   p.puballtables OR n.oid IS NOT NULL OR r.oid IS NOT NULL AS published,
-			   n.oid IS NULL AND (r.prqual IS NOT NULL OR r.prattrs IS NOT NULL) AS filtered
-		FROM pg_publication p CROSS JOIN unnest(@schema@._idem_tables()) t(relation)
-			 LEFT JOIN pg_publication_namespace n ON (n.pnpubid, n.pnnspid) = (p.oid, '@schema@'::regnamespace)
-			 LEFT JOIN pg_publication_rel r ON (r.prpubid, r.prrelid) = (p.oid, t.relation)),
-	-- The outbox alone is for change data capture, not for a copy of the inbox.
-	copy AS (
-		SELECT * FROM member
-		WHERE pubname IN (SELECT pubname FROM member WHERE published AND relation <> '@schema@.idem_outbox'::regclass))
-	SELECT 'warning', format('Publication %I lacks %s.', pubname, relation),
-		   format('ALTER PUBLICATION %I ADD TABLE %s; -- then refresh its subscriptions', pubname, relation)
-	FROM copy WHERE NOT published
-	UNION
-	SELECT 'warning', format('Publication %I has a row filter or column list on %s.', pubname, relation),
-		   format('ALTER PUBLICATION %I DROP TABLE %s; -- then add it whole', pubname, relation)
-	FROM copy WHERE filtered
-	UNION
-	SELECT 'warning', format('Publication %I does not publish all operations.', pubname),
-		   format('ALTER PUBLICATION %I SET (publish = %L);', pubname, 'insert, update, delete, truncate')
-	FROM copy WHERE NOT all_operations
+	SELECT * FROM @schema@._idem_health_publishing()
 	UNION
 	SELECT 'warning', format('Table %s has not been copied from the publisher.', srrelid::regclass),
 		   'SELECT * FROM pg_stat_subscription_stats; -- if the copy fails, see the log; '
@@ -128,25 +102,8 @@ RETURNS SETOF record LANGUAGE sql AS $$
 	SELECT 'error', format('Row security hides rows of %s from its owner.', relation),
 		   format('ALTER TABLE %s NO FORCE ROW LEVEL SECURITY;', relation)
 	FROM unnest(@schema@._idem_tables()) relation WHERE row_security_active(relation)
-$$;
-
-CREATE OR REPLACE FUNCTION @schema@._idem_health_persistence(OUT status text, OUT detail text, OUT hint text)
-RETURNS SETOF record LANGUAGE sql AS $$
-	SELECT 'error', format('%s is unlogged, so a crash empties it.', oid::regclass),
-		   format('ALTER TABLE %s SET LOGGED;', oid::regclass)
-	FROM pg_class WHERE oid = ANY (@schema@._idem_tables()) AND relpersistence <> 'p'
-$$;
-
-CREATE OR REPLACE FUNCTION @schema@._idem_health_retries(OUT status text, OUT detail text, OUT hint text)
-RETURNS SETOF record LANGUAGE sql AS $$
-	SELECT CASE WHEN stalled IS NULL THEN 'ok' ELSE 'warning' END,
-		   format('Messages being retried: %s. Parked: %s.', retrying, parked) ||
-		   coalesce(' Retries have been due for over ten minutes for: ' || stalled || '.', ''),
-		   CASE WHEN stalled IS NOT NULL THEN
-				'SELECT * FROM @schema@.idem_attention WHERE state = ''retrying''; -- then start the application''s retry loop or sweeper' END
-	FROM (SELECT count(*) FILTER (WHERE state = 'retrying'), count(*) FILTER (WHERE state = 'parked'),
-				 string_agg(DISTINCT consumer, ', ') FILTER (WHERE state = 'retrying' AND coalesce(due_at, since) < now() - interval '10 min')
-		  FROM @schema@.idem_attention) entries(retrying, parked, stalled)
+	UNION ALL
+	SELECT * FROM @schema@._idem_health_grants()
 $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_health()
@@ -172,10 +129,15 @@ BEGIN
 					   string_agg(hint, chr(10) ORDER BY status, detail)
 				FROM @schema@.%I()$query$, no_finding, '_idem_health_' || "check")
 			INTO status, detail, hint;
-		EXCEPTION WHEN lock_not_available THEN
-			status := 'warning';
-			detail := 'The check could not run because a table is locked.';
-			hint := 'SELECT pid, relation::regclass, granted FROM pg_locks WHERE mode = ''AccessExclusiveLock'';';
+		EXCEPTION
+			WHEN lock_not_available THEN
+				status := 'warning';
+				detail := 'The check could not run because a table is locked.';
+				hint := 'SELECT pid, relation::regclass, granted FROM pg_locks WHERE mode = ''AccessExclusiveLock'';';
+			WHEN OTHERS THEN
+				status := 'error';
+				detail := format('The check could not run: %s.', SQLERRM);
+				hint := format('SELECT * FROM @schema@.%I(); -- shows the full error', '_idem_health_' || "check");
 		END;
 		RETURN NEXT;
 	END LOOP;

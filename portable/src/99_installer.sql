@@ -19,6 +19,7 @@ caller_timeout CONSTANT pg_catalog.text := pg_catalog.current_setting('lock_time
 deadline pg_catalog.timestamptz;
 busy pg_catalog.oid := 0;
 holding pg_catalog.bool;
+changes_tables pg_catalog.bool;
 
 BEGIN
 	PERFORM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
@@ -73,18 +74,18 @@ BEGIN
 	-- Lock what will change: the views, and for another minor version the tables.  That
 	-- also waits for open claims, which versions list differently.  Calls take their
 	-- locks in no fixed order, so wait only while holding nothing: if another relation
-	-- is busy, release all and wait for that.  A claim locks idem_record and idem_consumer
-	-- in either order, so only the one that stops every writer at its start is locked.
+	-- is busy, release all and wait for that.  Writers start with idem_record, whose lock
+	-- leaves readers alone, since they start with idem_consumer.  In 1.1, writers do too.
+	changes_tables := (string_to_array(installed, '.'))[1:2] <> (string_to_array(file_version, '.'))[1:2];
 	deadline := clock_timestamp() + nullif(caller_timeout, '0')::interval;
 	WHILE installed IS NOT NULL LOOP
 		holding := false;
 		BEGIN
-			FOR o IN SELECT oid::regclass, relkind, relowner::regrole FROM pg_class
+			FOR o IN SELECT oid::regclass, relname, relkind, relowner::regrole FROM pg_class
 					 WHERE relnamespace = quote_ident(target)::regnamespace AND oid::regclass::text = ANY (existing)
-					   AND (relkind = 'v' OR relkind = 'r'
-							AND (string_to_array(installed, '.'))[1:2] <> (string_to_array(file_version, '.'))[1:2]
-							AND relname <> CASE WHEN starts_with(installed, '1.1.') THEN 'idem_record' ELSE 'idem_consumer' END)
-					 ORDER BY oid <> busy, relname NOT IN ('idem_record', 'idem_consumer'), oid LOOP
+					   AND (relkind = 'v' OR relkind = 'r' AND changes_tables)
+					   AND NOT (relname = 'idem_record' AND starts_with(installed, '1.1.'))
+					 ORDER BY oid <> busy, relname <> 'idem_record', relname <> 'idem_consumer', oid LOOP
 				busy := o.oid;
 				-- A holder that is itself waiting may run its deadlock check at any moment.
 				IF holding AND EXISTS (
@@ -94,7 +95,9 @@ BEGIN
 					RAISE lock_not_available USING MESSAGE = format('could not obtain lock on relation %s', o.oid);
 				END IF;
 				-- LOCK on a view would also lock its tables.
-				EXECUTE format(CASE o.relkind WHEN 'v' THEN 'ALTER VIEW %s OWNER TO %s' ELSE 'LOCK TABLE %s' END, o.oid, o.relowner);
+				EXECUTE format(CASE WHEN o.relkind = 'v' THEN 'ALTER VIEW %s OWNER TO %s'
+									WHEN o.relname = 'idem_record' THEN 'LOCK TABLE %s IN EXCLUSIVE MODE'
+									ELSE 'LOCK TABLE %s' END, o.oid, o.relowner);
 				holding := true;
 				PERFORM set_config('lock_timeout', '50ms', true);
 			END LOOP;
@@ -152,28 +155,24 @@ BEGIN
 	END LOOP;
 	-- A new object that continues the job of an old one is granted to the same roles.
 	FOR o IN EXECUTE format($$
-		WITH object AS (%s)
-		SELECT DISTINCT heir.kind, heir.identity, a.privilege_type, a.grantee, a.is_grantable
-		FROM (VALUES ('idem_dead', '{idem_fail,idem_retry_next,idem_claim_retry}'::name[]),
-					 ('idem_send', '{idem_send_text}'), ('idem_unsent', '{idem_unsent_ready}'),
-					 ('idem_unsent_next', '{idem_unsent_take}'), ('idem_sent', '{idem_unsent_fail}'),
-					 ('idem_resolve', '{idem_settle,idem_replay}'), ('idem_quarantine', '{idem_letter}')) s(name, heirs)
-			 JOIN object source USING (name) JOIN object heir ON heir.name = ANY (s.heirs), aclexplode(source.acl) a
-		WHERE heir.identity <> ALL (%L::text[]) AND a.grantee <> source.owner
-		  AND a.privilege_type IN ('EXECUTE', 'SELECT')$$, objects, existing) LOOP
-		EXECUTE format('GRANT %s ON %s %s TO %s %s', o.privilege_type, o.kind, o.identity,
-					   CASE o.grantee WHEN 0 THEN 'PUBLIC' ELSE o.grantee::regrole::text END,
-					   CASE WHEN o.is_grantable THEN 'WITH GRANT OPTION' END);
+		SELECT command FROM %I._idem_missing_grants()
+		WHERE name IN (SELECT name FROM (%s) object WHERE identity <> ALL (%L::text[]))$$,
+		target, objects, existing) LOOP
+		EXECUTE o.command;
 	END LOOP;
 	EXECUTE format('GRANT EXECUTE ON FUNCTION %1$I.idem_fingerprint(bytea), %1$I.idem_fingerprint(text),
 		%1$I.idem_fingerprint(jsonb), %1$I.idem_fingerprint(json), %1$I.idem_cloudevent_id(jsonb),
-		%1$I.idem_short_id(text) TO PUBLIC', target);
+		%1$I.idem_short_id(text), %1$I.idem_cause(text), %1$I.idem_body_text(bytea, jsonb) TO PUBLIC', target);
 	IF format('%I.idem_health()', target) = ANY (existing) IS NOT TRUE THEN
 		EXECUTE format('GRANT EXECUTE ON FUNCTION %I.idem_health() TO pg_monitor', target);
 	END IF;
 	IF installed IS NULL THEN
 		EXECUTE format('INSERT INTO %I.idem_setting DEFAULT VALUES', target);
-		EXECUTE format('GRANT SELECT ON %1$I.idem_attention, %1$I.idem_streams TO pg_monitor', target);
+		EXECUTE format('GRANT SELECT ON %1$I.idem_attention, %1$I.idem_causes, %1$I.idem_backlog,
+			%1$I.idem_streams TO pg_monitor', target);
+	ELSIF changes_tables THEN
+		-- A subscriber gets this from its publisher.
+		EXECUTE format('SELECT %1$I._idem_adopt_all_letters() WHERE %1$I._idem_subscription() IS NULL', target);
 	END IF;
 	PERFORM set_config('search_path', caller_path, true);
 END

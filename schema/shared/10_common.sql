@@ -1,32 +1,41 @@
 ---- Shared by both editions
 --
--- These private functions work on the ordinary tables.  Their callers have
--- checked the consumer's owner.  A body that names the inbox's objects is
--- BEGIN ATOMIC, so that the names are bound at installation: neither a
--- search_path nor a renamed schema can redirect them.  The rules at the top of
--- portable/idem_inbox.sql apply, and each edition fills in the placeholders.
+-- The functions named _idem_* are private and work on the ordinary tables.  Their
+-- callers have checked the consumer's owner and pinned search_path.  The argument
+-- c is the consumer's number, and id is a message id.  docs/architecture.md draws
+-- the states of a letter and of an unsent message.
+--
+-- The rules at the top of portable/idem_inbox.sql apply, and each edition fills in
+-- the placeholders.  A PL/pgSQL body looks its names up when it runs, so it uses
+-- the placeholder "private"; schema/54_private.sql says why.
 
-CREATE OR REPLACE FUNCTION @schema@._idem_require(holds bool, code text, problem text, remedy text)
-RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION @private@._idem_check_writable(function_name text)
+RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-	IF holds IS NOT TRUE THEN
-		RAISE USING ERRCODE = code, MESSAGE = problem, HINT = remedy;
+	IF current_setting('transaction_read_only') = 'on' THEN
+		RAISE read_only_sql_transaction USING MESSAGE = format('cannot execute %s() %s',
+			function_name,
+			CASE WHEN pg_is_in_recovery() THEN 'during recovery'
+				 ELSE 'in a read-only transaction' END);
 	END IF;
 END $$;
 
--- The schedule of dead letters and unsent messages: 10 seconds, doubling up to
--- 10 minutes, for 6 hours.  A row keeps its last delay and its deadline; both
--- are NULL before the schedule starts.
-CREATE OR REPLACE FUNCTION @schema@._idem_next_delay(delay interval) RETURNS interval
-LANGUAGE sql IMMUTABLE RETURN least(coalesce(2 * delay, '10 seconds'), '10 minutes');
-
-CREATE OR REPLACE FUNCTION @schema@._idem_retry_until(retry_until timestamptz) RETURNS timestamptz
-LANGUAGE sql RETURN coalesce(retry_until, clock_timestamp() + '6 hours');
-
 -- An interval in seconds, so that its length does not depend on the time zone.
-CREATE OR REPLACE FUNCTION @schema@._idem_exact(span interval) RETURNS interval
-LANGUAGE sql IMMUTABLE RETURN make_interval(secs => date_part('epoch', least(span, '1000 years')));
+CREATE OR REPLACE FUNCTION @private@._idem_exact(span interval) RETURNS interval
+LANGUAGE sql IMMUTABLE
+RETURN make_interval(secs => date_part('epoch', least(span, '1000 years')));
+
+-- The size of a value as it is sent; the empty path yields an uncompressed copy.
+CREATE OR REPLACE FUNCTION @private@._idem_json_bytes(value jsonb) RETURNS bigint
+LANGUAGE sql STABLE RETURN coalesce(pg_column_size(value #> ARRAY[]::text[]), 0);
+
+-- src/letter/store.c has the same limit.
+CREATE OR REPLACE FUNCTION @private@._idem_cut_reason(reason text) RETURNS text
+LANGUAGE sql IMMUTABLE RETURN left(reason, 10000);
 
 -- A body as the packages have always stored it in a payload.
-CREATE OR REPLACE FUNCTION @schema@._idem_as_payload(body bytea) RETURNS jsonb
+CREATE OR REPLACE FUNCTION @private@._idem_as_payload(body bytea) RETURNS jsonb
 LANGUAGE sql STABLE RETURN to_jsonb(encode(body, 'escape'));
+
+CREATE OR REPLACE FUNCTION @private@._idem_attention_after() RETURNS interval
+LANGUAGE sql STABLE RETURN @attention_after@;

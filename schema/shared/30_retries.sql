@@ -1,47 +1,155 @@
----- Retrying dead letters
+---- Taking letters for a retry
 
--- Takes due letters, as many as have 16 MB together but at least one.  Taking
--- counts the try and schedules the next, so a crash needs no repair.
-CREATE OR REPLACE FUNCTION @schema@._idem_retry_next(c int, how_many int)
+-- The due letters, in the order in which they were first stored.
+--
+-- Jitter shuffles their due times, and no index can serve both orders.  So this sorts
+-- only the 500 that have been due longest, in addition to those wanted.  A replay gives
+-- all its letters the same due time, and the index keeps those in order however many
+-- they are.
+CREATE OR REPLACE FUNCTION @private@._idem_due_letters(c int, how_many int, moment timestamptz)
+RETURNS SETOF text LANGUAGE plpgsql @index_order@ AS $$
+BEGIN
+	RETURN QUERY
+	SELECT message_id::text
+	FROM (SELECT message_id, first_at FROM @private@.idem_letter
+		  WHERE consumer_id = c AND due_at <= moment AND settled_at IS NULL
+		  ORDER BY due_at, first_at LIMIT how_many + bigint '500') due
+	ORDER BY first_at;
+END $$;
+
+-- Counts a try of a locked letter and schedules the next, so that a crash needs no
+-- repair.  Returns true if the schedule ends with this try.  lease: NULL for none.
+--
+-- The fifth leased try in a row is parked in advance, and a report takes that back.
+-- The processes of those five are then presumed dead, and no longer pending.
+CREATE OR REPLACE FUNCTION @private@._idem_start_try(letter @private@.idem_letter, lease interval)
+RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	moment timestamptz := clock_timestamp();
+	is_last bool := (letter.retry_until <= moment) IS TRUE;
+	next_try record := @private@._idem_next_try(letter.consumer_id, letter.delay, letter.retry_until);
+	earlier int := coalesce(letter.pending, 0);
+	in_a_row int := CASE WHEN lease IS NOT NULL THEN coalesce(letter.unreported, 0) + 1 END;
+	parks bool := (in_a_row >= 5) IS TRUE;
+BEGIN
+	UPDATE @private@.idem_letter
+	SET failures = failures + 1, last_at = moment, reason = letter.reason, cause = letter.cause,
+		delay = next_try.delay, retry_until = next_try.retry_until,
+		due_at = CASE WHEN NOT is_last AND NOT parks THEN moment + greatest(next_try.wait, lease) END,
+		leased_until = moment + lease, unreported = in_a_row,
+		pending = CASE WHEN parks THEN 0 ELSE earlier + 1 END,
+		-- While an earlier try is pending, it has failed or may yet claim older content.
+		received = CASE WHEN earlier = 0 THEN received END,
+		stale = CASE WHEN earlier > 0 THEN stale END,
+		offered = CASE WHEN earlier > 0 AND stale THEN offered ELSE fingerprint END
+	WHERE consumer_id = letter.consumer_id AND message_id = letter.message_id AND superseded = 0;
+	RETURN is_last;
+END $$;
+
+-- Takes due letters, as many as have 16 MB together but at least one.  It waits for no letter.
+CREATE OR REPLACE FUNCTION @private@._idem_take_letters(
+	c int, how_many int, lease interval, max_unreported int)
+RETURNS TABLE (message_id text, body bytea, headers jsonb, payload jsonb, failures int,
+			   reason text, is_last bool, was_reported bool)
+LANGUAGE plpgsql AS $$
+DECLARE
+	moment timestamptz := clock_timestamp();
+	letter @private@.idem_letter;
+	id text COLLATE "C";
+	taken int := 0;
+	bytes bigint := 0;
+BEGIN
+	IF how_many IS NULL THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'how_many must not be null',
+			HINT = 'Omit it for the default.';
+	ELSIF how_many <= 0 THEN
+		RAISE invalid_parameter_value USING MESSAGE = 'how_many must be positive',
+			HINT = 'Omit it for the default.';
+	END IF;
+	PERFORM @private@._idem_adopt_some_letters(c, 100);
+
+	FOR id IN SELECT * FROM @private@._idem_due_letters(c, how_many, moment) LOOP
+		SELECT * INTO letter FROM @private@.idem_letter l
+		WHERE l.consumer_id = c AND l.message_id = id AND l.superseded = 0 FOR UPDATE SKIP LOCKED;
+		-- Another process may have been faster.
+		CONTINUE WHEN (letter.due_at <= moment AND letter.settled_at IS NULL) IS NOT TRUE;
+
+		was_reported := letter.leased_until IS NULL;
+		IF NOT was_reported THEN
+			CONTINUE WHEN max_unreported = 0;
+			max_unreported := max_unreported - 1;
+			SELECT l.error, l.cause INTO letter.reason, letter.cause FROM @private@._idem_letters l
+			WHERE l.consumer_id = c AND l.message_id = id AND l.superseded = 0;
+		END IF;
+
+		bytes := bytes + coalesce(octet_length(letter.body), 0) +
+			@private@._idem_json_bytes(letter.headers) + @private@._idem_json_bytes(letter.payload);
+		EXIT WHEN taken > 0 AND bytes > 16777216;
+
+		is_last := @private@._idem_start_try(letter, lease);
+		message_id := id;
+		body := letter.body;
+		headers := letter.headers;
+		payload := letter.payload;
+		failures := letter.failures;
+		reason := letter.reason;
+		RETURN NEXT;
+		taken := taken + 1;
+		EXIT WHEN taken = how_many;
+	END LOOP;
+END $$;
+
+-- idem_retry_next()
+CREATE OR REPLACE FUNCTION @private@._idem_retry_next(c int, how_many int)
 RETURNS TABLE (message_id text, body bytea, headers jsonb, payload jsonb, failures int, reason text)
-LANGUAGE sql @plans@
-BEGIN ATOMIC
-	SELECT @schema@._idem_require(how_many IS NOT NULL, '22004', 'how_many must not be null', 'Omit it for the default.'),
-		   @schema@._idem_require(how_many > 0, '22023', 'how_many must be positive', 'Omit it for the default.'),
-		   @schema@._idem_adopt_some_letters(c, 100);
-	WITH due AS (
-		SELECT l.message_id::text, l.due_at, coalesce(octet_length(l.body), pg_column_size(l.payload)) AS bytes
-		FROM @schema@.idem_letter l
-		WHERE l.consumer_id = c AND l.due_at <= (SELECT clock_timestamp()) AND l.settled_at IS NULL
-		ORDER BY l.due_at LIMIT how_many FOR UPDATE SKIP LOCKED
-	), chosen AS (
-		SELECT array_agg(d.message_id ORDER BY n) AS ids
-		FROM (SELECT *, row_number() OVER w AS n, sum(bytes) OVER w AS total FROM due
-			  WINDOW w AS (ORDER BY due_at ROWS UNBOUNDED PRECEDING)) d
-		WHERE n = 1 OR total <= 16777216
-	), taken AS (
-		UPDATE @schema@.idem_letter l
-		SET failures = l.failures + 1, offered = l.fingerprint, last_at = clock_timestamp(),
-			delay = @schema@._idem_next_delay(l.delay), retry_until = @schema@._idem_retry_until(l.retry_until),
-			due_at = CASE WHEN clock_timestamp() < @schema@._idem_retry_until(l.retry_until)
-						  THEN clock_timestamp() + @schema@._idem_next_delay(l.delay) END
-		WHERE l.consumer_id = c AND l.message_id = ANY ((TABLE chosen)::text[]) AND l.superseded = 0
-		RETURNING l.message_id::text, l.body, l.headers, l.payload, l.failures - 1, l.reason)
-	SELECT * FROM taken t ORDER BY array_position((TABLE chosen), t.message_id);
-END;
+LANGUAGE plpgsql AS $$
+BEGIN
+	RETURN QUERY SELECT t.message_id, t.body, t.headers, t.payload, t.failures, t.reason
+	FROM @private@._idem_take_letters(c, how_many, NULL::interval, NULL::int) t;
+END $$;
 
--- Restarts the schedule of the letters that can be retried; returns how many.
-CREATE OR REPLACE FUNCTION @schema@._idem_replay_letters(c int, ids text[], since timestamptz)
-RETURNS bigint LANGUAGE sql @plans@
-BEGIN ATOMIC
-	WITH replayed AS (
-		UPDATE @schema@.idem_letter SET due_at = clock_timestamp(), delay = NULL, retry_until = NULL
-		WHERE consumer_id = c AND superseded = 0 AND message_id = ANY (ARRAY(
-			-- Key order keeps overlapping calls from deadlocking.
-			SELECT message_id::text FROM @schema@.idem_letter
-			WHERE consumer_id = c AND message_id = ANY (ids) AND superseded = 0 AND settled_at IS NULL
-			  AND kind = 'message' AND num_nonnulls(body, payload) > 0 AND (first_at < since) IS NOT TRUE
-			ORDER BY message_id FOR UPDATE))
-		RETURNING 1)
-	SELECT count(*) FROM replayed;
-END;
+-- idem_retry_take()
+CREATE OR REPLACE FUNCTION @private@._idem_retry_take(
+	c int, how_many int, lease interval, max_unreported int)
+RETURNS TABLE (message_id text, body bytea, headers jsonb, payload jsonb, failures int,
+			   reason text, is_last bool, was_reported bool)
+LANGUAGE plpgsql AS $$
+BEGIN
+	IF lease IS NULL THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'lease must not be null',
+			HINT = 'Omit it for the default.';
+	ELSIF lease < '0' OR max_unreported < 0 THEN
+		RAISE invalid_parameter_value USING MESSAGE = 'lease and max_unreported must not be negative',
+			HINT = 'Omit them for the defaults.';
+	END IF;
+	RETURN QUERY SELECT * FROM @private@._idem_take_letters(
+		c, how_many, @private@._idem_exact(lease), max_unreported);
+END $$;
+
+-- idem_postpone().  Its caller is alive, so it also reports a leased try.
+CREATE OR REPLACE FUNCTION @private@._idem_postpone(c int, id text, wait interval)
+RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	letter @private@.idem_letter;
+	has_next_try bool;
+BEGIN
+	IF wait IS NULL THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'delay must not be null';
+	ELSIF wait < '0' THEN
+		RAISE invalid_parameter_value USING MESSAGE = 'delay must not be negative',
+			HINT = 'Pass ''0'' to make the letter due now.';
+	END IF;
+	SELECT * INTO letter FROM @private@.idem_letter
+	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL FOR UPDATE;
+	IF letter.due_at IS NULL AND letter.leased_until IS NULL THEN
+		RETURN false;
+	END IF;
+
+	has_next_try := letter.due_at IS NOT NULL OR letter.last_at < letter.retry_until;
+	UPDATE @private@.idem_letter
+	SET due_at = CASE WHEN has_next_try THEN clock_timestamp() + @private@._idem_exact(wait) END,
+		pending = greatest(pending - (leased_until IS NOT NULL)::int, 0),
+		leased_until = NULL, unreported = NULL
+	WHERE consumer_id = c AND message_id = id AND superseded = 0;
+	RETURN has_next_try;
+END $$;

@@ -47,6 +47,9 @@
 #define IDEM_RECENT IDEM_OLD_TABLES
 #define IDEM_RECORD_TABLES (IDEM_RECENT + 1)
 
+/* Holds the functions of schema/shared; see schema/54_private.sql. */
+#define IDEM_PRIVATE_SCHEMA "idem_inbox_private"
+
 typedef enum IdemOutcome
 {
 	IDEM_CLAIMED,
@@ -165,6 +168,9 @@ extern bool idem_lock(IdemRelation table, LOCKMODE lockmode, bool wait);
 extern void idem_unlock(IdemRelation table, LOCKMODE lockmode);
 extern Relation idem_table_open(IdemRelation table, LOCKMODE lockmode);
 extern Relation idem_index_open(IdemRelation index, LOCKMODE lockmode);
+
+/* install.c */
+extern bool idem_has_private_schema(void);
 
 /* durable.c */
 extern void idem_durable_init(void);

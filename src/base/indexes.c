@@ -35,7 +35,7 @@ struct IndexDefinition
 	const char *name;
 	enum IndexKind kind;
 	const char *clause;
-	const char *came_with;		/* a table of the same version; may be NULL */
+	const char *came_with;		/* a table or schema of its version, or NULL */
 };
 
 #define PRIMARY_KEY(table, columns) \
@@ -62,14 +62,15 @@ static const struct IndexDefinition definitions[] = {
 	{"idem_manifest", "idem_manifest_name", OPTIONAL_INDEX,
 	"(relation COLLATE \"C\", name COLLATE \"C\")", "idem_outbox"},
 	PRIMARY_KEY("idem_letter", "consumer_id, message_id, superseded"),
-	{"idem_letter", "idem_letter_due", OPTIONAL_INDEX,
-	"(consumer_id, due_at) WHERE due_at IS NOT NULL AND settled_at IS NULL", NULL},
+	{"idem_letter", "idem_letter_next", OPTIONAL_INDEX,
+		"(consumer_id, due_at, first_at) WHERE due_at IS NOT NULL AND settled_at IS NULL",
+	IDEM_PRIVATE_SCHEMA},
 	{"idem_quarantine", "idem_quarantine_letters", OPTIONAL_INDEX,
 	"(consumer_id, last_at) WHERE fingerprint = ''", "idem_letter"},
 	{"idem_outbox", "idem_outbox_new", OPTIONAL_INDEX,
 	"(consumer_id, stored_at NULLS FIRST) WHERE due_at IS NULL", "idem_letter"},
-	{"idem_outbox", "idem_outbox_due", OPTIONAL_INDEX,
-	"(consumer_id, due_at) WHERE due_at IS NOT NULL", "idem_letter"},
+	{"idem_outbox", "idem_outbox_next", OPTIONAL_INDEX,
+	"(consumer_id, held, due_at) WHERE due_at IS NOT NULL AND parked IS NULL", IDEM_PRIVATE_SCHEMA},
 	{"idem_outbox", "idem_outbox_stream", OPTIONAL_INDEX,
 	"(consumer_id, stream, stream_position, stored_at) WHERE stream IS NOT NULL", "idem_letter"},
 	RECORD_INDEXES("idem_generation_1"),
@@ -225,6 +226,17 @@ is_member(Oid table)
 	return OidIsValid(getExtensionOfObject(RelationRelationId, table));
 }
 
+/* Whether the SQL objects are new enough to have an index. */
+static bool
+is_expected(Oid schema, const struct IndexDefinition *index)
+{
+	if (index->came_with == NULL)
+		return true;
+	if (strcmp(index->came_with, IDEM_PRIVATE_SCHEMA) == 0)
+		return idem_has_private_schema();
+	return is_member(get_relname_relid(index->came_with, schema));
+}
+
 /*
  * idem_index_rows() → setof (relation regclass, name text, required bool,
  *							  statement text, redefined bool)
@@ -256,8 +268,7 @@ idem_index_rows(PG_FUNCTION_ARGS)
 
 		if (rsinfo->setDesc->natts != lengthof(values))
 			elog(ERROR, "incorrect number of output arguments");
-		if (is_member(table) &&
-			(index->came_with == NULL || is_member(get_relname_relid(index->came_with, schema))))
+		if (is_member(table) && is_expected(schema, index))
 			tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, isnull);
 	}
 	return (Datum) 0;

@@ -7,9 +7,25 @@
  */
 #include "base/base.h"
 
+#include "catalog/dependency.h"
+#include "catalog/namespace.h"
+#include "catalog/pg_namespace.h"
 #include "commands/extension.h"
 #include "executor/spi.h"
 #include "utils/builtins.h"
+
+/*
+ * False until the SQL objects have been updated to version 1.4.  Before that,
+ * anybody may have a schema of this name.
+ */
+bool
+idem_has_private_schema(void)
+{
+	Oid			schema = get_namespace_oid(IDEM_PRIVATE_SCHEMA, true);
+
+	return OidIsValid(schema) &&
+		getExtensionOfObject(NamespaceRelationId, schema) == get_extension_oid("idem_inbox", false);
+}
 
 /*
  * idem_execute_outside_extension(statement text)

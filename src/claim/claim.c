@@ -219,6 +219,15 @@ is_retriable(const IdemRecord *record)
 	return true;
 }
 
+/* Whether a record decides the outcome, or may be replaced. */
+static bool
+is_in_force(const IdemClaim *claim, const IdemRecord *record)
+{
+	if (IDEM_IS_ABANDONED(record))
+		return claim->receiving && IDEM_IS_DEAD_LETTER(record);
+	return !IDEM_IS_PLACEHOLDER(record);
+}
+
 /* One round of lookup and insert; false if it has to be repeated. */
 static bool
 try_claim(IdemClaim *claim, IdemLookup *lookup, IdemOutcome *outcome)
@@ -244,7 +253,7 @@ try_claim(IdemClaim *claim, IdemLookup *lookup, IdemOutcome *outcome)
 			return true;
 		}
 	}
-	else if (probe == IDEM_FOUND && !IDEM_IS_ABANDONED(&record) && !IDEM_IS_PLACEHOLDER(&record))
+	else if (probe == IDEM_FOUND && is_in_force(claim, &record))
 	{
 		idem_lookup_end(lookup);
 		if (!record.isnull[IDEM_COMPLETED_AT] &&
@@ -262,6 +271,8 @@ try_claim(IdemClaim *claim, IdemLookup *lookup, IdemOutcome *outcome)
 
 		if (locked != TM_Ok)
 			return locked == TM_WouldBlock;
+		if (IDEM_IS_DEAD_LETTER(&record) && !idem_letter_lock(claim))
+			return true;
 	}
 	*outcome = IDEM_CLAIMED;
 	return store_claim(claim, lookup, probe == IDEM_FOUND ? &record : NULL);

@@ -45,11 +45,14 @@ typedef struct IdemClaim
 	int32		attempt;		/* set upon a claim: its number; 0: none */
 	const Interval *lease;		/* of a two-phase attempt; NULL: unsaid */
 	bool		imported;		/* a record of another inbox, no claim */
+	bool		receiving;		/* an import that leaves a letter's record */
 	TimestampTz received_at;	/* of an imported record */
 } IdemClaim;
 
 /* target.c */
 extern int32 idem_call_consumer_id(const IdemCall *call);
+extern int32 idem_call_known_consumer_id(const IdemCall *call);
+extern IdemKey idem_call_key(const IdemCall *call);
 extern bool idem_call_find_row(IdemCall *call, IdemConsumer *consumer, IdemRecord *record);
 extern bool idem_call_find(IdemCall *call, IdemConsumer *consumer, IdemRecord *record);
 extern void idem_call_find_to_change(IdemCall *call, IdemConsumer *consumer,
@@ -61,6 +64,7 @@ extern void idem_quarantine(const IdemCall *call, const IdemKey *key,
 							Datum known_fingerprint, Datum fingerprint,
 							const IdemPatience *patience);
 extern void idem_announce(const IdemCall *call);
+extern void idem_report_mismatch(const IdemCall *call);
 extern void idem_quarantine_dead(const IdemKey *key, Datum failure);
 extern bool idem_quarantine_explain(const IdemKey *key, Datum failure);
 extern bool idem_quarantine_dismiss(const IdemKey *key, bool forgotten);
@@ -77,6 +81,7 @@ extern void idem_commit_synchronously(void);
 extern bool idem_renew(const IdemClaim *claim, IdemRecord *record);
 
 /* returned.c */
+extern bool idem_letter_lock(const IdemClaim *claim);
 extern void idem_letter_close(IdemClaim *claim);
 extern bool idem_letter_reopen(const IdemKey *key);
 

@@ -191,6 +191,18 @@ keep(const IdemKey *key, Datum known_fingerprint,
 	table_close(table, NoLock);
 }
 
+/* Tell listeners and the log of a mismatch. */
+void
+idem_report_mismatch(const IdemCall *call)
+{
+	idem_announce(call);
+	ereport(LOG,
+			(errmsg("message \"%s\" was delivered to consumer \"%s\" with other content than before",
+					idem_message_id_text(call->message_id),
+					call->consumer_name),
+			 errhint("See idem_attention.")));
+}
+
 /*
  * Record that a message was delivered with other content than its record's.
  */
@@ -200,12 +212,7 @@ idem_quarantine(const IdemCall *call, const IdemKey *key,
 				const IdemPatience *patience)
 {
 	keep(key, known_fingerprint, fingerprint, idem_describe_caller(), patience);
-	idem_announce(call);
-	ereport(LOG,
-			(errmsg("message \"%s\" was delivered to consumer \"%s\" with other content than before",
-					idem_message_id_text(key->message_id),
-					call->consumer_name),
-			 errhint("See idem_attention.")));
+	idem_report_mismatch(call);
 }
 
 /* Store a dead letter as the versions before 1.3 did. */
@@ -329,7 +336,7 @@ idem_quarantine_dismiss(const IdemKey *key, bool forgotten)
 			ereport(ERROR,
 					(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 					 errmsg("cannot forget a single stream position"),
-					 errhint("Publish the message again or use idem_rewind(), then resolve it with 'dismiss'.")));
+					 errhint("Publish the message again or use idem_rewind(), then settle it with 'dismiss'.")));
 
 		values[QUARANTINE_DISMISSED_AT] =
 			TimestampTzGetDatum(GetCurrentTimestamp());

@@ -11,10 +11,45 @@
 #include "claim/claim.h"
 #include "table/shared.h"
 
+#include "access/table.h"
 #include "access/xact.h"
+#include "utils/fmgroids.h"
 
 /* The last transaction of this session that settled a letter. */
 static FullTransactionId last_settler;
+
+/*
+ * Lock the letter within max_wait, which its update in SQL would ignore; false
+ * on timeout.  A replay or a take holds the letter without its record.
+ */
+bool
+idem_letter_lock(const IdemClaim *claim)
+{
+	TM_Result	result = TM_Updated;
+	ScanKeyData keys[3];
+	Relation	table;
+	List	   *rows;
+
+	if (!claim->patience.bounded || !idem_has_letters())
+		return true;
+
+	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT4EQ,
+				Int32GetDatum(claim->key.consumer_id));
+	ScanKeyInit(&keys[1], 2, BTEqualStrategyNumber, F_TEXTEQ,
+				idem_message_id_text_datum(claim->key.message_id));
+	ScanKeyInit(&keys[2], 3, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(0));
+	table = idem_table_open(IDEM_LETTER_TABLE, RowExclusiveLock);
+	while (result != TM_Ok && result != TM_WouldBlock &&
+		   (rows = idem_read_rows(table, idem_relation(IDEM_LETTER_KEY), keys, lengthof(keys))) != NIL)
+	{
+		HeapTuple	letter = linitial(rows);
+
+		result = idem_lock_row_within(table, &letter->t_self, LockTupleNoKeyExclusive,
+									  &claim->patience);
+	}
+	table_close(table, NoLock);
+	return result != TM_WouldBlock;
+}
 
 /*
  * Settle the letter of a claim that replaces a marked record.  A retry gets the
@@ -23,9 +58,14 @@ static FullTransactionId last_settler;
 void
 idem_letter_close(IdemClaim *claim)
 {
-	Datum		processed = idem_shared_value("_idem_close_letter",
-											  IDEM_ARGS(IDEM_KEY_ARGS(&claim->key), IDEM_POINTER_ARG(BYTEAOID, claim->fingerprint), IDEM_BOOL_ARG(claim->retry)));
+	Datum		processed;
 
+	if (claim->two_phase && idem_has_private_schema())
+		(void) idem_shared_value("_idem_keep_received", IDEM_ARGS(IDEM_KEY_ARGS(&claim->key)));
+	processed = idem_shared_value("_idem_close_letter",
+								  IDEM_ARGS(IDEM_KEY_ARGS(&claim->key),
+											IDEM_POINTER_ARG(BYTEAOID, claim->fingerprint),
+											IDEM_BOOL_ARG(claim->retry)));
 	last_settler = GetTopFullTransactionId();
 	if (claim->retry)
 		claim->fingerprint = (bytea *) DatumGetPointer(processed);

@@ -20,6 +20,28 @@ idem_call_consumer_id(const IdemCall *call)
 	return idem_consumer_find(call->consumer_name, &consumer) ? consumer.id : IDEM_NO_CONSUMER;
 }
 
+/* The same for a consumer that must exist.  Error: 42704. */
+int32
+idem_call_known_consumer_id(const IdemCall *call)
+{
+	int32		id = idem_call_consumer_id(call);
+
+	if (id == IDEM_NO_CONSUMER)
+		ereport(ERROR,
+				(errcode(ERRCODE_UNDEFINED_OBJECT),
+				 errmsg("consumer \"%s\" is not registered", call->consumer_name)));
+	return id;
+}
+
+/* The key of the call's message, with a consumer as from idem_call_consumer_id(). */
+IdemKey
+idem_call_key(const IdemCall *call)
+{
+	IdemKey		key = {idem_call_consumer_id(call), call->message_id};
+
+	return key;
+}
+
 /*
  * The row that a call is about, be it a record or only an abandoned attempt's
  * number; false if there is none.

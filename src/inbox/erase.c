@@ -169,13 +169,8 @@ static void
 read_arguments(Erasure *erasure, FunctionCallInfo fcinfo)
 {
 	bool		everything = !PG_ARGISNULL(2) && PG_GETARG_BOOL(2);
-	IdemConsumer consumer;
 
-	if (!idem_consumer_find(erasure->call.consumer_name, &consumer))
-		ereport(ERROR,
-				(errcode(ERRCODE_UNDEFINED_OBJECT),
-				 errmsg("consumer \"%s\" is not registered", erasure->call.consumer_name)));
-	erasure->consumer_id = consumer.id;
+	erasure->consumer_id = idem_call_known_consumer_id(&erasure->call);
 	erasure->ids = idem_message_ids_arg(fcinfo, 1, &erasure->call, &erasure->count);
 	if (everything == (erasure->ids != NULL))
 		ereport(ERROR,
@@ -216,7 +211,6 @@ idem_erase(PG_FUNCTION_ARGS)
 {
 	Erasure		erasure = {0};
 	Oid			consumers = idem_relation(IDEM_CONSUMER_TABLE);
-	char	   *summary;
 
 	idem_call_start(&erasure.call, "idem_erase()", fcinfo, -1, 0, true);
 	read_arguments(&erasure, fcinfo);
@@ -236,9 +230,8 @@ idem_erase(PG_FUNCTION_ARGS)
 	for (int i = 0; erasure.ids != NULL && i < erasure.count; i++)
 		idem_failing_claim_ended(consumers, erasure.call.consumer_name, erasure.ids[i], true);
 
-	summary = psprintf("records: %lld", (long long) erasure.records);
-	erasure.call.message_id = idem_message_id_make(cstring_to_text(summary));
-	idem_note_resolution(&erasure.call, ERASE_ACTION, erasure.records > 0);
+	idem_note_summary(&erasure.call, ERASE_ACTION, erasure.records > 0,
+					  psprintf("records: %lld", (long long) erasure.records));
 	idem_call_end(&erasure.call);
 
 	PG_RETURN_VOID();

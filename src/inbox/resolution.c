@@ -55,3 +55,13 @@ idem_note_resolution(const IdemCall *call, const char *action, bool changed)
 		values[RESOLUTION_RESOLVED_AT] = TimestampTzGetDatum(++now);
 	table_close(table, NoLock);
 }
+
+/* The same for a decision on many messages, with a summary in place of an id. */
+void
+idem_note_summary(const IdemCall *call, const char *action, bool changed, const char *summary)
+{
+	IdemCall	noted = *call;
+
+	noted.message_id = idem_message_id_make(cstring_to_text(summary));
+	idem_note_resolution(&noted, action, changed);
+}

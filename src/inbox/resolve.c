@@ -12,7 +12,7 @@
 static bool
 dismiss(IdemCall *call, bool forgotten)
 {
-	IdemKey		key = {idem_call_consumer_id(call), call->message_id};
+	IdemKey		key = idem_call_key(call);
 	bool		dismissed;
 
 	if (key.consumer_id == IDEM_NO_CONSUMER)

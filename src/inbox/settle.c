@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * settle.c
- *	  idem_settle(), idem_replay(): operators' decisions on failed messages.
+ *	  Operators' decisions on failed messages: settling, replaying, correcting.
  *
  *-------------------------------------------------------------------------
  */
@@ -42,8 +42,7 @@ idem_settle(PG_FUNCTION_ARGS)
 	bool		changed;
 
 	idem_call_start(&call, "idem_settle()", fcinfo, 0, 1, true);
-	key.consumer_id = idem_call_consumer_id(&call);
-	key.message_id = call.message_id;
+	key = idem_call_key(&call);
 	attempt = DatumGetInt32(idem_shared_value("_idem_check_entry",
 											  IDEM_ARGS(IDEM_CALLERS_ARG(TEXTOID, 2), IDEM_CALLERS_ARG(TEXTOID, 3))));
 	action = text_to_cstring(PG_GETARG_TEXT_PP(3));
@@ -63,18 +62,46 @@ idem_settle(PG_FUNCTION_ARGS)
 	PG_RETURN_BOOL(changed);
 }
 
-/* The argument message_ids as text[], or NULL. */
-static ArrayType *
-ids_arg(FunctionCallInfo fcinfo, int argno, IdemCall *call)
+/*
+ * idem_correct(message_id, consumer text, body bytea, headers jsonb) → bool
+ *
+ * Errors: 22004 if both are NULL; 54000 if they are too large; 0A000 for a
+ * letter that cannot be retried.
+ */
+PG_FUNCTION_INFO_V1(idem_correct);
+Datum
+idem_correct(PG_FUNCTION_ARGS)
 {
-	int			n;
-	Datum	   *ids = idem_message_ids_arg(fcinfo, argno, call, &n);
+	bytea	   *body = PG_ARGISNULL(2) ? NULL : PG_GETARG_BYTEA_PP(2);
+	Jsonb	   *headers = PG_ARGISNULL(3) ? NULL : PG_GETARG_JSONB_P(3);
+	IdemCall	call;
+	IdemKey		key;
+	bool		changed;
+
+	idem_call_start(&call, "idem_correct()", fcinfo, 0, 1, true);
+	key = idem_call_key(&call);
+	idem_check_content(body, headers, false);
+	changed = idem_shared_bool("_idem_correct",
+							   IDEM_ARGS(IDEM_KEY_ARGS(&key), IDEM_POINTER_ARG(BYTEAOID, body),
+										 IDEM_POINTER_ARG(JSONBOID, headers)));
+	idem_note_resolution(&call, "correct", changed);
+	idem_call_end(&call);
+
+	PG_RETURN_BOOL(changed);
+}
+
+/* Message ids as text[], or NULL. */
+static ArrayType *
+as_text_array(const Datum *ids, int n)
+{
+	Datum	   *texts;
 
 	if (ids == NULL)
 		return NULL;
+	texts = palloc(n * sizeof(Datum));
 	for (int i = 0; i < n; i++)
-		ids[i] = idem_message_id_text_datum(ids[i]);
-	return construct_array(ids, n, TEXTOID, -1, false, TYPALIGN_INT);
+		texts[i] = idem_message_id_text_datum(ids[i]);
+	return construct_array(texts, n, TEXTOID, -1, false, TYPALIGN_INT);
 }
 
 /*
@@ -87,19 +114,59 @@ Datum
 idem_replay(PG_FUNCTION_ARGS)
 {
 	IdemCall	call;
-	IdemConsumer consumer;
-	ArrayType  *ids;
-	Datum		count;
+	int32		consumer_id;
+	Datum	   *ids;
+	ArrayType  *texts;
+	int			n;
+	int64		count;
 
 	idem_call_start(&call, "idem_replay()", fcinfo, -1, 0, true);
-	if (!idem_consumer_find(call.consumer_name, &consumer))
-		ereport(ERROR,
-				(errcode(ERRCODE_UNDEFINED_OBJECT),
-				 errmsg("consumer \"%s\" is not registered", call.consumer_name)));
-	ids = ids_arg(fcinfo, 1, &call);
-	count = idem_shared_value("_idem_replay",
-							  IDEM_ARGS(IDEM_INT_ARG(consumer.id), IDEM_POINTER_ARG(TEXTARRAYOID, ids), IDEM_CALLERS_ARG(TIMESTAMPTZOID, 2)));
+	consumer_id = idem_call_known_consumer_id(&call);
+	ids = idem_message_ids_arg(fcinfo, 1, &call, &n);
+	texts = as_text_array(ids, n);
+	count = DatumGetInt64(idem_shared_value("_idem_replay",
+											IDEM_ARGS(IDEM_INT_ARG(consumer_id),
+													  IDEM_POINTER_ARG(TEXTARRAYOID, texts),
+													  IDEM_CALLERS_ARG(TIMESTAMPTZOID, 2))));
+	if (ids != NULL && n == 1)
+	{
+		call.message_id = ids[0];
+		idem_note_resolution(&call, "replay", count > 0);
+	}
+	else
+		idem_note_summary(&call, "replay", count > 0, psprintf("messages: %lld", (long long) count));
 	idem_call_end(&call);
 
-	PG_RETURN_DATUM(count);
+	PG_RETURN_INT64(count);
+}
+
+/*
+ * idem_settle_cause(consumer text, entry text, cause text, action text,
+ *					 until timestamptz) → bigint
+ *
+ * Errors: 22004, 22023 for the entry, the cause or the action; 42704 for an
+ * unknown consumer.
+ */
+PG_FUNCTION_INFO_V1(idem_settle_cause);
+Datum
+idem_settle_cause(PG_FUNCTION_ARGS)
+{
+	IdemCall	call;
+	int64		count;
+	Datum		cause;
+
+	idem_call_start(&call, "idem_settle_cause()", fcinfo, -1, 0, true);
+	count = DatumGetInt64(idem_shared_value("_idem_settle_cause",
+											IDEM_ARGS(IDEM_INT_ARG(idem_call_known_consumer_id(&call)),
+													  IDEM_CALLERS_ARG(TEXTOID, 1), IDEM_CALLERS_ARG(TEXTOID, 2),
+													  IDEM_CALLERS_ARG(TEXTOID, 3),
+													  IDEM_CALLERS_ARG(TIMESTAMPTZOID, 4))));
+
+	/* No real cause is longer, and the summary must fit into a message id. */
+	cause = DirectFunctionCall2(text_left, PG_GETARG_DATUM(2), Int32GetDatum(200));
+	idem_note_summary(&call, text_to_cstring(PG_GETARG_TEXT_PP(3)), count > 0,
+					  psprintf("messages: %lld, cause: %s", (long long) count, TextDatumGetCString(cause)));
+	idem_call_end(&call);
+
+	PG_RETURN_INT64(count);
 }

@@ -54,7 +54,7 @@ refuse(const char *name, int32 consumer_id)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("consumer \"%s\" has unsent messages", name),
-				 errhint("Publish what idem_unsent_next() returns, or delete it with idem_sent().")));
+				 errhint("Publish what idem_unsent_take() returns, or delete it with idem_sent().")));
 	ereport(ERROR,
 			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 			 errmsg("consumer \"%s\" has messages that are not completed", name),

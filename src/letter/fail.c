@@ -20,41 +20,55 @@ enum
 	ARG_RETRY
 };
 
-/* Errors: 22004, 22023, 54000. */
-static void
-failure_args(FunctionCallInfo fcinfo, IdemFailure *failure)
+/* Read three arguments: body, headers and fingerprint.  Errors: 22023, 54000. */
+void
+idem_content_args(FunctionCallInfo fcinfo, int body_argno, IdemFailure *failure)
 {
-	failure->reason = idem_reason_arg(fcinfo, ARG_REASON);
-	failure->body = PG_ARGISNULL(ARG_BODY) ? NULL : PG_GETARG_BYTEA_PP(ARG_BODY);
-	failure->headers = PG_ARGISNULL(ARG_HEADERS) ? NULL : PG_GETARG_JSONB_P(ARG_HEADERS);
-	failure->fingerprint = idem_fingerprint_arg(fcinfo, ARG_FINGERPRINT);
-	failure->retry = PG_ARGISNULL(ARG_RETRY) || PG_GETARG_BOOL(ARG_RETRY);
+	failure->body = PG_ARGISNULL(body_argno) ? NULL : PG_GETARG_BYTEA_PP(body_argno);
+	failure->headers = PG_ARGISNULL(body_argno + 1) ? NULL : PG_GETARG_JSONB_P(body_argno + 1);
+	failure->fingerprint = idem_fingerprint_arg(fcinfo, body_argno + 2);
 	idem_check_content(failure->body, failure->headers, false);
 }
 
-/* The caller will acknowledge the message, so keep content that differs. */
-static bool
-keep_if_other(const IdemClaim *claim, const IdemFailure *failure, const IdemRecord *record)
+/*
+ * The caller will acknowledge the message, so keep content that differs from
+ * its record's.  Returns whether it does.
+ *
+ * Error: 55000 for the same content, if the record is an unfinished attempt.
+ */
+bool
+idem_keep_other_content(const IdemClaim *claim, const IdemFailure *failure,
+						const IdemRecord *record)
 {
-	if (!idem_content_differs(failure->fingerprint, record))
-		return false;
-	(void) idem_shared_value("_idem_keep_mismatch",
-							 IDEM_ARGS(IDEM_KEY_ARGS(&claim->key), IDEM_DATUM_ARG(JSONBOID, idem_describe_failure(failure), false),
-									   IDEM_POINTER_ARG(BYTEAOID, failure->body), IDEM_POINTER_ARG(JSONBOID, failure->headers),
-									   IDEM_POINTER_ARG(BYTEAOID, failure->fingerprint), IDEM_DATUM_ARG(BYTEAOID, record->values[IDEM_FINGERPRINT], false)));
-	return true;
+	if (idem_content_differs(failure->fingerprint, record))
+	{
+		Datum		details = idem_describe_failure(failure);
+		Datum		known = record->values[IDEM_FINGERPRINT];
+
+		(void) idem_shared_value("_idem_keep_mismatch",
+								 IDEM_ARGS(IDEM_KEY_ARGS(&claim->key),
+										   IDEM_DATUM_ARG(JSONBOID, details, false),
+										   IDEM_CONTENT_ARGS(failure),
+										   IDEM_DATUM_ARG(BYTEAOID, known, false)));
+		return true;
+	}
+	if (record->isnull[IDEM_COMPLETED_AT])
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("message \"%s\" of consumer \"%s\" has an unfinished attempt",
+						idem_message_id_text(claim->key.message_id), claim->call.consumer_name),
+				 errhint("Use idem_abandon() or idem_dead_attempt().")));
+	return false;
 }
 
 /* False if the message has been processed.  Error: 55000 for an unfinished attempt. */
 static bool
-fail(IdemClaim *claim, IdemFailure *failure)
+fail_message(IdemClaim *claim, IdemFailure *failure)
 {
 	IdemRecord	record;
 
 	for (;;)
 	{
-		bool		is_other;
-
 		if (idem_claim_message(claim) == IDEM_CLAIMED ||
 			(idem_remembered_claim(&claim->key, IDEM_KIND_MESSAGE) != NULL && idem_completed_here(&claim->key)))
 		{
@@ -67,13 +81,7 @@ fail(IdemClaim *claim, IdemFailure *failure)
 			(IDEM_IS_DEAD_LETTER(&record) && !idem_record_lock(&record)))
 			continue;
 
-		is_other = keep_if_other(claim, failure, &record);
-		if (record.isnull[IDEM_COMPLETED_AT] && !is_other)
-			ereport(ERROR,
-					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-					 errmsg("message \"%s\" of consumer \"%s\" has an unfinished attempt",
-							idem_message_id_text(claim->key.message_id), claim->call.consumer_name),
-					 errhint("Use idem_abandon() or idem_dead_attempt().")));
+		(void) idem_keep_other_content(claim, failure, &record);
 		if (!IDEM_IS_DEAD_LETTER(&record))
 			return false;
 
@@ -99,7 +107,9 @@ idem_fail(PG_FUNCTION_ARGS)
 	bool		stored;
 
 	idem_call_start(&claim.call, "idem_fail()", fcinfo, ARG_MESSAGE_ID, ARG_CONSUMER, true);
-	failure_args(fcinfo, &failure);
+	failure.reason = idem_reason_arg(fcinfo, ARG_REASON);
+	failure.retry = PG_ARGISNULL(ARG_RETRY) || PG_GETARG_BOOL(ARG_RETRY);
+	idem_content_args(fcinfo, ARG_BODY, &failure);
 
 	/*
 	 * idem_quarantine, where idem_dead() can go instead, has no place for a
@@ -107,7 +117,7 @@ idem_fail(PG_FUNCTION_ARGS)
 	 */
 	idem_shared_require();
 	claim.key.message_id = claim.call.message_id;
-	stored = fail(&claim, &failure);
+	stored = fail_message(&claim, &failure);
 	idem_call_end(&claim.call);
 
 	PG_RETURN_BOOL(stored);

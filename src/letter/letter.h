@@ -28,7 +28,19 @@ typedef struct IdemFailure
 								 * claimed */
 } IdemFailure;
 
+/* Its body, headers and fingerprint as arguments of a shared function. */
+#define IDEM_CONTENT_ARGS(failure) \
+	IDEM_POINTER_ARG(BYTEAOID, (failure)->body), \
+	IDEM_POINTER_ARG(JSONBOID, (failure)->headers), \
+	IDEM_POINTER_ARG(BYTEAOID, (failure)->fingerprint)
+
+/* fail.c */
+extern void idem_content_args(FunctionCallInfo fcinfo, int body_argno, IdemFailure *failure);
+extern bool idem_keep_other_content(const IdemClaim *claim, const IdemFailure *failure,
+									const IdemRecord *record);
+
 /* mark.c */
+extern bool idem_find_any_record(const IdemKey *key, IdemRecord *record);
 extern bool idem_mark_record(IdemRecord *record, bool claimable);
 extern bool idem_forget_record(IdemRecord *record);
 

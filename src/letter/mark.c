@@ -48,7 +48,7 @@ idem_forget_record(IdemRecord *record)
  * The lookup stays open.
  */
 static bool
-find(const IdemKey *key, IdemLookup *lookup, IdemRecord *record)
+probe_settled(const IdemKey *key, IdemLookup *lookup, IdemRecord *record)
 {
 	const IdemPatience endless = {.bounded = false};
 
@@ -65,15 +65,36 @@ find(const IdemKey *key, IdemLookup *lookup, IdemRecord *record)
 	}
 }
 
+/* The same, for a caller that will not insert. */
+bool
+idem_find_any_record(const IdemKey *key, IdemRecord *record)
+{
+	IdemLookup	lookup;
+	bool		found = probe_settled(key, &lookup, record);
+
+	idem_lookup_end(&lookup);
+	return found;
+}
+
 /* The key in the first two arguments.  Errors: 25006, 42501. */
 static IdemKey
 key_arg(FunctionCallInfo fcinfo)
 {
-	IdemKey		key = {PG_GETARG_INT32(0), idem_message_id_make(PG_GETARG_TEXT_PP(1))};
-
 	idem_require_shared_caller();
 	idem_prevent_if_read_only("idem_settle()");
-	return key;
+	if (PG_ARGISNULL(0) || PG_ARGISNULL(1))
+		elog(ERROR, "expected a consumer and a message id");
+	return (IdemKey)
+	{
+		PG_GETARG_INT32(0), idem_message_id_make(PG_GETARG_TEXT_PP(1))
+	};
+}
+
+/* Let the next copy of a marked record be claimed, and leave the record locked. */
+static bool
+admit_copy(IdemRecord *record)
+{
+	return IDEM_IS_ABANDONED(record) ? idem_record_lock(record) : idem_mark_record(record, true);
 }
 
 static bool
@@ -101,15 +122,61 @@ idem_change_mark(PG_FUNCTION_ARGS)
 
 	do
 	{
-		IdemLookup	lookup;
-		bool		found = find(&key, &lookup, &record);
-
-		idem_lookup_end(&lookup);
-		if (!found || !IDEM_IS_DEAD_LETTER(&record))
+		if (!idem_find_any_record(&key, &record) || !IDEM_IS_DEAD_LETTER(&record))
 			PG_RETURN_BOOL(false);
-	} while (!(clear ? clear_mark(&record) : idem_mark_record(&record, true)));
+	} while (!(clear ? clear_mark(&record) : admit_copy(&record)));
 
 	PG_RETURN_BOOL(true);
+}
+
+/*
+ * _idem_dismiss_record(consumer_id int, message_id text, known bytea) → bool
+ *
+ * Makes a marked record an ordinary completed one; if it admitted a copy, with
+ * that fingerprint.  False if the record is not marked.
+ */
+PG_FUNCTION_INFO_V1(idem_dismiss_record);
+Datum
+idem_dismiss_record(PG_FUNCTION_ARGS)
+{
+	IdemKey		key = key_arg(fcinfo);
+	IdemRecord	record;
+
+	do
+	{
+		if (!idem_find_any_record(&key, &record) || !IDEM_IS_DEAD_LETTER(&record))
+			PG_RETURN_BOOL(false);
+		if (IDEM_IS_ABANDONED(&record))
+		{
+			record.values[IDEM_COMPLETED_AT] = record.values[IDEM_RECEIVED_AT];
+			record.values[IDEM_FINGERPRINT] = PG_GETARG_DATUM(2);
+			record.isnull[IDEM_FINGERPRINT] = PG_ARGISNULL(2);
+		}
+	} while (!clear_mark(&record));
+
+	PG_RETURN_BOOL(true);
+}
+
+/*
+ * _idem_try_lock_record(consumer_id int, message_id text) → bool
+ *
+ * False if there is no record, or another transaction holds it.  A packed
+ * record has no lock.
+ */
+PG_FUNCTION_INFO_V1(idem_try_lock_record);
+Datum
+idem_try_lock_record(PG_FUNCTION_ARGS)
+{
+	const IdemPatience no_wait = {.bounded = true};
+	IdemKey		key = key_arg(fcinfo);
+	IdemLookup	lookup;
+	IdemRecord	record;
+	TransactionId pending;
+	IdemProbe	probe = idem_record_probe(&key, &lookup, &record, &pending);
+
+	idem_lookup_end(&lookup);
+	PG_RETURN_BOOL(probe == IDEM_FOUND &&
+				   (record.table == IDEM_PACKED || idem_record_lock_within(&record, &no_wait) == TM_Ok));
 }
 
 /* Store a marked record that lets the next copy be claimed. */
@@ -146,7 +213,7 @@ idem_adopt_record(PG_FUNCTION_ARGS)
 	{
 		IdemLookup	lookup;
 
-		found = find(&key, &lookup, &record);
+		found = probe_settled(&key, &lookup, &record);
 		if (found && !IDEM_IS_ABANDONED(&record) &&
 			(record.isnull[IDEM_COMPLETED_AT] ||
 			 DatumGetTimestampTz(record.values[IDEM_COMPLETED_AT]) > PG_GETARG_TIMESTAMPTZ(2)))

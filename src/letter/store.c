@@ -12,7 +12,10 @@
 
 #include "utils/json.h"
 
-/* Why a message is dead-lettered.  Error: 22004 if null. */
+/* As in _idem_cut_reason(). */
+#define MAX_REASON_CHARACTERS 10000
+
+/* Why a message is dead-lettered, cut to its limit.  Error: 22004 if null. */
 text *
 idem_reason_arg(FunctionCallInfo fcinfo, int argno)
 {
@@ -21,7 +24,8 @@ idem_reason_arg(FunctionCallInfo fcinfo, int argno)
 				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
 				 errmsg("reason must not be null"),
 				 errhint("Pass the last error's message, for example.")));
-	return PG_GETARG_TEXT_PP(argno);
+	return DatumGetTextPP(DirectFunctionCall2(text_left, PG_GETARG_DATUM(argno),
+											  Int32GetDatum(MAX_REASON_CHARACTERS)));
 }
 
 /* The caller, and why it dead-letters a message, as jsonb. */
@@ -61,10 +65,10 @@ store(const IdemKey *key, const IdemFailure *failure)
 		return true;
 	}
 	return idem_shared_bool("_idem_store_letter",
-							IDEM_ARGS(IDEM_KEY_ARGS(key), IDEM_TEXT_ARG(kind), IDEM_DATUM_ARG(JSONBOID, details, false),
-									  IDEM_POINTER_ARG(BYTEAOID, failure->body), IDEM_POINTER_ARG(JSONBOID, failure->headers),
-									  IDEM_POINTER_ARG(BYTEAOID, failure->fingerprint),
-									  IDEM_BOOL_ARG(failure->retry), IDEM_BOOL_ARG(!failure->is_known)));
+							IDEM_ARGS(IDEM_KEY_ARGS(key), IDEM_TEXT_ARG(kind),
+									  IDEM_DATUM_ARG(JSONBOID, details, false),
+									  IDEM_CONTENT_ARGS(failure), IDEM_BOOL_ARG(failure->retry),
+									  IDEM_BOOL_ARG(!failure->is_known)));
 }
 
 /* List a message in idem_attention instead of idem_failing. */

@@ -17,6 +17,9 @@
 #define IDEM_QUARANTINE_DISMISSED_AT 9
 #define IDEM_RESOLUTION_RESOLVED_AT 1
 
+/* older_letters.c */
+extern bool idem_protect_older_letters(void);
+
 /* retention.c */
 extern void idem_apply_retention(IdemStep *step);
 

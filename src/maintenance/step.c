@@ -122,6 +122,8 @@ work(IdemStep *step)
 	const char *in_tables;
 	bool		cleanup_is_due = idem_cleanup_due_in(state) <= 0;
 
+	if (idem_protect_older_letters())
+		return "packed";
 	if (FullTransactionIdIsValid(state->vacuum_after) && !idem_pass_is_long(state) &&
 		idem_vacuum_is_possible(state))
 	{

@@ -149,7 +149,7 @@ claim_arg(FunctionCallInfo fcinfo, const char *function)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("transaction holds no claim to send under"),
-				 errhint("Claim, or complete the attempt, in this transaction first. After a duplicate, call idem_unsent().")));
+				 errhint("Claim, or complete the attempt, in this transaction first. After a duplicate, call idem_unsent_ready().")));
 	if (PG_ARGISNULL(ARG_CONSUMER))
 		(void) idem_consumer_find(idem_consumer_name(chosen->key.consumer_id),
 								  &consumer);

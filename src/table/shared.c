@@ -4,7 +4,9 @@
  *	  Calls the SQL functions of schema/shared.
  *
  * Consumers have no privileges on the tables, so these functions run as the
- * extension's owner.  The caller must have checked the consumer's owner.
+ * extension's owner.  The caller must have checked the consumer's owner.  In
+ * version 1.3 they were in the inbox's schema; those that it had still take the
+ * same arguments.
  *
  *-------------------------------------------------------------------------
  */
@@ -18,12 +20,17 @@
 #include "miscadmin.h"
 #include "utils/acl.h"
 #include "utils/datum.h"
+#include "utils/guc.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
 #include "utils/syscache.h"
 #include "utils/tuplestore.h"
 
 #define MAX_ARGS 10
+
+static const IdemRelation written_tables[] = {
+	IDEM_QUARANTINE_TABLE, IDEM_OUTBOX_TABLE, IDEM_LETTER_TABLE
+};
 
 /* Whether a role without the extension owner's privileges may create triggers on a table. */
 static bool
@@ -52,25 +59,55 @@ others_may_add_triggers(Relation table)
 }
 
 /*
- * A table through which another role could have its code run as the extension's
- * owner, or NULL.  The locks keep new triggers out.
+ * Whether another role could have its code run as the extension's owner through
+ * a table.  Triggers matter only for writing, and the lock keeps new ones out.
  */
+static bool
+is_unsafe(IdemRelation name, LOCKMODE lockmode)
+{
+	Relation	table = idem_table_open(name, lockmode);
+	bool		unsafe = !has_privs_of_role(table->rd_rel->relowner, idem_catalog()->extension_owner);
+
+	if (lockmode == RowExclusiveLock && idem_has_user_triggers(table))
+		unsafe |= others_may_add_triggers(table);
+	table_close(table, NoLock);
+	return unsafe;
+}
+
+/* The name of the first such table, or NULL. */
 static const char *
 unsafe_table(void)
 {
-	static const IdemRelation names[] = {IDEM_QUARANTINE_TABLE, IDEM_OUTBOX_TABLE, IDEM_LETTER_TABLE};
-
-	for (size_t i = 0; i < lengthof(names); i++)
+	for (size_t i = 0; i < lengthof(written_tables); i++)
 	{
-		Relation	table = idem_table_open(names[i], RowExclusiveLock);
-		bool		unsafe = !has_privs_of_role(table->rd_rel->relowner, idem_catalog()->extension_owner) ||
-		(idem_has_user_triggers(table) && others_may_add_triggers(table));
-
-		table_close(table, NoLock);
-		if (unsafe)
-			return idem_relation_name(names[i]);
+		if (is_unsafe(written_tables[i], RowExclusiveLock))
+			return idem_relation_name(written_tables[i]);
 	}
+	if (idem_has_private_schema() && is_unsafe(IDEM_CONSUMER_TABLE, AccessShareLock))
+		return idem_relation_name(IDEM_CONSUMER_TABLE);
 	return NULL;
+}
+
+static void
+refuse_table(const char *name)
+{
+	ereport(ERROR,
+			(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+			 errmsg("table \"%s\" is controlled by another role than the extension's owner", name),
+			 errdetail("That role's triggers or defaults would run with the owner's privileges."),
+			 errhint("Review the table, give it back to the extension's owner, and revoke TRIGGER from other roles.")));
+}
+
+/* Lock the tables that a call writes; false if that would mean waiting. */
+bool
+idem_shared_try_lock(void)
+{
+	for (size_t i = 0; i < lengthof(written_tables); i++)
+	{
+		if (!idem_lock(written_tables[i], RowExclusiveLock, false))
+			return false;
+	}
+	return true;
 }
 
 /* If this is false, the functions of version 1.2 work as they did in that version. */
@@ -89,11 +126,42 @@ idem_shared_require(void)
 	if (!idem_has_letters())
 		elog(ERROR, "the SQL objects are older than version 1.3");
 	if ((unsafe = unsafe_table()) != NULL)
-		ereport(ERROR,
-				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-				 errmsg("table \"%s\" is controlled by another role than the extension's owner", unsafe),
-				 errdetail("That role's triggers or defaults would run with the owner's privileges."),
-				 errhint("Review the table, give it back to the extension's owner, and revoke TRIGGER from other roles.")));
+		refuse_table(unsafe);
+}
+
+/* The same for a further table that a call is about to write. */
+void
+idem_shared_require_table(IdemRelation table)
+{
+	if (is_unsafe(table, RowExclusiveLock))
+		refuse_table(idem_relation_name(table));
+}
+
+/*
+ * _idem_require_usable(), for the functions that the server calls directly.
+ */
+PG_FUNCTION_INFO_V1(idem_require_usable);
+Datum
+idem_require_usable(PG_FUNCTION_ARGS)
+{
+	idem_shared_require();
+	PG_RETURN_VOID();
+}
+
+/* Set a parameter until AtEOXact_GUC(), as a function's SET clause does. */
+static void
+pin(const char *name, const char *value)
+{
+	(void) set_config_option(name, value, PGC_USERSET, PGC_S_SESSION,
+							 GUC_ACTION_SAVE, true, 0, false);
+}
+
+static const char *
+schema_of_functions(void)
+{
+	if (idem_has_private_schema())
+		return IDEM_PRIVATE_SCHEMA;
+	return get_namespace_name(get_rel_namespace(idem_relation(IDEM_LETTER_TABLE)));
 }
 
 /* Run a function; its rows are in SPI_tuptable until SPI_finish(). */
@@ -107,13 +175,14 @@ run(const char *function, const IdemArg *args)
 	StringInfoData query;
 	Oid			user;
 	int			context;
+	int			level;
 
 	idem_shared_require();
 
 	SPI_connect();
 	initStringInfo(&query);
-	appendStringInfo(&query, "SELECT * FROM %s(", quote_qualified_identifier(
-																			 get_namespace_name(get_rel_namespace(idem_relation(IDEM_LETTER_TABLE))), function));
+	appendStringInfo(&query, "SELECT * FROM %s(",
+					 quote_qualified_identifier(schema_of_functions(), function));
 	for (n = 0; n < MAX_ARGS && OidIsValid(args[n].type); n++)
 	{
 		appendStringInfo(&query, "%s$%d", n > 0 ? ", " : "", n + 1);
@@ -123,13 +192,22 @@ run(const char *function, const IdemArg *args)
 	}
 	appendStringInfoChar(&query, ')');
 
-	/* An abort restores the user. */
+	/*
+	 * Plans are cached, and one made while a table was small would go on
+	 * scanning it.  The penalty on the remaining scans would trigger JIT.
+	 */
+	level = NewGUCNestLevel();
+	pin("search_path", "pg_catalog, pg_temp");
+	pin("enable_seqscan", "off");
+	pin("jit", "off");
+
+	/* An abort restores the user and the settings. */
 	GetUserIdAndSecContext(&user, &context);
-	SetUserIdAndSecContext(idem_catalog()->extension_owner,
-						   context | SECURITY_LOCAL_USERID_CHANGE | SECURITY_RESTRICTED_OPERATION);
+	SetUserIdAndSecContext(idem_catalog()->extension_owner, context | SECURITY_LOCAL_USERID_CHANGE);
 	if (SPI_execute_with_args(query.data, n, types, values, nulls, false, 0) != SPI_OK_SELECT)
 		elog(ERROR, "could not call %s()", function);
 	SetUserIdAndSecContext(user, context);
+	AtEOXact_GUC(true, level);
 }
 
 /* The result of a function that returns one value; 0 for NULL. */

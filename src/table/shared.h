@@ -22,6 +22,7 @@ typedef struct IdemArg
 } IdemArg;
 
 #define IDEM_ARGS(...) ((const IdemArg[]) {__VA_ARGS__, {InvalidOid, 0, true}})
+#define IDEM_NO_ARGS ((const IdemArg[]) {{InvalidOid, 0, true}})
 #define IDEM_DATUM_ARG(type, value, isnull) {type, value, isnull}
 #define IDEM_INT_ARG(value) {INT4OID, Int32GetDatum(value), false}
 #define IDEM_BOOL_ARG(value) {BOOLOID, BoolGetDatum(value), false}
@@ -33,6 +34,8 @@ typedef struct IdemArg
 
 extern bool idem_shared_is_usable(void);
 extern void idem_shared_require(void);
+extern void idem_shared_require_table(IdemRelation table);
+extern bool idem_shared_try_lock(void);
 extern Datum idem_shared_value(const char *function, const IdemArg *args);
 extern bool idem_shared_bool(const char *function, const IdemArg *args);
 extern void idem_shared_rows(const char *function, const IdemArg *args, ReturnSetInfo *rsinfo);

@@ -24,6 +24,7 @@ step other_take		{ SELECT message_id FROM idem_retry_next('c'); }
 step other_retry	{ SELECT idem_claim_retry('m', 'c'); }
 step retry_now		{ SELECT idem_claim_retry('m', 'c', '0'); }
 step copy			{ BEGIN; SELECT idem_claim('m', 'c'); }
+step copy_now		{ SELECT idem_claim('m', 'c', NULL, '0'); }
 step copy_commit	{ COMMIT; }
 step copy_rollback	{ ROLLBACK; }
 step fail			{ SELECT idem_fail('m', 'c', 'down again', 'body'); }
@@ -31,6 +32,11 @@ step fail			{ SELECT idem_fail('m', 'c', 'down again', 'body'); }
 session operator
 step forget			{ SELECT idem_forget('m', 'c'); }
 step replay			{ SELECT idem_settle('m', 'c', 'letter', 'replay'); }
+step begin			{ BEGIN; }
+step replay_all		{ SELECT idem_replay('c'); }
+step end			{ COMMIT; }
+step correct		{ SELECT idem_correct('m', 'c', 'other'); }
+step by_cause		{ SELECT idem_settle_cause('c', 'letter', 'down', action) FROM unnest(ARRAY['replay', 'dismiss']) action; }
 step dismiss		{ SELECT idem_settle('m', 'c', 'letter', 'dismiss'); }
 step show			{ SELECT l.state, l.error, idem_seen('m', 'c') FROM idem_dead_letters l; }
 
@@ -55,3 +61,10 @@ permutation retry fail rollback show
 # an operator's statement does nothing once the letter is gone
 permutation retry replay commit copy copy_commit show
 permutation retry dismiss commit show
+permutation retry correct commit show
+
+# settling a cause does not wait for a running retry
+permutation retry by_cause rollback show by_cause show
+
+# max_wait also limits the wait for a replay
+permutation forget begin replay_all retry_now copy_now end copy_now show

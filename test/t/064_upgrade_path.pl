@@ -72,7 +72,7 @@ foreach my $release (@releases)
 	$node->safe_psql($database, $update);
 	my %after = dumped_grants($database);
 	my @remaining = grep { $before{$_} } split /\n/, $node->safe_psql($database, q{
-		SELECT relname FROM pg_class UNION SELECT proname FROM pg_proc});
+		SELECT relname FROM pg_class UNION SELECT proname FROM pg_proc WHERE NOT proname ^@ '_idem_'});
 
 	cmp_ok(scalar @remaining, '>', 50, "$release: grants are dumped");
 	is(join(' ', grep { !$after{$_} } @remaining), '', 'also after the update');

@@ -17,7 +17,7 @@ my $node = IdemTest::new_node('main',
 
 # What PUBLIC may call: the functions for ids and fingerprints, which see nothing
 # but their arguments, and the clock, for whoever may read the view.
-my $for_public = qr/^(idem_message_id(_\w+)?|text|idem_(clock|fingerprint|cloudevent_id|short_id))\(/;
+my $for_public = qr/^(idem_message_id(_\w+)?|text|idem_(clock|fingerprint|cloudevent_id|short_id|cause|body_text))\(/;
 
 # Members of the extension, a row each: class, identity, oid.
 $node->safe_psql(
@@ -28,7 +28,8 @@ $node->safe_psql(
 			   pg_describe_object(d.classid, d.objid, 0) AS what
 		FROM pg_depend d JOIN pg_extension e ON d.refobjid = e.oid
 		WHERE d.refclassid = 'pg_extension'::regclass
-		  AND d.deptype = 'e' AND e.extname = 'idem_inbox';
+		  AND d.deptype = 'e' AND e.extname = 'idem_inbox'
+		  AND (pg_identify_object(d.classid, d.objid, 0)).schema IS DISTINCT FROM 'idem_inbox_private';
 	CREATE VIEW test.function AS
 		SELECT p.oid, p.oid::regprocedure::text AS signature, p.proname AS name,
 			   p.proargtypes::oid[] AS types,
@@ -103,13 +104,13 @@ my @protected = rows(
 									   ELSE t END AS t, n
 						   FROM unnest(types) WITH ORDINALITY u(t, n)) u))
 	  FROM test.function
-	  WHERE NOT is_trigger AND name !~ '^(_idem_(change_mark|adopt_record)|idem_message_id(_\w+)?|text|idem_(clock|fingerprint|cloudevent_id|short_id)|idem_(filter|text|records)_handler)$'});
+	  WHERE NOT is_trigger AND name !~ '^(idem_message_id(_\w+)?|text|idem_(clock|fingerprint|cloudevent_id|short_id|cause|body_text)|idem_(filter|text|records)_handler)$'});
 
 #
 # A role without grants
 #
 is( join(' ', rows('SELECT DISTINCT class FROM test.member ORDER BY 1')),
-	'pg_cast pg_class pg_foreign_data_wrapper pg_foreign_server pg_opclass pg_operator pg_opfamily pg_proc pg_type',
+	'pg_cast pg_class pg_foreign_data_wrapper pg_foreign_server pg_namespace pg_opclass pg_operator pg_opfamily pg_proc pg_type',
 	'no other kinds of members than those below')
   or note 'members of a new kind need a test of who may use them';
 is( join(' ', grep { !/$for_public/ } rows(
@@ -125,7 +126,7 @@ is( join(' ', rows(
 			  WHERE class = 'pg_cast' AND castfunc NOT IN ('idem_message_id(text)'::regprocedure, 'text(idem_message_id)'::regprocedure)
 			  UNION ALL
 			  SELECT signature FROM test.function JOIN pg_proc p USING (oid)
-			  WHERE has_function_privilege('stranger', oid, 'EXECUTE') AND name <> 'idem_clock'
+			  WHERE has_function_privilege('stranger', oid, 'EXECUTE') AND name NOT IN ('idem_clock', 'idem_body_text')
 				AND (provolatile, proparallel, proisstrict) <> ('i', 's', true)})),
 	'', 'operators and casts see nothing but message ids');
 is( join(' ', rows(
@@ -142,8 +143,9 @@ is( join(' ', rows(
 is( join(' ', rows(
 			q{SELECT signature FROM test.function
 			  WHERE oid IN (SELECT p.oid FROM pg_proc p WHERE p.prosecdef) ORDER BY 1})),
-	'idem_age(interval) idem_reset() idem_set_retention(interval)',
-	'only those that change the whole inbox are SECURITY DEFINER');
+	'idem_age(interval) idem_health_persistence() idem_health_privileges() idem_health_publications() '
+	  . 'idem_health_retries() idem_reset() idem_set_retention(interval)',
+	'only health checks and those that change the whole inbox are SECURITY DEFINER');
 
 refused('stranger', 'permission denied for (function|procedure)', 'functions', @protected);
 refused(

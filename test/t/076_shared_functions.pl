@@ -15,6 +15,11 @@ my $node = IdemTest::new_node('main', extension => 0);
 $node->safe_psql('postgres', q{
 	CREATE ROLE app;
 	CREATE SCHEMA inbox;
+	CREATE SCHEMA idem_inbox_private AUTHORIZATION app;
+	ALTER DEFAULT PRIVILEGES GRANT ALL ON SCHEMAS TO app;
+	ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO app;
+	ALTER DEFAULT PRIVILEGES GRANT ALL ON FUNCTIONS TO app;
+	SET client_min_messages = error;
 	CREATE EXTENSION idem_inbox SCHEMA inbox;
 	SELECT inbox.idem_grant('app', 'consumer');
 	ALTER SCHEMA inbox RENAME TO "it's";
@@ -34,6 +39,24 @@ is(as_app(q{SELECT idem_fail('m', 'c', 'down', 'x'); BEGIN; SELECT idem_claim_re
 is($node->safe_psql('postgres', q{SELECT state, (SELECT count(*) FROM inbox.idem_letter) FROM "it's".idem_dead_letters}),
 	'settled|0', 'and not in the schema that took its name');
 
+is( $node->safe_psql('postgres', q{
+		SELECT nspowner::regrole = 'app'::regrole OR has_schema_privilege('app', oid, 'USAGE, CREATE'),
+			   (SELECT bool_or(has_function_privilege('app', oid, 'EXECUTE')) FROM pg_proc WHERE pronamespace = n.oid),
+			   (SELECT bool_or(has_table_privilege('app', oid, 'SELECT, UPDATE')) FROM pg_class WHERE relnamespace = n.oid)
+		FROM pg_namespace n WHERE nspname = 'idem_inbox_private'}),
+	'f|f|f', 'an empty schema of the private name is replaced, and default privileges do not reach the new one');
+
+# These fit better than PostgreSQL's own, and would be chosen if the schema were searched.
+$node->safe_psql('postgres', q{
+	GRANT CREATE ON SCHEMA "it's" TO app;
+	SET ROLE app;
+	SET search_path = "it's";
+	CREATE FUNCTION trap(idem_id, text) RETURNS bool LANGUAGE plpgsql AS 'BEGIN RAISE ''ran as %'', current_user; END';
+	CREATE OPERATOR = (FUNCTION = trap, LEFTARG = idem_id, RIGHTARG = text);
+	CREATE FUNCTION num_nonnulls(bytea, jsonb) RETURNS int LANGUAGE sql RETURN trap('', '')::int});
+is(as_app(q{SELECT idem_receive('r', 'c', 'x'), idem_fail('r', 'c', 'down', NULL), idem_claim_retry('r', 'c')}),
+	't|t|claimed', "other roles' overloads in the inbox's schema are not used");
+
 $node->safe_psql('postgres', q{GRANT ALL ON ALL TABLES IN SCHEMA "it's" TO app; GRANT ALL ON ALL ROUTINES IN SCHEMA "it's" TO app});
 is(as_app(q{SELECT idem_fail('n', 'c', 'down', 'x')}), 't', 'the privilege to add triggers is harmless by itself');
 like(as_app(q{SELECT _idem_change_mark(1, 'n', 'forget')}), qr/permission denied for an internal function/,
@@ -50,6 +73,14 @@ foreach my $table (qw(idem_letter idem_outbox idem_quarantine))
 		qr/table "$table" is controlled by another role/,
 		"another role's trigger on $table does not run as the owner");
 }
+
+like(
+	as_app(q{
+		BEGIN;
+		CREATE TRIGGER report BEFORE UPDATE ON "it's".idem_consumer FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger();
+		SELECT idem_fail('o', 'c', 'down', 'x');
+		SELECT idem_set_schedule('c', '1 s')}),
+	qr/^t.*table "idem_consumer" is controlled/s, 'one on idem_consumer stops only what writes there');
 
 $node->safe_psql('postgres', q{ALTER TABLE "it's".idem_outbox OWNER TO app});
 like(as_app(q{SELECT idem_fail('p', 'c', 'down', 'x')}), qr/table "idem_outbox" is controlled/, 'nor does the code of its owner');

@@ -1,0 +1,58 @@
+---- Receiving
+
+-- idem_receive(), for a message whose record is marked.  Returns 'stored', 'mismatch',
+-- or NULL if the caller has to look at the record again.
+--
+-- caller: with the reason to give for a mismatch.
+-- admits_copy: the record lets the next copy be claimed.
+CREATE OR REPLACE FUNCTION @private@._idem_receive(
+	c int, id text, caller jsonb, new_body bytea, new_headers jsonb, delivered bytea,
+	after interval, admits_copy bool)
+RETURNS text LANGUAGE plpgsql AS $$
+DECLARE
+	untried CONSTANT text := 'the message was received, but no retry loop has processed it';
+	moment timestamptz := clock_timestamp();
+	due timestamptz := moment + @private@._idem_exact(coalesce(after, '0'));
+	letter @private@.idem_letter;
+BEGIN
+	-- No lock, so that a repeated delivery does not wait for a running try.
+	SELECT * INTO letter FROM @private@.idem_letter
+	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL;
+
+	IF num_nonnulls(letter.body, letter.payload) > 0 THEN
+		PERFORM FROM @private@.idem_letter
+		WHERE consumer_id = c AND message_id = id
+		  AND coalesce(fingerprint = delivered, body = new_body,
+					   payload = @private@._idem_as_payload(new_body));
+		IF FOUND THEN
+			RETURN 'stored';
+		END IF;
+		PERFORM @private@._idem_keep_mismatch(
+			c, id, caller, new_body, new_headers, delivered, letter.fingerprint);
+		RETURN 'mismatch';
+	ELSIF FOUND THEN
+		-- A letter without a body gets one.  If it was waiting for a copy, this is it.
+		UPDATE @private@.idem_letter
+		SET fingerprint = delivered, headers = new_headers, body = new_body, retry_until = NULL,
+			due_at = CASE WHEN admits_copy AND kind = 'message' THEN due END
+		WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL
+		  AND num_nonnulls(body, payload) = 0;
+		RETURN CASE WHEN FOUND THEN 'stored' END;
+	END IF;
+
+	-- Unless the caller has just made the record, a claim has probably settled the letter.
+	IF NOT @private@._idem_change_mark(c, id, 'forget') THEN
+		RETURN NULL;
+	END IF;
+	DELETE FROM @private@.idem_letter
+	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NOT NULL;
+	INSERT INTO @private@.idem_letter
+		(consumer_id, message_id, superseded, kind, received, first_at, last_at, due_at,
+		 deliveries, failures, reason, cause, role, application_name, client_addr,
+		 fingerprint, headers, body)
+	VALUES (c, id, 0, 'message', true, moment, moment, due, 1, 0, untried, untried,
+			caller ->> 'role', caller ->> 'application_name', caller ->> 'client_addr',
+			delivered, new_headers, new_body)
+	ON CONFLICT DO NOTHING;
+	RETURN CASE WHEN FOUND THEN 'stored' END;
+END $$;

@@ -1,0 +1,166 @@
+---- Operators' decisions on a letter
+
+-- Restarts the schedule of a letter; false unless it is open and can be retried.
+-- since: NULL, or the earliest first_at that is meant.
+--
+-- All letters of a statement get the same due time, so they return in their first order.
+-- A running try keeps its lease.
+CREATE OR REPLACE FUNCTION @private@._idem_replay_letter(c int, id text, since timestamptz)
+RETURNS bool LANGUAGE plpgsql AS $$
+BEGIN
+	UPDATE @private@.idem_letter
+	SET due_at = greatest(statement_timestamp(), leased_until),
+		delay = NULL, retry_until = NULL, unreported = NULL
+	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL
+	  AND kind = 'message' AND num_nonnulls(body, payload) > 0 AND (first_at < since) IS NOT TRUE
+	  AND (received IS NULL OR NOT (
+			SELECT is_waiting FROM @private@._idem_letters
+			WHERE consumer_id = c AND message_id = id AND superseded = 0));
+	RETURN FOUND;
+END $$;
+
+-- Closes a letter without processing it; false unless it is open.  Copies of a letter
+-- that is 'dismissed' are duplicates, and the next copy of one that is 'forgotten' is claimed.
+CREATE OR REPLACE FUNCTION @private@._idem_close_unprocessed(c int, id text, outcome text)
+RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	moment timestamptz;
+BEGIN
+	IF outcome = 'dismissed' THEN
+		PERFORM @private@._idem_dismiss_record(c, id, (
+			SELECT fingerprint FROM @private@.idem_letter
+			WHERE consumer_id = c AND message_id = id AND superseded = 0));
+	ELSE
+		PERFORM @private@._idem_change_mark(c, id, 'forget');
+		PERFORM @private@._idem_change_mark(c, id, 'clear');
+	END IF;
+
+	moment := clock_timestamp();
+	UPDATE @private@.idem_letter
+	SET settled_at = moment, settled_as = outcome, received = NULL
+	WHERE consumer_id = c AND message_id = id AND settled_at IS NULL;
+	RETURN FOUND;
+END $$;
+
+-- For idem_unregister(); false if no letter is open.
+CREATE OR REPLACE FUNCTION @private@._idem_dismiss_all_letters(c int)
+RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	id text COLLATE "C";
+BEGIN
+	FOR id IN
+		SELECT DISTINCT message_id FROM @private@.idem_letter
+		WHERE consumer_id = c AND settled_at IS NULL ORDER BY message_id
+	LOOP
+		PERFORM @private@._idem_close_unprocessed(c, id, 'dismissed');
+	END LOOP;
+	RETURN FOUND;
+END $$;
+
+-- Undoes a dismissal, and leaves the letter parked.  False if the letter was not
+-- dismissed, or if its message has been claimed since.
+CREATE OR REPLACE FUNCTION @private@._idem_restore_letter(c int, id text)
+RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	letter @private@.idem_letter;
+BEGIN
+	SELECT * INTO letter FROM @private@.idem_letter
+	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_as = 'dismissed';
+	IF NOT FOUND THEN
+		RETURN false;
+	END IF;
+	IF letter.kind <> 'position' THEN
+		IF @private@._idem_adopt_record(c, id, letter.settled_at) IS NULL THEN
+			RETURN false;
+		END IF;
+	END IF;
+
+	UPDATE @private@.idem_letter
+	SET settled_at = NULL, settled_as = NULL, due_at = NULL, delay = NULL,
+		leased_until = NULL, unreported = NULL
+	WHERE consumer_id = c AND message_id = id AND settled_at = letter.settled_at;
+	IF NOT FOUND THEN
+		-- The error takes the mark back.
+		RAISE serialization_failure USING MESSAGE = 'the dead letter was changed concurrently';
+	END IF;
+	RETURN true;
+END $$;
+
+-- idem_settle() for a letter; false if the action finds nothing to do.
+CREATE OR REPLACE FUNCTION @private@._idem_settle_letter(c int, id text, action text)
+RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	open_kind text;
+BEGIN
+	PERFORM @private@._idem_adopt_letter(c, id);
+	IF action = 'restore' THEN
+		RETURN @private@._idem_restore_letter(c, id);
+	END IF;
+
+	SELECT kind INTO open_kind FROM @private@.idem_letter
+	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL;
+	IF open_kind = 'position' AND action <> 'dismiss' THEN
+		RAISE feature_not_supported USING
+			MESSAGE = format('cannot %s a single stream position', action),
+			HINT = 'Publish the message again or use idem_rewind(), then settle it with ''dismiss''.';
+	ELSIF open_kind = 'attempt' AND action = 'replay' THEN
+		RAISE feature_not_supported USING MESSAGE = 'cannot replay a two-phase attempt',
+			HINT = 'If its side effect certainly did not happen, '
+				   'use ''forget'' and publish the message again.';
+	END IF;
+
+	IF action = 'dismiss' THEN
+		RETURN @private@._idem_close_unprocessed(c, id, 'dismissed');
+	ELSIF action = 'forget' THEN
+		RETURN @private@._idem_close_unprocessed(c, id, 'forgotten');
+	END IF;
+	-- A replay also admits the broker's next copy, for consumers without a retry loop.
+	IF NOT @private@._idem_change_mark(c, id, 'forget') THEN
+		RETURN false;
+	END IF;
+	PERFORM @private@._idem_replay_letter(c, id, NULL::timestamptz);
+	RETURN true;
+END $$;
+
+-- idem_correct().  A NULL argument keeps that part.  False unless the letter is open.
+CREATE OR REPLACE FUNCTION @private@._idem_correct(
+	c int, id text, new_body bytea, new_headers jsonb)
+RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	letter @private@.idem_letter;
+BEGIN
+	IF new_body IS NULL AND new_headers IS NULL THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'body and headers must not both be null',
+			HINT = 'Pass what is to change; NULL keeps the other.';
+	END IF;
+	PERFORM @private@._idem_adopt_letter(c, id);
+	SELECT * INTO letter FROM @private@.idem_letter
+	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL FOR UPDATE;
+	IF NOT FOUND THEN
+		RETURN false;
+	ELSIF letter.kind <> 'message' THEN
+		RAISE feature_not_supported USING
+			MESSAGE = 'cannot correct a two-phase attempt or a stream position',
+			DETAIL = 'Such a letter is never retried.',
+			HINT = 'Publish the corrected message instead.';
+	END IF;
+
+	IF num_nonnulls(letter.body, letter.payload, letter.headers) > 0 THEN
+		PERFORM @private@._idem_supersede(c, id);
+	END IF;
+	-- Without a fingerprint, a late copy of the original is a duplicate and no mismatch.
+	UPDATE @private@.idem_letter
+	SET body = coalesce(new_body, body), headers = coalesce(new_headers, headers),
+		payload = CASE WHEN new_body IS NULL THEN payload END,
+		fingerprint = CASE WHEN new_body IS NULL THEN fingerprint END, received = NULL
+	WHERE consumer_id = c AND message_id = id AND superseded = 0;
+	RETURN true;
+END $$;
+
+CREATE OR REPLACE FUNCTION @private@._idem_dismiss_mismatch(c int, id text, delivered bytea)
+RETURNS bool LANGUAGE plpgsql AS $$
+BEGIN
+	UPDATE @private@.idem_quarantine SET dismissed_at = clock_timestamp()
+	WHERE consumer_id = c AND message_id = id AND fingerprint = delivered AND dismissed_at IS NULL;
+	RETURN FOUND;
+END $$;

@@ -1,0 +1,131 @@
+---- Settling an entry, a cause or all of a consumer's failures
+
+-- Checks the arguments of idem_settle().  Returns the number in an attempt's entry.
+CREATE OR REPLACE FUNCTION @private@._idem_check_entry(entry text, action text) RETURNS int
+LANGUAGE plpgsql AS $$
+DECLARE
+	attempt int := substring(entry COLLATE "C" FROM '^attempt ([1-9][0-9]{0,8})$');
+	actions text[] := CASE
+		WHEN entry = 'letter' THEN '{replay,forget,dismiss,restore}'
+		WHEN entry = 'unsent' THEN '{replay,dismiss}'
+		WHEN entry COLLATE "C" ~ '^mismatch ([0-9a-f]{2})+$' THEN '{dismiss,forget}'
+		WHEN attempt IS NOT NULL THEN '{complete,abandon}' END;
+BEGIN
+	IF entry IS NULL OR action IS NULL THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'entry and action must not be null';
+	ELSIF actions IS NULL THEN
+		RAISE invalid_parameter_value USING MESSAGE = format('unrecognized entry "%s"', entry),
+			HINT = 'Pass the column entry of idem_attention.';
+	ELSIF action <> ALL (actions) THEN
+		RAISE invalid_parameter_value USING
+			MESSAGE = format('unrecognized action "%s" for entry "%s"', action, entry),
+			HINT = format('Use one of %s.', array_to_string(actions, ', '));
+	END IF;
+	RETURN attempt;
+END $$;
+
+-- idem_settle() for any entry but an attempt's.  The caller forgets a mismatch's record.
+CREATE OR REPLACE FUNCTION @private@._idem_settle(c int, id text, entry text, action text)
+RETURNS bool LANGUAGE plpgsql AS $$
+BEGIN
+	IF entry = 'letter' THEN
+		RETURN @private@._idem_settle_letter(c, id, action);
+	ELSIF entry <> 'unsent' THEN
+		RETURN @private@._idem_dismiss_mismatch(c, id, decode(split_part(entry, ' ', 2), 'hex'));
+	ELSIF action = 'dismiss' THEN
+		RETURN @private@._idem_dismiss_listed_unsent(c, id);
+	END IF;
+	RETURN @private@._idem_replay_unsent(ARRAY(
+		SELECT m.id FROM @private@._idem_front(c, NULL::text, _idem_settle.id, NULL::int) m)) > 0;
+END $$;
+
+-- idem_replay().  ids: NULL for all.
+CREATE OR REPLACE FUNCTION @private@._idem_replay(c int, ids text[], since timestamptz)
+RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+	wanted text COLLATE "C";
+	unsent uuid[];
+	replayed bigint := 0;
+BEGIN
+	IF ids IS NULL THEN
+		PERFORM @private@._idem_adopt_some_letters(c, NULL::int);
+		ids := ARRAY(SELECT message_id::text FROM @private@.idem_letter
+					 WHERE consumer_id = c AND superseded = 0 AND settled_at IS NULL);
+		unsent := ARRAY(SELECT id FROM @private@.idem_outbox
+						WHERE consumer_id = c AND (stored_at < since) IS NOT TRUE);
+	ELSE
+		PERFORM @private@._idem_adopt_letter(c, named) FROM unnest(ids) named;
+		unsent := ARRAY(
+			SELECT m.id FROM unnest(ids) named, @private@._idem_front(c, NULL::text, named, NULL::int) m
+			WHERE (m.stored_at < since) IS NOT TRUE);
+	END IF;
+
+	-- Key order keeps overlapping calls from deadlocking.
+	FOR wanted IN SELECT DISTINCT named COLLATE "C" FROM unnest(ids) named ORDER BY 1 LOOP
+		replayed := replayed + @private@._idem_replay_letter(c, wanted, since)::int;
+	END LOOP;
+	RETURN replayed + @private@._idem_replay_unsent(unsent);
+END $$;
+
+-- Replays or dismisses the open letters of a cause, and returns how many.  It skips
+-- those that are being retried, because a handler may take a minute.
+CREATE OR REPLACE FUNCTION @private@._idem_settle_letters(
+	c int, wanted text, action text, until timestamptz)
+RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+	letter record;
+	settled bigint := 0;
+BEGIN
+	PERFORM @private@._idem_adopt_some_letters(c, NULL::int);
+	FOR letter IN
+		SELECT message_id::text AS id, kind FROM @private@._idem_letters
+		WHERE consumer_id = c AND superseded = 0 AND settled_at IS NULL AND NOT is_waiting
+		  AND cause = wanted AND (first_at > until) IS NOT TRUE
+		ORDER BY message_id
+	LOOP
+		IF action = 'dismiss' AND letter.kind <> 'position' THEN
+			CONTINUE WHEN NOT @private@._idem_try_lock_record(c, letter.id);
+		END IF;
+		PERFORM FROM @private@.idem_letter
+		WHERE consumer_id = c AND message_id = letter.id AND superseded = 0 FOR UPDATE SKIP LOCKED;
+		CONTINUE WHEN NOT FOUND;
+
+		IF action = 'dismiss' THEN
+			settled := settled + @private@._idem_close_unprocessed(c, letter.id, 'dismissed')::int;
+		ELSE
+			settled := settled + @private@._idem_replay_letter(c, letter.id, NULL::timestamptz)::int;
+		END IF;
+	END LOOP;
+	RETURN settled;
+END $$;
+
+-- idem_settle_cause().  until: NULL, or the latest time of first storing that is meant.
+CREATE OR REPLACE FUNCTION @private@._idem_settle_cause(
+	c int, entry text, wanted text, action text, until timestamptz)
+RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+	unsent uuid[];
+BEGIN
+	IF num_nulls(entry, wanted, action) > 0 THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'entry, cause and action must not be null',
+			HINT = 'Pass the columns entry and cause of idem_causes.';
+	ELSIF entry NOT IN ('letter', 'unsent') THEN
+		RAISE invalid_parameter_value USING MESSAGE = format('unrecognized entry "%s"', entry),
+			HINT = 'Use letter or unsent.';
+	ELSIF action NOT IN ('replay', 'dismiss') THEN
+		RAISE invalid_parameter_value USING MESSAGE = format('unrecognized action "%s"', action),
+			HINT = 'Use replay or dismiss.';
+	END IF;
+	IF entry = 'letter' THEN
+		RETURN @private@._idem_settle_letters(c, wanted, action, until);
+	END IF;
+
+	unsent := ARRAY(
+		SELECT id FROM @private@.idem_outbox
+		WHERE consumer_id = c AND coalesce(cause, @private@._idem_cause(error)) = wanted
+		  AND (stored_at > until) IS NOT TRUE);
+	IF action = 'dismiss' THEN
+		RETURN @private@._idem_dismiss_unsent(unsent);
+	END IF;
+	RETURN @private@._idem_replay_unsent(unsent);
+END $$;

@@ -1,0 +1,103 @@
+---- Granting access
+--
+-- Each edition lists its objects in _idem_members().  A name that an edition lacks is ignored.
+
+CREATE OR REPLACE FUNCTION @schema@.idem_grant(role name, kind text)
+RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+	-- Functions, procedures, views and tables, without the prefix idem_.
+	lookups text[] := '{seen, status, result, position, failures, version}';
+	consumer text[] := lookups || '{
+		claim, claim_strict, claim_many, claim_position, claim_position_strict, claim_positions,
+		begin, complete, finish, release, extend, takeover, takeover_next, abandon,
+		dead, dead_attempt, dead_position, claims, require_claim, register, set_schedule,
+		fail, receive, retry_next, retry_take, claim_retry, postpone,
+		send, send_text, unsent, unsent_next, unsent_ready, unsent_take, unsent_fail, sent}';
+	monitor text[] := '{
+		health, health_%, index_rows, load_problem, load_warning, version,
+		attention, attention_after, causes, backlog, generation, next_step, segments, streams,
+		stats, stats_rows, stream_stats, stream_stats_rows, failing, failing_rows}';
+	operator text[] := monitor || lookups || '{
+		register, set_schedule, unregister, require_claim, resolve, forget, forget_many, rewind,
+		replay, settle, settle_cause, correct, erase, import, import_position,
+		set_retention, maintain, pack, stats_reset, check, filter_rows, filter_denies,
+		inbox, dead_letters, letter, outbox, quarantine, resolution, consumer, setting}';
+	test text[] := '{reset, age, maintain}';
+
+	patterns text[] := CASE kind WHEN 'consumer' THEN consumer WHEN 'monitor' THEN monitor
+								 WHEN 'operator' THEN operator WHEN 'test' THEN test
+								 WHEN 'backup' THEN '{}' WHEN 'replication' THEN '{}' END;
+	home regnamespace := @home@;
+	owner regrole := @owner@;
+	granted text;
+BEGIN
+	IF NOT pg_has_role(owner::oid, 'USAGE') THEN
+		RAISE insufficient_privilege USING MESSAGE = 'permission denied to grant access to the inbox',
+			HINT = format('Call it as role %s, which owns the inbox.', owner);
+	ELSIF role IS NULL OR kind IS NULL THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'role and kind must not be null';
+	ELSIF patterns IS NULL THEN
+		RAISE invalid_parameter_value USING MESSAGE = format('unrecognized kind "%s"', kind),
+			HINT = 'Use consumer, operator, monitor, backup, replication or test.';
+	ELSIF NOT EXISTS (SELECT FROM pg_roles WHERE rolname = role) THEN
+		RAISE undefined_object USING MESSAGE = format('role "%s" does not exist', role);
+	END IF;
+
+	IF has_schema_privilege(home, 'USAGE WITH GRANT OPTION') THEN
+		EXECUTE format('GRANT USAGE ON SCHEMA %s TO %I', home, role);
+	ELSIF NOT has_schema_privilege(role, home, 'USAGE') THEN
+		RAISE insufficient_privilege USING
+			MESSAGE = format('permission denied to grant USAGE on schema %s', home),
+			HINT = 'Have the schema''s owner grant it first.';
+	END IF;
+	FOR granted IN
+		SELECT format('%s ON %s', m.privilege, m.object) FROM @private@._idem_members() m
+		WHERE substr(m.name, 6) LIKE ANY (patterns)
+		   OR kind IN ('backup', 'replication') AND m.is_stored
+	LOOP
+		EXECUTE format('GRANT %s TO %I', granted, role);
+	END LOOP;
+END $$;
+
+-- Newer objects that a role lacks although it has their predecessor.  An update grants
+-- those that it creates.  A dump of an older version cannot, so idem_health() reports them.
+CREATE OR REPLACE FUNCTION @private@._idem_missing_grants()
+RETURNS TABLE (grantee text, name text, command text) LANGUAGE plpgsql AS $$
+BEGIN
+	RETURN QUERY
+	WITH RECURSIVE member AS (
+		SELECT * FROM @private@._idem_members()
+	), held AS (
+		SELECT m.name, a.grantee, a.is_grantable FROM member m, aclexplode(m.acl) a
+		WHERE a.privilege_type = m.privilege AND a.grantee <> m.owner
+	), successor (older, newer) AS (
+		SELECT 'idem_' || s.older, 'idem_' || unnest(s.newer::text[]) FROM (VALUES
+			('dead', '{fail, retry_next, claim_retry}'), ('fail', '{receive}'),
+			('retry_next', '{retry_take, postpone}'), ('register', '{set_schedule}'),
+			('send', '{send_text}'), ('unsent', '{unsent_ready}'),
+			('unsent_next', '{unsent_take}'), ('sent', '{unsent_fail}'),
+			('resolve', '{settle, replay}'), ('settle', '{settle_cause, correct}'),
+			('health_privileges', '{health_retries}'), ('attention', '{causes, backlog}'),
+			('load_problem', '{load_warning}'), ('quarantine', '{letter}')) s(older, newer)
+	), reader AS (
+		-- A backup role can read these, unlike an operator, and needs every table.
+		SELECT h.grantee FROM held h
+		WHERE h.name IN ('idem_consumer', 'idem_quarantine', 'idem_resolution', '@oldest_table@')
+		GROUP BY h.grantee HAVING count(DISTINCT h.name) = 4
+	), needed AS (
+		SELECT * FROM held
+		UNION
+		SELECT m.name, r.grantee, false FROM member m, reader r WHERE m.is_stored
+		UNION
+		SELECT s.newer, n.grantee, n.is_grantable
+		FROM needed n JOIN successor s ON s.older = n.name
+	)
+	SELECT role.name, m.name,
+		   format('GRANT %s ON %s TO %s%s;', m.privilege, m.object, role.name,
+				  CASE WHEN bool_or(n.is_grantable) THEN ' WITH GRANT OPTION' END)
+	FROM needed n JOIN member m ON m.name = n.name,
+		 coalesce(nullif(n.grantee, 0)::regrole::text, 'PUBLIC') role(name)
+	WHERE NOT CASE m.privilege WHEN 'EXECUTE' THEN has_function_privilege(n.grantee, m.id, 'EXECUTE')
+							   ELSE has_table_privilege(n.grantee, m.id, 'SELECT') END
+	GROUP BY role.name, m.name, m.privilege, m.object;
+END $$;

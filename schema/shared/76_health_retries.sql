@@ -1,0 +1,108 @@
+---- The health of the failure path
+
+-- Raises the error that a consumer would get for dead-lettering, retrying or sweeping.
+-- The caller rolls back.
+--
+-- The statements match no row, because a transaction that has written waits for
+-- synchronous standbys.  Only what a user has added to a table needs a real row.
+CREATE OR REPLACE FUNCTION @private@._idem_try_failure_path() RETURNS void
+LANGUAGE plpgsql AS $$
+DECLARE
+	nobody CONSTANT int := 0;
+	relation regclass;
+	c int;
+	id uuid := gen_random_uuid();
+BEGIN
+	FOREACH relation IN ARRAY
+		ARRAY['@private@.idem_letter', '@private@.idem_quarantine', '@private@.idem_outbox']::regclass[]
+	LOOP
+		EXECUTE format('INSERT INTO %s (consumer_id) SELECT 0 WHERE false', relation);
+		EXECUTE format('UPDATE %s SET consumer_id = 0 WHERE false', relation);
+		EXECUTE format('DELETE FROM %s WHERE false', relation);
+	END LOOP;
+	PERFORM @private@._idem_retry_next(nobody, 1);
+	PERFORM @private@._idem_take(nobody, 1, interval '0', interval '0', bigint '1');
+
+	IF EXISTS (SELECT FROM pg_trigger
+			   WHERE tgrelid = @letter_table@ AND tgname <> 'idem_delete_received') OR
+	   EXISTS (SELECT FROM pg_constraint
+			   WHERE conrelid = @letter_table@ AND contype IN ('c', 'u', 'x')) OR
+	   EXISTS (SELECT FROM pg_attribute ours JOIN pg_attribute added USING (attrelid)
+			   WHERE attrelid = @letter_table@ AND ours.attname = 'cause'
+				 AND added.attnum > ours.attnum AND added.attnotnull)
+	THEN
+		SELECT coalesce(min(consumer_id), nobody) INTO c FROM @private@.idem_consumer;
+		PERFORM @private@._idem_store_letter(c, id::text, 'message', jsonb '{"reason": "health check"}',
+			bytea '{}', NULL::jsonb, NULL::bytea, true, true);
+		PERFORM @private@._idem_close_letter(c, id::text, NULL::bytea, true);
+	END IF;
+END $$;
+
+-- One finding if the failure path is refused, whatever the cause.
+CREATE OR REPLACE FUNCTION @private@._idem_health_refusal(
+	OUT status text, OUT detail text, OUT hint text)
+RETURNS SETOF record LANGUAGE plpgsql AS $$
+DECLARE
+	remedy text;
+BEGIN
+	PERFORM @private@._idem_require_usable();
+	IF current_setting('transaction_read_only') = 'off' THEN
+		PERFORM @private@._idem_try_failure_path();
+	END IF;
+	RAISE SQLSTATE 'ID001';
+EXCEPTION
+	WHEN SQLSTATE 'ID001' THEN
+		RETURN;
+	WHEN lock_not_available THEN
+		RAISE;
+	WHEN OTHERS THEN
+		GET STACKED DIAGNOSTICS remedy = PG_EXCEPTION_HINT;
+		status := 'error';
+		detail := format('Consumers cannot store or retry failed messages: %s.', SQLERRM);
+		SELECT string_agg(format('ALTER TABLE %s OWNER TO %s;', oid::regclass, @owner@), chr(10)
+						  ORDER BY relname)
+		INTO hint FROM pg_class
+		WHERE oid = ANY (@private@._idem_tables()) AND relkind = 'r'
+		  AND NOT pg_has_role(relowner, @owner@::oid, 'USAGE');
+		hint := coalesce(hint, '-- ' || translate(
+			coalesce(nullif(remedy, ''), 'Undo the change that causes this error.'),
+			chr(10) || chr(13), '  '));
+		RETURN NEXT;
+END $$;
+
+CREATE OR REPLACE FUNCTION @private@._idem_health_retries(
+	OUT status text, OUT detail text, OUT hint text)
+RETURNS SETOF record LANGUAGE plpgsql SET enable_seqscan = on AS $$
+DECLARE
+	overdue timestamptz := clock_timestamp() - interval '10 minutes';
+	entries record;
+	stalled text;
+BEGIN
+	RETURN QUERY SELECT * FROM @private@._idem_health_refusal();
+	IF FOUND THEN
+		RETURN;
+	END IF;
+
+	SELECT count(*) FILTER (WHERE state = 'retrying') AS retrying,
+		   count(*) FILTER (WHERE state = 'parked') AS parked,
+		   array_agg(DISTINCT consumer) FILTER (
+			   WHERE state = 'retrying' AND coalesce(due_at, since) < overdue) AS stalled
+	INTO entries FROM @private@.idem_attention;
+
+	-- A sweeper would have looked at some of the held messages again.
+	SELECT string_agg(name, ', ' ORDER BY name) INTO stalled FROM @private@.idem_consumer
+	WHERE name = ANY (entries.stalled) OR consumer_id IN (
+		SELECT consumer_id FROM @private@.idem_outbox
+		WHERE @private@._idem_is_held(held, due_at, parked)
+		GROUP BY consumer_id HAVING max(CASE WHEN held THEN due_at ELSE stored_at END) < overdue);
+
+	status := 'ok';
+	detail := format('Messages being retried: %s. Parked: %s.', entries.retrying, entries.parked);
+	IF stalled IS NOT NULL THEN
+		status := 'warning';
+		detail := format('%s Retries have been due for over ten minutes for: %s.', detail, stalled);
+		hint := format('SELECT * FROM %s.idem_backlog; '
+					   '-- then start the application''s retry loop or sweeper', @home@);
+	END IF;
+	RETURN NEXT;
+END $$;

@@ -1,0 +1,36 @@
+/*-------------------------------------------------------------------------
+ *
+ * older_letters.c
+ *	  Marks the records of letters that versions before 1.3 stored.
+ *
+ * Without the mark such a record would expire, and a replay could then process
+ * a message twice.  schema/shared/22_older_letters.sql does the work.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "maintenance/maintenance.h"
+#include "consumer/manifest.h"
+#include "table/shared.h"
+
+/* For a step, before anything expires; true if the next step has to go on. */
+bool
+idem_protect_older_letters(void)
+{
+	return idem_has_private_schema() && idem_shared_try_lock() && idem_shared_is_usable() &&
+		idem_shared_bool("_idem_protect_older_letters", IDEM_NO_ARGS);
+}
+
+/*
+ * idem_adopt_letters()
+ *
+ * A procedure that the update to 1.4 creates and drops again.  A subscriber
+ * gets the result from its publisher.
+ */
+PG_FUNCTION_INFO_V1(idem_adopt_letters);
+Datum
+idem_adopt_letters(PG_FUNCTION_ARGS)
+{
+	if (idem_subscription_pause() == NULL && idem_shared_is_usable())
+		(void) idem_shared_value("_idem_adopt_all_letters", IDEM_NO_ARGS);
+	PG_RETURN_VOID();
+}

@@ -1,0 +1,290 @@
+# A model of the states of letters and unsent messages; see docs/architecture.md.
+#
+#	my @steps = IdemFailureModel::steps(300);	# each [SQL, the expected answer]
+#
+# Perl's srand() decides the calls.  The model counts minutes.  Only idem_age() moves its
+# clock, by more than any delay, so neither jitter nor the real clock changes an answer.
+
+package IdemFailureModel;
+
+use strict;
+use warnings;
+
+use List::Util qw(max);
+
+my ($TICK, $DELAY, $LEASE, $POSTPONED, $GIVE_UP) = (61, 40, 90, 150, 500);
+
+# record: none, done, dead (marked; a copy is a duplicate) or open (marked; a copy is claimed).
+# letter: the open letter, if any.  dismissed: the letter that could be restored.
+my (%record, %letter, %dismissed, %queue);
+my ($now, $serial);
+
+sub pick { my @values = @_; return $values[ rand @values ]; }
+sub bool { my ($value) = @_; return $value ? 't' : 'f'; }
+
+sub process
+{
+	my ($id) = @_;
+
+	$record{$id} = 'done';
+	delete $letter{$id};
+	delete $dismissed{$id}{restorable} if $dismissed{$id};
+	return;
+}
+
+sub claim
+{
+	my ($id) = @_;
+	my ($call, $claims) = rand() < 0.5
+	  ? ('idem_claim', $record{$id} =~ /none|open/ ? 1 : 0)
+	  : ('idem_claim_retry', $record{$id} =~ /dead|open/ ? 1 : 0);
+	my $end = $claims ? pick('COMMIT', 'ROLLBACK', 'ROLLBACK', 'release') : 'COMMIT';
+
+	process($id) if $claims && $end eq 'COMMIT';
+	if ($end eq 'release')
+	{
+		$record{$id} = 'open' if $letter{$id};
+		return ("SELECT $call('$id', 'c'), idem_release('$id', 'c')", 'claimed|t');
+	}
+	return ("BEGIN; SELECT $call('$id', 'c'); $end", $claims ? 'claimed' : 'duplicate');
+}
+
+sub receive
+{
+	my ($id) = @_;
+
+	if ($record{$id} eq 'none')
+	{
+		$record{$id} = 'open';
+		$letter{$id} = { received => 1, due => $now, pending => 0, unreported => 0 };
+		delete $dismissed{$id};
+	}
+	return ("SELECT idem_receive('$id', 'c', 'x')", bool($letter{$id}));
+}
+
+# A delivery fails with its body, or the try of an open letter is reported without.
+sub fail
+{
+	my ($id) = @_;
+	my $retry = rand() < 0.85;
+	my $is_report = $letter{$id} && rand() < 0.7;
+	my $sql = sprintf(q{SELECT idem_fail('%s', 'c', 'e', %s, retry => %s)},
+		$id, $is_report ? 'NULL' : q{'x'}, $retry ? 'true' : 'false');
+
+	return ($sql, 'f') if $record{$id} eq 'done';
+	my $is_new = !$letter{$id};
+	my $l = $letter{$id} //= { pending => 0 };
+
+	$record{$id} = 'dead' unless $is_report;
+	delete $dismissed{$id};
+	if (!$retry)
+	{
+		delete @$l{qw(due started)};
+	}
+	elsif ($is_new || !$l->{started} && ($l->{received} || $l->{lease}))
+	{
+		@$l{qw(started due until)} = (1, $now + $DELAY, $now + $GIVE_UP);
+	}
+	elsif ($l->{lease} && !$l->{is_last})
+	{
+		$l->{due} = $now + $DELAY;
+	}
+	$l->{pending}-- if $is_report && $l->{pending};
+	@$l{qw(received lease unreported)} = (0, undef, 0);
+	return ($sql, 't');
+}
+
+sub take
+{
+	my $leased = rand() < 0.8;
+	my @taken;
+
+	foreach my $id (sort keys %letter)
+	{
+		my $l = $letter{$id};
+
+		next if !defined $l->{due} || $l->{due} > $now;
+		$l->{is_last} = defined $l->{until} && $l->{until} <= $now;
+		push @taken, $leased ? join('|', $id, bool($l->{is_last}), bool(!$l->{lease})) : $id;
+		$l->{received} = 0 if $l->{pending};
+		$l->{started} = 1;
+		$l->{until} //= $now + $GIVE_UP;
+		$l->{lease} = $leased ? $now + $LEASE : undef;
+		$l->{unreported} = $leased ? $l->{unreported} + 1 : 0;
+		$l->{pending} = $l->{unreported} >= 5 ? 0 : $l->{pending} + 1;
+		$l->{due} = $l->{is_last} || $l->{unreported} >= 5 ? undef : $l->{lease} // $now + $DELAY;
+	}
+	return (
+		$leased
+		? "SELECT message_id, is_last, was_reported FROM idem_retry_take('c', 100, '$LEASE min') ORDER BY 1"
+		: q{SELECT message_id FROM idem_retry_next('c', 100) ORDER BY 1},
+		join(' ', @taken));
+}
+
+sub postpone
+{
+	my ($id) = @_;
+	my ($l, $minutes) = ($letter{$id}, pick(0, $POSTPONED));
+	my $moves = $l && (defined $l->{due} || $l->{lease} && !$l->{is_last});
+
+	$l->{due} = $now + $minutes if $moves;
+	if ($l && $l->{lease})
+	{
+		$l->{pending} = max($l->{pending} - 1, 0);
+		@$l{qw(lease unreported)} = (undef, 0);
+	}
+	return ("SELECT idem_postpone('$id', 'c', '$minutes min')", bool($moves));
+}
+
+sub has_died { my ($l) = @_; return $l->{lease} && $l->{lease} <= $now; }
+
+# Whether a received message is in no view yet.
+sub is_waiting
+{
+	my ($l) = @_;
+
+	return $l->{received} && !has_died($l) && defined $l->{due} && $l->{due} > $now - 10;
+}
+
+sub restart
+{
+	my ($l) = @_;
+
+	return 0 if is_waiting($l);
+	@$l{qw(due unreported)} = (max($now, $l->{lease} // 0), 0);
+	delete @$l{qw(started until is_last)};
+	return 1;
+}
+
+sub settle
+{
+	my ($id) = @_;
+	my $action = pick(qw(replay replay forget dismiss restore));
+	my $sql = "SELECT idem_settle('$id', 'c', 'letter', '$action')";
+	my $l = $letter{$id};
+
+	if ($action eq 'restore')
+	{
+		return ($sql, 'f') if !$dismissed{$id} || !$dismissed{$id}{restorable} && $record{$id} eq 'done';
+		$letter{$id} = delete $dismissed{$id};
+		$record{$id} = $record{$id} eq 'done' ? 'dead' : 'open';
+		return ($sql, 't');
+	}
+	return ($sql, 'f') unless $l;
+	$record{$id} = { replay => 'open', forget => 'none', dismiss => 'done' }->{$action};
+	$action eq 'replay' ? restart($l) : delete $letter{$id};
+	$dismissed{$id} = { restorable => 1, unreported => 0, map { $_ => $l->{$_} } qw(pending until) }
+	  if $action eq 'dismiss';
+	return ($sql, 't');
+}
+
+sub forget
+{
+	my ($id) = @_;
+	my $next = { done => 'none', dead => 'open' }->{ $record{$id} };
+
+	$record{$id} = $next if $next;
+	return ("SELECT idem_forget('$id', 'c')", bool($next));
+}
+
+sub replay
+{
+	my $count = grep { restart($_) } values %letter;
+
+	foreach my $message (map { @$_ } values %queue)
+	{
+		delete @$message{qw(due parked until)};
+		$count++;
+	}
+	return (q{SELECT idem_replay('c')}, $count);
+}
+
+# Three streams send; a message's body is its stream and its number.
+sub send_message
+{
+	my ($stream, $number) = (pick(qw(p q r)), 1000 + $serial++);
+
+	push @{ $queue{$stream} }, { body => "$stream$number" };
+	return ("SELECT idem_claim_position('$stream', $number, 'c'), idem_send('d', '$stream$number') IS NULL", 'claimed|f');
+}
+
+# A sweep takes each queue up to its first message that is parked or not due.
+sub sweep
+{
+	my @taken;
+
+	foreach my $messages (values %queue)
+	{
+		foreach my $m (@$messages)
+		{
+			last if $m->{parked} || ($m->{due} // 0) > $now;
+			push @taken, $m->{body};
+			@$m{qw(due taken)} = ($now + $LEASE, 1);
+			next if $m != $messages->[0];
+			$m->{parked} = defined $m->{until} && $m->{until} <= $now;
+			$m->{until} //= $now + $GIVE_UP;
+		}
+	}
+	return ("SELECT encode(body, 'escape') FROM idem_unsent_take('c', 100, '0', '$LEASE min') ORDER BY 1",
+		join(' ', sort @taken));
+}
+
+# The broker confirms or refuses one of the first messages of a queue, in any order.
+sub publish
+{
+	my $messages = $queue{ pick(qw(p q r)) };
+	my $place = pick(0, 0, 1, 2);
+	my $m = $messages->[$place] or return send_message();
+	my $row = "FROM idem_outbox WHERE body = '$m->{body}'";
+	my $retry = rand() < 0.7;
+
+	if (rand() < 0.7)
+	{
+		splice @$messages, $place, 1;
+		return ("SELECT idem_sent(array_agg(id)) $row", 1);
+	}
+	$m->{parked} = 1 if !$retry || !$m->{taken} && defined $m->{until} && $m->{until} <= $now;
+	$m->{until} //= $now + $GIVE_UP;
+	$m->{taken} = 0;
+	return (sprintf("SELECT idem_unsent_fail(id, 'e', %s) $row", $retry ? 'true' : 'false'), 't');
+}
+
+sub tick
+{
+	$now += $TICK;
+	return ("SELECT idem_age('$TICK min'), idem_pack() >= 0", '|t');
+}
+
+sub listed
+{
+	my @entries;
+
+	foreach my $id (grep { !is_waiting($letter{$_}) } sort keys %letter)
+	{
+		my $l = $letter{$id};
+		my $is_parked = !defined $l->{due} && (!$l->{lease} || has_died($l));
+
+		push @entries, join('|', $id, $l->{received} && !has_died($l) ? 'overdue' : 'given up',
+			$is_parked ? 'parked' : 'retrying');
+	}
+	return (q{SELECT message_id, reason, state FROM idem_attention WHERE entry = 'letter' ORDER BY 1}, "@entries");
+}
+
+sub steps
+{
+	my ($count) = @_;
+	my @ids = qw(a b c d);
+	my @calls = (
+		(\&take) x 5, (\&tick) x 5, (\&claim, \&receive, \&fail, \&settle, \&sweep, \&publish) x 2,
+		\&postpone, \&forget, \&send_message, sub { rand() < 0.3 ? replay() : forget(@_) });
+	my @steps = (
+		[ "SELECT idem_reset(), idem_set_schedule('c', '$DELAY min', '$DELAY min', '$GIVE_UP min')", '|' ]);
+
+	($now, $serial, %letter, %dismissed) = (1, 0);
+	%record = map { $_ => 'none' } @ids;
+	%queue = map { $_ => [] } qw(p q r);
+	push @steps, [ pick(@calls)->(pick(@ids)) ], [ listed() ] foreach 1 .. $count;
+	return @steps;
+}
+
+1;

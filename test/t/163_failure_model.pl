@@ -1,0 +1,38 @@
+# Random calls on letters and unsent messages get the answers of a model, in both editions.
+# RANDOM_SEED and RANDOM_CALLS choose other runs.
+
+use strict;
+use warnings;
+
+use FindBin;
+use lib "$FindBin::RealBin/../lib";
+use IdemFailureModel;
+use IdemPortable;
+use IdemTest;
+use List::Util qw(first max);
+use Test::More;
+
+my $node = IdemTest::new_node('main', conf => ['log_statement = none']);
+$node->safe_psql('postgres', 'CREATE DATABASE portable');
+IdemPortable::install($node, 'portable');
+
+srand($ENV{RANDOM_SEED} // 1);
+my @steps = map { IdemFailureModel::steps(250) } 1 .. max(1, ($ENV{RANDOM_CALLS} // 1500) / 250);
+
+foreach my $database (qw(postgres portable))
+{
+	my (undef, @got) = map { join ' ', split /\n/ }
+	  IdemPortable::answers($node, $database, '\pset tuples_only on', map { "$_->[0];" } @steps);
+	my $wrong = first { $got[$_] ne $steps[$_][1] } keys @steps;
+
+	is($wrong, undef, "$database: " . @steps . ' answers agree with the model')
+	  or diag join "\n", (map { "$steps[$_][0]; -- $got[$_]" } max(0, $wrong - 60) .. $wrong),
+	  "expected: $steps[$wrong][1]";
+}
+
+# The run must have reached the rare states, or it shows little.
+my $answers = join "\n", map { $_->[1] } @steps;
+like($answers, $_, "the run has $_") foreach qr/overdue/, qr/parked/, qr/^\w\|t\|/m, qr/^\w\|f\|f/m;
+
+$node->stop;
+done_testing();

@@ -1,0 +1,127 @@
+# In both editions, idem_health() reports what keeps consumers from storing and retrying
+# failures, and the grants that a dump of an older version lacks.  Its hints repair both.
+
+use strict;
+use warnings;
+
+use FindBin;
+use lib "$FindBin::RealBin/../lib";
+use IdemPortable;
+use IdemTest;
+use IPC::Run;
+use Test::More;
+
+my $node = IdemTest::new_node('main', conf => [ 'autovacuum = off', 'log_statement = none' ]);
+$node->safe_psql('postgres', q{
+	CREATE DATABASE portable;
+	CREATE ROLE migrator; CREATE ROLE app; CREATE ROLE ops; CREATE ROLE backup LOGIN; CREATE ROLE watcher});
+IdemPortable::install($node, 'portable');
+
+# Returns "status: detail" and the hint, as a monitor sees them.
+sub health
+{
+	my ($database, $check) = @_;
+
+	return split /\|/, $node->safe_psql($database, qq{
+		SET ROLE watcher; SELECT status || ': ' || detail, hint FROM idem_health() h WHERE h.check = '$check'});
+}
+
+sub can_fail
+{
+	my ($database) = @_;
+
+	return !$node->psql($database, q{SET ROLE app; BEGIN; SELECT idem_fail('m', 'c', 'bug', 'x'); ROLLBACK});
+}
+
+my %refusals = (
+	'another owner' => [ q{SELECT format('ALTER TABLE %I OWNER TO migrator', tablename)
+						   FROM pg_tables WHERE schemaname = 'public' \gexec} ],
+	'another owner of one table' => ['ALTER TABLE idem_letter OWNER TO migrator'],
+	'a constraint' => [ 'ALTER TABLE idem_letter ADD CONSTRAINT never CHECK (false)',
+		'ALTER TABLE idem_letter DROP CONSTRAINT never' ],
+	'a required column' => [ 'ALTER TABLE idem_letter ADD tenant int NOT NULL', 'ALTER TABLE idem_letter DROP tenant' ],
+	'a failing trigger' => [ q{
+		CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE ''no audit table''; END';
+		CREATE TRIGGER audit AFTER INSERT ON idem_letter FOR EACH ROW EXECUTE FUNCTION audit()},
+		'DROP FUNCTION audit CASCADE' ]);
+
+foreach my $database (qw(postgres portable))
+{
+	$node->safe_psql($database, q{
+		SELECT idem_grant('app', 'consumer'), idem_grant('watcher', 'monitor'), idem_register('c', owner => 'app')});
+	is( $node->safe_psql($database, q{
+			BEGIN; SELECT status FROM idem_health() WHERE "check" = 'retries'; SELECT pg_current_xact_id_if_assigned() IS NULL}),
+		"ok\nt", "$database: the check writes nothing");
+
+	foreach my $cause (sort keys %refusals)
+	{
+		my ($damage, $repair) = @{ $refusals{$cause} };
+
+		$node->safe_psql($database, $damage);
+		my ($finding, $hint) = health($database, 'retries');
+		ok(!can_fail($database), "$database: with $cause, idem_fail() is refused");
+		like($finding, qr/^error: Consumers cannot store or retry/, 'and health says so');
+		$node->safe_psql($database, "$hint\n" . ($repair // ''));
+		ok(can_fail($database) && (health($database, 'retries'))[0] =~ /^ok/, 'until that is repaired');
+	}
+
+	$node->safe_psql($database, 'ALTER TABLE idem_letter ADD CONSTRAINT harmless CHECK (failures >= 0)');
+	like((health($database, 'retries'))[0], qr/^ok: Messages being retried: 0/, "$database: a harmless constraint is none");
+	is($node->safe_psql($database, 'SELECT count(*) FROM idem_letter'), 0, 'and the try leaves nothing');
+
+	# Bodies this large and random are stored out of line, where reads are counted.
+	$node->safe_psql($database, q{
+		SELECT idem_fail(1, 'c', 'timeout', body, NULL, fingerprint), idem_receive(2, 'c', body, NULL, fingerprint)
+		FROM (SELECT string_agg(sha256(n::text::bytea), '') FROM generate_series(1, 2000) n) b(body),
+			 unnest('{\\\\x01,\\\\x02}'::bytea[]) fingerprint});
+	my $read = q{
+		SELECT sum(pg_stat_get_xact_blocks_fetched(reltoastrelid)) FROM pg_class
+		WHERE relname IN ('idem_letter', 'idem_quarantine')};
+	is($node->safe_psql($database, "BEGIN; CREATE TEMP TABLE result AS $_; $read"), 0, "$database: no body is read by $_")
+	  foreach 'SELECT * FROM idem_health()', 'SELECT state, count(*), max(age) FROM idem_attention GROUP BY 1',
+	  'TABLE idem_causes', 'TABLE idem_backlog';
+	cmp_ok($node->safe_psql($database, "BEGIN; SELECT count(payload) FROM idem_attention \\gset\n$read"),
+		'>', 0, 'but by a query that asks for it');
+
+	$node->safe_psql($database, q{
+		SELECT idem_grant('ops', 'operator'), idem_grant('backup', 'backup');
+		REVOKE ALL ON FUNCTION idem_receive FROM app; REVOKE ALL ON FUNCTION idem_settle FROM ops;
+		REVOKE ALL ON idem_outbox FROM backup});
+	my ($finding, $hint) = health($database, 'privileges');
+	like($finding, qr/^warning: .*app lacks idem_receive,.*backup lacks idem_outbox,.*ops lacks idem_settle,/s,
+		"$database: each role is named with what it lacks");
+	$node->safe_psql($database, $hint);
+	like((health($database, 'privileges'))[0], qr/^ok/, 'and the hint grants it');
+}
+
+# An update passes grants on to the new objects, but a restore cannot.
+foreach my $version (qw(1.2 1.3))
+{
+	my ($old, $restored) = map { $_ . ($version =~ s/[.]/_/r) } qw(old restored);
+
+	$node->safe_psql('postgres', "CREATE DATABASE $_") foreach $old, $restored;
+	$node->safe_psql($old, qq{
+		CREATE EXTENSION idem_inbox VERSION '$version';
+		SELECT idem_grant('app', 'consumer'), idem_grant('ops', 'operator'), idem_grant('watcher', 'monitor');
+		GRANT SELECT ON ALL TABLES IN SCHEMA public TO backup; GRANT SELECT ON ALL SEQUENCES IN SCHEMA public TO backup;
+		SELECT idem_register('c', owner => 'ops'), idem_dead('m', 'c', 'bug', '{}')});
+	IPC::Run::run([ 'pg_dump', $node->connstr($old) ], '>' => \my $dump) or die "could not dump $old\n";
+	$node->safe_psql($restored, $dump);
+	$node->safe_psql($old, 'ALTER EXTENSION idem_inbox UPDATE');
+	like((health($old, 'privileges'))[0], qr/^ok/, "$version: no role lacks anything after the update");
+
+	my ($finding, $hint) = health($restored, 'privileges');
+	like($finding, qr/^warning: .*app lacks .*idem_receive.*ops lacks .*idem_correct.*watcher lacks .*idem_causes/s,
+		"$version: after a restore, health names the roles");
+	$node->safe_psql($restored, $hint);
+	foreach my $database ($old, $restored)
+	{
+		ok(IPC::Run::run([ 'pg_dump', '-U', 'backup', $node->connstr($database) ], '>' => \my $ignored),
+			"$database: the backup role can dump");
+		is($node->safe_psql($database, "SET ROLE ops; SELECT resolve FROM idem_attention \\gexec"),
+			't', "$database: the operator can settle a letter");
+	}
+}
+
+$node->stop;
+done_testing();

@@ -1,0 +1,5 @@
+-- @replace idem_health_retries
+-- @replace idem_health_triggers
+-- @replace idem_health_publications
+-- @replace idem_health_privileges
+-- @replace idem_health_persistence
