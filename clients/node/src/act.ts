@@ -8,30 +8,25 @@ import {
 } from './errors.js';
 import { failuresOf, isOverdue } from './failures.js';
 import { type Claimant, checkQuery, translateFailedCheck } from './finish.js';
-import { bytesOf, contentOf, keyOf } from './messages.js';
+import { bytesOf, contentOf, keyOf, withFingerprint } from './messages.js';
 import { settle } from './process.js';
 import { claimFailed, retry, withValue } from './report.js';
 import { trackSending } from './send.js';
 import { interval, literal } from './sql.js';
 import { repeating } from './timers.js';
-import type { ActOptions, Fingerprint, Message, Result } from './types.js';
+import type { ActOptions, Message, Result } from './types.js';
 
 interface Begun {
   outcome: string;
   attempt: number | null;
 }
 
-async function begin<Tx>(
-  db: Database<Tx>, message: Message, lease: string, fingerprint: Fingerprint,
-): Promise<Begun> {
-  try {
+function begin<Tx>(db: Database<Tx>, message: Message, lease: string): Promise<Begun> {
+  return withFingerprint(db.fingerprint, async (fingerprint) => {
     const rows = await db.rows(db.sqlFor(fingerprint).begin,
       keyOf(message), db.consumer, contentOf(message, fingerprint), lease, db.maxWait);
     return rows[0] as Begun;
-  } catch (error) {
-    if (fingerprint !== 'json' || classify(error) !== 'invalid') throw error;
-    return begin(db, message, lease, 'bytes');
-  }
+  });
 }
 
 export async function act<Tx, M extends Message, T>(
@@ -46,7 +41,7 @@ export async function act<Tx, M extends Message, T>(
   let key: string, outcome: string, attempt: number | null;
   try {
     key = keyOf(message);
-    ({ outcome, attempt } = await begin(db, message, lease, db.fingerprint));
+    ({ outcome, attempt } = await begin(db, message, lease));
   } catch (error) {
     return classify(error) === 'invalid' ? deadLetter(db, message, asError(error)) : claimFailed(error);
   }

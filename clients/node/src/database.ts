@@ -31,6 +31,17 @@ function isAdapter(value: unknown): boolean {
     !['exec', 'getDialect', 'createQueryRunner'].some((name) => name in fields);
 }
 
+export async function repeatOnConflict<T>(transaction: () => Promise<T>): Promise<T> {
+  for (let conflicts = 1; ; conflicts++) {
+    try {
+      return await transaction();
+    } catch (error) {
+      if (!isConflict(error) || conflicts > CONFLICT_RETRIES) throw error;
+    }
+    await sleep(Math.random() * 2 ** conflicts);
+  }
+}
+
 export class Database<Tx> {
   readonly sql;
   /** The statements for a body that turns out to be no JSON. */
@@ -87,15 +98,8 @@ export class Database<Tx> {
     return fingerprint === this.fingerprint ? this.sql : this.bytesSql;
   }
 
-  async commit<T>(work: (tx: Tx) => Promise<T>): Promise<T> {
-    for (let conflicts = 1; ; conflicts++) {
-      try {
-        return await this.adapter.transaction((tx) => lend(tx, work));
-      } catch (error) {
-        if (!isConflict(error) || conflicts > CONFLICT_RETRIES) throw error;
-      }
-      await sleep(Math.random() * 2 ** conflicts);
-    }
+  commit<T>(work: (tx: Tx) => Promise<T>): Promise<T> {
+    return repeatOnConflict(() => this.adapter.transaction((tx) => lend(tx, work)));
   }
 
   query<Row>(tx: Tx, text: string, ...values: unknown[]): Promise<Rows<Row>> {
@@ -116,7 +120,7 @@ export class Database<Tx> {
     return (await this.commit((tx) => this.query<Row>(tx, text, ...values))).rows;
   }
 
-  /** Calls a function of 1.3. Returns undefined if the inbox is older, or the role lacks the grant. */
+  /** Calls a function of 1.3 or later. Undefined if the inbox is older or the grant is missing. */
   async ifAvailable<T>(name: string, consequence: string, job: () => Promise<T>): Promise<T | undefined> {
     if (performance.now() < (this.missing.get(name) ?? -Infinity) + RECHECK_MS) return undefined;
     try {
@@ -140,7 +144,7 @@ export class Database<Tx> {
   unavailable(name: string, reason: string, consequence: string): void {
     if (!this.missing.has(name)) {
       this.logger.warn(`${name} is unavailable (${reason}), so ${consequence}. ` +
-        'Update the inbox to 1.3 and repeat idem_grant() for this role.');
+        'Update the inbox and repeat idem_grant() for this role.');
     }
     this.missing.set(name, performance.now());
   }

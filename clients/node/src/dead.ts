@@ -23,8 +23,7 @@ export async function deadLetter<Tx>(
   const reason = error ? reasonOf(error) : 'mismatch';
   const body = bytesOf(message.body);
   async function asSubstitute(id: unknown): Promise<void> {
-    await db.call(
-      db.sql.dead, `substitute:${randomUUID()}`, `id ${describe(inspect(id))}: ${reason}`, body);
+    await storeAsSubstitute(db, id, reason, body);
     // The id is known because the handler committed.
     if (error instanceof TransactionEnded) throw new UsageError(NO_COMMIT);
   }
@@ -66,11 +65,21 @@ async function storeWhole<Tx>(
   }
 }
 
-async function storeIfNew<Tx>(db: Database<Tx>, message: Message, reason: string): Promise<boolean> {
+export async function storeIfNew<Tx>(
+  db: Database<Tx>, message: Message, reason: string,
+): Promise<boolean> {
   try {
     return await db.call(db.sql.deadIfNew, keyOf(message), reason, bytesOf(message.body)) === true;
   } catch (error) {
     if (classify(error) !== 'invalid') throw error;
     return false;
   }
+}
+
+/** Parks the body under a generated id. */
+export async function storeAsSubstitute<Tx>(
+  db: Database<Tx>, id: unknown, reason: string, body: Buffer | null,
+): Promise<void> {
+  await db.call(
+    db.sql.dead, `substitute:${randomUUID()}`, `id ${describe(inspect(id))}: ${reason}`, body);
 }

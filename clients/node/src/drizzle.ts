@@ -48,5 +48,6 @@ export function fromDrizzle<Tx>(db: Transactions<Tx>): Adapter<Tx> {
       if (!client || 'totalCount' in client) throw new UsageError("pass the handler's transaction");
       return client.query(text, values);
     },
+    maxConnections: pool.maxConnections,
   };
 }

@@ -43,6 +43,17 @@ export class UsageError extends Error {
   override name = 'UsageError';
 }
 
+/** The runner is stopping. Leave the message unacknowledged. */
+export class RunnerStopped extends Error {
+  override name = 'RunnerStopped';
+  override message = 'the runner is stopping';
+}
+
+/** The database refuses to store the message in any form. Reject it, without requeueing. */
+export class UnstorableMessage extends Error {
+  override name = 'UnstorableMessage';
+}
+
 /** Part of the handler's work may have taken effect. */
 export class TransactionEnded extends Error {
   override message = 'the handler ended the transaction';
@@ -115,6 +126,12 @@ export function classify(error: unknown): 'invalid' | 'later' | 'transient' | 'f
     if (INVALID.test(ownSqlstate(each))) return 'invalid';
   }
   return 'failure';
+}
+
+/** The delay that the error asks for, if any. */
+export function delayOf(error: unknown): number | undefined {
+  if (classify(error) !== 'later') return undefined;
+  return (causes(error).find((each) => each instanceof RetryLater) as RetryLater).afterMs;
 }
 
 export function reasonOf(thrown: unknown): string {

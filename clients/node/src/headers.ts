@@ -8,16 +8,16 @@ const BYTES = '$idem_bytes';
 const IS_TEXT = '$idem_text';
 /** Marks a message without a body, which is stored with an empty one. */
 const NO_BODY = '$idem_no_body';
-/** Names the class of headers that are not a plain object: "Headers" or "Map". */
-const CONTAINER = '$idem_container';
+/** Marks headers that came as fetch's Headers, or in another package's case-insensitive class. */
+const IGNORES_CASE = '$idem_ignore_case';
+const IS_MAP = '$idem_map';
 const NOT_IN_JSONB = /[\0\p{Surrogate}]/u;
 
 const marked = (bytes: Buffer) => ({ [BYTES]: bytes.toString('base64') });
 
 /** Frameworks bring their own implementations of fetch's Headers, so instanceof would not do. */
-function containerOf(value: unknown): 'Headers' | 'Map' | undefined {
-  if (value instanceof Map) return 'Map';
-  return Object.prototype.toString.call(value) === '[object Headers]' ? 'Headers' : undefined;
+function isFetchHeaders(value: unknown): boolean {
+  return Object.prototype.toString.call(value) === '[object Headers]';
 }
 
 /** Converts what JSON.stringify() would mangle, and then lets adjust() see each value. */
@@ -29,7 +29,7 @@ function encode(headers: Headers, adjust: (value: unknown) => unknown): string {
     }
     if (original instanceof ArrayBuffer) return marked(Buffer.from(original));
     if (value instanceof Set) return [...value as Set<unknown>];
-    const isMap = containerOf(value) !== undefined;
+    const isMap = value instanceof Map || isFetchHeaders(value);
     return adjust(isMap ? Object.fromEntries(value as Iterable<[string, unknown]>) : value);
   });
 }
@@ -60,7 +60,8 @@ export function encodeIncoming({ headers, body }: Message): string {
     ...encoded,
     [IS_TEXT]: typeof body === 'string' || undefined,
     [NO_BODY]: body == null || undefined,
-    [CONTAINER]: containerOf(headers),
+    [IGNORES_CASE]: isFetchHeaders(headers) || undefined,
+    [IS_MAP]: headers instanceof Map || undefined,
   });
 }
 
@@ -82,12 +83,10 @@ export function decodeHeaders(json: string | null): Headers {
 }
 
 /**
- * Rebuilds a Map or fetch's Headers. The entries are also its properties, because handlers written
- * for version 1.3 expect a plain object in a retry.
+ * The entries also become properties, because handlers written for version 1.3 expect a plain
+ * object in a retry.
  */
-function inContainer(container: unknown, plain: Headers): Headers {
-  if (container !== 'Headers' && container !== 'Map') return plain;
-  const headers = container === 'Map' ? new Map<string, unknown>() : new globalThis.Headers();
+function fill(headers: Map<string, unknown> | globalThis.Headers, plain: Headers): Headers {
   for (const [name, value] of Object.entries<unknown>(plain)) {
     if (!(name in headers)) Reflect.set(headers, name, value);
     try {
@@ -106,9 +105,12 @@ export interface Content {
 
 /** Undoes encodeIncoming(), and gives the body its original type. */
 export function decodeIncoming(bytes: Buffer, json: string | null): Content {
-  const { [IS_TEXT]: isText, [NO_BODY]: hasNoBody, [CONTAINER]: container, ...plain } =
-    decodeHeaders(json) as Record<string, unknown>;
-  const headers = inContainer(container, plain);
+  const {
+    [IS_TEXT]: isText, [NO_BODY]: hasNoBody, [IGNORES_CASE]: ignoresCase, [IS_MAP]: isMap, ...plain
+  } = decodeHeaders(json) as Record<string, unknown>;
+  let headers: Headers = plain;
+  if (ignoresCase === true) headers = fill(new globalThis.Headers(), plain);
+  else if (isMap === true) headers = fill(new Map(), plain);
   if (hasNoBody === true && bytes.length === 0) return { body: null, headers };
   return { body: isText === true ? bytes.toString() : bytes, headers };
 }

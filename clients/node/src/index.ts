@@ -1,6 +1,10 @@
-export { InvalidMessage, RetryLater, UsageError } from './errors.js';
+export {
+  InvalidMessage, RetryLater, type RetryLaterOptions, RunnerStopped, UnstorableMessage, UsageError,
+} from './errors.js';
 export { Inbox } from './inbox.js';
 export { install, installSql } from './install.js';
+export { Runner } from './runner/runner.js';
+export type { Delivery, Incoming, RunnerOptions } from './runner/types.js';
 export type {
   ActOptions, Adapter, Body, Call, Handler, Letter, Logger, Message, Options, Outgoing, Position,
   Result, Verdict,

@@ -16,6 +16,24 @@ interface Kysely<Tx> {
 // Without a listener, a lost connection would end the process. Its next query fails anyway.
 const ignore = () => undefined;
 
+function query(tx: Executor, sql: string, parameters: unknown[]) {
+  // A plugin could rename the result's columns, or parse an id that looks like JSON.
+  return tx.withoutPlugins().executeQuery({
+    sql, parameters, queryId: { queryId: 'idem_inbox' },
+    query: { kind: 'RawNode', sqlFragments: [sql], parameters: [] },
+  } as never);
+}
+
+/** Kysely's ROLLBACK overtakes the queries that it has queued, which then commit on their own. */
+async function drainAfterError<T>(tx: Executor, work: Promise<T>): Promise<T> {
+  try {
+    return await work;
+  } catch (error) {
+    await query(tx, 'SELECT', []).catch(ignore);
+    throw error;
+  }
+}
+
 /** Takes the pool of the PostgresDialect too, which Kysely hides. Handlers get its transaction. */
 export function fromKysely<Tx extends Executor>(db: Kysely<Tx>, pool: Pool): Adapter<Tx> {
   if (db.isTransaction) throw new UsageError('pass the Kysely instance, not a transaction');
@@ -23,14 +41,12 @@ export function fromKysely<Tx extends Executor>(db: Kysely<Tx>, pool: Pool): Ada
   if (pool.listenerCount('error') === 0) pool.on('error', ignore);
   pool.on('acquire', (client) => client.off('error', ignore).on('error', ignore));
   return {
-    transaction: (work) => db.transaction().execute(work).catch((error: unknown) => {
-      const aborted = error instanceof Error && error.name === 'AbortedTransactionError';
-      throw aborted ? new UsageError(NOT_AWAITED, { cause: error }) : error;
-    }),
-    // A plugin could rename the result's columns, or parse an id that looks like JSON.
-    query: (tx, sql, parameters) => tx.withoutPlugins().executeQuery({
-      sql, parameters, queryId: { queryId: 'idem_inbox' },
-      query: { kind: 'RawNode', sqlFragments: [sql], parameters: [] },
-    } as never),
+    transaction: (work) => db.transaction().execute((tx) => drainAfterError(tx, work(tx)))
+      .catch((error: unknown) => {
+        const aborted = error instanceof Error && error.name === 'AbortedTransactionError';
+        throw aborted ? new UsageError(NOT_AWAITED, { cause: error }) : error;
+      }),
+    query,
+    maxConnections: (pool as Partial<Pool>).options?.max,
   };
 }

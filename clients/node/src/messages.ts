@@ -2,7 +2,7 @@
 
 import { isUtf8 } from 'node:buffer';
 import { inspect } from 'node:util';
-import { InvalidMessage, UsageError } from './errors.js';
+import { InvalidMessage, UsageError, classify } from './errors.js';
 import type { Body, Fingerprint, Message, Position } from './types.js';
 
 const BOM = Buffer.from('\ufeff');
@@ -44,6 +44,18 @@ export function bytesOf(body: Body): Buffer | null {
 export function contentOf(message: Message | Position, fingerprint: Fingerprint): Buffer | null {
   const body = fingerprint === 'none' ? null : bytesOf(message.body);
   return fingerprint === 'json' && body?.subarray(0, 3).equals(BOM) ? body.subarray(3) : body;
+}
+
+/** Runs a job that computes a fingerprint. A body that turns out to be no JSON counts as bytes. */
+export async function withFingerprint<T>(
+  fingerprint: Fingerprint, job: (fingerprint: Fingerprint) => Promise<T>,
+): Promise<T> {
+  try {
+    return await job(fingerprint);
+  } catch (error) {
+    if (fingerprint !== 'json' || classify(error) !== 'invalid') throw error;
+    return job('bytes');
+  }
 }
 
 /** Whether one SQL call can claim these consecutive messages. */

@@ -1,12 +1,14 @@
 // The adapter for node-postgres.
 
 import type { Pool, PoolClient } from 'pg';
-import { DIRECT, type Direct } from './direct.js';
+import { DIRECT, Direct } from './direct.js';
 import { NOT_AWAITED, UsageError } from './errors.js';
 import type { Adapter } from './types.js';
 
 // Without a listener, a lost connection would end the process. Its next query fails anyway.
 const ignore = () => undefined;
+
+const directs = new WeakMap<PoolClient, Direct>();
 
 /** Handlers get a client of the pool, which they must not release. */
 export function fromPool(pool: Pool): Adapter<PoolClient> {
@@ -18,16 +20,14 @@ export function fromPool(pool: Pool): Adapter<PoolClient> {
     async transaction(work) {
       const client = await pool.connect();
       let broken = false;
-      let commit = 'COMMIT';
-      const direct: Direct = {
-        beforeCommit(statements) { commit = `${statements}; COMMIT`; },
-        close() { client.end().catch(ignore); },
-      };
+      const direct = directs.get(client) ?? new Direct(client);
+      directs.set(client, direct);
       Object.assign(client, { [DIRECT]: direct }).on('error', ignore);
       try {
         await client.query('BEGIN');
+        direct.reset();
         const result = await work(client);
-        const results = [await client.query(commit)].flat();
+        const results = [await client.query(direct.commitQuery)].flat();
         if (results.at(-1)?.command !== 'COMMIT') throw new UsageError(NOT_AWAITED);
         return result;
       } catch (error) {
@@ -39,5 +39,6 @@ export function fromPool(pool: Pool): Adapter<PoolClient> {
       }
     },
     query: (client, text, values) => client.query(text, values),
+    maxConnections: (pool as Partial<Pool>).options?.max,
   };
 }

@@ -8,6 +8,7 @@ export function fromPGlite(database: Pick<PGliteInterface, 'transaction'>): Adap
   return {
     transaction: (work) => database.transaction(work),
     query: (tx, text, values) => tx.query(text, values),
+    maxConnections: 'embedded',
   };
 }
 

@@ -8,6 +8,7 @@ import {
 } from './errors.js';
 import { isOverdue } from './failures.js';
 import { type Claimant, finishQuery, isFailedCheck, translateFailedCheck } from './finish.js';
+import { keepForRetry } from './keep.js';
 import { contentOf, isPosition, keyOf, nameOf } from './messages.js';
 import { resend } from './publish.js';
 import { claimFailed, explain, log, retry, withValue } from './report.js';
@@ -125,6 +126,8 @@ export async function processRun<Tx, M extends Message | Position>(
     if (!returned && kind !== 'invalid') return messages.map(() => claimFailed(error));
     const lost = (kind === 'transient' || kind === 'failure') && isLost(error, progress);
     if (lost && !messages.map((message) => isOverdue(db, message)).includes(true)) {
+      const claimed = messages.filter((_, i) => outcomes[i] === 'claimed');
+      await keepForRetry(db, claimed, error, fingerprint);
       return messages.map(() => retry(error));
     }
     if (messages.length > 1) {
@@ -138,7 +141,10 @@ export async function processRun<Tx, M extends Message | Position>(
     // A position cannot be retried later, so it is given more time.
     const isPatient = kind === 'transient' ||
       (kind === 'failure' && isPosition(first) && db.options.attempts === undefined);
-    if (kind === 'later' || (isPatient && !isOverdue(db, first))) return [retry(error)];
+    if (kind === 'later' || (isPatient && !isOverdue(db, first))) {
+      await keepForRetry(db, messages, error, fingerprint);
+      return [retry(error)];
+    }
     if (kind === 'invalid' || failures >= db.attempts) {
       return [await deadLetter(db, first, error, { fingerprint, returned })];
     }

@@ -107,6 +107,7 @@ export async function readUnsent<Tx>(db: Database<Tx>, keys: string[], needed = 
 /** Publishes what the messages of one claim have left. Returns the failures by incoming message. */
 export async function resend<Tx>(
   db: Database<Tx>, messages: (Message | Position)[], duplicates: (Message | Position)[],
+  timeoutMs?: number,
 ): Promise<Map<string, Failure>> {
   const last = messages.at(-1);
   if (!last) return new Map();
@@ -114,7 +115,7 @@ export async function resend<Tx>(
   const stream = isPosition(last) ? last.stream : null;
   // A position brings along the earlier ones' messages, except those that 1.2 stored.
   const needed = stream === null ? keys : [...new Set([...duplicates, last].map(keyOf))];
-  const round = new Round(db);
+  const round = new Round(db, timeoutMs);
   try {
     for (let isPartial = true; isPartial && round.failures.length === 0;) {
       const rows = await readUnsent(db, keys, needed);

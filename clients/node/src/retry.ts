@@ -7,7 +7,7 @@ import { settle, tryOnce } from './process.js';
 import { log, reported, retry, withValue } from './report.js';
 import type { Handler, Letter, Result } from './types.js';
 
-interface Stored {
+export interface Stored {
   id: string;
   body: Uint8Array | null;
   headers: string | null;
@@ -35,16 +35,27 @@ async function failAgain<Tx>(db: Database<Tx>, { id }: Letter, error: Error): Pr
   return { verdict: isOpen ? 'dead' : 'retry', error };
 }
 
-/** Returns whether the handler's work committed. */
-async function retryOne<Tx>(db: Database<Tx>, stored: Stored, handler: Handler<Tx, Letter>): Promise<boolean> {
+/** Returns the body of a letter that was taken, or parks a letter that cannot be retried. */
+export async function bodyOrPark<Tx>(
+  db: Database<Tx>, stored: Stored,
+): Promise<Buffer | undefined> {
   const { id, payload, reason } = stored;
   const body = stored.body ? Buffer.from(stored.body) : payload !== null && decodePayload(payload);
   // Under a substitute id, work that was done under the real one could be repeated.
-  if (!body || id.startsWith('substitute:')) {
-    await db.call(db.sql.failAgain, id, reason ?? '', false);
-    log(db, 'error', `dead (${describe(reason ?? '')}). It lacks its id or body, so republish it.`, id);
-    return false;
-  }
+  if (body && !id.startsWith('substitute:')) return body;
+  await db.call(db.sql.failAgain, id, reason ?? '', false);
+  log(db, 'error',
+    `dead (${describe(reason ?? '')}). It lacks its id or body, so republish it.`, id);
+  return undefined;
+}
+
+/** Returns whether the handler's work committed. */
+async function retryOne<Tx>(
+  db: Database<Tx>, stored: Stored, handler: Handler<Tx, Letter>,
+): Promise<boolean> {
+  const { id } = stored;
+  const body = await bodyOrPark(db, stored);
+  if (!body) return false;
 
   const letter = { id, ...decodeIncoming(body, stored.headers) } as Letter;
   let committed = false;

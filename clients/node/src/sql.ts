@@ -4,6 +4,8 @@
 import { NO_COMMIT } from './errors.js';
 import type { Fingerprint } from './types.js';
 
+/** Stands for any longer time, which could overflow a timestamp. */
+const CENTURY_MS = 100 * 365 * 86_400_000;
 const PREFIX_ON_PATH = `(pg_identify_object(
   'pg_proc'::regclass, 'idem_finish(jsonb)'::regprocedure, 0)).schema || '.'`;
 
@@ -21,14 +23,15 @@ export function statements(schema: string | undefined, fingerprint: Fingerprint)
     ${s}${name}(m.id, $2::text) WITH ORDINALITY o`;
   // The columns of a Claimant.
   const claimant = `current_setting('role') AS role, ${s ? literal(s) : PREFIX_ON_PATH} AS prefix`;
-  const claim = `${s}idem_claim(${key}, ${digest('$3::bytea')}, $4::interval)::text AS value`;
   const dead = `SELECT ${s}idem_dead(${key}, ${failure}) AS value`;
 
   return {
     prefix: s,
+    digest,
     exists: 'SELECT to_regproc($1::text) IS NOT NULL AS value',
 
-    claim: `SELECT ${claim}, ${claimant}`,
+    claim: `SELECT ${s}idem_claim(${key}, ${digest('$3::bytea')}, $4::interval)::text AS value,
+      ${claimant}`,
     claimMany: `SELECT outcome::text AS value, ${claimant}
       FROM ${s}idem_claim_many($1::text[], $2::text,
       ARRAY(SELECT ${digest('body')} FROM unnest($3::bytea[]) WITH ORDINALITY u (body, n) ORDER BY n),
@@ -44,6 +47,12 @@ export function statements(schema: string | undefined, fingerprint: Fingerprint)
     fail: `SELECT ${s}idem_fail(
       ${key}, $3::text, $4::bytea, $5::text::jsonb, ${digest('$6::bytea')}, $7::bool) AS value`,
     failAgain: `SELECT ${s}idem_fail(${key}, $3::text, NULL::bytea, retry => $4::bool) AS value`,
+    receive: `SELECT ${s}idem_receive(
+      ${key}, $3::bytea, $4::text::jsonb, ${digest('$5::bytea')}, $6::interval) AS value`,
+    postpone: `SELECT ${s}idem_postpone(${key}, $3::interval) AS value`,
+    retryTake: `SELECT message_id AS id, body, headers::text, payload::text, reason, failures,
+        is_last AS last, was_reported AS reported
+      FROM ${s}idem_retry_take($1::text, $2::int, $3::interval, $4::int)`,
     retryNext: `SELECT message_id AS id, body, headers::text, payload::text, reason
       FROM ${s}idem_retry_next($1::text, 1)`,
     claimRetry: `SELECT ${s}idem_claim_retry(${key}, $3::interval)::text AS value, ${claimant}`,
@@ -87,5 +96,5 @@ export function literal(text: string): string {
 }
 
 export function interval(milliseconds: number): string {
-  return `${milliseconds.toFixed(3)} ms`;
+  return `${Math.min(milliseconds, CENTURY_MS).toFixed(3)} ms`;
 }

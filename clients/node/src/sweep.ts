@@ -50,7 +50,10 @@ async function publishTaken<Tx>(db: Database<Tx>, rows: Unsent[]): Promise<Round
   return round;
 }
 
-export async function sweep<Tx>(db: Database<Tx>, olderThanMs = 60_000): Promise<number> {
+/** Takes no more once the signal is aborted. */
+export async function sweep<Tx>(
+  db: Database<Tx>, olderThanMs = 60_000, signal?: AbortSignal,
+): Promise<number> {
   if (!db.options.publish) throw new UsageError('the inbox has no publish callback');
   const olderThan = interval(olderThanMs);
   const deadline = performance.now() + db.publishTimeoutMs;
@@ -59,7 +62,7 @@ export async function sweep<Tx>(db: Database<Tx>, olderThanMs = 60_000): Promise
   const earlier = new Set(olderThanMs > 0 ? [] : [...failedRecently].filter((name) => name.startsWith(prefix)));
   let total = 0;
   let firstError: Error | undefined;
-  for (let howMany = FIRST_TAKE; ;) {
+  for (let howMany = FIRST_TAKE; !signal?.aborted;) {
     let rows = await take(db, howMany, olderThan);
     if (!rows) return total + await sweepInTransactions(db, olderThan);
     for (const name of earlier) {

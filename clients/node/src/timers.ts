@@ -1,5 +1,7 @@
 // Timers around asynchronous work.
 
+import { setTimeout as sleep } from 'node:timers/promises';
+
 /** Runs a job, which must not throw, at intervals until the work ends. */
 export async function repeating<T>(
   milliseconds: number, job: () => Promise<unknown>, work: () => Promise<T>,
@@ -29,4 +31,19 @@ export async function within<T>(milliseconds: number, what: string, work: Promis
   } finally {
     clearTimeout(timer);
   }
+}
+
+/** Whether the work ends in time, be it with an error. */
+export function settlesWithin(milliseconds: number, work: Promise<unknown>): Promise<boolean> {
+  return within(milliseconds, 'it', work.then(() => true, () => true)).catch(() => false);
+}
+
+/** Returns early if the signal is aborted. */
+export async function pause(milliseconds: number, signal: AbortSignal): Promise<void> {
+  await sleep(milliseconds, undefined, { signal }).catch(() => undefined);
+}
+
+/** The wait after some failures in a row: 100 ms, 200 ms and so on, up to the longest. */
+export function backoff(failures: number, longestMs: number): number {
+  return Math.min(50 * 2 ** failures, longestMs);
 }

@@ -76,6 +76,8 @@ export interface Adapter<Tx> {
   transaction<T>(work: (tx: Tx) => Promise<T>): Promise<T>;
   /** Runs a statement with the placeholders $1, $2 and so on. */
   query(tx: Tx, text: string, values: unknown[]): Promise<{ rows: readonly unknown[] }>;
+  /** Limits a runner's slots. 'embedded' is a database in this process, with one session. */
+  readonly maxConnections?: number | 'embedded' | undefined;
 }
 
 export interface Options {

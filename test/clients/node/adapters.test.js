@@ -5,7 +5,6 @@ const assert = require('node:assert/strict');
 const { spawn } = require('node:child_process');
 const { once } = require('node:events');
 const { existsSync, mkdtempSync, rmSync, writeFileSync } = require('node:fs');
-const { connect, createServer } = require('node:net');
 const { tmpdir } = require('node:os');
 const { test } = require('node:test');
 const { setTimeout: sleep } = require('node:timers/promises');
@@ -19,7 +18,9 @@ const { fromPrisma } = require('idem-inbox/prisma');
 const { Kysely, PostgresDialect } = require('kysely');
 const { Client, Pool } = require('pg');
 const { Sequelize } = require('sequelize');
-const { ADAPTERS, newPool, nothing, testDrivers, testPool, verdicts } = require('./drivers');
+const {
+  ADAPTERS, SERVER, newPool, nothing, startRelay, testDrivers, testPool, verdicts,
+} = require('./drivers');
 const { newPrisma } = require('./prisma');
 
 const effect = pgTable('effect', { body: text() });
@@ -56,8 +57,10 @@ testPool("Sequelize's wrapped errors are understood, and those of its hooks logg
     transaction: (work) => sequelize.transaction(work),
     query: async (transaction, query, bind) => ({ rows: (await sequelize.query(query, { bind, transaction }))[0] }),
   };
-  await checkUniqueViolation(world, world.inbox({}, adapter),
-    (tx, { body }) => adapter.query(tx, 'INSERT INTO effect VALUES ($1)', [body]));
+  const handler = (tx, { body }) => adapter.query(tx, 'INSERT INTO effect VALUES ($1)', [body]);
+  await checkUniqueViolation(world, world.inbox({}, adapter), handler);
+  await world.runner(handler, {}, adapter).handle({ id: 'by a runner', body: 'c' });
+  assert.deepEqual(await world.effects(), [...'abc']);
 
   const result = await world.inbox({}, adapter).process({ id: 'hook', body: 'x' },
     (tx) => tx.afterCommit(() => sequelize.query("SELECT fail('P0001')")));
@@ -71,6 +74,21 @@ testDrivers('a failing query that was not awaited is not acknowledged', async ({
     adapter.query(tx, 'SELECT pg_sleep(0.01)::text', []).then(() => adapter.query(tx, 'SELECT 1 / 0', [])).catch(nothing);
   }), UsageError);
   assert.equal((await inbox().process({ id: 'a' }, nothing)).outcome, 'claimed');
+});
+
+testDrivers('a queued query does not outlive a failed handler', async (world) => {
+  const { adapter, inbox, runner, effects } = world;
+  const queries = [];
+  const fail = (tx) => adapter.query(tx, "SELECT fail('22000')::text", []);
+  function handler(tx, { id }) {
+    const first = id === 'in SQL' ? fail(tx) : Promise.reject(new Error());
+    queries.push(Promise.allSettled([...'abc'].map((body) => insert(tx, { body }))));
+    return first;
+  }
+  await inbox().process({ id: 'in SQL' }, handler);
+  await runner(handler).handle({ id: 'at once' });
+  await Promise.all(queries);
+  assert.deepEqual(await effects(), []);
 });
 
 testPool('Drizzle keeps its schema and its savepoints', async ({ database, inbox }) => {
@@ -108,28 +126,15 @@ test('an adapter that could not commit is refused', async () => {
 /** Starts a PgBouncer whose way to the server can be cut. Returns its address and the switch. */
 async function startBouncer(t) {
   const host = mkdtempSync(`${tmpdir()}/bouncer`);
-  const sockets = new Set();
-  let isUp = true;
-  const relay = createServer((near) => {
-    if (!isUp) return near.destroy();
-    const far = connect(`${process.env.PGHOST}/.s.PGSQL.${process.env.PGPORT}`);
-    for (const socket of [near, far]) sockets.add(socket.on('error', nothing));
-    return near.pipe(far).pipe(near);
-  }).listen(`${host}/.s.PGSQL.1`);
+  const { setUp } = await startRelay(t, SERVER, { path: `${host}/.s.PGSQL.1` });
   writeFileSync(`${host}/ini`, ['[databases]', `* = host=${host} port=1 user=app`, '[pgbouncer]',
     `unix_socket_dir = ${host}`, 'listen_port = 2', 'auth_type = any', 'pool_mode = transaction',
     'query_wait_timeout = 0.3', 'client_login_timeout = 0.3', 'server_login_retry = 0.1'].join('\n'));
   const bouncer = spawn('/usr/sbin/pgbouncer', [`${host}/ini`], { stdio: 'ignore' });
   const exited = once(bouncer, 'exit');
-  function setUp(up) {
-    isUp = up;
-    for (const socket of sockets) socket.destroy();
-  }
   t.after(async () => {
     bouncer.kill('SIGKILL');
     await exited;
-    setUp(false);
-    relay.close();
     rmSync(host, { recursive: true });
   });
   while (!existsSync(`${host}/.s.PGSQL.2`) && bouncer.exitCode === null) await sleep(10);

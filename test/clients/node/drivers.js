@@ -2,9 +2,12 @@
 'use strict';
 
 const { randomUUID } = require('node:crypto');
+const { once } = require('node:events');
+const { connect, createServer } = require('node:net');
 const { after, test } = require('node:test');
+const { setTimeout: sleep } = require('node:timers/promises');
 const { drizzle } = require('drizzle-orm/node-postgres');
-const { Inbox } = require('idem-inbox');
+const { Inbox, Runner } = require('idem-inbox');
 const { fromDrizzle } = require('idem-inbox/drizzle');
 const { fromKysely } = require('idem-inbox/kysely');
 const { fromPool } = require('idem-inbox/pg');
@@ -46,7 +49,11 @@ function testDrivers(title, body, drivers = DRIVERS) {
       const consumer = randomUUID();
       const other = new Client({ database });
       await other.connect();
-      t.after(() => other.end());
+      const runners = [];
+      t.after(async () => {
+        await Promise.all(runners.map((runner) => runner.stop()));
+        await other.end();
+      });
       const expand = (text) => text.replaceAll('$consumer', `'${consumer}'`);
       const execute = (text, values) => other.query({ text: expand(text), values, rowMode: 'array' });
       const value = async (text) => (await execute(text)).rows[0][0];
@@ -57,6 +64,15 @@ function testDrivers(title, body, drivers = DRIVERS) {
         t, adapter, database, consumer, other, expand, execute, value, logged,
         inbox: (options, own = adapter) => new Inbox(
           own, consumer, { schema: 'In box', pauseMs: 0, logger, ...options }),
+        runner(handler, options, own = adapter) {
+          runners.push(new Runner(own, consumer, handler, { logger, graceMs: 0, ...options }));
+          return runners.at(-1);
+        },
+        /** The state of each listed message, by its id. */
+        listed: () => value(`SELECT coalesce(jsonb_object_agg(
+          regexp_replace(message_id, '^substitute:.*', 'substitute'),
+          coalesce(state, reason)), '{}')
+          FROM idem_attention WHERE consumer = $consumer`),
         effects: () => value('SELECT effects()'),
         dead: () => value('SELECT dead($consumer)'),
       });
@@ -77,6 +93,40 @@ function deferred() {
   return { promise, resolve };
 }
 
+const never = () => new Promise(nothing);
+
+async function until(condition) {
+  const deadline = Date.now() + 120_000;
+  while (!await condition()) {
+    if (Date.now() > deadline) throw new Error(`timed out: ${condition}`);
+    await sleep(10);
+  }
+}
+
+/** Forwards connections to an address of net.connect(), and can be switched off and on. */
+async function startRelay(t, target, address = { host: '127.0.0.1', port: 0 }) {
+  const sockets = new Set();
+  let isUp = true;
+  const relay = createServer((near) => {
+    if (!isUp) return near.destroy();
+    const far = connect(target);
+    for (const [socket, peer] of [[near, far], [far, near]]) {
+      sockets.add(socket.setNoDelay().on('error', () => peer.destroy()));
+    }
+    return near.pipe(far).pipe(near);
+  }).listen(address);
+  await once(relay, 'listening');
+  function setUp(up) {
+    isUp = up;
+    for (const socket of sockets) socket.destroy();
+  }
+  t.after(() => { setUp(false); relay.close(); });
+  return { port: relay.address().port, setUp };
+}
+
+const SERVER = { path: `${process.env.PGHOST}/.s.PGSQL.${process.env.PGPORT}` };
+
 module.exports = {
-  ADAPTERS, DRIVERS, bouncer, deferred, newPool, nothing, testDrivers, testPool, throwing, verdicts,
+  ADAPTERS, DRIVERS, SERVER, deferred, never, newPool, nothing, startRelay, testDrivers, testPool,
+  throwing, until, verdicts,
 };

@@ -4,6 +4,7 @@
 const assert = require('node:assert/strict');
 const { InvalidMessage, RetryLater } = require('idem-inbox');
 const { DatabaseError } = require('pg');
+const { OptimisticLockError } = require('sequelize');
 const { testPool, throwing } = require('./drivers');
 const { vectors } = require('../errors.json');
 
@@ -46,4 +47,22 @@ testPool('process() judges nested errors', async ({ inbox, value }) => {
     assert.equal(await isRepeated(make(error), once), conflict, name);
     assert.equal(await judge(id, make(error)), judgment, name);
   }));
+});
+
+testPool('the runner judges nested errors', async ({ runner, execute, value }) => {
+  await execute("SELECT idem_set_schedule($consumer, first => '10 min')");
+  await Promise.all(vectors.map(async (vector, id) => {
+    const { name, error, judgment, after = 600, conflict = false } = vector;
+    const once = (handler) => runner(handler).handle({ id });
+    assert.equal(await isRepeated(make(error), once), conflict, name);
+    if (conflict) return;
+    const delay = await value(`SELECT round(extract(epoch FROM due_at - since) / 30)::int * 30
+      FROM idem_attention WHERE consumer = $consumer AND message_id = '${id}'`);
+    assert.equal(delay, judgment === 'invalid' ? null : after, name);
+  }));
+});
+
+testPool("an ORM's optimistic conflict is repeated", async ({ runner }) => {
+  const conflict = new OptimisticLockError({ modelName: 'book' });
+  assert.ok(await isRepeated(conflict, (handler) => runner(handler).handle({ id: 'a' })));
 });

@@ -6,7 +6,9 @@ const { once } = require('node:events');
 const { createServer } = require('node:http');
 const { InvalidMessage, RetryLater, UsageError } = require('idem-inbox');
 const { fromPool } = require('idem-inbox/pg');
-const { deferred, newPool, nothing, testDrivers, testPool, throwing, verdicts } = require('./drivers');
+const {
+  deferred, newPool, nothing, testDrivers, testPool, throwing, verdicts,
+} = require('./drivers');
 
 const ALL_BYTES = Buffer.from([...Array(256).keys(), ...Buffer.from('\\000')]);
 const REPLAY = 'SELECT idem_replay($consumer)';
@@ -62,6 +64,39 @@ testPool('every retry pauses, and errors double the pause until an ack', async (
     [1500, 1500, 1500, 3000, 5000, 1500, 1500, 3000]);
 });
 
+testDrivers('a message that the broker drops after a retry verdict is not lost', async (world) => {
+  const { adapter, inbox, execute, listed } = world;
+  const message = { id: 'a', body: 'x', headers: { h: 1 } };
+  assert.equal((await inbox().process(message, throwing(new RetryLater()))).verdict, 'retry');
+  const die = (tx) => adapter.query(tx, 'SELECT die()::text', []);
+  assert.equal((await inbox().process({ id: 'b', body: 'y' }, die)).verdict, 'retry');
+  await inbox().process({ id: 'again', body: 'x' }, throwing(new RetryLater()));
+  assert.equal((await inbox().process({ id: 'again', body: 'x' }, nothing)).outcome, 'claimed');
+  await inbox({ storeDead: false })
+    .process({ id: 'not kept', body: 'x' }, throwing(new RetryLater()));
+  await execute("SELECT idem_age('4 min')");
+  assert.deepEqual([await retried(inbox()), await listed()], [[], {}]);
+  await execute("SELECT idem_age('1 min')");
+  assert.deepEqual(await retried(inbox()), [message, { id: 'b', body: 'y', headers: {} }]);
+});
+
+testPool('a message is listed before a quorum queue would drop it', async (world) => {
+  const { inbox, execute, listed } = world;
+  const deliver = async (id, headers) => assert.equal(
+    (await inbox().process({ id, body: 'x', headers }, throwing(new RetryLater()))).verdict,
+    'retry');
+  for (let i = 0; i < 9; i++) await deliver('a');
+  await deliver('b', { 'x-delivery-count': 9 });
+  assert.deepEqual(await listed(), {});
+  for (let i = 0; i < 2; i++) await deliver('a');
+  await deliver('b', { 'x-delivery-count': 10 });
+  assert.deepEqual(await listed(), { a: 'retrying', b: 'retrying' });
+  await execute("SELECT idem_age('3 min')");
+  assert.deepEqual(await retried(inbox()), []);
+  assert.equal((await inbox().process({ id: 'a', body: 'x' }, nothing)).outcome, 'claimed');
+  assert.deepEqual(await listed(), { b: 'retrying' });
+});
+
 testPool("BullMQ's request to run a job later is rolled back and thrown", async ({ inbox, effects }) => {
   const delayed = Object.assign(new Error('bullmq:movedToDelayed'), { name: 'DelayedError' });
   for (const signal of [delayed, new Error('bullmq:rateLimitExceeded')]) {
@@ -95,15 +130,17 @@ testDrivers('a letter returns with every byte and header', async ({ inbox, execu
   assert.deepEqual(await retried(inbox()), [{ id: 'b', body: '', headers: {} }]);
 });
 
-testPool("a retry finds headers as the first try did, and as properties", async ({ inbox, execute }) => {
+testPool("a retry finds headers as the first try did, and as properties", async (world) => {
+  const { inbox, execute } = world;
   const entries = [['X-GitHub-Event', 'push'], ['get', 'no method']];
-  for (const [headers, name] of [[new Headers(entries), 'x-github-event'], [new Map(entries), 'X-GitHub-Event']]) {
+  for (const [Container, name] of [[Headers, 'x-github-event'], [Map, 'X-GitHub-Event']]) {
+    const headers = new Container(entries);
     await inbox().process({ id: name, body: 'x', headers }, throwing(new Error()));
     await execute(REPLAY);
     const [letter] = await retried(inbox());
     assert.equal(letter.headers.get('X-GitHub-Event'), 'push');
     assert.deepEqual(new Map(letter.headers), new Map(headers));
-    assert.deepEqual({ ...JSON.parse(JSON.stringify(letter.headers)) }, { [name]: 'push' });
+    assert.deepEqual(JSON.parse(JSON.stringify(letter.headers)), { [name]: 'push' });
   }
 });
 
@@ -203,7 +240,8 @@ testPool('a handler that hangs stops neither the sweeps nor the other retries', 
   const [published, tried] = [[], []];
   const consumer = inbox({ publish: ({ body }) => published.push(String(body)) });
   await inbox().process({ id: 'a' }, (tx, message) => consumer.send(tx, message, 'out', 'x'));
-  for (const id of ['hangs', 'next']) await execute(`SELECT idem_fail('${id}', $consumer, 'failed', 'x')`);
+  await execute(`SELECT idem_fail(id, $consumer, 'failed', 'x')
+    FROM unnest('{hangs,next}'::text[]) id`);
   await execute("SELECT idem_age('2 min')");
   const [started, hanging] = [deferred(), deferred()];
   function handler(_, { id }) {
@@ -222,7 +260,7 @@ testPool('a handler that hangs stops neither the sweeps nor the other retries', 
   await consumer.runDue(handler);
   await consumer.runDue(handler);
   assert.deepEqual(tried, ['hangs', 'next']);
-  assert.match(logged.join('\n'), /^error .*'hangs': a retry has been running for over a minute.*$/);
+  assert.match(logged.join('\n'), /^error .*'hangs': a retry has been running.*$/);
 });
 
 testPool("a role with 1.2's grants works as before, and is told once", async (world) => {

@@ -5,7 +5,7 @@ const assert = require('node:assert/strict');
 const { test } = require('node:test');
 
 test('a handler can be tested without a server', async (t) => {
-  const { Inbox, InvalidMessage, install } = await import('idem-inbox');
+  const { Inbox, InvalidMessage, Runner, install } = await import('idem-inbox');
   const { createTestDatabase, fromPGlite } = await import('idem-inbox/pglite');
   assert.equal(InvalidMessage, require('idem-inbox').InvalidMessage);
 
@@ -35,6 +35,19 @@ test('a handler can be tested without a server', async (t) => {
   await db.exec('SELECT idem_reset()');
   assert.equal((await inbox.process({ id: 'a', body: '1' }, reserve)).outcome, 'claimed');
 
+  // The first try hangs, and the retry loop makes the second.
+  let onRetried;
+  const retried = new Promise((resolve) => { onRetried = resolve; });
+  const runner = new Runner(fromPGlite(db), 'c', async (tx, { tryNumber, send }) => {
+    await tx.query('INSERT INTO reservation VALUES ($1)', [Math.min(tryNumber, 2)]);
+    await (tryNumber === 1 ? new Promise(() => {}) : send('out', 'x'));
+  }, { timeLimitMs: 500, publish: onRetried, logger: { warn() {}, error() {} } });
+  await db.exec("DELETE FROM reservation; SELECT idem_set_schedule('c', first => '1 ms')");
+  await runner.handle({ id: 'hangs' });
+  await retried;
+  await runner.stop();
+  assert.deepEqual(await rows('TABLE reservation'), [2]);
+
   await db.exec('BEGIN; SET search_path = public, pg_temp');
   await install(db, 'Other inbox é');
   assert.deepEqual(await rows('SHOW search_path'), ['public, pg_temp']);
@@ -51,16 +64,28 @@ test('a handler can be tested without a server', async (t) => {
   assert.deepEqual(await inboxes(), [1]);
 });
 
-test('on an inbox older than 1.3, a null body is sent empty, with one warning', async (t) => {
-  const { Inbox } = require('idem-inbox');
+test('an older inbox sends a null body empty, keeps no copy, and refuses a runner', async (t) => {
+  const { Inbox, RetryLater, Runner, install } = require('idem-inbox');
   const { createTestDatabase, fromPGlite } = require('idem-inbox/pglite');
   const db = await createTestDatabase();
   t.after(() => db.close());
-  await db.exec('DROP FUNCTION idem_unsent_take');
+  await db.exec('DROP FUNCTION idem_unsent_take, idem_receive, idem_retry_take');
   const [published, warnings] = [[], []];
   const inbox = new Inbox(fromPGlite(db), 'c', {
     publish: ({ body }) => published.push(body), logger: { warn: (text) => warnings.push(text), error: assert.fail },
   });
   await inbox.processBatch([{ id: 'a' }, { id: 'b' }], (tx, message) => inbox.send(tx, message, 'out', null));
   assert.deepEqual([published, warnings.length], [[Buffer.alloc(0), Buffer.alloc(0)], 1]);
+
+  const { verdict } = await inbox.process({ id: 'c', body: 'x' },
+    () => { throw new RetryLater(); });
+  assert.equal(verdict, 'retry');
+  assert.match(warnings[1], /idem_receive\(\) is unavailable.*Update the inbox/);
+
+  const start = (options) => new Runner(fromPGlite(db), 'c', assert.fail, options).start();
+  await assert.rejects(start(), /^UsageError: .*1\.4 or later\. Run install\(\)/);
+  await assert.rejects(start({ schema: 'other' }), /^UsageError: the schema "other" has no inbox/);
+  await install(db, 'other');
+  await db.exec('SET search_path = pg_catalog');
+  await assert.rejects(start(), /^UsageError: .*other, public\. Pass the schema/);
 });

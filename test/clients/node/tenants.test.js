@@ -33,7 +33,8 @@ testDrivers('a handler may switch its role', async (world) => {
   ];
   assert.deepEqual(verdicts(results), Array(5).fill('ack'));
   assert.equal(await inbox().retryDue(handler), 1);
-  assert.deepEqual(await effects(), Array(6).fill('true'));
+  await world.runner(handler).handle({ id: 'e' });
+  assert.deepEqual(await effects(), Array(7).fill('true'));
 });
 
 testDrivers('a handler may switch its search path, and still send', async (world) => {
@@ -46,7 +47,8 @@ testDrivers('a handler may switch its search path, and still send', async (world
       return job(tx);
     }),
   };
-  const sender = inbox({ schema: undefined, publish: ({ body }) => published.push(body) }, onPath);
+  const publish = ({ body }) => published.push(body);
+  const sender = inbox({ schema: undefined, publish }, onPath);
   async function handler(tx, message) {
     await work(world, 'SET LOCAL search_path = public')(tx);
     await sender.send(tx, message, 'out', null);
@@ -55,6 +57,7 @@ testDrivers('a handler may switch its search path, and still send', async (world
     await sender.process({ id: 'a' }, handler),
     await sender.act({ id: 'b' }, () => {}, { onDone: handler }),
   ];
-  assert.deepEqual([verdicts(results), published], [['ack', 'ack'], [null, null]]);
-  assert.deepEqual(await effects(), ['false', 'false']);
+  await world.runner(handler, { publish }, onPath).handle({ id: 'c' });
+  assert.deepEqual([verdicts(results), published], [['ack', 'ack'], [null, null, null]]);
+  assert.deepEqual(await effects(), Array(3).fill('false'));
 });

@@ -1,0 +1,263 @@
+// What the runner does with each kind of message and of failure.
+'use strict';
+
+const assert = require('node:assert/strict');
+const { InvalidMessage, RetryLater, UnstorableMessage, UsageError } = require('idem-inbox');
+const { fromPool } = require('idem-inbox/pg');
+const {
+  ADAPTERS, DRIVERS, never, newPool, nothing, testDrivers, testPool, throwing, until,
+} = require('./drivers');
+
+const SOON = "SELECT idem_set_schedule($consumer, first => '1 ms')";
+const LATE = "SELECT idem_set_schedule($consumer, first => '10 min')";
+const testEditions = (title, body) => testDrivers(title, body, DRIVERS.slice(0, 2));
+
+/** Returns a handler that records the id, and then runs the body as SQL and ignores its error. */
+const recorder = ({ adapter }) => async (tx, { id, body }) => {
+  await adapter.query(tx, 'INSERT INTO effect VALUES ($1)', [id]);
+  if (body) await adapter.query(tx, body, []).catch(nothing);
+};
+
+testDrivers('every message ends processed once, or listed', async (world) => {
+  const { runner, execute, effects, listed } = world;
+  await execute(`${LATE}; SELECT idem_begin('two-phase', $consumer, lease => '1 hour')`);
+  const consumer = runner(recorder(world));
+  await Promise.all([
+    ...Array(3).fill({ id: 'copied' }),
+    { id: 'swallows', body: 'SELECT 1 / 0' },
+    { id: 'rolls back', body: 'ROLLBACK' },
+    { id: 'dies', body: 'SELECT die()::text' },
+    { id: 'fails at commit', body: "INSERT INTO at_commit VALUES ($$SELECT fail('23514')$$)" },
+    { id: 'reused', body: 'SELECT 1' },
+  ].map((message) => consumer.handle(message)));
+  await consumer.handle({ id: 'reused', body: 'SELECT 2' });
+  assert.deepEqual([await effects(), await listed()], [['copied', 'reused'], {
+    swallows: 'retrying', 'rolls back': 'parked', dies: 'retrying', 'fails at commit': 'retrying',
+    reused: 'mismatch',
+  }]);
+
+  for (const id of ['commits', 'two-phase', undefined, '', 'x'.repeat(2000)]) {
+    await consumer.handle({ id, body: 'COMMIT', redelivered: id === '' });
+  }
+  assert.equal(await world.value(`SELECT count(*)::int FROM idem_attention
+    WHERE consumer = $consumer AND message_id ~ '^substitute:' AND payload = '"COMMIT"'`), 5);
+});
+
+testDrivers('a handler sees the same message on every try', async ({ runner, execute, listed }) => {
+  const [seen, published] = [{}, []];
+  await execute(SOON);
+  const consumer = runner(async (_, { id, body, headers, tryNumber, send }) => {
+    const event = headers.get?.('X-Event');
+    const plain = JSON.parse(JSON.stringify(headers));
+    (seen[id] ??= []).push([tryNumber, { body, headers: plain, event }]);
+    await send('out', id);
+    if (tryNumber === 1) throw new Error('not yet');
+  }, { fingerprint: 'json', publish: ({ body }) => published.push(String(body)) });
+  await Promise.all([
+    { id: 7, body: '{}', headers: new Headers({ 'X-Event': 'push' }) },
+    { id: Buffer.from('bytes'), body: new Uint8Array([255]), headers: { at: new Date(0) } },
+    { id: 'none', redelivered: true },
+    { id: 'empty', body: '', redelivered: true },
+  ].map((message) => consumer.handle(message)));
+  await until(() => published.length === 4);
+
+  const twice = (body, headers = {}, event = undefined) =>
+    [1, 2].map((n) => [n, { body, headers, event }]);
+  assert.deepEqual(seen, {
+    7: twice('{}', { 'x-event': 'push' }, 'push'),
+    bytes: twice(Buffer.from([255]), { at: '1970-01-01T00:00:00.000Z' }),
+    none: twice(null),
+    empty: twice(''),
+  });
+  assert.deepEqual([published.sort(), await listed()], [['7', 'bytes', 'empty', 'none'], {}]);
+});
+
+testDrivers('nothing that a handler does after its time limit commits', async (world) => {
+  const { adapter, runner, execute, value, effects, listed, logged } = world;
+  const insert = (tx) => adapter.query(tx, "INSERT INTO effect VALUES ('late')", []);
+  const late = [];
+  await execute(LATE);
+  const consumer = runner(async (tx, { id, signal }) => {
+    signal.onabort = () =>
+      late.push(new Promise(setImmediate).then(() => insert(tx)).catch(nothing));
+    await insert(tx);
+    if (id === 'waits') await never();
+    // Only the runner can end this query, and the second one is queued behind it.
+    await adapter.query(tx, 'SET LOCAL statement_timeout = 0', []);
+    late.push(adapter.query(tx, 'SELECT pg_sleep(600)::text', []).catch(nothing));
+    await insert(tx);
+  }, { timeLimitMs: 500 });
+  await Promise.all(['waits', 'queries'].map((id) => consumer.handle({ id })));
+  await Promise.all(late);
+  assert.deepEqual([await effects(), await listed()],
+    [[], { waits: 'retrying', queries: 'retrying' }]);
+  assert.equal(
+    await value("SELECT count(*)::int FROM pg_stat_activity WHERE wait_event = 'PgSleep'"), 0);
+  assert.match(logged.join(), /stored for a retry \(TimeoutError: .* time limit of 500 ms/);
+});
+
+for (const [name, makeAdapter] of Object.entries(ADAPTERS)) {
+  testPool(`${name}: the server's limits are set, and its guards are satisfied`, async (world) => {
+    const { database, runner, effects } = world;
+    const adapter = makeAdapter(newPool(database, {
+      statement_timeout: 50_000, idle_in_transaction_session_timeout: 70_000,
+      options: '-c idem_inbox.require_finish=on -c idem_inbox.lone_claim=error',
+    }));
+    await runner((tx) => adapter.query(tx, `INSERT INTO effect
+      VALUES (current_setting('statement_timeout')),
+        (current_setting('idle_in_transaction_session_timeout'))`, []), {}, adapter)
+      .handle({ id: 'a' });
+    assert.deepEqual(await effects(), ['50s', '66s']);
+  });
+
+  testPool(`${name}: the round trips of a healthy message`, async ({ database, runner }) => {
+    const pool = newPool(database);
+    let trips = 0;
+    // Each transaction is counted when it ends, so that the retry loop's can be left out.
+    pool.on('connect', (client) => {
+      const queries = [];
+      const query = client.query.bind(client);
+      client.query = (config, ...rest) => {
+        const text = config.text ?? config;
+        queries.push(text);
+        if (/commit$/i.test(text)) {
+          const all = queries.splice(0);
+          if (!/idem_(retry|unsent)_take/.test(all.join())) trips += all.length;
+        }
+        return query(config, ...rest);
+      };
+    });
+    const adapter = makeAdapter(pool);
+    const handler = (tx) => adapter.query(tx, 'SELECT 1', []);
+    const consumer = runner(handler, { publish: nothing }, adapter);
+    await consumer.start();
+    trips = 0;
+    await consumer.handle({ id: 'a' });
+    // Kysely and Prisma send their own COMMIT, which the final check cannot join.
+    assert.equal(trips, { pg: 4, Drizzle: 4, Kysely: 5, Prisma: 5 }[name]);
+  });
+}
+
+testPool('a ROLLBACK is noticed if it is chained, or not awaited', async (world) => {
+  const { runner, listed, effects } = world;
+  await runner((tx) => tx.query("ROLLBACK AND CHAIN; INSERT INTO effect VALUES ('a')"))
+    .handle({ id: 'a' });
+  await runner((tx) => { tx.query('ROLLBACK'); }).handle({ id: 'b' });
+  assert.deepEqual([await listed(), await effects()], [{ a: 'parked', b: 'parked' }, []]);
+});
+
+testPool('the claim is prepared, and survives losing that', async (world) => {
+  const { database, runner, effects } = world;
+  const consumer = runner(async (tx, { id }) => {
+    await tx.query('INSERT INTO effect SELECT count(*) FROM pg_prepared_statements');
+    if (id >= 3) await tx.query('DEALLOCATE ALL');
+  }, {}, fromPool(newPool(database, { max: 2 })));
+  for (let id = 0; id < 7; id++) await consumer.handle({ id });
+  assert.deepEqual([(await effects()).length, (await effects()).at(-1)], [7, '1']);
+});
+
+testEditions('a redelivery is counted before it runs, and a duplicate publishes', async (world) => {
+  const { inbox, runner, value } = world;
+  const [failures, published] = [[], []];
+  await inbox().process({ id: 'done' }, (tx, message) => inbox().send(tx, message, 'out', 'left'));
+  const consumer = runner(async ({ id }) => failures.push(await value(`SELECT failures
+    FROM idem_letter JOIN idem_consumer USING (consumer_id) WHERE name = $consumer`), id),
+  { publish: ({ body }) => published.push(String(body)) });
+  await consumer.handle({ id: 'done', redelivered: true });
+  await consumer.handle({ id: 'new', redelivered: true });
+  await until(() => failures.length > 0);
+  assert.deepEqual([failures[0], published], [1, ['left']]);
+});
+
+testEditions('an oversized message runs directly, and is parked if it fails', async (world) => {
+  const { runner, listed } = world;
+  const tried = [];
+  const consumer = runner((_, { id }) => { tried.push(id); assert.equal(id, 'a'); });
+  const headers = { large: 'x'.repeat(2 ** 20) };
+  await consumer.receive({ id: 'a', body: 'x', headers });
+  await consumer.handle({ id: 'b', body: 'x', headers, redelivered: true });
+  assert.deepEqual([tried, await listed()], [['a', 'b'], { b: 'parked' }]);
+});
+
+testPool('a message that nothing can store is refused, unless all would be', async (world) => {
+  const { adapter, runner, logged } = world;
+  let refused = /idem_(fail|dead)\(/;
+  const refusing = {
+    ...adapter,
+    query: (tx, text, values) => refused.test(text)
+      ? tx.query("SELECT fail('54000')") : tx.query(text, values),
+  };
+  const consumer = runner(throwing(new Error()), {}, refusing);
+  await assert.rejects(consumer.handle({ id: 'a' }), UnstorableMessage);
+
+  refused = /idem_(fail|dead|receive)\(/;
+  const handled = consumer.handle({ id: 'a' });
+  await until(() => /waiting for the database/.test(logged.at(-1)));
+  refused = /^$/;
+  await handled;
+});
+
+testPool('a publish that hangs is left to the sweeper', async ({ runner, execute, logged }) => {
+  const sender = runner((_, { send }) => send('out', 'x'),
+    { publish: never, publishTimeoutMs: 20 });
+  await sender.handle({ id: 'a' });
+  await sender.stop();
+  assert.match(logged[0], /^warn .*left to the sweeper \(Error: publish took more than 20 ms/);
+  await execute("SELECT idem_age('2 min')");
+  const published = await new Promise((publish) => { runner(nothing, { publish }).start(); });
+  assert.equal(String(published.body), 'x');
+});
+
+testPool('observe sees each try, and cannot lose a message', async (world) => {
+  const { runner, execute, logged } = world;
+  const seen = [];
+  await execute(SOON);
+  const consumer = runner((_, { tryNumber }) => assert.equal(tryNumber, 2), {
+    async observe(call, run) {
+      await run();
+      seen.push(`${call.operation} ${call.messages[0].id} ${call.results[0].verdict}`);
+    },
+  });
+  await consumer.handle({ id: 'a' });
+  await until(() => seen.length === 2);
+  assert.deepEqual(seen, ['process a dead', 'retry a ack']);
+
+  await runner(() => seen.push('ran'), { observe: throwing(new Error('broken')) })
+    .handle({ id: 'b' });
+  assert.equal(seen[2], 'ran');
+  assert.match(logged.at(-1), /^error .*observe failed \(Error: broken/);
+});
+
+testPool('a repeated cause is logged once, and then counted', async (world) => {
+  const { runner, execute, logged } = world;
+  await execute(LATE);
+  const consumer = runner((_, { id, body }) => {
+    throw body ? new InvalidMessage(body) : new RetryLater(`no order ${id}`);
+  });
+  for (let id = 0; id < 20; id++) await consumer.handle({ id });
+  await consumer.handle({ id: 'a\nforged', body: 'other' });
+  await consumer.stop();
+  assert.deepEqual(logged.map((text) => text.split('\n')[0].replace(/consumer '.*?', /, '')), [
+    "warn message '0': stored for a retry (RetryLater: no order 0)",
+    "error message 'a\\u000aforged': parked (InvalidMessage: other)",
+    "warn 19 more like this: message '19': stored for a retry (RetryLater: no order 19)"]);
+
+  logged.length = 0;
+  const { logger } = runner(nothing);
+  for (let n = 1; n < 400; n++) logger.warn('x'.repeat(n));
+  assert.equal(logged.length, 101);
+});
+
+testPool('bad options are refused', async ({ database, runner }) => {
+  for (const options of [{ slots: 0 }, { slots: 1.5 }, { slots: 10 }, { timeLimitMs: 0 },
+    { timeLimitMs: Infinity }, { graceMs: -1 }, { logger: {} }, { fingerprint: 'md5' }]) {
+    assert.throws(() => runner(nothing, options), UsageError);
+  }
+  assert.throws(() => runner('reserve'), UsageError);
+  const onPool = (max) => runner(nothing, {}, fromPool(newPool(database, { max })));
+  assert.throws(() => onPool(1), /at least 2 connections/);
+  assert.deepEqual([onPool(4).slots, onPool(50).slots], [3, 10]);
+  for (const message of [{ id: 'a', body: {} }, { stream: 's', position: 0, after: null }]) {
+    await assert.rejects(runner(nothing).handle(message), UsageError);
+  }
+});
