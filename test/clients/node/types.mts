@@ -2,9 +2,10 @@
 
 import { drizzle } from 'drizzle-orm/node-postgres';
 import { pgTable, text } from 'drizzle-orm/pg-core';
-import { Inbox, type Outgoing } from 'idem-inbox';
+import { Inbox, type Outgoing, Runner } from 'idem-inbox';
 import { fromDrizzle } from 'idem-inbox/drizzle';
 import { fromKysely } from 'idem-inbox/kysely';
+import { consume } from 'idem-inbox/rabbitmq';
 import { type Kysely, type Transaction } from 'kysely';
 import type { Pool } from 'pg';
 
@@ -29,3 +30,11 @@ const reserve = (tx: Transaction<Tables>, { body }: { body: string }) =>
 await second.process({ id: 1, body: 'Dune' }, reserve);
 await second.runDue(reserve);
 await second.act({ id: 1 }, () => Promise.resolve(7), { onDone: (_, __, paid) => paid?.toFixed() });
+
+const runner = new Runner(fromKysely(kysely, pool), 'c', reserve);
+await runner.handle({ id: 1, body: 'Dune', redelivered: true });
+await consume('amqp://', 'q',
+  (tx, { body, send }) => tx.query(body.toString()).then(() => send('q', body)));
+await consume('amqp://', 'q',
+  (tx, { body }) => tx.insert(reservation).values({ title: body.toString() }),
+  { database: fromDrizzle(drizzle(pool)) });
