@@ -2522,14 +2522,23 @@ END $$;
 -- A row keeps its latest delay and its deadline, retry_until.  Both are NULL before
 -- the schedule starts, and again after a replay.
 
-CREATE OR REPLACE FUNCTION @schema@._idem_with_defaults(
-	INOUT first interval, INOUT longest interval, INOUT give_up_after interval)
-LANGUAGE plpgsql IMMUTABLE AS $$
+-- A consumer's row, with the defaults filled in.
+CREATE OR REPLACE FUNCTION @schema@._idem_schedule(c int) RETURNS @schema@.idem_consumer
+LANGUAGE plpgsql STABLE AS $$
+DECLARE
+	s @schema@.idem_consumer;
 BEGIN
-	first := @schema@._idem_exact(coalesce(first, '10 seconds'));
-	longest := @schema@._idem_exact(coalesce(longest, '10 minutes'));
-	give_up_after := @schema@._idem_exact(coalesce(give_up_after, '6 hours'));
+	SELECT * INTO s FROM @schema@.idem_consumer WHERE consumer_id = c;
+	s.first_delay := @schema@._idem_exact(coalesce(s.first_delay, '10 seconds'));
+	s.longest_delay := @schema@._idem_exact(coalesce(s.longest_delay, '10 minutes'));
+	s.give_up_after := @schema@._idem_exact(coalesce(s.give_up_after, '6 hours'));
+	RETURN s;
 END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_next_delay(
+	schedule @schema@.idem_consumer, delay interval)
+RETURNS interval LANGUAGE sql IMMUTABLE
+RETURN least(greatest(2 * delay, (schedule).first_delay), (schedule).longest_delay);
 
 -- Shortens a delay by up to a quarter, so that messages that failed together do not
 -- return together.  It is never longer, because programs may wait for exactly the delay.
@@ -2537,43 +2546,17 @@ CREATE OR REPLACE FUNCTION @schema@._idem_jitter(delay interval, is_first bool)
 RETURNS interval LANGUAGE sql
 RETURN CASE WHEN is_first THEN delay ELSE delay * (1 - random() / 4) END;
 
--- Advances a row's delay and deadline by one try.  The next try is due after "wait".
-CREATE OR REPLACE FUNCTION @schema@._idem_next_try(
-	c int, INOUT delay interval, INOUT retry_until timestamptz, OUT wait interval)
-LANGUAGE plpgsql AS $$
-DECLARE
-	is_first bool := delay IS NULL;
-	schedule record;
-BEGIN
-	SELECT first_delay, longest_delay, give_up_after INTO schedule
-	FROM @schema@.idem_consumer WHERE consumer_id = c;
-	schedule := @schema@._idem_with_defaults(
-		schedule.first_delay, schedule.longest_delay, schedule.give_up_after);
-
-	delay := least(greatest(2 * delay, schedule.first), schedule.longest);
-	retry_until := coalesce(retry_until, clock_timestamp() + schedule.give_up_after);
-	wait := @schema@._idem_jitter(delay, is_first);
-END $$;
-
 -- idem_set_schedule()
 CREATE OR REPLACE FUNCTION @schema@._idem_set_schedule(
 	c int, first interval, longest interval, give_up interval)
 RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-	schedule record;
+	schedule @schema@.idem_consumer;
 BEGIN
 	IF least(first, longest, give_up) <= '0' THEN
 		RAISE invalid_parameter_value USING
 			MESSAGE = 'first, longest and give_up_after must be positive',
 			HINT = 'Pass NULL for the default.';
-	END IF;
-	schedule := @schema@._idem_with_defaults(first, longest, give_up);
-	IF schedule.longest < schedule.first THEN
-		RAISE invalid_parameter_value USING
-			MESSAGE = 'the longest delay must not be shorter than the first',
-			DETAIL = format('The first would be %s, and the longest %s.',
-							schedule.first, schedule.longest),
-			HINT = 'Pass both first and longest.';
 	ELSIF give_up < first THEN
 		RAISE invalid_parameter_value USING
 			MESSAGE = 'give_up_after must not be shorter than the first delay',
@@ -2586,6 +2569,15 @@ BEGIN
 	SET first_delay = first, longest_delay = longest, give_up_after = give_up
 	WHERE consumer_id = c
 	  AND (first_delay, longest_delay, give_up_after) IS DISTINCT FROM (first, longest, give_up);
+
+	schedule := @schema@._idem_schedule(c);
+	IF schedule.longest_delay < schedule.first_delay THEN
+		RAISE invalid_parameter_value USING
+			MESSAGE = 'the longest delay must not be shorter than the first',
+			DETAIL = format('The first would be %s, and the longest %s.',
+							schedule.first_delay, schedule.longest_delay),
+			HINT = 'Pass both first and longest.';
+	END IF;
 END $$;
 
 ---- The state of a letter
@@ -2871,7 +2863,8 @@ DECLARE
 	moment timestamptz := clock_timestamp();
 	new_payload jsonb := failure -> 'payload';
 	settled @schema@.idem_letter;
-	next_try record := @schema@._idem_next_try(c, NULL::interval, NULL::timestamptz);
+	schedule @schema@.idem_consumer := @schema@._idem_schedule(c);
+	wait interval;
 BEGIN
 	DELETE FROM @schema@.idem_letter
 	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NOT NULL
@@ -2880,8 +2873,8 @@ BEGIN
 	IF NOT retry AND new_body IS NULL THEN
 		new_payload := coalesce(new_payload, settled.payload);
 	END IF;
-	IF NOT retry OR new_body IS NULL OR new_kind <> 'message' THEN
-		next_try.delay := NULL;		-- parked
+	IF retry AND new_body IS NOT NULL AND new_kind = 'message' THEN
+		wait := schedule.first_delay;
 	END IF;
 
 	-- The record's lock rules out a conflict, unless the snapshot is too old to see it.
@@ -2895,7 +2888,7 @@ BEGIN
 			failure ->> 'reason', @schema@._idem_cause(failure ->> 'reason'),
 			failure ->> 'role', failure ->> 'application_name', failure ->> 'client_addr',
 			delivered, new_headers, new_payload, new_body,
-			next_try.delay, moment + next_try.delay, next_try.retry_until)
+			wait, moment + wait, moment + schedule.give_up_after)
 	ON CONFLICT DO NOTHING;
 	IF NOT FOUND THEN
 		RAISE serialization_failure USING MESSAGE = 'the dead letter was stored concurrently';
@@ -2939,7 +2932,7 @@ DECLARE
 	is_correction bool := false;
 	ends_lease bool;
 	ends_try bool;
-	next_try record;
+	schedule @schema@.idem_consumer;
 BEGIN
 	PERFORM @schema@._idem_adopt_letter(c, id);
 	PERFORM @schema@._idem_reopen_letter(c, id);
@@ -2971,10 +2964,10 @@ BEGIN
 	ELSIF num_nonnulls(letter.body, letter.payload) = 0 OR
 		  letter.delay IS NULL AND (letter.received OR ends_lease) THEN
 		-- It has not been on the schedule so far, or was replayed during this try.
-		next_try := @schema@._idem_next_try(c, NULL::interval, NULL::timestamptz);
-		letter.delay := next_try.delay;
-		letter.due_at := clock_timestamp() + next_try.wait;
-		letter.retry_until := next_try.retry_until;
+		schedule := @schema@._idem_schedule(c);
+		letter.delay := schedule.first_delay;
+		letter.due_at := clock_timestamp() + schedule.first_delay;
+		letter.retry_until := clock_timestamp() + schedule.give_up_after;
 	ELSIF ends_lease AND letter.last_at < letter.retry_until THEN
 		letter.due_at := clock_timestamp() + @schema@._idem_jitter(letter.delay, letter.failures = 1);
 	END IF;
@@ -3059,7 +3052,7 @@ END $$;
 -- The due letters, in the order in which they were first stored.
 --
 -- Jitter shuffles their due times, and no index can serve both orders.  So this sorts
--- only the 500 that have been due longest, in addition to those wanted.  A replay gives
+-- only the 100 that have been due longest, in addition to those wanted.  A replay gives
 -- all its letters the same due time, and the index keeps those in order however many
 -- they are.
 CREATE OR REPLACE FUNCTION @schema@._idem_due_letters(c int, how_many int, moment timestamptz)
@@ -3069,7 +3062,7 @@ BEGIN
 	SELECT message_id::text
 	FROM (SELECT message_id, first_at FROM @schema@.idem_letter
 		  WHERE consumer_id = c AND due_at <= moment AND settled_at IS NULL
-		  ORDER BY due_at, first_at LIMIT how_many + bigint '500') due
+		  ORDER BY due_at, first_at LIMIT how_many + bigint '100') due
 	ORDER BY first_at;
 END $$;
 
@@ -3078,20 +3071,22 @@ END $$;
 --
 -- The fifth leased try in a row is parked in advance, and a report takes that back.
 -- The processes of those five are then presumed dead, and no longer pending.
-CREATE OR REPLACE FUNCTION @schema@._idem_start_try(letter @schema@.idem_letter, lease interval)
+CREATE OR REPLACE FUNCTION @schema@._idem_start_try(
+	letter @schema@.idem_letter, schedule @schema@.idem_consumer, lease interval)
 RETURNS bool LANGUAGE plpgsql AS $$
 DECLARE
 	moment timestamptz := clock_timestamp();
 	is_last bool := (letter.retry_until <= moment) IS TRUE;
-	next_try record := @schema@._idem_next_try(letter.consumer_id, letter.delay, letter.retry_until);
+	next_delay interval := @schema@._idem_next_delay(schedule, letter.delay);
+	wait interval := greatest(@schema@._idem_jitter(next_delay, letter.delay IS NULL), lease);
 	earlier int := coalesce(letter.pending, 0);
 	in_a_row int := CASE WHEN lease IS NOT NULL THEN coalesce(letter.unreported, 0) + 1 END;
 	parks bool := (in_a_row >= 5) IS TRUE;
 BEGIN
 	UPDATE @schema@.idem_letter
 	SET failures = failures + 1, last_at = moment, reason = letter.reason, cause = letter.cause,
-		delay = next_try.delay, retry_until = next_try.retry_until,
-		due_at = CASE WHEN NOT is_last AND NOT parks THEN moment + greatest(next_try.wait, lease) END,
+		delay = next_delay, retry_until = coalesce(retry_until, moment + schedule.give_up_after),
+		due_at = CASE WHEN NOT is_last AND NOT parks THEN moment + wait END,
 		leased_until = moment + lease, unreported = in_a_row,
 		pending = CASE WHEN parks THEN 0 ELSE earlier + 1 END,
 		-- While an earlier try is pending, it has failed or may yet claim older content.
@@ -3110,6 +3105,7 @@ RETURNS TABLE (message_id text, body bytea, headers jsonb, payload jsonb, failur
 LANGUAGE plpgsql AS $$
 DECLARE
 	moment timestamptz := clock_timestamp();
+	schedule @schema@.idem_consumer := @schema@._idem_schedule(c);
 	letter @schema@.idem_letter;
 	id text COLLATE "C";
 	taken int := 0;
@@ -3142,7 +3138,7 @@ BEGIN
 			@schema@._idem_json_bytes(letter.headers) + @schema@._idem_json_bytes(letter.payload);
 		EXIT WHEN taken > 0 AND bytes > 16777216;
 
-		is_last := @schema@._idem_start_try(letter, lease);
+		is_last := @schema@._idem_start_try(letter, schedule, lease);
 		message_id := id;
 		body := letter.body;
 		headers := letter.headers;
@@ -3364,20 +3360,20 @@ END $$;
 -- Counts a try of a locked message and schedules the next.  Only the first of a queue is
 -- sure to be tried, so only its schedule advances, and only it can be parked.
 CREATE OR REPLACE FUNCTION @schema@._idem_start_publish(
-	m @schema@.idem_outbox, is_first bool, lease interval)
+	m @schema@.idem_outbox, is_first bool, schedule @schema@.idem_consumer, lease interval)
 RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
 	moment timestamptz := clock_timestamp();
-	next_try record := @schema@._idem_next_try(m.consumer_id, m.delay, m.retry_until);
+	next_delay interval := @schema@._idem_next_delay(schedule, m.delay);
 BEGIN
-	m.due_at := moment + greatest(lease, next_try.wait);
+	m.due_at := moment + greatest(@schema@._idem_jitter(next_delay, m.delay IS NULL), lease);
 	IF is_first THEN
 		IF m.retry_until <= moment THEN
 			m.parked := true;
 			m.due_at := 'infinity';
 		END IF;
-		m.delay := next_try.delay;
-		m.retry_until := next_try.retry_until;
+		m.delay := next_delay;
+		m.retry_until := coalesce(m.retry_until, moment + schedule.give_up_after);
 	END IF;
 	UPDATE @schema@.idem_outbox
 	SET failures = coalesce(failures, 0) + 1, taken = true, held = NULL,
@@ -3400,6 +3396,7 @@ DECLARE
 	started timestamptz := clock_timestamp();
 	timeout interval := nullif(current_setting('statement_timeout'), '0');
 	deadline timestamptz := started + least('1 second', timeout / 4);
+	schedule @schema@.idem_consumer := @schema@._idem_schedule(c);
 	stored_before timestamptz;
 	round_size int := how_many;
 	has_held bool;
@@ -3451,7 +3448,7 @@ BEGIN
 				IF returned > 0 AND bytes > max_bytes THEN
 					RETURN;
 				END IF;
-				PERFORM @schema@._idem_start_publish(m, is_first, lease);
+				PERFORM @schema@._idem_start_publish(m, is_first, schedule, lease);
 				RETURN QUERY SELECT m.id, m.destination, m.body, m.headers, m.message_id::text,
 									m.stored_at, coalesce(m.failures, 0), m.stream;
 				is_first := false;
@@ -3492,7 +3489,8 @@ BEGIN
 	UPDATE @schema@.idem_outbox
 	SET error = @schema@._idem_cut_reason(reason), cause = @schema@._idem_cause(reason),
 		failures = coalesce(failures, 0) + (taken IS NULL)::int, taken = NULL,
-		retry_until = (@schema@._idem_next_try(c, delay, retry_until)).retry_until,
+		retry_until = coalesce(
+			retry_until, clock_timestamp() + (@schema@._idem_schedule(c)).give_up_after),
 		parked = m.parked, held = m.held, due_at = m.due_at
 	WHERE id = failed;
 	RETURN true;

@@ -7,14 +7,23 @@
 -- A row keeps its latest delay and its deadline, retry_until.  Both are NULL before
 -- the schedule starts, and again after a replay.
 
-CREATE OR REPLACE FUNCTION @private@._idem_with_defaults(
-	INOUT first interval, INOUT longest interval, INOUT give_up_after interval)
-LANGUAGE plpgsql IMMUTABLE AS $$
+-- A consumer's row, with the defaults filled in.
+CREATE OR REPLACE FUNCTION @private@._idem_schedule(c int) RETURNS @private@.idem_consumer
+LANGUAGE plpgsql STABLE AS $$
+DECLARE
+	s @private@.idem_consumer;
 BEGIN
-	first := @private@._idem_exact(coalesce(first, '10 seconds'));
-	longest := @private@._idem_exact(coalesce(longest, '10 minutes'));
-	give_up_after := @private@._idem_exact(coalesce(give_up_after, '6 hours'));
+	SELECT * INTO s FROM @private@.idem_consumer WHERE consumer_id = c;
+	s.first_delay := @private@._idem_exact(coalesce(s.first_delay, '10 seconds'));
+	s.longest_delay := @private@._idem_exact(coalesce(s.longest_delay, '10 minutes'));
+	s.give_up_after := @private@._idem_exact(coalesce(s.give_up_after, '6 hours'));
+	RETURN s;
 END $$;
+
+CREATE OR REPLACE FUNCTION @private@._idem_next_delay(
+	schedule @private@.idem_consumer, delay interval)
+RETURNS interval LANGUAGE sql IMMUTABLE
+RETURN least(greatest(2 * delay, (schedule).first_delay), (schedule).longest_delay);
 
 -- Shortens a delay by up to a quarter, so that messages that failed together do not
 -- return together.  It is never longer, because programs may wait for exactly the delay.
@@ -22,43 +31,17 @@ CREATE OR REPLACE FUNCTION @private@._idem_jitter(delay interval, is_first bool)
 RETURNS interval LANGUAGE sql
 RETURN CASE WHEN is_first THEN delay ELSE delay * (1 - random() / 4) END;
 
--- Advances a row's delay and deadline by one try.  The next try is due after "wait".
-CREATE OR REPLACE FUNCTION @private@._idem_next_try(
-	c int, INOUT delay interval, INOUT retry_until timestamptz, OUT wait interval)
-LANGUAGE plpgsql AS $$
-DECLARE
-	is_first bool := delay IS NULL;
-	schedule record;
-BEGIN
-	SELECT first_delay, longest_delay, give_up_after INTO schedule
-	FROM @private@.idem_consumer WHERE consumer_id = c;
-	schedule := @private@._idem_with_defaults(
-		schedule.first_delay, schedule.longest_delay, schedule.give_up_after);
-
-	delay := least(greatest(2 * delay, schedule.first), schedule.longest);
-	retry_until := coalesce(retry_until, clock_timestamp() + schedule.give_up_after);
-	wait := @private@._idem_jitter(delay, is_first);
-END $$;
-
 -- idem_set_schedule()
 CREATE OR REPLACE FUNCTION @private@._idem_set_schedule(
 	c int, first interval, longest interval, give_up interval)
 RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-	schedule record;
+	schedule @private@.idem_consumer;
 BEGIN
 	IF least(first, longest, give_up) <= '0' THEN
 		RAISE invalid_parameter_value USING
 			MESSAGE = 'first, longest and give_up_after must be positive',
 			HINT = 'Pass NULL for the default.';
-	END IF;
-	schedule := @private@._idem_with_defaults(first, longest, give_up);
-	IF schedule.longest < schedule.first THEN
-		RAISE invalid_parameter_value USING
-			MESSAGE = 'the longest delay must not be shorter than the first',
-			DETAIL = format('The first would be %s, and the longest %s.',
-							schedule.first, schedule.longest),
-			HINT = 'Pass both first and longest.';
 	ELSIF give_up < first THEN
 		RAISE invalid_parameter_value USING
 			MESSAGE = 'give_up_after must not be shorter than the first delay',
@@ -71,4 +54,13 @@ BEGIN
 	SET first_delay = first, longest_delay = longest, give_up_after = give_up
 	WHERE consumer_id = c
 	  AND (first_delay, longest_delay, give_up_after) IS DISTINCT FROM (first, longest, give_up);
+
+	schedule := @private@._idem_schedule(c);
+	IF schedule.longest_delay < schedule.first_delay THEN
+		RAISE invalid_parameter_value USING
+			MESSAGE = 'the longest delay must not be shorter than the first',
+			DETAIL = format('The first would be %s, and the longest %s.',
+							schedule.first_delay, schedule.longest_delay),
+			HINT = 'Pass both first and longest.';
+	END IF;
 END $$;

@@ -11,7 +11,8 @@ DECLARE
 	moment timestamptz := clock_timestamp();
 	new_payload jsonb := failure -> 'payload';
 	settled @private@.idem_letter;
-	next_try record := @private@._idem_next_try(c, NULL::interval, NULL::timestamptz);
+	schedule @private@.idem_consumer := @private@._idem_schedule(c);
+	wait interval;
 BEGIN
 	DELETE FROM @private@.idem_letter
 	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NOT NULL
@@ -20,8 +21,8 @@ BEGIN
 	IF NOT retry AND new_body IS NULL THEN
 		new_payload := coalesce(new_payload, settled.payload);
 	END IF;
-	IF NOT retry OR new_body IS NULL OR new_kind <> 'message' THEN
-		next_try.delay := NULL;		-- parked
+	IF retry AND new_body IS NOT NULL AND new_kind = 'message' THEN
+		wait := schedule.first_delay;
 	END IF;
 
 	-- The record's lock rules out a conflict, unless the snapshot is too old to see it.
@@ -35,7 +36,7 @@ BEGIN
 			failure ->> 'reason', @private@._idem_cause(failure ->> 'reason'),
 			failure ->> 'role', failure ->> 'application_name', failure ->> 'client_addr',
 			delivered, new_headers, new_payload, new_body,
-			next_try.delay, moment + next_try.delay, next_try.retry_until)
+			wait, moment + wait, moment + schedule.give_up_after)
 	ON CONFLICT DO NOTHING;
 	IF NOT FOUND THEN
 		RAISE serialization_failure USING MESSAGE = 'the dead letter was stored concurrently';
@@ -79,7 +80,7 @@ DECLARE
 	is_correction bool := false;
 	ends_lease bool;
 	ends_try bool;
-	next_try record;
+	schedule @private@.idem_consumer;
 BEGIN
 	PERFORM @private@._idem_adopt_letter(c, id);
 	PERFORM @private@._idem_reopen_letter(c, id);
@@ -111,10 +112,10 @@ BEGIN
 	ELSIF num_nonnulls(letter.body, letter.payload) = 0 OR
 		  letter.delay IS NULL AND (letter.received OR ends_lease) THEN
 		-- It has not been on the schedule so far, or was replayed during this try.
-		next_try := @private@._idem_next_try(c, NULL::interval, NULL::timestamptz);
-		letter.delay := next_try.delay;
-		letter.due_at := clock_timestamp() + next_try.wait;
-		letter.retry_until := next_try.retry_until;
+		schedule := @private@._idem_schedule(c);
+		letter.delay := schedule.first_delay;
+		letter.due_at := clock_timestamp() + schedule.first_delay;
+		letter.retry_until := clock_timestamp() + schedule.give_up_after;
 	ELSIF ends_lease AND letter.last_at < letter.retry_until THEN
 		letter.due_at := clock_timestamp() + @private@._idem_jitter(letter.delay, letter.failures = 1);
 	END IF;

@@ -3,7 +3,7 @@
 -- The due letters, in the order in which they were first stored.
 --
 -- Jitter shuffles their due times, and no index can serve both orders.  So this sorts
--- only the 500 that have been due longest, in addition to those wanted.  A replay gives
+-- only the 100 that have been due longest, in addition to those wanted.  A replay gives
 -- all its letters the same due time, and the index keeps those in order however many
 -- they are.
 CREATE OR REPLACE FUNCTION @private@._idem_due_letters(c int, how_many int, moment timestamptz)
@@ -13,7 +13,7 @@ BEGIN
 	SELECT message_id::text
 	FROM (SELECT message_id, first_at FROM @private@.idem_letter
 		  WHERE consumer_id = c AND due_at <= moment AND settled_at IS NULL
-		  ORDER BY due_at, first_at LIMIT how_many + bigint '500') due
+		  ORDER BY due_at, first_at LIMIT how_many + bigint '100') due
 	ORDER BY first_at;
 END $$;
 
@@ -22,20 +22,22 @@ END $$;
 --
 -- The fifth leased try in a row is parked in advance, and a report takes that back.
 -- The processes of those five are then presumed dead, and no longer pending.
-CREATE OR REPLACE FUNCTION @private@._idem_start_try(letter @private@.idem_letter, lease interval)
+CREATE OR REPLACE FUNCTION @private@._idem_start_try(
+	letter @private@.idem_letter, schedule @private@.idem_consumer, lease interval)
 RETURNS bool LANGUAGE plpgsql AS $$
 DECLARE
 	moment timestamptz := clock_timestamp();
 	is_last bool := (letter.retry_until <= moment) IS TRUE;
-	next_try record := @private@._idem_next_try(letter.consumer_id, letter.delay, letter.retry_until);
+	next_delay interval := @private@._idem_next_delay(schedule, letter.delay);
+	wait interval := greatest(@private@._idem_jitter(next_delay, letter.delay IS NULL), lease);
 	earlier int := coalesce(letter.pending, 0);
 	in_a_row int := CASE WHEN lease IS NOT NULL THEN coalesce(letter.unreported, 0) + 1 END;
 	parks bool := (in_a_row >= 5) IS TRUE;
 BEGIN
 	UPDATE @private@.idem_letter
 	SET failures = failures + 1, last_at = moment, reason = letter.reason, cause = letter.cause,
-		delay = next_try.delay, retry_until = next_try.retry_until,
-		due_at = CASE WHEN NOT is_last AND NOT parks THEN moment + greatest(next_try.wait, lease) END,
+		delay = next_delay, retry_until = coalesce(retry_until, moment + schedule.give_up_after),
+		due_at = CASE WHEN NOT is_last AND NOT parks THEN moment + wait END,
 		leased_until = moment + lease, unreported = in_a_row,
 		pending = CASE WHEN parks THEN 0 ELSE earlier + 1 END,
 		-- While an earlier try is pending, it has failed or may yet claim older content.
@@ -54,6 +56,7 @@ RETURNS TABLE (message_id text, body bytea, headers jsonb, payload jsonb, failur
 LANGUAGE plpgsql AS $$
 DECLARE
 	moment timestamptz := clock_timestamp();
+	schedule @private@.idem_consumer := @private@._idem_schedule(c);
 	letter @private@.idem_letter;
 	id text COLLATE "C";
 	taken int := 0;
@@ -86,7 +89,7 @@ BEGIN
 			@private@._idem_json_bytes(letter.headers) + @private@._idem_json_bytes(letter.payload);
 		EXIT WHEN taken > 0 AND bytes > 16777216;
 
-		is_last := @private@._idem_start_try(letter, lease);
+		is_last := @private@._idem_start_try(letter, schedule, lease);
 		message_id := id;
 		body := letter.body;
 		headers := letter.headers;

@@ -21,20 +21,20 @@ END $$;
 -- Counts a try of a locked message and schedules the next.  Only the first of a queue is
 -- sure to be tried, so only its schedule advances, and only it can be parked.
 CREATE OR REPLACE FUNCTION @private@._idem_start_publish(
-	m @private@.idem_outbox, is_first bool, lease interval)
+	m @private@.idem_outbox, is_first bool, schedule @private@.idem_consumer, lease interval)
 RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
 	moment timestamptz := clock_timestamp();
-	next_try record := @private@._idem_next_try(m.consumer_id, m.delay, m.retry_until);
+	next_delay interval := @private@._idem_next_delay(schedule, m.delay);
 BEGIN
-	m.due_at := moment + greatest(lease, next_try.wait);
+	m.due_at := moment + greatest(@private@._idem_jitter(next_delay, m.delay IS NULL), lease);
 	IF is_first THEN
 		IF m.retry_until <= moment THEN
 			m.parked := true;
 			m.due_at := 'infinity';
 		END IF;
-		m.delay := next_try.delay;
-		m.retry_until := next_try.retry_until;
+		m.delay := next_delay;
+		m.retry_until := coalesce(m.retry_until, moment + schedule.give_up_after);
 	END IF;
 	UPDATE @private@.idem_outbox
 	SET failures = coalesce(failures, 0) + 1, taken = true, held = NULL,
@@ -57,6 +57,7 @@ DECLARE
 	started timestamptz := clock_timestamp();
 	timeout interval := nullif(current_setting('statement_timeout'), '0');
 	deadline timestamptz := started + least('1 second', timeout / 4);
+	schedule @private@.idem_consumer := @private@._idem_schedule(c);
 	stored_before timestamptz;
 	round_size int := how_many;
 	has_held bool;
@@ -108,7 +109,7 @@ BEGIN
 				IF returned > 0 AND bytes > max_bytes THEN
 					RETURN;
 				END IF;
-				PERFORM @private@._idem_start_publish(m, is_first, lease);
+				PERFORM @private@._idem_start_publish(m, is_first, schedule, lease);
 				RETURN QUERY SELECT m.id, m.destination, m.body, m.headers, m.message_id::text,
 									m.stored_at, coalesce(m.failures, 0), m.stream;
 				is_first := false;
@@ -149,7 +150,8 @@ BEGIN
 	UPDATE @private@.idem_outbox
 	SET error = @private@._idem_cut_reason(reason), cause = @private@._idem_cause(reason),
 		failures = coalesce(failures, 0) + (taken IS NULL)::int, taken = NULL,
-		retry_until = (@private@._idem_next_try(c, delay, retry_until)).retry_until,
+		retry_until = coalesce(
+			retry_until, clock_timestamp() + (@private@._idem_schedule(c)).give_up_after),
 		parked = m.parked, held = m.held, due_at = m.due_at
 	WHERE id = failed;
 	RETURN true;

@@ -104,6 +104,7 @@ typedef struct IdemCatalog
 	Oid			relations[IDEM_RELATIONS];
 	Oid			owner;			/* of the tables */
 	Oid			extension_owner;
+	Oid			private_schema; /* missing before 1.4 */
 	Oid			outcomes[IDEM_OUTCOMES];
 	FmgrInfo	message_id_eq;
 } IdemCatalog;
@@ -163,6 +164,7 @@ extern void idem_call_on_change(IdemRelation relation, void (*function) (void));
 extern Oid	idem_relation(IdemRelation relation);
 extern bool idem_has_history(void);
 extern bool idem_has_letters(void);
+extern bool idem_has_private_schema(void);
 extern const char *idem_relation_name(IdemRelation relation);
 extern bool idem_lock(IdemRelation table, LOCKMODE lockmode, bool wait);
 extern void idem_unlock(IdemRelation table, LOCKMODE lockmode);
@@ -170,7 +172,7 @@ extern Relation idem_table_open(IdemRelation table, LOCKMODE lockmode);
 extern Relation idem_index_open(IdemRelation index, LOCKMODE lockmode);
 
 /* install.c */
-extern bool idem_has_private_schema(void);
+extern Oid	idem_find_private_schema(void);
 
 /* durable.c */
 extern void idem_durable_init(void);

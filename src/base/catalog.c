@@ -302,6 +302,7 @@ load(void)
 	for (int i = 0; i < IDEM_RELATIONS; i++)
 		catalog.relations[i] = relation_named(schema, (IdemRelation) i);
 	catalog.owner = relation_owner(catalog.relations[IDEM_CONSUMER_TABLE]);
+	catalog.private_schema = idem_find_private_schema();
 
 	message_id = type_named(schema, 1);
 	fmgr_info_copy(&catalog.message_id_eq,
@@ -368,6 +369,13 @@ bool
 idem_has_letters(void)
 {
 	return OidIsValid(idem_relation(IDEM_LETTER_TABLE));
+}
+
+/* False until they have been updated to version 1.4. */
+bool
+idem_has_private_schema(void)
+{
+	return OidIsValid(idem_catalog()->private_schema);
 }
 
 const char *

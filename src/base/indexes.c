@@ -233,7 +233,7 @@ is_expected(Oid schema, const struct IndexDefinition *index)
 	if (index->came_with == NULL)
 		return true;
 	if (strcmp(index->came_with, IDEM_PRIVATE_SCHEMA) == 0)
-		return idem_has_private_schema();
+		return OidIsValid(idem_find_private_schema());
 	return is_member(get_relname_relid(index->came_with, schema));
 }
 

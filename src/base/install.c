@@ -15,16 +15,18 @@
 #include "utils/builtins.h"
 
 /*
- * False until the SQL objects have been updated to version 1.4.  Before that,
- * anybody may have a schema of this name.
+ * The schema of the private functions.  InvalidOid before version 1.4, when
+ * anybody may have one of this name.
  */
-bool
-idem_has_private_schema(void)
+Oid
+idem_find_private_schema(void)
 {
 	Oid			schema = get_namespace_oid(IDEM_PRIVATE_SCHEMA, true);
 
-	return OidIsValid(schema) &&
-		getExtensionOfObject(NamespaceRelationId, schema) == get_extension_oid("idem_inbox", false);
+	if (OidIsValid(schema) &&
+		getExtensionOfObject(NamespaceRelationId, schema) == get_extension_oid("idem_inbox", false))
+		return schema;
+	return InvalidOid;
 }
 
 /*

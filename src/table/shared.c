@@ -16,10 +16,11 @@
 #include "access/htup_details.h"
 #include "access/table.h"
 #include "catalog/pg_class.h"
+#include "catalog/pg_collation.h"
+#include "catalog/pg_proc.h"
 #include "executor/spi.h"
 #include "miscadmin.h"
 #include "utils/acl.h"
-#include "utils/datum.h"
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
@@ -156,74 +157,75 @@ pin(const char *name, const char *value)
 							 GUC_ACTION_SAVE, true, 0, false);
 }
 
-static const char *
-schema_of_functions(void)
+/* What a call changes in the session.  An abort restores it too. */
+typedef struct Caller
 {
-	if (idem_has_private_schema())
-		return IDEM_PRIVATE_SCHEMA;
-	return get_namespace_name(get_rel_namespace(idem_relation(IDEM_LETTER_TABLE)));
-}
-
-/* Run a function; its rows are in SPI_tuptable until SPI_finish(). */
-static void
-run(const char *function, const IdemArg *args)
-{
-	Oid			types[MAX_ARGS];
-	Datum		values[MAX_ARGS];
-	char		nulls[MAX_ARGS];
-	int			n;
-	StringInfoData query;
 	Oid			user;
 	int			context;
-	int			level;
+	int			guc_level;
+} Caller;
 
+/* Become the extension's owner.  Returns the schema of the shared functions. */
+static Oid
+begin_shared(Caller *caller)
+{
 	idem_shared_require();
-
-	SPI_connect();
-	initStringInfo(&query);
-	appendStringInfo(&query, "SELECT * FROM %s(",
-					 quote_qualified_identifier(schema_of_functions(), function));
-	for (n = 0; n < MAX_ARGS && OidIsValid(args[n].type); n++)
-	{
-		appendStringInfo(&query, "%s$%d", n > 0 ? ", " : "", n + 1);
-		types[n] = args[n].type;
-		values[n] = args[n].value;
-		nulls[n] = args[n].isnull ? 'n' : ' ';
-	}
-	appendStringInfoChar(&query, ')');
 
 	/*
 	 * Plans are cached, and one made while a table was small would go on
 	 * scanning it.  The penalty on the remaining scans would trigger JIT.
 	 */
-	level = NewGUCNestLevel();
+	caller->guc_level = NewGUCNestLevel();
 	pin("search_path", "pg_catalog, pg_temp");
 	pin("enable_seqscan", "off");
 	pin("jit", "off");
 
-	/* An abort restores the user and the settings. */
-	GetUserIdAndSecContext(&user, &context);
-	SetUserIdAndSecContext(idem_catalog()->extension_owner, context | SECURITY_LOCAL_USERID_CHANGE);
-	if (SPI_execute_with_args(query.data, n, types, values, nulls, false, 0) != SPI_OK_SELECT)
-		elog(ERROR, "could not call %s()", function);
-	SetUserIdAndSecContext(user, context);
-	AtEOXact_GUC(true, level);
+	GetUserIdAndSecContext(&caller->user, &caller->context);
+	SetUserIdAndSecContext(idem_catalog()->extension_owner,
+						   caller->context | SECURITY_LOCAL_USERID_CHANGE);
+	return idem_has_private_schema() ? idem_catalog()->private_schema
+		: get_rel_namespace(idem_relation(IDEM_LETTER_TABLE));
 }
 
-/* The result of a function that returns one value; 0 for NULL. */
+static void
+end_shared(const Caller *caller)
+{
+	SetUserIdAndSecContext(caller->user, caller->context);
+	AtEOXact_GUC(true, caller->guc_level);
+}
+
+/*
+ * The result of a function that returns one value; 0 for NULL.  It is called
+ * directly, because planning a query would be a good part of a retry's cost.
+ */
 Datum
 idem_shared_value(const char *function, const IdemArg *args)
 {
-	Form_pg_attribute column;
+	LOCAL_FCINFO(fcinfo, MAX_ARGS);
+	Caller		caller;
+	Oid			schema = begin_shared(&caller);
+	Oid			types[MAX_ARGS];
+	Oid			procedure;
+	FmgrInfo	info;
 	Datum		value;
-	bool		isnull;
+	int			n;
 
-	run(function, args);
-	column = TupleDescAttr(SPI_tuptable->tupdesc, 0);
-	value = SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1, &isnull);
-	value = isnull ? (Datum) 0 : SPI_datumTransfer(value, column->attbyval, column->attlen);
-	SPI_finish();
-	return value;
+	for (n = 0; n < MAX_ARGS && OidIsValid(args[n].type); n++)
+	{
+		types[n] = args[n].type;
+		fcinfo->args[n].value = args[n].value;
+		fcinfo->args[n].isnull = args[n].isnull;
+	}
+	procedure = GetSysCacheOid3(PROCNAMEARGSNSP, Anum_pg_proc_oid, CStringGetDatum(function),
+								PointerGetDatum(buildoidvector(types, n)), ObjectIdGetDatum(schema));
+	if (!OidIsValid(procedure))
+		elog(ERROR, "function %s() of extension \"idem_inbox\" is missing", function);
+
+	fmgr_info(procedure, &info);
+	InitFunctionCallInfoData(*fcinfo, &info, n, DEFAULT_COLLATION_OID, NULL, NULL);
+	value = FunctionCallInvoke(fcinfo);
+	end_shared(&caller);
+	return fcinfo->isnull ? (Datum) 0 : value;
 }
 
 bool
@@ -236,7 +238,29 @@ idem_shared_bool(const char *function, const IdemArg *args)
 void
 idem_shared_rows(const char *function, const IdemArg *args, ReturnSetInfo *rsinfo)
 {
-	run(function, args);
+	Caller		caller;
+	char	   *schema = get_namespace_name(begin_shared(&caller));
+	Oid			types[MAX_ARGS];
+	Datum		values[MAX_ARGS];
+	char		nulls[MAX_ARGS];
+	int			n;
+	StringInfoData query;
+
+	SPI_connect();
+	initStringInfo(&query);
+	appendStringInfo(&query, "SELECT * FROM %s(", quote_qualified_identifier(schema, function));
+	for (n = 0; n < MAX_ARGS && OidIsValid(args[n].type); n++)
+	{
+		appendStringInfo(&query, "%s$%d", n > 0 ? ", " : "", n + 1);
+		types[n] = args[n].type;
+		values[n] = args[n].value;
+		nulls[n] = args[n].isnull ? 'n' : ' ';
+	}
+	appendStringInfoChar(&query, ')');
+	if (SPI_execute_with_args(query.data, n, types, values, nulls, false, 0) != SPI_OK_SELECT)
+		elog(ERROR, "could not call %s()", function);
+	end_shared(&caller);
+
 	idem_check_result_columns(rsinfo->setDesc, SPI_tuptable->tupdesc->natts);
 	for (uint64 i = 0; i < SPI_processed; i++)
 		tuplestore_puttuple(rsinfo->setResult, SPI_tuptable->vals[i]);
