@@ -105,7 +105,7 @@ idem_inbox_attention:
   metrics:
     - datname: {usage: LABEL, description: "database"}
     - consumer: {usage: LABEL, description: "consumer"}
-    - reason: {usage: LABEL, description: "lease ran out, in progress for long, mismatch, given up, or unsent"}
+    - reason: {usage: LABEL, description: "lease ran out, in progress for long, mismatch, given up, overdue, or unsent"}
     - records: {usage: GAUGE, description: "entries of idem_attention"}
     - oldest_seconds: {usage: GAUGE, description: "age of the oldest of them"}
     - retrying: {usage: GAUGE, description: "those that are being retried"}

@@ -36,7 +36,7 @@ sub examples_of
 	my @blocks = blocks_of($file);
 
 	die "$_->{where}: what is a block of \"$_->{language}\"?"
-	  foreach grep { $_->{language} !~ /^(sql|ini|sh|psql|csharp|python|ts|js|perl|yaml|dockerfile)$/ } @blocks;
+	  foreach grep { $_->{language} !~ /^(sql|ini|sh|psql|csharp|python|ts|js|perl|yaml|dockerfile|text)$/ } @blocks;
 	return grep { $_->{language} =~ /^(sql|ini)$/ } @blocks;
 }
 
@@ -252,6 +252,31 @@ sub check_reference
 	return;
 }
 
+# The table in docs/security.md against what idem_grant() grants.
+sub check_grants
+{
+	my ($node) = @_;
+	my %rows = slurp_file("$top/docs/security.md") =~ /^\| `(\w+)` \| (.*) \|$/mg;
+
+	$rows{operator} =~ s/Those of `monitor`/$rows{monitor}/;
+	foreach my $kind (qw(consumer monitor operator test))
+	{
+		my $patterns = join '|', map { s/\*/.*/r } $rows{$kind} =~ /`([\w*]+)`/g;
+
+		$node->safe_psql('postgres', "CREATE ROLE a_$kind; SELECT idem_grant('a_$kind', '$kind')");
+		is( $node->safe_psql(
+				'postgres', qq{
+			SELECT name FROM (
+				SELECT proname, proacl FROM pg_proc
+				UNION ALL
+				SELECT relname, relacl FROM pg_class WHERE relkind IN ('r', 'v', 'f')) o(name, acl)
+			WHERE (name ~ '^idem_($patterns)\$') <>
+				  ('a_$kind'::regrole IN (SELECT grantee FROM aclexplode(acl)))}),
+			'', "docs/security.md lists what the kind $kind is granted");
+	}
+	return;
+}
+
 sub prose_of
 {
 	my ($path) = @_;
@@ -332,6 +357,7 @@ my $node = IdemTest::new_node('reference',
 	preload => 1,
 	conf => [ 'idem_inbox.lone_claim = warning', 'idem_inbox.lease = 5min' ]);
 check_reference($node);
+check_grants($node);
 $node->stop;
 
 done_testing();

@@ -1,0 +1,1 @@
+CREATE TABLE subscriptions (id int PRIMARY KEY, status text, version int);
