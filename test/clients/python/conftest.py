@@ -4,6 +4,7 @@ import psycopg
 import pytest
 
 from drivers import DRIVERS
+from runners import RIGS
 
 
 @pytest.fixture(scope="session", params=DRIVERS)
@@ -13,6 +14,16 @@ def driver(request):
     made.edition = edition
     yield made
     made.close()
+
+
+@pytest.fixture(params=RIGS)
+def rig(request, monkeypatch):
+    monkeypatch.setattr("idem_inbox._runner.POLL_SECONDS", 0.02)
+    monkeypatch.setattr("idem_inbox._limits.UNWIND_SECONDS", 0.2)
+    kind, edition, address = RIGS[request.param]
+    made = kind(edition, **address)
+    with made.closing:
+        yield made
 
 
 class World:
@@ -38,11 +49,21 @@ class World:
     def dead(self):
         return self.value("SELECT dead($consumer)")
 
+    def letters(self):
+        """The open ones that are listed: by id, whether each will be retried, and its error."""
+        return {key: (again, error) for key, again, error in self.execute(
+            "SELECT message_id::text, state = 'retrying', error FROM idem_attention"
+            " WHERE consumer = $consumer")}
+
+    def hurry(self):
+        self.execute("SELECT idem_set_schedule($consumer, '10 ms', '20 ms', '1 hour')")
+
 
 @pytest.fixture
 def world(request):
-    has_driver = "driver" in request.fixturenames
-    made = World(request.getfixturevalue("driver").edition if has_driver else "extension")
+    editions = [request.getfixturevalue(name).edition for name in ("driver", "rig")
+                if name in request.fixturenames]
+    made = World(editions[0] if editions else "extension")
     yield made
     made.other.close()
 

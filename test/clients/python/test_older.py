@@ -5,7 +5,7 @@ import pytest
 from idem_inbox import InvalidMessage, Message
 from idem_inbox.psycopg import Inbox
 
-NEW = "fail retry_next claim_retry unsent_ready unsent_take unsent_fail".split()
+NEW = "receive fail retry_next claim_retry unsent_ready unsent_take unsent_fail".split()
 
 
 @pytest.fixture(params=["1.1", "1.2", "without the grant"])
@@ -52,3 +52,10 @@ def test_the_statements_of_1_2_are_used(old, caplog):
         unavailable += ["unsent_ready", "unsent_fail", "unsent_take"]
     assert [record.args[1] for record in caplog.records if "idem_grant" in record.msg] == [
         f"idem_{name}" for name in unavailable]
+
+
+def test_a_retry_needs_no_function_of_1_4(old):
+    def handler(*_):
+        raise ConnectionError
+
+    assert Inbox(old[0], "c", pause=0).process(Message("a", "x"), handler).verdict == "retry"

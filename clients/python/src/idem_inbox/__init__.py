@@ -1,12 +1,12 @@
 """Processes each message once, in the PostgreSQL transaction that does the work.
 
-Import Inbox from the module for your driver: psycopg, sqlalchemy or django.
+Import Runner or Inbox from the module for your driver: psycopg, sqlalchemy or django.
 """
-from ._errors import InvalidMessage, RetryLater, UsageError
+from ._errors import InvalidMessage, RetryLater, RunnerStopped, UnstorableMessage, UsageError
 from ._install import install_sql
 from ._messages import Call, Message, Outgoing, Position, Result, Verdict
 
 __all__ = [
     "Call", "InvalidMessage", "Message", "Outgoing", "Position", "Result", "RetryLater",
-    "UsageError", "Verdict", "install_sql",
+    "RunnerStopped", "UnstorableMessage", "UsageError", "Verdict", "install_sql",
 ]

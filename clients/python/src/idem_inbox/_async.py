@@ -10,42 +10,15 @@ from ._base import Db, M, T, Tx
 from ._core import Core
 from ._errors import AfterCommit, UsageError
 from ._messages import Body, Message, Position, Result
+from ._publish import Outbox
 
 
-class AsyncBase(Core[Db, Tx]):
-    async def process(self, message: M, handler: Callable[[Tx, M], Awaitable[object]]) -> Result:
-        return (await self._deliver("process", [message], self._process([message], handler)))[0]
-
-    async def process_batch(self, messages: Iterable[M],
-                            handler: Callable[[Tx, M], Awaitable[object]]) -> list[Result]:
-        batch = list(messages)
-        return await self._deliver("process", batch, self._process_batch(batch, handler))
-
-    async def retry_due(self, handler: Callable[[Tx, Message], Awaitable[object]],
-                        limit: int = 100) -> int:
-        return await self._retry_due(handler, limit)
-
-    async def run_due(self, handler: Callable[[Tx, Message], Awaitable[object]],
-                      every: float = 5) -> None:
-        await self._run_due(handler, every)
-
-    async def position(self, stream: str) -> int | None:
-        return await self._position(stream)
-
-    async def act(self, message: Message, effect: Callable[[Message], Awaitable[object]], *,
-                  was_done: Callable[[Message], Awaitable[bool | None]] | None = None,
-                  on_done: Callable[[Tx, Message], Awaitable[object]]
-                  | Callable[[Tx, Message, Any], Awaitable[object]] | None = None,
-                  lease: float = 60) -> Result:
-        return (await self._deliver("act", [message],
-                                    self._act(message, effect, was_done, on_done, lease)))[0]
+class Awaiting(Outbox[Db, Tx]):
+    """What the asynchronous inbox and runner share."""
 
     async def send(self, tx: Tx, cause: Message | Position, destination: str, body: Body,
                    headers: Mapping[str, object] | None = None) -> str:
         return await self._send(tx, cause, destination, body, headers)
-
-    async def sweep(self, older_than: float = 60) -> int:
-        return await self._sweep(older_than)
 
     @abstractmethod
     def _transaction(self) -> AbstractAsyncContextManager[Tx]: ...
@@ -92,3 +65,35 @@ class AsyncBase(Core[Db, Tx]):
         finally:
             stop.set_result(None)
             await task
+
+
+class AsyncBase(Core[Db, Tx], Awaiting[Db, Tx]):
+    async def process(self, message: M, handler: Callable[[Tx, M], Awaitable[object]]) -> Result:
+        return (await self._deliver("process", [message], self._process([message], handler)))[0]
+
+    async def process_batch(self, messages: Iterable[M],
+                            handler: Callable[[Tx, M], Awaitable[object]]) -> list[Result]:
+        batch = list(messages)
+        return await self._deliver("process", batch, self._process_batch(batch, handler))
+
+    async def retry_due(self, handler: Callable[[Tx, Message], Awaitable[object]],
+                        limit: int = 100) -> int:
+        return await self._retry_due(handler, limit)
+
+    async def run_due(self, handler: Callable[[Tx, Message], Awaitable[object]],
+                      every: float = 5) -> None:
+        await self._run_due(handler, every)
+
+    async def position(self, stream: str) -> int | None:
+        return await self._position(stream)
+
+    async def act(self, message: Message, effect: Callable[[Message], Awaitable[object]], *,
+                  was_done: Callable[[Message], Awaitable[bool | None]] | None = None,
+                  on_done: Callable[[Tx, Message], Awaitable[object]]
+                  | Callable[[Tx, Message, Any], Awaitable[object]] | None = None,
+                  lease: float = 60) -> Result:
+        return (await self._deliver("act", [message],
+                                    self._act(message, effect, was_done, on_done, lease)))[0]
+
+    async def sweep(self, older_than: float = 60) -> int:
+        return await self._sweep(older_than)

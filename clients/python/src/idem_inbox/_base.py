@@ -27,7 +27,7 @@ Rows = Sequence[Sequence[Any]]
 CONFLICT_RETRIES = 10
 UNAVAILABLE = ("42883", "42501")  # no such function, or no privilege
 RECHECK_SECONDS = 60
-# The functions that are new in 1.3, and what happens without them.
+# The functions that are new in 1.3 or later, and what happens without them.
 WITHOUT = {
     "idem_fail": "dead letters are parked at once",
     "idem_retry_next": "dead letters are not retried",
@@ -35,6 +35,7 @@ WITHOUT = {
     "idem_unsent_take": "the sweeper publishes inside a transaction, and can be blocked",
     "idem_unsent_fail": "failures to publish are not recorded",
     "idem_send": "a body of None is sent as an empty one",
+    "idem_receive": "a message that gets the verdict retry is kept only by the broker",
 }
 
 
@@ -82,9 +83,7 @@ class Base(ABC, Generic[Db, Tx]):
             raise ValueError("retry_for must not be negative; publish_timeout positive and finite")
         self._database = database
         self._consumer = consumer
-        self._sql = Statements(schema, fingerprint)
-        # For a body that PostgreSQL does not accept as JSON.
-        self._bytes_sql = Statements(schema, "bytes") if fingerprint == "json" else self._sql
+        self._use_schema(schema, fingerprint)
         self._has_attempts = attempts is not None
         self._pause = pause
         self._max_wait = None if max_wait is None else interval(max_wait)
@@ -94,6 +93,11 @@ class Base(ABC, Generic[Db, Tx]):
         self._has_publish_timeout = publish_timeout is not None
         self._observe = observe
         self._unavailable_until: dict[str, float] = {}
+
+    def _use_schema(self, schema: str | None, fingerprint: str) -> None:
+        self._sql = Statements(schema, fingerprint)
+        # For a body that PostgreSQL does not accept as JSON.
+        self._bytes_sql = Statements(schema, "bytes") if fingerprint == "json" else self._sql
 
     @abstractmethod
     def _accepts(self, database: object) -> bool: ...
@@ -204,8 +208,9 @@ class Base(ABC, Generic[Db, Tx]):
 
     def _do_without(self, function: str, why: str) -> None:
         if function not in self._unavailable_until:
-            log.warning("consumer %a: %s() of version 1.3 is unavailable (%s), so %s. If the inbox "
-                        "is in another schema, pass it as schema=...; otherwise update it to 1.3 "
+            version = "1.4" if function == "idem_receive" else "1.3"
+            log.warning("consumer %a: %s() of version %s is unavailable (%s), so %s. If the inbox "
+                        "is in another schema, pass it as schema=...; otherwise update it to %s "
                         "and repeat idem_grant() for this role.",
-                        self._consumer, function, why, WITHOUT[function])
+                        self._consumer, function, version, why, WITHOUT[function], version)
         self._unavailable_until[function] = time.monotonic() + RECHECK_SECONDS

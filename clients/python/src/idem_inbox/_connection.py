@@ -1,7 +1,9 @@
 """What must be done on the connection of psycopg 2 or 3 itself, below any ORM."""
 import asyncio
 import inspect
+import os
 import selectors
+import socket
 import threading
 import time
 from contextlib import suppress
@@ -25,6 +27,12 @@ def cancel_query(connection: Any) -> None:
     thread = threading.Thread(target=cancel, name="idem_inbox cancel", daemon=True)
     thread.start()
     thread.join(CANCEL_SECONDS)
+
+
+def disconnect(connection: Any) -> None:
+    """Unlike closing the connection, this is safe while another thread uses it."""
+    with suppress(Exception), socket.socket(fileno=os.dup(connection.fileno())) as duplicate:
+        duplicate.shutdown(socket.SHUT_RDWR)
 
 
 def end_query(connection: Any) -> None:

@@ -8,10 +8,9 @@ from . import _memory
 from ._act import SideEffects
 from ._base import Db, Rows, Tx
 from ._chore import Chore
-from ._dead import SUBSTITUTE
+from ._dead import can_be_retried
 from ._errors import (
-    NO_COMMIT, InvalidMessage, RetryLater, TransactionEnded, UsageError, classify, describe,
-    raise_if_no_verdict,
+    NO_COMMIT, RetryLater, TransactionEnded, UsageError, classify, describe, raise_if_no_verdict,
 )
 from ._letters import to_message
 from ._log import log, log_result
@@ -83,20 +82,16 @@ class Core(SideEffects[Db, Tx]):
             [[message_id, body, headers, payload, reason]] = rows
             message, done = to_message(message_id, body, headers, payload), Round()
             [result] = await self._observed(
-                "retry", [message], self._retry_letter(message, reason, max_wait, handler, done))
+                "retry", [message], self._retry_letter(message, max_wait, handler, done)
+                if can_be_retried(message_id, body, payload) else self._park_again(message, reason))
             processed += result.verdict != "dead" and done.outcomes == ["claimed"]
             if seconds is not None and time.monotonic() >= started + seconds:
                 break
         return processed
 
-    async def _retry_letter(self, message: Message, reason: str, max_wait: str | None,
+    async def _retry_letter(self, message: Message, max_wait: str | None,
                             handler: Callable[[Tx, Message], object], done: Round) -> list[Result]:
         key = (message.id, self._consumer)
-        # Under a substitute id, the inbox cannot tell whether the work was done before.
-        if message.body is None or str(message.id).startswith(SUBSTITUTE):
-            await self._statement(self._sql.fail_again, *key, reason, False)
-            return [Result("dead", error=InvalidMessage(
-                "the letter lacks its own id or its body; publish the message again"))]
 
         def claim(tx: Tx) -> Awaitable[Rows]:
             return self._query(tx, self._sql.claim_retry, *key, max_wait)

@@ -2,11 +2,16 @@
 from uuid import uuid4
 
 from ._base import Base, Db, Tx, retry
-from ._errors import NO_COMMIT, TransactionEnded, UsageError, classify, describe
-from ._headers import encode_incoming
+from ._errors import NO_COMMIT, InvalidMessage, TransactionEnded, UsageError, classify, describe
+from ._headers import TEXT_BODY, encode_incoming
 from ._messages import Message, Position, Result, bytes_of, key_of
 
 SUBSTITUTE = "substitute:"
+
+
+def can_be_retried(message_id: str, body: object, payload: object) -> bool:
+    """Under a substitute id, the inbox cannot tell whether the work was done before."""
+    return not (body is None and payload is None or message_id.startswith(SUBSTITUTE))
 
 
 class DeadLetters(Base[Db, Tx]):
@@ -38,7 +43,8 @@ class DeadLetters(Base[Db, Tx]):
     async def _fail(self, message: Message, error: Exception | None, reason: str,
                     body: bytes | None) -> bool | None:
         """Returns None if idem_fail() is unavailable, or refuses the id or the size."""
-        headers = encode_incoming(getattr(message, "headers", None), isinstance(message.body, str))
+        headers = encode_incoming(getattr(message, "headers", None),
+                                  TEXT_BODY if isinstance(message.body, str) else None)
         again = error is None or classify(error) != "invalid"
         try:
             rows = await self._compared(lambda sql: self._if_available(
@@ -49,6 +55,11 @@ class DeadLetters(Base[Db, Tx]):
                 raise
             return None
         return None if rows is None else bool(rows[0][0])
+
+    async def _park_again(self, letter: Message, reason: str) -> list[Result]:
+        await self._statement(self._sql.fail_again, letter.id, self._consumer, reason, False)
+        return [Result("dead", error=InvalidMessage(
+            "the letter lacks its own id or its body; publish the message again"))]
 
     async def _dead_with_payload(self, message: Message, error: Exception | None, reason: str,
                                  body: bytes | None) -> None:
@@ -72,4 +83,7 @@ class DeadLetters(Base[Db, Tx]):
         await self._statement(self._sql.dead, f"{SUBSTITUTE}{uuid4()}", self._consumer,
                               f"id {own_id!a:.1100}: {reason}", body)
         if isinstance(error, TransactionEnded):  # the id is known because the handler committed
-            raise UsageError(NO_COMMIT) from error
+            self._refuse_commit(error)
+
+    def _refuse_commit(self, error: TransactionEnded) -> None:
+        raise UsageError(NO_COMMIT) from error

@@ -2,6 +2,7 @@
 import errno
 import re
 from collections.abc import Iterator
+from datetime import timedelta
 from typing import Literal
 
 Kind = Literal["invalid", "later", "disconnected", "transient", "failure"]
@@ -22,6 +23,7 @@ TASK_SIGNALS = {
     ("huey", "RetryTask"), ("huey", "CancelExecution"), ("arq", "Retry"),
     ("rq", "BaseTimeoutException"),
 }
+LONGEST_DELAY = 365 * 86400
 MOST_CAUSES = 100  # a chain can be circular
 ENDED = "the handler ended the transaction"
 NO_COMMIT = "a handler must not commit or roll back"
@@ -32,7 +34,28 @@ class InvalidMessage(Exception):
 
 
 class RetryLater(Exception):
-    """Raise it to have the message redelivered without counting a failure."""
+    """Raise it to have the message tried again later; process() counts no failure.
+
+    after: for a runner, the seconds until the next try, such as a Retry-After header's value.
+    Without a valid one, the consumer's schedule applies.
+    """
+
+    after: float | timedelta | str | None = None
+
+    def __init__(self, *arguments: object, after: float | timedelta | str | None = None) -> None:
+        super().__init__(*arguments)
+        if after is not None:
+            self.after = after
+        elif len(arguments) == 1 and isinstance(arguments[0], int | float | timedelta):
+            self.after = arguments[0]
+
+
+class RunnerStopped(Exception):
+    """The runner has neither processed nor stored the message. Leave it unacknowledged."""
+
+
+class UnstorableMessage(Exception):
+    """The database refuses to store the message in any form. Reject it, without requeueing."""
 
 
 class UsageError(RuntimeError):
@@ -87,7 +110,7 @@ def is_refused_commit(error: Exception) -> bool:
 
 def raise_if_no_verdict(error: Exception) -> None:
     """Raises an error that is meant for the caller."""
-    if isinstance(error, UsageError) or any(
+    if isinstance(error, UsageError | RunnerStopped) or any(
             (kind.__module__.partition(".")[0], kind.__name__) in TASK_SIGNALS
             for kind in type(error).__mro__):
         raise error
@@ -127,6 +150,23 @@ def classify(error: Exception) -> Kind:
         if _is_network_error(cause):
             return "transient"
     return "failure"
+
+
+def requested_delay(error: Exception) -> float | None:
+    """Returns the seconds that a RetryLater asks for."""
+    if classify(error) != "later":
+        return None
+    after = next(cause.after for cause in causes(error) if isinstance(cause, RetryLater))
+    try:
+        seconds = after.total_seconds() if isinstance(after, timedelta) else float(str(after))
+    except ValueError:
+        return None
+    return min(seconds, LONGEST_DELAY) if seconds >= 0 else None
+
+
+def is_refusal(error: Exception) -> bool:
+    """Whether the inbox will not store a message: for its id, its size or an open attempt."""
+    return classify(error) == "invalid" or sqlstate(error) == "55000"
 
 
 def describe(error: BaseException) -> str:

@@ -9,9 +9,10 @@ from typing import Any
 BYTES = "$idem_bytes"
 # Marks a dead letter whose body was a str, so that the retry gets a str too.
 TEXT_BODY = "$idem_text"
+# Marks a message without a body, which is stored with an empty one.
+NO_BODY = "$idem_no_body"
 # Marks headers that came in a case-insensitive container, as those of web frameworks do.
 IGNORE_CASE = "$idem_ignore_case"
-MARKS = (TEXT_BODY, IGNORE_CASE)
 NOT_IN_JSONB = re.compile("[\0\ud800-\udfff]")
 
 
@@ -82,17 +83,19 @@ def _ignores_case(headers: Any, fields: dict[Any, Any]) -> bool:
     return False
 
 
-def encode_incoming(headers: Any, has_text_body: bool) -> str | None:
+def encode_incoming(headers: Any, body_mark: str | None) -> str | None:
     """Accepts anything, because a strange header must not keep a dead letter from being stored."""
     try:
         fields = dict(headers or {})
         ignores_case = _ignores_case(headers, fields)
     except (TypeError, ValueError):
         fields, ignores_case = {"headers": headers}, False
-    for mark, applies in zip(MARKS, (has_text_body, ignores_case), strict=True):
+    for mark in (TEXT_BODY, NO_BODY, IGNORE_CASE):
         fields.pop(mark, None)
-        if applies:
-            fields[mark] = True
+    if body_mark:
+        fields[body_mark] = True
+    if ignores_case:
+        fields[IGNORE_CASE] = True
     return json.dumps(_storable(fields)) if fields else None
 
 

@@ -1,9 +1,11 @@
-"""Turns a stored dead letter back into the message that failed."""
+"""Turns a message into what the database stores, and back."""
 import json
 import re
+from dataclasses import dataclass
+from typing import Self
 
 from . import _headers
-from ._messages import Message
+from ._messages import Message, bytes_of, key_of
 
 ESCAPE = re.compile(rb"\\(\\|[0-3][0-7][0-7])")
 
@@ -27,9 +29,36 @@ def to_message(message_id: str, body: bytes | memoryview | None, headers: str | 
         body = (ESCAPE.sub(_unescape, json.loads(payload).encode()) if payload.startswith('"')
                 else payload.encode())
     message = Message(message_id, bytes(body), headers=fields)
+    if fields.pop(_headers.NO_BODY, False) and not body:
+        message.body = None
     if fields.pop(_headers.TEXT_BODY, False):
         try:
             message.body = bytes(body).decode(errors="surrogatepass")
         except UnicodeError:  # the body was replaced since
             pass
     return message
+
+
+@dataclass(slots=True)
+class Envelope:
+    """A message in its stored form, from which each try gets an equal copy."""
+
+    message: Message  # for its id and its fingerprint
+    body: bytes
+    headers: str | None
+    try_number: int = 1
+    is_letter: bool = False  # taken from the database, and not delivered by the broker
+    is_last: bool = False
+
+    @classmethod
+    def of(cls, message: Message) -> Self:
+        body = message.body
+        mark = (_headers.NO_BODY if body is None
+                else _headers.TEXT_BODY if isinstance(body, str) else None)
+        return cls(message, bytes_of(body) or b"",
+                   _headers.encode_incoming(getattr(message, "headers", None), mark))
+
+    def open(self) -> Message:
+        message = to_message(key_of(self.message), self.body, self.headers, None)
+        message.try_number = self.try_number
+        return message

@@ -10,17 +10,27 @@ Body = bytes | bytearray | memoryview | str | None
 Verdict = Literal["ack", "retry", "dead"]
 
 
-@dataclass
+@dataclass(init=False)
 class Message:
     """Ids with the same text are the same message. Bytes must be UTF-8.
 
     The headers are kept with a dead letter, for its retry. They are not compared.
+    redelivered is the broker's flag, for a runner, which sets try_number for the handler.
     """
 
     id: str | bytes | UUID | int | None
     body: Body = None
     # By keyword, so that the fields of a subclass keep their positions.
     headers: Mapping[str, Any] | None = field(default=None, kw_only=True, repr=False)
+    # Not fields, which would reorder those of a subclass that has the same names.
+    redelivered = False
+    try_number = 1
+
+    def __init__(self, id: str | bytes | UUID | int | None, body: Body = None, *,
+                 headers: Mapping[str, Any] | None = None, redelivered: bool = False) -> None:
+        self.id, self.body, self.headers = id, body, headers
+        if redelivered:
+            self.redelivered = True
 
 
 @dataclass
@@ -51,7 +61,7 @@ class Call:
     """What the observe hook gets. results has one for each message once the call has ended."""
 
     consumer: str
-    operation: Literal["process", "act", "retry"]
+    operation: Literal["process", "act", "retry", "receive"]
     messages: Sequence[Message | Position]
     results: list[Result] = field(default_factory=list)
 

@@ -6,6 +6,7 @@ from . import _memory
 from ._base import Db, M, Rows, Tx, retry
 from ._dead import DeadLetters
 from ._errors import ENDED, NO_COMMIT, TransactionEnded, UsageError, classify, raise_if_no_verdict
+from ._keep import Keeping
 from ._messages import Message, Position, Result, key_of, shares_claim
 from ._publish import Outbox
 from ._sql import Statements
@@ -16,15 +17,16 @@ ACKS = {outcome: Result("ack", outcome) for outcome in ("claimed", "duplicate")}
 class Round:
     """How far one transaction got. It has no outcomes if the claim failed."""
 
-    __slots__ = ("late", "outcomes", "values")
+    __slots__ = ("has_sent", "late", "outcomes", "values")
 
     def __init__(self) -> None:
         self.outcomes: list[str] = []
         self.values: list[object] = []
         self.late: list[Exception] = []
+        self.has_sent = False
 
 
-class Processing(DeadLetters[Db, Tx], Outbox[Db, Tx]):
+class Processing(DeadLetters[Db, Tx], Keeping[Db, Tx], Outbox[Db, Tx]):
     async def _process_batch(self, messages: list[M],
                              handler: Callable[[Tx, M], object]) -> list[Result]:
         runs: list[list[M]] = []
@@ -48,7 +50,7 @@ class Processing(DeadLetters[Db, Tx], Outbox[Db, Tx]):
                 # A lost connection is rarely one message's fault, unless it keeps happening.
                 if ((kind != "invalid" and not done.outcomes)
                         or (kind == "disconnected" and self._can_wait(messages))):
-                    return [retry(error)] * len(messages)
+                    return await self._retry_verdicts(messages, done, error)
                 # Halving finds the culprit without savepoints, even if it fails at commit.
                 if half := len(messages) // 2:
                     return (await self._process(messages[:half], handler)
@@ -61,12 +63,18 @@ class Processing(DeadLetters[Db, Tx], Outbox[Db, Tx]):
                     kind == "failure" and isinstance(messages[0], Position)
                     and not self._has_attempts)
                 if kind == "later" or (waits and self._can_wait(messages)):
-                    return [retry(error)]
+                    return await self._retry_verdicts(messages, done, error)
                 failures += 1
                 if kind == "invalid" or failures >= self._attempts:
                     return [await self._dead(messages[0], error)]
             await self._sleep(self._pause * failures)
         return await self._settle(messages, done)
+
+    async def _retry_verdicts(self, messages: Sequence[Message | Position], done: Round,
+                              error: Exception) -> list[Result]:
+        await self._keep([message for message, outcome in zip(messages, done.outcomes, strict=False)
+                          if outcome == "claimed" and isinstance(message, Message)], error)
+        return [retry(error)] * len(messages)
 
     def _can_wait(self, messages: Sequence[Message | Position]) -> bool:
         """Notes a transient error. Returns False once any of them has had such for too long."""

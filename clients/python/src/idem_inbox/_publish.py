@@ -8,6 +8,7 @@ from typing import Any
 from . import _headers, _memory
 from ._base import Base, Db, Rows, Tx, retry
 from ._errors import InvalidMessage, UsageError, describe, raise_if_no_verdict
+from ._job import current_job
 from ._log import log
 from ._messages import Body, Message, Outgoing, Position, Result, bytes_of, key_of
 from ._sql import interval
@@ -41,6 +42,8 @@ def _require_confirmation(result: Any) -> None:
 
 
 class Outbox(Base[Db, Tx]):
+    _is_stopping = False
+
     async def _send(self, tx: Tx, cause: Message | Position, destination: str, body: Body,
                     headers: Mapping[str, object] | None) -> str:
         if body is None and not (await self._query_as_consumer(
@@ -50,6 +53,8 @@ class Outbox(Base[Db, Tx]):
         [[new_id]] = await self._query_as_consumer(
             tx, self._sql.send, destination, bytes_of(body), _headers.encode_outgoing(headers),
             key_of(cause), self._consumer)
+        if job := current_job.get():
+            job.has_sent = True
         return str(new_id)
 
     async def _publish_one(self, outgoing: Outgoing) -> None:
@@ -61,6 +66,7 @@ class Outbox(Base[Db, Tx]):
         """Publishes in order. A failure holds back the rest of its claim or stream.
 
         deadline: in a sweep, when the rest of the lease gets too short for another publish.
+            Without one, publish_timeout does not apply either.
         tx: the transaction that has locked the rows, on a database older than 1.3.
         """
         run = self._statement if tx is None else partial(self._query, tx)
@@ -112,7 +118,8 @@ class Outbox(Base[Db, Tx]):
         rows = await self._if_available("idem_unsent_ready", self._sql.unsent_ready, *values)
         return await self._statement(self._sql.unsent, *values) if rows is None else rows
 
-    async def _publish_for(self, messages: Sequence[Message | Position]) -> dict[str, Result]:
+    async def _publish_for(self, messages: Sequence[Message | Position],
+                           deadline: float | None = None) -> dict[str, Result]:
         """Publishes what these processed messages have sent. Returns the failures by id."""
         if not messages:
             return {}
@@ -121,7 +128,7 @@ class Outbox(Base[Db, Tx]):
         progress = Progress()
         try:
             while rows := await self._unsent(keys, stream):
-                await self._publish_rows(rows, progress)
+                await self._publish_rows(rows, progress, deadline)
                 # A stream's backlog comes first, a part at a time.
                 if stream is None or progress.failures or rows[-1][4] == keys[-1]:
                     break
@@ -167,6 +174,8 @@ class Outbox(Base[Db, Tx]):
                 return rows is not None
             await self._publish_rows(rows, progress, deadline)
             del rows  # or two batches would be in memory
+            if self._is_stopping:
+                return True
             # Failed messages become due again, so a sweep during an outage has to be ended.
             if progress.published == before and time.monotonic() > started + timeout:
                 return True

@@ -56,6 +56,13 @@ class Statements:
                            f" FROM {s}idem_retry_next(%s::text, 1)")
         self.claim_retry = f"SELECT {s}idem_claim_retry({key}, %s::interval)::text{SAVING_SCOPE}"
 
+        self.receive = (f"SELECT {s}idem_receive({key}, %s::bytea, %s::text::jsonb, {digest},"
+                        " %s::interval)")
+        self.retry_take = (
+            "SELECT message_id, body, headers::text, payload::text, failures, reason, is_last,"
+            f" was_reported FROM {s}idem_retry_take(%s::text, %s::int, %s::interval, %s::int)")
+        self.postpone = f"SELECT {s}idem_postpone({key}, %s::interval)"
+
         self.dead = f"SELECT {s}idem_dead({key}, {failure})"
         # On a known id, idem_dead() could replace the payload of an earlier mismatch.
         self.dead_if_new = (f"{self.dead} WHERE NOT EXISTS"

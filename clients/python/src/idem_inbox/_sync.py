@@ -12,6 +12,7 @@ from ._base import Db, M, T, Tx
 from ._core import Core
 from ._errors import AfterCommit, UsageError
 from ._messages import Body, Message, Position, Result
+from ._publish import Outbox
 
 
 def _run(call: Awaitable[T]) -> T:
@@ -23,54 +24,13 @@ def _run(call: Awaitable[T]) -> T:
     raise AssertionError("a synchronous call was suspended")
 
 
-class SyncBase(Core[Db, Tx]):
-    def process(self, message: M, handler: Callable[[Tx, M], object]) -> Result:
-        """Calls the handler if the message is new, and commits its work with the claim."""
-        return _run(self._deliver("process", [message], self._process([message], handler)))[0]
-
-    def process_batch(self, messages: Iterable[M],
-                      handler: Callable[[Tx, M], object]) -> list[Result]:
-        """Shares one commit. After a failure, each half of the batch is processed separately."""
-        batch = list(messages)
-        return _run(self._deliver("process", batch, self._process_batch(batch, handler)))
-
-    def retry_due(self, handler: Callable[[Tx, Message], object], limit: int = 100) -> int:
-        """Gives up to limit due dead letters one more try each. Returns how many succeeded."""
-        return _run(self._retry_due(handler, limit))
-
-    def run_due(self, handler: Callable[[Tx, Message], object], every: float = 5) -> None:
-        """For the consumer's loop: calls retry_due() and sweep(), and logs their errors.
-
-        It does nothing if it last ran less than that many seconds ago.
-        """
-        _run(self._run_due(handler, every))
-
-    def position(self, stream: str) -> int | None:
-        """Returns the last processed position, or None for a new stream."""
-        return _run(self._position(stream))
-
-    def act(self, message: Message, effect: Callable[[Message], object], *,
-            was_done: Callable[[Message], bool | None] | None = None,
-            on_done: Callable[[Tx, Message], object] | Callable[[Tx, Message, Any], object]
-            | None = None, lease: float = 60) -> Result:
-        """Performs a side effect outside the database, under a lease that a thread renews.
-
-        effect: may raise RetryLater or InvalidMessage only if it certainly did not happen.
-        was_done: tells whether an interrupted attempt succeeded; None means unknown.
-        on_done: runs in the transaction that completes the record. If it requires a third argument,
-            that is the effect's value, or None after was_done has returned True.
-        """
-        return _run(self._deliver("act", [message],
-                                  self._act(message, effect, was_done, on_done, lease)))[0]
+class Blocking(Outbox[Db, Tx]):
+    """What the synchronous inbox and runner share."""
 
     def send(self, tx: Tx, cause: Message | Position, destination: str, body: Body,
              headers: Mapping[str, object] | None = None) -> str:
         """In the handler of cause: stores a message to publish after the commit. Returns its id."""
         return _run(self._send(tx, cause, destination, body, headers))
-
-    def sweep(self, older_than: float = 60) -> int:
-        """Publishes and counts what has been unsent for that many seconds. Raises if some fail."""
-        return _run(self._sweep(older_than))
 
     @abstractmethod
     def _transaction(self) -> AbstractContextManager[Tx]: ...
@@ -130,3 +90,48 @@ class SyncBase(Core[Db, Tx]):
         finally:
             stop.set()
             thread.join()
+
+
+class SyncBase(Core[Db, Tx], Blocking[Db, Tx]):
+    def process(self, message: M, handler: Callable[[Tx, M], object]) -> Result:
+        """Calls the handler if the message is new, and commits its work with the claim."""
+        return _run(self._deliver("process", [message], self._process([message], handler)))[0]
+
+    def process_batch(self, messages: Iterable[M],
+                      handler: Callable[[Tx, M], object]) -> list[Result]:
+        """Shares one commit. After a failure, each half of the batch is processed separately."""
+        batch = list(messages)
+        return _run(self._deliver("process", batch, self._process_batch(batch, handler)))
+
+    def retry_due(self, handler: Callable[[Tx, Message], object], limit: int = 100) -> int:
+        """Gives up to limit due dead letters one more try each. Returns how many succeeded."""
+        return _run(self._retry_due(handler, limit))
+
+    def run_due(self, handler: Callable[[Tx, Message], object], every: float = 5) -> None:
+        """For the consumer's loop: calls retry_due() and sweep(), and logs their errors.
+
+        It does nothing if it last ran less than that many seconds ago.
+        """
+        _run(self._run_due(handler, every))
+
+    def position(self, stream: str) -> int | None:
+        """Returns the last processed position, or None for a new stream."""
+        return _run(self._position(stream))
+
+    def act(self, message: Message, effect: Callable[[Message], object], *,
+            was_done: Callable[[Message], bool | None] | None = None,
+            on_done: Callable[[Tx, Message], object] | Callable[[Tx, Message, Any], object]
+            | None = None, lease: float = 60) -> Result:
+        """Performs a side effect outside the database, under a lease that a thread renews.
+
+        effect: may raise RetryLater or InvalidMessage only if it certainly did not happen.
+        was_done: tells whether an interrupted attempt succeeded; None means unknown.
+        on_done: runs in the transaction that completes the record. If it requires a third argument,
+            that is the effect's value, or None after was_done has returned True.
+        """
+        return _run(self._deliver("act", [message],
+                                  self._act(message, effect, was_done, on_done, lease)))[0]
+
+    def sweep(self, older_than: float = 60) -> int:
+        """Publishes and counts what has been unsent for that many seconds. Raises if some fail."""
+        return _run(self._sweep(older_than))

@@ -1,4 +1,4 @@
-"""The inbox on Django. Pass a database alias; handlers run in atomic() and get the connection."""
+"""The inbox and the runner on Django. Handlers run in atomic() and get the connection."""
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Any
@@ -11,11 +11,13 @@ from ._base import Rows
 from ._connection import EndingQueries
 from ._errors import AfterCommit, UsageError
 from ._install import install_sql
+from ._job import Loan
 from ._sql import prefix
-from ._sync import SyncBase
+from ._sync import Blocking, SyncBase
+from ._sync_runner import SyncRunner
 
 
-class Inbox(SyncBase[str, BaseDatabaseWrapper]):
+class _Atomic(Blocking[str, BaseDatabaseWrapper]):
     _takes = 'a database alias, such as "default"'
 
     def _accepts(self, database: object) -> bool:
@@ -56,6 +58,47 @@ class Inbox(SyncBase[str, BaseDatabaseWrapper]):
 
     def _end_thread(self) -> None:
         connections[self._database].close()
+
+
+class Inbox(_Atomic, SyncBase[str, BaseDatabaseWrapper]):
+    pass
+
+
+def _end_request() -> None:
+    """Closes this thread's broken and pooled connections, as Django does after a request."""
+    for connection in connections.all():
+        if connection.connection is None:
+            continue
+        if getattr(connection, "pool", None):
+            connection.close()
+        elif connection.errors_occurred:
+            connection.close_if_unusable_or_obsolete()
+
+
+class Runner(_Atomic, SyncRunner[str, BaseDatabaseWrapper]):
+    def _pool_size(self) -> int | None:
+        if self._database not in connections:
+            return None
+        return getattr(getattr(connections[self._database], "pool", None), "max_size", None)
+
+    @contextmanager
+    def _transaction(self) -> Iterator[BaseDatabaseWrapper]:
+        with ExitStack() as afterwards:
+            afterwards.callback(_end_request)
+            with super()._transaction() as connection:
+                def release() -> None:
+                    connection.inc_thread_sharing()
+                    connection.close()
+
+                afterwards.callback(Loan(connection.connection, release).end)
+                yield connection
+
+    def _is_marked(self, tx: BaseDatabaseWrapper) -> bool:
+        # With needs_rollback, atomic() would roll back without an error.
+        return not tx.needs_rollback and super()._is_marked(tx)
+
+    def _end_thread(self) -> None:
+        connections.close_all()
 
 
 class InstallInbox(Operation):

@@ -1,12 +1,13 @@
-"""The inbox on psycopg 3. Pass a connection or a psycopg_pool pool; handlers get a connection."""
+"""The inbox and the runner on psycopg 3. Handlers get a connection."""
 import inspect
 import threading
 from collections.abc import AsyncIterator, Iterator
 from contextlib import (
-    AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, contextmanager,
+    AbstractAsyncContextManager, AbstractContextManager, AsyncExitStack, ExitStack,
+    asynccontextmanager, contextmanager,
 )
 from functools import cached_property
-from typing import Any, Protocol
+from typing import Any, Generic, Protocol, TypeVar
 from weakref import WeakKeyDictionary
 
 from psycopg import AsyncConnection, AsyncCursor, Connection, Cursor
@@ -14,11 +15,17 @@ from psycopg.pq import TransactionStatus
 from psycopg.rows import tuple_row
 
 from ._async import AsyncBase
+from ._async_runner import AsyncRunnerBase
 from ._base import Rows
 from ._connection import EndingQueries, end_transaction
 from ._errors import UsageError
 from ._install import install_sql
+from ._job import Loan
+from ._pool import OwnAsyncPool, OwnPool
 from ._sync import SyncBase
+from ._sync_runner import SyncRunner
+
+C = TypeVar("C", Cursor[Any], AsyncCursor[Any])
 
 # Threads that share a connection take turns, or their transactions would merge.
 _turns: "WeakKeyDictionary[Connection[Any], threading.RLock]" = WeakKeyDictionary()
@@ -47,16 +54,56 @@ def _require_idle(connection: Connection[Any] | AsyncConnection[Any]) -> None:
     raise UsageError("the connection is already in a transaction, so the inbox could not commit")
 
 
-class Inbox(SyncBase[Connection[Any] | Pool, Connection[Any]]):
+class _Cursors(Generic[C]):
+    """A cursor that repeats a statement need not look up its adapters again.
+
+    An inbox usually runs several statements on one connection, so it keeps a cursor for each
+    statement. A runner repeats its claim on several connections, and keeps one for each of those.
+    """
+
+    _cursor_class: type[C]
+    _keeps_by_connection = False
+
+    @cached_property
+    def _cursors(self) -> dict[object, C]:
+        return {}
+
+    def _cursor(self, tx: Any, sql: str) -> C:
+        key = tx if self._keeps_by_connection else sql
+        cursor = self._cursors.get(key)
+        if cursor is None or cursor.connection is not tx:
+            if self._keeps_by_connection:
+                self._forget_closed()
+            cursor = self._cursors[key] = self._cursor_class(tx, row_factory=tuple_row)
+        return cursor
+
+    def _forget_closed(self) -> None:
+        for key, cursor in list(self._cursors.items()):
+            if cursor.connection.closed:
+                self._cursors.pop(key, None)
+
+
+class _Queries(_Cursors[Cursor[Any]]):
+    _cursor_class = Cursor
+
+    async def _query(self, tx: Connection[Any], sql: str, *values: object) -> Rows:
+        cursor = self._cursor(tx, sql).execute(sql, values)
+        return [] if cursor.rownumber is None else cursor.fetchall()
+
+
+class _AsyncQueries(_Cursors[AsyncCursor[Any]]):
+    _cursor_class = AsyncCursor
+
+    async def _query(self, tx: AsyncConnection[Any], sql: str, *values: object) -> Rows:
+        cursor = await self._cursor(tx, sql).execute(sql, values)
+        return [] if cursor.rownumber is None else await cursor.fetchall()
+
+
+class Inbox(_Queries, SyncBase[Connection[Any] | Pool, Connection[Any]]):
     _takes = "a psycopg 3 Connection or ConnectionPool"
 
     def _accepts(self, database: object) -> bool:
         return isinstance(database, Connection) or _is_pool(database, asynchronous=False)
-
-    @cached_property
-    def _cursors(self) -> dict[str, Cursor[Any]]:
-        """By statement: a cursor that repeats one need not look up its adapters again."""
-        return {}
 
     @contextmanager
     def _transaction(self) -> Iterator[Connection[Any]]:
@@ -75,25 +122,14 @@ class Inbox(SyncBase[Connection[Any] | Pool, Connection[Any]]):
                 with EndingQueries(connection):
                     yield connection
 
-    async def _query(self, tx: Connection[Any], sql: str, *values: object) -> Rows:
-        cursor = self._cursors.get(sql)
-        if cursor is None or cursor.connection is not tx:
-            cursor = self._cursors[sql] = Cursor(tx, row_factory=tuple_row)
-        cursor.execute(sql, values)
-        return [] if cursor.rownumber is None else cursor.fetchall()
 
-
-class AsyncInbox(AsyncBase[AsyncConnection[Any] | AsyncPool, AsyncConnection[Any]]):
+class AsyncInbox(_AsyncQueries, AsyncBase[AsyncConnection[Any] | AsyncPool, AsyncConnection[Any]]):
     """Concurrent calls need a pool."""
 
     _takes = "a psycopg 3 AsyncConnection or AsyncConnectionPool"
 
     def _accepts(self, database: object) -> bool:
         return isinstance(database, AsyncConnection) or _is_pool(database, asynchronous=True)
-
-    @cached_property
-    def _cursors(self) -> dict[str, AsyncCursor[Any]]:
-        return {}
 
     @asynccontextmanager
     async def _transaction(self) -> AsyncIterator[AsyncConnection[Any]]:
@@ -112,12 +148,69 @@ class AsyncInbox(AsyncBase[AsyncConnection[Any] | AsyncPool, AsyncConnection[Any
                 with EndingQueries(connection):
                     yield connection
 
-    async def _query(self, tx: AsyncConnection[Any], sql: str, *values: object) -> Rows:
-        cursor = self._cursors.get(sql)
-        if cursor is None or cursor.connection is not tx:
-            cursor = self._cursors[sql] = AsyncCursor(tx, row_factory=tuple_row)
-        await cursor.execute(sql, values)
-        return [] if cursor.rownumber is None else await cursor.fetchall()
+
+class Runner(_Queries, SyncRunner[str | Pool, Connection[Any]]):
+    _takes = "a connection string or a psycopg 3 ConnectionPool"
+    _keeps_by_connection = True
+
+    def _accepts(self, database: object) -> bool:
+        return isinstance(database, str) or _is_pool(database, asynchronous=False)
+
+    @cached_property
+    def _pool(self) -> Pool:
+        return OwnPool(self._database) if isinstance(self._database, str) else self._database
+
+    def _pool_size(self) -> int | None:
+        return getattr(self._pool, "max_size", None)
+
+    @contextmanager
+    def _transaction(self) -> Iterator[Connection[Any]]:
+        with ExitStack() as borrowed:
+            connection = borrowed.enter_context(self._pool.connection())
+
+            def release() -> None:
+                connection.pgconn.finish()
+                borrowed.close()
+
+            borrowed.callback(Loan(connection, release).end)
+            with connection.transaction():
+                yield connection
+
+    def _close(self) -> None:
+        if isinstance(self._pool, OwnPool):
+            self._pool.close()
+
+
+class AsyncRunner(_AsyncQueries, AsyncRunnerBase[str | AsyncPool, AsyncConnection[Any]]):
+    _takes = "a connection string or a psycopg 3 AsyncConnectionPool"
+    _keeps_by_connection = True
+
+    def _accepts(self, database: object) -> bool:
+        return isinstance(database, str) or _is_pool(database, asynchronous=True)
+
+    @cached_property
+    def _pool(self) -> AsyncPool:
+        return OwnAsyncPool(self._database) if isinstance(self._database, str) else self._database
+
+    def _pool_size(self) -> int | None:
+        return getattr(self._pool, "max_size", None)
+
+    @asynccontextmanager
+    async def _transaction(self) -> AsyncIterator[AsyncConnection[Any]]:
+        async with AsyncExitStack() as borrowed:
+            connection = await borrowed.enter_async_context(self._pool.connection())
+
+            async def release() -> None:
+                connection.pgconn.finish()
+                await borrowed.aclose()
+
+            borrowed.callback(Loan(connection, release).end)
+            async with connection.transaction():
+                yield connection
+
+    def _close(self) -> None:
+        if isinstance(self._pool, OwnAsyncPool):
+            self._pool.close()
 
 
 def install(connection: Connection[Any], schema: str | None = None) -> None:

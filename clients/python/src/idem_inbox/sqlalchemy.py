@@ -1,17 +1,21 @@
-"""The inbox on SQLAlchemy with psycopg. Pass a sessionmaker; handlers get a session."""
+"""The inbox and the runner on SQLAlchemy with psycopg. Handlers get a session."""
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from sqlalchemy import event
 from sqlalchemy.engine import Connection
 from sqlalchemy.orm import Session
+from sqlalchemy.pool import AssertionPool, QueuePool, SingletonThreadPool, StaticPool
 
-from ._async import AsyncBase
+from ._async import AsyncBase, Awaiting
+from ._async_runner import AsyncRunnerBase
 from ._base import Rows
 from ._connection import EndingQueries
 from ._errors import AfterCommit, UsageError
-from ._sync import SyncBase
+from ._job import Loan
+from ._sync import Blocking, SyncBase
+from ._sync_runner import SyncRunner
 
 if TYPE_CHECKING:  # importing it requires greenlet
     from sqlalchemy.ext.asyncio import AsyncSession
@@ -61,7 +65,7 @@ def _execute(session: Session, sql: str, values: tuple[object, ...]) -> Rows:
     return result.fetchall() if result.returns_rows else []
 
 
-class Inbox(SyncBase[Callable[[], Session], Session]):
+class _Sessions(Blocking[Callable[[], Session], Session]):
     _takes = "a sessionmaker, such as sessionmaker(engine)"
 
     def _accepts(self, database: object) -> bool:
@@ -88,7 +92,7 @@ class Inbox(SyncBase[Callable[[], Session], Session]):
         return _execute(tx, sql, values)
 
 
-class AsyncInbox(AsyncBase[Callable[[], "AsyncSession"], "AsyncSession"]):
+class _AsyncSessions(Awaiting[Callable[[], "AsyncSession"], "AsyncSession"]):
     _takes = "an async_sessionmaker, such as async_sessionmaker(engine)"
 
     def _accepts(self, database: object) -> bool:
@@ -113,3 +117,55 @@ class AsyncInbox(AsyncBase[Callable[[], "AsyncSession"], "AsyncSession"]):
 
     async def _query(self, tx: "AsyncSession", sql: str, *values: object) -> Rows:
         return await tx.run_sync(_execute, sql, values)
+
+
+class Inbox(_Sessions, SyncBase[Callable[[], Session], Session]):
+    pass
+
+
+class AsyncInbox(_AsyncSessions, AsyncBase[Callable[[], "AsyncSession"], "AsyncSession"]):
+    pass
+
+
+def _pool_size(sessions: object) -> int | None:
+    bind = getattr(sessions, "kw", {}).get("bind")
+    if bind is None:
+        return None
+    pool = getattr(bind, "pool", None)  # a Connection has none
+    if pool is None or isinstance(pool, StaticPool | SingletonThreadPool | AssertionPool):
+        return 1
+    if isinstance(pool, QueuePool) and pool.size() > 0 and pool._max_overflow >= 0:
+        return pool.size() + pool._max_overflow
+    return None
+
+
+def _lend(connection: Connection, release: Callable[[], object]) -> None:
+    driver: Any = connection.connection.driver_connection
+    if not hasattr(getattr(driver, "info", None), "parameter_status"):
+        raise UsageError("the runner needs an engine on psycopg, version 2 or 3")
+    Loan(driver, release, is_over=lambda: connection.closed or connection.invalidated)
+
+
+class Runner(_Sessions, SyncRunner[Callable[[], Session], Session]):
+    def _pool_size(self) -> int | None:
+        return _pool_size(self._database)
+
+    @contextmanager
+    def _transaction(self) -> Iterator[Session]:
+        with super()._transaction() as session:
+            connection = session.connection()
+            _lend(connection, connection.invalidate)
+            yield session
+
+
+class AsyncRunner(_AsyncSessions, AsyncRunnerBase[Callable[[], "AsyncSession"], "AsyncSession"]):
+    def _pool_size(self) -> int | None:
+        return _pool_size(self._database)
+
+    @asynccontextmanager
+    async def _transaction(self) -> AsyncIterator["AsyncSession"]:
+        async with super()._transaction() as session:
+            connection = await session.connection()
+            assert connection.sync_connection
+            _lend(connection.sync_connection, connection.invalidate)
+            yield session

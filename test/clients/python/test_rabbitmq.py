@@ -1,0 +1,131 @@
+"""The RabbitMQ consumer, as a process on a real broker."""
+import os
+import signal
+import subprocess
+import sys
+
+import pika
+import pytest
+
+from callbacks import wait_until
+
+PROGRAM = """if True:
+    import asyncio, logging, sys, time
+    from idem_inbox.psycopg import AsyncRunner, Runner
+    from idem_inbox.rabbitmq import consume
+
+    url, queue, flavor = sys.argv[1:]
+    INSERT = "INSERT INTO effect VALUES (%s)"
+
+    def handler(tx, message):
+        tx.execute(INSERT, [message.id])
+        tx.execute(message.body)
+        if "reply-to" in message.headers:
+            runner.send(tx, message, message.headers["reply-to"], message.id, {"h": b"\\xff"})
+
+    async def async_handler(tx, message):
+        await tx.execute(INSERT, [message.id])
+        await tx.execute(message.body)
+        if "reply-to" in message.headers:
+            await runner.send(tx, message, message.headers["reply-to"], message.id, {"h": b"\\xff"})
+
+    logging.basicConfig(level=logging.INFO)
+    if flavor == "function":
+        consume(url, queue, handler, slots=2, grace=0.1)
+    else:
+        runner = (Runner("", queue, handler, publish_timeout=1) if flavor == "threads"
+                  else AsyncRunner("", queue, async_handler, publish_timeout=1))
+        consume(url, queue, runner)
+"""
+
+
+@pytest.fixture
+def broker(world):
+    with pika.BlockingConnection(pika.URLParameters(os.environ["AMQP_URL"])) as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        declare(channel, world.consumer)
+        yield channel
+
+
+def declare(broker, queue):
+    broker.queue_declare(queue, durable=True,
+                         arguments={"x-queue-type": "quorum", "x-delivery-limit": 2})
+
+
+@pytest.fixture
+def publish(broker, world):
+    return lambda message_id, body="SELECT", headers=None: broker.basic_publish(
+        "", world.consumer, body, pika.BasicProperties(message_id=message_id, headers=headers))
+
+
+@pytest.fixture
+def start(world, tmp_path):
+    consumers = []
+
+    def run(flavor, query=""):
+        path = tmp_path / str(len(consumers))
+        with path.open("w") as log:
+            consumer = subprocess.Popen(
+                [sys.executable, "-c", PROGRAM, os.environ["AMQP_URL"] + query, world.consumer,
+                 flavor], stderr=log, env=os.environ | {"PGDATABASE": "extension", "PGUSER": "app"})
+        consumer.log = path.read_text
+        consumers.append(consumer)
+        return consumer
+
+    yield run
+    for consumer in consumers:
+        consumer.kill()
+        consumer.wait()
+        print(consumer.log())
+
+
+def stop(consumer):
+    consumer.send_signal(signal.SIGTERM)
+    assert consumer.wait(60) == 0
+
+
+@pytest.mark.parametrize("flavor", ["threads", "asyncio"])
+def test_consuming_publishing_and_resubscribing(broker, publish, start, world, flavor):
+    world.hurry()
+    replies = f"{world.consumer}.replies"
+    publish("fails", "SELECT fail('P0001', 5)")
+    publish(None, "no id")
+    publish("a", headers={"reply-to": replies})
+    publish("a", headers={"reply-to": replies})
+    consumer = start(flavor)
+    wait_until(lambda: "has no queue for" in consumer.log())
+    declare(broker, replies)
+    _, properties, body = next(broker.consume(replies, inactivity_timeout=60))
+    assert (body, properties.headers, properties.delivery_mode) == (b"a", {"h": b"\xff"}, 2)
+    assert properties.message_id
+
+    wait_until(lambda: world.effects() == ["a", "fails"] and world.dead() == ["no id"])
+    broker.queue_delete(world.consumer)
+    wait_until(lambda: "NOT_FOUND" in consumer.log())
+    declare(broker, world.consumer)
+    publish("b")
+    wait_until(lambda: "b" in world.effects())
+    stop(consumer)
+    assert broker.queue_declare(world.consumer, passive=True).method.message_count == 0
+
+
+def test_heartbeats_go_on_and_a_stop_loses_nothing(broker, publish, start, world):
+    world.execute("SELECT pg_advisory_lock(1)")
+    publish("waits", "SELECT pg_advisory_xact_lock(1)")
+    publish("slow", "SELECT pg_sleep(3.5)")  # longer than three heartbeats
+    first = start("function", "?heartbeat=1")
+    wait_until(lambda: world.effects() == ["slow"])
+    stop(first)
+    assert first.log().count("subscribed to") == 1 and "waiting for the" not in first.log()
+    world.execute("SELECT pg_advisory_unlock(1)")
+    start("function")
+    wait_until(lambda: world.effects() == ["slow", "waits"])
+
+
+def test_it_subscribes_only_when_a_claim_would_work(broker, start, world):
+    world.execute("SELECT idem_register($consumer, owner => 'postgres')")
+    consumer = start("function")
+    wait_until(lambda: "permission denied" in consumer.log())
+    assert broker.queue_declare(world.consumer, passive=True).method.consumer_count == 0
+    stop(consumer)
