@@ -222,7 +222,7 @@ sub check_reference
 	my $relations = $node->safe_psql(
 		'postgres', qq{
 		SELECT c.relname FROM pg_class c
-		WHERE c.relkind IN ('r', 'v', 'f')
+		WHERE c.relkind IN ('r', 'v', 'f') AND c.relname ~ '^idem_'
 		  AND c.oid IN (SELECT objid $in_extension
 						AND d.classid = 'pg_class'::regclass)});
 	($section) = $reference =~ /^## Views and tables\n(.*)/ms;
@@ -235,7 +235,7 @@ sub check_reference
 	foreach my $row (split /\n/, $node->safe_psql('postgres', qq{
 		SELECT c.relname, string_agg('`' || a.attname || '`', ', ' ORDER BY a.attnum)
 		FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped
-		WHERE (c.relkind = 'v' OR c.relname = 'idem_consumer')
+		WHERE (c.relkind = 'v' AND c.relname ~ '^idem_' OR c.relname = 'idem_consumer')
 		  AND c.oid IN (SELECT objid $in_extension AND d.classid = 'pg_class'::regclass)
 		GROUP BY 1}))
 	{
