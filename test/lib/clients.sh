@@ -20,5 +20,5 @@ install_node_client()
 install_python_latest()
 {
     conda_install python-client python=3.12 psycopg=3.3 psycopg-c psycopg-pool sqlalchemy=2.1 \
-        greenlet django=6.0 pytest=9 mypy=1.20 celery=5 opentelemetry-sdk=1 pika=1
+        greenlet django=6.0 pytest=9 mypy=1.20 celery=5 opentelemetry-sdk=1 pika=1 flask=3 waitress=3
 }
