@@ -44,5 +44,5 @@ equal(lines("dotnet", BOOKSTORE), story, "the bookstore, as make demo plays it")
 for command in (["add_user", "consumer", "consumer"], ["set_permissions", "consumer", ".*", ".*", ".*"]):
     subprocess.run(["/usr/lib/rabbitmq/bin/rabbitmqctl", "-q", *command], check=True)
 test(direct, "directly")
-test(pooled, "through PgBouncer", "-class", "InboxTests")
+test(pooled, "through PgBouncer", "-class", "InboxTests", "-class", "Packages.RunnerWithEfCore")
 finish()

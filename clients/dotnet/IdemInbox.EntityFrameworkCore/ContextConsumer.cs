@@ -5,7 +5,7 @@ using Npgsql;
 
 namespace IdemInbox;
 
-/// <summary>Registers an <see cref="InboxConsumer"/> whose handler works with EF Core.</summary>
+/// <summary>Registers a runner or a consumer whose handler works with EF Core.</summary>
 public static class ContextConsumer
 {
     /// <summary>
@@ -14,18 +14,65 @@ public static class ContextConsumer
     /// </summary>
     public static IServiceCollection AddIdemInboxConsumer<TContext>(
         this IServiceCollection services, string name, Func<TContext, InboxWork, CancellationToken, Task> handler,
-        Action<IServiceProvider, InboxConsumerOptions>? configure = null) where TContext : DbContext
+        Action<IServiceProvider, InboxConsumerOptions>? configure = null)
+        where TContext : DbContext =>
+        services.AddConsumer(name, ContextsFor(name, handler), configure);
+
+    /// <summary>
+    /// Registers an <see cref="InboxRunner"/> with its name as the service key. Each try gets a new
+    /// scoped context, whose changes are saved after the handler.
+    /// </summary>
+    public static InboxRunnerBuilder AddIdemInboxRunner<TContext>(
+        this IServiceCollection services, string name,
+        Func<TContext, InboxWork, CancellationToken, Task> handler,
+        Action<IServiceProvider, InboxRunnerOptions>? configure = null)
+        where TContext : DbContext =>
+        services.AddRunner(
+            name, ContextsFor(name, handler), InboxRunnerServices.Options(configure));
+
+    /// <summary>The same with a handler class, whose constructor can ask for the context.</summary>
+    public static InboxRunnerBuilder AddIdemInboxRunner<TContext, THandler>(
+        this IServiceCollection services, string name,
+        Action<IServiceProvider, InboxRunnerOptions>? configure = null)
+        where TContext : DbContext where THandler : class, IInboxHandler
+    {
+        var handler = services.AddHandler<THandler>();
+        return services.AddIdemInboxRunner<TContext>(
+            name, (_, work, cancellation) => handler(work, cancellation), configure);
+    }
+
+    private static Func<IServiceProvider, IConsumerDatabase> ContextsFor<TContext>(
+        string name, Func<TContext, InboxWork, CancellationToken, Task> handler)
+        where TContext : DbContext
     {
         ArgumentNullException.ThrowIfNull(handler);
-        return services.AddConsumer(name, provider =>
+        return provider =>
             provider.GetService<IServiceProviderIsService>()?.IsService(typeof(TContext)) == false
                 ? throw new InvalidOperationException($"Consumer '{name}' needs AddDbContext<{typeof(TContext).Name}>().")
-                : new Contexts<TContext>(provider, handler), configure);
+                : new Contexts<TContext>(provider, handler);
     }
 
     private sealed class Contexts<TContext>(IServiceProvider services, Func<TContext, InboxWork, CancellationToken, Task> handler)
         : IConsumerDatabase where TContext : DbContext
     {
+        public string ConnectionString
+        {
+            get
+            {
+                var scope = services.CreateAsyncScope();
+                try
+                {
+                    var context = scope.ServiceProvider.GetRequiredService<TContext>();
+                    return context.Database.GetDbConnection().ConnectionString;
+                }
+                finally
+                {
+                    // The context may depend on services that can only be disposed asynchronously.
+                    scope.DisposeAsync().AsTask().GetAwaiter().GetResult();
+                }
+            }
+        }
+
         public async Task<T> UseAsync<T>(Func<NpgsqlConnection, Task<T>> use, CancellationToken cancellation)
         {
             await using var scope = services.CreateAsyncScope();

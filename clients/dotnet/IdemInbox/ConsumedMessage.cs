@@ -5,15 +5,15 @@ using Npgsql;
 
 namespace IdemInbox;
 
-/// <summary>A message for an <see cref="InboxConsumer"/>. A dead letter keeps all of it.</summary>
+/// <summary>A message for a runner or a consumer. A dead letter keeps all of it.</summary>
 public sealed class ConsumedMessage
 {
     /// <summary>A message that is recognized by its id.</summary>
     /// <param name="id">A string, Guid, int, long or UTF-8 bytes. Without a valid one, the message is dead-lettered.</param>
     /// <param name="body">Up to 16 MB are kept for retries.</param>
     /// <param name="headers">
-    /// A retry gets text, bytes, numbers, booleans, dates, Guids, lists and dictionaries back as they
-    /// were, and anything else as text.
+    /// A retry gets text, bytes, numbers, booleans, dates, Guids, lists and dictionaries back as
+    /// they were, and anything else as text.
     /// </param>
     /// <exception cref="ArgumentException">The id has another type.</exception>
     public ConsumedMessage(object? id, byte[]? body, IEnumerable<KeyValuePair<string, object?>>? headers = null)
@@ -39,6 +39,12 @@ public sealed class ConsumedMessage
 
     /// <summary>Of headers with the same name, the last one.</summary>
     public IReadOnlyDictionary<string, object?> Headers { get; }
+
+    /// <summary>
+    /// Whether the broker has delivered it before; see <see cref="InboxRunner.HandleAsync"/>. A
+    /// runner's handler sees false, and gets <see cref="InboxWork.TryNumber"/> instead.
+    /// </summary>
+    public bool Redelivered { get; init; }
 
     /// <summary>Null unless the message is a position of a stream.</summary>
     public string? Stream { get; private init; }
@@ -81,11 +87,19 @@ public sealed class InboxWork
     public NpgsqlConnection Connection { get; }
 
     /// <summary>Stores messages to publish after the commit.</summary>
-    public ClaimOutbox Outbox => new(Connection, pending);
+    public ClaimOutbox Outbox
+    {
+        get
+        {
+            pending.HasUsedOutbox = true;
+            return new(Connection, pending);
+        }
+    }
 
     /// <summary>A scope that lasts as long as the transaction.</summary>
     public IServiceProvider Services =>
-        services ?? throw new InvalidOperationException("Only a consumer from AddIdemInboxConsumer() has services.");
+        services ?? throw new InvalidOperationException(
+            "Only a handler from AddIdemInboxRunner() or AddIdemInboxConsumer() has services.");
 
     /// <summary>Becomes <see cref="InboxResult.Value"/> if the work commits.</summary>
     public object? Value { get => pending.Value; set => pending.Value = value; }

@@ -6,16 +6,40 @@ namespace IdemInbox;
 // Claims on the connection, calls handle for each new message, and returns a claim that it holds, if any.
 internal delegate Task<IClaim?> ConsumerTransaction(NpgsqlConnection connection, Func<PendingMessage, Task> handle);
 
-// An InboxConsumer's connections and handler: with Npgsql here, and with a DbContext in the EF Core package.
+// The connections and the handler of a consumer or a runner: with Npgsql here, and with a DbContext
+// in the EF Core package.
 internal interface IConsumerDatabase
 {
+    string ConnectionString { get; }
+
     Task<T> UseAsync<T>(Func<NpgsqlConnection, Task<T>> use, CancellationToken cancellation);
 
     Task CommitAsync(ConsumerTransaction work, CancellationToken cancellation);
 }
 
-internal sealed class ConsumerDataSource(NpgsqlDataSource database, InboxHandler handler, IServiceProvider? services) : IConsumerDatabase
+internal sealed class ConsumerDataSource : IConsumerDatabase
 {
+    private readonly NpgsqlDataSource database;
+    private readonly InboxHandler handler;
+    private readonly IServiceProvider? services;
+
+    public ConsumerDataSource(
+        NpgsqlDataSource database, InboxHandler handler, IServiceProvider? services)
+    {
+        ArgumentNullException.ThrowIfNull(database);
+        ArgumentNullException.ThrowIfNull(handler);
+        (this.database, this.handler, this.services) = (database, handler, services);
+    }
+
+    public string ConnectionString => database.ConnectionString;
+
+    public static Func<IServiceProvider, IConsumerDatabase> From(InboxHandler handler)
+    {
+        ArgumentNullException.ThrowIfNull(handler);
+        return provider => new ConsumerDataSource(
+            provider.GetRequiredService<NpgsqlDataSource>(), handler, provider);
+    }
+
     public async Task<T> UseAsync<T>(Func<NpgsqlConnection, Task<T>> use, CancellationToken cancellation)
     {
         await using var connection = await database.OpenConnectionAsync(cancellation);

@@ -9,13 +9,16 @@ internal sealed partial class ConsumerLog(ILogger log, string consumer)
 {
     private readonly ConcurrentDictionary<InboxFeature, bool> reported = [];
 
+    public static string Explain(Exception error) =>
+        error.Describe() + Remedy(error.Find<PostgresException>());
+
     public void Report(string id, InboxResult result)
     {
         InboxTrace.Count(consumer, result.Verdict);
         if (result is { Verdict: Verdict.Ack, Error: null })
             return;
         var level = result.Verdict == Verdict.Retry ? LogLevel.Warning : LogLevel.Error;
-        var cause = result.Error is { } error ? error.Describe() + Remedy(error.Find<PostgresException>()) : $"{result.Outcome}";
+        var cause = result.Error is { } error ? Explain(error) : $"{result.Outcome}";
         var shown = MessageErrors.Printable(id, 200);
         LogVerdict(log, level, consumer, shown, result.Verdict, cause, result.Error);
     }

@@ -59,7 +59,7 @@ internal sealed class DeadLetterStore(
     }
 
     // For a message that cannot be stored under its own id.
-    public Task ParkUnderSubstituteAsync(
+    public Task<object?> ParkUnderSubstituteAsync(
         ConsumedMessage message, string reason, CancellationToken cancellation) =>
         CallAsync($"idem_dead($1, $2, $3, {Payload})", Failure(
             Letter.SubstitutePrefix + Guid.NewGuid(),
@@ -86,14 +86,14 @@ internal sealed class DeadLetterStore(
     // One at a time, so that a letter that is slow or kills the process costs no other letter a try.
     public Task<Letter?> TakeNextAsync(CancellationToken cancellation) =>
         CommitAsync(async connection => await canRetry(connection, cancellation)
-            ? (await Letter.ReadAsync(connection, $"{prefix}idem_retry_next($1, 1)", "true",
+            ? (await Letter.ReadAsync(connection, $"{prefix}idem_retry_next($1, 1)", "false, true",
                 [Sql.Text(consumer)], cancellation)).SingleOrDefault()
             : null, cancellation);
 
     public Task<List<Letter>> TakeAsync(
         int count, TimeSpan lease, int maxUnreported, CancellationToken cancellation) =>
         CommitAsync(connection => Letter.ReadAsync(
-            connection, $"{prefix}idem_retry_take($1, $2, $3, $4)", "was_reported",
+            connection, $"{prefix}idem_retry_take($1, $2, $3, $4)", "is_last, was_reported",
             [Sql.Text(consumer), Sql.Value(count), Sql.Interval(lease), Sql.Value(maxUnreported)],
             cancellation), cancellation);
 
@@ -140,8 +140,8 @@ internal sealed class DeadLetterStore(
         ConsumedMessage message, string reason, Exception? error, CancellationToken cancellation)
     {
         // On a known id, idem_dead() could replace the payload of an earlier mismatch.
-        var condition = error == null ? "" :
-            $"WHERE NOT EXISTS (SELECT FROM {prefix}idem_status($1, $2) WHERE state <> 'abandoned')";
+        var condition = error == null ? "" : "WHERE NOT EXISTS " +
+            $"(SELECT FROM {prefix}idem_status($1, $2) WHERE state <> 'abandoned')";
         return await CallAsync($"idem_dead($1, $2, $3, {Payload}) {condition}",
             Failure(message.Id, reason, message.Body), cancellation) is true;
     }

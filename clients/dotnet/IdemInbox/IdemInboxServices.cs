@@ -3,7 +3,6 @@ using Microsoft.Extensions.DependencyInjection.Extensions;
 using Microsoft.Extensions.Hosting;
 using Microsoft.Extensions.Logging;
 using Microsoft.Extensions.Options;
-using Npgsql;
 
 namespace IdemInbox;
 
@@ -28,7 +27,7 @@ public sealed class IdemInboxOptions
     /// <summary>How long a sweeper leaves an unsent message to its handler. The default is 1 minute.</summary>
     public TimeSpan SweepAfter { get; set; } = TimeSpan.FromMinutes(1);
 
-    /// <summary>How long to wait for the broker to confirm a message. The default is 30 seconds.</summary>
+    /// <summary>How long to wait for a broker's confirmation. The default is 30 seconds.</summary>
     public TimeSpan PublishTimeout { get; set; } = OutboxSweep.DefaultTimeout;
 }
 
@@ -78,12 +77,8 @@ public static class IdemInboxServices
     /// <param name="configure">Schema, SweepAfter and PublishTimeout start as in <see cref="IdemInboxOptions"/>.</param>
     public static IServiceCollection AddIdemInboxConsumer(
         this IServiceCollection services, string name, InboxHandler handler,
-        Action<IServiceProvider, InboxConsumerOptions>? configure = null)
-    {
-        ArgumentNullException.ThrowIfNull(handler);
-        return services.AddConsumer(
-            name, provider => new ConsumerDataSource(provider.GetRequiredService<NpgsqlDataSource>(), handler, provider), configure);
-    }
+        Action<IServiceProvider, InboxConsumerOptions>? configure = null) =>
+        services.AddConsumer(name, ConsumerDataSource.From(handler), configure);
 
     /// <summary>Adds <see cref="InboxHealthCheck"/>.</summary>
     public static IHealthChecksBuilder AddIdemInbox(this IHealthChecksBuilder checks, string name = "idem_inbox") =>
@@ -93,9 +88,7 @@ public static class IdemInboxServices
         this IServiceCollection services, string name, Func<IServiceProvider, IConsumerDatabase> database,
         Action<IServiceProvider, InboxConsumerOptions>? configure)
     {
-        // A second handler would get the dead letters of the first.
-        if (services.Any(service => service.ServiceType == typeof(InboxConsumer) && name.Equals(service.ServiceKey as string, StringComparison.Ordinal)))
-            throw new InvalidOperationException($"Consumer '{name}' is already registered. Each handler needs a name of its own.");
+        services.RefuseSecondHandler(name);
         return services.AddIdemInbox()
             .AddKeyedSingleton(name, (provider, _) =>
             {
@@ -105,6 +98,16 @@ public static class IdemInboxServices
                 return new InboxConsumer(database(provider), name, provider.GetRequiredService<ILogger<InboxConsumer>>(), options);
             })
             .AddSingleton<IHostedService>(provider => new ConsumerService(provider.GetRequiredKeyedService<InboxConsumer>(name)));
+    }
+
+    // A second handler would get the dead letters of the first.
+    internal static void RefuseSecondHandler(this IServiceCollection services, string name)
+    {
+        var types = services.Where(service => service.ServiceKey as string == name)
+            .Select(service => service.ServiceType);
+        if (types.Any(type => type == typeof(InboxConsumer) || type == typeof(InboxRunner)))
+            throw new InvalidOperationException(
+                $"Consumer '{name}' is already registered. Each handler needs a name of its own.");
     }
 
     private sealed class ConsumerService(InboxConsumer consumer) : BackgroundService

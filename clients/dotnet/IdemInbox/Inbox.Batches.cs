@@ -73,7 +73,8 @@ public static partial class Inbox
         await using var transaction = await connection.BeginTransactionAsync(cancellation);
         var outcomes = await ClaimTransaction.ClaimManyAsync(connection, first,
             $"{prefix}idem_claim_many($1, $2, ARRAY(SELECT {prefix}idem_fingerprint(c) FROM unnest($3) c), $4)",
-            [Sql.Value(ids), Sql.Text(first.Consumer), Sql.Value(contents), Sql.Interval(first.MaxWait)],
+            [Sql.Value(ids), Sql.Text(first.Consumer), Sql.Value(contents),
+                Sql.Interval(first.MaxWait)],
             willFinish: false, cancellation);
 
         var guarded = outcomes.Count(outcome => outcome == Outcome.Claimed) > 1;

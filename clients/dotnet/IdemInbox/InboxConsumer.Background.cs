@@ -31,8 +31,12 @@ public sealed partial class InboxConsumer
         ArgumentOutOfRangeException.ThrowIfNegative(limit);
         RefuseAmbientTransaction();
         var processed = 0;
-        for (var taken = 0; taken < limit && await letters.TakeNextAsync(cancellation) is { } letter; taken++)
+        for (var taken = 0; taken < limit; taken++)
+        {
+            if (await letters.TakeNextAsync(cancellation) is not { } letter)
+                break;
             processed += await RetryAsync(letter, cancellation) ? 1 : 0;
+        }
         return processed;
     }
 

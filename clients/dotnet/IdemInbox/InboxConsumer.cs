@@ -29,8 +29,7 @@ public sealed partial class InboxConsumer
     /// <param name="logger">Gets every verdict other than a clean Ack.</param>
     /// <param name="options">Null uses the defaults.</param>
     public InboxConsumer(NpgsqlDataSource database, string name, InboxHandler handler, ILogger logger, InboxConsumerOptions? options = null)
-        : this(new ConsumerDataSource(database ?? throw new ArgumentNullException(nameof(database)),
-            handler ?? throw new ArgumentNullException(nameof(handler)), null), name, logger, options ?? new())
+        : this(new ConsumerDataSource(database, handler, null), name, logger, options ?? new())
     {
     }
 
@@ -69,6 +68,7 @@ public sealed partial class InboxConsumer
             if (pending.Result.Verdict != Verdict.Retry)
             {
                 Failing.Remove((Name, pending.Message.Id));
+                Copied.Remove((Name, pending.Message.Id));
             }
             log.Report(pending.Message.Id, pending.Result);
         }
@@ -117,6 +117,7 @@ public sealed partial class InboxConsumer
             if (blameless || kind == ErrorKind.Later || (IsWorthWaiting(first, kind) && HasTimeLeft(first)))
             {
                 Array.ForEach(run, pending => pending.Result = new(Verdict.Retry, Error: error));
+                await KeepCopiesAsync(run, error, cancellation);
                 return;
             }
             if (!claimed && first.FallBackToBytes())

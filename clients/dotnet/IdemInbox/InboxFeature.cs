@@ -3,7 +3,8 @@ using Npgsql;
 
 namespace IdemInbox;
 
-// Functions that came after 1.2. They are looked up rather than tried, because an error would abort a caller's transaction.
+// Functions that came after 1.2. They are looked up rather than tried, because an error would
+// abort a caller's transaction.
 internal sealed class InboxFeature(string consequence, params string[] functions)
 {
     public static readonly InboxFeature Retrying =

@@ -13,7 +13,8 @@ internal sealed class InboxTrace : IDisposable
     private static readonly Counter<long> Messages =
         Meter.CreateCounter<long>("idem_inbox.messages", "{message}", "Messages by consumer and outcome.");
     private static readonly Counter<long> Verdicts =
-        Meter.CreateCounter<long>("idem_inbox.verdicts", "{message}", "An InboxConsumer's messages by verdict.");
+        Meter.CreateCounter<long>(
+            "idem_inbox.verdicts", "{message}", "A consumer's or runner's messages by verdict.");
     private static readonly Histogram<double> Duration = Meter.CreateHistogram<double>(
         "idem_inbox.process.duration", "s", "Time for the claim, the work and the commit.", tags: null,
         advice: new() { HistogramBucketBoundaries = [0.001, 0.005, 0.01, 0.05, 0.1, 0.5, 1, 5, 10] });

@@ -8,7 +8,8 @@ namespace IdemInbox;
 // A stored message that was taken for a try. WasReported is false if the process that made the
 // previous try died.
 internal sealed partial record Letter(
-    ConsumedMessage Message, bool HasContent, string Reason, int TryNumber, bool WasReported)
+    ConsumedMessage Message, bool HasContent, string Reason, int TryNumber, bool IsLast,
+    bool WasReported)
 {
     public const string SubstitutePrefix = "substitute:";
 
@@ -19,14 +20,14 @@ internal sealed partial record Letter(
     public static InvalidMessageException Incomplete() =>
         new("The dead letter lacks its body or its own id, so it has to be published again.");
 
-    // wasReported: an SQL expression, since idem_retry_next() has no such column.
+    // flags: expressions for IsLast and WasReported, since idem_retry_next() has no such columns.
     public static async Task<List<Letter>> ReadAsync(
-        NpgsqlConnection connection, string call, string wasReported, NpgsqlParameter[] parameters,
+        NpgsqlConnection connection, string call, string flags, NpgsqlParameter[] parameters,
         CancellationToken cancellation)
     {
         await using var command = connection.Command(
             "SELECT message_id, body, headers::text, payload::text, reason, failures, " +
-            $"{wasReported} FROM {call}", parameters);
+            $"{flags} FROM {call}", parameters);
         await using var row = await command.ExecuteReaderAsync(cancellation);
         var letters = new List<Letter>();
         while (await row.ReadAsync(cancellation))
@@ -36,7 +37,8 @@ internal sealed partial record Letter(
             letters.Add(new(
                 new(row.GetString(0), withoutBody && body is [] ? null : body, headers),
                 HasContent: body != null, Reason: row[4] as string ?? "",
-                TryNumber: row.GetInt32(5) + 1, WasReported: row.GetBoolean(6)));
+                TryNumber: row.GetInt32(5) + 1, IsLast: row.GetBoolean(6),
+                WasReported: row.GetBoolean(7)));
         }
         return letters;
     }

@@ -18,7 +18,11 @@ internal sealed class PendingMessage(ConsumedMessage message, string consumer, I
 
     public TimeSpan? MaxWait => options.MaxWait;
 
+    public bool IsLetter => isLetter;
+
     public int TryNumber { get; init; } = 1;
+
+    public bool IsLastTry { get; init; }
 
     public bool HasValidId => message.Id != "" && Sql.IsText(message.Id);
 
@@ -28,13 +32,15 @@ internal sealed class PendingMessage(ConsumedMessage message, string consumer, I
     // The latest error of a transaction that had claimed this message.
     public Exception? Error { get; set; }
 
+    public bool HasUsedOutbox { get; set; }
+
     public object? Value { get; set; }
 
     public InboxResult Result { get; set; }
 
     public bool CommittedByHandler { get; set; }
 
-    // An InboxConsumer stores no missing body, so that such a message is claimed when it comes again.
+    // An InboxConsumer stores no missing body, so that the message's next copy is claimed.
     public bool StoresMissingBody { get; init; }
 
     public byte[]? BodyToStore => message.Body ?? (StoresMissingBody ? [] : null);
@@ -45,6 +51,9 @@ internal sealed class PendingMessage(ConsumedMessage message, string consumer, I
     // What the fingerprint is taken of.
     public byte[]? Content => options.Fingerprint == BodyComparison.None ? null
         : asJson && message.Body.AsSpan().StartsWith(Encoding.UTF8.Preamble) ? message.Body![3..] : message.Body;
+
+    public static InvalidMessageException InvalidId() =>
+        new("The message id is missing or is not text.");
 
     // The server decides what is JSON, so that all packages agree.
     public bool FallBackToBytes()
@@ -72,7 +81,7 @@ internal sealed class PendingMessage(ConsumedMessage message, string consumer, I
     {
         var (first, prefix) = (run[0], Sql.Prefix(run[0].Schema));
         if (first.Message.Stream == null && !Array.TrueForAll(run, each => each.HasValidId))
-            throw new InvalidMessageException("The message id is missing or is not text.");
+            throw InvalidId();
         if (run.Length == 1)
             return [await ClaimTransaction.ClaimAsync(
                 connection, first, willFinish: true, cancellation)];
@@ -85,7 +94,8 @@ internal sealed class PendingMessage(ConsumedMessage message, string consumer, I
         return await ClaimTransaction.ClaimManyAsync(connection, first,
             $"{prefix}idem_claim_many($1, $2, ARRAY(SELECT {first.Fingerprint("c")} FROM unnest($3) c), $4)",
             [Sql.Value(Array.ConvertAll(run, each => each.Message.Id)), Sql.Text(first.Consumer),
-                Sql.Value(Array.ConvertAll(run, each => each.Content)), Sql.Interval(first.MaxWait)],
+                Sql.Value(Array.ConvertAll(run, each => each.Content)),
+                Sql.Interval(first.MaxWait)],
             willFinish: true, cancellation);
     }
 }

@@ -52,6 +52,38 @@ public class ConsumerBadDayTests(ExtensionEdition edition) : VerdictsBase(editio
         Assert.Equal(TypedHeaders(), retry.Message.Headers);
     }
 
+    [Theory]
+    [InlineData(10, 0)]
+    [InlineData(1, 10)]
+    public async Task A_message_that_the_broker_drops_is_listed_and_retried(
+        int tries, long deliveries)
+    {
+        var message = new ConsumedMessage("a", [65], [new("x-delivery-count", deliveries)]);
+        for (var i = 0; i < tries; i++)
+        {
+            Assert.Equal("", await States());
+            var result = await Consumer(Throws(new TimeoutException())).HandleAsync(message);
+            Assert.Equal(Verdict.Retry, result.Verdict);
+        }
+        var consumer = Consumer((work, _) => Reserve(work.Connection, work.Message.Body![0]));
+        await Ask("SELECT idem_age('1 min')");
+        Assert.Equal(("retrying", 0), (await States(), await consumer.RetryDueAsync()));
+        await Ask("SELECT idem_age('5 min')");
+        Assert.Equal((1, "65"), (await consumer.RetryDueAsync(), await Orders()));
+    }
+
+    [Fact]
+    public async Task The_copy_kept_before_Retry_is_retried_unless_a_redelivery_comes_first()
+    {
+        await Consumer(Throws(new RetryLaterException()))
+            .HandleBatchAsync([Message("1"), Message("2")]);
+        var consumer = Consumer((work, _) => Reserve(work.Connection, long.Parse(work.Message.Id)));
+        Assert.Equal(Outcome.Claimed, (await consumer.HandleAsync(Message("1"))).Outcome);
+        Assert.Equal(0, await consumer.RetryDueAsync());
+        await Ask("SELECT idem_age('6 min')");
+        Assert.Equal((1, "1 2"), (await consumer.RetryDueAsync(), await Orders()));
+    }
+
     [Fact]
     public async Task A_retry_that_hangs_is_logged_and_holds_back_no_other()
     {

@@ -25,7 +25,8 @@ public sealed record ErrorVector(Exception Error, string Judgment, bool IsConfli
     static Exception Build(JsonNode spec)
     {
         var cause = spec["cause"] is { } inner ? Build(inner) : null;
-        var after = (int?)spec["after"] is { } seconds ? TimeSpan.FromSeconds(seconds) : default(TimeSpan?);
+        var after = (int?)spec["after"] is { } seconds
+            ? TimeSpan.FromSeconds(seconds) : default(TimeSpan?);
         return (string)spec["type"]! switch
         {
             "plain" => new FormatException("", cause),

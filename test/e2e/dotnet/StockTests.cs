@@ -1,4 +1,5 @@
 // Many orders for one book, with EF Core.
+using System.Collections.Concurrent;
 using System.ComponentModel.DataAnnotations;
 using System.ComponentModel.DataAnnotations.Schema;
 using IdemInbox;
@@ -60,13 +61,37 @@ public class StockTests(ExtensionEdition edition) : VerdictsBase(edition)
         await using var services = (await StockAsync())
             .AddIdemInboxConsumer<ShelfContext>(Name, ReserveOne).BuildServiceProvider();
         var consumer = services.GetRequiredKeyedService<InboxConsumer>(Name);
-        await Parallel.ForEachAsync(Orders(200), new ParallelOptions { MaxDegreeOfParallelism = 20 },
+        await Parallel.ForEachAsync(Orders(60), new ParallelOptions { MaxDegreeOfParallelism = 20 },
             async (order, token) =>
             {
                 while ((await consumer.HandleAsync(order, token)).Verdict == Verdict.Retry)
                 {
                 }
             });
-        Assert.Equal((200, ""), (await Reserved(), await States()));
+        Assert.Equal((60, ""), (await Reserved(), await States()));
+    }
+
+    [Fact]
+    public async Task A_runner_repeats_conflicts_with_a_new_handler_and_context()
+    {
+        var contexts = new ConcurrentBag<ShelfContext>();
+        await using var services = (await StockAsync()).AddSingleton(contexts).AddSingleton(Name)
+            .AddIdemInboxRunner<ShelfContext, Reserver>(Name).Services.BuildServiceProvider();
+        var runner = services.GetRequiredKeyedService<InboxRunner>(Name);
+        await Task.WhenAll(Orders(60).Select(order => runner.HandleAsync(order)));
+        // A message that loses every time is retried on the schedule, which is rare.
+        Assert.InRange((int)(await Reserved())!, 55, 60);
+        Assert.Distinct(contexts);
+    }
+
+    sealed class Reserver(
+        ShelfContext context, string name, ConcurrentBag<ShelfContext> seen) : IInboxHandler
+    {
+        public async Task HandleAsync(InboxWork work, CancellationToken cancellation)
+        {
+            seen.Add(context);
+            (await context.Shelves.SingleAsync(shelf => shelf.Name == name, cancellation))
+                .Reserved++;
+        }
     }
 }

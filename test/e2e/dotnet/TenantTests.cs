@@ -36,7 +36,8 @@ public abstract class TenantTests(Edition edition) : EditionTests(edition)
                 INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION sign()
             """);
         await using var source = NpgsqlDataSource.Create(
-            new NpgsqlConnectionStringBuilder(Server.Name) { SearchPath = Edition.Quoted }.ToString());
+            new NpgsqlConnectionStringBuilder(Server.Name) { SearchPath = Edition.Quoted }
+                .ToString());
         await DeliverAsync(with, source);
         Assert.Equal(tenant, await Server.AskAsync(
             $"SELECT string_agg(committed_by, ' ') FROM {tenant}.invoice"));

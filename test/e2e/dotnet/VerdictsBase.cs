@@ -33,8 +33,13 @@ public abstract class VerdictsBase(Edition edition) : EditionTests(edition), ILo
     protected async Task<object?> Ask(string sql)
     {
         await using var connection = await Server.Source.OpenConnectionAsync();
-        await new NpgsqlCommand($"SET search_path = public, {Edition.Quoted}", connection).ExecuteNonQueryAsync();
-        return await new NpgsqlCommand(sql.Replace("$consumer", $"'{Name}'"), connection).ExecuteScalarAsync();
+        await using var transaction = await connection.BeginTransactionAsync();
+        await new NpgsqlCommand($"SET LOCAL search_path = public, {Edition.Quoted}", connection)
+            .ExecuteNonQueryAsync();
+        var answer = await new NpgsqlCommand(sql.Replace("$consumer", $"'{Name}'"), connection)
+            .ExecuteScalarAsync();
+        await transaction.CommitAsync();
+        return answer;
     }
 
     protected Task<object?> States() =>

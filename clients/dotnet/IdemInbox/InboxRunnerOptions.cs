@@ -1,0 +1,81 @@
+namespace IdemInbox;
+
+/// <summary>The settings of an <see cref="InboxRunner"/>.</summary>
+public record InboxRunnerOptions
+{
+    private const int DefaultSlots = 10;
+
+    // One for the sweeper, and one to store messages and to end handlers' transactions.
+    private const int SpareConnections = 2;
+
+    /// <summary>
+    /// The inbox's schema, unquoted. Null uses the search path, or else the database's only inbox.
+    /// </summary>
+    public string? Schema { get; set; }
+
+    /// <summary>
+    /// How many handlers run at once. The connection pool must hold two connections more. Null
+    /// means 10, or as many as the pool allows.
+    /// </summary>
+    public int? Slots { get; set; }
+
+    /// <summary>How long a handler may run. The default is 1 minute.</summary>
+    public TimeSpan TimeLimit { get; set; } = TimeSpan.FromMinutes(1);
+
+    /// <summary>How long handlers may finish at shutdown. The default is 20 seconds.</summary>
+    public TimeSpan Grace { get; set; } = TimeSpan.FromSeconds(20);
+
+    /// <inheritdoc cref="InboxConsumerOptions.Fingerprint"/>
+    public BodyComparison Fingerprint { get; set; }
+
+    /// <inheritdoc cref="InboxConsumerOptions.Publisher"/>
+    public UnsentMessagePublisher? Publisher { get; set; }
+
+    /// <inheritdoc cref="IdemInboxOptions.PublishTimeout"/>
+    public TimeSpan PublishTimeout { get; set; } = OutboxSweep.DefaultTimeout;
+
+    /// <inheritdoc cref="IdemInboxOptions.SweepAfter"/>
+    public TimeSpan SweepAfter { get; set; } = TimeSpan.FromMinutes(1);
+
+    /// <summary>
+    /// How often an idle runner looks for due messages, and a waiting one for the database. The
+    /// default is 1 second.
+    /// </summary>
+    public TimeSpan Interval { get; set; } = TimeSpan.FromSeconds(1);
+
+    // The server ends a frozen process's transaction a little after the runner would have.
+    internal TimeSpan ServerLimit => TimeLimit + TimeSpan.FromSeconds(2);
+
+    internal TimeSpan Lease => TimeLimit + TimeSpan.FromSeconds(5);
+
+    // Those that the runner shares with an InboxConsumer.
+    internal InboxConsumerOptions ForClaims() => new()
+    {
+        Schema = Schema,
+        Fingerprint = Fingerprint,
+        PublishTimeout = PublishTimeout,
+        SweepAfter = SweepAfter,
+        Interval = Interval,
+    };
+
+    // A copy in which Slots is set.
+    internal InboxRunnerOptions Validated(string consumer, string connectionString)
+    {
+        ForClaims().Validated(consumer);
+        if (TimeLimit.TotalDays is <= 0 or > 1 || Grace.TotalDays is < 0 or > 1)
+            throw new ArgumentException(
+                "TimeLimit must be positive, Grace not negative, and both at most one day.");
+        if (Slots is < 1 or > 10_000)
+            throw new ArgumentException("Slots must be between 1 and 10000.");
+
+        var pool = new Npgsql.NpgsqlConnectionStringBuilder(connectionString);
+        var room = pool.Pooling ? pool.MaxPoolSize - SpareConnections : int.MaxValue;
+        var slots = Slots ?? Math.Clamp(room, 1, DefaultSlots);
+        if (slots > room)
+            throw new ArgumentException(
+                $"Consumer '{consumer}' needs {slots + SpareConnections} connections for {slots} " +
+                $"slots, but its pool has {pool.MaxPoolSize}. " +
+                "Raise Maximum Pool Size or lower Slots.");
+        return this with { Slots = slots };
+    }
+}

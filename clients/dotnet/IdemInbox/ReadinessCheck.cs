@@ -1,0 +1,69 @@
+using Npgsql;
+
+namespace IdemInbox;
+
+// What a runner finds out before it takes messages.
+internal static class ReadinessCheck
+{
+    private static readonly string[] Functions =
+    [
+        "idem_claim", "idem_claim_retry", "idem_finish", "idem_receive", "idem_retry_take",
+        "idem_fail", "idem_postpone", "idem_dead",
+    ];
+
+    // Returns the inbox's schema, or else why the runner cannot start.
+    public static async Task<(string? Schema, string? Refusal)> FindInboxAsync(
+        NpgsqlConnection connection, string? schema, CancellationToken cancellation)
+    {
+        await using var command = connection.Command("""
+            SELECT nspname::text, nspname = ANY (current_schemas(false)),
+                bool_or(proname = 'idem_retry_take')
+            FROM pg_proc JOIN pg_namespace n ON n.oid = pronamespace
+            WHERE proname IN ('idem_claim', 'idem_retry_take') AND nspname = coalesce($1, nspname)
+            GROUP BY nspname ORDER BY array_position(current_schemas(false), nspname), nspname
+            """, [Sql.Text(schema)]);
+        await using var rows = await command.ExecuteReaderAsync(cancellation);
+        var found = new List<(string Schema, bool IsOnPath, bool IsCurrent)>();
+        while (await rows.ReadAsync(cancellation))
+            found.Add((rows.GetString(0), rows.GetBoolean(1), rows.GetBoolean(2)));
+        var where = schema == null ? "the database" : $"'{schema}'";
+        return found switch
+        {
+            [] => (null, $"there is no inbox in {where}. " +
+                "Install idem_inbox, or check the connection string and Schema."),
+            [{ IsOnPath: false }, _, ..] => (null, "the database has several inboxes, in " +
+                $"{string.Join(", ", found.Select(inbox => $"'{inbox.Schema}'"))}. Set Schema."),
+            [{ IsCurrent: false }, ..] => (null, "the inbox is older than 1.4. Run " +
+                "ALTER EXTENSION idem_inbox UPDATE, or the portable edition's new idem_inbox.sql."),
+            [var inbox, ..] => (inbox.Schema, null),
+        };
+    }
+
+    // Throws unless a claim would work. A rolled-back claim would count as a failed message, so
+    // this claims a letter that does not exist, which passes the same checks and writes no record.
+    public static async Task TryClaimAsync(
+        NpgsqlConnection connection, string schema, string consumer, CancellationToken cancellation)
+    {
+        var prefix = Sql.Prefix(schema);
+        var missing = await connection.ScalarAsync("""
+            SELECT string_agg(f || '()', ', ') FROM unnest($2) f
+            WHERE has_function_privilege(to_regproc($1 || f), 'EXECUTE') IS NOT TRUE
+            """, [Sql.Text(prefix), Sql.Value(Functions)], cancellation);
+        if (missing is string names)
+            throw new InvalidOperationException(
+                $"This role cannot call {names}. Run idem_grant(role, 'consumer') for it.");
+        await connection.InTransactionAsync(() => connection.ScalarAsync(
+            $"SELECT {prefix}idem_claim_retry($1, $2)",
+            [Sql.Value(Guid.NewGuid()), Sql.Text(consumer)], cancellation), cancellation);
+    }
+
+    // Statements that make the server enforce a limit, unless the user has set a shorter one.
+    public static async Task<string[]> ServerLimitsAsync(
+        NpgsqlConnection connection, TimeSpan limit, CancellationToken cancellation) =>
+        (string[])(await connection.ScalarAsync("""
+            SELECT ARRAY(SELECT format('SET LOCAL %s = %s', name, $1)
+                FROM unnest('{statement_timeout, idle_in_transaction_session_timeout}'::text[]) name
+                WHERE 1000 * extract(epoch FROM current_setting(name)::interval)
+                    NOT BETWEEN 1 AND $1)
+            """, [Sql.Value((int)limit.TotalMilliseconds)], cancellation))!;
+}

@@ -1,0 +1,69 @@
+using System.Diagnostics;
+using System.Text.RegularExpressions;
+using Microsoft.Extensions.Logging;
+
+namespace IdemInbox;
+
+// Logs a cause when it first occurs, and then its count at most once a minute. Thread-safe.
+internal sealed partial class RunnerLog(ILogger log, string consumer)
+{
+    // Further causes are counted together.
+    private const int MaxCauses = 100;
+
+    private static readonly TimeSpan Period = TimeSpan.FromMinutes(1);
+
+    private readonly Dictionary<string, Repeats> causes = [];
+
+    // what: the consequence, in words that do not vary from message to message.
+    public void Report(LogLevel level, string what, Exception? error, string? messageId = null)
+    {
+        var cause = error == null ? what : $"{what} ({ConsumerLog.Explain(error)})";
+        var key = what + WithDigits().Replace(error?.Decisive().Describe() ?? "", "#");
+        var text = messageId == null
+            ? cause : $"message '{MessageErrors.Printable(messageId, 200)}' {cause}";
+        Flush();
+        lock (causes)
+        {
+            if (causes.Count >= MaxCauses && !causes.ContainsKey(key))
+                key = "";
+            if (causes.TryGetValue(key, out var repeats))
+            {
+                causes[key] = repeats with { Count = repeats.Count + 1, Latest = text };
+                return;
+            }
+            causes[key] = new(level, Stopwatch.GetTimestamp(), 0, text);
+        }
+        LogFirst(log, level, consumer, text, error);
+    }
+
+    // Logs the counts that are due, and forgets the causes that have ceased.
+    public void Flush(bool all = false)
+    {
+        lock (causes)
+            foreach (var (key, repeats) in causes.Where(x => all || x.Value.IsDue).ToArray())
+            {
+                causes.Remove(key);
+                if (repeats.Count == 0)
+                    continue;
+                LogRepeats(log, repeats.Level, consumer, repeats.Count, repeats.Latest);
+                causes[key] = repeats with { Since = Stopwatch.GetTimestamp(), Count = 0 };
+            }
+    }
+
+    // Ids and counters would make every message a cause of its own.
+    [GeneratedRegex(@"(?<![\w-])[A-Za-z_-]*\d[\w-]*")]
+    private static partial Regex WithDigits();
+
+    [LoggerMessage("Consumer '{Consumer}': {Problem}")]
+    private static partial void LogFirst(
+        ILogger log, LogLevel level, string consumer, string problem, Exception? error);
+
+    [LoggerMessage("Consumer '{Consumer}': {Count} more times, most recently: {Problem}")]
+    private static partial void LogRepeats(
+        ILogger log, LogLevel level, string consumer, long count, string problem);
+
+    private sealed record Repeats(LogLevel Level, long Since, long Count, string Latest)
+    {
+        public bool IsDue => Stopwatch.GetElapsedTime(Since) >= Period;
+    }
+}

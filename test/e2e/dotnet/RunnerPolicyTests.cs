@@ -1,0 +1,224 @@
+// How the runner starts, waits, logs and shares its slots.
+using System.Collections.Concurrent;
+using Dapper;
+using IdemInbox;
+
+namespace Packages;
+
+public class RunnerPolicyOnExtension(ExtensionEdition edition) : RunnerPolicyTests(edition)
+{
+    [Theory]
+    [MemberData(nameof(ErrorVector.Names), MemberType = typeof(ErrorVector))]
+    public async Task A_nested_error_is_judged_as_in_the_other_packages(string name)
+    {
+        var (vector, tries) = (ErrorVector.Named(name), 0);
+        await Runner(async (_, _) =>
+        {
+            if (++tries == 1)
+                throw vector.Error;
+        }).HandleAsync(Order(1));
+        var state = vector.IsConflict ? "" : vector.Judgment == "invalid" ? "parked" : "retrying";
+        Assert.Equal((state, vector.IsConflict ? 2 : 1), (await States(), tries));
+        if (state == "retrying")
+            Assert.InRange((double)(await Ask("""
+                SELECT date_part('epoch', due_at - last_at)
+                FROM idem_letter JOIN idem_consumer USING (consumer_id) WHERE name = $consumer
+                """))! - (vector.After ?? 3600), -1, 600);
+    }
+
+    [Fact]
+    public async Task Starting_counts_no_failure_and_the_guards_are_met()
+    {
+        const string guards = "-c idem_inbox.require_finish=on -c idem_inbox.lone_claim=error";
+        await Runner(Reserves, settings: $"Options={guards}").HandleAsync(Order(1));
+        Assert.Equal(("1", 0L), (await Orders(),
+            await Ask("SELECT count(*) FROM idem_failing WHERE consumer = $consumer")));
+    }
+
+    [Fact]
+    public async Task What_cannot_heal_is_refused()
+    {
+        Assert.Throws<ArgumentException>(
+            () => Runner(Reserves, options => options.TimeLimit = TimeSpan.Zero));
+        Assert.Throws<ArgumentException>(() => Runner(Reserves, settings: "Maximum Pool Size=2"));
+        Assert.Throws<ArgumentException>(() => Runner(Reserves, options => options.Slots = 99));
+        Assert.Equal(4, Runner(Reserves, settings: "Maximum Pool Size=6").Slots);
+        await Assert.ThrowsAsync<ArgumentException>(
+            () => Runner(Reserves).HandleAsync(ConsumedMessage.AtPosition("s", 0, null, [])));
+
+        async Task<string> Refusal(string? schema) =>
+            (await Assert.ThrowsAsync<InvalidOperationException>(
+            () => Runner(Reserves, options => options.Schema = schema).StartAsync())).Message;
+        Assert.Contains("no inbox in 'public'", await Refusal("public"));
+        await Ask("CREATE SCHEMA old; CREATE FUNCTION old.idem_claim() RETURNS int RETURN 1");
+        try
+        {
+            Assert.Contains("ALTER EXTENSION idem_inbox UPDATE", await Refusal("old"));
+            Assert.Contains("Set Schema", await Refusal(null));
+            await Runner(Reserves, settings: $"Search Path='{Edition.Quoted}, old'").StartAsync();
+        }
+        finally
+        {
+            await Ask("DROP SCHEMA old CASCADE");
+        }
+    }
+
+    [Fact]
+    public async Task A_shorter_timeout_of_the_user_stays()
+    {
+        var seen = "";
+        await Runner(async (work, _) =>
+            seen = await work.Connection.QuerySingleAsync<string>("SHOW statement_timeout"),
+            settings: "Options=-c statement_timeout=50s").HandleAsync(Order(1));
+        Assert.Equal("50s", seen);
+    }
+
+    [Fact]
+    public async Task A_repeated_cause_is_logged_once_and_then_counted()
+    {
+        var runner = Runner((work, _) => throw new IOException($"order {Guid.NewGuid()}\nforged"));
+        for (var i = 0; i < 25; i++)
+            await runner.HandleAsync(Order(i));
+        Assert.Contains("message '0' failed and will be retried", Assert.Single(Logged).Text);
+        await runner.StopAsync();
+        Assert.Contains("24 more times, most recently: message '24'", Logged.Last().Text);
+        Assert.Empty(Lines("\n"));
+    }
+
+    [Theory]
+    [InlineData(1)]
+    [InlineData(4)]
+    public async Task Retries_and_deliveries_share_the_slots(int slots)
+    {
+        await Ask(
+            "SELECT count(idem_receive(n, $consumer, '')) FROM generate_series(1000, 1099) n");
+        var (order, running, most) = (new ConcurrentQueue<bool>(), 0, 0);
+        var runner = Runner(async (work, token) =>
+        {
+            order.Enqueue(work.Message.Id.Length == 4);
+            most = Math.Max(most, Interlocked.Increment(ref running));
+            await Gate.Task;
+            await Reserves(work, token);
+            Interlocked.Decrement(ref running);
+        }, options => options.Slots = slots);
+        await runner.StartAsync();
+        await Wait.UntilAsync(async () => running == slots);    // retries get all idle slots
+        var deliveries = Task.WhenAll(
+            Enumerable.Range(0, 100).Select(number => runner.HandleAsync(Order(number))));
+        Gate.SetResult();
+        await deliveries;
+        await UntilOrders(200);
+        Assert.Equal(slots, most);
+        Assert.InRange(order.Take(100).Count(isRetry => isRetry), 10, 75);
+    }
+}
+
+public class RunnerPolicyOnPortable(PortableEdition edition) : RunnerPolicyTests(edition);
+
+public abstract class RunnerPolicyTests(Edition edition) : RunnerBase(edition)
+{
+    [Theory]
+    [InlineData("ALTER ROLE {0} NOLOGIN", "ALTER ROLE {0} LOGIN", "not permitted to log in")]
+    [InlineData("ALTER ROLE {0} SET default_transaction_read_only = on", "ALTER ROLE {0} RESET ALL",
+        "read-only")]
+    [InlineData("REVOKE ALL ON FUNCTION idem_claim FROM {0}",
+        "SELECT idem_grant('{0}', 'consumer')", "idem_grant")]
+    [InlineData("SELECT idem_register($consumer, owner => 'postgres')",
+        "SELECT idem_register($consumer, owner => '{0}')", "denied for consumer")]
+    public async Task It_waits_while_no_claim_would_work(string harm, string remedy, string logged)
+    {
+        var role = $"runner_{Guid.NewGuid():N}";
+        Task Run(string sql) => Ask(sql.Replace("{0}", role));
+        await Run("""
+            CREATE ROLE {0} LOGIN; GRANT ALL ON reservation, book TO {0};
+            SELECT idem_grant('{0}', 'consumer'), idem_register($consumer, owner => '{0}')
+            """);
+        var runner = Runner(Reserves, settings: $"Username={role};Pooling=false");
+
+        // First at the start, and then with a delivery in hand.
+        foreach (var step in new Func<Task>[] { () => runner.StartAsync(),
+            () => runner.HandleAsync(Order(1)) })
+        {
+            await Run(harm);
+            var waiting = step();
+            await Wait.UntilAsync(async () => Lines("waiting for the database").Length > 0);
+            await Assert.ThrowsAsync<TimeoutException>(
+                () => waiting.WaitAsync(TimeSpan.FromMilliseconds(200)));
+            await Run(remedy);
+            await waiting.WaitAsync(Patience);
+        }
+        Assert.Equal(("1", ""), (await Orders(), await States()));
+        Assert.Contains(logged, Logged.First().Text);
+    }
+
+    [Fact]
+    public async Task A_copy_waits_for_the_transaction_that_holds_its_message()
+    {
+        var (runner, copy) =
+            (Runner(Reserves, settings: "Options=-c lock_timeout=50"), Task.CompletedTask);
+        await Assert.ThrowsAsync<IOException>(() => Client.ProcessAsync(new(1, Name), async _ =>
+        {
+            copy = runner.HandleAsync(Order(1));
+            await runner.HandleAsync(Order(2));
+            await Assert.ThrowsAsync<TimeoutException>(
+                () => copy.WaitAsync(TimeSpan.FromMilliseconds(300)));
+            throw new IOException();
+        }));
+        await copy;
+        Assert.Equal(("1 2", ""), (await Orders(), await States()));
+    }
+
+    [Fact]
+    public async Task An_interrupted_side_effect_with_the_same_id_takes_no_slot()
+    {
+        await Ask("SELECT idem_begin(1, $consumer, lease => '0')");
+        await Runner(Reserves).HandleAsync(Order(1, redelivered: true)).WaitAsync(Patience);
+        Assert.Equal("\"body\"",
+            await Ask("SELECT max(payload::text) FROM idem_attention WHERE consumer = $consumer"));
+    }
+
+    [Fact]
+    public async Task Letters_of_a_process_that_died_run_one_at_a_time()
+    {
+        await Ask("SELECT count(idem_receive(n, $consumer, '')) FROM generate_series(1, 5) n");
+        await Ask("SELECT count(*) FROM idem_retry_take($consumer)");
+        await Ask("SELECT idem_age('2 hours')");
+        var started = new ConcurrentQueue<string>();
+        var runner = Runner(async (work, token) =>
+        {
+            started.Enqueue(work.Message.Id);
+            if (work.TryNumber > 1)
+                await Gate.Task;
+            await Reserves(work, token);
+        });
+        foreach (var number in new[] { 6, 7 })
+        {
+            await runner.ReceiveAsync(Order(number));
+            await UntilOrders(number - 5);
+        }
+        Assert.Equal(3, started.Count);
+        Gate.SetResult();
+        await UntilOrders(7);
+    }
+
+    [Fact]
+    public async Task A_message_that_the_database_refuses_in_every_form_is_reported()
+    {
+        var trigger = $"refuse_{Guid.NewGuid():N}";
+        await Ask($"""
+            CREATE FUNCTION {trigger}() RETURNS trigger LANGUAGE plpgsql
+                AS 'BEGIN RAISE program_limit_exceeded; END';
+            CREATE TRIGGER refuse BEFORE INSERT ON idem_letter
+                FOR EACH ROW EXECUTE FUNCTION {trigger}()
+            """);
+        try
+        {
+            await Assert.ThrowsAsync<UnstorableMessageException>(
+                () => Runner(Throws(new IOException())).HandleAsync(Order(1, redelivered: true)));
+        }
+        finally
+        {
+            await Ask($"DROP FUNCTION {trigger} CASCADE");
+        }
+    }
+}
