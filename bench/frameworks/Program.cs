@@ -27,6 +27,7 @@ await (args[0] switch
     "idem_npgsql" => WithIdemInbox.NpgsqlAsync(handlers),
     "idem_batch" => WithIdemInbox.AtOnceAsync(handlers),
     "idem_efcore" => WithIdemInbox.EfCoreAsync(handlers),
+    "idem_runner" => WithRunner.EfCoreAsync(handlers),
     "cap" => WithCap.StoreAsync(handlers),
     "masstransit" => WithMassTransit.WithoutInboxAsync(handlers),
     "idem_masstransit" => WithMassTransit.IdemInboxAsync(handlers),

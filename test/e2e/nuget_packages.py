@@ -14,7 +14,7 @@ from lib import Consumer, Work, dotnet, equal, finish, ok, queues, wait_until
 
 PROGRAM = dotnet("Installed/Installed.dll")
 QUEUES = {"npgsql": "nuget-npgsql", "efcore": "nuget-efcore", "masstransit": "ReserveStock",
-          "wolverine": "reserve-stock", "http": "nuget-http"}
+          "wolverine": "reserve-stock", "http": "nuget-http", "rabbitmq": "nuget-rabbitmq"}
 ORDERS = range(100, 150)
 
 
@@ -49,7 +49,7 @@ def test(mode, queue):
 
     # An HTTP request never waits in its claim.
     points = POINTS[1:] if mode == "http" else POINTS
-    if mode in ("npgsql", "efcore"):
+    if mode in ("npgsql", "efcore", "rabbitmq"):
         channel.queue_declare(queue)
     work = Work(queue)
     consumer = Consumer("nuget", mode, ["dotnet", PROGRAM, mode])
@@ -65,6 +65,9 @@ def test(mode, queue):
         for order, point in zip(ORDERS, points, strict=False):
             equal(work.done(order), 1, f"{mode}: killed {point}: processed once")
         equal({work.done(order) for order in ORDERS}, {1}, f"{mode}: none lost, none doubled")
+        if mode == "rabbitmq":
+            consumer.process.terminate()
+            equal(consumer.process.wait(180), 0, f"{mode}: SIGTERM ends it with status 0")
     finally:
         consumer.kill()
         work.end()
@@ -74,7 +77,7 @@ def test(mode, queue):
 
 
 packages = sorted(pathlib.Path(dotnet("feed")).glob("*.nupkg"))
-equal(len(packages), 5, "five packages")
+equal(len(packages), 6, "six packages")
 for package in packages:
     name = package.name.split(".0.")[0]
     with zipfile.ZipFile(package) as archive:

@@ -9,6 +9,14 @@ using RabbitMQ.Client;
 var builder = WebApplication.CreateSlimBuilder();
 var (mode, services) = (args[0], builder.Services);
 var (postgres, broker) = (builder.Configuration["NPGSQL"]!, new Uri(builder.Configuration["AMQP_URL"]!));
+if (mode == "rabbitmq")
+{
+    await RabbitConsumer.RunAsync(broker.OriginalString, "nuget-rabbitmq", (work, cancellation) =>
+        InsertAsync(work.Connection, "nuget-rabbitmq",
+            JsonSerializer.Deserialize<OrderPlaced>(work.Message.Body, JsonSerializerOptions.Web)!,
+            cancellation));
+    return;
+}
 if (mode == "masstransit")
     WithMassTransit.Add<ReserveStock>(services, postgres, broker);
 else if (mode == "wolverine")
@@ -25,17 +33,23 @@ app.MapPost("/orders", (OrderPlaced order, BookstoreContext context) => context.
     .RequireIdempotencyKey(options => options.Caller = _ => "test");
 await app.RunAsync($"http://127.0.0.1:{builder.Configuration["HTTP_PORT"]}");
 
+static async Task InsertAsync(
+    NpgsqlConnection connection, string consumer, OrderPlaced order, CancellationToken cancellation)
+{
+    await using var insert =
+        new NpgsqlCommand("INSERT INTO reservation VALUES ($1, $2, 'Dune', 2)", connection);
+    insert.Parameters.AddWithValue(consumer);
+    insert.Parameters.AddWithValue(order.OrderId);
+    await insert.ExecuteNonQueryAsync(cancellation);
+}
+
 async Task<Outcome> HandleAsync(IServiceProvider provider, Claim claim, CancellationToken cancellation)
 {
     var order = JsonSerializer.Deserialize<OrderPlaced>(claim.Content!, JsonSerializerOptions.Web)!;
     if (mode == "npgsql")
-        return await provider.GetRequiredService<IdemInboxClient>().ProcessAsync(claim, async connection =>
-        {
-            await using var insert = new NpgsqlCommand("INSERT INTO reservation VALUES ($1, $2, 'Dune', 2)", connection);
-            insert.Parameters.AddWithValue(claim.Consumer);
-            insert.Parameters.AddWithValue(order.OrderId);
-            await insert.ExecuteNonQueryAsync(cancellation);
-        }, cancellation);
+        return await provider.GetRequiredService<IdemInboxClient>().ProcessAsync(
+            claim, connection => InsertAsync(connection, claim.Consumer, order, cancellation),
+            cancellation);
     await using var scope = provider.CreateAsyncScope();
     var context = scope.ServiceProvider.GetRequiredService<BookstoreContext>();
     return await context.ProcessAsync(claim, async () => context.Reserve(claim.Consumer, order), cancellation);

@@ -1,0 +1,112 @@
+using System.Globalization;
+using System.Text;
+using Microsoft.Extensions.DependencyInjection;
+using Microsoft.Extensions.Hosting;
+using Microsoft.Extensions.Logging;
+using Npgsql;
+using RabbitMQ.Client;
+
+namespace IdemInbox;
+
+/// <summary>The settings of <see cref="RabbitConsumer.RunAsync"/>.</summary>
+public sealed record RabbitConsumerOptions : InboxRunnerOptions
+{
+    /// <summary>Null connects as psql would, by PGHOST, PGDATABASE and so on.</summary>
+    public NpgsqlDataSource? Database { get; set; }
+
+    /// <summary>The consumer's name in the inbox. Null uses the queue's.</summary>
+    public string? Consumer { get; set; }
+
+    /// <summary>
+    /// Where outgoing messages are published, with their destination as the routing key. The
+    /// default exchange delivers them to the queue of that name.
+    /// </summary>
+    public string Exchange { get; set; } = "";
+}
+
+/// <summary>Feeds an <see cref="InboxRunner"/> from a RabbitMQ queue, which must exist.</summary>
+public static class RabbitConsumer
+{
+    // The client drops the connection at a larger message, and accepts no higher limit than this.
+    private const uint LargestMessage = 128 << 20;
+
+    /// <summary>
+    /// Consumes until SIGTERM, SIGINT or cancellation, then lets handlers finish and returns. It
+    /// outlasts outages of the broker and the database, and logs to standard error.
+    /// </summary>
+    /// <exception cref="InvalidOperationException">There is no inbox of version 1.4.</exception>
+    public static async Task RunAsync(
+        string url, string queue, InboxHandler handler, RabbitConsumerOptions? options = null,
+        CancellationToken cancellation = default)
+    {
+        options ??= new();
+        await using var own = options.Database == null ? DatabaseOfEnvironment() : null;
+        var builder = Host.CreateEmptyApplicationBuilder(null);
+        builder.Logging.AddConsole(console => console.LogToStandardErrorThreshold = LogLevel.Trace)
+            .AddFilter("Microsoft", LogLevel.Critical);
+        builder.Services
+            .Configure<HostOptions>(host => host.ShutdownTimeout += options.Grace)
+            .AddSingleton(options.Database ?? own!)
+            .AddRunner(
+                options.Consumer ?? queue, ConsumerDataSource.From(handler), _ => options with { })
+            .FromRabbitMQ(url, queue, options.Exchange);
+        await builder.Build().RunAsync(cancellation);
+    }
+
+    /// <summary>
+    /// Consumes the queue while the host runs. Unless the runner has a Publisher, what its handler
+    /// sends is published to this broker, with confirmations.
+    /// </summary>
+    /// <param name="runner">From AddIdemInboxRunner().</param>
+    /// <param name="url">An amqp:// or amqps:// URL.</param>
+    /// <param name="queue">The queue's name.</param>
+    /// <param name="exchange"><inheritdoc cref="RabbitConsumerOptions.Exchange"/></param>
+    /// <param name="configure">Changes the connection's settings, such as those of TLS.</param>
+    public static InboxRunnerBuilder FromRabbitMQ(
+        this InboxRunnerBuilder runner, string url, string queue, string exchange = "",
+        Action<ConnectionFactory>? configure = null)
+    {
+        // The error must not quote the URL, which has a password.
+        if (!Uri.TryCreate(url, UriKind.Absolute, out var uri)
+            || uri.Scheme is not ("amqp" or "amqps"))
+            throw new ArgumentException(
+                "The URL must begin with amqp:// or amqps://.", nameof(url));
+        if (string.IsNullOrEmpty(queue) || !IsShortString(queue) || !IsShortString(exchange))
+            throw new ArgumentException(
+                "A queue's name has 1 to 255 bytes, an exchange's up to 255.");
+        var broker = new ConnectionFactory
+        {
+            MaxInboundMessageBodySize = LargestMessage,
+            ClientProvidedName = runner.Name,
+            Uri = uri,
+        };
+        configure?.Invoke(broker);
+        // The client's own recovery would subscribe again while the database is away.
+        broker.AutomaticRecoveryEnabled = false;
+
+        var publisher = new RabbitPublisher(broker, exchange);
+        runner.Services.AddKeyedSingleton<UnsentMessagePublisher>(
+            runner.Name, publisher.PublishAsync);
+        runner.Services.AddSingleton<IHostedService>(provider => new RabbitService(
+            provider.GetRequiredKeyedService<InboxRunner>(runner.Name), broker, queue, publisher,
+            provider.GetRequiredService<IHostApplicationLifetime>(),
+            provider.GetRequiredService<ILogger<InboxRunner>>()));
+        return runner;
+    }
+
+    internal static bool IsShortString(string text) => Encoding.UTF8.GetByteCount(text) <= 255;
+
+    // Npgsql reads the other variables itself.
+    private static NpgsqlDataSource DatabaseOfEnvironment()
+    {
+        static string? Variable(string name) =>
+            Environment.GetEnvironmentVariable(name) is { Length: > 0 } value ? value : null;
+
+        return NpgsqlDataSource.Create(new NpgsqlConnectionStringBuilder
+        {
+            Host = Variable("PGHOST") ?? "localhost",
+            Port = int.Parse(Variable("PGPORT") ?? "5432", CultureInfo.InvariantCulture),
+            Database = Variable("PGDATABASE"),
+        });
+    }
+}
