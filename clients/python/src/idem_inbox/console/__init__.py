@@ -1,0 +1,1 @@
+"""The pages of "idem-inbox console". Nothing in this package is a public interface."""

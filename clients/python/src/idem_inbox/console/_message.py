@@ -1,0 +1,158 @@
+"""One message: finding it, what happened to it, and settling one of its entries."""
+from flask import Blueprint, Response, abort, flash, redirect, render_template, request, url_for
+from werkzeug import Response as Redirect
+
+from . import _content
+from ._database import Database, connect
+from ._problem import Problem
+
+pages = Blueprint("message", __name__)
+
+DONE = {"replay": "Replayed. Your application will try it next.", "dismiss": "Dismissed.",
+        "restore": "Restored. It stays parked until you replay it.",
+        "complete": "Completed.", "abandon": "Abandoned. Its next delivery starts a new attempt."}
+
+LISTED_BY = "SELECT consumer FROM idem_attention WHERE message_id = %(id)s"
+STORED_BY = """
+    SELECT consumer FROM idem_inbox WHERE message_id = %(id)s
+    UNION
+    SELECT name FROM idem_consumer c
+    WHERE EXISTS (SELECT FROM idem_letter WHERE (consumer_id, message_id) = (c.consumer_id, %(id)s))
+       OR consumer_id IN (SELECT consumer_id FROM idem_outbox WHERE message_id = %(id)s
+                          UNION ALL
+                          SELECT consumer_id FROM idem_quarantine WHERE message_id = %(id)s)"""
+
+ENTRIES = """
+    SELECT entry, reason, state, error, since, failures, due_at, deliveries, attempt,
+           role, application_name, client_addr, resolve
+    FROM idem_attention WHERE consumer = %(consumer)s AND message_id = %(id)s
+    ORDER BY entry LIMIT 50"""
+
+RECORD = """
+    SELECT state, completed_at, attempt, lease_until FROM idem_inbox
+    WHERE consumer = %(consumer)s AND message_id = %(id)s"""
+
+LETTER = f"""
+    SELECT kind, received, reason, failures, due_at, settled_at, settled_as,
+           num_nonnulls(body, payload) > 0 AS has_body
+    FROM idem_letter WHERE {_content.OF_MESSAGE} AND superseded = 0"""
+
+OUTGOING = f"""
+    SELECT count(*) AS messages, max(failures) AS failures,
+           min(due_at) FILTER (WHERE isfinite(due_at) AND held IS NULL) AS due_at,
+           (array_agg(error ORDER BY stored_at) FILTER (WHERE error IS NOT NULL))[1] AS error
+    FROM idem_outbox WHERE {_content.OF_MESSAGE} HAVING count(*) > 0"""
+
+# The record of a letter is completed too, but that only keeps copies out.
+HISTORY = f"""
+    WITH letter AS (
+        SELECT first_at, last_at, received, settled_at, settled_as FROM idem_letter
+        WHERE {_content.OF_MESSAGE} AND superseded = 0
+    ), record AS (
+        SELECT received_at, completed_at, attempt FROM idem_inbox
+        WHERE consumer = %(consumer)s AND message_id = %(id)s AND state <> 'abandoned'
+          AND NOT EXISTS (SELECT FROM letter WHERE settled_as IS DISTINCT FROM 'forgotten')
+    ), decision AS (
+        SELECT resolved_at, action, role::text FROM idem_resolution
+        WHERE consumer = %(consumer)s AND message_id = %(id)s AND changed
+    )
+    SELECT * FROM (
+        SELECT first_at, CASE WHEN received THEN 'stored' ELSE 'failed' END, NULL FROM letter
+        UNION ALL
+        SELECT last_at, 'tried', NULL FROM letter WHERE last_at > first_at
+        UNION ALL
+        SELECT settled_at, coalesce(settled_as, 'settled'), NULL FROM letter
+        WHERE NOT EXISTS (SELECT FROM decision
+                          WHERE action IN ('dismiss', 'forget') AND resolved_at >= settled_at)
+        UNION ALL
+        SELECT received_at, 'begun', NULL FROM record WHERE attempt IS NOT NULL
+        UNION ALL
+        SELECT completed_at, 'processed', NULL FROM record
+        UNION ALL
+        SELECT first_at, CASE fingerprint WHEN '' THEN 'failed' ELSE 'mismatch' END, NULL
+        FROM idem_quarantine WHERE {_content.OF_MESSAGE}
+        UNION ALL
+        SELECT * FROM decision
+    ) events (moment, event, role)
+    WHERE moment IS NOT NULL ORDER BY moment DESC LIMIT 50"""
+
+SETTLE = "SELECT idem_settle(%(id)s::text, %(consumer)s, %(entry)s, %(action)s) AS changed"
+
+
+def message_key() -> dict[str, str]:
+    """Forms carry these in their URL, because a browser changes line breaks in a field."""
+    return {"consumer": request.args["consumer"], "id": request.args["id"]}
+
+
+def message_url() -> str:
+    return url_for("message.show", consumer=request.args["consumer"], id=request.args["id"])
+
+
+def _consumers_of(database: Database, message_id: str) -> list[str]:
+    rows = database.rows(STORED_BY if database.reads_contents else LISTED_BY, id=message_id)
+    return sorted({row.consumer for row in rows})
+
+
+@pages.get("/find")
+def find() -> Redirect | tuple[str, int]:
+    database = connect()
+    message_id = request.args["id"]
+    consumers = _consumers_of(database, message_id)
+    # Spaces around a pasted id are usually an accident, but an id may have them.
+    if not consumers and message_id != message_id.strip():
+        message_id = message_id.strip()
+        consumers = _consumers_of(database, message_id)
+    if len(consumers) == 1:
+        return redirect(url_for(".show", consumer=consumers[0], id=message_id))
+    page = render_template("find.html", id=message_id, consumers=consumers)
+    return page, 200 if consumers else 404
+
+
+@pages.get("/message")
+def show() -> str:
+    database = connect()
+    key = message_key()
+    entries = database.rows(ENTRIES, **key)
+    if not database.reads_contents:
+        return render_template("message.html", key=key, entries=entries)
+
+    contents = _content.list_all(database, key)
+    chosen = request.args.get("content")
+    if chosen not in [each.name for each in contents]:
+        chosen = contents[0].name if contents else None
+    return render_template(
+        "message.html", key=key, entries=entries, record=database.row(RECORD, **key),
+        letter=database.row(LETTER, **key), outgoing=database.row(OUTGOING, **key),
+        history=database.rows(HISTORY, **key), contents=contents,
+        content=chosen and _content.load(database, key, chosen, _content.LARGEST_SHOWN))
+
+
+@pages.get("/message/body")
+def download() -> Response:
+    content = _content.load(connect(), message_key(), request.args["content"])
+    if content is None or content.body is None:
+        raise Problem(404, "This body is no longer stored", "It has been sent, or has expired.")
+    return Response(content.body, mimetype="application/octet-stream",
+                    headers={"Content-Disposition": 'attachment; filename="body.bin"'})
+
+
+@pages.get("/message/settle")
+def confirm() -> str:
+    """Asks first, for a decision that cannot be undone."""
+    connect()
+    return render_template("confirm.html", key=message_key(), entry=request.args["entry"],
+                           action=request.args["action"])
+
+
+@pages.post("/message/settle")
+def settle() -> Redirect:
+    action = request.args["action"]
+    done = DONE.get(action) or abort(400)
+    database = connect()
+    result = database.row(SETTLE, **message_key(), entry=request.args["entry"], action=action)
+    database.commit()
+    if not result.changed:
+        raise Problem(409, "This entry is already settled",
+                      "A retry or another operator got there first, so nothing was changed.")
+    flash(done)
+    return redirect(message_url(), 303)

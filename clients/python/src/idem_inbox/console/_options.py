@@ -1,0 +1,56 @@
+"""The console's command line. This module must work without the extra's libraries."""
+import argparse
+import ipaddress
+import re
+import secrets
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+TOKEN_VARIABLE = "IDEM_CONSOLE_TOKEN"
+
+
+@dataclass(frozen=True)
+class Options:
+    database: str
+    schema: str | None
+    address: ipaddress.IPv4Address | ipaddress.IPv6Address
+    port: int
+    host_names: list[str]  # what the Host header may say; the first goes into the printed URL
+    token: str
+
+
+def declare(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("database", nargs="?", default="", metavar="URL",
+                        help="a libpq URL or connection string (default: PGHOST, PGUSER and so on)")
+    parser.add_argument("--schema", help="the inbox's schema, if the database has several inboxes")
+    parser.add_argument("--listen", default="127.0.0.1", metavar="ADDRESS",
+                        help="the IP address to listen on (default: %(default)s)")
+    parser.add_argument("--port", type=int, default=0, help="default: any free port")
+    parser.add_argument("--allow-remote", action="append", default=[], metavar="NAME",
+                        help="serve other machines, whose browsers use this host name; "
+                             f"needs a token in {TOKEN_VARIABLE}")
+
+
+def check(arguments: argparse.Namespace, environment: Mapping[str, str]) -> Options:
+    """Raises ValueError for options that would expose the console by accident."""
+    address = ipaddress.ip_address(arguments.listen)
+    token = environment.get(TOKEN_VARIABLE)
+    if not 0 <= arguments.port <= 65535:
+        raise ValueError("the port must be between 0 and 65535")
+    if not address.is_loopback and not arguments.allow_remote:
+        raise ValueError(f"{address} is not a loopback address; use an SSH tunnel, or pass "
+                         f"--allow-remote NAME and set {TOKEN_VARIABLE}")
+    if arguments.allow_remote and token is None:
+        raise ValueError(f"--allow-remote needs a token in {TOKEN_VARIABLE}")
+    if token is not None and not re.fullmatch(r"[A-Za-z0-9_-]{20,}", token):
+        raise ValueError(f"{TOKEN_VARIABLE} must be at least 20 letters, digits, hyphens or "
+                         "underscores")
+    for name in arguments.allow_remote:
+        if not name or "/" in name or (":" in name and not name.endswith("]")):
+            raise ValueError(f"--allow-remote takes a host name without a scheme or port: {name}")
+
+    own_name = f"[{address}]" if address.version == 6 else str(address)
+    names = [name.lower() for name in arguments.allow_remote]
+    return Options(arguments.database, arguments.schema, address, arguments.port,
+                   [*names, own_name, "localhost", "127.0.0.1", "[::1]"],
+                   token or secrets.token_urlsafe(24))
