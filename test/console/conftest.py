@@ -1,0 +1,90 @@
+"""Each test gets a fresh copy of the sample incident, with the roles of docs/production.md."""
+import pytest
+from browser import Browser
+from consoles import DATABASE, TOP, Console, blocks_of, psql, sql
+
+LIBRARIES = {"extension": "debian", "portable": "latest"}
+
+
+def pytest_configure(config):
+    config.addinivalue_line("markers", "one_edition: a slow test of what the editions share")
+
+
+def pytest_collection_modifyitems(items):
+    items[:] = [item for item in items
+                if not (item.get_closest_marker("one_edition") and "portable" in item.name)]
+
+
+def copy_database(template):
+    sql(f"DROP DATABASE IF EXISTS {DATABASE} (FORCE)", database="postgres")
+    sql(f"CREATE DATABASE {DATABASE} TEMPLATE {template}", database="postgres")
+
+
+@pytest.fixture(scope="session")
+def roles():
+    psql("postgres", "CREATE ROLE app LOGIN; CREATE ROLE ops LOGIN; CREATE ROLE exporter LOGIN")
+
+
+@pytest.fixture(scope="session", params=LIBRARIES)
+def edition(request, roles):
+    install, grant, *_ = blocks_of("docs/production.md", "psql")
+    if request.param == "portable":
+        install = ("CREATE SCHEMA inbox; SET search_path = inbox;\n"
+                   + (TOP / "portable/idem_inbox.sql").read_text())
+    sql(f"CREATE DATABASE {request.param}", database="postgres")
+    psql(request.param, "\n".join([
+        "SET client_min_messages = warning;", install, grant,
+        (TOP / "test/try/incident.sql").read_text(),
+        "SELECT idem_register(name, owner => 'app') FROM idem_consumer"]))
+    copy_database(request.param)
+    return request.param
+
+
+@pytest.fixture
+def incident(edition):
+    copy_database(edition)
+
+
+@pytest.fixture(scope="session")
+def start(edition):
+    """start(role, argument...) runs another console."""
+    return lambda *arguments, **variables: Console(LIBRARIES[edition], *arguments, **variables)
+
+
+@pytest.fixture(scope="session")
+def operators_console(start):
+    with start("ops") as console:
+        yield console
+
+
+@pytest.fixture(scope="session")
+def monitors_console(start):
+    with start("exporter") as console:
+        yield console
+
+
+@pytest.fixture
+def operator(operators_console, incident):
+    return operators_console.client()
+
+
+@pytest.fixture
+def monitor(monitors_console, incident):
+    return monitors_console.client()
+
+
+@pytest.fixture(scope="session")
+def chromium():
+    browser = Browser()
+    yield browser
+    browser.close()
+
+
+@pytest.fixture
+def browser(chromium, operator):
+    """Shows the operator's overview. A violation of the security policy fails the test."""
+    chromium.emulate()
+    chromium.open(operator.link)
+    yield chromium
+    chromium.open("about:blank")
+    assert chromium.complaints() == []
