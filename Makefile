@@ -8,6 +8,7 @@
 # make check-releases	updates from each released version
 # make check-portable	the portable edition
 # make check-clients	the Python and Node.js packages
+# make check-console	the console, in headless Chromium
 # make check-schema-tools	migrations with Alembic, Rails, Django and EF Core
 # make check-e2e	the programs in examples/ against real brokers and poolers
 # make check-dates	the tests where the calendar does something, in three zones
@@ -31,7 +32,7 @@
 # make sanitize, make valgrind	the tests with ASan and UBSan; under valgrind
 
 own_targets = check check-e2e check-all check-dates check-package check-storm dist \
-	check-full check-releases check-portable check-schema-tools check-clients \
+	check-full check-releases check-portable check-schema-tools check-clients check-console \
 	demo try example-dotnet pack-dotnet pack-python pack-node portable \
 	bench model analyse coverage lint format version fuzz sqlsmith sanitize valgrind
 
@@ -67,7 +68,7 @@ check-full:
 check-all:
 	@test/versions/run
 
-check-clients check-dates check-e2e check-package check-portable check-schema-tools check-storm:
+check-clients check-console check-dates check-e2e check-package check-portable check-schema-tools check-storm:
 	@test/$(@:check-%=%)/run
 
 check-releases:
