@@ -61,7 +61,8 @@ my %values = (
 		  ? pick("'checked'", "'other'", "'other'", "'unknown-" . int(rand 3) . "'")
 		  : pick(@texts);
 	},
-	action => sub { pick("'complete'", "'abandon'", "'forget'", "'dismiss'", "'retry'", "''", 'NULL') },
+	action => sub { pick("'complete'", "'abandon'", "'forget'", "'dismiss'", "'replay'", "'restore'", "'retry'", "''", 'NULL') },
+	entry => sub { pick("'letter'", "'letter'", "'unsent'", "'attempt 1'", "'mismatch 00'", "''", 'NULL') },
 	owner => sub { pick("'nobody at all'", 'current_user', 'NULL', 'NULL', 'NULL') },
 	max_wait => sub { pick("'0'", "'3 ms'", "'50 ms'", "'50 ms'", 'NULL', 'NULL', 'NULL', 'NULL', "'-1 s'") },
 	retention => sub { pick("'1 s'", "'1000 years'", "'-1 day'", "'0'", "'1 month'", 'NULL', 'NULL') },
@@ -77,7 +78,7 @@ my %values = (
 	boolean => sub { pick('true', 'false', 'NULL') },
 	json => sub { pick("'{}'", "'[1, 1.0]'", 'NULL') },
 	stream => \&message,
-	after => sub { pick(-1, 0, 50, 'NULL', 'NULL') },
+	'after bigint' => sub { pick(-1, 0, 50, 'NULL', 'NULL') },
 	stream_position => sub { pick(-1, 0, int rand 100, int rand 100, '9223372036854775807', 'NULL') },
 	stream_positions => sub { my $last = 0; array('bigint[]', sub { $last += int rand 20 }) },
 	integer => sub { pick(0, 1, 1, 2, 3, -1, 2147483647, '-2147483648', 'NULL') },
@@ -100,13 +101,13 @@ my %journal = (
 	idem_claim_many => "SELECT message_id, 1 FROM %s WHERE outcome = 'claimed'");
 
 # The ways to make or end a record that the journal does not know of.
-my %untold = map { ; "idem_$_" => 1 } qw(resolve register dead forget_many fail claim_retry settle erase);
+my %untold = map { ; "idem_$_" => 1 } qw(resolve register dead forget_many fail receive claim_retry settle settle_cause erase);
 
 sub call
 {
 	my ($function) = @_;
 	my @arguments = map {
-		my $value = $values{ $_->{name} } // $values{ $_->{type} };
+		my $value = $values{"$_->{name} $_->{type}"} // $values{ $_->{name} } // $values{ $_->{type} };
 
 		# what is of any type brings its own
 		+{ %$_, value => ($value ? $value->() : 'NULL') . ($_->{type} =~ /^any/ ? '' : "::$_->{type}") }
