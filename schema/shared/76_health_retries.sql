@@ -72,7 +72,7 @@ END $$;
 
 CREATE OR REPLACE FUNCTION @private@._idem_health_retries(
 	OUT status text, OUT detail text, OUT hint text)
-RETURNS SETOF record LANGUAGE plpgsql SET enable_seqscan = on AS $$
+RETURNS SETOF record LANGUAGE plpgsql SET enable_seqscan = on SET jit = off AS $$
 DECLARE
 	overdue timestamptz := clock_timestamp() - interval '10 minutes';
 	entries record;

@@ -58,7 +58,7 @@ my %values = (
 	interval => q{'0'},
 	bigint => 'i',
 	'bigint[]' => 'ARRAY[3 * i, 3 * i + i % 3]',
-	after => 'CASE i % 4 WHEN 0 THEN i - 1 END',
+	'after bigint' => 'CASE i % 4 WHEN 0 THEN i - 1 END',
 	json => 'json_build_array(i, i::text)',
 	name => 'current_user',
 	boolean => 'i % 2 = 0');
@@ -117,7 +117,8 @@ foreach my $function ($read_view,
 	grep { $_->{verb} eq 'SELECT' && $_->{name} ne 'idem_separate_decisions' } IdemRandomCalls::functions($node))
 {
 	my @arguments = map {
-		my $value = $values{ $_->{name} } // $values{ $_->{type} } // die "no value for $_->{type}";
+		my $value = $values{"$_->{name} $_->{type}"} // $values{ $_->{name} }
+		  // $values{ $_->{type} } // die "no value for $_->{type}";
 
 		# what takes ids of any type gets texts
 		"($value)::" . $_->{type} =~ s/^anycompatible(array)?$/$1 ? 'text[]' : 'text'/er
@@ -128,7 +129,7 @@ foreach my $function ($read_view,
 	my $contexts = 'SELECT sum(total_bytes) FROM pg_backend_memory_contexts';
 	my (@contexts, @process);
 	# These are written in SQL or read whole tables, and take milliseconds each.
-	my $times = $name =~ /^idem_(health|set_retention|check|maintain|pack|dead|fail\b|re(solve|play|try)|settle|unsent_(take|fail))/
+	my $times = $name =~ /^idem_(health|set_retention|check|maintain|pack|dead|fail\b|re(solve|play|try|ceive)|postpone|correct|settle|unsent_(take|fail))/
 	  ? min($calls, 300) : $calls;
 
 	# whatever the call before has left; 'leak' stays

@@ -141,7 +141,7 @@ is(as('ops', $findings), '', 'the inbox is healthy');
 foreach my $fault (
 	[ 'maintenance|warning', "UPDATE idem_sweep SET started_at = now() - interval '12 days'" ],
 	[ 'retention|warning', "SELECT idem_set_retention('90 s')" ],
-	[ 'indexes|error', 'ALTER TABLE idem_record DROP CONSTRAINT idem_record_pkey' ],
+	[ 'indexes|error publications|error', 'ALTER TABLE idem_record DROP CONSTRAINT idem_record_pkey' ],
 	[ 'publications|warning', 'CREATE PUBLICATION part FOR TABLE idem_record' ],
 	[ 'privileges|warning', 'GRANT DELETE ON idem_record TO app' ],
 	[ 'privileges|warning', 'GRANT EXECUTE ON FUNCTION idem_claim TO PUBLIC' ],
