@@ -6,6 +6,7 @@ const { randomUUID } = require('node:crypto');
 const { Inbox } = require('idem-inbox');
 const { fromPool } = require('idem-inbox/pg');
 const { Pool } = require('pg');
+const { alternate, rateOf } = require('./rounds');
 
 const [ROUNDS, MESSAGES] = process.argv.slice(2).map(Number);
 const BODY = Buffer.from('{"order_id": 1042, "title": "Dune", "copies": 2}');
@@ -32,22 +33,17 @@ async function bare(id) {
   client.release();
 }
 
-/** @param {number[]} values */
-const median = (values) => values.toSorted((a, b) => a - b)[values.length >> 1];
+/** @param {(id: string) => Promise<void>} side */
+function measure(side) {
+  const ids = Array.from({ length: MESSAGES }, () => randomUUID());
+  return rateOf(MESSAGES, async () => {
+    for (const id of ids) await side(id);
+  });
+}
 
 async function main() {
-  const rates = [[], []];
-  for (let round = 0; round < ROUNDS; round++) {
-    for (const side of round % 2 ? [0, 1] : [1, 0]) {
-      const ids = Array.from({ length: MESSAGES }, () => randomUUID());
-      const started = performance.now();
-      for (const id of ids) await [packaged, bare][side](id);
-      rates[side].push(MESSAGES * 1000 / (performance.now() - started));
-    }
-  }
-  const ratio = median(rates[0].map((rate, round) => rate / rates[1][round]));
-  const [ours, theirs] = rates.map((each) => Math.round(median(each)).toLocaleString('en-US'));
-  console.log(`| node-postgres | ${ours} | ${theirs} | ${ratio.toFixed(2)} |`);
+  const cells = await alternate(ROUNDS, () => measure(packaged), () => measure(bare));
+  console.log(`| node-postgres | ${cells.join(' | ')} |`);
   await pool.end();
 }
 

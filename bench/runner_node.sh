@@ -1,0 +1,35 @@
+#!/bin/bash
+# The Node.js runner compared with a bare loop on a plain inbox table.
+#
+# Packages: npm=npm
+# Npm: pg@8.23.1
+
+set -eu -o pipefail
+top=$(cd "$(dirname "$0")/.." && pwd)
+sandbox=$IDEM_SANDBOX
+# shellcheck source=bench/lib.sh
+. "$top/bench/lib.sh"
+. "$top/test/lib/clients.sh"
+
+rounds=${ROUNDS:-41}
+messages=${MESSAGES:-1000}
+
+install_node_client
+sql -c "CREATE DATABASE runner_node"
+export PGDATABASE=runner_node
+create
+sql -c "CREATE TABLE effect (body bytea)"
+cat <<TEXT
+## The Node.js runner
+
+node-postgres with ten slots on a local socket, \`fsync = $(sql -c "SHOW fsync")\` and no
+broker. Each message is new and inserts one row.
+Rates are medians of $rounds alternating rounds of $messages messages.
+
+| measure | result | compared with | ratio |
+|---|--:|--:|--:|
+TEXT
+node --expose-gc "$top/bench/clients/runner.js" "$rounds" "$messages"
+sql -d postgres -c "DROP DATABASE runner_node"
+echo
+echo "Command: \`make bench BENCH=runner_node\`."
