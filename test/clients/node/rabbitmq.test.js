@@ -1,0 +1,145 @@
+// The RabbitMQ consumer, on the broker at AMQP_URL.
+'use strict';
+
+const assert = require('node:assert/strict');
+const { spawn } = require('node:child_process');
+const { once } = require('node:events');
+const { test } = require('node:test');
+const { connect } = require('amqplib');
+const { UsageError } = require('idem-inbox');
+const { fromPool } = require('idem-inbox/pg');
+const { consume } = require('idem-inbox/rabbitmq');
+const { SERVER, newPool, nothing, startRelay, testPool, until } = require('./drivers');
+
+const QUORUM = { arguments: { 'x-queue-type': 'quorum', 'x-delivery-limit': 20 } };
+const { AMQP_URL } = process.env;
+assert.ok(AMQP_URL, 'AMQP_URL must name a throw-away broker');
+
+/** Declares a queue with the consumer's name. */
+async function openBroker({ t, consumer: queue }) {
+  const connection = await connect(AMQP_URL);
+  t.after(() => connection.close());
+  const channel = await connection.createConfirmChannel();
+  await channel.assertQueue(queue, QUORUM);
+  return {
+    channel,
+    queue,
+    put: (id, headers) =>
+      channel.sendToQueue(queue, Buffer.from(`body ${id}`), { messageId: id, headers }),
+    consumers: async () => (await channel.checkQueue(queue)).consumerCount,
+  };
+}
+
+/** Starts a consumer in this process, and returns what stops it. */
+function start({ t, adapter, consumer, logged }, url, handler, options) {
+  const controller = new AbortController();
+  const logger = { warn: (text) => logged.push(text), error: (text) => logged.push(text) };
+  const running = consume(url, consumer, handler,
+    { database: adapter, logger, signal: controller.signal, ...options });
+  const stop = () => { controller.abort(); return running; };
+  t.after(stop);
+  return stop;
+}
+
+const insert = (tx, { id }) => tx.query('INSERT INTO effect VALUES ($1)', [id]);
+
+testPool('messages are processed or stored, and what they send is published', async (world) => {
+  const { value, listed, logged } = world;
+  const { channel, queue, put } = await openBroker(world);
+  const { queue: out } = await channel.assertQueue('', { exclusive: true });
+  await channel.bindQueue(out, 'amq.direct', queue);
+  const received = [];
+  await channel.consume(out, (message) => received.push(message), { noAck: true });
+  for (const id of ['a', 'a', undefined, 'fails', 'unroutable', 'unencodable']) put(id, { n: 1 });
+
+  const stop = start(world, AMQP_URL, async (_, { id, body, headers, send }) => {
+    if (id === 'fails') throw new Error();
+    const destination = { unroutable: 'missing', unencodable: 'x'.repeat(300) }[id] ?? queue;
+    await send(destination, body, { n: headers.n });
+  }, { exchange: 'amq.direct' });
+  await until(() => logged.length >= 4 && received.length > 0);
+  await stop();
+  assert.deepEqual(await listed(),
+    { substitute: 'parked', fails: 'retrying', unencodable: 'parked' });
+  assert.match(await value(`SELECT error FROM idem_outbox JOIN idem_consumer USING (consumer_id)
+    WHERE name = $consumer AND message_id = 'unroutable'`), /no queue takes .* missing/);
+  const [{ content, properties: { messageId, headers, deliveryMode } }] = received;
+  assert.deepEqual([String(content), headers, deliveryMode], ['body a', { n: 1 }, 2]);
+  assert.match(messageId, /^[\da-f-]{36}$/);
+  assert.equal(await channel.get(queue), false);
+});
+
+testPool('it subscribes when the database is there, and again after any loss', async (world) => {
+  const { t, database, effects, logged } = world;
+  const { channel, queue, put, consumers } = await openBroker(world);
+  const url = new URL(AMQP_URL);
+  const broker = await startRelay(t, { host: url.hostname, port: url.port });
+  const server = await startRelay(t, SERVER);
+  url.port = broker.port;
+  async function passes(id) {
+    put(undefined, { id });
+    await until(async () => (await effects()).includes(id));
+  }
+
+  server.setUp(false);
+  start(world, url.href, insert, {
+    database: fromPool(newPool(database, { host: '127.0.0.1', port: server.port })),
+    toMessage: ({ properties, content }) => ({ id: properties.headers.id, body: content }),
+  });
+  await until(() => logged.length > 0);
+  assert.equal(await consumers(), 0);
+  server.setUp(true);
+  await passes('a');
+
+  broker.setUp(false);
+  await until(() => /reconnecting to RabbitMQ/.test(logged.at(-1)));
+  broker.setUp(true);
+  await passes('b');
+
+  await channel.deleteQueue(queue);
+  await until(() => /NOT.FOUND/.test(logged.at(-1)));
+  await channel.assertQueue(queue, QUORUM);
+  await passes('c');
+});
+
+/** Starts a consumer process, and sends it SIGTERM while its handler runs. */
+async function terminate({ t, database, consumer }, graceMs) {
+  const child = spawn(process.execPath, ['-e', `
+    const { consume } = require('idem-inbox/rabbitmq');
+    consume(process.env.AMQP_URL, '${consumer}', async (tx, { id }) => {
+      await tx.query('INSERT INTO effect VALUES ($1)', [id]);
+      await new Promise((resolve) => {
+        if (id === 'hangs') setInterval(() => {}, 1000);
+        else process.once('SIGTERM', resolve);
+        console.log(id);
+      });
+    }, { graceMs: ${graceMs} });`], {
+    env: { ...process.env, PGUSER: 'app', PGDATABASE: database },
+    stdio: ['ignore', 'pipe', 'inherit'],
+  });
+  t.after(() => child.kill('SIGKILL'));
+  await once(child.stdout, 'readable');
+  child.kill('SIGTERM');
+  assert.deepEqual(await once(child, 'exit'), [0, null]);
+}
+
+testPool('SIGTERM ends the process with status 0, even if a handler hangs', async (world) => {
+  const { channel, queue, put } = await openBroker(world);
+  put('finishes');
+  await terminate(world, 600_000);
+  put('hangs');
+  await terminate(world, 0);
+  const left = await new Promise((resolve) => { channel.consume(queue, resolve); });
+  assert.deepEqual([await world.effects(), left.properties.messageId], [['finishes'], 'hangs']);
+});
+
+test('what cannot work is refused, without quoting the password', async () => {
+  const database = fromPool(newPool('extension'));
+  for (const [url, queue, options] of [
+    [undefined, 'q'], ['http://guest:secret@127.0.0.1', 'q'], [AMQP_URL, undefined],
+    [AMQP_URL, 'q', { schema: 'missing' }], [AMQP_URL, 'q', { slots: 0 }],
+  ]) {
+    await assert.rejects(consume(url, queue, nothing, { database, ...options }),
+      (error) => error instanceof UsageError && !error.message.includes('secret'));
+  }
+});
