@@ -1,3 +1,6 @@
+import faulthandler
+import os
+import sys
 import uuid
 
 import psycopg
@@ -5,6 +8,20 @@ import pytest
 
 from drivers import DRIVERS
 from runners import RIGS
+
+
+@pytest.fixture(scope="session")
+def real_stderr(pytestconfig):
+    with pytestconfig.pluginmanager.getplugin("capturemanager").global_and_fixture_disabled():
+        return os.dup(sys.__stderr__.fileno())
+
+
+@pytest.fixture(autouse=True)
+def deadline(real_stderr):
+    """A runner waits for ever by design, so a failing test could hang the whole suite."""
+    faulthandler.dump_traceback_later(300, exit=True, file=real_stderr)
+    yield
+    faulthandler.cancel_dump_traceback_later()
 
 
 @pytest.fixture(scope="session", params=DRIVERS)
