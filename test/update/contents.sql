@@ -1,7 +1,7 @@
 -- Everything that an update or a restore must preserve, one line per fact.
 WITH acl(name, acl) AS (
 	SELECT CASE WHEN prosrc = 'idem_complete_claims' THEN 'idem_finish' ELSE proname END, proacl
-	FROM pg_proc
+	FROM pg_proc WHERE NOT starts_with(proname, '_idem_')	-- private, and free to change
 	UNION ALL SELECT relname, relacl FROM pg_class
 	UNION ALL SELECT attrelid::regclass || '.' || attname, attacl FROM pg_attribute
 ), facts(fact) AS (
@@ -15,6 +15,7 @@ WITH acl(name, acl) AS (
 	FROM idem_ring
 	UNION ALL SELECT (consumer_id, message_id, fingerprint, known_fingerprint, deliveries,
 					  first_at, last_at, delivered_to, dismissed_at)::text FROM idem_quarantine
+	WHERE fingerprint <> ''		-- dead letters move; idem_attention lists them
 	UNION ALL SELECT (resolved_at, consumer, message_id, action, changed, role)::text
 	FROM idem_resolution
 	UNION ALL SELECT (reason, message_id, consumer, since)::text FROM idem_attention

@@ -6,10 +6,10 @@ use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib";
+use lib "$FindBin::RealBin/../lib", $FindBin::RealBin;
 use IdemPortable;
+use IdemRelease qw(as dump_of restore);
 use IdemTest;
-use IPC::Run;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
@@ -20,32 +20,6 @@ my %install = (extension => 'CREATE EXTENSION idem_inbox;');
 my %update = (extension => 'ALTER EXTENSION idem_inbox UPDATE', portable => IdemPortable::script());
 $install{extension} .= 'GRANT EXECUTE ON FUNCTION idem_attention_after TO operator;' unless $has{packed};
 $install{portable} = slurp_file("$ENV{RELEASE_DIR}/src/portable/idem_inbox.sql") if $has{portable};
-
-# as ROLE, DATABASE, SQL: the rows and any error, on one line.
-sub as
-{
-	my ($role, $database, $sql) = @_;
-	my (undef, $rows, $errors) = $node->psql($database, "SET client_min_messages = error; SET ROLE $role; $sql");
-
-	return join ' ', split /\n/, $rows . $errors;
-}
-
-sub dump_of
-{
-	my ($database) = @_;
-
-	IPC::Run::run([ 'pg_dump', $node->connstr($database) ], '>' => \my $dump) or die "could not dump $database\n";
-	return $dump;
-}
-
-sub restore
-{
-	my ($database, $dump) = @_;
-
-	$node->safe_psql('postgres', "CREATE DATABASE $database");
-	$node->safe_psql($database, $dump);
-	return $database;
-}
 
 # Each round leaves the same letters.  The payload of a letter is its id.
 sub fill_sql
@@ -73,10 +47,13 @@ sub fill_sql
 	return $sql;
 }
 
+# An update settles the letters whose messages have been processed since, and keeps their payloads.
 my $contents = q{
-	SELECT reason, message_id, consumer, since, deliveries, role, error, payload FROM idem_attention;}
+	SELECT reason, message_id, consumer, since, deliveries, role, error, payload FROM idem_attention
+	WHERE message_id::text NOT LIKE '%-processed';}
   . ($has{packed} ? q{
-	SELECT message_id, consumer, error, payload, since, settled_at FROM idem_dead_letters;
+	SELECT message_id, consumer, error, payload, since,
+		   CASE WHEN message_id::text NOT LIKE '%-processed' THEN settled_at END FROM idem_dead_letters;
 	SELECT id, consumer_id, message_id, stored_at, destination, body, headers FROM idem_outbox;} : '');
 
 # Before 1.2, users granted each function themselves.
@@ -90,7 +67,7 @@ sub regrant
 {
 	my ($database) = @_;
 
-	is(as('app', $database, q{SELECT idem_claim('old-reused', 'c')}), 'duplicate', "$database: the old grants work");
+	is(as($node, 'app', $database, q{SELECT idem_claim('old-reused', 'c')}), 'duplicate', "$database: the old grants work");
 	$node->safe_psql($database, q{SELECT idem_grant('app', 'consumer'), idem_grant('operator', 'operator')});
 	return;
 }
@@ -101,31 +78,31 @@ sub check_letters
 	my $ids = sub { my ($kind) = @_; return 'unnest(ARRAY[' . join(', ', map { "'$_-$kind'" } @rounds) . ']) id' };
 	my $take = q{SELECT message_id, payload #>> '{}' = message_id, body IS NULL, reason FROM idem_retry_next('c', 100) ORDER BY 1};
 
-	is(as('operator', $database, q{SELECT DISTINCT state FROM idem_attention WHERE reason = 'given up'}),
+	is(as($node, 'operator', $database, q{SELECT DISTINCT state FROM idem_attention WHERE reason = 'given up'}),
 		'parked', "$database: the letters are parked");
-	is(as('app', $database, "SELECT DISTINCT idem_claim(id, 'c') FROM " . $ids->('replayed')),
+	is(as($node, 'app', $database, "SELECT DISTINCT idem_claim(id, 'c') FROM " . $ids->('replayed')),
 		'duplicate', "$database: a copy is a duplicate");
 
 	# The released way to replay.
 	my $resend = "SELECT DISTINCT idem_claim(id, 'c') FROM " . $ids->('resent');
-	is( as('operator', $database, "SELECT DISTINCT idem_resolve(id, 'c', 'forget') FROM " . $ids->('resent')) . ' '
-		  . as('app', $database, "$resend; $resend"),
+	is( as($node, 'operator', $database, "SELECT DISTINCT idem_resolve(id, 'c', 'forget') FROM " . $ids->('resent')) . ' '
+		  . as($node, 'app', $database, "$resend; $resend"),
 		't claimed duplicate', "$database: a letter that is forgotten and sent again is processed once");
-	is(as('app', $database, $take), '', "$database: nothing is retried unasked");
+	is(as($node, 'app', $database, $take), '', "$database: nothing is retried unasked");
 
-	is(as('operator', $database, q{SELECT idem_replay('c', ARRAY(SELECT message_id::text FROM idem_attention WHERE reason = 'given up'))}),
+	is(as($node, 'operator', $database, q{SELECT idem_replay('c', ARRAY(SELECT message_id::text FROM idem_attention WHERE reason = 'given up'))}),
 		scalar @rounds, "$database: only unprocessed messages with a payload are replayed");
-	is(as('app', $database, $take), join(' ', map { "$_-replayed|t|t|no address" } sort @rounds),
+	is(as($node, 'app', $database, $take), join(' ', map { "$_-replayed|t|t|no address" } sort @rounds),
 		"$database: they return with their payloads");
 	my $retry = "SELECT DISTINCT idem_claim_retry(id, 'c') FROM " . $ids->('replayed');
-	is( as('app', $database, "BEGIN; $retry; ROLLBACK; $retry; $retry; SELECT DISTINCT idem_claim(id, 'c') FROM " . $ids->('replayed')),
+	is( as($node, 'app', $database, "BEGIN; $retry; ROLLBACK; $retry; $retry; SELECT DISTINCT idem_claim(id, 'c') FROM " . $ids->('replayed')),
 		'claimed claimed duplicate duplicate', "$database: and take effect once");
-	is(as('app', $database, "SELECT DISTINCT idem_claim_retry(id, 'c') FROM " . $ids->($_)),
+	is(as($node, 'app', $database, "SELECT DISTINCT idem_claim_retry(id, 'c') FROM " . $ids->($_)),
 		'duplicate', "$database: a letter that was $_ is not retried")
 	  foreach qw(dismissed processed resent);
-	is( as('operator', $database, q{SELECT DISTINCT regexp_replace(message_id::text, '^[a-z]+', '') FROM idem_attention ORDER BY 1}),
+	is( as($node, 'operator', $database, q{SELECT DISTINCT regexp_replace(message_id::text, '^[a-z]+', '') FROM idem_attention ORDER BY 1}),
 		join(' ', $has{packed} ? '-attempt' : (), '-empty -reused', $has{portable} ? '@8' : ()), "$database: the others stay listed");
-	is(as('app', $database, q{SELECT idem_fail('failed', 'c', 'timeout', 'body')}), 't', "$database: new failures are stored");
+	is(as($node, 'app', $database, q{SELECT idem_fail('failed', 'c', 'timeout', 'body')}), 't', "$database: new failures are stored");
 	return;
 }
 
@@ -134,9 +111,9 @@ sub check_unsent
 	my ($database, @rounds) = @_;
 	my $messages = q{1|\x00ff |\x};
 
-	is(as('app', $database, "SELECT headers -> 'n', body FROM $_('old-sender', 'c')"), $messages, "$database: $_()")
+	is(as($node, 'app', $database, "SELECT headers -> 'n', body FROM $_('old-sender', 'c')"), $messages, "$database: $_()")
 	  foreach qw(idem_unsent idem_unsent_ready);
-	is( as('app', $database, q{
+	is( as($node, 'app', $database, q{
 			CREATE TEMP TABLE taken AS SELECT * FROM idem_unsent_take('c', older_than => '0');
 			SELECT headers -> 'n', body FROM taken;
 			SELECT idem_unsent_fail(id, 'refused') FROM taken LIMIT 1;
@@ -154,9 +131,10 @@ foreach my $edition (sort keys %install)
 	$node->safe_psql($edition, $install{$edition} . $grant . q{SELECT idem_register('c', owner => 'app');}
 		  . fill_sql('old') . ($has{packed} ? 'SELECT idem_pack();' : '') . fill_sql('recent'));
 	$before{$edition} = $node->safe_psql($edition, $contents);
-	$dumps{$edition} = dump_of($edition);
+	$dumps{$edition} = dump_of($node, $edition);
+	$node->safe_psql('postgres', "CREATE DATABASE ${edition}_idle TEMPLATE $edition");
 }
-isnt(as('NONE', 'extension', 'SELECT count(*) FROM idem_segments'), 0, 'some records are packed') if $has{packed};
+isnt(as($node, 'NONE', 'extension', 'SELECT count(*) FROM idem_segments'), 0, 'some records are packed') if $has{packed};
 
 $node->append_conf('postgresql.conf', slurp_file($ENV{TEMP_CONFIG}));
 $node->restart;
@@ -165,7 +143,7 @@ $node->restart;
 $node->safe_psql('postgres', 'CREATE DATABASE late TEMPLATE extension');
 IdemTest::same_lines($node->safe_psql('late', $contents), $before{extension}, 'contents before the update');
 $node->safe_psql('late', fill_sql('late'));
-is(as('app', 'late', q{SELECT idem_sent(array_agg(id)) FROM idem_unsent_next('c', 2, '0') WHERE message_id = 'old-sender' \gset
+is(as($node, 'app', 'late', q{SELECT idem_sent(array_agg(id)) FROM idem_unsent_next('c', 2, '0') WHERE message_id = 'old-sender' \gset
 		SELECT count(*) FROM idem_unsent('late-sender', 'c'); SELECT count(*) FROM idem_unsent('old-sender', 'c')}),
 	'2 0', 'sending works before the update')
   if $has{packed};
@@ -175,11 +153,11 @@ check_letters('late', qw(old recent late));
 
 foreach my $edition (sort keys %install)
 {
-	my $restored = restore("${edition}_restored", $dumps{$edition});
+	my $restored = restore($node, "${edition}_restored", $dumps{$edition});
 
 	$edition eq 'extension' ? regrant($restored) : $node->safe_psql($restored, $update{$edition});
 	$node->safe_psql($edition, $update{$edition});
-	foreach my $database ($edition, $restored, restore("${edition}_updated_restored", dump_of($edition)))
+	foreach my $database ($edition, $restored, restore($node, "${edition}_updated_restored", dump_of($node, $edition)))
 	{
 		IdemTest::same_lines($node->safe_psql($database, $contents), $before{$edition}, "$database: contents");
 		check_letters($database, qw(old recent));
@@ -187,18 +165,37 @@ foreach my $edition (sort keys %install)
 	}
 }
 
-# Before 1.3, the record of an open letter expired like any other.
+# Before 1.3, the record of an open letter expired like any other, and a claim did not
+# settle the letter.  Here no retry loop or replay touches the letters first.
 foreach my $edition (sort keys %install)
 {
-	my $database = restore("${edition}_expired", $dumps{$edition});
+	my $restored = restore($node, "${edition}_expired", $dumps{$edition});
 
-	$node->safe_psql($database, $update{$edition}) if $edition eq 'portable';
-	$node->safe_psql($database, "SELECT idem_maintain(), idem_pack();\nSELECT idem_age('10 days');\n" x 4 . "SELECT idem_maintain();\n" x 12);
-	is( as('NONE', $database, q{
-			SELECT idem_seen('old-reused', 'c'), idem_replay('c', ARRAY['old-replayed', 'recent-replayed']);
-			SELECT idem_claim_retry('old-replayed', 'c'); SELECT idem_claim_retry('old-replayed', 'c');
-			SELECT idem_claim('old-replayed', 'c')}),
-		'f|2 claimed duplicate duplicate', "$database: a letter outlasts the retention");
+	$node->safe_psql($restored, $update{$edition}) if $edition eq 'portable';
+	$node->safe_psql("${edition}_idle", $update{$edition});
+	foreach my $database ("${edition}_idle", $restored)
+	{
+		# No update runs on the extension's restored letters, so maintenance settles them.
+		my $maintain = $database eq 'extension_expired' ? "SELECT idem_maintain() \\gset\n" x 12 : '';
+
+		is( as($node, 'NONE', $database, qq{
+				SELECT idem_forget('old-resent', 'c'); SELECT idem_claim('old-resent', 'c');
+				$maintain SELECT count(*) FROM idem_attention WHERE message_id = 'old-resent'}),
+			't claimed 0', "$database: the first claim settles a letter");
+		$node->safe_psql($database,
+			"SELECT idem_maintain(), idem_pack();\nSELECT idem_age('10 days');\n" x 4
+			  . "SELECT idem_maintain();\n" x 12);
+		is( as($node, 'NONE', $database, q{
+				SELECT idem_seen('old-reused', 'c'), idem_claim('old-replayed', 'c');
+				SELECT idem_replay('c', ARRAY['old-replayed', 'recent-replayed', 'old-resent']);
+				SELECT idem_claim_retry('old-replayed', 'c'); SELECT idem_claim_retry('old-replayed', 'c');
+				SELECT idem_claim('old-replayed', 'c')}),
+			'f|duplicate 2 claimed duplicate duplicate',
+			"$database: an open letter and its record outlast the retention");
+		is(as($node, 'NONE', $database, q{SELECT outcome FROM idem_begin('old-attempt', 'c')}),
+			'duplicate', "$database: a two-phase one too")
+		  if $has{packed};
+	}
 }
 
 $node->stop;

@@ -5,8 +5,9 @@ use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib";
+use lib "$FindBin::RealBin/../lib", $FindBin::RealBin;
 use IdemPortable;
+use IdemRelease qw(dump_of);
 use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
@@ -41,21 +42,12 @@ sub create_database
 	return;
 }
 
-sub dump_of
-{
-	my ($database, @options) = @_;
-	my ($dump, $errors) = run_command([ 'pg_dump', @options, $node->connstr($database) ]);
-
-	die "could not dump $database: $errors\n" if $errors;
-	return "$dump\n";
-}
-
 sub copy
 {
 	my ($from, $to) = @_;
 
 	create_database($to);
-	$node->safe_psql($to, dump_of($from));
+	$node->safe_psql($to, dump_of($node, $from));
 	return;
 }
 
@@ -63,7 +55,7 @@ $node->safe_psql('postgres', 'CREATE ROLE installer; CREATE ROLE app');
 create_database($_) foreach qw(fresh empty filled);
 install('fresh', IdemPortable::script());
 install('empty', $_) foreach $released, IdemPortable::script();
-IdemTest::same_lines((map { dump_of($_, '--schema-only') =~ s/^(--|\\).*//gmr } qw(empty fresh)),
+IdemTest::same_lines((map { dump_of($node, $_, '--schema-only') =~ s/^(--|\\).*//gmr } qw(empty fresh)),
 	'the catalog matches a fresh installation');
 
 install('filled', $released);

@@ -5,8 +5,9 @@ use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib";
+use lib "$FindBin::RealBin/../lib", $FindBin::RealBin;
 use IdemLoadTest qw(drain_sql pass_days_sql);
+use IdemRelease qw(dump_of);
 use IdemTest;
 use IPC::Run;
 use PostgreSQL::Test::Utils;
@@ -28,6 +29,9 @@ my $subscriber = IdemTest::new_node('subscriber', extension => 0,
 # release that packs instead leaves them with no segment, one, and an aged one.
 my %schemas = (sealed => 'public', opened => 'My Inbox', emptied => 'public');
 my %packing = (sealed => '', opened => 'SELECT idem_pack()', emptied => pass_days_sql(0.5));
+my @successors = qw(fail retry_next claim_retry replay settle send_text unsent_ready unsent_take
+  unsent_fail receive retry_take postpone set_schedule correct settle_cause backlog causes
+  health_retries load_warning);
 my $records = q{
 	SELECT consumer, message_id, state, received_at, completed_at, attempt, lease_until, fingerprint, result
 	FROM idem_inbox;};
@@ -54,15 +58,6 @@ sub maintain_until
 			SELECT idem_maintain()});
 	}
 	die "$database: maintenance never reported \"$step\"\n";
-}
-
-sub dump_of
-{
-	my ($database, @options) = @_;
-
-	IPC::Run::run([ 'pg_dump', @options, $node->connstr($database) ], '>' => \my $dump)
-	  or die "could not dump $database\n";
-	return $dump;
 }
 
 sub restore
@@ -160,7 +155,7 @@ foreach my $database (sort keys %schemas)
 	  if $released_tables{idem_stream};
 	run_script($database, 'application.sql', schema => $schemas{$database});
 	$contents{$database} = run_script($database, 'contents.sql');
-	$dumps{$database} = dump_of($database, $database eq 'opened' ? '--quote-all-identifiers' : ());
+	$dumps{$database} = dump_of($node, $database, $database eq 'opened' ? '--quote-all-identifiers' : ());
 }
 $subscriber->stop;
 if ($packed)
@@ -263,7 +258,7 @@ foreach my $source (sort keys %schemas)
 	is($node->safe_psql($source, 'SELECT tablename FROM pg_publication_tables ORDER BY 1'),
 		"idem_consumer\nidem_ring", "$source: published tables stay published");
 	restore("${source}_restored", $early ? with_current_signatures($dumps{$source}) : $dumps{$source});
-	restore("${source}_updated_restored", dump_of($source));
+	restore("${source}_updated_restored", dump_of($node, $source));
 
 	foreach my $database ($source, "${source}_restored", "${source}_updated_restored")
 	{
@@ -275,8 +270,9 @@ foreach my $source (sort keys %schemas)
 			ok($got =~ s{^\($_,app=r/\w+\)\n}{}m, "$database: app can read $_")
 			  foreach grep { !$released_tables{$_} } split /\n/, $node->safe_psql('fresh', $tables);
 		}
-		# New functions are granted like those that they succeed; letters.pl calls them.
-		$got =~ s{^\(idem_(fail|retry_next|claim_retry|replay|settle|send_text|unsent_(ready|take|fail)),app=X/\w+\)\n}{}gm;
+		# New objects are granted like those that they succeed.
+		$got =~ s{^\(idem_$_,app=[Xr]\*?/\w+\)\n}{}m
+		  foreach grep { $contents{$source} !~ /^\(idem_$_,app=/m } @successors;
 		IdemTest::same_lines($got, $contents{$source},
 			"$database: records, policies, grants and dependent objects");
 		check_redelivery($database, 'at once');
