@@ -27,9 +27,13 @@ internal sealed class ContextTransaction : IAsyncDisposable
     public NpgsqlConnection Connection => (NpgsqlConnection)context.Database.GetDbConnection();
 
     // A claim inside another must not become a savepoint, since its COMMIT would end both.
-    public static async Task<ContextTransaction> BeginAsync(DbContext context, CancellationToken cancellation) =>
-        context.Database.CurrentTransaction == null ? new(context, await context.Database.BeginTransactionAsync(cancellation))
+    public static async Task<ContextTransaction> BeginAsync(DbContext context, CancellationToken cancellation)
+    {
+        await SavepointTransactions.HandOverAsync(context);
+        return context.Database.CurrentTransaction == null
+            ? new(context, await context.Database.BeginTransactionAsync(cancellation))
             : throw new InvalidOperationException(RelationalStrings.TransactionAlreadyStarted);
+    }
 
     public async Task<Outcome> ClaimAsync(IClaim claim, CancellationToken cancellation)
     {

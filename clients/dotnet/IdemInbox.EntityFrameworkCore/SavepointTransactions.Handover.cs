@@ -34,6 +34,12 @@ internal sealed partial class SavepointTransactions
         return new Offer(context, manager, original);
     }
 
+    // For a claim of the work's own, which must never become a savepoint.
+    public static Task HandOverAsync(DbContext context) =>
+        FacadeDependencies?.GetValue(context.Database)
+            is IDatabaseFacadeDependencies { TransactionManager: SavepointTransactions manager }
+            ? manager.HandOverAsync() : Task.CompletedTask;
+
     // Inside a savepoint of the work's own, EF Core is right to refuse.
     private Task HandOverAsync() =>
         Open == null && endClaim != null ? endClaim() : Task.CompletedTask;

@@ -4,7 +4,6 @@ using MassTransit.Context;
 using MassTransit.Courier.Contracts;
 using MassTransit.DependencyInjection;
 using Microsoft.EntityFrameworkCore;
-using Microsoft.EntityFrameworkCore.Diagnostics;
 using Microsoft.EntityFrameworkCore.Storage;
 using Microsoft.Extensions.DependencyInjection;
 
@@ -13,9 +12,9 @@ namespace IdemInbox;
 // Puts the inbox around routing-slip activities. The claim covers the whole step, so that the slip moves on once, whether
 // forwards or to compensation. MassTransit retries an activity within that step, so each try gets a savepoint.
 //
-// An activity may begin a transaction that cannot be a savepoint. The claim is then released
-// and the activity goes on, since it may already have called another system. Its later steps run
-// without the inbox from the start.
+// An activity may begin a transaction that cannot be a savepoint, or make its own claim. Ours is
+// then released and the activity goes on, since it may already have called another system. Its
+// later steps run without the inbox from the start.
 internal sealed class ActivityObserver(
     Type contextType, ConsumeScopeProvider scopes,
     Func<ConsumeContext<RoutingSlip>, IPipe<ConsumeContext<RoutingSlip>>, IServiceProvider, Task> inbox) : IActivityConfigurationObserver
@@ -48,38 +47,25 @@ internal sealed class ActivityObserver(
                         "DbContext, and keep the default isolation level",
                         context.ReceiveContext.InputAddress);
             }
-            if (hasOwnTransaction || !await TryStepAsync(context, next, LeaveOut))
-                await next.Send(context);
+            await (hasOwnTransaction ? next.Send(context) : ClaimStepAsync(context, next, LeaveOut));
         }));
         tries.UseInlineFilter((context, next) => context.TryGetPayload(out Step? step)
             ? step.TryAsync(context.GetPayload<Delivery<RoutingSlip>>(), () => next.Send(context)) : next.Send(context));
     }
 
-    // False, with nothing done, for an activity that makes its own claim, with ProcessAsync().
-    private async Task<bool> TryStepAsync(
+    private async Task ClaimStepAsync(
         ConsumeContext<RoutingSlip> context, IPipe<ConsumeContext<RoutingSlip>> host, Action leaveOut)
     {
         await using var scope = await scopes.GetScope(context);
         var services = scope.Context.GetPayload<IServiceScope>().ServiceProvider;
-        try
+        await inbox(new ConsumeContextScope<RoutingSlip>(scope.Context, this), Pipe.ExecuteAsync<ConsumeContext<RoutingSlip>>(async claimed =>
         {
-            await inbox(new ConsumeContextScope<RoutingSlip>(scope.Context, this), Pipe.ExecuteAsync<ConsumeContext<RoutingSlip>>(async claimed =>
-            {
-                var step = new Step((DbContext)services.GetRequiredService(contextType), leaveOut);
-                await host.Send(new ConsumeContextScope<RoutingSlip>(claimed, step));
-                if (step.Interruption != null)
-                    ExceptionDispatchInfo.Throw(step.Interruption);
-            }), services);
-            return true;
-        }
-        catch (OwnTransactionException)
-        {
-            leaveOut();
-            return false;
-        }
+            var step = new Step((DbContext)services.GetRequiredService(contextType), leaveOut);
+            await host.Send(new ConsumeContextScope<RoutingSlip>(claimed, step));
+            if (step.Interruption != null)
+                ExceptionDispatchInfo.Throw(step.Interruption);
+        }), services);
     }
-
-    internal sealed class OwnTransactionException : Exception;
 
     private sealed class Step(DbContext database, Action leaveOut)
     {
@@ -119,11 +105,6 @@ internal sealed class ActivityObserver(
                 await transaction.SaveAsync(delivery.CancellationToken);
                 await transaction.Connection.ScalarAsync("SET CONSTRAINTS ALL IMMEDIATE", [], delivery.CancellationToken);
                 await savepoint.CommitAsync(delivery.CancellationToken);
-            }
-            catch (InvalidOperationException error)
-                when (!delivery.IsReleased && error.Message == RelationalStrings.TransactionAlreadyStarted)
-            {
-                Interruption = new OwnTransactionException();
             }
             catch (Exception error) when (!delivery.IsReleased)
             {

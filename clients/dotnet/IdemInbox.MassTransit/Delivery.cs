@@ -95,7 +95,7 @@ internal sealed class Delivery<T> : ConsumeContextScope<T> where T : class
             if (ran)
                 database!.ChangeTracker.Clear();    // under UseServiceScope(), a retry gets the same context
             // For a message that reached no consumer, MassTransit publishes a ReceiveFault instead.
-            if (ran && error is not ActivityObserver.OwnTransactionException)
+            if (ran)
                 await received.NotifyFaulted(ReceiveContext.ElapsedTime, fault?.ConsumerType ?? nameof(IdemInbox), fault?.Error ?? error);
             throw;
         }

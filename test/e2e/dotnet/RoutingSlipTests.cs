@@ -28,6 +28,7 @@ public abstract class RoutingSlipTests(Edition edition, bool stores) : EditionTe
             var (order, plan) = context.Arguments;
             if (plan == "claims")
             {
+                test.runs.AddOrUpdate(order, 1, (_, count) => count + 1);
                 await database.ProcessAsync(new(context.TrackingNumber, test.Name), () => Add(order));
                 return context.Completed();
             }
@@ -144,11 +145,14 @@ public abstract class RoutingSlipTests(Edition edition, bool stores) : EditionTe
         Assert.Equal(("1", 1), (await Orders(), runs[1]));
     }
 
-    [Fact]
-    public async Task An_activity_may_make_its_own_claim()
+    [Theory]
+    [InlineData(true)]
+    [InlineData(false)]
+    public async Task An_activity_may_make_its_own_claim(bool savepoints)
     {
+        hasSavepoints = savepoints;
         await PlayAsync(false, new Item(1, "claims"));
-        Assert.Equal("1", await Orders());
+        Assert.Equal(("1", copies), (await Orders(), runs[1]));
     }
 
     async Task PlayAsync(bool redelivers, params Item[] steps)
