@@ -126,7 +126,6 @@ COMMENT ON TABLE @schema@.idem_record IS 'one record per consumer and message; r
 COMMENT ON TABLE @schema@.idem_unfinished IS 'keys of the unfinished records';
 COMMENT ON TABLE @schema@.idem_stream IS 'one position per consumer and stream; read the view idem_streams';
 COMMENT ON TABLE @schema@.idem_quarantine IS 'mismatches and dead-lettered messages; read the view idem_attention';
-COMMENT ON TABLE @schema@.idem_resolution IS 'audit log of operators'' decisions';
 COMMENT ON TABLE @schema@.idem_sweep IS 'progress of idem_maintain()';
 
 $tables$;
@@ -149,6 +148,7 @@ BEGIN
 	END LOOP;
 END $$;
 
+COMMENT ON TABLE @schema@.idem_resolution IS 'audit log of operators'' decisions';
 COMMENT ON TABLE @schema@.idem_setting IS
 	'settings of the inbox; change them with UPDATE. Of several rows, the one with the longest retention applies';
 

@@ -11,6 +11,7 @@ BEGIN
 	END LOOP;
 END $$;
 
+COMMENT ON TABLE @schema@.idem_resolution IS 'audit log of operators'' decisions';
 COMMENT ON TABLE @schema@.idem_setting IS
 	'settings of the inbox; change them with UPDATE. Of several rows, the one with the longest retention applies';
 
