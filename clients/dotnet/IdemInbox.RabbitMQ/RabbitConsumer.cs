@@ -11,7 +11,10 @@ namespace IdemInbox;
 /// <summary>The settings of <see cref="RabbitConsumer.RunAsync"/>.</summary>
 public sealed record RabbitConsumerOptions : InboxRunnerOptions
 {
-    /// <summary>Null connects as psql would, by PGHOST, PGDATABASE and so on.</summary>
+    /// <summary>
+    /// Null connects as psql would, by PGHOST, PGDATABASE and so on. Those connections are not
+    /// reset between messages, so use SET LOCAL rather than SET.
+    /// </summary>
     public NpgsqlDataSource? Database { get; set; }
 
     /// <summary>The consumer's name in the inbox. Null uses the queue's.</summary>
@@ -107,6 +110,8 @@ public static class RabbitConsumer
             Host = Variable("PGHOST") ?? "localhost",
             Port = int.Parse(Variable("PGPORT") ?? "5432", CultureInfo.InvariantCulture),
             Database = Variable("PGDATABASE"),
+            // The reset does not work behind PgBouncer, and discards the plans that retries need.
+            NoResetOnClose = true,
         });
     }
 }

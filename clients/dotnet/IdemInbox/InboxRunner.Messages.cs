@@ -19,33 +19,30 @@ public sealed partial class InboxRunner
     }
 
     // False if the message has been processed, and null if the database refuses its id or size.
-    private async Task<bool?> TryReceiveAsync(ConsumedMessage message, CancellationToken waiting)
+    private async Task<bool?> TryReceiveAsync(ConsumedMessage message)
     {
         var pending = Pending(message);
         if (!pending.HasValidId)
             return null;
-        return await PersistAsync<bool?>(async () =>
+        do
         {
-            do
+            try
             {
-                try
-                {
-                    var stored = await letters.ReceiveAsync(pending, TimeSpan.Zero, aborting.Token);
-                    if (stored)
-                        WakeRetryLoop();
-                    return stored;
-                }
-                catch (Npgsql.PostgresException error) when (error.SqlState == "55000")
-                {
-                    return null;    // an unfinished side effect, which the claim will report
-                }
-                catch (Exception error) when (error.Kind() == ErrorKind.Invalid)
-                {
-                    // The body may merely be no JSON.
-                }
-            } while (pending.FallBackToBytes());
-            return null;
-        }, waiting);
+                var stored = await letters.ReceiveAsync(pending, TimeSpan.Zero, aborting.Token);
+                if (stored)
+                    WakeRetryLoop();
+                return stored;
+            }
+            catch (Npgsql.PostgresException error) when (error.SqlState == "55000")
+            {
+                return null;    // an unfinished side effect, which the claim will report
+            }
+            catch (Exception error) when (error.Kind() == ErrorKind.Invalid)
+            {
+                // The body may merely be no JSON.
+            }
+        } while (pending.FallBackToBytes());
+        return null;
     }
 
     private async Task DeliverAsync(ConsumedMessage message, CancellationToken waiting)

@@ -97,7 +97,8 @@ public sealed partial class InboxRunner : IAsyncDisposable, IDisposable
         Validate(message);
         return WhileRunningAsync(async waiting =>
         {
-            var stored = message.Redelivered ? await TryReceiveAsync(message, waiting) : null;
+            var stored = message.Redelivered
+                ? await PersistAsync(() => TryReceiveAsync(message), waiting) : null;
             if (stored == null)
                 await DeliverAsync(message, waiting);
             else if (stored == false)
@@ -109,13 +110,14 @@ public sealed partial class InboxRunner : IAsyncDisposable, IDisposable
     /// Stores a message and returns without waiting for the handler, as a webhook should. Only a
     /// message that is too large to store is processed first.
     /// </summary>
+    /// <exception cref="NpgsqlException">The database is away. Answer with an error.</exception>
     /// <inheritdoc cref="HandleAsync"/>
     public Task ReceiveAsync(ConsumedMessage message, CancellationToken cancellation = default)
     {
         Validate(message);
         return WhileRunningAsync(async waiting =>
         {
-            if (await TryReceiveAsync(message, waiting) == null)
+            if (await TryReceiveAsync(message) == null)
                 await DeliverAsync(message, waiting);
         }, cancellation);
     }

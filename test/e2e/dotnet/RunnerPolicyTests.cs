@@ -64,6 +64,21 @@ public class RunnerPolicyOnExtension(ExtensionEdition edition) : RunnerPolicyTes
     }
 
     [Fact]
+    public async Task A_webhook_gets_an_error_while_a_redelivery_waits_for_the_database()
+    {
+        var role = $"runner_{Guid.NewGuid():N}";
+        await Ask($"CREATE ROLE {role} SUPERUSER LOGIN");
+        var runner = Runner(Reserves, settings: $"Username={role};Pooling=false");
+        await runner.StartAsync();
+        await Ask($"ALTER ROLE {role} NOLOGIN");
+        var redelivery = runner.HandleAsync(Order(1, redelivered: true));
+        await Assert.ThrowsAsync<Npgsql.PostgresException>(() => runner.ReceiveAsync(Order(2)));
+        await Ask($"ALTER ROLE {role} LOGIN");
+        await redelivery;
+        await UntilOrders(1);
+    }
+
+    [Fact]
     public async Task A_shorter_timeout_of_the_user_stays()
     {
         var seen = "";
