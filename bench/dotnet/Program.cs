@@ -1,5 +1,6 @@
 // Overhead ROUNDS MESSAGES: for each comparison, prints "name|ours|theirs|ratio", as medians of
 // messages per second over alternating rounds. NPGSQL names the database.
+// With a third argument, "runner", it runs RunnerBenchmark instead.
 using System.Diagnostics;
 using System.Globalization;
 using IdemInbox;
@@ -11,7 +12,18 @@ using Npgsql;
 const string Consumer = "inventory.reserve-stock", Insert = """INSERT INTO "Reservations" VALUES ($1)""";
 var rounds = int.Parse(args[0], CultureInfo.InvariantCulture);
 var messages = int.Parse(args[1], CultureInfo.InvariantCulture);
-await using var database = NpgsqlDataSource.Create(Environment.GetEnvironmentVariable("NPGSQL")!);
+var connectionString = Environment.GetEnvironmentVariable("NPGSQL")!;
+if (args is [_, _, "runner"])
+{
+    var benchmark = new RunnerBenchmark(connectionString, rounds, messages);
+    await benchmark.MeasureCostsAsync();
+    await benchmark.MeasureRatesAsync("");
+    // By default, Npgsql discards the server's cached plans after each message.
+    await new RunnerBenchmark($"{connectionString};No Reset On Close=true", rounds, messages)
+        .MeasureRatesAsync(", with `No Reset On Close`");
+    return;
+}
+await using var database = NpgsqlDataSource.Create(connectionString);
 var contexts = new PooledDbContextFactory<Store>(new DbContextOptionsBuilder<Store>().UseNpgsql(database).Options);
 await WithContext((context, _) => context.Database.ExecuteSqlRawAsync(context.Database.GenerateCreateScript()))(default);
 
@@ -78,17 +90,12 @@ async Task<double> RateAsync(Func<Guid, Task> handle)
 
 async Task CompareAsync(string name, Func<Guid, Task> ours, Func<Guid, Task> theirs)
 {
-    var rates = new List<(double Ours, double Theirs)>();
-    for (var i = 0; i < 2 * rounds; i++)
-        rates.Add((await RateAsync(ours), await RateAsync(theirs)));
+    var (a, b, ratio) =
+        await Rounds.AlternateAsync(rounds, () => RateAsync(ours), () => RateAsync(theirs));
     await using var delete = database.CreateCommand("""DELETE FROM "Reservations" """);
     if (await delete.ExecuteNonQueryAsync() != 4 * rounds * messages)
         throw new InvalidOperationException($"{name}: not every message was processed");
-
-    // The first half warms up the JIT compiler.
-    double Median(Func<(double Ours, double Theirs), double> of) => rates.Skip(rounds).Select(of).Order().ElementAt(rounds / 2);
-    Console.WriteLine(FormattableString.Invariant(
-        $"{name}|{Median(r => r.Ours):F0}|{Median(r => r.Theirs):F0}|{Median(r => r.Ours / r.Theirs):F3}"));
+    Console.WriteLine(FormattableString.Invariant($"{name}|{a:F0}|{b:F0}|{ratio:F3}"));
 }
 
 sealed record Reservation(Guid Id);

@@ -1,0 +1,133 @@
+// The runner against a bare loop with a plain inbox table. Prints the rows of a Markdown table.
+using System.Diagnostics;
+using IdemInbox;
+using Microsoft.Extensions.Logging.Abstractions;
+using Npgsql;
+
+sealed class RunnerBenchmark(string connectionString, int rounds, int messages)
+{
+    const string Consumer = "inventory.reserve-stock";
+    const int Slots = 10;
+
+    static readonly byte[] Body = new byte[200];
+
+    readonly NpgsqlDataSource database = NpgsqlDataSource.Create(connectionString);
+    TaskCompletionSource? drained;
+    int lettersLeft;
+
+    public async Task MeasureCostsAsync()
+    {
+        await CountRoundTripsAsync();
+        await using var runner = RunnerOn(database, TimeSpan.FromSeconds(1));
+        await RateAsync(10_000, () => DeliverAsync(runner));
+        var early = GC.GetTotalMemory(forceFullCollection: true) / 1e6;
+        await RateAsync(90_000, () => DeliverAsync(runner));
+        var late = GC.GetTotalMemory(forceFullCollection: true) / 1e6;
+        Print("heap after 100,000 messages / after 10,000, MB", late, early, late / early, "F2");
+    }
+
+    public async Task MeasureRatesAsync(string remark)
+    {
+        await using var runner = RunnerOn(database, TimeSpan.FromSeconds(1));
+        Task<double> LiveRate() => RateAsync(messages, () => DeliverAsync(runner));
+        await CompareAsync($"messages per second / a bare loop{remark}", LiveRate,
+            () => RateAsync(messages, () => BareAsync(database)));
+        await CompareAsync($"replayed letters per second / new messages{remark}",
+            () => DrainAsync(runner), LiveRate);
+    }
+
+    static Task DeliverAsync(InboxRunner runner) => runner.HandleAsync(new(Guid.NewGuid(), Body));
+
+    static async Task<int> ExecuteAsync(
+        NpgsqlConnection connection, string sql, params object[] values)
+    {
+        await using var command = new NpgsqlCommand(sql, connection);
+        foreach (var value in values)
+            command.Parameters.AddWithValue(value);
+        return await command.ExecuteNonQueryAsync();
+    }
+
+    static Task<int> WorkAsync(NpgsqlConnection connection) =>
+        ExecuteAsync(connection, "INSERT INTO effect VALUES ($1)", Body);
+
+    static async Task BareAsync(NpgsqlDataSource source)
+    {
+        await using var connection = await source.OpenConnectionAsync();
+        await using var transaction = await connection.BeginTransactionAsync();
+        const string insert = "INSERT INTO plain_inbox VALUES ($1, $2) ON CONFLICT DO NOTHING";
+        if (await ExecuteAsync(connection, insert, $"{Guid.NewGuid()}", Consumer) == 1)
+            await WorkAsync(connection);
+        await transaction.CommitAsync();
+    }
+
+    static async Task<double> RateAsync(int count, Func<Task> handle)
+    {
+        var clock = Stopwatch.StartNew();
+        await Parallel.ForAsync(0, count, new ParallelOptions { MaxDegreeOfParallelism = Slots },
+            async (_, _) => await handle());
+        return count / clock.Elapsed.TotalSeconds;
+    }
+
+    static void Print(string name, double ours, double theirs, double ratio, string format) =>
+        Console.WriteLine($"| {name} | {ours.ToString(format, null)} | " +
+            $"{theirs.ToString(format, null)} | {ratio:F2} |");
+
+    InboxRunner RunnerOn(NpgsqlDataSource source, TimeSpan interval) => new(source, Consumer,
+        async (work, _) =>
+        {
+            await WorkAsync(work.Connection);
+            if (work.TryNumber > 1 && Interlocked.Decrement(ref lettersLeft) == 0)
+                drained!.SetResult();
+        }, NullLogger.Instance, new()
+        {
+            Slots = Slots,
+            Interval = interval,
+            Publisher = (_, _) => Task.CompletedTask,
+        });
+
+    async Task CountRoundTripsAsync()
+    {
+        using var relay = new RoundTripCounter(connectionString);
+        await using var source = NpgsqlDataSource.Create(relay.ConnectionString);
+        // The loops make their first queries, and then sleep.
+        await using var runner = RunnerOn(source, TimeSpan.FromHours(1));
+        await runner.StartAsync();
+        async Task<double> CountAsync(Func<Task> handle)
+        {
+            var counts = new List<int>();
+            for (var i = 0; i < 201; i++)
+            {
+                var before = relay.Count;
+                await handle();
+                counts.Add(relay.Count - before);
+            }
+            return counts.Order().ElementAt(counts.Count / 2);
+        }
+
+        var ours = await CountAsync(() => DeliverAsync(runner));
+        var theirs = await CountAsync(() => BareAsync(source));
+        Print("round trips per message / a bare loop", ours, theirs, ours / theirs, "F0");
+    }
+
+    async Task<double> DrainAsync(InboxRunner runner)
+    {
+        (drained, lettersLeft) =
+            (new(TaskCreationOptions.RunContinuationsAsynchronously), messages);
+        await using var connection = await database.OpenConnectionAsync();
+        await ExecuteAsync(connection, """
+            SELECT count(idem_fail(gen_random_uuid(), $1, 'failed', $2, retry => false))
+            FROM generate_series(1, $3)
+            """, Consumer, Body, messages);
+        await ExecuteAsync(connection, "SELECT idem_replay($1)", Consumer);
+        var clock = Stopwatch.StartNew();
+        await runner.ReceiveAsync(new(Guid.NewGuid(), Body));   // wakes the retry loop
+        await drained.Task;
+        return messages / clock.Elapsed.TotalSeconds;
+    }
+
+    async Task CompareAsync(string name, Func<Task<double>> ours, Func<Task<double>> theirs)
+    {
+        var (a, b, ratio) = await Rounds.AlternateAsync(rounds, ours, theirs);
+        Print(name, a, b, ratio, "F0");
+    }
+}
