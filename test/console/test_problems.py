@@ -85,6 +85,9 @@ def test_several_inboxes(operator, start):
     assert "--schema Other box --schema inbox" in operator.get("/").text
     with start("ops", "--schema", "Other box") as console:
         assert "only here" in console.client().get("/causes").text
+        # This is how the console tells an older portable edition.
+        sql('DROP VIEW "Other box".idem_causes')
+        assert '"Other box"; \\i portable/idem_inbox.sql' in console.client().get("/").text
 
 
 def test_an_entry_that_is_already_settled(operator):
