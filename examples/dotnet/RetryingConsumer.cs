@@ -1,4 +1,5 @@
-// A RabbitMQ consumer whose failed messages come back by themselves. Copy this file and add the IdemInbox package.
+// A RabbitMQ consumer on InboxConsumer's verdicts, for an inbox older than 1.4. Otherwise, start
+// from ../csharp/consumer.cs, which never hands a failed message back to the broker.
 // It throws when it loses the queue or the broker, for a supervisor to restart the process.
 using IdemInbox;
 using Microsoft.Extensions.DependencyInjection;

@@ -1,4 +1,4 @@
-"""Runs message_table.py against every consumer of a broker. CONSUMERS selects some.
+"""Runs message_table.py against every consumer of a broker. CONSUMERS lists them.
 
 round_trips.py and idempotency_key.py run it against the examples without a broker.
 """
@@ -10,17 +10,18 @@ from lib import EXAMPLES, SANDBOX, Consumer, connect, equal, finish, ok, wait_un
 from message_table import DEAD, DURING_OUTAGE, MESSAGES, PROCESSED, build, failing_work
 
 PYTHON = EXAMPLES + "/python/"
-BOOKSTORE = SANDBOX + "/dotnet/Bookstore/Bookstore.dll"
 # The transport, and the command line before and after the consumer's name.
 CONSUMERS = {
-    "python": (transports.RabbitMqWithPackage, [PYTHON + "consumer.py"], []),
+    "python": (transports.RabbitMqWithRunner, [PYTHON + "consumer.py"], []),
     "batch": (transports.RabbitMqWithPackage, [PYTHON + "batch.py"], []),
     "mail": (transports.Mail, [PYTHON + "mail.py"], []),
-    "node": (transports.RabbitMqWithPackage, ["node", EXAMPLES + "/node/consumer.js"], []),
+    "node": (transports.RabbitMqWithRunner, ["node", EXAMPLES + "/node/consumer.js"], []),
+    "csharp": (transports.RabbitMqWithRunner,
+               ["dotnet", SANDBOX + "/dotnet/consumer/consumer.dll"], []),
     "java": (transports.RabbitMq, ["java", "-XX:TieredStopAtLevel=1", "Consumer"], []),
     "c": (transports.RabbitMq, [SANDBOX + "/consumer"], []),
     "shell": (transports.Shell, [EXAMPLES + "/shell/consumer"], []),
-    "dotnet": (transports.RabbitMq, ["dotnet", BOOKSTORE], []),
+    "dotnet": (transports.RabbitMq, ["dotnet", SANDBOX + "/dotnet/Bookstore/Bookstore.dll"], []),
     "amqp1": (transports.Amqp1, [PYTHON + "amqp1.py"], []),
     "redis": (transports.Redis, [PYTHON + "redis_stream.py"], ["reader"]),
     "jetstream": (transports.JetStream, ["node", EXAMPLES + "/node/jetstream.js"], []),
@@ -53,7 +54,16 @@ def fates(transport, consumer, messages):
     return current()
 
 
+def hurry(transport, give_up_after):
+    """Shortens a runner's schedule from hours to what a test can wait for."""
+    if transport.has_runner:
+        database.execute("SELECT idem_register(%s)", [transport.consumer])
+        database.execute("SELECT idem_set_schedule(%s, '50 ms', '50 ms', %s)",
+                         [transport.consumer, give_up_after])
+
+
 def check_table(name, transport, consumer):
+    hurry(transport, "500 ms")
     # The first message goes alone: later ones reuse its id, and must not overtake it.
     messages = send(transport, MESSAGES[:1])
     fates(transport, consumer, messages)
@@ -63,22 +73,28 @@ def check_table(name, transport, consumer):
         equal(fate, [expected], f"{name}: {message.name}: {expected}")
     ok(consumer.process.poll() is None, f"{name}: the consumer is still running")
     wait_until(lambda: not database.execute(
-        "SELECT FROM idem_inbox WHERE consumer = %s AND state NOT IN ('completed', 'abandoned')",
-        (transport.consumer,)).rowcount, "no attempt left unfinished")
+        """SELECT FROM idem_inbox WHERE consumer IN (%(name)s, %(name)s || '.mailer')
+           AND state NOT IN ('completed', 'abandoned')""",
+        {"name": transport.consumer}).rowcount, "no attempt left unfinished")
 
 
 def check_outage(name, transport, consumer):
     def retries():
+        if transport.has_runner:
+            return database.execute(
+                "SELECT FROM idem_attention WHERE consumer = %s AND state = 'retrying'",
+                (transport.consumer,)).rowcount
         with open(f"{SANDBOX}/{transport.name}.1.log", "rb") as log:
             return log.read().count(b": retry (")
 
+    hurry(transport, "6 hours")
     before = retries()
     messages = send(transport, [DURING_OUTAGE])
     if name in INLINE:
         equal(fates(transport, consumer, messages), [[]], f"{name}: an outage dead-letters nothing")
         ok(consumer.process.poll(), f"{name}: the consumer exits with an error")
     else:
-        wait_until(lambda: retries() > before, "a logged retry")
+        wait_until(lambda: retries() > before, "a retry")
         ok(messages[0].body not in transport.dead_letters() and consumer.process.poll() is None,
            f"{name}: an outage dead-letters nothing, and the consumer keeps running")
     database.execute("DROP TRIGGER disk_full ON reservation")
@@ -93,7 +109,7 @@ def check(name):
         consumer = Consumer(transport.name, 1, [*program, transport.consumer, *options])
         try:
             check_table(name, transport, consumer)
-            # The C# consumer waits instead of exiting; dotnet.py covers its retries.
+            # Consumer.cs waits instead of exiting; dotnet.py covers its retries.
             if name != "dotnet" and transport.carries(DURING_OUTAGE):
                 check_outage(name, transport, consumer)
         finally:
@@ -122,9 +138,9 @@ def check_batch():
 
 
 database = connect()
-for selected in os.environ.get("CONSUMERS", "").split() or CONSUMERS:
-    if selected == "dotnet" and not os.path.exists(BOOKSTORE):
-        print("# dotnet: skipped, there is no .NET SDK 10")
+for selected in os.environ["CONSUMERS"].split():
+    if selected in ("csharp", "dotnet") and not os.path.exists(SANDBOX + "/dotnet"):
+        print(f"# {selected}: skipped, there is no .NET SDK 10")
     else:
         check(selected)
     if selected == "batch":

@@ -1,4 +1,5 @@
 """What the end-to-end tests share: results, waiting, processes to kill."""
+import contextlib
 import os
 import random
 import signal
@@ -13,6 +14,8 @@ EXAMPLES = TOP + "/examples"
 SANDBOX = os.environ["SANDBOX"]
 failures = 0
 random.seed(os.environ.get("RANDOM_SEED", "1"))
+# A part that is ended for taking too long shows where it was, and stops its consumers.
+signal.signal(signal.SIGTERM, signal.default_int_handler)
 
 
 def ok(condition, name, detail=""):
@@ -43,6 +46,17 @@ def connect(**options):
     return psycopg.connect("", autocommit=True, **options)
 
 
+def create_database(name, schema="public"):
+    """With the examples' tables, and the inbox in that schema."""
+    with connect() as server:
+        server.execute(f"CREATE DATABASE {name}")
+    subprocess.run(
+        ["psql", "-qX", "-v", "ON_ERROR_STOP=1", "-d", name, "-c",
+         "SET client_min_messages = warning", "-c",
+         f"CREATE SCHEMA IF NOT EXISTS {schema}; CREATE EXTENSION idem_inbox SCHEMA {schema}",
+         "-f", EXAMPLES + "/schema.sql"], check=True)
+
+
 def queues():
     """How many messages each of RabbitMQ's has, delivered ones among them."""
     listing = subprocess.run(
@@ -58,6 +72,37 @@ def dotnet(program):
         print("# skipped, there is no .NET SDK 10")
         sys.exit()
     return path
+
+
+def restart_server():
+    """As after a crash."""
+    subprocess.run(["pg_ctl", "-s", "-w", "-m", "immediate", "-l", SANDBOX + "/server.log",
+                    "restart"], check=True)
+
+
+def drain_inbox(consumers):
+    """Waits until these consumers have retried what they stored.  What a killed process
+    had taken is due only after its lease, so time is skipped whenever nothing happens."""
+    names = [consumer.name for consumer in consumers]
+    left, changed_at = None, time.monotonic()
+
+    def is_drained():
+        nonlocal left, changed_at
+        for consumer in consumers:
+            consumer.revive()
+        before = left
+        [left] = database.execute("SELECT coalesce(sum(received + retrying), 0) FROM idem_backlog"
+                                  " WHERE consumer = ANY (%s)", [names]).fetchone()
+        if left != before:
+            changed_at = time.monotonic()
+        elif time.monotonic() > changed_at + 2:
+            with contextlib.suppress(psycopg.errors.DeadlockDetected):
+                database.execute("SELECT idem_age('11 min')")
+            changed_at = time.monotonic()
+        return left == 0
+
+    with connect() as database:
+        wait_until(is_drained, "the stored messages", 180)
 
 
 class Consumer:
@@ -91,6 +136,16 @@ class Consumer:
             pass
         self.process.wait()
 
+    def terminate(self):
+        """Returns once the process has got SIGTERM."""
+        def is_delivered():
+            with open(f"/proc/{self.process.pid}/status", encoding="utf-8") as status:
+                fields = dict(line.split(":", 1) for line in status)
+            return int(fields["ShdPnd"], 16) == 0 or fields["State"].split()[0] == "Z"
+
+        self.process.terminate()
+        wait_until(is_delivered, "the delivery of SIGTERM")
+
     def revive(self):
         if self.process.poll() is not None:
             self.start()
@@ -109,7 +164,7 @@ class Killer:
         CREATE OR REPLACE FUNCTION wait_to_be_seen() RETURNS trigger LANGUAGE plpgsql
         SECURITY DEFINER SET search_path = public AS $$
         BEGIN
-            IF random() < (CASE WHEN NEW.consumer IN ('shell', 'dotnet') THEN {min(10 * SHARE, 0.3)} ELSE {SHARE} END) THEN
+            IF random() < (CASE WHEN NEW.consumer IN ('shell', 'csharp', 'dotnet') THEN {min(10 * SHARE, 0.3)} ELSE {SHARE} END) THEN
                 -- Gives up after three minutes, in case the test has died.
                 FOR i IN 1..3600 LOOP
                     EXIT WHEN EXISTS (SELECT FROM seen WHERE kind = 'stop');

@@ -1,15 +1,12 @@
-"""How bad_messages.py sends a message to each consumer and finds out what became of it."""
+"""How bad_messages.py sends a message to each consumer and finds out what became of it.
+
+A broker's client library is imported only where it is used, so that a run needs only its own.
+"""
 import email
 import json
 import os
 import socket
 import subprocess
-
-import aiosmtpd.controller
-import pika
-import redis
-from confluent_kafka import Producer
-from paho.mqtt.client import Client
 
 from brokers import Nats, start_kafka, wait_for_port
 from lib import EXAMPLES, connect, wait_until
@@ -20,6 +17,7 @@ class Transport:
     """By default, dead letters are looked up in idem_attention."""
 
     id_in_body = False
+    has_runner = False
 
     def __init__(self, name):
         self.name = self.consumer = name
@@ -37,9 +35,13 @@ class Transport:
             (self.consumer, message.order)).fetchone()[0]
 
     def dead_letters(self):
+        """A runner lists a message from its first failure, so only a parked one counts."""
         return [body for body, in self.database.execute(
-            """SELECT decode(payload #>> '{}', 'escape') FROM idem_attention
-               WHERE consumer = %s AND error IS NOT NULL""", (self.consumer,))]
+            """SELECT CASE WHEN headers ? '$idem_no_body' THEN NULL
+                           ELSE decode(payload #>> '{}', 'escape') END
+               FROM idem_dead_letters WHERE consumer = %s AND error IS NOT NULL
+               AND state <> 'settled' AND NOT (%s AND state = 'retrying')""",
+            (self.consumer, self.has_runner))]
 
     def close(self):
         self.database.close()
@@ -47,7 +49,10 @@ class Transport:
 
 class RabbitMq(Transport):
     def __init__(self, name):
+        import pika
+
         super().__init__(name)
+        self.properties = pika.BasicProperties
         subprocess.run([EXAMPLES + "/publish.py", name, "0", name], check=True)
         self.channel = pika.BlockingConnection(pika.URLParameters(os.environ["AMQP_URL"])).channel()
         self.channel.confirm_delivery()
@@ -59,7 +64,7 @@ class RabbitMq(Transport):
 
     def send(self, message):
         self.channel.basic_publish("", self.name, message.body,
-                                   pika.BasicProperties(message_id=message.id))
+                                   self.properties(message_id=message.id))
 
     def dead_letters(self):
         while (letter := self.channel.basic_get("dead-letters", auto_ack=True))[0]:
@@ -78,6 +83,10 @@ class RabbitMqWithPackage(RabbitMq):
     dead_letters = Transport.dead_letters
 
 
+class RabbitMqWithRunner(RabbitMqWithPackage):
+    has_runner = True
+
+
 class Shell(RabbitMq):
     """The id is in the body, so AMQP does not limit its length."""
 
@@ -94,11 +103,14 @@ class Amqp1(RabbitMqWithPackage):
         self.consumer = "/amq/queue/" + name
 
 
-class Mail(RabbitMq):
+class Mail(RabbitMqWithRunner):
     """The work is a mail, so the SMTP server fails in place of the triggers."""
 
     def __init__(self, name):
+        import aiosmtpd.controller
+
         super().__init__(name)
+        self.bodies = {}
         self.subjects = []
         self.refusals = {}
         self.server = aiosmtpd.controller.Controller(
@@ -118,6 +130,7 @@ class Mail(RabbitMq):
         self.refusals[f"Your order {message.order}"] = {
             "always-fails": ["550 refused"] * 100, "fails-once": ["451 try later"],
         }.get(message.data["title"])
+        self.bodies[message.id] = message.body
         super().send(message)
 
     async def handle_DATA(self, _server, _session, envelope):
@@ -126,6 +139,15 @@ class Mail(RabbitMq):
             return refusals.pop()
         self.subjects.append(subject)
         return "250 OK"
+
+    def dead_letters(self):
+        """Also counts a parked mail, and lets the sweeper take one that has failed."""
+        self.database.execute("""UPDATE idem_outbox SET stored_at = now() - interval '2 min'
+                                 WHERE error IS NOT NULL AND due_at IS NULL""")
+        parked = self.database.execute(
+            """SELECT message_id::text FROM idem_attention
+               WHERE consumer = %s AND reason = 'unsent' AND state = 'parked'""", (self.consumer,))
+        return [self.bodies[key.encode()] for key, in parked] + super().dead_letters()
 
     def effects(self, message):
         return self.subjects.count(f"Your order {message.order}")
@@ -136,7 +158,11 @@ class Mail(RabbitMq):
 
 
 class Redis(Transport):
+    has_runner = True
+
     def __init__(self, name):
+        import redis
+
         super().__init__(name)
         self.broker = redis.Redis("127.0.0.1", wait_for_port("REDIS_PORT"))
 
@@ -149,6 +175,8 @@ class Redis(Transport):
 
 
 class JetStream(Transport):
+    has_runner = True
+
     def __init__(self, name):
         super().__init__(name)
         self.nats = Nats()
@@ -172,8 +200,11 @@ class JetStream(Transport):
 
 class Mqtt(Transport):
     id_in_body = True
+    has_runner = True
 
     def __init__(self, name):
+        from paho.mqtt.client import Client
+
         super().__init__(name)
         port = wait_for_port("MQTT_PORT")
         # Create the consumer's session, so that the broker keeps messages for it.
@@ -198,6 +229,8 @@ class Mqtt(Transport):
 
 class Kafka(Transport):
     def __init__(self, name):
+        from confluent_kafka import Producer
+
         super().__init__(name)
         self.cluster, settings = start_kafka(name, 1)
         self.producer = Producer(settings)

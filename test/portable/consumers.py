@@ -3,7 +3,8 @@ effect once although consumers are killed and the server crashes."""
 import os
 import subprocess
 
-from lib import EXAMPLES, SANDBOX, Consumer, Killer, connect, equal, finish, queues, wait_until
+from lib import (EXAMPLES, Consumer, Killer, connect, drain_inbox, equal, finish, queues,
+                 restart_server, wait_until)
 
 MESSAGES = int(os.environ["MESSAGES"])
 ORDERS = MESSAGES * 4 // 5  # publish.py sends the rest as duplicates
@@ -36,12 +37,11 @@ consumers = [Consumer(name, slot, command) for name, command in COMMANDS.items()
 try:
     killer = Killer(consumers, most=1)
     wait_until(all_killed, "a kill of each consumer during its work and during its commit", 180)
-    subprocess.run(
-        ["pg_ctl", "-s", "-w", "-m", "immediate", "-l", SANDBOX + "/server.log", "restart"],
-        check=True)
+    restart_server()
     database = killer.database = connect()
     killer.stop()
     wait_until(drained, "empty queues", 180)
+    drain_inbox(consumers)
 
     for name in COMMANDS:
         equal(database.execute(
