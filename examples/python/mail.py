@@ -1,12 +1,16 @@
 #!/usr/bin/python3
-"""Sends a mail for each message: what cannot be rolled back takes two phases.
+"""Sends one mail for each message: a side effect under the runner.
 
     AMQP_URL=amqp://... PGHOST=... SMTP_PORT=25 MAIL_LOG=/var/log/mail.log mail.py QUEUE
 
-The Message-ID of the mail is made from the message's id, so the mail server's
-log tells whether an attempt that died got as far as sending.  The lease is
-longer than all waits for the mail server together: when it has run out, nothing
-of the old attempt is on its way any more.
+A mail cannot be rolled back, so the handler only stores it as an outgoing
+message.  After the commit the runner publishes that, and again after a crash or
+an error.  So the publisher uses act(), as the consumer QUEUE.mailer, which skips
+a mail that is recorded as sent.
+
+If an attempt was interrupted, the mail server's log tells whether it got as far
+as sending.  The lease is longer than all waits for the mail server together:
+when it has run out, nothing of the old attempt is on its way any more.
 """
 import email.message
 import glob
@@ -18,20 +22,15 @@ import sys
 import uuid
 from typing import cast
 
-import pika
-import psycopg
-from idem_inbox import InvalidMessage, Message, RetryLater
-from idem_inbox.psycopg import Inbox
+from idem_inbox import InvalidMessage, Message, Outgoing, RetryLater
+from idem_inbox.psycopg import Inbox, Runner
+from idem_inbox.rabbitmq import consume
+from psycopg import Connection
+from psycopg_pool import ConnectionPool
 
-SMTP_TIMEOUT = 1  # for each answer; a real mail server may take minutes
-LEASE = 10  # seconds: more than eight answers
+SMTP_TIMEOUT = 10  # seconds for each answer; a remote mail server may take minutes
+LEASE = 10 * SMTP_TIMEOUT  # a mail takes up to eight answers
 queue = sys.argv[1]
-inbox = Inbox(psycopg.connect(), queue, fingerprint="json", attempts=10, store_dead=False)
-
-
-def mail_id(message: Message) -> str:
-    """A message id may contain anything; a mail header and a log line may not."""
-    return f"<{uuid.uuid5(uuid.NAMESPACE_URL, str(message.id))}@bookstore.example>"
 
 
 def order_id(message: Message) -> int:
@@ -44,13 +43,36 @@ def order_id(message: Message) -> int:
     return number
 
 
+def confirm_order(tx: Connection[object], message: Message) -> None:
+    """The handler. Whatever else it writes through tx commits with the mail."""
+    runner.send(tx, message, "reader@example.org", f"Your order {order_id(message)}",
+                {"key": message.id})
+
+
+def publish(outgoing: Outgoing) -> None:
+    """Returns once the mail has been sent, now or earlier."""
+    # Unlike the outgoing message's id, the key stays the same if the order is processed again.
+    mail = Message(outgoing.headers["key"], outgoing.body, headers={"to": outgoing.destination})
+    result = mailer.act(mail, send, was_done=was_sent, lease=LEASE)
+    if result.verdict == "dead":  # parks the outgoing message
+        raise InvalidMessage(result.error or result.outcome)
+    if result.verdict == "retry":  # leaves it to the sweeper
+        raise RuntimeError(result.error or result.outcome)
+
+
+def mail_id(message: Message) -> str:
+    """A message id may contain anything; a mail header and a log line may not."""
+    return f"<{uuid.uuid5(uuid.NAMESPACE_URL, str(message.id))}@bookstore.example>"
+
+
 def send(message: Message) -> None:
     """RetryLater and InvalidMessage say that no mail was sent. After other errors it may be."""
+    assert message.headers and isinstance(message.body, bytes)
     mail = email.message.EmailMessage()
     mail["Message-ID"] = mail_id(message)
     mail["From"] = "orders@bookstore.example"
-    mail["To"] = "reader@example.org"
-    mail["Subject"] = f"Your order {order_id(message)}"
+    mail["To"] = message.headers["to"]
+    mail["Subject"] = message.body.decode()
     mail.set_content("We have received your order.")
     try:
         server = smtplib.SMTP("127.0.0.1", int(os.environ["SMTP_PORT"]), timeout=SMTP_TIMEOUT)
@@ -66,27 +88,18 @@ def send(message: Message) -> None:
             raise (InvalidMessage if error.smtp_code >= 500 else RetryLater)(error) from error
 
 
-def was_sent(message: Message) -> bool:
-    """Asks the mail server; Postfix, too, logs message-id=<...>."""
-    for name in glob.glob(os.environ["MAIL_LOG"] + "*"):  # logrotate may have just been there
+def was_sent(message: Message) -> bool | None:
+    """Asks the mail server; Postfix, too, logs message-id=<...>. Without a log, it is unknown."""
+    names = glob.glob(os.environ["MAIL_LOG"] + "*")  # logrotate may have just been there
+    for name in names:
         with gzip.open(name) if name.endswith(".gz") else open(name, "rb") as log:
             if any(f"message-id={mail_id(message)}".encode() in line for line in log):
                 return True
-    return False
+    return False if names else None
 
 
-broker = pika.BlockingConnection(pika.URLParameters(os.environ["AMQP_URL"])).channel()
-broker.confirm_delivery()
-broker.basic_qos(prefetch_count=20)
-for delivery, properties, body in broker.consume(queue):
-    result = inbox.act(Message(properties.message_id, body), send, was_done=was_sent, lease=LEASE)
-    if result.verdict == "dead":
-        broker.basic_reject(delivery.delivery_tag, requeue=False)
-        continue
-    if result.verdict == "retry":
-        # Comes back later; mandatory, or it is lost if there is no such queue.  The broker
-        # refuses another sender's user, and drops what was dead in this queue before.
-        properties.user_id = None
-        (properties.headers or {}).pop("x-death", None)
-        broker.basic_publish("", queue + ".retry", body, properties, mandatory=True)
-    broker.basic_ack(delivery.delivery_tag)
+with ConnectionPool() as pool:
+    # The outgoing message is what gets retried or parked, so the mailer neither waits nor stores.
+    mailer = Inbox(pool, f"{queue}.mailer", pause=0, store_dead=False)
+    runner = Runner("", queue, confirm_order, fingerprint="json", publish=publish)
+    consume(os.environ["AMQP_URL"], queue, runner)
