@@ -5,7 +5,8 @@ import os
 import signal
 
 from brokers import Nats
-from lib import EXAMPLES, SANDBOX, Consumer, Work, equal, finish, ok, wait_until
+from lib import EXAMPLES, SANDBOX, Consumer, Work, drain_inbox, equal, finish, ok, wait_until
+from runner_checks import check_redelivery, check_stop
 
 STREAM = "jetstream"
 COUNT = 100
@@ -37,9 +38,16 @@ def redelivered():
     return delivered["consumer_seq"] - delivered["stream_seq"]
 
 
+def set_ack_wait(seconds):
+    config = state()["config"] | {"ack_wait": int(seconds * 1e9)}
+    nats.ask(f"$JS.API.CONSUMER.DURABLE.CREATE.{STREAM}.{STREAM}",
+             json.dumps({"stream_name": STREAM, "config": config}).encode())
+
+
 def drain():
     last = nats.ask(f"$JS.API.STREAM.INFO.{STREAM}")["state"]["last_seq"]
-    wait_until(lambda: state()["ack_floor"]["stream_seq"] == last, "the stream is not drained", 20)
+    wait_until(lambda: state()["ack_floor"]["stream_seq"] == last, "the stream is not drained")
+    drain_inbox([consumer])
 
 
 nats = Nats()
@@ -57,6 +65,8 @@ try:
     wait_until(lambda: work.effects()[0], "the first effect")
     drain()
     equal(work.effects(), (COUNT, COUNT), "every effect once")
+    ok(state()["config"]["ack_wait"] > 60e9, "ack_wait is longer than the handler's time limit")
+    set_ack_wait(2)
 
     before = redelivered()
     work.hold()
@@ -75,17 +85,24 @@ try:
     ok(redelivered() > before, "which is delivered again")
     equal(work.effects(), (COUNT + 2, COUNT + 2), "and not done again")
 
-    publish(1, '{"data": {}}')
-    publish(COUNT + 3, "{")
-    publish(COUNT + 4, header="")
+    check_redelivery(consumer, work, COUNT + 3, publish)
     drain()
-    equal(work.effects(), (COUNT + 2, COUNT + 2), "other content, no JSON, no id: ended without effect")
+    set_ack_wait(90)
+    check_stop(consumer, work, COUNT + 4, publish)
+    wait_until(lambda: state()["num_ack_pending"] == 0, "the acknowledgement before the exit")
+    consumer.start()
+
+    publish(1, '{"data": {}}')
+    publish(COUNT + 5, "{")
+    publish(COUNT + 6, header="")
+    drain()
+    equal(work.effects(), (COUNT + 4, COUNT + 4), "other content, no JSON, no id: no effect")
     equal(work.one("SELECT count(*) FROM idem_attention WHERE consumer = %s"), (3,),
           "and listed in idem_attention")
 
     with open(SANDBOX + "/nats.pid", encoding="utf-8") as pid:
         os.kill(int(pid.read()), signal.SIGTERM)
-    wait_until(lambda: consumer.process.poll() is not None, "the end of a consumer without a broker")
+    equal(consumer.process.wait(60), 1, "without its broker, it exits with an error")
 finally:
     consumer.kill()
     work.end()

@@ -6,6 +6,7 @@ import os
 from paho.mqtt.client import Client
 
 from lib import EXAMPLES, Consumer, Work, equal, finish, wait_until
+from runner_checks import check_redelivery, check_stop
 
 TOPIC = "mqtt"
 COUNT = 100
@@ -61,6 +62,17 @@ try:
     wait_until(lambda: thief.loop() or thief.is_connected(), "the session's name")
     thief.disconnect()
     wait_until(lambda: publish(COUNT + 4) or work.done(COUNT + 4), "the consumer's new session")
+
+    # The copies that were sent until then come first.
+    publish(COUNT + 5)
+    wait_until(lambda: work.done(COUNT + 5), "the next message")
+    check_redelivery(consumer, work, COUNT + 6, publish)
+    check_stop(consumer, work, COUNT + 7, publish)
+    before = work.duplicates()
+    consumer.start()
+    publish(COUNT + 8)
+    wait_until(lambda: work.done(COUNT + 8), "what was sent after the restart")
+    equal(work.duplicates(), before, "and has acknowledged it")
 finally:
     consumer.kill()
     work.end()

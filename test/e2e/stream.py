@@ -7,7 +7,8 @@ import uuid
 
 import redis
 
-from lib import EXAMPLES, Consumer, Killer, connect, equal, finish, wait_until
+from lib import EXAMPLES, Consumer, Killer, Work, connect, drain_inbox, equal, finish, wait_until
+from runner_checks import check_redelivery, check_stop
 
 COUNT = (int(os.environ.get("MESSAGES") or 5000)) // 5
 STREAM = "stream"
@@ -22,12 +23,26 @@ def answers():
         return False
 
 
+def entry(order):
+    return {"message_id": str(uuid.uuid4()),
+            "body": json.dumps({"data": {"order_id": order, "title": "Dune", "copies": 2}})}
+
+
+def pending():
+    return broker.xpending_range(STREAM, STREAM, "-", "+", 1000)
+
+
+def skip_idle_time():
+    """Makes the entries of dead readers look as if they had been read two minutes ago."""
+    alive = {f"{consumer.slot}.{consumer.started}" for consumer in consumers}
+    for left in pending():
+        if left["consumer"] not in alive:
+            broker.xclaim(STREAM, STREAM, left["consumer"], 0, [left["message_id"]], idle=120_000,
+                          justid=True)
+
+
 wait_until(answers, "Redis")
-messages = [
-    {"message_id": str(uuid.uuid4()),
-     "body": json.dumps({"data": {"order_id": n, "title": "Dune", "copies": 2}})}
-    for n in range(1, COUNT * 4 // 5 + 1)
-]
+messages = [entry(order) for order in range(1, COUNT * 4 // 5 + 1)]
 messages += random.sample(messages, COUNT - len(messages))
 random.shuffle(messages)
 for message in messages:
@@ -46,11 +61,14 @@ try:
         for consumer in consumers:
             consumer.revive()
         group = (broker.xinfo_groups(STREAM) if broker.exists(STREAM) else []) or [{}]
+        if group[0]:
+            skip_idle_time()
         return (group[0].get("last-delivered-id") == broker.xinfo_stream(STREAM)["last-generated-id"]
                 and group[0]["pending"] == 0)
 
-    wait_until(drained, "the stream is not drained", 90)
+    wait_until(drained, "the stream is not drained", 180)
     killer.stop()
+    drain_inbox(consumers)
     print("# killed", killer.kills)
     equal(killer.missed(), [], "killed during its work, and during its commit")
     number = COUNT * 4 // 5
@@ -68,10 +86,21 @@ try:
         return database.execute("SELECT count(*) FROM idem_attention WHERE consumer = %s"
                                 " AND payload IS NOT NULL", (STREAM,)).fetchone()[0]
 
-    wait_until(lambda: dead() >= 4 and drained(), "dead letters", 20)
+    wait_until(lambda: dead() >= 4 and drained(), "dead letters")
     equal(dead(), 4, "other content, no JSON, no UTF-8, no id: among the dead")
     equal(database.execute("SELECT count(*) FROM reservation WHERE consumer = %s",
                            (STREAM,)).fetchone()[0], number, "none of them had an effect")
+
+    consumers.pop().kill()
+    work = Work(STREAM)
+    try:
+        check_redelivery(consumers[0], work, number + 1,
+                         lambda order: broker.xadd(STREAM, entry(order)), skip_idle_time)
+        wait_until(drained, "the acknowledgement")
+        check_stop(consumers[0], work, number + 2, lambda order: broker.xadd(STREAM, entry(order)))
+        equal(pending(), [], "and has acknowledged it")
+    finally:
+        work.end()
 finally:
     for consumer in consumers:
         consumer.kill()
