@@ -1,5 +1,6 @@
 // Outbox storage on idem_inbox, for NServiceBus 7 with SQL Persistence. Copy this file, add the IdemInbox package,
 // and call UseIdemInbox() instead of EnableOutbox(). The consumer is named after the endpoint.
+// Pass the inbox's schema if it is not on the search path.
 //
 // SQL Persistence still opens the transaction, so handlers and sagas share it as before.
 using Npgsql;
@@ -17,13 +18,16 @@ namespace IdemInbox;
 
 public static class IdemInboxConfiguration
 {
-    public static void UseIdemInbox(this EndpointConfiguration endpoint, NpgsqlDataSource database)
+    public static void UseIdemInbox(
+        this EndpointConfiguration endpoint, NpgsqlDataSource database, string? schema = null)
     {
         endpoint.EnableOutbox().DisableCleanup();
-        endpoint.GetSettings().Set<NpgsqlDataSource>(database);
+        endpoint.GetSettings().Set<InboxLocation>(new InboxLocation(database, schema));
         endpoint.EnableFeature<IdemInboxFeature>();
     }
 }
+
+sealed record InboxLocation(NpgsqlDataSource Database, string? Schema);
 
 public sealed class IdemInboxFeature : Feature
 {
@@ -31,10 +35,10 @@ public sealed class IdemInboxFeature : Feature
     public IdemInboxFeature() => DependsOn("SqlOutboxFeature");
 
     protected override void Setup(FeatureConfigurationContext context) => context.Container.RegisterSingleton<IOutboxStorage>(
-        new IdemInboxStorage(context.Settings.EndpointName(), context.Settings.Get<NpgsqlDataSource>()));
+        new IdemInboxStorage(context.Settings.EndpointName(), context.Settings.Get<InboxLocation>()));
 }
 
-sealed class IdemInboxStorage(string consumer, NpgsqlDataSource database) : IOutboxStorage
+sealed class IdemInboxStorage(string consumer, InboxLocation inbox) : IOutboxStorage
 {
     IOutboxStorage? sql;
     ISynchronizedStorageAdapter? sessions;
@@ -45,7 +49,8 @@ sealed class IdemInboxStorage(string consumer, NpgsqlDataSource database) : IOut
         // Decoding replaces invalid bytes with U+FFFD, which would make different ids equal.
         if (messageId.Contains('\uFFFD'))
             throw new InvalidDataException("The message id is not valid text.");
-        var claim = new Claim(messageId, consumer, Convert.ToBase64String(context.Get<IncomingMessage>().Body));
+        var content = Convert.ToBase64String(context.Get<IncomingMessage>().Body);
+        var claim = new Claim(messageId, consumer, content) { Schema = inbox.Schema };
         sql ??= context.Get<IBuilder>().BuildAll<IOutboxStorage>().First(other => other != this);
         sessions ??= context.Get<IBuilder>().Build<ISynchronizedStorageAdapter>();
         var transaction = await sql.BeginTransaction(context);
@@ -84,7 +89,7 @@ sealed class IdemInboxStorage(string consumer, NpgsqlDataSource database) : IOut
             delivery.Stored.Add(await outbox.SendAsync(
                 operation.Options.GetValueOrDefault("Destination") ?? operation.Options["EventType"], operation.Body,
                 JsonSerializer.Serialize(new Envelope(operation.MessageId, operation.Options, operation.Headers))));
-        await delivery.Connection.FinishAsync();
+        await delivery.Connection.FinishAsync(inbox.Schema, CancellationToken.None);
     }
 
     public async Task SetAsDispatched(string messageId, ContextBag context)
@@ -92,7 +97,7 @@ sealed class IdemInboxStorage(string consumer, NpgsqlDataSource database) : IOut
         var delivery = context.Get<Delivery>();
         if (delivery.Stored.Count == 0)
             return;
-        await using var connection = await database.OpenConnectionAsync();
+        await using var connection = await inbox.Database.OpenConnectionAsync();
         await new ClaimOutbox(connection, delivery.Claim).MarkSentAsync(delivery.Stored);
     }
 

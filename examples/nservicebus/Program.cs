@@ -28,7 +28,14 @@ persistence.SqlDialect<SqlDialect.PostgreSql>()
     .JsonBParameterModifier(parameter => ((NpgsqlParameter)parameter).NpgsqlDbType = NpgsqlDbType.Jsonb);
 
 if (mode == "inbox")
-    endpoint.UseIdemInbox(database);
+{
+    // An application knows where its inbox is. This example has to run in any database.
+    await using var schema = database.CreateCommand("""
+        SELECT nspname FROM pg_proc JOIN pg_namespace n ON n.oid = pronamespace
+        WHERE proname = 'idem_version' AND to_regprocedure('idem_version()') IS NULL
+        """);
+    endpoint.UseIdemInbox(database, (string?)await schema.ExecuteScalarAsync());
+}
 if (mode == "outbox")
     endpoint.EnableOutbox();
 

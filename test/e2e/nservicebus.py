@@ -1,5 +1,6 @@
 """examples/nservicebus under duplicates and kills, compared with NServiceBus's own outbox."""
 import json
+import os
 import pathlib
 import tempfile
 import uuid
@@ -7,7 +8,8 @@ from xml.sax.saxutils import escape
 
 from envelopes import bad_messages
 from kill_points import POINTS, kill_at, message_id
-from lib import SANDBOX, Consumer, Work, dotnet, equal, finish, wait_until
+from lib import (SANDBOX, Consumer, Work, connect, create_database, dotnet, equal, finish,
+                 wait_until)
 from message_table import DEAD, PROCESSED, failing_work
 
 PROGRAM = dotnet("Sales/Sales.dll")
@@ -87,6 +89,24 @@ def compare(mode, doubled):
         consumer.kill()
 
 
+def test_inbox_outside_search_path():
+    create_database("sales", schema="inbox")
+    os.environ["NPGSQL"] += ";Database=sales;Search Path=public"
+    transport = Transport()
+    transport.send(1)
+    transport.send(1)
+    consumer = Consumer("nservicebus", "schema", ["dotnet", PROGRAM, "inbox", str(transport.root)])
+    try:
+        transport.drain()
+    finally:
+        consumer.kill()
+    with connect(dbname="sales") as sales:
+        counts = sales.execute("SELECT (SELECT count(*) FROM reservation),"
+                               " (SELECT count(*) FROM inbox.idem_outbox)").fetchone()
+    equal((counts, len(set(transport.bodies("Statistics"))), transport.bodies("error")),
+          ((1, 0), 1, []), "NServiceBus: the inbox can be outside the search path")
+
+
 work = Work("Sales")
 try:
     compare("inbox", doubled=0)
@@ -100,4 +120,5 @@ try:
 finally:
     work.end()
     work.database.execute('DROP TABLE IF EXISTS "Sales_OutboxData"')
+test_inbox_outside_search_path()
 finish()
