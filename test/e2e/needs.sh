@@ -1,0 +1,214 @@
+# shellcheck shell=bash disable=SC2154,SC2034
+# What each part of "make check-e2e" needs, so that a run installs, builds and
+# starts no more than that.  A need has entries in some of the three tables of
+# packages, and may have a function build_NEED and a server.
+
+declare -A needs_of_part=(
+    [consumers]="rabbitmq node java c shell csharp bookstore"
+    [mail]="rabbitmq smtp"
+    [events]="rabbitmq node"
+    [webhook]="flask"
+    [chain]="rabbitmq"
+    [search_path]="rabbitmq shell"
+    [bad_messages]=""
+    [outage]="rabbitmq node outage"
+    [idempotency_key]="flask express"
+    [pgbouncer]="pgbouncer"
+    [sharding]="plproxy"
+    [monitoring]="prometheus"
+    [round_trips]="clients round_trips"
+    [stream]="redis"
+    [jetstream]="nats node"
+    [mqtt]="mosquitto"
+    [kafka]="kafka"
+    [kafka_positions]="kafka"
+    [amqp1]="rabbitmq proton"
+    [drivers]="clients orms drivers pgbouncer"
+    [orms]="orms"
+    [patroni]="patroni"
+    [dotnet]="dotnet_tests rabbitmq pgbouncer"
+    [buses]="dotnet_tests rabbitmq"
+    [bus_chain]="dotnet_tests rabbitmq"
+    [nuget_packages]="dotnet_tests rabbitmq"
+    [migration]="dotnet_tests rabbitmq"
+    [nservicebus]="sales"
+)
+
+# bad_messages needs what its consumers do.
+declare -A needs_of_consumer=(
+    [python]="rabbitmq"
+    [batch]="rabbitmq"
+    [mail]="rabbitmq smtp"
+    [node]="rabbitmq node"
+    [csharp]="rabbitmq csharp"
+    [java]="rabbitmq java"
+    [c]="rabbitmq c"
+    [shell]="rabbitmq shell"
+    [dotnet]="rabbitmq bookstore"
+    [amqp1]="rabbitmq proton"
+    [redis]="redis"
+    [jetstream]="nats node"
+    [mqtt]="mosquitto"
+    [kafka]="kafka"
+    [kafka-positions]="kafka"
+)
+
+declare -A debian_packages=(
+    [rabbitmq]="rabbitmq-server python3-pika"
+    [java]="javac=default-jdk-headless libpostgresql-jdbc-java librabbitmq-client-java
+        libslf4j-java"
+    [c]="librabbitmq-dev libpq-dev"
+    [shell]="amqp-tools"
+    [smtp]="python3-aiosmtpd python3-psycopg-pool"
+    [flask]="python3-flask python3-waitress python3-psycopg-pool"
+    [pgbouncer]="pgbouncer"
+    [plproxy]="postgresql-%-plproxy"
+    [prometheus]="prometheus prometheus-postgres-exporter python3-yaml"
+    [screenshot]="chromium fonts-dejavu-core"
+    [redis]="redis-server python3-redis"
+    [nats]="nats-server"
+    [mosquitto]="mosquitto python3-paho-mqtt"
+    [kafka]="python3-confluent-kafka librdkafka-dev kcat"
+    [proton]="python3-qpid-proton"
+    [clients]="libpq-dev python3-asyncpg javac=default-jdk-headless libpostgresql-jdbc-java
+        go=golang-go"
+    [round_trips]="golang-github-jackc-pgx-v4-dev"
+    [orms]="python3-psycopg2 python3-sqlalchemy python3-django ruby-pg ruby-activerecord"
+    [drivers]="golang-github-lib-pq-dev php=php-cli php-pgsql libdbd-pg-perl"
+    [patroni]="patroni python3-etcd python3-psycopg2 etcd-server ip=iproute2"
+    [dotnet_tests]=$dotnet_packages
+)
+
+node_postgres=pg@8.23.1
+declare -A npm_packages=(
+    [node]="$node_postgres $node_client_tools"
+    [express]="$node_postgres express@5.3.0"
+    [nats]="nats@2.29.3"
+    [clients]="$node_postgres postgres@3.4.11"
+    # kysely 0.28 is the last one for Node.js 20
+    [orms]="$node_postgres knex@3.3.0 kysely@0.28.20 drizzle-orm@0.45.4 sequelize@6.37.8
+        typeorm@1.1.4"
+    [prometheus]="@grafana/schema@13.2.3 typescript@7.0.2"
+    # the last version whose drawing of series can be had without a Grafana
+    [screenshot]="@grafana/ui@10.4.19 react@18.3.1 react-dom@18.3.1 esbuild@0.28.2"
+)
+
+declare -A dotnet_projects=(
+    [csharp]="examples/csharp/consumer.cs"
+    [bookstore]="examples/dotnet/Bookstore.csproj"
+    [outage]="test/e2e/outage/Outage.csproj"
+    [sales]="examples/nservicebus/Sales.csproj"
+    [round_trips]="examples/round-trip/WithNpgsql.cs"
+    [drivers]="examples/drivers/PlainNpgsql.cs examples/drivers/WithEfCore.cs
+        examples/drivers/WithDapper.cs"
+    [dotnet_tests]=$dotnet_programs
+)
+
+# look_up TABLE KEY...: prints the words of those entries, each once.
+look_up()
+{
+    local -n table=$1
+    local key
+
+    for key in "${@:2}"; do
+        echo "${table[$key]:-}"
+    done | xargs -r -n 1 | sort -u | xargs
+}
+
+# compile OUTPUT SOURCE [OPTION...]
+compile()
+{
+    gcc -Wall -Wextra -Werror -I"$("$PG_CONFIG" --includedir)" \
+        -o "$sandbox/$1" "$top/$2" "${@:3}"
+}
+
+build_c()
+{
+    compile consumer examples/c/consumer.c -lpq -lrabbitmq
+}
+
+build_java()
+{
+    javac -d "$sandbox/classes" "$top/examples/java/Consumer.java"
+}
+
+build_node()
+{
+    install_node_client
+}
+
+build_kafka()
+{
+    compile kafka_mock test/e2e/kafka_mock.c -lrdkafka
+}
+
+build_drivers()
+{
+    mkdir "$sandbox/drivers"
+    compile drivers/libpq examples/drivers/libpq.c -lpq
+}
+
+build_round_trips()
+{
+    compile libpq examples/round-trip/libpq.c -lpq
+    compile wire test/lib/wire.c -pthread
+    javac -d "$sandbox/classes" "$top/examples/round-trip/Jdbc.java"
+    GO111MODULE=off GOPATH=/usr/share/gocode \
+        go build -o "$sandbox/pgx" "$top/examples/round-trip/pgx.go"
+    # half a minute, so only where somebody has installed what it takes
+    build_rust "$top/examples/round-trip" "$sandbox/rust"
+}
+
+listens()
+{
+    (: <"/dev/tcp/127.0.0.1/$1") 2>/dev/null
+}
+
+# serve NEED: starts its server, if it has one that is not running.
+serve()
+{
+    case $1 in
+        rabbitmq) [ -e "$sandbox/rabbitmq" ] ||
+            start_rabbitmq "$AMQP_PORT" "$DIST_PORT" "$EPMD_PORT" rabbitmq_amqp1_0 ;;
+        redis) listens "$REDIS_PORT" || start_redis ;;
+        nats) listens "$NATS_PORT" || start_nats ;;
+        mosquitto) listens "$MQTT_PORT" || start_mosquitto ;;
+        pgbouncer) [ -e "$sandbox/pgbouncer.ini" ] || start_pgbouncer ;;
+    esac
+}
+
+start_redis()
+{
+    redis-server --bind 127.0.0.1 --port "$REDIS_PORT" --save '' \
+        --dir "$sandbox/tmp" >"$sandbox/redis.log" 2>&1 &
+}
+
+start_nats()
+{
+    /usr/sbin/nats-server --addr 127.0.0.1 --port "$NATS_PORT" --jetstream \
+        --store_dir "$sandbox/nats" --pid "$sandbox/nats.pid" >"$sandbox/nats.log" 2>&1 &
+}
+
+start_mosquitto()
+{
+    printf '%s\n' "listener $MQTT_PORT 127.0.0.1" "allow_anonymous true" >"$sandbox/mqtt.conf"
+    /usr/sbin/mosquitto -c "$sandbox/mqtt.conf" >"$sandbox/mosquitto.log" 2>&1 &
+}
+
+start_pgbouncer()
+{
+    cat >"$sandbox/pgbouncer.ini" <<INI
+[databases]
+* = host=$sandbox port=$PGPORT user=postgres
+[pgbouncer]
+listen_addr = 127.0.0.1
+listen_port = $BOUNCER_PORT
+unix_socket_dir =
+auth_type = any
+admin_users = postgres
+ignore_startup_parameters = extra_float_digits
+pool_mode = transaction
+default_pool_size = 3
+INI
+    /usr/sbin/pgbouncer "$sandbox/pgbouncer.ini" >"$sandbox/pgbouncer.log" 2>&1 &
+}
