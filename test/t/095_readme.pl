@@ -1,7 +1,7 @@
 # Runs the examples of each Markdown page in order, compares the reference with
 # the catalogs, and checks all links.  A page starts as the production checklist
-# leaves a database: the extension is in the schema inbox, which only psql has
-# in its search path, and a claim in autocommit is an error.
+# leaves a database: the extension is in the schema inbox, outside the search
+# path, and a claim in autocommit is an error.
 #
 #	```sql	is run in the reader's session; in a second one if its first line is
 #			"-- another session".  IdemManual.pm explains the arrows.
@@ -124,8 +124,7 @@ sub run_file
 			}
 
 			my $which = $example->{text} =~ /\A-- another session\n/ ? 2 : 1;
-			$sessions{$which} //= start_session('psql', '-X', '-d',
-				$node->connstr($database) . " options='-c search_path=public,inbox'");
+			$sessions{$which} //= start_session('psql', '-X', '-d', $node->connstr($database));
 			run_block($sessions{$which}, $example);
 		}
 	}

@@ -2,7 +2,7 @@
 # in that order and in the one database of "make try", as a new user does.
 #
 # Tags: slow host
-# Packages: rabbitmq-server python3-pika python3-psycopg
+# Packages: rabbitmq-server python3-pika python3-psycopg python3-flask python3-waitress
 
 use strict;
 use warnings;
@@ -10,6 +10,7 @@ use warnings;
 use Cwd qw(abs_path);
 use FindBin;
 use lib "$FindBin::RealBin/../lib";
+use HTTP::Tiny;
 use IdemManual qw(blocks_of start_session send_sql await_output check_output run_block end_session);
 use IdemTest;
 use IO::Socket::INET;
@@ -62,14 +63,68 @@ sub run_as
 	return $output;
 }
 
-sub await_lock_wait
+sub await_true
 {
+	my ($sql) = @_;
+
 	foreach (1 .. 1800)
 	{
-		return if query('SELECT bool_or(NOT granted) FROM pg_locks') eq 't';
+		return if query($sql) eq 't';
 		usleep 100_000;
 	}
-	die 'the second session does not wait';
+	die "never true: $sql";
+}
+
+# Starts a script in the second terminal.  Its last command keeps running.
+sub start_script
+{
+	my ($script) = @_;
+	my %program = (output => '');
+
+	$script =~ s/^(.*?)(?: &)?\n\z/exec $1/m;
+	$program{harness} = IPC::Run::start([ in_second_terminal($script) ],
+		'>&' => \$program{output}, IPC::Run::timeout(600));
+	return \%program;
+}
+
+sub stop_script
+{
+	my ($program, $name) = @_;
+
+	$program->{harness}->signal('TERM');
+	ok($program->{harness}->finish, "$name stops cleanly") or diag $program->{output};
+	return;
+}
+
+# The last two steps, which run programs.  The console's buttons have tests of their own.
+sub run_programs
+{
+	my ($source_code, $start, $counts, $bad_order, $open_console, $billed) = @_;
+
+	append_to_file("$checkout/billing.py", $source_code->{text});
+	my $consumer = start_script($start->{text});
+	await_true('SELECT count(*) >= 85 AND NOT EXISTS (TABLE inbox.idem_outbox) FROM invoice');
+	run_block($first, $_) foreach $counts, $bad_order;
+	await_true('SELECT sum(parked) = 1 FROM inbox.idem_backlog');
+
+	my $console = start_script($open_console->{text});
+	$console->{harness}->pump until $console->{output} =~ m{http://\S+\s};
+	my ($link) = $console->{output} =~ m{(http://\S+)};
+	like(HTTP::Tiny->new(proxy => undef, http_proxy => undef, max_redirect => 0)->get($link)->{status},
+		qr/^(200|30.)$/, "the console's link works");
+	stop_script($console, 'the console');
+
+	query(<<'SQL');
+SET ROLE ops;
+SELECT inbox.idem_correct('order-106', 'billing', '{"data": {"order_id": 106}}');
+SELECT inbox.idem_settle('order-106', 'billing', 'letter', 'replay');
+RESET ROLE;
+SQL
+	await_true('SELECT count(*) = 86 FROM invoice');
+	run_block($first, $billed);
+	stop_script($consumer, "the tutorial's consumer");
+	like($consumer->{output}, qr/order-106/, 'it logs the parked message');
+	return;
 }
 
 run_block($first, $_) foreach grep { $_->{language} eq 'sql' } blocks_of('README.md');
@@ -81,28 +136,27 @@ while (my $block = shift @tutorial)
 		my $other = start_session(in_second_terminal('psql -X'));
 
 		send_sql($other, $block->{text});
-		await_lock_wait();
+		await_true('SELECT bool_or(NOT granted) FROM pg_locks');
 		run_block($first, shift @tutorial);
 		check_output($block, await_output($other));
 		end_session($other);
 	}
 	elsif ($block->{language} eq 'python')
 	{
-		append_to_file("$checkout/billing.py", $block->{text});
-	}
-	elsif ($block->{language} eq 'sh')
-	{
-		my $output;
-
-		ok(IPC::Run::run([ in_second_terminal($block->{text}) ], '>&' => \$output, IPC::Run::timeout(300)),
-			"$block->{where} succeeds");
-		is($output, '', "$block->{where} reports no problem");
+		run_programs($block, splice @tutorial);
 	}
 	else
 	{
 		run_block($first, $block);
 	}
 }
+
+my ($readme_consumer) = grep { $_->{language} eq 'python' } blocks_of('README.md');
+append_to_file("$checkout/inventory.py", $readme_consumer->{text});
+my $inventory = start_script("examples/publish.py stock 10 inventory\npython3 inventory.py\n");
+await_true('SELECT reserved >= 18 FROM stock');
+stop_script($inventory, "the README's consumer");
+is(query('SELECT reserved FROM stock'), 18, 'it reserves two copies for each of eight orders');
 
 my ($preload, $install, $grant, $configure, $check) = blocks_of('docs/production.md');
 is(query('SHOW shared_preload_libraries'), ($preload->{text} =~ /'(.*)'/)[0], 'the library is preloaded');

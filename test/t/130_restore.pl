@@ -54,7 +54,7 @@ is($node->safe_psql('maintained', $retention), '14 days|default', 'and stored');
 
 # The manual's query summarizes source and copy.
 my $manual = slurp_file("$FindBin::RealBin/../../docs/backup.md");
-my ($compare) = $manual =~ /^(SELECT kind, count.*?;)$/ms;
+my ($compare) = map { s/\binbox\.//gr } $manual =~ /^(SELECT kind, count.*?;)$/ms;
 $node->safe_psql('postgres', q{SELECT idem_claim_position('s', 5, 'c')});
 copy_to('compared');
 my $summary = $node->safe_psql('postgres', $compare);

@@ -1,1 +1,0 @@
-CREATE TABLE subscriptions (id int PRIMARY KEY, status text, version int);
