@@ -1,10 +1,62 @@
 /*-------------------------------------------------------------------------
  *
  * format.h
- *	  The bytes of packed records; docs/storage.md specifies them.
+ *	  The bytes of packed records.
  *
  * They travel in dumps, so nothing here may depend on byte order, collation,
  * server version or database encoding.
+ *
+ * Text is UTF-8.  A record that cannot be converted both ways stays a row, as
+ * does any with non-ASCII text in a SQL_ASCII database.  An id is a zero byte
+ * and 16 bytes for a UUID, otherwise a one byte and its text.
+ *
+ * Segments.  Sessions cache filters by segment id, so ids only grow, in
+ * random steps that avoid those of a running restore.  A segment knows its
+ * range of received_at, which lets the view skip it, unless version 1.2
+ * packed it.
+ *
+ * Hash.  With SplitMix64's finalizer as mix, start with
+ * h = mix(consumer << 32 | length).  For each eight bytes of the id,
+ * big-endian and padded with zeros, h = mix(h ^ word).  The hash is h >> 1.
+ * A segment is sorted by hash, consumer, length and id.
+ *
+ * Blocks.  The rows of idem_history_block cover all hashes without a gap.
+ * Each holds a version byte, a big-endian CRC-32C of segment_id, first_hash,
+ * last_hash (big-endian) and the body, and then the body.  In version 1, the
+ * body is one run of records.  Numbers are LEB128, zigzag-encoded if signed,
+ * and strings have their length first.  A record is a byte of flags and these
+ * fields:
+ *
+ *   Flag         Field
+ *   1            consumer, if different from the previous one (at first 0)
+ *   2            with the flag, a UUID's 16 bytes; otherwise how many bytes
+ *                the id shares with the previous one, and the rest
+ *   always       received_at, in signed microseconds from the previous one
+ *                (at first packed_at)
+ *   4            completed_at, likewise from received_at, if different
+ *   8            none; the attempt was abandoned
+ *   16           start of retention on the inbox's clock, from received_at,
+ *                if that offset changed (at first 0)
+ *   32, 64, 128  attempt, fingerprint, result as JSON text
+ *
+ * In version 2, the body has several runs, and "previous" starts over in
+ * each.  A run is the highest hash that it covers (big-endian), the length of
+ * its records, and a string with those records, compressed with pglz if it is
+ * shorter.  Only runs that consist mostly of results are compressed.  Version
+ * 2 is written only after the update to 1.3.
+ *
+ * If a block is missing or damaged, lookups fail for the consumers in its
+ * segment.  If the segment's own row is missing, they fail for all consumers.
+ *
+ * Filters.  A filter has filter_keys / 32 + 1 lines of 64 bytes, 126 to a
+ * row, or none if filter_keys is 0.  A key's line is
+ *
+ *   (hash >> 31) * lines >> 32
+ *
+ * Six bits of mix(hash) at a time, from the lowest, select one bit in
+ * each eighth of the line.  Ids whose first eight bytes lie outside lowest_id
+ * to highest_id are excluded at once.  A row that is missing, or fails its
+ * CRC-32C of segment_id, filter_keys, part and the bits, excludes nothing.
  *
  *-------------------------------------------------------------------------
  */

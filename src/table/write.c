@@ -3,16 +3,38 @@
  * write.c
  *	  Every insert, update, delete and row lock on the extension's tables.
  *
- * No observer can tell one of these writes from the same SQL statement; the
- * deliberate exceptions are listed in docs/architecture.md.  Inserts are
- * speculative, as with ON CONFLICT DO NOTHING, so the loser of a race leaves
- * nothing for logical decoding or AFTER triggers to see.
+ * No observer can tell one of these writes from the same SQL statement, except
+ * as listed below.  Inserts are speculative, as with ON CONFLICT DO NOTHING,
+ * so the loser of a race leaves nothing for logical decoding or AFTER triggers
+ * to see.
  *
  * All writes use the executor (write_executor.c), except the insert of a
  * completed record into a table that has only what the extension created, and
  * a delete from a table without triggers or rules.
  *
  * The caller has locked the table until the end of the transaction.
+ *
+ * The deliberate differences from a SQL statement:
+ *
+ * - Privileges: EXECUTE and consumer ownership replace table privileges and
+ *   row-level security.  Triggers run as the calling role.
+ * - Statements: Each row is its own statement, also in a batch.  UPDATE OF
+ *   matches columns whose value changed.
+ * - Duplicates: No insert is attempted, so no trigger fires.  The loser of a
+ *   race fires BEFORE and statement triggers.
+ * - Interfering triggers: A trigger that skips the row, writes it again, or
+ *   changes its key, state, attempt or position causes error 09000.
+ * - The extension's triggers: They detect writes by others and do not fire.
+ * - Snapshots: Calls act on the latest committed version.  Only SERIALIZABLE
+ *   raises 40001 for a row newer than the snapshot.
+ * - Predicate locks: Reading an existing record locks that row, not its index
+ *   page.
+ * - Other unique indexes: They are checked after the key, so a duplicate
+ *   never raises 23505.
+ * - Rules, other table access methods: Error 0A000.
+ * - Inheritance: Child tables are ignored, as with ONLY.
+ * - Hooks: There is no query for pg_stat_statements or an audit hook to see.
+ * - Sequences: They advance by setval(), which leaves lastval() alone.
  *
  *-------------------------------------------------------------------------
  */

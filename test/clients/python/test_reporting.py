@@ -1,6 +1,6 @@
 """What the application and the operator get to see: values, the log and the hook."""
 import contextlib
-import re
+import runpy
 from pathlib import Path
 
 import django.db
@@ -141,10 +141,7 @@ def test_the_opentelemetry_example(connection, world):
     provider.add_span_processor(SimpleSpanProcessor(spans))
     trace.set_tracer_provider(provider)
     metrics.set_meter_provider(MeterProvider([reader]))
-    guide = Path(__file__).parents[3].joinpath("docs/clients.md").read_text()
-    [code] = [each for each in re.findall("```python\n(.*?)```", guide, re.S)
-              if "opentelemetry" in each]
-    exec(code, example := {})
+    example = runpy.run_path(Path(__file__).parents[3] / "examples/python/telemetry.py")
 
     inbox = Inbox(connection, world.consumer, schema=SCHEMA, observe=example["observe"])
     inside = inbox.process(Message("a"), lambda *_: trace.get_current_span().name).value
