@@ -1,5 +1,6 @@
 """Puts the pages together and serves them."""
 import os
+import signal
 import socket
 import sys
 from contextlib import closing
@@ -86,6 +87,8 @@ def serve(options: Options) -> None:
     if not options.address.is_loopback:
         print("idem-inbox: the console does not encrypt; put it behind a TLS proxy",
               file=sys.stderr)
+    # waitress then lets running requests finish, as it does after Ctrl-C.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     # A token that outlives this process must stay out of logs.
     token = f"${TOKEN_VARIABLE}" if TOKEN_VARIABLE in os.environ else options.token
     print(f"The console is at http://{options.host_names[0]}:{port}/?token={token}", flush=True)
