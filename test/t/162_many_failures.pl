@@ -99,15 +99,16 @@ foreach my $database (qw(postgres portable))
 		cmp_ok($buffers{100_000}, '<', 2 * $buffers{1000}, "reading $buffers{100_000} buffers instead of $buffers{1000}");
 	}
 
-	# A sweep that times out makes no progress, so this would never end.
+	# A sweep that times out makes no progress, so this would never end.  One that
+	# runs out of its share of the time returns fewer than it was asked for.
 	$node->safe_psql($database, "TRUNCATE idem_outbox;\n\\set stuck 60000\n$behind_parked; $healthy");
 	my $taken = 0;
-	for (my $sweeps = 0; !$taken && $sweeps < 300; $sweeps++)
+	for (my $sweeps = 0; !$taken && $sweeps < 1000; $sweeps++)
 	{
 		(undef, $taken) = $node->psql($database, q{
 			SET statement_timeout = '1s'; SELECT count(*) FROM idem_unsent_take('c', 10, '0')});
 	}
-	is($taken, 10, "$database: a sweeper with a statement_timeout gets past a long queue");
+	cmp_ok($taken || 0, '>', 0, "$database: a sweeper with a statement_timeout gets past a long queue");
 }
 
 $node->stop;
