@@ -19,7 +19,7 @@ internal static class ReadinessCheck
             SELECT nspname::text, nspname = ANY (current_schemas(false)),
                 bool_or(proname = 'idem_retry_take')
             FROM pg_proc JOIN pg_namespace n ON n.oid = pronamespace
-            WHERE proname IN ('idem_claim', 'idem_retry_take') AND nspname = coalesce($1, nspname)
+            WHERE proname IN ('idem_version', 'idem_retry_take') AND nspname = coalesce($1, nspname)
             GROUP BY nspname ORDER BY array_position(current_schemas(false), nspname), nspname
             """, [Sql.Text(schema)]);
         await using var rows = await command.ExecuteReaderAsync(cancellation);

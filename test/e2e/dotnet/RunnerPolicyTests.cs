@@ -36,6 +36,16 @@ public class RunnerPolicyOnExtension(ExtensionEdition edition) : RunnerPolicyTes
     }
 
     [Fact]
+    public async Task A_function_named_like_the_claim_is_not_a_second_inbox()
+    {
+        await Ask($"""
+            CREATE SCHEMA "{Name}"; CREATE FUNCTION "{Name}".idem_claim() RETURNS int RETURN 1
+            """);
+        await Runner(Reserves).HandleAsync(Order(1));
+        Assert.Equal("1", await Orders());
+    }
+
+    [Fact]
     public async Task What_cannot_heal_is_refused()
     {
         Assert.Throws<ArgumentException>(
@@ -50,7 +60,7 @@ public class RunnerPolicyOnExtension(ExtensionEdition edition) : RunnerPolicyTes
             (await Assert.ThrowsAsync<InvalidOperationException>(
             () => Runner(Reserves, options => options.Schema = schema).StartAsync())).Message;
         Assert.Contains("no inbox in 'public'", await Refusal("public"));
-        await Ask("CREATE SCHEMA old; CREATE FUNCTION old.idem_claim() RETURNS int RETURN 1");
+        await Ask("CREATE SCHEMA old; CREATE FUNCTION old.idem_version() RETURNS int RETURN 1");
         try
         {
             Assert.Contains("ALTER EXTENSION idem_inbox UPDATE", await Refusal("old"));
