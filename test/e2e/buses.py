@@ -76,13 +76,14 @@ class Bus:
 
         self.send(1)
         self.send(1)
-        wait_until(lambda: work.duplicates() == 1, "a duplicate")
+        # Each Wolverine process compiles its handler when it gets its first message.
+        wait_until(lambda: work.duplicates() == 1, "a duplicate", 300)
         equal(work.done(1), 1, f"{self.queue}: delivered twice, done once")
 
         work.hold()
         self.send(2)
         self.send(2)
-        wait_until(holder, "two copies at once")
+        wait_until(holder, "two copies at once", 300)
         equal(len(set(holder())), 2, "two processes have a copy each")
         work.release()
         wait_until(lambda: work.duplicates() == 2, "the second copy")
@@ -134,7 +135,7 @@ buses = [Bus("masstransit", "ReserveStock", "ReserveStock_error"),
          Bus("wolverine", "reserve-stock", "wolverine-dead-letter-queue")]
 try:
     for bus in buses:
-        wait_until(bus.ready, "its consumers")
+        wait_until(bus.ready, "its consumers", 300)
         bus.test()
         bus.stop()
 finally:

@@ -1,5 +1,6 @@
 """From other inboxes to idem_inbox while messages flow: the real consumers of the old
 one, and the statements of docs/migration.md."""
+import atexit
 import json
 import os
 import random
@@ -75,6 +76,11 @@ class Messages:
         random.shuffle(messages)
         self.publish(messages)
 
+def stop(consumer):
+    """A failed test must not leave its consumers running."""
+    if consumer.process.poll() is None:
+        consumer.kill()
+
 def move(queue, heading, acknowledges_first=False, deduplicates=True):
     page = Page(heading)
     messages = Messages(queue)
@@ -92,7 +98,8 @@ def move(queue, heading, acknowledges_first=False, deduplicates=True):
 
     publish_to_old(messages.all[:quarter])
     old = Consumer(queue, "old", ["dotnet", PROGRAM, queue])
-    wait_until(lambda: done() > quarter // 2, "the old consumer")
+    atexit.register(stop, old)
+    wait_until(lambda: done() > quarter // 2, "the old consumer", 300)
     page.check_table()
 
     # with a message in work
@@ -110,8 +117,9 @@ def move(queue, heading, acknowledges_first=False, deduplicates=True):
         work.release()
 
     new = Consumer(queue, "new", ["/usr/bin/python3", EXAMPLES + "/python/consumer.py", queue])
+    atexit.register(stop, new)
     messages.publish_some_twice(messages.all[:quarter * 3])
-    wait_until(lambda: done() == quarter * 3, "both")
+    wait_until(lambda: done() == quarter * 3, "both", 300)
     if not deduplicates:
         # the old one returns duplicates, and would go on while the new one is held
         wait_until(lambda: queues()[queue] == 0, "an empty queue")
