@@ -43,14 +43,19 @@ def send(transport, messages):
 
 
 def fates(transport, consumer, messages):
-    """Waits until each message has a fate or the consumer has exited."""
+    """Waits until each message has its expected fate or the consumer has exited.
+
+    Any fate would not do: a message is listed as parked while its last try is running.
+    """
     def current():
         dead = transport.dead_letters()
         return [[PROCESSED] * transport.effects(message) + [DEAD] * dead.count(message.body)
                 for message in messages]
 
-    with contextlib.suppress(TimeoutError):  # the caller reports which are missing
-        wait_until(lambda: consumer.process.poll() is not None or all(current()), "all messages")
+    expected = [[transport.expected(message)] for message in messages]
+    with contextlib.suppress(TimeoutError):  # the caller reports which are wrong
+        wait_until(lambda: consumer.process.poll() is not None or current() == expected,
+                   "all messages")
     return current()
 
 
