@@ -5,7 +5,7 @@ import os
 
 from paho.mqtt.client import Client
 
-from lib import EXAMPLES, Consumer, Work, equal, finish, wait_until
+from lib import EXAMPLES, SANDBOX, Consumer, Work, equal, finish, wait_until
 from runner_checks import check_redelivery, check_stop
 
 TOPIC = "mqtt"
@@ -16,6 +16,12 @@ def publish(order, body=None):
     event = {"source": "/orders", "id": str(order),
              "data": {"order_id": order, "title": "Dune", "copies": 2}}
     broker.publish(TOPIC, body or json.dumps(event), qos=1).wait_for_publish(20)
+
+
+def redeliveries():
+    """Counts the messages that the broker has sent with the DUP flag."""
+    with open(SANDBOX + "/mosquitto.log", "rb") as log:
+        return log.read().count(f"Sending PUBLISH to {TOPIC} (d1,".encode())
 
 
 def listens():
@@ -38,12 +44,12 @@ try:
     wait_until(lambda: work.done(COUNT), "the last message")
     equal(work.effects(), (COUNT, COUNT), "every effect once")
 
-    before = work.duplicates()
+    before = redeliveries()
     work.lose([consumer], lambda: publish(COUNT + 1))
     publish(COUNT + 2)
     consumer.start()
     wait_until(lambda: work.done(COUNT + 2), "what was sent meanwhile")
-    equal(work.duplicates() - before, 1,
+    equal(redeliveries() - before, 1,
           "killed between its commit and its acknowledgement: delivered again")
     equal(work.effects(), (COUNT + 2, COUNT + 2), "and not done again")
 
@@ -68,11 +74,11 @@ try:
     wait_until(lambda: work.done(COUNT + 5), "the next message")
     check_redelivery(consumer, work, COUNT + 6, publish)
     check_stop(consumer, work, COUNT + 7, publish)
-    before = work.duplicates()
+    before = redeliveries()
     consumer.start()
     publish(COUNT + 8)
     wait_until(lambda: work.done(COUNT + 8), "what was sent after the restart")
-    equal(work.duplicates(), before, "and has acknowledged it")
+    equal(redeliveries(), before, "and has acknowledged it")
 finally:
     consumer.kill()
     work.end()

@@ -191,7 +191,8 @@ start_nats()
 
 start_mosquitto()
 {
-    printf '%s\n' "listener $MQTT_PORT 127.0.0.1" "allow_anonymous true" >"$sandbox/mqtt.conf"
+    printf '%s\n' "listener $MQTT_PORT 127.0.0.1" "allow_anonymous true" "log_type all" \
+        >"$sandbox/mqtt.conf"
     /usr/sbin/mosquitto -c "$sandbox/mqtt.conf" >"$sandbox/mosquitto.log" 2>&1 &
 }
 
