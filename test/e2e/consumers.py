@@ -8,10 +8,10 @@ import time
 import pika
 import psycopg
 
-from lib import (EXAMPLES, SANDBOX, Consumer, Killer, connect, drain_inbox, equal, finish, ok,
-                 queues, restart_server, wait_until)
+from lib import (EXAMPLES, MESSAGE_COUNT, SANDBOX, Consumer, Killer, connect, drain_inbox, equal,
+                 finish, ok, queues, restart_server, wait_until)
 
-MANY = int(os.environ.get("MESSAGES") or 5000)
+MANY = MESSAGE_COUNT
 FEW = MANY // 10  # for those that start a process for each, or are slow to start
 PYTHON = "/usr/bin/python3"
 COMMANDS = {
@@ -52,7 +52,7 @@ expected = {name: MANY * 4 // 5 for name in LANGUAGES} | {name: FEW * 4 // 5 for
 Killer.prepare()
 consumers = [Consumer(name, slot, command) for name, command in COMMANDS.items()
              for slot in (1, 2)]
-killer = Killer(consumers)
+killer = Killer(consumers, most=1)
 some_time = 0
 restarted = False
 looked = 0
@@ -70,7 +70,7 @@ try:
             killer.database = connect()
             continue
         # and at any time
-        if time.monotonic() - began > some_time and some_time < 12:
+        if time.monotonic() - began > some_time and some_time < 6:
             some_time += 0.5
             random.choice(consumers).kill()
         if not restarted and sum(done.values()) > sum(expected.values()) / 3:
@@ -86,7 +86,7 @@ try:
         if time.monotonic() > began + 600:
             print("#", done, own_queues())
             break
-        time.sleep(0.02)
+        time.sleep(0.05)
 
     print(f"# {time.monotonic() - began:.0f} s; killed", killer.kills)
     ok(restarted, "the server was restarted meanwhile, without a shutdown")

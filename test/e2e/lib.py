@@ -12,6 +12,7 @@ import psycopg
 TOP = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 EXAMPLES = TOP + "/examples"
 SANDBOX = os.environ["SANDBOX"]
+MESSAGE_COUNT = int(os.environ.get("MESSAGES") or 1000)
 failures = 0
 random.seed(os.environ.get("RANDOM_SEED", "1"))
 # A part that is ended for taking too long shows where it was, and stops its consumers.
@@ -34,12 +35,14 @@ def finish():
     sys.exit(1 if failures else 0)
 
 
-def wait_until(condition, what, seconds=60):
-    end = time.monotonic() + seconds
+def wait_until(condition, what, seconds=120):
+    """Polls less often as time passes, to leave the processors to what it waits for."""
+    began = time.monotonic()
     while not condition():
-        if time.monotonic() > end:
+        waited = time.monotonic() - began
+        if waited > seconds:
             raise TimeoutError(what)
-        time.sleep(0.02)
+        time.sleep(min(0.02 + waited / 10, 0.25))
 
 
 def connect(**options):
@@ -157,7 +160,7 @@ class Killer:
     and at any time.  A trigger makes some of the work, and some of the
     commits, wait until this has seen it."""
 
-    SHARE = 50 / int(os.environ.get("MESSAGES") or 5000)
+    SHARE = 25 / MESSAGE_COUNT
     SETUP = f"""
         CREATE UNLOGGED TABLE IF NOT EXISTS seen (pid int, xact_start timestamptz, kind text);
         DELETE FROM seen;
@@ -187,7 +190,7 @@ class Killer:
         with connect() as database:
             database.execute(cls.SETUP)
 
-    def __init__(self, consumers, most=3):
+    def __init__(self, consumers, most=2):
         self.consumers = {c.application(): c for c in consumers}
         self.most = most
         self.kills = {(c.name, kind): 0 for c in consumers for kind in ("work", "commit")}

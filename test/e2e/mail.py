@@ -11,13 +11,13 @@ import subprocess
 import aiosmtpd.controller
 import pika
 
-from lib import (EXAMPLES, Consumer, connect, create_database, equal, finish, ok, queues,
-                 restart_server, wait_until)
+from lib import (EXAMPLES, MESSAGE_COUNT, Consumer, connect, create_database, equal, finish, ok,
+                 queues, restart_server, wait_until)
 
 QUEUE = "mail"
 COMMAND = [EXAMPLES + "/python/mail.py", QUEUE]
 MAIL_LOG, SMTP_PORT = os.environ["MAIL_LOG"], int(os.environ["SMTP_PORT"])
-MANY = int(os.environ.get("MESSAGES") or 5000) // 10
+MANY = max(MESSAGE_COUNT // 10, 200)  # enough to last through all kills
 
 # A trigger holds the consumer at these steps.  If it is deferred, the commit still succeeds.
 MAILER = f"NEW.consumer_id = (SELECT consumer_id FROM idem_consumer WHERE name = '{QUEUE}.mailer')"

@@ -7,10 +7,11 @@ import uuid
 
 import redis
 
-from lib import EXAMPLES, Consumer, Killer, Work, connect, drain_inbox, equal, finish, wait_until
+from lib import (EXAMPLES, MESSAGE_COUNT, Consumer, Killer, Work, connect, drain_inbox, equal,
+                 finish, wait_until)
 from runner_checks import check_redelivery, check_stop
 
-COUNT = (int(os.environ.get("MESSAGES") or 5000)) // 5
+COUNT = MESSAGE_COUNT
 STREAM = "stream"
 
 broker = redis.Redis.from_url(os.environ["REDIS_URL"], decode_responses=True)
