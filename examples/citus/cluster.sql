@@ -1,4 +1,5 @@
--- A cluster of Citus: an inbox on every node, and the work divided by title.
+-- A cluster of Citus: an inbox on every node, and the work divided by title.  Most
+-- clusters need only the single inbox of idem_use_citus(); see docs/scaling.md.
 --
 --     psql -h COORDINATOR -d bookstore -f cluster.sql
 --
@@ -26,7 +27,8 @@ SELECT create_distributed_table('stock_item', 'title');
 SELECT create_distributed_table('reservation', 'title', colocate_with => 'stock_item');
 
 -- Refuses work that arrives on a node without its claim, which was forgotten, or
--- made on another node.  Citus allows triggers on such tables only when told to.
+-- made on another node.  It cannot tell that a shard has moved away from its
+-- records; see carry.  Citus allows triggers on such tables only when told to.
 SET citus.enable_unsafe_triggers = on;
 CREATE TRIGGER claimed BEFORE INSERT ON reservation
 	FOR EACH ROW EXECUTE FUNCTION idem_require_claim('inventory.reserve-stock');
