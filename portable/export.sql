@@ -105,6 +105,11 @@ BEGIN
 		CREATE UNLOGGED TABLE @schema@.idem_export_held AS SELECT id, held, cause FROM @schema@.idem_outbox;
 	END IF;
 
+	IF to_regclass(CASE WHEN to_regclass('@schema@.idem_setting') IS NULL
+						THEN 'idem_inbox_citus.idem_citus' ELSE '@schema@.idem_citus' END) IS NOT NULL THEN
+		CREATE UNLOGGED TABLE @schema@.idem_export_citus ();
+	END IF;
+
 	-- Default privileges must not expose the copy.
 	FOR revocation IN
 		SELECT DISTINCT format('REVOKE ALL ON %s FROM %s', c.oid::regclass,

@@ -333,8 +333,11 @@ DECLARE
 	c @schema@.idem_consumer;
 BEGIN
 	IF writer IS NOT NULL THEN
-		IF current_setting('transaction_read_only') = 'on' THEN
+		IF current_setting('transaction_read_only') = 'on' OR
+		   @schema@._idem_is_distributed('@schema@.idem_record'::regclass) OR
+		   @schema@._idem_is_distributed('@schema@.idem_stream'::regclass) THEN
 			PERFORM @schema@._idem_check_writable(writer);
+			PERFORM @schema@._idem_refuse_distributed();
 		ELSIF NOT bounded THEN
 			LOCK @schema@.idem_record IN ROW EXCLUSIVE MODE;	-- see _idem_wait_for_writers()
 		END IF;
@@ -867,12 +870,13 @@ BEGIN
 	<<fast>>
 	BEGIN
 		-- Each transaction pays to set up the expressions it reaches, hence the nesting.
-		IF max_wait IS NOT NULL OR fingerprint IS NOT NULL OR
+		IF @schema@._idem_refuse_worker() OR max_wait IS NOT NULL OR fingerprint IS NOT NULL OR
 		   NOT @schema@._idem_is_id_type(pg_catalog.pg_typeof(message_id)) THEN
 			EXIT fast WHEN max_wait IS NOT NULL OR @schema@._idem_is_bad_fingerprint(fingerprint) OR
 						   NOT @schema@._idem_is_id_type(pg_catalog.pg_typeof(message_id));
 		END IF;
 		EXIT fast WHEN @schema@._idem_is_bad_id(message_id::pg_catalog.text) OR
+					   @schema@._idem_is_distributed('@schema@.idem_record'::pg_catalog.regclass) OR
 					   pg_catalog.current_setting('@ledger@_keys', true) OPERATOR(pg_catalog.<>) '';
 		INSERT INTO @schema@.idem_record
 			(written_at, received_at, completed_at, consumer_id, claim_number, message_id, fingerprint)
@@ -1388,14 +1392,15 @@ RETURNS @schema@.idem_outcome LANGUAGE plpgsql @definer@ AS $$
 #variable_conflict use_variable
 BEGIN
 	-- The fast path: a known stream moves on.  The conditions rule out every error.
-	IF max_wait IS NULL AND coalesce(after, -1) >= -1 AND
+	IF NOT @schema@._idem_refuse_worker() AND max_wait IS NULL AND coalesce(after, -1) >= -1 AND
 	   (after >= 0 OR current_setting('transaction_isolation') <> 'serializable') THEN
 		LOCK @schema@.idem_record IN ROW EXCLUSIVE MODE;	-- see _idem_wait_for_writers()
 		UPDATE @schema@.idem_stream s SET stream_position = stream_position, updated_at = now()
 		WHERE s.consumer_id = (SELECT c.consumer_id FROM @schema@.idem_consumer c
 							   WHERE c.name = consumer COLLATE "C" AND @schema@._idem_acts_for(c.owner))
 		  AND s.stream = stream COLLATE "C" AND s.stream_position < stream_position
-		  AND s.stream_position >= coalesce(after, -1);
+		  AND s.stream_position >= coalesce(after, -1)
+		  AND NOT @schema@._idem_is_distributed('@schema@.idem_stream'::regclass);
 		IF FOUND THEN
 			PERFORM @schema@._idem_list_claim('p', consumer, stream || '@' || stream_position);
 			RETURN 'claimed';
@@ -2424,6 +2429,57 @@ END $$;
 CREATE OR REPLACE FUNCTION @schema@._idem_age_state(age interval) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
 	DELETE FROM @schema@.idem_sweep WHERE only_row;
+END $$;
+
+---- What this edition provides for Citus; see schema/shared
+
+CREATE OR REPLACE FUNCTION @schema@._idem_citus_trigger() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER @settings@ AS $$
+BEGIN
+	PERFORM @schema@._idem_join_citus();
+	RETURN NULL;
+END $$;
+
+-- Whatever claims, completes or sends a message writes to one of these tables.
+CREATE OR REPLACE FUNCTION @schema@._idem_prepare_for_citus() RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+	relation regclass;
+BEGIN
+	FOREACH relation IN ARRAY ARRAY['@schema@.idem_record', '@schema@.idem_stream']::regclass[] LOOP
+		CONTINUE WHEN EXISTS (
+			SELECT FROM pg_trigger
+			WHERE tgrelid = relation AND tgname = 'idem_join_citus' AND tgenabled IN ('O', 'A'));
+		EXECUTE format('CREATE OR REPLACE TRIGGER idem_join_citus
+			BEFORE INSERT OR UPDATE OR DELETE ON %s
+			EXECUTE FUNCTION @schema@._idem_citus_trigger()', relation);
+	END LOOP;
+END $$;
+
+-- Citus miscounts the rows of INSERT ... ON CONFLICT, so a claim must notice if it manages
+-- the table.  Called with a constant, this costs nothing: the planner evaluates it, and
+-- PostgreSQL makes a new plan whenever that table changes.
+CREATE OR REPLACE FUNCTION @schema@._idem_is_distributed(relation regclass) RETURNS bool
+LANGUAGE plpgsql IMMUTABLE @settings@ AS $$
+BEGIN
+	RETURN @schema@._idem_is_citus_table(relation);
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_refuse_distributed() RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+	RAISE object_not_in_prerequisite_state USING
+		MESSAGE = 'the tables of the inbox must not be managed by Citus',
+		HINT = 'Run the commands that idem_health() shows, then call idem_use_citus().';
+END $$;
+
+-- Citus copies the functions to its workers, but not the tables.  There, this raises an
+-- error that has a remedy; elsewhere the planner replaces it with false.
+CREATE OR REPLACE FUNCTION @schema@._idem_refuse_worker() RETURNS bool
+LANGUAGE plpgsql IMMUTABLE @settings@ AS $$
+BEGIN
+	IF to_regclass('@schema@.idem_record') IS NULL AND @schema@._idem_has_citus() THEN
+		PERFORM @schema@._idem_require_coordinator();
+	END IF;
+	RETURN false;
 END $$;
 
 ---- Shared by both editions
@@ -4083,7 +4139,8 @@ BEGIN
 			('send', '{send_text}'), ('unsent', '{unsent_ready}'),
 			('unsent_next', '{unsent_take}'), ('sent', '{unsent_fail}'),
 			('resolve', '{settle, replay}'), ('settle', '{settle_cause, correct}'),
-			('health_privileges', '{health_retries}'), ('attention', '{causes, backlog}'),
+			('health_privileges', '{health_retries, health_citus}'),
+			('attention', '{causes, backlog}'),
 			('load_problem', '{load_warning}'), ('quarantine', '{letter}')) s(older, newer)
 	), reader AS (
 		-- A backup role can read these, unlike an operator, and needs every table.
@@ -4338,6 +4395,216 @@ BEGIN
 					   '-- then start the application''s retry loop or sweeper', '@schema@');
 	END IF;
 	RETURN NEXT;
+END $$;
+
+---- Citus: one inbox on the coordinator
+--
+-- Citus does not know that a transaction has written to an ordinary table, such as the
+-- inbox's.  If the work is on a single node, it commits that node first and the record
+-- afterwards, so a crash in between repeats the work.  After any write to a table that
+-- it manages on the coordinator, it uses two-phase commit instead.
+--
+-- The table idem_citus is such a table.  It stays empty, because a DELETE that finds
+-- nothing counts as a write.  Citus shows it on every node, also on those that are added
+-- later, so it tells them that the inbox is elsewhere.  For that reason it cannot belong
+-- to the extension: Citus would expect CREATE EXTENSION to make it.
+--
+-- Each edition prepares for the table in _idem_prepare_for_citus(), and has its writes
+-- call _idem_join_citus().  Only PL/pgSQL may name objects of Citus, which can be missing.
+
+CREATE OR REPLACE FUNCTION @schema@._idem_has_citus() RETURNS bool LANGUAGE sql STABLE
+RETURN to_regclass('pg_catalog.pg_dist_partition') IS NOT NULL;
+
+-- Whether Citus has distributed a table, or manages it in another way.
+CREATE OR REPLACE FUNCTION @schema@._idem_is_citus_table(relation regclass) RETURNS bool
+LANGUAGE plpgsql STABLE AS $$
+BEGIN
+	IF NOT @schema@._idem_has_citus() THEN
+		RETURN false;
+	END IF;
+	RETURN EXISTS (SELECT FROM pg_dist_partition WHERE logicalrelid::oid = relation::oid);
+END $$;
+
+-- The table idem_citus, or NULL.  We delete from it as the inbox's owner, so it does not
+-- count if another role controls it.
+CREATE OR REPLACE FUNCTION @schema@._idem_citus_table() RETURNS regclass
+LANGUAGE plpgsql STABLE AS $$
+BEGIN
+	RETURN (SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+			WHERE c.relname = 'idem_citus' AND n.oid = to_regnamespace('@schema@')
+			  AND pg_has_role(c.relowner, current_user, 'USAGE')
+			  AND (pg_has_role(n.nspowner, current_user, 'USAGE') OR n.oid = '@schema@'::regnamespace));
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_require_coordinator() RETURNS void
+LANGUAGE plpgsql STABLE AS $$
+BEGIN
+	-- A query that Citus has sent to a shard runs in a transaction of its own.
+	IF (SELECT groupid FROM pg_dist_local_group) <> 0 OR
+	   starts_with(current_setting('application_name'), 'citus_internal') THEN
+		RAISE object_not_in_prerequisite_state USING
+			MESSAGE = 'the inbox can be used only on the Citus coordinator',
+			HINT = 'Connect to the coordinator, and call the function in a statement that '
+				   'reads no distributed table.';
+	END IF;
+END $$;
+
+-- Makes the inbox's writes in this transaction atomic with its writes on other nodes.
+CREATE OR REPLACE FUNCTION @schema@._idem_join_citus() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER @settings@ AS $$
+DECLARE
+	relation regclass;
+BEGIN
+	IF current_setting('idem.joined_citus', true) = 'yes' OR NOT @schema@._idem_has_citus() THEN
+		RETURN;
+	END IF;
+	relation := @schema@._idem_citus_table();
+	IF relation IS NULL THEN
+		RETURN;
+	END IF;
+
+	PERFORM @schema@._idem_require_coordinator();
+	IF NOT @schema@._idem_is_citus_table(relation) THEN
+		RAISE object_not_in_prerequisite_state USING
+			MESSAGE = format('Citus does not manage table %s', relation),
+			DETAIL = 'A dump does not include that, and a crash could repeat a message.',
+			HINT = 'Call idem_use_citus() again.';
+	ELSIF current_setting('citus.enable_local_execution', true) = 'off' THEN
+		-- Citus would connect to this server, and might commit that connection first.
+		RAISE object_not_in_prerequisite_state USING
+			MESSAGE = 'the inbox requires citus.enable_local_execution',
+			HINT = 'Reset that setting.';
+	END IF;
+	DELETE FROM @schema@.idem_citus WHERE true;
+
+	-- The other nodes commit as soon as this one has, so its commit must not get lost.
+	IF current_setting('synchronous_commit') NOT IN ('on', 'remote_apply') THEN
+		SET LOCAL synchronous_commit = on;
+	END IF;
+	PERFORM set_config('idem.joined_citus', 'yes', true);
+END $$;
+
+-- The triggers by which an inbox per node refuses work that lacks a claim on its own node.
+CREATE OR REPLACE FUNCTION @schema@._idem_shard_triggers()
+RETURNS TABLE (name name, relation regclass) LANGUAGE plpgsql STABLE AS $$
+BEGIN
+	RETURN QUERY
+	SELECT t.tgname, t.tgrelid::regclass
+	FROM pg_trigger t JOIN pg_dist_partition d ON d.logicalrelid::oid = t.tgrelid
+	WHERE t.tgfoid = to_regproc(format('%s.idem_require_claim', '@schema@')) AND t.tgenabled <> 'D'
+	  AND (d.partmethod <> 'n' OR d.colocationid <> 0);		-- not a table of the coordinator
+END $$;
+
+-- What is unsafe whether or not idem_use_citus() has been called.
+CREATE OR REPLACE FUNCTION @schema@._idem_health_distributed(
+	OUT status text, OUT detail text, OUT hint text)
+RETURNS SETOF record LANGUAGE plpgsql AS $$
+BEGIN
+	RETURN QUERY
+	SELECT 'error', format('Table %s is managed by Citus, but must be an ordinary table.', relation),
+		   CASE WHEN EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass
+							 AND objid = relation::oid AND deptype = 'e')
+				THEN '-- Citus cannot undo that for an extension; restore the inbox from a backup.'
+				ELSE format('SELECT undistribute_table(%L); '
+							'-- then run idem_inbox.sql again, and repeat your grants', relation) END
+	FROM unnest(@schema@._idem_tables()) relation WHERE @schema@._idem_is_citus_table(relation);
+END $$;
+
+-- What keeps an inbox on the coordinator from working.
+CREATE OR REPLACE FUNCTION @schema@._idem_citus_obstacles(
+	OUT status text, OUT detail text, OUT hint text)
+RETURNS SETOF record LANGUAGE plpgsql AS $$
+BEGIN
+	RETURN QUERY
+	SELECT * FROM @schema@._idem_health_distributed()
+	UNION ALL
+	SELECT 'error',
+		   format('Trigger %I on %s requires claims on the workers.', t.name, t.relation),
+		   format('DO %L; -- after carrying the workers'' inboxes to the coordinator',
+				  format('BEGIN SET LOCAL citus.enable_unsafe_triggers = on; '
+						 'DROP TRIGGER %I ON %s; END', t.name, t.relation))
+	FROM @schema@._idem_shard_triggers() t;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_health_citus(
+	OUT status text, OUT detail text, OUT hint text)
+RETURNS SETOF record LANGUAGE plpgsql AS $$
+DECLARE
+	relation regclass := @schema@._idem_citus_table();
+	set_up text := format('SELECT %s.idem_use_citus(); -- on the coordinator', '@schema@');
+BEGIN
+	IF NOT @schema@._idem_has_citus() THEN
+		RETURN;
+	ELSIF @schema@._idem_is_citus_table(relation) THEN
+		RETURN QUERY SELECT 'ok', 'The inbox is on the coordinator.', NULL;
+		RETURN QUERY SELECT * FROM @schema@._idem_citus_obstacles();
+		RETURN;
+	END IF;
+
+	RETURN QUERY SELECT * FROM @schema@._idem_health_distributed();
+	IF relation IS NOT NULL THEN
+		RETURN QUERY SELECT 'error',
+			format('Claims are refused, because Citus does not manage table %s.', relation), set_up;
+	ELSIF EXISTS (SELECT FROM @schema@._idem_shard_triggers()) THEN
+		RETURN QUERY SELECT 'ok',
+			'Each node has its own inbox, which does not follow a shard that is moved.', NULL;
+	ELSIF EXISTS (SELECT FROM pg_dist_node) THEN
+		RETURN QUERY SELECT 'error',
+			'The inbox is not set up for Citus, so a crash or a claim on another node '
+			'can repeat a message.', set_up;
+	END IF;
+END $$;
+
+-- A table that Citus does not manage comes from a dump, and may have gained triggers.
+CREATE OR REPLACE FUNCTION @schema@._idem_create_citus_table() RETURNS void
+LANGUAGE plpgsql AS $$
+DECLARE
+	grantee regrole;
+BEGIN
+	IF @schema@._idem_citus_table() IS NOT NULL THEN
+		DROP TABLE @schema@.idem_citus;
+	END IF;
+	-- With the key, a publication of all tables allows the DELETE.
+	EXECUTE format('CREATE TABLE %s (unused bool PRIMARY KEY)', '@schema@.idem_citus');
+	COMMENT ON TABLE @schema@.idem_citus IS 'always empty; see idem_use_citus()';
+
+	-- Undo default privileges, and let every role's pg_dump read it.
+	FOR grantee IN
+		SELECT DISTINCT a.grantee FROM pg_class c, aclexplode(c.relacl) a
+		WHERE c.oid = @schema@._idem_citus_table() AND a.grantee NOT IN (0, c.relowner)
+	LOOP
+		EXECUTE format('REVOKE ALL ON @schema@.idem_citus FROM %s', grantee);
+	END LOOP;
+	REVOKE ALL ON @schema@.idem_citus FROM PUBLIC;
+	GRANT SELECT ON @schema@.idem_citus TO PUBLIC;
+
+	PERFORM citus_add_local_table_to_metadata(@schema@._idem_citus_table());
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_use_citus() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+	obstacle record;
+BEGIN
+	PERFORM @schema@._idem_check_writable('idem_use_citus');
+	IF NOT @schema@._idem_has_citus() THEN
+		RAISE undefined_object USING MESSAGE = 'extension "citus" does not exist in this database',
+			HINT = 'Without Citus, the inbox needs no such call.';
+	END IF;
+	PERFORM @schema@._idem_require_coordinator();
+	-- Several instances of an application may migrate at once.
+	PERFORM pg_advisory_xact_lock(hashtext('idem_inbox'), hashtext('idem_use_citus()'));
+
+	FOR obstacle IN SELECT * FROM @schema@._idem_citus_obstacles() LOOP
+		RAISE object_not_in_prerequisite_state USING
+			MESSAGE = 'cannot keep the inbox on the Citus coordinator',
+			DETAIL = obstacle.detail, HINT = obstacle.hint;
+	END LOOP;
+
+	PERFORM @schema@._idem_prepare_for_citus();
+	IF NOT @schema@._idem_is_citus_table(@schema@._idem_citus_table()) THEN
+		PERFORM @schema@._idem_create_citus_table();
+	END IF;
 END $$;
 
 ---- Reading
@@ -4632,8 +4899,10 @@ BEGIN
 		('publications', 'No publication contains only part of the inbox.'),
 		('privileges', 'Only the owner and superusers may write to the tables.'),
 		('persistence', 'All tables are logged.'),
-		('retries', NULL)
+		('retries', NULL),
+		('citus', 'Citus has no nodes.')
 	LOOP
+		CONTINUE WHEN "check" = 'citus' AND NOT @schema@._idem_has_citus();
 		BEGIN
 			EXECUTE format($query$
 				SELECT CASE WHEN bool_or(status = 'error') THEN 'error'
@@ -4882,7 +5151,8 @@ BEGIN
 	script := replace(script, '@id@', '@schema@._idem_id(pg_typeof(message_id), concat(message_id), message_id IS NULL)');
 	script := replace(script, '@version@', file_version);
 	script := replace(script, '@ledger@', 'idem.s' || to_hex(hashtext(target)));
-	PERFORM set_config('client_min_messages', 'warning', true);		-- IF NOT EXISTS is noisy
+	-- IF NOT EXISTS is noisy, and Citus would advise distributing the tables, which is wrong.
+	PERFORM set_config('client_min_messages', 'error', true);
 	EXECUTE replace(script, '@schema@', quote_ident(target));
 	PERFORM set_config('client_min_messages', caller_messages, true);
 

@@ -94,6 +94,10 @@ BEGIN
 		DROP TABLE @schema@.idem_export_delays, @schema@.idem_export_tries, @schema@.idem_export_held;
 	END IF;
 	INSERT INTO @schema@.idem_resolution TABLE @schema@.idem_export_resolution;
+	IF to_regclass('@schema@.idem_export_citus') IS NOT NULL THEN
+		DROP TABLE @schema@.idem_export_citus;
+		PERFORM @schema@.idem_use_citus() WHERE to_regclass('pg_catalog.pg_dist_partition') IS NOT NULL;
+	END IF;
 
 	DROP VIEW @schema@.idem_export_number;
 	DROP TABLE @schema@.idem_export_setting, @schema@.idem_export_consumer, @schema@.idem_export_record,

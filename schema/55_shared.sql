@@ -16,6 +16,7 @@ BEGIN
 	-- A table stands for its view in the private schema.
 	script := replace(script, '@private@.idem_', '@private@._idem_');
 	script := replace(script, '@private@', 'idem_inbox_private');
+	script := replace(script, '@citus@', 'idem_inbox_citus');
 	script := replace(script, '@settings@',
 		'SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off');
 	script := replace(script, '@index_order@', 'SET enable_sort = off SET enable_bitmapscan = off');
@@ -77,5 +78,8 @@ COMMENT ON FUNCTION idem_reset() IS
 COMMENT ON FUNCTION idem_age(interval) IS
 'for tests: makes everything stored that much older, leases included; '
 'idem_maintain() then expires what is due';
+COMMENT ON FUNCTION idem_use_citus() IS
+'for the extension''s owner, on a Citus coordinator: makes claims commit atomically with the work '
+'on other nodes, and refuses claims on those nodes';
 
 GRANT SELECT ON idem_causes, idem_backlog TO pg_monitor;

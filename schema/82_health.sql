@@ -24,10 +24,13 @@ BEGIN
 		('privileges', 'Only the owner and superusers may write to the tables.'),
 		('casts', 'No implicit cast conflicts with the operators on idem_id.'),
 		('persistence', 'All tables and sequences are logged.'),
-		('retries', NULL)
+		('retries', NULL),
+		('citus', 'Citus has no nodes.')
 	LOOP
-		-- Grants made for version 1.2 lack this function.
-		CONTINUE WHEN "check" = 'retries' AND NOT has_function_privilege(home || '.idem_health_retries()', 'EXECUTE');
+		CONTINUE WHEN "check" = 'citus' AND to_regclass('pg_catalog.pg_dist_partition') IS NULL;
+		-- Grants made for an older version lack these functions.
+		CONTINUE WHEN "check" IN ('retries', 'citus') AND
+			NOT has_function_privilege(format('%s.idem_health_%s()', home, "check"), 'EXECUTE');
 		BEGIN
 			EXECUTE format($q$
 				SELECT CASE WHEN bool_or(status = 'error') THEN 'error'

@@ -35,8 +35,11 @@ DECLARE
 	c @schema@.idem_consumer;
 BEGIN
 	IF writer IS NOT NULL THEN
-		IF current_setting('transaction_read_only') = 'on' THEN
+		IF current_setting('transaction_read_only') = 'on' OR
+		   @schema@._idem_is_distributed('@schema@.idem_record'::regclass) OR
+		   @schema@._idem_is_distributed('@schema@.idem_stream'::regclass) THEN
 			PERFORM @schema@._idem_check_writable(writer);
+			PERFORM @schema@._idem_refuse_distributed();
 		ELSIF NOT bounded THEN
 			LOCK @schema@.idem_record IN ROW EXCLUSIVE MODE;	-- see _idem_wait_for_writers()
 		END IF;

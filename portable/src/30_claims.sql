@@ -162,12 +162,13 @@ BEGIN
 	<<fast>>
 	BEGIN
 		-- Each transaction pays to set up the expressions it reaches, hence the nesting.
-		IF max_wait IS NOT NULL OR fingerprint IS NOT NULL OR
+		IF @schema@._idem_refuse_worker() OR max_wait IS NOT NULL OR fingerprint IS NOT NULL OR
 		   NOT @schema@._idem_is_id_type(pg_catalog.pg_typeof(message_id)) THEN
 			EXIT fast WHEN max_wait IS NOT NULL OR @schema@._idem_is_bad_fingerprint(fingerprint) OR
 						   NOT @schema@._idem_is_id_type(pg_catalog.pg_typeof(message_id));
 		END IF;
 		EXIT fast WHEN @schema@._idem_is_bad_id(message_id::pg_catalog.text) OR
+					   @schema@._idem_is_distributed('@schema@.idem_record'::pg_catalog.regclass) OR
 					   pg_catalog.current_setting('@ledger@_keys', true) OPERATOR(pg_catalog.<>) '';
 		INSERT INTO @schema@.idem_record
 			(written_at, received_at, completed_at, consumer_id, claim_number, message_id, fingerprint)

@@ -155,14 +155,15 @@ RETURNS @schema@.idem_outcome LANGUAGE plpgsql @definer@ AS $$
 #variable_conflict use_variable
 BEGIN
 	-- The fast path: a known stream moves on.  The conditions rule out every error.
-	IF max_wait IS NULL AND coalesce(after, -1) >= -1 AND
+	IF NOT @schema@._idem_refuse_worker() AND max_wait IS NULL AND coalesce(after, -1) >= -1 AND
 	   (after >= 0 OR current_setting('transaction_isolation') <> 'serializable') THEN
 		LOCK @schema@.idem_record IN ROW EXCLUSIVE MODE;	-- see _idem_wait_for_writers()
 		UPDATE @schema@.idem_stream s SET stream_position = stream_position, updated_at = now()
 		WHERE s.consumer_id = (SELECT c.consumer_id FROM @schema@.idem_consumer c
 							   WHERE c.name = consumer COLLATE "C" AND @schema@._idem_acts_for(c.owner))
 		  AND s.stream = stream COLLATE "C" AND s.stream_position < stream_position
-		  AND s.stream_position >= coalesce(after, -1);
+		  AND s.stream_position >= coalesce(after, -1)
+		  AND NOT @schema@._idem_is_distributed('@schema@.idem_stream'::regclass);
 		IF FOUND THEN
 			PERFORM @schema@._idem_list_claim('p', consumer, stream || '@' || stream_position);
 			RETURN 'claimed';

@@ -119,8 +119,10 @@ BEGIN
 		('publications', 'No publication contains only part of the inbox.'),
 		('privileges', 'Only the owner and superusers may write to the tables.'),
 		('persistence', 'All tables are logged.'),
-		('retries', NULL)
+		('retries', NULL),
+		('citus', 'Citus has no nodes.')
 	LOOP
+		CONTINUE WHEN "check" = 'citus' AND NOT @schema@._idem_has_citus();
 		BEGIN
 			EXECUTE format($query$
 				SELECT CASE WHEN bool_or(status = 'error') THEN 'error'

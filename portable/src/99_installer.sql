@@ -124,7 +124,8 @@ BEGIN
 	script := replace(script, '@id@', '@schema@._idem_id(pg_typeof(message_id), concat(message_id), message_id IS NULL)');
 	script := replace(script, '@version@', file_version);
 	script := replace(script, '@ledger@', 'idem.s' || to_hex(hashtext(target)));
-	PERFORM set_config('client_min_messages', 'warning', true);		-- IF NOT EXISTS is noisy
+	-- IF NOT EXISTS is noisy, and Citus would advise distributing the tables, which is wrong.
+	PERFORM set_config('client_min_messages', 'error', true);
 	EXECUTE replace(script, '@schema@', quote_ident(target));
 	PERFORM set_config('client_min_messages', caller_messages, true);
 

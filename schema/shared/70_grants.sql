@@ -77,7 +77,8 @@ BEGIN
 			('send', '{send_text}'), ('unsent', '{unsent_ready}'),
 			('unsent_next', '{unsent_take}'), ('sent', '{unsent_fail}'),
 			('resolve', '{settle, replay}'), ('settle', '{settle_cause, correct}'),
-			('health_privileges', '{health_retries}'), ('attention', '{causes, backlog}'),
+			('health_privileges', '{health_retries, health_citus}'),
+			('attention', '{causes, backlog}'),
 			('load_problem', '{load_warning}'), ('quarantine', '{letter}')) s(older, newer)
 	), reader AS (
 		-- A backup role can read these, unlike an operator, and needs every table.

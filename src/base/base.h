@@ -171,6 +171,10 @@ extern void idem_unlock(IdemRelation table, LOCKMODE lockmode);
 extern Relation idem_table_open(IdemRelation table, LOCKMODE lockmode);
 extern Relation idem_index_open(IdemRelation index, LOCKMODE lockmode);
 
+/* citus.c */
+extern bool idem_may_have_citus;
+extern void idem_join_citus(void);
+
 /* install.c */
 extern Oid	idem_find_private_schema(void);
 

@@ -178,7 +178,11 @@ idem_call_start(IdemCall *call, const char *function, FunctionCallInfo fcinfo,
 				 errmsg("message id must not be null"),
 				 errhint("Pass the id that the producer gave the message.")));
 	if (writes)
+	{
 		idem_prevent_if_read_only(function);
+		if (unlikely(idem_may_have_citus))
+			idem_join_citus();
+	}
 
 	if (has_id)
 		check_id(call);

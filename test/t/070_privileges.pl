@@ -143,8 +143,9 @@ is( join(' ', rows(
 is( join(' ', rows(
 			q{SELECT signature FROM test.function
 			  WHERE oid IN (SELECT p.oid FROM pg_proc p WHERE p.prosecdef) ORDER BY 1})),
-	'idem_age(interval) idem_health_persistence() idem_health_privileges() idem_health_publications() '
-	  . 'idem_health_retries() idem_reset() idem_set_retention(interval)',
+	'idem_age(interval) idem_health_citus() idem_health_persistence() idem_health_privileges() '
+	  . 'idem_health_publications() idem_health_retries() idem_reset() '
+	  . 'idem_set_retention(interval) idem_use_citus()',
 	'only health checks and those that change the whole inbox are SECURITY DEFINER');
 
 refused('stranger', 'permission denied for (function|procedure)', 'functions', @protected);
@@ -293,7 +294,7 @@ is( join(' ', rows(
 				AND NOT has_function_privilege('stranger', oid, 'EXECUTE')
 			  ORDER BY 1})),
 	join(' ', sort qw(
-		  idem_age idem_grant idem_reset idem_set_retention
+		  idem_age idem_grant idem_reset idem_set_retention idem_use_citus idem_health_citus
 		  idem_accept_load idem_load_problem idem_load_warning idem_note_consumer idem_note_load
 		  idem_attention_after idem_check idem_claims idem_finish
 		  idem_failing_rows idem_filter_handler idem_filter_rows idem_invalidate idem_maintain

@@ -203,7 +203,10 @@ sub check_reference
 
 	($section) = slurp_file("$top/docs/monitoring.md") =~ /^## Health checks\n(.*?)^## /ms;
 	is( join("\n", sort $section =~ /^\| `(\w+)` \|/mg),
-		$node->safe_psql('postgres', 'SELECT "check" FROM idem_health() ORDER BY 1'),
+		$node->safe_psql('postgres', q{
+			SELECT "check" FROM idem_health()
+			UNION SELECT 'citus'	-- appears only where Citus is installed
+			ORDER BY 1}),
 		'docs/monitoring.md lists the health checks');
 
 	my $settings = $node->safe_psql(

@@ -49,8 +49,9 @@ is(as('ops', 'SELECT count(*) > 0 FROM idem_health(); TABLE idem_attention; TABL
 	't 42501', "a monitor's includes no payloads");
 is(as('master', q{
 		SELECT idem_grant('ops', kind) FROM unnest('{consumer,operator,test}'::text[]) kind \g /dev/null
-		SELECT proname FROM pg_proc WHERE proname ~ '^idem_' AND NOT has_function_privilege('ops', oid, 'EXECUTE')}),
-	'idem_grant', 'every other function belongs to a kind');
+		SELECT proname FROM pg_proc WHERE proname ~ '^idem_' AND NOT has_function_privilege('ops', oid, 'EXECUTE')
+		ORDER BY 1}),
+	'idem_grant idem_use_citus', 'every other function belongs to a kind');
 is(as('ops', "SELECT idem_claim('m', 'c')"), '42501', "a duplicate of another role's consumer is not reported");
 is(as('master', "SELECT idem_grant($_->[0])"), $_->[1], "idem_grant($_->[0]) is refused")
   foreach [ "'app', 'all'", '22023' ], [ "'public', 'test'", '42704' ], [ "NULL, 'test'", '22004' ];

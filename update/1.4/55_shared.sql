@@ -18,6 +18,8 @@ $$;
 
 -- @include 54_private.sql
 
+-- @include 54_private_citus.sql
+
 -- @include 55_shared.sql
 
 -- @include 57_retired.sql
