@@ -11,6 +11,7 @@
 # make check-console	the console, in headless Chromium
 # make check-schema-tools	migrations with Alembic, Rails, Django and EF Core
 # make check-e2e	the programs in examples/ against real brokers and poolers
+# make check-citus	crashes and a rebalance on three nodes, if Citus is installed
 # make check-dates	the tests where the calendar does something, in three zones
 # make check-storm	an hour of claims beside maintenance, kills and restarts
 # make check-package	the Debian package and the PGXN archive
@@ -33,7 +34,7 @@
 
 own_targets = check check-e2e check-all check-dates check-package check-storm dist \
 	check-full check-releases check-portable check-schema-tools check-clients check-console \
-	demo try example-dotnet pack-dotnet pack-python pack-node portable \
+	check-citus demo try example-dotnet pack-dotnet pack-python pack-node portable \
 	bench model analyse coverage lint format version fuzz sqlsmith sanitize valgrind
 
 # The sources may lie elsewhere: make -f THERE/Makefile builds here.
@@ -68,6 +69,7 @@ check-full:
 check-all:
 	@test/versions/run
 
+check-citus \
 check-clients check-console check-dates check-e2e check-package check-portable check-schema-tools check-storm:
 	@test/$(@:check-%=%)/run
 

@@ -1,0 +1,59 @@
+"""examples/citus: an inbox on each node, with claims routed to the shard."""
+import pytest
+from cluster import SANDBOX, TOP, run
+
+EXAMPLES = TOP / "examples/citus"
+
+
+@pytest.fixture
+def routed(empty):
+    empty.coordinator.psql("-f", EXAMPLES / "cluster.sql",
+                           "-c", "INSERT INTO stock_item VALUES ('Dune', 100)")
+    return empty
+
+
+def reserve(node, message):
+    return node.psql("-v", f"message_id={message}", "-v", "title=Dune", "-v", "order_id=1",
+                     "-v", "copies=1", "-f", EXAMPLES / "reserve.sql").strip()
+
+
+def test_a_shard_moves_after_carry(routed):
+    coordinator, worker, spare = routed.nodes
+    assert [reserve(node, "m") for node in (coordinator, worker)] == ["claimed", "duplicate"]
+    assert coordinator.health()[0] == worker.health()[0] == "ok"
+    worker.rows("SELECT idem_fail('bad', 'inventory.reserve-stock', 'bug', 'x')")
+
+    routed.add(spare)
+    run(EXAMPLES / "carry", worker.dsn(), spare.dsn())
+    shard = coordinator.value("SELECT get_shard_id_for_distribution_column('stock_item', 'Dune')")
+    coordinator.rows("SELECT citus_move_shard_placement(%s, %s, %s, %s, %s, 'block_writes')",
+                     shard, str(SANDBOX), worker.port, str(SANDBOX), spare.port)
+
+    assert [reserve(coordinator, each) for each in ("m", "new")] == ["duplicate", "claimed"]
+    assert coordinator.value("SELECT count(*) FROM reservation") == 2
+    assert coordinator.value("""SELECT idem_claim_retry('bad', 'inventory.reserve-stock')
+                                FROM stock_item WHERE title = 'Dune'""") == "claimed"
+    assert spare.rows("TABLE idem_attention") == []
+
+
+def test_the_inboxes_move_to_the_coordinator(routed):
+    coordinator = routed.coordinator
+    reserve(coordinator, "m")
+    with pytest.raises(Exception, match="after carrying") as refusal:
+        coordinator.rows("SELECT idem_use_citus()")
+
+    run(EXAMPLES / "carry", routed.worker.dsn(), coordinator.dsn())
+    coordinator.rows(refusal.value.diag.message_hint)
+    coordinator.rows("SELECT idem_use_citus()")
+    assert coordinator.value("SELECT idem_claim('m', 'inventory.reserve-stock')") == "duplicate"
+
+
+def test_a_routed_call_alone_can_be_lost(routed):
+    """The limit that docs/scaling.md states: Citus takes the call for a read."""
+    with routed.coordinator.connect() as connection:
+        with connection.transaction():
+            connection.execute("""SELECT idem_fail('bad', 'inventory.reserve-stock', 'bug', 'x')
+                                  FROM stock_item WHERE title = 'Dune'""")
+            routed.worker.crash()
+    routed.worker.start()
+    assert routed.worker.rows("TABLE idem_letter") == []
