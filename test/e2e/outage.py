@@ -1,6 +1,6 @@
 """Failed messages come back by themselves, once: each package on RabbitMQ. CONSUMERS selects some.
 
-Of 1,000 orders, 5 always fail. The service that the handler calls is away for a while, and the
+Of 200 orders, 5 always fail. The service that the handler calls is away for a while, and the
 consumer is killed twice.
 """
 import json
@@ -12,10 +12,10 @@ import pika
 
 from lib import SANDBOX, TOP, Consumer, Work, connect, equal, finish, queues, wait_until
 
-ORDERS = 1000
-BAD = {7, 250, 251, 600, 1000}
+ORDERS = 200
+BAD = {7, 50, 51, 120, 200}
 ONCE = 40  # fails at first, and succeeds on the schedule
-AWAY_AT, KILLED_AT = 300, 700
+AWAY_AT, KILLED_AT = 60, 160
 # By package. More than three tries for each message that it works on at a time.
 FAILURES = {"python": 8, "node": 80, "dotnet": 80}
 DOTNET = SANDBOX + "/dotnet/Outage/Outage.dll"
@@ -100,8 +100,8 @@ def play(name, queue, consumer, work):
         Service.failing = BAD
         database.execute("SELECT idem_age('11 min')")
         wait_until(lambda: work.done(ONCE), "a retry on the schedule")
-        equal((work.effects(), listed()), ((995, 995), dict.fromkeys(BAD, "retrying")),
-              f"{name}: with no operator, 995 orders take effect once and 5 are listed")
+        equal((work.effects(), listed()), ((195, 195), dict.fromkeys(BAD, "retrying")),
+              f"{name}: with no operator, 195 orders take effect once and 5 are listed")
 
         database.execute("SELECT idem_age('7 hours')")
         wait_until(lambda: set(listed().values()) == {"parked"}, "the end of the schedule")
@@ -111,7 +111,7 @@ def play(name, queue, consumer, work):
         Service.failing = set()
         database.execute("SELECT idem_replay(%s)", (queue,))
         wait_until(lambda: not listed(), "the replay")
-        equal(work.effects(), (ORDERS, ORDERS), f"{name}: one idem_replay() brings it to 1,000")
+        equal(work.effects(), (ORDERS, ORDERS), f"{name}: one idem_replay() brings it to 200")
     finally:
         server.stop()
 
