@@ -8,6 +8,7 @@
 # make check-releases	updates from each released version
 # make check-portable	the portable edition
 # make check-clients	the Python and Node.js packages
+# make check-bad-days	each package's RabbitMQ consumer, through outages and crashes
 # make check-console	the console, in headless Chromium
 # make check-schema-tools	migrations with Alembic, Rails, Django and EF Core
 # make check-e2e	the programs in examples/ against real brokers and poolers
@@ -32,7 +33,7 @@
 # make sqlsmith	random SQL statements over the extension, ten minutes
 # make sanitize, make valgrind	the tests with ASan and UBSan; under valgrind
 
-own_targets = check check-e2e check-all check-dates check-package check-storm dist \
+own_targets = check check-bad-days check-e2e check-all check-dates check-package check-storm dist \
 	check-full check-releases check-portable check-schema-tools check-clients check-console \
 	check-citus demo try example-dotnet pack-dotnet pack-python pack-node portable \
 	bench model analyse coverage lint format version fuzz sqlsmith sanitize valgrind
@@ -69,7 +70,7 @@ check-full:
 check-all:
 	@test/versions/run
 
-check-citus \
+check-bad-days check-citus \
 check-clients check-console check-dates check-e2e check-package check-portable check-schema-tools check-storm:
 	@test/$(@:check-%=%)/run
 

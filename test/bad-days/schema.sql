@@ -1,0 +1,29 @@
+-- The installation and the roles of docs/production.md.  No role has the inbox on its search path.
+
+CREATE ROLE app LOGIN;
+CREATE ROLE ops LOGIN IN ROLE app;
+CREATE SCHEMA inbox;
+
+SELECT :'edition' = 'portable' AS is_portable \gset
+\if :is_portable
+    SET search_path = inbox;
+    \ir ../../portable/idem_inbox.sql
+    RESET search_path;
+    UPDATE inbox.idem_setting SET auto_register = false;
+\else
+    CREATE EXTENSION idem_inbox SCHEMA inbox;
+    ALTER ROLE app SET idem_inbox.lone_claim = error;
+    ALTER ROLE app SET idem_inbox.auto_register = off;
+\endif
+
+SELECT inbox.idem_grant('app', 'consumer');
+SELECT inbox.idem_grant('ops', 'operator');
+
+-- No unique key, so that work that is done twice shows.
+CREATE TABLE effect (
+    consumer text NOT NULL,
+    message_id text NOT NULL,
+    done_at timestamptz NOT NULL DEFAULT clock_timestamp()
+);
+GRANT INSERT ON effect TO app;
+GRANT SELECT ON effect TO ops;
