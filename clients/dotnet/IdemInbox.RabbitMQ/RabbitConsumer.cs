@@ -1,5 +1,6 @@
 using System.Globalization;
 using System.Text;
+using System.Web;
 using Microsoft.Extensions.DependencyInjection;
 using Microsoft.Extensions.Hosting;
 using Microsoft.Extensions.Logging;
@@ -61,7 +62,7 @@ public static class RabbitConsumer
     /// sends is published to this broker, with confirmations.
     /// </summary>
     /// <param name="runner">From AddIdemInboxRunner().</param>
-    /// <param name="url">An amqp:// or amqps:// URL.</param>
+    /// <param name="url">An amqp:// or amqps:// URL, which may set ?heartbeat=SECONDS.</param>
     /// <param name="queue">The queue's name.</param>
     /// <param name="exchange"><inheritdoc cref="RabbitConsumerOptions.Exchange"/></param>
     /// <param name="configure">Changes the connection's settings, such as those of TLS.</param>
@@ -83,6 +84,14 @@ public static class RabbitConsumer
             ClientProvidedName = runner.Name,
             Uri = uri,
         };
+        // The client ignores the query, unlike pika and amqplib. The heartbeat decides how long a
+        // frozen process keeps its prefetched messages.
+        if (HttpUtility.ParseQueryString(uri.Query)["heartbeat"] is { } heartbeat)
+            broker.RequestedHeartbeat =
+                ushort.TryParse(heartbeat, CultureInfo.InvariantCulture, out var seconds)
+                    ? TimeSpan.FromSeconds(seconds)
+                    : throw new ArgumentException(
+                        "The URL's heartbeat must be 0 to 65535 seconds.", nameof(url));
         configure?.Invoke(broker);
         // The client's own recovery would subscribe again while the database is away.
         broker.AutomaticRecoveryEnabled = false;

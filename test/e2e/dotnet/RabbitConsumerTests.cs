@@ -113,6 +113,9 @@ public class RabbitConsumerTests(ExtensionEdition edition) : RunnerBase(edition)
             () => RabbitConsumer.RunAsync(
                 Url.Replace("amqp", "http"), "q", Reserves, new() { Database = Server.Source }));
         Assert.DoesNotContain("guest", error.Message);
+        await Assert.ThrowsAsync<ArgumentException>(
+            () => RabbitConsumer.RunAsync(
+                Url + "?heartbeat=soon", "q", Reserves, new() { Database = Server.Source }));
         await Assert.ThrowsAsync<InvalidOperationException>(
             () => RabbitConsumer.RunAsync(
                 Url, "q", Reserves, new() { Database = Server.Source, Schema = "public" }));
