@@ -63,8 +63,11 @@ def database_is_away(trial):
 
 
 def one_tenant_fails(trial):
-    # Enough to fill both replicas' prefetch would be 40; these fill that of either one.
+    # These fill one replica's prefetch. Their error looks transient, so it is tempting to give
+    # them back to the broker.
+    trial.endpoint.answer = lambda: 503
     failing = trial.publish("tenant", 25, calls=True, then="fail")
+    trial.publish("bug", 1, then="fail")
     trial.require_flow(200)
     trial.replicas[0].stop()
     wait_until(lambda: all(trial.endpoint.calls()[message_id] > 1 for message_id in failing),
