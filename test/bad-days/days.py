@@ -192,8 +192,9 @@ class Day:
 DAYS = {
     "endpoint": Day(endpoint_fails),
     "database": Day(database_is_away, SCALE.database_delivery_limit),
-    "tenant": Day(one_tenant_fails),
-    "tenant-classic": Day(one_tenant_fails, delivery_limit=None),
+    # Without backoff, the oldest letters would always be due, and come before all others.
+    "tenant": Day(one_tenant_fails, is_scaled=False),
+    "tenant-classic": Day(one_tenant_fails, delivery_limit=None, is_scaled=False),
     "crash": Day(message_kills_process),
     "hang": Day(handler_hangs),
     "replay": Day(letters_are_replayed, is_scaled=False),
