@@ -100,7 +100,7 @@ BEGIN
 		SELECT name, first_delay, longest_delay, give_up_after FROM @schema@.idem_consumer;
 		CREATE UNLOGGED TABLE @schema@.idem_export_tries AS
 		SELECT consumer_id, message_id::text, superseded,
-			   received, leased_until, unreported, pending, stale, settled_as, cause
+			   received, leased_until, unreported, pending, stale, corrected, settled_as, cause
 		FROM @schema@.idem_letter;
 		CREATE UNLOGGED TABLE @schema@.idem_export_held AS SELECT id, held, cause FROM @schema@.idem_outbox;
 	END IF;

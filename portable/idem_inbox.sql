@@ -1475,7 +1475,7 @@ BEGIN
 				   WHERE attrelid = '@schema@.idem_letter'::regclass AND attname = 'leased_until') THEN
 		ALTER TABLE @schema@.idem_letter
 			ADD received bool, ADD leased_until timestamptz, ADD unreported int, ADD pending int,
-			ADD stale bool, ADD settled_as text, ADD cause text;
+			ADD stale bool, ADD corrected bool, ADD settled_as text, ADD cause text;
 		DROP INDEX IF EXISTS @schema@.idem_letter_due;
 		CREATE INDEX idem_letter_next ON @schema@.idem_letter (consumer_id, due_at, first_at)
 			WHERE due_at IS NOT NULL AND settled_at IS NULL;
@@ -2841,6 +2841,8 @@ BEGIN
 		doubt := 'a retry may have processed the earlier content instead';
 	ELSIF is_retry THEN
 		processed := coalesce(letter.offered, letter.fingerprint);
+	ELSIF letter.corrected THEN
+		doubt := 'a copy from the broker was processed instead of the correction';
 	ELSIF letter.received AND letter.fingerprint <> delivered THEN
 		doubt := 'a copy with other content was processed first';
 	END IF;
@@ -2971,7 +2973,8 @@ BEGIN
 	WHERE consumer_id = c AND message_id = id AND superseded > 0 AND settled_at IS NULL
 	  AND (body = new_body OR payload = new_payload);
 	UPDATE @schema@.idem_letter
-	SET fingerprint = delivered, headers = new_headers, payload = new_payload, body = new_body
+	SET fingerprint = delivered, headers = new_headers, payload = new_payload, body = new_body,
+		corrected = NULL
 	WHERE consumer_id = c AND message_id = id AND superseded = 0;
 	RETURN differs;
 END $$;
@@ -2985,6 +2988,7 @@ RETURNS bool LANGUAGE plpgsql AS $$
 DECLARE
 	has_content bool := new_body IS NOT NULL OR failure -> 'payload' IS NOT NULL;
 	letter @schema@.idem_letter;
+	known_as int;
 	is_correction bool := false;
 	ends_lease bool;
 	ends_try bool;
@@ -3000,7 +3004,17 @@ BEGIN
 		RETURN true;
 	END IF;
 
-	IF has_content THEN
+	-- A late copy must not undo an operator's correction.  If it has the current body, its
+	-- failure counts, but the corrected headers stay.
+	IF letter.corrected THEN
+		SELECT min(superseded) INTO known_as FROM @schema@.idem_letter
+		WHERE consumer_id = c AND message_id = id
+		  AND (body = new_body OR payload = failure -> 'payload');
+		IF known_as > 0 THEN
+			RETURN false;
+		END IF;
+	END IF;
+	IF has_content AND known_as IS NULL THEN
 		is_correction := @schema@._idem_replace_content(
 			c, id, delivered, new_headers, failure -> 'payload', new_body);
 	END IF;
@@ -3645,13 +3659,14 @@ CREATE OR REPLACE FUNCTION @schema@._idem_settle_letter(c int, id text, action t
 RETURNS bool LANGUAGE plpgsql AS $$
 DECLARE
 	open_kind text;
+	is_corrected bool;
 BEGIN
 	PERFORM @schema@._idem_adopt_letter(c, id);
 	IF action = 'restore' THEN
 		RETURN @schema@._idem_restore_letter(c, id);
 	END IF;
 
-	SELECT kind INTO open_kind FROM @schema@.idem_letter
+	SELECT kind, corrected INTO open_kind, is_corrected FROM @schema@.idem_letter
 	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL;
 	IF open_kind = 'position' AND action <> 'dismiss' THEN
 		RAISE feature_not_supported USING
@@ -3668,7 +3683,12 @@ BEGIN
 	ELSIF action = 'forget' THEN
 		RETURN @schema@._idem_close_unprocessed(c, id, 'forgotten');
 	END IF;
+
 	-- A replay also admits the broker's next copy, for consumers without a retry loop.
+	-- That copy would lack a correction.
+	IF is_corrected AND @schema@._idem_replay_letter(c, id, NULL::timestamptz) THEN
+		RETURN true;
+	END IF;
 	IF NOT @schema@._idem_change_mark(c, id, 'forget') THEN
 		RETURN false;
 	END IF;
@@ -3706,7 +3726,8 @@ BEGIN
 	UPDATE @schema@.idem_letter
 	SET body = coalesce(new_body, body), headers = coalesce(new_headers, headers),
 		payload = CASE WHEN new_body IS NULL THEN payload END,
-		fingerprint = CASE WHEN new_body IS NULL THEN fingerprint END, received = NULL
+		fingerprint = CASE WHEN new_body IS NULL THEN fingerprint END,
+		received = NULL, corrected = true
 	WHERE consumer_id = c AND message_id = id AND superseded = 0;
 	RETURN true;
 END $$;

@@ -85,8 +85,9 @@ BEGIN
 		SET (first_delay, longest_delay, give_up_after) = (e.first_delay, e.longest_delay, e.give_up_after)
 		FROM @schema@.idem_export_delays e WHERE e.name = c.name;
 		UPDATE @schema@.idem_letter l
-		SET (received, leased_until, unreported, pending, stale, settled_as, cause) =
-			(e.received, e.leased_until, e.unreported, e.pending, e.stale, e.settled_as, e.cause)
+		SET (received, leased_until, unreported, pending, stale, corrected, settled_as, cause) =
+			(e.received, e.leased_until, e.unreported, e.pending, e.stale, e.corrected,
+			 e.settled_as, e.cause)
 		FROM @schema@.idem_export_tries e JOIN @schema@.idem_export_number n USING (consumer_id)
 		WHERE (l.consumer_id, l.message_id::text, l.superseded) = (n.new_id, e.message_id, e.superseded);
 		UPDATE @schema@.idem_outbox o SET held = e.held, cause = e.cause

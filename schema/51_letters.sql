@@ -28,6 +28,7 @@ CREATE TABLE idem_letter (
 	unreported		int4,
 	pending			int4,
 	stale			bool,
+	corrected		bool,
 	settled_as		text,
 	cause			text,
 	CONSTRAINT idem_letter_pkey PRIMARY KEY (consumer_id, message_id, superseded)
@@ -43,6 +44,7 @@ COMMENT ON COLUMN idem_letter.leased_until IS 'when the lease of an unreported i
 COMMENT ON COLUMN idem_letter.unreported IS 'how many tries in a row idem_retry_take() took without a report';
 COMMENT ON COLUMN idem_letter.pending IS 'how many tries were taken and not reported, and so may still claim it';
 COMMENT ON COLUMN idem_letter.stale IS 'its content was replaced while a try was pending';
+COMMENT ON COLUMN idem_letter.corrected IS 'its content is from idem_correct(), so no copy from the broker has it';
 COMMENT ON COLUMN idem_letter.settled_as IS 'processed, dismissed or forgotten; NULL before version 1.4';
 COMMENT ON COLUMN idem_letter.cause IS 'idem_cause(reason), stored so that grouping is cheap; NULL before version 1.4';
 SELECT pg_catalog.pg_extension_config_dump('idem_letter', '');

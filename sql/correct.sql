@@ -48,6 +48,24 @@ SELECT idem_claim_retry('poison', 'c'), idem_claim_retry('running', 'c');
 SELECT message_id, reason, body_text FROM idem_attention;
 SELECT idem_reset();
 
+-- replaying it admits no copy, which would have the original content
+SELECT idem_fail('m', 'c', 'bug', 'old', '{"h": 1}', '\x01', false);
+SELECT idem_correct('m', 'c', 'new', '{"h": 2}'), idem_settle('m', 'c', 'letter', 'replay');
+SELECT idem_claim('m', 'c', '\x01');
+-- a copy that fails late undoes nothing, and other content still replaces it
+SELECT idem_fail('m', 'c', 'bug', 'old', '{"h": 1}', '\x01', false), idem_fail('m', 'c', 'bug', 'new', '{"h": 1}');
+TABLE letters;
+SELECT idem_fail('m', 'c', 'bug', 'newer');
+TABLE letters;
+SELECT idem_reset();
+
+-- if a copy was admitted before the correction and is processed, the correction stays listed
+SELECT idem_fail('m', 'c', 'bug', 'old', NULL, '\x01', false), idem_settle('m', 'c', 'letter', 'replay');
+SELECT idem_correct('m', 'c', 'new');
+SELECT idem_claim('m', 'c', '\x01');
+SELECT reason, error, body_text FROM idem_attention;
+SELECT idem_reset();
+
 -- a dismissed letter can be restored, also after its record was packed or has expired
 SELECT idem_fail(id, 'c', 'bug', 'x'), idem_correct(id, 'c', 'y'), idem_settle(id, 'c', 'letter', 'dismiss')
 FROM unnest('{expired,packed,resent}'::text[]) id;

@@ -28,6 +28,8 @@ BEGIN
 		doubt := 'a retry may have processed the earlier content instead';
 	ELSIF is_retry THEN
 		processed := coalesce(letter.offered, letter.fingerprint);
+	ELSIF letter.corrected THEN
+		doubt := 'a copy from the broker was processed instead of the correction';
 	ELSIF letter.received AND letter.fingerprint <> delivered THEN
 		doubt := 'a copy with other content was processed first';
 	END IF;

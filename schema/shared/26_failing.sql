@@ -63,7 +63,8 @@ BEGIN
 	WHERE consumer_id = c AND message_id = id AND superseded > 0 AND settled_at IS NULL
 	  AND (body = new_body OR payload = new_payload);
 	UPDATE @private@.idem_letter
-	SET fingerprint = delivered, headers = new_headers, payload = new_payload, body = new_body
+	SET fingerprint = delivered, headers = new_headers, payload = new_payload, body = new_body,
+		corrected = NULL
 	WHERE consumer_id = c AND message_id = id AND superseded = 0;
 	RETURN differs;
 END $$;
@@ -77,6 +78,7 @@ RETURNS bool LANGUAGE plpgsql AS $$
 DECLARE
 	has_content bool := new_body IS NOT NULL OR failure -> 'payload' IS NOT NULL;
 	letter @private@.idem_letter;
+	known_as int;
 	is_correction bool := false;
 	ends_lease bool;
 	ends_try bool;
@@ -92,7 +94,17 @@ BEGIN
 		RETURN true;
 	END IF;
 
-	IF has_content THEN
+	-- A late copy must not undo an operator's correction.  If it has the current body, its
+	-- failure counts, but the corrected headers stay.
+	IF letter.corrected THEN
+		SELECT min(superseded) INTO known_as FROM @private@.idem_letter
+		WHERE consumer_id = c AND message_id = id
+		  AND (body = new_body OR payload = failure -> 'payload');
+		IF known_as > 0 THEN
+			RETURN false;
+		END IF;
+	END IF;
+	IF has_content AND known_as IS NULL THEN
 		is_correction := @private@._idem_replace_content(
 			c, id, delivered, new_headers, failure -> 'payload', new_body);
 	END IF;

@@ -91,13 +91,14 @@ CREATE OR REPLACE FUNCTION @private@._idem_settle_letter(c int, id text, action 
 RETURNS bool LANGUAGE plpgsql AS $$
 DECLARE
 	open_kind text;
+	is_corrected bool;
 BEGIN
 	PERFORM @private@._idem_adopt_letter(c, id);
 	IF action = 'restore' THEN
 		RETURN @private@._idem_restore_letter(c, id);
 	END IF;
 
-	SELECT kind INTO open_kind FROM @private@.idem_letter
+	SELECT kind, corrected INTO open_kind, is_corrected FROM @private@.idem_letter
 	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL;
 	IF open_kind = 'position' AND action <> 'dismiss' THEN
 		RAISE feature_not_supported USING
@@ -114,7 +115,12 @@ BEGIN
 	ELSIF action = 'forget' THEN
 		RETURN @private@._idem_close_unprocessed(c, id, 'forgotten');
 	END IF;
+
 	-- A replay also admits the broker's next copy, for consumers without a retry loop.
+	-- That copy would lack a correction.
+	IF is_corrected AND @private@._idem_replay_letter(c, id, NULL::timestamptz) THEN
+		RETURN true;
+	END IF;
 	IF NOT @private@._idem_change_mark(c, id, 'forget') THEN
 		RETURN false;
 	END IF;
@@ -152,7 +158,8 @@ BEGIN
 	UPDATE @private@.idem_letter
 	SET body = coalesce(new_body, body), headers = coalesce(new_headers, headers),
 		payload = CASE WHEN new_body IS NULL THEN payload END,
-		fingerprint = CASE WHEN new_body IS NULL THEN fingerprint END, received = NULL
+		fingerprint = CASE WHEN new_body IS NULL THEN fingerprint END,
+		received = NULL, corrected = true
 	WHERE consumer_id = c AND message_id = id AND superseded = 0;
 	RETURN true;
 END $$;

@@ -6,7 +6,7 @@ ALTER TABLE idem_consumer
 
 ALTER TABLE idem_letter
 	ADD received bool, ADD leased_until timestamptz, ADD unreported int4, ADD pending int4,
-	ADD stale bool, ADD settled_as text, ADD cause text;
+	ADD stale bool, ADD corrected bool, ADD settled_as text, ADD cause text;
 -- @comment idem_letter
 DROP INDEX IF EXISTS idem_letter_due;
 -- @create idem_letter_next

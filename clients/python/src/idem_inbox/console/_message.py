@@ -8,7 +8,7 @@ from ._problem import Problem
 
 pages = Blueprint("message", __name__)
 
-DONE = {"replay": "Replayed. Your application will try it next.", "dismiss": "Dismissed.",
+DONE = {"replay": "Replayed.", "dismiss": "Dismissed.",
         "restore": "Restored. It stays parked until you replay it.",
         "complete": "Completed.", "abandon": "Abandoned. Its next delivery starts a new attempt."}
 
