@@ -30,7 +30,8 @@ BEGIN
 	COMMIT;
 	PERFORM idem_pack();
 	small_enough := pg_table_size('idem_history_block') <= limit_ratio * pg_table_size('plain');
-	versions := ARRAY(SELECT DISTINCT get_byte(data, 0) FROM idem_history_block ORDER BY 1 DESC LIMIT 1);
+	-- The most common one, since a block's short last run may happen to be mostly results.
+	versions := ARRAY(SELECT mode() WITHIN GROUP (ORDER BY get_byte(data, 0)) FROM idem_history_block);
 END
 $$;
 
