@@ -39,6 +39,8 @@ start_rabbitmq()
         RABBITMQ_PID_FILE=$dir/pid RABBITMQ_CONF_ENV_FILE=/dev/null \
         RABBITMQ_ENABLED_PLUGINS_FILE=$dir/plugins \
         RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS="-kernel inet_dist_use_interface {127,0,0,1}"
+    # On a busy machine, a rabbitmqctl whose schedulers spin while they wait takes minutes.
+    export RABBITMQ_CTL_ERL_ARGS="+S 1 +sbwt none +sbwtdcpu none +sbwtdio none"
     /usr/lib/rabbitmq/bin/rabbitmq-server >"$dir/out" 2>&1 &
     timeout 240 /usr/lib/rabbitmq/bin/rabbitmqctl -q wait --timeout 240 \
         "$RABBITMQ_PID_FILE" >/dev/null ||
