@@ -47,9 +47,17 @@ SELECT idem_set_schedule(NULL);
 RESET idem_inbox.auto_register;
 TABLE schedules;
 
+-- an old letter that is always due does not keep a newer one waiting for ever
+SELECT idem_reset(), idem_set_schedule('c', '1 min', '1 min');
+SELECT idem_fail('old', 'c', 'down', 'x');
+SELECT idem_fail('new', 'c', 'down', 'x');
+CREATE FUNCTION a_minute_later() RETURNS text LANGUAGE sql AS $$
+	SELECT idem_age('1 min'); SELECT message_id FROM idem_retry_next('c', 1) $$;
+SELECT 'new' = ANY (array_agg(a_minute_later())) FROM generate_series(1, 3);
+
 -- a schedule without an end
 SELECT idem_set_schedule('c', '1 ms', '100000 years', '100000 years'), idem_fail('m', 'c', 'down', 'x');
 
 DROP VIEW schedules;
-DROP FUNCTION wait;
+DROP FUNCTION wait, a_minute_later;
 DROP EXTENSION idem_inbox;

@@ -6,15 +6,19 @@
 -- only the 100 that have been due longest, in addition to those wanted.  A replay gives
 -- all its letters the same due time, and the index keeps those in order however many
 -- they are.
-CREATE OR REPLACE FUNCTION @private@._idem_due_letters(c int, how_many int, moment timestamptz)
+--
+-- Old letters that keep failing could then starve a newer one.  So a letter that became
+-- due more than the longest delay after another does not overtake it.
+CREATE OR REPLACE FUNCTION @private@._idem_due_letters(
+	c int, how_many int, moment timestamptz, longest interval)
 RETURNS SETOF text LANGUAGE plpgsql @index_order@ AS $$
 BEGIN
 	RETURN QUERY
 	SELECT message_id::text
-	FROM (SELECT message_id, first_at FROM @private@.idem_letter
+	FROM (SELECT message_id, first_at, due_at FROM @private@.idem_letter
 		  WHERE consumer_id = c AND due_at <= moment AND settled_at IS NULL
 		  ORDER BY due_at, first_at LIMIT how_many + bigint '100') due
-	ORDER BY first_at;
+	ORDER BY due_at - min(due_at) OVER () > longest, first_at;
 END $$;
 
 -- Counts a try of a locked letter and schedules the next, so that a crash needs no
@@ -71,7 +75,9 @@ BEGIN
 	END IF;
 	PERFORM @private@._idem_adopt_some_letters(c, 100);
 
-	FOR id IN SELECT * FROM @private@._idem_due_letters(c, how_many, moment) LOOP
+	FOR id IN
+		SELECT * FROM @private@._idem_due_letters(c, how_many, moment, schedule.longest_delay)
+	LOOP
 		SELECT * INTO letter FROM @private@.idem_letter l
 		WHERE l.consumer_id = c AND l.message_id = id AND l.superseded = 0 FOR UPDATE SKIP LOCKED;
 		-- Another process may have been faster.
