@@ -1,3 +1,4 @@
+using System.Diagnostics;
 using System.Threading.Channels;
 using Microsoft.Extensions.Logging;
 using Npgsql;
@@ -10,6 +11,11 @@ public sealed partial class InboxRunner
     private static readonly TimeSpan TimeToPostpone = TimeSpan.FromSeconds(2);
     private static readonly TimeSpan CheckInterval = TimeSpan.FromMinutes(1);
 
+    // A letter whose process died may kill the next one too. So a new runner first gives the
+    // broker's redeliveries this long to be stored; each crash before that costs them a delivery.
+    private static readonly TimeSpan HeadStart = TimeSpan.FromSeconds(3);
+    private readonly Stopwatch sinceStart = new();
+
     // Holds at most one wake-up call for the retry loop.
     private readonly Channel<bool> alarm = Channel.CreateBounded<bool>(1);
 
@@ -19,8 +25,11 @@ public sealed partial class InboxRunner
 
     private void WakeRetryLoop() => alarm.Writer.TryWrite(true);
 
-    private Task RunRetryLoopAsync() =>
-        RepeatAsync("cannot take stored messages", DrainAsync, SleepUntilWokenAsync);
+    private Task RunRetryLoopAsync()
+    {
+        sinceStart.Start();
+        return RepeatAsync("cannot take stored messages", DrainAsync, SleepUntilWokenAsync);
+    }
 
     private async Task DrainAsync()
     {
@@ -78,11 +87,12 @@ public sealed partial class InboxRunner
     private async Task<int> TakeAndStartAsync()
     {
         var granted = await slots.AcquireForRetriesAsync(stopping.Token);
+        var mayRisk = !isSuspectRunning && sinceStart.Elapsed >= HeadStart;
         List<Letter> taken = [];
         try
         {
             taken = await letters.TakeAsync(
-                granted, options.Lease, maxUnreported: isSuspectRunning ? 0 : 1, aborting.Token);
+                granted, options.Lease, maxUnreported: mayRisk ? 1 : 0, aborting.Token);
         }
         finally
         {

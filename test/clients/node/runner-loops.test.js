@@ -74,9 +74,11 @@ testEditions('letters whose process died run one at a time', async (world) => {
   await execute('SELECT idem_retry_take($consumer)');
   await execute("SELECT idem_age('11 min')");
   const consumer = runner(handler);
+  const started = Date.now();
   await consumer.start();
   for (let round = 0; round < 3; round++) {
     await until(() => count('letter') > 0);
+    assert.ok(Date.now() - started >= 3000, 'redeliveries get a head start');
     // This takes another look at what is due.
     await consumer.receive({ id: `fresh ${round}` });
     await until(() => running.has(`fresh ${round}`));

@@ -5,6 +5,7 @@ import signal
 import subprocess
 import sys
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 
@@ -165,7 +166,10 @@ def test_unreported_letters_run_one_at_a_time(world):
     world.hurry()
     world.execute("SELECT idem_receive(n, $consumer, '') FROM generate_series(1, 4) n")
     world.execute("SELECT idem_retry_take($consumer, 4, '1 ms')")
+    started = time.monotonic()
     with Runner(APP, world.consumer, handler):
+        wait_until(lambda: together)
+        assert time.monotonic() - started >= 3  # redeliveries get a head start
         wait_until(lambda: len(together) == 4)
     assert together == [1] * 4
 

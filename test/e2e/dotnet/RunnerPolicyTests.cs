@@ -209,6 +209,7 @@ public abstract class RunnerPolicyTests(Edition edition) : RunnerBase(edition)
         await Ask("SELECT count(*) FROM idem_retry_take($consumer)");
         await Ask("SELECT idem_age('2 hours')");
         var started = new ConcurrentQueue<string>();
+        var clock = System.Diagnostics.Stopwatch.StartNew();
         var runner = Runner(async (work, token) =>
         {
             started.Enqueue(work.Message.Id);
@@ -216,6 +217,9 @@ public abstract class RunnerPolicyTests(Edition edition) : RunnerBase(edition)
                 await Gate.Task;
             await Reserves(work, token);
         });
+        await runner.StartAsync();
+        await Wait.UntilAsync(() => Task.FromResult(!started.IsEmpty));
+        Assert.True(clock.Elapsed.TotalSeconds >= 3, "redeliveries get a head start");
         foreach (var number in new[] { 6, 7 })
         {
             await runner.ReceiveAsync(Order(number));

@@ -10,6 +10,9 @@ import type { Policy } from './policy.js';
 import type { Slots } from './slots.js';
 
 const POLL_MS = 1000;
+// A letter whose process died may kill the next one too. So a new runner first gives the broker's
+// redeliveries this long to be stored; each crash before that costs them one of their deliveries.
+const HEAD_START_MS = 3000;
 
 interface Taken extends Stored {
   failures: number;
@@ -22,6 +25,7 @@ export class RetryLoop<Tx> {
   private alarm = new AbortController();
   /** Suspects run one at a time, so that the one that kills the process is soon found alone. */
   private isSuspectRunning = false;
+  private headStartEnds = 0;
 
   constructor(private readonly policy: Policy<Tx>, private readonly slots: Slots) {}
 
@@ -32,6 +36,7 @@ export class RetryLoop<Tx> {
 
   async run(): Promise<void> {
     const { shutdown } = this.policy.context;
+    this.headStartEnds = performance.now() + HEAD_START_MS;
     shutdown.signal.addEventListener('abort', () => { this.wake(); });
     while (!shutdown.signal.aborted) {
       const reserved = await this.slots.forRetries();
@@ -47,9 +52,10 @@ export class RetryLoop<Tx> {
     const { db, settings, shutdown } = this.policy.context;
     if (shutdown.signal.aborted) return [];
     if (this.alarm.signal.aborted) this.alarm = new AbortController();
+    const mayRisk = !this.isSuspectRunning && performance.now() >= this.headStartEnds;
     try {
       return await db.rows<Taken>(db.sql.retryTake,
-        db.consumer, howMany, interval(settings.leaseMs), this.isSuspectRunning ? 0 : 1);
+        db.consumer, howMany, interval(settings.leaseMs), mayRisk ? 1 : 0);
     } catch (error) {
       log(db, 'warn', `waiting for the database ${explain(error)}`);
       return [];

@@ -24,6 +24,9 @@ from ._tries import Tries
 DEFAULT_SLOTS = 10
 POLL_SECONDS = 1
 CUT_OFF_SECONDS = 5  # after the grace period, to end transactions and hand letters back
+# A letter whose process died may kill the next one too. So a new runner first gives the broker's
+# redeliveries this long to be stored; each crash before that costs them one of their deliveries.
+HEAD_START_SECONDS = 3
 PROBE_ID = "idem_inbox:probe"
 
 
@@ -164,12 +167,14 @@ class RunnerCore(Tries[Db, Tx]):
             self._slots.release()
 
     async def _retry_loop(self) -> None:
+        head_start_ends = time.monotonic() + HEAD_START_SECONDS
         while count := await self._slots.reserve():
             started = 0
             with self._causes.catching("waiting for the database"):
                 # One at a time, so that a crash does not take the same neighbors with it again.
+                may_risk = not self._runs_unreported and time.monotonic() >= head_start_ends
                 rows = await self._statement(self._sql.retry_take, self._consumer, count,
-                                             interval(self._lease), int(not self._runs_unreported))
+                                             interval(self._lease), int(may_risk))
                 for *letter, was_reported in rows:
                     if not was_reported:
                         self._runs_unreported = True
