@@ -39,7 +39,8 @@ BEGIN
 		FROM unnest('{record,generation_1,generation_2,generation_3}'::text[]) suffix));
 	-- Only an update finds these objects in place; anybody else's must not be adopted.
 	IF NOT EXISTS (SELECT FROM pg_depend
-				   WHERE objid = to_regclass(home || '.idem_attention') AND deptype = 'e') THEN
+				   WHERE classid = 'pg_class'::regclass AND deptype = 'e'
+					 AND objid = to_regclass(home || '.idem_attention')) THEN
 		script := replace(script, 'CREATE OR REPLACE', 'CREATE');
 	END IF;
 	EXECUTE replace(script, '@schema@', home::text);

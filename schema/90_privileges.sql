@@ -36,7 +36,8 @@ BEGIN
 			  AND def.defaclnamespace IN (0, c.relnamespace)
 			  AND def.defaclobjtype = CASE c.relkind WHEN 'f' THEN 'r' ELSE c.relkind END,
 			 aclexplode(def.defaclacl) a
-		WHERE d.refobjid = inbox.oid AND d.deptype = 'e' AND d.xmin = this_transaction
+		WHERE (d.refclassid, d.refobjid, d.deptype) = ('pg_extension'::regclass, inbox.oid, 'e')
+		  AND d.xmin = this_transaction
 		  AND a.grantee <> c.relowner AND a.privilege_type <> 'SELECT' AND c.relnamespace = inbox.home
 		GROUP BY c.oid, c.relkind, a.grantee
 	LOOP
@@ -47,7 +48,8 @@ BEGIN
 	FOR command IN
 		SELECT format('REVOKE ALL ON FUNCTION %s FROM %s', p.oid::regprocedure, a.grantee::regrole)
 		FROM pg_depend d JOIN pg_proc p ON (p.tableoid, p.oid) = (d.classid, d.objid), aclexplode(p.proacl) a
-		WHERE d.refobjid = inbox.oid AND d.deptype = 'e' AND d.xmin = this_transaction
+		WHERE (d.refclassid, d.refobjid, d.deptype) = ('pg_extension'::regclass, inbox.oid, 'e')
+		  AND d.xmin = this_transaction
 		  AND p.prosecdef AND NOT starts_with(p.proname, 'idem_health_') AND a.grantee <> p.proowner
 	LOOP
 		EXECUTE command;
@@ -61,7 +63,8 @@ BEGIN
 		FROM pg_depend d
 			 JOIN pg_class c ON (c.tableoid, c.oid) = (d.classid, d.objid)
 			 LEFT JOIN pg_init_privs i ON (i.classoid, i.objoid, i.objsubid) = (c.tableoid, c.oid, 0)
-		WHERE d.refobjid = inbox.oid AND d.deptype = 'e' AND d.xmin = this_transaction
+		WHERE (d.refclassid, d.refobjid, d.deptype) = ('pg_extension'::regclass, inbox.oid, 'e')
+		  AND d.xmin = this_transaction
 		  AND c.relkind IN ('r', 'v', 'f', 'S') AND c.relnamespace = inbox.home
 	LOOP
 		-- A GRANT by the script would hide the users' grants from pg_dump.
@@ -76,8 +79,10 @@ BEGIN
 	FOR command IN
 		SELECT g.command FROM idem_inbox_private._idem_missing_grants() g
 			 JOIN idem_inbox_private._idem_members() m USING (name)
-			 JOIN pg_depend d ON d.objid = m.id AND d.refobjid = inbox.oid AND d.deptype = 'e'
-		WHERE d.xmin = this_transaction
+		WHERE m.id = ANY (ARRAY(
+			SELECT d.objid FROM pg_depend d
+			WHERE (d.refclassid, d.refobjid, d.deptype) = ('pg_extension'::regclass, inbox.oid, 'e')
+			  AND d.xmin = this_transaction))
 	LOOP
 		EXECUTE outside USING command;
 	END LOOP;
