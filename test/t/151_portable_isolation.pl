@@ -41,7 +41,7 @@ sub for_portable
 
 	# The tester would move on during a short max_wait; an empty step of the
 	# same session makes it wait for the answer.
-	foreach my $step ($spec =~ /^step (\w+)\s*\{[^}]*(?:max_wait => |NULL, )'(?:0|\d+ ?ms)'/gm)
+	foreach my $step ($spec =~ /^step (\w+)\s*\{[^}]*(?:max_wait => |NULL, |idem_claim_retry\([^)]*, )'(?:0|\d+ ?ms)'/gm)
 	{
 		$spec =~ s/^(?=step $step\b)/step ${step}_answered { }\n/m;
 		$spec =~ s/^(permutation .*)/$1 =~ s{ $step(?= |$)}{ $step ${step}_answered}gr/gmse;
