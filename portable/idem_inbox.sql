@@ -3692,8 +3692,8 @@ BEGIN
 
 	-- A replay also admits the broker's next copy, for consumers without a retry loop.
 	-- That copy would lack a correction.
-	IF is_corrected AND @schema@._idem_replay_letter(c, id, NULL::timestamptz) THEN
-		RETURN true;
+	IF is_corrected THEN
+		RETURN @schema@._idem_replay_letter(c, id, NULL::timestamptz);
 	END IF;
 	IF NOT @schema@._idem_change_mark(c, id, 'forget') THEN
 		RETURN false;
@@ -3733,7 +3733,7 @@ BEGIN
 	SET body = coalesce(new_body, body), headers = coalesce(new_headers, headers),
 		payload = CASE WHEN new_body IS NULL THEN payload END,
 		fingerprint = CASE WHEN new_body IS NULL THEN fingerprint END,
-		received = NULL, corrected = true
+		received = NULL, corrected = num_nonnulls(new_body, body, payload) > 0
 	WHERE consumer_id = c AND message_id = id AND superseded = 0;
 	RETURN true;
 END $$;

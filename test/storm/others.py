@@ -46,7 +46,7 @@ class Other:
         try:
             return self.run(sql, arguments) or []
         except psycopg2.Error as error:
-            self.history.write("X", sqlstate(error), verb, str(error).split("\n")[0])
+            self.history.write("X", sqlstate(error), verb, " ".join(str(error).split()))
             return None
 
     def pause(self, seconds):
