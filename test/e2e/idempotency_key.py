@@ -28,9 +28,16 @@ def post(key, order, account="7", path="/orders"):
     body = order if isinstance(order, (str, bytes)) else json.dumps(order)
     connection.request("POST", path, body, headers)
     response = connection.getresponse()
+    try:
+        text = response.read().decode()
+    except ConnectionResetError:
+        # A server that refuses the headers closes the connection without reading the body.
+        if response.status // 100 != 4:
+            raise
+        text = ""
     return Answer(response.status, *map(response.getheader,
                                         ("Location", "Content-Type", "Retry-After")),
-                  response.read().decode())
+                  text)
 
 
 def at_once(copies, *request, **options):
