@@ -7,7 +7,7 @@ import subprocess
 from lib import SANDBOX, TOP, connect, dotnet, equal, finish, ok
 
 TESTS = dotnet("Tests/Tests.dll")
-BOOKSTORE = dotnet("Tests/Bookstore.dll")
+BOOKSTORE = dotnet("Bookstore/Bookstore.dll")
 server = "Host=127.0.0.1;Username=postgres;Port="
 direct = server + os.environ["PGPORT"]
 pooled = server + os.environ["BOUNCER_PORT"] + ";No Reset On Close=true"
@@ -24,7 +24,7 @@ def test(server, name, *options):
     database.execute("CREATE DATABASE tests")
     subprocess.run(["dotnet", TESTS, "-reporter", "silent", "-noColor", "-methodDisplay",
                     "method", "-methodDisplayOptions", "replaceUnderscoreWithSpace", "-result-ctrf", results,
-                    *options], env=dict(os.environ, NPGSQL=server), check=False)
+                    *options], env=dict(os.environ, NPGSQL=server, BOOKSTORE=BOOKSTORE), check=False)
     database.execute("DROP DATABASE tests WITH (FORCE)")
     with open(results, encoding="utf-8") as file:
         cases = json.load(file)["results"]["tests"]

@@ -167,7 +167,7 @@ public class ConsumerTests(Database test)
 
     static Process Run(params TestQueue[] queues) => Process.Start(
         new ProcessStartInfo("dotnet",
-            [Path.Combine(AppContext.BaseDirectory, "Bookstore.dll"), .. queues.Select(queue => queue.Name)])
+            [Environment.GetEnvironmentVariable("BOOKSTORE")!, .. queues.Select(queue => queue.Name)])
         {
             Environment = { ["NPGSQL"] = Database.Name, ["Logging__LogLevel__Default"] = "Warning" },
         })!;
