@@ -11,7 +11,7 @@ from lib import Consumer, Work, connect, dotnet, equal, finish, ok, queues, wait
 
 PROGRAM = dotnet("Buses/Buses.dll")
 POINTS = ["before publishing", "after publishing"]
-ORDERS = [9000, 9001]
+ORDERS = [7000, 7001]  # not those that other parts leave behind
 
 
 def blocked_by(session):
