@@ -2871,8 +2871,15 @@ BEGIN
 		RAISE object_not_in_prerequisite_state USING
 			MESSAGE = 'cannot undo a claim after SET CONSTRAINTS has deleted a received message',
 			HINT = 'Roll back instead, or leave the constraint idem_delete_received deferred.';
+	ELSIF NOT FOUND THEN
+		RETURN false;
 	END IF;
-	RETURN FOUND;
+
+	-- The claim has processed nothing after all.
+	DELETE FROM @schema@.idem_quarantine
+	WHERE consumer_id = c AND message_id = id AND first_at >= now()
+	  AND delivered_to ->> 'reason' = 'a copy from the broker was processed instead of the correction';
+	RETURN true;
 END $$;
 
 -- A message that was received and processed never failed, so nothing is kept of it.
@@ -3714,6 +3721,18 @@ BEGIN
 			HINT = 'Pass what is to change; NULL keeps the other.';
 	END IF;
 	PERFORM @schema@._idem_adopt_letter(c, id);
+
+	-- A copy from the broker would lack the correction, so the record must not admit one.
+	-- Completing it and marking it again does that, as with a dismissal that is undone.
+	PERFORM FROM @schema@.idem_letter
+	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL
+	  AND num_nonnulls(new_body, body, payload) > 0;
+	IF FOUND THEN
+		IF @schema@._idem_dismiss_record(c, id, NULL::bytea) THEN
+			PERFORM @schema@._idem_adopt_record(c, id, timestamptz 'infinity');
+		END IF;
+	END IF;
+
 	SELECT * INTO letter FROM @schema@.idem_letter
 	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL FOR UPDATE;
 	IF NOT FOUND THEN

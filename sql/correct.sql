@@ -59,11 +59,21 @@ SELECT idem_fail('m', 'c', 'bug', 'newer');
 TABLE letters;
 SELECT idem_reset();
 
--- if a copy was admitted before the correction and is processed, the correction stays listed
+-- a correction also ends the admission of copies to a replayed or received message
 SELECT idem_fail('m', 'c', 'bug', 'old', NULL, '\x01', false), idem_settle('m', 'c', 'letter', 'replay');
-SELECT idem_correct('m', 'c', 'new');
+SELECT idem_receive('r', 'c', 'old');
+SELECT idem_correct('m', 'c', 'new'), idem_correct('r', 'c', 'new');
+SELECT idem_claim('m', 'c', '\x01'), idem_claim('r', 'c');
+SELECT message_id, encode(body, 'escape') FROM idem_retry_take('c');
+SELECT idem_claim_retry('r', 'c');
+-- after forgetting the record, a copy that fails changes nothing
+SELECT idem_forget('m', 'c');
+SELECT idem_fail('m', 'c', 'bug', 'old');
+SELECT message_id, reason, body_text FROM idem_attention;
+-- and if one is processed, the correction stays listed
+SELECT idem_forget('m', 'c');
 SELECT idem_claim('m', 'c', '\x01');
-SELECT reason, error, body_text FROM idem_attention;
+SELECT message_id, reason, error, body_text FROM idem_attention;
 SELECT idem_reset();
 
 -- a dismissed letter can be restored, also after its record was packed or has expired

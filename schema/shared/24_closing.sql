@@ -58,8 +58,15 @@ BEGIN
 		RAISE object_not_in_prerequisite_state USING
 			MESSAGE = 'cannot undo a claim after SET CONSTRAINTS has deleted a received message',
 			HINT = 'Roll back instead, or leave the constraint idem_delete_received deferred.';
+	ELSIF NOT FOUND THEN
+		RETURN false;
 	END IF;
-	RETURN FOUND;
+
+	-- The claim has processed nothing after all.
+	DELETE FROM @private@.idem_quarantine
+	WHERE consumer_id = c AND message_id = id AND first_at >= now()
+	  AND delivered_to ->> 'reason' = 'a copy from the broker was processed instead of the correction';
+	RETURN true;
 END $$;
 
 -- A message that was received and processed never failed, so nothing is kept of it.

@@ -140,6 +140,18 @@ BEGIN
 			HINT = 'Pass what is to change; NULL keeps the other.';
 	END IF;
 	PERFORM @private@._idem_adopt_letter(c, id);
+
+	-- A copy from the broker would lack the correction, so the record must not admit one.
+	-- Completing it and marking it again does that, as with a dismissal that is undone.
+	PERFORM FROM @private@.idem_letter
+	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL
+	  AND num_nonnulls(new_body, body, payload) > 0;
+	IF FOUND THEN
+		IF @private@._idem_dismiss_record(c, id, NULL::bytea) THEN
+			PERFORM @private@._idem_adopt_record(c, id, timestamptz 'infinity');
+		END IF;
+	END IF;
+
 	SELECT * INTO letter FROM @private@.idem_letter
 	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL FOR UPDATE;
 	IF NOT FOUND THEN
