@@ -1,4 +1,5 @@
 // InboxConsumer with nested errors, typed headers, and handlers and publishers that hang.
+using System.Globalization;
 using IdemInbox;
 using Npgsql;
 
@@ -77,7 +78,8 @@ public class ConsumerBadDayTests(ExtensionEdition edition) : VerdictsBase(editio
     {
         await Consumer(Throws(new RetryLaterException()))
             .HandleBatchAsync([Message("1"), Message("2")]);
-        var consumer = Consumer((work, _) => Reserve(work.Connection, long.Parse(work.Message.Id)));
+        var consumer = Consumer((work, _) =>
+            Reserve(work.Connection, long.Parse(work.Message.Id, CultureInfo.InvariantCulture)));
         Assert.Equal(Outcome.Claimed, (await consumer.HandleAsync(Message("1"))).Outcome);
         Assert.Equal(0, await consumer.RetryDueAsync());
         await Ask("SELECT idem_age('6 min')");

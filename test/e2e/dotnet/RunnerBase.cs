@@ -1,3 +1,4 @@
+using System.Globalization;
 using Bookstore;
 using IdemInbox;
 using Microsoft.EntityFrameworkCore;
@@ -22,9 +23,10 @@ public abstract class RunnerBase(Edition edition, bool efCore = false)
         new(TaskCreationOptions.RunContinuationsAsynchronously);
 
     protected InboxHandler Reserves => (work, _) =>
-        Reserve(work.Connection, long.Parse(work.Message.Id));
+        Reserve(work.Connection, long.Parse(work.Message.Id, CultureInfo.InvariantCulture));
 
-    public ILogger CreateLogger(string categoryName) => categoryName.StartsWith("IdemInbox")
+    public ILogger CreateLogger(string categoryName) =>
+        categoryName.StartsWith("IdemInbox", StringComparison.Ordinal)
         ? this : Microsoft.Extensions.Logging.Abstractions.NullLogger.Instance;
 
     public async ValueTask InitializeAsync() => await Schedule("1 hour");

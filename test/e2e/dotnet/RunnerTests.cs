@@ -88,7 +88,7 @@ public abstract class RunnerTests(Edition edition, bool efCore = false)
             await Reserves(work, token);
             var error = await Record.ExceptionAsync(
                 () => work.Connection.ExecuteAsync(sql.Replace("swallow", "")));
-            if (error != null && !sql.StartsWith("swallow"))
+            if (error != null && !sql.StartsWith("swallow", StringComparison.Ordinal))
                 throw error;
         }).HandleAsync(Order(1));
         Assert.Equal(("", state), (await Orders(), await States()));
