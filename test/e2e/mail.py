@@ -152,19 +152,26 @@ def test_kills(order, plan):
     expect_one_mail(order, "killed " + ", and ".join(plan))
 
 
-def test_restart_within_lease(order):
-    kill_at(UNSENT, lambda: publish(order))
+def redeliver_within_lease():
+    """Leaves the mail to the sweeper alone."""
     consumers[0].start()
     wait_for_error("in_progress")
-    equal(server.mails[order], 0, "during the lease, the redelivery sends nothing")
     wait_until(lambda: queues()[QUEUE] == 0, "the acknowledgement")
     kill_all()
+
+
+def test_restart_within_lease(order):
+    kill_at(UNSENT, lambda: publish(order))
+    redeliver_within_lease()
+    equal(server.mails[order], 0, "during the lease, the redelivery sends nothing")
     start_later()
     expect_one_mail(order, "the sweeper takes over")
 
 
 def test_missing_log(order):
     kill_at(SENT, lambda: publish(order))
+    # Otherwise the redelivery races with the sweeper, and the loser's in_progress hides the error.
+    redeliver_within_lease()
     away = os.path.join(os.path.dirname(MAIL_LOG), "away.log")
     os.rename(MAIL_LOG, away)
     start_later()
