@@ -71,7 +71,7 @@ my %situations = (
 	'a stream behind a parked message' => [
 		$behind_parked . q{;
 		DO $$ BEGIN
-			WHILE EXISTS (SELECT FROM idem_outbox WHERE due_at IS NULL) LOOP
+			WHILE EXISTS (SELECT FROM idem_outbox WHERE due_at IS NULL AND stream = 's') LOOP
 				PERFORM idem_unsent_take('c', 1000);
 				COMMIT;
 			END LOOP;
