@@ -14,6 +14,7 @@ use warnings;
 use FindBin;
 use lib "$FindBin::RealBin/../lib";
 use IdemTest;
+use List::Util qw(pairmap pairvalues);
 use PostgreSQL::Test::Utils;
 use Test::More;
 
@@ -61,41 +62,46 @@ sub loop
 	  =~ s/\s+/ /gr;
 }
 
-# Instructions that a single-user server takes for the SQL, one line each.
+# Instructions that a single-user server takes for each of these lines of SQL.
+# One server runs them all, because starting it under valgrind takes longest.
 sub instructions
 {
 	my @lines = @_;
 	my $out = $node->basedir . '/callgrind.out';
 	my $stderr;
 
+	# pg_backend_pid() ends a part of the profile; the first part is the start.
 	IPC::Run::run(
 		[
 			'valgrind', '--tool=callgrind', "--callgrind-out-file=$out",
-			'postgres', '--single', '-D', $node->data_dir,
+			'--dump-before=pg_backend_pid', 'postgres', '--single', '-D', $node->data_dir,
 			'-c', 'idem_inbox.lone_claim=off', 'postgres'
 		],
-		'<' => \join("\n", @lines, ''),
+		'<' => \join('', map { "$_\nSELECT pg_backend_pid()\n" } 'SELECT', @lines),
 		'>' => \my $stdout,
 		'2>' => \$stderr) or die $stderr;
 	die $stderr if $stderr =~ /^\S* ?(ERROR|FATAL|WARNING)/m;
-	my ($total) = slurp_file($out) =~ /^(?:summary|totals): (\d+)/m
-	  or die "no total in $out";
-	return $total;
+	return map { (slurp_file("$out.$_") =~ /^(?:summary|totals): (\d+)/m)[0] // die "no total in $out.$_" }
+	  2 .. @lines + 1;
 }
 
-# Instructions for each of so many calls: those of twice as many, less those of
-# the first half.
+# Takes NAME => [STATEMENT, FIRST NUMBER, CALLS] pairs, and returns the instructions
+# per call by name.  After a warm-up, each runs twice as many calls and then that
+# many; the difference leaves out planning.
 sub instructions_each
 {
-	my ($statement, $from, $calls, @before) = @_;
-	my $all = instructions(@before, loop($statement, $from, $from + 2 * $calls - 1));
+	my @pairs = @_;
+	my @counts = instructions(map {
+		my ($statement, $from, $calls) = @$_;
 
-	# the same again must be new, too
-	$from += 1_000_000;
-	s/\b(\d+) \.\. (\d+)\b/($1 + 1_000_000) . ' .. ' . ($2 + 1_000_000)/e
-	  foreach @before;
-	return ($all -
-		  instructions(@before, loop($statement, $from, $from + $calls - 1))) / $calls;
+		map { loop($statement, $from + $_->[0] * $calls, $from + $_->[1] * $calls - 1) } [ 0, 1 ], [ 1, 3 ], [ 3, 4 ];
+	} pairvalues @pairs);
+
+	return pairmap {
+		my (undef, $double, $single) = splice @counts, 0, 3;
+
+		$a => ($double - $single) / $b->[2];
+	} @pairs;
 }
 
 sub compare
@@ -126,23 +132,22 @@ compare('WAL for a new message', wal_each($claim, 20_000),
 	wal_each($insert, 20_000), 'bytes');
 
 $node->stop;
-my $calls = 1_000;
-my $loop = instructions_each($nothing, 100_000, $calls);
-compare('instructions for a new message',
-	instructions_each($claim, 100_000, $calls) - $loop,
-	instructions_each($insert, 100_000, $calls) - $loop,
-	'instructions');
 
 # Each message that is new comes after all others, as ids in time's order do.
-my @again = (2_200_000, 2_200_000 + 2 * $calls);
+my %each = instructions_each(
+	loop => [ $nothing, 100_000, 1_000 ],
+	claim => [ $claim, 100_000, 1_000 ],
+	insert => [ $insert, 100_000, 1_000 ],
+	claim_again => [ $claim, 100_000, 1_000 ],
+	insert_again => [ $insert, 100_000, 1_000 ],
+	loop_batch => [ $nothing_batch, 5_000, 2 ],
+	claim_batch => [ $claim_batch, 5_000, 2 ],
+	insert_batch => [ $insert_batch, 5_000, 2 ]);
+compare('instructions for a new message',
+	$each{claim} - $each{loop}, $each{insert} - $each{loop}, 'instructions');
 compare('instructions for a duplicate',
-	instructions_each($claim, 2_200_000, $calls, loop($claim, @again)) - $loop,
-	instructions_each($insert, 2_200_000, $calls, loop($insert, @again)) - $loop,
-	'instructions');
-$loop = instructions_each($nothing_batch, 5_000, 2);
+	$each{claim_again} - $each{loop}, $each{insert_again} - $each{loop}, 'instructions');
 compare('instructions for a batch of 1,000',
-	instructions_each($claim_batch, 5_000, 2) - $loop,
-	instructions_each($insert_batch, 5_000, 2) - $loop,
-	'instructions');
+	$each{claim_batch} - $each{loop_batch}, $each{insert_batch} - $each{loop_batch}, 'instructions');
 
 done_testing();
