@@ -24,11 +24,11 @@
 # make pack-dotnet	the NuGet packages, into clients/dotnet/packages or NUPKG_DIR
 # make pack-python, make pack-node	into clients/packages or PACKAGE_DIR
 # make bench, make model	measurements; the model of the storage
-# make coverage	which lines the tests reach, by gcov (ten minutes)
+# make coverage	which lines the tests reach, by gcov
 # make lint	linters, on the files added after 1.0 (FILES=... for some)
 # make format	formats the C sources as pgindent does
 # make version	copies the version from META.json to the files that need it
-# make analyse	static analysis (half a minute)
+# make analyse	static analysis
 # make fuzz	libFuzzer around what reads a stranger's input
 # make sqlsmith	random SQL statements over the extension, ten minutes
 # make sanitize, make valgrind	the tests with ASan and UBSan; under valgrind

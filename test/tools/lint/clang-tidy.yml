@@ -1,8 +1,7 @@
 # The disabled checks object to PostgreSQL's conventions: Datum casts, int
-# sizes, sizeof of a pointer typedef, and memcpy() rather than Annex K.
+# sizes, and sizeof of a pointer typedef.  "make analyse" runs the analyzer.
 Checks: >
   bugprone-*,
-  clang-analyzer-*,
   misc-redundant-expression,
   performance-*,
   portability-*,
@@ -12,6 +11,6 @@ Checks: >
   -bugprone-implicit-widening-of-multiplication-result,
   -bugprone-narrowing-conversions,
   -bugprone-sizeof-expression,
-  -clang-analyzer-security.insecureAPI.DeprecatedOrUnsafeBufferHandling,
+  -clang-analyzer-*,
   -performance-no-int-to-ptr
 WarningsAsErrors: '*'
