@@ -1,5 +1,6 @@
 -- Describes the extension's objects, one line per fact and without OIDs, so that
 -- two installations can be compared.
+SET jit = off;
 CREATE TEMP VIEW member AS
 SELECT classid, objid, objsubid, pg_describe_object(classid, objid, objsubid) AS name
 FROM pg_depend
