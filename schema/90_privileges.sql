@@ -11,6 +11,8 @@ DECLARE
 	inbox record;
 	outside pg_catalog.text;
 	this_transaction pg_catalog.xid;
+	new_relations pg_catalog.oid[];
+	new_functions pg_catalog.oid[];
 	command pg_catalog.text;
 	has_user_grants pg_catalog.bool;
 BEGIN
@@ -20,6 +22,12 @@ BEGIN
 	outside := format('CALL %s.idem_execute_outside_extension($1)', inbox.home);
 	SELECT xmin INTO this_transaction FROM pg_proc
 	WHERE oid = format('%s.idem_execute_outside_extension(text)', inbox.home)::regprocedure;
+	SELECT array_agg(objid) FILTER (WHERE classid = 'pg_class'::regclass),
+		   array_agg(objid) FILTER (WHERE classid = 'pg_proc'::regclass)
+	INTO new_relations, new_functions
+	FROM pg_depend
+	WHERE (refclassid, refobjid, deptype) = ('pg_extension'::regclass, inbox.oid, 'e')
+	  AND xmin = this_transaction;
 
 	-- Default privileges are meant for the application's tables: keep only
 	-- SELECT.  On an older relation the same grant may have been deliberate, so
@@ -29,15 +37,13 @@ BEGIN
 					  string_agg(DISTINCT a.privilege_type, ', '),
 					  CASE c.relkind WHEN 'S' THEN 'SEQUENCE' ELSE 'TABLE' END, c.oid::regclass,
 					  COALESCE(NULLIF(a.grantee, 0)::regrole::text, 'PUBLIC'))
-		FROM pg_depend d
-			 JOIN pg_class c ON (c.tableoid, c.oid) = (d.classid, d.objid)
+		FROM pg_class c
 			 JOIN pg_default_acl def
 			   ON def.defaclrole = quote_ident(current_user)::regrole
 			  AND def.defaclnamespace IN (0, c.relnamespace)
 			  AND def.defaclobjtype = CASE c.relkind WHEN 'f' THEN 'r' ELSE c.relkind END,
 			 aclexplode(def.defaclacl) a
-		WHERE (d.refclassid, d.refobjid, d.deptype) = ('pg_extension'::regclass, inbox.oid, 'e')
-		  AND d.xmin = this_transaction
+		WHERE c.oid = ANY (new_relations)
 		  AND a.grantee <> c.relowner AND a.privilege_type <> 'SELECT' AND c.relnamespace = inbox.home
 		GROUP BY c.oid, c.relkind, a.grantee
 	LOOP
@@ -47,9 +53,8 @@ BEGIN
 	-- Nor are they meant for functions that act on every consumer's data.
 	FOR command IN
 		SELECT format('REVOKE ALL ON FUNCTION %s FROM %s', p.oid::regprocedure, a.grantee::regrole)
-		FROM pg_depend d JOIN pg_proc p ON (p.tableoid, p.oid) = (d.classid, d.objid), aclexplode(p.proacl) a
-		WHERE (d.refclassid, d.refobjid, d.deptype) = ('pg_extension'::regclass, inbox.oid, 'e')
-		  AND d.xmin = this_transaction
+		FROM pg_proc p, aclexplode(p.proacl) a
+		WHERE p.oid = ANY (new_functions)
 		  AND p.prosecdef AND NOT starts_with(p.proname, 'idem_health_') AND a.grantee <> p.proowner
 	LOOP
 		EXECUTE command;
@@ -60,11 +65,9 @@ BEGIN
 		SELECT format('GRANT SELECT ON %s TO pg_database_owner', c.oid::regclass),
 			   c.relacl <> COALESCE(i.initprivs,
 									acldefault(CASE c.relkind WHEN 'S' THEN 's' ELSE 'r' END::"char", c.relowner))
-		FROM pg_depend d
-			 JOIN pg_class c ON (c.tableoid, c.oid) = (d.classid, d.objid)
+		FROM pg_class c
 			 LEFT JOIN pg_init_privs i ON (i.classoid, i.objoid, i.objsubid) = (c.tableoid, c.oid, 0)
-		WHERE (d.refclassid, d.refobjid, d.deptype) = ('pg_extension'::regclass, inbox.oid, 'e')
-		  AND d.xmin = this_transaction
+		WHERE c.oid = ANY (new_relations)
 		  AND c.relkind IN ('r', 'v', 'f', 'S') AND c.relnamespace = inbox.home
 	LOOP
 		-- A GRANT by the script would hide the users' grants from pg_dump.
@@ -79,10 +82,7 @@ BEGIN
 	FOR command IN
 		SELECT g.command FROM idem_inbox_private._idem_missing_grants() g
 			 JOIN idem_inbox_private._idem_members() m USING (name)
-		WHERE m.id = ANY (ARRAY(
-			SELECT d.objid FROM pg_depend d
-			WHERE (d.refclassid, d.refobjid, d.deptype) = ('pg_extension'::regclass, inbox.oid, 'e')
-			  AND d.xmin = this_transaction))
+		WHERE m.id = ANY (new_relations || new_functions)
 	LOOP
 		EXECUTE outside USING command;
 	END LOOP;
