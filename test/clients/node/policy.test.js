@@ -138,6 +138,12 @@ testPool('wasDone is not asked within the lease, and RetryLater is no failure', 
   }
 });
 
+testDrivers('a handler that releases its claim is not acknowledged', async (world) => {
+  const { adapter, consumer, inbox } = world;
+  const release = (tx) => adapter.query(tx, `SELECT "In box".idem_release('a', $1)`, [consumer]);
+  assert.equal((await inbox().process({ id: 'a', body: 'x' }, release)).verdict, 'dead');
+});
+
 testPool('values get through', async ({ inbox }) => {
   const batch = await inbox().processBatch([{ id: 'a' }, { id: 'a' }, { id: 'b' }], async (_, { id }) => id);
   assert.deepEqual(batch.map(({ value }) => value), ['a', undefined, 'b']);
