@@ -6,6 +6,7 @@ set -eu -o pipefail
 . "$(dirname "$0")/lib.sh"
 
 read -r small large <<<"${SIZES:-100000 1000000}"
+blocks="Shared Hit Blocks,Shared Read Blocks"
 
 own_server "shared_buffers = 4GB" "max_wal_size = 16GB"
 start_own
@@ -14,25 +15,31 @@ sql -d extension -c "CREATE EXTENSION idem_inbox"
 sql -d portable -f "$here/../portable/idem_inbox.sql"
 
 # fill FIRST LAST: parked letters.  Every hundredth has a body that is stored out of line.
+# All but the first are copies of its rows, which is much faster than idem_fail().
 fill()
 {
-    sql <<SQL
-DO \$\$
-BEGIN
-	FOR i IN $1 .. $2 LOOP
-		PERFORM idem_fail(md5(i::text)::uuid, 'c', format('no price for "book %s"', i),
-			(SELECT string_agg(sha256((i + n)::text::bytea), '')
-			 FROM generate_series(1, CASE i % 100 WHEN 0 THEN 200 ELSE 4 END) n), retry => false);
-		IF i % 500 = 0 THEN
-			COMMIT;
-		END IF;
-	END LOOP;
-END \$\$;
+    sql -v first="$1" -v last="$2" <<'SQL'
+SELECT idem_fail(md5(:first::text)::uuid, 'c', 'no price for "Dune"', 'body', retry => false) \g /dev/null
+SELECT format('INSERT INTO %1$s SELECT %2$s FROM %1$s, generate_series(%3$s + 1, %4$s) i WHERE message_id = %5$L',
+	attrelid::regclass,
+	string_agg(CASE attname
+		WHEN 'message_id' THEN 'md5(i::text)::uuid::text'
+		WHEN 'first_at' THEN 'clock_timestamp()'
+		WHEN 'reason' THEN $$format('no price for "book %s"', i)$$
+		WHEN 'body' THEN $$(SELECT string_agg(sha256((i + n)::text::bytea), '')
+							FROM generate_series(1, CASE i % 100 WHEN 0 THEN 200 ELSE 4 END) n)$$
+		ELSE quote_ident(attname) END, ', ' ORDER BY attnum),
+	:first, :last, md5(:first::text)::uuid)
+FROM pg_attribute
+WHERE attrelid IN ('idem_record'::regclass, 'idem_letter'::regclass) AND attnum > 0 AND NOT attisdropped
+GROUP BY attrelid \gexec
 VACUUM ANALYZE;
 SQL
 }
 
-# explain FIELDS QUERY...: the sum of these fields for the last query; the others warm the session up.
+# explain FIELDS QUERY...: figures of the last query, one a line; the others warm the session up.
+# In FIELDS, a semicolon separates the figures, and a comma the fields that one adds up.
+# A query shows that it has done its work by returning a row.
 explain()
 {
     local fields=$1
@@ -44,7 +51,9 @@ explain()
     } | sql | python3 -c "
 import json, sys
 [result] = json.load(sys.stdin)
-print(round(sum((result | result['Plan'])[field] for field in sys.argv[1].split(','))))" "$fields"
+assert result['Plan']['Actual Rows'] > 0
+for figure in sys.argv[1].split(';'):
+    print(round(sum((result | result['Plan'])[field] for field in figure.split(','))))" "$fields"
 }
 
 # buffers QUERY: of its third run, with a different letter in place of ID each time.
@@ -53,9 +62,9 @@ buffers()
     local queries=() i
 
     for i in 1 2 3; do
-        queries+=("${1//ID/md5(\'$((letter + i))\')}")
+        queries+=("${1//ID/md5(\'$((letter + i))\')::uuid::text}")
     done
-    explain "Shared Hit Blocks,Shared Read Blocks" "${queries[@]}"
+    explain "$blocks" "${queries[@]}"
 }
 
 # body_blocks QUERY
@@ -70,16 +79,15 @@ measure()
 {
     local letter=$(($1 / 2))
 
-    buffers "SELECT idem_replay('c', ARRAY[ID])"
+    buffers "SELECT WHERE idem_replay('c', ARRAY[ID]) = 1"
     letter=$((letter + 3))
-    buffers "SELECT idem_settle(ID, 'c', 'letter', 'dismiss')"
+    buffers "SELECT WHERE idem_settle(ID, 'c', 'letter', 'dismiss')"
     explain "Execution Time" "SELECT * FROM idem_health()"
     body_blocks "SELECT * FROM idem_health()"
     explain "Execution Time" "SELECT * FROM idem_causes"
-    explain "Execution Time" "SELECT idem_replay('c')"
+    explain "Execution Time;$blocks" "SELECT WHERE idem_replay('c') > $1 - 100"
     sql -c "VACUUM ANALYZE"
     buffers "SELECT * FROM idem_retry_take('c', 1)"
-    sql -c "UPDATE idem_letter SET due_at = NULL, leased_until = NULL"
 }
 
 # Transaction ids that 100 messages use from idem_receive() to their commit, per message.
@@ -99,11 +107,12 @@ commits()
 
 printf '%s\n' "Replaying one letter, buffers" "Dismissing one, buffers" "\`idem_health()\`, ms" \
     "Blocks of bodies that it reads" "\`idem_causes\`, ms" "Replaying all, ms" \
-    "Taking one after that, buffers" >"$work/labels"
+    "Replaying all, buffers" "Taking one after that, buffers" >"$work/labels"
 for edition in extension portable; do
     export PGDATABASE=$edition
     fill 1 "$small"
     measure "$small" >"$work/$edition.small"
+    sql -c "UPDATE idem_letter SET due_at = NULL, leased_until = NULL"
     fill $((small + 1)) "$large"
     measure "$large" >"$work/$edition.large"
     commits >"$work/$edition.commits"
