@@ -7,6 +7,9 @@
 
 declare -A job_names=() job_started=()
 
+# A pipe that never has input.  Waiting on it is far cheaper than starting sleep.
+exec {job_silence}<> <(:)
+
 # job_start NAME COMMAND...: waits for a free slot, then starts the command.
 job_start()
 {
@@ -27,7 +30,7 @@ jobs_wait()
     local pid name status
 
     while [ "${#job_names[@]}" -gt "$1" ]; do
-        sleep 0.2
+        read -rt 0.2 -u "$job_silence" || true
         for pid in "${!job_names[@]}"; do
             kill -0 "$pid" 2>/dev/null && continue
             name=${job_names[$pid]} status=0
