@@ -10,6 +10,16 @@ CREATE EXTENSION idem_inbox;
 SELECT nodeid, success, result
 FROM run_command_on_all_nodes($$SELECT idem_register('inventory.reserve-stock')$$);
 
+-- Grants are per node too; pass -v role=NAME to hand the consumer to that role.
+-- A worker refuses them unless Citus is told not to propagate them.
+\if :{?role}
+SELECT nodeid, success, result
+FROM run_command_on_all_nodes(format($$
+	SET LOCAL citus.enable_ddl_propagation = off;
+	SELECT idem_grant(%1$L, 'consumer');
+	SELECT idem_register('inventory.reserve-stock', owner => %1$L)$$, :'role'));
+\endif
+
 CREATE TABLE stock_item (
 	title	 text PRIMARY KEY,
 	on_hand	 int NOT NULL,

@@ -7,14 +7,20 @@ EXAMPLES = TOP / "examples/citus"
 
 @pytest.fixture
 def routed(empty):
-    empty.coordinator.psql("-f", EXAMPLES / "cluster.sql",
+    empty.coordinator.psql("-v", "role=app", "-f", EXAMPLES / "cluster.sql",
+                           "-c", "GRANT ALL ON stock_item, reservation TO app",
                            "-c", "INSERT INTO stock_item VALUES ('Dune', 100)")
     return empty
 
 
-def reserve(node, message):
+def reserve(node, message, user="postgres"):
     return node.psql("-v", f"message_id={message}", "-v", "title=Dune", "-v", "order_id=1",
-                     "-v", "copies=1", "-f", EXAMPLES / "reserve.sql").strip()
+                     "-v", "copies=1", "-f", EXAMPLES / "reserve.sql", user=user).strip()
+
+
+def test_an_ordinary_role_claims_through_every_node(routed):
+    outcomes = [reserve(node, "m", "app") for node in (routed.coordinator, routed.worker)]
+    assert outcomes == ["claimed", "duplicate"]
 
 
 def test_a_shard_moves_after_carry(routed):
