@@ -203,3 +203,13 @@ def test_the_portable_edition_refuses_distributed_records(empty):
         coordinator.psql(*install)
         assert inbox.process(Message(1), pay).outcome == "duplicate"
     assert coordinator.rows("SELECT * FROM idem_health() WHERE status = 'error'") == []
+
+
+def test_health_does_not_suggest_what_citus_refuses(empty):
+    coordinator = empty.coordinator
+    coordinator.psql("-f", TOP / "portable/idem_inbox.sql")
+    coordinator.rows("SELECT create_reference_table('idem_consumer')")
+    with pytest.raises(psycopg.Error, match="identity column"):
+        coordinator.rows("SELECT undistribute_table('idem_consumer')")
+    assert "restore the inbox" in coordinator.value(
+        "SELECT hint FROM idem_health() h WHERE h.check = 'citus'")
