@@ -250,6 +250,11 @@ SELECT idem_claim_retry('m', 'c');
 SELECT idem_replay('own');
 RESET ROLE;
 
+-- a copy's failure does not put a two-phase letter on the schedule
+SELECT outcome FROM idem_begin('charge', 'c');
+SELECT idem_dead_attempt('charge', 'c', 1, 'declined'), idem_fail('charge', 'c', 'again', 'x');
+SELECT kind, due_at FROM idem_letter WHERE message_id = 'charge';
+
 DROP FUNCTION drain, one_by_one;
 DROP VIEW letters;
 DROP OWNED BY regress_idem_retry;

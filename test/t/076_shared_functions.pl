@@ -61,6 +61,14 @@ $node->safe_psql('postgres', q{GRANT ALL ON ALL TABLES IN SCHEMA "it's" TO app; 
 is(as_app(q{SELECT idem_fail('n', 'c', 'down', 'x')}), 't', 'the privilege to add triggers is harmless by itself');
 like(as_app(q{SELECT _idem_change_mark(1, 'n', 'forget')}), qr/permission denied for an internal function/,
 	'a record cannot be changed without the check of its consumer');
+like(
+	($node->psql('postgres', q{
+		BEGIN;
+		GRANT USAGE ON SCHEMA idem_inbox_private TO app;
+		GRANT ALL ON ALL ROUTINES IN SCHEMA idem_inbox_private TO app;
+		SET ROLE app;
+		SELECT idem_inbox_private._idem_change_mark(1, 'n', 'forget')}))[2],
+	qr/permission denied for an internal function of extension/, 'not even with grants on the private schema');
 
 foreach my $table (qw(idem_letter idem_outbox idem_quarantine))
 {
