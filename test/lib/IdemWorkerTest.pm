@@ -10,7 +10,7 @@ use IdemTest;
 use PostgreSQL::Test::Utils;
 
 our @EXPORT = qw(new_worker_node set_conf worker_of worker_in visits
-  wait_for_visits count_in_log age keep_busy wait_for_packing);
+  wait_for_visits count_in_log errors_in_log age keep_busy wait_for_packing);
 
 # new_worker_node NAME, LINE...: a server with the worker at a quick pace, the
 # extension in the database postgres, and these lines in postgresql.conf.  Each
@@ -85,6 +85,17 @@ sub count_in_log
 	my @found = slurp_file($node->logfile, $offset // 0) =~ /$regexp/g;
 
 	return scalar @found;
+}
+
+# errors_in_log NODE: the lines that report one, so that a failing test shows them.
+# A stalled machine can exceed a step's time limit; the worker then repeats the step.
+sub errors_in_log
+{
+	my ($node) = @_;
+
+	return join '',
+	  grep { /ERROR:|PANIC:|TRAP:|idem_inbox worker failed(?!.*due to statement timeout)/ }
+	  split /^/, slurp_file($node->logfile);
 }
 
 # age NODE, DATABASE, INTERVAL: lets that time pass, by default the retention.

@@ -47,7 +47,5 @@ is( $standby->safe_psql('postgres', "
 	'1', 'by a launcher of its own');
 
 $standby->stop;
-unlike(slurp_file($_->logfile),
-	qr/ERROR:|PANIC:|TRAP:|idem_inbox worker .*fail/, 'no error in the log')
-  foreach $primary, $standby;
+is(errors_in_log($_), '', 'no error in the log') foreach $primary, $standby;
 done_testing();

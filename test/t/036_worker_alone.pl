@@ -11,7 +11,8 @@ use IdemWorkerTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-my $node = new_worker_node('alone', 'autovacuum = off');
+# VACUUM skips a page that the background writer has pinned, and cannot truncate it then.
+my $node = new_worker_node('alone', 'autovacuum = off', 'bgwriter_lru_maxpages = 0');
 my $session = $node->background_psql('postgres');
 my $pid = $session->query_safe('SELECT pg_backend_pid()');
 my $size = q{pg_relation_size('idem_record')};
@@ -94,10 +95,11 @@ ok(waits_for('vacuum', "^transaction of pid $pid,"), 'idem_generation names the 
 is($session->query_safe('SELECT count(*) FROM idem_record'), 16_501, 'who still sees the rows');
 cmp_ok(sql("SELECT $size"), '>', 128 * 1024 * 1024, 'so the table stays large');
 $session->query_safe('COMMIT');
-ok($node->poll_query_until('postgres', "SELECT $size <= $first_size"), 'and shrinks afterwards');
+IdemTest::poll($node, $vacuumed);
+cmp_ok(sql("SELECT $size"), '<=', $first_size, 'and shrinks afterwards');
 is(sql('SELECT count(*) FROM idem_inbox; SELECT * FROM idem_check()'), 16_503, 'with no record lost');
 
 $session->quit;
 $node->stop;
-unlike(slurp_file($node->logfile), qr/ERROR:|PANIC:|TRAP:|idem_inbox worker .*fail/, 'no error in the log');
+is(errors_in_log($node), '', 'no error in the log');
 done_testing();
