@@ -9,7 +9,7 @@ shopt -s inherit_errexit
 consumer=inventory.reserve-stock
 fingerprint=false
 
-# fill ROWS KIND SYSTEM...: each system (inbox, tuned or plain) gets the same ids.
+# fill ROWS KIND SYSTEM...: each system (inbox, portable, tuned or plain) gets the same ids.
 fill()
 {
     local rows=$1 kind=$2 system fill=70
@@ -19,6 +19,10 @@ fill()
     for system in "${@:3}"; do
         if [ "$system" = inbox ]; then
             sql -c "CALL fill_inbox($rows)"
+        elif [ "$system" = portable ]; then
+            sql -c "CREATE SCHEMA portable" -c "SET search_path = portable" \
+                -f "$here/../portable/idem_inbox.sql" -c "RESET search_path" \
+                -c "CALL fill_portable($rows)" -c "VACUUM ANALYZE $(table_of portable)"
         else
             sql -c "SET maintenance_work_mem = '1GB'" -c "CALL fill_$system($rows, $fill)" \
                 -c "VACUUM ANALYZE ${system}_inbox"
@@ -31,9 +35,20 @@ claim_in()
 {
     case $1 in
         inbox) echo "SELECT idem_claim($2, '$consumer'${4:+, $4})" ;;
+        portable) echo "SELECT portable.idem_claim($2, '$consumer'${4:+, $4})" ;;
         tuned) echo "INSERT INTO tuned_inbox VALUES ($2, $3, 1${4:+, $4}) ON CONFLICT DO NOTHING" ;;
         plain) echo "INSERT INTO plain_inbox VALUES ($2, '$consumer', $3${4:+, $4}) ON CONFLICT DO NOTHING" ;;
     esac
+}
+
+# table_of SYSTEM: of one that keeps its records in a single table
+table_of()
+{
+    if [ "$1" = portable ]; then
+        echo portable.idem_record
+    else
+        echo "$1_inbox"
+    fi
 }
 
 # bytes_per_record SYSTEM
@@ -43,6 +58,7 @@ bytes_per_record()
         sql -c "SELECT round(sum(bytes) / ((SELECT sum(records) FROM idem_segments) +
                                            (SELECT count(*) FROM idem_record)), 1) FROM idem_generation"
     else
-        sql -c "SELECT round(pg_total_relation_size('$1_inbox') / count(*)::numeric) FROM $1_inbox"
+        sql -c "SELECT round(pg_total_relation_size('$(table_of "$1")') / count(*)::numeric)
+                FROM $(table_of "$1")"
     fi
 }

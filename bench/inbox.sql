@@ -4,6 +4,7 @@
 SET client_min_messages = warning;
 DROP EXTENSION IF EXISTS idem_inbox CASCADE;
 DROP TABLE IF EXISTS plain_inbox, tuned_inbox;
+DROP SCHEMA IF EXISTS portable CASCADE;
 CREATE EXTENSION idem_inbox;
 SELECT idem_register('inventory.reserve-stock'), idem_maintain() \g /dev/null
 
@@ -56,6 +57,28 @@ BEGIN
 		COMMIT;
 		CALL maintain();
 	END LOOP;
+END
+$$;
+
+CREATE OR REPLACE PROCEDURE fill_portable(total bigint) LANGUAGE plpgsql AS $$
+BEGIN
+	PERFORM portable.idem_register('inventory.reserve-stock');
+	INSERT INTO portable.idem_record (
+		written_at, received_at, completed_at, consumer_id, claim_number, message_id, fingerprint)
+	SELECT arrival(i), arrival(i), arrival(i), 1, 1, id(i)::text, fingerprint_of(i)
+	FROM generate_series(1, total) i;
+END
+$$;
+
+-- The portable edition goes by the real clock, so the retention is set to reach that time.
+CREATE OR REPLACE PROCEDURE sweep_portable(expired_until timestamptz) LANGUAGE plpgsql AS $$
+BEGIN
+	UPDATE portable.idem_setting SET retention = now() - expired_until;
+	DELETE FROM portable.idem_sweep;
+	WHILE portable.idem_maintain() = 'expired' LOOP
+		COMMIT;
+	END LOOP;
+	COMMIT;
 END
 $$;
 

@@ -29,11 +29,17 @@ wal_per_message()
     if [ "$1" = inbox ]; then
         tick="CALL pass(duration($between)); COMMIT;"
         upkeep="FOR minute IN 1 .. 5 LOOP CALL maintain(); END LOOP;"
+    elif [ "$1" = portable ]; then
+        # A sweep starts ten times per retention period, which is twice per run.
+        upkeep="IF n IN ($intervals / 2, $intervals) THEN
+                    CALL sweep_portable(arrival(n * $between));
+                END IF;"
+        vacuum="VACUUM $(table_of "$1");"
     else
         upkeep="IF n % 12 = 0 OR n = $intervals THEN
                     DELETE FROM $1_inbox WHERE received_at <= arrival(n * $between); COMMIT;
                 END IF;"
-        vacuum="VACUUM $1_inbox;"
+        vacuum="VACUUM $(table_of "$1");"
     fi
     sql <<SQL
 SET wal_compression = $2;
@@ -66,10 +72,10 @@ cat <<TEXT
 
 Each system holds $rows records, 14 days' worth, and gets one claim per transaction, with a checkpoint
 every $between claims (five minutes). Bytes of WAL per message over $intervals checkpoints include the commit and all
-maintenance. The tables get an hourly DELETE and one VACUUM, as from autovacuum's defaults.
+maintenance. The baselines get an hourly DELETE, and every table one VACUUM, as from autovacuum's defaults.
 
-| Ids | \`wal_compression\` | idem_inbox | Tuned table | Plain table |
-|---|---|--:|--:|--:|
+| Ids | \`wal_compression\` | idem_inbox | Tuned table | Plain table | Portable edition |
+|---|---|--:|--:|--:|--:|
 TEXT
 # A run is IDS:COMPRESSION, and optionally :fingerprint or :slow.
 for run in ${KINDS:-uuid4:off uuid4:lz4 uuid7:off uuid4:off:fingerprint uuid4:off:slow}; do
@@ -81,7 +87,7 @@ for run in ${KINDS:-uuid4:off uuid4:lz4 uuid7:off uuid4:off:fingerprint uuid4:of
         slow) name+=", two messages a minute" && set_rate $((2 * 14 * 24 * 60)) ;;
     esac
     line="| $name | $compression |" sizes="| $name |"
-    for system in inbox tuned plain; do
+    for system in inbox tuned plain portable; do
         if [[ " ${SYSTEMS:-$system} " == *" $system "* ]]; then
             fill "$rows" "$kind" "$system"
             line+=" $(wal_per_message "$system" "$compression") |"
@@ -95,8 +101,8 @@ cat <<TEXT
 
 Bytes on disk per retained record afterwards, with indexes and free space:
 
-| Ids | idem_inbox | Tuned table | Plain table |
-|---|--:|--:|--:|
+| Ids | idem_inbox | Tuned table | Plain table | Portable edition |
+|---|--:|--:|--:|--:|
 $(cat "$work/sizes")
 
 Command: \`make bench BENCH=wal\`.
