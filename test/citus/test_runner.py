@@ -3,9 +3,10 @@ import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
 from cluster import pay, wait_until
 
-from idem_inbox import Message, RunnerStopped
+from idem_inbox import Message, UsageError
 from idem_inbox.psycopg import Runner
 
 
@@ -50,13 +51,8 @@ def test_every_message_takes_effect_once(cluster):
     assert sorted(body.decode() for _, body in published) == sorted(ids)
 
 
-def test_it_does_not_start_on_a_worker(cluster, edition, caplog):
-    runner = Runner(cluster.worker.dsn(), "billing", pay)
-    cause = "only on the Citus coordinator" if edition == "extension" else "does not exist"
-    with ThreadPoolExecutor(1) as pool:
-        starting = pool.submit(runner.start)
-        try:
-            wait_until(lambda: cause in caplog.text)
-        finally:
-            runner.stop()
-    assert isinstance(starting.exception(), RunnerStopped)
+def test_it_does_not_start_on_a_worker(cluster):
+    cluster.add(cluster.spare)
+    for node in cluster.nodes[1:]:
+        with pytest.raises(UsageError, match="connect to the coordinator"):
+            Runner(node.dsn("app"), "billing", pay).start()

@@ -15,6 +15,9 @@ internal static class ReadinessCheck
     public static async Task<(string? Schema, string? Refusal)> FindInboxAsync(
         NpgsqlConnection connection, string? schema, CancellationToken cancellation)
     {
+        // A worker lacks the grants or the tables, so its own error would mislead.
+        if (await IsCitusWorkerAsync(connection, cancellation))
+            return (null, "this server is a Citus worker. Connect to the coordinator.");
         await using var command = connection.Command("""
             SELECT nspname::text, nspname = ANY (current_schemas(false)),
                 bool_or(proname = 'idem_retry_take')
@@ -38,6 +41,14 @@ internal static class ReadinessCheck
             [var inbox, ..] => (inbox.Schema, null),
         };
     }
+
+    private static async Task<bool> IsCitusWorkerAsync(
+        NpgsqlConnection connection, CancellationToken cancellation) =>
+        await connection.ScalarAsync(
+            "SELECT to_regclass('pg_catalog.pg_dist_local_group') IS NOT NULL",
+            [], cancellation) is true &&
+        await connection.ScalarAsync(
+            "SELECT groupid <> 0 FROM pg_catalog.pg_dist_local_group", [], cancellation) is true;
 
     // Throws unless a claim would work. A rolled-back claim would count as a failed message, so
     // this claims a letter that does not exist, which passes the same checks and writes no record.

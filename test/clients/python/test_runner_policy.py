@@ -87,6 +87,15 @@ def test_finding_the_inbox(inbox_database):
         start()
 
 
+def test_it_starts_only_on_the_citus_coordinator(inbox_database):
+    inbox_database.execute("SET allow_system_table_mods = on;"
+                           " CREATE TABLE pg_catalog.pg_dist_local_group AS SELECT 0 AS groupid")
+    with Runner(inbox_database.info.dsn, "c", print):
+        inbox_database.execute("UPDATE pg_dist_local_group SET groupid = 1")
+    with pytest.raises(UsageError, match="connect to the coordinator"):
+        Runner(inbox_database.info.dsn, "c", print).start()
+
+
 def test_starting_waits_until_a_claim_would_work(world, threads, unstarted, caplog):
     world.execute("SELECT idem_register($consumer, owner => 'postgres')")
     runner = unstarted(APP, world.consumer, insert)

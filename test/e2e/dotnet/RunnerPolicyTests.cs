@@ -27,6 +27,26 @@ public class RunnerPolicyOnExtension(ExtensionEdition edition) : RunnerPolicyTes
     }
 
     [Fact]
+    public async Task It_starts_only_on_the_Citus_coordinator()
+    {
+        const string Allow = "SET LOCAL allow_system_table_mods = on";
+        await Ask($"{Allow}; CREATE TABLE pg_catalog.pg_dist_local_group AS SELECT 0 AS groupid");
+        try
+        {
+            await Ask("GRANT SELECT ON pg_dist_local_group TO PUBLIC");
+            await Runner(Reserves).StartAsync();
+            await Ask("UPDATE pg_dist_local_group SET groupid = 1");
+            var refusal = await Assert.ThrowsAsync<InvalidOperationException>(
+                () => Runner(Reserves).StartAsync());
+            Assert.Contains("Connect to the coordinator", refusal.Message);
+        }
+        finally
+        {
+            await Ask($"{Allow}; DROP TABLE pg_dist_local_group");
+        }
+    }
+
+    [Fact]
     public async Task Starting_counts_no_failure_and_the_guards_are_met()
     {
         const string guards = "-c idem_inbox.require_finish=on -c idem_inbox.lone_claim=error";

@@ -12,6 +12,9 @@ const INBOXES = `SELECT nspname::text AS schema, pg_function_is_visible(p.oid) A
   FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace
   WHERE proname = 'idem_version' AND pronargs = 0 AND nspname !~ '^pg_temp_' ORDER BY 1`;
 
+const HAS_CITUS = "SELECT 1 WHERE to_regclass('pg_catalog.pg_dist_local_group') IS NOT NULL";
+const IS_CITUS_WORKER = 'SELECT 1 FROM pg_catalog.pg_dist_local_group WHERE groupid <> 0';
+
 const FORBIDDEN = `SELECT string_agg(DISTINCT proname || '()', ', ') AS value
   FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace
   WHERE nspname = $1::text AND proname = ANY ($2::text[]::name[])
@@ -31,6 +34,10 @@ export interface Installation {
 
 /** Throws UsageError for what waiting cannot fix. */
 export async function findInbox<Tx>(db: Database<Tx>): Promise<Installation> {
+  // A worker lacks the grants or the tables, so its own error would mislead.
+  if ((await db.rows(HAS_CITUS)).length > 0 && (await db.rows(IS_CITUS_WORKER)).length > 0) {
+    throw new UsageError('this server is a Citus worker. Connect to the coordinator.');
+  }
   const { schema } = db.options;
   const all = await db.rows<Installation>(INBOXES);
   const candidates = schema === undefined ? all : all.filter((each) => each.schema === schema);

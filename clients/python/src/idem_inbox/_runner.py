@@ -18,7 +18,7 @@ from ._log import CauseLog
 from ._messages import Call, Message, Outgoing, Result, bytes_of
 from ._slots import Slots
 from ._sql import interval
-from ._startup import DENIED_FUNCTIONS, INBOXES, choose_schema
+from ._startup import DENIED_FUNCTIONS, HAS_CITUS, INBOXES, IS_CITUS_WORKER, choose_schema
 from ._tries import Tries
 
 DEFAULT_SLOTS = 10
@@ -124,6 +124,9 @@ class RunnerCore(Tries[Db, Tx]):
 
         self._causes.flush()
         if not self._is_started:
+            # A worker lacks the grants or the tables, so its own error would mislead.
+            if await self._statement(HAS_CITUS) and await self._statement(IS_CITUS_WORKER):
+                raise UsageError("this server is a Citus worker; connect to the coordinator")
             self._schema = choose_schema(await self._statement(INBOXES), self._schema)
             self._use_schema(self._schema, self._fingerprint)
         with suppress(ProbeSucceeded):
