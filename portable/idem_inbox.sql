@@ -4584,6 +4584,11 @@ BEGIN
 	IF NOT @schema@._idem_has_citus() THEN
 		RETURN;
 	ELSIF @schema@._idem_is_citus_table(relation) THEN
+		IF (SELECT groupid FROM pg_dist_local_group) <> 0 THEN
+			RETURN QUERY SELECT 'warning', 'This server is a Citus worker, so the other checks '
+				'say nothing about the inbox.', '-- Connect to the coordinator.';
+			RETURN;
+		END IF;
 		RETURN QUERY SELECT 'ok', 'The inbox is on the coordinator.', NULL;
 		RETURN QUERY SELECT * FROM @schema@._idem_citus_obstacles();
 		RETURN;

@@ -148,9 +148,11 @@ def test_maintenance(cluster, edition):
         coordinator.rows("SELECT idem_age('30 days')")
 
     wait_until(has_expired)  # for the extension, through the background worker
-    problems = "SELECT FROM idem_health() WHERE status <> 'ok'"
-    for node in cluster.nodes[:2 if edition == "extension" else 1]:
-        wait_until(lambda node=node: not node.rows(problems))
+    problems = "SELECT h.check FROM idem_health() h WHERE status <> 'ok'"
+    wait_until(lambda: not coordinator.rows(problems))
+    assert "is a Citus worker" in cluster.worker.health()[1]
+    if edition == "extension":
+        wait_until(lambda: cluster.worker.rows(problems) == [("citus",)])
     coordinator.rows("CALL idem_unregister('billing')")
 
 

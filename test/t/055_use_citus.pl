@@ -129,6 +129,7 @@ foreach my $edition ('extension', 'portable')
 	like(error_of($_), qr/only on the Citus coordinator\nHINT:  Connect to/, "a worker refuses: $_")
 	  foreach "SELECT idem_claim('x', 'c')", "SELECT idem_claim_position('s', 9, 'c')",
 	  "SELECT idem_receive('x', 'c', 'x')", 'SELECT idem_use_citus()';
+	like(health(), qr/^warning.*Citus worker.*Connect to the coordinator/, 'as its health says');
 	sql('UPDATE pg_dist_local_group SET groupid = 0');
 
 	# A dump has the table, but not what Citus knows about it.
