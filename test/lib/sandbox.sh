@@ -89,7 +89,7 @@ apt_install()
 {
     local output enabled policy=/usr/sbin/policy-rc.d
 
-    echo "installing $*" >&2
+    echo "installing $*; this can take some minutes" >&2
     enabled=$(enabled_services)
     output=$(
         # a trap of the subshell's own: gone with it, however it ends
