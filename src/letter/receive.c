@@ -8,6 +8,7 @@
  *
  *-------------------------------------------------------------------------
  */
+#include "base/tally.h"
 #include "letter/letter.h"
 #include "table/shared.h"
 
@@ -38,6 +39,13 @@ mark_new_record(const IdemClaim *claim)
 		elog(ERROR, "could not update a record that this transaction wrote");
 }
 
+static void
+report_other_content(const IdemClaim *claim)
+{
+	idem_tally_add(claim->key.consumer_id, IDEM_COUNT_MISMATCH, 1);
+	idem_report_mismatch(&claim->call);
+}
+
 /* Store the letter of a marked record; false if the record may have changed. */
 static bool
 store_received(const IdemClaim *claim, const IdemFailure *message, const Interval *after,
@@ -53,7 +61,7 @@ store_received(const IdemClaim *claim, const IdemFailure *message, const Interva
 										 IDEM_POINTER_ARG(INTERVALOID, after),
 										 IDEM_BOOL_ARG(IDEM_IS_ABANDONED(record))));
 	if (result != 0 && strcmp(TextDatumGetCString(result), "mismatch") == 0)
-		idem_report_mismatch(&claim->call);
+		report_other_content(claim);
 	return result != 0;
 }
 
@@ -79,7 +87,9 @@ receive_message(IdemClaim *claim, const IdemFailure *message, const Interval *af
 		else if (!IDEM_IS_ABANDONED(&record))
 		{
 			if (idem_keep_other_content(claim, message, &record))
-				idem_report_mismatch(&claim->call);
+				report_other_content(claim);
+			else
+				idem_tally_add(claim->key.consumer_id, IDEM_COUNT_DUPLICATE, 1);
 			return false;
 		}
 	}

@@ -64,6 +64,16 @@ sql("SELECT idem_import('i-1', 'answers'), idem_seen('m-1', 'answers')");
 like(stats("'answers'"), qr/^claimed 7, duplicate 9,/,
 	'an import is no claim, a look no answer');
 
+# A runner passes redeliveries to idem_receive(), where no claim sees them.
+sql("SELECT idem_stats_reset('answers')");
+sql("SELECT idem_receive('m-1', 'answers', '', fingerprint => '\\x01')");
+is(stats("'answers'"), 'duplicate 1', 'a processed message is received');
+sql("SELECT idem_receive('s-1', 'answers', 'one') FROM generate_series(1, 2)");
+is(stats("'answers'"), 'duplicate 1', 'a stored message has no outcome yet');
+sql("SELECT idem_receive('m-1', 'answers', '', fingerprint => '\\x02')");
+sql("SELECT idem_receive('s-1', 'answers', 'two')");
+is(stats("'answers'"), 'duplicate 1, mismatch 2', 'other content is received for each');
+
 # What is rolled back was not claimed; what was answered stays answered.
 sql("SELECT idem_stats_reset('answers')");
 is(stats("'answers'"), '', 'reset');
