@@ -12,9 +12,10 @@ from callbacks import wait_until
 
 GUIDE = Path(__file__).parents[3].joinpath("docs/clients.md").read_text()
 DJANGO = """
-import django.conf, django.db.models, django.test, os, time
+import django.conf, django.db.models, django.test, django.urls, os, time
 django.conf.settings.configure(DATABASES={"default": {
-    "ENGINE": "django.db.backends.postgresql", "NAME": os.environ["PGDATABASE"]}})
+    "ENGINE": "django.db.backends.postgresql", "NAME": os.environ["PGDATABASE"]}},
+    ROOT_URLCONF="__main__", MIDDLEWARE=["django.middleware.csrf.CsrfViewMiddleware"])
 django.setup()
 class Reservation(django.db.models.Model):
     title = django.db.models.TextField(primary_key=True)
@@ -22,9 +23,25 @@ class Reservation(django.db.models.Model):
         app_label, db_table = "shop", "reservation"
 """
 POST = """
-webhook(django.test.RequestFactory().post("/", "Emma", "text/plain", HTTP_WEBHOOK_ID="1"))
+urlpatterns = [django.urls.path("", webhook)]
+client = django.test.Client(enforce_csrf_checks=True)
+assert client.post("/", "Emma", "text/plain", HTTP_WEBHOOK_ID="1").status_code == 202
 while not Reservation.objects.exists():
     time.sleep(0.01)
+"""
+# Two children, as under Celery's default worker, get the same tasks.
+PREFORK = """
+import multiprocessing
+def work():
+    for number in range(20):
+        reserve_book.apply([number, "Emma"], throw=True)
+    run_due()
+children = [multiprocessing.get_context("fork").Process(target=work) for _ in range(2)]
+for child in children:
+    child.start()
+for child in children:
+    child.join()
+    assert child.exitcode == 0
 """
 
 
@@ -75,5 +92,4 @@ def test_django(run):
 
 def test_process_and_celery(run):
     assert run(example("install(") + "import celery; app = celery.Celery(broker='memory://')\n"
-               + example("reserve_book")
-               + "reserve_book.apply([1, 'Emma'], throw=True); run_due()") == ["Dune", "Emma"]
+               + example("reserve_book") + PREFORK) == ["Dune"] + 20 * ["Emma"]

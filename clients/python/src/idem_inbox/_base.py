@@ -2,6 +2,7 @@
 
 The logic is written once, as coroutines. The synchronous inbox runs them without an event loop.
 """
+import os
 import random
 import time
 from abc import ABC, abstractmethod
@@ -82,6 +83,8 @@ class Base(ABC, Generic[Db, Tx]):
         if not retry_for >= 0 or not 0 < self._publish_timeout < 1e6:
             raise ValueError("retry_for must not be negative; publish_timeout positive and finite")
         self._database = database
+        # The process that has opened connections, if that is known; an ORM's come later.
+        self._connected_pid = os.getpid() if getattr(database, "closed", None) is False else None
         self._consumer = consumer
         self._use_schema(schema, fingerprint)
         self._has_attempts = attempts is not None
@@ -136,7 +139,14 @@ class Base(ABC, Generic[Db, Tx]):
                 raise UsageError(f"cannot call the callback: {error}") from error
             raise
 
+    def _is_forked(self) -> bool:
+        return self._connected_pid not in (None, os.getpid())
+
     async def _commit(self, work: Callable[[Tx], Awaitable[T]], late: list[Exception]) -> T:
+        if self._is_forked():  # no error, because a daemon may be its connection's only user
+            self._connected_pid = None
+            log.warning("consumer %a: this process has inherited its connections. If another one"
+                        " uses them too, work can be lost; connect after the fork.", self._consumer)
         conflicts = 0
         while True:
             try:

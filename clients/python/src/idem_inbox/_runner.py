@@ -3,6 +3,7 @@
 Like the inbox, it is written once, as coroutines, for threads and for asyncio.
 """
 import inspect
+import os
 import time
 from abc import abstractmethod
 from collections.abc import Awaitable, Callable, Iterator
@@ -100,7 +101,14 @@ class RunnerCore(Tries[Db, Tx]):
                              f" one more than its slots, but this one has {size}")
         return wanted or (DEFAULT_SLOTS if size is None else min(DEFAULT_SLOTS, size - 1))
 
+    def _refuse_fork(self) -> None:
+        """A child lacks the runner's threads, and would mix its transactions with the parent's."""
+        if self._is_forked():
+            raise UsageError("open the pool and start the runner after the fork")
+
     async def _start(self) -> None:
+        self._refuse_fork()
+        self._connected_pid = os.getpid()
         await self._wait_until_ready()
         if self._is_stopping:
             raise RunnerStopped
@@ -137,6 +145,7 @@ class RunnerCore(Tries[Db, Tx]):
             raise UsageError(f"pass a Message, not {type(message).__name__}")
         if not (self._is_started or self._is_stopping):
             raise UsageError("start the runner first")
+        self._refuse_fork()
         envelope = Envelope.of(message)
         self._busy.add(token := object())
         try:
@@ -222,6 +231,8 @@ class RunnerCore(Tries[Db, Tx]):
             await self._stop_requested.wait(POLL_SECONDS)
 
     async def _stop(self) -> None:
+        if self._is_forked():  # as from an inherited atexit hook
+            return
         self._is_stopping = True
         self._slots.close()
         self._intake.close()

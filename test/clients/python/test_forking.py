@@ -1,0 +1,79 @@
+"""Processes that share a connection can commit one's claim without its work."""
+import os
+import subprocess
+import sys
+
+import pytest
+
+# The parent waits, so that the two never use a connection at the same time.
+PROGRAM = """
+import os, psycopg, psycopg_pool
+from idem_inbox import Message
+from idem_inbox.psycopg import Inbox, Runner
+
+def nothing(tx, message):
+    pass
+
+{before}
+if os.fork() == 0:
+    try:
+        {child}
+    except Exception as error:
+        print(repr(error))
+    os._exit(0)
+os.wait()
+{after}
+"""
+OPEN_POOL = "pool = psycopg_pool.ConnectionPool('', open=True); pool.wait()"
+CLOSED_POOL = "pool = psycopg_pool.ConnectionPool('', open=False)"
+PROCESS_TWICE = "print([inbox.process(Message('m'), nothing).outcome for _ in range(2)])"
+
+
+@pytest.fixture
+def fork(inbox_database):
+    def run(before, child, after=""):
+        program = PROGRAM.format(before=before, child=child, after=after)
+        return subprocess.run(
+            [sys.executable, "-uc", program], capture_output=True, text=True, check=True,
+            timeout=200, env=os.environ | {"PGDATABASE": inbox_database.info.dbname})
+    return run
+
+
+@pytest.mark.parametrize("call", ["start()", "handle(Message('m'))", "receive(Message('m'))"])
+def test_a_started_runner_refuses_the_child(fork, call):
+    done = fork("runner = Runner('', 'c', nothing, time_limit=5); runner.start()", f"runner.{call}")
+    assert done.stdout.startswith("UsageError")
+    assert "after the fork" in done.stdout
+
+
+def test_stopping_in_the_child_leaves_the_parent_connected(fork):
+    done = fork("runner = Runner('', 'c', lambda tx, m: print(m.id), grace=0); runner.start()",
+                "runner.stop()", after="runner.handle(Message('m'))")
+    assert done.stdout == "m\n"
+    assert "waiting for the database" not in done.stderr
+
+
+def test_a_runner_refuses_an_inherited_pool(fork):
+    done = fork(f"{OPEN_POOL}; runner = Runner(pool, 'c', nothing)", "runner.start()",
+                after="pool.close()")
+    assert "after the fork" in done.stdout
+
+
+def test_a_runner_may_start_after_the_fork(fork):
+    done = fork("runner = Runner('', 'c', lambda tx, m: print(m.id))",
+                "runner.start(); runner.handle(Message('m'))")
+    assert done.stdout == "m\n"
+
+
+@pytest.mark.parametrize("database", [OPEN_POOL, "pool = psycopg.connect()"],
+                         ids=["pool", "connection"])
+def test_an_inbox_warns_once_and_goes_on(fork, database):
+    done = fork(f"{database}; inbox = Inbox(pool, 'c')", PROCESS_TWICE, after="pool.close()")
+    assert done.stdout == "['claimed', 'duplicate']\n"
+    assert done.stderr.count("after the fork") == 1
+
+
+def test_a_pool_may_open_after_the_fork(fork):
+    done = fork(f"{CLOSED_POOL}; inbox = Inbox(pool, 'c')", f"pool.open(); {PROCESS_TWICE}")
+    assert done.stdout == "['claimed', 'duplicate']\n"
+    assert "after the fork" not in done.stderr
