@@ -15,6 +15,16 @@ SELECT idem_cause(error) FROM (VALUES
 	(E'\r\n  <b>Zoë</b> 100%\r\nsecond line'),
 	(''), (NULL)) v(error);
 
+-- As the packages escape them.
+SELECT idem_cause(error) FROM (VALUES
+	('CheckViolation: violates "positive"\nDETAIL:  Failing row contains (Dune, -1).'),
+	('IntegrityError: sold out\n\n[SQL: INSERT INTO t VALUES (%s)]'),
+	('PostgresException: sold out\u000d\u000a\u000d\u000aDETAIL: Dune'),
+	('Error: Failed query\u000aparams: Dune'),
+	('Error: Invalid invocation:\u000aUnique constraint failed'),
+	($$ValueError: can\'t find \'Dune\' in "stock"$$),
+	('cannot open C:\new')) v(error);
+
 SELECT count(idem_fail(i, 'c', format('no price for "book %s"', i), 'x', retry => false)) FROM generate_series(1, 4) i;
 SELECT count(idem_fail(i, 'c', format('timeout after %s ms', i), 'x')) FROM generate_series(5, 7) i;
 SELECT idem_fail(1, 'other', 'timeout after 1 ms', 'x'), idem_receive('waiting', 'c', 'x', after => '1 hour');

@@ -7,14 +7,24 @@
 --
 -- A single quote counts only at the start of a word, so that "can't" stays.  Any word
 -- with a digit is taken for an id or a number, and so is an email address.
+--
+-- The packages store an error as one line, with escapes.  It is cut only where a database
+-- error goes on to quote the row or the statement, since other errors often begin with a
+-- line that says nothing.
 CREATE OR REPLACE FUNCTION @schema@.idem_cause(error text) RETURNS text
 LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	number CONSTANT text := '[-A-Za-z0-9_]*[0-9][-A-Za-z0-9_]*';
-	first_group CONSTANT text := chr(92) || '1';
+	backslash CONSTANT text := chr(92);
+	first_group CONSTANT text := backslash || '1';
+	details CONSTANT text := '(' || backslash || backslash || '(n|u000[ad]))+' ||
+		'(DETAIL:|HINT:|CONTEXT:|LINE [0-9]|POSITION:|[[]SQL:|params:).*';
 	line text COLLATE "C" := ltrim(left(error, 1000), chr(10) || chr(13) || ' ');
 BEGIN
 	line := rtrim(split_part(line, chr(10), 1), chr(13) || ' ');
+	line := regexp_replace(line, details, '');
+	line := replace(line, backslash || 'u000a', ' ');
+	line := replace(line, backslash || '''', '''');
 	line := regexp_replace(line, '"[^"]*"', '"*"', 'g');
 	line := regexp_replace(line, '(^|[^A-Za-z0-9])''[^'']*''', first_group || '''*''', 'g');
 	line := regexp_replace(line, '[^ (<=]+@[^ )>,]+', '*', 'g');
