@@ -35,6 +35,12 @@ def test_copies_race_through_every_node(cluster):
     assert cluster.payments() == dict.fromkeys(ids, 1)
 
 
+def test_an_ordinary_role_on_a_worker_is_told_the_remedy(cluster, caplog):
+    [result] = process_all(cluster.worker, ["m"])
+    assert result.verdict == "retry"
+    assert "connect to the coordinator" in caplog.text.lower()
+
+
 def test_a_claim_that_citus_sends_to_a_shard_is_refused(cluster):
     process_all(cluster.coordinator, ["m"])
     with pytest.raises(psycopg.Error, match=REMEDY):

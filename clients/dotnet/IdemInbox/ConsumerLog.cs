@@ -61,7 +61,8 @@ internal sealed partial class ConsumerLog(ILogger log, string consumer)
     {
         { SqlState: "42883" or "3F000" } when error.WasRaisedByClaim() => ". Install the inbox, or set its Schema.",
         { Hint: { } hint } => ". " + MessageErrors.Printable(hint, 1000),
-        { SqlState: "42501" } when error.WasRaisedByClaim() => ". Call idem_grant() for this role.",
+        { SqlState: "42501" } when error.WasRaisedByClaim() =>
+            ". Call idem_grant() for this role. On Citus, connect to the coordinator.",
         _ => "",
     };
 

@@ -7,6 +7,7 @@ import { nameOf } from './messages.js';
 import type { Call, Message, Position, Result } from './types.js';
 
 export const NOT_INSTALLED = ['42883', '3F000'];
+const FORBIDDEN = '42501';
 
 /** Errors that say that the inbox was not found. The server's hint would mislead. */
 export const notInstalled = new WeakSet<Error>();
@@ -27,11 +28,19 @@ export function withValue(result: Result, value: unknown): Result {
   return Object.defineProperty(result, 'value', { value, writable: true });
 }
 
+function remedyFor(error: Error): string | undefined {
+  if (notInstalled.has(error)) return 'Install the inbox, or pass its schema.';
+  const hint = causes(error).find((each) => typeof each.hint === 'string')?.hint;
+  if (hint === undefined && sqlstate(error) === FORBIDDEN && reasonOf(error).includes('idem_')) {
+    return 'Call idem_grant() for this role. On Citus, connect to the coordinator.';
+  }
+  return hint as string | undefined;
+}
+
 /** Returns "(reason)" with its remedy, and the stack's frames on further lines. */
 export function explain(thrown: unknown): string {
   const error = asError(thrown);
-  const hint = notInstalled.has(error) ? 'Install the inbox, or pass its schema.'
-    : causes(error).find((each) => typeof each.hint === 'string')?.hint as string | undefined;
+  const hint = remedyFor(error);
   // The stack begins with the message, whose lines could pass for frames.
   const frames = (error.stack ?? '').replace(error.message, '').match(/^ +at .*/gm) ?? [];
   return [`(${reasonOf(error)})${hint ? `. ${describe(hint)}` : ''}`, ...frames].join('\n');

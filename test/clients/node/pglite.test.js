@@ -105,3 +105,15 @@ test('a runner starts only on the Citus coordinator', async (t) => {
   await assert.rejects(new Runner(fromPGlite(db), 'c', assert.fail).start(),
     /^UsageError: .*Connect to the coordinator/);
 });
+
+test('a missing grant is logged with its remedies', async (t) => {
+  const { Inbox } = require('idem-inbox');
+  const { createTestDatabase, fromPGlite } = require('idem-inbox/pglite');
+  const db = await createTestDatabase();
+  t.after(() => db.close());
+  await db.exec('CREATE ROLE app; SET ROLE app');
+  const logged = [];
+  const logger = { warn: (text) => logged.push(text), error: assert.fail };
+  await new Inbox(fromPGlite(db), 'c', { logger, pauseMs: 0 }).process({ id: 'a' }, assert.fail);
+  assert.match(logged.pop(), /permission denied.*idem_grant.*connect to the coordinator/);
+});
