@@ -17,10 +17,7 @@ if (args is [_, _, "runner"])
 {
     var benchmark = new RunnerBenchmark(connectionString, rounds, messages);
     await benchmark.MeasureCostsAsync();
-    await benchmark.MeasureRatesAsync("");
-    // By default, Npgsql discards the server's cached plans after each message.
-    await new RunnerBenchmark($"{connectionString};No Reset On Close=true", rounds, messages)
-        .MeasureRatesAsync(", with `No Reset On Close`");
+    await benchmark.MeasureRatesAsync();
     return;
 }
 await using var database = NpgsqlDataSource.Create(connectionString);

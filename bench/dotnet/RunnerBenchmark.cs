@@ -26,13 +26,15 @@ sealed class RunnerBenchmark(string connectionString, int rounds, int messages)
         Print("heap after 100,000 messages / after 10,000, MB", late, early, late / early, "F2");
     }
 
-    public async Task MeasureRatesAsync(string remark)
+    public async Task MeasureRatesAsync()
     {
         await using var runner = RunnerOn(database, TimeSpan.FromSeconds(1));
+        // The runner's prepared statements would change how a shared pool resets connections.
+        await using var bareDatabase = NpgsqlDataSource.Create(connectionString);
         Task<double> LiveRate() => RateAsync(messages, () => DeliverAsync(runner));
-        await CompareAsync($"messages per second / a bare loop{remark}", LiveRate,
-            () => RateAsync(messages, () => BareAsync(database)));
-        await CompareAsync($"replayed letters per second / new messages{remark}",
+        await CompareAsync("messages per second / a bare loop", LiveRate,
+            () => RateAsync(messages, () => BareAsync(bareDatabase)));
+        await CompareAsync("replayed letters per second / new messages",
             () => DrainAsync(runner), LiveRate);
     }
 

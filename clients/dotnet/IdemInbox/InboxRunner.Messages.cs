@@ -111,8 +111,9 @@ public sealed partial class InboxRunner
             using (var trace = InboxTrace.Start(pending))
                 try
                 {
-                    await new TimedTransaction(database, pending, options, serverLimits)
-                        .RunAsync(aborting.Token);
+                    var transaction =
+                        new TimedTransaction(database, pending, options, serverLimits, preparation);
+                    await transaction.RunAsync(aborting.Token);
                     trace.Record(pending.Outcome!.Value);
                     return null;
                 }

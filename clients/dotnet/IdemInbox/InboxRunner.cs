@@ -19,6 +19,7 @@ public sealed partial class InboxRunner : IAsyncDisposable, IDisposable
     private readonly IConsumerDatabase database;
     private readonly InboxRunnerOptions options;
     private readonly RunnerSlots slots;
+    private readonly ClaimPreparation preparation;
     private readonly Lazy<Task> started;
 
     // The first ends all waiting, and the second, after the grace period, all work.
@@ -49,7 +50,9 @@ public sealed partial class InboxRunner : IAsyncDisposable, IDisposable
         ArgumentNullException.ThrowIfNull(name);
         ArgumentNullException.ThrowIfNull(logger);
         this.database = database;
-        this.options = options.Validated(name, database.ConnectionString);
+        var connectionString = database.ConnectionString;
+        this.options = options.Validated(name, connectionString);
+        preparation = new(connectionString);
         (Name, Log, slots) = (name, new(logger, name), new(Slots));
         started = new(() =>
         {

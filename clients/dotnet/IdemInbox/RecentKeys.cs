@@ -20,6 +20,12 @@ internal sealed class RecentKeys<T>(int capacity) where T : notnull
         }
     }
 
+    public bool Contains(T key)
+    {
+        lock (keys)
+            return keys.ContainsKey(key);
+    }
+
     public void Remove(T key)
     {
         lock (keys)

@@ -11,7 +11,7 @@ namespace IdemInbox;
 // Dapper and EF Core would otherwise do. If the whole process is frozen, serverLimits end it.
 internal sealed class TimedTransaction(
     IConsumerDatabase database, PendingMessage pending, InboxRunnerOptions options,
-    string[] serverLimits)
+    string[] serverLimits, ClaimPreparation preparation)
 {
     private static readonly TimeSpan TimeToReact = TimeSpan.FromSeconds(1);
     private static readonly TimeSpan TimeToTerminate = TimeSpan.FromSeconds(3);
@@ -98,11 +98,22 @@ internal sealed class TimedTransaction(
             batch.Add(statement);
         // Another runner may hold the message until its own limit.
         batch.Timeout = connection.TimeoutAfter(options.ServerLimit);
-        return await ClaimTransaction.ReadAsync(batch, row =>
+        try
         {
-            backend = row.IsDBNull(2) ? null : (row.GetInt32(1), row.GetFieldValue<uint>(2));
-            return Sql.ToOutcome(row[0]);
-        }, cancellation);
+            await preparation.PrepareAsync(batch, cancellation);
+            return await ClaimTransaction.ReadAsync(batch, row =>
+            {
+                var pid = row.GetInt32(1);
+                preparation.NoteBackend(connection, pid);
+                backend = row.IsDBNull(2) ? null : (pid, row.GetFieldValue<uint>(2));
+                return Sql.ToOutcome(row[0]);
+            }, cancellation);
+        }
+        catch (PostgresException error)
+        {
+            preparation.NoteError(error);
+            throw;
+        }
     }
 
     private async Task AbandonAsync(Task running)
