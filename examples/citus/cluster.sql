@@ -4,20 +4,27 @@
 --     psql -h COORDINATOR -d bookstore -f cluster.sql
 --
 -- Citus and its nodes are there already, and idem_inbox is installed on each.
-CREATE EXTENSION idem_inbox;
+CREATE EXTENSION IF NOT EXISTS idem_inbox;
+
+-- Commands on the nodes do not get this session's search_path.
+SELECT extnamespace::regnamespace AS inbox FROM pg_extension WHERE extname = 'idem_inbox' \gset
 
 -- A consumer is known only to the node where it is registered.
 SELECT nodeid, success, result
-FROM run_command_on_all_nodes($$SELECT idem_register('inventory.reserve-stock')$$);
+FROM run_command_on_all_nodes(
+	format($$SELECT %s.idem_register('inventory.reserve-stock')$$, :'inbox'));
 
 -- Grants are per node too; pass -v role=NAME to hand the consumer to that role.
--- A worker refuses them unless Citus is told not to propagate them.
+-- A worker refuses them unless Citus is told not to propagate them.  They are in
+-- a DO block because Citus reports only on a command's first statement.
 \if :{?role}
 SELECT nodeid, success, result
-FROM run_command_on_all_nodes(format($$
+FROM run_command_on_all_nodes(format('DO %L', format($$
+BEGIN
 	SET LOCAL citus.enable_ddl_propagation = off;
-	SELECT idem_grant(%1$L, 'consumer');
-	SELECT idem_register('inventory.reserve-stock', owner => %1$L)$$, :'role'));
+	PERFORM %1$s.idem_grant(%2$L, 'consumer');
+	PERFORM %1$s.idem_register('inventory.reserve-stock', owner => %2$L);
+END$$, :'inbox', :'role')));
 \endif
 
 CREATE TABLE stock_item (
@@ -41,4 +48,4 @@ SELECT create_distributed_table('reservation', 'title', colocate_with => 'stock_
 -- records; see carry.  Citus allows triggers on such tables only when told to.
 SET citus.enable_unsafe_triggers = on;
 CREATE TRIGGER claimed BEFORE INSERT ON reservation
-	FOR EACH ROW EXECUTE FUNCTION idem_require_claim('inventory.reserve-stock');
+	FOR EACH ROW EXECUTE FUNCTION :inbox.idem_require_claim('inventory.reserve-stock');

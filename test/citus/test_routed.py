@@ -23,6 +23,19 @@ def test_an_ordinary_role_claims_through_every_node(routed):
     assert outcomes == ["claimed", "duplicate"]
 
 
+def test_a_grant_that_fails_is_reported(empty):
+    output = empty.coordinator.psql("-v", "role=typo", "-f", EXAMPLES / "cluster.sql")
+    assert output.count('|f|ERROR:  role "typo" does not exist') == 2
+
+
+def test_the_inbox_may_have_its_own_schema(empty):
+    empty.coordinator.psql("-c", "CREATE SCHEMA inbox",
+                           "-c", "CREATE EXTENSION idem_inbox SCHEMA inbox",
+                           "-v", "role=app", "-f", EXAMPLES / "cluster.sql")
+    assert empty.worker.rows("SELECT inbox.idem_claim('m', 'inventory.reserve-stock')",
+                             user="app") == [("claimed",)]
+
+
 def test_a_shard_moves_after_carry(routed):
     coordinator, worker, spare = routed.nodes
     assert [reserve(node, "m") for node in (coordinator, worker)] == ["claimed", "duplicate"]
