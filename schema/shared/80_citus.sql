@@ -105,9 +105,11 @@ BEGIN
 	SELECT 'error', format('Table %s is managed by Citus, but must be an ordinary table.', relation),
 		   CASE WHEN EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass
 							 AND objid = relation::oid AND deptype = 'e')
-				THEN '-- Citus cannot undo that for an extension; restore the inbox from a backup.'
+				THEN '-- Citus cannot undo that for an extension, and new dumps are incomplete; '
+					 'restore the inbox and the work from an earlier backup.'
 				WHEN EXISTS (SELECT FROM pg_attribute WHERE attrelid = relation AND attidentity <> '')
-				THEN '-- Citus cannot undo that for this table; restore the inbox from a backup.'
+				THEN '-- Citus cannot undo that for this table; '
+					 'restore the inbox and the work from an earlier backup.'
 				ELSE format('SELECT undistribute_table(%L); '
 							'-- then run idem_inbox.sql again, and repeat your grants', relation) END
 	FROM unnest(@private@._idem_tables()) relation WHERE @private@._idem_is_citus_table(relation);
