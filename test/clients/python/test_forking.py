@@ -73,6 +73,14 @@ def test_an_inbox_warns_once_and_goes_on(fork, database):
     assert done.stderr.count("after the fork") == 1
 
 
+@pytest.mark.parametrize("made, call", [("inbox = Inbox(pool, 'c')", PROCESS_TWICE),
+                                        ("runner = Runner(pool, 'c', nothing)", "runner.start()")],
+                         ids=["inbox", "runner"])
+def test_a_pool_that_opens_just_before_the_fork_is_noticed(fork, made, call):
+    done = fork(f"{CLOSED_POOL}; {made}; pool.open(wait=True)", call, after="pool.close()")
+    assert "after the fork" in done.stdout + done.stderr
+
+
 def test_a_pool_may_open_after_the_fork(fork):
     done = fork(f"{CLOSED_POOL}; inbox = Inbox(pool, 'c')", f"pool.open(); {PROCESS_TWICE}")
     assert done.stdout == "['claimed', 'duplicate']\n"

@@ -2,7 +2,6 @@
 
 The logic is written once, as coroutines. The synchronous inbox runs them without an event loop.
 """
-import os
 import random
 import time
 from abc import ABC, abstractmethod
@@ -15,6 +14,7 @@ from ._errors import (
     CONFLICT, NO_COMMIT, ScopeSwitched, UsageError, classify, describe, is_refused_commit,
     raise_if_no_verdict, sqlstate,
 )
+from ._fork import ForkWatch
 from ._log import log
 from ._messages import Call, Message, Outgoing, Position, Result
 from ._sql import SWAP_SCOPE, Statements, interval
@@ -83,8 +83,7 @@ class Base(ABC, Generic[Db, Tx]):
         if not retry_for >= 0 or not 0 < self._publish_timeout < 1e6:
             raise ValueError("retry_for must not be negative; publish_timeout positive and finite")
         self._database = database
-        # The process that has opened connections, if that is known; an ORM's come later.
-        self._connected_pid = os.getpid() if getattr(database, "closed", None) is False else None
+        self._fork = ForkWatch(database)
         self._consumer = consumer
         self._use_schema(schema, fingerprint)
         self._has_attempts = attempts is not None
@@ -139,12 +138,9 @@ class Base(ABC, Generic[Db, Tx]):
                 raise UsageError(f"cannot call the callback: {error}") from error
             raise
 
-    def _is_forked(self) -> bool:
-        return self._connected_pid not in (None, os.getpid())
-
     async def _commit(self, work: Callable[[Tx], Awaitable[T]], late: list[Exception]) -> T:
-        if self._is_forked():  # no error, because a daemon may be its connection's only user
-            self._connected_pid = None
+        if self._fork.has_inherited:  # no error, because a daemon may be its connection's only user
+            self._fork.connected_pid = None
             log.warning("consumer %a: this process has inherited its connections. If another one"
                         " uses them too, work can be lost; connect after the fork.", self._consumer)
         conflicts = 0

@@ -103,12 +103,12 @@ class RunnerCore(Tries[Db, Tx]):
 
     def _refuse_fork(self) -> None:
         """A child lacks the runner's threads, and would mix its transactions with the parent's."""
-        if self._is_forked():
+        if self._fork.has_inherited:
             raise UsageError("open the pool and start the runner after the fork")
 
     async def _start(self) -> None:
         self._refuse_fork()
-        self._connected_pid = os.getpid()
+        self._fork.connected_pid = os.getpid()
         await self._wait_until_ready()
         if self._is_stopping:
             raise RunnerStopped
@@ -231,7 +231,7 @@ class RunnerCore(Tries[Db, Tx]):
             await self._stop_requested.wait(POLL_SECONDS)
 
     async def _stop(self) -> None:
-        if self._is_forked():  # as from an inherited atexit hook
+        if self._fork.has_inherited:  # as from an inherited atexit hook
             return
         self._is_stopping = True
         self._slots.close()
