@@ -2532,7 +2532,8 @@ LANGUAGE sql STABLE RETURN coalesce((SELECT attention_after FROM @schema@.idem_s
 --     KeyError: no price for '*' in *
 --
 -- A single quote counts only at the start of a word, so that "can't" stays.  Any word
--- with a digit is taken for an id or a number, and so is an email address.
+-- with a digit is taken for an id or a number, and so is an email address.  The names of
+-- constraints and columns stay, because they tell one problem from another.
 --
 -- The packages store an error as one line, with escapes.  It is cut only where a database
 -- error goes on to quote the row or the statement, since other errors often begin with a
@@ -2543,6 +2544,7 @@ DECLARE
 	number CONSTANT text := '[-A-Za-z0-9_]*[0-9][-A-Za-z0-9_]*';
 	backslash CONSTANT text := chr(92);
 	first_group CONSTANT text := backslash || '1';
+	second_group CONSTANT text := backslash || '2';
 	details CONSTANT text := '(' || backslash || backslash || '(n|u000[ad]))+' ||
 		'(DETAIL:|HINT:|CONTEXT:|LINE [0-9]|POSITION:|[[]SQL:|params:).*';
 	line text COLLATE "C" := ltrim(left(error, 1000), chr(10) || chr(13) || ' ');
@@ -2551,6 +2553,7 @@ BEGIN
 	line := regexp_replace(line, details, '');
 	line := replace(line, backslash || 'u000a', ' ');
 	line := replace(line, backslash || '''', '''');
+	line := regexp_replace(line, '(constraint |column )"([^"]*)"', first_group || second_group, 'g');
 	line := regexp_replace(line, '"[^"]*"', '"*"', 'g');
 	line := regexp_replace(line, '(^|[^A-Za-z0-9])''[^'']*''', first_group || '''*''', 'g');
 	line := regexp_replace(line, '[^ (<=]+@[^ )>,]+', '*', 'g');

@@ -11,6 +11,7 @@ SELECT idem_cause(error) FROM (VALUES
 	('KeyError: no price for ''Dune'' in order-1042'),
 	('can''t reach 10.0.0.7:5432 after 1.5 s'),
 	(E'duplicate key value violates unique constraint "order_pkey"\nDETAIL:  Key (id)=(abc) already exists.'),
+	('null value in column "title" of relation "stock"'),
 	('no customer 0192f0c1-7b1e-7cc2-9d5e-5d0f2b8f6c11 (zoe@example.org)'),
 	(E'\r\n  <b>Zoë</b> 100%\r\nsecond line'),
 	(''), (NULL)) v(error);
