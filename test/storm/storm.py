@@ -44,6 +44,8 @@ SETUP = """
     CREATE EXTENSION idem_inbox;
     CREATE EXTENSION amcheck;
     CREATE TABLE effect (txn text, op int, verb text, consumer text, message_id text, attempt int)"""
+WAITS = """SELECT pid, application_name, wait_event, pg_blocking_pids(pid), query
+           FROM pg_stat_activity WHERE datname LIKE 'storm%' AND state <> 'idle'"""
 PROCEDURES = (Path(__file__).parent / "../lib/maintain.sql").read_text(encoding="utf-8")
 
 
@@ -85,6 +87,10 @@ class Round:
         started = time.monotonic()
         context = multiprocessing.get_context("fork")
         over = context.RawValue("b", 0)
+        # The finishers stop last, because pg_repack may be waiting for a prepared transaction.
+        rest_ended = context.RawValue("b", 0)
+        finishers = [others.Finisher(self.directory, database, 1, self.seed, rest_ended)
+                     for database in self.databases]
         workers = []
         for database in self.databases:
             workers += [Client(self.directory, database, i, self.seed, started, over,
@@ -94,9 +100,10 @@ class Round:
             if HAS_REPACK and database == self.databases[0]:
                 kinds = (repack.RepackObserver, repack.Repacker)
             workers += [kind(self.directory, database, 1, self.seed, over)
-                        for kind in (others.Packer, others.Finisher, *kinds)]
+                        for kind in (others.Packer, *kinds)]
         workers += [retries.Retrier(self.directory, database, i, self.seed, over)
                     for database in self.databases[1:] for i in range(2)]
+        workers += finishers
         self.killer = Killer(self.server, self.standby, self.seed, seconds)
         processes = [context.Process(target=guarded, args=(w.work,), daemon=True) for w in workers]
         for process in processes:
@@ -109,7 +116,10 @@ class Round:
             time.sleep(0.1)
         over.value = 1
         for worker, process in zip(workers, processes):
+            rest_ended.value = worker in finishers
             process.join(TIMEOUT)
+            if process.is_alive():
+                print(f"# {worker.name} hangs: {self.server.execute(WAITS)}", flush=True)
             if process.exitcode != 0:
                 process.kill()
                 self.findings.append(f"{worker.name} ended with {process.exitcode}")
