@@ -27,6 +27,16 @@ function manual() {
   return { running, handler, count, end };
 }
 
+testEditions("a new consumer's first message holds up no other", async ({ runner, execute }) => {
+  const { running, handler, end } = manual();
+  await execute('CALL idem_unregister($consumer)');
+  const consumer = runner(handler, { slots: 2 });
+  const handled = Promise.all(['a', 'b'].map((id) => consumer.handle({ id })));
+  await until(() => running.size === 2);
+  end();
+  await handled;
+});
+
 testEditions('letters get all idle slots, and half while deliveries wait', async (world) => {
   const { runner, execute, value } = world;
   const { running, handler, count, end } = manual();

@@ -33,6 +33,25 @@ def test_copies_mismatches_and_bad_ids(rig, world):
                        " WHERE consumer = $consumer AND state = 'retrying'") == 0
 
 
+def test_a_new_consumers_first_message_holds_up_no_other(rig, world):
+    is_running = threading.Event()
+
+    async def first_hangs(_tx, message):
+        if message.id == "first":
+            is_running.set()
+            await rig.wait(rig.released)
+
+    rig.start(f"new {world.consumer}", recording(rig, first_hangs))
+    with ThreadPoolExecutor() as threads:
+        threads.submit(rig.handle, Message("first"))
+        try:
+            assert is_running.wait(30)
+            threads.submit(rig.handle, Message("second")).result(30)
+            assert world.effects() == ["second"]
+        finally:
+            rig.released.set()
+
+
 def test_every_try_gets_the_same_message(rig, world):
     tries = []
 

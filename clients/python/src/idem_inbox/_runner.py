@@ -19,7 +19,14 @@ from ._log import CauseLog
 from ._messages import Call, Message, Outgoing, Result, bytes_of
 from ._slots import Slots
 from ._sql import interval
-from ._startup import DENIED_FUNCTIONS, HAS_CITUS, INBOXES, IS_CITUS_WORKER, choose_schema
+from ._startup import (
+    DENIED_FUNCTIONS,
+    HAS_CITUS,
+    INBOXES,
+    IS_CITUS_WORKER,
+    IS_EXTENSION,
+    choose_schema,
+)
 from ._tries import Tries
 
 DEFAULT_SLOTS = 10
@@ -139,6 +146,10 @@ class RunnerCore(Tries[Db, Tx]):
             self._use_schema(self._schema, self._fingerprint)
         with suppress(ProbeSucceeded):
             await self._own_transaction(store)
+        # This finds no letter, but registers a new consumer. Otherwise the first message would,
+        # and the portable edition would have all others wait for its handler.
+        if not await self._statement(IS_EXTENSION, self._schema):
+            await self._statement(self._sql.claim_retry, PROBE_ID, self._consumer, None)
 
     async def _accept(self, message: Message, only_store: bool) -> None:
         if not isinstance(message, Message):

@@ -10,6 +10,10 @@ INBOXES = """
     FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace
     WHERE p.proname = 'idem_version' AND p.pronargs = 0 AND n.nspname !~ '^pg_temp_'"""
 
+IS_EXTENSION = """
+    SELECT 1 FROM pg_extension JOIN pg_namespace n ON n.oid = extnamespace
+    WHERE extname = 'idem_inbox' AND n.nspname = %s::text"""
+
 HAS_CITUS = "SELECT 1 WHERE to_regclass('pg_catalog.pg_dist_local_group') IS NOT NULL"
 IS_CITUS_WORKER = "SELECT 1 FROM pg_catalog.pg_dist_local_group WHERE groupid <> 0"
 
