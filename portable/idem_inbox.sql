@@ -2547,10 +2547,14 @@ DECLARE
 	second_group CONSTANT text := backslash || '2';
 	details CONSTANT text := '(' || backslash || backslash || '(n|u000[ad]))+' ||
 		'(DETAIL:|HINT:|CONTEXT:|LINE [0-9]|POSITION:|[[]SQL:|params:).*';
+	-- It would take up half of the cause.
+	ef_core_preamble CONSTANT text :=
+		'An error occurred while saving the entity changes. See the inner exception for details. ';
 	line text COLLATE "C" := ltrim(left(error, 1000), chr(10) || chr(13) || ' ');
 BEGIN
 	line := rtrim(split_part(line, chr(10), 1), chr(13) || ' ');
 	line := regexp_replace(line, details, '');
+	line := replace(line, ef_core_preamble, '');
 	line := replace(line, backslash || 'u000a', ' ');
 	line := replace(line, backslash || '''', '''');
 	line := regexp_replace(line, '(constraint |column )"([^"]*)"', first_group || second_group, 'g');

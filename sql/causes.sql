@@ -26,6 +26,11 @@ SELECT idem_cause(error) FROM (VALUES
 	($$ValueError: can\'t find \'Dune\' in "stock"$$),
 	('cannot open C:\new')) v(error);
 
+-- EF Core's wrapper must leave room for the constraint's name.
+SELECT idem_cause('DbUpdateException: An error occurred while saving the entity changes. '
+	'See the inner exception for details. (23503: insert or update on table "OrderLines" '
+	'violates foreign key constraint "FK_OrderLines_Warehouses_PreferredWarehouseId")');
+
 SELECT count(idem_fail(i, 'c', format('no price for "book %s"', i), 'x', retry => false)) FROM generate_series(1, 4) i;
 SELECT count(idem_fail(i, 'c', format('timeout after %s ms', i), 'x')) FROM generate_series(5, 7) i;
 SELECT idem_fail(1, 'other', 'timeout after 1 ms', 'x'), idem_receive('waiting', 'c', 'x', after => '1 hour');
