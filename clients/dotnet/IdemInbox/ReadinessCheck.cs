@@ -1,3 +1,4 @@
+using System.Data;
 using Npgsql;
 
 namespace IdemInbox;
@@ -51,7 +52,7 @@ internal static class ReadinessCheck
             "SELECT groupid <> 0 FROM pg_catalog.pg_dist_local_group", [], cancellation) is true;
 
     // Throws unless a claim would work. A rolled-back claim would count as a failed message, so
-    // this claims a letter that does not exist, which passes the same checks and writes no record.
+    // this stores a message instead, which passes the same checks, and rolls that back.
     public static async Task TryClaimAsync(
         NpgsqlConnection connection, string schema, string consumer, CancellationToken cancellation)
     {
@@ -63,10 +64,29 @@ internal static class ReadinessCheck
         if (missing is string names)
             throw new InvalidOperationException(
                 $"This role cannot call {names}. Run idem_grant(role, 'consumer') for it.");
-        await connection.InTransactionAsync(() => connection.ScalarAsync(
-            $"SELECT {prefix}idem_claim_retry($1, $2)",
-            [Sql.Value(Guid.NewGuid()), Sql.Text(consumer)], cancellation), cancellation);
+
+        Task<object?> Probe(string call) => connection.ScalarAsync($"SELECT {prefix}{call}",
+            [Sql.Value(Guid.NewGuid()), Sql.Text(consumer)], cancellation);
+
+        await using (var transaction = await connection.BeginTransactionAsync(
+            IsolationLevel.ReadCommitted, cancellation))
+        {
+            await Probe("idem_receive($1, $2, '')");
+            await transaction.RollbackAsync(cancellation);
+        }
+        // This finds no letter, but registers a new consumer. Otherwise the first message would,
+        // and the portable edition would have all others wait for its handler.
+        if (!await IsExtensionAsync(connection, schema, cancellation))
+            await connection.InTransactionAsync(
+                () => Probe("idem_claim_retry($1, $2)"), cancellation);
     }
+
+    private static async Task<bool> IsExtensionAsync(
+        NpgsqlConnection connection, string schema, CancellationToken cancellation) =>
+        await connection.ScalarAsync("""
+            SELECT true FROM pg_extension JOIN pg_namespace n ON n.oid = extnamespace
+            WHERE extname = 'idem_inbox' AND nspname = $1
+            """, [Sql.Text(schema)], cancellation) is true;
 
     // Statements that make the server enforce a limit, unless the user has set a shorter one.
     public static async Task<string[]> ServerLimitsAsync(

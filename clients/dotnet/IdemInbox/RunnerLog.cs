@@ -58,7 +58,7 @@ internal sealed partial class RunnerLog(ILogger log, string consumer)
     private static partial void LogFirst(
         ILogger log, LogLevel level, string consumer, string problem, Exception? error);
 
-    [LoggerMessage("Consumer '{Consumer}': {Count} more times, most recently: {Problem}")]
+    [LoggerMessage("Consumer '{Consumer}': {Count} more like this: {Problem}")]
     private static partial void LogRepeats(
         ILogger log, LogLevel level, string consumer, long count, string problem);
 

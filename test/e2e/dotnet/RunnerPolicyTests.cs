@@ -47,12 +47,14 @@ public class RunnerPolicyOnExtension(ExtensionEdition edition) : RunnerPolicyTes
     }
 
     [Fact]
-    public async Task Starting_counts_no_failure_and_the_guards_are_met()
+    public async Task Starting_counts_nothing_and_the_guards_are_met()
     {
         const string guards = "-c idem_inbox.require_finish=on -c idem_inbox.lone_claim=error";
         await Runner(Reserves, settings: $"Options={guards}").HandleAsync(Order(1));
         Assert.Equal(("1", 0L), (await Orders(),
             await Ask("SELECT count(*) FROM idem_failing WHERE consumer = $consumer")));
+        Assert.Equal(0L,
+            await Ask("SELECT duplicate + rolled_back FROM idem_stats WHERE consumer = $consumer"));
     }
 
     [Fact]
@@ -126,7 +128,7 @@ public class RunnerPolicyOnExtension(ExtensionEdition edition) : RunnerPolicyTes
             await runner.HandleAsync(Order(i));
         Assert.Contains("message '0' failed and will be retried", Assert.Single(Logged).Text);
         await runner.StopAsync();
-        Assert.Contains("24 more times, most recently: message '24'", Logged.Last().Text);
+        Assert.Contains("24 more like this: message '24'", Logged.Last().Text);
         Assert.Empty(Lines("\n"));
     }
 
@@ -197,6 +199,22 @@ public abstract class RunnerPolicyTests(Edition edition) : RunnerBase(edition)
     }
 
     [Fact]
+    public async Task The_first_message_of_a_new_consumer_holds_up_no_other()
+    {
+        await Server.AskAsync($"CALL {Edition.Quoted}.idem_unregister('{Name}')");
+        var running = 0;
+        var runner = Runner(async (work, token) =>
+        {
+            if (Interlocked.Increment(ref running) == 2)
+                Gate.SetResult();
+            await Gate.Task;
+            await Reserves(work, token);
+        });
+        await Task.WhenAll(runner.HandleAsync(Order(1)), runner.HandleAsync(Order(2)));
+        Assert.Equal(("1 2", ""), (await Orders(), await States()));
+    }
+
+    [Fact]
     public async Task A_copy_waits_for_the_transaction_that_holds_its_message()
     {
         var (runner, copy) =
@@ -253,6 +271,8 @@ public abstract class RunnerPolicyTests(Edition edition) : RunnerBase(edition)
     [Fact]
     public async Task A_message_that_the_database_refuses_in_every_form_is_reported()
     {
+        var runner = Runner(Throws(new IOException()));
+        await runner.StartAsync();
         var trigger = $"refuse_{Guid.NewGuid():N}";
         await Ask($"""
             CREATE FUNCTION {trigger}() RETURNS trigger LANGUAGE plpgsql
@@ -263,7 +283,7 @@ public abstract class RunnerPolicyTests(Edition edition) : RunnerBase(edition)
         try
         {
             await Assert.ThrowsAsync<UnstorableMessageException>(
-                () => Runner(Throws(new IOException())).HandleAsync(Order(1, redelivered: true)));
+                () => runner.HandleAsync(Order(1, redelivered: true)));
         }
         finally
         {
