@@ -13,18 +13,20 @@ DECLARE
 	untried CONSTANT text := 'the message was received, but no retry loop has processed it';
 	moment timestamptz := clock_timestamp();
 	due timestamptz := moment + @private@._idem_exact(coalesce(after, '0'));
-	letter @private@.idem_letter;
+	letter record;
 BEGIN
-	-- No lock, so that a repeated delivery does not wait for a running try.
-	SELECT * INTO letter FROM @private@.idem_letter
+	-- No lock, so that a repeated delivery does not wait for a running try.  That try may
+	-- delete the letter at any moment, so the same statement has to compare the contents.
+	SELECT fingerprint, num_nonnulls(body, payload) > 0 AS has_content,
+		   EXISTS (SELECT FROM @private@.idem_letter kept
+				   WHERE kept.consumer_id = c AND kept.message_id = id
+					 AND coalesce(kept.fingerprint = delivered, kept.body = new_body,
+								  kept.payload = @private@._idem_as_payload(new_body))) AS matches
+	INTO letter FROM @private@.idem_letter
 	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL;
 
-	IF num_nonnulls(letter.body, letter.payload) > 0 THEN
-		PERFORM FROM @private@.idem_letter
-		WHERE consumer_id = c AND message_id = id
-		  AND coalesce(fingerprint = delivered, body = new_body,
-					   payload = @private@._idem_as_payload(new_body));
-		IF FOUND THEN
+	IF letter.has_content THEN
+		IF letter.matches THEN
 			RETURN 'stored';
 		END IF;
 		PERFORM @private@._idem_keep_mismatch(
