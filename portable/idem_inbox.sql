@@ -1817,17 +1817,22 @@ BEGIN
 			SET received_at = clock_timestamp(), completed_at = 'infinity',
 				claim_number = NULL, fingerprint = NULL, detail = NULL
 			FROM chosen WHERE (r.consumer_id, r.message_id) = (%2$L, chosen.message_id) AND chosen.stays)
-		INSERT INTO @schema@.idem_resolution
-		SELECT clock_timestamp(), %3$L, message_id, 'forget', true, @schema@._idem_caller() FROM chosen$query$,
-		selection, c.consumer_id, consumer);
-	GET DIAGNOSTICS records = ROW_COUNT;
+		SELECT count(@schema@._idem_audit(%3$L, message_id, 'forget', true)) FROM chosen$query$,
+		selection, c.consumer_id, consumer) INTO records;
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@._idem_audit(consumer text, id text, action text, changed bool)
-RETURNS bool LANGUAGE sql AS $$
-	INSERT INTO @schema@.idem_resolution
-	VALUES (clock_timestamp(), consumer, id, action, changed, @schema@._idem_caller()) RETURNING changed
-$$;
+RETURNS bool LANGUAGE plpgsql AS $$
+BEGIN
+	-- The time is part of the key, and idem_separate_decisions cannot see a concurrent decision.
+	LOOP
+		INSERT INTO @schema@.idem_resolution
+		VALUES (clock_timestamp(), consumer, id, action, changed, @schema@._idem_caller())
+		ON CONFLICT DO NOTHING;
+		EXIT WHEN FOUND;
+	END LOOP;
+	RETURN changed;
+END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_resolve(message_id anycompatible, consumer text, action text)
 RETURNS bool LANGUAGE plpgsql @definer@ AS $$
@@ -4848,8 +4853,7 @@ BEGIN
 			MESSAGE = format('cannot erase unfinished attempts of consumer "%s"', consumer),
 			HINT = 'Complete or abandon them first; see idem_attention.';
 	END IF;
-	INSERT INTO @schema@.idem_resolution
-	VALUES (clock_timestamp(), c.name, 'records: ' || records, 'erase', records > 0, @schema@._idem_caller());
+	PERFORM @schema@._idem_audit(c.name, 'records: ' || records, 'erase', records > 0);
 END $$;
 
 ---- Health checks

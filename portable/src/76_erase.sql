@@ -48,6 +48,5 @@ BEGIN
 			MESSAGE = format('cannot erase unfinished attempts of consumer "%s"', consumer),
 			HINT = 'Complete or abandon them first; see idem_attention.';
 	END IF;
-	INSERT INTO @schema@.idem_resolution
-	VALUES (clock_timestamp(), c.name, 'records: ' || records, 'erase', records > 0, @schema@._idem_caller());
+	PERFORM @schema@._idem_audit(c.name, 'records: ' || records, 'erase', records > 0);
 END $$;
