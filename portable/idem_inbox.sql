@@ -3691,6 +3691,16 @@ BEGIN
 	RETURN true;
 END $$;
 
+-- Keeps a marked record from admitting the broker's copy, which would lack a correction.
+-- Completing it and marking it again does that, as with a dismissal that is undone.
+CREATE OR REPLACE FUNCTION @schema@._idem_refuse_copies(c int, id text)
+RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+	IF @schema@._idem_dismiss_record(c, id, NULL::bytea) THEN
+		PERFORM @schema@._idem_adopt_record(c, id, timestamptz 'infinity');
+	END IF;
+END $$;
+
 -- idem_settle() for a letter; false if the action finds nothing to do.
 CREATE OR REPLACE FUNCTION @schema@._idem_settle_letter(c int, id text, action text)
 RETURNS bool LANGUAGE plpgsql AS $$
@@ -3729,6 +3739,12 @@ BEGIN
 	IF NOT @schema@._idem_change_mark(c, id, 'forget') THEN
 		RETURN false;
 	END IF;
+	-- A correction may have committed while that waited for the record.
+	PERFORM FROM @schema@.idem_letter
+	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND corrected;
+	IF FOUND THEN
+		PERFORM @schema@._idem_refuse_copies(c, id);
+	END IF;
 	PERFORM @schema@._idem_replay_letter(c, id, NULL::timestamptz);
 	RETURN true;
 END $$;
@@ -3746,15 +3762,11 @@ BEGIN
 	END IF;
 	PERFORM @schema@._idem_adopt_letter(c, id);
 
-	-- A copy from the broker would lack the correction, so the record must not admit one.
-	-- Completing it and marking it again does that, as with a dismissal that is undone.
 	PERFORM FROM @schema@.idem_letter
 	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL
 	  AND num_nonnulls(new_body, body, payload) > 0;
 	IF FOUND THEN
-		IF @schema@._idem_dismiss_record(c, id, NULL::bytea) THEN
-			PERFORM @schema@._idem_adopt_record(c, id, timestamptz 'infinity');
-		END IF;
+		PERFORM @schema@._idem_refuse_copies(c, id);
 	END IF;
 
 	SELECT * INTO letter FROM @schema@.idem_letter

@@ -86,6 +86,16 @@ BEGIN
 	RETURN true;
 END $$;
 
+-- Keeps a marked record from admitting the broker's copy, which would lack a correction.
+-- Completing it and marking it again does that, as with a dismissal that is undone.
+CREATE OR REPLACE FUNCTION @private@._idem_refuse_copies(c int, id text)
+RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+	IF @private@._idem_dismiss_record(c, id, NULL::bytea) THEN
+		PERFORM @private@._idem_adopt_record(c, id, timestamptz 'infinity');
+	END IF;
+END $$;
+
 -- idem_settle() for a letter; false if the action finds nothing to do.
 CREATE OR REPLACE FUNCTION @private@._idem_settle_letter(c int, id text, action text)
 RETURNS bool LANGUAGE plpgsql AS $$
@@ -124,6 +134,12 @@ BEGIN
 	IF NOT @private@._idem_change_mark(c, id, 'forget') THEN
 		RETURN false;
 	END IF;
+	-- A correction may have committed while that waited for the record.
+	PERFORM FROM @private@.idem_letter
+	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND corrected;
+	IF FOUND THEN
+		PERFORM @private@._idem_refuse_copies(c, id);
+	END IF;
 	PERFORM @private@._idem_replay_letter(c, id, NULL::timestamptz);
 	RETURN true;
 END $$;
@@ -141,15 +157,11 @@ BEGIN
 	END IF;
 	PERFORM @private@._idem_adopt_letter(c, id);
 
-	-- A copy from the broker would lack the correction, so the record must not admit one.
-	-- Completing it and marking it again does that, as with a dismissal that is undone.
 	PERFORM FROM @private@.idem_letter
 	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL
 	  AND num_nonnulls(new_body, body, payload) > 0;
 	IF FOUND THEN
-		IF @private@._idem_dismiss_record(c, id, NULL::bytea) THEN
-			PERFORM @private@._idem_adopt_record(c, id, timestamptz 'infinity');
-		END IF;
+		PERFORM @private@._idem_refuse_copies(c, id);
 	END IF;
 
 	SELECT * INTO letter FROM @private@.idem_letter

@@ -18,6 +18,7 @@ step take			{ BEGIN; SELECT message_id FROM idem_retry_next('c'); }
 step retry			{ BEGIN; SELECT idem_claim_retry('m', 'c'); }
 step commit			{ COMMIT; }
 step rollback		{ ROLLBACK; }
+step other_replay	{ SELECT idem_settle('m', 'c', 'letter', 'replay'); }
 
 session broker
 step other_take		{ SELECT message_id FROM idem_retry_next('c'); }
@@ -68,3 +69,6 @@ permutation retry by_cause rollback show by_cause show
 
 # max_wait also limits the wait for a replay
 permutation forget begin replay_all retry_now copy_now end copy_now show
+
+# a replay that has waited for a correction does not admit the broker's uncorrected copy
+permutation begin correct other_replay end copy_now other_take show
