@@ -3762,10 +3762,13 @@ BEGIN
 	END IF;
 	PERFORM @schema@._idem_adopt_letter(c, id);
 
-	PERFORM FROM @schema@.idem_letter
-	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL
-	  AND num_nonnulls(new_body, body, payload) > 0;
-	IF FOUND THEN
+	-- The record comes before the letter's lock.  A letter that is stored after this check
+	-- is left alone, because its record may still admit a copy.
+	SELECT * INTO letter FROM @schema@.idem_letter
+	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL;
+	IF NOT FOUND THEN
+		RETURN false;
+	ELSIF num_nonnulls(new_body, letter.body, letter.payload) > 0 THEN
 		PERFORM @schema@._idem_refuse_copies(c, id);
 	END IF;
 

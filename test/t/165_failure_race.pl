@@ -1,5 +1,6 @@
-# Many sessions receive, fail, replay and retry identical copies of the same messages,
-# in both editions.  Each message takes effect once, and no copy becomes a mismatch.
+# Many sessions receive, fail, replay, correct and retry identical copies of the same
+# messages, in both editions.  Each takes effect once, and no copy becomes a mismatch
+# or takes the place of a correction.
 
 use strict;
 use warnings;
@@ -38,25 +39,36 @@ my $setup = q{
 	FROM div(nextval('calls'), 8) id};
 
 my %calls = (
-	'receive@8' => q{INSERT INTO acknowledged SELECT id FROM delivery
-					 WHERE idem_receive(id, 'c', body, NULL, print)},
-	'fail@1' => q{INSERT INTO acknowledged SELECT id FROM delivery
-				  WHERE idem_fail(id, 'c', 'down', body, NULL, print)},
-	'retry@4' => q{INSERT INTO effect SELECT id FROM delivery WHERE idem_claim_retry(id, 'c') = 'claimed'},
-	'copy@1' => q{INSERT INTO effect SELECT id FROM delivery WHERE idem_claim(id, 'c', print) = 'claimed'},
-	'take@1' => q{SELECT FROM idem_retry_take('c', 1, '0')},
-	'replay@1' => q{INSERT INTO decision SELECT idem_settle(id, 'c', 'letter', 'replay') FROM delivery});
+	receive => q{INSERT INTO acknowledged SELECT id FROM delivery
+				 WHERE idem_receive(id, 'c', body, NULL, print)},
+	fail => q{INSERT INTO acknowledged SELECT id FROM delivery
+			  WHERE idem_fail(id, 'c', 'down', body, NULL, print)},
+	retry => q{INSERT INTO effect SELECT id FROM delivery WHERE idem_claim_retry(id, 'c') = 'claimed'},
+	copy => q{INSERT INTO effect SELECT id FROM delivery WHERE idem_claim(id, 'c', print) = 'claimed'},
+	take => q{SELECT FROM idem_retry_take('c', 1, '0')},
+	replay => q{INSERT INTO decision
+				SELECT idem_settle(id, 'c', 'letter', 'replay') FROM delivery},
+	correct => q{SELECT idem_correct(id, 'c', 'fixed') FROM delivery});
+
+# Makes the named calls from six sessions, in the given proportions.
+sub race
+{
+	my ($database, $name, %weights) = @_;
+	my %scripts = map { ("${database}_${name}_$_\@$weights{$_}" => $calls{$_}) } keys %weights;
+
+	$node->pgbench(
+		'--no-vacuum --client=6 --jobs=2 --transactions=4000 --random-seed=1',
+		0, [qr{processed: 24000/24000}], [qr{^(?!.*ERROR)}s], "$database: $name raise no error",
+		\%scripts, $database);
+	return;
+}
 
 foreach my $database (qw(postgres portable))
 {
 	my $ask = sub { $node->safe_psql($database, shift) };
-	my %scripts = map { ("${database}_$_" => $calls{$_}) } keys %calls;
 
 	$ask->($setup);
-	$node->pgbench(
-		'--no-vacuum --client=6 --jobs=2 --transactions=4000 --random-seed=1',
-		0, [qr{processed: 24000/24000}], [qr{^(?!.*ERROR)}s], "$database: no call fails",
-		\%scripts, $database);
+	race($database, 'retries', receive => 8, fail => 1, retry => 4, copy => 1, take => 1, replay => 1);
 	cmp_ok($ask->('SELECT count(*) FROM effect WHERE message_id IN (TABLE acknowledged)'),
 		'>', 100, "$database: stored messages were processed meanwhile");
 
@@ -71,6 +83,14 @@ foreach my $database (qw(postgres portable))
 		'0', "$database: no letter is left open or stored twice");
 	is($ask->('SELECT count(*) FROM idem_resolution'), $ask->('SELECT count(*) FROM decision'),
 		"$database: every decision is logged");
+
+	race($database, 'corrections', receive => 2, correct => 4, copy => 1, replay => 1);
+	cmp_ok($ask->('SELECT count(*) FROM idem_letter WHERE corrected'),
+		'>', 100, "$database: letters were corrected meanwhile");
+	is( $ask->(q{
+			SELECT count(*) FROM idem_letter WHERE corrected
+			AND (settled_at IS NOT NULL OR idem_claim(message_id, 'c') = 'claimed')}),
+		'0', "$database: no copy is processed instead of a correction");
 }
 
 $node->stop;
