@@ -296,10 +296,23 @@ def lose_primary(nodes):
     goes_on("primary lost")
 
 
+def wait_until_primary_reads_etcd():
+    since = time.time()
+
+    def has_read(name):
+        status = ask(NODES[name], REST, "/primary")
+        return status is not None and status["dcs_last_seen"] > since
+    wait_until(lambda: any(map(has_read, NODES)), "the primary to read from etcd")
+
+
 def lose_etcd(etcds):
     leader = next(etcd for etcd in etcds if etcd.leads())
     leader.process.kill()
     wait_until(lambda: any(etcd.leads() for etcd in etcds if etcd is not leader), "etcd's election")
+    # If a request to etcd times out, Patroni restarts the primary in the background.
+    # The first read after that may still come before the server stops.
+    wait_until_primary_reads_etcd()
+    wait_until_primary_reads_etcd()
     goes_on("etcd's leader lost")
 
 
