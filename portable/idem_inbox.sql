@@ -4254,34 +4254,53 @@ END $$;
 --
 -- Each edition adjusts its own state in _idem_reset_state() and _idem_age_state().
 
--- The tables that hold data about messages.
+-- The tables that hold data about messages, in the order in which a retry locks their rows.
 CREATE OR REPLACE FUNCTION @schema@._idem_message_tables() RETURNS SETOF regclass
 LANGUAGE plpgsql STABLE AS $$
 BEGIN
 	RETURN QUERY SELECT oid::regclass FROM pg_class
 	WHERE oid = ANY (@schema@._idem_tables()) AND relkind = 'r'
-	  AND relname NOT IN ('idem_consumer', 'idem_ring', 'idem_manifest', 'idem_setting');
+	  AND relname NOT IN ('idem_consumer', 'idem_ring', 'idem_manifest', 'idem_setting')
+	ORDER BY array_position('{idem_record, idem_letter}', relname) NULLS LAST, oid;
+END $$;
+
+-- Runs commands that change whole tables.  No order suits every running consumer, so they
+-- start again after a deadlock.  That cannot help if the caller's own locks are the cause.
+CREATE OR REPLACE FUNCTION @schema@._idem_change_tables(commands text[]) RETURNS void
+LANGUAGE plpgsql AS $$
+DECLARE
+	command text;
+BEGIN
+	FOR tries_left IN REVERSE 4 .. 0 LOOP
+		BEGIN
+			FOREACH command IN ARRAY commands LOOP
+				EXECUTE command;
+			END LOOP;
+			RETURN;
+		EXCEPTION WHEN deadlock_detected THEN
+			IF tries_left = 0 THEN
+				RAISE;
+			END IF;
+			PERFORM pg_sleep(0.5);	-- lets the other transaction take the released rows
+		END;
+	END LOOP;
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_reset() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-	relation regclass;
 BEGIN
 	PERFORM @schema@._idem_check_writable('idem_reset');
 	PERFORM @schema@._idem_reset_state();
 	-- TRUNCATE would wait for every idle transaction that has read the inbox.  Some
 	-- services refuse a DELETE or UPDATE without a WHERE clause.
-	FOR relation IN SELECT * FROM @schema@._idem_message_tables() LOOP
-		EXECUTE format('DELETE FROM %s WHERE true', relation);
-	END LOOP;
+	PERFORM @schema@._idem_change_tables(ARRAY(
+		SELECT format('DELETE FROM %s WHERE true', relation) FROM @schema@._idem_message_tables() relation));
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_age(age interval) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	seconds numeric;
-	command text;
 BEGIN
 	PERFORM @schema@._idem_check_writable('idem_age');
 	IF age IS NULL THEN
@@ -4293,15 +4312,13 @@ BEGIN
 	seconds := extract(epoch FROM age) - extract(year FROM age) * 5.25 * 86400;
 
 	PERFORM @schema@._idem_age_state(make_interval(secs => seconds));
-	FOR command IN
+	PERFORM @schema@._idem_change_tables(ARRAY(
 		SELECT format('UPDATE %s SET %s WHERE true', relation,
 					  string_agg(format('%1$I = %1$I - interval ''%2$s seconds''', attname, seconds), ', '))
-		FROM @schema@._idem_message_tables() relation JOIN pg_attribute ON attrelid = relation
+		FROM @schema@._idem_message_tables() WITH ORDINALITY t(relation, place)
+			 JOIN pg_attribute ON attrelid = relation
 		WHERE atttypid = 'timestamptz'::regtype AND attgenerated = ''
-		GROUP BY relation
-	LOOP
-		EXECUTE command;
-	END LOOP;
+		GROUP BY relation, place ORDER BY place));
 END $$;
 
 ---- Health checks that read only the system catalogs

@@ -28,7 +28,7 @@ REPLICAS = 2
 
 
 def skip_sweeper_delay():
-    """Unlike idem_age(), this cannot deadlock with a consumer that is still retrying."""
+    """Unlike idem_age(), this does not wait for a consumer that is still retrying."""
     if SCALE.skips_sweeper_delay:
         database.administer(
             """UPDATE inbox.idem_outbox

@@ -1,5 +1,4 @@
 """What the end-to-end tests share: results, waiting, processes to kill."""
-import contextlib
 import os
 import random
 import signal
@@ -99,8 +98,7 @@ def drain_inbox(consumers):
         if left != before:
             changed_at = time.monotonic()
         elif time.monotonic() > changed_at + 2:
-            with contextlib.suppress(psycopg.errors.DeadlockDetected):
-                database.execute("SELECT idem_age('11 min')")
+            database.execute("SELECT idem_age('11 min')")
             changed_at = time.monotonic()
         return left == 0
 

@@ -162,8 +162,7 @@ def test_two_sweepers_killed_at_random_keep_the_order(edition, tmp_path):
                 if not unsent(world):
                     break
                 if sweeper.exitcode == 0:  # what is left waits for a lease or a delay
-                    with contextlib.suppress(psycopg.errors.DeadlockDetected):  # a sweeper runs
-                        world.execute("SELECT idem_age('2 min')")
+                    world.execute("SELECT idem_age('2 min')")
             sweepers.append(multiprocessing.get_context("fork").Process(
                 target=sweep_until_killed, args=(world, edition, broker, seed)))
             sweepers[-1].start()
