@@ -115,6 +115,8 @@ foreach (qw(extension portable))
 
 	store('xenia-later', 'c');
 	as('ops', q{SELECT idem_abandon('raced', 'c'), idem_claim_position('xenia', 1, 'c'), idem_claim_position('s', 1, 'd')});
+	is(as('ops', q{CALL idem_erase('c', '{xenia}'); SELECT stream FROM idem_streams ORDER BY 1}),
+		's xenia', 'erasing an id leaves a stream of that name');
 	is(as('ops', q{CALL idem_erase('c', everything => true); SELECT consumer, count(*) FROM idem_inbox GROUP BY 1; SELECT stream FROM idem_streams}),
 		'd|2004 s', 'erasing everything leaves the other consumer');
 	is(tables_with('xenia'), '', 'and no trace');
