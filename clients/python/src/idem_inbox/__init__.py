@@ -2,9 +2,9 @@
 
 Import Runner or Inbox from the module for your driver: psycopg, sqlalchemy or django.
 """
-from ._errors import InvalidMessage, RetryLater, RunnerStopped, UnstorableMessage, UsageError
-from ._install import install_sql
-from ._messages import Call, Message, Outgoing, Position, Result, Verdict
+from .messages.errors import InvalidMessage, RetryLater, RunnerStopped, UnstorableMessage, UsageError
+from .database.install import install_sql
+from .messages.types import Call, Message, Outgoing, Position, Result, Verdict
 
 __all__ = [
     "Call", "InvalidMessage", "Message", "Outgoing", "Position", "Result", "RetryLater",

@@ -7,14 +7,14 @@ from django.db import connections, router, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.migrations.operations.base import Operation
 
-from ._base import Rows
-from ._connection import EndingQueries
-from ._errors import AfterCommit, UsageError
-from ._install import install_sql
-from ._job import Loan
-from ._sql import prefix
-from ._sync import Blocking, SyncBase
-from ._sync_runner import SyncRunner
+from .inbox.transactions import Rows
+from .database.connection import EndingQueries
+from .messages.errors import AfterCommit, UsageError
+from .database.install import install_sql
+from .database.job import Loan
+from .database.statements import prefix
+from .inbox.synchronous import Blocking, SyncBase
+from .runner.synchronous import SyncRunner
 
 
 class _Atomic(Blocking[str, BaseDatabaseWrapper]):

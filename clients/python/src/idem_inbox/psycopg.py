@@ -14,16 +14,16 @@ from psycopg import AsyncConnection, AsyncCursor, Connection, Cursor
 from psycopg.pq import TransactionStatus
 from psycopg.rows import tuple_row
 
-from ._async import AsyncBase
-from ._async_runner import AsyncRunnerBase
-from ._base import Rows
-from ._connection import EndingQueries, end_transaction
-from ._errors import UsageError
-from ._install import install_sql
-from ._job import Loan
-from ._pool import OwnAsyncPool, OwnPool
-from ._sync import SyncBase
-from ._sync_runner import SyncRunner
+from .inbox.asynchronous import AsyncBase
+from .runner.asynchronous import AsyncRunnerBase
+from .inbox.transactions import Rows
+from .database.connection import EndingQueries, end_transaction
+from .messages.errors import UsageError
+from .database.install import install_sql
+from .database.job import Loan
+from .database.pool import OwnAsyncPool, OwnPool
+from .inbox.synchronous import SyncBase
+from .runner.synchronous import SyncRunner
 
 C = TypeVar("C", Cursor[Any], AsyncCursor[Any])
 

@@ -10,14 +10,14 @@ from typing import Any
 
 import pika
 
-from ._amqp import Link, Publisher, settle
-from ._async_runner import start_task
-from ._errors import RunnerStopped, UnstorableMessage, UsageError
-from ._log import log
-from ._messages import Message, Outgoing
-from ._runner import RunnerCore
-from ._sync import _run
-from ._threads import Threads
+from .sources.amqp import Link, Publisher, settle
+from .runner.asynchronous import start_task
+from .messages.errors import RunnerStopped, UnstorableMessage, UsageError
+from .messages.log import log
+from .messages.types import Message, Outgoing
+from .runner.lifecycle import RunnerCore
+from .inbox.synchronous import _run
+from .runner.threads import Threads
 
 Handler = Callable[[Any, Message], object] | RunnerCore[Any, Any]
 

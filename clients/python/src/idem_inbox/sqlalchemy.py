@@ -8,14 +8,14 @@ from sqlalchemy.engine import Connection
 from sqlalchemy.orm import Session
 from sqlalchemy.pool import AssertionPool, QueuePool, SingletonThreadPool, StaticPool
 
-from ._async import AsyncBase, Awaiting
-from ._async_runner import AsyncRunnerBase
-from ._base import Rows
-from ._connection import EndingQueries
-from ._errors import AfterCommit, UsageError
-from ._job import Loan
-from ._sync import Blocking, SyncBase
-from ._sync_runner import SyncRunner
+from .inbox.asynchronous import AsyncBase, Awaiting
+from .runner.asynchronous import AsyncRunnerBase
+from .inbox.transactions import Rows
+from .database.connection import EndingQueries
+from .messages.errors import AfterCommit, UsageError
+from .database.job import Loan
+from .inbox.synchronous import Blocking, SyncBase
+from .runner.synchronous import SyncRunner
 
 if TYPE_CHECKING:  # importing it requires greenlet
     from sqlalchemy.ext.asyncio import AsyncSession

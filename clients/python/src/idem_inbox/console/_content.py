@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from .._headers import BYTES
+from ..messages.headers import BYTES
 from ._database import Database, Row
 
 LARGEST_SHOWN = 128 * 1024

@@ -9,7 +9,7 @@ import psycopg
 from flask import Blueprint, flash, redirect, render_template, request
 from werkzeug import Response
 
-from .._headers import BYTES, TEXT_BODY
+from ..messages.headers import BYTES, TEXT_BODY
 from . import _content
 from ._content import LARGEST_SHOWN, MARKER_PREFIX, Content
 from ._database import Database, connect

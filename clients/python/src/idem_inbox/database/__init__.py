@@ -1,0 +1,1 @@
+"""Statements, connections and transactions. Internal to the package."""

@@ -1,0 +1,115 @@
+"""The statements. Casts keep them independent of how a driver types its parameters."""
+from codecs import BOM_UTF8
+
+from ..messages.errors import NO_COMMIT
+from ..messages.types import Message, Position, bytes_of
+
+FINGERPRINTS = {
+    "bytes": "{0}idem_fingerprint({1})",
+    "json": "{0}idem_fingerprint(convert_from({1}, 'UTF8')::jsonb)",
+    "none": "{1}",
+}
+
+# A handler may enter its tenant's role or search path, where the inbox's functions are out of
+# reach. So a claim saves the transaction's scope. SWAP_SCOPE exchanges the current scope with the
+# saved one, and returns a row unless they are equal; a second swap restores the handler's.
+SCOPE = "ARRAY[current_setting('role'), current_setting('search_path')]"
+SAVED_SCOPE = "nullif(current_setting('idem_client.scope', true), '')::text[]"
+SAVE_SCOPE = f"set_config('idem_client.scope', {SCOPE}::text, true)"
+SAVING_SCOPE = f" WHERE {SAVE_SCOPE} IS NOT NULL"
+SWAP_SCOPE = (f"SELECT {SAVE_SCOPE}, set_config('role', saved[1], true),"
+              " set_config('search_path', saved[2], true)"
+              f" FROM (SELECT {SAVED_SCOPE} OFFSET 0) s (saved) WHERE saved <> {SCOPE}")
+
+
+class Statements:
+    def __init__(self, schema: str | None, fingerprint: str) -> None:
+        if fingerprint not in FINGERPRINTS:
+            raise ValueError('fingerprint must be "bytes", "json" or "none"')
+        self._fingerprint = fingerprint
+        self.prefix = s = prefix(schema)
+        key = "%s::text, %s::text"
+        digest = FINGERPRINTS[fingerprint].format(s, "%s::bytea")
+        digests = (f"ARRAY(SELECT {FINGERPRINTS[fingerprint].format(s, 'body')}"
+                   " FROM unnest(%s::bytea[]) WITH ORDINALITY u (body, n) ORDER BY n)")
+        failure = "%s::text, to_jsonb(encode(%s::bytea, 'escape'))"
+        outgoing = "o.id::text, o.destination, o.body, o.headers::text, o.message_id"
+
+        self.claim = f"SELECT {s}idem_claim({key}, {digest}, %s::interval)::text{SAVING_SCOPE}"
+        self.claim_many = (f"SELECT outcome::text FROM {s}idem_claim_many"
+                           f"(%s::text[], %s::text, {digests}, %s::interval){SAVING_SCOPE}")
+        self.claim_positions = (f"SELECT outcome::text FROM {s}idem_claim_positions"
+                                "(%s::text, %s::int8[], %s::text, %s::int8, %s::interval)"
+                                + SAVING_SCOPE)
+        self.position = f"SELECT {s}idem_position({key})"
+        self.finish = f"SELECT {s}idem_finish()"
+        # A handler's COMMIT would keep the claims of messages that have not run. It fails instead,
+        # because it runs the query of an open WITH HOLD cursor.
+        self.forbid_commit = (
+            f"DECLARE idem_batch CURSOR WITH HOLD FOR SELECT current_setting('{NO_COMMIT}')")
+        self.allow_commit = "CLOSE idem_batch"
+
+        self.fail = (f"SELECT {s}idem_fail({key}, %s::text, %s::bytea, %s::text::jsonb,"
+                     f" {digest}, %s::bool)")
+        self.fail_again = f"SELECT {s}idem_fail({key}, %s::text, NULL::bytea, retry => %s::bool)"
+        self.retry_next = ("SELECT message_id, body, headers::text, payload::text, reason"
+                           f" FROM {s}idem_retry_next(%s::text, 1)")
+        self.claim_retry = f"SELECT {s}idem_claim_retry({key}, %s::interval)::text{SAVING_SCOPE}"
+
+        self.receive = (f"SELECT {s}idem_receive({key}, %s::bytea, %s::text::jsonb, {digest},"
+                        " %s::interval)")
+        self.retry_take = (
+            "SELECT message_id, body, headers::text, payload::text, failures, reason, is_last,"
+            f" was_reported FROM {s}idem_retry_take(%s::text, %s::int, %s::interval, %s::int)")
+        self.postpone = f"SELECT {s}idem_postpone({key}, %s::interval)"
+
+        self.dead = f"SELECT {s}idem_dead({key}, {failure})"
+        # On a known id, idem_dead() could replace the payload of an earlier mismatch.
+        self.dead_if_new = (f"{self.dead} WHERE NOT EXISTS"
+                            f" (SELECT FROM {s}idem_status({key}) WHERE state <> 'abandoned')")
+        self.dead_position = (f"SELECT {s}idem_dead_position"
+                              f"(%s::text, %s::int8, %s::text, {failure}, %s::int8)::text")
+        self.dead_attempt = f"SELECT {s}idem_dead_attempt({key}, %s::int, {failure})"
+
+        self.begin = (f"SELECT outcome::text, attempt FROM {s}idem_begin"
+                      f"({key}, {digest}, %s::interval, %s::interval)")
+        self.takeover = f"SELECT {s}idem_takeover({key}, %s::interval)"
+        self.extend = f"SELECT {s}idem_extend({key}, %s::interval, %s::int) IS NULL"
+        self.complete = f"SELECT {s}idem_complete({key}, attempt => %s::int){SAVING_SCOPE}"
+        self.is_completed = f"SELECT state = 'completed' FROM {s}idem_status({key})"
+        self.abandon = f"SELECT {s}idem_abandon({key}, %s::int)"
+
+        self.send = f"SELECT {s}idem_send(%s::text, %s::bytea, %s::text::jsonb, {key})::text"
+        self.can_send_null = "SELECT to_regproc(%s::text || 'idem_unsent_take') IS NOT NULL"
+        # Each position's rows begin with those of earlier positions, so drop the repetitions.
+        self.unsent, self.unsent_ready = (
+            f"SELECT {outgoing}, %s::text FROM (SELECT DISTINCT ON (u.id) u.*, m.n"
+            " FROM unnest(%s::text[]) WITH ORDINALITY m (id, n),"
+            f" {s}{function}(m.id, %s::text) WITH ORDINALITY u"
+            " ORDER BY u.id, m.n) o ORDER BY o.n, o.ordinality"
+            for function in ("idem_unsent", "idem_unsent_ready"))
+        self.unsent_next = (f"SELECT {outgoing}, NULL FROM {s}idem_unsent_next"
+                            "(%s::text, %s::int, %s::interval) o")
+        self.unsent_take = (f"SELECT {outgoing}, o.stream FROM {s}idem_unsent_take"
+                            "(%s::text, %s::int, %s::interval, %s::interval) o")
+        self.unsent_fail = f"SELECT {s}idem_unsent_fail(%s::text::uuid, %s::text, %s::bool)"
+        self.sent = f"SELECT {s}idem_sent(%s::text[]::uuid[])"
+
+    def content(self, message: Message | Position) -> bytes | None:
+        """Returns the value from which these statements compute the fingerprint."""
+        if self._fingerprint == "none":
+            return None
+        body = bytes_of(message.body)
+        return body.removeprefix(BOM_UTF8) if body and self._fingerprint == "json" else body
+
+
+def interval(seconds: float) -> str:
+    return f"{seconds:f} seconds"
+
+
+def prefix(schema: str | None) -> str:
+    if schema is None:
+        return ""
+    if not schema or "%" in schema:
+        raise ValueError('schema must not be empty or contain "%"')
+    return '"' + schema.replace('"', '""') + '".'

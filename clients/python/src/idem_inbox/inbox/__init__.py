@@ -1,0 +1,1 @@
+"""The older entry points, which return verdicts. Internal to the package."""

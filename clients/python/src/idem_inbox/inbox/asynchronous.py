@@ -1,0 +1,99 @@
+"""The asyncio interface. Its methods are those of SyncBase."""
+import asyncio
+import inspect
+from abc import abstractmethod
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from typing import Any
+
+from .transactions import Db, M, T, Tx
+from .calls import Core
+from ..messages.errors import AfterCommit, UsageError
+from ..messages.types import Body, Message, Position, Result
+from ..outbox.outbox import Outbox
+
+
+class Awaiting(Outbox[Db, Tx]):
+    """What the asynchronous inbox and runner share."""
+
+    async def send(self, tx: Tx, cause: Message | Position, destination: str, body: Body,
+                   headers: Mapping[str, object] | None = None) -> str:
+        return await self._send(tx, cause, destination, body, headers)
+
+    @abstractmethod
+    def _transaction(self) -> AbstractAsyncContextManager[Tx]: ...
+
+    async def _transact(self, work: Callable[[Tx], Awaitable[T]], late: list[Exception]) -> T:
+        try:
+            async with self._transaction() as tx:
+                return (result := await work(tx))
+        except AfterCommit as failure:
+            late.append(failure.error)
+            return result
+        raise RuntimeError("the handler rolled back")  # psycopg swallows its Rollback
+
+    async def _resolve(self, result: object) -> object:
+        if not inspect.isawaitable(result):
+            raise UsageError("the callback returned nothing to await; define it with async def")
+        return await result
+
+    async def _within(self, seconds: float, call: Callable[[], Awaitable[object]]) -> None:
+        try:
+            async with asyncio.timeout(seconds) as timeout:
+                await call()
+        except TimeoutError:
+            if timeout.expired():
+                raise TimeoutError(f"no confirmation within {seconds:g} seconds") from None
+            raise
+
+    async def _sleep(self, seconds: float) -> None:
+        await asyncio.sleep(seconds)
+
+    @asynccontextmanager
+    async def _repeating(self, seconds: float,
+                         job: Callable[[], Awaitable[None]]) -> AsyncIterator[None]:
+        # Not cancelled, which could leave a shared connection in a transaction.
+        stop = asyncio.get_running_loop().create_future()
+
+        async def repeat() -> None:
+            while not (await asyncio.wait([stop], timeout=seconds))[0]:
+                await job()
+
+        task = asyncio.create_task(repeat())
+        try:
+            yield
+        finally:
+            stop.set_result(None)
+            await task
+
+
+class AsyncBase(Core[Db, Tx], Awaiting[Db, Tx]):
+    async def process(self, message: M, handler: Callable[[Tx, M], Awaitable[object]]) -> Result:
+        return (await self._deliver("process", [message], self._process([message], handler)))[0]
+
+    async def process_batch(self, messages: Iterable[M],
+                            handler: Callable[[Tx, M], Awaitable[object]]) -> list[Result]:
+        batch = list(messages)
+        return await self._deliver("process", batch, self._process_batch(batch, handler))
+
+    async def retry_due(self, handler: Callable[[Tx, Message], Awaitable[object]],
+                        limit: int = 100) -> int:
+        return await self._retry_due(handler, limit)
+
+    async def run_due(self, handler: Callable[[Tx, Message], Awaitable[object]],
+                      every: float = 5) -> None:
+        await self._run_due(handler, every)
+
+    async def position(self, stream: str) -> int | None:
+        return await self._position(stream)
+
+    async def act(self, message: Message, effect: Callable[[Message], Awaitable[object]], *,
+                  was_done: Callable[[Message], Awaitable[bool | None]] | None = None,
+                  on_done: Callable[[Tx, Message], Awaitable[object]]
+                  | Callable[[Tx, Message, Any], Awaitable[object]] | None = None,
+                  lease: float = 60) -> Result:
+        return (await self._deliver("act", [message],
+                                    self._act(message, effect, was_done, on_done, lease)))[0]
+
+    async def sweep(self, older_than: float = 60) -> int:
+        return await self._sweep(older_than)

@@ -1,0 +1,140 @@
+"""What surrounds each call: the hook, the log and the pause. And the retry of dead letters."""
+import time
+from collections.abc import Awaitable, Callable, Sequence
+from functools import cached_property, partial
+from typing import Literal
+
+from . import memory
+from .side_effects import SideEffects
+from .transactions import Db, Rows, Tx
+from .chore import Chore
+from .dead_letters import can_be_retried
+from ..messages.error_text import describe
+from ..messages.errors import (
+    NO_COMMIT, RetryLater, TransactionEnded, UsageError, classify, raise_if_no_verdict,
+)
+from ..messages.envelope import to_message
+from ..messages.log import log, log_result
+from ..messages.types import Call, Message, Position, Result, label_of
+from .processing import Round
+from ..database.statements import interval
+
+Operation = Literal["process", "act", "retry"]
+
+LONGEST_PAUSE = 5.0
+RETRY_LIMIT = 100
+RETRY_SECONDS = 5  # of run_due(), which keeps the consumer from its broker meanwhile
+SWEEP_AFTER = 60
+
+
+class Core(SideEffects[Db, Tx]):
+    _errors_in_a_row = 0
+
+    async def _deliver(self, operation: Operation, messages: Sequence[Message | Position],
+                       work: Awaitable[list[Result]]) -> list[Result]:
+        """Pauses before a retry, because a broker may redeliver at once."""
+        results = await self._observed(operation, messages, work)
+        retries = []
+        for result in results:
+            if result.verdict == "retry":
+                retries.append(result.error)
+            elif result.verdict == "ack":  # so one bad message does not slow down the others
+                self._errors_in_a_row = 0
+        if retries:
+            pause = self._pause
+            if any(error and not isinstance(error, RetryLater) for error in retries):
+                pause = max(pause, min(pause * 2 ** min(self._errors_in_a_row, 30), LONGEST_PAUSE))
+                self._errors_in_a_row += 1
+            await self._sleep(pause)
+        return results
+
+    async def _observed(self, operation: Operation, messages: Sequence[Message | Position],
+                        work: Awaitable[list[Result]]) -> list[Result]:
+        if self._observe is None:
+            return self._report(messages, await work)
+        call = Call(self._consumer, operation, messages)
+        with self._observe(call):
+            results = self._report(messages, await work)
+            call.results.extend(results)
+            return results
+        raise UsageError("observe must not suppress exceptions")
+
+    def _report(self, messages: Sequence[Message | Position],
+                results: list[Result]) -> list[Result]:
+        for message, result in zip(messages, results, strict=True):
+            if result.verdict != "ack" or result.error is not None:
+                log_result(self._consumer, message, result)
+            if memory.troubles and result.verdict != "retry":
+                memory.forget_trouble((self._consumer, label_of(message)))
+        return results
+
+    async def _retry_due(self, handler: Callable[[Tx, Message], object], limit: int,
+                         seconds: float | None = None) -> int:
+        """seconds: when to take no more letters, and how long to wait for a letter's holder."""
+        if not callable(handler):
+            raise UsageError("the handler must be callable")
+        processed, started = 0, time.monotonic()
+        max_wait = self._max_wait or (None if seconds is None else interval(seconds))
+        # One at a time: taking counts an attempt, and a letter may be slow or end the process.
+        for _ in range(limit):
+            rows = await self._if_available("idem_retry_next", self._sql.retry_next, self._consumer)
+            if not rows:
+                break
+            [[message_id, body, headers, payload, reason]] = rows
+            message, done = to_message(message_id, body, headers, payload), Round()
+            [result] = await self._observed(
+                "retry", [message], self._retry_letter(message, max_wait, handler, done)
+                if can_be_retried(message_id, body, payload) else self._park_again(message, reason))
+            processed += result.verdict != "dead" and done.outcomes == ["claimed"]
+            if seconds is not None and time.monotonic() >= started + seconds:
+                break
+        return processed
+
+    async def _retry_letter(self, message: Message, max_wait: str | None,
+                            handler: Callable[[Tx, Message], object], done: Round) -> list[Result]:
+        key = (message.id, self._consumer)
+
+        def claim(tx: Tx) -> Awaitable[Rows]:
+            return self._query(tx, self._sql.claim_retry, *key, max_wait)
+
+        try:
+            await self._commit(partial(self._work, claim, [message], handler, done), done.late)
+        except Exception as error:
+            raise_if_no_verdict(error)
+            if not done.outcomes:
+                raise
+            [[is_open]] = await self._statement(
+                self._sql.fail_again, *key, describe(error), classify(error) != "invalid")
+            if not is_open and isinstance(error, TransactionEnded):
+                raise UsageError(NO_COMMIT) from error
+            return [Result("dead", error=error)]
+        return await self._settle([message], done)
+
+    @cached_property
+    def _chores(self) -> tuple[Chore, Chore]:
+        return Chore(self._consumer, "sweeping"), Chore(self._consumer, "retrying")
+
+    async def _run_due(self, handler: Callable[[Tx, Message], object], every: float) -> None:
+        sweeping, retrying = self._chores
+        if self._publish:
+            await self._do(sweeping, every, partial(self._sweep, SWEEP_AFTER))
+        processed = await self._do(
+            retrying, every, partial(self._retry_due, handler, RETRY_LIMIT, RETRY_SECONDS))
+        if processed == RETRY_LIMIT:  # more may be due
+            retrying.hurry()
+
+    async def _do(self, chore: Chore, every: float, work: Callable[[], Awaitable[int]]) -> int:
+        # Calls that overlap on one connection cannot both use it, which is no mistake.
+        overlaps = any(each.is_running for each in self._chores)
+        if (started := chore.start(every)) is None:
+            return 0
+        try:
+            return await work()
+        except Exception as error:
+            if not (overlaps and isinstance(error, UsageError)):
+                raise_if_no_verdict(error)
+            log.warning("consumer %a: %s failed, and will be repeated (%s)", self._consumer,
+                        chore.name, describe(error), exc_info=error)
+            return 0
+        finally:
+            chore.end(started)

@@ -1,0 +1,1 @@
+"""Messages, their stored form, and their errors. Internal to the package."""

@@ -1,0 +1,169 @@
+"""Decides whether an error is the message's fault."""
+import errno
+import re
+from collections.abc import Iterator
+from datetime import timedelta
+from typing import Literal
+
+Kind = Literal["invalid", "later", "disconnected", "transient", "failure"]
+
+CONFLICT = ("40001", "40P01")
+INVALID = ("22", "54")
+DISCONNECTED = ("08", "57P")
+# The server, the schema or another transaction is at fault.
+TRANSIENT = ("0A", "25006", "25P03", "26", "3F", "40", "42", "53", "55", "57014", "58", "XX")
+# By name, because most network libraries define their own.
+NETWORK = re.compile(r"Connect(ion)?(Error|Failure)|Timeout|NetworkError|Disconnected|gaierror"
+                     r"|RemoteProtocolError|ChunkedEncodingError|IncompleteRead|ServiceUnavailable")
+UNREACHABLE = (errno.ENETDOWN, errno.ENETUNREACH, errno.EHOSTDOWN, errno.EHOSTUNREACH)
+HTTP_TRY_AGAIN = (408, 429, 502, 503, 504)
+# Task queues steer a task by exceptions, which must reach them.
+TASK_SIGNALS = {
+    ("celery", "TaskPredicate"), ("billiard", "SoftTimeLimitExceeded"), ("dramatiq", "Retry"),
+    ("huey", "RetryTask"), ("huey", "CancelExecution"), ("arq", "Retry"),
+    ("rq", "BaseTimeoutException"),
+}
+LONGEST_DELAY = 365 * 86400
+MOST_CAUSES = 100  # a chain can be circular
+ENDED = "the handler ended the transaction"
+NO_COMMIT = "a handler must not commit or roll back"
+
+
+class InvalidMessage(Exception):
+    """Raise it to park the message without further attempts."""
+
+
+class RetryLater(Exception):
+    """Raise it to have the message tried again later; process() counts no failure.
+
+    after: for a runner, the seconds until the next try, such as a Retry-After header's value.
+    Without a valid one, the consumer's schedule applies.
+    """
+
+    after: float | timedelta | str | None = None
+
+    def __init__(self, *arguments: object, after: float | timedelta | str | None = None) -> None:
+        super().__init__(*arguments)
+        if after is not None:
+            self.after = after
+        elif len(arguments) == 1 and isinstance(arguments[0], int | float | timedelta):
+            self.after = arguments[0]
+
+
+class RunnerStopped(Exception):
+    """The runner has neither processed nor stored the message. Leave it unacknowledged."""
+
+
+class UnstorableMessage(Exception):
+    """The database refuses to store the message in any form. Reject it, without requeueing."""
+
+
+class UsageError(RuntimeError):
+    """A mistake that would affect every message. It is raised instead of becoming a verdict."""
+
+
+class TransactionEnded(RuntimeError):
+    """The handler committed or rolled back, so part of its work may have taken effect."""
+
+
+class ScopeSwitched(Exception):
+    """The handler's role or search path hid the inbox. Repeating the transaction will work."""
+
+
+class AfterCommit(Exception):
+    """The transaction committed, and then one of the application's callbacks raised."""
+
+    def __init__(self, error: Exception) -> None:
+        self.error = error
+
+
+def causes(error: BaseException) -> Iterator[BaseException]:
+    """Yields the error and what it wraps, depth first. test/clients/errors.json has examples."""
+    pending: list[object] = [error]
+    for _ in range(MOST_CAUSES):
+        if not pending:
+            return
+        if isinstance(each := pending.pop(), BaseException):
+            yield each
+            if cause := each.__cause__ or getattr(each, "reason", None):  # as in urllib
+                pending.append(cause)
+            if isinstance(each, BaseExceptionGroup):
+                pending.extend(reversed(each.exceptions))
+
+
+def _own_state(error: BaseException) -> str:
+    return str(getattr(error, "sqlstate", None) or getattr(error, "pgcode", None) or "")
+
+
+def sqlstate(error: BaseException) -> str:
+    """Django and SQLAlchemy wrap the driver's error."""
+    return next(filter(None, map(_own_state, causes(error))), "")
+
+
+def is_refused_commit(error: Exception) -> bool:
+    """Refused by Statements.forbid_commit, psycopg or Django. None has an error of its own."""
+    if state := sqlstate(error):
+        return state == "42704" and NO_COMMIT in str(error)
+    return (type(error).__name__ in ("ProgrammingError", "TransactionManagementError")
+            and str(error).startswith(("Explicit ", "This is forbidden when")))
+
+
+def raise_if_no_verdict(error: Exception) -> None:
+    """Raises an error that is meant for the caller."""
+    if isinstance(error, UsageError | RunnerStopped) or any(
+            (kind.__module__.partition(".")[0], kind.__name__) in TASK_SIGNALS
+            for kind in type(error).__mro__):
+        raise error
+
+
+def _is_network_error(error: BaseException) -> bool:
+    response = getattr(error, "response", None)
+    statuses = [getattr(each, name, None) for each in (error, response)
+                for name in ("status", "status_code")]
+    return (any(NETWORK.search(kind.__name__) for kind in type(error).__mro__)
+            or (isinstance(error, OSError) and error.errno in UNREACHABLE)
+            or any(status in HTTP_TRY_AGAIN for status in statuses))
+
+
+def _kind_of_state(state: str) -> Kind:
+    if state.startswith(INVALID):
+        return "invalid"
+    if state.startswith(DISCONNECTED):
+        return "disconnected"
+    return "transient" if state.startswith(TRANSIENT) else "failure"
+
+
+def classify(error: Exception) -> Kind:
+    """The first of its causes that is recognized decides."""
+    if isinstance(error, UnicodeError | TransactionEnded):
+        return "invalid"
+    for cause in causes(error):
+        if isinstance(cause, InvalidMessage):
+            return "invalid"
+        if isinstance(cause, RetryLater):
+            return "later"
+        if state := _own_state(cause):
+            return _kind_of_state(state)
+        # By name, because each DB-API module defines its own.
+        if {kind.__name__ for kind in type(cause).__mro__} & {"OperationalError", "InterfaceError"}:
+            return _kind_of_state(state) if (state := sqlstate(cause)) else "disconnected"
+        if _is_network_error(cause):
+            return "transient"
+    return "failure"
+
+
+def requested_delay(error: Exception) -> float | None:
+    """Returns the seconds that a RetryLater asks for."""
+    if classify(error) != "later":
+        return None
+    after = next(cause.after for cause in causes(error) if isinstance(cause, RetryLater))
+    try:
+        seconds = after.total_seconds() if isinstance(after, timedelta) else float(str(after))
+    except ValueError:
+        return None
+    return min(seconds, LONGEST_DELAY) if seconds >= 0 else None
+
+
+def is_refusal(error: Exception) -> bool:
+    """Whether the inbox will not store a message: for its id, its size or an open attempt."""
+    return classify(error) == "invalid" or sqlstate(error) == "55000"

@@ -1,0 +1,120 @@
+"""What goes in and comes out, and its conversion to SQL values."""
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Literal
+from uuid import UUID
+
+from .errors import InvalidMessage, UsageError
+
+Body = bytes | bytearray | memoryview | str | None
+Verdict = Literal["ack", "retry", "dead"]
+
+
+@dataclass(init=False)
+class Message:
+    """Ids with the same text are the same message. Bytes must be UTF-8.
+
+    The headers are kept with a dead letter, for its retry. They are not compared.
+    redelivered is the broker's flag, for a runner, which sets try_number for the handler.
+    """
+
+    id: str | bytes | UUID | int | None
+    body: Body = None
+    # By keyword, so that the fields of a subclass keep their positions.
+    headers: Mapping[str, Any] | None = field(default=None, kw_only=True, repr=False)
+    # Not fields, which would reorder those of a subclass that has the same names.
+    redelivered = False
+    try_number = 1
+
+    def __init__(self, id: str | bytes | UUID | int | None, body: Body = None, *,
+                 headers: Mapping[str, Any] | None = None, redelivered: bool = False) -> None:
+        self.id, self.body, self.headers = id, body, headers
+        if redelivered:
+            self.redelivered = True
+
+
+@dataclass
+class Position:
+    """A message of an ordered stream. after is the previous position, or None for the first."""
+
+    stream: str
+    position: int
+    after: int | None
+    body: Body = None
+
+
+@dataclass(frozen=True)
+class Result:
+    """What to tell the broker, with the claim's outcome or else the error.
+
+    An ack has an error if something failed after the commit. value is what the handler returned.
+    """
+
+    verdict: Verdict
+    outcome: str | None = None
+    error: Exception | None = None
+    value: Any = field(default=None, kw_only=True, compare=False, repr=False)
+
+
+@dataclass(frozen=True)
+class Call:
+    """What the observe hook gets. results has one for each message once the call has ended."""
+
+    consumer: str
+    operation: Literal["process", "act", "retry", "receive"]
+    messages: Sequence[Message | Position]
+    results: list[Result] = field(default_factory=list)
+
+
+@dataclass(frozen=True)
+class Outgoing:
+    """A message that a handler sent. Publish it with this id, so that copies are recognized."""
+
+    id: str
+    destination: str
+    body: bytes | None
+    headers: dict[str, Any]
+
+
+def key_of(message: Message | Position) -> str:
+    """Returns the id as text. Decodes strictly: replacing bytes could make two ids equal."""
+    if isinstance(message, Position):
+        return f"{message.stream}@{message.position}"
+    try:
+        value = message.id
+    except AttributeError:
+        raise UsageError(f"pass a Message or a Position, not {type(message).__name__}") from None
+    if isinstance(value, bytes | bytearray | memoryview):
+        value = bytes(value).decode()
+    elif isinstance(value, UUID):
+        value = str(value)
+    elif isinstance(value, int) and not isinstance(value, bool):
+        value = str(int(value))  # a subclass, such as AMQP's ulong, prints differently
+    if not isinstance(value, str) or "\0" in value:
+        raise InvalidMessage("the message id is missing or is not text")
+    return value
+
+
+def label_of(message: Message | Position) -> str:
+    """Returns the id as text, even an invalid one."""
+    try:
+        return key_of(message)
+    except (InvalidMessage, UnicodeError):
+        return ascii(getattr(message, "id", None))
+
+
+def bytes_of(body: Body) -> bytes | None:
+    if isinstance(body, bytes) or body is None:
+        return body
+    if isinstance(body, str):
+        return body.encode(errors="surrogatepass")
+    if isinstance(body, bytearray | memoryview):
+        return bytes(body)
+    raise UsageError(f"a body must be bytes, str or None, not {type(body).__name__}")
+
+
+def shares_claim(first: Message | Position, second: Message | Position) -> bool:
+    """Whether one SQL call can claim these consecutive messages."""
+    if isinstance(first, Position) and isinstance(second, Position):
+        return (second.stream, second.after) == (first.stream, first.position)
+    return isinstance(first, Message) and isinstance(second, Message)

@@ -1,0 +1,1 @@
+"""Publishes what handlers send. Internal to the package."""

@@ -1,0 +1,206 @@
+"""Stores what handlers send, and publishes it after the commit or in a sweep."""
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any
+
+from ..messages import headers as _headers
+from ..inbox import memory
+from ..inbox.transactions import Base, Db, Rows, Tx, retry
+from ..messages.error_text import describe
+from ..messages.errors import InvalidMessage, UsageError, raise_if_no_verdict
+from ..database.job import current_job
+from ..messages.log import log
+from ..messages.types import Body, Message, Outgoing, Position, Result, bytes_of, key_of
+from ..database.statements import interval
+
+FIRST_TAKE = 10
+LARGEST_TAKE = 100
+DELETE_EVERY = 1  # seconds; a crash repeats no more than was published in that time
+
+
+@dataclass
+class Progress:
+    published: int = 0
+    # By incoming message: ack if its outgoing message was parked, or else retry.
+    failures: dict[str, Result] = field(default_factory=dict)
+
+
+def _require_confirmation(result: Any) -> None:
+    """Checks what publish returned. kafka-python's futures have attributes instead of methods."""
+    def read(name: str) -> object:
+        value = getattr(result, name, None)
+        return value() if callable(value) else value
+
+    if result is False or read("done") is False or read("is_done") is False:
+        raise UsageError("publish must wait for the broker's confirmation, and raise without it;"
+                         f" it returned {'False' if result is False else 'an unfinished future'}")
+    if read("done") is True or read("is_done") is True:
+        if read("cancelled") is True:
+            raise RuntimeError("publishing was cancelled")
+        if isinstance(error := read("exception"), Exception):
+            raise error
+
+
+class Outbox(Base[Db, Tx]):
+    _is_stopping = False
+
+    async def _send(self, tx: Tx, cause: Message | Position, destination: str, body: Body,
+                    headers: Mapping[str, object] | None) -> str:
+        if body is None and not (await self._query_as_consumer(
+                tx, self._sql.can_send_null, self._sql.prefix))[0][0]:
+            self._do_without("idem_send", "the inbox is older")
+            body = b""
+        [[new_id]] = await self._query_as_consumer(
+            tx, self._sql.send, destination, bytes_of(body), _headers.encode_outgoing(headers),
+            key_of(cause), self._consumer)
+        if job := current_job.get():
+            job.has_sent = True
+        return str(new_id)
+
+    async def _publish_one(self, outgoing: Outgoing) -> None:
+        assert self._publish
+        _require_confirmation(await self._call(self._publish, outgoing))
+
+    async def _publish_rows(self, rows: Rows, progress: Progress, deadline: float | None = None,
+                            tx: Tx | None = None) -> None:
+        """Publishes in order. A failure holds back the rest of its claim or stream.
+
+        deadline: in a sweep, when the rest of the lease gets too short for another publish.
+            Without one, publish_timeout does not apply either.
+        tx: the transaction that has locked the rows, on a database older than 1.3.
+        """
+        run = self._statement if tx is None else partial(self._query, tx)
+        confirmed: list[str] = []
+        deleted_at = time.monotonic()
+        held: set[tuple[bool, str]] = set()
+
+        async def delete() -> None:
+            nonlocal deleted_at
+            if confirmed:
+                await run(self._sql.sent, list(confirmed))
+                confirmed.clear()
+            deleted_at = time.monotonic()
+
+        for new_id, destination, body, headers, key, stream in rows:
+            group = (False, key) if stream is None else (True, stream)
+            if group in held:
+                continue
+            try:
+                publish = partial(self._publish_one, Outgoing(
+                    new_id, destination, None if body is None else bytes(body),
+                    _headers.decode(headers)))
+                await (publish() if deadline is None
+                       else self._within(self._publish_timeout, publish))
+            except Exception as error:
+                await delete()
+                raise_if_no_verdict(error)
+                held.add(group)
+                parked = tx is None and await self._record(new_id, error)
+                progress.failures[key] = Result("ack" if parked else "retry", error=error)
+            else:
+                confirmed.append(new_id)
+                progress.published += 1
+            if deadline is not None and time.monotonic() > deadline:
+                break
+            if time.monotonic() > deleted_at + DELETE_EVERY:
+                await delete()
+        await delete()
+
+    async def _record(self, new_id: str, error: Exception) -> bool:
+        """Returns whether the outgoing message is parked now."""
+        again = not isinstance(error, InvalidMessage)
+        rows = await self._if_available(
+            "idem_unsent_fail", self._sql.unsent_fail, new_id, describe(error), again)
+        return not again and rows is not None
+
+    async def _unsent(self, keys: list[str], stream: str | None) -> Rows:
+        values = (stream, keys, self._consumer)
+        rows = await self._if_available("idem_unsent_ready", self._sql.unsent_ready, *values)
+        return await self._statement(self._sql.unsent, *values) if rows is None else rows
+
+    async def _publish_for(self, messages: Sequence[Message | Position],
+                           deadline: float | None = None) -> dict[str, Result]:
+        """Publishes what these processed messages have sent. Returns the failures by id."""
+        if not messages:
+            return {}
+        keys = list(dict.fromkeys(map(key_of, messages)))
+        stream = messages[0].stream if isinstance(messages[0], Position) else None
+        progress = Progress()
+        try:
+            while rows := await self._unsent(keys, stream):
+                await self._publish_rows(rows, progress, deadline)
+                # A stream's backlog comes first, a part at a time.
+                if stream is None or progress.failures or rows[-1][4] == keys[-1]:
+                    break
+        except Exception as error:
+            return dict.fromkeys(keys, retry(error))
+        if stream is None or not progress.failures:
+            return progress.failures
+        [(key, failure)] = progress.failures.items()
+        later = keys[keys.index(key):] if key in keys else keys
+        return dict.fromkeys(later if failure.verdict == "retry" else later[:1], failure)
+
+    async def _sweep(self, older_than: float) -> int:
+        if self._publish is None:
+            raise UsageError("the inbox has no publish callback")
+        progress = Progress()
+        # An age of zero asks for everything now, including what this process's earlier sweeps
+        # failed to publish, which the schedule would delay.
+        overdue = [] if older_than else memory.take_unpublished(self._consumer)
+        if await self._sweep_due(older_than, progress):
+            await self._sweep_overdue(overdue, progress)
+        else:
+            await self._sweep_locked(older_than, progress)
+        for key, failure in progress.failures.items():
+            if failure.verdict == "retry":
+                memory.note_unpublished((self._consumer, key))
+            else:
+                log.error("consumer %a, message %.200a: an outgoing message was parked",
+                          self._consumer, key, exc_info=failure.error)
+        for failure in progress.failures.values():
+            assert failure.error
+            raise failure.error
+        return progress.published
+
+    async def _sweep_due(self, older_than: float, progress: Progress) -> bool:
+        """Returns False on a database without a schedule."""
+        timeout, started, size = self._publish_timeout, time.monotonic(), FIRST_TAKE
+        while True:
+            deadline, before = time.monotonic() + timeout, progress.published
+            rows = await self._if_available(
+                "idem_unsent_take", self._sql.unsent_take, self._consumer, size,
+                interval(older_than), interval(2 * timeout))
+            if not rows:
+                return rows is not None
+            await self._publish_rows(rows, progress, deadline)
+            del rows  # or two batches would be in memory
+            if self._is_stopping:
+                return True
+            # Failed messages become due again, so a sweep during an outage has to be ended.
+            if progress.published == before and time.monotonic() > started + timeout:
+                return True
+            # Taking a message counts an attempt, so take no more than there is time for.
+            size = min(2 * size, LARGEST_TAKE) if time.monotonic() < deadline else 1
+
+    async def _sweep_overdue(self, keys: list[str], progress: Progress) -> None:
+        started = time.monotonic()
+        for key in keys:
+            if progress.failures and time.monotonic() > started + self._publish_timeout:
+                return
+            if key not in progress.failures:
+                # As one sequence, because a position's rows include those of earlier ones.
+                await self._publish_rows(await self._unsent([key], ""), progress, float("inf"))
+
+    async def _sweep_locked(self, older_than: float, progress: Progress) -> None:
+        async def work(tx: Tx) -> int:
+            before = progress.published
+            progress.failures.clear()
+            rows = await self._query(tx, self._sql.unsent_next, self._consumer, LARGEST_TAKE,
+                                     interval(older_than))
+            await self._publish_rows(rows, progress, float("inf"), tx)
+            return progress.published - before
+
+        while await self._own_transaction(work):
+            pass

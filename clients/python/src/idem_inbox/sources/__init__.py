@@ -1,0 +1,1 @@
+"""Feeds a runner from a broker. Internal to the package."""

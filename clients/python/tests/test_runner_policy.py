@@ -1,0 +1,282 @@
+"""What does not depend on the runner's driver: starting, outages, fairness and limits."""
+import contextlib
+import logging
+import signal
+import subprocess
+import sys
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
+
+import psycopg
+import psycopg_pool
+import pytest
+import sqlalchemy.orm
+
+from callbacks import nothing, wait_until
+from idem_inbox import Message, RunnerStopped, UnstorableMessage, UsageError
+from idem_inbox.messages import log
+from idem_inbox.psycopg import Runner, install
+from runners import Sessions
+
+APP = "dbname=extension user=app"
+
+
+@pytest.fixture(autouse=True)
+def quick(monkeypatch):
+    monkeypatch.setattr("idem_inbox.runner.lifecycle.POLL_SECONDS", 0.02)
+    monkeypatch.setattr("idem_inbox.runner.tries.LONGEST_PAUSE", 0.02)
+
+
+@pytest.fixture
+def threads():
+    """Not a block in the test, which would wait for ever for a runner that is still running."""
+    with ThreadPoolExecutor(60) as made:
+        yield made
+
+
+@pytest.fixture
+def unstarted(threads):
+    with contextlib.ExitStack() as stopping:
+        def make(*arguments):
+            stopping.callback((runner := Runner(*arguments)).stop)
+            return runner
+        yield make
+
+
+def insert(tx, message):
+    tx.execute("INSERT INTO effect VALUES (%s)", [message.id])
+
+
+def logged(caplog, text):
+    return [each for each in caplog.records if text in each.getMessage()]
+
+
+def test_what_would_starve_is_refused(connection):
+    def pool(size):
+        return psycopg_pool.ConnectionPool(min_size=size, open=False)
+
+    assert [Runner(each, "c", insert).slots for each in ("", pool(4), pool(30))] == [10, 3, 10]
+    for database, handler, slots in [(connection, insert, None), (pool(1), insert, None),
+                                     (pool(4), insert, 4), ("", nothing, None), ("", None, None),
+                                     ("", lambda _message: None, None)]:
+        with pytest.raises(UsageError):
+            Runner(database, "c", handler, slots=slots)
+    for options in ({"slots": 0}, {"time_limit": 0}, {"grace": float("nan")}):
+        with pytest.raises(ValueError):
+            Runner("", "c", insert, **options)
+    with pytest.raises(UsageError, match="start"):
+        Runner("", "c", insert).handle(Message("a"))
+
+
+def test_finding_the_inbox(inbox_database):
+    def start(**options):
+        with Runner(inbox_database.info.dsn, "c", print, **options) as runner:
+            return runner._schema
+
+    install(inbox_database, "second")
+    assert (start(), start(schema="second")) == ("public", "second")
+    with pytest.raises(UsageError, match="no inbox"):
+        start(schema="third")
+    inbox_database.execute("ALTER SCHEMA public RENAME TO first")
+    with pytest.raises(UsageError, match="pass schema"):
+        start()
+    inbox_database.execute("DROP SCHEMA first, second CASCADE; CREATE SCHEMA old;"
+                           " CREATE EXTENSION idem_inbox SCHEMA old VERSION '1.3'")
+    with pytest.raises(UsageError, match="ALTER EXTENSION"):
+        start()
+
+
+def test_it_starts_only_on_the_citus_coordinator(inbox_database):
+    inbox_database.execute("SET allow_system_table_mods = on;"
+                           " CREATE TABLE pg_catalog.pg_dist_local_group AS SELECT 0 AS groupid")
+    with Runner(inbox_database.info.dsn, "c", print):
+        inbox_database.execute("UPDATE pg_dist_local_group SET groupid = 1")
+    with pytest.raises(UsageError, match="connect to the coordinator"):
+        Runner(inbox_database.info.dsn, "c", print).start()
+
+
+def test_starting_waits_until_a_claim_would_work(world, threads, unstarted, caplog):
+    world.execute("SELECT idem_register($consumer, owner => 'postgres')")
+    runner = unstarted(APP, world.consumer, insert)
+    starting = threads.submit(runner.start)
+    wait_until(lambda: any(each.repeats > 2 for each in list(runner._causes._causes.values())))
+    assert "permission denied for consumer" in caplog.messages[0] and not starting.done()
+    assert len(logged(caplog, "permission denied")) == 1
+    world.execute("SELECT idem_register($consumer, owner => 'app')")
+    starting.result(60)
+    assert world.value("SELECT (SELECT count(*) FROM idem_failing WHERE consumer = $consumer)"
+                       " + (SELECT count(*) FROM idem_inbox WHERE consumer = $consumer)") == 0
+
+
+def test_stop_ends_a_start_that_waits(threads, unstarted, caplog):
+    runner = unstarted("dbname=missing", "c", insert)
+    starting = threads.submit(runner.start)
+    wait_until(lambda: logged(caplog, "does not exist"))
+    runner.stop()
+    assert isinstance(starting.exception(60), RunnerStopped)
+
+
+def test_deliveries_are_kept_while_the_database_is_away(inbox_database, world, threads, caplog):
+    def allow(is_allowed):
+        world.execute(f"ALTER DATABASE {inbox_database.info.dbname} ALLOW_CONNECTIONS {is_allowed}")
+
+    def is_away():
+        inbox_database.execute("SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity"
+                               " WHERE datname = current_database() AND pid <> pg_backend_pid()")
+        return logged(caplog, "not currently accepting")
+
+    inbox_database.execute("CREATE TABLE effect (body text)")
+    with Runner(inbox_database.info.dsn, "c", insert) as runner:
+        allow(False)
+        wait_until(is_away)
+        with pytest.raises(psycopg.OperationalError):
+            runner.receive(Message("webhook"))
+        handlings = [threads.submit(runner.handle, Message(n, redelivered=n % 2))
+                     for n in range(20)]
+        wait_until(lambda: any(each.repeats > 40 for each in list(runner._causes._causes.values())))
+        assert not any(each.done() for each in handlings)
+        allow(True)
+        assert [each.result(60) for each in handlings] == [None] * 20
+        wait_until(lambda: inbox_database.execute("TABLE effect").rowcount == 20)
+    assert inbox_database.execute("TABLE idem_attention").fetchall() == []
+
+
+@pytest.mark.parametrize("slots", [1, 4])
+def test_neither_letters_nor_deliveries_starve(world, threads, slots):
+    order, gate = [], threading.Semaphore(0)
+
+    def handler(_tx, message):
+        order.append(message.id[0])
+        gate.acquire()
+
+    with Runner(APP, world.consumer, handler, slots=slots) as runner:
+        world.execute("SELECT idem_receive('L' || n, $consumer, '') FROM generate_series(1, 60) n")
+        wait_until(lambda: len(order) == slots)  # letters get all idle slots
+        threads.map(runner.handle, [Message(f"D{n}") for n in range(60)])
+        wait_until(lambda: len(runner._slots._waiting) == 60)
+        for count in range(slots, slots + 40):
+            gate.release()
+            wait_until(lambda count=count: len(order) > count)
+        gate.release(200)
+        wait_until(lambda: len(order) == 120)
+    assert 10 <= order[slots:slots + 40].count("L") <= 30
+
+
+def test_unreported_letters_run_one_at_a_time(world):
+    running, together = set(), []
+
+    def handler(tx, message):
+        running.add(message.id)
+        tx.execute("SELECT pg_sleep(0.05)")
+        together.append(len(running))
+        running.remove(message.id)
+
+    world.hurry()
+    world.execute("SELECT idem_receive(n, $consumer, '') FROM generate_series(1, 4) n")
+    world.execute("SELECT idem_retry_take($consumer, 4, '1 ms')")
+    started = time.monotonic()
+    with Runner(APP, world.consumer, handler):
+        wait_until(lambda: together)
+        assert time.monotonic() - started >= 3  # redeliveries get a head start
+        wait_until(lambda: len(together) == 4)
+    assert together == [1] * 4
+
+
+def test_the_server_ends_a_frozen_process_s_transaction(world):
+    program = f"""if True:
+        import signal
+        from idem_inbox import Message
+        from idem_inbox.psycopg import Runner
+        def freeze(tx, message):
+            print(flush=True)
+            signal.raise_signal(signal.SIGSTOP)
+        with Runner("{APP}", "{world.consumer}", freeze, time_limit=0.5) as runner:
+            runner._time_limit = 60  # leaves only the server's limit
+            runner.handle(Message("a"))
+    """
+    with subprocess.Popen([sys.executable, "-c", program], stdout=subprocess.PIPE) as frozen:
+        frozen.stdout.readline()
+        try:
+            assert world.value("SELECT idem_claim('a', $consumer, max_wait => '30 s')") == "claimed"
+        finally:
+            frozen.send_signal(signal.SIGKILL)
+
+
+def test_the_user_s_settings_are_respected(world):
+    seen = []
+
+    def handler(tx, message):
+        seen.extend(tx.execute("SELECT current_setting('statement_timeout'),"
+                               " current_setting('idle_in_transaction_session_timeout')"))
+        insert(tx, message)
+        tx.execute(message.body)
+
+    options = "-c statement_timeout=30s -c idle_in_transaction_session_timeout=1h" \
+              " -c idem_inbox.require_finish=on -c idem_inbox.lone_claim=error"
+    with Runner(f"{APP} options='{options}'", world.consumer, handler) as runner:
+        runner.handle(Message("a", "SET LOCAL ROLE tenant"))
+        runner.handle(Message("b", "COMMIT"))
+    assert seen[0] == ("30s", "65s")
+    assert (world.effects(), list(world.letters())) == (["a"], ["b"])
+
+
+def test_a_message_too_large_to_store(world, monkeypatch):
+    def handler(tx, message):
+        insert(tx, message)
+        assert message.id == "fits"
+
+    def refuse(*_):
+        raise psycopg.errors.ProgramLimitExceeded
+
+    headers = {"large": "x" * 2 ** 20}
+    with Runner(APP, world.consumer, handler) as runner:
+        runner.handle(Message("fits", "a", headers=headers, redelivered=True))
+        runner.handle(Message("fails", "b", headers=headers))
+        assert (world.effects(), world.dead()) == (["fits"], ["b"])
+        monkeypatch.setattr(runner, "_dead_with_payload", refuse)  # as it does above 256 MB
+        with pytest.raises(UnstorableMessage):
+            runner.handle(Message("huge", "c", headers=headers))
+
+
+def test_an_interrupted_attempt_with_the_same_id_holds_no_slot(world):
+    world.execute("SELECT idem_begin('a', $consumer)")
+    world.execute("SELECT idem_extend('a', $consumer, '0')")
+    with Runner(APP, world.consumer, insert) as runner:
+        runner.handle(Message("a", "kept", redelivered=True))
+    assert (world.effects(), world.dead()) == ([], ["kept"])
+
+
+def test_optimistic_locking_repeats_the_transaction(world):
+    errors = [sqlalchemy.orm.exc.StaleDataError()] * 3
+
+    async def handler(_tx, _message):
+        if errors:
+            raise errors.pop()
+
+    rig = Sessions("extension")
+    with rig.closing:
+        rig.start(world.consumer, handler)
+        rig.handle(Message("a"))
+    assert (errors, world.letters()) == ([], {})
+
+
+def test_a_repeated_cause_is_logged_once_and_then_counted(caplog, monkeypatch):
+    def at(seconds):
+        monkeypatch.setattr(log, "time", SimpleNamespace(monotonic=lambda: seconds))
+        causes.flush()
+
+    causes = log.CauseLog("c")
+    for seconds in (0, 1, 59, 60, 200, 300):
+        at(seconds)
+        if seconds != 200:
+            causes.report("failed", KeyError(seconds), Message(f"\n{seconds}"), logging.ERROR)
+    assert caplog.messages == [
+        r"consumer 'c': message '\n0' failed (KeyError: 0)",
+        r"consumer 'c': 2 more like this: message '\n59' failed (KeyError: 59)",
+        r"consumer 'c': 1 more like this: message '\n60' failed (KeyError: 60)",
+        r"consumer 'c': message '\n300' failed (KeyError: 300)"]
+    for number in range(1000):
+        causes.report(str(number), None)
+    assert len(causes._causes) == log.MOST_CAUSES + 1
