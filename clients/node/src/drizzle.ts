@@ -2,9 +2,9 @@
 // nothing from its library, whose ES module and CommonJS builds have incompatible types.
 
 import type { Pool, PoolClient } from 'pg';
-import { DIRECT, directOf } from './direct.js';
-import { UsageError } from './errors.js';
-import { lend } from './lend.js';
+import { DIRECT, directOf } from './database/pg_connection.js';
+import { UsageError } from './messages/errors.js';
+import { lend } from './database/transaction_guard.js';
 import { fromPool } from './pg.js';
 import type { Adapter } from './types.js';
 

@@ -1,8 +1,8 @@
 export {
   InvalidMessage, RetryLater, type RetryLaterOptions, RunnerStopped, UnstorableMessage, UsageError,
-} from './errors.js';
-export { Inbox } from './inbox.js';
-export { install, installSql } from './install.js';
+} from './messages/errors.js';
+export { Inbox } from './inbox/inbox.js';
+export { install, installSql } from './database/install.js';
 export { Runner } from './runner/runner.js';
 export type { Delivery, Incoming, RunnerOptions } from './runner/types.js';
 export type {

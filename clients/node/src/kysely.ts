@@ -1,7 +1,7 @@
 // The adapter for Kysely on node-postgres.
 
 import type { Pool } from 'pg';
-import { NOT_AWAITED, UsageError } from './errors.js';
+import { NOT_AWAITED, UsageError } from './messages/errors.js';
 import type { Adapter } from './types.js';
 
 interface Executor {

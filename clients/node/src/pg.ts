@@ -1,8 +1,8 @@
 // The adapter for node-postgres.
 
 import type { Pool, PoolClient } from 'pg';
-import { DIRECT, Direct } from './direct.js';
-import { NOT_AWAITED, UsageError } from './errors.js';
+import { DIRECT, Direct } from './database/pg_connection.js';
+import { NOT_AWAITED, UsageError } from './messages/errors.js';
 import type { Adapter } from './types.js';
 
 // Without a listener, a lost connection would end the process. Its next query fails anyway.

@@ -1,7 +1,7 @@
 // The adapter for PGlite, which runs PostgreSQL in the process.
 
 import { PGlite, type PGliteInterface, type Transaction } from '@electric-sql/pglite';
-import { install } from './install.js';
+import { install } from './database/install.js';
 import type { Adapter } from './types.js';
 
 export function fromPGlite(database: Pick<PGliteInterface, 'transaction'>): Adapter<Transaction> {

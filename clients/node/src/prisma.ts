@@ -1,6 +1,6 @@
 // The adapter for Prisma 7 with @prisma/adapter-pg.
 
-import { UsageError } from './errors.js';
+import { UsageError } from './messages/errors.js';
 import type { Adapter } from './types.js';
 
 /** The options of $transaction(). By default, Prisma ends a transaction after 5 seconds. */

@@ -2,13 +2,14 @@
 
 import type { ConsumeMessage } from 'amqplib';
 import type { Pool, PoolClient } from 'pg';
-import { Publisher } from './amqp/publisher.js';
-import { Subscription, defaultMessage } from './amqp/subscription.js';
-import { UsageError, requireFunction } from './errors.js';
+import { Publisher } from './sources/rabbitmq_publisher.js';
+import { Subscription, defaultMessage } from './sources/rabbitmq_subscription.js';
+import { createPool } from './database/environment.js';
+import { UsageError, requireFunction } from './messages/errors.js';
 import { fromPool } from './pg.js';
 import { DEFAULT_SLOTS, Runner } from './runner/runner.js';
 import type { Delivery, RunnerOptions } from './runner/types.js';
-import { untilSignalled } from './signals.js';
+import { untilSignalled } from './sources/signals.js';
 import type { Adapter, Handler, Message } from './types.js';
 
 export interface ConsumeOptions<Tx> extends RunnerOptions {
@@ -28,21 +29,12 @@ function isName(name: unknown): boolean {
   return typeof name === 'string' && Buffer.byteLength(name) <= 255;
 }
 
-async function createPool(slots = DEFAULT_SLOTS): Promise<Pool> {
-  const { default: pg } = await import('pg');
-  return new pg.Pool({
-    max: slots + 1,
-    // Without these, a server that vanishes would keep its connections' slots for ever.
-    connectionTimeoutMillis: 10_000, keepAlive: true, keepAliveInitialDelayMillis: 10_000,
-  });
-}
-
 async function consumeUntil<Tx>(
   signal: AbortSignal, url: string, queue: string, handler: Handler<Tx, Delivery<Buffer>>,
   options: ConsumeOptions<Tx>,
 ): Promise<void> {
   const { consumer = queue, exchange = '', toMessage = defaultMessage } = options;
-  const pool = options.database ? undefined : await createPool(options.slots);
+  const pool = options.database ? undefined : await createPool(options.slots ?? DEFAULT_SLOTS);
   const publisher = new Publisher(url, exchange);
   const runner = new Runner(options.database ?? fromPool(pool as Pool) as Adapter<Tx>, consumer,
     handler, { ...options, publish: options.publish ?? ((message) => publisher.publish(message)) });

@@ -1,14 +1,14 @@
 // One try: the claim, the handler and the commit, within the time limit.
 
-import { type Database, type Value, repeatOnConflict } from '../database.js';
-import { directOf } from '../direct.js';
-import { RunnerStopped, TransactionEnded, asError } from '../errors.js';
-import { finishQuery, isFailedCheck } from '../finish.js';
-import { decodeIncoming } from '../headers.js';
-import { lend } from '../lend.js';
-import { contentOf, keyOf, nameOf } from '../messages.js';
-import { log } from '../report.js';
-import { send, trackSending } from '../send.js';
+import { type Database, type Value, repeatOnConflict } from '../inbox/database.js';
+import { directOf } from '../database/pg_connection.js';
+import { RunnerStopped, TransactionEnded, asError } from '../messages/errors.js';
+import { finishQuery, isFailedCheck } from '../database/commit_check.js';
+import { decodeIncoming } from '../messages/headers.js';
+import { lend } from '../database/transaction_guard.js';
+import { contentOf, keyOf, nameOf } from '../messages/values.js';
+import { log } from '../inbox/verdicts.js';
+import { send, trackSending } from '../outbox/send.js';
 import { settlesWithin } from '../timers.js';
 import type { Adapter, Fingerprint, Handler } from '../types.js';
 import type { Settings } from './settings.js';

@@ -1,7 +1,7 @@
 // Ends a runner's jobs in steps: no more waiting, then a grace period, then a cut.
 
 import { setMaxListeners } from 'node:events';
-import { RunnerStopped } from '../errors.js';
+import { RunnerStopped } from '../messages/errors.js';
 import { pause, settlesWithin } from '../timers.js';
 
 /** How long the jobs that were cut off get to end their transactions and to report. */

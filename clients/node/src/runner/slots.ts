@@ -5,7 +5,7 @@
 // ten slots and a backlog on both sides, five run letters and five run deliveries. Slots that fall
 // idle during one take are reserved for the next, which is how letters come in batches.
 
-import { RunnerStopped } from '../errors.js';
+import { RunnerStopped } from '../messages/errors.js';
 
 interface Waiter {
   resolve: () => void;

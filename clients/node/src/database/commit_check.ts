@@ -1,0 +1,47 @@
+// Checks that a handler has left its transaction open and intact.
+//
+// A handler may enter its tenant's schema or role with SET LOCAL, and then neither finds the inbox
+// nor may call it. So each claim also returns the inbox's schema and the current role. The check
+// names that schema, and takes that role for a moment. It then returns to the handler's role,
+// under which deferred triggers are meant to run.
+
+import { directOf } from './pg_connection.js';
+import { reasonOf } from '../messages/error_text.js';
+import { NO_COMMIT, TransactionEnded, sqlstate } from '../messages/errors.js';
+import { literal } from './statements.js';
+
+const UNDEFINED_OBJECT = '42704';
+
+/** Who made a claim, and where. */
+export interface Claimant {
+  role: string;
+  /** The inbox's schema, quoted and followed by a dot. */
+  prefix: string;
+}
+
+/** Returns a query for tx that fails unless the condition holds, and after a swallowed error. */
+export function checkQuery(tx: unknown, role: string, condition: string): string {
+  const steps = [
+    `set_config('idem_client.role', current_setting('role'), true),
+      set_config('role', ${literal(role)}, true)`,
+    `CASE WHEN ${condition} THEN set_config('role', current_setting('idem_client.role'), true)
+      ELSE current_setting('${NO_COMMIT}') END`,
+  ];
+  // Privileges are checked before a statement runs, hence the two steps. A DO block is slower,
+  // but needs no driver that takes two statements at once.
+  if (directOf(tx)) return steps.map((step) => `SELECT ${step}`).join('; ');
+  return `DO ${literal(`BEGIN ${steps.map((step) => `PERFORM ${step};`).join(' ')} END`)}`;
+}
+
+export function finishQuery(tx: unknown, { role, prefix }: Claimant): string {
+  return checkQuery(tx, role, `${prefix}idem_finish() > 0`);
+}
+
+/** Whether the error is that of a check whose condition did not hold, or of a forbidden COMMIT. */
+export function isFailedCheck(error: unknown): boolean {
+  return sqlstate(error) === UNDEFINED_OBJECT && reasonOf(error).includes(NO_COMMIT);
+}
+
+export function translateFailedCheck(error: unknown): never {
+  throw isFailedCheck(error) ? new TransactionEnded() : error;
+}

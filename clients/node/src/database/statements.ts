@@ -1,0 +1,100 @@
+// The statements. Casts keep them independent of how a driver types parameters and results.
+// A single result column is named "value".
+
+import { NO_COMMIT } from '../messages/errors.js';
+import type { Fingerprint } from '../types.js';
+
+/** Stands for any longer time, which could overflow a timestamp. */
+const CENTURY_MS = 100 * 365 * 86_400_000;
+const PREFIX_ON_PATH = `(pg_identify_object(
+  'pg_proc'::regclass, 'idem_finish(jsonb)'::regprocedure, 0)).schema || '.'`;
+
+export function statements(schema: string | undefined, fingerprint: Fingerprint) {
+  const s = schema === undefined ? '' : `"${schema.replaceAll('"', '""')}".`;
+  const key = '$1::text, $2::text';
+  const digest = (body: string) => ({
+    bytes: `${s}idem_fingerprint(${body})`,
+    json: `${s}idem_fingerprint(convert_from(${body}, 'UTF8')::jsonb)`,
+    none: body,
+  })[fingerprint];
+  const failure = "$3::text, to_jsonb(encode($4::bytea, 'escape'))";
+  const outgoing = 'o.id::text, o.destination, o.body, o.headers::text, o.message_id AS key';
+  const ofKeys = (name: string) => `unnest($1::text[]) WITH ORDINALITY m (id, n),
+    ${s}${name}(m.id, $2::text) WITH ORDINALITY o`;
+  // The columns of a Claimant.
+  const claimant = `current_setting('role') AS role, ${s ? literal(s) : PREFIX_ON_PATH} AS prefix`;
+  const dead = `SELECT ${s}idem_dead(${key}, ${failure}) AS value`;
+
+  return {
+    prefix: s,
+    digest,
+    exists: 'SELECT to_regproc($1::text) IS NOT NULL AS value',
+
+    claim: `SELECT ${s}idem_claim(${key}, ${digest('$3::bytea')}, $4::interval)::text AS value,
+      ${claimant}`,
+    claimMany: `SELECT outcome::text AS value, ${claimant}
+      FROM ${s}idem_claim_many($1::text[], $2::text,
+      ARRAY(SELECT ${digest('body')} FROM unnest($3::bytea[]) WITH ORDINALITY u (body, n) ORDER BY n),
+      $4::interval)`,
+    claimPositions: `SELECT outcome::text AS value, ${claimant} FROM ${s}idem_claim_positions(
+      $1::text, $3::text[]::int8[], $2::text, $4::text::int8, $5::interval)`,
+    position: `SELECT ${s}idem_position(${key})::text AS value`,
+    // A handler's COMMIT would keep the claims of messages that have not run. It fails instead,
+    // because it runs the query of an open WITH HOLD cursor.
+    forbidCommit: `DECLARE idem_batch CURSOR WITH HOLD FOR SELECT current_setting('${NO_COMMIT}')`,
+    allowCommit: 'CLOSE idem_batch',
+
+    fail: `SELECT ${s}idem_fail(
+      ${key}, $3::text, $4::bytea, $5::text::jsonb, ${digest('$6::bytea')}, $7::bool) AS value`,
+    failAgain: `SELECT ${s}idem_fail(${key}, $3::text, NULL::bytea, retry => $4::bool) AS value`,
+    receive: `SELECT ${s}idem_receive(
+      ${key}, $3::bytea, $4::text::jsonb, ${digest('$5::bytea')}, $6::interval) AS value`,
+    postpone: `SELECT ${s}idem_postpone(${key}, $3::interval) AS value`,
+    retryTake: `SELECT message_id AS id, body, headers::text, payload::text, reason, failures,
+        is_last AS last, was_reported AS reported
+      FROM ${s}idem_retry_take($1::text, $2::int, $3::interval, $4::int)`,
+    retryNext: `SELECT message_id AS id, body, headers::text, payload::text, reason
+      FROM ${s}idem_retry_next($1::text, 1)`,
+    claimRetry: `SELECT ${s}idem_claim_retry(${key}, $3::interval)::text AS value, ${claimant}`,
+    dead,
+    // On a known id, idem_dead() could replace the payload of an earlier mismatch.
+    deadIfNew: `${dead} WHERE NOT EXISTS (SELECT FROM ${s}idem_status(${key}) WHERE state <> 'abandoned')`,
+    deadPosition: `SELECT ${s}idem_dead_position(
+      $1::text, $5::text::int8, $2::text, ${failure}, $6::text::int8)::text AS value`,
+    deadAttempt: `SELECT ${s}idem_dead_attempt(${key}, $5::int, ${failure})`,
+
+    begin: `SELECT outcome::text, attempt FROM ${s}idem_begin(
+      ${key}, ${digest('$3::bytea')}, $4::interval, $5::interval)`,
+    takeover: `SELECT ${s}idem_takeover(${key}, $3::interval) AS value`,
+    extend: `SELECT ${s}idem_extend(${key}, $3::interval, $4::int)`,
+    complete: `SELECT ${s}idem_complete(${key}, attempt => $3::int) AS value, ${claimant}`,
+    abandon: `SELECT ${s}idem_abandon(${key}, $3::int)`,
+
+    unsent: `SELECT ${outgoing} FROM ${ofKeys('idem_unsent')} ORDER BY m.n, o.ordinality`,
+    // Positions of one stream may return the same message.
+    unsentReady: `SELECT ${outgoing} FROM (
+      SELECT DISTINCT ON (o.id) o.*, m.n FROM ${ofKeys('idem_unsent_ready')} ORDER BY o.id, m.n) o
+      ORDER BY o.n, o.ordinality`,
+    unsentTake: `SELECT ${outgoing}, o.stream
+      FROM ${s}idem_unsent_take($1::text, $2::int, $3::interval, $4::interval) o`,
+    unsentFail: `SELECT ${s}idem_unsent_fail($1::text::uuid, $2::text, $3::bool)`,
+    unsentNext: `SELECT ${outgoing} FROM ${s}idem_unsent_next($1::text, 100, $2::interval) o`,
+    sent: `SELECT ${s}idem_sent($1::text[]::uuid[])`,
+  };
+}
+
+export function sendQuery(prefix: string): string {
+  return `SELECT ${prefix}idem_send(
+    $3::text, $4::bytea, $5::text::jsonb, $1::text, $2::text)::text AS value`;
+}
+
+/** Also escapes what an adapter might take for a placeholder. */
+export function literal(text: string): string {
+  const escaped = text.replace(/['\\]/g, '$&$&')
+    .replace(/[$?]/g, (character) => `\\x${character.charCodeAt(0).toString(16)}`);
+  return `E'${escaped}'`;
+}
+
+export function interval(milliseconds: number): string {
+  return `${Math.min(milliseconds, CENTURY_MS).toFixed(3)} ms`;
+}

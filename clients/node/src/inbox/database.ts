@@ -1,0 +1,152 @@
+// One consumer's access to the database.
+
+import { setTimeout as sleep } from 'node:timers/promises';
+import { reasonOf } from '../messages/error_text.js';
+import { UsageError, asError, isConflict, requireFunction, sqlstate } from '../messages/errors.js';
+import { lend } from '../database/transaction_guard.js';
+import { NOT_INSTALLED, notInstalled } from './verdicts.js';
+import { interval, statements } from '../database/statements.js';
+import type { Adapter, Fingerprint, Options } from '../types.js';
+
+const CONFLICT_RETRIES = 10;
+const MISSING_OR_FORBIDDEN = ['42883', '42501'];
+const RECHECK_MS = 60_000;
+
+export interface Rows<Row> {
+  rows: Row[];
+}
+
+export interface Value<T> {
+  value: T;
+}
+
+/** 2 ** 31 is the limit of timers. */
+export function isDuration(milliseconds: number): boolean {
+  return milliseconds >= 0 && milliseconds < 2 ** 31;
+}
+
+/** PGlite, Sequelize and TypeORM have methods of the same names. */
+function isAdapter(value: unknown): boolean {
+  const fields = Object(value) as Record<string, unknown>;
+  return typeof fields.transaction === 'function' && typeof fields.query === 'function' &&
+    !['exec', 'getDialect', 'createQueryRunner'].some((name) => name in fields);
+}
+
+export async function repeatOnConflict<T>(transaction: () => Promise<T>): Promise<T> {
+  for (let conflicts = 1; ; conflicts++) {
+    try {
+      return await transaction();
+    } catch (error) {
+      if (!isConflict(error) || conflicts > CONFLICT_RETRIES) throw error;
+    }
+    await sleep(Math.random() * 2 ** conflicts);
+  }
+}
+
+export class Database<Tx> {
+  readonly sql;
+  /** The statements for a body that turns out to be no JSON. */
+  private readonly bytesSql;
+  readonly fingerprint;
+  readonly attempts;
+  readonly pauseMs;
+  readonly retryForMs;
+  readonly publishTimeoutMs;
+  readonly maxWait;
+  readonly logger;
+  /** When each function was last found to be unavailable. */
+  private readonly missing = new Map<string, number>();
+
+  constructor(
+    private readonly adapter: Adapter<Tx>, readonly consumer: string, readonly options: Options,
+  ) {
+    const {
+      fingerprint = 'bytes', attempts = 3, pauseMs = 200, maxWaitMs, retryForMs = 300_000,
+      publishTimeoutMs = 30_000, logger = console,
+    } = options;
+    // The database would reject some of these as invalid data, which looks like a bad message.
+    if (!consumer || Buffer.byteLength(consumer) > 1024 || consumer.includes('\0')) {
+      throw new UsageError('consumer must have 1 to 1024 bytes, and no NUL');
+    }
+    if (!(attempts >= 1 && isDuration(pauseMs) && isDuration(maxWaitMs ?? 0))) {
+      throw new UsageError('attempts must be positive; pauseMs and maxWaitMs finite, not negative');
+    }
+    if (!(retryForMs >= 0 && publishTimeoutMs > 0 && isDuration(publishTimeoutMs))) {
+      throw new UsageError('retryForMs must not be negative; publishTimeoutMs positive and finite');
+    }
+    if (!['bytes', 'json', 'none'].includes(fingerprint)) {
+      throw new UsageError("fingerprint must be 'bytes', 'json' or 'none'");
+    }
+    if (!isAdapter(adapter)) {
+      throw new UsageError('pass an adapter, such as fromPool(pool) or fromDrizzle(db)');
+    }
+    if (options.publish != null) requireFunction('publish', options.publish);
+    if (options.observe != null) requireFunction('observe', options.observe);
+    for (const name of ['warn', 'error']) requireFunction(`logger.${name}`, Reflect.get(Object(logger), name));
+    this.sql = statements(options.schema, fingerprint);
+    this.bytesSql = fingerprint === 'json' ? statements(options.schema, 'bytes') : this.sql;
+    this.fingerprint = fingerprint;
+    this.attempts = attempts;
+    this.pauseMs = pauseMs;
+    this.retryForMs = retryForMs;
+    this.publishTimeoutMs = publishTimeoutMs;
+    this.maxWait = maxWaitMs === undefined ? null : interval(maxWaitMs);
+    this.logger = logger;
+  }
+
+  /** The statements that compute this kind of fingerprint. */
+  sqlFor(fingerprint: Fingerprint) {
+    return fingerprint === this.fingerprint ? this.sql : this.bytesSql;
+  }
+
+  commit<T>(work: (tx: Tx) => Promise<T>): Promise<T> {
+    return repeatOnConflict(() => this.adapter.transaction((tx) => lend(tx, work)));
+  }
+
+  query<Row>(tx: Tx, text: string, ...values: unknown[]): Promise<Rows<Row>> {
+    return this.adapter.query(tx, text, values) as Promise<Rows<Row>>;
+  }
+
+  async value<T>(tx: Tx, text: string, ...values: unknown[]): Promise<T | undefined> {
+    return (await this.query<Value<T | null>>(tx, text, ...values)).rows[0]?.value ?? undefined;
+  }
+
+  /** Runs a statement in a transaction of its own. Its first parameters are key and consumer. */
+  call<T>(text: string, key: string, ...values: unknown[]): Promise<T | undefined> {
+    return this.commit((tx) => this.value<T>(tx, text, key, this.consumer, ...values));
+  }
+
+  /** Runs a statement in a transaction of its own. */
+  async rows<Row>(text: string, ...values: unknown[]): Promise<Row[]> {
+    return (await this.commit((tx) => this.query<Row>(tx, text, ...values))).rows;
+  }
+
+  /** Calls a function of 1.3 or later. Undefined if the inbox is older or the grant is missing. */
+  async ifAvailable<T>(name: string, consequence: string, job: () => Promise<T>): Promise<T | undefined> {
+    if (performance.now() < (this.missing.get(name) ?? -Infinity) + RECHECK_MS) return undefined;
+    try {
+      return await job();
+    } catch (error) {
+      if (NOT_INSTALLED.includes(sqlstate(error)) && !await this.isInstalled()) {
+        notInstalled.add(asError(error));
+        throw error;
+      }
+      if (!MISSING_OR_FORBIDDEN.includes(sqlstate(error))) throw error;
+      this.unavailable(name, reasonOf(error), consequence);
+      return undefined;
+    }
+  }
+
+  private isInstalled(): Promise<boolean | undefined> {
+    return this.commit((tx) => this.value(tx, this.sql.exists, `${this.sql.prefix}idem_version`));
+  }
+
+  /** Warns once. */
+  unavailable(name: string, reason: string, consequence: string): void {
+    if (!this.missing.has(name)) {
+      this.logger.warn(`${name} is unavailable (${reason}), so ${consequence}. ` +
+        'Update the inbox and repeat idem_grant() for this role.');
+    }
+    this.missing.set(name, performance.now());
+  }
+}

@@ -1,0 +1,86 @@
+// Stores dead letters, whatever their ids and bodies are.
+
+import { randomUUID } from 'node:crypto';
+import { inspect } from 'node:util';
+import type { Database } from './database.js';
+import { describe, reasonOf } from '../messages/error_text.js';
+import { NO_COMMIT, TransactionEnded, UsageError, classify } from '../messages/errors.js';
+import { encodeIncoming } from '../messages/headers.js';
+import { bytesOf, contentOf, isPosition, keyOf } from '../messages/values.js';
+import { retry } from './verdicts.js';
+import type { Fingerprint, Message, Position, Result } from '../types.js';
+
+/** The claim that a retry will replace. */
+export interface Claim {
+  fingerprint: Fingerprint;
+  /** False if the claim itself raised the error. */
+  returned: boolean;
+}
+
+/** Without an error, the message is a mismatch. Without a claim, it is not scheduled for a retry. */
+export async function deadLetter<Tx>(
+  db: Database<Tx>, message: Message | Position, error?: Error, claim?: Claim,
+): Promise<Result> {
+  const reason = error ? reasonOf(error) : 'mismatch';
+  const body = bytesOf(message.body);
+  async function asSubstitute(id: unknown): Promise<void> {
+    await storeAsSubstitute(db, id, reason, body);
+    // The id is known because the handler committed.
+    if (error instanceof TransactionEnded) throw new UsageError(NO_COMMIT);
+  }
+  try {
+    if (isPosition(message)) { // always stored: the stream must move on
+      const outcome = await db.call<string>(db.sql.deadPosition, message.stream, reason, body,
+        String(message.position), message.after?.toString() ?? null) ?? '';
+      if (outcome === 'duplicate') await asSubstitute(keyOf(message));
+      else if (outcome !== 'claimed') return { verdict: 'retry', outcome };
+    } else if (db.options.storeDead !== false) {
+      const stored = claim && await storeWhole(
+        db, message, reason, claim.fingerprint, classify(error) !== 'invalid');
+      if (stored === undefined) {
+        if (!error) await db.call(db.sql.dead, keyOf(message), reason, body);
+        else if (!await storeIfNew(db, message, reason)) await asSubstitute(message.id);
+      } else if (!stored && error) {
+        // A copy was processed meanwhile. The redelivery tells a duplicate from a mismatch.
+        if (claim?.returned && !(error instanceof TransactionEnded)) return retry(error);
+        await asSubstitute(message.id);
+      }
+    }
+  } catch (storingError) {
+    return retry(storingError);
+  }
+  return error ? { verdict: 'dead', error } : { verdict: 'dead', outcome: 'mismatch' };
+}
+
+/** Returns false if the id has been processed, and undefined if idem_fail() cannot take the message. */
+async function storeWhole<Tx>(
+  db: Database<Tx>, message: Message, reason: string, fingerprint: Fingerprint, mayRetry: boolean,
+): Promise<boolean | undefined> {
+  try {
+    return await db.ifAvailable('idem_fail()', 'dead letters are not retried', () => db.call<boolean>(
+      db.sqlFor(fingerprint).fail, keyOf(message), reason, bytesOf(message.body),
+      encodeIncoming(message), contentOf(message, fingerprint), mayRetry));
+  } catch (error) {
+    if (classify(error) !== 'invalid') throw error;
+    return undefined;
+  }
+}
+
+export async function storeIfNew<Tx>(
+  db: Database<Tx>, message: Message, reason: string,
+): Promise<boolean> {
+  try {
+    return await db.call(db.sql.deadIfNew, keyOf(message), reason, bytesOf(message.body)) === true;
+  } catch (error) {
+    if (classify(error) !== 'invalid') throw error;
+    return false;
+  }
+}
+
+/** Parks the body under a generated id. */
+export async function storeAsSubstitute<Tx>(
+  db: Database<Tx>, id: unknown, reason: string, body: Buffer | null,
+): Promise<void> {
+  await db.call(
+    db.sql.dead, `substitute:${randomUUID()}`, `id ${describe(inspect(id))}: ${reason}`, body);
+}

@@ -1,0 +1,178 @@
+// Claims messages and runs their handlers in one transaction.
+
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { Database, Rows, Value } from './database.js';
+import { deadLetter } from './dead_letters.js';
+import {
+  NO_COMMIT, UsageError, asError, causes, classify, sqlstate, throwIfNoVerdict,
+} from '../messages/errors.js';
+import { isOverdue } from './failure_memory.js';
+import { type Claimant, finishQuery, isFailedCheck, translateFailedCheck } from '../database/commit_check.js';
+import { keepForRetry } from './safety_copy.js';
+import { contentOf, isPosition, keyOf, nameOf } from '../messages/values.js';
+import { resend } from '../outbox/publish.js';
+import { claimFailed, explain, log, retry, withValue } from './verdicts.js';
+import { trackSending } from '../outbox/send.js';
+import type { Fingerprint, Handler, Message, Position, Result } from '../types.js';
+
+const IN_FAILED_TRANSACTION = '25P02';
+const CONNECTION_LOST = /^(08|57P)/;
+const PRISMA_TIMEOUT = 'P2028';
+
+/** Messages that share a claim. */
+export type Run<M> = [M, ...M[]];
+
+type Claim = Value<string> & Claimant;
+
+/** How far a transaction got. */
+interface Progress {
+  /** Empty until the claim has returned. */
+  outcomes: string[];
+  values: unknown[];
+  /** Until a handler throws, an error without a SQLSTATE comes from the driver. */
+  handlerFailed: boolean;
+  /** Only the commit remained. */
+  finished: boolean;
+  /** Unset after a commit. */
+  error?: Error;
+}
+
+function claim<Tx>(db: Database<Tx>, tx: Tx, messages: Run<Message | Position>, fingerprint: Fingerprint) {
+  const [first] = messages;
+  const sql = db.sqlFor(fingerprint);
+  if (isPosition(first)) {
+    return db.query<Claim>(tx, sql.claimPositions, first.stream, db.consumer,
+      messages.filter(isPosition).map(({ position }) => String(position)),
+      first.after?.toString() ?? null, db.maxWait);
+  }
+  if (messages.length === 1) {
+    return db.query<Claim>(
+      tx, sql.claim, keyOf(first), db.consumer, contentOf(first, fingerprint), db.maxWait);
+  }
+  return db.query<Claim>(tx, sql.claimMany, messages.map(keyOf), db.consumer,
+    messages.map((message) => contentOf(message, fingerprint)), db.maxWait);
+}
+
+/** Drivers report a lost connection with a plain Error, just like a handler's own. */
+function isConnected<Tx>(db: Database<Tx>, tx: Tx): Promise<boolean> {
+  return db.query(tx, 'SELECT 1').then(
+    () => true, (error: unknown) => sqlstate(error) === IN_FAILED_TRANSACTION);
+}
+
+/** Tries once to commit the claim with the handlers' work. */
+export async function tryOnce<Tx, M>(
+  db: Database<Tx>, messages: Run<M>, handler: Handler<Tx, M>,
+  claimAll: (tx: Tx) => Promise<Rows<Claim>>,
+): Promise<Progress> {
+  const isBatch = messages.length > 1;
+  const progress: Progress = { outcomes: [], values: [], handlerFailed: false, finished: false };
+  try {
+    await db.commit(async (tx) => {
+      progress.outcomes = [];
+      progress.finished = false;
+      const claims = (await claimAll(tx)).rows;
+      progress.outcomes = claims.map(({ value }) => value);
+      if (isBatch) await db.query(tx, db.sql.forbidCommit);
+      for (const [i, message] of messages.entries()) {
+        const claimed = claims[i];
+        if (claimed?.value !== 'claimed') continue;
+        trackSending(tx, claimed.prefix);
+        try {
+          progress.values[i] = await handler(tx, message);
+        } catch (error) {
+          progress.handlerFailed = !sqlstate(error) && await isConnected(db, tx);
+          throw error;
+        }
+        // Fails after a swallowed error, where COMMIT would roll back silently.
+        const finishing = db.query(tx, finishQuery(tx, claimed));
+        await (isBatch ? finishing : finishing.catch(translateFailedCheck));
+      }
+      if (isBatch) await db.query(tx, db.sql.allowCommit);
+      progress.finished = true;
+    });
+  } catch (error) {
+    throwIfNoVerdict(error);
+    if (isFailedCheck(error)) throw new UsageError(NO_COMMIT, { cause: error });
+    progress.error = asError(error);
+  }
+  return progress;
+}
+
+/** Whether the connection failed, which says nothing about any one message. */
+function isLost(error: Error, { handlerFailed }: Progress): boolean {
+  const state = sqlstate(error);
+  if (state) return CONNECTION_LOST.test(state);
+  return !handlerFailed && !causes(error).some(({ code }) => code === PRISMA_TIMEOUT);
+}
+
+export async function processRun<Tx, M extends Message | Position>(
+  db: Database<Tx>, messages: Run<M>, handler: Handler<Tx, M>, fingerprint = db.fingerprint,
+): Promise<Result[]> {
+  const [first] = messages;
+  for (let failures = 1; ; failures++) {
+    const progress = await tryOnce(db, messages, handler, (tx) => claim(db, tx, messages, fingerprint));
+    const { outcomes, values, error } = progress;
+    if (!error) {
+      const results = await settle(db, messages, outcomes, fingerprint);
+      return results.map((result, i) => outcomes[i] === 'claimed' ? withValue(result, values[i]) : result);
+    }
+
+    // An adapter also throws if a hook fails after the commit, which the next try would hide.
+    if (progress.finished && !isLost(error, progress)) {
+      log(db, 'warn', `error at commit ${explain(error)}`, messages.length > 1 ? undefined : nameOf(first));
+    }
+    const kind = classify(error);
+    const returned = outcomes.length > 0;
+    if (!returned && kind !== 'invalid') return messages.map(() => claimFailed(error));
+    const lost = (kind === 'transient' || kind === 'failure') && isLost(error, progress);
+    if (lost && !messages.map((message) => isOverdue(db, message)).includes(true)) {
+      const claimed = messages.filter((_, i) => outcomes[i] === 'claimed');
+      await keepForRetry(db, claimed, error, fingerprint);
+      return messages.map(() => retry(error));
+    }
+    if (messages.length > 1) {
+      // Halving finds the culprit without savepoints, even if it fails at commit.
+      const half = messages.length >> 1;
+      return [...await processRun(db, messages.slice(0, half) as Run<M>, handler),
+        ...await processRun(db, messages.slice(half) as Run<M>, handler)];
+    }
+    if (!returned && fingerprint === 'json') return processRun(db, messages, handler, 'bytes');
+
+    // A position cannot be retried later, so it is given more time.
+    const isPatient = kind === 'transient' ||
+      (kind === 'failure' && isPosition(first) && db.options.attempts === undefined);
+    if (kind === 'later' || (isPatient && !isOverdue(db, first))) {
+      await keepForRetry(db, messages, error, fingerprint);
+      return [retry(error)];
+    }
+    if (kind === 'invalid' || failures >= db.attempts) {
+      return [await deadLetter(db, first, error, { fingerprint, returned })];
+    }
+    await sleep(db.pauseMs * failures);
+  }
+}
+
+/**
+ * Turns committed outcomes into verdicts. Retrying is safe for any future outcome. A side effect
+ * passes no fingerprint, because its dead letters must not reach a handler.
+ */
+export async function settle<Tx>(
+  db: Database<Tx>, messages: (Message | Position)[], outcomes: string[], fingerprint?: Fingerprint,
+): Promise<Result[]> {
+  const isDone = (outcome?: string) => outcome === 'claimed' || outcome === 'duplicate';
+  const failures = db.options.publish && await resend(db,
+    messages.filter((_, i) => isDone(outcomes[i])), messages.filter((_, i) => outcomes[i] === 'duplicate'));
+  const results: Result[] = [];
+  for (const [i, message] of messages.entries()) {
+    const outcome = outcomes[i] ?? '';
+    const failure = isDone(outcome) && failures?.get(keyOf(message));
+    if (outcome === 'mismatch') {
+      results.push(await deadLetter(db, message, undefined, fingerprint && { fingerprint, returned: true }));
+    } else if (failure) {
+      results.push(failure.parked ? { verdict: 'ack', outcome, error: failure.error } : retry(failure.error));
+    } else {
+      results.push({ verdict: isDone(outcome) ? 'ack' : 'retry', outcome });
+    }
+  }
+  return results;
+}

@@ -1,0 +1,53 @@
+// Stores a message before process() hands it back, because a broker may drop it instead of
+// redelivering it. RabbitMQ 4 does so after 20 redeliveries.
+
+import type { Database } from './database.js';
+import { reasonOf } from '../messages/error_text.js';
+import { failuresOf } from './failure_memory.js';
+import { encodeIncoming } from '../messages/headers.js';
+import { bytesOf, contentOf, isPosition, keyOf } from '../messages/values.js';
+import { interval } from '../database/statements.js';
+import type { Fingerprint, Message, Position } from '../types.js';
+
+/** A message that has been handed back this often is also listed for operators. */
+const LIST_AFTER = 10;
+const LIMIT_WAIT = "SELECT set_config('lock_timeout', $1::text, true)";
+
+async function keep<Tx>(
+  db: Database<Tx>, message: Message, error: Error, fingerprint: Fingerprint,
+): Promise<void> {
+  const key = [keyOf(message), db.consumer];
+  const retries = failuresOf(db, message).retries ??=
+    { count: 0, since: performance.now(), isListed: false };
+  const deliveries = Math.max(++retries.count, Number(message.headers?.['x-delivery-count']) || 0);
+  const shouldList = deliveries >= LIST_AFTER && !retries.isListed;
+  const rest = interval(Math.max(0, db.retryForMs - (performance.now() - retries.since)));
+  const { maxWaitMs } = db.options;
+
+  await db.commit(async (tx) => {
+    // Another copy may have claimed the message meanwhile. A lock_timeout of 0 would mean none.
+    if (maxWaitMs !== undefined) await db.query(tx, LIMIT_WAIT, String(Math.ceil(maxWaitMs) || 1));
+    const isStored = await db.value(tx, db.sqlFor(fingerprint).receive, ...key,
+      bytesOf(message.body), encodeIncoming(message), contentOf(message, fingerprint), rest);
+    if (!isStored || !shouldList) return;
+    await db.query(tx, db.sql.failAgain, ...key, reasonOf(error), true);
+    await db.query(tx, db.sql.postpone, ...key, rest);
+  });
+  retries.isListed ||= shouldList;
+}
+
+/** Never throws: the verdict is retry either way, and the handler's error is the one to log. */
+export async function keepForRetry<Tx>(
+  db: Database<Tx>, messages: (Message | Position)[], error: Error, fingerprint: Fingerprint,
+): Promise<void> {
+  if (db.options.storeDead === false) return;
+  try {
+    for (const message of messages) {
+      if (isPosition(message) || message.body == null) continue;
+      await db.ifAvailable('idem_receive()', 'only the broker keeps a message that it must retry',
+        () => keep(db, message, error, fingerprint));
+    }
+  } catch {
+    // The database is away, or the message is too large.
+  }
+}

@@ -1,0 +1,127 @@
+// Side effects outside the database, with a two-phase record.
+
+import { type Database, type Value, isDuration } from './database.js';
+import { deadLetter } from './dead_letters.js';
+import { reasonOf } from '../messages/error_text.js';
+import {
+  InvalidMessage, RetryLater, UsageError, asError, classify, requireFunction, throwIfNoVerdict,
+} from '../messages/errors.js';
+import { failuresOf, isOverdue } from './failure_memory.js';
+import { type Claimant, checkQuery, translateFailedCheck } from '../database/commit_check.js';
+import { bytesOf, contentOf, keyOf, withFingerprint } from '../messages/values.js';
+import { settle } from './process.js';
+import { claimFailed, retry, withValue } from './verdicts.js';
+import { trackSending } from '../outbox/send.js';
+import { interval, literal } from '../database/statements.js';
+import { repeating } from '../timers.js';
+import type { ActOptions, Message, Result } from '../types.js';
+
+interface Begun {
+  outcome: string;
+  attempt: number | null;
+}
+
+function begin<Tx>(db: Database<Tx>, message: Message, lease: string): Promise<Begun> {
+  return withFingerprint(db.fingerprint, async (fingerprint) => {
+    const rows = await db.rows(db.sqlFor(fingerprint).begin,
+      keyOf(message), db.consumer, contentOf(message, fingerprint), lease, db.maxWait);
+    return rows[0] as Begun;
+  });
+}
+
+export async function act<Tx, M extends Message, T>(
+  db: Database<Tx>, message: M, effect: (message: M) => T,
+  { wasDone, onDone, leaseMs = 60_000 }: ActOptions<Tx, M, Awaited<T>>,
+): Promise<Result> {
+  if (!isDuration(leaseMs) || !leaseMs) throw new UsageError('leaseMs must be positive and finite');
+  requireFunction('the effect', effect);
+  if (wasDone !== undefined) requireFunction('wasDone', wasDone);
+  if (onDone !== undefined) requireFunction('onDone', onDone);
+  const lease = interval(leaseMs);
+  let key: string, outcome: string, attempt: number | null;
+  try {
+    key = keyOf(message);
+    ({ outcome, attempt } = await begin(db, message, lease));
+  } catch (error) {
+    return classify(error) === 'invalid' ? deadLetter(db, message, asError(error)) : claimFailed(error);
+  }
+  let value: Awaited<T> | undefined;
+
+  const renew = () => db.call(db.sql.extend, key, lease, attempt).catch((error: unknown) => {
+    process.emitWarning(`could not renew the lease of ${JSON.stringify(key)}: ${String(error)}`);
+  });
+
+  async function ask(): Promise<boolean> {
+    const answer: unknown = await wasDone?.(message);
+    if (typeof answer === 'boolean') return answer;
+    if (answer != null) throw new UsageError('wasDone must return true, false or undefined');
+    throw new Error('it is unknown whether the side effect has happened');
+  }
+
+  /** Returns the error of a side effect that did not happen; throws if that is unknown. */
+  async function perform(): Promise<Error | undefined> {
+    try {
+      value = await effect(message);
+      return undefined;
+    } catch (error) {
+      if (error instanceof InvalidMessage || error instanceof RetryLater) return error;
+      throwIfNoVerdict(error);
+      // The effect may still be under way, so wasDone cannot tell before the lease has ended.
+      if (classify(error) !== 'transient' || isOverdue(db, message)) {
+        failuresOf(db, message).error = asError(error);
+      }
+      throw error;
+    }
+  }
+
+  /** As perform(), after a takeover. */
+  async function reconcile(earlierAttempts: number): Promise<Error | undefined> {
+    if (await ask()) return undefined;
+    const { error, postponed } = failuresOf(db, message);
+    return error && earlierAttempts - postponed >= db.attempts ? error : perform();
+  }
+
+  async function giveUp(error: Error): Promise<Result> {
+    if (error instanceof RetryLater) {
+      await db.call(db.sql.abandon, key, attempt);
+      failuresOf(db, message).postponed++;
+      return retry(error);
+    }
+    if (db.options.storeDead !== false) {
+      await db.call(db.sql.deadAttempt, key, reasonOf(error), bytesOf(message.body), attempt);
+    } else if (error instanceof InvalidMessage) { // otherwise a replay must reconcile first
+      await db.call(db.sql.abandon, key, attempt);
+    }
+    return { verdict: 'dead', error };
+  }
+
+  async function complete(tx: Tx): Promise<void> {
+    const { rows: [completed] } = await db.query<Value<boolean> & Claimant>(
+      tx, db.sql.complete, key, db.consumer, attempt);
+    if (!completed?.value || !onDone) return;
+    trackSending(tx, completed.prefix);
+    await onDone(tx, message, value);
+    const isCompleted = `(SELECT state = 'completed'
+      FROM ${completed.prefix}idem_status(${literal(key)}::text, ${literal(db.consumer)}))`;
+    await db.query(tx, checkQuery(tx, completed.role, isCompleted)).catch(translateFailedCheck);
+  }
+
+  try {
+    const interrupted = outcome === 'needs_reconciliation' && wasDone !== undefined;
+    if (interrupted) {
+      attempt = await db.call<number>(db.sql.takeover, key, lease) ?? null;
+      outcome = 'in_progress';
+    }
+    if (attempt !== null) {
+      const earlier = attempt - 1;
+      const failure = await repeating(leaseMs / 3, renew, () => interrupted ? reconcile(earlier) : perform());
+      if (failure) return await giveUp(failure);
+      await db.commit(complete);
+      outcome = 'claimed';
+    }
+  } catch (error) {
+    return retry(error); // the attempt stays open until its lease ends
+  }
+  const [result] = await settle(db, [message], [outcome]) as [Result];
+  return outcome === 'claimed' ? withValue(result, value) : result;
+}

@@ -1,0 +1,65 @@
+// Converts messages to SQL values.
+
+import { isUtf8 } from 'node:buffer';
+import { inspect } from 'node:util';
+import { InvalidMessage, UsageError, classify } from './errors.js';
+import type { Body, Fingerprint, Message, Position } from '../types.js';
+
+const BOM = Buffer.from('\ufeff');
+
+export function isPosition(message: Message | Position): message is Position {
+  return 'stream' in message && 'position' in message && 'after' in message;
+}
+
+/** Returns the id as text. A driver would encode a Buffer differently in an array. */
+export function keyOf(message: Message | Position): string {
+  if (isPosition(message)) return `${message.stream}@${String(message.position)}`;
+  let { id } = message;
+  if (id instanceof Uint8Array && isUtf8(id)) id = Buffer.from(id).toString();
+  else if (typeof id === 'bigint' || Number.isSafeInteger(id)) id = String(id);
+  // Broker clients decode invalid UTF-8 to U+FFFD, and drivers encode lone surrogates as that.
+  // Either could make two ids equal.
+  if (typeof id !== 'string' || /[\0\ufffd\p{Surrogate}]/u.test(id)) {
+    throw new InvalidMessage('the message id is missing or is not text');
+  }
+  return id;
+}
+
+/** Identifies a message in the log and in memory, even if its id is invalid. */
+export function nameOf(message: Message | Position): string {
+  try {
+    return keyOf(message);
+  } catch {
+    return inspect((message as Message).id);
+  }
+}
+
+export function bytesOf(body: Body): Buffer | null {
+  if (body == null || Buffer.isBuffer(body)) return body ?? null;
+  if (typeof body === 'string' || body instanceof Uint8Array) return Buffer.from(body);
+  throw new UsageError('a body must be a string, a Uint8Array or null');
+}
+
+/** Returns what the fingerprint is computed from. PostgreSQL's JSON has no byte order mark. */
+export function contentOf(message: Message | Position, fingerprint: Fingerprint): Buffer | null {
+  const body = fingerprint === 'none' ? null : bytesOf(message.body);
+  return fingerprint === 'json' && body?.subarray(0, 3).equals(BOM) ? body.subarray(3) : body;
+}
+
+/** Runs a job that computes a fingerprint. A body that turns out to be no JSON counts as bytes. */
+export async function withFingerprint<T>(
+  fingerprint: Fingerprint, job: (fingerprint: Fingerprint) => Promise<T>,
+): Promise<T> {
+  try {
+    return await job(fingerprint);
+  } catch (error) {
+    if (fingerprint !== 'json' || classify(error) !== 'invalid') throw error;
+    return job('bytes');
+  }
+}
+
+/** Whether one SQL call can claim these consecutive messages. */
+export function sharesClaim(first: Message | Position, second: Message | Position): boolean {
+  if (!isPosition(first) || !isPosition(second)) return isPosition(first) === isPosition(second);
+  return first.stream === second.stream && String(first.position) === String(second.after);
+}

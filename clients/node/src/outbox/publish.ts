@@ -1,0 +1,134 @@
+// Publishes the messages that handlers have stored.
+
+import type { Database } from '../inbox/database.js';
+import { reasonOf } from '../messages/error_text.js';
+import { InvalidMessage, UsageError, asError, causes } from '../messages/errors.js';
+import { decodeHeaders } from '../messages/headers.js';
+import { isPosition, keyOf } from '../messages/values.js';
+import { within } from '../timers.js';
+import type { Message, Outgoing, Position } from '../types.js';
+
+const MAX_REMEMBERED = 1000;
+const UNCONFIRMED = "publish returned a boolean without waiting for the broker; return a promise of the broker's " +
+  'confirmation. With amqplib, use a confirm channel and the callback of publish().';
+
+export interface Unsent {
+  id: string;
+  destination: string;
+  body: Uint8Array | null;
+  headers: string | null;
+  /** Of the incoming message. */
+  key: string;
+  stream?: string | null;
+}
+
+export interface Failure {
+  /** Of the incoming message. */
+  key: string;
+  error: Error;
+  parked: boolean;
+}
+
+/** The incoming messages with a failed publish in this process, as "consumer NUL key". */
+export const failedRecently = new Set<string>();
+
+/**
+ * A boolean that is there before any I/O could happen is that of a socket's write(), not a
+ * confirmation. Some libraries do resolve to a boolean once the broker has answered.
+ */
+async function confirmation(returned: unknown): Promise<void> {
+  const pending = new Promise((resolve) => { process.nextTick(resolve); }); // after all microtasks
+  if (typeof await Promise.race([returned, pending]) === 'boolean') throw new UsageError(UNCONFIRMED);
+  await returned;
+}
+
+/** Publishes rows in order. A failure holds back the later ones of its claim or stream. */
+export class Round<Tx> {
+  readonly failures: Failure[] = [];
+  /** Confirmed, but not yet deleted. */
+  readonly confirmed: string[] = [];
+  published = 0;
+
+  /** With a timeout, a publish takes at most that long, and none starts later than that. */
+  constructor(private readonly db: Database<Tx>, private readonly timeoutMs?: number) {}
+
+  async publish(rows: Unsent[], { record = true } = {}): Promise<void> {
+    const deadline = performance.now() + (this.timeoutMs ?? Infinity);
+    const blocked = new Set<string>();
+    for (const row of rows) {
+      const line = row.stream == null ? `claim ${row.key}` : `stream ${row.stream}`;
+      if (blocked.has(line)) continue;
+      if (performance.now() > deadline) break;
+      try {
+        await this.publishOne(row);
+        this.confirmed.push(row.id);
+        this.published++;
+      } catch (thrown) {
+        blocked.add(line);
+        const error = asError(thrown);
+        const parked = record && await this.record(row, error);
+        if (error instanceof UsageError) throw error;
+        this.failures.push({ key: row.key, error, parked });
+      }
+    }
+  }
+
+  async deleteConfirmed(): Promise<void> {
+    const ids = [...this.confirmed];
+    if (ids.length > 0) await this.db.rows(this.db.sql.sent, ids);
+    this.confirmed.splice(0, ids.length);
+  }
+
+  private async publishOne({ id, destination, body, headers }: Unsent): Promise<void> {
+    const message = { id, destination, body: body && Buffer.from(body), headers: decodeHeaders(headers) };
+    const { publish } = this.db.options;
+    const confirmed = confirmation(publish?.(message as Outgoing));
+    await (this.timeoutMs ? within(this.timeoutMs, 'publish', confirmed) : confirmed);
+  }
+
+  /** Returns whether the message is now parked. */
+  private async record({ id, key }: Unsent, error: Error): Promise<boolean> {
+    const { db } = this;
+    const isInvalid = causes(error).some((each) => each instanceof InvalidMessage);
+    if (!isInvalid) failedRecently.add(`${db.consumer}\0${key}`);
+    if (failedRecently.size > MAX_REMEMBERED) failedRecently.delete(failedRecently.keys().next().value as string);
+    const recorded = await db.ifAvailable('idem_unsent_fail()', 'failed publishes are not recorded or parked',
+      () => db.rows(db.sql.unsentFail, id, reasonOf(error), !isInvalid));
+    return isInvalid && recorded !== undefined;
+  }
+}
+
+/** Before 1.3, every key has to be asked for; since then, the needed ones bring along the others. */
+export async function readUnsent<Tx>(db: Database<Tx>, keys: string[], needed = keys): Promise<Unsent[]> {
+  return await db.ifAvailable('idem_unsent_ready()', "a stream's messages may leave out of order",
+    () => db.rows<Unsent>(db.sql.unsentReady, needed, db.consumer)) ??
+    await db.rows<Unsent>(db.sql.unsent, keys, db.consumer);
+}
+
+/** Publishes what the messages of one claim have left. Returns the failures by incoming message. */
+export async function resend<Tx>(
+  db: Database<Tx>, messages: (Message | Position)[], duplicates: (Message | Position)[],
+  timeoutMs?: number,
+): Promise<Map<string, Failure>> {
+  const last = messages.at(-1);
+  if (!last) return new Map();
+  const keys = [...new Set(messages.map(keyOf))];
+  const stream = isPosition(last) ? last.stream : null;
+  // A position brings along the earlier ones' messages, except those that 1.2 stored.
+  const needed = stream === null ? keys : [...new Set([...duplicates, last].map(keyOf))];
+  const round = new Round(db, timeoutMs);
+  try {
+    for (let isPartial = true; isPartial && round.failures.length === 0;) {
+      const rows = await readUnsent(db, keys, needed);
+      await round.publish(rows.map((row) => ({ ...row, stream }))).finally(() => round.deleteConfirmed());
+      isPartial = stream !== null && rows.length > 0 && rows.at(-1)?.key !== keyOf(last);
+    }
+  } catch (error) {
+    return new Map(keys.map((key) => [key, { key, error: asError(error), parked: false }]));
+  }
+  const [failure] = round.failures;
+  if (stream === null || !failure) return new Map(round.failures.map((each) => [each.key, each]));
+  // It may belong to an earlier position, and it holds back the later ones.
+  const from = Math.max(0, keys.indexOf(failure.key));
+  return new Map(keys.slice(from, failure.parked ? from + 1 : undefined).map((key) => [key, failure]));
+}

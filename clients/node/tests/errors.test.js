@@ -1,0 +1,68 @@
+// Judges the nested errors of errors.json, as process() and the runner see them.
+'use strict';
+
+const assert = require('node:assert/strict');
+const { InvalidMessage, RetryLater } = require('idem-inbox');
+const { DatabaseError } = require('pg');
+const { OptimisticLockError } = require('sequelize');
+const { testPool, throwing } = require('./drivers');
+const { vectors } = require('../../../test/clients/errors.json');
+
+const MAKERS = {
+  plain: () => new Error('plain'),
+  refused: () => Object.assign(new Error('refused'), { code: 'ECONNREFUSED' }),
+  timeout: () => new DOMException('timeout', 'TimeoutError'),
+  http: ({ status }) => Object.assign(new Error('http'), { response: { status } }),
+  sql: ({ state }) => Object.assign(new DatabaseError('sql'), { severity: 'ERROR', code: state }),
+  invalid: () => new InvalidMessage(),
+  later: ({ after }) => new RetryLater('later', { afterMs: after * 1000 }),
+  group: ({ errors }) => new AggregateError(errors.map(make)),
+};
+
+function make(spec) {
+  return Object.assign(MAKERS[spec.type](spec), spec.cause && { cause: make(spec.cause) });
+}
+
+/** Returns whether the work was repeated after it had thrown the error once. */
+async function isRepeated(error, run) {
+  let calls = 0;
+  await run(() => { if (++calls === 1) throw error; });
+  return calls > 1;
+}
+
+testPool('process() judges nested errors', async ({ inbox, value }) => {
+  async function judge(id, error) {
+    const verdict = async (retryForMs) => (await inbox({ attempts: 1, retryForMs })
+      .process({ id, body: 'x' }, throwing(error))).verdict;
+    if (await verdict(300_000) === 'retry') {
+      return await verdict(0) === 'retry' ? 'later' : 'transient';
+    }
+    const state = await value(
+      `SELECT state FROM idem_attention WHERE consumer = $consumer AND message_id = '${id}'`);
+    return { parked: 'invalid', retrying: 'failure' }[state];
+  }
+
+  await Promise.all(vectors.map(async ({ name, error, judgment, conflict = false }, id) => {
+    const once = (handler) => inbox({ attempts: 1 }).process({ id: `once ${id}` }, handler);
+    assert.equal(await isRepeated(make(error), once), conflict, name);
+    assert.equal(await judge(id, make(error)), judgment, name);
+  }));
+});
+
+testPool('the runner judges nested errors', async ({ runner, execute, value }) => {
+  await execute("SELECT idem_set_schedule($consumer, first => '10 min')");
+  await Promise.all(vectors.map(async (vector, id) => {
+    const { name, error, judgment, after = 600, conflict = false } = vector;
+    const once = (handler) => runner(handler).handle({ id });
+    assert.equal(await isRepeated(make(error), once), conflict, name);
+    if (conflict) return;
+    const delay = await value(`SELECT round(extract(epoch FROM due_at - since) / 30)::int * 30
+      FROM idem_attention WHERE consumer = $consumer AND message_id = '${id}'`);
+    assert.equal(delay, judgment === 'invalid' ? null : after, name);
+  }));
+});
+
+testPool("an ORM's optimistic conflict is repeated", async ({ runner }) => {
+  const conflict = new OptimisticLockError({ modelName: 'book' });
+  assert.ok(await isRepeated(conflict, (handler) => runner(handler).handle({ id: 'a' })));
+});
