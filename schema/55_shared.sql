@@ -82,5 +82,3 @@ COMMENT ON FUNCTION idem_age(interval) IS
 COMMENT ON FUNCTION idem_use_citus() IS
 'for the extension''s owner, on a Citus coordinator: makes claims commit atomically with the work '
 'on other nodes, and refuses claims on those nodes';
-
-GRANT SELECT ON idem_causes, idem_backlog TO pg_monitor;

@@ -1,5 +1,0 @@
--- @replace idem_health_retries
--- @replace idem_health_triggers
--- @replace idem_health_publications
--- @replace idem_health_privileges
--- @replace idem_health_persistence
