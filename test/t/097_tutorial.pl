@@ -22,9 +22,10 @@ use Time::HiRes qw(usleep);
 my $top = abs_path("$FindBin::RealBin/../..");
 my ($try, @tutorial) = blocks_of('docs/tutorial.md');
 
-# Stands for the reader's checkout, in which the tutorial saves a file.
+# Stands for the reader's checkout after "make", in which the tutorial saves a file.
 my $checkout = PostgreSQL::Test::Utils::tempdir;
-symlink "$top/examples", "$checkout/examples" or die "symlink: $!";
+system_or_bail('cp', '-r', "$top/examples", $checkout);
+append_to_file("$checkout/idem_inbox.so", '');
 
 # "make try" makes a sandbox of its own; the packages are there already.
 delete @ENV{qw(IDEM_SANDBOX MAKEFLAGS MAKELEVEL)};
@@ -101,13 +102,13 @@ sub run_programs
 {
 	my ($source_code, $start, $counts, $bad_order, $open_console, $billed) = @_;
 
-	append_to_file("$checkout/billing.py", $source_code->{text});
+	append_to_file("$checkout/examples/billing.py", $source_code->{text});
 	my $consumer = start_script($start->{text});
 	await_true('SELECT count(*) >= 85 AND NOT EXISTS (TABLE inbox.idem_outbox) FROM invoice');
 	run_block($first, $_) foreach $counts, $bad_order;
 	await_true('SELECT sum(parked) = 1 FROM inbox.idem_backlog');
 
-	my $console = start_script($open_console->{text});
+	my $console = start_script("cd examples\n$open_console->{text}");
 	$console->{harness}->pump until $console->{output} =~ m{http://\S+\s};
 	my ($link) = $console->{output} =~ m{(http://\S+)};
 	like(HTTP::Tiny->new(proxy => undef, http_proxy => undef, max_redirect => 0)->get($link)->{status},
@@ -152,8 +153,8 @@ while (my $block = shift @tutorial)
 }
 
 my ($readme_consumer) = grep { $_->{language} eq 'python' } blocks_of('README.md');
-append_to_file("$checkout/inventory.py", $readme_consumer->{text});
-my $inventory = start_script("examples/publish.py stock 10 inventory\npython3 inventory.py\n");
+append_to_file("$checkout/examples/inventory.py", $readme_consumer->{text});
+my $inventory = start_script("examples/publish.py stock 10 inventory\npython3 examples/inventory.py\n");
 await_true('SELECT reserved >= 18 FROM stock');
 stop_script($inventory, "the README's consumer");
 is(query('SELECT reserved FROM stock'), 18, 'it reserves two copies for each of eight orders');
