@@ -1,6 +1,4 @@
-using System.Globalization;
 using System.Text;
-using System.Web;
 using Microsoft.Extensions.DependencyInjection;
 using Microsoft.Extensions.Hosting;
 using Microsoft.Extensions.Logging;
@@ -31,9 +29,6 @@ public sealed record RabbitConsumerOptions : InboxRunnerOptions
 /// <summary>Feeds an <see cref="InboxRunner"/> from a RabbitMQ queue, which must exist.</summary>
 public static class RabbitConsumer
 {
-    // The client drops the connection at a larger message, and accepts no higher limit than this.
-    private const uint LargestMessage = 128 << 20;
-
     /// <summary>
     /// Consumes until SIGTERM, SIGINT or cancellation, then lets handlers finish and returns. It
     /// outlasts outages of the broker and the database, and logs to standard error.
@@ -44,7 +39,7 @@ public static class RabbitConsumer
         CancellationToken cancellation = default)
     {
         options ??= new();
-        await using var own = options.Database == null ? DatabaseOfEnvironment() : null;
+        await using var own = options.Database == null ? DatabaseEnvironment.CreateDataSource() : null;
         var builder = Host.CreateEmptyApplicationBuilder(null);
         builder.Logging.AddConsole(console => console.LogToStandardErrorThreshold = LogLevel.Trace)
             .AddFilter("Microsoft", LogLevel.Critical);
@@ -70,28 +65,10 @@ public static class RabbitConsumer
         this InboxRunnerBuilder runner, string url, string queue, string exchange = "",
         Action<ConnectionFactory>? configure = null)
     {
-        // The error must not quote the URL, which has a password.
-        if (!Uri.TryCreate(url, UriKind.Absolute, out var uri)
-            || uri.Scheme is not ("amqp" or "amqps"))
-            throw new ArgumentException(
-                "The URL must begin with amqp:// or amqps://.", nameof(url));
+        var broker = BrokerConnection.FromUrl(url, runner.Name);
         if (string.IsNullOrEmpty(queue) || !IsShortString(queue) || !IsShortString(exchange))
             throw new ArgumentException(
                 "A queue's name has 1 to 255 bytes, an exchange's up to 255.");
-        var broker = new ConnectionFactory
-        {
-            MaxInboundMessageBodySize = LargestMessage,
-            ClientProvidedName = runner.Name,
-            Uri = uri,
-        };
-        // The client ignores the query, unlike pika and amqplib. The heartbeat decides how long a
-        // frozen process keeps its prefetched messages.
-        if (HttpUtility.ParseQueryString(uri.Query)["heartbeat"] is { } heartbeat)
-            broker.RequestedHeartbeat =
-                ushort.TryParse(heartbeat, CultureInfo.InvariantCulture, out var seconds)
-                    ? TimeSpan.FromSeconds(seconds)
-                    : throw new ArgumentException(
-                        "The URL's heartbeat must be 0 to 65535 seconds.", nameof(url));
         configure?.Invoke(broker);
         // The client's own recovery would subscribe again while the database is away.
         broker.AutomaticRecoveryEnabled = false;
@@ -107,20 +84,4 @@ public static class RabbitConsumer
     }
 
     internal static bool IsShortString(string text) => Encoding.UTF8.GetByteCount(text) <= 255;
-
-    // Npgsql reads the other variables itself.
-    private static NpgsqlDataSource DatabaseOfEnvironment()
-    {
-        static string? Variable(string name) =>
-            Environment.GetEnvironmentVariable(name) is { Length: > 0 } value ? value : null;
-
-        return NpgsqlDataSource.Create(new NpgsqlConnectionStringBuilder
-        {
-            Host = Variable("PGHOST") ?? "localhost",
-            Port = int.Parse(Variable("PGPORT") ?? "5432", CultureInfo.InvariantCulture),
-            Database = Variable("PGDATABASE"),
-            // The reset does not work behind PgBouncer, and discards the plans that retries need.
-            NoResetOnClose = true,
-        });
-    }
 }

@@ -20,7 +20,7 @@ internal sealed partial class RunnerLog(ILogger log, string consumer)
         var cause = error == null ? what : $"{what} ({ConsumerLog.Explain(error)})";
         var key = what + WithDigits().Replace(error?.Decisive().Describe() ?? "", "#");
         var text = messageId == null
-            ? cause : $"message '{MessageErrors.Printable(messageId, 200)}' {cause}";
+            ? cause : $"message '{ErrorText.Printable(messageId, 200)}' {cause}";
         Flush();
         lock (causes)
         {

@@ -35,8 +35,8 @@ public static class InboxHeaders
         foreach (var (key, value) in fields)
         {
             if (strict && (!Sql.IsText(key) || result.ContainsKey(key)))
-                throw new ArgumentException($"The header name \"{MessageErrors.Printable(key, 200)}\" is repeated or is not text.");
-            result[Sql.IsText(key) ? key : MessageErrors.Printable(key, key.Length)] = EncodeValue(value, strict, depth + 1);
+                throw new ArgumentException($"The header name \"{ErrorText.Printable(key, 200)}\" is repeated or is not text.");
+            result[Sql.IsText(key) ? key : ErrorText.Printable(key, key.Length)] = EncodeValue(value, strict, depth + 1);
         }
         return result;
     }

@@ -1,5 +1,4 @@
 using System.Data.Common;
-using System.Globalization;
 using System.Net.Sockets;
 using System.Text;
 using Npgsql;
@@ -86,14 +85,4 @@ internal static class MessageErrors
         OperationCanceledException => ErrorKind.Transient,      // a timeout: the caller's own cancellation is not classified
         _ => IsOwnConflict(error) ? ErrorKind.Transient : ErrorKind.Other,
     };
-
-    public static string Describe(this Exception error)
-    {
-        var cause = error.GetBaseException();
-        return Printable($"{error.GetType().Name}: {error.Message}" + (cause == error ? "" : $" ({cause.Message})"), 2000);
-    }
-
-    // One line of ASCII, because an error may quote the very bytes that PostgreSQL rejected.
-    public static string Printable(string text, int limit) => string.Concat(text.Take(limit).Select(
-        unit => unit is >= ' ' and <= '~' ? $"{unit}" : string.Create(CultureInfo.InvariantCulture, $"\\u{(int)unit:x4}")));
 }

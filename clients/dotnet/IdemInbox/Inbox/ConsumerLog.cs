@@ -19,7 +19,7 @@ internal sealed partial class ConsumerLog(ILogger log, string consumer)
             return;
         var level = result.Verdict == Verdict.Retry ? LogLevel.Warning : LogLevel.Error;
         var cause = result.Error is { } error ? Explain(error) : $"{result.Outcome}";
-        var shown = MessageErrors.Printable(id, 200);
+        var shown = ErrorText.Printable(id, 200);
         LogVerdict(log, level, consumer, shown, result.Verdict, cause, result.Error);
     }
 
@@ -31,7 +31,7 @@ internal sealed partial class ConsumerLog(ILogger log, string consumer)
 
     public void Slow(string id, TimeSpan time, int room)
     {
-        var shown = MessageErrors.Printable(id, 200);
+        var shown = ErrorText.Printable(id, 200);
         LogSlow(log, consumer, shown, time, room > 0 ? "go ahead" : "wait for it");
     }
 
@@ -60,7 +60,7 @@ internal sealed partial class ConsumerLog(ILogger log, string consumer)
     private static string Remedy(PostgresException? error) => error switch
     {
         { SqlState: "42883" or "3F000" } when error.WasRaisedByClaim() => ". Install the inbox, or set its Schema.",
-        { Hint: { } hint } => ". " + MessageErrors.Printable(hint, 1000),
+        { Hint: { } hint } => ". " + ErrorText.Printable(hint, 1000),
         { SqlState: "42501" } when error.WasRaisedByClaim() =>
             ". Call idem_grant() for this role. On Citus, connect to the coordinator.",
         _ => "",

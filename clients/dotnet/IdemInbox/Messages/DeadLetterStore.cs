@@ -63,7 +63,7 @@ internal sealed class DeadLetterStore(
         ConsumedMessage message, string reason, CancellationToken cancellation) =>
         CallAsync($"idem_dead($1, $2, $3, {Payload})", Failure(
             Letter.SubstitutePrefix + Guid.NewGuid(),
-            $"id '{MessageErrors.Printable(message.Id, 1100)}': {reason}", message.Body),
+            $"id '{ErrorText.Printable(message.Id, 1100)}': {reason}", message.Body),
             cancellation);
 
     // Notes an error of a stored message, and keeps its content. after replaces the schedule's

@@ -1,0 +1,36 @@
+using System.Globalization;
+using System.Web;
+using RabbitMQ.Client;
+
+namespace IdemInbox;
+
+// The connection settings that a broker's URL stands for.
+internal static class BrokerConnection
+{
+    // The client drops the connection at a larger message, and accepts no higher limit than this.
+    private const uint LargestMessage = 128 << 20;
+
+    public static ConnectionFactory FromUrl(string url, string clientName)
+    {
+        // The error must not quote the URL, which has a password.
+        if (!Uri.TryCreate(url, UriKind.Absolute, out var uri)
+            || uri.Scheme is not ("amqp" or "amqps"))
+            throw new ArgumentException(
+                "The URL must begin with amqp:// or amqps://.", nameof(url));
+        var broker = new ConnectionFactory
+        {
+            MaxInboundMessageBodySize = LargestMessage,
+            ClientProvidedName = clientName,
+            Uri = uri,
+        };
+        // The client ignores the query, unlike pika and amqplib. The heartbeat decides how long a
+        // frozen process keeps its prefetched messages.
+        if (HttpUtility.ParseQueryString(uri.Query)["heartbeat"] is { } heartbeat)
+            broker.RequestedHeartbeat =
+                ushort.TryParse(heartbeat, CultureInfo.InvariantCulture, out var seconds)
+                    ? TimeSpan.FromSeconds(seconds)
+                    : throw new ArgumentException(
+                        "The URL's heartbeat must be 0 to 65535 seconds.", nameof(url));
+        return broker;
+    }
+}
