@@ -1,0 +1,49 @@
+"""The scenarios, and the runners and editions on which each one runs."""
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+
+# The others are the same runners on another adapter.
+PLAIN_RUNNERS = ("python", "asyncio", "node", "dotnet")
+
+SCENARIOS = []
+
+
+def _version(text):
+    return [int(part) for part in text.split(".")]
+
+
+@dataclass(frozen=True)
+class Scenario:
+    story: Callable
+    quick: bool = False  # It is part of SCOPE=quick.
+    adapters: bool = False  # It runs on every adapter too, on one edition.
+    any_edition: bool = False  # The edition plays no part, so one is enough.
+    edition: str | None = None  # It needs this edition.
+    only: Sequence[str] = ()  # It needs one of these runners or adapters.
+    since: str = "1.4"  # Older packages do not pass it.
+
+    @property
+    def name(self):
+        return f"{self.story.__module__.removeprefix('scenarios.')}.{self.story.__name__}"
+
+    def holds_in(self, release):
+        return release is None or _version(release) >= _version(self.since)
+
+    def editions_for(self, runner, available, scope):
+        if (self.only and runner not in self.only) or (scope == "quick" and not self.quick):
+            return []
+        editions = [each for each in available if self.edition in (None, each)]
+        if scope == "full":
+            return editions
+        if runner in PLAIN_RUNNERS:
+            return editions[:1] if self.any_edition else editions
+        # The last is the portable edition, which leaves more to the runner.
+        return editions[-1:] if self.adapters or self.only else []
+
+
+def scenario(**options):
+    """Registers a function that takes a World. The options are the fields of Scenario."""
+    def register(story):
+        SCENARIOS.append(Scenario(story, **options))
+        return story
+    return register

@@ -1,0 +1,109 @@
+"""A relay on loopback between the runners and their server, which can fail as a network does."""
+import math
+import socket
+import threading
+import time
+import uuid
+from contextlib import suppress
+
+# From PostgreSQL's protocol.
+CANCEL_REQUEST = (80877102).to_bytes(4, "big")
+COMMIT_COMPLETE = b"C\0\0\0\x0bCOMMIT\0"
+
+
+def in_background(work, *arguments):
+    threading.Thread(target=work, args=arguments, daemon=True).start()
+
+
+def _hang_up(end):
+    with suppress(OSError):
+        end.shutdown(socket.SHUT_RDWR)
+
+
+class Link:
+    """One connection of a runner."""
+
+    def __init__(self, client, is_silent):
+        self.is_silent = is_silent  # Nothing gets through, and neither end sees the other close.
+        self.loses_commit = False  # It breaks in place of the answer to the next COMMIT.
+        self.has_lost_commit = False
+        self.is_stale = False  # It breaks when it is next used.
+        self.recent_bytes = b""
+        self.opened_at = self.ignored_at = self.closed_at = None
+        self._client, self._server = client, socket.socket(socket.AF_UNIX)
+
+    @property
+    def is_session(self):
+        """Whether it is open, and is more than a request to cancel a query."""
+        return self.opened_at and not self.closed_at
+
+    def seconds_ignored(self):
+        """Returns for how long the runner waited on it in vain."""
+        return (self.closed_at or time.monotonic()) - self.ignored_at if self.ignored_at else 0
+
+    def forward_requests(self, address):
+        with suppress(OSError):
+            self._server.connect(address)
+            in_background(self._forward_answers)
+            while (data := self._client.recv(65536)) and not self.is_stale:
+                if not self.recent_bytes and data[4:8] != CANCEL_REQUEST:
+                    self.opened_at = time.monotonic()
+                self.recent_bytes = (self.recent_bytes + data)[-1000:]
+                if self.is_silent:
+                    self.ignored_at = self.ignored_at or time.monotonic()
+                else:
+                    self._server.sendall(data)
+        self.closed_at = time.monotonic()
+        if not self.is_silent:
+            _hang_up(self._server)
+            _hang_up(self._client)
+
+    def _forward_answers(self):
+        with suppress(OSError):
+            while data := self._server.recv(65536):
+                if self.loses_commit and COMMIT_COMPLETE in data:
+                    self.has_lost_commit = True
+                    break
+                if not self.is_silent:
+                    self._client.sendall(data)
+        if not self.is_silent:
+            _hang_up(self._client)
+
+
+class Network:
+    def __init__(self, server):
+        self.server = server  # New connections go here.
+        self.is_silent = False  # New connections are accepted, and never answered.
+        self.links = []
+        self._listener = socket.create_server(("127.0.0.1", 0))
+        self.port = self._listener.getsockname()[1]
+        in_background(self._accept)
+
+    def sessions(self):
+        return [link for link in self.links if link.is_session]
+
+    def most_sessions(self):
+        """Returns the largest number that have been open at once."""
+        spans = [(link.opened_at, link.closed_at or math.inf)
+                 for link in self.links if link.opened_at]
+        return max(sum(start <= moment < end for start, end in spans) for moment, _ in spans)
+
+    def link_of(self, attempt):
+        """Finds the connection of a running handler."""
+        mark = uuid.uuid4().hex
+        attempt.sql(f"SELECT '{mark}'")
+        return next(link for link in self.sessions() if mark.encode() in link.recent_bytes)
+
+    def silence_sessions(self):
+        links = self.sessions()
+        for link in links:
+            link.is_silent = True
+        return links
+
+    def _accept(self):
+        while True:
+            client, _ = self._listener.accept()
+            client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            link = Link(client, self.is_silent)
+            self.links.append(link)
+            in_background(link.forward_requests, self.server.socket)

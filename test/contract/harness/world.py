@@ -1,0 +1,112 @@
+"""All that one scenario has: a server with the consumer "orders", a network, and its runners."""
+import os
+import tempfile
+from contextlib import ExitStack
+from pathlib import Path
+
+from .checks import eventually, require
+from .network import Network
+from .runner import Runner
+from .server import Server
+
+
+class World(ExitStack):
+    def __init__(self, runner_name, command, edition):
+        super().__init__()
+        self.runner_name, self._command, self._runners = runner_name, command, []
+        self._directory = Path(self.enter_context(tempfile.TemporaryDirectory()))
+        self.network = Network(
+            self._start_server(Server.from_template(edition, self._directory / "primary")))
+
+    @property
+    def server(self):
+        return self.network.server
+
+    def launch(self, handler=None, publish=None):
+        """Starts a driver's process.
+
+        Every try inserts its message's id into the table effect, and then obeys the handler. That
+        is a function of a Callback, an SQL statement, a Raise, or a dict of those by message id.
+        publish is a function of a Callback, or True to confirm everything.
+        """
+        environment = dict(os.environ, PGHOST="127.0.0.1", PGPORT=str(self.network.port),
+                           PGUSER="app", PGDATABASE="postgres", PGSSLMODE="disable",
+                           PGGSSENCMODE="disable")
+        runner = Runner(self._command, environment, handler, publish)
+        self._runners.append(runner)
+        self.callback(runner.kill)
+        return runner
+
+    def create(self, handler=None, *, publish=None, **options):
+        """Returns a runner that is not started."""
+        runner = self.launch(handler, publish)
+        runner.create(**options).wait()
+        return runner
+
+    def start(self, handler=None, **options):
+        runner = self.create(handler, **options)
+        runner.start().wait()
+        return runner
+
+    def sql(self, statement, *values):
+        return self.server.rows(statement, *values)
+
+    def value(self, query, *values):
+        return self.server.value(query, *values)
+
+    def column(self, query):
+        return sorted(value for value, in self.sql(query))
+
+    def effects(self):
+        """Returns the message id of each try that has committed, sorted."""
+        return self.column("TABLE effect")
+
+    def letters(self, column="state"):
+        """Returns a column of the open dead letters, by message id."""
+        return dict(self.sql(f"SELECT message_id::text, {column} FROM idem_dead_letters"
+                             " WHERE settled_at IS NULL"))
+
+    def backlog(self, column):
+        return self.value(f"SELECT coalesce(sum({column}), 0)::int FROM idem_backlog")
+
+    def backends(self, condition="true"):
+        """Returns the process ids of the runners' sessions on the server."""
+        return self.column(
+            f"SELECT pid FROM pg_stat_activity WHERE usename = 'app' AND {condition}")
+
+    def retry_at_once(self):
+        self.sql("SELECT idem_set_schedule('orders', '1 ms', '1 ms')")
+
+    def skip_time(self, interval):
+        """Ages the inbox, once the sessions of killed runners are gone."""
+        eventually(self.backends, [])
+        self.sql("SELECT idem_age(%s)", interval)
+
+    def add_synchronous_standby(self):
+        standby = self._start_server(self.server.make_standby(self._directory / "standby"))
+        self.server.configure("synchronous_standby_names", "*")
+        eventually(lambda: self.column("SELECT sync_state FROM pg_stat_replication"), ["sync"])
+        return standby
+
+    def promote(self, standby):
+        """New connections then go to the standby, as after a change in DNS. Old ones stay."""
+        require(standby.value("SELECT pg_promote()"), "the standby was not promoted")
+        self.network.server = standby
+
+    def check_callbacks(self):
+        require(not any(runner.callback_errors for runner in self._runners), "a callback failed")
+
+    def describe(self):
+        """Returns lines that help to explain a failure."""
+        lines = []
+        for runner in self._runners:
+            lines += runner.callback_errors
+            lines += [f"{level}: {text.splitlines()[0]}" for level, text in runner.log[-8:]]
+            lines += [f"stderr: {line.rstrip()}" for line in runner.stderr[-12:]]
+        log = self.server.log.read_text(errors="replace").splitlines()
+        return lines + [f"server: {line}" for line in log if "ERROR" in line][-3:]
+
+    def _start_server(self, server):
+        self.callback(server.crash)
+        server.start()
+        return server
