@@ -8,6 +8,8 @@
 # make check-releases	updates from each released version
 # make check-portable	the portable edition
 # make check-clients	the Python and Node.js packages
+# make check-contract	the runner's scenarios, in each language
+# make check-tls	the packages and the console, against servers with TLS
 # make check-bad-days	each package's RabbitMQ consumer, through outages and crashes
 # make check-console	the console, in headless Chromium
 # make check-schema-tools	migrations with Alembic, Rails, Django and EF Core
@@ -35,7 +37,8 @@
 
 own_targets = check check-bad-days check-e2e check-all check-dates check-package check-storm dist \
 	check-full check-releases check-portable check-schema-tools check-clients check-console \
-	check-citus demo try example-dotnet pack-dotnet pack-python pack-node portable \
+	check-citus check-contract check-tls \
+	demo try example-dotnet pack-dotnet pack-python pack-node portable \
 	bench model analyse coverage lint format version fuzz sqlsmith sanitize valgrind
 
 # The sources may lie elsewhere: make -f THERE/Makefile builds here.
@@ -70,7 +73,7 @@ check-full:
 check-all:
 	@test/versions/run
 
-check-bad-days check-citus \
+check-bad-days check-citus check-contract check-tls \
 check-clients check-console check-dates check-e2e check-package check-portable check-schema-tools check-storm:
 	@test/$(@:check-%=%)/run
 

@@ -1,4 +1,5 @@
 using System.Globalization;
+using System.Net.Security;
 using System.Web;
 using RabbitMQ.Client;
 
@@ -10,7 +11,8 @@ internal static class BrokerConnection
     // The client drops the connection at a larger message, and accepts no higher limit than this.
     private const uint LargestMessage = 128 << 20;
 
-    public static ConnectionFactory FromUrl(string url, string clientName)
+    public static ConnectionFactory FromUrl(
+        string url, string clientName, Action<ConnectionFactory>? configure)
     {
         // The error must not quote the URL, which has a password.
         if (!Uri.TryCreate(url, UriKind.Absolute, out var uri)
@@ -31,6 +33,14 @@ internal static class BrokerConnection
                     ? TimeSpan.FromSeconds(seconds)
                     : throw new ArgumentException(
                         "The URL's heartbeat must be 0 to 65535 seconds.", nameof(url));
+
+        // Given a URL, the client accepts a certificate for any other host.
+        broker.Ssl.AcceptablePolicyErrors = SslPolicyErrors.None;
+        // The expected name follows a HostName that the callback sets, unless it sets both.
+        broker.Ssl.ServerName = "";
+        configure?.Invoke(broker);
+        if (string.IsNullOrEmpty(broker.Ssl.ServerName))
+            broker.Ssl.ServerName = broker.HostName;
         return broker;
     }
 }

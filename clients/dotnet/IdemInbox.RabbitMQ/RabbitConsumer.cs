@@ -24,6 +24,9 @@ public sealed record RabbitConsumerOptions : InboxRunnerOptions
     /// default exchange delivers them to the queue of that name.
     /// </summary>
     public string Exchange { get; set; } = "";
+
+    /// <summary>Changes the settings of the broker's connection, such as those of TLS.</summary>
+    public Action<ConnectionFactory>? ConfigureBroker { get; set; }
 }
 
 /// <summary>Feeds an <see cref="InboxRunner"/> from a RabbitMQ queue, which must exist.</summary>
@@ -48,7 +51,7 @@ public static class RabbitConsumer
             .AddSingleton(options.Database ?? own!)
             .AddRunner(
                 options.Consumer ?? queue, ConsumerDataSource.From(handler), _ => options with { })
-            .FromRabbitMQ(url, queue, options.Exchange);
+            .FromRabbitMQ(url, queue, options.Exchange, options.ConfigureBroker);
         await builder.Build().RunAsync(cancellation);
     }
 
@@ -65,11 +68,10 @@ public static class RabbitConsumer
         this InboxRunnerBuilder runner, string url, string queue, string exchange = "",
         Action<ConnectionFactory>? configure = null)
     {
-        var broker = BrokerConnection.FromUrl(url, runner.Name);
+        var broker = BrokerConnection.FromUrl(url, runner.Name, configure);
         if (string.IsNullOrEmpty(queue) || !IsShortString(queue) || !IsShortString(exchange))
             throw new ArgumentException(
                 "A queue's name has 1 to 255 bytes, an exchange's up to 255.");
-        configure?.Invoke(broker);
         // The client's own recovery would subscribe again while the database is away.
         broker.AutomaticRecoveryEnabled = false;
 

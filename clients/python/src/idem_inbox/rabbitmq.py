@@ -11,6 +11,7 @@ from typing import Any
 import pika
 
 from .sources.amqp import Link, Publisher, settle
+from .sources.broker_connection import broker_parameters
 from .runner.asynchronous import start_task
 from .messages.errors import RunnerStopped, UnstorableMessage, UsageError
 from .messages.log import log
@@ -63,7 +64,7 @@ async def consume_async(url: str, queue: str, handler: Handler, *, exchange: str
                        **options)
     elif options:
         raise UsageError(f"pass {', '.join(options)} to the runner instead")
-    await _Consumer(pika.URLParameters(url), queue, exchange, handler).run()
+    await _Consumer(broker_parameters(url), queue, exchange, handler).run()
 
 
 class _Consumer:
