@@ -2,10 +2,12 @@
 // nothing from its library, whose ES module and CommonJS builds have incompatible types.
 
 import type { Pool, PoolClient } from 'pg';
+import { ownTransaction } from './database/lending.js';
 import { DIRECT, directOf } from './database/pg_connection.js';
-import { UsageError } from './messages/errors.js';
+import { PgPool } from './database/pg_pool.js';
+import { transactionsOn } from './database/pg_transaction.js';
 import { lend } from './database/transaction_guard.js';
-import { fromPool } from './pg.js';
+import { UsageError } from './messages/errors.js';
 import type { Adapter } from './types.js';
 
 interface Transactions<Tx> {
@@ -29,7 +31,8 @@ export function fromDrizzle<Tx>(db: Transactions<Tx>): Adapter<Tx> {
       'pass drizzle(pool) from drizzle-orm/node-postgres: not a transaction, a Client or another driver');
   }
   // Drizzle's own transaction() leaks its client if BEGIN fails, and misses a COMMIT that rolls back.
-  const pool = fromPool(session.client as Pool);
+  const pool = session.client as Pool;
+  const transact = transactionsOn(PgPool.of(pool));
 
   /** Lets Drizzle build its transaction object, without sending BEGIN and COMMIT. */
   async function wrap(client: PoolClient): Promise<Tx> {
@@ -41,13 +44,13 @@ export function fromDrizzle<Tx>(db: Transactions<Tx>): Adapter<Tx> {
   }
 
   return {
-    transaction: (work) => pool.transaction(
-      (client) => lend(client, async (lent) => work(await wrap(lent)))),
+    transaction: ownTransaction((loan, work, defersBegin) => transact(
+      loan, (client) => lend(client, async (lent) => work(await wrap(lent))), defersBegin)),
     query(tx, text, values) {
       const client = sessionOf(tx)?.client;
       if (!client || 'totalCount' in client) throw new UsageError("pass the handler's transaction");
       return client.query(text, values);
     },
-    maxConnections: pool.maxConnections,
+    maxConnections: (pool as Partial<Pool>).options?.max,
   };
 }

@@ -1,6 +1,7 @@
 // The adapter for Kysely on node-postgres.
 
 import type { Pool } from 'pg';
+import { intercept, libraryTransaction } from './database/lending.js';
 import { NOT_AWAITED, UsageError } from './messages/errors.js';
 import type { Adapter } from './types.js';
 
@@ -38,14 +39,20 @@ async function drainAfterError<T>(tx: Executor, work: Promise<T>): Promise<T> {
 export function fromKysely<Tx extends Executor>(db: Kysely<Tx>, pool: Pool): Adapter<Tx> {
   if (db.isTransaction) throw new UsageError('pass the Kysely instance, not a transaction');
   if (!('totalCount' in Object(pool))) throw new UsageError("pass the dialect's Pool as well");
-  if (pool.listenerCount('error') === 0) pool.on('error', ignore);
+  intercept(pool);
   pool.on('acquire', (client) => client.off('error', ignore).on('error', ignore));
+
+  async function transact<T>(work: (tx: Tx) => Promise<T>): Promise<T> {
+    try {
+      return await db.transaction().execute((tx) => drainAfterError(tx, work(tx)));
+    } catch (error) {
+      const aborted = error instanceof Error && error.name === 'AbortedTransactionError';
+      throw aborted ? new UsageError(NOT_AWAITED, { cause: error }) : error;
+    }
+  }
+
   return {
-    transaction: (work) => db.transaction().execute((tx) => drainAfterError(tx, work(tx)))
-      .catch((error: unknown) => {
-        const aborted = error instanceof Error && error.name === 'AbortedTransactionError';
-        throw aborted ? new UsageError(NOT_AWAITED, { cause: error }) : error;
-      }),
+    transaction: (work) => libraryTransaction(transact, work),
     query,
     maxConnections: (pool as Partial<Pool>).options?.max,
   };

@@ -1,5 +1,7 @@
 // The adapter for Prisma 7 with @prisma/adapter-pg.
 
+import { libraryTransaction } from './database/lending.js';
+import { interceptPoolOf } from './database/prisma_pool.js';
 import { UsageError } from './messages/errors.js';
 import type { Adapter } from './types.js';
 
@@ -30,24 +32,29 @@ export function fromPrisma<Tx extends Executor>(
   // A transaction's client has no $extends(), and its $transaction() only makes a savepoint.
   if (!('$extends' in prisma)) throw new UsageError('pass the PrismaClient, not a transaction');
   const extensible = prisma as { $extends(extension: object): Client<Tx> };
-  return {
-    transaction(work) {
-      // Prisma misses a COMMIT that rolls back, so no query may be left that could still fail.
-      let running = 0;
-      async function $allOperations({ args, query }: Operation): Promise<unknown> {
-        running++;
-        try {
-          return await query(args);
-        } finally {
-          running--;
-        }
+  let intercepting: Promise<void> | undefined;
+
+  async function transact<T>(work: (tx: Tx) => Promise<T>): Promise<T> {
+    await (intercepting ??= interceptPoolOf(prisma));
+    // Prisma misses a COMMIT that rolls back, so no query may be left that could still fail.
+    let running = 0;
+    async function $allOperations({ args, query }: Operation): Promise<unknown> {
+      running++;
+      try {
+        return await query(args);
+      } finally {
+        running--;
       }
-      return extensible.$extends({ query: { $allOperations } }).$transaction(async (tx) => {
-        const result = await work(tx);
-        if (running > 0) throw new UsageError('a query that the handler did not await is still running');
-        return result;
-      }, options);
-    },
+    }
+    return extensible.$extends({ query: { $allOperations } }).$transaction(async (tx) => {
+      const result = await work(tx);
+      if (running > 0) throw new UsageError('a query that the handler did not await is still running');
+      return result;
+    }, options);
+  }
+
+  return {
+    transaction: (work) => libraryTransaction(transact, work),
     query: async (tx, text, values) => ({ rows: await tx.$queryRawUnsafe(text, ...values) as unknown[] }),
   };
 }

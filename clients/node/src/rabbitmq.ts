@@ -2,13 +2,13 @@
 
 import type { ConsumeMessage } from 'amqplib';
 import type { Pool, PoolClient } from 'pg';
-import { Publisher } from './sources/rabbitmq_publisher.js';
-import { Subscription, defaultMessage } from './sources/rabbitmq_subscription.js';
 import { createPool } from './database/environment.js';
 import { UsageError, requireFunction } from './messages/errors.js';
 import { fromPool } from './pg.js';
 import { DEFAULT_SLOTS, Runner } from './runner/runner.js';
 import type { Delivery, RunnerOptions } from './runner/types.js';
+import { Publisher } from './sources/rabbitmq_publisher.js';
+import { Subscription, defaultMessage } from './sources/rabbitmq_subscription.js';
 import { untilSignalled } from './sources/signals.js';
 import type { Adapter, Handler, Message } from './types.js';
 
@@ -37,7 +37,8 @@ async function consumeUntil<Tx>(
   const pool = options.database ? undefined : await createPool(options.slots ?? DEFAULT_SLOTS);
   const publisher = new Publisher(url, exchange);
   const runner = new Runner(options.database ?? fromPool(pool as Pool) as Adapter<Tx>, consumer,
-    handler, { ...options, publish: options.publish ?? ((message) => publisher.publish(message)) });
+    handler, options);
+  runner.setDefaultPublisher((message) => publisher.publish(message));
   const subscription = new Subscription(runner, url, queue, toMessage);
   const stop = () => void subscription.stop();
   signal.addEventListener('abort', stop);

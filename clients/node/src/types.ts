@@ -76,6 +76,11 @@ export interface Adapter<Tx> {
   transaction<T>(work: (tx: Tx) => Promise<T>): Promise<T>;
   /** Runs a statement with the placeholders $1, $2 and so on. */
   query(tx: Tx, text: string, values: unknown[]): Promise<{ rows: readonly unknown[] }>;
+  /**
+   * Closes the transaction's connection without waiting for the server, so that it is never used
+   * again. A runner calls it after a timeout, and if the server is read-only.
+   */
+  discardConnection?(tx: Tx): unknown;
   /** Limits a runner's slots. 'embedded' is a database in this process, with one session. */
   readonly maxConnections?: number | 'embedded' | undefined;
 }

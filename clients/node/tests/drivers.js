@@ -103,12 +103,14 @@ async function until(condition) {
   }
 }
 
-/** Forwards connections to an address of net.connect(), and can be switched off and on. */
+/** Forwards connections to an address of net.connect(). It can be switched off, or fall silent. */
 async function startRelay(t, target, address = { host: '127.0.0.1', port: 0 }) {
   const sockets = new Set();
   let isUp = true;
-  const relay = createServer((near) => {
+  let answersNew = true;
+  const relay = createServer({ allowHalfOpen: true }, (near) => {
     if (!isUp) return near.destroy();
+    if (!answersNew) return sockets.add(near.on('error', nothing));
     const far = connect(target);
     for (const [socket, peer] of [[near, far], [far, near]]) {
       sockets.add(socket.setNoDelay().on('error', () => peer.destroy()));
@@ -121,7 +123,17 @@ async function startRelay(t, target, address = { host: '127.0.0.1', port: 0 }) {
     for (const socket of sockets) socket.destroy();
   }
   t.after(() => { setUp(false); relay.close(); });
-  return { port: relay.address().port, setUp };
+  return {
+    port: relay.address().port,
+    setUp,
+    answerNew(answers) { answersNew = answers; },
+    /** The open connections stay open, but carry nothing. */
+    silence() { for (const socket of sockets) socket.unpipe(); },
+    /** Like a firewall that has forgotten the open connections, it closes each when it is used. */
+    forget() {
+      for (const socket of sockets) socket.unpipe().once('data', () => socket.destroy()).resume();
+    },
+  };
 }
 
 const SERVER = { path: `${process.env.PGHOST}/.s.PGSQL.${process.env.PGPORT}` };

@@ -134,7 +134,7 @@ for (const [name, makeAdapter] of Object.entries(ADAPTERS)) {
     trips = 0;
     await consumer.handle({ id: 'a' });
     // Kysely and Prisma send their own COMMIT, which the final check cannot join.
-    assert.equal(trips, { pg: 4, Drizzle: 4, Kysely: 5, Prisma: 5 }[name]);
+    assert.equal(trips, { pg: 3, Drizzle: 3, Kysely: 5, Prisma: 5 }[name]);
   });
 }
 

@@ -5,9 +5,9 @@
 // names that schema, and takes that role for a moment. It then returns to the handler's role,
 // under which deferred triggers are meant to run.
 
-import { directOf } from './pg_connection.js';
 import { reasonOf } from '../messages/error_text.js';
 import { NO_COMMIT, TransactionEnded, sqlstate } from '../messages/errors.js';
+import { directOf } from './pg_connection.js';
 import { literal } from './statements.js';
 
 const UNDEFINED_OBJECT = '42704';

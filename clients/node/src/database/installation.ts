@@ -1,9 +1,9 @@
 // Finds the inbox, and checks that a claim would work.
 
 import { randomUUID } from 'node:crypto';
-import type { Database } from '../inbox/database.js';
 import { describe } from '../messages/error_text.js';
 import { UsageError } from '../messages/errors.js';
+import type { Database } from './database.js';
 
 const INBOXES = `SELECT nspname::text AS schema, pg_function_is_visible(p.oid) AS visible,
     EXISTS (SELECT FROM pg_proc

@@ -1,45 +1,60 @@
-// Shortcuts beyond Adapter, where the package drives a node-postgres client itself.
+// A node-postgres client, and what the server's answers tell about its state.
 
 import { randomUUID } from 'node:crypto';
-import type { EventEmitter } from 'node:events';
-import type { PoolClient } from 'pg';
-import { sqlstate } from '../messages/errors.js';
+import { Socket } from 'node:net';
+import type { Connection, PoolClient } from 'pg';
+import { isConnectionLost, sqlstate } from '../messages/errors.js';
+import { settlesWithin } from '../timers.js';
+import { requestCancel } from './pg_cancel.js';
+import { FirstQuery, type FirstStatement, type Parameter, type TextRow } from './pg_first_query.js';
 
-/** The key under which the transactions of fromPool() and fromDrizzle() have a Direct. */
+/** The key under which the transactions of fromPool() and fromDrizzle() have their PgConnection. */
 export const DIRECT = Symbol('direct');
 
 const ENDS_TRANSACTION = /^(COMMIT|ROLLBACK|PREPARE TRANSACTION)/;
 const NO_SUCH_STATEMENT = '26000';
+const READY_AFTER_ERROR_MS = 1000;
 
-/** The native client has none of these. */
+/** The native client has no connection, and so tells nothing. */
 interface Internals {
-  connection?: EventEmitter;
+  connection?: Connection;
   readyForQuery?: boolean;
+  pipeline?: boolean;
   processID?: number;
+  secretKey?: number;
+  host?: string;
+  port?: number;
 }
 
-const statementNames = new Map<string, string>();
-
-function nameFor(text: string): string {
-  // Another copy of this module may share the pool.
-  const name = statementNames.get(text) ?? `idem_${randomUUID()}`;
-  statementNames.set(text, name);
-  return name;
-}
-
-/** One for each client. Its transactions also take several statements in one query. */
-export class Direct {
+export class PgConnection {
   commitQuery = 'COMMIT';
+  /** Whether BEGIN has been left to queryFirst(). */
+  needsBegin = false;
+  isBroken = false;
+  /** The client reports an error before the server has said that it is ready again. */
+  isRecovering = false;
+  private isInTransaction = false;
   private hasSeenTrouble = false;
   private canPrepare: boolean | undefined;
+  /** The prepared statements, by their texts. */
+  private readonly statements = new Map<string, { name: string; exists: boolean }>();
   private readonly internals: Internals;
 
-  constructor(private readonly client: PoolClient) {
+  constructor(readonly client: PoolClient) {
     this.internals = client;
+    // Without a listener, a lost connection would also end the process.
+    client.on('error', () => { this.isBroken = true; });
     this.internals.connection
-      ?.on('errorMessage', () => { this.hasSeenTrouble = true; })
+      ?.on('errorMessage', (error: unknown) => {
+        this.hasSeenTrouble = this.isRecovering = true;
+        this.isBroken ||= isConnectionLost(error) && Reflect.get(Object(error), 'severity') !== 'ERROR';
+      })
       .on('commandComplete', ({ text }: { text: string }) => {
         this.hasSeenTrouble ||= ENDS_TRANSACTION.test(text);
+      })
+      .on('readyForQuery', ({ status }: { status: string }) => {
+        this.isInTransaction = status !== 'I';
+        this.isRecovering = false;
       });
   }
 
@@ -49,9 +64,24 @@ export class Direct {
     this.hasSeenTrouble = false;
   }
 
+  /** Whether the server owes an answer. */
+  get isBusy(): boolean {
+    return this.internals.readyForQuery === false;
+  }
+
+  get isReusable(): boolean {
+    return !this.isBroken && !this.isBusy && !this.isInTransaction;
+  }
+
   /** Whether the server's answers show that the transaction is still open, and without an error. */
   get isCertainlyIntact(): boolean {
     return !this.hasSeenTrouble && this.internals.readyForQuery === true;
+  }
+
+  /** Whether queryFirst() works. In its pipeline mode, the client refuses custom queries. */
+  get takesCustomQueries(): boolean {
+    const { connection, pipeline } = this.internals;
+    return !pipeline && connection?.stream instanceof Socket;
   }
 
   /** Has the statements sent in the same round trip as the COMMIT. */
@@ -60,27 +90,68 @@ export class Direct {
   }
 
   /**
-   * Runs a frequent query that returns pg_backend_pid() as "pid". It is prepared, unless there is
-   * a pooler, which may switch sessions. A pooler reports a process id of its own when connecting.
+   * A frequent statement is prepared, unless there is a pooler, which may switch sessions. A
+   * pooler reports a process id of its own when connecting.
    */
-  async queryOften<Row extends { pid: number }>(text: string, values: unknown[]): Promise<Row[]> {
-    try {
-      const { rows } = await this.client.query<Row>(
-        this.canPrepare ? { name: nameFor(text), text, values } : { text, values });
-      this.canPrepare ??= rows[0]?.pid === this.internals.processID;
-      return rows;
-    } catch (error) {
-      if (sqlstate(error) === NO_SUCH_STATEMENT) this.canPrepare = false; // as after DISCARD ALL
-      throw error;
+  queryFirst(statement: FirstStatement, values: Parameter[]): Promise<TextRow> {
+    const named = statement.isFrequent && this.canPrepare ? this.named(statement.text) : undefined;
+    const steps = { needsBegin: this.needsBegin, needsParse: !named?.exists, name: named?.name ?? '' };
+    this.needsBegin = false;
+    return new Promise((resolve, reject) => {
+      this.client.query(new FirstQuery(statement, values, steps, (error, row = {}) => {
+        if (error) {
+          if (sqlstate(error) === NO_SUCH_STATEMENT) this.canPrepare = false; // as after DISCARD ALL
+          reject(error);
+          return;
+        }
+        if (named) named.exists = true;
+        this.canPrepare ??= Number(row.pid) === this.internals.processID;
+        resolve(row);
+      }));
+    });
+  }
+
+  /** Waits briefly until the server is ready after an error. */
+  async recover(): Promise<void> {
+    const wire = this.internals.connection;
+    await settlesWithin(READY_AFTER_ERROR_MS,
+      new Promise((resolve) => wire?.once('readyForQuery', resolve)));
+  }
+
+  /** Stops the running query, which closing the connection would not. Destroy it afterwards. */
+  async cancel(): Promise<void> {
+    const { connection, processID = 0, secretKey = 0, host = '', port } = this.internals;
+    const socket = connection?.stream;
+    if (!(socket instanceof Socket)) return;
+    // The client must not see the answer: it would send its queued queries, and the server
+    // reports a COMMIT as a success if only its wait for the standby was cancelled.
+    socket.pause();
+    if (host.startsWith('/')) {
+      await requestCancel({ path: `${host}/.s.PGSQL.${String(port)}` }, processID, secretKey);
+    } else if (socket.remoteAddress && socket.remotePort) {
+      // After a failover, the host's name may stand for another server.
+      const server = { host: socket.remoteAddress, port: socket.remotePort };
+      await requestCancel(server, processID, secretKey);
     }
   }
 
-  /** Closes the connection without waiting for the server. */
-  close(): void {
-    this.client.end().catch(() => undefined);
+  private named(text: string): { name: string; exists: boolean } {
+    let statement = this.statements.get(text);
+    if (!statement) {
+      // Another copy of this module may share the pool.
+      statement = { name: `idem_${randomUUID()}`, exists: false };
+      this.statements.set(text, statement);
+    }
+    return statement;
   }
 }
 
-export function directOf(tx: unknown): Direct | undefined {
-  return (Object(tx) as { [DIRECT]?: Direct })[DIRECT];
+/** Closing a client waits for the server, which may never answer. */
+export function destroySocket(client: PoolClient): void {
+  (client as Internals).connection?.stream.destroy();
+}
+
+/** The connection of a transaction that the package commits itself. */
+export function directOf(tx: unknown): PgConnection | undefined {
+  return (Object(tx) as { [DIRECT]?: PgConnection })[DIRECT];
 }

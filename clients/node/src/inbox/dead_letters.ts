@@ -1,14 +1,13 @@
 // Stores dead letters, whatever their ids and bodies are.
 
-import { randomUUID } from 'node:crypto';
-import { inspect } from 'node:util';
-import type { Database } from './database.js';
-import { describe, reasonOf } from '../messages/error_text.js';
+import { storeAsSubstitute, storeIfNew } from '../database/parking.js';
+import { reasonOf } from '../messages/error_text.js';
 import { NO_COMMIT, TransactionEnded, UsageError, classify } from '../messages/errors.js';
 import { encodeIncoming } from '../messages/headers.js';
 import { bytesOf, contentOf, isPosition, keyOf } from '../messages/values.js';
-import { retry } from './verdicts.js';
 import type { Fingerprint, Message, Position, Result } from '../types.js';
+import type { InboxDatabase } from './inbox_database.js';
+import { retry } from './verdicts.js';
 
 /** The claim that a retry will replace. */
 export interface Claim {
@@ -19,7 +18,7 @@ export interface Claim {
 
 /** Without an error, the message is a mismatch. Without a claim, it is not scheduled for a retry. */
 export async function deadLetter<Tx>(
-  db: Database<Tx>, message: Message | Position, error?: Error, claim?: Claim,
+  db: InboxDatabase<Tx>, message: Message | Position, error?: Error, claim?: Claim,
 ): Promise<Result> {
   const reason = error ? reasonOf(error) : 'mismatch';
   const body = bytesOf(message.body);
@@ -54,7 +53,7 @@ export async function deadLetter<Tx>(
 
 /** Returns false if the id has been processed, and undefined if idem_fail() cannot take the message. */
 async function storeWhole<Tx>(
-  db: Database<Tx>, message: Message, reason: string, fingerprint: Fingerprint, mayRetry: boolean,
+  db: InboxDatabase<Tx>, message: Message, reason: string, fingerprint: Fingerprint, mayRetry: boolean,
 ): Promise<boolean | undefined> {
   try {
     return await db.ifAvailable('idem_fail()', 'dead letters are not retried', () => db.call<boolean>(
@@ -64,23 +63,4 @@ async function storeWhole<Tx>(
     if (classify(error) !== 'invalid') throw error;
     return undefined;
   }
-}
-
-export async function storeIfNew<Tx>(
-  db: Database<Tx>, message: Message, reason: string,
-): Promise<boolean> {
-  try {
-    return await db.call(db.sql.deadIfNew, keyOf(message), reason, bytesOf(message.body)) === true;
-  } catch (error) {
-    if (classify(error) !== 'invalid') throw error;
-    return false;
-  }
-}
-
-/** Parks the body under a generated id. */
-export async function storeAsSubstitute<Tx>(
-  db: Database<Tx>, id: unknown, reason: string, body: Buffer | null,
-): Promise<void> {
-  await db.call(
-    db.sql.dead, `substitute:${randomUUID()}`, `id ${describe(inspect(id))}: ${reason}`, body);
 }

@@ -1,29 +1,29 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { act } from './side_effects.js';
-import { Database } from './database.js';
-import { Due } from './run_due.js';
 import { UsageError, classify, requireFunction } from '../messages/errors.js';
 import { sharesClaim } from '../messages/values.js';
-import { type Run, processRun } from './process.js';
-import { reported } from './verdicts.js';
-import { retryDue } from './retry_due.js';
 import { send } from '../outbox/send.js';
 import { sweep } from '../outbox/sweep.js';
 import type {
   ActOptions, Adapter, Body, Call, Handler, Headers, Letter, Message, Options, Position, Result,
 } from '../types.js';
+import { InboxDatabase } from './inbox_database.js';
+import { type Run, processRun } from './process.js';
+import { retryDue } from './retry_due.js';
+import { Due } from './run_due.js';
+import { act } from './side_effects.js';
+import { reported } from './verdicts.js';
 
 const MAX_PAUSE_MS = 5000;
 
 /** Processes each message once for one consumer. Tx is the transaction that handlers get. */
 export class Inbox<Tx> {
-  private readonly db: Database<Tx>;
+  private readonly db: InboxDatabase<Tx>;
   /** The calls that have ended in an error since the last acknowledgement. */
   private failedCalls = 0;
   private readonly due: Due<Tx>;
 
   constructor(adapter: Adapter<Tx>, consumer: string, options: Options = {}) {
-    this.db = new Database(adapter, consumer, options);
+    this.db = new InboxDatabase(adapter, consumer, options);
     this.due = new Due(this.db);
   }
 

@@ -1,22 +1,25 @@
 // Claims messages and runs their handlers in one transaction.
 
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Database, Rows, Value } from './database.js';
-import { deadLetter } from './dead_letters.js';
 import {
-  NO_COMMIT, UsageError, asError, causes, classify, sqlstate, throwIfNoVerdict,
+  type Claimant, finishQuery, isFailedCheck, translateFailedCheck,
+} from '../database/commit_check.js';
+import type { Rows, Value } from '../database/database.js';
+import {
+  NO_COMMIT, UsageError, asError, causes, classify, isConnectionLost, sqlstate, throwIfNoVerdict,
 } from '../messages/errors.js';
-import { isOverdue } from './failure_memory.js';
-import { type Claimant, finishQuery, isFailedCheck, translateFailedCheck } from '../database/commit_check.js';
-import { keepForRetry } from './safety_copy.js';
-import { contentOf, isPosition, keyOf, nameOf } from '../messages/values.js';
+import { explain, log } from '../messages/log_text.js';
+import { contentOf, isPosition, keyOf, nameOf, withValue } from '../messages/values.js';
 import { resend } from '../outbox/publish.js';
-import { claimFailed, explain, log, retry, withValue } from './verdicts.js';
 import { trackSending } from '../outbox/send.js';
 import type { Fingerprint, Handler, Message, Position, Result } from '../types.js';
+import { deadLetter } from './dead_letters.js';
+import { isOverdue } from './failure_memory.js';
+import type { InboxDatabase } from './inbox_database.js';
+import { keepForRetry } from './safety_copy.js';
+import { claimFailed, retry } from './verdicts.js';
 
 const IN_FAILED_TRANSACTION = '25P02';
-const CONNECTION_LOST = /^(08|57P)/;
 const PRISMA_TIMEOUT = 'P2028';
 
 /** Messages that share a claim. */
@@ -37,7 +40,7 @@ interface Progress {
   error?: Error;
 }
 
-function claim<Tx>(db: Database<Tx>, tx: Tx, messages: Run<Message | Position>, fingerprint: Fingerprint) {
+function claim<Tx>(db: InboxDatabase<Tx>, tx: Tx, messages: Run<Message | Position>, fingerprint: Fingerprint) {
   const [first] = messages;
   const sql = db.sqlFor(fingerprint);
   if (isPosition(first)) {
@@ -54,14 +57,14 @@ function claim<Tx>(db: Database<Tx>, tx: Tx, messages: Run<Message | Position>, 
 }
 
 /** Drivers report a lost connection with a plain Error, just like a handler's own. */
-function isConnected<Tx>(db: Database<Tx>, tx: Tx): Promise<boolean> {
+function isConnected<Tx>(db: InboxDatabase<Tx>, tx: Tx): Promise<boolean> {
   return db.query(tx, 'SELECT 1').then(
     () => true, (error: unknown) => sqlstate(error) === IN_FAILED_TRANSACTION);
 }
 
 /** Tries once to commit the claim with the handlers' work. */
 export async function tryOnce<Tx, M>(
-  db: Database<Tx>, messages: Run<M>, handler: Handler<Tx, M>,
+  db: InboxDatabase<Tx>, messages: Run<M>, handler: Handler<Tx, M>,
   claimAll: (tx: Tx) => Promise<Rows<Claim>>,
 ): Promise<Progress> {
   const isBatch = messages.length > 1;
@@ -100,13 +103,12 @@ export async function tryOnce<Tx, M>(
 
 /** Whether the connection failed, which says nothing about any one message. */
 function isLost(error: Error, { handlerFailed }: Progress): boolean {
-  const state = sqlstate(error);
-  if (state) return CONNECTION_LOST.test(state);
+  if (sqlstate(error)) return isConnectionLost(error);
   return !handlerFailed && !causes(error).some(({ code }) => code === PRISMA_TIMEOUT);
 }
 
 export async function processRun<Tx, M extends Message | Position>(
-  db: Database<Tx>, messages: Run<M>, handler: Handler<Tx, M>, fingerprint = db.fingerprint,
+  db: InboxDatabase<Tx>, messages: Run<M>, handler: Handler<Tx, M>, fingerprint = db.fingerprint,
 ): Promise<Result[]> {
   const [first] = messages;
   for (let failures = 1; ; failures++) {
@@ -157,7 +159,7 @@ export async function processRun<Tx, M extends Message | Position>(
  * passes no fingerprint, because its dead letters must not reach a handler.
  */
 export async function settle<Tx>(
-  db: Database<Tx>, messages: (Message | Position)[], outcomes: string[], fingerprint?: Fingerprint,
+  db: InboxDatabase<Tx>, messages: (Message | Position)[], outcomes: string[], fingerprint?: Fingerprint,
 ): Promise<Result[]> {
   const isDone = (outcome?: string) => outcome === 'claimed' || outcome === 'duplicate';
   const failures = db.options.publish && await resend(db,

@@ -1,31 +1,16 @@
 // Retries the dead letters that are due.
 
-import type { Database } from './database.js';
-import { describe, reasonOf } from '../messages/error_text.js';
+import { type Stored, bodyOrPark } from '../database/parking.js';
+import { reasonOf } from '../messages/error_text.js';
 import { NO_COMMIT, TransactionEnded, UsageError, classify } from '../messages/errors.js';
 import { decodeIncoming } from '../messages/headers.js';
-import { settle, tryOnce } from './process.js';
-import { log, reported, retry, withValue } from './verdicts.js';
+import { withValue } from '../messages/values.js';
 import type { Handler, Letter, Result } from '../types.js';
+import type { InboxDatabase } from './inbox_database.js';
+import { settle, tryOnce } from './process.js';
+import { reported, retry } from './verdicts.js';
 
-export interface Stored {
-  id: string;
-  body: Uint8Array | null;
-  headers: string | null;
-  /** The JSON that was passed to idem_dead(). */
-  payload: string | null;
-  reason: string | null;
-}
-
-/** Version 1.2 stored encode(body, 'escape') as a JSON string. */
-function decodePayload(json: string): Buffer {
-  if (!json.startsWith('"')) return Buffer.from(json);
-  const escaped = Buffer.from(JSON.parse(json) as string).toString('latin1');
-  return Buffer.from(escaped.replace(/\\(\\|[0-3][0-7]{2})/g,
-    (_, code: string) => code === '\\' ? code : String.fromCharCode(parseInt(code, 8))), 'latin1');
-}
-
-async function failAgain<Tx>(db: Database<Tx>, { id }: Letter, error: Error): Promise<Result> {
+async function failAgain<Tx>(db: InboxDatabase<Tx>, { id }: Letter, error: Error): Promise<Result> {
   let isOpen;
   try {
     isOpen = await db.call(db.sql.failAgain, id, reasonOf(error), classify(error) !== 'invalid');
@@ -36,23 +21,9 @@ async function failAgain<Tx>(db: Database<Tx>, { id }: Letter, error: Error): Pr
   return { verdict: isOpen ? 'dead' : 'retry', error };
 }
 
-/** Returns the body of a letter that was taken, or parks a letter that cannot be retried. */
-export async function bodyOrPark<Tx>(
-  db: Database<Tx>, stored: Stored,
-): Promise<Buffer | undefined> {
-  const { id, payload, reason } = stored;
-  const body = stored.body ? Buffer.from(stored.body) : payload !== null && decodePayload(payload);
-  // Under a substitute id, work that was done under the real one could be repeated.
-  if (body && !id.startsWith('substitute:')) return body;
-  await db.call(db.sql.failAgain, id, reason ?? '', false);
-  log(db, 'error',
-    `dead (${describe(reason ?? '')}). It lacks its id or body, so republish it.`, id);
-  return undefined;
-}
-
 /** Returns whether the handler's work committed. */
 async function retryOne<Tx>(
-  db: Database<Tx>, stored: Stored, handler: Handler<Tx, Letter>,
+  db: InboxDatabase<Tx>, stored: Stored, handler: Handler<Tx, Letter>,
 ): Promise<boolean> {
   const { id } = stored;
   const body = await bodyOrPark(db, stored);
@@ -73,7 +44,7 @@ async function retryOne<Tx>(
 }
 
 export async function retryDue<Tx>(
-  db: Database<Tx>, handler: Handler<Tx, Letter>,
+  db: InboxDatabase<Tx>, handler: Handler<Tx, Letter>,
   { limit = 100, onLetter }: { limit?: number; onLetter?: (id: string) => void },
 ): Promise<number> {
   let processed = 0;

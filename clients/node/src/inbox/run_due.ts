@@ -1,11 +1,11 @@
 // Runs the retries and sweeps of runDue(), so that a handler that hangs stops neither.
 
-import type { Database } from './database.js';
 import { UsageError } from '../messages/errors.js';
-import { explain, log } from './verdicts.js';
-import { retryDue } from './retry_due.js';
+import { explain, log } from '../messages/log_text.js';
 import { sweep } from '../outbox/sweep.js';
 import type { Handler, Letter } from '../types.js';
+import type { InboxDatabase } from './inbox_database.js';
+import { retryDue } from './retry_due.js';
 
 /** How long retries may delay a sweep. */
 const SWEEP_AFTER_MS = 5000;
@@ -26,7 +26,7 @@ export class Due<Tx> {
   private readonly loops = new Set<Loop>();
   private isSweeping = false;
 
-  constructor(private readonly db: Database<Tx>) {}
+  constructor(private readonly db: InboxDatabase<Tx>) {}
 
   async run(handler: Handler<Tx, Letter>): Promise<void> {
     const now = performance.now();

@@ -1,20 +1,20 @@
 // Stores a message before process() hands it back, because a broker may drop it instead of
 // redelivering it. RabbitMQ 4 does so after 20 redeliveries.
 
-import type { Database } from './database.js';
+import { interval } from '../database/statements.js';
 import { reasonOf } from '../messages/error_text.js';
-import { failuresOf } from './failure_memory.js';
 import { encodeIncoming } from '../messages/headers.js';
 import { bytesOf, contentOf, isPosition, keyOf } from '../messages/values.js';
-import { interval } from '../database/statements.js';
 import type { Fingerprint, Message, Position } from '../types.js';
+import { failuresOf } from './failure_memory.js';
+import type { InboxDatabase } from './inbox_database.js';
 
 /** A message that has been handed back this often is also listed for operators. */
 const LIST_AFTER = 10;
 const LIMIT_WAIT = "SELECT set_config('lock_timeout', $1::text, true)";
 
 async function keep<Tx>(
-  db: Database<Tx>, message: Message, error: Error, fingerprint: Fingerprint,
+  db: InboxDatabase<Tx>, message: Message, error: Error, fingerprint: Fingerprint,
 ): Promise<void> {
   const key = [keyOf(message), db.consumer];
   const retries = failuresOf(db, message).retries ??=
@@ -38,7 +38,7 @@ async function keep<Tx>(
 
 /** Never throws: the verdict is retry either way, and the handler's error is the one to log. */
 export async function keepForRetry<Tx>(
-  db: Database<Tx>, messages: (Message | Position)[], error: Error, fingerprint: Fingerprint,
+  db: InboxDatabase<Tx>, messages: (Message | Position)[], error: Error, fingerprint: Fingerprint,
 ): Promise<void> {
   if (db.options.storeDead === false) return;
   try {

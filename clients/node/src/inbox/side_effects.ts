@@ -1,27 +1,28 @@
 // Side effects outside the database, with a two-phase record.
 
-import { type Database, type Value, isDuration } from './database.js';
-import { deadLetter } from './dead_letters.js';
+import { type Claimant, checkQuery, translateFailedCheck } from '../database/commit_check.js';
+import { type Value, isDuration } from '../database/database.js';
+import { interval, literal } from '../database/statements.js';
 import { reasonOf } from '../messages/error_text.js';
 import {
   InvalidMessage, RetryLater, UsageError, asError, classify, requireFunction, throwIfNoVerdict,
 } from '../messages/errors.js';
-import { failuresOf, isOverdue } from './failure_memory.js';
-import { type Claimant, checkQuery, translateFailedCheck } from '../database/commit_check.js';
-import { bytesOf, contentOf, keyOf, withFingerprint } from '../messages/values.js';
-import { settle } from './process.js';
-import { claimFailed, retry, withValue } from './verdicts.js';
+import { bytesOf, contentOf, keyOf, withFingerprint, withValue } from '../messages/values.js';
 import { trackSending } from '../outbox/send.js';
-import { interval, literal } from '../database/statements.js';
 import { repeating } from '../timers.js';
 import type { ActOptions, Message, Result } from '../types.js';
+import { deadLetter } from './dead_letters.js';
+import { failuresOf, isOverdue } from './failure_memory.js';
+import type { InboxDatabase } from './inbox_database.js';
+import { settle } from './process.js';
+import { claimFailed, retry } from './verdicts.js';
 
 interface Begun {
   outcome: string;
   attempt: number | null;
 }
 
-function begin<Tx>(db: Database<Tx>, message: Message, lease: string): Promise<Begun> {
+function begin<Tx>(db: InboxDatabase<Tx>, message: Message, lease: string): Promise<Begun> {
   return withFingerprint(db.fingerprint, async (fingerprint) => {
     const rows = await db.rows(db.sqlFor(fingerprint).begin,
       keyOf(message), db.consumer, contentOf(message, fingerprint), lease, db.maxWait);
@@ -30,7 +31,7 @@ function begin<Tx>(db: Database<Tx>, message: Message, lease: string): Promise<B
 }
 
 export async function act<Tx, M extends Message, T>(
-  db: Database<Tx>, message: M, effect: (message: M) => T,
+  db: InboxDatabase<Tx>, message: M, effect: (message: M) => T,
   { wasDone, onDone, leaseMs = 60_000 }: ActOptions<Tx, M, Awaited<T>>,
 ): Promise<Result> {
   if (!isDuration(leaseMs) || !leaseMs) throw new UsageError('leaseMs must be positive and finite');

@@ -3,6 +3,8 @@
 import { inspect } from 'node:util';
 
 const CONFLICT = /^(40001|40P01)/;
+const CONNECTION_LOST = /^(08|57P)/;
+const READ_ONLY = '25006';
 const INVALID = /^(22|54)/;
 // The server, the schema or another transaction is at fault.
 const OUTAGE = /^(08|0A|25006|25P03|26|3F|40|42|53|55|57014|57P|58|XX)/;
@@ -102,6 +104,14 @@ function ownSqlstate(error: Fields): string {
 
 export function sqlstate(error: unknown): string {
   return causes(error).map(ownSqlstate).find((state) => state) ?? '';
+}
+
+export function isConnectionLost(error: unknown): boolean {
+  return CONNECTION_LOST.test(sqlstate(error));
+}
+
+export function isReadOnly(error: unknown): boolean {
+  return sqlstate(error) === READ_ONLY;
 }
 
 /** Whether to repeat the transaction at once. The name is Sequelize's, TypeORM's and MikroORM's. */

@@ -1,7 +1,7 @@
 // Converts headers to JSON and back. Bytes are stored as {"$idem_bytes": "<base64>"}.
 
-import { describe } from './error_text.js';
 import type { Headers, Message } from '../types.js';
+import { describe } from './error_text.js';
 
 const BYTES = '$idem_bytes';
 /** Marks a dead letter whose body was a string, which is how its handler expects it. */

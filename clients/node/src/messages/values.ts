@@ -2,8 +2,8 @@
 
 import { isUtf8 } from 'node:buffer';
 import { inspect } from 'node:util';
+import type { Body, Fingerprint, Message, Position, Result } from '../types.js';
 import { InvalidMessage, UsageError, classify } from './errors.js';
-import type { Body, Fingerprint, Message, Position } from '../types.js';
 
 const BOM = Buffer.from('\ufeff');
 
@@ -62,4 +62,9 @@ export async function withFingerprint<T>(
 export function sharesClaim(first: Message | Position, second: Message | Position): boolean {
   if (!isPosition(first) || !isPosition(second)) return isPosition(first) === isPosition(second);
   return first.stream === second.stream && String(first.position) === String(second.after);
+}
+
+/** Not enumerable, so that a result compares and serializes the same whatever the handler returns. */
+export function withValue(result: Result, value: unknown): Result {
+  return Object.defineProperty(result, 'value', { value, writable: true });
 }

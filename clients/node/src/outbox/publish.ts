@@ -1,6 +1,6 @@
 // Publishes the messages that handlers have stored.
 
-import type { Database } from '../inbox/database.js';
+import type { Database } from '../database/database.js';
 import { reasonOf } from '../messages/error_text.js';
 import { InvalidMessage, UsageError, asError, causes } from '../messages/errors.js';
 import { decodeHeaders } from '../messages/headers.js';

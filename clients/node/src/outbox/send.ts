@@ -1,9 +1,9 @@
 // Stores the messages that handlers send.
 
-import type { Database } from '../inbox/database.js';
+import type { Database } from '../database/database.js';
+import { sendQuery } from '../database/statements.js';
 import { encodeOutgoing } from '../messages/headers.js';
 import { bytesOf, keyOf } from '../messages/values.js';
-import { sendQuery } from '../database/statements.js';
 import type { Body, Headers, Message, Position } from '../types.js';
 
 export interface Sender {

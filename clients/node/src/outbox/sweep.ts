@@ -1,11 +1,11 @@
 // Publishes the messages that were left unsent.
 
-import type { Database } from '../inbox/database.js';
-import { UsageError } from '../messages/errors.js';
-import { Round, type Unsent, failedRecently, readUnsent } from './publish.js';
-import { explain, log } from '../inbox/verdicts.js';
+import type { Database } from '../database/database.js';
 import { interval } from '../database/statements.js';
+import { UsageError } from '../messages/errors.js';
+import { explain, log } from '../messages/log_text.js';
 import { repeating } from '../timers.js';
+import { Round, type Unsent, failedRecently, readUnsent } from './publish.js';
 
 const DELETE_EVERY_MS = 1000;
 const FIRST_TAKE = 10;

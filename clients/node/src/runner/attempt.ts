@@ -1,38 +1,31 @@
-// One try: the claim, the handler and the commit, within the time limit.
+// The transaction of one try: the claim, the handler and the commit, within the time limit.
 
-import { type Database, type Value, repeatOnConflict } from '../inbox/database.js';
-import { directOf } from '../database/pg_connection.js';
-import { RunnerStopped, TransactionEnded, asError } from '../messages/errors.js';
 import { finishQuery, isFailedCheck } from '../database/commit_check.js';
-import { decodeIncoming } from '../messages/headers.js';
+import { repeatOnConflict } from '../database/conflicts.js';
+import type { Database } from '../database/database.js';
+import { directOf } from '../database/pg_connection.js';
+import { awaitStandbyAtCommit } from '../database/standby.js';
+import type { Transaction } from '../database/transaction.js';
 import { lend } from '../database/transaction_guard.js';
-import { contentOf, keyOf, nameOf } from '../messages/values.js';
-import { log } from '../inbox/verdicts.js';
+import type { Transactions } from '../database/transactions.js';
+import { RunnerStopped, TransactionEnded, asError } from '../messages/errors.js';
+import { decodeIncoming } from '../messages/headers.js';
+import { keyOf, nameOf } from '../messages/values.js';
 import { send, trackSending } from '../outbox/send.js';
-import { settlesWithin } from '../timers.js';
-import type { Adapter, Fingerprint, Handler } from '../types.js';
-import type { Settings } from './settings.js';
+import type { Fingerprint, Handler } from '../types.js';
+import type { Claims } from './claims.js';
+import { LogEvent, type RunnerLog } from './events.js';
 import type { Shutdown } from './shutdown.js';
 import type { Delivery, Task } from './types.js';
 
-const TERMINATE_MS = 1000;
-// Behind a pooler, the process may be serving somebody else by now; the transaction id tells.
-const TERMINATE = `SELECT pg_terminate_backend(pid) FROM pg_stat_activity
-  WHERE pid = $1::int AND backend_xid = $2::text::xid8::xid`;
-
-export interface Context<Tx> {
-  /** For the handler's transactions, which set their limits along with the claim. */
-  adapter: Adapter<Tx>;
-  /** For all other transactions. */
+export interface AttemptParts<Tx> {
+  transactions: Transactions<Tx>;
   db: Database<Tx>;
+  claims: Claims<Tx>;
   handler: Handler<Tx, Delivery>;
-  settings: Settings;
   shutdown: Shutdown;
-}
-
-interface Claim extends Value<string> {
-  pid: number;
-  xid: string | null;
+  log: RunnerLog;
+  isPortable: boolean;
 }
 
 export interface Tried {
@@ -45,71 +38,68 @@ export interface Tried {
 }
 
 export class Attempt<Tx> {
-  /** The transaction and its claim, while the adapter holds a connection for them. */
-  private open: { tx: Tx; claim?: Claim } | undefined;
+  /** There is a new one after each conflict. */
+  private transaction: Transaction<Tx> | undefined;
   private hasHandlerStarted = false;
   private readonly controller = new AbortController();
-  /** Set once the try has been cut off. */
-  private cut: { reason: Error; ended: Promise<void> } | undefined;
-  private interrupt: ((reason: Error) => void) | undefined;
-  private readonly interrupted = new Promise<never>((_, reject) => { this.interrupt = reject; });
+  /** Why the try has been cut off. */
+  private reason: Error | undefined;
   private readonly timer: NodeJS.Timeout;
 
   constructor(
-    private readonly context: Context<Tx>, private readonly task: Task,
+    private readonly parts: AttemptParts<Tx>, private readonly task: Task,
     private readonly fingerprint: Fingerprint,
   ) {
-    this.timer = setTimeout(() => { this.onTimeLimit(); }, context.settings.timeLimitMs);
+    this.timer = setTimeout(() => { this.onTimeLimit(); }, parts.transactions.limits.timeLimitMs);
   }
 
   /** Throws an error of the claim, or RunnerStopped. */
   async run(): Promise<Tried> {
-    const { shutdown } = this.context;
-    shutdown.tries.add(this.cutOff);
+    const { shutdown } = this.parts;
+    shutdown.tries.add(this);
     try {
       if (shutdown.isPastGrace) throw new RunnerStopped();
-      return await Promise.race([repeatOnConflict(() => this.transact()), this.interrupted]);
+      return await repeatOnConflict(() => this.transact());
     } catch (thrown) {
-      const error = this.cut?.reason ?? asError(thrown);
-      await this.cut?.ended;
-      if (!this.hasHandlerStarted || this.cut?.reason instanceof RunnerStopped) throw error;
+      const error = this.reason ?? asError(thrown);
+      if (!this.hasHandlerStarted || this.reason instanceof RunnerStopped) throw error;
       return { outcome: 'claimed', error: isFailedCheck(error) ? new TransactionEnded() : error };
     } finally {
       clearTimeout(this.timer);
-      shutdown.tries.delete(this.cutOff);
+      shutdown.tries.delete(this);
     }
   }
 
-  private async transact(): Promise<Tried> {
-    try {
-      return await this.context.adapter.transaction(async (tx) => {
-        try {
-          return await this.work(tx);
-        } finally {
-          // A query builder may run a queued query after its ROLLBACK, where it would commit on
-          // its own. So the session must be gone before the adapter learns of a cut.
-          if (this.cut) await this.cut.ended;
-        }
-      });
-    } finally {
-      this.open = undefined;
-    }
+  cutOff(reason: Error): void {
+    if (this.reason) return;
+    this.reason = reason;
+    this.transaction?.abort(reason);
+    this.controller.abort(reason);
   }
 
-  private async work(tx: Tx): Promise<Tried> {
-    const { db, handler } = this.context;
-    this.open = { tx };
-    const claim = this.open.claim = await this.claim(tx);
-    if (this.cut) throw this.cut.reason;
-    if (claim.value !== 'claimed') return { outcome: claim.value };
+  private transact(): Promise<Tried> {
+    if (this.reason) throw this.reason;
+    const { transactions } = this.parts;
+    const transaction = this.transaction = transactions.create();
+    return transactions.run(transaction, (tx) => this.work(transaction, tx));
+  }
+
+  private async work(transaction: Transaction<Tx>, tx: Tx): Promise<Tried> {
+    const { transactions, db, claims, handler, isPortable } = this.parts;
+    // The limits that the claim sets do not apply to its own wait for a lock.
+    if (!transactions.canCancel(transaction)) await transactions.setServerLimits(transaction, tx);
+    const outcome = await claims.claim(transaction, tx, this.task, this.fingerprint);
+    if (outcome === 'duplicate' && isPortable) await awaitStandbyAtCommit(db, tx);
+    if (outcome !== 'claimed') return { outcome };
 
     // The time limit excludes the wait for the claim, and covers all repetitions after conflicts.
     if (!this.hasHandlerStarted) this.timer.refresh();
     this.hasHandlerStarted = true;
+    transaction.restartTimeLimit();
     const tried = await lend(tx, async (lent) => {
       const sender = trackSending(lent, db.sql.prefix);
-      const value = await Promise.race([handler(lent, this.delivery(lent)), this.interrupted]);
-      return { outcome: claim.value, value, hasSent: sender.hasSent };
+      const value = await transaction.unlessAborted(handler(lent, this.delivery(lent)));
+      return { outcome, value, hasSent: sender.hasSent };
     });
 
     await this.finish(tx);
@@ -118,31 +108,17 @@ export class Attempt<Tx> {
 
   /** Makes sure that the handler has neither swallowed an error nor ended the transaction. */
   private async finish(tx: Tx): Promise<void> {
-    const { db, settings: { session: { role, guarded } } } = this.context;
+    const { db, transactions } = this.parts;
+    const { role, guarded } = transactions.limits.session;
     const direct = directOf(tx);
     if (direct?.isCertainlyIntact && !guarded) return;
     const query = finishQuery(tx, { role, prefix: db.sql.prefix });
     if (direct) direct.beforeCommit(query);
-    else await Promise.race([db.query(tx, query), this.interrupted]);
-  }
-
-  private async claim(tx: Tx): Promise<Claim> {
-    const { db, settings } = this.context;
-    const { message, letter } = this.task;
-    const { prefix, digest } = db.sqlFor(this.fingerprint);
-    const call = letter ? 'idem_claim_retry($1::text, $2::text)'
-      : `idem_claim($1::text, $2::text, ${digest('$3::bytea')})`;
-    const text = `SELECT ${prefix}${call}::text AS value, pg_backend_pid() AS pid,
-      pg_current_xact_id_if_assigned()::text AS xid${settings.session.limits}`;
-    const values: unknown[] = [keyOf(message), db.consumer];
-    if (!letter) values.push(contentOf(message, this.fingerprint));
-    const rows = await directOf(tx)?.queryOften<Claim>(text, values) ??
-      (await db.query<Claim>(tx, text, ...values)).rows;
-    return rows[0] as Claim;
+    else await db.query(tx, query);
   }
 
   private delivery(tx: Tx): Delivery {
-    const { controller, context: { db }, task: { message, bytes, headers, letter } } = this;
+    const { controller, parts: { db }, task: { message, bytes, headers, letter } } = this;
     return {
       id: keyOf(message),
       ...decodeIncoming(bytes, headers),
@@ -153,30 +129,13 @@ export class Attempt<Tx> {
   }
 
   private onTimeLimit(): void {
-    const { db, settings } = this.context;
-    const limit = `${String(settings.timeLimitMs)} ms`;
+    const { log, transactions } = this.parts;
+    const limit = `${String(transactions.limits.timeLimitMs)} ms`;
     if (this.hasHandlerStarted) {
       const text = `the handler exceeded its time limit of ${limit}`;
       this.cutOff(new DOMException(text, 'TimeoutError'));
     } else {
-      log(db, 'warn', `its claim has been waiting for ${limit}`, nameOf(this.task.message));
+      log.write(LogEvent.ClaimWaiting, { id: nameOf(this.task.message), detail: `for ${limit}` });
     }
-  }
-
-  private readonly cutOff = (reason: Error): void => {
-    if (this.cut) return;
-    this.cut = { reason, ended: this.endSession() };
-    this.interrupt?.(reason);
-    this.controller.abort(reason);
-  };
-
-  /** A ROLLBACK would wait for a running query, and closing the connection does not stop one. */
-  private async endSession(): Promise<void> {
-    const { adapter, db } = this.context;
-    const { tx, claim } = this.open ?? {};
-    directOf(tx)?.close();
-    if (!claim || adapter.maxConnections === 'embedded') return;
-    // If this fails, the server's own limit ends the query.
-    await settlesWithin(TERMINATE_MS, db.rows(TERMINATE, claim.pid, claim.xid));
   }
 }

@@ -1,71 +1,163 @@
-// Stores a message that the runner has not processed. Each function is safe to repeat.
+// The messages that the runner has not processed yet. Storing one is safe to repeat.
 
-import type { Database } from '../inbox/database.js';
-import { storeAsSubstitute, storeIfNew } from '../inbox/dead_letters.js';
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { Database } from '../database/database.js';
+import { type Installation, checkInbox } from '../database/installation.js';
+import { type Stored, bodyOrPark, storeAsSubstitute, storeIfNew } from '../database/parking.js';
+import { awaitStandbyAtCommit } from '../database/standby.js';
+import { interval } from '../database/statements.js';
+import type { Transactions } from '../database/transactions.js';
 import { reasonOf } from '../messages/error_text.js';
 import { TransactionEnded, classify, delayOf, sqlstate } from '../messages/errors.js';
+import { decodeIncoming } from '../messages/headers.js';
 import { contentOf, keyOf, withFingerprint } from '../messages/values.js';
-import { interval } from '../database/statements.js';
+import { backoff } from '../timers.js';
+import type { Fingerprint } from '../types.js';
 import type { Task } from './types.js';
 
 const UNFINISHED_ATTEMPT = '55000';
+const LOCK_NOT_AVAILABLE = '55P03';
+const LONGEST_PAUSE_MS = 1000;
+/** Returns the user's own lock_timeout in milliseconds. OFFSET has it read before it is set. */
+const WAIT_BRIEFLY = `SELECT own::text AS value, set_config('lock_timeout', '50', true)
+  FROM (SELECT 1000 * extract(epoch FROM current_setting('lock_timeout')::interval) OFFSET 0) s (own)`;
 
 /** "Processed" means that a copy has been, or that a commit succeeded without an answer. */
 export type Fate = 'scheduled' | 'parked' | 'processed';
+
+export interface Taken extends Stored {
+  failures: number;
+  last: boolean;
+  /** False if the previous try ended without a word, presumably with the process. */
+  reported: boolean;
+}
 
 /** Whether the inbox refuses this very message, for its id, its size or its two-phase record. */
 export function isRefusal(error: unknown): boolean {
   return classify(error) === 'invalid' || sqlstate(error) === UNFINISHED_ATTEMPT;
 }
 
-/** Leaves the message to the retry loop. */
-export async function receive<Tx>(db: Database<Tx>, task: Task): Promise<Fate | 'refused'> {
-  const { message, bytes, headers } = task;
-  try {
-    const isStored = await withFingerprint(db.fingerprint, async (fingerprint) => db.call(
-      db.sqlFor(fingerprint).receive, keyOf(message), bytes, headers,
-      contentOf(message, fingerprint), '0'));
-    return isStored ? 'scheduled' : 'processed';
-  } catch (error) {
-    if (!isRefusal(error)) throw error;
-    return 'refused';
+export class LetterStore<Tx> {
+  constructor(
+    private readonly db: Database<Tx>, private readonly transactions: Transactions<Tx>,
+    private readonly installation: Installation,
+  ) {}
+
+  /** Throws unless the inbox takes messages. */
+  check(): Promise<void> {
+    return checkInbox(this.db, this.installation);
   }
-}
 
-async function storeWhole<Tx>(
-  db: Database<Tx>, task: Task, reason: string, error?: Error,
-): Promise<Fate> {
-  const { message, bytes, headers, letter } = task;
-  const key = [keyOf(message), db.consumer];
-  const mayRetry = classify(error) !== 'invalid';
-  const delayMs = delayOf(error);
-  const isOpen = await withFingerprint(db.fingerprint, (fingerprint) => db.commit(async (tx) => {
-    const isStored = letter ? await db.value(tx, db.sql.failAgain, ...key, reason, mayRetry)
-      : await db.value(tx, db.sqlFor(fingerprint).fail,
-        ...key, reason, bytes, headers, contentOf(message, fingerprint), mayRetry);
-    if (delayMs !== undefined) await db.query(tx, db.sql.postpone, ...key, interval(delayMs));
-    return isStored;
-  }));
-  if (!isOpen) return 'processed';
-  return mayRetry && !letter?.isLast ? 'scheduled' : 'parked';
-}
-
-/** Without an error, the message is a mismatch. Throws a refusal if nothing of it can be stored. */
-export async function storeFailure<Tx>(db: Database<Tx>, task: Task, error?: Error): Promise<Fate> {
-  const { message, bytes } = task;
-  const reason = error ? reasonOf(error) : 'mismatch';
-  try {
-    const fate = await storeWhole(db, task, reason, error);
-    // A handler that has committed by itself may have done only a part of its work.
-    if (fate !== 'processed' || !(error instanceof TransactionEnded)) return fate;
-  } catch (storingError) {
-    if (!isRefusal(storingError)) throw storingError;
-    if (!error) {
-      await db.call(db.sql.dead, keyOf(message), reason, bytes);
-      return 'parked';
+  /** Leaves the message to the retry loop. */
+  async receive(task: Task, first?: (tx: Tx) => Promise<void>): Promise<Fate | 'refused'> {
+    const { db } = this;
+    const { message, bytes, headers } = task;
+    try {
+      const isStored = await this.commitDurably(async (tx, fingerprint) => {
+        await first?.(tx);
+        return db.value(tx, db.sqlFor(fingerprint).receive, keyOf(message), db.consumer,
+          bytes, headers, contentOf(message, fingerprint), '0');
+      });
+      return isStored ? 'scheduled' : 'processed';
+    } catch (error) {
+      if (!isRefusal(error)) throw error;
+      return 'refused';
     }
-    if (await storeIfNew(db, message, reason)) return 'parked';
   }
-  await storeAsSubstitute(db, message.id, reason, bytes);
-  return 'parked';
+
+  /**
+   * Without a slot, the caller may be using the only spare connection. So while another transaction
+   * holds the message, it asks again at intervals instead of waiting on that connection.
+   */
+  async receiveWithoutSlot(task: Task): Promise<Fate | 'refused'> {
+    const started = performance.now();
+    let maxWaitMs = this.transactions.limits.serverLimitMs;
+    const waitBriefly = async (tx: Tx) => {
+      maxWaitMs = Math.min(maxWaitMs, Number(await this.db.value(tx, WAIT_BRIEFLY)) || Infinity);
+    };
+    let hasMetStale = false;
+    for (let failures = 1; ; failures++) {
+      try {
+        return await this.receive(task, waitBriefly);
+      } catch (error) {
+        const leftMs = started + maxWaitMs - performance.now();
+        if (sqlstate(error) === LOCK_NOT_AVAILABLE && leftMs > 0) {
+          await sleep(Math.min(leftMs, backoff(failures, LONGEST_PAUSE_MS)));
+        } else if (this.transactions.wasStale(error) && !hasMetStale) {
+          hasMetStale = true; // the next connection is a new one
+        } else {
+          throw error;
+        }
+      }
+    }
+  }
+
+  /** Without an error, the message is a mismatch. Throws a refusal if nothing of it can be stored. */
+  async fail(task: Task, error?: Error): Promise<Fate> {
+    const { db } = this;
+    const { message, bytes } = task;
+    const reason = error ? reasonOf(error) : 'mismatch';
+    try {
+      const fate = await this.storeWhole(task, reason, error);
+      // A handler that has committed by itself may have done only a part of its work.
+      if (fate !== 'processed' || !(error instanceof TransactionEnded)) return fate;
+    } catch (storingError) {
+      if (!isRefusal(storingError)) throw storingError;
+      if (!error) {
+        await this.commitDurably(
+          (tx) => db.query(tx, db.sql.dead, keyOf(message), db.consumer, reason, bytes));
+        return 'parked';
+      }
+      if (await storeIfNew(db, message, reason)) return 'parked';
+    }
+    await storeAsSubstitute(db, message.id, reason, bytes);
+    return 'parked';
+  }
+
+  /** Leases due letters, of which at most maxSuspects may have killed a process. */
+  take(howMany: number, maxSuspects: number): Promise<Taken[]> {
+    const { db, transactions: { limits } } = this;
+    return db.rows(db.sql.retryTake, db.consumer, howMany, interval(limits.leaseMs), maxSuspects);
+  }
+
+  /** Returns undefined for a letter that cannot be retried, and parks it. */
+  async open(taken: Taken): Promise<Task | undefined> {
+    const { id, headers, failures, last } = taken;
+    const bytes = await bodyOrPark(this.db, taken);
+    if (!bytes) return undefined;
+    const message = { id, ...decodeIncoming(bytes, headers) };
+    return { message, bytes, headers, letter: { failures, isLast: last } };
+  }
+
+  /** Also ends the letter's lease. */
+  async postpone(id: string, delayMs: number): Promise<void> {
+    await this.db.call(this.db.sql.postpone, id, interval(delayMs));
+  }
+
+  private async storeWhole(task: Task, reason: string, error?: Error): Promise<Fate> {
+    const { db } = this;
+    const { message, bytes, headers, letter } = task;
+    const key = [keyOf(message), db.consumer];
+    const mayRetry = classify(error) !== 'invalid';
+    const delayMs = delayOf(error);
+    const isOpen = await this.commitDurably(async (tx, fingerprint) => {
+      const isStored = letter ? await db.value(tx, db.sql.failAgain, ...key, reason, mayRetry)
+        : await db.value(tx, db.sqlFor(fingerprint).fail,
+          ...key, reason, bytes, headers, contentOf(message, fingerprint), mayRetry);
+      if (delayMs !== undefined) await db.query(tx, db.sql.postpone, ...key, interval(delayMs));
+      return isStored;
+    });
+    if (!isOpen) return 'processed';
+    return mayRetry && !letter?.isLast ? 'scheduled' : 'parked';
+  }
+
+  /** For work that may write nothing, and after which the message is acknowledged. */
+  private commitDurably<T>(work: (tx: Tx, fingerprint: Fingerprint) => Promise<T>): Promise<T> {
+    const { db } = this;
+    return withFingerprint(db.fingerprint, (fingerprint) => db.commit(async (tx) => {
+      const result = await work(tx, fingerprint);
+      if (this.installation.portable) await awaitStandbyAtCommit(db, tx);
+      return result;
+    }));
+  }
 }

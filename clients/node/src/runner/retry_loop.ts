@@ -1,24 +1,28 @@
 // The retry loop: takes as many due letters as it has slots for, and gives each one try.
 
 import { RunnerStopped } from '../messages/errors.js';
-import { decodeIncoming } from '../messages/headers.js';
-import { explain, log } from '../inbox/verdicts.js';
-import { type Stored, bodyOrPark } from '../inbox/retry_due.js';
-import { interval } from '../database/statements.js';
-import { pause } from '../timers.js';
-import type { Policy } from './tries.js';
+import { pause, settlesWithin } from '../timers.js';
+import { LogEvent, type RunnerLog } from './events.js';
+import type { LetterStore, Taken } from './letter_store.js';
+import type { Observer } from './observer.js';
+import type { Shutdown } from './shutdown.js';
 import type { Slots } from './slots.js';
+import type { Tries } from './tries.js';
 
 const POLL_MS = 1000;
+/** How long a take may keep its slots from the deliveries. Its connection may have gone silent. */
+const SLOW_TAKE_MS = 5000;
 // A letter whose process died may kill the next one too. So a new runner first gives the broker's
 // redeliveries this long to be stored; each crash before that costs them one of their deliveries.
 const HEAD_START_MS = 3000;
 
-interface Taken extends Stored {
-  failures: number;
-  last: boolean;
-  /** False if the previous try ended without a word, presumably with the process. */
-  reported: boolean;
+interface RetryParts<Tx> {
+  letters: LetterStore<Tx>;
+  tries: Tries<Tx>;
+  slots: Slots;
+  observer: Observer;
+  shutdown: Shutdown;
+  log: RunnerLog;
 }
 
 export class RetryLoop<Tx> {
@@ -27,7 +31,7 @@ export class RetryLoop<Tx> {
   private isSuspectRunning = false;
   private headStartEnds = 0;
 
-  constructor(private readonly policy: Policy<Tx>, private readonly slots: Slots) {}
+  constructor(private readonly parts: RetryParts<Tx>) {}
 
   /** Has the loop look again at once, even if it is looking right now. */
   wake(): void {
@@ -35,64 +39,75 @@ export class RetryLoop<Tx> {
   }
 
   async run(): Promise<void> {
-    const { shutdown } = this.policy.context;
+    const { shutdown, slots } = this.parts;
     this.headStartEnds = performance.now() + HEAD_START_MS;
     shutdown.signal.addEventListener('abort', () => { this.wake(); });
     while (!shutdown.signal.aborted) {
-      const reserved = await this.slots.forRetries();
-      const letters = await this.take(reserved);
-      for (const letter of letters) this.start(letter);
-      if (letters.length < reserved) this.slots.pauseRetries(reserved - letters.length);
-      if (letters.length === 0) await pause(POLL_MS, this.alarm.signal);
+      if (await this.startDueLetters() === 0) await pause(POLL_MS, this.alarm.signal);
     }
-    this.slots.pauseRetries(0);
+    slots.pauseRetries(0);
+  }
+
+  /** Returns how many there were. */
+  private async startDueLetters(): Promise<number> {
+    const { slots } = this.parts;
+    let reserved = await slots.forRetries();
+    const taking = this.take(reserved);
+    if (!await settlesWithin(SLOW_TAKE_MS, taking)) {
+      slots.pauseRetries(reserved);
+      reserved = 0;
+    }
+    const letters = await taking;
+    for (const letter of letters) {
+      if (reserved === 0) reserved = await slots.forRetries();
+      reserved--;
+      this.start(letter);
+    }
+    if (reserved > 0) slots.pauseRetries(reserved);
+    return letters.length;
   }
 
   private async take(howMany: number): Promise<Taken[]> {
-    const { db, settings, shutdown } = this.policy.context;
+    const { letters, shutdown, log } = this.parts;
     if (shutdown.signal.aborted) return [];
     if (this.alarm.signal.aborted) this.alarm = new AbortController();
     const mayRisk = !this.isSuspectRunning && performance.now() >= this.headStartEnds;
     try {
-      return await db.rows<Taken>(db.sql.retryTake,
-        db.consumer, howMany, interval(settings.leaseMs), mayRisk ? 1 : 0);
+      return await letters.take(howMany, mayRisk ? 1 : 0);
     } catch (error) {
-      log(db, 'warn', `waiting for the database ${explain(error)}`);
+      if (!(error instanceof RunnerStopped)) log.write(LogEvent.WaitingForDatabase, { error });
       return [];
     }
   }
 
   private start(letter: Taken): void {
-    const { db, shutdown } = this.policy.context;
-    if (!letter.reported) {
+    const { slots, shutdown, log } = this.parts;
+    const { id, reported } = letter;
+    if (!reported) {
       this.isSuspectRunning = true;
-      log(db, 'warn', 'its last try never ended, so it may have killed a process', letter.id);
+      log.write(LogEvent.SuspectedOfCrash, { id });
     }
     void shutdown.track(() => this.retry(letter)).catch((error: unknown) => {
       // The letter is due again when its lease ends.
-      if (error instanceof RunnerStopped) return;
-      log(db, 'error', `its retry failed ${explain(error)}`, letter.id);
+      if (!(error instanceof RunnerStopped)) log.write(LogEvent.RetryFailed, { id, error });
     }).finally(() => {
-      this.slots.releaseRetries(1);
-      if (letter.reported) return;
+      slots.releaseRetries(1);
+      if (reported) return;
       this.isSuspectRunning = false;
       this.wake();
     });
   }
 
   private async retry(letter: Taken): Promise<void> {
-    const { db } = this.policy.context;
-    const { id, headers, failures, last } = letter;
-    const bytes = await bodyOrPark(db, letter);
-    if (!bytes) return;
-    const message = { id, ...decodeIncoming(bytes, headers) };
-    const task = { message, bytes, headers, letter: { failures, isLast: last } };
+    const { letters, tries, observer } = this.parts;
+    const task = await letters.open(letter);
+    if (!task) return;
     try {
-      await this.policy.observed(task, () => this.policy.run(task));
+      await observer.around(task, () => tries.run(task));
     } catch (error) {
       if (!(error instanceof RunnerStopped)) throw error;
       // Otherwise it would wait for its lease to end, and be suspected of a crash.
-      await db.call(db.sql.postpone, id, '0');
+      await letters.postpone(letter.id, 0);
     }
   }
 }

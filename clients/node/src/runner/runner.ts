@@ -1,24 +1,28 @@
-import { Database, isDuration } from '../inbox/database.js';
+import { Database, isDuration } from '../database/database.js';
+import { Driver } from '../database/driver.js';
+import { type Installation, findInbox } from '../database/installation.js';
+import { Limits } from '../database/limits.js';
+import { Transactions } from '../database/transactions.js';
 import { UsageError, requireFunction } from '../messages/errors.js';
 import { encodeIncoming } from '../messages/headers.js';
 import { bytesOf, isPosition } from '../messages/values.js';
-import { explain, log } from '../inbox/verdicts.js';
-import { sweep } from '../outbox/sweep.js';
-import { pause } from '../timers.js';
-import type { Adapter, Handler, Logger, Message, Result } from '../types.js';
-import { findInbox } from '../database/installation.js';
-import { Settings } from './settings.js';
-import { CountingLogger } from './log.js';
-import { Policy, patiently } from './tries.js';
+import { Outbox } from '../outbox/outbox.js';
+import type { Adapter, Handler, Logger, Message, Outgoing, Result } from '../types.js';
+import { Claims } from './claims.js';
+import { CountingLogger } from './counting_logger.js';
+import { LogEvent, RunnerLog } from './events.js';
+import { type Fate, LetterStore } from './letter_store.js';
+import { Observer } from './observer.js';
+import { throughOutages } from './outages.js';
 import { RetryLoop } from './retry_loop.js';
 import { Shutdown } from './shutdown.js';
 import { Slots } from './slots.js';
+import { Tries } from './tries.js';
 import type { Delivery, Incoming, RunnerOptions, Task } from './types.js';
 
 export const DEFAULT_SLOTS = 10;
-const SWEEP_EVERY_MS = 5000;
 
-/** One connection stays free, to end a handler's query and to receive and sweep meanwhile. */
+/** One connection stays free, to receive and sweep while all handlers run. */
 function countSlots({ maxConnections = Infinity }: Adapter<unknown>, wanted?: number): number {
   const available = maxConnections === 'embedded' ? 1 : maxConnections - 1;
   const slots = wanted ?? Math.max(1, Math.min(DEFAULT_SLOTS, available));
@@ -36,9 +40,17 @@ function taskOf(message: Message): Task {
   return { message, bytes, headers: encodeIncoming(message) };
 }
 
+/** The parts that need to know where the inbox is. */
 interface Started<Tx> {
-  policy: Policy<Tx>;
-  retries: RetryLoop<Tx>;
+  letters: LetterStore<Tx>;
+  outbox: Outbox<Tx>;
+  tries: Tries<Tx>;
+  retryLoop: RetryLoop<Tx>;
+  observer: Observer;
+}
+
+function resultOf(fate: Fate): Result {
+  return { verdict: 'ack', outcome: fate === 'processed' ? 'duplicate' : 'received' };
 }
 
 /**
@@ -48,37 +60,54 @@ interface Started<Tx> {
 export class Runner<Tx, B extends Buffer | string | null = Buffer | string | null> {
   /** The logger option, with repeated causes counted instead of logged. */
   readonly logger: Logger;
-  private readonly counter: CountingLogger;
-  private readonly scheduler: Slots;
-  private readonly settings: Settings;
+  /** How long a publish may wait for its confirmation. */
+  readonly publishTimeoutMs: number;
+  private readonly options: RunnerOptions;
   private readonly graceMs: number;
+  private readonly counter: CountingLogger;
+  private readonly runnerLog: RunnerLog;
+  private readonly scheduler: Slots;
+  private readonly limitedTransactions: Transactions<Tx>;
   private readonly shutdown = new Shutdown();
-  /** Serves until the inbox has been found. */
-  private readonly bootstrap: Database<Tx>;
   private starting: Promise<Started<Tx>> | undefined;
   private stopping: Promise<void> | undefined;
 
   constructor(
-    private readonly adapter: Adapter<Tx>, private readonly consumer: string,
-    private readonly handler: Handler<Tx, Delivery<B>>,
-    private readonly options: RunnerOptions = {},
+    adapter: Adapter<Tx>, readonly consumer: string,
+    private readonly handler: Handler<Tx, Delivery<B>>, options: RunnerOptions = {},
   ) {
     const { timeLimitMs = 60_000, graceMs = 20_000 } = options;
     requireFunction('the handler', handler);
     if (!(timeLimitMs > 0 && isDuration(timeLimitMs) && isDuration(graceMs))) {
       throw new UsageError('timeLimitMs must be positive, graceMs not negative, and both finite');
     }
-    this.counter = new CountingLogger(new Database(adapter, consumer, options).logger);
-    this.logger = this.counter;
-    this.bootstrap = new Database(adapter, consumer, { ...options, logger: this.logger });
-    this.scheduler = new Slots(countSlots(adapter, options.slots));
-    this.settings = new Settings(timeLimitMs);
+    const checked = new Database(adapter, consumer, options);
+    this.logger = this.counter = new CountingLogger(checked.logger);
+    this.publishTimeoutMs = checked.publishTimeoutMs;
+    this.options = { ...options, logger: this.logger };
     this.graceMs = graceMs;
+    this.runnerLog = new RunnerLog(consumer, this.logger);
+    this.scheduler = new Slots(countSlots(adapter, options.slots));
+    const driver = new Driver(adapter);
+    this.limitedTransactions = new Transactions(
+      driver, new Limits(timeLimitMs, driver), this.scheduler.size + 1,
+      (error) => { this.runnerLog.write(LogEvent.ConnectionDiscarded, { error }); });
   }
 
   /** How many handlers run at once. */
   get slots(): number {
     return this.scheduler.size;
+  }
+
+  /** For a source that can publish. It has no effect if there is a publisher already. */
+  setDefaultPublisher(publish: (message: Outgoing) => unknown): void {
+    requireFunction('publish', publish);
+    this.options.publish ??= publish;
+  }
+
+  /** For a source that has lost its broker. A repeated cause is logged once, and then counted. */
+  reportSourceError(error: unknown): void {
+    this.runnerLog.write(LogEvent.WaitingForBroker, { error });
   }
 
   /**
@@ -91,7 +120,7 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
 
   /** Waits until a claim would work again. Call it before resubscribing. */
   ready(): Promise<void> {
-    return this.accept(({ policy }) => patiently(policy.context, () => policy.check()));
+    return this.accept(({ letters }) => this.throughOutages(() => letters.check()));
   }
 
   /**
@@ -99,16 +128,10 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
    * reject it, and after RunnerStopped leave it unacknowledged.
    */
   handle(message: Incoming): Promise<void> {
-    return this.accept(async (started) => {
-      const { policy } = started;
+    return this.accept((started) => {
       const task = taskOf(message);
-      await this.inSlot(() => policy.observed(task, async () => {
-        // It may have killed the process. Only the retry loop counts tries before making them.
-        const received = message.redelivered &&
-          await patiently(policy.context, () => this.store(started, task));
-        if (!received) return policy.run(task);
-        return received.outcome === 'duplicate' ? policy.publish(task, received) : received;
-      }));
+      return this.inSlot(() => started.observer.around(task,
+        () => message.redelivered ? this.storeRedelivery(started, task) : started.tries.run(task)));
     });
   }
 
@@ -117,11 +140,14 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
    * Throws the database's error if it is away, so that the sender can be told to try again.
    */
   receive(message: Message): Promise<void> {
-    return this.accept(async (started) => {
-      const { policy } = started;
+    return this.accept(({ letters, tries, retryLoop, observer }) => {
       const task = taskOf(message);
-      await policy.observed(task,
-        async () => await this.store(started, task) ?? this.inSlot(() => policy.run(task)));
+      return observer.around(task, async () => {
+        const fate = await letters.receiveWithoutSlot(task);
+        if (fate === 'refused') return this.inSlot(() => tries.run(task));
+        if (fate === 'scheduled') retryLoop.wake();
+        return resultOf(fate);
+      });
     });
   }
 
@@ -129,13 +155,14 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
   stop(): Promise<void> {
     this.scheduler.turnAwayDeliveries();
     return this.stopping ??= this.shutdown.run(this.graceMs).then(() => {
+      this.limitedTransactions.close();
       this.counter.flush();
     });
   }
 
-  private async accept(job: (started: Started<Tx>) => Promise<void>): Promise<void> {
-    this.shutdown.throwIfBegun();
-    await this.shutdown.track(async () => job(await this.started()));
+  private async accept(job: (started: Started<Tx>) => Promise<unknown>): Promise<void> {
+    const starting = this.started();
+    await this.shutdown.track(() => starting.then(job));
   }
 
   private inSlot(job: () => Promise<Result>): Promise<Result> {
@@ -143,10 +170,18 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
     return this.scheduler.forDelivery(job);
   }
 
-  private async store({ policy, retries }: Started<Tx>, task: Task): Promise<Result | undefined> {
-    const result = await policy.receive(task);
-    if (result?.outcome === 'received') retries.wake();
-    return result;
+  private throughOutages<T>(job: () => Promise<T>, isFinal?: (error: unknown) => boolean): Promise<T> {
+    return throughOutages({ log: this.runnerLog, shutdown: this.shutdown }, job, isFinal);
+  }
+
+  /** It may have killed the process, and only the retry loop counts tries before making them. */
+  private async storeRedelivery(started: Started<Tx>, task: Task): Promise<Result> {
+    const { letters, tries, outbox, retryLoop } = started;
+    const fate = await this.throughOutages(() => letters.receive(task));
+    if (fate === 'refused') return tries.run(task);
+    if (fate === 'processed') return outbox.publish(task.message, resultOf(fate));
+    retryLoop.wake();
+    return resultOf(fate);
   }
 
   private started(): Promise<Started<Tx>> {
@@ -155,30 +190,32 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
   }
 
   private async connect(): Promise<Started<Tx>> {
-    const { adapter, bootstrap, settings, shutdown } = this;
-    const installation = await patiently({ db: bootstrap, shutdown }, () => findInbox(bootstrap),
-      (error) => error instanceof UsageError);
-    const db = new Database(settings.watch(adapter), this.consumer,
-      { ...this.options, schema: installation.schema, logger: this.logger });
-    const handler = this.handler as Handler<Tx, Delivery>;
-    const policy = new Policy({ adapter, db, handler, settings, shutdown }, installation);
-    await patiently(policy.context, () => policy.check());
+    const { shutdown } = this;
+    const anywhere = new Database(this.limitedTransactions, this.consumer, this.options);
+    const installation = await this.throughOutages(
+      () => findInbox(anywhere), (error) => error instanceof UsageError);
+    const started = this.assembleParts(installation);
+    await this.throughOutages(() => started.letters.check());
     shutdown.throwIfBegun();
 
-    const retries = new RetryLoop(policy, this.scheduler);
-    const loops = [() => retries.run(), () => this.keepSweeping(db)];
+    const loops = [() => started.retryLoop.run(), () => started.outbox.keepSweeping(shutdown.signal)];
     // They are rejected only if they outlast the shutdown.
     for (const loop of loops) shutdown.track(loop).catch(() => undefined);
-    return { policy, retries };
+    return started;
   }
 
-  private async keepSweeping(db: Database<Tx>): Promise<void> {
-    const { signal } = this.shutdown;
-    while (db.options.publish && !signal.aborted) {
-      await sweep(db, undefined, signal).catch((error: unknown) => {
-        log(db, 'warn', `a sweep failed ${explain(error)}`);
-      });
-      await pause(SWEEP_EVERY_MS, signal);
-    }
+  private assembleParts(installation: Installation): Started<Tx> {
+    const { limitedTransactions: transactions, runnerLog: log, scheduler: slots, shutdown } = this;
+    this.options.schema = installation.schema;
+    const db = new Database(transactions, this.consumer, this.options);
+    const observer = new Observer(this.options, log);
+    const letters = new LetterStore(db, transactions, installation);
+    const outbox = new Outbox(db, log);
+    const tries = new Tries({
+      transactions, db, shutdown, log, claims: new Claims(db, transactions.limits),
+      handler: this.handler as Handler<Tx, Delivery>, isPortable: installation.portable,
+    }, letters, outbox);
+    const retryLoop = new RetryLoop({ letters, tries, slots, observer, shutdown, log });
+    return { letters, outbox, tries, retryLoop, observer };
   }
 }

@@ -11,8 +11,8 @@ export class Shutdown {
   private readonly controller = new AbortController();
   /** Aborted once the shutdown has begun. */
   readonly signal: AbortSignal = this.controller.signal;
-  /** What cuts off each try that is running. */
-  readonly tries = new Set<(reason: Error) => void>();
+  /** The tries that are running. */
+  readonly tries = new Set<{ cutOff(reason: Error): void }>();
   isPastGrace = false;
   /** What rejects each job that is running. */
   private readonly jobs = new Set<(error: Error) => void>();
@@ -49,7 +49,7 @@ export class Shutdown {
     const idle = new Promise<void>((resolve) => { this.onIdle = resolve; });
     if (await settlesWithin(graceMs, idle)) return;
     this.isPastGrace = true;
-    for (const cutOff of this.tries) cutOff(new RunnerStopped());
+    for (const attempt of this.tries) attempt.cutOff(new RunnerStopped());
     await settlesWithin(CLEANUP_MS, idle);
     for (const reject of this.jobs) reject(new RunnerStopped());
   }

@@ -1,8 +1,8 @@
 // A connection to RabbitMQ with one channel. It is never repaired, only replaced.
 
 import type { ChannelModel, ConfirmChannel } from 'amqplib';
-import { connectToBroker } from './broker_connection.js';
 import { settlesWithin, within } from '../timers.js';
+import { connectToBroker } from './broker_connection.js';
 
 const OPEN_MS = 10_000;
 const CLOSE_MS = 2000;

@@ -3,8 +3,8 @@
 import type { Channel, ConsumeMessage } from 'amqplib';
 import { describe } from '../messages/error_text.js';
 import { RunnerStopped, UnstorableMessage, asError } from '../messages/errors.js';
+import { explain } from '../messages/log_text.js';
 import { bytesOf } from '../messages/values.js';
-import { explain } from '../inbox/verdicts.js';
 import type { Runner } from '../runner/runner.js';
 import { backoff, pause } from '../timers.js';
 import type { Message } from '../types.js';

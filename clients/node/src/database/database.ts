@@ -1,16 +1,19 @@
 // One consumer's access to the database.
 
-import { setTimeout as sleep } from 'node:timers/promises';
 import { reasonOf } from '../messages/error_text.js';
-import { UsageError, asError, isConflict, requireFunction, sqlstate } from '../messages/errors.js';
-import { lend } from '../database/transaction_guard.js';
-import { NOT_INSTALLED, notInstalled } from './verdicts.js';
-import { interval, statements } from '../database/statements.js';
+import { UsageError, asError, requireFunction, sqlstate } from '../messages/errors.js';
+import { NOT_INSTALLED, notInstalled } from '../messages/log_text.js';
 import type { Adapter, Fingerprint, Options } from '../types.js';
+import { repeatOnConflict } from './conflicts.js';
+import { statements } from './statements.js';
+import { lend } from './transaction_guard.js';
 
-const CONFLICT_RETRIES = 10;
 const MISSING_OR_FORBIDDEN = ['42883', '42501'];
 const RECHECK_MS = 60_000;
+
+/** The options that an Inbox and a Runner share. */
+type Common = Pick<
+  Options, 'schema' | 'fingerprint' | 'publish' | 'publishTimeoutMs' | 'logger' | 'observe'>;
 
 export interface Rows<Row> {
   rows: Row[];
@@ -32,47 +35,26 @@ function isAdapter(value: unknown): boolean {
     !['exec', 'getDialect', 'createQueryRunner'].some((name) => name in fields);
 }
 
-export async function repeatOnConflict<T>(transaction: () => Promise<T>): Promise<T> {
-  for (let conflicts = 1; ; conflicts++) {
-    try {
-      return await transaction();
-    } catch (error) {
-      if (!isConflict(error) || conflicts > CONFLICT_RETRIES) throw error;
-    }
-    await sleep(Math.random() * 2 ** conflicts);
-  }
-}
-
 export class Database<Tx> {
   readonly sql;
   /** The statements for a body that turns out to be no JSON. */
   private readonly bytesSql;
   readonly fingerprint;
-  readonly attempts;
-  readonly pauseMs;
-  readonly retryForMs;
   readonly publishTimeoutMs;
-  readonly maxWait;
   readonly logger;
   /** When each function was last found to be unavailable. */
   private readonly missing = new Map<string, number>();
 
   constructor(
-    private readonly adapter: Adapter<Tx>, readonly consumer: string, readonly options: Options,
+    private readonly adapter: Adapter<Tx>, readonly consumer: string, readonly options: Common,
   ) {
-    const {
-      fingerprint = 'bytes', attempts = 3, pauseMs = 200, maxWaitMs, retryForMs = 300_000,
-      publishTimeoutMs = 30_000, logger = console,
-    } = options;
+    const { fingerprint = 'bytes', publishTimeoutMs = 30_000, logger = console } = options;
     // The database would reject some of these as invalid data, which looks like a bad message.
     if (!consumer || Buffer.byteLength(consumer) > 1024 || consumer.includes('\0')) {
       throw new UsageError('consumer must have 1 to 1024 bytes, and no NUL');
     }
-    if (!(attempts >= 1 && isDuration(pauseMs) && isDuration(maxWaitMs ?? 0))) {
-      throw new UsageError('attempts must be positive; pauseMs and maxWaitMs finite, not negative');
-    }
-    if (!(retryForMs >= 0 && publishTimeoutMs > 0 && isDuration(publishTimeoutMs))) {
-      throw new UsageError('retryForMs must not be negative; publishTimeoutMs positive and finite');
+    if (!(publishTimeoutMs > 0 && isDuration(publishTimeoutMs))) {
+      throw new UsageError('publishTimeoutMs must be positive and finite');
     }
     if (!['bytes', 'json', 'none'].includes(fingerprint)) {
       throw new UsageError("fingerprint must be 'bytes', 'json' or 'none'");
@@ -86,11 +68,7 @@ export class Database<Tx> {
     this.sql = statements(options.schema, fingerprint);
     this.bytesSql = fingerprint === 'json' ? statements(options.schema, 'bytes') : this.sql;
     this.fingerprint = fingerprint;
-    this.attempts = attempts;
-    this.pauseMs = pauseMs;
-    this.retryForMs = retryForMs;
     this.publishTimeoutMs = publishTimeoutMs;
-    this.maxWait = maxWaitMs === undefined ? null : interval(maxWaitMs);
     this.logger = logger;
   }
 

@@ -1,0 +1,82 @@
+// Ties a transaction's loan to the connection that its adapter takes.
+//
+// Kysely and Prisma call pool.connect() themselves and never show the client, and a user's adapter
+// may wrap one of ours. So the loan is offered through the asynchronous context, from the call of
+// transaction() until the work begins. The pool's other users see no offer, and are not affected.
+
+import { AsyncLocalStorage } from 'node:async_hooks';
+import type { Pool, PoolClient } from 'pg';
+import type { Adapter } from '../types.js';
+import { Loan } from './loan.js';
+import { PgPool } from './pg_pool.js';
+
+export type Work<Tx, T> = (tx: Tx) => Promise<T>;
+type Transact<Tx, T> = (work: Work<Tx, T>) => Promise<T>;
+
+/** With defersBegin, the work must start with PgConnection.queryFirst() if that is available. */
+export type OnLoan<Tx> = <T>(loan: Loan, work: Work<Tx, T>, defersBegin: boolean) => Promise<T>;
+
+const offers = new AsyncLocalStorage<{ loan: Loan | undefined }>();
+const intercepted = new WeakSet<Pool>();
+/** By an adapter's transaction function, so that an adapter which replaces it is not bypassed. */
+const shortcuts = new WeakMap<object, unknown>();
+
+export function offeredLoan(): Loan | undefined {
+  const loan = offers.getStore()?.loan;
+  return loan?.canBorrow ? loan : undefined;
+}
+
+function offering<Tx, T>(loan: Loan, transact: Transact<Tx, T>, work: Work<Tx, T>): Promise<T> {
+  const offer: { loan: Loan | undefined } = { loan };
+  return offers.run(offer, transact, (tx) => {
+    offer.loan = undefined;
+    return work(tx);
+  });
+}
+
+/** For a runner, which ends the loan itself. */
+export function transactOnLoan<Tx, T>(adapter: Adapter<Tx>, loan: Loan, work: Work<Tx, T>): Promise<T> {
+  // Before Node.js 24, an asynchronous context slows down every promise of the process.
+  const shortcut = shortcuts.get(Reflect.get(adapter, 'transaction')) as OnLoan<Tx> | undefined;
+  return shortcut?.(loan, work, true) ?? offering(loan, (job) => adapter.transaction(job), work);
+}
+
+/** Makes the transaction function of an adapter that borrows its connection itself. */
+export function ownTransaction<Tx>(onLoan: OnLoan<Tx>): Adapter<Tx>['transaction'] {
+  const transaction = <T>(work: Work<Tx, T>) => onLoan(offeredLoan() ?? new Loan(), work, false);
+  shortcuts.set(transaction, onLoan);
+  return transaction;
+}
+
+/** Runs the transaction of a library whose pool is intercepted. */
+export async function libraryTransaction<Tx, T>(
+  transact: Transact<Tx, T>, work: Work<Tx, T>,
+): Promise<T> {
+  if (offeredLoan()) return transact(work);
+  const loan = new Loan();
+  try {
+    return await offering(loan, transact, work);
+  } finally {
+    await loan.end();
+  }
+}
+
+/** Has pool.connect() take up a loan that is on offer. */
+export function intercept(pool: Pool): void {
+  if (intercepted.has(pool)) return;
+  intercepted.add(pool);
+  const pgPool = PgPool.of(pool);
+  const connect = pool.connect.bind(pool) as (...callback: unknown[]) => unknown;
+
+  async function borrow(loan: Loan): Promise<PoolClient> {
+    const { client } = await loan.borrow(pgPool);
+    client.release = (error) => { loan.giveBack(Boolean(error)); };
+    return client;
+  }
+  Object.assign(pool, {
+    connect(...callback: unknown[]) {
+      const loan = callback.length === 0 && offeredLoan();
+      return loan ? borrow(loan) : connect(...callback);
+    },
+  });
+}

@@ -1,0 +1,97 @@
+// One transaction's hold on a connection of a node-postgres pool. The connection goes back only if
+// it is idle and outside of a transaction, and is destroyed otherwise.
+
+import { type PgConnection, destroySocket } from './pg_connection.js';
+import type { PgPool } from './pg_pool.js';
+
+/** Another user of the pool may have just begun to connect. */
+const MIN_CONNECTING_MS = 1000;
+
+interface Held {
+  connection: PgConnection;
+  release: (destroy?: boolean) => void;
+}
+
+export class Loan {
+  /** Whether the connection broke, did not answer or was read-only. */
+  wasFaulty = false;
+  private pool: PgPool | undefined;
+  private held: Held | undefined;
+  private isWaiting = false;
+  private hasEnded = false;
+  private returning: Promise<void> | undefined;
+
+  /** Only a runner has a deadline, on the clock of performance.now(). */
+  constructor(private readonly deadline?: number) {}
+
+  get hasConnection(): boolean {
+    return this.held !== undefined;
+  }
+
+  get canBorrow(): boolean {
+    return !this.held && !this.isWaiting && !this.hasEnded;
+  }
+
+  async borrow(pool: PgPool): Promise<PgConnection> {
+    this.pool = pool;
+    this.isWaiting = true;
+    try {
+      const connection = await pool.borrow();
+      const release = connection.client.release.bind(connection.client);
+      if (this.hasEnded) {
+        release();
+        throw new Error('the connection came too late');
+      }
+      this.held = { connection, release };
+      return connection;
+    } finally {
+      this.isWaiting = false;
+    }
+  }
+
+  /** Stands in for the client's release(). */
+  giveBack(isFaulty: boolean): void {
+    const { held } = this;
+    if (!held) return;
+    this.held = undefined;
+    if (!isFaulty && held.connection.isReusable) held.release();
+    else this.settle(isFaulty ? this.destroy(held, true) : this.giveBackIfRecovered(held));
+  }
+
+  /** Destroys the connection if it is still held. It takes a second or two at most. */
+  async end({ isFaulty = false } = {}): Promise<void> {
+    const { held, deadline } = this;
+    if (this.isWaiting && !this.hasEnded && deadline !== undefined) {
+      this.pool?.limitConnecting(Math.max(MIN_CONNECTING_MS, deadline - performance.now()));
+    }
+    this.hasEnded = true;
+    this.held = undefined;
+    if (held) this.settle(this.destroy(held, isFaulty));
+    await this.returning;
+  }
+
+  private settle(returning: Promise<void>): void {
+    this.returning = returning.catch(() => undefined); // a handler has released the client itself
+  }
+
+  private async giveBackIfRecovered(held: Held): Promise<void> {
+    const { connection } = held;
+    if (connection.isRecovering && !connection.isBroken) await connection.recover();
+    if (connection.isReusable) held.release();
+    else await this.destroy(held, true);
+  }
+
+  private async destroy({ connection, release }: Held, isFaulty: boolean): Promise<void> {
+    const { isBusy, isBroken, isRecovering } = connection;
+    this.wasFaulty = isFaulty || isBusy || isBroken;
+    try {
+      // A cancelled COMMIT is visible before it is replicated, which only a runner allows for.
+      if (this.deadline === undefined) return;
+      if (this.wasFaulty) this.pool?.distrustAll();
+      if (isBusy && !isBroken && !isRecovering) await connection.cancel();
+    } finally {
+      release(true);
+      destroySocket(connection.client);
+    }
+  }
+}

@@ -1,0 +1,32 @@
+// A transaction on a node-postgres client, for fromPool() and fromDrizzle().
+
+import type { PoolClient, QueryResult } from 'pg';
+import { NOT_AWAITED, UsageError } from '../messages/errors.js';
+import type { OnLoan } from './lending.js';
+import { DIRECT, type PgConnection } from './pg_connection.js';
+import type { PgPool } from './pg_pool.js';
+
+export function transactionsOn(pool: PgPool): OnLoan<PoolClient> {
+  return async (loan, work, defersBegin) => {
+    const connection = await loan.borrow(pool);
+    const client: PoolClient & { [DIRECT]?: PgConnection | undefined } = connection.client;
+    let isFaulty = false;
+    client[DIRECT] = connection;
+    try {
+      connection.needsBegin = defersBegin && connection.takesCustomQueries;
+      if (!connection.needsBegin) await client.query('BEGIN');
+      connection.reset();
+      const result = await work(client);
+      const answer = await client.query(connection.commitQuery) as QueryResult | QueryResult[];
+      const last = Array.isArray(answer) ? answer.at(-1) : answer;
+      if (last?.command !== 'COMMIT') throw new UsageError(NOT_AWAITED);
+      return result;
+    } catch (error) {
+      if (!connection.needsBegin) await client.query('ROLLBACK').catch(() => { isFaulty = true; });
+      throw error;
+    } finally {
+      client[DIRECT] = undefined; // other users of the pool, such as Kysely, send their own COMMIT
+      loan.giveBack(isFaulty);
+    }
+  };
+}

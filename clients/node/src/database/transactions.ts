@@ -1,0 +1,144 @@
+// A runner's only way to the database. Every transaction has a time limit, which starts before it
+// waits for a connection, and only so many hold a connection at once.
+
+import { RunnerStopped, isConnectionLost, isReadOnly, sqlstate } from '../messages/errors.js';
+import type { Adapter } from '../types.js';
+import type { Driver } from './driver.js';
+import type { Work } from './lending.js';
+import { type Limits, epochOf } from './limits.js';
+import type { FirstStatement, TextRow } from './pg_first_query.js';
+import { Semaphore } from './semaphore.js';
+import { AWAIT_STANDBY } from './standby.js';
+import { Transaction } from './transaction.js';
+
+// Behind a pooler, the process may be serving somebody else by now. The transaction's id tells, or
+// else the time of its start.
+const TERMINATE: FirstStatement = {
+  text: `SELECT pg_backend_pid() AS pid, count(pg_terminate_backend(a.pid))::text
+    FROM pg_stat_activity a WHERE a.pid = $1::text::int
+      AND (backend_xid = $2::text::xid8::xid OR ${epochOf('xact_start')} = $3::text)`,
+  columns: ['pid'],
+  isFrequent: false,
+};
+
+export class Transactions<Tx> implements Adapter<Tx> {
+  private readonly connections: Semaphore;
+  private readonly running = new Set<Transaction<Tx>>();
+  /** The errors of transactions whose connections were closed or read-only. */
+  private readonly staleErrors = new WeakSet<object>();
+  /** Whether a COMMIT has gone unanswered, and the standby has confirmed nothing since. */
+  private isStandbyInDoubt = false;
+  private isClosed = false;
+
+  constructor(
+    private readonly driver: Driver<Tx>, readonly limits: Limits, maxConnections: number,
+    private readonly onDiscarded: (error: unknown) => void,
+  ) {
+    this.connections = new Semaphore(maxConnections);
+  }
+
+  /** For the runner's own statements. */
+  async transaction<T>(work: Work<Tx, T>): Promise<T> {
+    if (this.isStandbyInDoubt) await this.awaitStandby();
+    return this.runWithServerLimits(work);
+  }
+
+  query(tx: Tx, text: string, values: unknown[]): Promise<{ rows: readonly unknown[] }> {
+    return this.driver.query(tx, text, values);
+  }
+
+  /** Pass it to run() at once. */
+  create(): Transaction<Tx> {
+    if (this.isClosed) throw new RunnerStopped();
+    const terminate = this.driver.isEmbedded ? undefined : this.terminate;
+    return new Transaction(this.driver, this.limits.callLimitMs, terminate);
+  }
+
+  /** The work must set the server's limits. */
+  async run<T>(transaction: Transaction<Tx>, work: Work<Tx, T>): Promise<T> {
+    let onTurn!: () => void;
+    const turn = new Promise<void>((resolve) => { onTurn = resolve; });
+    this.connections.acquire(onTurn);
+    this.running.add(transaction);
+    try {
+      return await transaction.run(work, turn);
+    } catch (error) {
+      this.noteFailure(transaction, error);
+      throw error;
+    } finally {
+      this.running.delete(transaction);
+      const release = () => { this.connections.release(onTurn); };
+      if (transaction.cleanedUp) void transaction.cleanedUp.then(release);
+      else release();
+    }
+  }
+
+  /** Whether an abort can stop the first query. A user's adapter may hide its connection. */
+  canCancel(transaction: Transaction<Tx>): boolean {
+    return transaction.loan.hasConnection || this.driver.isEmbedded;
+  }
+
+  async setServerLimits(transaction: Transaction<Tx>, tx: Tx): Promise<void> {
+    this.limits.remember(await transaction.queryFirst(tx, this.limits.statement));
+  }
+
+  /** Whether the error came from a connection that was closed or read-only. Another may work. */
+  wasStale(error: unknown): boolean {
+    return this.staleErrors.has(error as object) || isConnectionLost(error) || isReadOnly(error);
+  }
+
+  /** Aborts what has outlasted the shutdown, which would keep the process and its pool alive. */
+  close(): void {
+    this.isClosed = true;
+    for (const transaction of this.running) transaction.abort(new RunnerStopped());
+  }
+
+  private async runWithServerLimits<T>(work: Work<Tx, T>): Promise<T> {
+    const transaction = this.create();
+    const progress = { isCommitting: false };
+    try {
+      return await this.run(transaction, async (tx) => {
+        await this.setServerLimits(transaction, tx);
+        const result = await work(tx);
+        progress.isCommitting = true;
+        return result;
+      });
+    } catch (error) {
+      if (progress.isCommitting && !sqlstate(error)) this.isStandbyInDoubt = true;
+      throw error;
+    }
+  }
+
+  /**
+   * While the standby is away, each commit times out and yet takes effect. Repeating idem_fail() or
+   * idem_retry_take() meanwhile would use up a letter's tries without ever running its handler.
+   */
+  private async awaitStandby(): Promise<void> {
+    try {
+      await this.runWithServerLimits((tx) => this.query(tx, AWAIT_STANDBY, []));
+    } catch (error) {
+      // A server that refuses this statement may still take the others.
+      if (!sqlstate(error) || this.wasStale(error)) throw error;
+    }
+    this.isStandbyInDoubt = false;
+  }
+
+  private noteFailure({ loan, reason }: Transaction<Tx>, error: unknown): void {
+    if (!loan.wasFaulty || reason instanceof RunnerStopped) return;
+    if (!reason) this.staleErrors.add(Object(error) as object);
+    this.onDiscarded(error);
+  }
+
+  /**
+   * A cancel request may get lost, and the server does not notice that a silent connection has been
+   * closed. This takes the place of the discarded connection. If it fails, the server's limits apply.
+   */
+  private readonly terminate = async ({ pid, xid, started }: TextRow): Promise<void> => {
+    if (this.isClosed) return;
+    const transaction = new Transaction(this.driver, this.limits.callLimitMs);
+    const values = [String(pid), xid ?? null, started ?? null];
+    this.running.add(transaction);
+    await transaction.run((tx) => transaction.queryFirst(tx, TERMINATE, values)).catch(() => undefined);
+    this.running.delete(transaction);
+  };
+}
