@@ -282,3 +282,27 @@ testPool("a role with 1.2's grants works as before, and is told once", async (wo
   assert.deepEqual(logged.flatMap((text) => text.match(/^warn (\w+)\(\) is unavailable.*idem_grant/)?.[1] ?? []),
     ['idem_fail', 'idem_unsent_ready', 'idem_unsent_fail', 'idem_retry_next', 'idem_unsent_take']);
 });
+
+testPool('each redelivery postpones the stored copy', async ({ inbox, execute }) => {
+  const deliver = (id, headers, options) =>
+    inbox(options).process({ id, body: 'x', headers }, throwing(new RetryLater()));
+  for (let i = 0; i < 3; i++) {
+    await deliver('a');
+    await deliver('listed', { 'x-delivery-count': 10 + i });
+    await execute("SELECT idem_age('4 min')");
+    assert.deepEqual(await retried(inbox()), []);
+  }
+  await execute("SELECT idem_age('2 min')");
+  assert.deepEqual((await retried(inbox())).map(({ id }) => id).sort(), ['a', 'listed']);
+
+  await deliver('b', {}, { retryForMs: 0 });
+  assert.deepEqual(await retried(inbox()), []);
+});
+
+testPool('a stored copy follows the schedule once its message is dead', async ({ inbox, execute }) => {
+  await execute("SELECT idem_set_schedule($consumer, first => '1 s')");
+  await inbox().process({ id: 'a', body: 'x' }, throwing(new RetryLater()));
+  await inbox().process({ id: 'a', body: 'x' }, throwing(new Error()));
+  await execute("SELECT idem_age('1 min')");
+  assert.equal((await retried(inbox())).length, 1);
+});

@@ -13,8 +13,8 @@ interface Failures {
   error?: Error;
   /** How many attempts of a side effect ended in RetryLater. */
   postponed: number;
-  /** The retry verdicts for a handler's errors: how many, and the time of the first. */
-  retries?: { count: number; since: number; isListed: boolean };
+  /** The retry verdicts for a handler's errors: how many, and whether operators see them. */
+  retries?: { count: number; isListed: boolean };
 }
 
 interface Consumer {

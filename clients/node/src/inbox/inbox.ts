@@ -13,8 +13,6 @@ import { Due } from './run_due.js';
 import { act } from './side_effects.js';
 import { reported } from './verdicts.js';
 
-const MAX_PAUSE_MS = 5000;
-
 /** Processes each message once for one consumer. Tx is the transaction that handlers get. */
 export class Inbox<Tx> {
   private readonly db: InboxDatabase<Tx>;
@@ -111,12 +109,12 @@ export class Inbox<Tx> {
     const results = await reported(this.db, operation, messages, job);
     if (results.some(({ verdict }) => verdict === 'ack')) this.failedCalls = 0;
     const retries = results.filter(({ verdict }) => verdict === 'retry');
-    const { pauseMs } = this.db;
+    const { pauseMs, longestPauseMs } = this.db;
     if (retries.length === 0 || pauseMs === 0) return results;
     const failed = retries.some(({ error }) => error && classify(error) !== 'later');
     const factor = failed ? 2 ** Math.min(failedBefore, this.failedCalls) : 1;
     if (failed && this.failedCalls <= failedBefore) this.failedCalls++; // concurrent calls count once
-    await sleep(Math.min(pauseMs * factor, Math.max(pauseMs, MAX_PAUSE_MS)));
+    await sleep(Math.min(pauseMs * factor, longestPauseMs));
     return results;
   }
 }

@@ -5,9 +5,12 @@ import { interval } from '../database/statements.js';
 import { UsageError } from '../messages/errors.js';
 import type { Adapter, Options } from '../types.js';
 
+const MAX_PAUSE_MS = 5000;
+
 export class InboxDatabase<Tx> extends Database<Tx> {
   readonly attempts;
   readonly pauseMs;
+  readonly longestPauseMs;
   readonly retryForMs;
   readonly maxWait;
 
@@ -20,6 +23,7 @@ export class InboxDatabase<Tx> extends Database<Tx> {
     if (!(retryForMs >= 0)) throw new UsageError('retryForMs must not be negative');
     this.attempts = attempts;
     this.pauseMs = pauseMs;
+    this.longestPauseMs = Math.max(pauseMs, MAX_PAUSE_MS);
     this.retryForMs = retryForMs;
     this.maxWait = maxWaitMs === undefined ? null : interval(maxWaitMs);
   }

@@ -1,5 +1,8 @@
 // Stores a message before process() hands it back, because a broker may drop it instead of
 // redelivering it. RabbitMQ 4 does so after 20 redeliveries.
+//
+// The copy lacks the message's other fields, such as a routing key. So each delivery postpones it,
+// and it runs only once the broker has stopped delivering.
 
 import { interval } from '../database/statements.js';
 import { reasonOf } from '../messages/error_text.js';
@@ -17,21 +20,21 @@ async function keep<Tx>(
   db: InboxDatabase<Tx>, message: Message, error: Error, fingerprint: Fingerprint,
 ): Promise<void> {
   const key = [keyOf(message), db.consumer];
-  const retries = failuresOf(db, message).retries ??=
-    { count: 0, since: performance.now(), isListed: false };
+  const retries = failuresOf(db, message).retries ??= { count: 0, isListed: false };
   const deliveries = Math.max(++retries.count, Number(message.headers?.['x-delivery-count']) || 0);
   const shouldList = deliveries >= LIST_AFTER && !retries.isListed;
-  const rest = interval(Math.max(0, db.retryForMs - (performance.now() - retries.since)));
+  // The copy must also outlast the pause that process() makes before its verdict.
+  const delay = interval(Math.max(db.retryForMs, 2 * db.longestPauseMs));
   const { maxWaitMs } = db.options;
 
   await db.commit(async (tx) => {
     // Another copy may have claimed the message meanwhile. A lock_timeout of 0 would mean none.
     if (maxWaitMs !== undefined) await db.query(tx, LIMIT_WAIT, String(Math.ceil(maxWaitMs) || 1));
     const isStored = await db.value(tx, db.sqlFor(fingerprint).receive, ...key,
-      bytesOf(message.body), encodeIncoming(message), contentOf(message, fingerprint), rest);
-    if (!isStored || !shouldList) return;
-    await db.query(tx, db.sql.failAgain, ...key, reasonOf(error), true);
-    await db.query(tx, db.sql.postpone, ...key, rest);
+      bytesOf(message.body), encodeIncoming(message), contentOf(message, fingerprint), delay);
+    if (!isStored) return;
+    if (shouldList) await db.query(tx, db.sql.failAgain, ...key, reasonOf(error), true);
+    await db.query(tx, db.sql.postpone, ...key, delay);
   });
   retries.isListed ||= shouldList;
 }
