@@ -1,17 +1,49 @@
 // Repeats a transaction that has lost to a concurrent one.
+//
+// An ORM reports the same optimistic conflict whether a row has changed or is gone. A handler that
+// expected version 3 of a changed row reads it again, and then expects version 4. If it expects
+// version 3 once more, the row is gone or the version comes from the message, and no repeat helps.
 
 import { setTimeout as sleep } from 'node:timers/promises';
-import { isConflict } from '../messages/errors.js';
+import { isDeepStrictEqual } from 'node:util';
+import { causes, sqlstate } from '../messages/errors.js';
 
-const CONFLICT_RETRIES = 10;
+const SERIALIZATION_OR_DEADLOCK = ['40001', '40P01'];
+const MAX_REPEATS = 10;
 
-export async function repeatOnConflict<T>(transaction: () => Promise<T>): Promise<T> {
-  for (let conflicts = 1; ; conflicts++) {
-    try {
-      return await transaction();
-    } catch (error) {
-      if (!isConflict(error) || conflicts > CONFLICT_RETRIES) throw error;
+/** The name is Sequelize's, TypeORM's and MikroORM's. */
+function isOptimistic({ name }: Record<string, unknown>): boolean {
+  return typeof name === 'string' && name.includes('OptimisticLock') &&
+    name !== 'OptimisticLockCanNotBeUsedError';
+}
+
+/** The row and version that were expected, if the error tells. */
+function expectationOf({ name, message, modelName, where }: Record<string, unknown>): unknown {
+  if (name === 'OptimisticLockVersionMismatchError') return message; // TypeORM
+  return Object.keys(where ?? {}).length > 0 ? [modelName, where] : undefined; // Sequelize
+}
+
+/** The conflicts of one piece of work. */
+export class Conflicts {
+  private lastExpectation: unknown;
+
+  async repeat<T>(transaction: () => Promise<T>): Promise<T> {
+    for (let conflicts = 1; ; conflicts++) {
+      try {
+        return await transaction();
+      } catch (error) {
+        if (!this.isWorthRepeating(error) || conflicts > MAX_REPEATS) throw error;
+      }
+      await sleep(Math.random() * 2 ** conflicts);
     }
-    await sleep(Math.random() * 2 ** conflicts);
+  }
+
+  private isWorthRepeating(error: unknown): boolean {
+    if (SERIALIZATION_OR_DEADLOCK.includes(sqlstate(error))) return true;
+    const conflict = causes(error).find(isOptimistic);
+    if (!conflict) return false;
+    const previous = this.lastExpectation;
+    this.lastExpectation = expectationOf(conflict);
+    return previous === undefined || !isDeepStrictEqual(previous, this.lastExpectation);
   }
 }

@@ -4,7 +4,7 @@ import { reasonOf } from '../messages/error_text.js';
 import { UsageError, asError, requireFunction, sqlstate } from '../messages/errors.js';
 import { NOT_INSTALLED, notInstalled } from '../messages/log_text.js';
 import type { Adapter, Fingerprint, Options } from '../types.js';
-import { repeatOnConflict } from './conflicts.js';
+import { Conflicts } from './conflicts.js';
 import { statements } from './statements.js';
 import { lend } from './transaction_guard.js';
 
@@ -77,8 +77,8 @@ export class Database<Tx> {
     return fingerprint === this.fingerprint ? this.sql : this.bytesSql;
   }
 
-  commit<T>(work: (tx: Tx) => Promise<T>): Promise<T> {
-    return repeatOnConflict(() => this.adapter.transaction((tx) => lend(tx, work)));
+  commit<T>(work: (tx: Tx) => Promise<T>, conflicts = new Conflicts()): Promise<T> {
+    return conflicts.repeat(() => this.adapter.transaction((tx) => lend(tx, work)));
   }
 
   query<Row>(tx: Tx, text: string, ...values: unknown[]): Promise<Rows<Row>> {

@@ -4,6 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import {
   type Claimant, finishQuery, isFailedCheck, translateFailedCheck,
 } from '../database/commit_check.js';
+import { Conflicts } from '../database/conflicts.js';
 import type { Rows, Value } from '../database/database.js';
 import {
   NO_COMMIT, UsageError, asError, causes, classify, isConnectionLost, sqlstate, throwIfNoVerdict,
@@ -65,7 +66,7 @@ function isConnected<Tx>(db: InboxDatabase<Tx>, tx: Tx): Promise<boolean> {
 /** Tries once to commit the claim with the handlers' work. */
 export async function tryOnce<Tx, M>(
   db: InboxDatabase<Tx>, messages: Run<M>, handler: Handler<Tx, M>,
-  claimAll: (tx: Tx) => Promise<Rows<Claim>>,
+  claimAll: (tx: Tx) => Promise<Rows<Claim>>, conflicts?: Conflicts,
 ): Promise<Progress> {
   const isBatch = messages.length > 1;
   const progress: Progress = { outcomes: [], values: [], handlerFailed: false, finished: false };
@@ -92,7 +93,7 @@ export async function tryOnce<Tx, M>(
       }
       if (isBatch) await db.query(tx, db.sql.allowCommit);
       progress.finished = true;
-    });
+    }, conflicts);
   } catch (error) {
     throwIfNoVerdict(error);
     if (isFailedCheck(error)) throw new UsageError(NO_COMMIT, { cause: error });
@@ -111,8 +112,10 @@ export async function processRun<Tx, M extends Message | Position>(
   db: InboxDatabase<Tx>, messages: Run<M>, handler: Handler<Tx, M>, fingerprint = db.fingerprint,
 ): Promise<Result[]> {
   const [first] = messages;
+  const conflicts = new Conflicts();
   for (let failures = 1; ; failures++) {
-    const progress = await tryOnce(db, messages, handler, (tx) => claim(db, tx, messages, fingerprint));
+    const progress = await tryOnce(
+      db, messages, handler, (tx) => claim(db, tx, messages, fingerprint), conflicts);
     const { outcomes, values, error } = progress;
     if (!error) {
       const results = await settle(db, messages, outcomes, fingerprint);

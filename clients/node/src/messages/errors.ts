@@ -2,7 +2,6 @@
 
 import { inspect } from 'node:util';
 
-const CONFLICT = /^(40001|40P01)/;
 const CONNECTION_LOST = /^(08|57P)/;
 const READ_ONLY = '25006';
 const INVALID = /^(22|54)/;
@@ -112,12 +111,6 @@ export function isConnectionLost(error: unknown): boolean {
 
 export function isReadOnly(error: unknown): boolean {
   return sqlstate(error) === READ_ONLY;
-}
-
-/** Whether to repeat the transaction at once. The name is Sequelize's, TypeORM's and MikroORM's. */
-export function isConflict(error: unknown): boolean {
-  return CONFLICT.test(sqlstate(error)) ||
-    causes(error).some(({ name }) => typeof name === 'string' && name.includes('OptimisticLock'));
 }
 
 function isUnreachable(error: Fields): boolean {

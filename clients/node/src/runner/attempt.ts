@@ -1,7 +1,7 @@
 // The transaction of one try: the claim, the handler and the commit, within the time limit.
 
 import { finishQuery, isFailedCheck } from '../database/commit_check.js';
-import { repeatOnConflict } from '../database/conflicts.js';
+import { Conflicts } from '../database/conflicts.js';
 import type { Database } from '../database/database.js';
 import { directOf } from '../database/pg_connection.js';
 import { awaitStandbyAtCommit } from '../database/standby.js';
@@ -59,7 +59,7 @@ export class Attempt<Tx> {
     shutdown.tries.add(this);
     try {
       if (shutdown.isPastGrace) throw new RunnerStopped();
-      return await repeatOnConflict(() => this.transact());
+      return await new Conflicts().repeat(() => this.transact());
     } catch (thrown) {
       const error = this.reason ?? asError(thrown);
       if (!this.hasHandlerStarted || this.reason instanceof RunnerStopped) throw error;
