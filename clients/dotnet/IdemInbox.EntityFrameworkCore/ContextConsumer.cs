@@ -41,7 +41,7 @@ public static class ContextConsumer
             name, (_, work, cancellation) => handler(work, cancellation), configure);
     }
 
-    private static Func<IServiceProvider, IConsumerDatabase> ContextsFor<TContext>(
+    private static Func<IServiceProvider, IDriver> ContextsFor<TContext>(
         string name, Func<TContext, InboxWork, CancellationToken, Task> handler)
         where TContext : DbContext
     {
@@ -53,7 +53,7 @@ public static class ContextConsumer
     }
 
     private sealed class Contexts<TContext>(IServiceProvider services, Func<TContext, InboxWork, CancellationToken, Task> handler)
-        : IConsumerDatabase where TContext : DbContext
+        : IDriver where TContext : DbContext
     {
         public string ConnectionString
         {

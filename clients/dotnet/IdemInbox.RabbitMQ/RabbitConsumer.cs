@@ -50,7 +50,7 @@ public static class RabbitConsumer
             .Configure<HostOptions>(host => host.ShutdownTimeout += options.Grace)
             .AddSingleton(options.Database ?? own!)
             .AddRunner(
-                options.Consumer ?? queue, ConsumerDataSource.From(handler), _ => options with { })
+                options.Consumer ?? queue, DataSourceDriver.From(handler), _ => options with { })
             .FromRabbitMQ(url, queue, options.Exchange, options.ConfigureBroker);
         await builder.Build().RunAsync(cancellation);
     }

@@ -25,7 +25,7 @@ internal sealed partial class RabbitService(
             catch (Exception error)
             {
                 if (!stopping.IsCancellationRequested)
-                    runner.Log.Report(LogLevel.Warning, "waiting for the broker", error);
+                    runner.ReportSourceError(error);
             }
             await Task.Delay(ReconnectDelay, stopping.Token)
                 .ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);

@@ -9,11 +9,10 @@ namespace IdemInbox;
 //
 // A pooler may switch sessions between transactions. It is recognized by the process id that it
 // makes up, so a connection's first claim is never prepared.
-internal sealed class ClaimPreparation(string connectionString)
+internal sealed class ClaimPreparation(NpgsqlConnectionStringBuilder pool)
 {
     private readonly RecentKeys<int> directProcessIds = new(capacity: 1000);
-    private volatile bool isOff = new NpgsqlConnectionStringBuilder(connectionString)
-        is { Multiplexing: true } or { Pooling: false };
+    private volatile bool isOff = pool is { Multiplexing: true } or { Pooling: false };
 
     public Task PrepareAsync(NpgsqlBatch claim, CancellationToken cancellation) =>
         !isOff && directProcessIds.Contains(claim.Connection!.ProcessID)

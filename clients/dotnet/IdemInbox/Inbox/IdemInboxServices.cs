@@ -78,14 +78,14 @@ public static class IdemInboxServices
     public static IServiceCollection AddIdemInboxConsumer(
         this IServiceCollection services, string name, InboxHandler handler,
         Action<IServiceProvider, InboxConsumerOptions>? configure = null) =>
-        services.AddConsumer(name, ConsumerDataSource.From(handler), configure);
+        services.AddConsumer(name, DataSourceDriver.From(handler), configure);
 
     /// <summary>Adds <see cref="InboxHealthCheck"/>.</summary>
     public static IHealthChecksBuilder AddIdemInbox(this IHealthChecksBuilder checks, string name = "idem_inbox") =>
         checks.AddCheck<InboxHealthCheck>(name);
 
     internal static IServiceCollection AddConsumer(
-        this IServiceCollection services, string name, Func<IServiceProvider, IConsumerDatabase> database,
+        this IServiceCollection services, string name, Func<IServiceProvider, IDriver> database,
         Action<IServiceProvider, InboxConsumerOptions>? configure)
     {
         services.RefuseSecondHandler(name);

@@ -43,6 +43,6 @@ public static partial class Inbox
         TimeSpan timeout, ConsumerLog? log, CancellationToken cancellation)
     {
         await using var connection = await ClaimTransaction.OpenAsync(database, cancellation);
-        return await new OutboxSweep(connection, consumer, schema, publish, timeout, cancellation).RunAsync(olderThan, log);
+        return await new OutboxSweep(new HeldConnection(connection), consumer, schema, publish, timeout, cancellation).RunAsync(olderThan, log);
     }
 }

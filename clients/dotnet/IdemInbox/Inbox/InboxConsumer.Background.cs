@@ -47,7 +47,7 @@ public sealed partial class InboxConsumer
         RefuseAmbientTransaction();
         var publish = options.Publisher ?? throw new InvalidOperationException("The consumer has no Publisher.");
         return database.UseAsync(connection =>
-            new OutboxSweep(connection, Name, options.Schema, publish, options.PublishTimeout, cancellation).RunAsync(olderThan, log), cancellation);
+            new OutboxSweep(new HeldConnection(connection), Name, options.Schema, publish, options.PublishTimeout, cancellation).RunAsync(olderThan, log), cancellation);
     }
 
     // A slow handler is not cancelled, since it has no time limit. Its claim keeps the letter from

@@ -16,10 +16,10 @@ public sealed partial class InboxConsumer
     // Since when a message has had transient errors. Static, so that it outlasts a short-lived consumer.
     private static readonly RecentKeys<(string Consumer, string Id)> Failing = new(10_000);
 
-    private readonly IConsumerDatabase database;
+    private readonly IDriver database;
     private readonly InboxConsumerOptions options;
     private readonly ConsumerLog log;
-    private readonly DeadLetterStore letters;
+    private readonly LetterStore letters;
     private int failedCalls;
 
     /// <summary>For an application without a host; others call AddIdemInboxConsumer().</summary>
@@ -29,16 +29,16 @@ public sealed partial class InboxConsumer
     /// <param name="logger">Gets every verdict other than a clean Ack.</param>
     /// <param name="options">Null uses the defaults.</param>
     public InboxConsumer(NpgsqlDataSource database, string name, InboxHandler handler, ILogger logger, InboxConsumerOptions? options = null)
-        : this(new ConsumerDataSource(database, handler, null), name, logger, options ?? new())
+        : this(new DataSourceDriver(database, handler, null), name, logger, options ?? new())
     {
     }
 
-    internal InboxConsumer(IConsumerDatabase database, string name, ILogger logger, InboxConsumerOptions options)
+    internal InboxConsumer(IDriver database, string name, ILogger logger, InboxConsumerOptions options)
     {
         ArgumentNullException.ThrowIfNull(name);
         ArgumentNullException.ThrowIfNull(logger);
         (this.database, Name, this.options, log) = (database, name, options.Validated(name), new(logger, name));
-        letters = new(database, name, options.Schema, CanRetryAsync);
+        letters = new(new UntimedTransactions(database), name, options.Schema, CanRetryAsync);
     }
 
     /// <summary>The subscriber's name.</summary>

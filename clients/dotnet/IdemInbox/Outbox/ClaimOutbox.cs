@@ -49,7 +49,7 @@ public sealed class ClaimOutbox
     /// <see cref="InvalidMessageException"/> parks its message instead.
     /// </summary>
     public Task PublishAsync(UnsentMessagePublisher publish, CancellationToken cancellation = default) =>
-        new ClaimPublisher(use => use(this), claim, publish).RunAsync(cancellation);
+        new ClaimPublisher(new HeldConnection(connection), claim, publish).RunAsync(cancellation);
 
     /// <summary>
     /// Returns the committed messages in order, for a framework that publishes them itself. Those that are parked or
@@ -70,22 +70,13 @@ public sealed class ClaimOutbox
     }
 
     /// <summary>Deletes messages that the broker has confirmed.</summary>
-    public Task MarkSentAsync(IEnumerable<Guid> ids) => UnsentMessage.DeleteAsync(connection, claim.Schema, [.. ids]);
+    public Task MarkSentAsync(IEnumerable<Guid> ids) =>
+        UnsentMessage.DeleteAsync(new HeldConnection(connection), claim.Schema, [.. ids]);
 
     /// <summary>Records why a message was not published. An <see cref="InvalidMessageException"/> parks it.</summary>
     /// <returns>True if it was parked: acknowledge the incoming message. Otherwise have that redelivered.</returns>
-    public async Task<bool> MarkFailedAsync(Guid id, Exception error)
-    {
-        try
-        {
-            return await InboxFeature.Sending.IsAvailableAsync(connection, claim.Schema, CancellationToken.None)
-                && await UnsentMessage.FailAsync(connection, claim.Schema, id, error);
-        }
-        catch (Exception failure) when (failure is NpgsqlException or InvalidOperationException)
-        {
-            return false;       // the caller reports the publisher's error, which this one would hide
-        }
-    }
+    public Task<bool> MarkFailedAsync(Guid id, Exception error) =>
+        ClaimPublisher.TryMarkFailedAsync(new HeldConnection(connection), claim.Schema, id, error);
 
     private async Task<Guid> StoreAsync(
         string destination, NpgsqlParameter body, string? headers, CancellationToken cancellation)

@@ -1,17 +1,36 @@
+using Npgsql;
+
 namespace IdemInbox;
 
-// Publishes the committed messages of one claim. withOutbox lends it a connection for each step in
+// Publishes the committed messages of one claim. It borrows a connection for each step in
 // the database, so that it need not hold one while it waits for the broker.
 internal sealed class ClaimPublisher(
-    Func<Func<ClaimOutbox, Task>, Task> withOutbox, IClaim claim, UnsentMessagePublisher publish)
+    ITransactions transactions, IClaim claim, UnsentMessagePublisher publish)
 {
+    // Returns whether it parked the message.
+    public static async Task<bool> TryMarkFailedAsync(
+        ITransactions transactions, string? schema, Guid id, Exception error)
+    {
+        try
+        {
+            var canMark = await transactions.UseAsync(async (connection, token) =>
+                await InboxFeature.Sending.IsAvailableAsync(connection, schema, token),
+                CancellationToken.None);
+            return canMark && await UnsentMessage.FailAsync(transactions, schema, id, error);
+        }
+        catch (Exception failure) when (failure is NpgsqlException or InvalidOperationException)
+        {
+            return false;       // the caller reports the publisher's error, which this one would hide
+        }
+    }
+
     // Returns the error of a message that it parked, and throws any other.
     public async Task<Exception?> RunAsync(CancellationToken cancellation)
     {
         while (true)
         {
-            IReadOnlyList<UnsentMessage> messages = [];
-            await withOutbox(async outbox => messages = await outbox.GetUnsentAsync(cancellation));
+            var messages = await transactions.UseAsync((connection, token) =>
+                new ClaimOutbox(connection, claim).GetUnsentAsync(token), cancellation);
             if (messages.Count == 0)
                 return null;
             var parked = await PublishEachAsync(messages, cancellation);
@@ -32,17 +51,14 @@ internal sealed class ClaimPublisher(
         }
         catch (Exception error) when (!cancellation.IsCancellationRequested)
         {
-            var (id, parked) = (messages[published].Id, false);
-            await withOutbox(async outbox => parked = await outbox.MarkFailedAsync(id, error));
-            if (parked)
+            if (await TryMarkFailedAsync(transactions, claim.Schema, messages[published].Id, error))
                 return error;
             throw;
         }
         finally
         {
             var sent = messages.Take(published).Select(message => message.Id);
-            if (published > 0)
-                await withOutbox(outbox => outbox.MarkSentAsync(sent));
+            await UnsentMessage.DeleteAsync(transactions, claim.Schema, [.. sent]);
         }
     }
 }
@@ -50,18 +66,9 @@ internal sealed class ClaimPublisher(
 internal static class Publishing
 {
     public static Task<Exception?> PublishAsync(
-        this IConsumerDatabase database, IClaim claim, UnsentMessagePublisher publish,
-        CancellationToken cancellation)
-    {
-        // Not cancellable, because what went out must be deleted even if the caller is stopping.
-        Task WithOutbox(Func<ClaimOutbox, Task> use) => database.UseAsync(async connection =>
-        {
-            await use(new(connection, claim));
-            return true;
-        }, CancellationToken.None);
-
-        return new ClaimPublisher(WithOutbox, claim, publish).RunAsync(cancellation);
-    }
+        this IDriver database, IClaim claim, UnsentMessagePublisher publish,
+        CancellationToken cancellation) =>
+        new ClaimPublisher(new UntimedTransactions(database), claim, publish).RunAsync(cancellation);
 
     // Gives up after the timeout, even on a publisher that ignores its token.
     public static UnsentMessagePublisher Within(

@@ -6,7 +6,7 @@ namespace IdemInbox;
 
 // One sweep. It takes messages under a lease in a short transaction, and publishes them outside of it.
 internal sealed class OutboxSweep(
-    NpgsqlConnection connection, string consumer, string? schema, UnsentMessagePublisher publish, TimeSpan timeout,
+    ITransactions transactions, string consumer, string? schema, UnsentMessagePublisher publish, TimeSpan timeout,
     CancellationToken cancellation)
 {
     public const string Job = "Publishing the unsent messages";
@@ -20,11 +20,14 @@ internal sealed class OutboxSweep(
     private readonly Stopwatch running = Stopwatch.StartNew();
     private readonly List<Exception> errors = [];
     private readonly HashSet<string> failedIds = [];
+    private string database = "";
     private int total;
 
     public async Task<int> RunAsync(TimeSpan olderThan, ConsumerLog? log)
     {
-        if (await InboxFeature.Sending.IsAvailableAsync(connection, schema, cancellation))
+        (database, var canLease) = await transactions.UseAsync(async (connection, token) =>
+            (connection.ConnectionString, await InboxFeature.Sending.IsAvailableAsync(connection, schema, token)), cancellation);
+        if (canLease)
         {
             await SweepDueAsync(olderThan);
             if (olderThan == TimeSpan.Zero)
@@ -33,7 +36,7 @@ internal sealed class OutboxSweep(
         else
         {
             log?.Unavailable(InboxFeature.Sending);
-            await SweepLockedAsync(olderThan);
+            await transactions.UseAsync((connection, _) => SweepLockedAsync(connection, olderThan), cancellation);
         }
         return errors.Count == 0 ? total : throw new AggregateException("Some messages were not published.", errors);
     }
@@ -44,10 +47,10 @@ internal sealed class OutboxSweep(
         {
             // No publish starts after half of the lease, so each ends within it.
             var leased = Stopwatch.StartNew();
-            var messages = await connection.InTransactionAsync(() => UnsentMessage.ReadAsync(
+            var messages = await transactions.CommitAsync((connection, token) => UnsentMessage.ReadAsync(
                 connection, $"{Sql.Prefix(schema)}idem_unsent_take($1, $2, $3, $4)",
                 [Sql.Text(consumer), Sql.Value(size), Sql.Interval(olderThan), Sql.Interval(2 * timeout)],
-                cancellation, withStream: true), cancellation);
+                token, withStream: true), cancellation);
             if (messages.Count == 0)
                 return;
             var published = await PublishAsync(
@@ -61,11 +64,12 @@ internal sealed class OutboxSweep(
 
     private async Task SweepRememberedAsync()
     {
-        foreach (var key in Failed.ToArray().Where(key => key == (connection.ConnectionString, schema, consumer, key.Id)))
+        foreach (var key in Failed.ToArray().Where(key => key == (database, schema, consumer, key.Id)))
         {
             if (errors.Count > 0 && running.Elapsed > timeout)
                 return;
-            var messages = await new ClaimOutbox(connection, new Claim(key.Id, consumer) { Schema = schema }).GetUnsentAsync(cancellation);
+            var messages = await transactions.UseAsync((connection, token) =>
+                new ClaimOutbox(connection, new Claim(key.Id, consumer) { Schema = schema }).GetUnsentAsync(token), cancellation);
             if (messages.Any(message => failedIds.Contains(message.IncomingId)))
                 continue;
             Failed.Remove(key);
@@ -73,7 +77,7 @@ internal sealed class OutboxSweep(
         }
     }
 
-    private void Remember(UnsentMessage message) => Failed.Add((connection.ConnectionString, schema, consumer, message.IncomingId));
+    private void Remember(UnsentMessage message) => Failed.Add((database, schema, consumer, message.IncomingId));
 
     // After a failure, the later messages of the same sequence wait, to keep their order.
     private async Task<int> PublishAsync(IEnumerable<UnsentMessage> messages, Func<UnsentMessage, string> sequence)
@@ -83,7 +87,7 @@ internal sealed class OutboxSweep(
         {
             Guid[] ids = [.. published];
             published.Clear();
-            await UnsentMessage.DeleteAsync(connection, schema, ids);
+            await UnsentMessage.DeleteAsync(transactions, schema, ids);
             undeleted.Restart();
         }
 
@@ -97,7 +101,7 @@ internal sealed class OutboxSweep(
                 {
                     stopped.Add(sequence(message));
                     await DeleteAsync();
-                    if (!await UnsentMessage.FailAsync(connection, schema, message.Id, error))
+                    if (!await UnsentMessage.FailAsync(transactions, schema, message.Id, error))
                         Remember(message);
                 }
                 else
@@ -116,7 +120,7 @@ internal sealed class OutboxSweep(
     }
 
     // Before 1.3, only row locks keep other sweepers away, and what fails stays at the front.
-    private async Task SweepLockedAsync(TimeSpan olderThan)
+    private async Task<int> SweepLockedAsync(NpgsqlConnection connection, TimeSpan olderThan)
     {
         var skipped = 0;
         while (true)
@@ -129,12 +133,12 @@ internal sealed class OutboxSweep(
             foreach (var message in messages)
                 if (!failedIds.Contains(message.IncomingId) && await TryPublishAsync(message) == null)
                     published.Add(message.Id);
-            await UnsentMessage.DeleteAsync(connection, schema, [.. published]);
+            await UnsentMessage.DeleteAsync(new HeldConnection(connection), schema, [.. published]);
             await transaction.CommitAsync(CancellationToken.None);
             skipped = messages.Count - published.Count;
             // So many failures suggest that the broker is down.
             if (messages.Count < wanted || failedIds.Count > Size)
-                return;
+                return total;
         }
     }
 

@@ -32,17 +32,19 @@ public sealed record UnsentMessage(Guid Id, string Destination, byte[] Body, str
         return messages;
     }
 
-    // Not cancellable: the messages are out, and would otherwise be published again.
-    internal static Task DeleteAsync(NpgsqlConnection connection, string? schema, Guid[] ids) => ids.Length == 0
+    // Only a time limit may cancel this: the messages are out, and would be published again.
+    internal static Task DeleteAsync(ITransactions transactions, string? schema, Guid[] ids) => ids.Length == 0
         ? Task.CompletedTask
-        : connection.ScalarAsync($"SELECT {Sql.Prefix(schema)}idem_sent($1)", [Sql.Value(ids)], CancellationToken.None);
+        : transactions.UseAsync((connection, token) => connection.ScalarAsync(
+            $"SELECT {Sql.Prefix(schema)}idem_sent($1)", [Sql.Value(ids)], token), CancellationToken.None);
 
     // Returns whether it parked the message.
-    internal static async Task<bool> FailAsync(NpgsqlConnection connection, string? schema, Guid id, Exception error)
+    internal static async Task<bool> FailAsync(ITransactions transactions, string? schema, Guid id, Exception error)
     {
         var park = error.Find<InvalidMessageException>() != null;
-        await connection.ScalarAsync($"SELECT {Sql.Prefix(schema)}idem_unsent_fail($1, $2, $3)",
-            [Sql.Value(id), Sql.Text(error.Describe()), Sql.Value(!park)], CancellationToken.None);
+        await transactions.UseAsync((connection, token) => connection.ScalarAsync(
+            $"SELECT {Sql.Prefix(schema)}idem_unsent_fail($1, $2, $3)",
+            [Sql.Value(id), Sql.Text(error.Describe()), Sql.Value(!park)], token), CancellationToken.None);
         return park;
     }
 }

@@ -9,26 +9,21 @@ namespace IdemInbox;
 /// <see cref="HandleAsync"/> returns, the message is processed or stored, so always acknowledge it.
 /// Stored messages are retried on the database's schedule. Needs idem_inbox 1.4. Thread-safe.
 /// </summary>
-public sealed partial class InboxRunner : IAsyncDisposable, IDisposable
+public sealed class InboxRunner : IAsyncDisposable, IDisposable
 {
-    private const string Waiting = "waiting for the database";
+    private static readonly TimeSpan HousekeepingInterval = TimeSpan.FromMinutes(1);
 
     // For the handlers that are cancelled after the grace period, and for postponing their letters.
     private static readonly TimeSpan TimeToEnd = TimeSpan.FromSeconds(8);
 
-    private readonly IConsumerDatabase database;
     private readonly InboxRunnerOptions options;
-    private readonly RunnerSlots slots;
+    private readonly RunnerLog log;
+    private readonly Lifetime lifetime;
+    private readonly Slots slots;
+    private readonly Transactions transactions;
     private readonly ClaimPreparation preparation;
-    private readonly Lazy<Task> started;
-
-    // The first ends all waiting, and the second, after the grace period, all work.
-    private readonly CancellationTokenSource stopping = new(), aborting = new();
-
-    // These are set once the inbox's schema is known.
-    private InboxConsumerOptions claimOptions = null!;
-    private DeadLetterStore letters = null!;
-    private string[] serverLimits = [];
+    private readonly Readiness readiness;
+    private readonly Lazy<Task<Deliveries>> started;
     private Task background = Task.CompletedTask;
 
     /// <summary>For an application without a host; others call AddIdemInboxRunner().</summary>
@@ -40,20 +35,23 @@ public sealed partial class InboxRunner : IAsyncDisposable, IDisposable
     public InboxRunner(
         NpgsqlDataSource database, string name, InboxHandler handler, ILogger logger,
         InboxRunnerOptions? options = null)
-        : this(new ConsumerDataSource(database, handler, null), name, logger, options ?? new())
+        : this(new DataSourceDriver(database, handler, null), name, logger, options ?? new())
     {
     }
 
-    internal InboxRunner(
-        IConsumerDatabase database, string name, ILogger logger, InboxRunnerOptions options)
+    internal InboxRunner(IDriver driver, string name, ILogger logger, InboxRunnerOptions options)
     {
         ArgumentNullException.ThrowIfNull(name);
         ArgumentNullException.ThrowIfNull(logger);
-        this.database = database;
-        var connectionString = database.ConnectionString;
-        this.options = options.Validated(name, connectionString);
-        preparation = new(connectionString);
-        (Name, Log, slots) = (name, new(logger, name), new(Slots));
+        var pool = new NpgsqlConnectionStringBuilder(driver.ConnectionString);
+        Name = name;
+        this.options = options = options.Validated(name, pool);
+        log = new(logger, name);
+        lifetime = new(options.Interval, log);
+        slots = new(Slots);
+        transactions = new(driver, pool, options, log);
+        preparation = new(pool);
+        readiness = new(transactions, name, options, lifetime);
         started = new(() =>
         {
             // The loops must not inherit the first caller's trace.
@@ -68,7 +66,22 @@ public sealed partial class InboxRunner : IAsyncDisposable, IDisposable
     /// <summary>How many handlers run at once. Let the broker prefetch twice as many.</summary>
     public int Slots => options.Slots!.Value;
 
-    internal RunnerLog Log { get; }
+    /// <summary>How long the runner waits for the publisher to confirm a message.</summary>
+    public TimeSpan PublishTimeout => options.PublishTimeout;
+
+    /// <summary>For a source: sets the publisher, unless the runner already has one.</summary>
+    public void SetDefaultPublisher(UnsentMessagePublisher publisher)
+    {
+        ArgumentNullException.ThrowIfNull(publisher);
+        options.Publisher ??= publisher;
+    }
+
+    /// <summary>For a source: logs why it waits for its broker, and counts the repeats.</summary>
+    public void ReportSourceError(Exception error)
+    {
+        ArgumentNullException.ThrowIfNull(error);
+        log.Report(RunnerEvent.WaitingForBroker, error);
+    }
 
     /// <summary>
     /// Finds the inbox, waits until a claim would work, and starts the retry loop and the sweeper.
@@ -77,14 +90,14 @@ public sealed partial class InboxRunner : IAsyncDisposable, IDisposable
     /// <exception cref="InvalidOperationException">There is no inbox of version 1.4.</exception>
     /// <exception cref="RunnerStoppingException">The runner was stopped meanwhile.</exception>
     public Task StartAsync(CancellationToken cancellation = default) =>
-        WhileRunningAsync(_ => Task.CompletedTask, cancellation);
+        WhileRunningAsync((_, _) => Task.CompletedTask, cancellation);
 
     /// <summary>
     /// Returns once a claim would work. Call it before each subscription to a broker that limits
     /// deliveries.
     /// </summary>
     public Task WaitUntilReadyAsync(CancellationToken cancellation = default) =>
-        WhileRunningAsync(waiting => PersistAsync(CheckAsync, waiting), cancellation);
+        WhileRunningAsync((_, waiting) => readiness.WaitAsync(waiting), cancellation);
 
     /// <summary>
     /// Processes a message, or else stores it. Waits while all slots are busy or the database is
@@ -98,15 +111,8 @@ public sealed partial class InboxRunner : IAsyncDisposable, IDisposable
     public Task HandleAsync(ConsumedMessage message, CancellationToken cancellation = default)
     {
         Validate(message);
-        return WhileRunningAsync(async waiting =>
-        {
-            var stored = message.Redelivered
-                ? await PersistAsync(() => TryReceiveAsync(message), waiting) : null;
-            if (stored == null)
-                await DeliverAsync(message, waiting);
-            else if (stored == false)
-                await PublishAsync(Pending(message));   // what its first delivery left
-        }, cancellation);
+        return WhileRunningAsync(
+            (deliveries, waiting) => deliveries.HandleAsync(message, waiting), cancellation);
     }
 
     /// <summary>
@@ -118,11 +124,8 @@ public sealed partial class InboxRunner : IAsyncDisposable, IDisposable
     public Task ReceiveAsync(ConsumedMessage message, CancellationToken cancellation = default)
     {
         Validate(message);
-        return WhileRunningAsync(async waiting =>
-        {
-            if (await TryReceiveAsync(message) == null)
-                await DeliverAsync(message, waiting);
-        }, cancellation);
+        return WhileRunningAsync(
+            (deliveries, waiting) => deliveries.ReceiveAsync(message, waiting), cancellation);
     }
 
     /// <summary>
@@ -131,12 +134,12 @@ public sealed partial class InboxRunner : IAsyncDisposable, IDisposable
     /// <param name="cancellation">Cuts the grace period short.</param>
     public async Task StopAsync(CancellationToken cancellation = default)
     {
-        await stopping.CancelAsync();
+        await lifetime.StopAsync();
         var ended = Task.WhenAll(slots.WhenIdleAsync(), background);
         await ended.EndsWithinAsync(options.Grace, cancellation);
-        await aborting.CancelAsync();
+        await lifetime.AbortAsync();
         await ended.EndsWithinAsync(TimeToEnd, CancellationToken.None);
-        Log.Flush(all: true);
+        log.Flush(all: true);
     }
 
     /// <summary>Stops the runner.</summary>
@@ -145,8 +148,8 @@ public sealed partial class InboxRunner : IAsyncDisposable, IDisposable
     /// <summary>Cancels all work without waiting for it. Call StopAsync first.</summary>
     public void Dispose()
     {
-        stopping.Cancel();
-        aborting.Cancel();
+        _ = lifetime.StopAsync();
+        _ = lifetime.AbortAsync();
     }
 
     private static void Validate(ConsumedMessage message)
@@ -161,63 +164,44 @@ public sealed partial class InboxRunner : IAsyncDisposable, IDisposable
     }
 
     private async Task WhileRunningAsync(
-        Func<CancellationToken, Task> work, CancellationToken cancellation)
+        Func<Deliveries, CancellationToken, Task> work, CancellationToken cancellation)
     {
         using var waiting =
-            CancellationTokenSource.CreateLinkedTokenSource(stopping.Token, cancellation);
+            CancellationTokenSource.CreateLinkedTokenSource(lifetime.Stopping, cancellation);
         try
         {
             waiting.Token.ThrowIfCancellationRequested();
-            await started.Value.WaitAsync(waiting.Token);
-            await work(waiting.Token);
+            var deliveries = await started.Value.WaitAsync(waiting.Token);
+            await work(deliveries, waiting.Token);
         }
-        catch (OperationCanceledException) when (stopping.IsCancellationRequested)
+        catch (OperationCanceledException) when (lifetime.Stopping.IsCancellationRequested)
         {
             throw new RunnerStoppingException();
         }
     }
 
-    private async Task StartOnceAsync()
+    // Assembles the parts that need to know the inbox, and starts their loops.
+    private async Task<Deliveries> StartOnceAsync()
     {
-        var (schema, refusal) = await PersistAsync(() => database.UseAsync(
-            connection => ReadinessCheck.FindInboxAsync(connection, options.Schema, stopping.Token),
-            stopping.Token), stopping.Token);
-        if (refusal != null)
-            throw new InvalidOperationException($"Consumer '{Name}' cannot start: {refusal}");
-        claimOptions = options.ForClaims() with { Schema = schema };
-        letters = new(database, Name, schema, canRetry: (_, _) => ValueTask.FromResult(true));
-        await PersistAsync(CheckAsync, stopping.Token);
-        background = Task.WhenAll(RunRetryLoopAsync(), RunSweeperAsync(), RunHousekeepingAsync());
-    }
-
-    private Task<string[]> CheckAsync() => database.UseAsync(async connection =>
-    {
-        await ReadinessCheck.TryClaimAsync(connection, claimOptions.Schema!, Name, stopping.Token);
-        return serverLimits =
-            await ReadinessCheck.ServerLimitsAsync(connection, options.ServerLimit, stopping.Token);
-    }, stopping.Token);
-
-    // Repeats a step until the database accepts it. Only invalid data, which it never will, is
-    // thrown. The first attempt is made in any case, so that a failure is stored during shutdown.
-    private async Task<T> PersistAsync<T>(Func<Task<T>> step, CancellationToken waiting)
-    {
-        while (true)
+        await readiness.StartAsync();
+        var schema = readiness.Schema;
+        var messages = new PendingMessages(Name, options.ForClaims() with { Schema = schema });
+        var letters = new LetterStore(transactions, Name, schema, canRetry: (_, _) => new(true))
         {
-            try
-            {
-                return await step();
-            }
-            catch (Exception error) when (error.Kind() != ErrorKind.Invalid)
-            {
-                await PauseAsync(error, waiting);
-            }
-        }
+            AwaitsStandby = readiness.IsPortable,
+        };
+        var outbox = new Outbox(transactions, Name, schema, options, lifetime, log);
+        var tries = new Tries(pending => new(transactions, readiness, preparation, options, pending),
+            letters, outbox, lifetime, log);
+        var retryLoop = new RetryLoop(letters, slots, tries, messages, options, lifetime, log);
+        background = Task.WhenAll(retryLoop.RunAsync(), outbox.RunSweeperAsync(), KeepHouseAsync());
+        return new(letters, slots, tries, retryLoop, outbox, messages, options, lifetime, log);
     }
 
-    private Task PauseAsync(Exception? error, CancellationToken waiting)
+    private Task KeepHouseAsync() => lifetime.RepeatAsync(RunnerEvent.WaitingForDatabase, async () =>
     {
-        if (error != null && !waiting.IsCancellationRequested)
-            Log.Report(LogLevel.Warning, Waiting, error);
-        return Task.Delay(options.Interval, waiting);
-    }
+        await Task.Delay(HousekeepingInterval, lifetime.Stopping);
+        log.Flush();
+        await readiness.RefreshAsync();
+    }, pause: () => Task.CompletedTask);
 }

@@ -1,3 +1,5 @@
+using Npgsql;
+
 namespace IdemInbox;
 
 /// <summary>The settings of an <see cref="InboxRunner"/>.</summary>
@@ -5,7 +7,7 @@ public record InboxRunnerOptions
 {
     private const int DefaultSlots = 10;
 
-    // One for the sweeper, and one to store messages and to end handlers' transactions.
+    // One to store and to sweep, and one in place of a connection that is still being closed.
     private const int SpareConnections = 2;
 
     /// <summary>
@@ -46,6 +48,9 @@ public record InboxRunnerOptions
     // The server ends a frozen process's transaction a little after the runner would have.
     internal TimeSpan ServerLimit => TimeLimit + TimeSpan.FromSeconds(2);
 
+    // For a claim, which may wait for another runner's handler, and for the runner's own calls.
+    internal TimeSpan CallLimit => TimeSpan.FromSeconds(Math.Max(ServerLimit.TotalSeconds, 5));
+
     internal TimeSpan Lease => TimeLimit + TimeSpan.FromSeconds(5);
 
     // Those that the runner shares with an InboxConsumer.
@@ -59,7 +64,7 @@ public record InboxRunnerOptions
     };
 
     // A copy in which Slots is set.
-    internal InboxRunnerOptions Validated(string consumer, string connectionString)
+    internal InboxRunnerOptions Validated(string consumer, NpgsqlConnectionStringBuilder pool)
     {
         ForClaims().Validated(consumer);
         if (TimeLimit.TotalDays is <= 0 or > 1 || Grace.TotalDays is < 0 or > 1)
@@ -68,7 +73,6 @@ public record InboxRunnerOptions
         if (Slots is < 1 or > 10_000)
             throw new ArgumentException("Slots must be between 1 and 10000.");
 
-        var pool = new Npgsql.NpgsqlConnectionStringBuilder(connectionString);
         var room = pool.Pooling ? pool.MaxPoolSize - SpareConnections : int.MaxValue;
         var slots = Slots ?? Math.Clamp(room, 1, DefaultSlots);
         if (slots > room)

@@ -30,7 +30,7 @@ public static class InboxRunnerServices
     public static InboxRunnerBuilder AddIdemInboxRunner(
         this IServiceCollection services, string name, InboxHandler handler,
         Action<IServiceProvider, InboxRunnerOptions>? configure = null) =>
-        services.AddRunner(name, ConsumerDataSource.From(handler), Options(configure));
+        services.AddRunner(name, DataSourceDriver.From(handler), Options(configure));
 
     /// <summary>The same with a handler class, which is registered as scoped.</summary>
     public static InboxRunnerBuilder AddIdemInboxRunner<THandler>(
@@ -63,7 +63,7 @@ public static class InboxRunnerServices
 
     internal static InboxRunnerBuilder AddRunner(
         this IServiceCollection services, string name,
-        Func<IServiceProvider, IConsumerDatabase> database,
+        Func<IServiceProvider, IDriver> database,
         Func<IServiceProvider, InboxRunnerOptions> optionsOf)
     {
         services.RefuseSecondHandler(name);

@@ -14,9 +14,9 @@ internal sealed partial class RunnerLog(ILogger log, string consumer)
 
     private readonly Dictionary<string, Repeats> causes = [];
 
-    // what: the consequence, in words that do not vary from message to message.
-    public void Report(LogLevel level, string what, Exception? error, string? messageId = null)
+    public void Report(RunnerEvent happened, Exception? error, string? messageId = null)
     {
+        var (level, what) = happened.Describe();
         var cause = error == null ? what : $"{what} ({ConsumerLog.Explain(error)})";
         var key = what + WithDigits().Replace(error?.Decisive().Describe() ?? "", "#");
         var text = messageId == null

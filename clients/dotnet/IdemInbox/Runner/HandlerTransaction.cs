@@ -8,12 +8,12 @@ namespace IdemInbox;
 // At the limit, the handler's token is cancelled, and normally its exception rolls everything back.
 // A handler that ignores the token cannot be stopped, so it is left running without a transaction:
 // its backend is terminated, its connection is closed, and that connection refuses to reopen, as
-// Dapper and EF Core would otherwise do. If the whole process is frozen, serverLimits end it.
-internal sealed class TimedTransaction(
-    IConsumerDatabase database, PendingMessage pending, InboxRunnerOptions options,
-    string[] serverLimits, ClaimPreparation preparation)
+// Dapper and EF Core would otherwise do. If the whole process is frozen, the server ends it.
+internal sealed class HandlerTransaction(
+    Transactions transactions, Readiness inbox, ClaimPreparation preparation,
+    InboxRunnerOptions options, PendingMessage pending)
 {
-    private static readonly TimeSpan TimeToReact = TimeSpan.FromSeconds(1);
+    private static readonly TimeSpan TimeToClose = TimeSpan.FromSeconds(1);
     private static readonly TimeSpan TimeToTerminate = TimeSpan.FromSeconds(3);
 
     private readonly Lock gate = new();
@@ -25,28 +25,41 @@ internal sealed class TimedTransaction(
     private NpgsqlConnection? lent;
     private Task closing = Task.CompletedTask;
 
-    // Sets pending.Outcome. Throws what failed, or a TimeoutException.
+    // Work that was given up may still set these, so they are kept apart from the message.
+    private Outcome? outcome;
+    private TimedCall? latestCall;
+
+    // Sets pending.Outcome, to null if the claim failed. Throws what failed, or a TimeoutException.
     public async Task RunAsync(CancellationToken abort)
     {
-        // The handler has a token of its own, so that its callbacks cannot delay this method.
-        using var limit = CancellationTokenSource.CreateLinkedTokenSource(abort);
-        using var interrupt = new CancellationTokenSource();
-        var token = interrupt.Token;
-        var running = Task.Run(() => database.CommitAsync(
-            (connection, handle) => WorkAsync(connection, handle, limit, token), token), abort);
-        if (!await running.EndsWithinAsync(Timeout.InfiniteTimeSpan, limit.Token))
+        try
         {
-            var stopped = Task.WhenAll(interrupt.CancelAsync(), running);
-            if (!await stopped.EndsWithinAsync(TimeToReact, CancellationToken.None))
-                await AbandonAsync(running);
+            await transactions.ProcessAsync(this, abort);
+            pending.Outcome = outcome;
         }
-        if (limit.IsCancellationRequested && !running.IsCompletedSuccessfully)
+        catch
         {
-            abort.ThrowIfCancellationRequested();
-            throw new TimeoutException(
-                $"The handler passed its time limit of {options.TimeLimit}.");
+            pending.Outcome = latestCall is { HasRunHandler: true } ? Outcome.Claimed : null;
+            if (latestCall is { WasDisconnected: true })
+                await AbandonAsync();
+            throw;
         }
-        await running;
+    }
+
+    // The part between BEGIN and COMMIT. Returns the claim if it holds one.
+    public async Task<IClaim?> WorkAsync(TimedCall call, Func<PendingMessage, Task> handle)
+    {
+        latestCall = call;
+        outcome = await ClaimAsync(call.Connection!, call.Token);
+        if (outcome == Outcome.Claimed)
+        {
+            await RunHandlerAsync(call, handle);
+            return pending;
+        }
+        // The first copy's commit may not have reached the standby. The extension waits by itself.
+        if (outcome == Outcome.Duplicate && inbox.IsPortable)
+            await call.Connection!.ScalarAsync(Transactions.AwaitStandby, [], call.Token);
+        return null;
     }
 
     private static void RefuseToReopen(object sender, StateChangeEventArgs change)
@@ -55,28 +68,25 @@ internal sealed class TimedTransaction(
             throw new NpgsqlException("The connection that held the message's claim was closed.");
     }
 
-    private async Task<IClaim?> WorkAsync(
-        NpgsqlConnection connection, Func<PendingMessage, Task> handle,
-        CancellationTokenSource limit, CancellationToken cancellation)
+    private async Task RunHandlerAsync(TimedCall call, Func<PendingMessage, Task> handle)
     {
-        pending.Outcome = await ClaimAsync(connection, cancellation);
-        if (pending.Outcome != Outcome.Claimed)
-            return null;
-        limit.CancelAfter(options.TimeLimit);
+        var connection = call.Connection!;
+        call.BeforeHandler(options.TimeLimit);
         connection.StateChange += RefuseToReopen;
         lock (gate)
             lent = connection;
         try
         {
             await handle(pending);
-            cancellation.ThrowIfCancellationRequested();
-            return pending;
         }
-        catch (Exception error) when (
-            ClaimTransaction.WasEnded(error) && connection.FullState == ConnectionState.Broken)
+        catch (Exception error)
         {
+            var isBroken = connection.FullState == ConnectionState.Broken;
+            call.IsHandlerAtFault = connection.FullState.HasFlag(ConnectionState.Open);
             // Unlike a handler's own COMMIT or ROLLBACK, this is worth another try.
-            throw new NpgsqlException("The connection was lost while the handler ran.");
+            if (isBroken && ClaimTransaction.WasEnded(error))
+                throw new NpgsqlException("The connection was lost while the handler ran.");
+            throw;
         }
         finally
         {
@@ -94,7 +104,7 @@ internal sealed class TimedTransaction(
         await using var batch = ClaimTransaction.Batch(connection, pending,
             $"{call}::text, pg_backend_pid(), pg_current_xact_id_if_assigned()::xid", parameters,
             willFinish: true);
-        foreach (var statement in serverLimits)
+        foreach (var statement in inbox.ServerLimits)
             batch.Add(statement);
         // Another runner may hold the message until its own limit.
         batch.Timeout = connection.TimeoutAfter(options.ServerLimit);
@@ -116,18 +126,18 @@ internal sealed class TimedTransaction(
         }
     }
 
-    private async Task AbandonAsync(Task running)
+    private async Task AbandonAsync()
     {
         using var timeout = new CancellationTokenSource(TimeToTerminate);
         await TerminateAsync(timeout.Token).ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
 
-        // A query in progress now fails and closes the connection. Closing it from here at the same
+        // A query in progress fails and closes the connection. Closing it from here at the same
         // time would not be thread-safe.
-        await running.EndsWithinAsync(TimeToReact / 4, CancellationToken.None);
         lock (gate)
             if (lent is { } connection && !connection.FullState.HasFlag(ConnectionState.Executing))
                 closing = Task.Run(connection.CloseAsync, CancellationToken.None);
-        await closing.EndsWithinAsync(TimeToReact, CancellationToken.None);
+        await closing.EndsWithinAsync(TimeToClose, CancellationToken.None);
+        NpgsqlInternals.RecheckHostsOf(latestCall!.Connection!);
     }
 
     // The transaction id makes sure that the backend has not moved on to other work. Only the role
@@ -136,13 +146,13 @@ internal sealed class TimedTransaction(
     {
         if (backend is not var (pid, xid))
             return;
-        await database.UseAsync(async connection =>
+        await transactions.UseAsync(async (connection, token) =>
         {
             await using var batch = connection.CreateBatch();
             batch.Add("SELECT set_config('role', 'none', true)").Add(
                 "SELECT pg_terminate_backend(pid) FROM pg_stat_activity " +
                 "WHERE pid = $1 AND backend_xid::text = $2", Sql.Value(pid), Sql.Text($"{xid}"));
-            return await batch.ExecuteNonQueryAsync(cancellation);
+            return await batch.ExecuteNonQueryAsync(token);
         }, cancellation);
     }
 }

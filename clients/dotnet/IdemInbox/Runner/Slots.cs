@@ -6,7 +6,7 @@ namespace IdemInbox;
 // while they have a backlog, so that the loop can take several letters at once. With 10 slots and
 // both kinds waiting, 5 run deliveries, and the others run retries or wait for the next take.
 // A single slot alternates.
-internal sealed class RunnerSlots(int size)
+internal sealed class Slots(int size)
 {
     private readonly Lock gate = new();
     private readonly int retriesShare = Math.Max(1, size / 2);

@@ -4,7 +4,8 @@ using Npgsql;
 namespace IdemInbox;
 
 // What a runner finds out before it takes messages.
-internal static class ReadinessCheck
+internal sealed class Readiness(
+    Transactions transactions, string consumer, InboxRunnerOptions options, Lifetime lifetime)
 {
     private static readonly string[] Functions =
     [
@@ -12,8 +13,39 @@ internal static class ReadinessCheck
         "idem_fail", "idem_postpone", "idem_dead",
     ];
 
+    // These are known once StartAsync() has returned.
+    public string Schema { get; private set; } = "";
+
+    public bool IsPortable { get; private set; }
+
+    public string[] ServerLimits { get; private set; } = [];
+
+    public async Task StartAsync()
+    {
+        var (schema, refusal) = await PersistAsync(
+            (connection, token) => FindInboxAsync(connection, options.Schema, token),
+            lifetime.Stopping);
+        Schema = schema
+            ?? throw new InvalidOperationException($"Consumer '{consumer}' cannot start: {refusal}");
+        await WaitAsync(lifetime.Stopping);
+    }
+
+    // Returns once a claim would work.
+    public Task WaitAsync(CancellationToken waiting) => PersistAsync(async (connection, token) =>
+    {
+        IsPortable = !await IsExtensionAsync(connection, Schema, token);
+        await TryClaimAsync(connection, token);
+        return await ReadServerLimitsAsync(connection, token);
+    }, waiting);
+
+    // Notices when an operator changes the timeouts.
+    public Task RefreshAsync() => transactions.UseAsync(ReadServerLimitsAsync, lifetime.Stopping);
+
+    private Task<T> PersistAsync<T>(DatabaseWork<T> work, CancellationToken waiting) =>
+        lifetime.PersistAsync(() => transactions.UseAsync(work, lifetime.Stopping), waiting);
+
     // Returns the inbox's schema, or else why the runner cannot start.
-    public static async Task<(string? Schema, string? Refusal)> FindInboxAsync(
+    private static async Task<(string? Schema, string? Refusal)> FindInboxAsync(
         NpgsqlConnection connection, string? schema, CancellationToken cancellation)
     {
         // A worker lacks the grants or the tables, so its own error would mislead.
@@ -53,10 +85,9 @@ internal static class ReadinessCheck
 
     // Throws unless a claim would work. A rolled-back claim would count as a failed message, so
     // this stores a message instead, which passes the same checks, and rolls that back.
-    public static async Task TryClaimAsync(
-        NpgsqlConnection connection, string schema, string consumer, CancellationToken cancellation)
+    private async Task TryClaimAsync(NpgsqlConnection connection, CancellationToken cancellation)
     {
-        var prefix = Sql.Prefix(schema);
+        var prefix = Sql.Prefix(Schema);
         var missing = await connection.ScalarAsync("""
             SELECT string_agg(f || '()', ', ') FROM unnest($2) f
             WHERE has_function_privilege(to_regproc($1 || f), 'EXECUTE') IS NOT TRUE
@@ -65,20 +96,21 @@ internal static class ReadinessCheck
             throw new InvalidOperationException(
                 $"This role cannot call {names}. Run idem_grant(role, 'consumer') for it.");
 
-        Task<object?> Probe(string call) => connection.ScalarAsync($"SELECT {prefix}{call}",
-            [Sql.Value(Guid.NewGuid()), Sql.Text(consumer)], cancellation);
-
-        await using (var transaction = await connection.BeginTransactionAsync(
-            IsolationLevel.ReadCommitted, cancellation))
+        // In one round trip, so that a connection that falls silent leaves no locks behind.
+        async Task ProbeAsync(string call, string end)
         {
-            await Probe("idem_receive($1, $2, '')");
-            await transaction.RollbackAsync(cancellation);
+            await using var transaction =
+                await connection.BeginTransactionAsync(IsolationLevel.ReadCommitted, cancellation);
+            await using var batch = connection.CreateBatch()
+                .Add($"SELECT {prefix}{call}", Sql.Value(Guid.NewGuid()), Sql.Text(consumer)).Add(end);
+            await batch.ExecuteNonQueryAsync(cancellation);
         }
+
+        await ProbeAsync("idem_receive($1, $2, '')", "ROLLBACK");
         // This finds no letter, but registers a new consumer. Otherwise the first message would,
         // and the portable edition would have all others wait for its handler.
-        if (!await IsExtensionAsync(connection, schema, cancellation))
-            await connection.InTransactionAsync(
-                () => Probe("idem_claim_retry($1, $2)"), cancellation);
+        if (IsPortable)
+            await ProbeAsync("idem_claim_retry($1, $2)", "COMMIT");
     }
 
     private static async Task<bool> IsExtensionAsync(
@@ -89,12 +121,12 @@ internal static class ReadinessCheck
             """, [Sql.Text(schema)], cancellation) is true;
 
     // Statements that make the server enforce a limit, unless the user has set a shorter one.
-    public static async Task<string[]> ServerLimitsAsync(
-        NpgsqlConnection connection, TimeSpan limit, CancellationToken cancellation) =>
-        (string[])(await connection.ScalarAsync("""
+    private async Task<string[]> ReadServerLimitsAsync(
+        NpgsqlConnection connection, CancellationToken cancellation) =>
+        ServerLimits = (string[])(await connection.ScalarAsync("""
             SELECT ARRAY(SELECT format('SET LOCAL %s = %s', name, $1)
                 FROM unnest('{statement_timeout, idle_in_transaction_session_timeout}'::text[]) name
                 WHERE 1000 * extract(epoch FROM current_setting(name)::interval)
                     NOT BETWEEN 1 AND $1)
-            """, [Sql.Value((int)limit.TotalMilliseconds)], cancellation))!;
+            """, [Sql.Value((int)options.ServerLimit.TotalMilliseconds)], cancellation))!;
 }

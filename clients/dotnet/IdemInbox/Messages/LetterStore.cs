@@ -1,11 +1,13 @@
+using System.Data;
+using System.Diagnostics;
 using Npgsql;
 
 namespace IdemInbox;
 
 // Stores a consumer's messages for later tries, and takes those that are due. canRetry tells
 // whether the inbox has idem_fail() and its relatives.
-internal sealed class DeadLetterStore(
-    IConsumerDatabase database, string consumer, string? schema,
+internal sealed class LetterStore(
+    ITransactions transactions, string consumer, string? schema,
     Func<NpgsqlConnection, CancellationToken, ValueTask<bool>> canRetry)
 {
     // How all packages pass a body to the functions that take a JSON payload.
@@ -13,17 +15,33 @@ internal sealed class DeadLetterStore(
 
     private readonly string prefix = Sql.Prefix(schema);
 
+    // A call that finds its message already known writes nothing, so on the portable edition its
+    // commit would not wait until the synchronous standby knows the message too.
+    public bool AwaitsStandby { get; init; }
+
     // Stores a message that has not failed. False if it has been processed.
     public Task<bool> ReceiveAsync(
-        PendingMessage pending, TimeSpan after, CancellationToken cancellation)
+        PendingMessage pending, TimeSpan after, CancellationToken cancellation) =>
+        ReceiveAsync(pending, after, waitsForLocks: true, cancellation);
+
+    // The same for a message that is due at once. While another transaction holds it, this waits
+    // without a connection, because a runner may have only one left for all its storing.
+    public async Task<bool> ReceiveWithinAsync(
+        PendingMessage pending, TimeSpan time, CancellationToken cancellation)
     {
-        var (content, more) = ContentOf(pending, body: "$3", next: "$6");
-        return CommitAsync(async connection => await connection.ScalarAsync(
-            $"SELECT {prefix}idem_receive($1, $2, $3, $4, {pending.Fingerprint(content)}, $5)",
-            [
-                Sql.Text(pending.Message.Id), Sql.Text(consumer), Sql.Bytes(pending.BodyToStore),
-                Sql.Jsonb(pending.HeadersToStore), Sql.Interval(after), .. more,
-            ], cancellation) is true, cancellation);
+        var waited = Stopwatch.StartNew();
+        while (true)
+        {
+            try
+            {
+                return await ReceiveAsync(pending, TimeSpan.Zero, waitsForLocks: false, cancellation);
+            }
+            catch (PostgresException error) when (
+                error.SqlState == PostgresErrorCodes.LockNotAvailable && waited.Elapsed < time)
+            {
+                await Task.Delay((int)Math.Min(waited.ElapsedMilliseconds, 2000), cancellation);
+            }
+        }
     }
 
     // Stores a message that has failed or, without an error, is a mismatch. The verdict is Dead
@@ -70,32 +88,33 @@ internal sealed class DeadLetterStore(
     // delay. False if the message has been settled meanwhile.
     public Task<bool> FailAgainAsync(
         string id, string reason, bool retry, TimeSpan? after, CancellationToken cancellation) =>
-        CommitAsync(async connection =>
+        SettleAsync(async (connection, token) =>
         {
             var open = await connection.ScalarAsync(
                 $"SELECT {prefix}idem_fail($1, $2, $3, $4, retry => $5)",
-                [.. Failure(id, reason, body: null), Sql.Value(retry)], cancellation) is true;
+                [.. Failure(id, reason, body: null), Sql.Value(retry)], token) is true;
             if (open && after != null)
-                await PostponeAsync(connection, id, after.Value, cancellation);
+                await PostponeAsync(connection, id, after.Value, token);
             return open;
         }, cancellation);
 
     public Task PostponeAsync(string id, TimeSpan delay, CancellationToken cancellation) =>
-        CommitAsync(connection => PostponeAsync(connection, id, delay, cancellation), cancellation);
+        transactions.CommitAsync(
+            (connection, token) => PostponeAsync(connection, id, delay, token), cancellation);
 
     // One at a time, so that a letter that is slow or kills the process costs no other letter a try.
     public Task<Letter?> TakeNextAsync(CancellationToken cancellation) =>
-        CommitAsync(async connection => await canRetry(connection, cancellation)
+        transactions.CommitAsync(async (connection, token) => await canRetry(connection, token)
             ? (await Letter.ReadAsync(connection, $"{prefix}idem_retry_next($1, 1)", "false, true",
-                [Sql.Text(consumer)], cancellation)).SingleOrDefault()
+                [Sql.Text(consumer)], token)).SingleOrDefault()
             : null, cancellation);
 
     public Task<List<Letter>> TakeAsync(
         int count, TimeSpan lease, int maxUnreported, CancellationToken cancellation) =>
-        CommitAsync(connection => Letter.ReadAsync(
+        transactions.CommitAsync((connection, token) => Letter.ReadAsync(
             connection, $"{prefix}idem_retry_take($1, $2, $3, $4)", "is_last, was_reported",
             [Sql.Text(consumer), Sql.Value(count), Sql.Interval(lease), Sql.Value(maxUnreported)],
-            cancellation), cancellation);
+            token), cancellation);
 
     // The body is sent once, unless the fingerprint is of something else.
     private static (string Placeholder, NpgsqlParameter[] More) ContentOf(
@@ -116,12 +135,38 @@ internal sealed class DeadLetterStore(
         }
     }
 
+    // The whole transaction takes one round trip.
+    private Task<bool> ReceiveAsync(
+        PendingMessage pending, TimeSpan after, bool waitsForLocks, CancellationToken cancellation) =>
+        transactions.UseAsync(async (connection, token) =>
+        {
+            await using var transaction =
+                await connection.BeginTransactionAsync(IsolationLevel.ReadCommitted, token);
+            await using var batch = connection.CreateBatch();
+            if (!waitsForLocks)
+                batch.Add("SET LOCAL lock_timeout = '100ms'");
+            var (content, more) = ContentOf(pending, body: "$3", next: "$6");
+            batch.Add(
+                $"SELECT {prefix}idem_receive($1, $2, $3, $4, {pending.Fingerprint(content)}, $5)",
+                [
+                    Sql.Text(pending.Message.Id), Sql.Text(consumer), Sql.Bytes(pending.BodyToStore),
+                    Sql.Jsonb(pending.HeadersToStore), Sql.Interval(after), .. more,
+                ]);
+            if (AwaitsStandby)
+                batch.Add(Transactions.AwaitStandby);
+            await using var results = await batch.Add("COMMIT").ExecuteReaderAsync(token);
+            await results.ReadAsync(token);
+            var stored = results[0] is true;
+            await results.DrainAsync(token);
+            return stored;
+        }, cancellation);
+
     // Null if the inbox cannot retry.
     private Task<bool?> FailAsync(
         PendingMessage pending, string reason, Exception? error, CancellationToken cancellation) =>
-        CommitAsync<bool?>(async connection =>
+        SettleAsync<bool?>(async (connection, token) =>
         {
-            if (!await canRetry(connection, cancellation))
+            if (!await canRetry(connection, token))
                 return null;
             var (content, more) = ContentOf(pending, body: "$4", next: "$7");
             var stored = await connection.ScalarAsync(
@@ -130,9 +175,9 @@ internal sealed class DeadLetterStore(
                     .. Failure(pending.Message.Id, reason, pending.BodyToStore),
                     Sql.Jsonb(pending.HeadersToStore),
                     Sql.Value(error?.Kind() != ErrorKind.Invalid), .. more,
-                ], cancellation) is true;
+                ], token) is true;
             if (stored && error?.Delay() is { } delay)
-                await PostponeAsync(connection, pending.Message.Id, delay, cancellation);
+                await PostponeAsync(connection, pending.Message.Id, delay, token);
             return stored;
         }, cancellation);
 
@@ -169,13 +214,17 @@ internal sealed class DeadLetterStore(
 
     private Task<object?> CallAsync(
         string call, NpgsqlParameter[] parameters, CancellationToken cancellation) =>
-        CommitAsync(connection =>
-            connection.ScalarAsync($"SELECT {prefix}{call}", parameters, cancellation),
+        SettleAsync((connection, token) =>
+            connection.ScalarAsync($"SELECT {prefix}{call}", parameters, token),
             cancellation);
 
-    private Task<T> CommitAsync<T>(
-        Func<NpgsqlConnection, Task<T>> work, CancellationToken cancellation) =>
-        database.UseAsync(
-            connection => connection.InTransactionAsync(() => work(connection), cancellation),
-            cancellation);
+    // For a transaction after which the message is acknowledged.
+    private Task<T> SettleAsync<T>(DatabaseWork<T> work, CancellationToken cancellation) =>
+        transactions.CommitAsync(async (connection, token) =>
+        {
+            var result = await work(connection, token);
+            if (AwaitsStandby)
+                await connection.ScalarAsync(Transactions.AwaitStandby, [], token);
+            return result;
+        }, cancellation);
 }

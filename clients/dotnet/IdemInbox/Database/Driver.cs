@@ -8,7 +8,7 @@ internal delegate Task<IClaim?> ConsumerTransaction(NpgsqlConnection connection,
 
 // The connections and the handler of a consumer or a runner: with Npgsql here, and with a DbContext
 // in the EF Core package.
-internal interface IConsumerDatabase
+internal interface IDriver
 {
     string ConnectionString { get; }
 
@@ -17,13 +17,13 @@ internal interface IConsumerDatabase
     Task CommitAsync(ConsumerTransaction work, CancellationToken cancellation);
 }
 
-internal sealed class ConsumerDataSource : IConsumerDatabase
+internal sealed class DataSourceDriver : IDriver
 {
     private readonly NpgsqlDataSource database;
     private readonly InboxHandler handler;
     private readonly IServiceProvider? services;
 
-    public ConsumerDataSource(
+    public DataSourceDriver(
         NpgsqlDataSource database, InboxHandler handler, IServiceProvider? services)
     {
         ArgumentNullException.ThrowIfNull(database);
@@ -33,10 +33,10 @@ internal sealed class ConsumerDataSource : IConsumerDatabase
 
     public string ConnectionString => database.ConnectionString;
 
-    public static Func<IServiceProvider, IConsumerDatabase> From(InboxHandler handler)
+    public static Func<IServiceProvider, IDriver> From(InboxHandler handler)
     {
         ArgumentNullException.ThrowIfNull(handler);
-        return provider => new ConsumerDataSource(
+        return provider => new DataSourceDriver(
             provider.GetRequiredService<NpgsqlDataSource>(), handler, provider);
     }
 

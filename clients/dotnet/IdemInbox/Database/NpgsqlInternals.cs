@@ -1,0 +1,58 @@
+using System.Net.Sockets;
+using System.Reflection;
+using Npgsql;
+
+namespace IdemInbox;
+
+// Npgsql has no public way to get from a connection to its data source, or to abort a connection:
+// a cancellation is put off until BEGIN has been answered, and disposal's ROLLBACK takes no token.
+// These methods read its private members, only after a failure. If a later version lacks them,
+// calls still end in time, but a bad connection is left to Npgsql's own timeouts.
+internal static class NpgsqlInternals
+{
+    private const BindingFlags Members =
+        BindingFlags.Instance | BindingFlags.NonPublic | BindingFlags.Public;
+
+    // A second Clear() would return while the first is still closing connections.
+    private static readonly Lock Clearing = new();
+
+    // Closes the pool's idle connections now, and the busy ones when they are returned.
+    public static void ClearPoolOf(NpgsqlConnection connection)
+    {
+        lock (Clearing)
+        {
+            if (DataSourceOf(connection) is { } pool)
+                pool.Clear();
+            else
+                NpgsqlConnection.ClearPool(connection);
+        }
+    }
+
+    // One broken connection marks its host as offline for ten seconds, even the only primary.
+    public static void RecheckHostsOf(NpgsqlConnection connection) =>
+        (DataSourceOf(connection) as NpgsqlMultiHostDataSource)?.ClearDatabaseStates();
+
+    // Makes the connection's current and later operations fail. Safe from any thread.
+    public static void Disconnect(NpgsqlConnection connection)
+    {
+        try
+        {
+            (Read(Read(connection, "Connector"), "_socket") as Socket)?.Shutdown(SocketShutdown.Both);
+        }
+        catch (Exception error) when (error is SocketException or ObjectDisposedException)
+        {
+            // It has been closed meanwhile.
+        }
+    }
+
+    // WithTargetSession() returns a wrapper.
+    private static NpgsqlDataSource? DataSourceOf(NpgsqlConnection connection)
+    {
+        var source = Read(connection, "_dataSource");
+        return (Read(source, "WrappedSource") ?? source) as NpgsqlDataSource;
+    }
+
+    private static object? Read(object? owner, string name) =>
+        owner?.GetType().GetField(name, Members)?.GetValue(owner)
+        ?? owner?.GetType().GetProperty(name, Members)?.GetValue(owner);
+}

@@ -1,0 +1,63 @@
+// What is particular to Npgsql's pools. The failovers are in test/contract.
+using IdemInbox;
+using Npgsql;
+
+namespace Packages;
+
+public class RunnerConnectionTests(PortableEdition edition) : RunnerBase(edition)
+{
+    [Theory]
+    [InlineData(false)]
+    [InlineData(true)]
+    public async Task A_closed_spare_does_not_take_the_only_primary_offline(bool isWrapped)
+    {
+        await using var hosts = new NpgsqlDataSourceBuilder(
+            $"{Server.Name};Application Name={Name};Host Recheck Seconds=3600").BuildMultiHost();
+        await using var runner = new InboxRunner(
+            isWrapped ? hosts.WithTargetSession(TargetSessionAttributes.Primary) : hosts,
+            Name, Reserves, this, new() { Interval = TimeSpan.FromHours(1) });
+        await runner.HandleAsync(Order(1));
+        await Until("""
+            SELECT count(pg_terminate_backend(pid, 60000)) > 0
+            FROM pg_stat_activity WHERE application_name = $consumer
+            """);
+        await runner.ReceiveAsync(Order(2));
+        await UntilOrders(2);
+        Assert.NotEmpty(Lines("discarded its connections"));
+    }
+
+    [Theory]
+    [InlineData(PostgresErrorCodes.AdminShutdown)]
+    [InlineData(PostgresErrorCodes.ReadOnlySqlTransaction)]
+    public async Task An_error_of_another_database_leaves_the_pool_alone(string state)
+    {
+        await Runner(Throws(new PostgresException("", "", "", state))).HandleAsync(Order(1));
+        Assert.Contains("will be retried", Assert.Single(Logged).Text);
+    }
+
+    [Fact]
+    public async Task Neither_waiting_copies_nor_a_hung_sweep_keep_the_spare_connection()
+    {
+        await Ask("SELECT idem_claim('old', $consumer); SELECT idem_send('out', 'left over')");
+        var hanging = 0;
+        Task Hang()
+        {
+            Interlocked.Increment(ref hanging);
+            return Gate.Task;
+        }
+
+        var runner = Runner((_, _) => Hang(), options =>
+        {
+            (options.Slots, options.SweepAfter) = (1, TimeSpan.Zero);
+            options.TimeLimit = options.PublishTimeout = TimeSpan.FromHours(1);
+        }, "Command Timeout=0");
+        var first = runner.HandleAsync(Order(1));
+        runner.SetDefaultPublisher((_, _) => Hang());
+        await Wait.UntilAsync(async () => hanging == 2);
+        var copy = runner.HandleAsync(Order(1, redelivered: true));
+        await runner.ReceiveAsync(Order(2)).WaitAsync(Patience);
+        Assert.False(copy.IsCompleted);
+        Gate.SetResult();
+        await Task.WhenAll(first, copy);
+    }
+}
