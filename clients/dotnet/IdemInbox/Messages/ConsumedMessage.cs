@@ -72,10 +72,11 @@ public delegate Task InboxHandler(InboxWork work, CancellationToken cancellation
 public sealed class InboxWork
 {
     private readonly PendingMessage pending;
+    private readonly NpgsqlConnection connection;
     private readonly IServiceProvider? services;
 
     internal InboxWork(PendingMessage pending, NpgsqlConnection connection, IServiceProvider? services) =>
-        (this.pending, Connection, this.services) = (pending, connection, services);
+        (this.pending, this.connection, this.services) = (pending, connection, services);
 
     /// <summary>The message that has been claimed.</summary>
     public ConsumedMessage Message => pending.Message;
@@ -84,7 +85,16 @@ public sealed class InboxWork
     public int TryNumber => pending.TryNumber;
 
     /// <summary>Has the claim's transaction open.</summary>
-    public NpgsqlConnection Connection { get; }
+    public NpgsqlConnection Connection
+    {
+        get
+        {
+            HasUsedConnection = true;
+            return connection;
+        }
+    }
+
+    internal bool HasUsedConnection { get; private set; }
 
     /// <summary>Stores messages to publish after the commit.</summary>
     public ClaimOutbox Outbox
@@ -92,7 +102,7 @@ public sealed class InboxWork
         get
         {
             pending.HasUsedOutbox = true;
-            return new(Connection, pending);
+            return new(connection, pending);
         }
     }
 

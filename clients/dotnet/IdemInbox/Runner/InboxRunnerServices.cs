@@ -29,10 +29,21 @@ public static class InboxRunnerServices
     /// <inheritdoc cref="IdemInboxServices.AddIdemInboxConsumer"/>
     public static InboxRunnerBuilder AddIdemInboxRunner(
         this IServiceCollection services, string name, InboxHandler handler,
-        Action<IServiceProvider, InboxRunnerOptions>? configure = null) =>
-        services.AddRunner(name, DataSourceDriver.From(handler), Options(configure));
+        Action<IServiceProvider, InboxRunnerOptions>? configure = null)
+    {
+        ArgumentNullException.ThrowIfNull(handler);
+        return services.AddRunner(name, provider =>
+        {
+            var guarded = UnsavedContextGuard.Around(
+                handler, services, provider.GetRequiredService<ILogger<InboxRunner>>());
+            return DataSourceDriver.From(guarded)(provider);
+        }, Options(configure));
+    }
 
-    /// <summary>The same with a handler class, which is registered as scoped.</summary>
+    /// <summary>
+    /// The same with a handler class, which is registered as scoped. To have a DbContext saved with
+    /// the claim, use the overload of IdemInbox.EntityFrameworkCore that names the context.
+    /// </summary>
     public static InboxRunnerBuilder AddIdemInboxRunner<THandler>(
         this IServiceCollection services, string name,
         Action<IServiceProvider, InboxRunnerOptions>? configure = null)
