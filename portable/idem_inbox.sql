@@ -1646,7 +1646,9 @@ BEGIN
 		RAISE null_value_not_allowed USING MESSAGE = 'body must not be null',
 			HINT = 'Pass an empty body for a message without one.';
 	END IF;
-	c := @schema@._idem_add_consumer(consumer, true);
+	IF c.consumer_id IS NULL THEN
+		c := @schema@._idem_add_consumer(consumer, true);
+	END IF;
 
 	WHILE stored IS NULL LOOP
 		IF (@schema@._idem_decide(c, id, NULL::bytea, 'receive')).outcome = 'claimed' THEN
@@ -1656,6 +1658,9 @@ BEGIN
 				RAISE object_not_in_prerequisite_state USING
 					MESSAGE = format('message "%s" of consumer "%s" has had a two-phase attempt', id, consumer),
 					DETAIL = 'A retry could repeat its side effect.', HINT = 'Use idem_begin().';
+			END IF;
+			IF @schema@._idem_receive_new(c.consumer_id, id, caller, body, headers, fingerprint, after) THEN
+				RETURN true;
 			END IF;
 		END IF;
 		PERFORM @schema@._idem_adopt_letter(c.consumer_id, id);
@@ -2845,18 +2850,21 @@ CREATE OR REPLACE FUNCTION @schema@._idem_close_letter(
 	c int, id text, delivered bytea, is_retry bool)
 RETURNS bytea LANGUAGE plpgsql AS $$
 DECLARE
-	letter @schema@.idem_letter;
+	letter record;
 	processed bytea := delivered;
 	doubt text;
 BEGIN
 	UPDATE @schema@.idem_letter SET settled_at = now(), settled_as = 'processed'
 	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL
-	RETURNING * INTO letter;
+	RETURNING fingerprint, offered, received, stale, corrected, body, headers INTO letter;
 	IF NOT FOUND THEN
 		RETURN NULL;
 	END IF;
-	UPDATE @schema@.idem_letter SET settled_at = now()
-	WHERE consumer_id = c AND message_id = id AND superseded > 0 AND settled_at IS NULL;
+	-- A letter is no longer "received" once its content has been replaced.
+	IF letter.received IS NULL THEN
+		UPDATE @schema@.idem_letter SET settled_at = now()
+		WHERE consumer_id = c AND message_id = id AND superseded > 0 AND settled_at IS NULL;
+	END IF;
 
 	IF is_retry AND letter.stale THEN
 		processed := letter.offered;
@@ -2909,12 +2917,14 @@ END $$;
 -- reopen it.
 CREATE OR REPLACE FUNCTION @schema@._idem_delete_received() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER @settings@ AS $$
+DECLARE
+	ignored text;		-- an assignment costs less than PERFORM
 BEGIN
-	PERFORM @schema@._idem_require_usable();
+	ignored := NULL;
 	DELETE FROM @schema@.idem_letter
 	WHERE consumer_id = NEW.consumer_id AND message_id = NEW.message_id AND superseded = 0
 	  AND received AND settled_at IS NOT NULL;
-	PERFORM set_config('idem.deleted_received', 'yes', true);
+	ignored := set_config('idem.deleted_received', 'yes', true);
 	RETURN NULL;
 END $$;
 
@@ -3089,6 +3099,29 @@ END $$;
 
 ---- Receiving
 
+-- Stores a message whose marked record this transaction has written or locked.  For a
+-- new message, that is all.  False if a letter of any version is in the way.
+CREATE OR REPLACE FUNCTION @schema@._idem_receive_new(
+	c int, id text, caller jsonb, new_body bytea, new_headers jsonb, delivered bytea, after interval)
+RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	untried CONSTANT text := 'the message was received, but no retry loop has processed it';
+	moment timestamptz := clock_timestamp();
+BEGIN
+	INSERT INTO @schema@.idem_letter
+		(consumer_id, message_id, superseded, kind, received, first_at, last_at, due_at,
+		 deliveries, failures, reason, cause, role, application_name, client_addr,
+		 fingerprint, headers, body)
+	SELECT c, id, 0, 'message', true, moment, moment,
+		   moment + @schema@._idem_exact(coalesce(after, '0')), 1, 0, untried, untried,
+		   caller ->> 'role', caller ->> 'application_name', caller ->> 'client_addr',
+		   delivered, new_headers, new_body
+	WHERE NOT EXISTS (SELECT FROM @schema@.idem_quarantine
+					  WHERE consumer_id = c AND message_id = id AND fingerprint = '')
+	ON CONFLICT DO NOTHING;
+	RETURN FOUND;
+END $$;
+
 -- idem_receive(), for a message whose record is marked.  Returns 'stored', 'mismatch',
 -- or NULL if the caller has to look at the record again.
 --
@@ -3099,9 +3132,7 @@ CREATE OR REPLACE FUNCTION @schema@._idem_receive(
 	after interval, admits_copy bool)
 RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
-	untried CONSTANT text := 'the message was received, but no retry loop has processed it';
-	moment timestamptz := clock_timestamp();
-	due timestamptz := moment + @schema@._idem_exact(coalesce(after, '0'));
+	due timestamptz := clock_timestamp() + @schema@._idem_exact(coalesce(after, '0'));
 	letter record;
 BEGIN
 	-- No lock, so that a repeated delivery does not wait for a running try.  That try may
@@ -3137,15 +3168,10 @@ BEGIN
 	END IF;
 	DELETE FROM @schema@.idem_letter
 	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NOT NULL;
-	INSERT INTO @schema@.idem_letter
-		(consumer_id, message_id, superseded, kind, received, first_at, last_at, due_at,
-		 deliveries, failures, reason, cause, role, application_name, client_addr,
-		 fingerprint, headers, body)
-	VALUES (c, id, 0, 'message', true, moment, moment, due, 1, 0, untried, untried,
-			caller ->> 'role', caller ->> 'application_name', caller ->> 'client_addr',
-			delivered, new_headers, new_body)
-	ON CONFLICT DO NOTHING;
-	RETURN CASE WHEN FOUND THEN 'stored' END;
+	IF @schema@._idem_receive_new(c, id, caller, new_body, new_headers, delivered, after) THEN
+		RETURN 'stored';
+	END IF;
+	RETURN NULL;
 END $$;
 
 ---- Taking letters for a retry
@@ -3160,60 +3186,80 @@ END $$;
 -- Old letters that keep failing could then starve a newer one.  So a letter that became
 -- due more than the longest delay after another does not overtake it.
 CREATE OR REPLACE FUNCTION @schema@._idem_due_letters(
-	c int, how_many int, moment timestamptz, longest interval)
-RETURNS SETOF text LANGUAGE plpgsql SET enable_sort = off SET enable_bitmapscan = off AS $$
+	c int, how_many int, moment timestamptz, longest interval, only_reported bool)
+RETURNS text[] LANGUAGE plpgsql SET enable_sort = off SET enable_bitmapscan = off AS $$
+DECLARE
+	earliest timestamptz;
+	overtakes_until timestamptz;
 BEGIN
-	RETURN QUERY
-	SELECT message_id::text
-	FROM (SELECT message_id, first_at, due_at FROM @schema@.idem_letter
-		  WHERE consumer_id = c AND due_at <= moment AND settled_at IS NULL
-		  ORDER BY due_at, first_at LIMIT how_many + bigint '100') due
-	ORDER BY due_at - min(due_at) OVER () > longest, first_at;
+	SELECT due_at INTO earliest FROM @schema@.idem_letter
+	WHERE consumer_id = c AND due_at <= moment AND settled_at IS NULL
+	  AND (NOT only_reported OR leased_until IS NULL)
+	ORDER BY due_at LIMIT 1;
+	IF NOT FOUND THEN
+		RETURN '{}';
+	END IF;
+
+	overtakes_until := earliest + longest;
+	RETURN ARRAY(
+		SELECT message_id::text
+		FROM (SELECT message_id, first_at, due_at FROM @schema@.idem_letter
+			  WHERE consumer_id = c AND due_at BETWEEN earliest AND moment AND settled_at IS NULL
+				AND (NOT only_reported OR leased_until IS NULL)
+			  ORDER BY due_at, first_at LIMIT how_many + bigint '100') due
+		ORDER BY due_at > overtakes_until, first_at);
 END $$;
 
--- Counts a try of a locked letter and schedules the next, so that a crash needs no
--- repair.  Returns true if the schedule ends with this try.  lease: NULL for none.
+-- Counts a try of each locked letter and schedules the next, so that a crash needs no
+-- repair.  A try after retry_until is the last.  lease: NULL for none.
 --
 -- The fifth leased try in a row is parked in advance, and a report takes that back.
 -- The processes of those five are then presumed dead, and no longer pending.
-CREATE OR REPLACE FUNCTION @schema@._idem_start_try(
-	letter @schema@.idem_letter, schedule @schema@.idem_consumer, lease interval)
-RETURNS bool LANGUAGE plpgsql AS $$
+--
+-- The letters are given by TID.  For an array of ids, a plan made while the table was
+-- small could read all of the consumer's letters.
+CREATE OR REPLACE FUNCTION @schema@._idem_start_tries(
+	letters tid[], moment timestamptz, schedule @schema@.idem_consumer, lease interval)
+RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-	moment timestamptz := clock_timestamp();
-	is_last bool := (letter.retry_until <= moment) IS TRUE;
-	next_delay interval := @schema@._idem_next_delay(schedule, letter.delay);
-	wait interval := greatest(@schema@._idem_jitter(next_delay, letter.delay IS NULL), lease);
-	earlier int := coalesce(letter.pending, 0);
-	in_a_row int := CASE WHEN lease IS NOT NULL THEN coalesce(letter.unreported, 0) + 1 END;
-	parks bool := (in_a_row >= 5) IS TRUE;
+	parks_after int := CASE WHEN lease IS NOT NULL THEN 4 END;
 BEGIN
 	UPDATE @schema@.idem_letter
-	SET failures = failures + 1, last_at = moment, reason = letter.reason, cause = letter.cause,
-		delay = next_delay, retry_until = coalesce(retry_until, moment + schedule.give_up_after),
-		due_at = CASE WHEN NOT is_last AND NOT parks THEN moment + wait END,
-		leased_until = moment + lease, unreported = in_a_row,
-		pending = CASE WHEN parks THEN 0 ELSE earlier + 1 END,
+	SET failures = failures + 1, last_at = moment,
+		delay = @schema@._idem_next_delay(schedule, delay),
+		retry_until = coalesce(retry_until, started + schedule.give_up_after),
+		due_at = CASE WHEN retry_until <= moment OR unreported >= parks_after THEN NULL
+					  ELSE started + greatest(lease, @schema@._idem_jitter(
+						  @schema@._idem_next_delay(schedule, delay), delay IS NULL)) END,
+		leased_until = started + lease,
+		unreported = CASE WHEN lease IS NOT NULL THEN coalesce(unreported, 0) + 1 END,
+		pending = CASE WHEN unreported >= parks_after THEN 0 ELSE coalesce(pending, 0) + 1 END,
 		-- While an earlier try is pending, it has failed or may yet claim older content.
-		received = CASE WHEN earlier = 0 THEN received END,
-		stale = CASE WHEN earlier > 0 THEN stale END,
-		offered = CASE WHEN earlier > 0 AND stale THEN offered ELSE fingerprint END
-	WHERE consumer_id = letter.consumer_id AND message_id = letter.message_id AND superseded = 0;
-	RETURN is_last;
+		received = CASE WHEN pending > 0 THEN NULL ELSE received END,
+		stale = CASE WHEN pending > 0 THEN stale END,
+		offered = CASE WHEN pending > 0 AND stale THEN offered ELSE fingerprint END
+	-- A wait for the table must not use up the lease.
+	FROM clock_timestamp() started
+	WHERE ctid = ANY (letters);
 END $$;
 
 -- Takes due letters, as many as have 16 MB together but at least one.  It waits for no letter.
+-- Left to itself, PostgreSQL would plan the queries with a limit or an array on every call.
 CREATE OR REPLACE FUNCTION @schema@._idem_take_letters(
 	c int, how_many int, lease interval, max_unreported int)
 RETURNS TABLE (message_id text, body bytea, headers jsonb, payload jsonb, failures int,
 			   reason text, is_last bool, was_reported bool)
-LANGUAGE plpgsql AS $$
+LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
 	moment timestamptz := clock_timestamp();
 	schedule @schema@.idem_consumer := @schema@._idem_schedule(c);
-	letter @schema@.idem_letter;
-	id text COLLATE "C";
-	taken int := 0;
+	letter record;
+	candidates refcursor;
+	ids text[];
+	only_reported bool;
+	has_taken bool := false;
+	has_skipped bool := false;
+	taken tid[];
 	bytes bigint := 0;
 BEGIN
 	IF how_many IS NULL THEN
@@ -3225,36 +3271,61 @@ BEGIN
 	END IF;
 	PERFORM @schema@._idem_adopt_some_letters(c, 100);
 
-	FOR id IN
-		SELECT * FROM @schema@._idem_due_letters(c, how_many, moment, schedule.longest_delay)
-	LOOP
-		SELECT * INTO letter FROM @schema@.idem_letter l
-		WHERE l.consumer_id = c AND l.message_id = id AND l.superseded = 0 FOR UPDATE SKIP LOCKED;
-		-- Another process may have been faster.
-		CONTINUE WHEN (letter.due_at <= moment AND letter.settled_at IS NULL) IS NOT TRUE;
+	-- After a crash, unreported letters may fill the list of due ones.  If they exceed
+	-- max_unreported, a second round looks behind them.
+	FOREACH only_reported IN ARRAY ARRAY[false, true] LOOP
+		ids := @schema@._idem_due_letters(c, how_many, moment, schedule.longest_delay, only_reported);
+		EXIT WHEN cardinality(ids) = 0;
 
-		was_reported := letter.leased_until IS NULL;
-		IF NOT was_reported THEN
-			CONTINUE WHEN max_unreported = 0;
-			max_unreported := max_unreported - 1;
-			SELECT l.error, l.cause INTO letter.reason, letter.cause FROM @schema@._idem_letters l
-			WHERE l.consumer_id = c AND l.message_id = id AND l.superseded = 0;
-		END IF;
+		-- Each FETCH locks one letter.  A FOR loop would read ahead, and lock too many.
+		OPEN candidates NO SCROLL FOR
+		SELECT locked.* FROM unnest(ids) due(id), LATERAL (
+			SELECT l.ctid AS location, l.message_id, l.due_at, l.settled_at, l.leased_until,
+				   l.retry_until, l.failures, l.reason, l.body, l.headers, l.payload
+			FROM @schema@.idem_letter l
+			WHERE l.consumer_id = c AND l.message_id = due.id AND l.superseded = 0
+			FOR UPDATE SKIP LOCKED) locked;
+		taken := '{}';
+		WHILE cardinality(taken) < how_many LOOP
+			FETCH candidates INTO letter;
+			EXIT WHEN NOT FOUND;
+			-- Another process may have been faster.
+			CONTINUE WHEN (letter.due_at <= moment AND letter.settled_at IS NULL) IS NOT TRUE;
 
-		bytes := bytes + coalesce(octet_length(letter.body), 0) +
-			@schema@._idem_json_bytes(letter.headers) + @schema@._idem_json_bytes(letter.payload);
-		EXIT WHEN taken > 0 AND bytes > 16777216;
+			was_reported := letter.leased_until IS NULL;
+			IF NOT was_reported AND max_unreported = 0 THEN
+				has_skipped := true;
+				CONTINUE;
+			END IF;
+			bytes := bytes + coalesce(octet_length(letter.body), 0) +
+				@schema@._idem_json_bytes(letter.headers) + @schema@._idem_json_bytes(letter.payload);
+			EXIT WHEN has_taken AND bytes > 16777216;
 
-		is_last := @schema@._idem_start_try(letter, schedule, lease);
-		message_id := id;
-		body := letter.body;
-		headers := letter.headers;
-		payload := letter.payload;
-		failures := letter.failures;
-		reason := letter.reason;
-		RETURN NEXT;
-		taken := taken + 1;
-		EXIT WHEN taken = how_many;
+			IF NOT was_reported THEN
+				max_unreported := max_unreported - 1;
+				UPDATE @schema@.idem_letter stored SET (reason, cause) = (
+					SELECT l.error, l.cause FROM @schema@._idem_letters l
+					WHERE l.consumer_id = c AND l.message_id = letter.message_id AND l.superseded = 0)
+				WHERE stored.ctid = letter.location
+				RETURNING stored.ctid, stored.reason INTO letter.location, letter.reason;
+			END IF;
+
+			has_taken := true;
+			taken := taken || letter.location;
+			is_last := (letter.retry_until <= moment) IS TRUE;
+			message_id := letter.message_id;
+			body := letter.body;
+			headers := letter.headers;
+			payload := letter.payload;
+			failures := letter.failures;
+			reason := letter.reason;
+			RETURN NEXT;
+		END LOOP;
+		CLOSE candidates;
+
+		PERFORM @schema@._idem_start_tries(taken, moment, schedule, lease);
+		how_many := how_many - cardinality(taken);
+		EXIT WHEN how_many = 0 OR bytes > 16777216 OR NOT has_skipped;
 	END LOOP;
 END $$;
 

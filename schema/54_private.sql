@@ -18,7 +18,7 @@ CREATE VIEW idem_inbox_private._idem_letter AS
 SELECT settled_at, first_at, last_at, due_at, retry_until, delay, deliveries, failures,
 	   consumer_id, superseded, message_id, kind, reason, role, application_name, client_addr,
 	   fingerprint, offered, headers, payload, body,
-	   received, leased_until, unreported, pending, stale, corrected, settled_as, cause
+	   received, leased_until, unreported, pending, stale, corrected, settled_as, cause, ctid
 FROM idem_letter;
 
 CREATE VIEW idem_inbox_private._idem_quarantine AS

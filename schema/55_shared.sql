@@ -20,6 +20,7 @@ BEGIN
 	script := replace(script, '@settings@',
 		'SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off');
 	script := replace(script, '@index_order@', 'SET enable_sort = off SET enable_bitmapscan = off');
+	script := replace(script, '@refuse_foreign_triggers@', 'idem_inbox_private._idem_require_usable()');
 	script := replace(script, '@id_type@', '@schema@.idem_id COLLATE "C"');
 	script := replace(script, '@attention_after@', '@schema@.idem_attention_after()');
 	script := replace(script, '@oldest_table@', 'idem_generation_1');

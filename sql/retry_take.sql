@@ -75,6 +75,14 @@ TABLE listed;
 SELECT idem_fail('m', 'c', 'invalid', NULL, retry => false), idem_postpone('m', 'c', '0'), take();
 SELECT idem_claim_retry('m', 'c'), idem_postpone('m', 'c', '0'), idem_postpone('unknown', 'c', '0'), idem_postpone('m', 'new', '0');
 
+-- unreported letters beyond the limit do not hide the others, however many they are
+SELECT count(idem_receive('old ' || n, 'crashed', 'x')) FROM generate_series(1, 150) n;
+SELECT count(*) FROM idem_retry_take('crashed', 150);
+SELECT idem_age('2 min');
+SELECT count(idem_receive('new ' || n, 'crashed', 'x')) FROM generate_series(1, 5) n;
+SELECT message_id, was_reported FROM idem_retry_take('crashed', 3, max_unreported => 1);
+SELECT message_id, was_reported FROM idem_retry_take('crashed', 10, max_unreported => 0);
+
 -- errors
 \set VERBOSITY sqlstate
 SELECT idem_retry_take('c', 0);

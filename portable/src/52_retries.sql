@@ -67,7 +67,9 @@ BEGIN
 		RAISE null_value_not_allowed USING MESSAGE = 'body must not be null',
 			HINT = 'Pass an empty body for a message without one.';
 	END IF;
-	c := @schema@._idem_add_consumer(consumer, true);
+	IF c.consumer_id IS NULL THEN
+		c := @schema@._idem_add_consumer(consumer, true);
+	END IF;
 
 	WHILE stored IS NULL LOOP
 		IF (@schema@._idem_decide(c, id, NULL::bytea, 'receive')).outcome = 'claimed' THEN
@@ -77,6 +79,9 @@ BEGIN
 				RAISE object_not_in_prerequisite_state USING
 					MESSAGE = format('message "%s" of consumer "%s" has had a two-phase attempt', id, consumer),
 					DETAIL = 'A retry could repeat its side effect.', HINT = 'Use idem_begin().';
+			END IF;
+			IF @schema@._idem_receive_new(c.consumer_id, id, caller, body, headers, fingerprint, after) THEN
+				RETURN true;
 			END IF;
 		END IF;
 		PERFORM @schema@._idem_adopt_letter(c.consumer_id, id);

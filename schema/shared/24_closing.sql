@@ -10,18 +10,21 @@ CREATE OR REPLACE FUNCTION @private@._idem_close_letter(
 	c int, id text, delivered bytea, is_retry bool)
 RETURNS bytea LANGUAGE plpgsql AS $$
 DECLARE
-	letter @private@.idem_letter;
+	letter record;
 	processed bytea := delivered;
 	doubt text;
 BEGIN
 	UPDATE @private@.idem_letter SET settled_at = now(), settled_as = 'processed'
 	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL
-	RETURNING * INTO letter;
+	RETURNING fingerprint, offered, received, stale, corrected, body, headers INTO letter;
 	IF NOT FOUND THEN
 		RETURN NULL;
 	END IF;
-	UPDATE @private@.idem_letter SET settled_at = now()
-	WHERE consumer_id = c AND message_id = id AND superseded > 0 AND settled_at IS NULL;
+	-- A letter is no longer "received" once its content has been replaced.
+	IF letter.received IS NULL THEN
+		UPDATE @private@.idem_letter SET settled_at = now()
+		WHERE consumer_id = c AND message_id = id AND superseded > 0 AND settled_at IS NULL;
+	END IF;
 
 	IF is_retry AND letter.stale THEN
 		processed := letter.offered;
@@ -74,12 +77,14 @@ END $$;
 -- reopen it.
 CREATE OR REPLACE FUNCTION @private@._idem_delete_received() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER @settings@ AS $$
+DECLARE
+	ignored text;		-- an assignment costs less than PERFORM
 BEGIN
-	PERFORM @private@._idem_require_usable();
+	ignored := @refuse_foreign_triggers@;
 	DELETE FROM @private@.idem_letter
 	WHERE consumer_id = NEW.consumer_id AND message_id = NEW.message_id AND superseded = 0
 	  AND received AND settled_at IS NOT NULL;
-	PERFORM set_config('idem.deleted_received', 'yes', true);
+	ignored := set_config('idem.deleted_received', 'yes', true);
 	RETURN NULL;
 END $$;
 

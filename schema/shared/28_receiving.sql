@@ -1,5 +1,28 @@
 ---- Receiving
 
+-- Stores a message whose marked record this transaction has written or locked.  For a
+-- new message, that is all.  False if a letter of any version is in the way.
+CREATE OR REPLACE FUNCTION @private@._idem_receive_new(
+	c int, id text, caller jsonb, new_body bytea, new_headers jsonb, delivered bytea, after interval)
+RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	untried CONSTANT text := 'the message was received, but no retry loop has processed it';
+	moment timestamptz := clock_timestamp();
+BEGIN
+	INSERT INTO @private@.idem_letter
+		(consumer_id, message_id, superseded, kind, received, first_at, last_at, due_at,
+		 deliveries, failures, reason, cause, role, application_name, client_addr,
+		 fingerprint, headers, body)
+	SELECT c, id, 0, 'message', true, moment, moment,
+		   moment + @private@._idem_exact(coalesce(after, '0')), 1, 0, untried, untried,
+		   caller ->> 'role', caller ->> 'application_name', caller ->> 'client_addr',
+		   delivered, new_headers, new_body
+	WHERE NOT EXISTS (SELECT FROM @private@.idem_quarantine
+					  WHERE consumer_id = c AND message_id = id AND fingerprint = '')
+	ON CONFLICT DO NOTHING;
+	RETURN FOUND;
+END $$;
+
 -- idem_receive(), for a message whose record is marked.  Returns 'stored', 'mismatch',
 -- or NULL if the caller has to look at the record again.
 --
@@ -10,9 +33,7 @@ CREATE OR REPLACE FUNCTION @private@._idem_receive(
 	after interval, admits_copy bool)
 RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
-	untried CONSTANT text := 'the message was received, but no retry loop has processed it';
-	moment timestamptz := clock_timestamp();
-	due timestamptz := moment + @private@._idem_exact(coalesce(after, '0'));
+	due timestamptz := clock_timestamp() + @private@._idem_exact(coalesce(after, '0'));
 	letter record;
 BEGIN
 	-- No lock, so that a repeated delivery does not wait for a running try.  That try may
@@ -48,13 +69,8 @@ BEGIN
 	END IF;
 	DELETE FROM @private@.idem_letter
 	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NOT NULL;
-	INSERT INTO @private@.idem_letter
-		(consumer_id, message_id, superseded, kind, received, first_at, last_at, due_at,
-		 deliveries, failures, reason, cause, role, application_name, client_addr,
-		 fingerprint, headers, body)
-	VALUES (c, id, 0, 'message', true, moment, moment, due, 1, 0, untried, untried,
-			caller ->> 'role', caller ->> 'application_name', caller ->> 'client_addr',
-			delivered, new_headers, new_body)
-	ON CONFLICT DO NOTHING;
-	RETURN CASE WHEN FOUND THEN 'stored' END;
+	IF @private@._idem_receive_new(c, id, caller, new_body, new_headers, delivered, after) THEN
+		RETURN 'stored';
+	END IF;
+	RETURN NULL;
 END $$;

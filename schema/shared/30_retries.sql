@@ -10,60 +10,80 @@
 -- Old letters that keep failing could then starve a newer one.  So a letter that became
 -- due more than the longest delay after another does not overtake it.
 CREATE OR REPLACE FUNCTION @private@._idem_due_letters(
-	c int, how_many int, moment timestamptz, longest interval)
-RETURNS SETOF text LANGUAGE plpgsql @index_order@ AS $$
+	c int, how_many int, moment timestamptz, longest interval, only_reported bool)
+RETURNS text[] LANGUAGE plpgsql @index_order@ AS $$
+DECLARE
+	earliest timestamptz;
+	overtakes_until timestamptz;
 BEGIN
-	RETURN QUERY
-	SELECT message_id::text
-	FROM (SELECT message_id, first_at, due_at FROM @private@.idem_letter
-		  WHERE consumer_id = c AND due_at <= moment AND settled_at IS NULL
-		  ORDER BY due_at, first_at LIMIT how_many + bigint '100') due
-	ORDER BY due_at - min(due_at) OVER () > longest, first_at;
+	SELECT due_at INTO earliest FROM @private@.idem_letter
+	WHERE consumer_id = c AND due_at <= moment AND settled_at IS NULL
+	  AND (NOT only_reported OR leased_until IS NULL)
+	ORDER BY due_at LIMIT 1;
+	IF NOT FOUND THEN
+		RETURN '{}';
+	END IF;
+
+	overtakes_until := earliest + longest;
+	RETURN ARRAY(
+		SELECT message_id::text
+		FROM (SELECT message_id, first_at, due_at FROM @private@.idem_letter
+			  WHERE consumer_id = c AND due_at BETWEEN earliest AND moment AND settled_at IS NULL
+				AND (NOT only_reported OR leased_until IS NULL)
+			  ORDER BY due_at, first_at LIMIT how_many + bigint '100') due
+		ORDER BY due_at > overtakes_until, first_at);
 END $$;
 
--- Counts a try of a locked letter and schedules the next, so that a crash needs no
--- repair.  Returns true if the schedule ends with this try.  lease: NULL for none.
+-- Counts a try of each locked letter and schedules the next, so that a crash needs no
+-- repair.  A try after retry_until is the last.  lease: NULL for none.
 --
 -- The fifth leased try in a row is parked in advance, and a report takes that back.
 -- The processes of those five are then presumed dead, and no longer pending.
-CREATE OR REPLACE FUNCTION @private@._idem_start_try(
-	letter @private@.idem_letter, schedule @private@.idem_consumer, lease interval)
-RETURNS bool LANGUAGE plpgsql AS $$
+--
+-- The letters are given by TID.  For an array of ids, a plan made while the table was
+-- small could read all of the consumer's letters.
+CREATE OR REPLACE FUNCTION @private@._idem_start_tries(
+	letters tid[], moment timestamptz, schedule @private@.idem_consumer, lease interval)
+RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-	moment timestamptz := clock_timestamp();
-	is_last bool := (letter.retry_until <= moment) IS TRUE;
-	next_delay interval := @private@._idem_next_delay(schedule, letter.delay);
-	wait interval := greatest(@private@._idem_jitter(next_delay, letter.delay IS NULL), lease);
-	earlier int := coalesce(letter.pending, 0);
-	in_a_row int := CASE WHEN lease IS NOT NULL THEN coalesce(letter.unreported, 0) + 1 END;
-	parks bool := (in_a_row >= 5) IS TRUE;
+	parks_after int := CASE WHEN lease IS NOT NULL THEN 4 END;
 BEGIN
 	UPDATE @private@.idem_letter
-	SET failures = failures + 1, last_at = moment, reason = letter.reason, cause = letter.cause,
-		delay = next_delay, retry_until = coalesce(retry_until, moment + schedule.give_up_after),
-		due_at = CASE WHEN NOT is_last AND NOT parks THEN moment + wait END,
-		leased_until = moment + lease, unreported = in_a_row,
-		pending = CASE WHEN parks THEN 0 ELSE earlier + 1 END,
+	SET failures = failures + 1, last_at = moment,
+		delay = @private@._idem_next_delay(schedule, delay),
+		retry_until = coalesce(retry_until, started + schedule.give_up_after),
+		due_at = CASE WHEN retry_until <= moment OR unreported >= parks_after THEN NULL
+					  ELSE started + greatest(lease, @private@._idem_jitter(
+						  @private@._idem_next_delay(schedule, delay), delay IS NULL)) END,
+		leased_until = started + lease,
+		unreported = CASE WHEN lease IS NOT NULL THEN coalesce(unreported, 0) + 1 END,
+		pending = CASE WHEN unreported >= parks_after THEN 0 ELSE coalesce(pending, 0) + 1 END,
 		-- While an earlier try is pending, it has failed or may yet claim older content.
-		received = CASE WHEN earlier = 0 THEN received END,
-		stale = CASE WHEN earlier > 0 THEN stale END,
-		offered = CASE WHEN earlier > 0 AND stale THEN offered ELSE fingerprint END
-	WHERE consumer_id = letter.consumer_id AND message_id = letter.message_id AND superseded = 0;
-	RETURN is_last;
+		received = CASE WHEN pending > 0 THEN NULL ELSE received END,
+		stale = CASE WHEN pending > 0 THEN stale END,
+		offered = CASE WHEN pending > 0 AND stale THEN offered ELSE fingerprint END
+	-- A wait for the table must not use up the lease.
+	FROM clock_timestamp() started
+	WHERE ctid = ANY (letters);
 END $$;
 
 -- Takes due letters, as many as have 16 MB together but at least one.  It waits for no letter.
+-- Left to itself, PostgreSQL would plan the queries with a limit or an array on every call.
 CREATE OR REPLACE FUNCTION @private@._idem_take_letters(
 	c int, how_many int, lease interval, max_unreported int)
 RETURNS TABLE (message_id text, body bytea, headers jsonb, payload jsonb, failures int,
 			   reason text, is_last bool, was_reported bool)
-LANGUAGE plpgsql AS $$
+LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
 	moment timestamptz := clock_timestamp();
 	schedule @private@.idem_consumer := @private@._idem_schedule(c);
-	letter @private@.idem_letter;
-	id text COLLATE "C";
-	taken int := 0;
+	letter record;
+	candidates refcursor;
+	ids text[];
+	only_reported bool;
+	has_taken bool := false;
+	has_skipped bool := false;
+	taken tid[];
 	bytes bigint := 0;
 BEGIN
 	IF how_many IS NULL THEN
@@ -75,36 +95,61 @@ BEGIN
 	END IF;
 	PERFORM @private@._idem_adopt_some_letters(c, 100);
 
-	FOR id IN
-		SELECT * FROM @private@._idem_due_letters(c, how_many, moment, schedule.longest_delay)
-	LOOP
-		SELECT * INTO letter FROM @private@.idem_letter l
-		WHERE l.consumer_id = c AND l.message_id = id AND l.superseded = 0 FOR UPDATE SKIP LOCKED;
-		-- Another process may have been faster.
-		CONTINUE WHEN (letter.due_at <= moment AND letter.settled_at IS NULL) IS NOT TRUE;
+	-- After a crash, unreported letters may fill the list of due ones.  If they exceed
+	-- max_unreported, a second round looks behind them.
+	FOREACH only_reported IN ARRAY ARRAY[false, true] LOOP
+		ids := @private@._idem_due_letters(c, how_many, moment, schedule.longest_delay, only_reported);
+		EXIT WHEN cardinality(ids) = 0;
 
-		was_reported := letter.leased_until IS NULL;
-		IF NOT was_reported THEN
-			CONTINUE WHEN max_unreported = 0;
-			max_unreported := max_unreported - 1;
-			SELECT l.error, l.cause INTO letter.reason, letter.cause FROM @private@._idem_letters l
-			WHERE l.consumer_id = c AND l.message_id = id AND l.superseded = 0;
-		END IF;
+		-- Each FETCH locks one letter.  A FOR loop would read ahead, and lock too many.
+		OPEN candidates NO SCROLL FOR
+		SELECT locked.* FROM unnest(ids) due(id), LATERAL (
+			SELECT l.ctid AS location, l.message_id, l.due_at, l.settled_at, l.leased_until,
+				   l.retry_until, l.failures, l.reason, l.body, l.headers, l.payload
+			FROM @private@.idem_letter l
+			WHERE l.consumer_id = c AND l.message_id = due.id AND l.superseded = 0
+			FOR UPDATE SKIP LOCKED) locked;
+		taken := '{}';
+		WHILE cardinality(taken) < how_many LOOP
+			FETCH candidates INTO letter;
+			EXIT WHEN NOT FOUND;
+			-- Another process may have been faster.
+			CONTINUE WHEN (letter.due_at <= moment AND letter.settled_at IS NULL) IS NOT TRUE;
 
-		bytes := bytes + coalesce(octet_length(letter.body), 0) +
-			@private@._idem_json_bytes(letter.headers) + @private@._idem_json_bytes(letter.payload);
-		EXIT WHEN taken > 0 AND bytes > 16777216;
+			was_reported := letter.leased_until IS NULL;
+			IF NOT was_reported AND max_unreported = 0 THEN
+				has_skipped := true;
+				CONTINUE;
+			END IF;
+			bytes := bytes + coalesce(octet_length(letter.body), 0) +
+				@private@._idem_json_bytes(letter.headers) + @private@._idem_json_bytes(letter.payload);
+			EXIT WHEN has_taken AND bytes > 16777216;
 
-		is_last := @private@._idem_start_try(letter, schedule, lease);
-		message_id := id;
-		body := letter.body;
-		headers := letter.headers;
-		payload := letter.payload;
-		failures := letter.failures;
-		reason := letter.reason;
-		RETURN NEXT;
-		taken := taken + 1;
-		EXIT WHEN taken = how_many;
+			IF NOT was_reported THEN
+				max_unreported := max_unreported - 1;
+				UPDATE @private@.idem_letter stored SET (reason, cause) = (
+					SELECT l.error, l.cause FROM @private@._idem_letters l
+					WHERE l.consumer_id = c AND l.message_id = letter.message_id AND l.superseded = 0)
+				WHERE stored.ctid = letter.location
+				RETURNING stored.ctid, stored.reason INTO letter.location, letter.reason;
+			END IF;
+
+			has_taken := true;
+			taken := taken || letter.location;
+			is_last := (letter.retry_until <= moment) IS TRUE;
+			message_id := letter.message_id;
+			body := letter.body;
+			headers := letter.headers;
+			payload := letter.payload;
+			failures := letter.failures;
+			reason := letter.reason;
+			RETURN NEXT;
+		END LOOP;
+		CLOSE candidates;
+
+		PERFORM @private@._idem_start_tries(taken, moment, schedule, lease);
+		how_many := how_many - cardinality(taken);
+		EXIT WHEN how_many = 0 OR bytes > 16777216 OR NOT has_skipped;
 	END LOOP;
 END $$;
 

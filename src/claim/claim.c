@@ -162,7 +162,16 @@ make_record(const IdemClaim *claim, int32 attempt, IdemRecord *record)
 	}
 	else
 		set_column(record, IDEM_COMPLETED_AT, since);
-	if (claim->imported)
+	if (!claim->imported)
+		return;
+
+	if (claim->receiving)
+	{
+		/* The mark of an open letter that admits a copy; see letter/mark.c. */
+		set_column(record, IDEM_COMPLETED_AT, TimestampTzGetDatum(DT_NOEND));
+		set_column(record, IDEM_LEASE_UNTIL, TimestampTzGetDatum(DT_NOEND));
+	}
+	else
 		idem_record_retain_from(record, now);
 }
 

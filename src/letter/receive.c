@@ -22,12 +22,13 @@ enum
 	ARG_AFTER
 };
 
-/* Mark the record that the claim has just stored.  Error: 55000 after an attempt. */
-static void
-mark_new_record(const IdemClaim *claim)
+/*
+ * Store the letter of a record that the claim has just made; false if that
+ * takes more than an insert.  Error: 55000 after an attempt.
+ */
+static bool
+store_new(const IdemClaim *claim, const IdemFailure *message, const Interval *after)
 {
-	IdemRecord	record;
-
 	if (claim->attempt != 0)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
@@ -35,8 +36,14 @@ mark_new_record(const IdemClaim *claim)
 						idem_message_id_text(claim->key.message_id), claim->call.consumer_name),
 				 errdetail("A retry could repeat its side effect."),
 				 errhint("Use idem_begin().")));
-	if (!idem_record_find(&claim->key, &record) || !idem_mark_record(&record, true))
-		elog(ERROR, "could not update a record that this transaction wrote");
+
+	/* Version 1.5 added the function. */
+	return idem_shared_exists("_idem_receive_new") &&
+		idem_shared_bool("_idem_receive_new",
+						 IDEM_ARGS(IDEM_KEY_ARGS(&claim->key),
+								   IDEM_DATUM_ARG(JSONBOID, idem_describe_caller(), false),
+								   IDEM_CONTENT_ARGS(message),
+								   IDEM_POINTER_ARG(INTERVALOID, after)));
 }
 
 static void
@@ -73,8 +80,8 @@ receive_message(IdemClaim *claim, const IdemFailure *message, const Interval *af
 	{
 		IdemRecord	record;
 
-		if (idem_claim_message(claim) == IDEM_CLAIMED)
-			mark_new_record(claim);
+		if (idem_claim_message(claim) == IDEM_CLAIMED && store_new(claim, message, after))
+			return true;
 		(void) idem_shared_value("_idem_adopt_letter", IDEM_ARGS(IDEM_KEY_ARGS(&claim->key)));
 		if (!idem_find_any_record(&claim->key, &record))
 			continue;

@@ -21,6 +21,7 @@
 #include "executor/spi.h"
 #include "miscadmin.h"
 #include "utils/acl.h"
+#include "utils/catcache.h"
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
@@ -147,6 +148,20 @@ idem_require_usable(PG_FUNCTION_ARGS)
 {
 	idem_shared_require();
 	PG_RETURN_VOID();
+}
+
+/* Whether a private function exists.  The newest do not until the SQL objects are updated. */
+bool
+idem_shared_exists(const char *function)
+{
+	Oid			schema = idem_catalog()->private_schema;
+	CatCList   *candidates = SearchSysCacheList1(PROCNAMEARGSNSP, CStringGetDatum(function));
+	bool		found = false;
+
+	for (int i = 0; i < candidates->n_members; i++)
+		found |= ((Form_pg_proc) GETSTRUCT(&candidates->members[i]->tuple))->pronamespace == schema;
+	ReleaseSysCacheList(candidates);
+	return found;
 }
 
 /* Set a parameter until AtEOXact_GUC(), as a function's SET clause does. */

@@ -1,0 +1,88 @@
+#!/bin/bash
+# The instructions of a message that is received, taken and claimed, and of a claim
+# without a letter, in both editions.  Counted by callgrind on a single-user server.
+
+# shellcheck source=bench/lib.sh
+. "$(dirname "$0")/lib.sh"
+
+batch=10 warm_up=100
+messages=$(((${MESSAGES:-300} + batch - 1) / batch * batch))
+own_server
+
+start_own
+sql -c "CREATE DATABASE extension" -c "CREATE DATABASE portable"
+sql -d extension -c "CREATE EXTENSION idem_inbox"
+sql -d portable -f "$here/../portable/idem_inbox.sql"
+for edition in extension portable; do
+    sql -d $edition -c "SELECT idem_register('orders')" >/dev/null
+done
+mapfile -t ids < <(sql -c "SELECT md5(i::text)::uuid FROM generate_series(1, $warm_up + $messages) i")
+stop_own
+
+# round ID...: the three steps.  pg_backend_pid() ends each one's part of the profile.
+round()
+{
+    printf "execute receive('%s')\n" "$@"
+    echo "select pg_backend_pid()"
+    seq $(($# / batch)) | sed 's/.*/execute take/'
+    echo "select pg_backend_pid()"
+    printf "execute retry('%s')\n" "$@"
+    echo "select pg_backend_pid()"
+}
+
+# claim ID...: plain claims.  Other digits keep their ids apart from those of the letters.
+claim()
+{
+    printf "execute claim('%s')\n" "$@" | tr 0-9 1-90
+    echo "select pg_backend_pid()"
+}
+
+# profile EDITION.  The take only counts its rows, because printing them is expensive.
+profile()
+{
+    {
+        echo "prepare receive(text) as select idem_receive(\$1, 'orders'," \
+            "repeat('x', 200)::bytea, '{\"type\": \"order\"}', '0123456789abcdef')"
+        echo "prepare take as select count(*) from idem_retry_take('orders', $batch, '1 hour', 1)"
+        echo "prepare retry(text) as select idem_claim_retry(\$1, 'orders')"
+        echo "prepare claim(text) as select idem_claim(\$1, 'orders')"
+        claim "${ids[@]:0:warm_up}"
+        claim "${ids[@]:warm_up}"
+        round "${ids[@]:0:warm_up}"
+        round "${ids[@]:warm_up}"
+    } | valgrind --tool=callgrind --callgrind-out-file="$work/$1" --dump-before=pg_backend_pid \
+        postgres --single -D "$data" "$1" >"$work/output" 2>"$work/errors"
+
+    if [ "$(grep -c '= "claimed"' "$work/output")" -ne $((2 * (warm_up + messages))) ] ||
+        grep -qE 'ERROR|FATAL' "$work/errors"; then
+        echo "$1: not every message was processed" >&2
+        cat "$work/errors" >&2
+        exit 1
+    fi
+}
+
+# each EDITION PART: thousands of instructions per message.  Parts 1 and 3 to 5 warm up.
+each()
+{
+    calc "$(sed -n 's/^summary: //p' "$work/$1.$2") / $messages / 1000"
+}
+
+cat <<TEXT
+## Instructions per stored message
+
+Thousands of instructions per message of 200 bytes that is stored with \`idem_receive()\`, taken
+in batches of $batch and claimed. Each call is a prepared statement, and its whole transaction is counted.
+
+| Edition | Receive | Take | Claim | Total | A claim without a letter |
+|---|--:|--:|--:|--:|--:|
+TEXT
+for edition in extension portable; do
+    profile $edition
+    receive=$(each $edition 6) take=$(each $edition 7) retry=$(each $edition 8)
+    printf '| %s | %.0f | %.0f | %.0f | %.0f | %.1f |\n' $edition "$receive" "$take" "$retry" \
+        "$(calc "$receive + $take + $retry")" "$(each $edition 2)"
+done
+cat <<TEXT
+
+Command: \`make bench BENCH=letters\`. Counted by callgrind over $messages messages, without full-page images.
+TEXT
