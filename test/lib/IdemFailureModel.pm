@@ -2,6 +2,8 @@
 #
 #	my @steps = IdemFailureModel::steps(300);	# each [SQL, the expected answer]
 #
+# The session must have prepared letter_states.sql as illegal_letters.
+#
 # Perl's srand() decides the calls.  The model counts minutes.  Only idem_age() moves its
 # clock, by more than any delay, so neither jitter nor the real clock changes an answer.
 
@@ -283,7 +285,8 @@ sub steps
 	($now, $serial, %letter, %dismissed) = (1, 0);
 	%record = map { $_ => 'none' } @ids;
 	%queue = map { $_ => [] } qw(p q r);
-	push @steps, [ pick(@calls)->(pick(@ids)) ], [ listed() ] foreach 1 .. $count;
+	push @steps, [ pick(@calls)->(pick(@ids)) ], [ listed() ], [ 'EXECUTE illegal_letters', '' ]
+	  foreach 1 .. $count;
 	return @steps;
 }
 

@@ -161,6 +161,21 @@ sub same_lines
 		'', $name);
 }
 
+# The query that returns the rows of idem_letter that have no legal state.
+sub illegal_letters
+{
+	return slurp_file(IdemPortable::path('test/lib/letter_states.sql'));
+}
+
+# letters_are_legal NODE, DATABASE
+sub letters_are_legal
+{
+	my ($node, $database) = @_;
+
+	return is($node->safe_psql($database, illegal_letters()), '',
+		"$database: every letter has a legal state");
+}
+
 # script_directory NODE: where the server finds the extension's scripts.
 sub script_directory
 {

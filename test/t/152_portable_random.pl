@@ -213,6 +213,7 @@ is( $node->safe_psql('portable', 'TABLE idem_unfinished ORDER BY 1, 2, 3'),
 	$node->safe_psql('portable', 'SELECT consumer_id, received_at, message_id FROM idem_record
 		WHERE completed_at IS NULL ORDER BY 1, 2, 3'),
 	'idem_unfinished lists exactly the unfinished records');
+IdemTest::letters_are_legal($node, $_) foreach qw(postgres portable);
 
 # The declarations, too: argument names, defaults and result columns.
 my $declarations = q{

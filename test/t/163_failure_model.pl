@@ -18,6 +18,7 @@ IdemPortable::install($node, 'portable');
 
 srand($ENV{RANDOM_SEED} // 1);
 my @steps = map { IdemFailureModel::steps(250) } 1 .. max(1, ($ENV{RANDOM_CALLS} // 1500) / 250);
+unshift @steps, [ 'PREPARE illegal_letters AS ' . IdemTest::illegal_letters(), '' ];
 
 foreach my $database (qw(postgres portable))
 {
@@ -33,6 +34,15 @@ foreach my $database (qw(postgres portable))
 # The run must have reached the rare states, or it shows little.
 my $answers = join "\n", map { $_->[1] } @steps;
 like($answers, $_, "the run has $_") foreach qr/overdue/, qr/parked/, qr/^\w\|t\|/m, qr/^\w\|f\|f/m;
+
+# The query must notice a wrong state, or asserting it shows nothing.
+$node->safe_psql('postgres', q{SELECT idem_reset(), idem_receive('m', 'c', 'x')});
+foreach my $damage ('body = NULL', 'due_at = NULL', 'settled_at = now()', 'leased_until = now()',
+	'unreported = 1', 'superseded = 1', 'corrected = true', q{settled_as = 'processed'})
+{
+	isnt($node->safe_psql('postgres', "BEGIN; UPDATE idem_letter SET $damage;" . IdemTest::illegal_letters()),
+		'', "a received letter with $damage is illegal");
+}
 
 $node->stop;
 done_testing();

@@ -91,6 +91,7 @@ foreach my $database (qw(postgres portable))
 			SELECT count(*) FROM idem_letter WHERE corrected
 			AND (settled_at IS NOT NULL OR idem_claim(message_id, 'c') = 'claimed')}),
 		'0', "$database: no copy is processed instead of a correction");
+	IdemTest::letters_are_legal($node, $database);
 }
 
 $node->stop;
