@@ -15,6 +15,15 @@ groups:
           summary: "{{ $value }} messages of {{ $labels.consumer }} need attention: {{ $labels.reason }}"
           description: "SELECT * FROM idem_attention WHERE consumer = '{{ $labels.consumer }}' ORDER BY since; the resolve column has the statement that settles each entry."
 
+      # The metric appears after five minutes of failures, so this fires after ten.
+      - alert: IdemInboxFailuresGrowing
+        expr: max by (server, datname, consumer, entry) (idem_inbox_outage_messages) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} messages of {{ $labels.consumer }} keep failing to be {{ if eq $labels.entry \"unsent\" }}published{{ else }}processed{{ end }}"
+          description: "The messages are stored, so the broker's queue may be empty. SELECT * FROM idem_failing_consumers; shows the commonest cause."
+
       - alert: IdemInboxRetriesStalled
         expr: max by (server, datname, consumer, reason) (idem_inbox_attention_overdue_seconds) > 600
         for: 5m

@@ -2,6 +2,27 @@
 rule_files: [alerts.yml]
 evaluation_interval: 1m
 tests:
+  # An outage from minute 0 to 30 has its metric from minute 5 on; that of "stock" is over at 8.
+  - interval: 1m
+    input_series:
+      - {series: 'idem_inbox_outage_messages{server="a", datname="d", consumer="mail", entry="letter"}', values: '_x5 500+100x24 stale'}
+      - {series: 'idem_inbox_outage_messages{server="a", datname="d", consumer="ledger", entry="unsent"}', values: '_x5 40x24 stale'}
+      - {series: 'idem_inbox_outage_messages{server="a", datname="d", consumer="stock", entry="letter"}', values: '_x5 90 50 20 stale'}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: IdemInboxFailuresGrowing}
+      - eval_time: 10m
+        alertname: IdemInboxFailuresGrowing
+        exp_alerts:
+          - exp_labels: {severity: warning, server: a, datname: d, consumer: mail, entry: letter}
+            exp_annotations:
+              summary: "1000 messages of mail keep failing to be processed"
+              description: "The messages are stored, so the broker's queue may be empty. SELECT * FROM idem_failing_consumers; shows the commonest cause."
+          - exp_labels: {severity: warning, server: a, datname: d, consumer: ledger, entry: unsent}
+            exp_annotations:
+              summary: "40 messages of ledger keep failing to be published"
+              description: "The messages are stored, so the broker's queue may be empty. SELECT * FROM idem_failing_consumers; shows the commonest cause."
+      - {eval_time: 31m, alertname: IdemInboxFailuresGrowing}
+
   - interval: 1m
     input_series:
       - {series: 'idem_inbox_attention_records{server="a", datname="d", consumer="mail", reason="lease ran out"}', values: '0x9 2x30'}

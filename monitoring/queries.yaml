@@ -112,6 +112,18 @@ idem_inbox_attention:
     - parked: {usage: GAUGE, description: "those that are parked until an operator replays or settles them"}
     - overdue_seconds: {usage: GAUGE, description: "how long the earliest retry has been due; 0: none is"}
 
+# Has rows only during an outage. Requires version 1.5 of the SQL objects.
+idem_inbox_outage:
+  query: |
+    SELECT current_database() AS datname, consumer, entry, messages, recent AS recent_messages
+    FROM idem_failing_consumers
+  metrics:
+    - datname: {usage: LABEL, description: "database"}
+    - consumer: {usage: LABEL, description: "consumer"}
+    - entry: {usage: LABEL, description: "letter if processing fails, unsent if publishing does"}
+    - messages: {usage: GAUGE, description: "failing messages, if ten or more have been failing for five minutes"}
+    - recent_messages: {usage: GAUGE, description: "those that were first stored in the last five minutes"}
+
 # Of the last hour: nothing tells the server that a message was dead-lettered.
 idem_inbox_failing:
   query: |

@@ -4216,6 +4216,36 @@ USING (consumer_id) GROUP BY c.name;
 COMMENT ON VIEW @schema@.idem_backlog IS
 'for each consumer, how many messages are stored and not yet processed or sent';
 
+---- Consumers whose failures keep growing
+--
+-- A runner acknowledges what it has stored, so the broker's queue stays empty in an outage.
+-- The sign of one is that many messages have been failing for a while.  A passing error
+-- is over within five minutes, and a few bad messages are fewer than ten.
+--
+-- A parked message counts only during its first hour.  That covers a consumer that parks
+-- every message at once, and leaves out what an earlier incident has left behind.
+
+CREATE OR REPLACE VIEW @schema@._idem_failing_consumers AS
+SELECT c.name AS consumer, entry, count(*) AS messages,
+	   count(*) FILTER (WHERE since > moment - interval '5 minutes') AS recent,
+	   min(since) AS since, mode() WITHIN GROUP (ORDER BY cause) AS cause
+FROM (SELECT clock_timestamp()) clock(moment), (
+	SELECT consumer_id, 'letter', first_at, state = 'parked', cause
+	FROM @schema@._idem_letters WHERE settled_at IS NULL AND superseded = 0 AND NOT is_untried
+	UNION ALL
+	SELECT consumer_id, 'unsent', stored_at, parked IS TRUE, coalesce(cause, @schema@.idem_cause(error))
+	FROM @schema@.idem_outbox WHERE error IS NOT NULL
+) failures (consumer_id, entry, since, is_parked, cause)
+JOIN @schema@.idem_consumer c USING (consumer_id)
+WHERE NOT is_parked OR since > moment - interval '1 hour'
+GROUP BY c.name, entry
+HAVING count(*) FILTER (WHERE since <= moment - interval '5 minutes') >= 10;
+
+CREATE OR REPLACE VIEW @schema@.idem_failing_consumers AS
+SELECT consumer, entry, messages, recent, since, cause FROM @schema@._idem_failing_consumers;
+COMMENT ON VIEW @schema@.idem_failing_consumers IS
+'consumers with ten or more dead letters or unsent messages that have been failing for five minutes';
+
 ---- Granting access
 --
 -- Each edition lists its objects in _idem_members().  A name that an edition lacks is ignored.
@@ -4234,7 +4264,8 @@ DECLARE
 	monitor text[] := '{
 		health, health_%, index_rows, load_problem, load_warning, version,
 		attention, attention_after, causes, backlog, generation, next_step, segments, streams,
-		stats, stats_rows, stream_stats, stream_stats_rows, failing, failing_rows}';
+		stats, stats_rows, stream_stats, stream_stats_rows, failing, failing_rows,
+		failing_consumers}';
 	operator text[] := monitor || lookups || '{
 		register, set_schedule, unregister, require_claim, resolve, forget, forget_many, rewind,
 		replay, settle, settle_cause, correct, erase, import, import_position,
@@ -4296,7 +4327,7 @@ BEGIN
 			('unsent_next', '{unsent_take}'), ('sent', '{unsent_fail}'),
 			('resolve', '{settle, replay}'), ('settle', '{settle_cause, correct}'),
 			('health_privileges', '{health_retries, health_citus}'),
-			('attention', '{causes, backlog}'),
+			('attention', '{causes, backlog, failing_consumers}'),
 			('load_problem', '{load_warning}'), ('quarantine', '{letter}')) s(older, newer)
 	), reader AS (
 		-- A backup role can read these, unlike an operator, and needs every table.
@@ -4533,6 +4564,32 @@ EXCEPTION
 		RETURN NEXT;
 END $$;
 
+-- A sentence that names what keeps many old row versions of idem_letter from being removed, or
+-- NULL.  Every take reads past them.  The age is in transactions, because the owner of the
+-- portable edition may not see when another role's transaction began.
+CREATE OR REPLACE FUNCTION @schema@._idem_describe_old_snapshot() RETURNS text
+LANGUAGE sql AS $$
+	SELECT format('Taking letters is slowed by an old snapshot: %s is %s transactions behind.',
+				  holder, behind)
+	FROM (
+		-- Readers in other databases hold nothing back here, and neither does VACUUM.
+		SELECT format('process %s of role %I', pid, usename),
+			   greatest(age(backend_xmin), age(backend_xid)),
+			   age(backend_xid) >= coalesce(age(backend_xmin), 0)
+		FROM pg_stat_activity
+		WHERE (datname = current_database() OR datname IS NULL OR backend_xid IS NOT NULL)
+		  AND usename IS NOT NULL AND pid NOT IN (SELECT pid FROM pg_stat_progress_vacuum)
+		UNION ALL
+		SELECT format('prepared transaction %s', to_json(gid)), age(transaction), true
+		FROM pg_prepared_xacts
+		UNION ALL
+		SELECT format('replication slot %I', slot_name), age(xmin), false FROM pg_replication_slots
+	) snapshots (holder, behind, is_writer)
+	WHERE behind >= 1000 AND pg_stat_get_dead_tuples('@schema@.idem_letter'::regclass) >= 10000
+	-- Every snapshot is as old as the oldest open writer, so that is the one to name.
+	ORDER BY behind DESC, is_writer IS NOT TRUE LIMIT 1
+$$;
+
 CREATE OR REPLACE FUNCTION @schema@._idem_health_retries(
 	OUT status text, OUT detail text, OUT hint text)
 RETURNS SETOF record LANGUAGE plpgsql SET enable_seqscan = on SET jit = off AS $$
@@ -4540,6 +4597,7 @@ DECLARE
 	overdue timestamptz := clock_timestamp() - interval '10 minutes';
 	entries record;
 	stalled text;
+	failing text;
 BEGIN
 	RETURN QUERY SELECT * FROM @schema@._idem_health_refusal();
 	IF FOUND THEN
@@ -4567,6 +4625,13 @@ BEGIN
 		hint := format('SELECT * FROM %s.idem_backlog; '
 					   '-- then start the application''s retry loop or sweeper', '@schema@');
 	END IF;
+
+	-- These leave the status alone.  The inbox is working, and a readiness check that
+	-- failed now would stop the very processes that retry.
+	SELECT 'Failures keep growing for: ' || string_agg(DISTINCT consumer, ', ' ORDER BY consumer) ||
+		   '; see idem_failing_consumers.'
+	INTO failing FROM @schema@._idem_failing_consumers;
+	detail := concat_ws(' ', detail, failing, @schema@._idem_describe_old_snapshot());
 	RETURN NEXT;
 END $$;
 
@@ -5378,7 +5443,7 @@ BEGIN
 	IF installed IS NULL THEN
 		EXECUTE format('INSERT INTO %I.idem_setting DEFAULT VALUES', target);
 		EXECUTE format('GRANT SELECT ON %1$I.idem_attention, %1$I.idem_causes, %1$I.idem_backlog,
-			%1$I.idem_streams TO pg_monitor', target);
+			%1$I.idem_failing_consumers, %1$I.idem_streams TO pg_monitor', target);
 	ELSIF changes_tables THEN
 		-- A subscriber gets this from its publisher.
 		EXECUTE format('SELECT %1$I._idem_adopt_all_letters() WHERE %1$I._idem_subscription() IS NULL', target);

@@ -16,7 +16,8 @@ DECLARE
 	monitor text[] := '{
 		health, health_%, index_rows, load_problem, load_warning, version,
 		attention, attention_after, causes, backlog, generation, next_step, segments, streams,
-		stats, stats_rows, stream_stats, stream_stats_rows, failing, failing_rows}';
+		stats, stats_rows, stream_stats, stream_stats_rows, failing, failing_rows,
+		failing_consumers}';
 	operator text[] := monitor || lookups || '{
 		register, set_schedule, unregister, require_claim, resolve, forget, forget_many, rewind,
 		replay, settle, settle_cause, correct, erase, import, import_position,
@@ -78,7 +79,7 @@ BEGIN
 			('unsent_next', '{unsent_take}'), ('sent', '{unsent_fail}'),
 			('resolve', '{settle, replay}'), ('settle', '{settle_cause, correct}'),
 			('health_privileges', '{health_retries, health_citus}'),
-			('attention', '{causes, backlog}'),
+			('attention', '{causes, backlog, failing_consumers}'),
 			('load_problem', '{load_warning}'), ('quarantine', '{letter}')) s(older, newer)
 	), reader AS (
 		-- A backup role can read these, unlike an operator, and needs every table.

@@ -70,6 +70,32 @@ EXCEPTION
 		RETURN NEXT;
 END $$;
 
+-- A sentence that names what keeps many old row versions of idem_letter from being removed, or
+-- NULL.  Every take reads past them.  The age is in transactions, because the owner of the
+-- portable edition may not see when another role's transaction began.
+CREATE OR REPLACE FUNCTION @private@._idem_describe_old_snapshot() RETURNS text
+LANGUAGE sql AS $$
+	SELECT format('Taking letters is slowed by an old snapshot: %s is %s transactions behind.',
+				  holder, behind)
+	FROM (
+		-- Readers in other databases hold nothing back here, and neither does VACUUM.
+		SELECT format('process %s of role %I', pid, usename),
+			   greatest(age(backend_xmin), age(backend_xid)),
+			   age(backend_xid) >= coalesce(age(backend_xmin), 0)
+		FROM pg_stat_activity
+		WHERE (datname = current_database() OR datname IS NULL OR backend_xid IS NOT NULL)
+		  AND usename IS NOT NULL AND pid NOT IN (SELECT pid FROM pg_stat_progress_vacuum)
+		UNION ALL
+		SELECT format('prepared transaction %s', to_json(gid)), age(transaction), true
+		FROM pg_prepared_xacts
+		UNION ALL
+		SELECT format('replication slot %I', slot_name), age(xmin), false FROM pg_replication_slots
+	) snapshots (holder, behind, is_writer)
+	WHERE behind >= 1000 AND pg_stat_get_dead_tuples(@letter_table@) >= 10000
+	-- Every snapshot is as old as the oldest open writer, so that is the one to name.
+	ORDER BY behind DESC, is_writer IS NOT TRUE LIMIT 1
+$$;
+
 CREATE OR REPLACE FUNCTION @private@._idem_health_retries(
 	OUT status text, OUT detail text, OUT hint text)
 RETURNS SETOF record LANGUAGE plpgsql SET enable_seqscan = on SET jit = off AS $$
@@ -77,6 +103,7 @@ DECLARE
 	overdue timestamptz := clock_timestamp() - interval '10 minutes';
 	entries record;
 	stalled text;
+	failing text;
 BEGIN
 	RETURN QUERY SELECT * FROM @private@._idem_health_refusal();
 	IF FOUND THEN
@@ -104,5 +131,12 @@ BEGIN
 		hint := format('SELECT * FROM %s.idem_backlog; '
 					   '-- then start the application''s retry loop or sweeper', @home@);
 	END IF;
+
+	-- These leave the status alone.  The inbox is working, and a readiness check that
+	-- failed now would stop the very processes that retry.
+	SELECT 'Failures keep growing for: ' || string_agg(DISTINCT consumer, ', ' ORDER BY consumer) ||
+		   '; see idem_failing_consumers.'
+	INTO failing FROM @private@._idem_failing_consumers;
+	detail := concat_ws(' ', detail, failing, @private@._idem_describe_old_snapshot());
 	RETURN NEXT;
 END $$;

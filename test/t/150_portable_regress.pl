@@ -18,10 +18,10 @@ my @tests = qw(attempt attention batch claim claim_complete complete consumer de
   fingerprint forget_many id_type import lease mistakes one_statement privilege quarantine record result retry settle
   causes correct receive retry_take schedule
   sending stream stream_after stream_entry stream_import strict synchronous_commit takeover_next test_helpers unregister
-  unsent_take);
+  failing_consumers unsent_take);
 
 my $extension_only = join '|', qw(
-  idem_ring idem_generation idem_record idem_history \btest\.(pack|maintain) idem_maintain idem_message_id idem_stats idem_fail(ing|ures)
+  idem_ring idem_generation idem_record idem_history \btest\.(pack|maintain) idem_maintain idem_message_id idem_stats idem_fail(ing(?!_consumers)|ures)
   idem_stream_stats idem_invalidate pg_locks pg_proc idem_claims\b idem_require_claim idem_attention_after pg_extension
   auto_registre lone_claim require_finish require_complete ^ALTER.EXTENSION ^SHOW\sidem ^.set\s(VERBOSITY|SHOW_CONTEXT));
 

@@ -11,7 +11,8 @@ use IdemTest;
 use IPC::Run;
 use Test::More;
 
-my $node = IdemTest::new_node('main', conf => [ 'autovacuum = off', 'log_statement = none' ]);
+my $node = IdemTest::new_node('main', conf => [ 'autovacuum = off', 'log_statement = none',
+	'max_prepared_transactions = 1' ]);
 $node->safe_psql('postgres', q{
 	CREATE DATABASE portable;
 	CREATE ROLE migrator; CREATE ROLE app; CREATE ROLE ops; CREATE ROLE backup LOGIN; CREATE ROLE watcher});
@@ -79,7 +80,7 @@ foreach my $database (qw(postgres portable))
 		WHERE relname IN ('idem_letter', 'idem_quarantine')};
 	is($node->safe_psql($database, "BEGIN; CREATE TEMP TABLE result AS $_; $read"), 0, "$database: no body is read by $_")
 	  foreach 'SELECT * FROM idem_health()', 'SELECT state, count(*), max(age) FROM idem_attention GROUP BY 1',
-	  'TABLE idem_causes', 'TABLE idem_backlog';
+	  'TABLE idem_causes', 'TABLE idem_backlog', 'TABLE idem_failing_consumers';
 	cmp_ok($node->safe_psql($database, "BEGIN; SELECT count(payload) FROM idem_attention \\gset\n$read"),
 		'>', 0, 'but by a query that asks for it');
 
@@ -92,6 +93,37 @@ foreach my $database (qw(postgres portable))
 		"$database: each role is named with what it lacks");
 	$node->safe_psql($database, $hint);
 	like((health($database, 'privileges'))[0], qr/^ok/, 'and the hint grants it');
+}
+
+# The holders are ended from the oldest on, and health names each in turn.
+foreach my $database (qw(postgres portable))
+{
+	my ($reader, $writer) = map { $node->background_psql($_) } $database, 'template1';
+	my $reader_pid = $reader->query_safe('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT pg_backend_pid()');
+	my $detail = sub { return (health($database, 'retries'))[0] };
+
+	$node->safe_psql($database, q{SELECT count(idem_receive(n, 'busy', 'x')) FROM generate_series(1, 4000) n});
+	my $writer_pid = $writer->query_safe('BEGIN; SELECT pg_backend_pid() FROM pg_current_xact_id()');
+	$node->safe_psql($database, q{BEGIN; SELECT pg_current_xact_id(); PREPARE TRANSACTION 'left'});
+	unlike($detail->(), qr/snapshot/, "$database: a snapshot that does no harm is not named");
+
+	$node->safe_psql($database, q{
+		DO $$ BEGIN
+			PERFORM idem_claim_retry(message_id, 'busy') FROM idem_retry_take('busy', 4000);
+			FOR n IN 1 .. 1000 LOOP
+				PERFORM pg_current_xact_id();
+				COMMIT;
+			END LOOP;
+		END $$;
+		SELECT pg_stat_force_next_flush()});
+	like($detail->(), qr/^ok: .*old snapshot: process $reader_pid of/, 'one that keeps many rows is');
+	$reader->query_safe('COMMIT');
+	like($detail->(), qr/old snapshot: process $writer_pid of/, 'as is a writer in any database');
+	$writer->query_safe('COMMIT');
+	like($detail->(), qr/old snapshot: prepared transaction "left"/, 'and a prepared transaction');
+	$node->safe_psql($database, q{COMMIT PREPARED 'left'});
+	unlike($detail->(), qr/snapshot/, 'until all have ended');
+	$_->quit foreach $reader, $writer;
 }
 
 # An update passes grants on to the new objects, but a restore cannot.

@@ -1,0 +1,1 @@
+GRANT SELECT ON idem_failing_consumers TO pg_monitor;
