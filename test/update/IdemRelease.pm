@@ -8,7 +8,7 @@ use warnings;
 use Exporter qw(import);
 use IPC::Run;
 
-our @EXPORT_OK = qw(as dump_of restore);
+our @EXPORT_OK = qw(as copy_of dump_of restore);
 
 # as NODE, ROLE, DATABASE, SQL: the rows and any error, on one line.
 sub as
@@ -18,6 +18,15 @@ sub as
 	  $node->psql($database, "SET client_min_messages = error; SET ROLE $role; $sql");
 
 	return join ' ', split /\n/, $rows . $errors;
+}
+
+# copy_of NODE, DATABASE, NAME: returns the name.
+sub copy_of
+{
+	my ($node, $database, $name) = @_;
+
+	$node->safe_psql('postgres', "CREATE DATABASE $name TEMPLATE $database");
+	return $name;
 }
 
 # dump_of NODE, DATABASE, OPTION...

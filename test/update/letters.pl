@@ -103,6 +103,7 @@ sub check_letters
 	is( as($node, 'operator', $database, q{SELECT DISTINCT regexp_replace(message_id::text, '^[a-z]+', '') FROM idem_attention ORDER BY 1}),
 		join(' ', $has{packed} ? '-attempt' : (), '-empty -reused', $has{portable} ? '@8' : ()), "$database: the others stay listed");
 	is(as($node, 'app', $database, q{SELECT idem_fail('failed', 'c', 'timeout', 'body')}), 't', "$database: new failures are stored");
+	IdemTest::letters_are_legal($node, $database);
 	return;
 }
 

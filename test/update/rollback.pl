@@ -46,8 +46,10 @@ local $ENV{PYTHONPATH} = "$ENV{RELEASE_DIR}/src/clients/python/src";
 my ($output, $errors) =
   run_command([ '/usr/bin/python3', '-P', '-c', $application, $node->connstr('postgres') ]);
 my $retried = $ENV{RELEASE_LAYOUT} =~ /schedule/ ? "\nretried received" : '';
-is($output . $errors, "55000\nduplicate\nclaimed\nduplicate$retried",
-	'the package refuses to install, and works once that error is ignored');
+# Before 1.4, install() refused a newer inbox.
+my $refusal = $ENV{RELEASE_LAYOUT} =~ /runner/ ? '' : "55000\n";
+is($output . $errors, "${refusal}duplicate\nclaimed\nduplicate$retried",
+	'the package installs nothing, and works');
 IdemTest::same_lines(objects(), $before, 'the inbox keeps its version');
 is($node->safe_psql('postgres', q{SELECT idem_claim('received', 'c')}),
 	$retried ? 'duplicate' : 'claimed', 'a received message is processed only by a retry loop');

@@ -7,7 +7,7 @@ use warnings;
 use FindBin;
 use lib "$FindBin::RealBin/../lib", $FindBin::RealBin;
 use IdemPortable;
-use IdemRelease qw(as dump_of restore);
+use IdemRelease qw(as copy_of dump_of restore);
 use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
@@ -168,12 +168,14 @@ sub check
 				   = jsonb_build_object('order', n, 'body', repeat('Dune ', 100))
 			FROM generate_series(1, 100) n}),
 		'duplicate|t', "$database: packed records and their results");
+	IdemTest::letters_are_legal($node, $database) if $is_updated;
 	check_letters($database, $is_updated);
 	check_unsent($database, $is_updated);
 	return;
 }
 
 # Two sessions confirm the first two messages at once, so that each still sees the other's.
+# Only 1.3 leaves the third held.
 sub lose_wake_up
 {
 	my ($database) = @_;
@@ -185,16 +187,9 @@ sub lose_wake_up
 	$session->query_safe('COMMIT');
 	$session->quit;
 	is($node->safe_psql($database, q{SELECT state FROM idem_attention WHERE consumer = 'lost'}),
-		'held', "$database: the release has lost a wake-up");
+		'held', "$database: the release has lost a wake-up")
+	  if $ENV{RELEASE_LAYOUT} !~ /runner/;
 	return;
-}
-
-sub copy
-{
-	my ($from, $to) = @_;
-
-	$node->safe_psql('postgres', "CREATE DATABASE $to TEMPLATE $from");
-	return $to;
 }
 
 my (%before, %dumps);
@@ -214,14 +209,14 @@ foreach my $edition (sort keys %install)
 		"$edition: the dump has grants on private functions");
 
 	# The expectations are the release's own behavior.
-	check(copy($edition, "${edition}_released"), $before{$edition}, 0);
+	check(copy_of($node, $edition, "${edition}_released"), $before{$edition}, 0);
 }
 is($node->safe_psql('extension', 'SELECT max(get_byte(data, 0)) FROM idem_history_block'),
 	2, 'the history has blocks of format 2');
 
 $node->append_conf('postgresql.conf', slurp_file($ENV{TEMP_CONFIG}));
 $node->restart;
-check(copy('extension', 'not_updated'), $before{extension}, 0);
+check(copy_of($node, 'extension', 'not_updated'), $before{extension}, 0);
 
 foreach my $edition (sort keys %install)
 {

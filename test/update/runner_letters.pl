@@ -1,0 +1,107 @@
+# The received, leased and corrected letters of the release in $RELEASE_DIR arrive whole in each
+# edition, in place and by dump, and go on as they would have there.  Run by test/update/data.
+
+use strict;
+use warnings;
+
+use FindBin;
+use lib "$FindBin::RealBin/../lib", $FindBin::RealBin;
+use IdemPortable;
+use IdemRelease qw(as copy_of dump_of restore);
+use IdemTest;
+use PostgreSQL::Test::Utils;
+use Test::More;
+
+my $node = IdemTest::new_node('main', extension => 0,
+	conf => [ slurp_file("$ENV{RELEASE_DIR}/load.conf"), 'log_statement = none' ]);
+my %install = (
+	extension => 'CREATE EXTENSION idem_inbox',
+	portable => slurp_file("$ENV{RELEASE_DIR}/src/portable/idem_inbox.sql"));
+my %update = (extension => 'ALTER EXTENSION idem_inbox UPDATE', portable => IdemPortable::script());
+
+# An update may compute the causes again, and add columns.
+my $contents = q{SELECT jsonb_strip_nulls(to_jsonb(l) - 'cause') FROM idem_letter l};
+my $take = q{
+	SELECT message_id, encode(body, 'escape'), headers, failures, was_reported
+	FROM idem_retry_take('c') ORDER BY 1};
+
+# Calls a claim function for each id, and prints the distinct outcomes.
+sub claim_sql
+{
+	my ($function, $ids) = @_;
+
+	return "SELECT DISTINCT $function(id, 'c') FROM unnest('{$ids}'::text[]) id;";
+}
+
+sub check
+{
+	my ($database, $expected) = @_;
+	my $app = sub { return as($node, 'app', $database, "@_") };
+
+	IdemTest::same_lines($node->safe_psql($database, $contents), $expected, "$database: contents");
+	IdemTest::letters_are_legal($node, $database);
+	is( $app->('BEGIN;', claim_sql('idem_claim', 'received,delayed,leased,unreported'),
+			claim_sql('idem_claim', 'corrected,new headers,stale,dismissed'), 'ROLLBACK'),
+		'claimed duplicate', "$database: a copy may replace a received letter, but no correction");
+
+	is( $app->($take),
+		'corrected|new|{"v": 1}|1|t new headers|old|{"v": 2}|1|t '
+		  . 'received|\000\377|{"trace": "a"}|0|t unreported|unreported||1|f',
+		"$database: the due letters are taken, and leases hold");
+	is($app->((claim_sql('idem_claim_retry', 'corrected,new headers,received,unreported,stale')) x 2),
+		'claimed duplicate', "$database: they take effect once, as does a try that was running");
+	is( as($node, 'operator', $database, q{
+			SELECT message_id, reason, state, body_text FROM idem_attention ORDER BY 1}),
+		'killer|given up|parked|killer stale|mismatch||new',
+		"$database: the correction that the try has missed is listed, and the killer is parked");
+
+	is($app->(q{SELECT idem_receive('later', 'c', 'later'), idem_receive('received', 'c', '')}),
+		't|f', "$database: only a new message is received");
+	is( as($node, 'operator', $database, q{
+			SELECT idem_settle('dismissed', 'c', 'letter', 'restore'), idem_replay('c')}),
+		't|2', "$database: an operator brings back the dismissed and the parked letter");
+	$node->safe_psql($database, q{SELECT idem_age('2 days')});
+	is( $app->($take),
+		'delayed|delayed||0|t dismissed|old|{"v": 1}|1|t killer|killer||5|f later|later||0|t '
+		  . 'leased|leased||1|f postponed|postponed||1|t',
+		"$database: the others become due");
+	IdemTest::letters_are_legal($node, $database);
+	is($app->(claim_sql('idem_claim_retry', 'delayed,dismissed,killer,later,leased,postponed')),
+		'claimed', "$database: and are processed");
+	is( as($node, 'operator', $database, q{
+			SELECT string_agg(DISTINCT message_id, ','), every(settled_at IS NOT NULL) FROM idem_letter}),
+		'corrected,dismissed,killer,leased,new headers,stale,unreported|t',
+		"$database: only those that have failed or were corrected are kept");
+	return;
+}
+
+my (%before, %dumps);
+$node->safe_psql('postgres', 'CREATE ROLE app; CREATE ROLE operator IN ROLE app');
+foreach my $edition (sort keys %install)
+{
+	$node->safe_psql('postgres', "CREATE DATABASE $edition");
+	$node->safe_psql($edition, $_)
+	  foreach $install{$edition}, slurp_file("$FindBin::RealBin/runner_letters.sql");
+	$before{$edition} = $node->safe_psql($edition, $contents);
+	$dumps{$edition} = dump_of($node, $edition);
+
+	# The expectations are the release's own behavior.
+	check(copy_of($node, $edition, "${edition}_released"), $before{$edition});
+}
+
+$node->append_conf('postgresql.conf', slurp_file($ENV{TEMP_CONFIG}));
+$node->restart;
+check(copy_of($node, 'extension', 'not_updated'), $before{extension});
+
+foreach my $edition (sort keys %install)
+{
+	my $restored = restore($node, "${edition}_restored", $dumps{$edition});
+
+	$node->safe_psql($_, $update{$edition}) foreach $edition, $restored;
+	check($_, $before{$edition}) foreach $edition, $restored;
+	is(as($node, 'operator', $edition, 'SELECT count(*) FROM idem_failing_consumers'),
+		0, "$edition: the update grants an operator the new view");
+}
+
+$node->stop;
+done_testing();
