@@ -97,6 +97,13 @@ SELECT message_id, reason, state, body_text FROM idem_attention ORDER BY 1;
 SELECT message_id FROM idem_retry_take('c');
 SELECT idem_reset();
 
+-- so does one from a dump of 1.2, even if its record has expired
+INSERT INTO idem_quarantine
+SELECT consumer_id, 'older', '', '', 1, now(), now(), '{"reason": "bug", "payload": "x"}' FROM idem_consumer;
+SELECT idem_receive('older', 'c', 'x');
+SELECT message_id, superseded, received, due_at, reason FROM idem_letter;
+SELECT idem_reset();
+
 -- a packed record is a duplicate, and a forgotten one is received again
 SELECT idem_claim('packed', 'c'), idem_fail('again', 'c', 'bug', 'old'), idem_claim_retry('again', 'c');
 SELECT idem_pack() >= 0;
