@@ -7,7 +7,7 @@
 
 batch=10 warm_up=100
 messages=$(((${MESSAGES:-300} + batch - 1) / batch * batch))
-own_server
+own_server "shared_buffers = 128MB"
 
 start_own
 sql -c "CREATE DATABASE extension" -c "CREATE DATABASE portable"
