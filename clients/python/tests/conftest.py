@@ -36,7 +36,7 @@ def driver(request):
 @pytest.fixture(params=RIGS)
 def rig(request, monkeypatch):
     monkeypatch.setattr("idem_inbox.runner.lifecycle.POLL_SECONDS", 0.02)
-    monkeypatch.setattr("idem_inbox.database.transactions.UNWIND_SECONDS", 0.2)
+    monkeypatch.setattr("idem_inbox.database.time_limits.UNWIND_SECONDS", 0.2)
     kind, edition, address = RIGS[request.param]
     made = kind(edition, **address)
     with made.closing:

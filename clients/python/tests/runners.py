@@ -144,7 +144,9 @@ class Atomic(Rig):
 
 
 class PooledAtomic(Atomic):
-    options = {"pool": {"min_size": POOL_SIZE}}
+    @property
+    def options(self):
+        return {"pool": {"min_size": POOL_SIZE}}
 
 
 # The rig, the database, and its address.

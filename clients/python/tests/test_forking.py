@@ -47,10 +47,23 @@ def test_a_started_runner_refuses_the_child(fork, call):
 
 
 def test_stopping_in_the_child_leaves_the_parent_connected(fork):
-    done = fork("runner = Runner('', 'c', lambda tx, m: print(m.id), grace=0); runner.start()",
-                "runner.stop()", after="runner.handle(Message('m'))")
-    assert done.stdout == "m\n"
-    assert "waiting for the database" not in done.stderr
+    """Of three connections, the retry loop may be using one. The child would close the others."""
+    before = """if True:
+        import threading
+        from concurrent.futures import ThreadPoolExecutor
+        together, backends = threading.Barrier(3), []
+        def handler(tx, message):
+            backends.append(tx.info.backend_pid)
+            together.wait()
+        def handle_three(ids):
+            with ThreadPoolExecutor(3) as threads:
+                list(threads.map(runner.handle, map(Message, ids)))
+        runner = Runner('', 'c', handler, grace=0)
+        runner.start()
+        handle_three('abc')"""
+    done = fork(before, "runner.stop()", after="handle_three('def'); print(len(set(backends)))")
+    assert done.stdout in ("3\n", "4\n")
+    assert "consumer 'c'" not in done.stderr
 
 
 def test_a_runner_refuses_an_inherited_pool(fork):

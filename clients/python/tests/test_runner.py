@@ -12,7 +12,8 @@ import pytest
 from callbacks import nothing, raising, wait_until
 from drivers import BOUNCER, resolved
 from idem_inbox import InvalidMessage, Message, RetryLater, RunnerStopped
-from runners import POOL_SIZE, Atomic
+from idem_inbox.database.settings import ServerLimits
+from runners import POOL_SIZE, Atomic, Sessions
 
 
 def recording(rig, then=nothing):
@@ -173,13 +174,14 @@ def test_the_time_limit_frees_slots_and_connections(rig, world):
 
     world.execute("SELECT idem_set_schedule($consumer, '1 hour', '1 hour')")
     runner = rig.start(world.consumer, recording(rig, hang), time_limit=0.5)
-    runner._server_limits = "NULL"  # which would end the transactions too
+    transactions = runner._lifecycle._transactions
+    transactions._server_limits = ServerLimits(600, 1)  # or they would end the transactions too
     bodies = ["in a query", "in the commit"] + ["in the process"] * POOL_SIZE
     with ThreadPoolExecutor() as threads:
         list(threads.map(rig.handle, [Message(n, body) for n, body in enumerate(bodies)]))
     assert list(world.letters().values()) == [
         (True, "TimeoutError: the transaction did not end within 0.5 seconds")] * len(bodies)
-    runner._time_limit = 60
+    transactions._time_limit = 60
     rig.handle(Message("healthy"))
     woken.set()
     wait_until(lambda: not hanging)
@@ -205,7 +207,7 @@ def test_stopping(rig, world):
         assert isinstance(waits.exception(), RunnerStopped)
         finishing.set()
         finishes.result()
-        runner._grace = 0
+        runner._lifecycle._grace = 0
         rig.stop(runner)
     assert world.effects() == ["finishes"]
     assert world.execute("SELECT message_id, was_reported FROM idem_retry_take($consumer)"
@@ -248,8 +250,8 @@ def test_a_failing_hook_changes_nothing(rig, world):
 def wire(tmp_path_factory):
     """A relay to PgBouncer. Returns its port, and a function that counts the new round trips."""
     program, port = tmp_path_factory.mktemp("wire") / "wire", os.environ["WIRE_PORT"]
-    subprocess.run(["gcc", "-pthread", "-o", program, Path(__file__).parents[3] / "test/lib/wire.c"],
-                   check=True)
+    source = Path(__file__).parents[3] / "test/lib/wire.c"
+    subprocess.run(["gcc", "-pthread", "-o", program, source], check=True)
     with subprocess.Popen([program, port, BOUNCER["port"], "0"], stdout=subprocess.PIPE) as relay:
         relay.stdout.readline()
         os.set_blocking(relay.stdout.fileno(), False)
@@ -257,9 +259,9 @@ def wire(tmp_path_factory):
         relay.kill()
 
 
-def test_a_healthy_message_takes_four_round_trips(rig, world, wire, monkeypatch):
-    """BEGIN, the claim, the work and COMMIT, as with a plain inbox table."""
-    monkeypatch.setattr("idem_inbox.runner.lifecycle.RunnerCore._in_background", lambda *_: None)
+def test_the_round_trips_of_a_healthy_message(rig, world, wire, monkeypatch):
+    """The claim, the work and COMMIT. An ORM sends BEGIN by itself."""
+    monkeypatch.setattr("idem_inbox.runner.activities.Activities.spawn", lambda *_: None)
     port, round_trips = wire
     rig = type(rig)(rig.edition, host="127.0.0.1", port=port)
     with rig.closing:
@@ -268,4 +270,5 @@ def test_a_healthy_message_takes_four_round_trips(rig, world, wire, monkeypatch)
         for number in range(20):
             rig.handle(Message(number, "x"))
             counts.append(round_trips())
-    assert counts[10:] == [4] * 10  # once the pool has connected
+    expected = 4 if isinstance(rig, Sessions | Atomic) else 3
+    assert counts[10:] == [expected] * 10  # once the pool has connected

@@ -1,6 +1,5 @@
 """What does not depend on the runner's driver: starting, outages, fairness and limits."""
 import contextlib
-import logging
 import signal
 import subprocess
 import sys
@@ -16,7 +15,7 @@ import sqlalchemy.orm
 
 from callbacks import nothing, wait_until
 from idem_inbox import Message, RunnerStopped, UnstorableMessage, UsageError
-from idem_inbox.messages import log
+from idem_inbox.messages import events
 from idem_inbox.psycopg import Runner, install
 from runners import Sessions
 
@@ -26,7 +25,7 @@ APP = "dbname=extension user=app"
 @pytest.fixture(autouse=True)
 def quick(monkeypatch):
     monkeypatch.setattr("idem_inbox.runner.lifecycle.POLL_SECONDS", 0.02)
-    monkeypatch.setattr("idem_inbox.runner.tries.LONGEST_PAUSE", 0.02)
+    monkeypatch.setattr("idem_inbox.database.transactions.LONGEST_PAUSE", 0.02)
 
 
 @pytest.fixture
@@ -53,6 +52,10 @@ def logged(caplog, text):
     return [each for each in caplog.records if text in each.getMessage()]
 
 
+def most_repeats(runner):
+    return max((each.repeats for each in list(runner._lifecycle.log._causes.values())), default=0)
+
+
 def test_what_would_starve_is_refused(connection):
     def pool(size):
         return psycopg_pool.ConnectionPool(min_size=size, open=False)
@@ -73,7 +76,7 @@ def test_what_would_starve_is_refused(connection):
 def test_finding_the_inbox(inbox_database):
     def start(**options):
         with Runner(inbox_database.info.dsn, "c", print, **options) as runner:
-            return runner._schema
+            return runner._lifecycle.consumer.schema
 
     install(inbox_database, "second")
     assert (start(), start(schema="second")) == ("public", "second")
@@ -101,7 +104,7 @@ def test_starting_waits_until_a_claim_would_work(world, threads, unstarted, capl
     world.execute("SELECT idem_register($consumer, owner => 'postgres')")
     runner = unstarted(APP, world.consumer, insert)
     starting = threads.submit(runner.start)
-    wait_until(lambda: any(each.repeats > 2 for each in list(runner._causes._causes.values())))
+    wait_until(lambda: most_repeats(runner) > 2)
     assert "permission denied for consumer" in caplog.messages[0] and not starting.done()
     assert len(logged(caplog, "permission denied")) == 1
     world.execute("SELECT idem_register($consumer, owner => 'app')")
@@ -135,7 +138,7 @@ def test_deliveries_are_kept_while_the_database_is_away(inbox_database, world, t
             runner.receive(Message("webhook"))
         handlings = [threads.submit(runner.handle, Message(n, redelivered=n % 2))
                      for n in range(20)]
-        wait_until(lambda: any(each.repeats > 40 for each in list(runner._causes._causes.values())))
+        wait_until(lambda: most_repeats(runner) > 40)
         assert not any(each.done() for each in handlings)
         allow(True)
         assert [each.result(60) for each in handlings] == [None] * 20
@@ -155,7 +158,7 @@ def test_neither_letters_nor_deliveries_starve(world, threads, slots):
         world.execute("SELECT idem_receive('L' || n, $consumer, '') FROM generate_series(1, 60) n")
         wait_until(lambda: len(order) == slots)  # letters get all idle slots
         threads.map(runner.handle, [Message(f"D{n}") for n in range(60)])
-        wait_until(lambda: len(runner._slots._waiting) == 60)
+        wait_until(lambda: len(runner._lifecycle._slots._waiting) == 60)
         for count in range(slots, slots + 40):
             gate.release()
             wait_until(lambda count=count: len(order) > count)
@@ -193,7 +196,7 @@ def test_the_server_ends_a_frozen_process_s_transaction(world):
             print(flush=True)
             signal.raise_signal(signal.SIGSTOP)
         with Runner("{APP}", "{world.consumer}", freeze, time_limit=0.5) as runner:
-            runner._time_limit = 60  # leaves only the server's limit
+            runner._lifecycle._transactions._time_limit = 60  # leaves only the server's limit
             runner.handle(Message("a"))
     """
     with subprocess.Popen([sys.executable, "-c", program], stdout=subprocess.PIPE) as frozen:
@@ -227,7 +230,7 @@ def test_a_message_too_large_to_store(world, monkeypatch):
         insert(tx, message)
         assert message.id == "fits"
 
-    def refuse(*_):
+    def refuse(*_):  # as the inbox does above 256 MB
         raise psycopg.errors.ProgramLimitExceeded
 
     headers = {"large": "x" * 2 ** 20}
@@ -235,7 +238,7 @@ def test_a_message_too_large_to_store(world, monkeypatch):
         runner.handle(Message("fits", "a", headers=headers, redelivered=True))
         runner.handle(Message("fails", "b", headers=headers))
         assert (world.effects(), world.dead()) == (["fits"], ["b"])
-        monkeypatch.setattr(runner, "_dead_with_payload", refuse)  # as it does above 256 MB
+        monkeypatch.setattr(runner._lifecycle._letters.parking, "_statement", refuse)
         with pytest.raises(UnstorableMessage):
             runner.handle(Message("huge", "c", headers=headers))
 
@@ -264,19 +267,19 @@ def test_optimistic_locking_repeats_the_transaction(world):
 
 def test_a_repeated_cause_is_logged_once_and_then_counted(caplog, monkeypatch):
     def at(seconds):
-        monkeypatch.setattr(log, "time", SimpleNamespace(monotonic=lambda: seconds))
+        monkeypatch.setattr(events, "time", SimpleNamespace(monotonic=lambda: seconds))
         causes.flush()
 
-    causes = log.CauseLog("c")
+    causes = events.CauseLog("c")
     for seconds in (0, 1, 59, 60, 200, 300):
         at(seconds)
         if seconds != 200:
-            causes.report("failed", KeyError(seconds), Message(f"\n{seconds}"), logging.ERROR)
+            causes.report(events.Event.PARKED, KeyError(seconds), Message(f"\n{seconds}"))
     assert caplog.messages == [
-        r"consumer 'c': message '\n0' failed (KeyError: 0)",
-        r"consumer 'c': 2 more like this: message '\n59' failed (KeyError: 59)",
-        r"consumer 'c': 1 more like this: message '\n60' failed (KeyError: 60)",
-        r"consumer 'c': message '\n300' failed (KeyError: 300)"]
+        r"consumer 'c': message '\n0' was parked (KeyError: 0)",
+        r"consumer 'c': 2 more like this: message '\n59' was parked (KeyError: 59)",
+        r"consumer 'c': 1 more like this: message '\n60' was parked (KeyError: 60)",
+        r"consumer 'c': message '\n300' was parked (KeyError: 300)"]
     for number in range(1000):
-        causes.report(str(number), None)
-    assert len(causes._causes) == log.MOST_CAUSES + 1
+        causes.report(events.Event.PARKED, type(f"Error{number}", (Exception,), {})())
+    assert len(causes._causes) == events.MOST_CAUSES + 1

@@ -88,8 +88,10 @@ def test_a_batch_is_limited_in_bytes(connection, world, monkeypatch):
                   " repeat('x', 6000000)::bytea, NULL, i, $consumer)"
                   " FROM generate_series(1, 4) i; COMMIT")
     inbox, batches = Inbox(connection, world.consumer, schema=SCHEMA, publish=id), []
-    publish_rows = inbox._publish_rows
-    inbox._publish_rows = lambda rows, *rest: batches.append(len(rows)) or publish_rows(rows, *rest)
+    outbox = inbox._outbox
+    publish_rows = outbox._publish_rows
+    outbox._publish_rows = lambda rows, *rest: (
+        batches.append(len(rows)) or publish_rows(rows, *rest))
     assert inbox.sweep(0) == 4 and max(batches) < 4
 
 

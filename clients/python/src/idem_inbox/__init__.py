@@ -2,8 +2,14 @@
 
 Import Runner or Inbox from the module for your driver: psycopg, sqlalchemy or django.
 """
-from .messages.errors import InvalidMessage, RetryLater, RunnerStopped, UnstorableMessage, UsageError
 from .database.install import install_sql
+from .messages.errors import (
+    InvalidMessage,
+    RetryLater,
+    RunnerStopped,
+    UnstorableMessage,
+    UsageError,
+)
 from .messages.types import Call, Message, Outgoing, Position, Result, Verdict
 
 __all__ = [

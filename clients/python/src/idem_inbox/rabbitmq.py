@@ -3,24 +3,23 @@ import asyncio
 import inspect
 import signal
 import threading
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from typing import Any
 
 import pika
 
-from .sources.amqp import Link, Publisher, settle
-from .sources.broker_connection import broker_parameters
-from .runner.asynchronous import start_task
 from .messages.errors import RunnerStopped, UnstorableMessage, UsageError
 from .messages.log import log
 from .messages.types import Message, Outgoing
-from .runner.lifecycle import RunnerCore
-from .inbox.synchronous import _run
-from .runner.threads import Threads
+from .runner.interface import AnyRunner, TaskRunner, ThreadRunner
+from .runtime.tasks import start_task
+from .runtime.threads import Threads
+from .sources.amqp import Link, Publisher, settle
+from .sources.broker_connection import broker_parameters
 
-Handler = Callable[[Any, Message], object] | RunnerCore[Any, Any]
+Handler = Callable[[Any, Message], object] | AnyRunner[Any, Any]
 
 FIRST_PAUSE = 0.5
 LONGEST_PAUSE = 5
@@ -56,7 +55,7 @@ async def consume_async(url: str, queue: str, handler: Handler, *, exchange: str
         raise ValueError("the broker's URL must begin with amqp:// or amqps://")
     if not 0 < len(queue.encode()) <= 255 or len(exchange.encode()) > 255:
         raise ValueError("queue must have 1 to 255 bytes, and exchange at most 255")
-    if not isinstance(handler, RunnerCore):
+    if not isinstance(handler, AnyRunner):
         from .psycopg import AsyncRunner, Runner  # other runners work without psycopg 3
 
         kind = AsyncRunner if inspect.iscoroutinefunction(handler) else Runner
@@ -71,7 +70,7 @@ class _Consumer:
     """Only the event loop touches pika, so heartbeats go on whatever the runner's threads do."""
 
     def __init__(self, parameters: pika.URLParameters, queue: str, exchange: str,
-                 runner: RunnerCore[Any, Any]) -> None:
+                 runner: AnyRunner[Any, Any]) -> None:
         self._parameters, self._queue, self._runner = parameters, queue, runner
         self._loop = asyncio.get_running_loop()
         self._threads = Threads()
@@ -79,23 +78,25 @@ class _Consumer:
         self._link = Link()
         self._tag: str | None = None
         self._unsettled: set[asyncio.Future[Exception | None]] = set()
-        if runner._publish is None:
-            runner._publish = self._publisher.publish if runner._is_async else self._publish
+        is_async = isinstance(runner, TaskRunner)
+        # Not the subclass's methods: its handle() may be the handler, or its start() our caller.
+        self._methods = TaskRunner if is_async else ThreadRunner
+        runner.set_default_publisher(self._publisher.publish if is_async else self._publish)
 
     async def run(self) -> None:
         try:
-            await self._call(self._runner._start)
+            await self._call(self._methods.start)
             pause = FIRST_PAUSE
             while True:
                 try:
                     await self._subscribe()
                 except Exception as error:
-                    self._runner._causes.report("waiting for the broker", error)
+                    self._runner.report_source_error(error)
                 await self._link.close()
                 pause = FIRST_PAUSE if self._tag else min(2 * pause, LONGEST_PAUSE)
                 await asyncio.sleep(pause)
                 # Each subscription may cost the prefetched messages one of their few deliveries.
-                await self._call(self._runner._wait_until_ready)
+                await self._call(self._methods.start)
         finally:
             stopping = start_task(self._stop())
             while not stopping.done():
@@ -113,14 +114,14 @@ class _Consumer:
         subscribed = await link.call(
             lambda then: channel.basic_consume(self._queue, self._on_message, callback=then))
         self._tag = subscribed.method.consumer_tag
-        log.info("consumer %a: subscribed to queue %a", self._runner._consumer, self._queue)
+        log.info("consumer %a: subscribed to queue %a", self._runner.consumer, self._queue)
         await asyncio.wait([link.lost])
         raise link.error()
 
     def _on_message(self, channel: Any, method: Any, properties: Any, body: bytes) -> None:
         message = Message(properties.message_id, body, headers=properties.headers,
                           redelivered=method.redelivered)
-        handling = self._start(partial(self._runner._accept, message, only_store=False))
+        handling = self._start(self._methods.handle, message)
         self._unsettled.add(handling)
         handling.add_done_callback(partial(self._settle, channel, method.delivery_tag))
 
@@ -139,7 +140,7 @@ class _Consumer:
     async def _stop(self) -> None:
         if self._tag and self._link.channel.is_open and not self._link.lost.done():
             self._link.channel.basic_cancel(self._tag)
-        await self._call(self._runner._stop)
+        await self._call(self._methods.stop)
         if self._unsettled:
             await asyncio.wait(self._unsettled, timeout=1)
         await asyncio.gather(self._link.close(), self._publisher.close())
@@ -148,29 +149,34 @@ class _Consumer:
     def _publish(self, outgoing: Outgoing) -> None:
         """For a runner's threads. With a timeout of its own, so that none of them hangs."""
         asyncio.run_coroutine_threadsafe(asyncio.wait_for(
-            self._publisher.publish(outgoing), self._runner._publish_timeout), self._loop).result()
+            self._publisher.publish(outgoing), self._runner.publish_timeout), self._loop).result()
 
-    async def _call(self, work: Callable[[], Awaitable[None]]) -> None:
-        if error := await self._start(work):
+    async def _call(self, method: Callable[..., Any]) -> None:
+        if error := await self._start(method):
             raise error
 
-    def _start(self, work: Callable[[], Awaitable[None]]) -> asyncio.Future[Exception | None]:
-        """Starts one of the runner's coroutines where it belongs. The result is its error."""
+    def _start(self, method: Callable[..., Any],
+               *arguments: object) -> asyncio.Future[Exception | None]:
+        """Calls one of the runner's methods in a task or a thread. The result is its error."""
         ended: asyncio.Future[Exception | None] = self._loop.create_future()
 
-        async def run() -> Exception | None:
+        async def run_in_task() -> Exception | None:
             try:
-                await work()
+                await method(self._runner, *arguments)
             except Exception as error:
                 return error
             return None
 
         def run_in_thread() -> None:
-            error = _run(run())
+            failure = None
+            try:
+                method(self._runner, *arguments)
+            except Exception as error:
+                failure = error
             with suppress(RuntimeError):  # the loop is closed
-                self._loop.call_soon_threadsafe(settle, ended, error)
+                self._loop.call_soon_threadsafe(settle, ended, failure)
 
-        if self._runner._is_async:
-            return start_task(run())
+        if self._methods is TaskRunner:
+            return start_task(run_in_task())
         self._threads.run(run_in_thread)
         return ended

@@ -1,38 +1,14 @@
 """What must be done on the connection of psycopg 2 or 3 itself, below any ORM."""
-import asyncio
-import inspect
-import os
 import selectors
-import socket
-import threading
 import time
 from contextlib import suppress
 from typing import Any
 
+from .cancel import CANCEL_SECONDS, Canceller
+
 # libpq's transaction states, and its result states during COPY.
 IDLE, ACTIVE, IN_TRANSACTION, FAILED = range(4)
 COPYING = (3, 4, 8)
-CANCEL_SECONDS = 2
-
-
-def cancel_query(connection: Any) -> None:
-    """Best effort. The request needs a connection of its own, and so may hang too."""
-    def cancel() -> None:
-        with suppress(Exception):
-            if not hasattr(connection, "cancel_safe"):  # before psycopg 3.2
-                connection.cancel()
-            elif inspect.iscoroutine(request := connection.cancel_safe(timeout=CANCEL_SECONDS)):
-                asyncio.run(request)
-
-    thread = threading.Thread(target=cancel, name="idem_inbox cancel", daemon=True)
-    thread.start()
-    thread.join(CANCEL_SECONDS)
-
-
-def disconnect(connection: Any) -> None:
-    """Unlike closing the connection, this is safe while another thread uses it."""
-    with suppress(Exception), socket.socket(fileno=os.dup(connection.fileno())) as duplicate:
-        duplicate.shutdown(socket.SHUT_RDWR)
 
 
 def end_query(connection: Any) -> None:
@@ -43,7 +19,7 @@ def end_query(connection: Any) -> None:
     pgconn = getattr(connection, "pgconn", None)
     if pgconn is None or pgconn.transaction_status != ACTIVE or pgconn.pipeline_status:
         return
-    cancel_query(connection)
+    Canceller(connection).cancel(connection)
     deadline = time.monotonic() + CANCEL_SECONDS
     with suppress(Exception), selectors.DefaultSelector() as selector:
         selector.register(pgconn.socket, selectors.EVENT_READ)

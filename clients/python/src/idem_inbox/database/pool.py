@@ -1,71 +1,89 @@
-"""The connections of a runner that was given a connection string.
+"""Where a runner on psycopg 3 gets its connections."""
+import os
+from contextlib import AsyncExitStack, suppress
+from typing import Any
 
-The runner's slots bound their number. A pool that connects in the background would hide why
-connecting fails, and would wait for its own back-off after an outage.
-"""
-from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, contextmanager, suppress
-from typing import Any, Generic, TypeVar
-
-from psycopg import AsyncConnection, Connection
+from psycopg import AsyncConnection, Connection, OperationalError
 from psycopg.conninfo import conninfo_to_dict
 
+from ..runtime.interface import Runtime
 from .connection import IDLE
 
-C = TypeVar("C", Connection[Any], AsyncConnection[Any])
 
-# A pooler answers for another process. Older ones do not support prepared statements.
-IS_POOLED = "SELECT pg_backend_pid() <> %s::int8"
+class OwnPool:
+    """For a connection string. Transactions bounds the number of connections.
 
+    A pool that connects in the background would hide why connecting fails, and would wait for its
+    own back-off after an outage.
+    """
 
-class Connections(Generic[C]):
-    def __init__(self, conninfo: str) -> None:
-        conninfo_to_dict(conninfo)  # refuses a malformed one
+    def __init__(self, conninfo: str, runtime: Runtime, time_limit: float) -> None:
+        given = conninfo_to_dict(conninfo)  # refuses a malformed one
         self._conninfo = conninfo
-        self._idle: list[C] = []
+        self._runtime = runtime
+        self._kind = AsyncConnection if runtime.is_async else Connection
+        self._idle: list[Any] = []
         self._is_closed = False
+        # Nothing else ends a thread that is connecting. Half the limit leaves time for a next host.
+        self._defaults: dict[str, Any] = {"connect_timeout": max(2, int(time_limit / 2))}
+        if (given.keys() & {"connect_timeout", "service"}
+                or os.environ.keys() & {"PGCONNECT_TIMEOUT", "PGSERVICE"}):
+            self._defaults = {}
 
-    def _take(self) -> C | None:
-        with suppress(IndexError):
-            return self._idle.pop()
-        return None
+    async def borrow(self, until: AsyncExitStack) -> tuple[Any, bool]:
+        """Returns a connection, and whether it has just been opened."""
+        try:
+            connection, is_new = self._idle.pop(), False
+        except IndexError:
+            is_new = True
+        if is_new:
+            connection = await self._runtime.result(
+                self._kind.connect(self._conninfo, **self._defaults))
+        until.callback(self._put_back, connection)
+        return connection, is_new
 
-    def _put_back(self, connection: C) -> None:
+    async def drop_spares(self) -> None:
+        self._close_idle()
+
+    def close(self) -> None:
+        self._is_closed = True
+        self._close_idle()
+
+    def _put_back(self, connection: Any) -> None:
         if connection.pgconn.transaction_status == IDLE and not self._is_closed:
             self._idle.append(connection)
         else:
             connection.pgconn.finish()
 
+    def _close_idle(self) -> None:
+        with suppress(IndexError):
+            while True:
+                self._idle.pop().pgconn.finish()
+
+
+class ApplicationPool:
+    """For a pool of psycopg_pool, or anything else that has its connection() method."""
+
+    def __init__(self, pool: Any, runtime: Runtime) -> None:
+        self._pool = pool
+        self._runtime = runtime
+
+    async def borrow(self, until: AsyncExitStack) -> tuple[Any, bool]:
+        return await self._runtime.enter(until, self._pool.connection()), False
+
+    async def drop_spares(self) -> None:
+        pool, result = self._pool, self._runtime.result
+        if not all(hasattr(pool, name) for name in ("get_stats", "getconn", "putconn")):
+            return
+        if hasattr(pool, "drain"):  # since version 3.3
+            await result(pool.drain())
+            return
+        # The pool lends the longest idle first, so this does not reach their replacements.
+        with suppress(OperationalError):  # others have taken the rest
+            for _ in range(pool.get_stats()["pool_available"]):
+                connection = await result(pool.getconn(timeout=0.1))
+                connection.pgconn.finish()
+                await result(pool.putconn(connection))
+
     def close(self) -> None:
-        self._is_closed = True
-        while connection := self._take():
-            connection.pgconn.finish()
-
-
-class OwnPool(Connections[Connection[Any]]):
-    @contextmanager
-    def connection(self) -> Iterator[Connection[Any]]:
-        if (connection := self._take()) is None:
-            connection = Connection.connect(self._conninfo)
-            if connection.execute(IS_POOLED, [connection.info.backend_pid]).fetchone() == (True,):
-                connection.prepare_threshold = None
-            connection.rollback()
-        try:
-            yield connection
-        finally:
-            self._put_back(connection)
-
-
-class OwnAsyncPool(Connections[AsyncConnection[Any]]):
-    @asynccontextmanager
-    async def connection(self) -> AsyncIterator[AsyncConnection[Any]]:
-        if (connection := self._take()) is None:
-            connection = await AsyncConnection.connect(self._conninfo)
-            cursor = await connection.execute(IS_POOLED, [connection.info.backend_pid])
-            if await cursor.fetchone() == (True,):
-                connection.prepare_threshold = None
-            await connection.rollback()
-        try:
-            yield connection
-        finally:
-            self._put_back(connection)
+        """The application closes its pool."""

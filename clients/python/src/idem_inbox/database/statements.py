@@ -3,6 +3,7 @@ from codecs import BOM_UTF8
 
 from ..messages.errors import NO_COMMIT
 from ..messages.types import Message, Position, bytes_of
+from .scope import SAVING_SCOPE
 
 FINGERPRINTS = {
     "bytes": "{0}idem_fingerprint({1})",
@@ -10,16 +11,15 @@ FINGERPRINTS = {
     "none": "{1}",
 }
 
-# A handler may enter its tenant's role or search path, where the inbox's functions are out of
-# reach. So a claim saves the transaction's scope. SWAP_SCOPE exchanges the current scope with the
-# saved one, and returns a row unless they are equal; a second swap restores the handler's.
-SCOPE = "ARRAY[current_setting('role'), current_setting('search_path')]"
-SAVED_SCOPE = "nullif(current_setting('idem_client.scope', true), '')::text[]"
-SAVE_SCOPE = f"set_config('idem_client.scope', {SCOPE}::text, true)"
-SAVING_SCOPE = f" WHERE {SAVE_SCOPE} IS NOT NULL"
-SWAP_SCOPE = (f"SELECT {SAVE_SCOPE}, set_config('role', saved[1], true),"
-              " set_config('search_path', saved[2], true)"
-              f" FROM (SELECT {SAVED_SCOPE} OFFSET 0) s (saved) WHERE saved <> {SCOPE}")
+# A commit waits for the synchronous standby, and so for all earlier WAL, only if its transaction
+# has written WAL. Rolling the subtransaction back keeps this message out of logical decoding.
+AWAIT_STANDBY = """
+    DO $$ BEGIN
+        IF pg_catalog.current_setting('synchronous_standby_names') <> '' THEN
+            PERFORM pg_catalog.pg_logical_emit_message(true, 'idem_inbox', '');
+            RAISE SQLSTATE 'ID000';
+        END IF;
+    EXCEPTION WHEN SQLSTATE 'ID000' THEN END $$"""
 
 
 class Statements:
@@ -36,6 +36,9 @@ class Statements:
         outgoing = "o.id::text, o.destination, o.body, o.headers::text, o.message_id"
 
         self.claim = f"SELECT {s}idem_claim({key}, {digest}, %s::interval)::text{SAVING_SCOPE}"
+        # Expressions, to which a runner adds its settings.
+        self.claim_delivery = f"{s}idem_claim({key}, {digest}, NULL::interval)::text"
+        self.claim_letter = f"{s}idem_claim_retry({key}, NULL::interval)::text"
         self.claim_many = (f"SELECT outcome::text FROM {s}idem_claim_many"
                            f"(%s::text[], %s::text, {digests}, %s::interval){SAVING_SCOPE}")
         self.claim_positions = (f"SELECT outcome::text FROM {s}idem_claim_positions"

@@ -1,142 +1,246 @@
-"""Puts a time limit on each of a runner's transactions and publishes."""
-from abc import abstractmethod
+"""A runner's only way to the database.
+
+Every transaction has a time limit, from before it borrows a connection until after its COMMIT. A
+connection that timed out, broke or is read-only is destroyed, and so are the spare ones.
+"""
+import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from functools import lru_cache, partial
-from typing import cast
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, cast
+from weakref import WeakKeyDictionary
 
-from ..inbox.transactions import Db, Rows, T, Tx
-from .connection import IN_TRANSACTION
-from ..messages.errors import RunnerStopped, causes
-from .job import Job, Signal, current_job
-from ..inbox.processing import Processing
+from ..messages.errors import (
+    READ_ONLY,
+    UNAVAILABLE,
+    RunnerStopped,
+    UnstorableMessage,
+    UsageError,
+    causes,
+    sqlstate,
+)
+from ..messages.events import CauseLog, Event
+from ..messages.log import log_late
+from ..runtime.permits import Permits
+from .cancel import Canceller
+from .conflicts import is_conflict, repeat_conflicts
+from .driver import Driver, Loan
+from .interface import Rows, T
+from .scope import query_in_claim_scope
+from .settings import ServerLimits, Settings
+from .statements import AWAIT_STANDBY
+from .time_limits import Job, TimeLimits
 
-UNWIND_SECONDS = 1  # for an abandoned job to give its connection back by itself
-LAST_SECONDS = 2  # for a statement after the grace period
-
-# A local setting ends with its transaction, and the server reports each change of this one. So a
-# claim turns it on, and the client can tell without a query that the handler has not ended the
-# transaction. It has no other effect, since it applies only to transactions that begin later.
-# It stays off where the guard against unfinished claims demands a call of idem_finish() anyway.
-MARK = "default_transaction_read_only"
-SET_MARK = (f"set_config('{MARK}', (NOT current_setting('{MARK}')::bool"
-            " AND nullif(current_setting('idem_inbox.require_finish', true), '')::bool IS NOT TRUE"
-            " AND nullif(current_setting('idem_inbox.require_complete', true), '')::bool"
-            " IS NOT TRUE)::text, true)")
-
-
-def server_limits(seconds: float) -> str:
-    """Returns an expression that limits this transaction, but lengthens no shorter timeout."""
-    limit = f"'{round(seconds * 1000)}ms'"
-    return "concat({})".format(", ".join(
-        f"CASE WHEN current_setting('{name}')::interval NOT BETWEEN '1ms' AND {limit}"
-        f" THEN set_config('{name}', {limit}, true) END"
-        for name in ("statement_timeout", "idle_in_transaction_session_timeout")))
-
-
-@lru_cache  # psycopg reuses a cursor's adapters only for the very same string
-def with_settings(claim: str, limits: str) -> str:
-    """Extends the claim's WHERE clause, which saves its scope."""
-    return f"{claim} AND concat({limits}, {SET_MARK}) IS NOT NULL"
+FIRST_PAUSE = 0.05
+LONGEST_PAUSE = 1
+LOCK_SECONDS = 0.2  # for which a transaction without a handler waits for a lock at a time
+LOCK_NOT_AVAILABLE = "55P03"
+SETTINGS_SECONDS = 1  # for which claims on a connection repeat the settings of an earlier one
+DROP_SECONDS = 2  # the time limit for dropping the spares
+QUIET_SECONDS = 5  # between two such drops, while no transaction succeeds
 
 
-class Limited(Processing[Db, Tx]):
-    """Each job runs in a thread or task of its own, so that its caller can stop waiting."""
+@dataclass
+class ConnectionState:
+    canceller: Canceller
+    settings: Settings | None = None
+    settings_expire_at: float = 0
 
-    def _set_limit(self, seconds: float) -> None:
-        self._time_limit = seconds
+
+class Transactions:
+    def __init__(self, consumer: str, driver: Driver, limits: TimeLimits, log: CauseLog, *,
+                 connections: int, time_limit: float) -> None:
+        self._consumer = consumer
+        self._driver = driver
+        self._runtime = driver.runtime
+        self._limits = limits
+        self._log = log
+        self._time_limit = time_limit
         # When the server ends a frozen process's transaction, and others may take its letters.
-        self._lease = seconds + min(seconds + 1, 5)
-        self._server_limits = server_limits(self._lease)
-        self._jobs: set[Job] = set()
-        self._is_cut_off = False
+        self.lease = time_limit + min(time_limit + 1, 5)
+        self._server_limits = ServerLimits(self.lease, LOCK_SECONDS)
+        self._connections = Permits(connections, self._runtime.signal)
+        self._states: WeakKeyDictionary[Any, ConnectionState] = WeakKeyDictionary()
+        self._dropping = Permits(1, self._runtime.signal)
+        self._dropped_at = self._succeeded_at = float("-inf")
+        self._is_standby_in_doubt = False
+        self.is_stopping = False
 
-    @abstractmethod
-    def _signal(self) -> Signal: ...
+    async def persist(self, attempt: Callable[[], Awaitable[T]]) -> T:
+        """Repeats it for as long as the database is away or refuses."""
+        pause = FIRST_PAUSE
+        while True:
+            try:
+                return await attempt()
+            except (RunnerStopped, UnstorableMessage, UsageError):
+                raise
+            except Exception as error:
+                self._log.report(Event.WAITING_FOR_DATABASE, error)
+            await self._runtime.sleep(pause)
+            pause = min(2 * pause, LONGEST_PAUSE)
+            if self.is_stopping:
+                raise RunnerStopped
 
-    @abstractmethod
-    def _launch(self, job: Job) -> None:
-        """Runs the job, and then sets its signal."""
-
-    @abstractmethod
-    async def _unblocked(self, call: Callable[[], None]) -> None: ...
-
-    @abstractmethod
-    async def _release(self, job: Job) -> None: ...
-
-    async def _limited(self, seconds: float, work: Callable[[], Awaitable[T]], overdue: str) -> T:
-        job = Job(work, self._signal())
-        self._jobs.add(job)
+    async def run_try(self, job: Job, work: Callable[[Loan], Awaitable[None]],
+                      late: list[Exception]) -> None:
+        """Commits a handler's transaction. work starts with claim()."""
         try:
-            self._launch(job)
-            await job.ended.wait(min(seconds, LAST_SECONDS) if self._is_cut_off else seconds)
+            await self._commit(job, work, late, self._time_limit, is_urgent=True)
+        except Exception:
+            if self._limits.is_cut_off:  # so the error is not the message's
+                raise RunnerStopped from None
+            raise
+
+    async def claim(self, loan: Loan, claim: str, *values: str | bytes | None) -> str:
+        """Begins the transaction with the claim and the server's limits. Returns the outcome."""
+        if self._limits.is_cut_off:
+            raise RunnerStopped
+        state, now = self._states[loan.connection], time.monotonic()
+        if state.settings and now < state.settings_expire_at:
+            [[outcome]] = await self._driver.begin(loan, state.settings.with_claim(claim), *values)
+        else:
+            [[outcome, *chosen]] = await self._driver.begin(
+                loan, self._server_limits.with_claim(claim), *values)
+            if not self._driver.may_have_hooks:
+                state.settings, state.settings_expire_at = Settings(*chosen), now + SETTINGS_SECONDS
+        return str(outcome)
+
+    async def run(self, work: Callable[[Any], Awaitable[T]], is_urgent: bool = True) -> T:
+        """Commits work that has no handler, and may be repeated."""
+        if not self._is_standby_in_doubt:
+            return await self._run(work, is_urgent)
+        # While the standby is away, a COMMIT that times out still takes effect on the primary.
+        # Repeating a take would then use up the tries of letters that never ran.
+        try:
+            await self._run(lambda tx: self.query(tx, AWAIT_STANDBY), is_urgent)
+        except Exception as error:
+            if sqlstate(error) not in UNAVAILABLE:
+                raise
+        self._is_standby_in_doubt = False
+        return await self._run(work, is_urgent)
+
+    async def statement(self, sql: str, *values: object) -> Rows:
+        return await self.run(lambda tx: self.query(tx, sql, *values))
+
+    async def if_available(self, function: str, sql: str, *values: object) -> Rows:
+        """A runner refuses an inbox that lacks a function."""
+        return await self.statement(sql, *values)
+
+    def query(self, tx: Any, sql: str, *values: object) -> Awaitable[Rows]:
+        return self._driver.query(tx, sql, *values)
+
+    async def query_as_consumer(self, tx: Any, sql: str, *values: object) -> Rows:
+        # Without hooks there is no ORM, so tx is the connection.
+        state = None if self._driver.may_have_hooks else self._states.get(tx)
+        scope = state.settings.scope if state and state.settings else None
+        return await query_in_claim_scope(partial(self._driver.query, tx), self._consumer, scope,
+                                          sql, *values)
+
+    async def _run(self, work: Callable[[Any], Awaitable[T]], is_urgent: bool) -> T:
+        """While all handlers hang, the transactions without a handler share one connection.
+
+        So one that meets a lock, as the redelivery of a hanging message does, gives its connection
+        up between attempts.
+        """
+        started, seconds = time.monotonic(), self._time_limit
+        lock_wait, pause, may_reconnect = float("inf"), FIRST_PAUSE, True
+
+        async def limited(loan: Loan) -> T:
+            nonlocal lock_wait
+            [[longest, _]] = await self._driver.begin(loan, self._server_limits.without_claim)
+            lock_wait = float(longest or "inf")
+            return await work(loan.tx)
+
+        while True:
+            job = Job()
+            late: list[Exception] = []
+            try:
+                result = await self._commit(job, limited, late, seconds, is_urgent)
+                break
+            except Exception as error:
+                if self._limits.is_cut_off:
+                    raise RunnerStopped from error
+                if may_reconnect and job.has_lost_connection(error):
+                    may_reconnect = False
+                elif (sqlstate(error) == LOCK_NOT_AVAILABLE
+                      and time.monotonic() < started + lock_wait):
+                    await self._runtime.sleep(pause)
+                    pause = min(2 * pause, LONGEST_PAUSE)
+                else:
+                    raise
+                seconds = started + self._time_limit - time.monotonic()
+                if seconds <= LOCK_SECONDS:
+                    raise self._overdue() from error
+        for failure in late:
+            log_late(self._consumer, failure)
+        return result
+
+    async def _commit(self, job: Job, work: Callable[[Loan], Awaitable[T]], late: list[Exception],
+                      seconds: float, is_urgent: bool) -> T:
+        # The queue may be long after a burst. Only one that stands still means trouble.
+        while not await self._connections.acquire(seconds, is_urgent):
+            if time.monotonic() > self._succeeded_at + seconds:
+                raise self._overdue()
+        started = time.monotonic()
+        transact = partial(self._driver.transact, partial(self._guard, job, work), late)
+        try:
+            if self._limits.is_cut_off and not is_urgent:
+                raise RunnerStopped
+            repeated = partial(repeat_conflicts, self._runtime, transact, _is_worth_repeating)
+            if not await self._limits.run(job, repeated, seconds, is_transaction=True):
+                self._is_standby_in_doubt |= job.has_reached_commit
+                raise self._overdue()
+        except Exception as error:
+            is_lost = job.is_abandoned or job.has_lost_connection(error)
+            if is_lost and not self._limits.is_cut_off:
+                self._log.report(Event.CONNECTION_DROPPED, error)
+                await self._drop_spares(started)
+            raise
         finally:
-            self._jobs.discard(job)
-            if not job.is_done:
-                await self._abandon(job)
-        if job.is_abandoned:
-            raise (RunnerStopped() if self._is_cut_off
-                   else TimeoutError(f"{overdue} within {seconds:g} seconds"))
-        if job.error:
-            raise job.error
+            self._connections.release()
+        self._succeeded_at = time.monotonic()
         return cast(T, job.value)
 
-    async def _abandon(self, job: Job) -> None:
-        job.is_abandoned = True
+    async def _guard(self, job: Job, work: Callable[[Loan], Awaitable[T]], loan: Loan) -> T:
+        """Encloses the work within its job, before the driver commits or rolls back."""
+        connection = loan.connection
+        if (state := self._states.get(connection)) is None:
+            state = self._states[connection] = ConnectionState(Canceller(connection))
+        job.canceller, job.loan = state.canceller, loan
         try:
-            await self._unblocked(job.end_transaction)
+            job.check()
+            result = await work(loan)
+            job.check()
+        except Exception as error:
+            if job.is_abandoned or connection.closed or sqlstate(error) == READ_ONLY:
+                loan.is_condemned = True
+                if loan.is_held():
+                    with suppress(Exception):
+                        await loan.discard()
+            raise
+        job.has_reached_commit = True
+        return result
+
+    async def _drop_spares(self, borrowed_at: float) -> None:
+        """What happened to one connection has probably happened to those that were idle."""
+        await self._dropping.acquire()  # so that no caller goes on before they are gone
+        try:
+            # An application that shares the pool may still be reading from a read-only server.
+            is_futile = self._dropped_at > max(self._succeeded_at, time.monotonic() - QUIET_SECONDS)
+            if borrowed_at >= self._dropped_at and not is_futile:
+                with self._log.catching(Event.WAITING_FOR_DATABASE):
+                    await self._limits.run(Job(), self._driver.drop_spares, DROP_SECONDS,
+                                           is_transaction=False)
+                self._dropped_at = time.monotonic()
         finally:
-            if job.cancel:
-                job.cancel()
-        if job.connection:
-            await job.ended.wait(UNWIND_SECONDS)
-        if job.connection:
-            with suppress(Exception):  # the connection is broken, and drivers say so
-                await self._release(job)
+            self._dropping.release()
 
-    def _cut_off(self) -> None:
-        self._is_cut_off = True
-        for job in list(self._jobs):
-            job.ended.set()
+    def _overdue(self) -> TimeoutError:
+        return TimeoutError(f"the transaction did not end within {self._time_limit:g} seconds")
 
-    async def _commit(self, work: Callable[[Tx], Awaitable[T]], late: list[Exception]) -> T:
-        async def checked(tx: Tx) -> T:
-            job = current_job.get()
-            assert job
-            job.check()
-            result = await work(tx)
-            job.check()
-            return result
 
-        return await self._limited(self._time_limit, partial(super()._commit, checked, late),
-                                   "the transaction did not end")
-
-    async def _own_transaction(self, work: Callable[[Tx], Awaitable[T]]) -> T:
-        async def limited(tx: Tx) -> T:
-            await self._query(tx, f"SELECT {self._server_limits}")
-            return await work(tx)
-
-        return await super()._own_transaction(limited)
-
-    async def _within(self, seconds: float, call: Callable[[], Awaitable[object]]) -> None:
-        if self._is_cut_off:
-            raise RunnerStopped
-        await self._limited(seconds, call, "no confirmation")
-
-    async def _if_available(self, function: str, sql: str, *values: object) -> Rows:
-        return await self._statement(sql, *values)
-
-    def _is_worth_repeating(self, error: Exception) -> bool:
-        # SQLAlchemy's optimistic locking.
-        return super()._is_worth_repeating(error) or any(
-            type(cause).__name__ == "StaleDataError" for cause in causes(error))
-
-    def _is_marked(self, tx: Tx) -> bool:
-        """Whether the transaction that set the mark is still open, and can commit."""
-        job = current_job.get()
-        connection = job.connection if job else None
-        if connection is None:
-            return False
-        info = connection.info
-        return bool(info.transaction_status == IN_TRANSACTION
-                    and info.parameter_status(MARK) == "on")
+def _is_worth_repeating(error: Exception) -> bool:
+    # SQLAlchemy's optimistic locking.
+    return is_conflict(error) or any(
+        type(cause).__name__ == "StaleDataError" for cause in causes(error))

@@ -1,73 +1,30 @@
 """The asyncio interface. Its methods are those of SyncBase."""
 import asyncio
-import inspect
-from abc import abstractmethod
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import asynccontextmanager
 from typing import Any
 
-from .transactions import Db, M, T, Tx
-from .calls import Core
-from ..messages.errors import AfterCommit, UsageError
+from ..database.interface import Db, Tx
 from ..messages.types import Body, Message, Position, Result
-from ..outbox.outbox import Outbox
+from ..outbox.outbox import Within
+from ..runtime.tasks import TaskRuntime
+from .calls import Core
+from .options import M
 
 
-class Awaiting(Outbox[Db, Tx]):
-    """What the asynchronous inbox and runner share."""
-
-    async def send(self, tx: Tx, cause: Message | Position, destination: str, body: Body,
-                   headers: Mapping[str, object] | None = None) -> str:
-        return await self._send(tx, cause, destination, body, headers)
-
-    @abstractmethod
-    def _transaction(self) -> AbstractAsyncContextManager[Tx]: ...
-
-    async def _transact(self, work: Callable[[Tx], Awaitable[T]], late: list[Exception]) -> T:
-        try:
-            async with self._transaction() as tx:
-                return (result := await work(tx))
-        except AfterCommit as failure:
-            late.append(failure.error)
-            return result
-        raise RuntimeError("the handler rolled back")  # psycopg swallows its Rollback
-
-    async def _resolve(self, result: object) -> object:
-        if not inspect.isawaitable(result):
-            raise UsageError("the callback returned nothing to await; define it with async def")
-        return await result
-
-    async def _within(self, seconds: float, call: Callable[[], Awaitable[object]]) -> None:
-        try:
-            async with asyncio.timeout(seconds) as timeout:
-                await call()
-        except TimeoutError:
-            if timeout.expired():
-                raise TimeoutError(f"no confirmation within {seconds:g} seconds") from None
-            raise
-
-    async def _sleep(self, seconds: float) -> None:
-        await asyncio.sleep(seconds)
-
-    @asynccontextmanager
-    async def _repeating(self, seconds: float,
-                         job: Callable[[], Awaitable[None]]) -> AsyncIterator[None]:
-        # Not cancelled, which could leave a shared connection in a transaction.
-        stop = asyncio.get_running_loop().create_future()
-
-        async def repeat() -> None:
-            while not (await asyncio.wait([stop], timeout=seconds))[0]:
-                await job()
-
-        task = asyncio.create_task(repeat())
-        try:
-            yield
-        finally:
-            stop.set_result(None)
-            await task
+async def _within(seconds: float, call: Callable[[], Awaitable[object]]) -> None:
+    try:
+        async with asyncio.timeout(seconds) as timeout:
+            await call()
+    except TimeoutError:
+        if timeout.expired():
+            raise TimeoutError(f"no confirmation within {seconds:g} seconds") from None
+        raise
 
 
-class AsyncBase(Core[Db, Tx], Awaiting[Db, Tx]):
+class AsyncBase(Core[Db, Tx]):
+    _runtime = TaskRuntime()
+
     async def process(self, message: M, handler: Callable[[Tx, M], Awaitable[object]]) -> Result:
         return (await self._deliver("process", [message], self._process([message], handler)))[0]
 
@@ -96,4 +53,28 @@ class AsyncBase(Core[Db, Tx], Awaiting[Db, Tx]):
                                     self._act(message, effect, was_done, on_done, lease)))[0]
 
     async def sweep(self, older_than: float = 60) -> int:
-        return await self._sweep(older_than)
+        return await self._outbox.sweep(older_than)
+
+    async def send(self, tx: Tx, cause: Message | Position, destination: str, body: Body,
+                   headers: Mapping[str, object] | None = None) -> str:
+        return await self._send(tx, cause, destination, body, headers)
+
+    def _publish_limit(self, is_requested: bool) -> Within:
+        return _within
+
+    @asynccontextmanager
+    async def _repeating(self, seconds: float,
+                         job: Callable[[], Awaitable[None]]) -> AsyncIterator[None]:
+        # Not cancelled, which could leave a shared connection in a transaction.
+        stop = asyncio.get_running_loop().create_future()
+
+        async def repeat() -> None:
+            while not (await asyncio.wait([stop], timeout=seconds))[0]:
+                await job()
+
+        task = asyncio.create_task(repeat())
+        try:
+            yield
+        finally:
+            stop.set_result(None)
+            await task

@@ -4,20 +4,25 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import cached_property, partial
 from typing import Literal
 
-from . import memory
-from .side_effects import SideEffects
-from .transactions import Db, Rows, Tx
-from .chore import Chore
-from .dead_letters import can_be_retried
+from ..database.interface import Db, Rows, Tx
+from ..database.parking import can_be_retried
+from ..database.statements import interval
+from ..messages.envelope import to_message
 from ..messages.error_text import describe
 from ..messages.errors import (
-    NO_COMMIT, RetryLater, TransactionEnded, UsageError, classify, raise_if_no_verdict,
+    NO_COMMIT,
+    RetryLater,
+    TransactionEnded,
+    UsageError,
+    classify,
+    raise_if_no_verdict,
 )
-from ..messages.envelope import to_message
 from ..messages.log import log, log_result
 from ..messages.types import Call, Message, Position, Result, label_of
+from . import memory
+from .chore import Chore
 from .processing import Round
-from ..database.statements import interval
+from .side_effects import SideEffects
 
 Operation = Literal["process", "act", "retry"]
 
@@ -45,7 +50,7 @@ class Core(SideEffects[Db, Tx]):
             if any(error and not isinstance(error, RetryLater) for error in retries):
                 pause = max(pause, min(pause * 2 ** min(self._errors_in_a_row, 30), LONGEST_PAUSE))
                 self._errors_in_a_row += 1
-            await self._sleep(pause)
+            await self._runtime.sleep(pause)
         return results
 
     async def _observed(self, operation: Operation, messages: Sequence[Message | Position],
@@ -77,14 +82,16 @@ class Core(SideEffects[Db, Tx]):
         max_wait = self._max_wait or (None if seconds is None else interval(seconds))
         # One at a time: taking counts an attempt, and a letter may be slow or end the process.
         for _ in range(limit):
-            rows = await self._if_available("idem_retry_next", self._sql.retry_next, self._consumer)
+            rows = await self._tx.if_available(
+                "idem_retry_next", self._sql.retry_next, self._consumer)
             if not rows:
                 break
             [[message_id, body, headers, payload, reason]] = rows
             message, done = to_message(message_id, body, headers, payload), Round()
             [result] = await self._observed(
                 "retry", [message], self._retry_letter(message, max_wait, handler, done)
-                if can_be_retried(message_id, body, payload) else self._park_again(message, reason))
+                if can_be_retried(message_id, body, payload)
+                else self._parking.park_again(message, reason))
             processed += result.verdict != "dead" and done.outcomes == ["claimed"]
             if seconds is not None and time.monotonic() >= started + seconds:
                 break
@@ -95,15 +102,15 @@ class Core(SideEffects[Db, Tx]):
         key = (message.id, self._consumer)
 
         def claim(tx: Tx) -> Awaitable[Rows]:
-            return self._query(tx, self._sql.claim_retry, *key, max_wait)
+            return self._tx.query(tx, self._sql.claim_retry, *key, max_wait)
 
         try:
-            await self._commit(partial(self._work, claim, [message], handler, done), done.late)
+            await self._tx.commit(partial(self._work, claim, [message], handler, done), done.late)
         except Exception as error:
             raise_if_no_verdict(error)
             if not done.outcomes:
                 raise
-            [[is_open]] = await self._statement(
+            [[is_open]] = await self._tx.statement(
                 self._sql.fail_again, *key, describe(error), classify(error) != "invalid")
             if not is_open and isinstance(error, TransactionEnded):
                 raise UsageError(NO_COMMIT) from error
@@ -116,8 +123,8 @@ class Core(SideEffects[Db, Tx]):
 
     async def _run_due(self, handler: Callable[[Tx, Message], object], every: float) -> None:
         sweeping, retrying = self._chores
-        if self._publish:
-            await self._do(sweeping, every, partial(self._sweep, SWEEP_AFTER))
+        if self._outbox.publish:
+            await self._do(sweeping, every, partial(self._outbox.sweep, SWEEP_AFTER))
         processed = await self._do(
             retrying, every, partial(self._retry_due, handler, RETRY_LIMIT, RETRY_SECONDS))
         if processed == RETRY_LIMIT:  # more may be due

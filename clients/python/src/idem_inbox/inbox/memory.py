@@ -7,7 +7,6 @@ import time
 from dataclasses import dataclass
 
 MOST_TROUBLES = 10_000
-MOST_UNPUBLISHED = 1_000
 
 Key = tuple[str, str]  # the consumer and the message id
 
@@ -38,8 +37,6 @@ class Trouble:
 
 
 troubles: dict[Key, Trouble] = {}
-switches_scope: dict[str, bool] = {}  # by consumer: whether handlers set a role or search path
-_unpublished: dict[Key, None] = {}
 _lock = threading.Lock()
 
 
@@ -54,18 +51,3 @@ def trouble(key: Key) -> Trouble:
 def forget_trouble(key: Key) -> None:
     with _lock:
         troubles.pop(key, None)
-
-
-def note_unpublished(key: Key) -> None:
-    with _lock:
-        _unpublished[key] = None
-        if len(_unpublished) > MOST_UNPUBLISHED:
-            del _unpublished[next(iter(_unpublished))]
-
-
-def take_unpublished(consumer: str) -> list[str]:
-    with _lock:
-        keys = [key for key in _unpublished if key[0] == consumer]
-        for key in keys:
-            del _unpublished[key]
-        return [message_id for _, message_id in keys]

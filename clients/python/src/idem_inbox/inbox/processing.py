@@ -2,31 +2,36 @@
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
-from . import memory
-from .transactions import Db, M, Rows, Tx, retry
-from .dead_letters import DeadLetters
-from ..messages.errors import ENDED, NO_COMMIT, TransactionEnded, UsageError, classify, raise_if_no_verdict
-from .safety_copy import Keeping
-from ..messages.types import Message, Position, Result, key_of, shares_claim
-from ..outbox.outbox import Outbox
+from ..database.interface import Db, Rows, Tx
 from ..database.statements import Statements
-
-ACKS = {outcome: Result("ack", outcome) for outcome in ("claimed", "duplicate")}
+from ..messages.errors import (
+    ENDED,
+    NO_COMMIT,
+    TransactionEnded,
+    UsageError,
+    classify,
+    raise_if_no_verdict,
+)
+from ..messages.log import log_late
+from ..messages.types import ACKS, Message, Position, Result, key_of, retry, shares_claim
+from . import memory
+from .dead_letters import DeadLetters
+from .options import M
+from .safety_copy import Keeping
 
 
 class Round:
     """How far one transaction got. It has no outcomes if the claim failed."""
 
-    __slots__ = ("has_sent", "late", "outcomes", "values")
+    __slots__ = ("late", "outcomes", "values")
 
     def __init__(self) -> None:
         self.outcomes: list[str] = []
         self.values: list[object] = []
         self.late: list[Exception] = []
-        self.has_sent = False
 
 
-class Processing(DeadLetters[Db, Tx], Keeping[Db, Tx], Outbox[Db, Tx]):
+class Processing(DeadLetters[Db, Tx], Keeping[Db, Tx]):
     async def _process_batch(self, messages: list[M],
                              handler: Callable[[Tx, M], object]) -> list[Result]:
         runs: list[list[M]] = []
@@ -41,8 +46,8 @@ class Processing(DeadLetters[Db, Tx], Keeping[Db, Tx], Outbox[Db, Tx]):
         while True:
             done = Round()
             try:
-                await self._commit(partial(self._work, partial(self._claim, sql, messages),
-                                           messages, handler, done), done.late)
+                await self._tx.commit(partial(self._work, partial(self._claim, sql, messages),
+                                              messages, handler, done), done.late)
                 break
             except Exception as error:
                 raise_if_no_verdict(error)
@@ -67,7 +72,7 @@ class Processing(DeadLetters[Db, Tx], Keeping[Db, Tx], Outbox[Db, Tx]):
                 failures += 1
                 if kind == "invalid" or failures >= self._attempts:
                     return [await self._dead(messages[0], error)]
-            await self._sleep(self._pause * failures)
+            await self._runtime.sleep(self._pause * failures)
         return await self._settle(messages, done)
 
     async def _retry_verdicts(self, messages: Sequence[Message | Position], done: Round,
@@ -87,19 +92,19 @@ class Processing(DeadLetters[Db, Tx], Keeping[Db, Tx], Outbox[Db, Tx]):
         done.outcomes, done.values = [], []  # after a conflict, this runs again
         done.outcomes = [row[0] for row in await claim(tx)]
         if is_batch:
-            await self._query(tx, self._sql.forbid_commit)
+            await self._tx.query(tx, self._sql.forbid_commit)
         for message, outcome in zip(messages, done.outcomes, strict=True):
             value = None
             if outcome == "claimed":
-                value = await self._call(handler, tx, message)
+                value = await self._runtime.call(handler, tx, message)
                 await self._finish(tx, is_batch)
             done.values.append(value)
         if is_batch:
-            await self._query(tx, self._sql.allow_commit)
+            await self._tx.query(tx, self._sql.allow_commit)
 
     async def _finish(self, tx: Tx, is_batch: bool) -> None:
         """Also fails after a swallowed error, where COMMIT would roll back silently."""
-        if not (await self._query_as_consumer(tx, self._sql.finish))[0][0]:
+        if not (await self._tx.query_as_consumer(tx, self._sql.finish))[0][0]:
             raise UsageError(NO_COMMIT) if is_batch else TransactionEnded(ENDED)
 
     def _claim(self, sql: Statements, messages: Sequence[Message | Position],
@@ -107,20 +112,20 @@ class Processing(DeadLetters[Db, Tx], Keeping[Db, Tx], Outbox[Db, Tx]):
         first = messages[0]
         if isinstance(first, Position):
             positions = [each.position for each in messages if isinstance(each, Position)]
-            return self._query(tx, sql.claim_positions, first.stream, positions,
-                               self._consumer, first.after, self._max_wait)
+            return self._tx.query(tx, sql.claim_positions, first.stream, positions,
+                                  self._consumer, first.after, self._max_wait)
         if len(messages) == 1:
-            return self._query(tx, sql.claim, key_of(first), self._consumer, sql.content(first),
-                               self._max_wait)
-        return self._query(tx, sql.claim_many, [key_of(each) for each in messages],
-                           self._consumer, [sql.content(each) for each in messages],
-                           self._max_wait)
+            return self._tx.query(tx, sql.claim, key_of(first), self._consumer, sql.content(first),
+                                  self._max_wait)
+        return self._tx.query(tx, sql.claim_many, [key_of(each) for each in messages],
+                              self._consumer, [sql.content(each) for each in messages],
+                              self._max_wait)
 
     async def _settle(self, messages: Sequence[Message | Position], done: Round,
                       two_phase: bool = False) -> list[Result]:
         """Turns committed outcomes into verdicts. Retrying is safe for any future outcome."""
         rows = list(zip(messages, done.outcomes, done.values, strict=True))
-        failures = self._publish and await self._publish_for(
+        failures = self._outbox.publish and await self._outbox.publish_for(
             [message for message, outcome, _ in rows if outcome in ACKS])
         late = done.late[0] if done.late else None
         results = []
@@ -137,9 +142,9 @@ class Processing(DeadLetters[Db, Tx], Keeping[Db, Tx], Outbox[Db, Tx]):
             else:
                 results.append(Result("ack", outcome, late, value=value))
         if late and all(result.error is not late for result in results):
-            self._log_late(late)
+            log_late(self._consumer, late)
         return results
 
     async def _position(self, stream: str) -> int | None:
-        [[position]] = await self._statement(self._sql.position, stream, self._consumer)
+        [[position]] = await self._tx.statement(self._sql.position, stream, self._consumer)
         return None if position is None else int(position)

@@ -1,12 +1,13 @@
 """Stores a message before process() says retry, because a broker may drop it instead."""
-from . import memory
-from .transactions import Base, Db, Rows, Tx
+from ..database.interface import Db, Rows, Tx
+from ..database.statements import Statements, interval
+from ..messages.envelope import Envelope
 from ..messages.error_text import describe
 from ..messages.errors import UsageError, is_refusal, raise_if_no_verdict
-from ..messages.envelope import Envelope
 from ..messages.log import log
 from ..messages.types import Message, key_of
-from ..database.statements import Statements, interval
+from . import memory
+from .options import Base
 
 LISTED_AFTER = 10  # deliveries; by default, RabbitMQ 4 drops a message after 20
 LONGEST_WAIT = 86400  # retry_for may be infinite
@@ -37,13 +38,13 @@ class Keeping(Base[Db, Tx]):
         remaining = interval(max(0, min(self._retry_for, LONGEST_WAIT) - trouble.count_retry()))
 
         async def receive(sql: Statements) -> Rows | None:
-            return await self._if_available("idem_receive", sql.receive, *key, envelope.body,
-                                            envelope.headers, sql.content(message), remaining)
+            return await self._tx.if_available("idem_receive", sql.receive, *key, envelope.body,
+                                               envelope.headers, sql.content(message), remaining)
 
         async def list_it(tx: Tx) -> None:
             # Without a body, so that the broker's next copy is still claimed.
-            await self._query(tx, self._sql.fail_again, *key, describe(error), True)
-            await self._query(tx, self._sql.postpone, *key, remaining)
+            await self._tx.query(tx, self._sql.fail_again, *key, describe(error), True)
+            await self._tx.query(tx, self._sql.postpone, *key, remaining)
 
         try:
             rows = await self._compared(receive)
@@ -53,4 +54,4 @@ class Keeping(Base[Db, Tx]):
             return
         is_at_risk = trouble.retries == LISTED_AFTER or _delivery_count(message) >= LISTED_AFTER
         if rows and rows[0][0] and is_at_risk:
-            await self._own_transaction(list_it)
+            await self._tx.run(list_it)

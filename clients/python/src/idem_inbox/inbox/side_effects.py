@@ -2,16 +2,22 @@
 import inspect
 from collections.abc import Callable
 
-from . import memory
-from .transactions import Db, Tx, retry
+from ..database.interface import Db, Tx
+from ..database.statements import interval
 from ..messages.error_text import describe
 from ..messages.errors import (
-    ENDED, InvalidMessage, RetryLater, TransactionEnded, UsageError, classify, raise_if_no_verdict,
+    ENDED,
+    InvalidMessage,
+    RetryLater,
+    TransactionEnded,
+    UsageError,
+    classify,
+    raise_if_no_verdict,
 )
 from ..messages.log import log
-from ..messages.types import Message, Result, bytes_of, key_of
+from ..messages.types import Message, Result, bytes_of, key_of, retry
+from . import memory
 from .processing import Processing, Round
-from ..database.statements import interval
 
 Callback = Callable[..., object]
 
@@ -35,7 +41,7 @@ class SideEffects(Processing[Db, Tx]):
             raise UsageError("effect, was_done and on_done must be callable")
         try:
             key = (key_of(message), self._consumer)
-            [[outcome, attempt]] = await self._compared(lambda sql: self._statement(
+            [[outcome, attempt]] = await self._compared(lambda sql: self._tx.statement(
                 sql.begin, *key, sql.content(message), interval(lease), self._max_wait))
         except Exception as error:
             invalid = classify(error) == "invalid"
@@ -44,20 +50,20 @@ class SideEffects(Processing[Db, Tx]):
 
         async def renew() -> None:
             try:
-                await self._statement(self._sql.extend, *key, interval(lease), attempt)
+                await self._tx.statement(self._sql.extend, *key, interval(lease), attempt)
             except Exception as error:
                 log.warning("could not renew the lease of message %r: %r", key[0], error)
 
         async def complete(tx: Tx) -> None:
-            if (await self._query(tx, self._sql.complete, *key, attempt))[0][0] and on_done:
-                await self._call(on_done, tx, message, *[value] * _wants_value(on_done))
-                if not (await self._query_as_consumer(tx, self._sql.is_completed, *key))[0][0]:
+            if (await self._tx.query(tx, self._sql.complete, *key, attempt))[0][0] and on_done:
+                await self._runtime.call(on_done, tx, message, *[value] * _wants_value(on_done))
+                if not (await self._tx.query_as_consumer(tx, self._sql.is_completed, *key))[0][0]:
                     raise TransactionEnded(ENDED)
 
         try:
             interrupted = outcome == "needs_reconciliation" and was_done is not None
             if interrupted:
-                [[attempt]] = await self._statement(self._sql.takeover, *key, interval(lease))
+                [[attempt]] = await self._tx.statement(self._sql.takeover, *key, interval(lease))
                 outcome = "in_progress"
             if attempt is not None:
                 failure = None
@@ -68,7 +74,7 @@ class SideEffects(Processing[Db, Tx]):
                             value, failure = await self._try(message, effect)
                 if failure is not None:
                     return [await self._give_up(message, attempt, failure)]
-                await self._commit(complete, done.late)
+                await self._tx.commit(complete, done.late)
                 outcome = "claimed"
         except Exception as error:
             return [retry(error)]  # the attempt stays open until its lease ends
@@ -76,7 +82,7 @@ class SideEffects(Processing[Db, Tx]):
         return await self._settle([message], done, two_phase=True)
 
     async def _ask(self, was_done: Callback | None, message: Message) -> bool:
-        answer = was_done and await self._call(was_done, message)
+        answer = was_done and await self._runtime.call(was_done, message)
         if answer is None:
             raise RuntimeError("it is unknown whether the side effect has happened")
         if not isinstance(answer, bool):
@@ -94,7 +100,7 @@ class SideEffects(Processing[Db, Tx]):
         After any other error the effect may still happen, so was_done must wait for the lease.
         """
         try:
-            return await self._call(effect, message), None
+            return await self._runtime.call(effect, message), None
         except InvalidMessage as error:
             return None, error
         except Exception as error:
@@ -111,11 +117,11 @@ class SideEffects(Processing[Db, Tx]):
     async def _give_up(self, message: Message, attempt: int, error: Exception) -> Result:
         fenced = (key_of(message), self._consumer, attempt)
         if isinstance(error, RetryLater):
-            await self._statement(self._sql.abandon, *fenced)
+            await self._tx.statement(self._sql.abandon, *fenced)
             return retry(error)
         if self._store_dead:
-            await self._statement(self._sql.dead_attempt, *fenced, describe(error),
-                                  bytes_of(message.body))
+            await self._tx.statement(self._sql.dead_attempt, *fenced, describe(error),
+                                     bytes_of(message.body))
         elif isinstance(error, InvalidMessage):  # otherwise a replay must reconcile first
-            await self._statement(self._sql.abandon, *fenced)
+            await self._tx.statement(self._sql.abandon, *fenced)
         return Result("dead", error=error)

@@ -8,6 +8,8 @@ from typing import Literal
 Kind = Literal["invalid", "later", "disconnected", "transient", "failure"]
 
 CONFLICT = ("40001", "40P01")
+READ_ONLY = "25006"
+UNAVAILABLE = ("42883", "42501")  # no such function, or no privilege
 INVALID = ("22", "54")
 DISCONNECTED = ("08", "57P")
 # The server, the schema or another transaction is at fault.
@@ -26,6 +28,7 @@ TASK_SIGNALS = {
 LONGEST_DELAY = 365 * 86400
 MOST_CAUSES = 100  # a chain can be circular
 ENDED = "the handler ended the transaction"
+ROLLED_BACK = "the handler rolled back"
 NO_COMMIT = "a handler must not commit or roll back"
 
 
@@ -70,11 +73,8 @@ class ScopeSwitched(Exception):
     """The handler's role or search path hid the inbox. Repeating the transaction will work."""
 
 
-class AfterCommit(Exception):
-    """The transaction committed, and then one of the application's callbacks raised."""
-
-    def __init__(self, error: Exception) -> None:
-        self.error = error
+def wrong_database(wanted: str, given: object) -> UsageError:
+    return UsageError(f"this inbox takes {wanted}, but got {type(given).__name__}")
 
 
 def causes(error: BaseException) -> Iterator[BaseException]:

@@ -4,7 +4,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal
 from uuid import UUID
 
-from .errors import InvalidMessage, UsageError
+from .errors import InvalidMessage, UsageError, raise_if_no_verdict
 
 Body = bytes | bytearray | memoryview | str | None
 Verdict = Literal["ack", "retry", "dead"]
@@ -54,6 +54,9 @@ class Result:
     outcome: str | None = None
     error: Exception | None = None
     value: Any = field(default=None, kw_only=True, compare=False, repr=False)
+
+
+ACKS = {outcome: Result("ack", outcome) for outcome in ("claimed", "duplicate")}
 
 
 @dataclass(frozen=True)
@@ -118,3 +121,8 @@ def shares_claim(first: Message | Position, second: Message | Position) -> bool:
     if isinstance(first, Position) and isinstance(second, Position):
         return (second.stream, second.after) == (first.stream, first.position)
     return isinstance(first, Message) and isinstance(second, Message)
+
+
+def retry(error: Exception) -> Result:
+    raise_if_no_verdict(error)
+    return Result("retry", error=error)

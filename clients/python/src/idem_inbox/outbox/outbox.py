@@ -1,19 +1,24 @@
 """Stores what handlers send, and publishes it after the commit or in a sweep."""
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
-from ..messages import headers as _headers
-from ..inbox import memory
-from ..inbox.transactions import Base, Db, Rows, Tx, retry
+from ..database.consumer import Consumer
+from ..database.interface import Database, Rows
+from ..database.statements import interval
+from ..database.time_limits import current_job
 from ..messages.error_text import describe
 from ..messages.errors import InvalidMessage, UsageError, raise_if_no_verdict
-from ..database.job import current_job
+from ..messages.headers import decode, encode_outgoing
 from ..messages.log import log
-from ..messages.types import Body, Message, Outgoing, Position, Result, bytes_of, key_of
-from ..database.statements import interval
+from ..messages.types import Body, Message, Outgoing, Position, Result, bytes_of, key_of, retry
+from ..runtime.interface import Runtime
+from . import unpublished
+
+# Runs a publish, and raises TimeoutError after that many seconds.
+Within = Callable[[float, Callable[[], Awaitable[object]]], Awaitable[object]]
 
 FIRST_TAKE = 10
 LARGEST_TAKE = 100
@@ -43,35 +48,42 @@ def _require_confirmation(result: Any) -> None:
             raise error
 
 
-class Outbox(Base[Db, Tx]):
-    _is_stopping = False
+class Outbox:
+    def __init__(self, consumer: Consumer, database: Database, runtime: Runtime,
+                 publish: Callable[[Outgoing], object] | None, timeout: float,
+                 within: Within) -> None:
+        if not 0 < timeout < 1e6:
+            raise ValueError("publish_timeout must be positive and finite")
+        self._consumer = consumer
+        self._database = database
+        self._runtime = runtime
+        self.publish = publish
+        self.timeout = timeout
+        self._within = within
+        self.is_stopping = False
 
-    async def _send(self, tx: Tx, cause: Message | Position, destination: str, body: Body,
-                    headers: Mapping[str, object] | None) -> str:
-        if body is None and not (await self._query_as_consumer(
-                tx, self._sql.can_send_null, self._sql.prefix))[0][0]:
-            self._do_without("idem_send", "the inbox is older")
-            body = b""
-        [[new_id]] = await self._query_as_consumer(
-            tx, self._sql.send, destination, bytes_of(body), _headers.encode_outgoing(headers),
-            key_of(cause), self._consumer)
+    async def send(self, tx: object, cause: Message | Position, destination: str, body: Body,
+                   headers: Mapping[str, object] | None) -> str:
+        [[new_id]] = await self._database.query_as_consumer(
+            tx, self._consumer.sql.send, destination, bytes_of(body), encode_outgoing(headers),
+            key_of(cause), self._consumer.name)
         if job := current_job.get():
             job.has_sent = True
         return str(new_id)
 
     async def _publish_one(self, outgoing: Outgoing) -> None:
-        assert self._publish
-        _require_confirmation(await self._call(self._publish, outgoing))
+        assert self.publish
+        _require_confirmation(await self._runtime.call(self.publish, outgoing))
 
     async def _publish_rows(self, rows: Rows, progress: Progress, deadline: float | None = None,
-                            tx: Tx | None = None) -> None:
+                            tx: object = None) -> None:
         """Publishes in order. A failure holds back the rest of its claim or stream.
 
         deadline: in a sweep, when the rest of the lease gets too short for another publish.
             Without one, publish_timeout does not apply either.
         tx: the transaction that has locked the rows, on a database older than 1.3.
         """
-        run = self._statement if tx is None else partial(self._query, tx)
+        run = self._database.statement if tx is None else partial(self._database.query, tx)
         confirmed: list[str] = []
         deleted_at = time.monotonic()
         held: set[tuple[bool, str]] = set()
@@ -79,7 +91,7 @@ class Outbox(Base[Db, Tx]):
         async def delete() -> None:
             nonlocal deleted_at
             if confirmed:
-                await run(self._sql.sent, list(confirmed))
+                await run(self._consumer.sql.sent, list(confirmed))
                 confirmed.clear()
             deleted_at = time.monotonic()
 
@@ -90,9 +102,9 @@ class Outbox(Base[Db, Tx]):
             try:
                 publish = partial(self._publish_one, Outgoing(
                     new_id, destination, None if body is None else bytes(body),
-                    _headers.decode(headers)))
+                    decode(headers)))
                 await (publish() if deadline is None
-                       else self._within(self._publish_timeout, publish))
+                       else self._within(self.timeout, publish))
             except Exception as error:
                 await delete()
                 raise_if_no_verdict(error)
@@ -111,17 +123,17 @@ class Outbox(Base[Db, Tx]):
     async def _record(self, new_id: str, error: Exception) -> bool:
         """Returns whether the outgoing message is parked now."""
         again = not isinstance(error, InvalidMessage)
-        rows = await self._if_available(
-            "idem_unsent_fail", self._sql.unsent_fail, new_id, describe(error), again)
+        rows = await self._database.if_available(
+            "idem_unsent_fail", self._consumer.sql.unsent_fail, new_id, describe(error), again)
         return not again and rows is not None
 
     async def _unsent(self, keys: list[str], stream: str | None) -> Rows:
-        values = (stream, keys, self._consumer)
-        rows = await self._if_available("idem_unsent_ready", self._sql.unsent_ready, *values)
-        return await self._statement(self._sql.unsent, *values) if rows is None else rows
+        sql, values = self._consumer.sql, (stream, keys, self._consumer.name)
+        rows = await self._database.if_available("idem_unsent_ready", sql.unsent_ready, *values)
+        return await self._database.statement(sql.unsent, *values) if rows is None else rows
 
-    async def _publish_for(self, messages: Sequence[Message | Position],
-                           deadline: float | None = None) -> dict[str, Result]:
+    async def publish_for(self, messages: Sequence[Message | Position],
+                          deadline: float | None = None) -> dict[str, Result]:
         """Publishes what these processed messages have sent. Returns the failures by id."""
         if not messages:
             return {}
@@ -142,23 +154,23 @@ class Outbox(Base[Db, Tx]):
         later = keys[keys.index(key):] if key in keys else keys
         return dict.fromkeys(later if failure.verdict == "retry" else later[:1], failure)
 
-    async def _sweep(self, older_than: float) -> int:
-        if self._publish is None:
+    async def sweep(self, older_than: float) -> int:
+        if self.publish is None:
             raise UsageError("the inbox has no publish callback")
         progress = Progress()
         # An age of zero asks for everything now, including what this process's earlier sweeps
         # failed to publish, which the schedule would delay.
-        overdue = [] if older_than else memory.take_unpublished(self._consumer)
+        overdue = [] if older_than else unpublished.take(self._consumer.name)
         if await self._sweep_due(older_than, progress):
             await self._sweep_overdue(overdue, progress)
         else:
             await self._sweep_locked(older_than, progress)
         for key, failure in progress.failures.items():
             if failure.verdict == "retry":
-                memory.note_unpublished((self._consumer, key))
+                unpublished.note(self._consumer.name, key)
             else:
                 log.error("consumer %a, message %.200a: an outgoing message was parked",
-                          self._consumer, key, exc_info=failure.error)
+                          self._consumer.name, key, exc_info=failure.error)
         for failure in progress.failures.values():
             assert failure.error
             raise failure.error
@@ -166,17 +178,17 @@ class Outbox(Base[Db, Tx]):
 
     async def _sweep_due(self, older_than: float, progress: Progress) -> bool:
         """Returns False on a database without a schedule."""
-        timeout, started, size = self._publish_timeout, time.monotonic(), FIRST_TAKE
+        timeout, started, size = self.timeout, time.monotonic(), FIRST_TAKE
         while True:
             deadline, before = time.monotonic() + timeout, progress.published
-            rows = await self._if_available(
-                "idem_unsent_take", self._sql.unsent_take, self._consumer, size,
+            rows = await self._database.if_available(
+                "idem_unsent_take", self._consumer.sql.unsent_take, self._consumer.name, size,
                 interval(older_than), interval(2 * timeout))
             if not rows:
                 return rows is not None
             await self._publish_rows(rows, progress, deadline)
             del rows  # or two batches would be in memory
-            if self._is_stopping:
+            if self.is_stopping:
                 return True
             # Failed messages become due again, so a sweep during an outage has to be ended.
             if progress.published == before and time.monotonic() > started + timeout:
@@ -187,20 +199,21 @@ class Outbox(Base[Db, Tx]):
     async def _sweep_overdue(self, keys: list[str], progress: Progress) -> None:
         started = time.monotonic()
         for key in keys:
-            if progress.failures and time.monotonic() > started + self._publish_timeout:
+            if progress.failures and time.monotonic() > started + self.timeout:
                 return
             if key not in progress.failures:
                 # As one sequence, because a position's rows include those of earlier ones.
                 await self._publish_rows(await self._unsent([key], ""), progress, float("inf"))
 
     async def _sweep_locked(self, older_than: float, progress: Progress) -> None:
-        async def work(tx: Tx) -> int:
+        async def work(tx: object) -> int:
             before = progress.published
             progress.failures.clear()
-            rows = await self._query(tx, self._sql.unsent_next, self._consumer, LARGEST_TAKE,
-                                     interval(older_than))
+            rows = await self._database.query(
+                tx, self._consumer.sql.unsent_next, self._consumer.name, LARGEST_TAKE,
+                interval(older_than))
             await self._publish_rows(rows, progress, float("inf"), tx)
             return progress.published - before
 
-        while await self._own_transaction(work):
+        while await self._database.run(work):
             pass

@@ -4,7 +4,7 @@ from collections import deque
 from collections.abc import Callable
 
 from ..messages.errors import RunnerStopped
-from ..database.job import Signal
+from ..runtime.interface import Signal
 
 
 class Slots:

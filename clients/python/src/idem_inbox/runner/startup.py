@@ -1,8 +1,13 @@
 """Finds a runner's inbox, and checks that a claim would work."""
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any
 
+from ..database.consumer import Consumer
+from ..database.transactions import Transactions
 from ..messages.errors import UsageError
+
+PROBE_ID = "idem_inbox:probe"
 
 INBOXES = """
     SELECT n.nspname::text, pg_function_is_visible(p.oid),
@@ -24,7 +29,44 @@ DENIED_FUNCTIONS = """
                         'idem_receive', 'idem_retry_take')"""
 
 
-def choose_schema(inboxes: Sequence[Sequence[Any]], option: str | None) -> str:
+class ProbeSucceeded(Exception):
+    """Rolls the probe's transaction back."""
+
+
+async def find_schema(transactions: Transactions, option: str | None) -> str:
+    # A worker lacks the grants or the tables, so its own error would mislead.
+    if await transactions.statement(HAS_CITUS) and await transactions.statement(IS_CITUS_WORKER):
+        raise UsageError("this server is a Citus worker; connect to the coordinator")
+    return _choose_schema(await transactions.statement(INBOXES), option)
+
+
+async def is_portable(transactions: Transactions, consumer: Consumer) -> bool:
+    return not await transactions.statement(IS_EXTENSION, consumer.schema)
+
+
+async def probe(transactions: Transactions, consumer: Consumer) -> None:
+    """Storing a message needs all that a claim does, and its rollback counts as no failure."""
+    async def store(tx: Any) -> None:
+        await transactions.query(tx, consumer.sql.receive, PROBE_ID, consumer.name, b"", None,
+                                 None, "0")
+        if denied := await transactions.query(tx, DENIED_FUNCTIONS, consumer.schema):
+            raise PermissionError(f"permission denied for {denied[0][0]}; run idem_grant()")
+        raise ProbeSucceeded
+
+    with suppress(ProbeSucceeded):
+        await transactions.run(store)
+
+
+async def register(transactions: Transactions, consumer: Consumer) -> None:
+    """This finds no letter, but registers a new consumer.
+
+    Otherwise the first message would, and the portable edition would have all others wait for its
+    handler.
+    """
+    await transactions.statement(consumer.sql.claim_retry, PROBE_ID, consumer.name, None)
+
+
+def _choose_schema(inboxes: Sequence[Sequence[Any]], option: str | None) -> str:
     """Takes the rows of INBOXES: the option's inbox, else that on the search path, else any."""
     if option is None:
         found = [row for row in inboxes if row[1]] or inboxes

@@ -1,0 +1,78 @@
+"""Ends what another thread or task is doing on a connection of psycopg 2 or 3."""
+import asyncio
+import ctypes
+import inspect
+import os
+import socket
+import sys
+import threading
+import weakref
+from contextlib import ExitStack, suppress
+from functools import cache
+from typing import Any
+
+CANCEL_SECONDS = 2
+
+
+@cache
+def _libpq_of(module: str) -> ctypes.CDLL:
+    """A lookup in an extension module finds the very libpq that it is linked with."""
+    libpq = ctypes.CDLL(str(sys.modules[module].__file__))
+    libpq.PQgetCancel.argtypes = libpq.PQfreeCancel.argtypes = [ctypes.c_void_p]
+    libpq.PQgetCancel.restype = ctypes.c_void_p
+    libpq.PQcancel.argtypes = [ctypes.c_void_p, ctypes.c_char_p, ctypes.c_int]
+    return libpq
+
+
+class Canceller:
+    """Create it where the connection is in use, so that nobody can close that meanwhile.
+
+    A cancel request needs a connection of its own, and so hangs if the server does. The drivers
+    written in C hold the interpreter's lock during cancel(), which would freeze every thread. So
+    unless the driver has a safe way, this calls libpq through ctypes, which releases the lock.
+    """
+
+    def __init__(self, connection: Any) -> None:
+        self._request: int | None = None
+        self._is_safe = (hasattr(connection, "cancel_safe")  # psycopg 3.2, if it has libpq 17
+                         and sys.modules["psycopg"].capabilities.has_cancel_safe())
+        if self._is_safe:
+            return
+        pgconn = getattr(connection, "pgconn", connection)
+        # This fails for psycopg in pure Python, which uses ctypes itself, and for a static libpq.
+        with suppress(OSError, AttributeError, KeyError):
+            self._libpq = _libpq_of(
+                "psycopg2._psycopg" if pgconn is connection else type(pgconn).__module__)
+            self._request = self._libpq.PQgetCancel(pgconn.pgconn_ptr)
+            freeing: Any = weakref.finalize(self, self._libpq.PQfreeCancel, self._request)
+            freeing.atexit = False  # an exit hook that stops the runner may still need it
+
+    def cancel(self, connection: Any) -> None:
+        """Cancels the running query, if the server answers within CANCEL_SECONDS."""
+        thread = threading.Thread(target=self._send, args=[connection], name="idem_inbox cancel",
+                                  daemon=True)
+        thread.start()
+        thread.join(CANCEL_SECONDS)
+
+    def cancel_and_disconnect(self, connection: Any) -> None:
+        """Cancels first, because a pooler forwards that only for a connected client.
+
+        Unlike closing the connection, shutting its socket down is safe while a thread uses it.
+        That thread may close it once it is cancelled, so the descriptor is duplicated beforehand.
+        """
+        with suppress(OSError, RuntimeError), ExitStack() as afterwards:  # closed, or exiting
+            with suppress(Exception):
+                duplicate = socket.socket(fileno=os.dup(connection.fileno()))
+                afterwards.enter_context(duplicate)
+                afterwards.callback(duplicate.shutdown, socket.SHUT_RDWR)
+            self.cancel(connection)
+
+    def _send(self, connection: Any) -> None:
+        with suppress(Exception):
+            if self._request:
+                error = ctypes.create_string_buffer(256)
+                self._libpq.PQcancel(self._request, error, len(error))
+            elif not self._is_safe:
+                connection.cancel()
+            elif inspect.iscoroutine(request := connection.cancel_safe(timeout=CANCEL_SECONDS)):
+                asyncio.run(request)

@@ -1,0 +1,51 @@
+"""Transactions in Django's atomic(), for an inbox or a runner."""
+from collections.abc import Awaitable, Callable
+from contextlib import ExitStack
+from typing import Any
+
+from django.db import connections, transaction
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from ..messages.errors import UsageError, wrong_database
+from .connection import EndingQueries
+from .interface import Rows, T
+
+
+class DjangoAdapter:
+    def __init__(self, alias: str) -> None:
+        if not isinstance(alias, str):
+            raise wrong_database('a database alias, such as "default"', alias)
+        self._alias = alias
+
+    async def transact(self, work: Callable[[Any], Awaitable[T]], late: list[Exception]) -> T:
+        if self._alias not in connections:
+            raise UsageError(f"settings.DATABASES has no alias {self._alias!r}")
+        connection = connections[self._alias]
+        outermost = not connection.in_atomic_block
+        if outermost and connection.errors_occurred:
+            # Django does this between requests, and a consumer has none.
+            connection.close_if_unusable_or_obsolete()
+        if outermost and not connection.get_autocommit():
+            raise UsageError("autocommit is off, so the inbox could not commit")
+        committed: list[bool] = []
+        try:
+            with ExitStack() as stack:
+                try:
+                    # A durable block may be nested in TestCase's, but in no other.
+                    stack.enter_context(transaction.atomic(self._alias, durable=True))
+                except RuntimeError as error:
+                    raise UsageError("inside atomic(), the inbox could not commit") from error
+                if outermost:  # runs before the handler's callbacks
+                    connection.on_commit(lambda: committed.append(True))
+                with EndingQueries(connection.connection):
+                    result = await work(connection)
+        except Exception as error:
+            if not committed:
+                raise
+            late.append(error)
+        return result
+
+    async def query(self, tx: BaseDatabaseWrapper, sql: str, *values: object) -> Rows:
+        with tx.cursor() as cursor:
+            cursor.execute(sql, values)
+            return list(cursor.fetchall()) if cursor.description else []

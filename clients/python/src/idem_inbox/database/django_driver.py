@@ -1,0 +1,97 @@
+"""A runner's connections on Django, which keeps one in each thread unless it has a pool."""
+import threading
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from django.db import connections
+
+from ..runtime.threads import ThreadRuntime
+from .django_adapter import DjangoAdapter
+from .driver import Driver, Loan
+from .interface import Rows, T
+
+
+class DjangoLoan(Loan):
+    def is_held(self) -> bool:
+        # A callback may have closed it, which gives it back to Django's pool.
+        return not self.is_over and self.tx.connection is self.connection
+
+    def is_marked(self) -> bool:
+        # With needs_rollback, atomic() would roll back without an error.
+        return not self.tx.needs_rollback and super().is_marked()
+
+    async def end(self) -> None:
+        if self.is_held() and self.tx.errors_occurred and not getattr(self.tx, "pool", None):
+            self.tx.close_if_unusable_or_obsolete()  # a query, which the time limit must cover
+        was_held = self.is_held()
+        self.is_over = True
+        if was_held and self.is_condemned:
+            await self.discard()
+
+    async def discard(self) -> None:
+        self.is_over = True
+        # A pool may turn close() into giving it back.
+        if hasattr(self.connection, "pgconn"):
+            self.connection.pgconn.finish()
+        else:
+            self.connection.close()
+        self.tx.inc_thread_sharing()
+        try:
+            self.tx.close()
+        finally:
+            self.tx.dec_thread_sharing()
+
+
+class DjangoDriver(Driver):
+    def __init__(self, alias: str) -> None:
+        self._adapter = DjangoAdapter(alias)
+        self._alias = alias
+        self.runtime = ThreadRuntime(end_thread=connections.close_all)
+        self.pool_size = getattr(self._pool(), "max_size", None)
+        # A thread closes its connection if the spares were dropped since it last used that.
+        self._drops = 0
+        self._seen = threading.local()
+
+    async def transact(self, work: Callable[[Loan], Awaitable[T]], late: list[Exception]) -> T:
+        loan: DjangoLoan | None = None
+
+        def lend(wrapper: Any) -> Awaitable[T]:
+            nonlocal loan
+            loan = DjangoLoan(wrapper, wrapper.connection)
+            return work(loan)
+
+        drops = self._drops
+        if getattr(self._seen, "drops", drops) != drops:
+            connections[self._alias].close()
+        self._seen.drops = drops
+        try:
+            return await self._adapter.transact(lend, late)
+        finally:
+            if loan:
+                await loan.end()
+            self.end_callback()
+
+    async def query(self, tx: Any, sql: str, *values: object) -> Rows:
+        return await self._adapter.query(tx, sql, *values)
+
+    async def drop_spares(self) -> None:
+        self._drops += 1
+        if pool := self._pool():
+            from .pool import ApplicationPool  # without a pool, Django may be on psycopg2
+
+            await ApplicationPool(pool, self.runtime).drop_spares()
+
+    def end_callback(self) -> None:
+        """Closes this thread's broken and pooled connections, as Django does after a request."""
+        for connection in connections.all():
+            if connection.connection is None:
+                continue
+            if getattr(connection, "pool", None):
+                connection.close()
+            elif connection.errors_occurred:
+                connection.close_if_unusable_or_obsolete()
+
+    def _pool(self) -> Any:
+        if self._alias not in connections:
+            return None
+        return getattr(connections[self._alias], "pool", None)

@@ -1,0 +1,72 @@
+"""What a runner needs of a database library: to lend connections, and to discard them."""
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from ..runtime.interface import Runtime
+from .connection import IN_TRANSACTION
+from .interface import Rows, T
+from .settings import MARK
+
+
+class Loan(ABC):
+    """A connection, while one transaction has it.
+
+    A time limit first condemns the loan, and then ends its connection unless the loan is over. A
+    driver first declares it over, and then destroys the connection if it is condemned. So in any
+    interleaving, a pool never gets back a connection that is being ended.
+    """
+
+    is_condemned = False
+    is_over = False
+
+    def __init__(self, tx: Any, connection: Any) -> None:
+        self.tx = tx  # for the handler
+        self.connection = connection  # of psycopg 2 or 3, below any ORM
+
+    def is_held(self) -> bool:
+        return not self.is_over
+
+    def is_marked(self) -> bool:
+        """Whether the transaction that set the mark is still open, and can commit."""
+        if not self.is_held():
+            return False
+        info = self.connection.info
+        return bool(info.transaction_status == IN_TRANSACTION
+                    and info.parameter_status(MARK) == "on")
+
+    @abstractmethod
+    async def discard(self) -> None:
+        """Closes the connection and frees its place in the pool, even while its handler hangs."""
+
+
+class Driver(ABC):
+    runtime: Runtime
+    pool_size: int | None  # None if it is unlimited or unknown
+    # Whether the application's code may change settings as a transaction begins.
+    may_have_hooks = True
+
+    @abstractmethod
+    async def transact(self, work: Callable[[Loan], Awaitable[T]], late: list[Exception]) -> T:
+        """Lends a connection to work, which starts with begin(), and commits.
+
+        Appends to late what an application's callback raises after the commit.
+        """
+
+    async def begin(self, loan: Any, sql: str, *values: str | bytes | None) -> Rows:
+        """Runs the transaction's first statement, which returns one row of text."""
+        return await self.query(loan.tx, sql, *values)
+
+    @abstractmethod
+    async def query(self, tx: Any, sql: str, *values: object) -> Rows: ...
+
+    @abstractmethod
+    async def drop_spares(self) -> None:
+        """Keeps the connections that are idle now from being lent again."""
+
+    def end_callback(self) -> None:  # noqa: B027
+        """Cleans up after a callback that may have used the library outside a transaction."""
+
+    def close(self) -> None:
+        """Ends the connections and threads that it has started."""
+        self.runtime.close()

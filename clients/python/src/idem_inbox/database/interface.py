@@ -1,0 +1,35 @@
+"""The boundaries between the package's logic and a database library."""
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any, Protocol, TypeVar
+
+Db = TypeVar("Db")  # what the application passes as its database
+Tx = TypeVar("Tx")  # what a handler gets
+T = TypeVar("T")
+Rows = Sequence[Sequence[Any]]
+
+
+class Adapter(Protocol):
+    """Runs transactions on one library, in the caller's thread or task."""
+
+    async def transact(self, work: Callable[[Any], Awaitable[T]], late: list[Exception]) -> T:
+        """Appends to late what an application's callback raises after the commit."""
+
+    async def query(self, tx: Any, sql: str, *values: object) -> Rows: ...
+
+
+class Database(Protocol):
+    """What the outbox needs of an inbox's or a runner's transactions."""
+
+    async def run(self, work: Callable[[Any], Awaitable[T]]) -> T:
+        """Commits work that has no handler."""
+
+    async def statement(self, sql: str, *values: object) -> Rows:
+        """Runs it in a transaction of its own."""
+
+    async def if_available(self, function: str, sql: str, *values: object) -> Rows | None:
+        """Returns None if the database or the role's grant is older than the function."""
+
+    def query(self, tx: Any, sql: str, *values: object) -> Awaitable[Rows]: ...
+
+    async def query_as_consumer(self, tx: Any, sql: str, *values: object) -> Rows:
+        """For a statement in or after a handler, which may have changed the role or search path."""

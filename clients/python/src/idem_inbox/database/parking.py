@@ -1,0 +1,52 @@
+"""Parks the messages that idem_fail() refuses, whatever their ids and bodies are."""
+from collections.abc import Awaitable, Callable
+from uuid import uuid4
+
+from ..messages.errors import InvalidMessage, classify
+from ..messages.types import Message, Result, bytes_of, key_of
+from .consumer import Consumer
+from .interface import Rows
+
+SUBSTITUTE = "substitute:"
+
+
+def can_be_retried(message_id: str, body: object, payload: object) -> bool:
+    """Under a substitute id, the inbox cannot tell whether the work was done before."""
+    return not (body is None and payload is None or message_id.startswith(SUBSTITUTE))
+
+
+class Parking:
+    def __init__(self, consumer: Consumer, statement: Callable[..., Awaitable[Rows]]) -> None:
+        self._consumer = consumer
+        self._statement = statement
+
+    async def park(self, message: Message, reason: str, is_mismatch: bool) -> bool:
+        """Returns whether it could be parked under its own id."""
+        body = bytes_of(message.body)
+        if is_mismatch:
+            await self._statement(self._consumer.sql.dead, key_of(message), self._consumer.name,
+                                  reason, body)
+        elif not await self._park_if_new(message, reason, body):
+            await self.park_as_substitute(message.id, reason, body)
+            return False
+        return True
+
+    async def park_as_substitute(self, own_id: object, reason: str, body: bytes | None) -> None:
+        await self._statement(self._consumer.sql.dead, f"{SUBSTITUTE}{uuid4()}",
+                              self._consumer.name, f"id {own_id!a:.1100}: {reason}", body)
+
+    async def park_again(self, letter: Message, reason: str) -> list[Result]:
+        await self._statement(self._consumer.sql.fail_again, letter.id, self._consumer.name,
+                              reason, False)
+        return [Result("dead", error=InvalidMessage(
+            "the letter lacks its own id or its body; publish the message again"))]
+
+    async def _park_if_new(self, message: Message, reason: str, body: bytes | None) -> bool:
+        try:
+            key = (key_of(message), self._consumer.name)
+            rows = await self._statement(self._consumer.sql.dead_if_new, *key, reason, body, *key)
+        except Exception as error:
+            if classify(error) != "invalid":
+                raise
+            return False
+        return bool(rows and rows[0][0])

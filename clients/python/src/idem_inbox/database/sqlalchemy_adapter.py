@@ -1,0 +1,118 @@
+"""Transactions on SQLAlchemy's sessions, for an inbox or a runner."""
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Any
+
+from sqlalchemy import event
+from sqlalchemy.engine import Connection
+from sqlalchemy.orm import Session
+
+from ..messages.errors import UsageError, wrong_database
+from .connection import EndingQueries
+from .interface import Rows, T
+
+if TYPE_CHECKING:  # importing it requires greenlet
+    from sqlalchemy.ext.asyncio import AsyncSession
+
+
+def _require_idle(session: Session) -> None:
+    bind = session.bind
+    if session.in_transaction() or (isinstance(bind, Connection) and bind.in_transaction()):
+        raise UsageError("the session is already in a transaction, so the inbox could not commit")
+
+
+def _refuse_commit(session: Session) -> None:
+    if not session.in_nested_transaction():
+        raise UsageError("a handler must not commit; use session.flush()")
+
+
+def _refuse_autocommit(session: Session) -> None:
+    if getattr(session.connection().connection, "autocommit", False):
+        raise UsageError("under AUTOCOMMIT, the claim would commit without the work")
+
+
+@contextmanager
+def _without_commits(session: Session) -> Iterator[None]:
+    event.listen(session, "before_commit", _refuse_commit)
+    try:
+        yield
+    finally:
+        event.remove(session, "before_commit", _refuse_commit)
+
+
+def _is_committed(transaction: object) -> bool:
+    """A listener of our own could not tell: the application's may run first, and raise."""
+    return getattr(getattr(transaction, "_state", None), "name", None) == "COMMITTED"
+
+
+def _makes(database: object, method: str) -> bool:
+    """Whether it makes sessions with that method. Only a sessionmaker tells beforehand."""
+    kind = getattr(database, "class_", None)
+    return callable(database) and (not isinstance(kind, type) or hasattr(kind, method))
+
+
+def _execute(session: Session, sql: str, values: tuple[object, ...]) -> Rows:
+    session.flush()  # so that an error belongs to the handler that caused it
+    # A list of one row, or version 1.4 would take a leading array for several rows.
+    result = session.connection().exec_driver_sql(sql, [values] if values else None)
+    return result.fetchall() if result.returns_rows else []
+
+
+class SessionAdapter:
+    _takes = "a sessionmaker, such as sessionmaker(engine)"
+
+    def __init__(self, sessions: Callable[[], Session]) -> None:
+        if not _makes(sessions, "query"):
+            raise wrong_database(self._takes, sessions)
+        self._sessions = sessions
+
+    async def transact(self, work: Callable[[Any], Awaitable[T]], late: list[Exception]) -> T:
+        session = self._sessions()
+        if not isinstance(session, Session):
+            raise wrong_database(self._takes, session)
+        _require_idle(session)
+        with session:
+            transaction = session.begin()
+            try:
+                with transaction, _without_commits(session):
+                    _refuse_autocommit(session)
+                    with EndingQueries(session.connection().connection.driver_connection):
+                        result = await work(session)
+            except Exception as error:
+                if not _is_committed(transaction):
+                    raise
+                late.append(error)
+        return result
+
+    async def query(self, tx: Session, sql: str, *values: object) -> Rows:
+        return _execute(tx, sql, values)
+
+
+class AsyncSessionAdapter:
+    _takes = "an async_sessionmaker, such as async_sessionmaker(engine)"
+
+    def __init__(self, sessions: Callable[[], "AsyncSession"]) -> None:
+        if not _makes(sessions, "run_sync"):
+            raise wrong_database(self._takes, sessions)
+        self._sessions = sessions
+
+    async def transact(self, work: Callable[[Any], Awaitable[T]], late: list[Exception]) -> T:
+        session = self._sessions()
+        if not hasattr(session, "sync_session"):
+            raise wrong_database(self._takes, session)
+        _require_idle(session.sync_session)
+        async with session:
+            transaction = session.begin()
+            try:
+                async with transaction:
+                    await session.run_sync(_refuse_autocommit)
+                    with _without_commits(session.sync_session):
+                        result = await work(session)
+            except Exception as error:
+                if not _is_committed(transaction.sync_transaction):
+                    raise
+                late.append(error)
+        return result
+
+    async def query(self, tx: "AsyncSession", sql: str, *values: object) -> Rows:
+        return await tx.run_sync(_execute, sql, values)

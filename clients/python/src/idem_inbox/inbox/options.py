@@ -1,0 +1,86 @@
+"""An inbox's options, and the parts that it builds from them."""
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import AbstractAsyncContextManager, AbstractContextManager
+from typing import Generic, Literal, TypeVar
+
+from ..database.consumer import Consumer
+from ..database.fork import ForkWatch
+from ..database.interface import Adapter, Db, Tx
+from ..database.parking import Parking
+from ..database.statements import interval
+from ..messages.errors import UsageError
+from ..messages.types import Body, Call, Message, Outgoing, Position
+from ..outbox.outbox import Outbox, Within
+from ..runtime.interface import Runtime
+from .transactions import InboxTransactions
+
+M = TypeVar("M", bound=Message | Position)
+
+
+class Base(ABC, Generic[Db, Tx]):
+    _runtime: Runtime
+
+    def __init__(
+        self, database: Db, consumer: str, *, schema: str | None = None,
+        fingerprint: Literal["bytes", "json", "none"] = "bytes", attempts: int | None = None,
+        pause: float = 0.2, max_wait: float | None = None, store_dead: bool = True,
+        publish: Callable[[Outgoing], object] | None = None, retry_for: float = 300,
+        publish_timeout: float | None = None,
+        observe: Callable[[Call], AbstractContextManager[object]] | None = None,
+    ) -> None:
+        """
+        schema: where the inbox is installed; None uses the search path.
+        fingerprint: how to compare the bodies of two messages with the same id.
+        attempts: how often a message may fail before it is dead; by default 3.
+        pause: seconds to wait after an error. It grows while errors follow each other.
+        max_wait: seconds to wait for a concurrent copy; None waits until lock_timeout.
+        store_dead: keep dead letters in the database; False leaves that to the broker.
+        publish: publishes what handlers send, and returns once the broker has confirmed it.
+        retry_for: seconds for which a message's transient errors do not count as failures.
+        publish_timeout: seconds that sweep() waits for one confirmation; by default 30. A
+            synchronous inbox enforces it only if it is given, by publishing from other threads.
+        observe: returns a context manager that encloses each call, for metrics and traces.
+        """
+        adapter = self._adapt(database)
+        if not all(each is None or callable(each) for each in (publish, observe)):
+            raise UsageError("publish and observe must be callable")
+        named = Consumer(consumer, schema, fingerprint)
+        self._attempts = 3 if attempts is None else attempts
+        if self._attempts < 1 or not 0 <= pause < 1e9 or not 0 <= (max_wait or 0) < 1e9:
+            raise ValueError("attempts must be positive; pause and max_wait finite, not negative")
+        if not retry_for >= 0:
+            raise ValueError("retry_for must not be negative")
+        self._database = database
+        self._consumer = consumer
+        self._sql, self._bytes_sql, self._compared = named.sql, named.bytes_sql, named.compared
+        self._has_attempts = attempts is not None
+        self._pause = pause
+        self._max_wait = None if max_wait is None else interval(max_wait)
+        self._store_dead = store_dead
+        self._retry_for = retry_for
+        self._observe = observe
+        self._tx = InboxTransactions(consumer, adapter, self._runtime, ForkWatch(database))
+        self._parking = Parking(named, self._tx.statement)
+        self._outbox = Outbox(named, self._tx, self._runtime, publish,
+                              30 if publish_timeout is None else publish_timeout,
+                              self._publish_limit(is_requested=publish_timeout is not None))
+
+    @abstractmethod
+    def _adapt(self, database: Db) -> Adapter:
+        """Raises UsageError for a database of the wrong kind."""
+
+    @abstractmethod
+    def _publish_limit(self, is_requested: bool) -> Within: ...
+
+    @abstractmethod
+    def _repeating(self, seconds: float,
+                   job: Callable[[], Awaitable[None]]) -> AbstractAsyncContextManager[None]: ...
+
+    async def _send(self, tx: Tx, cause: Message | Position, destination: str, body: Body,
+                    headers: Mapping[str, object] | None) -> str:
+        if body is None and not (await self._tx.query_as_consumer(
+                tx, self._sql.can_send_null, self._sql.prefix))[0][0]:
+            self._tx.do_without("idem_send", "the inbox is older")
+            body = b""
+        return await self._outbox.send(tx, cause, destination, body, headers)

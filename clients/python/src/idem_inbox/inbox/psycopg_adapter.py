@@ -1,0 +1,94 @@
+"""An inbox's transactions on psycopg 3."""
+import threading
+from collections.abc import Awaitable, Callable
+from typing import Any, Generic, TypeVar
+from weakref import WeakKeyDictionary
+
+from psycopg import AsyncConnection, AsyncCursor, Connection, Cursor
+from psycopg.pq import TransactionStatus
+from psycopg.rows import tuple_row
+
+from ..database.connection import EndingQueries, end_transaction
+from ..database.interface import Rows, T
+from ..messages.errors import ROLLED_BACK, UsageError
+
+C = TypeVar("C", Cursor[Any], AsyncCursor[Any])
+
+# Threads that share a connection take turns, or their transactions would merge.
+_turns: "WeakKeyDictionary[Connection[Any], threading.RLock]" = WeakKeyDictionary()
+
+
+def _require_idle(connection: Connection[Any] | AsyncConnection[Any]) -> None:
+    if connection.pgconn.transaction_status == TransactionStatus.IDLE:
+        return
+    if connection.closed:
+        raise UsageError("the connection is closed; pass a pool to reconnect after an outage")
+    raise UsageError("the connection is already in a transaction, so the inbox could not commit")
+
+
+class Cursors(Generic[C]):
+    """A cursor that repeats a statement need not look up its adapters again."""
+
+    def __init__(self, kind: type[C]) -> None:
+        self._kind: type[C] = kind
+        self._by_statement: dict[str, C] = {}
+
+    def get(self, tx: Any, sql: str) -> C:
+        cursor = self._by_statement.get(sql)
+        if cursor is None or cursor.connection is not tx:
+            cursor = self._by_statement[sql] = self._kind(tx, row_factory=tuple_row)
+        return cursor
+
+
+class PsycopgAdapter:
+    def __init__(self, database: Any) -> None:
+        self._database = database
+        self._cursors = Cursors(Cursor)
+
+    async def transact(self, work: Callable[[Any], Awaitable[T]], late: list[Exception]) -> T:
+        database = self._database
+        if isinstance(database, Connection):
+            with _turns.get(database) or _turns.setdefault(database, threading.RLock()):
+                _require_idle(database)
+                try:
+                    with database.transaction(), EndingQueries(database):
+                        return await work(database)
+                except BaseException:
+                    end_transaction(database)
+                    raise
+        else:
+            with database.connection() as connection, connection.transaction():
+                with EndingQueries(connection):
+                    return await work(connection)
+        raise RuntimeError(ROLLED_BACK)  # psycopg swallows its Rollback
+
+    async def query(self, tx: Connection[Any], sql: str, *values: object) -> Rows:
+        cursor = self._cursors.get(tx, sql).execute(sql, values)
+        return [] if cursor.rownumber is None else cursor.fetchall()
+
+
+class AsyncPsycopgAdapter:
+    def __init__(self, database: Any) -> None:
+        self._database = database
+        self._cursors = Cursors(AsyncCursor)
+
+    async def transact(self, work: Callable[[Any], Awaitable[T]], late: list[Exception]) -> T:
+        database = self._database
+        if isinstance(database, AsyncConnection):
+            _require_idle(database)
+            try:
+                async with database.transaction():
+                    with EndingQueries(database):
+                        return await work(database)
+            except BaseException:
+                end_transaction(database)
+                raise
+        else:
+            async with database.connection() as connection, connection.transaction():
+                with EndingQueries(connection):
+                    return await work(connection)
+        raise RuntimeError(ROLLED_BACK)
+
+    async def query(self, tx: AsyncConnection[Any], sql: str, *values: object) -> Rows:
+        cursor = await self._cursors.get(tx, sql).execute(sql, values)
+        return [] if cursor.rownumber is None else await cursor.fetchall()

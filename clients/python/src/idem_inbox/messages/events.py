@@ -1,0 +1,102 @@
+"""What a runner logs, and how it keeps a recurring cause from flooding the log."""
+import logging
+import threading
+import time
+import traceback
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from enum import Enum
+
+from .error_text import describe
+from .errors import NO_COMMIT, RunnerStopped, sqlstate
+from .log import log, remedy
+from .types import Message, label_of
+
+REPEAT_SECONDS = 60
+MOST_CAUSES = 100
+
+
+class Event(Enum):
+    WAITING_FOR_DATABASE = "waiting for the database"
+    WAITING_FOR_BROKER = "waiting for the broker"
+    CONNECTION_DROPPED = "dropped a database connection"
+    RETRYING_FAILED = "retrying failed"
+    SWEEPING_FAILED = "sweeping failed"
+    PUBLISHING_FAILED = "publishing failed"
+    OBSERVE_FAILED = "observe failed"
+    # These follow a message's id.
+    WILL_RETRY = "failed, and will be retried"
+    LETTER_NOT_UPDATED = "failed, and its letter could not be updated"
+    NOT_PUBLISHED = "has an outgoing message that was not published"
+    PARKED_AGAIN = "was parked again"
+    PARKED = "was parked", logging.ERROR
+    MISMATCH = "was parked, because its id is known with other content", logging.ERROR
+    HALF_DONE = f"was parked half done, because {NO_COMMIT}", logging.ERROR
+    UNSTORABLE = "cannot be stored", logging.ERROR
+    CALLBACK_FAILED = "was processed, but a callback failed after the commit", logging.ERROR
+
+    def __init__(self, text: str, level: int = logging.WARNING) -> None:
+        self.text = text
+        self.level = level
+
+
+@dataclass
+class Cause:
+    level: int
+    logged_at: float
+    repeats: int = 0
+    latest: str = ""
+
+
+class CauseLog:
+    """Logs a cause once, and then how often it has recurred, at most once a minute.
+
+    An error's text often names the message, so causes differ by where they are raised instead.
+    """
+
+    def __init__(self, consumer: str) -> None:
+        self._consumer = consumer
+        self._lock = threading.Lock()
+        self._causes: dict[object, Cause] = {}
+
+    def report(self, event: Event, error: Exception | None, message: Message | None = None) -> None:
+        text = event.text if message is None else f"message {label_of(message)!a:.200} {event.text}"
+        key: object = event
+        if error:
+            text += f" ({describe(error)}){remedy(error)}"
+            frames = traceback.walk_tb(error.__traceback__)
+            origin = [(frame.f_code, line) for frame, line in frames][-1:]
+            key = (event, type(error), sqlstate(error), *origin)
+        with self._lock:
+            if key not in self._causes and len(self._causes) >= MOST_CAUSES:
+                key = "all others"
+            if cause := self._causes.get(key):
+                cause.repeats += 1
+                cause.latest = text
+                return
+            self._causes[key] = Cause(event.level, time.monotonic())
+        log.log(event.level, "consumer %a: %s", self._consumer, text, exc_info=error)
+
+    @contextmanager
+    def catching(self, event: Event) -> Iterator[None]:
+        try:
+            yield
+        except RunnerStopped:
+            pass
+        except Exception as error:
+            self.report(event, error)
+
+    def flush(self, everything: bool = False) -> None:
+        """Logs the counts that are due, and forgets the causes that have ceased."""
+        now, due = time.monotonic(), []
+        with self._lock:
+            for key, cause in list(self._causes.items()):
+                if everything or now >= cause.logged_at + REPEAT_SECONDS:
+                    del self._causes[key]
+                    if cause.repeats:
+                        due.append(cause)
+                        self._causes[key] = Cause(cause.level, now)
+        for cause in due:
+            log.log(cause.level, "consumer %a: %d more like this: %s", self._consumer,
+                    cause.repeats, cause.latest)

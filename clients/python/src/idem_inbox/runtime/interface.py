@@ -1,0 +1,74 @@
+"""What differs between threads and asyncio.
+
+The package's logic is written once, as coroutines. With threads, everything that they await blocks
+instead of suspending, so they need no event loop.
+"""
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable
+from contextlib import AsyncExitStack
+from typing import Any, Protocol
+
+from ..messages.errors import NO_COMMIT, UsageError, is_refused_commit
+
+
+class Signal(Protocol):
+    """Wakes one waiter, now or when it next waits."""
+
+    def set(self) -> None: ...
+
+    async def wait(self, seconds: float | None) -> None: ...
+
+
+class Runtime(ABC):
+    is_async: bool
+
+    async def call(self, callback: Callable[..., object], *arguments: object) -> object:
+        """Runs one of the application's callbacks."""
+        try:
+            result = callback(*arguments)
+            self._check_result(result)
+            return await self.result(result)
+        except Exception as error:
+            if is_refused_commit(error):
+                raise UsageError(NO_COMMIT) from error
+            # Without a deeper frame, the callback was never entered.
+            if isinstance(error, TypeError) and not getattr(error.__traceback__, "tb_next", None):
+                raise UsageError(f"cannot call the callback: {error}") from error
+            raise
+
+    @abstractmethod
+    def _check_result(self, result: object) -> None:
+        """Refuses a callback that was written for the other runtime."""
+
+    @abstractmethod
+    def result(self, returned: Any) -> Awaitable[Any]:
+        """Completes a call of a library that has the same method for both runtimes."""
+
+    @abstractmethod
+    async def enter(self, stack: AsyncExitStack, manager: Any) -> Any:
+        """Enters such a library's context manager."""
+
+    @abstractmethod
+    async def sleep(self, seconds: float) -> None: ...
+
+    @abstractmethod
+    def signal(self) -> Signal: ...
+
+    @abstractmethod
+    def spawn(self, work: Callable[[], Awaitable[None]]) -> None:
+        """Runs it in the background."""
+
+    @abstractmethod
+    def launch(self, work: Callable[[], Awaitable[bool]], ended: Signal,
+               is_transaction: bool) -> Callable[[], object] | None:
+        """Runs it in a copy of the caller's context. Returns what cancels it, if anything can.
+
+        work returns whether its thread may be used again.
+        """
+
+    @abstractmethod
+    async def unblocked(self, call: Callable[[], None]) -> None:
+        """Waits for a blocking call, without holding up anything else."""
+
+    @abstractmethod
+    def close(self) -> None: ...

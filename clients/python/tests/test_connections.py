@@ -1,0 +1,219 @@
+"""What a runner does with its connections, on every driver."""
+import contextlib
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import psycopg
+import pytest
+
+from callbacks import nothing, wait_until
+from drivers import resolved
+from idem_inbox import Message
+from relay import Relay
+
+WAITS_FOR_LOCK = "SELECT pg_advisory_xact_lock_shared(2)"
+
+
+@pytest.fixture
+def relay():
+    with contextlib.closing(Relay()) as made:
+        yield made
+
+
+@pytest.fixture
+def threads():
+    made = ThreadPoolExecutor(20)
+    yield made
+    made.shutdown(wait=False)
+
+
+@pytest.fixture
+def relayed(rig, relay, monkeypatch):
+    """The rig behind the relay, with a pool that is larger than the runner needs."""
+    monkeypatch.setattr("runners.POOL_SIZE", 5)
+    monkeypatch.setattr("idem_inbox.database.transactions.DROP_SECONDS", 60)
+    made = type(rig)(rig.edition, **relay.address)
+    with made.closing:
+        yield made
+
+
+@pytest.fixture
+def no_loops(monkeypatch):
+    """Or the retry loop would be the first to meet a bad connection."""
+    monkeypatch.setattr("idem_inbox.runner.activities.Activities.spawn", lambda *_: None)
+
+
+def start(rig, world, **options):
+    async def handler(tx, message):
+        await rig.sql(tx, "INSERT INTO effect VALUES (%s)", message.id)
+        if message.body:
+            await rig.sql(tx, message.body)
+
+    return rig.start(world.consumer, handler, **options)
+
+
+def receive(rig, message_id):
+    rig.run(rig.runner.receive(Message(message_id)))
+
+
+def waiting_for(world, event):
+    return world.value(f"SELECT count(*) FROM pg_stat_activity WHERE wait_event = '{event}'"
+                       " AND backend_type = 'client backend'")
+
+
+@contextlib.contextmanager
+def all_slots_hanging(rig, world, threads, then="SELECT"):
+    world.execute("SELECT pg_advisory_lock(2)")
+    try:
+        handlings = [threads.submit(rig.handle, Message(f"hangs {n}", f"{WAITS_FOR_LOCK}; {then}"))
+                     for n in range(rig.runner.slots)]
+        wait_until(lambda: waiting_for(world, "advisory") == rig.runner.slots)
+        yield
+    finally:
+        world.execute("SELECT pg_advisory_unlock(2)")
+    for each in handlings:
+        each.result(60)
+
+
+def start_with_spares(rig, world, threads, then="SELECT"):
+    start(rig, world, slots=4)
+    with all_slots_hanging(rig, world, threads, then):
+        rig.run(rig.runner.start())  # on a fifth, so that no pool is still connecting
+
+
+@contextlib.contextmanager
+def time_limit(rig, seconds):
+    """Only for calls that are meant to time out, so that a slow machine fails no other."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(rig.runner._lifecycle._transactions, "_time_limit", seconds)
+        yield
+
+
+def test_receive_survives_closed_spares(relayed, relay, world, threads, no_loops):
+    start_with_spares(relayed, world, threads)
+    relay.disconnect()
+    list(threads.map(lambda number: receive(relayed, number), range(2)))
+    assert world.value("SELECT received FROM idem_backlog WHERE consumer = $consumer") == 2
+
+
+def test_read_only_connections_are_replaced(relayed, world, threads, no_loops, caplog):
+    start_with_spares(relayed, world, threads, "SET default_transaction_read_only = on")
+    for number in range(5):
+        receive(relayed, number)
+    relayed.handle(Message("after"))
+    assert "after" in world.effects() and world.letters() == {}
+    assert "dropped a database connection" in caplog.text
+
+
+def test_a_handler_s_own_read_only_error_is_stored(rig, world):
+    start(rig, world)
+    rig.handle(Message("a", "SET TRANSACTION READ ONLY; DELETE FROM effect"))
+    assert "read-only" in world.letters()["a"][1]
+
+
+def test_silent_spares_cost_one_time_limit(relayed, relay, world, threads, no_loops):
+    start_with_spares(relayed, world, threads)
+    relay.silence()
+    with time_limit(relayed, 0.3), pytest.raises(TimeoutError):
+        receive(relayed, "first")
+    for number in range(5):
+        receive(relayed, number)
+    assert world.value("SELECT received FROM idem_backlog WHERE consumer = $consumer") == 5
+
+
+def test_a_frozen_server_freezes_no_thread(relayed, relay, world, no_loops, monkeypatch):
+    """The relay is in this process, so a cancel that held the interpreter would hang for ever."""
+    monkeypatch.setattr("idem_inbox.database.cancel.CANCEL_SECONDS", 0.1)
+    start(relayed, world)
+    relay.is_frozen = True
+    relay.silence()
+    for _ in ("on a connection", "while connecting"):
+        with time_limit(relayed, 0.2), pytest.raises(TimeoutError):
+            receive(relayed, "a")
+    relay.is_frozen = False
+    relay.disconnect()
+
+
+def test_one_more_connection_serves_all_else_while_handlers_hang(relayed, world, threads):
+    runner = start(relayed, world, slots=2, publish=nothing)
+    driver, held, most = runner._lifecycle._driver, [], []
+    transact = driver.transact
+
+    async def counted(*arguments):
+        held.append(None)
+        most.append(len(held))
+        try:
+            return await transact(*arguments)
+        finally:
+            held.pop()
+
+    driver.transact = counted
+    with all_slots_hanging(relayed, world, threads):
+        copy = threads.submit(relayed.handle,
+                              Message("hangs 0", f"{WAITS_FOR_LOCK}; SELECT", redelivered=True))
+        wait_until(lambda: waiting_for(world, "transactionid"))
+        list(threads.map(lambda number: receive(relayed, number), range(10), timeout=50))
+        assert not copy.done()
+    copy.result(60)
+    wait_until(lambda: len(world.effects()) == 12)
+    assert max(most) == 3 and world.letters() == {}
+
+
+def test_a_handler_may_call_receive(rig, world):
+    followed = threading.Event()
+
+    async def handler(_tx, message):
+        if message.id == "first":
+            await resolved(rig.runner.receive(Message("second")))
+        else:
+            followed.set()
+
+    rig.start(world.consumer, handler, slots=1)
+    rig.handle(Message("first"))
+    assert followed.wait(60)
+
+
+@contextlib.contextmanager
+def standby_away(world):
+    def commits_wait():
+        with psycopg.connect(autocommit=True) as other, ThreadPoolExecutor() as thread:
+            commit = thread.submit(other.execute, "SELECT pg_logical_emit_message(true, '', '')")
+            wait_until(lambda: commit.done() or waiting_for(world, "SyncRep"))
+            waits = not commit.done()
+            other.cancel()
+            return waits
+
+    world.execute("ALTER SYSTEM SET synchronous_standby_names = 'absent'")
+    try:
+        world.execute("SELECT pg_reload_conf()")
+        wait_until(commits_wait)
+        yield
+    finally:
+        world.execute("ALTER SYSTEM RESET synchronous_standby_names")
+        world.execute("SELECT pg_reload_conf()")
+
+
+def test_a_cancelled_commit_is_no_success(relayed, world, threads, no_loops):
+    async def time_is_up():
+        [ended] = limits._waiting
+        ended.set()
+
+    limits = start(relayed, world)._lifecycle._limits
+    other = type(relayed)(relayed.edition)
+    with other.closing:
+        start(other, world)
+        with standby_away(world):
+            calls = [threads.submit(relayed.handle, Message("a"))]
+            backend = wait_until(lambda: world.value(
+                "SELECT min(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
+                " AND usename = 'app'"))
+            relayed.run(relayed.callback(time_is_up)())
+            wait_until(lambda: not world.value(
+                f"SELECT count(*) FROM pg_stat_activity WHERE pid = {backend}"))
+            assert world.effects() == ["a"]  # but on this server alone
+            calls += [threads.submit(other.handle, Message("a", redelivered=flag))
+                      for flag in (False, True)]
+            wait_until(lambda: waiting_for(world, "SyncRep") == 3
+                       or any(each.done() for each in calls))
+            assert not any(each.done() for each in calls)
+        assert ([each.result(60) for each in calls], world.letters()) == ([None] * 3, {})

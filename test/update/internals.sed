@@ -1,0 +1,31 @@
+# For sed -E: where the private names that a release's Python tests use are today.
+
+# Modules
+s/^from idem_inbox\._errors import (.*)describe, /from idem_inbox.messages.error_text import describe\nfrom idem_inbox._errors import \1/
+s/^(from idem_inbox import .*), _memory$/\1\nfrom idem_inbox.inbox import memory as _memory/
+s/^(from idem_inbox import .*), _log$/\1\nfrom idem_inbox.messages import events as _log/
+s/idem_inbox\._errors/idem_inbox.messages.errors/
+s/idem_inbox\._chore/idem_inbox.inbox.chore/
+s/idem_inbox\._core/idem_inbox.inbox.calls/
+s/idem_inbox\._publish/idem_inbox.outbox.outbox/
+s/idem_inbox\._limits/idem_inbox.database.time_limits/
+s/idem_inbox\._tries/idem_inbox.database.transactions/
+s/idem_inbox\._runner\.RunnerCore\._in_background/idem_inbox.runner.activities.Activities.spawn/
+s/idem_inbox\._runner/idem_inbox.runner.lifecycle/
+
+# Members
+s/inbox\._publish_rows/inbox._outbox._publish_rows/
+s/runner\._(grace|slots)/runner._lifecycle._\1/
+s/runner\._causes/runner._lifecycle.log/
+s/runner\._schema/runner._lifecycle.consumer.schema/
+s/runner\._time_limit/runner._lifecycle._transactions._time_limit/
+s/runner\._server_limits = "NULL"/runner._lifecycle._transactions._server_limits.__init__(600, 1)/
+s/runner, "_dead_with_payload", refuse/runner._lifecycle._letters.parking, "_statement", refuse/
+
+# A log event has its text and its level.
+s/causes\.report\("failed",(.*), logging\.ERROR\)/causes.report(EVENT("failed", logging.ERROR),\1)/
+s/causes\.report\(str\(number\)/causes.report(EVENT(str(number), logging.WARNING)/
+s/EVENT\(/__import__("collections").namedtuple("Event", "text level")(/
+
+# Fewer round trips are no break.
+s/assert counts\[10:\] == \[4\] \* 10/assert set(counts[10:]) <= {3, 4}/
