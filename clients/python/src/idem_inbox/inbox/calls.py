@@ -21,12 +21,12 @@ from ..messages.log import log, log_result
 from ..messages.types import Call, Message, Position, Result, label_of
 from . import memory
 from .chore import Chore
+from .options import LONGEST_PAUSE
 from .processing import Round
 from .side_effects import SideEffects
 
 Operation = Literal["process", "act", "retry"]
 
-LONGEST_PAUSE = 5.0
 RETRY_LIMIT = 100
 RETRY_SECONDS = 5  # of run_due(), which keeps the consumer from its broker meanwhile
 SWEEP_AFTER = 60

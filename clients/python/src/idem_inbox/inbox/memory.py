@@ -16,7 +16,6 @@ class Trouble:
     """A message that has failed and is expected back from the broker."""
 
     transient_since: float | None = None
-    kept_since: float | None = None  # in the database, by a retry verdict
     retries: int = 0
     postponements: int = 0  # of a side effect, by RetryLater
     error: Exception | None = None  # of a side effect, if it counts as a failure
@@ -27,13 +26,6 @@ class Trouble:
         if self.transient_since is None:
             self.transient_since = now
         return now - self.transient_since < seconds
-
-    def count_retry(self) -> float:
-        """Returns the seconds since the first one."""
-        self.retries += 1
-        if self.kept_since is None:
-            self.kept_since = time.monotonic()
-        return time.monotonic() - self.kept_since
 
 
 troubles: dict[Key, Trouble] = {}

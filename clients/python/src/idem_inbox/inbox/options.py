@@ -17,6 +17,8 @@ from .transactions import InboxTransactions
 
 M = TypeVar("M", bound=Message | Position)
 
+LONGEST_PAUSE = 5.0  # to which consecutive errors raise the pause
+
 
 class Base(ABC, Generic[Db, Tx]):
     _runtime: Runtime

@@ -7,7 +7,7 @@ from ..messages.errors import UsageError, is_refusal, raise_if_no_verdict
 from ..messages.log import log
 from ..messages.types import Message, key_of
 from . import memory
-from .options import Base
+from .options import LONGEST_PAUSE, Base
 
 LISTED_AFTER = 10  # deliveries; by default, RabbitMQ 4 drops a message after 20
 LONGEST_WAIT = 86400  # retry_for may be infinite
@@ -35,16 +35,21 @@ class Keeping(Base[Db, Tx]):
     async def _keep_one(self, message: Message, error: Exception) -> None:
         envelope, key = Envelope.of(message), (key_of(message), self._consumer)
         trouble = memory.trouble((self._consumer, key[0]))
-        remaining = interval(max(0, min(self._retry_for, LONGEST_WAIT) - trouble.count_retry()))
+        trouble.retries += 1
+        is_at_risk = trouble.retries == LISTED_AFTER or _delivery_count(message) >= LISTED_AFTER
+        # The copy lacks the fields of a subclass of Message, so it must not overtake the broker's.
+        # Each redelivery postpones it, and by more than the pause that precedes the next one.
+        seconds = max(self._retry_for, 2 * max(self._pause, LONGEST_PAUSE))
+        delay = interval(min(seconds, LONGEST_WAIT))
 
         async def receive(sql: Statements) -> Rows | None:
             return await self._tx.if_available("idem_receive", sql.receive, *key, envelope.body,
-                                               envelope.headers, sql.content(message), remaining)
+                                               envelope.headers, sql.content(message), delay)
 
-        async def list_it(tx: Tx) -> None:
-            # Without a body, so that the broker's next copy is still claimed.
-            await self._tx.query(tx, self._sql.fail_again, *key, describe(error), True)
-            await self._tx.query(tx, self._sql.postpone, *key, remaining)
+        async def postpone(tx: Tx) -> None:
+            if is_at_risk:  # without a body, so that the broker's next copy is still claimed
+                await self._tx.query(tx, self._sql.fail_again, *key, describe(error), True)
+            await self._tx.query(tx, self._sql.postpone, *key, delay)
 
         try:
             rows = await self._compared(receive)
@@ -52,6 +57,5 @@ class Keeping(Base[Db, Tx]):
             if not is_refusal(refusal):
                 raise
             return
-        is_at_risk = trouble.retries == LISTED_AFTER or _delivery_count(message) >= LISTED_AFTER
-        if rows and rows[0][0] and is_at_risk:
-            await self._tx.run(list_it)
+        if rows and rows[0][0]:
+            await self._tx.run(postpone)
