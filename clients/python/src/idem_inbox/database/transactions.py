@@ -17,18 +17,18 @@ from ..messages.errors import (
     RunnerStopped,
     UnstorableMessage,
     UsageError,
-    causes,
     sqlstate,
 )
 from ..messages.events import CauseLog, Event
 from ..messages.log import log_late
 from ..runtime.permits import Permits
 from .cancel import Canceller
-from .conflicts import is_conflict, repeat_conflicts
+from .conflicts import repeat_conflicts
 from .driver import Driver, Loan
 from .interface import Rows, T
 from .scope import query_in_claim_scope
 from .settings import ServerLimits, Settings
+from .stale_rows import StaleRows
 from .statements import AWAIT_STANDBY
 from .time_limits import Job, TimeLimits
 
@@ -187,7 +187,8 @@ class Transactions:
         try:
             if self._limits.is_cut_off and not is_urgent:
                 raise RunnerStopped
-            repeated = partial(repeat_conflicts, self._runtime, transact, _is_worth_repeating)
+            repeated = partial(repeat_conflicts, self._runtime, transact,
+                               StaleRows().is_worth_repeating)
             if not await self._limits.run(job, repeated, seconds, is_transaction=True):
                 self._is_standby_in_doubt |= job.has_reached_commit
                 raise self._overdue()
@@ -238,9 +239,3 @@ class Transactions:
 
     def _overdue(self) -> TimeoutError:
         return TimeoutError(f"the transaction did not end within {self._time_limit:g} seconds")
-
-
-def _is_worth_repeating(error: Exception) -> bool:
-    # SQLAlchemy's optimistic locking.
-    return is_conflict(error) or any(
-        type(cause).__name__ == "StaleDataError" for cause in causes(error))
