@@ -23,7 +23,8 @@ ROUNDS, MESSAGES, FEW, MANY = map(int, sys.argv[2:])
 SLOTS = 10
 BODY = b'{"order_id": 1042, "title": "Dune", "copies": 2}'
 PLAIN = "INSERT INTO plain_inbox VALUES (%s, %s) ON CONFLICT DO NOTHING"
-WORK = "INSERT INTO effect VALUES (%s)"
+WORK = "UPDATE stock SET copies = copies - 1 WHERE id = %s"
+TITLES = 1000
 
 Messages = Iterator[Message]
 admin = psycopg.connect(autocommit=True)
@@ -58,7 +59,7 @@ class Threads:
 
     def handler(self, tx: psycopg.Connection[Any], message: Message) -> None:
         work.note(tx, message)
-        tx.execute(WORK, [message.body])
+        tx.execute(WORK, [hash(message.id) % TITLES])
 
     def with_runner(self, messages: Messages, loops: int = SLOTS) -> None:
         def loop(_: int) -> None:
@@ -94,7 +95,7 @@ class Tasks:
 
     async def handler(self, tx: psycopg.AsyncConnection[Any], message: Message) -> None:
         work.note(tx, message)
-        await tx.execute(WORK, [message.body])
+        await tx.execute(WORK, [hash(message.id) % TITLES])
 
     def with_runner(self, messages: Messages, loops: int = SLOTS) -> None:
         async def loop() -> None:
@@ -175,7 +176,7 @@ for number in range(ROUNDS):
     if not number % 2:
         plain.append(rate(flavor.bare))
 ratio = median(a / b for a, b in zip(ours, plain, strict=True))
-drains = [(drain_rate(), rate(flavor.with_runner)) for _ in range(5)]
+drains = [(drain_rate(), rate(flavor.with_runner)) for _ in range(3)]
 print(f"| {FLAVOR} | {round_trips(flavor.with_runner)} | {round_trips(flavor.bare)}"
       f" | {median(ours):,.0f} | {median(plain):,.0f} | {ratio:.2f}"
       f" | {median(drain for drain, _ in drains):,.0f}"
