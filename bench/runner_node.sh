@@ -11,25 +11,24 @@ sandbox=$IDEM_SANDBOX
 . "$top/bench/lib.sh"
 . "$top/test/lib/clients.sh"
 
-rounds=${ROUNDS:-41}
+rounds=${ROUNDS:-31}
 messages=${MESSAGES:-1000}
 
 install_node_client
-sql -c "CREATE DATABASE runner_node"
-export PGDATABASE=runner_node
+own_server "fsync = on" "full_page_writes = on"
+start_own
 create
-sql -c "CREATE TABLE effect (body bytea)"
 cat <<TEXT
 ## The Node.js runner
 
 node-postgres with ten slots on a local socket, \`fsync = $(sql -c "SHOW fsync")\` and no
-broker. Each message is new and inserts one row.
+broker. Each message is new and updates one row.
 Rates are medians of $rounds alternating rounds of $messages messages.
 
 | measure | result | compared with | ratio |
 |---|--:|--:|--:|
 TEXT
 node --expose-gc "$top/bench/clients/runner.js" "$rounds" "$messages"
-sql -d postgres -c "DROP DATABASE runner_node"
+stop_own
 echo
 echo "Command: \`make bench BENCH=runner_node\`."

@@ -11,7 +11,8 @@ const { alternate, rateOf } = require('./rounds');
 const [ROUNDS, MESSAGES] = process.argv.slice(2).map(Number);
 const SLOTS = 10;
 const BODY = Buffer.from('{"order_id": 1042, "title": "Dune", "copies": 2}');
-const WORK = 'INSERT INTO effect VALUES ($1)';
+const BOOKS = 10_000;
+const WORK = 'UPDATE stock SET copies = copies - 1 WHERE book = $1';
 const CLAIM = "INSERT INTO plain_inbox VALUES ($1, 'bench') ON CONFLICT DO NOTHING";
 const PARK = `SELECT count(idem_fail(gen_random_uuid(), 'letters', 'failed', $1, retry => false))
   FROM generate_series(1, $2)`;
@@ -21,8 +22,9 @@ const pool = new Pool({ max: SLOTS + 1 });
 let roundTrips = 0;
 pool.on('connect', ({ connection }) => connection.on('readyForQuery', () => roundTrips++));
 
-/** @type {import('idem-inbox').Handler<import('pg').PoolClient, import('idem-inbox').Delivery>} */
-const handler = (tx, { body }) => tx.query(WORK, [body]);
+let orders = 0;
+/** @param {import('pg').PoolClient} tx */
+const handler = (tx) => tx.query(WORK, [orders++ % BOOKS]);
 const runner = new Runner(fromPool(pool), 'bench', handler, { logger });
 
 /** @param {string} id */
@@ -32,7 +34,7 @@ const packaged = (id) => runner.handle({ id, body: BODY });
 async function bare(id) {
   const client = await pool.connect();
   await client.query('BEGIN');
-  if ((await client.query(CLAIM, [id])).rowCount === 1) await client.query(WORK, [BODY]);
+  if ((await client.query(CLAIM, [id])).rowCount === 1) await handler(client);
   await client.query('COMMIT');
   client.release();
 }
@@ -55,9 +57,9 @@ async function drain() {
   let left = MESSAGES;
   let onLast;
   const last = new Promise((resolve) => { onLast = resolve; });
-  const draining = new Runner(fromPool(pool), 'letters', (tx, letter) => {
+  const draining = new Runner(fromPool(pool), 'letters', (tx) => {
     if (--left === 0) onLast();
-    return handler(tx, letter);
+    return handler(tx);
   }, { logger });
   await draining.start();
   return rateOf(MESSAGES, () => last.then(() => draining.stop()));
@@ -87,18 +89,20 @@ const row = (...cells) => console.log(`| ${cells.join(' | ')} |`);
 const compared = (ours, theirs) => [ours, theirs, ours / theirs].map((value) => value.toFixed(2));
 
 async function main() {
+  await pool.query(`CREATE TABLE stock (book int PRIMARY KEY, copies int) WITH (fillfactor = 50);
+    INSERT INTO stock SELECT n - 1, 1000 FROM generate_series(1, ${BOOKS}) n; ANALYZE stock`);
   const early = await megabytesAfter(10_000);
-  const late = await megabytesAfter(90_000);
+  const late = await megabytesAfter(40_000);
   // Both inboxes are to be equally full.
   await pool.query(
-    "INSERT INTO plain_inbox SELECT gen_random_uuid(), 'bench' FROM generate_series(1, 100000)");
+    "INSERT INTO plain_inbox SELECT gen_random_uuid(), 'bench' FROM generate_series(1, 50000)");
   row('round trips per message, and those of the bare loop',
     ...compared(await countRoundTrips(packaged), await countRoundTrips(bare)));
   row('messages per second, and those of the bare loop',
     ...await alternate(ROUNDS, () => feed(packaged), () => feed(bare)));
   row('replayed letters per second, and new messages',
-    ...await alternate(ROUNDS, drain, () => feed(packaged)));
-  row('MB in use after 100,000 messages, and after 10,000', ...compared(late, early));
+    ...await alternate(Math.ceil(ROUNDS / 5), drain, () => feed(packaged)));
+  row('MB in use after 50,000 messages, and after 10,000', ...compared(late, early));
   await runner.stop();
   await pool.end();
 }
