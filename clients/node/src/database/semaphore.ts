@@ -1,28 +1,26 @@
 /** Hands out a fixed number of permits, in the order of asking. */
 export class Semaphore {
-  private readonly waiters = new Set<() => void>();
+  private readonly waiters = new Map<object, () => void>();
 
   constructor(private free: number) {}
 
-  /** Calls back once there is a permit, which may be at once. */
-  acquire(onAcquired: () => void): void {
-    if (this.free === 0) {
-      this.waiters.add(onAcquired);
-      return;
-    }
+  /** Returns a promise only if the owner has to wait. */
+  acquire(owner: object): Promise<void> | undefined {
+    if (this.free === 0) return new Promise((resolve) => this.waiters.set(owner, resolve));
     this.free--;
-    onAcquired();
+    return undefined;
   }
 
-  /** Gives up the permit that was asked for with this callback, or the wait for it. */
-  release(onAcquired: () => void): void {
-    if (this.waiters.delete(onAcquired)) return;
-    const [next] = this.waiters;
-    if (!next) {
+  /** Gives up the owner's permit, or its wait for one. */
+  release(owner: object): void {
+    if (this.waiters.delete(owner)) return;
+    const [first] = this.waiters;
+    if (!first) {
       this.free++;
       return;
     }
+    const [next, wake] = first;
     this.waiters.delete(next);
-    next();
+    wake();
   }
 }

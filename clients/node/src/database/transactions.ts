@@ -56,18 +56,15 @@ export class Transactions<Tx> implements Adapter<Tx> {
 
   /** The work must set the server's limits. */
   async run<T>(transaction: Transaction<Tx>, work: Work<Tx, T>): Promise<T> {
-    let onTurn!: () => void;
-    const turn = new Promise<void>((resolve) => { onTurn = resolve; });
-    this.connections.acquire(onTurn);
     this.running.add(transaction);
     try {
-      return await transaction.run(work, turn);
+      return await transaction.run(work, this.connections.acquire(transaction));
     } catch (error) {
       this.noteFailure(transaction, error);
       throw error;
     } finally {
       this.running.delete(transaction);
-      const release = () => { this.connections.release(onTurn); };
+      const release = () => { this.connections.release(transaction); };
       if (transaction.cleanedUp) void transaction.cleanedUp.then(release);
       else release();
     }

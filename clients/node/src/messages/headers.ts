@@ -74,7 +74,9 @@ export function encodeOutgoing(headers: Headers | undefined): string | null {
 }
 
 export function decodeHeaders(json: string | null): Headers {
-  return JSON.parse(json ?? '{}', (_, value: unknown) => {
+  // A reviver makes parsing several times slower.
+  if (!json?.includes(BYTES)) return JSON.parse(json ?? '{}') as Headers;
+  return JSON.parse(json, (_, value: unknown) => {
     const text = (value as Record<string, unknown> | null)?.[BYTES];
     if (typeof text !== 'string' || Object.keys(value as object).length > 1) return value;
     const bytes = Buffer.from(text, 'base64');

@@ -47,15 +47,14 @@ export function contentOf(message: Message | Position, fingerprint: Fingerprint)
 }
 
 /** Runs a job that computes a fingerprint. A body that turns out to be no JSON counts as bytes. */
-export async function withFingerprint<T>(
+export function withFingerprint<T>(
   fingerprint: Fingerprint, job: (fingerprint: Fingerprint) => Promise<T>,
 ): Promise<T> {
-  try {
-    return await job(fingerprint);
-  } catch (error) {
-    if (fingerprint !== 'json' || classify(error) !== 'invalid') throw error;
+  if (fingerprint !== 'json') return job(fingerprint);
+  return job('json').catch((error: unknown) => {
+    if (classify(error) !== 'invalid') throw error;
     return job('bytes');
-  }
+  });
 }
 
 /** Whether one SQL call can claim these consecutive messages. */

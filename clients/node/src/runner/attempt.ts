@@ -9,11 +9,11 @@ import type { Transaction } from '../database/transaction.js';
 import { lend } from '../database/transaction_guard.js';
 import type { Transactions } from '../database/transactions.js';
 import { RunnerStopped, TransactionEnded, asError } from '../messages/errors.js';
-import { decodeIncoming } from '../messages/headers.js';
-import { keyOf, nameOf } from '../messages/values.js';
+import { nameOf } from '../messages/values.js';
 import { send, trackSending } from '../outbox/send.js';
 import type { Fingerprint, Handler } from '../types.js';
 import type { Claims } from './claims.js';
+import { deliveryOf } from './delivery.js';
 import { LogEvent, type RunnerLog } from './events.js';
 import type { Shutdown } from './shutdown.js';
 import type { Delivery, Task } from './types.js';
@@ -88,7 +88,8 @@ export class Attempt<Tx> {
     const { transactions, db, claims, handler, isPortable } = this.parts;
     // The limits that the claim sets do not apply to its own wait for a lock.
     if (!transactions.canCancel(transaction)) await transactions.setServerLimits(transaction, tx);
-    const outcome = await claims.claim(transaction, tx, this.task, this.fingerprint);
+    const claim = await claims.claim(transaction, tx, this.task, this.fingerprint);
+    const outcome = String(claim.value);
     if (outcome === 'duplicate' && isPortable) await awaitStandbyAtCommit(db, tx);
     if (outcome !== 'claimed') return { outcome };
 
@@ -98,34 +99,24 @@ export class Attempt<Tx> {
     transaction.restartTimeLimit();
     const tried = await lend(tx, async (lent) => {
       const sender = trackSending(lent, db.sql.prefix);
-      const value = await transaction.unlessAborted(handler(lent, this.delivery(lent)));
+      const delivery = deliveryOf(this.task, this.controller,
+        (...outgoing) => send(db, lent, this.task.message, ...outgoing));
+      const value = await transaction.unlessAborted(handler(lent, delivery));
       return { outcome, value, hasSent: sender.hasSent };
     });
 
-    await this.finish(tx);
+    if (transactions.limits.session.guarded || !directOf(tx)?.isCertainlyIntact) await this.finish(tx);
     return tried;
   }
 
   /** Makes sure that the handler has neither swallowed an error nor ended the transaction. */
   private async finish(tx: Tx): Promise<void> {
     const { db, transactions } = this.parts;
-    const { role, guarded } = transactions.limits.session;
+    const { role } = transactions.limits.session;
     const direct = directOf(tx);
-    if (direct?.isCertainlyIntact && !guarded) return;
     const query = finishQuery(tx, { role, prefix: db.sql.prefix });
     if (direct) direct.beforeCommit(query);
     else await db.query(tx, query);
-  }
-
-  private delivery(tx: Tx): Delivery {
-    const { controller, parts: { db }, task: { message, bytes, headers, letter } } = this;
-    return {
-      id: keyOf(message),
-      ...decodeIncoming(bytes, headers),
-      tryNumber: (letter?.failures ?? 0) + 1,
-      get signal() { return controller.signal; }, // which is costly to create, and seldom used
-      send: (...outgoing) => send(db, tx, message, ...outgoing),
-    };
   }
 
   private onTimeLimit(): void {

@@ -2,7 +2,7 @@
 
 import type { Database } from '../database/database.js';
 import type { Limits } from '../database/limits.js';
-import type { FirstStatement, Parameter } from '../database/pg_first_query.js';
+import type { FirstStatement, Parameter, TextRow } from '../database/pg_first_query.js';
 import type { Transaction } from '../database/transaction.js';
 import { contentOf, keyOf } from '../messages/values.js';
 import type { Fingerprint } from '../types.js';
@@ -15,14 +15,14 @@ export class Claims<Tx> {
 
   constructor(private readonly db: Database<Tx>, private readonly limits: Limits) {}
 
-  /** Returns the outcome. */
-  async claim(
+  /** The row's "value" is the outcome. */
+  claim(
     transaction: Transaction<Tx>, tx: Tx, { message, letter }: Task, fingerprint: Fingerprint,
-  ): Promise<string> {
+  ): Promise<TextRow> {
     const values: Parameter[] = [keyOf(message), this.db.consumer];
     if (!letter) values.push(contentOf(message, fingerprint));
     const statement = this.statementFor(letter ? 'retry' : fingerprint);
-    return String((await transaction.queryFirst(tx, statement, values)).value);
+    return transaction.queryFirst(tx, statement, values);
   }
 
   private statementFor(kind: Kind): FirstStatement {

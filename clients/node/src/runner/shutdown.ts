@@ -26,7 +26,7 @@ export class Shutdown {
   track<T>(job: () => Promise<T>): Promise<T> {
     return new Promise<T>((resolve, reject) => {
       this.jobs.add(reject);
-      void job().then(resolve, reject).finally(() => {
+      void job().then(resolve, reject).then(() => {
         this.jobs.delete(reject);
         if (this.jobs.size === 0) this.onIdle?.();
       });
