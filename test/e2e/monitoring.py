@@ -73,6 +73,8 @@ def happen(inbox):
         inbox.execute("ROLLBACK")
     inbox.execute("SELECT idem_fail('retried', 'shipping', 'timeout', 'body')")
     inbox.execute("SELECT idem_fail('parked', 'shipping', 'no address', 'body', retry => false)")
+    inbox.execute("SELECT idem_fail(n, 'billing', 'timeout', 'body') FROM generate_series(1, 10) n")
+    inbox.execute("UPDATE idem_letter SET first_at = first_at - interval '5 minutes'")
     inbox.execute("SELECT idem_begin('half-done', 'mail', lease => '0')")
     inbox.execute("SELECT idem_begin('half-done', 'mail')")
     inbox.execute("UPDATE idem_outbox SET stored_at = stored_at - interval '2 hours' WHERE message_id = 'm-1'")
@@ -101,6 +103,7 @@ def check_metrics():
         ("attention_records", "shipping", "given up"): 2,
         ("attention_retrying", "shipping", "given up"): 1,
         ("attention_parked", "shipping", "given up"): 1,
+        ("outage_messages", "billing", "letter"): 10,
         ("failing_messages", "ledger"): 1,
         ("failing_times_max", "ledger"): 5,
         ("step_waiting", "age", "expire"): 1,
@@ -141,6 +144,7 @@ scrape_configs:
                 ("IdemInboxAttention", "ledger", "unsent"),
                 ("IdemInboxAttention", "mail", "lease ran out"),
                 ("IdemInboxAttention", "shipping", "given up"),
+                ("IdemInboxFailuresGrowing", "billing", None),
                 ("IdemInboxMessageFails", "ledger", None),
                 # the extension is there, and that is all
                 ("IdemInboxNotMaintained", "another", None)}
