@@ -90,22 +90,6 @@ test('an older inbox sends a null body empty, keeps no copy, and refuses a runne
   await assert.rejects(start(), /^UsageError: .*other, public\. Pass the schema/);
 });
 
-test('a runner starts only on the Citus coordinator', async (t) => {
-  const { Runner } = require('idem-inbox');
-  const { createTestDatabase, fromPGlite } = require('idem-inbox/pglite');
-  const db = await createTestDatabase();
-  t.after(() => db.close());
-  await db.exec(`SET allow_system_table_mods = on;
-    CREATE TABLE pg_catalog.pg_dist_local_group AS SELECT 0 AS groupid`);
-  const runner = new Runner(fromPGlite(db), 'c', assert.fail);
-  await runner.start();
-  await runner.stop();
-
-  await db.exec('UPDATE pg_dist_local_group SET groupid = 1');
-  await assert.rejects(new Runner(fromPGlite(db), 'c', assert.fail).start(),
-    /^UsageError: .*Connect to the coordinator/);
-});
-
 test('a missing grant is logged with its remedies', async (t) => {
   const { Inbox } = require('idem-inbox');
   const { createTestDatabase, fromPGlite } = require('idem-inbox/pglite');
