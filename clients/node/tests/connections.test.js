@@ -1,5 +1,5 @@
-// Connections that fall silent, break or turn read-only, on each adapter. The adapters of one test
-// run concurrently, because most of the time goes to waiting for a time limit.
+// Connections that fall silent, break or turn read-only, in the setups that test/contract lacks.
+// The adapters of one test run concurrently, because most of the time goes to waiting.
 'use strict';
 
 const assert = require('node:assert/strict');
@@ -9,7 +9,7 @@ const { Inbox, Runner } = require('idem-inbox');
 const { fromPool } = require('idem-inbox/pg');
 const { fromPrisma } = require('idem-inbox/prisma');
 const {
-  ADAPTERS, DRIVERS, SERVER, deferred, newPool, nothing, startRelay, testDrivers, testPool, until,
+  DRIVERS, SERVER, deferred, newPool, nothing, startRelay, testDrivers, testPool, until,
 } = require('./drivers');
 const { newPrisma } = require('./prisma');
 
@@ -41,17 +41,21 @@ function discardingAdapter(pool) {
   return { ...ownAdapter(pool), discardConnection: (client) => client.end() };
 }
 
+function behindPgBouncer({ options }) {
+  return fromPool(newPool(options.database, { ...options, port: process.env.BOUNCER_PORT }));
+}
+
+/** The package has to find the connections of these by itself. */
 const MANAGED = {
-  ...ADAPTERS,
   'wrapped pg'(pool) {
     const adapter = fromPool(pool);
     return { ...adapter, transaction: (work) => adapter.transaction(work) };
   },
-  async 'Prisma with its own pool, already connected'({ options }) {
+  async 'Prisma with its own pool, connected and extended'({ options }) {
     const prisma = newPrisma({ ...options });
     after(() => prisma.$disconnect());
     await prisma.$connect();
-    return fromPrisma(prisma, { maxWait: 60_000, timeout: 120_000 });
+    return fromPrisma(prisma.$extends({}), { maxWait: 60_000, timeout: 120_000 });
   },
 };
 const ALL = { ...MANAGED, "a user's own": ownAdapter };
@@ -204,7 +208,7 @@ testPool('a try whose ROLLBACK timed out is not committed later', (world) => onE
   }, { query_timeout: 1000 }));
 
 testPool('a claim that waits for a lock leaves no server processes behind', (world) => onEach(
-  world, ALL, async ({ name, runner, backends, processed }) => {
+  world, { ...ALL, behindPgBouncer }, async ({ name, runner, backends, processed }) => {
     const holder = await newPool(world.database).connect();
     await holder.query(`BEGIN; SELECT "In box".idem_claim('a', '${name}')`);
     const handled = runner(SHORT).handle({ id: 'a' });
@@ -220,7 +224,7 @@ testPool('a claim that waits for a lock leaves no server processes behind', (wor
   }));
 
 testDrivers('one spare connection serves everything else while all handlers hang', (world) => onEach(
-  world, ADAPTERS, async ({ runner, pool, processed, record }) => {
+  world, { pg: fromPool, ownAdapter }, async ({ runner, pool, processed, record }) => {
     const released = deferred();
     let [hanging, stored] = [0, 0];
     const consumer = runner({ slots: 2, timeLimitMs: 600_000 }, async (tx, message) => {
@@ -255,6 +259,15 @@ testPool("a runner works in node-postgres's pipeline mode", (world) => onEach(
     await Promise.all([runner().handle({ id: 'a' }), processed('a')]);
   }, { pipeline: true }));
 
+testPool("a program's wrapper of query() still gets promises", (world) => onEach(
+  world, { pg: fromPool }, async ({ runner, pool, processed }) => {
+    pool.on('connect', (client) => {
+      const query = client.query.bind(client);
+      client.query = (...values) => query(...values).finally(nothing);
+    });
+    await Promise.all([runner().handle({ id: 'a' }), processed('a')]);
+  }));
+
 testDrivers('nothing is acknowledged while the synchronous standby is away', async (world) => {
   const { execute, value } = world;
   async function awaitStandby(names) {
@@ -262,7 +275,7 @@ testDrivers('nothing is acknowledged while the synchronous standby is away', asy
     await execute('SELECT pg_reload_conf()');
   }
   const sites = [];
-  for (const makeAdapter of [...Object.values(ADAPTERS), discardingAdapter]) {
+  for (const makeAdapter of [behindPgBouncer, discardingAdapter]) {
     sites.push(await createSite(world, makeAdapter));
   }
   const consumers = sites.map((site) => site.runner(SHORT));

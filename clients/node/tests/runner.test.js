@@ -5,12 +5,11 @@ const assert = require('node:assert/strict');
 const { InvalidMessage, RetryLater, UnstorableMessage, UsageError } = require('idem-inbox');
 const { fromPool } = require('idem-inbox/pg');
 const {
-  ADAPTERS, DRIVERS, never, newPool, nothing, testDrivers, testPool, throwing, until,
+  ADAPTERS, never, newPool, nothing, testDrivers, testPool, throwing, until,
 } = require('./drivers');
 
 const SOON = "SELECT idem_set_schedule($consumer, first => '1 ms')";
 const LATE = "SELECT idem_set_schedule($consumer, first => '10 min')";
-const testEditions = (title, body) => testDrivers(title, body, DRIVERS.slice(0, 2));
 
 /** Returns a handler that records the id, and then runs the body as SQL and ignores its error. */
 const recorder = ({ adapter }) => async (tx, { id, body }) => {
@@ -114,18 +113,19 @@ for (const [name, makeAdapter] of Object.entries(ADAPTERS)) {
     const pool = newPool(database);
     let trips = 0;
     // Each transaction is counted when it ends, so that the retry loop's can be left out.
-    pool.on('connect', (client) => {
-      const queries = [];
-      const query = client.query.bind(client);
-      client.query = (config, ...rest) => {
-        const text = config.text ?? config;
-        queries.push(text);
-        if (/commit$/i.test(text)) {
-          const all = queries.splice(0);
-          if (!/idem_(retry|unsent)_take/.test(all.join())) trips += all.length;
-        }
-        return query(config, ...rest);
+    pool.on('connect', ({ connection }) => {
+      let [answers, isPolling] = [0, false];
+      const parse = connection.parse.bind(connection);
+      connection.parse = (query) => {
+        isPolling ||= /idem_(retry|unsent)_take/.test(query.text);
+        parse(query);
       };
+      connection.on('readyForQuery', ({ status }) => {
+        answers++;
+        if (status !== 'I') return;
+        if (!isPolling) trips += answers;
+        [answers, isPolling] = [0, false];
+      });
     });
     const adapter = makeAdapter(pool);
     const handler = (tx) => adapter.query(tx, 'SELECT 1', []);
@@ -156,29 +156,6 @@ testPool('the claim is prepared, and survives losing that', async (world) => {
   assert.deepEqual([(await effects()).length, (await effects()).at(-1)], [7, '1']);
 });
 
-testEditions('a redelivery is counted before it runs, and a duplicate publishes', async (world) => {
-  const { inbox, runner, value } = world;
-  const [failures, published] = [[], []];
-  await inbox().process({ id: 'done' }, (tx, message) => inbox().send(tx, message, 'out', 'left'));
-  const consumer = runner(async ({ id }) => failures.push(await value(`SELECT failures
-    FROM idem_letter JOIN idem_consumer USING (consumer_id) WHERE name = $consumer`), id),
-  { publish: ({ body }) => published.push(String(body)) });
-  await consumer.handle({ id: 'done', redelivered: true });
-  await consumer.handle({ id: 'new', redelivered: true });
-  await until(() => failures.length > 0);
-  assert.deepEqual([failures[0], published], [1, ['left']]);
-});
-
-testEditions('an oversized message runs directly, and is parked if it fails', async (world) => {
-  const { runner, listed } = world;
-  const tried = [];
-  const consumer = runner((_, { id }) => { tried.push(id); assert.equal(id, 'a'); });
-  const headers = { large: 'x'.repeat(2 ** 20) };
-  await consumer.receive({ id: 'a', body: 'x', headers });
-  await consumer.handle({ id: 'b', body: 'x', headers, redelivered: true });
-  assert.deepEqual([tried, await listed()], [['a', 'b'], { b: 'parked' }]);
-});
-
 testPool('a message that nothing can store is refused, unless all would be', async (world) => {
   const { adapter, runner, logged } = world;
   let refused = /idem_(fail|dead)\(/;
@@ -197,15 +174,25 @@ testPool('a message that nothing can store is refused, unless all would be', asy
   await handled;
 });
 
-testPool('a publish that hangs is left to the sweeper', async ({ runner, execute, logged }) => {
-  const sender = runner((_, { send }) => send('out', 'x'),
-    { publish: never, publishTimeoutMs: 20 });
-  await sender.handle({ id: 'a' });
-  await sender.stop();
-  assert.match(logged[0], /^warn .*left to the sweeper \(Error: publish took more than 20 ms/);
-  await execute("SELECT idem_age('2 min')");
-  const published = await new Promise((publish) => { runner(nothing, { publish }).start(); });
-  assert.equal(String(published.body), 'x');
+testPool("a source's publisher serves unless there is one, and its errors are logged", async (world) => {
+  const { runner, logged } = world;
+  const published = [];
+  for (const [id, options] of [{}, { publish: () => published.push('own') }].entries()) {
+    const consumer = runner((_, { send }) => send('out', 'x'), options);
+    await consumer.start();
+    consumer.setDefaultPublisher(() => published.push('default'));
+    await consumer.handle({ id });
+  }
+  assert.deepEqual(published, ['default', 'own']);
+  runner(nothing).reportSourceError(new Error('refused'));
+  assert.match(logged[0], /^warn .*waiting for the broker \(Error: refused/);
+});
+
+testPool('a copy of the message keeps its signal', async ({ runner }) => {
+  let copy;
+  await runner((_, message) => { copy = { ...message }; }).handle({ id: 'a' });
+  assert.deepEqual(Reflect.ownKeys(copy).sort(), ['body', 'headers', 'id', 'send', 'signal', 'tryNumber']);
+  assert.equal(copy.signal.aborted, false);
 });
 
 testPool('observe sees each try, and cannot lose a message', async (world) => {

@@ -19,9 +19,7 @@ export class Driver<Tx> {
   }
 
   queryFirst(tx: Tx, statement: FirstStatement, values: Parameter[] = []): Promise<TextRow> {
-    const direct = directOf(tx);
-    if (direct?.takesCustomQueries) return direct.queryFirst(statement, values);
-    return this.queryRow(tx, statement.text, values);
+    return directOf(tx)?.queryFirst(statement, values) ?? this.queryRow(tx, statement.text, values);
   }
 
   query(tx: Tx, text: string, values: unknown[]): Promise<{ rows: readonly unknown[] }> {

@@ -13,7 +13,7 @@ import { PgPool } from './pg_pool.js';
 export type Work<Tx, T> = (tx: Tx) => Promise<T>;
 type Transact<Tx, T> = (work: Work<Tx, T>) => Promise<T>;
 
-/** With defersBegin, the work must start with PgConnection.queryFirst() if that is available. */
+/** With defersBegin, the work must start with PgConnection.queryFirst(). */
 export type OnLoan<Tx> = <T>(loan: Loan, work: Work<Tx, T>, defersBegin: boolean) => Promise<T>;
 
 const offers = new AsyncLocalStorage<{ loan: Loan | undefined }>();

@@ -78,10 +78,10 @@ export class PgConnection {
     return !this.hasSeenTrouble && this.internals.readyForQuery === true;
   }
 
-  /** Whether queryFirst() works. In its pipeline mode, the client refuses custom queries. */
+  /** Pipeline mode refuses them, and a program's own wrapper of query() may expect a promise. */
   get takesCustomQueries(): boolean {
     const { connection, pipeline } = this.internals;
-    return !pipeline && connection?.stream instanceof Socket;
+    return !pipeline && connection?.stream instanceof Socket && !Object.hasOwn(this.client, 'query');
   }
 
   /** Has the statements sent in the same round trip as the COMMIT. */
@@ -94,20 +94,29 @@ export class PgConnection {
    * pooler reports a process id of its own when connecting.
    */
   queryFirst(statement: FirstStatement, values: Parameter[]): Promise<TextRow> {
-    const named = statement.isFrequent && this.canPrepare ? this.named(statement.text) : undefined;
+    const { text, isFrequent } = statement;
+    const named = isFrequent && this.canPrepare ? this.named(text) : undefined;
     const steps = { needsBegin: this.needsBegin, needsParse: !named?.exists, name: named?.name ?? '' };
+    const isCustom = this.needsBegin || this.takesCustomQueries;
     this.needsBegin = false;
     return new Promise((resolve, reject) => {
-      this.client.query(new FirstQuery(statement, values, steps, (error, row = {}) => {
+      const onAnswer = (error: Error | null, row: TextRow = {}) => {
         if (error) {
           if (sqlstate(error) === NO_SUCH_STATEMENT) this.canPrepare = false; // as after DISCARD ALL
           reject(error);
           return;
         }
-        if (named) named.exists = true;
+        if (named && isCustom) named.exists = true;
         this.canPrepare ??= Number(row.pid) === this.internals.processID;
         resolve(row);
-      }));
+      };
+      if (isCustom) {
+        this.client.query(new FirstQuery(statement, values, steps, onAnswer));
+      } else {
+        // The client keeps its own record of what it has prepared, hence another name.
+        this.client.query<TextRow>({ text, values, ...named && { name: `${named.name}_plain` } })
+          .then(({ rows }) => { onAnswer(null, rows[0]); }, onAnswer);
+      }
     });
   }
 
