@@ -14,7 +14,7 @@ set -eu -o pipefail
 sandbox=$IDEM_SANDBOX
 frameworks=$sandbox/dotnet/OptimizedFrameworks/Frameworks.dll
 [ -e "$frameworks" ] || die "this needs the .NET SDK 10"
-rounds=${ROUNDS:-21}
+rounds=${ROUNDS:-15}
 messages=${MESSAGES:-1000}
 broker_rounds=3
 broker_messages=$((10 * messages))
@@ -53,14 +53,19 @@ SQL
         SELECT pg_xact_commit_timestamp(xmin) t FROM stock_item WHERE id > $warm) s"
 }
 
+own_server "fsync = on" "track_commit_timestamp = on" "shared_buffers = 1GB"
+start_own
 sql -c "CREATE DATABASE runner_dotnet"
 PGDATABASE=runner_dotnet create
-sql -d runner_dotnet -c "CREATE TABLE effect (body bytea)"
+sql -d runner_dotnet -c "
+    CREATE TABLE stock_item (id int PRIMARY KEY, reserved int NOT NULL) WITH (fillfactor = 40);
+    INSERT INTO stock_item SELECT generate_series(0, 9999), 0;
+    ANALYZE stock_item"
 cat <<TEXT
 ## The .NET runner
 
 Npgsql with ten slots on a local socket, \`fsync = $(sql -c "SHOW fsync")\` and no broker.
-Each message is new and inserts one row. Rates are medians of $rounds alternating rounds of
+Each message is new and updates one row. Rates are medians of $rounds alternating rounds of
 $messages messages.
 
 | measure | result | compared with | ratio |
@@ -71,10 +76,8 @@ NPGSQL="Host=$PGHOST;Port=${PGPORT:-5432};Username=$PGUSER;Database=runner_dotne
 sql -c "DROP DATABASE runner_dotnet"
 
 if [ "${SYSTEMS:-}" != none ]; then
-    own_server "fsync = on" "track_commit_timestamp = on" "shared_buffers = 1GB"
     trap 'jobs -p | xargs -r kill 2>/dev/null || true
           pg_ctl -D "$data" -s -m immediate stop 2>/dev/null || true; rm -rf "$work"' EXIT
-    start_own
     read -r amqp dist epmd <<<"$(free_ports 3)"
     # Another benchmark of this run may have used the sandbox's folder for its broker.
     sandbox=$work start_rabbitmq "$amqp" "$dist" "$epmd"

@@ -21,9 +21,9 @@ sealed class RunnerBenchmark(string connectionString, int rounds, int messages)
         await using var runner = RunnerOn(database, TimeSpan.FromSeconds(1));
         await RateAsync(10_000, () => DeliverAsync(runner));
         var early = GC.GetTotalMemory(forceFullCollection: true) / 1e6;
-        await RateAsync(90_000, () => DeliverAsync(runner));
+        await RateAsync(40_000, () => DeliverAsync(runner));
         var late = GC.GetTotalMemory(forceFullCollection: true) / 1e6;
-        Print("heap after 100,000 messages / after 10,000, MB", late, early, late / early, "F2");
+        Print("heap after 50,000 messages / after 10,000, MB", late, early, late / early, "F2");
     }
 
     public async Task MeasureRatesAsync()
@@ -49,8 +49,8 @@ sealed class RunnerBenchmark(string connectionString, int rounds, int messages)
         return await command.ExecuteNonQueryAsync();
     }
 
-    static Task<int> WorkAsync(NpgsqlConnection connection) =>
-        ExecuteAsync(connection, "INSERT INTO effect VALUES ($1)", Body);
+    static Task<int> WorkAsync(NpgsqlConnection connection) => ExecuteAsync(connection,
+        "UPDATE stock_item SET reserved = reserved + 1 WHERE id = $1", Random.Shared.Next(10_000));
 
     static async Task BareAsync(NpgsqlDataSource source)
     {
