@@ -14,7 +14,7 @@ set -eu -o pipefail
 sandbox=$IDEM_SANDBOX
 frameworks=$sandbox/dotnet/OptimizedFrameworks/Frameworks.dll
 [ -e "$frameworks" ] || die "this needs the .NET SDK 10"
-rounds=${ROUNDS:-15}
+rounds=${ROUNDS:-11}
 messages=${MESSAGES:-1000}
 broker_rounds=3
 broker_messages=$((10 * messages))

@@ -18,6 +18,7 @@ if (args is [_, _, "runner"])
     var benchmark = new RunnerBenchmark(connectionString, rounds, messages);
     await benchmark.MeasureCostsAsync();
     await benchmark.MeasureRatesAsync();
+    await benchmark.MeasureWithoutResetAsync();
     return;
 }
 await using var database = NpgsqlDataSource.Create(connectionString);

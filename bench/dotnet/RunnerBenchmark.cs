@@ -38,6 +38,16 @@ sealed class RunnerBenchmark(string connectionString, int rounds, int messages)
             () => DrainAsync(runner), LiveRate);
     }
 
+    // As in the pool that RabbitConsumer creates.
+    public async Task MeasureWithoutResetAsync()
+    {
+        await using var source = NpgsqlDataSource.Create($"{connectionString};No Reset On Close=true");
+        await using var runner = RunnerOn(source, TimeSpan.FromSeconds(1));
+        await CompareAsync("messages per second / a bare loop, both with `No Reset On Close`",
+            () => RateAsync(messages, () => DeliverAsync(runner)),
+            () => RateAsync(messages, () => BareAsync(source)));
+    }
+
     static Task DeliverAsync(InboxRunner runner) => runner.HandleAsync(new(Guid.NewGuid(), Body));
 
     static async Task<int> ExecuteAsync(

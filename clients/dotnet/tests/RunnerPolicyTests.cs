@@ -1,6 +1,5 @@
-// How the runner starts, waits, logs and shares its slots.
+// How the runner starts, waits and logs. What all runners share is in test/contract.
 using System.Collections.Concurrent;
-using Dapper;
 using IdemInbox;
 
 namespace Packages;
@@ -24,26 +23,6 @@ public class RunnerPolicyOnExtension(ExtensionEdition edition) : RunnerPolicyTes
                 SELECT date_part('epoch', due_at - last_at)
                 FROM idem_letter JOIN idem_consumer USING (consumer_id) WHERE name = $consumer
                 """))! - (vector.After ?? 3600), -1, 600);
-    }
-
-    [Fact]
-    public async Task It_starts_only_on_the_Citus_coordinator()
-    {
-        const string Allow = "SET LOCAL allow_system_table_mods = on";
-        await Ask($"{Allow}; CREATE TABLE pg_catalog.pg_dist_local_group AS SELECT 0 AS groupid");
-        try
-        {
-            await Ask("GRANT SELECT ON pg_dist_local_group TO PUBLIC");
-            await Runner(Reserves).StartAsync();
-            await Ask("UPDATE pg_dist_local_group SET groupid = 1");
-            var refusal = await Assert.ThrowsAsync<InvalidOperationException>(
-                () => Runner(Reserves).StartAsync());
-            Assert.Contains("Connect to the coordinator", refusal.Message);
-        }
-        finally
-        {
-            await Ask($"{Allow}; DROP TABLE pg_dist_local_group");
-        }
     }
 
     [Fact]
@@ -111,16 +90,6 @@ public class RunnerPolicyOnExtension(ExtensionEdition edition) : RunnerPolicyTes
     }
 
     [Fact]
-    public async Task A_shorter_timeout_of_the_user_stays()
-    {
-        var seen = "";
-        await Runner(async (work, _) =>
-            seen = await work.Connection.QuerySingleAsync<string>("SHOW statement_timeout"),
-            settings: "Options=-c statement_timeout=50s").HandleAsync(Order(1));
-        Assert.Equal("50s", seen);
-    }
-
-    [Fact]
     public async Task A_repeated_cause_is_logged_once_and_then_counted()
     {
         var runner = Runner((work, _) => throw new IOException($"order {Guid.NewGuid()}\nforged"));
@@ -130,33 +99,6 @@ public class RunnerPolicyOnExtension(ExtensionEdition edition) : RunnerPolicyTes
         await runner.StopAsync();
         Assert.Contains("24 more like this: message '24'", Logged.Last().Text);
         Assert.Empty(Lines("\n"));
-    }
-
-    [Theory]
-    [InlineData(1)]
-    [InlineData(4)]
-    public async Task Retries_and_deliveries_share_the_slots(int slots)
-    {
-        await Ask(
-            "SELECT count(idem_receive(n, $consumer, '')) FROM generate_series(1000, 1099) n");
-        var (order, running, most) = (new ConcurrentQueue<bool>(), 0, 0);
-        var runner = Runner(async (work, token) =>
-        {
-            order.Enqueue(work.Message.Id.Length == 4);
-            most = Math.Max(most, Interlocked.Increment(ref running));
-            await Gate.Task;
-            await Reserves(work, token);
-            Interlocked.Decrement(ref running);
-        }, options => options.Slots = slots);
-        await runner.StartAsync();
-        await Wait.UntilAsync(async () => running == slots);    // retries get all idle slots
-        var deliveries = Task.WhenAll(
-            Enumerable.Range(0, 100).Select(number => runner.HandleAsync(Order(number))));
-        Gate.SetResult();
-        await deliveries;
-        await UntilOrders(200);
-        Assert.Equal(slots, most);
-        Assert.InRange(order.Take(100).Count(isRetry => isRetry), 10, 75);
     }
 }
 
@@ -199,22 +141,6 @@ public abstract class RunnerPolicyTests(Edition edition) : RunnerBase(edition)
     }
 
     [Fact]
-    public async Task The_first_message_of_a_new_consumer_holds_up_no_other()
-    {
-        await Server.AskAsync($"CALL {Edition.Quoted}.idem_unregister('{Name}')");
-        var running = 0;
-        var runner = Runner(async (work, token) =>
-        {
-            if (Interlocked.Increment(ref running) == 2)
-                Gate.SetResult();
-            await Gate.Task;
-            await Reserves(work, token);
-        });
-        await Task.WhenAll(runner.HandleAsync(Order(1)), runner.HandleAsync(Order(2)));
-        Assert.Equal(("1 2", ""), (await Orders(), await States()));
-    }
-
-    [Fact]
     public async Task A_copy_waits_for_the_transaction_that_holds_its_message()
     {
         var (runner, copy) =
@@ -229,15 +155,6 @@ public abstract class RunnerPolicyTests(Edition edition) : RunnerBase(edition)
         }));
         await copy;
         Assert.Equal(("1 2", ""), (await Orders(), await States()));
-    }
-
-    [Fact]
-    public async Task An_interrupted_side_effect_with_the_same_id_takes_no_slot()
-    {
-        await Ask("SELECT idem_begin(1, $consumer, lease => '0')");
-        await Runner(Reserves).HandleAsync(Order(1, redelivered: true)).WaitAsync(Patience);
-        Assert.Equal("\"body\"",
-            await Ask("SELECT max(payload::text) FROM idem_attention WHERE consumer = $consumer"));
     }
 
     [Fact]
@@ -266,28 +183,5 @@ public abstract class RunnerPolicyTests(Edition edition) : RunnerBase(edition)
         Assert.Equal(3, started.Count);
         Gate.SetResult();
         await UntilOrders(7);
-    }
-
-    [Fact]
-    public async Task A_message_that_the_database_refuses_in_every_form_is_reported()
-    {
-        var runner = Runner(Throws(new IOException()));
-        await runner.StartAsync();
-        var trigger = $"refuse_{Guid.NewGuid():N}";
-        await Ask($"""
-            CREATE FUNCTION {trigger}() RETURNS trigger LANGUAGE plpgsql
-                AS 'BEGIN RAISE program_limit_exceeded; END';
-            CREATE TRIGGER refuse BEFORE INSERT ON idem_letter
-                FOR EACH ROW EXECUTE FUNCTION {trigger}()
-            """);
-        try
-        {
-            await Assert.ThrowsAsync<UnstorableMessageException>(
-                () => runner.HandleAsync(Order(1, redelivered: true)));
-        }
-        finally
-        {
-            await Ask($"DROP FUNCTION {trigger} CASCADE");
-        }
     }
 }

@@ -134,4 +134,4 @@ InboxRunnerOptions Configure(InboxRunnerOptions options, JsonNode request)
 static string ConnectionString(JsonNode pool) =>
     Environment.ExpandEnvironmentVariables("Host=%PGHOST%;Port=%PGPORT%;Username=%PGUSER%;Database=%PGDATABASE%;") +
     $"SSL Mode=Disable;GSS Encryption Mode=Disable;Maximum Pool Size={(int?)pool["size"] ?? PoolSize};" +
-    $"Timeout=0;Command Timeout={(int?)pool["query_timeout"] ?? 0}";
+    $"Timeout=0;Command Timeout={(int?)pool["query_timeout"] ?? 0};{pool["settings"]}";
