@@ -66,3 +66,11 @@ testPool("an ORM's optimistic conflict is repeated", async ({ runner }) => {
   const conflict = new OptimisticLockError({ modelName: 'book' });
   assert.ok(await isRepeated(conflict, (handler) => runner(handler).handle({ id: 'a' })));
 });
+
+testPool('a stored error keeps its name, its end and its letters', async ({ runner, value }) => {
+  const error = new RangeError(`${'x'.repeat(3000)} ungültig\n`);
+  error.toString = () => error.message;
+  await runner(throwing(error)).handle({ id: 'a' });
+  assert.match(await value('SELECT error FROM idem_attention WHERE consumer = $consumer'),
+    /^RangeError: x+ \.\.\. x+ ungültig\\u000a$/);
+});

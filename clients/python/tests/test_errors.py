@@ -51,3 +51,10 @@ def test_a_circular_chain():
 
 def test_a_group_is_described_by_its_member():
     assert describe(ExceptionGroup("tasks", [OSError("disk")])).endswith("OSError: disk")
+
+
+def test_a_wrapped_error_is_described_once():
+    error = RuntimeError("could not charge")
+    error.__cause__ = OSError("status 503\n")
+    error.__cause__.__cause__ = error
+    assert describe(error) == r"RuntimeError: could not charge (OSError: status 503\n)"
