@@ -2022,6 +2022,16 @@ BEGIN
 	RETURN settled;
 END $$;
 
+CREATE OR REPLACE FUNCTION @schema@.idem_undo_dismissal(consumer text, dismissed_at timestamptz)
+RETURNS bigint LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_known_consumer(consumer, 'idem_undo_dismissal');
+	restored bigint := @schema@._idem_undo_dismissal(c.consumer_id, dismissed_at);
+BEGIN
+	PERFORM @schema@._idem_audit(consumer, 'messages: ' || restored, 'restore', restored > 0);
+	RETURN restored;
+END $$;
+
 CREATE OR REPLACE FUNCTION @schema@.idem_correct(
 	message_id anycompatible, consumer text, body bytea DEFAULT NULL, headers jsonb DEFAULT NULL)
 RETURNS bool LANGUAGE plpgsql @definer@ AS $$
@@ -2536,20 +2546,190 @@ LANGUAGE sql STABLE RETURN coalesce((SELECT attention_after FROM @schema@.idem_s
 
 ---- Errors and bodies as an operator reads them
 
--- The first line of an error, without the parts that differ from message to message:
+-- The packages store an error as "Class: text" in ASCII, with escapes, because every database
+-- and every connection accepts that.  This decodes the escapes of the printable characters
+-- that the database's encoding certainly has.  Any other error is returned as it is.
 --
---     KeyError: no price for 'Dune' in order-1042
---     KeyError: no price for '*' in *
+-- This file cannot contain a backslash, so a control character stands for it while the text
+-- is searched.  Catching unistr()'s errors instead would rule out parallel queries.
+CREATE OR REPLACE FUNCTION @schema@.idem_error_text(error text) RETURNS text
+LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+	backslash CONSTANT text := chr(92);
+	undecided CONSTANT text := chr(1);
+	literal CONSTANT text := chr(2);
+	first_group CONSTANT text := backslash || '1';
+	-- Controls, line separators, marks that hide or reorder text, and bytea values
+	unprintable CONSTANT text :=
+		'(u00[0-9]|u061c|u200[bef]|u202[89a-e]|u206|ufeff|udb40|U000e|x[0-9a-f]{8})';
+	decodable CONSTANT text := CASE
+		WHEN getdatabaseencoding() = 'UTF8' THEN
+			'(u([0-9a-cef][0-9a-f]|d[0-7])[0-9a-f]{2}|U000[1-9a-f][0-9a-f]{4})'
+		WHEN getdatabaseencoding() IN ('LATIN1', 'WIN1252') THEN '(u00[a-f][0-9a-f])' END;
+	line text COLLATE "C" := error;
+BEGIN
+	IF strpos(line, backslash) = 0 OR decodable IS NULL OR line !~ '^[][A-Za-z0-9_.` ]+: [ -~]*$' THEN
+		RETURN error;
+	END IF;
+	line := replace(replace(line, backslash || backslash, literal || literal), backslash, undecided);
+	line := regexp_replace(line, undecided || unprintable, literal || first_group, 'g');
+	line := regexp_replace(line, undecided || 'x([a-f][0-9a-f])', undecided || 'u00' || first_group, 'g');
+	line := regexp_replace(line, undecided || decodable, backslash || backslash || first_group, 'g');
+	IF getdatabaseencoding() = 'UTF8' THEN
+		line := regexp_replace(line,
+			undecided || '(ud[89ab][0-9a-f]{2})' || undecided || '(ud[c-f][0-9a-f]{2})',
+			repeat(backslash, 3) || '1' || repeat(backslash, 3) || '2', 'g');
+	END IF;
+	-- Half of a surrogate pair means that the error quotes bytes that are not text.
+	IF line ~ (undecided || 'ud[89a-f]') THEN
+		RETURN error;
+	END IF;
+	RETURN translate(unistr(line), undecided || literal, backslash || backslash);
+END $$;
+
+-- A body as text, or NULL if it is not text in UTF-8.  Without a body, the payload:
+-- a JSON string is usually a body in the escape format, and anything else is printed.
+CREATE OR REPLACE FUNCTION @schema@.idem_body_text(body bytea, payload jsonb DEFAULT NULL)
+RETURNS text LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+	IF body IS NOT NULL THEN
+		RETURN convert_from(body, 'UTF8');
+	ELSIF jsonb_typeof(payload) = 'string' THEN
+		RETURN convert_from(decode(payload ->> 0, 'escape'), 'UTF8');
+	END IF;
+	RETURN payload::text;
+EXCEPTION
+	WHEN invalid_text_representation THEN
+		RETURN payload ->> 0;
+	WHEN character_not_in_repertoire OR untranslatable_character THEN
+		RETURN NULL;
+END $$;
+
+---- Grouping errors by cause
+
+-- An error without the parts that differ from message to message:
 --
--- A single quote counts only at the start of a word, so that "can't" stays.  Any word
--- with a digit is taken for an id or a number, and so is an email address.  The names of
--- constraints and columns stay, because they tell one problem from another.
+--     HTTPError: 503 for 'Dune' of order-1042 at https://pay.example/users/zoe
+--     HTTPError: 503 for '*' of * at https://pay.example/*
 --
--- The packages store an error as one line, with escapes.  It is cut only where a database
--- error goes on to quote the row or the statement, since other errors often begin with a
--- line that says nothing.
+-- Operators dismiss whole causes, so two causes for one problem are better than one cause
+-- for two.  test/causes/errors.csv has the real errors that the rules are tested against.
+--
+-- Quoted text is masked unless an earlier rule has taken its quotes off.  A word with a
+-- digit is masked unless an earlier rule has put the mark "keep" before it.
 CREATE OR REPLACE FUNCTION @schema@.idem_cause(error text) RETURNS text
 LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+	backslash CONSTANT text := chr(92);
+	keep CONSTANT text := chr(1);
+	separator CONSTANT text := chr(2);
+
+	-- Patterns and their replacements.  This file cannot contain a backslash or a question
+	-- mark, so ~ and % stand for them.  A session caches only 32 compiled patterns.
+	rules CONSTANT text[] := ARRAY[
+		-- Drivers and ORMs quote the row or the statement; Knex does so first.
+		['(~~n|~~u000[ad])+(DETAIL:|HINT:|CONTEXT:|LINE ~d|POSITION:|~[SQL:|params:).*' ||
+		 '|; Error: Failed query: .*|An error occurred while saving the entity changes~. ' ||
+		 'See the inner exception for details~. ', ''],
+		['^error: (insert into|update|delete from|select|with) .* - ', 'error: '],
+		-- Escaped line breaks, unlike the one in a Windows path, and escaped quotes
+		['((%<!~m[A-Z]:)(~~r)%~~n|~~u000[9ad]) *', ' '],
+		['~~+[''"]', ''''],
+
+		-- Of a URL, only the scheme and the host stay.
+		['://[^/ "]*@', '://'],
+		['(://[-~w.:~[~]]+|~m(url:|GET|POST|PUT|PATCH|DELETE) )[/~%][^ ''"]*', '~1/*'],
+		['(%i)((key|token|secret|password|pwd|signature)=|(api.%key|[-_]token|secret|password): ' ||
+		 '|bearer |authorization: ~w+ )[^ ''",;&)]+', '~1*'],
+
+		-- Quoted text that names the problem: a constraint or column, a key in JSON, the
+		-- value of a key such as "code", a missing table or field, or a nested error.
+		-- A class's name, as in "ValueError: 'Dune'", is not such a key.
+		['(constraint |column |of relation )"([^"]*)"', '~1' || keep || '~2'],
+		['([{,] *)["'']([-~w]+)["'']:', '~1~2:'],
+		['(%i)((code|type|error|reason|status|message|msg|detail|description|path)(=|: %)~[% *)' ||
+		 '(%<![a-z]error: )("([^"]*)"|''([^'']*)'')', '~1~5~6'],
+		['(relation |type |schema )"([^"]*)"( does not exist)', '~1~2~3'],
+		['(KeyError: |attribute |named |[Pp]roperty |Parameter |Path |including: |reading |host=' ||
+		 '|url |URL~(|(Client|Server) error |(Error|Exception)~()''([^'']*)''', '~1~4'],
+
+		-- A single quote counts only at the start of a word, so that "can't" stays.
+		['"[^"]*"', '"*"'],
+		['(^|[^A-Za-z0-9]|~mb)''[^'']*''', '~1''*'''],
+		['[-~w.+~u00c0-~u024f]+@[-~w.~u00c0-~u024f]+', '*'],
+
+		-- Numbers that name the problem: a code, an HTTP status, a part of a class's name,
+		-- or an escape that could not be decoded.
+		['(%i)((status|code|errno|sqlstate)[ :=(`]*)(-%[a-z]%~d~w{0,4})(%![-~w])', '~1' || keep || '~3'],
+		['(%i)((http[/.~d]*|error|exception|success|failed|returned|responded|response|answered|got' ||
+		 '|with)[ :=(]+)([345]~d~d)(%![-~w]| ms)', '~1' || keep || '~3'],
+		['(%<![-~w.:])([45]~d~d ~(%[A-Z][a-z]|[A-Z]~w*~d~w*(Error|Exception)|Http~d+)', keep || '~1'],
+		['~~(x[~da-f]{2}|u[~da-f]{4}|U[~da-f]{8})', '~~' || keep || '~1' || separator],
+
+		['(%<![-~w' || keep || '])[-~w]*~d[-~w]*([.,:][-~w]*~d[-~w]*)*', '*']];
+	-- The quotation marks of German, French, Japanese and typeset English
+	other_quotes CONSTANT text :=
+		'([~u201e~u201c~u00ab~u00bb~u300c])[^~u201c~u201d~u00ab~u00bb~u300d]*' ||
+		'([~u201c~u201d~u00ab~u00bb~u300d])';
+
+	line text COLLATE "C" := ltrim(left(error, 4000), chr(10) || chr(13) || ' ');
+	first_line text COLLATE "C" := rtrim(split_part(line, chr(10), 1), chr(13) || ' ');
+	rule text[];
+BEGIN
+	-- Further lines are usually a stack trace, unless the first one only introduces them.
+	IF right(first_line, 1) IN ('{', '[', ':') THEN
+		line := rtrim(regexp_replace(line, backslash || 's+', ' ', 'g'));
+	ELSE
+		line := first_line;
+	END IF;
+	IF replace(line, backslash || 'u000', '') ~ (backslash || backslash || '[xuU]') THEN
+		-- The extension's schema can be renamed, so this body must not name it.  A role that
+		-- reads the inbox through a view elsewhere may be unable to look into it.
+		IF has_schema_privilege('@schema@'::regnamespace, 'USAGE') THEN
+			EXECUTE format('SELECT %s.idem_error_text(%L::text)', '@schema@', line) INTO line;
+		END IF;
+	END IF;
+	IF getdatabaseencoding() = 'UTF8' AND octet_length(line) > length(line) THEN
+		line := regexp_replace(
+			line, replace(other_quotes, '~', backslash), replace('~1*~2', '~', backslash), 'g');
+	END IF;
+
+	FOREACH rule SLICE 1 IN ARRAY rules LOOP
+		line := regexp_replace(line, replace(replace(rule[1], '~', backslash), '%', chr(63)),
+							   replace(rule[2], '~', backslash), 'g');
+	END LOOP;
+
+	-- Where a very long error was cut off depends on the lengths of its ids, so its end is ignored.
+	line := left(translate(line, keep || separator, ''), 600);
+	IF length(line) <= 200 THEN
+		RETURN line;
+	END IF;
+	-- The hash keeps errors apart that differ only in the middle.
+	RETURN format('%s ... %s #%s', left(line, 110), right(line, 75),
+				  left(encode(sha256(convert_to(line, getdatabaseencoding())), 'hex'), 8));
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_cause(error text) RETURNS text
+LANGUAGE sql IMMUTABLE RETURN @schema@.idem_cause(error);
+
+-- For an update: applies today's rules to the stored causes of open failures.  The update
+-- holds its locks meanwhile, so what would take more than a few seconds is left to the owner.
+CREATE OR REPLACE FUNCTION @schema@._idem_regroup() RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+	IF (SELECT count(cause) FROM @schema@.idem_letter WHERE settled_at IS NULL AND received IS NULL) +
+	   (SELECT count(cause) FROM @schema@.idem_outbox) > 10000 THEN
+		RAISE WARNING USING MESSAGE = 'too many failures are open to recompute their causes now',
+			HINT = 'Run the two statements under "Causes" in docs/failures.md.';
+		RETURN;
+	END IF;
+	UPDATE @schema@.idem_letter SET cause = @schema@._idem_cause(reason)
+	WHERE cause IS NOT NULL AND settled_at IS NULL AND received IS NULL;
+	UPDATE @schema@.idem_outbox SET cause = @schema@._idem_cause(error) WHERE cause IS NOT NULL;
+END $$;
+
+-- The cause as version 1.4 spelled it, which a script may still pass; see _idem_settle_cause().
+CREATE OR REPLACE FUNCTION @schema@._idem_older_cause(error text) RETURNS text
+LANGUAGE plpgsql IMMUTABLE STRICT AS $$
 DECLARE
 	number CONSTANT text := '[-A-Za-z0-9_]*[0-9][-A-Za-z0-9_]*';
 	backslash CONSTANT text := chr(92);
@@ -2573,27 +2753,6 @@ BEGIN
 	line := regexp_replace(line, '[^ (<=]+@[^ )>,]+', '*', 'g');
 	line := regexp_replace(line, number || '([.,:]' || number || ')*', '*', 'g');
 	RETURN left(line, 200);
-END $$;
-
-CREATE OR REPLACE FUNCTION @schema@._idem_cause(error text) RETURNS text
-LANGUAGE sql IMMUTABLE RETURN @schema@.idem_cause(error);
-
--- A body as text, or NULL if it is not text in UTF-8.  Without a body, the payload:
--- a JSON string is usually a body in the escape format, and anything else is printed.
-CREATE OR REPLACE FUNCTION @schema@.idem_body_text(body bytea, payload jsonb DEFAULT NULL)
-RETURNS text LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-	IF body IS NOT NULL THEN
-		RETURN convert_from(body, 'UTF8');
-	ELSIF jsonb_typeof(payload) = 'string' THEN
-		RETURN convert_from(decode(payload ->> 0, 'escape'), 'UTF8');
-	END IF;
-	RETURN payload::text;
-EXCEPTION
-	WHEN invalid_text_representation THEN
-		RETURN payload ->> 0;
-	WHEN character_not_in_repertoire OR untranslatable_character THEN
-		RETURN NULL;
 END $$;
 
 ---- The schedule of dead letters and unsent messages
@@ -3697,10 +3856,10 @@ END $$;
 
 -- Closes a letter without processing it; false unless it is open.  Copies of a letter
 -- that is 'dismissed' are duplicates, and the next copy of one that is 'forgotten' is claimed.
-CREATE OR REPLACE FUNCTION @schema@._idem_close_unprocessed(c int, id text, outcome text)
+-- moment: NULL for now.  Letters that are dismissed together share it, and are found by it.
+CREATE OR REPLACE FUNCTION @schema@._idem_close_unprocessed_at(
+	c int, id text, outcome text, moment timestamptz)
 RETURNS bool LANGUAGE plpgsql AS $$
-DECLARE
-	moment timestamptz;
 BEGIN
 	IF outcome = 'dismissed' THEN
 		PERFORM @schema@._idem_dismiss_record(c, id, (
@@ -3711,11 +3870,17 @@ BEGIN
 		PERFORM @schema@._idem_change_mark(c, id, 'clear');
 	END IF;
 
-	moment := clock_timestamp();
+	moment := coalesce(moment, clock_timestamp());
 	UPDATE @schema@.idem_letter
 	SET settled_at = moment, settled_as = outcome, received = NULL
 	WHERE consumer_id = c AND message_id = id AND settled_at IS NULL;
 	RETURN FOUND;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_close_unprocessed(c int, id text, outcome text)
+RETURNS bool LANGUAGE plpgsql AS $$
+BEGIN
+	RETURN @schema@._idem_close_unprocessed_at(c, id, outcome, NULL::timestamptz);
 END $$;
 
 -- For idem_unregister(); false if no letter is open.
@@ -3751,9 +3916,10 @@ BEGIN
 		END IF;
 	END IF;
 
+	-- An older version may have worked out the stored cause.
 	UPDATE @schema@.idem_letter
 	SET settled_at = NULL, settled_as = NULL, due_at = NULL, delay = NULL,
-		leased_until = NULL, unreported = NULL
+		leased_until = NULL, unreported = NULL, cause = @schema@._idem_cause(reason)
 	WHERE consumer_id = c AND message_id = id AND settled_at = letter.settled_at;
 	IF NOT FOUND THEN
 		-- The error takes the mark back.
@@ -4000,6 +4166,7 @@ CREATE OR REPLACE FUNCTION @schema@._idem_settle_letters(
 RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
 	letter record;
+	moment timestamptz;
 	settled bigint := 0;
 BEGIN
 	PERFORM @schema@._idem_adopt_some_letters(c, NULL::int);
@@ -4015,14 +4182,40 @@ BEGIN
 		PERFORM FROM @schema@.idem_letter
 		WHERE consumer_id = c AND message_id = letter.id AND superseded = 0 FOR UPDATE SKIP LOCKED;
 		CONTINUE WHEN NOT FOUND;
+		-- A retry may have failed in another way since the loop began.
+		PERFORM FROM @schema@._idem_letters
+		WHERE consumer_id = c AND message_id = letter.id AND superseded = 0 AND cause = wanted;
+		CONTINUE WHEN NOT FOUND;
 
 		IF action = 'dismiss' THEN
-			settled := settled + @schema@._idem_close_unprocessed(c, letter.id, 'dismissed')::int;
+			moment := coalesce(moment, clock_timestamp());
+			settled := settled + @schema@._idem_close_unprocessed_at(c, letter.id, 'dismissed', moment)::int;
 		ELSE
 			settled := settled + @schema@._idem_replay_letter(c, letter.id, NULL::timestamptz)::int;
 		END IF;
 	END LOOP;
 	RETURN settled;
+END $$;
+
+-- Replays the messages to which version 1.4 gave this cause, and returns how many.
+CREATE OR REPLACE FUNCTION @schema@._idem_replay_older_cause(
+	c int, entry text, wanted text, until timestamptz)
+RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+	replayed bigint;
+BEGIN
+	IF entry = 'unsent' THEN
+		RETURN @schema@._idem_replay_unsent(ARRAY(
+			SELECT id FROM @schema@.idem_outbox
+			WHERE consumer_id = c AND @schema@._idem_older_cause(error) = wanted
+			  AND (stored_at > until) IS NOT TRUE));
+	END IF;
+	SELECT count(*) FILTER (WHERE @schema@._idem_replay_letter(c, id, NULL::timestamptz)) INTO replayed
+	FROM (SELECT message_id::text AS id FROM @schema@.idem_letter
+		  WHERE consumer_id = c AND superseded = 0 AND settled_at IS NULL AND cause <> wanted
+			AND @schema@._idem_older_cause(reason) = wanted AND (first_at > until) IS NOT TRUE
+		  FOR UPDATE SKIP LOCKED) letters;
+	RETURN replayed;
 END $$;
 
 -- idem_settle_cause().  until: NULL, or the latest time of first storing that is meant.
@@ -4031,6 +4224,7 @@ CREATE OR REPLACE FUNCTION @schema@._idem_settle_cause(
 RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
 	unsent uuid[];
+	settled bigint;
 BEGIN
 	IF num_nulls(entry, wanted, action) > 0 THEN
 		RAISE null_value_not_allowed USING MESSAGE = 'entry, cause and action must not be null',
@@ -4042,18 +4236,68 @@ BEGIN
 		RAISE invalid_parameter_value USING MESSAGE = format('unrecognized action "%s"', action),
 			HINT = 'Use replay or dismiss.';
 	END IF;
+
 	IF entry = 'letter' THEN
-		RETURN @schema@._idem_settle_letters(c, wanted, action, until);
+		settled := @schema@._idem_settle_letters(c, wanted, action, until);
+	ELSE
+		unsent := ARRAY(
+			SELECT id FROM @schema@.idem_outbox
+			WHERE consumer_id = c AND coalesce(cause, @schema@._idem_cause(error)) = wanted
+			  AND (stored_at > until) IS NOT TRUE);
+		settled := CASE action WHEN 'dismiss' THEN @schema@._idem_dismiss_unsent(unsent)
+							   ELSE @schema@._idem_replay_unsent(unsent) END;
 	END IF;
 
-	unsent := ARRAY(
-		SELECT id FROM @schema@.idem_outbox
-		WHERE consumer_id = c AND coalesce(cause, @schema@._idem_cause(error)) = wanted
-		  AND (stored_at > until) IS NOT TRUE);
-	IF action = 'dismiss' THEN
-		RETURN @schema@._idem_dismiss_unsent(unsent);
+	-- A cause of version 1.4 can cover several problems, which only a replay can afford.
+	IF settled = 0 AND action = 'replay' THEN
+		RETURN @schema@._idem_replay_older_cause(c, entry, wanted, until);
 	END IF;
-	RETURN @schema@._idem_replay_unsent(unsent);
+	RETURN settled;
+END $$;
+
+-- idem_undo_dismissal().  Parked letters are parked again, and the others are retried.
+CREATE OR REPLACE FUNCTION @schema@._idem_undo_dismissal(c int, dismissed_at timestamptz)
+RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+	letter record;
+	restored bigint := 0;
+BEGIN
+	IF dismissed_at IS NULL THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'dismissed_at must not be null',
+			HINT = 'Pass the columns consumer and dismissed_at of idem_dismissals.';
+	END IF;
+	FOR letter IN
+		SELECT message_id::text AS id, due_at FROM @schema@.idem_letter
+		WHERE consumer_id = c AND superseded = 0 AND settled_as = 'dismissed' AND settled_at = dismissed_at
+		ORDER BY message_id
+	LOOP
+		CONTINUE WHEN NOT @schema@._idem_restore_letter(c, letter.id);
+		restored := restored + 1;
+		IF letter.due_at IS NOT NULL THEN
+			PERFORM @schema@._idem_replay_letter(c, letter.id, NULL::timestamptz);
+		END IF;
+	END LOOP;
+	RETURN restored;
+END $$;
+
+-- For idem_erase().  A decision on a cause is recorded as "messages: 3, cause: ...", and the
+-- cause can quote a message.  Nothing says which messages it covered, and they may have failed
+-- differently or expired since.  So a cause stays only if a remaining message has it too.
+CREATE OR REPLACE FUNCTION @schema@._idem_erase_causes(c int, consumer_name text)
+RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+	summary CONSTANT text := '^messages: [0-9]+, cause: (.*)';
+BEGIN
+	-- Without the locks, two erasures would each see the other's message remain.
+	PERFORM FROM @schema@.idem_resolution
+	WHERE consumer = consumer_name COLLATE "C" AND message_id ~ summary ORDER BY resolved_at FOR UPDATE;
+
+	UPDATE @schema@.idem_resolution SET message_id = split_part(message_id, ',', 1)
+	WHERE consumer = consumer_name COLLATE "C" AND message_id ~ summary
+	  AND substring(message_id FROM summary) IN (
+		SELECT substring(message_id FROM summary) FROM @schema@.idem_resolution
+		EXCEPT SELECT cause FROM @schema@.idem_letter WHERE consumer_id = c
+		EXCEPT SELECT cause FROM @schema@.idem_outbox WHERE consumer_id = c);
 END $$;
 
 ---- What needs an operator
@@ -4084,7 +4328,7 @@ SELECT reason, message_id::text COLLATE "C" AS message_id, c.name AS consumer,
 					 $$or 'dismiss', to leave it at that$$
 		   ELSE $$'replay'); -- to process it by a retry or when it is sent again; $$ ||
 				$$or 'dismiss', to leave it at that$$ END) AS resolve,
-	   coalesce(error, details ->> 'reason') AS error,
+	   @schema@.idem_error_text(coalesce(error, details ->> 'reason')) AS error,
 	   CASE WHEN has_table_privilege('@schema@.idem_quarantine'::regclass, 'SELECT')
 			THEN coalesce(payload, details -> 'payload', to_jsonb(encode(body, 'escape')))
 	   END AS payload,
@@ -4142,7 +4386,7 @@ COMMENT ON VIEW @schema@.idem_attention IS
 'each with the statement that settles it';
 
 CREATE OR REPLACE VIEW @schema@.idem_dead_letters AS
-SELECT message_id, c.name AS consumer, error,
+SELECT message_id, c.name AS consumer, @schema@.idem_error_text(error) AS error,
 	   CASE WHEN allowed THEN coalesce(payload, to_jsonb(encode(body, 'escape'))) END AS payload,
 	   first_at AS since, settled_at, state, failures, due_at,
 	   CASE WHEN allowed THEN body END AS body, CASE WHEN allowed THEN headers END AS headers,
@@ -4194,6 +4438,15 @@ GROUP BY consumer, entry, cause;
 COMMENT ON VIEW @schema@.idem_causes IS
 'open dead letters and unsent messages that have failed, grouped by consumer and masked error; '
 'see idem_settle_cause()';
+
+CREATE OR REPLACE VIEW @schema@.idem_dismissals AS
+SELECT c.name AS consumer, l.settled_at AS dismissed_at,
+	   min(coalesce(l.cause, @schema@.idem_cause(l.reason))) AS cause, count(*) AS messages
+FROM @schema@.idem_letter l JOIN @schema@.idem_consumer c USING (consumer_id)
+WHERE l.settled_as = 'dismissed' AND l.superseded = 0
+GROUP BY c.name, l.settled_at;
+COMMENT ON VIEW @schema@.idem_dismissals IS
+'dismissed letters that are still stored, one row for each decision; see idem_undo_dismissal()';
 
 CREATE OR REPLACE VIEW @schema@.idem_backlog AS
 SELECT c.name AS consumer,
@@ -4268,9 +4521,9 @@ DECLARE
 		failing_consumers}';
 	operator text[] := monitor || lookups || '{
 		register, set_schedule, unregister, require_claim, resolve, forget, forget_many, rewind,
-		replay, settle, settle_cause, correct, erase, import, import_position,
+		replay, settle, settle_cause, undo_dismissal, correct, erase, import, import_position,
 		set_retention, maintain, pack, stats_reset, check, filter_rows, filter_denies,
-		inbox, dead_letters, letter, outbox, quarantine, resolution, consumer, setting}';
+		inbox, dead_letters, dismissals, letter, outbox, quarantine, resolution, consumer, setting}';
 	test text[] := '{reset, age, maintain}';
 
 	patterns text[] := CASE kind WHEN 'consumer' THEN consumer WHEN 'monitor' THEN monitor
@@ -4326,6 +4579,7 @@ BEGIN
 			('send', '{send_text}'), ('unsent', '{unsent_ready}'),
 			('unsent_next', '{unsent_take}'), ('sent', '{unsent_fail}'),
 			('resolve', '{settle, replay}'), ('settle', '{settle_cause, correct}'),
+			('settle_cause', '{undo_dismissal}'), ('dead_letters', '{dismissals}'),
 			('health_privileges', '{health_retries, health_citus}'),
 			('attention', '{causes, backlog, failing_consumers}'),
 			('load_problem', '{load_warning}'), ('quarantine', '{letter}')) s(older, newer)
@@ -5021,6 +5275,7 @@ BEGIN
 			MESSAGE = format('cannot erase unfinished attempts of consumer "%s"', consumer),
 			HINT = 'Complete or abandon them first; see idem_attention.';
 	END IF;
+	PERFORM @schema@._idem_erase_causes(c.consumer_id, c.name);
 	PERFORM @schema@._idem_audit(c.name, 'records: ' || records, 'erase', records > 0);
 END $$;
 
@@ -5436,7 +5691,8 @@ BEGIN
 	END LOOP;
 	EXECUTE format('GRANT EXECUTE ON FUNCTION %1$I.idem_fingerprint(bytea), %1$I.idem_fingerprint(text),
 		%1$I.idem_fingerprint(jsonb), %1$I.idem_fingerprint(json), %1$I.idem_cloudevent_id(jsonb),
-		%1$I.idem_short_id(text), %1$I.idem_cause(text), %1$I.idem_body_text(bytea, jsonb) TO PUBLIC', target);
+		%1$I.idem_short_id(text), %1$I.idem_cause(text), %1$I.idem_error_text(text),
+		%1$I.idem_body_text(bytea, jsonb) TO PUBLIC', target);
 	IF format('%I.idem_health()', target) = ANY (existing) IS NOT TRUE THEN
 		EXECUTE format('GRANT EXECUTE ON FUNCTION %I.idem_health() TO pg_monitor', target);
 	END IF;
@@ -5447,6 +5703,7 @@ BEGIN
 	ELSIF changes_tables THEN
 		-- A subscriber gets this from its publisher.
 		EXECUTE format('SELECT %1$I._idem_adopt_all_letters() WHERE %1$I._idem_subscription() IS NULL', target);
+		EXECUTE format('SELECT %1$I._idem_regroup() WHERE %1$I._idem_subscription() IS NULL', target);
 	END IF;
 	PERFORM set_config('search_path', caller_path, true);
 END

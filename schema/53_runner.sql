@@ -50,6 +50,13 @@ COMMENT ON FUNCTION idem_settle_cause(text, text, text, text, timestamptz) IS
 'Errors: 22004 for a NULL cause, 42704 for an unknown consumer';
 REVOKE ALL ON FUNCTION idem_settle_cause(text, text, text, text, timestamptz) FROM PUBLIC;
 
+CREATE FUNCTION idem_undo_dismissal(consumer text, dismissed_at timestamptz) RETURNS int8
+	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
+COMMENT ON FUNCTION idem_undo_dismissal(text, timestamptz) IS
+'for operators: reopens the letters of one row of idem_dismissals, records that in idem_resolution, '
+'and returns how many. Errors: 22004 for a NULL time, 42704 for an unknown consumer';
+REVOKE ALL ON FUNCTION idem_undo_dismissal(text, timestamptz) FROM PUBLIC;
+
 CREATE FUNCTION idem_correct(
 	message_id anycompatible, consumer text, body bytea DEFAULT NULL, headers jsonb DEFAULT NULL
 ) RETURNS bool

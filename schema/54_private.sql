@@ -31,6 +31,9 @@ SELECT stored_at, id, consumer_id, message_id, destination, headers, body, strea
 	   due_at, retry_until, delay, failures, taken, parked, error, held, cause
 FROM idem_outbox;
 
+CREATE VIEW idem_inbox_private._idem_resolution AS
+SELECT resolved_at, consumer, message_id FROM idem_resolution;
+
 -- SQL cannot reach a record, which may be packed; see src/letter/mark.c.
 CREATE FUNCTION idem_inbox_private._idem_change_mark(c int4, id text, change text) RETURNS bool
 	AS 'MODULE_PATHNAME', 'idem_change_mark' LANGUAGE C VOLATILE STRICT PARALLEL UNSAFE;

@@ -68,7 +68,9 @@ END
 $shared$;
 
 COMMENT ON FUNCTION idem_cause(text) IS
-'the first line of an error, with ids, numbers and quoted values masked; see idem_causes';
+'an error with its ids, values, URL paths and credentials masked; see idem_causes';
+COMMENT ON FUNCTION idem_error_text(text) IS
+'an error that a client package has stored, with the escapes of printable characters decoded';
 COMMENT ON FUNCTION idem_body_text(bytea, jsonb) IS
 'a body or a payload as text; NULL if it is not text in UTF-8';
 COMMENT ON FUNCTION idem_grant(name, text) IS

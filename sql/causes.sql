@@ -26,6 +26,17 @@ SELECT idem_cause(error) FROM (VALUES
 	($$ValueError: can\'t find \'Dune\' in "stock"$$),
 	('cannot open C:\new')) v(error);
 
+-- What the table in test/causes lacks: credentials, host names, and errors stored in plain SQL.
+SELECT idem_cause(error) FROM (VALUES
+	('cannot reach amqp://app:SECRET@broker.example/shop'),
+	('GET https://pay.example?sig=SECRET failed with 502'),
+	('Host=db;Password=SECRET;Pooling=true'),
+	('refused: Authorization: Bearer SECRET.SECRET, X-Api-Key: SECRET, {"token": "SECRET"}'),
+	('S3Error: order 404 failed with 500 ms to go, exit code 2'),
+	('ValueError: ''Dune'''),
+	(E'declined: {\n  "code": "expired",\n  "holder": "Zoe"\n}')) v(error);
+SELECT count(DISTINCT cause), max(length(cause))
+FROM unnest('{a,b}'::text[]) middle, idem_cause(repeat('x ', 120) || middle || repeat(' x', 120)) cause;
 -- EF Core's wrapper must leave room for the constraint's name.
 SELECT idem_cause('DbUpdateException: An error occurred while saving the entity changes. '
 	'See the inner exception for details. (23503: insert or update on table "OrderLines" '
@@ -63,12 +74,12 @@ SELECT message_id, action, changed FROM idem_resolution ORDER BY resolved_at;
 SELECT idem_reset();
 
 -- what older versions stored has a cause too
-SELECT idem_fail('newer', 'c', 'code 7', 'x', retry => false);
+SELECT idem_fail('newer', 'c', 'order 7', 'x', retry => false);
 UPDATE idem_letter SET cause = NULL;
 INSERT INTO idem_quarantine
-SELECT consumer_id, 'older', '', '', 1, now(), now(), '{"reason": "code 8", "payload": 1}' FROM idem_consumer WHERE name = 'c';
+SELECT consumer_id, 'older', '', '', 1, now(), now(), '{"reason": "order 8", "payload": 1}' FROM idem_consumer WHERE name = 'c';
 TABLE causes;
-SELECT idem_settle_cause('c', 'letter', 'code *', 'replay');
+SELECT idem_settle_cause('c', 'letter', 'order *', 'replay');
 
 -- errors
 \set VERBOSITY sqlstate

@@ -31,6 +31,16 @@ BEGIN
 	RETURN settled;
 END $$;
 
+CREATE OR REPLACE FUNCTION @schema@.idem_undo_dismissal(consumer text, dismissed_at timestamptz)
+RETURNS bigint LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_known_consumer(consumer, 'idem_undo_dismissal');
+	restored bigint := @schema@._idem_undo_dismissal(c.consumer_id, dismissed_at);
+BEGIN
+	PERFORM @schema@._idem_audit(consumer, 'messages: ' || restored, 'restore', restored > 0);
+	RETURN restored;
+END $$;
+
 CREATE OR REPLACE FUNCTION @schema@.idem_correct(
 	message_id anycompatible, consumer text, body bytea DEFAULT NULL, headers jsonb DEFAULT NULL)
 RETURNS bool LANGUAGE plpgsql @definer@ AS $$

@@ -163,7 +163,8 @@ BEGIN
 	END LOOP;
 	EXECUTE format('GRANT EXECUTE ON FUNCTION %1$I.idem_fingerprint(bytea), %1$I.idem_fingerprint(text),
 		%1$I.idem_fingerprint(jsonb), %1$I.idem_fingerprint(json), %1$I.idem_cloudevent_id(jsonb),
-		%1$I.idem_short_id(text), %1$I.idem_cause(text), %1$I.idem_body_text(bytea, jsonb) TO PUBLIC', target);
+		%1$I.idem_short_id(text), %1$I.idem_cause(text), %1$I.idem_error_text(text),
+		%1$I.idem_body_text(bytea, jsonb) TO PUBLIC', target);
 	IF format('%I.idem_health()', target) = ANY (existing) IS NOT TRUE THEN
 		EXECUTE format('GRANT EXECUTE ON FUNCTION %I.idem_health() TO pg_monitor', target);
 	END IF;
@@ -174,6 +175,7 @@ BEGIN
 	ELSIF changes_tables THEN
 		-- A subscriber gets this from its publisher.
 		EXECUTE format('SELECT %1$I._idem_adopt_all_letters() WHERE %1$I._idem_subscription() IS NULL', target);
+		EXECUTE format('SELECT %1$I._idem_regroup() WHERE %1$I._idem_subscription() IS NULL', target);
 	END IF;
 	PERFORM set_config('search_path', caller_path, true);
 END

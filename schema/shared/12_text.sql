@@ -1,46 +1,45 @@
 ---- Errors and bodies as an operator reads them
 
--- The first line of an error, without the parts that differ from message to message:
+-- The packages store an error as "Class: text" in ASCII, with escapes, because every database
+-- and every connection accepts that.  This decodes the escapes of the printable characters
+-- that the database's encoding certainly has.  Any other error is returned as it is.
 --
---     KeyError: no price for 'Dune' in order-1042
---     KeyError: no price for '*' in *
---
--- A single quote counts only at the start of a word, so that "can't" stays.  Any word
--- with a digit is taken for an id or a number, and so is an email address.  The names of
--- constraints and columns stay, because they tell one problem from another.
---
--- The packages store an error as one line, with escapes.  It is cut only where a database
--- error goes on to quote the row or the statement, since other errors often begin with a
--- line that says nothing.
-CREATE OR REPLACE FUNCTION @schema@.idem_cause(error text) RETURNS text
+-- This file cannot contain a backslash, so a control character stands for it while the text
+-- is searched.  Catching unistr()'s errors instead would rule out parallel queries.
+CREATE OR REPLACE FUNCTION @schema@.idem_error_text(error text) RETURNS text
 LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	number CONSTANT text := '[-A-Za-z0-9_]*[0-9][-A-Za-z0-9_]*';
 	backslash CONSTANT text := chr(92);
+	undecided CONSTANT text := chr(1);
+	literal CONSTANT text := chr(2);
 	first_group CONSTANT text := backslash || '1';
-	second_group CONSTANT text := backslash || '2';
-	details CONSTANT text := '(' || backslash || backslash || '(n|u000[ad]))+' ||
-		'(DETAIL:|HINT:|CONTEXT:|LINE [0-9]|POSITION:|[[]SQL:|params:).*';
-	-- It would take up half of the cause.
-	ef_core_preamble CONSTANT text :=
-		'An error occurred while saving the entity changes. See the inner exception for details. ';
-	line text COLLATE "C" := ltrim(left(error, 1000), chr(10) || chr(13) || ' ');
+	-- Controls, line separators, marks that hide or reorder text, and bytea values
+	unprintable CONSTANT text :=
+		'(u00[0-9]|u061c|u200[bef]|u202[89a-e]|u206|ufeff|udb40|U000e|x[0-9a-f]{8})';
+	decodable CONSTANT text := CASE
+		WHEN getdatabaseencoding() = 'UTF8' THEN
+			'(u([0-9a-cef][0-9a-f]|d[0-7])[0-9a-f]{2}|U000[1-9a-f][0-9a-f]{4})'
+		WHEN getdatabaseencoding() IN ('LATIN1', 'WIN1252') THEN '(u00[a-f][0-9a-f])' END;
+	line text COLLATE "C" := error;
 BEGIN
-	line := rtrim(split_part(line, chr(10), 1), chr(13) || ' ');
-	line := regexp_replace(line, details, '');
-	line := replace(line, ef_core_preamble, '');
-	line := replace(line, backslash || 'u000a', ' ');
-	line := replace(line, backslash || '''', '''');
-	line := regexp_replace(line, '(constraint |column )"([^"]*)"', first_group || second_group, 'g');
-	line := regexp_replace(line, '"[^"]*"', '"*"', 'g');
-	line := regexp_replace(line, '(^|[^A-Za-z0-9])''[^'']*''', first_group || '''*''', 'g');
-	line := regexp_replace(line, '[^ (<=]+@[^ )>,]+', '*', 'g');
-	line := regexp_replace(line, number || '([.,:]' || number || ')*', '*', 'g');
-	RETURN left(line, 200);
+	IF strpos(line, backslash) = 0 OR decodable IS NULL OR line !~ '^[][A-Za-z0-9_.` ]+: [ -~]*$' THEN
+		RETURN error;
+	END IF;
+	line := replace(replace(line, backslash || backslash, literal || literal), backslash, undecided);
+	line := regexp_replace(line, undecided || unprintable, literal || first_group, 'g');
+	line := regexp_replace(line, undecided || 'x([a-f][0-9a-f])', undecided || 'u00' || first_group, 'g');
+	line := regexp_replace(line, undecided || decodable, backslash || backslash || first_group, 'g');
+	IF getdatabaseencoding() = 'UTF8' THEN
+		line := regexp_replace(line,
+			undecided || '(ud[89ab][0-9a-f]{2})' || undecided || '(ud[c-f][0-9a-f]{2})',
+			repeat(backslash, 3) || '1' || repeat(backslash, 3) || '2', 'g');
+	END IF;
+	-- Half of a surrogate pair means that the error quotes bytes that are not text.
+	IF line ~ (undecided || 'ud[89a-f]') THEN
+		RETURN error;
+	END IF;
+	RETURN translate(unistr(line), undecided || literal, backslash || backslash);
 END $$;
-
-CREATE OR REPLACE FUNCTION @private@._idem_cause(error text) RETURNS text
-LANGUAGE sql IMMUTABLE RETURN @schema@.idem_cause(error);
 
 -- A body as text, or NULL if it is not text in UTF-8.  Without a body, the payload:
 -- a JSON string is usually a body in the escape format, and anything else is printed.

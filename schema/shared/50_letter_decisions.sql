@@ -21,10 +21,10 @@ END $$;
 
 -- Closes a letter without processing it; false unless it is open.  Copies of a letter
 -- that is 'dismissed' are duplicates, and the next copy of one that is 'forgotten' is claimed.
-CREATE OR REPLACE FUNCTION @private@._idem_close_unprocessed(c int, id text, outcome text)
+-- moment: NULL for now.  Letters that are dismissed together share it, and are found by it.
+CREATE OR REPLACE FUNCTION @private@._idem_close_unprocessed_at(
+	c int, id text, outcome text, moment timestamptz)
 RETURNS bool LANGUAGE plpgsql AS $$
-DECLARE
-	moment timestamptz;
 BEGIN
 	IF outcome = 'dismissed' THEN
 		PERFORM @private@._idem_dismiss_record(c, id, (
@@ -35,11 +35,17 @@ BEGIN
 		PERFORM @private@._idem_change_mark(c, id, 'clear');
 	END IF;
 
-	moment := clock_timestamp();
+	moment := coalesce(moment, clock_timestamp());
 	UPDATE @private@.idem_letter
 	SET settled_at = moment, settled_as = outcome, received = NULL
 	WHERE consumer_id = c AND message_id = id AND settled_at IS NULL;
 	RETURN FOUND;
+END $$;
+
+CREATE OR REPLACE FUNCTION @private@._idem_close_unprocessed(c int, id text, outcome text)
+RETURNS bool LANGUAGE plpgsql AS $$
+BEGIN
+	RETURN @private@._idem_close_unprocessed_at(c, id, outcome, NULL::timestamptz);
 END $$;
 
 -- For idem_unregister(); false if no letter is open.
@@ -75,9 +81,10 @@ BEGIN
 		END IF;
 	END IF;
 
+	-- An older version may have worked out the stored cause.
 	UPDATE @private@.idem_letter
 	SET settled_at = NULL, settled_as = NULL, due_at = NULL, delay = NULL,
-		leased_until = NULL, unreported = NULL
+		leased_until = NULL, unreported = NULL, cause = @private@._idem_cause(reason)
 	WHERE consumer_id = c AND message_id = id AND settled_at = letter.settled_at;
 	IF NOT FOUND THEN
 		-- The error takes the mark back.

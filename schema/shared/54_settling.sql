@@ -74,6 +74,7 @@ CREATE OR REPLACE FUNCTION @private@._idem_settle_letters(
 RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
 	letter record;
+	moment timestamptz;
 	settled bigint := 0;
 BEGIN
 	PERFORM @private@._idem_adopt_some_letters(c, NULL::int);
@@ -89,14 +90,40 @@ BEGIN
 		PERFORM FROM @private@.idem_letter
 		WHERE consumer_id = c AND message_id = letter.id AND superseded = 0 FOR UPDATE SKIP LOCKED;
 		CONTINUE WHEN NOT FOUND;
+		-- A retry may have failed in another way since the loop began.
+		PERFORM FROM @private@._idem_letters
+		WHERE consumer_id = c AND message_id = letter.id AND superseded = 0 AND cause = wanted;
+		CONTINUE WHEN NOT FOUND;
 
 		IF action = 'dismiss' THEN
-			settled := settled + @private@._idem_close_unprocessed(c, letter.id, 'dismissed')::int;
+			moment := coalesce(moment, clock_timestamp());
+			settled := settled + @private@._idem_close_unprocessed_at(c, letter.id, 'dismissed', moment)::int;
 		ELSE
 			settled := settled + @private@._idem_replay_letter(c, letter.id, NULL::timestamptz)::int;
 		END IF;
 	END LOOP;
 	RETURN settled;
+END $$;
+
+-- Replays the messages to which version 1.4 gave this cause, and returns how many.
+CREATE OR REPLACE FUNCTION @private@._idem_replay_older_cause(
+	c int, entry text, wanted text, until timestamptz)
+RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+	replayed bigint;
+BEGIN
+	IF entry = 'unsent' THEN
+		RETURN @private@._idem_replay_unsent(ARRAY(
+			SELECT id FROM @private@.idem_outbox
+			WHERE consumer_id = c AND @private@._idem_older_cause(error) = wanted
+			  AND (stored_at > until) IS NOT TRUE));
+	END IF;
+	SELECT count(*) FILTER (WHERE @private@._idem_replay_letter(c, id, NULL::timestamptz)) INTO replayed
+	FROM (SELECT message_id::text AS id FROM @private@.idem_letter
+		  WHERE consumer_id = c AND superseded = 0 AND settled_at IS NULL AND cause <> wanted
+			AND @private@._idem_older_cause(reason) = wanted AND (first_at > until) IS NOT TRUE
+		  FOR UPDATE SKIP LOCKED) letters;
+	RETURN replayed;
 END $$;
 
 -- idem_settle_cause().  until: NULL, or the latest time of first storing that is meant.
@@ -105,6 +132,7 @@ CREATE OR REPLACE FUNCTION @private@._idem_settle_cause(
 RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
 	unsent uuid[];
+	settled bigint;
 BEGIN
 	IF num_nulls(entry, wanted, action) > 0 THEN
 		RAISE null_value_not_allowed USING MESSAGE = 'entry, cause and action must not be null',
@@ -116,16 +144,66 @@ BEGIN
 		RAISE invalid_parameter_value USING MESSAGE = format('unrecognized action "%s"', action),
 			HINT = 'Use replay or dismiss.';
 	END IF;
+
 	IF entry = 'letter' THEN
-		RETURN @private@._idem_settle_letters(c, wanted, action, until);
+		settled := @private@._idem_settle_letters(c, wanted, action, until);
+	ELSE
+		unsent := ARRAY(
+			SELECT id FROM @private@.idem_outbox
+			WHERE consumer_id = c AND coalesce(cause, @private@._idem_cause(error)) = wanted
+			  AND (stored_at > until) IS NOT TRUE);
+		settled := CASE action WHEN 'dismiss' THEN @private@._idem_dismiss_unsent(unsent)
+							   ELSE @private@._idem_replay_unsent(unsent) END;
 	END IF;
 
-	unsent := ARRAY(
-		SELECT id FROM @private@.idem_outbox
-		WHERE consumer_id = c AND coalesce(cause, @private@._idem_cause(error)) = wanted
-		  AND (stored_at > until) IS NOT TRUE);
-	IF action = 'dismiss' THEN
-		RETURN @private@._idem_dismiss_unsent(unsent);
+	-- A cause of version 1.4 can cover several problems, which only a replay can afford.
+	IF settled = 0 AND action = 'replay' THEN
+		RETURN @private@._idem_replay_older_cause(c, entry, wanted, until);
 	END IF;
-	RETURN @private@._idem_replay_unsent(unsent);
+	RETURN settled;
+END $$;
+
+-- idem_undo_dismissal().  Parked letters are parked again, and the others are retried.
+CREATE OR REPLACE FUNCTION @private@._idem_undo_dismissal(c int, dismissed_at timestamptz)
+RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+	letter record;
+	restored bigint := 0;
+BEGIN
+	IF dismissed_at IS NULL THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'dismissed_at must not be null',
+			HINT = 'Pass the columns consumer and dismissed_at of idem_dismissals.';
+	END IF;
+	FOR letter IN
+		SELECT message_id::text AS id, due_at FROM @private@.idem_letter
+		WHERE consumer_id = c AND superseded = 0 AND settled_as = 'dismissed' AND settled_at = dismissed_at
+		ORDER BY message_id
+	LOOP
+		CONTINUE WHEN NOT @private@._idem_restore_letter(c, letter.id);
+		restored := restored + 1;
+		IF letter.due_at IS NOT NULL THEN
+			PERFORM @private@._idem_replay_letter(c, letter.id, NULL::timestamptz);
+		END IF;
+	END LOOP;
+	RETURN restored;
+END $$;
+
+-- For idem_erase().  A decision on a cause is recorded as "messages: 3, cause: ...", and the
+-- cause can quote a message.  Nothing says which messages it covered, and they may have failed
+-- differently or expired since.  So a cause stays only if a remaining message has it too.
+CREATE OR REPLACE FUNCTION @private@._idem_erase_causes(c int, consumer_name text)
+RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+	summary CONSTANT text := '^messages: [0-9]+, cause: (.*)';
+BEGIN
+	-- Without the locks, two erasures would each see the other's message remain.
+	PERFORM FROM @private@.idem_resolution
+	WHERE consumer = consumer_name COLLATE "C" AND message_id ~ summary ORDER BY resolved_at FOR UPDATE;
+
+	UPDATE @private@.idem_resolution SET message_id = split_part(message_id, ',', 1)
+	WHERE consumer = consumer_name COLLATE "C" AND message_id ~ summary
+	  AND substring(message_id FROM summary) IN (
+		SELECT substring(message_id FROM summary) FROM @private@.idem_resolution
+		EXCEPT SELECT cause FROM @private@.idem_letter WHERE consumer_id = c
+		EXCEPT SELECT cause FROM @private@.idem_outbox WHERE consumer_id = c);
 END $$;

@@ -26,7 +26,7 @@ SELECT reason, message_id::@id_type@ AS message_id, c.name AS consumer,
 					 $$or 'dismiss', to leave it at that$$
 		   ELSE $$'replay'); -- to process it by a retry or when it is sent again; $$ ||
 				$$or 'dismiss', to leave it at that$$ END) AS resolve,
-	   coalesce(error, details ->> 'reason') AS error,
+	   @schema@.idem_error_text(coalesce(error, details ->> 'reason')) AS error,
 	   CASE WHEN @reads_payloads@
 			THEN coalesce(payload, details -> 'payload', to_jsonb(encode(body, 'escape')))
 	   END AS payload,
@@ -84,7 +84,7 @@ COMMENT ON VIEW @schema@.idem_attention IS
 'each with the statement that settles it';
 
 CREATE OR REPLACE VIEW @schema@.idem_dead_letters AS
-SELECT message_id, c.name AS consumer, error,
+SELECT message_id, c.name AS consumer, @schema@.idem_error_text(error) AS error,
 	   CASE WHEN allowed THEN coalesce(payload, to_jsonb(encode(body, 'escape'))) END AS payload,
 	   first_at AS since, settled_at, state, failures, due_at,
 	   CASE WHEN allowed THEN body END AS body, CASE WHEN allowed THEN headers END AS headers,
@@ -136,6 +136,15 @@ GROUP BY consumer, entry, cause;
 COMMENT ON VIEW @schema@.idem_causes IS
 'open dead letters and unsent messages that have failed, grouped by consumer and masked error; '
 'see idem_settle_cause()';
+
+CREATE OR REPLACE VIEW @schema@.idem_dismissals AS
+SELECT c.name AS consumer, l.settled_at AS dismissed_at,
+	   min(coalesce(l.cause, @schema@.idem_cause(l.reason))) AS cause, count(*) AS messages
+FROM @schema@.idem_letter l JOIN @schema@.idem_consumer c USING (consumer_id)
+WHERE l.settled_as = 'dismissed' AND l.superseded = 0
+GROUP BY c.name, l.settled_at;
+COMMENT ON VIEW @schema@.idem_dismissals IS
+'dismissed letters that are still stored, one row for each decision; see idem_undo_dismissal()';
 
 CREATE OR REPLACE VIEW @schema@.idem_backlog AS
 SELECT c.name AS consumer,

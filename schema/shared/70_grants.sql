@@ -20,9 +20,9 @@ DECLARE
 		failing_consumers}';
 	operator text[] := monitor || lookups || '{
 		register, set_schedule, unregister, require_claim, resolve, forget, forget_many, rewind,
-		replay, settle, settle_cause, correct, erase, import, import_position,
+		replay, settle, settle_cause, undo_dismissal, correct, erase, import, import_position,
 		set_retention, maintain, pack, stats_reset, check, filter_rows, filter_denies,
-		inbox, dead_letters, letter, outbox, quarantine, resolution, consumer, setting}';
+		inbox, dead_letters, dismissals, letter, outbox, quarantine, resolution, consumer, setting}';
 	test text[] := '{reset, age, maintain}';
 
 	patterns text[] := CASE kind WHEN 'consumer' THEN consumer WHEN 'monitor' THEN monitor
@@ -78,6 +78,7 @@ BEGIN
 			('send', '{send_text}'), ('unsent', '{unsent_ready}'),
 			('unsent_next', '{unsent_take}'), ('sent', '{unsent_fail}'),
 			('resolve', '{settle, replay}'), ('settle', '{settle_cause, correct}'),
+			('settle_cause', '{undo_dismissal}'), ('dead_letters', '{dismissals}'),
 			('health_privileges', '{health_retries, health_citus}'),
 			('attention', '{causes, backlog, failing_consumers}'),
 			('load_problem', '{load_warning}'), ('quarantine', '{letter}')) s(older, newer)

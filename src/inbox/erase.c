@@ -11,6 +11,7 @@
 #include "inbox/inbox.h"
 #include "consumer/manifest.h"
 #include "history/erase.h"
+#include "table/shared.h"
 #include "watch/watch.h"
 
 #include "access/table.h"
@@ -165,6 +166,28 @@ erase_tables(Erasure *erasure)
 	UnregisterSnapshot(erasure->snapshot);
 }
 
+/* Remove the messages' errors from decisions on whole causes; not before version 1.5. */
+static void
+erase_causes(const Erasure *erasure)
+{
+	if (!idem_has_private_schema() ||
+		!OidIsValid(get_relname_relid("_idem_resolution", idem_catalog()->private_schema)))
+		return;
+
+	if (!idem_shared_is_usable() || !idem_shared_may_write(IDEM_RESOLUTION_TABLE))
+	{
+		ereport(WARNING,
+				(errcode(ERRCODE_WARNING),
+				 errmsg("causes recorded in \"idem_resolution\" were not erased"),
+				 errdetail("A table of the inbox is controlled by another role than the extension's owner."),
+				 errhint("Give it back, revoke TRIGGER from other roles, and repeat the call.")));
+		return;
+	}
+	(void) idem_shared_value("_idem_erase_causes",
+							 IDEM_ARGS(IDEM_INT_ARG(erasure->consumer_id),
+									   IDEM_TEXT_ARG(erasure->call.consumer_name)));
+}
+
 static void
 read_arguments(Erasure *erasure, FunctionCallInfo fcinfo)
 {
@@ -223,6 +246,8 @@ idem_erase(PG_FUNCTION_ARGS)
 		erase_tables(&erasure);
 	} while (erasure.raced);
 	erasure.records += idem_history_erase(erasure.consumer_id, erasure.ids, erasure.count);
+	if (erasure.ids != NULL)
+		erase_causes(&erasure);
 
 	/* The list of failing messages has ids too. */
 	if (erasure.ids == NULL)

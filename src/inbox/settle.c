@@ -170,3 +170,25 @@ idem_settle_cause(PG_FUNCTION_ARGS)
 
 	PG_RETURN_INT64(count);
 }
+
+/*
+ * idem_undo_dismissal(consumer text, dismissed_at timestamptz) → bigint
+ *
+ * Errors: 22004 without a time; 42704 for an unknown consumer.
+ */
+PG_FUNCTION_INFO_V1(idem_undo_dismissal);
+Datum
+idem_undo_dismissal(PG_FUNCTION_ARGS)
+{
+	IdemCall	call;
+	int64		count;
+
+	idem_call_start(&call, "idem_undo_dismissal()", fcinfo, -1, 0, true);
+	count = DatumGetInt64(idem_shared_value("_idem_undo_dismissal",
+											IDEM_ARGS(IDEM_INT_ARG(idem_call_known_consumer_id(&call)),
+													  IDEM_CALLERS_ARG(TIMESTAMPTZOID, 1))));
+	idem_note_summary(&call, "restore", count > 0, psprintf("messages: %lld", (long long) count));
+	idem_call_end(&call);
+
+	PG_RETURN_INT64(count);
+}

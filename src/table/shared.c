@@ -119,6 +119,13 @@ idem_shared_is_usable(void)
 	return idem_has_letters() && unsafe_table() == NULL;
 }
 
+/* Whether a call may also write this table. */
+bool
+idem_shared_may_write(IdemRelation table)
+{
+	return !is_unsafe(table, RowExclusiveLock);
+}
+
 /* Error: 42501 if another role controls one of the tables. */
 void
 idem_shared_require(void)

@@ -17,7 +17,7 @@ my $node = IdemTest::new_node('main',
 
 # What PUBLIC may call: the functions for ids and fingerprints, which see nothing
 # but their arguments, and the clock, for whoever may read the view.
-my $for_public = qr/^(idem_message_id(_\w+)?|text|idem_(clock|fingerprint|cloudevent_id|short_id|cause|body_text))\(/;
+my $for_public = qr/^(idem_message_id(_\w+)?|text|idem_(clock|fingerprint|cloudevent_id|short_id|cause|error_text|body_text))\(/;
 
 # Members of the extension, a row each: class, identity, oid.
 $node->safe_psql(
@@ -104,7 +104,7 @@ my @protected = rows(
 									   ELSE t END AS t, n
 						   FROM unnest(types) WITH ORDINALITY u(t, n)) u))
 	  FROM test.function
-	  WHERE NOT is_trigger AND name !~ '^(idem_message_id(_\w+)?|text|idem_(clock|fingerprint|cloudevent_id|short_id|cause|body_text)|idem_(filter|text|records)_handler)$'});
+	  WHERE NOT is_trigger AND name !~ '^(idem_message_id(_\w+)?|text|idem_(clock|fingerprint|cloudevent_id|short_id|cause|error_text|body_text)|idem_(filter|text|records)_handler)$'});
 
 #
 # A role without grants

@@ -52,7 +52,7 @@ my $open_to_anon = q{
 	SELECT relname FROM pg_class, aclexplode(relacl)
 	WHERE relnamespace = '"My inbox"'::regnamespace AND grantee NOT IN (relowner, 'pg_monitor'::regrole)};
 is( as('NONE', "SELECT DISTINCT * FROM ($open_to_anon) o ORDER BY 1"),
-	'idem_body_text idem_cause idem_cloudevent_id idem_fingerprint idem_short_id',
+	'idem_body_text idem_cause idem_cloudevent_id idem_error_text idem_fingerprint idem_short_id',
 	'default privileges open nothing but the pure functions');
 is(as('anon', "SELECT idem_claim('m', 'c')"), '42501', 'a role without grants cannot claim');
 
@@ -79,7 +79,8 @@ is(as('installer', $script), '55000', 'an older version is refused');
 as('installer', 'GRANT EXECUTE ON ALL ROUTINES IN SCHEMA "My inbox" TO other');
 my @calls = split /\n/, $node->safe_psql('postgres', <<'SQL');
 SELECT format('%s %s(%s);', CASE prokind WHEN 'p' THEN 'CALL' ELSE 'SELECT' END, proname,
-	(SELECT string_agg(CASE WHEN name = 'consumer' THEN '''c''' WHEN name LIKE '%\_%s' THEN 'ARRAY[1]' ELSE '''1''' END, ', ')
+	(SELECT string_agg(CASE WHEN name = 'consumer' THEN '''c''' WHEN name LIKE '%\_%s' THEN 'ARRAY[1]'
+							WHEN name = 'dismissed_at' THEN 'now()' ELSE '''1''' END, ', ')
 	 FROM unnest(proargnames[:greatest(pronargs - pronargdefaults, array_position(proargnames, 'consumer'))]) name))
 FROM pg_proc WHERE pronamespace = '"My inbox"'::regnamespace AND proname ~ '^idem' AND 'consumer' = ANY (proargnames)
 SQL

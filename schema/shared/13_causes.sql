@@ -1,0 +1,149 @@
+---- Grouping errors by cause
+
+-- An error without the parts that differ from message to message:
+--
+--     HTTPError: 503 for 'Dune' of order-1042 at https://pay.example/users/zoe
+--     HTTPError: 503 for '*' of * at https://pay.example/*
+--
+-- Operators dismiss whole causes, so two causes for one problem are better than one cause
+-- for two.  test/causes/errors.csv has the real errors that the rules are tested against.
+--
+-- Quoted text is masked unless an earlier rule has taken its quotes off.  A word with a
+-- digit is masked unless an earlier rule has put the mark "keep" before it.
+CREATE OR REPLACE FUNCTION @schema@.idem_cause(error text) RETURNS text
+LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+	backslash CONSTANT text := chr(92);
+	keep CONSTANT text := chr(1);
+	separator CONSTANT text := chr(2);
+
+	-- Patterns and their replacements.  This file cannot contain a backslash or a question
+	-- mark, so ~ and % stand for them.  A session caches only 32 compiled patterns.
+	rules CONSTANT text[] := ARRAY[
+		-- Drivers and ORMs quote the row or the statement; Knex does so first.
+		['(~~n|~~u000[ad])+(DETAIL:|HINT:|CONTEXT:|LINE ~d|POSITION:|~[SQL:|params:).*' ||
+		 '|; Error: Failed query: .*|An error occurred while saving the entity changes~. ' ||
+		 'See the inner exception for details~. ', ''],
+		['^error: (insert into|update|delete from|select|with) .* - ', 'error: '],
+		-- Escaped line breaks, unlike the one in a Windows path, and escaped quotes
+		['((%<!~m[A-Z]:)(~~r)%~~n|~~u000[9ad]) *', ' '],
+		['~~+[''"]', ''''],
+
+		-- Of a URL, only the scheme and the host stay.
+		['://[^/ "]*@', '://'],
+		['(://[-~w.:~[~]]+|~m(url:|GET|POST|PUT|PATCH|DELETE) )[/~%][^ ''"]*', '~1/*'],
+		['(%i)((key|token|secret|password|pwd|signature)=|(api.%key|[-_]token|secret|password): ' ||
+		 '|bearer |authorization: ~w+ )[^ ''",;&)]+', '~1*'],
+
+		-- Quoted text that names the problem: a constraint or column, a key in JSON, the
+		-- value of a key such as "code", a missing table or field, or a nested error.
+		-- A class's name, as in "ValueError: 'Dune'", is not such a key.
+		['(constraint |column |of relation )"([^"]*)"', '~1' || keep || '~2'],
+		['([{,] *)["'']([-~w]+)["'']:', '~1~2:'],
+		['(%i)((code|type|error|reason|status|message|msg|detail|description|path)(=|: %)~[% *)' ||
+		 '(%<![a-z]error: )("([^"]*)"|''([^'']*)'')', '~1~5~6'],
+		['(relation |type |schema )"([^"]*)"( does not exist)', '~1~2~3'],
+		['(KeyError: |attribute |named |[Pp]roperty |Parameter |Path |including: |reading |host=' ||
+		 '|url |URL~(|(Client|Server) error |(Error|Exception)~()''([^'']*)''', '~1~4'],
+
+		-- A single quote counts only at the start of a word, so that "can't" stays.
+		['"[^"]*"', '"*"'],
+		['(^|[^A-Za-z0-9]|~mb)''[^'']*''', '~1''*'''],
+		['[-~w.+~u00c0-~u024f]+@[-~w.~u00c0-~u024f]+', '*'],
+
+		-- Numbers that name the problem: a code, an HTTP status, a part of a class's name,
+		-- or an escape that could not be decoded.
+		['(%i)((status|code|errno|sqlstate)[ :=(`]*)(-%[a-z]%~d~w{0,4})(%![-~w])', '~1' || keep || '~3'],
+		['(%i)((http[/.~d]*|error|exception|success|failed|returned|responded|response|answered|got' ||
+		 '|with)[ :=(]+)([345]~d~d)(%![-~w]| ms)', '~1' || keep || '~3'],
+		['(%<![-~w.:])([45]~d~d ~(%[A-Z][a-z]|[A-Z]~w*~d~w*(Error|Exception)|Http~d+)', keep || '~1'],
+		['~~(x[~da-f]{2}|u[~da-f]{4}|U[~da-f]{8})', '~~' || keep || '~1' || separator],
+
+		['(%<![-~w' || keep || '])[-~w]*~d[-~w]*([.,:][-~w]*~d[-~w]*)*', '*']];
+	-- The quotation marks of German, French, Japanese and typeset English
+	other_quotes CONSTANT text :=
+		'([~u201e~u201c~u00ab~u00bb~u300c])[^~u201c~u201d~u00ab~u00bb~u300d]*' ||
+		'([~u201c~u201d~u00ab~u00bb~u300d])';
+
+	line text COLLATE "C" := ltrim(left(error, 4000), chr(10) || chr(13) || ' ');
+	first_line text COLLATE "C" := rtrim(split_part(line, chr(10), 1), chr(13) || ' ');
+	rule text[];
+BEGIN
+	-- Further lines are usually a stack trace, unless the first one only introduces them.
+	IF right(first_line, 1) IN ('{', '[', ':') THEN
+		line := rtrim(regexp_replace(line, backslash || 's+', ' ', 'g'));
+	ELSE
+		line := first_line;
+	END IF;
+	IF replace(line, backslash || 'u000', '') ~ (backslash || backslash || '[xuU]') THEN
+		-- The extension's schema can be renamed, so this body must not name it.  A role that
+		-- reads the inbox through a view elsewhere may be unable to look into it.
+		IF has_schema_privilege(@home@::regnamespace, 'USAGE') THEN
+			EXECUTE format('SELECT %s.idem_error_text(%L::text)', @home@, line) INTO line;
+		END IF;
+	END IF;
+	IF getdatabaseencoding() = 'UTF8' AND octet_length(line) > length(line) THEN
+		line := regexp_replace(
+			line, replace(other_quotes, '~', backslash), replace('~1*~2', '~', backslash), 'g');
+	END IF;
+
+	FOREACH rule SLICE 1 IN ARRAY rules LOOP
+		line := regexp_replace(line, replace(replace(rule[1], '~', backslash), '%', chr(63)),
+							   replace(rule[2], '~', backslash), 'g');
+	END LOOP;
+
+	-- Where a very long error was cut off depends on the lengths of its ids, so its end is ignored.
+	line := left(translate(line, keep || separator, ''), 600);
+	IF length(line) <= 200 THEN
+		RETURN line;
+	END IF;
+	-- The hash keeps errors apart that differ only in the middle.
+	RETURN format('%s ... %s #%s', left(line, 110), right(line, 75),
+				  left(encode(sha256(convert_to(line, getdatabaseencoding())), 'hex'), 8));
+END $$;
+
+CREATE OR REPLACE FUNCTION @private@._idem_cause(error text) RETURNS text
+LANGUAGE sql IMMUTABLE RETURN @schema@.idem_cause(error);
+
+-- For an update: applies today's rules to the stored causes of open failures.  The update
+-- holds its locks meanwhile, so what would take more than a few seconds is left to the owner.
+CREATE OR REPLACE FUNCTION @private@._idem_regroup() RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+	IF (SELECT count(cause) FROM @private@.idem_letter WHERE settled_at IS NULL AND received IS NULL) +
+	   (SELECT count(cause) FROM @private@.idem_outbox) > 10000 THEN
+		RAISE WARNING USING MESSAGE = 'too many failures are open to recompute their causes now',
+			HINT = 'Run the two statements under "Causes" in docs/failures.md.';
+		RETURN;
+	END IF;
+	UPDATE @private@.idem_letter SET cause = @private@._idem_cause(reason)
+	WHERE cause IS NOT NULL AND settled_at IS NULL AND received IS NULL;
+	UPDATE @private@.idem_outbox SET cause = @private@._idem_cause(error) WHERE cause IS NOT NULL;
+END $$;
+
+-- The cause as version 1.4 spelled it, which a script may still pass; see _idem_settle_cause().
+CREATE OR REPLACE FUNCTION @private@._idem_older_cause(error text) RETURNS text
+LANGUAGE plpgsql IMMUTABLE STRICT AS $$
+DECLARE
+	number CONSTANT text := '[-A-Za-z0-9_]*[0-9][-A-Za-z0-9_]*';
+	backslash CONSTANT text := chr(92);
+	first_group CONSTANT text := backslash || '1';
+	second_group CONSTANT text := backslash || '2';
+	details CONSTANT text := '(' || backslash || backslash || '(n|u000[ad]))+' ||
+		'(DETAIL:|HINT:|CONTEXT:|LINE [0-9]|POSITION:|[[]SQL:|params:).*';
+	-- It would take up half of the cause.
+	ef_core_preamble CONSTANT text :=
+		'An error occurred while saving the entity changes. See the inner exception for details. ';
+	line text COLLATE "C" := ltrim(left(error, 1000), chr(10) || chr(13) || ' ');
+BEGIN
+	line := rtrim(split_part(line, chr(10), 1), chr(13) || ' ');
+	line := regexp_replace(line, details, '');
+	line := replace(line, ef_core_preamble, '');
+	line := replace(line, backslash || 'u000a', ' ');
+	line := replace(line, backslash || '''', '''');
+	line := regexp_replace(line, '(constraint |column )"([^"]*)"', first_group || second_group, 'g');
+	line := regexp_replace(line, '"[^"]*"', '"*"', 'g');
+	line := regexp_replace(line, '(^|[^A-Za-z0-9])''[^'']*''', first_group || '''*''', 'g');
+	line := regexp_replace(line, '[^ (<=]+@[^ )>,]+', '*', 'g');
+	line := regexp_replace(line, number || '([.,:]' || number || ')*', '*', 'g');
+	RETURN left(line, 200);
+END $$;

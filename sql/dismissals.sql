@@ -1,0 +1,61 @@
+--
+-- Undoing the dismissal of a cause, and erasing what a decision quotes
+--
+CREATE EXTENSION idem_inbox;
+\set VERBOSITY terse
+\pset format unaligned
+\pset tuples_only on
+
+SELECT count(idem_fail(i, 'c', 'status code 404', 'x', retry => i = 1)) FROM generate_series(1, 4) i;
+SELECT idem_fail(5, 'c', 'status code 503', 'x', retry => false), idem_fail(6, 'c', 'bug', 'x');
+SELECT idem_fail(1, 'other', 'status code 404', 'x');
+
+-- each decision is listed by itself, even if one statement made them
+SELECT sum(idem_settle_cause(consumer, entry, cause, 'dismiss')) FROM idem_causes WHERE cause !~ '503';
+SELECT consumer, cause, messages FROM idem_dismissals ORDER BY 1, 2;
+
+-- undoing one leaves out a message that was processed since, and resumes retries
+SELECT idem_forget(4, 'c');
+SELECT idem_claim(4, 'c');
+CREATE TABLE mistake AS SELECT * FROM idem_dismissals WHERE consumer = 'c' AND cause ~ '404';
+SELECT idem_undo_dismissal('other', dismissed_at) FROM mistake;
+SELECT idem_undo_dismissal(consumer, dismissed_at) FROM mistake;
+SELECT idem_undo_dismissal(consumer, dismissed_at) FROM mistake;
+SELECT consumer, message_id, state FROM idem_attention ORDER BY 1, 2;
+SELECT message_id FROM idem_retry_take('c');
+SELECT idem_claim_retry(1, 'c'), idem_claim_retry(4, 'c');
+SELECT consumer, message_id, changed FROM idem_resolution WHERE action = 'restore' ORDER BY resolved_at;
+
+-- a script that names a cause as version 1.4 did still replays, but dismisses nothing
+BEGIN;
+SELECT idem_claim('sender', 'c');
+SELECT idem_unsent_fail(idem_send('q', 'x'), 'status code 502', false);
+COMMIT;
+SELECT entry, action, idem_settle_cause('c', entry, 'status code *', action)
+FROM unnest('{letter,unsent}'::text[]) entry, unnest('{dismiss,replay}'::text[]) action ORDER BY 1, 2;
+SELECT idem_reset();
+
+-- erasure also finds a cause that the message no longer has
+SELECT count(idem_fail(name, 'c', 'no account for ' || name, 'x')) FROM unnest('{Ann,Bob}'::text[]) name;
+SELECT idem_fail('Cy', 'other', 'no account for Cy', 'x');
+SELECT sum(idem_settle_cause(consumer, entry, cause, 'replay')) FROM idem_causes;
+SELECT idem_fail('Ann', 'c', 'no card for Ann', NULL);
+SELECT idem_settle_cause('c', 'letter', 'no card for Ann', 'dismiss');
+CALL idem_erase('c', ARRAY['Ann']);
+SELECT action, message_id FROM idem_resolution ORDER BY 1, 2;
+
+-- errors and privileges
+\set VERBOSITY sqlstate
+SELECT idem_undo_dismissal('c', NULL);
+SELECT idem_undo_dismissal('misspelled', now());
+CREATE ROLE regress_idem_operator;
+SELECT idem_grant('regress_idem_operator', 'operator');
+SET ROLE regress_idem_operator;
+SELECT count(*) FROM idem_dismissals;
+SELECT idem_undo_dismissal('c', now());
+RESET ROLE;
+
+DROP TABLE mistake;
+DROP OWNED BY regress_idem_operator;
+DROP EXTENSION idem_inbox;
+DROP ROLE regress_idem_operator;

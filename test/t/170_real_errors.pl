@@ -1,0 +1,86 @@
+# idem_cause() against the real errors of test/causes/errors.csv, in both editions and in
+# several encodings; and what becomes of the causes that version 1.4 stored.
+
+use strict;
+use warnings;
+
+use FindBin;
+use lib "$FindBin::RealBin/../lib";
+use IdemPortable;
+use IdemTest;
+use Test::More;
+
+local $ENV{PGCLIENTENCODING} = 'UTF8';
+my $node = IdemTest::new_node('main', extension => 0, conf => ['log_statement = none'],
+	init => { extra => [ '--encoding=UTF8', '--locale=C' ] });
+my $table = IdemPortable::path('test/causes/errors.csv');
+
+# The encoding, and how it shows the error 'E: \xdc \u5728'.
+my %databases = (
+	extension => [ 'UTF8', 'E: Ü 在' ],
+	portable => [ 'UTF8', 'E: Ü 在' ],
+	latin => [ 'LATIN1', 'E: Ü \u5728' ],
+	ascii => [ 'SQL_ASCII', 'E: \xdc \u5728' ]);
+
+foreach my $database (sort keys %databases)
+{
+	my ($encoding, $shown) = @{ $databases{$database} };
+	my $sql = sub { $node->safe_psql($database, shift) };
+
+	$node->safe_psql('postgres', "CREATE DATABASE $database TEMPLATE template0 ENCODING '$encoding'");
+	if ($database eq 'portable') { IdemPortable::install($node, $database) }
+	else { $sql->('CREATE EXTENSION idem_inbox') }
+	$sql->(qq{
+		CREATE TABLE real (package text, library text, problem text, error text);
+		\\copy real FROM '$table' CSV HEADER
+		CREATE TABLE judged AS SELECT *, idem_cause(error) AS cause FROM real});
+
+	is($sql->('SELECT cause FROM judged GROUP BY cause HAVING count(DISTINCT problem) > 1'),
+		'', "$database: no cause covers two problems");
+	is($sql->(q{SELECT bool_or(error ~ 'SECRET'), bool_or(cause ~ 'SECRET') FROM judged}),
+		't|f', "$database: no cause has a key");
+	is( $sql->(q{
+			SELECT FROM idem_fail('m', 'c', 'E: \xdc \u5728', 'x');
+			SELECT a.error, a.cause, d.error FROM idem_attention a, idem_dead_letters d}),
+		"$shown|$shown|$shown", "$database: the views decode what the encoding has");
+	next if $encoding ne 'UTF8';
+
+	is( $sql->(q{
+			SELECT DISTINCT library, problem FROM judged GROUP BY package, library, problem
+			HAVING count(DISTINCT cause) > 1 ORDER BY 1, 2}),
+		"Json.NET|bad copies\nhandler|unquoted name",
+		"$database: only a name without quotes splits a problem");
+}
+
+is($node->safe_psql('extension', q{SELECT idem_error_text('E: \ud83d\udcda \U0001f4da Gr\xf6\xdfe')}),
+	'E: 📚 📚 Größe', 'the escapes of each language are decoded');
+is($node->safe_psql('extension', <<'SQL'), '', 'controls, broken escapes and other text stay');
+	SELECT error FROM unnest(ARRAY[
+		'E: \x00 \u0000 \u001b \x9b \u0085 \u2028 \u202e \n', 'E: \\xdc', 'E: \xdeadbeef', 'E: \u57',
+		'E: \', 'E: \ud83d', 'E: \udcda\ud83d', 'E: \U0000d800 \Uffffffff', 'E: Ü \xdc', 'C:\xdc']) error
+	WHERE idem_error_text(error) <> error OR idem_cause(error) IS NULL
+SQL
+
+is( $node->safe_psql('postgres', q{
+		CREATE EXTENSION idem_inbox VERSION '1.4';
+		SELECT FROM generate_series(501, 504) i, idem_fail(i, 'c', 'status code ' || i, 'x');
+		SELECT FROM idem_settle(501, 'c', 'letter', 'dismiss');
+		CALL idem_erase('c', ARRAY[504]);
+		SELECT cause FROM idem_causes;
+		ALTER EXTENSION idem_inbox UPDATE;
+		SELECT idem_undo_dismissal(consumer, dismissed_at) FROM idem_dismissals;
+		SELECT string_agg(cause, ', ' ORDER BY cause) FROM idem_causes}),
+	"status code *\n1\nstatus code 501, status code 502, status code 503",
+	'the update splits a cause of version 1.4');
+
+my (undef, $unchanged, $warning) = $node->psql('postgres', q{
+	INSERT INTO idem_letter (consumer_id, message_id, superseded, kind, first_at, last_at,
+							 deliveries, failures, reason, cause)
+	SELECT consumer_id, 'm' || i, 0, 'message', now(), now(), 1, 1, 'code 1', 'code *'
+	FROM idem_consumer, generate_series(1, 10000) i;
+	SELECT FROM idem_inbox_private._idem_regroup();
+	SELECT count(*) FROM idem_letter WHERE cause = 'code *'});
+like("$unchanged $warning", qr/^10000 .*too many failures/, 'but not so many that claims would wait for long');
+
+$node->stop;
+done_testing();
