@@ -37,7 +37,7 @@ def test_a_health_finding_comes_with_its_remedy(browser):
 
 def test_settling_everything(browser, operator):
     browser.click("See the causes")
-    assert browser.texts(".count") == ["240", "36", "8", "3"]
+    assert browser.texts(".count") == ["240", "8", "3", "36"]
 
     browser.click("Replay…", within="TimeoutError")
     assert browser.text("h1") == "Replay 240 messages?" and decisions() == []
@@ -67,6 +67,7 @@ def test_settling_everything(browser, operator):
     assert '"quantity": "two"' in browser.text("pre.json")
     browser.click("Replay")
     assert "Tries 1 Next try due now" in browser.text(".facts")
+    browser.open(operator.url("/"))  # a page that updates itself would lose what is typed
 
     browser.find("order-4001")
     browser.click("It happened: complete…")
@@ -137,7 +138,7 @@ def test_a_monitor_sees_no_bodies_and_no_buttons(browser, monitor):
 @pytest.mark.one_edition
 def test_by_keyboard(browser):
     def choose(label):
-        for _ in range(20):
+        for _ in range(30):
             browser.press(Keys.TAB)
             focus = browser.driver.switch_to.active_element
             if focus.text == label:
@@ -171,8 +172,10 @@ def test_on_a_phone_and_in_the_dark(browser, operator):
     sql("""SELECT idem_fail(%s::text, %s, repeat('e', 5000), convert_to(repeat('b', 5000), 'UTF8'),
                             jsonb_build_object(repeat('k', 500), repeat('v', 500)))""",
         long["id"], long["consumer"])
+    cause = value("SELECT cause FROM idem_causes WHERE consumer = %s", long["consumer"])
     for url in [operator.url("/"), operator.url("/causes"),
-                operator.url("/cause", consumer=long["consumer"], entry="letter", cause="e" * 200,
+                operator.url("/replay", consumer=long["consumer"]),
+                operator.url("/cause", consumer=long["consumer"], entry="letter", cause=cause,
                              action="dismiss"),
                 operator.url("/message", **long), operator.url("/message", **long, format="hex"),
                 operator.url("/message/correct", **long)]:

@@ -4,6 +4,7 @@ from werkzeug import Response
 
 from ._database import connect
 from ._problem import Problem
+from ._sample import varied
 
 pages = Blueprint("causes", __name__)
 
@@ -18,7 +19,7 @@ IS_NEVER_TRIED = "entry = 'unsent' AND CASE entry WHEN 'unsent' THEN error IS NU
 
 CAUSES = f"""
     SELECT * FROM idem_causes WHERE {OF_CONSUMER}
-    ORDER BY messages DESC, consumer, entry, cause COLLATE "C" {ONE_PAGE}"""
+    ORDER BY parked > 0 DESC, messages DESC, consumer, entry, cause COLLATE "C" {ONE_PAGE}"""
 
 # What belongs to no cause: mismatches, unfinished attempts, and messages that no sweeper tries.
 SINGLE_ENTRIES = f"""
@@ -62,26 +63,50 @@ ONE_CAUSE = """
     SELECT * FROM idem_causes
     WHERE consumer = %(consumer)s AND entry = %(entry)s AND cause = %(cause)s"""
 
-LISTED_MESSAGES = f"""
+LISTED_MESSAGES = """
     SELECT message_id, error, state, since FROM idem_attention
     WHERE consumer = %(consumer)s AND entry = %(entry)s
-      AND CASE entry WHEN %(entry)s THEN cause = %(cause)s END
-    ORDER BY since, message_id {ONE_PAGE}"""
+      AND CASE entry WHEN %(entry)s THEN cause = %(cause)s END"""
 
 # idem_attention, which is all that a monitor has, lists these only once they are parked or old.
-OUTGOING_MESSAGES = f"""
+OUTGOING_MESSAGES = """
     SELECT message_id, error, CASE WHEN parked THEN 'parked' ELSE 'retrying' END AS state,
            stored_at AS since
     FROM idem_outbox JOIN idem_consumer USING (consumer_id)
-    WHERE name = %(consumer)s AND coalesce(cause, idem_cause(error)) = %(cause)s
-    ORDER BY stored_at, id {ONE_PAGE}"""
+    WHERE name = %(consumer)s AND coalesce(cause, idem_cause(error)) = %(cause)s"""
+
+OLDEST_FIRST = f" ORDER BY since, message_id {ONE_PAGE}"
+
+# Candidates for a sample. Errors of every state and length get their turn, so that a rare one is
+# likely to be among them. The hash spreads each turn over the whole incident.
+CANDIDATES = """
+    SELECT min(message_id) AS message_id, error, state
+    FROM (SELECT message_id, left(error, 1000) COLLATE "C" AS error, state FROM ({messages}) m) cut
+    GROUP BY error, state
+    ORDER BY row_number() OVER (PARTITION BY state, length(error) ORDER BY hashtext(error)),
+             count(*) DESC, error
+    LIMIT 2000"""
+
+LETTERS_CAUSES = """
+    SELECT cause, messages, parked FROM idem_causes
+    WHERE consumer = %(consumer)s AND entry = 'letter' ORDER BY messages DESC, cause COLLATE "C"
+    """
+
+# idem_replay() would wait for the handlers that are running.
+REPLAY_ALL = """
+    SELECT idem_replay(%(consumer)s, ARRAY(
+        SELECT message_id::text FROM idem_attention
+        WHERE consumer = %(consumer)s AND entry = 'letter'
+        EXCEPT
+        SELECT message_id FROM idem_letter JOIN idem_consumer USING (consumer_id)
+        WHERE name = %(consumer)s AND leased_until > now())) AS replayed"""
 
 SETTLE_CAUSE = """
     SELECT idem_settle_cause(%(consumer)s, %(entry)s, %(cause)s, %(action)s,
                              %(until)s) AS settled"""
 
 
-def _paging() -> dict[str, int]:
+def paging() -> dict[str, int]:
     return {"page": max(request.args.get("page", 1, type=int), 1), "page_size": PAGE_SIZE}
 
 
@@ -92,7 +117,7 @@ def _cause_key() -> dict[str, str]:
 @pages.get("/causes")
 def show_all() -> str:
     database = connect()
-    chosen = {"consumer": request.args.get("consumer"), **_paging()}
+    chosen = {"consumer": request.args.get("consumer"), **paging()}
     replays = database.rows(REPLAYS, **chosen) if database.reads_contents else []
     database.prefer_hashing()
     return render_template(
@@ -112,10 +137,12 @@ def show() -> str:
         raise Problem(404, "No open message has this cause",
                       "They have all been settled, or now fail for another reason.")
     from_outbox = cause.entry == "unsent" and database.reads_contents
-    messages = database.rows(OUTGOING_MESSAGES if from_outbox else LISTED_MESSAGES,
-                             **key, **_paging())
-    return render_template("cause.html", cause=cause, key=key, messages=messages,
-                           action=request.args.get("action"), **_paging())
+    query = OUTGOING_MESSAGES if from_outbox else LISTED_MESSAGES
+    messages = database.rows(query + OLDEST_FIRST, **key, **paging())
+    action = request.args.get("action")
+    candidates = database.rows(CANDIDATES.format(messages=query), **key) if action else []
+    return render_template("cause.html", cause=cause, key=key, messages=messages, action=action,
+                           sample=varied(candidates), **paging())
 
 
 @pages.post("/cause")
@@ -142,3 +169,24 @@ def settle() -> Response:
     else:
         flash(f"{done} {settled:,} message{'' if settled == 1 else 's'}.")
     return redirect(url_for(".show_all", watch=1 if action == "replay" else None), 303)
+
+
+@pages.get("/replay")
+def confirm_replay_all() -> str:
+    database = connect()
+    database.prefer_hashing()
+    consumer = request.args["consumer"]
+    return render_template("replay_all.html", consumer=consumer, page_size=PAGE_SIZE,
+                           causes=database.rows(LETTERS_CAUSES, consumer=consumer))
+
+
+@pages.post("/replay")
+def replay_all() -> Response:
+    database = connect()
+    replayed = database.row(REPLAY_ALL, consumer=request.args["consumer"]).replayed
+    database.commit()
+    if replayed == 0:
+        raise Problem(409, "Nothing was changed", "These messages are settled already, "
+                      "are being retried right now, or cannot be retried.")
+    flash(f"Replayed {replayed:,} message{'' if replayed == 1 else 's'}.")
+    return redirect(url_for(".show_all", watch=1), 303)

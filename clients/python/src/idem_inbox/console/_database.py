@@ -38,7 +38,8 @@ GRANTS = """
       AND relkind IN ('r', 'v') AND has_table_privilege(oid, 'SELECT')
     UNION
     SELECT proname FROM pg_proc
-    WHERE proname IN ('idem_settle', 'idem_settle_cause', 'idem_correct')
+    WHERE proname IN ('idem_settle', 'idem_settle_cause', 'idem_correct', 'idem_replay',
+                      'idem_undo_dismissal', 'idem_error_text')
       AND pronamespace = %(schema)s::regnamespace AND has_function_privilege(oid, 'EXECUTE')"""
 
 # A role acts for a consumer if it is a member of its owner, or owns the inbox.
@@ -121,6 +122,12 @@ class Database:
     def row(self, query: LiteralString, **parameters: object) -> Row:
         """The first row, or None."""
         return self.connection.execute(query, parameters).fetchone()
+
+    def readable(self, error: str) -> str:
+        """Decodes an error that was read from a table, as the views do since version 1.5."""
+        if "\\" not in error or "idem_error_text" not in self.grants:
+            return error
+        return str(self.row("SELECT idem_error_text(%(error)s) AS text", error=error).text)
 
     def prefer_hashing(self) -> None:
         """The planner expects many groups in the views, and would sort all letters to find them."""

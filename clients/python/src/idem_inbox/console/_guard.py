@@ -27,7 +27,9 @@ def _matches(given: str, secret: str) -> bool:
 def install(app: Flask, options: Options, port: int) -> None:
     # Browsers share cookies among ports, so two consoles need two names.
     app.config.update(SECRET_KEY=secrets.token_bytes(32), SESSION_COOKIE_SAMESITE="Lax",
-                      SESSION_COOKIE_NAME=f"idem_console_{port}")
+                      SESSION_COOKIE_NAME=f"idem_console_{port}",
+                      SESSION_COOKIE_PATH=options.path or "/",
+                      SESSION_COOKIE_SECURE=options.is_behind_tls)
 
     @app.before_request
     def admit() -> Response | None:

@@ -84,8 +84,9 @@ def message_key() -> dict[str, str]:
     return {"consumer": request.args["consumer"], "id": request.args["id"]}
 
 
-def message_url() -> str:
-    return url_for("message.show", consumer=request.args["consumer"], id=request.args["id"])
+def message_url(watch: bool = False) -> str:
+    return url_for("message.show", consumer=request.args["consumer"], id=request.args["id"],
+                   watch=1 if watch else None)
 
 
 def _consumers_of(database: Database, message_id: str) -> list[str]:
@@ -155,4 +156,4 @@ def settle() -> Redirect:
         raise Problem(409, "This entry is already settled",
                       "A retry or another operator got there first, so nothing was changed.")
     flash(done)
-    return redirect(message_url(), 303)
+    return redirect(message_url(watch=action == "replay"), 303)

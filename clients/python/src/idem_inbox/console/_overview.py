@@ -36,6 +36,8 @@ BACKLOG = """
     ORDER BY parked + mismatches + coalesce(attempts, 0) + retrying + unsent + received DESC,
              consumer"""
 
+FAILING = "SELECT * FROM idem_failing_consumers ORDER BY messages DESC, consumer, entry"
+
 
 def _check_health(options: Options) -> list[Row]:
     with closing(Database(options.database)) as database:
@@ -53,9 +55,11 @@ def show() -> str:
         failures = database.rows(FAILURES_BY_AGE)
         outgoing = database.row(STUCK_OUTGOING).messages
         backlog = database.rows(BACKLOG)
+        # An inbox of version 1.4 lacks the view.
+        failing = database.rows(FAILING) if "idem_failing_consumers" in database.grants else []
     return render_template(
         "overview.html", health=health.result(), outgoing=outgoing, backlog=backlog,
-        ages=AGES, by_age={row.bucket: row for row in failures},
+        failing=failing, ages=AGES, by_age={row.bucket: row for row in failures},
         undecided=sum(row.undecided for row in failures),
         retrying=sum(row.retrying for row in failures),
         tallest=max((row.undecided + row.retrying for row in failures), default=0))

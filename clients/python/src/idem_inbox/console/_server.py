@@ -11,7 +11,7 @@ import waitress
 from flask import Flask, g, render_template
 from werkzeug.exceptions import HTTPException
 
-from . import _causes, _correction, _guard, _message, _overview
+from . import _causes, _correction, _dismissals, _guard, _message, _overview
 from ._database import Database, disconnect
 from ._options import TOKEN_VARIABLE, Options
 from ._problem import Problem, explain
@@ -55,9 +55,10 @@ def create_app(options: Options, port: int) -> Flask:
     app.jinja_env.trim_blocks = app.jinja_env.lstrip_blocks = True
     app.jinja_env.filters.update(
         relative=relative_time, of=count_of, number="{:,}".format,
+        readable=lambda error: g.database.readable(error),
         utc=lambda moment: moment.astimezone(UTC).strftime("%Y-%m-%d %H:%M:%S UTC"))
     _guard.install(app, options, port)
-    for module in (_overview, _causes, _message, _correction):
+    for module in (_overview, _causes, _dismissals, _message, _correction):
         app.register_blueprint(module.pages)
     for kind in (Problem, psycopg.Error, HTTPException):
         app.register_error_handler(kind, show_problem)
@@ -82,14 +83,16 @@ def serve(options: Options) -> None:
         sys.exit(f"idem-inbox: cannot listen: {error.strerror}")
     port = listener.getsockname()[1]
     server = waitress.create_server(create_app(options, port), sockets=[listener], threads=8,
-                                    max_request_body_size=LARGEST_REQUEST)
+                                    max_request_body_size=LARGEST_REQUEST, url_prefix=options.path,
+                                    url_scheme="https" if options.is_behind_tls else "http")
 
-    if not options.address.is_loopback:
+    if not options.address.is_loopback and not options.is_behind_tls:
         print("idem-inbox: the console does not encrypt; put it behind a TLS proxy",
               file=sys.stderr)
     # waitress then lets running requests finish, as it does after Ctrl-C.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     # A token that outlives this process must stay out of logs.
     token = f"${TOKEN_VARIABLE}" if TOKEN_VARIABLE in os.environ else options.token
-    print(f"The console is at http://{options.host_names[0]}:{port}/?token={token}", flush=True)
+    url = options.external_url or f"http://{options.host_names[0]}:{port}"
+    print(f"The console is at {url}/?token={token}", flush=True)
     server.run()
