@@ -300,7 +300,8 @@ testDrivers('nothing is acknowledged while the synchronous standby is away', asy
     await assert.rejects(consumers[0].receive({ id: 'b' }));
     await until(async () => await waiting(now) === 0);
     assert.deepEqual(acknowledged, []);
-    assert.equal(await value(`SELECT count(*)::int FROM idem_status('b', '${sites[0].name}')`), 0,
+    assert.equal(await value(`SELECT count(*)::int FROM idem_letter JOIN idem_consumer USING (consumer_id)
+      WHERE message_id = 'b' AND name = '${sites[0].name}'`), 0,
       'letters are not written meanwhile, which would use up their tries');
     await awaitStandby('');
     await Promise.all([...calls, ...sites.map((site) => site.processed('a'))]);
