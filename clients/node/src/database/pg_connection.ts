@@ -81,7 +81,9 @@ export class PgConnection {
   /** Pipeline mode refuses them, and a program's own wrapper of query() may expect a promise. */
   get takesCustomQueries(): boolean {
     const { connection, pipeline } = this.internals;
-    return !pipeline && connection?.stream instanceof Socket && !Object.hasOwn(this.client, 'query');
+    // Early versions 8 have a writer of their own, which mangles messages that are sent together.
+    if (!connection || 'writer' in connection) return false;
+    return !pipeline && connection.stream instanceof Socket && !Object.hasOwn(this.client, 'query');
   }
 
   /** Has the statements sent in the same round trip as the COMMIT. */
