@@ -23,14 +23,17 @@ internal sealed partial class SavepointTransactions
     public static IDisposable OfferHandover(DbContext context, Func<Task> endClaim)
     {
         var original = context.GetService<IDatabaseFacadeDependencies>();
-        if (original.TransactionManager is not SavepointTransactions manager)
+        var services = context.GetInfrastructure();
+        var manager = original.TransactionManager as SavepointTransactions
+            ?? ActivatorUtilities.CreateInstance<SavepointTransactions>(services);
+        var strategies = new HandoverStrategy.Factory(context, original.ExecutionStrategyFactory);
+        FacadeDependencies?.SetValue(context.Database, ActivatorUtilities.CreateInstance(
+            new Replacements(services, manager, strategies), original.GetType()));
+        manager.endClaim = async () =>
         {
-            var services = context.GetInfrastructure();
-            manager = ActivatorUtilities.CreateInstance<SavepointTransactions>(services);
-            FacadeDependencies?.SetValue(context.Database, ActivatorUtilities.CreateInstance(
-                new WithManager(services, manager), original.GetType()));
-        }
-        manager.endClaim = endClaim;
+            await endClaim();
+            strategies.IsHandedOver = true;
+        };
         return new Offer(context, manager, original);
     }
 
@@ -44,12 +47,14 @@ internal sealed partial class SavepointTransactions
     private Task HandOverAsync() =>
         Open == null && endClaim != null ? endClaim() : Task.CompletedTask;
 
-    private sealed class WithManager(IServiceProvider services, SavepointTransactions manager)
+    private sealed class Replacements(
+        IServiceProvider services, SavepointTransactions manager, HandoverStrategy.Factory strategies)
         : IServiceProvider
     {
         public object? GetService(Type serviceType) =>
-            serviceType == typeof(IDbContextTransactionManager)
-                ? manager : services.GetService(serviceType);
+            serviceType == typeof(IDbContextTransactionManager) ? manager
+            : serviceType == typeof(IExecutionStrategyFactory) ? strategies
+            : services.GetService(serviceType);
     }
 
     // The context may go back to a pool.

@@ -76,7 +76,8 @@ internal sealed class ActivityObserver(
         {
             try
             {
-                await (delivery.IsReleased ? activity() : TryInSavepointAsync(delivery, activity));
+                await (delivery.IsReleased
+                    ? HandoverStrategy.RunOutsideAsync(activity) : TryInSavepointAsync(delivery, activity));
             }
             catch
             {

@@ -32,6 +32,12 @@ public abstract class RoutingSlipTests(Edition edition, bool stores) : EditionTe
                 await database.ProcessAsync(new(context.TrackingNumber, test.Name), () => Add(order));
                 return context.Completed();
             }
+            if (plan.StartsWith("conflicts", StringComparison.Ordinal))
+            {
+                test.runs.AddOrUpdate(order, 1, (_, count) => count + 1);
+                await ConflictAsync(order, plan, context.GetRetryAttempt());
+                return context.Completed();
+            }
             if (plan.StartsWith("begins", StringComparison.Ordinal))
             {
                 await database.Database.CreateExecutionStrategy().ExecuteAsync(() => ChargeAndCommitAsync(order, plan));
@@ -79,6 +85,34 @@ public abstract class RoutingSlipTests(Edition edition, bool stores) : EditionTe
             await events.Publish(new Reserved());
         }
 
+        // The first two transactions have a serialization failure.
+        async Task ConflictAsync(int order, string plan, int retry)
+        {
+            var (facade, failures) = (database.Database, plan == "conflicts for ever" ? 1000 : 2);
+            void Write() => facade.ExecuteSqlRaw(failures-- > 0
+                ? "DO $$ BEGIN RAISE serialization_failure; END $$" : Edition.Insert(test.Name, order));
+            Task CommitAsync(Action work) => facade.CreateExecutionStrategy().ExecuteAsync(async () =>
+            {
+                await using var transaction =
+                    await facade.BeginTransactionAsync(IsolationLevel.Serializable);
+                work();
+                await transaction.CommitAsync();
+            });
+
+            if (plan is "conflicts in its second transaction" or "conflicts in its second try")
+                await CommitAsync(() => { });
+            if (plan == "conflicts in its second try" && retry == 0)
+                throw new FormatException();
+            if (plan == "conflicts synchronously")
+                facade.CreateExecutionStrategy().ExecuteInTransaction(Write, () => false);
+            else if (plan == "conflicts in its own claim")
+                await database.ProcessAsync(new(order, test.Name), async () => Write());
+            else if (plan == "conflicts in a nested strategy")
+                await CommitAsync(() => facade.CreateExecutionStrategy().Execute(Write));
+            else
+                await CommitAsync(Write);
+        }
+
         async Task Add(int order, string title = "Dune") =>
             await database.AddAsync(new Reservation { Consumer = test.Name, OrderId = order, Title = title });
     }
@@ -91,7 +125,7 @@ public abstract class RoutingSlipTests(Edition edition, bool stores) : EditionTe
     readonly ConcurrentDictionary<int, int> runs = [];
     readonly ConcurrentQueue<string> heard = [];
     int firstSteps, copies = 2;
-    bool hasSavepoints = true;
+    bool hasSavepoints = true, hasRetries;
 
     // The slip has order 1, another activity, and order 2 with the plan. It is delivered twice, and tries twice.
     [Theory]
@@ -155,11 +189,31 @@ public abstract class RoutingSlipTests(Edition edition, bool stores) : EditionTe
         Assert.Equal(("1", copies), (await Orders(), runs[1]));
     }
 
+    [Theory]
+    [InlineData("conflicts", false, "1", 1)]
+    [InlineData("conflicts", true, "1", 1)]
+    [InlineData("conflicts synchronously", false, "1", 1)]
+    [InlineData("conflicts in its own claim", false, "1", 1)]
+    [InlineData("conflicts in a nested strategy", false, "1", 1)]
+    [InlineData("conflicts in its second transaction", false, "1", 1)]
+    [InlineData("conflicts in its second try", false, "1", 2)]
+    [InlineData("conflicts for ever", false, "", 2)]
+    public async Task An_activity_with_its_own_transaction_keeps_its_execution_strategy(
+        string plan, bool savepoints, string orders, int charges)
+    {
+        (hasSavepoints, hasRetries, copies) = (savepoints, true, 1);
+        await PlayAsync(false, new Item(1, plan));
+        Assert.Equal((orders, charges, orders == "" ? "faulted" : "completed"),
+            (await Orders(), runs[1], string.Join(' ', heard)));
+    }
+
     async Task PlayAsync(bool redelivers, params Item[] steps)
     {
         var collection = Server.AddTo(new ServiceCollection());
         if (!hasSavepoints)
-            collection.AddScoped(provider => new BookstoreContext(new DbContextOptionsBuilder().UseNpgsql(Server.Name)
+            collection.AddScoped(provider => new BookstoreContext(new DbContextOptionsBuilder()
+                .UseNpgsql(Server.Name,
+                    hasRetries ? npgsql => npgsql.EnableRetryOnFailure(2, TimeSpan.Zero, null) : null)
                 .UseApplicationServiceProvider(provider).Options));
         await using var services = collection.AddSingleton(this)
             .AddIdemInbox(options => options.ConsumerPrefix = Name + ".").AddMassTransit(bus =>
