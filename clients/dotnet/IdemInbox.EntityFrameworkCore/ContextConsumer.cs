@@ -89,15 +89,22 @@ public static class ContextConsumer
             await new SingleTry(context).ExecuteAsync(async () =>
             {
                 await using var transaction = await ContextTransaction.BeginAsync(context, cancellation);
-                var handled = 0;
+                using var origins = new EntityOrigins(context);
+                var entities = new BatchEntities(context, origins);
                 transaction.Hold(await work(transaction.Connection, async pending =>
                 {
-                    // A query returns a tracked entity as it was loaded, even if an earlier
-                    // message of the batch has since changed its row with ExecuteUpdate().
-                    if (handled++ > 0)
-                        context.ChangeTracker.Clear();
-                    await handler(context, new(pending, transaction.Connection, scope.ServiceProvider), cancellation);
-                    await transaction.SaveAsync(cancellation);
+                    await entities.BeforeMessageAsync(cancellation);
+                    try
+                    {
+                        await handler(context, new(pending, transaction.Connection, scope.ServiceProvider), cancellation);
+                        await transaction.SaveAsync(cancellation);
+                    }
+                    catch (Exception error) when (error.Find<DbUpdateConcurrencyException>() is { } cause)
+                    {
+                        OptimisticErrors.Diagnose(cause, pending.Message, origins);
+                        throw;
+                    }
+                    await entities.AfterMessageAsync(cancellation);
                 }));
                 await transaction.CommitAsync(cancellation);
             });

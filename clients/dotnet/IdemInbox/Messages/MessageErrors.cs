@@ -36,6 +36,8 @@ internal enum ErrorKind
 // that tells, so the first one that is recognized decides. test/clients/errors.json has examples.
 internal static class MessageErrors
 {
+    private const string LostRaceKey = "IdemInbox.LostRace";
+
     // The server, the schema or another transaction is at fault.
     private static readonly string[] TransientStates =
         ["0A", "25006", "25P03", "26", "3F", "40", "42", "53", "55", "57014", "58", "XX"];
@@ -48,12 +50,17 @@ internal static class MessageErrors
     // Whether the transaction lost to a concurrent one, and may succeed if it is repeated at once.
     public static bool IsConflict(this Exception error) => IsOwnConflict(Decisive(error));
 
+    // For EF Core's concurrency error. A lost race is repeated at once, and then transient. Anything
+    // else is the message's failure. Without a diagnosis, it is repeated and then counts as one.
+    public static void SetLostRace(this Exception error, bool lost) => error.Data[LostRaceKey] = lost;
+
     // The delay that a RetryLaterException asks for.
     public static TimeSpan? Delay(this Exception error) =>
         (Decisive(error) as RetryLaterException)?.After;
 
     public static Exception Decisive(this Exception error) =>
-        WithCauses(error).FirstOrDefault(each => OwnKind(each) != ErrorKind.Other) ?? error;
+        WithCauses(error).FirstOrDefault(each => OwnKind(each) != ErrorKind.Other || IsOwnConflict(each))
+        ?? error;
 
     // Depth first.
     private static IEnumerable<Exception> WithCauses(Exception? error) => error switch
@@ -66,7 +73,8 @@ internal static class MessageErrors
     // This package does not reference EF Core.
     private static bool IsOwnConflict(Exception error) =>
         error is PostgresException { SqlState: "40001" or "40P01" }
-        || error.GetType().FullName == "Microsoft.EntityFrameworkCore.DbUpdateConcurrencyException";
+        || (error.GetType().FullName == "Microsoft.EntityFrameworkCore.DbUpdateConcurrencyException"
+            && error.Data[LostRaceKey] is not false);
 
     private static ErrorKind OwnKind(Exception error) => error switch
     {
@@ -83,6 +91,6 @@ internal static class MessageErrors
         HttpRequestException { HttpRequestError: HttpRequestError.ConnectionError or HttpRequestError.NameResolutionError }
             or HttpIOException or SocketException or TimeoutException or DbException { IsTransient: true } => ErrorKind.Transient,
         OperationCanceledException => ErrorKind.Transient,      // a timeout: the caller's own cancellation is not classified
-        _ => IsOwnConflict(error) ? ErrorKind.Transient : ErrorKind.Other,
+        _ => error.Data[LostRaceKey] is true ? ErrorKind.Transient : ErrorKind.Other,
     };
 }
