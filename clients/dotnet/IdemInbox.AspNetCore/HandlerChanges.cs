@@ -15,12 +15,13 @@ internal sealed class HandlerChanges : IDisposable
     private readonly AbandonedChanges failed;
     private readonly HashSet<object> collections = new(ReferenceEqualityComparer.Instance);
     private DirectWrites? directWrites;
+    private Increments? increments;
     private bool tried, saving, written;
 
     public HandlerChanges(DbContext context, UnsavedChanges policy)
     {
         (this.context, this.policy, failed) = (context, policy, new(context));
-        if (policy != UnsavedChanges.Auto)
+        if (!IsAutomatic)
             return;
         context.SavingChanges += OnSaving;
         context.SavedChanges += OnSaved;
@@ -34,10 +35,14 @@ internal sealed class HandlerChanges : IDisposable
     // The entity types with assignments that Auto saves.
     public SortedSet<string> Assigned { get; } = new(StringComparer.Ordinal);
 
+    private bool IsAutomatic => policy is UnsavedChanges.Auto or UnsavedChanges.AutoByRow;
+
     // Call it in the request's transaction, before the handler.
     public async Task BeginAsync(CancellationToken cancellation)
     {
         if (policy == UnsavedChanges.Auto)
+            increments = new(context);
+        if (IsAutomatic)
             directWrites = await DirectWrites.WatchAsync(context, cancellation);
     }
 
@@ -50,13 +55,15 @@ internal sealed class HandlerChanges : IDisposable
             context.ChangeTracker.Entries().Where(entry => entry.State != EntityState.Unchanged).ToList().ForEach(Drop);
             return false;
         }
-        if (policy != UnsavedChanges.Auto)
+        if (!IsAutomatic)
             return true;
         if (!tried)
         {
             // Saving a stale copy would undo the direct write, and those of concurrent requests.
-            var stale = await directWrites!.FindAsync(Entries().FindAll(IsLoaded), cancellation);
-            UndoAssignments(stale.Contains);
+            var rows = await directWrites!.FindAsync(Entries().FindAll(IsLoaded), cancellation);
+            var stale = policy == UnsavedChanges.AutoByRow ? null
+                : await StaleMembers.FindAsync(context, rows, increments!, cancellation);
+            UndoAssignments(rows.Contains, stale);
             Assigned.UnionWith(
                 Entries().Where(IsAssigned).Select(entry => entry.EntityType.DisplayName()));
             return true;
@@ -74,6 +81,7 @@ internal sealed class HandlerChanges : IDisposable
         context.SavedChanges -= OnSaved;
         context.SaveChangesFailed -= OnFailed;
         context.ChangeTracker.Tracked -= OnTracked;
+        increments?.Dispose();
     }
 
     private void OnSaving(object? sender, SavingChangesEventArgs arguments) => (tried, saving, written) = (true, true, false);
@@ -105,8 +113,12 @@ internal sealed class HandlerChanges : IDisposable
                 collections.Add(collection);
     }
 
-    private void UndoAssignments(Predicate<IUpdateEntry> applies)
+    // Null for "only" stands for every member of the entries.
+    private void UndoAssignments(Predicate<IUpdateEntry> applies, StaleMembers? only = null)
     {
+        Func<IPropertyBase, bool> IsUndoneIn(IUpdateEntry entry) =>
+            member => only?.Contains(entry, member) ?? true;
+
         // Keys and navigations come first, because change detection would act on them: "line.Order = null" deletes the line.
         var detects = context.ChangeTracker.AutoDetectChangesEnabled;
         context.ChangeTracker.AutoDetectChangesEnabled = false;
@@ -114,7 +126,7 @@ internal sealed class HandlerChanges : IDisposable
             entry => IsLoaded(entry) && applies(entry) && !IsUpdated(entry));
         try
         {
-            entries.FindAll(HasSnapshot).ForEach(RestoreRelationships);
+            entries.FindAll(HasSnapshot).ForEach(entry => RestoreRelationships(entry, IsUndoneIn(entry)));
         }
         finally
         {
@@ -122,27 +134,30 @@ internal sealed class HandlerChanges : IDisposable
         }
         if (detects)
             context.ChangeTracker.DetectChanges();
-        foreach (var entry in entries.Where(entry => entry.EntityState == EntityState.Modified).Select(entry => entry.ToEntityEntry()))
+        foreach (var tracked in entries.Where(entry => entry.EntityState == EntityState.Modified))
         {
+            var (entry, isUndone) = (tracked.ToEntityEntry(), IsUndoneIn(tracked));
             // A foreign key that has changed by now belongs to an addition or a removal.
             foreach (var member in entry.ModifiedMembers().Where(member => member.Metadata is not IProperty property || !property.IsForeignKey()))
             {
+                if (!isUndone(member.Metadata))
+                    continue;
                 member.Revert();
                 Drop(entry);
             }
         }
     }
 
-    private void RestoreRelationships(IUpdateEntry tracked)
+    private void RestoreRelationships(IUpdateEntry tracked, Func<IPropertyBase, bool> isUndone)
     {
         var entry = tracked.ToEntityEntry();
         foreach (var key in entry.Properties.Where(property => property.Metadata.IsKey() || property.Metadata.IsForeignKey()))
-            if (!key.IsModified && !IsOriginal(key) && key.Metadata.FieldInfo is { } field)
+            if (isUndone(key.Metadata) && !key.IsModified && !IsOriginal(key) && key.Metadata.FieldInfo is { } field)
             {
                 field.SetValue(entry.Entity, key.OriginalValue);    // EF Core refuses to set a key
                 Drop(entry);
             }
-        foreach (var navigation in NavigationsOf(entry.Metadata))
+        foreach (var navigation in NavigationsOf(entry.Metadata).Where<INavigationBase>(isUndone))
         {
             var (before, now) = (tracked.GetRelationshipSnapshotValue(navigation), navigation.GetGetter().GetClrValue(entry.Entity));
             if (before == null || before == now || (navigation.IsCollection && !WasReplaced(before, now)))

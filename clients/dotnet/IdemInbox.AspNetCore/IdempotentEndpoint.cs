@@ -183,7 +183,7 @@ internal sealed partial class IdempotentEndpoint(Lazy<HandlerContext?> handlerCo
     private static partial void LogTooLarge(ILogger log, string consumer);
 
     [LoggerMessage(LogLevel.Warning, "{Consumer} left changes to {Entities} that were not saved; " +
-        "that is right for a row that it also updated directly, as with ExecuteUpdate(); " +
+        "that is right for a column that it also updated directly, as with ExecuteUpdate(); " +
         "otherwise, to keep them, call SaveChanges() or set IdempotencyKeyOptions.UnsavedChanges")]
     private static partial void LogUnsaved(ILogger log, string consumer, IEnumerable<string> entities);
 

@@ -134,6 +134,11 @@ public class Baskets(DbContextOptions<Baskets> options) : DbContext(options)
                     Set<BasketLine>().Where(row => row.Id == basket.Lines[0].Id).ExecuteDelete(),
                 "raw" => () => Database.ExecuteSql(
                     $"""UPDATE "Basket" SET "Total" = "Total" + 2 WHERE "Id" = {id}"""),
+                "raw parts" => () => Database.ExecuteSql($"""
+                    UPDATE "Basket" SET "Address_Town" = 'city', "Box_Size" = 3,
+                        "Extras" = {"""[{"Size": 1}, {"Size": 2}]"""}::jsonb
+                    WHERE "Id" = {id}
+                    """),
                 "npgsql" => () => new NpgsqlCommand(
                     $"""UPDATE "Basket" SET "Total" = "Total" + 2 WHERE "Id" = {id}""",
                     (NpgsqlConnection)Database.GetDbConnection()).ExecuteNonQuery(),

@@ -21,12 +21,16 @@ public sealed class HttpWorkTests(PortableEdition edition) : EditionTests(editio
         var builder = WebApplication.CreateSlimBuilder();
         builder.Logging.ClearProviders().AddProvider(this);
         Server.AddTo(builder.Services).AddIdemInbox(shared).AddScoped(_ => Baskets.Open(Server))
-            .AddScoped(_ => new Shelves(Server.Name));
+            .AddScoped(_ => new Shelves(Server.Name))
+            .AddScoped(_ => new Crates(Server)).AddScoped(_ => new UnversionedCrates(Server));
         app = builder.Build();
         app.Urls.Add("http://127.0.0.1:0");
         app.MapPost("/", handler).RequireIdempotencyKey(configure + (options => (options.Consumer, options.Caller) = (Name, _ => "caller")));
         await app.StartAsync();
     }
+
+    static void ByRow(IdempotencyKeyOptions options) =>
+        options.UnsavedChanges = UnsavedChanges.AutoByRow;
 
     async Task<int> PostAsync(string key = "k")
     {
@@ -94,9 +98,84 @@ public sealed class HttpWorkTests(PortableEdition edition) : EditionTests(editio
     [InlineData("bulk lines, rename first, rename second", "note 0 xz town 0 0", "BasketLine", "BasketLine")]
     [InlineData("bulk delete, rename first", "note 0 b town 0 0", "BasketLine", "")]
     [InlineData("insert line, reload, rename first", "note 0 aby town 0 0", "", "BasketLine")]
-    public Task Without_a_save_an_assignment_is_saved_unless_the_request_updated_its_row(
+    public Task With_AutoByRow_an_assignment_is_saved_unless_the_request_updated_its_row(
+        string plan, string expected, string dropped, string assigned) =>
+        ExpectAsync(plan, expected, dropped, ByRow, assigned);
+
+    [Theory]
+    [InlineData("total", "note 2 ab town 0 0", "", "Basket")]
+    [InlineData("bulk, note", "new 2 ab town 0 0", "", "Basket")]
+    [InlineData("note, detect, bulk", "new 2 ab town 0 0", "", "Basket")]
+    [InlineData("bulk, reload, note", "new 2 ab town 0 0", "", "Basket")]
+    [InlineData("bulk, total, total", "note 2 ab town 0 0", "Basket", "")]
+    [InlineData("bulk, reload, total", "note 2 ab town 0 0", "Basket", "")]
+    [InlineData("npgsql, total, total, note", "new 2 ab town 0 0", "Basket", "Basket")]
+    [InlineData("bulk, parts, extra", "note 2 ab new 1 1", "", "Basket, Place")]
+    [InlineData("bulk, address", "note 2 ab new 0 0", "", "Place")]
+    [InlineData("bulk, remove line, receipt", "note 2 b town 0 0 receipt", "", "Basket")]
+    [InlineData("raw parts, parts, extra, note", "new 0 ab city 3 2", "Basket, Place", "Basket")]
+    [InlineData("raw parts, address", "note 0 ab city 3 2", "Basket", "")]
+    [InlineData("begin, bulk, roll back, total", "note 2 ab town 0 0", "", "Basket")]
+    [InlineData("bulk delete, rename first", "note 0 b town 0 0", "BasketLine", "")]
+    public Task Without_a_save_an_assignment_is_saved_unless_the_request_changed_its_column(
         string plan, string expected, string dropped, string assigned) =>
         ExpectAsync(plan, expected, dropped, assigned: assigned);
+
+    [Theory]
+    [InlineData("bulk")]
+    [InlineData("raw")]
+    public async Task An_increment_is_noticed_although_another_request_cancels_it_out(string step)
+    {
+        var id = await Baskets.CreateAsync(Server);
+        await StartAsync(async (Baskets context) =>
+        {
+            context.Load(id);
+            await Server.AskAsync($"""UPDATE "Basket" SET "Total" = -2 WHERE "Id" = {id}""");
+            context.Play(id, $"{step}, total, note");
+        });
+        Assert.Equal(200, await PostAsync());
+        Assert.Equal("new 0 ab town 0 0", await Baskets.ShowAsync(Server, id));
+    }
+
+    [Theory]
+    [InlineData("count = 1", false, "5 new new")]
+    [InlineData("count = 1", true, "5 old old")]
+    [InlineData(""" "Lid" = '{"Text": "sql"}' """, false, "5 new sql")]
+    [InlineData(""" "Lid" = NULL """, false, "5 new ")]
+    [InlineData(""" "Stickers" = '[{"Text": "sql"}]' || "Stickers" """, false, "5 sql old new")]
+    public async Task JSON_counts_as_one_column_and_a_row_version_as_all(
+        string update, bool versioned, string expected)
+    {
+        await Crates.CreateAsync(Server);
+        void Assign(Crates context)
+        {
+            var crate = context.Load();
+            context.Run($"UPDATE crate SET {update}; UPDATE slot SET size = 1");
+            (crate.Slots[0].Size, crate.Stickers[0].Text, crate.Lid!.Text) = (5, "new", "new");
+        }
+        await StartAsync(versioned ? (Delegate)Assign : (UnversionedCrates each) => Assign(each));
+        Assert.True(await PostAsync() == 200, string.Join('\n', warnings));
+        await using var reader = new Crates(Server);
+        Assert.Equal(expected, $"{reader.Load()}");
+    }
+
+    [Fact]
+    public async Task Optional_parts_of_an_updated_row_can_be_set()
+    {
+        await Crates.CreateAsync(Server);
+        await Server.AskAsync("UPDATE crate SET size = 1");
+        await StartAsync((UnversionedCrates context) =>
+        {
+            var crate = context.Load();
+            (crate.Padding, crate.Pocket!.Size, crate.Lid) = (new() { Size = 2 }, 3, new() { Text = "new" });
+            context.ChangeTracker.DetectChanges();
+            context.Run("UPDATE crate SET count = 1, size = NULL");
+        });
+        Assert.True(await PostAsync() == 200, string.Join('\n', warnings));
+        await using var reader = new Crates(Server);
+        var saved = reader.Load();
+        Assert.Equal((2, null, "new"), (saved.Padding?.Size, saved.Pocket, saved.Lid?.Text));
+    }
 
     [Fact]
     public async Task Concurrent_requests_do_not_overwrite_their_own_updates()
@@ -139,10 +218,14 @@ public sealed class HttpWorkTests(PortableEdition edition) : EditionTests(editio
         Assert.Matches("UnsavedChanges to Save .* Discard", Assert.Single(warnings));
     }
 
-    [Fact]
-    public async Task An_updated_row_is_found_in_a_partition_by_a_converted_key_and_for_its_JSON()
+    [Theory]
+    [InlineData(UnsavedChanges.AutoByRow, "old new")]
+    [InlineData(UnsavedChanges.Auto, "new new")]
+    public async Task An_updated_row_is_found_in_a_partition_by_a_converted_key_and_for_its_JSON(
+        UnsavedChanges policy, string expected)
     {
         await Server.AskAsync("""
+            DROP SCHEMA IF EXISTS "Odd.shop" CASCADE;
             CREATE SCHEMA "Odd.shop";
             CREATE TABLE "Odd.shop".shelf ("Day" text, "Number" int, "Label" jsonb) PARTITION BY LIST ("Day");
             CREATE TABLE "Odd.shop".every_day PARTITION OF "Odd.shop".shelf DEFAULT;
@@ -153,9 +236,9 @@ public sealed class HttpWorkTests(PortableEdition edition) : EditionTests(editio
             var shelves = context.Set<Shelves.Shelf>().ToList();
             context.Database.ExecuteSql($"""UPDATE "Odd.shop".shelf SET "Number" = 1 WHERE "Number" = 1""");
             shelves.ForEach(shelf => shelf.Label.Text = "new");
-        });
+        }, options => options.UnsavedChanges = policy);
         Assert.True(await PostAsync() == 200, string.Join('\n', warnings));
-        Assert.Equal("old new", await Server.AskAsync(
+        Assert.Equal(expected, await Server.AskAsync(
             """SELECT string_agg("Label" ->> 'Text', ' ' ORDER BY "Number") FROM "Odd.shop".shelf"""));
     }
 
