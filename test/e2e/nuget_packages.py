@@ -84,6 +84,11 @@ for package in packages:
         ok({"README.md", f"lib/net10.0/{name}.xml"} <= set(archive.namelist()),
            f"{name} has a README and XML documentation")
 
+refusal = pathlib.Path(dotnet("mixed.log")).read_text(encoding="utf-8")
+ok("error IDEM001: IdemInbox 0.0.0-test does not work with IdemInbox.EntityFrameworkCore 0.0.0-old."
+   " Give this project a PackageReference" in refusal,
+   "mixed versions fail the build with the remedy, even as indirect references", refusal)
+
 broker = pika.BlockingConnection(pika.URLParameters(os.environ["AMQP_URL"] + "?heartbeat=0"))
 channel = broker.channel()
 channel.confirm_delivery()
