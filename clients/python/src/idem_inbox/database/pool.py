@@ -1,6 +1,8 @@
 """Where a runner on psycopg 3 gets its connections."""
 import os
-from contextlib import AsyncExitStack, suppress
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from psycopg import AsyncConnection, Connection, OperationalError
@@ -8,6 +10,9 @@ from psycopg.conninfo import conninfo_to_dict
 
 from ..runtime.interface import Runtime
 from .connection import IDLE
+
+# A connection, whether it has just been opened, and what gives it back after success or an error.
+Borrowed = tuple[Any, bool, Callable[[BaseException | None], Awaitable[object]]]
 
 
 class OwnPool:
@@ -30,8 +35,7 @@ class OwnPool:
                 or os.environ.keys() & {"PGCONNECT_TIMEOUT", "PGSERVICE"}):
             self._defaults = {}
 
-    async def borrow(self, until: AsyncExitStack) -> tuple[Any, bool]:
-        """Returns a connection, and whether it has just been opened."""
+    async def borrow(self) -> Borrowed:
         try:
             connection, is_new = self._idle.pop(), False
         except IndexError:
@@ -39,8 +43,7 @@ class OwnPool:
         if is_new:
             connection = await self._runtime.result(
                 self._kind.connect(self._conninfo, **self._defaults))
-        until.callback(self._put_back, connection)
-        return connection, is_new
+        return connection, is_new, partial(self._put_back, connection)
 
     async def drop_spares(self) -> None:
         self._close_idle()
@@ -49,7 +52,7 @@ class OwnPool:
         self._is_closed = True
         self._close_idle()
 
-    def _put_back(self, connection: Any) -> None:
+    async def _put_back(self, connection: Any, _error: BaseException | None) -> None:
         if connection.pgconn.transaction_status == IDLE and not self._is_closed:
             self._idle.append(connection)
         else:
@@ -68,8 +71,9 @@ class ApplicationPool:
         self._pool = pool
         self._runtime = runtime
 
-    async def borrow(self, until: AsyncExitStack) -> tuple[Any, bool]:
-        return await self._runtime.enter(until, self._pool.connection()), False
+    async def borrow(self) -> Borrowed:
+        lent = self._pool.connection()
+        return await self._runtime.enter(lent), False, partial(self._runtime.exit, lent)
 
     async def drop_spares(self) -> None:
         pool, result = self._pool, self._runtime.result

@@ -1,9 +1,10 @@
 """A runner's connections on psycopg 3, for threads and for asyncio."""
+import threading
 from collections.abc import Awaitable, Callable
-from contextlib import AsyncExitStack
+from contextlib import suppress
 from typing import Any
 
-from psycopg import AsyncCursor, Cursor
+from psycopg import AsyncCursor, Cursor, Rollback
 from psycopg.rows import tuple_row
 
 from ..messages.errors import ROLLED_BACK
@@ -11,8 +12,8 @@ from ..runtime.interface import Runtime
 from .connection import IN_TRANSACTION
 from .driver import Driver, Loan
 from .interface import Rows, T
-from .pipelined_begin import PipelinedBegin
-from .pool import ApplicationPool, OwnPool
+from .pipelined_transaction import PipelinedTransaction
+from .pool import ApplicationPool, Borrowed, OwnPool
 from .settings import MARK
 
 # A pooler answers for another process. Older ones do not support prepared statements.
@@ -20,25 +21,30 @@ IS_POOLED = "SELECT pg_backend_pid() <> %s::int8"
 
 
 class PsycopgLoan(Loan):
-    def __init__(self, connection: Any, is_new: bool, borrowed: AsyncExitStack) -> None:
+    # One of these is set once the transaction has begun.
+    pipelined: PipelinedTransaction | None = None
+    block: object = None
+
+    def __init__(self, borrowed: Borrowed) -> None:
+        # An unchecked connection may lead to a pooler.
+        connection, self.is_unchecked, self._give_back = borrowed
         super().__init__(connection, connection)
-        self.is_unchecked = is_new  # whether it may lead to a pooler
-        self.transaction = AsyncExitStack()
-        self._borrowed = borrowed
+        self._ending = threading.Lock()
 
     def is_marked(self) -> bool:
         pgconn = self.connection.pgconn  # which is faster than connection.info
         return bool(pgconn.transaction_status == IN_TRANSACTION
                     and pgconn.parameter_status(MARK.encode()) == b"on")
 
-    def end(self) -> None:
-        self.is_over = True
-        if self.is_condemned or self.is_unchecked:
-            self.connection.pgconn.finish()
+    async def end(self, error: BaseException | None) -> None:
+        if self._ending.acquire(blocking=False):  # only once, by the job or by its time limit
+            self.is_over = True
+            if self.is_condemned or self.is_unchecked:
+                self.connection.pgconn.finish()
+            await self._give_back(error)
 
     async def discard(self) -> None:
-        self.end()
-        await self._borrowed.aclose()
+        await self.end(None)
 
 
 class PsycopgDriver(Driver):
@@ -55,15 +61,20 @@ class PsycopgDriver(Driver):
             self.may_have_hooks = not type(database).__module__.startswith("psycopg_pool")
 
     async def transact(self, work: Callable[[Loan], Awaitable[T]], late: list[Exception]) -> T:
-        async with AsyncExitStack() as borrowed:
-            connection, is_new = await self._pool.borrow(until=borrowed)
-            loan = PsycopgLoan(connection, is_new, borrowed)
+        loan = PsycopgLoan(await self._pool.borrow())
+        try:
+            result = await work(loan)
+            await self._commit(loan)
+        except BaseException as error:
             try:
-                async with loan.transaction:
-                    return await work(loan)
+                await self._roll_back(loan, error)
             finally:
-                loan.end()
-        raise RuntimeError(ROLLED_BACK)  # psycopg swallows its Rollback
+                await loan.end(error)
+            if isinstance(error, Rollback):
+                raise RuntimeError(ROLLED_BACK) from None
+            raise
+        await loan.end(None)
+        return result
 
     async def begin(self, loan: PsycopgLoan, sql: str, *values: str | bytes | None) -> Rows:
         connection, runtime = loan.connection, self.runtime
@@ -73,13 +84,15 @@ class PsycopgDriver(Driver):
             if is_pooled:
                 connection.prepare_threshold = None
             loan.is_unchecked = False
-        pipelined = PipelinedBegin(connection, sql, values)
-        if not pipelined.is_possible():
-            await runtime.enter(loan.transaction, connection.transaction())
-            return await self.query(connection, sql, *values)
-        await runtime.enter(loan.transaction, pipelined.block())
-        rows: Rows = await runtime.result(connection.wait(pipelined.exchange()))
-        return rows
+        if not self.may_have_hooks:
+            pipelined = PipelinedTransaction(connection, sql, values)
+            if pipelined.is_possible():
+                loan.pipelined = pipelined
+                rows: Rows = await runtime.result(connection.wait(pipelined.begin()))
+                return rows
+        await runtime.enter(block := connection.transaction())
+        loan.block = block
+        return await self.query(connection, sql, *values)
 
     async def query(self, tx: Any, sql: str, *values: object) -> Rows:
         cursor = self._cursor(tx, row_factory=tuple_row)
@@ -92,3 +105,22 @@ class PsycopgDriver(Driver):
     def close(self) -> None:
         self._pool.close()
         super().close()
+
+    async def _commit(self, loan: PsycopgLoan) -> None:
+        connection, runtime = loan.connection, self.runtime
+        if loan.pipelined is None:
+            block, loan.block = loan.block, None
+            await runtime.exit(block, None)
+            return
+        await runtime.result(connection.lock.acquire())  # as psycopg does for any statement
+        try:
+            await runtime.result(connection.wait(loan.pipelined.commit()))
+        finally:
+            connection.lock.release()
+
+    async def _roll_back(self, loan: PsycopgLoan, error: BaseException) -> None:
+        with suppress(Exception):  # the connection is then broken, which its pool notices
+            if loan.block:
+                await self.runtime.exit(loan.block, error)
+            elif loan.pipelined and not loan.is_condemned:
+                await self.runtime.result(loan.pipelined.rollback())

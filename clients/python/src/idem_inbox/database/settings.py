@@ -1,4 +1,5 @@
 """The first statement of a runner's transaction, which also has the server limit it."""
+from functools import lru_cache
 from typing import NamedTuple
 
 from .scope import SAVE_SCOPE, SCOPE
@@ -50,6 +51,7 @@ class Settings(NamedTuple):
     mark: str
     scope: str
 
+    @lru_cache  # noqa: B019 (there are few distinct settings)
     def with_claim(self, claim: str) -> str:
         return (f"SELECT {claim} WHERE num_nulls("
                 f"set_config('statement_timeout', '{self.statement_timeout}', true),"

@@ -5,7 +5,6 @@ instead of suspending, so they need no event loop.
 """
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
-from contextlib import AsyncExitStack
 from typing import Any, Protocol
 
 from ..messages.errors import NO_COMMIT, UsageError, is_refused_commit
@@ -45,8 +44,12 @@ class Runtime(ABC):
         """Completes a call of a library that has the same method for both runtimes."""
 
     @abstractmethod
-    async def enter(self, stack: AsyncExitStack, manager: Any) -> Any:
+    async def enter(self, manager: Any) -> Any:
         """Enters such a library's context manager."""
+
+    @abstractmethod
+    async def exit(self, manager: Any, error: BaseException | None) -> None:
+        """Leaves it. The manager cannot suppress the error."""
 
     @abstractmethod
     async def sleep(self, seconds: float) -> None: ...

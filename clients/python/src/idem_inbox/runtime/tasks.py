@@ -3,7 +3,7 @@ import asyncio
 import inspect
 import threading
 from collections.abc import Awaitable, Callable
-from contextlib import AsyncExitStack, suppress
+from contextlib import suppress
 from typing import Any, TypeVar
 
 from ..messages.errors import UsageError
@@ -22,22 +22,25 @@ def start_task(work: Awaitable[T]) -> asyncio.Future[T]:
 
 
 class TaskSignal:
-    __slots__ = ("_event",)
+    """A bare future costs less than an Event."""
 
-    def __init__(self) -> None:
-        self._event = asyncio.Event()
+    _is_set = False
+    _waiter: asyncio.Future[None] | None = None
 
     def set(self) -> None:
-        self._event.set()
+        self._is_set = True
+        if self._waiter and not self._waiter.done():
+            self._waiter.set_result(None)
 
     async def wait(self, seconds: float | None) -> None:
-        timer = None
-        if seconds is not None:
-            timer = asyncio.get_running_loop().call_later(seconds, self._event.set)
+        loop = asyncio.get_running_loop()
+        timer = None if seconds is None else loop.call_later(seconds, self.set)
         try:
-            await self._event.wait()
+            if not self._is_set:
+                self._waiter = loop.create_future()
+                await self._waiter
         finally:
-            self._event.clear()
+            self._is_set = False
             if timer:
                 timer.cancel()
 
@@ -52,8 +55,14 @@ class TaskRuntime(Runtime):
     def result(self, returned: Awaitable[Any]) -> Awaitable[Any]:
         return returned
 
-    async def enter(self, stack: AsyncExitStack, manager: Any) -> Any:
-        return await stack.enter_async_context(manager)
+    async def enter(self, manager: Any) -> Any:
+        return await manager.__aenter__()
+
+    async def exit(self, manager: Any, error: BaseException | None) -> None:
+        if error is None:
+            await manager.__aexit__(None, None, None)
+        else:
+            await manager.__aexit__(type(error), error, error.__traceback__)
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)

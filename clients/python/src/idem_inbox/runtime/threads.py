@@ -3,7 +3,7 @@ import inspect
 import threading
 import time
 from collections.abc import Awaitable, Callable
-from contextlib import AsyncExitStack, suppress
+from contextlib import suppress
 from contextvars import copy_context
 from functools import partial
 from queue import SimpleQueue
@@ -35,8 +35,10 @@ class ThreadSignal:
         self._lock.acquire()
 
     def set(self) -> None:
-        with suppress(RuntimeError):  # already set
+        try:
             self._lock.release()
+        except RuntimeError:  # already set
+            pass
 
     async def wait(self, seconds: float | None) -> None:
         self._lock.acquire(timeout=-1 if seconds is None else seconds)
@@ -97,8 +99,14 @@ class ThreadRuntime(Runtime):
     async def result(self, returned: Any) -> Any:
         return returned
 
-    async def enter(self, stack: AsyncExitStack, manager: Any) -> Any:
-        return stack.enter_context(manager)
+    async def enter(self, manager: Any) -> Any:
+        return manager.__enter__()
+
+    async def exit(self, manager: Any, error: BaseException | None) -> None:
+        if error is None:
+            manager.__exit__(None, None, None)
+        else:
+            manager.__exit__(type(error), error, error.__traceback__)
 
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)

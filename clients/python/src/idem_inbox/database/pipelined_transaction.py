@@ -1,0 +1,108 @@
+"""A transaction block on psycopg 3 that sends BEGIN with its first statement, to save a round trip.
+
+psycopg's own pipeline waits for BEGIN's answer, so this uses libpq's. It needs three of psycopg's
+private members. If a release lacks one, the driver uses an ordinary transaction block.
+"""
+from collections.abc import Sequence
+from functools import lru_cache
+from typing import Any
+
+from psycopg import AsyncConnection, Connection, Pipeline, ProgrammingError, errors, generators
+from psycopg.abc import PQGen
+from psycopg.pq import ExecStatus, Format
+from psycopg.waiting import Wait
+
+from .connection import IDLE
+from .interface import Rows
+
+UNKNOWN, BYTEA = 0, 17  # the types with which psycopg sends a str or None, and bytes
+IS_SUPPORTED = Pipeline.is_supported() and hasattr(Connection, "_get_tx_start_command")
+
+
+@lru_cache
+def _for_libpq(sql: str, kinds: tuple[type, ...]) -> tuple[str, tuple[int, ...], list[Format]]:
+    """Returns the statement with numbered parameters, and their types and formats."""
+    types = tuple(BYTEA if issubclass(kind, bytes) else UNKNOWN for kind in kinds)
+    return (sql % tuple(f"${number + 1}" for number in range(len(kinds))), types,
+            [Format.BINARY if each == BYTEA else Format.TEXT for each in types])
+
+
+class PipelinedTransaction:
+    """Pass what begin() and commit() return to the connection's wait()."""
+
+    def __init__(self, connection: Any, sql: str, values: Sequence[str | bytes | None]) -> None:
+        self._connection = connection
+        numbered, self._types, self._formats = _for_libpq(sql, tuple(map(type, values)))
+        self._query = self._encode(numbered)
+        self._values = [self._encode(each) if isinstance(each, str) else each for each in values]
+        # Preparing is left to psycopg, because it deallocates all statements at a rollback.
+        names = getattr(getattr(connection, "_prepared", None), "_names", {})
+        self._name = names.get((self._query, self._types))
+
+    def is_possible(self) -> bool:
+        """Not for subclasses or proxies, which may extend transaction()."""
+        connection = self._connection
+        return bool(IS_SUPPORTED and type(connection) in (Connection, AsyncConnection)
+                    and (self._name or connection.prepare_threshold is None)
+                    and getattr(connection, "_num_transactions", None) == 0
+                    and connection.pgconn.transaction_status == IDLE)
+
+    def begin(self) -> PQGen[Rows]:
+        pgconn = self._connection.pgconn
+        self._connection._num_transactions = 1  # so psycopg refuses a handler's commit()
+        try:
+            pgconn.enter_pipeline_mode()
+            pgconn.send_query_params(self._connection._get_tx_start_command(), None)
+            if self._name:
+                pgconn.send_query_prepared(self._name, self._values, self._formats)
+            else:
+                pgconn.send_query_params(self._query, self._values, self._types, self._formats)
+            pgconn.pipeline_sync()
+            begun, _, row, _, _sync = yield from self._results(5)
+            pgconn.exit_pipeline_mode()
+        except Exception:
+            pgconn.finish()
+            raise
+        if (status := row.status) != ExecStatus.TUPLES_OK:
+            raise self._error(begun if status == ExecStatus.PIPELINE_ABORTED else row)
+        return [[self._decode(row.get_value(0, column)) for column in range(row.nfields)]]
+
+    def commit(self) -> PQGen[None]:
+        if self._connection._num_transactions != 1:
+            raise ProgrammingError("the handler has left a nested transaction block open")
+        self._connection._num_transactions = 0
+        self._connection.pgconn.send_query(b"COMMIT")
+        result, _ = yield from self._results(2)
+        if result.status != ExecStatus.COMMAND_OK:
+            raise self._error(result)
+
+    def rollback(self) -> Any:
+        self._connection._num_transactions = 0
+        return self._connection.rollback()
+
+    def _results(self, count: int) -> PQGen[list[Any]]:
+        """libpq follows each statement's result with a None, which counts too.
+
+        This calls libpq less often than psycopg would. Each call may switch to another thread.
+        """
+        pgconn = self._connection.pgconn
+        yield from generators.send(pgconn)
+        results: list[Any] = []
+        for _ in range(count):
+            while pgconn.is_busy():
+                if (yield Wait.R):
+                    pgconn.consume_input()
+            results.append(pgconn.get_result())
+        return results
+
+    def _error(self, result: Any) -> Exception:
+        return errors.error_from_result(result, encoding=self._connection.info.encoding)
+
+    # Looking the encoding up is slow, and ASCII is the same in all of them.
+    def _encode(self, text: str) -> bytes:
+        return text.encode("ascii" if text.isascii() else self._connection.info.encoding)
+
+    def _decode(self, value: bytes | None) -> str | None:
+        if value is None:
+            return None
+        return value.decode("ascii" if value.isascii() else self._connection.info.encoding)
