@@ -283,3 +283,18 @@ def test_a_repeated_cause_is_logged_once_and_then_counted(caplog, monkeypatch):
     for number in range(1000):
         causes.report(events.Event.PARKED, type(f"Error{number}", (Exception,), {})())
     assert len(causes._causes) == events.MOST_CAUSES + 1
+
+
+def test_a_prepared_claim_is_sent_with_begin(world, monkeypatch, tmp_path):
+    """This depends on psycopg's private members, so a new release of it may fail here."""
+    monkeypatch.setattr("idem_inbox.database.transactions.SETTINGS_SECONDS", 600)
+    monkeypatch.setattr("idem_inbox.runner.activities.Activities.spawn", lambda *_: None)
+    used, path = [], tmp_path / "trace"
+    with Runner(APP, world.consumer, lambda tx, _: used.append(tx.pgconn)) as runner:
+        for number in range(10):
+            runner.handle(Message(number, "x"))
+        with path.open("w") as trace:
+            used[-1].trace(trace.fileno())
+            runner.handle(Message("traced", "x"))
+            used[-1].untrace()
+    assert path.read_text().count("ReadyForQuery") == 2 and "idem_claim" not in path.read_text()
