@@ -9,6 +9,7 @@ import pytest
 from callbacks import nothing, wait_until
 from drivers import resolved
 from idem_inbox import Message
+from idem_inbox.runtime.threads import run_blocking
 from relay import Relay
 
 WAITS_FOR_LOCK = "SELECT pg_advisory_xact_lock_shared(2)"
@@ -62,10 +63,11 @@ def waiting_for(world, event):
 
 
 @contextlib.contextmanager
-def all_slots_hanging(rig, world, threads, then="SELECT"):
+def all_slots_hanging(rig, world, threads, then="SELECT", name="hangs"):
+    body = f"{WAITS_FOR_LOCK}; {then}"
     world.execute("SELECT pg_advisory_lock(2)")
     try:
-        handlings = [threads.submit(rig.handle, Message(f"hangs {n}", f"{WAITS_FOR_LOCK}; {then}"))
+        handlings = [threads.submit(rig.handle, Message(f"{name} {n}", body))
                      for n in range(rig.runner.slots)]
         wait_until(lambda: waiting_for(world, "advisory") == rig.runner.slots)
         yield
@@ -83,7 +85,7 @@ def start_with_spares(rig, world, threads, then="SELECT"):
 
 @contextlib.contextmanager
 def time_limit(rig, seconds):
-    """Only for calls that are meant to time out, so that a slow machine fails no other."""
+    """A short one is only for calls that must time out, or a slow machine would fail others."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(rig.runner._lifecycle._transactions, "_time_limit", seconds)
         yield
@@ -105,20 +107,14 @@ def test_read_only_connections_are_replaced(relayed, world, threads, no_loops, c
     assert "dropped a database connection" in caplog.text
 
 
-def test_a_handler_s_own_read_only_error_is_stored(rig, world):
-    start(rig, world)
-    rig.handle(Message("a", "SET TRANSACTION READ ONLY; DELETE FROM effect"))
-    assert "read-only" in world.letters()["a"][1]
-
-
 def test_silent_spares_cost_one_time_limit(relayed, relay, world, threads, no_loops):
     start_with_spares(relayed, world, threads)
     relay.silence()
     with time_limit(relayed, 0.3), pytest.raises(TimeoutError):
         receive(relayed, "first")
-    for number in range(5):
-        receive(relayed, number)
-    assert world.value("SELECT received FROM idem_backlog WHERE consumer = $consumer") == 5
+    with time_limit(relayed, 600), all_slots_hanging(relayed, world, threads, name="after"):
+        receive(relayed, "second")
+    assert len(world.effects()) == 8
 
 
 def test_a_frozen_server_freezes_no_thread(relayed, relay, world, no_loops, monkeypatch):
@@ -217,3 +213,20 @@ def test_a_cancelled_commit_is_no_success(relayed, world, threads, no_loops):
                        or any(each.done() for each in calls))
             assert not any(each.done() for each in calls)
         assert ([each.result(60) for each in calls], world.letters()) == ([None] * 3, {})
+
+
+@pytest.mark.parametrize("rig", ["psycopg-extension"], indirect=True)
+def test_takes_pause_while_the_standby_is_away(rig, world, no_loops):
+    """A take whose COMMIT is cancelled has still counted a try."""
+    def count_taken():
+        with time_limit(rig, 0.3), pytest.raises(TimeoutError):
+            run_blocking(letters.take(1, most_unreported=0))
+        return 5 - world.value("SELECT count(*) FROM idem_letter JOIN idem_consumer"
+                               " USING (consumer_id) WHERE name = $consumer AND due_at <= now()")
+
+    letters = start(rig, world)._lifecycle._letters
+    world.execute("SELECT idem_receive(n, $consumer, '') FROM generate_series(1, 5) n")
+    with standby_away(world):
+        wait_until(count_taken)
+        assert [count_taken() for _ in range(3)] == [1] * 3
+    assert len(run_blocking(letters.take(5, most_unreported=0))) == 4

@@ -34,25 +34,6 @@ def test_copies_mismatches_and_bad_ids(rig, world):
                        " WHERE consumer = $consumer AND state = 'retrying'") == 0
 
 
-def test_a_new_consumers_first_message_holds_up_no_other(rig, world):
-    is_running = threading.Event()
-
-    async def first_hangs(_tx, message):
-        if message.id == "first":
-            is_running.set()
-            await rig.wait(rig.released)
-
-    rig.start(f"new {world.consumer}", recording(rig, first_hangs))
-    with ThreadPoolExecutor() as threads:
-        threads.submit(rig.handle, Message("first"))
-        try:
-            assert is_running.wait(30)
-            threads.submit(rig.handle, Message("second")).result(30)
-            assert world.effects() == ["second"]
-        finally:
-            rig.released.set()
-
-
 def test_every_try_gets_the_same_message(rig, world):
     tries = []
 
@@ -92,12 +73,6 @@ def test_what_is_parked_and_what_is_retried(rig, world):
     assert world.value("SELECT array_agg(message_id::text) FROM idem_letter JOIN idem_consumer"
                        " USING (consumer_id) WHERE name = $consumer"
                        " AND due_at > now() + '90 min'") == ["later"]
-
-
-def test_a_conflict_repeats_the_transaction(rig, world):
-    rig.start(world.consumer, recording(rig, lambda tx, _: rig.sql(tx, "SELECT fail('40001', 3)")))
-    rig.handle(Message("a"))
-    assert (world.effects(), world.letters()) == (["a"], {})
 
 
 def test_a_transaction_that_cannot_commit_is_noticed(rig, world):

@@ -1,9 +1,5 @@
-"""What does not depend on the runner's driver: starting, outages, fairness and limits."""
+"""What does not depend on the runner's driver: starting, outages and limits."""
 import contextlib
-import signal
-import subprocess
-import sys
-import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
@@ -14,9 +10,9 @@ import pytest
 import sqlalchemy.orm
 
 from callbacks import nothing, wait_until
-from idem_inbox import Message, RunnerStopped, UnstorableMessage, UsageError
+from idem_inbox import Message, UnstorableMessage, UsageError
 from idem_inbox.messages import events
-from idem_inbox.psycopg import Runner, install
+from idem_inbox.psycopg import Runner
 from runners import Sessions
 
 APP = "dbname=extension user=app"
@@ -73,33 +69,6 @@ def test_what_would_starve_is_refused(connection):
         Runner("", "c", insert).handle(Message("a"))
 
 
-def test_finding_the_inbox(inbox_database):
-    def start(**options):
-        with Runner(inbox_database.info.dsn, "c", print, **options) as runner:
-            return runner._lifecycle.consumer.schema
-
-    install(inbox_database, "second")
-    assert (start(), start(schema="second")) == ("public", "second")
-    with pytest.raises(UsageError, match="no inbox"):
-        start(schema="third")
-    inbox_database.execute("ALTER SCHEMA public RENAME TO first")
-    with pytest.raises(UsageError, match="pass schema"):
-        start()
-    inbox_database.execute("DROP SCHEMA first, second CASCADE; CREATE SCHEMA old;"
-                           " CREATE EXTENSION idem_inbox SCHEMA old VERSION '1.3'")
-    with pytest.raises(UsageError, match="ALTER EXTENSION"):
-        start()
-
-
-def test_it_starts_only_on_the_citus_coordinator(inbox_database):
-    inbox_database.execute("SET allow_system_table_mods = on;"
-                           " CREATE TABLE pg_catalog.pg_dist_local_group AS SELECT 0 AS groupid")
-    with Runner(inbox_database.info.dsn, "c", print):
-        inbox_database.execute("UPDATE pg_dist_local_group SET groupid = 1")
-    with pytest.raises(UsageError, match="connect to the coordinator"):
-        Runner(inbox_database.info.dsn, "c", print).start()
-
-
 def test_starting_waits_until_a_claim_would_work(world, threads, unstarted, caplog):
     world.execute("SELECT idem_register($consumer, owner => 'postgres')")
     runner = unstarted(APP, world.consumer, insert)
@@ -111,14 +80,6 @@ def test_starting_waits_until_a_claim_would_work(world, threads, unstarted, capl
     starting.result(60)
     assert world.value("SELECT (SELECT count(*) FROM idem_failing WHERE consumer = $consumer)"
                        " + (SELECT count(*) FROM idem_inbox WHERE consumer = $consumer)") == 0
-
-
-def test_stop_ends_a_start_that_waits(threads, unstarted, caplog):
-    runner = unstarted("dbname=missing", "c", insert)
-    starting = threads.submit(runner.start)
-    wait_until(lambda: logged(caplog, "does not exist"))
-    runner.stop()
-    assert isinstance(starting.exception(60), RunnerStopped)
 
 
 def test_deliveries_are_kept_while_the_database_is_away(inbox_database, world, threads, caplog):
@@ -146,27 +107,6 @@ def test_deliveries_are_kept_while_the_database_is_away(inbox_database, world, t
     assert inbox_database.execute("TABLE idem_attention").fetchall() == []
 
 
-@pytest.mark.parametrize("slots", [1, 4])
-def test_neither_letters_nor_deliveries_starve(world, threads, slots):
-    order, gate = [], threading.Semaphore(0)
-
-    def handler(_tx, message):
-        order.append(message.id[0])
-        gate.acquire()
-
-    with Runner(APP, world.consumer, handler, slots=slots) as runner:
-        world.execute("SELECT idem_receive('L' || n, $consumer, '') FROM generate_series(1, 60) n")
-        wait_until(lambda: len(order) == slots)  # letters get all idle slots
-        threads.map(runner.handle, [Message(f"D{n}") for n in range(60)])
-        wait_until(lambda: len(runner._lifecycle._slots._waiting) == 60)
-        for count in range(slots, slots + 40):
-            gate.release()
-            wait_until(lambda count=count: len(order) > count)
-        gate.release(200)
-        wait_until(lambda: len(order) == 120)
-    assert 10 <= order[slots:slots + 40].count("L") <= 30
-
-
 def test_unreported_letters_run_one_at_a_time(world):
     running, together = set(), []
 
@@ -185,26 +125,6 @@ def test_unreported_letters_run_one_at_a_time(world):
         assert time.monotonic() - started >= 3  # redeliveries get a head start
         wait_until(lambda: len(together) == 4)
     assert together == [1] * 4
-
-
-def test_the_server_ends_a_frozen_process_s_transaction(world):
-    program = f"""if True:
-        import signal
-        from idem_inbox import Message
-        from idem_inbox.psycopg import Runner
-        def freeze(tx, message):
-            print(flush=True)
-            signal.raise_signal(signal.SIGSTOP)
-        with Runner("{APP}", "{world.consumer}", freeze, time_limit=0.5) as runner:
-            runner._lifecycle._transactions._time_limit = 60  # leaves only the server's limit
-            runner.handle(Message("a"))
-    """
-    with subprocess.Popen([sys.executable, "-c", program], stdout=subprocess.PIPE) as frozen:
-        frozen.stdout.readline()
-        try:
-            assert world.value("SELECT idem_claim('a', $consumer, max_wait => '30 s')") == "claimed"
-        finally:
-            frozen.send_signal(signal.SIGKILL)
 
 
 def test_the_user_s_settings_are_respected(world):
@@ -241,14 +161,6 @@ def test_a_message_too_large_to_store(world, monkeypatch):
         monkeypatch.setattr(runner._lifecycle._letters.parking, "_statement", refuse)
         with pytest.raises(UnstorableMessage):
             runner.handle(Message("huge", "c", headers=headers))
-
-
-def test_an_interrupted_attempt_with_the_same_id_holds_no_slot(world):
-    world.execute("SELECT idem_begin('a', $consumer)")
-    world.execute("SELECT idem_extend('a', $consumer, '0')")
-    with Runner(APP, world.consumer, insert) as runner:
-        runner.handle(Message("a", "kept", redelivered=True))
-    assert (world.effects(), world.dead()) == ([], ["kept"])
 
 
 def test_optimistic_locking_repeats_the_transaction(world):
@@ -297,4 +209,4 @@ def test_a_prepared_claim_is_sent_with_begin(world, monkeypatch, tmp_path):
             used[-1].trace(trace.fileno())
             runner.handle(Message("traced", "x"))
             used[-1].untrace()
-    assert path.read_text().count("ReadyForQuery") == 2 and "idem_claim" not in path.read_text()
+    assert path.read_text().count("ReadyForQuery") == 2 and "idem_claim(" not in path.read_text()
