@@ -62,6 +62,29 @@ def database_is_away(trial):
     trial.require_flow()
 
 
+def database_switches_over(switchover, trial):
+    trial.together(switchover.add_standby)
+    backlog = under_load(trial, 300)
+    trial.together(switchover.promote)
+    # As after a change in DNS, only new connections reach the new primary.
+    trial.network.address = database.socket_path()
+    trial.operator.close()
+    end_load(trial, backlog)
+    trial.await_processed(backlog, "the messages")
+    trial.require_flow()
+    trial.together(switchover.stop_old_primary)
+
+
+def connections_fall_silent(trial):
+    backlog = under_load(trial, 150)
+    silent = trial.network.silence_sessions()
+    require(silent, "the consumer does not connect to PGPORT")
+    end_load(trial, backlog)
+    trial.await_processed(backlog, "the messages")
+    trial.require_flow()
+    trial.note = f"{len(silent)} connections"
+
+
 def one_tenant_fails(trial):
     # These fill one replica's prefetch. Their error looks transient, so it is tempting to give
     # them back to the broker.
@@ -187,11 +210,16 @@ class Day:
     story: Callable
     delivery_limit: int | None = DELIVERY_LIMIT  # None for a classic queue
     is_scaled: bool = True  # whether the quick scale shortens the consumer's times
+    has_network: bool = False  # whether the consumer connects through trial.network
 
 
 DAYS = {
     "endpoint": Day(endpoint_fails),
     "database": Day(database_is_away, SCALE.database_delivery_limit),
+    # A short time limit would replace the old connections by itself.
+    "switchover": Day(partial(database_switches_over, database.Switchover()),
+                      is_scaled=False, has_network=True),
+    "silence": Day(connections_fall_silent, has_network=True),
     # Without backoff, the oldest letters would always be due, and come before all others.
     "tenant": Day(one_tenant_fails, is_scaled=False),
     "tenant-classic": Day(one_tenant_fails, delivery_limit=None, is_scaled=False),

@@ -20,6 +20,7 @@ from pathlib import Path
 import broker
 import database
 from endpoint import Endpoint
+from network import Network
 from replica import Replica
 from scale import SCALE
 from waiting import require, wait_until
@@ -53,6 +54,9 @@ class Trial:
 
         self.operator.value("SELECT inbox.idem_register(%s, owner => 'app')", name)
         environment = dict(os.environ, PGUSER="app")
+        if day.has_network:
+            self.network = Network(database.socket_path())
+            environment["PGPORT"] = str(self.network.port)
         if day.is_scaled and SCALE.time_limit:
             delay = timedelta(seconds=SCALE.retry_delay)
             self.operator.value("SELECT inbox.idem_set_schedule(%s, %s, %s)", name, delay, delay)

@@ -67,7 +67,8 @@ compile()
         node)
             ln -s "$cache/node-adapters/node_modules" . && ln -s clients/node idem-inbox &&
                 node_modules/.bin/tsc -p clients/node ;;
-        dotnet) dotnet build test/contract/drivers/dotnet -o out ;;
+        dotnet) dotnet publish test/contract/drivers/dotnet -o out --use-current-runtime \
+            -p:PublishReadyToRun=true ;;
     esac
 )
 

@@ -36,7 +36,9 @@ class Scenario:
         if scope == "full":
             return editions
         if runner in PLAIN_RUNNERS:
-            return editions[:1] if self.any_edition else editions
+            # Python's two runners share their SQL, so asyncio repeats only the main scenarios.
+            is_one_enough = self.any_edition or (runner == "asyncio" and not self.quick)
+            return editions[:1] if is_one_enough else editions
         # The last is the portable edition, which leaves more to the runner.
         return editions[-1:] if self.adapters or self.only else []
 

@@ -9,8 +9,9 @@ from base64 import b64decode, b64encode
 from contextlib import suppress
 from pathlib import Path
 
+from network import in_background
+
 from .checks import TIMEOUT, expect, require, wait_until
-from .network import in_background
 
 
 class Raise(Exception):

@@ -1,11 +1,13 @@
 """All that one scenario has: a server with the consumer "orders", a network, and its runners."""
 import os
 import tempfile
+import uuid
 from contextlib import ExitStack
 from pathlib import Path
 
+from network import Network
+
 from .checks import eventually, require
-from .network import Network
 from .runner import Runner
 from .server import Server
 
@@ -15,12 +17,8 @@ class World(ExitStack):
         super().__init__()
         self.runner_name, self._command, self._runners = runner_name, command, []
         self._directory = Path(self.enter_context(tempfile.TemporaryDirectory()))
-        self.network = Network(
-            self._start_server(Server.from_template(edition, self._directory / "primary")))
-
-    @property
-    def server(self):
-        return self.network.server
+        self.server = self._start_server(Server.from_template(edition, self._directory / "primary"))
+        self.network = Network(self.server.socket)
 
     def launch(self, handler=None, publish=None):
         """Starts a driver's process.
@@ -74,6 +72,12 @@ class World(ExitStack):
         return self.column(
             f"SELECT pid FROM pg_stat_activity WHERE usename = 'app' AND {condition}")
 
+    def link_of(self, attempt):
+        """Finds the connection of a running handler."""
+        mark = uuid.uuid4().hex
+        attempt.sql(f"SELECT '{mark}'")
+        return next(link for link in self.network.sessions() if mark.encode() in link.recent_bytes)
+
     def retry_at_once(self):
         self.sql("SELECT idem_set_schedule('orders', '1 ms', '1 ms')")
 
@@ -91,7 +95,7 @@ class World(ExitStack):
     def promote(self, standby):
         """New connections then go to the standby, as after a change in DNS. Old ones stay."""
         require(standby.value("SELECT pg_promote()"), "the standby was not promoted")
-        self.network.server = standby
+        self.server, self.network.address = standby, standby.socket
 
     def check_callbacks(self):
         require(not any(runner.callback_errors for runner in self._runners), "a callback failed")

@@ -134,7 +134,7 @@ def silent_spares_are_not_tried_one_by_one(world):
 @scenario(since="1.5", adapters=True, any_edition=True)
 def a_connection_falls_silent_within_a_try(world):
     def fall_silent(attempt):
-        world.network.link_of(attempt).is_silent = True
+        world.link_of(attempt).is_silent = True
         del handlers[attempt.id]
         if attempt.id == "query":
             attempt.sql("SELECT 1")

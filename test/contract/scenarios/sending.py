@@ -72,7 +72,7 @@ def a_publish_that_fails_or_hangs_is_left_to_the_sweeper(world):
 def a_commit_whose_answer_is_lost_counts_once_and_publishes(world):
     def handler(attempt):
         send_id(attempt)
-        world.network.link_of(attempt).loses_commit = True
+        world.link_of(attempt).loses_commit = True
 
     runner = world.start(handler, publish=True)
     runner.handle("a").wait()

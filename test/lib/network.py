@@ -3,7 +3,6 @@ import math
 import socket
 import threading
 import time
-import uuid
 from contextlib import suppress
 
 # From PostgreSQL's protocol.
@@ -12,7 +11,9 @@ COMMIT_COMPLETE = b"C\0\0\0\x0bCOMMIT\0"
 
 
 def in_background(work, *arguments):
-    threading.Thread(target=work, args=arguments, daemon=True).start()
+    thread = threading.Thread(target=work, args=arguments, daemon=True)
+    thread.start()
+    return thread
 
 
 def _hang_up(end):
@@ -42,9 +43,10 @@ class Link:
         return (self.closed_at or time.monotonic()) - self.ignored_at if self.ignored_at else 0
 
     def forward_requests(self, address):
+        answers = None
         with suppress(OSError):
             self._server.connect(address)
-            in_background(self._forward_answers)
+            answers = in_background(self._forward_answers)
             while (data := self._client.recv(65536)) and not self.is_stale:
                 if not self.recent_bytes and data[4:8] != CANCEL_REQUEST:
                     self.opened_at = time.monotonic()
@@ -57,6 +59,10 @@ class Link:
         if not self.is_silent:
             _hang_up(self._server)
             _hang_up(self._client)
+            if answers:
+                answers.join()
+            self._server.close()
+            self._client.close()
 
     def _forward_answers(self):
         with suppress(OSError):
@@ -71,8 +77,8 @@ class Link:
 
 
 class Network:
-    def __init__(self, server):
-        self.server = server  # New connections go here.
+    def __init__(self, address):
+        self.address = address  # New connections go to this Unix socket.
         self.is_silent = False  # New connections are accepted, and never answered.
         self.links = []
         self._listener = socket.create_server(("127.0.0.1", 0))
@@ -88,12 +94,6 @@ class Network:
                  for link in self.links if link.opened_at]
         return max(sum(start <= moment < end for start, end in spans) for moment, _ in spans)
 
-    def link_of(self, attempt):
-        """Finds the connection of a running handler."""
-        mark = uuid.uuid4().hex
-        attempt.sql(f"SELECT '{mark}'")
-        return next(link for link in self.sessions() if mark.encode() in link.recent_bytes)
-
     def silence_sessions(self):
         links = self.sessions()
         for link in links:
@@ -106,4 +106,4 @@ class Network:
             client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             link = Link(client, self.is_silent)
             self.links.append(link)
-            in_background(link.forward_requests, self.server.socket)
+            in_background(link.forward_requests, self.address)
