@@ -77,6 +77,8 @@ def nothing_is_acknowledged_while_the_standby_is_away(world):
             webhook.error()
         expect_to_wait(calls)
     expect(runner.published, [])
+    # A commit that times out still takes effect on the primary, so repeating one could count tries.
+    expect(world.sql("SELECT message_id::text, failures FROM idem_letter WHERE failures > 2"), [])
     wait_until(lambda: len(world.backends()) <= slots + 1)  # Abandoned ones do not pile up.
 
     standby.start()
