@@ -1,6 +1,6 @@
 """Npgsql's own timeout, and its lists of hosts."""
 from harness import eventually, expect, scenario, wait_until
-from harness.network import Network
+from network import Network
 
 NPGSQL = ["dotnet", "efcore"]
 
@@ -23,7 +23,7 @@ def a_commit_that_npgsql_cancels_is_no_success(world):
 @scenario(since="1.5", any_edition=True, only=NPGSQL)
 def a_list_of_hosts_leads_to_the_new_primary(world):
     old, new = world.server, world.add_synchronous_standby()
-    hosts = ",".join(f"127.0.0.1:{Network(server).port}" for server in (old, new))
+    hosts = ",".join(f"127.0.0.1:{Network(server.socket).port}" for server in (old, new))
     runner = world.start(pool={
         "settings": f"Host={hosts};Target Session Attributes=read-write;Host Recheck Seconds=1"})
     runner.handle("before").wait()
