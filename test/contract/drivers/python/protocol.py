@@ -9,6 +9,8 @@ from base64 import b64decode, b64encode
 from idem_inbox import InvalidMessage, Message, RetryLater, RunnerStopped, UnstorableMessage
 
 POOL_SIZE = 30
+# As the manual advises: psycopg's pools connect in the background, out of the runner's reach.
+POOLED = {"connect_timeout": 5}
 OUTCOMES = {RunnerStopped: "stopped", UnstorableMessage: "unstorable",
             asyncio.CancelledError: "cancelled"}
 

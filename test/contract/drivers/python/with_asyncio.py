@@ -20,7 +20,7 @@ async def open_adapter(name, size):
     from idem_inbox.psycopg import AsyncRunner
     if name == "asyncio-pool":
         from psycopg_pool import AsyncConnectionPool
-        pool = AsyncConnectionPool(min_size=1, max_size=size, open=False)
+        pool = AsyncConnectionPool(min_size=1, max_size=size, kwargs=protocol.POOLED, open=False)
         await pool.open()
         return AsyncRunner, pool, str
     return AsyncRunner, "", str

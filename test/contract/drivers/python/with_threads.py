@@ -26,7 +26,9 @@ def open_adapter(name, size):
     if name.startswith("django"):
         import django
         from django.conf import settings
-        options = {"pool": {"min_size": 1, "max_size": size}} if name == "django-pool" else {}
+        options = {}
+        if name == "django-pool":
+            options = {"pool": {"min_size": 1, "max_size": size}, **protocol.POOLED}
         settings.configure(DATABASES={"default": {
             "ENGINE": "django.db.backends.postgresql", "NAME": "postgres", "OPTIONS": options}})
         django.setup()
@@ -35,7 +37,8 @@ def open_adapter(name, size):
     from idem_inbox.psycopg import Runner
     if name == "psycopg-pool":
         from psycopg_pool import ConnectionPool
-        return Runner, ConnectionPool(min_size=1, max_size=size, open=True), on_cursor
+        pool = ConnectionPool(min_size=1, max_size=size, kwargs=protocol.POOLED, open=True)
+        return Runner, pool, on_cursor
     return Runner, "", on_cursor
 
 
