@@ -3386,19 +3386,17 @@ BEGIN
 	UPDATE @schema@.idem_letter
 	SET failures = failures + 1, last_at = moment,
 		delay = @schema@._idem_next_delay(schedule, delay),
-		retry_until = coalesce(retry_until, started + schedule.give_up_after),
+		retry_until = coalesce(retry_until, moment + schedule.give_up_after),
 		due_at = CASE WHEN retry_until <= moment OR unreported >= parks_after THEN NULL
-					  ELSE started + greatest(lease, @schema@._idem_jitter(
+					  ELSE moment + greatest(lease, @schema@._idem_jitter(
 						  @schema@._idem_next_delay(schedule, delay), delay IS NULL)) END,
-		leased_until = started + lease,
+		leased_until = moment + lease,
 		unreported = CASE WHEN lease IS NOT NULL THEN coalesce(unreported, 0) + 1 END,
 		pending = CASE WHEN unreported >= parks_after THEN 0 ELSE coalesce(pending, 0) + 1 END,
 		-- While an earlier try is pending, it has failed or may yet claim older content.
 		received = CASE WHEN pending > 0 THEN NULL ELSE received END,
 		stale = CASE WHEN pending > 0 THEN stale END,
 		offered = CASE WHEN pending > 0 AND stale THEN offered ELSE fingerprint END
-	-- A wait for the table must not use up the lease.
-	FROM clock_timestamp() started
 	WHERE ctid = ANY (letters);
 END $$;
 
@@ -3418,6 +3416,7 @@ DECLARE
 	only_reported bool;
 	has_taken bool := false;
 	has_skipped bool := false;
+	started timestamptz;
 	taken tid[];
 	bytes bigint := 0;
 BEGIN
@@ -3445,6 +3444,7 @@ BEGIN
 			WHERE l.consumer_id = c AND l.message_id = due.id AND l.superseded = 0
 			FOR UPDATE SKIP LOCKED) locked;
 		taken := '{}';
+		started := clock_timestamp();	-- after any wait for the table
 		WHILE cardinality(taken) < how_many LOOP
 			FETCH candidates INTO letter;
 			EXIT WHEN NOT FOUND;
@@ -3471,7 +3471,7 @@ BEGIN
 
 			has_taken := true;
 			taken := taken || letter.location;
-			is_last := (letter.retry_until <= moment) IS TRUE;
+			is_last := (letter.retry_until <= started) IS TRUE;
 			message_id := letter.message_id;
 			body := letter.body;
 			headers := letter.headers;
@@ -3482,7 +3482,7 @@ BEGIN
 		END LOOP;
 		CLOSE candidates;
 
-		PERFORM @schema@._idem_start_tries(taken, moment, schedule, lease);
+		PERFORM @schema@._idem_start_tries(taken, started, schedule, lease);
 		how_many := how_many - cardinality(taken);
 		EXIT WHEN how_many = 0 OR bytes > 16777216 OR NOT has_skipped;
 	END LOOP;
