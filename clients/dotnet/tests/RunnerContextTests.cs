@@ -34,10 +34,18 @@ public class RunnerContextTests(ExtensionEdition edition) : RunnerBase(edition)
         Assert.Equal((orders, "", warnings), (await Orders(), await States(), Logged.Count));
     }
 
-    async Task HandleAsync(string steps)
+    [Fact]
+    public async Task An_option_allows_unsaved_changes()
+    {
+        await HandleAsync("adds, writes", allowUnsaved: true);
+        Assert.Equal(("2", "", 0), (await Orders(), await States(), Logged.Count));
+    }
+
+    async Task HandleAsync(string steps, bool allowUnsaved = false)
     {
         var services = new ServiceCollection().AddLogging(logging => logging.AddProvider(this));
-        services.AddIdemInboxRunner<Handler>(Name);
+        services.AddIdemInboxRunner<Handler>(
+            Name, (_, options) => options.AllowUnsavedChanges = allowUnsaved);
         await using var provider = Server.AddTo(services).AddSingleton(Name)
             .AddScoped<DbContext>(_ => throw new InvalidOperationException("needs a web request"))
             .BuildServiceProvider();

@@ -45,6 +45,12 @@ public record InboxRunnerOptions
     /// </summary>
     public TimeSpan Interval { get; set; } = TimeSpan.FromSeconds(1);
 
+    /// <summary>
+    /// Lets a try succeed although it leaves unsaved changes in a scoped DbContext. It applies only
+    /// to a runner that is registered without a context, which saves none.
+    /// </summary>
+    public bool AllowUnsavedChanges { get; set; }
+
     // The server ends a frozen process's transaction a little after the runner would have.
     internal TimeSpan ServerLimit => TimeLimit + TimeSpan.FromSeconds(2);
 

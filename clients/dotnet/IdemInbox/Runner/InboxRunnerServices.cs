@@ -32,9 +32,9 @@ public static class InboxRunnerServices
         Action<IServiceProvider, InboxRunnerOptions>? configure = null)
     {
         ArgumentNullException.ThrowIfNull(handler);
-        return services.AddRunner(name, provider =>
+        return services.AddRunner(name, (provider, options) =>
         {
-            var guarded = UnsavedContextGuard.Around(
+            var guarded = options.AllowUnsavedChanges ? handler : UnsavedContextGuard.Around(
                 handler, services, provider.GetRequiredService<ILogger<InboxRunner>>());
             return DataSourceDriver.From(guarded)(provider);
         }, Options(configure));
@@ -75,6 +75,12 @@ public static class InboxRunnerServices
     internal static InboxRunnerBuilder AddRunner(
         this IServiceCollection services, string name,
         Func<IServiceProvider, IDriver> database,
+        Func<IServiceProvider, InboxRunnerOptions> optionsOf) =>
+        services.AddRunner(name, (provider, _) => database(provider), optionsOf);
+
+    private static InboxRunnerBuilder AddRunner(
+        this IServiceCollection services, string name,
+        Func<IServiceProvider, InboxRunnerOptions, IDriver> database,
         Func<IServiceProvider, InboxRunnerOptions> optionsOf)
     {
         services.RefuseSecondHandler(name);
@@ -84,7 +90,7 @@ public static class InboxRunnerServices
             // A broker's package registers its publisher under the same key.
             options.Publisher ??= provider.GetKeyedService<UnsentMessagePublisher>(name);
             var logger = provider.GetRequiredService<ILogger<InboxRunner>>();
-            return new InboxRunner(database(provider), name, logger, options);
+            return new InboxRunner(database(provider, options), name, logger, options);
         });
         services.AddSingleton<IHostedService>(
             provider => new RunnerService(provider.GetRequiredKeyedService<InboxRunner>(name)));

@@ -71,7 +71,7 @@ internal sealed partial class UnsavedContextGuard(
                 continue;
             var problem = $"The handler left unsaved changes in {type.Name}. To save them with the " +
                 $"claim, register it with AddIdemInboxRunner<{type.Name}, THandler>() from " +
-                "IdemInbox.EntityFrameworkCore. To drop them, call ChangeTracker.Clear().";
+                "IdemInbox.EntityFrameworkCore. If they are intended, set AllowUnsavedChanges.";
             // A handler may load and change an entity, and then write it with SQL of its own.
             if (!work.HasUsedConnection || states.Any(state => state != "Modified"))
                 throw new InvalidOperationException(problem);
