@@ -31,9 +31,12 @@ DECLARE
 
 		-- Of a URL, only the scheme and the host stay.
 		['://[^/ "]*@', '://'],
-		['(://[-~w.:~[~]]+|~m(url:|GET|POST|PUT|PATCH|DELETE) )[/~%][^ ''"]*', '~1/*'],
+		['(://[-~w.:~[~]]+|~m(url:|GET|POST|PUT|PATCH|DELETE) )[/~%]([^ ''"]|''~w)*', '~1/*'],
 		['(%i)((key|token|secret|password|pwd|signature)=|(api.%key|[-_]token|secret|password): ' ||
 		 '|bearer |authorization: ~w+ )[^ ''",;&)]+', '~1*'],
+
+		-- JSON that Python has printed as bytes
+		['~mb''([{].*[}]) *''', '~1'],
 
 		-- Quoted text that names the problem: a constraint or column, a key in JSON, the
 		-- value of a key such as "code", a missing table or field, or a nested error.
@@ -52,10 +55,12 @@ DECLARE
 		['[-~w.+~u00c0-~u024f]+@[-~w.~u00c0-~u024f]+', '*'],
 
 		-- Numbers that name the problem: a code, an HTTP status, a part of a class's name,
-		-- or an escape that could not be decoded.
+		-- or an escape that could not be decoded.  After a word in another script, any number
+		-- that could be a status counts as one.
 		['(%i)((status|code|errno|sqlstate)[ :=(`]*)(-%[a-z]%~d~w{0,4})(%![-~w])', '~1' || keep || '~3'],
 		['(%i)((http[/.~d]*|error|exception|success|failed|returned|responded|response|answered|got' ||
-		 '|with)[ :=(]+)([345]~d~d)(%![-~w]| ms)', '~1' || keep || '~3'],
+		 '|with|mit|fehler|erreur|errore|erro|statut|estado)[ :=(~[]+|[^[:ascii:]][ :(]*|: ~()' ||
+		 '([345]~d~d)(%![-~w]| ms)', '~1' || keep || '~3'],
 		['(%<![-~w.:])([45]~d~d ~(%[A-Z][a-z]|[A-Z]~w*~d~w*(Error|Exception)|Http~d+)', keep || '~1'],
 		['~~(x[~da-f]{2}|u[~da-f]{4}|U[~da-f]{8})', '~~' || keep || '~1' || separator],
 

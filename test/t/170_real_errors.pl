@@ -48,8 +48,8 @@ foreach my $database (sort keys %databases)
 	is( $sql->(q{
 			SELECT DISTINCT library, problem FROM judged GROUP BY package, library, problem
 			HAVING count(DISTINCT cause) > 1 ORDER BY 1, 2}),
-		"Json.NET|bad copies\nhandler|unquoted name",
-		"$database: only a name without quotes splits a problem");
+		"Json.NET|bad copies\nhandler|Japanese, payment\nhandler|Japanese, stock\nhandler|unquoted name",
+		"$database: only an unquoted name, or order number 404 in Japanese, splits a problem");
 }
 
 is($node->safe_psql('extension', q{SELECT idem_error_text('E: \ud83d\udcda \U0001f4da Gr\xf6\xdfe')}),
@@ -60,6 +60,16 @@ is($node->safe_psql('extension', <<'SQL'), '', 'controls, broken escapes and oth
 		'E: \', 'E: \ud83d', 'E: \udcda\ud83d', 'E: \U0000d800 \Uffffffff', 'E: Ü \xdc', 'C:\xdc']) error
 	WHERE idem_error_text(error) <> error OR idem_cause(error) IS NULL
 SQL
+
+is($node->safe_psql('extension', <<'SQL'), '', 'a status is kept in errors that applications write');
+	SELECT error FROM unnest(ARRAY[
+		'Zahlungsdienst antwortete mit %s', 'Erreur %s du service', 'Ошибка %s при запросе',
+		'ステータス%sを返しました', '状态码：%s', '<Response [%s]>', $${'a@x': (%s, b'No')}$$,
+		$$charge failed: b'{"code":"E%s"}\n'$$]) error
+	WHERE idem_cause(format(error, 404)) = idem_cause(format(error, 503))
+SQL
+is($node->safe_psql('extension', q{SELECT idem_cause($$no answer from http://pay/O'Brien/x$$)}),
+	'no answer from http://pay/*', 'an apostrophe does not end a URL');
 
 is( $node->safe_psql('postgres', q{
 		CREATE EXTENSION idem_inbox VERSION '1.4';
