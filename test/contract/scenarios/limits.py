@@ -11,7 +11,9 @@ def a_handler_that_hangs_loses_its_transaction_and_its_slot(world):
     gate, woken = Gate(), []
 
     def hang(attempt):
-        # Without the server's limits, only the runner can end the transaction.
+        # Without the server's limits, only the runner can end the transaction. Its cancel request
+        # misses a query that starts at that very moment, so closing the connection counts too.
+        attempt.sql("SET LOCAL client_connection_check_interval = '1 s'")
         attempt.sql("SET LOCAL statement_timeout = 0")
         attempt.sql("SET LOCAL idle_in_transaction_session_timeout = 0")
         if attempt.id == "in a query":
