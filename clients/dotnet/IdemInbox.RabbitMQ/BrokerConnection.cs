@@ -1,5 +1,6 @@
 using System.Globalization;
 using System.Net.Security;
+using System.Security.Authentication;
 using System.Web;
 using RabbitMQ.Client;
 
@@ -41,6 +42,16 @@ internal static class BrokerConnection
         configure?.Invoke(broker);
         if (string.IsNullOrEmpty(broker.Ssl.ServerName))
             broker.Ssl.ServerName = broker.HostName;
+        broker.Ssl.CertificateValidationCallback ??= (_, _, _, errors) => Verify(broker.Ssl, errors);
         return broker;
+    }
+
+    // The client's own check is the same, but its error does not say what is wrong.
+    private static bool Verify(SslOption tls, SslPolicyErrors errors)
+    {
+        if ((errors & ~tls.AcceptablePolicyErrors) != SslPolicyErrors.None)
+            throw new AuthenticationException(
+                $"The broker's certificate is not valid for {tls.ServerName}: {errors}.");
+        return true;
     }
 }
