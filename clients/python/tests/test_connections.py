@@ -1,14 +1,18 @@
 """What a runner does with its connections, on every driver."""
+import asyncio
 import contextlib
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 
 import psycopg
 import pytest
+from psycopg_pool import AsyncConnectionPool
 
 from callbacks import nothing, wait_until
 from drivers import resolved
 from idem_inbox import Message
+from idem_inbox.psycopg import AsyncRunner
 from idem_inbox.runtime.threads import run_blocking
 from relay import Relay
 
@@ -230,3 +234,20 @@ def test_takes_pause_while_the_standby_is_away(rig, world, no_loops):
         wait_until(count_taken)
         assert [count_taken() for _ in range(3)] == [1] * 3
     assert len(run_blocking(letters.take(5, most_unreported=0))) == 4
+
+
+def test_a_wait_that_times_out_costs_an_async_pool_no_connection(no_loops):
+    async def exhaust_and_recover(pool, runner):
+        async with pool.connection(), pool.connection():
+            for _ in range(2):
+                with time_limit(SimpleNamespace(runner=runner), 0.3), pytest.raises(TimeoutError):
+                    await runner.receive(Message("refused"))
+        async with pool.connection(), pool.connection():
+            assert pool.get_stats()["requests_waiting"] == 0
+
+    async def main():
+        async with (AsyncConnectionPool("dbname=extension", min_size=2, open=False) as pool,
+                    AsyncRunner(pool, "exhausted", nothing) as runner):
+            await exhaust_and_recover(pool, runner)
+
+    asyncio.run(main())

@@ -1,4 +1,5 @@
 """Where a runner on psycopg 3 gets its connections."""
+import asyncio
 import os
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -9,6 +10,7 @@ from psycopg import AsyncConnection, Connection, OperationalError
 from psycopg.conninfo import conninfo_to_dict
 
 from ..runtime.interface import Runtime
+from ..runtime.tasks import start_task
 from .connection import IDLE
 
 # A connection, whether it has just been opened, and what gives it back after success or an error.
@@ -70,8 +72,27 @@ class ApplicationPool:
     def __init__(self, pool: Any, runtime: Runtime) -> None:
         self._pool = pool
         self._runtime = runtime
+        # In psycopg_pool 3.1, a cancelled waiter stays in the queue, and is later handed a
+        # connection that nobody gives back.
+        self._leaks_if_cancelled = (runtime.is_async and not hasattr(pool, "drain")
+                                    and type(pool).__module__.startswith("psycopg_pool"))
 
     async def borrow(self) -> Borrowed:
+        if not self._leaks_if_cancelled:
+            return await self._enter()
+        borrowing = start_task(self._enter())
+        try:
+            return await asyncio.shield(borrowing)
+        except asyncio.CancelledError:
+            start_task(self._give_back_unused(borrowing))
+            raise
+
+    async def _give_back_unused(self, borrowing: Awaitable[Borrowed]) -> None:
+        with suppress(OperationalError):  # the pool's own timeout, or its closing
+            _, _, give_back = await borrowing
+            await give_back(None)
+
+    async def _enter(self) -> Borrowed:
         lent = self._pool.connection()
         return await self._runtime.enter(lent), False, partial(self._runtime.exit, lent)
 
