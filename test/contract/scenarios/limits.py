@@ -122,3 +122,16 @@ def letters_whose_process_died_run_one_at_a_time(world):
     expect(len(runner.tries), 2)
     gate.open()
     eventually(world.effects, ["healthy", *suspects])
+
+
+@scenario(since="1.5")
+def a_commit_that_hangs_is_not_blamed_on_the_handler(world):
+    # COMMIT runs this cursor's query.
+    runner = world.start("DECLARE slow CURSOR WITH HOLD FOR SELECT pg_sleep(600)",
+                         time_limit=SHORT_LIMIT)
+    for message_id in "abcde":  # On a busy machine, the handler itself can be late.
+        runner.handle(message_id).wait()
+        if "did not end within" in (error := world.letters("error")[message_id]):
+            break
+    require("did not end within" in error, error)
+    expect(world.effects(), [])

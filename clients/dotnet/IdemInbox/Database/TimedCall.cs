@@ -39,6 +39,8 @@ internal sealed class TimedCall : IDisposable
     // The handler threw, and its connection is intact. The error may be another database's.
     public bool IsHandlerAtFault { get; set; }
 
+    public bool IsCommitting { get; private set; }
+
     // Npgsql cancels a COMMIT at its Command Timeout. If that was waiting for the synchronous
     // standby, the server reports success, with a warning that client_min_messages can hide.
     public bool MayHaveCancelledCommit => Environment.TickCount64 >= commandDeadline;
@@ -67,6 +69,7 @@ internal sealed class TimedCall : IDisposable
     public void BeforeCommit()
     {
         Expired.ThrowIfCancellationRequested();
+        IsCommitting = true;
         if (Connection!.CommandTimeout is > 0 and var seconds)
             commandDeadline = Environment.TickCount64 + 1000L * seconds - ClockSlackMs;
     }

@@ -100,9 +100,11 @@ internal sealed class Transactions(
             catch (OperationCanceledException) when (call.Expired.IsCancellationRequested)
             {
                 cancellation.ThrowIfCancellationRequested();
-                throw call.HasRunHandler
-                    ? new TimeoutException($"The handler passed its time limit of {options.TimeLimit}.")
-                    : NoAnswer();
+                if (!call.HasRunHandler)
+                    throw NoAnswer();
+                throw new TimeoutException(call.IsCommitting
+                    ? $"The commit did not end within the time limit of {options.TimeLimit}."
+                    : $"The handler passed its time limit of {options.TimeLimit}.");
             }
             catch (Exception error) when (repeats < RepeatDelays.Length
                 && call is { Connection: not null, HasRunHandler: false } && IsClosedOrReadOnly(error))

@@ -41,6 +41,7 @@ export class Attempt<Tx> {
   /** There is a new one after each conflict. */
   private transaction: Transaction<Tx> | undefined;
   private hasHandlerStarted = false;
+  private isCommitting = false;
   private readonly controller = new AbortController();
   /** Why the try has been cut off. */
   private reason: Error | undefined;
@@ -79,6 +80,7 @@ export class Attempt<Tx> {
 
   private transact(): Promise<Tried> {
     if (this.reason) throw this.reason;
+    this.isCommitting = false;
     const { transactions } = this.parts;
     const transaction = this.transaction = transactions.create();
     return transactions.run(transaction, (tx) => this.work(transaction, tx));
@@ -105,6 +107,7 @@ export class Attempt<Tx> {
       return { outcome, value, hasSent: sender.hasSent };
     });
 
+    this.isCommitting = true;
     if (transactions.limits.session.guarded || !directOf(tx)?.isCertainlyIntact) await this.finish(tx);
     return tried;
   }
@@ -123,7 +126,8 @@ export class Attempt<Tx> {
     const { log, transactions } = this.parts;
     const limit = `${String(transactions.limits.timeLimitMs)} ms`;
     if (this.hasHandlerStarted) {
-      const text = `the handler exceeded its time limit of ${limit}`;
+      const text = this.isCommitting ? `the commit did not end within the time limit of ${limit}`
+        : `the handler exceeded its time limit of ${limit}`;
       this.cutOff(new DOMException(text, 'TimeoutError'));
     } else {
       log.write(LogEvent.ClaimWaiting, { id: nameOf(this.task.message), detail: `for ${limit}` });
