@@ -2666,7 +2666,7 @@ DECLARE
 		-- that could be a status counts as one.
 		['(%i)((status|code|errno|sqlstate)[ :=(`]*)(-%[a-z]%~d~w{0,4})(%![-~w])', '~1' || keep || '~3'],
 		['(%i)((http[/.~d]*|error|exception|success|failed|returned|responded|response|answered|got' ||
-		 '|with|mit|fehler|erreur|errore|erro|statut|estado)[ :=(~[]+|[^[:ascii:]][ :(]*|: ~()' ||
+		 '|with|mit|fehler|erreur|errore|erro|statut|estado)[ :=(~[]+|[^~u0001-~u007f][ :(]*|: ~()' ||
 		 '([345]~d~d)(%![-~w]| ms)', '~1' || keep || '~3'],
 		['(%<![-~w.:])([45]~d~d ~(%[A-Z][a-z]|[A-Z]~w*~d~w*(Error|Exception)|Http~d+)', keep || '~1'],
 		['~~(x[~da-f]{2}|u[~da-f]{4}|U[~da-f]{8})', '~~' || keep || '~1' || separator],
