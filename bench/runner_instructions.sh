@@ -68,6 +68,8 @@ row "Python, threads" driver /usr/bin/python3 "$drivers/python/with_threads.py" 
 row "Python, asyncio" driver /usr/bin/python3 "$drivers/python/with_asyncio.py" asyncio
 row Node.js driver node "$drivers/node.js" node
 [ ! -e "$sandbox/dotnet/Driver" ] || row .NET driver dotnet "$sandbox/dotnet/Driver/Driver.dll" dotnet
+stop_own
+wait
 cat <<TEXT
 
 Command: \`make bench BENCH=runner_instructions\`. Counted by callgrind; medians of $messages messages.
