@@ -1,4 +1,4 @@
-// InstallIdemInbox(). The cases of the shared prelude are in test/clients/python/test_install.py.
+// InstallIdemInbox(). The cases of the shared prelude are in clients/python/tests/test_install.py.
 using IdemInbox;
 using Microsoft.EntityFrameworkCore.Migrations;
 using Microsoft.EntityFrameworkCore.Migrations.Operations;
