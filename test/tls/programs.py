@@ -37,7 +37,7 @@ def run(command, variables, success):
                 output = Path(log.name).read_text()
                 if result := success(output):
                     return result
-                if has_ended or re.search(r"waiting for the .*\n", output):
+                if has_ended or re.search(r"(waiting for|reconnecting to) .*\n", output):
                     return f"refused: {output}"
                 assert time.monotonic() < deadline, output
                 time.sleep(0.05)
