@@ -61,7 +61,8 @@ compile()
 (
     case $part in
         extension)
-            PATH=$("$PG_CONFIG" --bindir):$PATH top=$built sandbox=$built \
+            # This may run as root, whose files would lock the sandboxes out of their ccache.
+            IDEM_CCACHE='' PATH=$("$PG_CONFIG" --bindir):$PATH top=$built sandbox=$built \
                 sandbox_build COPT=-O0 with_llvm=no ;;
         python) /usr/bin/python3 -m compileall -q . ;;
         node)
