@@ -27,6 +27,12 @@ count()
     passed=$((passed + p)) failed=$((failed + f)) skipped=$((skipped + s))
 }
 
+# pytest_as_tap: rewrites the summary of "pytest -rfEp" so that count can read it.
+pytest_as_tap()
+{
+    sed -E 's/^PASSED/ok 1 -/; s/^(FAILED|ERROR) /not ok 1 - /'
+}
+
 # count_last LOG STATUS: the same of a script that ends as these do.
 count_last()
 {
