@@ -105,6 +105,14 @@ BEGIN
 		CREATE UNLOGGED TABLE @schema@.idem_export_held AS SELECT id, held, cause FROM @schema@.idem_outbox;
 	END IF;
 
+	-- Version 1.5 added keys.
+	IF to_regproc('@schema@.idem_set_key') IS NOT NULL THEN
+		CREATE UNLOGGED TABLE @schema@.idem_export_place AS
+		SELECT consumer_id, message_id::text, key, place, held FROM @schema@.idem_letter WHERE key IS NOT NULL;
+		CREATE UNLOGGED TABLE @schema@.idem_export_wakeup AS
+		SELECT consumer_id, noted_at, place, id, vacant, key FROM @schema@.idem_wakeup;
+	END IF;
+
 	IF to_regclass(CASE WHEN to_regclass('@schema@.idem_setting') IS NULL
 						THEN 'idem_inbox_citus.idem_citus' ELSE '@schema@.idem_citus' END) IS NOT NULL THEN
 		CREATE UNLOGGED TABLE @schema@.idem_export_citus ();

@@ -739,10 +739,11 @@ END $$;
 
 -- Decides a delivery.  kind is claim, retry, begin, import or receive; the last is an
 -- import that leaves the record of a letter alone.  bounded: within a deadline.
+-- line: the key of idem_claim_in_order().
 CREATE OR REPLACE FUNCTION @schema@._idem_decide(
 	c @schema@.idem_consumer, id text, delivered bytea, kind text, deadline timestamptz DEFAULT NULL,
 	lease interval DEFAULT NULL, received timestamptz DEFAULT NULL, bounded bool DEFAULT false,
-	OUT outcome @schema@.idem_outcome, OUT new_attempt int)
+	line text DEFAULT NULL, OUT outcome @schema@.idem_outcome, OUT new_attempt int)
 LANGUAGE plpgsql AS $$
 DECLARE
 	r @schema@.idem_record;
@@ -751,6 +752,7 @@ DECLARE
 	location tid;
 	timeout text;
 	decision record;
+	is_out_of_order bool;
 BEGIN
 	-- Only a deadline costs a subtransaction.
 	IF deadline IS NOT NULL THEN
@@ -758,7 +760,7 @@ BEGIN
 		BEGIN
 			PERFORM @schema@._idem_wait_until(deadline);
 			decision := @schema@._idem_decide(@schema@._idem_get_consumer(c.name, 'idem_claim'),
-				id, delivered, kind, NULL::timestamptz, lease, received, true);
+				id, delivered, kind, NULL::timestamptz, lease, received, true, line);
 			timeout := set_config('lock_timeout', timeout, true);
 			outcome := decision.outcome;
 			new_attempt := decision.new_attempt;
@@ -771,10 +773,13 @@ BEGIN
 	IF c.consumer_id IS NULL THEN
 		c := @schema@._idem_add_consumer(c.name, true);
 	END IF;
+	IF line IS NOT NULL THEN
+		is_out_of_order := @schema@._idem_is_out_of_order(c.consumer_id, id, line);
+	END IF;
 	-- Reading first avoids waiting for an update of the record.  At higher isolation
 	-- levels the snapshot may be stale, which only the INSERT detects, and a read
 	-- would make SERIALIZABLE claims of neighboring ids fail each other.
-	IF current_setting('transaction_isolation') = 'read committed' OR kind = 'retry' THEN
+	IF current_setting('transaction_isolation') = 'read committed' OR kind = 'retry' OR is_out_of_order THEN
 		SELECT * INTO r FROM @schema@.idem_record WHERE consumer_id = c.consumer_id AND message_id = id COLLATE "C";
 	END IF;
 	LOOP
@@ -790,6 +795,9 @@ BEGIN
 			outcome := CASE WHEN kind IN ('import', 'receive') THEN 'duplicate'
 							ELSE @schema@._idem_redelivered(c, r, delivered, bounded) END;
 			RETURN;
+		ELSIF is_out_of_order THEN
+			outcome := 'out_of_order';
+			RETURN;
 		END IF;
 		moment := least(received, clock_timestamp());
 		number := CASE WHEN kind IN ('claim', 'retry') THEN (@schema@._idem_ledger()).made + 1 END;
@@ -799,6 +807,14 @@ BEGIN
 			VALUES (now(), moment, moment, c.consumer_id, number, id, delivered)
 			ON CONFLICT (consumer_id, message_id) DO NOTHING RETURNING ctid INTO location;
 		ELSE
+			-- An import processes nothing, so it may pass a held letter.
+			PERFORM FROM @schema@.idem_letter
+			WHERE consumer_id = c.consumer_id AND message_id = id COLLATE "C" AND superseded = 0
+			  AND held AND settled_at IS NULL;
+			IF FOUND AND kind NOT IN ('import', 'receive') THEN
+				outcome := 'busy';
+				RETURN;
+			END IF;
 			UPDATE @schema@.idem_record
 			SET written_at = now(), received_at = moment, completed_at = moment, attempt = attempt + 1,
 				claim_number = number, fingerprint = delivered, lease_until = NULL, detail = NULL
@@ -1477,8 +1493,6 @@ BEGIN
 			ADD received bool, ADD leased_until timestamptz, ADD unreported int, ADD pending int,
 			ADD stale bool, ADD corrected bool, ADD settled_as text, ADD cause text;
 		DROP INDEX IF EXISTS @schema@.idem_letter_due;
-		CREATE INDEX idem_letter_next ON @schema@.idem_letter (consumer_id, due_at, first_at)
-			WHERE due_at IS NOT NULL AND settled_at IS NULL;
 	END IF;
 END $$;
 
@@ -1757,6 +1771,53 @@ BEGIN
 	SELECT array_agg(r) INTO copies FROM copy;
 	ALTER TABLE @schema@.idem_resolution ADD PRIMARY KEY (resolved_at, consumer, message_id);
 	INSERT INTO @schema@.idem_resolution SELECT * FROM unnest(copies);
+END $$;
+
+---- Order per key; see schema/shared for the lines themselves
+
+-- Version 1.5 added these; schema/51_letters.sql and schema/53_keys.sql describe them.
+DO $$
+BEGIN
+	IF to_regclass('@schema@.idem_wakeup') IS NULL THEN
+		ALTER TABLE @schema@.idem_letter ADD key text COLLATE "C", ADD place bigint, ADD held bool;
+		DROP INDEX IF EXISTS @schema@.idem_letter_next;
+		CREATE INDEX idem_letter_next ON @schema@.idem_letter (consumer_id, due_at, first_at)
+			WHERE due_at IS NOT NULL AND settled_at IS NULL AND held IS NOT TRUE;
+		CREATE INDEX idem_letter_line ON @schema@.idem_letter (consumer_id, key, held, place)
+			WHERE key IS NOT NULL AND settled_at IS NULL;
+		CREATE TABLE @schema@.idem_wakeup (
+			noted_at		timestamptz NOT NULL,
+			place			bigint NOT NULL,
+			id				uuid NOT NULL,
+			consumer_id		int NOT NULL,
+			vacant			bool NOT NULL,
+			key				text COLLATE "C",
+			PRIMARY KEY (consumer_id, vacant, noted_at, id));
+		COMMENT ON TABLE @schema@.idem_wakeup IS 'keys whose lines have changed; taking letters consumes these notes';
+	END IF;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_claim_in_order(
+	message_id anycompatible, consumer text, key text,
+	fingerprint bytea DEFAULT NULL, max_wait interval DEFAULT NULL)
+RETURNS @schema@.idem_outcome LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_claim_in_order', max_wait IS NOT NULL);
+	id text COLLATE "C" := @id@;
+	line text COLLATE "C" := @schema@._idem_check_name('key', key);
+BEGIN
+	RETURN (@schema@._idem_decide(c, id, @schema@._idem_check_fingerprint(fingerprint), 'claim',
+		@schema@._idem_deadline('max_wait', max_wait), line => line)).outcome;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_set_key(message_id anycompatible, consumer text, key text)
+RETURNS bool LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_set_key');
+	id text COLLATE "C" := @id@;
+	line text COLLATE "C" := @schema@._idem_check_name('key', key);
+BEGIN
+	RETURN @schema@._idem_set_key(c.consumer_id, id, line);
 END $$;
 
 ---- Manual intervention
@@ -2837,21 +2898,25 @@ END $$;
 
 -- What the clock adds to the stored columns.  Nothing runs when a lease runs out or a
 -- received message becomes overdue, so readers have to work that out.
+-- is_waiting: it needs no operator, because it was received lately or is merely held.
 CREATE OR REPLACE VIEW @schema@._idem_letters AS
 SELECT consumer_id, message_id, superseded, kind, first_at, settled_at, settled_as,
 	   deliveries, failures, role, application_name, client_addr, headers, payload, body,
 	   CASE WHEN settled_at IS NOT NULL THEN 'settled'
 			WHEN superseded > 0 THEN 'superseded'
 			WHEN due_at IS NULL AND NOT is_leased THEN 'parked'
+			WHEN held THEN 'held'
 			ELSE 'retrying' END AS state,
-	   CASE WHEN settled_at IS NOT NULL THEN NULL
+	   CASE WHEN settled_at IS NOT NULL OR held THEN NULL
 			WHEN is_leased THEN coalesce(due_at, leased_until)
 			ELSE due_at END AS due_at,
 	   coalesce(unreported_error, reason) AS error,
 	   coalesce(unreported_error, cause, @schema@.idem_cause(reason)) AS cause,
 	   received IS TRUE AND unreported_error IS NULL AS is_untried,
 	   (received AND unreported_error IS NULL AND
-		(due_at > moment - interval '10 minutes' OR settled_at IS NOT NULL)) IS TRUE AS is_waiting
+		(due_at > moment - interval '10 minutes' OR settled_at IS NOT NULL) OR
+		held AND settled_at IS NULL AND (due_at IS NOT NULL OR is_leased)) IS TRUE AS is_waiting,
+	   key, place, held
 FROM (SELECT clock_timestamp()) clock(moment), @schema@.idem_letter,
 	 LATERAL (SELECT (leased_until > moment) IS TRUE,
 					 CASE WHEN leased_until <= moment AND settled_at IS NULL
@@ -3020,9 +3085,13 @@ DECLARE
 BEGIN
 	UPDATE @schema@.idem_letter SET settled_at = now(), settled_as = 'processed'
 	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL
-	RETURNING fingerprint, offered, received, stale, corrected, body, headers INTO letter;
+	RETURNING fingerprint, offered, received, stale, corrected, body, headers, key, place, held
+	INTO letter;
 	IF NOT FOUND THEN
 		RETURN NULL;
+	END IF;
+	IF NOT letter.held THEN
+		PERFORM @schema@._idem_note_line(c, letter.key, letter.place, true);
 	END IF;
 	-- A letter is no longer "received" once its content has been replaced.
 	IF letter.received IS NULL THEN
@@ -3338,6 +3407,206 @@ BEGIN
 	RETURN NULL;
 END $$;
 
+---- Order per key
+--
+-- The open letters of a key form a line, in the order of their places.  All but the first
+-- are held.  A held letter keeps its due_at, or stays parked, but no take or claim gets it.
+--
+-- Say one transaction closes A while another stores B behind it.  Neither sees the other,
+-- so neither can wake B, and a lock would make the second wait for A's handler.  Instead,
+-- each leaves a note in idem_wakeup, and a take looks at the line for every note.  When it
+-- reads the note of whichever committed last, it sees what both have done.
+--
+-- So every held letter has either a note for its key, or an earlier letter that is not
+-- held and will leave one.  The queries here follow the order of the index idem_letter_line.
+
+-- Leaves a note that the line is vacant up to a place, or else that a letter has joined it
+-- there.  Vacant up to place 0 is always true, and has the whole line checked.
+CREATE OR REPLACE FUNCTION @schema@._idem_note_line(
+	c int, line text, at_place bigint, is_vacant bool)
+RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+	INSERT INTO @schema@.idem_wakeup (consumer_id, vacant, noted_at, id, key, place)
+	VALUES (c, is_vacant, clock_timestamp(), gen_random_uuid(), line, at_place);
+END $$;
+
+-- NULL if the key has no open letter.
+CREATE OR REPLACE FUNCTION @schema@._idem_last_place(c int, line text)
+RETURNS bigint LANGUAGE plpgsql SET enable_sort = off SET enable_bitmapscan = off AS $$
+BEGIN
+	RETURN (SELECT place FROM @schema@.idem_letter
+			WHERE consumer_id = c AND key = line AND settled_at IS NULL
+			ORDER BY held DESC, place DESC LIMIT 1);
+END $$;
+
+-- Whether idem_claim_in_order() must refuse a message.  A first letter that has no body
+-- is waiting for this very copy.
+CREATE OR REPLACE FUNCTION @schema@._idem_is_out_of_order(c int, id text, line text)
+RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	is_awaited bool;
+BEGIN
+	IF @schema@._idem_last_place(c, line) IS NULL THEN
+		RETURN false;
+	END IF;
+	SELECT key = line AND NOT held AND settled_at IS NULL AND num_nonnulls(body, payload) = 0
+	INTO is_awaited
+	FROM @schema@.idem_letter WHERE consumer_id = c AND message_id = id AND superseded = 0;
+	RETURN is_awaited IS NOT TRUE;
+END $$;
+
+-- idem_set_key().  A place is the time in microseconds, unless the clock has gone back.  A
+-- sequence would not be replicated, and counting from the open letters alone would reuse
+-- the place of a dismissed one, which may yet be restored.
+CREATE OR REPLACE FUNCTION @schema@._idem_set_key(c int, id text, line text)
+RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	last_place bigint := @schema@._idem_last_place(c, line);
+	new_place bigint := greatest(last_place + 1, extract(epoch FROM clock_timestamp()) * 1000000);
+BEGIN
+	-- A letter that has its place is not locked, so a redelivery does not wait for its try.
+	UPDATE @schema@.idem_letter SET key = line, place = new_place, held = last_place IS NOT NULL
+	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL
+	  AND key IS NULL;
+	IF FOUND THEN
+		-- Even if it seems to be first, because another transaction may think the same.
+		PERFORM @schema@._idem_note_line(c, line, new_place, false);
+		RETURN true;
+	END IF;
+	RETURN EXISTS (SELECT FROM @schema@.idem_letter
+				   WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL);
+END $$;
+
+-- Holds or wakes a letter; false if another transaction has locked or changed it.  Its
+-- schedule starts again, so the time that it was held neither counts nor makes it overdue.
+CREATE OR REPLACE FUNCTION @schema@._idem_set_held(c int, id text, new_held bool)
+RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	letter record;
+BEGIN
+	SELECT key, place, held, settled_at INTO letter FROM @schema@.idem_letter
+	WHERE consumer_id = c AND message_id = id AND superseded = 0 FOR UPDATE SKIP LOCKED;
+	IF (letter.held <> new_held AND letter.settled_at IS NULL) IS NOT TRUE THEN
+		RETURN false;
+	END IF;
+
+	UPDATE @schema@.idem_letter
+	SET held = new_held,
+		due_at = CASE WHEN due_at IS NOT NULL THEN greatest(due_at, clock_timestamp()) END,
+		delay = CASE WHEN due_at IS NULL THEN delay END,
+		retry_until = CASE WHEN due_at IS NULL THEN retry_until END
+	WHERE consumer_id = c AND message_id = id AND superseded = 0;
+	IF new_held THEN
+		PERFORM @schema@._idem_note_line(c, letter.key, letter.place, false);
+	END IF;
+	RETURN true;
+END $$;
+
+-- Acts on a note: wakes the first letter of the line, and holds any other that is awake,
+-- as after a restore.  It waits for nobody, and returns false if it has to be repeated.
+--
+-- A draining line leaves dead index entries before its first held letter.  The note's place
+-- saves reading them: the search starts at a vacancy, and a letter that has joined behind
+-- one that is awake needs no search.
+CREATE OR REPLACE FUNCTION @schema@._idem_arrange_line(
+	c int, line text, at_place bigint, is_vacant bool)
+RETURNS bool LANGUAGE plpgsql SET enable_sort = off SET enable_bitmapscan = off AS $$
+DECLARE
+	search_from bigint := CASE WHEN is_vacant THEN at_place ELSE 0 END;
+	awake text[];
+	to_wake text COLLATE "C";
+	to_hold text COLLATE "C";
+	is_done bool := true;
+BEGIN
+	-- One snapshot for both, or two takes could each wake a letter.
+	SELECT front.ids, CASE WHEN (front.place <= at_place) IS NOT TRUE THEN (
+			   SELECT CASE WHEN (front.place <= l.place) IS NOT TRUE THEN l.message_id::text END
+			   FROM @schema@.idem_letter l
+			   WHERE l.consumer_id = c AND l.key = line AND l.settled_at IS NULL
+				 AND l.held AND l.place >= search_from
+			   ORDER BY l.place LIMIT 1) END
+	INTO awake, to_wake
+	FROM (SELECT coalesce(array_agg(message_id::text), '{}') AS ids, min(place) AS place
+		  FROM (SELECT message_id, place FROM @schema@.idem_letter
+				WHERE consumer_id = c AND key = line AND settled_at IS NULL AND NOT held
+				ORDER BY place) ordered) front;
+
+	IF to_wake IS NULL THEN
+		awake := awake[2 : cardinality(awake)];
+	ELSE
+		is_done := @schema@._idem_set_held(c, to_wake, false);
+	END IF;
+	FOREACH to_hold IN ARRAY awake LOOP
+		is_done := @schema@._idem_set_held(c, to_hold, true) AND is_done;
+	END LOOP;
+	RETURN is_done;
+END $$;
+
+-- The keys whose letters are all held.  This reads every line of the consumer.
+CREATE OR REPLACE FUNCTION @schema@._idem_sleeping_lines(c int)
+RETURNS SETOF text LANGUAGE plpgsql STABLE AS $$
+BEGIN
+	RETURN QUERY SELECT key FROM @schema@.idem_letter
+	WHERE consumer_id = c AND key IS NOT NULL AND settled_at IS NULL
+	GROUP BY key HAVING bool_and(held);
+END $$;
+
+-- Consumes notes at the start of a take.  Those of letters that have joined can pile up
+-- and rarely wake anything, so vacancies come first, and then the newest.
+CREATE OR REPLACE FUNCTION @schema@._idem_wake_lines(c int, how_many bigint)
+RETURNS void LANGUAGE plpgsql SET enable_sort = off SET enable_bitmapscan = off AS $$
+DECLARE
+	note record;
+	has_new_notes bool := false;
+BEGIN
+	FOR note IN
+		SELECT ctid AS location, key, place, vacant FROM @schema@.idem_wakeup WHERE consumer_id = c
+		ORDER BY vacant DESC, noted_at DESC LIMIT how_many FOR UPDATE SKIP LOCKED
+	LOOP
+		IF note.key IS NULL THEN
+			PERFORM @schema@._idem_note_line(c, line, bigint '0', true)
+			FROM @schema@._idem_sleeping_lines(c) line;
+			has_new_notes := has_new_notes OR FOUND;
+		ELSE
+			CONTINUE WHEN NOT @schema@._idem_arrange_line(c, note.key, note.place, note.vacant);
+		END IF;
+		DELETE FROM @schema@.idem_wakeup WHERE ctid = note.location;
+	END LOOP;
+	IF has_new_notes THEN
+		PERFORM @schema@._idem_wake_lines(c, how_many);
+	END IF;
+END $$;
+
+-- For a replay: if a letter is held although it is first, has the next take wake it, and
+-- returns true.  Its note may have been lost, as in a restore that left out idem_wakeup.
+CREATE OR REPLACE FUNCTION @schema@._idem_repair_line(c int, line text, at_place bigint)
+RETURNS bool LANGUAGE plpgsql SET enable_sort = off SET enable_bitmapscan = off AS $$
+DECLARE
+	among_held bool;
+BEGIN
+	FOREACH among_held IN ARRAY ARRAY[true, false] LOOP
+		PERFORM FROM @schema@.idem_letter
+		WHERE consumer_id = c AND key = line AND settled_at IS NULL
+		  AND held = among_held AND place < at_place
+		ORDER BY place DESC LIMIT 1;
+		IF FOUND THEN
+			RETURN false;
+		END IF;
+	END LOOP;
+	PERFORM @schema@._idem_note_line(c, line, bigint '0', true);
+	RETURN true;
+END $$;
+
+-- For idem_erase(), after it has deleted letters.  Their keys must not stay in any note,
+-- so it leaves one without a key, which stands for all of the consumer's lines.
+CREATE OR REPLACE FUNCTION @schema@._idem_erase_keys(c int)
+RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+	DELETE FROM @schema@.idem_wakeup
+	WHERE consumer_id = c AND @schema@._idem_last_place(c, key) IS NULL;
+	PERFORM @schema@._idem_note_line(c, NULL::text, bigint '0', true);
+END $$;
+
 ---- Taking letters for a retry
 
 -- The due letters, in the order in which they were first stored.
@@ -3358,7 +3627,7 @@ DECLARE
 BEGIN
 	SELECT due_at INTO earliest FROM @schema@.idem_letter
 	WHERE consumer_id = c AND due_at <= moment AND settled_at IS NULL
-	  AND (NOT only_reported OR leased_until IS NULL)
+	  AND held IS NOT TRUE AND (NOT only_reported OR leased_until IS NULL)
 	ORDER BY due_at LIMIT 1;
 	IF NOT FOUND THEN
 		RETURN '{}';
@@ -3369,7 +3638,7 @@ BEGIN
 		SELECT message_id::text
 		FROM (SELECT message_id, first_at, due_at FROM @schema@.idem_letter
 			  WHERE consumer_id = c AND due_at BETWEEN earliest AND moment AND settled_at IS NULL
-				AND (NOT only_reported OR leased_until IS NULL)
+				AND held IS NOT TRUE AND (NOT only_reported OR leased_until IS NULL)
 			  ORDER BY due_at, first_at LIMIT how_many + bigint '100') due
 		ORDER BY due_at > overtakes_until, first_at);
 END $$;
@@ -3413,7 +3682,7 @@ RETURNS TABLE (message_id text, body bytea, headers jsonb, payload jsonb, failur
 			   reason text, is_last bool, was_reported bool)
 LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
-	moment timestamptz := clock_timestamp();
+	moment timestamptz;
 	schedule @schema@.idem_consumer := @schema@._idem_schedule(c);
 	letter record;
 	candidates refcursor;
@@ -3433,6 +3702,8 @@ BEGIN
 			HINT = 'Omit it for the default.';
 	END IF;
 	PERFORM @schema@._idem_adopt_some_letters(c, 100);
+	PERFORM @schema@._idem_wake_lines(c, how_many + bigint '100');
+	moment := clock_timestamp();
 
 	-- After a crash, unreported letters may fill the list of due ones.  If they exceed
 	-- max_unreported, a second round looks behind them.
@@ -3443,7 +3714,7 @@ BEGIN
 		-- Each FETCH locks one letter.  A FOR loop would read ahead, and lock too many.
 		OPEN candidates NO SCROLL FOR
 		SELECT locked.* FROM unnest(ids) due(id), LATERAL (
-			SELECT l.ctid AS location, l.message_id, l.due_at, l.settled_at, l.leased_until,
+			SELECT l.ctid AS location, l.message_id, l.due_at, l.settled_at, l.held, l.leased_until,
 				   l.retry_until, l.failures, l.reason, l.body, l.headers, l.payload
 			FROM @schema@.idem_letter l
 			WHERE l.consumer_id = c AND l.message_id = due.id AND l.superseded = 0
@@ -3454,7 +3725,7 @@ BEGIN
 			FETCH candidates INTO letter;
 			EXIT WHEN NOT FOUND;
 			-- Another process may have been faster.
-			CONTINUE WHEN (letter.due_at <= moment AND letter.settled_at IS NULL) IS NOT TRUE;
+			CONTINUE WHEN (letter.due_at <= moment AND letter.settled_at IS NULL) IS NOT TRUE OR letter.held;
 
 			was_reported := letter.leased_until IS NULL;
 			IF NOT was_reported AND max_unreported = 0 THEN
@@ -3844,9 +4115,12 @@ END $$;
 -- since: NULL, or the earliest first_at that is meant.
 --
 -- All letters of a statement get the same due time, so they return in their first order.
--- A running try keeps its lease.
+-- A running try keeps its lease, and a held letter still waits for its turn.
 CREATE OR REPLACE FUNCTION @schema@._idem_replay_letter(c int, id text, since timestamptz)
 RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	is_replayed bool;
+	letter record;
 BEGIN
 	UPDATE @schema@.idem_letter
 	SET due_at = greatest(statement_timestamp(), leased_until),
@@ -3856,7 +4130,15 @@ BEGIN
 	  AND (received IS NULL OR NOT (
 			SELECT is_waiting FROM @schema@._idem_letters
 			WHERE consumer_id = c AND message_id = id AND superseded = 0));
-	RETURN FOUND;
+	is_replayed := FOUND;
+
+	SELECT key, place INTO letter FROM @schema@.idem_letter
+	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL
+	  AND held AND (first_at < since) IS NOT TRUE;
+	IF FOUND THEN
+		RETURN @schema@._idem_repair_line(c, letter.key, letter.place) OR is_replayed;
+	END IF;
+	RETURN is_replayed;
 END $$;
 
 -- Closes a letter without processing it; false unless it is open.  Copies of a letter
@@ -3865,6 +4147,8 @@ END $$;
 CREATE OR REPLACE FUNCTION @schema@._idem_close_unprocessed_at(
 	c int, id text, outcome text, moment timestamptz)
 RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	letter record;
 BEGIN
 	IF outcome = 'dismissed' THEN
 		PERFORM @schema@._idem_dismiss_record(c, id, (
@@ -3876,9 +4160,16 @@ BEGIN
 	END IF;
 
 	moment := coalesce(moment, clock_timestamp());
-	UPDATE @schema@.idem_letter
-	SET settled_at = moment, settled_as = outcome, received = NULL
-	WHERE consumer_id = c AND message_id = id AND settled_at IS NULL;
+	FOR letter IN
+		UPDATE @schema@.idem_letter
+		SET settled_at = moment, settled_as = outcome, received = NULL
+		WHERE consumer_id = c AND message_id = id AND settled_at IS NULL
+		RETURNING key, place, held
+	LOOP
+		IF NOT letter.held THEN
+			PERFORM @schema@._idem_note_line(c, letter.key, letter.place, true);
+		END IF;
+	END LOOP;
 	RETURN FOUND;
 END $$;
 
@@ -3900,7 +4191,8 @@ BEGIN
 	LOOP
 		PERFORM @schema@._idem_close_unprocessed(c, id, 'dismissed');
 	END LOOP;
-	RETURN FOUND;
+	DELETE FROM @schema@.idem_wakeup WHERE consumer_id = c;
+	RETURN id IS NOT NULL;
 END $$;
 
 -- Undoes a dismissal, and leaves the letter parked.  False if the letter was not
@@ -3924,11 +4216,18 @@ BEGIN
 	-- An older version may have worked out the stored cause.
 	UPDATE @schema@.idem_letter
 	SET settled_at = NULL, settled_as = NULL, due_at = NULL, delay = NULL,
-		leased_until = NULL, unreported = NULL, cause = @schema@._idem_cause(reason)
+		leased_until = NULL, unreported = NULL, cause = @schema@._idem_cause(reason),
+		held = CASE WHEN key IS NOT NULL THEN true END
 	WHERE consumer_id = c AND message_id = id AND settled_at = letter.settled_at;
 	IF NOT FOUND THEN
 		-- The error takes the mark back.
 		RAISE serialization_failure USING MESSAGE = 'the dead letter was changed concurrently';
+	END IF;
+
+	-- It returns to its place.  The note covers what other transactions are doing meanwhile.
+	IF letter.key IS NOT NULL THEN
+		PERFORM @schema@._idem_arrange_line(c, letter.key, letter.place, false);
+		PERFORM @schema@._idem_note_line(c, letter.key, bigint '0', true);
 	END IF;
 	RETURN true;
 END $$;
@@ -4027,6 +4326,12 @@ BEGIN
 
 	IF num_nonnulls(letter.body, letter.payload, letter.headers) > 0 THEN
 		PERFORM @schema@._idem_supersede(c, id);
+	END IF;
+	-- A runner stores these with the headers, but they are other parts of the message.
+	IF jsonb_typeof(new_headers) = 'object' THEN
+		SELECT coalesce(jsonb_object_agg(part, letter.headers -> part), '{}') || new_headers INTO new_headers
+		FROM unnest(ARRAY['$idem_properties', '$idem_key', '$idem_no_id']) part
+		WHERE letter.headers -> part IS NOT NULL;
 	END IF;
 	-- Without a fingerprint, a late copy of the original is a duplicate and no mismatch.
 	UPDATE @schema@.idem_letter
@@ -4402,7 +4707,7 @@ FROM (
 		   failures, due_at, body, headers,
 		   CASE WHEN superseded > 0 AND settled_at IS NOT NULL THEN 'superseded'
 				ELSE settled_as END AS settled_as
-	FROM @schema@._idem_letters WHERE NOT is_waiting
+	FROM @schema@._idem_letters WHERE NOT (is_waiting AND is_untried)
 	UNION ALL
 	-- Mismatches that are not also a letter's content, and letters of versions before 1.3
 	SELECT consumer_id, message_id, content ->> 'reason', NULL, content -> 'payload',
@@ -4460,9 +4765,10 @@ SELECT c.name AS consumer,
 	   count(*) FILTER (WHERE kind = 'parked') AS parked,
 	   count(*) FILTER (WHERE kind = 'mismatch') AS mismatches,
 	   count(*) FILTER (WHERE kind = 'unsent') AS unsent,
-	   min(since) AS oldest_at
+	   min(since) AS oldest_at,
+	   count(*) FILTER (WHERE kind = 'held') AS held
 FROM @schema@.idem_consumer c LEFT JOIN (
-	SELECT consumer_id, CASE WHEN is_waiting THEN 'received' ELSE state END, first_at
+	SELECT consumer_id, CASE WHEN is_waiting AND state <> 'held' THEN 'received' ELSE state END, first_at
 	FROM @schema@._idem_letters WHERE settled_at IS NULL AND superseded = 0
 	UNION ALL
 	SELECT consumer_id, CASE fingerprint WHEN '' THEN 'parked' ELSE 'mismatch' END, first_at
@@ -4473,6 +4779,34 @@ FROM @schema@.idem_consumer c LEFT JOIN (
 USING (consumer_id) GROUP BY c.name;
 COMMENT ON VIEW @schema@.idem_backlog IS
 'for each consumer, how many messages are stored and not yet processed or sent';
+
+---- The lines of keys
+
+CREATE OR REPLACE VIEW @schema@.idem_keyed_letters AS
+SELECT c.name AS consumer, key, place, message_id, held,
+	   CASE WHEN is_waiting AND NOT held THEN 'received' ELSE state END AS state,
+	   CASE WHEN NOT (is_waiting AND is_untried) THEN cause END AS cause,
+	   first_at AS since, due_at
+FROM @schema@._idem_letters JOIN @schema@.idem_consumer c USING (consumer_id)
+WHERE key IS NOT NULL AND settled_at IS NULL;
+COMMENT ON VIEW @schema@.idem_keyed_letters IS
+'open letters that have a key; those of one key are processed in the order of their places';
+
+-- The condition on held lets the index find the place.
+CREATE OR REPLACE VIEW @schema@.idem_lines AS
+SELECT c.name AS consumer, line.key, front.message_id, front.state, front.cause, front.since,
+	   front.due_at, line.waiting, front.held
+FROM (SELECT consumer_id, key, min(place) AS place, count(*) - 1 AS waiting
+	  FROM @schema@.idem_letter WHERE key IS NOT NULL AND settled_at IS NULL
+	  GROUP BY consumer_id, key) line
+	 JOIN @schema@.idem_consumer c USING (consumer_id),
+	 LATERAL (SELECT l.message_id, l.state, l.cause, l.since, l.due_at, l.held
+			  FROM @schema@.idem_keyed_letters l
+			  WHERE l.consumer = c.name AND l.key = line.key AND l.held IN (false, true)
+				AND l.place = line.place
+			  LIMIT 1) front;
+COMMENT ON VIEW @schema@.idem_lines IS
+'for each key that has open letters, the first one and how many wait behind it';
 
 ---- Consumers whose failures keep growing
 --
@@ -4489,7 +4823,8 @@ SELECT c.name AS consumer, entry, count(*) AS messages,
 	   min(since) AS since, mode() WITHIN GROUP (ORDER BY cause) AS cause
 FROM (SELECT clock_timestamp()) clock(moment), (
 	SELECT consumer_id, 'letter', first_at, state = 'parked', cause
-	FROM @schema@._idem_letters WHERE settled_at IS NULL AND superseded = 0 AND NOT is_untried
+	FROM @schema@._idem_letters
+	WHERE settled_at IS NULL AND superseded = 0 AND NOT is_untried AND NOT is_waiting
 	UNION ALL
 	SELECT consumer_id, 'unsent', stored_at, parked IS TRUE, coalesce(cause, @schema@.idem_cause(error))
 	FROM @schema@.idem_outbox WHERE error IS NOT NULL
@@ -4517,13 +4852,13 @@ DECLARE
 		claim, claim_strict, claim_many, claim_position, claim_position_strict, claim_positions,
 		begin, complete, finish, release, extend, takeover, takeover_next, abandon,
 		dead, dead_attempt, dead_position, claims, require_claim, register, set_schedule,
-		fail, receive, retry_next, retry_take, claim_retry, postpone,
+		fail, receive, retry_next, retry_take, claim_retry, postpone, claim_in_order, set_key,
 		send, send_text, unsent, unsent_next, unsent_ready, unsent_take, unsent_fail, sent}';
 	monitor text[] := '{
 		health, health_%, index_rows, load_problem, load_warning, version,
 		attention, attention_after, causes, backlog, generation, next_step, segments, streams,
 		stats, stats_rows, stream_stats, stream_stats_rows, failing, failing_rows,
-		failing_consumers}';
+		failing_consumers, lines, keyed_letters}';
 	operator text[] := monitor || lookups || '{
 		register, set_schedule, unregister, require_claim, resolve, forget, forget_many, rewind,
 		replay, settle, settle_cause, undo_dismissal, correct, erase, import, import_position,
@@ -4581,12 +4916,13 @@ BEGIN
 		SELECT 'idem_' || s.older, 'idem_' || unnest(s.newer::text[]) FROM (VALUES
 			('dead', '{fail, retry_next, claim_retry}'), ('fail', '{receive}'),
 			('retry_next', '{retry_take, postpone}'), ('register', '{set_schedule}'),
+			('claim', '{claim_in_order}'), ('receive', '{set_key}'),
 			('send', '{send_text}'), ('unsent', '{unsent_ready}'),
 			('unsent_next', '{unsent_take}'), ('sent', '{unsent_fail}'),
 			('resolve', '{settle, replay}'), ('settle', '{settle_cause, correct}'),
 			('settle_cause', '{undo_dismissal}'), ('dead_letters', '{dismissals}'),
 			('health_privileges', '{health_retries, health_citus}'),
-			('attention', '{causes, backlog, failing_consumers}'),
+			('attention', '{causes, backlog, failing_consumers, lines, keyed_letters}'),
 			('load_problem', '{load_warning}'), ('quarantine', '{letter}')) s(older, newer)
 	), reader AS (
 		-- A backup role can read these, unlike an operator, and needs every table.
@@ -4767,7 +5103,8 @@ DECLARE
 	id uuid := gen_random_uuid();
 BEGIN
 	FOREACH relation IN ARRAY
-		ARRAY['@schema@.idem_letter', '@schema@.idem_quarantine', '@schema@.idem_outbox']::regclass[]
+		ARRAY['@schema@.idem_letter', '@schema@.idem_quarantine', '@schema@.idem_outbox',
+			  '@schema@.idem_wakeup']::regclass[]
 	LOOP
 		EXECUTE format('INSERT INTO %s (consumer_id) SELECT 0 WHERE false', relation);
 		EXECUTE format('UPDATE %s SET consumer_id = 0 WHERE false', relation);
@@ -4849,12 +5186,33 @@ LANGUAGE sql AS $$
 	ORDER BY behind DESC, is_writer IS NOT TRUE LIMIT 1
 $$;
 
+-- For each consumer, the lines in which every letter is held: how many have no note, and
+-- since when the others have been waiting for a take.  STABLE gives it a single snapshot.
+CREATE OR REPLACE FUNCTION @schema@._idem_count_sleeping_lines()
+RETURNS TABLE (consumer text, stuck bigint, since timestamptz) LANGUAGE plpgsql STABLE AS $$
+BEGIN
+	RETURN QUERY
+	SELECT c.name::text, count(*) FILTER (WHERE least(line.noted_at, every_line.noted_at) IS NULL),
+		   min(greatest(line.noted_at, every_line.noted_at))
+	FROM @schema@.idem_consumer c,
+		 LATERAL (SELECT max(noted_at) AS noted_at FROM @schema@.idem_wakeup
+				  WHERE consumer_id = c.consumer_id AND key IS NULL) every_line,
+		 -- Grouping, unlike a join, stays fast whatever the statistics say.
+		 LATERAL (SELECT coalesce(max(noted_at) FILTER (WHERE vacant), min(noted_at)) AS noted_at
+				  FROM (SELECT key, noted_at, vacant FROM @schema@.idem_wakeup WHERE consumer_id = c.consumer_id
+						UNION ALL
+						SELECT key, NULL, NULL FROM @schema@._idem_sleeping_lines(c.consumer_id) key) keys
+				  GROUP BY key HAVING bool_or(noted_at IS NULL)) line
+	GROUP BY c.name;
+END $$;
+
 CREATE OR REPLACE FUNCTION @schema@._idem_health_retries(
 	OUT status text, OUT detail text, OUT hint text)
 RETURNS SETOF record LANGUAGE plpgsql SET enable_seqscan = on SET jit = off AS $$
 DECLARE
 	overdue timestamptz := clock_timestamp() - interval '10 minutes';
 	entries record;
+	lines record;
 	stalled text;
 	failing text;
 BEGIN
@@ -4869,9 +5227,12 @@ BEGIN
 			   WHERE state = 'retrying' AND coalesce(due_at, since) < overdue) AS stalled
 	INTO entries FROM @schema@.idem_attention;
 
+	SELECT array_agg(consumer) FILTER (WHERE since < overdue) AS stalled, sum(stuck) AS stuck
+	INTO lines FROM @schema@._idem_count_sleeping_lines();
+
 	-- A sweeper would have looked at some of the held messages again.
 	SELECT string_agg(name, ', ' ORDER BY name) INTO stalled FROM @schema@.idem_consumer
-	WHERE name = ANY (entries.stalled) OR consumer_id IN (
+	WHERE name = ANY (entries.stalled) OR name = ANY (lines.stalled) OR consumer_id IN (
 		SELECT consumer_id FROM @schema@.idem_outbox
 		WHERE @schema@._idem_is_held(held, due_at, parked)
 		GROUP BY consumer_id HAVING max(CASE WHEN held THEN due_at ELSE stored_at END) < overdue);
@@ -4883,6 +5244,13 @@ BEGIN
 		detail := format('%s Retries have been due for over ten minutes for: %s.', detail, stalled);
 		hint := format('SELECT * FROM %s.idem_backlog; '
 					   '-- then start the application''s retry loop or sweeper', '@schema@');
+	END IF;
+	IF lines.stuck > 0 THEN
+		status := 'warning';
+		detail := format('%s Keys whose first letter is held and will not be woken: %s.', detail, lines.stuck);
+		hint := concat_ws(chr(10), format(
+			'SELECT %1$s.idem_replay(consumer, array_agg(message_id::text)) FROM %1$s.idem_lines '
+			'WHERE held GROUP BY consumer;', '@schema@'), hint);
 	END IF;
 
 	-- These leave the status alone.  The inbox is working, and a readiness check that
@@ -5280,6 +5648,7 @@ BEGIN
 			MESSAGE = format('cannot erase unfinished attempts of consumer "%s"', consumer),
 			HINT = 'Complete or abandon them first; see idem_attention.';
 	END IF;
+	PERFORM @schema@._idem_erase_keys(c.consumer_id);
 	PERFORM @schema@._idem_erase_causes(c.consumer_id, c.name);
 	PERFORM @schema@._idem_audit(c.name, 'records: ' || records, 'erase', records > 0);
 END $$;
@@ -5577,7 +5946,7 @@ BEGIN
 	objects := format($$
 		SELECT * FROM (
 			SELECT 'TABLE', oid::regclass::text, relname, relnamespace, relowner, relacl FROM pg_class
-			WHERE relkind <> 'c'
+			WHERE relkind NOT IN ('c', 'i')
 			UNION ALL
 			SELECT 'ROUTINE', oid::regprocedure::text, proname, pronamespace, proowner, proacl FROM pg_proc
 		) o(kind, identity, name, namespace, owner, acl)
@@ -5704,7 +6073,7 @@ BEGIN
 	IF installed IS NULL THEN
 		EXECUTE format('INSERT INTO %I.idem_setting DEFAULT VALUES', target);
 		EXECUTE format('GRANT SELECT ON %1$I.idem_attention, %1$I.idem_causes, %1$I.idem_backlog,
-			%1$I.idem_failing_consumers, %1$I.idem_streams TO pg_monitor', target);
+			%1$I.idem_failing_consumers, %1$I.idem_lines, %1$I.idem_keyed_letters, %1$I.idem_streams TO pg_monitor', target);
 	ELSIF changes_tables THEN
 		-- A subscriber gets this from its publisher.
 		EXECUTE format('SELECT %1$I._idem_adopt_all_letters() WHERE %1$I._idem_subscription() IS NULL', target);

@@ -94,6 +94,15 @@ BEGIN
 		FROM @schema@.idem_export_held e WHERE e.id = o.id;
 		DROP TABLE @schema@.idem_export_delays, @schema@.idem_export_tries, @schema@.idem_export_held;
 	END IF;
+	IF to_regclass('@schema@.idem_export_place') IS NOT NULL THEN
+		UPDATE @schema@.idem_letter l SET (key, place, held) = (e.key, e.place, e.held)
+		FROM @schema@.idem_export_place e JOIN @schema@.idem_export_number n USING (consumer_id)
+		WHERE (l.consumer_id, l.message_id::text, l.superseded) = (n.new_id, e.message_id, 0);
+		INSERT INTO @schema@.idem_wakeup (consumer_id, noted_at, place, id, vacant, key)
+		SELECT new_id, noted_at, place, id, vacant, key
+		FROM @schema@.idem_export_wakeup JOIN @schema@.idem_export_number USING (consumer_id);
+		DROP TABLE @schema@.idem_export_place, @schema@.idem_export_wakeup;
+	END IF;
 	INSERT INTO @schema@.idem_resolution TABLE @schema@.idem_export_resolution;
 	IF to_regclass('@schema@.idem_export_citus') IS NOT NULL THEN
 		DROP TABLE @schema@.idem_export_citus;

@@ -23,11 +23,11 @@ BEGIN
 		DROP TRIGGER IF EXISTS idem_join_citus ON %1$I.idem_record;
 		DROP TRIGGER IF EXISTS idem_join_citus ON %1$I.idem_stream;
 		DROP VIEW IF EXISTS %1$I.idem_inbox, %1$I.idem_attention, %1$I.idem_streams, %1$I.idem_dead_letters,
-			%1$I.idem_failing_consumers, %1$I._idem_failing_consumers,
+			%1$I.idem_failing_consumers, %1$I._idem_failing_consumers, %1$I.idem_lines, %1$I.idem_keyed_letters,
 			%1$I.idem_dismissals, %1$I.idem_causes, %1$I.idem_backlog, %1$I._idem_letters;
 		DROP ROUTINE %2$s;
 		DROP TABLE IF EXISTS %1$I.idem_consumer, %1$I.idem_record, %1$I.idem_stream, %1$I.idem_quarantine,
-			%1$I.idem_resolution, %1$I.idem_outbox, %1$I.idem_letter,
+			%1$I.idem_resolution, %1$I.idem_outbox, %1$I.idem_letter, %1$I.idem_wakeup,
 			%1$I.idem_unfinished, %1$I.idem_setting, %1$I.idem_sweep, %1$I.idem_citus;
 		DROP TYPE %1$I.idem_outcome, %1$I.idem_omitted, %1$I._idem_counts', target, routines);
 	PERFORM set_config('search_path', caller_path, true);

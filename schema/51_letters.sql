@@ -31,6 +31,9 @@ CREATE TABLE idem_letter (
 	corrected		bool,
 	settled_as		text,
 	cause			text,
+	key				text COLLATE "C",
+	place			int8,
+	held			bool,
 	CONSTRAINT idem_letter_pkey PRIMARY KEY (consumer_id, message_id, superseded)
 ) USING heap;
 COMMENT ON TABLE idem_letter IS
@@ -47,10 +50,13 @@ COMMENT ON COLUMN idem_letter.stale IS 'its content was replaced while a try was
 COMMENT ON COLUMN idem_letter.corrected IS 'its content is from idem_correct(), so no copy from the broker has it';
 COMMENT ON COLUMN idem_letter.settled_as IS 'processed, dismissed or forgotten; NULL before version 1.4';
 COMMENT ON COLUMN idem_letter.cause IS 'idem_cause(reason), stored so that grouping is cheap; NULL before version 1.4';
+COMMENT ON COLUMN idem_letter.key IS 'from idem_set_key(); NULL if the letter is unordered';
+COMMENT ON COLUMN idem_letter.place IS 'orders the letters of a key';
+COMMENT ON COLUMN idem_letter.held IS 'it waits for an earlier letter of its key, whatever due_at says';
 SELECT pg_catalog.pg_extension_config_dump('idem_letter', '');
 
 CREATE INDEX idem_letter_next ON idem_letter (consumer_id, due_at, first_at)
-	WHERE due_at IS NOT NULL AND settled_at IS NULL;
+	WHERE due_at IS NOT NULL AND settled_at IS NULL AND held IS NOT TRUE;
 
 CREATE INDEX idem_quarantine_letters ON idem_quarantine (consumer_id, last_at)
 	WHERE fingerprint OPERATOR(pg_catalog.=) ''::pg_catalog.bytea;

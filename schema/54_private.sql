@@ -18,8 +18,12 @@ CREATE VIEW idem_inbox_private._idem_letter AS
 SELECT settled_at, first_at, last_at, due_at, retry_until, delay, deliveries, failures,
 	   consumer_id, superseded, message_id, kind, reason, role, application_name, client_addr,
 	   fingerprint, offered, headers, payload, body,
-	   received, leased_until, unreported, pending, stale, corrected, settled_as, cause, ctid
+	   received, leased_until, unreported, pending, stale, corrected, settled_as, cause,
+	   key, place, held, ctid
 FROM idem_letter;
+
+CREATE VIEW idem_inbox_private._idem_wakeup AS
+SELECT noted_at, place, id, consumer_id, vacant, key, ctid FROM idem_wakeup;
 
 CREATE VIEW idem_inbox_private._idem_quarantine AS
 SELECT consumer_id, message_id, fingerprint, known_fingerprint, deliveries, first_at, last_at,

@@ -80,6 +80,8 @@ INSERT INTO call VALUES
 	('idem_fail($1, ''c'', ''reason'', '''')', 'true', NULL),
 	('idem_receive($1, ''c'', '''')', 'true', NULL),
 	('idem_postpone($1, ''c'', ''1 s'')', 'true', 'SELECT idem_receive($1, ''c'', '''')'),
+	('idem_set_key($1, ''c'', ''k'')', 'true', 'SELECT idem_receive($1, ''c'', '''')'),
+	('idem_claim_in_order($1, ''c'', ''free'')', 'claimed', NULL),
 	('idem_correct($1, ''c'', '''')', 'true', 'SELECT idem_dead($1, ''c'', ''reason'')'),
 	('idem_claim_retry($1, ''c'')', 'claimed', 'SELECT idem_dead($1, ''c'', ''reason'')'),
 	('idem_settle($1, ''c'', ''letter'', ''dismiss'')', 'true', 'SELECT idem_dead($1, ''c'', ''reason'')'),

@@ -31,10 +31,11 @@ END $$;
 
 -- Decides a delivery.  kind is claim, retry, begin, import or receive; the last is an
 -- import that leaves the record of a letter alone.  bounded: within a deadline.
+-- line: the key of idem_claim_in_order().
 CREATE OR REPLACE FUNCTION @schema@._idem_decide(
 	c @schema@.idem_consumer, id text, delivered bytea, kind text, deadline timestamptz DEFAULT NULL,
 	lease interval DEFAULT NULL, received timestamptz DEFAULT NULL, bounded bool DEFAULT false,
-	OUT outcome @schema@.idem_outcome, OUT new_attempt int)
+	line text DEFAULT NULL, OUT outcome @schema@.idem_outcome, OUT new_attempt int)
 LANGUAGE plpgsql AS $$
 DECLARE
 	r @schema@.idem_record;
@@ -43,6 +44,7 @@ DECLARE
 	location tid;
 	timeout text;
 	decision record;
+	is_out_of_order bool;
 BEGIN
 	-- Only a deadline costs a subtransaction.
 	IF deadline IS NOT NULL THEN
@@ -50,7 +52,7 @@ BEGIN
 		BEGIN
 			PERFORM @schema@._idem_wait_until(deadline);
 			decision := @schema@._idem_decide(@schema@._idem_get_consumer(c.name, 'idem_claim'),
-				id, delivered, kind, NULL::timestamptz, lease, received, true);
+				id, delivered, kind, NULL::timestamptz, lease, received, true, line);
 			timeout := set_config('lock_timeout', timeout, true);
 			outcome := decision.outcome;
 			new_attempt := decision.new_attempt;
@@ -63,10 +65,13 @@ BEGIN
 	IF c.consumer_id IS NULL THEN
 		c := @schema@._idem_add_consumer(c.name, true);
 	END IF;
+	IF line IS NOT NULL THEN
+		is_out_of_order := @schema@._idem_is_out_of_order(c.consumer_id, id, line);
+	END IF;
 	-- Reading first avoids waiting for an update of the record.  At higher isolation
 	-- levels the snapshot may be stale, which only the INSERT detects, and a read
 	-- would make SERIALIZABLE claims of neighboring ids fail each other.
-	IF current_setting('transaction_isolation') = 'read committed' OR kind = 'retry' THEN
+	IF current_setting('transaction_isolation') = 'read committed' OR kind = 'retry' OR is_out_of_order THEN
 		SELECT * INTO r FROM @schema@.idem_record WHERE consumer_id = c.consumer_id AND message_id = id COLLATE "C";
 	END IF;
 	LOOP
@@ -82,6 +87,9 @@ BEGIN
 			outcome := CASE WHEN kind IN ('import', 'receive') THEN 'duplicate'
 							ELSE @schema@._idem_redelivered(c, r, delivered, bounded) END;
 			RETURN;
+		ELSIF is_out_of_order THEN
+			outcome := 'out_of_order';
+			RETURN;
 		END IF;
 		moment := least(received, clock_timestamp());
 		number := CASE WHEN kind IN ('claim', 'retry') THEN (@schema@._idem_ledger()).made + 1 END;
@@ -91,6 +99,14 @@ BEGIN
 			VALUES (now(), moment, moment, c.consumer_id, number, id, delivered)
 			ON CONFLICT (consumer_id, message_id) DO NOTHING RETURNING ctid INTO location;
 		ELSE
+			-- An import processes nothing, so it may pass a held letter.
+			PERFORM FROM @schema@.idem_letter
+			WHERE consumer_id = c.consumer_id AND message_id = id COLLATE "C" AND superseded = 0
+			  AND held AND settled_at IS NULL;
+			IF FOUND AND kind NOT IN ('import', 'receive') THEN
+				outcome := 'busy';
+				RETURN;
+			END IF;
 			UPDATE @schema@.idem_record
 			SET written_at = now(), received_at = moment, completed_at = moment, attempt = attempt + 1,
 				claim_number = number, fingerprint = delivered, lease_until = NULL, detail = NULL

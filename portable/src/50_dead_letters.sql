@@ -36,8 +36,6 @@ BEGIN
 			ADD received bool, ADD leased_until timestamptz, ADD unreported int, ADD pending int,
 			ADD stale bool, ADD corrected bool, ADD settled_as text, ADD cause text;
 		DROP INDEX IF EXISTS @schema@.idem_letter_due;
-		CREATE INDEX idem_letter_next ON @schema@.idem_letter (consumer_id, due_at, first_at)
-			WHERE due_at IS NOT NULL AND settled_at IS NULL;
 	END IF;
 END $$;
 

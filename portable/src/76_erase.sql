@@ -48,6 +48,7 @@ BEGIN
 			MESSAGE = format('cannot erase unfinished attempts of consumer "%s"', consumer),
 			HINT = 'Complete or abandon them first; see idem_attention.';
 	END IF;
+	PERFORM @schema@._idem_erase_keys(c.consumer_id);
 	PERFORM @schema@._idem_erase_causes(c.consumer_id, c.name);
 	PERFORM @schema@._idem_audit(c.name, 'records: ' || records, 'erase', records > 0);
 END $$;

@@ -44,7 +44,7 @@ BEGIN
 	objects := format($$
 		SELECT * FROM (
 			SELECT 'TABLE', oid::regclass::text, relname, relnamespace, relowner, relacl FROM pg_class
-			WHERE relkind <> 'c'
+			WHERE relkind NOT IN ('c', 'i')
 			UNION ALL
 			SELECT 'ROUTINE', oid::regprocedure::text, proname, pronamespace, proowner, proacl FROM pg_proc
 		) o(kind, identity, name, namespace, owner, acl)
@@ -171,7 +171,7 @@ BEGIN
 	IF installed IS NULL THEN
 		EXECUTE format('INSERT INTO %I.idem_setting DEFAULT VALUES', target);
 		EXECUTE format('GRANT SELECT ON %1$I.idem_attention, %1$I.idem_causes, %1$I.idem_backlog,
-			%1$I.idem_failing_consumers, %1$I.idem_streams TO pg_monitor', target);
+			%1$I.idem_failing_consumers, %1$I.idem_lines, %1$I.idem_keyed_letters, %1$I.idem_streams TO pg_monitor', target);
 	ELSIF changes_tables THEN
 		-- A subscriber gets this from its publisher.
 		EXECUTE format('SELECT %1$I._idem_adopt_all_letters() WHERE %1$I._idem_subscription() IS NULL', target);

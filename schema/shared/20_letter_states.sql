@@ -8,21 +8,25 @@
 
 -- What the clock adds to the stored columns.  Nothing runs when a lease runs out or a
 -- received message becomes overdue, so readers have to work that out.
+-- is_waiting: it needs no operator, because it was received lately or is merely held.
 CREATE OR REPLACE VIEW @private@._idem_letters AS
 SELECT consumer_id, message_id, superseded, kind, first_at, settled_at, settled_as,
 	   deliveries, failures, role, application_name, client_addr, headers, payload, body,
 	   CASE WHEN settled_at IS NOT NULL THEN 'settled'
 			WHEN superseded > 0 THEN 'superseded'
 			WHEN due_at IS NULL AND NOT is_leased THEN 'parked'
+			WHEN held THEN 'held'
 			ELSE 'retrying' END AS state,
-	   CASE WHEN settled_at IS NOT NULL THEN NULL
+	   CASE WHEN settled_at IS NOT NULL OR held THEN NULL
 			WHEN is_leased THEN coalesce(due_at, leased_until)
 			ELSE due_at END AS due_at,
 	   coalesce(unreported_error, reason) AS error,
 	   coalesce(unreported_error, cause, @schema@.idem_cause(reason)) AS cause,
 	   received IS TRUE AND unreported_error IS NULL AS is_untried,
 	   (received AND unreported_error IS NULL AND
-		(due_at > moment - interval '10 minutes' OR settled_at IS NOT NULL)) IS TRUE AS is_waiting
+		(due_at > moment - interval '10 minutes' OR settled_at IS NOT NULL) OR
+		held AND settled_at IS NULL AND (due_at IS NOT NULL OR is_leased)) IS TRUE AS is_waiting,
+	   key, place, held
 FROM (SELECT clock_timestamp()) clock(moment), @schema@.idem_letter,
 	 LATERAL (SELECT (leased_until > moment) IS TRUE,
 					 CASE WHEN leased_until <= moment AND settled_at IS NULL

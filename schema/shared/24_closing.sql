@@ -16,9 +16,13 @@ DECLARE
 BEGIN
 	UPDATE @private@.idem_letter SET settled_at = now(), settled_as = 'processed'
 	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL
-	RETURNING fingerprint, offered, received, stale, corrected, body, headers INTO letter;
+	RETURNING fingerprint, offered, received, stale, corrected, body, headers, key, place, held
+	INTO letter;
 	IF NOT FOUND THEN
 		RETURN NULL;
+	END IF;
+	IF NOT letter.held THEN
+		PERFORM @private@._idem_note_line(c, letter.key, letter.place, true);
 	END IF;
 	-- A letter is no longer "received" once its content has been replaced.
 	IF letter.received IS NULL THEN

@@ -18,7 +18,7 @@ DECLARE
 BEGIN
 	SELECT due_at INTO earliest FROM @private@.idem_letter
 	WHERE consumer_id = c AND due_at <= moment AND settled_at IS NULL
-	  AND (NOT only_reported OR leased_until IS NULL)
+	  AND held IS NOT TRUE AND (NOT only_reported OR leased_until IS NULL)
 	ORDER BY due_at LIMIT 1;
 	IF NOT FOUND THEN
 		RETURN '{}';
@@ -29,7 +29,7 @@ BEGIN
 		SELECT message_id::text
 		FROM (SELECT message_id, first_at, due_at FROM @private@.idem_letter
 			  WHERE consumer_id = c AND due_at BETWEEN earliest AND moment AND settled_at IS NULL
-				AND (NOT only_reported OR leased_until IS NULL)
+				AND held IS NOT TRUE AND (NOT only_reported OR leased_until IS NULL)
 			  ORDER BY due_at, first_at LIMIT how_many + bigint '100') due
 		ORDER BY due_at > overtakes_until, first_at);
 END $$;
@@ -73,7 +73,7 @@ RETURNS TABLE (message_id text, body bytea, headers jsonb, payload jsonb, failur
 			   reason text, is_last bool, was_reported bool)
 LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
-	moment timestamptz := clock_timestamp();
+	moment timestamptz;
 	schedule @private@.idem_consumer := @private@._idem_schedule(c);
 	letter record;
 	candidates refcursor;
@@ -93,6 +93,8 @@ BEGIN
 			HINT = 'Omit it for the default.';
 	END IF;
 	PERFORM @private@._idem_adopt_some_letters(c, 100);
+	PERFORM @private@._idem_wake_lines(c, how_many + bigint '100');
+	moment := clock_timestamp();
 
 	-- After a crash, unreported letters may fill the list of due ones.  If they exceed
 	-- max_unreported, a second round looks behind them.
@@ -103,7 +105,7 @@ BEGIN
 		-- Each FETCH locks one letter.  A FOR loop would read ahead, and lock too many.
 		OPEN candidates NO SCROLL FOR
 		SELECT locked.* FROM unnest(ids) due(id), LATERAL (
-			SELECT l.ctid AS location, l.message_id, l.due_at, l.settled_at, l.leased_until,
+			SELECT l.ctid AS location, l.message_id, l.due_at, l.settled_at, l.held, l.leased_until,
 				   l.retry_until, l.failures, l.reason, l.body, l.headers, l.payload
 			FROM @private@.idem_letter l
 			WHERE l.consumer_id = c AND l.message_id = due.id AND l.superseded = 0
@@ -114,7 +116,7 @@ BEGIN
 			FETCH candidates INTO letter;
 			EXIT WHEN NOT FOUND;
 			-- Another process may have been faster.
-			CONTINUE WHEN (letter.due_at <= moment AND letter.settled_at IS NULL) IS NOT TRUE;
+			CONTINUE WHEN (letter.due_at <= moment AND letter.settled_at IS NULL) IS NOT TRUE OR letter.held;
 
 			was_reported := letter.leased_until IS NULL;
 			IF NOT was_reported AND max_unreported = 0 THEN

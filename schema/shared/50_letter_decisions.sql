@@ -4,9 +4,12 @@
 -- since: NULL, or the earliest first_at that is meant.
 --
 -- All letters of a statement get the same due time, so they return in their first order.
--- A running try keeps its lease.
+-- A running try keeps its lease, and a held letter still waits for its turn.
 CREATE OR REPLACE FUNCTION @private@._idem_replay_letter(c int, id text, since timestamptz)
 RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	is_replayed bool;
+	letter record;
 BEGIN
 	UPDATE @private@.idem_letter
 	SET due_at = greatest(statement_timestamp(), leased_until),
@@ -16,7 +19,15 @@ BEGIN
 	  AND (received IS NULL OR NOT (
 			SELECT is_waiting FROM @private@._idem_letters
 			WHERE consumer_id = c AND message_id = id AND superseded = 0));
-	RETURN FOUND;
+	is_replayed := FOUND;
+
+	SELECT key, place INTO letter FROM @private@.idem_letter
+	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL
+	  AND held AND (first_at < since) IS NOT TRUE;
+	IF FOUND THEN
+		RETURN @private@._idem_repair_line(c, letter.key, letter.place) OR is_replayed;
+	END IF;
+	RETURN is_replayed;
 END $$;
 
 -- Closes a letter without processing it; false unless it is open.  Copies of a letter
@@ -25,6 +36,8 @@ END $$;
 CREATE OR REPLACE FUNCTION @private@._idem_close_unprocessed_at(
 	c int, id text, outcome text, moment timestamptz)
 RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	letter record;
 BEGIN
 	IF outcome = 'dismissed' THEN
 		PERFORM @private@._idem_dismiss_record(c, id, (
@@ -36,9 +49,16 @@ BEGIN
 	END IF;
 
 	moment := coalesce(moment, clock_timestamp());
-	UPDATE @private@.idem_letter
-	SET settled_at = moment, settled_as = outcome, received = NULL
-	WHERE consumer_id = c AND message_id = id AND settled_at IS NULL;
+	FOR letter IN
+		UPDATE @private@.idem_letter
+		SET settled_at = moment, settled_as = outcome, received = NULL
+		WHERE consumer_id = c AND message_id = id AND settled_at IS NULL
+		RETURNING key, place, held
+	LOOP
+		IF NOT letter.held THEN
+			PERFORM @private@._idem_note_line(c, letter.key, letter.place, true);
+		END IF;
+	END LOOP;
 	RETURN FOUND;
 END $$;
 
@@ -60,7 +80,8 @@ BEGIN
 	LOOP
 		PERFORM @private@._idem_close_unprocessed(c, id, 'dismissed');
 	END LOOP;
-	RETURN FOUND;
+	DELETE FROM @private@.idem_wakeup WHERE consumer_id = c;
+	RETURN id IS NOT NULL;
 END $$;
 
 -- Undoes a dismissal, and leaves the letter parked.  False if the letter was not
@@ -84,11 +105,18 @@ BEGIN
 	-- An older version may have worked out the stored cause.
 	UPDATE @private@.idem_letter
 	SET settled_at = NULL, settled_as = NULL, due_at = NULL, delay = NULL,
-		leased_until = NULL, unreported = NULL, cause = @private@._idem_cause(reason)
+		leased_until = NULL, unreported = NULL, cause = @private@._idem_cause(reason),
+		held = CASE WHEN key IS NOT NULL THEN true END
 	WHERE consumer_id = c AND message_id = id AND settled_at = letter.settled_at;
 	IF NOT FOUND THEN
 		-- The error takes the mark back.
 		RAISE serialization_failure USING MESSAGE = 'the dead letter was changed concurrently';
+	END IF;
+
+	-- It returns to its place.  The note covers what other transactions are doing meanwhile.
+	IF letter.key IS NOT NULL THEN
+		PERFORM @private@._idem_arrange_line(c, letter.key, letter.place, false);
+		PERFORM @private@._idem_note_line(c, letter.key, bigint '0', true);
 	END IF;
 	RETURN true;
 END $$;
@@ -187,6 +215,12 @@ BEGIN
 
 	IF num_nonnulls(letter.body, letter.payload, letter.headers) > 0 THEN
 		PERFORM @private@._idem_supersede(c, id);
+	END IF;
+	-- A runner stores these with the headers, but they are other parts of the message.
+	IF jsonb_typeof(new_headers) = 'object' THEN
+		SELECT coalesce(jsonb_object_agg(part, letter.headers -> part), '{}') || new_headers INTO new_headers
+		FROM unnest(ARRAY['$idem_properties', '$idem_key', '$idem_no_id']) part
+		WHERE letter.headers -> part IS NOT NULL;
 	END IF;
 	-- Without a fingerprint, a late copy of the original is a duplicate and no mismatch.
 	UPDATE @private@.idem_letter

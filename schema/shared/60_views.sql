@@ -95,7 +95,7 @@ FROM (
 		   failures, due_at, body, headers,
 		   CASE WHEN superseded > 0 AND settled_at IS NOT NULL THEN 'superseded'
 				ELSE settled_as END AS settled_as
-	FROM @private@._idem_letters WHERE NOT is_waiting
+	FROM @private@._idem_letters WHERE NOT (is_waiting AND is_untried)
 	UNION ALL
 	-- Mismatches that are not also a letter's content, and letters of versions before 1.3
 	SELECT consumer_id, message_id, content ->> 'reason', NULL, content -> 'payload',
@@ -153,9 +153,10 @@ SELECT c.name AS consumer,
 	   count(*) FILTER (WHERE kind = 'parked') AS parked,
 	   count(*) FILTER (WHERE kind = 'mismatch') AS mismatches,
 	   count(*) FILTER (WHERE kind = 'unsent') AS unsent,
-	   min(since) AS oldest_at
+	   min(since) AS oldest_at,
+	   count(*) FILTER (WHERE kind = 'held') AS held
 FROM @schema@.idem_consumer c LEFT JOIN (
-	SELECT consumer_id, CASE WHEN is_waiting THEN 'received' ELSE state END, first_at
+	SELECT consumer_id, CASE WHEN is_waiting AND state <> 'held' THEN 'received' ELSE state END, first_at
 	FROM @private@._idem_letters WHERE settled_at IS NULL AND superseded = 0
 	UNION ALL
 	SELECT consumer_id, CASE fingerprint WHEN '' THEN 'parked' ELSE 'mismatch' END, first_at

@@ -13,7 +13,8 @@ SELECT c.name AS consumer, entry, count(*) AS messages,
 	   min(since) AS since, mode() WITHIN GROUP (ORDER BY cause) AS cause
 FROM (SELECT clock_timestamp()) clock(moment), (
 	SELECT consumer_id, 'letter', first_at, state = 'parked', cause
-	FROM @private@._idem_letters WHERE settled_at IS NULL AND superseded = 0 AND NOT is_untried
+	FROM @private@._idem_letters
+	WHERE settled_at IS NULL AND superseded = 0 AND NOT is_untried AND NOT is_waiting
 	UNION ALL
 	SELECT consumer_id, 'unsent', stored_at, parked IS TRUE, coalesce(cause, @schema@.idem_cause(error))
 	FROM @schema@.idem_outbox WHERE error IS NOT NULL

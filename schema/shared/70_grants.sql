@@ -11,13 +11,13 @@ DECLARE
 		claim, claim_strict, claim_many, claim_position, claim_position_strict, claim_positions,
 		begin, complete, finish, release, extend, takeover, takeover_next, abandon,
 		dead, dead_attempt, dead_position, claims, require_claim, register, set_schedule,
-		fail, receive, retry_next, retry_take, claim_retry, postpone,
+		fail, receive, retry_next, retry_take, claim_retry, postpone, claim_in_order, set_key,
 		send, send_text, unsent, unsent_next, unsent_ready, unsent_take, unsent_fail, sent}';
 	monitor text[] := '{
 		health, health_%, index_rows, load_problem, load_warning, version,
 		attention, attention_after, causes, backlog, generation, next_step, segments, streams,
 		stats, stats_rows, stream_stats, stream_stats_rows, failing, failing_rows,
-		failing_consumers}';
+		failing_consumers, lines, keyed_letters}';
 	operator text[] := monitor || lookups || '{
 		register, set_schedule, unregister, require_claim, resolve, forget, forget_many, rewind,
 		replay, settle, settle_cause, undo_dismissal, correct, erase, import, import_position,
@@ -75,12 +75,13 @@ BEGIN
 		SELECT 'idem_' || s.older, 'idem_' || unnest(s.newer::text[]) FROM (VALUES
 			('dead', '{fail, retry_next, claim_retry}'), ('fail', '{receive}'),
 			('retry_next', '{retry_take, postpone}'), ('register', '{set_schedule}'),
+			('claim', '{claim_in_order}'), ('receive', '{set_key}'),
 			('send', '{send_text}'), ('unsent', '{unsent_ready}'),
 			('unsent_next', '{unsent_take}'), ('sent', '{unsent_fail}'),
 			('resolve', '{settle, replay}'), ('settle', '{settle_cause, correct}'),
 			('settle_cause', '{undo_dismissal}'), ('dead_letters', '{dismissals}'),
 			('health_privileges', '{health_retries, health_citus}'),
-			('attention', '{causes, backlog, failing_consumers}'),
+			('attention', '{causes, backlog, failing_consumers, lines, keyed_letters}'),
 			('load_problem', '{load_warning}'), ('quarantine', '{letter}')) s(older, newer)
 	), reader AS (
 		-- A backup role can read these, unlike an operator, and needs every table.

@@ -14,7 +14,8 @@ DECLARE
 	id uuid := gen_random_uuid();
 BEGIN
 	FOREACH relation IN ARRAY
-		ARRAY['@private@.idem_letter', '@private@.idem_quarantine', '@private@.idem_outbox']::regclass[]
+		ARRAY['@private@.idem_letter', '@private@.idem_quarantine', '@private@.idem_outbox',
+			  '@private@.idem_wakeup']::regclass[]
 	LOOP
 		EXECUTE format('INSERT INTO %s (consumer_id) SELECT 0 WHERE false', relation);
 		EXECUTE format('UPDATE %s SET consumer_id = 0 WHERE false', relation);
@@ -96,12 +97,33 @@ LANGUAGE sql AS $$
 	ORDER BY behind DESC, is_writer IS NOT TRUE LIMIT 1
 $$;
 
+-- For each consumer, the lines in which every letter is held: how many have no note, and
+-- since when the others have been waiting for a take.  STABLE gives it a single snapshot.
+CREATE OR REPLACE FUNCTION @private@._idem_count_sleeping_lines()
+RETURNS TABLE (consumer text, stuck bigint, since timestamptz) LANGUAGE plpgsql STABLE AS $$
+BEGIN
+	RETURN QUERY
+	SELECT c.name::text, count(*) FILTER (WHERE least(line.noted_at, every_line.noted_at) IS NULL),
+		   min(greatest(line.noted_at, every_line.noted_at))
+	FROM @private@.idem_consumer c,
+		 LATERAL (SELECT max(noted_at) AS noted_at FROM @private@.idem_wakeup
+				  WHERE consumer_id = c.consumer_id AND key IS NULL) every_line,
+		 -- Grouping, unlike a join, stays fast whatever the statistics say.
+		 LATERAL (SELECT coalesce(max(noted_at) FILTER (WHERE vacant), min(noted_at)) AS noted_at
+				  FROM (SELECT key, noted_at, vacant FROM @private@.idem_wakeup WHERE consumer_id = c.consumer_id
+						UNION ALL
+						SELECT key, NULL, NULL FROM @private@._idem_sleeping_lines(c.consumer_id) key) keys
+				  GROUP BY key HAVING bool_or(noted_at IS NULL)) line
+	GROUP BY c.name;
+END $$;
+
 CREATE OR REPLACE FUNCTION @private@._idem_health_retries(
 	OUT status text, OUT detail text, OUT hint text)
 RETURNS SETOF record LANGUAGE plpgsql SET enable_seqscan = on SET jit = off AS $$
 DECLARE
 	overdue timestamptz := clock_timestamp() - interval '10 minutes';
 	entries record;
+	lines record;
 	stalled text;
 	failing text;
 BEGIN
@@ -116,9 +138,12 @@ BEGIN
 			   WHERE state = 'retrying' AND coalesce(due_at, since) < overdue) AS stalled
 	INTO entries FROM @private@.idem_attention;
 
+	SELECT array_agg(consumer) FILTER (WHERE since < overdue) AS stalled, sum(stuck) AS stuck
+	INTO lines FROM @private@._idem_count_sleeping_lines();
+
 	-- A sweeper would have looked at some of the held messages again.
 	SELECT string_agg(name, ', ' ORDER BY name) INTO stalled FROM @private@.idem_consumer
-	WHERE name = ANY (entries.stalled) OR consumer_id IN (
+	WHERE name = ANY (entries.stalled) OR name = ANY (lines.stalled) OR consumer_id IN (
 		SELECT consumer_id FROM @private@.idem_outbox
 		WHERE @private@._idem_is_held(held, due_at, parked)
 		GROUP BY consumer_id HAVING max(CASE WHEN held THEN due_at ELSE stored_at END) < overdue);
@@ -130,6 +155,13 @@ BEGIN
 		detail := format('%s Retries have been due for over ten minutes for: %s.', detail, stalled);
 		hint := format('SELECT * FROM %s.idem_backlog; '
 					   '-- then start the application''s retry loop or sweeper', @home@);
+	END IF;
+	IF lines.stuck > 0 THEN
+		status := 'warning';
+		detail := format('%s Keys whose first letter is held and will not be woken: %s.', detail, lines.stuck);
+		hint := concat_ws(chr(10), format(
+			'SELECT %1$s.idem_replay(consumer, array_agg(message_id::text)) FROM %1$s.idem_lines '
+			'WHERE held GROUP BY consumer;', @home@), hint);
 	END IF;
 
 	-- These leave the status alone.  The inbox is working, and a readiness check that

@@ -89,6 +89,7 @@ typedef enum IdemRelation
 	IDEM_FILTER_KEY,
 	IDEM_LETTER_TABLE,			/* these two are missing before 1.3 */
 	IDEM_LETTER_KEY,
+	IDEM_WAKEUP_TABLE,			/* missing before 1.5 */
 	IDEM_FIRST_RECORDS,
 	IDEM_RELATIONS = IDEM_FIRST_RECORDS + 3 * IDEM_RECORD_TABLES
 } IdemRelation;
@@ -165,6 +166,7 @@ extern Oid	idem_relation(IdemRelation relation);
 extern bool idem_has_history(void);
 extern bool idem_has_letters(void);
 extern bool idem_has_private_schema(void);
+extern bool idem_has_keys(void);
 extern const char *idem_relation_name(IdemRelation relation);
 extern bool idem_lock(IdemRelation table, LOCKMODE lockmode, bool wait);
 extern void idem_unlock(IdemRelation table, LOCKMODE lockmode);

@@ -69,6 +69,7 @@ static const char *const relation_names[IDEM_RELATIONS] = {
 	[IDEM_FILTER_KEY] = "idem_history_filter_pkey",
 	[IDEM_LETTER_TABLE] = "idem_letter",
 	[IDEM_LETTER_KEY] = "idem_letter_pkey",
+	[IDEM_WAKEUP_TABLE] = "idem_wakeup",
 	[IDEM_FIRST_RECORDS] = RECORD_TABLE("idem_generation_1"),
 	RECORD_TABLE("idem_generation_2"),
 	RECORD_TABLE("idem_generation_3"),
@@ -234,10 +235,10 @@ relation_named(Oid schema, IdemRelation relation)
 		!OidIsValid(catalog.outcomes[IDEM_OUT_OF_ORDER]))
 		return InvalidOid;
 
-	/* Nor, before 1.2 or 1.3, one of these. */
+	/* Nor, before 1.2, 1.3 or 1.5, one of these. */
 	if (relation == IDEM_LETTER_KEY && !OidIsValid(catalog.relations[IDEM_LETTER_TABLE]))
 		return InvalidOid;
-	if (relation == IDEM_OUTBOX_TABLE || relation == IDEM_LETTER_TABLE
+	if (relation == IDEM_OUTBOX_TABLE || relation == IDEM_LETTER_TABLE || relation == IDEM_WAKEUP_TABLE
 		? !OidIsValid(getExtensionOfObject(RelationRelationId, relid))
 		: ((relation > IDEM_OUTBOX_TABLE && relation < IDEM_FIRST_RECORDS) ||
 		   relation >= IDEM_RECORDS(IDEM_RECENT)) &&
@@ -376,6 +377,13 @@ bool
 idem_has_private_schema(void)
 {
 	return OidIsValid(idem_catalog()->private_schema);
+}
+
+/* False until they have been updated to version 1.5. */
+bool
+idem_has_keys(void)
+{
+	return OidIsValid(idem_relation(IDEM_WAKEUP_TABLE));
 }
 
 const char *

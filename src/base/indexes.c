@@ -65,6 +65,12 @@ static const struct IndexDefinition definitions[] = {
 	{"idem_letter", "idem_letter_next", OPTIONAL_INDEX,
 		"(consumer_id, due_at, first_at) WHERE due_at IS NOT NULL AND settled_at IS NULL",
 	IDEM_PRIVATE_SCHEMA},
+	{"idem_letter", "idem_letter_next", OPTIONAL_INDEX,
+		"(consumer_id, due_at, first_at) WHERE due_at IS NOT NULL AND settled_at IS NULL AND held IS NOT TRUE",
+	"idem_wakeup"},
+	{"idem_letter", "idem_letter_line", OPTIONAL_INDEX,
+	"(consumer_id, key, held, place) WHERE key IS NOT NULL AND settled_at IS NULL", "idem_wakeup"},
+	PRIMARY_KEY("idem_wakeup", "consumer_id, vacant, noted_at, id"),
 	{"idem_quarantine", "idem_quarantine_letters", OPTIONAL_INDEX,
 	"(consumer_id, last_at) WHERE fingerprint = ''", "idem_letter"},
 	{"idem_outbox", "idem_outbox_new", OPTIONAL_INDEX,
@@ -237,6 +243,14 @@ is_expected(Oid schema, const struct IndexDefinition *index)
 	return is_member(get_relname_relid(index->came_with, schema));
 }
 
+/* Whether the next definition is a newer one of the same index, and applies. */
+static bool
+is_superseded(Oid schema, size_t i)
+{
+	return i + 1 < lengthof(definitions) && strcmp(definitions[i].name, definitions[i + 1].name) == 0 &&
+		is_expected(schema, &definitions[i + 1]);
+}
+
 /*
  * idem_index_rows() → setof (relation regclass, name text, required bool,
  *							  statement text, redefined bool)
@@ -268,7 +282,7 @@ idem_index_rows(PG_FUNCTION_ARGS)
 
 		if (rsinfo->setDesc->natts != lengthof(values))
 			elog(ERROR, "incorrect number of output arguments");
-		if (is_member(table) && is_expected(schema, index))
+		if (is_member(table) && is_expected(schema, index) && !is_superseded(schema, i))
 			tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, isnull);
 	}
 	return (Datum) 0;

@@ -272,6 +272,12 @@ try_claim(IdemClaim *claim, IdemLookup *lookup, IdemOutcome *outcome)
 		return *outcome != IDEM_DUPLICATE || idem_renew(claim, &record);
 	}
 
+	if (claim->order_key != NULL && idem_is_out_of_order(claim))
+	{
+		*outcome = IDEM_OUT_OF_ORDER;
+		return true;
+	}
+
 	IDEM_AT_POINT(probe == IDEM_FOUND ? "abandoned" : "looked");
 	if (probe == IDEM_FOUND && record.table != IDEM_PACKED)
 	{
@@ -280,7 +286,7 @@ try_claim(IdemClaim *claim, IdemLookup *lookup, IdemOutcome *outcome)
 
 		if (locked != TM_Ok)
 			return locked == TM_WouldBlock;
-		if (IDEM_IS_DEAD_LETTER(&record) && !idem_letter_lock(claim))
+		if (IDEM_IS_DEAD_LETTER(&record) && !idem_letter_is_available(claim))
 			return true;
 	}
 	*outcome = IDEM_CLAIMED;

@@ -39,6 +39,7 @@ typedef struct IdemClaim
 	IdemConsumer consumer;
 	IdemPatience patience;
 	bytea	   *fingerprint;	/* NULL: unknown */
+	text	   *order_key;		/* NULL: unordered */
 	bool		strict;			/* what is not claimed will raise */
 	bool		retry;			/* only if the message has an open dead letter */
 	bool		two_phase;
@@ -77,11 +78,14 @@ extern void idem_cursors_abort_sub(SubTransactionId subid);
 extern void idem_guard_init(void);
 extern void idem_commit_synchronously(void);
 
+/* order.c */
+extern bool idem_is_out_of_order(const IdemClaim *claim);
+
 /* renew.c */
 extern bool idem_renew(const IdemClaim *claim, IdemRecord *record);
 
 /* returned.c */
-extern bool idem_letter_lock(const IdemClaim *claim);
+extern bool idem_letter_is_available(const IdemClaim *claim);
 extern void idem_letter_close(IdemClaim *claim);
 extern bool idem_letter_reopen(const IdemKey *key);
 

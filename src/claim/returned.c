@@ -13,24 +13,38 @@
 
 #include "access/table.h"
 #include "access/xact.h"
+#include "executor/spi.h"
 #include "utils/fmgroids.h"
+#include "utils/rel.h"
 
 /* The last transaction of this session that settled a letter. */
 static FullTransactionId last_settler;
 
+static bool
+is_held(Relation table, HeapTuple letter)
+{
+	TupleDesc	desc = RelationGetDescr(table);
+	int			attnum = idem_has_keys() ? SPI_fnumber(desc, "held") : 0;
+	bool		isnull;
+
+	return attnum > 0 && DatumGetBool(heap_getattr(letter, attnum, desc, &isnull)) && !isnull;
+}
+
 /*
- * Lock the letter within max_wait, which its update in SQL would ignore; false
- * on timeout.  A replay or a take holds the letter without its record.
+ * False if the letter is held behind another of its key, or cannot be locked
+ * within max_wait, which its update in SQL would ignore.  A replay or a take
+ * locks the letter without its record.  An import processes nothing and has no
+ * max_wait, so it may always go on.
  */
 bool
-idem_letter_lock(const IdemClaim *claim)
+idem_letter_is_available(const IdemClaim *claim)
 {
 	TM_Result	result = TM_Updated;
 	ScanKeyData keys[3];
 	Relation	table;
 	List	   *rows;
 
-	if (!claim->patience.bounded || !idem_has_letters())
+	if (claim->imported || !idem_has_letters())
 		return true;
 
 	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT4EQ,
@@ -44,8 +58,13 @@ idem_letter_lock(const IdemClaim *claim)
 	{
 		HeapTuple	letter = linitial(rows);
 
-		result = idem_lock_row_within(table, &letter->t_self, LockTupleNoKeyExclusive,
-									  &claim->patience);
+		if (is_held(table, letter))
+			result = TM_WouldBlock;
+		else if (!claim->patience.bounded)
+			result = TM_Ok;
+		else
+			result = idem_lock_row_within(table, &letter->t_self, LockTupleNoKeyExclusive,
+										  &claim->patience);
 	}
 	table_close(table, NoLock);
 	return result != TM_WouldBlock;

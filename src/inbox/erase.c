@@ -170,8 +170,7 @@ erase_tables(Erasure *erasure)
 static void
 erase_causes(const Erasure *erasure)
 {
-	if (!idem_has_private_schema() ||
-		!OidIsValid(get_relname_relid("_idem_resolution", idem_catalog()->private_schema)))
+	if (!idem_has_keys())
 		return;
 
 	if (!idem_shared_is_usable() || !idem_shared_may_write(IDEM_RESOLUTION_TABLE))
@@ -186,6 +185,28 @@ erase_causes(const Erasure *erasure)
 	(void) idem_shared_value("_idem_erase_causes",
 							 IDEM_ARGS(IDEM_INT_ARG(erasure->consumer_id),
 									   IDEM_TEXT_ARG(erasure->call.consumer_name)));
+}
+
+/*
+ * Remove the messages' keys from the notes, and have their lines woken.  If no
+ * SQL may run, delete all of the consumer's notes; idem_health() reports the
+ * lines that then need a replay.
+ */
+static void
+erase_keys(const Erasure *erasure)
+{
+	Erasure		all = {.consumer_id = erasure->consumer_id};
+
+	if (!idem_has_keys())
+		return;
+	if (idem_shared_is_usable())
+	{
+		(void) idem_shared_value("_idem_erase_keys", IDEM_ARGS(IDEM_INT_ARG(erasure->consumer_id)));
+		return;
+	}
+	all.snapshot = RegisterSnapshot(GetLatestSnapshot());
+	erase_rows(&all, IDEM_WAKEUP_TABLE, NULL);
+	UnregisterSnapshot(all.snapshot);
 }
 
 static void
@@ -246,6 +267,7 @@ idem_erase(PG_FUNCTION_ARGS)
 		erase_tables(&erasure);
 	} while (erasure.raced);
 	erasure.records += idem_history_erase(erasure.consumer_id, erasure.ids, erasure.count);
+	erase_keys(&erasure);
 	if (erasure.ids != NULL)
 		erase_causes(&erasure);
 

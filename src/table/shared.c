@@ -85,6 +85,8 @@ unsafe_table(void)
 		if (is_unsafe(written_tables[i], RowExclusiveLock))
 			return idem_relation_name(written_tables[i]);
 	}
+	if (idem_has_keys() && is_unsafe(IDEM_WAKEUP_TABLE, RowExclusiveLock))
+		return idem_relation_name(IDEM_WAKEUP_TABLE);
 	if (idem_has_private_schema() && is_unsafe(IDEM_CONSUMER_TABLE, AccessShareLock))
 		return idem_relation_name(IDEM_CONSUMER_TABLE);
 	return NULL;
@@ -109,7 +111,7 @@ idem_shared_try_lock(void)
 		if (!idem_lock(written_tables[i], RowExclusiveLock, false))
 			return false;
 	}
-	return true;
+	return !idem_has_keys() || idem_lock(IDEM_WAKEUP_TABLE, RowExclusiveLock, false);
 }
 
 /* If this is false, the functions of version 1.2 work as they did in that version. */

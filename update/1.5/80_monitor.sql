@@ -1,1 +1,1 @@
-GRANT SELECT ON idem_failing_consumers TO pg_monitor;
+GRANT SELECT ON idem_failing_consumers, idem_lines, idem_keyed_letters TO pg_monitor;
