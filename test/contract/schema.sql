@@ -5,13 +5,16 @@ CREATE ROLE tenant ROLE app;
 SELECT idem_grant('app', 'consumer');
 SELECT idem_register('orders', owner => 'app');
 
+CREATE ROLE ops IN ROLE app;
+SELECT idem_grant('ops', 'operator');
+
 -- Nothing is retried until a scenario asks for it.
 SELECT idem_set_schedule('orders', '1 hour', '1 hour');
 
 SET search_path = public;
 
 -- It has no unique key, so that work that is done twice shows.
-CREATE TABLE effect (message_id text NOT NULL);
+CREATE TABLE effect (message_id text NOT NULL, place int GENERATED ALWAYS AS IDENTITY);
 
 CREATE PROCEDURE fail(code text) LANGUAGE plpgsql AS $$
 BEGIN

@@ -30,6 +30,7 @@ class Link:
         self.has_lost_commit = False
         self.is_stale = False  # It breaks when it is next used.
         self.recent_bytes = b""
+        self.round_trips, self._is_answered = 0, True
         self.opened_at = self.ignored_at = self.closed_at = None
         self._client, self._server = client, socket.socket(socket.AF_UNIX)
 
@@ -51,6 +52,8 @@ class Link:
                 if not self.recent_bytes and data[4:8] != CANCEL_REQUEST:
                     self.opened_at = time.monotonic()
                 self.recent_bytes = (self.recent_bytes + data)[-1000:]
+                self.round_trips += self._is_answered
+                self._is_answered = False
                 if self.is_silent:
                     self.ignored_at = self.ignored_at or time.monotonic()
                 else:
@@ -71,6 +74,7 @@ class Link:
                     self.has_lost_commit = True
                     break
                 if not self.is_silent:
+                    self._is_answered = True
                     self._client.sendall(data)
         if not self.is_silent:
             _hang_up(self._client)

@@ -24,3 +24,8 @@ def eventually(read, expected):
 
 def wait_until(condition):
     eventually(lambda: bool(condition()), True)
+
+
+def names_option(text, option):
+    """Accepts any language's spelling, such as findId for find_id."""
+    return option.replace("_", "") in text.replace("_", "").lower()

@@ -5,45 +5,13 @@ import shlex
 import subprocess
 import threading
 import traceback
-from base64 import b64decode, b64encode
 from contextlib import suppress
 from pathlib import Path
 
 from network import in_background
 
-from .checks import TIMEOUT, expect, require, wait_until
-
-
-class Raise(Exception):
-    """Makes the real handler raise: "error", "invalid" or "later", within a "cause" or "group"."""
-
-    def __init__(self, kind="error", text="planned failure", *, after=None, within=None):
-        self.fields = {"kind": kind, "text": text, "after": after, "within": within}
-
-
-class StepFailed(Raise):
-    """A statement has failed. Unless this is caught, the real handler raises the real error."""
-
-    def __init__(self):
-        super().__init__("last")
-
-
-class Gate:
-    """A handler that waits until the gate is opened."""
-
-    def __init__(self):
-        self.arrived = []
-        self._opened = threading.Event()
-
-    def __call__(self, attempt):
-        self.arrived.append(attempt.id)
-        self._opened.wait()
-
-    def wait_for(self, count=1):
-        wait_until(lambda: len(self.arrived) >= count)
-
-    def open(self):
-        self._opened.set()
+from .callbacks import Callback, Raise, encode, obey
+from .checks import TIMEOUT, expect, require
 
 
 class Call:
@@ -74,32 +42,15 @@ def finish(calls):
         call.wait()
 
 
-def _encode(body):
-    return None if body is None else b64encode(body).decode()
+def expect_to_wait(calls):
+    expect([call.reply for call in calls], [None] * len(calls))
 
 
-class Callback:
-    """A running call of the handler or the publisher, with the message that it was given."""
-
-    def __init__(self, runner, event):
-        self._runner, self.key = runner, event["key"]
-        self.id, self.headers = event["id"], event["headers"]
-        self.body = None if event["body"] is None else b64decode(event["body"])
-        self.try_number, self.destination = event.get("try_number"), event.get("destination")
-
-    def sql(self, statement):
-        self._step("sql", statement=statement)
-
-    def send(self, body=b"", headers=None):
-        """Sends to the destination "out", and returns the outgoing message's id."""
-        return self._step("send", body=_encode(body), headers=headers or {})
-
-    def _step(self, action, **fields):
-        call = self._runner.call(action, key=self.key, **fields)
-        call.ended.wait()
-        if call.outcome() != "returned":
-            raise StepFailed
-        return call.wait()
+def _message(message_id, body=b"body", headers=None, *, redelivered=False, key=None, **fields):
+    if key is not None:
+        fields["message_key"] = {"base64": encode(key)} if isinstance(key, bytes) else key
+    return {"id": message_id, "body": encode(body), "headers": headers or {},
+            "redelivered": redelivered, **fields}
 
 
 class Runner:
@@ -108,6 +59,7 @@ class Runner:
         self.log = []  # of (level, text)
         self.stderr, self.callback_errors = [], []
         self._handler, self._publish = handler, publish
+        self._scripts = {"try": self._try, "publish": self._confirm}
         self._calls, self._numbers, self._writing = {}, itertools.count(1), threading.Lock()
         self.process = subprocess.Popen(
             shlex.split(command), env=environment, cwd=Path(__file__).parents[1] / "drivers",
@@ -115,21 +67,39 @@ class Runner:
         in_background(self._read)
         in_background(self.stderr.extend, self.process.stderr)
 
-    def create(self, consumer="orders", pool=None, **options):
-        """The options have Python's names and units."""
+    def create(self, consumer="orders", pool=None, mailer=None, **options):
+        """The options have Python's names and units. A Mailer becomes the effect "email"."""
+        fields = {name: options.pop(name) for name in ("find_id", "find_key", "relay")
+                  if name in options}
+        if mailer:
+            self._scripts |= {"perform": mailer.perform, "was_done": mailer.was_done}
+            fields["effects"] = {"email": mailer.options}
         return self.call("create", consumer=consumer, publishes=bool(self._publish),
-                         pool=pool or {}, options=options)
+                         pool=pool or {}, options=options, **fields)
 
-    def start(self):
-        return self.call("start")
+    def start(self, **fields):
+        return self.call("start", **fields)
 
-    def handle(self, message_id, body=b"body", headers=None, *, redelivered=False):
-        return self.call("handle", id=message_id, body=_encode(body), headers=headers or {},
-                         redelivered=redelivered)
+    def handle(self, *message, **fields):
+        return self.call("handle", **_message(*message, **fields))
 
-    def receive(self, message_id, body=b"body", headers=None):
-        return self.call("receive", id=message_id, body=_encode(body), headers=headers or {},
-                         redelivered=False)
+    def submit(self, *message, **fields):
+        """Like handle(), but the runner gets such calls in the order in which they are made."""
+        return self.handle(*message, in_order=True, **fields)
+
+    def receive(self, *message, **fields):
+        return self.call("receive", **_message(*message, **fields))
+
+    def try_once(self, *message, **fields):
+        return self.call("try_once", **_message(*message, **fields))
+
+    def transaction(self, script):
+        """Runs a function of a Callback in a transaction of the application, one at a time."""
+        self._scripts["transaction"] = script
+        return self.call("transaction")
+
+    def status(self, member="state"):
+        return self.call("status").wait()[member]
 
     def stop(self):
         return self.call("stop")
@@ -170,10 +140,8 @@ class Runner:
                     self._end_call(event["call"], event)
                 case "log":
                     self.log.append((event["level"], event["text"]))
-                case "try":
-                    in_background(self._direct, self._try, Callback(self, event))
-                case "publish":
-                    in_background(self._direct, self._confirm, Callback(self, event))
+                case name:
+                    in_background(self._direct, self._scripts[name], Callback(self, event))
         for number in list(self._calls):
             self._end_call(number, {"outcome": "died"})
 
@@ -185,15 +153,7 @@ class Runner:
     def _try(self, attempt):
         self.tries.append(attempt)
         attempt.sql(f"INSERT INTO effect VALUES ('{attempt.id}')")
-        handler = self._handler
-        if isinstance(handler, dict):
-            handler = handler.get(attempt.id)
-        if isinstance(handler, Raise):
-            raise handler
-        if isinstance(handler, str):
-            attempt.sql(handler)
-        elif handler:
-            handler(attempt)
+        obey(self._handler, attempt.id, attempt)
 
     def _confirm(self, outgoing):
         if callable(self._publish):
@@ -201,11 +161,12 @@ class Runner:
         self.published.append(outgoing)
 
     def _direct(self, script, callback):
+        value = None
         try:
-            script(callback)
+            value = script(callback)
         except Raise as error:
             self.call("raise", key=callback.key, **error.fields)
             return
         except Exception:
             self.callback_errors.append(traceback.format_exc())
-        self.call("return", key=callback.key)
+        self.call("return", key=callback.key, value=value)

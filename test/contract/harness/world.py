@@ -57,12 +57,21 @@ class World(ExitStack):
 
     def effects(self):
         """Returns the message id of each try that has committed, sorted."""
-        return self.column("TABLE effect")
+        return sorted(self.history())
+
+    def history(self, prefix=""):
+        """Returns those ids in the order in which their tries began."""
+        return [name for name, in self.sql("SELECT message_id FROM effect ORDER BY place")
+                if name.startswith(prefix)]
 
     def letters(self, column="state"):
         """Returns a column of the open dead letters, by message id."""
         return dict(self.sql(f"SELECT message_id::text, {column} FROM idem_dead_letters"
                              " WHERE settled_at IS NULL"))
+
+    def unsent(self, column):
+        """Returns a column of the outbox, by the text of the body."""
+        return dict(self.sql(f"SELECT convert_from(body, 'UTF8'), {column} FROM idem_outbox"))
 
     def backlog(self, column):
         return self.value(f"SELECT coalesce(sum({column}), 0)::int FROM idem_backlog")
@@ -81,10 +90,26 @@ class World(ExitStack):
     def retry_at_once(self):
         self.sql("SELECT idem_set_schedule('orders', '1 ms', '1 ms')")
 
+    def operate(self, query, *values):
+        """Returns the value of a query that an operator runs."""
+        with self.server.connect() as session:
+            session.execute("SET ROLE ops")
+            return session.execute(query, values or None).fetchone()[0]
+
+    def tighten(self):
+        """Turns on the extension's guards, and the timeouts of the production checklist."""
+        for setting in ("idem_inbox.require_finish = on", "idem_inbox.lone_claim = error",
+                        "idem_inbox.auto_register = off", "statement_timeout = '2min'",
+                        "idle_in_transaction_session_timeout = '2min'"):
+            self.sql(f"ALTER ROLE app SET {setting}")
+
+    def age(self, interval):
+        self.sql("SELECT idem_age(%s)", interval)
+
     def skip_time(self, interval):
         """Ages the inbox, once the sessions of killed runners are gone."""
         eventually(self.backends, [])
-        self.sql("SELECT idem_age(%s)", interval)
+        self.age(interval)
 
     def add_synchronous_standby(self):
         standby = self._start_server(self.server.make_standby(self._directory / "standby"))

@@ -2,7 +2,8 @@
 import time
 
 from harness import (
-    SHORT_LIMIT, Gate, Raise, eventually, expect, finish, require, scenario, wait_until,
+    SHORT_LIMIT, Gate, Raise, eventually, expect, expect_to_wait, finish, require, scenario,
+    wait_until,
 )
 
 
@@ -22,10 +23,6 @@ def start_with_spares(world, **options):
     eventually(world.effects, burst)
     world.sql("DELETE FROM effect")
     return runner
-
-
-def expect_to_wait(calls):
-    expect([call.reply for call in calls], [None] * len(calls))
 
 
 @scenario(adapters=True, any_edition=True)

@@ -1,0 +1,236 @@
+"""Side effects that run after the commit, and are never repeated blindly."""
+import hashlib
+import uuid
+
+from harness import (
+    SHORT_LIMIT, Gate, Mailer, Raise, StepFailed, eventually, expect, expect_to_wait, finish,
+    names_option, require, scenario, wait_until,
+)
+
+
+def mail_id(attempt):
+    attempt.send(attempt.id.encode(), destination="email")
+
+
+def start(world, mailer, handler=mail_id, publish_timeout=600, **options):
+    return world.start(handler, mailer=mailer, publish_timeout=publish_timeout, **options)
+
+
+def key_of(message_id, number=1):
+    digest = hashlib.sha256(f"orders\0{message_id}\0email\0{number}".encode()).digest()
+    return str(uuid.UUID(bytes=digest[:16]))
+
+
+def record(world, message_id, column="state"):
+    return world.value(f"SELECT (SELECT {column} FROM idem_status(%s, 'orders'))",
+                       f"effect:{key_of(message_id)}")
+
+
+def sweep(world):
+    """Ends all leases, and waits until each message that is not parked has had one more try."""
+    world.sql("UPDATE idem_outbox SET error = NULL WHERE parked IS NULL")
+    world.age("90 min")
+    wait_until(lambda: all(world.unsent("error").values()))
+
+
+def crash_while_mailing(world, names):
+    gate = Gate()
+    runner = start(world, Mailer(gate, lease=600))
+    for name in names:
+        runner.handle(name)
+    gate.wait_for(len(names))
+    runner.kill()
+    eventually(world.backends, [])
+
+
+@scenario(since="1.5", quick=True, adapters=True)
+def an_effect_runs_once_after_the_commit(world):
+    conflicts = ["CALL fail('40001')"]
+
+    def handler(attempt):
+        attempt.send(b"first", {"to": "Zoë"}, destination="email")
+        attempt.send(b"event")
+        attempt.send(b"second", destination="email")
+        if attempt.id == "fails":
+            raise Raise()
+        if conflicts:
+            attempt.sql(conflicts.pop())
+
+    def check_first(outgoing):
+        expect((world.effects(), record(world, "é")), (["é"], "in_progress"))
+        expect(outgoing.headers, {"to": "Zoë"})
+        expect(world.unsent("headers -> '$idem_send'")["first"], {"idempotency_key": key_of("é")})
+        eventually(lambda: world.backends("xact_start IS NOT NULL"), [])
+
+    world.tighten()
+    mailer = Mailer({"first": check_first}, lease=600)
+    runner = start(world, mailer, handler, publish=True)
+    for name in ("fails", "é", "é"):
+        runner.handle(name).wait()
+    expect([(each.text, each.idempotency_key) for each in mailer.calls],
+           [("first", key_of("é", 1)), ("second", key_of("é", 2))])
+    expect([each.text for each in runner.published], ["event"])
+
+    world.operate("SELECT idem_forget('é', 'orders')")
+    runner.handle("é").wait()
+    expect((world.effects(), len(mailer.calls), world.backlog("unsent")), (["é", "é"], 2, 0))
+
+
+@scenario(since="1.5", any_edition=True)
+def an_effect_that_did_not_happen_is_retried_or_parked(world):
+    refusals = {"for long": Raise("later"), "for ever": Raise("later", "over quota"),
+                "invalid": Raise("invalid", "no such mailbox")}
+    world.sql("SELECT idem_set_schedule('orders', '1 hour', '1 hour', '4 hours')")
+    mailer = Mailer(refusals, was_done=True)
+    runner = start(world, mailer, slots=1)
+    finish(map(runner.handle, [*refusals, "healthy"]))
+    expect(world.unsent("parked"), {"for long": None, "for ever": None, "invalid": True})
+    require("no such mailbox" in world.unsent("error")["invalid"], "the error was not stored")
+    sweep(world)
+    del refusals["for long"]
+    for _ in range(3):
+        sweep(world)
+    expect(world.unsent("parked"), {"for ever": True, "invalid": True})
+    expect([mailer.called().count(name) for name in ("for long", "invalid", "healthy")], [3, 1, 1])
+
+    refusals.clear()
+    mailer.calls.clear()
+    world.operate("SELECT idem_replay('orders')")
+    eventually(lambda: world.backlog("unsent"), 0)
+    expect((mailer.called(), mailer.questions), (["for ever", "invalid"], []))
+
+
+@scenario(since="1.5")
+def after_a_crash_the_provider_is_asked(world):
+    def deny(outgoing):
+        expect((record(world, "lost", "attempt"), outgoing.idempotency_key), (2, key_of("lost")))
+        return False
+
+    # From was_done, these errors say nothing about whether the effect has happened.
+    unknown = {"unsure": None, "error": Raise(), "later": Raise("later"), "bad": Raise("invalid")}
+    answers = {"arrived": True, "lost": deny} | unknown
+    crash_while_mailing(world, answers)
+    mailer = Mailer(was_done=answers)
+    runner = start(world, mailer)
+    finish(runner.handle(name, redelivered=True) for name in answers)
+    expect((mailer.calls, mailer.questions), ([], []))  # The first process might still be alive.
+
+    for _ in range(2):
+        sweep(world)
+        expect((mailer.called(), set(world.unsent("id"))), (["lost"], set(unknown)))
+    answers.update(dict.fromkeys(unknown, True))
+    sweep(world)
+    expect((mailer.called(), world.sql("TABLE idem_attention")), (["lost"], []))
+
+
+@scenario(since="1.5", any_edition=True)
+def an_operator_settles_an_unknown_outcome(world):
+    failures = {"complete": Raise(text="timed out"), "abandon": Raise(text="timed out")}
+    if world.runner_name in ("python", "asyncio"):
+        # This parks a handler's message, but here it may come from reading the provider's answer.
+        failures["complete"] = Raise("unicode")
+    actions, mailer = sorted(failures), Mailer(failures)
+    runner = start(world, mailer)
+    finish(map(runner.handle, actions))
+    failures.clear()
+    sweep(world)
+    world.operate("SELECT idem_replay('orders')")
+    eventually(lambda: world.unsent("due_at > now() AND taken IS NULL"),
+               dict.fromkeys(actions, True))
+    expect(mailer.called(), actions)
+
+    for action in actions:
+        name, error = f"effect:{key_of(action)}", world.unsent("error")[action]
+        require(name in error and "operator" in error.lower(), f"an unclear error: {error}")
+        expect(world.operate("SELECT idem_settle(message_id, consumer, entry, %s)"
+                             " FROM idem_attention WHERE message_id = %s", action, name), True)
+    sweep(world)
+    expect((mailer.called(), world.backlog("unsent")), (["abandon", "abandon", "complete"], 0))
+
+
+@scenario(since="1.5", any_edition=True)
+def a_slow_effect_keeps_its_lease_and_counts_when_it_ends(world):
+    gate = Gate()
+    mailer = Mailer({"slow": gate}, lease=SHORT_LIMIT)
+    runner = start(world, mailer, publish_timeout=1, slots=1)
+    runner.handle("slow").wait()
+    gate.wait_for()
+    eventually(runner.status, "stuck")
+    start(world, mailer).handle("slow", redelivered=True).wait()
+    lease_end = record(world, "slow", "lease_until")
+    wait_until(lambda: (record(world, "slow", "lease_until") - lease_end).seconds >= SHORT_LIMIT)
+    gate.open()
+    eventually(lambda: (record(world, "slow"), world.backlog("unsent")), ("completed", 0))
+    expect(mailer.called(), ["slow"])
+    eventually(runner.status, "ready")
+
+
+@scenario(since="1.5", any_edition=True)
+def a_result_is_recorded_after_an_outage_and_before_a_stop(world):
+    outage, stop = Gate(), Gate()
+    mailer = Mailer({"outage": outage, "stop": stop}, lease=600)
+    runner = start(world, mailer, grace=600)
+    call = runner.handle("outage")
+    outage.wait_for()
+    world.server.crash()
+    outage.open()
+    eventually(runner.status, "waiting_for_database")
+    world.server.start()
+    call.wait()
+    eventually(lambda: record(world, "outage"), "completed")
+
+    runner.handle("stop")
+    stop.wait_for()
+    stopping = runner.stop()
+    wait_until(lambda: runner.receive("outage").outcome() == "stopped")
+    expect_to_wait([stopping])
+    stop.open()
+    stopping.wait()
+    expect((record(world, "stop"), world.backlog("unsent")), ("completed", 0))
+    expect(mailer.called(), ["outage", "stop"])
+
+
+@scenario(since="1.5")
+def an_effect_begins_only_once_a_failover_would_remember_it(world):
+    def mail_after_an_event(attempt):
+        attempt.send()
+        mail_id(attempt)
+
+    publishing, mailing = Gate(), Gate()
+    world.sql("ALTER ROLE app SET synchronous_commit = off")
+    standby, mailer = world.add_synchronous_standby(), Mailer(mailing, lease=600)
+    runner = start(world, mailer, mail_after_an_event, publish=publishing, time_limit=600)
+    runner.handle("a")
+    publishing.wait_for()
+    standby.crash()
+    publishing.open()
+    wait_until(lambda: world.backends("wait_event = 'SyncRep'") or mailer.calls)
+    expect(mailer.calls, [])
+    standby.start()
+    mailing.wait_for()
+    world.server.crash()
+    world.promote(standby)
+    expect(record(world, "a"), "in_progress")
+    mailing.open()
+    eventually(lambda: record(world, "a"), "completed")
+    expect(mailer.called(), ["a"])
+
+
+@scenario(since="1.5", any_edition=True)
+def act_in_a_handler_points_to_effects(world):
+    errors = []
+
+    def handler(attempt):
+        try:
+            attempt.act("orders", attempt.id)
+        except StepFailed as failure:
+            errors.append(failure.error)
+        attempt.act("orders", f"mail for {attempt.id}")
+
+    world.sql('ALTER ROLE app SET search_path = public, "In box"')
+    runner = world.start(handler, time_limit=600)
+    for name in ("a", "b"):
+        runner.handle(name).wait()
+    expect([names_option(error, "effects") for error in errors], [True, True])
+    expect([names_option(text, "effects") for text in runner.warnings()], [True])
+    expect(world.effects(), ["a", "b"])

@@ -1,0 +1,252 @@
+"""Order per key, and the order of a single slot. A message's id begins with its key."""
+import hashlib
+import random
+
+from harness import (
+    Gate, Raise, eventually, expect, expect_to_wait, finish, names_option, require, scenario,
+    wait_until,
+)
+
+
+def series(key, count):
+    """Counts down, so that sorting by id cannot pass for keeping the order."""
+    return [f"{key}{number:03}" for number in range(count, 0, -1)]
+
+
+def submit(runner, names, **fields):
+    return [runner.submit(name, key=name[0], **fields) for name in names]
+
+
+def lines(world, column="state"):
+    return dict(world.sql(f"SELECT message_id::text, {column} FROM idem_keyed_letters"))
+
+
+@scenario(since="1.5", any_edition=True)
+def a_keys_messages_wait_for_each_other_without_a_slot(world):
+    handling, publishing, names = Gate(), Gate(), series("a", 20)
+
+    def handler(attempt):
+        handling(attempt)
+        attempt.send(attempt.id.encode())
+
+    runner = world.start(dict.fromkeys(names, handler), publish=publishing, slots=2,
+                         time_limit=600, publish_timeout=600)
+    calls = submit(runner, names)
+    for gate, other in [(handling, "b1"), (publishing, "b2")]:
+        gate.wait_for()
+        finish(submit(runner, [other]))
+        expect(handling.arrived, names[:1])
+        gate.open()
+    finish(calls)
+    expect((world.history("a"), [each.text for each in runner.published]), (names, names))
+
+
+@scenario(since="1.5", adapters=True)
+def a_failure_holds_back_its_key_until_an_operator_acts(world):
+    world.tighten()
+    handlers = {"a1": Raise(), "b1": Raise("invalid")}
+    runner = world.start(handlers)
+    finish(submit(runner, ["a1", "b1", "c1", "a2", "b2", "a1", "a2"]))
+    finish(submit(runner, ["a3"], redelivered=True))
+    runner.receive("a4", key="a").wait()
+    runner.handle("c1", b"a mismatch", key="c").wait()
+    finish([*submit(runner, ["c2"]), runner.handle("no key")])
+    expect(lines(world), {"a1": "retrying", "b1": "parked"}
+           | dict.fromkeys(["a2", "a3", "a4", "b2"], "held"))
+    expect(world.effects(), ["c1", "c2", "no key"])
+
+    handlers.clear()
+    world.operate("SELECT idem_replay('orders', ARRAY['a3'])")
+    world.operate("SELECT idem_settle('b1', 'orders', 'letter', 'dismiss')")
+    eventually(world.effects, ["b2", "c1", "c2", "no key"])
+    world.operate("SELECT idem_replay('orders')")
+    eventually(lambda: world.history("a"), ["a1", "a2", "a3", "a4"])
+    expect([(each.try_number, each.message_key) for each in runner.tries[-4:]],
+           [(2, "a"), (1, "a"), (1, "a"), (1, "a")])
+
+
+@scenario(since="1.5", any_edition=True)
+def every_language_stores_a_key_alike(world):
+    def digest(data):
+        return "sha256:" + hashlib.sha256(data).hexdigest()
+
+    forms = {"text": ("Zoë's", "Zoë's"), "text as bytes": ("Noël".encode(), "Noël"),
+             "longest": ("é" * 512, "é" * 512), "long": ("é" * 513, digest("é".encode() * 513)),
+             "binary": (b"\xff\xfe", digest(b"\xff\xfe")), "nul": ("a\0", digest(b"a\0"))}
+    runner = world.start(Raise())
+    finish(runner.handle(name, key=given) for name, (given, _) in forms.items())
+    runner.handle("empty", key="").wait()
+    expected = {name: stored for name, (_, stored) in forms.items()}
+    expect(lines(world, "key"), expected)
+    expect(world.letters("headers ->> '$idem_key'"), expected | {"empty": None})
+
+
+@scenario(since="1.5", any_edition=True)
+def a_message_without_a_usable_key_or_size_is_parked(world):
+    large = {"large": "x" * 2 ** 20}
+    runner = world.start({"a1": Raise(), "b1": Raise()}, find_key="key")
+    for name, headers in [("a1", {}), ("a2", large), ("b1", large), ("b2", {}), ("c1", large)]:
+        runner.handle(name, headers=headers | {"key": name[0]}, key="overridden").wait()
+    runner.handle("unordered", key="a").wait()
+    runner.handle("throws", headers={"key": "throw"}).wait()
+    expect(lines(world, "key || ' ' || state"),
+           {"a1": "a retrying", "a2": "a parked", "b1": "b parked", "b2": "b held"})
+    expect(runner.tried(), ["a1", "b1", "c1", "unordered"])
+    expect((world.letters()["throws"], world.letters("headers ->> 'key'")["throws"]),
+           ("parked", "throw"))
+    require(names_option(world.letters("error")["throws"], "find_key"), "an unclear error")
+
+
+@scenario(since="1.5", any_edition=True, only=["asyncio", "dotnet"])
+def nothing_overtakes_a_cancelled_call(world):
+    gate, names = Gate(), ["a1", "a2", "a3"]
+    runner = world.start({"a1": gate}, time_limit=600)
+    first, second, third = submit(runner, names)
+    gate.wait_for()
+    runner.call("cancel", target=second.number).wait()
+    expect(second.outcome(), "cancelled")
+    gate.open()
+    first.wait()
+    if third.outcome() == "returned":  # The runner may have gone on with the cancelled one.
+        expect(world.history(), names)
+    finish(submit(runner, names[1:]))
+    expect(world.history(), names)
+
+
+@scenario(since="1.5", any_edition=True)
+def a_key_moves_to_another_replica_in_order(world):
+    gate, names = Gate(), series("a", 5)
+    world.retry_at_once()
+    old, new = world.start({names[1]: gate}, grace=0, time_limit=600), world.start()
+    lingering = submit(old, names)
+    gate.wait_for()
+    moved = submit(new, names[:3], redelivered=True) + submit(new, names[3:])
+    wait_until(lambda: world.backends("wait_event_type = 'Lock'"))
+    finish(submit(new, ["b1"]))
+    expect(world.history("a"), names[:1])
+    old.stop().wait()
+    expect([call.outcome() for call in lingering], ["returned"] + ["stopped"] * 4)
+    finish(moved)
+    eventually(lambda: world.history("a"), names)
+
+
+@scenario(since="1.5")
+def a_key_costs_no_round_trip(world):
+    def round_trips(name, **fields):
+        before = sum(link.round_trips for link in world.network.links)
+        runner.handle(name, **fields).wait()
+        return sum(link.round_trips for link in world.network.links) - before
+
+    # Polls, new connections and preparing only ever add some.
+    runner = world.start()
+    plain = min(round_trips(name) for name in series("a", 15))
+    keyed = min(round_trips(name, key="b", properties={"type": "t"}) for name in series("b", 15))
+    expect(keyed, plain)
+
+
+@scenario(since="1.5", any_edition=True)
+def a_line_drains_faster_than_the_runner_polls(world):
+    names = series("a", 130)  # At one a second, they would outlast the suite's timeout.
+    for name in names:
+        world.sql(f"SELECT idem_receive('{name}', 'orders', '');"
+                  f"SELECT idem_set_key('{name}', 'orders', 'a')")
+    world.start()
+    eventually(world.history, names)
+
+
+@scenario(since="1.5", any_edition=True)
+def deliveries_catch_up_with_stored_redeliveries(world):
+    handlers = {"z1": Raise()}
+
+    def stores_only_redeliveries(key):
+        gate, names, stored = Gate(), series(key, 10), set()
+        handlers.update(dict.fromkeys(names, lambda _: stored.update(lines(world))))
+        handlers[names[0]] = gate
+        redeliveries = submit(runner, names[:3], redelivered=True)
+        fresh = submit(runner, names[3:])
+        finish(redeliveries)
+        gate.wait_for()
+        runner.handle(f"other than {key}").wait()
+        gate.open()
+        finish(fresh)
+        eventually(lambda: world.history(key), names)
+        return stored.isdisjoint(names[3:])
+
+    # Deliveries wait only for a few seconds without progress, which a busy machine can exceed.
+    runner = world.start(handlers, slots=3, time_limit=600)
+    require(any(map(stores_only_redeliveries, "abc")), "the backlog moved into the database")
+
+    handlers["y1"] = Gate()
+    finish(submit(runner, ["y1", "z1"], redelivered=True) + submit(runner, ["y2", "z2"]))
+    eventually(lambda: lines(world),
+               {"y1": "received", "y2": "held", "z1": "retrying", "z2": "held"})
+
+
+@scenario(since="1.5", any_edition=True)
+def one_slot_keeps_the_order_without_keys(world):
+    gate, names = Gate(), series("m", 24)
+    for name in names[:4]:  # An earlier process has left these.
+        world.sql("SELECT idem_receive(%s, 'orders', 'body')", name)
+    runner = world.start({names[12]: gate, "fails": Raise()}, slots=1, time_limit=600)
+    finish(runner.submit(name, redelivered=name in names[6:9]) for name in names[4:12])
+    expect(world.history(), names[:12])
+
+    running = runner.submit(names[12])
+    gate.wait_for()
+    finish(runner.submit(name, redelivered=True) for name in [*names[13:18], "fails"])
+    fresh = [runner.submit(name) for name in names[18:]]
+    expect_to_wait(fresh)
+    gate.open()
+    finish([running, *fresh])
+    expect(world.history(), names)
+
+
+@scenario(since="1.5")
+def keys_stay_in_order_through_random_failures(world):
+    chance = random.Random(1)
+    names = [f"{chance.choice('abcde')}{number}" for number in chance.sample(range(1000), 80)]
+    faults = ["CALL fail('23505')", "CALL fail('40001')", "CALL disconnect()",
+              "INSERT INTO at_commit VALUES ('CALL disconnect()')"]
+    planned = {name: chance.choices(faults, k=chance.randint(1, 2))
+               for name in chance.sample(names, 12)}
+
+    def handler(attempt):
+        if planned.get(attempt.id):
+            attempt.sql(planned[attempt.id].pop())
+
+    def drain():
+        world.sql("SELECT idem_replay('orders')")  # ends the leases of takes that were lost
+        return len(world.history())
+
+    world.retry_at_once()
+    first, second = world.start(handler, slots=3), world.start(handler, slots=3)
+    calls = submit(first, names[:40])
+    calls[chance.randrange(10, 30)].wait()
+    first.kill()
+    # As with Kafka, all from the first unacknowledged message on are delivered again.
+    offset = next((n for n, call in enumerate(calls) if call.outcome() != "returned"), 40)
+    calls = submit(second, names[offset:40], redelivered=True) + submit(second, names[40:])
+    calls[-chance.randrange(20, 40)].wait()
+    world.server.crash()
+    world.server.start()
+    finish(calls)
+    eventually(drain, len(names))
+    for key in "abcde":
+        expect(world.history(key), [name for name in names if name[0] == key])
+
+
+@scenario(since="1.5", quick=True, edition="portable")
+def an_inbox_without_keys_is_refused_with_the_remedy(world):
+    # With INBOX set to release 1.4, they are really missing.
+    world.sql("DROP FUNCTION IF EXISTS idem_set_key, idem_claim_in_order")
+    runner = world.create(find_key="key")
+    errors = [runner.start().error()]
+    runner.create().wait()
+    runner.call("require_keys").wait()
+    errors.append(runner.start().error())
+    runner.create().wait()
+    runner.start().wait()
+    errors += [runner.handle("a1", key="a").error(), runner.receive("a2", key="a").error()]
+    expect([error for error in errors if "1.5" not in error], [])
+    runner.handle("no key").wait()
+    expect((world.effects(), world.sql("TABLE idem_letter")), (["no key"], []))
