@@ -753,6 +753,8 @@ DECLARE
 	timeout text;
 	decision record;
 	is_out_of_order bool;
+	is_held bool;
+	expected bytea;
 BEGIN
 	-- Only a deadline costs a subtransaction.
 	IF deadline IS NOT NULL THEN
@@ -807,17 +809,19 @@ BEGIN
 			VALUES (now(), moment, moment, c.consumer_id, number, id, delivered)
 			ON CONFLICT (consumer_id, message_id) DO NOTHING RETURNING ctid INTO location;
 		ELSE
-			-- An import processes nothing, so it may pass a held letter.
-			PERFORM FROM @schema@.idem_letter
-			WHERE consumer_id = c.consumer_id AND message_id = id COLLATE "C" AND superseded = 0
-			  AND held AND settled_at IS NULL;
-			IF FOUND AND kind NOT IN ('import', 'receive') THEN
+			-- An import processes nothing, so it may pass a held letter.  A retry usually keeps
+			-- the letter's fingerprint, and storing that now saves a second update.
+			SELECT held AND settled_at IS NULL, coalesce(offered, fingerprint) INTO is_held, expected
+			FROM @schema@.idem_letter
+			WHERE consumer_id = c.consumer_id AND message_id = id COLLATE "C" AND superseded = 0;
+			IF is_held AND kind NOT IN ('import', 'receive') THEN
 				outcome := 'busy';
 				RETURN;
 			END IF;
 			UPDATE @schema@.idem_record
 			SET written_at = now(), received_at = moment, completed_at = moment, attempt = attempt + 1,
-				claim_number = number, fingerprint = delivered, lease_until = NULL, detail = NULL
+				claim_number = number, lease_until = NULL, detail = NULL,
+				fingerprint = CASE WHEN kind = 'retry' THEN expected ELSE delivered END
 			WHERE (consumer_id, message_id) = (r.consumer_id, r.message_id)
 			  AND completed_at = r.completed_at AND lease_until IS NOT DISTINCT FROM r.lease_until
 			RETURNING ctid INTO location;
@@ -831,7 +835,9 @@ BEGIN
 			PERFORM @schema@._idem_keep_received(c.consumer_id, id COLLATE "C");
 		END IF;
 		delivered := @schema@._idem_close_letter(c.consumer_id, id COLLATE "C", delivered, kind = 'retry');
-		UPDATE @schema@.idem_record SET fingerprint = delivered WHERE ctid = location AND kind = 'retry';
+		IF kind = 'retry' AND delivered IS DISTINCT FROM expected THEN
+			UPDATE @schema@.idem_record SET fingerprint = delivered WHERE ctid = location;
+		END IF;
 	END IF;
 	IF kind IN ('claim', 'retry') THEN
 		PERFORM @schema@._idem_list_claim('m', c.name, id);
@@ -3085,13 +3091,19 @@ DECLARE
 BEGIN
 	UPDATE @schema@.idem_letter SET settled_at = now(), settled_as = 'processed'
 	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL
-	RETURNING fingerprint, offered, received, stale, corrected, body, headers, key, place, held
+	RETURNING fingerprint, offered, received, stale, corrected, held,
+			  EXISTS (SELECT FROM @schema@.idem_quarantine q
+					  WHERE q.consumer_id = c AND q.message_id = id) AS has_mismatch
 	INTO letter;
-	IF NOT FOUND THEN
+	-- The usual case comes first, because each transaction pays for every statement it reaches.
+	IF is_retry AND letter.received AND letter.held IS NULL AND NOT letter.has_mismatch THEN
+		RETURN coalesce(letter.offered, letter.fingerprint);
+	ELSIF NOT FOUND THEN
 		RETURN NULL;
 	END IF;
 	IF NOT letter.held THEN
-		PERFORM @schema@._idem_note_line(c, letter.key, letter.place, true);
+		PERFORM @schema@._idem_note_line(c, key, place, true)
+		FROM @schema@.idem_letter WHERE consumer_id = c AND message_id = id AND superseded = 0;
 	END IF;
 	-- A letter is no longer "received" once its content has been replaced.
 	IF letter.received IS NULL THEN
@@ -3111,15 +3123,18 @@ BEGIN
 	END IF;
 
 	-- A delivery that has locked the mismatch may be waiting for the record.
-	PERFORM FROM @schema@.idem_quarantine
-	WHERE consumer_id = c AND message_id = id AND fingerprint = processed AND dismissed_at IS NULL
-	FOR UPDATE SKIP LOCKED;
-	IF FOUND THEN
-		PERFORM @schema@._idem_dismiss_mismatch(c, id, processed);
+	IF letter.has_mismatch THEN
+		PERFORM FROM @schema@.idem_quarantine
+		WHERE consumer_id = c AND message_id = id AND fingerprint = processed AND dismissed_at IS NULL
+		FOR UPDATE SKIP LOCKED;
+		IF FOUND THEN
+			PERFORM @schema@._idem_dismiss_mismatch(c, id, processed);
+		END IF;
 	END IF;
 	IF doubt IS NOT NULL THEN
 		PERFORM @schema@._idem_keep_mismatch(c, id, jsonb_build_object('reason', doubt),
-			letter.body, letter.headers, letter.fingerprint, processed);
+			body, headers, fingerprint, processed)
+		FROM @schema@.idem_letter WHERE consumer_id = c AND message_id = id AND superseded = 0;
 	END IF;
 	RETURN processed;
 END $$;

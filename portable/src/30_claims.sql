@@ -45,6 +45,8 @@ DECLARE
 	timeout text;
 	decision record;
 	is_out_of_order bool;
+	is_held bool;
+	expected bytea;
 BEGIN
 	-- Only a deadline costs a subtransaction.
 	IF deadline IS NOT NULL THEN
@@ -99,17 +101,19 @@ BEGIN
 			VALUES (now(), moment, moment, c.consumer_id, number, id, delivered)
 			ON CONFLICT (consumer_id, message_id) DO NOTHING RETURNING ctid INTO location;
 		ELSE
-			-- An import processes nothing, so it may pass a held letter.
-			PERFORM FROM @schema@.idem_letter
-			WHERE consumer_id = c.consumer_id AND message_id = id COLLATE "C" AND superseded = 0
-			  AND held AND settled_at IS NULL;
-			IF FOUND AND kind NOT IN ('import', 'receive') THEN
+			-- An import processes nothing, so it may pass a held letter.  A retry usually keeps
+			-- the letter's fingerprint, and storing that now saves a second update.
+			SELECT held AND settled_at IS NULL, coalesce(offered, fingerprint) INTO is_held, expected
+			FROM @schema@.idem_letter
+			WHERE consumer_id = c.consumer_id AND message_id = id COLLATE "C" AND superseded = 0;
+			IF is_held AND kind NOT IN ('import', 'receive') THEN
 				outcome := 'busy';
 				RETURN;
 			END IF;
 			UPDATE @schema@.idem_record
 			SET written_at = now(), received_at = moment, completed_at = moment, attempt = attempt + 1,
-				claim_number = number, fingerprint = delivered, lease_until = NULL, detail = NULL
+				claim_number = number, lease_until = NULL, detail = NULL,
+				fingerprint = CASE WHEN kind = 'retry' THEN expected ELSE delivered END
 			WHERE (consumer_id, message_id) = (r.consumer_id, r.message_id)
 			  AND completed_at = r.completed_at AND lease_until IS NOT DISTINCT FROM r.lease_until
 			RETURNING ctid INTO location;
@@ -123,7 +127,9 @@ BEGIN
 			PERFORM @schema@._idem_keep_received(c.consumer_id, id COLLATE "C");
 		END IF;
 		delivered := @schema@._idem_close_letter(c.consumer_id, id COLLATE "C", delivered, kind = 'retry');
-		UPDATE @schema@.idem_record SET fingerprint = delivered WHERE ctid = location AND kind = 'retry';
+		IF kind = 'retry' AND delivered IS DISTINCT FROM expected THEN
+			UPDATE @schema@.idem_record SET fingerprint = delivered WHERE ctid = location;
+		END IF;
 	END IF;
 	IF kind IN ('claim', 'retry') THEN
 		PERFORM @schema@._idem_list_claim('m', c.name, id);

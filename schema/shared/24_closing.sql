@@ -16,13 +16,19 @@ DECLARE
 BEGIN
 	UPDATE @private@.idem_letter SET settled_at = now(), settled_as = 'processed'
 	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND settled_at IS NULL
-	RETURNING fingerprint, offered, received, stale, corrected, body, headers, key, place, held
+	RETURNING fingerprint, offered, received, stale, corrected, held,
+			  EXISTS (SELECT FROM @private@.idem_quarantine q
+					  WHERE q.consumer_id = c AND q.message_id = id) AS has_mismatch
 	INTO letter;
-	IF NOT FOUND THEN
+	-- The usual case comes first, because each transaction pays for every statement it reaches.
+	IF is_retry AND letter.received AND letter.held IS NULL AND NOT letter.has_mismatch THEN
+		RETURN coalesce(letter.offered, letter.fingerprint);
+	ELSIF NOT FOUND THEN
 		RETURN NULL;
 	END IF;
 	IF NOT letter.held THEN
-		PERFORM @private@._idem_note_line(c, letter.key, letter.place, true);
+		PERFORM @private@._idem_note_line(c, key, place, true)
+		FROM @private@.idem_letter WHERE consumer_id = c AND message_id = id AND superseded = 0;
 	END IF;
 	-- A letter is no longer "received" once its content has been replaced.
 	IF letter.received IS NULL THEN
@@ -42,15 +48,18 @@ BEGIN
 	END IF;
 
 	-- A delivery that has locked the mismatch may be waiting for the record.
-	PERFORM FROM @private@.idem_quarantine
-	WHERE consumer_id = c AND message_id = id AND fingerprint = processed AND dismissed_at IS NULL
-	FOR UPDATE SKIP LOCKED;
-	IF FOUND THEN
-		PERFORM @private@._idem_dismiss_mismatch(c, id, processed);
+	IF letter.has_mismatch THEN
+		PERFORM FROM @private@.idem_quarantine
+		WHERE consumer_id = c AND message_id = id AND fingerprint = processed AND dismissed_at IS NULL
+		FOR UPDATE SKIP LOCKED;
+		IF FOUND THEN
+			PERFORM @private@._idem_dismiss_mismatch(c, id, processed);
+		END IF;
 	END IF;
 	IF doubt IS NOT NULL THEN
 		PERFORM @private@._idem_keep_mismatch(c, id, jsonb_build_object('reason', doubt),
-			letter.body, letter.headers, letter.fingerprint, processed);
+			body, headers, fingerprint, processed)
+		FROM @private@.idem_letter WHERE consumer_id = c AND message_id = id AND superseded = 0;
 	END IF;
 	RETURN processed;
 END $$;

@@ -24,6 +24,7 @@
 #include "utils/catcache.h"
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
+#include "utils/memutils.h"
 #include "utils/rel.h"
 #include "utils/syscache.h"
 #include "utils/tuplestore.h"
@@ -258,6 +259,38 @@ idem_shared_bool(const char *function, const IdemArg *args)
 	return DatumGetBool(idem_shared_value(function, args));
 }
 
+struct KeptPlan
+{
+	struct KeptPlan *next;
+	char	   *query;
+	SPIPlanPtr	plan;
+};
+
+/* The plan of a call, which is kept for the session.  There are only a few. */
+static SPIPlanPtr
+plan_of_call(const char *query, int nargs, Oid *types)
+{
+	static struct KeptPlan *plans = NULL;
+	struct KeptPlan *kept;
+	SPIPlanPtr	plan;
+
+	for (kept = plans; kept != NULL; kept = kept->next)
+	{
+		if (strcmp(kept->query, query) == 0)
+			return kept->plan;
+	}
+	plan = SPI_prepare(query, nargs, types);
+	if (plan == NULL || SPI_keepplan(plan) != 0)
+		elog(ERROR, "could not prepare %s", query);
+
+	kept = MemoryContextAlloc(TopMemoryContext, sizeof(*kept));
+	kept->query = MemoryContextStrdup(TopMemoryContext, query);
+	kept->plan = plan;
+	kept->next = plans;
+	plans = kept;
+	return plan;
+}
+
 /* Add a function's rows to the result of the SQL function that is running. */
 void
 idem_shared_rows(const char *function, const IdemArg *args, ReturnSetInfo *rsinfo)
@@ -281,7 +314,7 @@ idem_shared_rows(const char *function, const IdemArg *args, ReturnSetInfo *rsinf
 		nulls[n] = args[n].isnull ? 'n' : ' ';
 	}
 	appendStringInfoChar(&query, ')');
-	if (SPI_execute_with_args(query.data, n, types, values, nulls, false, 0) != SPI_OK_SELECT)
+	if (SPI_execute_plan(plan_of_call(query.data, n, types), values, nulls, false, 0) != SPI_OK_SELECT)
 		elog(ERROR, "could not call %s()", function);
 	end_shared(&caller);
 
