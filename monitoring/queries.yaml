@@ -124,6 +124,17 @@ idem_inbox_outage:
     - messages: {usage: GAUGE, description: "failing messages, if ten or more have been failing for five minutes"}
     - recent_messages: {usage: GAUGE, description: "those that were first stored in the last five minutes"}
 
+# Requires version 1.5 of the SQL objects.
+idem_inbox_held:
+  query: |
+    SELECT current_database() AS datname, consumer, count(*) AS messages
+    FROM idem_keyed_letters WHERE held
+    GROUP BY consumer
+  metrics:
+    - datname: {usage: LABEL, description: "database"}
+    - consumer: {usage: LABEL, description: "consumer"}
+    - messages: {usage: GAUGE, description: "letters that wait behind an earlier one of their key"}
+
 # Of the last hour: nothing tells the server that a message was dead-lettered.
 idem_inbox_failing:
   query: |

@@ -1,6 +1,6 @@
 # A model of the states of letters and unsent messages; see docs/architecture.md.
 #
-#	my @steps = IdemFailureModel::steps(300);	# each [SQL, the expected answer]
+#	my @steps = IdemFailureModel::steps(300, @keys);	# each [SQL, the expected answer]
 #
 # The session must have prepared letter_states.sql as illegal_letters.
 #
@@ -12,14 +12,14 @@ package IdemFailureModel;
 use strict;
 use warnings;
 
-use List::Util qw(max);
+use List::Util qw(max uniq);
 
 my ($TICK, $DELAY, $LEASE, $POSTPONED, $GIVE_UP) = (61, 40, 90, 150, 500);
 
 # record: none, done, dead (marked; a copy is a duplicate) or open (marked; a copy is claimed).
 # letter: the open letter, if any.  dismissed: the letter that could be restored.
 my (%record, %letter, %dismissed, %queue);
-my ($now, $serial);
+my ($now, $serial, @keys);
 
 sub pick { my @values = @_; return $values[ rand @values ]; }
 sub bool { my ($value) = @_; return $value ? 't' : 'f'; }
@@ -34,6 +34,58 @@ sub process
 	return;
 }
 
+# The open letters of a key, in order.
+sub line
+{
+	my ($key) = @_;
+	my @line = sort { $a->{place} <=> $b->{place} } grep { ($_->{key} // '') eq $key } values %letter;
+
+	return @line;
+}
+
+# Holds all letters of a key but the first.  A change restarts a letter's schedule.
+sub arrange
+{
+	my ($key) = @_;
+	my @line = line($key);
+
+	foreach my $l (@line)
+	{
+		my $held = $l != $line[0];
+
+		next if $l->{held} == $held;
+		$l->{held} = $held;
+		next unless defined $l->{due};
+		$l->{due} = max($l->{due}, $now);
+		delete @$l{qw(started until is_last)};
+	}
+	return;
+}
+
+sub set_key
+{
+	my ($id) = @_;
+	my ($l, $key) = ($letter{$id}, pick(@keys));
+
+	@$l{qw(held key place)} = (line($key) > 0, $key, $serial++) if $l && !$l->{key};
+	return ("SELECT idem_set_key('$id', 'c', '$key')", bool($l));
+}
+
+sub is_held { my ($id) = @_; return $letter{$id} && $letter{$id}{held}; }
+
+sub claim_in_order
+{
+	my ($id) = @_;
+	my $key = pick(@keys);
+	my $sql = "SELECT idem_claim_in_order('$id', 'c', '$key')";
+
+	return ($sql, 'duplicate') if $record{$id} =~ /done|dead/;
+	return ($sql, 'out_of_order') if line($key);
+	return ($sql, 'busy') if is_held($id);
+	process($id);
+	return ($sql, 'claimed');
+}
+
 sub claim
 {
 	my ($id) = @_;
@@ -42,6 +94,7 @@ sub claim
 	  : ('idem_claim_retry', $record{$id} =~ /dead|open/ ? 1 : 0);
 	my $end = $claims ? pick('COMMIT', 'ROLLBACK', 'ROLLBACK', 'release') : 'COMMIT';
 
+	return ("SELECT $call('$id', 'c')", 'busy') if $claims && is_held($id);
 	process($id) if $claims && $end eq 'COMMIT';
 	if ($end eq 'release')
 	{
@@ -101,11 +154,12 @@ sub take
 	my $leased = rand() < 0.8;
 	my @taken;
 
+	arrange($_) foreach uniq @keys;
 	foreach my $id (sort keys %letter)
 	{
 		my $l = $letter{$id};
 
-		next if !defined $l->{due} || $l->{due} > $now;
+		next if $l->{held} || !defined $l->{due} || $l->{due} > $now;
 		$l->{is_last} = defined $l->{until} && $l->{until} <= $now;
 		push @taken, $leased ? join('|', $id, bool($l->{is_last}), bool(!$l->{lease})) : $id;
 		$l->{received} = 0 if $l->{pending};
@@ -140,11 +194,14 @@ sub postpone
 
 sub has_died { my ($l) = @_; return $l->{lease} && $l->{lease} <= $now; }
 
-# Whether a received message is in no view yet.
+sub is_parked { my ($l) = @_; return !defined $l->{due} && (!$l->{lease} || has_died($l)); }
+
+# Whether a letter needs no attention, because it is held or was received lately.
 sub is_waiting
 {
 	my ($l) = @_;
 
+	return 1 if $l->{held} && !is_parked($l);
 	return $l->{received} && !has_died($l) && defined $l->{due} && $l->{due} > $now - 10;
 }
 
@@ -152,7 +209,8 @@ sub restart
 {
 	my ($l) = @_;
 
-	return 0 if is_waiting($l);
+	# A first letter that is still held counts, because the replay has it woken.
+	return $l->{held} && $l == (line($l->{key}))[0] if $l->{received} && is_waiting($l);
 	@$l{qw(due unreported)} = (max($now, $l->{lease} // 0), 0);
 	delete @$l{qw(started until is_last)};
 	return 1;
@@ -170,14 +228,32 @@ sub settle
 		return ($sql, 'f') if !$dismissed{$id} || !$dismissed{$id}{restorable} && $record{$id} eq 'done';
 		$letter{$id} = delete $dismissed{$id};
 		$record{$id} = $record{$id} eq 'done' ? 'dead' : 'open';
+		if (my $key = $letter{$id}{key})
+		{
+			$letter{$id}{held} = 1;
+			arrange($key);
+		}
 		return ($sql, 't');
 	}
 	return ($sql, 'f') unless $l;
-	$record{$id} = { replay => 'open', forget => 'none', dismiss => 'done' }->{$action};
+	$record{$id} = { replay => 'open', forget => 'none', dismiss => 'done' }->{$action}
+	  if $action ne 'replay' || !$l->{corrected};
 	$action eq 'replay' ? restart($l) : delete $letter{$id};
-	$dismissed{$id} = { restorable => 1, unreported => 0, map { $_ => $l->{$_} } qw(pending until) }
+	$dismissed{$id} = { restorable => 1, unreported => 0, map { $_ => $l->{$_} } qw(pending until corrected key place) }
 	  if $action eq 'dismiss';
 	return ($sql, 't');
+}
+
+sub correct
+{
+	my ($id) = @_;
+
+	if (my $l = $letter{$id})
+	{
+		$record{$id} = 'dead';
+		@$l{qw(corrected received)} = (1, 0);
+	}
+	return ("SELECT idem_correct('$id', 'c', headers => '{}')", bool($letter{$id}));
 }
 
 sub forget
@@ -264,28 +340,42 @@ sub listed
 	foreach my $id (grep { !is_waiting($letter{$_}) } sort keys %letter)
 	{
 		my $l = $letter{$id};
-		my $is_parked = !defined $l->{due} && (!$l->{lease} || has_died($l));
 
 		push @entries, join('|', $id, $l->{received} && !has_died($l) ? 'overdue' : 'given up',
-			$is_parked ? 'parked' : 'retrying');
+			is_parked($l) ? 'parked' : 'retrying');
 	}
 	return (q{SELECT message_id, reason, state FROM idem_attention WHERE entry = 'letter' ORDER BY 1}, "@entries");
 }
 
+sub lined_up
+{
+	my @ids = sort { $letter{$a}{place} <=> $letter{$b}{place} } grep { $letter{$_}{key} } keys %letter;
+
+	return (
+		'SELECT key, message_id, held FROM idem_keyed_letters ORDER BY key, place',
+		join ' ', map { join '|', $letter{$_}{key}, $_, bool(is_held($_)) }
+		  sort { $letter{$a}{key} cmp $letter{$b}{key} } @ids);
+}
+
+# With keys, the calls on lines take the place of those on unsent messages.
 sub steps
 {
-	my ($count) = @_;
+	(my $count, @keys) = @_;
 	my @ids = qw(a b c d);
 	my @calls = (
-		(\&take) x 5, (\&tick) x 5, (\&claim, \&receive, \&fail, \&settle, \&sweep, \&publish) x 2,
-		\&postpone, \&forget, \&send_message, sub { rand() < 0.3 ? replay() : forget(@_) });
+		(\&take) x 5, (\&tick) x 5, (\&claim, \&receive, \&fail, \&settle) x 2,
+		@keys
+		? ((\&set_key) x 6, (\&settle) x 4, \&receive, \&claim_in_order)
+		: ((\&sweep, \&publish) x 2, \&send_message),
+		\&postpone, \&forget, \&correct, sub { rand() < 0.3 ? replay() : forget(@_) });
 	my @steps = (
 		[ "SELECT idem_reset(), idem_set_schedule('c', '$DELAY min', '$DELAY min', '$GIVE_UP min')", '|' ]);
 
 	($now, $serial, %letter, %dismissed) = (1, 0);
 	%record = map { $_ => 'none' } @ids;
 	%queue = map { $_ => [] } qw(p q r);
-	push @steps, [ pick(@calls)->(pick(@ids)) ], [ listed() ], [ 'EXECUTE illegal_letters', '' ]
+	push @steps, [ pick(@calls)->(pick(@ids)) ], [ listed() ], @keys ? [ lined_up() ] : (),
+	  [ 'EXECUTE illegal_letters', '' ]
 	  foreach 1 .. $count;
 	return @steps;
 }

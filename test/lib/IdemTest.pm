@@ -172,7 +172,12 @@ sub letters_are_legal
 {
 	my ($node, $database) = @_;
 
-	return is($node->safe_psql($database, illegal_letters()), '',
+	# An inbox older than 1.5 has no keys.
+	my $stand_ins = $node->safe_psql($database, q{SELECT to_regclass('idem_wakeup')}) ? '' : q{
+		WITH idem_letter AS (SELECT *, NULL AS key, NULL::int8 AS place, NULL::bool AS held FROM idem_letter),
+			 idem_wakeup AS (TABLE idem_letter LIMIT 0)};
+
+	return is($node->safe_psql($database, $stand_ins . illegal_letters()), '',
 		"$database: every letter has a legal state");
 }
 

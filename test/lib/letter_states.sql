@@ -25,7 +25,7 @@ WHERE (
 		-- It has no schedule, and is open only while a letter that has failed is.
 		WHEN 'earlier content' THEN
 			num_nonnulls(due_at, delay, retry_until, offered, received, leased_until, pending,
-						 stale, corrected) = 0
+						 stale, corrected, key) = 0
 			AND (settled_at IS NOT NULL OR EXISTS (
 				SELECT FROM idem_letter latest
 				WHERE latest.consumer_id = l.consumer_id AND latest.message_id = l.message_id
@@ -45,4 +45,14 @@ WHERE (
 		 received AND can_retry AND num_nonnulls(payload, stale, corrected) = 0)
 	AND (settled_as IS NULL OR
 		 settled_as IN ('processed', 'dismissed', 'forgotten') AND settled_at IS NOT NULL)
+
+	-- A letter in any open state can also be held.  Then something must be left to wake it.
+	AND num_nonnulls(key, place, held) IN (0, 3)
+	AND (held IS NOT TRUE OR settled_at IS NOT NULL
+		 OR EXISTS (SELECT FROM idem_letter front
+					WHERE front.consumer_id = l.consumer_id AND front.key = l.key
+					  AND front.settled_at IS NULL AND NOT front.held AND front.place <= l.place)
+		 OR EXISTS (SELECT FROM idem_wakeup note
+					WHERE note.consumer_id = l.consumer_id
+					  AND (note.key IS NULL OR note.key = l.key AND note.place <= l.place)))
 ) IS NOT TRUE

@@ -116,7 +116,7 @@ foreach my $edition ('extension', 'portable')
 	  "SELECT idem_claim_position('s', 2, 'c')", "SELECT idem_claim_positions('s', '{3, 4}', 'c')",
 	  "SELECT idem_begin('t', 'c')", "SELECT idem_complete('t', 'c', attempt => 1)",
 	  "SELECT idem_receive('r', 'c', 'x')", "SELECT idem_claim_retry('r', 'c')",
-	  "SELECT idem_fail('f', 'c', 'bug', 'x')",
+	  "SELECT idem_fail('f', 'c', 'bug', 'x')", "SELECT idem_claim_in_order('o', 'c', 'k')",
 	  "SAVEPOINT s; SELECT idem_claim('u', 'c') \\gset\n ROLLBACK TO s; SELECT idem_claim('u', 'c')";
 	is( sql(q{
 			SET synchronous_commit = off; BEGIN;

@@ -76,7 +76,7 @@ sub value
 
 my $plain = IdemTest::new_node('plain', extension => 0);
 create($plain);
-all_answer($plain, 'not preloaded', map { ("idem_inbox_$_" => 0) } 'consumer', 'failing', 'attention', 'outage');
+all_answer($plain, 'not preloaded', map { ("idem_inbox_$_" => 0) } 'consumer', 'failing', 'attention', 'outage', 'held');
 is(value($plain, 'idem_inbox_maintenance', 'last_timestamp_seconds || $$|$$ || interval_seconds'),
 	'0|60', 'never maintained');
 $plain->stop;
@@ -95,6 +95,7 @@ create($node);
 $node->safe_psql('postgres', <<'SQL');
 SELECT idem_register('orders');
 SELECT idem_fail(n, 'orders', 'timeout', 'body') FROM generate_series(1, 10) n;
+SELECT idem_set_key(1, 'orders', 'k'), idem_receive(11, 'orders', 'body'), idem_set_key(11, 'orders', 'k');
 SELECT idem_age('5 min');
 BEGIN;
 SELECT idem_claim('poison', 'orders');

@@ -129,7 +129,7 @@ foreach my $function ($read_view,
 	my $contexts = 'SELECT sum(total_bytes) FROM pg_backend_memory_contexts';
 	my (@contexts, @process);
 	# These are written in SQL or read whole tables, and take milliseconds each.
-	my $times = $name =~ /^idem_(health|set_retention|check|maintain|pack|dead|fail\b|re(solve|play|try|ceive)|postpone|correct|settle|unsent_(take|fail))/
+	my $times = $name =~ /^idem_(health|set_retention|check|maintain|pack|dead|fail\b|re(solve|play|try|ceive)|postpone|set_key|correct|settle|unsent_(take|fail))/
 	  ? min($calls, 300) : $calls;
 
 	# whatever the call before has left; 'leak' stays

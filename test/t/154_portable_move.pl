@@ -38,6 +38,7 @@ my $contents = join '', map { "SELECT v::text FROM ($_) v ORDER BY 1;" } 'TABLE 
   'SELECT reason, message_id, consumer, since, attempt, deliveries, role, error, payload FROM idem_attention',
   q{SELECT * FROM idem_unsent_next('long', 100, '0')},
   q{SELECT to_jsonb(l) - 'consumer_id' FROM idem_letter l}, q{SELECT to_jsonb(o) - 'consumer_id' FROM idem_outbox o},
+  q{SELECT to_jsonb(w) - 'consumer_id' FROM idem_wakeup w},
   'SELECT name, lease, owner, created_at, renew, first_delay, longest_delay, give_up_after FROM idem_consumer';
 
 sub fill
@@ -53,6 +54,7 @@ SELECT idem_begin('abandoned$n', 'c'), idem_resolve('abandoned$n', 'c', 'abandon
 SELECT idem_set_schedule('c', '$n s', '1 hour', '2 days'), idem_receive('leased letter$n', 'c', 'x'), idem_receive('later$n', 'c', 'x', after => '1 day');
 SELECT count(*) FROM idem_retry_take('c', lease => '1 day');
 SELECT idem_correct('leased letter$n', 'c', 'y'), idem_fail('dismissed$n', 'c', 'why', 'x'), idem_settle('dismissed$n', 'c', 'letter', 'dismiss');
+SELECT idem_set_key('leased letter$n', 'c', 'k$n'), idem_set_key('later$n', 'c', 'k$n');
 SELECT idem_claim('queue$n', 'c'), idem_unsent_fail(idem_send('d', 'parked'), 'too large', false), idem_send('d', 'held');
 SELECT count(*) FROM idem_unsent_take('c', older_than => '0');
 SQL

@@ -17,7 +17,8 @@ $node->safe_psql('postgres', 'CREATE DATABASE portable');
 IdemPortable::install($node, 'portable');
 
 srand($ENV{RANDOM_SEED} // 1);
-my @steps = map { IdemFailureModel::steps(250) } 1 .. max(1, ($ENV{RANDOM_CALLS} // 1500) / 250);
+my @steps = map { IdemFailureModel::steps(250, $_ % 2 ? () : qw(k k k l)) }
+  1 .. max(1, ($ENV{RANDOM_CALLS} // 2500) / 250);
 unshift @steps, [ 'PREPARE illegal_letters AS ' . IdemTest::illegal_letters(), '' ];
 
 foreach my $database (qw(postgres portable))
@@ -33,12 +34,14 @@ foreach my $database (qw(postgres portable))
 
 # The run must have reached the rare states, or it shows little.
 my $answers = join "\n", map { $_->[1] } @steps;
-like($answers, $_, "the run has $_") foreach qr/overdue/, qr/parked/, qr/^\w\|t\|/m, qr/^\w\|f\|f/m;
+like($answers, $_, "the run has $_") foreach qr/overdue/, qr/parked/, qr/^\w\|t\|/m, qr/^\w\|f\|f/m,
+  qr/busy/, qr/out_of_order/, qr/^k\|\w\|t/m;
 
 # The query must notice a wrong state, or asserting it shows nothing.
 $node->safe_psql('postgres', q{SELECT idem_reset(), idem_receive('m', 'c', 'x')});
 foreach my $damage ('body = NULL', 'due_at = NULL', 'settled_at = now()', 'leased_until = now()',
-	'unreported = 1', 'superseded = 1', 'corrected = true', q{settled_as = 'processed'})
+	'unreported = 1', 'superseded = 1', 'corrected = true', q{settled_as = 'processed'}, 'held = false',
+	q{key = 'k', place = 1, held = true})
 {
 	isnt($node->safe_psql('postgres', "BEGIN; UPDATE idem_letter SET $damage;" . IdemTest::illegal_letters()),
 		'', "a received letter with $damage is illegal");

@@ -101,6 +101,11 @@ foreach my $edition (sort keys %install)
 	check($_, $before{$edition}) foreach $edition, $restored;
 	is(as($node, 'operator', $edition, 'SELECT count(*) FROM idem_failing_consumers'),
 		0, "$edition: the update grants an operator the new view");
+	is( as($node, 'app', $edition, q{
+			SELECT idem_receive('first', 'c', ''), idem_set_key('first', 'c', 'k'), idem_claim_in_order('next', 'c', 'k')}),
+		't|t|out_of_order', "$edition: and lets a consumer use keys");
+	is(as($node, 'operator', $edition, 'SELECT key FROM idem_lines NATURAL JOIN idem_keyed_letters'),
+		'k', "$edition: whose lines the operator sees");
 }
 
 $node->stop;
