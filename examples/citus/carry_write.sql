@@ -135,6 +135,16 @@ WHERE (t.consumer_id, t.message_id, t.superseded) = (s.consumer_id, s.message_id
   AND s.settled_at IS NULL AND t.settled_at IS NOT NULL;
 INSERT INTO idem_letter TABLE letter ON CONFLICT DO NOTHING;
 
+-- The next take puts the carried lines in order.  Versions before 1.5 have no keys.
+DO $$
+BEGIN
+	IF to_regclass('idem_wakeup') IS NOT NULL THEN
+		INSERT INTO idem_wakeup (consumer_id, key, place, vacant, noted_at, id)
+		SELECT consumer_id, key, 0, true, now(), gen_random_uuid()
+		FROM letter WHERE key IS NOT NULL AND settled_at IS NULL GROUP BY consumer_id, key;
+	END IF;
+END $$;
+
 INSERT INTO idem_stream AS t TABLE stream ON CONFLICT (consumer_id, stream) DO UPDATE
 SET stream_position = excluded.stream_position, updated_at = excluded.updated_at
 WHERE excluded.stream_position > t.stream_position;

@@ -177,5 +177,11 @@ is( $node->safe_psql($_, q{
 is($node->safe_psql('b', "SELECT * FROM idem_health() WHERE status = 'error'"),
 	'', 'the target is healthy');
 
+$node->safe_psql('a', q{
+	SELECT idem_receive(n, 'keyed', 'x'), idem_set_key(n, 'keyed', 'k') FROM generate_series(1, 3) n;
+	SELECT idem_claim_retry(1, 'keyed')});
+is(carry('a', 'b') . $node->safe_psql('b', "SELECT message_id FROM idem_retry_take('keyed')"),
+	'2', 'a carried line goes on with its next letter');
+
 $node->stop;
 done_testing();
