@@ -4807,19 +4807,13 @@ WHERE key IS NOT NULL AND settled_at IS NULL;
 COMMENT ON VIEW @schema@.idem_keyed_letters IS
 'open letters that have a key; those of one key are processed in the order of their places';
 
--- The condition on held lets the index find the place.
+-- Lines grow faster than statistics are gathered, and a join could then take quadratic time.
 CREATE OR REPLACE VIEW @schema@.idem_lines AS
-SELECT c.name AS consumer, line.key, front.message_id, front.state, front.cause, front.since,
-	   front.due_at, line.waiting, front.held
-FROM (SELECT consumer_id, key, min(place) AS place, count(*) - 1 AS waiting
-	  FROM @schema@.idem_letter WHERE key IS NOT NULL AND settled_at IS NULL
-	  GROUP BY consumer_id, key) line
-	 JOIN @schema@.idem_consumer c USING (consumer_id),
-	 LATERAL (SELECT l.message_id, l.state, l.cause, l.since, l.due_at, l.held
-			  FROM @schema@.idem_keyed_letters l
-			  WHERE l.consumer = c.name AND l.key = line.key AND l.held IN (false, true)
-				AND l.place = line.place
-			  LIMIT 1) front;
+SELECT DISTINCT ON (consumer, key) consumer, key, message_id, state, cause, since, due_at,
+	   count(*) OVER (PARTITION BY consumer, key ORDER BY place
+					  ROWS BETWEEN UNBOUNDED PRECEDING AND UNBOUNDED FOLLOWING) - 1 AS waiting,
+	   held
+FROM @schema@.idem_keyed_letters ORDER BY consumer, key, place;
 COMMENT ON VIEW @schema@.idem_lines IS
 'for each key that has open letters, the first one and how many wait behind it';
 
@@ -4931,7 +4925,7 @@ BEGIN
 		SELECT 'idem_' || s.older, 'idem_' || unnest(s.newer::text[]) FROM (VALUES
 			('dead', '{fail, retry_next, claim_retry}'), ('fail', '{receive}'),
 			('retry_next', '{retry_take, postpone}'), ('register', '{set_schedule}'),
-			('claim', '{claim_in_order}'), ('receive', '{set_key}'),
+			('claim_retry', '{claim_in_order}'), ('receive', '{set_key}'),
 			('send', '{send_text}'), ('unsent', '{unsent_ready}'),
 			('unsent_next', '{unsent_take}'), ('sent', '{unsent_fail}'),
 			('resolve', '{settle, replay}'), ('settle', '{settle_cause, correct}'),

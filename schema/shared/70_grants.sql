@@ -75,7 +75,7 @@ BEGIN
 		SELECT 'idem_' || s.older, 'idem_' || unnest(s.newer::text[]) FROM (VALUES
 			('dead', '{fail, retry_next, claim_retry}'), ('fail', '{receive}'),
 			('retry_next', '{retry_take, postpone}'), ('register', '{set_schedule}'),
-			('claim', '{claim_in_order}'), ('receive', '{set_key}'),
+			('claim_retry', '{claim_in_order}'), ('receive', '{set_key}'),
 			('send', '{send_text}'), ('unsent', '{unsent_ready}'),
 			('unsent_next', '{unsent_take}'), ('sent', '{unsent_fail}'),
 			('resolve', '{settle, replay}'), ('settle', '{settle_cause, correct}'),
