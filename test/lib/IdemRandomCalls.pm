@@ -78,6 +78,7 @@ my %values = (
 	boolean => sub { pick('true', 'false', 'NULL') },
 	json => sub { pick("'{}'", "'[1, 1.0]'", 'NULL') },
 	stream => \&message,
+	key => \&message,
 	'after bigint' => sub { pick(-1, 0, 50, 'NULL', 'NULL') },
 	stream_position => sub { pick(-1, 0, int rand 100, int rand 100, '9223372036854775807', 'NULL') },
 	stream_positions => sub { my $last = 0; array('bigint[]', sub { $last += int rand 20 }) },
@@ -93,6 +94,7 @@ my $went = 'SELECT m, -1 FROM %s r, (SELECT %s AS m) m WHERE r';
 my %journal = (
 	idem_claim => $came,
 	idem_claim_strict => $came,
+	idem_claim_in_order => $came,
 	idem_begin => $came =~ s/r = 'claimed'/r.outcome = 'claimed'/r,
 	idem_import => 'SELECT m, 1 FROM %s r, (SELECT %s AS m) m WHERE r',
 	idem_forget => $went,

@@ -269,6 +269,7 @@ my @about = rows(
 												 WHEN 'message_ids' THEN quote_literal(ARRAY[message])
 												 WHEN 'action' THEN quote_literal(action)
 												 WHEN 'stream' THEN quote_literal(message)
+												 WHEN 'key' THEN quote_literal(message)
 												 WHEN 'stream_position' THEN '1'
 												 WHEN 'stream_positions' THEN quote_literal('{1}')
 												 WHEN 'reason' THEN quote_literal('stolen')
