@@ -100,7 +100,7 @@ def test_without_the_extra(tmp_path):
     python = [sys.executable, "-S", "-m", "idem_inbox", "console"]
     assert "--allow-remote" in run(*python, "--help", PYTHONPATH=str(tmp_path)).stdout
     result = run(*python, PYTHONPATH=str(tmp_path))
-    assert result.returncode == 1 and "pip install 'idem-inbox[console]'" in result.stderr
+    assert result.returncode == 1 and "pip install './clients/python[console]'" in result.stderr
 
 
 def test_make_try_with_the_manuals_sql():

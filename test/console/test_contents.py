@@ -46,6 +46,20 @@ def test_headers_are_readable_and_markers_hidden(operator):
             in operator.get("/message", **KEY).text)
 
 
+def test_properties_are_shown_and_survive_a_correction(operator):
+    store(b"", json.dumps({"a": 1, "$idem_properties": {
+        "routing_key": "order.paid", "timestamp": 86_400_007, "key": {"$idem_bytes": "/wA="}}}))
+    correct(operator, headers='{"a": 2}')
+    assert ("Properties key ff 00 (bytes, in hex) routing key order.paid "
+            "timestamp 1970-01-02 00:00:00.007 UTC Headers a 2"
+            in operator.get("/message", **KEY).text)
+
+
+def test_malformed_properties(operator):
+    store(b"", json.dumps({"$idem_properties": [1], "$idem_send": {"timestamp": 10 ** 20}}))
+    assert f"Properties timestamp {10 ** 20} History" in operator.get("/message", **KEY).text
+
+
 def test_payloads_and_letters_of_older_versions(operator):
     sql("""SELECT idem_dead('object', 'billing', 'bug', '{"a": 1}'),
                   idem_dead('binary', 'billing', 'bug', to_jsonb(encode('\\xff00', 'escape')))""")

@@ -26,8 +26,8 @@ def main() -> None:
     except ModuleNotFoundError as error:
         if error.name not in EXTRA:
             raise
-        sys.exit(f"idem-inbox: the console needs {error.name}. "
-                 "Install it with: pip install 'idem-inbox[console]'")
+        sys.exit(f"idem-inbox: the console needs {error.name}. Activate a virtual environment, "
+                 "and run this in the repository: pip install './clients/python[console]'")
     serve(options)
 
 

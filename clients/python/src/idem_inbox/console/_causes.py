@@ -3,6 +3,7 @@ from flask import Blueprint, abort, flash, redirect, render_template, request, u
 from werkzeug import Response
 
 from ._database import connect
+from ._lines import waiting_by_cause
 from ._problem import Problem
 from ._sample import varied
 
@@ -124,7 +125,7 @@ def show_all() -> str:
         "causes.html", causes=database.rows(CAUSES, **chosen),
         singles=database.rows(SINGLE_ENTRIES, **chosen),
         drains=[(replay, database.row(PROGRESS, **vars(replay))) for replay in replays],
-        **chosen)
+        waiting=waiting_by_cause(database, request.args.get("consumer")), **chosen)
 
 
 @pages.get("/cause")
@@ -142,7 +143,8 @@ def show() -> str:
     action = request.args.get("action")
     candidates = database.rows(CANDIDATES.format(messages=query), **key) if action else []
     return render_template("cause.html", cause=cause, key=key, messages=messages, action=action,
-                           sample=varied(candidates), **paging())
+                           sample=varied(candidates),
+                           waiting=waiting_by_cause(database, cause.consumer), **paging())
 
 
 @pages.post("/cause")

@@ -5,6 +5,7 @@ import json
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
 
 from ..messages.headers import BYTES
 from ._database import Database, Row
@@ -13,6 +14,7 @@ LARGEST_SHOWN = 128 * 1024
 LARGEST_IN_HEX = 4 * 1024
 # The packages' notes about a message, such as "$idem_text", are stored among its headers.
 MARKER_PREFIX = "$idem_"
+PROPERTY_MARKERS = ("$idem_properties", "$idem_send")
 CONTROL_CHARACTER = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]")
 JSON_TOKEN = re.compile(r'"(?:[^"\\]|\\.)*"|\{\s*\}|\[\s*\]|[{}\[\],:]|[^\s{}\[\],:"]+')
 
@@ -92,6 +94,13 @@ class Content:
         for name, stored in self.headers.items():
             yield name, *_readable(stored)
 
+    def property_rows(self) -> Iterator[tuple[str, str, str]]:
+        """The same for the properties of an incoming or an outgoing message."""
+        for marker in PROPERTY_MARKERS:
+            for name, value in sorted(_members(self.markers.get(marker, "{}")).items()):
+                shown = _moment(value) if name == "timestamp" else value
+                yield name.replace("_", " "), *_readable(json.dumps(shown, ensure_ascii=False))
+
 
 def list_all(database: Database, key: dict[str, str]) -> list[Row]:
     return database.rows(LIST, **key)
@@ -106,6 +115,25 @@ def load(database: Database, key: dict[str, str], name: str,
     for header, value in (row.headers or {}).items():
         (content.markers if header.startswith(MARKER_PREFIX) else content.headers)[header] = value
     return content
+
+
+def _members(stored: str) -> dict[str, object]:
+    """Any program can store a marker, so it need not be an object."""
+    try:
+        value = json.loads(stored)
+    except (ValueError, RecursionError):
+        return {}
+    return value if isinstance(value, dict) else {}
+
+
+def _moment(milliseconds: object) -> object:
+    if not isinstance(milliseconds, int):
+        return milliseconds
+    try:
+        moment = datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=milliseconds)
+    except OverflowError:
+        return milliseconds
+    return moment.isoformat(" ", "milliseconds").replace("+00:00", " UTC")
 
 
 def _readable(stored: str) -> tuple[str, str]:

@@ -2,7 +2,7 @@
 from flask import Blueprint, Response, abort, flash, redirect, render_template, request, url_for
 from werkzeug import Response as Redirect
 
-from . import _content
+from . import _content, _lines
 from ._database import Database, connect
 from ._problem import Problem
 
@@ -13,6 +13,7 @@ DONE = {"replay": "Replayed.", "dismiss": "Dismissed.",
         "complete": "Completed.", "abandon": "Abandoned. Its next delivery starts a new attempt."}
 
 LISTED_BY = "SELECT consumer FROM idem_attention WHERE message_id = %(id)s"
+LINED_UP_BY = "SELECT consumer FROM idem_keyed_letters WHERE message_id = %(id)s"
 STORED_BY = """
     SELECT consumer FROM idem_inbox WHERE message_id = %(id)s
     UNION
@@ -91,6 +92,8 @@ def message_url(watch: bool = False) -> str:
 
 def _consumers_of(database: Database, message_id: str) -> list[str]:
     rows = database.rows(STORED_BY if database.reads_contents else LISTED_BY, id=message_id)
+    if not database.reads_contents and _lines.are_readable(database):
+        rows += database.rows(LINED_UP_BY, id=message_id)
     return sorted({row.consumer for row in rows})
 
 
@@ -114,8 +117,9 @@ def show() -> str:
     database = connect()
     key = message_key()
     entries = database.rows(ENTRIES, **key)
+    line = _lines.line_of(database, key)
     if not database.reads_contents:
-        return render_template("message.html", key=key, entries=entries)
+        return render_template("message.html", key=key, entries=entries, line=line)
 
     contents = _content.list_all(database, key)
     chosen = request.args.get("content")
@@ -124,7 +128,7 @@ def show() -> str:
     return render_template(
         "message.html", key=key, entries=entries, record=database.row(RECORD, **key),
         letter=database.row(LETTER, **key), outgoing=database.row(OUTGOING, **key),
-        history=database.rows(HISTORY, **key), contents=contents,
+        history=database.rows(HISTORY, **key), contents=contents, line=line,
         content=chosen and _content.load(database, key, chosen, _content.LARGEST_SHOWN))
 
 
@@ -140,8 +144,9 @@ def download() -> Response:
 @pages.get("/message/settle")
 def confirm() -> str:
     """Asks first, for a decision that cannot be undone."""
-    connect()
-    return render_template("confirm.html", key=message_key(), entry=request.args["entry"],
+    database, entry = connect(), request.args["entry"]
+    line = _lines.line_of(database, message_key()) if entry == "letter" else None
+    return render_template("confirm.html", key=message_key(), entry=entry, line=line,
                            action=request.args["action"])
 
 

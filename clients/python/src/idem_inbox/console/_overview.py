@@ -27,10 +27,10 @@ STUCK_OUTGOING = f"""
     SELECT (SELECT coalesce(sum(messages), 0)::bigint FROM idem_causes WHERE entry = 'unsent') +
            (SELECT count(*) FROM idem_attention WHERE {IS_NEVER_TRIED}) AS messages"""
 
+# The view's column "held" is missing in version 1.4.
 BACKLOG = """
-    SELECT consumer, parked, mismatches, coalesce(attempts, 0) AS unfinished, retrying, unsent,
-           received, least(oldest_at, since) AS oldest_at
-    FROM idem_backlog LEFT JOIN (
+    SELECT b.*, coalesce(attempts, 0) AS unfinished, least(oldest_at, since) AS oldest
+    FROM idem_backlog b LEFT JOIN (
         SELECT consumer, count(*) AS attempts, min(since) AS since FROM idem_attention
         WHERE attempt IS NOT NULL GROUP BY consumer) a USING (consumer)
     ORDER BY parked + mismatches + coalesce(attempts, 0) + retrying + unsent + received DESC,

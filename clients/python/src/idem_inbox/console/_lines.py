@@ -1,0 +1,61 @@
+"""What waits behind a letter that has a key, and so what dismissing it releases."""
+from dataclasses import dataclass
+
+from ._database import Database, Row
+
+MOST_LISTED = 10
+
+OWN_PLACE = """
+    SELECT key, place, held FROM idem_keyed_letters
+    WHERE consumer = %(consumer)s AND message_id = %(id)s"""
+
+OF_KEY = "consumer = %(consumer)s AND key = %(key)s"
+
+NEIGHBORS = f"""
+    SELECT count(*) FILTER (WHERE place < %(place)s) AS ahead,
+           count(*) FILTER (WHERE place > %(place)s) AS behind
+    FROM idem_keyed_letters WHERE {OF_KEY}"""
+
+FIRST = f"SELECT message_id, state FROM idem_lines WHERE {OF_KEY}"
+
+FOLLOWING = f"""
+    SELECT message_id, state, since FROM idem_keyed_letters
+    WHERE {OF_KEY} AND place > %(place)s ORDER BY place LIMIT {MOST_LISTED}"""
+
+BY_CAUSE = """
+    SELECT consumer, cause, sum(waiting)::bigint AS messages, count(*) AS keys FROM idem_lines
+    WHERE waiting > 0 AND (consumer = %(consumer)s) IS NOT FALSE GROUP BY consumer, cause"""
+
+
+@dataclass
+class Line:
+    """A key's open letters, as seen from one of them."""
+
+    key: str
+    is_held: bool
+    ahead: int
+    behind: int
+    first: Row
+    following: list[Row]
+
+
+def are_readable(database: Database) -> bool:
+    """An inbox of version 1.4 has no keys."""
+    return {"idem_lines", "idem_keyed_letters"} <= database.grants
+
+
+def line_of(database: Database, message: dict[str, str]) -> Line | None:
+    """None unless the message is an open letter with a key."""
+    own = database.row(OWN_PLACE, **message) if are_readable(database) else None
+    if own is None:
+        return None
+    position = {"consumer": message["consumer"], "key": own.key, "place": own.place}
+    neighbors = database.row(NEIGHBORS, **position)
+    return Line(own.key, own.held, neighbors.ahead, neighbors.behind,
+                database.row(FIRST, **position), database.rows(FOLLOWING, **position))
+
+
+def waiting_by_cause(database: Database, consumer: str | None) -> dict[tuple[str, str, str], Row]:
+    """Indexed by consumer, entry and cause, as idem_causes is."""
+    rows = database.rows(BY_CAUSE, consumer=consumer) if are_readable(database) else []
+    return {(row.consumer, "letter", row.cause): row for row in rows}
