@@ -48,3 +48,11 @@ tap_prove()
         TESTLOGDIR=$directory/tmp_check/log PG_REGRESS=$tools/regress/pg_regress \
         prove -I "$modules" -I test/lib "$@"
 }
+
+# tap_prove_in_sandbox FILE: with the sandbox's build, and with clusters that are
+# copied from the directory $INITDB_TEMPLATES.
+tap_prove_in_sandbox()
+{
+    INITDB_PROGRAM=$(command -v initdb) PATH=${top:?}/test/lib/template:$PATH \
+        TEMP_CONFIG=${sandbox:?}/load.conf tap_prove "$sandbox" -v "$1"
+}
