@@ -1,3 +1,4 @@
+using System.Reflection;
 using Microsoft.EntityFrameworkCore;
 using Microsoft.EntityFrameworkCore.Storage;
 using Microsoft.Extensions.DependencyInjection;
@@ -5,7 +6,7 @@ using Npgsql;
 
 namespace IdemInbox;
 
-/// <summary>Registers a runner or a consumer whose handler works with EF Core.</summary>
+/// <summary>Registers a runner, a consumer or a relay that works with EF Core.</summary>
 public static class ContextConsumer
 {
     /// <summary>
@@ -41,6 +42,16 @@ public static class ContextConsumer
             name, (_, work, cancellation) => handler(work, cancellation), configure);
     }
 
+    /// <summary>
+    /// Like <see cref="InboxRelayServices.AddIdemInboxRelay"/>, on the context's connections.
+    /// </summary>
+    public static InboxRelayBuilder AddIdemInboxRelay<TContext>(
+        this IServiceCollection services, string name,
+        Action<IServiceProvider, InboxRelayOptions>? configure = null)
+        where TContext : DbContext =>
+        services.AddRelay(name, ContextsFor<TContext>(
+            name, (_, work, cancellation) => InboxRelay.NoHandler(work, cancellation)), configure);
+
     private static Func<IServiceProvider, IDriver> ContextsFor<TContext>(
         string name, Func<TContext, InboxWork, CancellationToken, Task> handler)
         where TContext : DbContext
@@ -55,6 +66,8 @@ public static class ContextConsumer
     private sealed class Contexts<TContext>(IServiceProvider services, Func<TContext, InboxWork, CancellationToken, Task> handler)
         : IDriver where TContext : DbContext
     {
+        public MethodInfo HandlerMethod => handler.Method;
+
         public string ConnectionString
         {
             get

@@ -12,7 +12,7 @@ internal static class Claimant
     public const string Save = "set_config('idem_client.claimant', " +
         "ARRAY[current_setting('role'), current_setting('search_path')]::text, true)";
 
-    private const string Exchange = $"""
+    public const string Exchange = $"""
         SELECT {Save}, set_config('role', saved[1], true), set_config('search_path', saved[2], true)
         FROM CAST(nullif(current_setting('idem_client.claimant', true), '') AS text[]) saved
         WHERE saved IS NOT NULL

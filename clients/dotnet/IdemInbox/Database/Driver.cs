@@ -1,3 +1,4 @@
+using System.Reflection;
 using Microsoft.Extensions.DependencyInjection;
 using Npgsql;
 
@@ -11,6 +12,9 @@ internal delegate Task<IClaim?> ConsumerTransaction(NpgsqlConnection connection,
 internal interface IDriver
 {
     string ConnectionString { get; }
+
+    // The user's own code, by which two runners' handlers are compared.
+    MethodInfo HandlerMethod { get; }
 
     Task<T> UseAsync<T>(Func<NpgsqlConnection, Task<T>> use, CancellationToken cancellation);
 
@@ -29,9 +33,12 @@ internal sealed class DataSourceDriver : IDriver
         ArgumentNullException.ThrowIfNull(database);
         ArgumentNullException.ThrowIfNull(handler);
         (this.database, this.handler, this.services) = (database, handler, services);
+        HandlerMethod = handler.Method;
     }
 
     public string ConnectionString => database.ConnectionString;
+
+    public MethodInfo HandlerMethod { get; init; }
 
     public static Func<IServiceProvider, IDriver> From(InboxHandler handler)
     {

@@ -1,3 +1,4 @@
+using System.Text;
 using Npgsql;
 using NpgsqlTypes;
 
@@ -6,6 +7,8 @@ namespace IdemInbox;
 // Commands, parameters and outcomes.
 internal static class Sql
 {
+    public const int MaxIdBytes = 1024;
+
     public static string Identifier(string name) => '"' + name.Replace("\"", "\"\"") + '"';
 
     public static string Prefix(string? schema) => schema == null ? "" : Identifier(schema) + ".";
@@ -25,6 +28,9 @@ internal static class Sql
     // PostgreSQL's text holds neither NUL nor half a surrogate pair.
     public static bool IsText(string value) =>
         !value.Contains('\0') && (!value.AsSpan().ContainsAnyInRange('\uD800', '\uDFFF') || string.Concat(value.EnumerateRunes()) == value);
+
+    public static bool IsId(string value) =>
+        IsText(value) && Encoding.UTF8.GetByteCount(value) is > 0 and <= MaxIdBytes;
 
     // The command timeout starts after the wait for another copy, which must end as Busy. Zero is no limit.
     public static int TimeoutAfter(this NpgsqlConnection connection, TimeSpan? wait)

@@ -105,7 +105,7 @@ public static class IdemInboxServices
     {
         var types = services.Where(service => service.ServiceKey as string == name)
             .Select(service => service.ServiceType);
-        if (types.Any(type => type == typeof(InboxConsumer) || type == typeof(InboxRunner)))
+        if (types.Intersect([typeof(InboxConsumer), typeof(InboxRunner), typeof(InboxRelay)]).Any())
             throw new InvalidOperationException(
                 $"Consumer '{name}' is already registered. Each handler needs a name of its own.");
     }

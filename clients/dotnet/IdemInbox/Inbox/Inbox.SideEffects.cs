@@ -8,6 +8,7 @@ public static partial class Inbox
     /// <summary>
     /// Performs a side effect that cannot be rolled back, such as a payment. The intent is committed before
     /// it and the completion after it, both independently of any TransactionScope.
+    /// A runner's handler should send to an <see cref="InboxEffect"/> instead.
     /// </summary>
     /// <param name="database">The database with the inbox.</param>
     /// <param name="claim">The message. Use its id and consumer as the other system's idempotency key.</param>
@@ -21,6 +22,27 @@ public static partial class Inbox
     public static async Task<Outcome> ActAsync(
         this NpgsqlDataSource database, Claim claim, Func<Task> act, Func<Task<bool>>? wasDone,
         TimeSpan? lease = null, CancellationToken cancellation = default)
+    {
+        if (RunningHandler.Current is not { } handler)
+            return await ActInPhasesAsync(database, claim, act, wasDone, lease, cancellation);
+
+        // The same names may belong to another inbox, so the server is asked whether they are held.
+        var mayBeHeld = handler.HasNamesOf(claim);
+        if (mayBeHeld)
+            claim = claim with { MaxWait = TimeSpan.Zero };
+        handler.NoteAct();
+        var outcome = await ActInPhasesAsync(database, claim, act, wasDone, lease, cancellation);
+        if (mayBeHeld && outcome == Outcome.Busy)
+            throw new InvalidOperationException(
+                "ActAsync() would wait for the claim of the handler that calls it. Send a message " +
+                "to one of the runner's effects instead; see AddEffect() and the option Effects.");
+        handler.NoteActOutcome(outcome);
+        return outcome;
+    }
+
+    private static async Task<Outcome> ActInPhasesAsync(
+        NpgsqlDataSource database, Claim claim, Func<Task> act, Func<Task<bool>>? wasDone,
+        TimeSpan? lease, CancellationToken cancellation)
     {
         using var trace = InboxTrace.Start(claim);
         var prefix = Sql.Prefix(claim.Schema);

@@ -1,4 +1,5 @@
 using System.Globalization;
+using System.Security.Cryptography;
 using System.Text;
 using System.Text.Unicode;
 using Npgsql;
@@ -18,12 +19,7 @@ public sealed class ConsumedMessage
     /// <exception cref="ArgumentException">The id has another type.</exception>
     public ConsumedMessage(object? id, byte[]? body, IEnumerable<KeyValuePair<string, object?>>? headers = null)
     {
-        Id = id switch
-        {
-            byte[] bytes => Utf8.IsValid(bytes) ? Encoding.UTF8.GetString(bytes) : "",
-            null or string or Guid or short or int or long => Convert.ToString(id, CultureInfo.InvariantCulture)!,
-            _ => throw new ArgumentException($"A message id cannot be of type {id.GetType()}.", nameof(id)),
-        };
+        Id = IdOf(id);
         Body = body;
         var copy = new Dictionary<string, object?>();
         foreach (var (name, value) in headers ?? [])
@@ -39,6 +35,15 @@ public sealed class ConsumedMessage
 
     /// <summary>Of headers with the same name, the last one.</summary>
     public IReadOnlyDictionary<string, object?> Headers { get; }
+
+    /// <summary>The routing key, the type and so on. They are the same on every try.</summary>
+    public MessageProperties Properties { get => field ?? MessageProperties.None; init; }
+
+    /// <summary>
+    /// A runner lets the messages of one key take effect in the order in which it was given them.
+    /// Null or empty means unordered. Needs idem_inbox 1.5.
+    /// </summary>
+    public string? Key { get; init => field = KeyOf(value); }
 
     /// <summary>
     /// Whether the broker has delivered it before; see <see cref="InboxRunner.HandleAsync"/>. A
@@ -63,6 +68,30 @@ public sealed class ConsumedMessage
             Position = position,
             After = after,
         };
+
+    /// <summary>
+    /// Converts a value of one of an id's types to a <see cref="Key"/>. One that is no valid id,
+    /// because it is binary or too long, is replaced by its hash.
+    /// </summary>
+    /// <exception cref="ArgumentException">The value has another type.</exception>
+    public static string? KeyOf(object? value)
+    {
+        if (value is null or "" or byte[] { Length: 0 })
+            return null;
+        var text = IdOf(value, "key");
+        return Sql.IsId(text) ? text : "sha256:" + Convert.ToHexStringLower(
+            SHA256.HashData(value as byte[] ?? Encoding.UTF8.GetBytes(text)));
+    }
+
+    internal static string IdOf(object? id, string what = "id") => id switch
+    {
+        byte[] bytes => Utf8.IsValid(bytes) ? Encoding.UTF8.GetString(bytes) : "",
+        null or string or Guid or short or int or long => Convert.ToString(id, CultureInfo.InvariantCulture)!,
+        _ => throw new ArgumentException($"A message {what} cannot be of type {id.GetType()}.", what),
+    };
+
+    internal ConsumedMessage With(string id, string? key) =>
+        id == Id && key == Key ? this : new(id, Body, Headers) { Properties = Properties, Key = key };
 }
 
 /// <summary>Does a message's work in the claim's transaction. Throw to roll it back.</summary>
@@ -102,7 +131,7 @@ public sealed class InboxWork
         get
         {
             pending.HasUsedOutbox = true;
-            return new(connection, pending);
+            return new(connection, pending) { Handler = pending.Handler };
         }
     }
 

@@ -10,11 +10,11 @@ namespace IdemInbox;
 /// <summary>Converts a broker's headers to and from the JSON object that the inbox stores. Bytes stay bytes.</summary>
 public static class InboxHeaders
 {
-    internal const int MaxDepth = 32;
+    internal const int MaxDepth = 32, MaxReadDepth = 1000;
 
     private const string BytesKey = "$idem_bytes";
 
-    /// <summary>For <see cref="ClaimOutbox.SendAsync"/>.</summary>
+    /// <summary>For the headers that a <see cref="ClaimOutbox"/> sends.</summary>
     /// <param name="headers">Strings, bytes, numbers, booleans, nulls, and lists and dictionaries of them.</param>
     /// <exception cref="ArgumentException">A value would not arrive as it is.</exception>
     public static string ToJson(IEnumerable<KeyValuePair<string, object?>> headers) => Encode(headers, strict: true);
@@ -23,7 +23,7 @@ public static class InboxHeaders
     /// For <see cref="UnsentMessage.Headers"/>. A value is a string, byte[], long, double, bool, null, list or dictionary.
     /// </summary>
     public static Dictionary<string, object?> FromJson(string? json) =>
-        json != null && JsonNode.Parse(json, documentOptions: new() { MaxDepth = 1000 }) is JsonObject headers ? Decode(headers) : [];
+        json != null && JsonNode.Parse(json, documentOptions: new() { MaxDepth = MaxReadDepth }) is JsonObject headers ? Decode(headers) : [];
 
     // Incoming headers must not prevent storing their message, so unless strict, what JSON lacks becomes text.
     internal static string Encode(IEnumerable<KeyValuePair<string, object?>> headers, bool strict) =>

@@ -6,6 +6,9 @@ namespace IdemInbox;
 // The span and the metrics of one call. Messages without an outcome at disposal count as errors.
 internal sealed class InboxTrace : IDisposable
 {
+    public const string ParentHeader = "traceparent", StateHeader = "tracestate";
+
+    private const string SpanName = "idem_inbox.process";
     private const string ConsumerTag = "idem_inbox.consumer", OutcomeTag = "idem_inbox.outcome";
 
     private static readonly ActivitySource Source = new("IdemInbox");
@@ -19,14 +22,15 @@ internal sealed class InboxTrace : IDisposable
         "idem_inbox.process.duration", "s", "Time for the claim, the work and the commit.", tags: null,
         advice: new() { HistogramBucketBoundaries = [0.001, 0.005, 0.01, 0.05, 0.1, 0.5, 1, 5, 10] });
 
-    private readonly Activity? activity = Source.StartActivity("idem_inbox.process");
+    private readonly Activity? activity;
     private readonly long started = Stopwatch.GetTimestamp();
     private readonly KeyValuePair<string, object?> consumer;
     private readonly int count;
     private int recorded;
 
-    private InboxTrace(IClaim claim, int count)
+    private InboxTrace(IClaim claim, int count, Activity? activity)
     {
+        this.activity = activity;
         consumer = new(ConsumerTag, claim.Consumer);
         this.count = count;
         activity?.SetTag(ConsumerTag, claim.Consumer);
@@ -36,7 +40,23 @@ internal sealed class InboxTrace : IDisposable
             activity?.SetTag("messaging.batch.message_count", count);
     }
 
-    public static InboxTrace Start(IClaim claim, int count = 1) => new(claim, count);
+    public Activity? Span => activity;
+
+    public static InboxTrace Start(IClaim claim, int count = 1) =>
+        new(claim, count, Source.StartActivity(SpanName));
+
+    // For a runner's try, which belongs to the sender's trace. The caller's span stays the parent
+    // if it is in that trace too, and otherwise becomes a link.
+    public static InboxTrace Continue(PendingMessage pending)
+    {
+        string? Header(string name) => Notes.AsText(pending.Message.Headers.GetValueOrDefault(name));
+        var caller = Activity.Current;
+        if (!ActivityContext.TryParse(Header(ParentHeader), Header(StateHeader), isRemote: true, out var sender)
+            || sender.TraceId == caller?.TraceId)
+            return new(pending, 1, Source.StartActivity(SpanName, ActivityKind.Consumer));
+        return new(pending, 1, Source.StartActivity(SpanName, ActivityKind.Consumer, sender,
+            links: caller == null ? null : [new(caller.Context)]));
+    }
 
     public static void Count(string consumer, Verdict verdict)
     {

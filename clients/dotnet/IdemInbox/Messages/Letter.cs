@@ -6,16 +6,18 @@ using Npgsql;
 namespace IdemInbox;
 
 // A stored message that was taken for a try. WasReported is false if the process that made the
-// previous try died.
+// previous try died. OwnId is set if it was parked whole for lack of a valid id.
 internal sealed partial record Letter(
     ConsumedMessage Message, bool HasContent, string Reason, int TryNumber, bool IsLast,
-    bool WasReported)
+    bool WasReported, string? OwnId)
 {
     public const string SubstitutePrefix = "substitute:";
 
     // Under a substitute id, the claim could not tell that the work has been done.
     public bool CanBeTried =>
         HasContent && !Message.Id.StartsWith(SubstitutePrefix, StringComparison.Ordinal);
+
+    public bool AwaitsId => HasContent && !CanBeTried && OwnId != null;
 
     public static InvalidMessageException Incomplete() =>
         new("The dead letter lacks its body or its own id, so it has to be published again.");
@@ -33,12 +35,11 @@ internal sealed partial record Letter(
         while (await row.ReadAsync(cancellation))
         {
             var body = row[1] as byte[] ?? Decode(row[3] as string);
-            var headers = StoredHeaders.Decode(row[2] as string, out var withoutBody);
+            var message = StoredHeaders.Decode(row.GetString(0), body, row[2] as string, out var ownId);
             letters.Add(new(
-                new(row.GetString(0), withoutBody && body is [] ? null : body, headers),
-                HasContent: body != null, Reason: row[4] as string ?? "",
+                message, HasContent: body != null, Reason: row[4] as string ?? "",
                 TryNumber: row.GetInt32(5) + 1, IsLast: row.GetBoolean(6),
-                WasReported: row.GetBoolean(7)));
+                WasReported: row.GetBoolean(7), ownId));
         }
         return letters;
     }

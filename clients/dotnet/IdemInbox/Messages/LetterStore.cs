@@ -19,6 +19,8 @@ internal sealed class LetterStore(
     // commit would not wait until the synchronous standby knows the message too.
     public bool AwaitsStandby { get; init; }
 
+    private string SetKey => $"SELECT {prefix}idem_set_key($1, $2, $3)";
+
     // Stores a message that has not failed. False if it has been processed.
     public Task<bool> ReceiveAsync(
         PendingMessage pending, TimeSpan after, CancellationToken cancellation) =>
@@ -60,15 +62,18 @@ internal sealed class LetterStore(
         }
         else if (pending.HasValidId)
         {
-            stored = await UnlessInvalidAsync(FailAsync(pending, reason, error, cancellation))
-                ?? await UnlessInvalidAsync(ParkAsync(message, reason, error, cancellation));
+            stored = await UnlessInvalidAsync(FailAsync(pending, reason, error, cancellation));
+            // Without a claim, nothing has shown yet that the body is no JSON.
+            if (stored == null && pending.IsUntried && pending.FallBackToBytes())
+                stored = await UnlessInvalidAsync(FailAsync(pending, reason, error, cancellation));
+            stored ??= await UnlessInvalidAsync(ParkAsync(pending, reason, error, cancellation));
             if (error == null && stored != null)
                 return new(Verdict.Dead, Outcome.Mismatch);
         }
 
         // Another copy has been processed meanwhile. A redelivery tells whether it had the same
         // content.
-        if (stored == false && pending.Outcome != null && !ClaimTransaction.WasEnded(error))
+        if (stored == false && (pending.Outcome != null || pending.IsUntried) && !ClaimTransaction.WasEnded(error))
             return new(Verdict.Retry, Error: error);
         if (stored != true)
             await ParkUnderSubstituteAsync(message, reason, cancellation);
@@ -79,10 +84,26 @@ internal sealed class LetterStore(
     // For a message that cannot be stored under its own id.
     public Task<object?> ParkUnderSubstituteAsync(
         ConsumedMessage message, string reason, CancellationToken cancellation) =>
-        CallAsync($"idem_dead($1, $2, $3, {Payload})", Failure(
-            Letter.SubstitutePrefix + Guid.NewGuid(),
-            $"id '{ErrorText.Printable(message.Id, 1100)}': {reason}", message.Body),
-            cancellation);
+        CallAsync($"idem_dead($1, $2, $3, {Payload})", Substitute(message, reason, message.Body), cancellation);
+
+    // The same, but whole if its size allows, so that it can be processed once its id is known.
+    public async Task<object?> ParkWithoutIdAsync(
+        ConsumedMessage message, string reason, CancellationToken cancellation)
+    {
+        var headers = StoredHeaders.Encode(message, withoutBody: message.Body == null, withoutId: true);
+        return await UnlessInvalidAsync(CallAsync("idem_fail($1, $2, $3, $4, $5, retry => false)",
+                [.. Substitute(message, reason, message.Body ?? []), Sql.Jsonb(headers)], cancellation))
+            ?? await ParkUnderSubstituteAsync(message, reason, cancellation);
+    }
+
+    // Settles a letter that was taken, without any work.
+    public Task<object?> CloseAsync(string id, CancellationToken cancellation) =>
+        transactions.CommitAsync(async (connection, token) =>
+        {
+            await connection.ScalarAsync($"SELECT {prefix}idem_claim_retry($1, $2)::text",
+                [Sql.Text(id), Sql.Text(consumer)], token);
+            return await connection.ScalarAsync($"SELECT {prefix}idem_finish()", [], token);
+        }, cancellation);
 
     // Notes an error of a stored message, and keeps its content. after replaces the schedule's
     // delay. False if the message has been settled meanwhile.
@@ -123,7 +144,7 @@ internal sealed class LetterStore(
             ? (body, []) : (next, [Sql.Bytes(content)]);
 
     // Null if the database rejects the id, the body or the headers.
-    private static async Task<bool?> UnlessInvalidAsync(Task<bool?> call)
+    private static async Task<T?> UnlessInvalidAsync<T>(Task<T> call)
     {
         try
         {
@@ -131,7 +152,7 @@ internal sealed class LetterStore(
         }
         catch (PostgresException error) when (error.Kind() == ErrorKind.Invalid)
         {
-            return null;
+            return default;
         }
     }
 
@@ -152,6 +173,8 @@ internal sealed class LetterStore(
                     Sql.Text(pending.Message.Id), Sql.Text(consumer), Sql.Bytes(pending.BodyToStore),
                     Sql.Jsonb(pending.HeadersToStore), Sql.Interval(after), .. more,
                 ]);
+            if (pending.Key != null)
+                batch.Add(SetKey, KeyOf(pending));
             if (AwaitsStandby)
                 batch.Add(Transactions.AwaitStandby);
             await using var results = await batch.Add("COMMIT").ExecuteReaderAsync(token);
@@ -176,20 +199,36 @@ internal sealed class LetterStore(
                     Sql.Jsonb(pending.HeadersToStore),
                     Sql.Value(error?.Kind() != ErrorKind.Invalid), .. more,
                 ], token) is true;
+            if (stored && error != null)
+                await SetKeyAsync(connection, pending, token);
             if (stored && error?.Delay() is { } delay)
                 await PostponeAsync(connection, pending.Message.Id, delay, token);
             return stored;
         }, cancellation);
 
-    private async Task<bool?> ParkAsync(
-        ConsumedMessage message, string reason, Exception? error, CancellationToken cancellation)
-    {
-        // On a known id, idem_dead() could replace the payload of an earlier mismatch.
-        var condition = error == null ? "" : "WHERE NOT EXISTS " +
-            $"(SELECT FROM {prefix}idem_status($1, $2) WHERE state <> 'abandoned')";
-        return await CallAsync($"idem_dead($1, $2, $3, {Payload}) {condition}",
-            Failure(message.Id, reason, message.Body), cancellation) is true;
-    }
+    private Task<bool?> ParkAsync(
+        PendingMessage pending, string reason, Exception? error, CancellationToken cancellation) =>
+        SettleAsync<bool?>(async (connection, token) =>
+        {
+            // On a known id, idem_dead() could replace the payload of an earlier mismatch.
+            var condition = error == null ? "" : "WHERE NOT EXISTS " +
+                $"(SELECT FROM {prefix}idem_status($1, $2) WHERE state <> 'abandoned')";
+            var stored = await connection.ScalarAsync(
+                $"SELECT {prefix}idem_dead($1, $2, $3, {Payload}) {condition}",
+                Failure(pending.Message.Id, reason, pending.Message.Body), token) is true;
+            if (stored && error != null)
+                await SetKeyAsync(connection, pending, token);
+            return stored;
+        }, cancellation);
+
+    private Task SetKeyAsync(
+        NpgsqlConnection connection, PendingMessage pending, CancellationToken cancellation) =>
+        pending.Key == null
+            ? Task.CompletedTask
+            : connection.ScalarAsync(SetKey, KeyOf(pending), cancellation);
+
+    private NpgsqlParameter[] KeyOf(PendingMessage pending) =>
+        [Sql.Text(pending.Message.Id), Sql.Text(consumer), Sql.Text(pending.Key)];
 
     private async Task<Outcome> SkipPositionAsync(
         ConsumedMessage message, string reason, CancellationToken cancellation) =>
@@ -212,10 +251,15 @@ internal sealed class LetterStore(
     private NpgsqlParameter[] Failure(string id, string reason, byte[]? body) =>
         [Sql.Text(id), Sql.Text(consumer), Sql.Text(reason), Sql.Bytes(body)];
 
+    private NpgsqlParameter[] Substitute(ConsumedMessage message, string reason, byte[]? body) =>
+        Failure(Letter.SubstitutePrefix + Guid.NewGuid(),
+            $"id '{ErrorText.Printable(message.Id, 1100)}': {reason}", body);
+
+    // The parameters are copied, because a repeated transaction cannot reuse them.
     private Task<object?> CallAsync(
         string call, NpgsqlParameter[] parameters, CancellationToken cancellation) =>
         SettleAsync((connection, token) =>
-            connection.ScalarAsync($"SELECT {prefix}{call}", parameters, token),
+            connection.ScalarAsync($"SELECT {prefix}{call}", [.. parameters.Select(x => x.Clone())], token),
             cancellation);
 
     // For a transaction after which the message is acknowledged.

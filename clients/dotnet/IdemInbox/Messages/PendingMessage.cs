@@ -24,6 +24,13 @@ internal sealed class PendingMessage(ConsumedMessage message, string consumer, I
 
     public bool IsLastTry { get; init; }
 
+    // Only a runner sets these three.
+    public string? Key { get; init; }
+
+    public RunningHandler? Handler { get; set; }
+
+    public bool IsUntried { get; set; }
+
     public bool HasValidId => message.Id != "" && Sql.IsText(message.Id);
 
     // Of the latest transaction. Null if its claim failed.
@@ -46,7 +53,7 @@ internal sealed class PendingMessage(ConsumedMessage message, string consumer, I
     public byte[]? BodyToStore => message.Body ?? (StoresMissingBody ? [] : null);
 
     public string? HeadersToStore =>
-        StoredHeaders.Encode(message.Headers, withoutBody: message.Body != BodyToStore);
+        StoredHeaders.Encode(message, withoutBody: message.Body != BodyToStore);
 
     // What the fingerprint is taken of.
     public byte[]? Content => options.Fingerprint == BodyComparison.None ? null
@@ -70,6 +77,9 @@ internal sealed class PendingMessage(ConsumedMessage message, string consumer, I
             ? ((IClaim)new PositionClaim(stream, message.Position, consumer, message.After, MaxWait) { Schema = Schema }).ToCall(strict)
         : isLetter
             ? ($"{Sql.Prefix(Schema)}idem_claim_retry($1, $2, $3)", [Sql.Text(message.Id), Sql.Text(consumer), Sql.Interval(MaxWait)])
+        : Key != null
+            ? ($"{Sql.Prefix(Schema)}idem_claim_in_order($1, $2, $3, {Fingerprint("$4")})",
+                [Sql.Text(message.Id), Sql.Text(consumer), Sql.Text(Key), Sql.Bytes(Content)])
             : ($"{Sql.Prefix(Schema)}idem_claim($1, $2, {Fingerprint("$3")}, $4)",
                 [Sql.Text(message.Id), Sql.Text(consumer), Sql.Bytes(Content), Sql.Interval(MaxWait)]);
 

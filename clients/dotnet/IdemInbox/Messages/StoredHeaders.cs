@@ -36,26 +36,42 @@ internal static class StoredHeaders
     };
 
     // Null if there is nothing to store.
-    public static string? Encode(IReadOnlyDictionary<string, object?> headers, bool withoutBody)
+    public static string? Encode(ConsumedMessage message, bool withoutBody, bool withoutId = false)
     {
         // A sender must not be able to forge a note.
-        var stored = headers.Where(header => header.Key is not (Types or NoBody or TextBody))
+        var stored = message.Headers
+            .Where(header => header.Key is not (Types or NoBody or TextBody) && !Notes.IsNote(header.Key))
             .ToDictionary();
         if (TypesOf(stored, depth: 0) is { } types)
             stored[Types] = types;
+        if (message.Properties != MessageProperties.None)
+            stored[Notes.Properties] = Notes.FromProperties(message.Properties);
+        if (message.Key != null)
+            stored[Notes.Key] = message.Key;
+        if (withoutId)
+            stored[Notes.NoId] = Sql.IsText(message.Id) ? message.Id : "";
         if (withoutBody)
             stored[NoBody] = true;
         return stored.Count == 0 ? null : InboxHeaders.Encode(stored, strict: false);
     }
 
-    public static Dictionary<string, object?> Decode(string? json, out bool withoutBody)
+    public static ConsumedMessage Decode(string id, byte[]? body, string? json, out string? ownId)
     {
         var headers = InboxHeaders.FromJson(json);
         headers.Remove(TextBody);
-        withoutBody = headers.Remove(NoBody, out var flag) && flag is true;
+        headers.Remove(NoBody, out var withoutBody);
+        headers.Remove(Notes.Send);
+        headers.Remove(Notes.Properties, out var properties);
+        headers.Remove(Notes.Key, out var key);
+        headers.Remove(Notes.NoId, out var noId);
+        ownId = noId as string;
         if (headers.Remove(Types, out var types))
             Restore(headers, types);
-        return headers;
+        return new(id, withoutBody is true && body is [] ? null : body, headers)
+        {
+            Properties = Notes.ToProperties(properties),
+            Key = key as string,
+        };
     }
 
     // Null if the value needs no note.

@@ -26,6 +26,8 @@ public sealed class ClaimOutbox
 
     internal ClaimOutbox(NpgsqlConnection connection, IClaim claim) => (this.connection, this.claim) = (connection, claim);
 
+    internal RunningHandler? Handler { get; init; }
+
     /// <summary>Stores a message in the transaction that holds the claim, and returns its id.</summary>
     /// <param name="destination">Whatever the publisher needs to route it.</param>
     /// <param name="body">At most 16 MB.</param>
@@ -33,15 +35,33 @@ public sealed class ClaimOutbox
     /// <param name="cancellation">Cancels the statement.</param>
     public Task<Guid> SendAsync(
         string destination, ReadOnlyMemory<byte> body, string? headers = null, CancellationToken cancellation = default) =>
-        StoreAsync(destination, Sql.Value(body), headers, cancellation);
+        StoreAsync(destination, Sql.Value(body), headers, null, cancellation);
 
-    /// <summary>Like <see cref="SendAsync"/>, storing the body as UTF-8.</summary>
+    /// <summary>The same with properties, which the publisher gets with the message.</summary>
+    public Task<Guid> SendAsync(
+        string destination, ReadOnlyMemory<byte> body, string? headers, MessageProperties properties,
+        CancellationToken cancellation = default) =>
+        StoreAsync(destination, Sql.Value(body), headers, properties, cancellation);
+
+    /// <summary>Like SendAsync, storing the body as UTF-8.</summary>
     public Task<Guid> SendTextAsync(string destination, string body, string? headers = null, CancellationToken cancellation = default) =>
-        StoreAsync(destination, Sql.Bytes(StrictUtf8.GetBytes(body)), headers, cancellation);
+        StoreAsync(destination, Sql.Bytes(StrictUtf8.GetBytes(body)), headers, null, cancellation);
 
-    /// <summary>Like <see cref="SendAsync"/>, with a NULL body; see <see cref="UnsentMessage.HasBody"/>. Needs idem_inbox 1.3.</summary>
+    /// <summary>The same with properties, which the publisher gets with the message.</summary>
+    public Task<Guid> SendTextAsync(
+        string destination, string body, string? headers, MessageProperties properties,
+        CancellationToken cancellation = default) =>
+        StoreAsync(destination, Sql.Bytes(StrictUtf8.GetBytes(body)), headers, properties, cancellation);
+
+    /// <summary>Like SendAsync, with a NULL body; see <see cref="UnsentMessage.HasBody"/>. Needs idem_inbox 1.3.</summary>
     public Task<Guid> SendWithoutBodyAsync(string destination, string? headers = null, CancellationToken cancellation = default) =>
-        StoreAsync(destination, Sql.Bytes(null), headers, cancellation);
+        StoreAsync(destination, Sql.Bytes(null), headers, null, cancellation);
+
+    /// <summary>The same with properties, which the publisher gets with the message.</summary>
+    public Task<Guid> SendWithoutBodyAsync(
+        string destination, string? headers, MessageProperties properties,
+        CancellationToken cancellation = default) =>
+        StoreAsync(destination, Sql.Bytes(null), headers, properties, cancellation);
 
     /// <summary>
     /// Publishes the committed messages in order, and deletes those that went out. Call it after the commit,
@@ -79,8 +99,11 @@ public sealed class ClaimOutbox
         ClaimPublisher.TryMarkFailedAsync(new HeldConnection(connection), claim.Schema, id, error);
 
     private async Task<Guid> StoreAsync(
-        string destination, NpgsqlParameter body, string? headers, CancellationToken cancellation)
+        string destination, NpgsqlParameter body, string? headers, MessageProperties? properties,
+        CancellationToken cancellation)
     {
+        headers = OutgoingHeaders.Encode(
+            destination, headers, properties, Handler?.NextIdempotencyKey(destination), Handler?.Span);
         NpgsqlParameter[] parameters =
         [
             Sql.Text(destination), body, Sql.Jsonb(headers), Sql.Value(claim.MessageId),

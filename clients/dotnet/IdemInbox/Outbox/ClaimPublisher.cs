@@ -39,7 +39,8 @@ internal sealed class ClaimPublisher(
         }
     }
 
-    private async Task<Exception?> PublishEachAsync(
+    // The same for messages that a sweeper has taken.
+    public async Task<Exception?> PublishEachAsync(
         IReadOnlyList<UnsentMessage> messages, CancellationToken cancellation)
     {
         var published = 0;

@@ -47,10 +47,8 @@ internal sealed class OutboxSweep(
         {
             // No publish starts after half of the lease, so each ends within it.
             var leased = Stopwatch.StartNew();
-            var messages = await transactions.CommitAsync((connection, token) => UnsentMessage.ReadAsync(
-                connection, $"{Sql.Prefix(schema)}idem_unsent_take($1, $2, $3, $4)",
-                [Sql.Text(consumer), Sql.Value(size), Sql.Interval(olderThan), Sql.Interval(2 * timeout)],
-                token, withStream: true), cancellation);
+            var messages = await UnsentMessage.TakeAsync(
+                transactions, schema, consumer, size, olderThan, 2 * timeout, cancellation);
             if (messages.Count == 0)
                 return;
             var published = await PublishAsync(

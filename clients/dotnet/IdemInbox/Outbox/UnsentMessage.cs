@@ -13,6 +13,15 @@ public sealed record UnsentMessage(Guid Id, string Destination, byte[] Body, str
     /// <summary>False if the body is NULL, as in a Kafka tombstone.</summary>
     public bool HasBody { get; init; } = true;
 
+    /// <summary>As given to SendAsync.</summary>
+    public MessageProperties Properties { get; init; } = MessageProperties.None;
+
+    /// <summary>
+    /// For an effect to pass to the other system. If a handler sent the message, the key stays the
+    /// same even when a failover makes that handler run again. Otherwise it is <see cref="Id"/>.
+    /// </summary>
+    public string IdempotencyKey { get => field ?? $"{Id}"; init; }
+
     // Only idem_unsent_take() reports it.
     internal string? Stream { get; private init; }
 
@@ -29,8 +38,16 @@ public sealed record UnsentMessage(Guid Id, string Destination, byte[] Body, str
                 HasBody = !rows.IsDBNull(2),
                 Stream = rows[5] as string,
             });
-        return messages;
+        return messages.ConvertAll(OutgoingHeaders.Decode);
     }
+
+    internal static Task<List<UnsentMessage>> TakeAsync(
+        ITransactions transactions, string? schema, string consumer, int count, TimeSpan olderThan,
+        TimeSpan lease, CancellationToken cancellation) =>
+        transactions.CommitAsync((connection, token) => ReadAsync(
+            connection, $"{Sql.Prefix(schema)}idem_unsent_take($1, $2, $3, $4)",
+            [Sql.Text(consumer), Sql.Value(count), Sql.Interval(olderThan), Sql.Interval(lease)],
+            token, withStream: true), cancellation);
 
     // Only a time limit may cancel this: the messages are out, and would be published again.
     internal static Task DeleteAsync(ITransactions transactions, string? schema, Guid[] ids) => ids.Length == 0

@@ -1,79 +1,122 @@
-using Npgsql;
-
 namespace IdemInbox;
 
-// Takes in a source's messages. Each is either tried in a slot or stored for the retry loop.
+// Takes in a source's messages. Each is either tried in a slot or stored for the retry loop. Their
+// order is that of the calls, so a message joins its lanes before the first await.
 internal sealed class Deliveries(
-    LetterStore letters, Slots slots, Tries tries, RetryLoop retryLoop, Outbox outbox,
-    PendingMessages messages, InboxRunnerOptions options, Lifetime lifetime, RunnerLog log)
+    Runtime runtime, Startup startup, PendingMessages messages, Storing storing, Slots slots,
+    Tries tries, RetryLoop retryLoop, CatchUp catchUp, Outbox outbox)
 {
-    private enum Receipt
-    {
-        Stored,
-        AlreadyProcessed,
-        Refused,    // for its id or its size
-    }
+    // A keyed message keeps its place here until it is processed or stored.
+    private readonly Lanes keys = new();
 
-    public Task HandleAsync(ConsumedMessage message, CancellationToken waiting) =>
-        message.Redelivered ? HandleRedeliveryAsync(message, waiting) : TryAsync(message, waiting);
+    // With one slot, a message without a key keeps its place here until it is stored or has the slot.
+    private readonly Lanes entrance = new();
 
-    public async Task ReceiveAsync(ConsumedMessage message, CancellationToken waiting)
+    public async Task HandleAsync(ConsumedMessage delivered, CancellationToken waiting)
     {
-        if (await StoreAsync(message) == Receipt.Refused)
-            await TryAsync(message, waiting);
-    }
-
-    private async Task HandleRedeliveryAsync(ConsumedMessage message, CancellationToken waiting)
-    {
-        var receipt = await lifetime.PersistAsync(() => StoreAsync(message), waiting);
-        if (receipt == Receipt.Refused)
-            await TryAsync(message, waiting);
-        else if (receipt == Receipt.AlreadyProcessed)
-            await outbox.PublishAsync(messages.Of(message));    // what its first delivery left
-    }
-
-    private async Task<Receipt> StoreAsync(ConsumedMessage message)
-    {
-        var pending = messages.Of(message);
-        if (!pending.HasValidId)
-            return Receipt.Refused;
-        do
+        var arrival = messages.Identify(delivered);
+        var message = arrival.Message;
+        var lane = message.Key == null && runtime.Options.Slots == 1 ? CatchUp.Unkeyed : null;
+        using var place = entrance.Join(lane);
+        await InTurnAsync(arrival, startup.WaitAsync, async () =>
         {
-            try
+            await place.WaitAsync(waiting);
+            if (delivered.Redelivered)
             {
-                if (!await letters.ReceiveWithinAsync(pending, options.CallLimit, lifetime.Aborting))
-                    return Receipt.AlreadyProcessed;
-                retryLoop.Wake();
-                return Receipt.Stored;
+                await HandleRedeliveryAsync(message, place, waiting);
+                return;
             }
-            catch (PostgresException error) when (error.SqlState == "55000")
-            {
-                return Receipt.Refused;     // an unfinished side effect, which the claim will report
-            }
-            catch (Exception error) when (error.Kind() == ErrorKind.Invalid)
-            {
-                // The body may merely be no JSON.
-            }
-        } while (pending.FallBackToBytes());
-        return Receipt.Refused;
+            await catchUp.WaitAsync(message, waiting);
+            await TryAsync(message, place, waiting);
+        }, waiting);
     }
 
-    private async Task TryAsync(ConsumedMessage message, CancellationToken waiting)
+    public Task ReceiveAsync(ConsumedMessage delivered, CancellationToken waiting)
     {
-        await slots.AcquireForDeliveryAsync(waiting);
+        var arrival = messages.Identify(delivered);
+        return InTurnAsync(arrival, startup.WaitUnlessAwayAsync, async () =>
+        {
+            var receipt = await storing.ReceiveAsync(arrival.Message);
+            if (receipt == Receipt.Stored)
+                retryLoop.Wake();
+            else if (receipt == Receipt.Refused)
+                await TryAsync(arrival.Message, default, waiting);
+        }, waiting);
+    }
+
+    private async Task InTurnAsync(
+        Arrival arrival, Func<CancellationToken, Task> waitForStart, Func<Task> settle,
+        CancellationToken waiting)
+    {
+        using var place = keys.Join(arrival.Message.Key);
+        var isSettling = false;
         try
         {
-            await tries.RunAsync(messages.Of(message), waiting);
+            await waitForStart(waiting);
+            if (arrival.Message.Key != null)
+                await runtime.Inbox.CheckKeysAsync(waiting);
+            await place.WaitAsync(waiting);
+            isSettling = true;
+            await (arrival.Error == null ? settle() : storing.ParkAsync(arrival, waiting));
         }
-        catch (Exception error) when (error.Kind() == ErrorKind.Invalid)
+        catch (Exception error) when (isSettling && error.Kind() == ErrorKind.Invalid)
         {
-            log.Report(RunnerEvent.Unstorable, error, message.Id);
+            runtime.Log.Report(RunnerEvent.Unstorable, error, arrival.Message.Id);
             throw new UnstorableMessageException(
                 "The database refuses to store the message.", error);
+        }
+        catch
+        {
+            place.Fail();
+            // At shutdown, the message ahead may fail this one before its own token is cancelled.
+            if (!isSettling)
+                runtime.Lifetime.Stopping.ThrowIfCancellationRequested();
+            throw;
+        }
+    }
+
+    private async Task HandleRedeliveryAsync(
+        ConsumedMessage message, Lanes.Place place, CancellationToken waiting)
+    {
+        switch (await StoreAsync(message, waiting))
+        {
+            case Receipt.Stored:
+                catchUp.NoteStored(message);
+                retryLoop.Wake();
+                break;
+            case Receipt.AlreadyProcessed:
+                place.Dispose();
+                await outbox.PublishAsync(messages.Of(message));    // what its first delivery left
+                break;
+            case Receipt.Refused:
+                await TryAsync(message, place, waiting);
+                break;
+        }
+    }
+
+    private async Task TryAsync(ConsumedMessage message, Lanes.Place place, CancellationToken waiting)
+    {
+        await slots.AcquireForDeliveryAsync(waiting);
+        place.Dispose();
+        try
+        {
+            if (await tries.RunAsync(messages.Of(message), waiting) == TryEnd.OutOfOrder)
+                await StoreBehindKeyAsync(message, waiting);
         }
         finally
         {
             slots.ReleaseDelivery();
         }
     }
+
+    private async Task StoreBehindKeyAsync(ConsumedMessage message, CancellationToken waiting)
+    {
+        if (await StoreAsync(message, waiting) == Receipt.Refused)
+            await storing.ParkAsync(new(message, new InvalidMessageException(
+                "The message is too large to wait behind an earlier one of its key.")), waiting);
+        retryLoop.Wake();
+    }
+
+    private Task<Receipt> StoreAsync(ConsumedMessage message, CancellationToken waiting) =>
+        runtime.Lifetime.PersistAsync(() => storing.ReceiveAsync(message), waiting);
 }

@@ -1,4 +1,5 @@
 using System.Data;
+using System.Diagnostics;
 using Npgsql;
 
 namespace IdemInbox;
@@ -10,8 +11,7 @@ namespace IdemInbox;
 // its backend is terminated, its connection is closed, and that connection refuses to reopen, as
 // Dapper and EF Core would otherwise do. If the whole process is frozen, the server ends it.
 internal sealed class HandlerTransaction(
-    Transactions transactions, Readiness inbox, ClaimPreparation preparation,
-    InboxRunnerOptions options, PendingMessage pending)
+    Runtime runtime, ClaimPreparation preparation, PendingMessage pending, Activity? span)
 {
     private static readonly TimeSpan TimeToClose = TimeSpan.FromSeconds(1);
     private static readonly TimeSpan TimeToTerminate = TimeSpan.FromSeconds(3);
@@ -24,6 +24,7 @@ internal sealed class HandlerTransaction(
     // Set while the handler runs. Afterwards, a pooled DbContext may use it for another message.
     private NpgsqlConnection? lent;
     private Task closing = Task.CompletedTask;
+    private readonly TaskCompletionSource handlerEnded = new();
 
     // Work that was given up may still set these, so they are kept apart from the message.
     private Outcome? outcome;
@@ -34,7 +35,7 @@ internal sealed class HandlerTransaction(
     {
         try
         {
-            await transactions.ProcessAsync(this, abort);
+            await runtime.Transactions.ProcessAsync(this, abort);
             pending.Outcome = outcome;
         }
         catch
@@ -42,6 +43,8 @@ internal sealed class HandlerTransaction(
             pending.Outcome = latestCall is { HasRunHandler: true } ? Outcome.Claimed : null;
             if (latestCall is { WasDisconnected: true })
                 await AbandonAsync();
+            if (latestCall is { HasRunHandler: true } && !handlerEnded.Task.IsCompleted)
+                runtime.Health.NoteAbandoned(handlerEnded.Task);
             throw;
         }
     }
@@ -51,13 +54,14 @@ internal sealed class HandlerTransaction(
     {
         latestCall = call;
         outcome = await ClaimAsync(call.Connection!, call.Token);
+        runtime.Health.CallSucceeded(pending);
         if (outcome == Outcome.Claimed)
         {
             await RunHandlerAsync(call, handle);
             return pending;
         }
         // The first copy's commit may not have reached the standby. The extension waits by itself.
-        if (outcome == Outcome.Duplicate && inbox.IsPortable)
+        if (outcome == Outcome.Duplicate && runtime.Inbox.IsPortable)
             await call.Connection!.ScalarAsync(Transactions.AwaitStandby, [], call.Token);
         return null;
     }
@@ -71,13 +75,14 @@ internal sealed class HandlerTransaction(
     private async Task RunHandlerAsync(TimedCall call, Func<PendingMessage, Task> handle)
     {
         var connection = call.Connection!;
-        call.BeforeHandler(options.TimeLimit);
+        call.BeforeHandler(runtime.Options.TimeLimit);
         connection.StateChange += RefuseToReopen;
         lock (gate)
             lent = connection;
         try
         {
-            await handle(pending);
+            pending.Handler = new(runtime, pending.Message.Id, span);
+            await pending.Handler.RunAsync(() => handle(pending));
         }
         catch (Exception error)
         {
@@ -90,6 +95,7 @@ internal sealed class HandlerTransaction(
         }
         finally
         {
+            handlerEnded.SetResult();
             lock (gate)
                 lent = null;
             await closing.ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
@@ -104,10 +110,10 @@ internal sealed class HandlerTransaction(
         await using var batch = ClaimTransaction.Batch(connection, pending,
             $"{call}::text, pg_backend_pid(), pg_current_xact_id_if_assigned()::xid", parameters,
             willFinish: true);
-        foreach (var statement in inbox.ServerLimits)
+        foreach (var statement in runtime.Inbox.ServerLimits)
             batch.Add(statement);
         // Another runner may hold the message until its own limit.
-        batch.Timeout = connection.TimeoutAfter(options.ServerLimit);
+        batch.Timeout = connection.TimeoutAfter(runtime.Options.ServerLimit);
         try
         {
             await preparation.PrepareAsync(batch, cancellation);
@@ -146,7 +152,7 @@ internal sealed class HandlerTransaction(
     {
         if (backend is not var (pid, xid))
             return;
-        await transactions.UseAsync(async (connection, token) =>
+        await runtime.Transactions.UseAsync(async (connection, token) =>
         {
             await using var batch = connection.CreateBatch();
             batch.Add("SELECT set_config('role', 'none', true)").Add(

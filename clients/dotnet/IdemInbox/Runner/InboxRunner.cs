@@ -11,19 +11,13 @@ namespace IdemInbox;
 /// </summary>
 public sealed class InboxRunner : IAsyncDisposable, IDisposable
 {
-    private static readonly TimeSpan HousekeepingInterval = TimeSpan.FromMinutes(1);
-
-    // For the handlers that are cancelled after the grace period, and for postponing their letters.
-    private static readonly TimeSpan TimeToEnd = TimeSpan.FromSeconds(8);
-
-    private readonly InboxRunnerOptions options;
-    private readonly RunnerLog log;
-    private readonly Lifetime lifetime;
+    private readonly Runtime runtime;
+    private readonly Startup startup;
     private readonly Slots slots;
-    private readonly Transactions transactions;
-    private readonly ClaimPreparation preparation;
-    private readonly Readiness readiness;
-    private readonly Lazy<Task<Deliveries>> started;
+    private readonly PendingMessages messages;
+    private readonly Outbox outbox;
+    private readonly Tries tries;
+    private readonly Deliveries deliveries;
     private Task background = Task.CompletedTask;
 
     /// <summary>For an application without a host; others call AddIdemInboxRunner().</summary>
@@ -41,47 +35,58 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable
 
     internal InboxRunner(IDriver driver, string name, ILogger logger, InboxRunnerOptions options)
     {
-        ArgumentNullException.ThrowIfNull(name);
-        ArgumentNullException.ThrowIfNull(logger);
-        var pool = new NpgsqlConnectionStringBuilder(driver.ConnectionString);
-        Name = name;
-        this.options = options = options.Validated(name, pool);
-        log = new(logger, name);
-        lifetime = new(options.Interval, log);
+        runtime = new(driver, name, logger, options);
         slots = new(Slots);
-        transactions = new(driver, pool, options, log);
-        preparation = new(pool);
-        readiness = new(transactions, name, options, lifetime);
-        started = new(() =>
+        messages = new(runtime);
+        outbox = new(runtime);
+        var storing = new Storing(runtime, messages);
+        var catchUp = new CatchUp(hasOneSlot: Slots == 1);
+        tries = new(runtime, storing, outbox);
+        var retryLoop = new RetryLoop(runtime, messages, storing, slots, tries, catchUp);
+        startup = new(runtime, async () =>
         {
-            // The loops must not inherit the first caller's trace.
-            using (ExecutionContext.SuppressFlow())
-                return Task.Run(StartOnceAsync);
+            await runtime.Inbox.StartAsync();
+            StartedRunners.Add(runtime, driver.HandlerMethod);
+            background = Task.WhenAll(
+                retryLoop.RunAsync(), outbox.RunSweeperAsync(), runtime.KeepHouseAsync());
         });
+        deliveries = new(runtime, startup, messages, storing, slots, tries, retryLoop, catchUp, outbox);
     }
 
     /// <summary>The subscriber's name.</summary>
-    public string Name { get; }
+    public string Name => runtime.Name;
 
     /// <summary>How many handlers run at once. Let the broker prefetch twice as many.</summary>
-    public int Slots => options.Slots!.Value;
+    public int Slots => runtime.Options.Slots!.Value;
 
     /// <summary>How long the runner waits for the publisher to confirm a message.</summary>
-    public TimeSpan PublishTimeout => options.PublishTimeout;
+    public TimeSpan PublishTimeout => runtime.Options.PublishTimeout;
+
+    /// <summary>The current state, for a probe. Reading it does no I/O.</summary>
+    public RunnerStatus Status => runtime.Health.Status;
 
     /// <summary>For a source: sets the publisher, unless the runner already has one.</summary>
-    public void SetDefaultPublisher(UnsentMessagePublisher publisher)
-    {
-        ArgumentNullException.ThrowIfNull(publisher);
-        options.Publisher ??= publisher;
-    }
+    public void SetDefaultPublisher(UnsentMessagePublisher publisher) =>
+        runtime.SetDefaultPublisher(publisher);
 
     /// <summary>For a source: logs why it waits for its broker, and counts the repeats.</summary>
-    public void ReportSourceError(Exception error)
-    {
-        ArgumentNullException.ThrowIfNull(error);
-        log.Report(RunnerEvent.WaitingForBroker, error);
-    }
+    public void ReportSourceError(Exception error) => ReportSourceError(error, "");
+
+    /// <summary>For one of several sources: logs why it waits, and shows that in the status.</summary>
+    public void ReportSourceError(Exception error, string source) =>
+        runtime.Health.SourceFailed(source, error);
+
+    /// <summary>For a source that has not connected yet: shows that in the status.</summary>
+    public void ReportSourceWaiting(string source = "") => runtime.Health.SourceWaits(source);
+
+    /// <summary>For a source: ends the waiting or the error that it has reported.</summary>
+    public void ReportSourceReady(string source = "") => runtime.Health.SourceIsReady(source);
+
+    /// <summary>
+    /// For a source that sets keys: makes StartAsync() and WaitUntilReadyAsync() refuse an inbox
+    /// that is older than 1.5.
+    /// </summary>
+    public void RequireKeys() => runtime.Inbox.NeedsKeys = true;
 
     /// <summary>
     /// Finds the inbox, waits until a claim would work, and starts the retry loop and the sweeper.
@@ -90,19 +95,27 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable
     /// <exception cref="InvalidOperationException">There is no inbox of version 1.4.</exception>
     /// <exception cref="RunnerStoppingException">The runner was stopped meanwhile.</exception>
     public Task StartAsync(CancellationToken cancellation = default) =>
-        WhileRunningAsync((_, _) => Task.CompletedTask, cancellation);
+        startup.StartAsync(cancellation);
+
+    /// <summary>Starts without waiting. A refusal is logged, and shown by the status.</summary>
+    public void StartInBackground() => startup.StartInBackground();
 
     /// <summary>
     /// Returns once a claim would work. Call it before each subscription to a broker that limits
     /// deliveries.
     /// </summary>
     public Task WaitUntilReadyAsync(CancellationToken cancellation = default) =>
-        WhileRunningAsync((_, waiting) => readiness.WaitAsync(waiting), cancellation);
+        runtime.Lifetime.WhileRunningAsync(async waiting =>
+        {
+            await startup.WaitAsync(waiting);
+            await runtime.Inbox.WaitAsync(waiting);
+        }, cancellation);
 
     /// <summary>
     /// Processes a message, or else stores it. Waits while all slots are busy or the database is
     /// away. A message that is <see cref="ConsumedMessage.Redelivered"/> is stored first, so that
-    /// its tries are counted even if it kills the process.
+    /// its tries are counted even if it kills the process. Messages with the same key take effect in
+    /// the order of the calls, which need not be awaited one by one.
     /// </summary>
     /// <param name="message">Not a position of a stream; those need an InboxConsumer.</param>
     /// <param name="cancellation">Ends the waiting, but not a running handler.</param>
@@ -111,8 +124,8 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable
     public Task HandleAsync(ConsumedMessage message, CancellationToken cancellation = default)
     {
         Validate(message);
-        return WhileRunningAsync(
-            (deliveries, waiting) => deliveries.HandleAsync(message, waiting), cancellation);
+        return runtime.Lifetime.WhileRunningAsync(
+            waiting => deliveries.HandleAsync(message, waiting), cancellation);
     }
 
     /// <summary>
@@ -124,33 +137,43 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable
     public Task ReceiveAsync(ConsumedMessage message, CancellationToken cancellation = default)
     {
         Validate(message);
-        return WhileRunningAsync(
-            (deliveries, waiting) => deliveries.ReceiveAsync(message, waiting), cancellation);
+        return runtime.Lifetime.WhileRunningAsync(
+            waiting => deliveries.ReceiveAsync(message, waiting), cancellation);
     }
 
     /// <summary>
-    /// Takes no more messages, lets handlers finish within the grace period, and cancels the rest.
+    /// For tests: claims a message, runs the handler and commits, or throws the handler's exception.
+    /// It starts no loop, stores no failure, publishes nothing and performs no effect.
+    /// </summary>
+    /// <exception cref="InvalidMessageException">There is no id, or FindId or FindKey failed.</exception>
+    public async Task<InboxTryResult> TryOnceAsync(
+        ConsumedMessage message, CancellationToken cancellation = default)
+    {
+        Validate(message);
+        var arrival = messages.Identify(message);
+        if (arrival.Error != null)
+            throw arrival.Error;
+        await runtime.Inbox.CheckOnceAsync(cancellation);
+        if (arrival.Message.Key != null)
+            await runtime.Inbox.CheckKeysAsync(cancellation);
+        return await tries.RunOnceAsync(messages.Of(arrival.Message), cancellation);
+    }
+
+    /// <summary>
+    /// Takes no more messages, gives handlers and effects the grace period, and cancels the rest.
     /// </summary>
     /// <param name="cancellation">Cuts the grace period short.</param>
-    public async Task StopAsync(CancellationToken cancellation = default)
-    {
-        await lifetime.StopAsync();
-        var ended = Task.WhenAll(slots.WhenIdleAsync(), background);
-        await ended.EndsWithinAsync(options.Grace, cancellation);
-        await lifetime.AbortAsync();
-        await ended.EndsWithinAsync(TimeToEnd, CancellationToken.None);
-        log.Flush(all: true);
-    }
+    public Task StopAsync(CancellationToken cancellation = default) => runtime.StopAsync(
+        () => Task.WhenAll(slots.WhenIdleAsync(), background), outbox.Effects, cancellation);
 
     /// <summary>Stops the runner.</summary>
     public async ValueTask DisposeAsync() => await StopAsync();
 
     /// <summary>Cancels all work without waiting for it. Call StopAsync first.</summary>
-    public void Dispose()
-    {
-        _ = lifetime.StopAsync();
-        _ = lifetime.AbortAsync();
-    }
+    public void Dispose() => runtime.Abort();
+
+    internal Task StartWithHostAsync(CancellationToken cancellation) =>
+        startup.StartWithHostAsync(cancellation);
 
     private static void Validate(ConsumedMessage message)
     {
@@ -162,46 +185,4 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable
             throw new InvalidOperationException(
                 "A runner commits its own transactions and cannot run in a TransactionScope.");
     }
-
-    private async Task WhileRunningAsync(
-        Func<Deliveries, CancellationToken, Task> work, CancellationToken cancellation)
-    {
-        using var waiting =
-            CancellationTokenSource.CreateLinkedTokenSource(lifetime.Stopping, cancellation);
-        try
-        {
-            waiting.Token.ThrowIfCancellationRequested();
-            var deliveries = await started.Value.WaitAsync(waiting.Token);
-            await work(deliveries, waiting.Token);
-        }
-        catch (OperationCanceledException) when (lifetime.Stopping.IsCancellationRequested)
-        {
-            throw new RunnerStoppingException();
-        }
-    }
-
-    // Assembles the parts that need to know the inbox, and starts their loops.
-    private async Task<Deliveries> StartOnceAsync()
-    {
-        await readiness.StartAsync();
-        var schema = readiness.Schema;
-        var messages = new PendingMessages(Name, options.ForClaims() with { Schema = schema });
-        var letters = new LetterStore(transactions, Name, schema, canRetry: (_, _) => new(true))
-        {
-            AwaitsStandby = readiness.IsPortable,
-        };
-        var outbox = new Outbox(transactions, Name, schema, options, lifetime, log);
-        var tries = new Tries(pending => new(transactions, readiness, preparation, options, pending),
-            letters, outbox, lifetime, log);
-        var retryLoop = new RetryLoop(letters, slots, tries, messages, options, lifetime, log);
-        background = Task.WhenAll(retryLoop.RunAsync(), outbox.RunSweeperAsync(), KeepHouseAsync());
-        return new(letters, slots, tries, retryLoop, outbox, messages, options, lifetime, log);
-    }
-
-    private Task KeepHouseAsync() => lifetime.RepeatAsync(RunnerEvent.WaitingForDatabase, async () =>
-    {
-        await Task.Delay(HousekeepingInterval, lifetime.Stopping);
-        log.Flush();
-        await readiness.RefreshAsync();
-    }, pause: () => Task.CompletedTask);
 }

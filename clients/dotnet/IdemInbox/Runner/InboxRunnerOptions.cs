@@ -51,6 +51,24 @@ public record InboxRunnerOptions
     /// </summary>
     public bool AllowUnsavedChanges { get; set; }
 
+    /// <summary>
+    /// Finds a message's id, for example in a header or in the body. Null or empty falls back to its
+    /// own id. If this throws, or there is no valid id, the message is parked.
+    /// </summary>
+    public Func<ConsumedMessage, object?>? FindId { get; set; }
+
+    /// <summary>
+    /// Finds a message's <see cref="ConsumedMessage.Key"/>, in place of the source's. If this throws,
+    /// the message is parked.
+    /// </summary>
+    public Func<ConsumedMessage, object?>? FindKey { get; set; }
+
+    /// <summary>The destinations that are performed rather than published. See also AddEffect().</summary>
+    public IReadOnlyDictionary<string, InboxEffect>? Effects { get; set; }
+
+    /// <summary>Lets the host start while the database is away, as a web application should.</summary>
+    public bool StartInBackground { get; set; }
+
     // The server ends a frozen process's transaction a little after the runner would have.
     internal TimeSpan ServerLimit => TimeLimit + TimeSpan.FromSeconds(2);
 
@@ -69,7 +87,7 @@ public record InboxRunnerOptions
         Interval = Interval,
     };
 
-    // A copy in which Slots is set.
+    // A copy in which Slots is set, and Effects is null unless there are any.
     internal InboxRunnerOptions Validated(string consumer, NpgsqlConnectionStringBuilder pool)
     {
         ForClaims().Validated(consumer);
@@ -78,6 +96,12 @@ public record InboxRunnerOptions
                 "TimeLimit must be positive, Grace not negative, and both at most one day.");
         if (Slots is < 1 or > 10_000)
             throw new ArgumentException("Slots must be between 1 and 10000.");
+        var effects = Effects?.ToDictionary() ?? [];
+        foreach (var (name, effect) in effects)
+            if (!Sql.IsId(name) || effect?.Perform == null
+                || effect.Lease is { TotalMilliseconds: < 10 } or { TotalDays: > 1 })
+                throw new ArgumentException($"Effect '{name}' needs a name of 1 to 1024 bytes, " +
+                    "a function to perform, and a lease between 10 ms and one day.");
 
         var room = pool.Pooling ? pool.MaxPoolSize - SpareConnections : int.MaxValue;
         var slots = Slots ?? Math.Clamp(room, 1, DefaultSlots);
@@ -86,6 +110,6 @@ public record InboxRunnerOptions
                 $"Consumer '{consumer}' needs {slots + SpareConnections} connections for {slots} " +
                 $"slots, but its pool has {pool.MaxPoolSize}. " +
                 "Raise Maximum Pool Size or lower Slots.");
-        return this with { Slots = slots };
+        return this with { Slots = slots, Effects = effects.Count > 0 ? effects : null };
     }
 }

@@ -1,12 +1,15 @@
+using System.Diagnostics;
 using System.Diagnostics.CodeAnalysis;
+using Npgsql;
 
 namespace IdemInbox;
 
 // The two stages of a runner's shutdown, and the ways to keep at a task until then.
 [SuppressMessage("Design", "CA1001", Justification = "The tokens outlive the runner.")]
-internal sealed class Lifetime(TimeSpan interval, RunnerLog log)
+internal sealed class Lifetime(TimeSpan interval, RunnerLog log, RunnerHealth health)
 {
     private readonly CancellationTokenSource stopping = new(), aborting = new();
+    private readonly Stopwatch sinceStop = new();
 
     // Ends all waiting.
     public CancellationToken Stopping => stopping.Token;
@@ -14,31 +17,68 @@ internal sealed class Lifetime(TimeSpan interval, RunnerLog log)
     // Ends all work, after the grace period.
     public CancellationToken Aborting => aborting.Token;
 
-    public Task StopAsync() => stopping.CancelAsync();
+    public TimeSpan SinceStop => sinceStop.Elapsed;
+
+    public Task StopAsync()
+    {
+        sinceStop.Start();
+        health.NoteStopped();
+        return stopping.CancelAsync();
+    }
 
     public Task AbortAsync() => aborting.CancelAsync();
+
+    // Runs a public call. The work's token also ends its waiting at shutdown.
+    public async Task WhileRunningAsync(Func<CancellationToken, Task> work, CancellationToken cancellation)
+    {
+        using var waiting = CancellationTokenSource.CreateLinkedTokenSource(Stopping, cancellation);
+        try
+        {
+            waiting.Token.ThrowIfCancellationRequested();
+            await work(waiting.Token);
+        }
+        catch (OperationCanceledException) when (Stopping.IsCancellationRequested)
+        {
+            throw new RunnerStoppingException();
+        }
+    }
 
     // Repeats a step until the database accepts it. Only invalid data, which it never will, is
     // thrown. The first attempt is made in any case, so that a failure is stored during shutdown.
     public async Task<T> PersistAsync<T>(Func<Task<T>> step, CancellationToken waiting)
     {
-        while (true)
+        try
         {
-            try
+            while (true)
             {
-                return await step();
+                try
+                {
+                    var result = await step();
+                    health.CallSucceeded(step);
+                    return result;
+                }
+                catch (Exception error) when (error.Kind() != ErrorKind.Invalid)
+                {
+                    await PauseAsync(step, error, waiting);
+                }
             }
-            catch (Exception error) when (error.Kind() != ErrorKind.Invalid)
-            {
-                await PauseAsync(error, waiting);
-            }
+        }
+        finally
+        {
+            health.Forget(step);
         }
     }
 
-    public Task PauseAsync(Exception? error, CancellationToken waiting)
+    // The status shows the error until the caller has succeeded or is forgotten.
+    public Task PauseAsync(object caller, Exception? error, CancellationToken waiting)
     {
         if (error != null && !waiting.IsCancellationRequested)
+        {
+            // A lock on one message is no outage.
+            if (error is not PostgresException { SqlState: PostgresErrorCodes.LockNotAvailable })
+                health.CallFailed(caller, error);
             log.Report(RunnerEvent.WaitingForDatabase, error);
+        }
         return Task.Delay(interval, waiting);
     }
 

@@ -1,22 +1,69 @@
 namespace IdemInbox;
 
+// A message as its handler will see it. With an error, it has to be parked instead.
+internal sealed record Arrival(ConsumedMessage Message, Exception? Error = null, bool HasId = true);
+
 // Prepares deliveries and letters for their claims, so that every try sees the same message.
-internal sealed class PendingMessages(string consumer, InboxConsumerOptions options)
+internal sealed class PendingMessages(Runtime runtime)
 {
-    // The first try gets its headers by way of their stored form, as every later one does.
-    public PendingMessage Of(ConsumedMessage message)
+    private readonly InboxRunnerOptions options = runtime.Options;
+
+    private InboxConsumerOptions ClaimOptions =>
+        field ??= options.ForClaims() with { Schema = runtime.Inbox.Schema };
+
+    // Applies FindId and FindKey. It does not need the database.
+    public Arrival Identify(ConsumedMessage delivered)
     {
-        var headers = message.Headers.Count == 0 ? null
-            : StoredHeaders.Decode(StoredHeaders.Encode(message.Headers, withoutBody: false), out _);
-        return new(new(message.Id, message.Body, headers), consumer, options)
+        // The first try gets its headers by way of their stored form, as every later one does.
+        var message = StoredHeaders.Decode(
+            delivered.Id, delivered.Body, StoredHeaders.Encode(delivered, withoutBody: false), out _);
+        try
         {
-            StoresMissingBody = true,
-        };
+            var id = options.FindId?.Invoke(message) switch
+            {
+                null or "" or byte[] { Length: 0 } => message.Id,
+                var found => ConsumedMessage.IdOf(found),
+            };
+            if (!Sql.IsId(id))
+                return new(message, InvalidId(id), HasId: false);
+            message = message.With(id, message.Key);
+        }
+        catch (Exception error)
+        {
+            return new(message, new InvalidMessageException("FindId failed.", error), HasId: false);
+        }
+        return WithKey(message);
     }
 
-    public PendingMessage Of(Letter letter) => new(letter.Message, consumer, options, isLetter: true)
+    public PendingMessage Of(ConsumedMessage message) => new(message, runtime.Name, ClaimOptions)
     {
-        TryNumber = letter.TryNumber,
-        IsLastTry = letter.IsLast,
+        StoresMissingBody = true,
+        Key = message.Key,
     };
+
+    public PendingMessage Of(Letter letter) =>
+        new(letter.Message, runtime.Name, ClaimOptions, isLetter: true)
+        {
+            TryNumber = letter.TryNumber,
+            IsLastTry = letter.IsLast,
+            Key = letter.Message.Key,
+        };
+
+    private static InvalidMessageException InvalidId(string id) => id != "" && Sql.IsText(id)
+        ? new($"The message id is longer than {Sql.MaxIdBytes} bytes.")
+        : PendingMessage.InvalidId();
+
+    private Arrival WithKey(ConsumedMessage message)
+    {
+        try
+        {
+            return new(options.FindKey == null ? message
+                : message.With(message.Id, ConsumedMessage.KeyOf(options.FindKey(message))));
+        }
+        catch (Exception error)
+        {
+            return new(message.With(message.Id, key: null),
+                new InvalidMessageException("FindKey failed.", error));
+        }
+    }
 }

@@ -13,7 +13,15 @@ internal sealed class Readiness(
         "idem_fail", "idem_postpone", "idem_dead",
     ];
 
-    // These are known once StartAsync() has returned.
+    private static readonly string[] KeyFunctions = ["idem_claim_in_order", "idem_set_key"];
+
+    private volatile bool hasKeys;
+
+    public bool NeedsKeys { get; set; } = options.FindKey != null;
+
+    // Whether the following properties have been read.
+    public bool IsKnown { get; private set; }
+
     public string Schema { get; private set; } = "";
 
     public bool IsPortable { get; private set; }
@@ -22,21 +30,33 @@ internal sealed class Readiness(
 
     public async Task StartAsync()
     {
-        var (schema, refusal) = await PersistAsync(
-            (connection, token) => FindInboxAsync(connection, options.Schema, token),
-            lifetime.Stopping);
-        Schema = schema
-            ?? throw new InvalidOperationException($"Consumer '{consumer}' cannot start: {refusal}");
+        Accept(await PersistAsync(FindAsync, lifetime.Stopping));
         await WaitAsync(lifetime.Stopping);
     }
 
-    // Returns once a claim would work.
-    public Task WaitAsync(CancellationToken waiting) => PersistAsync(async (connection, token) =>
+    // Like StartAsync(), but it throws instead of waiting.
+    public async Task CheckOnceAsync(CancellationToken cancellation)
     {
-        IsPortable = !await IsExtensionAsync(connection, Schema, token);
-        await TryClaimAsync(connection, token);
-        return await ReadServerLimitsAsync(connection, token);
-    }, waiting);
+        if (IsKnown)
+            return;
+        Accept(await transactions.UseAsync(FindAsync, cancellation));
+        IsKnown = await transactions.UseAsync(InspectAsync, cancellation);
+    }
+
+    // Returns once a claim would work.
+    public async Task WaitAsync(CancellationToken waiting)
+    {
+        IsKnown = await PersistAsync(InspectAsync, waiting);
+        if (NeedsKeys && !hasKeys)
+            throw NoKeys();
+    }
+
+    // The inbox may have been updated since the start.
+    public async Task CheckKeysAsync(CancellationToken cancellation)
+    {
+        if (!hasKeys && !await transactions.UseAsync(FindKeysAsync, cancellation))
+            throw NoKeys();
+    }
 
     // Notices when an operator changes the timeouts.
     public Task RefreshAsync() => transactions.UseAsync(ReadServerLimitsAsync, lifetime.Stopping);
@@ -44,35 +64,33 @@ internal sealed class Readiness(
     private Task<T> PersistAsync<T>(DatabaseWork<T> work, CancellationToken waiting) =>
         lifetime.PersistAsync(() => transactions.UseAsync(work, lifetime.Stopping), waiting);
 
+    private InvalidOperationException NoKeys() =>
+        new($"Consumer '{consumer}' uses keys, but the inbox is older than 1.5. {InboxSearch.Update}");
+
+    private void Accept((string? Schema, string? Refusal) found) => Schema = found.Schema
+        ?? throw new InvalidOperationException($"Consumer '{consumer}' cannot start: {found.Refusal}");
+
+    private async Task<bool> InspectAsync(NpgsqlConnection connection, CancellationToken cancellation)
+    {
+        IsPortable = !await IsExtensionAsync(connection, Schema, cancellation);
+        await FindKeysAsync(connection, cancellation);
+        await TryClaimAsync(connection, cancellation);
+        await ReadServerLimitsAsync(connection, cancellation);
+        return true;
+    }
+
+    private async Task<bool> FindKeysAsync(NpgsqlConnection connection, CancellationToken cancellation) =>
+        hasKeys = await connection.ScalarAsync("SELECT to_regproc($1 || 'idem_set_key') IS NOT NULL",
+            [Sql.Text(Sql.Prefix(Schema))], cancellation) is true;
+
     // Returns the inbox's schema, or else why the runner cannot start.
-    private static async Task<(string? Schema, string? Refusal)> FindInboxAsync(
-        NpgsqlConnection connection, string? schema, CancellationToken cancellation)
+    private async Task<(string? Schema, string? Refusal)> FindAsync(
+        NpgsqlConnection connection, CancellationToken cancellation)
     {
         // A worker lacks the grants or the tables, so its own error would mislead.
         if (await IsCitusWorkerAsync(connection, cancellation))
             return (null, "this server is a Citus worker. Connect to the coordinator.");
-        await using var command = connection.Command("""
-            SELECT nspname::text, nspname = ANY (current_schemas(false)),
-                bool_or(proname = 'idem_retry_take')
-            FROM pg_proc JOIN pg_namespace n ON n.oid = pronamespace
-            WHERE proname IN ('idem_version', 'idem_retry_take') AND nspname = coalesce($1, nspname)
-            GROUP BY nspname ORDER BY array_position(current_schemas(false), nspname), nspname
-            """, [Sql.Text(schema)]);
-        await using var rows = await command.ExecuteReaderAsync(cancellation);
-        var found = new List<(string Schema, bool IsOnPath, bool IsCurrent)>();
-        while (await rows.ReadAsync(cancellation))
-            found.Add((rows.GetString(0), rows.GetBoolean(1), rows.GetBoolean(2)));
-        var where = schema == null ? "the database" : $"'{schema}'";
-        return found switch
-        {
-            [] => (null, $"there is no inbox in {where}. " +
-                "Install idem_inbox, or check the connection string and Schema."),
-            [{ IsOnPath: false }, _, ..] => (null, "the database has several inboxes, in " +
-                $"{string.Join(", ", found.Select(inbox => $"'{inbox.Schema}'"))}. Set Schema."),
-            [{ IsCurrent: false }, ..] => (null, "the inbox is older than 1.4. Run " +
-                "ALTER EXTENSION idem_inbox UPDATE, or the portable edition's new idem_inbox.sql."),
-            [var inbox, ..] => (inbox.Schema, null),
-        };
+        return await InboxSearch.FindAsync(connection, options.Schema, cancellation);
     }
 
     private static async Task<bool> IsCitusWorkerAsync(
@@ -88,10 +106,11 @@ internal sealed class Readiness(
     private async Task TryClaimAsync(NpgsqlConnection connection, CancellationToken cancellation)
     {
         var prefix = Sql.Prefix(Schema);
+        var functions = NeedsKeys && hasKeys ? [.. Functions, .. KeyFunctions] : Functions;
         var missing = await connection.ScalarAsync("""
             SELECT string_agg(f || '()', ', ') FROM unnest($2) f
             WHERE has_function_privilege(to_regproc($1 || f), 'EXECUTE') IS NOT TRUE
-            """, [Sql.Text(prefix), Sql.Value(Functions)], cancellation);
+            """, [Sql.Text(prefix), Sql.Value(functions)], cancellation);
         if (missing is string names)
             throw new InvalidOperationException(
                 $"This role cannot call {names}. Run idem_grant(role, 'consumer') for it.");

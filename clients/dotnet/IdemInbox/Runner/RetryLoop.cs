@@ -5,8 +5,8 @@ namespace IdemInbox;
 
 // Takes the stored messages that are due, and tries each in a slot.
 internal sealed class RetryLoop(
-    LetterStore letters, Slots slots, Tries tries, PendingMessages messages,
-    InboxRunnerOptions options, Lifetime lifetime, RunnerLog log)
+    Runtime runtime, PendingMessages messages, Storing storing, Slots slots, Tries tries,
+    CatchUp catchUp)
 {
     private static readonly TimeSpan TimeToPostpone = TimeSpan.FromSeconds(2);
 
@@ -14,6 +14,8 @@ internal sealed class RetryLoop(
     // broker's redeliveries this long to be stored; each crash before that costs them a delivery.
     private static readonly TimeSpan HeadStart = TimeSpan.FromSeconds(3);
     private readonly Stopwatch sinceStart = new();
+
+    private readonly Lifetime lifetime = runtime.Lifetime;
 
     // Holds at most one wake-up call for the retry loop.
     private readonly Channel<bool> alarm = Channel.CreateBounded<bool>(1);
@@ -40,7 +42,7 @@ internal sealed class RetryLoop(
     private async Task SleepUntilWokenAsync()
     {
         using var poll = CancellationTokenSource.CreateLinkedTokenSource(lifetime.Stopping);
-        poll.CancelAfter(options.Interval);
+        poll.CancelAfter(runtime.Options.Interval);
         await alarm.Reader.ReadAsync(poll.Token);
     }
 
@@ -52,54 +54,69 @@ internal sealed class RetryLoop(
         List<Letter> taken = [];
         try
         {
-            taken = await letters.TakeAsync(
-                granted, options.Lease, maxUnreported: mayRisk ? 1 : 0, lifetime.Aborting);
+            catchUp.BeginTake();
+            taken = await runtime.Health.WatchPollAsync(this, storing.Letters.TakeAsync(
+                granted, runtime.Options.Lease, maxUnreported: mayRisk ? 1 : 0, lifetime.Aborting));
+            catchUp.EndTake(taken, isShort: taken.Count < granted);
         }
         finally
         {
             slots.EndTake(unused: granted - taken.Count);
         }
-        foreach (var letter in taken)
-        {
-            if (!letter.WasReported)
-                isSuspectRunning = true;
+        if (taken.Exists(letter => !letter.WasReported))
+            isSuspectRunning = true;
+        foreach (var letter in taken.Where(letter => !letter.AwaitsId))
             _ = RetryAsync(letter);
-        }
+        // One after another, so that they are stored under their real ids in their original order.
+        foreach (var letter in taken.Where(letter => letter.AwaitsId))
+            await RetryAsync(letter);
         return taken.Count;
+    }
+
+    // Returns whether the letter is closed.
+    private async Task<bool> SettleAsync(Letter letter)
+    {
+        if (letter.AwaitsId)
+            return await storing.MoveToRealIdAsync(letter);
+        if (!letter.CanBeTried)
+        {
+            await storing.ParkAgainAsync(letter, RunnerEvent.ParkedIncomplete, Letter.Incomplete());
+            return false;
+        }
+        var end = await tries.RunAsync(messages.Of(letter), lifetime.Stopping);
+        if (end == TryEnd.OutOfOrder)
+            await storing.Letters.PostponeAsync(
+                letter.Message.Id, runtime.Options.Interval, lifetime.Aborting);
+        return end == TryEnd.Processed;
     }
 
     private async Task RetryAsync(Letter letter)
     {
-        var id = letter.Message.Id;
+        var (id, succeeded) = (letter.Message.Id, false);
         try
         {
-            if (letter.CanBeTried)
-                await tries.RunAsync(messages.Of(letter), lifetime.Stopping);
-            else
-            {
-                log.Report(RunnerEvent.ParkedIncomplete, Letter.Incomplete(), id);
-                await letters.FailAgainAsync(id, letter.Reason, retry: false, null, lifetime.Aborting);
-            }
+            succeeded = await SettleAsync(letter);
         }
         catch (OperationCanceledException) when (lifetime.Stopping.IsCancellationRequested)
         {
             // Otherwise the letter would wait for its lease, and count as a crash.
             using var timeout = new CancellationTokenSource(TimeToPostpone);
-            await letters.PostponeAsync(id, TimeSpan.Zero, timeout.Token)
+            await storing.Letters.PostponeAsync(id, TimeSpan.Zero, timeout.Token)
                 .ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
         }
         catch (Exception error)
         {
-            log.Report(RunnerEvent.LeftToLease, error, id);
+            runtime.Log.Report(RunnerEvent.LeftToLease, error, id);
         }
         finally
         {
+            catchUp.NoteTried(letter, succeeded);
             slots.ReleaseRetry();
             if (!letter.WasReported)
-            {
                 isSuspectRunning = false;
+            // The next letter of its key, or the next suspect, can be taken now.
+            if (succeeded || !letter.WasReported)
                 Wake();
-            }
         }
     }
 }

@@ -20,6 +20,16 @@ internal enum RunnerEvent
     OutgoingParked,
     Mismatch,
     Unstorable,
+    ParkedWithoutId,
+    Started,
+    Refused,
+    HostWaits,
+    DatabaseRecovered,
+    BrokerRecovered,
+    SharedConsumer,
+    ActInHandler,
+    ActSkipped,
+    EffectOvertaken,
 }
 
 internal static class RunnerEvents
@@ -44,6 +54,25 @@ internal static class RunnerEvents
         RunnerEvent.Mismatch =>
             (LogLevel.Error, "is a mismatch: its id is known with other content"),
         RunnerEvent.Unstorable => (LogLevel.Error, "cannot be stored"),
+        RunnerEvent.ParkedWithoutId => (LogLevel.Error,
+            "failed and is parked, because it has no id; set the option FindId and replay it"),
+        RunnerEvent.Started => (LogLevel.Information, "started"),
+        RunnerEvent.Refused => (LogLevel.Error, "cannot start"),
+        RunnerEvent.HostWaits => (LogLevel.Warning,
+            "holds up the host's start; set the option StartInBackground to start without the database"),
+        RunnerEvent.DatabaseRecovered => (LogLevel.Information, "recovered: the database is back"),
+        RunnerEvent.BrokerRecovered => (LogLevel.Information, "recovered: the broker is back"),
+        RunnerEvent.SharedConsumer => (LogLevel.Error,
+            "has two handlers in this process, which will run each other's retries; " +
+            "give each a consumer name of its own"),
+        RunnerEvent.ActInHandler => (LogLevel.Warning,
+            "calls ActAsync() inside a handler, where a retry can skip the side effect; " +
+            "use the runner's effects instead"),
+        RunnerEvent.ActSkipped => (LogLevel.Error,
+            "was handled although ActAsync() did not perform its side effect; " +
+            "check idem_attention, and use the runner's effects instead"),
+        RunnerEvent.EffectOvertaken => (LogLevel.Error,
+            "took effect after its record was taken over or settled, so it may have happened twice"),
         _ => throw new ArgumentOutOfRangeException(nameof(what)),
     };
 }

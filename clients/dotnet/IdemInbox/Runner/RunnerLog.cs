@@ -13,6 +13,20 @@ internal sealed partial class RunnerLog(ILogger log, string consumer)
     private static readonly TimeSpan Period = TimeSpan.FromMinutes(1);
 
     private readonly Dictionary<string, Repeats> causes = [];
+    private readonly HashSet<RunnerEvent> reported = [];
+
+    public void ReportAlways(RunnerEvent happened)
+    {
+        var (level, text) = happened.Describe();
+        LogFirst(log, level, consumer, text, null);
+    }
+
+    public void ReportOnce(RunnerEvent happened)
+    {
+        lock (reported)
+            if (reported.Add(happened))
+                ReportAlways(happened);
+    }
 
     public void Report(RunnerEvent happened, Exception? error, string? messageId = null)
     {

@@ -1,46 +1,93 @@
 namespace IdemInbox;
 
+internal enum TryEnd
+{
+    Processed,
+    Stored,
+    OutOfOrder,     // neither: its key has an earlier letter
+}
+
 // What becomes of a message that has a slot, whether it comes from a source or from the retry loop.
-internal sealed class Tries(
-    Func<PendingMessage, HandlerTransaction> transactionFor, LetterStore letters, Outbox outbox,
-    Lifetime lifetime, RunnerLog log)
+internal sealed class Tries(Runtime runtime, Storing storing, Outbox outbox)
 {
     private const int ConflictRetries = 20;
 
-    // Returns once the message is processed or stored.
-    public async Task RunAsync(PendingMessage pending, CancellationToken waiting)
+    private readonly Lifetime lifetime = runtime.Lifetime;
+    private readonly ClaimPreparation preparation = new(runtime.Pool);
+
+    // A key's next message can be claimed as soon as a letter has committed, but must not publish
+    // before it. So a letter has its place here throughout its try.
+    private readonly Lanes publishing = new();
+
+    public async Task<TryEnd> RunAsync(PendingMessage pending, CancellationToken waiting)
     {
-        if (!pending.HasValidId)
+        using var early = publishing.Join(pending.IsLetter ? pending.Key : null);
+        try
         {
-            await StoreAsync(pending, PendingMessage.InvalidId(), waiting);
-            return;
+            var end = await SettleAsync(pending, waiting);
+            // Unless this very try has committed, another one may have left messages.
+            var mayHaveSent = pending.HasUsedOutbox || pending is not { Outcome: Outcome.Claimed, Error: null };
+            if (end == TryEnd.Processed && mayHaveSent)
+            {
+                using var place = pending.IsLetter ? early : publishing.Join(pending.Key);
+                await place.WaitAsync(CancellationToken.None);
+                await outbox.PublishAsync(pending);
+            }
+            return end;
         }
+        finally
+        {
+            runtime.Health.Forget(pending);
+        }
+    }
+
+    // One transaction, whose error is thrown rather than stored.
+    public async Task<InboxTryResult> RunOnceAsync(PendingMessage pending, CancellationToken cancellation)
+    {
+        try
+        {
+            await CommitAsync(pending, cancellation);
+        }
+        catch (Exception error) when (pending.Outcome == null && error.Kind() == ErrorKind.Invalid)
+        {
+            if (!pending.FallBackToBytes())
+                throw;
+            await CommitAsync(pending, cancellation);
+        }
+        var sent = pending.Outcome != Outcome.Claimed ? [] : await runtime.Transactions.UseAsync(
+            (connection, token) => new ClaimOutbox(connection, pending).GetUnsentAsync(token),
+            cancellation);
+        return new(pending.Outcome!.Value, sent);
+    }
+
+    private async Task<TryEnd> SettleAsync(PendingMessage pending, CancellationToken waiting)
+    {
         while (true)
         {
-            var error = await TryCommitAsync(pending);
+            var error = pending.Error = await TryCommitAsync(pending);
             switch (pending.Outcome, error)
             {
                 case (Outcome.Claimed or Outcome.Duplicate, null):
                     InboxTrace.Count(pending.Consumer, Verdict.Ack);
-                    if (pending.Outcome == Outcome.Duplicate || pending.HasUsedOutbox)
-                        await outbox.PublishAsync(pending);
-                    return;
-                case (Outcome.Claimed, not null) or (Outcome.Mismatch, null):
-                    await StoreAsync(pending, error, waiting);
-                    return;
+                    return TryEnd.Processed;
+                case (Outcome.OutOfOrder, null):
+                case (Outcome.Busy, null) when pending.IsLetter:    // held since it was taken
+                    return TryEnd.OutOfOrder;
                 case (Outcome.NeedsReconciliation, null):
-                    await ParkBehindAttemptAsync(pending, waiting);
-                    return;
+                    await storing.ParkBehindAttemptAsync(pending.Message, waiting);
+                    return TryEnd.Stored;
+                case (Outcome.Claimed, not null) or (Outcome.Mismatch, null):
+                    break;
                 case (null, not null) when error.Kind() == ErrorKind.Invalid:
                     if (pending.FallBackToBytes())
                         continue;
-                    await StoreAsync(pending, error, waiting);
-                    return;
+                    break;
                 default:
                     // The claim failed, or another process has the message. It is not to blame.
-                    await lifetime.PauseAsync(error, waiting);
+                    await lifetime.PauseAsync(pending, error, waiting);
                     continue;
             }
+            return await storing.FailAsync(pending, error, waiting) ? TryEnd.Stored : TryEnd.Processed;
         }
     }
 
@@ -50,55 +97,33 @@ internal sealed class Tries(
     {
         for (var conflicts = 1; ; conflicts++)
         {
-            using (var trace = InboxTrace.Start(pending))
-                try
-                {
-                    await transactionFor(pending).RunAsync(lifetime.Aborting);
-                    trace.Record(pending.Outcome!.Value);
-                    return null;
-                }
-                catch (Exception error)
-                {
-                    lifetime.Aborting.ThrowIfCancellationRequested();
-                    trace.Fail(error);
-                    if (!error.IsConflict() || conflicts > ConflictRetries)
-                        return error;
-                }
+            try
+            {
+                await CommitAsync(pending, lifetime.Aborting);
+                return null;
+            }
+            catch (Exception error)
+            {
+                lifetime.Aborting.ThrowIfCancellationRequested();
+                if (!error.IsConflict() || conflicts > ConflictRetries)
+                    return error;
+            }
             await Task.Delay(Random.Shared.Next(1 << Math.Min(conflicts, 8)), lifetime.Aborting);
         }
     }
 
-    // Without an error, the message is a mismatch.
-    private async Task StoreAsync(
-        PendingMessage pending, Exception? error, CancellationToken waiting)
+    private async Task CommitAsync(PendingMessage pending, CancellationToken cancellation)
     {
-        var (id, retry) = (pending.Message.Id, error != null && error.Kind() != ErrorKind.Invalid);
-        var stored = await lifetime.PersistAsync(async () => pending.IsLetter
-            ? await letters.FailAgainAsync(
-                id, error!.Describe(), retry, error!.Delay(), lifetime.Aborting)
-            : (await letters.StoreAsync(pending, error, lifetime.Aborting)).Verdict == Verdict.Dead,
-            waiting);
-        InboxTrace.Count(pending.Consumer, stored ? Verdict.Dead : Verdict.Ack);
-        var happened = (stored, error) switch
+        using var trace = InboxTrace.Continue(pending);
+        try
         {
-            (false, _) => RunnerEvent.ProcessedDespiteError,
-            (_, null) => RunnerEvent.Mismatch,
-            _ when retry && !pending.IsLastTry => RunnerEvent.WillRetry,
-            _ => RunnerEvent.Parked,
-        };
-        log.Report(happened, error, id);
-        if (!stored)
-            await outbox.PublishAsync(pending);    // this commit or another copy's has succeeded
-    }
-
-    // The id belongs to a side effect whose outcome is unknown. Waiting for an operator to settle
-    // that would take a slot for good.
-    private async Task ParkBehindAttemptAsync(PendingMessage pending, CancellationToken waiting)
-    {
-        var why = RunnerEvent.ParkedBehindAttempt.Describe().Text;
-        await lifetime.PersistAsync(
-            () => letters.ParkUnderSubstituteAsync(pending.Message, why, lifetime.Aborting), waiting);
-        InboxTrace.Count(pending.Consumer, Verdict.Dead);
-        log.Report(RunnerEvent.ParkedBehindAttempt, null, pending.Message.Id);
+            await new HandlerTransaction(runtime, preparation, pending, trace.Span).RunAsync(cancellation);
+            trace.Record(pending.Outcome!.Value);
+        }
+        catch (Exception error) when (!cancellation.IsCancellationRequested)
+        {
+            trace.Fail(error);
+            throw;
+        }
     }
 }

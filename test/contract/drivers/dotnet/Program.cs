@@ -16,6 +16,12 @@ var cancellations = new ConcurrentDictionary<int, CancellationTokenSource>();
 var cancelAfter = new ConcurrentDictionary<int, int>();
 var lastKey = 0;
 InboxRunner runner = null!;
+JsonNode created = null!;
+NpgsqlDataSource source = null!;
+var onContext = args[0] == "efcore";
+#if SINCE_1_5
+InboxRelay? relay = null;
+#endif
 
 while (Console.ReadLine() is { } line)
 {
@@ -27,26 +33,29 @@ while (Console.ReadLine() is { } line)
 }
 
 // Ignores cancellation, as the worst of handlers does.
-async Task ObeyAsync(string name, JsonObject message, InboxWork? work)
+async Task<JsonNode?> ObeyAsync(string name, JsonObject message, Scope? scope)
 {
     var key = Interlocked.Increment(ref lastKey);
     var steps = mailboxes[key] = Channel.CreateUnbounded<JsonNode>();
     message["key"] = key;
     Emit(name, message);
     Exception? lastError = null;
-    while (await steps.Reader.ReadAsync() is var step && (string?)step["do"] != "return")
+    while (true)
     {
+        var step = await steps.Reader.ReadAsync();
+        if ((string?)step["do"] == "return")
+            return step["value"];
         if ((string?)step["do"] == "raise")
             throw ErrorOf(step, lastError);
-        lastError = await AnswerAsync(step, work);
+        lastError = await AnswerAsync(step, scope);
     }
 }
 
-async Task<Exception?> AnswerAsync(JsonNode request, InboxWork? work)
+async Task<Exception?> AnswerAsync(JsonNode request, Scope? scope)
 {
     try
     {
-        Reply(request, "returned", await PerformAsync(request, work));
+        Reply(request, "returned", await PerformAsync(request, scope));
         return null;
     }
     catch (Exception error)
@@ -56,13 +65,52 @@ async Task<Exception?> AnswerAsync(JsonNode request, InboxWork? work)
     }
 }
 
-async Task<JsonNode?> PerformAsync(JsonNode request, InboxWork? work)
+async Task<JsonNode?> PerformAsync(JsonNode request, Scope? scope)
 {
     switch ((string?)request["do"])
     {
         case "create":
-            runner = args[0] == "efcore" ? CreateOnContext(request) : CreateOnDataSource(request);
+            (created, source) = (request, NpgsqlDataSource.Create(ConnectionString(request["pool"]!)));
+#if SINCE_1_5
+            relay = (bool?)request["relay"] == true ? CreateRelay() : null;
+            if (relay != null)
+                return null;
+#endif
+            runner = onContext ? CreateOnContext() : CreateOnDataSource(
+                (work, _) => ObeyAsync("try", Describe(work), new(work.Connection, work)));
             return null;
+#if SINCE_1_5
+        case "start" when (bool?)request["wait"] == false:
+            Action start = relay != null ? relay.StartInBackground : runner.StartInBackground;
+            start();
+            return null;
+        case "start" when relay != null:
+            await relay.StartAsync();
+            return null;
+        case "stop" when relay != null:
+            await relay.StopAsync();
+            return null;
+        case "status":
+            return Conversions.Describe(relay?.Status ?? runner.Status);
+        case "require_keys":
+            runner.RequireKeys();
+            return null;
+        case "try_once":
+            return Conversions.Describe(await runner.TryOnceAsync(MessageOf(request)));
+        case "report":
+            Report((string)request["what"]!, (string?)request["source"] ?? "");
+            return null;
+        case "transaction":
+            JsonObject opened = new() { ["call"] = (int)request["call"]! };
+            await (onContext ? TransactOnContextAsync(opened) : TransactAsync(opened));
+            return null;
+#endif
+        case "start_rival":
+            await CreateOnDataSource((_, _) => Task.CompletedTask).StartAsync();
+            return null;
+        case "act":
+            var claim = new Claim((string)request["id"]!, (string)request["consumer"]!) { Schema = Schema() };
+            return $"{await source.ActAsync(claim, () => Task.CompletedTask, wasDone: null)}";
         case "start":
             await runner.StartAsync();
             return null;
@@ -87,51 +135,126 @@ async Task<JsonNode?> PerformAsync(JsonNode request, InboxWork? work)
         case "slots":
             return runner.Slots;
         case "sql":
-            await using (var command = new NpgsqlCommand((string?)request["statement"], work!.Connection))
+            await using (var command = new NpgsqlCommand((string?)request["statement"], scope!.Connection))
                 await command.ExecuteNonQueryAsync();
             return null;
         case "send":
-            var id = await work!.Outbox.SendAsync("out", BodyOf(request), request["headers"]!.ToJsonString());
-            return id.ToString();
+            return $"{await SendAsync(request, scope!)}";
         default:
             throw new NotSupportedException($"unknown request {request["do"]}");
     }
 }
 
-InboxRunner CreateOnDataSource(JsonNode request) => new(
-    NpgsqlDataSource.Create(ConnectionString(request["pool"]!)), (string)request["consumer"]!,
-    (work, _) => ObeyAsync("try", Describe(work), work), new SuiteLog(), Configure(new(), request));
-
-InboxRunner CreateOnContext(JsonNode request)
+Task<Guid> SendAsync(JsonNode step, Scope scope)
 {
-    var consumer = (string)request["consumer"]!;
-    var services = new ServiceCollection()
-        .AddLogging(log => log.AddProvider(new SuiteLog())
-            .AddFilter("Microsoft", LogLevel.None).AddFilter("Npgsql", LogLevel.None))
-        .AddDbContext<DbContext>(options => options.UseNpgsql(ConnectionString(request["pool"]!)));
-    services.AddIdemInboxRunner<DbContext>(
-        consumer, (_, work, _) => ObeyAsync("try", Describe(work), work),
-        (_, options) => Configure(options, request));
-    return services.BuildServiceProvider().GetRequiredKeyedService<InboxRunner>(consumer);
+    var destination = (string?)step["destination"] ?? "out";
+    var (body, headers) = (BodyOf(step), step["headers"]!.ToJsonString());
+#if SINCE_1_5
+    var properties = Conversions.PropertiesOf(step["properties"]);
+    if ((string?)step["sender"] is { } sender)
+        return scope.Context?.SendAsync(sender, destination, body, headers, properties, Schema())
+            ?? scope.Connection.SendAsync(sender, destination, body, headers, properties, Schema());
+    if (step["properties"] != null)
+        return scope.Work!.Outbox.SendAsync(destination, body, headers, properties);
+#endif
+    return scope.Work!.Outbox.SendAsync(destination, body, headers);
 }
 
-InboxRunnerOptions Configure(InboxRunnerOptions options, JsonNode request)
+string Consumer() => (string)created["consumer"]!;
+
+string? Schema() => (string?)created["options"]!["schema"];
+
+InboxRunner CreateOnDataSource(InboxHandler handler) =>
+    new(source, Consumer(), handler, new SuiteLog(), Configure(new()));
+
+InboxRunner CreateOnContext() => ServicesWithContext()
+    .AddIdemInboxRunner<DbContext>(Consumer(),
+        (context, work, _) => ObeyAsync("try", Describe(work), new(work.Connection, work, context)),
+        (_, options) => Configure(options))
+    .Services.BuildServiceProvider().GetRequiredKeyedService<InboxRunner>(Consumer());
+
+IServiceCollection ServicesWithContext() => new ServiceCollection()
+    .AddLogging(log => log.AddProvider(new SuiteLog())
+        .AddFilter("Microsoft", LogLevel.None).AddFilter("Npgsql", LogLevel.None))
+    .AddDbContext<DbContext>(options => options.UseNpgsql(ConnectionString(created["pool"]!)));
+
+InboxRunnerOptions Configure(InboxRunnerOptions options)
 {
-    var given = request["options"]!;
+    var given = created["options"]!;
     options.Slots = (int?)given["slots"];
-    options.Schema = (string?)given["schema"];
+    options.Schema = Schema();
     options.TimeLimit = Seconds(given["time_limit"]) ?? options.TimeLimit;
     options.Grace = Seconds(given["grace"]) ?? options.Grace;
     options.PublishTimeout = Seconds(given["publish_timeout"]) ?? options.PublishTimeout;
     if ((string?)given["fingerprint"] is { } fingerprint)
         options.Fingerprint = Enum.Parse<BodyComparison>(fingerprint, ignoreCase: true);
-    if ((bool)request["publishes"]!)
+    if ((bool)created["publishes"]!)
         options.Publisher = (outgoing, _) => ObeyAsync("publish", Describe(outgoing), null);
+#if SINCE_1_5
+    options.FindId = Conversions.Finder(created["find_id"]);
+    options.FindKey = Conversions.Finder(created["find_key"]);
+    options.Effects = created["effects"]?.AsObject().ToDictionary(x => x.Key, x => EffectOf(x.Value!));
+#endif
     return options;
 }
+
+#if SINCE_1_5
+InboxEffect EffectOf(JsonNode given) => new(
+    (outgoing, _) => ObeyAsync("perform", Describe(outgoing), null),
+    (bool?)given["was_done"] == true
+        ? async (outgoing, _) => (bool?)await ObeyAsync("was_done", Describe(outgoing), null)
+        : null,
+    Seconds(given["lease"]));
+
+InboxRelay CreateRelay() => onContext
+    ? ServicesWithContext().AddIdemInboxRelay<DbContext>(Consumer(), (_, options) => ConfigureRelay(options))
+        .Services.BuildServiceProvider().GetRequiredKeyedService<InboxRelay>(Consumer())
+    : new(source, Consumer(), new SuiteLog(), ConfigureRelay(new()));
+
+InboxRelayOptions ConfigureRelay(InboxRelayOptions options)
+{
+    var given = Configure(new());
+    (options.Schema, options.Publisher, options.Effects) = (given.Schema, given.Publisher, given.Effects);
+    (options.TimeLimit, options.Grace) = (given.TimeLimit, given.Grace);
+    options.PublishTimeout = given.PublishTimeout;
+    return options;
+}
+
+void Report(string what, string name)
+{
+    // A runner and a relay have these methods in common, but no type.
+    dynamic target = relay ?? (object)runner;
+    if (what == "ready")
+        target.ReportSourceReady(name);
+    else if (what == "waiting")
+        target.ReportSourceWaiting(name);
+    else
+        target.ReportSourceError(new IOException("broker is away"), name);
+}
+
+async Task TransactAsync(JsonObject opened)
+{
+    await using var connection = await source.OpenConnectionAsync();
+    await using var transaction = await connection.BeginTransactionAsync();
+    await ObeyAsync("transaction", opened, new(connection));
+    await transaction.CommitAsync();
+}
+
+async Task TransactOnContextAsync(JsonObject opened)
+{
+    await using var context = new DbContext(new DbContextOptionsBuilder().UseNpgsql(source).Options);
+    await using var transaction = await context.Database.BeginTransactionAsync();
+    var connection = (NpgsqlConnection)context.Database.GetDbConnection();
+    await ObeyAsync("transaction", opened, new(connection, Context: context));
+    await transaction.CommitAsync();
+}
+#endif
 
 // Npgsql's own timeouts are off, or they would hide a missing time limit of the runner.
 static string ConnectionString(JsonNode pool) =>
     Environment.ExpandEnvironmentVariables("Host=%PGHOST%;Port=%PGPORT%;Username=%PGUSER%;Database=%PGDATABASE%;") +
     $"SSL Mode=Disable;GSS Encryption Mode=Disable;Maximum Pool Size={(int?)pool["size"] ?? PoolSize};" +
     $"Timeout=0;Command Timeout={(int?)pool["query_timeout"] ?? 0};{pool["settings"]}";
+
+// The transaction in which a callback's steps run.
+internal sealed record Scope(NpgsqlConnection Connection, InboxWork? Work = null, DbContext? Context = null);

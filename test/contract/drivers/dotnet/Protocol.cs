@@ -25,14 +25,20 @@ internal static class Protocol
     public static TimeSpan? Seconds(JsonNode? value) =>
         value == null ? null : TimeSpan.FromSeconds((double)value);
 
-    public static byte[]? BodyOf(JsonNode request) =>
-        (string?)request["body"] is { } body ? Convert.FromBase64String(body) : null;
+    public static byte[]? Bytes(JsonNode? value) =>
+        value == null ? null : Convert.FromBase64String((string)value!);
+
+    public static byte[]? BodyOf(JsonNode request) => Bytes(request["body"]);
 
     public static ConsumedMessage MessageOf(JsonNode request) => new(
         (string?)request["id"], BodyOf(request),
-        request["headers"]!.AsObject().ToDictionary(x => x.Key, x => (object?)(string?)x.Value))
+        InboxHeaders.FromJson(request["headers"]!.ToJsonString()))
     {
         Redelivered = (bool)request["redelivered"]!,
+#if SINCE_1_5
+        Properties = Conversions.PropertiesOf(request["properties"]),
+        Key = Conversions.KeyOf(request["message_key"]),
+#endif
     };
 
     public static JsonObject Describe(InboxWork work) => new()
@@ -41,6 +47,10 @@ internal static class Protocol
         ["body"] = work.Message.Body is { } body ? Convert.ToBase64String(body) : null,
         ["headers"] = JsonNode.Parse(InboxHeaders.ToJson(work.Message.Headers)),
         ["try_number"] = work.TryNumber,
+#if SINCE_1_5
+        ["properties"] = Conversions.Describe(work.Message.Properties),
+        ["message_key"] = work.Message.Key,
+#endif
     };
 
     public static JsonObject Describe(UnsentMessage outgoing) => new()
@@ -49,6 +59,10 @@ internal static class Protocol
         ["body"] = outgoing.HasBody ? Convert.ToBase64String(outgoing.Body) : null,
         ["headers"] = JsonNode.Parse(outgoing.Headers ?? "{}"),
         ["destination"] = outgoing.Destination,
+#if SINCE_1_5
+        ["properties"] = Conversions.Describe(outgoing.Properties),
+        ["idempotency_key"] = outgoing.IdempotencyKey,
+#endif
     };
 
     public static Exception ErrorOf(JsonNode step, Exception? last)
@@ -76,11 +90,11 @@ internal sealed class SuiteLog : ILogger, ILoggerProvider
         LogLevel logLevel, EventId eventId, TState state, Exception? exception,
         Func<TState, Exception?, string> formatter) => Protocol.Emit("log", new()
         {
-            ["level"] = logLevel.ToString().ToLowerInvariant(),
+            ["level"] = logLevel == LogLevel.Information ? "info" : logLevel.ToString().ToLowerInvariant(),
             ["text"] = formatter(state, exception),
         });
 
-    public bool IsEnabled(LogLevel logLevel) => logLevel >= LogLevel.Warning;
+    public bool IsEnabled(LogLevel logLevel) => logLevel >= LogLevel.Information;
 
     public IDisposable? BeginScope<TState>(TState state) where TState : notnull => null;
 

@@ -24,7 +24,7 @@ public static class InboxRunnerServices
 {
     /// <summary>
     /// Registers an <see cref="InboxRunner"/> with its name as the service key. It starts and stops
-    /// with the host, whose start waits for the database.
+    /// with the host, whose start waits for the database unless StartInBackground is set.
     /// </summary>
     /// <inheritdoc cref="IdemInboxServices.AddIdemInboxConsumer"/>
     public static InboxRunnerBuilder AddIdemInboxRunner(
@@ -36,7 +36,8 @@ public static class InboxRunnerServices
         {
             var guarded = options.AllowUnsavedChanges ? handler : UnsavedContextGuard.Around(
                 handler, services, provider.GetRequiredService<ILogger<InboxRunner>>());
-            return DataSourceDriver.From(guarded)(provider);
+            var database = provider.GetRequiredService<NpgsqlDataSource>();
+            return new DataSourceDriver(database, guarded, provider) { HandlerMethod = handler.Method };
         }, Options(configure));
     }
 
@@ -89,6 +90,7 @@ public static class InboxRunnerServices
             var options = optionsOf(provider);
             // A broker's package registers its publisher under the same key.
             options.Publisher ??= provider.GetKeyedService<UnsentMessagePublisher>(name);
+            options.Effects = provider.EffectsOf(name, options.Effects);
             var logger = provider.GetRequiredService<ILogger<InboxRunner>>();
             return new InboxRunner(database(provider, options), name, logger, options);
         });
@@ -99,17 +101,8 @@ public static class InboxRunnerServices
 
     private sealed class RunnerService(InboxRunner runner) : IHostedService
     {
-        public async Task StartAsync(CancellationToken cancellationToken)
-        {
-            try
-            {
-                await runner.StartAsync(cancellationToken);
-            }
-            catch (OperationCanceledException)
-            {
-                // A signal while the database is away is an ordinary shutdown.
-            }
-        }
+        public Task StartAsync(CancellationToken cancellationToken) =>
+            runner.StartWithHostAsync(cancellationToken);
 
         public Task StopAsync(CancellationToken cancellationToken) =>
             runner.StopAsync(cancellationToken);

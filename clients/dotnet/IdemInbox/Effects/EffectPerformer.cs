@@ -1,0 +1,140 @@
+using System.Collections.Concurrent;
+
+namespace IdemInbox;
+
+// Performs effects under two-phase records. To the outbox it is a publisher: it returns once the
+// effect has happened, now or earlier, and throws otherwise. Thread-safe.
+internal sealed class EffectPerformer(Runtime runtime)
+{
+    private static readonly TimeSpan DefaultLease = TimeSpan.FromMinutes(1);
+
+    private readonly Lifetime lifetime = runtime.Lifetime;
+
+    // By record. An outage may end the lease of an attempt that this process knows to be running.
+    private readonly ConcurrentDictionary<string, Task> attempts = [];
+
+    public Task WhenIdleAsync() => Task.WhenAll(attempts.Values);
+
+    // An attempt that outlasts the timeout goes on, and records its own result.
+    public async Task PerformAsync(
+        InboxEffect effect, UnsentMessage message, CancellationToken cancellation)
+    {
+        RequireTime();
+        var record = new EffectRecord(runtime, message, effect.Lease ?? DefaultLease);
+        var attempt = AttemptAloneAsync(effect, message, record);
+        if (!await attempt.EndsWithinAsync(runtime.Options.PublishTimeout, cancellation))
+        {
+            runtime.Health.NoteAbandoned(ReportLateFailureAsync(attempt, message));
+            cancellation.ThrowIfCancellationRequested();
+            throw new TimeoutException($"The effect '{message.Destination}' is still running " +
+                $"after {runtime.Options.PublishTimeout}.");
+        }
+        await attempt;
+    }
+
+    private static InvalidOperationException InProgress(EffectRecord record) =>
+        new($"An earlier attempt at '{record.Id}' is running, or its lease has not ended.");
+
+    // Without an inner exception, whose type could park the message.
+    private static InvalidOperationException Unknown(EffectRecord record, string why) =>
+        new($"The outcome of '{record.Id}' is unknown, so an operator must settle it: {why}");
+
+    // An effect that shutdown cuts off has an unknown outcome, so none begins shortly before.
+    private void RequireTime()
+    {
+        if (lifetime.Aborting.IsCancellationRequested
+            || lifetime.SinceStop > runtime.Options.Grace / 2)
+            throw new RetryLaterException("The effect was not begun, because the runner is stopping.");
+    }
+
+    private async Task AttemptAloneAsync(InboxEffect effect, UnsentMessage message, EffectRecord record)
+    {
+        var ended = new TaskCompletionSource(TaskCreationOptions.RunContinuationsAsynchronously);
+        if (!attempts.TryAdd(record.Id, ended.Task))
+            throw InProgress(record);
+        try
+        {
+            await AttemptAsync(effect, message, record);
+        }
+        finally
+        {
+            attempts.Remove(record.Id, out _);
+            ended.SetResult();
+        }
+    }
+
+    private async Task AttemptAsync(InboxEffect effect, UnsentMessage message, EffectRecord record)
+    {
+        switch (await record.BeginAsync())
+        {
+            case Outcome.Duplicate:
+                return;
+            case Outcome.Claimed:
+                await ActAsync(effect, message, record);
+                break;
+            case Outcome.NeedsReconciliation:
+                if (await WasDoneAsync(effect, message, record))
+                    break;
+                await record.RenewAsync();  // the answer is stale if another process has taken over
+                await ActAsync(effect, message, record);
+                break;
+            default:
+                throw InProgress(record);
+        }
+        await record.CompleteAsync();
+    }
+
+    private async Task ActAsync(InboxEffect effect, UnsentMessage message, EffectRecord record)
+    {
+        try
+        {
+            RequireTime();
+            await record.RunLeasedAsync(() => effect.Perform(message, lifetime.Aborting));
+        }
+        catch (Exception error) when (
+            error.Decisive() is RetryLaterException or InvalidMessageException)
+        {
+            await record.AbandonAsync();
+            throw;
+        }
+    }
+
+    // Takes an interrupted attempt over. Throws if its outcome remains unknown.
+    private async Task<bool> WasDoneAsync(InboxEffect effect, UnsentMessage message, EffectRecord record)
+    {
+        if (effect.WasDone == null)
+            throw Unknown(record, "the effect has no WasDone.");
+        if (!await record.TakeOverAsync())
+            throw InProgress(record);
+        bool? answer = null;
+        var why = "WasDone cannot tell.";
+        try
+        {
+            await record.RunLeasedAsync(
+                async () => answer = await effect.WasDone(message, lifetime.Aborting));
+        }
+        catch (Exception error)
+        {
+            why = $"WasDone threw {error.Describe()}";
+        }
+        if (answer != null)
+            return answer.Value;
+        await record.EndLeaseAsync().ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
+        throw Unknown(record, why);
+    }
+
+    private async Task ReportLateFailureAsync(Task attempt, UnsentMessage message)
+    {
+        try
+        {
+            await attempt;
+        }
+        catch (Exception error)
+        {
+            var parked = await ClaimPublisher.TryMarkFailedAsync(
+                runtime.Transactions, runtime.Inbox.Schema, message.Id, error);
+            runtime.Log.Report(parked ? RunnerEvent.OutgoingParked : RunnerEvent.LeftToSweeper,
+                error, message.IncomingId);
+        }
+    }
+}

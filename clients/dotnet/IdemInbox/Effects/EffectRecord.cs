@@ -1,0 +1,84 @@
+using Npgsql;
+
+namespace IdemInbox;
+
+// The two-phase record of one outgoing message's effect, and this process's attempt at it.
+internal sealed class EffectRecord(Runtime runtime, UnsentMessage message, TimeSpan lease)
+{
+    private readonly string prefix = Sql.Prefix(runtime.Inbox.Schema);
+    private int? attempt;
+
+    public string Id { get; } = $"effect:{message.IdempotencyKey}";
+
+    public async Task<Outcome> BeginAsync()
+    {
+        var row = (string?[])(await CallAsync(
+            $"ARRAY[outcome::text, attempt::text] FROM {prefix}idem_begin($1, $2, NULL, $3)", lease))!;
+        attempt = int.TryParse(row[1], out var number) ? number : null;
+        return Sql.ToOutcome(row[0]);
+    }
+
+    // False if another process was faster.
+    public async Task<bool> TakeOverAsync()
+    {
+        attempt = await CallAsync($"{prefix}idem_takeover($1, $2, $3)", lease) as int?;
+        return attempt != null;
+    }
+
+    // Throws unless the record still belongs to this attempt.
+    public Task RenewAsync() => ExtendAsync(lease);
+
+    // An operator sees the record only once its lease has ended.
+    public Task EndLeaseAsync() => ExtendAsync(TimeSpan.FromMilliseconds(1));
+
+    // Runs one of the user's functions, which may block, and renews the lease until it ends.
+    public async Task RunLeasedAsync(Func<Task> function)
+    {
+        var running = Task.Run(function);
+        while (!await running.EndsWithinAsync(lease / 3))
+            await RenewAsync().ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
+        await running;
+    }
+
+    public Task AbandonAsync() => SettleAsync($"{prefix}idem_abandon($1, $2, $3)", attempt);
+
+    // Deletes the outgoing message in the same transaction.
+    public async Task CompleteAsync()
+    {
+        Guid[] sent = [message.Id];
+        var call = $"{prefix}idem_complete($1, $2, attempt => $3), {prefix}idem_sent($4)";
+        if (await SettleAsync(call, attempt, sent) is not { } refusal)
+            return;
+        runtime.Log.Report(RunnerEvent.EffectOvertaken, refusal, Id);
+        await UnsentMessage.DeleteAsync(runtime.Transactions, runtime.Inbox.Schema, sent);
+    }
+
+    private Task<object?> ExtendAsync(TimeSpan time) =>
+        CallAsync($"{prefix}idem_extend($1, $2, $3, $4)", time, attempt);
+
+    // Only this process knows the result, so it outwaits an outage. Returns the error if an
+    // operator or another process has taken the record away meanwhile.
+    private Task<PostgresException?> SettleAsync(string call, params object?[] values) =>
+        runtime.Lifetime.PersistAsync<PostgresException?>(async () =>
+        {
+            try
+            {
+                await CallAsync(call, values);
+                return null;
+            }
+            catch (PostgresException error) when (error is
+            {
+                InvariantSeverity: "ERROR",     // a database that allows no connections says FATAL
+                SqlState: PostgresErrorCodes.ObjectNotInPrerequisiteState or PostgresErrorCodes.NoDataFound,
+            })
+            {
+                return error;
+            }
+        }, runtime.Lifetime.Aborting);
+
+    // $1 and $2 are the record's id and the consumer.
+    private Task<object?> CallAsync(string call, params object?[] values) =>
+        runtime.Transactions.CommitAsync((connection, token) => connection.ScalarAsync(
+            $"SELECT {call}", [Sql.Text(Id), Sql.Text(runtime.Name), .. values.Select(Sql.Value)], token),
+            CancellationToken.None);
+}

@@ -1,0 +1,36 @@
+namespace IdemInbox;
+
+/// <summary>
+/// Work that cannot be rolled back, such as an email. A handler sends a message to the effect's
+/// name. The effect runs after the commit, and is never repeated while its outcome is unknown.
+/// </summary>
+/// <param name="Perform">See <see cref="IInboxEffect.PerformAsync"/>.</param>
+/// <param name="WasDone">
+/// See <see cref="IVerifiableInboxEffect.WasDoneAsync"/>. Without it, an operator decides.
+/// </param>
+/// <param name="Lease">
+/// How long an interrupted attempt may still take effect in the other system. Null means 1 minute.
+/// </param>
+public sealed record InboxEffect(
+    Func<UnsentMessage, CancellationToken, Task> Perform,
+    Func<UnsentMessage, CancellationToken, Task<bool?>>? WasDone = null,
+    TimeSpan? Lease = null);
+
+/// <summary>An effect with constructor injection. Each call resolves it from a new scope.</summary>
+public interface IInboxEffect
+{
+    /// <summary>
+    /// Does the work. If it certainly did not happen, throw <see cref="RetryLaterException"/> or
+    /// <see cref="InvalidMessageException"/>. Any other exception leaves the outcome unknown.
+    /// </summary>
+    /// <param name="message">Pass its IdempotencyKey to the other system.</param>
+    /// <param name="cancellation">Cancelled at shutdown, after the grace period.</param>
+    Task PerformAsync(UnsentMessage message, CancellationToken cancellation);
+}
+
+/// <summary>An effect that can find out what became of an interrupted attempt.</summary>
+public interface IVerifiableInboxEffect : IInboxEffect
+{
+    /// <summary>Asks the other system whether the work happened. Null means that it cannot tell.</summary>
+    Task<bool?> WasDoneAsync(UnsentMessage message, CancellationToken cancellation);
+}

@@ -1,0 +1,87 @@
+using Microsoft.Extensions.DependencyInjection;
+using Microsoft.Extensions.DependencyInjection.Extensions;
+
+namespace IdemInbox;
+
+/// <summary>Gives a registered runner or relay effects that have injected services.</summary>
+public static class InboxEffectServices
+{
+    /// <summary>Makes a destination an <see cref="InboxEffect"/>. The class is registered as scoped.</summary>
+    /// <param name="runner">From AddIdemInboxRunner().</param>
+    /// <param name="name">The destination to which the handler sends.</param>
+    /// <param name="lease">See <see cref="InboxEffect.Lease"/>.</param>
+    public static InboxRunnerBuilder AddEffect<TEffect>(
+        this InboxRunnerBuilder runner, string name, TimeSpan? lease = null)
+        where TEffect : class, IInboxEffect
+    {
+        Register<TEffect>(runner.Services, runner.Name, name, lease);
+        return runner;
+    }
+
+    /// <summary>The same for a relay.</summary>
+    public static InboxRelayBuilder AddEffect<TEffect>(
+        this InboxRelayBuilder relay, string name, TimeSpan? lease = null)
+        where TEffect : class, IInboxEffect
+    {
+        Register<TEffect>(relay.Services, relay.Name, name, lease);
+        return relay;
+    }
+
+    // Those of the options, and those of AddEffect().
+    internal static Dictionary<string, InboxEffect> EffectsOf(
+        this IServiceProvider provider, string consumer,
+        IReadOnlyDictionary<string, InboxEffect>? configured)
+    {
+        var effects = configured?.ToDictionary() ?? [];
+        foreach (var (name, effect) in provider.GetKeyedServices<NamedEffect>(consumer))
+            if (!effects.TryAdd(name, effect))
+                throw new InvalidOperationException(
+                    $"Consumer '{consumer}' has two effects named '{name}'.");
+        return effects;
+    }
+
+    private static void Register<TEffect>(
+        IServiceCollection services, string consumer, string name, TimeSpan? lease)
+        where TEffect : class, IInboxEffect
+    {
+        ArgumentException.ThrowIfNullOrEmpty(name);
+        var isVerifiable = typeof(TEffect).IsAssignableTo(typeof(IVerifiableInboxEffect));
+        services.TryAddScoped<TEffect>();
+        services.AddKeyedSingleton(consumer, (provider, _) =>
+        {
+            var scoped = new ScopedEffect(provider, typeof(TEffect));
+            return new NamedEffect(
+                name, new(scoped.PerformAsync, isVerifiable ? scoped.WasDoneAsync : null, lease));
+        });
+    }
+
+    private sealed record NamedEffect(string Name, InboxEffect Effect);
+
+    private sealed class ScopedEffect(IServiceProvider provider, Type type)
+    {
+        public async Task PerformAsync(UnsentMessage message, CancellationToken cancellation)
+        {
+            await using var scope = provider.CreateAsyncScope();
+            await Resolve<IInboxEffect>(scope).PerformAsync(message, cancellation);
+        }
+
+        public async Task<bool?> WasDoneAsync(UnsentMessage message, CancellationToken cancellation)
+        {
+            await using var scope = provider.CreateAsyncScope();
+            return await Resolve<IVerifiableInboxEffect>(scope).WasDoneAsync(message, cancellation);
+        }
+
+        private T Resolve<T>(AsyncServiceScope scope)
+        {
+            try
+            {
+                return (T)scope.ServiceProvider.GetRequiredService(type);
+            }
+            catch (Exception error)
+            {
+                // Nothing has happened yet, so a missing service must not need an operator's verdict.
+                throw new RetryLaterException($"{type.Name} cannot be created.", error);
+            }
+        }
+    }
+}

@@ -1,0 +1,132 @@
+namespace IdemInbox;
+
+// Derives a runner's status from what its parts report, and logs its recoveries. Thread-safe.
+internal sealed class RunnerHealth(int slots, RunnerLog log)
+{
+    private readonly Lock gate = new();
+    private readonly TaskCompletionSource firstOutage =
+        new(TaskCreationOptions.RunContinuationsAsynchronously);
+
+    // Who waits for the database, and why. Each is tracked by itself, because polls may succeed
+    // while claims are refused.
+    private readonly Dictionary<object, string> failedCalls = [], failedPolls = [];
+
+    // The sources that are not ready. The error is null until one has failed.
+    private readonly Dictionary<string, string?> sources = [];
+
+    private RunnerStatus? stopped;
+    private bool hasStarted;
+    private int abandoned;
+
+    public Task FirstOutage => firstOutage.Task;
+
+    public RunnerStatus Status
+    {
+        get
+        {
+            lock (gate)
+            {
+                if (stopped != null)
+                    return stopped;
+                if (abandoned >= slots)
+                    return new(RunnerState.Stuck,
+                        $"{abandoned} abandoned handlers or effects are still running");
+                if (failedCalls.Values.Concat(failedPolls.Values).FirstOrDefault() is { } reason)
+                    return new(RunnerState.WaitingForDatabase, reason);
+                if (!hasStarted)
+                    return new(RunnerState.Starting);
+                if (sources.Count > 0)
+                    return new(RunnerState.WaitingForBroker, string.Join("; ", sources.Select(Describe)));
+                return new(RunnerState.Ready);
+            }
+        }
+    }
+
+    public void NoteStarted()
+    {
+        lock (gate)
+            hasStarted = true;
+    }
+
+    public void NoteStopped(string? reason = null)
+    {
+        lock (gate)
+            stopped ??= new(RunnerState.Stopped, reason);
+    }
+
+    public void NoteAbandoned(Task work)
+    {
+        Interlocked.Increment(ref abandoned);
+        _ = work.ContinueWith(_ => Interlocked.Decrement(ref abandoned), TaskScheduler.Default);
+    }
+
+    public void CallFailed(object caller, Exception error)
+    {
+        lock (gate)
+            failedCalls[caller] = ConsumerLog.Explain(error);
+        firstOutage.TrySetResult();
+    }
+
+    public void CallSucceeded(object caller)
+    {
+        lock (gate)
+        {
+            // While all slots are busy, no poll would notice that the outage has ended.
+            if (failedCalls.Remove(caller))
+                failedPolls.Clear();
+            else if (!failedPolls.Remove(caller))
+                return;
+            if (!hasStarted || failedCalls.Count + failedPolls.Count > 0)
+                return;
+        }
+        log.ReportAlways(RunnerEvent.DatabaseRecovered);
+    }
+
+    public void Forget(object caller)
+    {
+        lock (gate)
+            failedCalls.Remove(caller);
+    }
+
+    public async Task<T> WatchPollAsync<T>(object loop, Task<T> poll)
+    {
+        try
+        {
+            var result = await poll;
+            CallSucceeded(loop);
+            return result;
+        }
+        catch (Exception error)
+        {
+            lock (gate)
+                failedPolls[loop] = ConsumerLog.Explain(error);
+            throw;
+        }
+    }
+
+    public void SourceWaits(string source)
+    {
+        lock (gate)
+            sources.TryAdd(source, null);
+    }
+
+    public void SourceFailed(string source, Exception error)
+    {
+        ArgumentNullException.ThrowIfNull(error);
+        lock (gate)
+            sources[source] = error.Describe();
+        log.Report(RunnerEvent.WaitingForBroker, error);
+    }
+
+    public void SourceIsReady(string source)
+    {
+        string? error;
+        lock (gate)
+            sources.Remove(source, out error);
+        if (error != null)
+            log.ReportAlways(RunnerEvent.BrokerRecovered);
+    }
+
+    private static string Describe(KeyValuePair<string, string?> source) =>
+        (source.Key == "" ? "" : $"{source.Key}: ") + (source.Value ?? "not yet connected");
+}

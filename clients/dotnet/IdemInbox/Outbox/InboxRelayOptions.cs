@@ -1,0 +1,37 @@
+namespace IdemInbox;
+
+/// <summary>The settings of an <see cref="InboxRelay"/>.</summary>
+public record InboxRelayOptions
+{
+    private static readonly InboxRunnerOptions Defaults = new();
+
+    /// <inheritdoc cref="InboxRunnerOptions.Schema"/>
+    public string? Schema { get; set; }
+
+    /// <summary>Publishes the messages whose destination is no effect. Calls may overlap.</summary>
+    public UnsentMessagePublisher? Publisher { get; set; }
+
+    /// <inheritdoc cref="InboxRunnerOptions.Effects"/>
+    public IReadOnlyDictionary<string, InboxEffect>? Effects { get; set; }
+
+    /// <inheritdoc cref="IdemInboxOptions.PublishTimeout"/>
+    public TimeSpan PublishTimeout { get; set; } = Defaults.PublishTimeout;
+
+    /// <summary>How long a call to the database may take. The default is 1 minute.</summary>
+    public TimeSpan TimeLimit { get; set; } = Defaults.TimeLimit;
+
+    /// <summary>How long messages in flight may take at shutdown. The default is 20 seconds.</summary>
+    public TimeSpan Grace { get; set; } = Defaults.Grace;
+
+    internal InboxRunnerOptions ForRuntime() => new()
+    {
+        Schema = Schema,
+        Publisher = Publisher,
+        Effects = Effects,
+        PublishTimeout = PublishTimeout,
+        TimeLimit = TimeLimit,
+        Grace = Grace,
+        SweepAfter = TimeSpan.Zero,
+        Interval = TimeSpan.FromMilliseconds(500),
+    };
+}

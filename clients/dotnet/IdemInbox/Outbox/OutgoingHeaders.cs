@@ -1,0 +1,99 @@
+using System.Diagnostics;
+using System.Text.Json;
+
+namespace IdemInbox;
+
+// Adds the note and the trace context to an outgoing message's headers, and takes the note out
+// again. The user's own entries are copied as text, so that no value changes on the way.
+internal static class OutgoingHeaders
+{
+    private const string IdempotencyKey = "idempotency_key";
+
+    public static string? Encode(
+        string destination, string? headers, MessageProperties? properties, string? idempotencyKey,
+        Activity? span)
+    {
+        var note = properties == null ? [] : Notes.FromProperties(Validated(properties, destination));
+        if (idempotencyKey != null)
+            note[IdempotencyKey] = idempotencyKey;
+        var isTraced = span is { Recorded: true, IdFormat: ActivityIdFormat.W3C };
+        if (note.Count == 0 && !isTraced && !MayHaveNotes(headers))
+            return headers;
+        if (Split(headers ?? "{}") is not { } entries)
+            return headers;     // the database says what is wrong with them
+
+        entries.RemoveAll(entry => Notes.IsNote(entry.Name));
+        if (note.Count > 0)
+            entries.Add(Entry.Of(Notes.Send, note));
+        if (isTraced && !entries.Exists(entry => entry.Name == InboxTrace.ParentHeader))
+        {
+            entries.Add(Entry.Of(InboxTrace.ParentHeader, span!.Id));
+            // Of two entries with one name, jsonb keeps the last, which is then the user's.
+            if (span.TraceStateString is { Length: > 0 } state)
+                entries.Insert(0, Entry.Of(InboxTrace.StateHeader, state));
+        }
+        return Join(entries);
+    }
+
+    public static UnsentMessage Decode(UnsentMessage stored)
+    {
+        if (!MayHaveNotes(stored.Headers) || Split(stored.Headers!) is not { } entries)
+            return stored;
+        var note = InboxHeaders.FromJson(Join(entries.Where(entry => entry.Name == Notes.Send)))
+            .GetValueOrDefault(Notes.Send) as Dictionary<string, object?>;
+        entries.RemoveAll(entry => Notes.IsNote(entry.Name));
+        var message = stored with
+        {
+            Headers = entries.Count == 0 ? null : Join(entries),
+            Properties = Notes.ToProperties(note),
+        };
+        return note?.GetValueOrDefault(IdempotencyKey) is string key and not ""
+            ? message with { IdempotencyKey = key }
+            : message;
+    }
+
+    // Forwarding an incoming message's properties must not send it back to where it came from.
+    private static MessageProperties Validated(MessageProperties properties, string destination)
+    {
+        if ((properties.RoutingKey ?? destination) != destination
+            || (properties.Topic ?? destination) != destination)
+            throw new ArgumentException(
+                "The destination is an outgoing message's routing key or topic. " +
+                "Leave RoutingKey and Topic null.", nameof(properties));
+        if (properties.Partition != null || properties.Offset != null)
+            throw new ArgumentException(
+                "An outgoing message cannot set its partition or offset. Give it a Key instead.",
+                nameof(properties));
+        return properties;
+    }
+
+    // A name can also be spelled with escapes.
+    private static bool MayHaveNotes(string? headers) =>
+        headers != null && (headers.Contains("$idem_") || headers.Contains("\\u"));
+
+    // Null unless the text is a JSON object.
+    private static List<Entry>? Split(string headers)
+    {
+        try
+        {
+            using var json = JsonDocument.Parse(headers, new() { MaxDepth = InboxHeaders.MaxReadDepth });
+            return [.. json.RootElement.EnumerateObject()
+                .Select(entry => new Entry(entry.Name, entry.ToString()))];
+        }
+        catch (Exception error) when (
+            error is JsonException or InvalidOperationException or ArgumentException)
+        {
+            return null;
+        }
+    }
+
+    private static string Join(IEnumerable<Entry> entries) =>
+        "{" + string.Join(", ", entries.Select(entry => entry.Json)) + "}";
+
+    // Json has the form "name": value.
+    private sealed record Entry(string Name, string Json)
+    {
+        public static Entry Of(string name, object? value) =>
+            new(name, InboxHeaders.Encode([new(name, value)], strict: false)[1..^1]);
+    }
+}

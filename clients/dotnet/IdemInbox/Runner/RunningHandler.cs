@@ -1,0 +1,59 @@
+using System.Diagnostics;
+using System.Security.Cryptography;
+using System.Text;
+
+namespace IdemInbox;
+
+// One call of a runner's handler, as its sends and its calls of ActAsync() need to know it.
+internal sealed class RunningHandler(Runtime runtime, string messageId, Activity? span)
+{
+    private static readonly AsyncLocal<RunningHandler?> Ambient = new();
+
+    private Dictionary<string, int>? sendsByEffect;
+    private volatile bool hasEnded;
+    private volatile bool hasSkippedAct;
+
+    // A task that a handler has started may outlive it.
+    public static RunningHandler? Current => Ambient.Value is { hasEnded: false } running ? running : null;
+
+    public Activity? Span => span;
+
+    public async Task RunAsync(Func<Task> handle)
+    {
+        Ambient.Value = this;
+        try
+        {
+            await handle();
+        }
+        finally
+        {
+            hasEnded = true;
+        }
+        // The handler may have dealt with that outcome, so its try must not fail.
+        if (hasSkippedAct)
+            runtime.Log.Report(RunnerEvent.ActSkipped, null, messageId);
+    }
+
+    // Null unless the destination is an effect. If a failover loses the commit and the message is
+    // processed again, its outgoing messages get new ids, but the same keys.
+    public string? NextIdempotencyKey(string? destination)
+    {
+        if (destination == null || runtime.Options.Effects?.ContainsKey(destination) != true)
+            return null;
+        sendsByEffect ??= [];
+        var number = sendsByEffect[destination] = sendsByEffect.GetValueOrDefault(destination) + 1;
+        var hash = SHA256.HashData(
+            Encoding.UTF8.GetBytes($"{runtime.Name}\0{messageId}\0{destination}\0{number}"));
+        return new Guid(hash.AsSpan(0, 16), bigEndian: true).ToString();
+    }
+
+    public bool HasNamesOf(Claim claim) => claim.Consumer == runtime.Name && $"{claim.MessageId}" == messageId;
+
+    public void NoteAct() => runtime.Log.ReportOnce(RunnerEvent.ActInHandler);
+
+    public void NoteActOutcome(Outcome outcome)
+    {
+        if (outcome is not (Outcome.Claimed or Outcome.Duplicate))
+            hasSkippedAct = true;
+    }
+}

@@ -1,0 +1,79 @@
+using Microsoft.Extensions.Logging;
+using Npgsql;
+
+namespace IdemInbox;
+
+// What the parts of one runner or relay share: its settings, connections, log and lifetime.
+internal sealed class Runtime
+{
+    private static readonly TimeSpan HousekeepingInterval = TimeSpan.FromMinutes(1);
+
+    // For the handlers that are cancelled after the grace period, and for postponing their letters.
+    private static readonly TimeSpan TimeToEnd = TimeSpan.FromSeconds(8);
+
+    // For an effect that answers its cancellation with a result.
+    private static readonly TimeSpan TimeToRecord = TimeSpan.FromSeconds(1);
+
+    public Runtime(IDriver driver, string name, ILogger logger, InboxRunnerOptions options)
+    {
+        ArgumentNullException.ThrowIfNull(name);
+        ArgumentNullException.ThrowIfNull(logger);
+        Name = name;
+        Pool = new(driver.ConnectionString);
+        Options = options.Validated(name, Pool);
+        Log = new(logger, name);
+        Health = new(Options.Slots!.Value, Log);
+        Lifetime = new(Options.Interval, Log, Health);
+        Transactions = new(driver, Pool, Options, Log);
+        Inbox = new(Transactions, name, Options, Lifetime);
+    }
+
+    public string Name { get; }
+
+    public NpgsqlConnectionStringBuilder Pool { get; }
+
+    public InboxRunnerOptions Options { get; }
+
+    public RunnerLog Log { get; }
+
+    public RunnerHealth Health { get; }
+
+    public Lifetime Lifetime { get; }
+
+    public Transactions Transactions { get; }
+
+    public Readiness Inbox { get; }
+
+    public void SetDefaultPublisher(UnsentMessagePublisher publisher)
+    {
+        ArgumentNullException.ThrowIfNull(publisher);
+        Options.Publisher ??= publisher;
+    }
+
+    public Task KeepHouseAsync() => Lifetime.RepeatAsync(RunnerEvent.WaitingForDatabase, async () =>
+    {
+        await Task.Delay(HousekeepingInterval, Lifetime.Stopping);
+        Log.Flush();
+        await Inbox.RefreshAsync();
+    }, pause: () => Task.CompletedTask);
+
+    public async Task StopAsync(
+        Func<Task> whenIdle, EffectPerformer effects, CancellationToken cancellation)
+    {
+        await Lifetime.StopAsync();
+        var idle = whenIdle();
+        // An effect may outlast the work that began it.
+        var ended = idle.ContinueWith(_ => effects.WhenIdleAsync(), TaskScheduler.Default).Unwrap();
+        await ended.EndsWithinAsync(Options.Grace, cancellation);
+        await Lifetime.AbortAsync();
+        await idle.EndsWithinAsync(TimeToEnd, CancellationToken.None);
+        await effects.WhenIdleAsync().EndsWithinAsync(TimeToRecord, CancellationToken.None);
+        Log.Flush(all: true);
+    }
+
+    public void Abort()
+    {
+        _ = Lifetime.StopAsync();
+        _ = Lifetime.AbortAsync();
+    }
+}

@@ -1,0 +1,124 @@
+using Npgsql;
+
+namespace IdemInbox;
+
+internal enum Receipt
+{
+    Stored,
+    AlreadyProcessed,
+    Refused,    // for its id or its size
+}
+
+// Stores a runner's messages as letters, and logs why.
+internal sealed class Storing(Runtime runtime, PendingMessages messages)
+{
+    private readonly Lifetime lifetime = runtime.Lifetime;
+
+    // Usable once the inbox has been found.
+    public LetterStore Letters => field ??=
+        new(runtime.Transactions, runtime.Name, runtime.Inbox.Schema, canRetry: (_, _) => new(true))
+        {
+            AwaitsStandby = runtime.Inbox.IsPortable,
+        };
+
+    // Stores a message that has not been tried. Throws if the database is away.
+    public async Task<Receipt> ReceiveAsync(ConsumedMessage message)
+    {
+        var pending = messages.Of(message);
+        do
+        {
+            try
+            {
+                return await Letters.ReceiveWithinAsync(pending, runtime.Options.CallLimit, lifetime.Aborting)
+                    ? Receipt.Stored
+                    : Receipt.AlreadyProcessed;
+            }
+            catch (PostgresException error) when (error is { SqlState: "55000", InvariantSeverity: "ERROR" })
+            {
+                return Receipt.Refused;     // an unfinished side effect, which the claim will report
+            }
+            catch (Exception error) when (error.Kind() == ErrorKind.Invalid)
+            {
+                // The body may merely be no JSON.
+            }
+        } while (pending.FallBackToBytes());
+        return Receipt.Refused;
+    }
+
+    // Without an error, the message is a mismatch. False if it turns out to have been processed.
+    public async Task<bool> FailAsync(PendingMessage pending, Exception? error, CancellationToken waiting)
+    {
+        var (id, retry) = (pending.Message.Id, error != null && error.Kind() != ErrorKind.Invalid);
+        var stored = await lifetime.PersistAsync(async () => pending.IsLetter
+            ? await Letters.FailAgainAsync(
+                id, error!.Describe(), retry, error!.Delay(), lifetime.Aborting)
+            : (await Letters.StoreAsync(pending, error, lifetime.Aborting)).Verdict == Verdict.Dead,
+            waiting);
+        InboxTrace.Count(pending.Consumer, stored ? Verdict.Dead : Verdict.Ack);
+        var happened = (stored, error) switch
+        {
+            (false, _) => RunnerEvent.ProcessedDespiteError,
+            (_, null) => RunnerEvent.Mismatch,
+            _ when retry && !pending.IsLastTry => RunnerEvent.WillRetry,
+            _ => RunnerEvent.Parked,
+        };
+        runtime.Log.Report(happened, error, id);
+        return stored;
+    }
+
+    // Parks a message that cannot be tried.
+    public Task ParkAsync(Arrival arrival, CancellationToken waiting)
+    {
+        var (message, error) = (arrival.Message, arrival.Error!);
+        if (!arrival.HasId)
+            return SubstituteAsync(message, RunnerEvent.ParkedWithoutId, error,
+                () => Letters.ParkWithoutIdAsync(message, error.Describe(), lifetime.Aborting), waiting);
+        var pending = messages.Of(message);
+        pending.IsUntried = true;
+        return FailAsync(pending, error, waiting);
+    }
+
+    // The id belongs to a side effect whose outcome is unknown. Waiting for an operator to settle
+    // that would take a slot for good.
+    public Task ParkBehindAttemptAsync(ConsumedMessage message, CancellationToken waiting)
+    {
+        var why = RunnerEvent.ParkedBehindAttempt.Describe().Text;
+        return SubstituteAsync(message, RunnerEvent.ParkedBehindAttempt, null,
+            () => Letters.ParkUnderSubstituteAsync(message, why, lifetime.Aborting), waiting);
+    }
+
+    // Moves a letter that was parked without an id to the id that FindId now gives it, or else
+    // parks it again. After a crash in between, the next try finds the id already stored.
+    public async Task<bool> MoveToRealIdAsync(Letter letter)
+    {
+        var substitute = letter.Message;
+        var arrival = messages.Identify(substitute.With(letter.OwnId!, substitute.Key));
+        if (arrival is { HasId: true, Error: not null })
+            await ParkAsync(arrival, lifetime.Stopping);
+        else if (!arrival.HasId || Receipt.Refused ==
+            await lifetime.PersistAsync(() => ReceiveAsync(arrival.Message), lifetime.Stopping))
+        {
+            await ParkAgainAsync(letter, RunnerEvent.ParkedWithoutId, arrival.Error);
+            return false;
+        }
+        await lifetime.PersistAsync(
+            () => Letters.CloseAsync(substitute.Id, lifetime.Aborting), lifetime.Stopping);
+        return true;
+    }
+
+    public Task ParkAgainAsync(Letter letter, RunnerEvent why, Exception? error)
+    {
+        runtime.Log.Report(why, error, letter.Message.Id);
+        return Letters.FailAgainAsync(
+            letter.Message.Id, letter.Reason, retry: false, null, lifetime.Aborting);
+    }
+
+    private async Task SubstituteAsync(
+        ConsumedMessage message, RunnerEvent why, Exception? error, Func<Task<object?>> park,
+        CancellationToken waiting)
+    {
+        await lifetime.PersistAsync(park, waiting);
+        InboxTrace.Count(runtime.Name, Verdict.Dead);
+        runtime.Log.Report(why, error, message.Id);
+    }
+}

@@ -1,0 +1,65 @@
+#if SINCE_1_5
+using System.Text.Json;
+using System.Text.Json.Nodes;
+using IdemInbox;
+
+// The part of the protocol whose types the packages of 1.4 lack.
+internal static class Conversions
+{
+    public static string SnakeCase(Enum value) => JsonNamingPolicy.SnakeCaseLower.ConvertName($"{value}");
+
+    public static string? KeyOf(JsonNode? key) =>
+        key is JsonObject ? ConsumedMessage.KeyOf(Protocol.Bytes(key["base64"])) : (string?)key;
+
+    public static Func<ConsumedMessage, object?>? Finder(JsonNode? header) => header == null ? null
+        : message => message.Headers.GetValueOrDefault((string)header!) switch
+        {
+            "throw" => throw new InvalidOperationException("the header says so"),
+            var value => value,
+        };
+
+    public static MessageProperties PropertiesOf(JsonNode? given) => given == null ? new() : new()
+    {
+        RoutingKey = (string?)given["routing_key"],
+        Exchange = (string?)given["exchange"],
+        Type = (string?)given["type"],
+        ContentType = (string?)given["content_type"],
+        CorrelationId = (string?)given["correlation_id"],
+        ReplyTo = (string?)given["reply_to"],
+        Timestamp = (long?)given["timestamp"] is { } time
+            ? DateTimeOffset.FromUnixTimeMilliseconds(time) : null,
+        Topic = (string?)given["topic"],
+        Partition = (int?)given["partition"],
+        Offset = (long?)given["offset"],
+        Key = Protocol.Bytes(given["key"]),
+        RepeatedHeaders = given["repeated_headers"]?.AsObject().ToDictionary(
+            header => header.Key, IReadOnlyList<object?> (header) => header.Value.Deserialize<string[]>()!),
+    };
+
+    public static JsonObject Describe(MessageProperties properties) => new()
+    {
+        ["routing_key"] = properties.RoutingKey,
+        ["exchange"] = properties.Exchange,
+        ["type"] = properties.Type,
+        ["content_type"] = properties.ContentType,
+        ["correlation_id"] = properties.CorrelationId,
+        ["reply_to"] = properties.ReplyTo,
+        ["timestamp"] = properties.Timestamp?.ToUnixTimeMilliseconds(),
+        ["topic"] = properties.Topic,
+        ["partition"] = properties.Partition,
+        ["offset"] = properties.Offset,
+        ["key"] = properties.Key is { } key ? Convert.ToBase64String(key) : null,
+        ["repeated_headers"] = properties.RepeatedHeaders is { } repeated
+            ? JsonSerializer.SerializeToNode(repeated) : null,
+    };
+
+    public static JsonObject Describe(RunnerStatus status) =>
+        new() { ["state"] = SnakeCase(status.State), ["detail"] = status.Detail };
+
+    public static JsonObject Describe(InboxTryResult result) => new()
+    {
+        ["outcome"] = SnakeCase(result.Outcome),
+        ["sent"] = new JsonArray([.. result.Sent.Select(Protocol.Describe)]),
+    };
+}
+#endif
