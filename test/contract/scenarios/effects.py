@@ -118,6 +118,7 @@ def after_a_crash_the_provider_is_asked(world):
     for _ in range(2):
         sweep(world)
         expect((mailer.called(), set(world.unsent("id"))), (["lost"], set(unknown)))
+        eventually(lambda: {record(world, name) for name in unknown}, {"needs_reconciliation"})
     answers.update(dict.fromkeys(unknown, True))
     sweep(world)
     expect((mailer.called(), world.sql("TABLE idem_attention")), (["lost"], []))
@@ -125,27 +126,30 @@ def after_a_crash_the_provider_is_asked(world):
 
 @scenario(since="1.5", any_edition=True)
 def an_operator_settles_an_unknown_outcome(world):
-    failures = {"complete": Raise(text="timed out"), "abandon": Raise(text="timed out")}
+    # A refusal within another error proves nothing: a fallback may have timed out after it.
+    failures = {"lost": Raise(), "arrived": Raise(), "cause": Raise("later", within="cause"),
+                "group": Raise("invalid", within="group")}
     if world.runner_name in ("python", "asyncio"):
-        # This parks a handler's message, but here it may come from reading the provider's answer.
-        failures["complete"] = Raise("unicode")
-    actions, mailer = sorted(failures), Mailer(failures)
+        failures["undecodable answer"] = Raise("unicode")
+    names, mailer = sorted(failures), Mailer(failures, lease=600)
     runner = start(world, mailer)
-    finish(map(runner.handle, actions))
+    finish(map(runner.handle, names))
+    expect(world.unsent("parked"), dict.fromkeys(names))
     failures.clear()
     sweep(world)
+    expect(mailer.called(), names)
     world.operate("SELECT idem_replay('orders')")
-    eventually(lambda: world.unsent("due_at > now() AND taken IS NULL"),
-               dict.fromkeys(actions, True))
-    expect(mailer.called(), actions)
+    eventually(lambda: world.unsent("due_at > now() AND taken IS NULL"), dict.fromkeys(names, True))
+    expect(mailer.called(), names)
 
-    for action in actions:
-        name, error = f"effect:{key_of(action)}", world.unsent("error")[action]
-        require(name in error and "operator" in error.lower(), f"an unclear error: {error}")
+    for name, error in world.unsent("error").items():
+        record_id, action = f"effect:{key_of(name)}", "abandon" if name == "lost" else "complete"
+        require(record_id in error and "operator" in error.lower(), f"an unclear error: {error}")
         expect(world.operate("SELECT idem_settle(message_id, consumer, entry, %s)"
-                             " FROM idem_attention WHERE message_id = %s", action, name), True)
-    sweep(world)
-    expect((mailer.called(), world.backlog("unsent")), (["abandon", "abandon", "complete"], 0))
+                             " FROM idem_attention WHERE message_id = %s", action, record_id), True)
+    world.operate("SELECT idem_replay('orders')")
+    eventually(lambda: world.backlog("unsent"), 0)
+    expect(mailer.called(), sorted([*names, "lost"]))
 
 
 @scenario(since="1.5", any_edition=True)

@@ -41,6 +41,32 @@ def a_keys_messages_wait_for_each_other_without_a_slot(world):
     expect((world.history("a"), [each.text for each in runner.published]), (names, names))
 
 
+@scenario(since="1.5", any_edition=True)
+def a_letter_is_not_overtaken_while_it_publishes(world):
+    gate = Gate()
+
+    def publish(outgoing):
+        if outgoing.text in ("a1", "b1"):
+            gate(outgoing)
+
+    def published(key):
+        return [each.text for each in runner.published if each.text[0] == key]
+
+    runner = world.start(lambda attempt: attempt.send(attempt.id.encode()), publish=publish,
+                         publish_timeout=600)
+    for name in ("a1", "a2", "b1"):
+        runner.receive(name, key=name[0]).wait()
+    gate.wait_for(2)
+    submit(runner, ["b2"])
+    # Another key's line gives a2 and b2 the time to overtake.
+    for name in series("c", 3):
+        runner.receive(name, key="c").wait()
+    eventually(lambda: published("c"), series("c", 3))
+    gate.open()
+    wait_until(lambda: len(runner.published) >= 7)
+    expect(published("a") + published("b"), ["a1", "a2", "b1", "b2"])
+
+
 @scenario(since="1.5", adapters=True)
 def a_failure_holds_back_its_key_until_an_operator_acts(world):
     world.tighten()
@@ -214,10 +240,6 @@ def keys_stay_in_order_through_random_failures(world):
         if planned.get(attempt.id):
             attempt.sql(planned[attempt.id].pop())
 
-    def drain():
-        world.sql("SELECT idem_replay('orders')")  # ends the leases of takes that were lost
-        return len(world.history())
-
     world.retry_at_once()
     first, second = world.start(handler, slots=3), world.start(handler, slots=3)
     calls = submit(first, names[:40])
@@ -230,7 +252,8 @@ def keys_stay_in_order_through_random_failures(world):
     world.server.crash()
     world.server.start()
     finish(calls)
-    eventually(drain, len(names))
+    world.age("2 min")  # ends the leases of the tries that the crashes have cut off
+    eventually(world.effects, sorted(names))
     for key in "abcde":
         expect(world.history(key), [name for name in names if name[0] == key])
 
