@@ -91,11 +91,15 @@ internal sealed class EffectPerformer(Runtime runtime)
             RequireTime();
             await record.RunLeasedAsync(() => effect.Perform(message, lifetime.Aborting));
         }
-        catch (Exception error) when (
-            error.Decisive() is RetryLaterException or InvalidMessageException)
+        catch (Exception error) when (error is RetryLaterException or InvalidMessageException)
         {
             await record.AbandonAsync();
             throw;
+        }
+        catch (Exception error) when (error.Find<InvalidMessageException>() != null)
+        {
+            // A refusal among the causes proves nothing: a second provider may then have timed out.
+            throw new InvalidOperationException($"The outcome of '{record.Id}' is unknown: {error.Describe()}");
         }
     }
 

@@ -5,13 +5,11 @@ namespace IdemInbox;
 // Notices two runners in this process that share a consumer's letters, but not its handler.
 internal static class StartedRunners
 {
-    private static readonly List<(Address Address, MethodInfo Handler)> Running = [];
+    private static readonly List<(ConsumerAddress Address, MethodInfo Handler)> Running = [];
 
     public static void Add(Runtime runtime, MethodInfo handler)
     {
-        var pool = runtime.Pool;
-        var address = new Address(
-            pool.Host, pool.Port, pool.Database ?? pool.Username, runtime.Inbox.Schema, runtime.Name);
+        var address = runtime.Address;
         lock (Running)
         {
             if (Running.Exists(other => other.Address == address && other.Handler != handler))
@@ -24,7 +22,4 @@ internal static class StartedRunners
                 Running.Remove((address, handler));
         });
     }
-
-    private sealed record Address(
-        string? Host, int Port, string? Database, string Schema, string Consumer);
 }

@@ -23,21 +23,9 @@ public static partial class Inbox
         this NpgsqlDataSource database, Claim claim, Func<Task> act, Func<Task<bool>>? wasDone,
         TimeSpan? lease = null, CancellationToken cancellation = default)
     {
-        if (RunningHandler.Current is not { } handler)
-            return await ActInPhasesAsync(database, claim, act, wasDone, lease, cancellation);
-
-        // The same names may belong to another inbox, so the server is asked whether they are held.
-        var mayBeHeld = handler.HasNamesOf(claim);
-        if (mayBeHeld)
-            claim = claim with { MaxWait = TimeSpan.Zero };
-        handler.NoteAct();
-        var outcome = await ActInPhasesAsync(database, claim, act, wasDone, lease, cancellation);
-        if (mayBeHeld && outcome == Outcome.Busy)
-            throw new InvalidOperationException(
-                "ActAsync() would wait for the claim of the handler that calls it. Send a message " +
-                "to one of the runner's effects instead; see AddEffect() and the option Effects.");
-        handler.NoteActOutcome(outcome);
-        return outcome;
+        Task<Outcome> RunAsync(Claim record) =>
+            ActInPhasesAsync(database, record, act, wasDone, lease, cancellation);
+        return await (RunningHandler.Current?.GuardActAsync(database, claim, RunAsync) ?? RunAsync(claim));
     }
 
     private static async Task<Outcome> ActInPhasesAsync(

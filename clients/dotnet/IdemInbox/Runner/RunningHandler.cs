@@ -1,6 +1,7 @@
 using System.Diagnostics;
 using System.Security.Cryptography;
 using System.Text;
+using Npgsql;
 
 namespace IdemInbox;
 
@@ -47,13 +48,24 @@ internal sealed class RunningHandler(Runtime runtime, string messageId, Activity
         return new Guid(hash.AsSpan(0, 16), bigEndian: true).ToString();
     }
 
-    public bool HasNamesOf(Claim claim) => claim.Consumer == runtime.Name && $"{claim.MessageId}" == messageId;
-
-    public void NoteAct() => runtime.Log.ReportOnce(RunnerEvent.ActInHandler);
-
-    public void NoteActOutcome(Outcome outcome)
+    public async Task<Outcome> GuardActAsync(
+        NpgsqlDataSource database, Claim claim, Func<Claim, Task<Outcome>> act)
     {
+        runtime.Log.ReportOnce(RunnerEvent.ActInHandler);
+        // The same names may belong to another inbox, so they are tried, but without waiting.
+        var hasOwnNames = claim.Consumer == runtime.Name && $"{claim.MessageId}" == messageId;
+        var outcome = await act(hasOwnNames ? claim with { MaxWait = TimeSpan.Zero } : claim);
+        // During a retry, the record of the failed message makes it a duplicate instead.
+        if (hasOwnNames
+            && (outcome == Outcome.Busy || (outcome == Outcome.Duplicate && IsOwnInbox(database, claim))))
+            throw new InvalidOperationException(
+                "ActAsync() cannot use the claim of the handler that calls it. Send a message " +
+                "to one of the runner's effects instead; see AddEffect() and the option Effects.");
         if (outcome is not (Outcome.Claimed or Outcome.Duplicate))
             hasSkippedAct = true;
+        return outcome;
     }
+
+    private bool IsOwnInbox(NpgsqlDataSource database, Claim claim) => runtime.Address ==
+        new ConsumerAddress(new(database.ConnectionString), claim.Schema ?? runtime.Inbox.Schema, claim.Consumer);
 }

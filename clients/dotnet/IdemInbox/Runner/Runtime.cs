@@ -44,6 +44,8 @@ internal sealed class Runtime
 
     public Readiness Inbox { get; }
 
+    public ConsumerAddress Address => new(Pool, Inbox.Schema, Name);
+
     public void SetDefaultPublisher(UnsentMessagePublisher publisher)
     {
         ArgumentNullException.ThrowIfNull(publisher);

@@ -1,0 +1,107 @@
+// Sending from the application's own transaction, and what the notes leave of released behavior.
+using System.Transactions;
+using Bookstore;
+using IdemInbox;
+using Microsoft.Extensions.DependencyInjection;
+using Npgsql;
+
+namespace Packages;
+
+public class RequestSendingOnExtension(ExtensionEdition edition) : RequestSendingTests(edition);
+
+public class RequestSendingOnPortable(PortableEdition edition) : RequestSendingTests(edition);
+
+public abstract class RequestSendingTests(Edition edition) : RunnerBase(edition)
+{
+    [Fact]
+    public async Task A_message_shares_the_fate_of_every_kind_of_transaction()
+    {
+        await using var services = Server.AddTo(new ServiceCollection(), retries: false).BuildServiceProvider();
+        var context = services.GetRequiredService<BookstoreContext>();
+        await using var connection = await Server.Source.OpenConnectionAsync();
+        foreach (var commits in new[] { false, true })
+        {
+            await using (var transaction = await connection.BeginTransactionAsync())
+            {
+                await transaction.SendAsync(Name, "transaction", null);
+                await (commits ? transaction.CommitAsync() : transaction.RollbackAsync());
+            }
+            await using (var transaction = await context.Database.BeginTransactionAsync())
+            {
+                await context.SendAsync(Name, "context", []);
+                await (commits ? transaction.CommitAsync() : transaction.RollbackAsync());
+            }
+            using var scope = new TransactionScope(TransactionScopeAsyncFlowOption.Enabled);
+            await context.SendAsync(Name, "scope", [1]);
+            if (commits)
+                scope.Complete();
+        }
+        Assert.Equal([("transaction", false), ("context", true), ("scope", true)],
+            (await SweepAsync()).Select(message => (message.Destination, message.HasBody)));
+    }
+
+    [Fact]
+    public async Task Outside_a_transaction_nothing_is_sent()
+    {
+        await using var connection = await Server.Source.OpenConnectionAsync();
+        await using var ended = await connection.BeginTransactionAsync();
+        await ended.CommitAsync();
+        Func<Task>[] sends =
+        [
+            () => ended.SendAsync(Name, "out", []),
+            () => connection.SendAsync(Name, "out", []),
+            () => Services.GetRequiredService<BookstoreContext>().SendAsync(Name, "out", []),
+        ];
+        foreach (var send in sends)
+            Assert.Contains("needs an open transaction",
+                (await Assert.ThrowsAsync<InvalidOperationException>(send)).Message);
+        Assert.Empty(await SweepAsync());
+    }
+
+    [Fact]
+    public async Task A_note_changes_no_header_and_cannot_be_forged()
+    {
+        const string Own = """ "a": "é\u0001", "n": 1.000000000000000000000000000000001}""";
+        var properties = new MessageProperties { Type = "paid" };
+        await Runner(async (work, token) =>
+        {
+            await work.Outbox.SendTextAsync("out", "", "{" + Own, properties, token);
+            await work.Outbox.SendTextAsync("out", "", """{"\u0024idem_send": {"type": "x"},""" + Own, token);
+            await work.Outbox.SendWithoutBodyAsync("out", null, properties, token);
+        }).HandleAsync(Order(1));
+        var headers = "{" + Own.TrimStart();
+        Assert.Equal([(headers, "paid"), (headers, null), (null, "paid")],
+            (await SweepAsync()).Select(message => (message.Headers, message.Properties.Type)));
+    }
+
+    [Fact]
+    public async Task Calls_and_comparisons_of_release_1_4_mean_the_same()
+    {
+        var result = await Runner((work, _) => work.Outbox.SendAsync("out", "a"u8.ToArray(), null, default))
+            .TryOnceAsync(Order(1));
+        var sent = Assert.Single(result.Sent);
+        Assert.Equal(new UnsentMessage(sent.Id, "out", sent.Body, null, "1"), sent);
+        Assert.Equal(new InboxRunnerOptions(), new InboxRunnerOptions());
+        await Assert.ThrowsAsync<PostgresException>(() => Runner(
+            (work, token) => work.Outbox.SendTextAsync("out", "", "[\"$idem_\"]", token)).TryOnceAsync(Order(2)));
+    }
+
+    [Fact]
+    public async Task An_InboxConsumer_retries_a_runners_letter_without_its_notes()
+    {
+        var runner = Runner(Throws(new IOException()));
+        await runner.HandleAsync(new(1, [], [new("a", "b")]) { Key = "k", Properties = new() { Type = "paid" } });
+        await runner.StopAsync();
+        await Ask("SELECT idem_replay($consumer)");
+        ConsumedMessage? seen = null;
+        await Consumer(async (work, _) => seen = work.Message).RetryDueAsync();
+        Assert.Equal(("a", "paid"), (Assert.Single(seen!.Headers).Key, seen.Properties.Type));
+    }
+
+    async Task<List<UnsentMessage>> SweepAsync()
+    {
+        var published = new List<UnsentMessage>();
+        await Client.SweepAsync(Name, async (message, _) => published.Add(message), TimeSpan.Zero);
+        return published;
+    }
+}

@@ -1,0 +1,172 @@
+// Runners, relays and effects in a host.
+using System.Collections.Concurrent;
+using Bookstore;
+using IdemInbox;
+using Microsoft.AspNetCore.Builder;
+using Microsoft.AspNetCore.Hosting;
+using Microsoft.Extensions.DependencyInjection;
+using Microsoft.Extensions.Hosting;
+using Microsoft.Extensions.Logging;
+using Npgsql;
+
+namespace Packages;
+
+public class RunnerHostTests(PortableEdition edition) : RunnerBase(edition)
+{
+    readonly ConcurrentQueue<string> calls = [];
+
+    [Fact]
+    public async Task A_web_host_answers_its_probes_while_the_database_is_away()
+    {
+        await using var away = await RefusedSourceAsync();
+        await using var app = Build(services =>
+        {
+            services.AddSingleton(away);
+            services.AddIdemInboxRunner(Name, Reserves, (_, options) => options.StartInBackground = true);
+            services.AddIdemInboxRelay(Name + " web").AddEffect<Mailer>("email");
+            services.AddHealthChecks().AddIdemInboxRunners("ready")
+                .AddIdemInboxRunners("live", state => state != RunnerState.Stuck);
+        });
+        app.MapHealthChecks("/ready");
+        app.MapHealthChecks("/live", new() { Predicate = check => check.Name == "live" });
+        await app.StartAsync().WaitAsync(Patience);
+        using var http = new HttpClient(new HttpClientHandler { UseProxy = false });
+        async Task<int> Probe(string path) => (int)(await http.GetAsync(app.Urls.First() + path)).StatusCode;
+
+        Assert.Equal((200, 503), (await Probe("/live"), await Probe("/ready")));
+        await Ask($"ALTER ROLE \"{Name}\" LOGIN");
+        await Wait.UntilAsync(async () => await Probe("/ready") == 200);
+        app.Services.GetRequiredKeyedService<InboxRelay>(Name + " web").ReportSourceWaiting();
+        Assert.Equal(503, await Probe("/ready"));
+        await app.StopAsync();
+        Assert.Equal(RunnerState.Stopped, RunnerOf(app, Name).Status.State);
+    }
+
+    [Fact]
+    public async Task By_default_the_host_waits_and_its_log_names_the_option()
+    {
+        await using var away = await RefusedSourceAsync();
+        await using var app = Build(services => services.AddSingleton(away).AddIdemInboxRunner(Name, Reserves));
+        var starting = app.StartAsync();
+        await Wait.UntilAsync(async () => Lines("StartInBackground").Length > 0);
+        Assert.False(starting.IsCompleted);
+        await Ask($"ALTER ROLE \"{Name}\" LOGIN");
+        await starting.WaitAsync(Patience);
+        Assert.Single(Lines("started"));
+    }
+
+    // By default, the first runner still serves the services that were registered after it.
+    [Theory]
+    [InlineData(false, RunnerState.Ready)]
+    [InlineData(true, RunnerState.Stopped)]
+    public async Task Runners_stop_together_if_the_host_stops_its_services_so(bool together, RunnerState first)
+    {
+        InboxHandler waits = (work, _) =>
+        {
+            calls.Enqueue(work.Message.Id);
+            return Gate.Task;
+        };
+        string[] names = [Name, Name + " second"];
+        await using var app = Build(services =>
+        {
+            services.Configure<HostOptions>(
+                host => (host.ServicesStopConcurrently, host.ShutdownTimeout) = (together, Patience));
+            foreach (var name in names)
+                services.AddIdemInboxRunner(name, waits, (_, options) => options.Grace = Patience);
+        });
+        await app.StartAsync();
+        var handled = Task.WhenAll(names.Select(name => RunnerOf(app, name).HandleAsync(Order(1))));
+        await Wait.UntilAsync(async () => calls.Count == 2);
+        var stopping = app.StopAsync();
+        await Wait.UntilAsync(async () => names.Select(name => RunnerOf(app, name).Status.State)
+            .SequenceEqual([first, RunnerState.Stopped]));
+        Assert.False(stopping.IsCompleted);
+        Gate.SetResult();
+        await Task.WhenAll(handled, stopping);
+    }
+
+    [Fact]
+    public async Task Each_call_of_an_effect_has_a_scope_of_its_own()
+    {
+        var created = 0;
+        await using var app = Build(services => services
+            .AddScoped(_ => ++created == 1 ? throw new IOException() : new Mailer(calls))
+            .AddIdemInboxRunner<BookstoreContext, SendsEmail>(Name, (_, options) => options.SweepAfter = TimeSpan.FromDays(1))
+            .AddEffect<Mailer>("email", lease: TimeSpan.FromHours(1)));
+        var runner = RunnerOf(app, Name);
+        await runner.HandleAsync(Order(1));     // The effect cannot be created, so it did not happen.
+        await runner.HandleAsync(Order(1));     // It throws, so its outcome is unknown.
+        await Ask("SELECT idem_age('2 hours')");
+        await runner.HandleAsync(Order(1));
+        Assert.Equal(["performed", "disposed", "asked", "disposed"], calls);
+        Assert.Equal(0L, await Ask("SELECT count(*) FROM idem_unsent(1, $consumer)"));
+    }
+
+    [Theory]
+    [InlineData(false)]
+    [InlineData(true)]
+    public async Task Two_hosts_with_one_consumer_are_compared_by_their_handler_classes(bool onContext)
+    {
+        async Task<WebApplication> StartAsync<T>() where T : class, IInboxHandler
+        {
+            var app = Build(services => _ = onContext
+                ? services.AddIdemInboxRunner<BookstoreContext, T>(Name)
+                : services.AddIdemInboxRunner<T>(Name));
+            await RunnerOf(app, Name).StartAsync();
+            return app;
+        }
+
+        await using var first = await StartAsync<SendsEmail>();
+        await using var replica = await StartAsync<SendsEmail>();
+        Assert.Empty(Lines("each other's retries"));
+        await using var rival = await StartAsync<DoesNothing>();
+        Assert.Single(Lines("each other's retries"));
+    }
+
+    static InboxRunner RunnerOf(IHost host, string name) =>
+        host.Services.GetRequiredKeyedService<InboxRunner>(name);
+
+    WebApplication Build(Action<IServiceCollection> configure)
+    {
+        var builder = WebApplication.CreateSlimBuilder();
+        builder.WebHost.UseUrls("http://127.0.0.1:0");
+        builder.Host.UseDefaultServiceProvider(options => options.ValidateScopes = options.ValidateOnBuild = true);
+        builder.Logging.ClearProviders().AddProvider(this);
+        configure(Server.AddTo(builder.Services).AddSingleton(calls));
+        return builder.Build();
+    }
+
+    async Task<NpgsqlDataSource> RefusedSourceAsync()
+    {
+        await Ask($"CREATE ROLE \"{Name}\" SUPERUSER NOLOGIN");
+        return NpgsqlDataSource.Create($"{Server.Name};Username={Name}");
+    }
+
+    sealed class SendsEmail : IInboxHandler
+    {
+        public Task HandleAsync(InboxWork work, CancellationToken cancellation) =>
+            work.Outbox.SendTextAsync("email", "Thank you.", null, cancellation);
+    }
+
+    sealed class DoesNothing : IInboxHandler
+    {
+        public Task HandleAsync(InboxWork work, CancellationToken cancellation) => Task.CompletedTask;
+    }
+
+    sealed class Mailer(ConcurrentQueue<string> calls) : IVerifiableInboxEffect, IDisposable
+    {
+        public Task PerformAsync(UnsentMessage message, CancellationToken cancellation)
+        {
+            calls.Enqueue("performed");
+            throw new IOException("The answer was lost.");
+        }
+
+        public Task<bool?> WasDoneAsync(UnsentMessage message, CancellationToken cancellation)
+        {
+            calls.Enqueue("asked");
+            return Task.FromResult<bool?>(true);
+        }
+
+        public void Dispose() => calls.Enqueue("disposed");
+    }
+}
