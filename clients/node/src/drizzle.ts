@@ -8,7 +8,8 @@ import { PgPool } from './database/pg_pool.js';
 import { transactionsOn } from './database/pg_transaction.js';
 import { lend } from './database/transaction_guard.js';
 import { UsageError } from './messages/errors.js';
-import type { Adapter } from './types.js';
+import { sendWith } from './outbox/request.js';
+import type { Adapter, Send } from './types.js';
 
 interface Transactions<Tx> {
   transaction<T>(work: (tx: Tx) => Promise<T>): Promise<T>;
@@ -21,6 +22,14 @@ interface Session<Tx> extends Transactions<Tx> {
 /** A database and a transaction both have one. */
 function sessionOf<Tx>(owner: unknown): Session<Tx> | undefined {
   return (owner as { _?: { session?: Session<Tx> } })._?.session;
+}
+
+function query(tx: unknown, text: string, values: unknown[]) {
+  const client = sessionOf(tx)?.client;
+  if (!client || 'totalCount' in client) {
+    throw new UsageError("pass the handler's transaction, or an open transaction of db.transaction()");
+  }
+  return client.query(text, values);
 }
 
 /** Takes what drizzle() from drizzle-orm/node-postgres returns. Handlers get its transaction. */
@@ -46,11 +55,10 @@ export function fromDrizzle<Tx>(db: Transactions<Tx>): Adapter<Tx> {
   return {
     transaction: ownTransaction((loan, work, defersBegin) => transact(
       loan, (client) => lend(client, async (lent) => work(await wrap(lent))), defersBegin)),
-    query(tx, text, values) {
-      const client = sessionOf(tx)?.client;
-      if (!client || 'totalCount' in client) throw new UsageError("pass the handler's transaction");
-      return client.query(text, values);
-    },
+    query,
     maxConnections: (pool as Partial<Pool>).options?.max,
   };
 }
+
+/** Stores a message for a Relay, inside db.transaction(). */
+export const send: Send<Transactions<unknown>> = sendWith(query);

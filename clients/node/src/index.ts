@@ -3,9 +3,13 @@ export {
 } from './messages/errors.js';
 export { Inbox } from './inbox/inbox.js';
 export { install, installSql } from './database/install.js';
+export { Relay } from './outbox/relay.js';
 export { Runner } from './runner/runner.js';
-export type { Delivery, Incoming, RunnerOptions } from './runner/types.js';
 export type {
-  ActOptions, Adapter, Body, Call, Handler, Letter, Logger, Message, Options, Outgoing, Position,
-  Result, Verdict,
+  Arrival, Consumed, Delivery, Effect, Envelope, Incoming, RelayOptions, RunnerOptions, StartOptions,
+  Status, TryResult,
+} from './runner/types.js';
+export type {
+  ActOptions, Adapter, Body, Call, GivenProperties, Handler, Letter, Logger, Message, Options,
+  Outgoing, Position, Properties, Published, Result, Send, SendOptions, Verdict,
 } from './types.js';

@@ -3,7 +3,8 @@
 import type { Pool } from 'pg';
 import { intercept, libraryTransaction } from './database/lending.js';
 import { NOT_AWAITED, UsageError } from './messages/errors.js';
-import type { Adapter } from './types.js';
+import { sendWith } from './outbox/request.js';
+import type { Adapter, Send } from './types.js';
 
 interface Executor {
   withoutPlugins(): { executeQuery(query: never): Promise<{ rows: readonly unknown[] }> };
@@ -57,3 +58,6 @@ export function fromKysely<Tx extends Executor>(db: Kysely<Tx>, pool: Pool): Ada
     maxConnections: (pool as Partial<Pool>).options?.max,
   };
 }
+
+/** Stores a message for a Relay, inside db.transaction().execute(). */
+export const send: Send<Executor> = sendWith(query);

@@ -1,11 +1,12 @@
 // The adapter for node-postgres.
 
-import type { Pool, PoolClient } from 'pg';
+import type { ClientBase, Pool, PoolClient } from 'pg';
 import { ownTransaction } from './database/lending.js';
 import { PgPool } from './database/pg_pool.js';
 import { transactionsOn } from './database/pg_transaction.js';
 import { UsageError } from './messages/errors.js';
-import type { Adapter } from './types.js';
+import { sendWith } from './outbox/request.js';
+import type { Adapter, Send } from './types.js';
 
 /** Handlers get a client of the pool, which they must not release. */
 export function fromPool(pool: Pool): Adapter<PoolClient> {
@@ -18,3 +19,6 @@ export function fromPool(pool: Pool): Adapter<PoolClient> {
     maxConnections: (pool as Partial<Pool>).options?.max,
   };
 }
+
+/** Stores a message for a Relay, on a client between BEGIN and COMMIT. */
+export const send: Send<ClientBase> = sendWith((client, text, values) => client.query(text, values));

@@ -2,7 +2,8 @@
 
 import { PGlite, type PGliteInterface, type Transaction } from '@electric-sql/pglite';
 import { install } from './database/install.js';
-import type { Adapter } from './types.js';
+import { sendWith } from './outbox/request.js';
+import type { Adapter, Send } from './types.js';
 
 export function fromPGlite(database: Pick<PGliteInterface, 'transaction'>): Adapter<Transaction> {
   return {
@@ -18,3 +19,6 @@ export async function createTestDatabase(): Promise<PGlite> {
   await install(database);
   return database;
 }
+
+/** Stores a message for a Relay, inside database.transaction(). */
+export const send: Send<Transaction> = sendWith((tx, text, values) => tx.query(text, values));

@@ -3,7 +3,8 @@
 import { libraryTransaction } from './database/lending.js';
 import { interceptPoolOf } from './database/prisma_pool.js';
 import { UsageError } from './messages/errors.js';
-import type { Adapter } from './types.js';
+import { sendWith } from './outbox/request.js';
+import type { Adapter, Send } from './types.js';
 
 /** The options of $transaction(). By default, Prisma ends a transaction after 5 seconds. */
 export interface TransactionOptions {
@@ -25,6 +26,10 @@ interface Operation {
   query: (args: unknown) => PromiseLike<unknown>;
 }
 
+async function query(tx: Executor, text: string, values: unknown[]) {
+  return { rows: await tx.$queryRawUnsafe(text, ...values) as unknown[] };
+}
+
 /** Handlers get the client of an interactive transaction. */
 export function fromPrisma<Tx extends Executor>(
   prisma: Client<Tx>, options?: TransactionOptions,
@@ -38,10 +43,10 @@ export function fromPrisma<Tx extends Executor>(
     await (intercepting ??= interceptPoolOf(prisma));
     // Prisma misses a COMMIT that rolls back, so no query may be left that could still fail.
     let running = 0;
-    async function $allOperations({ args, query }: Operation): Promise<unknown> {
+    async function $allOperations({ args, query: run }: Operation): Promise<unknown> {
       running++;
       try {
-        return await query(args);
+        return await run(args);
       } finally {
         running--;
       }
@@ -55,6 +60,9 @@ export function fromPrisma<Tx extends Executor>(
 
   return {
     transaction: (work) => libraryTransaction(transact, work),
-    query: async (tx, text, values) => ({ rows: await tx.$queryRawUnsafe(text, ...values) as unknown[] }),
+    query,
   };
 }
+
+/** Stores a message for a Relay, inside an interactive $transaction(). */
+export const send: Send<Executor> = sendWith(query);

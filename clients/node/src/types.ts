@@ -55,6 +55,8 @@ export interface Call {
 export interface Logger {
   warn(text: string): unknown;
   error(text: string): unknown;
+  /** Is told when a runner starts and when it recovers. */
+  info?(text: string): unknown;
 }
 
 /**
@@ -67,6 +69,51 @@ export interface Outgoing<B extends Buffer | null = Buffer> {
   body: B;
   headers: Record<string, unknown>;
 }
+
+/** What a publisher or an effect gets. These two members are not enumerable. */
+export interface Published<B extends Buffer | null = Buffer> extends Outgoing<B> {
+  properties: Properties;
+  /** The same on every attempt. An effect passes it to the other system. */
+  idempotencyKey: string;
+}
+
+/** What a broker says about a message besides its headers. Each member is null if it is absent. */
+export interface Properties {
+  routingKey: string | null;
+  exchange: string | null;
+  type: string | null;
+  contentType: string | null;
+  correlationId: string | null;
+  replyTo: string | null;
+  timestamp: Date | null;
+  topic: string | null;
+  partition: number | null;
+  offset: number | null;
+  /** The key of a Kafka record. */
+  key: Buffer | null;
+  /** All values of each header whose name repeats. */
+  repeatedHeaders: Record<string, unknown[]> | null;
+}
+
+/** Properties as a source or a sender passes them. */
+export type GivenProperties = {
+  [Name in keyof Properties]?: (Name extends 'key' ? Body : Properties[Name]) | undefined;
+};
+
+export interface SendOptions {
+  headers?: Headers | undefined;
+  properties?: GivenProperties | undefined;
+  /** Where the inbox is. By default it is the one on the search path, or else the only one. */
+  schema?: string | undefined;
+}
+
+/**
+ * Stores a message that commits or rolls back with the application's transaction, and returns its
+ * id. A Relay with the sender's name publishes it. Throws UsageError outside a transaction.
+ */
+export type Send<Tx> = (
+  tx: Tx, sender: string, destination: string, body: Body, options?: SendOptions,
+) => Promise<string>;
 
 export type Handler<Tx, M, T = unknown> = (tx: Tx, message: M) => T;
 
@@ -101,7 +148,7 @@ export interface Options {
   /** Keep dead letters in the database; false leaves that to the broker. Default: true. */
   storeDead?: boolean | undefined;
   /** Publishes what handlers send, and resolves once the broker has confirmed it. */
-  publish?: ((message: Outgoing) => unknown) | undefined;
+  publish?: ((message: Published) => unknown) | undefined;
   /** How long a sweep waits for one confirmation. Default: 30,000. */
   publishTimeoutMs?: number | undefined;
   /** Gets every verdict but a plain 'ack'. Default: console. */

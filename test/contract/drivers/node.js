@@ -2,33 +2,68 @@
 'use strict';
 
 const { createInterface } = require('node:readline');
-const { InvalidMessage, RetryLater, Runner, RunnerStopped, UnstorableMessage } = require('idem-inbox');
+const {
+  Inbox, InvalidMessage, Relay, RetryLater, Runner, RunnerStopped, UnstorableMessage,
+} = require('idem-inbox');
 const { Pool } = require('pg');
 
 const POOL_SIZE = 30;
 
-/** Each returns an adapter, and a function that runs a statement as a handler would. */
-const ADAPTERS = {
-  node: (pool) => [require('idem-inbox/pg').fromPool(pool), (tx, text) => tx.query(text)],
+async function inTransaction(pool, work) {
+  const client = await pool.connect();
+  try {
+    await client.query('BEGIN');
+    await work(client);
+    await client.query('COMMIT');
+  } finally {
+    client.release(true);
+  }
+}
+
+/** Each returns an adapter and its send(), and how a program runs a statement and a transaction. */
+const LIBRARIES = {
+  node(pool) {
+    const { fromPool, send } = require('idem-inbox/pg');
+    return {
+      adapter: fromPool(pool), send,
+      execute: (tx, text) => tx.query(text),
+      transact: (work) => inTransaction(pool, work),
+    };
+  },
   drizzle(pool) {
+    const { fromDrizzle, send } = require('idem-inbox/drizzle');
     const db = require('drizzle-orm/node-postgres').drizzle(pool);
-    return [require('idem-inbox/drizzle').fromDrizzle(db), (tx, text) => tx.execute(text)];
+    return {
+      adapter: fromDrizzle(db), send,
+      execute: (tx, text) => tx.execute(text),
+      transact: (work) => db.transaction(work),
+    };
   },
   kysely(pool) {
+    const { fromKysely, send } = require('idem-inbox/kysely');
     const { Kysely, PostgresDialect, sql } = require('kysely');
     const db = new Kysely({ dialect: new PostgresDialect({ pool }) });
-    return [require('idem-inbox/kysely').fromKysely(db, pool), (tx, text) => sql.raw(text).execute(tx)];
+    return {
+      adapter: fromKysely(db, pool), send,
+      execute: (tx, text) => sql.raw(text).execute(tx),
+      transact: (work) => db.transaction().execute(work),
+    };
   },
   prisma(pool) {
+    const { fromPrisma, send } = require('idem-inbox/prisma');
     const prisma = require('../../../clients/node/tests/prisma').newPrisma(pool);
-    return [require('idem-inbox/prisma').fromPrisma(prisma, { maxWait: 600_000, timeout: 600_000 }),
-      (tx, text) => tx.$executeRawUnsafe(text)];
+    const limits = { maxWait: 600_000, timeout: 600_000 };
+    return {
+      adapter: fromPrisma(prisma, limits), send,
+      execute: (tx, text) => tx.$executeRawUnsafe(text),
+      transact: (work) => prisma.$transaction(work, limits),
+    };
   },
 };
 
 /** Takes the next step of each running callback, by its key. */
 const mailboxes = [];
-let runner, execute;
+let runner, library, settings;
 
 const emit = (event, fields) => console.log(JSON.stringify({ event, ...fields }));
 const bodyOf = ({ body }) => body === null ? null : Buffer.from(body, 'base64');
@@ -43,46 +78,128 @@ function errorOf({ kind, text, after, within }, last) {
   return within === 'cause' ? new Error('outer', { cause: error }) : error;
 }
 
-async function obey(event, tx, message) {
-  const { id, body, headers, tryNumber, destination } = message;
+const renamed = (object, rename) =>
+  Object.fromEntries(Object.entries(object).map(([name, value]) => [rename(name), value]));
+
+function readProperties({ properties }) {
+  return properties && {
+    ...renamed(properties, (name) => name.replace(/_(.)/g, (_, letter) => letter.toUpperCase())),
+    timestamp: properties.timestamp == null ? null : new Date(properties.timestamp),
+    key: properties.key && Buffer.from(properties.key, 'base64'),
+  };
+}
+
+function writeProperties({ properties }) {
+  return properties && {
+    ...renamed(properties, (name) => name.replace(/[A-Z]/g, '_$&').toLowerCase()),
+    timestamp: properties.timestamp?.getTime(),
+    key: properties.key?.toString('base64'),
+  };
+}
+
+/** Returns the arguments of handle(). */
+function readMessage(request) {
+  const { id, headers, redelivered, message_key: key } = request;
+  return [{ id, body: bodyOf(request), headers, redelivered }, {
+    properties: readProperties(request),
+    key: key?.base64 === undefined ? key : Buffer.from(key.base64, 'base64'),
+  }];
+}
+
+function writeMessage(message) {
+  const { id, body, headers, destination } = message;
+  return {
+    id, headers, destination, body: body?.toString('base64') ?? null,
+    try_number: message.tryNumber, properties: writeProperties(message),
+    message_key: message.key, idempotency_key: message.idempotencyKey,
+  };
+}
+
+async function obey(event, tx, message, fields = writeMessage(message)) {
   const key = mailboxes.length;
-  emit(event, { key, id, headers, destination, try_number: tryNumber, body: body?.toString('base64') ?? null });
+  emit(event, { key, ...fields });
   for (let lastError; ;) {
     const step = await new Promise((resolve) => { mailboxes[key] = resolve; });
-    if (step.do === 'return') return;
+    if (step.do === 'return') return event === 'was_done' ? step.value : undefined;
     if (step.do === 'raise') throw errorOf(step, lastError);
     lastError = await answer(step, tx, message);
   }
 }
 
-function create({ consumer, publishes, pool, options }) {
-  let adapter;
-  [adapter, execute] = ADAPTERS[process.argv[2]](
+const callback = (event) => (outgoing) => obey(event, null, outgoing);
+
+const finder = (name) => ({ headers }) => {
+  if (headers[name] === 'throw') throw new Error('the header is unreadable');
+  return headers[name];
+};
+
+function effectOf({ was_done: canAsk, lease }) {
+  if (!canAsk && !lease) return callback('perform');
+  return {
+    perform: callback('perform'),
+    wasDone: canAsk ? callback('was_done') : undefined,
+    leaseMs: milliseconds(lease),
+  };
+}
+
+function create({ consumer, publishes, pool, options, relay, effects = {}, ...request }) {
+  library = LIBRARIES[process.argv[2]](
     new Pool({ max: pool.size ?? POOL_SIZE, query_timeout: milliseconds(pool.query_timeout) }));
-  runner = new Runner(adapter, consumer, (tx, message) => obey('try', tx, message), {
+  settings = {
     slots: options.slots,
     schema: options.schema,
     fingerprint: options.fingerprint,
     timeLimitMs: milliseconds(options.time_limit),
     graceMs: milliseconds(options.grace),
     publishTimeoutMs: milliseconds(options.publish_timeout),
-    publish: publishes ? (outgoing) => obey('publish', null, outgoing) : undefined,
+    publish: publishes ? callback('publish') : undefined,
+    findId: request.find_id && finder(request.find_id),
+    findKey: request.find_key && finder(request.find_key),
+    effects: Object.fromEntries(Object.entries(effects).map(([name, each]) => [name, effectOf(each)])),
     logger: {
+      info: (text) => emit('log', { level: 'info', text }),
       warn: (text) => emit('log', { level: 'warning', text }),
       error: (text) => emit('log', { level: 'error', text }),
     },
-  });
+  };
+  runner = relay ? new Relay(library.adapter, consumer, settings)
+    : new Runner(library.adapter, consumer, (tx, message) => obey('try', tx, message), settings);
+}
+
+function report({ what, source }) {
+  if (what === 'error') runner.reportSourceError(new Error('broker is away'), source);
+  else if (what === 'ready') runner.reportSourceReady(source);
+  else runner.reportSourceWaiting(source);
+}
+
+function send(request, tx, message) {
+  const { sender, destination = 'out', headers } = request;
+  const [body, properties] = [bodyOf(request), readProperties(request)];
+  if (!sender) return message.send(destination, body, headers, properties);
+  return library.send(tx, sender, destination, body, { headers, properties, schema: settings.schema });
+}
+
+async function tryOnce(request) {
+  const { outcome, sent } = await runner.tryOnce(...readMessage(request));
+  return { outcome, sent: sent.map(writeMessage) };
 }
 
 async function perform(request, tx, message) {
-  const { id, headers, redelivered } = request;
+  const { call, consumer, id, wait } = request;
   switch (request.do) {
     case 'create': return create(request);
-    case 'start': case 'stop': return runner[request.do]();
-    case 'handle': case 'receive': return runner[request.do]({ id, body: bodyOf(request), headers, redelivered });
+    case 'start': return runner.start({ wait });
+    case 'stop': case 'status': return runner[request.do]();
+    case 'handle': case 'receive': return runner[request.do](...readMessage(request));
+    case 'try_once': return tryOnce(request);
     case 'slots': return runner.slots;
-    case 'sql': return void await execute(tx, request.statement);
-    case 'send': return message.send('out', bodyOf(request), headers);
+    case 'require_keys': return runner.requireKeys();
+    case 'report': return report(request);
+    case 'start_rival': return new Runner(library.adapter, runner.consumer, () => {}, settings).start();
+    case 'transaction': return library.transact((own) => obey('transaction', own, null, { call }));
+    case 'sql': return void await library.execute(tx, request.statement);
+    case 'send': return send(request, tx, message);
+    case 'act': return void await new Inbox(library.adapter, consumer, settings).act({ id }, () => {});
     default: throw new Error(`unknown request ${request.do}`);
   }
 }

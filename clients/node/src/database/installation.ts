@@ -5,9 +5,11 @@ import { describe } from '../messages/error_text.js';
 import { UsageError } from '../messages/errors.js';
 import type { Database } from './database.js';
 
-const INBOXES = `SELECT nspname::text AS schema, pg_function_is_visible(p.oid) AS visible,
+export const INBOXES = `SELECT nspname::text AS schema, pg_function_is_visible(p.oid) AS visible,
     EXISTS (SELECT FROM pg_proc
             WHERE proname = 'idem_retry_take' AND pronamespace = n.oid) AS current,
+    EXISTS (SELECT FROM pg_proc WHERE proname = 'idem_set_key' AND pronamespace = n.oid) AS keys,
+    concat_ws(' ', inet_server_addr(), current_setting('port'), current_database(), p.oid) AS database,
     NOT EXISTS (SELECT FROM pg_extension
                 WHERE extname = 'idem_inbox' AND extnamespace = n.oid) AS portable
   FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace
@@ -30,7 +32,21 @@ export interface Installation {
   visible: boolean;
   /** Version 1.4 or later. */
   current: boolean;
+  /** Version 1.5 or later. */
+  keys: boolean;
+  /** Tells databases apart, also those of different servers. */
+  database: string;
   portable: boolean;
+}
+
+function updateCommand({ portable }: Installation): string {
+  return portable ? 'install()' : 'ALTER EXTENSION idem_inbox UPDATE';
+}
+
+export function requireKeys(inbox: Installation): void {
+  if (inbox.keys) return;
+  throw new UsageError(
+    `keys need an inbox of version 1.5 or later. Run ${updateCommand(inbox)}, and restart the runner.`);
 }
 
 /** Throws UsageError for what waiting cannot fix. */
@@ -39,8 +55,11 @@ export async function findInbox<Tx>(db: Database<Tx>): Promise<Installation> {
   if ((await db.rows(HAS_CITUS)).length > 0 && (await db.rows(IS_CITUS_WORKER)).length > 0) {
     throw new UsageError('this server is a Citus worker. Connect to the coordinator.');
   }
-  const { schema } = db.options;
-  const all = await db.rows<Installation>(INBOXES);
+  return chooseInbox(await db.rows<Installation>(INBOXES), db.options.schema);
+}
+
+/** Takes the rows of INBOXES. */
+export function chooseInbox<Row extends Installation>(all: Row[], schema: string | undefined): Row {
   const candidates = schema === undefined ? all : all.filter((each) => each.schema === schema);
   const found = candidates.length === 1 ? candidates[0] : all.find(({ visible }) => visible);
   if (candidates.length === 0) {
@@ -52,8 +71,7 @@ export async function findInbox<Tx>(db: Database<Tx>): Promise<Installation> {
     throw new UsageError(`there are inboxes in the schemas ${names}. Pass the schema option.`);
   }
   if (!found.current) {
-    const update = found.portable ? 'install()' : 'ALTER EXTENSION idem_inbox UPDATE';
-    throw new UsageError(`a runner needs an inbox of version 1.4 or later. Run ${update}.`);
+    throw new UsageError(`a runner needs an inbox of version 1.4 or later. Run ${updateCommand(found)}.`);
   }
   return found;
 }

@@ -40,21 +40,35 @@ export async function bodyOrPark<Tx>(
   return undefined;
 }
 
+/** With a key, the letter also takes its place in that key's line. */
 export async function storeIfNew<Tx>(
-  db: Database<Tx>, message: Message, reason: string,
+  db: Database<Tx>, message: Message, reason: string, key: string | null = null,
 ): Promise<boolean> {
   try {
-    return await db.call(db.sql.deadIfNew, keyOf(message), reason, bytesOf(message.body)) === true;
+    const names = [keyOf(message), db.consumer];
+    return await db.commit(async (tx) => {
+      const isStored = await db.value(tx, db.sql.deadIfNew, ...names, reason, bytesOf(message.body)) === true;
+      if (isStored && key !== null) await db.query(tx, db.sql.setKey, ...names, key);
+      return isStored;
+    });
   } catch (error) {
     if (classify(error) !== 'invalid') throw error;
     return false;
   }
 }
 
-/** Parks the body under a generated id. */
+/** Parks the body under a generated id, and with it the headers' JSON if the inbox takes that. */
 export async function storeAsSubstitute<Tx>(
-  db: Database<Tx>, id: unknown, reason: string, body: Buffer | null,
+  db: Database<Tx>, id: unknown, reason: string, body: Buffer | null, headers?: string,
 ): Promise<void> {
-  await db.call(
-    db.sql.dead, `substitute:${randomUUID()}`, `id ${describe(inspect(id))}: ${reason}`, body);
+  const letter = [`substitute:${randomUUID()}`, `id ${describe(inspect(id))}: ${reason}`, body] as const;
+  if (headers !== undefined) {
+    try {
+      await db.call(db.sql.fail, ...letter, headers, null, false);
+      return;
+    } catch (error) {
+      if (classify(error) !== 'invalid') throw error;
+    }
+  }
+  await db.call(db.sql.dead, ...letter);
 }

@@ -9,8 +9,12 @@ const CENTURY_MS = 100 * 365 * 86_400_000;
 const PREFIX_ON_PATH = `(pg_identify_object(
   'pg_proc'::regclass, 'idem_finish(jsonb)'::regprocedure, 0)).schema || '.'`;
 
+export function prefixOf(schema: string): string {
+  return `"${schema.replaceAll('"', '""')}".`;
+}
+
 export function statements(schema: string | undefined, fingerprint: Fingerprint) {
-  const s = schema === undefined ? '' : `"${schema.replaceAll('"', '""')}".`;
+  const s = schema === undefined ? '' : prefixOf(schema);
   const key = '$1::text, $2::text';
   const digest = (body: string) => ({
     bytes: `${s}idem_fingerprint(${body})`,
@@ -49,6 +53,8 @@ export function statements(schema: string | undefined, fingerprint: Fingerprint)
     failAgain: `SELECT ${s}idem_fail(${key}, $3::text, NULL::bytea, retry => $4::bool) AS value`,
     receive: `SELECT ${s}idem_receive(
       ${key}, $3::bytea, $4::text::jsonb, ${digest('$5::bytea')}, $6::interval) AS value`,
+    setKey: `SELECT ${s}idem_set_key(${key}, $3::text) AS value`,
+    finish: `SELECT ${s}idem_finish() AS value`,
     postpone: `SELECT ${s}idem_postpone(${key}, $3::interval) AS value`,
     retryTake: `SELECT message_id AS id, body, headers::text, payload::text, reason, failures,
         is_last AS last, was_reported AS reported

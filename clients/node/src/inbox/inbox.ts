@@ -1,8 +1,10 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { UsageError, classify, requireFunction } from '../messages/errors.js';
+import { encodeOutgoing } from '../messages/headers.js';
 import { sharesClaim } from '../messages/values.js';
 import { send } from '../outbox/send.js';
 import { sweep } from '../outbox/sweep.js';
+import { trackHandlers } from '../runner/running_handlers.js';
 import type {
   ActOptions, Adapter, Body, Call, Handler, Headers, Letter, Message, Options, Position, Result,
 } from '../types.js';
@@ -23,6 +25,7 @@ export class Inbox<Tx> {
   constructor(adapter: Adapter<Tx>, consumer: string, options: Options = {}) {
     this.db = new InboxDatabase(adapter, consumer, options);
     this.due = new Due(this.db);
+    trackHandlers();
   }
 
   /** Calls the handler if the message is new, and commits its work with the claim. */
@@ -77,7 +80,7 @@ export class Inbox<Tx> {
   async send(
     tx: Tx, cause: Message | Position, destination: string, body: Body, headers?: Headers,
   ): Promise<string> {
-    return send(this.db, tx, cause, destination, body, headers);
+    return send(this.db, tx, cause, destination, body, encodeOutgoing(headers));
   }
 
   /** Publishes and counts what has been unsent for that long. Throws if some fail. */

@@ -9,6 +9,8 @@ import {
 } from '../messages/errors.js';
 import { bytesOf, contentOf, keyOf, withFingerprint, withValue } from '../messages/values.js';
 import { trackSending } from '../outbox/send.js';
+import { LogEvent } from '../runner/events.js';
+import { callingHandler } from '../runner/running_handlers.js';
 import { repeating } from '../timers.js';
 import type { ActOptions, Message, Result } from '../types.js';
 import { deadLetter } from './dead_letters.js';
@@ -22,12 +24,20 @@ interface Begun {
   attempt: number | null;
 }
 
-function begin<Tx>(db: InboxDatabase<Tx>, message: Message, lease: string): Promise<Begun> {
-  return withFingerprint(db.fingerprint, async (fingerprint) => {
-    const rows = await db.rows(db.sqlFor(fingerprint).begin,
-      keyOf(message), db.consumer, contentOf(message, fingerprint), lease, db.maxWait);
-    return rows[0] as Begun;
-  });
+async function begin<Tx>(db: InboxDatabase<Tx>, message: Message, lease: string): Promise<Begun> {
+  const id = keyOf(message);
+  const handler = callingHandler(db.consumer, id);
+  // The same names may belong to another inbox, so the server is asked whether they are held.
+  const mayBeHeld = handler?.log.consumer === db.consumer && handler.id === id;
+  const rows = await withFingerprint(db.fingerprint, (fingerprint) => db.rows(db.sqlFor(fingerprint).begin,
+    id, db.consumer, contentOf(message, fingerprint), lease, mayBeHeld ? '0' : db.maxWait));
+  const begun = rows[0] as Begun;
+  if (mayBeHeld && begun.outcome === 'busy') {
+    throw new UsageError('act() would wait for the claim of the handler that calls it. ' +
+      "Send a message to one of the runner's effects instead.");
+  }
+  handler?.log.writeOnce(LogEvent.ActInHandler);
+  return begun;
 }
 
 export async function act<Tx, M extends Message, T>(

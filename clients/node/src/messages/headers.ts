@@ -11,7 +11,22 @@ const NO_BODY = '$idem_no_body';
 /** Marks headers that came as fetch's Headers, or in another package's case-insensitive class. */
 const IGNORES_CASE = '$idem_ignore_case';
 const IS_MAP = '$idem_map';
+// Notes are stored among the headers, but programs can neither see nor set them there.
+const PROPERTIES = '$idem_properties';
+const KEY = '$idem_key';
+const NO_ID = '$idem_no_id';
+const SEND = '$idem_send';
+const NOTES = [PROPERTIES, KEY, NO_ID, SEND];
+const MAY_HAVE_NOTES = /\$idem_(properties|key|no_id|send)/;
 const NOT_IN_JSONB = /[\0\p{Surrogate}]/u;
+
+/** The notes of a letter. */
+export interface Notes {
+  properties?: unknown;
+  key: string | null;
+  /** Set if it is parked for lack of an id. It is the id from the source, which may be empty. */
+  ownId?: string | undefined;
+}
 
 const marked = (bytes: Buffer) => ({ [BYTES]: bytes.toString('base64') });
 
@@ -54,10 +69,40 @@ function encodeLeniently(headers: Headers): string {
   }
 }
 
-export function encodeIncoming({ headers, body }: Message): string {
-  const encoded = typeof headers === 'object' && headers ? JSON.parse(encodeLeniently(headers)) as object : {};
+function asJsonObject(value: unknown): object | undefined {
+  return typeof value === 'object' && value ? JSON.parse(encodeLeniently(value)) as object : undefined;
+}
+
+function removeNotes<T extends object>(headers: T): T {
+  for (const name of NOTES) Reflect.deleteProperty(headers, name);
+  return headers;
+}
+
+function encodeNotes({ properties, key, ownId }: Notes): object {
+  return { [PROPERTIES]: asJsonObject(properties), [KEY]: key ?? undefined, [NO_ID]: ownId };
+}
+
+/** Replaces the notes in a letter's headers. */
+export function withNotes(json: string | null, notes: Notes): string {
+  return JSON.stringify({ ...JSON.parse(json ?? '{}') as object, ...encodeNotes(notes) });
+}
+
+/** Ignores a note that is malformed. */
+export function notesOf(json: string | null): Notes {
+  if (!MAY_HAVE_NOTES.test(json ?? '')) return { key: null };
+  const { [PROPERTIES]: properties, [KEY]: key, [NO_ID]: ownId } =
+    decodeHeaders(json) as Record<string, unknown>;
+  return {
+    properties,
+    key: typeof key === 'string' && key !== '' ? key : null,
+    ownId: typeof ownId === 'string' ? ownId : undefined,
+  };
+}
+
+export function encodeIncoming({ headers, body }: Message, notes?: Notes): string {
   return JSON.stringify({
-    ...encoded,
+    ...removeNotes({ ...asJsonObject(headers) }),
+    ...notes && encodeNotes(notes),
     [IS_TEXT]: typeof body === 'string' || undefined,
     [NO_BODY]: body == null || undefined,
     [IGNORES_CASE]: isFetchHeaders(headers) || undefined,
@@ -65,12 +110,25 @@ export function encodeIncoming({ headers, body }: Message): string {
   });
 }
 
-export function encodeOutgoing(headers: Headers | undefined): string | null {
-  if (!headers) return null;
+function encodeStrictly(headers: Headers): string {
   return encode(headers, (value) => {
     if (isBeyondJson(value)) throw new TypeError(`JSON cannot hold the header ${String(value)}; pass a string`);
     return value;
   });
+}
+
+/** The trace's headers are added unless the sender has set its own. */
+export function encodeOutgoing(headers: Headers | undefined, note?: object, trace?: object): string | null {
+  const json = headers ? encodeStrictly(headers) : null;
+  if (!note && !trace && !MAY_HAVE_NOTES.test(json ?? '')) return json;
+  const own = removeNotes({ ...JSON.parse(json ?? '{}') as object });
+  return JSON.stringify({ ...'traceparent' in own ? {} : trace, ...own, [SEND]: asJsonObject(note) });
+}
+
+export function decodeOutgoing(json: string | null): { headers: Headers; note: unknown } {
+  const headers = decodeHeaders(json);
+  const note: unknown = headers[SEND];
+  return { headers: removeNotes(headers), note };
 }
 
 export function decodeHeaders(json: string | null): Headers {
@@ -110,7 +168,7 @@ export function decodeIncoming(bytes: Buffer, json: string | null): Content {
   const {
     [IS_TEXT]: isText, [NO_BODY]: hasNoBody, [IGNORES_CASE]: ignoresCase, [IS_MAP]: isMap, ...plain
   } = decodeHeaders(json) as Record<string, unknown>;
-  let headers: Headers = plain;
+  let headers: Headers = removeNotes(plain);
   if (ignoresCase === true) headers = fill(new globalThis.Headers(), plain);
   else if (isMap === true) headers = fill(new Map(), plain);
   if (hasNoBody === true && bytes.length === 0) return { body: null, headers };

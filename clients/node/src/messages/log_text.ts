@@ -33,5 +33,5 @@ export function log(
   id?: string,
 ): void {
   const message = id === undefined ? '' : `, message '${describe(id.slice(0, 200))}'`;
-  logger[level](`consumer '${describe(consumer)}'${message}: ${text}`);
+  logger[level]?.(`consumer '${describe(consumer)}'${message}: ${text}`);
 }

@@ -11,18 +11,27 @@ export function isPosition(message: Message | Position): message is Position {
   return 'stream' in message && 'position' in message && 'after' in message;
 }
 
-/** Returns the id as text. A driver would encode a Buffer differently in an array. */
-export function keyOf(message: Message | Position): string {
-  if (isPosition(message)) return `${message.stream}@${String(message.position)}`;
-  let { id } = message;
+/** Returns undefined if the id is missing or is not text. */
+export function textOfId(id: Message['id']): string | undefined {
   if (id instanceof Uint8Array && isUtf8(id)) id = Buffer.from(id).toString();
   else if (typeof id === 'bigint' || Number.isSafeInteger(id)) id = String(id);
   // Broker clients decode invalid UTF-8 to U+FFFD, and drivers encode lone surrogates as that.
   // Either could make two ids equal.
-  if (typeof id !== 'string' || /[\0\ufffd\p{Surrogate}]/u.test(id)) {
-    throw new InvalidMessage('the message id is missing or is not text');
-  }
+  return typeof id === 'string' && !/[\0\ufffd\p{Surrogate}]/u.test(id) ? id : undefined;
+}
+
+/** Returns the id as text. A driver would encode a Buffer differently in an array. */
+export function keyOf(message: Message | Position): string {
+  if (isPosition(message)) return `${message.stream}@${String(message.position)}`;
+  const id = textOfId(message.id);
+  if (id === undefined) throw new InvalidMessage('the message id is missing or is not text');
   return id;
+}
+
+/** Whether the inbox takes it as an id, a key, a consumer or a destination. */
+export function isValidName(name: unknown): boolean {
+  return typeof name === 'string' && name !== '' && Buffer.byteLength(name) <= 1024 &&
+    !/[\0\p{Surrogate}]/u.test(name);
 }
 
 /** Identifies a message in the log and in memory, even if its id is invalid. */

@@ -1,39 +1,58 @@
 // A runner's outgoing messages: published after each commit, and swept if that fails.
 
-import type { Database } from '../database/database.js';
+import { Database } from '../database/database.js';
+import { Effects } from '../effects/effects.js';
 import { nameOf } from '../messages/values.js';
-import { LogEvent, type RunnerLog } from '../runner/events.js';
+import { LogEvent } from '../runner/events.js';
+import type { Runtime } from '../runner/runtime.js';
 import { pause } from '../timers.js';
-import type { Message, Result } from '../types.js';
+import type { Message, Published, Result } from '../types.js';
 import { resend } from './publish.js';
 import { sweep } from './sweep.js';
 
 const SWEEP_EVERY_MS = 5000;
 
 export class Outbox<Tx> {
-  constructor(private readonly db: Database<Tx>, private readonly log: RunnerLog) {}
+  /** Its publisher also performs the effects. */
+  readonly db: Database<Tx>;
+  private readonly effects: Effects<Tx>;
+
+  constructor(private readonly runtime: Runtime<Tx>) {
+    this.db = new Database(runtime.transactions, runtime.consumer,
+      { ...runtime.options, publish: (message) => this.dispatch(message) });
+    this.effects = new Effects(runtime, this.db);
+  }
 
   /** Publishes what the message's handler has sent. A failure is added to the result. */
   async publish(message: Message, result: Result): Promise<Result> {
-    const { db } = this;
-    if (!db.options.publish) return result;
+    const { db, runtime } = this;
+    if (!runtime.canPublish) return result;
     const [failure] = (await resend(db, [message], [], db.publishTimeoutMs)).values();
     if (!failure) return result;
     const { parked, error } = failure;
     const event = parked ? LogEvent.OutgoingParked : LogEvent.OutgoingLeft;
-    this.log.write(event, { id: nameOf(message), error });
+    runtime.log.write(event, { id: nameOf(message), error });
     return Object.assign(result, { error });
   }
 
-  async keepSweeping(signal: AbortSignal): Promise<void> {
+  async keepSweeping(): Promise<void> {
+    const { log, shutdown: { signal } } = this.runtime;
     while (!signal.aborted) {
       try {
         // A source may provide the publisher after the start.
-        if (this.db.options.publish) await sweep(this.db, undefined, signal);
+        if (this.runtime.canPublish) await sweep(this.db, undefined, signal);
       } catch (error) {
-        this.log.write(LogEvent.SweepFailed, { error });
+        log.write(LogEvent.SweepFailed, { error });
       }
       await pause(SWEEP_EVERY_MS, signal);
     }
+  }
+
+  private dispatch(message: Published): unknown {
+    const { effects, options: { publish } } = this.runtime;
+    const effect = effects.get(message.destination);
+    if (effect) return this.effects.perform(effect, message);
+    if (publish) return publish(message);
+    throw new Error(`the destination '${message.destination}' is no effect, and there is no publisher`);
   }
 }

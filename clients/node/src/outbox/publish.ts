@@ -3,24 +3,14 @@
 import type { Database } from '../database/database.js';
 import { reasonOf } from '../messages/error_text.js';
 import { InvalidMessage, UsageError, asError, causes } from '../messages/errors.js';
-import { decodeHeaders } from '../messages/headers.js';
 import { isPosition, keyOf } from '../messages/values.js';
 import { within } from '../timers.js';
-import type { Message, Outgoing, Position } from '../types.js';
+import type { Message, Position } from '../types.js';
+import { type Unsent, outgoingOf } from './outgoing.js';
 
 const MAX_REMEMBERED = 1000;
 const UNCONFIRMED = "publish returned a boolean without waiting for the broker; return a promise of the broker's " +
   'confirmation. With amqplib, use a confirm channel and the callback of publish().';
-
-export interface Unsent {
-  id: string;
-  destination: string;
-  body: Uint8Array | null;
-  headers: string | null;
-  /** Of the incoming message. */
-  key: string;
-  stream?: string | null;
-}
 
 export interface Failure {
   /** Of the incoming message. */
@@ -42,6 +32,11 @@ async function confirmation(returned: unknown): Promise<void> {
   await returned;
 }
 
+/** The messages of one line must leave in order. */
+function lineOf({ key, stream }: Unsent): string {
+  return stream == null ? `claim ${key}` : `stream ${stream}`;
+}
+
 /** Publishes rows in order. A failure holds back the later ones of its claim or stream. */
 export class Round<Tx> {
   readonly failures: Failure[] = [];
@@ -56,7 +51,7 @@ export class Round<Tx> {
     const deadline = performance.now() + (this.timeoutMs ?? Infinity);
     const blocked = new Set<string>();
     for (const row of rows) {
-      const line = row.stream == null ? `claim ${row.key}` : `stream ${row.stream}`;
+      const line = lineOf(row);
       if (blocked.has(line)) continue;
       if (performance.now() > deadline) break;
       try {
@@ -73,16 +68,23 @@ export class Round<Tx> {
     }
   }
 
+  /** Publishes all lines at once, and waits for each even if another throws. */
+  async publishConcurrently(rows: Unsent[]): Promise<void> {
+    const lines = [...new Set(rows.map(lineOf))];
+    const running = lines.map((line) => this.publish(rows.filter((row) => lineOf(row) === line)));
+    await Promise.allSettled(running);
+    await Promise.all(running);
+  }
+
   async deleteConfirmed(): Promise<void> {
     const ids = [...this.confirmed];
     if (ids.length > 0) await this.db.rows(this.db.sql.sent, ids);
     this.confirmed.splice(0, ids.length);
   }
 
-  private async publishOne({ id, destination, body, headers }: Unsent): Promise<void> {
-    const message = { id, destination, body: body && Buffer.from(body), headers: decodeHeaders(headers) };
+  private async publishOne(row: Unsent): Promise<void> {
     const { publish } = this.db.options;
-    const confirmed = confirmation(publish?.(message as Outgoing));
+    const confirmed = confirmation(publish?.(outgoingOf(row)));
     await (this.timeoutMs ? within(this.timeoutMs, 'publish', confirmed) : confirmed);
   }
 

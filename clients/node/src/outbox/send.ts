@@ -2,9 +2,8 @@
 
 import type { Database } from '../database/database.js';
 import { sendQuery } from '../database/statements.js';
-import { encodeOutgoing } from '../messages/headers.js';
 import { bytesOf, keyOf } from '../messages/values.js';
-import type { Body, Headers, Message, Position } from '../types.js';
+import type { Body, Message, Position } from '../types.js';
 
 export interface Sender {
   /** The inbox's schema as the claim found it, before the handler could change the search path. */
@@ -23,7 +22,7 @@ export function trackSending(tx: unknown, prefix: string): Sender {
 
 export async function send<Tx>(
   db: Database<Tx>, tx: Tx, cause: Message | Position, destination: string, body: Body,
-  headers?: Headers,
+  headersJson: string | null,
 ): Promise<string> {
   const sender = senders.get(tx as object);
   if (sender) sender.hasSent = true;
@@ -34,5 +33,5 @@ export async function send<Tx>(
     db.unavailable('A null body', 'the inbox is older', 'it is sent empty');
   }
   return String(await db.value(tx, sendQuery(prefix), keyOf(cause), db.consumer,
-    destination, keepsNull ? null : bytesOf(body ?? ''), encodeOutgoing(headers)));
+    destination, keepsNull ? null : bytesOf(body ?? ''), headersJson));
 }

@@ -5,7 +5,8 @@ import { interval } from '../database/statements.js';
 import { UsageError } from '../messages/errors.js';
 import { explain, log } from '../messages/log_text.js';
 import { repeating } from '../timers.js';
-import { Round, type Unsent, failedRecently, readUnsent } from './publish.js';
+import type { Unsent } from './outgoing.js';
+import { Round, failedRecently, readUnsent } from './publish.js';
 
 const DELETE_EVERY_MS = 1000;
 const FIRST_TAKE = 10;
@@ -28,19 +29,25 @@ async function sweepInTransactions<Tx>(db: Database<Tx>, olderThan: string): Pro
   }
 }
 
-/** Returns undefined if the inbox is older than 1.3. No publish outlasts the lease. */
-function take<Tx>(db: Database<Tx>, howMany: number, olderThan: string): Promise<Unsent[] | undefined> {
-  return db.ifAvailable('idem_unsent_take()', 'the sweeper publishes inside a transaction',
-    () => db.rows<Unsent>(
-      db.sql.unsentTake, db.consumer, howMany, olderThan, interval(2 * db.publishTimeoutMs)));
+/** No publish outlasts the lease. */
+export function takeUnsent<Tx>(db: Database<Tx>, howMany: number, olderThan: string): Promise<Unsent[]> {
+  return db.rows(db.sql.unsentTake, db.consumer, howMany, olderThan, interval(2 * db.publishTimeoutMs));
 }
 
-async function publishTaken<Tx>(db: Database<Tx>, rows: Unsent[]): Promise<Round<Tx>> {
+/** Returns undefined if the inbox is older than 1.3. */
+function take<Tx>(db: Database<Tx>, howMany: number, olderThan: string): Promise<Unsent[] | undefined> {
+  return db.ifAvailable('idem_unsent_take()', 'the sweeper publishes inside a transaction',
+    () => takeUnsent(db, howMany, olderThan));
+}
+
+export async function publishTaken<Tx>(
+  db: Database<Tx>, rows: Unsent[], { concurrently = false } = {},
+): Promise<Round<Tx>> {
   const round = new Round(db, db.publishTimeoutMs);
   try {
     // If a deletion fails, the last one repeats it.
-    await repeating(
-      DELETE_EVERY_MS, () => round.deleteConfirmed().catch(() => undefined), () => round.publish(rows));
+    await repeating(DELETE_EVERY_MS, () => round.deleteConfirmed().catch(() => undefined),
+      () => concurrently ? round.publishConcurrently(rows) : round.publish(rows));
   } finally {
     await round.deleteConfirmed();
   }

@@ -7,24 +7,24 @@ import { directOf } from '../database/pg_connection.js';
 import { awaitStandbyAtCommit } from '../database/standby.js';
 import type { Transaction } from '../database/transaction.js';
 import { lend } from '../database/transaction_guard.js';
-import type { Transactions } from '../database/transactions.js';
+import { idempotencyKeyOf } from '../effects/definitions.js';
 import { RunnerStopped, TransactionEnded, asError } from '../messages/errors.js';
 import { nameOf } from '../messages/values.js';
+import { headersToStore } from '../outbox/outgoing.js';
 import { send, trackSending } from '../outbox/send.js';
 import type { Fingerprint, Handler } from '../types.js';
 import type { Claims } from './claims.js';
 import { deliveryOf } from './delivery.js';
-import { LogEvent, type RunnerLog } from './events.js';
-import type { Shutdown } from './shutdown.js';
-import type { Delivery, Task } from './types.js';
+import { LogEvent } from './events.js';
+import { runAsHandler } from './running_handlers.js';
+import type { Runtime } from './runtime.js';
+import type { Consumed, Task } from './types.js';
 
 export interface AttemptParts<Tx> {
-  transactions: Transactions<Tx>;
+  runtime: Runtime<Tx>;
   db: Database<Tx>;
   claims: Claims<Tx>;
-  handler: Handler<Tx, Delivery>;
-  shutdown: Shutdown;
-  log: RunnerLog;
+  handler: Handler<Tx, Consumed>;
   isPortable: boolean;
 }
 
@@ -51,12 +51,12 @@ export class Attempt<Tx> {
     private readonly parts: AttemptParts<Tx>, private readonly task: Task,
     private readonly fingerprint: Fingerprint,
   ) {
-    this.timer = setTimeout(() => { this.onTimeLimit(); }, parts.transactions.limits.timeLimitMs);
+    this.timer = setTimeout(() => { this.onTimeLimit(); }, parts.runtime.transactions.limits.timeLimitMs);
   }
 
   /** Throws an error of the claim, or RunnerStopped. */
   async run(): Promise<Tried> {
-    const { shutdown } = this.parts;
+    const { shutdown } = this.parts.runtime;
     shutdown.tries.add(this);
     try {
       if (shutdown.isPastGrace) throw new RunnerStopped();
@@ -81,13 +81,13 @@ export class Attempt<Tx> {
   private transact(): Promise<Tried> {
     if (this.reason) throw this.reason;
     this.isCommitting = false;
-    const { transactions } = this.parts;
+    const { transactions } = this.parts.runtime;
     const transaction = this.transaction = transactions.create();
     return transactions.run(transaction, (tx) => this.work(transaction, tx));
   }
 
   private async work(transaction: Transaction<Tx>, tx: Tx): Promise<Tried> {
-    const { transactions, db, claims, handler, isPortable } = this.parts;
+    const { runtime: { transactions }, db, claims, isPortable } = this.parts;
     // The limits that the claim sets do not apply to its own wait for a lock.
     if (!transactions.canCancel(transaction)) await transactions.setServerLimits(transaction, tx);
     const claim = await claims.claim(transaction, tx, this.task, this.fingerprint);
@@ -101,9 +101,7 @@ export class Attempt<Tx> {
     transaction.restartTimeLimit();
     const tried = await lend(tx, async (lent) => {
       const sender = trackSending(lent, db.sql.prefix);
-      const delivery = deliveryOf(this.task, this.controller,
-        (...outgoing) => send(db, lent, this.task.message, ...outgoing));
-      const value = await transaction.unlessAborted(handler(lent, delivery));
+      const value = await this.callHandler(transaction, lent);
       return { outcome, value, hasSent: sender.hasSent };
     });
 
@@ -112,9 +110,38 @@ export class Attempt<Tx> {
     return tried;
   }
 
+  private callHandler(transaction: Transaction<Tx>, tx: Tx): Promise<unknown> {
+    const { handler, runtime: { log, health } } = this.parts;
+    const delivery = deliveryOf(this.task, this.controller, this.sendIn(tx));
+    return runAsHandler({ log, id: delivery.id }, async () => {
+      const running = Promise.resolve(handler(tx, delivery));
+      try {
+        return await transaction.unlessAborted(running);
+      } finally {
+        if (transaction.reason) health.countAbandoned(running);
+      }
+    });
+  }
+
+  private sendIn(tx: Tx): Consumed['send'] {
+    const { db, runtime: { effects } } = this.parts;
+    const { message } = this.task;
+    const sentToEffect = new Map<string, number>();
+    return async (destination, body, headers, properties) => {
+      let key;
+      if (effects.has(destination)) {
+        const count = (sentToEffect.get(destination) ?? 0) + 1;
+        sentToEffect.set(destination, count);
+        key = idempotencyKeyOf(db.consumer, nameOf(message), destination, count);
+      }
+      const json = headersToStore(destination, { headers, properties }, key);
+      return send(db, tx, message, destination, body, json);
+    };
+  }
+
   /** Makes sure that the handler has neither swallowed an error nor ended the transaction. */
   private async finish(tx: Tx): Promise<void> {
-    const { db, transactions } = this.parts;
+    const { db, runtime: { transactions } } = this.parts;
     const { role } = transactions.limits.session;
     const direct = directOf(tx);
     const query = finishQuery(tx, { role, prefix: db.sql.prefix });
@@ -123,7 +150,7 @@ export class Attempt<Tx> {
   }
 
   private onTimeLimit(): void {
-    const { log, transactions } = this.parts;
+    const { log, transactions } = this.parts.runtime;
     const limit = `${String(transactions.limits.timeLimitMs)} ms`;
     if (this.hasHandlerStarted) {
       const text = this.isCommitting ? `the commit did not end within the time limit of ${limit}`

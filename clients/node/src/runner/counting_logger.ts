@@ -24,6 +24,11 @@ export class CountingLogger implements Logger {
 
   constructor(private readonly logger: Logger) {}
 
+  /** These lines are rare, so they are not counted. */
+  info(text: string): void {
+    this.write('info', text);
+  }
+
   warn(text: string): void {
     this.add('warn', text);
   }
@@ -70,7 +75,9 @@ export class CountingLogger implements Logger {
 
   private write(level: keyof Logger, text: string): void {
     try {
-      this.logger[level](text);
+      // console.info() would write to standard output, which belongs to the program.
+      if (level === 'info' && this.logger === console) process.stderr.write(`${text}\n`);
+      else this.logger[level]?.(text);
     } catch {
       // A broken logger must not stop the consumer, and there is nowhere else to report it.
     }

@@ -1,8 +1,10 @@
 // The message as a runner's handler sees it.
 
-import { decodeIncoming } from '../messages/headers.js';
+import { decodeIncoming, notesOf } from '../messages/headers.js';
+import { hiddenMembers } from '../messages/hidden_members.js';
+import { propertiesFromNote } from '../messages/properties.js';
 import { keyOf } from '../messages/values.js';
-import type { Delivery, Task } from './types.js';
+import type { Consumed, Delivery, Task } from './types.js';
 
 const CONTROLLER = Symbol('controller');
 
@@ -14,10 +16,14 @@ const SIGNAL: PropertyDescriptor = {
   configurable: true,
 };
 
-export function deliveryOf(task: Task, controller: AbortController, send: Delivery['send']): Delivery {
+const addMembers = hiddenMembers<Omit<Consumed, keyof Delivery>>('properties', 'key');
+
+export function deliveryOf(task: Task, controller: AbortController, send: Delivery['send']): Consumed {
   const { body, headers } = decodeIncoming(task.bytes, task.headers);
   const tryNumber = (task.letter?.failures ?? 0) + 1;
   const delivery = { id: keyOf(task.message), body, headers, tryNumber, send };
   Object.defineProperty(delivery, CONTROLLER, { value: controller });
-  return Object.defineProperty(delivery, 'signal', SIGNAL) as Delivery;
+  Object.defineProperty(delivery, 'signal', SIGNAL);
+  const properties = propertiesFromNote(notesOf(task.headers).properties);
+  return addMembers(delivery as Delivery, { properties, key: task.key });
 }

@@ -4,12 +4,19 @@ import { explain, log } from '../messages/log_text.js';
 import type { Logger } from '../types.js';
 
 export enum LogEvent {
+  Started = 'started',
+  DatabaseRecovered = 'recovered: the database is back',
+  BrokerRecovered = 'recovered: the broker is back',
+  CannotStart = 'cannot start',
+  RivalHandlers = "has two handlers in this process, which will run each other's retries; give each a consumer name of its own",
+  ActInHandler = "calls act() inside a handler, where a retry can skip the side effect; use the runner's effects instead",
   WaitingForDatabase = 'waiting for the database',
   WaitingForBroker = 'waiting for the broker',
   ConnectionDiscarded = 'discarded a database connection',
   ClaimWaiting = 'its claim has been waiting',
   Stored = 'stored for a retry',
   Parked = 'parked',
+  ParkedWithoutId = 'parked, because it has no id; set the option findId and replay it',
   Mismatch = 'stored as a mismatch: its id has been used with other content',
   Unstorable = 'cannot be stored',
   ProcessedDespiteError = 'processed despite an error',
@@ -17,21 +24,38 @@ export enum LogEvent {
   RetryFailed = 'its retry failed',
   OutgoingLeft = 'a message that it sent is left to the sweeper',
   OutgoingParked = 'a message that it sent is parked',
+  LeaseNotRenewed = 'its lease could not be renewed',
+  EffectOvertaken = 'took effect after its record was taken over or settled, so it may have happened twice',
   SweepFailed = 'a sweep failed',
   ObserveFailed = 'observe failed',
 }
 
-/** These need an operator. The others are warnings. */
+const INFOS = new Set([LogEvent.Started, LogEvent.DatabaseRecovered, LogEvent.BrokerRecovered]);
+
+/** These need an operator. */
 const ERRORS = new Set([
   LogEvent.Parked, LogEvent.Mismatch, LogEvent.Unstorable, LogEvent.RetryFailed,
-  LogEvent.OutgoingParked, LogEvent.ObserveFailed,
+  LogEvent.OutgoingParked, LogEvent.ObserveFailed, LogEvent.CannotStart, LogEvent.RivalHandlers,
+  LogEvent.ParkedWithoutId, LogEvent.EffectOvertaken,
 ]);
 
+function levelOf(event: LogEvent): keyof Logger {
+  if (INFOS.has(event)) return 'info';
+  return ERRORS.has(event) ? 'error' : 'warn';
+}
+
 export class RunnerLog {
+  private readonly writtenOnce = new Set<LogEvent>();
+
   constructor(readonly consumer: string, readonly logger: Logger) {}
 
-  write(event: LogEvent, about: { id?: string; error?: unknown; detail?: string }): void {
+  writeOnce(event: LogEvent): void {
+    if (!this.writtenOnce.has(event)) this.write(event);
+    this.writtenOnce.add(event);
+  }
+
+  write(event: LogEvent, about: { id?: string; error?: unknown; detail?: string } = {}): void {
     const detail = 'error' in about ? explain(about.error) : about.detail;
-    log(this, ERRORS.has(event) ? 'error' : 'warn', detail ? `${event} ${detail}` : event, about.id);
+    log(this, levelOf(event), detail ? `${event} ${detail}` : event, about.id);
   }
 }

@@ -9,10 +9,10 @@ import { interval } from '../database/statements.js';
 import type { Transactions } from '../database/transactions.js';
 import { reasonOf } from '../messages/error_text.js';
 import { TransactionEnded, classify, delayOf, sqlstate } from '../messages/errors.js';
-import { decodeIncoming } from '../messages/headers.js';
-import { contentOf, keyOf, withFingerprint } from '../messages/values.js';
+import { decodeIncoming, notesOf, withNotes } from '../messages/headers.js';
+import { contentOf, isValidName, keyOf, textOfId, withFingerprint } from '../messages/values.js';
 import { backoff } from '../timers.js';
-import type { Fingerprint } from '../types.js';
+import type { Fingerprint, Result } from '../types.js';
 import type { Task } from './types.js';
 
 const UNFINISHED_ATTEMPT = '55000';
@@ -23,7 +23,12 @@ const WAIT_BRIEFLY = `SELECT own::text AS value, set_config('lock_timeout', '50'
   FROM (SELECT 1000 * extract(epoch FROM current_setting('lock_timeout')::interval) OFFSET 0) s (own)`;
 
 /** "Processed" means that a copy has been, or that a commit succeeded without an answer. */
-export type Fate = 'scheduled' | 'parked' | 'processed';
+export type Fate = 'scheduled' | 'parked' | 'parked without id' | 'processed';
+
+/** For the fate of a message that was stored without a try. */
+export function resultOf(fate: Fate): Result {
+  return { verdict: 'ack', outcome: fate === 'processed' ? 'duplicate' : 'received' };
+}
 
 export interface Taken extends Stored {
   failures: number;
@@ -40,7 +45,7 @@ export function isRefusal(error: unknown): boolean {
 export class LetterStore<Tx> {
   constructor(
     private readonly db: Database<Tx>, private readonly transactions: Transactions<Tx>,
-    private readonly installation: Installation,
+    readonly installation: Installation,
   ) {}
 
   /** Throws unless the inbox takes messages. */
@@ -52,11 +57,14 @@ export class LetterStore<Tx> {
   async receive(task: Task, first?: (tx: Tx) => Promise<void>): Promise<Fate | 'refused'> {
     const { db } = this;
     const { message, bytes, headers } = task;
+    if (task.defect) return 'refused';
     try {
       const isStored = await this.commitDurably(async (tx, fingerprint) => {
         await first?.(tx);
-        return db.value(tx, db.sqlFor(fingerprint).receive, keyOf(message), db.consumer,
+        const isOpen = await db.value(tx, db.sqlFor(fingerprint).receive, keyOf(message), db.consumer,
           bytes, headers, contentOf(message, fingerprint), '0');
+        if (isOpen) await this.joinLine(tx, task);
+        return isOpen;
       });
       return isStored ? 'scheduled' : 'processed';
     } catch (error) {
@@ -108,7 +116,12 @@ export class LetterStore<Tx> {
           (tx) => db.query(tx, db.sql.dead, keyOf(message), db.consumer, reason, bytes));
         return 'parked';
       }
-      if (await storeIfNew(db, message, reason)) return 'parked';
+      if (await storeIfNew(db, message, reason, task.key)) return 'parked';
+      if (!isValidName(textOfId(message.id))) {
+        const notes = { ...notesOf(task.headers), ownId: textOfId(task.ownId) ?? '' };
+        await storeAsSubstitute(db, message.id, reason, bytes, withNotes(task.headers, notes));
+        return 'parked without id';
+      }
     }
     await storeAsSubstitute(db, message.id, reason, bytes);
     return 'parked';
@@ -126,7 +139,20 @@ export class LetterStore<Tx> {
     const bytes = await bodyOrPark(this.db, taken);
     if (!bytes) return undefined;
     const message = { id, ...decodeIncoming(bytes, headers) };
-    return { message, bytes, headers, letter: { failures, isLast: last } };
+    return { message, bytes, headers, key: notesOf(headers).key, letter: { failures, isLast: last } };
+  }
+
+  /** Closes a letter without running its handler. */
+  async settle(id: string): Promise<void> {
+    const { db } = this;
+    await db.commit(async (tx) => {
+      await db.query(tx, db.sql.claimRetry, id, db.consumer, null);
+      await db.query(tx, db.sql.finish);
+    });
+  }
+
+  async parkAgain({ id, reason }: Taken): Promise<void> {
+    await this.db.call(this.db.sql.failAgain, id, reason ?? '', false);
   }
 
   /** Also ends the letter's lease. */
@@ -144,11 +170,17 @@ export class LetterStore<Tx> {
       const isStored = letter ? await db.value(tx, db.sql.failAgain, ...key, reason, mayRetry)
         : await db.value(tx, db.sqlFor(fingerprint).fail,
           ...key, reason, bytes, headers, contentOf(message, fingerprint), mayRetry);
+      if (isStored && error && !letter) await this.joinLine(tx, task);
       if (delayMs !== undefined) await db.query(tx, db.sql.postpone, ...key, interval(delayMs));
       return isStored;
     });
     if (!isOpen) return 'processed';
     return mayRetry && !letter?.isLast ? 'scheduled' : 'parked';
+  }
+
+  private async joinLine(tx: Tx, { message, key }: Task): Promise<void> {
+    const { db } = this;
+    if (key !== null) await db.query(tx, db.sql.setKey, keyOf(message), db.consumer, key);
   }
 
   /** For work that may write nothing, and after which the message is acknowledged. */

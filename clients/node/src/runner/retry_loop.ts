@@ -1,11 +1,14 @@
 // The retry loop: takes as many due letters as it has slots for, and gives each one try.
 
 import { RunnerStopped } from '../messages/errors.js';
+import { notesOf } from '../messages/headers.js';
 import { pause, settlesWithin } from '../timers.js';
-import { LogEvent, type RunnerLog } from './events.js';
+import type { CatchUp } from './catch_up.js';
+import { LogEvent } from './events.js';
+import type { Intake } from './intake.js';
 import type { LetterStore, Taken } from './letter_store.js';
 import type { Observer } from './observer.js';
-import type { Shutdown } from './shutdown.js';
+import type { Runtime } from './runtime.js';
 import type { Slots } from './slots.js';
 import type { Tries } from './tries.js';
 
@@ -16,13 +19,19 @@ const SLOW_TAKE_MS = 5000;
 // redeliveries this long to be stored; each crash before that costs them one of their deliveries.
 const HEAD_START_MS = 3000;
 
-interface RetryParts<Tx> {
+export interface RetryParts<Tx> {
+  runtime: Runtime<Tx>;
   letters: LetterStore<Tx>;
   tries: Tries<Tx>;
   slots: Slots;
   observer: Observer;
-  shutdown: Shutdown;
-  log: RunnerLog;
+  catchUp: CatchUp;
+  intake: Intake;
+}
+
+/** Any other substitute may stand for work that has been committed, and must never run. */
+function wasParkedWithoutId({ id, headers }: Taken): boolean {
+  return id.startsWith('substitute:') && notesOf(headers).ownId !== undefined;
 }
 
 export class RetryLoop<Tx> {
@@ -39,7 +48,7 @@ export class RetryLoop<Tx> {
   }
 
   async run(): Promise<void> {
-    const { shutdown, slots } = this.parts;
+    const { runtime: { shutdown }, slots } = this.parts;
     this.headStartEnds = performance.now() + HEAD_START_MS;
     shutdown.signal.addEventListener('abort', () => { this.wake(); });
     while (!shutdown.signal.aborted) {
@@ -61,53 +70,78 @@ export class RetryLoop<Tx> {
     for (const letter of letters) {
       if (reserved === 0) reserved = await slots.forRetries();
       reserved--;
-      this.start(letter);
+      const running = this.start(letter);
+      // These join their keys' lines only now, so they go one at a time.
+      if (wasParkedWithoutId(letter)) await running;
     }
     if (reserved > 0) slots.pauseRetries(reserved);
     return letters.length;
   }
 
   private async take(howMany: number): Promise<Taken[]> {
-    const { letters, shutdown, log } = this.parts;
+    const { letters, catchUp, runtime: { shutdown, health } } = this.parts;
     if (shutdown.signal.aborted) return [];
     if (this.alarm.signal.aborted) this.alarm = new AbortController();
     const mayRisk = !this.isSuspectRunning && performance.now() >= this.headStartEnds;
-    try {
-      return await letters.take(howMany, mayRisk ? 1 : 0);
-    } catch (error) {
-      if (!(error instanceof RunnerStopped)) log.write(LogEvent.WaitingForDatabase, { error });
-      return [];
-    }
+    catchUp.takeBegins();
+    const taken = await health.watchPoll(letters.take(howMany, mayRisk ? 1 : 0));
+    if (!taken) return [];
+    for (const letter of taken) catchUp.letterBegins(letter, notesOf(letter.headers).key);
+    if (taken.length < howMany) catchUp.takeWasShort();
+    return taken;
   }
 
-  private start(letter: Taken): void {
-    const { slots, shutdown, log } = this.parts;
+  /** Never rejects. */
+  private async start(letter: Taken): Promise<void> {
+    const { slots, catchUp, runtime: { shutdown, log } } = this.parts;
     const { id, reported } = letter;
     if (!reported) {
       this.isSuspectRunning = true;
       log.write(LogEvent.SuspectedOfCrash, { id });
     }
-    void shutdown.track(() => this.retry(letter)).catch((error: unknown) => {
+    let hasSucceeded = false;
+    try {
+      hasSucceeded = await shutdown.track(
+        () => wasParkedWithoutId(letter) ? this.storeUnderRealId(letter) : this.retry(letter));
+    } catch (error) {
       // The letter is due again when its lease ends.
       if (!(error instanceof RunnerStopped)) log.write(LogEvent.RetryFailed, { id, error });
-    }).finally(() => {
-      slots.releaseRetries(1);
-      if (reported) return;
-      this.isSuspectRunning = false;
-      this.wake();
-    });
+    }
+    catchUp.letterEnded(letter, hasSucceeded);
+    slots.releaseRetries(1);
+    if (!reported) this.isSuspectRunning = false;
+    // The next letter of its key, or the next suspect, can be taken now.
+    if (hasSucceeded || !reported) this.wake();
   }
 
-  private async retry(letter: Taken): Promise<void> {
+  /** Returns whether the letter is now closed. */
+  private async retry(letter: Taken): Promise<boolean> {
     const { letters, tries, observer } = this.parts;
     const task = await letters.open(letter);
-    if (!task) return;
+    if (!task) return false;
     try {
-      await observer.around(task, () => tries.run(task));
+      return (await observer.around(task, () => tries.run(task))).verdict === 'ack';
     } catch (error) {
       if (!(error instanceof RunnerStopped)) throw error;
       // Otherwise it would wait for its lease to end, and be suspected of a crash.
       await letters.postpone(letter.id, 0);
+      return false;
     }
+  }
+
+  /** Returns whether the substitute is now closed. After a crash, storing it again is harmless. */
+  private async storeUnderRealId(substitute: Taken): Promise<boolean> {
+    const { letters, intake, tries, runtime } = this.parts;
+    const { id, body, headers } = substitute;
+    const task = body && intake.identify(Buffer.from(body), headers);
+    if (task?.defect) {
+      await tries.run(task);
+    } else if (!task || await runtime.throughOutages(() => letters.receive(task)) === 'refused') {
+      await letters.parkAgain(substitute);
+      runtime.log.write(LogEvent.ParkedWithoutId, { id });
+      return false;
+    }
+    await letters.settle(id);
+    return true;
   }
 }

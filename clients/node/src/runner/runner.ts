@@ -1,29 +1,29 @@
-import { Database, isDuration } from '../database/database.js';
-import { Driver } from '../database/driver.js';
-import { type Installation, findInbox } from '../database/installation.js';
-import { Limits } from '../database/limits.js';
-import { Transactions } from '../database/transactions.js';
+import { Database } from '../database/database.js';
+import { type Installation, requireKeys } from '../database/installation.js';
 import { UsageError, requireFunction } from '../messages/errors.js';
-import { encodeIncoming } from '../messages/headers.js';
-import { bytesOf, isPosition } from '../messages/values.js';
 import { Outbox } from '../outbox/outbox.js';
-import type { Adapter, Handler, Logger, Message, Outgoing, Result } from '../types.js';
+import type { Adapter, Handler, Logger, Message, Published } from '../types.js';
+import { CatchUp } from './catch_up.js';
 import { Claims } from './claims.js';
-import { CountingLogger } from './counting_logger.js';
-import { LogEvent, RunnerLog } from './events.js';
-import { type Fate, LetterStore } from './letter_store.js';
+import { Dispatcher } from './dispatcher.js';
+import { Intake } from './intake.js';
+import { Lanes } from './lanes.js';
+import { LetterStore } from './letter_store.js';
 import { Observer } from './observer.js';
-import { throughOutages } from './outages.js';
 import { RetryLoop } from './retry_loop.js';
-import { Shutdown } from './shutdown.js';
+import { checkForRivals } from './rivals.js';
+import { Runtime } from './runtime.js';
 import { Slots } from './slots.js';
 import { Tries } from './tries.js';
-import type { Delivery, Incoming, RunnerOptions, Task } from './types.js';
+import type {
+  Consumed, Envelope, Incoming, RunnerOptions, StartOptions, Status, TryResult,
+} from './types.js';
 
 export const DEFAULT_SLOTS = 10;
 
 /** One connection stays free, to receive and sweep while all handlers run. */
-function countSlots({ maxConnections = Infinity }: Adapter<unknown>, wanted?: number): number {
+function countSlots(adapter: Adapter<unknown> | undefined, wanted?: number): number {
+  const maxConnections = adapter?.maxConnections ?? Infinity;
   const available = maxConnections === 'embedded' ? 1 : maxConnections - 1;
   const slots = wanted ?? Math.max(1, Math.min(DEFAULT_SLOTS, available));
   if (!Number.isInteger(slots) || slots < 1) {
@@ -34,23 +34,13 @@ function countSlots({ maxConnections = Infinity }: Adapter<unknown>, wanted?: nu
     : `the pool needs at least ${String(slots + 1)} connections, one more than there are slots`);
 }
 
-function taskOf(message: Message): Task {
-  if (isPosition(message)) throw new UsageError('a stream position needs Inbox.process()');
-  const bytes = bytesOf(message.body) ?? Buffer.alloc(0);
-  return { message, bytes, headers: encodeIncoming(message) };
-}
-
 /** The parts that need to know where the inbox is. */
 interface Started<Tx> {
   letters: LetterStore<Tx>;
   outbox: Outbox<Tx>;
   tries: Tries<Tx>;
   retryLoop: RetryLoop<Tx>;
-  observer: Observer;
-}
-
-function resultOf(fate: Fate): Result {
-  return { verdict: 'ack', outcome: fate === 'processed' ? 'duplicate' : 'received' };
+  dispatcher: Dispatcher<Tx>;
 }
 
 /**
@@ -62,36 +52,30 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
   readonly logger: Logger;
   /** How long a publish may wait for its confirmation. */
   readonly publishTimeoutMs: number;
-  private readonly options: RunnerOptions;
-  private readonly graceMs: number;
-  private readonly counter: CountingLogger;
-  private readonly runnerLog: RunnerLog;
+  // The private names are unusual ones, so that they do not collide with those of a subclass.
+  private readonly runnerRuntime: Runtime<Tx>;
   private readonly scheduler: Slots;
-  private readonly limitedTransactions: Transactions<Tx>;
-  private readonly shutdown = new Shutdown();
+  private readonly messageIntake: Intake;
+  private readonly keyLanes = new Lanes();
+  private readonly laneCatchUp: CatchUp;
+  private areKeysRequired: boolean;
+  private startsInBackground = false;
   private starting: Promise<Started<Tx>> | undefined;
-  private stopping: Promise<void> | undefined;
 
   constructor(
     adapter: Adapter<Tx>, readonly consumer: string,
-    private readonly handler: Handler<Tx, Delivery<B>>, options: RunnerOptions = {},
+    private readonly handler: Handler<Tx, Consumed<B>>, options: RunnerOptions<B> = {},
   ) {
-    const { timeLimitMs = 60_000, graceMs = 20_000 } = options;
     requireFunction('the handler', handler);
-    if (!(timeLimitMs > 0 && isDuration(timeLimitMs) && isDuration(graceMs))) {
-      throw new UsageError('timeLimitMs must be positive, graceMs not negative, and both finite');
-    }
-    const checked = new Database(adapter, consumer, options);
-    this.logger = this.counter = new CountingLogger(checked.logger);
-    this.publishTimeoutMs = checked.publishTimeoutMs;
-    this.options = { ...options, logger: this.logger };
-    this.graceMs = graceMs;
-    this.runnerLog = new RunnerLog(consumer, this.logger);
-    this.scheduler = new Slots(countSlots(adapter, options.slots));
-    const driver = new Driver(adapter);
-    this.limitedTransactions = new Transactions(
-      driver, new Limits(timeLimitMs, driver), this.scheduler.size + 1,
-      (error) => { this.runnerLog.write(LogEvent.ConnectionDiscarded, { error }); });
+    const slots = countSlots(adapter, options.slots);
+    const runtime = new Runtime(adapter, consumer, options, { slots, connections: slots + 1 });
+    this.runnerRuntime = runtime;
+    this.logger = runtime.log.logger;
+    this.publishTimeoutMs = runtime.publishTimeoutMs;
+    this.scheduler = new Slots(slots);
+    this.messageIntake = new Intake(options as RunnerOptions);
+    this.laneCatchUp = new CatchUp(slots === 1, runtime.shutdown.signal);
+    this.areKeysRequired = options.findKey != null;
   }
 
   /** How many handlers run at once. */
@@ -99,123 +83,143 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
     return this.scheduler.size;
   }
 
+  /** Answers a probe, without any I/O. */
+  status(): Status {
+    return this.runnerRuntime.health.status();
+  }
+
   /** For a source that can publish. It has no effect if there is a publisher already. */
-  setDefaultPublisher(publish: (message: Outgoing) => unknown): void {
-    requireFunction('publish', publish);
-    this.options.publish ??= publish;
+  setDefaultPublisher(publish: (message: Published) => unknown): void {
+    this.runnerRuntime.setDefaultPublisher(publish);
+  }
+
+  /** For a source that has not subscribed yet. Sources that share a runner pass their names. */
+  reportSourceWaiting(source = ''): void {
+    this.runnerRuntime.health.sourceWaits(source);
   }
 
   /** For a source that has lost its broker. A repeated cause is logged once, and then counted. */
-  reportSourceError(error: unknown): void {
-    this.runnerLog.write(LogEvent.WaitingForBroker, { error });
+  reportSourceError(error: unknown, source = ''): void {
+    this.runnerRuntime.health.sourceFailed(source, error);
+  }
+
+  /** For a source that has subscribed, at first or again. */
+  reportSourceReady(source = ''): void {
+    this.runnerRuntime.health.sourceIsReady(source);
+  }
+
+  /** For a source whose messages have keys. Makes start() and ready() refuse an inbox before 1.5. */
+  requireKeys(): void {
+    this.areKeysRequired = true;
   }
 
   /**
    * Waits until a claim would work, and starts the retry loop and the sweeper. Throws UsageError
    * if the inbox is missing or too old.
    */
-  async start(): Promise<void> {
-    await this.started();
+  async start(options?: StartOptions): Promise<void> {
+    const starting = this.started();
+    if (options?.wait === false) {
+      this.startsInBackground = true;
+      this.runnerRuntime.logRefusal(starting);
+    } else {
+      const { letters } = await starting;
+      if (this.areKeysRequired) requireKeys(letters.installation);
+    }
   }
 
   /** Waits until a claim would work again. Call it before resubscribing. */
   ready(): Promise<void> {
-    return this.accept(({ letters }) => this.throughOutages(() => letters.check()));
+    return this.accept(null, (started) => this.waitUntilClaimable(started));
   }
 
   /**
    * Returns once the message is processed or stored; then acknowledge it. After UnstorableMessage
-   * reject it, and after RunnerStopped leave it unacknowledged.
+   * reject it, and after RunnerStopped leave it unacknowledged. Messages with the same key take
+   * effect in the order of the calls.
    */
-  handle(message: Incoming): Promise<void> {
-    return this.accept((started) => {
-      const task = taskOf(message);
-      return this.inSlot(() => started.observer.around(task,
-        () => message.redelivered ? this.storeRedelivery(started, task) : started.tries.run(task)));
-    });
+  async handle(message: Incoming, envelope?: Envelope): Promise<void> {
+    const task = this.messageIntake.taskOf(message, envelope);
+    await this.accept(this.laneCatchUp.laneOf(task.key), ({ dispatcher }, leaveLane) =>
+      message.redelivered ? dispatcher.handleRedelivered(task) : dispatcher.handleFresh(task, leaveLane));
   }
 
   /**
    * Stores the message for the retry loop and returns at once, as a webhook's endpoint should.
    * Throws the database's error if it is away, so that the sender can be told to try again.
    */
-  receive(message: Message): Promise<void> {
-    return this.accept(({ letters, tries, retryLoop, observer }) => {
-      const task = taskOf(message);
-      return observer.around(task, async () => {
-        const fate = await letters.receiveWithoutSlot(task);
-        if (fate === 'refused') return this.inSlot(() => tries.run(task));
-        if (fate === 'scheduled') retryLoop.wake();
-        return resultOf(fate);
-      });
-    });
+  async receive(message: Message, envelope?: Envelope): Promise<void> {
+    const { health, shutdown } = this.runnerRuntime;
+    shutdown.throwIfBegun();
+    if (this.startsInBackground && !health.hasStarted) {
+      throw new Error(`the runner has not started: ${health.status().detail ?? 'it is still connecting'}`);
+    }
+    const task = this.messageIntake.taskOf(message, envelope);
+    await this.accept(task.key, ({ dispatcher }) => dispatcher.receive(task));
+  }
+
+  /**
+   * For tests: claims the message, runs the handler and commits. It throws the handler's own error,
+   * needs no start(), and neither stores a letter nor publishes anything.
+   */
+  async tryOnce(message: Message, envelope?: Envelope): Promise<TryResult> {
+    const task = this.messageIntake.taskOf(message, envelope);
+    const installation = await this.runnerRuntime.findInbox();
+    if (task.key !== null) requireKeys(installation);
+    return this.assembleParts(installation).tries.runForTest(task);
   }
 
   /** Lets running handlers finish within the grace period, and then ends their transactions. */
   stop(): Promise<void> {
     this.scheduler.turnAwayDeliveries();
-    return this.stopping ??= this.shutdown.run(this.graceMs).then(() => {
-      this.limitedTransactions.close();
-      this.counter.flush();
-    });
+    return this.runnerRuntime.stop();
   }
 
-  private async accept(job: (started: Started<Tx>) => Promise<unknown>): Promise<void> {
+  /** Joins the lane before it waits for anything. */
+  private async accept(
+    lane: string | null, job: (started: Started<Tx>, leaveLane?: () => void) => Promise<unknown>,
+  ): Promise<void> {
     const starting = this.started();
-    await this.shutdown.track(() => starting.then(job));
-  }
-
-  private inSlot(job: () => Promise<Result>): Promise<Result> {
-    this.shutdown.throwIfBegun();
-    return this.scheduler.forDelivery(job);
-  }
-
-  private throughOutages<T>(job: () => Promise<T>, isFinal?: (error: unknown) => boolean): Promise<T> {
-    return throughOutages({ log: this.runnerLog, shutdown: this.shutdown }, job, isFinal);
-  }
-
-  /** It may have killed the process, and only the retry loop counts tries before making them. */
-  private async storeRedelivery(started: Started<Tx>, task: Task): Promise<Result> {
-    const { letters, tries, outbox, retryLoop } = started;
-    const fate = await this.throughOutages(() => letters.receive(task));
-    if (fate === 'refused') return tries.run(task);
-    if (fate === 'processed') return outbox.publish(task.message, resultOf(fate));
-    retryLoop.wake();
-    return resultOf(fate);
+    const run = (leaveLane?: () => void) => starting.then((started) => job(started, leaveLane));
+    await this.runnerRuntime.shutdown.track(() => lane === null ? run() : this.keyLanes.run(lane, run));
   }
 
   private started(): Promise<Started<Tx>> {
-    this.shutdown.throwIfBegun();
-    return this.starting ??= this.shutdown.track(() => this.connect());
+    this.runnerRuntime.shutdown.throwIfBegun();
+    return this.starting ??= this.runnerRuntime.start(() => this.connect());
   }
 
   private async connect(): Promise<Started<Tx>> {
-    const { shutdown } = this;
-    const anywhere = new Database(this.limitedTransactions, this.consumer, this.options);
-    const installation = await this.throughOutages(
-      () => findInbox(anywhere), (error) => error instanceof UsageError);
+    const runtime = this.runnerRuntime;
+    const installation = await runtime.waitForInbox();
     const started = this.assembleParts(installation);
-    await this.throughOutages(() => started.letters.check());
-    shutdown.throwIfBegun();
-
-    const loops = [() => started.retryLoop.run(), () => started.outbox.keepSweeping(shutdown.signal)];
-    // They are rejected only if they outlast the shutdown.
-    for (const loop of loops) shutdown.track(loop).catch(() => undefined);
+    await this.waitUntilClaimable(started);
+    runtime.runLoop(() => started.retryLoop.run());
+    runtime.runLoop(() => started.outbox.keepSweeping());
+    checkForRivals(runtime, installation, this.handler);
     return started;
   }
 
+  private async waitUntilClaimable({ letters }: Started<Tx>): Promise<void> {
+    if (this.areKeysRequired) requireKeys(letters.installation);
+    await this.runnerRuntime.throughOutages(() => letters.check());
+  }
+
   private assembleParts(installation: Installation): Started<Tx> {
-    const { limitedTransactions: transactions, runnerLog: log, scheduler: slots, shutdown } = this;
-    this.options.schema = installation.schema;
-    const db = new Database(transactions, this.consumer, this.options);
-    const observer = new Observer(this.options, log);
+    const runtime = this.runnerRuntime;
+    const { transactions, options, log } = runtime;
+    const db = new Database(transactions, this.consumer, options);
     const letters = new LetterStore(db, transactions, installation);
-    const outbox = new Outbox(db, log);
+    const outbox = new Outbox(runtime);
     const tries = new Tries({
-      transactions, db, shutdown, log, claims: new Claims(db, transactions.limits),
-      handler: this.handler as Handler<Tx, Delivery>, isPortable: installation.portable,
+      runtime, db, claims: new Claims(db, transactions.limits),
+      handler: this.handler as Handler<Tx, Consumed>, isPortable: installation.portable,
     }, letters, outbox);
-    const retryLoop = new RetryLoop({ letters, tries, slots, observer, shutdown, log });
-    return { letters, outbox, tries, retryLoop, observer };
+    const parts = {
+      runtime, letters, tries, observer: new Observer(options, log),
+      slots: this.scheduler, catchUp: this.laneCatchUp, intake: this.messageIntake,
+    };
+    const retryLoop = new RetryLoop(parts);
+    return { letters, outbox, tries, retryLoop, dispatcher: new Dispatcher(parts, retryLoop, outbox) };
   }
 }

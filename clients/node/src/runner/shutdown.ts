@@ -16,10 +16,16 @@ export class Shutdown {
   isPastGrace = false;
   /** What rejects each job that is running. */
   private readonly jobs = new Set<(error: Error) => void>();
+  private halfOverAt = Infinity;
   private onIdle: (() => void) | undefined;
 
   constructor() {
     setMaxListeners(0, this.signal); // every slot may be waiting for the database
+  }
+
+  /** Whether half of the grace period has passed. */
+  get isHalfOver(): boolean {
+    return performance.now() >= this.halfOverAt;
   }
 
   /** Runs a job that the shutdown waits for. It is rejected if it outlasts the shutdown. */
@@ -44,6 +50,7 @@ export class Shutdown {
   }
 
   async run(graceMs: number): Promise<void> {
+    this.halfOverAt = performance.now() + graceMs / 2;
     this.controller.abort();
     if (this.jobs.size === 0) return;
     const idle = new Promise<void>((resolve) => { this.onIdle = resolve; });

@@ -1,20 +1,33 @@
 // Takes one message until it is processed or stored, however long the database is away.
 
 import { reasonOf } from '../messages/error_text.js';
-import { UnstorableMessage, asError, classify, sqlstate } from '../messages/errors.js';
+import { InvalidMessage, UnstorableMessage, asError, classify, sqlstate } from '../messages/errors.js';
+import { inSpan } from '../messages/tracing.js';
 import { nameOf, withFingerprint, withValue } from '../messages/values.js';
 import type { Outbox } from '../outbox/outbox.js';
+import { type Unsent, outgoingOf } from '../outbox/outgoing.js';
 import type { Result } from '../types.js';
 import { Attempt, type AttemptParts, type Tried } from './attempt.js';
 import { LogEvent } from './events.js';
-import { type Fate, type LetterStore, isRefusal } from './letter_store.js';
-import { throughOutages } from './outages.js';
-import type { Task } from './types.js';
+import { Lanes } from './lanes.js';
+import { type Fate, type LetterStore, isRefusal, resultOf } from './letter_store.js';
+import type { Task, TryResult } from './types.js';
 
 /** idem_claim_retry() raises it for the letter of a two-phase record. */
 const NOT_REPLAYABLE = '0A000';
+const BUSY_LETTER_DELAY_MS = 1000;
+
+const FAILURE_EVENTS: Record<Fate, LogEvent> = {
+  scheduled: LogEvent.Stored,
+  parked: LogEvent.Parked,
+  'parked without id': LogEvent.ParkedWithoutId,
+  processed: LogEvent.ProcessedDespiteError,
+};
 
 export class Tries<Tx> {
+  /** A letter's commit releases its key in the database, while its messages have yet to leave. */
+  private readonly publishing = new Lanes();
+
   constructor(
     private readonly parts: AttemptParts<Tx>, private readonly letters: LetterStore<Tx>,
     private readonly outbox: Outbox<Tx>,
@@ -22,17 +35,56 @@ export class Tries<Tx> {
 
   /** Gives the handler one try, and stores the message if that fails. */
   async run(task: Task): Promise<Result> {
-    const { outcome, value, hasSent, error } = await throughOutages(this.parts, () => this.try(task));
+    // Behind a slow publish, the letters of one key would otherwise fill all slots.
+    if (task.key !== null) await this.publishing.whenEmpty(task.key);
+    const { outcome, value, hasSent, error } = await this.traced(
+      task, () => this.parts.runtime.throughOutages(() => this.try(task)));
     if (error) return this.fail(task, error);
     if (outcome === 'mismatch') return this.fail(task);
-    if (outcome === 'duplicate') return this.outbox.publish(task.message, { verdict: 'ack', outcome });
+    if (outcome === 'busy') return this.putBack(task);
+    if (outcome === 'out_of_order') return this.storeBehindOthers(task);
+    if (outcome === 'duplicate') return this.publish(task, { verdict: 'ack', outcome });
     if (outcome !== 'claimed') return this.fail(task, new Error(`the claim returned ${outcome}`));
     const result = withValue({ verdict: 'ack', outcome }, value);
-    return hasSent ? this.outbox.publish(task.message, result) : result;
+    return hasSent ? this.publish(task, result) : result;
+  }
+
+  /** Neither waits for the database, nor stores or publishes anything after the try. */
+  async runForTest(task: Task): Promise<TryResult> {
+    const { db } = this.parts;
+    const { outcome, error } = await this.traced(task, () => this.try(task));
+    if (error) throw error;
+    if (outcome !== 'claimed') return { outcome, sent: [] };
+    const rows = await db.rows<Unsent>(db.sql.unsent, [nameOf(task.message)], db.consumer);
+    return { outcome, sent: rows.map(outgoingOf) };
+  }
+
+  private traced({ message, headers }: Task, job: () => Promise<Tried>): Promise<Tried> {
+    return inSpan(this.parts.db.consumer, nameOf(message), headers, job);
+  }
+
+  private publish({ message, key }: Task, result: Result): Promise<Result> {
+    const job = () => this.outbox.publish(message, result);
+    return key === null ? job() : this.publishing.run(key, job);
+  }
+
+  /** The letter may have been put behind another since it was taken, and must not keep its slot. */
+  private async putBack({ message }: Task): Promise<Result> {
+    await this.parts.runtime.throughOutages(
+      () => this.letters.postpone(nameOf(message), BUSY_LETTER_DELAY_MS));
+    return { verdict: 'retry', outcome: 'busy' };
+  }
+
+  private async storeBehindOthers(task: Task): Promise<Result> {
+    const fate = await this.parts.runtime.throughOutages(() => this.letters.receive(task));
+    if (fate !== 'refused') return resultOf(fate);
+    return this.fail(
+      task, new InvalidMessage('the message is too large to wait behind an earlier one of its key'));
   }
 
   /** Throws if it is worth waiting for the database, or for another transaction. */
   private async try(task: Task): Promise<Tried> {
+    if (task.defect) return { outcome: '', error: task.defect };
     let tried: Tried;
     try {
       tried = await withFingerprint(this.parts.db.fingerprint,
@@ -41,26 +93,22 @@ export class Tries<Tx> {
       if (classify(error) !== 'invalid' && sqlstate(error) !== NOT_REPLAYABLE) throw error;
       return { outcome: '', error: asError(error) };
     }
-    if (tried.outcome === 'busy') throw new Error('another transaction holds the message');
+    if (tried.outcome === 'busy' && !task.letter) throw new Error('another transaction holds the message');
     return tried;
   }
 
   /** Without an error, the message is a mismatch. */
   private async fail(task: Task, error?: Error): Promise<Result> {
-    const { log } = this.parts;
+    const { log } = this.parts.runtime;
     const id = nameOf(task.message);
-    const fate = await throughOutages(this.parts, () => this.store(task, error),
-      (thrown) => thrown instanceof UnstorableMessage);
+    const fate = await this.parts.runtime.throughOutages(() => this.store(task, error),
+      { isFinal: (thrown) => thrown instanceof UnstorableMessage });
     if (!error) {
       log.write(LogEvent.Mismatch, { id });
       return { verdict: 'dead', outcome: 'mismatch' };
     }
-    if (fate === 'processed') {
-      log.write(LogEvent.ProcessedDespiteError, { id, error });
-      return this.outbox.publish(task.message, { verdict: 'ack', outcome: 'duplicate' });
-    }
-    log.write(fate === 'parked' ? LogEvent.Parked : LogEvent.Stored, { id, error });
-    return { verdict: 'dead', error };
+    log.write(FAILURE_EVENTS[fate], { id, error });
+    return fate === 'processed' ? this.publish(task, resultOf(fate)) : { verdict: 'dead', error };
   }
 
   private async store(task: Task, error?: Error): Promise<Fate> {
@@ -70,7 +118,7 @@ export class Tries<Tx> {
       if (!isRefusal(refusal)) throw refusal;
       // The same codes can apply to the whole server, as when it runs out of transaction ids.
       await this.letters.check();
-      this.parts.log.write(LogEvent.Unstorable, { id: nameOf(task.message), error: refusal });
+      this.parts.runtime.log.write(LogEvent.Unstorable, { id: nameOf(task.message), error: refusal });
       throw new UnstorableMessage(reasonOf(refusal), { cause: error ?? refusal });
     }
   }

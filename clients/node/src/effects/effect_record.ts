@@ -1,0 +1,83 @@
+// The two-phase record of one outgoing message's effect, and this process's attempt at it.
+
+import type { Database } from '../database/database.js';
+import { interval } from '../database/statements.js';
+import { causes, sqlstate } from '../messages/errors.js';
+import { LogEvent } from '../runner/events.js';
+import type { Runtime } from '../runner/runtime.js';
+import { repeating } from '../timers.js';
+
+/** Whether an operator or another process has taken the record from this attempt. */
+function isOvertaken(error: unknown): boolean {
+  // A database that allows no connections also says 55000.
+  const isFatal = causes(error).some(({ severity }) => severity === 'FATAL');
+  return ['55000', 'P0002'].includes(sqlstate(error)) && !isFatal;
+}
+
+export class EffectRecord<Tx> {
+  private attempt: number | null = null;
+
+  constructor(
+    private readonly runtime: Runtime<Tx>, private readonly db: Database<Tx>, readonly id: string,
+    private readonly leaseMs: number,
+  ) {}
+
+  /** Returns the outcome. */
+  async begin(): Promise<string> {
+    const { db } = this;
+    const rows = await db.rows(db.sql.begin, this.id, db.consumer, null, interval(this.leaseMs), null);
+    const { outcome, attempt } = rows[0] as { outcome: string; attempt: number | null };
+    this.attempt = attempt;
+    return outcome;
+  }
+
+  /** Returns false if another process was faster. */
+  async takeOver(): Promise<boolean> {
+    this.attempt = await this.db.call<number>(this.db.sql.takeover, this.id, interval(this.leaseMs)) ?? null;
+    return this.attempt !== null;
+  }
+
+  /** Throws unless the record still belongs to this attempt. */
+  async renew(leaseMs = this.leaseMs): Promise<void> {
+    await this.db.call(this.db.sql.extend, this.id, interval(leaseMs), this.attempt);
+  }
+
+  /** Renews the lease until the user's function ends, or the shutdown gives up on it. */
+  whileLeased(job: () => unknown): Promise<unknown> {
+    const { log, shutdown } = this.runtime;
+    const renew = () => this.renew().catch((error: unknown) => {
+      log.write(LogEvent.LeaseNotRenewed, { id: this.id, error });
+    });
+    return repeating(this.leaseMs / 3, renew, () => shutdown.track(async () => await job()));
+  }
+
+  async abandon(): Promise<void> {
+    const { db } = this;
+    await this.settle((tx) => db.query(tx, db.sql.abandon, this.id, db.consumer, this.attempt));
+  }
+
+  /** Deletes the outgoing message in the same transaction, so that it cannot outlive the record. */
+  async complete(outgoingId: string): Promise<void> {
+    const { db, id } = this;
+    const deleteMessage = (tx: Tx) => db.query(tx, db.sql.sent, [outgoingId]);
+    const isRecorded = await this.settle(async (tx) => {
+      await db.query(tx, db.sql.complete, id, db.consumer, this.attempt);
+      await deleteMessage(tx);
+    });
+    if (isRecorded) return;
+    this.runtime.log.write(LogEvent.EffectOvertaken, { id });
+    await db.commit(deleteMessage);
+  }
+
+  /** Only this process knows the result, so it outwaits an outage. False if it was overtaken. */
+  private async settle(work: (tx: Tx) => Promise<unknown>): Promise<boolean> {
+    try {
+      await this.runtime.throughOutages(
+        () => this.db.commit(work), { isFinal: isOvertaken, usesGrace: true });
+      return true;
+    } catch (error) {
+      if (!isOvertaken(error)) throw error;
+      return false;
+    }
+  }
+}

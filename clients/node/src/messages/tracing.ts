@@ -1,0 +1,99 @@
+// Continues a message's trace, if the application uses OpenTelemetry.
+
+import { decodeHeaders } from './headers.js';
+
+type Context = object;
+type Carrier = Record<string, string>;
+
+interface Span {
+  isRecording(): boolean;
+  spanContext(): { traceId: string };
+  setAttribute(name: string, value: string): unknown;
+  recordException(error: Error): unknown;
+  setStatus(status: { code: number; message: string }): unknown;
+  end(): void;
+}
+
+/** The part of @opentelemetry/api that is used here. */
+interface Api {
+  ROOT_CONTEXT: Context;
+  SpanKind: { CONSUMER: number };
+  SpanStatusCode: { ERROR: number };
+  context: { active(): Context; with<T>(context: Context, job: () => T): T };
+  propagation: {
+    extract(context: Context, carrier: Carrier): Context;
+    inject(context: Context, carrier: Carrier): void;
+  };
+  trace: {
+    getSpan(context: Context): Span | undefined;
+    setSpan(context: Context, span: Span): Context;
+    getTracer(name: string): { startSpan(name: string, options: object, parent: Context): Span };
+  };
+}
+
+function loadApi(): Api | undefined {
+  try {
+    // eslint-disable-next-line @typescript-eslint/no-require-imports -- bundlers see it as optional
+    return require('@opentelemetry/api') as Api;
+  } catch {
+    return undefined;
+  }
+}
+
+const api = loadApi();
+
+function traceHeadersOf(headers: Record<string, unknown>): Carrier {
+  const carrier: Carrier = {};
+  for (const name of ['traceparent', 'tracestate']) {
+    const value = headers[name];
+    if (typeof value === 'string' || Buffer.isBuffer(value)) carrier[name] = value.toString();
+  }
+  return carrier;
+}
+
+/** A current span of the message's trace, such as one of observe, stays the parent. */
+function parentOf({ context, propagation, trace }: Api, headers: string | null): Context {
+  const current = context.active();
+  if (!headers?.includes('traceparent')) return current;
+  const remote = propagation.extract(current, traceHeadersOf(decodeHeaders(headers)));
+  const traceOf = (each: Context) => trace.getSpan(each)?.spanContext().traceId;
+  return traceOf(current) === traceOf(remote) ? current : remote;
+}
+
+/** Runs one try in a consumer span. The headers are JSON. */
+export function inSpan<T extends { outcome: string; error?: Error }>(
+  consumer: string, id: string, headers: string | null, job: () => Promise<T>,
+): Promise<T> {
+  if (!api) return job();
+  const parent = parentOf(api, headers);
+  const span = api.trace.getTracer('idem-inbox').startSpan(`process ${consumer}`, {
+    kind: api.SpanKind.CONSUMER,
+    attributes: { 'messaging.consumer.group.name': consumer, 'messaging.message.id': id },
+  }, parent);
+  return api.context.with(api.trace.setSpan(parent, span), async () => {
+    try {
+      const tried = await job();
+      span.setAttribute('idem_inbox.outcome', tried.outcome);
+      if (tried.error) {
+        span.recordException(tried.error);
+        span.setStatus({ code: api.SpanStatusCode.ERROR, message: tried.error.message });
+      }
+      return tried;
+    } finally {
+      span.end();
+    }
+  });
+}
+
+/** The headers that carry the current span on, if it is being recorded. */
+export function currentTrace(): Carrier | undefined {
+  if (!api?.trace.getSpan(api.context.active())?.isRecording()) return undefined;
+  const carrier = {};
+  api.propagation.inject(api.context.active(), carrier);
+  return traceHeadersOf(carrier);
+}
+
+/** For a loop, which must not stay in the trace of the request that happened to start it. */
+export function outsideTrace<T>(job: () => T): T {
+  return api ? api.context.with(api.ROOT_CONTEXT, job) : job();
+}

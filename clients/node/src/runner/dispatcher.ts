@@ -1,0 +1,74 @@
+// Decides when a source's message runs, and whether it is stored first.
+
+import { requireKeys } from '../database/installation.js';
+import type { Outbox } from '../outbox/outbox.js';
+import type { Result } from '../types.js';
+import { UNKEYED } from './catch_up.js';
+import { type Fate, resultOf } from './letter_store.js';
+import type { RetryLoop, RetryParts } from './retry_loop.js';
+import type { Task } from './types.js';
+
+export class Dispatcher<Tx> {
+  constructor(
+    private readonly parts: RetryParts<Tx>, private readonly retryLoop: RetryLoop<Tx>,
+    private readonly outbox: Outbox<Tx>,
+  ) {}
+
+  async handleFresh(task: Task, leaveLane?: () => void): Promise<Result> {
+    const { catchUp, observer } = this.parts;
+    this.admit(task);
+    const lane = catchUp.laneOf(task.key);
+    if (lane !== null) await catchUp.wait(lane);
+    return this.inSlot(() => {
+      // Nothing can overtake the holder of the only slot, and redeliveries can be stored meanwhile.
+      if (lane === UNKEYED) leaveLane?.();
+      return observer.around(task, () => this.run(task));
+    });
+  }
+
+  /** It may have killed the process, and only the retry loop counts tries before making them. */
+  handleRedelivered(task: Task): Promise<Result> {
+    const { runtime, letters, slots, observer, catchUp } = this.parts;
+    this.admit(task);
+    const store = (receive: () => Promise<Fate | 'refused'>, run: () => Promise<Result>) =>
+      observer.around(task, async () => {
+        const fate = await runtime.throughOutages(receive);
+        if (fate === 'refused') return run();
+        if (fate === 'processed') return this.outbox.publish(task.message, resultOf(fate));
+        catchUp.redeliveryStored(task.key);
+        this.retryLoop.wake();
+        return resultOf(fate);
+      });
+    const run = () => this.run(task);
+    if (slots.size === 1) return store(() => letters.receiveWithoutSlot(task), () => this.inSlot(run));
+    return this.inSlot(() => store(() => letters.receive(task), run));
+  }
+
+  receive(task: Task): Promise<Result> {
+    const { letters, observer } = this.parts;
+    if (task.key !== null) requireKeys(letters.installation);
+    return observer.around(task, async () => {
+      const fate = await letters.receiveWithoutSlot(task);
+      if (fate === 'refused') return this.inSlot(() => this.run(task));
+      if (fate === 'scheduled') this.retryLoop.wake();
+      return resultOf(fate);
+    });
+  }
+
+  private admit({ key }: Task): void {
+    this.parts.runtime.shutdown.throwIfBegun();
+    if (key !== null) requireKeys(this.parts.letters.installation);
+  }
+
+  private async run(task: Task): Promise<Result> {
+    const result = await this.parts.tries.run(task);
+    // The letter that it was stored behind may have been closed meanwhile.
+    if (result.outcome === 'received') this.retryLoop.wake();
+    return result;
+  }
+
+  private inSlot(job: () => Promise<Result>): Promise<Result> {
+    this.parts.runtime.shutdown.throwIfBegun();
+    return this.parts.slots.forDelivery(job);
+  }
+}

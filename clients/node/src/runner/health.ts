@@ -1,0 +1,90 @@
+// Derives the status from what the other parts report, and logs outages and recoveries.
+
+import { reasonOf } from '../messages/error_text.js';
+import { RunnerStopped } from '../messages/errors.js';
+import { LogEvent, type RunnerLog } from './events.js';
+import type { Status } from './types.js';
+
+const POLL = Symbol('poll');
+const NOT_CONNECTED = 'not yet connected';
+
+export class Health {
+  hasStarted = false;
+  /** Who waits for the database, and why. Polls may succeed while claims are refused. */
+  private readonly waiting = new Map<unknown, string>();
+  /** Why each source is not ready. */
+  private readonly sources = new Map<string, string>();
+  private abandoned = 0;
+  private end: Status | undefined;
+
+  constructor(private readonly slots: number, private readonly log: RunnerLog) {}
+
+  status(): Status {
+    if (this.end) return { ...this.end };
+    if (this.abandoned >= this.slots) {
+      const detail = `${String(this.abandoned)} abandoned handlers or effects are still running`;
+      return { state: 'stuck', detail };
+    }
+    const [outage] = this.waiting.values();
+    if (outage !== undefined) return { state: 'waiting_for_database', detail: outage };
+    if (!this.hasStarted) return { state: 'starting', detail: null };
+    if (this.sources.size === 0) return { state: 'ready', detail: null };
+    const reasons = [...this.sources].map(([name, reason]) => name ? `${name}: ${reason}` : reason);
+    return { state: 'waiting_for_broker', detail: reasons.join('; ') };
+  }
+
+  started(): void {
+    this.hasStarted = true;
+    this.log.write(LogEvent.Started);
+  }
+
+  stopped(refusal?: unknown): void {
+    this.end ??= { state: 'stopped', detail: refusal === undefined ? null : reasonOf(refusal) };
+  }
+
+  /** Counts work that nobody waits for any more, until it ends. */
+  countAbandoned(work: Promise<unknown>): void {
+    const onEnd = () => { this.abandoned--; };
+    this.abandoned++;
+    work.then(onEnd, onEnd);
+  }
+
+  jobFailed(job: unknown, error: unknown): void {
+    this.waiting.set(job, reasonOf(error));
+    this.log.write(LogEvent.WaitingForDatabase, { error });
+  }
+
+  jobEnded(job: unknown): void {
+    if (!this.waiting.delete(job)) return;
+    // While all slots are busy, no poll would notice that the outage is over.
+    this.waiting.delete(POLL);
+    if (this.waiting.size === 0 && this.hasStarted && !this.end) this.log.write(LogEvent.DatabaseRecovered);
+  }
+
+  /** Returns undefined if the poll fails. */
+  async watchPoll<T>(poll: Promise<T>): Promise<T | undefined> {
+    try {
+      const result = await poll;
+      this.jobEnded(POLL);
+      return result;
+    } catch (error) {
+      if (!(error instanceof RunnerStopped)) this.jobFailed(POLL, error);
+      return undefined;
+    }
+  }
+
+  sourceWaits(name: string): void {
+    if (!this.sources.has(name)) this.sources.set(name, NOT_CONNECTED);
+  }
+
+  sourceFailed(name: string, error: unknown): void {
+    this.sources.set(name, reasonOf(error));
+    this.log.write(LogEvent.WaitingForBroker, { error });
+  }
+
+  sourceIsReady(name: string): void {
+    const reason = this.sources.get(name) ?? NOT_CONNECTED;
+    this.sources.delete(name);
+    if (reason !== NOT_CONNECTED) this.log.write(LogEvent.BrokerRecovered);
+  }
+}

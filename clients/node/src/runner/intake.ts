@@ -1,0 +1,89 @@
+// Gives a message its id, its key and the form in which the inbox stores it.
+
+import { isUtf8 } from 'node:buffer';
+import { createHash } from 'node:crypto';
+import { InvalidMessage, UsageError, requireFunction } from '../messages/errors.js';
+import { decodeIncoming, encodeIncoming, notesOf, withNotes } from '../messages/headers.js';
+import { propertiesFromNote, propertiesToNote } from '../messages/properties.js';
+import { bytesOf, isPosition, isValidName, textOfId } from '../messages/values.js';
+import type { Message } from '../types.js';
+import type { Arrival, Envelope, RunnerOptions, Task } from './types.js';
+
+type Finders = Pick<RunnerOptions, 'findId' | 'findKey'>;
+
+function isEmpty(value: unknown): boolean {
+  return value == null || value === '' || (value instanceof Uint8Array && value.length === 0);
+}
+
+/** A key that the inbox would refuse is replaced by its hash. */
+function textOfKey(key: Message['id']): string | null {
+  if (isEmpty(key)) return null;
+  if (typeof key === 'bigint' || Number.isSafeInteger(key)) return String(key);
+  if (typeof key !== 'string' && !(key instanceof Uint8Array)) {
+    throw new UsageError('a key must be a string, a Uint8Array or an integer');
+  }
+  const text = typeof key !== 'string' && isUtf8(key) ? Buffer.from(key).toString() : key;
+  return isValidName(text) ? text as string : `sha256:${createHash('sha256').update(key).digest('hex')}`;
+}
+
+function ask(find: (message: Arrival) => unknown, { message, bytes, headers, key }: Task): Message['id'] {
+  const properties = propertiesFromNote(notesOf(headers).properties);
+  const found = find({ id: textOfId(message.id) ?? '', ...decodeIncoming(bytes, headers), properties, key });
+  if (!(found instanceof Promise)) return found as Message['id'];
+  found.catch(() => undefined);
+  throw new UsageError('the function must not be asynchronous');
+}
+
+export class Intake {
+  private readonly finders: Finders;
+
+  constructor({ findId, findKey }: Finders) {
+    if (findId != null) requireFunction('findId', findId);
+    if (findKey != null) requireFunction('findKey', findKey);
+    this.finders = { findId, findKey };
+  }
+
+  taskOf(message: Message, envelope?: Envelope): Task {
+    if (isPosition(message)) throw new UsageError('a stream position needs Inbox.process()');
+    const key = textOfKey(envelope?.key);
+    return this.withFoundKey(this.withFoundId({
+      message, key, ownId: message.id,
+      bytes: bytesOf(message.body) ?? Buffer.alloc(0),
+      headers: encodeIncoming(message, { key, properties: propertiesToNote(envelope?.properties) }),
+    }));
+  }
+
+  /** For a letter that was parked without an id. Returns undefined if it still has none. */
+  identify(bytes: Buffer, headers: string | null): Task | undefined {
+    const { ownId, key, properties } = notesOf(headers);
+    const task = this.taskOf(
+      { id: ownId, ...decodeIncoming(bytes, headers) }, { key, properties: propertiesFromNote(properties) });
+    return isValidName(textOfId(task.message.id)) ? task : undefined;
+  }
+
+  private withFoundId(task: Task): Task {
+    const { findId } = this.finders;
+    if (!findId) return task;
+    // The body and the headers may be getters, which spreading would miss.
+    const message = { ...task.message, body: task.message.body, headers: task.message.headers };
+    try {
+      const id = ask(findId, task);
+      return isEmpty(id) ? task : { ...task, message: { ...message, id } };
+    } catch (cause) {
+      const defect = new InvalidMessage('the option findId failed', { cause });
+      return { ...task, message: { ...message, id: undefined }, defect };
+    }
+  }
+
+  private withFoundKey(task: Task): Task {
+    const { findKey } = this.finders;
+    if (!findKey || task.defect) return task;
+    const withKey = (key: string | null) =>
+      ({ ...task, key, headers: withNotes(task.headers, { ...notesOf(task.headers), key }) });
+    try {
+      return withKey(textOfKey(ask(findKey, task)));
+    } catch (cause) {
+      return { ...withKey(null), defect: new InvalidMessage('the option findKey failed', { cause }) };
+    }
+  }
+}

@@ -1,0 +1,134 @@
+// What a runner and a relay both have: options, connections, a log, a status and a shutdown.
+
+import { setTimeout as sleep } from 'node:timers/promises';
+import { Database, isDuration } from '../database/database.js';
+import { Driver } from '../database/driver.js';
+import { type Installation, findInbox } from '../database/installation.js';
+import { Limits } from '../database/limits.js';
+import { Transactions } from '../database/transactions.js';
+import { effectsOf } from '../effects/definitions.js';
+import { RunnerStopped, UsageError, requireFunction } from '../messages/errors.js';
+import { outsideTrace } from '../messages/tracing.js';
+import { backoff } from '../timers.js';
+import type { Adapter, Published } from '../types.js';
+import { CountingLogger } from './counting_logger.js';
+import { LogEvent, RunnerLog } from './events.js';
+import { Health } from './health.js';
+import { Shutdown } from './shutdown.js';
+import type { Effect, RunnerOptions } from './types.js';
+
+const LONGEST_PAUSE_MS = 2000;
+
+type CommonOptions = Omit<RunnerOptions, 'findId' | 'findKey'>;
+
+interface Persistence {
+  /** Recognizes the errors that waiting cannot fix. */
+  isFinal?: (error: unknown) => boolean;
+  /** Whether to go on until the end of a shutdown, instead of its beginning. */
+  usesGrace?: boolean;
+}
+
+export class Runtime<Tx> {
+  readonly options: CommonOptions;
+  readonly effects: Map<string, Effect>;
+  readonly publishTimeoutMs: number;
+  readonly log: RunnerLog;
+  readonly health: Health;
+  readonly transactions: Transactions<Tx>;
+  readonly shutdown = new Shutdown();
+  private readonly graceMs: number;
+  private readonly logger: CountingLogger;
+  private stopping: Promise<void> | undefined;
+
+  constructor(
+    adapter: Adapter<Tx>, readonly consumer: string, options: CommonOptions,
+    { slots, connections }: { slots: number; connections: number },
+  ) {
+    const { timeLimitMs = 60_000, graceMs = 20_000 } = options;
+    if (!(timeLimitMs > 0 && isDuration(timeLimitMs) && isDuration(graceMs))) {
+      throw new UsageError('timeLimitMs must be positive, graceMs not negative, and both finite');
+    }
+    const checked = new Database(adapter, consumer, options);
+    this.logger = new CountingLogger(checked.logger);
+    this.options = { ...options, logger: this.logger };
+    this.effects = effectsOf(options);
+    this.publishTimeoutMs = checked.publishTimeoutMs;
+    this.graceMs = graceMs;
+    this.log = new RunnerLog(consumer, this.logger);
+    this.health = new Health(slots, this.log);
+    const driver = new Driver(adapter);
+    this.transactions = new Transactions(driver, new Limits(timeLimitMs, driver), connections,
+      (error) => { this.log.write(LogEvent.ConnectionDiscarded, { error }); });
+  }
+
+  get canPublish(): boolean {
+    return this.options.publish != null || this.effects.size > 0;
+  }
+
+  setDefaultPublisher(publish: (message: Published) => unknown): void {
+    requireFunction('publish', publish);
+    this.options.publish ??= publish;
+  }
+
+  /** Also sets the option schema. */
+  async findInbox(): Promise<Installation> {
+    const installation = await findInbox(new Database(this.transactions, this.consumer, this.options));
+    this.options.schema = installation.schema;
+    return installation;
+  }
+
+  waitForInbox(): Promise<Installation> {
+    return this.throughOutages(() => this.findInbox(), { isFinal: (error) => error instanceof UsageError });
+  }
+
+  /** Repeats a job until the database lets it succeed, or the runner stops. */
+  async throughOutages<T>(job: () => Promise<T>, { isFinal, usesGrace }: Persistence = {}): Promise<T> {
+    try {
+      for (let failures = 1; ; failures++) {
+        try {
+          return await job();
+        } catch (error) {
+          if (error instanceof RunnerStopped || isFinal?.(error)) throw error;
+          this.health.jobFailed(job, error);
+        }
+        const pauseMs = backoff(failures, LONGEST_PAUSE_MS);
+        await (usesGrace ? sleep(pauseMs) : this.shutdown.pause(pauseMs));
+      }
+    } finally {
+      this.health.jobEnded(job);
+    }
+  }
+
+  /** Has the status show how connecting ends. */
+  async start<T>(connect: () => Promise<T>): Promise<T> {
+    try {
+      const result = await this.shutdown.track(connect);
+      this.health.started();
+      return result;
+    } catch (error) {
+      this.health.stopped(error);
+      throw error;
+    }
+  }
+
+  /** For a start that nobody waits for. */
+  logRefusal(starting: Promise<unknown>): void {
+    starting.catch((error: unknown) => {
+      if (!(error instanceof RunnerStopped)) this.log.write(LogEvent.CannotStart, { error });
+    });
+  }
+
+  runLoop(loop: () => Promise<void>): void {
+    this.shutdown.throwIfBegun();
+    // It is rejected only if it outlasts the shutdown.
+    outsideTrace(() => this.shutdown.track(loop)).catch(() => undefined);
+  }
+
+  stop(): Promise<void> {
+    this.health.stopped();
+    return this.stopping ??= this.shutdown.run(this.graceMs).then(() => {
+      this.transactions.close();
+      this.logger.flush();
+    });
+  }
+}
