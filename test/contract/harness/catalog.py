@@ -18,6 +18,7 @@ class Scenario:
     quick: bool = False  # It is part of SCOPE=quick.
     adapters: bool = False  # It runs on every adapter too, on one edition.
     any_edition: bool = False  # The edition plays no part, so one is enough.
+    any_runtime: bool = False  # Python's two runners share this code, so asyncio is left out.
     edition: str | None = None  # It needs this edition.
     only: Sequence[str] = ()  # It needs one of these runners or adapters.
     since: str = "1.4"  # Older packages do not pass it.
@@ -35,6 +36,8 @@ class Scenario:
         editions = [each for each in available if self.edition in (None, each)]
         if scope == "full":
             return editions
+        if self.any_runtime and runner == "asyncio":
+            return []
         if runner in PLAIN_RUNNERS:
             # Python's two runners share their SQL, so asyncio repeats only the main scenarios.
             is_one_enough = self.any_edition or (runner == "asyncio" and not self.quick)

@@ -97,7 +97,9 @@ class World(ExitStack):
             return session.execute(query, values or None).fetchone()[0]
 
     def tighten(self):
-        """Turns on the extension's guards, and the timeouts of the production checklist."""
+        """Turns on the extension's guards, and uses the production checklist's roles."""
+        self.sql("""CREATE ROLE consumers ROLE app, ops; REVOKE app FROM ops;
+                    SELECT idem_register('orders', owner => 'consumers')""")
         for setting in ("idem_inbox.require_finish = on", "idem_inbox.lone_claim = error",
                         "idem_inbox.auto_register = off", "statement_timeout = '2min'",
                         "idle_in_transaction_session_timeout = '2min'"):

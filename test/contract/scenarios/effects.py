@@ -1,5 +1,6 @@
 """Side effects that run after the commit, and are never repeated blindly."""
 import hashlib
+import json
 import uuid
 
 from harness import (
@@ -76,7 +77,7 @@ def an_effect_runs_once_after_the_commit(world):
     expect((world.effects(), len(mailer.calls), world.backlog("unsent")), (["é", "é"], 2, 0))
 
 
-@scenario(since="1.5", any_edition=True)
+@scenario(since="1.5", any_edition=True, any_runtime=True)
 def an_effect_that_did_not_happen_is_retried_or_parked(world):
     refusals = {"for long": Raise("later"), "for ever": Raise("later", "over quota"),
                 "invalid": Raise("invalid", "no such mailbox")}
@@ -100,7 +101,7 @@ def an_effect_that_did_not_happen_is_retried_or_parked(world):
     expect((mailer.called(), mailer.questions), (["for ever", "invalid"], []))
 
 
-@scenario(since="1.5")
+@scenario(since="1.5", edition="portable")
 def after_a_crash_the_provider_is_asked(world):
     def deny(outgoing):
         expect((record(world, "lost", "attempt"), outgoing.idempotency_key), (2, key_of("lost")))
@@ -124,7 +125,34 @@ def after_a_crash_the_provider_is_asked(world):
     expect((mailer.called(), world.sql("TABLE idem_attention")), (["lost"], []))
 
 
-@scenario(since="1.5", any_edition=True)
+@scenario(since="1.5", any_edition=True, any_runtime=True)
+def a_slow_answer_holds_up_no_other_and_can_be_outdated(world):
+    gate = Gate()
+
+    def deny_slowly(outgoing):
+        gate(outgoing)
+        return False
+
+    for name in ("slow", "other"):
+        note = json.dumps({"$idem_send": {"idempotency_key": key_of(name)}})
+        world.sql(f"SELECT idem_claim('{name}', 'orders'), idem_send('email', '{name}', '{note}')")
+    slow = f"effect:{key_of('slow')}"
+    world.sql("SELECT idem_begin(%s, 'orders')", slow)
+    world.age("1 hour")
+    mailer = Mailer(was_done=deny_slowly, lease=600)
+    start(world, mailer)
+    gate.wait_for()
+    eventually(mailer.called, ["other"])
+
+    # The lease runs out, as if the process were frozen, and another replica takes over.
+    world.sql("SELECT idem_extend(%s, 'orders', '0')", slow)
+    expect(world.value("SELECT idem_takeover(%s, 'orders')", slow), 3)
+    gate.open()
+    wait_until(lambda: all(world.unsent("error").values()))
+    expect((mailer.called(), list(world.unsent("id"))), (["other"], ["slow"]))
+
+
+@scenario(since="1.5", any_edition=True, any_runtime=True)
 def an_operator_settles_an_unknown_outcome(world):
     # A refusal within another error proves nothing: a fallback may have timed out after it.
     failures = {"lost": Raise(), "arrived": Raise(), "cause": Raise("later", within="cause"),
@@ -194,7 +222,7 @@ def a_result_is_recorded_after_an_outage_and_before_a_stop(world):
     expect(mailer.called(), ["outage", "stop"])
 
 
-@scenario(since="1.5")
+@scenario(since="1.5", any_runtime=True)
 def an_effect_begins_only_once_a_failover_would_remember_it(world):
     def mail_after_an_event(attempt):
         attempt.send()

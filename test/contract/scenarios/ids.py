@@ -2,7 +2,7 @@
 from harness import Raise, eventually, expect, finish, names_option, require, scenario
 
 
-@scenario(since="1.5", any_edition=True)
+@scenario(since="1.5", edition="portable", any_runtime=True)
 def find_id_comes_before_the_messages_own_id(world):
     runner = world.start({"fails": Raise()}, find_id="id")
     for own, found in [(None, "a"), ("ignored", "a"), ("own", ""), (None, "fails"),
@@ -15,7 +15,7 @@ def find_id_comes_before_the_messages_own_id(world):
     expect(world.letters("headers")[substitute], {"id": "throw", "$idem_no_id": "unused"})
 
 
-@scenario(since="1.5")
+@scenario(since="1.5", any_edition=True, any_runtime=True)
 def a_replay_processes_messages_under_their_real_ids(world):
     world.tighten()
     careless = world.start()

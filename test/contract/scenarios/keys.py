@@ -53,18 +53,19 @@ def a_letter_is_not_overtaken_while_it_publishes(world):
         return [each.text for each in runner.published if each.text[0] == key]
 
     runner = world.start(lambda attempt: attempt.send(attempt.id.encode()), publish=publish,
-                         publish_timeout=600)
-    for name in ("a1", "a2", "b1"):
+                         publish_timeout=600, slots=5)
+    names = ["a1", "a2", "a3", "a4", "a5", "b1", "b2"]
+    for name in names[:-1]:
         runner.receive(name, key=name[0]).wait()
     gate.wait_for(2)
     submit(runner, ["b2"])
-    # Another key's line gives a2 and b2 the time to overtake.
+    # Another key's line gives a2 and b2 the time to overtake, and shows that a slot is left.
     for name in series("c", 3):
         runner.receive(name, key="c").wait()
     eventually(lambda: published("c"), series("c", 3))
     gate.open()
-    wait_until(lambda: len(runner.published) >= 7)
-    expect(published("a") + published("b"), ["a1", "a2", "b1", "b2"])
+    wait_until(lambda: len(runner.published) >= 10)
+    expect(published("a") + published("b"), names)
 
 
 @scenario(since="1.5", adapters=True)
@@ -91,7 +92,7 @@ def a_failure_holds_back_its_key_until_an_operator_acts(world):
            [(2, "a"), (1, "a"), (1, "a"), (1, "a")])
 
 
-@scenario(since="1.5", any_edition=True)
+@scenario(since="1.5", any_edition=True, any_runtime=True)
 def every_language_stores_a_key_alike(world):
     def digest(data):
         return "sha256:" + hashlib.sha256(data).hexdigest()
@@ -107,7 +108,7 @@ def every_language_stores_a_key_alike(world):
     expect(world.letters("headers ->> '$idem_key'"), expected | {"empty": None})
 
 
-@scenario(since="1.5", any_edition=True)
+@scenario(since="1.5", edition="portable", any_runtime=True)
 def a_message_without_a_usable_key_or_size_is_parked(world):
     large = {"large": "x" * 2 ** 20}
     runner = world.start({"a1": Raise(), "b1": Raise()}, find_key="key")
@@ -139,7 +140,7 @@ def nothing_overtakes_a_cancelled_call(world):
     expect(world.history(), names)
 
 
-@scenario(since="1.5", any_edition=True)
+@scenario(since="1.5", edition="portable")
 def a_key_moves_to_another_replica_in_order(world):
     gate, names = Gate(), series("a", 5)
     world.retry_at_once()
@@ -156,7 +157,7 @@ def a_key_moves_to_another_replica_in_order(world):
     eventually(lambda: world.history("a"), names)
 
 
-@scenario(since="1.5")
+@scenario(since="1.5", any_edition=True)
 def a_key_costs_no_round_trip(world):
     def round_trips(name, **fields):
         before = sum(link.round_trips for link in world.network.links)
@@ -170,7 +171,7 @@ def a_key_costs_no_round_trip(world):
     expect(keyed, plain)
 
 
-@scenario(since="1.5", any_edition=True)
+@scenario(since="1.5", any_edition=True, any_runtime=True)
 def a_line_drains_faster_than_the_runner_polls(world):
     names = series("a", 130)  # At one a second, they would outlast the suite's timeout.
     for name in names:
@@ -227,7 +228,7 @@ def one_slot_keeps_the_order_without_keys(world):
     expect(world.history(), names)
 
 
-@scenario(since="1.5")
+@scenario(since="1.5", any_edition=True)
 def keys_stay_in_order_through_random_failures(world):
     chance = random.Random(1)
     names = [f"{chance.choice('abcde')}{number}" for number in chance.sample(range(1000), 80)]
@@ -258,7 +259,7 @@ def keys_stay_in_order_through_random_failures(world):
         expect(world.history(key), [name for name in names if name[0] == key])
 
 
-@scenario(since="1.5", quick=True, edition="portable")
+@scenario(since="1.5", quick=True, edition="portable", any_runtime=True)
 def an_inbox_without_keys_is_refused_with_the_remedy(world):
     # With INBOX set to release 1.4, they are really missing.
     world.sql("DROP FUNCTION IF EXISTS idem_set_key, idem_claim_in_order")

@@ -20,7 +20,7 @@ def as_note(properties):
     return properties | {"key": {"$idem_bytes": properties["key"]}}
 
 
-@scenario(since="1.5", any_edition=True)
+@scenario(since="1.5", any_edition=True, any_runtime=True)
 def every_try_gets_the_same_properties(world):
     def fail_once(attempt):
         if attempt.try_number == 1:
@@ -48,7 +48,7 @@ def every_try_gets_the_same_properties(world):
             expect(attempt.properties, {} if attempt.id == "plain" else INCOMING)
 
 
-@scenario(since="1.5", any_edition=True)
+@scenario(since="1.5", any_edition=True, any_runtime=True)
 def malformed_notes_are_ignored(world):
     for number, note in enumerate(MALFORMED):
         headers = json.dumps(OWN | dict.fromkeys(FORGED, note))

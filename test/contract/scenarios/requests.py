@@ -27,7 +27,7 @@ def a_request_sends_if_its_transaction_commits(world):
         attempt.send(b"the handler's own")
 
     world.tighten()
-    world.sql("SELECT idem_register('web', owner => 'app')")
+    world.sql("SELECT idem_register('web', owner => 'consumers')")
     process = world.start(handler, publish=True)
     process.transaction(failing_request).error()
     process.transaction(request).wait()
