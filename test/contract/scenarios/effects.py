@@ -1,6 +1,7 @@
 """Side effects that run after the commit, and are never repeated blindly."""
 import hashlib
 import json
+import time
 import uuid
 
 from harness import (
@@ -228,21 +229,28 @@ def an_effect_begins_only_once_a_failover_would_remember_it(world):
         attempt.send()
         mail_id(attempt)
 
-    publishing, mailing = Gate(), Gate()
+    def mail(outgoing):
+        lease_ends.append(record(world, "a", "lease_until"))
+        mailing(outgoing)
+
+    publishing, mailing, lease_ends = Gate(), Gate(), []
     world.sql("ALTER ROLE app SET synchronous_commit = off")
-    standby, mailer = world.add_synchronous_standby(), Mailer(mailing, lease=600)
+    standby, mailer = world.add_synchronous_standby(), Mailer(mail, lease=SHORT_LIMIT)
     runner = start(world, mailer, mail_after_an_event, publish=publishing, time_limit=600)
     runner.handle("a")
     publishing.wait_for()
     standby.crash()
     publishing.open()
     wait_until(lambda: world.backends("wait_event = 'SyncRep'") or mailer.calls)
+    time.sleep(SHORT_LIMIT)  # The lease ends during the commit, so another replica could take over.
     expect(mailer.calls, [])
+    standby_returns = world.value("SELECT now()")
     standby.start()
     mailing.wait_for()
+    require(lease_ends[0] > standby_returns, "the effect began after its lease had ended")
     world.server.crash()
     world.promote(standby)
-    expect(record(world, "a"), "in_progress")
+    expect(record(world, "a", "attempt"), 1)
     mailing.open()
     eventually(lambda: record(world, "a"), "completed")
     expect(mailer.called(), ["a"])

@@ -228,6 +228,23 @@ def one_slot_keeps_the_order_without_keys(world):
     expect(world.history(), names)
 
 
+@scenario(since="1.5", any_edition=True, any_runtime=True)
+def one_slot_keeps_the_order_through_an_outage(world):
+    publishing, names = Gate(), series("m", 8)
+    runner = world.start({names[0]: lambda attempt: attempt.send()}, publish=publishing, slots=1,
+                         publish_timeout=600)
+    runner.submit(names[0])
+    publishing.wait_for()
+    finish(runner.submit(name, redelivered=True) for name in names[1:5])
+    fresh = [runner.submit(name) for name in names[5:]]
+    world.server.crash()
+    publishing.open()
+    wait_until(lambda: runner.logged("waiting for the database"))
+    world.server.start()
+    finish(fresh)
+    expect(world.history(), names)
+
+
 @scenario(since="1.5", any_edition=True)
 def keys_stay_in_order_through_random_failures(world):
     chance = random.Random(1)
