@@ -43,8 +43,14 @@ internal static class BrokerConnection
         if (string.IsNullOrEmpty(broker.Ssl.ServerName))
             broker.Ssl.ServerName = broker.HostName;
         broker.Ssl.CertificateValidationCallback ??= (_, _, _, errors) => Verify(broker.Ssl, errors);
+        // The client's own recovery would subscribe again while the database is away.
+        broker.AutomaticRecoveryEnabled = false;
         return broker;
     }
+
+    // Neither throws nor waits long for a broker that does not answer.
+    public static Task DiscardAsync(this IConnection connection) =>
+        connection.DisposeAsync().AsTask().EndsWithinAsync(TimeSpan.FromSeconds(2));
 
     // The client's own check is the same, but its error does not say what is wrong.
     private static bool Verify(SslOption tls, SslPolicyErrors errors)

@@ -27,6 +27,9 @@ public sealed record RabbitConsumerOptions : InboxRunnerOptions
 
     /// <summary>Changes the settings of the broker's connection, such as those of TLS.</summary>
     public Action<ConnectionFactory>? ConfigureBroker { get; set; }
+
+    /// <summary>For a stream: how far back each subscription begins.</summary>
+    public TimeSpan? Reread { get; set; }
 }
 
 /// <summary>Feeds an <see cref="InboxRunner"/> from a RabbitMQ queue, which must exist.</summary>
@@ -51,7 +54,7 @@ public static class RabbitConsumer
             .AddSingleton(options.Database ?? own!)
             .AddRunner(
                 options.Consumer ?? queue, DataSourceDriver.From(handler), _ => options with { })
-            .FromRabbitMQ(url, queue, options.Exchange, options.ConfigureBroker);
+            .Subscribe(url, new(queue, options.Reread), options.Exchange, options.ConfigureBroker);
         await builder.Build().RunAsync(cancellation);
     }
 
@@ -66,14 +69,29 @@ public static class RabbitConsumer
     /// <param name="configure">Changes the connection's settings, such as those of TLS.</param>
     public static InboxRunnerBuilder FromRabbitMQ(
         this InboxRunnerBuilder runner, string url, string queue, string exchange = "",
-        Action<ConnectionFactory>? configure = null)
+        Action<ConnectionFactory>? configure = null) =>
+        runner.Subscribe(url, new(queue, Reread: null), exchange, configure);
+
+    /// <summary>
+    /// As <see cref="FromRabbitMQ"/>, for a stream. Each subscription begins as far back as
+    /// <paramref name="reread"/>, which must be shorter than the inbox's retention.
+    /// </summary>
+    public static InboxRunnerBuilder FromRabbitMQStream(
+        this InboxRunnerBuilder runner, string url, string queue, TimeSpan reread,
+        string exchange = "", Action<ConnectionFactory>? configure = null) =>
+        runner.Subscribe(url, new(queue, reread), exchange, configure);
+
+    private static InboxRunnerBuilder Subscribe(
+        this InboxRunnerBuilder runner, string url, RabbitQueue queue, string exchange,
+        Action<ConnectionFactory>? configure)
     {
         var broker = BrokerConnection.FromUrl(url, runner.Name, configure);
-        if (string.IsNullOrEmpty(queue) || !IsShortString(queue) || !IsShortString(exchange))
+        if (string.IsNullOrEmpty(queue.Name) || !IsShortString(queue.Name)
+            || !IsShortString(exchange))
             throw new ArgumentException(
                 "A queue's name has 1 to 255 bytes, an exchange's up to 255.");
-        // The client's own recovery would subscribe again while the database is away.
-        broker.AutomaticRecoveryEnabled = false;
+        if (queue.Reread is { TotalSeconds: <= 0 or >= 1e9 })
+            throw new ArgumentException("Reread must be positive, and below 1e9 seconds.");
 
         var publisher = new RabbitPublisher(broker, exchange);
         runner.Services.AddKeyedSingleton<UnsentMessagePublisher>(

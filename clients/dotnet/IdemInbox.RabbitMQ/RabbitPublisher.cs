@@ -9,33 +9,75 @@ namespace IdemInbox;
 // flight has a channel to itself, because the broker closes a channel to refuse a message.
 internal sealed class RabbitPublisher(ConnectionFactory broker, string exchange) : IAsyncDisposable
 {
+    public const string Source = "RabbitMQ publisher";
+
+    // What a frame has besides the properties, and the header with which the client numbers it.
+    private const int HeaderFrameOverhead = 20 + 29;
+
+    private static readonly TimeSpan WatchInterval = TimeSpan.FromSeconds(1);
+
     private readonly SemaphoreSlim connecting = new(1);
     private readonly ConcurrentStack<IChannel> idle = [];
-    private IConnection? connection;
+    private readonly TaskCompletionSource needed = new(TaskCreationOptions.RunContinuationsAsynchronously);
+    private readonly CancellationTokenSource closing = new();
+    private volatile BlockableConnection? current;
+    private Task watching = Task.CompletedTask;
+
+    // Otherwise the first message does, since many consumers never send.
+    public void ConnectEarly() => needed.TrySetResult();
+
+    // Keeps the status true while nothing is sent.
+    public void Watch(Action<string> reportReady, Action<Exception, string> reportError) =>
+        watching = WatchAsync(reportReady, reportError);
 
     public async Task PublishAsync(UnsentMessage message, CancellationToken cancellation)
     {
-        var headers = InboxHeaders.FromJson(message.Headers);
-        if (!headers.Keys.Append(message.Destination).All(RabbitConsumer.IsShortString))
-            throw new InvalidMessageException(
-                "A routing key or header name has at most 255 bytes.");
-        var properties = new BasicProperties
-        {
-            MessageId = $"{message.Id}",
-            Persistent = true,
-            Headers = headers,
-        };
-        var channel = await BorrowChannelAsync(cancellation);
+        var properties = RabbitProperties.Outgoing(message);
+        needed.TrySetResult();
+        var connection = await RequireConnectionAsync(cancellation);
+        var size = HeaderFrameOverhead + ((IAmqpWriteable)properties).GetRequiredBufferSize();
+        if (connection.Client.FrameMax is > 0 and var most && size > most)
+            throw new InvalidMessageException("The headers do not fit into an AMQP frame.");
+
+        using var waiting =
+            CancellationTokenSource.CreateLinkedTokenSource(cancellation, connection.Stalled);
         try
         {
-            await channel.BasicPublishAsync(
-                exchange, message.Destination, mandatory: true, properties, message.Body,
-                cancellation);
+            // The client may be stuck in a write, or in cleaning up, whatever its token says.
+            await SendAsync(connection.Client, message, properties, waiting.Token)
+                .WaitAsync(waiting.Token);
+        }
+        catch (OperationCanceledException) when (
+            waiting.IsCancellationRequested && !cancellation.IsCancellationRequested)
+        {
+            throw connection.BlockError();
         }
         catch (OperationInterruptedException refusal) when (
             refusal.ShutdownReason?.ReplyCode == Constants.PreconditionFailed)
         {
             throw new InvalidMessageException(refusal.ShutdownReason.ReplyText, refusal);
+        }
+    }
+
+    public async ValueTask DisposeAsync()
+    {
+        await closing.CancelAsync();
+        await watching.EndsWithinAsync(WatchInterval);
+        if (current != null)
+            await current.DisposeAsync();
+    }
+
+    private async Task SendAsync(
+        IConnection connection, UnsentMessage message, BasicProperties properties,
+        CancellationToken cancellation)
+    {
+        var channel = await BorrowChannelAsync(connection);
+        try
+        {
+            cancellation.ThrowIfCancellationRequested();
+            await channel.BasicPublishAsync(
+                message.Properties.Exchange ?? exchange, message.Destination, mandatory: true,
+                properties, message.Body, cancellation);
         }
         finally
         {
@@ -43,13 +85,7 @@ internal sealed class RabbitPublisher(ConnectionFactory broker, string exchange)
         }
     }
 
-    public async ValueTask DisposeAsync()
-    {
-        if (connection != null)
-            await connection.DiscardAsync();
-    }
-
-    private async Task<IChannel> BorrowChannelAsync(CancellationToken cancellation)
+    private async Task<IChannel> BorrowChannelAsync(IConnection connection)
     {
         while (idle.TryPop(out var channel))
         {
@@ -57,29 +93,45 @@ internal sealed class RabbitPublisher(ConnectionFactory broker, string exchange)
                 return channel;
             await channel.DisposeAsync();
         }
+        return await connection.CreateChannelAsync(
+            new(publisherConfirmationsEnabled: true, publisherConfirmationTrackingEnabled: true),
+            closing.Token);
+    }
+
+    private async Task<BlockableConnection> RequireConnectionAsync(CancellationToken cancellation)
+    {
         await connecting.WaitAsync(cancellation);
         try
         {
-            if (connection is not { IsOpen: true })
+            if (current is { Client.IsOpen: false })
             {
-                await DisposeAsync();
-                connection = null;
-                connection = await broker.CreateConnectionAsync(cancellation);
+                await current.DisposeAsync();
+                current = null;
             }
-            return await connection.CreateChannelAsync(new(
-                publisherConfirmationsEnabled: true, publisherConfirmationTrackingEnabled: true),
-                cancellation);
+            current ??= new(await broker.CreateConnectionAsync(cancellation));
+            return current.Stalled.IsCancellationRequested ? throw current.BlockError() : current;
         }
         finally
         {
             connecting.Release();
         }
     }
-}
 
-internal static class RabbitConnections
-{
-    // Neither throws nor waits long for a broker that does not answer.
-    public static Task DiscardAsync(this IConnection connection) =>
-        connection.DisposeAsync().AsTask().EndsWithinAsync(TimeSpan.FromSeconds(2));
+    private async Task WatchAsync(Action<string> reportReady, Action<Exception, string> reportError)
+    {
+        await needed.Task.WaitAsync(closing.Token);
+        while (true)
+        {
+            try
+            {
+                await RequireConnectionAsync(closing.Token);
+                reportReady(Source);
+            }
+            catch (Exception error) when (!closing.IsCancellationRequested)
+            {
+                reportError(error, Source);
+            }
+            await Task.Delay(WatchInterval, closing.Token);
+        }
+    }
 }

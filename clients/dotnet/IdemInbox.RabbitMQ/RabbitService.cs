@@ -4,18 +4,42 @@ using RabbitMQ.Client;
 
 namespace IdemInbox;
 
+internal sealed record RabbitQueue(string Name, TimeSpan? Reread)
+{
+    // The argument that says where to begin in a stream, and a header of all its deliveries.
+    public const string StreamOffset = "x-stream-offset";
+
+    public Dictionary<string, object?>? Arguments =>
+        Reread is { } age ? new() { [StreamOffset] = $"{Math.Ceiling(age.TotalSeconds)}s" } : null;
+}
+
 // Keeps a runner subscribed to a queue until the host stops.
 internal sealed partial class RabbitService(
-    InboxRunner runner, ConnectionFactory broker, string queue, RabbitPublisher publisher,
+    InboxRunner runner, ConnectionFactory broker, RabbitQueue queue, RabbitPublisher publisher,
     IHostApplicationLifetime lifetime, ILogger log) : BackgroundService
 {
     private static readonly TimeSpan ReconnectDelay = TimeSpan.FromSeconds(1);
+
+    private readonly string source = $"queue '{queue.Name}'";
+    private bool hasWarnedOfStream;
+
+    // The client drops the connection at a message that it cannot decode, such as one with a
+    // decimal of 29 places. Each time, that costs all prefetched messages a delivery, until a quorum
+    // queue drops them together. So the next ones are fetched one by one.
+    private bool fetchesSingly;
+
+    public override Task StartAsync(CancellationToken cancellationToken)
+    {
+        runner.ReportSourceWaiting(source);
+        return base.StartAsync(cancellationToken);
+    }
 
     protected override async Task ExecuteAsync(CancellationToken stoppingToken)
     {
         // The host stops its services one by one, but all runners' grace periods should overlap.
         using var stopping = CancellationTokenSource.CreateLinkedTokenSource(
             stoppingToken, lifetime.ApplicationStopping);
+        publisher.Watch(runner.ReportSourceReady, runner.ReportSourceError);
         while (!stopping.IsCancellationRequested)
         {
             try
@@ -25,7 +49,7 @@ internal sealed partial class RabbitService(
             catch (Exception error)
             {
                 if (!stopping.IsCancellationRequested)
-                    runner.ReportSourceError(error);
+                    runner.ReportSourceError(error, source);
             }
             await Task.Delay(ReconnectDelay, stopping.Token)
                 .ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
@@ -34,7 +58,7 @@ internal sealed partial class RabbitService(
         await publisher.DisposeAsync();
     }
 
-    // Returns at shutdown, and throws why the subscription has ended otherwise.
+    // Returns at shutdown or after fetching singly, and otherwise throws why it has ended.
     private async Task ConsumeAsync(CancellationToken stopping)
     {
         // Each subscription may cost the prefetched messages one of a quorum queue's 20 deliveries.
@@ -43,18 +67,21 @@ internal sealed partial class RabbitService(
         try
         {
             var channel = await connection.CreateChannelAsync(cancellationToken: stopping);
-            using var subscription = new RabbitSubscription(runner, channel);
             // Twice the slots, so that a slot that becomes free need not wait for the broker.
-            await channel.BasicQosAsync(0, (ushort)(2 * runner.Slots), global: false, stopping);
-            var tag =
-                await channel.BasicConsumeAsync(queue, autoAck: false, subscription, stopping);
-            LogSubscribed(log, runner.Name, queue);
-            if (await subscription.Lost.EndsWithinAsync(Timeout.InfiniteTimeSpan, stopping))
-                throw await subscription.Lost;
+            var prefetch = (ushort)Math.Min(2L * runner.Slots, ushort.MaxValue);
+            using var subscription = new RabbitSubscription(
+                runner, channel, queue, limit: fetchesSingly ? prefetch : null, WarnOfStream);
+            await channel.BasicQosAsync(0, fetchesSingly ? (ushort)1 : prefetch, global: false, stopping);
+            await channel.BasicConsumeAsync(
+                queue.Name, autoAck: false, consumerTag: "", queue.Arguments, subscription, stopping);
+            LogSubscribed(log, runner.Name, queue.Name);
+            runner.ReportSourceReady(source);
 
-            var stopped = runner.StopAsync(CancellationToken.None);
-            await channel.BasicCancelAsync(tag, noWait: true, CancellationToken.None);
-            await stopped;
+            // It stays subscribed to the end, so that no standby is activated while a handler runs.
+            if (!await subscription.Lost.EndsWithinAsync(Timeout.InfiniteTimeSpan, stopping))
+                await runner.StopAsync(CancellationToken.None);
+            else if (await subscription.Lost is { } reason)
+                throw reason;
             await subscription.WhenSettledAsync()
                 .EndsWithinAsync(ReconnectDelay, CancellationToken.None);
             // Closing the channel first makes the broker apply the acknowledgements.
@@ -63,9 +90,26 @@ internal sealed partial class RabbitService(
         }
         finally
         {
+            fetchesSingly = connection.CloseReason is
+            {
+                Initiator: ShutdownInitiator.Library,
+                ReplyCode: Constants.SyntaxError or Constants.FrameError,
+            };
             await connection.DiscardAsync();
         }
     }
+
+    private void WarnOfStream()
+    {
+        if (!hasWarnedOfStream)
+            LogStream(log, runner.Name, queue.Name);
+        hasWarnedOfStream = true;
+    }
+
+    [LoggerMessage(LogLevel.Error,
+        "Consumer '{Consumer}': queue '{Queue}' seems to be a stream, which skips what is published " +
+        "while the consumer is away. Set the option Reread, or call FromRabbitMQStream().")]
+    private static partial void LogStream(ILogger log, string consumer, string queue);
 
     [LoggerMessage(LogLevel.Information, "Consumer '{Consumer}' has subscribed to queue '{Queue}'")]
     private static partial void LogSubscribed(ILogger log, string consumer, string queue);

@@ -1,23 +1,22 @@
 using System.Collections.Concurrent;
-using System.Text;
-using System.Text.Unicode;
 using RabbitMQ.Client;
 using RabbitMQ.Client.Events;
 
 namespace IdemInbox;
 
-// Gives the deliveries of one channel to a runner, and acknowledges them.
-internal sealed class RabbitSubscription(InboxRunner runner, IChannel channel)
+// Gives the deliveries of one channel to a runner, up to a limit if any, and acknowledges them.
+internal sealed class RabbitSubscription(
+    InboxRunner runner, IChannel channel, RabbitQueue queue, ulong? limit, Action warnOfStream)
     : AsyncDefaultBasicConsumer(channel), IDisposable
 {
-    private readonly TaskCompletionSource<Exception> lost =
+    private readonly TaskCompletionSource<Exception?> lost =
         new(TaskCreationOptions.RunContinuationsAsynchronously);
 
     private readonly CancellationTokenSource ended = new();
     private readonly ConcurrentDictionary<Task, bool> unsettled = [];
 
-    // Why the subscription has ended.
-    public Task<Exception> Lost => lost.Task;
+    // Why the subscription has ended, or null if it has reached its limit.
+    public Task<Exception?> Lost => lost.Task;
 
     public Task WhenSettledAsync() => Task.WhenAll(unsettled.Keys);
 
@@ -30,11 +29,19 @@ internal sealed class RabbitSubscription(InboxRunner runner, IChannel channel)
         IReadOnlyBasicProperties properties, ReadOnlyMemory<byte> body,
         CancellationToken cancellationToken = default)
     {
-        // The client replaces invalid bytes with U+FFFD, which would make different ids equal.
-        var id = properties.MessageId is { } text && !text.Contains('\uFFFD') ? text : null;
-        var message = new ConsumedMessage(id, body.ToArray(), Plain(properties.Headers))
+        if (deliveryTag > limit)
+            lost.TrySetResult(null);
+        if (Lost.IsCompleted)   // it would overtake a message that has to be delivered again
+            return Task.CompletedTask;
+        if (queue.Reread == null && properties.Headers?.ContainsKey(RabbitQueue.StreamOffset) == true)
+            warnOfStream();
+        var message = new ConsumedMessage(
+            RabbitProperties.Text(properties.MessageId), body.ToArray(),
+            RabbitProperties.Plain(properties.Headers))
         {
-            Redelivered = redelivered,
+            Properties = RabbitProperties.Incoming(exchange, routingKey, properties),
+            // A stream flags nothing, not even a message that has killed the last process.
+            Redelivered = redelivered || queue.Reread != null,
         };
         var settling = SettleAsync(deliveryTag, message);
         unsettled[settling] = true;
@@ -50,20 +57,6 @@ internal sealed class RabbitSubscription(InboxRunner runner, IChannel channel)
         Task.FromResult(
             lost.TrySetResult(new IOException($"The channel closed: {reason.ReplyText}")));
 
-    // The client hands over text as bytes, which an operator could not read in a stored message.
-    private static Dictionary<string, object?>? Plain(IDictionary<string, object?>? table) =>
-        table?.ToDictionary(field => field.Key, field => PlainValue(field.Value));
-
-    private static object? PlainValue(object? value) => value switch
-    {
-        byte[] bytes when Utf8.IsValid(bytes) => Encoding.UTF8.GetString(bytes),
-        BinaryTableValue binary => binary.Bytes,
-        AmqpTimestamp time => time.UnixTime,
-        IDictionary<string, object?> table => Plain(table),
-        IList<object?> items => items.Select(PlainValue).ToList(),
-        _ => value,
-    };
-
     private async Task SettleAsync(ulong tag, ConsumedMessage message)
     {
         try
@@ -75,7 +68,10 @@ internal sealed class RabbitSubscription(InboxRunner runner, IChannel channel)
             }
             catch (UnstorableMessageException)
             {
-                await Channel.BasicRejectAsync(tag, requeue: false);
+                if (queue.Reread == null)
+                    await Channel.BasicRejectAsync(tag, requeue: false);
+                else    // a stream takes no rejections
+                    await Channel.BasicAckAsync(tag, multiple: false);
             }
         }
         catch (RunnerStoppingException)

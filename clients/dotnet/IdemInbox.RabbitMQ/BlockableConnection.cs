@@ -1,0 +1,39 @@
+using RabbitMQ.Client;
+
+namespace IdemInbox;
+
+// A connection from which the broker stops reading while it is short of memory or disk.
+internal sealed class BlockableConnection : IAsyncDisposable
+{
+    // A short block is waited out. During a longer one publishing fails at once, to free the slots.
+    private static readonly TimeSpan ShortBlock = TimeSpan.FromSeconds(5);
+
+    private volatile CancellationTokenSource stalled = new();
+    private volatile string reason = "";
+
+    public BlockableConnection(IConnection client)
+    {
+        Client = client;
+        client.ConnectionBlockedAsync += (_, block) =>
+        {
+            reason = block.Reason;
+            stalled.CancelAfter(ShortBlock);
+            return Task.CompletedTask;
+        };
+        client.ConnectionUnblockedAsync += (_, _) =>
+        {
+            stalled.CancelAfter(Timeout.InfiniteTimeSpan);
+            stalled = new();
+            return Task.CompletedTask;
+        };
+    }
+
+    public IConnection Client { get; }
+
+    // Cancelled once the current block, or the next one, has lasted long.
+    public CancellationToken Stalled => stalled.Token;
+
+    public IOException BlockError() => new($"RabbitMQ has blocked publishing: {reason}");
+
+    public async ValueTask DisposeAsync() => await Client.DiscardAsync();
+}
