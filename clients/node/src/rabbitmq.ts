@@ -1,54 +1,62 @@
-// The RabbitMQ consumer, on amqplib.
+// The RabbitMQ consumer and relay, on amqplib.
 
 import type { ConsumeMessage } from 'amqplib';
-import type { Pool, PoolClient } from 'pg';
-import { createPool } from './database/environment.js';
+import type { PoolClient } from 'pg';
 import { UsageError, requireFunction } from './messages/errors.js';
-import { fromPool } from './pg.js';
-import { DEFAULT_SLOTS, Runner } from './runner/runner.js';
-import type { Delivery, RunnerOptions } from './runner/types.js';
+import type { Relay } from './outbox/relay.js';
+import { Runner } from './runner/runner.js';
+import type { Consumed, RelayOptions, RunnerOptions } from './runner/types.js';
+import {
+  type HostOptions, refuseOptions, runRelay, runTogether, withRunner,
+} from './sources/hosting.js';
 import { Publisher } from './sources/rabbitmq_publisher.js';
-import { Subscription, defaultMessage } from './sources/rabbitmq_subscription.js';
-import { untilSignalled } from './sources/signals.js';
-import type { Adapter, Handler, Message } from './types.js';
+import { type Queue, Subscription, defaultMessage } from './sources/rabbitmq_subscription.js';
+import type { Handler, Message } from './types.js';
 
-export interface ConsumeOptions<Tx> extends RunnerOptions {
-  /** Default: a node-postgres pool of its own, configured by PGHOST and the like. */
-  database?: Adapter<Tx> | undefined;
+interface BrokerOptions<Tx> extends HostOptions<Tx> {
+  /** Gets the outgoing messages. The default exchange routes them to the destination's queue. */
+  exchange?: string | undefined;
+}
+
+export interface ConsumeOptions<Tx> extends RunnerOptions<Buffer>, BrokerOptions<Tx> {
   /** The name under which the inbox keeps the messages. Default: the queue's. */
   consumer?: string | undefined;
-  /** Gets what handlers send. The default exchange routes it to the destination's queue. */
-  exchange?: string | undefined;
   /** Default: the id is the property message_id, and the body and headers are the delivery's. */
   toMessage?: ((delivery: ConsumeMessage) => Message & { body: Buffer }) | undefined;
-  /** Stops the consumer, instead of SIGTERM and SIGINT. */
-  signal?: AbortSignal | undefined;
+  /** For a stream: how far back each subscription begins. */
+  rereadMs?: number | undefined;
 }
+
+export interface RabbitRelayOptions<Tx> extends RelayOptions, BrokerOptions<Tx> {}
+
+export type QueueHandler<Tx> = Handler<Tx, Consumed<Buffer>> | Runner<Tx, Buffer>;
 
 function isName(name: unknown): boolean {
   return typeof name === 'string' && Buffer.byteLength(name) <= 255;
 }
 
+function checkNames(url: string, exchange: string | undefined, queues: string[]): void {
+  // The message must not quote the URL, which has a password.
+  if (!URL.canParse(url) || !/^amqps?:/.test(url)) {
+    throw new UsageError('the URL must be valid, and begin with amqp:// or amqps://');
+  }
+  if (!queues.every((queue) => queue && isName(queue)) || !isName(exchange ?? '')) {
+    throw new UsageError('queue must have 1 to 255 bytes, and exchange at most 255');
+  }
+}
+
 async function consumeUntil<Tx>(
-  signal: AbortSignal, url: string, queue: string, handler: Handler<Tx, Delivery<Buffer>>,
-  options: ConsumeOptions<Tx>,
+  signal: AbortSignal, runner: Runner<Tx, Buffer>, queue: Queue, exchange: string,
 ): Promise<void> {
-  const { consumer = queue, exchange = '', toMessage = defaultMessage } = options;
-  const pool = options.database ? undefined : await createPool(options.slots ?? DEFAULT_SLOTS);
-  const publisher = new Publisher(url, exchange);
-  const runner = new Runner(options.database ?? fromPool(pool as Pool) as Adapter<Tx>, consumer,
-    handler, options);
+  const publisher = new Publisher(queue.url, exchange, runner);
   runner.setDefaultPublisher((message) => publisher.publish(message));
-  const subscription = new Subscription(runner, url, queue, toMessage);
-  const stop = () => void subscription.stop();
-  signal.addEventListener('abort', stop);
+  const subscription = new Subscription(runner, queue);
+  signal.addEventListener('abort', () => void subscription.stop());
   try {
     if (!signal.aborted) await subscription.run();
   } finally {
-    signal.removeEventListener('abort', stop);
     await subscription.stop();
     await publisher.close();
-    void pool?.end();
   }
 }
 
@@ -58,17 +66,41 @@ async function consumeUntil<Tx>(
  * with the destination as the routing key, unless there is a publish option.
  */
 export async function consume<Tx = PoolClient>(
-  url: string, queue: string, handler: Handler<Tx, Delivery<Buffer>>,
-  options: ConsumeOptions<Tx> = {},
+  url: string, queue: string, handler: QueueHandler<Tx>, options: ConsumeOptions<Tx> = {},
 ): Promise<void> {
-  // The message must not quote the URL, which has a password.
-  if (!URL.canParse(url) || !/^amqps?:/.test(url)) {
-    throw new UsageError('the URL must be valid, and begin with amqp:// or amqps://');
+  checkNames(url, options.exchange, [queue]); // as a key, undefined would become a name
+  await consumeAll(url, { [queue]: handler }, options);
+}
+
+/** As consume(), for several queues. They stop together, also if one cannot start. */
+export async function consumeAll<Tx = PoolClient>(
+  url: string, handlers: Record<string, QueueHandler<Tx>>, options: ConsumeOptions<Tx> = {},
+): Promise<void> {
+  const { exchange = '', toMessage = defaultMessage, rereadMs, signal, ...ofRunner } = options;
+  const queues = Object.entries(handlers);
+  checkNames(url, exchange, Object.keys(handlers));
+  if (queues.length === 0) throw new UsageError('there must be at least one queue');
+  requireFunction('toMessage', toMessage);
+  if (rereadMs !== undefined && !(rereadMs > 0 && rereadMs < 1e12)) {
+    throw new UsageError('rereadMs must be a positive number, below 1e12');
   }
-  if (!queue || !isName(queue) || !isName(options.exchange ?? '')) {
-    throw new UsageError('queue must have 1 to 255 bytes, and exchange at most 255');
-  }
-  if (options.toMessage !== undefined) requireFunction('toMessage', options.toMessage);
-  const run = (signal: AbortSignal) => consumeUntil(signal, url, queue, handler, options);
-  await (options.signal ? run(options.signal) : untilSignalled(run));
+  if (queues.every(([, handler]) => handler instanceof Runner)) refuseOptions(ofRunner, 'runner');
+
+  await runTogether(queues.map(([name, handler]) => (stopping) =>
+    withRunner(handler, options.consumer ?? name, options,
+      (runner) => consumeUntil(stopping, runner, { url, name, toMessage, rereadMs }, exchange))),
+  signal);
+}
+
+/** Publishes what send() has stored under the sender's name, until SIGTERM or SIGINT. */
+export async function relay<Tx = PoolClient>(
+  url: string, sender: string | Relay<Tx>, { exchange = '', ...options }: RabbitRelayOptions<Tx> = {},
+): Promise<void> {
+  checkNames(url, exchange, []);
+  await runRelay(sender, options, (owner) => {
+    const publisher = new Publisher(url, exchange, owner);
+    owner.setDefaultPublisher((message) => publisher.publish(message));
+    publisher.connectEarly();
+    return publisher;
+  });
 }
