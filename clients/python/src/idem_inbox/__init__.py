@@ -1,8 +1,9 @@
 """Processes each message once, in the PostgreSQL transaction that does the work.
 
-Import Runner or Inbox from the module for your driver: psycopg, sqlalchemy or django.
+Import Runner, Relay or Inbox from the module for your driver: psycopg, sqlalchemy or django.
 """
 from .database.install import install_sql
+from .hosting.status import Status
 from .messages.errors import (
     InvalidMessage,
     RetryLater,
@@ -10,9 +11,13 @@ from .messages.errors import (
     UnstorableMessage,
     UsageError,
 )
+from .messages.properties import Properties
 from .messages.types import Call, Message, Outgoing, Position, Result, Verdict
+from .outbox.effects import Effect
+from .runner.single_try import TryResult
 
 __all__ = [
-    "Call", "InvalidMessage", "Message", "Outgoing", "Position", "Result", "RetryLater",
-    "RunnerStopped", "UnstorableMessage", "UsageError", "Verdict", "install_sql",
+    "Call", "Effect", "InvalidMessage", "Message", "Outgoing", "Position", "Properties", "Result",
+    "RetryLater", "RunnerStopped", "Status", "TryResult", "UnstorableMessage", "UsageError",
+    "Verdict", "install_sql",
 ]

@@ -1,4 +1,6 @@
 """The inbox and the runner on Django. Handlers run in atomic() and get the connection."""
+from collections.abc import Mapping
+from functools import partial
 from typing import Any
 
 from django.db import connections, router
@@ -13,7 +15,12 @@ from .database.interface import Adapter
 from .database.statements import prefix
 from .inbox.synchronous import SyncBase
 from .messages.errors import UsageError as UsageError
+from .messages.properties import Properties
+from .messages.types import Body
+from .outbox import request
 from .runner.interface import ThreadRunner
+from .runner.relay import ThreadRelay
+from .runtime.threads import run_blocking
 
 
 class Inbox(SyncBase[str, BaseDatabaseWrapper]):
@@ -31,6 +38,31 @@ class Runner(ThreadRunner[str, BaseDatabaseWrapper]):
 
     def _make_driver(self, database: str, time_limit: float) -> Driver:
         return DjangoDriver(database)
+
+
+class Relay(ThreadRelay[str]):
+    """Publishes what send() has stored, given a database alias."""
+
+    def _make_driver(self, database: str, time_limit: float) -> Driver:
+        return DjangoDriver(database)
+
+
+def send(
+    tx: BaseDatabaseWrapper | str, sender: str, destination: str, body: Body,
+    headers: Mapping[str, object] | None = None, *, properties: Properties | None = None,
+    schema: str | None = None,
+) -> str:
+    """Inside atomic(): stores a message for the Relay of sender, and returns its id.
+
+    tx is a connection or its alias, such as "default".
+    """
+    connection = connections[tx] if isinstance(tx, str) and tx in connections else tx
+    if isinstance(connection, str) or not hasattr(connection, "get_autocommit"):
+        raise UsageError(f'send() takes a connection or its alias, such as "default", not {tx!r}')
+    if connection.get_autocommit():
+        raise UsageError(f"{request.NO_TRANSACTION}; call it inside transaction.atomic()")
+    query = partial(DjangoAdapter(connection.alias).query, connection)
+    return run_blocking(request.send(query, sender, destination, body, headers, properties, schema))
 
 
 class InstallInbox(Operation):

@@ -1,10 +1,13 @@
 """The inbox and the runner on psycopg 3. Handlers get a connection."""
 import inspect
+from collections.abc import Mapping
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
+from functools import partial
 from typing import Any, Protocol
 
 from psycopg import AsyncConnection, Connection
 
+from .database.connection import IDLE
 from .database.driver import Driver
 from .database.install import install_sql
 from .database.interface import Adapter
@@ -14,9 +17,13 @@ from .inbox.psycopg_adapter import AsyncPsycopgAdapter, PsycopgAdapter
 from .inbox.synchronous import SyncBase
 from .messages.errors import UsageError as UsageError
 from .messages.errors import wrong_database
+from .messages.properties import Properties
+from .messages.types import Body
+from .outbox import request
 from .runner.interface import TaskRunner, ThreadRunner
+from .runner.relay import TaskRelay, ThreadRelay
 from .runtime.tasks import TaskRuntime
-from .runtime.threads import ThreadRuntime
+from .runtime.threads import ThreadRuntime, run_blocking
 
 
 class Pool(Protocol):
@@ -36,6 +43,27 @@ def _is_pool(database: object, asynchronous: bool) -> bool:
     return (callable(getattr(database, "connection", None))
             and not hasattr(type(database), "get_bind")  # a session of SQLAlchemy
             and (getconn is None or inspect.iscoroutinefunction(getconn) == asynchronous))
+
+
+def _thread_driver(database: object, time_limit: float) -> Driver:
+    if not (isinstance(database, str) or _is_pool(database, asynchronous=False)):
+        raise wrong_database("a connection string or a psycopg 3 ConnectionPool", database)
+    return PsycopgDriver(database, ThreadRuntime(), time_limit)
+
+
+def _task_driver(database: object, time_limit: float) -> Driver:
+    if not (isinstance(database, str) or _is_pool(database, asynchronous=True)):
+        raise wrong_database("a connection string or a psycopg 3 AsyncConnectionPool", database)
+    return PsycopgDriver(database, TaskRuntime(), time_limit)
+
+
+def _require_transaction(tx: Connection[Any] | AsyncConnection[Any], kind: type) -> None:
+    if not isinstance(tx, kind):
+        raise UsageError("send() takes a psycopg 3 Connection, and send_async() an"
+                         f" AsyncConnection, but got {type(tx).__name__}")
+    # Without autocommit, the first statement begins a transaction.
+    if tx.autocommit and tx.pgconn.transaction_status == IDLE:
+        raise UsageError(f"{request.NO_TRANSACTION}; call it inside connection.transaction()")
 
 
 class Inbox(SyncBase[Connection[Any] | Pool, Connection[Any]]):
@@ -60,18 +88,50 @@ class Runner(ThreadRunner[str | Pool, Connection[Any]]):
     """Runs and retries a handler in threads of its own, given a connection string or a pool."""
 
     def _make_driver(self, database: object, time_limit: float) -> Driver:
-        if not (isinstance(database, str) or _is_pool(database, asynchronous=False)):
-            raise wrong_database("a connection string or a psycopg 3 ConnectionPool", database)
-        return PsycopgDriver(database, ThreadRuntime(), time_limit)
+        return _thread_driver(database, time_limit)
 
 
 class AsyncRunner(TaskRunner[str | AsyncPool, AsyncConnection[Any]]):
     """Runner for asyncio."""
 
     def _make_driver(self, database: object, time_limit: float) -> Driver:
-        if not (isinstance(database, str) or _is_pool(database, asynchronous=True)):
-            raise wrong_database("a connection string or a psycopg 3 AsyncConnectionPool", database)
-        return PsycopgDriver(database, TaskRuntime(), time_limit)
+        return _task_driver(database, time_limit)
+
+
+class Relay(ThreadRelay[str | Pool]):
+    """Publishes what send() has stored, given a connection string or a pool."""
+
+    def _make_driver(self, database: object, time_limit: float) -> Driver:
+        return _thread_driver(database, time_limit)
+
+
+class AsyncRelay(TaskRelay[str | AsyncPool]):
+    """Relay for asyncio."""
+
+    def _make_driver(self, database: object, time_limit: float) -> Driver:
+        return _task_driver(database, time_limit)
+
+
+def send(
+    tx: Connection[Any], sender: str, destination: str, body: Body,
+    headers: Mapping[str, object] | None = None, *, properties: Properties | None = None,
+    schema: str | None = None,
+) -> str:
+    """Stores a message in the open transaction, for the Relay of sender. Returns its id."""
+    _require_transaction(tx, Connection)
+    query = partial(PsycopgAdapter(tx).query, tx)
+    return run_blocking(request.send(query, sender, destination, body, headers, properties, schema))
+
+
+async def send_async(
+    tx: AsyncConnection[Any], sender: str, destination: str, body: Body,
+    headers: Mapping[str, object] | None = None, *, properties: Properties | None = None,
+    schema: str | None = None,
+) -> str:
+    """send() for asyncio."""
+    _require_transaction(tx, AsyncConnection)
+    query = partial(AsyncPsycopgAdapter(tx).query, tx)
+    return await request.send(query, sender, destination, body, headers, properties, schema)
 
 
 def install(connection: Connection[Any], schema: str | None = None) -> None:

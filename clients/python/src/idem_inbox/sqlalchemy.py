@@ -1,22 +1,27 @@
 """The inbox and the runner on SQLAlchemy with psycopg. Handlers get a session."""
-from collections.abc import Callable
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Any
 
-from sqlalchemy.orm import Session
+from sqlalchemy.engine import Connection
+from sqlalchemy.orm import Session, scoped_session
 
 from .database.driver import Driver
-from .database.interface import Adapter
-from .database.sqlalchemy_adapter import AsyncSessionAdapter, SessionAdapter
+from .database.interface import Adapter, Rows
+from .database.sqlalchemy_adapter import AsyncSessionAdapter, SessionAdapter, execute_on
 from .database.sqlalchemy_driver import SessionDriver
 from .inbox.asynchronous import AsyncBase
 from .inbox.synchronous import SyncBase
 from .messages.errors import UsageError as UsageError
+from .messages.properties import Properties
+from .messages.types import Body
+from .outbox import request
 from .runner.interface import TaskRunner, ThreadRunner
+from .runner.relay import TaskRelay, ThreadRelay
 from .runtime.tasks import TaskRuntime
-from .runtime.threads import ThreadRuntime
+from .runtime.threads import ThreadRuntime, run_blocking
 
 if TYPE_CHECKING:  # importing it requires greenlet
-    from sqlalchemy.ext.asyncio import AsyncSession
+    from sqlalchemy.ext.asyncio import AsyncConnection, AsyncSession
 
 
 class Inbox(SyncBase[Callable[[], Session], Session]):
@@ -45,3 +50,54 @@ class AsyncRunner(TaskRunner[Callable[[], "AsyncSession"], "AsyncSession"]):
 
     def _make_driver(self, database: Callable[[], "AsyncSession"], time_limit: float) -> Driver:
         return SessionDriver(database, AsyncSessionAdapter(database), TaskRuntime())
+
+
+class Relay(ThreadRelay[Callable[[], Session]]):
+    """Publishes what send() has stored, given a sessionmaker."""
+
+    def _make_driver(self, database: Callable[[], Session], time_limit: float) -> Driver:
+        return SessionDriver(database, SessionAdapter(database), ThreadRuntime())
+
+
+class AsyncRelay(TaskRelay[Callable[[], "AsyncSession"]]):
+    """Relay for asyncio, given an async_sessionmaker."""
+
+    def _make_driver(self, database: Callable[[], "AsyncSession"], time_limit: float) -> Driver:
+        return SessionDriver(database, AsyncSessionAdapter(database), TaskRuntime())
+
+
+def send(
+    tx: "Session | scoped_session[Any] | Connection", sender: str, destination: str, body: Body,
+    headers: Mapping[str, object] | None = None, *, properties: Properties | None = None,
+    schema: str | None = None,
+) -> str:
+    """Stores a message in the open transaction, for the Relay of sender. Returns its id."""
+    connection = tx.connection() if isinstance(tx, Session | scoped_session) else tx
+    if not isinstance(connection, Connection):
+        raise _wrong_transaction(tx)
+    if connection.dialect.paramstyle not in ("format", "pyformat"):
+        raise UsageError("send() needs an engine on psycopg, version 2 or 3")
+    if not connection.in_transaction() or getattr(connection.connection, "autocommit", False):
+        raise UsageError(f"{request.NO_TRANSACTION}; call it inside begin(), without AUTOCOMMIT")
+
+    async def query(sql: str, *values: object) -> Rows:
+        return execute_on(connection, sql, values)
+
+    return run_blocking(request.send(query, sender, destination, body, headers, properties, schema))
+
+
+async def send_async(
+    tx: "AsyncSession | AsyncConnection", sender: str, destination: str, body: Body,
+    headers: Mapping[str, object] | None = None, *, properties: Properties | None = None,
+    schema: str | None = None,
+) -> str:
+    """send() for asyncio."""
+    if not hasattr(tx, "run_sync"):
+        raise _wrong_transaction(tx)
+    return str(await tx.run_sync(send, sender, destination, body, headers, properties=properties,
+                                 schema=schema))
+
+
+def _wrong_transaction(tx: object) -> UsageError:
+    return UsageError("send() takes a Session or a Connection, and send_async() an AsyncSession or"
+                      f" an AsyncConnection, but got {type(tx).__name__}")

@@ -5,7 +5,10 @@ import json
 import logging
 import threading
 from base64 import b64decode, b64encode
+from datetime import UTC, datetime
+from functools import partial
 
+import idem_inbox
 from idem_inbox import InvalidMessage, Message, RetryLater, RunnerStopped, UnstorableMessage
 
 POOL_SIZE = 30
@@ -33,16 +36,90 @@ def reply_error(request, error):
          value=f"{type(error).__name__}: {error}")
 
 
-def announce(message, mailbox):
-    """Tells the suite that the handler or the publisher was called."""
+def announce(event, mailbox, fields):
+    """Tells the suite that a callback was called."""
     key = next(_keys)
     mailboxes[key] = mailbox
-    fields = {"key": key, "id": message.id, "headers": dict(message.headers or {}),
+    emit(event, key=key, **fields)
+
+
+def describe(message):
+    fields = {"id": message.id, "headers": dict(message.headers or {}),
               "body": None if message.body is None else b64encode(message.body).decode()}
+    if properties := getattr(message, "properties", None):
+        fields["properties"] = vars(properties) | {
+            "timestamp": properties.timestamp and round(properties.timestamp.timestamp() * 1000),
+            "key": None if properties.key is None else b64encode(properties.key).decode()}
     if isinstance(message, Message):
-        emit("try", try_number=message.try_number, **fields)
-    else:
-        emit("publish", destination=message.destination, **fields)
+        return fields | {"try_number": message.try_number,
+                         "message_key": getattr(message, "key", None)}
+    return fields | {"destination": message.destination,
+                     "idempotency_key": getattr(message, "idempotency_key", None)}
+
+
+def describe_try(result):
+    return {"outcome": result.outcome, "sent": list(map(describe, result.sent))}
+
+
+def _find(header, message):
+    if (value := message.headers.get(header)) == "throw":
+        raise RuntimeError("cannot find it")
+    return value
+
+
+def options_of(request, on_outgoing):
+    """on_outgoing takes an event's name and an outgoing message."""
+    options = dict(request["options"])
+    if request["publishes"]:
+        options["publish"] = partial(on_outgoing, "publish")
+    for name in ("find_id", "find_key"):
+        if request.get(name):
+            options[name] = partial(_find, request[name])
+    for name, given in (request.get("effects") or {}).items():
+        effect = partial(on_outgoing, "perform")
+        if given:
+            was_done = partial(on_outgoing, "was_done") if given.get("was_done") else None
+            effect = idem_inbox.Effect(effect, was_done, given.get("lease") or 60)
+        options.setdefault("effects", {})[name] = effect
+    return options
+
+
+def use_member(runner, request):
+    """Performs a request that is the same for threads and for asyncio."""
+    match request["do"]:
+        case "slots":
+            return runner.slots
+        case "status":
+            return vars(runner.status())
+        case "require_keys":
+            return runner.require_keys()
+        case "report":
+            errors = [ConnectionError("broker is away")] if request["what"] == "error" else []
+            report = getattr(runner, f"report_source_{request['what']}")
+            return report(*errors, request.get("source", ""))
+        case unknown:
+            raise NotImplementedError(unknown)
+
+
+def start_options(request):
+    return {"wait": request["wait"]} if "wait" in request else {}
+
+
+def _properties_option(request):
+    if request.get("properties") is None:
+        return {}
+    members = dict(request["properties"])
+    if members.get("timestamp") is not None:
+        members["timestamp"] = datetime.fromtimestamp(members["timestamp"] / 1000, UTC)
+    if members.get("key") is not None:
+        members["key"] = b64decode(members["key"])
+    return {"properties": idem_inbox.Properties(**members)}
+
+
+def outgoing_of(step):
+    """Returns the arguments of send() that describe the message."""
+    return {"destination": step.get("destination", "out"), "body": body_of(step),
+            "headers": step["headers"], **_properties_option(step)}
 
 
 def body_of(request):
@@ -50,8 +127,11 @@ def body_of(request):
 
 
 def message_of(request):
+    options = _properties_option(request)
+    if (key := request.get("message_key")) is not None:
+        options["key"] = b64decode(key["base64"]) if isinstance(key, dict) else key
     return Message(request["id"], body_of(request), headers=request["headers"],
-                   redelivered=request["redelivered"])
+                   redelivered=request["redelivered"], **options)
 
 
 def error_of(step, last_error):
@@ -74,3 +154,4 @@ class _Log(logging.Handler):
 
 
 logging.getLogger("idem_inbox").addHandler(_Log())
+logging.getLogger("idem_inbox").setLevel(logging.INFO)

@@ -3,27 +3,44 @@ import asyncio
 import json
 import os
 import sys
-from contextlib import suppress
+from contextlib import asynccontextmanager, suppress
 
 import protocol
+from psycopg import AsyncConnection
+
+from idem_inbox import Message
 
 
 async def open_adapter(name, size):
-    """Returns the runner's class, its database, and a function that makes a statement of text."""
+    """Returns the adapter's module, its database, and what makes a statement of text."""
     if name == "sqlalchemy-async":
         from sqlalchemy import text
         from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 
-        from idem_inbox.sqlalchemy import AsyncRunner
+        import idem_inbox.sqlalchemy as module
         engine = create_async_engine("postgresql+psycopg://", pool_size=size, max_overflow=0)
-        return AsyncRunner, async_sessionmaker(engine), text
-    from idem_inbox.psycopg import AsyncRunner
+        return module, async_sessionmaker(engine), text
+    import idem_inbox.psycopg as module
     if name == "asyncio-pool":
         from psycopg_pool import AsyncConnectionPool
         pool = AsyncConnectionPool(min_size=1, max_size=size, kwargs=protocol.POOLED, open=False)
         await pool.open()
-        return AsyncRunner, pool, str
-    return AsyncRunner, "", str
+        return module, pool, str
+    return module, "", str
+
+
+@asynccontextmanager
+async def transaction(name, database):
+    if name == "sqlalchemy-async":
+        async with database.begin() as session:
+            yield session
+    else:
+        async with await AsyncConnection.connect() as connection:
+            yield connection
+
+
+async def nothing(*_):
+    pass
 
 
 async def next_step(steps):
@@ -38,16 +55,20 @@ class Driver:
         self.tasks = {}
         self.cancel_after = {}  # the task to cancel when a call returns, before any other runs
 
-    async def obey(self, tx, message):
+    async def handler(self, tx, message):
+        await self.obey("try", protocol.describe(message), tx, message)
+
+    async def on_outgoing(self, event, outgoing):
+        return await self.obey(event, protocol.describe(outgoing))
+
+    async def obey(self, event, fields, tx=None, message=None):
         steps, last_error = asyncio.Queue(), None
-        protocol.announce(message, steps)
+        protocol.announce(event, steps, fields)
         while (step := await next_step(steps))["do"] != "return":
             if step["do"] == "raise":
                 raise protocol.error_of(step, last_error)
             last_error = await self.answer(step, tx, message)
-
-    async def publish(self, outgoing):
-        await self.obey(None, outgoing)
+        return step.get("value")
 
     async def answer(self, request, tx=None, message=None):
         try:
@@ -59,12 +80,11 @@ class Driver:
     async def perform(self, request, tx, message):
         match request["do"]:
             case "create":
-                kind, database, self.statement = await open_adapter(
-                    sys.argv[1], request["pool"].get("size", protocol.POOL_SIZE))
-                self.runner = kind(database, request["consumer"], self.obey, **request["options"],
-                                   publish=self.publish if request["publishes"] else None)
+                await self.create(request)
             case "start" | "stop" as method:
-                await getattr(self.runner, method)()
+                await getattr(self.runner, method)(**protocol.start_options(request))
+            case "start_rival":
+                await self.module.AsyncRunner(self.database, self.runner.consumer, nothing).start()
             case "handle" | "receive" as method:
                 await getattr(self.runner, method)(protocol.message_of(request))
                 if task := self.cancel_after.get(request["call"]):
@@ -73,15 +93,35 @@ class Driver:
                 self.cancel_after[request["after"]] = self.tasks[request["target"]]
             case "cancel":
                 self.tasks[request["target"]].cancel()
-            case "slots":
-                return self.runner.slots
+            case "try_once":
+                result = await self.runner.try_once(protocol.message_of(request))
+                return protocol.describe_try(result)
+            case "transaction":
+                async with transaction(sys.argv[1], self.database) as own:
+                    await self.obey("transaction", {"call": request["call"]}, own)
             case "sql":
                 await tx.execute(self.statement(request["statement"]))
+            case "send" if "sender" in request:
+                return await self.module.send_async(tx, request["sender"], schema=self.schema,
+                                                    **protocol.outgoing_of(request))
             case "send":
-                return await self.runner.send(tx, message, "out", protocol.body_of(request),
-                                              request["headers"])
-            case unknown:
-                raise NotImplementedError(unknown)
+                return await self.runner.send(tx, message, **protocol.outgoing_of(request))
+            case "act":
+                async with await AsyncConnection.connect() as other:
+                    inbox = self.module.AsyncInbox(other, request["consumer"], schema=self.schema)
+                    await inbox.act(Message(request["id"]), nothing)
+            case _:
+                return protocol.use_member(self.runner, request)
+
+    async def create(self, request):
+        self.module, self.database, self.statement = await open_adapter(
+            sys.argv[1], request["pool"].get("size", protocol.POOL_SIZE))
+        name, options = request["consumer"], protocol.options_of(request, self.on_outgoing)
+        self.schema = options.get("schema")
+        if request.get("relay"):
+            self.runner = self.module.AsyncRelay(self.database, name, **options)
+        else:
+            self.runner = self.module.AsyncRunner(self.database, name, self.handler, **options)
 
 
 async def main():

@@ -4,6 +4,7 @@ import os
 import queue
 import sys
 import threading
+from contextlib import contextmanager
 
 import protocol
 
@@ -16,13 +17,13 @@ def on_cursor(tx, statement):
 
 
 def open_adapter(name, size):
-    """Returns the runner's class, its database, and a function that runs a statement."""
+    """Returns the adapter's module, its database, and a function that runs a statement."""
     if name == "sqlalchemy":
         from sqlalchemy import create_engine, orm, text
 
-        from idem_inbox.sqlalchemy import Runner
+        import idem_inbox.sqlalchemy as module
         engine = create_engine("postgresql+psycopg2://", pool_size=size, max_overflow=0)
-        return Runner, orm.sessionmaker(engine), lambda tx, statement: tx.execute(text(statement))
+        return module, orm.sessionmaker(engine), lambda tx, statement: tx.execute(text(statement))
     if name.startswith("django"):
         import django
         from django.conf import settings
@@ -32,24 +33,53 @@ def open_adapter(name, size):
         settings.configure(DATABASES={"default": {
             "ENGINE": "django.db.backends.postgresql", "NAME": "postgres", "OPTIONS": options}})
         django.setup()
-        from idem_inbox.django import Runner
-        return Runner, "default", on_cursor
-    from idem_inbox.psycopg import Runner
+        import idem_inbox.django as module
+        return module, "default", on_cursor
+    import idem_inbox.psycopg as module
     if name == "psycopg-pool":
         from psycopg_pool import ConnectionPool
         pool = ConnectionPool(min_size=1, max_size=size, kwargs=protocol.POOLED, open=True)
-        return Runner, pool, on_cursor
-    return Runner, "", on_cursor
+        return module, pool, on_cursor
+    return module, "", on_cursor
+
+
+@contextmanager
+def transaction(name, database):
+    if name == "sqlalchemy":
+        with database.begin() as session:
+            yield session
+    elif name.startswith("django"):
+        from django import db
+        try:
+            with db.transaction.atomic():
+                yield db.connection
+        finally:
+            db.connection.close()
+    else:
+        with connect() as connection, connection.transaction():
+            yield connection
+
+
+def connect():
+    import psycopg
+    return psycopg.connect(autocommit=True)
 
 
 class Driver:
-    def obey(self, tx, message):
+    def handler(self, tx, message):
+        self.obey("try", protocol.describe(message), tx, message)
+
+    def on_outgoing(self, event, outgoing):
+        return self.obey(event, protocol.describe(outgoing))
+
+    def obey(self, event, fields, tx=None, message=None):
         steps, last_error = queue.SimpleQueue(), None
-        protocol.announce(message, steps)
+        protocol.announce(event, steps, fields)
         while (step := steps.get())["do"] != "return":
             if step["do"] == "raise":
                 raise protocol.error_of(step, last_error)
             last_error = self.answer(step, tx, message)
+        return step.get("value")
 
     def answer(self, request, tx=None, message=None):
         try:
@@ -61,26 +91,45 @@ class Driver:
     def perform(self, request, tx, message):
         match request["do"]:
             case "create":
-                kind, database, self.execute = open_adapter(
-                    sys.argv[1], request["pool"].get("size", protocol.POOL_SIZE))
-                publish = (lambda sent: self.obey(None, sent)) if request["publishes"] else None
-                self.runner = kind(database, request["consumer"], self.obey, publish=publish,
-                                   **request["options"])
+                self.create(request)
             case "start" | "stop" as method:
-                getattr(self.runner, method)()
+                getattr(self.runner, method)(**protocol.start_options(request))
+            case "start_rival":
+                self.module.Runner(self.database, self.runner.consumer, lambda *_: None).start()
+            case "handle" if "future" in request:
+                request["future"].result()
             case "handle" | "receive" as method:
                 getattr(self.runner, method)(protocol.message_of(request))
-            case "slots":
-                return self.runner.slots
+            case "try_once":
+                return protocol.describe_try(self.runner.try_once(protocol.message_of(request)))
+            case "transaction":
+                with transaction(sys.argv[1], self.database) as own:
+                    self.obey("transaction", {"call": request["call"]}, own)
             case "sql":
                 self.execute(tx, request["statement"])
+            case "send" if "sender" in request:
+                return self.module.send(tx, request["sender"], schema=self.schema,
+                                        **protocol.outgoing_of(request))
             case "send":
-                return self.runner.send(tx, message, "out", protocol.body_of(request),
-                                        request["headers"])
+                return self.runner.send(tx, message, **protocol.outgoing_of(request))
+            case "act":
+                with connect() as connection:
+                    inbox = self.module.Inbox(connection, request["consumer"], schema=self.schema)
+                    inbox.act(Message(request["id"]), lambda _: None)
             case "fork":
                 return self.call_in_child(request["method"])
-            case unknown:
-                raise NotImplementedError(unknown)
+            case _:
+                return protocol.use_member(self.runner, request)
+
+    def create(self, request):
+        self.module, self.database, self.execute = open_adapter(
+            sys.argv[1], request["pool"].get("size", protocol.POOL_SIZE))
+        name, options = request["consumer"], protocol.options_of(request, self.on_outgoing)
+        self.schema = options.get("schema")
+        if request.get("relay"):
+            self.runner = self.module.Relay(self.database, name, **options)
+        else:
+            self.runner = self.module.Runner(self.database, name, self.handler, **options)
 
     def call_in_child(self, method):
         if child := os.fork():
@@ -99,5 +148,7 @@ for request in map(json.loads, sys.stdin):
     if "key" in request:
         protocol.mailboxes[request["key"]].put(request)
     else:
+        if request["do"] == "handle" and request.get("in_order"):
+            request["future"] = driver.runner.submit(protocol.message_of(request))
         threading.Thread(target=driver.answer, args=[request]).start()
 os._exit(0)

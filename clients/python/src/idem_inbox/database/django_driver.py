@@ -71,6 +71,10 @@ class DjangoDriver(Driver):
                 await loan.end()
             self.end_callback()
 
+    async def transact_here(self, work: Callable[[Loan], Awaitable[T]], late: list[Exception]) -> T:
+        """Leaves this thread's connections open, since a TestCase has a transaction on them."""
+        return await self._adapter.transact(lambda tx: work(DjangoLoan(tx, tx.connection)), late)
+
     async def query(self, tx: Any, sql: str, *values: object) -> Rows:
         return await self._adapter.query(tx, sql, *values)
 

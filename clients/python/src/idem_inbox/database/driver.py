@@ -53,6 +53,10 @@ class Driver(ABC):
         Appends to late what an application's callback raises after the commit.
         """
 
+    async def transact_here(self, work: Callable[[Loan], Awaitable[T]], late: list[Exception]) -> T:
+        """The same in a thread or task of the application, which may never close this driver."""
+        return await self.transact(work, late)
+
     async def begin(self, loan: Any, sql: str, *values: str | bytes | None) -> Rows:
         """Runs the transaction's first statement, which returns one row of text."""
         return await self.query(loan.tx, sql, *values)

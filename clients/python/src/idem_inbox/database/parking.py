@@ -2,7 +2,10 @@
 from collections.abc import Awaitable, Callable
 from uuid import uuid4
 
+from ..messages.envelope import Envelope
 from ..messages.errors import InvalidMessage, classify
+from ..messages.headers import NO_ID, with_note
+from ..messages.names import valid_id
 from ..messages.types import Message, Result, bytes_of, key_of
 from .consumer import Consumer
 from .interface import Rows
@@ -20,20 +23,32 @@ class Parking:
         self._consumer = consumer
         self._statement = statement
 
-    async def park(self, message: Message, reason: str, is_mismatch: bool) -> bool:
+    async def park(self, message: Message, reason: str, is_mismatch: bool,
+                   order_key: str | None = None) -> bool:
         """Returns whether it could be parked under its own id."""
         body = bytes_of(message.body)
         if is_mismatch:
             await self._statement(self._consumer.sql.dead, key_of(message), self._consumer.name,
                                   reason, body)
-        elif not await self._park_if_new(message, reason, body):
+        elif not await self._park_if_new(message, reason, body, order_key):
             await self.park_as_substitute(message.id, reason, body)
             return False
         return True
 
     async def park_as_substitute(self, own_id: object, reason: str, body: bytes | None) -> None:
-        await self._statement(self._consumer.sql.dead, f"{SUBSTITUTE}{uuid4()}",
-                              self._consumer.name, f"id {own_id!a:.1100}: {reason}", body)
+        await self._statement(self._consumer.sql.dead, *self._substitute(own_id, reason), body)
+
+    async def park_without_id(self, envelope: Envelope, reason: str) -> None:
+        """Keeps it whole if its size allows, so that it can be processed once its id is known."""
+        own_id = envelope.message.id
+        headers = with_note(envelope.headers, NO_ID, valid_id(own_id) or "")
+        try:
+            await self._statement(self._consumer.sql.fail, *self._substitute(own_id, reason),
+                                  envelope.body, headers, None, False)
+        except Exception as error:
+            if classify(error) != "invalid":
+                raise
+            await self.park_as_substitute(own_id, reason, bytes_of(envelope.message.body))
 
     async def park_again(self, letter: Message, reason: str) -> list[Result]:
         await self._statement(self._consumer.sql.fail_again, letter.id, self._consumer.name,
@@ -41,10 +56,19 @@ class Parking:
         return [Result("dead", error=InvalidMessage(
             "the letter lacks its own id or its body; publish the message again"))]
 
-    async def _park_if_new(self, message: Message, reason: str, body: bytes | None) -> bool:
+    def _substitute(self, own_id: object, reason: str) -> tuple[str, str, str]:
+        return f"{SUBSTITUTE}{uuid4()}", self._consumer.name, f"id {own_id!a:.1100}: {reason}"
+
+    async def _park_if_new(self, message: Message, reason: str, body: bytes | None,
+                           order_key: str | None) -> bool:
+        sql = self._consumer.sql
         try:
             key = (key_of(message), self._consumer.name)
-            rows = await self._statement(self._consumer.sql.dead_if_new, *key, reason, body, *key)
+            if order_key is None:
+                rows = await self._statement(sql.dead_if_new, *key, reason, body, *key)
+            else:
+                rows = await self._statement(sql.dead_in_line_if_new, *key, reason, body,
+                                             *key, order_key, *key)
         except Exception as error:
             if classify(error) != "invalid":
                 raise

@@ -76,6 +76,13 @@ class PsycopgDriver(Driver):
         await loan.end(None)
         return result
 
+    async def transact_here(self, work: Callable[[Loan], Awaitable[T]], late: list[Exception]) -> T:
+        try:
+            return await self.transact(work, late)
+        finally:
+            if isinstance(self._pool, OwnPool):  # or a test could not drop its database
+                await self._pool.drop_spares()
+
     async def begin(self, loan: PsycopgLoan, sql: str, *values: str | bytes | None) -> Rows:
         connection, runtime = loan.connection, self.runtime
         if loan.is_unchecked:

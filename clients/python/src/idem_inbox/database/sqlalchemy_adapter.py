@@ -53,8 +53,12 @@ def _makes(database: object, method: str) -> bool:
 
 def _execute(session: Session, sql: str, values: tuple[object, ...]) -> Rows:
     session.flush()  # so that an error belongs to the handler that caused it
+    return execute_on(session.connection(), sql, values)
+
+
+def execute_on(connection: Connection, sql: str, values: tuple[object, ...]) -> Rows:
     # A list of one row, or version 1.4 would take a leading array for several rows.
-    result = session.connection().exec_driver_sql(sql, [values] if values else None)
+    result = connection.exec_driver_sql(sql, [values] if values else None)
     return result.fetchall() if result.returns_rows else []
 
 

@@ -2,6 +2,7 @@
 from codecs import BOM_UTF8
 
 from ..messages.errors import NO_COMMIT
+from ..messages.headers import KEY
 from ..messages.types import Message, Position, bytes_of
 from .scope import SAVING_SCOPE
 
@@ -38,6 +39,8 @@ class Statements:
         self.claim = f"SELECT {s}idem_claim({key}, {digest}, %s::interval)::text{SAVING_SCOPE}"
         # Expressions, to which a runner adds its settings.
         self.claim_delivery = f"{s}idem_claim({key}, {digest}, NULL::interval)::text"
+        self.claim_in_order = (f"{s}idem_claim_in_order({key}, %s::text, {digest},"
+                               " NULL::interval)::text")
         self.claim_letter = f"{s}idem_claim_retry({key}, NULL::interval)::text"
         self.claim_many = (f"SELECT outcome::text FROM {s}idem_claim_many"
                            f"(%s::text[], %s::text, {digests}, %s::interval){SAVING_SCOPE}")
@@ -46,6 +49,7 @@ class Statements:
                                 + SAVING_SCOPE)
         self.position = f"SELECT {s}idem_position({key})"
         self.finish = f"SELECT {s}idem_finish()"
+        self.complete_claim = f"SELECT {s}idem_complete({key})"
         # A handler's COMMIT would keep the claims of messages that have not run. It fails instead,
         # because it runs the query of an open WITH HOLD cursor.
         self.forbid_commit = (
@@ -63,13 +67,17 @@ class Statements:
                         " %s::interval)")
         self.retry_take = (
             "SELECT message_id, body, headers::text, payload::text, failures, reason, is_last,"
-            f" was_reported FROM {s}idem_retry_take(%s::text, %s::int, %s::interval, %s::int)")
+            f" was_reported, headers ->> '{KEY}'"
+            f" FROM {s}idem_retry_take(%s::text, %s::int, %s::interval, %s::int)")
+        self.set_key = f"SELECT {s}idem_set_key({key}, %s::text)"
         self.postpone = f"SELECT {s}idem_postpone({key}, %s::interval)"
 
         self.dead = f"SELECT {s}idem_dead({key}, {failure})"
         # On a known id, idem_dead() could replace the payload of an earlier mismatch.
-        self.dead_if_new = (f"{self.dead} WHERE NOT EXISTS"
-                            f" (SELECT FROM {s}idem_status({key}) WHERE state <> 'abandoned')")
+        if_new = f"WHERE NOT EXISTS (SELECT FROM {s}idem_status({key}) WHERE state <> 'abandoned')"
+        self.dead_if_new = f"{self.dead} {if_new}"
+        self.dead_in_line_if_new = (f"SELECT CASE WHEN {s}idem_dead({key}, {failure})"
+                                    f" THEN {s}idem_set_key({key}, %s::text) END {if_new}")
         self.dead_position = (f"SELECT {s}idem_dead_position"
                               f"(%s::text, %s::int8, %s::text, {failure}, %s::int8)::text")
         self.dead_attempt = f"SELECT {s}idem_dead_attempt({key}, %s::int, {failure})"

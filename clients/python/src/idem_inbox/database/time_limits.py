@@ -86,16 +86,29 @@ class TimeLimits:
             raise job.error
         return True
 
-    async def publish(self, seconds: float, call: Callable[[], Awaitable[object]]) -> None:
-        async def work() -> None:
-            try:
-                await call()
-            finally:
-                self._driver.end_callback()
+    async def wait(self, job: Job, ended: Signal, seconds: float) -> bool:
+        """Waits for a job that goes on afterwards. Returns whether it is done."""
+        self._waiting.add(ended)
+        try:
+            if not self.is_cut_off:
+                await ended.wait(seconds)
+        finally:
+            self._waiting.discard(ended)
+        if self.is_cut_off and not job.is_done:
+            raise RunnerStopped
+        return job.is_done
 
+    async def callback(self, call: Callable[[], Awaitable[object]]) -> object:
+        """Runs the application's code outside a transaction."""
+        try:
+            return await call()
+        finally:
+            self._driver.end_callback()
+
+    async def publish(self, seconds: float, call: Callable[[], Awaitable[object]]) -> None:
         if self.is_cut_off:
             raise RunnerStopped
-        if not await self.run(Job(), work, seconds, is_transaction=False):
+        if not await self.run(Job(), partial(self.callback, call), seconds, is_transaction=False):
             raise TimeoutError(f"no confirmation within {seconds:g} seconds")
 
     def cut_off(self) -> None:

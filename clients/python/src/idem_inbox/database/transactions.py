@@ -26,6 +26,7 @@ from .cancel import Canceller
 from .conflicts import repeat_conflicts
 from .driver import Driver, Loan
 from .interface import Rows, T
+from .outages import Outages
 from .scope import query_in_claim_scope
 from .settings import ServerLimits, Settings
 from .stale_rows import StaleRows
@@ -66,21 +67,37 @@ class Transactions:
         self._dropped_at = self._succeeded_at = float("-inf")
         self._is_standby_in_doubt = False
         self.is_stopping = False
+        self.outages = Outages(log)
 
-    async def persist(self, attempt: Callable[[], Awaitable[T]]) -> T:
-        """Repeats it for as long as the database is away or refuses."""
-        pause = FIRST_PAUSE
-        while True:
-            try:
-                return await attempt()
-            except (RunnerStopped, UnstorableMessage, UsageError):
-                raise
-            except Exception as error:
-                self._log.report(Event.WAITING_FOR_DATABASE, error)
-            await self._runtime.sleep(pause)
-            pause = min(2 * pause, LONGEST_PAUSE)
-            if self.is_stopping:
-                raise RunnerStopped
+    def refuse_if_stopping(self) -> None:
+        if self.is_stopping:
+            raise RunnerStopped
+
+    async def persist(self, attempt: Callable[[], Awaitable[T]], through_grace: bool = False) -> T:
+        """Repeats it for as long as the database is away or refuses.
+
+        That ends when the runner is asked to stop or, with through_grace, after the grace period.
+        """
+        pause, caller = FIRST_PAUSE, object()
+        try:
+            while True:
+                try:
+                    result = await attempt()
+                    break
+                except (RunnerStopped, UnstorableMessage, UsageError):
+                    raise
+                except Exception as error:
+                    self.outages.note_failure(caller, error)
+                    self._log.report(Event.WAITING_FOR_DATABASE, error)
+                await self._runtime.sleep(pause)
+                pause = min(2 * pause, LONGEST_PAUSE)
+                if self._limits.is_cut_off or not through_grace:
+                    self.refuse_if_stopping()
+        except BaseException:
+            self.outages.forget(caller)
+            raise
+        self.outages.note_success(caller)
+        return result
 
     async def run_try(self, job: Job, work: Callable[[Loan], Awaitable[None]],
                       late: list[Exception]) -> None:

@@ -14,6 +14,7 @@ from ..messages.errors import (
     classify,
     raise_if_no_verdict,
 )
+from ..messages.handling import running_handler
 from ..messages.log import log
 from ..messages.types import Message, Result, bytes_of, key_of, retry
 from . import memory
@@ -41,8 +42,7 @@ class SideEffects(Processing[Db, Tx]):
             raise UsageError("effect, was_done and on_done must be callable")
         try:
             key = (key_of(message), self._consumer)
-            [[outcome, attempt]] = await self._compared(lambda sql: self._tx.statement(
-                sql.begin, *key, sql.content(message), interval(lease), self._max_wait))
+            outcome, attempt = await self._begin_attempt(message, lease)
         except Exception as error:
             invalid = classify(error) == "invalid"
             return [await self._dead(message, error, two_phase=True) if invalid else retry(error)]
@@ -80,6 +80,20 @@ class SideEffects(Processing[Db, Tx]):
             return [retry(error)]  # the attempt stays open until its lease ends
         done.outcomes, done.values = [outcome], [value]
         return await self._settle([message], done, two_phase=True)
+
+    async def _begin_attempt(self, message: Message, lease: float) -> tuple[str, int | None]:
+        key, handling = (key_of(message), self._consumer), running_handler()
+        # The names alone do not prove it, since this inbox may be in another database.
+        may_be_own = handling is not None and key == (handling.message_id, handling.consumer)
+        if handling:
+            handling.warn_of_act()
+        max_wait = "0" if may_be_own else self._max_wait
+        [[outcome, attempt]] = await self._compared(lambda sql: self._tx.statement(
+            sql.begin, *key, sql.content(message), interval(lease), max_wait))
+        if may_be_own and outcome == "busy":
+            raise UsageError("act() would wait for the claim of the handler that calls it;"
+                             " use the runner's effects instead")
+        return outcome, attempt
 
     async def _ask(self, was_done: Callback | None, message: Message) -> bool:
         answer = was_done and await self._runtime.call(was_done, message)

@@ -1,11 +1,14 @@
 """Turns a message into what the database stores, and back."""
 import json
 import re
-from dataclasses import dataclass
+from copy import copy
+from dataclasses import dataclass, replace
 from typing import Self
 
 from . import headers as _headers
-from .types import Message, bytes_of, key_of
+from .names import stored_key, valid_id
+from .properties import from_note, to_note
+from .types import Id, Message, bytes_of, given_key, given_properties, key_of
 
 ESCAPE = re.compile(rb"\\(\\|[0-3][0-7][0-7])")
 
@@ -14,12 +17,13 @@ def _unescape(found: re.Match[bytes]) -> bytes:
     return b"\\" if found[1] == b"\\" else bytes([int(found[1], 8)])
 
 
-def to_message(message_id: str, body: bytes | memoryview | None, headers: str | None,
+def to_message(message_id: str | None, body: bytes | memoryview | None, headers: str | None,
                payload: str | None) -> Message:
     """The headers and the payload are JSON text."""
     fields = _headers.decode(headers)
     if not isinstance(fields, dict):
         fields = json.loads(headers or "{}")
+    notes = _headers.pop_notes(fields)
     fields = _headers.StoredHeaders(fields)
     fields.ignores_case = bool(fields.pop(_headers.IGNORE_CASE, False))
     if body is None:
@@ -28,7 +32,10 @@ def to_message(message_id: str, body: bytes | memoryview | None, headers: str | 
         # The packages store a body as a JSON string, made by encode(body, 'escape').
         body = (ESCAPE.sub(_unescape, json.loads(payload).encode()) if payload.startswith('"')
                 else payload.encode())
-    message = Message(message_id, bytes(body), headers=fields)
+    properties, key = notes.get(_headers.PROPERTIES), notes.get(_headers.KEY)
+    message = Message(message_id, bytes(body), headers=fields,
+                      properties=from_note(properties) if properties else None,
+                      key=key if isinstance(key, str) else None)
     if fields.pop(_headers.NO_BODY, False) and not body:
         message.body = None
     if fields.pop(_headers.TEXT_BODY, False):
@@ -49,14 +56,37 @@ class Envelope:
     try_number: int = 1
     is_letter: bool = False  # taken from the database, and not delivered by the broker
     is_last: bool = False
+    key: str | None = None
+    problem: Exception | None = None  # why it is to be parked without a try
+    is_id_unknown: bool = False  # find_id has failed, so the message's own id must not be used
 
     @classmethod
     def of(cls, message: Message) -> Self:
         body = message.body
         mark = (_headers.NO_BODY if body is None
                 else _headers.TEXT_BODY if isinstance(body, str) else None)
-        return cls(message, bytes_of(body) or b"",
-                   _headers.encode_incoming(getattr(message, "headers", None), mark))
+        notes: dict[str, object] = {}
+        if (properties := given_properties(message)) and (note := to_note(properties)):
+            notes[_headers.PROPERTIES] = note
+        if key := stored_key(given_key(message)):
+            notes[_headers.KEY] = key
+        headers = _headers.encode_incoming(getattr(message, "headers", None), mark, notes)
+        return cls(message, bytes_of(body) or b"", headers, key=key)
+
+    def has_id(self) -> bool:
+        return not self.is_id_unknown and valid_id(self.message.id) is not None
+
+    def with_id(self, message_id: Id) -> Self:
+        message = copy(self.message)
+        message.id = message_id
+        return replace(self, message=message)
+
+    def with_key(self, key: str | None) -> Self:
+        return replace(self, key=key, headers=_headers.with_note(self.headers, _headers.KEY, key))
+
+    def view(self) -> Message:
+        """Returns the message as a handler would see it, even if it has no id."""
+        return to_message(valid_id(self.message.id), self.body, self.headers, None)
 
     def open(self) -> Message:
         message = to_message(key_of(self.message), self.body, self.headers, None)

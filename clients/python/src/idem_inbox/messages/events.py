@@ -25,12 +25,26 @@ class Event(Enum):
     SWEEPING_FAILED = "sweeping failed"
     PUBLISHING_FAILED = "publishing failed"
     OBSERVE_FAILED = "observe failed"
+    LEASE_NOT_RENEWED = "could not renew an effect's lease"
+    STARTED = "started", logging.INFO
+    DATABASE_RECOVERED = "recovered: the database is back", logging.INFO
+    BROKER_RECOVERED = "recovered: the broker is back", logging.INFO
+    REFUSED = "cannot start", logging.ERROR
+    SHARED_CONSUMER = ("has two handlers in this process, which will run each other's retries;"
+                       " give each a consumer name of its own", logging.ERROR)
+    ACT_IN_HANDLER = ("calls act() inside a handler, where a retry can skip the side effect;"
+                      " use the runner's effects instead")
     # These follow a message's id.
     WILL_RETRY = "failed, and will be retried"
     LETTER_NOT_UPDATED = "failed, and its letter could not be updated"
     NOT_PUBLISHED = "has an outgoing message that was not published"
     PARKED_AGAIN = "was parked again"
     PARKED = "was parked", logging.ERROR
+    PARKED_WITHOUT_ID = ("was parked, because it has no id; set the option find_id and replay it",
+                         logging.ERROR)
+    OUTGOING_PARKED = "has an outgoing message that was parked", logging.ERROR
+    EFFECT_OVERTAKEN = ("took effect after its record was taken over or settled, so it may have"
+                        " happened twice", logging.ERROR)
     MISMATCH = "was parked, because its id is known with other content", logging.ERROR
     HALF_DONE = f"was parked half done, because {NO_COMMIT}", logging.ERROR
     UNSTORABLE = "cannot be stored", logging.ERROR
@@ -77,6 +91,10 @@ class CauseLog:
                 return
             self._causes[key] = Cause(event.level, time.monotonic())
         log.log(event.level, "consumer %a: %s", self._consumer, text, exc_info=error)
+
+    def announce(self, event: Event) -> None:
+        """Logs a change of state, which is never merely counted."""
+        log.log(event.level, "consumer %a: %s", self._consumer, event.text)
 
     @contextmanager
     def catching(self, event: Event) -> Iterator[None]:

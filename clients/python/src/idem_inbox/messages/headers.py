@@ -13,6 +13,8 @@ TEXT_BODY = "$idem_text"
 NO_BODY = "$idem_no_body"
 # Marks headers that came in a case-insensitive container, as those of web frameworks do.
 IGNORE_CASE = "$idem_ignore_case"
+# Notes hold what belongs to a message but is no header. Nobody sees them as headers, or sets them.
+PROPERTIES, KEY, NO_ID, SEND = NOTES = "$idem_properties", "$idem_key", "$idem_no_id", "$idem_send"
 NOT_IN_JSONB = re.compile("[\0\ud800-\udfff]")
 
 
@@ -83,15 +85,18 @@ def _ignores_case(headers: Any, fields: dict[Any, Any]) -> bool:
     return False
 
 
-def encode_incoming(headers: Any, body_mark: str | None) -> str | None:
+def encode_incoming(headers: Any, body_mark: str | None,
+                    notes: Mapping[str, object] | None = None) -> str | None:
     """Accepts anything, because a strange header must not keep a dead letter from being stored."""
     try:
         fields = dict(headers or {})
         ignores_case = _ignores_case(headers, fields)
     except (TypeError, ValueError):
         fields, ignores_case = {"headers": headers}, False
-    for mark in (TEXT_BODY, NO_BODY, IGNORE_CASE):
+    fields = {_name(name): value for name, value in fields.items()}
+    for mark in (TEXT_BODY, NO_BODY, IGNORE_CASE, *NOTES):
         fields.pop(mark, None)
+    fields.update(notes or {})
     if body_mark:
         fields[body_mark] = True
     if ignores_case:
@@ -99,9 +104,26 @@ def encode_incoming(headers: Any, body_mark: str | None) -> str | None:
     return json.dumps(_storable(fields)) if fields else None
 
 
-def encode_outgoing(headers: Mapping[str, object] | None) -> str | None:
-    """Refuses what would not arrive intact."""
-    return json.dumps(dict(headers), default=_wrap) if headers else None
+def encode_outgoing(headers: Mapping[str, object] | None, note: Mapping[str, object]) -> str | None:
+    """Refuses headers that would not arrive intact."""
+    fields = dict(headers or {})
+    pop_notes(fields)
+    if note:
+        fields[SEND] = _storable(note)
+    return json.dumps(fields, default=_wrap) if fields else None
+
+
+def pop_notes(fields: dict[str, Any]) -> dict[str, Any]:
+    return {name: fields.pop(name) for name in NOTES if name in fields}
+
+
+def with_note(text: str | None, name: str, value: str | None) -> str | None:
+    """Sets a note in stored headers, or removes it if the value is None."""
+    fields = json.loads(text or "{}")
+    fields.pop(name, None)
+    if value is not None:
+        fields[name] = value
+    return json.dumps(fields) if fields else None
 
 
 def decode(text: str | None) -> Any:

@@ -1,12 +1,15 @@
 """What goes in and comes out, and its conversion to SQL values."""
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Literal
+from functools import cached_property
+from typing import Any, Literal, cast
 from uuid import UUID
 
 from .errors import InvalidMessage, UsageError, raise_if_no_verdict
+from .properties import NO_PROPERTIES, Properties
 
 Body = bytes | bytearray | memoryview | str | None
+Id = str | bytes | UUID | int | None
 Verdict = Literal["ack", "retry", "dead"]
 
 
@@ -16,6 +19,8 @@ class Message:
 
     The headers are kept with a dead letter, for its retry. They are not compared.
     redelivered is the broker's flag, for a runner, which sets try_number for the handler.
+    A runner keeps messages with the same key in order. It uses only the key and the properties
+    that the constructor was given.
     """
 
     id: str | bytes | UUID | int | None
@@ -25,12 +30,31 @@ class Message:
     # Not fields, which would reorder those of a subclass that has the same names.
     redelivered = False
     try_number = 1
+    properties = NO_PROPERTIES
+    key = cast(Id, None)
 
-    def __init__(self, id: str | bytes | UUID | int | None, body: Body = None, *,
-                 headers: Mapping[str, Any] | None = None, redelivered: bool = False) -> None:
+    def __init__(self, id: Id, body: Body = None, *, headers: Mapping[str, Any] | None = None,
+                 redelivered: bool = False, properties: Properties | None = None,
+                 key: Id = None) -> None:
         self.id, self.body, self.headers = id, body, headers
         if redelivered:
             self.redelivered = True
+        # The copies are what a runner reads, since a subclass's own attributes mean something else.
+        if properties is not None:
+            if not isinstance(properties, Properties):
+                raise UsageError("properties must be an idem_inbox.Properties, not"
+                                 f" {type(properties).__name__}")
+            self.properties = self._idem_properties = properties
+        if key is not None:
+            self.key = self._idem_key = key
+
+
+def given_properties(message: Message) -> Properties | None:
+    return getattr(message, "__dict__", {}).get("_idem_properties")
+
+
+def given_key(message: Message) -> Id:
+    return getattr(message, "__dict__", {}).get("_idem_key")
 
 
 @dataclass
@@ -69,7 +93,7 @@ class Call:
     results: list[Result] = field(default_factory=list)
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, init=False)
 class Outgoing:
     """A message that a handler sent. Publish it with this id, so that copies are recognized."""
 
@@ -77,6 +101,21 @@ class Outgoing:
     destination: str
     body: bytes | None
     headers: dict[str, Any]
+    # Not a field, so that equality and asdict() cover only those above.
+    properties = NO_PROPERTIES
+
+    def __init__(self, id: str, destination: str, body: bytes | None, headers: dict[str, Any], *,
+                 properties: Properties | None = None, idempotency_key: str | None = None) -> None:
+        vars(self).update(id=id, destination=destination, body=body, headers=headers)
+        if properties is not None:
+            vars(self)["properties"] = properties
+        if idempotency_key is not None:
+            vars(self)["idempotency_key"] = idempotency_key
+
+    @cached_property
+    def idempotency_key(self) -> str:
+        """For an effect to pass to the other system. It is the same in every attempt."""
+        return self.id
 
 
 def key_of(message: Message | Position) -> str:

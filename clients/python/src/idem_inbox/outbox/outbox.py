@@ -11,11 +11,14 @@ from ..database.statements import interval
 from ..database.time_limits import current_job
 from ..messages.error_text import describe
 from ..messages.errors import InvalidMessage, UsageError, raise_if_no_verdict
-from ..messages.headers import decode, encode_outgoing
+from ..messages.handling import running_handler
 from ..messages.log import log
+from ..messages.properties import Properties
+from ..messages.tracing import with_current_trace
 from ..messages.types import Body, Message, Outgoing, Position, Result, bytes_of, key_of, retry
 from ..runtime.interface import Runtime
-from . import unpublished
+from . import stored_form, unpublished
+from .effects import Effects, next_idempotency_key
 
 # Runs a publish, and raises TimeoutError after that many seconds.
 Within = Callable[[float, Callable[[], Awaitable[object]]], Awaitable[object]]
@@ -30,6 +33,11 @@ class Progress:
     published: int = 0
     # By incoming message: ack if its outgoing message was parked, or else retry.
     failures: dict[str, Result] = field(default_factory=dict)
+
+
+def sequence_of(message_id: str, stream: str | None) -> tuple[bool, str]:
+    """The outgoing messages of one claim, or of one stream, are published in order."""
+    return (False, message_id) if stream is None else (True, stream)
 
 
 def _require_confirmation(result: Any) -> None:
@@ -51,7 +59,7 @@ def _require_confirmation(result: Any) -> None:
 class Outbox:
     def __init__(self, consumer: Consumer, database: Database, runtime: Runtime,
                  publish: Callable[[Outgoing], object] | None, timeout: float,
-                 within: Within) -> None:
+                 within: Within, effects: Effects | None = None) -> None:
         if not 0 < timeout < 1e6:
             raise ValueError("publish_timeout must be positive and finite")
         self._consumer = consumer
@@ -60,16 +68,51 @@ class Outbox:
         self.publish = publish
         self.timeout = timeout
         self._within = within
+        self._effects = effects  # None for an Inbox
         self.is_stopping = False
 
+    def can_deliver(self) -> bool:
+        return bool(self.publish or (self._effects and self._effects.by_name))
+
     async def send(self, tx: object, cause: Message | Position, destination: str, body: Body,
-                   headers: Mapping[str, object] | None) -> str:
+                   headers: Mapping[str, object] | None,
+                   properties: Properties | None = None) -> str:
+        handling, idempotency_key, content = running_handler(), None, bytes_of(body)
+        if handling and self._effects:
+            headers = with_current_trace(headers)
+            if destination in self._effects.by_name:
+                idempotency_key = next_idempotency_key(handling, destination)
+        stored = stored_form.encode(destination, headers, properties, idempotency_key)
         [[new_id]] = await self._database.query_as_consumer(
-            tx, self._consumer.sql.send, destination, bytes_of(body), encode_outgoing(headers),
-            key_of(cause), self._consumer.name)
+            tx, self._consumer.sql.send, destination, content, stored, key_of(cause),
+            self._consumer.name)
         if job := current_job.get():
             job.has_sent = True
+        if handling and handling.sent is not None:
+            handling.sent.append(stored_form.to_outgoing(new_id, destination, content, stored))
         return str(new_id)
+
+    async def take(self, count: int, older_than: float, lease: float) -> Rows | None:
+        """Returns None on a database without a schedule."""
+        return await self._database.if_available(
+            "idem_unsent_take", self._consumer.sql.unsent_take, self._consumer.name, count,
+            interval(older_than), interval(lease))
+
+    async def publish_taken(self, rows: Rows) -> dict[str, Result]:
+        """Returns the failures by incoming message."""
+        await self._publish_rows(rows, progress := Progress(), float("inf"))
+        return progress.failures
+
+    async def _deliver(self, outgoing: Outgoing, has_timeout: bool) -> None:
+        if self._effects and outgoing.destination in self._effects.by_name:
+            await self._effects.perform(outgoing, self.timeout)
+        elif self.publish is None:
+            raise LookupError(f"the destination {outgoing.destination!r} is no effect, and there"
+                              " is no publisher")
+        elif has_timeout:
+            await self._within(self.timeout, partial(self._publish_one, outgoing))
+        else:
+            await self._publish_one(outgoing)
 
     async def _publish_one(self, outgoing: Outgoing) -> None:
         assert self.publish
@@ -96,15 +139,12 @@ class Outbox:
             deleted_at = time.monotonic()
 
         for new_id, destination, body, headers, key, stream in rows:
-            group = (False, key) if stream is None else (True, stream)
+            group = sequence_of(key, stream)
             if group in held:
                 continue
             try:
-                publish = partial(self._publish_one, Outgoing(
-                    new_id, destination, None if body is None else bytes(body),
-                    decode(headers)))
-                await (publish() if deadline is None
-                       else self._within(self.timeout, publish))
+                await self._deliver(stored_form.to_outgoing(new_id, destination, body, headers),
+                                    has_timeout=deadline is not None)
             except Exception as error:
                 await delete()
                 raise_if_no_verdict(error)
@@ -181,9 +221,7 @@ class Outbox:
         timeout, started, size = self.timeout, time.monotonic(), FIRST_TAKE
         while True:
             deadline, before = time.monotonic() + timeout, progress.published
-            rows = await self._database.if_available(
-                "idem_unsent_take", self._consumer.sql.unsent_take, self._consumer.name, size,
-                interval(older_than), interval(2 * timeout))
+            rows = await self.take(size, older_than, lease=2 * timeout)
             if not rows:
                 return rows is not None
             await self._publish_rows(rows, progress, deadline)

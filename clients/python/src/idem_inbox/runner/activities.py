@@ -10,7 +10,7 @@ class Activities:
         self._runtime = runtime
         self._running: set[object] = set()
 
-    async def run(self, work: Callable[[], Awaitable[None]]) -> None:
+    async def run(self, work: Callable[[], Awaitable[object]]) -> None:
         self._running.add(work)
         try:
             await work()

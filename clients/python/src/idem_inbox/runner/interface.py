@@ -1,20 +1,28 @@
 """The runner's public methods and options. The work is done by the parts in lifecycle.py."""
+import asyncio
 import inspect
 from abc import ABCMeta, abstractmethod
 from collections.abc import Callable, Mapping
+from concurrent.futures import Future
 from contextlib import AbstractContextManager
 from functools import cached_property
-from typing import Generic, Literal, Self
+from typing import Generic, Literal
 
 from ..database.consumer import Consumer
 from ..database.driver import Driver
 from ..database.fork import ForkWatch
 from ..database.interface import Db, Tx
+from ..hosting.interface import Hosted, HostedInTasks, HostedInThreads
+from ..hosting.service import ServiceOptions
 from ..messages.errors import UsageError
-from ..messages.events import Event
+from ..messages.properties import Properties
 from ..messages.types import Body, Call, Message, Outgoing, Position
+from ..outbox.effects import EffectsOption
 from ..runtime.threads import run_blocking
+from .finders import Finder, Finders
 from .lifecycle import Lifecycle
+from .single_try import TryResult
+from .submitting import submit_to_task, submit_to_thread
 
 DEFAULT_SLOTS = 10
 
@@ -38,8 +46,10 @@ def _count_slots(wanted: int | None, pool_size: int | None) -> int:
     return wanted or (DEFAULT_SLOTS if pool_size is None else min(DEFAULT_SLOTS, pool_size - 1))
 
 
-class AnyRunner(Generic[Db, Tx], metaclass=ABCMeta):
+class AnyRunner(Hosted, Generic[Db, Tx], metaclass=ABCMeta):
     """A source of messages may read consumer, slots and publish_timeout."""
+
+    _lifecycle: Lifecycle
 
     def __init__(
         self, database: Db, consumer: str, handler: Callable[[Tx, Message], object], *,
@@ -47,16 +57,21 @@ class AnyRunner(Generic[Db, Tx], metaclass=ABCMeta):
         schema: str | None = None, fingerprint: Literal["bytes", "json", "none"] = "bytes",
         publish: Callable[[Outgoing], object] | None = None, publish_timeout: float = 30,
         observe: Callable[[Call], AbstractContextManager[object]] | None = None,
+        find_id: Finder | None = None, find_key: Finder | None = None,
+        effects: EffectsOption | None = None,
     ) -> None:
         """
         slots: how many handlers run at once; by default 10, or one less than the pool's size.
         time_limit: seconds after which a try's transaction is ended, and its message stored.
         grace: seconds for which stop() lets handlers finish.
         schema: where the inbox is; by default on the search path, or else the only one.
+        find_id: returns a message's id, or None to use the one that it came with.
+        find_key: returns the key within which messages keep their order, or None for no order.
+        effects: the destinations that are functions, each called once after the commit.
         The other options are those of Inbox. publish is called concurrently.
         """
-        if not 0.001 <= time_limit < 1e6 or not 0 <= grace < 1e6:
-            raise ValueError("time_limit must be positive, grace not negative, and both finite")
+        options = ServiceOptions(time_limit, grace, publish,
+                                 30 if publish_timeout is None else publish_timeout, effects)
         driver = self._make_driver(database, time_limit)
         _check_handler(handler)
         if not all(each is None or callable(each) for each in (publish, observe)):
@@ -66,42 +81,25 @@ class AnyRunner(Generic[Db, Tx], metaclass=ABCMeta):
             raise UsageError("a callback defined with async def needs an AsyncRunner")
         self.slots = _count_slots(slots, driver.pool_size)
         self._lifecycle = Lifecycle(
-            driver, ForkWatch(database), Consumer(consumer, schema, fingerprint), handler,
-            slots=self.slots, time_limit=time_limit, grace=grace, publish=publish,
-            publish_timeout=30 if publish_timeout is None else publish_timeout, observe=observe)
+            driver, ForkWatch(database), Consumer(consumer, schema, fingerprint), options, handler,
+            slots=self.slots, finders=Finders(find_id, find_key), observe=observe)
 
-    # Unlike attributes or plain properties, these give way to a subclass's own of the same name.
+    # Unlike an attribute or a plain property, this gives way to a subclass's own of the same name.
     @cached_property
     def consumer(self) -> str:
         return self._lifecycle.consumer.name
 
-    @cached_property
-    def publish_timeout(self) -> float:
-        return self._lifecycle.outbox.timeout
-
-    def set_default_publisher(self, publish: Callable[[Outgoing], object]) -> None:
-        """For a source: publishes what handlers send, unless the runner has the publish option."""
-        if self._lifecycle.outbox.publish is None:
-            self._lifecycle.outbox.publish = publish
-
-    def report_source_error(self, error: Exception) -> None:
-        """For a source that is waiting for its broker: logs the cause once, and then counts it."""
-        self._lifecycle.log.report(Event.WAITING_FOR_BROKER, error)
+    def require_keys(self) -> None:
+        """For a source whose messages have keys: makes start() refuse an inbox older than 1.5."""
+        self._lifecycle.needs_keys = True
 
     @abstractmethod
     def _make_driver(self, database: Db, time_limit: float) -> Driver:
         """Raises UsageError for a database of the wrong kind."""
 
 
-class ThreadRunner(AnyRunner[Db, Tx]):
+class ThreadRunner(AnyRunner[Db, Tx], HostedInThreads):
     """Any thread may call its methods. Handlers run in threads of its own."""
-
-    def start(self) -> None:
-        """Waits until a claim would work, and then starts the retry loop and the sweeper.
-
-        Calling it again only waits, as a consumer should before it resubscribes.
-        """
-        run_blocking(self._lifecycle.start())
 
     def handle(self, message: Message) -> None:
         """Returns when the message is processed or stored. Then acknowledge it.
@@ -110,57 +108,45 @@ class ThreadRunner(AnyRunner[Db, Tx]):
         """
         run_blocking(self._lifecycle.accept(message, only_store=False))
 
+    def submit(self, message: Message) -> Future[None]:
+        """Like handle(), but returns at once. A key's messages keep the order of these calls."""
+        return submit_to_thread(self._lifecycle, message)
+
     def receive(self, message: Message) -> None:
         """Stores the message for the retry loop. Raises the error if the database is away."""
         run_blocking(self._lifecycle.accept(message, only_store=True))
 
     def send(self, tx: Tx, cause: Message | Position, destination: str, body: Body,
-             headers: Mapping[str, object] | None = None) -> str:
+             headers: Mapping[str, object] | None = None, *,
+             properties: Properties | None = None) -> str:
         """In the handler of cause: stores a message to publish after the commit. Returns its id."""
-        return run_blocking(self._lifecycle.outbox.send(tx, cause, destination, body, headers))
+        return run_blocking(
+            self._lifecycle.outbox.send(tx, cause, destination, body, headers, properties))
 
-    def stop(self) -> None:
-        """Lets running handlers finish within the grace period, and ends the others."""
-        run_blocking(self._lifecycle.stop())
+    def try_once(self, message: Message) -> TryResult:
+        """For tests: claims the message, runs the handler in this thread, and commits.
 
-    def __enter__(self) -> Self:
-        try:
-            self.start()
-        except BaseException:
-            self.stop()
-            raise
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.stop()
+        It needs no start(). It raises the handler's error, stores no letter and publishes nothing.
+        """
+        return run_blocking(self._lifecycle.try_once(message))
 
 
-class TaskRunner(AnyRunner[Db, Tx]):
+class TaskRunner(AnyRunner[Db, Tx], HostedInTasks):
     """Its methods are those of ThreadRunner. Handlers run in tasks of their own."""
-
-    async def start(self) -> None:
-        await self._lifecycle.start()
 
     async def handle(self, message: Message) -> None:
         await self._lifecycle.accept(message, only_store=False)
+
+    def submit(self, message: Message) -> asyncio.Future[None]:
+        return submit_to_task(self._lifecycle, message)
 
     async def receive(self, message: Message) -> None:
         await self._lifecycle.accept(message, only_store=True)
 
     async def send(self, tx: Tx, cause: Message | Position, destination: str, body: Body,
-                   headers: Mapping[str, object] | None = None) -> str:
-        return await self._lifecycle.outbox.send(tx, cause, destination, body, headers)
+                   headers: Mapping[str, object] | None = None, *,
+                   properties: Properties | None = None) -> str:
+        return await self._lifecycle.outbox.send(tx, cause, destination, body, headers, properties)
 
-    async def stop(self) -> None:
-        await self._lifecycle.stop()
-
-    async def __aenter__(self) -> Self:
-        try:
-            await self.start()
-        except BaseException:
-            await self.stop()
-            raise
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        await self.stop()
+    async def try_once(self, message: Message) -> TryResult:
+        return await self._lifecycle.try_once(message)

@@ -13,12 +13,13 @@ from ..messages.error_text import describe
 from ..messages.errors import (
     TransactionEnded,
     UnstorableMessage,
+    UsageError,
     classify,
     is_refusal,
     requested_delay,
 )
 from ..messages.events import CauseLog, Event
-from ..messages.types import Message, Result, key_of
+from ..messages.types import Result, key_of
 
 
 class Letter(NamedTuple):
@@ -30,6 +31,7 @@ class Letter(NamedTuple):
     reason: str
     is_last: bool
     was_reported: bool  # or else its last try may have killed the process
+    key: str | None
 
 
 class LetterStore:
@@ -38,7 +40,12 @@ class LetterStore:
         self._transactions = transactions
         self._log = log
         self.parking = Parking(consumer, self._durable_statement)
-        self.is_portable = False
+        self.is_portable = self.has_keys = False
+
+    def require_keys(self) -> None:
+        if not self.has_keys:
+            raise UsageError("keys need version 1.5 of the inbox; run ALTER EXTENSION idem_inbox"
+                             " UPDATE, or install() for the portable edition, and start again")
 
     async def await_standby(self, tx: Any) -> None:
         """For a transaction that may write nothing, because it finds an earlier one's record.
@@ -53,14 +60,18 @@ class LetterStore:
         """Returns None if the inbox refuses it, so that it has to be tried at once."""
         message = envelope.message
 
-        def store(sql: Statements) -> Awaitable[Rows]:
-            # A burst of these must not keep the slots from their connections.
-            return self._durable_statement(
-                sql.receive, key_of(message), self._consumer.name, envelope.body, envelope.headers,
-                sql.content(message), "0", is_urgent=False)
+        async def store(sql: Statements, tx: Any) -> bool:
+            [[is_open]] = await self._transactions.query(
+                tx, sql.receive, key_of(message), self._consumer.name, envelope.body,
+                envelope.headers, sql.content(message), "0")
+            if is_open:
+                await self._put_in_line(tx, envelope)
+            return bool(is_open)
 
         try:
-            [[is_stored]] = await self._consumer.compared(store)
+            # A burst of these must not keep the slots from their connections.
+            is_stored = await self._consumer.compared(
+                lambda sql: self._durably(partial(store, sql), is_urgent=False))
         except Exception as error:
             if not is_refusal(error):
                 raise
@@ -76,6 +87,8 @@ class LetterStore:
         reason = describe(error) if error else "mismatch"
         again = error is None or classify(error) != "invalid"
         delay = requested_delay(error) if error else None
+        if envelope.is_id_unknown:
+            return await self._park(envelope, error, reason)
 
         async def store(sql: Statements, tx: Any) -> bool:
             key = (key_of(message), self._consumer.name)
@@ -84,6 +97,8 @@ class LetterStore:
             else:
                 [[is_open]] = await query(tx, sql.fail, *key, reason, envelope.body,
                                           envelope.headers, sql.content(message), again)
+                if is_open and error is not None:  # a mismatch holds nothing back
+                    await self._put_in_line(tx, envelope)
             if is_open and delay is not None:
                 await query(tx, sql.postpone, *key, interval(delay))
             return bool(is_open)
@@ -95,8 +110,7 @@ class LetterStore:
                 raise
             if envelope.is_letter:
                 return Event.LETTER_NOT_UPDATED
-            await self._park(message, error, reason)
-            return Event.PARKED
+            return await self._park(envelope, error, reason)
         if error is None:
             return Event.MISMATCH
         if is_open:
@@ -107,26 +121,47 @@ class LetterStore:
         return None
 
     async def take(self, count: int, most_unreported: int) -> list[Letter]:
-        rows = await self._transactions.statement(
-            self._consumer.sql.retry_take, self._consumer.name, count,
-            interval(self._transactions.lease), most_unreported)
+        with self._transactions.outages.polling(self):
+            rows = await self._transactions.statement(
+                self._consumer.sql.retry_take, self._consumer.name, count,
+                interval(self._transactions.lease), most_unreported)
         return [Letter(*row) for row in rows]
 
     async def postpone(self, message_id: str, seconds: float) -> None:
         await self._transactions.statement(self._consumer.sql.postpone, message_id,
                                            self._consumer.name, interval(seconds))
 
-    async def _park(self, message: Message, error: Exception | None, reason: str) -> None:
+    async def close(self, message_id: str) -> None:
+        """Settles a letter without any work."""
+        sql, query = self._consumer.sql, self._transactions.query
+
+        async def claim(tx: Any) -> None:
+            await query(tx, sql.claim_retry, message_id, self._consumer.name, None)
+            await query(tx, sql.finish)
+
+        await self._transactions.run(claim)
+
+    async def _put_in_line(self, tx: Any, envelope: Envelope) -> None:
+        if envelope.key:
+            await self._transactions.query(tx, self._consumer.sql.set_key, key_of(envelope.message),
+                                           self._consumer.name, envelope.key)
+
+    async def _park(self, envelope: Envelope, error: Exception | None, reason: str) -> Event:
+        message = envelope.message
         try:
-            await self.parking.park(message, reason, is_mismatch=not error)
+            if not envelope.has_id():
+                await self.parking.park_without_id(envelope, reason)
+                return Event.PARKED_WITHOUT_ID
+            await self.parking.park(message, reason, is_mismatch=not error, order_key=envelope.key)
+            return Event.PARKED
         except Exception as refusal:
             if classify(refusal) != "invalid":
                 raise
             self._log.report(Event.UNSTORABLE, refusal, message)
             raise UnstorableMessage(describe(refusal)) from error
 
-    async def _durable_statement(self, sql: str, *values: object, is_urgent: bool = True) -> Rows:
-        return await self._durably(lambda tx: self._transactions.query(tx, sql, *values), is_urgent)
+    async def _durable_statement(self, sql: str, *values: object) -> Rows:
+        return await self._durably(lambda tx: self._transactions.query(tx, sql, *values))
 
     async def _durably(self, store: Callable[[Any], Awaitable[T]], is_urgent: bool = True) -> T:
         async def work(tx: Any) -> T:

@@ -15,15 +15,15 @@ class Observer:
         self._log = log
 
     async def enclose(self, operation: Literal["process", "retry", "receive"], message: Message,
-                      work: Awaitable[Result]) -> None:
+                      work: Awaitable[Result]) -> Result:
         if self._hook is None:
-            await work
-            return
+            return await work
         call, entered = Call(self._consumer, operation, [message]), ExitStack()
         with self._log.catching(Event.OBSERVE_FAILED):
             entered.enter_context(self._hook(call))
         try:
-            call.results.append(await work)
+            call.results.append(result := await work)
+            return result
         finally:
             with self._log.catching(Event.OBSERVE_FAILED):
                 entered.close()

@@ -2,16 +2,19 @@
 import time
 from functools import partial
 
-from ..database.parking import can_be_retried
+from ..database.parking import SUBSTITUTE, can_be_retried
 from ..messages.envelope import Envelope, to_message
 from ..messages.errors import RunnerStopped
 from ..messages.events import CauseLog, Event
 from ..messages.types import Message, Result, bytes_of
+from ..order.catch_up import CatchUp
+from ..order.lanes import UNKEYED
 from ..runtime.interface import Runtime
 from .activities import Activities
 from .letter_store import Letter, LetterStore
 from .observer import Observer
 from .slots import Slots
+from .substitutes import Substitutes
 from .tries import Tries
 
 # A letter whose process died may kill the next one too. So a new runner first gives the broker's
@@ -21,10 +24,13 @@ HEAD_START_SECONDS = 3
 
 class RetryLoop:
     def __init__(self, runtime: Runtime, slots: Slots, letters: LetterStore, tries: Tries,
-                 activities: Activities, observer: Observer, log: CauseLog) -> None:
+                 catch_up: CatchUp, substitutes: Substitutes, activities: Activities,
+                 observer: Observer, log: CauseLog) -> None:
         self._slots = slots
         self._letters = letters
         self._tries = tries
+        self._catch_up = catch_up
+        self._substitutes = substitutes
         self._activities = activities
         self._observer = observer
         self._log = log
@@ -38,39 +44,57 @@ class RetryLoop:
         """Ends when the slots are closed."""
         head_start_ends = time.monotonic() + HEAD_START_SECONDS
         while count := await self._slots.reserve():
-            started = 0
-            with self._log.catching(Event.WAITING_FOR_DATABASE):
-                # One at a time, so that a crash does not take the same neighbors with it again.
-                may_risk = not self._runs_unreported and time.monotonic() >= head_start_ends
-                for letter in await self._letters.take(count, most_unreported=int(may_risk)):
-                    if not letter.was_reported:
-                        self._runs_unreported = True
+            # One at a time, so that a crash does not take the same neighbors with it again.
+            may_risk = not self._runs_unreported and time.monotonic() >= head_start_ends
+            letters, substitutes = await self._take(count, most_unreported=int(may_risk)), []
+            self._slots.end_take(count - len(letters))
+            for letter in letters:
+                if not letter.was_reported:
+                    self._runs_unreported = True
+                if letter.message_id.startswith(SUBSTITUTE):
+                    substitutes.append(letter)
+                else:
                     self._activities.spawn(partial(self._run_in_slot, letter))
-                    started += 1
-            self._slots.end_take(count - started)
-            if not started:
+            for letter in substitutes:  # one after another, so that they keep their order
+                await self._run_in_slot(letter)
+            if not letters:
                 await self._woken.wait(poll_seconds)
 
+    async def _take(self, count: int, most_unreported: int) -> list[Letter]:
+        self._catch_up.begin_take()
+        with self._log.catching(Event.WAITING_FOR_DATABASE):
+            letters = await self._letters.take(count, most_unreported)
+            self._catch_up.end_take((each.key for each in letters), is_short=len(letters) < count)
+            return letters
+        self._catch_up.give_up(UNKEYED)  # takes may keep failing while claims work
+        return []
+
     async def _run_in_slot(self, letter: Letter) -> None:
+        succeeded = False
         try:
             with self._log.catching(Event.RETRYING_FAILED):
                 message = to_message(letter.message_id, letter.body, letter.headers, letter.payload)
-                await self._observer.enclose("retry", message, self._retry(letter, message))
+                retry = self._retry(letter, message)
+                succeeded = (await self._observer.enclose("retry", message, retry)).verdict == "ack"
         finally:
+            self._catch_up.note_tried(letter.key, succeeded, had_failed=letter.failures > 0)
             self._slots.release(was_for_letter=True)
             if not letter.was_reported:
                 self._runs_unreported = False
+            if succeeded or not letter.was_reported:  # another letter may have waited for it
                 self.wake()
 
     async def _retry(self, letter: Letter, message: Message) -> Result:
         if not can_be_retried(letter.message_id, letter.body, letter.payload):
+            if moved := await self._substitutes.move_to_real_id(letter):
+                return moved
             [result] = await self._letters.parking.park_again(message, letter.reason)
             self._log.report(Event.PARKED_AGAIN, result.error, message)
             return result
         try:
             return await self._tries.run(Envelope(
                 message, bytes_of(message.body) or b"", letter.headers, letter.failures + 1,
-                is_letter=True, is_last=letter.is_last))
+                is_letter=True, is_last=letter.is_last, key=letter.key))
         except RunnerStopped:  # no crash, so the next runner need not wait for the lease
             await self._letters.postpone(letter.message_id, 0)
             raise

@@ -16,6 +16,7 @@ class Slots:
     """
 
     def __init__(self, count: int, signal: Callable[[], Signal]) -> None:
+        self.count = count
         self._half = count // 2
         self._signal = signal
         self._lock = threading.Lock()

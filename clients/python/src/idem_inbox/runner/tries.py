@@ -1,20 +1,21 @@
 """One try of a message under a runner: it ends processed or stored."""
-from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any
 
 from ..database.consumer import Consumer
 from ..database.driver import Loan
 from ..database.statements import Statements
 from ..database.time_limits import Job
 from ..database.transactions import Transactions
+from ..messages import tracing
 from ..messages.envelope import Envelope
 from ..messages.errors import ENDED, RunnerStopped, TransactionEnded, classify
 from ..messages.events import CauseLog, Event
 from ..messages.types import ACKS, Message, Result, key_of
+from ..order.lanes import Lanes, Place
 from ..outbox.outbox import Outbox
-from ..runtime.interface import Runtime
+from ..runtime.interface import Runtime, Signal
+from .handler import Handler
 from .letter_store import LetterStore
 
 
@@ -29,9 +30,9 @@ class Progress:
 
 
 class Tries:
-    def __init__(self, consumer: Consumer, handler: Callable[[Any, Message], object],
-                 runtime: Runtime, transactions: Transactions, letters: LetterStore,
-                 outbox: Outbox, log: CauseLog) -> None:
+    def __init__(self, consumer: Consumer, handler: Handler, runtime: Runtime,
+                 transactions: Transactions, letters: LetterStore, outbox: Outbox,
+                 log: CauseLog) -> None:
         self._consumer = consumer
         self._handler = handler
         self._runtime = runtime
@@ -39,13 +40,36 @@ class Tries:
         self._letters = letters
         self._outbox = outbox
         self._log = log
+        self._publishing = Lanes()
 
     async def run(self, envelope: Envelope) -> Result:
+        """If the outcome is out_of_order, the caller has to store the message."""
+        with tracing.consumer_span(self._consumer.name, envelope) as span:
+            if envelope.key:
+                result = await self._run_keyed(envelope, envelope.key)
+            else:
+                result = await self._run(envelope, None)
+            if span and result.error:
+                tracing.record_failure(span, result.error)
+            return result
+
+    async def _run_keyed(self, envelope: Envelope, key: str) -> Result:
+        """A letter's commit lets its key's next message run, which must not publish first."""
+        turn = self._runtime.signal()
+        self._publishing.join(place := Place(key, turn.set))
+        try:
+            return await self._run(envelope, turn)
+        finally:
+            self._publishing.leave(place)
+
+    async def _run(self, envelope: Envelope, turn_to_publish: Signal | None) -> Result:
         done, error = await self._transactions.persist(
             partial(self._commit, envelope, self._consumer.sql))
         if error or done.outcome == "mismatch":
-            return await self._fail(envelope, error)
+            return await self.fail(envelope, error)
         if done.job.has_sent or done.outcome == "duplicate":
+            if turn_to_publish:
+                await turn_to_publish.wait(None)
             await self.publish_sent(envelope.message)
         late = done.late[0] if done.late else None
         if late:
@@ -54,7 +78,7 @@ class Tries:
 
     async def publish_sent(self, message: Message) -> None:
         """What fails here is left to the sweeper."""
-        if self._outbox.publish:
+        if self._outbox.can_deliver():
             with self._log.catching(Event.PUBLISHING_FAILED):
                 for failure in (await self._outbox.publish_for([message], float("inf"))).values():
                     self._log.report(Event.NOT_PUBLISHED, failure.error, message)
@@ -79,7 +103,7 @@ class Tries:
             if kind == "invalid" or (envelope.is_letter and is_refused):
                 return done, error
             raise
-        if done.outcome in ACKS or done.outcome == "mismatch":
+        if done.outcome in ACKS or done.outcome in ("mismatch", "out_of_order"):
             return done, None
         unexpected = RuntimeError(f"the claim's outcome is {done.outcome}")
         if envelope.is_letter or done.outcome == "needs_reconciliation":  # which waiting cannot end
@@ -93,6 +117,9 @@ class Tries:
         key = (key_of(message), self._consumer.name)
         if envelope.is_letter:
             done.outcome = await self._transactions.claim(loan, sql.claim_letter, *key)
+        elif envelope.key:
+            done.outcome = await self._transactions.claim(loan, sql.claim_in_order, *key,
+                                                          envelope.key, sql.content(message))
         else:
             done.outcome = await self._transactions.claim(loan, sql.claim_delivery, *key,
                                                           sql.content(message))
@@ -102,7 +129,7 @@ class Tries:
             return
         was_marked = loan.is_marked()
         done.job.check()
-        done.value = await self._runtime.call(self._handler, loan.tx, message)
+        done.value = await self._handler.call(done.job, loan.tx, message)
         done.job.check()
         if not (was_marked and loan.is_marked()):
             # This also fails after a swallowed error, where COMMIT would roll back silently.
@@ -110,9 +137,11 @@ class Tries:
             if not has_claim:
                 raise TransactionEnded(ENDED)
 
-    async def _fail(self, envelope: Envelope, error: Exception | None) -> Result:
-        """Without an error, the message is a mismatch."""
-        event = await self._transactions.persist(partial(self._letters.fail, envelope, error))
+    async def fail(self, envelope: Envelope, error: Exception | None,
+                   is_patient: bool = True) -> Result:
+        """Without an error, the message is a mismatch. A patient call waits for the database."""
+        store = partial(self._letters.fail, envelope, error)
+        event = await (self._transactions.persist(store) if is_patient else store())
         if event is None:  # a commit whose answer was lost, or another copy
             await self.publish_sent(envelope.message)
             return Result("ack", "duplicate", error)

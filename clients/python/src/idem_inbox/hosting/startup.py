@@ -1,7 +1,7 @@
 """Finds a runner's inbox, and checks that a claim would work."""
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Any
+from typing import Any, NamedTuple
 
 from ..database.consumer import Consumer
 from ..database.transactions import Transactions
@@ -15,9 +15,12 @@ INBOXES = """
     FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace
     WHERE p.proname = 'idem_version' AND p.pronargs = 0 AND n.nspname !~ '^pg_temp_'"""
 
-IS_EXTENSION = """
-    SELECT 1 FROM pg_extension JOIN pg_namespace n ON n.oid = extnamespace
-    WHERE extname = 'idem_inbox' AND n.nspname = %s::text"""
+FACTS = """
+    SELECT NOT EXISTS (SELECT FROM pg_extension
+                       WHERE extname = 'idem_inbox' AND extnamespace = n.oid),
+           EXISTS (SELECT FROM pg_proc WHERE pronamespace = n.oid AND proname = 'idem_set_key'),
+           concat(extract(epoch FROM pg_postmaster_start_time()), ' ', current_database())
+    FROM pg_namespace n WHERE n.nspname = %s::text"""
 
 HAS_CITUS = "SELECT 1 WHERE to_regclass('pg_catalog.pg_dist_local_group') IS NOT NULL"
 IS_CITUS_WORKER = "SELECT 1 FROM pg_catalog.pg_dist_local_group WHERE groupid <> 0"
@@ -29,6 +32,12 @@ DENIED_FUNCTIONS = """
                         'idem_receive', 'idem_retry_take')"""
 
 
+class InboxFacts(NamedTuple):
+    is_portable: bool
+    has_keys: bool
+    database: str  # the same by whichever address the server is reached
+
+
 class ProbeSucceeded(Exception):
     """Rolls the probe's transaction back."""
 
@@ -37,11 +46,12 @@ async def find_schema(transactions: Transactions, option: str | None) -> str:
     # A worker lacks the grants or the tables, so its own error would mislead.
     if await transactions.statement(HAS_CITUS) and await transactions.statement(IS_CITUS_WORKER):
         raise UsageError("this server is a Citus worker; connect to the coordinator")
-    return _choose_schema(await transactions.statement(INBOXES), option)
+    return choose_schema(await transactions.statement(INBOXES), option)
 
 
-async def is_portable(transactions: Transactions, consumer: Consumer) -> bool:
-    return not await transactions.statement(IS_EXTENSION, consumer.schema)
+async def read_facts(transactions: Transactions, consumer: Consumer) -> InboxFacts:
+    [row] = await transactions.statement(FACTS, consumer.schema)
+    return InboxFacts(*row)
 
 
 async def probe(transactions: Transactions, consumer: Consumer) -> None:
@@ -66,7 +76,7 @@ async def register(transactions: Transactions, consumer: Consumer) -> None:
     await transactions.statement(consumer.sql.claim_retry, PROBE_ID, consumer.name, None)
 
 
-def _choose_schema(inboxes: Sequence[Sequence[Any]], option: str | None) -> str:
+def choose_schema(inboxes: Sequence[Sequence[Any]], option: str | None) -> str:
     """Takes the rows of INBOXES: the option's inbox, else that on the search path, else any."""
     if option is None:
         found = [row for row in inboxes if row[1]] or inboxes

@@ -1,0 +1,1 @@
+"""What runners and relays share: starting, stopping and a status. Internal to the package."""

@@ -1,0 +1,166 @@
+"""Builds, starts and stops what a runner and a relay both have: connections and an outbox."""
+import os
+import threading
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+
+from ..database.consumer import Consumer
+from ..database.driver import Driver
+from ..database.fork import ForkWatch
+from ..database.time_limits import TimeLimits
+from ..database.transactions import Transactions
+from ..messages.errors import RunnerStopped, UsageError
+from ..messages.events import CauseLog, Event
+from ..messages.types import Outgoing
+from ..outbox.effects import Effects, EffectsOption, checked_effects
+from ..outbox.outbox import Outbox
+from ..outbox.overlapping_sweep import OverlappingSweep
+from ..runner.activities import Activities
+from . import startup
+from .status import Sources, Status
+
+CUT_OFF_SECONDS = 5  # after the grace period, to end transactions and hand letters back
+STARTED_POLL_SECONDS = 0.1
+
+
+@dataclass(frozen=True)
+class ServiceOptions:
+    time_limit: float
+    grace: float
+    publish: Callable[[Outgoing], object] | None
+    publish_timeout: float
+    effects: EffectsOption | None
+
+    def __post_init__(self) -> None:
+        if not 0.001 <= self.time_limit < 1e6 or not 0 <= self.grace < 1e6:
+            raise ValueError("time_limit must be positive, grace not negative, and both finite")
+
+
+class Service(ABC):
+    def __init__(self, driver: Driver, fork: ForkWatch, consumer: Consumer, options: ServiceOptions,
+                 *, connections: int, stuck_at: int) -> None:
+        self.runtime = runtime = driver.runtime
+        self._driver = driver
+        self._fork = fork
+        self.consumer = consumer
+        self._grace = options.grace
+        self._stuck_at = stuck_at
+        self._first_start = threading.Lock()
+        self._is_started = self._starts_in_background = False
+        self._refusal: str | None = None  # why the start in the background has ended
+        self._stop_requested = runtime.signal()
+
+        self.log = CauseLog(consumer.name)
+        self.sources = Sources(self.log)
+        self._activities = Activities(runtime)
+        self._limits = TimeLimits(driver)
+        self._transactions = Transactions(consumer.name, driver, self._limits, self.log,
+                                          connections=connections, time_limit=options.time_limit)
+        self._effects = Effects(checked_effects(options.effects or {}, runtime.is_async), consumer,
+                                runtime, self._transactions, self._limits, self._activities,
+                                self.log)
+        self.outbox = Outbox(consumer, self._transactions, runtime, options.publish,
+                             options.publish_timeout, self._limits.publish, self._effects)
+        self._overlapping_sweep = OverlappingSweep(self.outbox, runtime, self._activities,
+                                                   self._transactions.outages, self.log)
+
+    async def start(self, wait: bool) -> None:
+        self._refuse_fork()
+        self._fork.connected_pid = os.getpid()
+        self._transactions.refuse_if_stopping()
+        if wait:
+            await self._transactions.persist(self._try_to_start)
+        elif not (self._is_started or self._starts_in_background):
+            self._starts_in_background, self._refusal = True, None
+            self.runtime.spawn(self._start_in_background)
+
+    async def stop(self) -> None:
+        if self._fork.has_inherited:  # as from an inherited atexit hook
+            return
+        if not self._transactions.is_stopping:
+            # An effect that is cut off has an unknown outcome, so none begins shortly before.
+            self._effects.begin_until = time.monotonic() + self._grace / 2
+        self._transactions.is_stopping = self.outbox.is_stopping = True
+        self._end_loops()
+        await self._activities.wait_until_idle(self._grace)
+        self._limits.cut_off()
+        await self._activities.wait_until_idle(CUT_OFF_SECONDS)
+        self.log.flush(everything=True)
+        self._driver.close()
+
+    def status(self) -> Status:
+        if self._fork.has_inherited:
+            return Status("stopped", "it was started before the fork")
+        if self._transactions.is_stopping or self._refusal:
+            return Status("stopped", self._refusal)
+        if (abandoned := self._count_abandoned()) >= self._stuck_at:
+            return Status("stuck", f"{abandoned} abandoned handlers or effects are still running")
+        if reason := self._transactions.outages.reason():
+            return Status("waiting_for_database", reason)
+        if not self._is_started:
+            return Status("starting")
+        if reason := self.sources.reason():
+            return Status("waiting_for_broker", reason)
+        return Status("ready")
+
+    @abstractmethod
+    def _begin_loops(self, inbox: startup.InboxFacts) -> None: ...
+
+    def _end_loops(self) -> None:
+        self._stop_requested.set()
+
+    def _count_abandoned(self) -> int:
+        return self._effects.count_abandoned()
+
+    async def _check_database(self) -> startup.InboxFacts:
+        transactions, consumer = self._transactions, self.consumer
+        if not self._is_started:
+            consumer.use_schema(await startup.find_schema(transactions, consumer.schema))
+        await startup.probe(transactions, consumer)
+        inbox = await startup.read_facts(transactions, consumer)
+        if inbox.is_portable:
+            await startup.register(transactions, consumer)
+        return inbox
+
+    async def _try_to_start(self) -> None:
+        self.log.flush()
+        inbox = await self._check_database()
+        self._transactions.refuse_if_stopping()
+        self._is_started, self._refusal = True, None
+        if self._first_start.acquire(blocking=False):
+            self._begin_loops(inbox)
+            self.log.announce(Event.STARTED)
+
+    async def _start_in_background(self) -> None:
+        try:
+            await self._transactions.persist(self._try_to_start)
+        except RunnerStopped:
+            pass
+        except UsageError as error:
+            self._refusal = str(error)
+            self.log.report(Event.REFUSED, error)
+        finally:
+            self._starts_in_background = False
+
+    async def _await_start(self, is_patient: bool) -> None:
+        """An impatient caller tries to start by itself, and gets the error."""
+        while self._starts_in_background and not self._is_started:
+            self._transactions.refuse_if_stopping()
+            await (self.runtime.sleep(STARTED_POLL_SECONDS) if is_patient else self._try_to_start())
+        if not self._is_started:
+            self._transactions.refuse_if_stopping()
+            raise UsageError(self._refusal or "start the runner first")
+
+    def _refuse_fork(self) -> None:
+        """A child lacks the runner's threads, and would mix its transactions with the parent's."""
+        if self._fork.has_inherited:
+            raise UsageError("open the pool and start the runner after the fork")
+
+    async def _repeat(self, sweep: Callable[[], Awaitable[None]], seconds: float) -> None:
+        while not self._transactions.is_stopping:
+            self.log.flush()
+            with self.log.catching(Event.SWEEPING_FAILED):
+                await sweep()
+            await self._stop_requested.wait(seconds)

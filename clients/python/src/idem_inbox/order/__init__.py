@@ -1,0 +1,1 @@
+"""Keeps messages in order. Internal to the package."""

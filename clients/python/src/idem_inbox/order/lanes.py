@@ -1,0 +1,55 @@
+"""A queue of messages for each key, in which only the first has its turn."""
+import threading
+from collections import deque
+from collections.abc import Callable
+
+UNKEYED = ""  # the lane of the messages without a key, if there is one slot; no real key is empty
+
+
+def lane_of(key: str | None, slots: int) -> str | None:
+    return key or (UNKEYED if slots == 1 else None)
+
+
+class Place:
+    """on_turn is called once: when the place is first, or has been evicted."""
+
+    is_waiting = True
+    is_evicted = False
+
+    def __init__(self, key: str, on_turn: Callable[[], None]) -> None:
+        self.key = key
+        self.on_turn = on_turn
+
+
+class Lanes:
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._lanes: dict[str, deque[Place]] = {}
+
+    def join(self, place: Place) -> None:
+        with self._lock:
+            lane = self._lanes.setdefault(place.key, deque())
+            lane.append(place)
+            if len(lane) > 1:
+                return
+            place.is_waiting = False
+        place.on_turn()
+
+    def leave(self, place: Place, evict_later: bool = False) -> None:
+        """May be repeated. Evicting the later places keeps them from overtaking this one."""
+        woken = []
+        with self._lock:
+            lane = self._lanes.get(place.key)
+            if lane is None or place not in lane:
+                return
+            while evict_later and lane[-1] is not place:
+                lane[-1].is_evicted = True
+                woken.append(lane.pop())
+            lane.remove(place)
+            if not lane:
+                del self._lanes[place.key]
+            elif lane[0].is_waiting:
+                lane[0].is_waiting = False
+                woken.append(lane[0])
+        for each in reversed(woken):
+            each.on_turn()

@@ -1,0 +1,67 @@
+"""The two-phase record of one outgoing message's effect, and this process's attempt at it."""
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from ..database.consumer import Consumer
+from ..database.statements import interval
+from ..database.transactions import Transactions
+from ..messages.errors import sqlstate
+from ..messages.types import Outgoing
+
+TAKEN_AWAY = ("55000", "P0002")  # the attempt is outdated, or the record is gone
+
+
+class EffectRecord:
+    def __init__(self, consumer: Consumer, transactions: Transactions, outgoing: Outgoing,
+                 lease: float) -> None:
+        self.id = f"effect:{outgoing.idempotency_key}"
+        self.outgoing = outgoing
+        self.lease = lease
+        self._key = (self.id, consumer.name)
+        self._sql = consumer.sql
+        self._transactions = transactions
+        self._attempt: int | None = None
+
+    async def begin(self) -> str:
+        [[outcome, self._attempt]] = await self._transactions.statement(
+            self._sql.begin, *self._key, None, interval(self.lease), None)
+        return str(outcome)
+
+    async def take_over(self) -> bool:
+        """Returns False if another process was faster."""
+        [[self._attempt]] = await self._transactions.statement(
+            self._sql.takeover, *self._key, interval(self.lease))
+        return self._attempt is not None
+
+    async def extend(self, seconds: float) -> None:
+        """Raises unless the record still belongs to this attempt."""
+        await self._transactions.statement(self._sql.extend, *self._key, interval(seconds),
+                                           self._attempt)
+
+    async def abandon(self) -> None:
+        await self._settle(
+            lambda tx: self._transactions.query(tx, self._sql.abandon, *self._key, self._attempt))
+
+    async def complete(self) -> bool:
+        """Deletes the outgoing message too. Returns False if the record has been taken away."""
+        async def work(tx: Any) -> None:
+            await self._transactions.query(tx, self._sql.complete, *self._key, self._attempt)
+            await self._transactions.query(tx, self._sql.sent, [self.outgoing.id])
+
+        if await self._settle(work):
+            return True
+        await self._transactions.statement(self._sql.sent, [self.outgoing.id])
+        return False
+
+    async def _settle(self, work: Callable[[Any], Awaitable[object]]) -> bool:
+        """Only this process knows the result, so it waits for an outage to end."""
+        async def attempt() -> bool:
+            try:
+                await self._transactions.run(work)
+            except Exception as error:
+                if sqlstate(error) not in TAKEN_AWAY:
+                    raise
+                return False
+            return True
+
+        return await self._transactions.persist(attempt, through_grace=True)

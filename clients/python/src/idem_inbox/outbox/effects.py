@@ -1,0 +1,200 @@
+"""Performs effects under two-phase records, and never repeats one whose outcome is unknown."""
+import inspect
+import time
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from hashlib import sha256
+from uuid import UUID
+
+from ..database.consumer import Consumer
+from ..database.time_limits import Job, TimeLimits
+from ..database.transactions import Transactions
+from ..messages.error_text import describe
+from ..messages.errors import InvalidMessage, RetryLater, RunnerStopped, UsageError
+from ..messages.events import CauseLog, Event
+from ..messages.handling import Handling
+from ..messages.types import Message, Outgoing
+from ..runner.activities import Activities
+from ..runtime.interface import Runtime
+from .effect_record import EffectRecord
+
+
+@dataclass(frozen=True)
+class Effect:
+    """Work that cannot be rolled back, such as an email. It runs after the sender's commit.
+
+    perform: may raise RetryLater or InvalidMessage only if the work certainly did not happen.
+    was_done: tells whether an interrupted attempt succeeded; None means unknown. Without this
+        function, an operator decides.
+    lease: seconds for which an interrupted attempt may still take effect in the other system.
+    """
+
+    perform: Callable[[Outgoing], object]
+    was_done: Callable[[Outgoing], bool | Awaitable[bool | None] | None] | None = None
+    lease: float = 60
+
+    def __post_init__(self) -> None:
+        if not callable(self.perform) or not (self.was_done is None or callable(self.was_done)):
+            raise UsageError("an effect and its was_done must be callable")
+        if not 0 < self.lease < 1e6:
+            raise ValueError("lease must be positive and finite")
+
+
+EffectsOption = Mapping[str, Effect | Callable[[Outgoing], object]]
+
+
+def checked_effects(option: EffectsOption, is_async: bool) -> dict[str, Effect]:
+    """A mistake that showed only in the call would leave every outcome unknown."""
+    if not isinstance(option, Mapping) or not all(isinstance(name, str) for name in option):
+        raise UsageError('effects must map destinations to functions, as in {"email": send_mail}')
+    effects = {name: each if isinstance(each, Effect) else Effect(each)
+               for name, each in option.items()}
+    for name, effect in effects.items():
+        for function in filter(None, (effect.perform, effect.was_done)):
+            forms = (function, inspect.unwrap(function), type(function).__call__)
+            if is_async and not any(map(inspect.iscoroutinefunction, forms)):
+                raise UsageError(f"on asyncio, define the effect {name!a} with async def")
+            if not is_async and inspect.iscoroutinefunction(function):
+                raise UsageError(f"the effect {name!a} is defined with async def, so the handler"
+                                 " or relay must be asynchronous too")
+            try:
+                with suppress(ValueError):  # a built-in function without a signature
+                    inspect.signature(function, follow_wrapped=False).bind("outgoing")
+            except TypeError:
+                raise UsageError(f"the effect {name!a} must take one outgoing message") from None
+    return effects
+
+
+def next_idempotency_key(handling: Handling, destination: str) -> str:
+    """Unlike an outgoing id, it is the same if a failover has the message processed again."""
+    number = handling.sends_by_effect.get(destination, 0) + 1
+    handling.sends_by_effect[destination] = number
+    name = f"{handling.consumer}\0{handling.message_id}\0{destination}\0{number}"
+    return str(UUID(bytes=sha256(name.encode()).digest()[:16]))
+
+
+def _in_progress(record: EffectRecord) -> Exception:
+    return RuntimeError(f"an earlier attempt at {record.id} is running, or its lease has not ended")
+
+
+def _unknown(record: EffectRecord, why: str) -> Exception:
+    return RuntimeError(f"the outcome of {record.id} is unknown, so an operator must settle it:"
+                        f" {why}")
+
+
+class Effects:
+    def __init__(self, by_name: dict[str, Effect], consumer: Consumer, runtime: Runtime,
+                 transactions: Transactions, limits: TimeLimits, activities: Activities,
+                 log: CauseLog) -> None:
+        self.by_name = by_name
+        self._consumer = consumer
+        self._runtime = runtime
+        self._transactions = transactions
+        self._limits = limits
+        self._activities = activities
+        self._log = log
+        # By record. An outage may end the lease of an attempt that this process knows to be alive.
+        self._running: dict[str, Job] = {}
+        self.begin_until = float("inf")
+
+    def count_abandoned(self) -> int:
+        return sum(job.is_abandoned for job in list(self._running.values()))
+
+    async def perform(self, outgoing: Outgoing, seconds: float) -> None:
+        """Returns once the effect has happened, now or earlier.
+
+        An attempt that takes longer goes on, and records its own result.
+        """
+        self._require_time()
+        effect, job = self.by_name[outgoing.destination], Job()
+        record = EffectRecord(self._consumer, self._transactions, outgoing, effect.lease)
+        if self._running.setdefault(record.id, job) is not job:
+            raise _in_progress(record)
+        ended, attempt = self._runtime.signal(), partial(self._run, job, effect, record)
+        self._runtime.launch(partial(job.run, partial(self._activities.run, attempt)), ended,
+                             is_transaction=False)
+        try:
+            await self._limits.wait(job, ended, seconds)
+        finally:
+            job.is_abandoned = not job.is_done
+        if job.is_abandoned:
+            raise TimeoutError(f"the effect {outgoing.destination} is still running after"
+                               f" {seconds:g} seconds")
+        if job.error:
+            raise job.error
+
+    def _require_time(self) -> None:
+        if time.monotonic() >= self.begin_until:
+            raise RetryLater("the effect was not begun, because the runner is stopping")
+
+    async def _run(self, job: Job, effect: Effect, record: EffectRecord) -> None:
+        try:
+            await self._attempt(effect, record)
+        except Exception as error:
+            if job.is_abandoned and not isinstance(error, RunnerStopped):
+                self._log.report(Event.PUBLISHING_FAILED, error)
+                await self._transactions.statement(
+                    self._consumer.sql.unsent_fail, record.outgoing.id, describe(error),
+                    not isinstance(error, InvalidMessage))
+            raise
+        finally:
+            del self._running[record.id]
+
+    async def _attempt(self, effect: Effect, record: EffectRecord) -> None:
+        outcome = await record.begin()
+        if outcome == "duplicate":
+            return
+        if outcome == "claimed":
+            await self._act(effect, record)
+        elif outcome != "needs_reconciliation":
+            raise _in_progress(record)
+        elif not await self._ask(effect, record):
+            await record.extend(record.lease)  # the answer is stale if another has taken over
+            await self._act(effect, record)
+        if not await record.complete():
+            self._log.report(Event.EFFECT_OVERTAKEN, None, Message(record.id))
+
+    async def _act(self, effect: Effect, record: EffectRecord) -> None:
+        try:
+            self._require_time()
+            await self._call(effect.perform, record)
+        except (RetryLater, InvalidMessage):
+            await record.abandon()
+            raise
+
+    async def _ask(self, effect: Effect, record: EffectRecord) -> bool:
+        """Takes an interrupted attempt over. Raises if its outcome remains unknown."""
+        if effect.was_done is None:
+            raise _unknown(record, "the effect has no was_done")
+        if not await record.take_over():
+            raise _in_progress(record)
+        try:
+            answer = await self._call(effect.was_done, record)
+        except Exception as error:
+            why = f"was_done raised {describe(error)}"
+        else:
+            if isinstance(answer, bool):
+                return answer
+            why = ("was_done cannot tell" if answer is None
+                   else "was_done must return True, False or None")
+        await record.extend(0)  # an operator sees the record only once its lease has ended
+        raise _unknown(record, why)
+
+    async def _call(self, function: Callable[[Outgoing], object], record: EffectRecord) -> object:
+        """Renews the lease for as long as the function runs."""
+        job, ended = Job(), self._runtime.signal()
+        call = partial(self._limits.callback,
+                       partial(self._runtime.call, function, record.outgoing))
+        cancel = self._runtime.launch(partial(job.run, call), ended, is_transaction=False)
+        try:
+            while not await self._limits.wait(job, ended, record.lease / 3):
+                with self._log.catching(Event.LEASE_NOT_RENEWED):
+                    await record.extend(record.lease)
+        finally:
+            if cancel and not job.is_done:
+                cancel()
+        if job.error:
+            raise job.error
+        return job.value

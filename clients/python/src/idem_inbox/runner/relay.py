@@ -1,0 +1,60 @@
+"""A relay: a runner's outbox without a handler, for what the application's transactions send."""
+import inspect
+from abc import ABCMeta, abstractmethod
+from collections.abc import Callable
+from functools import partial
+from typing import Generic
+
+from ..database.consumer import Consumer
+from ..database.driver import Driver
+from ..database.fork import ForkWatch
+from ..database.interface import Db
+from ..hosting.interface import Hosted, HostedInTasks, HostedInThreads
+from ..hosting.service import Service, ServiceOptions
+from ..hosting.startup import InboxFacts
+from ..messages.errors import UsageError
+from ..messages.types import Outgoing
+from ..outbox.effects import EffectsOption
+from ..outbox.overlapping_sweep import MOST_SEQUENCES
+
+POLL_SECONDS = 0.5
+CONNECTIONS = 2
+
+
+class RelayLifecycle(Service):
+    def _begin_loops(self, inbox: InboxFacts) -> None:
+        sweep = partial(self._overlapping_sweep.run, older_than=0)
+        self._activities.spawn(partial(self._repeat, sweep, POLL_SECONDS))
+
+
+class AnyRelay(Hosted, Generic[Db], metaclass=ABCMeta):
+    """A source may read sender and publish_timeout."""
+
+    def __init__(
+        self, database: Db, sender: str, *, publish: Callable[[Outgoing], object] | None = None,
+        effects: EffectsOption | None = None, publish_timeout: float = 30,
+        schema: str | None = None, grace: float = 20, time_limit: float = 60,
+    ) -> None:
+        """sender is the name that send() was given. The options are those of a runner."""
+        options = ServiceOptions(time_limit, grace, publish, publish_timeout, effects)
+        driver = self._make_driver(database, time_limit)
+        if not (publish is None or callable(publish)):
+            raise UsageError("publish must be callable")
+        if inspect.iscoroutinefunction(publish) and not driver.runtime.is_async:
+            raise UsageError("a callback defined with async def needs an AsyncRelay")
+        self.sender = sender
+        self._lifecycle = RelayLifecycle(
+            driver, ForkWatch(database), Consumer(sender, schema, "none"), options,
+            connections=min(CONNECTIONS, driver.pool_size or CONNECTIONS), stuck_at=MOST_SEQUENCES)
+
+    @abstractmethod
+    def _make_driver(self, database: Db, time_limit: float) -> Driver:
+        """Raises UsageError for a database of the wrong kind."""
+
+
+class ThreadRelay(AnyRelay[Db], HostedInThreads):
+    """The publisher and the effects run in threads of its own."""
+
+
+class TaskRelay(AnyRelay[Db], HostedInTasks):
+    """The publisher and the effects run in tasks of their own."""
