@@ -19,7 +19,7 @@ FACTS = """
     SELECT NOT EXISTS (SELECT FROM pg_extension
                        WHERE extname = 'idem_inbox' AND extnamespace = n.oid),
            EXISTS (SELECT FROM pg_proc WHERE pronamespace = n.oid AND proname = 'idem_set_key'),
-           concat(extract(epoch FROM pg_postmaster_start_time()), ' ', current_database())
+           concat_ws(' ', inet_server_addr(), current_setting('port'), current_database())
     FROM pg_namespace n WHERE n.nspname = %s::text"""
 
 HAS_CITUS = "SELECT 1 WHERE to_regclass('pg_catalog.pg_dist_local_group') IS NOT NULL"
@@ -35,7 +35,7 @@ DENIED_FUNCTIONS = """
 class InboxFacts(NamedTuple):
     is_portable: bool
     has_keys: bool
-    database: str  # the same by whichever address the server is reached
+    database: str  # with its server's address
 
 
 class ProbeSucceeded(Exception):

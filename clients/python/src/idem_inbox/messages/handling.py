@@ -2,8 +2,10 @@
 from collections.abc import Callable
 from contextvars import ContextVar
 from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
 
-from .types import Outgoing
+if TYPE_CHECKING:
+    from .types import Outgoing
 
 
 @dataclass(slots=True)
@@ -13,7 +15,8 @@ class Handling:
     consumer: str
     message_id: str
     warn_of_act: Callable[[], None]
-    sent: list[Outgoing] | None  # collected only for try_once()
+    send: Callable[..., object]
+    sent: "list[Outgoing] | None"  # collected only for try_once()
     sends_by_effect: dict[str, int] = field(default_factory=dict)
     has_ended: bool = False
 

@@ -6,6 +6,7 @@ from typing import Any, Literal, cast
 from uuid import UUID
 
 from .errors import InvalidMessage, UsageError, raise_if_no_verdict
+from .handling import running_handler
 from .properties import NO_PROPERTIES, Properties
 
 Body = bytes | bytearray | memoryview | str | None
@@ -47,6 +48,17 @@ class Message:
             self.properties = self._idem_properties = properties
         if key is not None:
             self.key = self._idem_key = key
+
+    def send(self, destination: str, body: Body, headers: Mapping[str, object] | None = None, *,
+             properties: Properties | None = None) -> Any:
+        """In a runner's handler: stores a message to publish, or an effect to perform, on commit.
+
+        Returns the new message's id. In a handler defined with async def, await it.
+        """
+        if (handling := running_handler()) is None:
+            raise UsageError("message.send() works only inside a runner's handler; in a test, run"
+                             " the handler with try_once()")
+        return handling.send(destination, body, headers, properties)
 
 
 def given_properties(message: Message) -> Properties | None:

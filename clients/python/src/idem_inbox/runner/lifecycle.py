@@ -37,7 +37,7 @@ class Lifecycle(Service):
         runtime, transactions, log = self.runtime, self._transactions, self.log
         self._finders = finders
         self.needs_keys = finders.find_key is not None
-        self._handler = Handler(consumer.name, handler, runtime, log)
+        self._handler = Handler(consumer.name, handler, runtime, self.outbox, log)
         self._letters = letters = LetterStore(consumer, transactions, log)
         self._slots = Slots(slots, runtime.signal)
         self._catch_up = CatchUp(slots, runtime.signal)
