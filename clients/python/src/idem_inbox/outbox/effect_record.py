@@ -1,14 +1,16 @@
 """The two-phase record of one outgoing message's effect, and this process's attempt at it."""
+import time
 from collections.abc import Awaitable, Callable
 from typing import Any
 
 from ..database.consumer import Consumer
 from ..database.statements import interval
 from ..database.transactions import Transactions
-from ..messages.errors import sqlstate
+from ..messages.errors import RetryLater, sqlstate
 from ..messages.types import Outgoing
 
 TAKEN_AWAY = ("55000", "P0002")  # the attempt is outdated, or the record is gone
+MOST_SLOW_RENEWALS = 3
 
 
 class EffectRecord:
@@ -21,6 +23,7 @@ class EffectRecord:
         self._sql = consumer.sql
         self._transactions = transactions
         self._attempt: int | None = None
+        self._leased_at = time.monotonic()  # no later than the lease began
 
     async def begin(self) -> str:
         [[outcome, self._attempt]] = await self._transactions.statement(
@@ -35,8 +38,21 @@ class EffectRecord:
 
     async def extend(self, seconds: float) -> None:
         """Raises unless the record still belongs to this attempt."""
+        asked_at = time.monotonic()
         await self._transactions.statement(self._sql.extend, *self._key, interval(seconds),
                                            self._attempt)
+        self._leased_at = asked_at
+
+    async def require_fresh_lease(self) -> None:
+        """A lease runs from its statement, so a slow commit may have used most of it up."""
+        for _ in range(MOST_SLOW_RENEWALS):
+            if time.monotonic() < self._leased_at + self.lease / 3:
+                return
+            try:
+                await self.extend(self.lease)
+            except Exception as error:
+                raise RetryLater("the effect was not begun, because its lease was lost") from error
+        raise RetryLater("the effect was not begun, because commits are too slow for its lease")
 
     async def abandon(self) -> None:
         await self._settle(

@@ -158,6 +158,7 @@ class Effects:
 
     async def _act(self, effect: Effect, record: EffectRecord) -> None:
         try:
+            await record.require_fresh_lease()
             self._require_time()
             await self._call(effect.perform, record)
         except (RetryLater, InvalidMessage):

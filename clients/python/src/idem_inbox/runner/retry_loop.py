@@ -4,7 +4,7 @@ from functools import partial
 
 from ..database.parking import SUBSTITUTE, can_be_retried
 from ..messages.envelope import Envelope, to_message
-from ..messages.errors import RunnerStopped
+from ..messages.errors import UNAVAILABLE, RunnerStopped, sqlstate
 from ..messages.events import CauseLog, Event
 from ..messages.types import Message, Result, bytes_of
 from ..order.catch_up import CatchUp
@@ -63,10 +63,14 @@ class RetryLoop:
     async def _take(self, count: int, most_unreported: int) -> list[Letter]:
         self._catch_up.begin_take()
         with self._log.catching(Event.WAITING_FOR_DATABASE):
-            letters = await self._letters.take(count, most_unreported)
+            try:
+                letters = await self._letters.take(count, most_unreported)
+            except Exception as error:
+                if sqlstate(error) in UNAVAILABLE:  # claims may still work
+                    self._catch_up.give_up(UNKEYED)
+                raise
             self._catch_up.end_take((each.key for each in letters), is_short=len(letters) < count)
             return letters
-        self._catch_up.give_up(UNKEYED)  # takes may keep failing while claims work
         return []
 
     async def _run_in_slot(self, letter: Letter) -> None:

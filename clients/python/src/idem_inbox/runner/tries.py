@@ -18,6 +18,8 @@ from ..runtime.interface import Runtime, Signal
 from .handler import Handler
 from .letter_store import LetterStore
 
+BUSY_SECONDS = 1
+
 
 @dataclass(slots=True)
 class Progress:
@@ -41,6 +43,7 @@ class Tries:
         self._outbox = outbox
         self._log = log
         self._publishing = Lanes()
+        self._keys_publishing: set[str] = set()
 
     async def run(self, envelope: Envelope) -> Result:
         """If the outcome is out_of_order, the caller has to store the message."""
@@ -58,6 +61,10 @@ class Tries:
         turn = self._runtime.signal()
         self._publishing.join(place := Place(key, turn.set))
         try:
+            # If it committed first, the rest of its line would follow, and each would hold a slot.
+            if key in self._keys_publishing:
+                await turn.wait(None)
+                turn.set()
             return await self._run(envelope, turn)
         finally:
             self._publishing.leave(place)
@@ -67,14 +74,26 @@ class Tries:
             partial(self._commit, envelope, self._consumer.sql))
         if error or done.outcome == "mismatch":
             return await self.fail(envelope, error)
+        if done.outcome == "busy":  # a letter that is held, or that another process is trying
+            await self._letters.postpone(key_of(envelope.message), BUSY_SECONDS)
+            return Result("retry", "busy")
         if done.job.has_sent or done.outcome == "duplicate":
-            if turn_to_publish:
-                await turn_to_publish.wait(None)
-            await self.publish_sent(envelope.message)
+            await self._publish_in_turn(envelope, turn_to_publish)
         late = done.late[0] if done.late else None
         if late:
             self._log.report(Event.CALLBACK_FAILED, late, envelope.message)
         return Result("ack", done.outcome, late, value=done.value)
+
+    async def _publish_in_turn(self, envelope: Envelope, turn: Signal | None) -> None:
+        if not (turn and envelope.key):
+            await self.publish_sent(envelope.message)
+            return
+        await turn.wait(None)
+        self._keys_publishing.add(envelope.key)
+        try:
+            await self.publish_sent(envelope.message)
+        finally:
+            self._keys_publishing.discard(envelope.key)
 
     async def publish_sent(self, message: Message) -> None:
         """What fails here is left to the sweeper."""
@@ -104,6 +123,8 @@ class Tries:
                 return done, error
             raise
         if done.outcome in ACKS or done.outcome in ("mismatch", "out_of_order"):
+            return done, None
+        if done.outcome == "busy" and envelope.is_letter:
             return done, None
         unexpected = RuntimeError(f"the claim's outcome is {done.outcome}")
         if envelope.is_letter or done.outcome == "needs_reconciliation":  # which waiting cannot end
