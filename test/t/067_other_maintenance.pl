@@ -98,7 +98,7 @@ my @tables = split /\n/, $node->safe_psql('postgres', q{
 	JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e'
 	WHERE c.relkind = 'r' ORDER BY 1});
 is("@tables",
-	'idem_consumer idem_generation_1 idem_generation_2 idem_generation_3 idem_history_block idem_history_filter idem_history_segment idem_kept idem_letter idem_manifest idem_outbox idem_quarantine idem_record idem_resolution idem_ring idem_stream',
+	'idem_consumer idem_generation_1 idem_generation_2 idem_generation_3 idem_history_block idem_history_filter idem_history_segment idem_kept idem_letter idem_manifest idem_outbox idem_quarantine idem_record idem_resolution idem_ring idem_stream idem_wakeup',
 	'the tables');
 
 # One stands for the tables of older versions.

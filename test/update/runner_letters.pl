@@ -104,7 +104,7 @@ foreach my $edition (sort keys %install)
 	is( as($node, 'app', $edition, q{
 			SELECT idem_receive('first', 'c', ''), idem_set_key('first', 'c', 'k'), idem_claim_in_order('next', 'c', 'k')}),
 		't|t|out_of_order', "$edition: and lets a consumer use keys");
-	is(as($node, 'operator', $edition, 'SELECT key FROM idem_lines NATURAL JOIN idem_keyed_letters'),
+	is(as($node, 'operator', $edition, 'SELECT key FROM idem_lines JOIN idem_keyed_letters USING (key)'),
 		'k', "$edition: whose lines the operator sees");
 }
 
