@@ -1,16 +1,14 @@
-"""Connections to RabbitMQ, on pika's adapter for asyncio."""
+"""Connections and channels to RabbitMQ, on pika's adapter for asyncio. Neither is ever repaired."""
 import asyncio
-import struct
+import time
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, Self
+from typing import Any
 
 import pika
-from pika.adapters.asyncio_connection import AsyncioConnection
-from pika.exceptions import AMQPError, ShortStringTooLong, UnsupportedAMQPFieldException
+from pika.exceptions import AMQPError
 
-from ..messages.errors import InvalidMessage
-from ..messages.types import Outgoing
+from .amqp_headers import HeaderReadingConnection
 
 CLOSE_SECONDS = 5
 
@@ -20,32 +18,15 @@ def settle(future: asyncio.Future[Any], outcome: object) -> None:
         future.set_result(outcome)
 
 
-class Link:
-    """A connection with one channel. The result of lost is the reason why either has closed."""
+class Endpoint:
+    """The result of lost is the reason why it is of no more use."""
 
     def __init__(self) -> None:
-        loop = asyncio.get_running_loop()
-        self.lost: asyncio.Future[object] = loop.create_future()
-        self._closed: asyncio.Future[object] = loop.create_future()
-        self._closed.add_done_callback(lambda closed: settle(self.lost, closed.result()))
-        self._connection: Any = None
-        self.channel: Any = None
-
-    async def open(self, parameters: pika.URLParameters) -> Self:
-        def connect(opened: Callable[[object], None]) -> None:
-            def on_end(_connection: object, reason: object) -> None:
-                settle(self._closed, reason)
-
-            self._connection = AsyncioConnection(parameters, opened, on_end, on_end,
-                                                 asyncio.get_running_loop())
-
-        await self.call(connect)
-        self.channel = await self.call(lambda then: self._connection.channel(on_open_callback=then))
-        self.channel.add_on_close_callback(lambda _channel, reason: settle(self.lost, reason))
-        return self
+        self.lost: asyncio.Future[object] = asyncio.get_running_loop().create_future()
+        self.pika: Any = None
 
     async def call(self, start: Callable[[Callable[[object], None]], object]) -> Any:
-        """Gives start a callback, and returns what that gets, unless the link is lost first."""
+        """Gives start a callback, and returns what that gets, unless this is lost first."""
         answer: asyncio.Future[object] = asyncio.get_running_loop().create_future()
         start(lambda value: settle(answer, value))
         await asyncio.wait([answer, self.lost], return_when=asyncio.FIRST_COMPLETED)
@@ -56,75 +37,53 @@ class Link:
     def error(self) -> ConnectionError:
         return ConnectionError(f"RabbitMQ: {self.lost.result()!r}")
 
+    def _on_closed(self, _endpoint: object, reason: object) -> None:
+        settle(self.lost, reason)
+
+
+class Connection(Endpoint):
+    # When and why the broker stopped reading from it.
+    blocked_at: float | None = None
+    block_reason = ""
+
+    async def open(self, parameters: pika.URLParameters) -> None:
+        def connect(opened: Callable[[object], None]) -> None:
+            self.pika = HeaderReadingConnection(parameters, opened, self._on_closed,
+                                                self._on_closed, asyncio.get_running_loop())
+
+        await self.call(connect)
+        self.pika.add_on_connection_blocked_callback(self._on_blocked)
+        self.pika.add_on_connection_unblocked_callback(self._on_unblocked)
+
+    @property
+    def is_open(self) -> bool:
+        return bool(self.pika and self.pika.is_open)
+
     async def close(self) -> None:
         """Waits until what has been written, such as acknowledgments, has reached the broker."""
-        if self._connection:
+        if self.pika:
             with suppress(AMQPError):  # already closed
-                self._connection.close()
-            await asyncio.wait([self._closed], timeout=CLOSE_SECONDS)
+                self.pika.close()
+            await asyncio.wait([self.lost], timeout=CLOSE_SECONDS)
+
+    def _on_blocked(self, _connection: object, frame: Any) -> None:
+        self.blocked_at, self.block_reason = time.monotonic(), frame.method.reason
+
+    def _on_unblocked(self, _connection: object, _frame: object) -> None:
+        self.blocked_at = None
 
 
-class Publisher:
-    """Has its own connection, which the broker may block without holding up acknowledgments."""
+class Channel(Endpoint):
+    """It is also lost when its connection is."""
 
-    def __init__(self, parameters: pika.URLParameters, exchange: str) -> None:
-        self._parameters, self._exchange = parameters, exchange
-        self._opening = asyncio.Lock()
-        self._link: Link | None = None
-        # The current link's unconfirmed messages, by delivery tag, with their ids.
-        self._pending: dict[int, tuple[str, Callable[[object], None]]] = {}
-        self._last_tag = 0
+    async def open(self, connection: Connection) -> None:
+        def create(opened: Callable[[object], None]) -> None:
+            self.pika = connection.pika.channel(on_open_callback=opened)
+            self.pika.add_on_close_callback(self._on_closed)
 
-    async def publish(self, outgoing: Outgoing) -> None:
-        link = await self._open_link()
-        pending, tag = self._pending, self._last_tag + 1
+        await self.call(create)
 
-        def send(answer: Callable[[object], None]) -> None:
-            properties = pika.BasicProperties(message_id=outgoing.id, delivery_mode=2,
-                                              headers=outgoing.headers or None)
-            link.channel.basic_publish(self._exchange, outgoing.destination, outgoing.body or b"",
-                                       properties, mandatory=True)
-            self._last_tag = tag
-            pending[tag] = (outgoing.id, answer)
-
-        try:
-            refusal = await link.call(send)
-        except (ShortStringTooLong, UnsupportedAMQPFieldException, struct.error) as error:
-            raise InvalidMessage("pika cannot encode the destination or a header") from error
-        finally:
-            if pending.get(tag, ("",))[0] == outgoing.id:
-                del pending[tag]
-        if refusal:
-            raise ConnectionError(f"RabbitMQ {refusal} a message to {outgoing.destination!r}")
-
-    async def close(self) -> None:
-        if self._link:
-            await self._link.close()
-
-    async def _open_link(self) -> Link:
-        async with self._opening:
-            if self._link and not self._link.lost.done():
-                return self._link
-            await self.close()
-            self._link = link = Link()
-            self._pending, self._last_tag = {}, 0
-            try:
-                await link.open(self._parameters)
-                link.channel.add_on_return_callback(self._on_return)
-                await link.call(lambda then: link.channel.confirm_delivery(self._on_confirm, then))
-            except BaseException as error:
-                settle(link.lost, error)
-                raise
-            return link
-
-    def _on_return(self, _channel: object, _method: object, properties: Any, _body: bytes) -> None:
-        """An unroutable message is confirmed too, but only after this."""
-        for message_id, answer in self._pending.values():
-            if message_id == properties.message_id:
-                answer("has no queue for")
-
-    def _on_confirm(self, frame: Any) -> None:
-        method = frame.method
-        for tag, (_, answer) in self._pending.items():
-            if tag == method.delivery_tag or (method.multiple and tag < method.delivery_tag):
-                answer("has refused" if isinstance(method, pika.spec.Basic.Nack) else None)
+    def close(self) -> None:
+        if self.pika:
+            with suppress(AMQPError):  # already closed
+                self.pika.close()

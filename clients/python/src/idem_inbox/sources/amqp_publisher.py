@@ -1,0 +1,145 @@
+"""Publishes to RabbitMQ with confirmations.
+
+It has a connection of its own, because a broker that is short of memory or disk stops reading from
+publishers, and would then not see acknowledgments either. Each message in flight has a channel to
+itself, because the broker closes a channel to refuse a message.
+"""
+import asyncio
+import struct
+import time
+from collections.abc import Callable
+
+import pika
+from pika.exceptions import ChannelClosedByBroker, ShortStringTooLong, UnsupportedAMQPFieldException
+
+from ..messages.errors import InvalidMessage, RunnerStopped
+from ..messages.types import Outgoing
+from ..runtime.tasks import start_task
+from .amqp import Channel, Connection, settle
+from .amqp_headers import HEADER_FRAME
+from .amqp_properties import outgoing_properties
+from .hosting import Calls
+
+SOURCE = "RabbitMQ publisher"
+WATCH_SECONDS = 1
+# A short block is waited out. During a longer one publishing fails at once, to free the slots.
+BLOCK_SECONDS = 5
+
+
+class BrokerBlocked(ConnectionError):
+    pass
+
+
+class ConfirmChannel(Channel):
+    """Publishes one message at a time."""
+
+    _on_confirm: Callable[[object], None]
+    _is_returned = False
+
+    async def open(self, connection: Connection) -> None:
+        await super().open(connection)
+        self.pika.add_on_return_callback(self._on_return)
+        await self.call(lambda then: self.pika.confirm_delivery(
+            lambda frame: self._on_confirm(frame.method), then))
+
+    async def publish(self, exchange: str, outgoing: Outgoing) -> str | None:
+        """Returns what the broker has done instead of taking it. After an error, close this."""
+        def send(answer: Callable[[object], None]) -> None:
+            properties = outgoing_properties(outgoing)
+            size = HEADER_FRAME.size + sum(map(len, properties.encode()))
+            if size >= self.pika.connection.params.frame_max:  # it would cost the whole connection
+                raise InvalidMessage("the headers do not fit into an AMQP frame")
+            self._on_confirm, self._is_returned = answer, False
+            self.pika.basic_publish(exchange, outgoing.destination, outgoing.body or b"",
+                                    properties, mandatory=True)
+
+        try:
+            confirmation = await self.call(send)
+        except (ShortStringTooLong, UnsupportedAMQPFieldException, struct.error) as error:
+            raise InvalidMessage(
+                "pika cannot encode the destination or a header or property") from error
+        except ConnectionError:
+            reason = self.lost.result()
+            if (isinstance(reason, ChannelClosedByBroker)
+                    and reason.reply_code == pika.spec.PRECONDITION_FAILED):
+                raise InvalidMessage(reason.reply_text) from None
+            raise
+        if isinstance(confirmation, pika.spec.Basic.Nack):
+            return "has refused"
+        return "has no queue for" if self._is_returned else None
+
+    def _on_return(self, *_: object) -> None:
+        """An unroutable message is confirmed too, but only after this."""
+        self._is_returned = True
+
+
+class Publisher:
+    def __init__(self, parameters: pika.URLParameters, exchange: str, owner: Calls) -> None:
+        self._parameters, self._exchange, self._owner = parameters, exchange, owner
+        self._connection = Connection()
+        self._connecting: asyncio.Future[None] | None = None
+        self._watching: asyncio.Future[None] | None = None
+        self._idle: list[ConfirmChannel] = []
+        self._busy: set[ConfirmChannel] = set()
+        self._is_closed = False
+
+    def connect_early(self) -> None:
+        """Otherwise the first message does, since many consumers never send."""
+        self._owner.report_waiting(SOURCE)
+        self._watching = start_task(self._watch())
+
+    async def publish(self, outgoing: Outgoing) -> None:
+        if self._is_closed:
+            raise RunnerStopped
+        self._watching = self._watching or start_task(self._watch())
+        await self._require_connection()
+        exchange = outgoing.properties.exchange
+        channel = self._borrow_channel()
+        self._busy.add(channel)
+        try:
+            if not channel.pika:
+                await channel.open(self._connection)
+            refusal = await channel.publish(self._exchange if exchange is None else exchange,
+                                            outgoing)
+        except BaseException:
+            channel.close()  # a late confirmation would pass for that of the next message
+            raise
+        finally:
+            self._busy.remove(channel)
+        self._idle.append(channel)
+        if refusal:
+            raise ConnectionError(f"RabbitMQ {refusal} a message to {outgoing.destination!r}")
+
+    async def close(self) -> None:
+        self._is_closed = True
+        for task in filter(None, (self._watching, self._connecting)):
+            task.cancel()
+        await self._connection.close()
+
+    def _borrow_channel(self) -> ConfirmChannel:
+        while self._idle:
+            if not (channel := self._idle.pop()).lost.done():
+                return channel
+        return ConfirmChannel()
+
+    async def _require_connection(self) -> None:
+        if not self._connection.is_open:
+            if not self._connecting or self._connecting.done():
+                self._connection = Connection()
+                self._connecting = start_task(self._connection.open(self._parameters))
+            await asyncio.shield(self._connecting)
+        blocked_at = self._connection.blocked_at
+        if blocked_at is not None and time.monotonic() > blocked_at + BLOCK_SECONDS:
+            raise BrokerBlocked(f"RabbitMQ has blocked publishing: {self._connection.block_reason}")
+
+    async def _watch(self) -> None:
+        """Keeps the status true while nothing is sent, and ends the waiting in a long block."""
+        while True:
+            try:
+                await self._require_connection()
+                self._owner.report_ready(SOURCE)
+            except Exception as error:
+                self._owner.report_error(error, SOURCE)
+                for channel in self._busy:
+                    settle(channel.lost, error)
+            await asyncio.sleep(WATCH_SECONDS)
