@@ -3,7 +3,7 @@ import math
 import socket
 import threading
 import time
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 
 # From PostgreSQL's protocol.
 CANCEL_REQUEST = (80877102).to_bytes(4, "big")
@@ -24,7 +24,7 @@ def _hang_up(end):
 class Link:
     """One connection of a runner."""
 
-    def __init__(self, client, is_silent):
+    def __init__(self, client, is_silent, family):
         self.is_silent = is_silent  # Nothing gets through, and neither end sees the other close.
         self.loses_commit = False  # It breaks in place of the answer to the next COMMIT.
         self.has_lost_commit = False
@@ -32,7 +32,7 @@ class Link:
         self.recent_bytes = b""
         self.round_trips, self._is_answered = 0, True
         self.opened_at = self.ignored_at = self.closed_at = None
-        self._client, self._server = client, socket.socket(socket.AF_UNIX)
+        self._client, self._server = client, socket.socket(family)
 
     @property
     def is_session(self):
@@ -42,6 +42,9 @@ class Link:
     def seconds_ignored(self):
         """Returns for how long the runner waited on it in vain."""
         return (self.closed_at or time.monotonic()) - self.ignored_at if self.ignored_at else 0
+
+    def cut(self):
+        _hang_up(self._client)
 
     def forward_requests(self, address):
         answers = None
@@ -82,9 +85,10 @@ class Link:
 
 class Network:
     def __init__(self, address):
-        self.address = address  # New connections go to this Unix socket.
+        self.address = address  # New connections go to this Unix socket, or host and port.
         self.is_silent = False  # New connections are accepted, and never answered.
         self.links = []
+        self._is_down = False
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.port = self._listener.getsockname()[1]
         in_background(self._accept)
@@ -104,10 +108,23 @@ class Network:
             link.is_silent = True
         return links
 
+    @contextmanager
+    def outage(self):
+        """Breaks all connections, and new ones until the block ends."""
+        self._is_down = True
+        for link in self.links:
+            link.cut()
+        yield
+        self._is_down = False
+
     def _accept(self):
         while True:
             client, _ = self._listener.accept()
+            if self._is_down:
+                client.close()
+                continue
             client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            link = Link(client, self.is_silent)
+            family = socket.AF_INET if isinstance(self.address, tuple) else socket.AF_UNIX
+            link = Link(client, self.is_silent, family)
             self.links.append(link)
             in_background(link.forward_requests, self.address)

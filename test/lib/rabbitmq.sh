@@ -22,12 +22,27 @@ for port in random.sample(range(10000, 32000), 1000):
 print(*(s.getsockname()[1] for s in sockets))' "$1" $$
 }
 
+# rabbitmq_programs: prints where they are, as a PATH. They are Debian's, unless RABBITMQ
+# names another installation.
+rabbitmq_programs()
+{
+    local path=/usr/lib/rabbitmq/bin
+
+    if [ -n "${RABBITMQ:-}" ]; then
+        path=$RABBITMQ/lib/rabbitmq/sbin:$RABBITMQ/sbin:$RABBITMQ/bin
+        [[ $RABBITMQ == /* && $(PATH=$path command -v rabbitmq-server) ]] ||
+            die "RABBITMQ must be the absolute path of an installation of RabbitMQ"
+    fi
+    echo "$path"
+}
+
 # start_rabbitmq PORT DIST_PORT EPMD_PORT [PLUGIN]
 # The Debian wrapper insists on the user rabbitmq; the program itself does not.
 start_rabbitmq()
 {
-    local dir=$sandbox/rabbitmq
+    local dir=$sandbox/rabbitmq PATH=$PATH
 
+    PATH=$(rabbitmq_programs):$PATH
     mkdir "$dir"
     echo "[${4:-}]." >"$dir/plugins"
     # in the foreground, so that it ends with this script's process group
@@ -41,8 +56,8 @@ start_rabbitmq()
         RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS="-kernel inet_dist_use_interface {127,0,0,1}"
     # On a busy machine, a rabbitmqctl whose schedulers spin while they wait takes minutes.
     export RABBITMQ_CTL_ERL_ARGS="+S 1 +sbwt none +sbwtdcpu none +sbwtdio none"
-    /usr/lib/rabbitmq/bin/rabbitmq-server >"$dir/out" 2>&1 &
-    timeout 240 /usr/lib/rabbitmq/bin/rabbitmqctl -q wait --timeout 240 \
+    rabbitmq-server >"$dir/out" 2>&1 &
+    timeout 240 rabbitmqctl -q wait --timeout 240 \
         "$RABBITMQ_PID_FILE" >/dev/null ||
         { cat "$dir/out" >&2; die "RabbitMQ did not start"; }
 }

@@ -1,0 +1,46 @@
+// The Node.js package's service. ../services.py says what it does.
+'use strict';
+
+const { Relay, Runner } = require('idem-inbox');
+const { fromPool } = require('idem-inbox/pg');
+const { consumeAll, relay } = require('idem-inbox/rabbitmq');
+const { Pool } = require('pg');
+
+const settings = JSON.parse(process.argv[2]);
+const [first, ...others] = settings.names;
+const database = fromPool(new Pool({ allowExitOnIdle: true }));
+
+const handlerOf = (queue) => async (tx, { id, body, headers, properties, send }) => {
+  const { routingKey, exchange, type, contentType, correlationId, replyTo, timestamp } = properties;
+  const seen = [routingKey, exchange, type, contentType, correlationId, replyTo, timestamp?.getTime()];
+  await tx.query('SELECT work($1, $2, $3, $4)', [queue, id, String(body), JSON.stringify(seen)]);
+  const job = JSON.parse(body);
+  if (job.crash) process.exit(1);
+  if (!job.to) return;
+  await send(job.to, Buffer.alloc(job.size ?? 1),
+    job.padding ? { padding: 'x'.repeat(job.padding) } : headers,
+    { ...properties, routingKey: null, exchange: job.exchange });
+};
+
+function watched(target) {
+  setInterval(() => console.log(target.status().state), 200).unref();
+  return target;
+}
+
+const logger = { warn: console.error, error: console.error };
+if (settings.relay) {
+  relay(settings.url, watched(new Relay(database, first, { logger })), { exchange: 'amq.topic' });
+} else {
+  const options = {
+    logger,
+    slots: settings.slots,
+    graceMs: 600_000,
+    publishTimeoutMs: 600_000,
+    findId: ({ headers }) => headers.id,
+    findKey: ({ headers }) => headers.key,
+  };
+  consumeAll(settings.url, {
+    [first]: watched(new Runner(database, first, handlerOf(first), options)),
+    ...Object.fromEntries(others.map((name) => [name, handlerOf(name)])),
+  }, { rereadMs: settings.reread ? 1000 * settings.reread : undefined, ...others.length > 0 && options });
+}

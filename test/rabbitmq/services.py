@@ -1,0 +1,58 @@
+"""Runs the programs in programs/, which all do the same.
+
+A program consumes the queues that it is given, or else relays for that sender to amq.topic. It keeps
+printing the state of the first. The headers "id" and "key" are a message's id and key. A body is a
+job in JSON, which the handler passes to work() of schema.sql. Then it obeys these members:
+
+    crash     end the process
+    to        send a message there, with the same headers and properties
+    exchange  its exchange
+    size      the length of its body
+    padding   the length of a header to send instead
+"""
+import json
+import os
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+PROGRAMS = Path(__file__).with_name("programs")
+COMMANDS = {
+    "python": [sys.executable, PROGRAMS / "service.py", "threads"],
+    "asyncio": [sys.executable, PROGRAMS / "service.py", "asyncio"],
+    "node": ["node", PROGRAMS / "service.js"],
+    "dotnet": ["dotnet", "dotnet/Service/Service.dll"],
+}
+LANGUAGES = os.environ["CONSUMERS"].split()
+PORT = int(os.environ["AMQP_PORT"])
+TIMEOUT = int(os.environ.get("TIMEOUT", "120"))
+
+
+def until(read, expected=True):
+    deadline = time.monotonic() + TIMEOUT
+    while (found := read()) != expected:
+        assert time.monotonic() < deadline, f"{found!r} did not become {expected!r}"
+        time.sleep(0.1)
+
+
+class Service:
+    def __init__(self, language, *names, port=PORT, **settings):
+        settings = {"url": f"amqp://127.0.0.1:{port}", "names": names, "slots": 4, "reread": None,
+                    "relay": False} | settings
+        directory = Path(tempfile.mkdtemp())
+        self._states, self._log = directory / "states", directory / "log"
+        with self._states.open("w") as states, self._log.open("w") as log:
+            self.process = subprocess.Popen([*COMMANDS[language], json.dumps(settings)],
+                                            stdout=states, stderr=log)
+
+    def state(self):
+        return "".join(self._states.read_text().split()[-1:])
+
+    def log(self):
+        return self._log.read_text()
+
+    def stop(self):
+        self.process.terminate()
+        assert self.process.wait(TIMEOUT) == 0
