@@ -164,11 +164,12 @@ def a_key_costs_no_round_trip(world):
         runner.handle(name, **fields).wait()
         return sum(link.round_trips for link in world.network.links) - before
 
-    # Polls, new connections and preparing only ever add some.
-    runner = world.start()
-    plain = min(round_trips(name) for name in series("a", 15))
-    keyed = min(round_trips(name, key="b", properties={"type": "t"}) for name in series("b", 15))
-    expect(keyed, plain)
+    # Polls, new connections and expired caches only ever add some.
+    runner, plain, keyed = world.start(), [], []
+    for number in range(15):
+        plain.append(round_trips(f"a{number}"))
+        keyed.append(round_trips(f"b{number}", key="b", properties={"type": "t"}))
+    require(min(keyed) <= min(plain), f"{keyed} round trips with a key, and {plain} without")
 
 
 @scenario(since="1.5", any_edition=True, any_runtime=True)
