@@ -88,6 +88,7 @@ internal sealed class EffectPerformer(Runtime runtime)
     {
         try
         {
+            await record.RequireFreshLeaseAsync();
             RequireTime();
             await record.RunLeasedAsync(() => effect.Perform(message, lifetime.Aborting));
         }

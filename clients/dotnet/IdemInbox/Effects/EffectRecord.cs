@@ -1,3 +1,4 @@
+using System.Diagnostics;
 using Npgsql;
 
 namespace IdemInbox;
@@ -5,8 +6,13 @@ namespace IdemInbox;
 // The two-phase record of one outgoing message's effect, and this process's attempt at it.
 internal sealed class EffectRecord(Runtime runtime, UnsentMessage message, TimeSpan lease)
 {
+    private const int MaxSlowRenewals = 5;
+
     private readonly string prefix = Sql.Prefix(runtime.Inbox.Schema);
     private int? attempt;
+
+    // The current lease began no earlier than this.
+    private long leasedAt = Stopwatch.GetTimestamp();
 
     public string Id { get; } = $"effect:{message.IdempotencyKey}";
 
@@ -25,8 +31,24 @@ internal sealed class EffectRecord(Runtime runtime, UnsentMessage message, TimeS
         return attempt != null;
     }
 
-    // Throws unless the record still belongs to this attempt.
-    public Task RenewAsync() => ExtendAsync(lease);
+    // A lease runs from its statement, so a commit that waits for the standby can use it up.
+    // Another process could then take over, hear that nothing has happened, and act as well.
+    public async Task RequireFreshLeaseAsync()
+    {
+        try
+        {
+            for (var renewals = 0; Stopwatch.GetElapsedTime(leasedAt) > lease / 3; renewals++)
+            {
+                if (renewals == MaxSlowRenewals)
+                    throw new TimeoutException($"The database is too slow for a lease of {lease}.");
+                await RenewAsync();
+            }
+        }
+        catch (Exception error)
+        {
+            throw new RetryLaterException("The effect was not begun, for lack of a lease.", error);
+        }
+    }
 
     // An operator sees the record only once its lease has ended.
     public Task EndLeaseAsync() => ExtendAsync(TimeSpan.FromMilliseconds(1));
@@ -51,6 +73,14 @@ internal sealed class EffectRecord(Runtime runtime, UnsentMessage message, TimeS
             return;
         runtime.Log.Report(RunnerEvent.EffectOvertaken, refusal, Id);
         await UnsentMessage.DeleteAsync(runtime.Transactions, runtime.Inbox.Schema, sent);
+    }
+
+    // Throws unless the record still belongs to this attempt.
+    public async Task RenewAsync()
+    {
+        var asked = Stopwatch.GetTimestamp();
+        await ExtendAsync(lease);
+        leasedAt = asked;
     }
 
     private Task<object?> ExtendAsync(TimeSpan time) =>

@@ -16,12 +16,14 @@ internal sealed class Tries(Runtime runtime, Storing storing, Outbox outbox)
     private readonly ClaimPreparation preparation = new(runtime.Pool);
 
     // A key's next message can be claimed as soon as a letter has committed, but must not publish
-    // before it. So a letter has its place here throughout its try.
+    // before it. So a letter has its place here throughout its try. It waits before its claim, or else
+    // one slow publish would let a whole line commit and fill the slots.
     private readonly Lanes publishing = new();
 
     public async Task<TryEnd> RunAsync(PendingMessage pending, CancellationToken waiting)
     {
         using var early = publishing.Join(pending.IsLetter ? pending.Key : null);
+        await early.WaitAsync(waiting);
         try
         {
             var end = await SettleAsync(pending, waiting);
@@ -29,7 +31,7 @@ internal sealed class Tries(Runtime runtime, Storing storing, Outbox outbox)
             var mayHaveSent = pending.HasUsedOutbox || pending is not { Outcome: Outcome.Claimed, Error: null };
             if (end == TryEnd.Processed && mayHaveSent)
             {
-                using var place = pending.IsLetter ? early : publishing.Join(pending.Key);
+                using var place = publishing.Join(pending.IsLetter ? null : pending.Key);
                 await place.WaitAsync(CancellationToken.None);
                 await outbox.PublishAsync(pending);
             }
