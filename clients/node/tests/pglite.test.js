@@ -101,3 +101,19 @@ test('a missing grant is logged with its remedies', async (t) => {
   await new Inbox(fromPGlite(db), 'c', { logger, pauseMs: 0 }).process({ id: 'a' }, assert.fail);
   assert.match(logged.pop(), /permission denied.*idem_grant.*connect to the coordinator/);
 });
+
+test('a relay performs the effect that a request has sent', async (t) => {
+  const { Relay } = await import('idem-inbox');
+  const { createTestDatabase, fromPGlite, send } = await import('idem-inbox/pglite');
+  const db = await createTestDatabase();
+  t.after(() => db.close());
+  await assert.rejects(send(db, 'web', 'email', 'x'), /an open transaction/);
+  const id = await db.transaction((tx) => send(tx, 'web', 'email', 'x'));
+  let email;
+  const mailed = new Promise((resolve) => { email = resolve; });
+  const relay = new Relay(fromPGlite(db), 'web', { effects: { email }, graceMs: 600_000 });
+  await relay.start();
+  const { idempotencyKey } = await mailed;
+  await relay.stop();
+  assert.deepEqual([idempotencyKey, (await db.query('TABLE idem_outbox')).rows], [id, []]);
+});

@@ -182,6 +182,7 @@ testPool("a source's publisher serves unless there is one, and its errors are lo
     await consumer.start();
     consumer.setDefaultPublisher(() => published.push('default'));
     await consumer.handle({ id });
+    await consumer.stop();
   }
   assert.deepEqual(published, ['default', 'own']);
   runner(nothing).reportSourceError(new Error('refused'));
@@ -235,9 +236,16 @@ testPool('a repeated cause is logged once, and then counted', async (world) => {
   assert.equal(logged.length, 101);
 });
 
+testPool('an asynchronous findKey parks the message, and says why', async ({ runner, listed, logged }) => {
+  await runner(nothing, { findKey: () => Promise.reject(new Error()) }).handle({ id: 'a' });
+  assert.deepEqual(await listed(), { a: 'parked' });
+  assert.match(logged[0], /must not be asynchronous.*findKey/);
+});
+
 testPool('bad options are refused', async ({ database, runner }) => {
   for (const options of [{ slots: 0 }, { slots: 1.5 }, { slots: 10 }, { timeLimitMs: 0 },
-    { timeLimitMs: Infinity }, { graceMs: -1 }, { logger: {} }, { fingerprint: 'md5' }]) {
+    { timeLimitMs: Infinity }, { graceMs: -1 }, { logger: {} }, { fingerprint: 'md5' },
+    { findId: 'id' }, { effects: { email: {} } }, { effects: { email: { perform: nothing, leaseMs: 0 } } }]) {
     assert.throws(() => runner(nothing, options), UsageError);
   }
   assert.throws(() => runner('reserve'), UsageError);

@@ -1,0 +1,60 @@
+// The runner's spans, on OpenTelemetry's SDK.
+'use strict';
+
+const assert = require('node:assert/strict');
+const { SpanKind, SpanStatusCode, context, propagation, trace } = require('@opentelemetry/api');
+const {
+  InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor,
+} = require('@opentelemetry/sdk-trace-node');
+const { nothing, testPool, until } = require('./drivers');
+
+const exporter = new InMemorySpanExporter();
+new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] }).register();
+const tracer = trace.getTracer('test');
+const [TRACE, PARENT] = ['a'.repeat(32), 'b'.repeat(16)];
+const traceparent = `00-${TRACE}-${PARENT}-01`;
+
+async function spansOf(consumer, count) {
+  const spans = () => exporter.getFinishedSpans().filter(({ name }) => name === `process ${consumer}`);
+  await until(() => spans().length === count);
+  return spans();
+}
+
+testPool('every try continues the trace, and so does what it sends', async (world) => {
+  const { runner, execute, consumer } = world;
+  await execute("SELECT idem_set_schedule($consumer, first => '1 ms')");
+  const published = [];
+  const traced = runner(async (_, { tryNumber, send }) => {
+    assert.equal(tryNumber, 2);
+    await send('out', '');
+    await send('out', '', { traceparent: 'own' });
+  }, { publish: ({ headers }) => published.push(headers) });
+  await tracer.startActiveSpan('another trace', () =>
+    traced.handle({ id: 'a', headers: { traceparent: Buffer.from(traceparent), tracestate: 'a=b' } }));
+  await until(() => published.length === 2);
+
+  const spans = await spansOf(consumer, 2);
+  assert.deepEqual(spans.map((span) => [span.kind, span.parentSpanContext.spanId, span.status.code]),
+    [SpanStatusCode.ERROR, SpanStatusCode.UNSET].map((code) => [SpanKind.CONSUMER, PARENT, code]));
+  assert.deepEqual(published, [
+    { traceparent: `00-${TRACE}-${spans[1].spanContext().spanId}-01`, tracestate: 'a=b' },
+    { traceparent: 'own' }]);
+});
+
+testPool('a span that observe has started in the trace stays the parent', async ({ runner, consumer }) => {
+  let outer;
+  function observe({ messages: [{ headers }] }, run) {
+    outer = tracer.startSpan('observe', {}, propagation.extract(context.active(), headers));
+    return context.with(trace.setSpan(context.active(), outer), run);
+  }
+  await runner(nothing, { observe }).handle({ id: 'a', headers: { traceparent } });
+  const [span] = await spansOf(consumer, 1);
+  assert.equal(span.parentSpanContext.spanId, outer.spanContext().spanId);
+});
+
+testPool('a retry does not join the request that started the runner', async ({ runner, consumer }) => {
+  await tracer.startActiveSpan('request', () =>
+    runner(nothing).receive({ id: 'a', headers: { traceparent: 'malformed' } }));
+  const [span] = await spansOf(consumer, 1);
+  assert.equal(span.parentSpanContext, undefined);
+});
