@@ -2,10 +2,12 @@
 
 import type { Database } from '../database/database.js';
 import { interval } from '../database/statements.js';
-import { causes, sqlstate } from '../messages/errors.js';
+import { RetryLater, causes, sqlstate } from '../messages/errors.js';
 import { LogEvent } from '../runner/events.js';
 import type { Runtime } from '../runner/runtime.js';
 import { repeating } from '../timers.js';
+
+const MAX_SLOW_RENEWALS = 3;
 
 /** Whether an operator or another process has taken the record from this attempt. */
 function isOvertaken(error: unknown): boolean {
@@ -16,6 +18,8 @@ function isOvertaken(error: unknown): boolean {
 
 export class EffectRecord<Tx> {
   private attempt: number | null = null;
+  /** When the current lease was asked for. It runs from then, however long its commit took. */
+  private leasedAt = 0;
 
   constructor(
     private readonly runtime: Runtime<Tx>, private readonly db: Database<Tx>, readonly id: string,
@@ -25,6 +29,7 @@ export class EffectRecord<Tx> {
   /** Returns the outcome. */
   async begin(): Promise<string> {
     const { db } = this;
+    this.leasedAt = performance.now();
     const rows = await db.rows(db.sql.begin, this.id, db.consumer, null, interval(this.leaseMs), null);
     const { outcome, attempt } = rows[0] as { outcome: string; attempt: number | null };
     this.attempt = attempt;
@@ -39,7 +44,24 @@ export class EffectRecord<Tx> {
 
   /** Throws unless the record still belongs to this attempt. */
   async renew(leaseMs = this.leaseMs): Promise<void> {
+    const askedAt = performance.now();
     await this.db.call(this.db.sql.extend, this.id, interval(leaseMs), this.attempt);
+    this.leasedAt = askedAt;
+  }
+
+  /**
+   * Makes sure that the lease outlasts the first renewal, or throws RetryLater. A commit that has
+   * waited for the standby may have used it up, and another process would then repeat the effect.
+   */
+  async requireFreshLease(): Promise<void> {
+    for (let renewals = 0; performance.now() - this.leasedAt > this.leaseMs / 3; renewals++) {
+      if (renewals === MAX_SLOW_RENEWALS) {
+        throw new RetryLater('the effect was not begun, because commits take over a third of leaseMs');
+      }
+      await this.renew().catch((cause: unknown) => {
+        throw new RetryLater('the effect was not begun, because its lease was not renewed', { cause });
+      });
+    }
   }
 
   /** Renews the lease until the user's function ends, or the shutdown gives up on it. */

@@ -75,6 +75,7 @@ export class Effects<Tx> {
 
   private async act(effect: Effect, message: Published, record: EffectRecord<Tx>): Promise<void> {
     try {
+      await record.requireFreshLease();
       this.requireTime();
       await record.whileLeased(() => effect.perform(message));
     } catch (error) {

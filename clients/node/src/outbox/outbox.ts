@@ -8,7 +8,8 @@ import type { Runtime } from '../runner/runtime.js';
 import { pause } from '../timers.js';
 import type { Message, Published, Result } from '../types.js';
 import { resend } from './publish.js';
-import { sweep } from './sweep.js';
+import { BATCH_SIZE, keepRelaying } from './relay_loop.js';
+import { sweep, takeUnsent } from './sweep.js';
 
 const SWEEP_EVERY_MS = 5000;
 
@@ -35,7 +36,18 @@ export class Outbox<Tx> {
     return Object.assign(result, { error });
   }
 
-  async keepSweeping(): Promise<void> {
+  /** One slow provider must not hold up the other messages, so effects are swept concurrently. */
+  keepSweeping(): Promise<void> {
+    const { db, runtime } = this;
+    if (runtime.effects.size === 0) return this.keepSweepingSerially();
+    const take = () => takeUnsent(db, BATCH_SIZE, '1 min').catch((error: unknown) => {
+      runtime.log.write(LogEvent.SweepFailed, { error });
+      return [];
+    });
+    return keepRelaying(runtime, db, SWEEP_EVERY_MS, take);
+  }
+
+  private async keepSweepingSerially(): Promise<void> {
     const { log, shutdown: { signal } } = this.runtime;
     while (!signal.aborted) {
       try {

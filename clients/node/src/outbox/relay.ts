@@ -5,7 +5,9 @@ import type { RelayOptions, StartOptions, Status } from '../runner/types.js';
 import type { Adapter, Logger, Published } from '../types.js';
 import { Outbox } from './outbox.js';
 import { BATCH_SIZE, keepRelaying } from './relay_loop.js';
+import { takeUnsent } from './sweep.js';
 
+const POLL_MS = 500;
 /** The rest of the pool is left to the application's requests. */
 const CONNECTIONS = 2;
 
@@ -65,6 +67,7 @@ export class Relay<Tx = unknown> {
     const installation = await runtime.waitForInbox();
     const { db } = new Outbox(runtime);
     await runtime.throughOutages(() => checkInbox(db, installation));
-    runtime.runLoop(() => keepRelaying(runtime, db));
+    const take = () => runtime.health.watchPoll(takeUnsent(db, BATCH_SIZE, '0'));
+    runtime.runLoop(() => keepRelaying(runtime, db, POLL_MS, take));
   }
 }

@@ -1,19 +1,23 @@
-// A relay's loop. It publishes each batch concurrently, and goes on without a batch that is slow.
+// The loop of a relay, and of a runner with effects. It publishes each batch concurrently, and goes
+// on without a batch that is slow.
 
 import type { Database } from '../database/database.js';
 import { LogEvent } from '../runner/events.js';
 import type { Runtime } from '../runner/runtime.js';
 import { pause, settlesWithin } from '../timers.js';
 import type { Unsent } from './outgoing.js';
-import { publishTaken, takeUnsent } from './sweep.js';
+import { publishTaken } from './sweep.js';
 
 export const BATCH_SIZE = 10;
-const POLL_MS = 500;
+const SLOW_BATCH_MS = 500;
 /** Limits the work in progress while the broker does not answer. */
 const MAX_BATCHES = 10;
 
-export async function keepRelaying<Tx>(runtime: Runtime<Tx>, db: Database<Tx>): Promise<void> {
-  const { shutdown, log, health } = runtime;
+/** take() returns the next batch, and must not reject. */
+export async function keepRelaying<Tx>(
+  { shutdown, log }: Runtime<Tx>, db: Database<Tx>, pollMs: number,
+  take: () => Promise<Unsent[] | undefined>,
+): Promise<void> {
   let batches = 0;
 
   async function publishBatch(rows: Unsent[]): Promise<void> {
@@ -31,8 +35,8 @@ export async function keepRelaying<Tx>(runtime: Runtime<Tx>, db: Database<Tx>): 
   }
 
   while (!shutdown.signal.aborted) {
-    const rows = batches < MAX_BATCHES ? await health.watchPoll(takeUnsent(db, BATCH_SIZE, '0')) : [];
-    if (rows?.length) await settlesWithin(POLL_MS, shutdown.track(() => publishBatch(rows)));
-    else await pause(POLL_MS, shutdown.signal);
+    const rows = batches < MAX_BATCHES ? await take() : [];
+    if (rows?.length) await settlesWithin(SLOW_BATCH_MS, shutdown.track(() => publishBatch(rows)));
+    else await pause(pollMs, shutdown.signal);
   }
 }
