@@ -45,6 +45,8 @@ internal static class BrokerConnection
         broker.Ssl.CertificateValidationCallback ??= (_, _, _, errors) => Verify(broker.Ssl, errors);
         // The client's own recovery would subscribe again while the database is away.
         broker.AutomaticRecoveryEnabled = false;
+        // More would hand deliveries over out of order. The runner's slots run them concurrently.
+        broker.ConsumerDispatchConcurrency = 1;
         return broker;
     }
 
