@@ -6,9 +6,9 @@ const { spawn } = require('node:child_process');
 const { once } = require('node:events');
 const { test } = require('node:test');
 const { connect } = require('amqplib');
-const { UsageError } = require('idem-inbox');
+const { Runner, UsageError } = require('idem-inbox');
 const { fromPool } = require('idem-inbox/pg');
-const { consume } = require('idem-inbox/rabbitmq');
+const { consume, consumeAll, relay } = require('idem-inbox/rabbitmq');
 const { SERVER, newPool, nothing, startRelay, testPool, until } = require('./drivers');
 
 const QUORUM = { arguments: { 'x-queue-type': 'quorum', 'x-delivery-limit': 20 } };
@@ -138,8 +138,20 @@ test('what cannot work is refused, without quoting the password', async () => {
   for (const [url, queue, options] of [
     [undefined, 'q'], ['http://guest:secret@127.0.0.1', 'q'], [AMQP_URL, undefined],
     [AMQP_URL, 'q', { schema: 'missing' }], [AMQP_URL, 'q', { slots: 0 }],
+    [AMQP_URL, 'q', { rereadMs: 0 }],
   ]) {
     await assert.rejects(consume(url, queue, nothing, { database, ...options }),
       (error) => error instanceof UsageError && !error.message.includes('secret'));
   }
+});
+
+testPool('what cannot start stops the rest', async (world) => {
+  const { queue } = await openBroker(world);
+  const runner = new Runner(world.adapter, queue, nothing);
+  const withoutInbox = { database: world.adapter, schema: 'missing' };
+  await assert.rejects(consumeAll(AMQP_URL, {}), /at least one/);
+  await assert.rejects(consume(AMQP_URL, queue, runner, { slots: 1 }), /pass slots/);
+  await assert.rejects(consumeAll(AMQP_URL, { [queue]: runner, q: nothing }, withoutInbox), UsageError);
+  assert.equal(runner.status().state, 'stopped');
+  await assert.rejects(relay(AMQP_URL, 'web', withoutInbox), UsageError);
 });

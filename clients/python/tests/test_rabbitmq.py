@@ -8,6 +8,9 @@ import pika
 import pytest
 
 from callbacks import wait_until
+from idem_inbox import UsageError
+from idem_inbox.psycopg import Runner
+from idem_inbox.rabbitmq import consume_all, relay
 
 PROGRAM = """if True:
     import asyncio, logging, sys, time
@@ -129,3 +132,19 @@ def test_it_subscribes_only_when_a_claim_would_work(broker, start, world):
     wait_until(lambda: "permission denied" in consumer.log())
     assert broker.queue_declare(world.consumer, passive=True).method.consumer_count == 0
     stop(consumer)
+
+
+def test_what_cannot_start_is_refused_and_stops_the_rest(broker, world):
+    url, database = os.environ["AMQP_URL"], "dbname=extension user=app"
+    runner = Runner(database, world.consumer, print)
+    with pytest.raises(ValueError, match="at least one"):
+        consume_all(url, {})
+    with pytest.raises(ValueError, match="reread"):
+        consume_all(url, {world.consumer: runner}, reread=0)
+    with pytest.raises(UsageError, match="pass slots"):
+        consume_all(url, {world.consumer: runner}, slots=1)
+    with pytest.raises(UsageError, match="missing"):
+        consume_all(url, {world.consumer: runner, "q": print}, database=database, schema="missing")
+    assert runner.status().state == "stopped"
+    with pytest.raises(UsageError, match="missing"):
+        relay(url, "web", database=database, schema="missing")
