@@ -11,6 +11,8 @@
 # make check-contract	the runner's scenarios, in each language
 # make check-tls	the packages and the console, against servers with TLS
 # make check-bad-days	each package's RabbitMQ consumer, through outages and crashes
+# make check-rabbitmq	those consumers, on streams, odd messages and refusals
+# make check-kafka	the Kafka consumers, on a mock cluster or KAFKA=host:port
 # make check-console	the console, in headless Chromium
 # make check-schema-tools	migrations with Alembic, Rails, Django and EF Core
 # make check-e2e	the programs in examples/ against real brokers and poolers
@@ -23,6 +25,7 @@
 # make demo	the bookstore story, on a throw-away server
 # make try	psql on a throw-away server with the inbox installed
 # make example-dotnet	the same told in C#, if there is a .NET SDK
+# make example-bookstore	three services on RabbitMQ, each of which is killed
 # make pack-dotnet	the NuGet packages, into clients/dotnet/packages or NUPKG_DIR
 # make pack-python, make pack-node	into clients/packages or PACKAGE_DIR
 # make bench, make model	measurements; the model of the storage
@@ -37,8 +40,8 @@
 
 own_targets = check check-bad-days check-e2e check-all check-dates check-package check-storm dist \
 	check-full check-releases check-portable check-schema-tools check-clients check-console \
-	check-citus check-contract check-tls \
-	demo try example-dotnet pack-dotnet pack-python pack-node portable \
+	check-citus check-contract check-tls check-rabbitmq check-kafka \
+	demo try example-bookstore example-dotnet pack-dotnet pack-python pack-node portable \
 	bench model analyse coverage lint format version fuzz sqlsmith sanitize valgrind
 
 # The sources may lie elsewhere: make -f THERE/Makefile builds here.
@@ -73,7 +76,7 @@ check-full:
 check-all:
 	@test/versions/run
 
-check-bad-days check-citus check-contract check-tls \
+check-bad-days check-citus check-contract check-kafka check-rabbitmq check-tls \
 check-clients check-console check-dates check-e2e check-package check-portable check-schema-tools check-storm:
 	@test/$(@:check-%=%)/run
 
@@ -94,8 +97,8 @@ demo try model fuzz sqlsmith:
 portable:
 	@portable/join >portable/idem_inbox.sql
 
-example-dotnet:
-	@test/demo/dotnet
+example-bookstore example-dotnet:
+	@test/demo/$(@:example-%=%)
 
 NUPKG_DIR ?= clients/dotnet/packages
 pack-dotnet:

@@ -14,7 +14,7 @@ PYTHON = EXAMPLES + "/python/"
 CONSUMERS = {
     "python": (transports.RabbitMqWithRunner, [PYTHON + "consumer.py"], []),
     "batch": (transports.RabbitMqWithPackage, [PYTHON + "batch.py"], []),
-    "mail": (transports.Mail, [PYTHON + "mail.py"], []),
+    "mail": (transports.Mail, [EXAMPLES + "/bookstore/mail.py"], []),
     "node": (transports.RabbitMqWithRunner, ["node", EXAMPLES + "/node/consumer.js"], []),
     "csharp": (transports.RabbitMqWithRunner,
                ["dotnet", SANDBOX + "/dotnet/consumer/consumer.dll"], []),
@@ -78,7 +78,7 @@ def check_table(name, transport, consumer):
         equal(fate, [expected], f"{name}: {message.name}: {expected}")
     ok(consumer.process.poll() is None, f"{name}: the consumer is still running")
     wait_until(lambda: not database.execute(
-        """SELECT FROM idem_inbox WHERE consumer IN (%(name)s, %(name)s || '.mailer')
+        """SELECT FROM idem_inbox WHERE consumer = %(name)s
            AND state NOT IN ('completed', 'abandoned')""",
         {"name": transport.consumer}).rowcount, "no attempt left unfinished")
 

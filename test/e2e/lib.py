@@ -122,8 +122,10 @@ class Consumer:
         self.started += 1
         command = [a.format(generation=f"{self.slot}.{self.started}") for a in self.command]
         environment = dict(os.environ, PGAPPNAME=self.application())
-        environment["JDBC_URL"] += "&ApplicationName=" + self.application().replace(" ", "+")
-        environment["NPGSQL"] += ";Application Name=" + self.application()
+        if "JDBC_URL" in environment:
+            environment["JDBC_URL"] += "&ApplicationName=" + self.application().replace(" ", "+")
+        if "NPGSQL" in environment:
+            environment["NPGSQL"] += ";Application Name=" + self.application()
         with open(f"{SANDBOX}/{self.name}.{self.slot}.log", "a", encoding="utf-8") as log:
             self.process = subprocess.Popen(
                 command, stderr=log, stdout=log, env=environment, start_new_session=True

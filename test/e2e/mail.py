@@ -1,26 +1,22 @@
-"""examples/python/mail.py: every mail is sent once, at whichever step the consumer dies."""
-import asyncio
+"""examples/bookstore/mail.py: every mail is sent once, at whichever step the consumer dies."""
 import collections
-import email
 import json
 import os
 import random
-import smtplib
 import subprocess
 
-import aiosmtpd.controller
 import pika
 
 from lib import (EXAMPLES, MESSAGE_COUNT, Consumer, connect, create_database, equal, finish, ok,
                  queues, restart_server, wait_until)
+from mail_server import MAIL_LOG, SENT, UNSENT, MailServer
 
 QUEUE = "mail"
-COMMAND = [EXAMPLES + "/python/mail.py", QUEUE]
-MAIL_LOG, SMTP_PORT = os.environ["MAIL_LOG"], int(os.environ["SMTP_PORT"])
+COMMAND = [EXAMPLES + "/bookstore/mail.py", QUEUE]
 MANY = max(MESSAGE_COUNT // 10, 200)  # enough to last through all kills
 
 # A trigger holds the consumer at these steps.  If it is deferred, the commit still succeeds.
-MAILER = f"NEW.consumer_id = (SELECT consumer_id FROM idem_consumer WHERE name = '{QUEUE}.mailer')"
+MAILER = "starts_with(NEW.message_id::text, 'effect:')"
 TRIGGERS = {
     "before the handler's commit": ("INSERT ON idem_outbox", "true"),
     "after the handler's commit": ("INSERT ON idem_outbox INITIALLY DEFERRED", "true"),
@@ -31,52 +27,10 @@ TRIGGERS = {
     "before the outgoing message is deleted": ("DELETE ON idem_outbox", "true"),
     "before the acknowledgement": ("DELETE ON idem_outbox INITIALLY DEFERRED", "true"),
 }
-# The mail server holds it at these.
-UNSENT, SENT = "before the mail is accepted", "after the mail is accepted"
 # The kills of one order.  A first attempt is updated as it completes, a later one at its takeover.
 PLANS = [[step] for step in (*TRIGGERS, UNSENT, SENT)] + [
     [UNSENT, UNSENT], [UNSENT, SENT], [UNSENT, "after the attempt is updated"],
     [SENT, "after the attempt is updated"]]
-
-
-class MailServer:
-    """Logs as Postfix does. It can stall until its client is gone, or refuse a mail."""
-
-    def __init__(self):
-        self.mails = collections.Counter()  # by order
-        self.stall_at, self.is_stalled, self.refusal = None, False, None
-        self.start()
-
-    def start(self):
-        self.controller = aiosmtpd.controller.Controller(
-            self, hostname="127.0.0.1", port=SMTP_PORT, ready_timeout=60)
-        self.controller.start()
-
-    async def reach(self, step):
-        while self.stall_at == step:
-            self.is_stalled = True
-            await asyncio.sleep(0.02)
-
-    def release(self):
-        self.stall_at = None
-        # Its answer comes after it has read what the killed clients wrote.
-        smtplib.SMTP("127.0.0.1", SMTP_PORT).quit()
-        self.is_stalled = False
-
-    async def handle_MAIL(self, _server, _session, envelope, address, _options):
-        await self.reach(UNSENT)
-        envelope.mail_from = address
-        return "250 OK"
-
-    async def handle_DATA(self, _server, _session, envelope):
-        if self.refusal:
-            return self.refusal
-        mail = email.message_from_bytes(envelope.content)
-        self.mails[int(mail["Subject"].split()[-1])] += 1
-        with open(MAIL_LOG, "a", encoding="utf-8") as log:
-            log.write(f"cleanup: message-id={mail['Message-ID']}\n")
-        await self.reach(SENT)
-        return "250 OK"
 
 
 def value(query, *values):
@@ -128,10 +82,10 @@ def kill_at(step, provoke):
 
 def is_settled(orders):
     """Whether so many orders are processed, with nothing left to retry or send."""
-    return value("""SELECT (SELECT count(*) FROM idem_inbox WHERE consumer = %s) = %s
+    return value("""SELECT (SELECT count(*) FROM idem_inbox WHERE attempt IS NULL) = %s
                     AND NOT EXISTS (SELECT FROM idem_outbox)
                     AND NOT EXISTS (SELECT FROM idem_backlog WHERE received + retrying > 0)""",
-                 QUEUE, orders)
+                 orders)
 
 
 def wait_for_error(text):
@@ -155,7 +109,7 @@ def test_kills(order, plan):
 def redeliver_within_lease():
     """Leaves the mail to the sweeper alone."""
     consumers[0].start()
-    wait_for_error("in_progress")
+    wait_for_error("an earlier attempt")
     wait_until(lambda: queues()[QUEUE] == 0, "the acknowledgement")
     kill_all()
 
@@ -170,7 +124,7 @@ def test_restart_within_lease(order):
 
 def test_missing_log(order):
     kill_at(SENT, lambda: publish(order))
-    # Otherwise the redelivery races with the sweeper, and the loser's in_progress hides the error.
+    # Otherwise the redelivery races with the sweeper, and the loser hides the error with its own.
     redeliver_within_lease()
     away = os.path.join(os.path.dirname(MAIL_LOG), "away.log")
     os.rename(MAIL_LOG, away)
@@ -235,7 +189,6 @@ def test_load(earlier):
 create_database("mail")
 os.environ["PGDATABASE"] = "mail"
 database = connect()
-open(MAIL_LOG, "w", encoding="utf-8").close()
 subprocess.run([EXAMPLES + "/publish.py", QUEUE, "0", QUEUE], check=True)
 server = MailServer()
 consumers = [Consumer(QUEUE, 1, COMMAND)]

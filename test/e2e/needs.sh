@@ -6,7 +6,6 @@
 declare -A needs_of_part=(
     [consumers]="rabbitmq node java c shell csharp bookstore"
     [mail]="rabbitmq smtp"
-    [events]="rabbitmq node"
     [webhook]="flask"
     [chain]="rabbitmq"
     [search_path]="rabbitmq shell"
@@ -59,7 +58,7 @@ declare -A debian_packages=(
         libslf4j-java"
     [c]="librabbitmq-dev libpq-dev"
     [shell]="amqp-tools"
-    [smtp]="python3-aiosmtpd python3-psycopg-pool"
+    [smtp]="python3-aiosmtpd"
     [flask]="python3-flask python3-waitress python3-psycopg-pool"
     [pgbouncer]="pgbouncer"
     [plproxy]="postgresql-%-plproxy"
