@@ -1,6 +1,8 @@
-"""The examples of docs/clients.md, in a database like that of make try."""
+"""The examples of docs/clients.md and docs/own-loop.md, in a database like that of make try."""
+import inspect
 import os
 import re
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -8,25 +10,28 @@ from pathlib import Path
 import pika
 import pytest
 
+import idem_inbox.django
+import idem_inbox.psycopg
+import idem_inbox.sqlalchemy
 from callbacks import wait_until
+from drivers import SQLALCHEMY_2
 
-GUIDE = Path(__file__).parents[3].joinpath("docs/clients.md").read_text()
-DJANGO = """
-import django.conf, django.db.models, django.test, django.urls, os, time
-django.conf.settings.configure(DATABASES={"default": {
-    "ENGINE": "django.db.backends.postgresql", "NAME": os.environ["PGDATABASE"]}},
-    ROOT_URLCONF="__main__", MIDDLEWARE=["django.middleware.csrf.CsrfViewMiddleware"])
-django.setup()
-class Reservation(django.db.models.Model):
-    title = django.db.models.TextField(primary_key=True)
-    class Meta:
-        app_label, db_table = "shop", "reservation"
+DOCS = Path(__file__).parents[3] / "docs"
+SETTINGS = """
+import os
+from shop.settings import *
+DATABASES["default"]["NAME"] = os.environ["PGDATABASE"]
+ROOT_URLCONF, MIDDLEWARE = "urls", ["django.middleware.csrf.CsrfViewMiddleware"]
+"""
+URLS = """
+import django.urls, shop.views
+urlpatterns = [django.urls.path("hook", shop.views.webhook)]
 """
 POST = """
-urlpatterns = [django.urls.path("", webhook)]
+import wsgi, django.test, shop.models, time
 client = django.test.Client(enforce_csrf_checks=True)
-assert client.post("/", "Emma", "text/plain", HTTP_WEBHOOK_ID="1").status_code == 202
-while not Reservation.objects.exists():
+assert client.post("/hook", "Emma", "text/plain", HTTP_WEBHOOK_ID="1").status_code == 202
+while not shop.models.Reservation.objects.exists():
     time.sleep(0.01)
 """
 # Two children, as under Celery's default worker, get the same tasks.
@@ -45,8 +50,9 @@ for child in children:
 """
 
 
-def example(word):
-    [code] = [each for each in re.findall("```python\n(.*?)```", GUIDE, re.S) if word in each]
+def example(word, page="clients.md"):
+    blocks = re.findall("```python\n(.*?)```", (DOCS / page).read_text(), re.S)
+    [code] = [each for each in blocks if word in each]
     return code
 
 
@@ -74,22 +80,63 @@ def run(inbox_database):
     return run
 
 
-def test_rabbitmq(run):
+@pytest.mark.parametrize("word", ['"orders", reserve)\n', "sessionmaker"])
+def test_rabbitmq(run, word):
     with pika.BlockingConnection(pika.URLParameters(os.environ["AMQP_URL"])) as connection:
         channel = connection.channel()
         channel.queue_declare("orders", durable=True)
         channel.basic_publish("", "orders", "Emma", pika.BasicProperties(message_id="1"))
-    assert run(example("consume("), terminate=True) == ["Emma"]
+    program = example(word) if SQLALCHEMY_2 else example(word).replace("+psycopg", "+psycopg2")
+    assert run(program, terminate=True) == ["Emma"]
 
 
 def test_asyncio(run):
     assert run(example("AsyncRunner"), terminate=True) == ["Emma"]
 
 
-def test_django(run):
-    assert run(DJANGO + example("webhook") + POST) == ["Emma"]
+@pytest.mark.parametrize(("word", "output"), [
+    ("find_key", ""), ("effects=", "ada@example.com We have reserved Emma. [-0-9a-f]{36}\n"),
+    ("Relay", "order.placed\n")])
+def test_samples_that_end_by_themselves(run, capfd, word, output):
+    assert run(example(word)) == ["Emma"]
+    assert re.fullmatch(output, capfd.readouterr().out)
+
+
+def test_django_starts_the_runner_only_in_a_server(inbox_database, tmp_path):
+    def python(*arguments, database=inbox_database.info.dbname):
+        subprocess.run([sys.executable, *arguments], cwd=tmp_path, check=True, timeout=120,
+                       env=os.environ | {"DJANGO_SETTINGS_MODULE": "site_settings",
+                                         "PGDATABASE": database})
+
+    shutil.copytree(Path(__file__).with_name("shop"), tmp_path / "shop")
+    files = {
+        "site_settings.py": SETTINGS, "urls.py": URLS, "shop/tests.py": example("TestCase"),
+        "shop/views.py": "from .models import Reservation\n" + example("def webhook"),
+        "wsgi.py": "from django.core.wsgi import get_wsgi_application\n" + example("wsgi.py")}
+    for name, text in files.items():
+        (tmp_path / name).write_text(text)
+    inbox_database.execute("DROP SCHEMA public CASCADE; CREATE SCHEMA public")
+    python("-m", "django", "check", database="absent")
+    python("wsgi.py", database="absent")
+    python("-m", "django", "migrate")
+    python("-m", "django", "test", "--noinput", "shop.tests.WebhookTest")
+    python("-c", POST)
 
 
 def test_process_and_celery(run):
-    assert run(example("install(") + "import celery; app = celery.Celery(broker='memory://')\n"
-               + example("reserve_book") + PREFORK) == ["Dune"] + 20 * ["Emma"]
+    assert run(example("install(", "own-loop.md")
+               + "import celery; app = celery.Celery(broker='memory://')\n"
+               + example("reserve_book", "own-loop.md") + PREFORK) == ["Dune"] + 20 * ["Emma"]
+
+
+def test_every_public_name_is_listed_and_has_a_docstring():
+    listed = (DOCS / "clients.md").read_text().partition("## Public names")[2]
+    public = [(name, getattr(idem_inbox, name)) for name in idem_inbox.__all__]
+    for module in (idem_inbox.psycopg, idem_inbox.sqlalchemy, idem_inbox.django):
+        public += [(name, value) for name, value in vars(module).items()
+                   if name[0] != "_" and getattr(value, "__module__", "") == module.__name__]
+    for name, value in public:
+        assert f"`{name}`" in listed
+        if inspect.isclass(value) or inspect.isfunction(value):
+            # A dataclass without a docstring gets its signature as one.
+            assert value.__doc__ and not value.__doc__.startswith(f"{name}("), name

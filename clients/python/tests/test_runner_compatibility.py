@@ -1,14 +1,16 @@
 """What programs for version 1.4 may rely on, although the runner works differently inside."""
 import contextlib
 import contextvars
+import dataclasses
 import pickle
+import sys
 
 import psycopg
 import psycopg_pool
 import pytest
 
-from idem_inbox import Message, RetryLater
-from idem_inbox.psycopg import Runner
+from idem_inbox import Message, Outgoing, Properties, RetryLater
+from idem_inbox.psycopg import Inbox, Runner
 
 APP = "dbname=extension user=app"
 
@@ -89,3 +91,52 @@ def test_a_subclass_keeps_an_attribute_named_consumer():
 def test_what_a_task_queue_has_pickled_still_loads():
     assert pickle.loads(b"cidem_inbox._messages\nMessage\n.") is Message
     assert pickle.loads(b"cidem_inbox._errors\nRetryLater\n.") is RetryLater
+
+
+def test_a_programs_own_key_and_properties_mean_nothing_to_the_runner(world):
+    @dataclasses.dataclass
+    class Record(Message):
+        partition: int = 0
+        key: bytes = b""
+        properties: object = None
+
+    class Service(Runner):
+        status = submit = try_once = require_keys = "the program's own"
+
+        def start(self):
+            super().start()
+
+    def handler(tx, message):
+        assert message.id != "fails"
+        assert pickle.loads(pickle.dumps(message)) == message
+        assert set(vars(message)) == {"id", "body", "headers", "try_number"}
+        tx.execute("INSERT INTO effect VALUES (%s)", [message.id])
+
+    assigned = Message("b")
+    assigned.key, assigned.properties = b"k", object()
+    with Service(APP, world.consumer, handler) as runner:
+        for message in (Record("fails", "", 1, b"k", {}), Record("a", "", 1, b"k", {}), assigned):
+            runner.handle(message)
+    assert world.effects() == ["a", "b"]
+
+
+def test_an_inbox_sees_no_notes_in_what_a_runner_has_stored(world, connection, monkeypatch):
+    monkeypatch.delitem(sys.modules, "opentelemetry.trace", raising=False)  # which adds a header
+
+    def handler(_tx, message):
+        assert message.id == "sends"
+        message.send("out", "", {"a": 1}, properties=Properties(type="t"))
+
+    with Runner(APP, world.consumer, handler) as runner:
+        for name in ("sends", "fails"):
+            runner.handle(Message(name, "", headers={"a": 1, b"$idem_no_id": "forged"}, key=name,
+                                  properties=Properties(type="t")))
+    assert world.value("SELECT count(*) FROM idem_letter WHERE headers::text ~ 'forged'") == 0
+    world.execute("SELECT idem_replay($consumer)")
+    seen = []
+    inbox = Inbox(connection, world.consumer, schema="In box", publish=seen.append)
+    inbox.sweep(0)
+    inbox.retry_due(lambda _tx, message: seen.append(message))
+    fields = (seen[0].id, "out", b"", {"a": 1})
+    assert seen == [Outgoing(*fields), Message("fails", "", headers={"a": 1})]
+    assert dataclasses.astuple(seen[0]) == fields

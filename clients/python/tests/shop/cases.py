@@ -1,9 +1,9 @@
 """A user's tests, run by Django's runner. Each pair fails if a record outlives its test."""
-from django.db import connection, transaction
+from django.db import IntegrityError, connection, transaction
 from django.test import TestCase, TransactionTestCase
 
 from idem_inbox import Message, UsageError
-from idem_inbox.django import Inbox, reset
+from idem_inbox.django import Inbox, Runner, reset
 
 from .models import Reservation
 
@@ -23,6 +23,19 @@ class Cases:
         self.assertEqual(Reservation.objects.count(), 1)
 
     test_again = test_once
+
+    def test_try_once(self):
+        def handler(tx, message):
+            reserve(tx, message)
+            message.send("out", message.body)
+
+        runner = Runner("default", "shop", handler)
+        Reservation.objects.create(title="Emma")
+        with self.assertRaises(IntegrityError):
+            runner.try_once(Message("a", "Emma"))
+        results = [runner.try_once(Message("a", "Dune")) for _ in range(2)]
+        self.assertEqual([(each.outcome, len(each.sent)) for each in results],
+                         [("claimed", 1), ("duplicate", 0)])
 
     def test_the_applications_own_transaction_is_refused(self):
         if hasattr(transaction.Atomic, "_ensure_durability") and isinstance(self, TestCase):

@@ -1,15 +1,19 @@
 """Calls a runner's handler, and knows which calls are still running."""
-from collections.abc import Callable
+import inspect
+from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any
 
 from ..database.time_limits import Job
 from ..messages import handling
+from ..messages.errors import UsageError
 from ..messages.events import CauseLog, Event
 from ..messages.types import Message, Outgoing, key_of
 from ..outbox.outbox import Outbox
 from ..runtime.interface import Runtime
 from ..runtime.threads import run_blocking
+
+Sends = list[Coroutine[Any, Any, str]]
 
 
 class Handler:
@@ -25,23 +29,27 @@ class Handler:
 
     async def call(self, job: Job, tx: Any, message: Message,
                    sent: list[Outgoing] | None = None) -> object:
+        sends: Sends = []
         call = handling.Handling(self._consumer, key_of(message), self._warn_of_act,
-                                 partial(self._send, tx, message), sent)
+                                 partial(self._send, sends, tx, message), sent)
         outer = handling.current.get()
         handling.current.set(call)
         self._running.add(job)
         try:
-            return await self._runtime.call(self.function, tx, message)
+            value = await self._runtime.call(self.function, tx, message)
         finally:
             self._running.discard(job)
             call.has_ended = True
             handling.current.set(outer)
+        if any(inspect.getcoroutinestate(each) != inspect.CORO_CLOSED for each in sends):
+            raise UsageError("the handler must await message.send(), or nothing would be sent")
+        return value
 
     def count_abandoned(self) -> int:
         return sum(job.is_abandoned for job in self._running.copy())
 
-    def _send(self, *arguments: Any) -> object:
-        sending = self._outbox.send(*arguments)
+    def _send(self, sends: Sends, *arguments: Any) -> object:
+        sends.append(sending := self._outbox.send(*arguments))
         return sending if self._runtime.is_async else run_blocking(sending)
 
     def _warn_of_act(self) -> None:

@@ -1,0 +1,59 @@
+"""Spans, on OpenTelemetry's SDK, which only the latest libraries include."""
+import pytest
+
+from callbacks import wait_until
+from drivers import resolved
+from idem_inbox import Message
+from idem_inbox.psycopg import Runner
+
+trace = pytest.importorskip("opentelemetry.trace")
+sdk = pytest.importorskip("opentelemetry.sdk.trace")
+
+TRACE, SENDER = 0xABC, 0xDEF
+
+
+def traceparent(span_id, trace_id=TRACE):
+    return f"00-{trace_id:032x}-{span_id:016x}-01"
+
+
+@pytest.fixture(autouse=True)
+def provider(monkeypatch):
+    """set_tracer_provider() cannot be undone."""
+    made = sdk.TracerProvider(sdk.sampling.ALWAYS_ON)
+    monkeypatch.setattr(trace, "get_tracer_provider", lambda: made)
+
+
+@pytest.mark.parametrize("rig", ["psycopg-extension", "async-pool-extension"], indirect=True)
+def test_every_try_continues_the_trace(rig, world):
+    spans, published = [], []
+
+    async def handler(_tx, message):
+        spans.append(trace.get_current_span())
+        await resolved(message.send("out", ""))
+        await resolved(message.send("out", "", {"traceparent": "its own"}))
+        assert message.try_number > 1
+
+    async def publish(outgoing):
+        published.append(outgoing.headers)
+
+    world.hurry()
+    rig.start(world.consumer, handler, publish=publish)
+    rig.handle(Message("a", headers={"Traceparent": traceparent(SENDER).encode(),
+                                     "tracestate": "shop=1"}))
+    wait_until(lambda: len(published) == 2)
+    assert [(each.parent.span_id, each.kind.name, each.status.is_ok) for each in spans] == [
+        (SENDER, "CONSUMER", False), (SENDER, "CONSUMER", True)]
+    assert published == [
+        {"traceparent": traceparent(spans[1].context.span_id), "tracestate": "shop=1"},
+        {"traceparent": "its own"}]
+
+
+def test_a_current_span_stays_the_parent_unless_the_message_has_another_trace(world):
+    parents = []
+    runner = Runner("dbname=extension user=app", world.consumer,
+                    lambda *_: parents.append(trace.get_current_span().parent.span_id))
+    with runner, trace.get_tracer("test").start_as_current_span("outer") as outer:
+        headers = [traceparent(SENDER, outer.context.trace_id), b"\xff", [7], traceparent(SENDER)]
+        for number, header in enumerate(headers):
+            runner.handle(Message(number, headers={"traceparent": header}))
+    assert parents == [outer.context.span_id] * 3 + [SENDER]
