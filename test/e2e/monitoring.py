@@ -6,15 +6,12 @@ import os
 import re
 import shutil
 import subprocess
-import sys
-import time
 import urllib.parse
 import urllib.request
 
 import psycopg
 import yaml
 
-import screenshot
 from lib import SANDBOX, TOP, connect, equal, finish, ok, wait_until
 
 HOST = f"127.0.0.1:{os.environ['PGPORT']}"
@@ -204,29 +201,12 @@ def check_others():
            "... and " + name, rows)
 
 
-def prometheus(path, query, variables, **others):
+def prometheus(query, variables):
     """What Prometheus answers to a query of the dashboard."""
     for name, value in variables.items():
         query = query.replace("$" + name, value)
-    answer = get(PROMETHEUS, f"/api/v1/{path}?" + urllib.parse.urlencode({"query": query, **others}))
+    answer = get(PROMETHEUS, "/api/v1/query?" + urllib.parse.urlencode({"query": query}))
     return json.loads(answer)["data"]["result"]
-
-
-def take_screenshot(inbox, dashboard, variables):
-    start = time.time()
-    screenshot.happen(inbox)
-    end = time.time()
-
-    def series(target):
-        if target.get("instant"):
-            rows = prometheus("query", target["expr"], variables, time=end)
-        else:
-            rows = prometheus("query_range", target["expr"], variables, start=start + 20, end=end, step=2)
-        return [{"name": re.sub(r"{{(\w+)}}", lambda label: row["metric"][label[1]], target["legendFormat"]),
-                 "points": row.get("values") or [row["value"]]} for row in rows]
-
-    screenshot.draw(dashboard, [[one for target in panel["targets"] for one in series(target)]
-                                for panel in dashboard["panels"]])
 
 
 def check_dashboard(inbox):
@@ -243,7 +223,7 @@ def check_dashboard(inbox):
     values = {"__rate_interval": "20s"}
 
     def ask(query):
-        return [(set(row["metric"]), row["metric"], row["value"][1]) for row in prometheus("query", query, values)]
+        return [(set(row["metric"]), row["metric"], row["value"][1]) for row in prometheus(query, values)]
 
     dashboard = json.loads(text)
     for variable in dashboard["templating"]["list"][1:]:
@@ -267,8 +247,6 @@ def check_dashboard(inbox):
 
             wait_until(has_data, f"{panel['title']}: {query}")
             ok(True, f"panel \"{panel['title']}\" {target['refId']} has data")
-    if "--fix" in sys.argv:
-        take_screenshot(inbox, dashboard, values)
 
 
 database = connect()

@@ -63,7 +63,6 @@ declare -A debian_packages=(
     [pgbouncer]="pgbouncer"
     [plproxy]="postgresql-%-plproxy"
     [prometheus]="prometheus prometheus-postgres-exporter python3-yaml"
-    [screenshot]="chromium fonts-dejavu-core"
     [redis]="redis-server python3-redis"
     [nats]="nats-server"
     [mosquitto]="mosquitto python3-paho-mqtt"
@@ -88,8 +87,6 @@ declare -A npm_packages=(
     [orms]="$node_postgres knex@3.3.0 kysely@0.28.20 drizzle-orm@0.45.4 sequelize@6.37.8
         typeorm@1.1.4"
     [prometheus]="@grafana/schema@13.2.3 typescript@7.0.2"
-    # the last version whose drawing of series can be had without a Grafana
-    [screenshot]="@grafana/ui@10.4.19 react@18.3.1 react-dom@18.3.1 esbuild@0.28.2"
 )
 
 declare -A dotnet_projects=(
