@@ -10,7 +10,7 @@ SELECT idem_takeover(:'message', :'consumer') AS attempt \gset
 
 \set answer `"$provider" query :'consumer'"/$message"`
 SELECT CASE :'answer' WHEN 'executed' THEN 'complete'
-					  WHEN 'unknown' THEN 'abandon' END AS call \gset
+					  WHEN 'not found' THEN 'abandon' END AS call \gset
 SELECT :'call' = 'complete' AS complete \gset
 \if :complete
 	SELECT idem_complete(:'message', :'consumer', attempt => :attempt) AS done \gset

@@ -25,7 +25,7 @@ my @expected = split /\n/, <<'END';
 [email]              crash after send, redelivered -> emails sent: 1; second delivery: needs_reconciliation
 [email]              takeover -> attempt 2; provider asked by idempotency key: executed -> complete; redelivered -> duplicate; emails sent: 1
 [payment]            crash before the charge, redelivered -> charges: 0; second delivery: needs_reconciliation
-[payment]            takeover -> attempt 2; provider asked by idempotency key: unknown -> abandon; redelivered -> claimed; charges: 1
+[payment]            takeover -> attempt 2; provider asked by idempotency key: not found -> abandon; redelivered -> claimed; charges: 1
 [mismatch]           same id, other content -> mismatch
 [natural key]        unique (order_id, book_id), two message ids -> reserved: 2; with the inbox alone -> reserved: 4
 [outage]             1000 orders, 5 bad, the warehouse away for 300 -> shipped: 696, twice: 0; listed: 304 retrying
@@ -55,6 +55,10 @@ is($stderr, '', 'nothing is complained about');
 my @got = split /\n/, $stdout;
 is($got[$_], $expected[$_], "line " . ($_ + 1)) foreach 0 .. $#expected;
 is(scalar(@got), scalar(@expected), 'no line more');
+
+IPC::Run::run([ 'bash', "$FindBin::RealBin/../demo/wrap" ], '<' => \$stdout, '>' => \my $wrapped);
+unlike($wrapped, qr/.{101}/, 'it fits 100 columns');
+is($wrapped =~ s/\n +/ /gr, $stdout, 'wrapping loses nothing');
 
 is( $node->safe_psql(
 		'postgres', "SELECT count(*) FROM pg_database WHERE datname = 'bookstore'"

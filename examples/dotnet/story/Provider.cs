@@ -21,7 +21,7 @@ class Provider
     public Task<bool> WasExecutedAsync(string key)
     {
         var known = Executions(key) > 0;
-        Answer = known ? "executed" : "unknown";
+        Answer = known ? "executed" : "not found";
         return Task.FromResult(known);
     }
 
