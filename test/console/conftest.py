@@ -22,7 +22,8 @@ def copy_database(template):
 
 @pytest.fixture(scope="session")
 def roles():
-    psql("postgres", "CREATE ROLE app LOGIN; CREATE ROLE ops LOGIN; CREATE ROLE exporter LOGIN")
+    psql("postgres", "CREATE ROLE app LOGIN; CREATE ROLE ops LOGIN; CREATE ROLE exporter LOGIN;"
+                     " CREATE ROLE consumers")
 
 
 @pytest.fixture(scope="session", params=LIBRARIES)
@@ -35,7 +36,7 @@ def edition(request, roles):
     psql(request.param, "\n".join([
         "SET client_min_messages = warning;", install, grant,
         (TOP / "test/try/incident.sql").read_text(),
-        "SELECT idem_register(name, owner => 'app') FROM idem_consumer"]))
+        "SELECT idem_register(name, owner => 'consumers') FROM idem_consumer"]))
     copy_database(request.param)
     return request.param
 

@@ -168,7 +168,7 @@ CONTRAST = """
 @pytest.mark.one_edition
 def test_on_a_phone_and_in_the_dark(browser, operator):
     long = {"consumer": "c" * 300, "id": "i" * 900}
-    sql("SELECT idem_register(%s, owner => 'app')", long["consumer"])
+    sql("SELECT idem_register(%s, owner => 'consumers')", long["consumer"])
     sql("""SELECT idem_fail(%s::text, %s, repeat('e', 5000), convert_to(repeat('b', 5000), 'UTF8'),
                             jsonb_build_object(repeat('k', 500), repeat('v', 500)))""",
         long["id"], long["consumer"])

@@ -9,7 +9,7 @@ CAUSE = {"consumer": "ledger", "entry": "letter", "cause": "no such plan"}
 @pytest.fixture(autouse=True)
 def lines(incident):
     """a0 is parked with a1 to a12 behind it, and b0 with b1."""
-    sql("SELECT idem_register('ledger', owner => 'app')")
+    sql("SELECT idem_register('ledger', owner => 'consumers')")
     for prefix, key, behind in [("a", ACCOUNT, 12), ("b", "other", 1)]:
         sql("""SELECT CASE n WHEN 0 THEN idem_fail(id, 'ledger', 'no such plan', '', retry => false)
                              ELSE idem_receive(id, 'ledger', '') END, idem_set_key(id, 'ledger', %s)

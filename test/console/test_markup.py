@@ -14,7 +14,7 @@ def store_markup():
     headers = json.dumps({MARKUP: MARKUP, "nested": [MARKUP]})
     psql("postgres", f'SET client_min_messages = warning; DROP ROLE IF EXISTS "{role}"; '
                      f'CREATE ROLE "{role}" IN ROLE app')
-    sql("SELECT idem_register(%s, owner => 'app')", CONSUMER)
+    sql("SELECT idem_register(%s, owner => 'consumers')", CONSUMER)
     with connect(application_name=MARKUP[:60]) as connection:
         connection.execute(f'SET ROLE "{role}"')
         content = {"id": ODD_ID, "consumer": CONSUMER, "text": MARKUP, "body": MARKUP.encode(),

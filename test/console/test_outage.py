@@ -77,7 +77,7 @@ def test_a_page_follows_its_replay(browser):
 def test_an_inbox_of_version_1_4(operator):
     sql("""DROP SCHEMA inbox CASCADE; CREATE SCHEMA inbox;
            CREATE EXTENSION idem_inbox SCHEMA inbox VERSION '1.4'""")
-    sql("SELECT idem_grant('ops', 'operator'), idem_register('billing', owner => 'app')")
+    sql("SELECT idem_grant('ops', 'operator'), idem_register('billing', owner => 'consumers')")
     fail("m-", 2, r"E: \xff", retry=False)
     assert "2 messages need a decision" in operator.get("/").text
     page = operator.get("/cause", consumer="billing", entry="letter", cause=r"E: \xff",

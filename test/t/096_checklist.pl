@@ -29,6 +29,7 @@ $node->safe_psql('postgres', q{
 	CREATE ROLE master LOGIN CREATEDB CREATEROLE;
 	GRANT pg_monitor TO master WITH ADMIN OPTION});
 as('master', 'postgres', "CREATE ROLE $_ LOGIN") foreach qw(app ops exporter);
+as('master', 'postgres', 'CREATE ROLE consumers');
 
 foreach my $edition (qw(portable extension))
 {
@@ -66,6 +67,9 @@ foreach my $edition (qw(portable extension))
 			qr/\Aretention\|ok\|.* 30 days/, "$database: the retention is stored");
 	}
 }
+
+is(as('ops', 'postgres', q{SELECT pg_has_role('app', 'MEMBER')}),
+	'f', "an operator does not get the application's privileges");
 
 $node->stop;
 done_testing();

@@ -57,6 +57,7 @@ sub serve
 }
 
 $node->safe_psql('postgres', 'CREATE ROLE root LOGIN SUPERUSER; CREATE ROLE app LOGIN; CREATE ROLE ops LOGIN; CREATE ROLE exporter LOGIN');
+$node->safe_psql('postgres', 'CREATE ROLE consumers');
 my %scripts = (extension => $install, portable => 'CREATE SCHEMA inbox;' . IdemPortable::script());
 my %queries = (extension => IdemPortable::path('monitoring/queries.yaml'), portable => "$directory/portable.yaml");
 IPC::Run::run([ '/usr/bin/python3', IdemPortable::path('monitoring/convert.py'), 'portable' ], '>', $queries{portable}) or die;
