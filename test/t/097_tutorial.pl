@@ -154,7 +154,8 @@ while (my $block = shift @tutorial)
 
 my ($readme_consumer) = grep { $_->{language} eq 'python' } blocks_of('README.md');
 append_to_file("$checkout/examples/inventory.py", $readme_consumer->{text});
-my $inventory = start_script("examples/publish.py stock 10 inventory\npython3 examples/inventory.py\n");
+my ($readme_start) = grep { $_->{text} =~ /publish\.py/ } blocks_of('README.md');
+my $inventory = start_script($readme_start->{text});
 await_true('SELECT reserved >= 18 FROM stock');
 stop_script($inventory, "the README's consumer");
 is(query('SELECT reserved FROM stock'), 18, 'it reserves two copies for each of eight orders');
