@@ -123,7 +123,7 @@ public class RunnerHostTests(PortableEdition edition) : RunnerBase(edition)
         Assert.Single(Lines("each other's retries"));
     }
 
-    static InboxRunner RunnerOf(IHost host, string name) =>
+    static InboxRunner RunnerOf(WebApplication host, string name) =>
         host.Services.GetRequiredKeyedService<InboxRunner>(name);
 
     WebApplication Build(Action<IServiceCollection> configure)

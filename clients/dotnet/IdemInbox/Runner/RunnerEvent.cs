@@ -39,7 +39,8 @@ internal static class RunnerEvents
         RunnerEvent.WaitingForDatabase => (LogLevel.Warning, "waiting for the database"),
         RunnerEvent.WaitingForBroker => (LogLevel.Warning, "waiting for the broker"),
         RunnerEvent.ConnectionsDiscarded => (LogLevel.Warning, "discarded its connections"),
-        RunnerEvent.TakeFailed => (LogLevel.Warning, "cannot take stored messages"),
+        RunnerEvent.TakeFailed =>
+            (LogLevel.Warning, "cannot take stored messages, and is waiting for the database"),
         RunnerEvent.SweepFailed => (LogLevel.Warning, "cannot publish some unsent messages"),
         RunnerEvent.WillRetry => (LogLevel.Warning, "failed and will be retried"),
         RunnerEvent.LeftToLease => (LogLevel.Warning, "is due again when its lease ends"),
