@@ -30,8 +30,9 @@ def open_adapter(name, size):
         options = {}
         if name == "django-pool":
             options = {"pool": {"min_size": 1, "max_size": size}, **protocol.POOLED}
-        settings.configure(DATABASES={"default": {
-            "ENGINE": "django.db.backends.postgresql", "NAME": "postgres", "OPTIONS": options}})
+        database = {"ENGINE": "django.db.backends.postgresql", "NAME": "postgres"}
+        if not settings.configured:
+            settings.configure(DATABASES={"default": database | {"OPTIONS": options}})
         django.setup()
         import idem_inbox.django as module
         return module, "default", on_cursor
