@@ -10,7 +10,8 @@ from services import PORT, TIMEOUT, until
 QUORUM = {"x-queue-type": "quorum", "x-delivery-limit": 3}
 
 database = psycopg.connect(autocommit=True)
-channel = pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", PORT, heartbeat=0)).channel()
+broker = pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", PORT, heartbeat=0))
+channel = broker.channel()
 channel.confirm_delivery()
 
 
@@ -51,8 +52,8 @@ class Queue:
     def unsent(self, expression):
         """Returns its value for each outgoing message, by the incoming one's id."""
         return dict(database.execute(
-            f"SELECT message_id, {expression} FROM idem_outbox JOIN idem_consumer USING (consumer_id)"
-            " WHERE name = %s", [self.name]).fetchall())
+            f"SELECT message_id, {expression} FROM idem_outbox"
+            " JOIN idem_consumer USING (consumer_id) WHERE name = %s", [self.name]).fetchall())
 
     @contextmanager
     def gate(self):

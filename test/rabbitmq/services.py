@@ -1,6 +1,6 @@
 """Runs the programs in programs/, which all do the same.
 
-A program consumes the queues that it is given, or else relays for that sender to amq.topic. It keeps
+A program consumes the given queues, or else relays for that sender to amq.topic. It keeps
 printing the state of the first. The headers "id" and "key" are a message's id and key. A body is a
 job in JSON, which the handler passes to work() of schema.sql. Then it obeys these members:
 

@@ -52,7 +52,8 @@ def test_numbers_in_headers_keep_their_values(language, start):
     start(language, first.name)
 
     until(lambda: first.unsent("headers - '$idem_send'").get("a"), {
-        "price": 19.99, "prices": [19.99], "half": 0.5, "byte": -1, "unsigned": 255, "long": -2**40})
+        "price": 19.99, "prices": [19.99], "half": 0.5, "byte": -1, "unsigned": 255,
+        "long": -2**40})
     with mock.patch("pika.data.decode_value", lambda data, at: (data[at:at + 9], at + 9)):
         assert second.take()[1].headers["price"] == price
 

@@ -64,5 +64,5 @@ else:
                "find_id": lambda message: message.headers.get("id"),
                "find_key": lambda message: message.headers.get("key")}
     runner = (AsyncRunner if is_async else Runner)("", first, handler_of(first), **options)
-    consume_all(settings["url"], {first: watched(runner)} | {name: handler_of(name) for name in others},
-                reread=settings["reread"], **(options if others else {}))
+    handlers = {first: watched(runner)} | {name: handler_of(name) for name in others}
+    consume_all(settings["url"], handlers, reread=settings["reread"], **(options if others else {}))

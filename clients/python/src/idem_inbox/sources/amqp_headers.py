@@ -59,7 +59,8 @@ def _read_value(data: bytes, offset: int, depth: int) -> tuple[object, int]:
     if layout := NUMBERS.get(kind):
         [number] = struct.unpack_from(layout, data, start)
         # Handlers may rely on pika's int for a whole number, whatever its type in AMQP.
-        return int(number) if float(number).is_integer() else number, start + struct.calcsize(layout)
+        is_whole = float(number).is_integer()
+        return int(number) if is_whole else number, start + struct.calcsize(layout)
     if kind in (b"F", b"A"):
         end = _end_of_sized(data, start)
         content = data[start + 4:end]
@@ -93,7 +94,7 @@ def _write_value(value: object) -> bytes:
     return b"".join(pieces)
 
 
-class HeaderWritingProperties(pika.BasicProperties):  # type: ignore[misc]
+class HeaderWritingProperties(pika.BasicProperties):
     def encode(self) -> list[bytes]:
         others = copy(self)
         others.headers = {} if self.headers else None
@@ -101,7 +102,7 @@ class HeaderWritingProperties(pika.BasicProperties):  # type: ignore[misc]
         return [before, _write_table(self.headers) if table else b"", after]
 
 
-class HeaderReadingConnection(AsyncioConnection):  # type: ignore[misc]
+class HeaderReadingConnection(AsyncioConnection):
     def _read_frame(self) -> Any:
         """pika has no public hook. Returns how many bytes the next frame has, and that frame."""
         data = self._frame_buffer
