@@ -17,6 +17,7 @@ const KEY = '$idem_key';
 const NO_ID = '$idem_no_id';
 const SEND = '$idem_send';
 const NOTES = [PROPERTIES, KEY, NO_ID, SEND];
+const RESERVED = [...NOTES, IS_TEXT, NO_BODY, IGNORES_CASE, IS_MAP];
 const MAY_HAVE_NOTES = /\$idem_(properties|key|no_id|send)/;
 const NOT_IN_JSONB = /[\0\p{Surrogate}]/u;
 
@@ -73,8 +74,10 @@ function asJsonObject(value: unknown): object | undefined {
   return typeof value === 'object' && value ? JSON.parse(encodeLeniently(value)) as object : undefined;
 }
 
-function removeNotes<T extends object>(headers: T): T {
-  for (const name of NOTES) Reflect.deleteProperty(headers, name);
+function removeAll<T extends object>(names: string[], headers: T): T {
+  for (const name of names) {
+    if (name in headers) Reflect.deleteProperty(headers, name);
+  }
   return headers;
 }
 
@@ -99,15 +102,15 @@ export function notesOf(json: string | null): Notes {
   };
 }
 
-export function encodeIncoming({ headers, body }: Message, notes?: Notes): string {
-  return JSON.stringify({
-    ...removeNotes({ ...asJsonObject(headers) }),
-    ...notes && encodeNotes(notes),
-    [IS_TEXT]: typeof body === 'string' || undefined,
-    [NO_BODY]: body == null || undefined,
-    [IGNORES_CASE]: isFetchHeaders(headers) || undefined,
-    [IS_MAP]: headers instanceof Map || undefined,
-  });
+export function encodeIncoming({ headers, body }: Message, notes?: Omit<Notes, 'ownId'>): string {
+  // Every message comes through here, and one literal with computed names is much slower.
+  const stored: Record<string, unknown> = removeAll(RESERVED, { ...asJsonObject(headers) });
+  if (typeof body === 'string') stored[IS_TEXT] = true;
+  if (body == null) stored[NO_BODY] = true;
+  if (isFetchHeaders(headers)) stored[IGNORES_CASE] = true;
+  if (headers instanceof Map) stored[IS_MAP] = true;
+  if (notes?.properties ?? notes?.key) Object.assign(stored, encodeNotes(notes));
+  return JSON.stringify(stored);
 }
 
 function encodeStrictly(headers: Headers): string {
@@ -121,14 +124,14 @@ function encodeStrictly(headers: Headers): string {
 export function encodeOutgoing(headers: Headers | undefined, note?: object, trace?: object): string | null {
   const json = headers ? encodeStrictly(headers) : null;
   if (!note && !trace && !MAY_HAVE_NOTES.test(json ?? '')) return json;
-  const own = removeNotes({ ...JSON.parse(json ?? '{}') as object });
+  const own = removeAll(NOTES, { ...JSON.parse(json ?? '{}') as object });
   return JSON.stringify({ ...'traceparent' in own ? {} : trace, ...own, [SEND]: asJsonObject(note) });
 }
 
 export function decodeOutgoing(json: string | null): { headers: Headers; note: unknown } {
   const headers = decodeHeaders(json);
   const note: unknown = headers[SEND];
-  return { headers: removeNotes(headers), note };
+  return { headers: removeAll(NOTES, headers), note };
 }
 
 export function decodeHeaders(json: string | null): Headers {
@@ -168,7 +171,7 @@ export function decodeIncoming(bytes: Buffer, json: string | null): Content {
   const {
     [IS_TEXT]: isText, [NO_BODY]: hasNoBody, [IGNORES_CASE]: ignoresCase, [IS_MAP]: isMap, ...plain
   } = decodeHeaders(json) as Record<string, unknown>;
-  let headers: Headers = removeNotes(plain);
+  let headers: Headers = removeAll(NOTES, plain);
   if (ignoresCase === true) headers = fill(new globalThis.Headers(), plain);
   else if (isMap === true) headers = fill(new Map(), plain);
   if (hasNoBody === true && bytes.length === 0) return { body: null, headers };
