@@ -214,7 +214,7 @@ def deliveries_catch_up_with_stored_redeliveries(world):
 def one_slot_keeps_the_order_without_keys(world):
     gate, names = Gate(), series("m", 24)
     for name in names[:4]:  # An earlier process has left these.
-        world.sql("SELECT idem_receive(%s, 'orders', 'body')", name)
+        world.sql("SELECT idem_receive(%s, 'orders', 'body', %s)", name, '{"$idem_key": ""}')
     runner = world.start({names[12]: gate, "fails": Raise()}, slots=1, time_limit=600)
     finish(runner.submit(name, redelivered=name in names[6:9]) for name in names[4:12])
     expect(world.history(), names[:12])
@@ -222,6 +222,7 @@ def one_slot_keeps_the_order_without_keys(world):
     running = runner.submit(names[12])
     gate.wait_for()
     finish(runner.submit(name, redelivered=True) for name in [*names[13:18], "fails"])
+    expect(world.sql("SELECT DISTINCT headers ->> '$idem_key' FROM idem_letter"), [("",)])
     fresh = [runner.submit(name) for name in names[18:]]
     expect_to_wait(fresh)
     gate.open()

@@ -19,12 +19,8 @@ def ten_handlers_run_at_once(world):
 
 def share_slots(world, slots):
     turnstile = threading.Semaphore(0)
-    runner = world.start(lambda _: turnstile.acquire(), slots=slots, time_limit=600)
-    # A single slot first runs what an earlier process has left, so get past that.
-    turnstile.release()
-    runner.handle("first").wait()
-    runner.tries.clear()
     world.sql("SELECT idem_receive('letter ' || n, 'orders', '') FROM generate_series(1, 40) n")
+    runner = world.start(lambda _: turnstile.acquire(), slots=slots, time_limit=600)
     eventually(lambda: len(runner.tries), slots)  # Letters get all idle slots.
     calls = [runner.handle(f"delivery {n}") for n in range(40)]
     runner.catch_up()
@@ -35,7 +31,7 @@ def share_slots(world, slots):
     require(8 <= letters <= 20, f"letters got {letters} of 32 turns")
     turnstile.release(80)
     finish(calls)
-    eventually(lambda: len(world.effects()), 81)
+    eventually(lambda: len(world.effects()), 80)
 
 
 @scenario(any_edition=True)

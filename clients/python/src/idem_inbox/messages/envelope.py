@@ -35,7 +35,7 @@ def to_message(message_id: str | None, body: bytes | memoryview | None, headers:
     properties, key = notes.get(_headers.PROPERTIES), notes.get(_headers.KEY)
     message = Message(message_id, bytes(body), headers=fields,
                       properties=from_note(properties) if properties else None,
-                      key=key if isinstance(key, str) else None)
+                      key=key if key and isinstance(key, str) else None)
     if fields.pop(_headers.NO_BODY, False) and not body:
         message.body = None
     if fields.pop(_headers.TEXT_BODY, False):

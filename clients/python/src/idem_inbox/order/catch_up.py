@@ -12,9 +12,6 @@ from dataclasses import dataclass
 from ..runtime.interface import Signal
 from .lanes import UNKEYED, lane_of
 
-# How many redeliveries an earlier process is assumed to have left. A longer backlog then shares
-# the single slot with deliveries.
-MOST_INHERITED = 20
 # The database keeps a key's order anyway, so that wait may end when nothing moves.
 STALL_SECONDS = 5
 
@@ -22,7 +19,7 @@ STALL_SECONDS = 5
 @dataclass
 class Backlog:
     ended: Signal  # only the first of a lane waits
-    inherited: int = 0
+    may_inherit: bool = False  # an earlier process may have left further redeliveries
     stored: int = 0
     is_quiet: bool = False  # nothing was stored or tried since the current take began
 
@@ -32,7 +29,7 @@ class CatchUp:
         self._slots = slots
         self._signal = signal
         self._lock = threading.Lock()
-        self._backlogs = {UNKEYED: Backlog(signal(), MOST_INHERITED)} if slots == 1 else {}
+        self._backlogs = {UNKEYED: Backlog(signal(), may_inherit=True)} if slots == 1 else {}
         self._running: list[str | None] = []  # the lanes of the letters that are being tried
         self._progressed_at = 0.0
         self._is_closed = False
@@ -69,18 +66,18 @@ class CatchUp:
                     if backlog.is_quiet and lane not in self._running:
                         self._end(lane)
 
-    def note_tried(self, key: str | None, succeeded: bool, had_failed: bool) -> None:
+    def note_tried(self, key: str | None, succeeded: bool, was_redelivery: bool) -> None:
         lane = lane_of(key, self._slots)
         with self._lock:
             self._running.remove(lane)
             if lane is None or (backlog := self._backlogs.get(lane)) is None:
                 return
             self._note_progress(backlog)
-            if backlog.inherited:
-                backlog.inherited = 0 if had_failed else backlog.inherited - 1
+            if backlog.may_inherit:
+                backlog.may_inherit = was_redelivery
             else:
                 backlog.stored -= 1
-            if not succeeded or backlog.inherited + backlog.stored == 0:
+            if not succeeded or not (backlog.may_inherit or backlog.stored):
                 self._end(lane)
 
     def give_up(self, lane: str) -> None:

@@ -101,6 +101,9 @@ class Deliveries:
     async def _store(self, delivery: Delivery) -> Result | None:
         """Returns None if the inbox refuses it."""
         envelope = delivery.envelope
+        if delivery.place and delivery.place.key == UNKEYED:
+            # If this process stops first, the note makes the next one wait for the letter.
+            envelope = envelope.with_key(UNKEYED)
         store = partial(self._letters.receive, envelope)
         result = await (store() if delivery.only_store else self._transactions.persist(store))
         if result and result.outcome == "received":

@@ -20,6 +20,7 @@ from ..messages.errors import (
 )
 from ..messages.events import CauseLog, Event
 from ..messages.types import Result, key_of
+from ..order.lanes import UNKEYED
 
 
 class Letter(NamedTuple):
@@ -32,6 +33,11 @@ class Letter(NamedTuple):
     is_last: bool
     was_reported: bool  # or else its last try may have killed the process
     key: str | None
+
+    @property
+    def is_untried_redelivery(self) -> bool:
+        """Only a runner with one slot marks these."""
+        return self.key == UNKEYED and self.failures == 0
 
 
 class LetterStore:

@@ -81,7 +81,7 @@ class RetryLoop:
                 retry = self._retry(letter, message)
                 succeeded = (await self._observer.enclose("retry", message, retry)).verdict == "ack"
         finally:
-            self._catch_up.note_tried(letter.key, succeeded, had_failed=letter.failures > 0)
+            self._catch_up.note_tried(letter.key, succeeded, letter.is_untried_redelivery)
             self._slots.release(was_for_letter=True)
             if not letter.was_reported:
                 self._runs_unreported = False
@@ -98,7 +98,7 @@ class RetryLoop:
         try:
             return await self._tries.run(Envelope(
                 message, bytes_of(message.body) or b"", letter.headers, letter.failures + 1,
-                is_letter=True, is_last=letter.is_last, key=letter.key))
+                is_letter=True, is_last=letter.is_last, key=letter.key or None))
         except RunnerStopped:  # no crash, so the next runner need not wait for the lease
             await self._letters.postpone(letter.message_id, 0)
             raise
