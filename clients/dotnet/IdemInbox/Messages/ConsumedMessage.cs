@@ -59,6 +59,9 @@ public sealed class ConsumedMessage
 
     internal long? After { get; private init; }
 
+    // A runner with one slot stores this with a redelivery that has no key; see CatchUp.
+    internal bool PrecedesFresh { get; set; }
+
     /// <summary>A position of an ordered stream. The first arguments are those of <see cref="PositionClaim"/>.</summary>
     public static ConsumedMessage AtPosition(
         string stream, long position, long? after, byte[]? body, IEnumerable<KeyValuePair<string, object?>>? headers = null) =>

@@ -46,8 +46,8 @@ internal static class StoredHeaders
             stored[Types] = types;
         if (message.Properties != MessageProperties.None)
             stored[Notes.Properties] = Notes.FromProperties(message.Properties);
-        if (message.Key != null)
-            stored[Notes.Key] = message.Key;
+        if (message.Key != null || message.PrecedesFresh)
+            stored[Notes.Key] = message.Key ?? CatchUp.Unkeyed;
         if (withoutId)
             stored[Notes.NoId] = Sql.IsText(message.Id) ? message.Id : "";
         if (withoutBody)
@@ -71,6 +71,7 @@ internal static class StoredHeaders
         {
             Properties = Notes.ToProperties(properties),
             Key = key as string,
+            PrecedesFresh = key is CatchUp.Unkeyed,
         };
     }
 

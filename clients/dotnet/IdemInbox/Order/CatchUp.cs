@@ -12,10 +12,6 @@ internal sealed class CatchUp
     // Stands for the messages without a key, if there is one slot. No real key is empty.
     public const string Unkeyed = "";
 
-    // How many redeliveries an earlier process is assumed to have left. A longer backlog then
-    // shares the slot with deliveries.
-    private const int MaxInherited = 20;
-
     // The database keeps a key's order anyway, so that wait may end when nothing moves.
     private static readonly TimeSpan MaxStall = TimeSpan.FromSeconds(5);
 
@@ -30,7 +26,7 @@ internal sealed class CatchUp
     {
         this.hasOneSlot = hasOneSlot;
         if (hasOneSlot)
-            backlogs[Unkeyed] = new() { Inherited = MaxInherited };
+            backlogs[Unkeyed] = new() { MayHaveInherited = true };
     }
 
     public async Task WaitAsync(ConsumedMessage message, CancellationToken waiting)
@@ -81,6 +77,13 @@ internal sealed class CatchUp
         lock (gate)
         {
             runningKeys.AddRange(taken.Select(letter => KeyOf(letter.Message)).OfType<string>());
+            var isInherited = taken is [{ TryNumber: 1, Message.PrecedesFresh: true }];
+            if (!isInherited && backlogs.TryGetValue(Unkeyed, out var unkeyed))
+            {
+                unkeyed.MayHaveInherited = false;
+                if (unkeyed.IsEmpty)
+                    End(Unkeyed);
+            }
             if (!isShort)
                 return;
             foreach (var (key, backlog) in backlogs)
@@ -99,11 +102,9 @@ internal sealed class CatchUp
             if (!backlogs.TryGetValue(key, out var backlog))
                 return;
             NoteProgress(backlog);
-            if (backlog.Inherited == 0)
+            if (!backlog.MayHaveInherited)
                 backlog.Stored--;
-            else
-                backlog.Inherited = letter.TryNumber > 1 ? 0 : backlog.Inherited - 1;
-            if (!succeeded || backlog.Inherited + backlog.Stored == 0)
+            if (!succeeded || backlog.IsEmpty)
                 End(key);
         }
     }
@@ -127,7 +128,10 @@ internal sealed class CatchUp
         public TaskCompletionSource Ended { get; } =
             new(TaskCreationOptions.RunContinuationsAsynchronously);
 
-        public int Inherited { get; set; }
+        // An earlier process may have left redeliveries, until a take brings something else.
+        public bool MayHaveInherited { get; set; }
+
+        public bool IsEmpty => !MayHaveInherited && Stored == 0;
 
         public int Stored { get; set; }
 

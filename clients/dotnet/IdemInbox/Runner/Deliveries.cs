@@ -23,6 +23,7 @@ internal sealed class Deliveries(
             await place.WaitAsync(waiting);
             if (delivered.Redelivered)
             {
+                message.PrecedesFresh = lane != null;
                 await HandleRedeliveryAsync(message, place, waiting);
                 return;
             }

@@ -17,6 +17,7 @@ internal sealed class PendingMessages(Runtime runtime)
         // The first try gets its headers by way of their stored form, as every later one does.
         var message = StoredHeaders.Decode(
             delivered.Id, delivered.Body, StoredHeaders.Encode(delivered, withoutBody: false), out _);
+        message.PrecedesFresh = false;  // another runner's handler may have forwarded it
         try
         {
             var id = options.FindId?.Invoke(message) switch
