@@ -102,6 +102,11 @@ export function notesOf(json: string | null): Notes {
   };
 }
 
+/** Whether a runner with one slot has stored the letter as a redelivery without a key. */
+export function hasEmptyKey(json: string | null): boolean {
+  return decodeHeaders(json)[KEY] === '';
+}
+
 export function encodeIncoming({ headers, body }: Message, notes?: Omit<Notes, 'ownId'>): string {
   // Every message comes through here, and one literal with computed names is much slower.
   const stored: Record<string, unknown> = removeAll(RESERVED, { ...asJsonObject(headers) });

@@ -3,13 +3,16 @@
 // After a restart, say that 1 and 2 are redelivered, and therefore stored, and 3 is fresh. With one
 // slot and no key, 3 would overtake them. With a key it would be stored behind them, and because
 // storing is faster than handling, the broker's whole backlog would follow it into the database.
+//
+// An earlier process may have stored 1 and 2. So a new runner with one slot also waits for as long
+// as each take brings an untried letter that is marked as such a redelivery.
 
+import { hasEmptyKey, notesOf } from '../messages/headers.js';
 import { settlesWithin } from '../timers.js';
+import type { Taken } from './letter_store.js';
 
 /** With one slot, the messages without a key share this lane. No real key is empty. */
 export const UNKEYED = '';
-/** How many redeliveries an earlier process is assumed to have left. */
-const MAX_INHERITED = 20;
 /** The database keeps a key's order anyway, so that wait ends if nothing moves for this long. */
 const MAX_STALL_MS = 5000;
 
@@ -24,12 +27,14 @@ interface Backlog {
 export class CatchUp {
   private readonly backlogs = new Map<string, Backlog>();
   /** The lane of each letter that is being tried. */
-  private readonly running = new Map<object, string | null>();
-  private inherited = MAX_INHERITED;
+  private readonly running = new Map<Taken, string | null>();
+  /** Whether an earlier process may have left more redeliveries. */
+  private isInheriting: boolean;
   private takes = 0;
   private progressAt = 0;
 
   constructor(private readonly hasOneSlot: boolean, private readonly stopping: AbortSignal) {
+    this.isInheriting = hasOneSlot;
     if (hasOneSlot) this.backlogs.set(UNKEYED, { stored: 0, activeAtTake: 0 });
     stopping.addEventListener('abort', () => {
       for (const lane of this.backlogs.keys()) this.end(lane);
@@ -76,11 +81,14 @@ export class CatchUp {
     }
   }
 
-  letterBegins(letter: object, key: string | null): void {
-    this.running.set(letter, this.laneOf(key));
+  letterBegins(letter: Taken): void {
+    this.running.set(letter, this.laneOf(notesOf(letter.headers).key));
+    if (!this.isInheriting || (letter.failures === 0 && hasEmptyKey(letter.headers))) return;
+    this.isInheriting = false;
+    if (this.backlogs.get(UNKEYED)?.stored === 0) this.end(UNKEYED);
   }
 
-  letterEnded(letter: { failures: number }, hasSucceeded: boolean): void {
+  letterEnded(letter: Taken, hasSucceeded: boolean): void {
     const lane = this.running.get(letter);
     this.running.delete(letter);
     if (lane == null) return;
@@ -89,14 +97,13 @@ export class CatchUp {
     backlog.activeAtTake = this.takes;
     this.progressAt = performance.now();
 
-    const expectsInherited = () => lane === UNKEYED && this.inherited > 0;
-    if (expectsInherited()) this.inherited = letter.failures > 0 ? 0 : this.inherited - 1;
-    else backlog.stored--;
-    if (!hasSucceeded || (backlog.stored === 0 && !expectsInherited())) this.end(lane);
+    if (hasSucceeded && this.isInheriting) return;
+    backlog.stored--;
+    if (!hasSucceeded || backlog.stored === 0) this.end(lane);
   }
 
   private end(lane: string): void {
-    if (lane === UNKEYED) this.inherited = 0;
+    if (lane === UNKEYED) this.isInheriting = false;
     this.backlogs.get(lane)?.onEnd?.();
     this.backlogs.delete(lane);
   }

@@ -1,6 +1,7 @@
 // Decides when a source's message runs, and whether it is stored first.
 
 import { requireKeys } from '../database/installation.js';
+import { notesOf, withNotes } from '../messages/headers.js';
 import type { Outbox } from '../outbox/outbox.js';
 import type { Result } from '../types.js';
 import { UNKEYED } from './catch_up.js';
@@ -40,8 +41,10 @@ export class Dispatcher<Tx> {
         return resultOf(fate);
       });
     const run = () => this.run(task);
-    if (slots.size === 1) return store(() => letters.receiveWithoutSlot(task), () => this.inSlot(run));
-    return this.inSlot(() => store(() => letters.receive(task), run));
+    if (slots.size > 1) return this.inSlot(() => store(() => letters.receive(task), run));
+    // The empty key tells the next process to try this letter before its fresh deliveries.
+    const headers = withNotes(task.headers, { ...notesOf(task.headers), key: task.key ?? UNKEYED });
+    return store(() => letters.receiveWithoutSlot({ ...task, headers }), () => this.inSlot(run));
   }
 
   receive(task: Task): Promise<Result> {

@@ -86,7 +86,7 @@ export class RetryLoop<Tx> {
     catchUp.takeBegins();
     const taken = await health.watchPoll(letters.take(howMany, mayRisk ? 1 : 0));
     if (!taken) return [];
-    for (const letter of taken) catchUp.letterBegins(letter, notesOf(letter.headers).key);
+    for (const letter of taken) catchUp.letterBegins(letter);
     if (taken.length < howMany) catchUp.takeWasShort();
     return taken;
   }
