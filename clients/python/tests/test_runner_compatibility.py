@@ -140,3 +140,27 @@ def test_an_inbox_sees_no_notes_in_what_a_runner_has_stored(world, connection, m
     fields = (seen[0].id, "out", b"", {"a": 1})
     assert seen == [Outgoing(*fields), Message("fails", "", headers={"a": 1})]
     assert dataclasses.astuple(seen[0]) == fields
+
+
+def test_a_message_keeps_what_it_gets_from_a_mixin_or_a_record():
+    class Record:
+        key = property(lambda _self: b"k")
+        properties = "its own"
+
+    class Mixed(Message, Record):
+        pass
+
+    class Wrapper(Message):
+        def __getattr__(self, name):
+            return getattr(Record(), name)
+
+    for message in Mixed("a"), Wrapper("a"):
+        assert (message.key, message.properties) == (b"k", "its own")
+
+
+@pytest.mark.parametrize("base", [Message, Outgoing])
+@pytest.mark.parametrize("name", ["key", "properties", "idempotency_key"])
+def test_a_required_field_of_a_subclass_gets_no_default(base, name):
+    subclass = dataclasses.make_dataclass("Own", [name], bases=(base,), kw_only=True,
+                                          frozen=base is Outgoing)
+    assert dataclasses.fields(subclass)[-1].default is dataclasses.MISSING

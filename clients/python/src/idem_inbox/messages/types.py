@@ -1,11 +1,11 @@
 """What goes in and comes out, and its conversion to SQL values."""
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import cached_property
 from typing import Any, Literal, cast
 from uuid import UUID
 
 from .errors import InvalidMessage, UsageError, raise_if_no_verdict
+from .fallback import fallback
 from .handling import running_handler
 from .properties import NO_PROPERTIES, Properties
 
@@ -31,8 +31,8 @@ class Message:
     # Not fields, which would reorder those of a subclass that has the same names.
     redelivered = False
     try_number = 1
-    properties = NO_PROPERTIES
-    key = cast(Id, None)
+    properties = fallback(lambda _: NO_PROPERTIES)
+    key = fallback(lambda _: cast(Id, None))
 
     def __init__(self, id: Id, body: Body = None, *, headers: Mapping[str, Any] | None = None,
                  redelivered: bool = False, properties: Properties | None = None,
@@ -113,8 +113,10 @@ class Outgoing:
     destination: str
     body: bytes | None
     headers: dict[str, Any]
-    # Not a field, so that equality and asdict() cover only those above.
-    properties = NO_PROPERTIES
+    # Not fields, so that equality and asdict() cover only those above.
+    properties = fallback(lambda _: NO_PROPERTIES)
+    idempotency_key = fallback(lambda outgoing: str(outgoing.id))
+    """For an effect to pass to the other system. It is the same in every attempt."""
 
     def __init__(self, id: str, destination: str, body: bytes | None, headers: dict[str, Any], *,
                  properties: Properties | None = None, idempotency_key: str | None = None) -> None:
@@ -123,11 +125,6 @@ class Outgoing:
             vars(self)["properties"] = properties
         if idempotency_key is not None:
             vars(self)["idempotency_key"] = idempotency_key
-
-    @cached_property
-    def idempotency_key(self) -> str:
-        """For an effect to pass to the other system. It is the same in every attempt."""
-        return self.id
 
 
 def key_of(message: Message | Position) -> str:
