@@ -13,14 +13,18 @@ from idem_inbox.psycopg import Runner
 from idem_inbox.rabbitmq import consume_all, relay
 
 PROGRAM = """if True:
-    import asyncio, logging, sys, time
+    import asyncio, contextvars, logging, sys, time
     from idem_inbox.psycopg import AsyncRunner, Runner
     from idem_inbox.rabbitmq import consume
+    from idem_inbox.rabbitmq import Message, Outgoing, RunnerStopped, UnstorableMessage, UsageError
 
     url, queue, flavor = sys.argv[1:]
     INSERT = "INSERT INTO effect VALUES (%s)"
+    cache = contextvars.ContextVar("cache", default=None)
+    cache.set("the main thread's connection")
 
     def handler(tx, message):
+        assert cache.get() is None
         tx.execute(INSERT, [message.id])
         tx.execute(message.body)
         if "reply-to" in message.headers:

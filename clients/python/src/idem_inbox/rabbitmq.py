@@ -3,6 +3,8 @@ import asyncio
 from collections.abc import Mapping
 from typing import Any
 
+from .messages.errors import RunnerStopped, UnstorableMessage, UsageError
+from .messages.types import Message, Outgoing
 from .sources.amqp_consumer import QueueConsumer
 from .sources.amqp_publisher import Publisher
 from .sources.broker_connection import broker_parameters
@@ -17,8 +19,8 @@ from .sources.hosting import (
     until_signal,
 )
 
-__all__ = ["Handler", "consume", "consume_all", "consume_all_async", "consume_async", "relay",
-           "relay_async"]
+__all__ = ["Handler", "Message", "Outgoing", "RunnerStopped", "UnstorableMessage", "UsageError",
+           "consume", "consume_all", "consume_all_async", "consume_async", "relay", "relay_async"]
 
 
 def consume(url: str, queue: str, handler: Handler, **options: Any) -> None:

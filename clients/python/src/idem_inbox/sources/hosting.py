@@ -6,6 +6,7 @@ import threading
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
+from contextvars import Context, copy_context
 from typing import Any
 
 from ..messages.errors import UsageError
@@ -117,7 +118,9 @@ class Calls:
 
     def submit(self, message: Message) -> asyncio.Future[None]:
         """Hands messages over in the order of the calls. Any error is the future's."""
-        return asyncio.wrap_future(self._methods.submit(self._target, message))
+        # Threads must not share what the caller's context holds, such as Django's cache clients.
+        context = copy_context() if self._is_async else Context()
+        return asyncio.wrap_future(context.run(self._methods.submit, self._target, message))
 
     def require_keys(self) -> None:
         self._methods.require_keys(self._target)
