@@ -11,14 +11,15 @@ import {
 } from './sources/hosting.js';
 import { Publisher } from './sources/rabbitmq_publisher.js';
 import { type Queue, Subscription, defaultMessage } from './sources/rabbitmq_subscription.js';
-import type { Handler, Message } from './types.js';
+import type { Handler, Message, Outgoing, Published } from './types.js';
 
 interface BrokerOptions<Tx> extends HostOptions<Tx> {
   /** Gets the outgoing messages. The default exchange routes them to the destination's queue. */
   exchange?: string | undefined;
 }
 
-export interface ConsumeOptions<Tx> extends RunnerOptions<Buffer>, BrokerOptions<Tx> {
+export interface ConsumeOptions<Tx, M extends Outgoing = Outgoing>
+  extends RunnerOptions<Buffer, M>, BrokerOptions<Tx> {
   /** The name under which the inbox keeps the messages. Default: the queue's. */
   consumer?: string | undefined;
   /** Default: the id is the property message_id, and the body and headers are the delivery's. */
@@ -66,7 +67,7 @@ async function consumeUntil<Tx>(
  * with the destination as the routing key, unless there is a publish option.
  */
 export async function consume<Tx = PoolClient>(
-  url: string, queue: string, handler: QueueHandler<Tx>, options: ConsumeOptions<Tx> = {},
+  url: string, queue: string, handler: QueueHandler<Tx>, options: ConsumeOptions<Tx, Published> = {},
 ): Promise<void> {
   checkNames(url, options.exchange, [queue]); // as a key, undefined would become a name
   await consumeAll(url, { [queue]: handler }, options);
@@ -74,7 +75,7 @@ export async function consume<Tx = PoolClient>(
 
 /** As consume(), for several queues. They stop together, also if one cannot start. */
 export async function consumeAll<Tx = PoolClient>(
-  url: string, handlers: Record<string, QueueHandler<Tx>>, options: ConsumeOptions<Tx> = {},
+  url: string, handlers: Record<string, QueueHandler<Tx>>, options: ConsumeOptions<Tx, Published> = {},
 ): Promise<void> {
   const { exchange = '', toMessage = defaultMessage, rereadMs, signal, ...ofRunner } = options;
   const queues = Object.entries(handlers);

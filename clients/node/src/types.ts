@@ -132,7 +132,8 @@ export interface Adapter<Tx> {
   readonly maxConnections?: number | 'embedded' | undefined;
 }
 
-export interface Options {
+/** M is the message that publish needs. With Published, it may read the properties. */
+export interface Options<M extends Outgoing = Outgoing> {
   /** Where the inbox is installed. By default, the search path finds it. */
   schema?: string | undefined;
   /** How to compare the bodies of two messages with the same id. Default: 'bytes'. */
@@ -148,7 +149,7 @@ export interface Options {
   /** Keep dead letters in the database; false leaves that to the broker. Default: true. */
   storeDead?: boolean | undefined;
   /** Publishes what handlers send, and resolves once the broker has confirmed it. */
-  publish?: ((message: Published) => unknown) | undefined;
+  publish?: ((message: M) => unknown) | undefined;
   /** How long a sweep waits for one confirmation. Default: 30,000. */
   publishTimeoutMs?: number | undefined;
   /** Gets every verdict but a plain 'ack'. Default: console. */

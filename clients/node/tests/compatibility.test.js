@@ -2,6 +2,7 @@
 'use strict';
 
 const assert = require('node:assert/strict');
+const { test } = require('node:test');
 const { Inbox, Runner } = require('idem-inbox');
 const { DRIVERS, deferred, nothing, testPool, throwing } = require('./drivers');
 
@@ -55,4 +56,9 @@ testPool('a handler may call act() with its own names in another inbox', async (
   let result;
   await runner(async (_, message) => { result = await inbox.act(message, nothing); }).handle({ id: 'a' });
   assert.deepEqual(result, { verdict: 'ack', outcome: 'claimed' });
+});
+
+test('a framework that counts the parameters of a hook finds none for a callback', () => {
+  const { start, handle, receive } = Runner.prototype;
+  assert.deepEqual([start.length, handle.length, receive.length], [0, 1, 1]);
 });

@@ -5,7 +5,7 @@ import { pgTable, text } from 'drizzle-orm/pg-core';
 import { type Delivery, Inbox, type Outgoing, Runner, type RunnerOptions } from 'idem-inbox';
 import { fromDrizzle, send as sendInDrizzle } from 'idem-inbox/drizzle';
 import { fromKysely, send as sendInKysely } from 'idem-inbox/kysely';
-import { consume } from 'idem-inbox/rabbitmq';
+import { type ConsumeOptions, consume } from 'idem-inbox/rabbitmq';
 import { type Kysely, type Transaction } from 'kysely';
 import type { Pool } from 'pg';
 
@@ -41,6 +41,7 @@ await consume('amqp://', 'q',
 
 await consume('amqp://', 'q', (_, { properties, key }) => properties.routingKey ?? key, {
   findId: ({ body }) => body.toString('hex'),
+  publish: ({ properties }) => properties.type,
   effects: { email: ({ idempotencyKey }) => idempotencyKey, pay: { perform: ({ body }) => body.length } },
 });
 // @ts-expect-error: the key belongs in the second argument
@@ -56,3 +57,7 @@ const delivery: Delivery<Buffer> = {
 const options: RunnerOptions = { publish: (message: Outgoing) => message };
 new Runner(fromKysely(kysely, pool), 'c', (_, message: typeof delivery) => message, options);
 new Inbox(fromKysely(kysely, pool), 'c', options);
+options.publish?.(outgoing);
+declare const consumeOptions: ConsumeOptions<unknown>;
+consumeOptions satisfies RunnerOptions;
+consumeOptions.publish?.(outgoing);

@@ -3,7 +3,7 @@
 import { reasonOf } from '../messages/error_text.js';
 import { UsageError, asError, requireFunction, sqlstate } from '../messages/errors.js';
 import { NOT_INSTALLED, notInstalled } from '../messages/log_text.js';
-import type { Adapter, Fingerprint, Options } from '../types.js';
+import type { Adapter, Fingerprint, Options, Published } from '../types.js';
 import { Conflicts } from './conflicts.js';
 import { statements } from './statements.js';
 import { lend } from './transaction_guard.js';
@@ -13,7 +13,7 @@ const RECHECK_MS = 60_000;
 
 /** The options that an Inbox and a Runner share. */
 type Common = Pick<
-  Options, 'schema' | 'fingerprint' | 'publish' | 'publishTimeoutMs' | 'logger' | 'observe'>;
+  Options<Published>, 'schema' | 'fingerprint' | 'publish' | 'publishTimeoutMs' | 'logger' | 'observe'>;
 
 export interface Rows<Row> {
   rows: Row[];

@@ -6,7 +6,8 @@ import { send } from '../outbox/send.js';
 import { sweep } from '../outbox/sweep.js';
 import { trackHandlers } from '../runner/running_handlers.js';
 import type {
-  ActOptions, Adapter, Body, Call, Handler, Headers, Letter, Message, Options, Position, Result,
+  ActOptions, Adapter, Body, Call, Handler, Headers, Letter, Message, Options, Position, Published,
+  Result,
 } from '../types.js';
 import { InboxDatabase } from './inbox_database.js';
 import { type Run, processRun } from './process.js';
@@ -22,7 +23,7 @@ export class Inbox<Tx> {
   private failedCalls = 0;
   private readonly due: Due<Tx>;
 
-  constructor(adapter: Adapter<Tx>, consumer: string, options: Options = {}) {
+  constructor(adapter: Adapter<Tx>, consumer: string, options: Options<Published> = {}) {
     this.db = new InboxDatabase(adapter, consumer, options);
     this.due = new Due(this.db);
     trackHandlers();

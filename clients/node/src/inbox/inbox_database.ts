@@ -3,7 +3,7 @@
 import { Database, isDuration } from '../database/database.js';
 import { interval } from '../database/statements.js';
 import { UsageError } from '../messages/errors.js';
-import type { Adapter, Options } from '../types.js';
+import type { Adapter, Options, Published } from '../types.js';
 
 const MAX_PAUSE_MS = 5000;
 
@@ -14,7 +14,7 @@ export class InboxDatabase<Tx> extends Database<Tx> {
   readonly retryForMs;
   readonly maxWait;
 
-  constructor(adapter: Adapter<Tx>, consumer: string, override readonly options: Options) {
+  constructor(adapter: Adapter<Tx>, consumer: string, override readonly options: Options<Published>) {
     super(adapter, consumer, options);
     const { attempts = 3, pauseMs = 200, maxWaitMs, retryForMs = 300_000 } = options;
     if (!(attempts >= 1 && isDuration(pauseMs) && isDuration(maxWaitMs ?? 0))) {

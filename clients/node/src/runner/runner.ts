@@ -64,7 +64,8 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
 
   constructor(
     adapter: Adapter<Tx>, readonly consumer: string,
-    private readonly handler: Handler<Tx, Consumed<B>>, options: RunnerOptions<B> = {},
+    private readonly handler: Handler<Tx, Consumed<B>>,
+    options: RunnerOptions<B, Published> = {},
   ) {
     requireFunction('the handler', handler);
     const slots = countSlots(adapter, options.slots);
@@ -73,7 +74,7 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
     this.logger = runtime.log.logger;
     this.publishTimeoutMs = runtime.publishTimeoutMs;
     this.scheduler = new Slots(slots);
-    this.messageIntake = new Intake(options as RunnerOptions);
+    this.messageIntake = new Intake(options);
     this.laneCatchUp = new CatchUp(slots === 1, runtime.shutdown.signal);
     this.areKeysRequired = options.findKey != null;
   }
@@ -117,7 +118,7 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
    * Waits until a claim would work, and starts the retry loop and the sweeper. Throws UsageError
    * if the inbox is missing or too old.
    */
-  async start(options?: StartOptions): Promise<void> {
+  async start(options: StartOptions | null = null): Promise<void> {
     const starting = this.started();
     if (options?.wait === false) {
       this.startsInBackground = true;
@@ -138,7 +139,7 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
    * reject it, and after RunnerStopped leave it unacknowledged. Messages with the same key take
    * effect in the order of the calls.
    */
-  async handle(message: Incoming, envelope?: Envelope): Promise<void> {
+  async handle(message: Incoming, envelope: Envelope = {}): Promise<void> {
     const task = this.messageIntake.taskOf(message, envelope);
     await this.accept(this.laneCatchUp.laneOf(task.key), ({ dispatcher }, leaveLane) =>
       message.redelivered ? dispatcher.handleRedelivered(task) : dispatcher.handleFresh(task, leaveLane));
@@ -148,7 +149,7 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
    * Stores the message for the retry loop and returns at once, as a webhook's endpoint should.
    * Throws the database's error if it is away, so that the sender can be told to try again.
    */
-  async receive(message: Message, envelope?: Envelope): Promise<void> {
+  async receive(message: Message, envelope: Envelope = {}): Promise<void> {
     const { health, shutdown } = this.runnerRuntime;
     shutdown.throwIfBegun();
     if (this.startsInBackground && !health.hasStarted) {

@@ -19,7 +19,7 @@ import type { Effect, RunnerOptions } from './types.js';
 
 const LONGEST_PAUSE_MS = 2000;
 
-type CommonOptions = Omit<RunnerOptions, 'findId' | 'findKey'>;
+type CommonOptions = Omit<RunnerOptions<never, Published>, 'findId' | 'findKey'>;
 
 interface Persistence {
   /** Recognizes the errors that waiting cannot fix. */

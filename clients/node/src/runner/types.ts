@@ -1,5 +1,5 @@
 import type {
-  Body, GivenProperties, Headers, Message, Options, Properties, Published,
+  Body, GivenProperties, Headers, Message, Options, Outgoing, Properties, Published,
 } from '../types.js';
 
 /** A message as the broker delivered it. */
@@ -63,7 +63,7 @@ export interface Effect {
 
 type Answer = boolean | null | undefined;
 
-export interface RelayOptions extends Pick<Options, 'publish' | 'logger'> {
+export interface RelayOptions<M extends Outgoing = Published> extends Pick<Options<M>, 'publish' | 'logger'> {
   /** The destinations that are performed instead of published. */
   effects?: Record<string, Effect | Effect['perform']> | undefined;
   /** Where the inbox is. By default it is the one on the search path, or else the only one. */
@@ -76,14 +76,18 @@ export interface RelayOptions extends Pick<Options, 'publish' | 'logger'> {
   publishTimeoutMs?: number | undefined;
 }
 
-export interface RunnerOptions<B extends Buffer | string | null = Buffer | string | null>
-  extends RelayOptions, Pick<Options, 'fingerprint' | 'observe'> {
+/** A method's parameter is bivariant, so that ConsumeOptions can be used as RunnerOptions. */
+type Finder<B extends Buffer | string | null> = { find(message: Arrival<B>): Message['id'] }['find'];
+
+export interface RunnerOptions<
+  B extends Buffer | string | null = Buffer | string | null, M extends Outgoing = Outgoing,
+> extends RelayOptions<M>, Pick<Options, 'fingerprint' | 'observe'> {
   /** How many handlers run at once. Default: 10, or fewer for a small pool. */
   slots?: number | undefined;
   /** Finds a message's id. After null or an empty result, the message's own id is used. */
-  findId?: ((message: Arrival<B>) => Message['id']) | undefined;
+  findId?: Finder<B> | undefined;
   /** Finds a message's key, instead of the source. Null or empty means unordered. */
-  findKey?: ((message: Arrival<B>) => Message['id']) | undefined;
+  findKey?: Finder<B> | undefined;
 }
 
 export interface StartOptions {

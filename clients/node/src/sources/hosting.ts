@@ -8,7 +8,7 @@ import { Relay } from '../outbox/relay.js';
 import { fromPool } from '../pg.js';
 import { DEFAULT_SLOTS, Runner } from '../runner/runner.js';
 import type { Consumed, RelayOptions, RunnerOptions } from '../runner/types.js';
-import type { Adapter, Handler } from '../types.js';
+import type { Adapter, Handler, Published } from '../types.js';
 import { untilSignalled } from './signals.js';
 
 export interface HostOptions<Tx> {
@@ -56,7 +56,8 @@ async function withDatabase<Tx>(
 /** Gives a function a runner for the time of use(), which has to stop it. */
 export function withRunner<Tx, B extends Buffer | string | null>(
   handler: Handler<Tx, Consumed<B>> | Runner<Tx, B>, consumer: string,
-  options: RunnerOptions<B> & HostOptions<Tx>, use: (runner: Runner<Tx, B>) => Promise<void>,
+  options: RunnerOptions<B, Published> & HostOptions<Tx>,
+  use: (runner: Runner<Tx, B>) => Promise<void>,
 ): Promise<void> {
   if (handler instanceof Runner) return use(handler);
   return withDatabase(options.database, options.slots ?? DEFAULT_SLOTS,
