@@ -55,6 +55,18 @@ def test_properties_are_shown_and_survive_a_correction(operator):
             in operator.get("/message", **KEY).text)
 
 
+def test_an_interrupted_effect_leads_to_its_content_and_back(browser):
+    sql("SELECT idem_claim('m', 'billing'), idem_send('email', 'Dear Zoe', %s)",
+        json.dumps({"$idem_send": {"idempotency_key": "k"}}))
+    sql("SELECT idem_begin('effect:k', 'billing', lease => '0')")
+    browser.find("effect:k")
+    assert "This is the effect email of the message m." in browser.text()
+    browser.click("See its body and headers")
+    assert browser.exact_texts("pre.body") == ["Dear Zoe"]
+    browser.click("See the attempt")
+    assert browser.texts("h1") == ["effect:k"]
+
+
 def test_malformed_properties(operator):
     store(b"", json.dumps({"$idem_properties": [1], "$idem_send": {"timestamp": 10 ** 20}}))
     assert f"Properties timestamp {10 ** 20} History" in operator.get("/message", **KEY).text

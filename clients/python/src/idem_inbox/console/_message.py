@@ -2,7 +2,7 @@
 from flask import Blueprint, Response, abort, flash, redirect, render_template, request, url_for
 from werkzeug import Response as Redirect
 
-from . import _content, _lines
+from . import _content, _effects, _lines
 from ._database import Database, connect
 from ._problem import Problem
 
@@ -129,6 +129,7 @@ def show() -> str:
         "message.html", key=key, entries=entries, record=database.row(RECORD, **key),
         letter=database.row(LETTER, **key), outgoing=database.row(OUTGOING, **key),
         history=database.rows(HISTORY, **key), contents=contents, line=line,
+        sender=_effects.sender_of(database, key), effect=_effects.unfinished_of(database, key),
         content=chosen and _content.load(database, key, chosen, _content.LARGEST_SHOWN))
 
 
