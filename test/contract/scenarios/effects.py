@@ -274,3 +274,16 @@ def act_in_a_handler_points_to_effects(world):
     expect([names_option(error, "effects") for error in errors], [True, True])
     expect([names_option(text, "effects") for text in runner.warnings()], [True])
     expect(world.effects(), ["a", "b"])
+
+
+@scenario(since="1.5", any_edition=True, any_runtime=True)
+def a_duplicate_during_an_effect_is_no_failure(world):
+    gate = Gate()
+    mailer = Mailer(gate, lease=600)
+    runner = start(world, mailer)
+    first = runner.handle("a")
+    gate.wait_for()
+    runner.handle("a").wait()
+    gate.open()
+    first.wait()
+    expect((len(mailer.calls), [text for level, text in runner.log if level != "info"]), (1, []))

@@ -13,6 +13,7 @@ def find_id_comes_before_the_messages_own_id(world):
     failed, substitute = sorted(world.letters())
     expect((failed, world.letters()[substitute]), ("fails", "parked"))
     expect(world.letters("headers")[substitute], {"id": "throw", "$idem_no_id": "unused"})
+    require(runner.logged(substitute), "the log does not name the substitute id")
 
 
 @scenario(since="1.5", any_edition=True, any_runtime=True)

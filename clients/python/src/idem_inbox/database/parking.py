@@ -18,6 +18,14 @@ def can_be_retried(message_id: str, body: object, payload: object) -> bool:
     return not (body is None and payload is None or message_id.startswith(SUBSTITUTE))
 
 
+def new_substitute_id() -> str:
+    return f"{SUBSTITUTE}{uuid4()}"
+
+
+def _naming(own_id: object, reason: str) -> str:
+    return f"id {own_id!a:.1100}: {reason}"
+
+
 class Parking:
     def __init__(self, consumer: Consumer, statement: Callable[..., Awaitable[Rows]]) -> None:
         self._consumer = consumer
@@ -36,28 +44,27 @@ class Parking:
         return True
 
     async def park_as_substitute(self, own_id: object, reason: str, body: bytes | None) -> None:
-        await self._statement(self._consumer.sql.dead, *self._substitute(own_id, reason), body)
+        await self._statement(self._consumer.sql.dead, new_substitute_id(), self._consumer.name,
+                              _naming(own_id, reason), body)
 
-    async def park_without_id(self, envelope: Envelope, reason: str) -> None:
+    async def park_without_id(self, envelope: Envelope, substitute_id: str, reason: str) -> None:
         """Keeps it whole if its size allows, so that it can be processed once its id is known."""
         own_id = envelope.message.id
         headers = with_note(envelope.headers, NO_ID, valid_id(own_id) or "")
+        sql, letter = self._consumer.sql, (substitute_id, self._consumer.name)
+        reason = _naming(own_id, reason)
         try:
-            await self._statement(self._consumer.sql.fail, *self._substitute(own_id, reason),
-                                  envelope.body, headers, None, False)
+            await self._statement(sql.fail, *letter, reason, envelope.body, headers, None, False)
         except Exception as error:
             if classify(error) != "invalid":
                 raise
-            await self.park_as_substitute(own_id, reason, bytes_of(envelope.message.body))
+            await self._statement(sql.dead, *letter, reason, bytes_of(envelope.message.body))
 
     async def park_again(self, letter: Message, reason: str) -> list[Result]:
         await self._statement(self._consumer.sql.fail_again, letter.id, self._consumer.name,
                               reason, False)
         return [Result("dead", error=InvalidMessage(
             "the letter lacks its own id or its body; publish the message again"))]
-
-    def _substitute(self, own_id: object, reason: str) -> tuple[str, str, str]:
-        return f"{SUBSTITUTE}{uuid4()}", self._consumer.name, f"id {own_id!a:.1100}: {reason}"
 
     async def _park_if_new(self, message: Message, reason: str, body: bytes | None,
                            order_key: str | None) -> bool:

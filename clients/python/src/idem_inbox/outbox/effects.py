@@ -75,8 +75,10 @@ def next_idempotency_key(handling: Handling, destination: str) -> str:
     return str(UUID(bytes=sha256(name.encode()).digest()[:16]))
 
 
-def _in_progress(record: EffectRecord) -> Exception:
-    return RuntimeError(f"an earlier attempt at {record.id} is running, or its lease has not ended")
+class EffectInProgress(RuntimeError):
+    def __init__(self, record: EffectRecord) -> None:
+        super().__init__(
+            f"an earlier attempt at {record.id} is running, or its lease has not ended")
 
 
 def _unknown(record: EffectRecord, why: str) -> Exception:
@@ -111,7 +113,7 @@ class Effects:
         effect, job = self.by_name[outgoing.destination], Job()
         record = EffectRecord(self._consumer, self._transactions, outgoing, effect.lease)
         if self._running.setdefault(record.id, job) is not job:
-            raise _in_progress(record)
+            raise EffectInProgress(record)
         ended, attempt = self._runtime.signal(), partial(self._run, job, effect, record)
         self._runtime.launch(partial(job.run, partial(self._activities.run, attempt)), ended,
                              is_transaction=False)
@@ -149,7 +151,7 @@ class Effects:
         if outcome == "claimed":
             await self._act(effect, record)
         elif outcome != "needs_reconciliation":
-            raise _in_progress(record)
+            raise EffectInProgress(record)
         elif not await self._ask(effect, record):
             await record.extend(record.lease)  # the answer is stale if another has taken over
             await self._act(effect, record)
@@ -170,7 +172,7 @@ class Effects:
         if effect.was_done is None:
             raise _unknown(record, "the effect has no was_done")
         if not await record.take_over():
-            raise _in_progress(record)
+            raise EffectInProgress(record)
         try:
             answer = await self._call(effect.was_done, record)
         except Exception as error:

@@ -58,9 +58,7 @@ class OverlappingSweep:
         try:
             with self._log.catching(Event.SWEEPING_FAILED):
                 for message_id, failure in (await self._outbox.publish_taken(sequence)).items():
-                    is_parked = failure.verdict == "ack"
-                    self._log.report(Event.OUTGOING_PARKED if is_parked else Event.NOT_PUBLISHED,
-                                     failure.error, Message(message_id))
+                    self._log.report_unpublished(failure, Message(message_id))
         finally:
             self._running.discard(ended)
             ended.set()

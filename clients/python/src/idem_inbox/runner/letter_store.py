@@ -84,7 +84,8 @@ class LetterStore:
             return None
         return Result("ack", "received" if is_stored else "duplicate")
 
-    async def fail(self, envelope: Envelope, error: Exception | None) -> Event | None:
+    async def fail(self, envelope: Envelope, error: Exception | None,
+                   substitute_id: str) -> Event | None:
         """Returns what became of the message, or None if it has been processed.
 
         Without an error, the message is a mismatch.
@@ -94,7 +95,7 @@ class LetterStore:
         again = error is None or classify(error) != "invalid"
         delay = requested_delay(error) if error else None
         if envelope.is_id_unknown:
-            return await self._park(envelope, error, reason)
+            return await self._park(envelope, error, reason, substitute_id)
 
         async def store(sql: Statements, tx: Any) -> bool:
             key = (key_of(message), self._consumer.name)
@@ -116,7 +117,7 @@ class LetterStore:
                 raise
             if envelope.is_letter:
                 return Event.LETTER_NOT_UPDATED
-            return await self._park(envelope, error, reason)
+            return await self._park(envelope, error, reason, substitute_id)
         if error is None:
             return Event.MISMATCH
         if is_open:
@@ -152,11 +153,12 @@ class LetterStore:
             await self._transactions.query(tx, self._consumer.sql.set_key, key_of(envelope.message),
                                            self._consumer.name, envelope.key)
 
-    async def _park(self, envelope: Envelope, error: Exception | None, reason: str) -> Event:
+    async def _park(self, envelope: Envelope, error: Exception | None, reason: str,
+                    substitute_id: str) -> Event:
         message = envelope.message
         try:
             if not envelope.has_id():
-                await self.parking.park_without_id(envelope, reason)
+                await self.parking.park_without_id(envelope, substitute_id, reason)
                 return Event.PARKED_WITHOUT_ID
             await self.parking.park(message, reason, is_mismatch=not error, order_key=envelope.key)
             return Event.PARKED

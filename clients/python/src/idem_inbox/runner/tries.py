@@ -4,6 +4,7 @@ from functools import partial
 
 from ..database.consumer import Consumer
 from ..database.driver import Loan
+from ..database.parking import new_substitute_id
 from ..database.statements import Statements
 from ..database.time_limits import Job
 from ..database.transactions import Transactions
@@ -13,6 +14,7 @@ from ..messages.errors import ENDED, RunnerStopped, TransactionEnded, classify
 from ..messages.events import CauseLog, Event
 from ..messages.types import ACKS, Message, Result, key_of
 from ..order.lanes import Lanes, Place
+from ..outbox.effects import EffectInProgress
 from ..outbox.outbox import Outbox
 from ..runtime.interface import Runtime, Signal
 from .handler import Handler
@@ -100,7 +102,9 @@ class Tries:
         if self._outbox.can_deliver():
             with self._log.catching(Event.PUBLISHING_FAILED):
                 for failure in (await self._outbox.publish_for([message], float("inf"))).values():
-                    self._log.report(Event.NOT_PUBLISHED, failure.error, message)
+                    # It is normal for a duplicate to find the first copy's effect still running.
+                    if not isinstance(failure.error, EffectInProgress):
+                        self._log.report_unpublished(failure, message)
 
     async def _commit(self, envelope: Envelope,
                       sql: Statements) -> tuple[Progress, Exception | None]:
@@ -161,10 +165,12 @@ class Tries:
     async def fail(self, envelope: Envelope, error: Exception | None,
                    is_patient: bool = True) -> Result:
         """Without an error, the message is a mismatch. A patient call waits for the database."""
-        store = partial(self._letters.fail, envelope, error)
+        substitute_id = new_substitute_id()
+        store = partial(self._letters.fail, envelope, error, substitute_id)
         event = await (self._transactions.persist(store) if is_patient else store())
         if event is None:  # a commit whose answer was lost, or another copy
             await self.publish_sent(envelope.message)
             return Result("ack", "duplicate", error)
-        self._log.report(event, error, envelope.message)
+        stored = Message(substitute_id) if event is Event.PARKED_WITHOUT_ID else envelope.message
+        self._log.report(event, error, stored)
         return Result("dead", None if error else "mismatch", error)
