@@ -1,6 +1,7 @@
 using System.Globalization;
 using System.Security.Cryptography;
 using System.Text;
+using System.Text.Json.Serialization;
 using System.Text.Unicode;
 using Npgsql;
 
@@ -37,12 +38,14 @@ public sealed class ConsumedMessage
     public IReadOnlyDictionary<string, object?> Headers { get; }
 
     /// <summary>The routing key, the type and so on. They are the same on every try.</summary>
+    [JsonIgnore]
     public MessageProperties Properties { get => field ?? MessageProperties.None; init; }
 
     /// <summary>
     /// A runner lets the messages of one key take effect in the order in which it was given them.
     /// Null or empty means unordered. Needs idem_inbox 1.5.
     /// </summary>
+    [JsonIgnore]
     public string? Key { get; init => field = KeyOf(value); }
 
     /// <summary>

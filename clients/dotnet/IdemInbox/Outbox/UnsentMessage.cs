@@ -1,3 +1,4 @@
+using System.Text.Json.Serialization;
 using Npgsql;
 
 namespace IdemInbox;
@@ -14,12 +15,14 @@ public sealed record UnsentMessage(Guid Id, string Destination, byte[] Body, str
     public bool HasBody { get; init; } = true;
 
     /// <summary>As given to SendAsync.</summary>
+    [JsonIgnore]
     public MessageProperties Properties { get; init; } = MessageProperties.None;
 
     /// <summary>
     /// For an effect to pass to the other system. If a handler sent the message, the key stays the
     /// same even when a failover makes that handler run again. Otherwise it is <see cref="Id"/>.
     /// </summary>
+    [JsonIgnore]
     public string IdempotencyKey { get => field ?? $"{Id}"; init; }
 
     // Only idem_unsent_take() reports it.
