@@ -11,7 +11,7 @@ public class RunnerTraceTests(PortableEdition edition) : RunnerBase(edition)
     const string Parent = "00-11111111111111111111111111111111-2222222222222222-01";
 
     [Fact]
-    public async Task Every_try_continues_the_senders_trace_and_passes_it_on()
+    public async Task Every_try_continues_the_senders_trace_and_adds_no_header()
     {
         using var listener = Listen();
         await Schedule("10 ms");
@@ -29,9 +29,7 @@ public class RunnerTraceTests(PortableEdition edition) : RunnerBase(edition)
         await Wait.UntilAsync(async () => sent.Count == 2);
         Assert.Equal([(Parent, ActivityKind.Consumer), (Parent, ActivityKind.Consumer)],
             spans.Select(span => (span.ParentId, span.Kind)));
-        Assert.Equal(
-            [$$"""{"tracestate": "a=b", "traceparent": "{{spans.Last().Id}}"}""", """{"traceparent": "own"}"""],
-            sent);
+        Assert.Equal([null, """{"traceparent": "own"}"""], sent);
     }
 
     [Theory]
@@ -42,20 +40,13 @@ public class RunnerTraceTests(PortableEdition edition) : RunnerBase(edition)
     public async Task The_callers_span_is_the_parent_or_a_link(string? header, string? callersParent, bool isParent)
     {
         using var listener = Listen();
-        using var caller = new Activity("request");
+        using var caller = new Activity("request").AddBaggage("tenant", "old").AddBaggage("tenant", "new");
         (callersParent == null ? caller : caller.SetParentId(callersParent)).Start();
         Activity? span = null;
         await Runner(async (_, _) => span = Activity.Current).HandleAsync(new(1, [], [new("traceparent", header)]));
         Assert.Equal(isParent ? caller.Id : Parent, span!.ParentId);
+        Assert.Equal("new", span.GetBaggageItem("tenant"));
         Assert.Equal(isParent ? [] : [caller.SpanId], span.Links.Select(link => link.Context.SpanId));
-    }
-
-    [Fact]
-    public async Task Without_a_listener_no_header_is_added()
-    {
-        var result = await Runner((work, token) => work.Outbox.SendTextAsync("out", "", null, token))
-            .TryOnceAsync(new(1, [], [new("traceparent", Parent)]));
-        Assert.Null(Assert.Single(result.Sent).Headers);
     }
 
     static ActivityListener Listen()

@@ -20,14 +20,16 @@ async function spansOf(consumer, count) {
   return spans();
 }
 
-testPool('every try continues the trace, and so does what it sends', async (world) => {
+testPool('every try continues the trace, which only the handler passes on', async (world) => {
   const { runner, execute, consumer } = world;
   await execute("SELECT idem_set_schedule($consumer, first => '1 ms')");
   const published = [];
   const traced = runner(async (_, { tryNumber, send }) => {
     assert.equal(tryNumber, 2);
     await send('out', '');
-    await send('out', '', { traceparent: 'own' });
+    const injected = {};
+    propagation.inject(context.active(), injected);
+    await send('out', '', injected);
   }, { publish: ({ headers }) => published.push(headers) });
   await tracer.startActiveSpan('another trace', () =>
     traced.handle({ id: 'a', headers: { traceparent: Buffer.from(traceparent), tracestate: 'a=b' } }));
@@ -37,8 +39,7 @@ testPool('every try continues the trace, and so does what it sends', async (worl
   assert.deepEqual(spans.map((span) => [span.kind, span.parentSpanContext.spanId, span.status.code]),
     [SpanStatusCode.ERROR, SpanStatusCode.UNSET].map((code) => [SpanKind.CONSUMER, PARENT, code]));
   assert.deepEqual(published, [
-    { traceparent: `00-${TRACE}-${spans[1].spanContext().spanId}-01`, tracestate: 'a=b' },
-    { traceparent: 'own' }]);
+    {}, { traceparent: `00-${TRACE}-${spans[1].spanContext().spanId}-01`, tracestate: 'a=b' }]);
 });
 
 testPool('a span that observe has started in the trace stays the parent', async ({ runner, consumer }) => {

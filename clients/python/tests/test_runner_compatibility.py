@@ -3,7 +3,6 @@ import contextlib
 import contextvars
 import dataclasses
 import pickle
-import sys
 
 import psycopg
 import psycopg_pool
@@ -120,9 +119,7 @@ def test_a_programs_own_key_and_properties_mean_nothing_to_the_runner(world):
     assert world.effects() == ["a", "b"]
 
 
-def test_an_inbox_sees_no_notes_in_what_a_runner_has_stored(world, connection, monkeypatch):
-    monkeypatch.delitem(sys.modules, "opentelemetry.trace", raising=False)  # which adds a header
-
+def test_an_inbox_sees_no_notes_in_what_a_runner_has_stored(world, connection):
     def handler(_tx, message):
         assert message.id == "sends"
         message.send("out", "", {"a": 1}, properties=Properties(type="t"))

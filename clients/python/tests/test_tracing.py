@@ -7,6 +7,7 @@ from idem_inbox import Message
 from idem_inbox.psycopg import Runner
 
 trace = pytest.importorskip("opentelemetry.trace")
+propagate = pytest.importorskip("opentelemetry.propagate")
 sdk = pytest.importorskip("opentelemetry.sdk.trace")
 
 TRACE, SENDER = 0xABC, 0xDEF
@@ -29,8 +30,9 @@ def test_every_try_continues_the_trace(rig, world):
 
     async def handler(_tx, message):
         spans.append(trace.get_current_span())
-        await resolved(message.send("out", ""))
-        await resolved(message.send("out", "", {"traceparent": "its own"}))
+        await resolved(message.send("out", "", {"type": b"paid"}))
+        propagate.inject(injected := {})
+        await resolved(message.send("out", "", injected))
         assert message.try_number > 1
 
     async def publish(outgoing):
@@ -44,8 +46,8 @@ def test_every_try_continues_the_trace(rig, world):
     assert [(each.parent.span_id, each.kind.name, each.status.is_ok) for each in spans] == [
         (SENDER, "CONSUMER", False), (SENDER, "CONSUMER", True)]
     assert published == [
-        {"traceparent": traceparent(spans[1].context.span_id), "tracestate": "shop=1"},
-        {"traceparent": "its own"}]
+        {"type": b"paid"},  # a publisher may rely on getting only what was sent
+        {"traceparent": traceparent(spans[1].context.span_id), "tracestate": "shop=1"}]
 
 
 def test_a_current_span_stays_the_parent_unless_the_message_has_another_trace(world):

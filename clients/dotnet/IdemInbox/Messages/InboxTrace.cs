@@ -6,8 +6,7 @@ namespace IdemInbox;
 // The span and the metrics of one call. Messages without an outcome at disposal count as errors.
 internal sealed class InboxTrace : IDisposable
 {
-    public const string ParentHeader = "traceparent", StateHeader = "tracestate";
-
+    private const string ParentHeader = "traceparent", StateHeader = "tracestate";
     private const string SpanName = "idem_inbox.process";
     private const string ConsumerTag = "idem_inbox.consumer", OutcomeTag = "idem_inbox.outcome";
 
@@ -40,8 +39,6 @@ internal sealed class InboxTrace : IDisposable
             activity?.SetTag("messaging.batch.message_count", count);
     }
 
-    public Activity? Span => activity;
-
     public static InboxTrace Start(IClaim claim, int count = 1) =>
         new(claim, count, Source.StartActivity(SpanName));
 
@@ -54,8 +51,12 @@ internal sealed class InboxTrace : IDisposable
         if (!ActivityContext.TryParse(Header(ParentHeader), Header(StateHeader), isRemote: true, out var sender)
             || sender.TraceId == caller?.TraceId)
             return new(pending, 1, Source.StartActivity(SpanName, ActivityKind.Consumer));
-        return new(pending, 1, Source.StartActivity(SpanName, ActivityKind.Consumer, sender,
-            links: caller == null ? null : [new(caller.Context)]));
+        var span = Source.StartActivity(SpanName, ActivityKind.Consumer, sender,
+            links: caller == null ? null : [new(caller.Context)]);
+        // Only a child inherits baggage. The newest item comes first, and wins.
+        foreach (var (name, value) in caller?.Baggage.Reverse() ?? [])
+            span?.AddBaggage(name, value);
+        return new(pending, 1, span);
     }
 
     public static void Count(string consumer, Verdict verdict)

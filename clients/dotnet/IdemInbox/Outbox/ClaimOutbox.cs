@@ -103,7 +103,7 @@ public sealed class ClaimOutbox
         CancellationToken cancellation)
     {
         headers = OutgoingHeaders.Encode(
-            destination, headers, properties, Handler?.NextIdempotencyKey(destination), Handler?.Span);
+            destination, headers, properties, Handler?.NextIdempotencyKey(destination));
         NpgsqlParameter[] parameters =
         [
             Sql.Text(destination), body, Sql.Jsonb(headers), Sql.Value(claim.MessageId),

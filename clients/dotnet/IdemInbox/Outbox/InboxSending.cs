@@ -1,4 +1,3 @@
-using System.Diagnostics;
 using Npgsql;
 
 namespace IdemInbox;
@@ -35,7 +34,7 @@ public static class InboxSending
     {
         ArgumentException.ThrowIfNullOrEmpty(sender);
         ArgumentException.ThrowIfNullOrEmpty(destination);
-        headers = OutgoingHeaders.Encode(destination, headers, properties, null, Activity.Current);
+        headers = OutgoingHeaders.Encode(destination, headers, properties, idempotencyKey: null);
         if (schema == null)
         {
             var found = await InboxSearch.FindAsync(connection, null, cancellation);

@@ -1,23 +1,20 @@
-using System.Diagnostics;
 using System.Text.Json;
 
 namespace IdemInbox;
 
-// Adds the note and the trace context to an outgoing message's headers, and takes the note out
-// again. The user's own entries are copied as text, so that no value changes on the way.
+// Adds the note to an outgoing message's headers, and takes it out again. The user's own entries
+// are copied as text, so that no value changes on the way.
 internal static class OutgoingHeaders
 {
     private const string IdempotencyKey = "idempotency_key";
 
     public static string? Encode(
-        string destination, string? headers, MessageProperties? properties, string? idempotencyKey,
-        Activity? span)
+        string destination, string? headers, MessageProperties? properties, string? idempotencyKey)
     {
         var note = properties == null ? [] : Notes.FromProperties(Validated(properties, destination));
         if (idempotencyKey != null)
             note[IdempotencyKey] = idempotencyKey;
-        var isTraced = span is { Recorded: true, IdFormat: ActivityIdFormat.W3C };
-        if (note.Count == 0 && !isTraced && !MayHaveNotes(headers))
+        if (note.Count == 0 && !MayHaveNotes(headers))
             return headers;
         if (Split(headers ?? "{}") is not { } entries)
             return headers;     // the database says what is wrong with them
@@ -25,13 +22,6 @@ internal static class OutgoingHeaders
         entries.RemoveAll(entry => Notes.IsNote(entry.Name));
         if (note.Count > 0)
             entries.Add(Entry.Of(Notes.Send, note));
-        if (isTraced && !entries.Exists(entry => entry.Name == InboxTrace.ParentHeader))
-        {
-            entries.Add(Entry.Of(InboxTrace.ParentHeader, span!.Id));
-            // Of two entries with one name, jsonb keeps the last, which is then the user's.
-            if (span.TraceStateString is { Length: > 0 } state)
-                entries.Insert(0, Entry.Of(InboxTrace.StateHeader, state));
-        }
         return Join(entries);
     }
 

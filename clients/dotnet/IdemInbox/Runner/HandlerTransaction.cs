@@ -1,5 +1,4 @@
 using System.Data;
-using System.Diagnostics;
 using Npgsql;
 
 namespace IdemInbox;
@@ -11,7 +10,7 @@ namespace IdemInbox;
 // its backend is terminated, its connection is closed, and that connection refuses to reopen, as
 // Dapper and EF Core would otherwise do. If the whole process is frozen, the server ends it.
 internal sealed class HandlerTransaction(
-    Runtime runtime, ClaimPreparation preparation, PendingMessage pending, Activity? span)
+    Runtime runtime, ClaimPreparation preparation, PendingMessage pending)
 {
     private static readonly TimeSpan TimeToClose = TimeSpan.FromSeconds(1);
     private static readonly TimeSpan TimeToTerminate = TimeSpan.FromSeconds(3);
@@ -81,7 +80,7 @@ internal sealed class HandlerTransaction(
             lent = connection;
         try
         {
-            pending.Handler = new(runtime, pending.Message.Id, span);
+            pending.Handler = new(runtime, pending.Message.Id);
             await pending.Handler.RunAsync(() => handle(pending));
         }
         catch (Exception error)

@@ -1,4 +1,3 @@
-using System.Diagnostics;
 using System.Security.Cryptography;
 using System.Text;
 using Npgsql;
@@ -6,7 +5,7 @@ using Npgsql;
 namespace IdemInbox;
 
 // One call of a runner's handler, as its sends and its calls of ActAsync() need to know it.
-internal sealed class RunningHandler(Runtime runtime, string messageId, Activity? span)
+internal sealed class RunningHandler(Runtime runtime, string messageId)
 {
     private static readonly AsyncLocal<RunningHandler?> Ambient = new();
 
@@ -16,8 +15,6 @@ internal sealed class RunningHandler(Runtime runtime, string messageId, Activity
 
     // A task that a handler has started may outlive it.
     public static RunningHandler? Current => Ambient.Value is { hasEnded: false } running ? running : null;
-
-    public Activity? Span => span;
 
     public async Task RunAsync(Func<Task> handle)
     {

@@ -119,7 +119,7 @@ internal sealed class Tries(Runtime runtime, Storing storing, Outbox outbox)
         using var trace = InboxTrace.Continue(pending);
         try
         {
-            await new HandlerTransaction(runtime, preparation, pending, trace.Span).RunAsync(cancellation);
+            await new HandlerTransaction(runtime, preparation, pending).RunAsync(cancellation);
             trace.Record(pending.Outcome!.Value);
         }
         catch (Exception error) when (!cancellation.IsCancellationRequested)

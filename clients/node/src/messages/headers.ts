@@ -125,12 +125,11 @@ function encodeStrictly(headers: Headers): string {
   });
 }
 
-/** The trace's headers are added unless the sender has set its own. */
-export function encodeOutgoing(headers: Headers | undefined, note?: object, trace?: object): string | null {
+export function encodeOutgoing(headers: Headers | undefined, note?: object): string | null {
   const json = headers ? encodeStrictly(headers) : null;
-  if (!note && !trace && !MAY_HAVE_NOTES.test(json ?? '')) return json;
+  if (!note && !MAY_HAVE_NOTES.test(json ?? '')) return json;
   const own = removeAll(NOTES, { ...JSON.parse(json ?? '{}') as object });
-  return JSON.stringify({ ...'traceparent' in own ? {} : trace, ...own, [SEND]: asJsonObject(note) });
+  return JSON.stringify({ ...own, [SEND]: asJsonObject(note) });
 }
 
 export function decodeOutgoing(json: string | null): { headers: Headers; note: unknown } {

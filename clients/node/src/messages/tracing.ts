@@ -6,7 +6,6 @@ type Context = object;
 type Carrier = Record<string, string>;
 
 interface Span {
-  isRecording(): boolean;
   spanContext(): { traceId: string };
   setAttribute(name: string, value: string): unknown;
   recordException(error: Error): unknown;
@@ -20,10 +19,7 @@ interface Api {
   SpanKind: { CONSUMER: number };
   SpanStatusCode: { ERROR: number };
   context: { active(): Context; with<T>(context: Context, job: () => T): T };
-  propagation: {
-    extract(context: Context, carrier: Carrier): Context;
-    inject(context: Context, carrier: Carrier): void;
-  };
+  propagation: { extract(context: Context, carrier: Carrier): Context };
   trace: {
     getSpan(context: Context): Span | undefined;
     setSpan(context: Context, span: Span): Context;
@@ -83,14 +79,6 @@ export function inSpan<T extends { outcome: string; error?: Error }>(
       span.end();
     }
   });
-}
-
-/** The headers that carry the current span on, if it is being recorded. */
-export function currentTrace(): Carrier | undefined {
-  if (!api?.trace.getSpan(api.context.active())?.isRecording()) return undefined;
-  const carrier = {};
-  api.propagation.inject(api.context.active(), carrier);
-  return traceHeadersOf(carrier);
 }
 
 /** For a loop, which must not stay in the trace of the request that happened to start it. */

@@ -3,7 +3,6 @@
 import { decodeOutgoing, encodeOutgoing } from '../messages/headers.js';
 import { hiddenMembers } from '../messages/hidden_members.js';
 import { checkOutgoing, propertiesFromNote, propertiesToNote } from '../messages/properties.js';
-import { currentTrace } from '../messages/tracing.js';
 import type { Outgoing, Published, SendOptions } from '../types.js';
 
 export interface Unsent {
@@ -24,8 +23,7 @@ export function headersToStore(
 ): string | null {
   if (properties) checkOutgoing(properties, destination);
   const note = propertiesToNote(properties);
-  return encodeOutgoing(
-    headers, idempotencyKey ? { ...note, idempotency_key: idempotencyKey } : note, currentTrace());
+  return encodeOutgoing(headers, idempotencyKey ? { ...note, idempotency_key: idempotencyKey } : note);
 }
 
 export function outgoingOf({ id, destination, body, headers: json }: Unsent): Published {

@@ -39,18 +39,6 @@ def record_failure(span: Any, error: Exception) -> None:
     span.set_status(trace.Status(trace.StatusCode.ERROR, describe(error)))
 
 
-def with_current_trace(headers: Mapping[str, object] | None) -> Mapping[str, object] | None:
-    """Adds the current span to an outgoing message's headers, unless they name a parent."""
-    if API not in sys.modules or not import_module(API).get_current_span().is_recording():
-        return headers
-    own = dict(headers or {})
-    if "traceparent" in _trace_headers(own):
-        return own
-    added: dict[str, object] = {}
-    _propagator().inject(added)
-    return added | own
-
-
 def _propagator() -> Any:
     return import_module(f"{API}.propagation.tracecontext").TraceContextTextMapPropagator()
 

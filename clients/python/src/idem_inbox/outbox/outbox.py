@@ -14,7 +14,6 @@ from ..messages.errors import InvalidMessage, UsageError, raise_if_no_verdict
 from ..messages.handling import running_handler
 from ..messages.log import log
 from ..messages.properties import Properties
-from ..messages.tracing import with_current_trace
 from ..messages.types import Body, Message, Outgoing, Position, Result, bytes_of, key_of, retry
 from ..runtime.interface import Runtime
 from . import stored_form, unpublished
@@ -78,10 +77,8 @@ class Outbox:
                    headers: Mapping[str, object] | None,
                    properties: Properties | None = None) -> str:
         handling, idempotency_key, content = running_handler(), None, bytes_of(body)
-        if handling and self._effects:
-            headers = with_current_trace(headers)
-            if destination in self._effects.by_name:
-                idempotency_key = next_idempotency_key(handling, destination)
+        if handling and self._effects and destination in self._effects.by_name:
+            idempotency_key = next_idempotency_key(handling, destination)
         stored = stored_form.encode(destination, headers, properties, idempotency_key)
         [[new_id]] = await self._database.query_as_consumer(
             tx, self._consumer.sql.send, destination, content, stored, key_of(cause),

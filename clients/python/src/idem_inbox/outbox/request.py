@@ -6,7 +6,6 @@ from ..database.consumer import Consumer
 from ..database.interface import Rows
 from ..hosting.startup import INBOXES, choose_schema
 from ..messages.properties import Properties
-from ..messages.tracing import with_current_trace
 from ..messages.types import Body, bytes_of
 from . import stored_form
 
@@ -18,7 +17,7 @@ async def send(query: Callable[..., Awaitable[Rows]], sender: str, destination: 
                schema: str | None) -> str:
     """Every outgoing message belongs to a claim, so this makes one with a fresh id."""
     content = bytes_of(body)
-    stored_headers = stored_form.encode(destination, with_current_trace(headers), properties)
+    stored_headers = stored_form.encode(destination, headers, properties)
     if schema is None:
         schema = choose_schema(await query(INBOXES), None)
     sql, claim = Consumer(sender, schema, "none").sql, (str(uuid4()), sender)
