@@ -1,133 +1,36 @@
 #!/usr/bin/python3
-"""A Kafka consumer that deduplicates by message id or by position.
+"""A Kafka consumer: KAFKA=HOST:PORT PGHOST=... kafka.py TOPIC
 
-    KAFKA=HOST:PORT PGHOST=... kafka.py TOPIC
-    KAFKA=HOST:PORT PGHOST=... kafka.py TOPIC --positions TOPIC_ID [--from-beginning]
+The topic's name serves as the group's and as the consumer's name.  A record is
+recognized by its message_id header, its CloudEvents headers, or else its offset.
+Only a header catches a producer that sends twice.
 
-The topic's name serves as the group's and as the consumer's name.
-
-By default, each message gets a record under its message_id header, or under its
-offset if it has none.  Only the header catches a producer that sends twice.
-
-With --positions, the database keeps one offset per partition, which never
-expires.  A recreated topic starts at offset 0 again, so the stream's name
-includes the TopicId that "kafka-topics.sh --describe" prints.
+With --positions TOPIC_ID, this runs kafka_positions.py instead.
 """
 import argparse
 import os
-import sys
-import time
+import runpy
 
-import psycopg
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, TopicPartition
-from confluent_kafka import Message as Record
-from idem_inbox import Message, Position
-from idem_inbox.psycopg import Inbox
+from idem_inbox.kafka import consume
 
 from bookstore import reserve
 
 parser = argparse.ArgumentParser()
 parser.add_argument("topic")
-parser.add_argument("--positions", metavar="TOPIC_ID", help="store one offset per partition")
-parser.add_argument("--from-beginning", action="store_true",
-                    help="with --positions: read from the oldest offset, skipping duplicates")
-parser.add_argument("--attempts", type=int,
-                    help="with --positions: skip a message after so many tries, not 5 minutes")
+positions = parser.add_argument_group("options of kafka_positions.py")
+positions.add_argument("--positions", metavar="TOPIC_ID")
+positions.add_argument("--from-beginning", action="store_true")
+positions.add_argument("--attempts", type=int)
 options = parser.parse_args()
-if options.positions == "" or (options.from_beginning and not options.positions):
-    parser.error("--positions TOPIC_ID is required")
-topic = options.topic
-database = psycopg.connect("", autocommit=True)
-# A consumer that freezes inside a transaction would block the partition's next owner.
-database.execute("SET idle_in_transaction_session_timeout = '5min'")
-inbox = Inbox(database, topic, fingerprint="json", max_wait=1, attempts=options.attempts)
-previous: dict[int, int | None] = {}  # by partition: the offset before the next message
 
-
-def process(message: Message | Position) -> bool:
-    """Returns whether the partition can move on. Dead letters go to idem_attention."""
-    return inbox.process(message, reserve(topic)).verdict != "retry"
-
-
-def read_again(partition: int, offset: int) -> None:
-    time.sleep(1)
-    broker.seek(TopicPartition(topic, partition, offset))
-
-
-def handle_by_id(message: Record) -> None:
-    place = f"{topic}-{message.partition()}:{message.offset()}"
-    try:
-        message_id = dict(message.headers() or []).get("message_id", place)
-    except (UnicodeDecodeError, SystemError):  # how the client reports a binary header name
-        message_id = None
-    if process(Message(message_id, message.value())):
-        broker.store_offsets(message)
-    else:
-        read_again(message.partition(), message.offset())
-
-
-def stream(partition: int) -> str:
-    return f"{topic}/{options.positions}/{partition}"
-
-
-def resume(partition: int) -> int:
-    """Returns the offset to read next, according to the database."""
-    stored = inbox.position(stream(partition))
-    previous[partition] = stored
-    return int(OFFSET_BEGINNING) if stored is None else stored + 1
-
-
-def on_assign(_broker: Consumer, partitions: list[TopicPartition]) -> None:
-    partitions = partitions and broker.committed(partitions)
-    for assigned in partitions:
-        first_time = assigned.partition not in previous
-        committed, assigned.offset = assigned.offset, resume(assigned.partition)
-        if options.from_beginning and first_time:
-            assigned.offset, previous[assigned.partition] = OFFSET_BEGINNING, None
-        elif assigned.offset == OFFSET_BEGINNING and committed > 0 and first_time:
-            # A mistyped TOPIC_ID or a switch from ids would process everything twice.
-            sys.exit(f"the group has read up to offset {committed}, but stream "
-                     f"{stream(assigned.partition)} has no position: set one with "
-                     "idem_import_position(), or pass --from-beginning to process everything")
-    broker.assign(partitions)
-
-
-def handle_by_position(message: Record) -> None:
-    partition, offset = message.partition(), message.offset()
-    # Not offset - 1: compaction and transaction markers leave gaps.
-    after = previous[partition]
-    if after is not None and after >= offset:
-        read_again(partition, resume(partition))
-        return
-    if process(Position(stream(partition), offset, after, message.value())):
-        previous[partition] = offset
-        broker.store_offsets(message)  # keeps the group's lag visible
-    else:
-        # busy: the previous owner is still at work.  out_of_order: the stream was rewound.
-        read_again(partition, resume(partition))
-
-
-broker = Consumer({
-    "bootstrap.servers": os.environ["KAFKA"],
-    "group.id": topic,
-    # If the stored position is no longer in the topic, stop instead of skipping messages.
-    "auto.offset.reset": "error" if options.positions else "earliest",
-    "session.timeout.ms": 6000,  # after which a dead consumer's partitions go to others
-    "heartbeat.interval.ms": 1000,
-    # Offsets are committed in the background, but only of what is done.
-    "enable.auto.offset.store": False,
-    "auto.commit.interval.ms": 1000,
-})
-if options.positions:
-    broker.subscribe([topic], on_assign=on_assign)
+if options.positions is not None or options.from_beginning:
+    runpy.run_module("kafka_positions")
 else:
-    broker.subscribe([topic])
-handle = handle_by_position if options.positions else handle_by_id
-while True:
-    inbox.run_due(reserve(topic))
-    received = broker.poll(1)
-    if received is None:
-        continue
-    if received.error():
-        raise KafkaException(received.error())
-    handle(received)
+    settings = {
+        "bootstrap.servers": os.environ["KAFKA"],
+        "group.id": options.topic,
+        "session.timeout.ms": 6000,  # after which a dead consumer's partitions go to others
+        "heartbeat.interval.ms": 1000,
+    }
+    consume(settings, options.topic, reserve(options.topic), fingerprint="json",
+            find_id=lambda message: (message.headers or {}).get("message_id"))

@@ -31,6 +31,10 @@ class Replica:
         self._supervisor = threading.Thread(target=self._supervise, daemon=True)
         self._supervisor.start()
 
+    @property
+    def pid(self):
+        return self._process.pid
+
     def send_signal(self, number):
         with self._lock:
             self._process.send_signal(number)

@@ -29,6 +29,8 @@ def left():
 
 def drain():
     wait_until(lambda: left() == 0, "the topic is not drained")
+    wait_until(lambda: work.one("SELECT received FROM idem_backlog WHERE consumer = %s") == (0,),
+               "stored records are not processed")
 
 
 cluster, settings = start_kafka(TOPIC, len(PARTITIONS))
@@ -65,6 +67,10 @@ try:
     drain()
     equal(work.one("SELECT count(*) FROM idem_attention WHERE consumer = %s"), (4,),
           "a null id, a binary header name: recorded, and the partition goes on")
+
+    survivor = next(each.process for each in consumers if each.process.poll() is None)
+    survivor.terminate()
+    equal(survivor.wait(120), 0, "SIGTERM ends it with status 0")
 finally:
     for consumer in consumers:
         consumer.kill()

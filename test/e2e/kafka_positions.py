@@ -1,4 +1,4 @@
-"""kafka.py --positions on librdkafka's mock cluster: every offset takes effect once."""
+"""kafka_positions.py on librdkafka's mock cluster: every offset takes effect once."""
 import json
 import signal
 
@@ -16,7 +16,7 @@ sent = []  # the partition of each order
 
 def start(*options, topic_id="first"):
     consumers.append(Consumer(TOPIC, len(consumers), [
-        EXAMPLES + "/python/kafka.py", TOPIC, "--positions", topic_id, *options]))
+        EXAMPLES + "/python/kafka_positions.py", TOPIC, "--positions", topic_id, *options]))
     return consumers[-1]
 
 

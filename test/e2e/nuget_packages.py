@@ -77,7 +77,7 @@ def test(mode, queue):
 
 
 packages = sorted(pathlib.Path(dotnet("feed")).glob("*.nupkg"))
-equal(len(packages), 6, "six packages")
+equal(len(packages), 7, "seven packages")
 for package in packages:
     name = package.name.split(".0.")[0]
     with zipfile.ZipFile(package) as archive:

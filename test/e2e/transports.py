@@ -228,6 +228,8 @@ class Mqtt(Transport):
 
 
 class Kafka(Transport):
+    has_runner = True
+
     def __init__(self, name):
         from confluent_kafka import Producer
 
@@ -254,6 +256,8 @@ class Kafka(Transport):
 
 
 class KafkaPositions(Kafka):
+    has_runner = False
+
     def expected(self, message):
         """Ids are ignored, so only a bad body or failing work counts."""
         if message.name.endswith(" id") or message.name == "known id, other content":

@@ -45,17 +45,11 @@ public static class RabbitConsumer
         CancellationToken cancellation = default)
     {
         options ??= new();
-        await using var own = options.Database == null ? DatabaseEnvironment.CreateDataSource() : null;
-        var builder = Host.CreateEmptyApplicationBuilder(null);
-        builder.Logging.AddConsole(console => console.LogToStandardErrorThreshold = LogLevel.Trace)
-            .AddFilter("Microsoft", LogLevel.Critical);
-        builder.Services
-            .Configure<HostOptions>(host => host.ShutdownTimeout += options.Grace)
-            .AddSingleton(options.Database ?? own!)
-            .AddRunner(
-                options.Consumer ?? queue, DataSourceDriver.From(handler), _ => options with { })
-            .Subscribe(url, new(queue, options.Reread), options.Exchange, options.ConfigureBroker);
-        await builder.Build().RunAsync(cancellation);
+        await StandaloneHost.RunAsync(
+            options.Database, options.Consumer ?? queue, handler, options,
+            runner => runner.Subscribe(
+                url, new(queue, options.Reread), options.Exchange, options.ConfigureBroker),
+            cancellation);
     }
 
     /// <summary>

@@ -1,0 +1,57 @@
+"""A Kafka consumer around a runner, and a publisher around a relay. Needs confluent-kafka."""
+import asyncio
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from .sources.hosting import Calls, Handler, Sender, finish, relay_for, runners_for, until_signal
+from .sources.kafka_consumer import GroupMember
+from .sources.kafka_publisher import Publisher
+from .sources.kafka_settings import consumer_settings, topic_list
+
+__all__ = ["consume", "consume_async", "relay", "relay_async"]
+
+
+def consume(settings: Mapping[str, Any], topics: str | Iterable[str], handler: Handler,
+            **options: Any) -> None:
+    """Consumes the topics until SIGTERM or SIGINT, and then stops gracefully and returns.
+
+    settings: those of Confluent's consumer and producer, with bootstrap.servers and group.id.
+        One that could lose records raises ValueError.
+    handler: a function, with or without async, or a runner on any driver. What it sends is
+        published to the topic that the destination names.
+
+    For a function, this creates a runner on psycopg, with the options and:
+    database: a connection string or a pool; by default, libpq's environment variables apply.
+    consumer: its name in the inbox; by default the group's.
+    """
+    until_signal(consume_async(settings, topics, handler, **options))
+
+
+async def consume_async(settings: Mapping[str, Any], topics: str | Iterable[str],
+                        handler: Handler, **options: Any) -> None:
+    """As consume(), for a program with an event loop. Cancel it to stop gracefully."""
+    consuming, names = consumer_settings(settings), topic_list(topics)
+    [runner] = runners_for({consuming["group.id"]: handler}, options).values()
+    async with Publisher(settings, runner) as publisher:
+        await GroupMember(consuming, names, runner, publisher.note_error).run()
+
+
+def relay(settings: Mapping[str, Any], sender: Sender, **options: Any) -> None:
+    """Publishes what send() has stored under the sender's name, until SIGTERM or SIGINT.
+
+    sender: that name, or a relay on any driver.
+    settings, database: as for consume(). The remaining options are those of Relay.
+    """
+    until_signal(relay_async(settings, sender, **options))
+
+
+async def relay_async(settings: Mapping[str, Any], sender: Sender, **options: Any) -> None:
+    """As relay(), for a program with an event loop. Cancel it to stop gracefully."""
+    target = relay_for(sender, options)
+    calls = Calls(target)
+    async with Publisher(settings, target):
+        try:
+            await calls.start()
+            await asyncio.Event().wait()
+        finally:
+            await finish(calls.stop())

@@ -1,0 +1,188 @@
+"""Feeds a runner from the partitions that a consumer group assigns to this process."""
+import asyncio
+import time
+from collections.abc import Callable
+from concurrent.futures import Future
+from contextlib import closing
+from typing import Any
+
+from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
+
+from ..messages.errors import RunnerStopped, UnstorableMessage
+from ..messages.log import log
+from ..messages.types import Message
+from ..runner.interface import AnyRunner, TaskRunner, ThreadRunner
+from .hosting import Calls, finish, in_thread
+from .kafka_window import Window
+
+BUSY_POLL_SECONDS = 0.01
+IDLE_POLL_SECONDS = 0.1
+COMMIT_SECONDS = 0.5
+CLOSE_SECONDS = 5
+# Pausing discards what the client has fetched, and resuming can take a second. So records are
+# read well ahead of the windows, up to this weight in all, or the minimum for each partition.
+READ_AHEAD = 32 << 20
+MIN_READ_AHEAD = 4 << 20
+REBALANCING = (KafkaError.REBALANCE_IN_PROGRESS, KafkaError.ILLEGAL_GENERATION,
+               KafkaError.UNKNOWN_MEMBER_ID)
+
+Partition = tuple[str, int]
+
+
+class GroupMember:
+    """One thread polls and never waits for the runner, so an outage causes no rebalance."""
+
+    def __init__(self, settings: dict[str, Any], topics: list[str], runner: AnyRunner[Any, Any],
+                 on_error: Callable[[Any], None]) -> None:
+        self._settings = {**settings, "error_cb": on_error}
+        self._topics, self._runner = topics, runner
+        self._name = ", ".join(topics)
+        self._loop = asyncio.get_running_loop()
+        self._window_size = max(100, 10 * runner.slots)
+        self._windows: dict[Partition, Window] = {}
+        self._lingering: dict[Partition, list[Future[None]]] = {}
+        self._commit_due = 0.0
+        self._has_commit_failed = self._is_stopping = self._is_closing = False
+        self._failure: BaseException | None = None
+
+    async def run(self) -> None:
+        calls, polling = Calls(self._runner), None
+        AnyRunner.require_keys(self._runner)
+        AnyRunner.report_source_waiting(self._runner, self._name)
+        try:
+            await calls.start()
+            polling = in_thread(self._consume)
+            await asyncio.shield(polling)
+        finally:
+            self._is_stopping = True
+            await finish(calls.stop())
+            self._is_closing = True
+            if polling:  # without a broker, the last commit would wait for the session's timeout
+                await finish(asyncio.wait([polling], timeout=CLOSE_SECONDS))
+
+    def _consume(self) -> None:
+        with closing(Consumer(self._settings)) as client:
+            client.subscribe(self._topics, on_assign=self._on_assign, on_revoke=self._on_revoke,
+                             on_lost=self._release)
+            while not self._is_closing:
+                self._read(client)
+                for window in self._windows.values():
+                    window.advance()
+                if self._is_commit_due():
+                    self._commit(client)
+                if not self._is_stopping:
+                    if isinstance(self._failure, RunnerStopped):
+                        return
+                    if self._failure:
+                        raise self._failure
+                    self._fill_windows()
+                self._limit_reading(client)
+
+    def _read(self, client: Any) -> None:
+        is_busy = any(window.has_waiting for window in self._windows.values())
+        record = client.poll(BUSY_POLL_SECONDS if is_busy else IDLE_POLL_SECONDS)
+        deadline = time.monotonic() + BUSY_POLL_SECONDS
+        while record is not None:
+            error = record.error()
+            if error is not None and error.code() != KafkaError._PARTITION_EOF:
+                self._report(error)
+            elif window := self._windows.get((record.topic(), record.partition())):
+                if error is None:
+                    window.add(record)
+                else:
+                    window.note_end()
+                if window.weight > self._read_ahead():
+                    return
+            record = client.poll(0) if time.monotonic() < deadline else None
+
+    def _read_ahead(self) -> int:
+        return max(MIN_READ_AHEAD, READ_AHEAD // len(self._windows))
+
+    def _limit_reading(self, client: Any) -> None:
+        for partition, window in self._windows.items():
+            if not window.is_paused and window.weight > self._read_ahead():
+                client.pause([TopicPartition(*partition)])
+                window.is_paused = True
+            elif window.is_paused and window.weight <= self._read_ahead() // 2:
+                client.resume([TopicPartition(*partition)])
+                window.is_paused = False
+
+    def _fill_windows(self) -> None:
+        """A record in the runner can occupy a thread, so busy partitions share two windows."""
+        busy = [window for window in self._windows.values() if window.weight]
+        for window in busy:
+            window.fill(self._submit, most_running=max(1, 2 * self._window_size // len(busy)))
+
+    def _submit(self, message: Message) -> Future[None]:
+        runner: Any = self._runner
+        if isinstance(runner, ThreadRunner):
+            handling = ThreadRunner.submit(runner, message)
+        else:  # tasks start in the order of these calls
+            handling = asyncio.run_coroutine_threadsafe(
+                TaskRunner.handle(runner, message), self._loop)
+        handling.add_done_callback(self._note_failure)
+        return handling
+
+    def _note_failure(self, handling: Future[None]) -> None:
+        """No offset can pass a record that is neither processed nor stored, so consuming ends."""
+        error = RunnerStopped() if handling.cancelled() else handling.exception()
+        if error and not self._failure and not isinstance(error, UnstorableMessage):
+            self._failure = error
+
+    def _is_commit_due(self) -> bool:
+        is_needed = any(window.needs_commit for window in self._windows.values())
+        return (is_needed and not self._has_commit_failed) or time.monotonic() >= self._commit_due
+
+    def _commit(self, client: Any) -> None:
+        offsets = [TopicPartition(*partition, window.next_offset)
+                   for partition, window in self._windows.items() if window.uncommitted]
+        if not offsets:
+            return
+        error = None
+        try:
+            for result in client.commit(offsets=offsets, asynchronous=False):
+                if result.error is None:
+                    self._windows[result.topic, result.partition].uncommitted = 0
+                else:
+                    error = result.error
+        except KafkaException as refusal:
+            error = refusal.args[0]
+        self._commit_due = time.monotonic() + COMMIT_SECONDS
+        self._has_commit_failed = error is not None
+        if error is None:
+            AnyRunner.report_source_ready(self._runner, self._name)
+        elif error.code() not in REBALANCING:
+            self._report(error)
+
+    def _report(self, error: Any) -> None:
+        """The client recovers from every other error by itself."""
+        if error.fatal() or error.code() in (KafkaError._FATAL, KafkaError._AUTO_OFFSET_RESET):
+            self._failure = self._failure or KafkaException(error)
+        else:
+            AnyRunner.report_source_error(self._runner, KafkaException(error), self._name)
+
+    # The client calls these three from poll() and close(), and then changes the assignment itself,
+    # eagerly or incrementally.
+
+    def _on_assign(self, _client: Any, partitions: list[Any]) -> None:
+        for each in partitions:
+            partition = (each.topic, each.partition)
+            self._windows[partition] = Window(self._window_size, self._lingering.pop(partition, []))
+        log.info("consumer %a: assigned %d partitions of %a", self._runner.consumer,
+                 len(self._windows), self._name)
+        AnyRunner.report_source_ready(self._runner, self._name)
+
+    def _on_revoke(self, client: Any, partitions: list[Any]) -> None:
+        for window in self._windows.values():
+            window.advance()
+        self._commit(client)
+        self._release(client, partitions)
+
+    def _release(self, client: Any, partitions: list[Any]) -> None:
+        """The runner finishes what it has. The inbox decides between it and the next owner."""
+        for each in partitions:
+            partition = (each.topic, each.partition)
+            if window := self._windows.pop(partition, None):
+                self._lingering[partition] = window.unsettled()
+                if window.is_paused:  # a pause would outlast the assignment
+                    client.resume([each])

@@ -1,0 +1,68 @@
+"""Checks the application's Kafka settings, and divides them between consumer and producer."""
+import re
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+TOPIC_NAME = re.compile(r"[A-Za-z0-9._-]{1,249}")
+
+# librdkafka warns of a setting that is meant for the other kind of client. These are prefixes.
+CONSUMER_ONLY = ("auto.", "check.crcs", "coordinator.", "enable.auto.", "enable.partition.",
+                 "fetch.", "group.", "heartbeat.", "isolation.", "max.partition.", "max.poll.",
+                 "on_commit", "partition.", "queued.", "session.")
+PRODUCER_ONLY = ("acks", "batch.", "compression.", "delivery.", "enable.gapless.",
+                 "enable.idempotence", "linger.", "message.send.", "message.timeout.",
+                 "on_delivery", "partitioner", "queue.", "request.", "retries", "sticky.")
+
+OFF = ("false", "0")
+# For each setting: the values that are safe, and what the others would do.
+Rules = Mapping[str, tuple[tuple[str, ...], str]]
+EARLY_COMMIT = (OFF, "could commit the offset of a record that is neither processed nor stored")
+WEAK_ACKS = (("all", "-1"), "would confirm messages that a broker's failure can still lose")
+CONSUMER_RULES: Rules = {
+    "enable.auto.commit": EARLY_COMMIT,
+    "enable.auto.offset.store": EARLY_COMMIT,
+    "auto.offset.reset": (("earliest", "smallest", "beginning", "error"),
+                          "would skip the records of a partition without a valid offset"),
+}
+PRODUCER_RULES: Rules = {
+    "acks": WEAK_ACKS,
+    "request.required.acks": WEAK_ACKS,
+    "delivery.report.only.error": (OFF, "would leave every message unconfirmed"),
+    "transactional.id": ((), "needs Kafka's transactions, which the publisher does not use"),
+    "default.topic.config": ((), "hides settings that belong at the top level"),
+}
+
+
+def consumer_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
+    chosen = _select(settings, CONSUMER_RULES, without=PRODUCER_ONLY)
+    if not chosen.get("group.id"):
+        raise ValueError("the settings must have a group.id")
+    return {"auto.offset.reset": "earliest", **chosen, "enable.auto.commit": False,
+            "enable.auto.offset.store": False, "enable.partition.eof": True}
+
+
+def producer_settings(settings: Mapping[str, Any], publish_timeout: float) -> dict[str, Any]:
+    # The client should give up before the runner does. Otherwise each of the runner's retries
+    # would add a copy to the client's queue.
+    return {"message.timeout.ms": max(1, int(min(900 * publish_timeout, 300_000))),
+            **_select(settings, PRODUCER_RULES, without=CONSUMER_ONLY)}
+
+
+def topic_list(topics: str | Iterable[str]) -> list[str]:
+    names = [topics] if isinstance(topics, str) else list(dict.fromkeys(topics))
+    if not names or not all(TOPIC_NAME.fullmatch(name) or name.startswith("^") for name in names):
+        raise ValueError("topics must be one or more valid names, or patterns that begin with ^")
+    return names
+
+
+def _select(settings: Mapping[str, Any], rules: Rules, without: tuple[str, ...]) -> dict[str, Any]:
+    if not isinstance(settings, Mapping) or not (
+            settings.get("bootstrap.servers") or settings.get("metadata.broker.list")):
+        raise ValueError("the settings must be a dict that has bootstrap.servers")
+    for name, value in settings.items():
+        # librdkafka also accepts a topic's settings with this prefix.
+        if rule := rules.get(name.removeprefix("topic.")):
+            safe, harm = rule
+            if str(value).lower() not in safe:
+                raise ValueError(f"remove the setting {name}={value}, because it {harm}")
+    return {name: value for name, value in settings.items() if not name.startswith(without)}

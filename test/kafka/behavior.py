@@ -1,0 +1,198 @@
+"""What docs/kafka.md promises about records, offsets, sending and settings."""
+import json
+import re
+import subprocess
+import threading
+import time
+from hashlib import sha256
+
+from confluent_kafka import KafkaError
+
+from cluster import OFFSET_COMMIT, PRODUCE
+from waiting import require, wait_until
+from world import equal
+
+WINDOW = 100
+NOW = time.time_ns() // 10**6  # a real broker would delete old records
+
+
+def records_survive_a_retry(world):
+    def digest(key):
+        return "sha256:" + sha256(f"{topic}/".encode() + key).hexdigest()
+
+    topic, source = world.name, '/a"\\\n\x1f\x7f<é\u2028😀'
+    [event_id] = world.column("SELECT idem_cloudevent_id(%s)",
+                              json.dumps({"source": source, "id": "17"}))
+    # What is produced, and what the handler must see.
+    cases = [
+        ({}, {"id": f"{topic}/1/0/{NOW}", "key": None, "record_key": None, "body": b"x",
+              "topic": topic, "partition": 1, "timestamp": NOW, "headers": {}, "repeated": None}),
+        ({"body": None, "key": "é"}, {"body": None, "key": f"{topic}/é"}),
+        ({"body": b"", "key": b""}, {"body": b"", "key": None, "record_key": b""}),
+        ({"key": b"\xff\0"}, {"key": digest(b"\xff\0"), "record_key": b"\xff\0"}),
+        ({"key": b"k" * 2000}, {"key": digest(b"k" * 2000), "record_key": b"k" * 2000}),
+        ({"headers": [("a", b"\xff"), ("b", b"\0"), ("a", None), ("a", "é"), ("$idem_key", "k")]},
+         {"headers": {"a": "é", "b": b"\0"}, "repeated": {"a": [b"\xff", None, "é"]}, "key": None}),
+        ({"headers": {"ce_source": source, "ce_id": "17", "ce_type": "paid", "message_id": "no"}},
+         {"id": event_id, "type": "paid"}),
+        ({"headers": {"ce_id": "17", "message_id": "m", "type": "t", "content-type": "c/t",
+                      "correlation_id": "c", "reply_to": "r"}},
+         {"id": "m", "type": "t", "content_type": "c/t", "correlation_id": "c", "reply_to": "r"}),
+    ]
+    if world.cluster.is_mock:  # a broker may refuse a time so far ahead
+        cases.append(({"timestamp": NOW * 10**6}, {"timestamp": None}))
+    world.answer = lambda seen: "fail" if world.tries.count(seen) == 1 else "ok"
+    replica = world.start()
+    world.await_log("assigned")
+    for record, _ in cases:
+        world.cluster.produce(**{"body": b"x", "partition": 1, "timestamp": NOW, **record})
+    world.cluster.flush()
+    # The Python client cannot send a header whose name is not UTF-8.
+    subprocess.run(["kcat", "-P", "-b", world.cluster.address, "-t", topic, "-p", "1",
+                    "-H", b"\xff=x", "-H", "message_id=odd"], input=b"x", check=True)
+    cases.append(({}, {"id": "odd", "headers": {"\ufffd": "x", "message_id": "odd"}}))
+    world.await_effects(len(cases))
+
+    for message_id in ("m", None, b"", b"\xff"):  # a second copy, and unusable ids
+        world.cluster.produce(b"x", partition=1, headers=[("message_id", message_id)])
+    world.cluster.flush()
+    world.await_commits()
+    world.await_attention("parked", 3)
+    replica.stop()
+    equal(len(world.effects()), len(cases), "effects")
+    for offset, (_, expected) in enumerate(cases):
+        first, *retries = [seen for seen in world.tries if seen["offset"] == offset]
+        equal({name: first[name] for name in expected}, expected, f"offset {offset}")
+        equal(retries, [first], f"the retry of offset {offset}")
+    require("will be ignored" not in world.log(), "a client got the other's settings")
+
+
+def _start_at_the_end(world):
+    """Returns a replica for which the next record, at offset WINDOW, is no redelivery."""
+    for _ in range(WINDOW - 1):  # copies cost little
+        world.cluster.produce("quiet", key="first", partition=0, headers={"message_id": "first:0"})
+    world.send(["first"], body="quiet", partition=0)
+    replica = world.start()
+    world.await_effects(1)
+    world.await_commits()
+    return replica
+
+
+def no_offset_passes_a_running_handler(world):
+    replica = _start_at_the_end(world)
+    release = world.block("slow:0")
+    world.send(["slow"], partition=0)
+    world.send(range(10), rounds=12, body="quiet", partition=0)
+    world.await_effects(WINDOW)
+    world.send(["other"], partition=1)
+    world.await_effects(WINDOW + 1)
+    wait_until(lambda: world.cluster.committed()[1] == 1, "another partition moves on")
+    equal((world.cluster.committed()[0], len(world.effects())), (WINDOW, WINDOW + 1),
+          "the offset and the effects")
+
+    threading.Timer(1, release.set).start()
+    replica.stop()
+    require("slow:0" in world.effects(), "SIGTERM did not let the handler finish")
+    require(world.cluster.committed()[0] >= 2 * WINDOW, "the stop committed nothing")
+    replica.start()
+    world.finish()
+
+
+def a_paused_partition_resumes(world):
+    """It is paused once during a rebalance, and once more afterwards."""
+    world.settings["debug"] = "topic"
+    _start_at_the_end(world)
+    release = world.block("slow:0")
+    world.send(["slow"], partition=0)
+    world.send(range(10), rounds=2, body="quiet".ljust(500_000), partition=0)
+    world.await_log("Application pausing")
+    world.cluster.rebalance()
+    wait_until(lambda: world.log().count("Application pausing") >= 2, "it is read again")
+    release.set()
+    world.finish()
+
+
+def the_cluster_fails(world):
+    world.cluster.tell("fail", OFFSET_COMMIT, KafkaError.GROUP_AUTHORIZATION_FAILED, 1000)
+    world.send(range(10), rounds=11, body="quiet", partition=0)
+    replica = world.start()
+    world.await_log("Group authorization failed")
+    world.await_effects(WINDOW)
+    world.cluster.tell("down")
+    wait_until(lambda: any("waiting for" in line and "Connection refused" in line
+                           for line in world.log().splitlines()), "the outage is reported")
+    equal(len(world.effects()), WINDOW, "effects while nothing could be committed")
+    world.cluster.tell("fail", OFFSET_COMMIT, 0, 0)
+    world.cluster.tell("up")
+    wait_until(lambda: world.log().count("recovered") >= 2, "both recoveries are reported")
+    world.await_effects(110)
+    world.await_commits()
+
+    release = world.block("last:0")
+    world.send(["last"])
+    wait_until(lambda: world.tries, "a handler runs")
+    world.cluster.tell("down")
+    release.set()
+    replica.stop()
+    equal(len(world.effects()), 111, "effects")
+
+
+def sending(world):
+    output = world.cluster.output
+    answers = {
+        "a:0": [{"to": output, "body": b"1", "key": b"\xff", "timestamp": NOW, "type": "t",
+                 "content_type": "c/t", "correlation_id": "c", "reply_to": "r",
+                 "repeated": {"hop": ["x", "y"]},
+                 "headers": {"message_id": "forwarded", "text": "é", "bytes": b"\0", "null": None,
+                             "json": [1, True], "hop": "y"}}],
+        "a:1": [{"to": output, "body": None, "key": b"\xff"}],
+        "b:0": [{"to": "no topic", "body": b""}],
+        "b:1": [{"to": output, "body": b"x" * 2000}],
+    }
+    world.settings |= {"message.max.bytes": 1000, "linger.ms": 0}
+    world.answer = lambda seen: answers[seen["id"]]
+    world.send("ab", rounds=2)
+    world.start()
+    full, tombstone = world.cluster.published(2)
+    equal((full.value(), full.key(), full.timestamp()[1]), (b"1", b"\xff", NOW), "the record")
+    equal((tombstone.value(), tombstone.key()), (None, b"\xff"), "the tombstone")
+    own_id = dict(full.headers())["message_id"]
+    equal(len(own_id), 36, "the id's length")
+    equal(sorted(full.headers()), [
+        ("bytes", b"\0"), ("content-type", b"c/t"), ("correlation_id", b"c"), ("hop", b"x"),
+        ("hop", b"y"), ("json", b"[1,true]"), ("message_id", own_id), ("null", None),
+        ("reply_to", b"r"), ("text", "é".encode()), ("type", b"t")], "the headers")
+    world.await_attention("parked", 2)
+    world.finish()
+    require("will be ignored" not in world.log(), "a client got the other's settings")
+
+
+def a_relay_waits_for_the_delivery_report(world):
+    # These make the error fatal for the client, which must then be replaced.
+    world.settings |= {"enable.idempotence": True, "enable.gapless.guarantee": True}
+    world.cluster.tell("fail", PRODUCE, KafkaError.CLUSTER_AUTHORIZATION_FAILED, 1000)
+    with world.database.transaction():
+        world.column("SELECT idem_claim('request', %s)", world.name)
+        [sent_id] = world.column("SELECT idem_send(%s, 'x'::bytea)::text", world.cluster.output)
+    relay = world.start("--relay")
+    wait_until(lambda: re.search("not published|to the sweeper", world.log()), "publishing fails")
+    world.cluster.tell("fail", PRODUCE, 0, 0)
+    equal(world.cluster.published(1)[0].headers(), [("message_id", sent_id.encode())], "headers")
+    wait_until(lambda: not any(world.column("SELECT unsent FROM idem_backlog")), "it is deleted")
+    relay.stop()
+    equal(relay.deaths, [], "deaths")
+
+
+def refusals(world):
+    for name, value in [("enable.auto.commit", True), ("enable.auto.offset.store", "1"),
+                        ("auto.offset.reset", "latest"), ("topic.request.required.acks", 1),
+                        ("acks", 0), ("delivery.report.only.error", True), ("group.id", ""),
+                        ("bootstrap.servers", ""), ("fetch.misspelled", 1)]:
+        world.require_failure({name: value}, name)
+    world.require_failure({"auto.offset.reset": "error"}, "offset")
+    world.database.execute("ALTER FUNCTION idem_set_key RENAME TO as_before_keys")
+    world.require_failure({}, "1.5")
+
+
+SCENARIOS = [a_paused_partition_resumes, the_cluster_fails, no_offset_passes_a_running_handler,
+             refusals, records_survive_a_retry, sending, a_relay_waits_for_the_delivery_report]
