@@ -82,6 +82,11 @@ export async function consumeAll<Tx = PoolClient>(
   checkNames(url, exchange, Object.keys(handlers));
   if (queues.length === 0) throw new UsageError('there must be at least one queue');
   requireFunction('toMessage', toMessage);
+  // If toMessage threw, findId could still find an id, and the handler would get the raw body.
+  const mayFindId = options.findId != null || queues.some(([, handler]) => handler instanceof Runner);
+  if (options.toMessage && mayFindId) {
+    throw new UsageError('toMessage sets the id, so it cannot be combined with findId or a Runner');
+  }
   if (rereadMs !== undefined && !(rereadMs > 0 && rereadMs < 1e12)) {
     throw new UsageError('rereadMs must be a positive number, below 1e12');
   }

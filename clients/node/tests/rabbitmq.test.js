@@ -155,3 +155,24 @@ testPool('what cannot start stops the rest', async (world) => {
   assert.equal(runner.status().state, 'stopped');
   await assert.rejects(relay(AMQP_URL, 'web', withoutInbox), UsageError);
 });
+
+testPool('an id from a rounded header parks the message instead of dropping it', async (world) => {
+  const { value, effects, logged } = world;
+  const { put } = await openBroker(world);
+  for (const seq of [2n ** 60n, 2n ** 60n + 1n, 7n]) put('same', { seq: { '!': 'long', value: seq } });
+  start(world, AMQP_URL, insert, { slots: 1, findId: ({ headers }) => `shop/${headers.seq}` });
+  await until(async () => (await effects()).includes('shop/7'));
+  assert.equal(await value('SELECT count(*)::int FROM idem_dead_letters WHERE consumer = $consumer'), 2);
+  assert.match(logged.join(), /amqplib rounds it.*message 'substitute:.*seq exceeds 53 bits/);
+});
+
+testPool('toMessage may spread the delivery, but excludes findId', async (world) => {
+  const { put, queue } = await openBroker(world);
+  const toMessage = (delivery) => ({ ...delivery, id: 'own', body: delivery.content });
+  const options = { toMessage, signal: AbortSignal.abort() };
+  await assert.rejects(consume(AMQP_URL, queue, insert, { ...options, findId: nothing }), UsageError);
+  await assert.rejects(consume(AMQP_URL, queue, world.runner(insert), options), UsageError);
+  put('a');
+  start(world, AMQP_URL, insert, { toMessage });
+  await until(async () => (await world.effects()).includes('own'));
+});

@@ -57,11 +57,16 @@ export async function storeIfNew<Tx>(
   }
 }
 
+export function newSubstituteId(): string {
+  return `substitute:${randomUUID()}`;
+}
+
 /** Parks the body under a generated id, and with it the headers' JSON if the inbox takes that. */
 export async function storeAsSubstitute<Tx>(
-  db: Database<Tx>, id: unknown, reason: string, body: Buffer | null, headers?: string,
+  db: Database<Tx>, id: unknown, reason: string, body: Buffer | null,
+  { substituteId = newSubstituteId(), headers }: { substituteId?: string; headers?: string } = {},
 ): Promise<void> {
-  const letter = [`substitute:${randomUUID()}`, `id ${describe(inspect(id))}: ${reason}`, body] as const;
+  const letter = [substituteId, `id ${describe(inspect(id))}: ${reason}`, body] as const;
   if (headers !== undefined) {
     try {
       await db.call(db.sql.fail, ...letter, headers, null, false);

@@ -15,8 +15,10 @@ import type { Published } from '../types.js';
 import { DEFAULT_LEASE_MS } from './definitions.js';
 import { EffectRecord } from './effect_record.js';
 
-function inProgress(id: string): Error {
-  return new Error(`an earlier attempt at '${id}' is running, or its lease has not ended`);
+export class EffectInProgress extends Error {
+  constructor(id: string) {
+    super(`an earlier attempt at '${id}' is running, or its lease has not ended`);
+  }
 }
 
 function unknownOutcome(id: string, why: string): Error {
@@ -39,7 +41,7 @@ export class Effects<Tx> {
     const { runtime, db } = this;
     const id = `effect:${message.idempotencyKey}`;
     this.requireTime();
-    if (this.running.has(id)) throw inProgress(id);
+    if (this.running.has(id)) throw new EffectInProgress(id);
     this.running.add(id);
     const record = new EffectRecord(runtime, db, id, effect.leaseMs ?? DEFAULT_LEASE_MS);
     const attempt = runtime.shutdown.track(() => this.attempt(effect, message, record))
@@ -65,7 +67,7 @@ export class Effects<Tx> {
     if (outcome === 'claimed') {
       await this.act(effect, message, record);
     } else if (outcome !== 'needs_reconciliation') {
-      throw inProgress(record.id);
+      throw new EffectInProgress(record.id);
     } else if (!await this.wasDone(effect, message, record)) {
       await record.renew(); // the answer is stale if another process has taken over meanwhile
       await this.act(effect, message, record);
@@ -91,7 +93,7 @@ export class Effects<Tx> {
   /** Takes an interrupted attempt over. Throws if its outcome remains unknown. */
   private async wasDone(effect: Effect, message: Published, record: EffectRecord<Tx>): Promise<boolean> {
     if (!effect.wasDone) throw unknownOutcome(record.id, 'the effect has no wasDone');
-    if (!await record.takeOver()) throw inProgress(record.id);
+    if (!await record.takeOver()) throw new EffectInProgress(record.id);
     let why = 'wasDone returned neither true nor false';
     try {
       const answer = await record.whileLeased(() => effect.wasDone?.(message));

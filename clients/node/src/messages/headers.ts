@@ -107,6 +107,12 @@ export function hasEmptyKey(json: string | null): boolean {
   return decodeHeaders(json)[KEY] === '';
 }
 
+/** Names the headers that may have lost digits, as amqplib's 64-bit integers do. */
+export function roundedHeaders(headers: Headers): string[] {
+  return Object.keys(headers).filter(
+    (name) => Number.isInteger(headers[name]) && !Number.isSafeInteger(headers[name]));
+}
+
 export function encodeIncoming({ headers, body }: Message, notes?: Omit<Notes, 'ownId'>): string {
   // Every message comes through here, and one literal with computed names is much slower.
   const stored: Record<string, unknown> = removeAll(RESERVED, { ...asJsonObject(headers) });

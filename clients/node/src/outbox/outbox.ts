@@ -1,7 +1,7 @@
 // A runner's outgoing messages: published after each commit, and swept if that fails.
 
 import { Database } from '../database/database.js';
-import { Effects } from '../effects/effects.js';
+import { EffectInProgress, Effects } from '../effects/effects.js';
 import { nameOf } from '../messages/values.js';
 import { LogEvent } from '../runner/events.js';
 import type { Runtime } from '../runner/runtime.js';
@@ -29,7 +29,8 @@ export class Outbox<Tx> {
     const { db, runtime } = this;
     if (!runtime.canPublish) return result;
     const [failure] = (await resend(db, [message], [], db.publishTimeoutMs)).values();
-    if (!failure) return result;
+    // It is normal for a duplicate to find the first copy's effect still running.
+    if (!failure || failure.error instanceof EffectInProgress) return result;
     const { parked, error } = failure;
     const event = parked ? LogEvent.OutgoingParked : LogEvent.OutgoingLeft;
     runtime.log.write(event, { id: nameOf(message), error });

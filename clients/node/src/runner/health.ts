@@ -29,7 +29,8 @@ export class Health {
     if (outage !== undefined) return { state: 'waiting_for_database', detail: outage };
     if (!this.hasStarted) return { state: 'starting', detail: null };
     if (this.sources.size === 0) return { state: 'ready', detail: null };
-    const reasons = [...this.sources].map(([name, reason]) => name ? `${name}: ${reason}` : reason);
+    const reasons = [...this.sources].map(
+      ([name, reason]) => !name || reason.includes(`${name}: `) ? reason : `${name}: ${reason}`);
     return { state: 'waiting_for_broker', detail: reasons.join('; ') };
   }
 

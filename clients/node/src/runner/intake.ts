@@ -3,7 +3,7 @@
 import { isUtf8 } from 'node:buffer';
 import { createHash } from 'node:crypto';
 import { InvalidMessage, UsageError, requireFunction } from '../messages/errors.js';
-import { decodeIncoming, encodeIncoming, notesOf, withNotes } from '../messages/headers.js';
+import { decodeIncoming, encodeIncoming, notesOf, roundedHeaders, withNotes } from '../messages/headers.js';
 import { propertiesFromNote, propertiesToNote } from '../messages/properties.js';
 import { bytesOf, isPosition, isValidName, textOfId } from '../messages/values.js';
 import type { Message } from '../types.js';
@@ -32,6 +32,17 @@ function ask(find: (message: Arrival) => unknown, { message, bytes, headers, key
   if (!(found instanceof Promise)) return found as Message['id'];
   found.catch(() => undefined);
   throw new UsageError('the function must not be asynchronous');
+}
+
+/** An id that is made from a rounded number could make different messages pass for duplicates. */
+function forbidRoundedHeaders(message: Arrival): Arrival {
+  for (const name of roundedHeaders(message.headers)) {
+    Object.defineProperty(message.headers, name, {
+      enumerable: false,
+      get() { throw new RangeError(`the header ${name} exceeds 53 bits, so it must be sent as text`); },
+    });
+  }
+  return message;
 }
 
 export class Intake {
@@ -67,7 +78,7 @@ export class Intake {
     // The body and the headers may be getters, which spreading would miss.
     const message = { ...task.message, body: task.message.body, headers: task.message.headers };
     try {
-      const id = ask(findId, task);
+      const id = ask((arrival) => findId(forbidRoundedHeaders(arrival)), task);
       return isEmpty(id) ? task : { ...task, message: { ...message, id } };
     } catch (cause) {
       const defect = new InvalidMessage('the option findId failed', { cause });

@@ -101,7 +101,7 @@ export class LetterStore<Tx> {
   }
 
   /** Without an error, the message is a mismatch. Throws a refusal if nothing of it can be stored. */
-  async fail(task: Task, error?: Error): Promise<Fate> {
+  async fail(task: Task, substituteId: string, error?: Error): Promise<Fate> {
     const { db } = this;
     const { message, bytes } = task;
     const reason = error ? reasonOf(error) : 'mismatch';
@@ -119,7 +119,8 @@ export class LetterStore<Tx> {
       if (await storeIfNew(db, message, reason, task.key)) return 'parked';
       if (!isValidName(textOfId(message.id))) {
         const notes = { ...notesOf(task.headers), ownId: textOfId(task.ownId) ?? '' };
-        await storeAsSubstitute(db, message.id, reason, bytes, withNotes(task.headers, notes));
+        const headers = withNotes(task.headers, notes);
+        await storeAsSubstitute(db, message.id, reason, bytes, { substituteId, headers });
         return 'parked without id';
       }
     }

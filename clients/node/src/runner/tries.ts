@@ -1,5 +1,6 @@
 // Takes one message until it is processed or stored, however long the database is away.
 
+import { newSubstituteId } from '../database/parking.js';
 import { reasonOf } from '../messages/error_text.js';
 import { InvalidMessage, UnstorableMessage, asError, classify, sqlstate } from '../messages/errors.js';
 import { inSpan } from '../messages/tracing.js';
@@ -100,9 +101,10 @@ export class Tries<Tx> {
   /** Without an error, the message is a mismatch. */
   private async fail(task: Task, error?: Error): Promise<Result> {
     const { log } = this.parts.runtime;
-    const id = nameOf(task.message);
-    const fate = await this.parts.runtime.throughOutages(() => this.store(task, error),
+    const substituteId = newSubstituteId();
+    const fate = await this.parts.runtime.throughOutages(() => this.store(task, substituteId, error),
       { isFinal: (thrown) => thrown instanceof UnstorableMessage });
+    const id = fate === 'parked without id' ? substituteId : nameOf(task.message);
     if (!error) {
       log.write(LogEvent.Mismatch, { id });
       return { verdict: 'dead', outcome: 'mismatch' };
@@ -111,9 +113,9 @@ export class Tries<Tx> {
     return fate === 'processed' ? this.publish(task, resultOf(fate)) : { verdict: 'dead', error };
   }
 
-  private async store(task: Task, error?: Error): Promise<Fate> {
+  private async store(task: Task, substituteId: string, error?: Error): Promise<Fate> {
     try {
-      return await this.letters.fail(task, error);
+      return await this.letters.fail(task, substituteId, error);
     } catch (refusal) {
       if (!isRefusal(refusal)) throw refusal;
       // The same codes can apply to the whole server, as when it runs out of transaction ids.

@@ -69,6 +69,8 @@ class PublishingChannel {
     return (await connection.createConfirmChannel())
       .on('return', () => { this.isReturned = true; })
       .on('error', (error: Error & { code?: number }) => {
+        // idem_causes masks quoted text, and amqplib quotes the broker's reason.
+        error.message = error.message.replace(/ with message "(.*)"$/s, ': $1');
         this.end(error.code === PRECONDITION_FAILED ? new InvalidMessage(error.message) : error);
       });
   }

@@ -3,6 +3,7 @@
 import type { Channel, ConsumeMessage } from 'amqplib';
 import { describe, reasonOf } from '../messages/error_text.js';
 import { RunnerStopped, UnstorableMessage } from '../messages/errors.js';
+import { roundedHeaders } from '../messages/headers.js';
 import { explain } from '../messages/log_text.js';
 import { bytesOf } from '../messages/values.js';
 import type { Runner } from '../runner/runner.js';
@@ -35,6 +36,7 @@ export class Subscription<Tx> {
   private session: Session | undefined;
   private channel: Channel | undefined;
   private hasWarnedOfStream = false;
+  private hasWarnedOfRounding = false;
 
   constructor(private readonly runner: Runner<Tx, Buffer>, private readonly queue: Queue) {
     this.name = `queue '${describe(queue.name)}'`;
@@ -103,6 +105,7 @@ export class Subscription<Tx> {
     if (session.endReason) return; // it would overtake a message that has to be delivered again
     const rereads = this.queue.rereadMs !== undefined;
     if (!rereads && STREAM_OFFSET in (delivery.properties.headers ?? {})) this.warnOfStream();
+    if (!this.hasWarnedOfRounding) this.warnOfRounding(delivery);
     // A stream flags nothing, not even a message that has killed the last process.
     const redelivered = delivery.fields.redelivered || rereads;
     try {
@@ -128,6 +131,14 @@ export class Subscription<Tx> {
       this.runner.logger.error(`${this.name}: toMessage failed ${explain(error)}`);
       return { ...defaultMessage(delivery), id: undefined };
     }
+  }
+
+  private warnOfRounding({ properties }: ConsumeMessage): void {
+    const [header] = roundedHeaders(properties.headers ?? {});
+    if (header === undefined) return;
+    this.hasWarnedOfRounding = true;
+    this.runner.logger.warn(`${this.name}: the header '${describe(header)}' exceeds 53 bits, ` +
+      'so amqplib rounds it. Have the producer send it as text.');
   }
 
   private warnOfStream(): void {
