@@ -96,6 +96,8 @@ public class RunnerHostTests(PortableEdition edition) : RunnerBase(edition)
         var runner = RunnerOf(app, Name);
         await runner.HandleAsync(Order(1));     // The effect cannot be created, so it did not happen.
         await runner.HandleAsync(Order(1));     // It throws, so its outcome is unknown.
+        await runner.HandleAsync(Order(1));     // Its lease still runs, which is no new problem.
+        Assert.Equal(2, Logged.Count);
         await Ask("SELECT idem_age('2 hours')");
         await runner.HandleAsync(Order(1));
         Assert.Equal(["performed", "disposed", "asked", "disposed"], calls);

@@ -2,6 +2,9 @@ using System.Collections.Concurrent;
 
 namespace IdemInbox;
 
+internal sealed class EffectInProgressException(string recordId)
+    : Exception($"An earlier attempt at '{recordId}' is running, or its lease has not ended.");
+
 // Performs effects under two-phase records. To the outbox it is a publisher: it returns once the
 // effect has happened, now or earlier, and throws otherwise. Thread-safe.
 internal sealed class EffectPerformer(Runtime runtime)
@@ -32,9 +35,6 @@ internal sealed class EffectPerformer(Runtime runtime)
         await attempt;
     }
 
-    private static InvalidOperationException InProgress(EffectRecord record) =>
-        new($"An earlier attempt at '{record.Id}' is running, or its lease has not ended.");
-
     // Without an inner exception, whose type could park the message.
     private static InvalidOperationException Unknown(EffectRecord record, string why) =>
         new($"The outcome of '{record.Id}' is unknown, so an operator must settle it: {why}");
@@ -51,7 +51,7 @@ internal sealed class EffectPerformer(Runtime runtime)
     {
         var ended = new TaskCompletionSource(TaskCreationOptions.RunContinuationsAsynchronously);
         if (!attempts.TryAdd(record.Id, ended.Task))
-            throw InProgress(record);
+            throw new EffectInProgressException(record.Id);
         try
         {
             await AttemptAsync(effect, message, record);
@@ -79,7 +79,7 @@ internal sealed class EffectPerformer(Runtime runtime)
                 await ActAsync(effect, message, record);
                 break;
             default:
-                throw InProgress(record);
+                throw new EffectInProgressException(record.Id);
         }
         await record.CompleteAsync();
     }
@@ -110,7 +110,7 @@ internal sealed class EffectPerformer(Runtime runtime)
         if (effect.WasDone == null)
             throw Unknown(record, "the effect has no WasDone.");
         if (!await record.TakeOverAsync())
-            throw InProgress(record);
+            throw new EffectInProgressException(record.Id);
         bool? answer = null;
         var why = "WasDone cannot tell.";
         try

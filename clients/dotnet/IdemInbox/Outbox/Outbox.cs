@@ -94,6 +94,10 @@ internal sealed class Outbox(Runtime runtime)
             if (await publishing is { } parked)
                 runtime.Log.Report(RunnerEvent.OutgoingParked, parked, incomingId);
         }
+        catch (EffectInProgressException)
+        {
+            // A mere duplicate gets here. If that attempt fails, it or a later try reports it.
+        }
         catch (Exception error)
         {
             runtime.Log.Report(RunnerEvent.LeftToSweeper, error, incomingId);
