@@ -13,7 +13,7 @@ public static class ContextSending
     /// <exception cref="InvalidOperationException">No transaction is open.</exception>
     public static async Task<Guid> SendAsync(
         this DbContext context, string sender, string destination, byte[]? body,
-        string? headers = null, MessageProperties? properties = null, string? schema = null,
+        string? headers = null, InboxProperties? properties = null, string? schema = null,
         CancellationToken cancellation = default)
     {
         schema ??= InboxOfDbContext.OptionsOf(context)?.Schema;

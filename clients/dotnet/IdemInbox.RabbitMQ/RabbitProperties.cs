@@ -11,7 +11,7 @@ internal static class RabbitProperties
     private const long FirstInMilliseconds = 100_000_000_000;
     private const long Year10000 = 253_402_300_800_000;
 
-    public static MessageProperties Incoming(
+    public static InboxProperties Incoming(
         string exchange, string routingKey, IReadOnlyBasicProperties amqp) => new()
         {
             RoutingKey = Text(routingKey),

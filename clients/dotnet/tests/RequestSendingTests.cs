@@ -62,7 +62,7 @@ public abstract class RequestSendingTests(Edition edition) : RunnerBase(edition)
     public async Task A_note_changes_no_header_and_cannot_be_forged()
     {
         const string Own = """ "a": "é\u0001", "n": 1.000000000000000000000000000000001}""";
-        var properties = new MessageProperties { Type = "paid" };
+        var properties = new InboxProperties { Type = "paid" };
         await Runner(async (work, token) =>
         {
             await work.Outbox.SendTextAsync("out", "", "{" + Own, properties, token);

@@ -39,7 +39,7 @@ public sealed class ConsumedMessage
 
     /// <summary>The routing key, the type and so on. They are the same on every try.</summary>
     [JsonIgnore]
-    public MessageProperties Properties { get => field ?? MessageProperties.None; init; }
+    public InboxProperties Properties { get => field ?? InboxProperties.None; init; }
 
     /// <summary>
     /// A runner lets the messages of one key take effect in the order in which it was given them.

@@ -17,7 +17,7 @@ internal static class Notes
 
     public static bool IsNote(string name) => name is Properties or Key or NoId or Send;
 
-    public static Dictionary<string, object?> FromProperties(MessageProperties properties)
+    public static Dictionary<string, object?> FromProperties(InboxProperties properties)
     {
         (string Name, object? Value)[] fields =
         [
@@ -40,10 +40,10 @@ internal static class Notes
     }
 
     // Any program may have written the note, so what has the wrong type is left out.
-    public static MessageProperties ToProperties(object? note)
+    public static InboxProperties ToProperties(object? note)
     {
         if (note is not Dictionary<string, object?> fields)
-            return MessageProperties.None;
+            return InboxProperties.None;
         object? Field(string name) => fields.GetValueOrDefault(name);
         return new()
         {

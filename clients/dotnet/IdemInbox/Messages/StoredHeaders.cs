@@ -44,7 +44,7 @@ internal static class StoredHeaders
             .ToDictionary();
         if (TypesOf(stored, depth: 0) is { } types)
             stored[Types] = types;
-        if (message.Properties != MessageProperties.None)
+        if (message.Properties != InboxProperties.None)
             stored[Notes.Properties] = Notes.FromProperties(message.Properties);
         if (message.Key != null || message.PrecedesFresh)
             stored[Notes.Key] = message.Key ?? CatchUp.Unkeyed;

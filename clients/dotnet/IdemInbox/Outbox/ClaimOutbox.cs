@@ -39,7 +39,7 @@ public sealed class ClaimOutbox
 
     /// <summary>The same with properties, which the publisher gets with the message.</summary>
     public Task<Guid> SendAsync(
-        string destination, ReadOnlyMemory<byte> body, string? headers, MessageProperties properties,
+        string destination, ReadOnlyMemory<byte> body, string? headers, InboxProperties properties,
         CancellationToken cancellation = default) =>
         StoreAsync(destination, Sql.Value(body), headers, properties, cancellation);
 
@@ -49,7 +49,7 @@ public sealed class ClaimOutbox
 
     /// <summary>The same with properties, which the publisher gets with the message.</summary>
     public Task<Guid> SendTextAsync(
-        string destination, string body, string? headers, MessageProperties properties,
+        string destination, string body, string? headers, InboxProperties properties,
         CancellationToken cancellation = default) =>
         StoreAsync(destination, Sql.Bytes(StrictUtf8.GetBytes(body)), headers, properties, cancellation);
 
@@ -59,7 +59,7 @@ public sealed class ClaimOutbox
 
     /// <summary>The same with properties, which the publisher gets with the message.</summary>
     public Task<Guid> SendWithoutBodyAsync(
-        string destination, string? headers, MessageProperties properties,
+        string destination, string? headers, InboxProperties properties,
         CancellationToken cancellation = default) =>
         StoreAsync(destination, Sql.Bytes(null), headers, properties, cancellation);
 
@@ -99,7 +99,7 @@ public sealed class ClaimOutbox
         ClaimPublisher.TryMarkFailedAsync(new HeldConnection(connection), claim.Schema, id, error);
 
     private async Task<Guid> StoreAsync(
-        string destination, NpgsqlParameter body, string? headers, MessageProperties? properties,
+        string destination, NpgsqlParameter body, string? headers, InboxProperties? properties,
         CancellationToken cancellation)
     {
         headers = OutgoingHeaders.Encode(

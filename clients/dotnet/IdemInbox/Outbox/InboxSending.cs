@@ -20,7 +20,7 @@ public static class InboxSending
     /// <exception cref="InvalidOperationException">No transaction is open.</exception>
     public static async Task<Guid> SendAsync(
         this NpgsqlTransaction transaction, string sender, string destination, byte[]? body,
-        string? headers = null, MessageProperties? properties = null, string? schema = null,
+        string? headers = null, InboxProperties? properties = null, string? schema = null,
         CancellationToken cancellation = default) =>
         await (transaction.Connection ?? throw NoTransaction())
             .SendAsync(sender, destination, body, headers, properties, schema, cancellation);
@@ -29,7 +29,7 @@ public static class InboxSending
     /// <exception cref="InvalidOperationException">No transaction is open.</exception>
     public static async Task<Guid> SendAsync(
         this NpgsqlConnection connection, string sender, string destination, byte[]? body,
-        string? headers = null, MessageProperties? properties = null, string? schema = null,
+        string? headers = null, InboxProperties? properties = null, string? schema = null,
         CancellationToken cancellation = default)
     {
         ArgumentException.ThrowIfNullOrEmpty(sender);

@@ -9,7 +9,7 @@ internal static class OutgoingHeaders
     private const string IdempotencyKey = "idempotency_key";
 
     public static string? Encode(
-        string destination, string? headers, MessageProperties? properties, string? idempotencyKey)
+        string destination, string? headers, InboxProperties? properties, string? idempotencyKey)
     {
         var note = properties == null ? [] : Notes.FromProperties(Validated(properties, destination));
         if (idempotencyKey != null)
@@ -43,7 +43,7 @@ internal static class OutgoingHeaders
     }
 
     // Forwarding an incoming message's properties must not send it back to where it came from.
-    private static MessageProperties Validated(MessageProperties properties, string destination)
+    private static InboxProperties Validated(InboxProperties properties, string destination)
     {
         if ((properties.RoutingKey ?? destination) != destination
             || (properties.Topic ?? destination) != destination)

@@ -16,7 +16,7 @@ public sealed record UnsentMessage(Guid Id, string Destination, byte[] Body, str
 
     /// <summary>As given to SendAsync.</summary>
     [JsonIgnore]
-    public MessageProperties Properties { get; init; } = MessageProperties.None;
+    public InboxProperties Properties { get; init; } = InboxProperties.None;
 
     /// <summary>
     /// For an effect to pass to the other system. If a handler sent the message, the key stays the

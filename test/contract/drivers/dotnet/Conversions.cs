@@ -18,7 +18,7 @@ internal static class Conversions
             var value => value,
         };
 
-    public static MessageProperties PropertiesOf(JsonNode? given) => given == null ? new() : new()
+    public static InboxProperties PropertiesOf(JsonNode? given) => given == null ? new() : new()
     {
         RoutingKey = (string?)given["routing_key"],
         Exchange = (string?)given["exchange"],
@@ -36,7 +36,7 @@ internal static class Conversions
             header => header.Key, IReadOnlyList<object?> (header) => header.Value.Deserialize<string[]>()!),
     };
 
-    public static JsonObject Describe(MessageProperties properties) => new()
+    public static JsonObject Describe(InboxProperties properties) => new()
     {
         ["routing_key"] = properties.RoutingKey,
         ["exchange"] = properties.Exchange,

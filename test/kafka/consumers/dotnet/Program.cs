@@ -94,7 +94,7 @@ static Task SendAsync(ClaimOutbox outbox, Fields outgoing)
     object? Field(string name) => outgoing.GetValueOrDefault(name);
 
     var headers = InboxHeaders.ToJson(Field("headers") as Fields ?? []);
-    var properties = new MessageProperties
+    var properties = new InboxProperties
     {
         Key = Field("key") as byte[],
         Timestamp = Field("timestamp") is long time ? DateTimeOffset.FromUnixTimeMilliseconds(time) : null,

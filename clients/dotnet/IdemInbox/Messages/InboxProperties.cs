@@ -3,9 +3,9 @@ namespace IdemInbox;
 /// <summary>
 /// What a broker carries besides a message's body and headers. A member is null if it is absent.
 /// </summary>
-public sealed record MessageProperties
+public sealed record InboxProperties
 {
-    internal static readonly MessageProperties None = new();
+    internal static readonly InboxProperties None = new();
 
     /// <summary>RabbitMQ's routing key. That of an outgoing message is its destination.</summary>
     public string? RoutingKey { get; init; }
