@@ -81,19 +81,25 @@ internal sealed class LetterStore(
         return new(Verdict.Dead, error == null ? Outcome.Mismatch : null, error);
     }
 
-    // For a message that cannot be stored under its own id.
-    public Task<object?> ParkUnderSubstituteAsync(
-        ConsumedMessage message, string reason, CancellationToken cancellation) =>
-        CallAsync($"idem_dead($1, $2, $3, {Payload})", Substitute(message, reason, message.Body), cancellation);
-
-    // The same, but whole if its size allows, so that it can be processed once its id is known.
-    public async Task<object?> ParkWithoutIdAsync(
+    // For a message that cannot be stored under its own id. Returns the substitute.
+    public async Task<string> ParkUnderSubstituteAsync(
         ConsumedMessage message, string reason, CancellationToken cancellation)
     {
+        var id = Letter.SubstitutePrefix + Guid.NewGuid();
+        await CallAsync($"idem_dead($1, $2, $3, {Payload})",
+            Failure(id, WithOwnId(message, reason), message.Body), cancellation);
+        return id;
+    }
+
+    // The same, but whole if its size allows, so that it can be processed once its id is known.
+    public async Task<string> ParkWithoutIdAsync(
+        ConsumedMessage message, string reason, CancellationToken cancellation)
+    {
+        var id = Letter.SubstitutePrefix + Guid.NewGuid();
         var headers = StoredHeaders.Encode(message, withoutBody: message.Body == null, withoutId: true);
-        return await UnlessInvalidAsync(CallAsync("idem_fail($1, $2, $3, $4, $5, retry => false)",
-                [.. Substitute(message, reason, message.Body ?? []), Sql.Jsonb(headers)], cancellation))
-            ?? await ParkUnderSubstituteAsync(message, reason, cancellation);
+        var stored = await UnlessInvalidAsync(CallAsync("idem_fail($1, $2, $3, $4, $5, retry => false)",
+            [.. Failure(id, WithOwnId(message, reason), message.Body ?? []), Sql.Jsonb(headers)], cancellation));
+        return stored != null ? id : await ParkUnderSubstituteAsync(message, reason, cancellation);
     }
 
     // Settles a letter that was taken, without any work.
@@ -251,9 +257,8 @@ internal sealed class LetterStore(
     private NpgsqlParameter[] Failure(string id, string reason, byte[]? body) =>
         [Sql.Text(id), Sql.Text(consumer), Sql.Text(reason), Sql.Bytes(body)];
 
-    private NpgsqlParameter[] Substitute(ConsumedMessage message, string reason, byte[]? body) =>
-        Failure(Letter.SubstitutePrefix + Guid.NewGuid(),
-            $"id '{ErrorText.Printable(message.Id, 1100)}': {reason}", body);
+    private static string WithOwnId(ConsumedMessage message, string reason) =>
+        $"id '{ErrorText.Printable(message.Id, 1100)}': {reason}";
 
     // The parameters are copied, because a repeated transaction cannot reuse them.
     private Task<object?> CallAsync(

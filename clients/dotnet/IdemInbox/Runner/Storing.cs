@@ -114,11 +114,11 @@ internal sealed class Storing(Runtime runtime, PendingMessages messages)
     }
 
     private async Task SubstituteAsync(
-        ConsumedMessage message, RunnerEvent why, Exception? error, Func<Task<object?>> park,
+        ConsumedMessage message, RunnerEvent why, Exception? error, Func<Task<string>> park,
         CancellationToken waiting)
     {
-        await lifetime.PersistAsync(park, waiting);
+        var substitute = await lifetime.PersistAsync(park, waiting);
         InboxTrace.Count(runtime.Name, Verdict.Dead);
-        runtime.Log.Report(why, error, message.Id);
+        runtime.Log.Report(why, error, why == RunnerEvent.ParkedWithoutId ? substitute : message.Id);
     }
 }
