@@ -42,3 +42,15 @@ def a_replay_processes_messages_under_their_real_ids(world):
                (attempt.id, {"id": attempt.id, "key": "k"}, {"type": "paid"}))
     runner.handle(None, b"a", {"id": "a"}).wait()
     expect((len(runner.tries), world.backlog("mismatches")), (4, 0))
+
+
+@scenario(since="1.5", any_edition=True, only=["dotnet"])
+def messages_without_an_id_keep_their_order_for_a_replay(world):
+    names = [f"m{number}" for number in range(30)]
+    runner = world.start(find_key="key")
+    for call in [runner.submit(None, headers={"id": name, "key": "k"}) for name in names]:
+        call.wait()
+    runner.stop().wait()
+    world.sql("SELECT idem_replay('orders')")
+    world.start(find_id="id", find_key="key")
+    eventually(world.history, names)

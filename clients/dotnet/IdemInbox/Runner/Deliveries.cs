@@ -12,6 +12,9 @@ internal sealed class Deliveries(
     // With one slot, a message without a key keeps its place here until it is stored or has the slot.
     private readonly Lanes entrance = new();
 
+    // Messages without an id are parked one after another, because a replay takes them in that order.
+    private readonly Lanes parking = new();
+
     public async Task HandleAsync(ConsumedMessage delivered, CancellationToken waiting)
     {
         var arrival = messages.Identify(delivered);
@@ -50,6 +53,7 @@ internal sealed class Deliveries(
         CancellationToken waiting)
     {
         using var place = keys.Join(arrival.Message.Key);
+        using var parkingPlace = parking.Join(arrival.HasId ? null : "");
         var isSettling = false;
         try
         {
@@ -57,6 +61,7 @@ internal sealed class Deliveries(
             if (arrival.Message.Key != null)
                 await runtime.Inbox.CheckKeysAsync(waiting);
             await place.WaitAsync(waiting);
+            await parkingPlace.WaitAsync(waiting);
             isSettling = true;
             await (arrival.Error == null ? settle() : storing.ParkAsync(arrival, waiting));
         }
