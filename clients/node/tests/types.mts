@@ -61,3 +61,4 @@ options.publish?.(outgoing);
 declare const consumeOptions: ConsumeOptions<unknown>;
 consumeOptions satisfies RunnerOptions;
 consumeOptions.publish?.(outgoing);
+await Promise.all([{ id: 1 }].map(runner.handle, runner));

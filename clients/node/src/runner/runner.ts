@@ -139,6 +139,9 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
    * reject it, and after RunnerStopped leave it unacknowledged. Messages with the same key take
    * effect in the order of the calls.
    */
+  // eslint-disable-next-line @typescript-eslint/unified-signatures -- so that map() accepts it
+  handle(message: Incoming, envelope: Envelope | undefined): Promise<void>;
+  handle(message: Incoming): Promise<void>;
   async handle(message: Incoming, envelope: Envelope = {}): Promise<void> {
     const task = this.messageIntake.taskOf(message, envelope);
     await this.accept(this.laneCatchUp.laneOf(task.key), ({ dispatcher }, leaveLane) =>
@@ -149,6 +152,9 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
    * Stores the message for the retry loop and returns at once, as a webhook's endpoint should.
    * Throws the database's error if it is away, so that the sender can be told to try again.
    */
+  // eslint-disable-next-line @typescript-eslint/unified-signatures -- likewise
+  receive(message: Message, envelope: Envelope | undefined): Promise<void>;
+  receive(message: Message): Promise<void>;
   async receive(message: Message, envelope: Envelope = {}): Promise<void> {
     const { health, shutdown } = this.runnerRuntime;
     shutdown.throwIfBegun();
