@@ -17,7 +17,7 @@ program=$IDEM_SANDBOX/dotnet/Consumer/Consumer.dll
 [ ! -e "$program" ] || consumers+=(".NET=dotnet '$program'")
 
 gcc -o "$IDEM_SANDBOX/kafka_mock" "$top/test/e2e/kafka_mock.c" -lrdkafka
-own_server
+own_server "fsync = off"
 start_own
 sql -v edition=extension -f "$top/test/kafka/schema.sql" >/dev/null
 

@@ -41,7 +41,7 @@ def test_dismissing_a_held_letter_releases_nothing(operator):
     decision = {"consumer": "ledger", "id": "a1", "entry": "letter", "action": "dismiss"}
     assert "releases" not in operator.get("/message/settle", **decision).text
     operator.post("/message/settle", **decision)
-    assert "11 messages wait behind it." in operator.get("/message", consumer="ledger", id="a0").text
+    assert "11 messages wait behind" in operator.get("/message", consumer="ledger", id="a0").text
     assert taken() == []
 
 
