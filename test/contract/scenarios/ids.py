@@ -44,10 +44,10 @@ def a_replay_processes_messages_under_their_real_ids(world):
     expect((len(runner.tries), world.backlog("mismatches")), (4, 0))
 
 
-@scenario(since="1.5", any_edition=True, only=["dotnet"])
+@scenario(since="1.5", any_edition=True, any_runtime=True)
 def messages_without_an_id_keep_their_order_for_a_replay(world):
     names = [f"m{number}" for number in range(30)]
-    runner = world.start(find_key="key")
+    runner = world.start()
     for call in [runner.submit(None, headers={"id": name, "key": "k"}) for name in names]:
         call.wait()
     runner.stop().wait()

@@ -45,6 +45,11 @@ function forbidRoundedHeaders(message: Arrival): Arrival {
   return message;
 }
 
+/** Messages without an id are parked one after another, because a replay takes them in that order. */
+export function parkingLane({ message }: Task): string | null {
+  return isEmpty(message.id) ? '\0' : null;
+}
+
 export class Intake {
   private readonly finders: Finders;
 

@@ -6,7 +6,7 @@ import type { Adapter, Handler, Logger, Message, Published } from '../types.js';
 import { CatchUp } from './catch_up.js';
 import { Claims } from './claims.js';
 import { Dispatcher } from './dispatcher.js';
-import { Intake } from './intake.js';
+import { Intake, parkingLane } from './intake.js';
 import { Lanes } from './lanes.js';
 import { LetterStore } from './letter_store.js';
 import { Observer } from './observer.js';
@@ -144,7 +144,7 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
   handle(message: Incoming): Promise<void>;
   async handle(message: Incoming, envelope: Envelope = {}): Promise<void> {
     const task = this.messageIntake.taskOf(message, envelope);
-    await this.accept(this.laneCatchUp.laneOf(task.key), ({ dispatcher }, leaveLane) =>
+    await this.accept(this.laneCatchUp.laneOf(task.key) ?? parkingLane(task), ({ dispatcher }, leaveLane) =>
       message.redelivered ? dispatcher.handleRedelivered(task) : dispatcher.handleFresh(task, leaveLane));
   }
 
@@ -162,7 +162,7 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
       throw new Error(`the runner has not started: ${health.status().detail ?? 'it is still connecting'}`);
     }
     const task = this.messageIntake.taskOf(message, envelope);
-    await this.accept(task.key, ({ dispatcher }) => dispatcher.receive(task));
+    await this.accept(task.key ?? parkingLane(task), ({ dispatcher }) => dispatcher.receive(task));
   }
 
   /**

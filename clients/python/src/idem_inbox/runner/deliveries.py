@@ -14,6 +14,9 @@ from .letter_store import LetterStore
 from .slots import Slots
 from .tries import Tries
 
+# These messages are parked one after another, because a replay takes them in that order.
+WITHOUT_ID = "\0"
+
 
 @dataclass(slots=True)
 class Delivery:
@@ -41,6 +44,8 @@ class Deliveries:
         key = delivery.envelope.key
         # A webhook without a key must not wait for the single slot's deliveries.
         lane = key if delivery.only_store else lane_of(key, self._slots.count)
+        if lane is None and not delivery.envelope.has_id():
+            lane = WITHOUT_ID
         if lane is None:
             if on_turn:
                 on_turn()
@@ -55,7 +60,7 @@ class Deliveries:
         """Must follow every join(). If a keyed message will come again, none may overtake it."""
         if place := delivery.place:
             comes_again = error is not None and not isinstance(error, UnstorableMessage)
-            self._lanes.leave(place, evict_later=comes_again and place.key != UNKEYED)
+            self._lanes.leave(place, evict_later=comes_again and bool(delivery.envelope.key))
 
     def eviction_of(self, delivery: Delivery) -> Exception | None:
         if not (delivery.place and delivery.place.is_evicted):
