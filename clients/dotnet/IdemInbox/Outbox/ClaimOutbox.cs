@@ -43,6 +43,12 @@ public sealed class ClaimOutbox
         CancellationToken cancellation = default) =>
         StoreAsync(destination, Sql.Value(body), headers, properties, cancellation);
 
+    /// <summary>The same with a body that stays null if it is, as that of a Kafka tombstone.</summary>
+    public Task<Guid> SendAsync(
+        string destination, byte[]? body, string? headers, InboxProperties properties,
+        CancellationToken cancellation = default) =>
+        StoreAsync(destination, Sql.Bytes(body), headers, properties, cancellation);
+
     /// <summary>Like SendAsync, storing the body as UTF-8.</summary>
     public Task<Guid> SendTextAsync(string destination, string body, string? headers = null, CancellationToken cancellation = default) =>
         StoreAsync(destination, Sql.Bytes(StrictUtf8.GetBytes(body)), headers, null, cancellation);

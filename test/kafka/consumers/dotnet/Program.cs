@@ -105,7 +105,5 @@ static Task SendAsync(ClaimOutbox outbox, Fields outgoing)
         RepeatedHeaders = (Field("repeated") as Fields)?.ToDictionary(
             each => each.Key, each => (IReadOnlyList<object?>)each.Value!),
     };
-    return Field("body") is byte[] body
-        ? outbox.SendAsync($"{Field("to")}", body, headers, properties)
-        : outbox.SendWithoutBodyAsync($"{Field("to")}", headers, properties);
+    return outbox.SendAsync($"{Field("to")}", Field("body") as byte[], headers, properties);
 }
