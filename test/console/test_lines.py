@@ -35,6 +35,7 @@ def test_dismissing_a_letter_releases_its_line(browser):
     assert taken() == []
     browser.click("Dismiss")
     assert taken() == ["a1"]
+    assert f"Later messages of the key {ACCOUNT} may have run already." in browser.text()
 
 
 def test_dismissing_a_held_letter_releases_nothing(operator):

@@ -1,6 +1,7 @@
 """What waits behind a letter that has a key, and so what dismissing it releases."""
 from dataclasses import dataclass
 
+from ._content import OF_MESSAGE
 from ._database import Database, Row
 
 MOST_LISTED = 10
@@ -8,6 +9,8 @@ MOST_LISTED = 10
 OWN_PLACE = """
     SELECT key, place, held FROM idem_keyed_letters
     WHERE consumer = %(consumer)s AND message_id = %(id)s"""
+
+STORED_KEY = f"SELECT key FROM idem_letter WHERE {OF_MESSAGE} AND superseded = 0"
 
 OF_KEY = "consumer = %(consumer)s AND key = %(key)s"
 
@@ -53,6 +56,12 @@ def line_of(database: Database, message: dict[str, str]) -> Line | None:
     neighbors = database.row(NEIGHBORS, **position)
     return Line(own.key, own.held, neighbors.ahead, neighbors.behind,
                 database.row(FIRST, **position), database.rows(FOLLOWING, **position))
+
+
+def stored_key(database: Database, message: dict[str, str]) -> str | None:
+    """Also that of a settled letter. It needs an operator's grants."""
+    letter = database.row(STORED_KEY, **message) if are_readable(database) else None
+    return letter.key if letter else None
 
 
 def waiting_by_cause(database: Database, consumer: str | None) -> dict[tuple[str, str, str], Row]:

@@ -129,6 +129,7 @@ def show() -> str:
         "message.html", key=key, entries=entries, record=database.row(RECORD, **key),
         letter=database.row(LETTER, **key), outgoing=database.row(OUTGOING, **key),
         history=database.rows(HISTORY, **key), contents=contents, line=line,
+        order_key=_lines.stored_key(database, key),
         sender=_effects.sender_of(database, key), effect=_effects.unfinished_of(database, key),
         content=chosen and _content.load(database, key, chosen, _content.LARGEST_SHOWN))
 
