@@ -3,7 +3,8 @@
 
 The topic's name serves as the group's and as the consumer's name.  A record is
 recognized by its message_id header, its CloudEvents headers, or else its offset.
-Only a header catches a producer that sends twice.
+Only a header catches a producer that sends twice.  A record that is no order,
+such as a tombstone, fails and holds back its key until an operator dismisses it.
 
 With --positions TOPIC_ID, this runs kafka_positions.py instead.
 """
