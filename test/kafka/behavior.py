@@ -8,7 +8,7 @@ from hashlib import sha256
 
 from confluent_kafka import KafkaError
 
-from cluster import OFFSET_COMMIT, PRODUCE
+from cluster import OFFSET_COMMIT, OFFSET_FETCH, PRODUCE
 from waiting import require, wait_until
 from world import equal
 
@@ -137,6 +137,26 @@ def the_cluster_fails(world):
     equal(len(world.effects()), 111, "effects")
 
 
+def the_coordinator_moves_after_an_assignment(world):
+    world.send(range(3))
+    world.cluster.tell("fail", OFFSET_FETCH, KafkaError.NOT_COORDINATOR, 1)
+    world.start()
+    world.await_effects(3)
+    world.finish()
+
+
+def a_refused_record_parks_no_other(world):
+    world.settings["linger.ms"] = 2000  # long enough for both to share a batch
+    world.cluster.tell("fail", PRODUCE, KafkaError.MSG_SIZE_TOO_LARGE, 1)
+    for request in ("first", "second"):
+        world.column("""SELECT idem_claim(%s::text, %s), idem_send(%s, 'x'::bytea,
+                            '{"$idem_send": {"key": {"$idem_bytes": "aw=="}}}')""",
+                     request, world.name, world.cluster.output)
+    world.start("--relay")
+    world.cluster.published(1)
+    world.await_attention("parked", 1)
+
+
 def sending(world):
     output = world.cluster.output
     answers = {
@@ -195,4 +215,5 @@ def refusals(world):
 
 
 SCENARIOS = [a_paused_partition_resumes, the_cluster_fails, no_offset_passes_a_running_handler,
-             refusals, records_survive_a_retry, sending, a_relay_waits_for_the_delivery_report]
+             refusals, records_survive_a_retry, sending, a_relay_waits_for_the_delivery_report,
+             the_coordinator_moves_after_an_assignment, a_refused_record_parks_no_other]

@@ -10,7 +10,7 @@ from waiting import require, wait_until
 
 PARTITIONS = 4  # as many as the mock gives a topic that it creates on demand
 TIMEOUT = 60
-PRODUCE, OFFSET_COMMIT = 0, 8  # the protocol's numbers for these requests
+PRODUCE, OFFSET_COMMIT, OFFSET_FETCH = 0, 8, 9  # the protocol's numbers for these requests
 
 
 class NeedsMock(Exception):

@@ -13,6 +13,10 @@ internal sealed class GroupMember
     private static readonly TimeSpan IdlePoll = TimeSpan.FromMilliseconds(100);
     private static readonly TimeSpan CommitInterval = TimeSpan.FromMilliseconds(500);
     private static readonly TimeSpan CloseTimeout = TimeSpan.FromSeconds(5);
+    private static readonly TimeSpan RejoinDelay = TimeSpan.FromSeconds(1);
+
+    // After this error, the client keeps the partitions but never reads them. It has no code of its own.
+    private const string NoOffsets = "Failed to fetch committed offset";
 
     private readonly ConsumerBuilder<byte[]?, byte[]?> builder;
     private readonly string[] topics;
@@ -23,7 +27,7 @@ internal sealed class GroupMember
     private readonly Dictionary<TopicPartition, Task> lingering = [];
     private readonly Stopwatch sinceCommit = Stopwatch.StartNew();
     private readonly TaskCompletionSource failure = new(TaskCreationOptions.RunContinuationsAsynchronously);
-    private bool hasCommitFailed;
+    private bool hasCommitFailed, mustRejoin;
     private volatile bool isClosing;
 
     public GroupMember(
@@ -68,9 +72,20 @@ internal sealed class GroupMember
 
     private void Consume(CancellationToken stopping)
     {
+        do
+        {
+            mustRejoin = false;
+            windows.Clear();
+            JoinAndPoll(stopping);
+        }
+        while (mustRejoin && !isClosing && !stopping.WaitHandle.WaitOne(RejoinDelay));
+    }
+
+    private void JoinAndPoll(CancellationToken stopping)
+    {
         using var client = builder.Build();
         client.Subscribe(topics);
-        while (!isClosing)
+        while (!isClosing && !mustRejoin)
         {
             Read(client);
             foreach (var window in windows.Values)
@@ -175,6 +190,7 @@ internal sealed class GroupMember
     // The client recovers from every other error by itself.
     private void Report(Error error)
     {
+        mustRejoin |= error.Reason.StartsWith(NoOffsets, StringComparison.Ordinal);
         if (error.IsFatal || error.Code is ErrorCode.Local_Fatal or ErrorCode.Local_AutoOffsetReset)
             failure.TrySetException(new KafkaException(error));
         else

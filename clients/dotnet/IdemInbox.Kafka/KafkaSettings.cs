@@ -58,8 +58,12 @@ internal static class KafkaSettings
         return chosen;
     }
 
-    public static Dictionary<string, string> ForProducer(IEnumerable<KeyValuePair<string, string>> settings) =>
-        Select(settings, ProducerRules, without: ConsumerOnly);
+    public static Dictionary<string, string> ForProducer(IEnumerable<KeyValuePair<string, string>> settings)
+    {
+        var chosen = Select(settings, ProducerRules, without: ConsumerOnly);
+        chosen.TryAdd("batch.num.messages", "1");   // a refusal applies to a whole batch, and would park it all
+        return chosen;
+    }
 
     public static string[] TopicList(IEnumerable<string> topics)
     {

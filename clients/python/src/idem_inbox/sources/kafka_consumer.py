@@ -19,12 +19,15 @@ BUSY_POLL_SECONDS = 0.01
 IDLE_POLL_SECONDS = 0.1
 COMMIT_SECONDS = 0.5
 CLOSE_SECONDS = 5
+REJOIN_SECONDS = 1
 # Pausing discards what the client has fetched, and resuming can take a second. So records are
 # read well ahead of the windows, up to this weight in all, or the minimum for each partition.
 READ_AHEAD = 32 << 20
 MIN_READ_AHEAD = 4 << 20
 REBALANCING = (KafkaError.REBALANCE_IN_PROGRESS, KafkaError.ILLEGAL_GENERATION,
                KafkaError.UNKNOWN_MEMBER_ID)
+# After this error, the client keeps the partitions but never reads them. It has no code of its own.
+NO_OFFSETS = "Failed to fetch committed offset"
 
 Partition = tuple[str, int]
 
@@ -43,6 +46,7 @@ class GroupMember:
         self._lingering: dict[Partition, list[Future[None]]] = {}
         self._commit_due = 0.0
         self._has_commit_failed = self._is_stopping = self._is_closing = False
+        self._must_rejoin = False
         self._failure: BaseException | None = None
 
     async def run(self) -> None:
@@ -61,10 +65,18 @@ class GroupMember:
                 await finish(asyncio.wait([polling], timeout=CLOSE_SECONDS))
 
     def _consume(self) -> None:
+        self._join_and_poll()
+        while self._must_rejoin and not self._is_stopping:
+            self._must_rejoin = False
+            self._windows.clear()
+            time.sleep(REJOIN_SECONDS)
+            self._join_and_poll()
+
+    def _join_and_poll(self) -> None:
         with closing(Consumer(self._settings)) as client:
             client.subscribe(self._topics, on_assign=self._on_assign, on_revoke=self._on_revoke,
                              on_lost=self._release)
-            while not self._is_closing:
+            while not (self._is_closing or self._must_rejoin):
                 self._read(client)
                 for window in self._windows.values():
                     window.advance()
@@ -156,6 +168,8 @@ class GroupMember:
 
     def _report(self, error: Any) -> None:
         """The client recovers from every other error by itself."""
+        if error.str().startswith(NO_OFFSETS):
+            self._must_rejoin = True
         if error.fatal() or error.code() in (KafkaError._FATAL, KafkaError._AUTO_OFFSET_RESET):
             self._failure = self._failure or KafkaException(error)
         else:

@@ -45,6 +45,7 @@ def producer_settings(settings: Mapping[str, Any], publish_timeout: float) -> di
     # The client should give up before the runner does. Otherwise each of the runner's retries
     # would add a copy to the client's queue.
     return {"message.timeout.ms": max(1, int(min(900 * publish_timeout, 300_000))),
+            "batch.num.messages": 1,  # a refusal applies to a whole batch, and would park it all
             **_select(settings, PRODUCER_RULES, without=CONSUMER_ONLY)}
 
 
