@@ -1,3 +1,4 @@
+using System.Runtime.CompilerServices;
 using System.Text;
 using Npgsql;
 
@@ -33,6 +34,7 @@ public sealed class ClaimOutbox
     /// <param name="body">At most 16 MB.</param>
     /// <param name="headers">A JSON object. For binary values, use <see cref="InboxHeaders.ToJson"/>.</param>
     /// <param name="cancellation">Cancels the statement.</param>
+    [OverloadResolutionPriority(1)]   // so that a fourth argument of "default" is the token
     public Task<Guid> SendAsync(
         string destination, ReadOnlyMemory<byte> body, string? headers = null, CancellationToken cancellation = default) =>
         StoreAsync(destination, Sql.Value(body), headers, null, cancellation);
