@@ -70,6 +70,8 @@ def happen(inbox):
         inbox.execute("ROLLBACK")
     inbox.execute("SELECT idem_fail('retried', 'shipping', 'timeout', 'body')")
     inbox.execute("SELECT idem_fail('parked', 'shipping', 'no address', 'body', retry => false)")
+    inbox.execute("SELECT idem_receive('held', 'shipping', 'body')")
+    inbox.execute("SELECT idem_set_key('parked', 'shipping', 'k'), idem_set_key('held', 'shipping', 'k')")
     inbox.execute("SELECT idem_fail(n, 'billing', 'timeout', 'body') FROM generate_series(1, 10) n")
     inbox.execute("UPDATE idem_letter SET first_at = first_at - interval '5 minutes'")
     inbox.execute("SELECT idem_begin('half-done', 'mail', lease => '0')")
@@ -101,6 +103,7 @@ def check_metrics():
         ("attention_retrying", "shipping", "given up"): 1,
         ("attention_parked", "shipping", "given up"): 1,
         ("outage_messages", "billing", "letter"): 10,
+        ("held_messages", "shipping"): 1,
         ("failing_messages", "ledger"): 1,
         ("failing_times_max", "ledger"): 5,
         ("step_waiting", "age", "expire"): 1,
