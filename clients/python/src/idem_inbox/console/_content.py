@@ -7,14 +7,13 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 
-from ..messages.headers import BYTES
+from ..messages.headers import BYTES, PROPERTIES, SEND
 from ._database import Database, Row
 
 LARGEST_SHOWN = 128 * 1024
 LARGEST_IN_HEX = 4 * 1024
 # The packages' notes about a message, such as "$idem_text", are stored among its headers.
 MARKER_PREFIX = "$idem_"
-PROPERTY_MARKERS = ("$idem_properties", "$idem_send")
 CONTROL_CHARACTER = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]")
 JSON_TOKEN = re.compile(r'"(?:[^"\\]|\\.)*"|\{\s*\}|\[\s*\]|[{}\[\],:]|[^\s{}\[\],:"]+')
 
@@ -96,7 +95,7 @@ class Content:
 
     def property_rows(self) -> Iterator[tuple[str, str, str]]:
         """The same for the properties of an incoming or an outgoing message."""
-        for marker in PROPERTY_MARKERS:
+        for marker in (PROPERTIES, SEND):
             for name, value in sorted(_members(self.markers.get(marker, "{}")).items()):
                 shown = _moment(value) if name == "timestamp" else value
                 yield name.replace("_", " "), *_readable(json.dumps(shown, ensure_ascii=False))
