@@ -95,9 +95,13 @@ groups:
           summary: "more consumers than idem_inbox.max_consumers: some are counted as one"
           description: "Raise idem_inbox.max_consumers, which costs about 200 bytes per consumer and needs a restart."
 
-      # Maintenance and retries have rules of their own above.
+      # Maintenance and overdue retries have rules of their own above.
       - alert: IdemInboxUnhealthy
-        expr: max by (server, datname, check_name) (idem_inbox_health_status{check_name!~"maintenance|retries"}) > 0
+        expr: >-
+          max by (server, datname, check_name) (
+            idem_inbox_health_status{check_name!="maintenance"}
+            unless (idem_inbox_health_status{check_name="retries"} == 1
+              and on (server, datname) idem_inbox_attention_overdue_seconds > 600)) > 0
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -140,6 +140,27 @@ tests:
               description: *health
       - {eval_time: 12m, alertname: IdemInboxUnhealthy}
 
+  # the retries check alerts, except for a warning that IdemInboxRetriesStalled explains
+  - interval: 1m
+    input_series:
+      - {series: 'idem_inbox_health_status{server="a", datname="refused", check_name="retries"}', values: '2x10'}
+      - {series: 'idem_inbox_attention_overdue_seconds{server="a", datname="refused", consumer="mail"}', values: '900x10'}
+      - {series: 'idem_inbox_health_status{server="a", datname="stuck_key", check_name="retries"}', values: '1x10'}
+      - {series: 'idem_inbox_health_status{server="a", datname="stalled", check_name="retries"}', values: '1x10'}
+      - {series: 'idem_inbox_attention_overdue_seconds{server="a", datname="stalled", consumer="mail"}', values: '900x10'}
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: IdemInboxUnhealthy
+        exp_alerts:
+          - exp_labels: {severity: warning, server: a, datname: refused, check_name: retries}
+            exp_annotations:
+              summary: "the inbox's retries check reports an error"
+              description: *health
+          - exp_labels: {severity: warning, server: a, datname: stuck_key, check_name: retries}
+            exp_annotations:
+              summary: "the inbox's retries check reports a warning"
+              description: *health
+
   # letters that are being retried alert only if nobody takes them; unsent messages always do
   - interval: 1m
     input_series:
