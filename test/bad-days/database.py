@@ -28,6 +28,11 @@ def administer(statement):
         return connection.execute(statement).rowcount
 
 
+def run_as_application(statement, *values):
+    with psycopg.connect(user="app", autocommit=True) as connection:
+        connection.execute(statement, values)
+
+
 def socket_path():
     return f"{os.environ['IDEM_SANDBOX']}/.s.PGSQL.{os.environ['PGPORT']}"
 

@@ -127,7 +127,7 @@ def handler_hangs(trial):
 
 def letters_are_replayed(trial):
     letters = trial.compose("letter", SCALE.letters)
-    trial.operator.rows(
+    database.run_as_application(
         """SELECT inbox.idem_fail(id, %s, 'a bug', body, retry => false)
            FROM unnest(%s::text[], %s::bytea[]) AS letter (id, body)""",
         trial.name, list(letters), list(letters.values()))

@@ -1,7 +1,8 @@
 -- The installation and the roles of docs/production.md.  No role has the inbox on its search path.
 
-CREATE ROLE app LOGIN;
-CREATE ROLE ops LOGIN IN ROLE app;
+CREATE ROLE consumers;
+CREATE ROLE app LOGIN IN ROLE consumers;
+CREATE ROLE ops LOGIN IN ROLE consumers;
 CREATE SCHEMA inbox;
 
 SELECT :'edition' = 'portable' AS is_portable \gset

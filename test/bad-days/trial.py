@@ -52,7 +52,7 @@ class Trial:
         self._bodies = {}  # of all messages so far, by id
         self._hopeless = set()  # the ids that no try can process
 
-        self.operator.value("SELECT inbox.idem_register(%s, owner => 'app')", name)
+        self.operator.value("SELECT inbox.idem_register(%s, owner => 'consumers')", name)
         environment = dict(os.environ, PGUSER="app")
         if day.has_network:
             self.network = Network(database.socket_path())
