@@ -257,7 +257,7 @@ sandbox_enter()
     set -m
     "${as[@]}" env -i -C "$sandbox/src" IDEM_SANDBOX="$sandbox" \
         HOME="$sandbox" TMPDIR="$sandbox/tmp" LC_ALL=C.UTF-8 "${keep[@]}" \
-        NODE_PATH="$sandbox/node_modules" \
+        NODE_PATH="$sandbox/node_modules" MASSTRANSIT_USAGE_TELEMETRY=false \
         PATH="$("$PG_CONFIG" --bindir):/usr/local/bin:/usr/bin:/bin" \
         "$sandbox/src/$script" "$@" </dev/null &
     set +m
