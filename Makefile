@@ -6,6 +6,7 @@
 # make check-full	also the model, stress, crash, driver and C# tests
 # make check-all	check-full, then the tests on every other major version
 # make check-releases	updates from each released version
+# make check-programs	programs for the last release, with its packages and today's
 # make check-portable	the portable edition
 # make check-clients	the Python and Node.js packages
 # make check-contract	the runner's scenarios, in each language
@@ -40,7 +41,7 @@
 
 own_targets = check check-bad-days check-e2e check-all check-dates check-package check-storm dist \
 	check-full check-releases check-portable check-schema-tools check-clients check-console \
-	check-citus check-contract check-tls check-rabbitmq check-kafka \
+	check-citus check-contract check-tls check-rabbitmq check-kafka check-programs \
 	demo try example-bookstore example-dotnet pack-dotnet pack-python pack-node portable \
 	bench model analyse coverage lint format version fuzz sqlsmith sanitize valgrind
 
@@ -82,6 +83,9 @@ check-clients check-console check-dates check-e2e check-package check-portable c
 
 check-releases:
 	@test/update/run
+
+check-programs:
+	@test/update/programs/run
 
 bench:
 	@bench/run
