@@ -1,6 +1,7 @@
 using System.Globalization;
 using System.Net.Security;
 using System.Security.Authentication;
+using System.Security.Cryptography.X509Certificates;
 using System.Web;
 using RabbitMQ.Client;
 
@@ -37,12 +38,15 @@ internal static class BrokerConnection
 
         // Given a URL, the client accepts a certificate for any other host.
         broker.Ssl.AcceptablePolicyErrors = SslPolicyErrors.None;
-        // The expected name follows a HostName that the callback sets, unless it sets both.
-        broker.Ssl.ServerName = "";
+        var hostOfUrl = broker.HostName;
         configure?.Invoke(broker);
         if (string.IsNullOrEmpty(broker.Ssl.ServerName))
             broker.Ssl.ServerName = broker.HostName;
-        broker.Ssl.CertificateValidationCallback ??= (_, _, _, errors) => Verify(broker.Ssl, errors);
+        // A HostName from the callback is either a tunnel to the URL's host or its replacement, so
+        // the certificate may be for either, unless the callback has chosen a ServerName too.
+        var otherName = broker.HostName != hostOfUrl && broker.Ssl.ServerName == hostOfUrl ? broker.HostName : null;
+        broker.Ssl.CertificateValidationCallback ??= (_, certificate, _, errors) =>
+            Verify(broker.Ssl, otherName, certificate as X509Certificate2, errors);
         // The client's own recovery would subscribe again while the database is away.
         broker.AutomaticRecoveryEnabled = false;
         // More would hand deliveries over out of order. The runner's slots run them concurrently.
@@ -54,9 +58,12 @@ internal static class BrokerConnection
     public static Task DiscardAsync(this IConnection connection) =>
         connection.DisposeAsync().AsTask().EndsWithinAsync(TimeSpan.FromSeconds(2));
 
-    // The client's own check is the same, but its error does not say what is wrong.
-    private static bool Verify(SslOption tls, SslPolicyErrors errors)
+    // The client's own check knows only one name, and its error does not say what is wrong.
+    private static bool Verify(
+        SslOption tls, string? otherName, X509Certificate2? certificate, SslPolicyErrors errors)
     {
+        if (otherName != null && certificate?.MatchesHostname(otherName) == true)
+            errors &= ~SslPolicyErrors.RemoteCertificateNameMismatch;
         if ((errors & ~tls.AcceptablePolicyErrors) != SslPolicyErrors.None)
             throw new AuthenticationException(
                 $"The broker's certificate is not valid for {tls.ServerName}: {errors}.");
