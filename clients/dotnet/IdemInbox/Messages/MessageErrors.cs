@@ -91,6 +91,7 @@ internal static class MessageErrors
         HttpRequestException { HttpRequestError: HttpRequestError.ConnectionError or HttpRequestError.NameResolutionError }
             or HttpIOException or SocketException or TimeoutException or DbException { IsTransient: true } => ErrorKind.Transient,
         OperationCanceledException => ErrorKind.Transient,      // a timeout: the caller's own cancellation is not classified
-        _ => error.Data[LostRaceKey] is true ? ErrorKind.Transient : ErrorKind.Other,
+        // An exception may override Data, and return null.
+        _ => error.Data?[LostRaceKey] is true ? ErrorKind.Transient : ErrorKind.Other,
     };
 }
