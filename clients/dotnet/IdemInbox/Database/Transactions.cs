@@ -37,6 +37,23 @@ internal sealed class Transactions(
 
     private volatile bool isStandbyInDoubt;
 
+    // AwaitStandby needs two privileges that PUBLIC has by default, but that a DBA may revoke.
+    public bool MayAwaitStandby { get; private set; }
+
+    public async Task CheckStandbyPrivilegesAsync(NpgsqlConnection connection, CancellationToken cancellation)
+    {
+        var facts = (bool[])(await connection.ScalarAsync("""
+            SELECT ARRAY[
+                has_language_privilege('plpgsql', 'USAGE') AND bool_and(has_function_privilege(oid, 'EXECUTE')),
+                current_setting('synchronous_standby_names') <> '']
+            FROM pg_proc WHERE proname = 'pg_logical_emit_message'
+                AND pronamespace = 'pg_catalog'::regnamespace AND proargtypes[2] = 'text'::regtype
+            """, [], cancellation))!;
+        (MayAwaitStandby, var hasStandby) = (facts[0], facts[1]);
+        if (hasStandby && !MayAwaitStandby)
+            log.ReportOnce(RunnerEvent.CannotAwaitStandby);
+    }
+
     public async Task<T> UseAsync<T>(DatabaseWork<T> work, CancellationToken cancellation)
     {
         var result = default(T)!;
@@ -53,7 +70,7 @@ internal sealed class Transactions(
     {
         // A commit that timed out waiting for the standby has still taken effect on the primary.
         // Repeating a take or a failure's report that way would use up the letter's tries.
-        if (isStandbyInDoubt)
+        if (isStandbyInDoubt && MayAwaitStandby)
         {
             await UseAsync(
                 (connection, token) => connection.ScalarAsync(AwaitStandby, [], token), cancellation);

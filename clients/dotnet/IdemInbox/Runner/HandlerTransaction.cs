@@ -59,8 +59,8 @@ internal sealed class HandlerTransaction(
             await RunHandlerAsync(call, handle);
             return pending;
         }
-        // The first copy's commit may not have reached the standby. The extension waits by itself.
-        if (outcome == Outcome.Duplicate && runtime.Inbox.IsPortable)
+        // The first copy's commit may not have reached the standby.
+        if (outcome == Outcome.Duplicate && runtime.Inbox.AwaitsStandby)
             await call.Connection!.ScalarAsync(Transactions.AwaitStandby, [], call.Token);
         return null;
     }

@@ -15,7 +15,7 @@ internal sealed class Readiness(
 
     private static readonly string[] KeyFunctions = ["idem_claim_in_order", "idem_set_key"];
 
-    private volatile bool hasKeys;
+    private volatile bool hasKeys, isPortable;
 
     public bool NeedsKeys { get; set; } = options.FindKey != null;
 
@@ -24,7 +24,8 @@ internal sealed class Readiness(
 
     public string Schema { get; private set; } = "";
 
-    public bool IsPortable { get; private set; }
+    // Whether a call that writes nothing must wait for the standby. The extension does so by itself.
+    public bool AwaitsStandby => isPortable && transactions.MayAwaitStandby;
 
     public string[] ServerLimits { get; private set; } = [];
 
@@ -72,7 +73,8 @@ internal sealed class Readiness(
 
     private async Task<bool> InspectAsync(NpgsqlConnection connection, CancellationToken cancellation)
     {
-        IsPortable = !await IsExtensionAsync(connection, Schema, cancellation);
+        isPortable = !await IsExtensionAsync(connection, Schema, cancellation);
+        await transactions.CheckStandbyPrivilegesAsync(connection, cancellation);
         await FindKeysAsync(connection, cancellation);
         await TryClaimAsync(connection, cancellation);
         await ReadServerLimitsAsync(connection, cancellation);
@@ -128,7 +130,7 @@ internal sealed class Readiness(
         await ProbeAsync("idem_receive($1, $2, '')", "ROLLBACK");
         // This finds no letter, but registers a new consumer. Otherwise the first message would,
         // and the portable edition would have all others wait for its handler.
-        if (IsPortable)
+        if (isPortable)
             await ProbeAsync("idem_claim_retry($1, $2)", "COMMIT");
     }
 

@@ -8,6 +8,7 @@ internal enum RunnerEvent
     WaitingForDatabase,
     WaitingForBroker,
     ConnectionsDiscarded,
+    CannotAwaitStandby,
     TakeFailed,
     SweepFailed,
     WillRetry,
@@ -39,6 +40,9 @@ internal static class RunnerEvents
         RunnerEvent.WaitingForDatabase => (LogLevel.Warning, "waiting for the database"),
         RunnerEvent.WaitingForBroker => (LogLevel.Warning, "waiting for the broker"),
         RunnerEvent.ConnectionsDiscarded => (LogLevel.Warning, "discarded its connections"),
+        RunnerEvent.CannotAwaitStandby => (LogLevel.Warning,
+            "cannot wait for the synchronous standby before it acknowledges a duplicate; grant this role " +
+            "USAGE on the language plpgsql and EXECUTE on pg_logical_emit_message()"),
         RunnerEvent.TakeFailed =>
             (LogLevel.Warning, "cannot take stored messages, and is waiting for the database"),
         RunnerEvent.SweepFailed => (LogLevel.Warning, "cannot publish some unsent messages"),

@@ -18,7 +18,7 @@ internal sealed class Storing(Runtime runtime, PendingMessages messages)
     public LetterStore Letters => field ??=
         new(runtime.Transactions, runtime.Name, runtime.Inbox.Schema, canRetry: (_, _) => new(true))
         {
-            AwaitsStandby = runtime.Inbox.IsPortable,
+            AwaitsStandby = runtime.Inbox.AwaitsStandby,
         };
 
     // Stores a message that has not been tried. Throws if the database is away.
