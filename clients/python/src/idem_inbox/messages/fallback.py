@@ -14,6 +14,17 @@ def fallback(value_of: Callable[[Any], T]) -> T:
     return cast(T, _Fallback(value_of))
 
 
+def prefer_mixins(subclass: type, base: type, *names: str) -> None:
+    """For __init_subclass__(): keeps these members of base from hiding those of a later base.
+
+    Unlike a fallback, they remain ordinary methods, which help() and mock's autospec need.
+    """
+    for name in names:
+        first, *later = [kind for kind in subclass.__mro__ if name in vars(kind)]
+        if later and first in base.__mro__:
+            setattr(subclass, name, vars(later[0])[name])
+
+
 class _Fallback:
     def __init__(self, value_of: Callable[[Any], object]) -> None:
         self._value_of = value_of

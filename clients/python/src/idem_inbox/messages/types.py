@@ -5,7 +5,7 @@ from typing import Any, Literal, cast
 from uuid import UUID
 
 from .errors import InvalidMessage, UsageError, raise_if_no_verdict
-from .fallback import fallback
+from .fallback import fallback, prefer_mixins
 from .handling import running_handler
 from .properties import NO_PROPERTIES, Properties
 
@@ -48,6 +48,12 @@ class Message:
             self.properties = self._idem_properties = properties
         if key is not None:
             self.key = self._idem_key = key
+
+    def __init_subclass__(cls: Any, **options: Any) -> None:
+        super().__init_subclass__(**options)
+        prefer_mixins(cls, Message, "send")
+        if hasattr(cls, "__getattr__") and cls.send is Message.send:  # a wrapper around a record
+            cls.send = property(lambda wrapper: wrapper.__getattr__("send"))
 
     def send(self, destination: str, body: Body, headers: Mapping[str, object] | None = None, *,
              properties: Properties | None = None) -> Any:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from contextlib import AbstractContextManager
 from functools import cached_property
-from typing import Generic, Literal
+from typing import Any, Generic, Literal
 
 from ..database.consumer import Consumer
 from ..database.driver import Driver
@@ -15,6 +15,7 @@ from ..database.interface import Db, Tx
 from ..hosting.interface import Hosted, HostedInTasks, HostedInThreads
 from ..hosting.service import ServiceOptions
 from ..messages.errors import UsageError
+from ..messages.fallback import prefer_mixins
 from ..messages.properties import Properties
 from ..messages.types import Body, Call, Message, Outgoing, Position
 from ..outbox.effects import EffectsOption
@@ -25,6 +26,8 @@ from .single_try import TryResult
 from .submitting import submit_to_task, submit_to_thread
 
 DEFAULT_SLOTS = 10
+# A subclass that was written for version 1.4 may get these names from a mixin.
+NEWER_MEMBERS = ("consumer", "publish_timeout", "status", "submit", "try_once")
 
 
 def _check_handler(handler: Callable[..., object]) -> None:
@@ -101,6 +104,10 @@ class AnyRunner(Hosted, Generic[Db, Tx], metaclass=ABCMeta):
 class ThreadRunner(AnyRunner[Db, Tx], HostedInThreads):
     """Any thread may call its methods. Handlers run in threads of its own."""
 
+    def __init_subclass__(cls, **options: Any) -> None:
+        super().__init_subclass__(**options)
+        prefer_mixins(cls, ThreadRunner, *NEWER_MEMBERS)
+
     def handle(self, message: Message) -> None:
         """Returns when the message is processed or stored. Then acknowledge it.
 
@@ -133,6 +140,10 @@ class ThreadRunner(AnyRunner[Db, Tx], HostedInThreads):
 
 class TaskRunner(AnyRunner[Db, Tx], HostedInTasks):
     """Its methods are those of ThreadRunner. Handlers run in tasks of their own."""
+
+    def __init_subclass__(cls, **options: Any) -> None:
+        super().__init_subclass__(**options)
+        prefer_mixins(cls, TaskRunner, *NEWER_MEMBERS)
 
     async def handle(self, message: Message) -> None:
         await self._lifecycle.accept(message, only_store=False)
