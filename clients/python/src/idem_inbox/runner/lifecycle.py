@@ -85,7 +85,9 @@ class Lifecycle(Service):
 
     def _begin_loops(self, inbox: InboxFacts) -> None:
         address = (inbox.database, self.consumer.schema, self.consumer.name)
-        if rivals.add(self, rivals.Entry(address, self._handler.function)):
+        # The same method of two instances counts as one handler.
+        function = getattr(self._handler.function, "__func__", self._handler.function)
+        if rivals.add(self, rivals.Entry(address, function)):
             self.log.announce(Event.SHARED_CONSUMER)
         self._activities.spawn(partial(self._retry_loop.run, POLL_SECONDS))
         self._activities.spawn(partial(self._repeat, self._sweep, POLL_SECONDS))
