@@ -88,8 +88,9 @@ class ThreadRuntime(Runtime):
     is_async = False
 
     def __init__(self, end_thread: Callable[[], None] | None = None) -> None:
-        # Kept apart, because Django keeps a connection in each thread that has run a transaction.
+        # Kept apart, because Django, like many publishers, keeps a connection in each thread.
         self._transaction_threads = Threads(end_thread)
+        self._callback_threads = Threads(end_thread)
         self._other_threads = Threads(end_thread)
 
     def _check_result(self, result: object) -> None:
@@ -119,7 +120,7 @@ class ThreadRuntime(Runtime):
 
     def launch(self, work: Callable[[], Awaitable[bool]], ended: Signal,
                is_transaction: bool) -> None:
-        threads = self._transaction_threads if is_transaction else self._other_threads
+        threads = self._transaction_threads if is_transaction else self._callback_threads
         threads.run(partial(copy_context().run, run_blocking, work()), ended.set)
 
     async def unblocked(self, call: Callable[[], None]) -> None:
@@ -127,4 +128,5 @@ class ThreadRuntime(Runtime):
 
     def close(self) -> None:
         self._transaction_threads.close()
+        self._callback_threads.close()
         self._other_threads.close()
