@@ -19,6 +19,7 @@ class Loan(ABC):
 
     is_condemned = False
     is_over = False
+    scope: str | None = None  # of a claim that has not saved it in the transaction
 
     def __init__(self, tx: Any, connection: Any) -> None:
         self.tx = tx  # for the handler

@@ -115,6 +115,7 @@ class Transactions:
             raise RunnerStopped
         state, now = self._states[loan.connection], time.monotonic()
         if state.settings and now < state.settings_expire_at:
+            loan.scope = state.settings.scope
             [[outcome]] = await self._driver.begin(loan, state.settings.with_claim(claim), *values)
         else:
             [[outcome, *chosen]] = await self._driver.begin(

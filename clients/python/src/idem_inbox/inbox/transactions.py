@@ -8,6 +8,7 @@ from ..database.conflicts import repeat_conflicts
 from ..database.fork import ForkWatch
 from ..database.interface import Adapter, Rows, T
 from ..database.scope import query_in_claim_scope
+from ..database.time_limits import current_job
 from ..messages.error_text import describe
 from ..messages.errors import UNAVAILABLE, sqlstate
 from ..messages.log import log, log_late
@@ -55,7 +56,9 @@ class InboxTransactions:
         return self._adapter.query(tx, sql, *values)
 
     async def query_as_consumer(self, tx: Any, sql: str, *values: object) -> Rows:
-        return await query_in_claim_scope(partial(self._adapter.query, tx), self._consumer, None,
+        job = current_job.get()  # a runner's handler may send through an inbox
+        scope = job.loan.scope if job and job.loan and job.loan.tx is tx else None
+        return await query_in_claim_scope(partial(self._adapter.query, tx), self._consumer, scope,
                                           sql, *values)
 
     async def if_available(self, function: str, sql: str, *values: object) -> Rows | None:
