@@ -19,7 +19,12 @@ FACTS = """
     SELECT NOT EXISTS (SELECT FROM pg_extension
                        WHERE extname = 'idem_inbox' AND extnamespace = n.oid),
            EXISTS (SELECT FROM pg_proc WHERE pronamespace = n.oid AND proname = 'idem_set_key'),
-           concat_ws(' ', inet_server_addr(), current_setting('port'), current_database())
+           concat_ws(' ', inet_server_addr(), current_setting('port'), current_database()),
+           current_setting('synchronous_standby_names') <> '',
+           has_language_privilege('plpgsql', 'USAGE') AND (
+               SELECT bool_and(has_function_privilege(oid, 'EXECUTE')) FROM pg_proc
+               WHERE proname = 'pg_logical_emit_message' AND proargtypes[2] = 'text'::regtype
+                 AND pronamespace = 'pg_catalog'::regnamespace)
     FROM pg_namespace n WHERE n.nspname = %s::text"""
 
 HAS_CITUS = "SELECT 1 WHERE to_regclass('pg_catalog.pg_dist_local_group') IS NOT NULL"
@@ -36,6 +41,8 @@ class InboxFacts(NamedTuple):
     is_portable: bool
     has_keys: bool
     database: str  # with its server's address
+    has_standby: bool  # a synchronous one
+    may_await_standby: bool  # whether the role may run AWAIT_STANDBY
 
 
 class ProbeSucceeded(Exception):

@@ -32,6 +32,9 @@ class Event(Enum):
     REFUSED = "cannot start", logging.ERROR
     SHARED_CONSUMER = ("has two handlers in this process, which will run each other's retries;"
                        " give each a consumer name of its own", logging.ERROR)
+    STANDBY_NOT_AWAITED = (
+        "cannot wait for the standby before it acknowledges a duplicate; grant this role USAGE on"
+        " the language plpgsql and EXECUTE on pg_logical_emit_message()")
     ACT_IN_HANDLER = ("calls act() inside a handler, where a retry can skip the side effect;"
                       " use the runner's effects instead")
     # These follow a message's id.

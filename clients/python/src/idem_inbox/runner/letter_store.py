@@ -46,7 +46,7 @@ class LetterStore:
         self._transactions = transactions
         self._log = log
         self.parking = Parking(consumer, self._durable_statement)
-        self.is_portable = self.has_keys = False
+        self.awaits_standby = self.has_keys = False
 
     def require_keys(self) -> None:
         if not self.has_keys:
@@ -59,7 +59,7 @@ class LetterStore:
         If the earlier COMMIT was cancelled, that record may exist on the primary alone. The
         extension then waits for the standby by itself.
         """
-        if self.is_portable:
+        if self.awaits_standby:
             await self._transactions.query(tx, AWAIT_STANDBY)
 
     async def receive(self, envelope: Envelope) -> Result | None:

@@ -78,12 +78,15 @@ class Lifecycle(Service):
 
     async def _check_database(self) -> InboxFacts:
         inbox = await super()._check_database()
-        self._letters.is_portable, self._letters.has_keys = inbox.is_portable, inbox.has_keys
+        self._letters.has_keys = inbox.has_keys
+        self._letters.awaits_standby = inbox.is_portable and inbox.may_await_standby
         if self.needs_keys:
             self._letters.require_keys()
         return inbox
 
     def _begin_loops(self, inbox: InboxFacts) -> None:
+        if inbox.is_portable and inbox.has_standby and not inbox.may_await_standby:
+            self.log.announce(Event.STANDBY_NOT_AWAITED)
         address = (inbox.database, self.consumer.schema, self.consumer.name)
         # The same method of two instances counts as one handler.
         function = getattr(self._handler.function, "__func__", self._handler.function)
