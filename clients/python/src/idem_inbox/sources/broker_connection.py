@@ -9,13 +9,13 @@ AUTHORITY_OPTIONS = ("ca_certs", "cafile", "ca_path", "capath", "ca_data", "cada
 
 
 def broker_parameters(url: str) -> pika.URLParameters:
-    """The broker's certificate is verified, unless the URL's ssl_options set cert_reqs to 0."""
+    """Has the broker's certificate verified. With cert_reqs 0 in ssl_options, pika decides."""
     parameters = pika.URLParameters(url)
     query = parse_qs(urlsplit(url).query)
     if parameters.ssl_options is None or "ssl_options" not in query:
         return parameters
 
-    # With any ssl_options, even a CA's file, pika builds a context that verifies nothing.
+    # With any ssl_options, even a CA's file, pika 1.2 builds a context that verifies nothing.
     options = literal_eval(query["ssl_options"][0])
     if options.get("cert_reqs") != ssl.CERT_NONE:
         context = parameters.ssl_options.context
