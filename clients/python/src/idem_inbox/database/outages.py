@@ -25,6 +25,8 @@ class Outages:
             self._calls[caller] = describe(error)
 
     def note_success(self, caller: object) -> None:
+        if not (self._calls or self._polls):  # only the caller itself adds its entry
+            return
         with self._lock:
             if self._calls.pop(caller, None):
                 self._polls.clear()  # while all slots are busy, no poll would notice

@@ -20,6 +20,8 @@ def _unescape(found: re.Match[bytes]) -> bytes:
 def to_message(message_id: str | None, body: bytes | memoryview | None, headers: str | None,
                payload: str | None) -> Message:
     """The headers and the payload are JSON text."""
+    if headers is None and body is not None:
+        return Message(message_id, bytes(body), headers=_headers.StoredHeaders())
     fields = _headers.decode(headers)
     if not isinstance(fields, dict):
         fields = json.loads(headers or "{}")

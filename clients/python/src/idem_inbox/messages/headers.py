@@ -31,7 +31,12 @@ def _unwrap(value: dict[str, Any]) -> object:
         return value
 
 
+_DECODER = json.JSONDecoder(object_hook=_unwrap)  # json.loads() would build one for each call
+
+
 def _name(key: object) -> str:
+    if type(key) is str and key.isprintable():
+        return key
     text = key.decode(errors="backslashreplace") if isinstance(key, bytes) else str(key)
     return NOT_IN_JSONB.sub(lambda found: ascii(found[0])[1:-1], text)
 
@@ -39,6 +44,8 @@ def _name(key: object) -> str:
 def _storable(value: object, depth: int = 0) -> object:
     if depth > 50:
         return "..."
+    if isinstance(value, str):
+        return _wrap(value.encode(errors="surrogatepass")) if NOT_IN_JSONB.search(value) else value
     if isinstance(value, Mapping):
         return {_name(key): _storable(each, depth + 1) for key, each in value.items()}
     if isinstance(value, list | tuple):
@@ -47,8 +54,7 @@ def _storable(value: object, depth: int = 0) -> object:
         return _wrap(value)
     if isinstance(value, int | None) or (isinstance(value, float) and math.isfinite(value)):
         return value
-    text = value if isinstance(value, str) else str(value)
-    return _wrap(text.encode(errors="surrogatepass")) if NOT_IN_JSONB.search(text) else text
+    return _storable(str(value), depth)
 
 
 class StoredHeaders(dict[str, Any]):
@@ -88,6 +94,8 @@ def _ignores_case(headers: Any, fields: dict[Any, Any]) -> bool:
 def encode_incoming(headers: Any, body_mark: str | None,
                     notes: Mapping[str, object] | None = None) -> str | None:
     """Accepts anything, because a strange header must not keep a dead letter from being stored."""
+    if headers is None and not body_mark and not notes:
+        return None
     try:
         fields = dict(headers or {})
         ignores_case = _ignores_case(headers, fields)
@@ -127,4 +135,4 @@ def with_note(text: str | None, name: str, value: str | None) -> str | None:
 
 
 def decode(text: str | None) -> Any:
-    return json.loads(text, object_hook=_unwrap) if text else {}
+    return _DECODER.decode(text) if text else {}

@@ -10,6 +10,8 @@ MOST_BYTES = 1024
 
 def valid_id(value: object) -> str | None:
     """Returns it as text, or None if the inbox would refuse it as an id."""
+    if type(value) is str and value.isascii():  # the usual case, which every delivery pays for
+        return value if 0 < len(value) <= MOST_BYTES and "\0" not in value else None
     if not isinstance(value, str | bytes | UUID | int):
         return valid_id(bytes(value)) if isinstance(value, bytearray | memoryview) else None
     try:

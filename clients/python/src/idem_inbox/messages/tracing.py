@@ -1,27 +1,29 @@
 """Continues a message's W3C trace, if the application has imported OpenTelemetry's API."""
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from importlib import import_module
 from typing import Any
 
 from .envelope import Envelope
 from .error_text import describe
+from .headers import decode
 from .types import label_of
 
 API = "opentelemetry.trace"
 HEADERS = ("traceparent", "tracestate")
+NO_SPAN = nullcontext()
 
 
 def consumer_span(consumer: str, envelope: Envelope) -> AbstractContextManager[Any]:
     """Encloses one try. It yields None without OpenTelemetry."""
-    return _span(consumer, envelope) if API in sys.modules else nullcontext()
+    return _span(consumer, envelope) if API in sys.modules else NO_SPAN
 
 
 @contextmanager
 def _span(consumer: str, envelope: Envelope) -> Iterator[Any]:
     trace = import_module(API)
-    sender = trace.get_current_span(_propagator().extract(_trace_headers(envelope.view().headers)))
+    sender = trace.get_current_span(_propagator().extract(_trace_headers(envelope)))
     remote, local = sender.get_span_context(), trace.get_current_span().get_span_context()
     # The observe hook, or a broker's instrumentation, may have continued the trace already.
     parent = None
@@ -43,6 +45,9 @@ def _propagator() -> Any:
     return import_module(f"{API}.propagation.tracecontext").TraceContextTextMapPropagator()
 
 
-def _trace_headers(headers: Mapping[str, object] | None) -> dict[str, str]:
+def _trace_headers(envelope: Envelope) -> dict[str, str]:
+    headers = decode(envelope.headers)
+    if not isinstance(headers, dict):  # a lone header named $idem_bytes
+        return {}
     return {name.lower(): value.decode("latin-1") if isinstance(value, bytes) else str(value)
-            for name, value in (headers or {}).items() if str(name).lower() in HEADERS}
+            for name, value in headers.items() if name.lower() in HEADERS}

@@ -141,6 +141,8 @@ def key_of(message: Message | Position) -> str:
         value = message.id
     except AttributeError:
         raise UsageError(f"pass a Message or a Position, not {type(message).__name__}") from None
+    if isinstance(value, str) and "\0" not in value:
+        return value
     if isinstance(value, bytes | bytearray | memoryview):
         value = bytes(value).decode()
     elif isinstance(value, UUID):

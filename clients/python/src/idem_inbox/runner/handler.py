@@ -41,7 +41,7 @@ class Handler:
             self._running.discard(job)
             call.has_ended = True
             handling.current.set(outer)
-        if any(inspect.getcoroutinestate(each) != inspect.CORO_CLOSED for each in sends):
+        if sends and any(inspect.getcoroutinestate(each) != inspect.CORO_CLOSED for each in sends):
             raise UsageError("the handler must await message.send(), or nothing would be sent")
         return value
 

@@ -81,6 +81,8 @@ class Tries:
             return Result("retry", "busy")
         if done.job.has_sent or done.outcome == "duplicate":
             await self._publish_in_turn(envelope, turn_to_publish)
+        if done.outcome == "claimed" and done.value is None and not done.late:
+            return ACKS["claimed"]  # a frozen dataclass is slow to build
         late = done.late[0] if done.late else None
         if late:
             self._log.report(Event.CALLBACK_FAILED, late, envelope.message)
