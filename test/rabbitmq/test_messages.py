@@ -70,7 +70,10 @@ def test_an_odd_header_costs_no_other_message(language, start):
     good = [f"good {n}" for n in range(20)]
     for message_id in good:
         queue.put(message_id)
-    start(language, queue.name)
+    service = start(language, queue.name)
 
     undecodable = {"decimal"} if language == "dotnet" else set()
     until(lambda: {*odd, *good} - set(queue.done()), undecodable)
+    if undecodable:
+        assert f"cannot decode a message in queue '{queue.name}'" in service.log()
+        assert "decimal" in service.log()

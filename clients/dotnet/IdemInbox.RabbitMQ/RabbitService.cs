@@ -1,6 +1,7 @@
 using Microsoft.Extensions.Hosting;
 using Microsoft.Extensions.Logging;
 using RabbitMQ.Client;
+using RabbitMQ.Client.Events;
 
 namespace IdemInbox;
 
@@ -88,16 +89,24 @@ internal sealed partial class RabbitService(
             await channel.CloseAsync(CancellationToken.None)
                 .EndsWithinAsync(ReconnectDelay, CancellationToken.None);
         }
+        catch (Exception) when (IsDecodingError(connection.CloseReason))
+        {
+            throw new IOException(
+                $"RabbitMQ.Client cannot decode a message in {source}. Remove that message, " +
+                $"or give the queue a delivery limit. {connection.CloseReason!.ReplyText}");
+        }
         finally
         {
-            fetchesSingly = connection.CloseReason is
-            {
-                Initiator: ShutdownInitiator.Library,
-                ReplyCode: Constants.SyntaxError or Constants.FrameError,
-            };
+            fetchesSingly = IsDecodingError(connection.CloseReason);
             await connection.DiscardAsync();
         }
     }
+
+    private static bool IsDecodingError(ShutdownEventArgs? reason) => reason is
+    {
+        Initiator: ShutdownInitiator.Library,
+        ReplyCode: Constants.SyntaxError or Constants.FrameError,
+    };
 
     private void WarnOfStream()
     {
