@@ -58,7 +58,16 @@ internal sealed class EffectRecord(Runtime runtime, UnsentMessage message, TimeS
     {
         var running = Task.Run(function);
         while (!await running.EndsWithinAsync(lease / 3))
-            await RenewAsync().ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
+        {
+            try
+            {
+                await RenewAsync();
+            }
+            catch (Exception error)
+            {
+                runtime.Log.Report(RunnerEvent.LeaseNotRenewed, error, Id);
+            }
+        }
         await running;
     }
 

@@ -30,6 +30,7 @@ internal enum RunnerEvent
     SharedConsumer,
     ActInHandler,
     ActSkipped,
+    LeaseNotRenewed,
     EffectOvertaken,
 }
 
@@ -76,6 +77,7 @@ internal static class RunnerEvents
         RunnerEvent.ActSkipped => (LogLevel.Error,
             "was handled although ActAsync() did not perform its side effect; " +
             "check idem_attention, and use the runner's effects instead"),
+        RunnerEvent.LeaseNotRenewed => (LogLevel.Warning, "could not renew an effect's lease"),
         RunnerEvent.EffectOvertaken => (LogLevel.Error,
             "took effect after its record was taken over or settled, so it may have happened twice"),
         _ => throw new ArgumentOutOfRangeException(nameof(what)),
