@@ -250,3 +250,15 @@ def a_try_that_the_pool_timed_out_is_never_committed(world):
     eventually(world.letters, {})
     eventually(lambda: world.backends("backend_xid IS NOT NULL"), [])
     expect(world.effects(), seconds)
+
+
+@scenario(since="1.5", edition="portable", only=["dotnet"])
+def a_role_that_cannot_wait_for_the_standby_is_warned(world):
+    for function in world.column("""SELECT oid::regprocedure::text FROM pg_proc
+                                    WHERE proname = 'pg_logical_emit_message'"""):
+        world.sql(f"REVOKE EXECUTE ON FUNCTION {function} FROM PUBLIC")
+    world.add_synchronous_standby()
+    runner = world.start()
+    for _ in range(2):
+        runner.handle("twice").wait()
+    expect(len(runner.logged("cannot wait for the synchronous standby")), 1)
