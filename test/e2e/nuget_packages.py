@@ -4,6 +4,7 @@ import contextlib
 import http.client
 import os
 import pathlib
+import subprocess
 import zipfile
 
 import pika
@@ -88,6 +89,10 @@ refusal = pathlib.Path(dotnet("mixed.log")).read_text(encoding="utf-8")
 ok("error IDEM001: IdemInbox 0.0.0-test does not work with IdemInbox.EntityFrameworkCore 0.0.0-old."
    " Give this project a PackageReference" in refusal,
    "mixed versions fail the build with the remedy, even as indirect references", refusal)
+
+# This shows that the package brings its native library.  test/kafka kills its consumers.
+handled = subprocess.check_output(["dotnet", PROGRAM, "kafka"], text=True, timeout=180)
+equal(handled.split(), ["a", "b"], "kafka: each record is handled once, in order")
 
 broker = pika.BlockingConnection(pika.URLParameters(os.environ["AMQP_URL"] + "?heartbeat=0"))
 channel = broker.channel()

@@ -1,10 +1,18 @@
 // A user's application, with one mode per package.
+using System.Runtime.InteropServices;
 using System.Text.Json;
 using Bookstore;
+using Confluent.Kafka;
 using IdemInbox;
 using Microsoft.EntityFrameworkCore;
 using Npgsql;
 using RabbitMQ.Client;
+
+if (args[0] == "kafka")
+{
+    await ConsumeMockClusterAsync();
+    return;
+}
 
 var builder = WebApplication.CreateSlimBuilder();
 var (mode, services) = (args[0], builder.Services);
@@ -32,6 +40,27 @@ var app = builder.Build();
 app.MapPost("/orders", (OrderPlaced order, BookstoreContext context) => context.Reserve("nuget-http", order))
     .RequireIdempotencyKey(options => options.Caller = _ => "test");
 await app.RunAsync($"http://127.0.0.1:{builder.Configuration["HTTP_PORT"]}");
+
+// Prints the ids that it handles. The cluster runs inside the producer.
+static async Task ConsumeMockClusterAsync()
+{
+    // As docs/kafka.md advises for a machine that has librdkafka-dev.
+    NativeLibrary.SetDllImportResolver(typeof(ConsumerConfig).Assembly, (name, assembly, path) =>
+        name == "librdkafka" && NativeLibrary.TryLoad("centos8-librdkafka", assembly, path, out var own) ? own : 0);
+    using var producer = new ProducerBuilder<string, string>([new("test.mock.num.brokers", "1")]).Build();
+    foreach (var id in "aab")
+        await producer.ProduceAsync("orders", new() { Key = "Dune", Headers = new() { { "message_id", [(byte)id] } } });
+    using var admin = new DependentAdminClientBuilder(producer.Handle).Build();
+    var cluster = admin.GetMetadata(TimeSpan.FromMinutes(3)).Brokers[0];
+
+    var settings = new ConsumerConfig { BootstrapServers = $"{cluster.Host}:{cluster.Port}", GroupId = "nuget-kafka" };
+    using var stop = new CancellationTokenSource();
+    await KafkaConsumer.RunAsync(settings, ["orders"], (work, _) =>
+    {
+        Console.WriteLine(work.Message.Id);
+        return work.Message.Id == "b" ? stop.CancelAsync() : Task.CompletedTask;
+    }, cancellation: stop.Token);
+}
 
 static async Task InsertAsync(
     NpgsqlConnection connection, string consumer, OrderPlaced order, CancellationToken cancellation)
