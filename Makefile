@@ -85,7 +85,7 @@ check-releases:
 	@test/update/run
 
 check-programs:
-	@test/update/programs/run
+	@test/update/programs/run $(LANGUAGES)
 
 bench:
 	@bench/run
