@@ -26,6 +26,11 @@ interface Internals {
   port?: number;
 }
 
+/** A wrapper may sit on the prototype, where only its source tells it from the driver's method. */
+function hasOriginalQuery(client: PoolClient): boolean {
+  return client.query.toString().includes('_pulseQueryQueue');
+}
+
 export class PgConnection {
   commitQuery = 'COMMIT';
   /** Whether BEGIN has been left to queryFirst(). */
@@ -78,12 +83,12 @@ export class PgConnection {
     return !this.hasSeenTrouble && this.internals.readyForQuery === true;
   }
 
-  /** Pipeline mode refuses them, and a program's own wrapper of query() may expect a promise. */
+  /** Pipeline mode refuses them, and a wrapper of query() may expect a promise, or look for BEGIN. */
   get takesCustomQueries(): boolean {
     const { connection, pipeline } = this.internals;
     // Early versions 8 have a writer of their own, which mangles messages that are sent together.
     if (!connection || 'writer' in connection) return false;
-    return !pipeline && connection.stream instanceof Socket && !Object.hasOwn(this.client, 'query');
+    return !pipeline && connection.stream instanceof Socket && hasOriginalQuery(this.client);
   }
 
   /** Has the statements sent in the same round trip as the COMMIT. */
