@@ -1,5 +1,5 @@
 // One transaction's hold on a connection of a node-postgres pool. The connection goes back only if
-// it is idle and outside of a transaction, and is destroyed otherwise.
+// it is idle and that transaction has ended, and is destroyed otherwise.
 
 import { type PgConnection, destroySocket } from './pg_connection.js';
 import type { PgPool } from './pg_pool.js';

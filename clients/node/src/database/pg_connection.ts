@@ -11,6 +11,7 @@ import { FirstQuery, type FirstStatement, type Parameter, type TextRow } from '.
 /** The key under which the transactions of fromPool() and fromDrizzle() have their PgConnection. */
 export const DIRECT = Symbol('direct');
 
+const BEGINS_TRANSACTION = /^(BEGIN|START TRANSACTION)/;
 const ENDS_TRANSACTION = /^(COMMIT|ROLLBACK|PREPARE TRANSACTION)/;
 const NO_SUCH_STATEMENT = '26000';
 const READY_AFTER_ERROR_MS = 1000;
@@ -38,7 +39,10 @@ export class PgConnection {
   isBroken = false;
   /** The client reports an error before the server has said that it is ready again. */
   isRecovering = false;
-  private isInTransaction = false;
+  /** Whether the server has answered a BEGIN since the connection was borrowed. */
+  hasBegun = false;
+  /** As the server reports it: idle (I), in a transaction (T), or in a failed one (E). */
+  private status = 'I';
   private hasSeenTrouble = false;
   private canPrepare: boolean | undefined;
   /** The prepared statements, by their texts. */
@@ -55,10 +59,11 @@ export class PgConnection {
         this.isBroken ||= isConnectionLost(error) && Reflect.get(Object(error), 'severity') !== 'ERROR';
       })
       .on('commandComplete', ({ text }: { text: string }) => {
+        this.hasBegun ||= BEGINS_TRANSACTION.test(text);
         this.hasSeenTrouble ||= ENDS_TRANSACTION.test(text);
       })
       .on('readyForQuery', ({ status }: { status: string }) => {
-        this.isInTransaction = status !== 'I';
+        this.status = status;
         this.isRecovering = false;
       });
   }
@@ -75,7 +80,9 @@ export class PgConnection {
   }
 
   get isReusable(): boolean {
-    return !this.isBroken && !this.isBusy && !this.isInTransaction;
+    // A program's tests may keep a transaction open, and turn each BEGIN into a savepoint.
+    const isInOuterTransaction = this.status === 'T' && !this.hasBegun;
+    return !this.isBroken && !this.isBusy && (this.status === 'I' || isInOuterTransaction);
   }
 
   /** Whether the server's answers show that the transaction is still open, and without an error. */

@@ -38,6 +38,7 @@ export class PgPool {
       connection = new PgConnection(client);
       this.connections.set(client, connection);
     }
+    connection.hasBegun = false;
     return connection;
   }
 
