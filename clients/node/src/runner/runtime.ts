@@ -41,17 +41,17 @@ export class Runtime<Tx> {
   private stopping: Promise<void> | undefined;
 
   constructor(
-    adapter: Adapter<Tx>, readonly consumer: string, options: CommonOptions,
+    adapter: Adapter<Tx>, readonly consumer: string, private readonly givenOptions: CommonOptions,
     { slots, connections }: { slots: number; connections: number },
   ) {
-    const { timeLimitMs = 60_000, graceMs = 20_000 } = options;
+    const { timeLimitMs = 60_000, graceMs = 20_000 } = givenOptions;
     if (!(timeLimitMs > 0 && isDuration(timeLimitMs) && isDuration(graceMs))) {
       throw new UsageError('timeLimitMs must be positive, graceMs not negative, and both finite');
     }
-    const checked = new Database(adapter, consumer, options);
+    const checked = new Database(adapter, consumer, givenOptions);
     this.logger = new CountingLogger(checked.logger);
-    this.options = { ...options, logger: this.logger };
-    this.effects = effectsOf(options);
+    this.options = { ...givenOptions, logger: this.logger };
+    this.effects = effectsOf(givenOptions);
     this.publishTimeoutMs = checked.publishTimeoutMs;
     this.graceMs = graceMs;
     this.log = new RunnerLog(consumer, this.logger);
@@ -101,6 +101,7 @@ export class Runtime<Tx> {
 
   /** Has the status show how connecting ends. */
   async start<T>(connect: () => Promise<T>): Promise<T> {
+    this.rereadOptions();
     try {
       const result = await this.shutdown.track(connect);
       this.health.started();
@@ -130,5 +131,11 @@ export class Runtime<Tx> {
       this.transactions.close();
       this.logger.flush();
     });
+  }
+
+  /** A program may complete its options until the start, and publish may be an inherited method. */
+  private rereadOptions(): void {
+    const publish = this.givenOptions.publish ?? this.options.publish;
+    Object.assign(this.options, this.givenOptions, { publish, logger: this.logger });
   }
 }
