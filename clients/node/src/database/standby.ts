@@ -17,6 +17,22 @@ export const AWAIT_STANDBY = `DO ${literal(`BEGIN
   END IF;
 EXCEPTION WHEN SQLSTATE 'ID000' THEN END`)}`;
 
+const ACCESS = `SELECT current_setting('synchronous_standby_names') <> '' AS "hasStandby",
+    has_language_privilege('plpgsql', 'USAGE')
+      AND bool_and(has_function_privilege(oid, 'EXECUTE')) AS "mayAwait"
+  FROM pg_proc WHERE proname = 'pg_logical_emit_message' AND proargtypes[2] = 'text'::regtype
+    AND pronamespace = 'pg_catalog'::regnamespace`;
+
+interface StandbyAccess {
+  hasStandby: boolean;
+  /** Every role may run AWAIT_STANDBY, unless the privileges have been revoked from PUBLIC. */
+  mayAwait: boolean;
+}
+
+export async function readStandbyAccess<Tx>(db: Database<Tx>): Promise<StandbyAccess> {
+  return (await db.rows(ACCESS))[0] as StandbyAccess;
+}
+
 /** Call it last in the transaction. */
 export async function awaitStandbyAtCommit<Tx>(db: Database<Tx>, tx: Tx): Promise<void> {
   const direct = directOf(tx);

@@ -25,7 +25,7 @@ export interface AttemptParts<Tx> {
   db: Database<Tx>;
   claims: Claims<Tx>;
   handler: Handler<Tx, Consumed>;
-  isPortable: boolean;
+  awaitsStandby: boolean;
 }
 
 export interface Tried {
@@ -87,12 +87,12 @@ export class Attempt<Tx> {
   }
 
   private async work(transaction: Transaction<Tx>, tx: Tx): Promise<Tried> {
-    const { runtime: { transactions }, db, claims, isPortable } = this.parts;
+    const { runtime: { transactions }, db, claims, awaitsStandby } = this.parts;
     // The limits that the claim sets do not apply to its own wait for a lock.
     if (!transactions.canCancel(transaction)) await transactions.setServerLimits(transaction, tx);
     const claim = await claims.claim(transaction, tx, this.task, this.fingerprint);
     const outcome = String(claim.value);
-    if (outcome === 'duplicate' && isPortable) await awaitStandbyAtCommit(db, tx);
+    if (outcome === 'duplicate' && awaitsStandby) await awaitStandbyAtCommit(db, tx);
     if (outcome !== 'claimed') return { outcome };
 
     // The time limit excludes the wait for the claim, and covers all repetitions after conflicts.

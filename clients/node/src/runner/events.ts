@@ -9,6 +9,7 @@ export enum LogEvent {
   BrokerRecovered = 'recovered: the broker is back',
   CannotStart = 'cannot start',
   RivalHandlers = "has two handlers in this process, which will run each other's retries; give each a consumer name of its own",
+  StandbyNotAwaited = 'cannot wait for the standby before it acknowledges a duplicate; grant this role USAGE on the language plpgsql and EXECUTE on pg_logical_emit_message()',
   ActInHandler = "calls act() inside a handler, where a retry can skip the side effect; use the runner's effects instead",
   WaitingForDatabase = 'waiting for the database',
   WaitingForBroker = 'waiting for the broker',

@@ -45,7 +45,7 @@ export function isRefusal(error: unknown): boolean {
 export class LetterStore<Tx> {
   constructor(
     private readonly db: Database<Tx>, private readonly transactions: Transactions<Tx>,
-    readonly installation: Installation,
+    readonly installation: Installation, private readonly awaitsStandby: boolean,
   ) {}
 
   /** Throws unless the inbox takes messages. */
@@ -189,7 +189,7 @@ export class LetterStore<Tx> {
     const { db } = this;
     return withFingerprint(db.fingerprint, (fingerprint) => db.commit(async (tx) => {
       const result = await work(tx, fingerprint);
-      if (this.installation.portable) await awaitStandbyAtCommit(db, tx);
+      if (this.awaitsStandby) await awaitStandbyAtCommit(db, tx);
       return result;
     }));
   }

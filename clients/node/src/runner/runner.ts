@@ -1,11 +1,13 @@
 import { Database } from '../database/database.js';
 import { type Installation, requireKeys } from '../database/installation.js';
+import { readStandbyAccess } from '../database/standby.js';
 import { UsageError, requireFunction } from '../messages/errors.js';
 import { Outbox } from '../outbox/outbox.js';
 import type { Adapter, Handler, Logger, Message, Published } from '../types.js';
 import { CatchUp } from './catch_up.js';
 import { Claims } from './claims.js';
 import { Dispatcher } from './dispatcher.js';
+import { LogEvent } from './events.js';
 import { Intake, parkingLane } from './intake.js';
 import { Lanes } from './lanes.js';
 import { LetterStore } from './letter_store.js';
@@ -32,6 +34,14 @@ function countSlots(adapter: Adapter<unknown> | undefined, wanted?: number): num
   if (slots <= available) return slots;
   throw new UsageError(maxConnections === 'embedded' ? 'an embedded database has only one slot'
     : `the pool needs at least ${String(slots + 1)} connections, one more than there are slots`);
+}
+
+/** Warns if there is a synchronous standby that the role cannot wait for. */
+async function mayAwaitStandby<Tx>(runtime: Runtime<Tx>): Promise<boolean> {
+  const db = new Database(runtime.transactions, runtime.consumer, runtime.options);
+  const { hasStandby, mayAwait } = await runtime.throughOutages(() => readStandbyAccess(db));
+  if (hasStandby && !mayAwait) runtime.log.write(LogEvent.StandbyNotAwaited);
+  return mayAwait;
 }
 
 /** The parts that need to know where the inbox is. */
@@ -173,7 +183,7 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
     const task = this.messageIntake.taskOf(message, envelope);
     const installation = await this.runnerRuntime.findInbox();
     if (task.key !== null) requireKeys(installation);
-    return this.assembleParts(installation).tries.runForTest(task);
+    return this.assembleParts(installation, { awaitsStandby: false }).tries.runForTest(task);
   }
 
   /** Lets running handlers finish within the grace period, and then ends their transactions. */
@@ -199,7 +209,8 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
   private async connect(): Promise<Started<Tx>> {
     const runtime = this.runnerRuntime;
     const installation = await runtime.waitForInbox();
-    const started = this.assembleParts(installation);
+    const awaitsStandby = installation.portable && await mayAwaitStandby(runtime);
+    const started = this.assembleParts(installation, { awaitsStandby });
     await this.waitUntilClaimable(started);
     runtime.runLoop(() => started.retryLoop.run());
     runtime.runLoop(() => started.outbox.keepSweeping());
@@ -212,15 +223,17 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
     await this.runnerRuntime.throughOutages(() => letters.check());
   }
 
-  private assembleParts(installation: Installation): Started<Tx> {
+  private assembleParts(
+    installation: Installation, { awaitsStandby }: { awaitsStandby: boolean },
+  ): Started<Tx> {
     const runtime = this.runnerRuntime;
     const { transactions, options, log } = runtime;
     const db = new Database(transactions, this.consumer, options);
-    const letters = new LetterStore(db, transactions, installation);
+    const letters = new LetterStore(db, transactions, installation, awaitsStandby);
     const outbox = new Outbox(runtime);
     const tries = new Tries({
       runtime, db, claims: new Claims(db, transactions.limits),
-      handler: this.handler as Handler<Tx, Consumed>, isPortable: installation.portable,
+      handler: this.handler as Handler<Tx, Consumed>, awaitsStandby,
     }, letters, outbox);
     const parts = {
       runtime, letters, tries, observer: new Observer(options, log),
