@@ -5,7 +5,7 @@ import type { PoolClient } from 'pg';
 import { UsageError, requireFunction } from './messages/errors.js';
 import type { Relay } from './outbox/relay.js';
 import { Runner } from './runner/runner.js';
-import type { Consumed, RelayOptions, RunnerOptions } from './runner/types.js';
+import type { Consumed, Delivery, RelayOptions, RunnerOptions } from './runner/types.js';
 import {
   type HostOptions, refuseOptions, runRelay, runTogether, withRunner,
 } from './sources/hosting.js';
@@ -66,7 +66,14 @@ async function consumeUntil<Tx>(
  * SIGINT. It outlasts outages of the broker and the database. What the handler sends is published
  * with the destination as the routing key, unless there is a publish option.
  */
-export async function consume<Tx = PoolClient>(
+export function consume<Tx = PoolClient>(
+  url: string, queue: string, handler: QueueHandler<Tx>, options?: ConsumeOptions<Tx, Published>,
+): Promise<void>;
+/** Mocks take their types from the last signature, and call its handler with a plain Delivery. */
+export function consume<Tx = PoolClient>(
+  url: string, queue: string, handler: Handler<Tx, Delivery<Buffer>>, options?: ConsumeOptions<Tx>,
+): Promise<void>;
+export async function consume<Tx>(
   url: string, queue: string, handler: QueueHandler<Tx>, options: ConsumeOptions<Tx, Published> = {},
 ): Promise<void> {
   checkNames(url, options.exchange, [queue]); // as a key, undefined would become a name

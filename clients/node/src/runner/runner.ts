@@ -128,6 +128,9 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
    * Waits until a claim would work, and starts the retry loop and the sweeper. Throws UsageError
    * if the inbox is missing or too old.
    */
+  // eslint-disable-next-line @typescript-eslint/unified-signatures -- so that then() accepts it
+  start(options: StartOptions | undefined): Promise<void>;
+  start(): Promise<void>;
   async start(options: StartOptions | null = null): Promise<void> {
     const starting = this.started();
     if (options?.wait === false) {
