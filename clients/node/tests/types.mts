@@ -2,10 +2,10 @@
 
 import { drizzle } from 'drizzle-orm/node-postgres';
 import { pgTable, text } from 'drizzle-orm/pg-core';
-import { type Delivery, Inbox, type Outgoing, Runner, type RunnerOptions } from 'idem-inbox';
+import { Inbox, type Outgoing, Runner } from 'idem-inbox';
 import { fromDrizzle, send as sendInDrizzle } from 'idem-inbox/drizzle';
 import { fromKysely, send as sendInKysely } from 'idem-inbox/kysely';
-import { type ConsumeOptions, consume } from 'idem-inbox/rabbitmq';
+import { consume } from 'idem-inbox/rabbitmq';
 import { type Kysely, type Transaction } from 'kysely';
 import type { Pool } from 'pg';
 
@@ -48,17 +48,3 @@ await consume('amqp://', 'q', (_, { properties, key }) => properties.routingKey 
 await runner.handle({ id: 1, key: 'k' });
 await drizzle(pool).transaction((tx) => sendInDrizzle(tx, 'web', 'q', '', { properties: { key: 'k' } }));
 await kysely.transaction().execute((tx) => sendInKysely(tx, 'web', 'q', null));
-
-// Programs for 1.4 make these objects themselves, as in their tests.
-const outgoing: Outgoing = { id: '', destination: '', body: Buffer.of(), headers: {} };
-const delivery: Delivery<Buffer> = {
-  ...outgoing, tryNumber: 1, signal: AbortSignal.abort(), send: () => Promise.resolve(''),
-};
-const options: RunnerOptions = { publish: (message: Outgoing) => message };
-new Runner(fromKysely(kysely, pool), 'c', (_, message: typeof delivery) => message, options);
-new Inbox(fromKysely(kysely, pool), 'c', options);
-options.publish?.(outgoing);
-declare const consumeOptions: ConsumeOptions<unknown>;
-consumeOptions satisfies RunnerOptions;
-consumeOptions.publish?.(outgoing);
-await Promise.all([{ id: 1 }].map(runner.handle, runner));

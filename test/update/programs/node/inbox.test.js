@@ -1,0 +1,68 @@
+// An Inbox, alone and together with a runner.
+'use strict';
+
+const assert = require('node:assert/strict');
+const { Inbox, InvalidMessage, RetryLater } = require('idem-inbox');
+const { fromPool } = require('idem-inbox/pg');
+const { nothing, program, throwing, until } = require('./world');
+
+const CLAIMED = { verdict: 'ack', outcome: 'claimed' };
+
+program('an inbox takes a publisher later, and gives it plain messages', async ({ adapter, name }) => {
+  const options = {};
+  const inbox = new Inbox(adapter, name, options);
+  const published = [];
+  options.publish = (message) => published.push(message);
+  const headers = { key: 'k', properties: { type: 't' }, note: '$idem_send', raw: Buffer.of(255) };
+  const { value: id } = await inbox.process({ id: 'a' },
+    (tx, message) => inbox.send(tx, message, 'out', 'x', headers));
+  assert.deepEqual(published, [{ id, destination: 'out', body: Buffer.from('x'), headers }]);
+});
+
+program("an error's text is stored with its cause, and keeps its beginning", async ({ inbox, letters }) => {
+  const errors = [new InvalidMessage('bad', { cause: new TypeError('no title') }), new Error('x'.repeat(5000))];
+  for (const [id, error] of errors.entries()) {
+    assert.deepEqual(await inbox().process({ id }, throwing(error)), { verdict: 'dead', error });
+  }
+  const [wrapped, long] = await letters();
+  assert.equal(wrapped.error, 'TypeError: no title; InvalidMessage: bad');
+  assert.match(long.error, /^Error: x{500}/);
+});
+
+program('an optimistic conflict is repeated while the version advances', async ({ inbox }) => {
+  let version = 0;
+  assert.deepEqual(await inbox({ attempts: 1 }).process({ id: 'a' }, () => {
+    if (++version > 4) return;
+    throw Object.assign(new Error(), { name: 'SequelizeOptimisticLockError', where: { id: 1, version } });
+  }), CLAIMED);
+});
+
+program('a redelivery need not wait for its stored copy', async ({ inbox, insert, inserted }) => {
+  const consumer = inbox({ retryForMs: Infinity });
+  assert.equal((await consumer.process({ id: 'a' }, throwing(new RetryLater()))).verdict, 'retry');
+  assert.equal(await consumer.retryDue(insert), 0);
+  assert.deepEqual(await consumer.process({ id: 'a' }, insert), CLAIMED);
+  assert.deepEqual(await inserted(), ['a']);
+});
+
+program('a handler may call act() with another consumer, id or database', async (world) => {
+  const { runner, inbox, adapter, name, newPool } = world;
+  const mailer = new Inbox(adapter, `${name} mail`);
+  const elsewhere = inbox({}, fromPool(newPool({ database: 'postgres' })));
+  const results = [];
+  await runner(async (_, message) => {
+    results.push(await mailer.act(message, nothing));
+    results.push(await inbox().act({ id: `${message.id} mail` }, nothing));
+    results.push(await elsewhere.act(message, nothing));
+  }).handle({ id: 'a' });
+  assert.deepEqual(results, [CLAIMED, CLAIMED, CLAIMED]);
+});
+
+program("act() outside a handler reports that handler's message as busy", async ({ runner, inbox }) => {
+  const other = inbox({ maxWaitMs: 0 });
+  let finish;
+  const handled = runner(() => new Promise((resolve) => { finish = resolve; })).handle({ id: 'a' });
+  await until(() => finish);
+  assert.deepEqual(await other.act({ id: 'a' }, nothing).finally(finish), { verdict: 'retry', outcome: 'busy' });
+  await handled;
+});
