@@ -71,6 +71,15 @@ def start_waits_for_a_missing_grant(world):
     expect_start_to_wait(world, "idem_fail", "SELECT idem_grant('app', 'consumer')")
 
 
+@scenario(since="1.5", any_edition=True)
+def the_log_gives_the_servers_hint_for_anothers_consumer(world):
+    runner = world.start()
+    world.sql("SELECT idem_register('orders', owner => 'postgres')")
+    runner.handle("a")
+    wait_until(lambda: runner.logged("idem_register()"))
+    expect(runner.logged("idem_grant()"), [])
+
+
 @scenario()
 def start_waits_for_the_right_to_its_consumer(world):
     world.sql("SELECT idem_register('orders', owner => 'postgres')")

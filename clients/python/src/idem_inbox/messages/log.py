@@ -15,7 +15,7 @@ def remedy(error: Exception) -> str:
     state, text = sqlstate(error), str(error)
     if state in MISSING and "idem_" in text and "does not exist" in text:
         return ". Install the inbox, or pass its schema as schema=..."
-    if state == "42501" and "idem_" in text:
+    if state == "42501" and "idem_" in text and "denied for consumer" not in text:
         return ". Run idem_grant() for this role. On Citus, connect to the coordinator."
     return ""
 
