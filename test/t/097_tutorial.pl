@@ -29,7 +29,9 @@ append_to_file("$checkout/idem_inbox.so", '');
 
 # "make try" makes a sandbox of its own; the packages are there already.
 delete @ENV{qw(IDEM_SANDBOX MAKEFLAGS MAKELEVEL)};
-local @ENV{qw(SANDBOX_INSTALLS COPT)} = qw(no -O0);
+local $ENV{SANDBOX_INSTALLS} = 'no';
+# It builds fastest with the flags that are in the cache, or else without optimization.
+local $ENV{COPT} = $ENV{IDEM_CCACHE} ? '-Werror' : '-O0';
 local $ENV{PG_CONFIG} = $ENV{PG_CONFIG} // 'pg_config';
 local $PostgreSQL::Test::Utils::timeout_default = 600;
 
