@@ -61,15 +61,13 @@ compile()
 (
     case $part in
         extension)
-            # This may run as root, whose files would lock the sandboxes out of their ccache.
-            IDEM_CCACHE='' PATH=$("$PG_CONFIG" --bindir):$PATH top=$built sandbox=$built \
-                sandbox_build COPT=-O0 with_llvm=no ;;
+            PATH=$("$PG_CONFIG" --bindir):$PATH top=$built sandbox=$built sandbox_build_quickly ;;
         python) /usr/bin/python3 -m compileall -q . ;;
         node)
             ln -s "$cache/node-adapters/node_modules" . && ln -s clients/node idem-inbox &&
                 node_modules/.bin/tsc -p clients/node ;;
         dotnet) dotnet publish test/contract/drivers/dotnet -o out --use-current-runtime \
-            -p:PublishReadyToRun=true ;;
+            -maxCpuCount:1 -p:PublishReadyToRun=true ;;
     esac
 )
 

@@ -39,6 +39,16 @@ has_dotnet()
     [[ $(dotnet --version 2>/dev/null) == [1-9][0-9].* ]]
 }
 
+# dotnet_build PROJECT OPTION...: in one process, because a second one takes longer
+# to start than it saves.  A single-file program does not accept that option.
+dotnet_build()
+{
+    case $1 in
+        *.cs) dotnet build "$@" ;;
+        *) dotnet build "$@" -maxCpuCount:1 ;;
+    esac
+}
+
 # What of the caller's environment or "make" command line goes inside.
 sandbox_keep="CI TERM COPT PG_CONFIG TESTS REGRESS ISOLATION PROVE_TESTS PAGES STRESS_SECONDS CRASH_ROUNDS CRASH_SEED \
     DATES ZONES LEAK_CALLS RANDOM_CALLS RANDOM_SEED FUZZ_SECONDS TARGETS \
@@ -239,7 +249,7 @@ sandbox_enter()
             if [[ $name == */build ]]; then
                 "$sandbox/src/$name" "$sandbox/dotnet"
             else
-                dotnet build "$sandbox/src/$name" -o "$sandbox/dotnet/$(basename "${name%.*}")" \
+                dotnet_build "$sandbox/src/$name" -o "$sandbox/dotnet/$(basename "${name%.*}")" \
                     --artifacts-path "$sandbox/dotnet.tmp"
             fi >"$sandbox/dotnet.log" ||
                 { cat "$sandbox/dotnet.log" >&2; die "could not dotnet build"; }
@@ -333,6 +343,20 @@ sandbox_build()
         fi
         echo "dynamic_library_path = '$pkglibdir:\$libdir'"
     } >"$sandbox/load.conf"
+}
+
+# sandbox_build for sources that are compiled only once, such as a release's.
+# Without optimization, most of the time would go into the server's headers.  A
+# compiler that cannot use the precompiled header reads its text instead.
+sandbox_build_quickly()
+{
+    local header=$sandbox/server.h flags="-O0 -g0"
+
+    cp "$(dirname "${BASH_SOURCE[0]}")/server.h" "$header"
+    gcc $("$PG_CONFIG" --cppflags --cflags --cflags_sl) $flags -w \
+        -I"$("$PG_CONFIG" --includedir-server)" -c "$header" || true
+    IDEM_CCACHE='' sandbox_build COPT="$flags -include $header" with_llvm=no
+    rm -f "$header.gch"
 }
 
 # Moves this shell to a new sandbox within the current one.  It has its own
