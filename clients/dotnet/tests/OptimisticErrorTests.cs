@@ -91,11 +91,13 @@ public class OptimisticErrorTests(ExtensionEdition edition) : VerdictsBase(editi
         Assert.Equal((1 + repeats, state), (runs, await States()));
     }
 
-    [Fact]
-    public async Task An_error_that_names_no_row_counts_after_its_repeats()
+    [Theory]
+    [InlineData(0, Verdict.Dead)]
+    [InlineData(60, Verdict.Retry)]
+    public async Task An_error_that_names_no_row_is_transient_after_its_repeats(int minutes, Verdict verdict)
     {
-        var consumer = Consumer(
-            Throws(new DbUpdateConcurrencyException()), options => options.Attempts = 1);
-        Assert.Equal(Verdict.Dead, (await consumer.HandleAsync(Message("a"))).Verdict);
+        var consumer = Consumer(Throws(new DbUpdateConcurrencyException()),
+            options => (options.Attempts, options.RetryFor) = (1, TimeSpan.FromMinutes(minutes)));
+        Assert.Equal(verdict, (await consumer.HandleAsync(Message("a"))).Verdict);
     }
 }

@@ -51,7 +51,7 @@ internal static class MessageErrors
     public static bool IsConflict(this Exception error) => IsOwnConflict(Decisive(error));
 
     // For EF Core's concurrency error. A lost race is repeated at once, and then transient. Anything
-    // else is the message's failure. Without a diagnosis, it is repeated and then counts as one.
+    // else is the message's failure. Without a diagnosis, it is taken for a lost race.
     public static void SetLostRace(this Exception error, bool lost) => error.Data[LostRaceKey] = lost;
 
     // The delay that a RetryLaterException asks for.
@@ -59,8 +59,7 @@ internal static class MessageErrors
         (Decisive(error) as RetryLaterException)?.After;
 
     public static Exception Decisive(this Exception error) =>
-        WithCauses(error).FirstOrDefault(each => OwnKind(each) != ErrorKind.Other || IsOwnConflict(each))
-        ?? error;
+        WithCauses(error).FirstOrDefault(each => OwnKind(each) != ErrorKind.Other) ?? error;
 
     // Depth first.
     private static IEnumerable<Exception> WithCauses(Exception? error) => error switch
@@ -91,7 +90,6 @@ internal static class MessageErrors
         HttpRequestException { HttpRequestError: HttpRequestError.ConnectionError or HttpRequestError.NameResolutionError }
             or HttpIOException or SocketException or TimeoutException or DbException { IsTransient: true } => ErrorKind.Transient,
         OperationCanceledException => ErrorKind.Transient,      // a timeout: the caller's own cancellation is not classified
-        // An exception may override Data, and return null.
-        _ => error.Data?[LostRaceKey] is true ? ErrorKind.Transient : ErrorKind.Other,
+        _ => IsOwnConflict(error) ? ErrorKind.Transient : ErrorKind.Other,
     };
 }
