@@ -10,10 +10,27 @@ namespace IdemInbox;
 //
 // A row's xmin shows that this transaction wrote it, but not whether it updated or inserted it.
 // A row that the handler inserts and then loads is no stale copy, so rows are checked only in the
-// tables whose statistics have counted an update or a delete since the request began.
+// tables whose statistics have counted an update or a delete since the request began. A session's
+// counts include those of its earlier transactions, and so they are read twice.
 internal sealed class DirectWrites(
-    NpgsqlConnection connection, ITable[] tables, Dictionary<ITable, TableActivity> countsBefore)
+    NpgsqlConnection connection, ITable[] tables, Dictionary<ITable, long> countsBefore)
 {
+    // The updates and deletes of each table, with its partitions. This locks none of them.
+    private const string Counts = """
+        WITH RECURSIVE part(number, oid) AS (
+            SELECT number, c.oid
+            FROM unnest($1, $2) WITH ORDINALITY t(prefix, name, number)
+            JOIN pg_class c ON c.relkind IN ('r', 'p') AND c.oid = CASE
+                WHEN prefix = ''
+                  OR has_schema_privilege(to_regnamespace(nullif(rtrim(prefix, '.'), '')), 'USAGE')
+                THEN to_regclass(prefix || name) END
+            UNION ALL
+            SELECT number, inhrelid FROM part JOIN pg_inherits ON inhparent = part.oid)
+        SELECT number::int,
+            sum(pg_stat_get_xact_tuples_updated(oid) + pg_stat_get_xact_tuples_deleted(oid))::bigint
+        FROM part GROUP BY number
+        """;
+
     // A row that we can see although its writer is still running is ours, or a savepoint's.
     // The id is xmin widened to 64 bits. pg_xact_status() refuses one from the future, which is
     // where that of a very old row can seem to be; ours are just beyond the snapshot at most.
@@ -32,7 +49,7 @@ internal sealed class DirectWrites(
     {
         var connection = (NpgsqlConnection)context.Database.GetDbConnection();
         var tables = context.Model.GetRelationalModel().Tables.ToArray();
-        return new(connection, tables, await TableActivity.ReadAsync(connection, tables, cancellation));
+        return new(connection, tables, await CountAsync(connection, tables, cancellation));
     }
 
     public async Task<HashSet<IUpdateEntry>> FindAsync(
@@ -40,8 +57,8 @@ internal sealed class DirectWrites(
     {
         if (entries.Count == 0)
             return [];
-        var changed = (await TableActivity.ReadAsync(connection, tables, cancellation))
-            .Where(count => count.Value.Changes != countsBefore.GetValueOrDefault(count.Key).Changes)
+        var changed = (await CountAsync(connection, tables, cancellation))
+            .Where(count => count.Value != countsBefore.GetValueOrDefault(count.Key))
             .Select(count => count.Key).ToHashSet();
         var rows = entries.SelectMany(entry => RowOwner(entry.EntityType).GetTableMappings()
             .Where(mapping => changed.Contains(mapping.Table))
@@ -62,6 +79,19 @@ internal sealed class DirectWrites(
             await reader.NextResultAsync(cancellation);
         }
         return found;
+    }
+
+    private static async Task<Dictionary<ITable, long>> CountAsync(
+        NpgsqlConnection connection, ITable[] tables, CancellationToken cancellation)
+    {
+        await using var command = connection.Command(Counts, [
+            Sql.Value(Array.ConvertAll(tables, table => Sql.Prefix(table.Schema))),
+            Sql.Value(Array.ConvertAll(tables, table => Sql.Identifier(table.Name)))]);
+        await using var reader = await command.ExecuteReaderAsync(cancellation);
+        var counts = new Dictionary<ITable, long>();
+        while (await reader.ReadAsync(cancellation))
+            counts[tables[reader.GetInt32(0) - 1]] = reader.GetInt64(1);
+        return counts;
     }
 
     // An entity in a JSON column lives in its owner's row, and its key begins with the owner's.

@@ -103,22 +103,24 @@ public static class ContextConsumer
             {
                 await using var transaction = await ContextTransaction.BeginAsync(context, cancellation);
                 using var origins = new EntityOrigins(context);
-                var entities = new BatchEntities(context, origins);
+                using var entities = new BatchEntities(context, origins);
                 transaction.Hold(await work(transaction.Connection, async pending =>
                 {
-                    await entities.BeforeMessageAsync(cancellation);
+                    entities.BeforeMessage();
                     try
                     {
                         await handler(context, new(pending, transaction.Connection, scope.ServiceProvider), cancellation);
                         await transaction.SaveAsync(cancellation);
                     }
-                    catch (Exception error) when (error.Find<DbUpdateConcurrencyException>() is { } cause)
+                    catch (Exception error) when (!cancellation.IsCancellationRequested)
                     {
-                        OptimisticErrors.Diagnose(cause, pending.Message, origins);
+                        entities.RefuseIfHeld();    // which may have caused the error
+                        if (error.Find<DbUpdateConcurrencyException>() is { } cause)
+                            OptimisticErrors.Diagnose(cause, pending.Message, origins);
                         throw;
                     }
-                    await entities.AfterMessageAsync(cancellation);
                 }));
+                entities.RefuseIfHeld();
                 await transaction.CommitAsync(cancellation);
             });
         }

@@ -1,4 +1,6 @@
+using System.Collections;
 using Microsoft.EntityFrameworkCore.ChangeTracking;
+using Microsoft.EntityFrameworkCore.Metadata;
 
 namespace IdemInbox;
 
@@ -10,6 +12,13 @@ internal static class TrackedMembers
 
     public static List<MemberEntry> ModifiedMembers(this EntityEntry entry) =>
         [.. entry.AllProperties().Concat<MemberEntry>(entry.ComplexCollections).Where(member => member.IsModified)];
+
+    public static object? ValueIn(this IPropertyBase member, object? instance) =>
+        instance == null ? null : member.GetGetter().GetClrValue(instance);
+
+    // The objects in the value of a navigation or a complex property.
+    public static List<object?> ItemsOf(this IPropertyBase member, object? value) =>
+        value == null ? [] : member.IsCollection ? [.. ((IEnumerable)value).Cast<object?>()] : [value];
 
     public static void Revert(this MemberEntry member)
     {

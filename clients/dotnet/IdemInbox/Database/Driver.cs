@@ -7,6 +7,9 @@ namespace IdemInbox;
 // Claims on the connection, calls handle for each new message, and returns a claim that it holds, if any.
 internal delegate Task<IClaim?> ConsumerTransaction(NpgsqlConnection connection, Func<PendingMessage, Task> handle);
 
+// From a driver whose handler works only with one message in a transaction. No message has failed.
+internal sealed class BatchRefusedException(string reason) : Exception(reason);
+
 // The connections and the handler of a consumer or a runner: with Npgsql here, and with a DbContext
 // in the EF Core package.
 internal interface IDriver

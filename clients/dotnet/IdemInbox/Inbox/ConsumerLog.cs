@@ -35,6 +35,8 @@ internal sealed partial class ConsumerLog(ILogger log, string consumer)
         LogSlow(log, consumer, shown, time, room > 0 ? "go ahead" : "wait for it");
     }
 
+    public void BatchRefused(string reason) => LogBatchRefused(log, consumer, reason);
+
     // For a hosted service, whose unhandled exception would stop the host.
     public async Task WatchAsync(string job, Func<Task> run, CancellationToken stopping)
     {
@@ -78,6 +80,10 @@ internal sealed partial class ConsumerLog(ILogger log, string consumer)
         "the retry is still running after {Time}, and the other retries {Consequence}")]
     private static partial void LogSlow(
         ILogger log, string consumer, string messageId, TimeSpan time, string consequence);
+
+    [LoggerMessage(LogLevel.Information,
+        "Consumer '{Consumer}' now commits each message of a batch separately, because {Reason}")]
+    private static partial void LogBatchRefused(ILogger log, string consumer, string reason);
 
     [LoggerMessage(LogLevel.Warning, "{Job} of {Consumer} failed and will be retried")]
     private static partial void LogFailure(ILogger log, string job, string consumer, Exception error);

@@ -21,6 +21,7 @@ public sealed partial class InboxConsumer
     private readonly ConsumerLog log;
     private readonly LetterStore letters;
     private int failedCalls;
+    private bool refusesBatches;
 
     /// <summary>For an application without a host; others call AddIdemInboxConsumer().</summary>
     /// <param name="database">The database with the inbox.</param>
@@ -97,9 +98,21 @@ public sealed partial class InboxConsumer
 
     private async Task DecideAsync(PendingMessage[] run, CancellationToken cancellation)
     {
+        if (run.Length > 1 && refusesBatches)
+        {
+            await DecideEachAsync(run, cancellation);
+            return;
+        }
         var first = run[0];
         for (var failures = 0; await TryCommitAsync(run, cancellation) is { } error;)
         {
+            if (error is BatchRefusedException)
+            {
+                if (!Interlocked.Exchange(ref refusesBatches, true))
+                    log.BatchRefused(error.Message);
+                await DecideEachAsync(run, cancellation);
+                return;
+            }
             var (kind, claimed) = (error.Kind(), first.Outcome != null);
             if (run.Length > 1 && CommitGuard.WasTriggered(error))
                 throw ClaimTransaction.Ended();
@@ -132,6 +145,22 @@ public sealed partial class InboxConsumer
         await SettleAsync(run, cancellation);
     }
 
+    // As in a batch, a claim that fails decides for the rest, which would each wait for the same timeout.
+    private async Task DecideEachAsync(PendingMessage[] run, CancellationToken cancellation)
+    {
+        PendingMessage? tried = null;
+        foreach (var pending in run)
+        {
+            if (tried is { Outcome: null, Result.Verdict: Verdict.Retry })
+            {
+                pending.Result = tried.Result;
+                continue;
+            }
+            await DecideAsync([pending], cancellation);
+            tried = pending;
+        }
+    }
+
     private bool IsWorthWaiting(PendingMessage pending, ErrorKind kind) =>
         kind is ErrorKind.Transient or ErrorKind.LostConnection
         || (kind == ErrorKind.Other && pending.Message.Stream != null && options.Attempts == null);
@@ -153,6 +182,11 @@ public sealed partial class InboxConsumer
                     foreach (var pending in run)
                         trace.Record(pending.Outcome!.Value);
                     return null;
+                }
+                catch (BatchRefusedException refusal)
+                {
+                    trace.SkipCounting();
+                    return refusal;
                 }
                 catch (Exception error) when (!cancellation.IsCancellationRequested)
                 {

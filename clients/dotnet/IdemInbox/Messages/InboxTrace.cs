@@ -67,6 +67,9 @@ internal sealed class InboxTrace : IDisposable
 
     public void Fail(Exception error) => activity?.AddException(error);
 
+    // The messages have not failed, and the transactions that repeat them will count them.
+    public void SkipCounting() => recorded = count;
+
     public Outcome Record(Outcome outcome)
     {
         recorded++;

@@ -55,13 +55,6 @@ internal static class StoredValues
         entry.CanHaveOriginalValue(property)
             ? entry.GetOriginalValue(property) : entry.GetCurrentValue(property);
 
-    public static object? ValueIn(this IPropertyBase member, object? instance) =>
-        instance == null ? null : member.GetGetter().GetClrValue(instance);
-
-    // The objects in the value of a navigation or a complex property.
-    public static List<object?> ItemsOf(this IPropertyBase member, object? value) =>
-        value == null ? [] : member.IsCollection ? [.. ((IEnumerable)value).Cast<object?>()] : [value];
-
     // For a simple or a complex property.
     public static bool AreSame(IPropertyBase member, object? left, object? right)
     {
@@ -84,8 +77,21 @@ internal static class StoredValues
         if (mapping.Converter is { } converter)
             return StructuralComparisons.StructuralEqualityComparer.Equals(
                 converter.ConvertToProvider(left), converter.ConvertToProvider(right));
-        return mapping.StoreType is "json" or "jsonb"
-            && JsonSerializer.Serialize(left) == JsonSerializer.Serialize(right);
+        return mapping.StoreType is "json" or "jsonb" && AreSameJson(left, right);
+    }
+
+    // A value that cannot be compared counts as changed. The handler may have disposed of its
+    // JsonDocument, and a class may need the data source's own serializer options.
+    private static bool AreSameJson(object left, object right)
+    {
+        try
+        {
+            return JsonSerializer.Serialize(left) == JsonSerializer.Serialize(right);
+        }
+        catch (Exception error) when (error is InvalidOperationException or JsonException or NotSupportedException)
+        {
+            return false;
+        }
     }
 
     // Builds Set<T>().Where(row => ids.Contains(row.Id)).Select(row => new object[] { row.Id, ... }).
