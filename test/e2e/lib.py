@@ -61,10 +61,17 @@ def create_database(name, schema="public"):
 
 def queues():
     """How many messages each of RabbitMQ's has, delivered ones among them."""
-    listing = subprocess.run(
-        ["/usr/lib/rabbitmq/bin/rabbitmqctl", "-q", "--no-table-headers", "list_queues",
-         "name", "messages"], capture_output=True, text=True, check=True)
-    return {name: int(n) for name, n in (line.split() for line in listing.stdout.splitlines())}
+    time.sleep(1)  # for messages that were published without a confirmation
+    # Tests poll this, and rabbitmqctl would keep a core busy with starting Erlang.
+    program = """lists:foreach(
+        fun([{name, {resource, _, _, Name}}, {messages, N}]) -> io:format("~s ~b~n", [Name, N]) end,
+        rabbit_amqqueue:info_all(<<"/">>, [name, messages])).\n"""
+    *lines, result = subprocess.check_output(
+        ["erl_call", "-address", "127.0.0.1:" + os.environ["RABBITMQ_DIST_PORT"], "-R", "-e",
+         "-fetch_stdout"], input=program, text=True).splitlines()
+    if result != "{ok, ok}":
+        raise RuntimeError(f"could not list the queues: {result}")
+    return {name: int(n) for name, n in map(str.split, lines)}
 
 
 def dotnet(program):
