@@ -11,7 +11,6 @@
 # Inside is an ordinary user (initdb refuses root) with an environment of
 # known content, $sandbox is the temporary directory and $sandbox/src the
 # copy.  Outside stays behind and cleans up, however the script ends.
-# SANDBOX_PARENT names another place for the temporary directory, such as a tmpfs.
 #
 # $top is the work tree.  Everything that these functions have to say goes to
 # standard error.
@@ -224,7 +223,7 @@ sandbox_enter()
         tmp=${TMPDIR:-/tmp}
     fi
 
-    sandbox=$(mktemp -d "${SANDBOX_PARENT:-$tmp}/idem_inbox.XXXXXX")
+    sandbox=$(mktemp -d "$tmp/idem_inbox.XXXXXX")
     trap sandbox_leave EXIT
     trap 'exit 130' INT
     trap 'exit 143' TERM HUP
