@@ -310,29 +310,3 @@ testDrivers('nothing is acknowledged while the synchronous standby is away', asy
     await Promise.all(consumers.map((consumer) => consumer.stop()));
   }
 }, DRIVERS.slice(1, 2));
-
-testPool('a role that may not wait for the standby is warned once, and works', async (world) => {
-  const { runner, logged } = world;
-  const local = { options: '-c synchronous_commit=local' };
-  const admin = newPool('portable', { ...local, user: 'postgres' });
-  const { rows: [{ privilege }] } = await admin.query(`SELECT
-      'EXECUTE ON FUNCTION ' || string_agg(oid::regprocedure::text, ', ') AS privilege
-    FROM pg_proc WHERE proname = 'pg_logical_emit_message'`);
-  async function setStandby(names) {
-    await admin.query(`ALTER SYSTEM SET synchronous_standby_names = '${names}'`);
-    await admin.query('SELECT pg_reload_conf()');
-    await until(async () => await world.value('SHOW synchronous_standby_names') === names);
-  }
-  try {
-    await admin.query(`REVOKE ${privilege} FROM PUBLIC`);
-    await setStandby('away');
-    const consumer = runner(nothing, {}, fromPool(newPool('portable', local)));
-    for (const redelivered of [false, false, true]) await consumer.handle({ id: 'a', redelivered });
-    await consumer.stop();
-    assert.equal(logged.length, 1);
-    assert.match(logged[0], /^warn .*cannot wait for the standby/);
-  } finally {
-    await setStandby('');
-    await admin.query(`GRANT ${privilege} TO PUBLIC`);
-  }
-});

@@ -12,7 +12,7 @@ from psycopg_pool import AsyncConnectionPool
 from callbacks import nothing, wait_until
 from drivers import resolved
 from idem_inbox import Message
-from idem_inbox.psycopg import AsyncRunner, Runner
+from idem_inbox.psycopg import AsyncRunner
 from idem_inbox.runtime.threads import run_blocking
 from relay import Relay
 
@@ -251,14 +251,3 @@ def test_a_wait_that_times_out_costs_an_async_pool_no_connection(no_loops):
             await exhaust_and_recover(pool, runner)
 
     asyncio.run(main())
-
-
-def test_a_role_that_cannot_wait_for_the_standby_gets_a_warning(world, caplog):
-    address = "dbname=portable user=app options='-c synchronous_commit=local'"
-    with psycopg.connect(dbname="portable", autocommit=True) as admin:
-        admin.execute("REVOKE USAGE ON LANGUAGE plpgsql FROM PUBLIC")
-        try:
-            with standby_away(world), Runner(address, world.consumer, print):
-                assert "cannot wait for the standby" in caplog.text
-        finally:
-            admin.execute("GRANT USAGE ON LANGUAGE plpgsql TO PUBLIC")

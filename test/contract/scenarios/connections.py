@@ -252,7 +252,7 @@ def a_try_that_the_pool_timed_out_is_never_committed(world):
     expect(world.effects(), seconds)
 
 
-@scenario(since="1.5", edition="portable", only=["dotnet"])
+@scenario(since="1.5", edition="portable")
 def a_role_that_cannot_wait_for_the_standby_is_warned(world):
     for function in world.column("""SELECT oid::regprocedure::text FROM pg_proc
                                     WHERE proname = 'pg_logical_emit_message'"""):
@@ -261,4 +261,4 @@ def a_role_that_cannot_wait_for_the_standby_is_warned(world):
     runner = world.start()
     for _ in range(2):
         runner.handle("twice").wait()
-    expect(len(runner.logged("cannot wait for the synchronous standby")), 1)
+    expect(len(runner.logged("cannot wait for the standby")), 1)

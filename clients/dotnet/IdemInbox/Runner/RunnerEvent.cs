@@ -42,7 +42,7 @@ internal static class RunnerEvents
         RunnerEvent.WaitingForBroker => (LogLevel.Warning, "waiting for the broker"),
         RunnerEvent.ConnectionsDiscarded => (LogLevel.Warning, "discarded its connections"),
         RunnerEvent.CannotAwaitStandby => (LogLevel.Warning,
-            "cannot wait for the synchronous standby before it acknowledges a duplicate; grant this role " +
+            "cannot wait for the standby before it acknowledges a duplicate; grant this role " +
             "USAGE on the language plpgsql and EXECUTE on pg_logical_emit_message()"),
         RunnerEvent.TakeFailed =>
             (LogLevel.Warning, "cannot take stored messages, and is waiting for the database"),
