@@ -5,7 +5,7 @@
 # the first, and TIMINGS=no the last.
 #
 # Packages: rabbitmq-server
-# Dotnet: bench/frameworks/Frameworks.csproj
+# Dotnet: bench/frameworks/build
 
 set -eu
 . "$(dirname "$0")/lib.sh"
@@ -13,7 +13,7 @@ set -eu
 . "$here/../test/lib/rabbitmq.sh"
 
 sandbox=$IDEM_SANDBOX
-program=$sandbox/dotnet/Frameworks/Frameworks.dll
+program=$sandbox/dotnet/OptimizedFrameworks/Frameworks.dll
 [ -e "$program" ] || die "this needs the .NET SDK 10"
 messages=${MESSAGES:-20000}
 kills=${KILLS:-5}
@@ -23,6 +23,7 @@ own_server "shared_preload_libraries = 'idem_inbox, pg_stat_statements'" \
     "fsync = on" "track_commit_timestamp = on" "max_connections = 100" \
     "wal_keep_size = 4GB" "shared_buffers = 1GB"
 trap 'kill $(jobs -p) 2>/dev/null || true
+      kill -KILL "${consumer:-}" 2>/dev/null || true
       pg_ctl -D "$data" -s -m immediate stop 2>/dev/null || true; rm -rf "$work"' EXIT
 start_own
 read -r amqp dist epmd relay <<<"$(free_ports 4)"
@@ -80,6 +81,7 @@ end()
 {
     kill -KILL "$consumer"
     wait "$consumer" 2>/dev/null || true
+    consumer=
 }
 
 # publish FIRST LAST PER_SECOND: and waits until all have been done, or nothing
@@ -98,13 +100,27 @@ publish()
     done
 }
 
-# drain: waits until all messages are acknowledged
+# drain: waits until all messages are acknowledged, or for a minute
 drain()
 {
+    local deadline=$((SECONDS + 60))
+
     until [ "$(/usr/lib/rabbitmq/bin/rabbitmqctl -q list_queues name messages | awk -v q="$QUEUE" '$1 == q { print $2 }')" = 0 ]; do
+        [ "$SECONDS" -lt "$deadline" ] || break
         sleep 1
     done
 }
+
+# describe_stall SYSTEM: what may explain why it has left messages unprocessed
+describe_stall()
+{
+    echo "$1 has left messages unprocessed; on a busy machine, raise PATIENCE"
+    tail -n 40 "$work/consumer.log"
+    /usr/lib/rabbitmq/bin/rabbitmqctl -q list_queues name messages messages_unacknowledged | awk '$2 != 0'
+    grep -oE '(ERROR|FATAL): .*' "$work/log" | sort | uniq -c
+    [[ $1 != wolverine_* ]] ||
+        sql -c "SELECT status, count(*) FROM wolverine.wolverine_incoming_envelopes GROUP BY 1"
+} >&2
 
 # ticks PID: user and system time, in hundredths of a second
 ticks()
@@ -126,7 +142,8 @@ server_ticks()
 flow()
 {
     sql -c "SELECT round(count(*) / extract(epoch FROM max(t) - min(t)))
-            FROM (SELECT pg_xact_commit_timestamp(xmin) t FROM stock_item WHERE id BETWEEN $1 AND $2) s"
+            FROM (SELECT pg_xact_commit_timestamp(xmin) t FROM stock_item
+                  WHERE reserved > 0 AND id BETWEEN $1 AND $2) s"
 }
 
 # inbox_size: of all tables but those that every system has
@@ -218,7 +235,7 @@ percentiles()
 # how long the clean-up took
 many_handlers()
 {
-    local first=$((warm + 1)) last=$((warm + messages)) start size
+    local first=$((warm + 1)) last=$((warm + messages)) start size unprocessed
 
     fresh "$1.16.$round" "$last"
     size=$(inbox_size)
@@ -228,9 +245,10 @@ many_handlers()
     start=$(sql -c "SELECT pg_current_wal_insert_lsn()")
     client=$(ticks "$consumer") server=$(server_ticks)
     publish $first "$last" 100000
-    if [ "$(sql -c "SELECT count(*) FROM stock_item WHERE reserved = 0")" != 0 ]; then
-        tail -n 40 "$work/consumer.log" >&2
-        die "$1 has processed nothing for ${PATIENCE:-30} s; on a busy machine, raise PATIENCE"
+    unprocessed=$(sql -c "SELECT count(*) FROM stock_item WHERE reserved = 0")
+    if [ "$unprocessed" != 0 ]; then
+        describe_stall "$1"
+        echo "- ${names[$1]}: $unprocessed in run $round" >>"$work/stalls"
     fi
     client=$(calc "($(ticks "$consumer") - $client) * 10000 / $messages" %.0f)
     server=$(calc "($(server_ticks) - $server) * 10000 / $messages" %.0f)
@@ -289,6 +307,7 @@ survive()
     end
     survived=$(sql -F ' | ' -c "SELECT count(*) FILTER (WHERE reserved = 0),
         count(*) FILTER (WHERE reserved > 1) FROM stock_item")
+    [[ $survived == "0 "* ]] || describe_stall "$1"
     echo "$1: killed $killed times, $SECONDS s" >&2
 }
 
@@ -298,6 +317,7 @@ declare -A names=(
     [idem_npgsql]="idem_inbox, Npgsql"
     [idem_batch]="idem_inbox, Npgsql, one round trip"
     [idem_efcore]="idem_inbox, EF Core"
+    [idem_runner]="idem_inbox, runner with EF Core"
     [idem_masstransit]="idem_inbox, MassTransit's filter"
     [idem_wolverine]="idem_inbox, Wolverine's middleware"
     [cap]="CAP"
@@ -315,7 +335,7 @@ version()
     sed -n "s/.*Include=\"$1\" Version=\"\(.*\)\".*/\1/p" "$here/frameworks/Frameworks.csproj"
 }
 
-systems=${SYSTEMS:-npgsql efcore idem_npgsql idem_batch idem_efcore idem_masstransit idem_wolverine
+systems=${SYSTEMS:-npgsql efcore idem_npgsql idem_batch idem_efcore idem_runner idem_masstransit idem_wolverine
     masstransit cap wolverine wolverine_inline wolverine_durable wolverine_partitioned}
 
 cat <<EOF
@@ -339,6 +359,14 @@ for round in $(seq "$rounds"); do
         echo "| ${names[$system]} | $one | $client | $server | $latency | $cleaning |" >>"$work/timings"
     done
 done
+if [ -e "$work/stalls" ]; then
+    cat <<EOF
+
+These messages were still unprocessed after ${PATIENCE:-30} seconds without progress, and the rates leave them out:
+
+$(cat "$work/stalls")
+EOF
+fi
 if [ "${TIMINGS:-yes}" = yes ]; then
     cat <<EOF
 
@@ -354,7 +382,7 @@ if [ "$kills" -gt 0 ]; then
 
 With the consumer killed up to $kills times, and PostgreSQL crashed before the second kill:
 
-| System | Lost | Processed twice |
+| System | Unprocessed | Processed twice |
 |---|--:|--:|
 EOF
     for system in $systems; do
