@@ -50,6 +50,12 @@ source := $(patsubst ./,,$(dir $(firstword $(MAKEFILE_LIST))))
 version := $(shell sed -n 's/^   "version": "\(.*\)",$$/\1/p' $(source)META.json)
 PG_CONFIG ?= pg_config
 
+# In PROVE_TESTS, test/t/ is short for test/extension/t/.
+ifneq ($(filter test/t/%,$(PROVE_TESTS)),)
+override PROVE_TESTS := $(PROVE_TESTS:test/t/%=test/extension/t/%)
+export PROVE_TESTS
+endif
+
 ifneq ($(filter $(own_targets),$(MAKECMDGOALS)),)
 
 # These bring what they need, PostgreSQL included, so they must work where
@@ -75,17 +81,28 @@ check-full:
 	@SUITE=full test/run
 
 check-all:
-	@test/versions/run
+	@tools/versions/run
 
-check-bad-days check-citus check-contract check-kafka check-rabbitmq check-tls \
-check-clients check-console check-dates check-e2e check-package check-portable check-schema-tools check-storm:
-	@test/$(@:check-%=%)/run
+check-portable:
+	@test/extension/portable/run
+
+check-bad-days check-clients check-contract check-kafka check-rabbitmq check-tls:
+	@test/runner/$(subst -,_,$(@:check-%=%))/run
+
+check-citus check-e2e check-schema-tools:
+	@test/examples/$(@:check-%=%)/run
+
+check-dates check-storm model fuzz sqlsmith:
+	@test/stress/$(@:check-%=%)/run
+
+check-console:
+	@clients/python/tests/console/run
 
 check-releases:
-	@test/update/run
+	@test/upgrade/run
 
 check-programs:
-	@test/update/programs/run $(LANGUAGES)
+	@test/upgrade/programs/run $(LANGUAGES)
 
 bench:
 	@bench/run
@@ -95,14 +112,11 @@ dist:
 	@git archive --format zip --prefix idem_inbox-$(version)/ \
 		--output idem_inbox-$(version).zip HEAD
 
-demo try model fuzz sqlsmith:
-	@test/$@/run
-
 portable:
 	@portable/join >portable/idem_inbox.sql
 
 example-bookstore example-dotnet:
-	@test/demo/$(@:example-%=%)
+	@tools/demo/$(@:example-%=%)
 
 NUPKG_DIR ?= clients/dotnet/packages
 pack-dotnet:
@@ -112,14 +126,14 @@ PACKAGE_DIR ?= clients/packages
 pack-python pack-node:
 	@clients/pack $(@:pack-%=%) "$(PACKAGE_DIR)"
 
-analyse coverage lint:
-	@test/tools/$@/run
+demo try analyse coverage lint check-package:
+	@tools/$(@:check-%=%)/run
 
 format version:
-	@test/tools/$@/run --fix
+	@tools/$@/run --fix
 
 sanitize valgrind:
-	@test/sanitize/run $@
+	@test/stress/sanitize/run $@
 
 else
 
@@ -134,7 +148,7 @@ install_script = idem_inbox--$(sql_version).sql
 DATA_built = $(install_script) $(update_script)
 DATA = $(call find,update/%.sql,update/%.sql) update/idem_inbox_early_dump.sed
 MODULE_big = idem_inbox
-# A folder for each layer, see docs/architecture.md.
+# A folder for each layer, see docs/internals/architecture.md.
 OBJS = $(sort $(patsubst $(source)%.c,%.o,$(wildcard $(source)src/*/*.c)))
 PG_CPPFLAGS = -I$(srcdir)/src
 PGFILEDESC = "idem_inbox - process each message once"
@@ -154,14 +168,14 @@ export PGOPTIONS += -c idem_inbox.lone_claim=off -c idem_inbox.lease=0
 # The outputs are those of one encoding and one collation.
 ENCODING = UTF8
 NO_LOCALE = 1
-launcher = --launcher='$(srcdir)/test/lib/launcher $(bindir)/psql'
+launcher = --launcher='$(srcdir)/test/support/launcher $(bindir)/psql'
 REGRESS = $(call find,sql/%.sql,%)
-ISOLATION = $(call find,test/specs/%.spec,%)
+ISOLATION = $(call find,test/extension/specs/%.spec,%)
 REGRESS_OPTS = $(launcher)
 # PostgreSQL 16 took the expected outputs out of --inputdir.
-ISOLATION_OPTS = $(launcher) --inputdir=$(srcdir)/test \
-	$(if $(filter-out 15,$(MAJORVERSION)),--expecteddir=$(srcdir)/test)
-PROVE_TESTS = test/t/*.pl
+ISOLATION_OPTS = $(launcher) --inputdir=$(srcdir)/test/extension \
+	$(if $(filter-out 15,$(MAJORVERSION)),--expecteddir=$(srcdir)/test/extension)
+PROVE_TESTS = test/extension/t/*.pl
 
 PGXS := $(shell $(PG_CONFIG) --pgxs)
 # Not every package of the server brings the modules that TAP tests use.
@@ -188,7 +202,7 @@ ifeq ($(PORTNAME),linux)
 override CFLAGS += -fno-plt -fno-semantic-interposition
 endif
 
-PG_PROVE_FLAGS += -I $(srcdir)/test/lib
+PG_PROVE_FLAGS += -I $(srcdir)/test/support
 $(OBJS): $(wildcard $(source)src/*/*.h)
 ifneq ($(source),)
 $(shell mkdir -p $(dir $(OBJS)))

@@ -1,10 +1,10 @@
 #!/bin/bash
 # What each way of scaling out costs: one server, Citus with one inbox, and Citus with an
-# inbox per node.  Needs Citus; see test/lib/citus.sh.
+# inbox per node.  Needs Citus; see test/support/citus.sh.
 
 # shellcheck source=bench/lib.sh
 . "$(dirname "$0")/lib.sh"
-. "$here/../test/lib/citus.sh"
+. "$here/../test/support/citus.sh"
 set -eu -o pipefail
 
 rounds=${ROUNDS:-7}

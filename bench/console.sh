@@ -7,7 +7,7 @@ set -eu -o pipefail
 top=$(cd "$(dirname "$0")/.." && pwd)
 # shellcheck source=bench/lib.sh
 . "$top/bench/lib.sh"
-. "$top/test/lib/clients.sh"
+. "$top/test/support/clients.sh"
 
 letters=${MESSAGES:-100000}
 rounds=${ROUNDS:-5}

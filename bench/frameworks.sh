@@ -9,8 +9,8 @@
 
 set -eu
 . "$(dirname "$0")/lib.sh"
-. "$here/../test/lib/sandbox.sh"
-. "$here/../test/lib/rabbitmq.sh"
+. "$here/../test/support/sandbox.sh"
+. "$here/../test/support/rabbitmq.sh"
 
 sandbox=$IDEM_SANDBOX
 program=$sandbox/dotnet/OptimizedFrameworks/Frameworks.dll
@@ -44,7 +44,7 @@ fresh()
     sql -c "SET client_min_messages = warning" \
         -c "DROP DATABASE IF EXISTS shop WITH (FORCE)" -c "CREATE DATABASE shop"
     export PGDATABASE=shop
-    sql -f "$here/../test/lib/maintain.sql"
+    sql -f "$here/../test/support/maintain.sql"
     sql >/dev/null <<SQL
 SET client_min_messages = warning;
 CREATE EXTENSION idem_inbox;

@@ -2,24 +2,24 @@
 # The Kafka consumers compared with a serial loop, and behind a long lag.
 #
 # Packages: python3-confluent-kafka python3-psycopg librdkafka-dev
-# Dotnet: test/kafka/consumers/dotnet/Consumer.csproj
+# Dotnet: test/runner/kafka/consumers/dotnet/Consumer.csproj
 
 set -eu -o pipefail
 top=$(cd "$(dirname "$0")/.." && pwd)
 # shellcheck source=bench/lib.sh
 . "$top/bench/lib.sh"
-. "$top/test/lib/clients.sh"
+. "$top/test/support/clients.sh"
 
 seconds=${SECONDS_EACH:-8}
 lag=${MESSAGES:-1000000}
-consumers=("Python=/usr/bin/python3 '$top/test/kafka/consumers/consumer.py' python")
+consumers=("Python=/usr/bin/python3 '$top/test/runner/kafka/consumers/consumer.py' python")
 program=$IDEM_SANDBOX/dotnet/Consumer/Consumer.dll
 [ ! -e "$program" ] || consumers+=(".NET=dotnet '$program'")
 
-gcc -o "$IDEM_SANDBOX/kafka_mock" "$top/test/e2e/kafka_mock.c" -lrdkafka
+gcc -o "$IDEM_SANDBOX/kafka_mock" "$top/test/examples/e2e/kafka_mock.c" -lrdkafka
 own_server "fsync = off"
 start_own
-sql -v edition=extension -f "$top/test/kafka/schema.sql" >/dev/null
+sql -v edition=extension -f "$top/test/runner/kafka/schema.sql" >/dev/null
 
 cat <<TEXT
 ## Kafka
@@ -34,7 +34,7 @@ in the database before it handled them.
 | | rate | serial loop | ratio | memory (MB) | records handled | letters |
 |---|--:|--:|--:|--:|--:|--:|
 TEXT
-PYTHONPATH+=:$top/test/kafka:$top/test/lib:$top/test/bad-days
+PYTHONPATH+=:$top/test/runner/kafka:$top/test/support:$top/test/runner/bad_days
 /usr/bin/python3 "$top/bench/clients/kafka.py" "$seconds" "$lag" "${consumers[@]}"
 echo
 echo "Command: \`make bench BENCH=kafka\`."

@@ -6,7 +6,7 @@
 set -eu
 # shellcheck source=bench/lib.sh
 . "$(dirname "$0")/lib.sh"
-. "$here/../test/lib/rabbitmq.sh"
+. "$here/../test/support/rabbitmq.sh"
 
 sizes=${SIZES:-1000000}
 few=20 many=220
@@ -39,7 +39,7 @@ sql -c "CREATE SCHEMA portable" -c "SET search_path = portable" -f "$here/../por
         INSERT INTO public.plain_offsets VALUES ('$consumer', 'orders/0', 0);
         GRANT ALL ON public.plain_inbox, public.stock, public.plain_offsets TO app;
         SELECT idem_register('$consumer', owner => 'app'), idem_claim_position('orders/0', 0, '$consumer')" >/dev/null
-gcc -O2 -pthread -o "$work/wire" "$here/../test/lib/wire.c"
+gcc -O2 -pthread -o "$work/wire" "$here/../test/support/wire.c"
 
 # fill FIRST LAST: the same random UUIDs in both tables
 fill()

@@ -1,11 +1,11 @@
 #!/bin/bash
-# report.sh [VARIABLE...]: copies each $results/NAME.md into docs/benchmarks.md,
+# report.sh [VARIABLE...]: copies each $results/NAME.md into docs/internals/benchmarks.md,
 # between <!-- NAME --> and <!-- end -->, and redraws the chart.  Those of the
 # variables that are set become part of the command shown.
 
 set -eu
 top=$(cd "$(dirname "$0")/.." && pwd)
-document=$top/docs/benchmarks.md
+document=$top/docs/internals/benchmarks.md
 
 options=
 for name; do
@@ -35,13 +35,13 @@ for file in "$results"/*.md; do
 done
 
 [ -e "$results/wal.md" ] || exit 0
-mkdir -p "$top/docs/benchmarks"
+mkdir -p "$top/docs/internals/benchmarks"
 gnuplot <<PLOT
 \$wal <<DATA
 $(awk -F ' *[|] *' '$2 !~ /,/ && $3 == "off" { print $2, $4, $5, $6 }' "$results/wal.md" | sed 's/^uuid/UUIDv/')
 DATA
 set terminal svg size 680,320 font "sans-serif,13" background "white" noenhanced
-set output "$top/docs/benchmarks/wal.svg"
+set output "$top/docs/internals/benchmarks/wal.svg"
 set border 3
 set tics nomirror
 set style fill solid

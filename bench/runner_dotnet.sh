@@ -8,8 +8,8 @@
 set -eu -o pipefail
 # shellcheck source=bench/lib.sh
 . "$(dirname "$0")/lib.sh"
-. "$here/../test/lib/sandbox.sh"
-. "$here/../test/lib/rabbitmq.sh"
+. "$here/../test/support/sandbox.sh"
+. "$here/../test/support/rabbitmq.sh"
 
 sandbox=$IDEM_SANDBOX
 frameworks=$sandbox/dotnet/OptimizedFrameworks/Frameworks.dll

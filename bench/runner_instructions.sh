@@ -4,17 +4,17 @@
 #
 # Packages: npm=npm python3-psycopg
 # Npm: pg@8.23.1
-# Dotnet: test/contract/drivers/dotnet/Driver.csproj
+# Dotnet: test/runner/contract/drivers/dotnet/Driver.csproj
 
 top=$(cd "$(dirname "$0")/.." && pwd)
 sandbox=$IDEM_SANDBOX
 # shellcheck source=bench/inbox.sh
 . "$top/bench/inbox.sh"
-. "$top/test/lib/clients.sh"
+. "$top/test/support/clients.sh"
 
 rows=${ROWS:-1000000}
 messages=${MESSAGES:-1000}
-drivers=$top/test/contract/drivers
+drivers=$top/test/runner/contract/drivers
 
 # per_transaction COMMAND...: the median of the command's transactions, in thousands of
 # instructions.  The median leaves out its start, and the polls of a retry loop.

@@ -9,7 +9,7 @@ top=$(cd "$(dirname "$0")/.." && pwd)
 sandbox=$IDEM_SANDBOX
 # shellcheck source=bench/lib.sh
 . "$top/bench/lib.sh"
-. "$top/test/lib/clients.sh"
+. "$top/test/support/clients.sh"
 
 rounds=${ROUNDS:-31}
 messages=${MESSAGES:-1000}

@@ -1,5 +1,5 @@
 # Alert rules over the metrics of queries.yaml.  Each description names what to
-# run in psql; see docs/monitoring.md.
+# run in psql; see docs/operations/monitoring.md.
 groups:
   - name: idem_inbox
     rules:

@@ -1,5 +1,5 @@
 -- Copies the inbox in the current schema, of either edition, into the tables
--- idem_export_*, which import.sql reads.  See docs/portable.md.
+-- idem_export_*, which import.sql reads.  See docs/start/portable.md.
 --
 -- The inbox stays locked until the transaction ends.  Remove it in the same
 -- transaction, or a later claim will be missing from the copy.  The tables are

@@ -1,5 +1,5 @@
 -- idem_inbox, portable edition: the consumer's interface in SQL and PL/pgSQL,
--- for PostgreSQL 15 and later.  See docs/portable.md.
+-- for PostgreSQL 15 and later.  See docs/start/portable.md.
 --
 -- This file is one statement.  It installs into the schema that the parameter
 -- idem.schema names, by default the current one, or updates an installation
@@ -2573,7 +2573,7 @@ END $$;
 --
 -- The functions named _idem_* are private and work on the ordinary tables.  Their
 -- callers have checked the consumer's owner and pinned search_path.  The argument
--- c is the consumer's number, and id is a message id.  docs/architecture.md draws
+-- c is the consumer's number, and id is a message id.  docs/internals/architecture.md draws
 -- the states of a letter and of an unsent message.
 --
 -- The rules at the top of portable/idem_inbox.sql apply, and each edition fills in
@@ -2680,7 +2680,7 @@ END $$;
 --     HTTPError: 503 for '*' of * at https://pay.example/*
 --
 -- Operators dismiss whole causes, so two causes for one problem are better than one cause
--- for two.  test/causes/errors.csv has the real errors that the rules are tested against.
+-- for two.  test/extension/causes/errors.csv has the real errors that the rules are tested against.
 --
 -- Quoted text is masked unless an earlier rule has taken its quotes off.  A word with a
 -- digit is masked unless an earlier rule has put the mark "keep" before it.
@@ -2791,7 +2791,7 @@ BEGIN
 	IF (SELECT count(cause) FROM @schema@.idem_letter WHERE settled_at IS NULL AND received IS NULL) +
 	   (SELECT count(cause) FROM @schema@.idem_outbox) > 10000 THEN
 		RAISE WARNING USING MESSAGE = 'too many failures are open to recompute their causes now',
-			HINT = 'Run the two statements under "Causes" in docs/failures.md.';
+			HINT = 'Run the two statements under "Causes" in docs/guides/failures.md.';
 		RETURN;
 	END IF;
 	UPDATE @schema@.idem_letter SET cause = @schema@._idem_cause(reason)

@@ -1,5 +1,5 @@
 -- Moves the tables that export.sql made into the empty inbox in the current
--- schema, of either edition, and drops them.  See docs/portable.md.
+-- schema, of either edition, and drops them.  See docs/start/portable.md.
 
 DO $import$
 DECLARE

@@ -26,7 +26,7 @@ SELECT idem_cause(error) FROM (VALUES
 	($$ValueError: can\'t find \'Dune\' in "stock"$$),
 	('cannot open C:\new')) v(error);
 
--- What the table in test/causes lacks: credentials, host names, and errors stored in plain SQL.
+-- What the table in test/extension/causes lacks: credentials, host names, and errors stored in plain SQL.
 SELECT idem_cause(error) FROM (VALUES
 	('cannot reach amqp://app:SECRET@broker.example/shop'),
 	('GET https://pay.example?sig=SECRET failed with 502'),

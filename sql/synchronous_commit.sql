@@ -1,7 +1,7 @@
 --
 -- The commit of phase one is synchronous, whatever the session says: a claim
 -- lost in a fail-over would let the side effect happen twice.  That it waits
--- for a standby as well is seen in test/t.
+-- for a standby as well is seen in test/extension/t.
 --
 CREATE EXTENSION idem_inbox;
 

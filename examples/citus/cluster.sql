@@ -1,5 +1,5 @@
 -- A cluster of Citus: an inbox on every node, and the work divided by title.  Most
--- clusters need only the single inbox of idem_use_citus(); see docs/scaling.md.
+-- clusters need only the single inbox of idem_use_citus(); see docs/operations/scaling.md.
 --
 --     psql -h COORDINATOR -d bookstore -f cluster.sql
 --

@@ -1,4 +1,4 @@
-# An extension image for CloudNativePG; see docs/installation.md.  In the repository:
+# An extension image for CloudNativePG; see docs/start/installation.md.  In the repository:
 #
 #     docker build -f examples/cloudnativepg/Dockerfile --build-arg BASE=YOUR_POSTGRESQL_IMAGE .
 ARG BASE

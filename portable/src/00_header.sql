@@ -1,5 +1,5 @@
 -- idem_inbox, portable edition: the consumer's interface in SQL and PL/pgSQL,
--- for PostgreSQL 15 and later.  See docs/portable.md.
+-- for PostgreSQL 15 and later.  See docs/start/portable.md.
 --
 -- This file is one statement.  It installs into the schema that the parameter
 -- idem.schema names, by default the current one, or updates an installation

@@ -2,7 +2,7 @@
 --
 -- The functions named _idem_* are private and work on the ordinary tables.  Their
 -- callers have checked the consumer's owner and pinned search_path.  The argument
--- c is the consumer's number, and id is a message id.  docs/architecture.md draws
+-- c is the consumer's number, and id is a message id.  docs/internals/architecture.md draws
 -- the states of a letter and of an unsent message.
 --
 -- The rules at the top of portable/idem_inbox.sql apply, and each edition fills in

@@ -6,7 +6,7 @@
 --     HTTPError: 503 for '*' of * at https://pay.example/*
 --
 -- Operators dismiss whole causes, so two causes for one problem are better than one cause
--- for two.  test/causes/errors.csv has the real errors that the rules are tested against.
+-- for two.  test/extension/causes/errors.csv has the real errors that the rules are tested against.
 --
 -- Quoted text is masked unless an earlier rule has taken its quotes off.  A word with a
 -- digit is masked unless an earlier rule has put the mark "keep" before it.
@@ -117,7 +117,7 @@ BEGIN
 	IF (SELECT count(cause) FROM @private@.idem_letter WHERE settled_at IS NULL AND received IS NULL) +
 	   (SELECT count(cause) FROM @private@.idem_outbox) > 10000 THEN
 		RAISE WARNING USING MESSAGE = 'too many failures are open to recompute their causes now',
-			HINT = 'Run the two statements under "Causes" in docs/failures.md.';
+			HINT = 'Run the two statements under "Causes" in docs/guides/failures.md.';
 		RETURN;
 	END IF;
 	UPDATE @private@.idem_letter SET cause = @private@._idem_cause(reason)

@@ -1,4 +1,4 @@
-# A model of the states of letters and unsent messages; see docs/architecture.md.
+# A model of the states of letters and unsent messages; see docs/internals/architecture.md.
 #
 #	my @steps = IdemFailureModel::steps(300, @keys);	# each [SQL, the expected answer]
 #

@@ -58,13 +58,13 @@ sub answers
 }
 
 # known_difference TEST, TEXT: why the editions differ in this statement or
-# permutation, according to test/portable/differences.list; false if they must not.
+# permutation, according to test/extension/portable/differences.list; false if they must not.
 sub known_difference
 {
 	my ($test, $text) = @_;
 	my $reason;
 
-	foreach my $line (split /\n+/, slurp_file(path('test/portable/differences.list')))
+	foreach my $line (split /\n+/, slurp_file(path('test/extension/portable/differences.list')))
 	{
 		my ($name, $pattern) = split ' ', $line, 2;
 

@@ -1,7 +1,7 @@
 # What the TAP tests share.
 #
 #	use FindBin;
-#	use lib "$FindBin::RealBin/../lib";
+#	use lib "$FindBin::RealBin/.";
 #	use IdemTest;
 #
 #	my $node = IdemTest::new_node('main', preload => 1, conf => [ ... ]);
@@ -164,7 +164,7 @@ sub same_lines
 # The query that returns the rows of idem_letter that have no legal state.
 sub illegal_letters
 {
-	return slurp_file(IdemPortable::path('test/lib/letter_states.sql'));
+	return slurp_file(IdemPortable::path('test/support/letter_states.sql'));
 }
 
 # letters_are_legal NODE, DATABASE

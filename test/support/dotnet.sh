@@ -2,7 +2,7 @@
 # where there is a .NET SDK, which no script of this project installs.
 
 dotnet_tests=${DOTNET_PARTS:-dotnet buses nuget_packages bus_chain nservicebus migration}
-dotnet_programs=test/e2e/dotnet/build
+dotnet_programs=test/examples/e2e/dotnet/build
 dotnet_packages="rabbitmq-server pgbouncer python3-pika python3-psycopg"
 
 # The compiler and the tests' programs live for seconds, and would spend most of

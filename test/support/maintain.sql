@@ -1,5 +1,5 @@
 -- The tests' maintenance procedures.  Regression and isolation tests get them from
--- test/lib/launcher, TAP tests from IdemTest::create_maintenance_loop.
+-- test/support/launcher, TAP tests from IdemTest::create_maintenance_loop.
 SET client_min_messages = warning;
 CREATE SCHEMA IF NOT EXISTS test;
 

@@ -151,7 +151,7 @@ install_missing()
     fi
 
     # one script after the other
-    exec {lock}<"$top/test/lib/sandbox.sh"
+    exec {lock}<"${BASH_SOURCE[0]}"
     flock "$lock"
 
     if [ -z "${PG_CONFIG:-}" ]; then

@@ -7,7 +7,7 @@ tap_files()
 {
     local file tags slow=() others=()
 
-    for file in test/t/*.pl; do
+    for file in test/extension/t/*.pl; do
         tags=$(sed -n 's/^# Tags: *//p' "$file")
         [[ $tags =~ ^((slow|host)\ *)*$ ]] ||
             die "$file: unknown tag in \"$tags\"; the tags are slow and host"
@@ -46,13 +46,13 @@ tap_prove()
     mkdir -p "$directory/tmp_check"
     TESTDIR=$directory TESTDATADIR=$directory/tmp_check \
         TESTLOGDIR=$directory/tmp_check/log PG_REGRESS=$tools/regress/pg_regress \
-        prove -I "$modules" -I test/lib "$@"
+        prove -I "$modules" -I test/support "$@"
 }
 
 # tap_prove_in_sandbox FILE: with the sandbox's build, and with clusters that are
 # copied from the directory $INITDB_TEMPLATES.
 tap_prove_in_sandbox()
 {
-    INITDB_PROGRAM=$(command -v initdb) PATH=${top:?}/test/lib/template:$PATH \
+    INITDB_PROGRAM=$(command -v initdb) PATH=${top:?}/test/support/template:$PATH \
         TEMP_CONFIG=${sandbox:?}/load.conf tap_prove "$sandbox" -v "$1"
 }

@@ -1,11 +1,11 @@
 # The installation script of the release in $RELEASE_DIR is not kept, so its version installs
-# through the chain of updates.  That must give the release's catalog.  Run by test/update/data.
+# through the chain of updates.  That must give the release's catalog.  Run by test/upgrade/data.
 
 use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib";
+use lib "$FindBin::RealBin/../support";
 use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;

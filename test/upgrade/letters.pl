@@ -1,12 +1,12 @@
 # Dead letters, mismatches and unsent messages of the release in $RELEASE_DIR, in
 # each of its editions: they arrive whole, and take effect once when they are
-# replayed.  Run by test/update/data.
+# replayed.  Run by test/upgrade/data.
 
 use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib", $FindBin::RealBin;
+use lib "$FindBin::RealBin/../support", $FindBin::RealBin;
 use IdemPortable;
 use IdemRelease qw(as dump_of restore);
 use IdemTest;

@@ -1,11 +1,11 @@
 # Fills the portable edition of the release in $RELEASE_DIR, then runs today's
-# file over it, in place and after a restore.  Run by test/update/data.
+# file over it, in place and after a restore.  Run by test/upgrade/data.
 
 use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib", $FindBin::RealBin;
+use lib "$FindBin::RealBin/../support", $FindBin::RealBin;
 use IdemPortable;
 use IdemRelease qw(dump_of);
 use IdemTest;

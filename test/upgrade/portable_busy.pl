@@ -1,11 +1,11 @@
 # Updates the portable edition of the release in $RELEASE_DIR while it is in
-# use.  Run by test/update/data.
+# use.  Run by test/upgrade/data.
 
 use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib";
+use lib "$FindBin::RealBin/../support";
 use IdemPortable;
 use IdemTest;
 use IPC::Run;

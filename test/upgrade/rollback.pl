@@ -1,11 +1,11 @@
 # An application is rolled back to the Python package of the release in $RELEASE_DIR, as
-# docs/upgrading.md describes, while the inbox stays at this version.  Run by test/update/data.
+# docs/operations/upgrading.md describes, while the inbox stays at this version.  Run by test/upgrade/data.
 
 use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib", $FindBin::RealBin;
+use lib "$FindBin::RealBin/../support", $FindBin::RealBin;
 use IdemPortable;
 use IdemRelease qw(dump_of);
 use IdemTest;

@@ -1,11 +1,11 @@
 # The received, leased and corrected letters of the release in $RELEASE_DIR arrive whole in each
-# edition, in place and by dump, and go on as they would have there.  Run by test/update/data.
+# edition, in place and by dump, and go on as they would have there.  Run by test/upgrade/data.
 
 use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib", $FindBin::RealBin;
+use lib "$FindBin::RealBin/../support", $FindBin::RealBin;
 use IdemPortable;
 use IdemRelease qw(as copy_of dump_of restore);
 use IdemTest;

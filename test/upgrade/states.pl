@@ -1,11 +1,11 @@
 # What states.sql leaves in each edition of the release in $RELEASE_DIR arrives whole, in
-# place and by dump, and goes on as it would have there.  Run by test/update/data.
+# place and by dump, and goes on as it would have there.  Run by test/upgrade/data.
 
 use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib", $FindBin::RealBin;
+use lib "$FindBin::RealBin/../support", $FindBin::RealBin;
 use IdemPortable;
 use IdemRelease qw(as copy_of dump_of restore);
 use IdemTest;

@@ -1,11 +1,11 @@
 # Fills databases with the release built in $RELEASE_DIR, then brings them to
-# this build in place, by dump and by subscription.  Run by test/update/data.
+# this build in place, by dump and by subscription.  Run by test/upgrade/data.
 
 use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib", $FindBin::RealBin;
+use lib "$FindBin::RealBin/../support", $FindBin::RealBin;
 use IdemLoadTest qw(drain_sql pass_days_sql);
 use IdemRelease qw(dump_of);
 use IdemTest;

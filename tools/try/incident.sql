@@ -1,4 +1,4 @@
--- The incident of "make try CONSOLE=yes" and docs/console.md, for either edition.
+-- The incident of "make try CONSOLE=yes" and docs/operations/console.md, for either edition.
 SET search_path = public, inbox;
 
 CREATE TABLE billed (order_id text PRIMARY KEY, body bytea);

@@ -1,4 +1,4 @@
-// What is particular to Npgsql's pools. The failovers are in test/contract.
+// What is particular to Npgsql's pools. The failovers are in test/runner/contract.
 using IdemInbox;
 using Npgsql;
 

@@ -1,4 +1,4 @@
-// How the runner starts, waits and logs. What all runners share is in test/contract.
+// How the runner starts, waits and logs. What all runners share is in test/runner/contract.
 using System.Collections.Concurrent;
 using IdemInbox;
 

@@ -6,7 +6,7 @@ const { InvalidMessage, RetryLater } = require('idem-inbox');
 const { DatabaseError } = require('pg');
 const { OptimisticLockError } = require('sequelize');
 const { testPool, throwing } = require('./drivers');
-const { vectors } = require('../../../test/clients/errors.json');
+const { vectors } = require('../../../test/runner/clients/errors.json');
 
 const MAKERS = {
   plain: () => new Error('plain'),

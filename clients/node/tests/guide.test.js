@@ -1,4 +1,4 @@
-// Runs the examples of docs/node.md that need no broker. Their comments say what they print.
+// Runs the examples of docs/guides/node.md that need no broker. Their comments say what they print.
 'use strict';
 
 const assert = require('node:assert/strict');
@@ -9,7 +9,7 @@ const { createServer } = require('node:net');
 const { promisify } = require('node:util');
 const { newPool, testPool, until } = require('./drivers');
 
-const page = readFileSync(`${__dirname}/../../../docs/node.md`, 'utf8');
+const page = readFileSync(`${__dirname}/../../../docs/guides/node.md`, 'utf8');
 const examples = [...page.matchAll(/^```js\n(.*?)^```/gms)].map(([, code]) => code);
 
 async function freePort() {

@@ -1,4 +1,4 @@
-// The runner's retry loop, its start and its shutdown, beyond what test/contract covers.
+// The runner's retry loop, its start and its shutdown, beyond what test/runner/contract covers.
 'use strict';
 
 const assert = require('node:assert/strict');

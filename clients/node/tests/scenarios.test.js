@@ -5,7 +5,7 @@ const assert = require('node:assert/strict');
 const { InvalidMessage, RetryLater, UsageError } = require('idem-inbox');
 const { fromPool } = require('idem-inbox/pg');
 const { testDrivers } = require('./drivers');
-const scenarios = require('../../../test/clients/scenarios.json');
+const scenarios = require('../../../test/runner/clients/scenarios.json');
 
 const ERRORS = {
   throw: () => new Error('planned failure'),

@@ -11,7 +11,7 @@ from idem_inbox import InvalidMessage, RetryLater
 from idem_inbox.messages.error_text import describe
 from idem_inbox.messages.errors import CONFLICT, classify, requested_delay, sqlstate
 
-SHARED = Path(__file__).parents[3] / "test/clients"
+SHARED = Path(__file__).parents[3] / "test/runner/clients"
 VECTORS = json.loads(SHARED.joinpath("errors.json").read_bytes())["vectors"]
 BUILDERS = {
     "plain": KeyError, "refused": ConnectionRefusedError, "timeout": TimeoutError,

@@ -1,4 +1,4 @@
-"""The examples of docs/clients.md and docs/own-loop.md, in a database like that of make try."""
+"""The examples of python.md and own-loop.md, in a database like that of make try."""
 import inspect
 import os
 import re
@@ -50,7 +50,7 @@ for child in children:
 """
 
 
-def example(word, page="clients.md"):
+def example(word, page="guides/python.md"):
     blocks = re.findall("```python\n(.*?)```", (DOCS / page).read_text(), re.S)
     [code] = [each for each in blocks if word in each]
     return code
@@ -124,13 +124,13 @@ def test_django_starts_the_runner_only_in_a_server(inbox_database, tmp_path):
 
 
 def test_process_and_celery(run):
-    assert run(example("install(", "own-loop.md")
+    assert run(example("install(", "sql/own-loop.md")
                + "import celery; app = celery.Celery(broker='memory://')\n"
-               + example("reserve_book", "own-loop.md") + PREFORK) == ["Dune"] + 20 * ["Emma"]
+               + example("reserve_book", "sql/own-loop.md") + PREFORK) == ["Dune"] + 20 * ["Emma"]
 
 
 def test_every_public_name_is_listed_and_has_a_docstring():
-    listed = (DOCS / "clients.md").read_text().partition("## Public names")[2]
+    listed = (DOCS / "guides/python.md").read_text().partition("## Public names")[2]
     public = [(name, getattr(idem_inbox, name)) for name in idem_inbox.__all__]
     for module in (idem_inbox.psycopg, idem_inbox.sqlalchemy, idem_inbox.django):
         public += [(name, value) for name, value in vars(module).items()

@@ -225,7 +225,7 @@ def test_a_failing_hook_changes_nothing(rig, world):
 def wire(tmp_path_factory):
     """A relay to PgBouncer. Returns its port, and a function that counts the new round trips."""
     program, port = tmp_path_factory.mktemp("wire") / "wire", os.environ["WIRE_PORT"]
-    source = Path(__file__).parents[3] / "test/lib/wire.c"
+    source = Path(__file__).parents[3] / "test/support/wire.c"
     subprocess.run(["gcc", "-pthread", "-o", program, source], check=True)
     with subprocess.Popen([program, port, BOUNCER["port"], "0"], stdout=subprocess.PIPE) as relay:
         relay.stdout.readline()

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import psycopg
 
-TOP = Path(__file__).resolve().parents[2]
+TOP = Path(__file__).resolve().parents[3]
 SANDBOX = Path(os.environ["IDEM_SANDBOX"])
 SETTINGS = """
     fsync = off

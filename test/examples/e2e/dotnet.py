@@ -36,7 +36,7 @@ def test(server, name, *options):
 
 # Here, who has asked the provider does the rest, too, instead of leaving that to another delivery.
 story = [line.replace("abandon; redelivered -> claimed", "execute; redelivered -> duplicate")
-         for line in lines(TOP + "/test/demo/story")
+         for line in lines(TOP + "/tools/demo/story")
          if not line.startswith(("[natural key]", "[publish]", "[idem_send]", "[outage]"))
          and "idem_complete()" not in line]
 equal(lines("dotnet", BOOKSTORE), story, "the bookstore, as make demo plays it")

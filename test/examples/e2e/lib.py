@@ -8,7 +8,7 @@ import time
 
 import psycopg
 
-TOP = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
+TOP = os.path.abspath(os.path.dirname(__file__) + "/../../..")
 EXAMPLES = TOP + "/examples"
 SANDBOX = os.environ["SANDBOX"]
 MESSAGE_COUNT = int(os.environ.get("MESSAGES") or 1000)

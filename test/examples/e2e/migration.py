@@ -1,5 +1,5 @@
 """From other inboxes to idem_inbox while messages flow: the real consumers of the old
-one, and the statements of docs/migration.md."""
+one, and the statements of docs/guides/migration.md."""
 import atexit
 import json
 import os
@@ -19,7 +19,7 @@ channel = pika.BlockingConnection(pika.URLParameters(os.environ["AMQP_URL"])).ch
 database = connect()
 
 class Page:
-    """A section of docs/migration.md."""
+    """A section of docs/guides/migration.md."""
 
     COLUMNS = """
         SELECT attname, format_type(atttypid, atttypmod), attnotnull,
@@ -28,10 +28,10 @@ class Page:
         FROM pg_attribute WHERE attrelid = %s::regclass AND attnum > 0 ORDER BY attnum"""
 
     def __init__(self, heading):
-        with open(TOP + "/docs/migration.md", encoding="utf-8") as page:
+        with open(TOP + "/docs/guides/migration.md", encoding="utf-8") as page:
             section = page.read().split(f"\n## {heading}\n")[1].split("\n## ")[0]
         self.blocks = re.findall(r"^```sql\n(.*?)^```", section, re.DOTALL | re.MULTILINE)
-        with open(TOP + "/test/manual/migration.sql", encoding="utf-8") as tables:
+        with open(TOP + "/test/examples/manual/migration.sql", encoding="utf-8") as tables:
             self.table = tables.read().split(f"\n-- ## {heading}\n")[1].split("\n-- ## ")[0]
 
     def check_table(self):

@@ -216,7 +216,7 @@ def check_dashboard(inbox):
     """Grafana itself is not to be had here: its types, and its queries as it would send them."""
     with open(MONITORING + "/grafana.json", encoding="utf-8") as file:
         text = file.read()
-    shutil.copy(TOP + "/test/e2e/dashboard.ts", SANDBOX)
+    shutil.copy(TOP + "/test/examples/e2e/dashboard.ts", SANDBOX)
     with open(SANDBOX + "/dashboard.ts", "a", encoding="utf-8") as program:
         program.write(f"export const dashboard: InboxDashboard = {text};")
     result = subprocess.run(("node_modules/.bin/tsc", "--noEmit", "--strict", "--skipLibCheck", "--module", "nodenext",

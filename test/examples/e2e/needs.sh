@@ -92,7 +92,7 @@ declare -A npm_packages=(
 declare -A dotnet_projects=(
     [csharp]="examples/csharp/consumer.cs"
     [bookstore]="examples/dotnet/Bookstore.csproj"
-    [outage]="test/e2e/outage/Outage.csproj"
+    [outage]="test/examples/e2e/outage/Outage.csproj"
     [sales]="examples/nservicebus/Sales.csproj"
     [round_trips]="examples/round-trip/WithNpgsql.cs"
     [drivers]="examples/drivers/PlainNpgsql.cs examples/drivers/WithEfCore.cs
@@ -135,7 +135,7 @@ build_node()
 
 build_kafka()
 {
-    compile kafka_mock test/e2e/kafka_mock.c -lrdkafka
+    compile kafka_mock test/examples/e2e/kafka_mock.c -lrdkafka
 }
 
 build_drivers()
@@ -147,7 +147,7 @@ build_drivers()
 build_round_trips()
 {
     compile libpq examples/round-trip/libpq.c -lpq
-    compile wire test/lib/wire.c -pthread
+    compile wire test/support/wire.c -pthread
     javac -d "$sandbox/classes" "$top/examples/round-trip/Jdbc.java"
     GO111MODULE=off GOPATH=/usr/share/gocode \
         go build -o "$sandbox/pgx" "$top/examples/round-trip/pgx.go"

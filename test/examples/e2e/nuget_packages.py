@@ -90,7 +90,7 @@ ok("error IDEM001: IdemInbox 0.0.0-test does not work with IdemInbox.EntityFrame
    " Give this project a PackageReference" in refusal,
    "mixed versions fail the build with the remedy, even as indirect references", refusal)
 
-# This shows that the package brings its native library.  test/kafka kills its consumers.
+# This shows that the package brings its native library.  test/runner/kafka kills its consumers.
 handled = subprocess.check_output(["dotnet", PROGRAM, "kafka"], text=True, timeout=180)
 equal(handled.split(), ["a", "b"], "kafka: each record is handled once, in order")
 

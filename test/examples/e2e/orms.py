@@ -8,7 +8,7 @@ import subprocess
 
 from lib import EXAMPLES, SANDBOX, TOP, connect, equal, finish
 
-HERE = TOP + "/test/e2e/orms/"
+HERE = TOP + "/test/examples/e2e/orms/"
 STANDBY = SANDBOX + "/standby"
 CACHED = "control: a SELECT is cached"
 ROUTED = "control: a SELECT goes to the replica"

@@ -20,8 +20,8 @@ AWAY_AT, KILLED_AT = 60, 160
 FAILURES = {"python": 8, "node": 80, "dotnet": 80}
 DOTNET = SANDBOX + "/dotnet/Outage/Outage.dll"
 COMMANDS = {
-    "python": ["/usr/bin/python3", TOP + "/test/e2e/outage/consumer.py"],
-    "node": ["node", TOP + "/test/e2e/outage/consumer.js"],
+    "python": ["/usr/bin/python3", TOP + "/test/examples/e2e/outage/consumer.py"],
+    "node": ["node", TOP + "/test/examples/e2e/outage/consumer.js"],
     "dotnet": ["dotnet", DOTNET],
 }
 

@@ -19,7 +19,7 @@ import psycopg2
 import network
 from lib import SANDBOX, TOP, equal, finish, ok, wait_until
 
-sys.path.insert(1, TOP + "/test/storm")
+sys.path.insert(1, TOP + "/test/stress/storm")
 import check  # noqa: E402
 import others  # noqa: E402
 import storm  # noqa: E402

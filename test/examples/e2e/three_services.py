@@ -1,4 +1,4 @@
-"""The story of examples/bookstore, on the servers that test/demo/bookstore has started."""
+"""The story of examples/bookstore, on the servers that tools/demo/bookstore has started."""
 import contextlib
 import json
 import os

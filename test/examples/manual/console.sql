@@ -1,1 +1,1 @@
-../try/incident.sql
+../../../tools/try/incident.sql

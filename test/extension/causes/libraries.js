@@ -9,7 +9,7 @@ const { fromPool } = require('idem-inbox/pg');
 const pg = require('pg');
 const { DataTypes, Sequelize } = require('sequelize');
 const { z } = require('zod');
-const { newPrisma } = require('../../clients/node/tests/prisma');
+const { newPrisma } = require('../../../clients/node/tests/prisma');
 
 const pool = new pg.Pool({ max: 20 });
 const prisma = newPrisma(pool);

@@ -1,11 +1,11 @@
-# The pg_cron job of docs/portable.md keeps up with a consumer at full speed:
+# The pg_cron job of docs/start/portable.md keeps up with a consumer at full speed:
 # one run removes everything that had expired when it started.
 
 use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib";
+use lib "$FindBin::RealBin/../../support";
 use IdemPortable;
 use IdemTest;
 use IPC::Run;
@@ -15,7 +15,7 @@ use Test::More;
 my ($sharedir) = run_command([ 'pg_config', '--sharedir' ]);
 plan skip_all => 'pg_cron is not installed' unless -e "$sharedir/extension/pg_cron.control";
 
-my ($schedule) = slurp_file(IdemPortable::path('docs/portable.md')) =~ /^(SELECT cron\.schedule.*?)^```/ms;
+my ($schedule) = slurp_file(IdemPortable::path('docs/start/portable.md')) =~ /^(SELECT cron\.schedule.*?)^```/ms;
 
 # pg_cron runs jobs either over a connection or in a background worker.
 sub start_server

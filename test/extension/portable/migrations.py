@@ -1,4 +1,4 @@
-"""Installs the file with Alembic, Django and knex, as docs/portable.md says."""
+"""Installs the file with Alembic, Django and knex, as docs/start/portable.md says."""
 
 import os
 import re
@@ -7,8 +7,8 @@ import sys
 import tempfile
 from pathlib import Path
 
-TOP = Path(__file__).resolve().parents[2]
-PAGE = (TOP / "docs/portable.md").read_text(encoding="utf-8")
+TOP = Path(__file__).resolve().parents[3]
+PAGE = (TOP / "docs/start/portable.md").read_text(encoding="utf-8")
 PREFIX = re.findall(r"^CREATE SCHEMA IF NOT EXISTS .*", PAGE, re.MULTILINE)[0]
 SQL = PREFIX + "\n" + (TOP / "portable/idem_inbox.sql").read_text(encoding="utf-8")
 RECIPES = dict(re.findall(r"^\| (Alembic|Django|knex) \| `(.*)` \|$", PAGE, re.MULTILINE))

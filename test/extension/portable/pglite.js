@@ -25,7 +25,7 @@ function handle(id, order) {
 }
 
 before(async () => {
-  await db.exec(readFileSync(`${__dirname}/../../portable/idem_inbox.sql`, 'utf8'));
+  await db.exec(readFileSync(`${__dirname}/../../../portable/idem_inbox.sql`, 'utf8'));
   await db.exec('CREATE TABLE reservation (id text, copies int CHECK (copies > 0))');
 });
 after(() => db.close());

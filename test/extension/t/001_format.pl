@@ -18,7 +18,7 @@ SKIP:
 	skip 'pg_bsd_indent 2.1.1 is not installed, and later ones format otherwise', 1
 	  if (qx(pg_bsd_indent --version 2>&1) // '') !~ /^pg_bsd_indent 2\.1\.1 /;
 
-	$diff = qx("$FindBin::RealBin/../tools/format/run" 2>&1);
+	$diff = qx("$FindBin::RealBin/../../../tools/format/run" 2>&1);
 	is($? . $diff, '0', 'sources are formatted (make format)');
 }
 
@@ -27,11 +27,11 @@ SKIP:
 	skip 'graphviz is not installed', 1
 	  if system('command -v dot >/dev/null') != 0;
 
-	$diff = qx("$FindBin::RealBin/../tools/diagrams/run" 2>&1);
-	is($? . $diff, '0', 'diagrams are what their text makes (test/tools/diagrams/run --fix)');
+	$diff = qx("$FindBin::RealBin/../../../tools/diagrams/run" 2>&1);
+	is($? . $diff, '0', 'diagrams are what their text makes (tools/diagrams/run --fix)');
 }
 
-$diff = qx("$FindBin::RealBin/../tools/errors/run" 2>&1);
-is($? . $diff, '0', 'the messages are listed as the sources have them (test/tools/errors/run --fix)');
+$diff = qx("$FindBin::RealBin/../../../tools/errors/run" 2>&1);
+is($? . $diff, '0', 'the messages are listed as the sources have them (tools/errors/run --fix)');
 
 done_testing();

@@ -4,12 +4,12 @@ use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib";
+use lib "$FindBin::RealBin/../../support";
 use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-my $top = "$FindBin::RealBin/../..";
+my $top = "$FindBin::RealBin/../../..";
 
 # Every server encoding is a superset of ASCII.
 my @sources = glob "$top/schema/*.sql $top/schema/*/*.sql $top/update/*/*.sql $top/update/*--*--*.sql";

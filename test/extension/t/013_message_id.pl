@@ -7,7 +7,7 @@ use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib";
+use lib "$FindBin::RealBin/../../support";
 use Encode qw(encode);
 use IdemTest;
 use PostgreSQL::Test::Utils;

@@ -16,7 +16,7 @@ use strict;
 use warnings FATAL => 'all';
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib";
+use lib "$FindBin::RealBin/../../support";
 use IdemTest;
 use IPC::Run;
 use PostgreSQL::Test::Utils;
@@ -131,7 +131,7 @@ if ($node->psql('postgres', 'CREATE EXTENSION idem_test') == 0)
 }
 else
 {
-	note 'without the module in test/module, claims do not linger';
+	note 'without the module in test/extension/module, claims do not linger';
 }
 
 # A transaction of one or two messages; some take their time, some roll back,

@@ -2,7 +2,7 @@
 # are packed, tables are rebuilt beneath them, and backends and the server are
 # killed.  "make check-storm" is a longer one.
 #
-# STORM_SECONDS=300 make check TESTS=tap PROVE_TESTS=test/t/023_storm.pl
+# STORM_SECONDS=300 make check TESTS=tap PROVE_TESTS=test/extension/t/023_storm.pl
 #
 # Tags: slow host
 # Packages: python3 python3-psycopg2 postgresql-%-repack
@@ -11,7 +11,7 @@ use strict;
 use warnings FATAL => 'all';
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib";
+use lib "$FindBin::RealBin/../../support";
 use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
@@ -30,7 +30,7 @@ my $conf = $ENV{TEMP_CONFIG} // '/dev/null';
 my $directory = PostgreSQL::Test::Utils::tempdir_short();
 
 local $ENV{PYTHONDONTWRITEBYTECODE} = 1;
-open(my $storm, '-|', $python, "$FindBin::RealBin/../storm/storm.py",
+open(my $storm, '-|', $python, "$FindBin::RealBin/../../stress/storm/storm.py",
 	$directory, $conf, $ENV{STORM_SECONDS} || 40, $ENV{STORM_SEED} || 1)
   or die "could not run the storm: $!";
 while (my $line = <$storm>)

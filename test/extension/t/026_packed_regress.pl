@@ -5,13 +5,13 @@ use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib";
+use lib "$FindBin::RealBin/../../support";
 use IdemTest;
 use IPC::Run;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-my $top = "$FindBin::RealBin/../..";
+my $top = "$FindBin::RealBin/../../..";
 my $pack = "CALL test.pack_between();\n";
 
 my @tests = qw(attempt attention batch claim claim_complete complete cursor_loop dead dead_letter error

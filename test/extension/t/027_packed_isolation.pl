@@ -1,4 +1,4 @@
-# Runs the isolation tests of the consumer's interface (test/specs) again, with
+# Runs the isolation tests of the consumer's interface (test/extension/specs) again, with
 # idem_pack() between the steps.  The expected output is the same.
 
 use strict;
@@ -6,7 +6,7 @@ use warnings;
 
 use File::Basename qw(dirname);
 use FindBin;
-use lib "$FindBin::RealBin/../lib";
+use lib "$FindBin::RealBin/../../support";
 use IdemTest;
 use IPC::Run;
 use PostgreSQL::Test::Utils;
@@ -21,7 +21,7 @@ my @tests = qw(attempt claim_begin claim_completed claim_consumers claim_deadloc
 # Two copies that wait for a packed record do not queue, so either may win.
 my $unordered = 'takeover abandon begin two_begin three_begin rollback record';
 
-my $top = "$FindBin::RealBin/../..";
+my $top = "$FindBin::RealBin/../../..";
 my $tester = dirname((run_command([ 'pg_config', '--pgxs' ]))[0]) . '/../test/isolation/isolationtester';
 plan skip_all => 'isolationtester is not installed' unless -x $tester;
 
@@ -62,7 +62,7 @@ $node->safe_psql('postgres', q{
 
 foreach my $test (@tests)
 {
-	my $spec = with_packing(slurp_file("$top/test/specs/$test.spec"));
+	my $spec = with_packing(slurp_file("$top/test/extension/specs/$test.spec"));
 	my ($got, $expected) = map { "$PostgreSQL::Test::Utils::tmp_check/$test.$_" } qw(got expected);
 	my $output;
 
@@ -70,7 +70,7 @@ foreach my $test (@tests)
 	local $ENV{PGISOLATIONTIMEOUT} = 60;
 	IPC::Run::run([ $tester, $node->connstr('postgres') ], '<', \$spec, '>&', \$output);
 	append_to_file($got, without_packing($output));
-	append_to_file($expected, without_packing(slurp_file("$top/test/expected/$test.out")));
+	append_to_file($expected, without_packing(slurp_file("$top/test/extension/expected/$test.out")));
 	is((run_command([ 'diff', '-U5', $expected, $got ]))[0], '', "$test: the same output");
 	cmp_ok($node->safe_psql('postgres', 'SELECT sum(records) FROM packed; TRUNCATE packed'),
 		'>', 0, "$test: records were packed");

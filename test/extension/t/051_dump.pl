@@ -5,7 +5,7 @@ use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib";
+use lib "$FindBin::RealBin/../../support";
 use IPC::Run;
 use IdemLoadTest qw(outage_sql pass_days_sql);
 use IdemTest;

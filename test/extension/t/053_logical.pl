@@ -6,7 +6,7 @@ use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib";
+use lib "$FindBin::RealBin/../../support";
 use IdemLoadTest qw(pass_days_sql);
 use IdemTest;
 use PostgreSQL::Test::Utils;

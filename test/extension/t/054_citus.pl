@@ -5,13 +5,13 @@ use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib";
+use lib "$FindBin::RealBin/../../support";
 use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
 my $node = IdemTest::new_node('node', extension => 0);
-my $examples = "$FindBin::RealBin/../../examples/citus";
+my $examples = "$FindBin::RealBin/../../../examples/citus";
 my @order = ('-v', 'order_id=1042', '-v', 'copies=2');
 
 local $ENV{PGHOST} = $node->host;

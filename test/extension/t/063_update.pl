@@ -5,7 +5,7 @@ use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib";
+use lib "$FindBin::RealBin/../../support";
 use IdemLoadTest qw(drain_sql);
 use IdemTest;
 use PostgreSQL::Test::Utils;
@@ -17,7 +17,7 @@ my $node = IdemTest::new_node('main', preload => 1, extension => 0,
 $node->safe_psql('postgres', q{
 	CREATE ROLE app LOGIN;
 	CREATE EXTENSION idem_inbox VERSION '1.0'});
-$node->safe_psql('postgres', "\\set round first\n" . slurp_file("$FindBin::RealBin/../update/fill.sql"));
+$node->safe_psql('postgres', "\\set round first\n" . slurp_file("$FindBin::RealBin/../../upgrade/fill.sql"));
 $node->safe_psql('postgres', q{
 	SELECT idem_register('payments', owner => 'app');
 	SELECT idem_claim('current-' || n, 'mailer') FROM generate_series(1, 10) n});

@@ -5,13 +5,13 @@ use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib";
+use lib "$FindBin::RealBin/../../support";
 use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
 my $node = IdemTest::new_node('main');
-my $catalog = slurp_file("$FindBin::RealBin/../update/catalog.sql");
+my $catalog = slurp_file("$FindBin::RealBin/../../upgrade/catalog.sql");
 my $databases = 0;
 
 # Runs each statement in its own session, in a new database; returns its name.
@@ -52,7 +52,7 @@ sub dumped_grants
 	return map { $_ => 1 } $dump =~ /^GRANT \w+ ON \w+ public\.(\w+).* TO app;$/mg;
 }
 
-my @releases = map { /([\d.]+)\.sql$/ } glob "$FindBin::RealBin/../../update/idem_inbox--*.sql";
+my @releases = map { /([\d.]+)\.sql$/ } glob "$FindBin::RealBin/../../../update/idem_inbox--*.sql";
 cmp_ok(scalar @releases, '>=', 2, 'there are released scripts');
 
 $node->safe_psql('postgres', 'CREATE ROLE app');

@@ -7,13 +7,13 @@ use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib";
+use lib "$FindBin::RealBin/../../support";
 use IdemTest;
 use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-my $top = "$FindBin::RealBin/../..";
+my $top = "$FindBin::RealBin/../../..";
 my $yaml = slurp_file("$top/monitoring/queries.yaml");
 my %queries;
 

@@ -12,7 +12,7 @@ use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib";
+use lib "$FindBin::RealBin/../../support";
 use IdemTest;
 use List::Util qw(pairmap pairvalues);
 use PostgreSQL::Test::Utils;

@@ -4,7 +4,7 @@ use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib";
+use lib "$FindBin::RealBin/../../support";
 use IdemTest;
 use IPC::Run;
 use PostgreSQL::Test::Utils;
@@ -45,7 +45,7 @@ local $ENV{PGHOST} = $node->host;
 local $ENV{PGPORT} = $node->port;
 my ($stdout, $stderr);
 my $succeeded = IPC::Run::run(
-	[ 'bash', "$FindBin::RealBin/../demo/story" ],
+	[ 'bash', "$FindBin::RealBin/../../../tools/demo/story" ],
 	'>' => \$stdout,
 	'2>' => \$stderr,
 	IPC::Run::timeout($PostgreSQL::Test::Utils::timeout_default));
@@ -56,7 +56,7 @@ my @got = split /\n/, $stdout;
 is($got[$_], $expected[$_], "line " . ($_ + 1)) foreach 0 .. $#expected;
 is(scalar(@got), scalar(@expected), 'no line more');
 
-IPC::Run::run([ 'bash', "$FindBin::RealBin/../demo/wrap" ], '<' => \$stdout, '>' => \my $wrapped);
+IPC::Run::run([ 'bash', "$FindBin::RealBin/../../../tools/demo/wrap" ], '<' => \$stdout, '>' => \my $wrapped);
 unlike($wrapped, qr/.{101}/, 'it fits 100 columns');
 is($wrapped =~ s/\n +/ /gr, $stdout, 'wrapping loses nothing');
 

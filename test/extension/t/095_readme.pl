@@ -9,7 +9,7 @@
 #	```sh	is not run, but every "make TARGET" in it has to be one
 #	```psql	is extracted and run by the test of its subject
 #
-# PAGES="docs/claims.md ..." checks only those pages.
+# PAGES="docs/sql/claims.md ..." checks only those pages.
 #
 # Tags: slow
 
@@ -18,14 +18,14 @@ use warnings;
 
 use File::Find;
 use FindBin;
-use lib "$FindBin::RealBin/../lib";
+use lib "$FindBin::RealBin/../../support";
 use IdemManual qw(blocks_of start_session run_block end_session);
 use IdemTest;
 use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-my $top = "$FindBin::RealBin/../..";
+my $top = "$FindBin::RealBin/../../..";
 
 #
 # Running the examples
@@ -69,7 +69,7 @@ sub prepare_database
 	my ($node, $database, $file) = @_;
 
 	$node->safe_psql('postgres', "CREATE DATABASE $database");
-	if ($file eq 'docs/portable.md')
+	if ($file eq 'docs/start/portable.md')
 	{
 		$node->safe_psql($database,
 			"CREATE ROLE app; CREATE SCHEMA inbox; SET search_path = inbox;\n"
@@ -85,7 +85,7 @@ sub prepare_database
 		$node->safe_psql($database, 'CREATE SCHEMA inbox; CREATE EXTENSION idem_inbox SCHEMA inbox');
 	}
 
-	my $samples = $file =~ s{^docs/(.*)\.md$}{$top/test/manual/$1.sql}r;
+	my $samples = $file =~ s{^docs/\w+/(.*)\.md$}{$top/test/examples/manual/$1.sql}r;
 	$node->safe_psql($database, slurp_file($samples)) if $samples ne $file && -e $samples;
 	return;
 }
@@ -137,13 +137,13 @@ sub run_file
 # The reference
 #
 my $readme = slurp_file("$top/README.md");
-my $reference = slurp_file("$top/docs/reference.md");
+my $reference = slurp_file("$top/docs/reference/reference.md");
 my $in_extension = q{
 	FROM pg_depend d JOIN pg_extension e ON d.refobjid = e.oid
 	WHERE e.extname = 'idem_inbox' AND d.deptype = 'e'
 	  AND d.refclassid = 'pg_extension'::regclass};
 
-# A function as docs/reference.md writes it; a procedure's INOUT is a result.
+# A function as docs/reference/reference.md writes it; a procedure's INOUT is a result.
 sub signature
 {
 	my ($name, $arguments, $result, $is_set) = @_;
@@ -201,13 +201,13 @@ sub check_reference
 	is_deeply([ sort @shown ], [ sort @functions ],
 		'the reference lists the functions');
 
-	($section) = slurp_file("$top/docs/monitoring.md") =~ /^## Health checks\n(.*?)^## /ms;
+	($section) = slurp_file("$top/docs/operations/monitoring.md") =~ /^## Health checks\n(.*?)^## /ms;
 	is( join("\n", sort $section =~ /^\| `(\w+)` \|/mg),
 		$node->safe_psql('postgres', q{
 			SELECT "check" FROM idem_health()
 			UNION SELECT 'citus'	-- appears only where Citus is installed
 			ORDER BY 1}),
-		'docs/monitoring.md lists the health checks');
+		'docs/operations/monitoring.md lists the health checks');
 
 	my $settings = $node->safe_psql(
 		'postgres', q{
@@ -254,11 +254,11 @@ sub check_reference
 	return;
 }
 
-# The table in docs/security.md against what idem_grant() grants.
+# The table in docs/operations/security.md against what idem_grant() grants.
 sub check_grants
 {
 	my ($node) = @_;
-	my %rows = slurp_file("$top/docs/security.md") =~ /^\| `(\w+)` \| (.*) \|$/mg;
+	my %rows = slurp_file("$top/docs/operations/security.md") =~ /^\| `(\w+)` \| (.*) \|$/mg;
 
 	$rows{operator} =~ s/Those of `monitor`/$rows{monitor}/;
 	foreach my $kind (qw(consumer monitor operator test))
@@ -274,7 +274,7 @@ sub check_grants
 				SELECT relname, relacl FROM pg_class WHERE relkind IN ('r', 'v', 'f')) o(name, acl)
 			WHERE (name ~ '^idem_($patterns)\$') <>
 				  ('a_$kind'::regrole IN (SELECT grantee FROM aclexplode(acl)))}),
-			'', "docs/security.md lists what the kind $kind is granted");
+			'', "docs/operations/security.md lists what the kind $kind is granted");
 	}
 	return;
 }
@@ -338,12 +338,22 @@ sub check_targets
 	return;
 }
 
-foreach my $file ($ENV{PAGES} ? split(' ', $ENV{PAGES}) : pages())
+# A page of the manual may be named without its folder, as in docs/failures.md.
+sub find_page
+{
+	my ($name) = @_;
+
+	$name =~ s{^docs/clients\.md$}{docs/python.md};
+	my ($page) = grep { s{^docs/\w+/}{docs/}r eq $name } pages();
+	return $page // $name;
+}
+
+foreach my $file ($ENV{PAGES} ? map { find_page($_) } split(' ', $ENV{PAGES}) : pages())
 {
 	check_links($file);
 	check_targets($file);
 	# 097_tutorial.pl runs that one.
-	run_file($file) if $file ne 'docs/tutorial.md';
+	run_file($file) if $file ne 'docs/start/tutorial.md';
 }
 if ($ENV{PAGES} && $ENV{PAGES} !~ /reference/)
 {

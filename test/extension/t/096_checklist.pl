@@ -1,17 +1,17 @@
-# Runs docs/production.md twice as written, on both editions, and restores a
+# Runs docs/start/production.md twice as written, on both editions, and restores a
 # dump of the result.  Only the extension's installation has a superuser.
 
 use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib";
+use lib "$FindBin::RealBin/../../support";
 use IdemPortable;
 use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-my $page = slurp_file(IdemPortable::path('docs/production.md'));
+my $page = slurp_file(IdemPortable::path('docs/start/production.md'));
 my ($install, $grant, $configure, $check) = $page =~ /^```psql\n(.*?)^```$/msg;
 my $node = IdemTest::new_node('main',
 	extension => 0,

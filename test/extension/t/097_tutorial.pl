@@ -9,7 +9,7 @@ use warnings;
 
 use Cwd qw(abs_path);
 use FindBin;
-use lib "$FindBin::RealBin/../lib";
+use lib "$FindBin::RealBin/../../support";
 use HTTP::Tiny;
 use IdemManual qw(blocks_of start_session send_sql await_output check_output run_block end_session);
 use IdemTest;
@@ -19,8 +19,8 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 use Time::HiRes qw(usleep);
 
-my $top = abs_path("$FindBin::RealBin/../..");
-my ($try, @tutorial) = blocks_of('docs/tutorial.md');
+my $top = abs_path("$FindBin::RealBin/../../..");
+my ($try, @tutorial) = blocks_of('docs/start/tutorial.md');
 
 # Stands for the reader's checkout after "make", in which the tutorial saves a file.
 my $checkout = PostgreSQL::Test::Utils::tempdir;
@@ -162,7 +162,7 @@ await_true('SELECT reserved >= 18 FROM stock');
 stop_script($inventory, "the README's consumer");
 is(query('SELECT reserved FROM stock'), 18, 'it reserves two copies for each of eight orders');
 
-my ($preload, $install, $grant, $configure, $check) = blocks_of('docs/production.md');
+my ($preload, $install, $grant, $configure, $check) = blocks_of('docs/start/production.md');
 is(query('SHOW shared_preload_libraries'), ($preload->{text} =~ /'(.*)'/)[0], 'the library is preloaded');
 run_block($first, $_) foreach $install, $grant;
 run_as('ops', $configure);

@@ -1,10 +1,10 @@
-# The retention travels with a dump, and the recipes of docs/backup.md work.
+# The retention travels with a dump, and the recipes of docs/operations/backup.md work.
 
 use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib";
+use lib "$FindBin::RealBin/../../support";
 use IdemLoadTest qw(claim_sql pass_days_sql);
 use IdemTest;
 use PostgreSQL::Test::Utils;
@@ -53,7 +53,7 @@ ok($node->log_contains('shortens the stored retention from 7776000 s to 1209600 
 is($node->safe_psql('maintained', $retention), '14 days|default', 'and stored');
 
 # The manual's query summarizes source and copy.
-my $manual = slurp_file("$FindBin::RealBin/../../docs/backup.md");
+my $manual = slurp_file("$FindBin::RealBin/../../../docs/operations/backup.md");
 my ($compare) = map { s/\binbox\.//gr } $manual =~ /^(SELECT kind, count.*?;)$/ms;
 $node->safe_psql('postgres', q{SELECT idem_claim_position('s', 5, 'c')});
 copy_to('compared');

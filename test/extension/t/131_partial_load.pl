@@ -5,7 +5,7 @@ use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib";
+use lib "$FindBin::RealBin/../../support";
 use IdemLoadTest qw(dump_tables empty_sql outcome_function pass_days_sql);
 use IdemTest;
 use List::Util qw(shuffle);

@@ -4,7 +4,7 @@ use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib";
+use lib "$FindBin::RealBin/../../support";
 use IdemLoadTest qw(claim_sql drain_sql dump_tables empty_sql outcome_function pass_days_sql);
 use IdemTest;
 use PostgreSQL::Test::Utils;

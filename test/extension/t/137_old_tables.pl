@@ -1,11 +1,11 @@
 # Rows in the tables of older versions are found at once, drained into history,
-# and kept for a full retention.  test/update does this with the releases' code.
+# and kept for a full retention.  test/upgrade does this with the releases' code.
 
 use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib";
+use lib "$FindBin::RealBin/../../support";
 use IdemLoadTest qw(claim_sql drain_sql dump_tables empty_sql pass_days_sql);
 use IdemTest;
 use Test::More;

@@ -1,5 +1,5 @@
-# Every alert fires on a real Prometheus, on the editions that docs/monitoring.md
-# names, with the roles of docs/production.md.  Only durations are shortened;
+# Every alert fires on a real Prometheus, on the editions that docs/operations/monitoring.md
+# names, with the roles of docs/start/production.md.  Only durations are shortened;
 # monitoring/alerts_test.yml checks those.
 #
 # Tags: slow host
@@ -9,7 +9,7 @@ use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib";
+use lib "$FindBin::RealBin/../../support";
 use HTTP::Tiny;
 use IdemPortable;
 use IdemTest;
@@ -21,7 +21,7 @@ use Test::More;
 use Time::HiRes qw(usleep);
 
 my @editions = qw(extension portable);
-my $page = slurp_file(IdemPortable::path('docs/production.md'));
+my $page = slurp_file(IdemPortable::path('docs/start/production.md'));
 my ($install, $grant, $configure) = $page =~ /^```psql\n(.*?)^```$/msg;
 my $node = IdemTest::new_node('main', extension => 0, preload => 1,
 	conf => [ 'idem_inbox.worker = off', "idem_inbox.naptime = '1h'", 'idem_inbox.max_consumers = 1',
@@ -153,7 +153,7 @@ as('root', 'extension', q{
 	SELECT idem_age('1 hour'); SELECT idem_maintain(); SELECT idem_age('11 hours'); SELECT idem_maintain()});
 firing('a backlog, and one consumer too many', @lasting, 'Behind extension', 'ConsumersUncounted extension');
 
-my $manual = slurp_file(IdemPortable::path('docs/monitoring.md'));
+my $manual = slurp_file(IdemPortable::path('docs/operations/monitoring.md'));
 foreach my $alert ($rules =~ /alert: IdemInbox(\w+)/g)
 {
 	my ($meant_for) = $manual =~ /^\|.*`IdemInbox$alert`.*\| (\w+) \|$/m;

@@ -1,4 +1,4 @@
-# Moves an inbox by logical replication as docs/backup.md says, on both editions.
+# Moves an inbox by logical replication as docs/operations/backup.md says, on both editions.
 # Only publishing and subscribing have a superuser.
 #
 # Tags: slow
@@ -7,13 +7,13 @@ use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib";
+use lib "$FindBin::RealBin/../../support";
 use IdemPortable;
 use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-my $manual = slurp_file(IdemPortable::path('docs/backup.md'));
+my $manual = slurp_file(IdemPortable::path('docs/operations/backup.md'));
 my ($publish, $check) = $manual =~ /^   ```psql\n(.*?)^   ```$/msg;
 my ($compare) = $manual =~ /^(SELECT kind, count.*?;)$/ms;
 

@@ -1,4 +1,4 @@
-# Runs the isolation tests of the shared interface (test/specs) on the portable
+# Runs the isolation tests of the shared interface (test/extension/specs) on the portable
 # edition, and compares each permutation with the extension's expected output.
 
 use strict;
@@ -6,7 +6,7 @@ use warnings;
 
 use File::Basename qw(dirname);
 use FindBin;
-use lib "$FindBin::RealBin/../lib";
+use lib "$FindBin::RealBin/../../support";
 use IdemPortable;
 use IdemTest;
 use IPC::Run;
@@ -75,12 +75,12 @@ $node->safe_psql('postgres', q{
 
 foreach my $test (@tests)
 {
-	my $spec = for_portable($test, read_file("test/specs/$test.spec"));
+	my $spec = for_portable($test, read_file("test/extension/specs/$test.spec"));
 	my $output;
 
 	local $ENV{PGAPPNAME} = "isolation/$test";
 	my $ran = IPC::Run::run([ $tester, $node->connstr('postgres') ], '<', \$spec, '>&', \$output);
-	my %expected = permutations(read_file("test/expected/$test.out"));
+	my %expected = permutations(read_file("test/extension/expected/$test.out"));
 	my %got = permutations($output);
 	my @different = grep { $got{$_} ne $expected{$_} } sort keys %got;
 

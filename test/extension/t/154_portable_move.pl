@@ -1,11 +1,11 @@
 # Moves an inbox to the portable edition and back, with the commands in
-# docs/portable.md, and through a dump.
+# docs/start/portable.md, and through a dump.
 
 use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib";
+use lib "$FindBin::RealBin/../../support";
 use IdemPortable;
 use IdemTest;
 use IPC::Run;
@@ -16,7 +16,7 @@ my $node = IdemTest::new_node('main', extension => 0,
 	conf => [ 'search_path = inbox', 'autovacuum = off', 'log_statement = none', 'wal_level = logical',
 		'max_replication_slots = 1', 'max_wal_senders = 1' ]);
 my ($to_portable, $to_extension) =
-  slurp_file(IdemPortable::path('docs/portable.md')) =~ /^(psql .*export\.sql.*\\\n.*)/gm;
+  slurp_file(IdemPortable::path('docs/start/portable.md')) =~ /^(psql .*export\.sql.*\\\n.*)/gm;
 
 sub sql
 {

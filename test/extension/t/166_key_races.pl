@@ -5,7 +5,7 @@ use warnings;
 
 use File::Basename qw(dirname);
 use FindBin;
-use lib "$FindBin::RealBin/../lib";
+use lib "$FindBin::RealBin/../../support";
 use IdemPortable;
 use IdemTest;
 use IPC::Run;

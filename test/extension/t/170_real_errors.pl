@@ -1,11 +1,11 @@
-# idem_cause() against the real errors of test/causes/errors.csv, in both editions and in
+# idem_cause() against the real errors of test/extension/causes/errors.csv, in both editions and in
 # several encodings; and what becomes of the causes that version 1.4 stored.
 
 use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib";
+use lib "$FindBin::RealBin/../../support";
 use IdemPortable;
 use IdemTest;
 use Test::More;
@@ -13,7 +13,7 @@ use Test::More;
 local $ENV{PGCLIENTENCODING} = 'UTF8';
 my $node = IdemTest::new_node('main', extension => 0, conf => ['log_statement = none'],
 	init => { extra => [ '--encoding=UTF8', '--locale=C' ] });
-my $table = IdemPortable::path('test/causes/errors.csv');
+my $table = IdemPortable::path('test/extension/causes/errors.csv');
 
 # The encoding, and how it shows the error 'E: \xdc \u5728'.
 my %databases = (

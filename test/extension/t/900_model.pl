@@ -9,7 +9,7 @@ use warnings FATAL => 'all';
 use FindBin;
 use Test::More;
 
-my $run = "$FindBin::RealBin/../model/run";
+my $run = "$FindBin::RealBin/../../stress/model/run";
 
 if (system('spin -V > /dev/null 2>&1') != 0)
 {

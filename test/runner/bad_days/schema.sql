@@ -1,4 +1,4 @@
--- The installation and the roles of docs/production.md.  No role has the inbox on its search path.
+-- The installation and the roles of docs/start/production.md.  No role has the inbox on its search path.
 
 CREATE ROLE consumers;
 CREATE ROLE app LOGIN IN ROLE consumers;
@@ -8,7 +8,7 @@ CREATE SCHEMA inbox;
 SELECT :'edition' = 'portable' AS is_portable \gset
 \if :is_portable
     SET search_path = inbox;
-    \ir ../../portable/idem_inbox.sql
+    \ir ../../../portable/idem_inbox.sql
     RESET search_path;
     UPDATE inbox.idem_setting SET auto_register = false;
 \else

@@ -42,7 +42,7 @@
 -- A missing body is recorded as "null".  A retried or published message with
 -- the header h is recorded as BODY|VALUE, with bytes in hexadecimal.
 --
--- docs/clients.md describes the policy.
+-- docs/guides/python.md describes the policy.
 
 CREATE TABLE effect (body text NOT NULL);
 CREATE TABLE at_commit (statement text NOT NULL);

@@ -30,7 +30,7 @@ archives_of()
 {
     # shellcheck disable=SC2086
     archive "$2" ${sources[$1]} || return
-    [ "$1" != dotnet ] || archive "" test/contract/drivers/dotnet
+    [ "$1" != dotnet ] || archive "" test/runner/contract/drivers/dotnet
 }
 
 # build PART COMMIT: sets $built to the directory with the result.
@@ -66,7 +66,7 @@ compile()
         node)
             ln -s "$cache/node-adapters/node_modules" . && ln -s clients/node idem-inbox &&
                 node_modules/.bin/tsc -p clients/node ;;
-        dotnet) dotnet publish test/contract/drivers/dotnet -o out --use-current-runtime \
+        dotnet) dotnet publish test/runner/contract/drivers/dotnet -o out --use-current-runtime \
             -maxCpuCount:1 -p:PublishReadyToRun=true ;;
     esac
 )

@@ -78,7 +78,7 @@ class Cluster:
         member.close()
 
     def tell(self, *command):
-        """test/e2e/kafka_mock.c lists the commands."""
+        """test/examples/e2e/kafka_mock.c lists the commands."""
         if not self.is_mock:
             raise NeedsMock
         print(*command, file=self._mock.stdin, flush=True)

@@ -15,7 +15,7 @@ from pathlib import Path
 import pika
 import psycopg
 
-EXAMPLES = Path(__file__).parents[2] / "examples"
+EXAMPLES = Path(__file__).parents[3] / "examples"
 PLAIN_BROKER = f"amqp://127.0.0.1:{os.environ['AMQP_PORT']}"
 CONSUMERS = {
     "python": [sys.executable, EXAMPLES / "python/consumer.py"],

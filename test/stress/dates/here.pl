@@ -1,11 +1,11 @@
 # The servers of TAP tests, and their background workers, are on the day and in
-# the time zone that test/dates/run says.
+# the time zone that test/stress/dates/run says.
 
 use strict;
 use warnings;
 
 use FindBin;
-use lib "$FindBin::RealBin/../lib";
+use lib "$FindBin::RealBin/../../support";
 use IdemTest;
 use Test::More;
 

@@ -46,7 +46,7 @@ SETUP = """
     CREATE TABLE effect (txn text, op int, verb text, consumer text, message_id text, attempt int)"""
 WAITS = """SELECT pid, application_name, wait_event, pg_blocking_pids(pid), query
            FROM pg_stat_activity WHERE datname LIKE 'storm%' AND state <> 'idle'"""
-PROCEDURES = (Path(__file__).parent / "../lib/maintain.sql").read_text(encoding="utf-8")
+PROCEDURES = (Path(__file__).parent / "../../support/maintain.sql").read_text(encoding="utf-8")
 
 
 def guarded(work):

@@ -1,4 +1,4 @@
-"""Each test gets a fresh copy of the sample incident, with the roles of docs/production.md."""
+"""Each test gets a fresh copy of the sample incident, with the roles of docs/start/production.md."""
 import pytest
 from browser import Browser
 from consoles import DATABASE, TOP, Console, blocks_of, psql, sql
@@ -28,14 +28,14 @@ def roles():
 
 @pytest.fixture(scope="session", params=LIBRARIES)
 def edition(request, roles):
-    install, grant, *_ = blocks_of("docs/production.md", "psql")
+    install, grant, *_ = blocks_of("docs/start/production.md", "psql")
     if request.param == "portable":
         install = ("CREATE SCHEMA inbox; SET search_path = inbox;\n"
                    + (TOP / "portable/idem_inbox.sql").read_text())
     sql(f"CREATE DATABASE {request.param}", database="postgres")
     psql(request.param, "\n".join([
         "SET client_min_messages = warning;", install, grant,
-        (TOP / "test/try/incident.sql").read_text(),
+        (TOP / "tools/try/incident.sql").read_text(),
         "SELECT idem_register(name, owner => 'consumers') FROM idem_consumer"]))
     copy_database(request.param)
     return request.param

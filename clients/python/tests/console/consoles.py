@@ -12,7 +12,7 @@ from urllib.parse import urlencode, urlsplit
 import psycopg
 from itsdangerous import URLSafeTimedSerializer
 
-TOP = Path(__file__).resolve().parents[2]
+TOP = Path(__file__).resolve().parents[4]
 SANDBOX = Path(os.environ["IDEM_SANDBOX"])
 DATABASE = "bookstore"
 PATIENCE = 120

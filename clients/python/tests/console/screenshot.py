@@ -1,7 +1,7 @@
-"""Draws docs/console.png: make check-console SCREENSHOT=yes"""
+"""Draws docs/operations/console.png: make check-console SCREENSHOT=yes"""
 from consoles import TOP, sql
 
-PICTURE = TOP / "docs/console.png"
+PICTURE = TOP / "docs/operations/console.png"
 
 
 def test_draw(browser, operator):

@@ -106,14 +106,14 @@ def test_without_the_extra(tmp_path):
 def test_make_try_with_the_manuals_sql():
     environment = {name: text for name, text in os.environ.items() if name != "IDEM_SANDBOX"}
     environment.update(SANDBOX_INSTALLS="no", PG_CONFIG="pg_config")
-    with subprocess.Popen(["bash", "-c", blocks_of("docs/console.md", "sh")[1]], cwd=TOP, text=True,
+    with subprocess.Popen(["bash", "-c", blocks_of("docs/operations/console.md", "sh")[1]], cwd=TOP, text=True,
                           env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
                           stderr=subprocess.STDOUT) as session:
         announcement = next(line for line in session.stdout if "http://" in line)
         client = Client(announcement.split()[-1]).log_in()
         assert "245 messages need a decision" in client.get("/").text
 
-        print(*blocks_of("docs/console.md", "sql"), file=session.stdin, flush=True)
+        print(*blocks_of("docs/operations/console.md", "sql"), file=session.stdin, flush=True)
         wait_until(lambda: "3 messages need a decision" in client.get("/").text)
         wait_until(lambda: "took effect" in client.get(
             "/message", consumer="billing", id="order-2001").text)

@@ -1,4 +1,4 @@
-"""The incident of docs/console.md, as an operator and a monitor see it in a browser."""
+"""The incident of docs/operations/console.md, as an operator and a monitor see it in a browser."""
 import pytest
 from consoles import sql, value
 from selenium.webdriver.common.keys import Keys

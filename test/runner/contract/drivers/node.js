@@ -51,7 +51,7 @@ const LIBRARIES = {
   },
   prisma(pool) {
     const { fromPrisma, send } = require('idem-inbox/prisma');
-    const prisma = require('../../../clients/node/tests/prisma').newPrisma(pool);
+    const prisma = require('../../../../clients/node/tests/prisma').newPrisma(pool);
     const limits = { maxWait: 600_000, timeout: 600_000 };
     return {
       adapter: fromPrisma(prisma, limits), send,

@@ -31,7 +31,7 @@ public abstract class ProgramBase : IAsyncDisposable
     }
 
     protected static string Variable(string name) => Environment.GetEnvironmentVariable(name)
-        ?? throw new InvalidOperationException($"{name} is not set; use test/update/programs/run.");
+        ?? throw new InvalidOperationException($"{name} is not set; use test/upgrade/programs/run.");
 
     protected static ConsumedMessage Message(string? id, string body = "") =>
         new(id, Encoding.UTF8.GetBytes(body));
