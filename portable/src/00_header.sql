@@ -21,4 +21,4 @@
 
 DO $install$
 DECLARE
-file_version CONSTANT pg_catalog.text := '1.5.0';
+file_version CONSTANT pg_catalog.text := '1.6.0';

@@ -1,3 +1,0 @@
-DROP FUNCTION idem_inbox_private._idem_due_letters, idem_inbox_private._idem_start_try;
-
--- @replace idem_inbox_private._idem_letter
