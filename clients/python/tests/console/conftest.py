@@ -1,4 +1,4 @@
-"""Each test gets a fresh copy of the sample incident, with the roles of docs/start/production.md."""
+"""Each test gets a fresh copy of the sample incident, with the roles of production.md."""
 import pytest
 from browser import Browser
 from consoles import DATABASE, TOP, Console, blocks_of, psql, sql

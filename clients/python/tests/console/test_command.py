@@ -106,7 +106,8 @@ def test_without_the_extra(tmp_path):
 def test_make_try_with_the_manuals_sql():
     environment = {name: text for name, text in os.environ.items() if name != "IDEM_SANDBOX"}
     environment.update(SANDBOX_INSTALLS="no", PG_CONFIG="pg_config")
-    with subprocess.Popen(["bash", "-c", blocks_of("docs/operations/console.md", "sh")[1]], cwd=TOP, text=True,
+    command = blocks_of("docs/operations/console.md", "sh")[1]
+    with subprocess.Popen(["bash", "-c", command], cwd=TOP, text=True,
                           env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
                           stderr=subprocess.STDOUT) as session:
         announcement = next(line for line in session.stdout if "http://" in line)
