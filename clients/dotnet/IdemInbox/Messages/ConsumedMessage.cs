@@ -11,7 +11,7 @@ namespace IdemInbox;
 public sealed class ConsumedMessage
 {
     /// <summary>A message that is recognized by its id.</summary>
-    /// <param name="id">A string, Guid, int, long or UTF-8 bytes. Without a valid one, the message is dead-lettered.</param>
+    /// <param name="id">A string, Guid, integer or UTF-8 bytes. Without a valid one, the message is dead-lettered.</param>
     /// <param name="body">Up to 16 MB are kept for retries.</param>
     /// <param name="headers">
     /// A retry gets text, bytes, numbers, booleans, dates, Guids, lists and dictionaries back as
@@ -92,7 +92,8 @@ public sealed class ConsumedMessage
     internal static string IdOf(object? id, string what = "id") => id switch
     {
         byte[] bytes => Utf8.IsValid(bytes) ? Encoding.UTF8.GetString(bytes) : "",
-        null or string or Guid or short or int or long => Convert.ToString(id, CultureInfo.InvariantCulture)!,
+        null or string or Guid or sbyte or byte or short or ushort or int or uint or long or ulong =>
+            Convert.ToString(id, CultureInfo.InvariantCulture)!,
         _ => throw new ArgumentException($"A message {what} cannot be of type {id.GetType()}.", what),
     };
 
