@@ -28,8 +28,9 @@ BEGIN
 
 	IF to_regclass('@schema@.idem_setting') IS NOT NULL THEN
 		CREATE UNLOGGED TABLE @schema@.idem_export_setting AS
-		SELECT retention, lease, attention_after, max_result, auto_register, consumer_owner
-		FROM @schema@._idem_settings();
+		SELECT retention, lease, attention_after, max_result, auto_register, consumer_owner,
+			   to_jsonb(s) @> '{"require_finish": true}' AS require_finish		-- since 1.6
+		FROM @schema@._idem_settings() s;
 	ELSE
 		PERFORM @schema@.idem_version();		-- loads the library, which defines the settings
 		CREATE UNLOGGED TABLE @schema@.idem_export_setting AS
@@ -38,7 +39,8 @@ BEGIN
 			   current_setting('idem_inbox.attention_after')::interval AS attention_after,
 			   (SELECT setting::int FROM pg_settings WHERE name = 'idem_inbox.max_result') AS max_result,
 			   current_setting('idem_inbox.auto_register')::bool AS auto_register,
-			   nullif(current_setting('idem_inbox.consumer_owner'), '')::name AS consumer_owner
+			   nullif(current_setting('idem_inbox.consumer_owner'), '')::name AS consumer_owner,
+			   current_setting('idem_inbox.require_finish')::bool AS require_finish
 		FROM @schema@.idem_generation;
 	END IF;
 

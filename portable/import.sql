@@ -22,8 +22,10 @@ BEGIN
 			HINT = 'Restore the inbox, then export and import it in one transaction.';
 	ELSIF portable THEN
 		DELETE FROM @schema@.idem_setting WHERE only_row;
-		INSERT INTO @schema@.idem_setting (retention, lease, attention_after, max_result, auto_register, consumer_owner)
-		TABLE @schema@.idem_export_setting;
+		INSERT INTO @schema@.idem_setting (retention, lease, attention_after, max_result, auto_register, consumer_owner,
+										   require_finish)
+		VALUES (old.retention, old.lease, old.attention_after, old.max_result, old.auto_register, old.consumer_owner,
+				to_jsonb(old) @> '{"require_finish": true}');		-- an older export lacks it
 	ELSE
 		PERFORM @schema@.idem_set_retention(least(old.retention, interval '68 years'));
 		SELECT CASE WHEN old.retention > max(retention) THEN old.retention END INTO longer_retention

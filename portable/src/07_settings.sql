@@ -11,6 +11,15 @@ BEGIN
 	END LOOP;
 END $$;
 
+-- Version 1.6 added this; see _idem_switch_guard().
+DO $$
+BEGIN
+	IF NOT EXISTS (SELECT FROM pg_attribute
+				   WHERE attrelid = '@schema@.idem_setting'::regclass AND attname = 'require_finish') THEN
+		ALTER TABLE @schema@.idem_setting ADD require_finish bool NOT NULL DEFAULT false;
+	END IF;
+END $$;
+
 COMMENT ON TABLE @schema@.idem_resolution IS 'audit log of operators'' decisions';
 COMMENT ON TABLE @schema@.idem_setting IS
 	'settings of the inbox; change them with UPDATE. Of several rows, the one with the longest retention applies';
@@ -22,7 +31,7 @@ DECLARE
 BEGIN
 	SELECT * INTO s FROM @schema@.idem_setting ORDER BY retention DESC, ctid DESC LIMIT 1;
 	IF NOT FOUND THEN
-		s := ROW(true, '14 days', '5 minutes', '1 hour', 8192, true, NULL);		-- the columns' defaults
+		s := ROW(true, '14 days', '5 minutes', '1 hour', 8192, true, NULL, false);		-- the columns' defaults
 	END IF;
 	RETURN s;
 END $$;

@@ -9,6 +9,11 @@
 #include "outbox/outbox.h"
 #include "table/shared.h"
 
+#include "catalog/pg_class.h"
+#include "miscadmin.h"
+#include "storage/lock.h"
+#include "utils/lsyscache.h"
+
 enum
 {
 	ARG_MESSAGE_ID,
@@ -61,6 +66,57 @@ idem_keep_other_content(const IdemClaim *claim, const IdemFailure *failure,
 	return false;
 }
 
+static bool
+is_application_table(Oid relid)
+{
+	char		kind = get_rel_relkind(relid);
+	const IdemCatalog *catalog = idem_catalog();
+
+	for (int i = 0; i < IDEM_RELATIONS; i++)
+	{
+		if (relid == catalog->relations[i])
+			return false;
+	}
+	return kind == RELKIND_RELATION || kind == RELKIND_PARTITIONED_TABLE ||
+		kind == RELKIND_FOREIGN_TABLE;
+}
+
+/*
+ * Whether this transaction has writes outside the inbox.  Its locks tell,
+ * because a rollback to a savepoint releases those of the writes it undoes.
+ */
+static bool
+holds_work(void)
+{
+	const LockData *all = GetLockStatusData();
+
+	for (int i = 0; i < all->nelements; i++)
+	{
+		const LockInstanceData *lock = &all->locks[i];
+
+		if (lock->pid == MyProcPid && lock->locktag.locktag_type == LOCKTAG_RELATION &&
+			(lock->holdMask & LOCKBIT_ON(RowExclusiveLock)) != 0 &&
+			is_application_table(lock->locktag.locktag_field2))
+			return true;
+	}
+	return false;
+}
+
+/*
+ * This applies with idem_inbox.require_finish too, which a later call of
+ * idem_complete() would satisfy.
+ */
+static void
+warn_of_repeated_work(const IdemClaim *claim)
+{
+	ereport(WARNING,
+			(errcode(ERRCODE_WARNING),
+			 errmsg("message \"%s\" of consumer \"%s\" failed in the transaction that holds its claim",
+					idem_message_id_text(claim->key.message_id), claim->call.consumer_name),
+			 errdetail("If this transaction commits, its work stays, and the retry does that work again."),
+			 errhint("Roll back before idem_fail(). If a savepoint has undone the work, call idem_release() first.")));
+}
+
 /* False if the message has been processed.  Error: 55000 for an unfinished attempt. */
 static bool
 fail_message(IdemClaim *claim, IdemFailure *failure)
@@ -69,9 +125,13 @@ fail_message(IdemClaim *claim, IdemFailure *failure)
 
 	for (;;)
 	{
-		if (idem_claim_message(claim) == IDEM_CLAIMED ||
+		bool		is_new = idem_claim_message(claim) == IDEM_CLAIMED;
+
+		if (is_new ||
 			(idem_remembered_claim(&claim->key, IDEM_KIND_MESSAGE) != NULL && idem_completed_here(&claim->key)))
 		{
+			if (!is_new && failure->retry && holds_work())
+				warn_of_repeated_work(claim);
 			idem_dead_record(claim, failure, failure->body == NULL);
 			return true;
 		}

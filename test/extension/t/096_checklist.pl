@@ -13,6 +13,7 @@ use Test::More;
 
 my $page = slurp_file(IdemPortable::path('docs/start/production.md'));
 my ($install, $grant, $configure, $check) = $page =~ /^```psql\n(.*?)^```$/msg;
+my ($settings) = $page =~ /`(UPDATE inbox\.idem_setting .*?)`/;
 my $node = IdemTest::new_node('main',
 	extension => 0,
 	conf => [ $page =~ /^```ini\n(.*?)^```$/msg, 'idem_inbox.worker = off' ]);
@@ -35,7 +36,7 @@ foreach my $edition (qw(portable extension))
 {
 	my ($installer, $script) = $edition eq 'extension'
 	  ? ('root', $install)
-	  : ('master', "CREATE SCHEMA IF NOT EXISTS inbox; SET search_path = inbox;\n" . IdemPortable::script());
+	  : ('master', "CREATE SCHEMA IF NOT EXISTS inbox; SET search_path = inbox;\n" . IdemPortable::script() . "$settings;");
 
 	as('master', 'postgres', "CREATE DATABASE $edition; CREATE DATABASE restored_$edition");
 	foreach my $round (1, 2)
@@ -58,6 +59,9 @@ foreach my $edition (qw(portable extension))
 				SELECT inbox.idem_resolve('poison', 'inventory', 'forget');
 				SELECT payload FROM inbox.idem_dead_letters}),
 			"t\n1", "$database: the operator replays a dead letter");
+		my (undef, undef, $error) = $node->psql($database, q{BEGIN; SELECT inbox.idem_claim('poison', 'inventory'); COMMIT},
+			extra_params => [ '-U', 'app' ]);
+		like($error, qr/did not complete 1 claim/, "$database: half-done work is refused");
 		is( as('app', $database, q{
 				BEGIN;
 				SELECT inbox.idem_claim('poison', 'inventory', inbox.idem_fingerprint('1')), inbox.idem_complete();

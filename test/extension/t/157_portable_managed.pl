@@ -133,6 +133,9 @@ as('master', "SELECT idem_set_retention('100 days'), idem_age('0'), idem_maintai
 $node->wait_for_catchup('s');
 is(as('master', 'SELECT max(retention), idem_maintain() FROM idem_setting', 'subscriber'),
 	'100 days|waiting', 'a subscriber follows the retention, and leaves expiry to the publisher');
+as('master', 'UPDATE idem_setting SET require_finish = true WHERE only_row');
+$node->wait_for_catchup('s');
+is(as('master', "SELECT FROM idem_claim('open', 'c')", 'subscriber'), '2D000', 'it also follows the guard');
 $node->safe_psql('subscriber', 'DROP SUBSCRIPTION s');
 is(as('master', $after_maintenance, 'subscriber'), '|expired duplicate', 'and keeps it after the cutover');
 

@@ -12,6 +12,9 @@ const ANSWER_MS = 500;
 const MAX_SETTING_MS = 2 ** 31 - 1;
 const TIMEOUTS = ['statement_timeout', 'idle_in_transaction_session_timeout'];
 const GUARDS = ['idem_inbox.require_finish', 'idem_inbox.require_complete'];
+/** The portable edition has this constraint while its require_finish is on. */
+const PORTABLE_GUARD =
+  "EXISTS (SELECT FROM pg_catalog.pg_constraint WHERE conname = 'idem_require_finish')";
 
 export interface Session {
   role: string;
@@ -56,7 +59,7 @@ export class Limits {
     // An embedded server freezes with the process, and would not survive the end of its session.
     const limits = isEmbedded ? ["''"] : TIMEOUTS.map((name) => shorten(name, this.serverLimitMs));
     const guards = GUARDS.map(
-      (name) => `coalesce(current_setting('${name}', true), 'off') <> 'off'`);
+      (name) => `coalesce(current_setting('${name}', true), 'off') <> 'off'`).concat(PORTABLE_GUARD);
     this.statement = {
       text: `SELECT pg_backend_pid() AS pid, ${epochOf('now()')} AS started,
         current_setting('role') AS role, (${guards.join(' OR ')})::text AS guarded,

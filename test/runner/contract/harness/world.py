@@ -97,13 +97,15 @@ class World(ExitStack):
             return session.execute(query, values or None).fetchone()[0]
 
     def tighten(self):
-        """Turns on the extension's guards, and uses the production checklist's roles."""
+        """Applies the production checklist's guards and roles."""
         self.sql("""CREATE ROLE consumers ROLE app, ops; REVOKE app FROM ops;
                     SELECT idem_register('orders', owner => 'consumers')""")
         for setting in ("idem_inbox.require_finish = on", "idem_inbox.lone_claim = error",
                         "idem_inbox.auto_register = off", "statement_timeout = '2min'",
                         "idle_in_transaction_session_timeout = '2min'"):
             self.sql(f"ALTER ROLE app SET {setting}")
+        if self.value("SELECT to_regproc('_idem_switch_guard') IS NOT NULL"):  # portable, since 1.6
+            self.sql("UPDATE idem_setting SET auto_register = false, require_finish = true")
 
     def age(self, interval):
         self.sql("SELECT idem_age(%s)", interval)

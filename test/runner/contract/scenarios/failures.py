@@ -110,6 +110,17 @@ def the_inboxs_guards_are_satisfied(world):
     expect(list(world.letters()), ["commits"])
 
 
+@scenario(edition="portable", adapters=True, since="1.6")
+def the_portable_guard_is_satisfied(world):
+    world.sql("UPDATE idem_setting SET require_finish = true")
+    runner = world.start({"commits": "COMMIT", "checks": "SET CONSTRAINTS ALL IMMEDIATE"})
+    for name in ("new", "checks", "next", "commits"):
+        runner.handle(name).wait()
+    runner.receive("stored").wait()
+    eventually(world.effects, ["checks", "new", "next", "stored"])
+    expect(list(world.letters()), ["commits"])
+
+
 @scenario(any_edition=True)
 def a_repeated_cause_is_logged_once_and_then_counted(world):
     handlers = {f"order-{n}": Raise("later", f"no stock for order-{n}") for n in range(20)}

@@ -11,10 +11,13 @@ TIMEOUTS = ("statement_timeout", "idle_in_transaction_session_timeout")
 # transaction. It has no other effect, since it applies only to transactions that begin later.
 # It stays off where the guard against unfinished claims demands a call of idem_finish() anyway.
 MARK = "default_transaction_read_only"
-SET_MARK = (f"set_config('{MARK}', (NOT current_setting('{MARK}')::bool"
+MAY_MARK = (f"NOT current_setting('{MARK}')::bool"
             " AND nullif(current_setting('idem_inbox.require_finish', true), '')::bool IS NOT TRUE"
             " AND nullif(current_setting('idem_inbox.require_complete', true), '')::bool"
-            " IS NOT TRUE)::text, true)")
+            " IS NOT TRUE")
+# The portable edition has this constraint while its require_finish is on.
+PORTABLE_GUARD = ("EXISTS (SELECT FROM pg_catalog.pg_constraint"
+                  " WHERE conname = 'idem_require_finish')")
 
 # The seconds for which the application's own settings let a statement wait for a lock, or NULL.
 LONGEST_LOCK_WAIT = ("extract(epoch FROM least("
@@ -33,14 +36,16 @@ class ServerLimits:
     def __init__(self, seconds: float, lock_seconds: float) -> None:
         limits = ", ".join(_at_most(name, seconds) for name in TIMEOUTS)
         chosen = ", ".join(f"current_setting('{name}')" for name in (*TIMEOUTS, MARK))
-        self._choosing = (f"{chosen}, {SCOPE}::text"
-                          f" WHERE concat({SAVE_SCOPE}, {limits}, {SET_MARK}) IS NOT NULL")
+        self._choosing = f"{chosen}, {SCOPE}::text"
+        self._setting = f"{SAVE_SCOPE}, {limits}"
         self.without_claim = (f"SELECT {LONGEST_LOCK_WAIT},"
                               f" concat({limits}, {_at_most('lock_timeout', lock_seconds)})")
 
-    def with_claim(self, claim: str) -> str:
+    def with_claim(self, claim: str, reads_catalog: bool) -> str:
         """Its row has the claim's outcome, and then the fields of Settings."""
-        return f"SELECT {claim}, {self._choosing}"
+        may_mark = f"{MAY_MARK} AND NOT {PORTABLE_GUARD}" if reads_catalog else MAY_MARK
+        return (f"SELECT {claim}, {self._choosing} WHERE concat({self._setting},"
+                f" set_config('{MARK}', ({may_mark})::text, true)) IS NOT NULL")
 
 
 class Settings(NamedTuple):

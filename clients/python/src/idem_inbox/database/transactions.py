@@ -114,13 +114,16 @@ class Transactions:
         if self._limits.is_cut_off:
             raise RunnerStopped
         state, now = self._states[loan.connection], time.monotonic()
-        if state.settings and now < state.settings_expire_at:
-            loan.scope = state.settings.scope
-            [[outcome]] = await self._driver.begin(loan, state.settings.with_claim(claim), *values)
+        recent = state.settings if now < state.settings_expire_at else None
+        if recent and not self._driver.may_have_hooks:
+            loan.scope = recent.scope
+            [[outcome]] = await self._driver.begin(loan, recent.with_claim(claim), *values)
         else:
+            # A recent mark shows that there is no guard in the catalog, which is costly to read.
+            reads_catalog = recent is None or recent.mark != "on"
             [[outcome, *chosen]] = await self._driver.begin(
-                loan, self._server_limits.with_claim(claim), *values)
-            if not self._driver.may_have_hooks:
+                loan, self._server_limits.with_claim(claim, reads_catalog), *values)
+            if reads_catalog:
                 state.settings, state.settings_expire_at = Settings(*chosen), now + SETTINGS_SECONDS
         return str(outcome)
 

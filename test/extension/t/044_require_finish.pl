@@ -1,0 +1,110 @@
+# The guard require_finish and the warning of idem_fail(), on both editions.
+
+use strict;
+use warnings;
+
+use FindBin;
+use lib "$FindBin::RealBin/../../support";
+use IdemPortable;
+use IdemTest;
+use Test::More;
+
+my $node = IdemTest::new_node('main', extension => 0,
+	conf => [ 'log_statement = none', 'max_prepared_transactions = 1' ]);
+$node->safe_psql('postgres', 'CREATE ROLE app; CREATE DATABASE extension; CREATE DATABASE portable');
+$node->safe_psql('extension', 'CREATE EXTENSION idem_inbox');
+IdemPortable::install($node, 'portable');
+
+my %steps = (
+	claim => "SELECT idem_claim('ID', 'c')",
+	second => "SELECT idem_claim('ID+', 'c', max_wait => '1 min')",
+	batch => "SELECT idem_claim_many(ARRAY(SELECT 'ID' || i FROM generate_series(1, 1100) i), 'c')",
+	keyed => "SELECT idem_claim_in_order('ID', 'c', 'ID')",
+	position => "SELECT idem_claim_position('ID', 1, 'c')",
+	advance => "SELECT idem_claim_position('ID', 2, 'c')",
+	retry => "SELECT idem_claim_retry('ID', 'c')",
+	attempt => "SELECT idem_begin('ID', 'c')",
+	receive => "SELECT idem_receive('ID', 'c', 'body')",
+	fail => "SELECT idem_fail('ID', 'c', 'why', 'body')",
+	report => "SELECT idem_fail('ID', 'c', 'why', NULL)",
+	park => "SELECT idem_fail('ID', 'c', 'why', 'body', retry => false)",
+	skip_position => "SELECT idem_dead_position('ID', 1, 'c', 'why')",
+	work => 'INSERT INTO invoice DEFAULT VALUES',
+	complete => 'SELECT idem_complete()',
+	complete_one => "SELECT idem_complete('ID', 'c')",
+	finish => "SELECT idem_finish('1')",
+	release => "SELECT idem_release('ID', 'c')",
+	savepoint => 'SAVEPOINT s',
+	undo => 'ROLLBACK TO s',
+	commit => 'COMMIT; BEGIN',
+	rollback => 'ROLLBACK; BEGIN',
+	prepare => "PREPARE TRANSACTION 'p'; COMMIT PREPARED 'p'; BEGIN",
+	immediate => 'SET CONSTRAINTS ALL IMMEDIATE',
+	waive => 'SET LOCAL idem_inbox.require_finish = off; SET LOCAL idem.require_finish = off');
+my $messages = 0;
+
+# Runs each story's steps on a new message and commits.  Compares the SQLSTATEs.
+sub check
+{
+	my ($edition, $expected, @stories) = @_;
+
+	foreach my $story (@stories)
+	{
+		my $id = 'm' . ++$messages . '/';
+		my $sql = join ';', map { $steps{$_} =~ s/ID/$id/gr } split ' ', $story;
+		my (undef, undef, $errors) = $node->psql($edition, "\\set VERBOSITY sqlstate\nSET ROLE app; BEGIN; $sql; COMMIT");
+
+		is(join(' ', $errors =~ /(?:ERROR|WARNING):  (\w+)/g), $expected, "$edition: $story");
+	}
+	return;
+}
+
+sub set_guard
+{
+	my ($edition, $value) = @_;
+
+	$node->safe_psql($edition, $edition eq 'portable'
+		? "SET ROLE portable_owner; UPDATE idem_setting SET require_finish = $value"
+		: "ALTER DATABASE extension SET idem_inbox.require_finish = $value");
+	return;
+}
+
+foreach my $edition (qw(extension portable))
+{
+	$node->safe_psql($edition, "SELECT idem_grant('app', 'consumer'), idem_register('c', owner => 'app');
+		CREATE TABLE invoice (); GRANT INSERT ON invoice TO app");
+	check($edition, '', 'claim', 'claim work park', 'claim commit work fail', 'claim fail',
+		'claim savepoint work undo fail', 'claim second work release fail');
+	check($edition, '01000', 'claim work fail', 'claim work complete fail', 'keyed savepoint work fail',
+		'fail commit retry work report');
+
+	set_guard($edition, 'true');
+	check($edition, '2D000',
+		'claim', 'second', 'batch', 'keyed', 'position', 'position complete commit advance',
+		'fail commit retry', 'receive commit claim', 'claim fail', 'claim park', 'claim prepare',
+		'claim complete second', 'claim second complete_one', 'claim second release',
+		'claim savepoint complete undo', 'claim waive commit second',
+		'claim immediate', 'immediate claim', 'immediate position', 'claim second immediate immediate',
+		'claim savepoint immediate undo', 'claim complete immediate second',
+		'claim immediate complete immediate second', 'claim savepoint complete immediate undo');
+	check($edition, '',
+		'claim complete commit claim', 'claim finish', 'claim complete_one', 'batch complete', 'position complete',
+		'fail commit retry complete', 'claim complete prepare', 'claim waive',
+		'attempt commit complete_one', 'receive', 'skip_position',
+		'claim rollback fail', 'savepoint claim undo fail', 'claim release fail', 'fail fail', 'second fail complete',
+		'fail commit retry release report',
+		'claim second immediate immediate complete', 'immediate claim position complete');
+	check($edition, '01000 2D000', 'claim work fail', 'fail commit retry work report');
+	check($edition, '01000', 'claim work fail complete');
+
+	set_guard($edition, 'false');
+	check($edition, '', 'claim position');
+}
+
+is( $node->safe_psql('portable', q{
+		SELECT count(*) FROM pg_trigger WHERE tgname = 'idem_require_finish';
+		SELECT count(*) FROM idem_unfinished}),
+	"0\n0", 'the portable guard leaves nothing behind');
+
+$node->stop;
+done_testing();
