@@ -6,9 +6,12 @@ use strict;
 use warnings;
 
 use Exporter qw(import);
+use IdemPortable;
+use IdemTest;
 use IPC::Run;
+use PostgreSQL::Test::Utils;
 
-our @EXPORT_OK = qw(as copy_of dump_of restore);
+our @EXPORT_OK = qw(as check_each_path copy_of dump_of restore);
 
 # as NODE, ROLE, DATABASE, SQL: the rows and any error, on one line.
 sub as
@@ -47,6 +50,51 @@ sub restore
 	$node->safe_psql('postgres', "CREATE DATABASE $database");
 	$node->safe_psql($database, $dump);
 	return $database;
+}
+
+# check_each_path NODE, FILL, CONTENTS, CHECK: fills each edition of the release that the node runs,
+# and brings it to this build in place and by dump.  In each resulting database, the query CONTENTS
+# must give the same rows, and CHECK is called.  Those updated in place are named for their edition.
+sub check_each_path
+{
+	my ($node, $fill, $contents, $check) = @_;
+	my %install = (
+		extension => 'CREATE EXTENSION idem_inbox',
+		portable => slurp_file("$ENV{RELEASE_DIR}/src/portable/idem_inbox.sql"));
+	my %update = (extension => 'ALTER EXTENSION idem_inbox UPDATE', portable => IdemPortable::script());
+	my (%before, %dumps);
+	my $verify = sub {
+		my ($edition, $database) = @_;
+
+		IdemTest::same_lines($node->safe_psql($database, $contents), $before{$edition}, "$database: contents");
+		IdemTest::letters_are_legal($node, $database);
+		$check->($database);
+	};
+
+	$node->safe_psql('postgres', 'CREATE ROLE app; CREATE ROLE operator IN ROLE app');
+	foreach my $edition (sort keys %install)
+	{
+		$node->safe_psql('postgres', "CREATE DATABASE $edition");
+		$node->safe_psql($edition, $_) foreach $install{$edition}, $fill;
+		$before{$edition} = $node->safe_psql($edition, $contents);
+		$dumps{$edition} = dump_of($node, $edition);
+
+		# The expectations are the release's own behavior.
+		$verify->($edition, copy_of($node, $edition, "${edition}_released"));
+	}
+
+	$node->append_conf('postgresql.conf', slurp_file($ENV{TEMP_CONFIG}));
+	$node->restart;
+	$verify->('extension', copy_of($node, 'extension', 'not_updated'));
+
+	foreach my $edition (sort keys %install)
+	{
+		my $restored = restore($node, "${edition}_restored", $dumps{$edition});
+
+		$node->safe_psql($_, $update{$edition}) foreach $edition, $restored;
+		$verify->($edition, $_) foreach $edition, $restored;
+	}
+	return;
 }
 
 1;

@@ -6,18 +6,13 @@ use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../support", $FindBin::RealBin;
-use IdemPortable;
-use IdemRelease qw(as copy_of dump_of restore);
+use IdemRelease qw(as check_each_path);
 use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
 my $node = IdemTest::new_node('main', extension => 0,
 	conf => [ slurp_file("$ENV{RELEASE_DIR}/load.conf"), 'log_statement = none' ]);
-my %install = (
-	extension => 'CREATE EXTENSION idem_inbox',
-	portable => slurp_file("$ENV{RELEASE_DIR}/src/portable/idem_inbox.sql"));
-my %update = (extension => 'ALTER EXTENSION idem_inbox UPDATE', portable => IdemPortable::script());
 
 # An update may compute the causes again, and add columns.
 my $contents = q{SELECT jsonb_strip_nulls(to_jsonb(l) - 'cause') FROM idem_letter l};
@@ -35,11 +30,9 @@ sub claim_sql
 
 sub check
 {
-	my ($database, $expected) = @_;
+	my ($database) = @_;
 	my $app = sub { return as($node, 'app', $database, "@_") };
 
-	IdemTest::same_lines($node->safe_psql($database, $contents), $expected, "$database: contents");
-	IdemTest::letters_are_legal($node, $database);
 	is( $app->('BEGIN;', claim_sql('idem_claim', 'received,delayed,leased,unreported'),
 			claim_sql('idem_claim', 'corrected,new headers,stale,dismissed'), 'ROLLBACK'),
 		'claimed duplicate', "$database: a copy may replace a received letter, but no correction");
@@ -75,30 +68,10 @@ sub check
 	return;
 }
 
-my (%before, %dumps);
-$node->safe_psql('postgres', 'CREATE ROLE app; CREATE ROLE operator IN ROLE app');
-foreach my $edition (sort keys %install)
+check_each_path($node, slurp_file("$FindBin::RealBin/runner_letters.sql"), $contents, \&check);
+
+foreach my $edition (qw(extension portable))
 {
-	$node->safe_psql('postgres', "CREATE DATABASE $edition");
-	$node->safe_psql($edition, $_)
-	  foreach $install{$edition}, slurp_file("$FindBin::RealBin/runner_letters.sql");
-	$before{$edition} = $node->safe_psql($edition, $contents);
-	$dumps{$edition} = dump_of($node, $edition);
-
-	# The expectations are the release's own behavior.
-	check(copy_of($node, $edition, "${edition}_released"), $before{$edition});
-}
-
-$node->append_conf('postgresql.conf', slurp_file($ENV{TEMP_CONFIG}));
-$node->restart;
-check(copy_of($node, 'extension', 'not_updated'), $before{extension});
-
-foreach my $edition (sort keys %install)
-{
-	my $restored = restore($node, "${edition}_restored", $dumps{$edition});
-
-	$node->safe_psql($_, $update{$edition}) foreach $edition, $restored;
-	check($_, $before{$edition}) foreach $edition, $restored;
 	is(as($node, 'operator', $edition, 'SELECT count(*) FROM idem_failing_consumers'),
 		0, "$edition: the update grants an operator the new view");
 	is( as($node, 'app', $edition, q{
