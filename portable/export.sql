@@ -115,6 +115,12 @@ BEGIN
 		SELECT consumer_id, noted_at, place, id, vacant, key FROM @schema@.idem_wakeup;
 	END IF;
 
+	-- Version 1.6 added ordering keys and leases.
+	IF to_regproc('@schema@.idem_enqueue') IS NOT NULL THEN
+		CREATE UNLOGGED TABLE @schema@.idem_export_order AS
+		SELECT id, ordering_key, place, leased_until, tries FROM @schema@.idem_outbox;
+	END IF;
+
 	IF to_regclass(CASE WHEN to_regclass('@schema@.idem_setting') IS NULL
 						THEN 'idem_inbox_citus.idem_citus' ELSE '@schema@.idem_citus' END) IS NOT NULL THEN
 		CREATE UNLOGGED TABLE @schema@.idem_export_citus ();

@@ -2288,6 +2288,16 @@ BEGIN
 		CREATE INDEX idem_outbox_next ON @schema@.idem_outbox (consumer_id, held, due_at)
 			WHERE due_at IS NOT NULL AND parked IS NULL;
 	END IF;
+	-- And version 1.6 these, which schema/47_outbox_keys.sql describes.
+	IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = '@schema@.idem_outbox'::regclass AND attname = 'leased_until') THEN
+		ALTER TABLE @schema@.idem_outbox
+			ADD ordering_key text COLLATE "C", ADD place bigint, ADD leased_until timestamptz, ADD tries int;
+		CREATE INDEX idem_outbox_ordered ON @schema@.idem_outbox (consumer_id, ordering_key, leased_until, place)
+			WHERE ordering_key IS NOT NULL;
+		CREATE INDEX idem_outbox_route ON @schema@.idem_outbox (
+			consumer_id, (headers -> (chr(36) || 'idem_send') -> 'idempotency_key' IS NOT NULL),
+			destination COLLATE "C", due_at, stored_at) WHERE held IS NULL AND parked IS NULL;
+	END IF;
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@._idem_check_content(what text, body bytea, headers jsonb)
@@ -2350,34 +2360,71 @@ BEGIN
 	consumer_id := c.consumer_id;
 END $$;
 
-CREATE OR REPLACE FUNCTION @schema@._idem_send(destination text, body bytea, headers jsonb, wanted text, consumer text)
+-- claim: NULL for idem_enqueue().
+CREATE OR REPLACE FUNCTION @schema@._idem_store_outgoing(
+	c int, claim text, destination text, body bytea, headers jsonb, key text)
 RETURNS uuid LANGUAGE plpgsql AS $$
 DECLARE
 	-- The time orders the messages, so it must ascend even if the clock does not.
 	microseconds bigint := greatest(1000000 * extract(epoch FROM greatest(clock_timestamp(), now())),
 									nullif(current_setting('@ledger@_sent', true), '')::bigint + 1);
+	moment timestamptz := to_timestamp(microseconds / 1000000) + microseconds % 1000000 * interval '1 microsecond';
 	-- Version 7: ascending ids are cheap to index, also for the receiver.
 	new_id uuid := lpad(to_hex(microseconds / 1000), 12, '0') || '7' || substr(gen_random_uuid()::text, 16);
-	claim record;
 	part text[];
 BEGIN
-	PERFORM @schema@._idem_check_writable('idem_send');
-	claim := @schema@._idem_choose_claim(consumer, wanted);
 	PERFORM @schema@._idem_check_outgoing(destination, body, headers);
-	-- A claim without a record is a stream position.
-	IF (@schema@._idem_ledger()).positions > 0 THEN
-		part := regexp_match(claim.id COLLATE "C", '^(.+)@([0-9]+)$') WHERE NOT EXISTS (
-			SELECT FROM @schema@.idem_record r WHERE (r.consumer_id, r.message_id) = (claim.consumer_id, claim.id));
+	IF claim IS NULL OR headers -> @schema@._idem_properties_header() ->> 'ordering_key' IS NOT NULL THEN
+		PERFORM @schema@._idem_enqueue(c, new_id, moment, claim, destination, body, headers, key);
+	ELSE
+		-- A claim without a record is a stream position.
+		IF (@schema@._idem_ledger()).positions > 0 THEN
+			part := regexp_match(claim COLLATE "C", '^(.+)@([0-9]+)$') WHERE NOT EXISTS (
+				SELECT FROM @schema@.idem_record r WHERE (r.consumer_id, r.message_id) = (c, claim));
+		END IF;
+		INSERT INTO @schema@.idem_outbox (stored_at, id, consumer_id, message_id, destination, headers, body, stream, stream_position)
+		VALUES (moment, new_id, c, claim, destination, headers, body, part[1], part[2]::bigint);
 	END IF;
-	INSERT INTO @schema@.idem_outbox (stored_at, id, consumer_id, message_id, destination, headers, body, stream, stream_position)
-	VALUES (to_timestamp(microseconds / 1000000) + microseconds % 1000000 * interval '1 microsecond',
-			new_id, claim.consumer_id, claim.id, destination, headers, body, part[1], part[2]::bigint);
 	PERFORM set_config('@ledger@_sent', microseconds::text, true);
 	-- A commit lost after publishing would be repeated with other ids.
 	IF current_setting('synchronous_commit') NOT IN ('on', 'remote_apply') THEN
 		SET LOCAL synchronous_commit = on;
 	END IF;
 	RETURN new_id;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_send(destination text, body bytea, headers jsonb, wanted text, consumer text)
+RETURNS uuid LANGUAGE plpgsql AS $$
+DECLARE
+	claim record;
+BEGIN
+	PERFORM @schema@._idem_check_writable('idem_send');
+	claim := @schema@._idem_choose_claim(consumer, wanted);
+	RETURN @schema@._idem_store_outgoing(claim.consumer_id, claim.id, destination, body, headers, NULL::text);
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_enqueue(
+	sender text, destination text, body bytea, headers jsonb DEFAULT NULL, ordering_key text DEFAULT NULL)
+RETURNS uuid LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(sender, 'idem_enqueue');
+BEGIN
+	-- This writes no record, whose trigger would otherwise do that.
+	IF @schema@._idem_has_citus() THEN
+		PERFORM @schema@._idem_join_citus();
+	END IF;
+	IF c.consumer_id IS NULL THEN
+		c := @schema@._idem_add_consumer(sender, true);
+	END IF;
+	RETURN @schema@._idem_store_outgoing(
+		c.consumer_id, NULL::text, destination COLLATE "C", body, headers, ordering_key);
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_enqueue_text(
+	sender text, destination text, body text, headers jsonb DEFAULT NULL, ordering_key text DEFAULT NULL)
+RETURNS uuid LANGUAGE plpgsql @definer@ AS $$
+BEGIN
+	RETURN @schema@.idem_enqueue(sender, destination, convert_to(body, 'UTF8'), headers, ordering_key);
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_send(
@@ -2420,7 +2467,7 @@ RETURNS SETOF @schema@.idem_outbox LANGUAGE plpgsql AS $$
 BEGIN
 	RETURN QUERY SELECT * FROM @schema@.idem_outbox
 	WHERE message_id = claim_id COLLATE "C" AND consumer_id + 0 = c.consumer_id
-	  AND NOT @schema@._idem_stored_here(xmin, stored_at)
+	  AND ordering_key IS NULL AND NOT @schema@._idem_stored_here(xmin, stored_at)
 	ORDER BY stored_at;
 END $$;
 
@@ -2501,16 +2548,20 @@ BEGIN
 			HINT = 'Omit them for the defaults.';
 	END IF;
 	until := until - make_interval(secs => extract(epoch FROM least(older_than, '1000 years'))::float8);
-	FOR candidate IN SELECT o.id, o.message_id, o.xmin, o.stored_at FROM @schema@.idem_outbox o
+	FOR candidate IN SELECT o.id, o.message_id, o.ordering_key, o.xmin, o.stored_at FROM @schema@.idem_outbox o
 					 WHERE o.consumer_id = c.consumer_id AND o.stored_at <= until ORDER BY o.stored_at LOOP
-		CONTINUE WHEN candidate.message_id = ANY (skipped) OR
-					  @schema@._idem_stored_here(candidate.xmin, candidate.stored_at);
+		CONTINUE WHEN @schema@._idem_stored_here(candidate.xmin, candidate.stored_at);
+		IF candidate.ordering_key IS NULL THEN
+			CONTINUE WHEN candidate.message_id = ANY (skipped);
+		ELSE
+			CONTINUE WHEN NOT @schema@._idem_leads_key(c.consumer_id, candidate.ordering_key, candidate.id);
+		END IF;
 		RETURN QUERY SELECT o.id, o.destination, o.body, o.headers, o.message_id, o.stored_at
 		FROM @schema@.idem_outbox o WHERE o.id = candidate.id FOR UPDATE SKIP LOCKED;
 		IF FOUND THEN
 			how_many := how_many - 1;
 			EXIT WHEN how_many = 0;
-		ELSE
+		ELSIF candidate.ordering_key IS NULL THEN
 			-- The claim's later messages must not overtake this one.
 			skipped := skipped || candidate.message_id;
 		END IF;
@@ -2518,13 +2569,10 @@ BEGIN
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_sent(ids uuid[])
-RETURNS int LANGUAGE plpgsql @definer@ AS $$
+RETURNS int LANGUAGE plpgsql @definer@ SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
-	sent uuid;
+	locked tid[];
 	gone record;
-	scheduled text[];	-- consumer, stream and claim of each
-	allowed int;
-	deleted int := 0;
 BEGIN
 	PERFORM @schema@._idem_check_writable('idem_sent');
 	IF array_ndims(ids) > 1 THEN
@@ -2534,24 +2582,70 @@ BEGIN
 			HINT = 'Pass an empty array for no messages.';
 	END IF;
 	-- Key order keeps overlapping calls from deadlocking.
-	FOR sent IN SELECT unnest(ids) ORDER BY 1 LOOP
-		DELETE FROM @schema@.idem_outbox WHERE id = sent RETURNING consumer_id, stream, message_id, due_at INTO gone;
-		CONTINUE WHEN NOT FOUND;
-		IF gone.consumer_id IS DISTINCT FROM allowed THEN
-			PERFORM @schema@._idem_get_consumer(name) FROM @schema@.idem_consumer WHERE consumer_id = gone.consumer_id;
-			allowed := gone.consumer_id;
-		END IF;
-		IF gone.due_at IS NOT NULL AND (gone.stream IS NOT NULL OR EXISTS (
-				SELECT FROM @schema@.idem_outbox WHERE message_id = gone.message_id)) THEN
-			scheduled := scheduled || ARRAY[[allowed::text, gone.stream, CASE WHEN gone.stream IS NULL THEN gone.message_id END]];
-		END IF;
-		deleted := deleted + 1;
-	END LOOP;
-	IF scheduled IS NOT NULL THEN
-		PERFORM @schema@._idem_wake(c::int, stream COLLATE "C", claim)
-		FROM (SELECT DISTINCT * FROM unnest(scheduled[:][1:1], scheduled[:][2:2], scheduled[:][3:3]) ORDER BY 1, 2, 3) q(c, stream, claim);
+	locked := ARRAY(SELECT ctid FROM @schema@.idem_outbox WHERE id = ANY (ids) ORDER BY id FOR UPDATE);
+	WITH deleted AS (
+		DELETE FROM @schema@.idem_outbox WHERE ctid = ANY (locked)
+		RETURNING consumer_id, ordering_key, stream, message_id, leased_until, due_at)
+	SELECT count(*) AS messages, count(due_at) AS scheduled, array_agg(consumer_id) AS consumers,
+		   array_agg(ordering_key) AS keys, array_agg(stream) AS streams, array_agg(message_id) AS claims,
+		   array_agg(leased_until) AS leases
+	INTO gone FROM deleted;
+
+	-- For another role's message this raises an error, which undoes the deletions.
+	PERFORM @schema@._idem_get_consumer(name) FROM @schema@.idem_consumer WHERE consumer_id = ANY (gone.consumers);
+	IF gone.scheduled > 0 THEN
+		PERFORM @schema@._idem_wake_queues(gone.consumers, gone.keys, gone.streams, gone.claims, gone.leases);
 	END IF;
-	RETURN deleted;
+	RETURN gone.messages;
+END $$;
+
+---- Leasing unsent messages; see schema/shared
+
+CREATE OR REPLACE FUNCTION @schema@.idem_unsent_lease(
+	sender text, how_many int DEFAULT 100, older_than interval DEFAULT '1 min',
+	lease interval DEFAULT '1 min', max_bytes bigint DEFAULT 16777216,
+	destinations text[] DEFAULT NULL, excluded text[] DEFAULT NULL, effects bool DEFAULT false,
+	OUT id uuid, OUT try int, OUT destination text, OUT body bytea, OUT headers jsonb,
+	OUT ordering_key text, OUT message_id text, OUT stored_at timestamptz, OUT failures int)
+RETURNS SETOF record ROWS 100 LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(sender, 'idem_unsent_lease');
+BEGIN
+	RETURN QUERY SELECT * FROM @schema@._idem_lease(
+		c.consumer_id, how_many, older_than, lease, max_bytes, destinations COLLATE "C", excluded, effects);
+	-- The caller commits first, which then makes the earlier commits durable.
+	IF current_setting('synchronous_commit') NOT IN ('on', 'remote_apply') THEN
+		SET LOCAL synchronous_commit = on;
+	END IF;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_unsent_renew(
+	sender text, ids uuid[], tries int[], lease interval DEFAULT '1 min')
+RETURNS uuid[] LANGUAGE plpgsql @definer@ AS $$
+BEGIN
+	RETURN @schema@._idem_renew_leases(
+		(@schema@._idem_get_consumer(sender, 'idem_unsent_renew')).consumer_id, ids, tries, lease);
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_unsent_release(sender text, ids uuid[], tries int[])
+RETURNS int LANGUAGE plpgsql @definer@ AS $$
+BEGIN
+	RETURN @schema@._idem_release_leases(
+		(@schema@._idem_get_consumer(sender, 'idem_unsent_release')).consumer_id, ids, tries);
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_unsent_report(
+	sender text, id uuid, try int, reason text, retry bool DEFAULT true, after interval DEFAULT NULL)
+RETURNS bool LANGUAGE plpgsql @definer@ AS $$
+BEGIN
+	RETURN @schema@._idem_report(
+		(@schema@._idem_get_consumer(sender, 'idem_unsent_report')).consumer_id, id, try, reason, retry, after);
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_unsent_age(sender text)
+RETURNS interval LANGUAGE plpgsql @definer@ AS $$
+BEGIN
+	RETURN @schema@._idem_unsent_age((@schema@._idem_get_consumer(sender)).consumer_id);
 END $$;
 
 ---- What this edition provides for schema/shared
@@ -2667,7 +2761,7 @@ BEGIN
 	RETURN NULL;
 END $$;
 
--- Whatever claims, completes or sends a message writes to one of these tables.
+-- Whatever claims or completes a message writes to one of these tables.
 CREATE OR REPLACE FUNCTION @schema@._idem_prepare_for_citus() RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
 	relation regclass;
@@ -3974,10 +4068,101 @@ BEGIN
 	RETURN has_next_try;
 END $$;
 
+---- Storing a message that only a relay publishes: one with an ordering key, or without a claim
+
+-- The header that holds an outgoing message's properties.
+CREATE OR REPLACE FUNCTION @schema@._idem_properties_header() RETURNS text
+LANGUAGE sql IMMUTABLE RETURN chr(36) || 'idem_send';
+
+-- Only a message for an effect has an idempotency key.  idem_outbox_route indexes this.
+CREATE OR REPLACE FUNCTION @schema@._idem_is_effect(headers jsonb) RETURNS bool
+LANGUAGE sql IMMUTABLE
+RETURN headers -> @schema@._idem_properties_header() -> 'idempotency_key' IS NOT NULL;
+
+-- claim: NULL for idem_enqueue().  key: NULL to use the one in the headers, if there is any.
+CREATE OR REPLACE FUNCTION @schema@._idem_enqueue(
+	c int, new_id uuid, moment timestamptz, claim text,
+	destination text, body bytea, headers jsonb, key text)
+RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+	header CONSTANT text := @schema@._idem_properties_header();
+	properties jsonb := coalesce(headers -> header, '{}');
+BEGIN
+	IF jsonb_typeof(properties) <> 'object' OR
+	   jsonb_typeof(properties -> 'ordering_key') NOT IN ('string', 'null') THEN
+		RAISE invalid_parameter_value USING
+			MESSAGE = format('header "%s" must be an object, and its ordering_key a string', header),
+			HINT = 'Cast a numeric key to text.';
+	ELSIF key IS NULL THEN
+		key := properties ->> 'ordering_key';
+	ELSE
+		properties := jsonb_set(properties, '{ordering_key}', to_jsonb(key));
+		headers := jsonb_set(coalesce(headers, '{}'), ARRAY[header], properties);
+	END IF;
+	IF octet_length(key) NOT BETWEEN 1 AND 1024 THEN
+		RAISE invalid_parameter_value USING MESSAGE = 'ordering key must have 1 to 1024 bytes',
+			DETAIL = format('It has %s bytes.', octet_length(key)),
+			HINT = 'Pass NULL for no key, or shorten it with idem_short_id().';
+	END IF;
+
+	INSERT INTO @schema@.idem_outbox (
+		stored_at, id, consumer_id, message_id, destination, headers, body, ordering_key, due_at)
+	VALUES (moment, new_id, c, coalesce(claim, new_id::text), destination, headers, body, key, moment);
+END $$;
+
+-- Numbers a keyed message at the commit, when its transaction holds all of its row locks:
+--
+--     A: send "paid"                              UPDATE order 7   COMMIT   place 2
+--     B:              send "packed"   UPDATE order 7   COMMIT               place 1
+--
+-- The clock needs no sequence, which logical replication would not carry.  The key's last
+-- place covers a clock that steps back, but reading it would make SERIALIZABLE senders conflict.
+CREATE OR REPLACE FUNCTION @schema@._idem_assign_place() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER @settings@ SET enable_sort = off SET enable_bitmapscan = off AS $$
+DECLARE
+	previous bigint;
+	assigned bigint := 1000000 * extract(epoch FROM clock_timestamp());
+	ignored text;		-- an assignment costs less than PERFORM
+BEGIN
+	ignored := NULL;
+	IF current_setting('transaction_isolation') = 'serializable' THEN
+		previous := nullif(current_setting('idem.last_place', true), '');
+	ELSE
+		-- The bound starts the scan after this transaction's messages that have no place yet.
+		SELECT place INTO previous FROM @schema@.idem_outbox
+		WHERE consumer_id = NEW.consumer_id AND ordering_key = NEW.ordering_key
+		  AND leased_until IS NULL AND place < 9223372036854775807
+		ORDER BY leased_until DESC, place DESC LIMIT 1;
+	END IF;
+	assigned := greatest(assigned, previous + 1);
+	ignored := set_config('idem.last_place', assigned::text, true);
+
+	-- Unlike an index, the TID takes no predicate lock.  It is stale if the row has changed.
+	UPDATE @schema@.idem_outbox SET place = assigned WHERE ctid = NEW.ctid;
+	IF NOT FOUND THEN
+		UPDATE @schema@.idem_outbox SET place = assigned WHERE id = NEW.id AND place IS NULL;
+	END IF;
+	RETURN NULL;
+END $$;
+
+DO $$
+DECLARE
+	outbox regclass := format('%s.idem_outbox', '@schema@');
+BEGIN
+	IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = outbox AND tgname = 'idem_assign_place') THEN
+		EXECUTE format($trigger$
+			CREATE CONSTRAINT TRIGGER idem_assign_place AFTER INSERT ON %s
+			INITIALLY DEFERRED FOR EACH ROW WHEN (NEW.ordering_key IS NOT NULL AND NEW.place IS NULL)
+			EXECUTE FUNCTION @schema@._idem_assign_place()$trigger$, outbox);
+	END IF;
+END $$;
+
 ---- The order of unsent messages
 --
--- The messages of a stream, or else of a claim, form a queue and leave it in order.  A
--- message that is taken or parked blocks those behind it.  A sweeper that meets such a
+-- The messages of an ordering key form a queue and leave it in order.  Without a key, those
+-- of a stream do, or else those of a claim.
+--
+-- A message that is taken or parked blocks those behind it.  A sweeper that meets such a
 -- message marks it as held, so that later sweeps do not read it again:
 --
 --     a1  taken, due again in a minute   blocks a2 and a3
@@ -3989,22 +4174,61 @@ END $$;
 -- message also has a due_at, when a sweeper looks at it again.  Version 1.3 held a
 -- message by setting due_at to infinity instead, which now means only "parked".
 
--- The first messages of a stream, or of a claim if of_stream is NULL.  how_many: NULL for all.
+-- The first messages of a key, or else of a stream, or else of a claim.  how_many: NULL for all.
+-- The planner inlines this, and its callers disable sorting so that each branch uses its own index.
+CREATE OR REPLACE FUNCTION @schema@._idem_queue(
+	c int, of_key text, of_stream text, of_claim text, how_many int)
+RETURNS SETOF @schema@.idem_outbox LANGUAGE sql STABLE AS $$
+	-- A message that has been taken stays first, even if one with a lower place commits later.
+	(SELECT * FROM @schema@.idem_outbox
+	 WHERE of_key IS NOT NULL AND consumer_id = c AND ordering_key = of_key
+	 ORDER BY leased_until NULLS LAST, place LIMIT how_many)
+	UNION ALL
+	(SELECT * FROM @schema@.idem_outbox
+	 WHERE of_stream IS NOT NULL AND consumer_id = c AND stream = of_stream
+	 ORDER BY stream_position, stored_at LIMIT how_many)
+	UNION ALL
+	-- With "=", idem_outbox_age would have the right order too.  The planner may choose
+	-- it while the table is empty, and would then read all of the consumer's messages.
+	(SELECT * FROM @schema@.idem_outbox
+	 WHERE of_key IS NULL AND of_stream IS NULL
+	   AND message_id BETWEEN of_claim AND of_claim AND consumer_id = c AND ordering_key IS NULL
+	 ORDER BY message_id, stored_at LIMIT how_many)
+$$;
+
+-- The same, for any caller.
 CREATE OR REPLACE FUNCTION @schema@._idem_front(
-	c int, of_stream text, of_claim text, how_many int)
+	c int, of_key text, of_stream text, of_claim text, how_many int)
+RETURNS SETOF @schema@.idem_outbox
+LANGUAGE plpgsql STABLE SET enable_sort = off SET enable_bitmapscan = off SET plan_cache_mode = force_generic_plan AS $$
+BEGIN
+	RETURN QUERY SELECT * FROM @schema@._idem_queue(c, of_key, of_stream, of_claim, how_many);
+END $$;
+
+-- All messages of a claim, in whichever queues they are.
+CREATE OR REPLACE FUNCTION @schema@._idem_sent_under(c int, claim text)
 RETURNS SETOF @schema@.idem_outbox LANGUAGE plpgsql STABLE SET enable_sort = off SET enable_bitmapscan = off AS $$
 BEGIN
-	IF of_stream IS NOT NULL THEN
-		RETURN QUERY SELECT * FROM @schema@.idem_outbox
-		WHERE consumer_id = c AND stream = of_stream
-		ORDER BY stream_position, stored_at LIMIT how_many;
-	ELSE
-		-- With "=", idem_outbox_age would have the right order too.  The planner may choose
-		-- it while the table is empty, and would then read all of the consumer's messages.
-		RETURN QUERY SELECT * FROM @schema@.idem_outbox
-		WHERE message_id BETWEEN of_claim AND of_claim AND consumer_id = c
-		ORDER BY message_id, stored_at LIMIT how_many;
+	RETURN QUERY SELECT * FROM @schema@.idem_outbox
+	WHERE message_id BETWEEN claim AND claim AND consumer_id = c ORDER BY message_id, stored_at;
+END $$;
+
+-- A take locks a key before it looks for the first message.  Otherwise two takes could lease one
+-- each, if a lower place commits between their snapshots.  Keys share 1024 locks, so that a
+-- large take cannot fill the lock table; a collision only leaves a message to the next take.
+CREATE OR REPLACE FUNCTION @schema@._idem_try_lock_key(c int, key text) RETURNS bool LANGUAGE sql
+RETURN key IS NULL OR
+	pg_try_advisory_xact_lock(hashtext('idem_outbox') # c, hashtext(key COLLATE "C") & 1023);
+
+-- For idem_unsent_next(): whether a keyed message is first, and nobody has it.
+CREATE OR REPLACE FUNCTION @schema@._idem_leads_key(c int, key text, message uuid)
+RETURNS bool LANGUAGE plpgsql AS $$
+BEGIN
+	IF NOT @schema@._idem_try_lock_key(c, key) THEN
+		RETURN false;
 	END IF;
+	RETURN EXISTS (SELECT FROM @schema@._idem_front(c, key, NULL::text, NULL::text, 1)
+				   WHERE id = message AND (leased_until > clock_timestamp()) IS NOT TRUE);
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@._idem_is_held(held bool, due_at timestamptz, parked bool)
@@ -4025,26 +4249,38 @@ RETURNS bigint LANGUAGE sql STABLE
 RETURN coalesce(octet_length(body), 0) + @schema@._idem_json_bytes(headers);
 
 -- Makes held messages due.  Skipping those in use rules out deadlocks with other deletions.
-CREATE OR REPLACE FUNCTION @schema@._idem_unhold(ids uuid[]) RETURNS void LANGUAGE plpgsql AS $$
+-- by_age: they go before newer messages, so that a queue moves while a backlog is being held.
+CREATE OR REPLACE FUNCTION @schema@._idem_unhold(ids uuid[], by_age bool)
+RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-	UPDATE @schema@.idem_outbox SET held = NULL, due_at = clock_timestamp()
+	UPDATE @schema@.idem_outbox
+	SET held = NULL, due_at = least(clock_timestamp(), CASE WHEN by_age THEN stored_at END)
 	WHERE id = ANY (ARRAY(
 		SELECT id FROM @schema@.idem_outbox
 		WHERE id = ANY (ids) AND @schema@._idem_is_held(held, due_at, parked)
 		FOR UPDATE SKIP LOCKED));
 END $$;
 
--- Wakes the front of a queue after a deletion.  It does not ask whether the queue is
+-- Wakes the fronts of queues after deletions.  It does not ask whether a queue is
 -- still blocked: if two transactions delete a1 and a2 at once, each sees the other's.
-CREATE OR REPLACE FUNCTION @schema@._idem_wake(c int, of_stream text, of_claim text)
-RETURNS void LANGUAGE plpgsql AS $$
+--
+-- The arrays have an element for each deleted message.  A relay that has leased that one
+-- will take only the next, whereas a sweeper takes many.
+CREATE OR REPLACE FUNCTION @schema@._idem_wake_queues(
+	consumers int[], keys text[], streams text[], claims text[], leases timestamptz[])
+RETURNS void LANGUAGE plpgsql SET enable_sort = off SET enable_bitmapscan = off SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
-	ids uuid[] := ARRAY(SELECT id FROM @schema@._idem_front(c, of_stream, of_claim, 100)
-						WHERE @schema@._idem_is_held(held, due_at, parked));
+	ids uuid[] := ARRAY(
+		SELECT m.id
+		FROM (SELECT DISTINCT c, key, stream, CASE WHEN stream IS NULL THEN claim END AS claim,
+					 CASE WHEN lease IS NULL THEN 100 ELSE 1 END AS how_many
+			  FROM unnest(consumers, keys, streams, claims, leases) deleted(c, key, stream, claim, lease)) q,
+			 @schema@._idem_queue(q.c, q.key, q.stream, q.claim, q.how_many) m
+		WHERE @schema@._idem_is_held(m.held, m.due_at, m.parked));
 BEGIN
 	IF cardinality(ids) > 0 THEN
 		BEGIN
-			PERFORM @schema@._idem_unhold(ids);
+			PERFORM @schema@._idem_unhold(ids, num_nonnulls(VARIADIC leases) > 0);
 		EXCEPTION WHEN serialization_failure THEN
 			-- Losing the wake-up only delays a message; losing the deletion repeats one.
 			NULL;
@@ -4068,7 +4304,7 @@ BEGIN
 						  AND due_at >= 'infinity'
 						ORDER BY held, due_at LIMIT 100);
 	IF cardinality(ids) > 0 THEN
-		PERFORM @schema@._idem_unhold(ids);
+		PERFORM @schema@._idem_unhold(ids, false);
 	END IF;
 END $$;
 
@@ -4084,7 +4320,7 @@ DECLARE
 	bytes bigint := 0;
 BEGIN
 	IF part IS NOT NULL THEN
-		FOR m IN SELECT * FROM @schema@._idem_front(c, part[1], NULL::text, 101) LOOP
+		FOR m IN SELECT * FROM @schema@._idem_front(c, NULL::text, part[1], NULL::text, 101) LOOP
 			EXIT WHEN m.stream_position >= part[2]::numeric;
 			IF @schema@._idem_blocks(m) OR earlier = 100 OR bytes > 16777216 THEN
 				RETURN;
@@ -4097,33 +4333,151 @@ BEGIN
 
 	-- A redelivery retries the claim's own messages, but after a minute it leaves them to
 	-- a sweeper that has taken them.  Otherwise one that cannot be published would keep
-	-- the incoming message from being acknowledged.
-	FOR m IN SELECT * FROM @schema@._idem_front(c, NULL::text, claim, NULL::int) LOOP
-		EXIT WHEN m.parked;
+	-- the incoming message from being acknowledged.  One that has been leased stays with the relays.
+	FOR m IN SELECT * FROM @schema@._idem_front(c, NULL::text, NULL::text, claim, NULL::int) LOOP
+		EXIT WHEN m.parked OR m.leased_until IS NOT NULL;
 		EXIT WHEN @schema@._idem_blocks(m) AND m.stored_at <= clock_timestamp() - interval '1 min';
 		RETURN QUERY SELECT m.id, m.destination, m.body, m.headers, m.message_id::text, m.stored_at;
 	END LOOP;
 END $$;
 
----- Sweeping
+---- Finding unsent messages that are due
+--
+-- These functions lock what they find, skip what others have locked, and return TIDs, which
+-- the locks keep valid.  A message that is due need not be first in its queue.
 
--- Locks and returns messages that want to leave: new ones first, then those due again.
-CREATE OR REPLACE FUNCTION @schema@._idem_due_unsent(
-	c int, how_many int, stored_before timestamptz)
-RETURNS TABLE (id uuid, stream text, claim text) LANGUAGE plpgsql SET enable_sort = off SET enable_bitmapscan = off AS $$
+-- Checks a take's arguments, and returns when it should stop holding messages back.  A long
+-- backlog is held over several calls, so that a statement_timeout cannot undo that work for ever.
+CREATE OR REPLACE FUNCTION @schema@._idem_begin_take(
+	how_many int, older_than interval, lease interval, max_bytes bigint, longest interval)
+RETURNS timestamptz LANGUAGE plpgsql AS $$
+BEGIN
+	IF num_nulls(how_many, older_than, lease, max_bytes) > 0 THEN
+		RAISE null_value_not_allowed USING
+			MESSAGE = 'how_many, older_than, lease and max_bytes must not be null',
+			HINT = 'Omit them for the defaults.';
+	ELSIF least(how_many, max_bytes) <= 0 OR least(older_than, lease) < '0' THEN
+		RAISE invalid_parameter_value USING
+			MESSAGE = 'how_many and max_bytes must be positive, '
+					  'and older_than and lease must not be negative',
+			HINT = 'Omit them for the defaults.';
+	END IF;
+	RETURN clock_timestamp() +
+		least(longest, nullif(current_setting('statement_timeout'), '0')::interval / 4);
+END $$;
+
+-- Those that their handlers have left behind, and then the others in the order of due_at.
+CREATE OR REPLACE FUNCTION @schema@._idem_due_by_age(
+	c int, how_many int, stored_before timestamptz, excluded text[], effects bool)
+RETURNS tid[] LANGUAGE plpgsql SET enable_sort = off SET enable_bitmapscan = off AS $$
 DECLARE
 	moment timestamptz := clock_timestamp();
-	fresh int;
+	due tid[];
 BEGIN
-	RETURN QUERY SELECT o.id, o.stream, o.message_id::text FROM @schema@.idem_outbox o
-	WHERE o.consumer_id = c AND o.due_at IS NULL AND o.stored_at <= stored_before
-	ORDER BY o.stored_at NULLS FIRST LIMIT how_many FOR UPDATE SKIP LOCKED;
-	GET DIAGNOSTICS fresh = ROW_COUNT;
-
-	RETURN QUERY SELECT o.id, o.stream, o.message_id::text FROM @schema@.idem_outbox o
-	WHERE o.consumer_id = c AND o.parked IS NULL AND o.held IS NULL AND o.due_at <= moment
-	ORDER BY o.held, o.due_at LIMIT how_many - fresh FOR UPDATE SKIP LOCKED;
+	due := ARRAY(
+		SELECT ctid FROM @schema@.idem_outbox
+		WHERE consumer_id = c AND due_at IS NULL AND stored_at <= stored_before
+		  AND destination <> ALL (excluded) AND (effects OR NOT @schema@._idem_is_effect(headers))
+		ORDER BY stored_at NULLS FIRST LIMIT how_many FOR UPDATE SKIP LOCKED);
+	RETURN due || ARRAY(
+		SELECT ctid FROM @schema@.idem_outbox
+		WHERE consumer_id = c AND parked IS NULL AND held IS NULL AND due_at <= moment
+		  AND destination <> ALL (excluded) AND (effects OR NOT @schema@._idem_is_effect(headers))
+		ORDER BY held, due_at LIMIT how_many - cardinality(due) FOR UPDATE SKIP LOCKED);
 END $$;
+
+-- The events, or the effects, that are neither held nor parked.  The planner inlines this.
+-- Its callers ask for an order that only idem_outbox_route has, so that it chooses that index.
+CREATE OR REPLACE FUNCTION @schema@._idem_routed(c int, is_effect bool)
+RETURNS TABLE (destination text, due_at timestamptz, stored_at timestamptz)
+LANGUAGE sql STABLE AS $$
+	SELECT destination, due_at, stored_at FROM @schema@.idem_outbox
+	WHERE consumer_id = c AND @schema@._idem_is_effect(headers) = is_effect
+	  AND held IS NULL AND parked IS NULL
+$$;
+
+-- As _idem_due_by_age(), for one destination.
+CREATE OR REPLACE FUNCTION @schema@._idem_due_for(
+	c int, how_many int, stored_before timestamptz, wanted text, is_effect bool)
+RETURNS tid[] LANGUAGE plpgsql AS $$
+DECLARE
+	moment timestamptz := clock_timestamp();
+	due tid[];
+BEGIN
+	due := ARRAY(
+		SELECT ctid FROM @schema@.idem_outbox
+		WHERE consumer_id = c AND @schema@._idem_is_effect(headers) = is_effect
+		  AND destination COLLATE "C" = wanted AND held IS NULL AND parked IS NULL
+		  AND due_at IS NULL AND stored_at <= stored_before
+		ORDER BY due_at, stored_at LIMIT how_many FOR UPDATE SKIP LOCKED);
+	RETURN due || ARRAY(
+		SELECT ctid FROM @schema@.idem_outbox
+		WHERE consumer_id = c AND @schema@._idem_is_effect(headers) = is_effect
+		  AND destination COLLATE "C" = wanted AND held IS NULL AND parked IS NULL
+		  AND due_at <= moment
+		ORDER BY due_at, stored_at LIMIT how_many - cardinality(due) FOR UPDATE SKIP LOCKED);
+END $$;
+
+-- The destinations that have messages, at one index lookup each.
+CREATE OR REPLACE FUNCTION @schema@._idem_destinations(c int, is_effect bool)
+RETURNS text[] LANGUAGE plpgsql AS $$
+DECLARE
+	latest text := '';
+	names text[] := '{}';
+BEGIN
+	LOOP
+		SELECT destination INTO latest FROM @schema@._idem_routed(c, is_effect)
+		WHERE destination COLLATE "C" > latest ORDER BY destination COLLATE "C" LIMIT 1;
+		EXIT WHEN NOT FOUND;
+		names := array_append(names, latest);
+	END LOOP;
+	RETURN names;
+END $$;
+
+-- Whether _idem_due_by_age() might read past more than 100 messages of a kind that it leaves out.
+CREATE OR REPLACE FUNCTION @schema@._idem_others_have_backlog(c int, excluded text[], effects bool)
+RETURNS bool LANGUAGE plpgsql AS $$
+BEGIN
+	IF NOT effects THEN
+		PERFORM FROM @schema@._idem_routed(c, true) ORDER BY destination COLLATE "C" OFFSET 100 LIMIT 1;
+	END IF;
+	IF NOT FOUND AND excluded <> '{}' THEN
+		PERFORM FROM unnest(excluded) name, unnest('{f,t}'::bool[]) is_effect, LATERAL (
+			SELECT FROM @schema@._idem_routed(c, is_effect) WHERE destination COLLATE "C" = name
+			ORDER BY due_at, stored_at OFFSET 100 LIMIT 1) backlog;
+	END IF;
+	RETURN FOUND;
+END $$;
+
+-- The due messages of some destinations, or of all if that is NULL.  Routing keys can be as many
+-- as messages, so it visits each destination only when going by age would cost more.
+CREATE OR REPLACE FUNCTION @schema@._idem_due_messages(
+	c int, how_many int, stored_before timestamptz, destinations text[], excluded text[], effects bool)
+RETURNS tid[] LANGUAGE plpgsql AS $$
+DECLARE
+	route record;
+	due tid[] := '{}';
+BEGIN
+	IF destinations IS NULL AND NOT @schema@._idem_others_have_backlog(c, excluded, effects) THEN
+		RETURN @schema@._idem_due_by_age(c, how_many, stored_before, excluded, effects);
+	END IF;
+
+	-- In random order, so that a busy destination starves no other.
+	FOR route IN
+		SELECT name, is_effect
+		FROM unnest('{f,t}'::bool[]) is_effect,
+			 unnest(coalesce(destinations, @schema@._idem_destinations(c, is_effect))) name
+		WHERE name <> ALL (excluded) AND (effects OR NOT is_effect)
+		GROUP BY name, is_effect ORDER BY random()
+	LOOP
+		due := due || @schema@._idem_due_for(
+			c, how_many - cardinality(due), stored_before, route.name, route.is_effect);
+		EXIT WHEN cardinality(due) = how_many;
+	END LOOP;
+	RETURN due;
+END $$;
+
+---- Sweeping
 
 -- Counts a try of a locked message and schedules the next.  Only the first of a queue is
 -- sure to be tried, so only its schedule advances, and only it can be parked.
@@ -4144,7 +4498,8 @@ BEGIN
 		m.retry_until := coalesce(m.retry_until, moment + schedule.give_up_after);
 	END IF;
 	UPDATE @schema@.idem_outbox
-	SET failures = coalesce(failures, 0) + 1, taken = true, held = NULL,
+	SET failures = coalesce(failures, 0) + 1, tries = coalesce(tries, 0) + 1, taken = true, held = NULL,
+		leased_until = CASE WHEN ordering_key IS NOT NULL THEN moment + lease END,
 		due_at = m.due_at, parked = m.parked, delay = m.delay, retry_until = m.retry_until
 	WHERE id = m.id;
 END $$;
@@ -4153,8 +4508,10 @@ END $$;
 --
 -- A round groups some due messages by queue.  From the front of each queue it takes as
 -- many as the queue had among them; if it meets one that blocks, it holds the rest.  If
--- a round has only held messages back, there is another and larger one.  A long backlog
--- is held over several calls, so that a statement_timeout cannot undo that work for ever.
+-- a round has only held messages back, there is another and larger one.
+--
+-- Of an ordering key it takes only the first.  It returns the key as that message's stream,
+-- so that a sweeper does not skip it after a failure of another message of its claim.
 CREATE OR REPLACE FUNCTION @schema@._idem_take(
 	c int, how_many int, older_than interval, lease interval, max_bytes bigint)
 RETURNS TABLE (id uuid, destination text, body bytea, headers jsonb, message_id text,
@@ -4162,50 +4519,47 @@ RETURNS TABLE (id uuid, destination text, body bytea, headers jsonb, message_id 
 LANGUAGE plpgsql AS $$
 DECLARE
 	started timestamptz := clock_timestamp();
-	timeout interval := nullif(current_setting('statement_timeout'), '0');
-	deadline timestamptz := started + least('1 second', timeout / 4);
+	deadline timestamptz :=
+		@schema@._idem_begin_take(how_many, older_than, lease, max_bytes, interval '1 second');
 	schedule @schema@.idem_consumer := @schema@._idem_schedule(c);
 	stored_before timestamptz;
 	round_size int := how_many;
+	due tid[];
 	has_held bool;
 	queue record;
 	is_first bool;
+	is_behind bool;
 	m @schema@.idem_outbox;
 	returned int := 0;
 	bytes bigint := 0;
 BEGIN
-	IF num_nulls(how_many, older_than, lease, max_bytes) > 0 THEN
-		RAISE null_value_not_allowed USING
-			MESSAGE = 'how_many, older_than, lease and max_bytes must not be null',
-			HINT = 'Omit them for the defaults.';
-	ELSIF least(how_many, max_bytes) <= 0 OR least(older_than, lease) < '0' THEN
-		RAISE invalid_parameter_value USING
-			MESSAGE = 'how_many and max_bytes must be positive, '
-					  'and older_than and lease must not be negative',
-			HINT = 'Omit them for the defaults.';
-	END IF;
 	stored_before := started - @schema@._idem_exact(older_than);
 	lease := @schema@._idem_exact(lease);
 	PERFORM @schema@._idem_wake_overdue(c);
 
 	LOOP
 		has_held := false;
+		due := @schema@._idem_due_by_age(c, round_size, stored_before, '{}'::text[], true);
 		FOR queue IN
-			SELECT d.stream, min(d.claim) AS claim, array_agg(d.id) AS due
-			FROM @schema@._idem_due_unsent(c, round_size, stored_before) WITH ORDINALITY d
-			GROUP BY d.stream, CASE WHEN d.stream IS NULL THEN d.claim END
-			ORDER BY min(d.ordinality)
+			SELECT o.ordering_key AS key, o.stream, min(o.message_id::text) AS claim, array_agg(o.id) AS due
+			FROM @schema@.idem_outbox o WHERE o.ctid = ANY (due)
+			GROUP BY o.ordering_key, o.stream, coalesce(o.ordering_key, o.stream, o.message_id::text)
+			ORDER BY min(array_position(due, o.ctid))
 		LOOP
+			CONTINUE WHEN NOT @schema@._idem_try_lock_key(c, queue.key);
 			is_first := true;
 			FOR id IN SELECT f.id FROM @schema@._idem_front(
-				c, queue.stream, queue.claim, least(cardinality(queue.due), how_many)) f
+				c, queue.key, queue.stream, queue.claim, least(cardinality(queue.due), how_many)) f
 			LOOP
 				-- The lock keeps a blocking message from being deleted before the hold commits.
 				SELECT * INTO m FROM @schema@.idem_outbox o
 				WHERE o.id = _idem_take.id FOR UPDATE SKIP LOCKED;
 				EXIT WHEN NOT FOUND;
-				queue.due := array_remove(queue.due, m.id);
-				IF @schema@._idem_blocks(m) THEN
+				is_behind := queue.key IS NOT NULL AND NOT is_first;
+				IF NOT is_behind THEN
+					queue.due := array_remove(queue.due, m.id);
+				END IF;
+				IF is_behind OR @schema@._idem_blocks(m) THEN
 					UPDATE @schema@.idem_outbox o SET held = true, due_at = started + '10 minutes'
 					WHERE o.id = ANY (queue.due);
 					has_held := has_held OR FOUND;
@@ -4218,7 +4572,7 @@ BEGIN
 				END IF;
 				PERFORM @schema@._idem_start_publish(m, is_first, schedule, lease);
 				RETURN QUERY SELECT m.id, m.destination, m.body, m.headers, m.message_id::text,
-									m.stored_at, coalesce(m.failures, 0), m.stream;
+									m.stored_at, coalesce(m.failures, 0), coalesce(m.ordering_key, m.stream);
 				is_first := false;
 				returned := returned + 1;
 				IF returned = how_many THEN
@@ -4262,6 +4616,229 @@ BEGIN
 		parked = m.parked, held = m.held, due_at = m.due_at
 	WHERE id = failed;
 	RETURN true;
+END $$;
+
+---- Leasing unsent messages
+--
+-- A relay leases the first message of many queues, and publishes them concurrently.  A lease ends
+-- in one of four ways:
+--
+--     idem_sent()             the message is deleted, and the next of its queue is woken
+--     idem_unsent_report()    the schedule advances
+--     idem_unsent_release()   the message is due again, and the try does not count
+--     it runs out             the next take advances the schedule
+
+-- Holds locked messages behind the first ones of their queues; false if it could hold none.
+CREATE OR REPLACE FUNCTION @schema@._idem_hold(behind tid[], firsts uuid[], older_than interval)
+RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	-- The lock keeps a first message from being deleted before the hold commits.
+	locked uuid[] := ARRAY(
+		SELECT id FROM @schema@.idem_outbox WHERE id = ANY (firsts) FOR UPDATE SKIP LOCKED);
+BEGIN
+	-- One that is held has lost its wake-up.  One without a due_at would wake nobody.
+	UPDATE @schema@.idem_outbox
+	SET held = NULL, due_at = CASE WHEN due_at IS NULL THEN stored_at + older_than ELSE stored_at END
+	WHERE id = ANY (locked) AND (due_at IS NULL OR @schema@._idem_is_held(held, due_at, parked));
+
+	behind := ARRAY(SELECT tid FROM unnest(behind, firsts) m(tid, first)
+					WHERE first IN (SELECT unnest(locked)));
+	UPDATE @schema@.idem_outbox SET held = true, due_at = clock_timestamp() + '10 minutes'
+	WHERE ctid = ANY (behind);
+	RETURN FOUND;
+END $$;
+
+-- As many of these messages as the limits allow, and at least one.
+CREATE OR REPLACE FUNCTION @schema@._idem_fit(messages tid[], how_many int, max_bytes bigint)
+RETURNS tid[] LANGUAGE plpgsql AS $$
+BEGIN
+	RETURN ARRAY(
+		SELECT tid FROM (
+			SELECT ctid AS tid, row_number() OVER by_age AS n,
+				   sum(@schema@._idem_outgoing_bytes(body, headers)) OVER by_age AS bytes
+			FROM @schema@.idem_outbox WHERE ctid = ANY (messages)
+			WINDOW by_age AS (ORDER BY coalesce(due_at, stored_at) ROWS UNBOUNDED PRECEDING)) m
+		WHERE n = 1 OR (n <= how_many AND bytes <= max_bytes));
+END $$;
+
+-- Leases locked messages.  One that is still marked as taken may have killed its relay, so its
+-- schedule advances now, and its last try leaves it parked.
+CREATE OR REPLACE FUNCTION @schema@._idem_start_leases(c int, messages tid[], lease interval)
+RETURNS TABLE (id uuid, try int, destination text, body bytea, headers jsonb, ordering_key text,
+			   message_id text, stored_at timestamptz, failures int)
+LANGUAGE plpgsql AS $$
+#variable_conflict use_column
+DECLARE
+	schedule @schema@.idem_consumer := @schema@._idem_schedule(c);
+	moment timestamptz := clock_timestamp();
+BEGIN
+	RETURN QUERY UPDATE @schema@.idem_outbox
+	SET taken = true, tries = coalesce(tries, 0) + 1, failures = coalesce(failures, 0) + 1,
+		leased_until = moment + lease,
+		due_at = CASE WHEN taken IS NULL THEN moment + lease
+					  WHEN retry_until <= moment THEN 'infinity'
+					  ELSE moment + greatest(lease, @schema@._idem_next_delay(schedule, delay)) END,
+		parked = CASE WHEN taken AND retry_until <= moment THEN true END,
+		delay = CASE WHEN taken THEN @schema@._idem_next_delay(schedule, delay) ELSE delay END,
+		retry_until = coalesce(retry_until, CASE WHEN taken THEN moment + schedule.give_up_after END)
+	WHERE ctid = ANY (messages)
+	RETURNING id, tries, destination, body, headers, ordering_key, message_id::text, stored_at, failures - 1;
+END $$;
+
+-- idem_unsent_lease().  It waits for no message.  A round locks some due messages, and holds those
+-- that are not first in their queue.  If that leaves none, there is another and larger round.
+CREATE OR REPLACE FUNCTION @schema@._idem_lease(
+	c int, how_many int, older_than interval, lease interval, max_bytes bigint,
+	destinations text[], excluded text[], effects bool)
+RETURNS TABLE (id uuid, try int, destination text, body bytea, headers jsonb, ordering_key text,
+			   message_id text, stored_at timestamptz, failures int)
+LANGUAGE plpgsql SET enable_sort = off SET enable_bitmapscan = off SET enable_incremental_sort = off SET plan_cache_mode = force_generic_plan AS $$
+#variable_conflict use_column
+DECLARE
+	deadline timestamptz :=
+		@schema@._idem_begin_take(how_many, older_than, lease, max_bytes, interval '250 ms');
+	round_size int := how_many;
+	due tid[];
+	chosen tid[];
+	behind tid[];
+	firsts uuid[];
+	bytes bigint;
+	has_held bool;
+BEGIN
+	IF effects IS NULL OR num_nulls(VARIADIC destinations) > 0 OR num_nulls(VARIADIC excluded) > 0 THEN
+		RAISE null_value_not_allowed USING
+			MESSAGE = 'effects must not be null, and destinations and excluded must not contain nulls',
+			HINT = 'Omit them for the defaults.';
+	END IF;
+	older_than := @schema@._idem_exact(older_than);
+	lease := @schema@._idem_exact(lease);
+	PERFORM @schema@._idem_wake_overdue(c);
+
+	LOOP
+		due := @schema@._idem_due_messages(
+			c, round_size, clock_timestamp() - older_than, destinations, coalesce(excluded, '{}'), effects);
+		EXIT WHEN due = '{}';
+		due := ARRAY(SELECT ctid FROM @schema@.idem_outbox
+					 WHERE ctid = ANY (due) AND @schema@._idem_try_lock_key(c, ordering_key));
+
+		SELECT array_agg(o.ctid) FILTER (WHERE o.id = f.id),
+			   array_agg(o.ctid) FILTER (WHERE o.id <> f.id), array_agg(f.id) FILTER (WHERE o.id <> f.id),
+			   sum(@schema@._idem_outgoing_bytes(o.body, o.headers))
+		INTO chosen, behind, firsts, bytes
+		FROM @schema@.idem_outbox o,
+			 @schema@._idem_queue(c, o.ordering_key, o.stream, o.message_id::text, 1) f
+		WHERE o.ctid = ANY (due);
+
+		IF chosen IS NOT NULL THEN
+			IF cardinality(chosen) > how_many OR bytes > max_bytes THEN
+				chosen := @schema@._idem_fit(chosen, how_many, max_bytes);
+			END IF;
+			RETURN QUERY SELECT * FROM @schema@._idem_start_leases(c, chosen, lease);
+		END IF;
+		EXIT WHEN behind IS NULL;
+		has_held := @schema@._idem_hold(behind, firsts, older_than);
+		EXIT WHEN chosen IS NOT NULL OR NOT has_held OR clock_timestamp() > deadline;
+		round_size := greatest(how_many, 1000);
+	END LOOP;
+END $$;
+
+-- Locks the messages whose current tries these are, in the order that idem_sent() uses.  Try 0 is
+-- that of a handler, which publishes its unkeyed messages without taking them.
+CREATE OR REPLACE FUNCTION @schema@._idem_lock_tries(c int, ids uuid[], numbers int[])
+RETURNS uuid[] LANGUAGE plpgsql AS $$
+DECLARE
+	given record;
+	m record;
+	locked uuid[] := '{}';
+BEGIN
+	IF (num_nulls(VARIADIC ids) + num_nulls(VARIADIC numbers) = 0) IS NOT TRUE THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'ids and tries must not be null or contain nulls',
+			HINT = 'Pass the columns id and try of idem_unsent_lease().';
+	ELSIF cardinality(ids) <> cardinality(numbers) THEN
+		RAISE array_subscript_error USING MESSAGE = 'ids and tries must have the same length';
+	END IF;
+	FOR given IN SELECT DISTINCT * FROM unnest(ids, numbers) g(id, try) ORDER BY id LOOP
+		-- IS TRUE keeps the planner from the indexes that begin with the consumer.
+		SELECT tries, taken, failures, ordering_key INTO m FROM @schema@.idem_outbox
+		WHERE id = given.id AND (consumer_id = c) IS TRUE FOR UPDATE;
+		CONTINUE WHEN NOT FOUND;
+		IF (m.taken AND m.tries = given.try) OR
+		   (given.try = 0 AND num_nonnulls(m.tries, m.failures, m.ordering_key) = 0) THEN
+			locked := array_append(locked, given.id);
+		END IF;
+	END LOOP;
+	RETURN locked;
+END $$;
+
+-- idem_unsent_renew()
+CREATE OR REPLACE FUNCTION @schema@._idem_renew_leases(c int, ids uuid[], numbers int[], lease interval)
+RETURNS uuid[] LANGUAGE plpgsql AS $$
+DECLARE
+	lease_end timestamptz;
+BEGIN
+	IF lease IS NULL THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'lease must not be null';
+	ELSIF lease < '0' THEN
+		RAISE invalid_parameter_value USING MESSAGE = 'lease must not be negative';
+	END IF;
+	ids := @schema@._idem_lock_tries(c, ids, numbers);
+	lease_end := clock_timestamp() + @schema@._idem_exact(lease);
+	UPDATE @schema@.idem_outbox
+	SET leased_until = lease_end, held = NULL,
+		due_at = CASE WHEN held THEN lease_end ELSE greatest(due_at, lease_end) END
+	WHERE id = ANY (ids);
+	RETURN ids;
+END $$;
+
+-- idem_unsent_release().  A last try that is given back is still to come, so it unparks the message.
+CREATE OR REPLACE FUNCTION @schema@._idem_release_leases(c int, ids uuid[], numbers int[])
+RETURNS int LANGUAGE plpgsql AS $$
+BEGIN
+	ids := @schema@._idem_lock_tries(c, ids, numbers);
+	UPDATE @schema@.idem_outbox
+	SET due_at = least(stored_at, clock_timestamp()), leased_until = clock_timestamp(),
+		failures = greatest(failures - 1, 0), taken = NULL, parked = NULL, held = NULL
+	WHERE id = ANY (ids);
+	RETURN cardinality(ids);
+END $$;
+
+-- idem_unsent_report().  after: NULL for the schedule's next delay.
+CREATE OR REPLACE FUNCTION @schema@._idem_report(
+	c int, failed uuid, try int, reason text, retry bool, after interval)
+RETURNS bool LANGUAGE plpgsql AS $$
+DECLARE
+	schedule @schema@.idem_consumer := @schema@._idem_schedule(c);
+	m record;
+BEGIN
+	IF num_nulls(failed, try, reason, retry) > 0 THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'id, try, reason and retry must not be null',
+			HINT = 'Pass the columns id and try of idem_unsent_lease(), and the publisher''s error.';
+	ELSIF after < '0' THEN
+		RAISE invalid_parameter_value USING MESSAGE = 'after must not be negative',
+			HINT = 'Omit it to follow the schedule.';
+	ELSIF @schema@._idem_lock_tries(c, ARRAY[failed], ARRAY[try]) = '{}' THEN
+		RETURN false;
+	END IF;
+
+	SELECT delay, (retry_until <= clock_timestamp()) IS TRUE AS was_last INTO m
+	FROM @schema@.idem_outbox WHERE id = failed;
+	IF after IS NULL THEN
+		after := @schema@._idem_jitter(@schema@._idem_next_delay(schedule, m.delay), m.delay IS NULL);
+		m.delay := @schema@._idem_next_delay(schedule, m.delay);
+	END IF;
+	UPDATE @schema@.idem_outbox
+	SET due_at = clock_timestamp() + @schema@._idem_exact(after), delay = m.delay,
+		leased_until = clock_timestamp(), held = NULL, parked = NULL
+	WHERE id = failed;
+	RETURN @schema@._idem_unsent_fail(c, failed, reason, retry AND NOT m.was_last);
+END $$;
+
+-- idem_unsent_age()
+CREATE OR REPLACE FUNCTION @schema@._idem_unsent_age(c int) RETURNS interval
+LANGUAGE plpgsql STRICT SET enable_sort = off SET enable_bitmapscan = off AS $$
+BEGIN
+	RETURN greatest('0', clock_timestamp() - (
+		SELECT stored_at FROM @schema@.idem_outbox WHERE consumer_id = c ORDER BY stored_at LIMIT 1));
 END $$;
 
 ---- Operators' decisions on a letter
@@ -4536,9 +5113,10 @@ DECLARE
 BEGIN
 	FOR wanted IN SELECT unnest(ids) ORDER BY 1 LOOP
 		DELETE FROM @schema@.idem_outbox WHERE id = wanted
-		RETURNING consumer_id, stream, message_id::text INTO gone;
+		RETURNING consumer_id, ordering_key, stream, message_id::text INTO gone;
 		CONTINUE WHEN NOT FOUND;
-		PERFORM @schema@._idem_wake(gone.consumer_id, gone.stream, gone.message_id);
+		PERFORM @schema@._idem_wake_queues(ARRAY[gone.consumer_id], ARRAY[gone.ordering_key],
+			ARRAY[gone.stream], ARRAY[gone.message_id], ARRAY[NULL::timestamptz]);
 		deleted := deleted + 1;
 	END LOOP;
 	RETURN deleted;
@@ -4549,8 +5127,10 @@ CREATE OR REPLACE FUNCTION @schema@._idem_dismiss_listed_unsent(c int, claim tex
 RETURNS bool LANGUAGE plpgsql AS $$
 DECLARE
 	listed uuid[] := ARRAY(
-		SELECT id FROM @schema@._idem_front(c, NULL::text, claim, NULL::int)
-		WHERE parked OR clock_timestamp() - stored_at >= @schema@._idem_attention_after());
+		SELECT id FROM @schema@._idem_sent_under(c, claim) m
+		WHERE parked OR clock_timestamp() - stored_at >= @schema@._idem_attention_after() AND (
+			ordering_key IS NULL OR
+			id = (SELECT f.id FROM @schema@._idem_front(c, m.ordering_key, NULL::text, NULL::text, 1) f)));
 BEGIN
 	RETURN @schema@._idem_dismiss_unsent(listed) > 0;
 END $$;
@@ -4593,7 +5173,7 @@ BEGIN
 		RETURN @schema@._idem_dismiss_listed_unsent(c, id);
 	END IF;
 	RETURN @schema@._idem_replay_unsent(ARRAY(
-		SELECT m.id FROM @schema@._idem_front(c, NULL::text, _idem_settle.id, NULL::int) m)) > 0;
+		SELECT m.id FROM @schema@._idem_sent_under(c, _idem_settle.id) m)) > 0;
 END $$;
 
 -- idem_replay().  ids: NULL for all.
@@ -4613,7 +5193,7 @@ BEGIN
 	ELSE
 		PERFORM @schema@._idem_adopt_letter(c, named) FROM unnest(ids) named;
 		unsent := ARRAY(
-			SELECT m.id FROM unnest(ids) named, @schema@._idem_front(c, NULL::text, named, NULL::int) m
+			SELECT m.id FROM unnest(ids) named, @schema@._idem_sent_under(c, named) m
 			WHERE (m.stored_at < since) IS NOT TRUE);
 	END IF;
 
@@ -4838,9 +5418,14 @@ FROM (
 		   CASE WHEN bool_or(parked) IS NULL THEN nullif(min(next_try), 'infinity') END,
 		   (array_agg(error ORDER BY stored_at) FILTER (WHERE error IS NOT NULL))[1],
 		   NULL, NULL, NULL, NULL, NULL, NULL, NULL
-	FROM @schema@.idem_outbox,
+	FROM @schema@.idem_outbox m,
 		 LATERAL (SELECT CASE WHEN held THEN 'infinity' ELSE due_at END) o(next_try)
-	WHERE parked OR clock_timestamp() - stored_at >= coalesce((SELECT attention_after FROM @schema@.idem_setting ORDER BY retention DESC, ctid DESC LIMIT 1), '1 hour')
+	-- Of an ordering key, only the first message needs attention.
+	WHERE parked OR clock_timestamp() - stored_at >= coalesce((SELECT attention_after FROM @schema@.idem_setting ORDER BY retention DESC, ctid DESC LIMIT 1), '1 hour') AND (
+		ordering_key IS NULL OR id = (
+			SELECT f.id FROM @schema@.idem_outbox f
+			WHERE f.consumer_id = m.consumer_id AND f.ordering_key = m.ordering_key
+			ORDER BY f.leased_until, f.place LIMIT 1))
 	GROUP BY consumer_id, message_id
 ) entries (reason, kind, entry, consumer_id, message_id, since, attempt, deliveries, state,
 		   failures, due_at, error, cause, role, application_name, client_addr,
@@ -4957,6 +5542,17 @@ FROM @schema@.idem_keyed_letters ORDER BY consumer, key, place;
 COMMENT ON VIEW @schema@.idem_lines IS
 'for each key that has open letters, the first one and how many wait behind it';
 
+CREATE OR REPLACE VIEW @schema@.idem_ordering_keys AS
+SELECT DISTINCT ON (c.name, ordering_key) c.name AS consumer, ordering_key, id, message_id, destination,
+	   CASE WHEN parked THEN 'parked' WHEN error IS NOT NULL OR failures > 1 THEN 'retrying'
+			WHEN taken THEN 'taken' ELSE 'new' END AS state,
+	   cause, stored_at AS since, nullif(due_at, 'infinity') AS due_at,
+	   count(*) OVER (PARTITION BY c.name, ordering_key) - 1 AS waiting
+FROM @schema@.idem_outbox JOIN @schema@.idem_consumer c USING (consumer_id)
+WHERE ordering_key IS NOT NULL ORDER BY c.name, ordering_key, leased_until, place;
+COMMENT ON VIEW @schema@.idem_ordering_keys IS
+'for each ordering key that has unsent messages, the first one and how many wait behind it';
+
 ---- Consumers whose failures keep growing
 --
 -- A runner acknowledges what it has stored, so the broker's queue stays empty in an outage.
@@ -5002,12 +5598,13 @@ DECLARE
 		begin, complete, finish, release, extend, takeover, takeover_next, abandon,
 		dead, dead_attempt, dead_position, claims, require_claim, register, set_schedule,
 		fail, receive, retry_next, retry_take, claim_retry, postpone, claim_in_order, set_key,
-		send, send_text, unsent, unsent_next, unsent_ready, unsent_take, unsent_fail, sent}';
+		send, send_text, unsent, unsent_next, unsent_ready, unsent_take, unsent_fail, sent,
+		enqueue, enqueue_text, unsent_lease, unsent_renew, unsent_release, unsent_report, unsent_age}';
 	monitor text[] := '{
 		health, health_%, index_rows, load_problem, load_warning, version,
 		attention, attention_after, causes, backlog, generation, next_step, segments, streams,
 		stats, stats_rows, stream_stats, stream_stats_rows, failing, failing_rows,
-		failing_consumers, lines, keyed_letters}';
+		failing_consumers, lines, keyed_letters, ordering_keys}';
 	operator text[] := monitor || lookups || '{
 		register, set_schedule, unregister, require_claim, resolve, forget, forget_many, rewind,
 		replay, settle, settle_cause, undo_dismissal, correct, erase, import, import_position,
@@ -5066,12 +5663,13 @@ BEGIN
 			('dead', '{fail, retry_next, claim_retry}'), ('fail', '{receive}'),
 			('retry_next', '{retry_take, postpone}'), ('register', '{set_schedule}'),
 			('claim_retry', '{claim_in_order}'), ('receive', '{set_key}'),
-			('send', '{send_text}'), ('unsent', '{unsent_ready}'),
+			('send', '{send_text, enqueue}'), ('send_text', '{enqueue_text}'), ('unsent', '{unsent_ready}'),
 			('unsent_next', '{unsent_take}'), ('sent', '{unsent_fail}'),
+			('unsent_take', '{unsent_lease, unsent_renew, unsent_release, unsent_report, unsent_age}'),
 			('resolve', '{settle, replay}'), ('settle', '{settle_cause, correct}'),
 			('settle_cause', '{undo_dismissal}'), ('dead_letters', '{dismissals}'),
 			('health_privileges', '{health_retries, health_citus}'),
-			('attention', '{causes, backlog, failing_consumers, lines, keyed_letters}'),
+			('attention', '{causes, backlog, failing_consumers, lines, keyed_letters, ordering_keys}'),
 			('load_problem', '{load_warning}'), ('quarantine', '{letter}')) s(older, newer)
 	), reader AS (
 		-- A backup role can read these, unlike an operator, and needs every table.
@@ -6222,7 +6820,8 @@ BEGIN
 	IF installed IS NULL THEN
 		EXECUTE format('INSERT INTO %I.idem_setting DEFAULT VALUES', target);
 		EXECUTE format('GRANT SELECT ON %1$I.idem_attention, %1$I.idem_causes, %1$I.idem_backlog,
-			%1$I.idem_failing_consumers, %1$I.idem_lines, %1$I.idem_keyed_letters, %1$I.idem_streams TO pg_monitor', target);
+			%1$I.idem_failing_consumers, %1$I.idem_lines, %1$I.idem_keyed_letters, %1$I.idem_ordering_keys,
+			%1$I.idem_streams TO pg_monitor', target);
 	ELSIF changes_tables THEN
 		-- A subscriber gets this from its publisher.
 		EXECUTE format('SELECT %1$I._idem_adopt_all_letters() WHERE %1$I._idem_subscription() IS NULL', target);

@@ -105,6 +105,12 @@ BEGIN
 		FROM @schema@.idem_export_wakeup JOIN @schema@.idem_export_number USING (consumer_id);
 		DROP TABLE @schema@.idem_export_place, @schema@.idem_export_wakeup;
 	END IF;
+	IF to_regclass('@schema@.idem_export_order') IS NOT NULL THEN
+		UPDATE @schema@.idem_outbox o
+		SET (ordering_key, place, leased_until, tries) = (e.ordering_key, e.place, e.leased_until, e.tries)
+		FROM @schema@.idem_export_order e WHERE e.id = o.id;
+		DROP TABLE @schema@.idem_export_order;
+	END IF;
 	INSERT INTO @schema@.idem_resolution TABLE @schema@.idem_export_resolution;
 	IF to_regclass('@schema@.idem_export_citus') IS NOT NULL THEN
 		DROP TABLE @schema@.idem_export_citus;

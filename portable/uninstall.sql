@@ -20,6 +20,7 @@ BEGIN
 	-- Older versions lack some of these.
 	EXECUTE format('DROP TRIGGER IF EXISTS idem_separate_decisions ON %1$I.idem_resolution;
 		DROP TRIGGER IF EXISTS idem_delete_received ON %1$I.idem_letter;
+		DROP TRIGGER IF EXISTS idem_assign_place ON %1$I.idem_outbox;
 		DROP TRIGGER IF EXISTS idem_join_citus ON %1$I.idem_record;
 		DROP TRIGGER IF EXISTS idem_join_citus ON %1$I.idem_stream;
 		DROP TRIGGER IF EXISTS idem_require_finish ON %1$I.idem_record;
@@ -28,7 +29,7 @@ BEGIN
 		DROP TRIGGER IF EXISTS idem_switch_guard ON %1$I.idem_setting;
 		DROP VIEW IF EXISTS %1$I.idem_inbox, %1$I.idem_attention, %1$I.idem_streams, %1$I.idem_dead_letters,
 			%1$I.idem_failing_consumers, %1$I._idem_failing_consumers, %1$I.idem_lines, %1$I.idem_keyed_letters,
-			%1$I.idem_dismissals, %1$I.idem_causes, %1$I.idem_backlog, %1$I._idem_letters;
+			%1$I.idem_ordering_keys, %1$I.idem_dismissals, %1$I.idem_causes, %1$I.idem_backlog, %1$I._idem_letters;
 		DROP ROUTINE %2$s;
 		DROP TABLE IF EXISTS %1$I.idem_consumer, %1$I.idem_record, %1$I.idem_stream, %1$I.idem_quarantine,
 			%1$I.idem_resolution, %1$I.idem_outbox, %1$I.idem_letter, %1$I.idem_wakeup,

@@ -32,7 +32,8 @@ FROM idem_quarantine;
 
 CREATE VIEW idem_inbox_private._idem_outbox AS
 SELECT stored_at, id, consumer_id, message_id, destination, headers, body, stream, stream_position,
-	   due_at, retry_until, delay, failures, taken, parked, error, held, cause
+	   due_at, retry_until, delay, failures, taken, parked, error, held, cause,
+	   ordering_key, place, leased_until, tries, ctid
 FROM idem_outbox;
 
 CREATE VIEW idem_inbox_private._idem_resolution AS

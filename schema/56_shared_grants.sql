@@ -4,3 +4,4 @@ REVOKE ALL ON FUNCTION idem_grant(name, text), idem_reset(), idem_age(interval) 
 REVOKE ALL ON FUNCTION idem_use_citus() FROM PUBLIC;
 GRANT SELECT ON idem_causes, idem_backlog TO pg_monitor;
 GRANT SELECT ON idem_failing_consumers, idem_lines, idem_keyed_letters TO pg_monitor;
+GRANT SELECT ON idem_ordering_keys TO pg_monitor;

@@ -77,6 +77,7 @@ AS $$
 		 JOIN pg_class c ON c.oid = ANY (e.extconfig)
 		 JOIN pg_trigger t ON t.tgrelid = c.oid,
 		 LATERAL (SELECT CASE t.tgname
+							 WHEN 'idem_assign_place' THEN 'O'
 							 WHEN 'idem_delete_received' THEN 'O'
 							 WHEN 'idem_invalidate' THEN 'O'
 							 WHEN 'idem_invalidate_row' THEN 'R'

@@ -35,6 +35,16 @@ BEGIN
 		CREATE INDEX idem_outbox_next ON @schema@.idem_outbox (consumer_id, held, due_at)
 			WHERE due_at IS NOT NULL AND parked IS NULL;
 	END IF;
+	-- And version 1.6 these, which schema/47_outbox_keys.sql describes.
+	IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = '@schema@.idem_outbox'::regclass AND attname = 'leased_until') THEN
+		ALTER TABLE @schema@.idem_outbox
+			ADD ordering_key text COLLATE "C", ADD place bigint, ADD leased_until timestamptz, ADD tries int;
+		CREATE INDEX idem_outbox_ordered ON @schema@.idem_outbox (consumer_id, ordering_key, leased_until, place)
+			WHERE ordering_key IS NOT NULL;
+		CREATE INDEX idem_outbox_route ON @schema@.idem_outbox (
+			consumer_id, (headers -> (chr(36) || 'idem_send') -> 'idempotency_key' IS NOT NULL),
+			destination COLLATE "C", due_at, stored_at) WHERE held IS NULL AND parked IS NULL;
+	END IF;
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@._idem_check_content(what text, body bytea, headers jsonb)
@@ -97,34 +107,71 @@ BEGIN
 	consumer_id := c.consumer_id;
 END $$;
 
-CREATE OR REPLACE FUNCTION @schema@._idem_send(destination text, body bytea, headers jsonb, wanted text, consumer text)
+-- claim: NULL for idem_enqueue().
+CREATE OR REPLACE FUNCTION @schema@._idem_store_outgoing(
+	c int, claim text, destination text, body bytea, headers jsonb, key text)
 RETURNS uuid LANGUAGE plpgsql AS $$
 DECLARE
 	-- The time orders the messages, so it must ascend even if the clock does not.
 	microseconds bigint := greatest(1000000 * extract(epoch FROM greatest(clock_timestamp(), now())),
 									nullif(current_setting('@ledger@_sent', true), '')::bigint + 1);
+	moment timestamptz := to_timestamp(microseconds / 1000000) + microseconds % 1000000 * interval '1 microsecond';
 	-- Version 7: ascending ids are cheap to index, also for the receiver.
 	new_id uuid := lpad(to_hex(microseconds / 1000), 12, '0') || '7' || substr(gen_random_uuid()::text, 16);
-	claim record;
 	part text[];
 BEGIN
-	PERFORM @schema@._idem_check_writable('idem_send');
-	claim := @schema@._idem_choose_claim(consumer, wanted);
 	PERFORM @schema@._idem_check_outgoing(destination, body, headers);
-	-- A claim without a record is a stream position.
-	IF (@schema@._idem_ledger()).positions > 0 THEN
-		part := regexp_match(claim.id COLLATE "C", '^(.+)@([0-9]+)$') WHERE NOT EXISTS (
-			SELECT FROM @schema@.idem_record r WHERE (r.consumer_id, r.message_id) = (claim.consumer_id, claim.id));
+	IF claim IS NULL OR headers -> @schema@._idem_properties_header() ->> 'ordering_key' IS NOT NULL THEN
+		PERFORM @schema@._idem_enqueue(c, new_id, moment, claim, destination, body, headers, key);
+	ELSE
+		-- A claim without a record is a stream position.
+		IF (@schema@._idem_ledger()).positions > 0 THEN
+			part := regexp_match(claim COLLATE "C", '^(.+)@([0-9]+)$') WHERE NOT EXISTS (
+				SELECT FROM @schema@.idem_record r WHERE (r.consumer_id, r.message_id) = (c, claim));
+		END IF;
+		INSERT INTO @schema@.idem_outbox (stored_at, id, consumer_id, message_id, destination, headers, body, stream, stream_position)
+		VALUES (moment, new_id, c, claim, destination, headers, body, part[1], part[2]::bigint);
 	END IF;
-	INSERT INTO @schema@.idem_outbox (stored_at, id, consumer_id, message_id, destination, headers, body, stream, stream_position)
-	VALUES (to_timestamp(microseconds / 1000000) + microseconds % 1000000 * interval '1 microsecond',
-			new_id, claim.consumer_id, claim.id, destination, headers, body, part[1], part[2]::bigint);
 	PERFORM set_config('@ledger@_sent', microseconds::text, true);
 	-- A commit lost after publishing would be repeated with other ids.
 	IF current_setting('synchronous_commit') NOT IN ('on', 'remote_apply') THEN
 		SET LOCAL synchronous_commit = on;
 	END IF;
 	RETURN new_id;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_send(destination text, body bytea, headers jsonb, wanted text, consumer text)
+RETURNS uuid LANGUAGE plpgsql AS $$
+DECLARE
+	claim record;
+BEGIN
+	PERFORM @schema@._idem_check_writable('idem_send');
+	claim := @schema@._idem_choose_claim(consumer, wanted);
+	RETURN @schema@._idem_store_outgoing(claim.consumer_id, claim.id, destination, body, headers, NULL::text);
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_enqueue(
+	sender text, destination text, body bytea, headers jsonb DEFAULT NULL, ordering_key text DEFAULT NULL)
+RETURNS uuid LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_get_consumer(sender, 'idem_enqueue');
+BEGIN
+	-- This writes no record, whose trigger would otherwise do that.
+	IF @schema@._idem_has_citus() THEN
+		PERFORM @schema@._idem_join_citus();
+	END IF;
+	IF c.consumer_id IS NULL THEN
+		c := @schema@._idem_add_consumer(sender, true);
+	END IF;
+	RETURN @schema@._idem_store_outgoing(
+		c.consumer_id, NULL::text, destination COLLATE "C", body, headers, ordering_key);
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_enqueue_text(
+	sender text, destination text, body text, headers jsonb DEFAULT NULL, ordering_key text DEFAULT NULL)
+RETURNS uuid LANGUAGE plpgsql @definer@ AS $$
+BEGIN
+	RETURN @schema@.idem_enqueue(sender, destination, convert_to(body, 'UTF8'), headers, ordering_key);
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_send(

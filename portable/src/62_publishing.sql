@@ -6,7 +6,7 @@ RETURNS SETOF @schema@.idem_outbox LANGUAGE plpgsql AS $$
 BEGIN
 	RETURN QUERY SELECT * FROM @schema@.idem_outbox
 	WHERE message_id = claim_id COLLATE "C" AND consumer_id + 0 = c.consumer_id
-	  AND NOT @schema@._idem_stored_here(xmin, stored_at)
+	  AND ordering_key IS NULL AND NOT @schema@._idem_stored_here(xmin, stored_at)
 	ORDER BY stored_at;
 END $$;
 
@@ -87,16 +87,20 @@ BEGIN
 			HINT = 'Omit them for the defaults.';
 	END IF;
 	until := until - make_interval(secs => extract(epoch FROM least(older_than, '1000 years'))::float8);
-	FOR candidate IN SELECT o.id, o.message_id, o.xmin, o.stored_at FROM @schema@.idem_outbox o
+	FOR candidate IN SELECT o.id, o.message_id, o.ordering_key, o.xmin, o.stored_at FROM @schema@.idem_outbox o
 					 WHERE o.consumer_id = c.consumer_id AND o.stored_at <= until ORDER BY o.stored_at LOOP
-		CONTINUE WHEN candidate.message_id = ANY (skipped) OR
-					  @schema@._idem_stored_here(candidate.xmin, candidate.stored_at);
+		CONTINUE WHEN @schema@._idem_stored_here(candidate.xmin, candidate.stored_at);
+		IF candidate.ordering_key IS NULL THEN
+			CONTINUE WHEN candidate.message_id = ANY (skipped);
+		ELSE
+			CONTINUE WHEN NOT @schema@._idem_leads_key(c.consumer_id, candidate.ordering_key, candidate.id);
+		END IF;
 		RETURN QUERY SELECT o.id, o.destination, o.body, o.headers, o.message_id, o.stored_at
 		FROM @schema@.idem_outbox o WHERE o.id = candidate.id FOR UPDATE SKIP LOCKED;
 		IF FOUND THEN
 			how_many := how_many - 1;
 			EXIT WHEN how_many = 0;
-		ELSE
+		ELSIF candidate.ordering_key IS NULL THEN
 			-- The claim's later messages must not overtake this one.
 			skipped := skipped || candidate.message_id;
 		END IF;
@@ -104,13 +108,10 @@ BEGIN
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_sent(ids uuid[])
-RETURNS int LANGUAGE plpgsql @definer@ AS $$
+RETURNS int LANGUAGE plpgsql @definer@ SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
-	sent uuid;
+	locked tid[];
 	gone record;
-	scheduled text[];	-- consumer, stream and claim of each
-	allowed int;
-	deleted int := 0;
 BEGIN
 	PERFORM @schema@._idem_check_writable('idem_sent');
 	IF array_ndims(ids) > 1 THEN
@@ -120,22 +121,19 @@ BEGIN
 			HINT = 'Pass an empty array for no messages.';
 	END IF;
 	-- Key order keeps overlapping calls from deadlocking.
-	FOR sent IN SELECT unnest(ids) ORDER BY 1 LOOP
-		DELETE FROM @schema@.idem_outbox WHERE id = sent RETURNING consumer_id, stream, message_id, due_at INTO gone;
-		CONTINUE WHEN NOT FOUND;
-		IF gone.consumer_id IS DISTINCT FROM allowed THEN
-			PERFORM @schema@._idem_get_consumer(name) FROM @schema@.idem_consumer WHERE consumer_id = gone.consumer_id;
-			allowed := gone.consumer_id;
-		END IF;
-		IF gone.due_at IS NOT NULL AND (gone.stream IS NOT NULL OR EXISTS (
-				SELECT FROM @schema@.idem_outbox WHERE message_id = gone.message_id)) THEN
-			scheduled := scheduled || ARRAY[[allowed::text, gone.stream, CASE WHEN gone.stream IS NULL THEN gone.message_id END]];
-		END IF;
-		deleted := deleted + 1;
-	END LOOP;
-	IF scheduled IS NOT NULL THEN
-		PERFORM @schema@._idem_wake(c::int, stream COLLATE "C", claim)
-		FROM (SELECT DISTINCT * FROM unnest(scheduled[:][1:1], scheduled[:][2:2], scheduled[:][3:3]) ORDER BY 1, 2, 3) q(c, stream, claim);
+	locked := ARRAY(SELECT ctid FROM @schema@.idem_outbox WHERE id = ANY (ids) ORDER BY id FOR UPDATE);
+	WITH deleted AS (
+		DELETE FROM @schema@.idem_outbox WHERE ctid = ANY (locked)
+		RETURNING consumer_id, ordering_key, stream, message_id, leased_until, due_at)
+	SELECT count(*) AS messages, count(due_at) AS scheduled, array_agg(consumer_id) AS consumers,
+		   array_agg(ordering_key) AS keys, array_agg(stream) AS streams, array_agg(message_id) AS claims,
+		   array_agg(leased_until) AS leases
+	INTO gone FROM deleted;
+
+	-- For another role's message this raises an error, which undoes the deletions.
+	PERFORM @schema@._idem_get_consumer(name) FROM @schema@.idem_consumer WHERE consumer_id = ANY (gone.consumers);
+	IF gone.scheduled > 0 THEN
+		PERFORM @schema@._idem_wake_queues(gone.consumers, gone.keys, gone.streams, gone.claims, gone.leases);
 	END IF;
-	RETURN deleted;
+	RETURN gone.messages;
 END $$;

@@ -7,7 +7,7 @@ BEGIN
 	RETURN NULL;
 END $$;
 
--- Whatever claims, completes or sends a message writes to one of these tables.
+-- Whatever claims or completes a message writes to one of these tables.
 CREATE OR REPLACE FUNCTION @schema@._idem_prepare_for_citus() RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
 	relation regclass;

@@ -171,7 +171,8 @@ BEGIN
 	IF installed IS NULL THEN
 		EXECUTE format('INSERT INTO %I.idem_setting DEFAULT VALUES', target);
 		EXECUTE format('GRANT SELECT ON %1$I.idem_attention, %1$I.idem_causes, %1$I.idem_backlog,
-			%1$I.idem_failing_consumers, %1$I.idem_lines, %1$I.idem_keyed_letters, %1$I.idem_streams TO pg_monitor', target);
+			%1$I.idem_failing_consumers, %1$I.idem_lines, %1$I.idem_keyed_letters, %1$I.idem_ordering_keys,
+			%1$I.idem_streams TO pg_monitor', target);
 	ELSIF changes_tables THEN
 		-- A subscriber gets this from its publisher.
 		EXECUTE format('SELECT %1$I._idem_adopt_all_letters() WHERE %1$I._idem_subscription() IS NULL', target);

@@ -1,7 +1,9 @@
 ---- The order of unsent messages
 --
--- The messages of a stream, or else of a claim, form a queue and leave it in order.  A
--- message that is taken or parked blocks those behind it.  A sweeper that meets such a
+-- The messages of an ordering key form a queue and leave it in order.  Without a key, those
+-- of a stream do, or else those of a claim.
+--
+-- A message that is taken or parked blocks those behind it.  A sweeper that meets such a
 -- message marks it as held, so that later sweeps do not read it again:
 --
 --     a1  taken, due again in a minute   blocks a2 and a3
@@ -13,22 +15,61 @@
 -- message also has a due_at, when a sweeper looks at it again.  Version 1.3 held a
 -- message by setting due_at to infinity instead, which now means only "parked".
 
--- The first messages of a stream, or of a claim if of_stream is NULL.  how_many: NULL for all.
+-- The first messages of a key, or else of a stream, or else of a claim.  how_many: NULL for all.
+-- The planner inlines this, and its callers disable sorting so that each branch uses its own index.
+CREATE OR REPLACE FUNCTION @private@._idem_queue(
+	c int, of_key text, of_stream text, of_claim text, how_many int)
+RETURNS SETOF @private@.idem_outbox LANGUAGE sql STABLE AS $$
+	-- A message that has been taken stays first, even if one with a lower place commits later.
+	(SELECT * FROM @private@.idem_outbox
+	 WHERE of_key IS NOT NULL AND consumer_id = c AND ordering_key = of_key
+	 ORDER BY leased_until NULLS LAST, place LIMIT how_many)
+	UNION ALL
+	(SELECT * FROM @private@.idem_outbox
+	 WHERE of_stream IS NOT NULL AND consumer_id = c AND stream = of_stream
+	 ORDER BY stream_position, stored_at LIMIT how_many)
+	UNION ALL
+	-- With "=", idem_outbox_age would have the right order too.  The planner may choose
+	-- it while the table is empty, and would then read all of the consumer's messages.
+	(SELECT * FROM @private@.idem_outbox
+	 WHERE of_key IS NULL AND of_stream IS NULL
+	   AND message_id BETWEEN of_claim AND of_claim AND consumer_id = c AND ordering_key IS NULL
+	 ORDER BY message_id, stored_at LIMIT how_many)
+$$;
+
+-- The same, for any caller.
 CREATE OR REPLACE FUNCTION @private@._idem_front(
-	c int, of_stream text, of_claim text, how_many int)
+	c int, of_key text, of_stream text, of_claim text, how_many int)
+RETURNS SETOF @private@.idem_outbox
+LANGUAGE plpgsql STABLE @index_order@ SET plan_cache_mode = force_generic_plan AS $$
+BEGIN
+	RETURN QUERY SELECT * FROM @private@._idem_queue(c, of_key, of_stream, of_claim, how_many);
+END $$;
+
+-- All messages of a claim, in whichever queues they are.
+CREATE OR REPLACE FUNCTION @private@._idem_sent_under(c int, claim text)
 RETURNS SETOF @private@.idem_outbox LANGUAGE plpgsql STABLE @index_order@ AS $$
 BEGIN
-	IF of_stream IS NOT NULL THEN
-		RETURN QUERY SELECT * FROM @private@.idem_outbox
-		WHERE consumer_id = c AND stream = of_stream
-		ORDER BY stream_position, stored_at LIMIT how_many;
-	ELSE
-		-- With "=", idem_outbox_age would have the right order too.  The planner may choose
-		-- it while the table is empty, and would then read all of the consumer's messages.
-		RETURN QUERY SELECT * FROM @private@.idem_outbox
-		WHERE message_id BETWEEN of_claim AND of_claim AND consumer_id = c
-		ORDER BY message_id, stored_at LIMIT how_many;
+	RETURN QUERY SELECT * FROM @private@.idem_outbox
+	WHERE message_id BETWEEN claim AND claim AND consumer_id = c ORDER BY message_id, stored_at;
+END $$;
+
+-- A take locks a key before it looks for the first message.  Otherwise two takes could lease one
+-- each, if a lower place commits between their snapshots.  Keys share 1024 locks, so that a
+-- large take cannot fill the lock table; a collision only leaves a message to the next take.
+CREATE OR REPLACE FUNCTION @private@._idem_try_lock_key(c int, key text) RETURNS bool LANGUAGE sql
+RETURN key IS NULL OR
+	pg_try_advisory_xact_lock(hashtext('idem_outbox') # c, hashtext(key COLLATE "C") & 1023);
+
+-- For idem_unsent_next(): whether a keyed message is first, and nobody has it.
+CREATE OR REPLACE FUNCTION @private@._idem_leads_key(c int, key text, message uuid)
+RETURNS bool LANGUAGE plpgsql AS $$
+BEGIN
+	IF NOT @private@._idem_try_lock_key(c, key) THEN
+		RETURN false;
 	END IF;
+	RETURN EXISTS (SELECT FROM @private@._idem_front(c, key, NULL::text, NULL::text, 1)
+				   WHERE id = message AND (leased_until > clock_timestamp()) IS NOT TRUE);
 END $$;
 
 CREATE OR REPLACE FUNCTION @private@._idem_is_held(held bool, due_at timestamptz, parked bool)
@@ -49,26 +90,38 @@ RETURNS bigint LANGUAGE sql STABLE
 RETURN coalesce(octet_length(body), 0) + @private@._idem_json_bytes(headers);
 
 -- Makes held messages due.  Skipping those in use rules out deadlocks with other deletions.
-CREATE OR REPLACE FUNCTION @private@._idem_unhold(ids uuid[]) RETURNS void LANGUAGE plpgsql AS $$
+-- by_age: they go before newer messages, so that a queue moves while a backlog is being held.
+CREATE OR REPLACE FUNCTION @private@._idem_unhold(ids uuid[], by_age bool)
+RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-	UPDATE @private@.idem_outbox SET held = NULL, due_at = clock_timestamp()
+	UPDATE @private@.idem_outbox
+	SET held = NULL, due_at = least(clock_timestamp(), CASE WHEN by_age THEN stored_at END)
 	WHERE id = ANY (ARRAY(
 		SELECT id FROM @private@.idem_outbox
 		WHERE id = ANY (ids) AND @private@._idem_is_held(held, due_at, parked)
 		FOR UPDATE SKIP LOCKED));
 END $$;
 
--- Wakes the front of a queue after a deletion.  It does not ask whether the queue is
+-- Wakes the fronts of queues after deletions.  It does not ask whether a queue is
 -- still blocked: if two transactions delete a1 and a2 at once, each sees the other's.
-CREATE OR REPLACE FUNCTION @private@._idem_wake(c int, of_stream text, of_claim text)
-RETURNS void LANGUAGE plpgsql AS $$
+--
+-- The arrays have an element for each deleted message.  A relay that has leased that one
+-- will take only the next, whereas a sweeper takes many.
+CREATE OR REPLACE FUNCTION @private@._idem_wake_queues(
+	consumers int[], keys text[], streams text[], claims text[], leases timestamptz[])
+RETURNS void LANGUAGE plpgsql @index_order@ SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
-	ids uuid[] := ARRAY(SELECT id FROM @private@._idem_front(c, of_stream, of_claim, 100)
-						WHERE @private@._idem_is_held(held, due_at, parked));
+	ids uuid[] := ARRAY(
+		SELECT m.id
+		FROM (SELECT DISTINCT c, key, stream, CASE WHEN stream IS NULL THEN claim END AS claim,
+					 CASE WHEN lease IS NULL THEN 100 ELSE 1 END AS how_many
+			  FROM unnest(consumers, keys, streams, claims, leases) deleted(c, key, stream, claim, lease)) q,
+			 @private@._idem_queue(q.c, q.key, q.stream, q.claim, q.how_many) m
+		WHERE @private@._idem_is_held(m.held, m.due_at, m.parked));
 BEGIN
 	IF cardinality(ids) > 0 THEN
 		BEGIN
-			PERFORM @private@._idem_unhold(ids);
+			PERFORM @private@._idem_unhold(ids, num_nonnulls(VARIADIC leases) > 0);
 		EXCEPTION WHEN serialization_failure THEN
 			-- Losing the wake-up only delays a message; losing the deletion repeats one.
 			NULL;
@@ -92,7 +145,7 @@ BEGIN
 						  AND due_at >= 'infinity'
 						ORDER BY held, due_at LIMIT 100);
 	IF cardinality(ids) > 0 THEN
-		PERFORM @private@._idem_unhold(ids);
+		PERFORM @private@._idem_unhold(ids, false);
 	END IF;
 END $$;
 
@@ -108,7 +161,7 @@ DECLARE
 	bytes bigint := 0;
 BEGIN
 	IF part IS NOT NULL THEN
-		FOR m IN SELECT * FROM @private@._idem_front(c, part[1], NULL::text, 101) LOOP
+		FOR m IN SELECT * FROM @private@._idem_front(c, NULL::text, part[1], NULL::text, 101) LOOP
 			EXIT WHEN m.stream_position >= part[2]::numeric;
 			IF @private@._idem_blocks(m) OR earlier = 100 OR bytes > 16777216 THEN
 				RETURN;
@@ -121,9 +174,9 @@ BEGIN
 
 	-- A redelivery retries the claim's own messages, but after a minute it leaves them to
 	-- a sweeper that has taken them.  Otherwise one that cannot be published would keep
-	-- the incoming message from being acknowledged.
-	FOR m IN SELECT * FROM @private@._idem_front(c, NULL::text, claim, NULL::int) LOOP
-		EXIT WHEN m.parked;
+	-- the incoming message from being acknowledged.  One that has been leased stays with the relays.
+	FOR m IN SELECT * FROM @private@._idem_front(c, NULL::text, NULL::text, claim, NULL::int) LOOP
+		EXIT WHEN m.parked OR m.leased_until IS NOT NULL;
 		EXIT WHEN @private@._idem_blocks(m) AND m.stored_at <= clock_timestamp() - interval '1 min';
 		RETURN QUERY SELECT m.id, m.destination, m.body, m.headers, m.message_id::text, m.stored_at;
 	END LOOP;

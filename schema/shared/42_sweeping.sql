@@ -1,23 +1,5 @@
 ---- Sweeping
 
--- Locks and returns messages that want to leave: new ones first, then those due again.
-CREATE OR REPLACE FUNCTION @private@._idem_due_unsent(
-	c int, how_many int, stored_before timestamptz)
-RETURNS TABLE (id uuid, stream text, claim text) LANGUAGE plpgsql @index_order@ AS $$
-DECLARE
-	moment timestamptz := clock_timestamp();
-	fresh int;
-BEGIN
-	RETURN QUERY SELECT o.id, o.stream, o.message_id::text FROM @private@.idem_outbox o
-	WHERE o.consumer_id = c AND o.due_at IS NULL AND o.stored_at <= stored_before
-	ORDER BY o.stored_at NULLS FIRST LIMIT how_many FOR UPDATE SKIP LOCKED;
-	GET DIAGNOSTICS fresh = ROW_COUNT;
-
-	RETURN QUERY SELECT o.id, o.stream, o.message_id::text FROM @private@.idem_outbox o
-	WHERE o.consumer_id = c AND o.parked IS NULL AND o.held IS NULL AND o.due_at <= moment
-	ORDER BY o.held, o.due_at LIMIT how_many - fresh FOR UPDATE SKIP LOCKED;
-END $$;
-
 -- Counts a try of a locked message and schedules the next.  Only the first of a queue is
 -- sure to be tried, so only its schedule advances, and only it can be parked.
 CREATE OR REPLACE FUNCTION @private@._idem_start_publish(
@@ -37,7 +19,8 @@ BEGIN
 		m.retry_until := coalesce(m.retry_until, moment + schedule.give_up_after);
 	END IF;
 	UPDATE @private@.idem_outbox
-	SET failures = coalesce(failures, 0) + 1, taken = true, held = NULL,
+	SET failures = coalesce(failures, 0) + 1, tries = coalesce(tries, 0) + 1, taken = true, held = NULL,
+		leased_until = CASE WHEN ordering_key IS NOT NULL THEN moment + lease END,
 		due_at = m.due_at, parked = m.parked, delay = m.delay, retry_until = m.retry_until
 	WHERE id = m.id;
 END $$;
@@ -46,8 +29,10 @@ END $$;
 --
 -- A round groups some due messages by queue.  From the front of each queue it takes as
 -- many as the queue had among them; if it meets one that blocks, it holds the rest.  If
--- a round has only held messages back, there is another and larger one.  A long backlog
--- is held over several calls, so that a statement_timeout cannot undo that work for ever.
+-- a round has only held messages back, there is another and larger one.
+--
+-- Of an ordering key it takes only the first.  It returns the key as that message's stream,
+-- so that a sweeper does not skip it after a failure of another message of its claim.
 CREATE OR REPLACE FUNCTION @private@._idem_take(
 	c int, how_many int, older_than interval, lease interval, max_bytes bigint)
 RETURNS TABLE (id uuid, destination text, body bytea, headers jsonb, message_id text,
@@ -55,50 +40,47 @@ RETURNS TABLE (id uuid, destination text, body bytea, headers jsonb, message_id 
 LANGUAGE plpgsql AS $$
 DECLARE
 	started timestamptz := clock_timestamp();
-	timeout interval := nullif(current_setting('statement_timeout'), '0');
-	deadline timestamptz := started + least('1 second', timeout / 4);
+	deadline timestamptz :=
+		@private@._idem_begin_take(how_many, older_than, lease, max_bytes, interval '1 second');
 	schedule @private@.idem_consumer := @private@._idem_schedule(c);
 	stored_before timestamptz;
 	round_size int := how_many;
+	due tid[];
 	has_held bool;
 	queue record;
 	is_first bool;
+	is_behind bool;
 	m @private@.idem_outbox;
 	returned int := 0;
 	bytes bigint := 0;
 BEGIN
-	IF num_nulls(how_many, older_than, lease, max_bytes) > 0 THEN
-		RAISE null_value_not_allowed USING
-			MESSAGE = 'how_many, older_than, lease and max_bytes must not be null',
-			HINT = 'Omit them for the defaults.';
-	ELSIF least(how_many, max_bytes) <= 0 OR least(older_than, lease) < '0' THEN
-		RAISE invalid_parameter_value USING
-			MESSAGE = 'how_many and max_bytes must be positive, '
-					  'and older_than and lease must not be negative',
-			HINT = 'Omit them for the defaults.';
-	END IF;
 	stored_before := started - @private@._idem_exact(older_than);
 	lease := @private@._idem_exact(lease);
 	PERFORM @private@._idem_wake_overdue(c);
 
 	LOOP
 		has_held := false;
+		due := @private@._idem_due_by_age(c, round_size, stored_before, '{}'::text[], true);
 		FOR queue IN
-			SELECT d.stream, min(d.claim) AS claim, array_agg(d.id) AS due
-			FROM @private@._idem_due_unsent(c, round_size, stored_before) WITH ORDINALITY d
-			GROUP BY d.stream, CASE WHEN d.stream IS NULL THEN d.claim END
-			ORDER BY min(d.ordinality)
+			SELECT o.ordering_key AS key, o.stream, min(o.message_id::text) AS claim, array_agg(o.id) AS due
+			FROM @private@.idem_outbox o WHERE o.ctid = ANY (due)
+			GROUP BY o.ordering_key, o.stream, coalesce(o.ordering_key, o.stream, o.message_id::text)
+			ORDER BY min(array_position(due, o.ctid))
 		LOOP
+			CONTINUE WHEN NOT @private@._idem_try_lock_key(c, queue.key);
 			is_first := true;
 			FOR id IN SELECT f.id FROM @private@._idem_front(
-				c, queue.stream, queue.claim, least(cardinality(queue.due), how_many)) f
+				c, queue.key, queue.stream, queue.claim, least(cardinality(queue.due), how_many)) f
 			LOOP
 				-- The lock keeps a blocking message from being deleted before the hold commits.
 				SELECT * INTO m FROM @private@.idem_outbox o
 				WHERE o.id = _idem_take.id FOR UPDATE SKIP LOCKED;
 				EXIT WHEN NOT FOUND;
-				queue.due := array_remove(queue.due, m.id);
-				IF @private@._idem_blocks(m) THEN
+				is_behind := queue.key IS NOT NULL AND NOT is_first;
+				IF NOT is_behind THEN
+					queue.due := array_remove(queue.due, m.id);
+				END IF;
+				IF is_behind OR @private@._idem_blocks(m) THEN
 					UPDATE @private@.idem_outbox o SET held = true, due_at = started + '10 minutes'
 					WHERE o.id = ANY (queue.due);
 					has_held := has_held OR FOUND;
@@ -111,7 +93,7 @@ BEGIN
 				END IF;
 				PERFORM @private@._idem_start_publish(m, is_first, schedule, lease);
 				RETURN QUERY SELECT m.id, m.destination, m.body, m.headers, m.message_id::text,
-									m.stored_at, coalesce(m.failures, 0), m.stream;
+									m.stored_at, coalesce(m.failures, 0), coalesce(m.ordering_key, m.stream);
 				is_first := false;
 				returned := returned + 1;
 				IF returned = how_many THEN

@@ -28,9 +28,10 @@ DECLARE
 BEGIN
 	FOR wanted IN SELECT unnest(ids) ORDER BY 1 LOOP
 		DELETE FROM @private@.idem_outbox WHERE id = wanted
-		RETURNING consumer_id, stream, message_id::text INTO gone;
+		RETURNING consumer_id, ordering_key, stream, message_id::text INTO gone;
 		CONTINUE WHEN NOT FOUND;
-		PERFORM @private@._idem_wake(gone.consumer_id, gone.stream, gone.message_id);
+		PERFORM @private@._idem_wake_queues(ARRAY[gone.consumer_id], ARRAY[gone.ordering_key],
+			ARRAY[gone.stream], ARRAY[gone.message_id], ARRAY[NULL::timestamptz]);
 		deleted := deleted + 1;
 	END LOOP;
 	RETURN deleted;
@@ -41,8 +42,10 @@ CREATE OR REPLACE FUNCTION @private@._idem_dismiss_listed_unsent(c int, claim te
 RETURNS bool LANGUAGE plpgsql AS $$
 DECLARE
 	listed uuid[] := ARRAY(
-		SELECT id FROM @private@._idem_front(c, NULL::text, claim, NULL::int)
-		WHERE parked OR clock_timestamp() - stored_at >= @private@._idem_attention_after());
+		SELECT id FROM @private@._idem_sent_under(c, claim) m
+		WHERE parked OR clock_timestamp() - stored_at >= @private@._idem_attention_after() AND (
+			ordering_key IS NULL OR
+			id = (SELECT f.id FROM @private@._idem_front(c, m.ordering_key, NULL::text, NULL::text, 1) f)));
 BEGIN
 	RETURN @private@._idem_dismiss_unsent(listed) > 0;
 END $$;

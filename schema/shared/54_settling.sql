@@ -36,7 +36,7 @@ BEGIN
 		RETURN @private@._idem_dismiss_listed_unsent(c, id);
 	END IF;
 	RETURN @private@._idem_replay_unsent(ARRAY(
-		SELECT m.id FROM @private@._idem_front(c, NULL::text, _idem_settle.id, NULL::int) m)) > 0;
+		SELECT m.id FROM @private@._idem_sent_under(c, _idem_settle.id) m)) > 0;
 END $$;
 
 -- idem_replay().  ids: NULL for all.
@@ -56,7 +56,7 @@ BEGIN
 	ELSE
 		PERFORM @private@._idem_adopt_letter(c, named) FROM unnest(ids) named;
 		unsent := ARRAY(
-			SELECT m.id FROM unnest(ids) named, @private@._idem_front(c, NULL::text, named, NULL::int) m
+			SELECT m.id FROM unnest(ids) named, @private@._idem_sent_under(c, named) m
 			WHERE (m.stored_at < since) IS NOT TRUE);
 	END IF;
 

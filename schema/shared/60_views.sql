@@ -71,9 +71,14 @@ FROM (
 		   CASE WHEN bool_or(parked) IS NULL THEN nullif(min(next_try), 'infinity') END,
 		   (array_agg(error ORDER BY stored_at) FILTER (WHERE error IS NOT NULL))[1],
 		   NULL, NULL, NULL, NULL, NULL, NULL, NULL
-	FROM @schema@.idem_outbox,
+	FROM @schema@.idem_outbox m,
 		 LATERAL (SELECT CASE WHEN held THEN 'infinity' ELSE due_at END) o(next_try)
-	WHERE parked OR clock_timestamp() - stored_at >= @attention_after@
+	-- Of an ordering key, only the first message needs attention.
+	WHERE parked OR clock_timestamp() - stored_at >= @attention_after@ AND (
+		ordering_key IS NULL OR id = (
+			SELECT f.id FROM @schema@.idem_outbox f
+			WHERE f.consumer_id = m.consumer_id AND f.ordering_key = m.ordering_key
+			ORDER BY f.leased_until, f.place LIMIT 1))
 	GROUP BY consumer_id, message_id
 ) entries (reason, kind, entry, consumer_id, message_id, since, attempt, deliveries, state,
 		   failures, due_at, error, cause, role, application_name, client_addr,

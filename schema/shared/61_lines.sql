@@ -19,3 +19,14 @@ SELECT DISTINCT ON (consumer, key) consumer, key, message_id, state, cause, sinc
 FROM @schema@.idem_keyed_letters ORDER BY consumer, key, place;
 COMMENT ON VIEW @schema@.idem_lines IS
 'for each key that has open letters, the first one and how many wait behind it';
+
+CREATE OR REPLACE VIEW @schema@.idem_ordering_keys AS
+SELECT DISTINCT ON (c.name, ordering_key) c.name AS consumer, ordering_key, id, message_id, destination,
+	   CASE WHEN parked THEN 'parked' WHEN error IS NOT NULL OR failures > 1 THEN 'retrying'
+			WHEN taken THEN 'taken' ELSE 'new' END AS state,
+	   cause, stored_at AS since, nullif(due_at, 'infinity') AS due_at,
+	   count(*) OVER (PARTITION BY c.name, ordering_key) - 1 AS waiting
+FROM @schema@.idem_outbox JOIN @schema@.idem_consumer c USING (consumer_id)
+WHERE ordering_key IS NOT NULL ORDER BY c.name, ordering_key, leased_until, place;
+COMMENT ON VIEW @schema@.idem_ordering_keys IS
+'for each ordering key that has unsent messages, the first one and how many wait behind it';

@@ -12,12 +12,13 @@ DECLARE
 		begin, complete, finish, release, extend, takeover, takeover_next, abandon,
 		dead, dead_attempt, dead_position, claims, require_claim, register, set_schedule,
 		fail, receive, retry_next, retry_take, claim_retry, postpone, claim_in_order, set_key,
-		send, send_text, unsent, unsent_next, unsent_ready, unsent_take, unsent_fail, sent}';
+		send, send_text, unsent, unsent_next, unsent_ready, unsent_take, unsent_fail, sent,
+		enqueue, enqueue_text, unsent_lease, unsent_renew, unsent_release, unsent_report, unsent_age}';
 	monitor text[] := '{
 		health, health_%, index_rows, load_problem, load_warning, version,
 		attention, attention_after, causes, backlog, generation, next_step, segments, streams,
 		stats, stats_rows, stream_stats, stream_stats_rows, failing, failing_rows,
-		failing_consumers, lines, keyed_letters}';
+		failing_consumers, lines, keyed_letters, ordering_keys}';
 	operator text[] := monitor || lookups || '{
 		register, set_schedule, unregister, require_claim, resolve, forget, forget_many, rewind,
 		replay, settle, settle_cause, undo_dismissal, correct, erase, import, import_position,
@@ -76,12 +77,13 @@ BEGIN
 			('dead', '{fail, retry_next, claim_retry}'), ('fail', '{receive}'),
 			('retry_next', '{retry_take, postpone}'), ('register', '{set_schedule}'),
 			('claim_retry', '{claim_in_order}'), ('receive', '{set_key}'),
-			('send', '{send_text}'), ('unsent', '{unsent_ready}'),
+			('send', '{send_text, enqueue}'), ('send_text', '{enqueue_text}'), ('unsent', '{unsent_ready}'),
 			('unsent_next', '{unsent_take}'), ('sent', '{unsent_fail}'),
+			('unsent_take', '{unsent_lease, unsent_renew, unsent_release, unsent_report, unsent_age}'),
 			('resolve', '{settle, replay}'), ('settle', '{settle_cause, correct}'),
 			('settle_cause', '{undo_dismissal}'), ('dead_letters', '{dismissals}'),
 			('health_privileges', '{health_retries, health_citus}'),
-			('attention', '{causes, backlog, failing_consumers, lines, keyed_letters}'),
+			('attention', '{causes, backlog, failing_consumers, lines, keyed_letters, ordering_keys}'),
 			('load_problem', '{load_warning}'), ('quarantine', '{letter}')) s(older, newer)
 	), reader AS (
 		-- A backup role can read these, unlike an operator, and needs every table.

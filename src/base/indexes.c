@@ -79,6 +79,11 @@ static const struct IndexDefinition definitions[] = {
 	"(consumer_id, held, due_at) WHERE due_at IS NOT NULL AND parked IS NULL", IDEM_PRIVATE_SCHEMA},
 	{"idem_outbox", "idem_outbox_stream", OPTIONAL_INDEX,
 	"(consumer_id, stream, stream_position, stored_at) WHERE stream IS NOT NULL", "idem_letter"},
+	{"idem_outbox", "idem_outbox_ordered", OPTIONAL_INDEX,
+	"(consumer_id, ordering_key, leased_until, place) WHERE ordering_key IS NOT NULL", "idem_ordering_keys"},
+	{"idem_outbox", "idem_outbox_route", OPTIONAL_INDEX,
+		"(consumer_id, (headers -> '$idem_send' -> 'idempotency_key' IS NOT NULL), "
+	"destination COLLATE \"C\", due_at, stored_at) WHERE held IS NULL AND parked IS NULL", "idem_ordering_keys"},
 	RECORD_INDEXES("idem_generation_1"),
 	RECORD_INDEXES("idem_generation_2"),
 	RECORD_INDEXES("idem_generation_3"),

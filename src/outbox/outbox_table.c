@@ -17,6 +17,7 @@
 #include "access/htup_details.h"
 #include "access/table.h"
 #include "access/xact.h"
+#include "utils/array.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
@@ -54,6 +55,25 @@ column_named(Relation table, const char *name)
 	return attnum - 1;
 }
 
+/* False until the SQL objects have been updated to version 1.6. */
+bool
+idem_has_ordering_keys(void)
+{
+	return idem_shared_exists("_idem_enqueue");
+}
+
+/* A message's ordering key, or 0. */
+Datum
+idem_outbox_ordering_key(Relation table, HeapTuple row)
+{
+	bool		isnull = true;
+	Datum		key = 0;
+
+	if (idem_has_ordering_keys())
+		key = heap_getattr(row, column_named(table, "ordering_key") + 1, RelationGetDescr(table), &isnull);
+	return isnull ? 0 : key;
+}
+
 /* Whether a message has ever been taken, held back, parked or replayed. */
 bool
 idem_outbox_is_scheduled(Relation table, HeapTuple row)
@@ -62,9 +82,9 @@ idem_outbox_is_scheduled(Relation table, HeapTuple row)
 		!heap_attisnull(row, column_named(table, "due_at") + 1, RelationGetDescr(table));
 }
 
-/* Make due what was held behind rows that have been deleted. */
-void
-idem_outbox_wake(Relation table, List *rows)
+/* Before version 1.6, the SQL function wakes a single queue. */
+static void
+wake_each_queue(Relation table, List *rows)
 {
 	const char *previous = "";
 	ListCell   *lc;
@@ -89,6 +109,41 @@ idem_outbox_wake(Relation table, List *rows)
 									 IDEM_ARGS(IDEM_INT_ARG(key.consumer_id), IDEM_DATUM_ARG(TEXTOID, stream, isnull), IDEM_DATUM_ARG(TEXTOID, claim, false)));
 		previous = queue;
 	}
+}
+
+/* One column of some rows, as an array. */
+static IdemArg
+column_array(Relation table, List *rows, const char *name, Oid type)
+{
+	ArrayBuildState *array = initArrayResult(type, CurrentMemoryContext, false);
+	int			column = column_named(table, name);
+	ListCell   *lc;
+
+	foreach(lc, rows)
+	{
+		bool		isnull;
+		Datum		value = heap_getattr(lfirst(lc), column + 1, RelationGetDescr(table), &isnull);
+
+		accumArrayResult(array, value, isnull, type, CurrentMemoryContext);
+	}
+	return (IdemArg) IDEM_DATUM_ARG(get_array_type(type), makeArrayResult(array, CurrentMemoryContext), false);
+}
+
+/* Make due what was held behind rows that have been deleted. */
+void
+idem_outbox_wake(Relation table, List *rows)
+{
+	if (rows == NIL)
+		return;
+	if (!idem_has_ordering_keys())
+		wake_each_queue(table, rows);
+	else if (idem_shared_is_usable())
+		(void) idem_shared_value("_idem_wake_queues",
+								 IDEM_ARGS(column_array(table, rows, "consumer_id", INT4OID),
+										   column_array(table, rows, "ordering_key", TEXTOID),
+										   column_array(table, rows, "stream", TEXTOID),
+										   column_array(table, rows, "message_id", TEXTOID),
+										   column_array(table, rows, "leased_until", TIMESTAMPTZOID)));
 }
 
 /* Add the two parts of "stream@position" to a row; returns its new length. */
@@ -122,19 +177,16 @@ make_id(TimestampTz now)
 }
 
 /*
- * Store a message, filling in the columns before its destination.
+ * Fill in the time and the id of a new message.
  *
  * The time orders a transaction's messages, so it must ascend even if the clock
  * does not.  Numbering them from the table would take predicate locks on an
  * almost empty index, and make all SERIALIZABLE senders conflict.
  */
-void
-idem_outbox_insert(const IdemKey *key, bool is_position, Datum *values, bool *isnull)
+static void
+stamp_message(Datum *values)
 {
-	Relation	table = idem_table_open(IDEM_OUTBOX_TABLE, RowExclusiveLock);
 	TimestampTz now = GetCurrentTimestamp();
-	int			columns = OUTBOX_COLUMNS;
-	ItemPointerData tid;
 
 	if (!has_stored())
 		first_stored_at = now;
@@ -143,6 +195,41 @@ idem_outbox_insert(const IdemKey *key, bool is_position, Datum *values, bool *is
 
 	values[OUTBOX_STORED_AT] = TimestampTzGetDatum(last_stored_at);
 	values[OUTBOX_ID] = make_id(now);
+}
+
+/*
+ * Store a message that only a relay publishes.  SQL writes it, so that the
+ * trigger that numbers it fires.
+ *
+ * key: without a claim, its message id is 0.
+ * ordering_key: NULL to use the one in the headers, if there is any.
+ */
+void
+idem_outbox_enqueue(const IdemKey *key, const text *ordering_key, Datum *values, const bool *isnull)
+{
+	Datum		claim = key->message_id != 0 ? idem_message_id_text_datum(key->message_id) : 0;
+
+	stamp_message(values);
+	(void) idem_shared_value("_idem_enqueue",
+							 IDEM_ARGS(IDEM_INT_ARG(key->consumer_id),
+									   IDEM_DATUM_ARG(UUIDOID, values[OUTBOX_ID], false),
+									   IDEM_DATUM_ARG(TIMESTAMPTZOID, values[OUTBOX_STORED_AT], false),
+									   IDEM_DATUM_ARG(TEXTOID, claim, claim == 0),
+									   IDEM_DATUM_ARG(TEXTOID, values[OUTBOX_DESTINATION], false),
+									   IDEM_DATUM_ARG(BYTEAOID, values[OUTBOX_BODY], isnull[OUTBOX_BODY]),
+									   IDEM_DATUM_ARG(JSONBOID, values[OUTBOX_HEADERS], isnull[OUTBOX_HEADERS]),
+									   IDEM_POINTER_ARG(TEXTOID, ordering_key)));
+}
+
+/* Store a message, filling in the columns before its destination. */
+void
+idem_outbox_insert(const IdemKey *key, bool is_position, Datum *values, bool *isnull)
+{
+	Relation	table = idem_table_open(IDEM_OUTBOX_TABLE, RowExclusiveLock);
+	int			columns = OUTBOX_COLUMNS;
+	ItemPointerData tid;
+
+	stamp_message(values);
 	values[OUTBOX_CONSUMER_ID] = Int32GetDatum(key->consumer_id);
 	values[OUTBOX_MESSAGE_ID] = idem_message_id_text_datum(key->message_id);
 	if (is_position && idem_has_letters())

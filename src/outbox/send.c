@@ -1,7 +1,8 @@
 /*-------------------------------------------------------------------------
  *
  * send.c
- *	  idem_send(): stores an outgoing message under a claim.
+ *	  Stores an outgoing message: idem_send() under a claim, idem_enqueue()
+ *	  without one.
  *
  *-------------------------------------------------------------------------
  */
@@ -9,8 +10,10 @@
 #include "base/tally.h"
 
 #include "access/detoast.h"
+#include "access/xact.h"
 #include "mb/pg_wchar.h"
 #include "utils/builtins.h"
+#include "utils/inval.h"
 
 #define MAX_DESTINATION_BYTES 1024
 #define MAX_BODY_BYTES (16 * 1024 * 1024)
@@ -24,6 +27,10 @@ enum
 	ARG_MESSAGE_ID,
 	ARG_CONSUMER
 };
+
+/* In idem_enqueue(), the first three of those lie between these two. */
+#define ARG_SENDER 0
+#define ARG_ORDERING_KEY 4
 
 /* Error: 54000 above the limit. */
 static void
@@ -57,22 +64,22 @@ idem_check_content(const bytea *body, const Jsonb *headers, bool outgoing)
 
 /* Errors: 22004, 22023, 54000. */
 static void
-check_message(FunctionCallInfo fcinfo, const bytea *body)
+check_message(const NullableDatum * args, const bytea *body)
 {
 	Size		size;
 
-	if (PG_ARGISNULL(ARG_DESTINATION) || (body == NULL && !idem_has_letters()))
+	if (args[ARG_DESTINATION].isnull || (body == NULL && !idem_has_letters()))
 		ereport(ERROR,
 				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
-				 errmsg("%s must not be null", PG_ARGISNULL(ARG_DESTINATION) ? "destination" : "body")));
-	size = toast_raw_datum_size(PG_GETARG_DATUM(ARG_DESTINATION)) - VARHDRSZ;
+				 errmsg("%s must not be null", args[ARG_DESTINATION].isnull ? "destination" : "body")));
+	size = toast_raw_datum_size(args[ARG_DESTINATION].value) - VARHDRSZ;
 	if (size == 0 || size > MAX_DESTINATION_BYTES)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("destination must have 1 to %d bytes", MAX_DESTINATION_BYTES),
 				 errdetail("It has %zu bytes.", size),
 				 errhint("Name the queue, topic or address to publish to.")));
-	idem_check_content(body, PG_ARGISNULL(ARG_HEADERS) ? NULL : PG_GETARG_JSONB_P(ARG_HEADERS), true);
+	idem_check_content(body, args[ARG_HEADERS].isnull ? NULL : DatumGetJsonbP(args[ARG_HEADERS].value), true);
 }
 
 /*
@@ -156,29 +163,86 @@ claim_arg(FunctionCallInfo fcinfo, const char *function)
 	return *chosen;
 }
 
+static bool
+headers_have_key(const NullableDatum * headers)
+{
+	Datum		path[] = {CStringGetTextDatum("$idem_send"), CStringGetTextDatum("ordering_key")};
+	bool		isnull = true;
+
+	if (!headers->isnull)
+		(void) jsonb_get_element(DatumGetJsonbP(headers->value), path, lengthof(path), &isnull, true);
+	return !isnull;
+}
+
+/* claim: its message id is 0 for idem_enqueue(). */
 static Datum
-send_message(FunctionCallInfo fcinfo, const char *function, const bytea *body)
+store_message(const RememberedClaim *claim, const NullableDatum * args, const bytea *body,
+			  const text *ordering_key)
 {
 	Datum		values[OUTBOX_COLUMNS] = {
-		[OUTBOX_DESTINATION] = PG_GETARG_DATUM(ARG_DESTINATION),
-		[OUTBOX_HEADERS] = PG_GETARG_DATUM(ARG_HEADERS),
+		[OUTBOX_DESTINATION] = args[ARG_DESTINATION].value,
+		[OUTBOX_HEADERS] = args[ARG_HEADERS].value,
 		[OUTBOX_BODY] = PointerGetDatum(body)
 	};
 	bool		isnull[OUTBOX_COLUMNS] = {
-		[OUTBOX_HEADERS] = PG_ARGISNULL(ARG_HEADERS),
+		[OUTBOX_HEADERS] = args[ARG_HEADERS].isnull,
 		[OUTBOX_BODY] = body == NULL
 	};
-	RememberedClaim claim;
 
-	idem_prevent_if_read_only(function);
-	claim = claim_arg(fcinfo, function);
-	check_message(fcinfo, body);
-	idem_outbox_insert(&claim.key, claim.kind == IDEM_KIND_POSITION, values, isnull);
+	check_message(args, body);
+	if (claim->key.message_id == 0 || (headers_have_key(&args[ARG_HEADERS]) && idem_has_ordering_keys()))
+		idem_outbox_enqueue(&claim->key, ordering_key, values, isnull);
+	else
+		idem_outbox_insert(&claim->key, claim->kind == IDEM_KIND_POSITION, values, isnull);
 
 	/* A commit lost after publishing would be repeated with other ids. */
 	idem_commit_synchronously();
 
 	return values[OUTBOX_ID];
+}
+
+static Datum
+send_message(FunctionCallInfo fcinfo, const char *function, const bytea *body)
+{
+	RememberedClaim claim;
+
+	idem_prevent_if_read_only(function);
+	claim = claim_arg(fcinfo, function);
+	return store_message(&claim, fcinfo->args, body, NULL);
+}
+
+static Datum
+enqueue_message(FunctionCallInfo fcinfo, const char *function, const bytea *body)
+{
+	const IdemPatience endless = {.bounded = false};
+	RememberedClaim no_claim = {0};
+	IdemConsumer sender;
+	IdemCall	call;
+	Datum		id;
+
+	idem_call_start(&call, function, fcinfo, -1, ARG_SENDER, true);
+
+	/* Either idem_unregister() waits for this id, or we see its mark. */
+	(void) GetTopTransactionId();
+	AcceptInvalidationMessages();
+	(void) idem_consumer_find_or_register(call.consumer_name, &endless, &sender);
+	no_claim.key.consumer_id = sender.id;
+	id = store_message(&no_claim, fcinfo->args + 1, body,
+					   PG_ARGISNULL(ARG_ORDERING_KEY) ? NULL : PG_GETARG_TEXT_PP(ARG_ORDERING_KEY));
+	idem_call_end(&call);
+	return id;
+}
+
+/* A text argument in UTF-8, or NULL. */
+static const bytea *
+text_body(FunctionCallInfo fcinfo, int argno)
+{
+	char	   *given;
+
+	if (PG_ARGISNULL(argno))
+		return NULL;
+	given = text_to_cstring(PG_GETARG_TEXT_PP(argno));
+	return cstring_to_text(pg_server_to_any(given, (int) strlen(given), PG_UTF8));
 }
 
 /*
@@ -199,13 +263,26 @@ PG_FUNCTION_INFO_V1(idem_send_text);
 Datum
 idem_send_text(PG_FUNCTION_ARGS)
 {
-	const bytea *body = NULL;
+	return send_message(fcinfo, "idem_send_text()", text_body(fcinfo, ARG_BODY));
+}
 
-	if (!PG_ARGISNULL(ARG_BODY))
-	{
-		char	   *given = text_to_cstring(PG_GETARG_TEXT_PP(ARG_BODY));
+/*
+ * idem_enqueue(sender text, destination text, body bytea, headers jsonb,
+ *				ordering_key text) → uuid
+ */
+PG_FUNCTION_INFO_V1(idem_enqueue);
+Datum
+idem_enqueue(PG_FUNCTION_ARGS)
+{
+	return enqueue_message(fcinfo, "idem_enqueue()", PG_ARGISNULL(1 + ARG_BODY) ? NULL : PG_GETARG_BYTEA_PP(1 + ARG_BODY));
+}
 
-		body = cstring_to_text(pg_server_to_any(given, (int) strlen(given), PG_UTF8));
-	}
-	return send_message(fcinfo, "idem_send_text()", body);
+/*
+ * idem_enqueue_text(), with a body of type text → uuid
+ */
+PG_FUNCTION_INFO_V1(idem_enqueue_text);
+Datum
+idem_enqueue_text(PG_FUNCTION_ARGS)
+{
+	return enqueue_message(fcinfo, "idem_enqueue_text()", text_body(fcinfo, 1 + ARG_BODY));
 }

@@ -87,6 +87,11 @@ put_claims_messages(FunctionCallInfo fcinfo, const char *function, bool in_order
 		List	   *rows = idem_outbox_read(table, &key);
 		ListCell   *lc;
 
+		foreach(lc, rows)
+		{
+			if (idem_outbox_ordering_key(table, lfirst(lc)) != 0)
+				rows = foreach_delete_current(rows, lc);
+		}
 		if (in_order && needs_query(table, &key, rows))
 		{
 			idem_shared_rows("_idem_ready", IDEM_ARGS(IDEM_KEY_ARGS(&key)), rsinfo);
@@ -154,8 +159,18 @@ idem_unsent_take(PG_FUNCTION_ARGS)
 	return (Datum) 0;
 }
 
+static bool
+leads_key(Relation table, HeapTuple row, Datum key)
+{
+	return idem_shared_bool("_idem_leads_key",
+							IDEM_ARGS(IDEM_DATUM_ARG(INT4OID, idem_outbox_column(table, row, OUTBOX_CONSUMER_ID), false),
+									  IDEM_DATUM_ARG(TEXTOID, key, false),
+									  IDEM_DATUM_ARG(UUIDOID, idem_outbox_column(table, row, OUTBOX_ID), false)));
+}
+
 /*
- * Lock a row, unless another sweeper has it or an earlier one of its claim.
+ * Lock a row, unless another sweeper has it or an earlier one of its claim, or
+ * it is not the first of its ordering key.
  *
  * skipped: hashes of those claims' ids.  A collision only delays a message.
  */
@@ -165,8 +180,12 @@ lock_in_order(Relation table, HeapTuple row, HTAB *skipped)
 	text	   *id = DatumGetTextPP(idem_outbox_column(table, row, OUTBOX_MESSAGE_ID));
 	uint32		hash = hash_bytes((unsigned char *) VARDATA_ANY(id),
 								  VARSIZE_ANY_EXHDR(id));
+	Datum		key = idem_outbox_ordering_key(table, row);
 	TM_Result	result;
 
+	if (key != 0)
+		return leads_key(table, row, key) &&
+			idem_lock_row(table, &row->t_self, LockTupleExclusive, LockWaitSkip) == TM_Ok;
 	if (hash_search(skipped, &hash, HASH_FIND, NULL) != NULL)
 		return false;
 	result = idem_lock_row(table, &row->t_self, LockTupleExclusive, LockWaitSkip);

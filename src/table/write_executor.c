@@ -23,6 +23,7 @@
 #include "rewrite/prs2lock.h"
 #include "rewrite/rewriteDefine.h"
 #include "utils/datum.h"
+#include "utils/memutils.h"
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
 
@@ -70,18 +71,33 @@ reject_rules(Relation table, CmdType command)
 	}
 }
 
-/* The extension's own triggers exist only to notice writes by others. */
+/* Whether a function belongs to the extension.  The few that do are remembered. */
+static pg_noinline bool
+is_own_function(Oid function)
+{
+	static List *known = NIL;
+	MemoryContext context;
+
+	if (list_member_oid(known, function))
+		return true;
+	if (getExtensionOfObject(ProcedureRelationId, function) != get_extension_oid("idem_inbox", false))
+		return false;
+	context = MemoryContextSwitchTo(TopMemoryContext);
+	known = lappend_oid(known, function);
+	MemoryContextSwitchTo(context);
+	return true;
+}
+
+/* The extension's own triggers exist only for writes that are made in SQL. */
 static bool
 is_own_trigger(const Trigger *trigger)
 {
-	/* Spares each claim the catalog scans. */
+	/* Spares each claim the search. */
 	static Oid	last_own_function = InvalidOid;
 
 	if (strncmp(trigger->tgname, "idem_", strlen("idem_")) != 0)
 		return false;
-	if (trigger->tgfoid != last_own_function &&
-		getExtensionOfObject(ProcedureRelationId, trigger->tgfoid) ==
-		get_extension_oid("idem_inbox", false))
+	if (trigger->tgfoid != last_own_function && is_own_function(trigger->tgfoid))
 		last_own_function = trigger->tgfoid;
 	return trigger->tgfoid == last_own_function;
 }

@@ -265,6 +265,7 @@ my @about = rows(
 					(SELECT string_agg(format('%I => %s', a, v), ', ')
 					 FROM unnest(arguments) WITH ORDINALITY u(a, n),
 						  LATERAL (SELECT CASE a WHEN 'consumer' THEN quote_literal('mail')
+												 WHEN 'sender' THEN quote_literal('mail')
 												 WHEN 'message_id' THEN quote_literal(message)
 												 WHEN 'message_ids' THEN quote_literal(ARRAY[message])
 												 WHEN 'action' THEN quote_literal(action)
@@ -278,7 +279,7 @@ my @about = rows(
 	  FROM test.function,
 		   unnest(ARRAY['claimed', 'left', 'leased', 'completed', 'failed', 'never seen']) message,
 		   unnest(ARRAY['complete', 'abandon', 'forget', 'dismiss']) action
-	  WHERE 'consumer' = ANY (arguments)
+	  WHERE arguments && '{consumer,sender}'
 	  GROUP BY 1});
 push @about,
   map { "SELECT idem_register('mail', owner => '$_')" } 'mallory', 'victim';
@@ -291,7 +292,7 @@ is(possessions(), $before, 'the victim has what it had');
 # The functions without a consumer: these and no others.
 is( join(' ', rows(
 			q{SELECT DISTINCT name FROM test.function
-			  WHERE NOT 'consumer' = ANY (coalesce(arguments, '{}')) AND NOT starts_with(name, '_idem_')
+			  WHERE NOT coalesce(arguments, '{}') && '{consumer,sender}' AND NOT starts_with(name, '_idem_')
 				AND NOT has_function_privilege('stranger', oid, 'EXECUTE')
 			  ORDER BY 1})),
 	join(' ', sort qw(

@@ -18,7 +18,7 @@ my @tests = qw(attempt claim_begin claim_completed claim_consumers claim_deadloc
   claim_terminate claim_visible claim_wait dead decisions import lease_abandon lease_clock one_statement
   quarantine_concurrent quarantine_notify record_complete record_uncommitted sending stream stream_snapshot
   takeover_complete takeover_extend takeover_next takeover_takeover receive retry unsent_take unsent_wake
-  retry_take test_helpers_busy);
+  ordering_keys retry_take test_helpers_busy);
 
 my $tester = dirname((run_command([ 'pg_config', '--pgxs' ]))[0]) . '/../test/isolation/isolationtester';
 plan skip_all => 'isolationtester is not installed' unless -x $tester;

@@ -1,0 +1,1 @@
+GRANT SELECT ON idem_ordering_keys TO pg_monitor;
