@@ -88,11 +88,11 @@ is_application_table(Oid relid)
 static bool
 holds_work(void)
 {
-	const LockData *all = GetLockStatusData();
+	const		LockData *all = GetLockStatusData();
 
 	for (int i = 0; i < all->nelements; i++)
 	{
-		const LockInstanceData *lock = &all->locks[i];
+		const		LockInstanceData *lock = &all->locks[i];
 
 		if (lock->pid == MyProcPid && lock->locktag.locktag_type == LOCKTAG_RELATION &&
 			(lock->holdMask & LOCKBIT_ON(RowExclusiveLock)) != 0 &&
