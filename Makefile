@@ -1,48 +1,64 @@
 # idem_inbox: process each message once
 #
-# make, make install, make installcheck	as for any PGXS extension; another
-#	server's pg_config with PG_CONFIG=..., LLVM bitcode with with_llvm=yes
-# make check	regression, isolation and quick TAP tests, on throw-away servers
-# make check-full	also the model, stress, crash, driver and C# tests
-# make check-all	check-full, then the tests on every other major version
-# make check-releases	updates from each released version
-# make check-programs	programs for the last release, with its packages and today's
-# make check-portable	the portable edition
-# make check-clients	the Python and Node.js packages
-# make check-contract	the runner's scenarios, in each language
-# make check-tls	the packages and the console, against servers with TLS
-# make check-bad-days	each package's RabbitMQ consumer, through outages and crashes
-# make check-rabbitmq	those consumers, on streams, odd messages and refusals
-# make check-kafka	the Kafka consumers, on a mock cluster or KAFKA=host:port
-# make check-console	the console, in headless Chromium
-# make check-schema-tools	migrations with Alembic, Rails, Django and EF Core
-# make check-e2e	the programs in examples/ against real brokers and poolers
-# make check-citus	crashes and a rebalance on three nodes, if Citus is installed
-# make check-dates	the tests where the calendar does something, in three zones
-# make check-storm	an hour of claims beside maintenance, kills and restarts
-# make check-package	the Debian package and the PGXN archive
-# make dist	that archive
-# make portable	joins portable/src into portable/idem_inbox.sql
-# make demo	the bookstore story, on a throw-away server
-# make try	psql on a throw-away server with the inbox installed
-# make example-dotnet	the same told in C#, if there is a .NET SDK
-# make example-bookstore	three services on RabbitMQ, each of which is killed
-# make pack-dotnet	the NuGet packages, into clients/dotnet/packages or NUPKG_DIR
-# make pack-python, make pack-node	into clients/packages or PACKAGE_DIR
-# make bench, make model	measurements; the model of the storage
-# make coverage	which lines the tests reach, by gcov
-# make lint	linters, on the files added after 1.0 (FILES=... for some)
-# make format	formats the C sources as pgindent does
-# make version	copies the version from META.json to the files that need it
-# make analyse	static analysis
-# make fuzz	libFuzzer around what reads a stranger's input
-# make sqlsmith	random SQL statements over the extension, ten minutes
-# make sanitize, make valgrind	the tests with ASan and UBSan; under valgrind
+# Every day:
+#   make try                 psql on a throw-away server with the inbox installed
+#   make demo                the bookstore story, on a throw-away server
+#   make check               regression, isolation and quick TAP tests
+#   make lint                the linters; FILES=... for some files
+#   make format              formats the C sources as pgindent does
+#   make portable            joins portable/src into portable/idem_inbox.sql
+#   make help                this list
+#
+# Building, as for any PGXS extension; PG_CONFIG=... names another server:
+#   make                     the library and its scripts; with_llvm=yes adds bitcode
+#   make install             installs them
+#   make installcheck        tests what is installed, on a running server
+#
+# Testing the packages:
+#   make check-clients       the Python and Node.js packages
+#   make check-contract      the runner's scenarios, in each language
+#   make check-bad-days      each package's RabbitMQ consumer, through outages and crashes
+#   make check-rabbitmq      those consumers, on streams, odd messages and refusals
+#   make check-kafka         the Kafka consumers, on a mock cluster or KAFKA=host:port
+#   make check-tls           the packages and the console, against servers with TLS
+#   make check-console       the console, in headless Chromium
+#
+# Testing the extension further:
+#   make check-full          make check, and the model, stress, crash, driver and C# tests
+#   make check-all           check-full, then the tests on every other major version
+#   make check-portable      the portable edition
+#   make check-releases      updates from each released version
+#   make check-programs      programs for the last release, with its packages and today's
+#   make check-dates         the tests where the calendar does something, in three zones
+#   make check-storm         an hour of claims beside maintenance, kills and restarts
+#   make sanitize            the tests with ASan and UBSan
+#   make valgrind            the tests under valgrind
+#   make analyse             static analysis
+#   make coverage            which lines the tests reach, by gcov
+#   make fuzz                libFuzzer around the code that reads untrusted input
+#   make sqlsmith            random SQL statements over the extension, ten minutes
+#   make model               checks the model of the storage
+#
+# Examples and benchmarks:
+#   make example-bookstore   three services on RabbitMQ, each of which is killed
+#   make example-dotnet      the demo in C#, if there is a .NET SDK
+#   make check-e2e           the programs in examples/ against real brokers and poolers
+#   make check-schema-tools  migrations with Alembic, Rails, Django and EF Core
+#   make check-citus         crashes and a rebalance on three nodes, if Citus is installed
+#   make bench               the benchmarks; BENCH=... for some
+#
+# Releasing:
+#   make version             copies the version from META.json to the files that need it
+#   make dist                the PGXN archive
+#   make check-package       the Debian package and the PGXN archive
+#   make pack-dotnet         the NuGet packages, into clients/dotnet/packages or NUPKG_DIR
+#   make pack-python         the wheel, into clients/packages or PACKAGE_DIR
+#   make pack-node           the npm package, likewise
 
 own_targets = check check-bad-days check-e2e check-all check-dates check-package check-storm dist \
 	check-full check-releases check-portable check-schema-tools check-clients check-console \
 	check-citus check-contract check-tls check-rabbitmq check-kafka check-programs \
-	demo try example-bookstore example-dotnet pack-dotnet pack-python pack-node portable \
+	help demo try example-bookstore example-dotnet pack-dotnet pack-python pack-node portable \
 	bench model analyse coverage lint format version fuzz sqlsmith sanitize valgrind
 
 # The sources may lie elsewhere: make -f THERE/Makefile builds here.
@@ -73,6 +89,9 @@ $(pgxs_goals):
 		$(MAKE) --no-print-directory -f $(firstword $(MAKEFILE_LIST)) $@; \
 	fi
 endif
+
+help:
+	@sed -E '/^$$/,$$d; s/^# ?//' $(firstword $(MAKEFILE_LIST))
 
 check:
 	@test/run
