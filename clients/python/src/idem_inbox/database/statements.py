@@ -105,6 +105,15 @@ class Statements:
                             "(%s::text, %s::int, %s::interval, %s::interval) o")
         self.unsent_fail = f"SELECT {s}idem_unsent_fail(%s::text::uuid, %s::text, %s::bool)"
         self.sent = f"SELECT {s}idem_sent(%s::text[]::uuid[])"
+        self.unsent_lease = (
+            "SELECT id::text, destination, body, headers::text, ordering_key, try, failures FROM"
+            f" {s}idem_unsent_lease(%s::text, %s::int, '0', %s::interval, %s::bigint, %s::text[])")
+        tries = "%s::text, %s::text[]::uuid[], %s::int[]"
+        self.unsent_renew = f"SELECT {s}idem_unsent_renew({tries}, %s::interval)::text"
+        self.unsent_release = f"SELECT {s}idem_unsent_release({tries})"
+        self.unsent_report = (f"SELECT {s}idem_unsent_report"
+                              "(%s::text, %s::text::uuid, %s::int, %s::text, %s::bool)")
+        self.unsent_age = f"SELECT date_part('epoch', {s}idem_unsent_age(%s::text))"
 
     def content(self, message: Message | Position) -> bytes | None:
         """Returns the value from which these statements compute the fingerprint."""

@@ -100,7 +100,7 @@ class Outbox:
         await self._publish_rows(rows, progress := Progress(), float("inf"))
         return progress.failures
 
-    async def _deliver(self, outgoing: Outgoing, has_timeout: bool) -> None:
+    async def deliver(self, outgoing: Outgoing, has_timeout: bool) -> None:
         if self._effects and outgoing.destination in self._effects.by_name:
             await self._effects.perform(outgoing, self.timeout)
         elif self.publish is None:
@@ -140,8 +140,8 @@ class Outbox:
             if group in held:
                 continue
             try:
-                await self._deliver(stored_form.to_outgoing(new_id, destination, body, headers),
-                                    has_timeout=deadline is not None)
+                await self.deliver(stored_form.to_outgoing(new_id, destination, body, headers),
+                                   has_timeout=deadline is not None)
             except Exception as error:
                 await delete()
                 raise_if_no_verdict(error)

@@ -1,11 +1,14 @@
 """Turns an outgoing message's headers and properties into what the database stores, and back."""
 from collections.abc import Mapping
+from dataclasses import replace
 
 from ..messages import headers as _headers
 from ..messages.errors import UsageError
 from ..messages.names import valid_id
 from ..messages.properties import Properties, from_note, read_member, to_note
 from ..messages.types import Outgoing
+
+ORDERING_HEADER = "idem-ordering-key"
 
 
 def encode(destination: str, headers: Mapping[str, object] | None, properties: Properties | None,
@@ -24,6 +27,19 @@ def to_outgoing(new_id: str, destination: str, body: bytes | memoryview | None,
         return Outgoing(new_id, destination, content, fields)
     return Outgoing(new_id, destination, content, fields, properties=from_note(note),
                     idempotency_key=valid_id(note.get("idempotency_key")))
+
+
+def to_ordered(new_id: str, destination: str, body: bytes | memoryview | None,
+               headers: str | None, ordering_key: str | None) -> Outgoing:
+    """Passes the key on, for the receiver's find_key and for Kafka's choice of a partition."""
+    outgoing = to_outgoing(new_id, destination, body, headers)
+    if ordering_key is None:
+        return outgoing
+    properties = outgoing.properties
+    if properties.key is None:
+        properties = replace(properties, key=ordering_key.encode())
+    return Outgoing(new_id, destination, outgoing.body,
+                    {**outgoing.headers, ORDERING_HEADER: ordering_key}, properties=properties)
 
 
 def _checked_note(destination: str, properties: Properties) -> dict[str, object]:

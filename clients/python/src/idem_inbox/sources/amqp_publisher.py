@@ -92,7 +92,16 @@ class Publisher:
         if self._is_closed:
             raise RunnerStopped
         self._watching = self._watching or start_task(self._watch())
-        await self._require_connection()
+        try:
+            await self._require_connection()
+            await self._publish_on_channel(outgoing)
+        except Exception as error:
+            # Now, so that the caller can tell an outage from the refusal of this message.
+            if not (self._connection.is_open or self._is_closed):
+                self._owner.report_error(error, SOURCE)
+            raise
+
+    async def _publish_on_channel(self, outgoing: Outgoing) -> None:
         exchange = outgoing.properties.exchange
         channel = self._borrow_channel()
         self._busy.add(channel)

@@ -1,0 +1,52 @@
+"""Connects each sender's relay to the broker, and runs them until a signal arrives."""
+import logging
+import sys
+
+from ..messages.errors import UsageError
+from ..messages.log import log
+from ..sources.hosting import run_together, until_signal
+from .health import serve_health
+from .options import Options
+from .sender import SenderRelay
+
+
+class OneLine(logging.Formatter):
+    """A line names its error already, and a traceback would show none of the user's code."""
+
+    def format(self, record: logging.LogRecord) -> str:
+        return f"{self.formatTime(record)} {record.levelname} {record.getMessage()}"
+
+
+def serve(options: Options) -> None:
+    handler = logging.StreamHandler()
+    handler.setFormatter(OneLine())
+    log.addHandler(handler)
+    log.setLevel(logging.INFO)
+    try:
+        until_signal(_run_all(options))
+    except (UsageError, ValueError) as error:
+        sys.exit(f"idem-inbox: {error}")
+
+
+async def _run_all(options: Options) -> None:
+    relays = [SenderRelay(sender, options) for sender in options.senders]
+    if options.health:
+        serve_health(options.health, [relay.service for relay in relays])
+    await run_together(_run_one(relay, options) for relay in relays)
+
+
+async def _run_one(relay: SenderRelay, options: Options) -> None:
+    """Only the chosen broker's library has to be installed."""
+    if isinstance(options.broker, str):
+        from .. import rabbitmq
+
+        await rabbitmq.relay_async(options.broker, relay, exchange=options.exchange)
+    else:
+        from confluent_kafka import KafkaException
+
+        from .. import kafka
+
+        try:
+            await kafka.relay_async(options.broker, relay)
+        except KafkaException as error:
+            raise UsageError(f"Kafka's client cannot start: {error.args[0].str()}") from None

@@ -1,0 +1,135 @@
+"""The command idem-inbox relay."""
+import http.client
+import json
+import socket
+import subprocess
+import sys
+from collections import defaultdict
+
+import pytest
+from network import Network
+from queues import Queue, channel, column, database
+from services import PORT, TIMEOUT, until
+
+COMMAND = [sys.executable, "-m", "idem_inbox", "relay"]
+
+
+class Relay:
+    def __init__(self, *arguments, port=PORT):
+        with socket.create_server(("127.0.0.1", 0)) as free:
+            self._port = free.getsockname()[1]
+        self.process = subprocess.Popen([*COMMAND, *arguments, f"--health={self._port}",
+                                         f"--rabbitmq=amqp://127.0.0.1:{port}"])
+        until(lambda: self.get("/ready")[0], 200)
+
+    def get(self, path):
+        connection = http.client.HTTPConnection("127.0.0.1", self._port)
+        try:
+            connection.request("GET", path)
+        except ConnectionRefusedError:
+            return None, ""
+        response = connection.getresponse()
+        return response.status, response.read().decode()
+
+
+@pytest.fixture
+def queue():
+    """Its name is also that of a sender."""
+    queue = Queue()
+    column("SELECT idem_register(%s)", queue.name)
+    return queue
+
+
+@pytest.fixture
+def relay(queue):
+    relays = []
+
+    def start(wanted="--all-destinations", **options):
+        relays.append(Relay(queue.name, wanted, **options))
+        return relays[-1]
+
+    yield start
+    for each in relays:
+        each.process.kill()
+        each.process.wait()
+
+
+def enqueue(queue, body="", key=None, destination=None, headers=None):
+    return column("SELECT idem_enqueue_text(%s, %s, %s, %s::jsonb, %s)::text", queue.name,
+                  destination or queue.name, body, json.dumps(headers or {}), key)[0]
+
+
+def first_arrivals(queue):
+    bodies = defaultdict(dict)
+    while (delivery := channel.basic_get(queue.name, auto_ack=True))[0]:
+        _, properties, body = delivery
+        bodies[properties.headers["idem-ordering-key"]].setdefault(properties.message_id, int(body))
+    return {key: list(by_id.values()) for key, by_id in bodies.items()}
+
+
+def test_keys_stay_in_order_through_a_kill_and_a_refusal(queue, relay):
+    network = Network(("127.0.0.1", PORT))
+    victim = relay(port=network.port)
+    network.silence_sessions()
+    with database.transaction():
+        stuck = {enqueue(queue, "x" * 200_000, "stuck"): True, enqueue(queue, "0", "stuck"): None}
+        for n in range(300):
+            enqueue(queue, str(n), str(n % 10))
+    until(lambda: sum(queue.unsent("taken IS TRUE").values()), 11)
+    survivors = [relay(), relay()]
+    victim.process.kill()
+
+    until(lambda: queue.unsent("parked"), stuck)
+    assert first_arrivals(queue) == {str(key): list(range(key, 300, 10)) for key in range(10)}
+    for each in survivors:
+        each.process.terminate()
+        assert each.process.wait(TIMEOUT) == 0
+
+
+def test_a_slow_message_keeps_its_lease_and_an_outage_costs_no_try(queue, relay):
+    column("SELECT idem_set_schedule(%s, '1 hour', '1 hour')", queue.name)
+    network = Network(("127.0.0.1", PORT))
+    running = relay(port=network.port)
+    network.silence_sessions()
+    first = enqueue(queue, "1", "k")
+    until(lambda: queue.unsent("taken"), {first: True})
+    lease = queue.unsent("leased_until")
+    until(lambda: queue.unsent("leased_until") != lease)
+    assert queue.unsent("tries") == {first: 1}
+
+    with network.outage():
+        until(lambda: queue.unsent("failures"), {first: 0})
+        assert (running.get("/ready")[0], running.get("/live")[0]) == (503, 200)
+        enqueue(queue, "2", "k")
+    until(lambda: f'published_total{{sender="{queue.name}"}} 2' in running.get("/metrics")[1])
+    assert first_arrivals(queue) == {"k": [1, 2]}
+
+
+def test_effects_and_other_destinations_stay(queue, relay):
+    effect = enqueue(queue, headers={"$idem_send": {"idempotency_key": "7"}})
+    other = enqueue(queue, destination="email")
+    event = enqueue(queue, "é", headers={"tenant": "a", "$idem_send": {"type": "Paid"}})
+    relay(f"--destination={queue.name}")
+
+    _, properties, body = queue.take()
+    assert (properties.message_id, properties.type, properties.headers, body.decode()) == (
+        event, "Paid", {"tenant": "a"}, "é")
+    until(lambda: queue.unsent("tries"), {effect: None, other: None})
+
+
+@pytest.mark.parametrize(("arguments", "remedy"), [
+    ("{name}", "--all-destinations"),
+    ("{name} --all-destinations --kafka=127.0.0.1:1", "name one broker"),
+    ("{name} --all-destinations --health=http", "must be a port"),
+    ("{name} --all-destinations --rabbitmq=127.0.0.1", "amqp://"),
+    ("{name} misspelled --all-destinations", "idem_register()"),
+    ("{name} --all-destinations --database=user={name}", "idem_grant("),
+])
+def test_a_mistake_ends_it_with_the_remedy(queue, arguments, remedy):
+    database.execute(f'CREATE ROLE "{queue.name}" LOGIN')
+    result = subprocess.run([*COMMAND, f"--rabbitmq=amqp://127.0.0.1:{PORT}",
+                             *arguments.format(name=queue.name).split()],
+                            capture_output=True, text=True, timeout=TIMEOUT)
+    assert result.returncode != 0
+    assert remedy in result.stderr.splitlines()[-1]
+    assert "Traceback" not in result.stderr
