@@ -31,6 +31,15 @@ DECLARE
 	is_delivery bool;
 BEGIN
 	PERFORM @schema@._idem_check_fingerprint(fingerprint), @schema@._idem_check_content('dead letter', body, headers);
+	-- The report of a retry must not bring back a letter that was erased or forgotten meanwhile.
+	IF body IS NULL AND headers -> '$idem_existing' = 'true' THEN
+		PERFORM @schema@._idem_adopt_letter(c.consumer_id, id);
+		PERFORM FROM @schema@.idem_record t
+		WHERE (t.consumer_id, t.message_id) = (c.consumer_id, id) AND @schema@._idem_is_marked(t) FOR UPDATE;
+		IF NOT FOUND AND NOT @schema@._idem_exists(@schema@._idem_find(c, id)) THEN
+			RETURN false;
+		END IF;
+	END IF;
 	c := @schema@._idem_add_consumer(consumer, true);
 	LOOP
 		is_delivery := (@schema@._idem_decide(c, id, NULL::bytea, 'import')).outcome = 'claimed';

@@ -117,6 +117,44 @@ warn_of_repeated_work(const IdemClaim *claim)
 			 errhint("Roll back before idem_fail(). If a savepoint has undone the work, call idem_release() first.")));
 }
 
+/*
+ * Whether the caller only reports on a stored letter.  A header says so because
+ * older versions ignore it, and a package can send all of them one statement.
+ */
+static bool
+is_report(const IdemFailure *failure)
+{
+	static const char marker[] = "$idem_existing";
+	JsonbValue	value;
+
+	return failure->body == NULL && failure->headers != NULL &&
+		JB_ROOT_IS_OBJECT(failure->headers) &&
+		getKeyJsonValueFromContainer(&failure->headers->root, marker, strlen(marker), &value) != NULL &&
+		value.type == jbvBool && value.val.boolean;
+}
+
+/* Whether the message was erased or forgotten.  An open letter's record stays locked. */
+static bool
+is_gone(IdemClaim *claim)
+{
+	IdemConsumer consumer;
+	IdemKey		key = claim->key;
+	IdemRecord	record;
+
+	if (!idem_consumer_find(claim->call.consumer_name, &consumer))
+		return true;
+	key.consumer_id = consumer.id;
+	(void) idem_shared_value("_idem_adopt_letter", IDEM_ARGS(IDEM_KEY_ARGS(&key)));
+	do
+	{
+		if (!idem_find_any_record(&key, &record))
+			return true;
+		if (!IDEM_IS_DEAD_LETTER(&record))
+			return IDEM_IS_ABANDONED(&record);
+	} while (!idem_record_lock(&record));
+	return false;
+}
+
 /* False if the message has been processed.  Error: 55000 for an unfinished attempt. */
 static bool
 fail_message(IdemClaim *claim, IdemFailure *failure)
@@ -177,7 +215,7 @@ idem_fail(PG_FUNCTION_ARGS)
 	 */
 	idem_shared_require();
 	claim.key.message_id = claim.call.message_id;
-	stored = fail_message(&claim, &failure);
+	stored = !(is_report(&failure) && is_gone(&claim)) && fail_message(&claim, &failure);
 	idem_call_end(&claim.call);
 
 	PG_RETURN_BOOL(stored);
