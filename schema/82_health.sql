@@ -44,7 +44,9 @@ BEGIN
 			WHEN insufficient_privilege THEN
 				RAISE insufficient_privilege USING MESSAGE = SQLERRM,
 					HINT = 'idem_health() requires the privileges of pg_monitor, or idem_grant(role, ''monitor'').';
-			WHEN lock_not_available THEN
+			WHEN serialization_failure THEN
+				RAISE;		-- the caller has to repeat its transaction
+			WHEN lock_not_available OR deadlock_detected THEN
 				status := 'warning';
 				detail := 'The check could not run because a table is locked.';
 				hint := 'SELECT pid, relation::regclass, granted FROM pg_locks WHERE mode = ''AccessExclusiveLock'';';

@@ -132,7 +132,9 @@ BEGIN
 				FROM @schema@.%I()$query$, no_finding, '_idem_health_' || "check")
 			INTO status, detail, hint;
 		EXCEPTION
-			WHEN lock_not_available THEN
+			WHEN serialization_failure THEN
+				RAISE;		-- the caller has to repeat its transaction
+			WHEN lock_not_available OR deadlock_detected THEN
 				status := 'warning';
 				detail := 'The check could not run because a table is locked.';
 				hint := 'SELECT pid, relation::regclass, granted FROM pg_locks WHERE mode = ''AccessExclusiveLock'';';

@@ -52,7 +52,8 @@ BEGIN
 	END IF;
 	RAISE SQLSTATE 'ID001';
 EXCEPTION
-	WHEN SQLSTATE 'ID001' THEN
+	-- A conflict with another transaction says nothing about the inbox.
+	WHEN SQLSTATE 'ID001' OR serialization_failure OR deadlock_detected THEN
 		RETURN;
 	WHEN lock_not_available THEN
 		RAISE;

@@ -66,6 +66,25 @@ foreach my $database (qw(postgres portable))
 		ok(can_fail($database) && (health($database, 'retries'))[0] =~ /^ok/, 'until that is repaired');
 	}
 
+	foreach my $conflict (qw(serialization_failure deadlock_detected))
+	{
+		$node->safe_psql($database, qq{
+			CREATE FUNCTION conflict() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE $conflict; END';
+			CREATE TRIGGER conflict AFTER INSERT ON idem_letter EXECUTE FUNCTION conflict()});
+		like((health($database, 'retries'))[0], qr/^ok/, "$database: $conflict is no finding");
+		$node->safe_psql($database, 'DROP FUNCTION conflict CASCADE');
+	}
+
+	# Write skew dooms the transaction that commits second.
+	$node->safe_psql($database, 'CREATE TABLE skew ()');
+	my $skew = 'BEGIN ISOLATION LEVEL SERIALIZABLE; TABLE skew; INSERT INTO skew DEFAULT VALUES';
+	my $doomed = $node->background_psql($database, on_error_stop => 0);
+	$doomed->query_safe($skew);
+	$node->safe_psql($database, "$skew; COMMIT");
+	is(scalar $doomed->query("SELECT detail FROM idem_health() WHERE status = 'error';\n\\echo :SQLSTATE"),
+		'40001', "$database: a doomed transaction gets its error, not findings");
+	$doomed->quit;
+
 	$node->safe_psql($database, 'ALTER TABLE idem_letter ADD CONSTRAINT harmless CHECK (failures >= 0)');
 	like((health($database, 'retries'))[0], qr/^ok: Messages being retried: 0/, "$database: a harmless constraint is none");
 	is($node->safe_psql($database, 'SELECT count(*) FROM idem_letter'), 0, 'and the try leaves nothing');
