@@ -66,6 +66,11 @@ BEGIN
 		RAISE duplicate_object USING MESSAGE = format('%s already exists', existing[1]),
 			HINT = 'Rename it, or install into another schema.';
 	END IF;
+	-- A parameter that has been set and has lapsed is empty rather than NULL.
+	IF installed IS NULL AND target = 'public' AND current_setting('idem.schema', true) = '' THEN
+		RAISE WARNING USING MESSAGE = 'installing idem_inbox into schema public, because idem.schema is no longer set',
+			HINT = 'SET LOCAL has no effect outside a transaction. Put it and this file into one DO block.';
+	END IF;
 	IF string_to_array(installed, '.')::int[] > string_to_array(file_version, '.')::int[] THEN
 		RAISE object_not_in_prerequisite_state USING
 			MESSAGE = format('idem_inbox %s is installed, which is newer than this file (%s)', installed, file_version);

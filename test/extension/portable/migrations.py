@@ -9,8 +9,8 @@ from pathlib import Path
 
 TOP = Path(__file__).resolve().parents[3]
 PAGE = (TOP / "docs/start/portable.md").read_text(encoding="utf-8")
-PREFIX = re.findall(r"^CREATE SCHEMA IF NOT EXISTS .*", PAGE, re.MULTILINE)[0]
-SQL = PREFIX + "\n" + (TOP / "portable/idem_inbox.sql").read_text(encoding="utf-8")
+PREFIX, SUFFIX = re.findall(r"^(DO .*\n)-- the text .*\n(.*)", PAGE, re.MULTILINE)[0]
+SQL = PREFIX + (TOP / "portable/idem_inbox.sql").read_text(encoding="utf-8") + SUFFIX
 RECIPES = dict(re.findall(r"^\| (Alembic|Django|knex) \| `(.*)` \|$", PAGE, re.MULTILINE))
 READ = "sql = open('install.sql').read()\n"
 

@@ -7,6 +7,7 @@ use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemPortable;
 use IdemTest;
+use PostgreSQL::Test::Utils;
 use Test::More;
 
 my $node = IdemTest::new_node('main', conf => [ 'log_statement = none', 'autovacuum = off' ]);
@@ -44,6 +45,14 @@ is(as('NONE', 'SET search_path = own;' . $script =~ s/[|]\[a-z\][+]//r),
 	'XX001', 'a file that computes wrong fingerprints does not install');
 is(as('installer', "BEGIN; $script SHOW search_path; COMMIT"),
 	'"My inbox"', 'CREATE on the schema is enough, and search_path is left alone');
+
+my ($before, $after) = slurp_file(IdemPortable::path('docs/start/portable.md')) =~ /^(DO .*\n)-- the text .*\n(.*)/m;
+$node->safe_psql('postgres', 'CREATE DATABASE migrated');
+is( $node->safe_psql('migrated', "$before $script $after
+		SELECT pronamespace::regnamespace FROM pg_proc WHERE proname = 'idem_version'"),
+	'inbox', "the manual's migration keeps its schema outside a transaction");
+like(($node->psql('migrated', "SET LOCAL idem.schema = inbox; $script"))[2],
+	qr/WARNING:  installing idem_inbox into schema public/, 'a setting that has lapsed is reported');
 
 my $open_to_anon = q{
 	SELECT proname FROM pg_proc
