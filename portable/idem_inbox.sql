@@ -15,7 +15,8 @@
 -- argument types, and never goes to a polymorphic function, so that no overload
 -- can take it.  And the file has nothing that migration runners take for a
 -- parameter or an escape: no question mark, no backslash, and no colon or
--- dollar sign before a name or number.
+-- dollar sign before a name or number.  So in part 2, @bs@ stands for a backslash
+-- and @qm@ for a question mark; the source files have the real characters.
 --
 -- "make portable" joins this file from portable/src; edit the files there.
 
@@ -1752,6 +1753,15 @@ DECLARE
 	is_delivery bool;
 BEGIN
 	PERFORM @schema@._idem_check_fingerprint(fingerprint), @schema@._idem_check_content('dead letter', body, headers);
+	-- The report of a retry must not bring back a letter that was erased or forgotten meanwhile.
+	IF body IS NULL AND headers -> '$idem_existing' = 'true' THEN
+		PERFORM @schema@._idem_adopt_letter(c.consumer_id, id);
+		PERFORM FROM @schema@.idem_record t
+		WHERE (t.consumer_id, t.message_id) = (c.consumer_id, id) AND @schema@._idem_is_marked(t) FOR UPDATE;
+		IF NOT FOUND AND NOT @schema@._idem_exists(@schema@._idem_find(c, id)) THEN
+			RETURN false;
+		END IF;
+	END IF;
 	c := @schema@._idem_add_consumer(consumer, true);
 	LOOP
 		is_delivery := (@schema@._idem_decide(c, id, NULL::bytea, 'import')).outcome = 'claimed';
@@ -2851,15 +2861,14 @@ LANGUAGE sql STABLE RETURN coalesce((SELECT attention_after FROM @schema@.idem_s
 -- and every connection accepts that.  This decodes the escapes of the printable characters
 -- that the database's encoding certainly has.  Any other error is returned as it is.
 --
--- This file cannot contain a backslash, so a control character stands for it while the text
--- is searched.  Catching unistr()'s errors instead would rule out parallel queries.
+-- Control characters stand for the backslashes that unistr() must not see.
+-- Catching unistr()'s errors instead would rule out parallel queries.
 CREATE OR REPLACE FUNCTION @schema@.idem_error_text(error text) RETURNS text
-LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp
+SET standard_conforming_strings = on AS $$
 DECLARE
-	backslash CONSTANT text := chr(92);
 	undecided CONSTANT text := chr(1);
 	literal CONSTANT text := chr(2);
-	first_group CONSTANT text := backslash || '1';
 	-- Controls, line separators, marks that hide or reorder text, and bytea values
 	unprintable CONSTANT text :=
 		'(u00[0-9]|u061c|u200[bef]|u202[89a-e]|u206|ufeff|udb40|U000e|x[0-9a-f]{8})';
@@ -2869,23 +2878,23 @@ DECLARE
 		WHEN getdatabaseencoding() IN ('LATIN1', 'WIN1252') THEN '(u00[a-f][0-9a-f])' END;
 	line text COLLATE "C" := error;
 BEGIN
-	IF strpos(line, backslash) = 0 OR decodable IS NULL OR line !~ '^[][A-Za-z0-9_.` ]+: [ -~]*$' THEN
+	IF strpos(line, '@bs@') = 0 OR decodable IS NULL OR line !~ '^[][A-Za-z0-9_.` ]+: [ -~]*$' THEN
 		RETURN error;
 	END IF;
-	line := replace(replace(line, backslash || backslash, literal || literal), backslash, undecided);
-	line := regexp_replace(line, undecided || unprintable, literal || first_group, 'g');
-	line := regexp_replace(line, undecided || 'x([a-f][0-9a-f])', undecided || 'u00' || first_group, 'g');
-	line := regexp_replace(line, undecided || decodable, backslash || backslash || first_group, 'g');
+	line := replace(replace(line, '@bs@@bs@', literal || literal), '@bs@', undecided);
+	line := regexp_replace(line, undecided || unprintable, literal || '@bs@1', 'g');
+	line := regexp_replace(line, undecided || 'x([a-f][0-9a-f])', undecided || 'u00@bs@1', 'g');
+	line := regexp_replace(line, undecided || decodable, '@bs@@bs@@bs@1', 'g');
 	IF getdatabaseencoding() = 'UTF8' THEN
 		line := regexp_replace(line,
 			undecided || '(ud[89ab][0-9a-f]{2})' || undecided || '(ud[c-f][0-9a-f]{2})',
-			repeat(backslash, 3) || '1' || repeat(backslash, 3) || '2', 'g');
+			'@bs@@bs@@bs@1@bs@@bs@@bs@2', 'g');
 	END IF;
 	-- Half of a surrogate pair means that the error quotes bytes that are not text.
 	IF line ~ (undecided || 'ud[89a-f]') THEN
 		RETURN error;
 	END IF;
-	RETURN translate(unistr(line), undecided || literal, backslash || backslash);
+	RETURN translate(unistr(line), undecided || literal, '@bs@@bs@');
 END $$;
 
 -- A body as text, or NULL if it is not text in UTF-8.  Without a body, the payload:
@@ -2919,94 +2928,116 @@ END $$;
 -- Quoted text is masked unless an earlier rule has taken its quotes off.  A word with a
 -- digit is masked unless an earlier rule has put the mark "keep" before it.
 CREATE OR REPLACE FUNCTION @schema@.idem_cause(error text) RETURNS text
-LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp
+SET standard_conforming_strings = on AS $$
 DECLARE
-	backslash CONSTANT text := chr(92);
 	keep CONSTANT text := chr(1);
 	separator CONSTANT text := chr(2);
 
-	-- Patterns and their replacements.  This file cannot contain a backslash or a question
-	-- mark, so ~ and % stand for them.  A session caches only 32 compiled patterns.
+	-- Patterns and their replacements.  A session caches only 32 compiled patterns.
 	rules CONSTANT text[] := ARRAY[
 		-- Drivers and ORMs quote the row or the statement; Knex does so first.
-		['(~~n|~~u000[ad])+(DETAIL:|HINT:|CONTEXT:|LINE ~d|POSITION:|~[SQL:|params:).*' ||
-		 '|; Error: Failed query: .*|An error occurred while saving the entity changes~. ' ||
-		 'See the inner exception for details~. ', ''],
+		['(@bs@@bs@n|@bs@@bs@u000[ad])+(DETAIL:|HINT:|CONTEXT:|LINE @bs@d|POSITION:|@bs@[SQL:|params:).*' ||
+		 '|; Error: Failed query: .*|An error occurred while saving the entity changes@bs@. ' ||
+		 'See the inner exception for details@bs@. ', ''],
 		['^error: (insert into|update|delete from|select|with) .* - ', 'error: '],
 		-- Escaped line breaks, unlike the one in a Windows path, and escaped quotes
-		['((%<!~m[A-Z]:)(~~r)%~~n|~~u000[9ad]) *', ' '],
-		['~~+[''"]', ''''],
+		['((@qm@<!@bs@m[A-Z]:)(@bs@@bs@r)@qm@@bs@@bs@n|@bs@@bs@u000[9ad]) *', ' '],
+		['@bs@@bs@+[''"]', ''''],
 
-		-- Of a URL, only the scheme and the host stay.
+		-- Of a URL, only the scheme and the host stay.  Go puts it in quotes.
+		['@bs@m(Get|Head|Post|Put|Patch|Delete) "(https@qm@://[^"]*)":', '@bs@1 @bs@2 -'],
 		['://[^/ "]*@', '://'],
-		['(://[-~w.:~[~]]+|~m(url:|GET|POST|PUT|PATCH|DELETE) )[/~%]([^ ''"]|''~w)*', '~1/*'],
-		['(%i)((key|token|secret|password|pwd|signature)=|(api.%key|[-_]token|secret|password): ' ||
-		 '|bearer |authorization: ~w+ )[^ ''",;&)]+', '~1*'],
+		['(://[-@bs@w.:@bs@[@bs@]]+|@bs@m(url:|GET|POST|PUT|PATCH|DELETE) )[/@bs@@qm@]([^ ''"]|''@bs@w)*', '@bs@1/*'],
+		['(@qm@i)((key|token|secret|password|pwd|signature)=|(api.@qm@key|[-_]token|secret|password): ' ||
+		 '|bearer |authorization: @bs@w+ )[^ ''",;&)]+', '@bs@1*'],
 
 		-- JSON that Python has printed as bytes
-		['~mb''([{].*[}]) *''', '~1'],
+		['@bs@mb''([{].*[}]) *''', '@bs@1'],
 
 		-- Quoted text that names the problem: a constraint or column, a key in JSON, the
-		-- value of a key such as "code", a missing table or field, or a nested error.
+		-- value of a key such as "code", a missing table, field or method, or a nested error.
 		-- A class's name, as in "ValueError: 'Dune'", is not such a key.
-		['(constraint |column |of relation )"([^"]*)"', '~1' || keep || '~2'],
-		['([{,] *)["'']([-~w]+)["'']:', '~1~2:'],
-		['(%i)((code|type|error|reason|status|message|msg|detail|description|path)(=|: %)~[% *)' ||
-		 '(%<![a-z]error: )("([^"]*)"|''([^'']*)'')', '~1~5~6'],
-		['(relation |type |schema )"([^"]*)"( does not exist)', '~1~2~3'],
+		['(constraint |column |of relation |Cannot invoke |Cannot read field |Cannot assign field )"([^"]*)"',
+		 '@bs@1' || keep || '@bs@2'],
+		['([{,] *)["'']([-@bs@w]+)["'']:', '@bs@1@bs@2:'],
+		['(@qm@i)((code|type|error|reason|status|message|msg|detail|description|path)(=|: @qm@)@bs@[@qm@ *)' ||
+		 '(@qm@<![a-z]error: )("([^"]*)"|''([^'']*)'')', '@bs@1@bs@5@bs@6'],
+		['(relation |type |schema )"([^"]*)"( does not exist)', '@bs@1@bs@2@bs@3'],
 		['(KeyError: |attribute |named |[Pp]roperty |Parameter |Path |including: |reading |host=' ||
-		 '|url |URL~(|(Client|Server) error |(Error|Exception)~()''([^'']*)''', '~1~4'],
+		 '|url |URL@bs@(|(Client|Server) error |(Error|Exception)@bs@()''([^'']*)''', '@bs@1@bs@4'],
 
 		-- A single quote counts only at the start of a word, so that "can't" stays.
 		['"[^"]*"', '"*"'],
-		['(^|[^A-Za-z0-9]|~mb)''[^'']*''', '~1''*'''],
-		['[-~w.+~u00c0-~u024f]+@[-~w.~u00c0-~u024f]+', '*'],
+		['(^|[^A-Za-z0-9]|@bs@mb)''[^'']*''', '@bs@1''*'''],
+		['[-@bs@w.+@bs@u00c0-@bs@u024f]+@[-@bs@w.@bs@u00c0-@bs@u024f]+', '*'],
 
 		-- Numbers that name the problem: a code, an HTTP status, a part of a class's name,
 		-- or an escape that could not be decoded.  After a word in another script, any number
 		-- that could be a status counts as one.
-		['(%i)((status|code|errno|sqlstate)[ :=(`]*)(-%[a-z]%~d~w{0,4})(%![-~w])', '~1' || keep || '~3'],
-		['(%i)((http[/.~d]*|error|exception|success|failed|returned|responded|response|answered|got' ||
-		 '|with|mit|fehler|erreur|errore|erro|statut|estado)[ :=(~[]+|[^~u0001-~u007f][ :(]*|: ~()' ||
-		 '([345]~d~d)(%![-~w]| ms)', '~1' || keep || '~3'],
-		['(%<![-~w.:])([45]~d~d ~(%[A-Z][a-z]|[A-Z]~w*~d~w*(Error|Exception)|Http~d+)', keep || '~1'],
-		['~~(x[~da-f]{2}|u[~da-f]{4}|U[~da-f]{8})', '~~' || keep || '~1' || separator],
+		['(@qm@i)((status|code|errno|sqlstate)[ :=(`]*)(-@qm@[a-z]@qm@@bs@d@bs@w{0,4})(@qm@![-@bs@w])', '@bs@1' || keep || '@bs@3'],
+		['(@qm@i)((http[/.@bs@d]*|error|exception|success|failed|returned|responded|response|answered|got' ||
+		 '|with|mit|fehler|erreur|errore|erro|statut|estado)[ :=(@bs@[]+|[^@bs@u0001-@bs@u007f][ :(]*|: @bs@()' ||
+		 '([345]@bs@d@bs@d)(@qm@![-@bs@w]| ms)', '@bs@1' || keep || '@bs@3'],
+		['(@qm@<![-@bs@w.:])([45]@bs@d@bs@d @bs@(@qm@[A-Z][a-z]|[A-Z]@bs@w*@bs@d@bs@w*(Error|Exception)|Http@bs@d+)', keep || '@bs@1'],
+		['@bs@@bs@(x[@bs@da-f]{2}|u[@bs@da-f]{4}|U[@bs@da-f]{8})', '@bs@@bs@' || keep || '@bs@1' || separator],
 
-		['(%<![-~w' || keep || '])[-~w]*~d[-~w]*([.,:][-~w]*~d[-~w]*)*', '*']];
+		['(@qm@<![-@bs@w' || keep || '])[-@bs@w]*@bs@d[-@bs@w]*([.,:][-@bs@w]*@bs@d[-@bs@w]*)*', '*']];
 	-- The quotation marks of German, French, Japanese and typeset English
 	other_quotes CONSTANT text :=
-		'([~u201e~u201c~u00ab~u00bb~u300c])[^~u201c~u201d~u00ab~u00bb~u300d]*' ||
-		'([~u201c~u201d~u00ab~u00bb~u300d])';
+		'([@bs@u201e@bs@u201c@bs@u00ab@bs@u00bb@bs@u300c])[^@bs@u201c@bs@u201d@bs@u00ab@bs@u00bb@bs@u300d]*' ||
+		'([@bs@u201c@bs@u201d@bs@u00ab@bs@u00bb@bs@u300d])';
 
-	line text COLLATE "C" := ltrim(left(error, 4000), chr(10) || chr(13) || ' ');
-	first_line text COLLATE "C" := rtrim(split_part(line, chr(10), 1), chr(13) || ' ');
+	-- In a stack trace, the errors inside the first one, as Java, .NET and Node.js print them
+	inner_error CONSTANT text := '(@qm@n)^(Caused by:| --->| +@bs@[cause@bs@]:) ([^@bs@r]+)';
+	-- Python prints each error below its frames, the innermost first.
+	python_error CONSTANT text := '(@qm@n)^ .*@bs@n(@bs@w[^@bs@r]*)';
+	-- Go's runtime errors name nothing, so the function that panicked tells them apart.
+	go_function CONSTANT text := '(@qm@n)^panic@bs@(.*@bs@n@bs@t.*@bs@n(runtime@bs@..*@bs@n@bs@t.*@bs@n)*(.+)@bs@(';
+
+	trace text COLLATE "C" := ltrim(error, E'@bs@n@bs@r ');
+	line text COLLATE "C" := rtrim(split_part(trace, E'@bs@n', 1), E'@bs@r ');
+	errors text[];		-- the innermost first
+	masked text[];
 	rule text[];
 BEGIN
-	-- Further lines are usually a stack trace, unless the first one only introduces them.
-	IF right(first_line, 1) IN ('{', '[', ':') THEN
-		line := rtrim(regexp_replace(line, backslash || 's+', ' ', 'g'));
-	ELSE
-		line := first_line;
+	IF starts_with(trace, 'Traceback (most recent call last):') THEN
+		errors := ARRAY(SELECT m[1] FROM regexp_matches(trace, python_error, 'g') m);
+	ELSIF strpos(trace, E'@bs@npanic(') > 0 THEN
+		errors := array_remove(ARRAY[line, (regexp_match(trace, go_function))[2]], NULL);
 	END IF;
-	IF replace(line, backslash || 'u000', '') ~ (backslash || backslash || '[xuU]') THEN
-		-- The extension's schema can be renamed, so this body must not name it.  A role that
-		-- reads the inbox through a view elsewhere may be unable to look into it.
-		IF has_schema_privilege('@schema@'::regnamespace, 'USAGE') THEN
-			EXECUTE format('SELECT %s.idem_error_text(%L::text)', '@schema@', line) INTO line;
+	IF errors[1] IS NULL THEN
+		-- Further lines are usually a stack trace, unless the first one only introduces them.
+		IF right(line, 1) IN ('{', '[', ':') THEN
+			line := rtrim(regexp_replace(left(trace, 4000), '@bs@s+', ' ', 'g'));
 		END IF;
-	END IF;
-	IF getdatabaseencoding() = 'UTF8' AND octet_length(line) > length(line) THEN
-		line := regexp_replace(
-			line, replace(other_quotes, '~', backslash), replace('~1*~2', '~', backslash), 'g');
+		IF strpos(trace, E'@bs@n') > 0 THEN
+			errors := ARRAY(SELECT m[2] FROM regexp_matches(trace, inner_error, 'g') WITH ORDINALITY r(m, n)
+							ORDER BY n DESC);
+		END IF;
+		errors := array_append(errors, line);
 	END IF;
 
-	FOREACH rule SLICE 1 IN ARRAY rules LOOP
-		line := regexp_replace(line, replace(replace(rule[1], '~', backslash), '%', chr(63)),
-							   replace(rule[2], '~', backslash), 'g');
+	FOREACH line IN ARRAY errors[1:10] LOOP
+		line := left(line, 4000);
+		IF replace(line, '@bs@u000', '') ~ '@bs@@bs@[xuU]' THEN
+			-- The extension's schema can be renamed, so this body must not name it.  A role that
+			-- reads the inbox through a view elsewhere may be unable to look into it.
+			IF has_schema_privilege('@schema@'::regnamespace, 'USAGE') THEN
+				EXECUTE format('SELECT %s.idem_error_text(%L::text)', '@schema@', line) INTO line;
+			END IF;
+		END IF;
+		IF getdatabaseencoding() = 'UTF8' AND octet_length(line) > length(line) THEN
+			line := regexp_replace(line, other_quotes, '@bs@1*@bs@2', 'g');
+		END IF;
+		FOREACH rule SLICE 1 IN ARRAY rules LOOP
+			line := regexp_replace(line, rule[1], rule[2], 'g');
+		END LOOP;
+		-- Where a very long error was cut off depends on the lengths of its ids, so its end is ignored.
+		masked := array_append(masked, left(translate(line, keep || separator, ''), 600));
 	END LOOP;
 
-	-- Where a very long error was cut off depends on the lengths of its ids, so its end is ignored.
-	line := left(translate(line, keep || separator, ''), 600);
+	line := array_to_string(masked, '; in ');
 	IF length(line) <= 200 THEN
 		RETURN line;
 	END IF;
@@ -3035,13 +3066,10 @@ END $$;
 
 -- The cause as version 1.4 spelled it, which a script may still pass; see _idem_settle_cause().
 CREATE OR REPLACE FUNCTION @schema@._idem_older_cause(error text) RETURNS text
-LANGUAGE plpgsql IMMUTABLE STRICT AS $$
+LANGUAGE plpgsql IMMUTABLE STRICT SET standard_conforming_strings = on AS $$
 DECLARE
 	number CONSTANT text := '[-A-Za-z0-9_]*[0-9][-A-Za-z0-9_]*';
-	backslash CONSTANT text := chr(92);
-	first_group CONSTANT text := backslash || '1';
-	second_group CONSTANT text := backslash || '2';
-	details CONSTANT text := '(' || backslash || backslash || '(n|u000[ad]))+' ||
+	details CONSTANT text := '(@bs@@bs@(n|u000[ad]))+' ||
 		'(DETAIL:|HINT:|CONTEXT:|LINE [0-9]|POSITION:|[[]SQL:|params:).*';
 	-- It would take up half of the cause.
 	ef_core_preamble CONSTANT text :=
@@ -3051,14 +3079,22 @@ BEGIN
 	line := rtrim(split_part(line, chr(10), 1), chr(13) || ' ');
 	line := regexp_replace(line, details, '');
 	line := replace(line, ef_core_preamble, '');
-	line := replace(line, backslash || 'u000a', ' ');
-	line := replace(line, backslash || '''', '''');
-	line := regexp_replace(line, '(constraint |column )"([^"]*)"', first_group || second_group, 'g');
+	line := replace(line, '@bs@u000a', ' ');
+	line := replace(line, '@bs@''', '''');
+	line := regexp_replace(line, '(constraint |column )"([^"]*)"', '@bs@1@bs@2', 'g');
 	line := regexp_replace(line, '"[^"]*"', '"*"', 'g');
-	line := regexp_replace(line, '(^|[^A-Za-z0-9])''[^'']*''', first_group || '''*''', 'g');
+	line := regexp_replace(line, '(^|[^A-Za-z0-9])''[^'']*''', '@bs@1''*''', 'g');
 	line := regexp_replace(line, '[^ (<=]+@[^ )>,]+', '*', 'g');
 	line := regexp_replace(line, number || '([.,:]' || number || ')*', '*', 'g');
 	RETURN left(line, 200);
+END $$;
+
+-- Whether an older version gave an error this cause.  Version 1.5 read only a trace's first line.
+CREATE OR REPLACE FUNCTION @schema@._idem_had_cause(error text, cause text) RETURNS bool
+LANGUAGE plpgsql IMMUTABLE STRICT AS $$
+BEGIN
+	RETURN @schema@._idem_older_cause(error) = cause OR
+		strpos(error, E'@bs@n') > 0 AND @schema@._idem_cause(split_part(error, E'@bs@n', 1)) = cause;
 END $$;
 
 ---- The schedule of dead letters and unsent messages
@@ -5242,7 +5278,7 @@ BEGIN
 	RETURN settled;
 END $$;
 
--- Replays the messages to which version 1.4 gave this cause, and returns how many.
+-- Replays the messages to which an older version gave this cause, and returns how many.
 CREATE OR REPLACE FUNCTION @schema@._idem_replay_older_cause(
 	c int, entry text, wanted text, until timestamptz)
 RETURNS bigint LANGUAGE plpgsql AS $$
@@ -5252,13 +5288,13 @@ BEGIN
 	IF entry = 'unsent' THEN
 		RETURN @schema@._idem_replay_unsent(ARRAY(
 			SELECT id FROM @schema@.idem_outbox
-			WHERE consumer_id = c AND @schema@._idem_older_cause(error) = wanted
+			WHERE consumer_id = c AND @schema@._idem_had_cause(error, wanted)
 			  AND (stored_at > until) IS NOT TRUE));
 	END IF;
 	SELECT count(*) FILTER (WHERE @schema@._idem_replay_letter(c, id, NULL::timestamptz)) INTO replayed
 	FROM (SELECT message_id::text AS id FROM @schema@.idem_letter
 		  WHERE consumer_id = c AND superseded = 0 AND settled_at IS NULL AND cause <> wanted
-			AND @schema@._idem_older_cause(reason) = wanted AND (first_at > until) IS NOT TRUE
+			AND @schema@._idem_had_cause(reason, wanted) AND (first_at > until) IS NOT TRUE
 		  FOR UPDATE SKIP LOCKED) letters;
 	RETURN replayed;
 END $$;
@@ -5888,7 +5924,8 @@ BEGIN
 	END IF;
 	RAISE SQLSTATE 'ID001';
 EXCEPTION
-	WHEN SQLSTATE 'ID001' THEN
+	-- A conflict with another transaction says nothing about the inbox.
+	WHEN SQLSTATE 'ID001' OR serialization_failure OR deadlock_detected THEN
 		RETURN;
 	WHEN lock_not_available THEN
 		RAISE;
@@ -6534,7 +6571,9 @@ BEGIN
 				FROM @schema@.%I()$query$, no_finding, '_idem_health_' || "check")
 			INTO status, detail, hint;
 		EXCEPTION
-			WHEN lock_not_available THEN
+			WHEN serialization_failure THEN
+				RAISE;		-- the caller has to repeat its transaction
+			WHEN lock_not_available OR deadlock_detected THEN
 				status := 'warning';
 				detail := 'The check could not run because a table is locked.';
 				hint := 'SELECT pid, relation::regclass, granted FROM pg_locks WHERE mode = ''AccessExclusiveLock'';';
@@ -6569,9 +6608,8 @@ BEGIN
 					  WHEN m[1] < ':' THEN 'd' ELSE left(m[1], 1) END,
 				 CASE WHEN m[1] LIKE '"%' THEN rtrim(m[1], ':')::jsonb ->> 0
 					  WHEN m[1] < ':' THEN trim_scale(m[1]::numeric)::text END
-		  -- A string or key, a number, a keyword, or a bracket.  Q is a question mark, B a backslash.
-		  FROM regexp_matches(payload::text COLLATE "C",
-							  translate('"(Q:[^"BB]|BB.)*"[:]Q|[-.0-9]+|[a-z]+|[][{}]', 'QB', chr(63) || chr(92)), 'g')
+		  -- A string or key, a number, a keyword, or a bracket.
+		  FROM regexp_matches(payload::text COLLATE "C", $re$"(@qm@:[^"@bs@@bs@]|@bs@@bs@.)*":@qm@|[-.0-9]+|[a-z]+|[][{}]$re$, 'g')
 			   WITH ORDINALITY r(m, n)
 		  OFFSET 0) token(n, tag, value);
 	IF jsonb_typeof(payload) NOT IN ('object', 'array') THEN
@@ -6715,6 +6753,11 @@ BEGIN
 		RAISE duplicate_object USING MESSAGE = format('%s already exists', existing[1]),
 			HINT = 'Rename it, or install into another schema.';
 	END IF;
+	-- A parameter that has been set and has lapsed is empty rather than NULL.
+	IF installed IS NULL AND target = 'public' AND current_setting('idem.schema', true) = '' THEN
+		RAISE WARNING USING MESSAGE = 'installing idem_inbox into schema public, because idem.schema is no longer set',
+			HINT = 'SET LOCAL has no effect outside a transaction. Put it and this file into one DO block.';
+	END IF;
 	IF string_to_array(installed, '.')::int[] > string_to_array(file_version, '.')::int[] THEN
 		RAISE object_not_in_prerequisite_state USING
 			MESSAGE = format('idem_inbox %s is installed, which is newer than this file (%s)', installed, file_version);
@@ -6771,6 +6814,7 @@ BEGIN
 	script := replace(script, '@tables@', ARRAY(
 		SELECT m[2] FROM regexp_matches(tables || functions, 'CREATE TABLE (IF NOT EXISTS |)@schema@[.]([a-z_]+)', 'g') m)::text);
 	script := replace(script, '@id@', '@schema@._idem_id(pg_typeof(message_id), concat(message_id), message_id IS NULL)');
+	script := replace(replace(script, '@bs@', chr(92)), '@qm@', chr(63));
 	script := replace(script, '@version@', file_version);
 	script := replace(script, '@ledger@', 'idem.s' || to_hex(hashtext(target)));
 	-- IF NOT EXISTS is noisy, and Citus would advise distributing the tables, which is wrong.

@@ -15,7 +15,8 @@
 -- argument types, and never goes to a polymorphic function, so that no overload
 -- can take it.  And the file has nothing that migration runners take for a
 -- parameter or an escape: no question mark, no backslash, and no colon or
--- dollar sign before a name or number.
+-- dollar sign before a name or number.  So in part 2, @bs@ stands for a backslash
+-- and @qm@ for a question mark; the source files have the real characters.
 --
 -- "make portable" joins this file from portable/src; edit the files there.
 

@@ -20,9 +20,8 @@ BEGIN
 					  WHEN m[1] < ':' THEN 'd' ELSE left(m[1], 1) END,
 				 CASE WHEN m[1] LIKE '"%' THEN rtrim(m[1], ':')::jsonb ->> 0
 					  WHEN m[1] < ':' THEN trim_scale(m[1]::numeric)::text END
-		  -- A string or key, a number, a keyword, or a bracket.  Q is a question mark, B a backslash.
-		  FROM regexp_matches(payload::text COLLATE "C",
-							  translate('"(Q:[^"BB]|BB.)*"[:]Q|[-.0-9]+|[a-z]+|[][{}]', 'QB', chr(63) || chr(92)), 'g')
+		  -- A string or key, a number, a keyword, or a bracket.
+		  FROM regexp_matches(payload::text COLLATE "C", $re$"(?:[^"\\]|\\.)*":?|[-.0-9]+|[a-z]+|[][{}]$re$, 'g')
 			   WITH ORDINALITY r(m, n)
 		  OFFSET 0) token(n, tag, value);
 	IF jsonb_typeof(payload) NOT IN ('object', 'array') THEN

@@ -127,6 +127,7 @@ BEGIN
 	script := replace(script, '@tables@', ARRAY(
 		SELECT m[2] FROM regexp_matches(tables || functions, 'CREATE TABLE (IF NOT EXISTS |)@schema@[.]([a-z_]+)', 'g') m)::text);
 	script := replace(script, '@id@', '@schema@._idem_id(pg_typeof(message_id), concat(message_id), message_id IS NULL)');
+	script := replace(replace(script, '@bs@', chr(92)), '@qm@', chr(63));
 	script := replace(script, '@version@', file_version);
 	script := replace(script, '@ledger@', 'idem.s' || to_hex(hashtext(target)));
 	-- IF NOT EXISTS is noisy, and Citus would advise distributing the tables, which is wrong.

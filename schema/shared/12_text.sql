@@ -4,15 +4,14 @@
 -- and every connection accepts that.  This decodes the escapes of the printable characters
 -- that the database's encoding certainly has.  Any other error is returned as it is.
 --
--- This file cannot contain a backslash, so a control character stands for it while the text
--- is searched.  Catching unistr()'s errors instead would rule out parallel queries.
+-- Control characters stand for the backslashes that unistr() must not see.
+-- Catching unistr()'s errors instead would rule out parallel queries.
 CREATE OR REPLACE FUNCTION @schema@.idem_error_text(error text) RETURNS text
-LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp
+SET standard_conforming_strings = on AS $$
 DECLARE
-	backslash CONSTANT text := chr(92);
 	undecided CONSTANT text := chr(1);
 	literal CONSTANT text := chr(2);
-	first_group CONSTANT text := backslash || '1';
 	-- Controls, line separators, marks that hide or reorder text, and bytea values
 	unprintable CONSTANT text :=
 		'(u00[0-9]|u061c|u200[bef]|u202[89a-e]|u206|ufeff|udb40|U000e|x[0-9a-f]{8})';
@@ -22,23 +21,23 @@ DECLARE
 		WHEN getdatabaseencoding() IN ('LATIN1', 'WIN1252') THEN '(u00[a-f][0-9a-f])' END;
 	line text COLLATE "C" := error;
 BEGIN
-	IF strpos(line, backslash) = 0 OR decodable IS NULL OR line !~ '^[][A-Za-z0-9_.` ]+: [ -~]*$' THEN
+	IF strpos(line, '\') = 0 OR decodable IS NULL OR line !~ '^[][A-Za-z0-9_.` ]+: [ -~]*$' THEN
 		RETURN error;
 	END IF;
-	line := replace(replace(line, backslash || backslash, literal || literal), backslash, undecided);
-	line := regexp_replace(line, undecided || unprintable, literal || first_group, 'g');
-	line := regexp_replace(line, undecided || 'x([a-f][0-9a-f])', undecided || 'u00' || first_group, 'g');
-	line := regexp_replace(line, undecided || decodable, backslash || backslash || first_group, 'g');
+	line := replace(replace(line, '\\', literal || literal), '\', undecided);
+	line := regexp_replace(line, undecided || unprintable, literal || '\1', 'g');
+	line := regexp_replace(line, undecided || 'x([a-f][0-9a-f])', undecided || 'u00\1', 'g');
+	line := regexp_replace(line, undecided || decodable, '\\\1', 'g');
 	IF getdatabaseencoding() = 'UTF8' THEN
 		line := regexp_replace(line,
 			undecided || '(ud[89ab][0-9a-f]{2})' || undecided || '(ud[c-f][0-9a-f]{2})',
-			repeat(backslash, 3) || '1' || repeat(backslash, 3) || '2', 'g');
+			'\\\1\\\2', 'g');
 	END IF;
 	-- Half of a surrogate pair means that the error quotes bytes that are not text.
 	IF line ~ (undecided || 'ud[89a-f]') THEN
 		RETURN error;
 	END IF;
-	RETURN translate(unistr(line), undecided || literal, backslash || backslash);
+	RETURN translate(unistr(line), undecided || literal, '\\');
 END $$;
 
 -- A body as text, or NULL if it is not text in UTF-8.  Without a body, the payload:

@@ -11,94 +11,116 @@
 -- Quoted text is masked unless an earlier rule has taken its quotes off.  A word with a
 -- digit is masked unless an earlier rule has put the mark "keep" before it.
 CREATE OR REPLACE FUNCTION @schema@.idem_cause(error text) RETURNS text
-LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp
+SET standard_conforming_strings = on AS $$
 DECLARE
-	backslash CONSTANT text := chr(92);
 	keep CONSTANT text := chr(1);
 	separator CONSTANT text := chr(2);
 
-	-- Patterns and their replacements.  This file cannot contain a backslash or a question
-	-- mark, so ~ and % stand for them.  A session caches only 32 compiled patterns.
+	-- Patterns and their replacements.  A session caches only 32 compiled patterns.
 	rules CONSTANT text[] := ARRAY[
 		-- Drivers and ORMs quote the row or the statement; Knex does so first.
-		['(~~n|~~u000[ad])+(DETAIL:|HINT:|CONTEXT:|LINE ~d|POSITION:|~[SQL:|params:).*' ||
-		 '|; Error: Failed query: .*|An error occurred while saving the entity changes~. ' ||
-		 'See the inner exception for details~. ', ''],
+		['(\\n|\\u000[ad])+(DETAIL:|HINT:|CONTEXT:|LINE \d|POSITION:|\[SQL:|params:).*' ||
+		 '|; Error: Failed query: .*|An error occurred while saving the entity changes\. ' ||
+		 'See the inner exception for details\. ', ''],
 		['^error: (insert into|update|delete from|select|with) .* - ', 'error: '],
 		-- Escaped line breaks, unlike the one in a Windows path, and escaped quotes
-		['((%<!~m[A-Z]:)(~~r)%~~n|~~u000[9ad]) *', ' '],
-		['~~+[''"]', ''''],
+		['((?<!\m[A-Z]:)(\\r)?\\n|\\u000[9ad]) *', ' '],
+		['\\+[''"]', ''''],
 
-		-- Of a URL, only the scheme and the host stay.
+		-- Of a URL, only the scheme and the host stay.  Go puts it in quotes.
+		['\m(Get|Head|Post|Put|Patch|Delete) "(https?://[^"]*)":', '\1 \2 -'],
 		['://[^/ "]*@', '://'],
-		['(://[-~w.:~[~]]+|~m(url:|GET|POST|PUT|PATCH|DELETE) )[/~%]([^ ''"]|''~w)*', '~1/*'],
-		['(%i)((key|token|secret|password|pwd|signature)=|(api.%key|[-_]token|secret|password): ' ||
-		 '|bearer |authorization: ~w+ )[^ ''",;&)]+', '~1*'],
+		['(://[-\w.:\[\]]+|\m(url:|GET|POST|PUT|PATCH|DELETE) )[/\?]([^ ''"]|''\w)*', '\1/*'],
+		['(?i)((key|token|secret|password|pwd|signature)=|(api.?key|[-_]token|secret|password): ' ||
+		 '|bearer |authorization: \w+ )[^ ''",;&)]+', '\1*'],
 
 		-- JSON that Python has printed as bytes
-		['~mb''([{].*[}]) *''', '~1'],
+		['\mb''([{].*[}]) *''', '\1'],
 
 		-- Quoted text that names the problem: a constraint or column, a key in JSON, the
-		-- value of a key such as "code", a missing table or field, or a nested error.
+		-- value of a key such as "code", a missing table, field or method, or a nested error.
 		-- A class's name, as in "ValueError: 'Dune'", is not such a key.
-		['(constraint |column |of relation )"([^"]*)"', '~1' || keep || '~2'],
-		['([{,] *)["'']([-~w]+)["'']:', '~1~2:'],
-		['(%i)((code|type|error|reason|status|message|msg|detail|description|path)(=|: %)~[% *)' ||
-		 '(%<![a-z]error: )("([^"]*)"|''([^'']*)'')', '~1~5~6'],
-		['(relation |type |schema )"([^"]*)"( does not exist)', '~1~2~3'],
+		['(constraint |column |of relation |Cannot invoke |Cannot read field |Cannot assign field )"([^"]*)"',
+		 '\1' || keep || '\2'],
+		['([{,] *)["'']([-\w]+)["'']:', '\1\2:'],
+		['(?i)((code|type|error|reason|status|message|msg|detail|description|path)(=|: ?)\[? *)' ||
+		 '(?<![a-z]error: )("([^"]*)"|''([^'']*)'')', '\1\5\6'],
+		['(relation |type |schema )"([^"]*)"( does not exist)', '\1\2\3'],
 		['(KeyError: |attribute |named |[Pp]roperty |Parameter |Path |including: |reading |host=' ||
-		 '|url |URL~(|(Client|Server) error |(Error|Exception)~()''([^'']*)''', '~1~4'],
+		 '|url |URL\(|(Client|Server) error |(Error|Exception)\()''([^'']*)''', '\1\4'],
 
 		-- A single quote counts only at the start of a word, so that "can't" stays.
 		['"[^"]*"', '"*"'],
-		['(^|[^A-Za-z0-9]|~mb)''[^'']*''', '~1''*'''],
-		['[-~w.+~u00c0-~u024f]+@[-~w.~u00c0-~u024f]+', '*'],
+		['(^|[^A-Za-z0-9]|\mb)''[^'']*''', '\1''*'''],
+		['[-\w.+\u00c0-\u024f]+@[-\w.\u00c0-\u024f]+', '*'],
 
 		-- Numbers that name the problem: a code, an HTTP status, a part of a class's name,
 		-- or an escape that could not be decoded.  After a word in another script, any number
 		-- that could be a status counts as one.
-		['(%i)((status|code|errno|sqlstate)[ :=(`]*)(-%[a-z]%~d~w{0,4})(%![-~w])', '~1' || keep || '~3'],
-		['(%i)((http[/.~d]*|error|exception|success|failed|returned|responded|response|answered|got' ||
-		 '|with|mit|fehler|erreur|errore|erro|statut|estado)[ :=(~[]+|[^~u0001-~u007f][ :(]*|: ~()' ||
-		 '([345]~d~d)(%![-~w]| ms)', '~1' || keep || '~3'],
-		['(%<![-~w.:])([45]~d~d ~(%[A-Z][a-z]|[A-Z]~w*~d~w*(Error|Exception)|Http~d+)', keep || '~1'],
-		['~~(x[~da-f]{2}|u[~da-f]{4}|U[~da-f]{8})', '~~' || keep || '~1' || separator],
+		['(?i)((status|code|errno|sqlstate)[ :=(`]*)(-?[a-z]?\d\w{0,4})(?![-\w])', '\1' || keep || '\3'],
+		['(?i)((http[/.\d]*|error|exception|success|failed|returned|responded|response|answered|got' ||
+		 '|with|mit|fehler|erreur|errore|erro|statut|estado)[ :=(\[]+|[^\u0001-\u007f][ :(]*|: \()' ||
+		 '([345]\d\d)(?![-\w]| ms)', '\1' || keep || '\3'],
+		['(?<![-\w.:])([45]\d\d \(?[A-Z][a-z]|[A-Z]\w*\d\w*(Error|Exception)|Http\d+)', keep || '\1'],
+		['\\(x[\da-f]{2}|u[\da-f]{4}|U[\da-f]{8})', '\\' || keep || '\1' || separator],
 
-		['(%<![-~w' || keep || '])[-~w]*~d[-~w]*([.,:][-~w]*~d[-~w]*)*', '*']];
+		['(?<![-\w' || keep || '])[-\w]*\d[-\w]*([.,:][-\w]*\d[-\w]*)*', '*']];
 	-- The quotation marks of German, French, Japanese and typeset English
 	other_quotes CONSTANT text :=
-		'([~u201e~u201c~u00ab~u00bb~u300c])[^~u201c~u201d~u00ab~u00bb~u300d]*' ||
-		'([~u201c~u201d~u00ab~u00bb~u300d])';
+		'([\u201e\u201c\u00ab\u00bb\u300c])[^\u201c\u201d\u00ab\u00bb\u300d]*' ||
+		'([\u201c\u201d\u00ab\u00bb\u300d])';
 
-	line text COLLATE "C" := ltrim(left(error, 4000), chr(10) || chr(13) || ' ');
-	first_line text COLLATE "C" := rtrim(split_part(line, chr(10), 1), chr(13) || ' ');
+	-- In a stack trace, the errors inside the first one, as Java, .NET and Node.js print them
+	inner_error CONSTANT text := '(?n)^(Caused by:| --->| +\[cause\]:) ([^\r]+)';
+	-- Python prints each error below its frames, the innermost first.
+	python_error CONSTANT text := '(?n)^ .*\n(\w[^\r]*)';
+	-- Go's runtime errors name nothing, so the function that panicked tells them apart.
+	go_function CONSTANT text := '(?n)^panic\(.*\n\t.*\n(runtime\..*\n\t.*\n)*(.+)\(';
+
+	trace text COLLATE "C" := ltrim(error, E'\n\r ');
+	line text COLLATE "C" := rtrim(split_part(trace, E'\n', 1), E'\r ');
+	errors text[];		-- the innermost first
+	masked text[];
 	rule text[];
 BEGIN
-	-- Further lines are usually a stack trace, unless the first one only introduces them.
-	IF right(first_line, 1) IN ('{', '[', ':') THEN
-		line := rtrim(regexp_replace(line, backslash || 's+', ' ', 'g'));
-	ELSE
-		line := first_line;
+	IF starts_with(trace, 'Traceback (most recent call last):') THEN
+		errors := ARRAY(SELECT m[1] FROM regexp_matches(trace, python_error, 'g') m);
+	ELSIF strpos(trace, E'\npanic(') > 0 THEN
+		errors := array_remove(ARRAY[line, (regexp_match(trace, go_function))[2]], NULL);
 	END IF;
-	IF replace(line, backslash || 'u000', '') ~ (backslash || backslash || '[xuU]') THEN
-		-- The extension's schema can be renamed, so this body must not name it.  A role that
-		-- reads the inbox through a view elsewhere may be unable to look into it.
-		IF has_schema_privilege(@home@::regnamespace, 'USAGE') THEN
-			EXECUTE format('SELECT %s.idem_error_text(%L::text)', @home@, line) INTO line;
+	IF errors[1] IS NULL THEN
+		-- Further lines are usually a stack trace, unless the first one only introduces them.
+		IF right(line, 1) IN ('{', '[', ':') THEN
+			line := rtrim(regexp_replace(left(trace, 4000), '\s+', ' ', 'g'));
 		END IF;
-	END IF;
-	IF getdatabaseencoding() = 'UTF8' AND octet_length(line) > length(line) THEN
-		line := regexp_replace(
-			line, replace(other_quotes, '~', backslash), replace('~1*~2', '~', backslash), 'g');
+		IF strpos(trace, E'\n') > 0 THEN
+			errors := ARRAY(SELECT m[2] FROM regexp_matches(trace, inner_error, 'g') WITH ORDINALITY r(m, n)
+							ORDER BY n DESC);
+		END IF;
+		errors := array_append(errors, line);
 	END IF;
 
-	FOREACH rule SLICE 1 IN ARRAY rules LOOP
-		line := regexp_replace(line, replace(replace(rule[1], '~', backslash), '%', chr(63)),
-							   replace(rule[2], '~', backslash), 'g');
+	FOREACH line IN ARRAY errors[1:10] LOOP
+		line := left(line, 4000);
+		IF replace(line, '\u000', '') ~ '\\[xuU]' THEN
+			-- The extension's schema can be renamed, so this body must not name it.  A role that
+			-- reads the inbox through a view elsewhere may be unable to look into it.
+			IF has_schema_privilege(@home@::regnamespace, 'USAGE') THEN
+				EXECUTE format('SELECT %s.idem_error_text(%L::text)', @home@, line) INTO line;
+			END IF;
+		END IF;
+		IF getdatabaseencoding() = 'UTF8' AND octet_length(line) > length(line) THEN
+			line := regexp_replace(line, other_quotes, '\1*\2', 'g');
+		END IF;
+		FOREACH rule SLICE 1 IN ARRAY rules LOOP
+			line := regexp_replace(line, rule[1], rule[2], 'g');
+		END LOOP;
+		-- Where a very long error was cut off depends on the lengths of its ids, so its end is ignored.
+		masked := array_append(masked, left(translate(line, keep || separator, ''), 600));
 	END LOOP;
 
-	-- Where a very long error was cut off depends on the lengths of its ids, so its end is ignored.
-	line := left(translate(line, keep || separator, ''), 600);
+	line := array_to_string(masked, '; in ');
 	IF length(line) <= 200 THEN
 		RETURN line;
 	END IF;
@@ -127,13 +149,10 @@ END $$;
 
 -- The cause as version 1.4 spelled it, which a script may still pass; see _idem_settle_cause().
 CREATE OR REPLACE FUNCTION @private@._idem_older_cause(error text) RETURNS text
-LANGUAGE plpgsql IMMUTABLE STRICT AS $$
+LANGUAGE plpgsql IMMUTABLE STRICT SET standard_conforming_strings = on AS $$
 DECLARE
 	number CONSTANT text := '[-A-Za-z0-9_]*[0-9][-A-Za-z0-9_]*';
-	backslash CONSTANT text := chr(92);
-	first_group CONSTANT text := backslash || '1';
-	second_group CONSTANT text := backslash || '2';
-	details CONSTANT text := '(' || backslash || backslash || '(n|u000[ad]))+' ||
+	details CONSTANT text := '(\\(n|u000[ad]))+' ||
 		'(DETAIL:|HINT:|CONTEXT:|LINE [0-9]|POSITION:|[[]SQL:|params:).*';
 	-- It would take up half of the cause.
 	ef_core_preamble CONSTANT text :=
@@ -143,12 +162,20 @@ BEGIN
 	line := rtrim(split_part(line, chr(10), 1), chr(13) || ' ');
 	line := regexp_replace(line, details, '');
 	line := replace(line, ef_core_preamble, '');
-	line := replace(line, backslash || 'u000a', ' ');
-	line := replace(line, backslash || '''', '''');
-	line := regexp_replace(line, '(constraint |column )"([^"]*)"', first_group || second_group, 'g');
+	line := replace(line, '\u000a', ' ');
+	line := replace(line, '\''', '''');
+	line := regexp_replace(line, '(constraint |column )"([^"]*)"', '\1\2', 'g');
 	line := regexp_replace(line, '"[^"]*"', '"*"', 'g');
-	line := regexp_replace(line, '(^|[^A-Za-z0-9])''[^'']*''', first_group || '''*''', 'g');
+	line := regexp_replace(line, '(^|[^A-Za-z0-9])''[^'']*''', '\1''*''', 'g');
 	line := regexp_replace(line, '[^ (<=]+@[^ )>,]+', '*', 'g');
 	line := regexp_replace(line, number || '([.,:]' || number || ')*', '*', 'g');
 	RETURN left(line, 200);
+END $$;
+
+-- Whether an older version gave an error this cause.  Version 1.5 read only a trace's first line.
+CREATE OR REPLACE FUNCTION @private@._idem_had_cause(error text, cause text) RETURNS bool
+LANGUAGE plpgsql IMMUTABLE STRICT AS $$
+BEGIN
+	RETURN @private@._idem_older_cause(error) = cause OR
+		strpos(error, E'\n') > 0 AND @private@._idem_cause(split_part(error, E'\n', 1)) = cause;
 END $$;

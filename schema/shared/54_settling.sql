@@ -105,7 +105,7 @@ BEGIN
 	RETURN settled;
 END $$;
 
--- Replays the messages to which version 1.4 gave this cause, and returns how many.
+-- Replays the messages to which an older version gave this cause, and returns how many.
 CREATE OR REPLACE FUNCTION @private@._idem_replay_older_cause(
 	c int, entry text, wanted text, until timestamptz)
 RETURNS bigint LANGUAGE plpgsql AS $$
@@ -115,13 +115,13 @@ BEGIN
 	IF entry = 'unsent' THEN
 		RETURN @private@._idem_replay_unsent(ARRAY(
 			SELECT id FROM @private@.idem_outbox
-			WHERE consumer_id = c AND @private@._idem_older_cause(error) = wanted
+			WHERE consumer_id = c AND @private@._idem_had_cause(error, wanted)
 			  AND (stored_at > until) IS NOT TRUE));
 	END IF;
 	SELECT count(*) FILTER (WHERE @private@._idem_replay_letter(c, id, NULL::timestamptz)) INTO replayed
 	FROM (SELECT message_id::text AS id FROM @private@.idem_letter
 		  WHERE consumer_id = c AND superseded = 0 AND settled_at IS NULL AND cause <> wanted
-			AND @private@._idem_older_cause(reason) = wanted AND (first_at > until) IS NOT TRUE
+			AND @private@._idem_had_cause(reason, wanted) AND (first_at > until) IS NOT TRUE
 		  FOR UPDATE SKIP LOCKED) letters;
 	RETURN replayed;
 END $$;

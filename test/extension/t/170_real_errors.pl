@@ -8,12 +8,16 @@ use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemPortable;
 use IdemTest;
+use PostgreSQL::Test::Utils;
 use Test::More;
 
 local $ENV{PGCLIENTENCODING} = 'UTF8';
 my $node = IdemTest::new_node('main', extension => 0, conf => ['log_statement = none'],
 	init => { extra => [ '--encoding=UTF8', '--locale=C' ] });
 my $table = IdemPortable::path('test/extension/causes/errors.csv');
+
+# Each trace follows a line "== its cause".
+my (undef, %traces) = split /^== (.*)\n/m, slurp_file(IdemPortable::path('test/extension/causes/traces.txt'));
 
 # The encoding, and how it shows the error 'E: \xdc \u5728'.
 my %databases = (
@@ -44,6 +48,9 @@ foreach my $database (sort keys %databases)
 			SELECT a.error, a.cause, d.error FROM idem_attention a, idem_dead_letters d}),
 		"$shown|$shown|$shown", "$database: the views decode what the encoding has");
 	next if $encoding ne 'UTF8';
+
+	is($sql->("SET standard_conforming_strings = off; SELECT idem_cause(\$t\$$traces{$_}\$t\$)"), $_, "$database: $_")
+	  foreach sort keys %traces;
 
 	is( $sql->(q{
 			SELECT DISTINCT library, problem FROM judged GROUP BY package, library, problem
@@ -82,6 +89,17 @@ is( $node->safe_psql('postgres', q{
 		SELECT string_agg(cause, ', ' ORDER BY cause) FROM idem_causes}),
 	"status code *\n1\nstatus code 501, status code 502, status code 503",
 	'the update splits a cause of version 1.4');
+
+$node->safe_psql('postgres', 'CREATE DATABASE traces');
+is( $node->safe_psql('traces', q{
+		CREATE EXTENSION idem_inbox VERSION '1.5';
+		SELECT FROM unnest(ARRAY['A', 'B']) root, idem_fail(root, 'c', E'status 500\nCaused by: ' || root, 'x');
+		SELECT cause FROM idem_causes;
+		ALTER EXTENSION idem_inbox UPDATE;
+		SELECT cause FROM idem_causes ORDER BY 1;
+		SELECT idem_settle_cause('c', 'letter', 'status 500', 'dismiss'), idem_settle_cause('c', 'letter', 'status 500', 'replay')}),
+	"status 500\nA; in status 500\nB; in status 500\n0|2",
+	'and one of version 1.5, whose spelling still replays');
 
 my (undef, $unchanged, $warning) = $node->psql('postgres', q{
 	INSERT INTO idem_letter (consumer_id, message_id, superseded, kind, first_at, last_at,
