@@ -118,7 +118,7 @@ internal sealed class LetterStore(
         SettleAsync(async (connection, token) =>
         {
             var open = await connection.ScalarAsync(
-                $"SELECT {prefix}idem_fail($1, $2, $3, $4, retry => $5)",
+                $"SELECT {prefix}idem_fail($1, $2, $3, $4, jsonb_build_object('$idem_existing', true), retry => $5)",
                 [.. Failure(id, reason, body: null), Sql.Value(retry)], token) is true;
             if (open && after != null)
                 await PostponeAsync(connection, id, after.Value, token);

@@ -50,7 +50,8 @@ export function statements(schema: string | undefined, fingerprint: Fingerprint)
 
     fail: `SELECT ${s}idem_fail(
       ${key}, $3::text, $4::bytea, $5::text::jsonb, ${digest('$6::bytea')}, $7::bool) AS value`,
-    failAgain: `SELECT ${s}idem_fail(${key}, $3::text, NULL::bytea, retry => $4::bool) AS value`,
+    failAgain: `SELECT ${s}idem_fail(${key}, $3::text, NULL::bytea,
+      jsonb_build_object('$idem_existing', true), retry => $4::bool) AS value`,
     receive: `SELECT ${s}idem_receive(
       ${key}, $3::bytea, $4::text::jsonb, ${digest('$5::bytea')}, $6::interval) AS value`,
     setKey: `SELECT ${s}idem_set_key(${key}, $3::text) AS value`,

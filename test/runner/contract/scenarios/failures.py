@@ -121,6 +121,23 @@ def the_portable_guard_is_satisfied(world):
     expect(list(world.letters()), ["commits"])
 
 
+@scenario(any_edition=True, since="1.6")
+def a_letter_that_is_erased_during_its_try_stays_erased(world):
+    with world.server.connect() as operator:
+        world.sql("SELECT pg_advisory_lock(1)")
+        runner = world.start("SELECT 1 / length(pg_advisory_xact_lock(1)::text)")
+        runner.receive("private").wait()
+        waiting = "SELECT count(*) FROM pg_locks WHERE NOT granted"
+        eventually(lambda: world.value(waiting), 1)
+        operator.pgconn.send_query(b"CALL idem_erase('orders', ARRAY['private'])")
+        eventually(lambda: world.value(waiting), 2)
+        world.sql("SELECT pg_advisory_unlock(1)")
+        while result := operator.pgconn.get_result():
+            expect(result.error_message, b"")
+    runner.stop().wait()
+    expect(world.letters(), {})
+
+
 @scenario(any_edition=True)
 def a_repeated_cause_is_logged_once_and_then_counted(world):
     handlers = {f"order-{n}": Raise("later", f"no stock for order-{n}") for n in range(20)}

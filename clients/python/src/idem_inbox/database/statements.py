@@ -58,7 +58,8 @@ class Statements:
 
         self.fail = (f"SELECT {s}idem_fail({key}, %s::text, %s::bytea, %s::text::jsonb,"
                      f" {digest}, %s::bool)")
-        self.fail_again = f"SELECT {s}idem_fail({key}, %s::text, NULL::bytea, retry => %s::bool)"
+        self.fail_again = (f"SELECT {s}idem_fail({key}, %s::text, NULL::bytea,"
+                           " jsonb_build_object('$idem_existing', true), retry => %s::bool)")
         self.retry_next = ("SELECT message_id, body, headers::text, payload::text, reason"
                            f" FROM {s}idem_retry_next(%s::text, 1)")
         self.claim_retry = f"SELECT {s}idem_claim_retry({key}, %s::interval)::text{SAVING_SCOPE}"
