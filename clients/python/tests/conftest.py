@@ -8,6 +8,7 @@ import pytest
 
 from drivers import DRIVERS
 from runners import RIGS
+from servers import EXTENSION, require_broker, require_pooler, databases
 
 
 @pytest.fixture(scope="session")
@@ -24,8 +25,21 @@ def deadline(real_stderr):
     faulthandler.cancel_dump_traceback_later()
 
 
+@pytest.fixture(scope="session", autouse=True)
+def server():
+    with databases() as info:
+        yield info
+
+
+@pytest.fixture
+def amqp_url():
+    return require_broker()
+
+
 @pytest.fixture(scope="session", params=DRIVERS)
 def driver(request):
+    if "pgbouncer" in request.param:
+        require_pooler()
     kind, edition, options = DRIVERS[request.param]
     made = kind(edition, **options)
     made.edition = edition
@@ -35,6 +49,8 @@ def driver(request):
 
 @pytest.fixture(params=RIGS)
 def rig(request, monkeypatch):
+    if "pgbouncer" in request.param:
+        require_pooler()
     monkeypatch.setattr("idem_inbox.runner.lifecycle.POLL_SECONDS", 0.02)
     monkeypatch.setattr("idem_inbox.database.time_limits.UNWIND_SECONDS", 0.2)
     kind, edition, address = RIGS[request.param]
@@ -80,14 +96,14 @@ class World:
 def world(request):
     editions = [request.getfixturevalue(name).edition for name in ("driver", "rig")
                 if name in request.fixturenames]
-    made = World(editions[0] if editions else "extension")
+    made = World(editions[0] if editions else EXTENSION)
     yield made
     made.other.close()
 
 
 @pytest.fixture
 def connection():
-    with psycopg.connect(dbname="extension", user="app", autocommit=True,
+    with psycopg.connect(dbname=EXTENSION, user="app", autocommit=True,
                          options="-c idem_inbox.require_finish=on") as made:
         yield made
 

@@ -17,14 +17,14 @@ import sqlalchemy.orm
 import idem_inbox.django
 import idem_inbox.psycopg
 import idem_inbox.sqlalchemy
+from servers import EXTENSION, PORTABLE, SCHEMA
 
-SCHEMA = "In box"
 SQLALCHEMY_2 = not sqlalchemy.__version__.startswith("1.")
-BOUNCER = {"host": "127.0.0.1", "port": os.environ["BOUNCER_PORT"], "prepare_threshold": None}
+BOUNCER = {"host": "127.0.0.1", "port": os.getenv("BOUNCER_PORT"), "prepare_threshold": None}
 
 django.conf.settings.configure(DATABASES={"default": {}} | {
     name: {"ENGINE": "django.db.backends.postgresql", "NAME": name, "USER": "app"}
-    for name in ("extension", "portable")})
+    for name in (EXTENSION, PORTABLE)})
 django.setup()
 
 
@@ -173,9 +173,9 @@ class Django(Driver):
 
 # The driver, the database, and connection options.
 DRIVERS = {
-    "psycopg-extension": (Psycopg, "extension", {}),
-    "psycopg-portable-pgbouncer": (Psycopg, "portable", BOUNCER),
-    "async-extension-pgbouncer": (AsyncPsycopg, "extension", BOUNCER),
-    "sqlalchemy-portable": (Alchemy, "portable", {}),
-    "django-extension": (Django, "extension", {}),
-} | ({"async-sqlalchemy-portable": (AsyncAlchemy, "portable", {})} if SQLALCHEMY_2 else {})
+    "psycopg-extension": (Psycopg, EXTENSION, {}),
+    "psycopg-portable-pgbouncer": (Psycopg, PORTABLE, BOUNCER),
+    "async-extension-pgbouncer": (AsyncPsycopg, EXTENSION, BOUNCER),
+    "sqlalchemy-portable": (Alchemy, PORTABLE, {}),
+    "django-extension": (Django, EXTENSION, {}),
+} | ({"async-sqlalchemy-portable": (AsyncAlchemy, PORTABLE, {})} if SQLALCHEMY_2 else {})

@@ -1,16 +1,24 @@
 """A relay to the tests' server, whose connections can be closed or silenced."""
 import contextlib
-import os
 import socket
 import threading
 
 
+def connect(host, port):
+    if host.startswith("/"):
+        server = socket.socket(socket.AF_UNIX)
+        server.connect(f"{host}/.s.PGSQL.{port}")
+    else:
+        server = socket.create_connection((host, port))
+        server.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    return server
+
+
 class Link:
-    def __init__(self, client, is_silent):
-        self.client, self.server = client, socket.socket(socket.AF_UNIX)
+    def __init__(self, client, server, is_silent):
+        self.client, self.server = client, server
         self.is_silent, self.is_open = is_silent, True
         client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.server.connect(f"{os.environ['PGHOST']}/.s.PGSQL.{os.environ['PGPORT']}")
         for ends in ((client, self.server), (self.server, client)):
             threading.Thread(target=self._forward, args=ends, daemon=True).start()
 
@@ -30,7 +38,8 @@ class Link:
 
 
 class Relay:
-    def __init__(self):
+    def __init__(self, host, port):
+        self._target = host, port
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.address = {"host": "127.0.0.1", "port": self._listener.getsockname()[1]}
         self.links = []
@@ -40,7 +49,8 @@ class Relay:
     def _accept(self):
         with contextlib.suppress(OSError), self._listener:
             while True:
-                self.links.append(Link(self._listener.accept()[0], self.is_frozen))
+                client, _ = self._listener.accept()
+                self.links.append(Link(client, connect(*self._target), self.is_frozen))
 
     def silence(self):
         for link in list(self.links):

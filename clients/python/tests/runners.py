@@ -14,6 +14,7 @@ import idem_inbox.django
 import idem_inbox.psycopg
 import idem_inbox.sqlalchemy
 from drivers import BOUNCER, SQLALCHEMY_2, Alchemy, Django, Driver, Psycopg, resolved
+from servers import EXTENSION, PORTABLE
 
 POOL_SIZE = 3
 PGBOUNCER = {"host": BOUNCER["host"], "port": BOUNCER["port"]}
@@ -135,7 +136,7 @@ class Atomic(Rig):
 
     def open(self):
         alias, databases = uuid.uuid4().hex, django.db.connections.databases
-        databases[alias] = django.db.connections["extension"].settings_dict | {
+        databases[alias] = django.db.connections[EXTENSION].settings_dict | {
             "NAME": self.edition, "HOST": self.address.get("host", ""),
             "PORT": self.address.get("port", ""), "OPTIONS": self.options}
         if self.options:
@@ -151,14 +152,14 @@ class PooledAtomic(Atomic):
 
 # The rig, the database, and its address.
 RIGS = {
-    "psycopg-extension": (OwnPool, "extension", {}),
-    "pool-portable-pgbouncer": (Pool, "portable", PGBOUNCER),
-    "async-portable-pgbouncer": (AsyncOwnPool, "portable", PGBOUNCER),
-    "async-pool-extension": (AsyncPool, "extension", {}),
-    "sqlalchemy-portable": (Sessions, "portable", {}),
-    "django-extension-pgbouncer": (Atomic, "extension", PGBOUNCER),
+    "psycopg-extension": (OwnPool, EXTENSION, {}),
+    "pool-portable-pgbouncer": (Pool, PORTABLE, PGBOUNCER),
+    "async-portable-pgbouncer": (AsyncOwnPool, PORTABLE, PGBOUNCER),
+    "async-pool-extension": (AsyncPool, EXTENSION, {}),
+    "sqlalchemy-portable": (Sessions, PORTABLE, {}),
+    "django-extension-pgbouncer": (Atomic, EXTENSION, PGBOUNCER),
 }
 if SQLALCHEMY_2:
-    RIGS["async-sqlalchemy-extension"] = (AsyncSessions, "extension", {})
+    RIGS["async-sqlalchemy-extension"] = (AsyncSessions, EXTENSION, {})
 if django.VERSION >= (5, 1):
-    RIGS["django-pool-portable"] = (PooledAtomic, "portable", {})
+    RIGS["django-pool-portable"] = (PooledAtomic, PORTABLE, {})

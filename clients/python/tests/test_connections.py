@@ -15,13 +15,14 @@ from idem_inbox import Message
 from idem_inbox.psycopg import AsyncRunner
 from idem_inbox.runtime.threads import run_blocking
 from relay import Relay
+from servers import EXTENSION
 
 WAITS_FOR_LOCK = "SELECT pg_advisory_xact_lock_shared(2)"
 
 
 @pytest.fixture
-def relay():
-    with contextlib.closing(Relay()) as made:
+def relay(server):
+    with contextlib.closing(Relay(server.host, server.port)) as made:
         yield made
 
 
@@ -246,7 +247,7 @@ def test_a_wait_that_times_out_costs_an_async_pool_no_connection(no_loops):
             assert pool.get_stats()["requests_waiting"] == 0
 
     async def main():
-        async with (AsyncConnectionPool("dbname=extension", min_size=2, open=False) as pool,
+        async with (AsyncConnectionPool(f"dbname={EXTENSION}", min_size=2, open=False) as pool,
                     AsyncRunner(pool, "exhausted", nothing) as runner):
             await exhaust_and_recover(pool, runner)
 

@@ -11,9 +11,10 @@ import pytest
 import sqlalchemy
 from sqlalchemy.orm import declarative_base, sessionmaker
 
-from drivers import SCHEMA, Alchemy
+from drivers import Alchemy
 from idem_inbox import Message, UsageError, install_sql
 from idem_inbox.psycopg import Inbox, install
+from servers import EXTENSION, PORTABLE, SCHEMA
 
 
 @pytest.fixture
@@ -83,7 +84,7 @@ def test_a_killed_process_loses_and_repeats_nothing(world, point):
             reach("publish")
             print(outgoing.id, flush=True)
             reach("published")
-        inbox = Inbox(psycopg.connect(dbname="extension"), "{world.consumer}", publish=publish)
+        inbox = Inbox(psycopg.connect(dbname="{EXTENSION}"), "{world.consumer}", publish=publish)
         assert inbox.process(Message("a"), handler).verdict == "ack"
     """
     runs = [subprocess.run([sys.executable, "-c", program, each], stdout=subprocess.PIPE)
@@ -108,7 +109,7 @@ def test_sqlalchemy_sessions(world):
         if message.id == "rolls back":
             session.rollback()
 
-    driver = Alchemy("extension")
+    driver = Alchemy(EXTENSION)
     inbox = driver.inbox(world.consumer)
     with pytest.raises(UsageError, match="must not commit"):
         inbox.process(Message("commits"), handler)
@@ -144,7 +145,7 @@ def test_django_migration_and_test_cases():
                    env=os.environ | {"DJANGO_SETTINGS_MODULE": "shop.settings"})
 
 
-@pytest.mark.parametrize("edition", ["extension", "portable"])
+@pytest.mark.parametrize("edition", [EXTENSION, PORTABLE])
 def test_an_inbox_off_the_search_path_is_not_shadowed(edition):
     with psycopg.connect(dbname=edition, options="-c search_path=public") as connection:
         def inboxes():
@@ -154,7 +155,7 @@ def test_an_inbox_off_the_search_path_is_not_shadowed(edition):
         assert inboxes() == 1
         install(connection)
         assert inboxes() == 1
-        if edition == "portable":
+        if edition == PORTABLE:
             install(connection, "second")
             with pytest.raises(psycopg.errors.InvalidSchemaName, match="several inboxes"):
                 install(connection)

@@ -81,8 +81,8 @@ def run(inbox_database):
 
 
 @pytest.mark.parametrize("word", ['"orders", reserve)\n', "sessionmaker"])
-def test_rabbitmq(run, word):
-    with pika.BlockingConnection(pika.URLParameters(os.environ["AMQP_URL"])) as connection:
+def test_rabbitmq(amqp_url, run, word):
+    with pika.BlockingConnection(pika.URLParameters(amqp_url)) as connection:
         channel = connection.channel()
         channel.queue_declare("orders", durable=True)
         channel.basic_publish("", "orders", "Emma", pika.BasicProperties(message_id="1"))

@@ -9,9 +9,10 @@ from celery.exceptions import SoftTimeLimitExceeded
 from django.http.request import HttpHeaders
 
 from callbacks import nothing, raising, wait_until
-from drivers import SCHEMA, SQLALCHEMY_2, Async, Psycopg, resolved
+from drivers import SQLALCHEMY_2, Async, Psycopg, resolved
 from idem_inbox import Message
 from idem_inbox.psycopg import Inbox
+from servers import EXTENSION, SCHEMA
 
 
 @pytest.mark.parametrize("headers, found, missing", [
@@ -114,7 +115,7 @@ def test_a_hung_letter_stops_neither_sweeps_nor_retries(world, monkeypatch, capl
             released.wait(60)
         done.append(message.id)
 
-    driver = Psycopg("extension")
+    driver = Psycopg(EXTENSION)
     inbox = driver.inbox(world.consumer, publish=lambda outgoing: done.append(outgoing.body))
     world.execute("SELECT idem_fail('hangs', $consumer, 'x', 'x'), idem_replay($consumer)")
     with ThreadPoolExecutor() as threads:

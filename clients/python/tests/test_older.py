@@ -12,10 +12,10 @@ NEW = "receive fail retry_next claim_retry unsent_ready unsent_take unsent_fail"
 def old(request):
     """A connection of the consumer's role, and one of the owner."""
     with psycopg.connect(autocommit=True) as server:
-        server.execute("DROP DATABASE IF EXISTS old WITH (FORCE)")
-        server.execute("CREATE DATABASE old")
-        with (psycopg.connect(dbname="old", autocommit=True) as owner,
-              psycopg.connect(dbname="old", user="app") as connection):
+        server.execute("DROP DATABASE IF EXISTS idem_python_old WITH (FORCE)")
+        server.execute("CREATE DATABASE idem_python_old")
+        with (psycopg.connect(dbname="idem_python_old", autocommit=True) as owner,
+              psycopg.connect(dbname="idem_python_old", user="app") as connection):
             is_current = request.param == "without the grant"
             owner.execute("CREATE EXTENSION idem_inbox"
                           + ("" if is_current else f" VERSION '{request.param}'"))
@@ -24,6 +24,7 @@ def old(request):
             for name in NEW * is_current:
                 owner.execute(f"REVOKE ALL ON FUNCTION idem_{name} FROM app")
             yield connection, owner, request.param
+        server.execute("DROP DATABASE idem_python_old WITH (FORCE)")
 
 
 def test_the_statements_of_1_2_are_used(old, caplog):

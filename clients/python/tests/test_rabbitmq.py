@@ -11,6 +11,7 @@ from callbacks import wait_until
 from idem_inbox import UsageError
 from idem_inbox.psycopg import Runner
 from idem_inbox.rabbitmq import consume_all, relay
+from servers import APP, EXTENSION
 
 PROGRAM = """if True:
     import asyncio, contextvars, logging, sys, time
@@ -47,8 +48,8 @@ PROGRAM = """if True:
 
 
 @pytest.fixture
-def broker(world):
-    with pika.BlockingConnection(pika.URLParameters(os.environ["AMQP_URL"])) as connection:
+def broker(amqp_url, world):
+    with pika.BlockingConnection(pika.URLParameters(amqp_url)) as connection:
         channel = connection.channel()
         channel.confirm_delivery()
         declare(channel, world.consumer)
@@ -75,7 +76,7 @@ def start(world, tmp_path):
         with path.open("w") as log:
             consumer = subprocess.Popen(
                 [sys.executable, "-c", PROGRAM, os.environ["AMQP_URL"] + query, world.consumer,
-                 flavor], stderr=log, env=os.environ | {"PGDATABASE": "extension", "PGUSER": "app"})
+                 flavor], stderr=log, env=os.environ | {"PGDATABASE": EXTENSION, "PGUSER": "app"})
         consumer.log = path.read_text
         consumers.append(consumer)
         return consumer
@@ -139,7 +140,7 @@ def test_it_subscribes_only_when_a_claim_would_work(broker, start, world):
 
 
 def test_what_cannot_start_is_refused_and_stops_the_rest(broker, world):
-    url, database = os.environ["AMQP_URL"], "dbname=extension user=app"
+    url, database = os.environ["AMQP_URL"], APP
     runner = Runner(database, world.consumer, print)
     with pytest.raises(ValueError, match="at least one"):
         consume_all(url, {})

@@ -8,9 +8,10 @@ import pytest
 import sqlalchemy
 
 from callbacks import answering, nothing, raising
-from drivers import SCHEMA, Alchemy, Django, resolved
+from drivers import Alchemy, Django, resolved
 from idem_inbox import InvalidMessage, Message, Result, RetryLater
 from idem_inbox.psycopg import Inbox
+from servers import SCHEMA
 
 
 def test_values_get_through(call):

@@ -8,10 +8,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from drivers import SCHEMA
 from idem_inbox import Message, RetryLater, UsageError
 from idem_inbox.inbox import memory
 from idem_inbox.psycopg import Inbox
+from servers import SCHEMA
 
 
 @pytest.fixture

@@ -10,10 +10,11 @@ import django.db
 import pytest
 
 from callbacks import nothing, raising, wait_until
-from drivers import BOUNCER, resolved
+from drivers import resolved
 from idem_inbox import InvalidMessage, Message, RetryLater, RunnerStopped
 from idem_inbox.database.settings import ServerLimits
 from runners import POOL_SIZE, Atomic, Sessions
+from servers import require_pooler
 
 
 def recording(rig, then=nothing):
@@ -224,10 +225,11 @@ def test_a_failing_hook_changes_nothing(rig, world):
 @pytest.fixture(scope="session")
 def wire(tmp_path_factory):
     """A relay to PgBouncer. Returns its port, and a function that counts the new round trips."""
+    pooler = require_pooler()
     program, port = tmp_path_factory.mktemp("wire") / "wire", os.environ["WIRE_PORT"]
     source = Path(__file__).parents[3] / "test/support/wire.c"
     subprocess.run(["gcc", "-pthread", "-o", program, source], check=True)
-    with subprocess.Popen([program, port, BOUNCER["port"], "0"], stdout=subprocess.PIPE) as relay:
+    with subprocess.Popen([program, port, pooler, "0"], stdout=subprocess.PIPE) as relay:
         relay.stdout.readline()
         os.set_blocking(relay.stdout.fileno(), False)
         yield port, lambda: (relay.stdout.read() or b"").count(b".")

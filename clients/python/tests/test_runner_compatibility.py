@@ -6,8 +6,7 @@ import psycopg_pool
 
 from idem_inbox import Message, Outgoing, Properties
 from idem_inbox.psycopg import Inbox, Runner
-
-APP = "dbname=extension user=app"
+from servers import APP
 
 
 def test_prepared_claims_keep_settings_and_scope(world, monkeypatch):

@@ -14,8 +14,7 @@ from idem_inbox import Message, UnstorableMessage, UsageError
 from idem_inbox.messages import events
 from idem_inbox.psycopg import Runner
 from runners import Sessions
-
-APP = "dbname=extension user=app"
+from servers import APP, EXTENSION
 
 
 @pytest.fixture(autouse=True)
@@ -170,7 +169,7 @@ def test_optimistic_locking_repeats_the_transaction(world):
         if errors:
             raise errors.pop()
 
-    rig = Sessions("extension")
+    rig = Sessions(EXTENSION)
     with rig.closing:
         rig.start(world.consumer, handler)
         rig.handle(Message("a"))

@@ -11,8 +11,7 @@ import idem_inbox.sqlalchemy
 from drivers import SQLALCHEMY_2
 from idem_inbox import Effect, Message, Properties, UsageError
 from idem_inbox.psycopg import AsyncRunner, Inbox, Runner, send, send_async
-
-APP = "dbname=extension user=app"
+from servers import APP, EXTENSION, PORTABLE
 
 
 def unsent(world):
@@ -62,11 +61,11 @@ def test_sqlalchemy_takes_sessions_and_connections(world):
 
 
 def test_django_needs_atomic(world):
-    for alias, remedy in [("extension", "atomic"), ("unknown", "alias")]:
+    for alias, remedy in [(EXTENSION, "atomic"), ("unknown", "alias")]:
         with pytest.raises(UsageError, match=remedy):
             idem_inbox.django.send(alias, world.consumer, "out", "")
-    with django.db.transaction.atomic("extension"):
-        idem_inbox.django.send("extension", world.consumer, "out", "")
+    with django.db.transaction.atomic(EXTENSION):
+        idem_inbox.django.send(EXTENSION, world.consumer, "out", "")
     assert unsent(world) == 1
 
 
@@ -102,7 +101,7 @@ def test_act_in_a_handler_fails_only_if_it_would_wait(world, connection):
     acted = []
 
     def handler(_tx, message):
-        with psycopg.connect("dbname=portable user=app") as elsewhere:
+        with psycopg.connect(dbname=PORTABLE, user="app") as elsewhere:
             for each in (elsewhere, connection):
                 Inbox(each, world.consumer, schema="In box").act(message, acted.append)
 

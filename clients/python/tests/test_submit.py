@@ -8,8 +8,7 @@ import pytest
 from drivers import resolved
 from idem_inbox import Message, UsageError
 from idem_inbox.psycopg import AsyncRunner, Runner
-
-APP = "dbname=extension user=app"
+from servers import APP
 
 
 def test_waiting_messages_hold_no_thread_and_keep_their_context(world):

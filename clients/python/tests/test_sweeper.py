@@ -14,9 +14,10 @@ import psycopg
 import pytest
 
 from conftest import World
-from drivers import SCHEMA, Async, resolved
+from drivers import Async, resolved
 from idem_inbox import Message, Position, UsageError
 from idem_inbox.psycopg import Inbox
+from servers import EXTENSION, PORTABLE, SCHEMA
 
 
 def store(connection, world, causes):
@@ -140,7 +141,7 @@ def sweep_until_killed(world, edition, broker, seed):
               publish=publish).sweep(1e-6)
 
 
-@pytest.mark.parametrize("edition", ["extension", "portable"])
+@pytest.mark.parametrize("edition", [EXTENSION, PORTABLE])
 def test_two_sweepers_killed_at_random_keep_the_order(edition, tmp_path):
     world = World(edition)
     with world.other, psycopg.connect(dbname=edition, user="app") as connection:

@@ -5,6 +5,7 @@ from callbacks import wait_until
 from drivers import resolved
 from idem_inbox import Message
 from idem_inbox.psycopg import Runner
+from servers import APP
 
 trace = pytest.importorskip("opentelemetry.trace")
 propagate = pytest.importorskip("opentelemetry.propagate")
@@ -52,7 +53,7 @@ def test_every_try_continues_the_trace(rig, world):
 
 def test_a_current_span_stays_the_parent_unless_the_message_has_another_trace(world):
     parents = []
-    runner = Runner("dbname=extension user=app", world.consumer,
+    runner = Runner(APP, world.consumer,
                     lambda *_: parents.append(trace.get_current_span().parent.span_id))
     with runner, trace.get_tracer("test").start_as_current_span("outer") as outer:
         headers = [traceparent(SENDER, outer.context.trace_id), b"\xff", [7], traceparent(SENDER)]

@@ -1,3 +1,3 @@
 SECRET_KEY = "test"
 INSTALLED_APPS = ["shop"]
-DATABASES = {"default": {"ENGINE": "django.db.backends.postgresql", "NAME": "shop"}}
+DATABASES = {"default": {"ENGINE": "django.db.backends.postgresql", "NAME": "idem_python_shop"}}
