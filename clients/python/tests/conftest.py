@@ -7,6 +7,7 @@ import psycopg
 import pytest
 
 from drivers import DRIVERS
+from idem_inbox.messages.log import log_unsupported
 from runners import RIGS
 from servers import EXTENSION, require_broker, require_pooler, databases
 
@@ -29,6 +30,19 @@ def deadline(real_stderr):
 def server():
     with databases() as info:
         yield info
+
+
+@pytest.fixture(autouse=True)
+def unsupported(caplog):
+    """Returns the libraries whose internals the package has missed. Only its callers expect any."""
+    def libraries():
+        records = caplog.get_records("call")
+        log_unsupported.cache_clear()
+        return [each.args[0] for each in records if each.funcName == "log_unsupported"]
+
+    yield libraries
+    if log_unsupported.cache_info().currsize:
+        pytest.fail(f"private members have changed in {libraries()}")
 
 
 @pytest.fixture

@@ -1,5 +1,7 @@
 """Tells the operator what became of a message."""
 import logging
+import sys
+from functools import cache
 
 from .error_text import describe
 from .errors import sqlstate
@@ -30,3 +32,11 @@ def log_result(consumer: str, message: Message | Position, result: Result) -> No
 
 def log_late(consumer: str, error: Exception) -> None:
     log.error("consumer %a: a callback failed after a commit", consumer, exc_info=error)
+
+
+@cache
+def log_unsupported(library: str, consequence: str) -> None:
+    """Says, once in a process, that a private member of the library has changed."""
+    log.error("%s %s does not work as idem_inbox expects, so %s. Update idem_inbox, or install a"
+              " version of %s that its manual lists as tested.", library,
+              getattr(sys.modules.get(library), "__version__", ""), consequence, library)

@@ -8,7 +8,7 @@ from typing import Any
 import pika
 from pika.exceptions import AMQPError
 
-from .amqp_headers import HeaderReadingConnection
+from .pika_internals import HeaderReadingConnection
 
 CLOSE_SECONDS = 5
 
@@ -52,6 +52,7 @@ class Connection(Endpoint):
                                                 self._on_closed, asyncio.get_running_loop())
 
         await self.call(connect)
+        self.pika.check_hooks()
         self.pika.add_on_connection_blocked_callback(self._on_blocked)
         self.pika.add_on_connection_unblocked_callback(self._on_unblocked)
 

@@ -14,6 +14,7 @@ from .amqp import Channel, Connection, settle
 from .amqp_properties import incoming_properties
 from .amqp_publisher import Publisher
 from .hosting import Calls, finish
+from .pika_internals import stay_subscribed_until_closed
 
 FIRST_PAUSE = 0.5
 LONGEST_PAUSE = 5
@@ -62,9 +63,7 @@ class QueueConsumer:
         self._connection, channel = Connection(), Channel()
         await self._connection.open(self._parameters)
         await channel.open(self._connection)
-        # pika cancels before it closes a channel. In between, the standby of a single active
-        # consumer would get new messages ahead of those that the closing gives back.
-        channel.pika.basic_cancel = lambda *_, **__: None
+        stay_subscribed_until_closed(channel.pika)
         # Twice the slots, so that a slot that becomes free need not wait for the broker.
         prefetch = min(2 * self._runner.slots, MOST_PREFETCH)
         await channel.call(lambda then: channel.pika.basic_qos(0, prefetch, callback=then))

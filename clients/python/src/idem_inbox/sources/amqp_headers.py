@@ -1,7 +1,8 @@
 """Reads and writes the header values that pika gets wrong, on our own connections only.
 
-pika drops the connection at a timestamp beyond the year 9999, cuts off fractions, mistakes the sign
-of some integers, and cannot write a float. All other values are left to it.
+Depending on its version, pika drops the connection at a timestamp beyond the year 9999, discards a
+message with deeply nested tables, cuts off fractions, mistakes the sign of some integers, and
+cannot write a float. All other values are left to it.
 """
 import struct
 from copy import copy
@@ -10,7 +11,6 @@ from typing import Any
 import pika
 import pika.data
 import pika.frame
-from pika.adapters.asyncio_connection import AsyncioConnection
 
 # Frame type, channel, payload size, class, weight and body size. The properties follow.
 HEADER_FRAME = struct.Struct(">BHIHHQ")
@@ -102,19 +102,12 @@ class HeaderWritingProperties(pika.BasicProperties):
         return [before, _write_table(self.headers) if table else b"", after]
 
 
-class HeaderReadingConnection(AsyncioConnection):
-    def _read_frame(self) -> Any:
-        """pika has no public hook. Returns how many bytes the next frame has, and that frame."""
-        data = self._frame_buffer
-        if len(data) < HEADER_FRAME.size or data[0] != pika.spec.FRAME_HEADER:
-            return super()._read_frame()
-        _, channel, size, _, _, body_size = HEADER_FRAME.unpack_from(data)
-        end = pika.spec.FRAME_HEADER_SIZE + size
-        if len(data) <= end:
-            return 0, None
-        before, table, after = _split(bytes(data[HEADER_FRAME.size:end]))
-        if not table:
-            return super()._read_frame()
-        properties = pika.BasicProperties().decode(before + EMPTY_TABLE + after)
-        properties.headers = _read_table(table[4:], depth=0)
-        return end + pika.spec.FRAME_END_SIZE, pika.frame.Header(channel, body_size, properties)
+def read_header_frame(frame: bytes) -> pika.frame.Header | None:
+    """Returns None if the message has no headers, so that pika can decode the frame."""
+    _, channel, _, _, _, body_size = HEADER_FRAME.unpack_from(frame)
+    before, table, after = _split(frame[HEADER_FRAME.size:-pika.spec.FRAME_END_SIZE])
+    if not table:
+        return None
+    properties = pika.BasicProperties().decode(before + EMPTY_TABLE + after)
+    properties.headers = _read_table(table[4:], depth=0)
+    return pika.frame.Header(channel, body_size, properties)

@@ -6,12 +6,17 @@ from urllib.parse import parse_qs, urlsplit
 import pika
 
 AUTHORITY_OPTIONS = ("ca_certs", "cafile", "ca_path", "capath", "ca_data", "cadata")
+# At a larger body, pika 1.5 closes the connection, which costs each prefetched message a delivery.
+BODY_LIMIT = "max_inbound_message_body_size"
+LARGEST_BODY = 512 * 2**20  # that RabbitMQ and pika allow
 
 
 def broker_parameters(url: str) -> pika.URLParameters:
     """Has the broker's certificate verified. With cert_reqs 0 in ssl_options, pika decides."""
     parameters = pika.URLParameters(url)
     query = parse_qs(urlsplit(url).query)
+    if hasattr(parameters, BODY_LIMIT) and BODY_LIMIT not in query:
+        setattr(parameters, BODY_LIMIT, LARGEST_BODY)
     if parameters.ssl_options is None or "ssl_options" not in query:
         return parameters
 
