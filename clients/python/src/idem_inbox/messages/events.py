@@ -37,6 +37,8 @@ class Event(Enum):
         " the language plpgsql and EXECUTE on pg_logical_emit_message()")
     ACT_IN_HANDLER = ("calls act() inside a handler, where a retry can skip the side effect;"
                       " use the runner's effects instead")
+    KEY_IGNORED = ("ignores a key that was assigned to a message, so its order is not kept; pass"
+                   " key=... to the constructor of Message, or set the option find_key")
     # These follow a message's id.
     WILL_RETRY = "failed, and will be retried"
     LETTER_NOT_UPDATED = "failed, and its letter could not be updated"
@@ -76,6 +78,7 @@ class CauseLog:
         self._consumer = consumer
         self._lock = threading.Lock()
         self._causes: dict[object, Cause] = {}
+        self._announced: set[Event] = set()
 
     def report(self, event: Event, error: Exception | None, message: Message | None = None) -> None:
         text = event.text if message is None else f"message {label_of(message)!a:.200} {event.text}"
@@ -102,6 +105,14 @@ class CauseLog:
     def announce(self, event: Event) -> None:
         """Logs a change of state, which is never merely counted."""
         log.log(event.level, "consumer %a: %s", self._consumer, event.text)
+
+    def announce_once(self, event: Event) -> None:
+        """Logs a mistake in the program, which every message may repeat."""
+        with self._lock:
+            if event in self._announced:
+                return
+            self._announced.add(event)
+        self.announce(event)
 
     @contextmanager
     def catching(self, event: Event) -> Iterator[None]:

@@ -4,6 +4,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal, cast
 from uuid import UUID
 
+from .copies import keep_in_copies
 from .errors import InvalidMessage, UsageError, raise_if_no_verdict
 from .fallback import fallback, prefer_mixins
 from .handling import running_handler
@@ -21,7 +22,7 @@ class Message:
     The headers are kept with a dead letter, for its retry. They are not compared.
     redelivered is the broker's flag, for a runner, which sets try_number for the handler.
     A runner keeps messages with the same key in order. It uses only the key and the properties
-    that the constructor was given.
+    that the constructor was given, which dataclasses.replace() passes on to a copy.
     """
 
     id: str | bytes | UUID | int | None
@@ -67,12 +68,22 @@ class Message:
         return handling.send(destination, body, headers, properties)
 
 
+keep_in_copies(Message, key="_idem_key", properties="_idem_properties", redelivered="redelivered")
+
+
 def given_properties(message: Message) -> Properties | None:
     return getattr(message, "__dict__", {}).get("_idem_properties")
 
 
 def given_key(message: Message) -> Id:
     return getattr(message, "__dict__", {}).get("_idem_key")
+
+
+def has_ignored_key(message: Message) -> bool:
+    """Whether a key was assigned, or is a subclass's field. This runs no property of a subclass."""
+    attributes = getattr(message, "__dict__", {})
+    shown, given = attributes.get("key"), attributes.get("_idem_key")
+    return shown is not None and (type(shown) is not type(given) or shown != given)
 
 
 @dataclass
@@ -131,6 +142,9 @@ class Outgoing:
             vars(self)["properties"] = properties
         if idempotency_key is not None:
             vars(self)["idempotency_key"] = idempotency_key
+
+
+keep_in_copies(Outgoing, properties="properties", idempotency_key="idempotency_key")
 
 
 def key_of(message: Message | Position) -> str:

@@ -23,9 +23,8 @@ class Handler:
         self.function = function
         self._runtime = runtime
         self._outbox = outbox
-        self._log = log
+        self._warn_of_act = partial(log.announce_once, Event.ACT_IN_HANDLER)
         self._running: set[Job] = set()
-        self._has_warned = False
 
     async def call(self, job: Job, tx: Any, message: Message,
                    sent: list[Outgoing] | None = None) -> object:
@@ -51,8 +50,3 @@ class Handler:
     def _send(self, sends: Sends, *arguments: Any) -> object:
         sends.append(sending := self._outbox.send(*arguments))
         return sending if self._runtime.is_async else run_blocking(sending)
-
-    def _warn_of_act(self) -> None:
-        if not self._has_warned:
-            self._has_warned = True
-            self._log.announce(Event.ACT_IN_HANDLER)

@@ -11,7 +11,7 @@ from ..hosting import rivals
 from ..hosting.service import Service, ServiceOptions
 from ..hosting.startup import InboxFacts
 from ..messages.events import Event
-from ..messages.types import Call, Message
+from ..messages.types import Call, Message, has_ignored_key
 from ..order.catch_up import CatchUp
 from .deliveries import Deliveries, Delivery
 from .finders import Finders
@@ -57,7 +57,10 @@ class Lifecycle(Service):
 
     def prepare(self, message: Message, only_store: bool) -> Delivery:
         self._refuse_fork()
-        return Delivery(self._finders.envelope_of(message), only_store)
+        envelope = self._finders.envelope_of(message)
+        if has_ignored_key(message) and not (self._finders.find_key and envelope.key):
+            self.log.announce_once(Event.KEY_IGNORED)
+        return Delivery(envelope, only_store)
 
     async def deliver(self, delivery: Delivery) -> None:
         """For a delivery that has joined its lane."""
