@@ -48,6 +48,24 @@ for child in children:
     child.join()
     assert child.exitcode == 0
 """
+SLOW_AT_FIRST = """
+import celery, os, pathlib, time
+from idem_inbox import Message
+from idem_inbox.psycopg import Inbox
+app = celery.Celery("tasks", broker=os.environ["AMQP_URL"])
+app.conf.update(task_default_queue=os.environ["PGDATABASE"], worker_enable_remote_control=False)
+app.Task.default_retry_delay = 0
+def reserve(tx, message):
+    tx.execute("INSERT INTO reservation VALUES (%s)", [message.body])
+    if not os.path.exists(message.id):
+        pathlib.Path(message.id).touch()
+        time.sleep(600)
+"""
+WORKER = """
+reserve_book.apply_async(["1", "soft"], soft_time_limit=1)
+reserve_book.apply_async(["2", "hard"], time_limit=1)
+app.worker_main(["worker", "--concurrency=1", "--without-mingle", "--without-gossip"])
+"""
 
 
 def example(word, page="guides/python.md"):
@@ -66,12 +84,12 @@ def run(inbox_database):
     def titles():
         return [title for [title] in inbox_database.execute("TABLE reservation ORDER BY 1")]
 
-    def run(program, terminate=False):
+    def run(program, terminate_at=0):
         process = subprocess.Popen([sys.executable, "-c", program],
                                    env=os.environ | {"PGDATABASE": inbox_database.info.dbname})
         try:
-            if terminate:
-                wait_until(titles)
+            if terminate_at:
+                wait_until(lambda: len(titles()) >= terminate_at)
                 process.terminate()
             assert process.wait(60) == 0
         finally:
@@ -87,11 +105,11 @@ def test_rabbitmq(amqp_url, run, word):
         channel.queue_declare("orders", durable=True)
         channel.basic_publish("", "orders", "Emma", pika.BasicProperties(message_id="1"))
     program = example(word) if SQLALCHEMY_2 else example(word).replace("+psycopg", "+psycopg2")
-    assert run(program, terminate=True) == ["Emma"]
+    assert run(program, terminate_at=1) == ["Emma"]
 
 
 def test_asyncio(run):
-    assert run(example("AsyncRunner"), terminate=True) == ["Emma"]
+    assert run(example("AsyncRunner"), terminate_at=1) == ["Emma"]
 
 
 @pytest.mark.parametrize(("word", "output"), [
@@ -127,6 +145,12 @@ def test_process_and_celery(run):
     assert run(example("install(", "sql/own-loop.md")
                + "import celery; app = celery.Celery(broker='memory://')\n"
                + example("reserve_book", "sql/own-loop.md") + PREFORK) == ["Dune"] + 20 * ["Emma"]
+
+
+def test_celerys_time_limits_lose_no_message(amqp_url, run, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    program = SLOW_AT_FIRST + example("reserve_book", "sql/own-loop.md") + WORKER
+    assert run(program, terminate_at=2) == ["hard", "soft"]
 
 
 def test_every_public_name_is_listed_and_has_a_docstring():
