@@ -11,6 +11,8 @@ from contextlib import ExitStack, suppress
 from functools import cache
 from typing import Any
 
+from ..messages.log import log_unsupported
+
 CANCEL_SECONDS = 2
 
 
@@ -39,13 +41,17 @@ class Canceller:
         if self._is_safe:
             return
         pgconn = getattr(connection, "pgconn", connection)
-        # This fails for psycopg in pure Python, which uses ctypes itself, and for a static libpq.
-        with suppress(OSError, AttributeError, KeyError):
+        if pgconn is not connection and sys.modules["psycopg"].pq.__impl__ == "python":
+            return  # it uses ctypes itself
+        try:
             self._libpq = _libpq_of(
                 "psycopg2._psycopg" if pgconn is connection else type(pgconn).__module__)
             self._request = self._libpq.PQgetCancel(pgconn.pgconn_ptr)
             freeing: Any = weakref.finalize(self, self._libpq.PQfreeCancel, self._request)
             freeing.atexit = False  # an exit hook that stops the runner may still need it
+        except (OSError, AttributeError, KeyError):  # as with a static libpq
+            log_unsupported("psycopg2" if pgconn is connection else "psycopg",
+                            "cancelling a query on a server that hangs can block all threads")
 
     def cancel(self, connection: Any) -> None:
         """Cancels the running query, if the server answers within CANCEL_SECONDS."""

@@ -8,6 +8,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..messages.errors import UsageError, wrong_database
 from .connection import EndingQueries
+from .django_internals import close_if_broken
 from .interface import Rows, T
 
 
@@ -22,9 +23,8 @@ class DjangoAdapter:
             raise UsageError(f"settings.DATABASES has no alias {self._alias!r}")
         connection = connections[self._alias]
         outermost = not connection.in_atomic_block
-        if outermost and connection.errors_occurred:
-            # Django does this between requests, and a consumer has none.
-            connection.close_if_unusable_or_obsolete()
+        if outermost:
+            close_if_broken(connection)
         if outermost and not connection.get_autocommit():
             raise UsageError("autocommit is off, so the inbox could not commit")
         committed: list[bool] = []

@@ -7,6 +7,7 @@ from django.db import connections
 
 from ..runtime.threads import ThreadRuntime
 from .django_adapter import DjangoAdapter
+from .django_internals import close_from_any_thread, close_if_broken
 from .driver import Driver, Loan
 from .interface import Rows, T
 
@@ -17,12 +18,12 @@ class DjangoLoan(Loan):
         return not self.is_over and self.tx.connection is self.connection
 
     def is_marked(self) -> bool:
-        # With needs_rollback, atomic() would roll back without an error.
-        return not self.tx.needs_rollback and super().is_marked()
+        # After set_rollback() or a swallowed error, atomic() would roll back without an error.
+        return super().is_marked() and not self.tx.get_rollback()
 
     async def end(self) -> None:
-        if self.is_held() and self.tx.errors_occurred and not getattr(self.tx, "pool", None):
-            self.tx.close_if_unusable_or_obsolete()  # a query, which the time limit must cover
+        if self.is_held() and not getattr(self.tx, "pool", None):
+            close_if_broken(self.tx)  # a query, which the time limit must cover
         was_held = self.is_held()
         self.is_over = True
         if was_held and self.is_condemned:
@@ -35,11 +36,7 @@ class DjangoLoan(Loan):
             self.connection.pgconn.finish()
         else:
             self.connection.close()
-        self.tx.inc_thread_sharing()
-        try:
-            self.tx.close()
-        finally:
-            self.tx.dec_thread_sharing()
+        close_from_any_thread(self.tx)
 
 
 class DjangoDriver(Driver):
@@ -92,8 +89,8 @@ class DjangoDriver(Driver):
                 continue
             if getattr(connection, "pool", None):
                 connection.close()
-            elif connection.errors_occurred:
-                connection.close_if_unusable_or_obsolete()
+            else:
+                close_if_broken(connection)
 
     def _pool(self) -> Any:
         if self._alias not in connections:

@@ -12,8 +12,8 @@ from ..runtime.interface import Runtime
 from .connection import IN_TRANSACTION
 from .driver import Driver, Loan
 from .interface import Rows, T
-from .pipelined_transaction import PipelinedTransaction
 from .pool import ApplicationPool, Borrowed, OwnPool
+from .psycopg_internals import PipelinedTransaction
 from .settings import MARK
 
 # A pooler answers for another process. Older ones do not support prepared statements.
@@ -95,7 +95,7 @@ class PsycopgDriver(Driver):
             pipelined = PipelinedTransaction(connection, sql, values)
             if pipelined.is_possible():
                 loan.pipelined = pipelined
-                rows: Rows = await runtime.result(connection.wait(pipelined.begin()))
+                rows: Rows = await runtime.result(pipelined.begin())
                 return rows
         await runtime.enter(block := connection.transaction())
         loan.block = block
@@ -113,17 +113,11 @@ class PsycopgDriver(Driver):
         self._pool.close()
         super().close()
 
-    async def _commit(self, loan: PsycopgLoan) -> None:
-        connection, runtime = loan.connection, self.runtime
-        if loan.pipelined is None:
-            block, loan.block = loan.block, None
-            await runtime.exit(block, None)
-            return
-        await runtime.result(connection.lock.acquire())  # as psycopg does for any statement
-        try:
-            await runtime.result(connection.wait(loan.pipelined.commit()))
-        finally:
-            connection.lock.release()
+    def _commit(self, loan: PsycopgLoan) -> Awaitable[None]:
+        if loan.pipelined:
+            return loan.pipelined.commit(self.runtime)
+        block, loan.block = loan.block, None
+        return self.runtime.exit(block, None)
 
     async def _roll_back(self, loan: PsycopgLoan, error: BaseException) -> None:
         with suppress(Exception):  # the connection is then broken, which its pool notices

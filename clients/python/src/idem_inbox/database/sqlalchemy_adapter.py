@@ -10,6 +10,7 @@ from sqlalchemy.orm import Session
 from ..messages.errors import UsageError, wrong_database
 from .connection import EndingQueries
 from .interface import Rows, T
+from .sqlalchemy_internals import is_committed
 
 if TYPE_CHECKING:  # importing it requires greenlet
     from sqlalchemy.ext.asyncio import AsyncSession
@@ -38,11 +39,6 @@ def _without_commits(session: Session) -> Iterator[None]:
         yield
     finally:
         event.remove(session, "before_commit", _refuse_commit)
-
-
-def _is_committed(transaction: object) -> bool:
-    """A listener of our own could not tell: the application's may run first, and raise."""
-    return getattr(getattr(transaction, "_state", None), "name", None) == "COMMITTED"
 
 
 def _makes(database: object, method: str) -> bool:
@@ -83,7 +79,7 @@ class SessionAdapter:
                     with EndingQueries(session.connection().connection.driver_connection):
                         result = await work(session)
             except Exception as error:
-                if not _is_committed(transaction):
+                if not is_committed(transaction):
                     raise
                 late.append(error)
         return result
@@ -113,7 +109,7 @@ class AsyncSessionAdapter:
                     with _without_commits(session.sync_session):
                         result = await work(session)
             except Exception as error:
-                if not _is_committed(transaction.sync_transaction):
+                if not is_committed(transaction.sync_transaction):
                     raise
                 late.append(error)
         return result

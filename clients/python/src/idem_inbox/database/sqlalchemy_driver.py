@@ -1,6 +1,7 @@
 """A runner's connections on SQLAlchemy, for threads and for asyncio."""
 from collections.abc import Awaitable, Callable
 from typing import Any
+from weakref import WeakSet
 
 from sqlalchemy import event
 from sqlalchemy.pool import AssertionPool, QueuePool, SingletonThreadPool, StaticPool
@@ -9,8 +10,11 @@ from ..messages.errors import UsageError
 from ..runtime.interface import Runtime
 from .driver import Driver, Loan
 from .interface import Adapter, Rows, T
+from .sqlalchemy_internals import check_pool, most_connections, replace_connections
 
 LOAN = "idem_inbox.loan"  # in the info of a pooled connection
+
+_watched_pools: WeakSet[object] = WeakSet()
 
 
 def _pool_size(sessions: object) -> int | None:
@@ -20,9 +24,7 @@ def _pool_size(sessions: object) -> int | None:
     pool = getattr(bind, "pool", None)  # a Connection has none
     if pool is None or isinstance(pool, StaticPool | SingletonThreadPool | AssertionPool):
         return 1
-    if isinstance(pool, QueuePool) and pool.size() > 0 and pool._max_overflow >= 0:
-        return pool.size() + pool._max_overflow
-    return None
+    return most_connections(pool) if isinstance(pool, QueuePool) else None
 
 
 def _end_loan(_connection: object, record: Any) -> None:
@@ -60,8 +62,10 @@ class SessionDriver(Driver):
         async def lend(session: Any) -> T:
             wrapper = await self.runtime.result(session.connection())
             loan = SessionLoan(session, wrapper, self.runtime)
-            if _end_loan not in loan.pool.dispatch.checkin:
+            if loan.pool not in _watched_pools:
+                check_pool(loan.pool)
                 event.listen(loan.pool, "checkin", _end_loan)
+                _watched_pools.add(loan.pool)
             self._pool = loan.pool
             return await work(loan)
 
@@ -71,7 +75,5 @@ class SessionDriver(Driver):
         return await self._adapter.query(tx, sql, *values)
 
     async def drop_spares(self) -> None:
-        # What SQLAlchemy does after a disconnection: each is replaced when it is next borrowed.
-        # The public dispose() would forget those in use, and so let the pool exceed its size.
         if self._pool is not None:
-            self._pool._invalidate(None)
+            replace_connections(self._pool)

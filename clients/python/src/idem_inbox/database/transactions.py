@@ -23,13 +23,12 @@ from ..messages.events import CauseLog, Event
 from ..messages.log import log_late
 from ..runtime.permits import Permits
 from .cancel import Canceller
-from .conflicts import repeat_conflicts
+from .conflicts import StaleRows, repeat_conflicts
 from .driver import Driver, Loan
 from .interface import Rows, T
 from .outages import Outages
 from .scope import query_in_claim_scope
 from .settings import ServerLimits, Settings
-from .stale_rows import StaleRows
 from .statements import AWAIT_STANDBY
 from .time_limits import Job, TimeLimits
 

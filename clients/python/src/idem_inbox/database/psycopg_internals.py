@@ -1,22 +1,31 @@
-"""A transaction block on psycopg 3 that sends BEGIN with its first statement, to save a round trip.
+"""All that the package uses of psycopg 3 beyond its public interface.
 
-psycopg's own pipeline waits for BEGIN's answer, so this uses libpq's. It needs three of psycopg's
-private members. If a release lacks one, the driver uses an ordinary transaction block.
+That is a transaction block that sends BEGIN with its first statement, to save a round trip.
+psycopg's own pipeline waits for BEGIN's answer, so this uses libpq's. If a release lacks one of
+the members that this needs, the driver uses an ordinary block, which is only slower.
 """
-from collections.abc import Sequence
+from collections.abc import Generator, Sequence
 from functools import lru_cache
 from typing import Any
 
-from psycopg import AsyncConnection, Connection, Pipeline, ProgrammingError, errors, generators
-from psycopg.abc import PQGen
+from psycopg import AsyncConnection, Connection, Pipeline, ProgrammingError
 from psycopg.pq import ExecStatus, Format
-from psycopg.waiting import Wait
 
+from ..runtime.interface import Runtime
 from .connection import IDLE
 from .interface import Rows
 
+try:
+    from psycopg.errors import error_from_result
+    from psycopg.generators import send
+    from psycopg.waiting import Wait
+except ImportError:
+    IS_SUPPORTED = False
+else:
+    IS_SUPPORTED = Pipeline.is_supported() and all(
+        hasattr(Connection, name) for name in ("_get_tx_start_command", "wait"))
+
 UNKNOWN, BYTEA = 0, 17  # the types with which psycopg sends a str or None, and bytes
-IS_SUPPORTED = Pipeline.is_supported() and hasattr(Connection, "_get_tx_start_command")
 
 
 @lru_cache
@@ -28,8 +37,6 @@ def _for_libpq(sql: str, kinds: tuple[type, ...]) -> tuple[str, tuple[int, ...],
 
 
 class PipelinedTransaction:
-    """Pass what begin() and commit() return to the connection's wait()."""
-
     def __init__(self, connection: Any, sql: str, values: Sequence[str | bytes | None]) -> None:
         self._connection = connection
         numbered, self._types, self._formats = _for_libpq(sql, tuple(map(type, values)))
@@ -45,9 +52,26 @@ class PipelinedTransaction:
         return bool(IS_SUPPORTED and type(connection) in (Connection, AsyncConnection)
                     and (self._name or connection.prepare_threshold is None)
                     and getattr(connection, "_num_transactions", None) == 0
+                    and hasattr(connection, "lock")
                     and connection.pgconn.transaction_status == IDLE)
 
-    def begin(self) -> PQGen[Rows]:
+    def begin(self) -> Any:
+        """Returns the statement's rows. On asyncio, await this and rollback()."""
+        return self._connection.wait(self._begin())
+
+    async def commit(self, runtime: Runtime) -> None:
+        connection = self._connection
+        await runtime.result(connection.lock.acquire())  # as psycopg does for any statement
+        try:
+            await runtime.result(connection.wait(self._commit()))
+        finally:
+            connection.lock.release()
+
+    def rollback(self) -> Any:
+        self._connection._num_transactions = 0
+        return self._connection.rollback()
+
+    def _begin(self) -> Generator[Any, Any, Rows]:
         pgconn = self._connection.pgconn
         self._connection._num_transactions = 1  # so psycopg refuses a handler's commit()
         try:
@@ -67,7 +91,7 @@ class PipelinedTransaction:
             raise self._error(begun if status == ExecStatus.PIPELINE_ABORTED else row)
         return [[self._decode(row.get_value(0, column)) for column in range(row.nfields)]]
 
-    def commit(self) -> PQGen[None]:
+    def _commit(self) -> Generator[Any, Any, None]:
         if self._connection._num_transactions != 1:
             raise ProgrammingError("the handler has left a nested transaction block open")
         self._connection._num_transactions = 0
@@ -76,17 +100,13 @@ class PipelinedTransaction:
         if result.status != ExecStatus.COMMAND_OK:
             raise self._error(result)
 
-    def rollback(self) -> Any:
-        self._connection._num_transactions = 0
-        return self._connection.rollback()
-
-    def _results(self, count: int) -> PQGen[list[Any]]:
+    def _results(self, count: int) -> Generator[Any, Any, list[Any]]:
         """libpq follows each statement's result with a None, which counts too.
 
         This calls libpq less often than psycopg would. Each call may switch to another thread.
         """
         pgconn = self._connection.pgconn
-        yield from generators.send(pgconn)
+        yield from send(pgconn)
         results: list[Any] = []
         for _ in range(count):
             while pgconn.is_busy():
@@ -96,7 +116,7 @@ class PipelinedTransaction:
         return results
 
     def _error(self, result: Any) -> Exception:
-        return errors.error_from_result(result, encoding=self._connection.info.encoding)
+        return error_from_result(result, encoding=self._connection.info.encoding)
 
     # Looking the encoding up is slow, and ASCII is the same in all of them.
     def _encode(self, text: str) -> bytes:

@@ -1,0 +1,64 @@
+"""All that the package uses of SQLAlchemy beyond its public interface."""
+import inspect
+import traceback
+from contextlib import suppress
+from typing import Any
+
+from sqlalchemy.engine import CursorResult
+from sqlalchemy.sql.expression import BindParameter
+from sqlalchemy.sql.visitors import iterate
+
+from ..messages.log import log_unsupported
+
+
+def most_connections(queue_pool: Any) -> int | None:
+    """Returns None if they are unlimited or unknown."""
+    overflow = getattr(queue_pool, "_max_overflow", None)
+    if not isinstance(overflow, int):
+        log_unsupported("sqlalchemy", "the runner cannot check that its pool is large enough")
+        return None
+    return queue_pool.size() + overflow if queue_pool.size() > 0 and overflow >= 0 else None
+
+
+def check_pool(pool: Any) -> bool:
+    """Whether replace_connections() works. Call it early, so that no outage is the first to ask."""
+    try:
+        inspect.signature(pool._invalidate).bind(None)
+    except (AttributeError, TypeError):
+        log_unsupported("sqlalchemy", "each idle connection costs a failed call after an outage")
+        return False
+    return True
+
+
+def replace_connections(pool: Any) -> None:
+    """What SQLAlchemy does after a disconnection: each is replaced when it is next borrowed.
+
+    The public dispose() would forget those in use, and so let the pool exceed its size.
+    """
+    if check_pool(pool):
+        pool._invalidate(None)
+
+
+def is_committed(transaction: object) -> bool:
+    """A listener of our own could not tell: the application's may run first, and raise."""
+    state = getattr(getattr(transaction, "_state", None), "name", None)
+    if state is None and transaction is not None:
+        log_unsupported("sqlalchemy", "an error in an after_commit listener passes for a rollback")
+    return state == "COMMITTED"
+
+
+def expected_rows(error: BaseException) -> object:
+    """Returns the table and the values in the failed WHERE clause, or None if they are unknown.
+
+    The error has only a text, but the function that raised it has the statement's result.
+    """
+    with suppress(AttributeError, LookupError):
+        frame, _line = list(traceback.walk_tb(error.__traceback__))[-1]
+        results = [each for each in frame.f_locals.values() if isinstance(each, CursorResult)]
+        context: Any = results[0].context
+        statement, rows = context.compiled.statement, context.compiled_parameters
+        if results[0].rowcount < len(rows):  # or else an earlier statement of the flush failed
+            names = [each.key for each in iterate(statement.whereclause)
+                     if isinstance(each, BindParameter)]
+            return statement.table.fullname, [row[name] for row in rows for name in names]
+    return None
