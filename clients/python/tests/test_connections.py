@@ -46,7 +46,7 @@ def relayed(rig, relay, monkeypatch):
 @pytest.fixture
 def no_loops(monkeypatch):
     """Or the retry loop would be the first to meet a bad connection."""
-    monkeypatch.setattr("idem_inbox.runner.activities.Activities.spawn", lambda *_: None)
+    monkeypatch.setattr("idem_inbox.runtime.interface.Activities.spawn", lambda *_: None)
 
 
 def start(rig, world, **options):

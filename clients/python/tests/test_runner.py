@@ -238,7 +238,7 @@ def wire(tmp_path_factory):
 
 def test_the_round_trips_of_a_healthy_message(rig, world, wire, monkeypatch):
     """The claim, the work and COMMIT. An ORM sends BEGIN by itself."""
-    monkeypatch.setattr("idem_inbox.runner.activities.Activities.spawn", lambda *_: None)
+    monkeypatch.setattr("idem_inbox.runtime.interface.Activities.spawn", lambda *_: None)
     port, round_trips = wire
     rig = type(rig)(rig.edition, host="127.0.0.1", port=port)
     with rig.closing:

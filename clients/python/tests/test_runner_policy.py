@@ -199,7 +199,7 @@ def test_a_repeated_cause_is_logged_once_and_then_counted(caplog, monkeypatch):
 def test_a_prepared_claim_is_sent_with_begin(world, monkeypatch, tmp_path):
     """This depends on psycopg's private members, so a new release of it may fail here."""
     monkeypatch.setattr("idem_inbox.database.transactions.SETTINGS_SECONDS", 600)
-    monkeypatch.setattr("idem_inbox.runner.activities.Activities.spawn", lambda *_: None)
+    monkeypatch.setattr("idem_inbox.runtime.interface.Activities.spawn", lambda *_: None)
     used, path = [], tmp_path / "trace"
     with Runner(APP, world.consumer, lambda tx, _: used.append(tx.pgconn)) as runner:
         for number in range(10):

@@ -17,7 +17,7 @@ from ..messages.types import Outgoing
 from ..outbox.effects import Effects, EffectsOption, checked_effects
 from ..outbox.outbox import Outbox
 from ..outbox.overlapping_sweep import OverlappingSweep
-from ..runner.activities import Activities
+from ..runtime.interface import Activities
 from . import startup
 from .status import Sources, Status
 

@@ -1,7 +1,14 @@
 """A queue of messages for each key, in which only the first has its turn."""
 import threading
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
+from functools import partial
+
+from ..messages.types import Result
+from ..runtime.interface import Signal
+
+Publish = Callable[[], Awaitable[None]]
+InTurn = Callable[[Publish], Awaitable[None]]
 
 UNKEYED = ""  # the lane of the messages without a key, if there is one slot; no real key is empty
 
@@ -53,3 +60,33 @@ class Lanes:
                 woken.append(lane[0])
         for each in reversed(woken):
             each.on_turn()
+
+
+class PublishingOrder:
+    """A letter's commit lets its key's next message run, which must not publish first."""
+
+    def __init__(self, signal: Callable[[], Signal]) -> None:
+        self._signal = signal
+        self._lanes = Lanes()
+        self._keys_publishing: set[str] = set()
+
+    async def run_try(self, key: str, work: Callable[[InTurn], Awaitable[Result]]) -> Result:
+        """work gets a function through which it publishes, after the key's earlier tries."""
+        turn = self._signal()
+        self._lanes.join(place := Place(key, turn.set))
+        try:
+            # If it committed first, the rest of its line would follow, and each would hold a slot.
+            if key in self._keys_publishing:
+                await turn.wait(None)
+                turn.set()
+            return await work(partial(self._publish, key, turn))
+        finally:
+            self._lanes.leave(place)
+
+    async def _publish(self, key: str, turn: Signal, publish: Publish) -> None:
+        await turn.wait(None)
+        self._keys_publishing.add(key)
+        try:
+            await publish()
+        finally:
+            self._keys_publishing.discard(key)

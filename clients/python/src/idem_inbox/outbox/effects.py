@@ -16,8 +16,7 @@ from ..messages.errors import InvalidMessage, RetryLater, RunnerStopped, UsageEr
 from ..messages.events import CauseLog, Event
 from ..messages.handling import Handling
 from ..messages.types import Message, Outgoing
-from ..runner.activities import Activities
-from ..runtime.interface import Runtime
+from ..runtime.interface import Activities, Runtime
 from .effect_record import EffectRecord
 
 

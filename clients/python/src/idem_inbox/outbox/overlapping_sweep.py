@@ -8,8 +8,7 @@ from ..database.interface import Rows
 from ..database.outages import Outages
 from ..messages.events import CauseLog, Event
 from ..messages.types import Message
-from ..runner.activities import Activities
-from ..runtime.interface import Runtime, Signal
+from ..runtime.interface import Activities, Runtime, Signal
 from .outbox import Outbox, sequence_of
 
 MOST_SEQUENCES = 32

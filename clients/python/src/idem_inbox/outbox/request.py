@@ -2,9 +2,8 @@
 from collections.abc import Awaitable, Callable, Mapping
 from uuid import uuid4
 
-from ..database.consumer import Consumer
+from ..database.consumer import INBOXES, Consumer, choose_schema
 from ..database.interface import Rows
-from ..hosting.startup import INBOXES, choose_schema
 from ..messages.properties import Properties
 from ..messages.types import Body, bytes_of
 from . import stored_form

@@ -23,7 +23,6 @@ from ..runtime.threads import run_blocking
 from .finders import Finder, Finders
 from .lifecycle import Lifecycle
 from .single_try import TryResult
-from .submitting import submit_to_task, submit_to_thread
 
 DEFAULT_SLOTS = 10
 # A subclass that was written for version 1.4 may get these names from a mixin.
@@ -117,7 +116,7 @@ class ThreadRunner(AnyRunner[Db, Tx], HostedInThreads):
 
     def submit(self, message: Message) -> Future[None]:
         """Like handle(), but returns at once. A key's messages keep the order of these calls."""
-        return submit_to_thread(self._lifecycle, message)
+        return self._lifecycle.submit_to_thread(message)
 
     def receive(self, message: Message) -> None:
         """Stores the message for the retry loop. Raises the error if the database is away."""
@@ -149,7 +148,7 @@ class TaskRunner(AnyRunner[Db, Tx], HostedInTasks):
         await self._lifecycle.accept(message, only_store=False)
 
     def submit(self, message: Message) -> asyncio.Future[None]:
-        return submit_to_task(self._lifecycle, message)
+        return self._lifecycle.submit_to_task(message)
 
     async def receive(self, message: Message) -> None:
         await self._lifecycle.accept(message, only_store=True)

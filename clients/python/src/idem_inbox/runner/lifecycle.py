@@ -1,37 +1,42 @@
 """Builds a runner's parts, starts and stops them, and admits each delivery."""
+import asyncio
 from collections.abc import Callable
-from contextlib import AbstractContextManager
+from concurrent.futures import CancelledError, Future
+from contextvars import copy_context
 from functools import partial
 from typing import Any
 
 from ..database.consumer import Consumer
 from ..database.driver import Driver
 from ..database.fork import ForkWatch
-from ..hosting import rivals
 from ..hosting.service import Service, ServiceOptions
 from ..hosting.startup import InboxFacts
 from ..messages.events import Event
-from ..messages.types import Call, Message, has_ignored_key
+from ..messages.types import Message, has_ignored_key
 from ..order.catch_up import CatchUp
+from ..runtime.tasks import start_task
+from ..runtime.threads import run_blocking
 from .deliveries import Deliveries, Delivery
 from .finders import Finders
 from .handler import Handler
 from .letter_store import LetterStore
-from .observer import Observer
 from .retry_loop import RetryLoop
 from .single_try import SingleTry, TryResult
 from .slots import Slots
 from .substitutes import Substitutes
-from .tries import Tries
+from .tries import Observe, Tries
 
 POLL_SECONDS = 1
+
+# For each runner that is running in this process: where its letters are, and its handler.
+_running: dict[object, tuple[object, object]] = {}
 
 
 class Lifecycle(Service):
     def __init__(
         self, driver: Driver, fork: ForkWatch, consumer: Consumer, options: ServiceOptions,
         handler: Callable[[Any, Message], object], *, slots: int, finders: Finders,
-        observe: Callable[[Call], AbstractContextManager[object]] | None,
+        observe: Observe | None,
     ) -> None:
         super().__init__(driver, fork, consumer, options, connections=slots + 1, stuck_at=slots)
         runtime, transactions, log = self.runtime, self._transactions, self.log
@@ -41,42 +46,89 @@ class Lifecycle(Service):
         self._letters = letters = LetterStore(consumer, transactions, log)
         self._slots = Slots(slots, runtime.signal)
         self._catch_up = CatchUp(slots, runtime.signal)
-        self._observer = Observer(consumer.name, observe, log)
-        tries = Tries(consumer, self._handler, runtime, transactions, letters, self.outbox, log)
+        self._tries = tries = Tries(consumer, self._handler, runtime, transactions, letters,
+                                    self.outbox, observe, log)
         self._retry_loop = RetryLoop(
             runtime, self._slots, letters, tries, self._catch_up,
-            Substitutes(finders, transactions, letters, tries), self._activities, self._observer,
-            log)
-        self.deliveries = Deliveries(transactions, self._slots, letters, tries, self._catch_up,
-                                     runtime.signal, self._retry_loop.wake)
+            Substitutes(finders, transactions, letters, tries), self._activities, log)
+        self._deliveries = Deliveries(transactions, self._slots, letters, tries, self._catch_up,
+                                      runtime.signal, self._retry_loop.wake)
 
     async def accept(self, message: Message, only_store: bool) -> None:
-        delivery = self.prepare(message, only_store)
-        self.deliveries.join(delivery)
-        await self.deliver(delivery)
+        delivery = self._prepare(message, only_store)
+        self._deliveries.join(delivery)
+        await self._deliver(delivery)
 
-    def prepare(self, message: Message, only_store: bool) -> Delivery:
+    def submit_to_thread(self, message: Message) -> Future[None]:
+        """A message gets a thread only in its turn, and can be cancelled until then."""
+        future: Future[None] = Future()
+        context = copy_context()
+        try:
+            delivery = self._prepare(message, only_store=False)
+        except Exception as error:
+            future.set_exception(error)
+            return future
+
+        async def run() -> None:
+            if not future.set_running_or_notify_cancel():
+                self._deliveries.leave(delivery, CancelledError())
+                return
+            try:
+                context.run(run_blocking, self._deliver(delivery))
+            except Exception as error:
+                future.set_exception(error)
+            else:
+                future.set_result(None)
+
+        def on_turn() -> None:
+            if (eviction := self._deliveries.eviction_of(delivery)) is None:
+                self.runtime.spawn(run)
+            elif future.set_running_or_notify_cancel():
+                future.set_exception(eviction)
+
+        self._deliveries.join(delivery, on_turn)
+        return future
+
+    def submit_to_task(self, message: Message) -> asyncio.Future[None]:
+        loop = asyncio.get_running_loop()
+        try:
+            delivery = self._prepare(message, only_store=False)
+        except Exception as error:
+            refused: asyncio.Future[None] = loop.create_future()
+            refused.set_exception(error)
+            return refused
+
+        def leave_if_cancelled(ended: asyncio.Future[None]) -> None:
+            if ended.cancelled():  # perhaps before its first step, so that it could not leave
+                self._deliveries.leave(delivery, asyncio.CancelledError())
+
+        self._deliveries.join(delivery)
+        task = start_task(self._deliver(delivery))
+        task.add_done_callback(leave_if_cancelled)
+        return task
+
+    def _prepare(self, message: Message, only_store: bool) -> Delivery:
         self._refuse_fork()
         envelope = self._finders.envelope_of(message)
         if has_ignored_key(message) and not (self._finders.find_key and envelope.key):
             self.log.announce_once(Event.KEY_IGNORED)
         return Delivery(envelope, only_store)
 
-    async def deliver(self, delivery: Delivery) -> None:
+    async def _deliver(self, delivery: Delivery) -> None:
         """For a delivery that has joined its lane."""
         try:
             if not self._is_started:
                 await self._await_start(is_patient=not delivery.only_store)
-            await self._activities.run(lambda: self._observer.enclose(
+            await self._activities.run(lambda: self._tries.observed(
                 "receive" if delivery.only_store else "process", delivery.envelope.message,
-                self.deliveries.run(delivery)))
+                self._deliveries.run(delivery)))
         except BaseException as error:
-            self.deliveries.leave(delivery, error)
+            self._deliveries.leave(delivery, error)
             raise
-        self.deliveries.leave(delivery, None)
+        self._deliveries.leave(delivery, None)
 
     async def try_once(self, message: Message) -> TryResult:
-        envelope = self.prepare(message, only_store=False).envelope
+        envelope = self._prepare(message, only_store=False).envelope
         return await SingleTry(self._driver, self.consumer, self._handler, envelope).run()
 
     async def _check_database(self) -> InboxFacts:
@@ -93,14 +145,15 @@ class Lifecycle(Service):
         address = (inbox.database, self.consumer.schema, self.consumer.name)
         # The same method of two instances counts as one handler.
         function = getattr(self._handler.function, "__func__", self._handler.function)
-        if rivals.add(self, rivals.Entry(address, function)):
+        _running[self] = address, function
+        if any(place == address and other != function for place, other in list(_running.values())):
             self.log.announce(Event.SHARED_CONSUMER)
         self._activities.spawn(partial(self._retry_loop.run, POLL_SECONDS))
         self._activities.spawn(partial(self._repeat, self._sweep, POLL_SECONDS))
 
     def _end_loops(self) -> None:
         super()._end_loops()
-        rivals.remove(self)
+        _running.pop(self, None)
         self._slots.close()
         self._catch_up.close()
         self._retry_loop.wake()

@@ -9,10 +9,8 @@ from ..messages.events import CauseLog, Event
 from ..messages.types import Message, Result, bytes_of
 from ..order.catch_up import CatchUp
 from ..order.lanes import UNKEYED
-from ..runtime.interface import Runtime
-from .activities import Activities
+from ..runtime.interface import Activities, Runtime
 from .letter_store import Letter, LetterStore
-from .observer import Observer
 from .slots import Slots
 from .substitutes import Substitutes
 from .tries import Tries
@@ -25,14 +23,13 @@ HEAD_START_SECONDS = 3
 class RetryLoop:
     def __init__(self, runtime: Runtime, slots: Slots, letters: LetterStore, tries: Tries,
                  catch_up: CatchUp, substitutes: Substitutes, activities: Activities,
-                 observer: Observer, log: CauseLog) -> None:
+                 log: CauseLog) -> None:
         self._slots = slots
         self._letters = letters
         self._tries = tries
         self._catch_up = catch_up
         self._substitutes = substitutes
         self._activities = activities
-        self._observer = observer
         self._log = log
         self._woken = runtime.signal()
         self._runs_unreported = False
@@ -79,7 +76,7 @@ class RetryLoop:
             with self._log.catching(Event.RETRYING_FAILED):
                 message = to_message(letter.message_id, letter.body, letter.headers, letter.payload)
                 retry = self._retry(letter, message)
-                succeeded = (await self._observer.enclose("retry", message, retry)).verdict == "ack"
+                succeeded = (await self._tries.observed("retry", message, retry)).verdict == "ack"
         finally:
             self._catch_up.note_tried(letter.key, succeeded, letter.is_untried_redelivery)
             self._slots.release(was_for_letter=True)

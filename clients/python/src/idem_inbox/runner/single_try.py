@@ -3,11 +3,10 @@ from dataclasses import dataclass
 from functools import partial
 
 from ..database.conflicts import repeat_conflicts
-from ..database.consumer import Consumer
+from ..database.consumer import INBOXES, Consumer, choose_schema
 from ..database.driver import Driver, Loan
 from ..database.scope import query_in_claim_scope
 from ..database.time_limits import Job
-from ..hosting.startup import INBOXES, choose_schema
 from ..messages import tracing
 from ..messages.envelope import Envelope
 from ..messages.errors import ENDED, InvalidMessage, TransactionEnded, classify

@@ -1,6 +1,9 @@
 """One try of a message under a runner: it ends processed or stored."""
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass, field
 from functools import partial
+from typing import Literal
 
 from ..database.consumer import Consumer
 from ..database.driver import Loan
@@ -12,15 +15,18 @@ from ..messages import tracing
 from ..messages.envelope import Envelope
 from ..messages.errors import ENDED, RunnerStopped, TransactionEnded, classify
 from ..messages.events import CauseLog, Event
-from ..messages.types import ACKS, Message, Result, key_of
-from ..order.lanes import Lanes, Place
+from ..messages.types import ACKS, Call, Message, Result, key_of
+from ..order.lanes import InTurn, PublishingOrder
 from ..outbox.effects import EffectInProgress
 from ..outbox.outbox import Outbox
-from ..runtime.interface import Runtime, Signal
+from ..runtime.interface import Runtime
 from .handler import Handler
 from .letter_store import LetterStore
 
 BUSY_SECONDS = 1
+EXPECTED = {*ACKS, "mismatch", "out_of_order"}  # outcomes of any claim
+
+Observe = Callable[[Call], AbstractContextManager[object]]
 
 
 @dataclass(slots=True)
@@ -33,45 +39,58 @@ class Progress:
     late: list[Exception] = field(default_factory=list)
 
 
+def _must_claim_again(envelope: Envelope, job: Job, error: Exception) -> bool:
+    """Whether a failed claim is waited out, rather than counted against the message."""
+    kind = classify(error)
+    if kind == "invalid":
+        return False
+    # A letter is safe, so it need not hold a slot while its claim is merely refused.
+    return not envelope.is_letter or kind == "disconnected" or job.has_lost_connection(error)
+
+
 class Tries:
     def __init__(self, consumer: Consumer, handler: Handler, runtime: Runtime,
                  transactions: Transactions, letters: LetterStore, outbox: Outbox,
-                 log: CauseLog) -> None:
+                 observe: Observe | None, log: CauseLog) -> None:
         self._consumer = consumer
         self._handler = handler
-        self._runtime = runtime
         self._transactions = transactions
         self._letters = letters
         self._outbox = outbox
         self._log = log
-        self._publishing = Lanes()
-        self._keys_publishing: set[str] = set()
+        self._observe = observe
+        self._publishing = PublishingOrder(runtime.signal)
+
+    def observed(self, operation: Literal["process", "retry", "receive"], message: Message,
+                 work: Awaitable[Result]) -> Awaitable[Result]:
+        """Encloses work in the observe hook, whose failure must not decide a message's fate."""
+        if self._observe is None:
+            return work
+        return self._enclose(self._observe, Call(self._consumer.name, operation, [message]), work)
+
+    async def _enclose(self, observe: Observe, call: Call, work: Awaitable[Result]) -> Result:
+        entered = ExitStack()
+        with self._log.catching(Event.OBSERVE_FAILED):
+            entered.enter_context(observe(call))
+        try:
+            call.results.append(result := await work)
+            return result
+        finally:
+            with self._log.catching(Event.OBSERVE_FAILED):
+                entered.close()
 
     async def run(self, envelope: Envelope) -> Result:
         """If the outcome is out_of_order, the caller has to store the message."""
         with tracing.consumer_span(self._consumer.name, envelope) as span:
             if envelope.key:
-                result = await self._run_keyed(envelope, envelope.key)
+                result = await self._publishing.run_try(envelope.key, partial(self._run, envelope))
             else:
                 result = await self._run(envelope, None)
             if span and result.error:
                 tracing.record_failure(span, result.error)
             return result
 
-    async def _run_keyed(self, envelope: Envelope, key: str) -> Result:
-        """A letter's commit lets its key's next message run, which must not publish first."""
-        turn = self._runtime.signal()
-        self._publishing.join(place := Place(key, turn.set))
-        try:
-            # If it committed first, the rest of its line would follow, and each would hold a slot.
-            if key in self._keys_publishing:
-                await turn.wait(None)
-                turn.set()
-            return await self._run(envelope, turn)
-        finally:
-            self._publishing.leave(place)
-
-    async def _run(self, envelope: Envelope, turn_to_publish: Signal | None) -> Result:
+    async def _run(self, envelope: Envelope, in_turn: InTurn | None) -> Result:
         done, error = await self._transactions.persist(
             partial(self._commit, envelope, self._consumer.sql))
         if error or done.outcome == "mismatch":
@@ -80,24 +99,14 @@ class Tries:
             await self._letters.postpone(key_of(envelope.message), BUSY_SECONDS)
             return Result("retry", "busy")
         if done.job.has_sent or done.outcome == "duplicate":
-            await self._publish_in_turn(envelope, turn_to_publish)
+            publish = partial(self.publish_sent, envelope.message)
+            await (in_turn(publish) if in_turn else publish())
         if done.outcome == "claimed" and done.value is None and not done.late:
             return ACKS["claimed"]  # a frozen dataclass is slow to build
         late = done.late[0] if done.late else None
         if late:
             self._log.report(Event.CALLBACK_FAILED, late, envelope.message)
         return Result("ack", done.outcome, late, value=done.value)
-
-    async def _publish_in_turn(self, envelope: Envelope, turn: Signal | None) -> None:
-        if not (turn and envelope.key):
-            await self.publish_sent(envelope.message)
-            return
-        await turn.wait(None)
-        self._keys_publishing.add(envelope.key)
-        try:
-            await self.publish_sent(envelope.message)
-        finally:
-            self._keys_publishing.discard(envelope.key)
 
     async def publish_sent(self, message: Message) -> None:
         """What fails here is left to the sweeper."""
@@ -120,17 +129,12 @@ class Tries:
                 raise
             if done.outcome == "claimed":
                 return done, error
-            kind = classify(error)
-            if kind == "invalid" and sql is not self._consumer.bytes_sql:  # it may not be JSON
-                return await self._commit(envelope, self._consumer.bytes_sql)
-            # A letter is safe, so it need not hold a slot while its claim is refused.
-            is_refused = kind != "disconnected" and not job.has_lost_connection(error)
-            if kind == "invalid" or (envelope.is_letter and is_refused):
-                return done, error
-            raise
-        if done.outcome in ACKS or done.outcome in ("mismatch", "out_of_order"):
-            return done, None
-        if done.outcome == "busy" and envelope.is_letter:
+            if classify(error) == "invalid" and sql is not self._consumer.bytes_sql:
+                return await self._commit(envelope, self._consumer.bytes_sql)  # it may not be JSON
+            if _must_claim_again(envelope, job, error):
+                raise
+            return done, error
+        if done.outcome in EXPECTED or (done.outcome == "busy" and envelope.is_letter):
             return done, None
         unexpected = RuntimeError(f"the claim's outcome is {done.outcome}")
         if envelope.is_letter or done.outcome == "needs_reconciliation":  # which waiting cannot end

@@ -1,0 +1,28 @@
+"""A folder of the package imports only from those before it."""
+import ast
+from importlib.util import resolve_name
+from pathlib import Path
+
+import idem_inbox
+
+PACKAGE = Path(idem_inbox.__file__).parent
+LAYERS = ["messages", "runtime", "order", "database", "outbox", "hosting", "runner", "inbox",
+          "sources", "console"]
+
+
+def imported_names(path):
+    for node in ast.walk(ast.parse(path.read_text())):
+        if isinstance(node, ast.Import):
+            yield from (each.name for each in node.names)
+        elif isinstance(node, ast.ImportFrom):
+            module = resolve_name("." * node.level + (node.module or ""),
+                                  f"idem_inbox.{path.parent.name}")
+            yield from (f"{module}.{each.name}" for each in node.names)
+
+
+def test_imports_run_one_way():
+    files = list(PACKAGE.glob("*/*.py"))
+    assert {path.parent.name for path in files} == set(LAYERS)
+    for path in files:
+        later = tuple(f"idem_inbox.{name}." for name in LAYERS[LAYERS.index(path.parent.name) + 1:])
+        assert [name for name in imported_names(path) if f"{name}.".startswith(later)] == [], path
