@@ -45,7 +45,7 @@ def test_sqlalchemy_takes_sessions_and_connections(world):
         idem_inbox.sqlalchemy.send(tx, world.consumer, "out", "")
 
     engine = sqlalchemy.create_engine(
-        f"postgresql+psycopg{'' if SQLALCHEMY_2 else 2}://app@/extension",
+        f"postgresql+psycopg{'' if SQLALCHEMY_2 else 2}://app@/{EXTENSION}",
         poolclass=sqlalchemy.pool.NullPool)
     with engine.begin() as connection:
         send_in(connection)
