@@ -64,7 +64,11 @@ class PsycopgDriver(Driver):
         loan = PsycopgLoan(await self._pool.borrow())
         try:
             result = await work(loan)
-            await self._commit(loan)
+            if loan.pipelined:
+                await loan.pipelined.commit(self.runtime)
+            else:
+                block, loan.block = loan.block, None
+                await self.runtime.exit(block, None)
         except BaseException as error:
             try:
                 await self._roll_back(loan, error)
@@ -112,12 +116,6 @@ class PsycopgDriver(Driver):
     def close(self) -> None:
         self._pool.close()
         super().close()
-
-    def _commit(self, loan: PsycopgLoan) -> Awaitable[None]:
-        if loan.pipelined:
-            return loan.pipelined.commit(self.runtime)
-        block, loan.block = loan.block, None
-        return self.runtime.exit(block, None)
 
     async def _roll_back(self, loan: PsycopgLoan, error: BaseException) -> None:
         with suppress(Exception):  # the connection is then broken, which its pool notices

@@ -8,7 +8,7 @@ from typing import Self
 from . import headers as _headers
 from .names import stored_key, valid_id
 from .properties import from_note, to_note
-from .types import Id, Message, bytes_of, given_key, given_properties, key_of
+from .types import Id, Message, bytes_of, key_of
 
 ESCAPE = re.compile(rb"\\(\\|[0-3][0-7][0-7])")
 
@@ -68,9 +68,10 @@ class Envelope:
         mark = (_headers.NO_BODY if body is None
                 else _headers.TEXT_BODY if isinstance(body, str) else None)
         notes: dict[str, object] = {}
-        if (properties := given_properties(message)) and (note := to_note(properties)):
+        given = getattr(message, "__dict__", {})  # what its constructor has kept
+        if (properties := given.get("_idem_properties")) and (note := to_note(properties)):
             notes[_headers.PROPERTIES] = note
-        if key := stored_key(given_key(message)):
+        if key := stored_key(given.get("_idem_key")):
             notes[_headers.KEY] = key
         headers = _headers.encode_incoming(getattr(message, "headers", None), mark, notes)
         return cls(message, bytes_of(body) or b"", headers, key=key)

@@ -71,14 +71,6 @@ class Message:
 keep_in_copies(Message, key="_idem_key", properties="_idem_properties", redelivered="redelivered")
 
 
-def given_properties(message: Message) -> Properties | None:
-    return getattr(message, "__dict__", {}).get("_idem_properties")
-
-
-def given_key(message: Message) -> Id:
-    return getattr(message, "__dict__", {}).get("_idem_key")
-
-
 def has_ignored_key(message: Message) -> bool:
     """Whether a key was assigned, or is a subclass's field. This runs no property of a subclass."""
     attributes = getattr(message, "__dict__", {})

@@ -119,9 +119,9 @@ class Lifecycle(Service):
         try:
             if not self._is_started:
                 await self._await_start(is_patient=not delivery.only_store)
-            await self._activities.run(lambda: self._tries.observed(
-                "receive" if delivery.only_store else "process", delivery.envelope.message,
-                self._deliveries.run(delivery)))
+            await self._activities.run(partial(
+                self._tries.observed, "receive" if delivery.only_store else "process",
+                delivery.envelope.message, self._deliveries.run(delivery)))
         except BaseException as error:
             self._deliveries.leave(delivery, error)
             raise
