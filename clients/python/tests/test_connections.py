@@ -5,6 +5,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 
+import django.db
 import psycopg
 import pytest
 from psycopg_pool import AsyncConnectionPool
@@ -15,6 +16,7 @@ from idem_inbox import Message
 from idem_inbox.psycopg import AsyncRunner
 from idem_inbox.runtime.threads import run_blocking
 from relay import Relay
+from runners import Atomic
 from servers import EXTENSION
 
 WAITS_FOR_LOCK = "SELECT pg_advisory_xact_lock_shared(2)"
@@ -252,3 +254,23 @@ def test_a_wait_that_times_out_costs_an_async_pool_no_connection(no_loops):
             await exhaust_and_recover(pool, runner)
 
     asyncio.run(main())
+
+
+def test_an_effect_on_django_gets_a_working_connection(relay, world):
+    sent = []
+
+    async def handler(_tx, message):
+        message.send("email", message.id)
+
+    def email(mail):
+        with django.db.connections[rig.database].cursor() as cursor:
+            cursor.execute("SELECT")
+        sent.append(mail.body.decode())
+
+    rig = Atomic(EXTENSION, **relay.address)
+    with rig.closing:
+        rig.start(world.consumer, handler, effects={"email": email})
+        for name in "abcd":
+            rig.handle(Message(name))
+            relay.disconnect()
+    assert sent == list("abcd")

@@ -7,7 +7,7 @@ from django.db import connections
 
 from ..runtime.threads import ThreadRuntime
 from .django_adapter import DjangoAdapter
-from .django_internals import close_from_any_thread, close_if_broken
+from .django_internals import close_from_any_thread, close_if_broken, close_unless_usable
 from .driver import Driver, Loan
 from .interface import Rows, T
 
@@ -81,6 +81,12 @@ class DjangoDriver(Driver):
             from .pool import ApplicationPool  # without a pool, Django may be on psycopg2
 
             await ApplicationPool(pool, self.runtime).drop_spares()
+
+    def begin_callback(self) -> None:
+        """An effect that failed on a connection from before an outage would need an operator."""
+        for connection in connections.all():
+            if connection.connection is not None:
+                close_unless_usable(connection)
 
     def end_callback(self) -> None:
         """Closes this thread's broken and pooled connections, as Django does after a request."""

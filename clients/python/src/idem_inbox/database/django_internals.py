@@ -1,4 +1,5 @@
 """What the package reads and calls on Django's connections beyond their documented interface."""
+from contextlib import suppress
 from typing import Any
 
 from ..messages.log import log_unsupported
@@ -15,6 +16,14 @@ def close_if_broken(wrapper: Any) -> None:
     except AttributeError:
         log_unsupported("django", "each transaction opens a new connection")
         wrapper.close()
+
+
+def close_unless_usable(wrapper: Any) -> None:
+    """Asks the server. A connection that cannot be asked is closed too."""
+    with suppress(AttributeError, NotImplementedError):
+        if wrapper.is_usable():
+            return
+    wrapper.close()
 
 
 def close_from_any_thread(wrapper: Any) -> None:

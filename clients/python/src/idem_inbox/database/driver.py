@@ -69,8 +69,11 @@ class Driver(ABC):
     async def drop_spares(self) -> None:
         """Keeps the connections that are idle now from being lent again."""
 
+    def begin_callback(self) -> None:  # noqa: B027
+        """Prepares this thread for a callback that may use the library outside a transaction."""
+
     def end_callback(self) -> None:  # noqa: B027
-        """Cleans up after a callback that may have used the library outside a transaction."""
+        """Cleans up after such a callback."""
 
     def close(self) -> None:
         """Ends the connections and threads that it has started."""

@@ -101,6 +101,7 @@ class TimeLimits:
     async def callback(self, call: Callable[[], Awaitable[object]]) -> object:
         """Runs the application's code outside a transaction."""
         try:
+            self._driver.begin_callback()
             return await call()
         finally:
             self._driver.end_callback()
