@@ -34,6 +34,22 @@ assert client.post("/hook", "Emma", "text/plain", HTTP_WEBHOOK_ID="1").status_co
 while not shop.models.Reservation.objects.exists():
     time.sleep(0.01)
 """
+# The runner must have stopped before the exit hooks, which Uvicorn does not run.
+ASGI_SERVER = """
+import asgi, asyncio, asgiref.testing, shop.views
+async def main():
+    lifespan = asgiref.testing.ApplicationCommunicator(asgi.application, {"type": "lifespan"})
+    await lifespan.send_input({"type": "lifespan.startup"})
+    assert await lifespan.receive_output(60) == {"type": "lifespan.startup.complete"}
+    request = asgiref.testing.ApplicationCommunicator(asgi.application, {
+        "type": "http", "method": "POST", "path": "/hook", "headers": [(b"webhook-id", b"2")]})
+    await request.send_input({"type": "http.request", "body": b"Dune"})
+    assert (await request.receive_output(60))["status"] == 202
+    await lifespan.send_input({"type": "lifespan.shutdown"})
+    assert await lifespan.receive_output(60) == {"type": "lifespan.shutdown.complete"}
+    assert shop.views.runner.status().state == "stopped"
+asyncio.run(main())
+"""
 # Two children, as under Celery's default worker, get the same tasks.
 PREFORK = """
 import multiprocessing
@@ -130,6 +146,7 @@ def test_django_starts_the_runner_only_in_a_server(inbox_database, tmp_path):
     files = {
         "site_settings.py": SETTINGS, "urls.py": URLS, "shop/tests.py": example("TestCase"),
         "shop/views.py": "from .models import Reservation\n" + example("def webhook"),
+        "asgi.py": "from django.core.asgi import get_asgi_application\n" + example("asgi.py"),
         "wsgi.py": "from django.core.wsgi import get_wsgi_application\n" + example("wsgi.py")}
     for name, text in files.items():
         (tmp_path / name).write_text(text)
@@ -139,6 +156,7 @@ def test_django_starts_the_runner_only_in_a_server(inbox_database, tmp_path):
     python("-m", "django", "migrate")
     python("-m", "django", "test", "--noinput", "shop.tests.WebhookTest")
     python("-c", POST)
+    python("-c", ASGI_SERVER)
 
 
 def test_process_and_celery(run):

@@ -1,0 +1,21 @@
+"""ASGI's lifespan protocol, for an application that lacks it."""
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+from .interface import HostedInThreads
+
+Application = Callable[[Any, Any, Any], Awaitable[None]]
+
+
+async def serve_lifespan(receive: Callable[[], Awaitable[Any]],
+                         send: Callable[[Any], Awaitable[None]],
+                         services: Sequence[HostedInThreads]) -> None:
+    """The server sends the shutdown event once its requests have ended."""
+    while (await receive())["type"] == "lifespan.startup":
+        await send({"type": "lifespan.startup.complete"})
+    # A thread for each, so that their grace periods do not add up.
+    with ThreadPoolExecutor(len(services)) as threads:
+        await asyncio.gather(*(asyncio.wrap_future(threads.submit(each.stop)) for each in services))
+    await send({"type": "lifespan.shutdown.complete"})
