@@ -7,7 +7,7 @@ import idem_inbox
 
 PACKAGE = Path(idem_inbox.__file__).parent
 LAYERS = ["messages", "runtime", "order", "database", "outbox", "hosting", "runner", "inbox",
-          "sources", "console"]
+          "sources", "relay_command", "console"]
 
 
 def imported_names(path):
