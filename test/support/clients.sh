@@ -3,9 +3,15 @@
 
 export PYTHONPATH=$top/clients/python/src${PYTHONPATH:+:$PYTHONPATH}
 
-# What building the Node.js package takes; add it to sandbox_npm.
-node_client_tools=$(sed -n '/"devDependencies"/,/}/s/^ *"\(.*\)": "\(.*\)",\?$/\1@\2/p' \
-    "$top/clients/node/package.json" | tr '\n' ' ')
+# node_dependencies PATTERN: the package's devDependencies whose names match, as NAME@VERSION.
+node_dependencies()
+{
+    sed -En '/"devDependencies"/,/}/s#^ *"('"$1"')": "(.*)",?$#\1@\2#p' \
+        "$top/clients/node/package.json" | tr '\n' ' '
+}
+
+# What building the Node.js package and running it on node-postgres takes; add it to sandbox_npm.
+node_client_tools=$(node_dependencies '@electric-sql/pglite|@types/.*|amqplib|pg|typescript')
 
 # Builds the tarball into $sandbox/packages, and unpacks it in the copy of the work tree.
 install_node_client()

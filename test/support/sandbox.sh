@@ -199,6 +199,7 @@ pack_sources()
     tar -C "$top" -cf - --exclude=./.git --exclude='*.o' --exclude='*.so' \
         --exclude='*.bc' --exclude=./log --exclude=output_iso --exclude='./*.zip' \
         --exclude=./results --exclude='./tmp_check*' --exclude='./regression.*' \
+        --exclude=./clients/node/{node_modules,dist} \
         --exclude=obj --warning=no-file-changed . || [ $? -eq 1 ]
 }
 

@@ -19,9 +19,10 @@ const { Kysely, PostgresDialect } = require('kysely');
 const { Client, Pool } = require('pg');
 const { Sequelize } = require('sequelize');
 const {
-  ADAPTERS, SERVER, newPool, nothing, startRelay, testDrivers, testPool, verdicts,
+  ADAPTERS, newPool, nothing, startRelay, testDrivers, testPool, verdicts,
 } = require('./drivers');
 const { newPrisma } = require('./prisma');
+const { DATABASES, NEEDS_BOUNCER, SERVER } = require('./servers');
 
 const effect = pgTable('effect', { body: text() });
 
@@ -113,7 +114,7 @@ testPool("Prisma's time limit holds back only the slow message", async ({ databa
 });
 
 test('an adapter that could not commit is refused', async () => {
-  const pool = newPool('extension');
+  const pool = newPool(DATABASES.extension);
   const kysely = new Kysely({ dialect: new PostgresDialect({ pool }) });
   assert.throws(() => fromDrizzle(drizzle(new Client())), UsageError);
   assert.throws(() => fromKysely(kysely), UsageError);
@@ -165,5 +166,5 @@ for (const [name, makeAdapter] of Object.entries(ADAPTERS)) {
     await Promise.all([...'cde'].map(deliver));
     assert.deepEqual(await effects(), [...'abcde']);
     await pool.end();
-  });
+  }, NEEDS_BOUNCER);
 }

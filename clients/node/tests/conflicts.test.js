@@ -4,6 +4,7 @@
 const assert = require('node:assert/strict');
 const { DataTypes, OptimisticLockError, Sequelize } = require('sequelize');
 const { testPool } = require('./drivers');
+const { SUPERUSER } = require('./servers');
 
 /** Returns how often process() and a runner call the handler, which gets the number of the call. */
 async function countRuns({ inbox, runner, execute }, id, handler) {
@@ -19,7 +20,7 @@ const mismatch = (expected, actual) => named('OptimisticLockVersionMismatchError
   `The optimistic lock on entity Book failed, version ${expected} was expected, but is actually ${actual}.`);
 
 testPool('a row that is gone is a failure, not a conflict', async (world) => {
-  const sequelize = new Sequelize(world.database, process.env.PGUSER, null, {
+  const sequelize = new Sequelize(world.database, SUPERUSER, null, {
     dialect: 'postgres', host: process.env.PGHOST, port: process.env.PGPORT, logging: false,
   });
   const Book = sequelize.define('gone_book', { title: DataTypes.TEXT }, { version: true });

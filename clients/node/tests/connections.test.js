@@ -9,9 +9,10 @@ const { Inbox, Runner } = require('idem-inbox');
 const { fromPool } = require('idem-inbox/pg');
 const { fromPrisma } = require('idem-inbox/prisma');
 const {
-  DRIVERS, SERVER, deferred, newPool, nothing, startRelay, testDrivers, testPool, until,
+  DRIVERS, deferred, newPool, nothing, startRelay, testDrivers, testPool, until,
 } = require('./drivers');
 const { newPrisma } = require('./prisma');
+const { BOUNCER, NEEDS_BOUNCER, SERVER } = require('./servers');
 
 const SHORT = { timeLimitMs: 1000 };
 
@@ -42,7 +43,7 @@ function discardingAdapter(pool) {
 }
 
 function behindPgBouncer({ options }) {
-  return fromPool(newPool(options.database, { ...options, port: process.env.BOUNCER_PORT }));
+  return fromPool(newPool(options.database, { ...options, ...BOUNCER }));
 }
 
 /** The package has to find the connections of these by itself. */
@@ -221,7 +222,7 @@ testPool('a claim that waits for a lock leaves no server processes behind', (wor
     }
     await handled;
     await processed('a');
-  }));
+  }), NEEDS_BOUNCER);
 
 testDrivers('one spare connection serves everything else while all handlers hang', (world) => onEach(
   world, { pg: fromPool, ownAdapter }, async ({ runner, pool, processed, record }) => {
@@ -309,4 +310,4 @@ testDrivers('nothing is acknowledged while the synchronous standby is away', asy
     await awaitStandby('');
     await Promise.all(consumers.map((consumer) => consumer.stop()));
   }
-}, DRIVERS.slice(1, 2));
+}, DRIVERS.slice(1, 2), NEEDS_BOUNCER);

@@ -15,6 +15,7 @@ const { fromPrisma } = require('idem-inbox/prisma');
 const { CamelCasePlugin, Kysely, ParseJSONResultsPlugin, PostgresDialect } = require('kysely');
 const { Client, Pool } = require('pg');
 const { newPrisma } = require('./prisma');
+const { BOUNCER, DATABASES } = require('./servers');
 
 function newPool(database, options) {
   const pool = new Pool({ database, user: 'app', ...options });
@@ -33,19 +34,25 @@ const ADAPTERS = {
   Prisma: (pool) => fromPrisma(newPrisma(pool), { maxWait: 60_000, timeout: 120_000 }),
 };
 
-const bouncer = { host: '127.0.0.1', port: process.env.BOUNCER_PORT };
+function driver(library, edition, bouncer) {
+  const adapter = ADAPTERS[library](newPool(DATABASES[edition], bouncer));
+  return { name: bouncer ? `${library} behind PgBouncer` : library, edition, adapter };
+}
+
+/** Without a PgBouncer, all of them connect directly. */
 const DRIVERS = [
-  ['pg', 'extension', fromPool(newPool('extension'))],
-  ['pg behind PgBouncer', 'portable', fromPool(newPool('portable', bouncer))],
-  ['Drizzle', 'portable', ADAPTERS.Drizzle(newPool('portable'))],
-  ['Kysely behind PgBouncer', 'extension', ADAPTERS.Kysely(newPool('extension', bouncer))],
-  ['Prisma behind PgBouncer', 'extension', ADAPTERS.Prisma(newPool('extension', bouncer))],
+  driver('pg', 'extension'),
+  driver('pg', 'portable', BOUNCER),
+  driver('Drizzle', 'portable'),
+  driver('Kysely', 'extension', BOUNCER),
+  driver('Prisma', 'extension', BOUNCER),
 ];
 
 /** Runs the body on each driver, with a new consumer. */
-function testDrivers(title, body, drivers = DRIVERS) {
-  for (const [name, database, adapter] of drivers) {
-    test(`${name}, ${database}: ${title}`, async (t) => {
+function testDrivers(title, body, drivers = DRIVERS, testOptions = {}) {
+  for (const { name, edition, adapter } of drivers) {
+    test(`${name}, ${edition}: ${title}`, testOptions, async (t) => {
+      const database = DATABASES[edition];
       const consumer = randomUUID();
       const other = new Client({ database });
       await other.connect();
@@ -61,7 +68,7 @@ function testDrivers(title, body, drivers = DRIVERS) {
       const logged = [];
       const logger = { warn: (text) => logged.push(`warn ${text}`), error: (text) => logged.push(`error ${text}`) };
       await body({
-        t, adapter, database, consumer, other, expand, execute, value, logged,
+        t, adapter, edition, database, consumer, other, expand, execute, value, logged,
         inbox: (options, own = adapter) => new Inbox(
           own, consumer, { schema: 'In box', pauseMs: 0, logger, ...options }),
         runner(handler, options, own = adapter) {
@@ -81,7 +88,7 @@ function testDrivers(title, body, drivers = DRIVERS) {
 }
 
 /** For what depends on neither the driver nor the edition. */
-const testPool = (title, body) => testDrivers(title, body, DRIVERS.slice(0, 1));
+const testPool = (title, body, testOptions) => testDrivers(title, body, DRIVERS.slice(0, 1), testOptions);
 
 const nothing = () => {};
 const throwing = (error) => () => { throw error; };
@@ -136,9 +143,7 @@ async function startRelay(t, target, address = { host: '127.0.0.1', port: 0 }) {
   };
 }
 
-const SERVER = { path: `${process.env.PGHOST}/.s.PGSQL.${process.env.PGPORT}` };
-
 module.exports = {
-  ADAPTERS, DRIVERS, SERVER, deferred, never, newPool, nothing, startRelay, testDrivers, testPool,
+  ADAPTERS, DRIVERS, deferred, never, newPool, nothing, startRelay, testDrivers, testPool,
   throwing, until, verdicts,
 };

@@ -9,6 +9,7 @@ const { fromPool } = require('idem-inbox/pg');
 const {
   deferred, newPool, nothing, testDrivers, testPool, throwing, verdicts,
 } = require('./drivers');
+const { SUPERUSER } = require('./servers');
 
 const ALL_BYTES = Buffer.from([...Array(256).keys(), ...Buffer.from('\\000')]);
 const REPLAY = 'SELECT idem_replay($consumer)';
@@ -195,7 +196,7 @@ testDrivers('a mistake in the setup is logged with its remedy', async ({ inbox, 
     await inbox({ schema }).runDue(nothing);
     assert.match(logged.pop(), /retryDue\(\) failed.*Install the inbox, or pass its schema/);
   }
-  await execute("SELECT idem_register($consumer, owner => 'postgres')");
+  await execute(`SELECT idem_register($consumer, owner => '${SUPERUSER}')`);
   assert.equal((await inbox().process({ id: 'a' }, nothing)).verdict, 'retry');
   assert.match(logged.pop(), /permission denied|owner|belongs/);
 });

@@ -6,8 +6,10 @@ const { execFile } = require('node:child_process');
 const { once } = require('node:events');
 const { readFileSync } = require('node:fs');
 const { createServer } = require('node:net');
+const { test } = require('node:test');
 const { promisify } = require('node:util');
-const { newPool, testPool, until } = require('./drivers');
+const { newPool, until } = require('./drivers');
+const { DATABASES } = require('./servers');
 
 const page = readFileSync(`${__dirname}/../../../docs/guides/node.md`, 'utf8');
 const examples = [...page.matchAll(/^```js\n(.*?)^```/gms)].map(([, code]) => code);
@@ -20,8 +22,8 @@ async function freePort() {
   return port;
 }
 
-testPool("the guide's examples run", async ({ t, execute, consumer: database }) => {
-  await execute(`CREATE DATABASE "${database}" OWNER app`);
+test("the guide's examples run", async (t) => {
+  const database = DATABASES.guide;
   const run = (code, env) => promisify(execFile)(process.execPath, ['--input-type=module', '-e', code],
     { cwd: __dirname, env: { ...process.env, PGUSER: 'app', PGDATABASE: database, ...env } });
   const scripts = examples.filter((code) => !/rabbitmq|createServer/.test(code));

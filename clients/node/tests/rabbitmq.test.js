@@ -9,11 +9,13 @@ const { connect } = require('amqplib');
 const { Runner, UsageError } = require('idem-inbox');
 const { fromPool } = require('idem-inbox/pg');
 const { consume, consumeAll, relay } = require('idem-inbox/rabbitmq');
-const { SERVER, newPool, nothing, startRelay, testPool, until } = require('./drivers');
+const { newPool, nothing, startRelay, testPool, until } = require('./drivers');
+const { DATABASES, NEEDS_BROKER, SERVER } = require('./servers');
 
 const QUORUM = { arguments: { 'x-queue-type': 'quorum', 'x-delivery-limit': 20 } };
 const { AMQP_URL } = process.env;
-assert.ok(AMQP_URL, 'AMQP_URL must name a throw-away broker');
+
+const testBroker = (title, body) => testPool(title, body, NEEDS_BROKER);
 
 /** Declares a queue with the consumer's name. */
 async function openBroker({ t, consumer: queue }) {
@@ -43,7 +45,7 @@ function start({ t, adapter, consumer, logged }, url, handler, options) {
 
 const insert = (tx, { id }) => tx.query('INSERT INTO effect VALUES ($1)', [id]);
 
-testPool('messages are processed or stored, and what they send is published', async (world) => {
+testBroker('messages are processed or stored, and what they send is published', async (world) => {
   const { value, listed, logged } = world;
   const { channel, queue, put } = await openBroker(world);
   const { queue: out } = await channel.assertQueue('', { exclusive: true });
@@ -69,7 +71,7 @@ testPool('messages are processed or stored, and what they send is published', as
   assert.equal(await channel.get(queue), false);
 });
 
-testPool('it subscribes when the database is there, and again after any loss', async (world) => {
+testBroker('it subscribes when the database is there, and again after any loss', async (world) => {
   const { t, database, effects, logged } = world;
   const { channel, queue, put, consumers } = await openBroker(world);
   const url = new URL(AMQP_URL);
@@ -123,7 +125,7 @@ async function terminate({ t, database, consumer }, graceMs) {
   assert.deepEqual(await once(child, 'exit'), [0, null]);
 }
 
-testPool('SIGTERM ends the process with status 0, even if a handler hangs', async (world) => {
+testBroker('SIGTERM ends the process with status 0, even if a handler hangs', async (world) => {
   const { channel, queue, put } = await openBroker(world);
   put('finishes');
   await terminate(world, 600_000);
@@ -133,8 +135,8 @@ testPool('SIGTERM ends the process with status 0, even if a handler hangs', asyn
   assert.deepEqual([await world.effects(), left.properties.messageId], [['finishes'], 'hangs']);
 });
 
-test('what cannot work is refused, without quoting the password', async () => {
-  const database = fromPool(newPool('extension'));
+test('what cannot work is refused, without quoting the password', NEEDS_BROKER, async () => {
+  const database = fromPool(newPool(DATABASES.extension));
   for (const [url, queue, options] of [
     [undefined, 'q'], ['http://guest:secret@127.0.0.1', 'q'], [AMQP_URL, undefined],
     [AMQP_URL, 'q', { schema: 'missing' }], [AMQP_URL, 'q', { slots: 0 }],
@@ -145,7 +147,7 @@ test('what cannot work is refused, without quoting the password', async () => {
   }
 });
 
-testPool('what cannot start stops the rest', async (world) => {
+testBroker('what cannot start stops the rest', async (world) => {
   const { queue } = await openBroker(world);
   const runner = new Runner(world.adapter, queue, nothing);
   const withoutInbox = { database: world.adapter, schema: 'missing' };
@@ -156,7 +158,7 @@ testPool('what cannot start stops the rest', async (world) => {
   await assert.rejects(relay(AMQP_URL, 'web', withoutInbox), UsageError);
 });
 
-testPool('an id from a rounded header parks the message instead of dropping it', async (world) => {
+testBroker('an id from a rounded header parks the message instead of dropping it', async (world) => {
   const { value, effects, logged } = world;
   const { put } = await openBroker(world);
   for (const seq of [2n ** 60n, 2n ** 60n + 1n, 7n]) put('same', { seq: { '!': 'long', value: seq } });
@@ -166,7 +168,7 @@ testPool('an id from a rounded header parks the message instead of dropping it',
   assert.match(logged.join(), /amqplib rounds it.*message 'substitute:.*seq exceeds 53 bits/);
 });
 
-testPool('toMessage may spread the delivery, but excludes findId', async (world) => {
+testBroker('toMessage may spread the delivery, but excludes findId', async (world) => {
   const { put, queue } = await openBroker(world);
   const toMessage = (delivery) => ({ ...delivery, id: 'own', body: delivery.content });
   const options = { toMessage, signal: AbortSignal.abort() };

@@ -5,6 +5,7 @@ const assert = require('node:assert/strict');
 const { RunnerStopped } = require('idem-inbox');
 const { fromPool } = require('idem-inbox/pg');
 const { DRIVERS, never, newPool, nothing, testDrivers, testPool, until } = require('./drivers');
+const { SUPERUSER } = require('./servers');
 
 const testEditions = (title, body) => testDrivers(title, body, DRIVERS.slice(0, 2));
 const receiveMany = (count) =>
@@ -48,9 +49,9 @@ testDrivers('a try that outlasts the grace period is cut off, and is no crash', 
 });
 
 testEditions('start() waits until a claim would work, and leaves no trace', async (world) => {
-  const { consumer, database, runner, execute, value, logged } = world;
+  const { consumer, edition, database, runner, execute, value, logged } = world;
   const role = `"${consumer}"`;
-  const autoRegister = (state) => database === 'extension'
+  const autoRegister = (state) => edition === 'extension'
     ? `ALTER ROLE ${role} SET idem_inbox.auto_register = ${state}`
     : `UPDATE idem_setting SET auto_register = '${state}'`;
   await execute('CALL idem_unregister($consumer)');
@@ -62,7 +63,7 @@ testEditions('start() waits until a claim would work, and leaves no trace', asyn
     [/permission denied .*idem_grant/, "SELECT idem_grant($consumer, 'consumer')"],
     [/read-only/, `ALTER ROLE ${role} RESET default_transaction_read_only`],
     [/is not registered/,
-      `SELECT idem_register($consumer, owner => 'postgres'); ${autoRegister('on')}`],
+      `SELECT idem_register($consumer, owner => '${SUPERUSER}'); ${autoRegister('on')}`],
     [/permission denied for consumer/, 'SELECT idem_register($consumer, owner => $consumer)'],
   ]) {
     await until(() => cause.test(logged.at(-1)));
@@ -70,7 +71,7 @@ testEditions('start() waits until a claim would work, and leaves no trace', asyn
   }
   await started;
   const counters = ['idem_failing', '(SELECT * FROM idem_stats WHERE rolled_back + duplicate > 0)'];
-  for (const rows of ['idem_inbox', ...database === 'extension' ? counters : []]) {
+  for (const rows of ['idem_inbox', ...edition === 'extension' ? counters : []]) {
     assert.equal(await value(`SELECT count(*)::int FROM ${rows} r WHERE consumer = $consumer`), 0);
   }
 

@@ -11,8 +11,7 @@ declare -A sources=(
               clients/dotnet/IdemInbox.EntityFrameworkCore portable/idem_inbox.sql portable/prelude.sql"
 )
 
-node_modules="$node_client_tools pg@8.23.1 kysely@0.28.20 drizzle-orm@0.45.4 \
-    @prisma/client@7.10.1 @prisma/adapter-pg@7.10.1"
+node_modules="$node_client_tools $(node_dependencies 'kysely|drizzle-orm|@prisma/.*')"
 
 # archive COMMIT PATH...: an empty COMMIT is the work tree.  Equal files give equal archives.
 archive()
