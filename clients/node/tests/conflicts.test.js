@@ -38,10 +38,11 @@ testPool("TypeORM's errors that no repeat can fix are failures", async (world) =
   assert.deepEqual(await countRuns(world, 'b', () => { throw misuse; }), [3, 1]);
 });
 
-testPool('a conflict is repeated while the version changes, or is unknown', async (world) => {
+testPool('a conflict is repeated while the version changes, is yet to come, or is unknown', async (world) => {
   const makers = [
     (version) => new OptimisticLockError({ modelName: 'book', where: { id: 7n, version } }),
     (version) => mismatch(version, version + 1),
+    () => mismatch(10, 9),
     () => new OptimisticLockError({ modelName: 'book', where: {} }),
   ];
   for (const [id, make] of makers.entries()) {

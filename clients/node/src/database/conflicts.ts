@@ -3,6 +3,7 @@
 // An ORM reports the same optimistic conflict whether a row has changed or is gone. A handler that
 // expected version 3 of a changed row reads it again, and then expects version 4. If it expects
 // version 3 once more, the row is gone or the version comes from the message, and no repeat helps.
+// The exception is a row that has yet to reach that version, which only TypeORM's error shows.
 
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
@@ -21,6 +22,12 @@ function isOptimistic({ name }: Record<string, unknown>): boolean {
 function expectationOf({ name, message, modelName, where }: Record<string, unknown>): unknown {
   if (name === 'OptimisticLockVersionMismatchError') return message; // TypeORM
   return Object.keys(where ?? {}).length > 0 ? [modelName, where] : undefined; // Sequelize
+}
+
+/** Another slot may be about to commit the version that the handler expects. */
+function isEarly({ message }: Record<string, unknown>): boolean {
+  const [, expected, actual] = /version (\d+) was expected, but is actually (\d+)/.exec(String(message)) ?? [];
+  return Number(expected) > Number(actual);
 }
 
 /** The conflicts of one piece of work. */
@@ -42,6 +49,7 @@ export class Conflicts {
     if (SERIALIZATION_OR_DEADLOCK.includes(sqlstate(error))) return true;
     const conflict = causes(error).find(isOptimistic);
     if (!conflict) return false;
+    if (isEarly(conflict)) return true;
     const previous = this.lastExpectation;
     this.lastExpectation = expectationOf(conflict);
     return previous === undefined || !isDeepStrictEqual(previous, this.lastExpectation);
