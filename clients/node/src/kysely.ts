@@ -53,7 +53,8 @@ export function fromKysely<Tx extends Executor>(db: Kysely<Tx>, pool: Pool): Ada
   }
 
   return {
-    transaction: (work) => libraryTransaction(transact, work),
+    transaction: libraryTransaction<Tx>(
+      transact, { library: 'Kysely', remedy: 'Pass the pool that its PostgresDialect uses.' }),
     query,
     maxConnections: (pool as Partial<Pool>).options?.max,
   };

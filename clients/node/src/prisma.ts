@@ -1,7 +1,7 @@
 // The adapter for Prisma 7 with @prisma/adapter-pg.
 
 import { libraryTransaction } from './database/lending.js';
-import { interceptPoolOf } from './database/prisma_pool.js';
+import { interceptPoolOf } from './database/prisma_internals.js';
 import { UsageError } from './messages/errors.js';
 import { sendWith } from './outbox/request.js';
 import type { Adapter, Send } from './types.js';
@@ -59,7 +59,8 @@ export function fromPrisma<Tx extends Executor>(
   }
 
   return {
-    transaction: (work) => libraryTransaction(transact, work),
+    transaction: libraryTransaction<Tx>(
+      transact, { library: 'Prisma', remedy: 'Use Prisma 7 with @prisma/adapter-pg.' }),
     query,
   };
 }

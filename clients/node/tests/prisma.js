@@ -23,4 +23,5 @@ const PrismaClient = getPrismaClient({
   },
 });
 
+exports.PrismaClient = PrismaClient;
 exports.newPrisma = (pool) => new PrismaClient({ adapter: new PrismaPg(pool) });

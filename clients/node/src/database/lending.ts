@@ -6,6 +6,7 @@
 
 import { AsyncLocalStorage } from 'node:async_hooks';
 import type { Pool, PoolClient } from 'pg';
+import { warnOfLibrary } from '../messages/log_text.js';
 import type { Adapter } from '../types.js';
 import { Loan } from './loan.js';
 import { PgPool } from './pg_pool.js';
@@ -48,17 +49,33 @@ export function ownTransaction<Tx>(onLoan: OnLoan<Tx>): Adapter<Tx>['transaction
   return transaction;
 }
 
-/** Runs the transaction of a library whose pool is intercepted. */
-export async function libraryTransaction<Tx, T>(
-  transact: Transact<Tx, T>, work: Work<Tx, T>,
-): Promise<T> {
-  if (offeredLoan()) return transact(work);
-  const loan = new Loan();
-  try {
-    return await offering(loan, transact, work);
-  } finally {
-    await loan.end();
-  }
+/**
+ * Makes the transaction function of a library whose pool is intercepted. It warns once if the
+ * library has begun a transaction without taking up the loan.
+ */
+export function libraryTransaction<Tx>(
+  transact: Adapter<Tx>['transaction'], { library, remedy }: { library: string; remedy: string },
+): Adapter<Tx>['transaction'] {
+  let hasWarned = false;
+  const checking = <T>(loan: Loan, work: Work<Tx, T>) => (tx: Tx) => {
+    if (loan.canBorrow && !hasWarned) {
+      hasWarned = true;
+      warnOfLibrary(`cannot reach ${library}'s connections, so it cannot discard one whose ROLLBACK ` +
+        `was lost, and a later transaction may commit failed work. ${remedy}`);
+    }
+    return work(tx);
+  };
+
+  return async <T>(work: Work<Tx, T>) => {
+    const offered = offeredLoan();
+    if (offered) return transact(checking(offered, work));
+    const loan = new Loan();
+    try {
+      return await offering<Tx, T>(loan, transact, checking(loan, work));
+    } finally {
+      await loan.end();
+    }
+  };
 }
 
 /** Has pool.connect() take up a loan that is on offer. */

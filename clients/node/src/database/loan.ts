@@ -1,7 +1,8 @@
 // One transaction's hold on a connection of a node-postgres pool. The connection goes back only if
 // it is idle and that transaction has ended, and is destroyed otherwise.
 
-import { type PgConnection, destroySocket } from './pg_connection.js';
+import type { PgConnection } from './pg_connection.js';
+import { destroySocket } from './pg_internals.js';
 import type { PgPool } from './pg_pool.js';
 
 /** Another user of the pool may have just begun to connect. */

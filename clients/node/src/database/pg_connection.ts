@@ -1,12 +1,14 @@
 // A node-postgres client, and what the server's answers tell about its state.
 
 import { randomUUID } from 'node:crypto';
-import { Socket } from 'node:net';
-import type { Connection, PoolClient } from 'pg';
+import type { PoolClient } from 'pg';
 import { isConnectionLost, sqlstate } from '../messages/errors.js';
 import { settlesWithin } from '../timers.js';
 import { requestCancel } from './pg_cancel.js';
 import { FirstQuery, type FirstStatement, type Parameter, type TextRow } from './pg_first_query.js';
+import {
+  cancelKeyOf, isReady, listenToServer, socketOf, takesCustomQueries, whenReady,
+} from './pg_internals.js';
 
 /** The key under which the transactions of fromPool() and fromDrizzle() have their PgConnection. */
 export const DIRECT = Symbol('direct');
@@ -15,22 +17,6 @@ const BEGINS_TRANSACTION = /^(BEGIN|START TRANSACTION)/;
 const ENDS_TRANSACTION = /^(COMMIT|ROLLBACK|PREPARE TRANSACTION)/;
 const NO_SUCH_STATEMENT = '26000';
 const READY_AFTER_ERROR_MS = 1000;
-
-/** The native client has no connection, and so tells nothing. */
-interface Internals {
-  connection?: Connection;
-  readyForQuery?: boolean;
-  pipeline?: boolean;
-  processID?: number;
-  secretKey?: number;
-  host?: string;
-  port?: number;
-}
-
-/** A wrapper may sit on the prototype, where only its source tells it from the driver's method. */
-function hasOriginalQuery(client: PoolClient): boolean {
-  return client.query.toString().includes('_pulseQueryQueue');
-}
 
 export class PgConnection {
   commitQuery = 'COMMIT';
@@ -47,25 +33,24 @@ export class PgConnection {
   private canPrepare: boolean | undefined;
   /** The prepared statements, by their texts. */
   private readonly statements = new Map<string, { name: string; exists: boolean }>();
-  private readonly internals: Internals;
 
   constructor(readonly client: PoolClient) {
-    this.internals = client;
     // Without a listener, a lost connection would also end the process.
     client.on('error', () => { this.isBroken = true; });
-    this.internals.connection
-      ?.on('errorMessage', (error: unknown) => {
+    listenToServer(client, {
+      onError: (error) => {
         this.hasSeenTrouble = this.isRecovering = true;
         this.isBroken ||= isConnectionLost(error) && Reflect.get(Object(error), 'severity') !== 'ERROR';
-      })
-      .on('commandComplete', ({ text }: { text: string }) => {
+      },
+      onCommand: ({ text }) => {
         this.hasBegun ||= BEGINS_TRANSACTION.test(text);
         this.hasSeenTrouble ||= ENDS_TRANSACTION.test(text);
-      })
-      .on('readyForQuery', ({ status }: { status: string }) => {
+      },
+      onReady: ({ status }) => {
         this.status = status;
         this.isRecovering = false;
-      });
+      },
+    });
   }
 
   /** Call it for each new transaction. */
@@ -76,7 +61,7 @@ export class PgConnection {
 
   /** Whether the server owes an answer. */
   get isBusy(): boolean {
-    return this.internals.readyForQuery === false;
+    return isReady(this.client) === false;
   }
 
   get isReusable(): boolean {
@@ -87,15 +72,7 @@ export class PgConnection {
 
   /** Whether the server's answers show that the transaction is still open, and without an error. */
   get isCertainlyIntact(): boolean {
-    return !this.hasSeenTrouble && this.internals.readyForQuery === true;
-  }
-
-  /** Pipeline mode refuses them, and a wrapper of query() may expect a promise, or look for BEGIN. */
-  get takesCustomQueries(): boolean {
-    const { connection, pipeline } = this.internals;
-    // Early versions 8 have a writer of their own, which mangles messages that are sent together.
-    if (!connection || 'writer' in connection) return false;
-    return !pipeline && connection.stream instanceof Socket && hasOriginalQuery(this.client);
+    return !this.hasSeenTrouble && isReady(this.client) === true;
   }
 
   /** Has the statements sent in the same round trip as the COMMIT. */
@@ -111,7 +88,7 @@ export class PgConnection {
     const { text, isFrequent } = statement;
     const named = isFrequent && this.canPrepare ? this.named(text) : undefined;
     const steps = { needsBegin: this.needsBegin, needsParse: !named?.exists, name: named?.name ?? '' };
-    const isCustom = this.needsBegin || this.takesCustomQueries;
+    const isCustom = this.needsBegin || takesCustomQueries(this.client);
     this.needsBegin = false;
     return new Promise((resolve, reject) => {
       const onAnswer = (error: Error | null, row: TextRow = {}) => {
@@ -121,7 +98,7 @@ export class PgConnection {
           return;
         }
         if (named && isCustom) named.exists = true;
-        this.canPrepare ??= Number(row.pid) === this.internals.processID;
+        this.canPrepare ??= Number(row.pid) === cancelKeyOf(this.client).processId;
         resolve(row);
       };
       if (isCustom) {
@@ -136,25 +113,24 @@ export class PgConnection {
 
   /** Waits briefly until the server is ready after an error. */
   async recover(): Promise<void> {
-    const wire = this.internals.connection;
-    await settlesWithin(READY_AFTER_ERROR_MS,
-      new Promise((resolve) => wire?.once('readyForQuery', resolve)));
+    await settlesWithin(READY_AFTER_ERROR_MS, whenReady(this.client));
   }
 
   /** Stops the running query, which closing the connection would not. Destroy it afterwards. */
   async cancel(): Promise<void> {
-    const { connection, processID = 0, secretKey = 0, host = '', port } = this.internals;
-    const socket = connection?.stream;
-    if (!(socket instanceof Socket)) return;
+    const { host = '', port } = this.client as { host?: string; port?: number };
+    const { processId, secretKey } = cancelKeyOf(this.client);
+    const socket = socketOf(this.client);
+    if (!socket) return;
     // The client must not see the answer: it would send its queued queries, and the server
     // reports a COMMIT as a success if only its wait for the standby was cancelled.
     socket.pause();
     if (host.startsWith('/')) {
-      await requestCancel({ path: `${host}/.s.PGSQL.${String(port)}` }, processID, secretKey);
+      await requestCancel({ path: `${host}/.s.PGSQL.${String(port)}` }, processId, secretKey);
     } else if (socket.remoteAddress && socket.remotePort) {
       // After a failover, the host's name may stand for another server.
       const server = { host: socket.remoteAddress, port: socket.remotePort };
-      await requestCancel(server, processID, secretKey);
+      await requestCancel(server, processId, secretKey);
     }
   }
 
@@ -167,11 +143,6 @@ export class PgConnection {
     }
     return statement;
   }
-}
-
-/** Closing a client waits for the server, which may never answer. */
-export function destroySocket(client: PoolClient): void {
-  (client as Internals).connection?.stream.destroy();
 }
 
 /** The connection of a transaction that the package commits itself. */

@@ -1,11 +1,9 @@
 // A user's node-postgres pool, from which suspect connections are removed as they turn up.
 
 import type { Pool, PoolClient } from 'pg';
-import { PgConnection, destroySocket } from './pg_connection.js';
-
-interface Internals {
-  _clients?: (PoolClient & { _connecting?: boolean })[];
-}
+import { warnOfLibrary } from '../messages/log_text.js';
+import { PgConnection } from './pg_connection.js';
+import { clientsOf, destroySocket, isConnecting, missingInternals } from './pg_internals.js';
 
 const pools = new WeakMap<Pool, PgPool>();
 
@@ -13,6 +11,7 @@ export class PgPool {
   private readonly connections = new WeakMap<PoolClient, PgConnection>();
   /** The clients that have connected since the last fault. Until there is one, all are trusted. */
   private trusted: WeakSet<PoolClient> | undefined;
+  private isChecked = false;
 
   private constructor(private readonly pool: Pool) {
     // Without a listener, losing an idle connection would end the process.
@@ -35,6 +34,7 @@ export class PgPool {
     }
     let connection = this.connections.get(client);
     if (!connection) {
+      if (!this.isChecked) this.checkInternals(client);
       connection = new PgConnection(client);
       this.connections.set(client, connection);
     }
@@ -52,9 +52,17 @@ export class PgPool {
    * connectionTimeoutMillis would keep their places for ever.
    */
   limitConnecting(milliseconds: number): void {
-    const clients = [...(this.pool as Internals)._clients ?? []];
+    const clients = clientsOf(this.pool);
     setTimeout(() => {
-      for (const client of clients) if (client._connecting) destroySocket(client);
+      for (const client of clients) if (isConnecting(client)) destroySocket(client);
     }, milliseconds).unref();
+  }
+
+  private checkInternals(client: PoolClient): void {
+    this.isChecked = true;
+    const missing = missingInternals(this.pool, client);
+    if (missing.length === 0) return;
+    warnOfLibrary(`this node-postgres lacks ${missing.join(', ')}, so queries and connections that hang ` +
+      'may outlast the time limit, and a failed transaction may go unnoticed. Use the JavaScript client of pg 8.');
   }
 }

@@ -4,6 +4,7 @@ import type { PoolClient, QueryResult } from 'pg';
 import { NOT_AWAITED, UsageError } from '../messages/errors.js';
 import type { OnLoan } from './lending.js';
 import { DIRECT, type PgConnection } from './pg_connection.js';
+import { takesCustomQueries } from './pg_internals.js';
 import type { PgPool } from './pg_pool.js';
 
 export function transactionsOn(pool: PgPool): OnLoan<PoolClient> {
@@ -13,7 +14,7 @@ export function transactionsOn(pool: PgPool): OnLoan<PoolClient> {
     let isFaulty = false;
     client[DIRECT] = connection;
     try {
-      connection.needsBegin = defersBegin && connection.takesCustomQueries;
+      connection.needsBegin = defersBegin && takesCustomQueries(client);
       if (!connection.needsBegin) await client.query('BEGIN');
       connection.reset();
       const result = await work(client);

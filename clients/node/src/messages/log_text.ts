@@ -35,3 +35,8 @@ export function log(
   const message = id === undefined ? '' : `, message '${describe(id.slice(0, 200))}'`;
   logger[level]?.(`consumer '${describe(consumer)}'${message}: ${text}`);
 }
+
+/** For a library that does not work as its adapter expects. An adapter has no logger. */
+export function warnOfLibrary(text: string): void {
+  process.emitWarning(`idem-inbox: ${text}`, { code: 'IDEM_INBOX_UNGUARDED' });
+}

@@ -1,8 +1,8 @@
-// Finds the node-postgres pool behind a PrismaClient.
+// Every use of Prisma's private members. They lead to the node-postgres pool behind a PrismaClient.
 //
 // Prisma returns a connection to its pool even if the ROLLBACK was never sent, as after a
 // query_timeout, and the next transaction then commits the failed work. It has no interface for
-// discarding a connection, so the pool has to be intercepted.
+// discarding a connection, so the pool has to be intercepted. libraryTransaction() checks that it is.
 
 import type { Pool } from 'pg';
 import { intercept, offeredLoan } from './lending.js';
