@@ -2,6 +2,7 @@
 
 import { setMaxListeners } from 'node:events';
 import { RunnerStopped } from '../messages/errors.js';
+import { postponeExit } from '../sources/signals.js';
 import { pause, settlesWithin } from '../timers.js';
 
 /** How long the jobs that were cut off get to end their transactions and to report. */
@@ -51,6 +52,7 @@ export class Shutdown {
 
   async run(graceMs: number): Promise<void> {
     this.halfOverAt = performance.now() + graceMs / 2;
+    postponeExit(graceMs + CLEANUP_MS);
     this.controller.abort();
     if (this.jobs.size === 0) return;
     const idle = new Promise<void>((resolve) => { this.onIdle = resolve; });
