@@ -25,5 +25,8 @@ export function deliveryOf(task: Task, controller: AbortController, send: Delive
   Object.defineProperty(delivery, CONTROLLER, { value: controller });
   Object.defineProperty(delivery, 'signal', SIGNAL);
   const properties = propertiesFromNote(notesOf(task.headers).properties);
-  return addMembers(delivery as Delivery, { properties, key: task.key });
+  const consumed = addMembers(delivery as Delivery, { properties, key: task.key });
+  // Assigning makes it an ordinary member, which copies keep.
+  if (task.key !== null) consumed.key = task.key;
+  return consumed;
 }

@@ -7,6 +7,7 @@ import { decodeIncoming, encodeIncoming, notesOf, roundedHeaders, withNotes } fr
 import { propertiesFromNote, propertiesToNote } from '../messages/properties.js';
 import { bytesOf, isPosition, isValidName, textOfId } from '../messages/values.js';
 import type { Message } from '../types.js';
+import { LogEvent, type RunnerLog } from './events.js';
 import type { Arrival, Envelope, RunnerOptions, Task } from './types.js';
 
 type Finders = Pick<RunnerOptions, 'findId' | 'findKey'>;
@@ -19,6 +20,7 @@ function isEmpty(value: unknown): boolean {
 function textOfKey(key: Message['id']): string | null {
   if (isEmpty(key)) return null;
   if (typeof key === 'bigint' || Number.isSafeInteger(key)) return String(key);
+  if (Number.isInteger(key)) throw new UsageError('the key exceeds 53 bits, so it must be sent as text');
   if (typeof key !== 'string' && !(key instanceof Uint8Array)) {
     throw new UsageError('a key must be a string, a Uint8Array or an integer');
   }
@@ -53,7 +55,7 @@ export function parkingLane({ message }: Task): string | null {
 export class Intake {
   private readonly finders: Finders;
 
-  constructor({ findId, findKey }: Finders) {
+  constructor({ findId, findKey }: Finders, private readonly log: RunnerLog) {
     if (findId != null) requireFunction('findId', findId);
     if (findKey != null) requireFunction('findKey', findKey);
     this.finders = { findId, findKey };
@@ -61,6 +63,9 @@ export class Intake {
 
   taskOf(message: Message, envelope?: Envelope): Task {
     if (isPosition(message)) throw new UsageError('a stream position needs Inbox.process()');
+    if (envelope?.key === undefined && !this.finders.findKey && !isEmpty((message as Envelope).key)) {
+      this.log.writeOnce(LogEvent.KeyIgnored);
+    }
     const key = textOfKey(envelope?.key);
     return this.withFoundKey(this.withFoundId({
       message, key, ownId: message.id,

@@ -84,7 +84,7 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
     this.logger = runtime.log.logger;
     this.publishTimeoutMs = runtime.publishTimeoutMs;
     this.scheduler = new Slots(slots);
-    this.messageIntake = new Intake(options);
+    this.messageIntake = new Intake(options, runtime.log);
     this.laneCatchUp = new CatchUp(slots === 1, runtime.shutdown.signal);
     this.areKeysRequired = options.findKey != null;
   }
