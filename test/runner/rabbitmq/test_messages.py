@@ -58,6 +58,30 @@ def test_numbers_in_headers_keep_their_values(language, start):
         assert second.take()[1].headers["price"] == price
 
 
+def test_every_integer_type_is_an_id_and_a_key(language, start):
+    queue = Queue()
+    # AMQP's tag, the format for struct, and values
+    types = [(b"b", "b", [-128, 0, 127]), (b"B", "B", [255]), (b"s", "h", [-2**15]),
+             (b"u", "H", [2**16 - 1]), (b"I", "i", [-2**31]), (b"i", "I", [2**32 - 1]),
+             (b"l", "q", [1 - 2**53, 2**53 - 1, -2**63, 2**63 - 1])]
+    sent = {number: struct.pack(f">c{layout}", tag, number)
+            for tag, layout, numbers in types for number in numbers}
+    for number, value in sent.items():
+        put_encoded(queue, "own", {"id": value})
+        put_encoded(queue, f"key {number}", {"key": value})
+    start(language, queue.name)
+
+    def parked():
+        return column("SELECT error FROM idem_attention WHERE consumer = %s", queue.name)
+
+    until(lambda: len(queue.done()) + len(parked()), 2 * len(sent))
+    # amqplib rounds the others, which must not pass for their neighbors.
+    exact = [number for number in sent if language != "node" or abs(number) < 2**53]
+    assert dict(column("SELECT ARRAY[id, key] FROM done WHERE queue = %s", queue.name)) == (
+        {str(number): None for number in exact} | {f"key {number}": str(number) for number in exact})
+    assert all("exceeds 53 bits" in error for error in parked())
+
+
 def test_an_odd_header_costs_no_other_message(language, start):
     queue = Queue(QUORUM)
     nested = b"V"

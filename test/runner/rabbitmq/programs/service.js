@@ -10,10 +10,10 @@ const settings = JSON.parse(process.argv[2]);
 const [first, ...others] = settings.names;
 const database = fromPool(new Pool({ allowExitOnIdle: true }));
 
-const handlerOf = (queue) => async (tx, { id, body, headers, properties, send }) => {
+const handlerOf = (queue) => async (tx, { id, body, headers, properties, key, send }) => {
   const { routingKey, exchange, type, contentType, correlationId, replyTo, timestamp } = properties;
   const seen = [routingKey, exchange, type, contentType, correlationId, replyTo, timestamp?.getTime()];
-  await tx.query('SELECT work($1, $2, $3, $4)', [queue, id, String(body), JSON.stringify(seen)]);
+  await tx.query('SELECT work($1, $2, $3, $4, $5)', [queue, id, String(body), JSON.stringify(seen), key]);
   const job = JSON.parse(body);
   if (job.crash) process.exit(1);
   if (!job.to) return;

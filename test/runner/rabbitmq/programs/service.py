@@ -10,7 +10,7 @@ from idem_inbox.psycopg import AsyncRelay, AsyncRunner, Relay, Runner
 from idem_inbox.rabbitmq import consume_all, relay
 
 is_async, settings = sys.argv[1] == "asyncio", json.loads(sys.argv[2])
-WORK = "SELECT work(%s, %s, %s, %s)"
+WORK = "SELECT work(%s, %s, %s, %s, %s)"
 
 
 def arguments(queue, message):
@@ -18,7 +18,7 @@ def arguments(queue, message):
     properties = [given.routing_key, given.exchange, given.type, given.content_type,
                   given.correlation_id, given.reply_to,
                   given.timestamp and round(1000 * given.timestamp.timestamp())]
-    return [queue, message.id, message.body.decode(), json.dumps(properties)]
+    return [queue, message.id, message.body.decode(), json.dumps(properties), message.key]
 
 
 def sending(message):

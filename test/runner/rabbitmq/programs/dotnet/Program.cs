@@ -52,9 +52,10 @@ static async Task HandleAsync(string queue, InboxWork work, CancellationToken ca
     var seen = new JsonArray(
         given.RoutingKey, given.Exchange, given.Type, given.ContentType, given.CorrelationId,
         given.ReplyTo, given.Timestamp?.ToUnixTimeMilliseconds());
-    await using var command = new NpgsqlCommand("SELECT work($1, $2, $3, $4)", work.Connection);
+    await using var command = new NpgsqlCommand("SELECT work($1, $2, $3, $4, $5)", work.Connection);
     foreach (var value in new[] { queue, work.Message.Id, body, seen.ToJsonString() })
         command.Parameters.AddWithValue(value);
+    command.Parameters.AddWithValue(work.Message.Key ?? (object)DBNull.Value);
     await command.ExecuteNonQueryAsync(cancellation);
 
     var job = JsonNode.Parse(body)!;
