@@ -1,8 +1,10 @@
-// The private members of node-postgres and Prisma work, and the package warns if they do not.
+// The private members of the adapters' libraries work, and the package warns if they do not.
 'use strict';
 
 const assert = require('node:assert/strict');
 const { PrismaPg } = require('@prisma/adapter-pg');
+const { drizzle } = require('drizzle-orm/node-postgres');
+const { fromDrizzle } = require('idem-inbox/drizzle');
 const { fromKysely } = require('idem-inbox/kysely');
 const { fromPool } = require('idem-inbox/pg');
 const { fromPrisma } = require('idem-inbox/prisma');
@@ -53,6 +55,17 @@ testPool('a Prisma that hides its pool causes a warning', async (world) => {
 testPool("a pool that is not Kysely's causes a warning", async (world) => {
   const kysely = new Kysely({ dialect: new PostgresDialect({ pool: newPool(world.database) }) });
   await assertWarns(world, fromKysely(kysely, newPool(world.database)), /Kysely.*PostgresDialect/);
+});
+
+testPool('a Drizzle that keeps to its own connection causes a warning', async ({ t, database }) => {
+  const { mock } = t.mock.method(process, 'emitWarning', nothing);
+  const db = drizzle(newPool(database));
+  const { session } = db._;
+  session.transaction = session.transaction.bind(session);
+  const adapter = fromDrizzle(db);
+  await Promise.all([adapter.transaction(nothing), adapter.transaction(nothing)]);
+  assert.equal(mock.callCount(), 1);
+  assert.match(mock.calls[0].arguments[0], /Drizzle.*without its claim/);
 });
 
 for (const member of ['secretKey', '_connecting']) {
