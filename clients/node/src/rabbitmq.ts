@@ -2,10 +2,11 @@
 
 import type { ConsumeMessage } from 'amqplib';
 import type { PoolClient } from 'pg';
+import type { RelayOptions } from './hosting/types.js';
 import { UsageError, requireFunction } from './messages/errors.js';
 import type { Relay } from './outbox/relay.js';
 import { Runner } from './runner/runner.js';
-import type { Consumed, Delivery, RelayOptions, RunnerOptions } from './runner/types.js';
+import type { Consumed, Delivery, RunnerOptions } from './runner/types.js';
 import {
   type HostOptions, refuseOptions, runRelay, runTogether, withRunner,
 } from './sources/hosting.js';

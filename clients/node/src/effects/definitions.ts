@@ -2,8 +2,8 @@
 
 import { createHash } from 'node:crypto';
 import { isDuration } from '../database/database.js';
+import type { Effect, RelayOptions } from '../hosting/types.js';
 import { UsageError, requireFunction } from '../messages/errors.js';
-import type { Effect, RelayOptions } from '../runner/types.js';
 
 export const DEFAULT_LEASE_MS = 60_000;
 

@@ -2,9 +2,9 @@
 
 import type { Database } from '../database/database.js';
 import { interval } from '../database/statements.js';
+import type { Service } from '../hosting/service.js';
 import { RetryLater, causes, sqlstate } from '../messages/errors.js';
-import { LogEvent } from '../runner/events.js';
-import type { Runtime } from '../runner/runtime.js';
+import { LogEvent } from '../messages/events.js';
 import { repeating } from '../timers.js';
 
 const MAX_SLOW_RENEWALS = 3;
@@ -22,7 +22,7 @@ export class EffectRecord<Tx> {
   private leasedAt = 0;
 
   constructor(
-    private readonly runtime: Runtime<Tx>, private readonly db: Database<Tx>, readonly id: string,
+    private readonly service: Service<Tx>, private readonly db: Database<Tx>, readonly id: string,
     private readonly leaseMs: number,
   ) {}
 
@@ -66,7 +66,7 @@ export class EffectRecord<Tx> {
 
   /** Renews the lease until the user's function ends, or the shutdown gives up on it. */
   whileLeased(job: () => unknown): Promise<unknown> {
-    const { log, shutdown } = this.runtime;
+    const { log, shutdown } = this.service;
     const renew = () => this.renew().catch((error: unknown) => {
       log.write(LogEvent.LeaseNotRenewed, { id: this.id, error });
     });
@@ -87,14 +87,14 @@ export class EffectRecord<Tx> {
       await deleteMessage(tx);
     });
     if (isRecorded) return;
-    this.runtime.log.write(LogEvent.EffectOvertaken, { id });
+    this.service.log.write(LogEvent.EffectOvertaken, { id });
     await db.commit(deleteMessage);
   }
 
   /** Only this process knows the result, so it outwaits an outage. False if it was overtaken. */
   private async settle(work: (tx: Tx) => Promise<unknown>): Promise<boolean> {
     try {
-      await this.runtime.throughOutages(
+      await this.service.throughOutages(
         () => this.db.commit(work), { isFinal: isOvertaken, usesGrace: true });
       return true;
     } catch (error) {

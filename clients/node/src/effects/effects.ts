@@ -5,11 +5,11 @@
 // message.
 
 import type { Database } from '../database/database.js';
+import type { Service } from '../hosting/service.js';
+import type { Effect } from '../hosting/types.js';
 import { reasonOf } from '../messages/error_text.js';
 import { InvalidMessage, RetryLater } from '../messages/errors.js';
-import { LogEvent } from '../runner/events.js';
-import type { Runtime } from '../runner/runtime.js';
-import type { Effect } from '../runner/types.js';
+import { LogEvent } from '../messages/events.js';
 import { settlesWithin } from '../timers.js';
 import type { Published } from '../types.js';
 import { DEFAULT_LEASE_MS } from './definitions.js';
@@ -34,28 +34,28 @@ export class Effects<Tx> {
   /** An outage may end the lease of a record whose effect this process knows to be running. */
   private readonly running = new Set<string>();
 
-  constructor(private readonly runtime: Runtime<Tx>, private readonly db: Database<Tx>) {}
+  constructor(private readonly service: Service<Tx>, private readonly db: Database<Tx>) {}
 
   /** An attempt that outlasts the publish timeout goes on, and records its own result. */
   async perform(effect: Effect, message: Published): Promise<void> {
-    const { runtime, db } = this;
+    const { service, db } = this;
     const id = `effect:${message.idempotencyKey}`;
     this.requireTime();
     if (this.running.has(id)) throw new EffectInProgress(id);
     this.running.add(id);
-    const record = new EffectRecord(runtime, db, id, effect.leaseMs ?? DEFAULT_LEASE_MS);
-    const attempt = runtime.shutdown.track(() => this.attempt(effect, message, record))
+    const record = new EffectRecord(service, db, id, effect.leaseMs ?? DEFAULT_LEASE_MS);
+    const attempt = service.shutdown.track(() => this.attempt(effect, message, record))
       .finally(() => this.running.delete(id));
     if (await settlesWithin(db.publishTimeoutMs, attempt)) return attempt;
 
-    runtime.health.countAbandoned(attempt.catch((error: unknown) => this.failLate(message, id, error)));
+    service.health.countAbandoned(attempt.catch((error: unknown) => this.failLate(message, id, error)));
     throw new Error(
       `the effect '${message.destination}' is still running after ${String(db.publishTimeoutMs)} ms`);
   }
 
   /** An effect that the shutdown cuts off has an unknown outcome, so none begins shortly before. */
   private requireTime(): void {
-    if (this.runtime.shutdown.isHalfOver) {
+    if (this.service.shutdown.isHalfOver) {
       throw new RetryLater('the effect was not begun, because the runner is stopping');
     }
   }
@@ -107,7 +107,7 @@ export class Effects<Tx> {
 
   private async failLate(message: Published, id: string, error: unknown): Promise<void> {
     const isInvalid = error instanceof InvalidMessage;
-    this.runtime.log.write(isInvalid ? LogEvent.OutgoingParked : LogEvent.OutgoingLeft, { id, error });
+    this.service.log.write(isInvalid ? LogEvent.OutgoingParked : LogEvent.OutgoingLeft, { id, error });
     await this.db.rows(this.db.sql.unsentFail, message.id, reasonOf(error), !isInvalid);
   }
 }

@@ -7,9 +7,9 @@ import { reasonOf } from '../messages/error_text.js';
 import {
   InvalidMessage, RetryLater, UsageError, asError, classify, requireFunction, throwIfNoVerdict,
 } from '../messages/errors.js';
+import { LogEvent } from '../messages/events.js';
 import { bytesOf, contentOf, keyOf, withFingerprint, withValue } from '../messages/values.js';
 import { trackSending } from '../outbox/send.js';
-import { LogEvent } from '../runner/events.js';
 import { callingHandler } from '../runner/running_handlers.js';
 import { repeating } from '../timers.js';
 import type { ActOptions, Message, Result } from '../types.js';

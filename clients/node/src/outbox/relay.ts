@@ -1,7 +1,7 @@
 import { checkInbox } from '../database/installation.js';
+import { Service } from '../hosting/service.js';
+import type { RelayOptions, StartOptions, Status } from '../hosting/types.js';
 import { UsageError } from '../messages/errors.js';
-import { Runtime } from '../runner/runtime.js';
-import type { RelayOptions, StartOptions, Status } from '../runner/types.js';
 import type { Adapter, Logger, Published } from '../types.js';
 import { Outbox } from './outbox.js';
 import { BATCH_SIZE, keepRelaying } from './relay_loop.js';
@@ -18,56 +18,56 @@ const CONNECTIONS = 2;
 export class Relay<Tx = unknown> {
   readonly logger: Logger;
   readonly publishTimeoutMs: number;
-  private readonly runtime: Runtime<Tx>;
+  private readonly relayService: Service<Tx>;
   private starting: Promise<void> | undefined;
 
   constructor(adapter: Adapter<Tx>, readonly sender: string, options: RelayOptions = {}) {
-    this.runtime = new Runtime(adapter, sender, options, { slots: BATCH_SIZE, connections: CONNECTIONS });
-    this.logger = this.runtime.log.logger;
-    this.publishTimeoutMs = this.runtime.publishTimeoutMs;
+    this.relayService = new Service(adapter, sender, options, { slots: BATCH_SIZE, connections: CONNECTIONS });
+    this.logger = this.relayService.log.logger;
+    this.publishTimeoutMs = this.relayService.publishTimeoutMs;
   }
 
   /** Waits for the database, unless told not to. The publisher must have been set by now. */
   async start(options?: StartOptions): Promise<void> {
-    const { runtime } = this;
-    runtime.shutdown.throwIfBegun();
-    if (!runtime.canPublish) throw new UsageError('a relay needs the option publish or effects');
-    this.starting ??= runtime.start(() => this.connect());
-    if (options?.wait === false) runtime.logRefusal(this.starting);
+    const service = this.relayService;
+    service.shutdown.throwIfBegun();
+    if (!service.canPublish) throw new UsageError('a relay needs the option publish or effects');
+    this.starting ??= service.start(() => this.connect());
+    if (options?.wait === false) service.logRefusal(this.starting);
     else await this.starting;
   }
 
   /** Lets running publishes and effects finish within the grace period. */
   stop(): Promise<void> {
-    return this.runtime.stop();
+    return this.relayService.stop();
   }
 
   status(): Status {
-    return this.runtime.health.status();
+    return this.relayService.health.status();
   }
 
   setDefaultPublisher(publish: (message: Published) => unknown): void {
-    this.runtime.setDefaultPublisher(publish);
+    this.relayService.setDefaultPublisher(publish);
   }
 
   reportSourceWaiting(source = ''): void {
-    this.runtime.health.sourceWaits(source);
+    this.relayService.health.sourceWaits(source);
   }
 
   reportSourceError(error: unknown, source = ''): void {
-    this.runtime.health.sourceFailed(source, error);
+    this.relayService.health.sourceFailed(source, error);
   }
 
   reportSourceReady(source = ''): void {
-    this.runtime.health.sourceIsReady(source);
+    this.relayService.health.sourceIsReady(source);
   }
 
   private async connect(): Promise<void> {
-    const { runtime } = this;
-    const installation = await runtime.waitForInbox();
-    const { db } = new Outbox(runtime);
-    await runtime.throughOutages(() => checkInbox(db, installation));
-    const take = () => runtime.health.watchPoll(takeUnsent(db, BATCH_SIZE, '0'));
-    runtime.runLoop(() => keepRelaying(runtime, db, POLL_MS, take));
+    const service = this.relayService;
+    const installation = await service.waitForInbox();
+    const { db } = new Outbox(service);
+    await service.throughOutages(() => checkInbox(db, installation));
+    const take = () => service.health.watchPoll(takeUnsent(db, BATCH_SIZE, '0'));
+    service.runLoop(() => keepRelaying(service, db, POLL_MS, take));
   }
 }

@@ -2,8 +2,8 @@
 // on without a batch that is slow.
 
 import type { Database } from '../database/database.js';
-import { LogEvent } from '../runner/events.js';
-import type { Runtime } from '../runner/runtime.js';
+import type { Service } from '../hosting/service.js';
+import { LogEvent } from '../messages/events.js';
 import { pause, settlesWithin } from '../timers.js';
 import type { Unsent } from './outgoing.js';
 import { publishTaken } from './sweep.js';
@@ -15,7 +15,7 @@ const MAX_BATCHES = 10;
 
 /** take() returns the next batch, and must not reject. */
 export async function keepRelaying<Tx>(
-  { shutdown, log }: Runtime<Tx>, db: Database<Tx>, pollMs: number,
+  { shutdown, log }: Service<Tx>, db: Database<Tx>, pollMs: number,
   take: () => Promise<Unsent[] | undefined>,
 ): Promise<void> {
   let batches = 0;

@@ -8,20 +8,20 @@ import { awaitStandbyAtCommit } from '../database/standby.js';
 import type { Transaction } from '../database/transaction.js';
 import { lend } from '../database/transaction_guard.js';
 import { idempotencyKeyOf } from '../effects/definitions.js';
+import type { Service } from '../hosting/service.js';
 import { RunnerStopped, TransactionEnded, asError } from '../messages/errors.js';
+import { LogEvent } from '../messages/events.js';
 import { nameOf } from '../messages/values.js';
 import { headersToStore } from '../outbox/outgoing.js';
 import { send, trackSending } from '../outbox/send.js';
 import type { Fingerprint, Handler } from '../types.js';
 import type { Claims } from './claims.js';
-import { deliveryOf } from './delivery.js';
-import { LogEvent } from './events.js';
+import { deliveryOf } from './handler_message.js';
 import { runAsHandler } from './running_handlers.js';
-import type { Runtime } from './runtime.js';
 import type { Consumed, Task } from './types.js';
 
 export interface AttemptParts<Tx> {
-  runtime: Runtime<Tx>;
+  service: Service<Tx>;
   db: Database<Tx>;
   claims: Claims<Tx>;
   handler: Handler<Tx, Consumed>;
@@ -51,12 +51,12 @@ export class Attempt<Tx> {
     private readonly parts: AttemptParts<Tx>, private readonly task: Task,
     private readonly fingerprint: Fingerprint,
   ) {
-    this.timer = setTimeout(() => { this.onTimeLimit(); }, parts.runtime.transactions.limits.timeLimitMs);
+    this.timer = setTimeout(() => { this.onTimeLimit(); }, parts.service.transactions.limits.timeLimitMs);
   }
 
   /** Throws an error of the claim, or RunnerStopped. */
   async run(): Promise<Tried> {
-    const { shutdown } = this.parts.runtime;
+    const { shutdown } = this.parts.service;
     shutdown.tries.add(this);
     try {
       if (shutdown.isPastGrace) throw new RunnerStopped();
@@ -81,13 +81,13 @@ export class Attempt<Tx> {
   private transact(): Promise<Tried> {
     if (this.reason) throw this.reason;
     this.isCommitting = false;
-    const { transactions } = this.parts.runtime;
+    const { transactions } = this.parts.service;
     const transaction = this.transaction = transactions.create();
     return transactions.run(transaction, (tx) => this.work(transaction, tx));
   }
 
   private async work(transaction: Transaction<Tx>, tx: Tx): Promise<Tried> {
-    const { runtime: { transactions }, db, claims, awaitsStandby } = this.parts;
+    const { service: { transactions }, db, claims, awaitsStandby } = this.parts;
     // The limits that the claim sets do not apply to its own wait for a lock.
     if (!transactions.canCancel(transaction)) await transactions.setServerLimits(transaction, tx);
     const claim = await claims.claim(transaction, tx, this.task, this.fingerprint);
@@ -111,7 +111,7 @@ export class Attempt<Tx> {
   }
 
   private callHandler(transaction: Transaction<Tx>, tx: Tx): Promise<unknown> {
-    const { handler, runtime: { log, health } } = this.parts;
+    const { handler, service: { log, health } } = this.parts;
     const delivery = deliveryOf(this.task, this.controller, this.sendIn(tx));
     return runAsHandler({ log, id: delivery.id }, async () => {
       const running = Promise.resolve(handler(tx, delivery));
@@ -124,7 +124,7 @@ export class Attempt<Tx> {
   }
 
   private sendIn(tx: Tx): Consumed['send'] {
-    const { db, runtime: { effects } } = this.parts;
+    const { db, service: { effects } } = this.parts;
     const { message } = this.task;
     const sentToEffect = new Map<string, number>();
     return async (destination, body, headers, properties) => {
@@ -141,7 +141,7 @@ export class Attempt<Tx> {
 
   /** Makes sure that the handler has neither swallowed an error nor ended the transaction. */
   private async finish(tx: Tx): Promise<void> {
-    const { db, runtime: { transactions } } = this.parts;
+    const { db, service: { transactions } } = this.parts;
     const { role } = transactions.limits.session;
     const direct = directOf(tx);
     const query = finishQuery(tx, { role, prefix: db.sql.prefix });
@@ -150,7 +150,7 @@ export class Attempt<Tx> {
   }
 
   private onTimeLimit(): void {
-    const { log, transactions } = this.parts.runtime;
+    const { log, transactions } = this.parts.service;
     const limit = `${String(transactions.limits.timeLimitMs)} ms`;
     if (this.hasHandlerStarted) {
       const text = this.isCommitting ? `the commit did not end within the time limit of ${limit}`

@@ -1,7 +1,7 @@
 // Calls the observe option, whose own faults must not affect the message.
 
+import { LogEvent, type RunnerLog } from '../messages/events.js';
 import type { Call, Options, Result } from '../types.js';
-import { LogEvent, type RunnerLog } from './events.js';
 import type { Task } from './types.js';
 
 export class Observer {

@@ -1,14 +1,14 @@
 // The retry loop: takes as many due letters as it has slots for, and gives each one try.
 
+import type { Service } from '../hosting/service.js';
 import { RunnerStopped } from '../messages/errors.js';
+import { LogEvent } from '../messages/events.js';
 import { notesOf } from '../messages/headers.js';
+import type { CatchUp } from '../order/catch_up.js';
 import { pause, settlesWithin } from '../timers.js';
-import type { CatchUp } from './catch_up.js';
-import { LogEvent } from './events.js';
-import type { Intake } from './intake.js';
+import type { Finders } from './finders.js';
 import type { LetterStore, Taken } from './letter_store.js';
 import type { Observer } from './observer.js';
-import type { Runtime } from './runtime.js';
 import type { Slots } from './slots.js';
 import type { Tries } from './tries.js';
 
@@ -20,13 +20,13 @@ const SLOW_TAKE_MS = 5000;
 const HEAD_START_MS = 3000;
 
 export interface RetryParts<Tx> {
-  runtime: Runtime<Tx>;
+  service: Service<Tx>;
   letters: LetterStore<Tx>;
   tries: Tries<Tx>;
   slots: Slots;
   observer: Observer;
   catchUp: CatchUp;
-  intake: Intake;
+  finders: Finders;
 }
 
 /** Any other substitute may stand for work that has been committed, and must never run. */
@@ -48,7 +48,7 @@ export class RetryLoop<Tx> {
   }
 
   async run(): Promise<void> {
-    const { runtime: { shutdown }, slots } = this.parts;
+    const { service: { shutdown }, slots } = this.parts;
     this.headStartEnds = performance.now() + HEAD_START_MS;
     shutdown.signal.addEventListener('abort', () => { this.wake(); });
     while (!shutdown.signal.aborted) {
@@ -79,7 +79,7 @@ export class RetryLoop<Tx> {
   }
 
   private async take(howMany: number): Promise<Taken[]> {
-    const { letters, catchUp, runtime: { shutdown, health } } = this.parts;
+    const { letters, catchUp, service: { shutdown, health } } = this.parts;
     if (shutdown.signal.aborted) return [];
     if (this.alarm.signal.aborted) this.alarm = new AbortController();
     const mayRisk = !this.isSuspectRunning && performance.now() >= this.headStartEnds;
@@ -93,7 +93,7 @@ export class RetryLoop<Tx> {
 
   /** Never rejects. */
   private async start(letter: Taken): Promise<void> {
-    const { slots, catchUp, runtime: { shutdown, log } } = this.parts;
+    const { slots, catchUp, service: { shutdown, log } } = this.parts;
     const { id, reported } = letter;
     if (!reported) {
       this.isSuspectRunning = true;
@@ -131,14 +131,14 @@ export class RetryLoop<Tx> {
 
   /** Returns whether the substitute is now closed. After a crash, storing it again is harmless. */
   private async storeUnderRealId(substitute: Taken): Promise<boolean> {
-    const { letters, intake, tries, runtime } = this.parts;
+    const { letters, finders, tries, service } = this.parts;
     const { id, body, headers } = substitute;
-    const task = body && intake.identify(Buffer.from(body), headers);
+    const task = body && finders.identify(Buffer.from(body), headers);
     if (task?.defect) {
       await tries.run(task);
-    } else if (!task || await runtime.throughOutages(() => letters.receive(task)) === 'refused') {
+    } else if (!task || await service.throughOutages(() => letters.receive(task)) === 'refused') {
       await letters.parkAgain(substitute);
-      runtime.log.write(LogEvent.ParkedWithoutId, { id });
+      service.log.write(LogEvent.ParkedWithoutId, { id });
       return false;
     }
     await letters.settle(id);

@@ -1,25 +1,24 @@
 import { Database } from '../database/database.js';
 import { type Installation, requireKeys } from '../database/installation.js';
 import { readStandbyAccess } from '../database/standby.js';
+import { checkForRivals } from '../hosting/rivals.js';
+import { Service } from '../hosting/service.js';
+import type { StartOptions, Status } from '../hosting/types.js';
 import { UsageError, requireFunction } from '../messages/errors.js';
+import { LogEvent } from '../messages/events.js';
+import { CatchUp } from '../order/catch_up.js';
+import { Lanes } from '../order/lanes.js';
 import { Outbox } from '../outbox/outbox.js';
 import type { Adapter, Handler, Logger, Message, Published } from '../types.js';
-import { CatchUp } from './catch_up.js';
 import { Claims } from './claims.js';
-import { Dispatcher } from './dispatcher.js';
-import { LogEvent } from './events.js';
-import { Intake, parkingLane } from './intake.js';
-import { Lanes } from './lanes.js';
+import { Deliveries } from './deliveries.js';
+import { Finders, parkingLane } from './finders.js';
 import { LetterStore } from './letter_store.js';
 import { Observer } from './observer.js';
 import { RetryLoop } from './retry_loop.js';
-import { checkForRivals } from './rivals.js';
-import { Runtime } from './runtime.js';
 import { Slots } from './slots.js';
 import { Tries } from './tries.js';
-import type {
-  Consumed, Envelope, Incoming, RunnerOptions, StartOptions, Status, TryResult,
-} from './types.js';
+import type { Consumed, Envelope, Incoming, RunnerOptions, TryResult } from './types.js';
 
 export const DEFAULT_SLOTS = 10;
 
@@ -37,10 +36,10 @@ function countSlots(adapter: Adapter<unknown> | undefined, wanted?: number): num
 }
 
 /** Warns if there is a synchronous standby that the role cannot wait for. */
-async function mayAwaitStandby<Tx>(runtime: Runtime<Tx>): Promise<boolean> {
-  const db = new Database(runtime.transactions, runtime.consumer, runtime.options);
-  const { hasStandby, mayAwait } = await runtime.throughOutages(() => readStandbyAccess(db));
-  if (hasStandby && !mayAwait) runtime.log.write(LogEvent.StandbyNotAwaited);
+async function mayAwaitStandby<Tx>(service: Service<Tx>): Promise<boolean> {
+  const db = new Database(service.transactions, service.consumer, service.options);
+  const { hasStandby, mayAwait } = await service.throughOutages(() => readStandbyAccess(db));
+  if (hasStandby && !mayAwait) service.log.write(LogEvent.StandbyNotAwaited);
   return mayAwait;
 }
 
@@ -50,7 +49,7 @@ interface Started<Tx> {
   outbox: Outbox<Tx>;
   tries: Tries<Tx>;
   retryLoop: RetryLoop<Tx>;
-  dispatcher: Dispatcher<Tx>;
+  deliveries: Deliveries<Tx>;
 }
 
 /**
@@ -63,9 +62,9 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
   /** How long a publish may wait for its confirmation. */
   readonly publishTimeoutMs: number;
   // The private names are unusual ones, so that they do not collide with those of a subclass.
-  private readonly runnerRuntime: Runtime<Tx>;
+  private readonly runnerService: Service<Tx>;
   private readonly scheduler: Slots;
-  private readonly messageIntake: Intake;
+  private readonly messageFinders: Finders;
   private readonly keyLanes = new Lanes();
   private readonly laneCatchUp: CatchUp;
   private areKeysRequired: boolean;
@@ -79,13 +78,13 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
   ) {
     requireFunction('the handler', handler);
     const slots = countSlots(adapter, options.slots);
-    const runtime = new Runtime(adapter, consumer, options, { slots, connections: slots + 1 });
-    this.runnerRuntime = runtime;
-    this.logger = runtime.log.logger;
-    this.publishTimeoutMs = runtime.publishTimeoutMs;
+    const service = new Service(adapter, consumer, options, { slots, connections: slots + 1 });
+    this.runnerService = service;
+    this.logger = service.log.logger;
+    this.publishTimeoutMs = service.publishTimeoutMs;
     this.scheduler = new Slots(slots);
-    this.messageIntake = new Intake(options, runtime.log);
-    this.laneCatchUp = new CatchUp(slots === 1, runtime.shutdown.signal);
+    this.messageFinders = new Finders(options, service.log);
+    this.laneCatchUp = new CatchUp(slots === 1, service.shutdown.signal);
     this.areKeysRequired = options.findKey != null;
   }
 
@@ -96,27 +95,27 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
 
   /** Answers a probe, without any I/O. */
   status(): Status {
-    return this.runnerRuntime.health.status();
+    return this.runnerService.health.status();
   }
 
   /** For a source that can publish. It has no effect if there is a publisher already. */
   setDefaultPublisher(publish: (message: Published) => unknown): void {
-    this.runnerRuntime.setDefaultPublisher(publish);
+    this.runnerService.setDefaultPublisher(publish);
   }
 
   /** For a source that has not subscribed yet. Sources that share a runner pass their names. */
   reportSourceWaiting(source = ''): void {
-    this.runnerRuntime.health.sourceWaits(source);
+    this.runnerService.health.sourceWaits(source);
   }
 
   /** For a source that has lost its broker. A repeated cause is logged once, and then counted. */
   reportSourceError(error: unknown, source = ''): void {
-    this.runnerRuntime.health.sourceFailed(source, error);
+    this.runnerService.health.sourceFailed(source, error);
   }
 
   /** For a source that has subscribed, at first or again. */
   reportSourceReady(source = ''): void {
-    this.runnerRuntime.health.sourceIsReady(source);
+    this.runnerService.health.sourceIsReady(source);
   }
 
   /** For a source whose messages have keys. Makes start() and ready() refuse an inbox before 1.5. */
@@ -135,7 +134,7 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
     const starting = this.started();
     if (options?.wait === false) {
       this.startsInBackground = true;
-      this.runnerRuntime.logRefusal(starting);
+      this.runnerService.logRefusal(starting);
     } else {
       const { letters } = await starting;
       if (this.areKeysRequired) requireKeys(letters.installation);
@@ -156,9 +155,9 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
   handle(message: Incoming, envelope: Envelope | undefined): Promise<void>;
   handle(message: Incoming): Promise<void>;
   async handle(message: Incoming, envelope: Envelope = {}): Promise<void> {
-    const task = this.messageIntake.taskOf(message, envelope);
-    await this.accept(this.laneCatchUp.laneOf(task.key) ?? parkingLane(task), ({ dispatcher }, leaveLane) =>
-      message.redelivered ? dispatcher.handleRedelivered(task) : dispatcher.handleFresh(task, leaveLane));
+    const task = this.messageFinders.taskOf(message, envelope);
+    await this.accept(this.laneCatchUp.laneOf(task.key) ?? parkingLane(task), ({ deliveries }, leaveLane) =>
+      message.redelivered ? deliveries.handleRedelivered(task) : deliveries.handleFresh(task, leaveLane));
   }
 
   /**
@@ -169,13 +168,13 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
   receive(message: Message, envelope: Envelope | undefined): Promise<void>;
   receive(message: Message): Promise<void>;
   async receive(message: Message, envelope: Envelope = {}): Promise<void> {
-    const { health, shutdown } = this.runnerRuntime;
+    const { health, shutdown } = this.runnerService;
     shutdown.throwIfBegun();
     if (this.startsInBackground && !health.hasStarted) {
       throw new Error(`the runner has not started: ${health.status().detail ?? 'it is still connecting'}`);
     }
-    const task = this.messageIntake.taskOf(message, envelope);
-    await this.accept(task.key ?? parkingLane(task), ({ dispatcher }) => dispatcher.receive(task));
+    const task = this.messageFinders.taskOf(message, envelope);
+    await this.accept(task.key ?? parkingLane(task), ({ deliveries }) => deliveries.receive(task));
   }
 
   /**
@@ -183,8 +182,8 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
    * needs no start(), and neither stores a letter nor publishes anything.
    */
   async tryOnce(message: Message, envelope?: Envelope): Promise<TryResult> {
-    const task = this.messageIntake.taskOf(message, envelope);
-    const installation = await this.runnerRuntime.findInbox();
+    const task = this.messageFinders.taskOf(message, envelope);
+    const installation = await this.runnerService.findInbox();
     if (task.key !== null) requireKeys(installation);
     return this.assembleParts(installation, { awaitsStandby: false }).tries.runForTest(task);
   }
@@ -192,7 +191,7 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
   /** Lets running handlers finish within the grace period, and then ends their transactions. */
   stop(): Promise<void> {
     this.scheduler.turnAwayDeliveries();
-    return this.runnerRuntime.stop();
+    return this.runnerService.stop();
   }
 
   /** Joins the lane before it waits for anything. */
@@ -201,48 +200,48 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
   ): Promise<void> {
     const starting = this.started();
     const run = (leaveLane?: () => void) => starting.then((started) => job(started, leaveLane));
-    await this.runnerRuntime.shutdown.track(() => lane === null ? run() : this.keyLanes.run(lane, run));
+    await this.runnerService.shutdown.track(() => lane === null ? run() : this.keyLanes.run(lane, run));
   }
 
   private started(): Promise<Started<Tx>> {
-    this.runnerRuntime.shutdown.throwIfBegun();
-    return this.starting ??= this.runnerRuntime.start(() => this.connect());
+    this.runnerService.shutdown.throwIfBegun();
+    return this.starting ??= this.runnerService.start(() => this.connect());
   }
 
   private async connect(): Promise<Started<Tx>> {
-    const runtime = this.runnerRuntime;
-    const installation = await runtime.waitForInbox();
-    const awaitsStandby = installation.portable && await mayAwaitStandby(runtime);
+    const service = this.runnerService;
+    const installation = await service.waitForInbox();
+    const awaitsStandby = installation.portable && await mayAwaitStandby(service);
     const started = this.assembleParts(installation, { awaitsStandby });
     await this.waitUntilClaimable(started);
-    runtime.runLoop(() => started.retryLoop.run());
-    runtime.runLoop(() => started.outbox.keepSweeping());
-    checkForRivals(runtime, installation, this.handler);
+    service.runLoop(() => started.retryLoop.run());
+    service.runLoop(() => started.outbox.keepSweeping());
+    checkForRivals(service, installation, this.handler);
     return started;
   }
 
   private async waitUntilClaimable({ letters }: Started<Tx>): Promise<void> {
     if (this.areKeysRequired) requireKeys(letters.installation);
-    await this.runnerRuntime.throughOutages(() => letters.check());
+    await this.runnerService.throughOutages(() => letters.check());
   }
 
   private assembleParts(
     installation: Installation, { awaitsStandby }: { awaitsStandby: boolean },
   ): Started<Tx> {
-    const runtime = this.runnerRuntime;
-    const { transactions, options, log } = runtime;
+    const service = this.runnerService;
+    const { transactions, options, log } = service;
     const db = new Database(transactions, this.consumer, options);
     const letters = new LetterStore(db, transactions, installation, awaitsStandby);
-    const outbox = new Outbox(runtime);
+    const outbox = new Outbox(service);
     const tries = new Tries({
-      runtime, db, claims: new Claims(db, transactions.limits),
+      service, db, claims: new Claims(db, transactions.limits),
       handler: this.handler as Handler<Tx, Consumed>, awaitsStandby,
     }, letters, outbox);
     const parts = {
-      runtime, letters, tries, observer: new Observer(options, log),
-      slots: this.scheduler, catchUp: this.laneCatchUp, intake: this.messageIntake,
+      service, letters, tries, observer: new Observer(options, log),
+      slots: this.scheduler, catchUp: this.laneCatchUp, finders: this.messageFinders,
     };
     const retryLoop = new RetryLoop(parts);
-    return { letters, outbox, tries, retryLoop, dispatcher: new Dispatcher(parts, retryLoop, outbox) };
+    return { letters, outbox, tries, retryLoop, deliveries: new Deliveries(parts, retryLoop, outbox) };
   }
 }

@@ -5,7 +5,7 @@
 // consumer and id.
 
 import { AsyncLocalStorage } from 'node:async_hooks';
-import type { RunnerLog } from './events.js';
+import type { RunnerLog } from '../messages/events.js';
 
 export interface RunningHandler {
   /** Also has the consumer's name. */

@@ -3,14 +3,14 @@
 import { newSubstituteId } from '../database/parking.js';
 import { reasonOf } from '../messages/error_text.js';
 import { InvalidMessage, UnstorableMessage, asError, classify, sqlstate } from '../messages/errors.js';
+import { LogEvent } from '../messages/events.js';
 import { inSpan } from '../messages/tracing.js';
 import { nameOf, withFingerprint, withValue } from '../messages/values.js';
+import { Lanes } from '../order/lanes.js';
 import type { Outbox } from '../outbox/outbox.js';
 import { type Unsent, outgoingOf } from '../outbox/outgoing.js';
 import type { Result } from '../types.js';
 import { Attempt, type AttemptParts, type Tried } from './attempt.js';
-import { LogEvent } from './events.js';
-import { Lanes } from './lanes.js';
 import { type Fate, type LetterStore, isRefusal, resultOf } from './letter_store.js';
 import type { Task, TryResult } from './types.js';
 
@@ -39,7 +39,7 @@ export class Tries<Tx> {
     // Behind a slow publish, the letters of one key would otherwise fill all slots.
     if (task.key !== null) await this.publishing.whenEmpty(task.key);
     const { outcome, value, hasSent, error } = await this.traced(
-      task, () => this.parts.runtime.throughOutages(() => this.try(task)));
+      task, () => this.parts.service.throughOutages(() => this.try(task)));
     if (error) return this.fail(task, error);
     if (outcome === 'mismatch') return this.fail(task);
     if (outcome === 'busy') return this.putBack(task);
@@ -71,13 +71,13 @@ export class Tries<Tx> {
 
   /** The letter may have been put behind another since it was taken, and must not keep its slot. */
   private async putBack({ message }: Task): Promise<Result> {
-    await this.parts.runtime.throughOutages(
+    await this.parts.service.throughOutages(
       () => this.letters.postpone(nameOf(message), BUSY_LETTER_DELAY_MS));
     return { verdict: 'retry', outcome: 'busy' };
   }
 
   private async storeBehindOthers(task: Task): Promise<Result> {
-    const fate = await this.parts.runtime.throughOutages(() => this.letters.receive(task));
+    const fate = await this.parts.service.throughOutages(() => this.letters.receive(task));
     if (fate !== 'refused') return resultOf(fate);
     return this.fail(
       task, new InvalidMessage('the message is too large to wait behind an earlier one of its key'));
@@ -100,9 +100,9 @@ export class Tries<Tx> {
 
   /** Without an error, the message is a mismatch. */
   private async fail(task: Task, error?: Error): Promise<Result> {
-    const { log } = this.parts.runtime;
+    const { log } = this.parts.service;
     const substituteId = newSubstituteId();
-    const fate = await this.parts.runtime.throughOutages(() => this.store(task, substituteId, error),
+    const fate = await this.parts.service.throughOutages(() => this.store(task, substituteId, error),
       { isFinal: (thrown) => thrown instanceof UnstorableMessage });
     const id = fate === 'parked without id' ? substituteId : nameOf(task.message);
     if (!error) {
@@ -120,7 +120,7 @@ export class Tries<Tx> {
       if (!isRefusal(refusal)) throw refusal;
       // The same codes can apply to the whole server, as when it runs out of transaction ids.
       await this.letters.check();
-      this.parts.runtime.log.write(LogEvent.Unstorable, { id: nameOf(task.message), error: refusal });
+      this.parts.service.log.write(LogEvent.Unstorable, { id: nameOf(task.message), error: refusal });
       throw new UnstorableMessage(reasonOf(refusal), { cause: error ?? refusal });
     }
   }

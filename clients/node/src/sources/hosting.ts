@@ -3,13 +3,14 @@
 import { once, setMaxListeners } from 'node:events';
 import type { Pool } from 'pg';
 import { createPool } from '../database/environment.js';
+import { untilSignalled } from '../hosting/signals.js';
+import type { RelayOptions } from '../hosting/types.js';
 import { RunnerStopped, UsageError } from '../messages/errors.js';
 import { Relay } from '../outbox/relay.js';
 import { fromPool } from '../pg.js';
 import { DEFAULT_SLOTS, Runner } from '../runner/runner.js';
-import type { Consumed, RelayOptions, RunnerOptions } from '../runner/types.js';
+import type { Consumed, RunnerOptions } from '../runner/types.js';
 import type { Adapter, Handler, Published } from '../types.js';
-import { untilSignalled } from './signals.js';
 
 export interface HostOptions<Tx> {
   /** Default: a node-postgres pool of its own, configured by PGHOST and the like. */

@@ -9,7 +9,12 @@
 
 import { hasEmptyKey, notesOf } from '../messages/headers.js';
 import { settlesWithin } from '../timers.js';
-import type { Taken } from './letter_store.js';
+
+/** A letter that the retry loop has taken. */
+interface Taken {
+  headers: string | null;
+  failures: number;
+}
 
 /** With one slot, the messages without a key share this lane. No real key is empty. */
 export const UNKEYED = '';

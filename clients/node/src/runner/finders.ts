@@ -3,14 +3,14 @@
 import { isUtf8 } from 'node:buffer';
 import { createHash } from 'node:crypto';
 import { InvalidMessage, UsageError, requireFunction } from '../messages/errors.js';
+import { LogEvent, type RunnerLog } from '../messages/events.js';
 import { decodeIncoming, encodeIncoming, notesOf, roundedHeaders, withNotes } from '../messages/headers.js';
 import { propertiesFromNote, propertiesToNote } from '../messages/properties.js';
 import { bytesOf, isPosition, isValidName, textOfId } from '../messages/values.js';
 import type { Message } from '../types.js';
-import { LogEvent, type RunnerLog } from './events.js';
 import type { Arrival, Envelope, RunnerOptions, Task } from './types.js';
 
-type Finders = Pick<RunnerOptions, 'findId' | 'findKey'>;
+type FinderOptions = Pick<RunnerOptions, 'findId' | 'findKey'>;
 
 function isEmpty(value: unknown): boolean {
   return value == null || value === '' || (value instanceof Uint8Array && value.length === 0);
@@ -52,18 +52,18 @@ export function parkingLane({ message }: Task): string | null {
   return isEmpty(message.id) ? '\0' : null;
 }
 
-export class Intake {
-  private readonly finders: Finders;
+export class Finders {
+  private readonly options: FinderOptions;
 
-  constructor({ findId, findKey }: Finders, private readonly log: RunnerLog) {
+  constructor({ findId, findKey }: FinderOptions, private readonly log: RunnerLog) {
     if (findId != null) requireFunction('findId', findId);
     if (findKey != null) requireFunction('findKey', findKey);
-    this.finders = { findId, findKey };
+    this.options = { findId, findKey };
   }
 
   taskOf(message: Message, envelope?: Envelope): Task {
     if (isPosition(message)) throw new UsageError('a stream position needs Inbox.process()');
-    if (envelope?.key === undefined && !this.finders.findKey && !isEmpty((message as Envelope).key)) {
+    if (envelope?.key === undefined && !this.options.findKey && !isEmpty((message as Envelope).key)) {
       this.log.writeOnce(LogEvent.KeyIgnored);
     }
     const key = textOfKey(envelope?.key);
@@ -83,7 +83,7 @@ export class Intake {
   }
 
   private withFoundId(task: Task): Task {
-    const { findId } = this.finders;
+    const { findId } = this.options;
     if (!findId) return task;
     // The body and the headers may be getters, which spreading would miss.
     const message = { ...task.message, body: task.message.body, headers: task.message.headers };
@@ -97,7 +97,7 @@ export class Intake {
   }
 
   private withFoundKey(task: Task): Task {
-    const { findKey } = this.finders;
+    const { findKey } = this.options;
     if (!findKey || task.defect) return task;
     const withKey = (key: string | null) =>
       ({ ...task, key, headers: withNotes(task.headers, { ...notesOf(task.headers), key }) });

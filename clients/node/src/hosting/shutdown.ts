@@ -2,8 +2,8 @@
 
 import { setMaxListeners } from 'node:events';
 import { RunnerStopped } from '../messages/errors.js';
-import { postponeExit } from '../sources/signals.js';
 import { pause, settlesWithin } from '../timers.js';
+import { postponeExit } from './signals.js';
 
 /** How long the jobs that were cut off get to end their transactions and to report. */
 const CLEANUP_MS = 3000;

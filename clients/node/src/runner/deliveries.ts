@@ -2,14 +2,14 @@
 
 import { requireKeys } from '../database/installation.js';
 import { notesOf, withNotes } from '../messages/headers.js';
+import { UNKEYED } from '../order/catch_up.js';
 import type { Outbox } from '../outbox/outbox.js';
 import type { Result } from '../types.js';
-import { UNKEYED } from './catch_up.js';
 import { type Fate, resultOf } from './letter_store.js';
 import type { RetryLoop, RetryParts } from './retry_loop.js';
 import type { Task } from './types.js';
 
-export class Dispatcher<Tx> {
+export class Deliveries<Tx> {
   constructor(
     private readonly parts: RetryParts<Tx>, private readonly retryLoop: RetryLoop<Tx>,
     private readonly outbox: Outbox<Tx>,
@@ -29,11 +29,11 @@ export class Dispatcher<Tx> {
 
   /** It may have killed the process, and only the retry loop counts tries before making them. */
   handleRedelivered(task: Task): Promise<Result> {
-    const { runtime, letters, slots, observer, catchUp } = this.parts;
+    const { service, letters, slots, observer, catchUp } = this.parts;
     this.admit(task);
     const store = (receive: () => Promise<Fate | 'refused'>, run: () => Promise<Result>) =>
       observer.around(task, async () => {
-        const fate = await runtime.throughOutages(receive);
+        const fate = await service.throughOutages(receive);
         if (fate === 'refused') return run();
         if (fate === 'processed') return this.outbox.publish(task.message, resultOf(fate));
         catchUp.redeliveryStored(task.key);
@@ -59,7 +59,7 @@ export class Dispatcher<Tx> {
   }
 
   private admit({ key }: Task): void {
-    this.parts.runtime.shutdown.throwIfBegun();
+    this.parts.service.shutdown.throwIfBegun();
     if (key !== null) requireKeys(this.parts.letters.installation);
   }
 
@@ -71,7 +71,7 @@ export class Dispatcher<Tx> {
   }
 
   private inSlot(job: () => Promise<Result>): Promise<Result> {
-    this.parts.runtime.shutdown.throwIfBegun();
+    this.parts.service.shutdown.throwIfBegun();
     return this.parts.slots.forDelivery(job);
   }
 }

@@ -1,7 +1,7 @@
 // What a runner logs, and at which level.
 
-import { explain, log } from '../messages/log_text.js';
 import type { Logger } from '../types.js';
+import { explain, log } from './log_text.js';
 
 export enum LogEvent {
   Started = 'started',

@@ -2,7 +2,7 @@
 
 import { reasonOf } from '../messages/error_text.js';
 import { RunnerStopped } from '../messages/errors.js';
-import { LogEvent, type RunnerLog } from './events.js';
+import { LogEvent, type RunnerLog } from '../messages/events.js';
 import type { Status } from './types.js';
 
 const POLL = Symbol('poll');

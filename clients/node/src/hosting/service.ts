@@ -7,19 +7,19 @@ import { type Installation, findInbox } from '../database/installation.js';
 import { Limits } from '../database/limits.js';
 import { Transactions } from '../database/transactions.js';
 import { effectsOf } from '../effects/definitions.js';
+import { CountingLogger } from '../messages/counting_logger.js';
 import { RunnerStopped, UsageError, requireFunction } from '../messages/errors.js';
+import { LogEvent, RunnerLog } from '../messages/events.js';
 import { outsideTrace } from '../messages/tracing.js';
 import { backoff } from '../timers.js';
-import type { Adapter, Published } from '../types.js';
-import { CountingLogger } from './counting_logger.js';
-import { LogEvent, RunnerLog } from './events.js';
+import type { Adapter, Options, Published } from '../types.js';
 import { Health } from './health.js';
 import { Shutdown } from './shutdown.js';
-import type { Effect, RunnerOptions } from './types.js';
+import type { Effect, RelayOptions } from './types.js';
 
 const LONGEST_PAUSE_MS = 2000;
 
-type CommonOptions = Omit<RunnerOptions<never, Published>, 'findId' | 'findKey'>;
+type CommonOptions = RelayOptions & Pick<Options, 'fingerprint' | 'observe'>;
 
 interface Persistence {
   /** Recognizes the errors that waiting cannot fix. */
@@ -28,7 +28,7 @@ interface Persistence {
   usesGrace?: boolean;
 }
 
-export class Runtime<Tx> {
+export class Service<Tx> {
   readonly options: CommonOptions;
   readonly effects: Map<string, Effect>;
   readonly publishTimeoutMs: number;

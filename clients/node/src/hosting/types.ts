@@ -1,0 +1,41 @@
+import type { Options, Outgoing, Published } from '../types.js';
+
+/** Work that cannot be rolled back. It runs after the commit, and is never repeated blindly. */
+export interface Effect {
+  /**
+   * It may throw RetryLater or InvalidMessage only if it certainly did not happen. Any other error
+   * leaves the outcome unknown.
+   */
+  perform: (message: Published) => unknown;
+  /** Tells whether an interrupted attempt succeeded. Without true or false, an operator decides. */
+  wasDone?: ((message: Published) => Answer | PromiseLike<Answer>) | undefined;
+  /** How long an interrupted attempt may still take effect in the other system. Default: 60,000. */
+  leaseMs?: number | undefined;
+}
+
+type Answer = boolean | null | undefined;
+
+export interface RelayOptions<M extends Outgoing = Published> extends Pick<Options<M>, 'publish' | 'logger'> {
+  /** The destinations that are performed instead of published. */
+  effects?: Record<string, Effect | Effect['perform']> | undefined;
+  /** Where the inbox is. By default it is the one on the search path, or else the only one. */
+  schema?: string | undefined;
+  /** How long one try, or one call to the database, may take. Default: 60,000. */
+  timeLimitMs?: number | undefined;
+  /** How long stop() lets running work finish. Default: 20,000. */
+  graceMs?: number | undefined;
+  /** How long to wait for one confirmation. Default: 30,000. */
+  publishTimeoutMs?: number | undefined;
+}
+
+export interface StartOptions {
+  /** False starts in the background. A refusal is then logged, and shown by status(). */
+  wait?: boolean | undefined;
+}
+
+/** The answer to a probe. */
+export interface Status {
+  state: 'starting' | 'ready' | 'waiting_for_database' | 'waiting_for_broker' | 'stuck' | 'stopped';
+  /** The reason, for an operator. */
+  detail: string | null;
+}
