@@ -78,7 +78,7 @@ def test_every_integer_type_is_an_id_and_a_key(language, start):
     # amqplib rounds the others, which must not pass for their neighbors.
     exact = [number for number in sent if language != "node" or abs(number) < 2**53]
     assert dict(column("SELECT ARRAY[id, key] FROM done WHERE queue = %s", queue.name)) == (
-        {str(number): None for number in exact} | {f"key {number}": str(number) for number in exact})
+        {str(n): None for n in exact} | {f"key {n}": str(n) for n in exact})
     assert all("exceeds 53 bits" in error for error in parked())
 
 
