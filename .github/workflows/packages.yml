@@ -1,0 +1,18 @@
+name: packages
+on: [push, pull_request]
+permissions:
+  contents: read
+jobs:
+  packages:
+    strategy:
+      fail-fast: false
+      matrix:
+        legs:
+          - lint clients latest console
+          - contract adapters
+          - dotnet e2e bookstore
+          - rabbitmq kafka tls
+          - programs old-runners old-inbox portable
+    uses: ./.github/workflows/legs.yml
+    with:
+      legs: ${{ matrix.legs }}
