@@ -14,6 +14,9 @@ internal sealed class RunnerHealth(int slots, RunnerLog log)
     // The sources that are not ready. The error is null until one has failed.
     private readonly Dictionary<string, string?> sources = [];
 
+    // What is wrong with the sources that are ready.
+    private readonly Dictionary<string, string> details = [];
+
     private RunnerStatus? stopped;
     private bool hasStarted;
     private int abandoned;
@@ -37,7 +40,7 @@ internal sealed class RunnerHealth(int slots, RunnerLog log)
                     return new(RunnerState.Starting);
                 if (sources.Count > 0)
                     return new(RunnerState.WaitingForBroker, string.Join("; ", sources.Select(Describe)));
-                return new(RunnerState.Ready);
+                return new(RunnerState.Ready, details.Count > 0 ? string.Join("; ", details.Values) : null);
             }
         }
     }
@@ -118,11 +121,17 @@ internal sealed class RunnerHealth(int slots, RunnerLog log)
         log.Report(RunnerEvent.WaitingForBroker, error);
     }
 
-    public void SourceIsReady(string source)
+    public void SourceIsReady(string source, string? detail = null)
     {
         string? error;
         lock (gate)
+        {
             sources.Remove(source, out error);
+            if (string.IsNullOrEmpty(detail))
+                details.Remove(source);
+            else
+                details[source] = detail;
+        }
         if (error != null)
             log.ReportAlways(RunnerEvent.BrokerRecovered);
     }

@@ -52,7 +52,7 @@ public sealed class InboxRelay : IAsyncDisposable, IDisposable
     /// <inheritdoc cref="InboxRunner.ReportSourceWaiting"/>
     public void ReportSourceWaiting(string source = "") => runtime.Health.SourceWaits(source);
 
-    /// <inheritdoc cref="InboxRunner.ReportSourceReady"/>
+    /// <inheritdoc cref="InboxRunner.ReportSourceReady(string)"/>
     public void ReportSourceReady(string source = "") => runtime.Health.SourceIsReady(source);
 
     /// <summary>Waits for the database, and then starts publishing in the background.</summary>

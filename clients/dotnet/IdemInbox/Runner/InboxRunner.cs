@@ -82,6 +82,31 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable
     /// <summary>For a source: ends the waiting or the error that it has reported.</summary>
     public void ReportSourceReady(string source = "") => runtime.Health.SourceIsReady(source);
 
+    /// <summary>For a source that works only in part: the status is ready, and shows the detail.</summary>
+    public void ReportSourceReady(string source, string? detail) =>
+        runtime.Health.SourceIsReady(source, detail);
+
+    /// <summary>
+    /// For a source that reads messages again: whether this one could take effect twice, because it
+    /// has no record, and no timestamp within the retention. Waits while the database is away.
+    /// </summary>
+    /// <exception cref="RunnerStoppingException">The runner was stopped meanwhile.</exception>
+    public async Task<bool> MayHaveForgottenAsync(
+        ConsumedMessage message, CancellationToken cancellation = default)
+    {
+        Validate(message);
+        var (arrival, answer) = (messages.Identify(message), false);
+        await runtime.Lifetime.WhileRunningAsync(async waiting =>
+        {
+            await startup.WaitAsync(waiting);
+            answer = await runtime.Lifetime.PersistAsync(() => runtime.Transactions.UseAsync(
+                (connection, token) =>
+                    new Retention(connection, runtime.Inbox.Schema, Name).MayHaveForgottenAsync(arrival, token),
+                waiting), waiting);
+        }, cancellation);
+        return answer;
+    }
+
     /// <summary>
     /// For a source that sets keys: makes StartAsync() and WaitUntilReadyAsync() refuse an inbox
     /// that is older than 1.5.

@@ -36,9 +36,12 @@ class Hosted:
         """For a source that is waiting for its broker: logs the cause once, and then counts it."""
         self._lifecycle.sources.note_error(name, error)
 
-    def report_source_ready(self, name: str = "") -> None:
-        """For a source that has subscribed. After an error, this logs the recovery."""
-        self._lifecycle.sources.note_ready(name)
+    def report_source_ready(self, name: str = "", *, detail: str = "") -> None:
+        """For a source that has subscribed. After an error, this logs the recovery.
+
+        The status shows the detail, such as a topic that cannot be read, until the next call.
+        """
+        self._lifecycle.sources.note_ready(name, detail)
 
 
 class HostedInThreads(Hosted):

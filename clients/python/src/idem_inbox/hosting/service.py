@@ -103,7 +103,7 @@ class Service(ABC):
             return Status("starting")
         if reason := self.sources.reason():
             return Status("waiting_for_broker", reason)
-        return Status("ready")
+        return Status("ready", self.sources.detail())
 
     @abstractmethod
     def _begin_loops(self, inbox: startup.InboxFacts) -> None: ...

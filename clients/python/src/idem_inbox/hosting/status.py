@@ -8,7 +8,7 @@ from ..messages.events import CauseLog, Event
 
 @dataclass(frozen=True)
 class Status:
-    """What status() returns. detail says why the state is not "ready", if that is known."""
+    """What status() returns. detail says what is wrong, if that is known."""
 
     state: Literal["starting", "ready", "waiting_for_database", "waiting_for_broker", "stuck",
                    "stopped"]
@@ -19,6 +19,7 @@ class Sources:
     def __init__(self, log: CauseLog) -> None:
         self._log = log
         self._not_ready: dict[str, str | None] = {}  # the error is None until one has failed
+        self._details: dict[str, str] = {}
 
     def note_waiting(self, name: str) -> None:
         self._not_ready.setdefault(name, None)
@@ -27,9 +28,14 @@ class Sources:
         self._not_ready[name] = describe(error)
         self._log.report(Event.WAITING_FOR_BROKER, error)
 
-    def note_ready(self, name: str) -> None:
+    def note_ready(self, name: str, detail: str = "") -> None:
+        self._details[name] = detail
         if self._not_ready.pop(name, None):
             self._log.announce(Event.BROKER_RECOVERED)
+
+    def detail(self) -> str | None:
+        """What is wrong with the sources that are ready."""
+        return "; ".join(filter(None, self._details.copy().values())) or None
 
     def reason(self) -> str:
         """It is empty if all are ready."""

@@ -136,6 +136,13 @@ class ThreadRunner(AnyRunner[Db, Tx], HostedInThreads):
         """
         return run_blocking(self._lifecycle.try_once(message))
 
+    def may_have_forgotten(self, message: Message) -> bool:
+        """For a source that reads messages again: whether this one could take effect twice.
+
+        That is so if it has no record, and no timestamp within the retention. Waits out an outage.
+        """
+        return run_blocking(self._lifecycle.may_have_forgotten(message))
+
 
 class TaskRunner(AnyRunner[Db, Tx], HostedInTasks):
     """Its methods are those of ThreadRunner. Handlers run in tasks of their own."""
@@ -160,3 +167,6 @@ class TaskRunner(AnyRunner[Db, Tx], HostedInTasks):
 
     async def try_once(self, message: Message) -> TryResult:
         return await self._lifecycle.try_once(message)
+
+    async def may_have_forgotten(self, message: Message) -> bool:
+        return await self._lifecycle.may_have_forgotten(message)

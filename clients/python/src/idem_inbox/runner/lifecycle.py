@@ -20,6 +20,7 @@ from .deliveries import Deliveries, Delivery
 from .finders import Finders
 from .handler import Handler
 from .letter_store import LetterStore
+from .retention import may_have_forgotten
 from .retry_loop import RetryLoop
 from .single_try import SingleTry, TryResult
 from .slots import Slots
@@ -130,6 +131,12 @@ class Lifecycle(Service):
     async def try_once(self, message: Message) -> TryResult:
         envelope = self._prepare(message, only_store=False).envelope
         return await SingleTry(self._driver, self.consumer, self._handler, envelope).run()
+
+    async def may_have_forgotten(self, message: Message) -> bool:
+        envelope = self._prepare(message, only_store=False).envelope
+        await self._await_start(is_patient=True)
+        return await self._transactions.persist(
+            partial(may_have_forgotten, self._transactions, self.consumer, envelope))
 
     async def _check_database(self) -> InboxFacts:
         inbox = await super()._check_database()
