@@ -20,6 +20,12 @@ public sealed record KafkaConsumerOptions : InboxRunnerOptions
 
     /// <summary>Both clients' handler for refreshing an OAUTHBEARER token.</summary>
     public Action<IClient, string>? RefreshToken { get; set; }
+
+    /// <summary>
+    /// Ends with a KafkaException, instead of warning, if a partition has no committed offset and
+    /// begins with a record that is older than the inbox's retention.
+    /// </summary>
+    public bool RefuseOldRecords { get; set; }
 }
 
 /// <summary>Feeds an <see cref="InboxRunner"/> from Kafka, and publishes to Kafka.</summary>
@@ -31,7 +37,7 @@ public static class KafkaConsumer
     /// </summary>
     /// <exception cref="ArgumentException">A setting is missing, or could lose records.</exception>
     /// <exception cref="InvalidOperationException">There is no inbox of version 1.5.</exception>
-    /// <exception cref="KafkaException">The client has failed for good.</exception>
+    /// <exception cref="KafkaException">The client has failed for good, or would repeat work.</exception>
     public static async Task RunAsync(
         IEnumerable<KeyValuePair<string, string>> settings, IEnumerable<string> topics,
         InboxHandler handler, KafkaConsumerOptions? options = null,
@@ -41,7 +47,8 @@ public static class KafkaConsumer
         var name = options.Consumer ?? KafkaSettings.ForConsumer(settings)["group.id"];
         await StandaloneHost.RunAsync(
             options.Database, name, handler, options,
-            runner => runner.FromKafka(settings, topics, options.RefreshToken), cancellation);
+            runner => runner.FromKafka(settings, topics, options.RefuseOldRecords, options.RefreshToken),
+            cancellation);
     }
 
     /// <summary>
@@ -57,7 +64,16 @@ public static class KafkaConsumer
     /// <exception cref="ArgumentException">A setting is missing, or could lose records.</exception>
     public static InboxRunnerBuilder FromKafka(
         this InboxRunnerBuilder runner, IEnumerable<KeyValuePair<string, string>> settings,
-        IEnumerable<string> topics, Action<IClient, string>? refreshToken = null)
+        IEnumerable<string> topics, Action<IClient, string>? refreshToken = null) =>
+        runner.FromKafka(settings, topics, refuseOldRecords: false, refreshToken);
+
+    /// <summary>
+    /// Consumes the topics while the host runs, with <see cref="KafkaConsumerOptions.RefuseOldRecords"/>.
+    /// </summary>
+    /// <exception cref="ArgumentException">A setting is missing, or could lose records.</exception>
+    public static InboxRunnerBuilder FromKafka(
+        this InboxRunnerBuilder runner, IEnumerable<KeyValuePair<string, string>> settings,
+        IEnumerable<string> topics, bool refuseOldRecords, Action<IClient, string>? refreshToken = null)
     {
         var consuming = KafkaSettings.ForConsumer(settings);
         var producing = KafkaSettings.ForProducer(settings);
@@ -73,7 +89,13 @@ public static class KafkaConsumer
                 .SetErrorHandler((_, error) => publisher.NoteError(error))
                 .SetLogHandler((_, line) => log.FromClient(line))
                 .SetOAuthBearerTokenRefreshHandler(refreshToken);
-            var member = new GroupMember(client, names, target, log);
+            var member = new GroupMember(client, names, target, log)
+            {
+                RefusesOldRecords = refuseOldRecords,
+                EndsAtReset = consuming.Has("auto.offset.reset", "error")
+                    || consuming.Has("topic.auto.offset.reset", "error"),
+                JoinsSilently = consuming.Has("group.protocol", "consumer"),
+            };
             return new KafkaService(provider, publisher, stopping => publisher.WatchDuringAsync(
                 member.RunAsync(stopping), target.ReportSourceError, target.ReportSourceReady));
         });

@@ -20,6 +20,24 @@ internal static partial class KafkaLog
     [LoggerMessage(LogLevel.Error, "Skipped offset {Offset} of {Topic} [{Partition}], which the database refuses to store")]
     public static partial void Skipped(this ILogger log, long offset, string topic, int partition);
 
+    [LoggerMessage(LogLevel.Warning, "Consumer '{Consumer}' {Detail}")]
+    public static partial void Unreadable(this ILogger log, string consumer, string detail);
+
+    [LoggerMessage(LogLevel.Warning, "{Topic} [{Partition}] has gone back from offset {From} to {To}")]
+    public static partial void Rewound(this ILogger log, string topic, int partition, long from, long to);
+
+    [LoggerMessage(LogLevel.Warning, "{Problem}. The option RefuseOldRecords prevents that")]
+    public static partial void OldRecords(this ILogger log, string problem);
+
+    [LoggerMessage(LogLevel.Warning, "Publishing to Kafka without idempotence ({Reason})")]
+    public static partial void NoIdempotence(this ILogger log, string reason);
+
+    [LoggerMessage(LogLevel.Error, "This version of Confluent.Kafka may not check leader epochs, so records can be skipped if a new leader has a shorter log")]
+    public static partial void EpochUnchecked(this ILogger log);
+
+    [LoggerMessage(LogLevel.Warning, "This version of Confluent.Kafka does not tell whether the consumer has joined its group, so it counts as ready")]
+    public static partial void MembershipUnknown(this ILogger log);
+
     [LoggerMessage("{Client}: {Line}")]
     private static partial void ClientLine(this ILogger log, LogLevel level, string client, string line);
 }

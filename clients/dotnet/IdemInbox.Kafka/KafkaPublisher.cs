@@ -8,16 +8,14 @@ internal sealed class KafkaPublisher : IDisposable
 {
     public const string Source = "Kafka";
 
+    private const ErrorCode InvalidDifferentRecord = (ErrorCode)(-138);
+
     private static readonly TimeSpan WatchInterval = TimeSpan.FromSeconds(1);
     private static readonly TimeSpan ProbeTimeout = TimeSpan.FromSeconds(5);
 
-    private readonly ProducerBuilder<byte[]?, byte[]?> builder;
-
-    // A client must not be disposed of during a call.
-    private readonly Lock producing = new(), probing = new();
-    private IProducer<byte[]?, byte[]?> client;
+    private readonly LastingProducer batching, single;
     private volatile Error? lastError;
-    private volatile bool isInDoubt = true, isBroken;
+    private volatile bool isInDoubt = true;
 
     public KafkaPublisher(
         Dictionary<string, string> settings, TimeSpan publishTimeout,
@@ -27,12 +25,11 @@ internal sealed class KafkaPublisher : IDisposable
         // would add a copy to the client's queue.
         if (publishTimeout > TimeSpan.Zero && !settings.ContainsKey("delivery.timeout.ms"))
             settings.TryAdd(
-                "message.timeout.ms", $"{(int)Math.Clamp(0.9 * publishTimeout.TotalMilliseconds, 1, 300_000)}");
-        builder = new ProducerBuilder<byte[]?, byte[]?>(settings)
-            .SetErrorHandler((_, error) => NoteError(error))
-            .SetLogHandler((_, line) => log.FromClient(line))
-            .SetOAuthBearerTokenRefreshHandler(refreshToken);
-        client = builder.Build();
+                "message.timeout.ms", $"{(int)Math.Clamp(0.9 * publishTimeout.TotalMilliseconds, 2, 300_000)}");
+        batching = new(settings, preferIdempotence: true, NoteError, refreshToken, log);
+        single = new(
+            new(settings) { ["batch.num.messages"] = "1" }, preferIdempotence: false, NoteError, refreshToken, log);
+        batching.Connect();     // so that a bad setting shows at the start
     }
 
     public async Task PublishAsync(UnsentMessage message, CancellationToken cancellation)
@@ -40,13 +37,16 @@ internal sealed class KafkaPublisher : IDisposable
         var record = KafkaRecords.ToRecord(message);
         try
         {
-            Task report;
-            lock (producing)
-                report = client.ProduceAsync(message.Destination, record, cancellation);
-            await report;
+            try
+            {
+                await batching.DeliverAsync(message.Destination, record, cancellation);
+            }
+            catch (KafkaException failure) when (MayBeShared(failure.Error))
+            {
+                await single.DeliverAsync(message.Destination, record, cancellation);
+            }
         }
-        catch (KafkaException refusal) when (refusal.Error.Code is ErrorCode.MsgSizeTooLarge
-            or ErrorCode.InvalidRecord or ErrorCode.InvalidTimestamp or ErrorCode.TopicException)
+        catch (KafkaException refusal) when (IsRefusal(refusal.Error))
         {
             throw new InvalidMessageException(refusal.Message, refusal);
         }
@@ -58,8 +58,6 @@ internal sealed class KafkaPublisher : IDisposable
         if (error.Code != ErrorCode.Local_AllBrokersDown)    // which does not say why
             lastError = error;
         isInDoubt = true;
-        if (error.IsFatal)
-            isBroken = true;
     }
 
     // The clients report harmless disconnections too, and never a recovery. So this asks.
@@ -68,15 +66,16 @@ internal sealed class KafkaPublisher : IDisposable
     {
         do
         {
-            if (isBroken)
-                ReplaceClient();
+            batching.DiscardBrokenClient();
+            single.DiscardBrokenClient();
             if (!isInDoubt)
                 continue;
             isInDoubt = false;
             try
             {
                 await Task.Factory.StartNew(
-                    Probe, CancellationToken.None, TaskCreationOptions.LongRunning, TaskScheduler.Default);
+                    () => batching.Probe(ProbeTimeout), CancellationToken.None, TaskCreationOptions.LongRunning,
+                    TaskScheduler.Default);
                 lastError = null;
                 reportReady(Source);
             }
@@ -90,30 +89,18 @@ internal sealed class KafkaPublisher : IDisposable
         await work;
     }
 
-    // What is unconfirmed stays in the outbox.
     public void Dispose()
     {
-        lock (probing)
-            lock (producing)
-                client.Dispose();
+        batching.Dispose();
+        single.Dispose();
     }
 
-    private void Probe()
-    {
-        lock (probing)
-        {
-            using var admin = new DependentAdminClientBuilder(client.Handle).Build();
-            admin.GetMetadata(ProbeTimeout);
-        }
-    }
+    // No retry of the same message can succeed.
+    private static bool IsRefusal(Error error) => error.Code is ErrorCode.MsgSizeTooLarge
+        or ErrorCode.InvalidRecord or ErrorCode.InvalidTimestamp or ErrorCode.TopicException;
 
-    private void ReplaceClient()
-    {
-        lock (producing)
-        {
-            client.Dispose();
-            isBroken = false;
-            client = builder.Build();
-        }
-    }
+    // Whether it can be due to the rest of the batch, or to idempotence.
+    private static bool MayBeShared(Error error) => IsRefusal(error) || error.IsFatal
+        || error.Code is InvalidDifferentRecord or ErrorCode.InvalidMsg or ErrorCode.RecordListTooLarge
+            or ErrorCode.UnsupportedForMessageFormat or ErrorCode.Local_Fatal or ErrorCode.Local_PurgeQueue;
 }

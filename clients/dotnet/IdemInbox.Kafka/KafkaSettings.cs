@@ -53,6 +53,11 @@ internal static class KafkaSettings
             throw new ArgumentException("The settings must have a group.id.");
         if (!chosen.ContainsKey("topic.auto.offset.reset"))
             chosen.TryAdd("auto.offset.reset", "earliest");
+        chosen.TryAdd("topic.metadata.refresh.interval.ms", "30000");   // a paused partition notices no deletion
+        chosen.TryAdd("queued.min.messages", "1000");   // a pause discards what has been fetched, so fetch little
+        chosen.TryAdd("fetch.queue.backoff.ms", "100");
+        if (!chosen.ContainsKey("fetch.message.max.bytes"))     // its other name
+            chosen.TryAdd("max.partition.fetch.bytes", "65536");
         chosen["enable.auto.commit"] = chosen["enable.auto.offset.store"] = "false";
         chosen["enable.partition.eof"] = "true";
         return chosen;
@@ -61,7 +66,10 @@ internal static class KafkaSettings
     public static Dictionary<string, string> ForProducer(IEnumerable<KeyValuePair<string, string>> settings)
     {
         var chosen = Select(settings, ProducerRules, without: ConsumerOnly);
-        chosen.TryAdd("batch.num.messages", "1");   // a refusal applies to a whole batch, and would park it all
+        chosen.TryAdd("topic.metadata.propagation.max.ms", "1000");     // how long a missing topic holds a slot
+        // A relay waits for each report in turn, so it would pay the usual 5 ms for every message.
+        if (!chosen.ContainsKey("queue.buffering.max.ms"))      // its other name
+            chosen.TryAdd("linger.ms", "1");
         return chosen;
     }
 
@@ -73,6 +81,9 @@ internal static class KafkaSettings
                 "The topics must be one or more valid names, or patterns that begin with ^.");
         return names;
     }
+
+    public static bool Has(this Dictionary<string, string> settings, string name, string value) =>
+        value.Equals(settings.GetValueOrDefault(name), StringComparison.OrdinalIgnoreCase);
 
     public static bool IsTopicName(string name) => name is { Length: > 0 and <= 249 }
         && name.All(letter => char.IsAsciiLetterOrDigit(letter) || letter is '.' or '_' or '-');

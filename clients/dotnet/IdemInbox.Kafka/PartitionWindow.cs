@@ -15,17 +15,25 @@ namespace IdemInbox;
 // next owner reads. Those count as redelivered, so the runner stores them before it tries them.
 //
 // `lingering` is what the runner still has from an earlier assignment of the partition.
-internal sealed class PartitionWindow(int size, Task lingering, ILogger log)
+internal sealed class PartitionWindow(int size, Task lingering, RewindGuard guard, ILogger log)
 {
     private readonly Queue<Record> waiting = [];
     private readonly Queue<(Record Record, Task Handling)> running = [];
     private readonly int size = size;
     private int suspects = size;
+    private bool isStarted;
+    private long? end;  // of the partition, if no record has come since
 
     // How many records before NextOffset.
     public int Uncommitted { get; set; }
 
     public long NextOffset { get; private set; }
+
+    // Of the last record before NextOffset.
+    public int? Epoch { get; private set; }
+
+    // Transaction markers may belong to a later epoch.
+    public bool IsPastMarkers { get; private set; }
 
     public long Weight { get; private set; }
 
@@ -35,8 +43,29 @@ internal sealed class PartitionWindow(int size, Task lingering, ILogger log)
 
     public bool NeedsCommit => 2 * Uncommitted >= size;
 
+    // The client accepts a seek only once it has begun to fetch.
+    public bool NeedsStart => !isStarted && (HasWaiting || end != null);
+
+    // Nothing runs before this call. `committed` is negative if the group has no offset.
+    //
+    // A new leader may have replaced the records before that offset. The client checks this at a
+    // seek, but not at an assignment. A first record of the same epoch proves that it has not.
+    public void Start(long committed, int? epoch, Action seek)
+    {
+        if (committed > 0 && epoch >= 0
+            && !(waiting.TryPeek(out var first) && first.Offset.Value == committed && first.LeaderEpoch == epoch))
+        {
+            seek();
+            waiting.Clear();
+            (Weight, end, suspects) = (0, null, size);
+        }
+        guard.ContinueAt(committed);
+        (NextOffset, Epoch, isStarted) = (Math.Max(0, committed), epoch, true);
+    }
+
     public void Add(Record record)
     {
+        end = record.IsPartitionEOF ? record.Offset.Value : null;
         if (record.IsPartitionEOF)
         {
             // Records after the partition's present end are newer than any previous owner.
@@ -50,10 +79,11 @@ internal sealed class PartitionWindow(int size, Task lingering, ILogger log)
     public void Fill(Func<ConsumedMessage, Task> submit)
     {
         // Without this wait, each rebalance during an outage would add a window to the runner.
-        if (!lingering.IsCompleted)
+        if (!lingering.IsCompleted || !isStarted)
             return;
-        while (Uncommitted + running.Count < size && waiting.TryDequeue(out var record))
+        while (Uncommitted + running.Count < size && waiting.TryPeek(out var record) && guard.Admits(record))
         {
+            waiting.Dequeue();
             var message = KafkaRecords.ToMessage(record, redelivered: suspects > 0);
             suspects = Math.Max(0, suspects - 1);
             running.Enqueue((record, submit(message)));
@@ -73,11 +103,24 @@ internal sealed class PartitionWindow(int size, Task lingering, ILogger log)
             running.Dequeue();
             Weight -= WeightOf(record);
             Uncommitted++;
-            NextOffset = record.Offset.Value + 1;
+            (NextOffset, Epoch, IsPastMarkers) = (record.Offset.Value + 1, record.LeaderEpoch, false);
         }
+        if (isStarted && Weight == 0 && end is { } offset)
+            MoveToEnd(offset);
     }
 
     public Task WhenSettledAsync() => Task.WhenAll([lingering, .. running.Select(each => each.Handling)]);
+
+    // Passes transaction markers and aborted records, or follows a log that has shrunk.
+    private void MoveToEnd(long offset)
+    {
+        end = null;
+        guard.ContinueAt(offset);
+        if (offset < NextOffset)
+            Epoch = null;
+        if (offset != NextOffset)
+            (NextOffset, IsPastMarkers, Uncommitted) = (offset, true, Math.Max(1, Uncommitted));
+    }
 
     // With the constant, one limit bounds both the bytes and the number of records.
     private static long WeightOf(Record record) => (record.Message.Value?.Length ?? 0) + 4096L;

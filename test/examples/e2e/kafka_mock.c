@@ -6,8 +6,9 @@
  *     kafka_mock TOPIC PARTITIONS
  *
  * It takes commands from standard input, and echoes each when it is done:
- * "down", "up", and "fail API ERROR N", which makes only the next N requests
- * of that API fail.  APIs and errors are the protocol's numbers.
+ * "down", "up", "create TOPIC PARTITIONS", "topic-error TOPIC ERROR" for its
+ * metadata, and "fail API ERROR N", which makes only the next N requests of
+ * that API fail.  APIs and errors are the protocol's numbers.
  */
 #include <stdio.h>
 #include <stdlib.h>
@@ -23,11 +24,16 @@ run_command(rd_kafka_mock_cluster_t *cluster, const char *command)
 	int			api;
 	int			error;
 	int			count;
+	char		topic[64];
 
 	if (strcmp(command, "down\n") == 0)
 		rd_kafka_mock_broker_set_down(cluster, 1);
 	else if (strcmp(command, "up\n") == 0)
 		rd_kafka_mock_broker_set_up(cluster, 1);
+	else if (sscanf(command, "create %63s %d", topic, &count) == 2)
+		rd_kafka_mock_topic_create(cluster, topic, count, 1);
+	else if (sscanf(command, "topic-error %63s %d", topic, &error) == 2)
+		rd_kafka_mock_topic_set_error(cluster, topic, error);
 	else if (sscanf(command, "fail %d %d %d", &api, &error, &count) == 3)
 	{
 		rd_kafka_mock_clear_request_errors(cluster, api);

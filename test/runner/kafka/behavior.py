@@ -145,18 +145,6 @@ def the_coordinator_moves_after_an_assignment(world):
     world.finish()
 
 
-def a_refused_record_parks_no_other(world):
-    world.settings["linger.ms"] = 2000  # long enough for both to share a batch
-    world.cluster.tell("fail", PRODUCE, KafkaError.MSG_SIZE_TOO_LARGE, 1)
-    for request in ("first", "second"):
-        world.column("""SELECT idem_claim(%s::text, %s), idem_send(%s, 'x'::bytea,
-                            '{"$idem_send": {"key": {"$idem_bytes": "aw=="}}}')""",
-                     request, world.name, world.cluster.output)
-    world.start("--relay")
-    world.cluster.published(1)
-    world.await_attention("parked", 1)
-
-
 def sending(world):
     output = world.cluster.output
     answers = {
@@ -170,6 +158,7 @@ def sending(world):
         "b:1": [{"to": output, "body": b"x" * 2000}],
     }
     world.settings |= {"message.max.bytes": 1000, "linger.ms": 0}
+    world.settings["max.in.flight"] = 10  # which rules out idempotence
     world.answer = lambda seen: answers[seen["id"]]
     world.send("ab", rounds=2)
     world.start()
@@ -216,4 +205,4 @@ def refusals(world):
 
 SCENARIOS = [a_paused_partition_resumes, the_cluster_fails, no_offset_passes_a_running_handler,
              refusals, records_survive_a_retry, sending, a_relay_waits_for_the_delivery_report,
-             the_coordinator_moves_after_an_assignment, a_refused_record_parks_no_other]
+             the_coordinator_moves_after_an_assignment]

@@ -10,21 +10,24 @@ from waiting import require, wait_until
 
 PARTITIONS = 4  # as many as the mock gives a topic that it creates on demand
 TIMEOUT = 60
-PRODUCE, OFFSET_COMMIT, OFFSET_FETCH = 0, 8, 9  # the protocol's numbers for these requests
+# The protocol's numbers for these requests.
+PRODUCE, FETCH, OFFSET_COMMIT, OFFSET_FETCH, INIT_PRODUCER_ID = 0, 1, 8, 9, 22
 
 
-class NeedsMock(Exception):
-    """The scenario cannot run on the cluster that KAFKA names."""
+class Skipped(Exception):
+    """Says why the scenario cannot run with this cluster or client."""
 
 
 class Cluster:
-    def __init__(self, name):
+    def __init__(self, name, library=""):
+        """library: another librdkafka for the mock."""
         self.topic, self.output = name, f"{name}.out"
         self.address, self._mock = os.environ.get("KAFKA"), None
         self.is_mock = not self.address
         if self.is_mock:
             self._mock = subprocess.Popen(
                 [os.environ["IDEM_SANDBOX"] + "/kafka_mock", name, str(PARTITIONS)], text=True,
+                env={**os.environ, "LD_PRELOAD": library},
                 stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
             self.address = self._mock.stdout.readline().strip()
         settings = self._settings = {
@@ -43,13 +46,18 @@ class Cluster:
         require(self._producer.flush(TIMEOUT) == 0 and not self._errors,
                 f"could not produce: {self._errors}")
 
-    def size(self):
+    def size(self, topic=None):
         """The mock keeps only the last 5 MB of a partition, after compression."""
-        marks = map(self._observer.get_watermark_offsets, self._partitions)
+        marks = [self._observer.get_watermark_offsets(TopicPartition(topic or self.topic, number))
+                 for number in range(PARTITIONS)]
         return sum(high - low for low, high in marks)
 
     def committed(self):
         return [max(0, each.offset) for each in self._observer.committed(self._partitions, TIMEOUT)]
+
+    def commit(self, partition, offset):
+        self._observer.commit(offsets=[TopicPartition(self.topic, partition, offset)],
+                              asynchronous=False)
 
     def is_drained(self):
         return all(offset >= end for offset, end in zip(self.committed(), self._ends, strict=True))
@@ -77,10 +85,27 @@ class Cluster:
         wait_until(has_joined, "the group has rebalanced")
         member.close()
 
+    def create(self, topic, partitions):
+        if self.is_mock:
+            self.tell("create", topic, partitions)
+        else:
+            admin = AdminClient(self._settings)
+            with suppress(KafkaException):  # the cluster may create it on demand instead
+                admin.create_topics([NewTopic(topic, partitions, 1)],
+                                    request_timeout=5)[topic].result()
+
+    def delete(self, topic):
+        self._producer = Producer({**self._settings, "max.in.flight": 1})  # forgets the topic
+        admin = AdminClient(self._settings)
+        admin.delete_topics([topic], operation_timeout=30)[topic].result()
+
+    def require_mock(self):
+        if not self.is_mock:
+            raise Skipped("it needs the mock cluster")
+
     def tell(self, *command):
         """test/examples/e2e/kafka_mock.c lists the commands."""
-        if not self.is_mock:
-            raise NeedsMock
+        self.require_mock()
         print(*command, file=self._mock.stdin, flush=True)
         require(self._mock.stdout.readline(), "the mock cluster has died")
 
@@ -103,10 +128,6 @@ class Cluster:
             return len(found.partitions) == PARTITIONS
 
         topics = (self.topic, self.output)
-        if not self.is_mock:
-            admin = AdminClient(self._settings)
-            wanted = [NewTopic(topic, PARTITIONS, 1) for topic in topics]
-            for creation in admin.create_topics(wanted, request_timeout=5).values():
-                with suppress(KafkaException):  # the cluster may create them on demand instead
-                    creation.result()
+        for topic in topics:
+            self.create(topic, PARTITIONS)
         wait_until(lambda: all(map(is_there, topics)), f"{topics} have {PARTITIONS} partitions")

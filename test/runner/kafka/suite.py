@@ -10,11 +10,16 @@ from contextlib import closing
 
 import bad_days
 import behavior
-from cluster import NeedsMock
+import broker_only
+import incidents
+import windows
+from cluster import Skipped
 from replica import Replica
 from world import World
 
-SCENARIOS = [*bad_days.SCENARIOS, *behavior.SCENARIOS]
+SCENARIOS = [*bad_days.SCENARIOS, *incidents.SCENARIOS, *behavior.SCENARIOS, *windows.SCENARIOS]
+if os.environ.get("KAFKA"):
+    SCENARIOS += broker_only.SCENARIOS
 # Only handing over and publishing differ between threads and asyncio.
 ASYNCIO_SCENARIOS = [bad_days.ten_handlers_run_at_once, behavior.sending]
 
@@ -25,8 +30,8 @@ def run(scenario, consumer, command):
     with closing(World(shlex.split(command))) as world:
         try:
             scenario(world)
-        except NeedsMock:
-            return f"{title} # SKIP it has to make the cluster fail", []
+        except Skipped as reason:
+            return f"{title} # SKIP {reason}", []
         except Exception:
             return title, [*traceback.format_exc().splitlines(), *world.describe()]
     return f"{title} ({time.monotonic() - started:.0f} s)", []
@@ -45,8 +50,10 @@ def main():
     cases = [(scenario, consumer, command)
              for scenario in SCENARIOS if any(word in scenario.__name__ for word in words)
              for consumer, command in commands.items()
+             if consumer == "dotnet" or scenario is not windows.a_seek_carries_the_epoch
              if consumer != "asyncio" or scenario in ASYNCIO_SCENARIOS or "CONSUMERS" in os.environ]
-    with ThreadPoolExecutor(int(os.environ.get("JOBS", 10))) as threads:
+    jobs = 1 if os.environ.get("KAFKA_CONTROL") else int(os.environ.get("JOBS", 10))
+    with ThreadPoolExecutor(jobs) as threads:
         results = threads.map(lambda case: run(*case), cases)
         for number, (title, explanation) in enumerate(results, 1):
             print("not ok" if explanation else "ok", number, "-", title)

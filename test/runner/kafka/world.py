@@ -5,9 +5,13 @@ sender. Its handler inserts a row into the table effect. Unless the body begins 
 then sends what it sees to the port CONTROL as a line of JSON, with bytes as in stored headers.
 The answer is "ok", "fail", "crash", or a list of messages to send. For the benchmark, the body
 "quiet for 10 ms" makes the handler take that long.
+
+Options come before the topic: "--refuse" refuses old records, and "--status" logs each change of
+status and consumes "--topics=A,B". Alone, "--version" prints librdkafka's as a number.
 """
 import json
 import os
+import re
 import subprocess
 import threading
 from collections import defaultdict
@@ -18,7 +22,7 @@ from uuid import uuid4
 
 import psycopg
 
-from cluster import TIMEOUT, Cluster
+from cluster import TIMEOUT, Cluster, Skipped
 from consumers.lines import decode, encode
 from network import in_background
 from replica import Replica
@@ -77,9 +81,24 @@ class World:
         self.replicas.append(Replica(self._command_line({}, *options), self.environment, log))
         return self.replicas[-1]
 
-    def require_failure(self, settings, complaint):
-        ended = subprocess.run(self._command_line(settings), env=self.environment, text=True,
-                               capture_output=True, timeout=TIMEOUT)
+    def ask(self, *arguments):
+        return subprocess.run([*self._command, *arguments], text=True, capture_output=True,
+                              timeout=TIMEOUT, check=True).stdout
+
+    def use_new_protocol(self):
+        if int(self.ask("--version")) < 0x020C0000:
+            raise Skipped("the client is too old for group.protocol=consumer")
+        if self.cluster.is_mock:
+            if not os.path.exists(os.environ["NEWER_LIBRDKAFKA"]):
+                raise Skipped("it needs the mock of .NET's librdkafka")
+            self.cluster.close()
+            self.cluster = Cluster(self.name, os.environ["NEWER_LIBRDKAFKA"])
+        self.settings = {"bootstrap.servers": self.cluster.address, "group.id": self.name,
+                         "group.protocol": "consumer"}
+
+    def require_failure(self, settings, complaint, *options):
+        ended = subprocess.run(self._command_line(settings, *options), env=self.environment,
+                               text=True, capture_output=True, timeout=TIMEOUT)
         require(ended.returncode == 1 and complaint in ended.stderr,
                 f"with {settings}, the status is {ended.returncode}:\n{ended.stderr}")
 
@@ -90,6 +109,12 @@ class World:
             ids.append(f"{key}:{len(ids)}")
             self.cluster.produce(body, key=key, headers={"message_id": ids[-1]}, **record)
         self.cluster.flush()
+
+    def store(self, topic):
+        """Stores a message for the relay. All have the same record key."""
+        self.column("""SELECT idem_claim(%s::text, %s), idem_send(%s, 'x'::bytea,
+                           '{"$idem_send": {"key": {"$idem_bytes": "aw=="}}}')""",
+                    uuid4().hex, self.name, topic)
 
     def block(self, message_id):
         """That message's handler will wait for the event that this returns."""
@@ -119,6 +144,13 @@ class World:
 
     def await_log(self, text):
         wait_until(lambda: text in self.log(), f"the log has {text!r}")
+
+    def await_status(self, pattern):
+        def matches():
+            lines = re.findall("status: (.*)", self.log())
+            return lines and re.fullmatch(pattern, lines[-1], re.IGNORECASE)
+
+        wait_until(matches, f"the status is {pattern!r}")
 
     def end_leases(self):
         """What a dead process had taken would be due only after a minute."""

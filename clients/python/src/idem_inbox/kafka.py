@@ -11,29 +11,33 @@ from .sources.kafka_settings import consumer_settings, topic_list
 __all__ = ["consume", "consume_async", "relay", "relay_async"]
 
 
-def consume(settings: Mapping[str, Any], topics: str | Iterable[str], handler: Handler,
-            **options: Any) -> None:
+def consume(settings: Mapping[str, Any], topics: str | Iterable[str], handler: Handler, *,
+            refuse_old_records: bool = False, **options: Any) -> None:
     """Consumes the topics until SIGTERM or SIGINT, and then stops gracefully and returns.
 
     settings: those of Confluent's consumer and producer, with bootstrap.servers and group.id.
         One that could lose records raises ValueError.
     handler: a function, with or without async, or a runner on any driver. What it sends is
         published to the topic that the destination names.
+    refuse_old_records: raise KafkaException, instead of warning, if a partition has no committed
+        offset and begins with a record that is older than the inbox's retention.
 
     For a function, this creates a runner on psycopg, with the options and:
     database: a connection string or a pool; by default, libpq's environment variables apply.
     consumer: its name in the inbox; by default the group's.
     """
-    until_signal(consume_async(settings, topics, handler, **options))
+    until_signal(consume_async(settings, topics, handler, refuse_old_records=refuse_old_records,
+                               **options))
 
 
 async def consume_async(settings: Mapping[str, Any], topics: str | Iterable[str],
-                        handler: Handler, **options: Any) -> None:
+                        handler: Handler, *, refuse_old_records: bool = False,
+                        **options: Any) -> None:
     """As consume(), for a program with an event loop. Cancel it to stop gracefully."""
     consuming, names = consumer_settings(settings), topic_list(topics)
     [runner] = runners_for({consuming["group.id"]: handler}, options).values()
     async with Publisher(settings, runner) as publisher:
-        await GroupMember(consuming, names, runner, publisher.note_error).run()
+        await GroupMember(consuming, names, runner, publisher.note_error, refuse_old_records).run()
 
 
 def relay(settings: Mapping[str, Any], sender: Sender, **options: Any) -> None:

@@ -6,18 +6,23 @@ import os
 import signal
 import socket
 import sys
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from time import sleep
 
+from confluent_kafka import libversion
 from idem_inbox import Properties
 from idem_inbox.kafka import consume, relay
+from idem_inbox.psycopg import Runner
 
+import window_scripts
 from lines import decode, encode
 
 INSERT = "INSERT INTO effect VALUES (%s, %s)"
 TEXTS = ("type", "content_type", "correlation_id", "reply_to")
-flavor, settings, *options, name = sys.argv[1:]
+flavor, settings, *options = sys.argv[1:]
+name = sys.argv[-1]
 
 
 def ask(message):
@@ -63,9 +68,27 @@ async def handle_async(tx, message):
         await send(message, outgoing)
 
 
+def log_status(runner):
+    shown = None
+    while True:
+        if (status := runner.status()) != shown:
+            logging.info("status: %s %s", status.state, status.detail or "")
+        shown = status
+        sleep(0.1)
+
+
 logging.basicConfig(level=logging.INFO)
 threads = ThreadPoolExecutor(10)
-if options:
+if settings == "--version":
+    print(libversion()[1])
+elif settings == "--windows":
+    print(*map(window_scripts.run, options), sep="\n")
+elif "--relay" in options:
     relay(json.loads(settings), name)
+elif "--status" in options:
+    watched = Runner("", name, handle)
+    threading.Thread(target=log_status, args=[watched], daemon=True).start()
+    consume(json.loads(settings), options[1].removeprefix("--topics=").split(","), watched)
 else:
-    consume(json.loads(settings), name, handle_async if flavor == "asyncio" else handle)
+    consume(json.loads(settings), name, handle_async if flavor == "asyncio" else handle,
+            refuse_old_records="--refuse" in options)

@@ -4,6 +4,7 @@ import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import closing
+from functools import partial
 from typing import Any
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
@@ -13,13 +14,18 @@ from ..messages.log import log
 from ..messages.types import Message
 from ..runner.interface import AnyRunner, TaskRunner, ThreadRunner
 from .hosting import Calls, finish, in_thread
-from .kafka_window import Window
+from .kafka_internals import has_joined
+from .kafka_records import to_message
+from .kafka_rewind import RewindGuard
+from .kafka_status import CHECK_SECONDS, MemberStatus, Partition
+from .kafka_window import Window, epoch_of
 
 BUSY_POLL_SECONDS = 0.01
 IDLE_POLL_SECONDS = 0.1
 COMMIT_SECONDS = 0.5
 CLOSE_SECONDS = 5
 REJOIN_SECONDS = 1
+OFFSETS_SECONDS = 3
 # Pausing discards what the client has fetched, and resuming can take a second. So records are
 # read well ahead of the windows, up to this weight in all, or the minimum for each partition.
 READ_AHEAD = 32 << 20
@@ -28,23 +34,29 @@ REBALANCING = (KafkaError.REBALANCE_IN_PROGRESS, KafkaError.ILLEGAL_GENERATION,
                KafkaError.UNKNOWN_MEMBER_ID)
 # After this error, the client keeps the partitions but never reads them. It has no code of its own.
 NO_OFFSETS = "Failed to fetch committed offset"
-
-Partition = tuple[str, int]
+UNKNOWN_TOPIC_ID = 100  # older clients have no name for it
+DELETED = (KafkaError.UNKNOWN_TOPIC_OR_PART, UNKNOWN_TOPIC_ID)
 
 
 class GroupMember:
     """One thread polls and never waits for the runner, so an outage causes no rebalance."""
 
     def __init__(self, settings: dict[str, Any], topics: list[str], runner: AnyRunner[Any, Any],
-                 on_error: Callable[[Any], None]) -> None:
+                 on_error: Callable[[Any], None], refuse_old_records: bool) -> None:
         self._settings = {**settings, "error_cb": on_error}
         self._topics, self._runner = topics, runner
-        self._name = ", ".join(topics)
+        self._refuse_old_records = refuse_old_records
+        self._ends_at_reset = any(str(settings.get(name)).lower() == "error"
+                                  for name in ("auto.offset.reset", "topic.auto.offset.reset"))
+        # Under this protocol, a member that gets no partition is not told that it has joined.
+        self._joins_silently = str(settings.get("group.protocol")).lower() == "consumer"
         self._loop = asyncio.get_running_loop()
+        self._looking_up = asyncio.Lock()
         self._window_size = max(100, 10 * runner.slots)
         self._windows: dict[Partition, Window] = {}
         self._lingering: dict[Partition, list[Future[None]]] = {}
-        self._commit_due = 0.0
+        self._status = MemberStatus(runner, topics, self._windows)
+        self._commit_due = self._start_due = self._refetch_due = 0.0
         self._has_commit_failed = self._is_stopping = self._is_closing = False
         self._must_rejoin = False
         self._failure: BaseException | None = None
@@ -52,7 +64,7 @@ class GroupMember:
     async def run(self) -> None:
         calls, polling = Calls(self._runner), None
         AnyRunner.require_keys(self._runner)
-        AnyRunner.report_source_waiting(self._runner, self._name)
+        AnyRunner.report_source_waiting(self._runner, self._status.name)
         try:
             await calls.start()
             polling = in_thread(self._consume)
@@ -68,7 +80,7 @@ class GroupMember:
         self._join_and_poll()
         while self._must_rejoin and not self._is_stopping:
             self._must_rejoin = False
-            self._windows.clear()
+            self._drop(list(self._windows))
             time.sleep(REJOIN_SECONDS)
             self._join_and_poll()
 
@@ -78,6 +90,7 @@ class GroupMember:
                              on_lost=self._release)
             while not (self._is_closing or self._must_rejoin):
                 self._read(client)
+                self._start_windows(client)
                 for window in self._windows.values():
                     window.advance()
                 if self._is_commit_due():
@@ -89,23 +102,58 @@ class GroupMember:
                         raise self._failure
                     self._fill_windows()
                 self._limit_reading(client)
+                self._update_status(client)
 
     def _read(self, client: Any) -> None:
         is_busy = any(window.has_waiting for window in self._windows.values())
         record = client.poll(BUSY_POLL_SECONDS if is_busy else IDLE_POLL_SECONDS)
         deadline = time.monotonic() + BUSY_POLL_SECONDS
         while record is not None:
-            error = record.error()
+            error, partition = record.error(), (record.topic(), record.partition())
             if error is not None and error.code() != KafkaError._PARTITION_EOF:
-                self._report(error)
-            elif window := self._windows.get((record.topic(), record.partition())):
+                self._report(error, *partition)
+            elif window := self._windows.get(partition):
+                self._status.failed_partitions.pop(partition, None)
                 if error is None:
                     window.add(record)
                 else:
-                    window.note_end()
+                    window.note_end(record.offset())
                 if window.weight > self._read_ahead():
                     return
             record = client.poll(0) if time.monotonic() < deadline else None
+
+    def _start_windows(self, client: Any) -> None:
+        partitions = [TopicPartition(*partition)
+                      for partition, window in self._windows.items() if window.needs_start]
+        if not partitions or time.monotonic() < self._start_due:
+            return
+        try:
+            for each in client.committed(partitions, OFFSETS_SECONDS):
+                if each.error is None:
+                    self._windows[each.topic, each.partition].start(
+                        each.offset, epoch_of(each), partial(client.seek, each))
+                else:
+                    self._postpone_start(each.error)
+        except KafkaException as refusal:
+            self._postpone_start(refusal.args[0])
+
+    def _postpone_start(self, error: Any) -> None:
+        self._start_due = time.monotonic() + REJOIN_SECONDS
+        self._report(error)
+
+    def _update_status(self, client: Any) -> None:
+        status = self._status
+        if self._joins_silently and not status.is_member:
+            status.is_member = has_joined(client)
+        if time.monotonic() >= self._refetch_due:
+            self._refetch_due = time.monotonic() + CHECK_SECONDS
+            # After a pause, the client reports the error again, or else an idle partition's end.
+            if failed := [TopicPartition(*partition) for partition in status.failed_partitions
+                          if not self._windows[partition].is_paused]:
+                client.pause(failed)
+                client.resume(failed)
+        status.check_a_topic(client)
+        status.show()
 
     def _read_ahead(self) -> int:
         return max(MIN_READ_AHEAD, READ_AHEAD // len(self._windows))
@@ -122,8 +170,22 @@ class GroupMember:
     def _fill_windows(self) -> None:
         """A record in the runner can occupy a thread, so busy partitions share two windows."""
         busy = [window for window in self._windows.values() if window.weight]
-        for window in busy:
-            window.fill(self._submit, most_running=max(1, 2 * self._window_size // len(busy)))
+        try:
+            for window in busy:
+                window.fill(self._submit, most_running=max(1, 2 * self._window_size // len(busy)))
+        except RunnerStopped as stopped:  # during a lookup
+            self._failure = self._failure or stopped
+
+    def _may_have_forgotten(self, record: Any) -> Future[bool]:
+        async def look_up() -> bool:
+            async with self._looking_up:  # a new group asks about all its partitions at once
+                if isinstance(runner, ThreadRunner):
+                    return await asyncio.to_thread(ThreadRunner.may_have_forgotten, runner, message)
+                return await TaskRunner.may_have_forgotten(runner, message)
+
+        runner: Any = self._runner
+        message = to_message(record, redelivered=False)
+        return asyncio.run_coroutine_threadsafe(look_up(), self._loop)
 
     def _submit(self, message: Message) -> Future[None]:
         runner: Any = self._runner
@@ -145,35 +207,47 @@ class GroupMember:
         is_needed = any(window.needs_commit for window in self._windows.values())
         return (is_needed and not self._has_commit_failed) or time.monotonic() >= self._commit_due
 
+    def _offset_to_commit(self, partition: Partition, window: Window) -> Any:
+        # With too early an epoch, the client goes back to the markers, or ends if it may not reset.
+        if window.epoch is None or (window.is_past_markers and self._ends_at_reset):
+            return TopicPartition(*partition, window.next_offset)
+        return TopicPartition(*partition, window.next_offset, leader_epoch=window.epoch)
+
     def _commit(self, client: Any) -> None:
-        offsets = [TopicPartition(*partition, window.next_offset)
+        offsets = [self._offset_to_commit(partition, window)
                    for partition, window in self._windows.items() if window.uncommitted]
         if not offsets:
             return
-        error = None
         try:
-            for result in client.commit(offsets=offsets, asynchronous=False):
-                if result.error is None:
-                    self._windows[result.topic, result.partition].uncommitted = 0
-                else:
-                    error = result.error
+            results = [((each.topic, each.partition), each.error)
+                       for each in client.commit(offsets=offsets, asynchronous=False)]
         except KafkaException as refusal:
-            error = refusal.args[0]
+            results = [((each.topic, each.partition), refusal.args[0]) for each in offsets]
         self._commit_due = time.monotonic() + COMMIT_SECONDS
-        self._has_commit_failed = error is not None
-        if error is None:
-            AnyRunner.report_source_ready(self._runner, self._name)
-        elif error.code() not in REBALANCING:
-            self._report(error)
+        self._has_commit_failed = any(error is not None for _, error in results)
+        if not self._has_commit_failed:
+            self._status.note_success()
+        for partition, error in results:
+            if error is None:
+                self._windows[partition].uncommitted = 0
+            elif error.code() in DELETED:  # the offset would skip the records of a new topic
+                self._drop(list(self._windows))
+                self._must_rejoin = True
+                self._report(error, partition[0])
+                return
+            elif error.code() == KafkaError.TOPIC_AUTHORIZATION_FAILED:
+                self._report(error, *partition)
+            elif error.code() not in REBALANCING:
+                self._report(error)
 
-    def _report(self, error: Any) -> None:
+    def _report(self, error: Any, topic: str = "", partition: int = -1) -> None:
         """The client recovers from every other error by itself."""
         if error.str().startswith(NO_OFFSETS):
             self._must_rejoin = True
         if error.fatal() or error.code() in (KafkaError._FATAL, KafkaError._AUTO_OFFSET_RESET):
             self._failure = self._failure or KafkaException(error)
         else:
-            AnyRunner.report_source_error(self._runner, KafkaException(error), self._name)
+            self._status.note_error(error, topic, partition)
 
     # The client calls these three from poll() and close(), and then changes the assignment itself,
     # eagerly or incrementally.
@@ -181,10 +255,12 @@ class GroupMember:
     def _on_assign(self, _client: Any, partitions: list[Any]) -> None:
         for each in partitions:
             partition = (each.topic, each.partition)
-            self._windows[partition] = Window(self._window_size, self._lingering.pop(partition, []))
+            self._windows[partition] = Window(
+                self._window_size, self._lingering.pop(partition, []),
+                RewindGuard(self._may_have_forgotten, self._refuse_old_records))
         log.info("consumer %a: assigned %d partitions of %a", self._runner.consumer,
-                 len(self._windows), self._name)
-        AnyRunner.report_source_ready(self._runner, self._name)
+                 len(self._windows), self._status.name)
+        self._status.note_success()
 
     def _on_revoke(self, client: Any, partitions: list[Any]) -> None:
         for window in self._windows.values():
@@ -193,10 +269,16 @@ class GroupMember:
         self._release(client, partitions)
 
     def _release(self, client: Any, partitions: list[Any]) -> None:
-        """The runner finishes what it has. The inbox decides between it and the next owner."""
         for each in partitions:
-            partition = (each.topic, each.partition)
+            window = self._windows.get((each.topic, each.partition))
+            if window and window.is_paused:  # a pause would outlast the assignment
+                client.resume([each])
+        self._drop([(each.topic, each.partition) for each in partitions])
+
+    def _drop(self, partitions: list[Partition]) -> None:
+        """The runner finishes what it has. The inbox decides between it and the next owner."""
+        for partition in partitions:
+            self._status.failed_partitions.pop(partition, None)
             if window := self._windows.pop(partition, None):
                 self._lingering[partition] = window.unsettled()
-                if window.is_paused:  # a pause would outlast the assignment
-                    client.resume([each])
+        self._status.is_member = bool(self._windows)

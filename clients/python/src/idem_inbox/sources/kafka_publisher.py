@@ -2,18 +2,16 @@
 import asyncio
 import time
 from collections.abc import Mapping
-from concurrent.futures import Future
-from contextlib import suppress
 from typing import Any, Self
 
-from confluent_kafka import KafkaError, KafkaException, Producer
+from confluent_kafka import KafkaError, KafkaException
 
 from ..messages.errors import InvalidMessage
-from ..messages.log import log
 from ..messages.types import Outgoing
 from ..runner.interface import AnyRunner
 from ..runner.relay import AnyRelay
 from .hosting import Calls, finish, in_thread
+from .kafka_producer import LastingProducer
 from .kafka_records import to_record
 from .kafka_settings import producer_settings
 
@@ -23,6 +21,11 @@ PROBE_SECONDS = 5
 # No retry of the same message can succeed.
 REFUSALS = (KafkaError.MSG_SIZE_TOO_LARGE, KafkaError.INVALID_RECORD,
             KafkaError.INVALID_TIMESTAMP, KafkaError.TOPIC_EXCEPTION)
+INVALID_DIFFERENT_RECORD = -138  # older clients have no name for it
+# These can be due to the rest of the batch, or to idempotence.
+SHARED_ERRORS = (*REFUSALS, INVALID_DIFFERENT_RECORD, KafkaError.INVALID_MSG,
+                 KafkaError.RECORD_LIST_TOO_LARGE, KafkaError.UNSUPPORTED_FOR_MESSAGE_FORMAT,
+                 KafkaError._FATAL, KafkaError._PURGE_QUEUE)
 
 
 class Publisher:
@@ -35,21 +38,23 @@ class Publisher:
         self._error_callback = settings.get("error_cb")
         self._target = target
         self._methods: Any = AnyRunner if isinstance(target, AnyRunner) else AnyRelay
-        self._client = Producer(self._settings)
+        self._single: LastingProducer | None = None
         self._last_error: Any = None
         self._is_in_doubt = True
         self._is_closing = False
 
     async def __aenter__(self) -> Self:
+        self._batching = LastingProducer(self._settings, prefer_idempotence=True)
         Calls(self._target).publish_with(self._publish)
         self._methods.report_source_waiting(self._target, SOURCE)
-        self._threads = [in_thread(self._serve_callbacks), in_thread(self._watch_cluster)]
+        self._watching = in_thread(self._watch_cluster)
         return self
 
     async def __aexit__(self, *_: object) -> None:
         self._is_closing = True
-        await finish(asyncio.wait(self._threads, timeout=PROBE_SECONDS + 1))
-        del self._client  # this closes it; what is unconfirmed stays in the outbox
+        await finish(asyncio.wait([self._watching], timeout=PROBE_SECONDS + 1))
+        for producer in filter(None, (self._batching, self._single)):
+            await finish(producer.close(PROBE_SECONDS))
 
     def note_error(self, error: Any) -> None:
         """The error callback of both clients."""
@@ -60,28 +65,16 @@ class Publisher:
             self._error_callback(error)
 
     async def _publish(self, outgoing: Outgoing) -> None:
-        report: Future[Any] = Future()
-        report.set_running_or_notify_cancel()
-        try:
-            self._client.produce(**to_record(outgoing),
-                                 on_delivery=lambda error, _: report.set_result(error))
-        except KafkaException as refusal:
-            report.set_result(refusal.args[0])
-        if (error := await asyncio.wrap_future(report)) is not None:
+        record = to_record(outgoing)
+        error = await self._batching.deliver(record)
+        if error is not None and error.code() in SHARED_ERRORS:
+            if self._is_closing:
+                raise KafkaException(error)
+            self._single = self._single or LastingProducer(
+                {**self._settings, "batch.num.messages": 1}, prefer_idempotence=False)
+            error = await self._single.deliver(record)
+        if error is not None:
             raise InvalidMessage(error.str()) if error.code() in REFUSALS else KafkaException(error)
-
-    def _serve_callbacks(self) -> None:
-        while not self._is_closing:
-            try:
-                self._client.poll(POLL_SECONDS)
-            except KafkaException:  # how poll() reports a fatal error
-                time.sleep(1)
-                broken, self._client = self._client, Producer(self._settings)
-                with suppress(Exception):
-                    broken.flush(1)  # reports the messages that failed with it
-                del broken
-            except Exception:
-                log.exception("a callback in Kafka's settings failed")
 
     def _watch_cluster(self) -> None:
         """The clients report harmless disconnections too, and never a recovery. So this asks."""
@@ -89,7 +82,7 @@ class Publisher:
             if self._is_in_doubt:
                 self._is_in_doubt = False
                 try:
-                    self._client.list_topics(timeout=PROBE_SECONDS)
+                    self._batching.client.list_topics(timeout=PROBE_SECONDS)
                 except KafkaException as error:
                     self._is_in_doubt = True
                     cause = KafkaException(self._last_error or error.args[0])

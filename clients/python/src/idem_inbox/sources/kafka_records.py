@@ -1,15 +1,14 @@
 """Converts Kafka's records to messages and back. Ids and keys are the same as in .NET."""
-import gc
 import json
 from base64 import b64encode
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
-from operator import methodcaller
 from typing import Any
 
 from ..messages.errors import InvalidMessage
 from ..messages.properties import Properties
 from ..messages.types import Message, Outgoing
+from .kafka_internals import read_headers
 from .kafka_settings import TOPIC_NAME
 
 EPOCH = datetime.fromtimestamp(0, UTC)
@@ -20,7 +19,7 @@ HeaderValue = str | bytes | None
 
 def to_message(record: Any, redelivered: bool) -> Message:
     values: dict[str, list[HeaderValue]] = {}
-    pairs = _read_headers(record)
+    pairs = read_headers(record)
     for name, value in pairs or []:
         values.setdefault(name, []).append(_decode(value))
     headers = {name: each[-1] for name, each in values.items()}
@@ -62,22 +61,6 @@ def to_record(outgoing: Outgoing) -> dict[str, Any]:
         "headers": [(name, _encode(value)) for name, each in values.items() for value in each],
         "timestamp": max(0, ((properties.timestamp or EPOCH) - EPOCH) // MILLISECOND),  # 0 is now
     }
-
-
-def _read_headers(record: Any) -> list[tuple[str, bytes | None]] | None:
-    """Returns None if they cannot be read."""
-    # The client can return with an exception pending. A direct call misses that once the
-    # interpreter has optimized it.
-    read = methodcaller("headers")
-    with suppress(UnicodeDecodeError, SystemError):
-        return read(record) or []
-    # A name is not UTF-8. The client has kept the list, with a NULL pointer in place of that name.
-    # Reading it would crash the interpreter; get_referents() leaves it out.
-    with suppress(UnicodeDecodeError, SystemError):
-        if pairs := read(record):
-            return [(pair[0] if len(gc.get_referents(pair)) == 2 else "\ufffd", pair[1])
-                    for pair in pairs]
-    return None
 
 
 def _decode(value: bytes | None) -> HeaderValue:

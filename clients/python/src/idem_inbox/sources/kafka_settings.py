@@ -3,6 +3,10 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from confluent_kafka import libversion
+
+from ..messages.log import log
+
 TOPIC_NAME = re.compile(r"[A-Za-z0-9._-]{1,249}")
 
 # librdkafka warns of a setting that is meant for the other kind of client. These are prefixes.
@@ -37,16 +41,29 @@ def consumer_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
     chosen = _select(settings, CONSUMER_RULES, without=PRODUCER_ONLY)
     if not chosen.get("group.id"):
         raise ValueError("the settings must have a group.id")
-    return {"auto.offset.reset": "earliest", **chosen, "enable.auto.commit": False,
+    defaults: dict[str, Any] = {
+        "auto.offset.reset": "earliest",
+        "topic.metadata.refresh.interval.ms": 30_000,  # a paused partition notices no deletion
+        "queued.min.messages": 1000,  # a pause discards what has been fetched, so fetch little
+    }
+    if "fetch.message.max.bytes" not in chosen:  # its other name
+        defaults["max.partition.fetch.bytes"] = 65536
+    if libversion()[1] >= 0x02020000:  # otherwise a full queue delays fetching by a second
+        defaults["fetch.queue.backoff.ms"] = 100
+    if "debug" not in chosen:  # a logger's level would hide those lines
+        defaults["logger"] = log
+    return {**defaults, **chosen, "enable.auto.commit": False,
             "enable.auto.offset.store": False, "enable.partition.eof": True}
 
 
 def producer_settings(settings: Mapping[str, Any], publish_timeout: float) -> dict[str, Any]:
+    # A relay waits for each report in turn, so it would pay the usual 5 ms for every message.
+    linger = {} if "queue.buffering.max.ms" in settings else {"linger.ms": 1}  # its other name
     # The client should give up before the runner does. Otherwise each of the runner's retries
     # would add a copy to the client's queue.
-    return {"message.timeout.ms": max(1, int(min(900 * publish_timeout, 300_000))),
-            "batch.num.messages": 1,  # a refusal applies to a whole batch, and would park it all
-            **_select(settings, PRODUCER_RULES, without=CONSUMER_ONLY)}
+    return {"message.timeout.ms": max(2, int(min(900 * publish_timeout, 300_000))),
+            "topic.metadata.propagation.max.ms": 1000,  # how long a missing topic holds a slot
+            **linger, **_select(settings, PRODUCER_RULES, without=CONSUMER_ONLY)}
 
 
 def topic_list(topics: str | Iterable[str]) -> list[str]:

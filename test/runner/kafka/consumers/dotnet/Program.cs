@@ -14,11 +14,29 @@ using Fields = System.Collections.Generic.Dictionary<string, object?>;
 NativeLibrary.SetDllImportResolver(typeof(Confluent.Kafka.Library).Assembly, (library, assembly, path) =>
     library == "librdkafka" && NativeLibrary.TryLoad("centos8-librdkafka", assembly, path, out var own) ? own : 0);
 
+switch (args)
+{
+    case ["--version"]:
+        Console.WriteLine(Confluent.Kafka.Library.Version);
+        return 0;
+    case ["--windows", .. var scripts]:
+        Console.WriteLine(string.Join('\n', scripts.Select(WindowScripts.Run)));
+        return 0;
+    case ["--seek", var address, var topic]:
+        WindowScripts.Seek(address, topic);
+        return 0;
+}
+
 var settings = InboxHeaders.FromJson(args[0]).ToDictionary(each => each.Key, each => $"{each.Value}");
 var name = args[^1];
 try
 {
-    await (args[1] == "--relay" ? RelayAsync() : KafkaConsumer.RunAsync(settings, [name], HandleAsync));
+    await (args[1] switch
+    {
+        "--relay" => BuildHost(services => services.AddIdemInboxRelay(name).ToKafka(settings)).RunAsync(),
+        "--status" => LogStatusAsync(args[2]["--topics=".Length..].Split(',')),
+        _ => KafkaConsumer.RunAsync(settings, [name], HandleAsync, new() { RefuseOldRecords = args[1] == "--refuse" }),
+    });
     return 0;
 }
 catch (Exception error)
@@ -27,13 +45,27 @@ catch (Exception error)
     return 1;
 }
 
-Task RelayAsync()
+IHost BuildHost(Action<IServiceCollection> register)
 {
     var builder = Host.CreateApplicationBuilder();
     var server = Environment.GetEnvironmentVariable("PGHOST");
-    builder.Services.AddSingleton(NpgsqlDataSource.Create($"Host={server};Database={name}"))
-        .AddIdemInboxRelay(name).ToKafka(settings);
-    return builder.Build().RunAsync();
+    register(builder.Services.AddSingleton(NpgsqlDataSource.Create($"Host={server};Database={name}")));
+    return builder.Build();
+}
+
+async Task LogStatusAsync(string[] topics)
+{
+    var host = BuildHost(services => services.AddIdemInboxRunner(name, HandleAsync).FromKafka(settings, topics));
+    var runner = host.Services.GetRequiredKeyedService<InboxRunner>(name);
+    var running = host.RunAsync();
+    for (RunnerStatus? shown = null; !running.IsCompleted; await Task.Delay(100))
+    {
+        var status = runner.Status;
+        if (status != shown)
+            Console.WriteLine($"status: {status.State} {status.Detail}");
+        shown = status;
+    }
+    await running;
 }
 
 async Task HandleAsync(InboxWork work, CancellationToken cancellation)

@@ -1,0 +1,65 @@
+"""A producer with delivery reports, which outlives the fatal errors of its client."""
+import asyncio
+import time
+from concurrent.futures import Future
+from contextlib import suppress
+from typing import Any
+
+from confluent_kafka import KafkaError, KafkaException, Producer
+
+from ..messages.log import log
+from .hosting import in_thread
+
+POLL_SECONDS = 0.2
+NO_PRODUCER_ID = (KafkaError.CLUSTER_AUTHORIZATION_FAILED, KafkaError._UNSUPPORTED_FEATURE,
+                  KafkaError.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
+
+
+class LastingProducer:
+    def __init__(self, settings: dict[str, Any], prefer_idempotence: bool) -> None:
+        self._settings = settings
+        self._adds_idempotence = prefer_idempotence and "enable.idempotence" not in settings
+        self._is_closing = False
+        self.client = self._create_client()
+        self._serving = in_thread(self._serve_callbacks)
+
+    async def deliver(self, record: dict[str, Any]) -> Any:
+        """Returns the error, or None."""
+        report: Future[Any] = Future()
+        report.set_running_or_notify_cancel()
+        try:
+            self.client.produce(**record, on_delivery=lambda error, _: report.set_result(error))
+        except KafkaException as refusal:
+            return refusal.args[0]
+        return await asyncio.wrap_future(report)
+
+    async def close(self, seconds: float) -> None:
+        self._is_closing = True
+        await asyncio.wait([self._serving], timeout=seconds)
+        del self.client  # this closes it; what is unconfirmed stays in the outbox
+
+    def _create_client(self) -> Any:
+        if self._adds_idempotence:
+            with suppress(KafkaException):  # a setting such as retries=0 rules it out
+                return Producer({**self._settings, "enable.idempotence": True})
+            self._adds_idempotence = False
+        return Producer(self._settings)
+
+    def _serve_callbacks(self) -> None:
+        while not self._is_closing:
+            try:
+                self.client.poll(POLL_SECONDS)
+            except KafkaException as fatal:  # how poll() reports a fatal error
+                self._replace_client(fatal.args[0])
+            except Exception:
+                log.exception("a callback in Kafka's settings failed")
+
+    def _replace_client(self, error: Any) -> None:
+        if self._adds_idempotence and error.code() in NO_PRODUCER_ID:
+            log.warning("publishing to Kafka without idempotence (%s)", error.str())
+            self._adds_idempotence = False
+        else:
+            time.sleep(1)
+        broken, self.client = self.client, self._create_client()
+        with suppress(Exception):
+            broken.flush(1)  # reports the messages that failed with it

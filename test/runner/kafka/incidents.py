@@ -1,0 +1,146 @@
+"""Rewinds, unreadable topics and refusals by the cluster, as far as the mock can show them."""
+import os
+import re
+import time
+
+from confluent_kafka import KafkaError
+
+from cluster import FETCH, INIT_PRODUCER_ID, OFFSET_COMMIT, PRODUCE
+from waiting import require, wait_until
+from world import World, equal
+
+OLD_RECORDS = "older than the inbox's retention"
+
+
+def _days_ago(days: int) -> int:
+    return int(time.time() - days * 86400) * 1000
+
+
+def a_rewind_repeats_no_work(world: World) -> None:
+    """The consumer's role cannot read the retention."""
+    world.cluster.require_mock()  # a broker would delete these records
+    world.send(range(5), partition=0, timestamp=_days_ago(90))
+    world.require_failure({}, OLD_RECORDS, "--refuse")
+    equal((world.effects(), world.cluster.committed()[0]), ([], 0), "work despite the refusal")
+    replica = world.start()
+    world.await_log(OLD_RECORDS)
+    world.await_effects(5)
+    world.await_commits()
+
+    world.cluster.tell("fail", FETCH, KafkaError.OFFSET_OUT_OF_RANGE, 1)
+    world.await_log("gone back from offset 5 to 0")
+    world.send(["later"], partition=0)
+    world.await_effects(6)
+    world.await_commits()
+    equal(replica.deaths, [], "deaths while the inbox knows the records")
+
+    world.column("SELECT idem_forget(message_id, consumer) FROM effect")
+    world.cluster.tell("fail", FETCH, KafkaError.OFFSET_OUT_OF_RANGE, 1)
+    wait_until(lambda: replica.deaths or len(world.effects()) > 6, "the consumer ends")
+    equal((len(world.effects()), world.cluster.committed()[0]), (6, 6), "effects and the offset")
+    require("--reset-offsets" in world.log(), "the error names no remedy")
+
+
+def a_restart_does_not_get_past_a_rewind(world: World) -> None:
+    """Here the role can read the retention."""
+    world.column("SELECT idem_grant('app', 'operator'), idem_set_retention('1 day')")
+    world.send(range(5), partition=0, timestamp=_days_ago(2))
+    world.cluster.commit(0, 50)
+    world.require_failure({}, "had reached offset 50")
+    equal((world.effects(), world.cluster.committed()[0]), ([], 50), "effects and the offset")
+
+    world.column("SELECT idem_register(%s, retention => '3 days')", world.name)
+    world.start()
+    wait_until(lambda: world.cluster.committed()[0] == 5, "the offset follows the shorter log")
+    world.finish()
+
+
+def deleted_records_cause_a_warning(world: World) -> None:
+    world.cluster.require_mock()
+    for _ in range(9):  # more than the mock keeps
+        world.cluster.produce(b"quiet" + os.urandom(900_000), partition=0)
+        world.cluster.flush()
+    world.cluster.commit(0, 1)
+    world.start()
+    wait_until(lambda: re.search(r"(?i)warn.*\s*.*offset reset", world.log()), "it warns")
+
+
+def the_status_names_what_cannot_be_read(world: World) -> None:
+    other = world.cluster.output
+    world.cluster.tell("topic-error", other, KafkaError.UNKNOWN_TOPIC_OR_PART)
+    world.start("--status", f"--topics={world.name},{other}")
+    world.await_status(f"ready cannot read topic {other} .*")
+    require("recovered" not in world.log(), "it claims to have recovered")
+    world.cluster.tell("fail", FETCH, KafkaError.TOPIC_AUTHORIZATION_FAILED, 1000)
+    world.await_status("waiting_?for_?broker .*authorization.*")
+    world.cluster.tell("fail", FETCH, 0, 0)
+    world.cluster.tell("topic-error", other, 0)
+    world.await_status("ready ")  # although no record arrives
+
+
+def a_spare_replica_is_ready(world: World) -> None:
+    world.use_new_protocol()
+    topic = f"{world.name}.single"
+    world.cluster.create(topic, partitions=1)
+    world.start("--status", f"--topics={topic}")
+    world.await_log("assigned 1 ")
+    world.start("--status", f"--topics={topic}")
+    wait_until(lambda: world.log().lower().count("status: ready") >= 2, "both are ready")
+    require("does not tell" not in world.log(), "the client's internals have changed")
+
+
+def a_commit_finds_the_topic_deleted(world: World) -> None:
+    world.cluster.tell("fail", OFFSET_COMMIT, KafkaError.UNKNOWN_TOPIC_OR_PART, 1000)
+    world.send(range(3), partition=0)
+    world.start()
+    world.await_log("Unknown topic")
+    world.cluster.tell("fail", OFFSET_COMMIT, 0, 0)
+    world.await_commits()
+    equal(world.log().count("assigned 4 "), 2, "assignments before the first commit")
+    world.finish()
+
+
+def a_pause_discards_little(world: World) -> None:
+    world.settings["debug"] = "topic,fetch"
+    world.cluster.tell("fail", OFFSET_COMMIT, KafkaError.GROUP_AUTHORIZATION_FAILED, 1000)
+    for _ in range(100):
+        for _ in range(200):
+            world.cluster.produce("quiet", partition=0, headers={"message_id": "copy"})
+        world.cluster.flush()
+    world.start()
+    world.await_log("Application pausing")
+    fetched = sum(map(int, re.findall(r"Enqueue (\d+) message", world.log())))
+    require(2000 < fetched < 4000, f"{fetched} records were fetched, to read 2,000 ahead")
+
+
+def a_refused_batch_is_sent_singly(world: World) -> None:
+    world.settings |= {"linger.ms": 3000, "debug": "msg"}  # long enough for all to share a batch
+    world.cluster.tell("fail", PRODUCE, KafkaError.MSG_SIZE_TOO_LARGE, 2)
+    for _ in range(3):
+        world.store(world.cluster.output)
+    world.start("--relay")
+    world.cluster.published(2)
+    world.await_attention("parked", 1)
+    equal(re.findall(r"Produce MessageSet with (\d+) ", world.log()), ["3", "1", "1", "1"],
+          "the batches")
+    require(re.search(r"with 3 .*PID\{Id", world.log()), "the producer is not idempotent")
+
+
+def sending_without_a_producer_id_or_a_topic(world: World) -> None:
+    world.cluster.tell("fail", INIT_PRODUCER_ID, KafkaError.CLUSTER_AUTHORIZATION_FAILED, 1000)
+    world.cluster.tell("topic-error", "missing", KafkaError.UNKNOWN_TOPIC_OR_PART)
+    world.store(world.cluster.output)
+    world.start("--relay")
+    world.cluster.published(1)
+    world.await_log("without idempotence")
+    require(not re.search("not published|to the sweeper", world.log()), "a message had to wait")
+    world.store("missing")
+    wait_until(lambda: re.search("not published|to the sweeper", world.log()), "publishing fails")
+    world.await_log("Unknown topic")
+    require("Message timed out" not in world.log(), "a timeout is blamed")
+
+
+SCENARIOS = [a_rewind_repeats_no_work, the_status_names_what_cannot_be_read,
+             a_restart_does_not_get_past_a_rewind, a_commit_finds_the_topic_deleted,
+             a_spare_replica_is_ready, a_pause_discards_little, deleted_records_cause_a_warning,
+             a_refused_batch_is_sent_singly, sending_without_a_producer_id_or_a_topic]
