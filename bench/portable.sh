@@ -14,7 +14,7 @@ consumer=inventory.reserve-stock
 claim="SELECT portable.idem_claim(ID, '$consumer')"
 insert="INSERT INTO plain_inbox VALUES (ID, '$consumer') ON CONFLICT DO NOTHING"
 
-# Label, kind of argument, the portable edition's statement, and the plain one.
+# Label, kind of argument, the portable edition's statement, and the plain one.  The last has the guard on.
 calls=(
     "new|new|$claim|$insert"
     "duplicate|duplicate|$claim|$insert"
@@ -23,6 +23,7 @@ calls=(
     "new uuid, with the fingerprint of a short text|uuid|${claim%)}, portable.idem_fingerprint(ID::text))|$insert"
     "stream position|position|SELECT portable.idem_claim_position('orders/0', ID, '$consumer')|UPDATE plain_offsets \
 SET position = ID WHERE consumer = '$consumer' AND stream = 'orders/0' AND position < ID"
+    "new, with \`idem_complete()\` and \`require_finish\`|guarded|$claim; SELECT portable.idem_complete()|$insert"
 )
 
 read -r port far_port <<<"$(free_ports 2)"
@@ -84,6 +85,8 @@ count_instructions()
     echo "SET ROLE app" >"$work/input"
     for call in "${calls[@]}"; do
         IFS='|' read -r _ kind portable plain <<<"$call"
+        [ "$kind" != guarded ] ||
+            echo "RESET ROLE; UPDATE portable.idem_setting SET require_finish = true; SET ROLE app"
         transactions "$kind" "$portable"
         transactions "$kind" "SELECT ID$([[ $portable != *';'* ]] || echo '; SELECT true')"
         transactions "$kind" "$plain"
@@ -96,6 +99,7 @@ count_instructions()
         return 1
     fi
     start_own
+    sql -c "UPDATE portable.idem_setting SET require_finish = false"
     for call in "${calls[@]}"; do
         counts=()
         while [ ${#counts[@]} -lt 4 ]; do

@@ -14,5 +14,6 @@ SELECT :'outcome' = 'claimed' AS claimed \gset
 \if :claimed
 INSERT INTO reservation VALUES (:order_id, :'title', :copies);
 UPDATE stock_item SET reserved = reserved + :copies WHERE title = :'title';
+SELECT idem_complete() FROM stock_item WHERE title = :'title' \gset
 \endif
 COMMIT;

@@ -19,6 +19,7 @@ void Process(string messageId, int orderId, string title)
                 { Parameters = { new() { Value = messageId }, new() { Value = title } } },
             new("INSERT INTO reservation VALUES ('orders', $1, $2, 1)")
                 { Parameters = { new() { Value = orderId }, new() { Value = title } } },
+            new("SELECT idem_complete()"),
         }
     };
     batch.ExecuteNonQuery();

@@ -29,6 +29,8 @@ process(const char *message_id, const char *order_id, const char *title)
 	PQsendQueryParams(database,
 					  "INSERT INTO reservation VALUES ('orders', $1, $2, 1)",
 					  2, NULL, work, NULL, NULL, 0);
+	PQsendQueryParams(database, "SELECT idem_complete()",
+					  0, NULL, NULL, NULL, NULL, 0);
 	PQpipelineSync(database);
 
 	/* Also an error at the commit comes before the answer to Sync. */

@@ -12,8 +12,9 @@ const database = new Client();
 async function process(messageId, orderId, title) {
   await database.query(
     `INSERT INTO reservation SELECT 'orders', $2, $3, 1
-     WHERE (SELECT idem_claim_strict($1, 'orders', idem_fingerprint($3::text),
-                                     max_wait => '1 s')) = 'claimed'`,
+     WHERE (SELECT idem_complete()
+            FROM idem_claim_strict($1, 'orders', idem_fingerprint($3::text),
+                                   max_wait => '1 s'))`,
     [messageId, orderId, title]);
 }
 

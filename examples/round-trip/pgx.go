@@ -19,6 +19,7 @@ func process(database *pgx.Conn, messageID, orderID, title string) error {
 	batch.Queue(`SELECT idem_claim_strict($1, 'orders', idem_fingerprint($2::text),
 	                                      max_wait => '1 s')`, messageID, title)
 	batch.Queue("INSERT INTO reservation VALUES ('orders', $1, $2, 1)", orderID, title)
+	batch.Queue("SELECT idem_complete()")
 	return database.SendBatch(context.Background(), batch).Close()
 }
 

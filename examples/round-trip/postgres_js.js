@@ -11,8 +11,9 @@ const sql = postgres({ max: 1 });
 
 const process = (messageId, orderId, title) => sql`
   INSERT INTO reservation SELECT 'orders', ${orderId}, ${title}, 1
-  WHERE (SELECT idem_claim_strict(${messageId}::text, 'orders', idem_fingerprint(${title}::text),
-                                  max_wait => '1 s')) = 'claimed'`;
+  WHERE (SELECT idem_complete()
+         FROM idem_claim_strict(${messageId}::text, 'orders', idem_fingerprint(${title}::text),
+                                max_wait => '1 s'))`;
 
 async function main() {
   for await (const line of readline.createInterface({ input: globalThis.process.stdin })) {

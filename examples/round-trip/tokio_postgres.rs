@@ -2,7 +2,7 @@
 //
 // Reads messages, and says what to tell the broker; see ../README.md.  If the
 // connection is lost the program ends, and the broker redelivers.
-use futures_util::future::try_join4;
+use futures_util::future::try_join5;
 use tokio_postgres::{Client, Error, NoTls, Statement};
 
 struct Inbox {
@@ -29,10 +29,11 @@ impl Inbox {
     async fn process(&self, message_id: &str, order_id: i32, title: &str) -> Result<(), Error> {
         // Polled in this order, and sent before the first answer.  After an error the others
         // fail, too, and COMMIT rolls back.
-        try_join4(
+        try_join5(
             self.database.batch_execute("BEGIN"),
             self.database.execute(&self.claim, &[&message_id, &title]),
             self.database.execute(&self.work, &[&order_id, &title]),
+            self.database.batch_execute("SELECT idem_complete()"),
             self.database.batch_execute("COMMIT"),
         )
         .await?;

@@ -13,8 +13,9 @@ import asyncpg
 async def process(database, message_id, order_id, title):
     await database.execute(
         """INSERT INTO reservation SELECT 'orders', $2, $3, 1
-           WHERE (SELECT idem_claim_strict($1::text, 'orders', idem_fingerprint($3::text),
-                                           max_wait => '1 s')) = 'claimed'""",
+           WHERE (SELECT idem_complete()
+                  FROM idem_claim_strict($1::text, 'orders', idem_fingerprint($3::text),
+                                         max_wait => '1 s'))""",
         message_id, int(order_id), title)
 
 

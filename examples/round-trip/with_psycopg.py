@@ -21,6 +21,7 @@ def process(message_id, order_id, title):
                                         max_wait => '1 s')""", (message_id, title))
         database.execute(
             "INSERT INTO reservation VALUES ('orders', %s, %s, 1)", (order_id, title))
+        database.execute("SELECT idem_complete()")
 
 
 for line in sys.stdin:

@@ -38,6 +38,7 @@ BEGIN
 		INSERT INTO reservation VALUES (order_id, title, copies);
 		UPDATE stock_item SET reserved = reserved + copies
 		WHERE stock_item.title = reserve_stock.title;
+		PERFORM idem_complete();
 	END IF;
 	RETURN outcome;
 END $$;

@@ -217,6 +217,7 @@ def send_prefetched(messages, copies):
         pipeline.send_query_params(b"SELECT idem_claim_strict($1::text, 'prefetched')", [b"%d" % message])
         pipeline.send_query_params(b"INSERT INTO reservation VALUES ('prefetched', $1::int, 'Dune', 100 / $2::int)",
                                    [b"%d" % message, b"%d" % copies(message)])
+        pipeline.send_query_params(b"SELECT idem_complete()", [])
         pipeline.pipeline_sync()
     failed = {}
     for message in messages:

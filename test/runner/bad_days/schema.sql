@@ -10,11 +10,13 @@ SELECT :'edition' = 'portable' AS is_portable \gset
     SET search_path = inbox;
     \ir ../../../portable/idem_inbox.sql
     RESET search_path;
-    UPDATE inbox.idem_setting SET auto_register = false;
+    UPDATE inbox.idem_setting SET auto_register = false, require_finish = true;
+    ALTER ROLE CURRENT_USER SET idem.require_finish = off;   -- for the tests' own claims
 \else
     CREATE EXTENSION idem_inbox SCHEMA inbox;
     ALTER ROLE app SET idem_inbox.lone_claim = error;
     ALTER ROLE app SET idem_inbox.auto_register = off;
+    ALTER ROLE app SET idem_inbox.require_finish = on;
 \endif
 
 SELECT inbox.idem_grant('app', 'consumer');
