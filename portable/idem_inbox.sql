@@ -2115,8 +2115,12 @@ BEGIN
 			EXIT WHEN CASE WHEN changed THEN @schema@._idem_lock(r) ELSE true END;
 		END LOOP;
 		IF changed THEN
-			changed := CASE action WHEN 'complete' THEN @schema@._idem_complete_attempt(c, id, NULL::jsonb, token)
-								   ELSE @schema@._idem_remove(r) END;
+			changed := CASE WHEN action IN ('complete', 'done')
+							THEN @schema@._idem_complete_attempt(c, id, NULL::jsonb, token)
+							ELSE @schema@._idem_remove(r) END;
+		END IF;
+		IF changed AND action IN ('done', 'redo') THEN
+			PERFORM @schema@._idem_settle_effect(c.consumer_id, id, action = 'done');
 		END IF;
 	END IF;
 	RETURN @schema@._idem_audit(consumer, id, action, changed);
@@ -5158,17 +5162,60 @@ BEGIN
 	RETURN deleted;
 END $$;
 
--- Deletes what idem_attention lists under a claim; false if nothing.
+-- What idem_attention lists under a claim.
+CREATE OR REPLACE FUNCTION @schema@._idem_listed_unsent(c int, claim text)
+RETURNS TABLE (id uuid, stored_at timestamptz, has_failed bool) LANGUAGE plpgsql AS $$
+BEGIN
+	RETURN QUERY SELECT m.id, m.stored_at, m.error IS NOT NULL FROM @schema@._idem_sent_under(c, claim) m
+	WHERE m.parked OR clock_timestamp() - m.stored_at >= @schema@._idem_attention_after() AND (
+		m.ordering_key IS NULL OR
+		m.id = (SELECT f.id FROM @schema@._idem_front(c, m.ordering_key, NULL::text, NULL::text, 1) f));
+END $$;
+
+-- Deletes all of those; false if there are none.
 CREATE OR REPLACE FUNCTION @schema@._idem_dismiss_listed_unsent(c int, claim text)
 RETURNS bool LANGUAGE plpgsql AS $$
 DECLARE
-	listed uuid[] := ARRAY(
-		SELECT id FROM @schema@._idem_sent_under(c, claim) m
-		WHERE parked OR clock_timestamp() - stored_at >= @schema@._idem_attention_after() AND (
-			ordering_key IS NULL OR
-			id = (SELECT f.id FROM @schema@._idem_front(c, m.ordering_key, NULL::text, NULL::text, 1) f)));
+	listed uuid[];
+	untried bigint;
 BEGIN
-	RETURN @schema@._idem_dismiss_unsent(listed) > 0;
+	-- A sweeper counts a try for all that it takes, so only an error shows that there was one.
+	SELECT array_agg(id), count(*) FILTER (WHERE NOT has_failed) INTO listed, untried
+	FROM @schema@._idem_listed_unsent(c, claim);
+	IF @schema@._idem_dismiss_unsent(listed) = 0 THEN
+		RETURN false;
+	END IF;
+	IF untried > 0 THEN
+		RAISE WARNING 'deleted % untried outgoing %', untried,
+			CASE untried WHEN 1 THEN 'message' ELSE 'messages' END
+			USING HINT = 'The action ''skip'' deletes only the message whose error is shown.';
+	END IF;
+	RETURN true;
+END $$;
+
+-- Deletes the one whose error idem_attention shows; false if it shows none.
+CREATE OR REPLACE FUNCTION @schema@._idem_skip_unsent(c int, claim text)
+RETURNS bool LANGUAGE plpgsql AS $$
+BEGIN
+	RETURN @schema@._idem_dismiss_unsent(ARRAY(
+		SELECT id FROM @schema@._idem_listed_unsent(c, claim)
+		WHERE has_failed ORDER BY stored_at LIMIT 1)) > 0;
+END $$;
+
+-- Deletes or replays the outgoing message of an effect, once the caller has settled its record.
+-- The runners name that record "effect:" and the idempotency key, and lock it first too.
+CREATE OR REPLACE FUNCTION @schema@._idem_settle_effect(c int, record_id text, has_happened bool)
+RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+	ids uuid[] := ARRAY(
+		SELECT id FROM @schema@.idem_outbox
+		WHERE consumer_id = c
+		  AND 'effect:' || coalesce(headers #>> '{$idem_send,idempotency_key}', id::text) = record_id);
+BEGIN
+	IF has_happened THEN
+		RETURN @schema@._idem_dismiss_unsent(ids);
+	END IF;
+	RETURN @schema@._idem_replay_unsent(ids);
 END $$;
 
 ---- Settling an entry, a cause or all of a consumer's failures
@@ -5180,9 +5227,9 @@ DECLARE
 	attempt int := substring(entry COLLATE "C" FROM '^attempt ([1-9][0-9]{0,8})$');
 	actions text[] := CASE
 		WHEN entry = 'letter' THEN '{replay,forget,dismiss,restore}'
-		WHEN entry = 'unsent' THEN '{replay,dismiss}'
+		WHEN entry = 'unsent' THEN '{replay,skip,dismiss}'
 		WHEN entry COLLATE "C" ~ '^mismatch ([0-9a-f]{2})+$' THEN '{dismiss,forget}'
-		WHEN attempt IS NOT NULL THEN '{complete,abandon}' END;
+		WHEN attempt IS NOT NULL THEN '{complete,abandon,done,redo}' END;
 BEGIN
 	IF entry IS NULL OR action IS NULL THEN
 		RAISE null_value_not_allowed USING MESSAGE = 'entry and action must not be null';
@@ -5207,6 +5254,8 @@ BEGIN
 		RETURN @schema@._idem_dismiss_mismatch(c, id, decode(split_part(entry, ' ', 2), 'hex'));
 	ELSIF action = 'dismiss' THEN
 		RETURN @schema@._idem_dismiss_listed_unsent(c, id);
+	ELSIF action = 'skip' THEN
+		RETURN @schema@._idem_skip_unsent(c, id);
 	END IF;
 	RETURN @schema@._idem_replay_unsent(ARRAY(
 		SELECT m.id FROM @schema@._idem_sent_under(c, _idem_settle.id) m)) > 0;

@@ -137,8 +137,12 @@ BEGIN
 			EXIT WHEN CASE WHEN changed THEN @schema@._idem_lock(r) ELSE true END;
 		END LOOP;
 		IF changed THEN
-			changed := CASE action WHEN 'complete' THEN @schema@._idem_complete_attempt(c, id, NULL::jsonb, token)
-								   ELSE @schema@._idem_remove(r) END;
+			changed := CASE WHEN action IN ('complete', 'done')
+							THEN @schema@._idem_complete_attempt(c, id, NULL::jsonb, token)
+							ELSE @schema@._idem_remove(r) END;
+		END IF;
+		IF changed AND action IN ('done', 'redo') THEN
+			PERFORM @schema@._idem_settle_effect(c.consumer_id, id, action = 'done');
 		END IF;
 	END IF;
 	RETURN @schema@._idem_audit(consumer, id, action, changed);

@@ -37,15 +37,58 @@ BEGIN
 	RETURN deleted;
 END $$;
 
--- Deletes what idem_attention lists under a claim; false if nothing.
+-- What idem_attention lists under a claim.
+CREATE OR REPLACE FUNCTION @private@._idem_listed_unsent(c int, claim text)
+RETURNS TABLE (id uuid, stored_at timestamptz, has_failed bool) LANGUAGE plpgsql AS $$
+BEGIN
+	RETURN QUERY SELECT m.id, m.stored_at, m.error IS NOT NULL FROM @private@._idem_sent_under(c, claim) m
+	WHERE m.parked OR clock_timestamp() - m.stored_at >= @private@._idem_attention_after() AND (
+		m.ordering_key IS NULL OR
+		m.id = (SELECT f.id FROM @private@._idem_front(c, m.ordering_key, NULL::text, NULL::text, 1) f));
+END $$;
+
+-- Deletes all of those; false if there are none.
 CREATE OR REPLACE FUNCTION @private@._idem_dismiss_listed_unsent(c int, claim text)
 RETURNS bool LANGUAGE plpgsql AS $$
 DECLARE
-	listed uuid[] := ARRAY(
-		SELECT id FROM @private@._idem_sent_under(c, claim) m
-		WHERE parked OR clock_timestamp() - stored_at >= @private@._idem_attention_after() AND (
-			ordering_key IS NULL OR
-			id = (SELECT f.id FROM @private@._idem_front(c, m.ordering_key, NULL::text, NULL::text, 1) f)));
+	listed uuid[];
+	untried bigint;
 BEGIN
-	RETURN @private@._idem_dismiss_unsent(listed) > 0;
+	-- A sweeper counts a try for all that it takes, so only an error shows that there was one.
+	SELECT array_agg(id), count(*) FILTER (WHERE NOT has_failed) INTO listed, untried
+	FROM @private@._idem_listed_unsent(c, claim);
+	IF @private@._idem_dismiss_unsent(listed) = 0 THEN
+		RETURN false;
+	END IF;
+	IF untried > 0 THEN
+		RAISE WARNING 'deleted % untried outgoing %', untried,
+			CASE untried WHEN 1 THEN 'message' ELSE 'messages' END
+			USING HINT = 'The action ''skip'' deletes only the message whose error is shown.';
+	END IF;
+	RETURN true;
+END $$;
+
+-- Deletes the one whose error idem_attention shows; false if it shows none.
+CREATE OR REPLACE FUNCTION @private@._idem_skip_unsent(c int, claim text)
+RETURNS bool LANGUAGE plpgsql AS $$
+BEGIN
+	RETURN @private@._idem_dismiss_unsent(ARRAY(
+		SELECT id FROM @private@._idem_listed_unsent(c, claim)
+		WHERE has_failed ORDER BY stored_at LIMIT 1)) > 0;
+END $$;
+
+-- Deletes or replays the outgoing message of an effect, once the caller has settled its record.
+-- The runners name that record "effect:" and the idempotency key, and lock it first too.
+CREATE OR REPLACE FUNCTION @private@._idem_settle_effect(c int, record_id text, has_happened bool)
+RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+	ids uuid[] := ARRAY(
+		SELECT id FROM @private@.idem_outbox
+		WHERE consumer_id = c
+		  AND 'effect:' || coalesce(headers #>> '{$idem_send,idempotency_key}', id::text) = record_id);
+BEGIN
+	IF has_happened THEN
+		RETURN @private@._idem_dismiss_unsent(ids);
+	END IF;
+	RETURN @private@._idem_replay_unsent(ids);
 END $$;

@@ -7,9 +7,9 @@ DECLARE
 	attempt int := substring(entry COLLATE "C" FROM '^attempt ([1-9][0-9]{0,8})$');
 	actions text[] := CASE
 		WHEN entry = 'letter' THEN '{replay,forget,dismiss,restore}'
-		WHEN entry = 'unsent' THEN '{replay,dismiss}'
+		WHEN entry = 'unsent' THEN '{replay,skip,dismiss}'
 		WHEN entry COLLATE "C" ~ '^mismatch ([0-9a-f]{2})+$' THEN '{dismiss,forget}'
-		WHEN attempt IS NOT NULL THEN '{complete,abandon}' END;
+		WHEN attempt IS NOT NULL THEN '{complete,abandon,done,redo}' END;
 BEGIN
 	IF entry IS NULL OR action IS NULL THEN
 		RAISE null_value_not_allowed USING MESSAGE = 'entry and action must not be null';
@@ -34,6 +34,8 @@ BEGIN
 		RETURN @private@._idem_dismiss_mismatch(c, id, decode(split_part(entry, ' ', 2), 'hex'));
 	ELSIF action = 'dismiss' THEN
 		RETURN @private@._idem_dismiss_listed_unsent(c, id);
+	ELSIF action = 'skip' THEN
+		RETURN @private@._idem_skip_unsent(c, id);
 	END IF;
 	RETURN @private@._idem_replay_unsent(ARRAY(
 		SELECT m.id FROM @private@._idem_sent_under(c, _idem_settle.id) m)) > 0;

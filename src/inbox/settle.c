@@ -48,7 +48,13 @@ idem_settle(PG_FUNCTION_ARGS)
 	action = text_to_cstring(PG_GETARG_TEXT_PP(3));
 
 	if (attempt != 0)
-		changed = settle_attempt(&call, attempt, strcmp(action, "complete") == 0);
+	{
+		bool		is_done = strcmp(action, "done") == 0;
+
+		changed = settle_attempt(&call, attempt, is_done || strcmp(action, "complete") == 0);
+		if (changed && (is_done || strcmp(action, "redo") == 0))
+			(void) idem_shared_value("_idem_settle_effect", IDEM_ARGS(IDEM_KEY_ARGS(&key), IDEM_BOOL_ARG(is_done)));
+	}
 	else
 	{
 		changed = idem_shared_bool("_idem_settle",

@@ -3,6 +3,7 @@ from flask import Blueprint, abort, flash, redirect, render_template, request, u
 from werkzeug import Response
 
 from ._database import connect
+from ._effects import awaits_answer
 from ._lines import waiting_by_cause
 from ._problem import Problem
 from ._sample import varied
@@ -24,10 +25,10 @@ CAUSES = f"""
 
 # What belongs to no cause: mismatches, unfinished attempts, and messages that no sweeper tries.
 SINGLE_ENTRIES = f"""
-    SELECT reason, message_id, consumer, since FROM idem_attention
+    SELECT reason, message_id, consumer, entry, since FROM idem_attention
     WHERE entry <> 'letter' AND entry <> 'unsent' AND {OF_CONSUMER}
     UNION ALL
-    SELECT reason, message_id, consumer, since FROM idem_attention
+    SELECT reason, message_id, consumer, entry, since FROM idem_attention
     WHERE {IS_NEVER_TRIED} AND {OF_CONSUMER}
     ORDER BY since, consumer, message_id {ONE_PAGE}"""
 
@@ -121,9 +122,10 @@ def show_all() -> str:
     chosen = {"consumer": request.args.get("consumer"), **paging()}
     replays = database.rows(REPLAYS, **chosen) if database.reads_contents else []
     database.prefer_hashing()
+    singles = database.rows(SINGLE_ENTRIES, **chosen)
     return render_template(
-        "causes.html", causes=database.rows(CAUSES, **chosen),
-        singles=database.rows(SINGLE_ENTRIES, **chosen),
+        "causes.html", causes=database.rows(CAUSES, **chosen), singles=singles,
+        unknown=[entry for entry in singles[:PAGE_SIZE] if awaits_answer(database, entry)],
         drains=[(replay, database.row(PROGRESS, **vars(replay))) for replay in replays],
         waiting=waiting_by_cause(database, request.args.get("consumer")), **chosen)
 

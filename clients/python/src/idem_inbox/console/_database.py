@@ -49,6 +49,8 @@ OTHERS_CONSUMERS = """
       AND NOT pg_has_role((SELECT relowner FROM pg_class WHERE oid = 'idem_consumer'::regclass),
                           'USAGE')"""
 
+SETTLE = "SELECT idem_settle(%(id)s::text, %(consumer)s, %(entry)s, %(action)s) AS changed"
+
 OPERATORS_TABLES = {"idem_consumer", "idem_inbox", "idem_letter", "idem_outbox",
                     "idem_quarantine", "idem_resolution"}
 
@@ -110,6 +112,11 @@ class Database:
     def reads_contents(self) -> bool:
         """Whether the role can read bodies, records and decisions, as an operator can."""
         return OPERATORS_TABLES <= self.grants
+
+    @property
+    def has_ordering_keys(self) -> bool:
+        """They came with version 1.6, as did the actions skip, done and redo."""
+        return "idem_ordering_keys" in self.grants
 
     def may_call(self, function: str, consumer: str) -> bool:
         """Only decides which buttons appear. The database checks each call itself."""

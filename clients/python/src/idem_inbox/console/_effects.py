@@ -1,6 +1,14 @@
 """Connects an effect's two-phase record with the outgoing message that it performs."""
+from urllib.parse import parse_qsl
+
+from flask import Blueprint, abort, flash, redirect, request, url_for
+from werkzeug import Response
+
 from ._content import OF_MESSAGE
-from ._database import Database, Row
+from ._database import SETTLE, Database, Row, connect
+from ._problem import Problem
+
+pages = Blueprint("effects", __name__)
 
 RECORD_ID = "'effect:' || coalesce(headers #>> '{$idem_send,idempotency_key}', id::text)"
 
@@ -9,10 +17,12 @@ SENDER = f"""
     FROM idem_outbox JOIN idem_consumer USING (consumer_id)
     WHERE name = %(consumer)s AND {RECORD_ID} = %(id)s LIMIT 1"""
 
-# Only the first can have begun, because it holds back the others.
+# The first holds back the others, unless they have different ordering keys.
 FIRST_OUTGOING = f"""
     SELECT destination, {RECORD_ID} AS record_id FROM idem_outbox WHERE {OF_MESSAGE}
-    ORDER BY stored_at LIMIT 1"""
+    ORDER BY {RECORD_ID} IN (SELECT message_id::text FROM idem_attention
+                             WHERE consumer = %(consumer)s AND attempt IS NOT NULL) DESC, stored_at
+    LIMIT 1"""
 
 IS_UNFINISHED = """
     SELECT state FROM idem_inbox
@@ -31,3 +41,28 @@ def unfinished_of(database: Database, message: dict[str, str]) -> Row:
     if first and database.row(IS_UNFINISHED, consumer=message["consumer"], id=first.record_id):
         return first
     return None
+
+
+def awaits_answer(database: Database, entry: Row) -> bool:
+    """Whether a row of idem_attention is an unknown outcome that this role can settle."""
+    return bool(entry.reason == "lease ran out" and entry.message_id.startswith("effect:")
+                and database.has_ordering_keys and database.may_call("idem_settle", entry.consumer))
+
+
+@pages.post("/effects")
+def settle() -> Response:
+    """Records several outcomes, or none. Each field's name is an attempt, as a query string."""
+    answers = sorted((name, action) for name, action in request.form.items() if name != "csrf")
+    if not answers:
+        raise Problem(400, "Nothing was chosen", "Say of at least one effect whether it happened.")
+    database = connect()
+    for name, action in answers:
+        attempt = dict(parse_qsl(name))
+        if attempt.keys() != {"consumer", "id", "entry"} or action not in ("done", "redo"):
+            abort(400)
+        if not database.row(SETTLE, **attempt, action=action).changed:
+            raise Problem(409, "An attempt has ended meanwhile",
+                          f"{attempt['id']} was settled or taken over, so nothing was changed.")
+    database.commit()
+    flash(f"Recorded {len(answers)} outcome{'' if len(answers) == 1 else 's'}.")
+    return redirect(url_for("causes.show_all"), 303)

@@ -2,14 +2,17 @@
 from flask import Blueprint, Response, abort, flash, redirect, render_template, request, url_for
 from werkzeug import Response as Redirect
 
-from . import _content, _effects, _lines
-from ._database import Database, connect
+from . import _content, _effects, _lines, _unsent
+from ._database import SETTLE, Database, connect
 from ._problem import Problem
 
 pages = Blueprint("message", __name__)
 
 DONE = {"replay": "Replayed.", "dismiss": "Dismissed.",
         "restore": "Restored. It stays parked until you replay it.",
+        "skip": "Skipped. The messages behind it can leave.",
+        "done": "Completed. Its outgoing message is deleted.",
+        "redo": "Abandoned. Its outgoing message is due now.",
         "complete": "Completed.", "abandon": "Abandoned. Its next delivery starts a new attempt."}
 
 LISTED_BY = "SELECT consumer FROM idem_attention WHERE message_id = %(id)s"
@@ -76,8 +79,6 @@ HISTORY = f"""
         SELECT * FROM decision
     ) events (moment, event, role)
     WHERE moment IS NOT NULL ORDER BY moment DESC LIMIT 50"""
-
-SETTLE = "SELECT idem_settle(%(id)s::text, %(consumer)s, %(entry)s, %(action)s) AS changed"
 
 
 def message_key() -> dict[str, str]:
@@ -146,10 +147,15 @@ def download() -> Response:
 @pages.get("/message/settle")
 def confirm() -> str:
     """Asks first, for a decision that cannot be undone."""
-    database, entry = connect(), request.args["entry"]
-    line = _lines.line_of(database, message_key()) if entry == "letter" else None
-    return render_template("confirm.html", key=message_key(), entry=entry, line=line,
-                           action=request.args["action"])
+    database, key = connect(), message_key()
+    entry, action = request.args["entry"], request.args["action"]
+    skipped = _unsent.shown_failure(database, key) if action == "skip" else None
+    if action == "skip" and skipped is None:
+        raise _already_settled()
+    return render_template(
+        "confirm.html", key=key, entry=entry, action=action, skipped=skipped,
+        line=_lines.line_of(database, key) if entry == "letter" else None,
+        untried=_unsent.count_untried(database, key) if entry == "unsent" else 0)
 
 
 @pages.post("/message/settle")
@@ -157,10 +163,19 @@ def settle() -> Redirect:
     action = request.args["action"]
     done = DONE.get(action) or abort(400)
     database = connect()
+    # An outdated form must not skip a message that has failed since.
+    if action == "skip" and not _unsent.is_stored(database, request.form["outgoing"]):
+        raise _already_settled()
     result = database.row(SETTLE, **message_key(), entry=request.args["entry"], action=action)
+    if action == "skip" and _unsent.is_stored(database, request.form["outgoing"]):
+        raise _already_settled()
     database.commit()
     if not result.changed:
-        raise Problem(409, "This entry is already settled",
-                      "A retry or another operator got there first, so nothing was changed.")
+        raise _already_settled()
     flash(done)
     return redirect(message_url(watch=action == "replay"), 303)
+
+
+def _already_settled() -> Problem:
+    return Problem(409, "This entry is already settled",
+                   "A retry or another operator got there first, so nothing was changed.")
