@@ -165,9 +165,12 @@ public class ConsumerTests(Database test)
         consumer!.Dispose();
     }
 
+    // This copy of the bookstore finds its libraries where the tests do.
     static Process Run(params TestQueue[] queues) => Process.Start(
         new ProcessStartInfo("dotnet",
-            [Environment.GetEnvironmentVariable("BOOKSTORE")!, .. queues.Select(queue => queue.Name)])
+            ["exec", "--runtimeconfig", AppContext.BaseDirectory + "Tests.runtimeconfig.json",
+                "--depsfile", AppContext.BaseDirectory + "Tests.deps.json",
+                typeof(Consumer).Assembly.Location, .. queues.Select(queue => queue.Name)])
         {
             Environment = { ["NPGSQL"] = Database.Name, ["Logging__LogLevel__Default"] = "Warning" },
         })!;
@@ -264,7 +267,7 @@ public class ConsumerTests(Database test)
         }
 
         Assert.Equal(HealthStatus.Healthy, await Check(test.Source));
-        await test.ExecuteAsync("CREATE ROLE stranger LOGIN");
+        await test.ExecuteAsync("DROP ROLE IF EXISTS stranger; CREATE ROLE stranger LOGIN");
         await using (var stranger =
             NpgsqlDataSource.Create(Database.Name + ";Username=stranger;Pooling=false"))
         {

@@ -9,18 +9,14 @@ using Npgsql;
 [assembly: AssemblyFixture(typeof(Database))]
 [assembly: Xunit.v3.Parallelization(Mode = Xunit.Sdk.ParallelMode.None)]
 
-// The bookstore's tables, in the empty database "tests" on the server that NPGSQL names.
+// The bookstore's tables, in a database of their own.
 public sealed class Database : IAsyncLifetime
 {
     public const string Reserve = "UPDATE stock_item SET reserved = reserved + 1";
 
-    public static readonly string Name =
-        new NpgsqlConnectionStringBuilder(Environment.GetEnvironmentVariable("NPGSQL"))
-        {
-            Database = "tests",
-        }.ConnectionString;
+    public static readonly string Name = TestServer.Settings("idem_dotnet");
 
-    public NpgsqlDataSource Source { get; } = NpgsqlDataSource.Create(Name);
+    public NpgsqlDataSource Source => field ??= NpgsqlDataSource.Create(Name);
 
     public static DbContextOptions Options(params IInterceptor[] interceptors) =>
         new DbContextOptionsBuilder().UseNpgsql(Name, npgsql => npgsql.EnableRetryOnFailure())
@@ -30,6 +26,7 @@ public sealed class Database : IAsyncLifetime
 
     public async ValueTask InitializeAsync()
     {
+        await TestServer.CreateDatabaseAsync(Name);
         await using var context = Context();
         await context.GetService<IRelationalDatabaseCreator>().CreateTablesAsync();
         context.Add(new StockItem { Title = "Dune" });

@@ -21,15 +21,13 @@ public abstract class Edition(InboxEdition kind) : IAsyncLifetime
 {
     public const string Schema = "My.Inbox; {0}", Quoted = $"\"{Schema}\"";
 
-    public string Name { get; } = $"{Database.Name};Database={kind}";
+    public string Name { get; } = TestServer.Settings($"idem_dotnet_{kind}");
 
     public NpgsqlDataSource Source => field ??= NpgsqlDataSource.Create(Name);
 
     public async ValueTask InitializeAsync()
     {
-        await using var server = NpgsqlDataSource.Create(Database.Name);
-        await server.CreateCommand($"DROP DATABASE IF EXISTS \"{kind}\" WITH (FORCE)").ExecuteNonQueryAsync();
-        await server.CreateCommand($"CREATE DATABASE \"{kind}\"").ExecuteNonQueryAsync();
+        await TestServer.CreateDatabaseAsync(Name);
         await using var context = Migrations();
         await context.Database.MigrateAsync();
     }

@@ -8,12 +8,12 @@ namespace Packages;
 
 public class RabbitConsumerTests(ExtensionEdition edition) : RunnerBase(edition)
 {
-    static readonly string Url = Environment.GetEnvironmentVariable("AMQP_URL")!;
+    readonly string url = TestQueue.Url;
 
     readonly CancellationTokenSource stopping = new();
 
     Task Consume(TestQueue queue, InboxHandler handler) =>
-        RabbitConsumer.RunAsync(Url, queue.Name, handler, new()
+        RabbitConsumer.RunAsync(url, queue.Name, handler, new()
         {
             Database = Server.Source,
             Consumer = Name,
@@ -111,13 +111,13 @@ public class RabbitConsumerTests(ExtensionEdition edition) : RunnerBase(edition)
     {
         var error = await Assert.ThrowsAsync<ArgumentException>(
             () => RabbitConsumer.RunAsync(
-                Url.Replace("amqp", "http"), "q", Reserves, new() { Database = Server.Source }));
+                url.Replace("amqp", "http"), "q", Reserves, new() { Database = Server.Source }));
         Assert.DoesNotContain("guest", error.Message);
         await Assert.ThrowsAsync<ArgumentException>(
             () => RabbitConsumer.RunAsync(
-                Url + "?heartbeat=soon", "q", Reserves, new() { Database = Server.Source }));
+                url + "?heartbeat=soon", "q", Reserves, new() { Database = Server.Source }));
         await Assert.ThrowsAsync<InvalidOperationException>(
             () => RabbitConsumer.RunAsync(
-                Url, "q", Reserves, new() { Database = Server.Source, Schema = "public" }));
+                url, "q", Reserves, new() { Database = Server.Source, Schema = "public" }));
     }
 }

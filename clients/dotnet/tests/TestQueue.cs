@@ -4,15 +4,15 @@ using RabbitMQ.Client;
 // comes back at once, or stays in the queue for that.
 public sealed class TestQueue : IAsyncDisposable
 {
-    public static readonly ConnectionFactory Broker = new()
-    {
-        Uri = new(Environment.GetEnvironmentVariable("AMQP_URL")!),
-    };
+    public static string Url => TestServer.Variable("AMQP_URL") ?? throw Xunit.Sdk.SkipException.ForSkip(
+        "It needs RabbitMQ in AMQP_URL, such as that of 'make try RABBITMQ=yes'.");
 
-    // another user than the sender, who is named in the messages
-    public static readonly ConnectionFactory BrokerOfConsumers = new()
+    public static ConnectionFactory Broker => new() { Uri = new(Url) };
+
+    // in "make check", another user than the sender, who is named in the messages
+    public static ConnectionFactory BrokerOfConsumers => new()
     {
-        Uri = Broker.Uri, UserName = "consumer", Password = "consumer",
+        Uri = new(TestServer.Variable("AMQP_CONSUMER_URL") ?? Url),
     };
 
     readonly IConnection connection;

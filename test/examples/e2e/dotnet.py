@@ -4,14 +4,14 @@ import json
 import os
 import subprocess
 
-from lib import SANDBOX, TOP, connect, dotnet, equal, finish, ok
+from lib import SANDBOX, TOP, dotnet, equal, finish, ok
 
 TESTS = dotnet("Tests/Tests.dll")
 BOOKSTORE = dotnet("Bookstore/Bookstore.dll")
-server = "Host=127.0.0.1;Username=postgres;Port="
-direct = server + os.environ["PGPORT"]
-pooled = server + os.environ["BOUNCER_PORT"] + ";No Reset On Close=true"
-database = connect()
+direct = "Host=127.0.0.1;Username=postgres;Port=" + os.environ["PGPORT"]
+servers = dict(os.environ, PGHOST="127.0.0.1", PGUSER="postgres",
+               AMQP_CONSUMER_URL=os.environ["AMQP_URL"].replace("guest:guest", "consumer:consumer"))
+pooled = dict(servers, PGPORT=os.environ["BOUNCER_PORT"], NPGSQL="No Reset On Close=true")
 
 
 def lines(*command):
@@ -19,16 +19,15 @@ def lines(*command):
                           text=True, check=False).stdout.splitlines()
 
 
-def test(server, name, *options):
+def test(environment, name, *options):
     results = f"{SANDBOX}/dotnet.{name}.json"
-    database.execute("CREATE DATABASE tests")
     subprocess.run(["dotnet", TESTS, "-reporter", "silent", "-noColor", "-methodDisplay",
                     "method", "-methodDisplayOptions", "replaceUnderscoreWithSpace", "-result-ctrf", results,
-                    *options], env=dict(os.environ, NPGSQL=server, BOOKSTORE=BOOKSTORE), check=False)
-    database.execute("DROP DATABASE tests WITH (FORCE)")
+                    *options], env=environment, check=False)
     with open(results, encoding="utf-8") as file:
         cases = json.load(file)["results"]["tests"]
         ok(cases, f"{name}: there are tests")
+        # A skipped test fails here.
         for case in cases:
             ok(case["status"] == "passed", f"{name}: {case['name']}",
                f"{case.get('message')}\n{case.get('trace')}".replace("\n", "\n# "))
@@ -43,6 +42,6 @@ equal(lines("dotnet", BOOKSTORE), story, "the bookstore, as make demo plays it")
 
 for command in (["add_user", "consumer", "consumer"], ["set_permissions", "consumer", ".*", ".*", ".*"]):
     subprocess.run(["/usr/lib/rabbitmq/bin/rabbitmqctl", "-q", *command], check=True)
-test(direct, "directly")
+test(servers, "directly")
 test(pooled, "through PgBouncer", "-class", "InboxTests", "-class", "Packages.RunnerWithEfCore")
 finish()
