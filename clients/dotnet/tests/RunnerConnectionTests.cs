@@ -35,6 +35,28 @@ public class RunnerConnectionTests(PortableEdition edition) : RunnerBase(edition
         Assert.Contains("will be retried", Assert.Single(Logged).Text);
     }
 
+    [Theory]
+    [InlineData(false)]
+    [InlineData(true)]
+    public async Task A_slow_handler_that_honors_its_token_leaves_the_pool_alone(bool waitsInSql)
+    {
+        await using var pool = NpgsqlDataSource.Create(Server.Name);
+        await using var runner = new InboxRunner(pool, Name, (work, token) => waitsInSql
+                ? new NpgsqlCommand("SELECT pg_sleep(600)", work.Connection).ExecuteNonQueryAsync(token)
+                : Task.Delay(Patience, token),
+            this, new() { TimeLimit = TimeSpan.FromMilliseconds(200) });
+        await using var request = await pool.OpenConnectionAsync();
+        var backend = request.ProcessID;
+        await runner.HandleAsync(Order(1));
+        await runner.StopAsync();
+        await request.CloseAsync();
+
+        var later = await Task.WhenAll(Enumerable.Range(0, 8).Select(_ => pool.OpenConnectionAsync().AsTask()));
+        Assert.Contains(backend, later.Select(connection => connection.ProcessID));
+        Array.ForEach(later, connection => connection.Dispose());
+        Assert.Contains("passed its time limit", Assert.Single(Logged).Text);
+    }
+
     [Fact]
     public async Task Neither_waiting_copies_nor_a_hung_sweep_keep_the_spare_connection()
     {

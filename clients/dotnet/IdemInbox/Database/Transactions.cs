@@ -174,11 +174,17 @@ internal sealed class Transactions(
                 await call.InterruptAsync(running);
             return;
         }
-        // First, so that the pool closes the connection if the work gives it back.
-        if (!isShutdown)
-            Discard(call.Connection!, new NpgsqlException(
-                "A transaction did not end in time.", new TimeoutException()));
+        void DiscardLate() => Discard(call.Connection!, new NpgsqlException(
+            "A transaction did not end in time.", new TimeoutException()));
+
+        // First, so that the pool closes the connection if the work gives it back. But a slow
+        // handler says nothing about the connections, provided that it can be rolled back.
+        var wasInHandler = call is { HasRunHandler: true, IsCommitting: false };
+        if (!isShutdown && !wasInHandler)
+            DiscardLate();
         await call.InterruptAsync(running);
+        if (!isShutdown && wasInHandler && (call.WasDisconnected || call.IsCommitting))
+            DiscardLate();
         NpgsqlInternals.RecheckHostsOf(call.Connection!);
     }
 
