@@ -51,6 +51,15 @@ public abstract class VerdictTests(Edition edition) : VerdictsBase(edition)
     }
 
     [Fact]
+    public async Task A_key_is_ignored_with_one_warning()
+    {
+        var consumer = Consumer((_, _) => Task.CompletedTask);
+        for (var id = 1; id <= 2; id++)
+            Assert.Equal(Verdict.Ack, (await consumer.HandleAsync(new(id, []) { Key = "k" })).Verdict);
+        Assert.Contains("ignores the Key", Assert.Single(Logged).Text);
+    }
+
+    [Fact]
     public async Task Each_message_has_its_own_time_for_transient_errors()
     {
         var consumer = Consumer(Throws(new TimeoutException()), options => options.RetryFor = TimeSpan.FromMilliseconds(300));

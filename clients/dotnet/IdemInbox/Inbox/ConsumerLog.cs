@@ -8,6 +8,7 @@ namespace IdemInbox;
 internal sealed partial class ConsumerLog(ILogger log, string consumer)
 {
     private readonly ConcurrentDictionary<InboxFeature, bool> reported = [];
+    private bool hasIgnoredKey;
 
     public static string Explain(Exception error) =>
         error.Describe() + Remedy(error.Find<PostgresException>());
@@ -27,6 +28,12 @@ internal sealed partial class ConsumerLog(ILogger log, string consumer)
     {
         if (reported.TryAdd(feature, true))
             LogUnavailable(log, consumer, feature.Functions, feature.Consequence);
+    }
+
+    public void KeyIgnored()
+    {
+        if (!Interlocked.Exchange(ref hasIgnoredKey, true))
+            LogKeyIgnored(log, consumer);
     }
 
     public void Slow(string id, TimeSpan time, int room)
@@ -80,6 +87,10 @@ internal sealed partial class ConsumerLog(ILogger log, string consumer)
         "the retry is still running after {Time}, and the other retries {Consequence}")]
     private static partial void LogSlow(
         ILogger log, string consumer, string messageId, TimeSpan time, string consequence);
+
+    [LoggerMessage(LogLevel.Warning,
+        "Consumer '{Consumer}' ignores the Key of its messages. Only an InboxRunner keeps them in order.")]
+    private static partial void LogKeyIgnored(ILogger log, string consumer);
 
     [LoggerMessage(LogLevel.Information,
         "Consumer '{Consumer}' now commits each message of a batch separately, because {Reason}")]

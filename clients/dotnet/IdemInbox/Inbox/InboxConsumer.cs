@@ -57,6 +57,8 @@ public sealed partial class InboxConsumer
         IReadOnlyList<ConsumedMessage> messages, CancellationToken cancellation = default)
     {
         RefuseAmbientTransaction();
+        if (messages.Any(message => message.Key != null))
+            log.KeyIgnored();
         PendingMessage[] all = [.. messages.Select(message => new PendingMessage(message, Name, options))];
         for (int start = 0, end = 1; end <= all.Length; end++)
             if (end == all.Length || !all[end].SharesClaimWith(all[end - 1]))
