@@ -172,7 +172,7 @@ internal sealed partial class IdempotentEndpoint(Lazy<HandlerContext?> handlerCo
         await using var transaction = context == null ? null : await context.Database.BeginTransactionAsync(http.RequestAborted);
         var connection = own ?? (NpgsqlConnection)context!.Database.GetDbConnection();
         return await connection.ScalarAsync($"SELECT {Sql.Prefix(claim.Schema)}idem_result($1, $2)::text",
-            [Sql.Value(claim.MessageId), Sql.Text(claim.Consumer)], http.RequestAborted) as string;
+            [Sql.Id(claim.MessageId), Sql.Text(claim.Consumer)], http.RequestAborted) as string;
     }
 
     private static ILogger Log(HttpContext http) => http.RequestServices.GetRequiredService<ILogger<IdempotentEndpoint>>();

@@ -67,7 +67,7 @@ internal sealed class Delivery<T> : ConsumeContextScope<T> where T : class
             return;
         await Transaction.Connection.ScalarAsync(
             $"SELECT {Sql.Prefix(claim.Schema)}idem_release($1, $2)",
-            [Sql.Value(claim.MessageId), Sql.Text(claim.Consumer)], CancellationToken);
+            [Sql.Id(claim.MessageId), Sql.Text(claim.Consumer)], CancellationToken);
         IsReleased = true;
         await using var transaction = Transaction;
         transaction.Hold(null);

@@ -18,4 +18,12 @@ public class IntegerIdTests(PortableEdition edition) : RunnerBase(edition)
         Assert.Equal("", await States());
         Assert.Equal([("7", "7")], seen);
     }
+
+    [Fact]
+    public async Task Every_integer_type_is_the_same_id_in_a_claim()
+    {
+        foreach (var number in Sevens)
+            await Client.ProcessAsync(new Claim(number, Name), connection => Reserve(connection, 7));
+        Assert.Equal("7", await Orders());
+    }
 }

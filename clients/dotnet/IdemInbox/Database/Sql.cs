@@ -1,3 +1,4 @@
+using System.Globalization;
 using System.Text;
 using Npgsql;
 using NpgsqlTypes;
@@ -15,6 +16,10 @@ internal static class Sql
 
     public static NpgsqlParameter Value(object? value) => new() { Value = value ?? DBNull.Value };
 
+    // PostgreSQL has no unsigned integers. Ids with the same text are the same.
+    public static NpgsqlParameter Id(object? id) =>
+        Value(id is ushort or uint or ulong ? Convert.ToString(id, CultureInfo.InvariantCulture) : id);
+
     public static NpgsqlParameter Text(string? value) => Typed(value, NpgsqlDbType.Text);
 
     public static NpgsqlParameter Jsonb(string? value) => Typed(value, NpgsqlDbType.Jsonb);
@@ -28,6 +33,9 @@ internal static class Sql
     // PostgreSQL's text holds neither NUL nor half a surrogate pair.
     public static bool IsText(string value) =>
         !value.Contains('\0') && (!value.AsSpan().ContainsAnyInRange('\uD800', '\uDFFF') || string.Concat(value.EnumerateRunes()) == value);
+
+    public static bool HasIdType(object? value) =>
+        value is null or string or Guid or sbyte or byte or short or ushort or int or uint or long or ulong;
 
     public static bool IsId(string value) =>
         IsText(value) && Encoding.UTF8.GetByteCount(value) is > 0 and <= MaxIdBytes;

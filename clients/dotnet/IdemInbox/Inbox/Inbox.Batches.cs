@@ -111,7 +111,7 @@ public static partial class Inbox
         return [.. ids.Select((id, i) => errors.TryGetValue(id, out var error) ? new(null, error) : new ClaimResult(outcomes[i]))];
     }
 
-    private static string IdAsText(Claim claim) => claim.MessageId is null or string or Guid or short or int or long
+    private static string IdAsText(Claim claim) => Sql.HasIdType(claim.MessageId)
         ? Convert.ToString(claim.MessageId, CultureInfo.InvariantCulture)!
         : throw new ArgumentException($"A message id cannot be of type {claim.MessageId.GetType()}.", nameof(claim));
 }

@@ -65,7 +65,7 @@ public static partial class Inbox
         using var outside = new TransactionScope(TransactionScopeOption.Suppress, TransactionScopeAsyncFlowOption.Enabled);
         await using var connection = await database.OpenConnectionAsync(cancellation);
         await using var command = connection.Command(
-            sql, [Sql.Value(claim.MessageId), Sql.Text(claim.Consumer), .. more], claim.MaxWait);
+            sql, [Sql.Id(claim.MessageId), Sql.Text(claim.Consumer), .. more], claim.MaxWait);
         await using var reader = await command.ExecuteReaderAsync(cancellation);
         await reader.ReadAsync(cancellation);
         var row = new object[reader.FieldCount];

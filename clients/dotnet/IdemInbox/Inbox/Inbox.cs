@@ -51,7 +51,7 @@ public static partial class Inbox
     {
         await using var connection = await ClaimTransaction.OpenAsync(database, cancellation);
         return await connection.ScalarAsync($"SELECT {Sql.Prefix(claim.Schema)}idem_dead($1, $2, $3, $4)",
-            [Sql.Value(claim.MessageId), Sql.Text(claim.Consumer), Reason(reason), Sql.Jsonb(payload)],
+            [Sql.Id(claim.MessageId), Sql.Text(claim.Consumer), Reason(reason), Sql.Jsonb(payload)],
             cancellation) is true;
     }
 

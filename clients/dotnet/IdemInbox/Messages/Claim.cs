@@ -3,7 +3,7 @@ using Npgsql;
 namespace IdemInbox;
 
 /// <summary>A message to process once.</summary>
-/// <param name="MessageId">A Guid, string, int or long. Ids with the same text are the same message.</param>
+/// <param name="MessageId">A Guid, string or integer. Ids with the same text are the same message.</param>
 /// <param name="Consumer">The subscriber's name. Each consumer processes the message once.</param>
 /// <param name="Content">The body, to detect an id that is reused. Only its fingerprint is stored.</param>
 /// <param name="MaxWait">How long to wait for a concurrent copy. Null leaves it to lock_timeout and the command timeout.</param>
@@ -18,9 +18,9 @@ public sealed record Claim(
         var prefix = Sql.Prefix(Schema);
         var function = strict ? "idem_claim_strict" : "idem_claim";
         return Content == null && MaxWait == null
-            ? ($"{prefix}{function}($1, $2)", [Sql.Value(MessageId), Sql.Text(Consumer)])
+            ? ($"{prefix}{function}($1, $2)", [Sql.Id(MessageId), Sql.Text(Consumer)])
             : ($"{prefix}{function}($1, $2, {prefix}idem_fingerprint($3), $4)",
-                [Sql.Value(MessageId), Sql.Text(Consumer), Sql.Text(Content), Sql.Interval(MaxWait)]);
+                [Sql.Id(MessageId), Sql.Text(Consumer), Sql.Text(Content), Sql.Interval(MaxWait)]);
     }
 }
 

@@ -92,9 +92,8 @@ public sealed class ConsumedMessage
     internal static string IdOf(object? id, string what = "id") => id switch
     {
         byte[] bytes => Utf8.IsValid(bytes) ? Encoding.UTF8.GetString(bytes) : "",
-        null or string or Guid or sbyte or byte or short or ushort or int or uint or long or ulong =>
-            Convert.ToString(id, CultureInfo.InvariantCulture)!,
-        _ => throw new ArgumentException($"A message {what} cannot be of type {id.GetType()}.", what),
+        _ when Sql.HasIdType(id) => Convert.ToString(id, CultureInfo.InvariantCulture)!,
+        _ => throw new ArgumentException($"A message {what} cannot be of type {id!.GetType()}.", what),
     };
 
     internal ConsumedMessage With(string id, string? key) =>

@@ -89,7 +89,7 @@ public sealed class ClaimOutbox
         try
         {
             return await UnsentMessage.ReadAsync(connection, $"{Sql.Prefix(claim.Schema)}{function}($1, $2)",
-                [Sql.Value(claim.MessageId), Sql.Text(claim.Consumer)], cancellation);
+                [Sql.Id(claim.MessageId), Sql.Text(claim.Consumer)], cancellation);
         }
         catch (PostgresException error) when (error.SqlState == PostgresErrorCodes.UndefinedFunction)
         {
@@ -114,7 +114,7 @@ public sealed class ClaimOutbox
             destination, headers, properties, Handler?.NextIdempotencyKey(destination));
         NpgsqlParameter[] parameters =
         [
-            Sql.Text(destination), body, Sql.Jsonb(headers), Sql.Value(claim.MessageId),
+            Sql.Text(destination), body, Sql.Jsonb(headers), Sql.Id(claim.MessageId),
             Sql.Text(claim.Consumer),
         ];
         return (Guid)await connection.CallAsClaimantAsync(
