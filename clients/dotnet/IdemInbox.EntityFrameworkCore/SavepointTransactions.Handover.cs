@@ -1,4 +1,3 @@
-using System.Reflection;
 using Microsoft.EntityFrameworkCore;
 using Microsoft.EntityFrameworkCore.Infrastructure;
 using Microsoft.EntityFrameworkCore.Storage;
@@ -10,13 +9,6 @@ namespace IdemInbox;
 // ended at that moment, and the work goes on from where it is.
 internal sealed partial class SavepointTransactions
 {
-    // EF Core refuses a second transaction before it calls any interceptor, and a context's
-    // services are fixed when it is registered. So without UseIdemInboxSavepoints(), the only way
-    // to see BeginTransaction() in time is to replace what DbContext.Database has cached.
-    private static readonly FieldInfo? FacadeDependencies = typeof(DatabaseFacade)
-        .GetFields(BindingFlags.Instance | BindingFlags.NonPublic)
-        .FirstOrDefault(field => field.FieldType == typeof(IDatabaseFacadeDependencies));
-
     private Func<Task>? endClaim;
 
     // Until the result is disposed, a transaction that cannot be a savepoint first calls endClaim.
@@ -27,7 +19,7 @@ internal sealed partial class SavepointTransactions
         var manager = original.TransactionManager as SavepointTransactions
             ?? ActivatorUtilities.CreateInstance<SavepointTransactions>(services);
         var strategies = new HandoverStrategy.Factory(context, original.ExecutionStrategyFactory);
-        FacadeDependencies?.SetValue(context.Database, ActivatorUtilities.CreateInstance(
+        EfCoreInternals.ReplaceDependencies(context, ActivatorUtilities.CreateInstance(
             new Replacements(services, manager, strategies), original.GetType()));
         manager.endClaim = async () =>
         {
@@ -39,8 +31,7 @@ internal sealed partial class SavepointTransactions
 
     // For a claim of the work's own, which must never become a savepoint.
     public static Task HandOverAsync(DbContext context) =>
-        FacadeDependencies?.GetValue(context.Database)
-            is IDatabaseFacadeDependencies { TransactionManager: SavepointTransactions manager }
+        EfCoreInternals.DependenciesOf(context).TransactionManager is SavepointTransactions manager
             ? manager.HandOverAsync() : Task.CompletedTask;
 
     // Inside a savepoint of the work's own, EF Core is right to refuse.
@@ -65,7 +56,7 @@ internal sealed partial class SavepointTransactions
         public void Dispose()
         {
             manager.endClaim = null;
-            FacadeDependencies?.SetValue(context.Database, original);
+            EfCoreInternals.ReplaceDependencies(context, original);
         }
     }
 }

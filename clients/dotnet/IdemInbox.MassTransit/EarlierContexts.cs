@@ -1,7 +1,5 @@
-using System.Runtime.CompilerServices;
 using MassTransit;
 using MassTransit.Context;
-using MassTransit.Transports;
 
 namespace IdemInbox;
 
@@ -20,23 +18,10 @@ internal sealed class EarlierContexts : IDisposable
                 known.Add(sender);
         redirected = known.ConvertAll(context => (context, context.ReceiveContext));
         foreach (var context in known)
-            SendThrough(context, holder.ReceiveContext);
+            MassTransitInternals.SendThrough(context, holder.ReceiveContext);
     }
 
-    public void Dispose() => redirected.ForEach(pair => SendThrough(pair.Context, pair.Own));
-
-    private static void SendThrough(BaseConsumeContext context, ReceiveContext transport)
-    {
-        SetReceiveContext(context, transport);
-        SetPublisher(context, transport.PublishEndpointProvider);
-    }
-
-    // Both are protected setters, which MassTransit's own outboxes use in the same way.
-    [UnsafeAccessor(UnsafeAccessorKind.Method, Name = "set_ReceiveContext")]
-    private static extern void SetReceiveContext(BaseConsumeContext context, ReceiveContext value);
-
-    [UnsafeAccessor(UnsafeAccessorKind.Method, Name = "set_PublishEndpointProvider")]
-    private static extern void SetPublisher(PublishEndpoint context, IPublishEndpointProvider value);
+    public void Dispose() => redirected.ForEach(pair => MassTransitInternals.SendThrough(pair.Context, pair.Own));
 
     private sealed class Known : List<BaseConsumeContext>;
 }

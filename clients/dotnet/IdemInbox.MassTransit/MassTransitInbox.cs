@@ -52,6 +52,7 @@ public static class MassTransitInbox
         IConsumePipeConfigurator configurator, IRegistrationContext context, Registration payload,
         Action<IMessageTypeFilterConfigurator>? messageTypes)
     {
+        MassTransitInternals.Require();
         // A scoped filter can have only the message as a type parameter, so the rest travels as a payload.
         configurator.UseExecute(consume => consume.AddOrUpdatePayload(() => payload, existing => existing == payload
             ? existing : throw new InvalidOperationException("UseIdemInbox() was called twice for this endpoint.")));

@@ -1,6 +1,5 @@
 using System.Diagnostics.CodeAnalysis;
 using System.Globalization;
-using System.Reflection;
 using MassTransit;
 using MassTransit.Courier.Contracts;
 
@@ -49,8 +48,7 @@ internal sealed record MessageIdentity(string Original, int Postponements, strin
         if (!context.TryGetPayload(out MessageRedeliveryContext? policy) || policy is MarkedRedelivery)
             return;
         var marked = Mark(policy, hold: null);
-        var owner = policy.GetType().GetFields(BindingFlags.Instance | BindingFlags.NonPublic)
-            .Select(field => field.GetValue(policy)).OfType<PipeContext>().FirstOrDefault() ?? context.ReceiveContext;
+        var owner = MassTransitInternals.OwnerOf(policy) ?? context.ReceiveContext;
         owner.AddOrUpdatePayload(() => marked, _ => marked);
     }
 

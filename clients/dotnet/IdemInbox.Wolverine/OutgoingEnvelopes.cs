@@ -13,8 +13,6 @@ namespace IdemInbox;
 // which skips a handler that takes no DbContext. Otherwise it stores them after the commit, which a crash prevents.
 internal sealed partial class OutgoingEnvelopes(MessageContext messages)
 {
-    // Found by name, because Wolverine's database packages are optional.
-    private static readonly Type? InTransaction = Type.GetType("Wolverine.RDBMS.DatabaseEnvelopeTransaction, Wolverine.RDBMS");
     private static readonly ConcurrentDictionary<string, bool> Warned = [];
 
     private readonly HashSet<Envelope> stored = new(ReferenceEqualityComparer.Instance);
@@ -25,7 +23,7 @@ internal sealed partial class OutgoingEnvelopes(MessageContext messages)
     private IEnvelopeTransaction? Outbox => messages.Transaction is MessageContext ? null : messages.Transaction;
 
     // Wolverine's EF Core middleware collects domain events, saves and commits.
-    public bool AreInOutboxOf(DbContext database) => Outbox?.GetType().GetProperty("DbContext")?.GetValue(Outbox) == database;
+    public bool AreInOutboxOf(DbContext database) => WolverineInternals.ContextOf(Outbox) == database;
 
     // Wolverine's middleware commits another DbContext or a Marten session, which cannot share the claim's transaction.
     public bool AreInAnotherOutbox(DbContext database)
@@ -52,9 +50,9 @@ internal sealed partial class OutgoingEnvelopes(MessageContext messages)
     {
         if (Outbox != null || messages.Storage is NullMessageStore || Unstored().Count == 0)
             return;
-        if (HoldsTheStore(database))
-            await StoreAsync((IEnvelopeTransaction)Activator.CreateInstance(
-                InTransaction!, messages.Storage, database.Database.CurrentTransaction!.GetDbTransaction())!);
+        if (HoldsTheStore(database) && WolverineInternals.OutboxIn(
+                database.Database.CurrentTransaction!.GetDbTransaction(), messages.Storage) is { } outbox)
+            await StoreAsync(outbox);
         else if (Warned.TryAdd($"context {database.GetType()}", true))
             LogElsewhere(messages.Runtime.Logger, database.GetType().Name);
     }
@@ -84,8 +82,7 @@ internal sealed partial class OutgoingEnvelopes(MessageContext messages)
     // A context that maps Wolverine's tables may reach the same database by another way, such as a pooler.
     private bool HoldsTheStore(DbContext database)
     {
-        var source = messages.Storage.GetType().GetInterface("IMessageDatabase")?.GetProperty("DataSource")?.GetValue(messages.Storage);
-        if (InTransaction == null || source is not NpgsqlDataSource { ConnectionString: var store })
+        if (WolverineInternals.DataSourceOf(messages.Storage) is not { ConnectionString: var store })
             return false;
         var (theirs, ours) = (new NpgsqlConnectionStringBuilder(store),
             new NpgsqlConnectionStringBuilder(database.Database.GetDbConnection().ConnectionString));

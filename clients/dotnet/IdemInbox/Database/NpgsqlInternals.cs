@@ -7,7 +7,8 @@ namespace IdemInbox;
 // Npgsql has no public way to get from a connection to its data source, or to abort a connection:
 // a cancellation is put off until BEGIN has been answered, and disposal's ROLLBACK takes no token.
 // These methods read its private members, only after a failure. If a later version lacks them,
-// calls still end in time, but a bad connection is left to Npgsql's own timeouts.
+// calls still end in time, but a bad connection is left to Npgsql's own timeouts, and a runner
+// says so when it is created.
 internal static class NpgsqlInternals
 {
     private const BindingFlags Members =
@@ -15,6 +16,12 @@ internal static class NpgsqlInternals
 
     // A second Clear() would return while the first is still closing connections.
     private static readonly Lock Clearing = new();
+
+    public static bool AreKnown { get; } =
+        TypeOf(TypeOf(typeof(NpgsqlConnection), "Connector"), "_socket") == typeof(Socket)
+        && TypeOf(typeof(NpgsqlConnection), "_dataSource") == typeof(NpgsqlDataSource)
+        && TypeOf(typeof(NpgsqlConnection).Assembly.GetType("Npgsql.MultiHostDataSourceWrapper"),
+            "WrappedSource") == typeof(NpgsqlMultiHostDataSource);
 
     // Closes the pool's idle connections now, and the busy ones when they are returned.
     public static void ClearPoolOf(NpgsqlConnection connection)
@@ -51,6 +58,9 @@ internal static class NpgsqlInternals
         var source = Read(connection, "_dataSource");
         return (Read(source, "WrappedSource") ?? source) as NpgsqlDataSource;
     }
+
+    private static Type? TypeOf(Type? owner, string name) =>
+        owner?.GetField(name, Members)?.FieldType ?? owner?.GetProperty(name, Members)?.PropertyType;
 
     private static object? Read(object? owner, string name) =>
         owner?.GetType().GetField(name, Members)?.GetValue(owner)

@@ -9,6 +9,7 @@ internal enum RunnerEvent
     WaitingForBroker,
     ConnectionsDiscarded,
     CannotAwaitStandby,
+    UnknownDriver,
     TakeFailed,
     SweepFailed,
     WillRetry,
@@ -44,6 +45,8 @@ internal static class RunnerEvents
         RunnerEvent.CannotAwaitStandby => (LogLevel.Warning,
             "cannot wait for the standby before it acknowledges a duplicate; grant this role " +
             "USAGE on the language plpgsql and EXECUTE on pg_logical_emit_message()"),
+        RunnerEvent.UnknownDriver => (LogLevel.Error,
+            "does not support this version of Npgsql, so it cannot discard bad connections after a failover"),
         RunnerEvent.TakeFailed =>
             (LogLevel.Warning, "cannot take stored messages, and is waiting for the database"),
         RunnerEvent.SweepFailed => (LogLevel.Warning, "cannot publish some unsent messages"),

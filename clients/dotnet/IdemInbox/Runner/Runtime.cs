@@ -22,6 +22,8 @@ internal sealed class Runtime
         Pool = new(driver.ConnectionString);
         Options = options.Validated(name, Pool);
         Log = new(logger, name);
+        if (!NpgsqlInternals.AreKnown)
+            Log.ReportAlways(RunnerEvent.UnknownDriver);
         Health = new(Options.Slots!.Value, Log);
         Lifetime = new(Options.Interval, Log, Health);
         Transactions = new(driver, Pool, Options, Log);

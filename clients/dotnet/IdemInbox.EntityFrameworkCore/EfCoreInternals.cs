@@ -1,0 +1,33 @@
+using System.Reflection;
+using Microsoft.EntityFrameworkCore;
+using Microsoft.EntityFrameworkCore.Infrastructure;
+using Microsoft.EntityFrameworkCore.Storage;
+using Microsoft.Extensions.Logging;
+
+namespace IdemInbox;
+
+// EF Core refuses a second transaction before it calls any interceptor, and a context's services are
+// fixed when it is registered. So without UseIdemInboxSavepoints(), the only way to see
+// BeginTransaction() in time is to replace what DbContext.Database has cached in a private field.
+internal static partial class EfCoreInternals
+{
+    private static readonly FieldInfo? Cached = typeof(DatabaseFacade)
+        .GetFields(BindingFlags.Instance | BindingFlags.NonPublic)
+        .FirstOrDefault(field => field.FieldType == typeof(IDatabaseFacadeDependencies));
+
+    private static bool hasWarned;
+
+    public static IDatabaseFacadeDependencies DependenciesOf(DbContext context) =>
+        ((IDatabaseFacadeDependenciesAccessor)context.Database).Dependencies;
+
+    public static void ReplaceDependencies(DbContext context, object dependencies)
+    {
+        Cached?.SetValue(context.Database, dependencies);
+        if (DependenciesOf(context) != dependencies && !Interlocked.Exchange(ref hasWarned, true))
+            LogUnsupported(context.GetService<ILoggerFactory>().CreateLogger(nameof(IdemInbox)));
+    }
+
+    [LoggerMessage(LogLevel.Error, "IdemInbox does not support this version of EF Core, " +
+        "so a routing slip's activity fails if it begins a transaction of its own")]
+    private static partial void LogUnsupported(ILogger log);
+}
