@@ -1,8 +1,6 @@
-using System.Reflection;
 using Microsoft.EntityFrameworkCore;
-using Microsoft.EntityFrameworkCore.Storage;
 using Microsoft.Extensions.DependencyInjection;
-using Npgsql;
+using Microsoft.Extensions.Logging;
 
 namespace IdemInbox;
 
@@ -16,8 +14,17 @@ public static class ContextConsumer
     public static IServiceCollection AddIdemInboxConsumer<TContext>(
         this IServiceCollection services, string name, Func<TContext, InboxWork, CancellationToken, Task> handler,
         Action<IServiceProvider, InboxConsumerOptions>? configure = null)
-        where TContext : DbContext =>
-        services.AddConsumer(name, ContextsFor(name, handler), configure);
+        where TContext : DbContext
+    {
+        ArgumentNullException.ThrowIfNull(handler);
+        return services.AddConsumer(name, (provider, options) =>
+            new ContextDriver<TContext>(Require<TContext>(provider, name), handler)
+            {
+                Guard = options.AllowUnsavedChanges
+                    ? null : new(services, name, provider.GetRequiredService<ILogger<InboxConsumer>>()),
+                RetriesConnecting = true,
+            }, configure);
+    }
 
     /// <summary>
     /// Registers an <see cref="InboxRunner"/> with its name as the service key. Each try gets a new
@@ -27,9 +34,16 @@ public static class ContextConsumer
         this IServiceCollection services, string name,
         Func<TContext, InboxWork, CancellationToken, Task> handler,
         Action<IServiceProvider, InboxRunnerOptions>? configure = null)
-        where TContext : DbContext =>
-        services.AddRunner(
-            name, ContextsFor(name, handler), InboxRunnerServices.Options(configure));
+        where TContext : DbContext
+    {
+        ArgumentNullException.ThrowIfNull(handler);
+        return services.AddRunner(name, (provider, options) =>
+            new ContextDriver<TContext>(Require<TContext>(provider, name), handler)
+            {
+                Guard = options.AllowUnsavedChanges
+                    ? null : new(services, name, provider.GetRequiredService<ILogger<InboxRunner>>()),
+            }, InboxRunnerServices.Options(configure));
+    }
 
     /// <summary>The same with a handler class, whose constructor can ask for the context.</summary>
     public static InboxRunnerBuilder AddIdemInboxRunner<TContext, THandler>(
@@ -49,86 +63,11 @@ public static class ContextConsumer
         this IServiceCollection services, string name,
         Action<IServiceProvider, InboxRelayOptions>? configure = null)
         where TContext : DbContext =>
-        services.AddRelay(name, ContextsFor<TContext>(
-            name, (_, work, cancellation) => InboxRelay.NoHandler(work, cancellation)), configure);
+        services.AddRelay(name, provider => new ContextDriver<TContext>(Require<TContext>(provider, name),
+            (_, work, cancellation) => InboxRelay.NoHandler(work, cancellation)), configure);
 
-    private static Func<IServiceProvider, IDriver> ContextsFor<TContext>(
-        string name, Func<TContext, InboxWork, CancellationToken, Task> handler)
-        where TContext : DbContext
-    {
-        ArgumentNullException.ThrowIfNull(handler);
-        return provider =>
-            provider.GetService<IServiceProviderIsService>()?.IsService(typeof(TContext)) == false
-                ? throw new InvalidOperationException($"Consumer '{name}' needs AddDbContext<{typeof(TContext).Name}>().")
-                : new Contexts<TContext>(provider, handler);
-    }
-
-    private sealed class Contexts<TContext>(IServiceProvider services, Func<TContext, InboxWork, CancellationToken, Task> handler)
-        : IDriver where TContext : DbContext
-    {
-        public MethodInfo HandlerMethod => handler.Method;
-
-        public string ConnectionString
-        {
-            get
-            {
-                var scope = services.CreateAsyncScope();
-                try
-                {
-                    var context = scope.ServiceProvider.GetRequiredService<TContext>();
-                    return context.Database.GetDbConnection().ConnectionString;
-                }
-                finally
-                {
-                    // The context may depend on services that can only be disposed asynchronously.
-                    scope.DisposeAsync().AsTask().GetAwaiter().GetResult();
-                }
-            }
-        }
-
-        public async Task<T> UseAsync<T>(Func<NpgsqlConnection, Task<T>> use, CancellationToken cancellation)
-        {
-            await using var scope = services.CreateAsyncScope();
-            var result = default(T)!;
-            await InboxOfDbContext.WithConnectionAsync(
-                scope.ServiceProvider.GetRequiredService<TContext>(), async connection => result = await use(connection), cancellation);
-            return result;
-        }
-
-        public async Task CommitAsync(ConsumerTransaction work, CancellationToken cancellation)
-        {
-            await using var scope = services.CreateAsyncScope();
-            var context = scope.ServiceProvider.GetRequiredService<TContext>();
-            await new SingleTry(context).ExecuteAsync(async () =>
-            {
-                await using var transaction = await ContextTransaction.BeginAsync(context, cancellation);
-                using var origins = new EntityOrigins(context);
-                using var entities = new BatchEntities(context, origins);
-                transaction.Hold(await work(transaction.Connection, async pending =>
-                {
-                    entities.BeforeMessage();
-                    try
-                    {
-                        await handler(context, new(pending, transaction.Connection, scope.ServiceProvider), cancellation);
-                        await transaction.SaveAsync(cancellation);
-                    }
-                    catch (Exception error) when (!cancellation.IsCancellationRequested)
-                    {
-                        entities.RefuseIfHeld();    // which may have caused the error
-                        if (error.Find<DbUpdateConcurrencyException>() is { } cause)
-                            OptimisticErrors.Diagnose(cause, pending.Message, origins);
-                        throw;
-                    }
-                }));
-                entities.RefuseIfHeld();
-                await transaction.CommitAsync(cancellation);
-            });
-        }
-    }
-
-    // Suspends EnableRetryOnFailure(), because the consumer decides what is repeated.
-    private sealed class SingleTry(DbContext context) : ExecutionStrategy(context, 0, TimeSpan.Zero)
-    {
-        protected override bool ShouldRetryOn(Exception exception) => false;
-    }
+    private static IServiceProvider Require<TContext>(IServiceProvider provider, string name) =>
+        provider.GetService<IServiceProviderIsService>()?.IsService(typeof(TContext)) == false
+            ? throw new InvalidOperationException($"Consumer '{name}' needs AddDbContext<{typeof(TContext).Name}>().")
+            : provider;
 }

@@ -34,8 +34,8 @@ public static class InboxRunnerServices
         ArgumentNullException.ThrowIfNull(handler);
         return services.AddRunner(name, (provider, options) =>
         {
-            var guarded = options.AllowUnsavedChanges ? handler : UnsavedContextGuard.Around(
-                handler, services, provider.GetRequiredService<ILogger<InboxRunner>>());
+            var guarded = options.AllowUnsavedChanges ? handler : new UnsavedContextGuard(
+                services, name, provider.GetRequiredService<ILogger<InboxRunner>>()).Around(handler);
             var database = provider.GetRequiredService<NpgsqlDataSource>();
             return new DataSourceDriver(database, guarded, provider) { HandlerMethod = handler.Method };
         }, Options(configure));
@@ -79,7 +79,7 @@ public static class InboxRunnerServices
         Func<IServiceProvider, InboxRunnerOptions> optionsOf) =>
         services.AddRunner(name, (provider, _) => database(provider), optionsOf);
 
-    private static InboxRunnerBuilder AddRunner(
+    internal static InboxRunnerBuilder AddRunner(
         this IServiceCollection services, string name,
         Func<IServiceProvider, InboxRunnerOptions, IDriver> database,
         Func<IServiceProvider, InboxRunnerOptions> optionsOf)

@@ -77,15 +77,18 @@ public static class IdemInboxServices
     /// <param name="configure">Schema, SweepAfter and PublishTimeout start as in <see cref="IdemInboxOptions"/>.</param>
     public static IServiceCollection AddIdemInboxConsumer(
         this IServiceCollection services, string name, InboxHandler handler,
-        Action<IServiceProvider, InboxConsumerOptions>? configure = null) =>
-        services.AddConsumer(name, DataSourceDriver.From(handler), configure);
+        Action<IServiceProvider, InboxConsumerOptions>? configure = null)
+    {
+        var database = DataSourceDriver.From(handler);
+        return services.AddConsumer(name, (provider, _) => database(provider), configure);
+    }
 
     /// <summary>Adds <see cref="InboxHealthCheck"/>.</summary>
     public static IHealthChecksBuilder AddIdemInbox(this IHealthChecksBuilder checks, string name = "idem_inbox") =>
         checks.AddCheck<InboxHealthCheck>(name);
 
     internal static IServiceCollection AddConsumer(
-        this IServiceCollection services, string name, Func<IServiceProvider, IDriver> database,
+        this IServiceCollection services, string name, Func<IServiceProvider, InboxConsumerOptions, IDriver> database,
         Action<IServiceProvider, InboxConsumerOptions>? configure)
     {
         services.RefuseSecondHandler(name);
@@ -95,7 +98,7 @@ public static class IdemInboxServices
                 var shared = provider.GetRequiredService<IOptions<IdemInboxOptions>>().Value;
                 var options = new InboxConsumerOptions { Schema = shared.Schema, SweepAfter = shared.SweepAfter, PublishTimeout = shared.PublishTimeout };
                 configure?.Invoke(provider, options);
-                return new InboxConsumer(database(provider), name, provider.GetRequiredService<ILogger<InboxConsumer>>(), options);
+                return new InboxConsumer(database(provider, options), name, provider.GetRequiredService<ILogger<InboxConsumer>>(), options);
             })
             .AddSingleton<IHostedService>(provider => new ConsumerService(provider.GetRequiredKeyedService<InboxConsumer>(name)));
     }

@@ -51,6 +51,11 @@ public sealed record InboxConsumerOptions
     /// <inheritdoc cref="IdemInboxOptions.PublishTimeout"/>
     public TimeSpan PublishTimeout { get; set; } = OutboxSweep.DefaultTimeout;
 
+    /// <summary>
+    /// Lets a handler leave unsaved changes in another DbContext than the one that the consumer is registered with.
+    /// </summary>
+    public bool AllowUnsavedChanges { get; set; }
+
     // The database would reject some of these as invalid data, which looks like a bad message.
     internal InboxConsumerOptions Validated(string consumer)
     {

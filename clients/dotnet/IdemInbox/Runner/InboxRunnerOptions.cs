@@ -46,8 +46,8 @@ public record InboxRunnerOptions
     public TimeSpan Interval { get; set; } = TimeSpan.FromSeconds(1);
 
     /// <summary>
-    /// Lets a try succeed although it leaves unsaved changes in a scoped DbContext. It applies only
-    /// to a runner that is registered without a context, which saves none.
+    /// Lets a try succeed although it leaves unsaved changes in a DbContext that the runner does not
+    /// save, which is any but the one that its registration names.
     /// </summary>
     public bool AllowUnsavedChanges { get; set; }
 

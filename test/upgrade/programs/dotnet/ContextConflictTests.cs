@@ -24,6 +24,13 @@ public sealed class ContextConflictTests : ContextProgramBase
     }
 
     [Fact]
+    public async Task A_message_that_comes_before_its_version_is_redelivered()
+    {
+        var result = await HandleAsync(async shop => shop.Attach(new Shop.Till { Id = 1, Total = 1 }).Entity.Total++);
+        Assert.Equal(Verdict.Retry, result.Verdict);
+    }
+
+    [Fact]
     public async Task A_message_that_loses_every_race_is_redelivered()
     {
         var result = await HandleAsync(LoseRaceAsync);

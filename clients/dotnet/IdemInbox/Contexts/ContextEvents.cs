@@ -1,0 +1,68 @@
+using System.Diagnostics;
+
+namespace IdemInbox;
+
+internal enum ContextEvent
+{
+    Tracking,
+    Saving,
+    WroteRows,
+}
+
+// Tells from EF Core's diagnostic events which contexts a handler uses, however it got them.
+internal sealed class ContextEvents : IObserver<DiagnosticListener>, IObserver<KeyValuePair<string, object?>>
+{
+    private const string Tracking = $"{UntypedContext.EfCore}.ChangeTracking.StartedTracking";
+    private const string Saving = $"{UntypedContext.EfCore}.Update.SaveChangesStarting";
+    private const string Saved = $"{UntypedContext.EfCore}.Update.SaveChangesCompleted";
+
+    private static readonly AsyncLocal<Listener?> Current = new();
+
+    static ContextEvents() => DiagnosticListener.AllListeners.Subscribe(new ContextEvents());
+
+    // The handler's tasks may call notify concurrently. Those that outlive it are no longer observed.
+    public static async Task ObserveAsync(Func<Task> handler, Action<UntypedContext, ContextEvent> notify)
+    {
+        var listener = Current.Value = new() { Notify = notify };
+        try
+        {
+            await handler();
+        }
+        finally
+        {
+            listener.Notify = null;
+        }
+    }
+
+    public void OnNext(DiagnosticListener value)
+    {
+        if (value.Name == UntypedContext.EfCore)
+            value.Subscribe(this, name => name is Tracking or Saving or Saved && Current.Value?.Notify != null);
+    }
+
+    public void OnNext(KeyValuePair<string, object?> value)
+    {
+        ContextEvent? happened = value.Key switch
+        {
+            Tracking => ContextEvent.Tracking,
+            Saving => ContextEvent.Saving,
+            Saved when UntypedContext.WroteRows(value.Value!) => ContextEvent.WroteRows,
+            _ => null,
+        };
+        if (happened != null)
+            Current.Value?.Notify?.Invoke(UntypedContext.OfEvent(value.Value!), happened.Value);
+    }
+
+    public void OnCompleted()
+    {
+    }
+
+    public void OnError(Exception error)
+    {
+    }
+
+    private sealed class Listener
+    {
+        public Action<UntypedContext, ContextEvent>? Notify { get; set; }
+    }
+}

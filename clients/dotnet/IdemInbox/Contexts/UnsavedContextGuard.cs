@@ -1,0 +1,142 @@
+using System.Collections.Concurrent;
+using System.Reflection;
+using Microsoft.Extensions.DependencyInjection;
+using Microsoft.Extensions.Logging;
+
+namespace IdemInbox;
+
+// Only the DbContext that a registration names is saved with the claim. This fails a try that leaves
+// changes in another one of its scope, which would otherwise be recorded as processed without its work.
+internal sealed partial class UnsavedContextGuard(IServiceCollection services, string consumer, ILogger log)
+{
+    private readonly ConcurrentDictionary<Type, ServiceDescriptor[]> registrations = [];
+    private readonly ConcurrentDictionary<string, bool> warnings = [];
+
+    // For a runner that is registered without a context.
+    public InboxHandler Around(InboxHandler handler) => (work, cancellation) =>
+        new Watch(this).RunAsync(work, () => handler(work, cancellation));
+
+    [LoggerMessage(LogLevel.Warning, "Consumer '{Consumer}': {Problem}")]
+    private static partial void LogProblem(ILogger log, string consumer, string problem);
+
+    private static IEnumerable<object?> Resolve(IServiceProvider scope, ServiceDescriptor service)
+    {
+        try
+        {
+            return scope.GetKeyedServices(service.ServiceType, service.ServiceKey);
+        }
+        catch (Exception)
+        {
+            return [];      // it works only in a web request, so the handler did not get it either
+        }
+    }
+
+    private void WarnOnce(string problem)
+    {
+        if (warnings.TryAdd(problem, true))
+            LogProblem(log, consumer, problem);
+    }
+
+    // Any other context, such as a singleton or a background task's, may be in use or be saved later.
+    private bool EndsWith(IServiceProvider scope, UntypedContext context) =>
+        context.HasOptionsFrom(scope) || registrations.GetOrAdd(context.Type, RegistrationsOf).Any(service =>
+            service.Lifetime == ServiceLifetime.Transient || Resolve(scope, service).Contains(context.Instance));
+
+    private ServiceDescriptor[] RegistrationsOf(Type context) => [.. services.Where(service =>
+        service.Lifetime != ServiceLifetime.Singleton && context.IsAssignableTo(
+            (service.IsKeyedService ? service.KeyedImplementationType : service.ImplementationType)
+            ?? service.ServiceType))];
+
+    // Watches the handlers of one transaction. own is the context that is saved with the claim, and
+    // hasJoined tells whether another one works on its connection.
+    internal sealed class Watch(
+        UnsavedContextGuard guard, UntypedContext? own = null, Func<object, bool>? hasJoined = null)
+    {
+        // The other contexts, and whether the handler has taken charge of saving each. What then
+        // remains is its affair, such as a row whose unique violation it has caught.
+        private ConcurrentDictionary<UntypedContext, bool>? others;
+        private bool hasSavedOwn;
+
+        public async Task RunAsync(InboxWork work, Func<Task> handler)
+        {
+            await ContextEvents.ObserveAsync(handler, Note);
+            if (others == null)
+                return;
+            foreach (var (context, isSavedByHandler) in others)
+                if (!isSavedByHandler)
+                    Check(context, work);
+        }
+
+        private void Note(UntypedContext context, ContextEvent happened)
+        {
+            if (context == own)
+            {
+                hasSavedOwn |= happened == ContextEvent.WroteRows;
+                return;
+            }
+            var seen = LazyInitializer.EnsureInitialized(ref others);
+            switch (happened)
+            {
+                case ContextEvent.Tracking:
+                    seen.TryAdd(context, false);
+                    break;
+                case ContextEvent.Saving:
+                    seen[context] = true;
+                    break;
+                case ContextEvent.WroteRows:
+                    // A handler that takes it for the saved one expects its later changes to be saved.
+                    if (IsSecondInstance(context))
+                        seen[context] = context.Changes().Any();
+                    if (hasJoined?.Invoke(context.Instance) == false)
+                        guard.WarnOnce($"The handler saved {NameOf(context)} outside the claim's " +
+                            "transaction, so a retry repeats that work. " + Remedy(context));
+                    break;
+            }
+        }
+
+        private void Check(UntypedContext context, InboxWork work)
+        {
+            var states = DroppedStates(context, work.Services);
+            if (states.Length == 0)
+                return;
+            var problem = $"The handler left unsaved changes in {NameOf(context)}. {Remedy(context)}";
+            // A handler may load and change an entity, and then write it in another way.
+            var hasWritten = work.HasUsedConnection
+                || (!IsSecondInstance(context) && (hasSavedOwn || own?.Changes().Any() == true));
+            if (!hasWritten || states.Any(state => state != "Modified"))
+                throw new InvalidOperationException(problem);
+            guard.WarnOnce(problem);
+        }
+
+        private string[] DroppedStates(UntypedContext context, IServiceProvider scope)
+        {
+            try
+            {
+                if (!guard.EndsWith(scope, context) || context.Changes().ToList() is not [_, ..] changes)
+                    return [];
+                var handedOver = own?.Entries().Where(entry => hasSavedOwn || entry.State != "Unchanged")
+                    .Select(entry => entry.Entity) ?? [];
+                return [.. changes.ExceptBy(handedOver, change => change.Entity, ReferenceEqualityComparer.Instance)
+                    .Select(change => change.State)];
+            }
+            catch (TargetInvocationException error) when (error.InnerException is InvalidOperationException)
+            {
+                return [];      // the context has been disposed, or is in no state to be saved
+            }
+        }
+
+        private bool IsSecondInstance(UntypedContext context) => context.Type == own?.Type;
+
+        private string NameOf(UntypedContext context) =>
+            (IsSecondInstance(context) ? "a second instance of " : "") + context.Type.Name;
+
+        private string Remedy(UntypedContext context) => own?.Type.Name switch
+        {
+            null => "To save them with the claim, register it with " +
+                $"AddIdemInboxRunner<{context.Type.Name}, THandler>() from IdemInbox.EntityFrameworkCore.",
+            var name when IsSecondInstance(context) => $"Register {name} as scoped, and any interface with " +
+                $"AddScoped<TInterface>(scope => scope.GetRequiredService<{name}>()).",
+            var name => $"Only {name} is saved with the claim.",
+        } + " If this is intended, set AllowUnsavedChanges.";
+    }
+}

@@ -1,0 +1,169 @@
+// Handlers that use another DbContext than the one that is saved with the claim.
+using Bookstore;
+using IdemInbox;
+using Microsoft.EntityFrameworkCore;
+using Microsoft.EntityFrameworkCore.Storage;
+using Microsoft.Extensions.DependencyInjection;
+using Microsoft.Extensions.Logging;
+
+namespace Packages;
+
+public class SecondContextTests(ExtensionEdition edition) : RunnerBase(edition)
+{
+    static int constructed;
+
+    readonly ServiceCollection services = [];
+
+    interface IShop;
+
+    public static TheoryData<string> Registrations =>
+        ["interface", "transient", "keyed", "own options", "own options, transient", "from a factory", "pooled"];
+
+    [Theory]
+    [MemberData(nameof(Registrations))]
+    public async Task Work_that_would_be_dropped_fails_every_try(string registration)
+    {
+        await RunTwiceAsync(registration, "adds");
+        Assert.Equal(("", "retrying retrying"), (await Orders(), await States()));
+        Assert.Matches("unsaved changes in (a second instance of Shop|Reports)", (string?)await Errors());
+    }
+
+    [Theory]
+    [InlineData("interface", "changes", "", "retrying retrying", 0)]
+    [InlineData("interface", "changes, adds to own", "", "retrying retrying", 0)]
+    [InlineData("interface", "adds, saves, changes", "1 2", "retrying retrying", 1)]
+    [InlineData("interface", "adds, saves, throws", "1 2", "retrying retrying", 1)]
+    [InlineData("interface", "adds, saves", "1 2", "", 1)]
+    [InlineData("interface", "joins, adds, saves", "1 2", "", 0)]
+    [InlineData("interface", "reads, saves, adds to own", "1 2", "", 0)]
+    [InlineData("interface", "changes, hands over", "1 2", "", 0)]
+    [InlineData("forwarded", "adds", "1 2", "", 0)]
+    [InlineData("pooled", "changes", "", "retrying retrying", 0)]
+    [InlineData("pooled", "changes, adds to own", "1 2", "", 1)]
+    [InlineData("pooled", "adds, saves, changes", "1 2", "", 1)]
+    [InlineData("singleton", "adds", "", "", 0)]
+    [InlineData("another scope", "adds", "", "", 0)]
+    public async Task What_the_handler_does_with_it_decides(
+        string registration, string steps, string orders, string states, int warnings)
+    {
+        await RunTwiceAsync(registration, steps);
+        Assert.Equal((orders, states, warnings), (await Orders(), await States(),
+            Logged.Count(line => !line.Text.Contains("will be retried"))));
+    }
+
+    [Fact]
+    public async Task An_option_allows_unsaved_changes()
+    {
+        await RunTwiceAsync("interface", "adds, adds to own", allowUnsaved: true);
+        Assert.Equal(("1 2", "", 0), (await Orders(), await States(), Logged.Count));
+    }
+
+    [Theory]
+    [InlineData(false, Verdict.Dead)]
+    [InlineData(true, Verdict.Ack)]
+    public async Task A_consumer_is_guarded_throughout_a_batch(bool allowUnsaved, Verdict second)
+    {
+        var resolve = Register("interface");
+        await using var provider = services.AddIdemInboxConsumer<Shop>(Name, async (_, work, _) =>
+            {
+                var context = resolve(work.Services);
+                var row = context.Set<Reservation>().Local.SingleOrDefault() ?? context.Attach(Row(work)).Entity;
+                row.Copies += work.Message.Id == "2" ? 1 : 0;
+            },
+            (_, options) => (options.Attempts, options.AllowUnsavedChanges) = (1, allowUnsaved))
+            .BuildServiceProvider();
+        var results = await provider.GetRequiredKeyedService<InboxConsumer>(Name)
+            .HandleBatchAsync([Order(1), Order(2)]);
+        Assert.Equal([Verdict.Ack, second], results.Select(result => result.Verdict));
+    }
+
+    [Theory]
+    [InlineData(0)]
+    [InlineData(1)]
+    public async Task Only_the_contexts_that_a_handler_uses_are_constructed(int used)
+    {
+        var resolve = Register("interface");
+        await using var provider = services.AddIdemInboxRunner(Name, async (work, _) =>
+        {
+            if (used > 0)
+                resolve(work.Services).Attach(Row(work));
+        }).Services.BuildServiceProvider();
+        constructed = 0;
+        await provider.GetRequiredKeyedService<InboxRunner>(Name).TryOnceAsync(Order(1));
+        Assert.Equal(used, constructed);
+    }
+
+    Reservation Row(InboxWork work) => new() { Consumer = Name, OrderId = work.Message.Id[0] - '0', Title = "Dune" };
+
+    // Returns how the handler gets its context.
+    Func<IServiceProvider, DbContext> Register(string how)
+    {
+        void Connect(DbContextOptionsBuilder options) => options.UseNpgsql(Server.Name);
+        Shop Create() => new(new DbContextOptionsBuilder<Shop>().UseNpgsql(Server.Name).Options);
+
+        services.AddLogging(logging => logging.AddProvider(this)).AddSingleton(Server.Source)
+            .AddIdemInbox(options => options.Schema = Edition.Schema)
+            .AddDbContext<Shop>(Connect, how == "transient" ? ServiceLifetime.Transient : ServiceLifetime.Scoped);
+        _ = how switch
+        {
+            "interface" => services.AddScoped<IShop, Shop>(),
+            "forwarded" => services.AddScoped<IShop>(scope => scope.GetRequiredService<Shop>()),
+            "keyed" => services.AddKeyedScoped(how, (_, _) => Create()),
+            "own options" => services.AddScoped<IShop>(_ => Create()),
+            "own options, transient" => services.AddTransient<IShop>(_ => Create()),
+            "singleton" => services.AddSingleton<IShop>(_ => Create()),
+            "pooled" => services.AddDbContextPool<IShop, Reports>(Connect),
+            "from a factory" => services.AddPooledDbContextFactory<Reports>(Connect).AddScoped<IShop>(
+                scope => scope.GetRequiredService<IDbContextFactory<Reports>>().CreateDbContext()),
+            _ => services,
+        };
+        return scope => how switch
+        {
+            "transient" => scope.GetRequiredService<Shop>(),
+            "keyed" => scope.GetRequiredKeyedService<Shop>(how),
+            "another scope" => scope.CreateScope().ServiceProvider.GetRequiredService<Shop>(),
+            _ => (DbContext)scope.GetRequiredService<IShop>(),
+        };
+    }
+
+    async Task RunTwiceAsync(string registration, string steps, bool allowUnsaved = false)
+    {
+        var resolve = Register(registration);
+        await using var provider = services.AddIdemInboxRunner<Shop>(
+            Name, async (own, work, _) => Play(steps, own, resolve(work.Services), work),
+            (_, options) => options.AllowUnsavedChanges = allowUnsaved).Services.BuildServiceProvider();
+        var runner = provider.GetRequiredKeyedService<InboxRunner>(Name);
+        await runner.HandleAsync(Order(1));
+        await runner.HandleAsync(Order(2));
+    }
+
+    void Play(string steps, Shop own, DbContext second, InboxWork work)
+    {
+        var row = Row(work);
+        foreach (var step in steps.Split(", "))
+            _ = step switch
+            {
+                "reads" => second.Attach(row),
+                "adds" => second.Add(row),
+                "changes" => second.Attach(row).Entity.Copies++,
+                "saves" => second.SaveChanges(),
+                "joins" => Join(),
+                "adds to own" => own.Add(Row(work)),
+                "hands over" => (object?)own.Add(row),
+                _ => throw new IOException(step),
+            };
+
+        IDbContextTransaction? Join()
+        {
+            second.Database.SetDbConnection(work.Connection);
+            return second.Database.UseTransaction(own.Database.CurrentTransaction!.GetDbTransaction());
+        }
+    }
+
+    sealed class Shop : BookstoreContext, IShop
+    {
+        public Shop(DbContextOptions<Shop> options) : base(options) => Interlocked.Increment(ref constructed);
+    }
+
+    sealed class Reports(DbContextOptions<Reports> options) : BookstoreContext(options), IShop;
+}
