@@ -139,7 +139,7 @@ example-bookstore example-dotnet:
 
 NUPKG_DIR ?= clients/dotnet/packages
 pack-dotnet:
-	dotnet pack clients/dotnet/Packages.slnf --output "$(NUPKG_DIR)"
+	dotnet pack clients/dotnet/Packages.slnf --configuration Release --output "$(NUPKG_DIR)"
 
 PACKAGE_DIR ?= clients/packages
 pack-python pack-node:
