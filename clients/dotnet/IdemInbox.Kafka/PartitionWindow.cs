@@ -123,5 +123,5 @@ internal sealed class PartitionWindow(int size, Task lingering, RewindGuard guar
     }
 
     // With the constant, one limit bounds both the bytes and the number of records.
-    private static long WeightOf(Record record) => (record.Message.Value?.Length ?? 0) + 4096L;
+    private static long WeightOf(Record record) => (record.Message.Value?.Length ?? 0) + 1024L;
 }

@@ -40,7 +40,7 @@ def a_topic_is_recreated_while_paused(world: World) -> None:
         return [each for each in world.effects() if each.startswith("new")]
 
     world.settings["debug"] = "topic"
-    world.send(range(2), rounds=5000, body="quiet for 10 ms", partition=0)
+    world.send(range(2), rounds=10_000, body="quiet for 10 ms", partition=0)
     world.start()
     world.await_log("Application pausing")
     world.await_effects(200)

@@ -19,6 +19,8 @@ def _days_ago(days: int) -> int:
 def a_rewind_repeats_no_work(world: World) -> None:
     """The consumer's role cannot read the retention."""
     world.cluster.require_mock()  # a broker would delete these records
+    if world.column("SELECT to_regclass('idem_generation') IS NOT NULL") == [True]:
+        world.database.execute("GRANT SELECT ON idem_generation TO app")  # without its function
     world.send(range(5), partition=0, timestamp=_days_ago(90))
     world.require_failure({}, OLD_RECORDS, "--refuse")
     equal((world.effects(), world.cluster.committed()[0]), ([], 0), "work despite the refusal")
@@ -43,7 +45,12 @@ def a_rewind_repeats_no_work(world: World) -> None:
 
 def a_restart_does_not_get_past_a_rewind(world: World) -> None:
     """Here the role can read the retention."""
-    world.column("SELECT idem_grant('app', 'operator'), idem_set_retention('1 day')")
+    if world.column("SELECT to_regclass('idem_setting') IS NULL") == [True]:
+        world.column("SELECT idem_grant('app', 'monitor')")
+    else:
+        world.database.execute("GRANT SELECT ON idem_setting TO app")
+    world.database.execute("GRANT SELECT ON idem_consumer TO app")
+    world.column("SELECT idem_set_retention('1 day')")
     world.send(range(5), partition=0, timestamp=_days_ago(2))
     world.cluster.commit(0, 50)
     world.require_failure({}, "had reached offset 50")
@@ -110,7 +117,7 @@ def a_pause_discards_little(world: World) -> None:
     world.start()
     world.await_log("Application pausing")
     fetched = sum(map(int, re.findall(r"Enqueue (\d+) message", world.log())))
-    require(2000 < fetched < 4000, f"{fetched} records were fetched, to read 2,000 ahead")
+    require(8000 < fetched < 10_000, f"{fetched} records were fetched, to read 8,000 ahead")
 
 
 def a_refused_batch_is_sent_singly(world: World) -> None:

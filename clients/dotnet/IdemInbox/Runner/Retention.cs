@@ -22,8 +22,7 @@ internal sealed class Retention(NpgsqlConnection connection, string schema, stri
     {
         try
         {
-            return await connection.ScalarAsync("SELECT has_function_privilege(to_regproc($1), 'EXECUTE')",
-                    [Sql.Text(prefix + "idem_status")], cancellation) is true
+            return await MayCallAsync("idem_status", cancellation)
                 && await connection.ScalarAsync($"SELECT true FROM {prefix}idem_status($1, $2)",
                     [Sql.Text(id), Sql.Text(consumer)], cancellation) is true;
         }
@@ -32,6 +31,10 @@ internal sealed class Retention(NpgsqlConnection connection, string schema, stri
             return false;   // the database's encoding cannot hold this id
         }
     }
+
+    private async Task<bool> MayCallAsync(string function, CancellationToken cancellation) =>
+        await connection.ScalarAsync("SELECT has_function_privilege(to_regproc($1), 'EXECUTE')",
+            [Sql.Text(prefix + function)], cancellation) is true;
 
     // Each edition keeps the retention elsewhere, and a consumer's role need not be able to read it.
     private async Task<double> ReadSecondsAsync(CancellationToken cancellation)
@@ -42,7 +45,9 @@ internal sealed class Retention(NpgsqlConnection connection, string schema, stri
                 ? $"(SELECT max(retention) FROM {prefix}{table} {condition})"
                 : "NULL";
 
-        var stored = $"{await IfReadableAsync("idem_generation")}, {await IfReadableAsync("idem_setting")}";
+        // The extension's view calls that function.
+        var stored = await IfReadableAsync(
+            await MayCallAsync("idem_next_step", cancellation) ? "idem_generation" : "idem_setting");
         var own = await IfReadableAsync("idem_consumer", "WHERE name = wanted");
         return (double)(await connection.ScalarAsync(
             $"SELECT extract(epoch FROM greatest(coalesce({stored}, {Assumed}), {own}))::float8 FROM concat($1) wanted",

@@ -10,7 +10,8 @@ from ..messages.types import key_of
 # Each edition keeps the retention elsewhere, and a consumer's role need not be able to read it.
 PRIVILEGES = """
     SELECT has_function_privilege(to_regproc(prefix || 'idem_status'), 'EXECUTE'),
-           has_table_privilege(to_regclass(prefix || 'idem_generation'), 'SELECT'),
+           has_table_privilege(to_regclass(prefix || 'idem_generation'), 'SELECT')
+               AND has_function_privilege(to_regproc(prefix || 'idem_next_step'), 'EXECUTE'),
            has_table_privilege(to_regclass(prefix || 'idem_setting'), 'SELECT'),
            has_table_privilege(to_regclass(prefix || 'idem_consumer'), 'SELECT')
     FROM concat(quote_ident(%s::text) || '.') prefix"""

@@ -12,7 +12,7 @@ from .kafka_records import to_message
 from .kafka_rewind import RewindGuard
 
 # Added to each body's size, so that one limit bounds both the bytes and the number of records.
-RECORD_WEIGHT = 4096
+RECORD_WEIGHT = 1024
 # Starting threads is slow on an overloaded machine, and polling must go on.
 FILL_SECONDS = 0.1
 
