@@ -13,8 +13,7 @@ from .database.driver import Driver
 from .database.install import install_sql
 from .database.interface import Adapter
 from .database.statements import prefix
-from .hosting.asgi import Application, serve_lifespan
-from .hosting.interface import HostedInThreads
+from .hosting.asgi import stop_on_shutdown as stop_on_shutdown
 from .inbox.synchronous import SyncBase
 from .messages.errors import UsageError as UsageError
 from .messages.properties import Properties
@@ -65,22 +64,6 @@ def send(
         raise UsageError(f"{request.NO_TRANSACTION}; call it inside transaction.atomic()")
     query = partial(DjangoAdapter(connection.alias).query, connection)
     return run_blocking(request.send(query, sender, destination, body, headers, properties, schema))
-
-
-def stop_on_shutdown(application: Application, *services: HostedInThreads) -> Application:
-    """Wraps Django's ASGI application, so that the server's shutdown stops runners and relays."""
-    if not (callable(application) and services
-            and all(isinstance(each, HostedInThreads) for each in services)):
-        raise UsageError("stop_on_shutdown() takes the ASGI application, and then at least one"
-                         " Runner or Relay")
-
-    async def wrapped(scope: Any, receive: Any, send: Any) -> None:
-        if scope["type"] == "lifespan":
-            await serve_lifespan(receive, send, services)
-        else:
-            await application(scope, receive, send)
-
-    return wrapped
 
 
 class InstallInbox(Operation):
