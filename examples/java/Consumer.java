@@ -1,110 +1,138 @@
 import com.rabbitmq.client.*;
-import java.nio.ByteBuffer;
-import java.nio.charset.CharacterCodingException;
-import java.nio.charset.StandardCharsets;
-import java.sql.*;
+import java.io.IOException;
+import java.sql.DriverManager;
+import java.sql.PreparedStatement;
+import java.sql.SQLException;
+import java.util.HashMap;
+import java.util.Objects;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.TimeoutException;
+import javax.net.ssl.SSLContext;
+import javax.net.ssl.SSLSocket;
 
 /**
- * Claims a message, does its work and commits, then acknowledges.
+ * A RabbitMQ consumer on Inbox.java. It runs until SIGTERM.
  *
  *     AMQP_URL=amqp://... JDBC_URL=jdbc:postgresql://... java Consumer QUEUE
  *
- * The queue's name serves as the consumer's name. On an error that is not the
- * message's fault the process ends, which returns what it has not acknowledged
- * to the queue; a supervisor starts it again.
+ * The queue's name serves as the consumer's name. Set INBOX_SCHEMA unless the
+ * inbox is on the search path.
  */
 public class Consumer {
-    static final int ATTEMPTS = 3;
-    static final String INVALID = "(22|23|54).*";
-    // SQLSTATEs for which the server, the schema or another transaction is at fault
-    static final String OUTAGE = "(08|0A|25006|26|3F|40|42|53|55|57P|58|XX).*";
-
-    static java.sql.Connection database;
-    static String queue;
+    private static volatile Connection broker;
 
     public static void main(String[] arguments) throws Exception {
-        queue = arguments[0];
-        database = DriverManager.getConnection(System.getenv("JDBC_URL"));
-        // JDBC's default makes each statement a transaction of its own: the
-        // claim would be committed before the work is done.
-        database.setAutoCommit(false);
+        if (arguments.length == 0) {
+            throw new IllegalArgumentException("usage: java Consumer QUEUE");
+        }
+        String queue = arguments[0], url = setting("JDBC_URL");
+        var options = new Inbox.Options();
+        options.schema = System.getenv("INBOX_SCHEMA");
+        options.compareAsJson = true;
+        var transactions = new Inbox.JdbcTransactions(() -> DriverManager.getConnection(url));
+        consume(setting("AMQP_URL"), queue,
+                new Inbox(transactions, queue, (tx, message) -> reserve(tx, queue, message), options));
+    }
 
-        ConnectionFactory factory = new ConnectionFactory();
-        factory.setUri(System.getenv("AMQP_URL"));
-        Channel broker = factory.newConnection().createChannel();
-        broker.basicQos(20);
-        broker.basicConsume(queue, false, new DefaultConsumer(broker) {
-            @Override
-            public void handleDelivery(String tag, Envelope envelope,
-                    AMQP.BasicProperties properties, byte[] body) {
-                try {
-                    String outcome = retry(properties.getMessageId(), body);
-                    long delivery = envelope.getDeliveryTag();
-                    switch (outcome) {
-                        case "claimed", "duplicate" -> broker.basicAck(delivery, false);
-                        case "mismatch", "poison" -> broker.basicReject(delivery, false);
-                        default -> broker.basicReject(delivery, true);
-                    }
-                } catch (Throwable error) {
-                    // thrown on, it would only close the channel
-                    System.err.println(error);
-                    Runtime.getRuntime().halt(1);
-                }
-            }
+    static void reserve(java.sql.Connection tx, String queue, Inbox.Message message) throws SQLException {
+        try (PreparedStatement work = tx.prepareStatement("""
+                INSERT INTO reservation
+                SELECT ?, (d->>'order_id')::int, d->>'title', (d->>'copies')::int
+                FROM (SELECT convert_from(?, 'UTF8')::jsonb->'data') AS message (d)""")) {
+            work.setString(1, queue);
+            work.setBytes(2, message.body());
+            work.executeUpdate();
+        }
+    }
+
+    static String setting(String name) {
+        return Objects.requireNonNull(System.getenv(name), name + " is not set");
+    }
+
+    /** Feeds the inbox until the process is told to stop, and reconnects whenever necessary. */
+    static void consume(String url, String queue, Inbox inbox) throws Exception {
+        ConnectionFactory factory = factoryFor(url);
+        Thread stop = new Thread(() -> {
+            inbox.close(); // first, so that what finishes is still acknowledged
+            disconnect();
+            Runtime.getRuntime().halt(0); // SIGTERM's own status, 143, would look like a failure
         });
+        Runtime.getRuntime().addShutdownHook(stop);
+        try {
+            while (true) {
+                try {
+                    broker = factory.newConnection();
+                    String reason = subscribe(broker.createChannel(), queue, inbox).join();
+                    System.err.println("the subscription has ended: " + reason);
+                } catch (IOException | TimeoutException | ShutdownSignalException error) {
+                    System.err.println("cannot subscribe: " + Objects.requireNonNullElse(error.getCause(), error));
+                }
+                disconnect();
+                Thread.sleep(1000);
+            }
+        } finally {
+            Runtime.getRuntime().removeShutdownHook(stop);
+            disconnect();
+        }
     }
 
-    /** Returns the outcome, or "poison". An outage is thrown. */
-    static String retry(String messageId, byte[] bytes) throws SQLException, InterruptedException {
+    /** The result says why the subscription has ended. */
+    private static CompletableFuture<String> subscribe(Channel channel, String queue, Inbox inbox)
+            throws IOException {
+        var ended = new CompletableFuture<String>();
+        DeliverCallback deliver = (tag, delivery) -> {
+            Inbox.Message message = toMessage(delivery);
+            Envelope envelope = delivery.getEnvelope();
+            inbox.submit(message, message.headers().get("idem-ordering-key"), envelope.isRedeliver()).thenRun(() -> {
+                try {
+                    channel.basicAck(envelope.getDeliveryTag(), false);
+                } catch (IOException | ShutdownSignalException error) {
+                    ended.complete(error.toString()); // it will come again, as a duplicate
+                }
+            });
+        };
+        channel.basicQos(20);
+        channel.basicConsume(queue, false, deliver, tag -> ended.complete("the broker canceled it"),
+                (tag, signal) -> ended.complete(signal.toString()));
+        return ended;
+    }
+
+    private static Inbox.Message toMessage(Delivery delivery) {
+        var headers = new HashMap<String, String>();
+        if (delivery.getProperties().getHeaders() != null) {
+            delivery.getProperties().getHeaders().forEach((name, value) -> {
+                if (value instanceof byte[] bytes) {
+                    headers.put(name, new String(bytes, java.nio.charset.StandardCharsets.UTF_8));
+                } else if (value != null) {
+                    headers.put(name, value.toString());
+                }
+            });
+        }
         // The client decodes invalid UTF-8 to U+FFFD, which could make two ids equal.
-        if (messageId == null || messageId.contains("\uFFFD")) {
-            System.err.println("the id is missing or invalid");
-            return "poison";
-        }
-        for (int attempt = 1; ; attempt++) {
-            try {
-                return process(messageId,
-                        StandardCharsets.UTF_8.newDecoder().decode(ByteBuffer.wrap(bytes)).toString());
-            } catch (CharacterCodingException error) {
-                System.err.println("the body is not UTF-8");
-                return "poison";
-            } catch (SQLException | RuntimeException error) {
-                String state = error instanceof SQLException sql ? String.valueOf(sql.getSQLState()) : "";
-                if (state.matches(OUTAGE)) {
-                    throw error;
-                }
-                database.rollback();
-                System.err.println((messageId + " " + error).replaceAll("\\p{Cntrl}", " "));
-                if (state.matches(INVALID) || attempt == ATTEMPTS) {
-                    return "poison";
-                }
-            }
-            Thread.sleep(200L * attempt);
-        }
+        String id = delivery.getProperties().getMessageId();
+        return new Inbox.Message(id == null || id.contains("\uFFFD") ? null : id, delivery.getBody(), headers);
     }
 
-    static String process(String messageId, String body) throws SQLException {
-        try (PreparedStatement claim = database.prepareStatement(
-                    "SELECT idem_claim(?, ?, idem_fingerprint(?::jsonb))");
-                PreparedStatement work = database.prepareStatement(
-                    "INSERT INTO reservation"
-                    + " SELECT ?, (d->>'order_id')::int, d->>'title', (d->>'copies')::int"
-                    + " FROM (SELECT ?::jsonb->'data') AS message (d)");
-                PreparedStatement complete = database.prepareStatement("SELECT idem_complete()")) {
-            claim.setString(1, messageId);
-            claim.setString(2, queue);
-            claim.setString(3, body);
-            ResultSet result = claim.executeQuery();
-            result.next();
-            String outcome = result.getString(1);
-            if (outcome.equals("claimed")) {
-                work.setString(1, queue);
-                work.setString(2, body);
-                work.executeUpdate();
-                complete.execute();
-            }
-            database.commit();
-            return outcome;
+    private static ConnectionFactory factoryFor(String url) throws Exception {
+        var factory = new ConnectionFactory();
+        factory.setAutomaticRecoveryEnabled(false); // it covers neither a closed channel nor a cancellation
+        factory.setRequestedHeartbeat(10);
+        factory.setUri(url);
+        if (factory.isSSL()) { // setUri() alone accepts any certificate
+            factory.useSslProtocol(SSLContext.getDefault());
+            factory.setSocketConfigurator(socket -> {
+                var parameters = ((SSLSocket) socket).getSSLParameters();
+                parameters.setEndpointIdentificationAlgorithm("HTTPS");
+                ((SSLSocket) socket).setSSLParameters(parameters);
+                socket.setTcpNoDelay(true);
+            });
+        }
+        return factory;
+    }
+
+    private static void disconnect() {
+        if (broker != null) {
+            broker.abort(5000);
         }
     }
 }

@@ -10,6 +10,7 @@ from lib import EXAMPLES, SANDBOX, Consumer, connect, equal, finish, ok, wait_un
 from message_table import DEAD, DURING_OUTAGE, MESSAGES, PROCESSED, build, failing_work
 
 PYTHON = EXAMPLES + "/python/"
+JAVA = ["java", "-XX:TieredStopAtLevel=1"]
 # The transport, and the command line before and after the consumer's name.
 CONSUMERS = {
     "python": (transports.RabbitMqWithRunner, [PYTHON + "consumer.py"], []),
@@ -18,7 +19,9 @@ CONSUMERS = {
     "node": (transports.RabbitMqWithRunner, ["node", EXAMPLES + "/node/consumer.js"], []),
     "csharp": (transports.RabbitMqWithRunner,
                ["dotnet", SANDBOX + "/dotnet/consumer/consumer.dll"], []),
-    "java": (transports.RabbitMq, ["java", "-XX:TieredStopAtLevel=1", "Consumer"], []),
+    "java": (transports.RabbitMqWithRunner, [*JAVA, "Consumer"], []),
+    "spring": (transports.RabbitMqWithRunner, [*JAVA, "SpringConsumer"], []),
+    "go": (transports.RabbitMqWithRunner, [SANDBOX + "/go-consumer"], []),
     "c": (transports.RabbitMq, [SANDBOX + "/consumer"], []),
     "shell": (transports.Shell, [EXAMPLES + "/shell/consumer"], []),
     "dotnet": (transports.RabbitMq, ["dotnet", SANDBOX + "/dotnet/Bookstore/Bookstore.dll"], []),
@@ -30,8 +33,8 @@ CONSUMERS = {
     "kafka-positions": (transports.KafkaPositions, [PYTHON + "kafka.py"],
                         ["--positions", "id", "--attempts", "3"]),
 }
-# These exit during an outage. The consumers that use a package wait for its end.
-INLINE = ("java", "c", "shell")
+# These exit during an outage. The others wait for its end.
+INLINE = ("c", "shell")
 
 
 def send(transport, messages):

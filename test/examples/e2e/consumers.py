@@ -24,7 +24,7 @@ COMMANDS = {
 }
 LANGUAGES = ["python", "batch", "node", "java", "c"]
 SLOW = ["shell"]
-STORING = ["python", "batch", "node"]  # keep dead letters in the database
+STORING = ["python", "batch", "node", "java"]  # keep dead letters in the database
 BOOKSTORE = SANDBOX + "/dotnet/Bookstore/Bookstore.dll"
 if os.path.exists(BOOKSTORE):
     COMMANDS["dotnet"] = ["dotnet", BOOKSTORE, "dotnet"]

@@ -212,7 +212,7 @@ class Killer:
             """SELECT pid, xact_start, application_name, query FROM pg_stat_activity
                WHERE wait_event = 'PgSleep'"""
         ).fetchall():
-            kind = "commit" if query.upper().startswith("COMMIT") else "work"
+            kind = "commit" if query.lstrip().upper().startswith("COMMIT") else "work"
             consumer = self.consumers.get(application)
             if consumer and self.kills[consumer.name, kind] < self.most:
                 consumer.kill()

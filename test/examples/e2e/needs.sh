@@ -24,6 +24,7 @@ declare -A needs_of_part=(
     [amqp1]="rabbitmq proton"
     [drivers]="clients orms drivers pgbouncer"
     [orms]="orms"
+    [spring]="java"
     [patroni]="patroni"
     [dotnet]="dotnet_tests rabbitmq pgbouncer"
     [buses]="dotnet_tests rabbitmq"
@@ -41,6 +42,8 @@ declare -A needs_of_consumer=(
     [node]="rabbitmq node"
     [csharp]="rabbitmq csharp"
     [java]="rabbitmq java"
+    [spring]="rabbitmq java"
+    [go]="rabbitmq go"
     [c]="rabbitmq c"
     [shell]="rabbitmq shell"
     [dotnet]="rabbitmq bookstore"
@@ -54,8 +57,8 @@ declare -A needs_of_consumer=(
 
 declare -A debian_packages=(
     [rabbitmq]="rabbitmq-server python3-pika"
-    [java]="javac=default-jdk-headless libpostgresql-jdbc-java librabbitmq-client-java
-        libslf4j-java"
+    [java]=$java_packages
+    [go]=$go_packages
     [c]="librabbitmq-dev libpq-dev"
     [shell]="amqp-tools"
     [smtp]="python3-aiosmtpd"
@@ -125,7 +128,12 @@ build_c()
 
 build_java()
 {
-    javac -d "$sandbox/classes" "$top/examples/java/Consumer.java"
+    compile_java "$top/test/examples/e2e/SpringMistakes.java"
+}
+
+build_go()
+{
+    compile_go go-consumer "$top/examples/go/main.go"
 }
 
 build_node()

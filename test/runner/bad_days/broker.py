@@ -58,24 +58,26 @@ def await_acknowledgments():
 class Queues:
     """NAME feeds the consumer, NAME.out gets what it sends, and NAME.dropped what NAME drops."""
 
-    def __init__(self, name, delivery_limit):
+    def __init__(self, name, delivery_limit, is_ordered=False):
         """Without a delivery limit, NAME is a classic queue."""
         self._name = name
         self._channel = None
         arguments = {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": f"{name}.dropped"}
         if delivery_limit:
             arguments |= {"x-queue-type": "quorum", "x-delivery-limit": delivery_limit}
+        if is_ordered:
+            arguments["x-single-active-consumer"] = True
         channel = self._open()
         channel.queue_declare(name, durable=True, arguments=arguments)
         channel.queue_declare(f"{name}.out", durable=True)
         channel.queue_declare(f"{name}.dropped", durable=True)
 
-    def publish(self, bodies):
+    def publish(self, bodies, headers=None):
         """Takes them by id, and returns once the broker has them all."""
         channel = self._open()
         for message_id, body in bodies.items():
-            channel.basic_publish("", self._name, body,
-                                  pika.BasicProperties(message_id=message_id, delivery_mode=2))
+            channel.basic_publish("", self._name, body, pika.BasicProperties(
+                message_id=message_id, delivery_mode=2, headers=headers))
         channel.tx_commit()
 
     def ready(self):

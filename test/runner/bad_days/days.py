@@ -11,6 +11,7 @@ from functools import partial
 
 import broker
 import database
+import example_days
 from scale import DELIVERY_LIMIT, SCALE
 from waiting import require, wait_until
 
@@ -211,6 +212,8 @@ class Day:
     delivery_limit: int | None = DELIVERY_LIMIT  # None for a classic queue
     is_scaled: bool = True  # whether the quick scale shortens the consumer's times
     has_network: bool = False  # whether the consumer connects through trial.network
+    is_ordered: bool = False  # whether the queue has a single active consumer
+    is_for_examples: bool = False
 
 
 DAYS = {
@@ -229,4 +232,10 @@ DAYS = {
     "broker": Day(broker_restarts),
     "sigterm": Day(replicas_are_terminated, is_scaled=False),
     "freeze": Day(process_freezes),
+    "order": Day(example_days.keys_keep_order, delivery_limit=None, is_ordered=True,
+                 is_for_examples=True),
+    "neighbors": Day(example_days.stored_message_kills_process, is_for_examples=True),
+    "mistakes": Day(example_days.handlers_make_mistakes, is_scaled=False, is_for_examples=True),
+    "unstorable": Day(example_days.messages_cannot_be_stored, delivery_limit=None, is_scaled=False,
+                      is_ordered=True, is_for_examples=True),
 }

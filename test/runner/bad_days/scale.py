@@ -28,7 +28,7 @@ SCALE = {
         endpoint_outage=0, endpoint_tries=DELIVERY_LIMIT + 2,
         database_outage=8, database_delivery_limit=3, letters=500,
         time_limit=2, heartbeat=3, retry_delay=0.05, skips_sweeper_delay=True,
-        flow_timeout=90, timeout=180, suite_timeout=1200),
+        flow_timeout=90, timeout=180, suite_timeout=2400),
     "full": Scale(
         endpoint_outage=120, endpoint_tries=2,
         database_outage=150, database_delivery_limit=DELIVERY_LIMIT, letters=20_000,

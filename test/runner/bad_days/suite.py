@@ -15,6 +15,9 @@ from scale import SCALE
 from trial import Trial
 from waiting import Failure, Group
 
+EXAMPLES = ("java", "spring", "go", "go-pq")
+RELAYED = (*EXAMPLES, "command") if os.environ.get("RELAY") == "yes" else EXAMPLES
+
 
 def live_through(day, trial, group):
     """Returns why the consumer failed, or None."""
@@ -50,8 +53,14 @@ def start_servers():
 
 def run_day(name, commands):
     """Yields a title and the lines that explain its failure, if any, for each consumer."""
-    day, group = DAYS[name], Group(len(commands))
-    trials = [Trial(f"{name}-{consumer}", shlex.split(command), day, group)
+    day = DAYS[name]
+    if day.is_for_examples:
+        commands = {consumer: commands[consumer] for consumer in EXAMPLES if consumer in commands}
+    if not commands:
+        return
+    group = Group(len(commands))
+    trials = [Trial(f"{name}-{consumer}", shlex.split(command), day, group,
+                    needs_relay=consumer in RELAYED)
               for consumer, command in commands.items()]
     with ThreadPoolExecutor(len(trials)) as threads:
         failures = list(threads.map(lambda trial: live_through(day, trial, group), trials))

@@ -10,9 +10,13 @@ queue QUEUE.out. Then it obeys the JSON body, in this order:
     "then": "fail"     raises an error
     "then": "crash"    kills its process with SIGKILL
     "then": "hang"     never returns, and ignores cancellation
+
+The examples' handlers also make the mistakes that example_days.py lists, and leave publishing to a
+relay.
 """
 import json
 import os
+import sys
 from collections import Counter
 from datetime import timedelta
 from pathlib import Path
@@ -42,12 +46,12 @@ def some(ids):
 
 
 class Trial:
-    def __init__(self, name, command, day, group):
+    def __init__(self, name, command, day, group, needs_relay):
         self.name, self.together = name, group.together
         self.note = ""  # a figure for the report
         self.allowed_deaths = 0
         self.operator = database.Operator()
-        self.queues = broker.Queues(name, day.delivery_limit)
+        self.queues = broker.Queues(name, day.delivery_limit, day.is_ordered)
         self.endpoint = Endpoint()
         self._bodies = {}  # of all messages so far, by id
         self._hopeless = set()  # the ids that no try can process
@@ -65,6 +69,10 @@ class Trial:
         logs = Path(os.environ["IDEM_SANDBOX"])
         self.replicas = [Replica([*command, name], environment, logs / f"{name}.{number}.log")
                          for number in range(REPLICAS)]
+        self._relays = []
+        if needs_relay:
+            relay = [sys.executable, "-m", "idem_inbox", "relay", name, "--all-destinations"]
+            self._relays.append(Replica(relay, environment, logs / f"{name}.relay.log"))
 
     def compose(self, kind, count, *, calls=False, then=None):
         """Returns new bodies by id, which the consumer must account for at the end."""
@@ -79,9 +87,9 @@ class Trial:
         self._bodies |= bodies
         return bodies
 
-    def publish(self, kind, count, **behavior):
+    def publish(self, kind, count, headers=None, **behavior):
         bodies = self.compose(kind, count, **behavior)
-        self.queues.publish(bodies)
+        self.queues.publish(bodies, headers)
         return set(bodies)
 
     def processed(self, ids):
@@ -139,13 +147,13 @@ class Trial:
             f"neither processed nor listed: {some(self._bodies.keys() - effects - listed.keys())}",
             f"deaths by status: {dict(Counter(self.deaths()))}",
         ]
-        for replica in self.replicas:
+        for replica in self.replicas + self._relays:
             lines += [f"{replica.log.name} ends:",
                       *replica.log.read_text(errors="replace").splitlines()[-15:]]
         return lines
 
     def close(self):
-        for replica in self.replicas:
+        for replica in self.replicas + self._relays:
             replica.kill()
         self.endpoint.close()
         self.operator.close()

@@ -1,0 +1,117 @@
+"""Days for the Java and Go examples. For the packages, the contract suite covers the same."""
+import random
+import signal
+import time
+
+import database
+from waiting import require, wait_until
+
+KEY = "idem-ordering-key"
+
+# Values of "then", and the state in which each must leave its message.
+MISTAKES = {
+    "fail": "retrying",  # in Java, a checked exception
+    "swallow": "retrying",  # ignores a SQL error
+    "panic": "retrying",  # in Java, an Error
+    "mute": "retrying",  # an error without text
+    "garble": "retrying",  # an error with a zero byte and invalid Unicode
+    "echo": "retrying",  # an error whose text is the header "note"
+    "rollback": "parked",  # ends the transaction and returns
+    "invalid": "parked",  # declares the message invalid
+}
+
+
+def keys_keep_order(trial):
+    lines = {key: [] for key in ("a", "b", "c", "too long " * 200)}
+
+    def publish(key, count, calls):
+        bodies = trial.compose("keyed", count, calls=calls)
+        trial.queues.publish(bodies, {KEY: key})
+        lines[key] += bodies
+        return list(bodies)
+
+    def answer_unreliably():
+        time.sleep(random.uniform(0, 0.05))
+        return random.choice([200, 200, 200, 503])
+
+    trial.endpoint.answer = lambda: 503
+    [first] = publish("a", 1, calls=True)
+    behind = publish("a", 30, calls=False)  # more than the prefetch
+    trial.await_processed(publish("b", 10, calls=False), "another key's messages")
+    wait_until(lambda: trial.endpoint.calls()[first] > 1, "the first message is retried")
+    require(not trial.processed(behind), "messages overtook one that failed")
+
+    trial.endpoint.answer = answer_unreliably
+    trial.allowed_deaths = len(trial.replicas)
+    for replica in trial.replicas:
+        ids = [message_id for key in [*lines] * 3 for message_id in publish(key, 4, calls=True)]
+        wait_until(lambda ids=ids: trial.processed(ids), "the first of them is processed")
+        replica.send_signal(signal.SIGKILL)
+        trial.await_processed(ids, "the messages")
+
+    done = [message_id for [message_id] in trial.operator.rows(
+        "SELECT message_id FROM effect WHERE consumer = %s ORDER BY done_at", trial.name)]
+    for key, line in lines.items():
+        require([each for each in done if each in line] == line, f"{key:.10} is out of order")
+
+
+def stored_message_kills_process(trial):
+    """Its neighbors are slow, so each crash catches all of them that are running."""
+    def answer_slowly():
+        time.sleep(0.5)
+        return 200
+
+    trial.endpoint.answer = answer_slowly
+    trial.allowed_deaths = 10
+    trial.replicas[1].stop()
+    killer = trial.compose("killer", 1, then="crash")
+    neighbors = trial.compose("neighbor", 9, calls=True)
+    letters = killer | neighbors
+    database.run_as_application(
+        """SELECT inbox.idem_receive(id, %s, body)
+           FROM unnest(%s::text[], %s::bytea[]) AS letter (id, body)""",
+        trial.name, list(letters), list(letters.values()))
+    trial.await_processed(neighbors, "the neighbors")
+    wait_until(lambda: trial.listed() == dict.fromkeys(killer, "parked"), "the killer is parked")
+    trial.replicas[1].start()
+
+
+def _failures(trial):
+    """Returns the count and the last error of each open letter, by id."""
+    return {row[0]: row[1:] for row in trial.operator.rows(
+        """SELECT message_id::text, failures, error FROM inbox.idem_dead_letters
+           WHERE consumer = %s AND settled_at IS NULL""", trial.name)}
+
+
+def _replay(trial, states):
+    """Waits until each letter has been tried again, and is back in its state."""
+    trial.operator.value("SELECT inbox.idem_replay(%s)", trial.name)
+    wait_until(lambda: all(_failures(trial)[each][0] > 1 for each in states), "all are retried")
+    wait_until(lambda: not database.administer(
+        f"""SELECT FROM inbox.idem_letter JOIN inbox.idem_consumer USING (consumer_id)
+            WHERE name = '{trial.name}' AND leased_until IS NOT NULL"""), "the tries are reported")
+    require(trial.listed() == states, f"after a replay, the states are {trial.listed()}")
+
+
+def handlers_make_mistakes(trial):
+    note = 'a "quoted", {odd} note for Zoë'
+    headers = {"note": note, "binary": b"\0\xff", "nothing": None}
+    ids = {then: trial.publish(then, 1, headers, then=then).pop() for then in MISTAKES}
+    states = {ids[then]: state for then, state in MISTAKES.items()}
+    wait_until(lambda: len(trial.listed()) == len(ids), "all are listed")
+    require(trial.listed() == states, f"the states are {trial.listed()}")
+    _replay(trial, states)
+    _, error = _failures(trial)[ids["echo"]]
+    require(note in error, f"the retry got the header {error}")
+    trial.require_flow()
+
+
+def messages_cannot_be_stored(trial):
+    trial.queues.publish({None: b"{}", "zero\0byte": b"{}", "substitute:mine": b"{}"})
+    trial.queues.publish({"large": b'{"then": "fail"}' + b" " * 2 ** 24}, {KEY: "a"})
+    behind = trial.publish("behind", 1, {KEY: "a"})
+    wait_until(lambda: len(trial.listed()) == 4, "all are listed")
+    _replay(trial, dict.fromkeys(trial.listed(), "parked"))
+    require(not trial.processed(behind), "a message overtook the large one")
+    trial.operator.rows("""SELECT inbox.idem_settle(message_id, consumer, entry, 'dismiss')
+                           FROM inbox.idem_attention WHERE consumer = %s""", trial.name)
