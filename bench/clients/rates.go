@@ -1,0 +1,89 @@
+// rates DRIVER ROUNDS MESSAGES: prints the example's rate and the bare loops' for each round of languages.sh.
+package main
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"log"
+	"math/rand"
+	"os"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	_ "github.com/jackc/pgx/v4/stdlib"
+	_ "github.com/lib/pq"
+)
+
+const slots, prefetch = 10, 20
+
+var (
+	body   = []byte(`{"order_id": 1042, "title": "Dune", "copies": 2}`)
+	orders atomic.Int64
+)
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		log.Fatal(err)
+	}
+	return value
+}
+
+func open() *sql.DB {
+	db := must(sql.Open(os.Args[1], "host=127.0.0.1 sslmode=disable"))
+	db.SetMaxIdleConns(14)
+	return db
+}
+
+func work(ctx context.Context, tx Tx, _ Message) error {
+	_, err := tx.ExecContext(ctx, "UPDATE stock SET copies = copies - 1 WHERE book = $1", orders.Add(1)%10_000)
+	return err
+}
+
+func rateOf(messages, atOnce int, process func(Message)) float64 {
+	var taken atomic.Int64
+	var loops sync.WaitGroup
+	started := time.Now()
+	loops.Add(atOnce)
+	for i := 0; i < atOnce; i++ {
+		go func() {
+			defer loops.Done()
+			for taken.Add(1) <= int64(messages) {
+				id := fmt.Sprintf("%08x-0000-4000-8000-%012x", rand.Uint32(), rand.Int63n(1<<48))
+				process(Message{ID: id, Body: body})
+			}
+		}()
+	}
+	loops.Wait()
+	return float64(messages) / time.Since(started).Seconds()
+}
+
+func main() {
+	rounds, messages := must(strconv.Atoi(os.Args[2])), must(strconv.Atoi(os.Args[3]))
+	db, inbox := open(), must(NewInbox(open(), "bench", work, Options{}))
+	defer inbox.Close()
+	example := func(m Message) {
+		done := make(chan error, 1)
+		inbox.Submit(m, "", false, func(err error) { done <- err })
+		must(0, <-done)
+	}
+	bare := func(m Message) {
+		tx := must(db.Begin())
+		claim := must(tx.Exec("INSERT INTO plain_inbox VALUES ($1, 'bench') ON CONFLICT DO NOTHING", m.ID))
+		if must(claim.RowsAffected()) == 1 {
+			must(0, work(context.Background(), tx, m))
+		}
+		must(0, tx.Commit())
+	}
+	for round := 0; round < rounds; round++ {
+		var ours, theirs float64
+		if round%2 == 0 {
+			ours, theirs = rateOf(messages, prefetch, example), rateOf(messages, slots, bare)
+		} else {
+			theirs, ours = rateOf(messages, slots, bare), rateOf(messages, prefetch, example)
+		}
+		fmt.Println(ours, theirs)
+	}
+}
