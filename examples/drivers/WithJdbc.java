@@ -38,7 +38,7 @@ public class WithJdbc {
             }
             database.commit();
             return outcome;
-        } catch (SQLException | RuntimeException error) {
+        } catch (Throwable error) {
             database.rollback();
             throw error;
         }

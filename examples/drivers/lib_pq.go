@@ -119,7 +119,7 @@ func must(outcome string, err error) string {
 }
 
 func main() {
-	const byText, byUUID = "SELECT idem_claim($1, $2)", "SELECT idem_claim($1::uuid, $2)"
+	const byText, byUUID = "SELECT idem_claim($1::text, $2)", "SELECT idem_claim($1::uuid, $2)"
 	var err error
 
 	if database, err = sql.Open("postgres", "sslmode=disable binary_parameters=yes"); err != nil {

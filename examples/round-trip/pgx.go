@@ -14,6 +14,9 @@ import (
 	"github.com/jackc/pgx/v4"
 )
 
+// The server commits the batch before any result is read, so the work must fail in SQL.  Do not
+// scan results here: after ErrNoRows, the message would count as processed.  To check a result,
+// send the batch in a transaction, or use ../go/inbox.go.
 func process(database *pgx.Conn, messageID, orderID, title string) error {
 	batch := &pgx.Batch{}
 	batch.Queue(`SELECT idem_claim_strict($1, 'orders', idem_fingerprint($2::text),
