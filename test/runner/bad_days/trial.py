@@ -71,7 +71,8 @@ class Trial:
                          for number in range(REPLICAS)]
         self._relays = []
         if needs_relay:
-            relay = [sys.executable, "-m", "idem_inbox", "relay", name, "--all-destinations"]
+            # Without -P, Python would import the working directory's idem_inbox.so.
+            relay = [sys.executable, "-P", "-m", "idem_inbox", "relay", name, "--all-destinations"]
             self._relays.append(Replica(relay, environment, logs / f"{name}.relay.log"))
 
     def compose(self, kind, count, *, calls=False, then=None):
