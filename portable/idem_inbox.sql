@@ -2243,6 +2243,16 @@ BEGIN
 	RETURN settled;
 END $$;
 
+CREATE OR REPLACE FUNCTION @schema@.idem_dismiss_line(consumer text, key text, until timestamptz DEFAULT NULL)
+RETURNS bigint LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_known_consumer(consumer, 'idem_dismiss_line');
+	dismissed bigint := @schema@._idem_dismiss_line(c.consumer_id, key COLLATE "C", until);
+BEGIN
+	PERFORM @schema@._idem_audit(consumer, 'messages: ' || dismissed, 'dismiss', dismissed > 0);
+	RETURN dismissed;
+END $$;
+
 CREATE OR REPLACE FUNCTION @schema@.idem_undo_dismissal(consumer text, dismissed_at timestamptz)
 RETURNS bigint LANGUAGE plpgsql @definer@ AS $$
 DECLARE
@@ -4939,7 +4949,10 @@ BEGIN
 		RETURNING key, place, held
 	LOOP
 		IF NOT letter.held THEN
-			PERFORM @schema@._idem_note_line(c, letter.key, letter.place, true);
+			-- If the line looks empty, the note is only for a letter that may be joining.  As a
+			-- vacancy, it would compete with the notes that do release one.
+			PERFORM @schema@._idem_note_line(c, letter.key, letter.place,
+				@schema@._idem_last_place(c, letter.key) IS NOT NULL);
 		END IF;
 	END LOOP;
 	RETURN FOUND;
@@ -4968,8 +4981,9 @@ BEGIN
 END $$;
 
 -- Undoes a dismissal, and leaves the letter parked.  False if the letter was not
--- dismissed, or if its message has been claimed since.
-CREATE OR REPLACE FUNCTION @schema@._idem_restore_letter(c int, id text)
+-- dismissed, or if its message has been claimed since.  One with a key is held until the
+-- caller has called _idem_rejoin_line().
+CREATE OR REPLACE FUNCTION @schema@._idem_undismiss(c int, id text)
 RETURNS bool LANGUAGE plpgsql AS $$
 DECLARE
 	letter @schema@.idem_letter;
@@ -4995,12 +5009,25 @@ BEGIN
 		-- The error takes the mark back.
 		RAISE serialization_failure USING MESSAGE = 'the dead letter was changed concurrently';
 	END IF;
+	RETURN true;
+END $$;
 
-	-- It returns to its place.  The note covers what other transactions are doing meanwhile.
-	IF letter.key IS NOT NULL THEN
-		PERFORM @schema@._idem_arrange_line(c, letter.key, letter.place, false);
-		PERFORM @schema@._idem_note_line(c, letter.key, bigint '0', true);
+-- Restored letters return to their places.  The note covers what other transactions are doing meanwhile.
+CREATE OR REPLACE FUNCTION @schema@._idem_rejoin_line(c int, line text)
+RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+	PERFORM @schema@._idem_arrange_line(c, line, bigint '0', true);
+	PERFORM @schema@._idem_note_line(c, line, bigint '0', true);
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_restore_letter(c int, id text)
+RETURNS bool LANGUAGE plpgsql AS $$
+BEGIN
+	IF NOT @schema@._idem_undismiss(c, id) THEN
+		RETURN false;
 	END IF;
+	PERFORM @schema@._idem_rejoin_line(c, key) FROM @schema@.idem_letter
+	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND key IS NOT NULL;
 	RETURN true;
 END $$;
 
@@ -5218,7 +5245,7 @@ BEGIN
 	RETURN @schema@._idem_replay_unsent(ids);
 END $$;
 
----- Settling an entry, a cause or all of a consumer's failures
+---- Settling an entry, a cause, a line or all of a consumer's failures
 
 -- Checks the arguments of idem_settle().  Returns the number in an attempt's entry.
 CREATE OR REPLACE FUNCTION @schema@._idem_check_entry(entry text, action text) RETURNS int
@@ -5385,11 +5412,38 @@ BEGIN
 	RETURN settled;
 END $$;
 
+-- idem_dismiss_line().  until: NULL, or the latest time of first storing that is meant.
+-- It waits for a running try, because that letter would go on blocking the key if it failed.
+CREATE OR REPLACE FUNCTION @schema@._idem_dismiss_line(c int, line text, until timestamptz)
+RETURNS bigint LANGUAGE plpgsql SET enable_sort = off SET enable_bitmapscan = off AS $$
+DECLARE
+	ids text[] := ARRAY(
+		SELECT message_id::text FROM @schema@.idem_letter
+		WHERE consumer_id = c AND key = line AND settled_at IS NULL AND (first_at > until) IS NOT TRUE
+		ORDER BY held, place);
+	id text COLLATE "C";
+	moment timestamptz := clock_timestamp();
+	dismissed bigint := 0;
+BEGIN
+	IF line IS NULL THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'key must not be null',
+			HINT = 'Pass the columns consumer and key of idem_lines.';
+	END IF;
+	-- The other decisions lock in this order too.
+	FOR id IN SELECT named COLLATE "C" FROM unnest(ids) named ORDER BY 1 LOOP
+		dismissed := dismissed + @schema@._idem_close_unprocessed_at(c, id, 'dismissed', moment)::int;
+	END LOOP;
+	RETURN dismissed;
+END $$;
+
 -- idem_undo_dismissal().  Parked letters are parked again, and the others are retried.
 CREATE OR REPLACE FUNCTION @schema@._idem_undo_dismissal(c int, dismissed_at timestamptz)
 RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
 	letter record;
+	lines text[] := '{}';
+	to_resume text[] := '{}';
+	id text COLLATE "C";
 	restored bigint := 0;
 BEGIN
 	IF dismissed_at IS NULL THEN
@@ -5397,15 +5451,28 @@ BEGIN
 			HINT = 'Pass the columns consumer and dismissed_at of idem_dismissals.';
 	END IF;
 	FOR letter IN
-		SELECT message_id::text AS id, due_at FROM @schema@.idem_letter
+		SELECT message_id::text, key, due_at FROM @schema@.idem_letter
 		WHERE consumer_id = c AND superseded = 0 AND settled_as = 'dismissed' AND settled_at = dismissed_at
 		ORDER BY message_id
 	LOOP
-		CONTINUE WHEN NOT @schema@._idem_restore_letter(c, letter.id);
+		CONTINUE WHEN NOT @schema@._idem_undismiss(c, letter.message_id);
 		restored := restored + 1;
+		lines := array_append(lines, letter.key);
 		IF letter.due_at IS NOT NULL THEN
-			PERFORM @schema@._idem_replay_letter(c, letter.id, NULL::timestamptz);
+			to_resume := array_append(to_resume, letter.message_id);
 		END IF;
+	END LOOP;
+
+	-- Once for each line, because arranging reads past all that this transaction has changed.
+	PERFORM @schema@._idem_rejoin_line(c, line)
+	FROM (SELECT DISTINCT unnest(lines) COLLATE "C") restored_lines(line) WHERE line IS NOT NULL;
+
+	FOREACH id IN ARRAY to_resume LOOP
+		PERFORM @schema@._idem_replay_letter(c, id, NULL::timestamptz);
+		-- One that has only waited must not appear as a failure when its turn comes.
+		UPDATE @schema@.idem_letter SET received = true
+		WHERE consumer_id = c AND message_id = id AND superseded = 0 AND held AND failures = 0
+		  AND due_at IS NOT NULL AND num_nonnulls(payload, corrected) = 0;
 	END LOOP;
 	RETURN restored;
 END $$;
@@ -5576,7 +5643,9 @@ COMMENT ON VIEW @schema@.idem_causes IS
 
 CREATE OR REPLACE VIEW @schema@.idem_dismissals AS
 SELECT c.name AS consumer, l.settled_at AS dismissed_at,
-	   min(coalesce(l.cause, @schema@.idem_cause(l.reason))) AS cause, count(*) AS messages
+	   -- A line goes by the cause of its first letter.
+	   coalesce(min(l.cause) FILTER (WHERE NOT l.held),
+				min(coalesce(l.cause, @schema@.idem_cause(l.reason)))) AS cause, count(*) AS messages
 FROM @schema@.idem_letter l JOIN @schema@.idem_consumer c USING (consumer_id)
 WHERE l.settled_as = 'dismissed' AND l.superseded = 0
 GROUP BY c.name, l.settled_at;
@@ -5692,7 +5761,7 @@ DECLARE
 		failing_consumers, lines, keyed_letters, ordering_keys}';
 	operator text[] := monitor || lookups || '{
 		register, set_schedule, unregister, require_claim, resolve, forget, forget_many, rewind,
-		replay, settle, settle_cause, undo_dismissal, correct, erase, import, import_position,
+		replay, settle, settle_cause, dismiss_line, undo_dismissal, correct, erase, import, import_position,
 		set_retention, maintain, pack, stats_reset, check, filter_rows, filter_denies,
 		inbox, dead_letters, dismissals, letter, outbox, quarantine, resolution, consumer, setting}';
 	test text[] := '{reset, age, maintain}';
@@ -5752,7 +5821,7 @@ BEGIN
 			('unsent_next', '{unsent_take}'), ('sent', '{unsent_fail}'),
 			('unsent_take', '{unsent_lease, unsent_renew, unsent_release, unsent_report, unsent_age}'),
 			('resolve', '{settle, replay}'), ('settle', '{settle_cause, correct}'),
-			('settle_cause', '{undo_dismissal}'), ('dead_letters', '{dismissals}'),
+			('settle_cause', '{undo_dismissal, dismiss_line}'), ('dead_letters', '{dismissals}'),
 			('health_privileges', '{health_retries, health_citus}'),
 			('attention', '{causes, backlog, failing_consumers, lines, keyed_letters, ordering_keys}'),
 			('load_problem', '{load_warning}'), ('quarantine', '{letter}')) s(older, newer)

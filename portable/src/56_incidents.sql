@@ -31,6 +31,16 @@ BEGIN
 	RETURN settled;
 END $$;
 
+CREATE OR REPLACE FUNCTION @schema@.idem_dismiss_line(consumer text, key text, until timestamptz DEFAULT NULL)
+RETURNS bigint LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_known_consumer(consumer, 'idem_dismiss_line');
+	dismissed bigint := @schema@._idem_dismiss_line(c.consumer_id, key COLLATE "C", until);
+BEGIN
+	PERFORM @schema@._idem_audit(consumer, 'messages: ' || dismissed, 'dismiss', dismissed > 0);
+	RETURN dismissed;
+END $$;
+
 CREATE OR REPLACE FUNCTION @schema@.idem_undo_dismissal(consumer text, dismissed_at timestamptz)
 RETURNS bigint LANGUAGE plpgsql @definer@ AS $$
 DECLARE

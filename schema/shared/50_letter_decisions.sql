@@ -56,7 +56,10 @@ BEGIN
 		RETURNING key, place, held
 	LOOP
 		IF NOT letter.held THEN
-			PERFORM @private@._idem_note_line(c, letter.key, letter.place, true);
+			-- If the line looks empty, the note is only for a letter that may be joining.  As a
+			-- vacancy, it would compete with the notes that do release one.
+			PERFORM @private@._idem_note_line(c, letter.key, letter.place,
+				@private@._idem_last_place(c, letter.key) IS NOT NULL);
 		END IF;
 	END LOOP;
 	RETURN FOUND;
@@ -85,8 +88,9 @@ BEGIN
 END $$;
 
 -- Undoes a dismissal, and leaves the letter parked.  False if the letter was not
--- dismissed, or if its message has been claimed since.
-CREATE OR REPLACE FUNCTION @private@._idem_restore_letter(c int, id text)
+-- dismissed, or if its message has been claimed since.  One with a key is held until the
+-- caller has called _idem_rejoin_line().
+CREATE OR REPLACE FUNCTION @private@._idem_undismiss(c int, id text)
 RETURNS bool LANGUAGE plpgsql AS $$
 DECLARE
 	letter @private@.idem_letter;
@@ -112,12 +116,25 @@ BEGIN
 		-- The error takes the mark back.
 		RAISE serialization_failure USING MESSAGE = 'the dead letter was changed concurrently';
 	END IF;
+	RETURN true;
+END $$;
 
-	-- It returns to its place.  The note covers what other transactions are doing meanwhile.
-	IF letter.key IS NOT NULL THEN
-		PERFORM @private@._idem_arrange_line(c, letter.key, letter.place, false);
-		PERFORM @private@._idem_note_line(c, letter.key, bigint '0', true);
+-- Restored letters return to their places.  The note covers what other transactions are doing meanwhile.
+CREATE OR REPLACE FUNCTION @private@._idem_rejoin_line(c int, line text)
+RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+	PERFORM @private@._idem_arrange_line(c, line, bigint '0', true);
+	PERFORM @private@._idem_note_line(c, line, bigint '0', true);
+END $$;
+
+CREATE OR REPLACE FUNCTION @private@._idem_restore_letter(c int, id text)
+RETURNS bool LANGUAGE plpgsql AS $$
+BEGIN
+	IF NOT @private@._idem_undismiss(c, id) THEN
+		RETURN false;
 	END IF;
+	PERFORM @private@._idem_rejoin_line(c, key) FROM @private@.idem_letter
+	WHERE consumer_id = c AND message_id = id AND superseded = 0 AND key IS NOT NULL;
 	RETURN true;
 END $$;
 

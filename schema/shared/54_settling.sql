@@ -1,4 +1,4 @@
----- Settling an entry, a cause or all of a consumer's failures
+---- Settling an entry, a cause, a line or all of a consumer's failures
 
 -- Checks the arguments of idem_settle().  Returns the number in an attempt's entry.
 CREATE OR REPLACE FUNCTION @private@._idem_check_entry(entry text, action text) RETURNS int
@@ -165,11 +165,38 @@ BEGIN
 	RETURN settled;
 END $$;
 
+-- idem_dismiss_line().  until: NULL, or the latest time of first storing that is meant.
+-- It waits for a running try, because that letter would go on blocking the key if it failed.
+CREATE OR REPLACE FUNCTION @private@._idem_dismiss_line(c int, line text, until timestamptz)
+RETURNS bigint LANGUAGE plpgsql @index_order@ AS $$
+DECLARE
+	ids text[] := ARRAY(
+		SELECT message_id::text FROM @private@.idem_letter
+		WHERE consumer_id = c AND key = line AND settled_at IS NULL AND (first_at > until) IS NOT TRUE
+		ORDER BY held, place);
+	id text COLLATE "C";
+	moment timestamptz := clock_timestamp();
+	dismissed bigint := 0;
+BEGIN
+	IF line IS NULL THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'key must not be null',
+			HINT = 'Pass the columns consumer and key of idem_lines.';
+	END IF;
+	-- The other decisions lock in this order too.
+	FOR id IN SELECT named COLLATE "C" FROM unnest(ids) named ORDER BY 1 LOOP
+		dismissed := dismissed + @private@._idem_close_unprocessed_at(c, id, 'dismissed', moment)::int;
+	END LOOP;
+	RETURN dismissed;
+END $$;
+
 -- idem_undo_dismissal().  Parked letters are parked again, and the others are retried.
 CREATE OR REPLACE FUNCTION @private@._idem_undo_dismissal(c int, dismissed_at timestamptz)
 RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
 	letter record;
+	lines text[] := '{}';
+	to_resume text[] := '{}';
+	id text COLLATE "C";
 	restored bigint := 0;
 BEGIN
 	IF dismissed_at IS NULL THEN
@@ -177,15 +204,28 @@ BEGIN
 			HINT = 'Pass the columns consumer and dismissed_at of idem_dismissals.';
 	END IF;
 	FOR letter IN
-		SELECT message_id::text AS id, due_at FROM @private@.idem_letter
+		SELECT message_id::text, key, due_at FROM @private@.idem_letter
 		WHERE consumer_id = c AND superseded = 0 AND settled_as = 'dismissed' AND settled_at = dismissed_at
 		ORDER BY message_id
 	LOOP
-		CONTINUE WHEN NOT @private@._idem_restore_letter(c, letter.id);
+		CONTINUE WHEN NOT @private@._idem_undismiss(c, letter.message_id);
 		restored := restored + 1;
+		lines := array_append(lines, letter.key);
 		IF letter.due_at IS NOT NULL THEN
-			PERFORM @private@._idem_replay_letter(c, letter.id, NULL::timestamptz);
+			to_resume := array_append(to_resume, letter.message_id);
 		END IF;
+	END LOOP;
+
+	-- Once for each line, because arranging reads past all that this transaction has changed.
+	PERFORM @private@._idem_rejoin_line(c, line)
+	FROM (SELECT DISTINCT unnest(lines) COLLATE "C") restored_lines(line) WHERE line IS NOT NULL;
+
+	FOREACH id IN ARRAY to_resume LOOP
+		PERFORM @private@._idem_replay_letter(c, id, NULL::timestamptz);
+		-- One that has only waited must not appear as a failure when its turn comes.
+		UPDATE @private@.idem_letter SET received = true
+		WHERE consumer_id = c AND message_id = id AND superseded = 0 AND held AND failures = 0
+		  AND due_at IS NOT NULL AND num_nonnulls(payload, corrected) = 0;
 	END LOOP;
 	RETURN restored;
 END $$;

@@ -144,7 +144,9 @@ COMMENT ON VIEW @schema@.idem_causes IS
 
 CREATE OR REPLACE VIEW @schema@.idem_dismissals AS
 SELECT c.name AS consumer, l.settled_at AS dismissed_at,
-	   min(coalesce(l.cause, @schema@.idem_cause(l.reason))) AS cause, count(*) AS messages
+	   -- A line goes by the cause of its first letter.
+	   coalesce(min(l.cause) FILTER (WHERE NOT l.held),
+				min(coalesce(l.cause, @schema@.idem_cause(l.reason)))) AS cause, count(*) AS messages
 FROM @schema@.idem_letter l JOIN @schema@.idem_consumer c USING (consumer_id)
 WHERE l.settled_as = 'dismissed' AND l.superseded = 0
 GROUP BY c.name, l.settled_at;

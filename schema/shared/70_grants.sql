@@ -21,7 +21,7 @@ DECLARE
 		failing_consumers, lines, keyed_letters, ordering_keys}';
 	operator text[] := monitor || lookups || '{
 		register, set_schedule, unregister, require_claim, resolve, forget, forget_many, rewind,
-		replay, settle, settle_cause, undo_dismissal, correct, erase, import, import_position,
+		replay, settle, settle_cause, dismiss_line, undo_dismissal, correct, erase, import, import_position,
 		set_retention, maintain, pack, stats_reset, check, filter_rows, filter_denies,
 		inbox, dead_letters, dismissals, letter, outbox, quarantine, resolution, consumer, setting}';
 	test text[] := '{reset, age, maintain}';
@@ -81,7 +81,7 @@ BEGIN
 			('unsent_next', '{unsent_take}'), ('sent', '{unsent_fail}'),
 			('unsent_take', '{unsent_lease, unsent_renew, unsent_release, unsent_report, unsent_age}'),
 			('resolve', '{settle, replay}'), ('settle', '{settle_cause, correct}'),
-			('settle_cause', '{undo_dismissal}'), ('dead_letters', '{dismissals}'),
+			('settle_cause', '{undo_dismissal, dismiss_line}'), ('dead_letters', '{dismissals}'),
 			('health_privileges', '{health_retries, health_citus}'),
 			('attention', '{causes, backlog, failing_consumers, lines, keyed_letters, ordering_keys}'),
 			('load_problem', '{load_warning}'), ('quarantine', '{letter}')) s(older, newer)

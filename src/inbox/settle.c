@@ -178,6 +178,31 @@ idem_settle_cause(PG_FUNCTION_ARGS)
 }
 
 /*
+ * idem_dismiss_line(consumer text, key text, until timestamptz) → bigint
+ *
+ * Errors: 22004 without a key; 42704 for an unknown consumer.
+ */
+PG_FUNCTION_INFO_V1(idem_dismiss_line);
+Datum
+idem_dismiss_line(PG_FUNCTION_ARGS)
+{
+	IdemCall	call;
+	int64		count;
+
+	idem_call_start(&call, "idem_dismiss_line()", fcinfo, -1, 0, true);
+	count = DatumGetInt64(idem_shared_value("_idem_dismiss_line",
+											IDEM_ARGS(IDEM_INT_ARG(idem_call_known_consumer_id(&call)),
+													  IDEM_CALLERS_ARG(TEXTOID, 1),
+													  IDEM_CALLERS_ARG(TIMESTAMPTZOID, 2))));
+
+	/* The key is left out, because it would outlast idem_erase(). */
+	idem_note_summary(&call, "dismiss", count > 0, psprintf("messages: %lld", (long long) count));
+	idem_call_end(&call);
+
+	PG_RETURN_INT64(count);
+}
+
+/*
  * idem_undo_dismissal(consumer text, dismissed_at timestamptz) → bigint
  *
  * Errors: 22004 without a time; 42704 for an unknown consumer.

@@ -103,7 +103,7 @@ my %journal = (
 	idem_claim_many => "SELECT message_id, 1 FROM %s WHERE outcome = 'claimed'");
 
 # The ways to make or end a record that the journal does not know of.
-my %untold = map { ; "idem_$_" => 1 } qw(resolve register dead forget_many fail receive claim_retry settle settle_cause undo_dismissal erase);
+my %untold = map { ; "idem_$_" => 1 } qw(resolve register dead forget_many fail receive claim_retry settle settle_cause dismiss_line undo_dismissal erase);
 
 sub call
 {

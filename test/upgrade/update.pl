@@ -31,7 +31,7 @@ my %schemas = (sealed => 'public', opened => 'My Inbox', emptied => 'public');
 my %packing = (sealed => '', opened => 'SELECT idem_pack()', emptied => pass_days_sql(0.5));
 my @successors = qw(fail retry_next claim_retry replay settle send_text unsent_ready unsent_take
   unsent_fail receive retry_take postpone set_schedule correct settle_cause backlog causes
-  health_retries health_citus load_warning failing_consumers undo_dismissal dismissals
+  health_retries health_citus load_warning failing_consumers undo_dismissal dismissals dismiss_line
   claim_in_order set_key lines keyed_letters);
 my $records = q{
 	SELECT consumer, message_id, state, received_at, completed_at, attempt, lease_until, fingerprint, result

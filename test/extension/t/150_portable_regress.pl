@@ -16,7 +16,7 @@ use Test::More;
 
 my @tests = qw(attempt attention batch claim claim_complete complete consumer dead dead_letter error
   fingerprint forget_many id_type import lease mistakes one_statement privilege quarantine record result retry settle
-  causes dismissals unsent_decisions correct receive retry_take schedule
+  causes dismissals dismiss_line unsent_decisions correct receive retry_take schedule
   sending stream stream_after stream_entry stream_import strict synchronous_commit takeover_next test_helpers unregister
   failing_consumers keys unsent_take enqueue unsent_lease);
 

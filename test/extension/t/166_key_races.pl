@@ -99,6 +99,8 @@ foreach my $database (qw(postgres portable))
 	  foreach 'READ COMMITTED', 'REPEATABLE READ', 'SERIALIZABLE';
 	interleave($database, 'READ COMMITTED', name => 'a letter joins one that is being erased',
 		setup => $leased, calls => [ q{CALL idem_erase('c', ARRAY[1])}, 'SELECT store(2)' ], drained => '2');
+	interleave($database, 'READ COMMITTED', name => 'a letter joins one that is being dismissed',
+		setup => $leased, calls => [ $dismiss, 'SELECT store(2)' ], drained => '2');
 	interleave($database, 'READ COMMITTED', name => 'two letters start a line',
 		setup => '', calls => [ 'SELECT store(1)', 'SELECT store(2)' ], drained => '(1 2|2 1)');
 	interleave($database, 'READ COMMITTED', name => 'a letter returns while the next is woken',

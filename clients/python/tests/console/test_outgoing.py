@@ -110,3 +110,6 @@ def test_an_inbox_of_version_1_5_gets_its_own_actions(operator):
     assert "Replay Dismiss…" in operator.get("/message", **KEY).text
     assert "2 untried" in operator.get("/message/settle", **SKIP | {"action": "dismiss"}).text
     assert "It happened: complete" in operator.get("/message", consumer="news", id="effect:1").text
+    sql("SELECT idem_fail('m', 'news', 'bug', ''), idem_set_key('m', 'news', 'k')")
+    for page in (operator.get("/find", id="k"), operator.get("/keys")):
+        assert "The first message is m" in page.text and "Dismiss the line" not in page.text

@@ -39,7 +39,7 @@ GRANTS = """
     UNION
     SELECT proname FROM pg_proc
     WHERE proname IN ('idem_settle', 'idem_settle_cause', 'idem_correct', 'idem_replay',
-                      'idem_undo_dismissal', 'idem_error_text')
+                      'idem_undo_dismissal', 'idem_dismiss_line', 'idem_error_text')
       AND pronamespace = %(schema)s::regnamespace AND has_function_privilege(oid, 'EXECUTE')"""
 
 # A role acts for a consumer if it is a member of its owner, or owns the inbox.

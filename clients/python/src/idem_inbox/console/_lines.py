@@ -1,5 +1,6 @@
 """What waits behind a letter that has a key, and so what dismissing it releases."""
 from dataclasses import dataclass
+from typing import LiteralString
 
 from ._content import OF_MESSAGE
 from ._database import Database, Row
@@ -26,8 +27,10 @@ FOLLOWING = f"""
     WHERE {OF_KEY} AND place > %(place)s ORDER BY place LIMIT {MOST_LISTED}"""
 
 BY_CAUSE = """
-    SELECT consumer, cause, sum(waiting)::bigint AS messages, count(*) AS keys FROM idem_lines
+    SELECT consumer, cause, sum(waiting)::bigint AS messages, count(*) AS keys FROM {view}
     WHERE waiting > 0 AND (consumer = %(consumer)s) IS NOT FALSE GROUP BY consumer, cause"""
+
+VIEWS: dict[str, LiteralString] = {"letter": "idem_lines", "unsent": "idem_ordering_keys"}
 
 
 @dataclass
@@ -66,5 +69,6 @@ def stored_key(database: Database, message: dict[str, str]) -> str | None:
 
 def waiting_by_cause(database: Database, consumer: str | None) -> dict[tuple[str, str, str], Row]:
     """Indexed by consumer, entry and cause, as idem_causes is."""
-    rows = database.rows(BY_CAUSE, consumer=consumer) if are_readable(database) else []
-    return {(row.consumer, "letter", row.cause): row for row in rows}
+    return {(row.consumer, entry, row.cause): row
+            for entry, view in VIEWS.items() if view in database.grants
+            for row in database.rows(BY_CAUSE.format(view=view), consumer=consumer)}

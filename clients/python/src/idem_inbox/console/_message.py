@@ -2,7 +2,7 @@
 from flask import Blueprint, Response, abort, flash, redirect, render_template, request, url_for
 from werkzeug import Response as Redirect
 
-from . import _content, _effects, _lines, _unsent
+from . import _content, _effects, _keys, _lines, _unsent
 from ._database import SETTLE, Database, connect
 from ._problem import Problem
 
@@ -101,16 +101,16 @@ def _consumers_of(database: Database, message_id: str) -> list[str]:
 @pages.get("/find")
 def find() -> Redirect | tuple[str, int]:
     database = connect()
-    message_id = request.args["id"]
-    consumers = _consumers_of(database, message_id)
-    # Spaces around a pasted id are usually an accident, but an id may have them.
-    if not consumers and message_id != message_id.strip():
-        message_id = message_id.strip()
-        consumers = _consumers_of(database, message_id)
-    if len(consumers) == 1:
-        return redirect(url_for(".show", consumer=consumers[0], id=message_id))
-    page = render_template("find.html", id=message_id, consumers=consumers)
-    return page, 200 if consumers else 404
+    typed = request.args["id"]
+    # Spaces around a pasted id or key are usually an accident, but it may have them.
+    for wanted in dict.fromkeys([typed, typed.strip()]):
+        consumers, queues = _consumers_of(database, wanted), _keys.find(database, wanted)
+        if consumers or queues:
+            break
+    if len(consumers) == 1 and not queues:
+        return redirect(url_for(".show", consumer=consumers[0], id=wanted))
+    page = render_template("find.html", id=wanted, consumers=consumers, queues=queues)
+    return page, 200 if consumers or queues else 404
 
 
 @pages.get("/message")
@@ -130,7 +130,7 @@ def show() -> str:
         "message.html", key=key, entries=entries, record=database.row(RECORD, **key),
         letter=database.row(LETTER, **key), outgoing=database.row(OUTGOING, **key),
         history=database.rows(HISTORY, **key), contents=contents, line=line,
-        order_key=_lines.stored_key(database, key),
+        order_key=_lines.stored_key(database, key), queues=_keys.sent_with(database, key),
         sender=_effects.sender_of(database, key), effect=_effects.unfinished_of(database, key),
         content=chosen and _content.load(database, key, chosen, _content.LARGEST_SHOWN))
 

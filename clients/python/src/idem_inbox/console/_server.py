@@ -11,7 +11,7 @@ import waitress
 from flask import Flask, g, render_template
 from werkzeug.exceptions import HTTPException
 
-from . import _causes, _correction, _dismissals, _effects, _guard, _message, _overview
+from . import _causes, _correction, _dismissals, _effects, _guard, _keys, _message, _overview
 from ._database import Database, disconnect
 from ._options import TOKEN_VARIABLE, Options
 from ._problem import Problem, explain
@@ -58,7 +58,7 @@ def create_app(options: Options, port: int) -> Flask:
         readable=lambda error: g.database.readable(error),
         utc=lambda moment: moment.astimezone(UTC).strftime("%Y-%m-%d %H:%M:%S UTC"))
     _guard.install(app, options, port)
-    for module in (_overview, _causes, _dismissals, _effects, _message, _correction):
+    for module in (_overview, _causes, _dismissals, _effects, _keys, _message, _correction):
         app.register_blueprint(module.pages)
     for kind in (Problem, psycopg.Error, HTTPException):
         app.register_error_handler(kind, show_problem)
