@@ -32,6 +32,15 @@ groups:
           summary: "a retry of {{ $labels.consumer }} has been due for {{ $value | humanizeDuration }}: {{ $labels.reason }}"
           description: "Check that the application runs its retry loop and its sweeper. SELECT * FROM idem_attention WHERE state = 'retrying';"
 
+      # A line can fall behind although every try succeeds.
+      - alert: IdemInboxHeldLong
+        expr: max by (server, datname, consumer) (idem_inbox_held_oldest_seconds) > 900
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "a message of {{ $labels.consumer }} has been held for {{ $value | humanizeDuration }}"
+          description: "The first letter of its key keeps failing, or the line grows faster than it drains. SELECT * FROM idem_lines WHERE consumer = '{{ $labels.consumer }}' ORDER BY since;"
+
       - alert: IdemInboxMessageFails
         expr: max by (server, datname, consumer) (idem_inbox_failing_times_max) >= 5
         for: 5m

@@ -203,3 +203,18 @@ tests:
             exp_annotations:
               summary: "maintenance has had a backlog for 1h 11m 0s"
               description: "Have the scheduled job repeat idem_maintain() until nothing is due, or raise maintenance_work_mem."
+
+  # billing: falls behind; mail: always has a line, but a short one
+  - interval: 1m
+    input_series:
+      - {series: 'idem_inbox_held_oldest_seconds{server="a", datname="d", consumer="billing"}', values: '0+60x30'}
+      - {series: 'idem_inbox_held_oldest_seconds{server="a", datname="d", consumer="mail"}', values: '30x30'}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: IdemInboxHeldLong}
+      - eval_time: 21m
+        alertname: IdemInboxHeldLong
+        exp_alerts:
+          - exp_labels: {severity: warning, server: a, datname: d, consumer: billing}
+            exp_annotations:
+              summary: "a message of billing has been held for 21m 0s"
+              description: "The first letter of its key keeps failing, or the line grows faster than it drains. SELECT * FROM idem_lines WHERE consumer = 'billing' ORDER BY since;"

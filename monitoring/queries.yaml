@@ -127,13 +127,15 @@ idem_inbox_outage:
 # Requires version 1.5 of the SQL objects.
 idem_inbox_held:
   query: |
-    SELECT current_database() AS datname, consumer, count(*) AS messages
+    SELECT current_database() AS datname, consumer, count(*) AS messages,
+           extract(epoch FROM clock_timestamp() - min(since)) AS oldest_seconds
     FROM idem_keyed_letters WHERE held
     GROUP BY consumer
   metrics:
     - datname: {usage: LABEL, description: "database"}
     - consumer: {usage: LABEL, description: "consumer"}
     - messages: {usage: GAUGE, description: "letters that wait behind an earlier one of their key"}
+    - oldest_seconds: {usage: GAUGE, description: "age of the oldest of them"}
 
 # Of the last hour: nothing tells the server that a message was dead-lettered.
 idem_inbox_failing:
