@@ -134,7 +134,7 @@ foreach my $edition (@editions)
 	as('app', $edition, q{
 		SELECT idem_fail('parked', 'inventory', 'bug', 'body', retry => false);}
 		  . q{BEGIN; SELECT idem_claim('poison', 'inventory'); ROLLBACK;} x 5);
-	$holder->query_safe(q{BEGIN; SELECT inbox.idem_claim('held', 'inventory')});
+	$holder->query_safe(q{BEGIN; SELECT inbox.idem_claim('held', 'inventory'), inbox.idem_complete()});
 	$_->query_until(qr/started/, "BEGIN;\n\\echo started\nSELECT inbox.idem_claim('held', 'inventory');\n") foreach @waiters;
 	push @sessions, $holder, @waiters;
 }
@@ -149,7 +149,7 @@ $_->quit foreach @sessions;
 firing('waits are counted when they end', @lasting, 'Waits extension');
 
 as('root', 'extension', q{
-	SET idem_inbox.lone_claim = off; SET maintenance_work_mem = '1MB';
+	SET idem_inbox.lone_claim = off; SET idem_inbox.require_finish = off; SET maintenance_work_mem = '1MB';
 	SELECT idem_register('another'); SELECT count(*) FROM idem_claim_many(ARRAY(SELECT generate_series(1, 15000)), 'another');
 	SELECT idem_age('1 hour'); SELECT idem_maintain(); SELECT idem_age('11 hours'); SELECT idem_maintain()});
 firing('a backlog, and one consumer too many', @lasting, 'Behind extension', 'ConsumersUncounted extension');
