@@ -28,7 +28,7 @@ def test_dismissing_a_letter_releases_its_line(browser):
     browser.click("a0")
     assert browser.texts("#line h2") == [f"Key {ACCOUNT}"]
     assert "12 messages wait behind it." in browser.text()
-    assert browser.texts("#line td a") == [f"a{n}" for n in range(1, 11)]
+    assert browser.texts("#line a") == [f"a{n}" for n in range(1, 11)]
 
     browser.click("Dismiss…")
     assert "This releases 12 messages." in browser.text()
