@@ -2,6 +2,8 @@
 import json
 import re
 import subprocess
+import sys
+import subprocess
 import threading
 import time
 from hashlib import sha256
@@ -192,6 +194,22 @@ def a_relay_waits_for_the_delivery_report(world):
     equal(relay.deaths, [], "deaths")
 
 
+def the_relay_command_keeps_a_key_in_order(world):
+    ids = world.column("SELECT idem_enqueue(%s, %s, '', NULL, 'k')::text"
+                       " FROM generate_series(1, 5)", world.name, world.cluster.output)
+    with subprocess.Popen([sys.executable, "-m", "idem_inbox", "relay", world.name,
+                           "--all-destinations", "--kafka", world.cluster.address],
+                          env=world.environment, stderr=subprocess.DEVNULL) as relay:
+        try:
+            records = world.cluster.published(5)
+        finally:
+            relay.terminate()
+    equal([(each.key(), dict(each.headers())) for each in records],
+          [(b"k", {"idem-ordering-key": b"k", "message_id": each.encode()}) for each in ids],
+          "keys and headers")
+    equal(relay.returncode, 0, "the exit status")
+
+
 def refusals(world):
     for name, value in [("enable.auto.commit", True), ("enable.auto.offset.store", "1"),
                         ("auto.offset.reset", "latest"), ("topic.request.required.acks", 1),
@@ -205,4 +223,5 @@ def refusals(world):
 
 SCENARIOS = [a_paused_partition_resumes, the_cluster_fails, no_offset_passes_a_running_handler,
              refusals, records_survive_a_retry, sending, a_relay_waits_for_the_delivery_report,
+             the_relay_command_keeps_a_key_in_order,
              the_coordinator_moves_after_an_assignment]

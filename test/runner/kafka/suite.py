@@ -51,6 +51,8 @@ def main():
              for scenario in SCENARIOS if any(word in scenario.__name__ for word in words)
              for consumer, command in commands.items()
              if consumer == "dotnet" or scenario is not windows.a_seek_carries_the_epoch
+             if consumer == "python"
+             or scenario is not behavior.the_relay_command_keeps_a_key_in_order
              if consumer != "asyncio" or scenario in ASYNCIO_SCENARIOS or "CONSUMERS" in os.environ]
     jobs = 1 if os.environ.get("KAFKA_CONTROL") else int(os.environ.get("JOBS", 10))
     with ThreadPoolExecutor(jobs) as threads:
