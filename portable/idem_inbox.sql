@@ -5746,7 +5746,7 @@ CREATE OR REPLACE FUNCTION @schema@.idem_grant(role name, kind text)
 RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	-- Functions, procedures, views and tables, without the prefix idem_.
-	lookups text[] := '{seen, status, result, position, failures, version}';
+	lookups text[] := '{seen, status, result, position, failures, get_retention, version}';
 	consumer text[] := lookups || '{
 		claim, claim_strict, claim_many, claim_position, claim_position_strict, claim_positions,
 		begin, complete, finish, release, extend, takeover, takeover_next, abandon,
@@ -5824,7 +5824,7 @@ BEGIN
 			('settle_cause', '{undo_dismissal, dismiss_line}'), ('dead_letters', '{dismissals}'),
 			('health_privileges', '{health_retries, health_citus}'),
 			('attention', '{causes, backlog, failing_consumers, lines, keyed_letters, ordering_keys}'),
-			('load_problem', '{load_warning}'), ('quarantine', '{letter}')) s(older, newer)
+			('status', '{get_retention}'), ('load_problem', '{load_warning}'), ('quarantine', '{letter}')) s(older, newer)
 	), reader AS (
 		-- A backup role can read these, unlike an operator, and needs every table.
 		SELECT h.grantee FROM held h
@@ -6434,6 +6434,12 @@ BEGIN
 END $$;
 
 ---- Retention
+
+CREATE OR REPLACE FUNCTION @schema@.idem_get_retention(consumer text) RETURNS interval
+LANGUAGE plpgsql @definer@ AS $$
+BEGIN
+	RETURN greatest((@schema@._idem_settings()).retention, (@schema@._idem_get_consumer(consumer)).retention);
+END $$;
 
 -- The subscription that fills the inbox.  Its publisher expires the records.
 -- A copy made with TEMPLATE has the original's pg_subscription_rel.

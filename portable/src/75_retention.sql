@@ -1,5 +1,11 @@
 ---- Retention
 
+CREATE OR REPLACE FUNCTION @schema@.idem_get_retention(consumer text) RETURNS interval
+LANGUAGE plpgsql @definer@ AS $$
+BEGIN
+	RETURN greatest((@schema@._idem_settings()).retention, (@schema@._idem_get_consumer(consumer)).retention);
+END $$;
+
 -- The subscription that fills the inbox.  Its publisher expires the records.
 -- A copy made with TEMPLATE has the original's pg_subscription_rel.
 CREATE OR REPLACE FUNCTION @schema@._idem_subscription() RETURNS name LANGUAGE sql STABLE

@@ -11,7 +11,12 @@
  */
 #include "maintenance/maintenance.h"
 #include "base/settings.h"
+#include "consumer/consumer.h"
 #include "consumer/manifest.h"
+
+#include "access/table.h"
+#include "utils/fmgrprotos.h"
+#include "utils/snapmgr.h"
 
 /* The longest retention that any row states, capped like the setting. */
 static int64
@@ -74,4 +79,41 @@ idem_apply_retention(IdemStep *step)
 						(long long) (retention / USECS_PER_SEC))));
 	state->retention = retention;
 	read_policies(step);
+}
+
+/*
+ * idem_get_retention(consumer text) → interval
+ *
+ * Error: 42501 for another role's consumer.
+ */
+PG_FUNCTION_INFO_V1(idem_get_retention);
+Datum
+idem_get_retention(PG_FUNCTION_ARGS)
+{
+	Relation	ring = idem_table_open(IDEM_RING_TABLE, AccessShareLock);
+	Snapshot	snapshot = RegisterSnapshot(GetLatestSnapshot());
+	Interval	retention = {0};
+	IdemState	state;
+	IdemCall	call;
+	IdemConsumer consumer;
+	ListCell   *lc;
+
+	idem_state_read(ring, snapshot, &state);
+	UnregisterSnapshot(snapshot);
+	table_close(ring, AccessShareLock);
+	retention.time = retention_in_force(&state);
+
+	idem_call_start(&call, "idem_get_retention()", fcinfo, -1, 0, false);
+	if (idem_consumer_find(call.consumer_name, &consumer))
+	{
+		foreach(lc, idem_consumer_entries(consumer.id, NULL))
+		{
+			const IdemManifestEntry *entry = lfirst(lc);
+
+			retention.time = Max(retention.time, IDEM_STATED_RETENTION(entry));
+		}
+	}
+	idem_call_end(&call);
+
+	return DirectFunctionCall1(interval_justify_hours, IntervalPGetDatum(&retention));
 }

@@ -17,10 +17,9 @@ def _days_ago(days: int) -> int:
 
 
 def a_rewind_repeats_no_work(world: World) -> None:
-    """The consumer's role cannot read the retention."""
+    """The consumer's role cannot read the retention, as in an inbox older than 1.6."""
     world.cluster.require_mock()  # a broker would delete these records
-    if world.column("SELECT to_regclass('idem_generation') IS NOT NULL") == [True]:
-        world.database.execute("GRANT SELECT ON idem_generation TO app")  # without its function
+    world.database.execute("REVOKE ALL ON FUNCTION idem_get_retention FROM app")
     world.send(range(5), partition=0, timestamp=_days_ago(90))
     world.require_failure({}, OLD_RECORDS, "--refuse")
     equal((world.effects(), world.cluster.committed()[0]), ([], 0), "work despite the refusal")
@@ -44,12 +43,6 @@ def a_rewind_repeats_no_work(world: World) -> None:
 
 
 def a_restart_does_not_get_past_a_rewind(world: World) -> None:
-    """Here the role can read the retention."""
-    if world.column("SELECT to_regclass('idem_setting') IS NULL") == [True]:
-        world.column("SELECT idem_grant('app', 'monitor')")
-    else:
-        world.database.execute("GRANT SELECT ON idem_setting TO app")
-    world.database.execute("GRANT SELECT ON idem_consumer TO app")
     world.column("SELECT idem_set_retention('1 day')")
     world.send(range(5), partition=0, timestamp=_days_ago(2))
     world.cluster.commit(0, 50)

@@ -5,8 +5,9 @@ namespace IdemInbox;
 // Finds out whether the inbox would still recognize a message that it has processed.
 internal sealed class Retention(NpgsqlConnection connection, string schema, string consumer)
 {
+    // For an inbox older than 1.6.
     private const string Assumed =
-        "nullif(current_setting('idem_inbox.retention', true), '')::interval, '14 days'";
+        "coalesce(nullif(current_setting('idem_inbox.retention', true), '')::interval, '14 days')";
 
     private readonly string prefix = Sql.Prefix(schema);
 
@@ -36,21 +37,12 @@ internal sealed class Retention(NpgsqlConnection connection, string schema, stri
         await connection.ScalarAsync("SELECT has_function_privilege(to_regproc($1), 'EXECUTE')",
             [Sql.Text(prefix + function)], cancellation) is true;
 
-    // Each edition keeps the retention elsewhere, and a consumer's role need not be able to read it.
     private async Task<double> ReadSecondsAsync(CancellationToken cancellation)
     {
-        async Task<string> IfReadableAsync(string table, string condition = "") =>
-            await connection.ScalarAsync("SELECT has_table_privilege(to_regclass($1), 'SELECT')",
-                [Sql.Text(prefix + table)], cancellation) is true
-                ? $"(SELECT max(retention) FROM {prefix}{table} {condition})"
-                : "NULL";
-
-        // The extension's view calls that function.
-        var stored = await IfReadableAsync(
-            await MayCallAsync("idem_next_step", cancellation) ? "idem_generation" : "idem_setting");
-        var own = await IfReadableAsync("idem_consumer", "WHERE name = wanted");
+        var retention = await MayCallAsync("idem_get_retention", cancellation)
+            ? $"{prefix}idem_get_retention(name)"
+            : Assumed;
         return (double)(await connection.ScalarAsync(
-            $"SELECT extract(epoch FROM greatest(coalesce({stored}, {Assumed}), {own}))::float8 FROM concat($1) wanted",
-            [Sql.Text(consumer)], cancellation))!;
+            $"SELECT date_part('epoch', {retention}) FROM concat($1) name", [Sql.Text(consumer)], cancellation))!;
     }
 }

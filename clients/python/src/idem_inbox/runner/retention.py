@@ -7,37 +7,26 @@ from ..messages.envelope import Envelope
 from ..messages.errors import classify
 from ..messages.types import key_of
 
-# Each edition keeps the retention elsewhere, and a consumer's role need not be able to read it.
 PRIVILEGES = """
     SELECT has_function_privilege(to_regproc(prefix || 'idem_status'), 'EXECUTE'),
-           has_table_privilege(to_regclass(prefix || 'idem_generation'), 'SELECT')
-               AND has_function_privilege(to_regproc(prefix || 'idem_next_step'), 'EXECUTE'),
-           has_table_privilege(to_regclass(prefix || 'idem_setting'), 'SELECT'),
-           has_table_privilege(to_regclass(prefix || 'idem_consumer'), 'SELECT')
+           has_function_privilege(to_regproc(prefix || 'idem_get_retention'), 'EXECUTE')
     FROM concat(quote_ident(%s::text) || '.') prefix"""
-ASSUMED = "nullif(current_setting('idem_inbox.retention', true), '')::interval, '14 days'"
+# For an inbox older than 1.6.
+ASSUMED = "coalesce(nullif(current_setting('idem_inbox.retention', true), '')::interval, '14 days')"
 
 
 async def may_have_forgotten(transactions: Transactions, consumer: Consumer,
                              envelope: Envelope) -> bool:
-    [[has_status, has_generation, has_setting, has_consumer]] = await transactions.statement(
-        PRIVILEGES, consumer.schema)
+    [[has_status, has_retention]] = await transactions.statement(PRIVILEGES, consumer.schema)
     if has_status and await _has_record(transactions, consumer, envelope):
         return False
     timestamp = envelope.view().properties.timestamp
     if timestamp is None:
         return True
 
-    prefix, stored, own = consumer.sql.prefix, "NULL", "NULL"
-    if has_generation:
-        stored = f"SELECT retention FROM {prefix}idem_generation LIMIT 1"
-    elif has_setting:
-        stored = f"SELECT max(retention) FROM {prefix}idem_setting"
-    if has_consumer:
-        own = f"SELECT max(retention) FROM {prefix}idem_consumer WHERE name = wanted"
+    retention = f"{consumer.sql.prefix}idem_get_retention(name)" if has_retention else ASSUMED
     [[seconds]] = await transactions.statement(
-        f"SELECT extract(epoch FROM greatest(coalesce(({stored}), {ASSUMED}), ({own})))::float8"
-        " FROM concat(%s::text) wanted", consumer.name)
+        f"SELECT date_part('epoch', {retention}) FROM concat(%s::text) name", consumer.name)
     return (datetime.now(UTC) - timestamp).total_seconds() > float(seconds)
 
 

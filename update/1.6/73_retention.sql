@@ -1,0 +1,1 @@
+-- @create idem_get_retention
