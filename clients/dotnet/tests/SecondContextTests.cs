@@ -17,7 +17,7 @@ public class SecondContextTests(ExtensionEdition edition) : RunnerBase(edition)
     interface IShop;
 
     public static TheoryData<string> Registrations =>
-        ["interface", "transient", "keyed", "own options", "own options, transient", "from a factory", "pooled"];
+        ["interface", "transient", "keyed", "own options", "own options, transient"];
 
     [Theory]
     [MemberData(nameof(Registrations))]
@@ -25,7 +25,7 @@ public class SecondContextTests(ExtensionEdition edition) : RunnerBase(edition)
     {
         await RunTwiceAsync(registration, "adds");
         Assert.Equal(("", "retrying retrying"), (await Orders(), await States()));
-        Assert.Matches("unsaved changes in (a second instance of Shop|Reports)", (string?)await Errors());
+        Assert.Matches("unsaved changes in a second instance of Shop", (string?)await Errors());
     }
 
     [Theory]
@@ -38,7 +38,9 @@ public class SecondContextTests(ExtensionEdition edition) : RunnerBase(edition)
     [InlineData("interface", "reads, saves, adds to own", "1 2", "", 0)]
     [InlineData("interface", "changes, hands over", "1 2", "", 0)]
     [InlineData("forwarded", "adds", "1 2", "", 0)]
-    [InlineData("pooled", "changes", "", "retrying retrying", 0)]
+    [InlineData("pooled", "changes", "", "", 1)]
+    [InlineData("pooled", "adds, adds to own", "1 2", "", 1)]
+    [InlineData("from a factory", "adds", "", "", 1)]
     [InlineData("pooled", "changes, adds to own", "1 2", "", 1)]
     [InlineData("pooled", "adds, saves, changes", "1 2", "", 1)]
     [InlineData("singleton", "adds", "", "", 0)]

@@ -101,9 +101,10 @@ internal sealed partial class UnsavedContextGuard(IServiceCollection services, s
                 return;
             var problem = $"The handler left unsaved changes in {NameOf(context)}. {Remedy(context)}";
             // A handler may load and change an entity, and then write it in another way.
-            var hasWritten = work.HasUsedConnection
-                || (!IsSecondInstance(context) && (hasSavedOwn || own?.Changes().Any() == true));
-            if (!hasWritten || states.Any(state => state != "Modified"))
+            var mayBeWritten = work.HasUsedConnection && states.All(state => state == "Modified");
+            // Another class, such as an audit log, is not mistaken for the named one, and may save itself later.
+            var isSeparate = own != null && !IsSecondInstance(context);
+            if (!mayBeWritten && !isSeparate)
                 throw new InvalidOperationException(problem);
             guard.WarnOnce(problem);
         }
