@@ -212,7 +212,8 @@ class Killer:
             """SELECT pid, xact_start, application_name, query FROM pg_stat_activity
                WHERE wait_event = 'PgSleep'"""
         ).fetchall():
-            kind = "commit" if query.lstrip().upper().startswith("COMMIT") else "work"
+            last_statement = query.rstrip("; \n").rpartition(";")[2]
+            kind = "commit" if last_statement.lstrip().upper().startswith("COMMIT") else "work"
             consumer = self.consumers.get(application)
             if consumer and self.kills[consumer.name, kind] < self.most:
                 consumer.kill()
