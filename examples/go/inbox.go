@@ -68,7 +68,7 @@ const (
 	failSQL         = "SELECT inbox.idem_fail($1::text, $2::text, $5::text, $3::bytea, $4::text::jsonb, FINGERPRINT, $6::bool)"
 	parkSQL         = "SELECT inbox.idem_fail($1::text, $2::text, $5::text, $3::bytea, $4::text::jsonb, " + asBytes + ", false)"
 	parkLargeSQL    = "SELECT inbox.idem_dead($1::text, $2::text, $4::text, to_jsonb(encode($3::bytea, 'escape')))"
-	reportSQL       = "SELECT inbox.idem_fail($1::text, $2::text, $3::text, NULL::bytea, retry => $4::bool)"
+	reportSQL       = "SELECT inbox.idem_fail($1::text, $2::text, $3::text, NULL::bytea, jsonb_build_object('$idem_existing', true), retry => $4::bool)"
 	postponeSQL     = "SELECT inbox.idem_postpone($1::text, $2::text, '1 s')"
 	setKeySQL       = "SELECT inbox.idem_set_key($1::text, $2::text, $3::text)"
 

@@ -361,7 +361,8 @@ public final class Inbox implements AutoCloseable {
 
     private void retry(Letter letter) {
         String id = letter.message.id;
-        String report = sql("SELECT inbox.idem_fail(?::text, ?::text, ?::text, NULL::bytea, retry => ?::bool)");
+        String report = sql("SELECT inbox.idem_fail(?::text, ?::text, ?::text, NULL::bytea,"
+                + " jsonb_build_object('$idem_existing', true), retry => ?::bool)");
         // Under a substitute id, the inbox cannot tell whether the work was done before.
         if (id.startsWith(SUBSTITUTE) || !letter.hasBody) {
             LOG.log(WARNING, "parking " + printable(id) + " again: it lacks its own id or its body");
