@@ -122,6 +122,7 @@ def test_effects_and_other_destinations_stay(queue, relay):
     ("{name} --all-destinations --kafka=127.0.0.1:1", "name one broker"),
     ("{name} --all-destinations --health=http", "must be a port"),
     ("{name} --all-destinations --rabbitmq=127.0.0.1", "amqp://"),
+    ("{name} --all-destinations --database=shop", "dbname="),
     ("{name} misspelled --all-destinations", "idem_register()"),
     ("{name} --all-destinations --database=user={name}", "idem_grant("),
 ])

@@ -2,6 +2,9 @@
 import logging
 import sys
 
+from psycopg import ProgrammingError
+from psycopg.conninfo import conninfo_to_dict
+
 from ..messages.errors import UsageError
 from ..messages.log import log
 from ..sources.hosting import run_together, until_signal
@@ -29,6 +32,14 @@ def serve(options: Options) -> None:
 
 
 async def _run_all(options: Options) -> None:
+    try:
+        conninfo_to_dict(options.database)
+    except ProgrammingError:  # its text may quote a password
+        raise UsageError("--database must be a URL, or a connection string such as"
+                         " dbname=shop") from None
+    for name in options.destinations or ():
+        if "*" in name or "#" in name:
+            log.warning("--destination %a is compared as it is, and is no pattern", name)
     relays = [SenderRelay(sender, options) for sender in options.senders]
     if options.health:
         serve_health(options.health, [relay.service for relay in relays])

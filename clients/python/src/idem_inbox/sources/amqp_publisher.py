@@ -8,6 +8,7 @@ import asyncio
 import struct
 import time
 from collections.abc import Callable
+from contextlib import suppress
 
 import pika
 from pika.exceptions import ChannelClosedByBroker, ShortStringTooLong, UnsupportedAMQPFieldException
@@ -22,6 +23,7 @@ from .hosting import Calls
 
 SOURCE = "RabbitMQ publisher"
 WATCH_SECONDS = 1
+HANDSHAKE_SECONDS = 3
 # A short block is waited out. During a longer one publishing fails at once, to free the slots.
 BLOCK_SECONDS = 5
 
@@ -121,8 +123,12 @@ class Publisher:
 
     async def close(self) -> None:
         self._is_closed = True
-        for task in filter(None, (self._watching, self._connecting)):
-            task.cancel()
+        if self._watching:
+            self._watching.cancel()
+        if self._connecting:
+            # pika fails an assertion if a connection is closed during its handshake.
+            with suppress(Exception):
+                await asyncio.wait_for(self._connecting, HANDSHAKE_SECONDS)
         await self._connection.close()
 
     def _borrow_channel(self) -> ConfirmChannel:
