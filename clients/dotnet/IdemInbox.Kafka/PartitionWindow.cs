@@ -23,6 +23,7 @@ internal sealed class PartitionWindow(int size, Task lingering, RewindGuard guar
     private int suspects = size;
     private bool isStarted;
     private long? end;  // of the partition, if no record has come since
+    private (long Offset, int? Epoch)? beforeRewind;
 
     // How many records before NextOffset.
     public int Uncommitted { get; set; }
@@ -81,7 +82,7 @@ internal sealed class PartitionWindow(int size, Task lingering, RewindGuard guar
         // Without this wait, each rebalance during an outage would add a window to the runner.
         if (!lingering.IsCompleted || !isStarted)
             return;
-        while (Uncommitted + running.Count < size && waiting.TryPeek(out var record) && guard.Admits(record))
+        while (Uncommitted + running.Count < size && waiting.TryPeek(out var record) && Admits(record))
         {
             waiting.Dequeue();
             var message = KafkaRecords.ToMessage(record, redelivered: suspects > 0);
@@ -103,6 +104,10 @@ internal sealed class PartitionWindow(int size, Task lingering, RewindGuard guar
             running.Dequeue();
             Weight -= WeightOf(record);
             Uncommitted++;
+            if (record.Offset.Value >= beforeRewind?.Offset)
+                beforeRewind = null;
+            else if (record.Offset.Value < NextOffset)
+                beforeRewind ??= (NextOffset, Epoch);
             (NextOffset, Epoch, IsPastMarkers) = (record.Offset.Value + 1, record.LeaderEpoch, false);
         }
         if (isStarted && Weight == 0 && end is { } offset)
@@ -111,10 +116,26 @@ internal sealed class PartitionWindow(int size, Task lingering, RewindGuard guar
 
     public Task WhenSettledAsync() => Task.WhenAll([lingering, .. running.Select(each => each.Handling)]);
 
+    // After a refusal, an offset within the rewind would let a restart go on unchecked.
+    private bool Admits(Record record)
+    {
+        try
+        {
+            return guard.Admits(record);
+        }
+        catch (Confluent.Kafka.KafkaException)
+        {
+            running.Clear();
+            if (beforeRewind is { } reached)
+                (NextOffset, Epoch, Uncommitted) = (reached.Offset, reached.Epoch, 1);
+            throw;
+        }
+    }
+
     // Passes transaction markers and aborted records, or follows a log that has shrunk.
     private void MoveToEnd(long offset)
     {
-        end = null;
+        (end, beforeRewind) = (null, null);
         guard.ContinueAt(offset);
         if (offset < NextOffset)
             Epoch = null;

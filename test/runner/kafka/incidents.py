@@ -55,6 +55,17 @@ def a_restart_does_not_get_past_a_rewind(world: World) -> None:
     world.finish()
 
 
+def a_rewind_that_ends_midway_keeps_the_offset(world: World) -> None:
+    """More recent records come first than a window holds, so some of them are committed."""
+    world.cluster.require_mock()  # a broker would delete these records
+    world.send(range(120), body="quiet", partition=0)
+    world.send(["old"], partition=0, timestamp=_days_ago(90))
+    world.cluster.commit(0, 500)
+    world.require_failure({}, "had reached offset 500")
+    equal(world.cluster.committed()[0], 500, "the offset")
+    require("old:0" not in world.effects(), "the old record took effect")
+
+
 def deleted_records_cause_a_warning(world: World) -> None:
     world.cluster.require_mock()
     for _ in range(9):  # more than the mock keeps
@@ -142,5 +153,6 @@ def sending_without_a_producer_id_or_a_topic(world: World) -> None:
 
 SCENARIOS = [a_rewind_repeats_no_work, the_status_names_what_cannot_be_read,
              a_restart_does_not_get_past_a_rewind, a_commit_finds_the_topic_deleted,
+             a_rewind_that_ends_midway_keeps_the_offset,
              a_spare_replica_is_ready, a_pause_discards_little, deleted_records_cause_a_warning,
              a_refused_batch_is_sent_singly, sending_without_a_producer_id_or_a_topic]

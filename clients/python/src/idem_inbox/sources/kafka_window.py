@@ -5,6 +5,8 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Any, NamedTuple
 
+from confluent_kafka import KafkaException
+
 from ..messages.errors import UnstorableMessage
 from ..messages.log import log
 from ..messages.types import Message
@@ -54,6 +56,7 @@ class Window:
         self.next_offset = 0
         self.epoch: int | None = None  # of the last record before next_offset
         self.is_past_markers = False  # which may belong to a later epoch
+        self._before_rewind: tuple[int, int | None] | None = None  # next_offset and epoch
         self.weight = 0
         self.is_paused = False
 
@@ -103,7 +106,7 @@ class Window:
         room = min(most_running, self._size - self.uncommitted)
         deadline = time.monotonic() + FILL_SECONDS
         while self._waiting and len(self._running) < room and time.monotonic() < deadline:
-            if not self._guard.admits(self._waiting[0]):
+            if not self._admits(self._waiting[0]):
                 return
             record = self._waiting.popleft()
             message = to_message(record, redelivered=self._suspects > 0)
@@ -124,6 +127,10 @@ class Window:
             self._running.popleft()
             self.weight -= len(record) + RECORD_WEIGHT
             self.uncommitted += 1
+            if self._before_rewind and record.offset() >= self._before_rewind[0]:
+                self._before_rewind = None
+            elif record.offset() < self.next_offset:
+                self._before_rewind = self._before_rewind or (self.next_offset, self.epoch)
             self.next_offset = record.offset() + 1
             self.epoch, self.is_past_markers = epoch_of(record), False
         if self._is_started and self._end is not None and not self.weight:
@@ -132,9 +139,20 @@ class Window:
     def unsettled(self) -> list[Future[None]]:
         return self._lingering + [each.handling for each in self._running]
 
+    def _admits(self, record: Any) -> bool:
+        """After a refusal, an offset within the rewind would let a restart go on unchecked."""
+        try:
+            return self._guard.admits(record)
+        except KafkaException:
+            self._running.clear()
+            if self._before_rewind:
+                self.next_offset, self.epoch = self._before_rewind
+                self.uncommitted = 1
+            raise
+
     def _move_to_end(self, end: int) -> None:
         """Passes transaction markers and aborted records, or follows a log that has shrunk."""
-        self._end = None
+        self._end = self._before_rewind = None
         self._guard.continue_at(end)
         if end < self.next_offset:
             self.epoch = None
