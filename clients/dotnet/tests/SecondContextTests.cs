@@ -34,6 +34,8 @@ public class SecondContextTests(ExtensionEdition edition) : RunnerBase(edition)
     [InlineData("interface", "adds, saves, changes", "1 2", "retrying retrying", 1)]
     [InlineData("interface", "adds, saves, throws", "1 2", "retrying retrying", 1)]
     [InlineData("interface", "adds, saves", "1 2", "", 1)]
+    [InlineData("interface", "inserts directly", "1 2", "", 1)]
+    [InlineData("interface", "joins, inserts directly", "1 2", "", 0)]
     [InlineData("interface", "joins, adds, saves", "1 2", "", 0)]
     [InlineData("interface", "reads, saves, adds to own", "1 2", "", 0)]
     [InlineData("interface", "changes, hands over", "1 2", "", 0)]
@@ -149,6 +151,8 @@ public class SecondContextTests(ExtensionEdition edition) : RunnerBase(edition)
                 "adds" => second.Add(row),
                 "changes" => second.Attach(row).Entity.Copies++,
                 "saves" => second.SaveChanges(),
+                "inserts directly" => second.Database.ExecuteSql(
+                    $"INSERT INTO reservation (consumer, order_id, title, copies) VALUES ({Name}, {row.OrderId}, 'Dune', 1)"),
                 "joins" => Join(),
                 "adds to own" => own.Add(Row(work)),
                 "hands over" => (object?)own.Add(row),

@@ -7,6 +7,7 @@ internal enum ContextEvent
     Tracking,
     Saving,
     WroteRows,
+    WroteDirectly,
 }
 
 // Tells from EF Core's diagnostic events which contexts a handler uses, however it got them.
@@ -15,6 +16,7 @@ internal sealed class ContextEvents : IObserver<DiagnosticListener>, IObserver<K
     private const string Tracking = $"{UntypedContext.EfCore}.ChangeTracking.StartedTracking";
     private const string Saving = $"{UntypedContext.EfCore}.Update.SaveChangesStarting";
     private const string Saved = $"{UntypedContext.EfCore}.Update.SaveChangesCompleted";
+    private const string Executed = $"{UntypedContext.EfCore}.Database.Command.CommandExecuted";
 
     private static readonly AsyncLocal<Listener?> Current = new();
 
@@ -37,7 +39,7 @@ internal sealed class ContextEvents : IObserver<DiagnosticListener>, IObserver<K
     public void OnNext(DiagnosticListener value)
     {
         if (value.Name == UntypedContext.EfCore)
-            value.Subscribe(this, name => name is Tracking or Saving or Saved && Current.Value?.Notify != null);
+            value.Subscribe(this, name => name is Tracking or Saving or Saved or Executed && Current.Value?.Notify != null);
     }
 
     public void OnNext(KeyValuePair<string, object?> value)
@@ -47,6 +49,7 @@ internal sealed class ContextEvents : IObserver<DiagnosticListener>, IObserver<K
             Tracking => ContextEvent.Tracking,
             Saving => ContextEvent.Saving,
             Saved when UntypedContext.WroteRows(value.Value!) => ContextEvent.WroteRows,
+            Executed when UntypedContext.WroteDirectly(value.Value!) => ContextEvent.WroteDirectly,
             _ => null,
         };
         if (happened != null)

@@ -83,9 +83,9 @@ internal sealed partial class UnsavedContextGuard(IServiceCollection services, s
                 case ContextEvent.Saving:
                     seen[context] = true;
                     break;
-                case ContextEvent.WroteRows:
+                case ContextEvent.WroteRows or ContextEvent.WroteDirectly:
                     // A handler that takes it for the saved one expects its later changes to be saved.
-                    if (IsSecondInstance(context))
+                    if (happened == ContextEvent.WroteRows && IsSecondInstance(context))
                         seen[context] = context.Changes().Any();
                     if (hasJoined?.Invoke(context.Instance) == false)
                         guard.WarnOnce($"The handler saved {NameOf(context)} outside the claim's " +
@@ -106,7 +106,7 @@ internal sealed partial class UnsavedContextGuard(IServiceCollection services, s
             var isSeparate = own != null && !IsSecondInstance(context);
             if (!mayBeWritten && !isSeparate)
                 throw new InvalidOperationException(problem);
-            guard.WarnOnce(problem);
+            guard.WarnOnce($"{problem} The message counts as processed without those changes.");
         }
 
         private string[] DroppedStates(UntypedContext context, IServiceProvider scope)

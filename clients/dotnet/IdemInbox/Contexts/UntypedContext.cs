@@ -14,6 +14,11 @@ internal readonly record struct UntypedContext(object Instance)
 
     public static bool WroteRows(object saveEvent) => Read(saveEvent, "EntitiesSavedCount") is > 0;
 
+    // ExecuteUpdate(), ExecuteDelete() and ExecuteSql() return a number of rows.
+    public static bool WroteDirectly(object commandEvent) =>
+        Read(commandEvent, "Result") is > 0 && $"{Read(commandEvent, "ExecuteMethod")}" == "ExecuteNonQuery"
+        && Read(commandEvent, "Context") != null;
+
     public IEnumerable<(object Entity, string State)> Entries()
     {
         var tracker = Read(Instance, "ChangeTracker");
