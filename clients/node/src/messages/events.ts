@@ -11,7 +11,7 @@ export enum LogEvent {
   RivalHandlers = "has two handlers in this process, which will run each other's retries; give each a consumer name of its own",
   StandbyNotAwaited = 'cannot wait for the standby before it acknowledges a duplicate; grant this role USAGE on the language plpgsql and EXECUTE on pg_logical_emit_message()',
   ActInHandler = "calls act() inside a handler, where a retry can skip the side effect; use the runner's effects instead",
-  KeyIgnored = 'ignores the member key of a message, so such messages are not kept in order; pass { key } as the second argument, or set the option findKey',
+  KeyIgnored = 'ignores the member key of a message, so such messages are not kept in order; pass { key } as the second argument',
   WaitingForDatabase = 'waiting for the database',
   WaitingForBroker = 'waiting for the broker',
   ConnectionDiscarded = 'discarded a database connection',
