@@ -172,6 +172,7 @@ run_as('app', { where => 'the consumers of the README and the tutorial', text =>
 BEGIN;
 SELECT inbox.idem_claim('new', 'inventory');   -- → claimed
 SELECT inbox.idem_claim('new', 'billing');     -- → claimed
+SELECT inbox.idem_finish();                    -- → 2
 COMMIT;
 SQL
 
