@@ -3,7 +3,6 @@ import json
 import re
 import subprocess
 import sys
-import subprocess
 import threading
 import time
 from hashlib import sha256
