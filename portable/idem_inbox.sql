@@ -5237,7 +5237,8 @@ DECLARE
 	ids uuid[] := ARRAY(
 		SELECT id FROM @schema@.idem_outbox
 		WHERE consumer_id = c
-		  AND 'effect:' || coalesce(headers #>> '{$idem_send,idempotency_key}', id::text) = record_id);
+		  AND record_id = 'effect:' || coalesce(
+			headers -> @schema@._idem_properties_header() ->> 'idempotency_key', id::text));
 BEGIN
 	IF has_happened THEN
 		RETURN @schema@._idem_dismiss_unsent(ids);

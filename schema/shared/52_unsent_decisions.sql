@@ -85,7 +85,8 @@ DECLARE
 	ids uuid[] := ARRAY(
 		SELECT id FROM @private@.idem_outbox
 		WHERE consumer_id = c
-		  AND 'effect:' || coalesce(headers #>> '{$idem_send,idempotency_key}', id::text) = record_id);
+		  AND record_id = 'effect:' || coalesce(
+			headers -> @private@._idem_properties_header() ->> 'idempotency_key', id::text));
 BEGIN
 	IF has_happened THEN
 		RETURN @private@._idem_dismiss_unsent(ids);
