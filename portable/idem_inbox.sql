@@ -2630,7 +2630,7 @@ CREATE OR REPLACE FUNCTION @schema@.idem_unsent_lease(
 	lease interval DEFAULT '1 min', max_bytes bigint DEFAULT 16777216,
 	destinations text[] DEFAULT NULL, excluded text[] DEFAULT NULL, effects bool DEFAULT false,
 	OUT id uuid, OUT try int, OUT destination text, OUT body bytea, OUT headers jsonb,
-	OUT ordering_key text, OUT message_id text, OUT stored_at timestamptz, OUT failures int)
+	OUT ordering_key text, OUT message_id text, OUT stored_at timestamptz, OUT failures int, OUT error text)
 RETURNS SETOF record ROWS 100 LANGUAGE plpgsql @definer@ AS $$
 DECLARE
 	c @schema@.idem_consumer := @schema@._idem_get_consumer(sender, 'idem_unsent_lease');
@@ -4383,9 +4383,11 @@ BEGIN
 
 	-- A redelivery retries the claim's own messages, but after a minute it leaves them to
 	-- a sweeper that has taken them.  Otherwise one that cannot be published would keep
-	-- the incoming message from being acknowledged.  One that has been leased stays with the relays.
+	-- the incoming message from being acknowledged.  One that a relay has leased stays with the relays.
 	FOR m IN SELECT * FROM @schema@._idem_front(c, NULL::text, NULL::text, claim, NULL::int) LOOP
-		EXIT WHEN m.parked OR m.leased_until IS NOT NULL;
+		EXIT WHEN m.parked OR (m.leased_until IS NOT NULL AND m.tries IS NOT NULL);
+		-- Another handler has renewed try 0, or has reported a time for the next try.
+		EXIT WHEN m.leased_until IS NOT NULL AND m.delay IS NULL AND @schema@._idem_blocks(m);
 		EXIT WHEN @schema@._idem_blocks(m) AND m.stored_at <= clock_timestamp() - interval '1 min';
 		RETURN QUERY SELECT m.id, m.destination, m.body, m.headers, m.message_id::text, m.stored_at;
 	END LOOP;
@@ -4715,7 +4717,7 @@ END $$;
 -- schedule advances now, and its last try leaves it parked.
 CREATE OR REPLACE FUNCTION @schema@._idem_start_leases(c int, messages tid[], lease interval)
 RETURNS TABLE (id uuid, try int, destination text, body bytea, headers jsonb, ordering_key text,
-			   message_id text, stored_at timestamptz, failures int)
+			   message_id text, stored_at timestamptz, failures int, error text)
 LANGUAGE plpgsql AS $$
 #variable_conflict use_column
 DECLARE
@@ -4732,7 +4734,7 @@ BEGIN
 		delay = CASE WHEN taken THEN @schema@._idem_next_delay(schedule, delay) ELSE delay END,
 		retry_until = coalesce(retry_until, CASE WHEN taken THEN moment + schedule.give_up_after END)
 	WHERE ctid = ANY (messages)
-	RETURNING id, tries, destination, body, headers, ordering_key, message_id::text, stored_at, failures - 1;
+	RETURNING id, tries, destination, body, headers, ordering_key, message_id::text, stored_at, failures - 1, error;
 END $$;
 
 -- idem_unsent_lease().  It waits for no message.  A round locks some due messages, and holds those
@@ -4741,7 +4743,7 @@ CREATE OR REPLACE FUNCTION @schema@._idem_lease(
 	c int, how_many int, older_than interval, lease interval, max_bytes bigint,
 	destinations text[], excluded text[], effects bool)
 RETURNS TABLE (id uuid, try int, destination text, body bytea, headers jsonb, ordering_key text,
-			   message_id text, stored_at timestamptz, failures int)
+			   message_id text, stored_at timestamptz, failures int, error text)
 LANGUAGE plpgsql SET enable_sort = off SET enable_bitmapscan = off SET enable_incremental_sort = off SET plan_cache_mode = force_generic_plan AS $$
 #variable_conflict use_column
 DECLARE

@@ -40,7 +40,7 @@ CREATE FUNCTION idem_unsent_lease(
 	lease interval DEFAULT '1 min', max_bytes int8 DEFAULT 16777216,
 	destinations text[] DEFAULT NULL, excluded text[] DEFAULT NULL, effects bool DEFAULT false,
 	OUT id uuid, OUT try int4, OUT destination text, OUT body bytea, OUT headers jsonb,
-	OUT ordering_key text, OUT message_id text, OUT stored_at timestamptz, OUT failures int4
+	OUT ordering_key text, OUT message_id text, OUT stored_at timestamptz, OUT failures int4, OUT error text
 ) RETURNS SETOF record
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE ROWS 100;
 COMMENT ON FUNCTION idem_unsent_lease(text, int4, interval, interval, int8, text[], text[], bool) IS

@@ -62,6 +62,27 @@ SELECT cardinality(idem_unsent_renew('c', ARRAY[id_of('m3')], '{0}', '3 hours'))
 SELECT idem_unsent_report('c', id_of('m3'), 0, 'refused'), idem_age('10 minutes'), lease();
 SELECT idem_reset();
 
+-- a duplicate retries what its handler failed to publish or handed over, until a relay takes it
+CREATE VIEW ready AS
+SELECT string_agg(encode(body, 'escape'), ' ' ORDER BY body) FROM unnest('{after,failed,given,renewed}'::text[]) claim,
+	   idem_unsent_ready(claim, 'c');
+SELECT count(idem_send_text('q', claim, NULL, claim, 'c')) FROM unnest('{after,failed,given,renewed}'::text[]) claim
+WHERE idem_claim(claim, 'c') = 'claimed';
+SELECT idem_unsent_report('c', id_of('after'), 0, 'later', after => '30 s'),
+	   idem_unsent_report('c', id_of('failed'), 0, 'refused'),
+	   idem_unsent_release('c', ARRAY[id_of('given')], '{0}'),
+	   cardinality(idem_unsent_renew('c', ARRAY[id_of('renewed')], '{0}', '30 s'));
+TABLE ready;
+SELECT idem_age('30 s');
+TABLE ready;
+SELECT idem_age('1 min');
+TABLE ready;
+SELECT idem_age('10 min');
+SELECT encode(body, 'escape'), error, idem_unsent_release('c', ARRAY[id], ARRAY[try]) FROM idem_unsent_lease('c') ORDER BY body;
+TABLE ready;
+DROP VIEW ready;
+SELECT idem_reset();
+
 -- a key spans destinations, and an effect goes only to those who ask for effects
 SELECT count(idem_enqueue('c', destination, body::bytea, headers::jsonb, key)) FROM (VALUES
 	('pay', 'charge', '{"$idem_send": {"idempotency_key": "7"}}', 'k'), ('events', 'paid', NULL, 'k'),

@@ -5,7 +5,7 @@ CREATE OR REPLACE FUNCTION @schema@.idem_unsent_lease(
 	lease interval DEFAULT '1 min', max_bytes bigint DEFAULT 16777216,
 	destinations text[] DEFAULT NULL, excluded text[] DEFAULT NULL, effects bool DEFAULT false,
 	OUT id uuid, OUT try int, OUT destination text, OUT body bytea, OUT headers jsonb,
-	OUT ordering_key text, OUT message_id text, OUT stored_at timestamptz, OUT failures int)
+	OUT ordering_key text, OUT message_id text, OUT stored_at timestamptz, OUT failures int, OUT error text)
 RETURNS SETOF record ROWS 100 LANGUAGE plpgsql @definer@ AS $$
 DECLARE
 	c @schema@.idem_consumer := @schema@._idem_get_consumer(sender, 'idem_unsent_lease');

@@ -174,9 +174,11 @@ BEGIN
 
 	-- A redelivery retries the claim's own messages, but after a minute it leaves them to
 	-- a sweeper that has taken them.  Otherwise one that cannot be published would keep
-	-- the incoming message from being acknowledged.  One that has been leased stays with the relays.
+	-- the incoming message from being acknowledged.  One that a relay has leased stays with the relays.
 	FOR m IN SELECT * FROM @private@._idem_front(c, NULL::text, NULL::text, claim, NULL::int) LOOP
-		EXIT WHEN m.parked OR m.leased_until IS NOT NULL;
+		EXIT WHEN m.parked OR (m.leased_until IS NOT NULL AND m.tries IS NOT NULL);
+		-- Another handler has renewed try 0, or has reported a time for the next try.
+		EXIT WHEN m.leased_until IS NOT NULL AND m.delay IS NULL AND @private@._idem_blocks(m);
 		EXIT WHEN @private@._idem_blocks(m) AND m.stored_at <= clock_timestamp() - interval '1 min';
 		RETURN QUERY SELECT m.id, m.destination, m.body, m.headers, m.message_id::text, m.stored_at;
 	END LOOP;

@@ -45,7 +45,7 @@ END $$;
 -- schedule advances now, and its last try leaves it parked.
 CREATE OR REPLACE FUNCTION @private@._idem_start_leases(c int, messages tid[], lease interval)
 RETURNS TABLE (id uuid, try int, destination text, body bytea, headers jsonb, ordering_key text,
-			   message_id text, stored_at timestamptz, failures int)
+			   message_id text, stored_at timestamptz, failures int, error text)
 LANGUAGE plpgsql AS $$
 #variable_conflict use_column
 DECLARE
@@ -62,7 +62,7 @@ BEGIN
 		delay = CASE WHEN taken THEN @private@._idem_next_delay(schedule, delay) ELSE delay END,
 		retry_until = coalesce(retry_until, CASE WHEN taken THEN moment + schedule.give_up_after END)
 	WHERE ctid = ANY (messages)
-	RETURNING id, tries, destination, body, headers, ordering_key, message_id::text, stored_at, failures - 1;
+	RETURNING id, tries, destination, body, headers, ordering_key, message_id::text, stored_at, failures - 1, error;
 END $$;
 
 -- idem_unsent_lease().  It waits for no message.  A round locks some due messages, and holds those
@@ -71,7 +71,7 @@ CREATE OR REPLACE FUNCTION @private@._idem_lease(
 	c int, how_many int, older_than interval, lease interval, max_bytes bigint,
 	destinations text[], excluded text[], effects bool)
 RETURNS TABLE (id uuid, try int, destination text, body bytea, headers jsonb, ordering_key text,
-			   message_id text, stored_at timestamptz, failures int)
+			   message_id text, stored_at timestamptz, failures int, error text)
 LANGUAGE plpgsql @index_order@ SET enable_incremental_sort = off SET plan_cache_mode = force_generic_plan AS $$
 #variable_conflict use_column
 DECLARE
