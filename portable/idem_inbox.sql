@@ -2319,7 +2319,8 @@ BEGIN
 		CREATE INDEX idem_outbox_ordered ON @schema@.idem_outbox (consumer_id, ordering_key, leased_until, place)
 			WHERE ordering_key IS NOT NULL;
 		CREATE INDEX idem_outbox_route ON @schema@.idem_outbox (
-			consumer_id, (headers -> (chr(36) || 'idem_send') -> 'idempotency_key' IS NOT NULL),
+			consumer_id,
+			((jsonb_typeof(headers -> (chr(36) || 'idem_send') -> 'idempotency_key') = 'string') IS TRUE),
 			destination COLLATE "C", due_at, stored_at) WHERE held IS NULL AND parked IS NULL;
 	END IF;
 END $$;
@@ -4127,7 +4128,7 @@ LANGUAGE sql IMMUTABLE RETURN chr(36) || 'idem_send';
 -- Only a message for an effect has an idempotency key.  idem_outbox_route indexes this.
 CREATE OR REPLACE FUNCTION @schema@._idem_is_effect(headers jsonb) RETURNS bool
 LANGUAGE sql IMMUTABLE
-RETURN headers -> @schema@._idem_properties_header() -> 'idempotency_key' IS NOT NULL;
+RETURN (jsonb_typeof(headers -> @schema@._idem_properties_header() -> 'idempotency_key') = 'string') IS TRUE;
 
 -- claim: NULL for idem_enqueue().  key: NULL to use the one in the headers, if there is any.
 CREATE OR REPLACE FUNCTION @schema@._idem_enqueue(

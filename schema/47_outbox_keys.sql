@@ -16,7 +16,8 @@ CREATE INDEX idem_outbox_ordered ON idem_outbox (consumer_id, ordering_key, leas
 
 -- The expression is _idem_is_effect().
 CREATE INDEX idem_outbox_route ON idem_outbox
-	(consumer_id, (headers -> '$idem_send' -> 'idempotency_key' IS NOT NULL), destination COLLATE "C", due_at, stored_at)
+	(consumer_id, ((jsonb_typeof(headers -> '$idem_send' -> 'idempotency_key') = 'string') IS TRUE),
+	 destination COLLATE "C", due_at, stored_at)
 	WHERE held IS NULL AND parked IS NULL;
 
 CREATE FUNCTION idem_enqueue(

@@ -42,7 +42,8 @@ BEGIN
 		CREATE INDEX idem_outbox_ordered ON @schema@.idem_outbox (consumer_id, ordering_key, leased_until, place)
 			WHERE ordering_key IS NOT NULL;
 		CREATE INDEX idem_outbox_route ON @schema@.idem_outbox (
-			consumer_id, (headers -> (chr(36) || 'idem_send') -> 'idempotency_key' IS NOT NULL),
+			consumer_id,
+			((jsonb_typeof(headers -> (chr(36) || 'idem_send') -> 'idempotency_key') = 'string') IS TRUE),
 			destination COLLATE "C", due_at, stored_at) WHERE held IS NULL AND parked IS NULL;
 	END IF;
 END $$;

@@ -7,7 +7,7 @@ LANGUAGE sql IMMUTABLE RETURN chr(36) || 'idem_send';
 -- Only a message for an effect has an idempotency key.  idem_outbox_route indexes this.
 CREATE OR REPLACE FUNCTION @private@._idem_is_effect(headers jsonb) RETURNS bool
 LANGUAGE sql IMMUTABLE
-RETURN headers -> @private@._idem_properties_header() -> 'idempotency_key' IS NOT NULL;
+RETURN (jsonb_typeof(headers -> @private@._idem_properties_header() -> 'idempotency_key') = 'string') IS TRUE;
 
 -- claim: NULL for idem_enqueue().  key: NULL to use the one in the headers, if there is any.
 CREATE OR REPLACE FUNCTION @private@._idem_enqueue(
