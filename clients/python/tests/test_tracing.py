@@ -1,10 +1,12 @@
 """Spans, on OpenTelemetry's SDK, which only the latest libraries include."""
+import json
+
 import pytest
 
 from callbacks import wait_until
 from drivers import resolved
 from idem_inbox import Message
-from idem_inbox.psycopg import Runner
+from idem_inbox.psycopg import Relay, Runner
 from servers import APP
 
 trace = pytest.importorskip("opentelemetry.trace")
@@ -60,3 +62,24 @@ def test_a_current_span_stays_the_parent_unless_the_message_has_another_trace(wo
         for number, header in enumerate(headers):
             runner.handle(Message(number, headers={"traceparent": header}))
     assert parents == [outer.context.span_id] * 3 + [SENDER]
+
+
+def test_a_relay_continues_the_trace_and_polls_outside_of_any(world, monkeypatch):
+    polls, spans = [], []
+    relay = Relay(APP, world.consumer, publish=lambda _: spans.append(trace.get_current_span()))
+    query = relay._lifecycle._driver.query
+
+    def instrumented(tx, sql, *values):
+        if "idem_unsent_lease(" in sql:
+            polls.append(sdk.TracerProvider().get_tracer("driver").start_span(sql).is_recording())
+        return query(tx, sql, *values)
+
+    monkeypatch.setattr(relay._lifecycle._driver, "query", instrumented)
+    for headers in ({"traceparent": traceparent(SENDER)}, {}):
+        world.execute(f"SELECT idem_enqueue($consumer, 'out', '', '{json.dumps(headers)}', 'k')")
+    with relay:
+        wait_until(lambda: len(spans) == 2)
+    traced, untraced = spans
+    assert (traced.context.trace_id, traced.parent.span_id, traced.kind.name) == (
+        TRACE, SENDER, "PRODUCER")
+    assert untraced is trace.INVALID_SPAN and set(polls) == {False}

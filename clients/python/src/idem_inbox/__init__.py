@@ -13,11 +13,12 @@ from .messages.errors import (
 )
 from .messages.properties import Properties
 from .messages.types import Call, Message, Outgoing, Position, Result, Verdict
+from .outbox.destinations import Counts, OutboxMetrics
 from .outbox.effects import Effect
 from .runner.single_try import TryResult
 
 __all__ = [
-    "Call", "Effect", "InvalidMessage", "Message", "Outgoing", "Position", "Properties", "Result",
-    "RetryLater", "RunnerStopped", "Status", "TryResult", "UnstorableMessage", "UsageError",
-    "Verdict", "install_sql",
+    "Call", "Counts", "Effect", "InvalidMessage", "Message", "OutboxMetrics", "Outgoing",
+    "Position", "Properties", "Result", "RetryLater", "RunnerStopped", "Status", "TryResult",
+    "UnstorableMessage", "UsageError", "Verdict", "install_sql",
 ]

@@ -63,7 +63,9 @@ def send(
     if connection.get_autocommit():
         raise UsageError(f"{request.NO_TRANSACTION}; call it inside transaction.atomic()")
     query = partial(DjangoAdapter(connection.alias).query, connection)
-    return run_blocking(request.send(query, sender, destination, body, headers, properties, schema))
+    address = (connection.alias, *map(connection.settings_dict.get, ("HOST", "PORT", "NAME")))
+    return run_blocking(request.send(query, address, sender, destination, body, headers, properties,
+                                     schema))
 
 
 class InstallInbox(Operation):

@@ -66,6 +66,10 @@ def _require_transaction(tx: Connection[Any] | AsyncConnection[Any], kind: type)
         raise UsageError(f"{request.NO_TRANSACTION}; call it inside connection.transaction()")
 
 
+def _address(tx: Connection[Any] | AsyncConnection[Any]) -> tuple[bytes, ...]:
+    return tx.pgconn.host, tx.pgconn.port, tx.pgconn.db, tx.pgconn.user
+
+
 class Inbox(SyncBase[Connection[Any] | Pool, Connection[Any]]):
     """Processes messages in the calling thread, on a connection or a pool, and returns verdicts."""
 
@@ -120,7 +124,8 @@ def send(
     """Stores a message in the open transaction, for the Relay of sender. Returns its id."""
     _require_transaction(tx, Connection)
     query = partial(PsycopgAdapter(tx).query, tx)
-    return run_blocking(request.send(query, sender, destination, body, headers, properties, schema))
+    return run_blocking(request.send(query, _address(tx), sender, destination, body, headers,
+                                     properties, schema))
 
 
 async def send_async(
@@ -131,7 +136,8 @@ async def send_async(
     """send() for asyncio."""
     _require_transaction(tx, AsyncConnection)
     query = partial(AsyncPsycopgAdapter(tx).query, tx)
-    return await request.send(query, sender, destination, body, headers, properties, schema)
+    return await request.send(query, _address(tx), sender, destination, body, headers, properties,
+                              schema)
 
 
 def install(connection: Connection[Any], schema: str | None = None) -> None:

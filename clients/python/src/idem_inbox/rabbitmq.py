@@ -29,6 +29,7 @@ def consume(url: str, queue: str, handler: Handler, **options: Any) -> None:
     handler: a function, with or without async, or a runner on any driver.
     exchange: where outgoing messages are published, with the destination as the routing key.
         The default exchange delivers them to the queue of that name.
+    mandatory: whether an outgoing message fails if no queue takes it. Otherwise it is dropped.
     reread: for a stream, how many seconds back each subscription begins.
 
     For a function, this creates a runner on psycopg, with the remaining options and:
@@ -50,7 +51,8 @@ def consume_all(url: str, handlers: Mapping[str, Handler], **options: Any) -> No
 
 
 async def consume_all_async(url: str, handlers: Mapping[str, Handler], *, exchange: str = "",
-                            reread: float | None = None, **options: Any) -> None:
+                            mandatory: bool = True, reread: float | None = None,
+                            **options: Any) -> None:
     """As consume_all(), for a program with an event loop. Cancel it to stop gracefully."""
     _check_names(url, exchange, *handlers)
     if not handlers:
@@ -58,7 +60,8 @@ async def consume_all_async(url: str, handlers: Mapping[str, Handler], *, exchan
     if reread is not None and not 0 < reread < 1e9:
         raise ValueError("reread must be a positive number of seconds, below 1e9")
     parameters = broker_parameters(url)
-    consumers = [QueueConsumer(parameters, queue, runner, exchange=exchange, reread=reread)
+    consumers = [QueueConsumer(parameters, queue, runner, exchange=exchange, mandatory=mandatory,
+                               reread=reread)
                  for queue, runner in runners_for(handlers, options).items()]
     await run_together(consumer.run() for consumer in consumers)
 
@@ -67,17 +70,18 @@ def relay(url: str, sender: Sender, **options: Any) -> None:
     """Publishes what send() has stored under the sender's name, until SIGTERM or SIGINT.
 
     sender: that name, or a relay on any driver.
-    exchange, database: as for consume(). The remaining options are those of Relay.
+    exchange, mandatory, database: as for consume(). The remaining options are those of Relay.
     """
     until_signal(relay_async(url, sender, **options))
 
 
-async def relay_async(url: str, sender: Sender, *, exchange: str = "", **options: Any) -> None:
+async def relay_async(url: str, sender: Sender, *, exchange: str = "", mandatory: bool = True,
+                      **options: Any) -> None:
     """As relay(), for a program with an event loop. Cancel it to stop gracefully."""
     _check_names(url, exchange)
     calls = Calls(relay_for(sender, options))
-    publisher = Publisher(broker_parameters(url), exchange, calls)
-    calls.publish_with(publisher.publish)
+    publisher = Publisher(broker_parameters(url), exchange, mandatory, calls)
+    calls.publish_with(publisher)
     try:
         publisher.connect_early()
         await calls.start()

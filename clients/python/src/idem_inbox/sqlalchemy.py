@@ -1,4 +1,5 @@
 """The inbox and the runner on SQLAlchemy with psycopg. Handlers get a session."""
+import weakref
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
@@ -83,7 +84,9 @@ def send(
     async def query(sql: str, *values: object) -> Rows:
         return execute_on(connection, sql, values)
 
-    return run_blocking(request.send(query, sender, destination, body, headers, properties, schema))
+    # Not the URL, which can be the same for engines that connect in their own way.
+    return run_blocking(request.send(query, weakref.ref(connection.engine.pool), sender,
+                                     destination, body, headers, properties, schema))
 
 
 async def send_async(

@@ -67,13 +67,17 @@ class Runner:
         in_background(self._read)
         in_background(self.stderr.extend, self.process.stderr)
 
-    def create(self, consumer="orders", pool=None, mailer=None, **options):
-        """The options have Python's names and units. A Mailer becomes the effect "email"."""
+    def create(self, consumer="orders", pool=None, mailer=None, mailers=None, **options):
+        """The options have Python's names and units.
+
+        mailers become the effects of their names, and a single mailer the effect "email".
+        """
         fields = {name: options.pop(name) for name in ("find_id", "find_key", "relay")
                   if name in options}
-        if mailer:
-            self._scripts |= {"perform": mailer.perform, "was_done": mailer.was_done}
-            fields["effects"] = {"email": mailer.options}
+        if mailers := {"email": mailer} if mailer else mailers:
+            self._scripts |= {"perform": lambda each: mailers[each.destination].perform(each),
+                              "was_done": lambda each: mailers[each.destination].was_done(each)}
+            fields["effects"] = {name: each.options for name, each in mailers.items()}
         return self.call("create", consumer=consumer, publishes=bool(self._publish),
                          pool=pool or {}, options=options, **fields)
 
@@ -100,6 +104,9 @@ class Runner:
 
     def status(self, member="state"):
         return self.call("status").wait()[member]
+
+    def outbox_metrics(self):
+        return self.call("outbox_metrics").wait()
 
     def stop(self):
         return self.call("stop")

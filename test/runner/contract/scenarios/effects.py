@@ -290,3 +290,116 @@ def a_duplicate_during_an_effect_is_no_failure(world):
     gate.open()
     first.wait()
     expect((len(mailer.calls), [text for level, text in runner.log if level != "info"]), (1, []))
+
+
+PORTED = ("python", "asyncio")
+
+
+@scenario(since="1.6", only=PORTED, any_runtime=True)
+def a_message_for_an_effect_never_goes_to_the_broker(world):
+    def handler(attempt):
+        mail_id(attempt)
+        attempt.send(b"behind it")
+
+    def request(tx):
+        tx.send(b"request", destination="email", sender="orders", properties={"is_effect": True})
+        tx.send(b"event", sender="orders")
+
+    world.retry_at_once()
+    before = world.start(handler, mailer=Mailer(Raise("later")))
+    before.handle("handler").wait()
+    before.stop().wait()
+
+    renamed = world.start(handler, publish=True, mailers={"mail": Mailer()})
+    renamed.handle("handler").wait()
+    renamed.transaction(request).wait()
+    world.sql("""SELECT idem_enqueue_text('orders', 'email', 'SQL',
+                                          '{"$idem_send": {"idempotency_key": "receipt 7"}}')""")
+    world.age("1 day")
+    eventually(lambda: len(world.unsent("id")), 4)
+    expect([each.text for each in renamed.published], ["event"])
+    expect(world.value("SELECT count(*) FROM idem_attention WHERE reason = 'unsent'"), 3)
+
+    mailer = Mailer()
+    world.start(relay=True, mailer=mailer)
+    eventually(lambda: world.backlog("unsent"), 0)
+    expect(mailer.called(), ["SQL", "handler", "request"])
+    expect([each.text for each in renamed.published], ["event", "behind it"])
+    require("receipt 7" in [each.idempotency_key for each in mailer.calls], "the key was lost")
+
+
+@scenario(since="1.6", only=PORTED, any_runtime=True)
+def the_answer_of_the_provider_stays(world):
+    def wait_for_a_try():
+        tries = world.unsent("coalesce(tries, 0)")
+        world.age("90 min")
+        wait_until(lambda: all(count > tries[name] for name, count in world.unsent(
+            "CASE WHEN taken THEN 0 ELSE coalesce(tries, 0) END").items()))
+
+    answers = {"a": "no such user", "b": "no such user", "c": "timed out after DATA"}
+    mailer = Mailer({name: Raise(text=text) for name, text in answers.items()}, lease=2 * 3600,
+                    was_done={})
+    runner = start(world, mailer)
+    finish(map(runner.handle, answers))
+    errors = world.unsent("error")
+    for name, error in errors.items():
+        require(answers[name] in error and key_of(name) in error, f"an unclear error: {error}")
+    for _ in ("the attempt's lease is running", "the provider cannot tell"):
+        wait_for_a_try()
+        finish(map(runner.handle, answers))
+        expect(world.unsent("error"), errors)
+    causes = world.unsent("cause")
+    require(causes["a"] == causes["b"] != causes["c"], f"wrong causes: {causes}")
+    expect((mailer.called(), len(mailer.questions) >= 3), (sorted(answers), True))
+
+
+@scenario(since="1.6", only=PORTED, any_edition=True, any_runtime=True)
+def an_effect_can_say_when_to_try_again(world):
+    def wait_for_hours(hours):
+        eventually(lambda: world.unsent("round(extract(epoch FROM due_at - now()) / 3600)"),
+                   {"a": hours})
+
+    world.retry_at_once()
+    refusals = {"a": Raise("later", after=2 * 3600)}
+    mailer = Mailer(refusals)
+    runner = start(world, mailer)
+    for _ in ("first", "duplicate"):
+        runner.handle("a").wait()
+        wait_for_hours(2)
+    refusals["a"] = Raise("later", after=3 * 3600)
+    world.age("2 hours")
+    wait_for_hours(3)
+    expect(mailer.called(), ["a", "a"])
+
+
+@scenario(since="1.6", only=PORTED, any_edition=True)
+def an_effect_keeps_to_its_concurrency(world):
+    gate, names = Gate(), [f"m{number}" for number in range(6)]
+    mailer = Mailer(gate, concurrency=2, lease=600)
+    runner = start(world, mailer, slots=1)
+    finish(map(runner.handle, names))
+    gate.wait_for(2)
+    lease_end = world.value("SELECT max(leased_until) FROM idem_outbox")
+    wait_until(lambda: world.value("SELECT max(leased_until) FROM idem_outbox") > lease_end)
+    # After a crash, only these two would be unknown.
+    expect((len(gate.arrived), world.value("SELECT sum(tries) FROM idem_outbox")), (2, 2))
+    expect([record(world, name) for name in names].count("in_progress"), 2)
+    gate.open()
+    eventually(mailer.called, names)
+
+
+@scenario(since="1.6", only=PORTED, any_edition=True)
+def an_effect_keeps_to_its_rate(world):
+    def handler(attempt):
+        attempt.send(attempt.id.encode(), destination=attempt.id.split()[0])
+
+    times = []
+    email, rare = Mailer(lambda _: times.append(time.monotonic()), per_second=2), Mailer(
+        per_second=0.001)
+    runner = world.start(handler, mailers={"email": email, "rare": rare}, slots=1)
+    started = time.monotonic()
+    finish(runner.handle(f"{name} {number}") for name in ("rare", "email") for number in range(7))
+    eventually(lambda: list(world.unsent("coalesce(tries, 0)").values()), [0] * 6)
+    expect((len(times), len(rare.calls)), (7, 1))
+    for number, moment in enumerate(times):
+        require(moment >= started + number // 2, f"call {number + 1} came too early")

@@ -87,3 +87,18 @@ def relays_get_past_bad_messages_and_outages(world):
     world.sql("SELECT idem_claim('by SQL', 'orders'); SELECT idem_send('out', 'by SQL')")
     wait_until(lambda: "by SQL" in texts(first))
     eventually(lambda: (first.status(), second.status()), ("ready", "stopped"))
+
+
+@scenario(since="1.6", only=("python", "asyncio"), adapters=True, any_edition=True)
+def a_request_sends_in_one_statement(world):
+    def request(tx):
+        tx.sql("SELECT 'before'")
+        tx.send(sender="web")
+        tx.sql("SELECT 'after'")
+
+    world.sql("ALTER ROLE app SET log_statement = 'all'")
+    process = world.create()
+    for _ in ("finds the inbox", "knows it"):
+        process.transaction(request).wait()
+    statements = world.server.log.read_text().rpartition("'before'")[2].partition("'after'")[0]
+    expect((statements.count("LOG:") - 1, world.backlog("unsent")), (1, 2))

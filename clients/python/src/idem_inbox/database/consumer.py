@@ -13,11 +13,15 @@ INBOXES = """
     WHERE p.proname = 'idem_version' AND p.pronargs = 0 AND n.nspname !~ '^pg_temp_'"""
 
 
+def check_name(name: str) -> None:
+    """The database would reject these as invalid data, which looks like a bad message."""
+    if not 0 < len(name.encode()) <= 1024 or "\0" in name:
+        raise ValueError("consumer must have 1 to 1024 bytes, and no NUL")
+
+
 class Consumer:
     def __init__(self, name: str, schema: str | None, fingerprint: str) -> None:
-        # The database would reject these as invalid data, which looks like a bad message.
-        if not 0 < len(name.encode()) <= 1024 or "\0" in name:
-            raise ValueError("consumer must have 1 to 1024 bytes, and no NUL")
+        check_name(name)
         self.name = name
         self._fingerprint = fingerprint
         self.use_schema(schema)

@@ -59,7 +59,7 @@ class Driver(ABC):
         return await self.transact(work, late)
 
     async def begin(self, loan: Any, sql: str, *values: str | bytes | None) -> Rows:
-        """Runs the transaction's first statement, which returns one row of text."""
+        """Runs the transaction's first statement, which returns at most one row of text."""
         return await self.query(loan.tx, sql, *values)
 
     @abstractmethod

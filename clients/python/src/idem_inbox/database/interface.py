@@ -18,7 +18,7 @@ class Adapter(Protocol):
 
 
 class Database(Protocol):
-    """What the outbox needs of an inbox's or a runner's transactions."""
+    """What an Inbox's outbox needs of its transactions."""
 
     async def run(self, work: Callable[[Any], Awaitable[T]]) -> T:
         """Commits work that has no handler."""

@@ -87,7 +87,7 @@ class PipelinedTransaction:
         except Exception:
             pgconn.finish()
             raise
-        if (status := row.status) != ExecStatus.TUPLES_OK:
+        if (status := row.status) not in (ExecStatus.TUPLES_OK, ExecStatus.COMMAND_OK):
             raise self._error(begun if status == ExecStatus.PIPELINE_ABORTED else row)
         return [[self._decode(row.get_value(0, column)) for column in range(row.nfields)]]
 

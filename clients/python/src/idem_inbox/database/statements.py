@@ -106,14 +106,28 @@ class Statements:
                             "(%s::text, %s::int, %s::interval, %s::interval) o")
         self.unsent_fail = f"SELECT {s}idem_unsent_fail(%s::text::uuid, %s::text, %s::bool)"
         self.sent = f"SELECT {s}idem_sent(%s::text[]::uuid[])"
+        self.unsent_of_claim = (
+            f"SELECT {outgoing}, date_part('epoch', clock_timestamp() - o.stored_at)"
+            f" FROM {s}idem_unsent_ready({key}) o")
+        self.complete_effect = (f"SELECT {s}idem_complete({key}, attempt => %s::int),"
+                                f" {s}idem_sent(ARRAY[%s::text::uuid])")
+        # One take for each room: an effect's, or with NULL the broker's.
         self.unsent_lease = (
-            "SELECT id::text, destination, body, headers::text, ordering_key, try, failures FROM"
-            f" {s}idem_unsent_lease(%s::text, %s::int, '0', %s::interval, %s::bigint, %s::text[])")
-        tries = "%s::text, %s::text[]::uuid[], %s::int[]"
-        self.unsent_renew = f"SELECT {s}idem_unsent_renew({tries}, %s::interval)::text"
-        self.unsent_release = f"SELECT {s}idem_unsent_release({tries})"
-        self.unsent_report = (f"SELECT {s}idem_unsent_report"
-                              "(%s::text, %s::text::uuid, %s::int, %s::text, %s::bool)")
+            "SELECT r.effect, o.id::text, o.try, o.failures, o.message_id, o.destination, o.body,"
+            " o.headers::text, o.ordering_key IS NOT NULL, o.error"
+            " FROM unnest(%s::text[], %s::int[], %s::int8[]) r (effect, how_many, max_bytes),"
+            f" {s}idem_unsent_lease(%s::text, r.how_many, %s::interval, %s::interval, r.max_bytes,"
+            " CASE WHEN r.effect IS NULL THEN %s::text[] ELSE ARRAY[r.effect] END,"
+            " CASE WHEN r.effect IS NULL THEN %s::text[] END, r.effect IS NOT NULL) o"
+            " ORDER BY o.stored_at")
+        tries = "%s::text[]::uuid[], %s::int[]"
+        self.unsent_renew = (f"SELECT unnest({s}idem_unsent_renew(%s::text, {tries},"
+                             " %s::interval))::text")
+        self.unsent_release = f"SELECT {s}idem_unsent_release(%s::text, {tries})"
+        self.unsent_report = (
+            f"SELECT {s}idem_unsent_report(%s::text, id, try, reason, retry, after)"
+            f" FROM unnest({tries}, %s::text[], %s::bool[], %s::text[]::interval[])"
+            " f (id, try, reason, retry, after) ORDER BY id")
         self.unsent_age = f"SELECT date_part('epoch', {s}idem_unsent_age(%s::text))"
 
     def content(self, message: Message | Position) -> bytes | None:

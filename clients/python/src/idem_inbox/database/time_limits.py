@@ -19,7 +19,8 @@ class Job:
     canceller: Canceller  # of the loan's connection
     value: Any = None
     error: Exception | None = None
-    has_sent = has_reached_commit = is_abandoned = is_done = False
+    has_sent = has_sent_keyed = False  # a message without an ordering key, and one with it
+    has_reached_commit = is_abandoned = is_done = False
 
     async def run(self, work: Callable[[], Awaitable[object]]) -> bool:
         """Returns whether it ended in time. It has a context of its own."""
@@ -105,12 +106,6 @@ class TimeLimits:
             return await call()
         finally:
             self._driver.end_callback()
-
-    async def publish(self, seconds: float, call: Callable[[], Awaitable[object]]) -> None:
-        if self.is_cut_off:
-            raise RunnerStopped
-        if not await self.run(Job(), partial(self.callback, call), seconds, is_transaction=False):
-            raise TimeoutError(f"no confirmation within {seconds:g} seconds")
 
     def cut_off(self) -> None:
         """Abandons all jobs, at the end of the grace period."""

@@ -36,6 +36,8 @@ FIRST_PAUSE = 0.05
 LONGEST_PAUSE = 1
 LOCK_SECONDS = 0.2  # for which a transaction without a handler waits for a lock at a time
 LOCK_NOT_AVAILABLE = "55P03"
+READ_COMMITTED = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED"
+ALREADY_QUERIED = "25001"
 SETTINGS_SECONDS = 1  # for which claims on a connection repeat the settings of an earlier one
 DROP_SECONDS = 2  # the time limit for dropping the spares
 QUIET_SECONDS = 5  # between two such drops, while no transaction succeeds
@@ -66,6 +68,7 @@ class Transactions:
         self._dropped_at = self._succeeded_at = float("-inf")
         self._is_standby_in_doubt = False
         self.is_stopping = False
+        self.has_high_isolation = False  # by default, for these connections
         self.outages = Outages(log)
 
     def refuse_if_stopping(self) -> None:
@@ -126,10 +129,11 @@ class Transactions:
                 state.settings, state.settings_expire_at = Settings(*chosen), now + SETTINGS_SECONDS
         return str(outcome)
 
-    async def run(self, work: Callable[[Any], Awaitable[T]], is_urgent: bool = True) -> T:
+    async def run(self, work: Callable[[Any], Awaitable[T]], is_urgent: bool = True,
+                  lowers_isolation: bool = False) -> T:
         """Commits work that has no handler, and may be repeated."""
         if not self._is_standby_in_doubt:
-            return await self._run(work, is_urgent)
+            return await self._run(work, is_urgent, lowers_isolation)
         # While the standby is away, a COMMIT that times out still takes effect on the primary.
         # Repeating a take would then use up the tries of letters that never ran.
         try:
@@ -138,14 +142,20 @@ class Transactions:
             if sqlstate(error) not in UNAVAILABLE:
                 raise
         self._is_standby_in_doubt = False
-        return await self._run(work, is_urgent)
+        return await self._run(work, is_urgent, lowers_isolation)
+
+    async def run_read_committed(self, work: Callable[[Any], Awaitable[T]]) -> T:
+        """At a higher level, relays would conflict with each other, and with the senders."""
+        try:
+            return await self.run(work, lowers_isolation=self.has_high_isolation)
+        except Exception as error:
+            if not (self.has_high_isolation and sqlstate(error) == ALREADY_QUERIED):
+                raise
+        self.has_high_isolation = False  # a hook of the application runs a query first
+        return await self.run(work)
 
     async def statement(self, sql: str, *values: object) -> Rows:
         return await self.run(lambda tx: self.query(tx, sql, *values))
-
-    async def if_available(self, function: str, sql: str, *values: object) -> Rows:
-        """A runner refuses an inbox that lacks a function."""
-        return await self.statement(sql, *values)
 
     def query(self, tx: Any, sql: str, *values: object) -> Awaitable[Rows]:
         return self._driver.query(tx, sql, *values)
@@ -157,7 +167,8 @@ class Transactions:
         return await query_in_claim_scope(partial(self._driver.query, tx), self._consumer, scope,
                                           sql, *values)
 
-    async def _run(self, work: Callable[[Any], Awaitable[T]], is_urgent: bool) -> T:
+    async def _run(self, work: Callable[[Any], Awaitable[T]], is_urgent: bool,
+                   lowers_isolation: bool = False) -> T:
         """While all handlers hang, the transactions without a handler share one connection.
 
         So one that meets a lock, as the redelivery of a hanging message does, gives its connection
@@ -168,7 +179,11 @@ class Transactions:
 
         async def limited(loan: Loan) -> T:
             nonlocal lock_wait
-            [[longest, _]] = await self._driver.begin(loan, self._server_limits.without_claim)
+            if lowers_isolation:
+                await self._driver.begin(loan, READ_COMMITTED)
+                [[longest, _]] = await self.query(loan.tx, self._server_limits.without_claim)
+            else:
+                [[longest, _]] = await self._driver.begin(loan, self._server_limits.without_claim)
             lock_wait = float(longest or "inf")
             return await work(loan.tx)
 

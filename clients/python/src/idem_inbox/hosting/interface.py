@@ -4,6 +4,7 @@ from functools import cached_property
 from typing import Self
 
 from ..messages.types import Outgoing
+from ..outbox.destinations import OutboxMetrics
 from ..runtime.threads import run_blocking
 from .service import Service
 from .status import Status
@@ -17,16 +18,21 @@ class Hosted:
     # Unlike an attribute or a plain property, this gives way to a subclass's own of the same name.
     @cached_property
     def publish_timeout(self) -> float:
-        return self._lifecycle.outbox.timeout
+        return self._lifecycle.destinations.timeout
 
     def status(self) -> Status:
         """For a probe. It does not ask the database."""
         return self._lifecycle.status()
 
+    def outbox_metrics(self) -> OutboxMetrics:
+        """For monitoring. It does not ask the database."""
+        service = self._lifecycle
+        return service.destinations.metrics(service.dispatcher.oldest_unsent_seconds)
+
     def set_default_publisher(self, publish: Callable[[Outgoing], object]) -> None:
         """For a source: publishes outgoing messages, unless the publish option does."""
-        if self._lifecycle.outbox.publish is None:
-            self._lifecycle.outbox.publish = publish
+        if self._lifecycle.destinations.publish is None:
+            self._lifecycle.destinations.publish = publish
 
     def report_source_waiting(self, name: str = "") -> None:
         """For a source that has not subscribed yet. The name tells several sources apart."""

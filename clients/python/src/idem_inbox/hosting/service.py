@@ -1,10 +1,11 @@
-"""Builds, starts and stops what a runner and a relay both have: connections and an outbox."""
+"""Builds, starts and stops what a runner and a relay both have: connections and a dispatcher."""
 import os
 import threading
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 
 from ..database.consumer import Consumer
 from ..database.driver import Driver
@@ -14,9 +15,9 @@ from ..database.transactions import Transactions
 from ..messages.errors import RunnerStopped, UsageError
 from ..messages.events import CauseLog, Event
 from ..messages.types import Outgoing
-from ..outbox.effects import Effects, EffectsOption, checked_effects
-from ..outbox.outbox import Outbox
-from ..outbox.overlapping_sweep import OverlappingSweep
+from ..outbox.destinations import Destinations
+from ..outbox.dispatcher import Dispatcher
+from ..outbox.effects import Effects, EffectsOption, check_concurrency, checked_effects
 from ..runtime.interface import Activities
 from . import startup
 from .status import Sources, Status
@@ -32,10 +33,12 @@ class ServiceOptions:
     publish: Callable[[Outgoing], object] | None
     publish_timeout: float
     effects: EffectsOption | None
+    publish_concurrency: int | None
 
     def __post_init__(self) -> None:
         if not 0.001 <= self.time_limit < 1e6 or not 0 <= self.grace < 1e6:
             raise ValueError("time_limit must be positive, grace not negative, and both finite")
+        check_concurrency("publish_concurrency", self.publish_concurrency)
 
 
 class Service(ABC):
@@ -50,7 +53,6 @@ class Service(ABC):
         self._first_start = threading.Lock()
         self._is_started = self._starts_in_background = False
         self._refusal: str | None = None  # why the start in the background has ended
-        self._stop_requested = runtime.signal()
 
         self.log = CauseLog(consumer.name)
         self.sources = Sources(self.log)
@@ -59,12 +61,11 @@ class Service(ABC):
         self._transactions = Transactions(consumer.name, driver, self._limits, self.log,
                                           connections=connections, time_limit=options.time_limit)
         self._effects = Effects(checked_effects(options.effects or {}, runtime.is_async), consumer,
-                                runtime, self._transactions, self._limits, self._activities,
-                                self.log)
-        self.outbox = Outbox(consumer, self._transactions, runtime, options.publish,
-                             options.publish_timeout, self._limits.publish, self._effects)
-        self._overlapping_sweep = OverlappingSweep(self.outbox, runtime, self._activities,
-                                                   self._transactions.outages, self.log)
+                                runtime, self._transactions, self._limits, self.log)
+        self.destinations = Destinations(consumer.name, runtime, self._limits, self._effects,
+                                         options.publish, options.publish_timeout)
+        self.dispatcher = Dispatcher(consumer, self._transactions, runtime, self._limits,
+                                     self.destinations, self.log, options.publish_concurrency)
 
     async def start(self, wait: bool) -> None:
         self._refuse_fork()
@@ -82,10 +83,11 @@ class Service(ABC):
         if not self._transactions.is_stopping:
             # An effect that is cut off has an unknown outcome, so none begins shortly before.
             self._effects.begin_until = time.monotonic() + self._grace / 2
-        self._transactions.is_stopping = self.outbox.is_stopping = True
+        self._transactions.is_stopping = True
         self._end_loops()
         await self._activities.wait_until_idle(self._grace)
         self._limits.cut_off()
+        self.dispatcher.wake()
         await self._activities.wait_until_idle(CUT_OFF_SECONDS)
         self.log.flush(everything=True)
         self._driver.close()
@@ -108,8 +110,13 @@ class Service(ABC):
     @abstractmethod
     def _begin_loops(self, inbox: startup.InboxFacts) -> None: ...
 
+    def _begin_dispatcher(self, inbox: startup.InboxFacts, is_relay: bool,
+                          poll_seconds: float) -> None:
+        self._activities.spawn(partial(self.dispatcher.run, has_leases=inbox.has_leases,
+                                       is_relay=is_relay, poll_seconds=poll_seconds))
+
     def _end_loops(self) -> None:
-        self._stop_requested.set()
+        self.dispatcher.wake()
 
     def _count_abandoned(self) -> int:
         return self._effects.count_abandoned()
@@ -120,6 +127,10 @@ class Service(ABC):
             consumer.use_schema(await startup.find_schema(transactions, consumer.schema))
         await startup.probe(transactions, consumer)
         inbox = await startup.read_facts(transactions, consumer)
+        if self._effects.limits and not inbox.has_leases:
+            raise UsageError("an effect's concurrency and per_second need version 1.6 of the inbox;"
+                             " run ALTER EXTENSION idem_inbox UPDATE, or install() for the portable"
+                             " edition")
         if inbox.is_portable:
             await startup.register(transactions, consumer)
         return inbox
@@ -127,6 +138,7 @@ class Service(ABC):
     async def _try_to_start(self) -> None:
         self.log.flush()
         inbox = await self._check_database()
+        self._transactions.has_high_isolation = inbox.has_high_isolation
         self._transactions.refuse_if_stopping()
         self._is_started, self._refusal = True, None
         if self._first_start.acquire(blocking=False):
@@ -157,10 +169,3 @@ class Service(ABC):
         """A child lacks the runner's threads, and would mix its transactions with the parent's."""
         if self._fork.has_inherited:
             raise UsageError("open the pool and start the runner after the fork")
-
-    async def _repeat(self, sweep: Callable[[], Awaitable[None]], seconds: float) -> None:
-        while not self._transactions.is_stopping:
-            self.log.flush()
-            with self.log.catching(Event.SWEEPING_FAILED):
-                await sweep()
-            await self._stop_requested.wait(seconds)

@@ -17,7 +17,12 @@ FACTS = """
            has_language_privilege('plpgsql', 'USAGE') AND (
                SELECT bool_and(has_function_privilege(oid, 'EXECUTE')) FROM pg_proc
                WHERE proname = 'pg_logical_emit_message' AND proargtypes[2] = 'text'::regtype
-                 AND pronamespace = 'pg_catalog'::regnamespace)
+                 AND pronamespace = 'pg_catalog'::regnamespace),
+           (SELECT count(*) = 5 FROM pg_proc
+            WHERE pronamespace = n.oid AND has_function_privilege(oid, 'EXECUTE')
+              AND proname IN ('idem_unsent_lease', 'idem_unsent_renew', 'idem_unsent_release',
+                              'idem_unsent_report', 'idem_unsent_age')),
+           current_setting('transaction_isolation') IN ('repeatable read', 'serializable')
     FROM pg_namespace n WHERE n.nspname = %s::text"""
 
 HAS_CITUS = "SELECT 1 WHERE to_regclass('pg_catalog.pg_dist_local_group') IS NOT NULL"
@@ -36,6 +41,8 @@ class InboxFacts(NamedTuple):
     database: str  # with its server's address
     has_standby: bool  # a synchronous one
     may_await_standby: bool  # whether the role may run AWAIT_STANDBY
+    has_leases: bool  # whether it may lease outgoing messages, which needs 1.6
+    has_high_isolation: bool
 
 
 class ProbeSucceeded(Exception):

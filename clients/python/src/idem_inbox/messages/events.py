@@ -11,7 +11,7 @@ from enum import Enum
 from .error_text import describe
 from .errors import NO_COMMIT, RunnerStopped, sqlstate
 from .log import log, remedy
-from .types import Message, Result, label_of
+from .types import Message, label_of
 
 REPEAT_SECONDS = 60
 MOST_CAUSES = 100
@@ -22,7 +22,6 @@ class Event(Enum):
     WAITING_FOR_BROKER = "waiting for the broker"
     CONNECTION_DROPPED = "dropped a database connection"
     RETRYING_FAILED = "retrying failed"
-    SWEEPING_FAILED = "sweeping failed"
     PUBLISHING_FAILED = "publishing failed"
     OBSERVE_FAILED = "observe failed"
     LEASE_NOT_RENEWED = "could not renew an effect's lease"
@@ -97,10 +96,6 @@ class CauseLog:
                 return
             self._causes[key] = Cause(event.level, time.monotonic())
         log.log(event.level, "consumer %a: %s", self._consumer, text, exc_info=error)
-
-    def report_unpublished(self, failure: Result, sender: Message) -> None:
-        event = Event.OUTGOING_PARKED if failure.verdict == "ack" else Event.NOT_PUBLISHED
-        self.report(event, failure.error, sender)
 
     def announce(self, event: Event) -> None:
         """Logs a change of state, which is never merely counted."""

@@ -3,10 +3,12 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Any
+from uuid import UUID
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 MILLISECOND = timedelta(milliseconds=1)
-TEXTS = {"routing_key", "exchange", "type", "content_type", "correlation_id", "reply_to", "topic"}
+TEXTS = {"routing_key", "exchange", "type", "content_type", "correlation_id", "reply_to", "topic",
+         "ordering_key"}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -15,6 +17,10 @@ class Properties:
 
     Handlers and publishers get the timestamp in UTC, to the millisecond, and the key as bytes.
     repeated_headers has all values of each header that occurs more than once.
+
+    These two are only for outgoing messages:
+    ordering_key: a sender's messages with the same one leave in order. Publishers get it as text.
+    is_effect: the message waits for a process that has this effect, and never goes to a broker.
     """
 
     routing_key: str | None = None
@@ -29,6 +35,8 @@ class Properties:
     offset: int | None = None
     key: bytes | str | None = None
     repeated_headers: Mapping[str, Sequence[Any]] | None = None
+    ordering_key: str | UUID | int | None = None
+    is_effect: bool | None = None
 
 
 NO_PROPERTIES = Properties()
@@ -67,8 +75,8 @@ def read_member(name: str, stored: object) -> Any:
             return EPOCH + stored * MILLISECOND
         except OverflowError:
             return None
-    if name == "key" and isinstance(stored, bytes):
-        return stored
+    if name == "key" and isinstance(stored, bytes | str):  # text, if SQL has stored it
+        return stored.encode() if isinstance(stored, str) else stored
     if name == "repeated_headers" and isinstance(stored, Mapping):
         return stored if all(isinstance(each, list | tuple) for each in stored.values()) else None
     return None

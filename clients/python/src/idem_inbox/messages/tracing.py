@@ -1,14 +1,14 @@
 """Continues a message's W3C trace, if the application has imported OpenTelemetry's API."""
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from importlib import import_module
-from typing import Any
+from typing import Any, cast
 
 from .envelope import Envelope
 from .error_text import describe
 from .headers import decode
-from .types import label_of
+from .types import Outgoing, label_of
 
 API = "opentelemetry.trace"
 HEADERS = ("traceparent", "tracestate")
@@ -17,22 +17,43 @@ NO_SPAN = nullcontext()
 
 def consumer_span(consumer: str, envelope: Envelope) -> AbstractContextManager[Any]:
     """Encloses one try. It yields None without OpenTelemetry."""
-    return _span(consumer, envelope) if API in sys.modules else NO_SPAN
+    if API not in sys.modules:
+        return NO_SPAN
+    return _span("idem_inbox.try", "CONSUMER", _trace_headers(decode(envelope.headers)), {
+        "idem_inbox.consumer": consumer, "idem_inbox.try_number": envelope.try_number,
+        "messaging.message.id": label_of(envelope.message)})
+
+
+def producer_span(sender: str, outgoing: Outgoing) -> AbstractContextManager[Any]:
+    """Encloses a publish or an effect, so that the libraries that it uses continue its trace."""
+    if API not in sys.modules or not (headers := _trace_headers(outgoing.headers)):
+        return NO_SPAN
+    return _span("idem_inbox.send", "PRODUCER", headers, {
+        "idem_inbox.consumer": sender, "messaging.message.id": outgoing.id,
+        "messaging.destination.name": outgoing.destination})
+
+
+def unsampled() -> AbstractContextManager[Any]:
+    """Encloses a poll. The usual samplers follow the parent, so its statements leave no spans."""
+    if API not in sys.modules:
+        return NO_SPAN
+    trace = import_module(API)
+    return cast(AbstractContextManager[Any], trace.use_span(
+        trace.NonRecordingSpan(trace.SpanContext(trace_id=1, span_id=1, is_remote=False))))
 
 
 @contextmanager
-def _span(consumer: str, envelope: Envelope) -> Iterator[Any]:
+def _span(name: str, kind: str, headers: Mapping[str, str],
+          attributes: Mapping[str, object]) -> Iterator[Any]:
     trace = import_module(API)
-    sender = trace.get_current_span(_propagator().extract(_trace_headers(envelope)))
+    sender = trace.get_current_span(_propagator().extract(headers))
     remote, local = sender.get_span_context(), trace.get_current_span().get_span_context()
     # The observe hook, or a broker's instrumentation, may have continued the trace already.
     parent = None
     if remote.is_valid and remote.trace_id != local.trace_id:
         parent = trace.set_span_in_context(sender)
-    attributes = {"idem_inbox.consumer": consumer, "idem_inbox.try_number": envelope.try_number,
-                  "messaging.message.id": label_of(envelope.message)}
     with trace.get_tracer("IdemInbox").start_as_current_span(
-            "idem_inbox.try", parent, trace.SpanKind.CONSUMER, attributes) as span:
+            name, parent, trace.SpanKind[kind], attributes) as span:
         yield span
 
 
@@ -45,8 +66,7 @@ def _propagator() -> Any:
     return import_module(f"{API}.propagation.tracecontext").TraceContextTextMapPropagator()
 
 
-def _trace_headers(envelope: Envelope) -> dict[str, str]:
-    headers = decode(envelope.headers)
+def _trace_headers(headers: object) -> dict[str, str]:
     if not isinstance(headers, dict):  # a lone header named $idem_bytes
         return {}
     return {name.lower(): value.decode("latin-1") if isinstance(value, bytes) else str(value)

@@ -1,135 +1,252 @@
-"""Keeps many of a sender's queues in flight, with one message each."""
+"""Keeps many of a sender's queues in flight, with one message each.
+
+Only the loop in run() uses the database and the rooms. Whatever ends while it waits for the
+database is recorded together in its next round, so batches grow with the load.
+"""
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
 from functools import partial
 
 from ..database.consumer import Consumer
-from ..database.statements import interval
+from ..database.time_limits import TimeLimits
 from ..database.transactions import Transactions
-from ..messages.error_text import describe
-from ..messages.errors import InvalidMessage, RunnerStopped
+from ..messages import tracing
+from ..messages.errors import RunnerStopped
 from ..messages.events import CauseLog, Event
-from ..messages.types import Message, Outgoing
-from ..runtime.interface import Runtime
+from ..messages.types import Outgoing
+from ..runtime.interface import Runtime, Signal
+from ..runtime.permits import Permits
+from ..runtime.tasks import start_task
 from . import stored_form
+from .destinations import Broker, Destinations
+from .failures import failure_of, log_failure
+from .leases import LEASE_SECONDS, Answer, Lease, LeaseStore, OlderLeaseStore, Round, Take
+from .rooms import MOST_IN_TURN, Room
 
-MOST_BYTES = 16 * 2**20  # in flight; a take can exceed it by one message
-LEASE_SECONDS = 15
 RENEW_SECONDS = 5
+AGE_SECONDS = 5  # between two measurements of the oldest message's age
 QUICK_POLL_SECONDS = 0.04
-SLOW_POLL_SECONDS = 0.5
 RECENT_SECONDS = 30  # after a message, polls stay quick for this long
+PATIENCE_SECONDS = 0.5
+# How many keyed messages the application's publish function gets at once, by default.
+KEYED_IN_THREADS, KEYED_IN_TASKS = 100, 500
 # A message may itself be what breaks the connection, so later losses count as its failures.
 MOST_RELEASES = 3
 
 
-@dataclass(eq=False)
-class Lease:
-    id: str
-    try_number: int
-    releases: int
-    size: int
-    renewed_at: float
-
-
 class Dispatcher:
-    """Only run() uses the database. What ends while it waits for an answer forms the next batch."""
-
     def __init__(self, sender: Consumer, transactions: Transactions, runtime: Runtime,
-                 log: CauseLog, *, publish: Callable[[Outgoing], Awaitable[object]],
-                 is_connected: Callable[[], bool], destinations: Sequence[str] | None,
-                 concurrency: int) -> None:
+                 limits: TimeLimits, destinations: Destinations, log: CauseLog,
+                 publish_concurrency: int | None) -> None:
         self._sender = sender
         self._transactions = transactions
         self._runtime = runtime
+        self._limits = limits
+        self._destinations = destinations
         self._log = log
-        self._publish = publish
-        self._is_connected = is_connected
-        self._destinations = None if destinations is None else list(destinations)
-        self._concurrency = concurrency
-        self._leases: set[Lease] = set()  # until the database knows how they have ended
-        self._confirmed: deque[Lease] = deque()
-        self._interrupted: deque[Lease] = deque()
-        self._failed: deque[tuple[Lease, Exception]] = deque()
-        self._one_ended = runtime.signal()
-        self._taken_at = time.monotonic()
-        self.published = self.failures = 0
+        self._publish_concurrency = publish_concurrency
+        self._rooms: dict[str | None, Room] = {}
+        self._room_of: dict[Lease, Room] = {}  # until the loop has seen it end
+        self._open: dict[Lease, Signal | None] = {}  # until it ends; with what waits for that
+        self._ended: deque[tuple[Lease, Exception | None]] = deque()
+        self._turn = Permits(1, runtime.signal)
+        self._woken = runtime.signal()
+        self._taken_at = self._measured_at = self._watched_at = float("-inf")
+        self.only_destinations: Sequence[str] | None = None  # for the relay command
+        self.oldest_unsent_seconds: float | None = None
 
-    async def run(self) -> None:
-        """Returns when the service is stopping and nothing is in flight."""
-        while self._leases or not self._transactions.is_stopping:
+    def wake(self) -> None:
+        self._woken.set()
+
+    async def run(self, *, has_leases: bool, is_relay: bool, poll_seconds: float) -> None:
+        """Returns when the service is stopping, and nothing is left to record."""
+        effects, timeout = self._destinations.effects.by_name, self._destinations.timeout
+        # A runner's younger messages may still be on their way from their own slots.
+        older_than = 0 if is_relay else 2 * timeout
+        self._patience = PATIENCE_SECONDS if is_relay or effects else float("inf")
+        self._store: LeaseStore | OlderLeaseStore = (
+            LeaseStore(self._sender, self._transactions, older_than, list(effects),
+                       self.only_destinations) if has_leases
+            else OlderLeaseStore(self._sender, self._transactions, older_than, timeout))
+        asked = Round()
+        while self._room_of or asked.has_outcomes() or not self._transactions.is_stopping:
             self._log.flush()
-            pause = SLOW_POLL_SECONDS
-            with (self._log.catching(Event.WAITING_FOR_DATABASE),
-                  self._transactions.outages.polling(self)):
-                await self._settle()
-                await self._renew()
-                if self._is_connected() and not self._transactions.is_stopping:
-                    await self._take()
+            is_last = self._limits.is_cut_off
+            # If a take is what keeps failing, it must not keep outcomes from being recorded.
+            may_take = not (asked.has_outcomes() or self._transactions.is_stopping)
+            self._watch(asked)
+            self._collect(asked)
+            self._open_rooms(has_leases)
+            asked.takes = self._reserve() if may_take else []
+            pause = poll_seconds
+            with self._log.catching(Event.WAITING_FOR_DATABASE):
+                await self._exchange(asked)
+                asked = Round()
                 if time.monotonic() < self._taken_at + RECENT_SECONDS:
-                    pause = QUICK_POLL_SECONDS
-            await self._one_ended.wait(pause)
+                    pause = min(pause, QUICK_POLL_SECONDS)
+            if is_last:
+                return
+            await self._woken.wait(pause)
 
-    async def _take(self) -> None:
-        room = self._concurrency - len(self._leases)
-        free_bytes = MOST_BYTES - sum(lease.size for lease in self._leases)
-        if room <= 0 or free_bytes <= 0:
+    def _open_rooms(self, has_leases: bool) -> None:
+        """A source may set the publisher after the start."""
+        destinations, rooms = self._destinations, self._rooms
+        if None in rooms or not destinations.can_deliver():
             return
-        asked_at = time.monotonic()
-        rows = await self._transactions.statement(
-            self._sender.sql.unsent_lease, self._sender.name, room, interval(LEASE_SECONDS),
-            free_bytes, self._destinations)
-        for new_id, destination, body, headers, key, try_number, failures in rows:
-            lease = Lease(new_id, try_number, releases=try_number - 1 - failures,
-                          size=len(body or b"") + len(headers or ""), renewed_at=asked_at)
-            self._leases.add(lease)
-            self._taken_at = asked_at
-            decode = partial(stored_form.to_ordered, new_id, destination, body, headers, key)
-            self._runtime.spawn(partial(self._try, lease, decode))
+        room = partial(Room, patience=self._patience)
+        if not has_leases:  # leases are not renewed, so none may wait for long
+            size = MOST_IN_TURN if self._patience == PATIENCE_SECONDS else 1
+            rooms[None] = room(None, size, takes_turns=True)
+            return
+        for name in destinations.effects.by_name:
+            if name not in rooms:
+                limit = destinations.effects.limits.get(name)
+                rooms[name] = room(name, limit.concurrency if limit else MOST_IN_TURN,
+                                   takes_turns=limit is None, limit=limit)
+        if packaged := destinations.packaged:
+            size = self._publish_concurrency or packaged.broker.concurrency
+            rooms[None] = room(None, size, takes_turns=False)
+        elif destinations.publish:
+            size = KEYED_IN_TASKS if self._runtime.is_async else KEYED_IN_THREADS
+            rooms[None] = room(None, self._publish_concurrency or size,
+                               takes_turns=self._publish_concurrency is None)
 
-    async def _try(self, lease: Lease, decode: Callable[[], Outgoing]) -> None:
+    def _reserve(self) -> list[Take]:
+        takes = []
+        for effect, room in self._rooms.items():
+            is_closed = effect is None and self._destinations.is_broker_away()
+            if not is_closed and (count := room.reserve()):
+                takes.append(Take(effect, count, room.free_bytes))
+        return takes
+
+    async def _exchange(self, asked: Round) -> None:
+        now, answer = time.monotonic(), Answer()
+        asked.measures_age = bool(self._rooms and now > self._measured_at + AGE_SECONDS
+                                  and not self._transactions.is_stopping)
+        if not (asked.has_outcomes() or asked.renewing or asked.takes or asked.measures_age):
+            return
         try:
-            await self._publish(decode())
-        except RunnerStopped:
-            self._interrupted.append(lease)
-        except Exception as error:
-            if self._is_connected() or lease.releases >= MOST_RELEASES:
-                self._failed.append((lease, error))
+            with self._transactions.outages.polling(self), tracing.unsampled():
+                answer = await self._store.exchange(asked)
+        finally:
+            for take in asked.takes:
+                self._admit(take, answer.taken.get(take.effect, []), now)
+        for lease in asked.renewing:
+            lease.renewed_at, lease.is_lost = now, lease.id in answer.lost
+        if asked.measures_age:
+            self._measured_at, self.oldest_unsent_seconds = now, answer.oldest_unsent_seconds
+
+    def _admit(self, take: Take, leases: list[Lease], asked_at: float) -> None:
+        room = self._rooms[take.effect]
+        for lease in leases:
+            lease.size = len(lease.body or b"") + len(lease.headers or "")
+            lease.renewed_at = self._taken_at = asked_at
+            self._room_of[lease], self._open[lease] = room, None
+        room.end_take(take.how_many, leases)
+        if len(leases) == take.how_many:  # there may be more
+            self._woken.set()
+
+        at_once, in_turn = [], []
+        for lease in leases:
+            if not room.must_take_turns(lease):
+                at_once.append(lease)
+            elif room.join_turns(lease):
+                in_turn.append(lease)
             else:
-                self._interrupted.append(lease)
+                self._end(lease, RunnerStopped())
+        if in_turn:
+            self._runtime.spawn(partial(self._start_in_turn, in_turn))
+        if at_once and take.effect is None and (packaged := self._destinations.packaged):
+            packaged.loop.call_soon_threadsafe(self._start_in_loop, packaged.broker, at_once)
         else:
-            self._confirmed.append(lease)
-        self._one_ended.set()
+            for lease in at_once:
+                self._start(lease, self._woken)
 
-    async def _settle(self) -> None:
-        """An outcome stays in its list until it is stored, so an outage repeats no message."""
-        sql, run = self._sender.sql, self._transactions.statement
-        if batch := list(self._confirmed):
-            await run(sql.sent, [lease.id for lease in batch])
-            self._leases.difference_update(self._confirmed.popleft() for _ in batch)
-            self.published += len(batch)
-        if batch := list(self._interrupted):
-            await run(sql.unsent_release, self._sender.name, *_ids_and_tries(batch))
-            self._leases.difference_update(self._interrupted.popleft() for _ in batch)
-        for lease, error in list(self._failed):
-            again = not isinstance(error, InvalidMessage)
-            await run(sql.unsent_report, self._sender.name, lease.id, lease.try_number,
-                      describe(error), again)
-            self._failed.popleft()
-            self._leases.remove(lease)
-            self.failures += 1
-            self._log.report(Event.WILL_RETRY if again else Event.PARKED, error, Message(lease.id))
+    async def _start_in_turn(self, leases: list[Lease]) -> None:
+        """They run one after another while that is quick. Then the rest start together."""
+        await self._turn.acquire()
+        try:
+            deadline = time.monotonic() + self._patience
+            for lease in leases:
+                is_stale = time.monotonic() > lease.renewed_at + LEASE_SECONDS - RENEW_SECONDS
+                if is_stale or lease.is_lost or self._transactions.is_stopping:
+                    self._end(lease, RunnerStopped())
+                    continue
+                self._open[lease] = ended = self._runtime.signal()
+                self._start(lease, ended)
+                seconds = max(0, deadline - time.monotonic())
+                await ended.wait(None if seconds == float("inf") else seconds)
+        finally:
+            self._turn.release()
 
-    async def _renew(self) -> None:
-        now = time.monotonic()
-        if batch := [lease for lease in self._leases if now > lease.renewed_at + RENEW_SECONDS]:
-            await self._transactions.statement(self._sender.sql.unsent_renew, self._sender.name,
-                                               *_ids_and_tries(batch), interval(LEASE_SECONDS))
-            for lease in batch:
-                lease.renewed_at = now
+    def _start(self, lease: Lease, ended: Signal) -> None:
+        lease.started_at = time.monotonic()
+        deliver = partial(self._destinations.deliver, job=lease.job)
+        lease.cancel = self._runtime.launch(partial(self._try, lease, deliver), ended,
+                                            is_transaction=False)
 
+    def _start_in_loop(self, broker: Broker, leases: list[Lease]) -> None:
+        """Runs in a packaged publisher's event loop, which may be another thread's."""
+        publish, now = partial(self._destinations.publish_to, broker), time.monotonic()
+        for lease in leases:
+            task = start_task(self._try(lease, publish))
+            lease.cancel = partial(task.get_loop().call_soon_threadsafe, task.cancel)
+            lease.started_at = now
 
-def _ids_and_tries(leases: Sequence[Lease]) -> tuple[list[str], list[int]]:
-    return [lease.id for lease in leases], [lease.try_number for lease in leases]
+    async def _try(self, lease: Lease, deliver: Callable[[Outgoing], Awaitable[object]]) -> bool:
+        was_in_time = await lease.job.run(lambda: deliver(stored_form.to_outgoing(
+            lease.id, lease.destination, lease.body, lease.headers)))
+        self._end(lease, lease.job.error)
+        return was_in_time
+
+    def _end(self, lease: Lease, error: Exception | None) -> None:
+        """Only the first call counts. With RunnerStopped, the lease is given back."""
+        if self._open.pop(lease, False) is False:
+            return
+        if (error and self._room_of[lease].effect is None and self._destinations.is_broker_away()
+                and lease.try_number - 1 - lease.failures < MOST_RELEASES):
+            error = RunnerStopped()
+        self._ended.append((lease, error))
+        self._woken.set()
+
+    def _watch(self, asked: Round) -> None:
+        """Ends the publishes that are overdue, and finds the leases that have to be renewed."""
+        now, is_cut_off = time.monotonic(), self._limits.is_cut_off
+        asked.renewing = []
+        if now < self._watched_at + QUICK_POLL_SECONDS and not is_cut_off:
+            return
+        self._watched_at, timeout = now, self._destinations.timeout
+        for lease, waiting in self._open.copy().items():
+            is_overdue = lease.started_at and now > lease.started_at + timeout
+            if is_overdue:
+                lease.job.is_abandoned = True
+            # An effect that is overdue goes on, because only it can tell its outcome.
+            is_effect = lease.destination in self._destinations.effects.by_name
+            if is_cut_off or (is_overdue and not is_effect):
+                self._end(lease, RunnerStopped() if is_cut_off
+                          else TimeoutError(f"no confirmation within {timeout:g} seconds"))
+                if lease.cancel and not is_effect:
+                    lease.cancel()
+                if waiting:
+                    waiting.set()
+            elif now > lease.renewed_at + RENEW_SECONDS and not lease.is_lost:
+                asked.renewing.append(lease)
+
+    def _collect(self, asked: Round) -> None:
+        """An outcome stays in the round until that has committed, so an outage repeats nothing."""
+        while self._ended:
+            lease, error = self._ended.popleft()
+            self._room_of.pop(lease).leave(lease)
+            lease.body = None
+            if error is None:
+                self._destinations.note_success(lease.destination)
+                if not lease.job.value:  # an effect has deleted its own
+                    asked.confirmed.append(lease.id)
+            elif isinstance(error, RunnerStopped):
+                asked.given_back.append(lease)
+            else:
+                self._destinations.note_failure(lease.destination,
+                                                time.monotonic() - lease.started_at)
+                asked.failed.append((lease, failure_of(error, lease.stored_reason)))
+                log_failure(self._log, error, lease.message_id)

@@ -1,7 +1,5 @@
 """The two-phase record of one outgoing message's effect, and this process's attempt at it."""
 import time
-from collections.abc import Awaitable, Callable
-from typing import Any
 
 from ..database.consumer import Consumer
 from ..database.statements import interval
@@ -55,25 +53,17 @@ class EffectRecord:
         raise RetryLater("the effect was not begun, because commits are too slow for its lease")
 
     async def abandon(self) -> None:
-        await self._settle(
-            lambda tx: self._transactions.query(tx, self._sql.abandon, *self._key, self._attempt))
+        await self._settle(self._sql.abandon)
 
     async def complete(self) -> bool:
         """Deletes the outgoing message too. Returns False if the record has been taken away."""
-        async def work(tx: Any) -> None:
-            await self._transactions.query(tx, self._sql.complete, *self._key, self._attempt)
-            await self._transactions.query(tx, self._sql.sent, [self.outgoing.id])
+        return await self._settle(self._sql.complete_effect, self.outgoing.id)
 
-        if await self._settle(work):
-            return True
-        await self._transactions.statement(self._sql.sent, [self.outgoing.id])
-        return False
-
-    async def _settle(self, work: Callable[[Any], Awaitable[object]]) -> bool:
+    async def _settle(self, sql: str, *values: object) -> bool:
         """Only this process knows the result, so it waits for an outage to end."""
         async def attempt() -> bool:
             try:
-                await self._transactions.run(work)
+                await self._transactions.statement(sql, *self._key, self._attempt, *values)
             except Exception as error:
                 if sqlstate(error) not in TAKEN_AWAY:
                     raise

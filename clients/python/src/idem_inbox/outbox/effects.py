@@ -3,8 +3,8 @@ import inspect
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
-from functools import partial
+from dataclasses import dataclass, field
+from functools import cached_property, partial
 from hashlib import sha256
 from uuid import UUID
 
@@ -16,8 +16,17 @@ from ..messages.errors import InvalidMessage, RetryLater, RunnerStopped, UsageEr
 from ..messages.events import CauseLog, Event
 from ..messages.handling import Handling
 from ..messages.types import Message, Outgoing
-from ..runtime.interface import Activities, Runtime
+from ..runtime.interface import Runtime
 from .effect_record import EffectRecord
+from .limit import Limit
+
+DEFAULT_CONCURRENCY = 32
+MOST_CONCURRENCY = 2000  # by default, RabbitMQ allows a connection 2047 channels
+
+
+def check_concurrency(name: str, value: int | None) -> None:
+    if value is not None and not (isinstance(value, int) and 1 <= value <= MOST_CONCURRENCY):
+        raise ValueError(f"{name} must be an integer from 1 to {MOST_CONCURRENCY}")
 
 
 @dataclass(frozen=True)
@@ -28,17 +37,30 @@ class Effect:
     was_done: tells whether an interrupted attempt succeeded; None means unknown. Without this
         function, an operator decides.
     lease: seconds for which an interrupted attempt may still take effect in the other system.
+    concurrency, per_second: how many calls may run at once, and how many may begin in any second.
+        These limits are shared by all runners and relays that are given this object.
     """
 
     perform: Callable[[Outgoing], object]
     was_done: Callable[[Outgoing], bool | Awaitable[bool | None] | None] | None = None
     lease: float = 60
+    concurrency: int | None = field(default=None, kw_only=True)
+    per_second: float | None = field(default=None, kw_only=True)
 
     def __post_init__(self) -> None:
         if not callable(self.perform) or not (self.was_done is None or callable(self.was_done)):
             raise UsageError("an effect and its was_done must be callable")
         if not 0 < self.lease < 1e6:
             raise ValueError("lease must be positive and finite")
+        check_concurrency("concurrency", self.concurrency)
+        if self.per_second is not None and not 0 < self.per_second < 1e6:
+            raise ValueError("per_second must be positive and finite")
+
+    @cached_property
+    def _limit(self) -> Limit | None:
+        if self.concurrency is None and self.per_second is None:
+            return None
+        return Limit(self.concurrency or DEFAULT_CONCURRENCY, self.per_second)
 
 
 EffectsOption = Mapping[str, Effect | Callable[[Outgoing], object]]
@@ -74,27 +96,44 @@ def next_idempotency_key(handling: Handling, destination: str) -> str:
     return str(UUID(bytes=sha256(name.encode()).digest()[:16]))
 
 
-class EffectInProgress(RuntimeError):
+class EffectRaised(RuntimeError):
+    """The outcome is unknown. The first line of its text, and so its cause, is the answer."""
+
+    UNKNOWN = "\nThe outcome of {} is unknown until the provider or an operator settles it."
+
+    def __init__(self, record: EffectRecord, answer: Exception) -> None:
+        super().__init__(describe(answer) + self.UNKNOWN.format(record.id))
+        self.answer = answer
+
+    @classmethod
+    def is_text(cls, text: str | None) -> bool:
+        return cls.UNKNOWN.partition("{}")[0] in (text or "")
+
+
+class EffectUnsettled(RuntimeError):
+    """This try has not called the effect, because of an earlier attempt."""
+
+
+class EffectInProgress(EffectUnsettled):
     def __init__(self, record: EffectRecord) -> None:
         super().__init__(
             f"an earlier attempt at {record.id} is running, or its lease has not ended")
 
 
 def _unknown(record: EffectRecord, why: str) -> Exception:
-    return RuntimeError(f"the outcome of {record.id} is unknown, so an operator must settle it:"
-                        f" {why}")
+    return EffectUnsettled(f"the outcome of {record.id} is unknown, so an operator must settle it:"
+                           f" {why}")
 
 
 class Effects:
     def __init__(self, by_name: dict[str, Effect], consumer: Consumer, runtime: Runtime,
-                 transactions: Transactions, limits: TimeLimits, activities: Activities,
-                 log: CauseLog) -> None:
+                 transactions: Transactions, limits: TimeLimits, log: CauseLog) -> None:
         self.by_name = by_name
+        self.limits = {name: each._limit for name, each in by_name.items() if each._limit}
         self._consumer = consumer
         self._runtime = runtime
         self._transactions = transactions
-        self._limits = limits
-        self._activities = activities
+        self._time_limits = limits
         self._log = log
         # By record. An outage may end the lease of an attempt that this process knows to be alive.
         self._running: dict[str, Job] = {}
@@ -103,50 +142,26 @@ class Effects:
     def count_abandoned(self) -> int:
         return sum(job.is_abandoned for job in list(self._running.values()))
 
-    async def perform(self, outgoing: Outgoing, seconds: float) -> None:
-        """Returns once the effect has happened, now or earlier.
-
-        An attempt that takes longer goes on, and records its own result.
-        """
+    async def perform(self, outgoing: Outgoing, job: Job) -> bool:
+        """Returns once the effect has happened: whether that was now, which deletes the message."""
         self._require_time()
-        effect, job = self.by_name[outgoing.destination], Job()
+        effect = self.by_name[outgoing.destination]
         record = EffectRecord(self._consumer, self._transactions, outgoing, effect.lease)
         if self._running.setdefault(record.id, job) is not job:
             raise EffectInProgress(record)
-        ended, attempt = self._runtime.signal(), partial(self._run, job, effect, record)
-        self._runtime.launch(partial(job.run, partial(self._activities.run, attempt)), ended,
-                             is_transaction=False)
         try:
-            await self._limits.wait(job, ended, seconds)
+            return await self._attempt(effect, record)
         finally:
-            job.is_abandoned = not job.is_done
-        if job.is_abandoned:
-            raise TimeoutError(f"the effect {outgoing.destination} is still running after"
-                               f" {seconds:g} seconds")
-        if job.error:
-            raise job.error
+            del self._running[record.id]
 
     def _require_time(self) -> None:
         if time.monotonic() >= self.begin_until:
             raise RetryLater("the effect was not begun, because the runner is stopping")
 
-    async def _run(self, job: Job, effect: Effect, record: EffectRecord) -> None:
-        try:
-            await self._attempt(effect, record)
-        except Exception as error:
-            if job.is_abandoned and not isinstance(error, RunnerStopped):
-                self._log.report(Event.PUBLISHING_FAILED, error)
-                await self._transactions.statement(
-                    self._consumer.sql.unsent_fail, record.outgoing.id, describe(error),
-                    not isinstance(error, InvalidMessage))
-            raise
-        finally:
-            del self._running[record.id]
-
-    async def _attempt(self, effect: Effect, record: EffectRecord) -> None:
+    async def _attempt(self, effect: Effect, record: EffectRecord) -> bool:
         outcome = await record.begin()
         if outcome == "duplicate":
-            return
+            return False
         if outcome == "claimed":
             await self._act(effect, record)
         elif outcome != "needs_reconciliation":
@@ -154,8 +169,10 @@ class Effects:
         elif not await self._ask(effect, record):
             await record.extend(record.lease)  # the answer is stale if another has taken over
             await self._act(effect, record)
-        if not await record.complete():
-            self._log.report(Event.EFFECT_OVERTAKEN, None, Message(record.id))
+        if await record.complete():
+            return True
+        self._log.report(Event.EFFECT_OVERTAKEN, None, Message(record.id))
+        return False
 
     async def _act(self, effect: Effect, record: EffectRecord) -> None:
         try:
@@ -165,6 +182,10 @@ class Effects:
         except (RetryLater, InvalidMessage):
             await record.abandon()
             raise
+        except RunnerStopped:
+            raise
+        except Exception as error:
+            raise EffectRaised(record, error) from None
 
     async def _ask(self, effect: Effect, record: EffectRecord) -> bool:
         """Takes an interrupted attempt over. Raises if its outcome remains unknown."""
@@ -186,12 +207,14 @@ class Effects:
 
     async def _call(self, function: Callable[[Outgoing], object], record: EffectRecord) -> object:
         """Renews the lease for as long as the function runs."""
+        if limit := self.limits.get(record.outgoing.destination):
+            limit.note_call(self._running[record.id])
         job, ended = Job(), self._runtime.signal()
-        call = partial(self._limits.callback,
+        call = partial(self._time_limits.callback,
                        partial(self._runtime.call, function, record.outgoing))
         cancel = self._runtime.launch(partial(job.run, call), ended, is_transaction=False)
         try:
-            while not await self._limits.wait(job, ended, record.lease / 3):
+            while not await self._time_limits.wait(job, ended, record.lease / 3):
                 with self._log.catching(Event.LEASE_NOT_RENEWED):
                     await record.extend(record.lease)
         finally:

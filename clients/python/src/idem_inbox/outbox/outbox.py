@@ -1,9 +1,8 @@
-"""Stores what handlers send, and publishes it after the commit or in a sweep."""
+"""An Inbox's outbox: stores what handlers send, and publishes it after the commit or in a sweep."""
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any
 
 from ..database.consumer import Consumer
 from ..database.interface import Database, Rows
@@ -12,12 +11,12 @@ from ..database.time_limits import current_job
 from ..messages.error_text import describe
 from ..messages.errors import InvalidMessage, UsageError, raise_if_no_verdict
 from ..messages.handling import running_handler
+from ..messages.headers import encode_outgoing
 from ..messages.log import log
-from ..messages.properties import Properties
 from ..messages.types import Body, Message, Outgoing, Position, Result, bytes_of, key_of, retry
 from ..runtime.interface import Runtime
 from . import stored_form, unpublished
-from .effects import Effects, next_idempotency_key
+from .destinations import check_timeout, require_confirmation
 
 # Runs a publish, and raises TimeoutError after that many seconds.
 Within = Callable[[float, Callable[[], Awaitable[object]]], Awaitable[object]]
@@ -34,86 +33,44 @@ class Progress:
     failures: dict[str, Result] = field(default_factory=dict)
 
 
-def sequence_of(message_id: str, stream: str | None) -> tuple[bool, str]:
+def _sequence_of(message_id: str, stream: str | None) -> tuple[bool, str]:
     """The outgoing messages of one claim, or of one stream, are published in order."""
     return (False, message_id) if stream is None else (True, stream)
-
-
-def _require_confirmation(result: Any) -> None:
-    """Checks what publish returned. kafka-python's futures have attributes instead of methods."""
-    def read(name: str) -> object:
-        value = getattr(result, name, None)
-        return value() if callable(value) else value
-
-    if result is False or read("done") is False or read("is_done") is False:
-        raise UsageError("publish must wait for the broker's confirmation, and raise without it;"
-                         f" it returned {'False' if result is False else 'an unfinished future'}")
-    if read("done") is True or read("is_done") is True:
-        if read("cancelled") is True:
-            raise RuntimeError("publishing was cancelled")
-        if isinstance(error := read("exception"), Exception):
-            raise error
 
 
 class Outbox:
     def __init__(self, consumer: Consumer, database: Database, runtime: Runtime,
                  publish: Callable[[Outgoing], object] | None, timeout: float,
-                 within: Within, effects: Effects | None = None) -> None:
-        if not 0 < timeout < 1e6:
-            raise ValueError("publish_timeout must be positive and finite")
+                 within: Within) -> None:
+        check_timeout(timeout)
         self._consumer = consumer
         self._database = database
         self._runtime = runtime
         self.publish = publish
         self.timeout = timeout
         self._within = within
-        self._effects = effects  # None for an Inbox
-        self.is_stopping = False
-
-    def can_deliver(self) -> bool:
-        return bool(self.publish or (self._effects and self._effects.by_name))
 
     async def send(self, tx: object, cause: Message | Position, destination: str, body: Body,
-                   headers: Mapping[str, object] | None,
-                   properties: Properties | None = None) -> str:
-        handling, idempotency_key, content = running_handler(), None, bytes_of(body)
-        if handling and self._effects and destination in self._effects.by_name:
-            idempotency_key = next_idempotency_key(handling, destination)
-        stored = stored_form.encode(destination, headers, properties, idempotency_key)
+                   headers: Mapping[str, object] | None) -> str:
+        content, stored = bytes_of(body), encode_outgoing(headers, {})
         [[new_id]] = await self._database.query_as_consumer(
             tx, self._consumer.sql.send, destination, content, stored, key_of(cause),
             self._consumer.name)
-        if job := current_job.get():
+        if job := current_job.get():  # a runner's handler may send through an Inbox
             job.has_sent = True
-        if handling and handling.sent is not None:
+        if (handling := running_handler()) and handling.sent is not None:
             handling.sent.append(stored_form.to_outgoing(new_id, destination, content, stored))
         return str(new_id)
 
-    async def take(self, count: int, older_than: float, lease: float) -> Rows | None:
-        """Returns None on a database without a schedule."""
-        return await self._database.if_available(
-            "idem_unsent_take", self._consumer.sql.unsent_take, self._consumer.name, count,
-            interval(older_than), interval(lease))
-
-    async def publish_taken(self, rows: Rows) -> dict[str, Result]:
-        """Returns the failures by incoming message."""
-        await self._publish_rows(rows, progress := Progress(), float("inf"))
-        return progress.failures
-
-    async def deliver(self, outgoing: Outgoing, has_timeout: bool) -> None:
-        if self._effects and outgoing.destination in self._effects.by_name:
-            await self._effects.perform(outgoing, self.timeout)
-        elif self.publish is None:
-            raise LookupError(f"the destination {outgoing.destination!r} is no effect, and there"
-                              " is no publisher")
-        elif has_timeout:
+    async def _deliver(self, outgoing: Outgoing, has_timeout: bool) -> None:
+        if has_timeout:
             await self._within(self.timeout, partial(self._publish_one, outgoing))
         else:
             await self._publish_one(outgoing)
 
     async def _publish_one(self, outgoing: Outgoing) -> None:
         assert self.publish
-        _require_confirmation(await self._runtime.call(self.publish, outgoing))
+        require_confirmation(await self._runtime.call(self.publish, outgoing))
 
     async def _publish_rows(self, rows: Rows, progress: Progress, deadline: float | None = None,
                             tx: object = None) -> None:
@@ -136,12 +93,12 @@ class Outbox:
             deleted_at = time.monotonic()
 
         for new_id, destination, body, headers, key, stream in rows:
-            group = sequence_of(key, stream)
+            group = _sequence_of(key, stream)
             if group in held:
                 continue
             try:
-                await self.deliver(stored_form.to_outgoing(new_id, destination, body, headers),
-                                   has_timeout=deadline is not None)
+                await self._deliver(stored_form.to_outgoing(new_id, destination, body, headers),
+                                    has_timeout=deadline is not None)
             except Exception as error:
                 await delete()
                 raise_if_no_verdict(error)
@@ -169,8 +126,7 @@ class Outbox:
         rows = await self._database.if_available("idem_unsent_ready", sql.unsent_ready, *values)
         return await self._database.statement(sql.unsent, *values) if rows is None else rows
 
-    async def publish_for(self, messages: Sequence[Message | Position],
-                          deadline: float | None = None) -> dict[str, Result]:
+    async def publish_for(self, messages: Sequence[Message | Position]) -> dict[str, Result]:
         """Publishes what these processed messages have sent. Returns the failures by id."""
         if not messages:
             return {}
@@ -179,7 +135,7 @@ class Outbox:
         progress = Progress()
         try:
             while rows := await self._unsent(keys, stream):
-                await self._publish_rows(rows, progress, deadline)
+                await self._publish_rows(rows, progress)
                 # A stream's backlog comes first, a part at a time.
                 if stream is None or progress.failures or rows[-1][4] == keys[-1]:
                     break
@@ -218,13 +174,13 @@ class Outbox:
         timeout, started, size = self.timeout, time.monotonic(), FIRST_TAKE
         while True:
             deadline, before = time.monotonic() + timeout, progress.published
-            rows = await self.take(size, older_than, lease=2 * timeout)
+            rows = await self._database.if_available(
+                "idem_unsent_take", self._consumer.sql.unsent_take, self._consumer.name, size,
+                interval(older_than), interval(2 * timeout))
             if not rows:
                 return rows is not None
             await self._publish_rows(rows, progress, deadline)
             del rows  # or two batches would be in memory
-            if self.is_stopping:
-                return True
             # Failed messages become due again, so a sweep during an outage has to be ended.
             if progress.published == before and time.monotonic() > started + timeout:
                 return True

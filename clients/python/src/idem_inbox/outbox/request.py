@@ -1,26 +1,74 @@
 """Stores an outgoing message in a transaction that the application owns."""
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Hashable, Mapping
 from uuid import uuid4
 
-from ..database.consumer import INBOXES, Consumer, choose_schema
+from ..database.consumer import INBOXES, Consumer, check_name, choose_schema
 from ..database.interface import Rows
+from ..database.statements import prefix
+from ..messages.errors import UsageError
+from ..messages.headers import encode_outgoing
 from ..messages.properties import Properties
 from ..messages.types import Body, bytes_of
 from . import stored_form
 
+Query = Callable[..., Awaitable[Rows]]
+
 NO_TRANSACTION = "send() needs an open transaction, so that the message commits with your changes"
+MOST_KNOWN = 1000
+
+# The rows of INBOXES, and whether this role may call idem_enqueue() there.
+LOCATE = f"""
+    SELECT i.*, EXISTS (SELECT FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace
+                        WHERE n.nspname = i.nspname AND p.proname = 'idem_enqueue'
+                          AND has_function_privilege(p.oid, 'EXECUTE'))
+    FROM ({INBOXES}) i"""
+# An inbox that was installed later takes over once it is on the search path.
+NO_OTHER_INBOX = (" WHERE coalesce(to_regprocedure('idem_version()') = to_regprocedure(%s::text),"
+                  " true)")
+
+# The prefix of each inbox that has been found, by its database and the option schema.
+_known: dict[tuple[Hashable, str | None], str] = {}
 
 
-async def send(query: Callable[..., Awaitable[Rows]], sender: str, destination: str, body: Body,
+async def send(query: Query, database: Hashable, sender: str, destination: str, body: Body,
                headers: Mapping[str, object] | None, properties: Properties | None,
                schema: str | None) -> str:
-    """Every outgoing message belongs to a claim, so this makes one with a fresh id."""
-    content = bytes_of(body)
-    stored_headers = stored_form.encode(destination, headers, properties)
-    if schema is None:
-        schema = choose_schema(await query(INBOXES), None)
-    sql, claim = Consumer(sender, schema, "none").sql, (str(uuid4()), sender)
+    """database tells databases and roles apart. After its first call, this is one statement."""
+    check_name(sender)
+    note = stored_form.to_checked_note(destination, properties)
+    message = (destination, bytes_of(body), encode_outgoing(headers, note))
+    if known := _known.get((database, schema)):
+        try:
+            if rows := await _enqueue(query, known, schema is None, sender, *message):
+                return str(rows[0][0])
+        except Exception:
+            _known.pop((database, schema), None)
+            raise
+
+    inboxes = await query(LOCATE)
+    found = choose_schema([row[:-1] for row in inboxes], None) if schema is None else schema
+    if not any(row[0] == found and row[-1] for row in inboxes):
+        if stored_form.KEY in note:
+            raise UsageError(stored_form.NEEDS_UPDATE)
+        return await _send_under_claim(query, Consumer(sender, found, "none"), message)
+    [[new_id]] = await _enqueue(query, prefix(found), False, sender, *message)
+    # Among several inboxes, each request's search path decides.
+    if (schema is not None or len(inboxes) == 1) and len(_known) < MOST_KNOWN:
+        _known[database, schema] = prefix(found)
+    return str(new_id)
+
+
+async def _enqueue(query: Query, inbox: str, checks_path: bool, *values: object) -> Rows:
+    sql = f"SELECT {inbox}idem_enqueue(%s::text, %s::text, %s::bytea, %s::text::jsonb)::text"
+    if checks_path:
+        return await query(sql + NO_OTHER_INBOX, *values, f"{inbox}idem_version()")
+    return await query(sql, *values)
+
+
+async def _send_under_claim(query: Query, sender: Consumer, message: tuple[object, ...]) -> str:
+    """Before 1.6, every outgoing message belongs to a claim, so this makes one with a fresh id."""
+    sql, claim = sender.sql, (str(uuid4()), sender.name)
     await query(f"SELECT {sql.claim_delivery}", *claim, None)
-    [[new_id]] = await query(sql.send, destination, content, stored_headers, *claim)
+    [[new_id]] = await query(sql.send, *message, *claim)
     await query(sql.complete_claim, *claim)
     return str(new_id)

@@ -1,22 +1,19 @@
 """Turns an outgoing message's headers and properties into what the database stores, and back."""
 from collections.abc import Mapping
-from dataclasses import replace
+from uuid import uuid4
 
 from ..messages import headers as _headers
 from ..messages.errors import UsageError
-from ..messages.names import valid_id
+from ..messages.names import MOST_BYTES, valid_id
 from ..messages.properties import Properties, from_note, read_member, to_note
 from ..messages.types import Outgoing
 
+# Members of the note with the properties. The second marks a message as an effect.
+KEY, EFFECT = "ordering_key", "idempotency_key"
+# The header in which the packaged publishers pass the key on, for the receiver's find_key.
 ORDERING_HEADER = "idem-ordering-key"
-
-
-def encode(destination: str, headers: Mapping[str, object] | None, properties: Properties | None,
-           idempotency_key: str | None = None) -> str | None:
-    note = {} if properties is None else _checked_note(destination, properties)
-    if idempotency_key:
-        note["idempotency_key"] = idempotency_key
-    return _headers.encode_outgoing(headers, note)
+NEEDS_UPDATE = ("an ordering key needs version 1.6 of the inbox; run ALTER EXTENSION idem_inbox"
+                " UPDATE, or install() for the portable edition")
 
 
 def to_outgoing(new_id: str, destination: str, body: bytes | memoryview | None,
@@ -25,24 +22,25 @@ def to_outgoing(new_id: str, destination: str, body: bytes | memoryview | None,
     note = _headers.pop_notes(fields).get(_headers.SEND) if isinstance(fields, dict) else None
     if not isinstance(note, dict):
         return Outgoing(new_id, destination, content, fields)
+    mark = note.get(EFFECT)
+    idempotency_key = valid_id(mark) or new_id if isinstance(mark, str) else None
     return Outgoing(new_id, destination, content, fields, properties=from_note(note),
-                    idempotency_key=valid_id(note.get("idempotency_key")))
+                    idempotency_key=idempotency_key)
 
 
-def to_ordered(new_id: str, destination: str, body: bytes | memoryview | None,
-               headers: str | None, ordering_key: str | None) -> Outgoing:
-    """Passes the key on, for the receiver's find_key and for Kafka's choice of a partition."""
-    outgoing = to_outgoing(new_id, destination, body, headers)
-    if ordering_key is None:
-        return outgoing
-    properties = outgoing.properties
-    if properties.key is None:
-        properties = replace(properties, key=ordering_key.encode())
-    return Outgoing(new_id, destination, outgoing.body,
-                    {**outgoing.headers, ORDERING_HEADER: ordering_key}, properties=properties)
+def is_effect(outgoing: Outgoing) -> bool:
+    """Whether it was stored for an effect. Otherwise its idempotency key only stands for its id."""
+    return EFFECT in vars(outgoing)
 
 
-def _checked_note(destination: str, properties: Properties) -> dict[str, object]:
+def headers_to_publish(outgoing: Outgoing) -> Mapping[str, object]:
+    key = outgoing.properties.ordering_key
+    return outgoing.headers if key is None else {**outgoing.headers, ORDERING_HEADER: key}
+
+
+def to_checked_note(destination: str, properties: Properties | None) -> dict[str, object]:
+    if properties is None:
+        return {}
     if not isinstance(properties, Properties):
         raise UsageError(f"properties must be a Properties, not {type(properties).__name__}")
     # Forwarding an incoming message's properties must not send it back to where it came from.
@@ -54,7 +52,15 @@ def _checked_note(destination: str, properties: Properties) -> dict[str, object]
     if isinstance(properties.timestamp, int):  # seconds would be read as milliseconds
         raise UsageError("the property timestamp must be a datetime")
     note = to_note(properties)
+    is_marked = note.pop("is_effect", False)
+    if KEY in note:
+        note[KEY] = valid_id(note[KEY])
+        if note[KEY] is None:
+            raise UsageError(f"the property ordering_key must be text of 1 to {MOST_BYTES} bytes"
+                             " without NUL, a UUID or an int; pass None for no order")
     for name, value in note.items():
         if read_member(name, value) is None:
             raise UsageError(f"the property {name} cannot be of type {type(value).__name__}")
+    if is_marked:
+        note[EFFECT] = str(uuid4())
     return note

@@ -4,23 +4,25 @@ from collections.abc import Callable, Sequence
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 from ..messages.errors import UsageError
-from .sender import SenderService
+from ..outbox.destinations import OutboxMetrics
+from ..psycopg import AsyncRelay
 
-METRICS: list[tuple[str, str, Callable[[SenderService], float]]] = [
-    ("published_total", "counter", lambda service: service.dispatcher.published),
-    ("failures_total", "counter", lambda service: service.dispatcher.failures),
-    ("oldest_unsent_seconds", "gauge", lambda service: service.oldest_seconds),
+METRICS: list[tuple[str, str, Callable[[OutboxMetrics], float | None]]] = [
+    ("published_total", "counter", lambda metrics: metrics.publishing.succeeded),
+    ("failures_total", "counter", lambda metrics: metrics.publishing.failed),
+    ("dropped_total", "counter", lambda metrics: metrics.dropped),
+    ("oldest_unsent_seconds", "gauge", lambda metrics: metrics.oldest_unsent_seconds),
 ]
 LABEL_ESCAPES = str.maketrans({"\\": r"\\", '"': r"\"", "\n": r"\n"})
 
 
-def serve_health(address: tuple[str, int], services: Sequence[SenderService]) -> None:
+def serve_health(address: tuple[str, int], relays: Sequence[AsyncRelay]) -> None:
     """Answers in the background until the process ends."""
     class Handler(BaseHTTPRequestHandler):
         timeout = 10
 
         def do_GET(self) -> None:
-            status, lines = _answer(self.path.partition("?")[0], services)
+            status, lines = _answer(self.path.partition("?")[0], relays)
             self.send_response(status)
             self.send_header("Content-Type", "text/plain; charset=utf-8")
             self.end_headers()
@@ -36,22 +38,23 @@ def serve_health(address: tuple[str, int], services: Sequence[SenderService]) ->
     threading.Thread(target=server.serve_forever, name="idem_inbox health", daemon=True).start()
 
 
-def _answer(path: str, services: Sequence[SenderService]) -> tuple[int, list[str]]:
+def _answer(path: str, relays: Sequence[AsyncRelay]) -> tuple[int, list[str]]:
     if path == "/metrics":
-        return 200, _metrics(services)
+        return 200, _metrics(relays)
     if path not in ("/ready", "/live"):
         return 404, ["The paths are /ready, /live and /metrics."]
     # Without the details, which can name hosts and roles.
-    states = {service.consumer.name: service.status().state for service in services}
+    states = {relay.sender: relay.status().state for relay in relays}
     is_well = path == "/live" or set(states.values()) == {"ready"}
     return 200 if is_well else 503, [f"{name!a}: {state}" for name, state in states.items()]
 
 
-def _metrics(services: Sequence[SenderService]) -> list[str]:
+def _metrics(relays: Sequence[AsyncRelay]) -> list[str]:
     lines = []
     for name, kind, read in METRICS:
         lines.append(f"# TYPE idem_inbox_relay_{name} {kind}")
-        for service in services:
-            sender = service.consumer.name.translate(LABEL_ESCAPES)
-            lines.append(f'idem_inbox_relay_{name}{{sender="{sender}"}} {read(service)}')
+        for relay in relays:
+            sender = relay.sender.translate(LABEL_ESCAPES)
+            if (value := read(relay.outbox_metrics())) is not None:
+                lines.append(f'idem_inbox_relay_{name}{{sender="{sender}"}} {value}')
     return lines

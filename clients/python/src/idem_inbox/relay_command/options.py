@@ -12,9 +12,10 @@ class Options:
     destinations: list[str] | None  # None for all
     broker: str | dict[str, str]  # RabbitMQ's URL, or Kafka's settings
     exchange: str
+    mandatory: bool
     database: str
     schema: str | None
-    concurrency: int
+    concurrency: int | None
     health: tuple[str, int] | None
 
 
@@ -28,14 +29,17 @@ def declare(parser: argparse.ArgumentParser) -> None:
                         help="publish every message that is not marked as an effect")
     parser.add_argument("--rabbitmq", metavar="URL", help="default: AMQP_URL")
     parser.add_argument("--exchange", default="", help="default: RabbitMQ's default exchange")
+    parser.add_argument("--no-mandatory", dest="mandatory", action="store_false",
+                        help="drop a message that no queue takes, instead of trying it again")
     parser.add_argument("--kafka", metavar="SERVERS", help="default: KAFKA_BOOTSTRAP_SERVERS")
     parser.add_argument("--kafka-config", type=Path, metavar="FILE",
                         help="librdkafka's settings, with name=value on each line")
     parser.add_argument("--database", default="", metavar="URL",
                         help="a libpq URL or connection string (default: PGHOST, PGUSER and so on)")
     parser.add_argument("--schema", help="the inbox's schema, if the database has several inboxes")
-    parser.add_argument("--concurrency", type=int, default=100, metavar="N",
-                        help="how many of a sender's messages are in flight (default: %(default)s)")
+    parser.add_argument("--concurrency", type=int, metavar="N",
+                        help="how many of a sender's messages are in flight (default: 100 on"
+                             " RabbitMQ, 1000 on Kafka)")
     parser.add_argument("--health", metavar="[ADDRESS:]PORT",
                         help="serve /ready, /live and /metrics; the default address is 127.0.0.1")
 
@@ -43,14 +47,15 @@ def declare(parser: argparse.ArgumentParser) -> None:
 def check(arguments: argparse.Namespace, environment: Mapping[str, str]) -> Options:
     """Raises ValueError with the remedy."""
     broker = _broker(arguments, environment)
-    if arguments.exchange and not isinstance(broker, str):
-        raise ValueError("--exchange applies only to RabbitMQ")
+    if (arguments.exchange or not arguments.mandatory) and not isinstance(broker, str):
+        raise ValueError("--exchange and --no-mandatory apply only to RabbitMQ")
     if "" in (arguments.destination or ()):
         raise ValueError("--destination must not be empty")
-    if not 1 <= arguments.concurrency <= 2000:
+    if arguments.concurrency is not None and not 1 <= arguments.concurrency <= 2000:
         raise ValueError("--concurrency must be between 1 and 2000")
     return Options(list(dict.fromkeys(arguments.senders)), arguments.destination, broker,
-                   arguments.exchange, arguments.database, arguments.schema, arguments.concurrency,
+                   arguments.exchange, arguments.mandatory, arguments.database, arguments.schema,
+                   arguments.concurrency,
                    None if arguments.health is None else _address(arguments.health))
 
 

@@ -42,7 +42,7 @@ async def _run_all(options: Options) -> None:
             log.warning("--destination %a is compared as it is, and is no pattern", name)
     relays = [SenderRelay(sender, options) for sender in options.senders]
     if options.health:
-        serve_health(options.health, [relay.service for relay in relays])
+        serve_health(options.health, relays)
     await run_together(_run_one(relay, options) for relay in relays)
 
 
@@ -51,7 +51,8 @@ async def _run_one(relay: SenderRelay, options: Options) -> None:
     if isinstance(options.broker, str):
         from .. import rabbitmq
 
-        await rabbitmq.relay_async(options.broker, relay, exchange=options.exchange)
+        await rabbitmq.relay_async(options.broker, relay, exchange=options.exchange,
+                                   mandatory=options.mandatory)
     else:
         from confluent_kafka import KafkaException
 

@@ -9,7 +9,7 @@ from ..messages import handling
 from ..messages.errors import UsageError
 from ..messages.events import CauseLog, Event
 from ..messages.types import Message, Outgoing, key_of
-from ..outbox.outbox import Outbox
+from ..outbox.handler_outbox import HandlerOutbox
 from ..runtime.interface import Runtime
 from ..runtime.threads import run_blocking
 
@@ -18,7 +18,7 @@ Sends = list[Coroutine[Any, Any, str]]
 
 class Handler:
     def __init__(self, consumer: str, function: Callable[[Any, Message], object], runtime: Runtime,
-                 outbox: Outbox, log: CauseLog) -> None:
+                 outbox: HandlerOutbox, log: CauseLog) -> None:
         self._consumer = consumer
         self.function = function
         self._runtime = runtime

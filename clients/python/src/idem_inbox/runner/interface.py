@@ -41,7 +41,7 @@ def _check_handler(handler: Callable[..., object]) -> None:
 def _count_slots(wanted: int | None, pool_size: int | None) -> int:
     if wanted is not None and (not isinstance(wanted, int) or wanted < 1):
         raise ValueError("slots must be a positive integer")
-    # Storing, taking and sweeping need a connection while all handlers hang.
+    # Storing, taking and dispatching need a connection while all handlers hang.
     if pool_size is not None and pool_size <= (wanted or 1):
         raise UsageError(f"the runner needs a pool of at least {(wanted or 1) + 1} connections,"
                          f" one more than its slots, but this one has {pool_size}")
@@ -60,7 +60,7 @@ class AnyRunner(Hosted, Generic[Db, Tx], metaclass=ABCMeta):
         publish: Callable[[Outgoing], object] | None = None, publish_timeout: float = 30,
         observe: Callable[[Call], AbstractContextManager[object]] | None = None,
         find_id: Finder | None = None, find_key: Finder | None = None,
-        effects: EffectsOption | None = None,
+        effects: EffectsOption | None = None, publish_concurrency: int | None = None,
     ) -> None:
         """
         slots: how many handlers run at once; by default 10, or one less than the pool's size.
@@ -70,10 +70,12 @@ class AnyRunner(Hosted, Generic[Db, Tx], metaclass=ABCMeta):
         find_id: returns a message's id, or None to use the one that it came with.
         find_key: returns the key within which messages keep their order, or None for no order.
         effects: the destinations that are functions, each called once after the commit.
+        publish_concurrency: how many messages the dispatcher gives to the publisher at once.
         The other options are those of Inbox. publish is called concurrently.
         """
         options = ServiceOptions(time_limit, grace, publish,
-                                 30 if publish_timeout is None else publish_timeout, effects)
+                                 30 if publish_timeout is None else publish_timeout, effects,
+                                 publish_concurrency)
         driver = self._make_driver(database, time_limit)
         _check_handler(handler)
         if not all(each is None or callable(each) for each in (publish, observe)):

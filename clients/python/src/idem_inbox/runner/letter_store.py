@@ -8,6 +8,7 @@ from ..database.interface import Rows, T
 from ..database.parking import Parking
 from ..database.statements import AWAIT_STANDBY, Statements, interval
 from ..database.transactions import Transactions
+from ..messages import tracing
 from ..messages.envelope import Envelope
 from ..messages.error_text import describe
 from ..messages.errors import (
@@ -128,7 +129,7 @@ class LetterStore:
         return None
 
     async def take(self, count: int, most_unreported: int) -> list[Letter]:
-        with self._transactions.outages.polling(self):
+        with self._transactions.outages.polling(self), tracing.unsampled():
             rows = await self._transactions.statement(
                 self._consumer.sql.retry_take, self._consumer.name, count,
                 interval(self._transactions.lease), most_unreported)

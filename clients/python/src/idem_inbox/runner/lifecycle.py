@@ -14,6 +14,7 @@ from ..hosting.startup import InboxFacts
 from ..messages.events import Event
 from ..messages.types import Message, has_ignored_key
 from ..order.catch_up import CatchUp
+from ..outbox.handler_outbox import HandlerOutbox
 from ..runtime.tasks import start_task
 from ..runtime.threads import run_blocking
 from .deliveries import Deliveries, Delivery
@@ -43,6 +44,8 @@ class Lifecycle(Service):
         runtime, transactions, log = self.runtime, self._transactions, self.log
         self._finders = finders
         self.needs_keys = finders.find_key is not None
+        self.outbox = HandlerOutbox(consumer, transactions, runtime, self._limits, self._activities,
+                                    self.destinations, self.dispatcher, log)
         self._handler = Handler(consumer.name, handler, runtime, self.outbox, log)
         self._letters = letters = LetterStore(consumer, transactions, log)
         self._slots = Slots(slots, runtime.signal)
@@ -140,6 +143,7 @@ class Lifecycle(Service):
 
     async def _check_database(self) -> InboxFacts:
         inbox = await super()._check_database()
+        self.outbox.has_leases = inbox.has_leases
         self._letters.has_keys = inbox.has_keys
         self._letters.awaits_standby = inbox.is_portable and inbox.may_await_standby
         if self.needs_keys:
@@ -156,7 +160,7 @@ class Lifecycle(Service):
         if any(place == address and other != function for place, other in list(_running.values())):
             self.log.announce(Event.SHARED_CONSUMER)
         self._activities.spawn(partial(self._retry_loop.run, POLL_SECONDS))
-        self._activities.spawn(partial(self._repeat, self._sweep, POLL_SECONDS))
+        self._begin_dispatcher(inbox, is_relay=False, poll_seconds=POLL_SECONDS)
 
     def _end_loops(self) -> None:
         super()._end_loops()
@@ -167,11 +171,3 @@ class Lifecycle(Service):
 
     def _count_abandoned(self) -> int:
         return super()._count_abandoned() + self._handler.count_abandoned()
-
-    async def _sweep(self) -> None:
-        # A younger outgoing message may still be on its way from its own slot.
-        older_than = 2 * self.outbox.timeout
-        if self._effects.by_name:
-            await self._overlapping_sweep.run(older_than)
-        elif self.outbox.publish:
-            await self.outbox.sweep(older_than)

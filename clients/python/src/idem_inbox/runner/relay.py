@@ -1,8 +1,7 @@
-"""A relay: a runner's outbox without a handler, for what the application's transactions send."""
+"""A relay: a dispatcher without a handler, for what the application's transactions send."""
 import inspect
 from abc import ABCMeta, abstractmethod
 from collections.abc import Callable
-from functools import partial
 from typing import Generic
 
 from ..database.consumer import Consumer
@@ -15,7 +14,7 @@ from ..hosting.startup import InboxFacts
 from ..messages.errors import UsageError
 from ..messages.types import Outgoing
 from ..outbox.effects import EffectsOption
-from ..outbox.overlapping_sweep import MOST_SEQUENCES
+from ..outbox.rooms import MOST_IN_TURN
 
 POLL_SECONDS = 0.5
 CONNECTIONS = 2
@@ -23,29 +22,32 @@ CONNECTIONS = 2
 
 class RelayLifecycle(Service):
     def _begin_loops(self, inbox: InboxFacts) -> None:
-        sweep = partial(self._overlapping_sweep.run, older_than=0)
-        self._activities.spawn(partial(self._repeat, sweep, POLL_SECONDS))
+        self._begin_dispatcher(inbox, is_relay=True, poll_seconds=POLL_SECONDS)
 
 
 class AnyRelay(Hosted, Generic[Db], metaclass=ABCMeta):
     """A source may read sender and publish_timeout."""
 
+    _lifecycle_class: type[RelayLifecycle] = RelayLifecycle
+
     def __init__(
         self, database: Db, sender: str, *, publish: Callable[[Outgoing], object] | None = None,
         effects: EffectsOption | None = None, publish_timeout: float = 30,
         schema: str | None = None, grace: float = 20, time_limit: float = 60,
+        publish_concurrency: int | None = None,
     ) -> None:
         """sender is the name that send() was given. The options are those of a runner."""
-        options = ServiceOptions(time_limit, grace, publish, publish_timeout, effects)
+        options = ServiceOptions(time_limit, grace, publish, publish_timeout, effects,
+                                 publish_concurrency)
         driver = self._make_driver(database, time_limit)
         if not (publish is None or callable(publish)):
             raise UsageError("publish must be callable")
         if inspect.iscoroutinefunction(publish) and not driver.runtime.is_async:
             raise UsageError("a callback defined with async def needs an AsyncRelay")
         self.sender = sender
-        self._lifecycle = RelayLifecycle(
+        self._lifecycle = self._lifecycle_class(
             driver, ForkWatch(database), Consumer(sender, schema, "none"), options,
-            connections=min(CONNECTIONS, driver.pool_size or CONNECTIONS), stuck_at=MOST_SEQUENCES)
+            connections=min(CONNECTIONS, driver.pool_size or CONNECTIONS), stuck_at=MOST_IN_TURN)
 
     @abstractmethod
     def _make_driver(self, database: Db, time_limit: float) -> Driver:

@@ -17,8 +17,7 @@ from ..messages.errors import ENDED, RunnerStopped, TransactionEnded, classify
 from ..messages.events import CauseLog, Event
 from ..messages.types import ACKS, Call, Message, Result, key_of
 from ..order.lanes import InTurn, PublishingOrder
-from ..outbox.effects import EffectInProgress
-from ..outbox.outbox import Outbox
+from ..outbox.handler_outbox import HandlerOutbox
 from ..runtime.interface import Runtime
 from .handler import Handler
 from .letter_store import LetterStore
@@ -50,7 +49,7 @@ def _must_claim_again(envelope: Envelope, job: Job, error: Exception) -> bool:
 
 class Tries:
     def __init__(self, consumer: Consumer, handler: Handler, runtime: Runtime,
-                 transactions: Transactions, letters: LetterStore, outbox: Outbox,
+                 transactions: Transactions, letters: LetterStore, outbox: HandlerOutbox,
                  observe: Observe | None, log: CauseLog) -> None:
         self._consumer = consumer
         self._handler = handler
@@ -98,6 +97,8 @@ class Tries:
         if done.outcome == "busy":  # a letter that is held, or that another process is trying
             await self._letters.postpone(key_of(envelope.message), BUSY_SECONDS)
             return Result("retry", "busy")
+        if done.job.has_sent_keyed:
+            self._outbox.wake_dispatcher()
         if done.job.has_sent or done.outcome == "duplicate":
             publish = partial(self.publish_sent, envelope.message)
             await (in_turn(publish) if in_turn else publish())
@@ -109,13 +110,7 @@ class Tries:
         return Result("ack", done.outcome, late, value=done.value)
 
     async def publish_sent(self, message: Message) -> None:
-        """What fails here is left to the sweeper."""
-        if self._outbox.can_deliver():
-            with self._log.catching(Event.PUBLISHING_FAILED):
-                for failure in (await self._outbox.publish_for([message], float("inf"))).values():
-                    # It is normal for a duplicate to find the first copy's effect still running.
-                    if not isinstance(failure.error, EffectInProgress):
-                        self._log.report_unpublished(failure, message)
+        await self._outbox.deliver_sent(message)
 
     async def _commit(self, envelope: Envelope,
                       sql: Statements) -> tuple[Progress, Exception | None]:

@@ -6,9 +6,11 @@ instead of suspending, so they need no event loop.
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
-from typing import Any, Protocol
+from typing import Any, Protocol, TypeVar
 
 from ..messages.errors import NO_COMMIT, UsageError, is_refused_commit
+
+T = TypeVar("T")
 
 
 class Signal(Protocol):
@@ -85,10 +87,10 @@ class Activities:
         self._runtime = runtime
         self._running: set[object] = set()
 
-    async def run(self, work: Callable[[], Awaitable[object]]) -> None:
+    async def run(self, work: Callable[[], Awaitable[T]]) -> T:
         self._running.add(work)
         try:
-            await work()
+            return await work()
         finally:
             self._running.discard(work)
 

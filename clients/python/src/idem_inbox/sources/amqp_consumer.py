@@ -27,19 +27,19 @@ class QueueConsumer:
     """Only the event loop touches pika, so heartbeats go on whatever the runner's threads do."""
 
     def __init__(self, parameters: pika.URLParameters, queue: str, runner: AnyRunner[Any, Any], *,
-                 exchange: str, reread: float | None) -> None:
+                 exchange: str, mandatory: bool, reread: float | None) -> None:
         self._parameters, self._queue, self._runner = parameters, queue, runner
         self._reread = reread
         self._name = f"queue {queue!a}"
         self._calls = Calls(runner)
-        self._publisher = Publisher(parameters, exchange, self._calls)
+        self._publisher = Publisher(parameters, exchange, mandatory, self._calls)
         self._connection = Connection()
         self._unsettled: set[asyncio.Future[None]] = set()
         self._has_warned_of_stream = False
 
     async def run(self) -> None:
         """Runs until it is cancelled. Raises only what the runner's start does."""
-        self._calls.publish_with(self._publisher.publish)
+        self._calls.publish_with(self._publisher)
         self._calls.report_waiting(self._name)
         pause = FIRST_PAUSE
         try:

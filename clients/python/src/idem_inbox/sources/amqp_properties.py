@@ -4,6 +4,7 @@ from typing import Any
 
 from ..messages.properties import Properties
 from ..messages.types import Outgoing
+from ..outbox.stored_form import headers_to_publish
 from .amqp_headers import HeaderWritingProperties
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -39,6 +40,6 @@ def outgoing_properties(outgoing: Outgoing) -> HeaderWritingProperties:
     given = outgoing.properties
     seconds = (given.timestamp - EPOCH) // timedelta(seconds=1) if given.timestamp else None
     return HeaderWritingProperties(
-        message_id=outgoing.id, delivery_mode=PERSISTENT, headers=outgoing.headers,
+        message_id=outgoing.id, delivery_mode=PERSISTENT, headers=headers_to_publish(outgoing),
         type=given.type, content_type=given.content_type, correlation_id=given.correlation_id,
         reply_to=given.reply_to, timestamp=seconds)

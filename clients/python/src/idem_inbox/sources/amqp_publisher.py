@@ -26,9 +26,19 @@ WATCH_SECONDS = 1
 HANDSHAKE_SECONDS = 3
 # A short block is waited out. During a longer one publishing fails at once, to free the slots.
 BLOCK_SECONDS = 5
+# Before version 4.2, RabbitMQ delivers a mandatory message to such a name, and also returns it.
+DIRECT_REPLY = "amq.rabbitmq.reply-to."
 
 
 class BrokerBlocked(ConnectionError):
+    pass
+
+
+class Refused(ConnectionError):
+    pass
+
+
+class Unroutable(ConnectionError):
     pass
 
 
@@ -44,16 +54,17 @@ class ConfirmChannel(Channel):
         await self.call(lambda then: self.pika.confirm_delivery(
             lambda frame: self._on_confirm(frame.method), then))
 
-    async def publish(self, exchange: str, outgoing: Outgoing) -> str | None:
-        """Returns what the broker has done instead of taking it. After an error, close this."""
+    async def publish(self, exchange: str, outgoing: Outgoing) -> ConnectionError | None:
+        """Returns why the broker has not taken it. If this raises, close the channel."""
         def send(answer: Callable[[object], None]) -> None:
             properties = outgoing_properties(outgoing)
             size = HEADER_FRAME.size + sum(map(len, properties.encode()))
             if size >= self.pika.connection.params.frame_max:  # it would cost the whole connection
                 raise InvalidMessage("the headers do not fit into an AMQP frame")
             self._on_confirm, self._is_returned = answer, False
+            is_reply = not exchange and outgoing.destination.startswith(DIRECT_REPLY)
             self.pika.basic_publish(exchange, outgoing.destination, outgoing.body or b"",
-                                    properties, mandatory=True)
+                                    properties, mandatory=not is_reply)
 
         try:
             confirmation = await self.call(send)
@@ -67,8 +78,11 @@ class ConfirmChannel(Channel):
                 raise InvalidMessage(reason.reply_text) from None
             raise
         if isinstance(confirmation, pika.spec.Basic.Nack):
-            return "has refused"
-        return "has no queue for" if self._is_returned else None
+            return Refused(f"RabbitMQ has refused a message to {outgoing.destination!r}")
+        if self._is_returned:
+            return Unroutable(f"RabbitMQ has no queue for a message to {outgoing.destination!r};"
+                              " bind one, or turn the option mandatory off to drop such messages")
+        return None
 
     def _on_return(self, *_: object) -> None:
         """An unroutable message is confirmed too, but only after this."""
@@ -76,8 +90,14 @@ class ConfirmChannel(Channel):
 
 
 class Publisher:
-    def __init__(self, parameters: pika.URLParameters, exchange: str, owner: Calls) -> None:
+    concurrency = 100
+
+    def __init__(self, parameters: pika.URLParameters, exchange: str, mandatory: bool,
+                 owner: Calls) -> None:
         self._parameters, self._exchange, self._owner = parameters, exchange, owner
+        self._mandatory = mandatory
+        self.dropped = 0
+        self._is_away = False
         self._connection = Connection()
         self._connecting: asyncio.Future[None] | None = None
         self._watching: asyncio.Future[None] | None = None
@@ -87,8 +107,12 @@ class Publisher:
 
     def connect_early(self) -> None:
         """Otherwise the first message does, since many consumers never send."""
+        self._is_away = True
         self._owner.report_waiting(SOURCE)
         self._watching = start_task(self._watch())
+
+    def is_connected(self) -> bool:
+        return not self._is_away
 
     async def publish(self, outgoing: Outgoing) -> None:
         if self._is_closed:
@@ -99,8 +123,9 @@ class Publisher:
             await self._publish_on_channel(outgoing)
         except Exception as error:
             # Now, so that the caller can tell an outage from the refusal of this message.
-            if not (self._connection.is_open or self._is_closed):
-                self._owner.report_error(error, SOURCE)
+            is_lost = not (self._connection.is_open or self._is_closed)
+            if is_lost or isinstance(error, BrokerBlocked):
+                self._note_outage(error)
             raise
 
     async def _publish_on_channel(self, outgoing: Outgoing) -> None:
@@ -118,8 +143,10 @@ class Publisher:
         finally:
             self._busy.remove(channel)
         self._idle.append(channel)
-        if refusal:
-            raise ConnectionError(f"RabbitMQ {refusal} a message to {outgoing.destination!r}")
+        if isinstance(refusal, Unroutable) and not self._mandatory:
+            self.dropped += 1
+        elif refusal:
+            raise refusal
 
     async def close(self) -> None:
         self._is_closed = True
@@ -147,14 +174,19 @@ class Publisher:
         if blocked_at is not None and time.monotonic() > blocked_at + BLOCK_SECONDS:
             raise BrokerBlocked(f"RabbitMQ has blocked publishing: {self._connection.block_reason}")
 
+    def _note_outage(self, error: Exception) -> None:
+        self._is_away = True
+        self._owner.report_error(error, SOURCE)
+
     async def _watch(self) -> None:
         """Keeps the status true while nothing is sent, and ends the waiting in a long block."""
         while True:
             try:
                 await self._require_connection()
+                self._is_away = False
                 self._owner.report_ready(SOURCE)
             except Exception as error:
-                self._owner.report_error(error, SOURCE)
+                self._note_outage(error)
                 for channel in self._busy:
                     settle(channel.lost, error)
             await asyncio.sleep(WATCH_SECONDS)

@@ -3,14 +3,15 @@ import asyncio
 import inspect
 import signal
 import threading
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
 from contextvars import Context, copy_context
 from typing import Any
 
 from ..messages.errors import UsageError
-from ..messages.types import Message, Outgoing
+from ..messages.types import Message
+from ..outbox.destinations import Broker, PackagedPublisher
 from ..runner.interface import AnyRunner, TaskRunner, ThreadRunner
 from ..runner.relay import AnyRelay, TaskRelay, ThreadRelay
 from ..runtime.tasks import start_task
@@ -134,16 +135,10 @@ class Calls:
     def report_error(self, error: Exception, source: str) -> None:
         self._methods.report_source_error(self._target, error, source)
 
-    def publish_with(self, publish: Callable[[Outgoing], Coroutine[Any, Any, None]]) -> None:
+    def publish_with(self, broker: Broker) -> None:
         """Sets the default publisher, which always runs in this event loop."""
-        loop = asyncio.get_running_loop()
-
-        def publish_from_thread(outgoing: Outgoing) -> None:
-            # With a timeout of its own, so that no thread hangs.
-            limited = asyncio.wait_for(publish(outgoing), self._target.publish_timeout)
-            asyncio.run_coroutine_threadsafe(limited, loop).result()
-
-        self._target.set_default_publisher(publish if self._is_async else publish_from_thread)
+        self._target.set_default_publisher(PackagedPublisher(
+            broker, asyncio.get_running_loop(), self._is_async, self._target.publish_timeout))
 
     async def _call(self, method: Callable[..., Any]) -> None:
         if self._is_async:

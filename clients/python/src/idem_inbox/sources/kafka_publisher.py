@@ -31,6 +31,10 @@ SHARED_ERRORS = (*REFUSALS, INVALID_DIFFERENT_RECORD, KafkaError.INVALID_MSG,
 class Publisher:
     """Entering it makes it the target's default publisher."""
 
+    # So many that those for a partition without a leader leave room for the others.
+    concurrency = 1000
+    dropped = 0
+
     def __init__(self, settings: Mapping[str, Any],
                  target: AnyRunner[Any, Any] | AnyRelay[Any]) -> None:
         self._settings = {**producer_settings(settings, target.publish_timeout),
@@ -41,11 +45,11 @@ class Publisher:
         self._single: LastingProducer | None = None
         self._last_error: Any = None
         self._is_in_doubt = True
-        self._is_closing = False
+        self._is_away = self._is_closing = False
 
     async def __aenter__(self) -> Self:
         self._batching = LastingProducer(self._settings, prefer_idempotence=True)
-        Calls(self._target).publish_with(self._publish)
+        Calls(self._target).publish_with(self)
         self._methods.report_source_waiting(self._target, SOURCE)
         self._watching = in_thread(self._watch_cluster)
         return self
@@ -64,7 +68,10 @@ class Publisher:
         if self._error_callback:
             self._error_callback(error)
 
-    async def _publish(self, outgoing: Outgoing) -> None:
+    def is_connected(self) -> bool:
+        return not self._is_away
+
+    async def publish(self, outgoing: Outgoing) -> None:
         record = to_record(outgoing)
         error = await self._batching.deliver(record)
         if error is not None and error.code() in SHARED_ERRORS:
@@ -84,10 +91,10 @@ class Publisher:
                 try:
                     self._batching.client.list_topics(timeout=PROBE_SECONDS)
                 except KafkaException as error:
-                    self._is_in_doubt = True
+                    self._is_in_doubt = self._is_away = True
                     cause = KafkaException(self._last_error or error.args[0])
                     self._methods.report_source_error(self._target, cause, SOURCE)
                 else:
-                    self._last_error = None
+                    self._last_error, self._is_away = None, False
                     self._methods.report_source_ready(self._target, SOURCE)
             time.sleep(POLL_SECONDS)

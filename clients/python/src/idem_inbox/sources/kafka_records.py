@@ -8,6 +8,7 @@ from typing import Any
 from ..messages.errors import InvalidMessage
 from ..messages.properties import Properties
 from ..messages.types import Message, Outgoing
+from ..outbox.stored_form import headers_to_publish
 from .kafka_internals import read_headers
 from .kafka_settings import TOPIC_NAME
 
@@ -50,14 +51,15 @@ def to_record(outgoing: Outgoing) -> dict[str, Any]:
     if not TOPIC_NAME.fullmatch(outgoing.destination):
         raise InvalidMessage("the destination is not a valid name for a topic")
     properties = outgoing.properties
-    values = {name: [value] for name, value in outgoing.headers.items()}
+    values = {name: [value] for name, value in headers_to_publish(outgoing).items()}
     values |= {name: list(each) for name, each in (properties.repeated_headers or {}).items()}
     own = {"type": properties.type, "content-type": properties.content_type,
            "correlation_id": properties.correlation_id, "reply_to": properties.reply_to,
            "message_id": outgoing.id}
     values |= {name: [value] for name, value in own.items() if value is not None}
+    key = properties.ordering_key if properties.key is None else properties.key
     return {
-        "topic": outgoing.destination, "value": outgoing.body, "key": properties.key,
+        "topic": outgoing.destination, "value": outgoing.body, "key": key,
         "headers": [(name, _encode(value)) for name, each in values.items() for value in each],
         "timestamp": max(0, ((properties.timestamp or EPOCH) - EPOCH) // MILLISECOND),  # 0 is now
     }

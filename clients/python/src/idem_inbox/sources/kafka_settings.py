@@ -57,7 +57,7 @@ def consumer_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def producer_settings(settings: Mapping[str, Any], publish_timeout: float) -> dict[str, Any]:
-    # A relay waits for each report in turn, so it would pay the usual 5 ms for every message.
+    # A handler, and an ordering key, wait for each report, and would pay the usual 5 ms each time.
     linger = {} if "queue.buffering.max.ms" in settings else {"linger.ms": 1}  # its other name
     # The client should give up before the runner does. Otherwise each of the runner's retries
     # would add a copy to the client's queue.

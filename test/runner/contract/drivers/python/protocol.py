@@ -5,6 +5,7 @@ import json
 import logging
 import threading
 from base64 import b64decode, b64encode
+from dataclasses import asdict
 from datetime import UTC, datetime
 from functools import partial
 
@@ -79,7 +80,8 @@ def options_of(request, on_outgoing):
         effect = partial(on_outgoing, "perform")
         if given:
             was_done = partial(on_outgoing, "was_done") if given.get("was_done") else None
-            effect = idem_inbox.Effect(effect, was_done, given.get("lease") or 60)
+            limits = {each: given[each] for each in ("concurrency", "per_second") if each in given}
+            effect = idem_inbox.Effect(effect, was_done, given.get("lease") or 60, **limits)
         options.setdefault("effects", {})[name] = effect
     return options
 
@@ -91,6 +93,8 @@ def use_member(runner, request):
             return runner.slots
         case "status":
             return vars(runner.status())
+        case "outbox_metrics":
+            return asdict(runner.outbox_metrics())
         case "require_keys":
             return runner.require_keys()
         case "report":

@@ -1,0 +1,178 @@
+"""Gives an outgoing message to its effect, or else to the publisher, and notes how that ends."""
+import asyncio
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Protocol
+
+from ..database.time_limits import Job, TimeLimits
+from ..messages import tracing
+from ..messages.errors import UsageError
+from ..messages.types import Outgoing
+from ..runtime.interface import Runtime
+from . import stored_form
+from .effects import Effects
+
+# A destination is failing once its failed calls have taken this long in all, without a pause of a
+# publish_timeout between them. Quick failures cost a handler's slot nothing, so they hardly count.
+FAILING_SECONDS = 5
+MOST_FAILING = 1000
+
+
+@dataclass(frozen=True)
+class Counts:
+    """A message that is tried again counts once for each try."""
+
+    succeeded: int
+    failed: int
+
+
+@dataclass(frozen=True)
+class OutboxMetrics:
+    """What outbox_metrics() returns. The counts are this runner's or relay's, since its creation.
+
+    dropped: how many of the published messages RabbitMQ had no queue for, with mandatory=False.
+    oldest_unsent_seconds: for all processes, as of at most a few seconds ago. It is None until it
+        has been measured, and on an inbox older than 1.6.
+    """
+
+    publishing: Counts
+    effects: Mapping[str, Counts]
+    dropped: int
+    oldest_unsent_seconds: float | None
+
+
+class Broker(Protocol):
+    """The publisher of a packaged consumer or relay."""
+
+    concurrency: int
+    dropped: int
+
+    def is_connected(self) -> bool:
+        """False from the loss of its connection until that is back. Any thread may ask."""
+
+    async def publish(self, outgoing: Outgoing) -> None: ...
+
+
+@dataclass(frozen=True)
+class PackagedPublisher:
+    """Makes a Broker a publish function. The dispatcher needs no thread to wait for this one."""
+
+    broker: Broker
+    loop: asyncio.AbstractEventLoop
+    is_async: bool
+    timeout: float
+
+    def __call__(self, outgoing: Outgoing) -> object:
+        if self.is_async:
+            return self.broker.publish(outgoing)
+        # With a timeout of its own, so that no thread hangs.
+        limited = asyncio.wait_for(self.broker.publish(outgoing), self.timeout)
+        return asyncio.run_coroutine_threadsafe(limited, self.loop).result()
+
+
+def check_timeout(seconds: float) -> None:
+    if not 0 < seconds < 1e6:
+        raise ValueError("publish_timeout must be positive and finite")
+
+
+def require_confirmation(result: Any) -> None:
+    """Checks what publish returned. kafka-python's futures have attributes instead of methods."""
+    def read(name: str) -> object:
+        value = getattr(result, name, None)
+        return value() if callable(value) else value
+
+    if result is None:
+        return
+    if result is False or read("done") is False or read("is_done") is False:
+        raise UsageError("publish must wait for the broker's confirmation, and raise without it;"
+                         f" it returned {'False' if result is False else 'an unfinished future'}")
+    if read("done") is True or read("is_done") is True:
+        if read("cancelled") is True:
+            raise RuntimeError("publishing was cancelled")
+        if isinstance(error := read("exception"), Exception):
+            raise error
+
+
+class Destinations:
+    def __init__(self, sender: str, runtime: Runtime, limits: TimeLimits, effects: Effects,
+                 publish: Callable[[Outgoing], object] | None, timeout: float) -> None:
+        check_timeout(timeout)
+        self._sender = sender
+        self._runtime = runtime
+        self._limits = limits
+        self.effects = effects
+        self.publish = publish
+        self.timeout = timeout
+        self._lock = threading.Lock()
+        self._counts: Counter[tuple[str | None, bool]] = Counter()  # by effect, and by success
+        self._failing: dict[str, tuple[float, float]] = {}  # the seconds lost, and until when
+
+    @property
+    def packaged(self) -> PackagedPublisher | None:
+        return self.publish if isinstance(self.publish, PackagedPublisher) else None
+
+    def can_deliver(self) -> bool:
+        return bool(self.publish or self.effects.by_name)
+
+    def is_broker_away(self) -> bool:
+        return bool(self.packaged and not self.packaged.broker.is_connected())
+
+    def is_failing(self, destination: str) -> bool:
+        return self._seconds_lost(destination) >= min(FAILING_SECONDS, self.timeout)
+
+    async def deliver(self, outgoing: Outgoing, job: Job) -> bool:
+        """Has no time limit. Returns whether the message has been deleted too."""
+        name = outgoing.destination
+        with tracing.producer_span(self._sender, outgoing):
+            if name in self.effects.by_name:
+                return await self.effects.perform(outgoing, job)
+            if stored_form.is_effect(outgoing):  # only the take of an older inbox returns it
+                raise LookupError(f"this process lacks the effect {name!r}")
+            if self.publish is None:
+                raise LookupError(f"the destination {name!r} is no effect, and there is no"
+                                  " publisher")
+            require_confirmation(await self._limits.callback(
+                partial(self._runtime.call, self.publish, outgoing)))
+            return False
+
+    async def publish_to(self, broker: Broker, outgoing: Outgoing) -> None:
+        """The same in the event loop of a packaged publisher."""
+        with tracing.producer_span(self._sender, outgoing):
+            await broker.publish(outgoing)
+
+    def note_success(self, destination: str) -> None:
+        with self._lock:
+            self._counts[self._effect_of(destination), True] += 1
+
+    def note_failure(self, destination: str, seconds: float) -> None:
+        with self._lock:
+            self._counts[self._effect_of(destination), False] += 1
+        self.note_delay(destination, seconds)
+
+    def note_delay(self, destination: str, seconds: float) -> None:
+        """For a call that has failed or is overdue."""
+        with self._lock:
+            lost = self._seconds_lost(destination) + seconds
+            self._failing.pop(destination, None)
+            self._failing[destination] = lost, time.monotonic() + self.timeout + FAILING_SECONDS
+            if len(self._failing) > MOST_FAILING:
+                del self._failing[next(iter(self._failing))]
+
+    def metrics(self, oldest_unsent_seconds: float | None) -> OutboxMetrics:
+        def counts(effect: str | None) -> Counts:
+            return Counts(self._counts[effect, True], self._counts[effect, False])
+
+        return OutboxMetrics(counts(None), {name: counts(name) for name in self.effects.by_name},
+                             self.packaged.broker.dropped if self.packaged else 0,
+                             oldest_unsent_seconds)
+
+    def _effect_of(self, destination: str) -> str | None:
+        return destination if destination in self.effects.by_name else None
+
+    def _seconds_lost(self, destination: str) -> float:
+        lost, until = self._failing.get(destination, (0, 0))
+        return lost if time.monotonic() < until else 0

@@ -1,0 +1,216 @@
+"""Stores what a runner's handler sends, and delivers its unkeyed messages before the ack."""
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+
+from ..database.consumer import Consumer
+from ..database.statements import interval
+from ..database.time_limits import Job, TimeLimits, current_job
+from ..database.transactions import Transactions
+from ..messages.errors import RunnerStopped, UsageError
+from ..messages.events import CauseLog, Event
+from ..messages.handling import running_handler
+from ..messages.headers import encode_outgoing
+from ..messages.properties import Properties
+from ..messages.types import Body, Message, Outgoing, Position, bytes_of, key_of
+from ..runtime.interface import Activities, Runtime
+from . import stored_form
+from .destinations import Destinations
+from .dispatcher import Dispatcher
+from .effects import EffectUnsettled, next_idempotency_key
+from .failures import failure_of, log_failure
+
+DELETE_EVERY = 1  # seconds; a crash repeats no more than was published in that time
+HANDLERS_TRY = 0  # the try's number of a message that has not been taken
+
+HAS_ORDERING_KEYS = """
+    SELECT FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace
+    WHERE p.proname = 'idem_enqueue' AND n.nspname = %s::text"""
+
+
+@dataclass
+class Unsent:
+    outgoing: Outgoing
+    message_id: str
+
+
+class HandlerOutbox:
+    """The dispatchers leave a claim's unkeyed messages alone for two publish timeouts. So no call
+    begins here after the first, and the rest is handed over."""
+
+    def __init__(self, consumer: Consumer, transactions: Transactions, runtime: Runtime,
+                 limits: TimeLimits, activities: Activities, destinations: Destinations,
+                 dispatcher: Dispatcher, log: CauseLog) -> None:
+        self._consumer = consumer
+        self._transactions = transactions
+        self._runtime = runtime
+        self._limits = limits
+        self._activities = activities
+        self._destinations = destinations
+        self._dispatcher = dispatcher
+        self._log = log
+        self.has_leases = False  # the inbox is of version 1.6 or later
+
+    async def send(self, tx: object, cause: Message | Position, destination: str, body: Body,
+                   headers: Mapping[str, object] | None,
+                   properties: Properties | None = None) -> str:
+        handling, note = running_handler(), stored_form.to_checked_note(destination, properties)
+        if handling and (destination in self._destinations.effects.by_name
+                         or stored_form.EFFECT in note):
+            note[stored_form.EFFECT] = next_idempotency_key(handling, destination)
+        content, stored = bytes_of(body), encode_outgoing(headers, note)
+        is_keyed = stored_form.KEY in note
+        # The inbox may have been updated since the start.
+        if is_keyed and not (self.has_leases or await self._transactions.query(
+                tx, HAS_ORDERING_KEYS, self._consumer.schema)):
+            raise UsageError(stored_form.NEEDS_UPDATE)
+        [[new_id]] = await self._transactions.query_as_consumer(
+            tx, self._consumer.sql.send, destination, content, stored, key_of(cause),
+            self._consumer.name)
+        if job := current_job.get():
+            job.has_sent |= not is_keyed
+            job.has_sent_keyed |= is_keyed
+        if handling and handling.sent is not None:
+            handling.sent.append(stored_form.to_outgoing(new_id, destination, content, stored))
+        return str(new_id)
+
+    def wake_dispatcher(self) -> None:
+        self._dispatcher.wake()
+
+    async def deliver_sent(self, message: Message) -> None:
+        """After the message's commit, or its duplicate. Failures are the dispatcher's to repeat."""
+        if self._destinations.can_deliver():
+            with self._log.catching(Event.PUBLISHING_FAILED):
+                await self._deliver_in_order(*await self._read(key_of(message)))
+
+    async def _read(self, message_id: str) -> tuple[list[Unsent], float]:
+        """Returns the messages, and until when a call may begin."""
+        sql, name, timeout = self._consumer.sql, self._consumer.name, self._destinations.timeout
+        deadline = time.monotonic() + timeout
+        rows = await self._transactions.statement(sql.unsent_of_claim, message_id, name)
+        unsent = [Unsent(stored_form.to_outgoing(*columns), claim) for *columns, claim, _ in rows]
+        age = max((row[-1] for row in rows), default=0)
+        if age < timeout / 2:
+            return unsent, deadline - age
+        if self.has_leases:  # after a slow handler or a crash, a dispatcher could soon take them
+            held = await self._transactions.statement(
+                sql.unsent_renew, name, *_ids_and_tries(unsent), interval(2 * timeout))
+            held_ids = {each for [each] in held}
+            if lost := [n for n, each in enumerate(unsent) if each.outgoing.id not in held_ids]:
+                await self._hand_over(unsent[lost[0]:])
+                del unsent[lost[0]:]
+        return unsent, deadline
+
+    async def _deliver_in_order(self, unsent: list[Unsent], deadline: float) -> None:
+        confirmed: list[str] = []
+        deleted_at, done = time.monotonic(), 0
+
+        async def delete() -> None:
+            nonlocal deleted_at
+            if confirmed:
+                await self._transactions.statement(self._consumer.sql.sent, list(confirmed))
+                confirmed.clear()
+            deleted_at = time.monotonic()
+
+        for each in unsent:
+            if (done and time.monotonic() > deadline) or self._is_for_dispatcher(each.outgoing):
+                break
+            done += 1
+            if each.outgoing.destination in self._destinations.effects.by_name:
+                await delete()  # an effect may be slow
+                has_succeeded = await self._perform(each)
+            elif has_succeeded := await self._publish(each):
+                confirmed.append(each.outgoing.id)
+            if not has_succeeded:
+                break
+            if time.monotonic() > deleted_at + DELETE_EVERY:
+                await delete()
+        await delete()
+        await self._hand_over(unsent[done:])
+
+    def _is_for_dispatcher(self, outgoing: Outgoing) -> bool:
+        """Whether it would only occupy the slot."""
+        destinations, name = self._destinations, outgoing.destination
+        if destinations.is_failing(name):
+            return True
+        if name in destinations.effects.by_name:
+            return name in destinations.effects.limits
+        return stored_form.is_effect(outgoing) or destinations.is_broker_away()
+
+    async def _publish(self, unsent: Unsent) -> bool:
+        destinations, job, started = self._destinations, Job(), time.monotonic()
+        if self._limits.is_cut_off:
+            return False
+        try:
+            if not await self._limits.run(job, partial(destinations.deliver, unsent.outgoing, job),
+                                          destinations.timeout, is_transaction=False):
+                raise TimeoutError(f"no confirmation within {destinations.timeout:g} seconds")
+        except Exception as error:
+            if isinstance(error, RunnerStopped) or destinations.is_broker_away():
+                await self._hand_over([unsent])
+            else:
+                await self._record(unsent, error, started)
+            return False
+        destinations.note_success(unsent.outgoing.destination)
+        return True
+
+    async def _perform(self, unsent: Unsent) -> bool:
+        """An effect that takes longer than the timeout goes on, and records its own result."""
+        destinations, name = self._destinations, unsent.outgoing.destination
+        job, ended = Job(), self._runtime.signal()
+        attempt = partial(self._activities.run, partial(self._attempt, unsent, job))
+        self._runtime.launch(partial(job.run, attempt), ended, is_transaction=False)
+        try:
+            await self._limits.wait(job, ended, destinations.timeout)
+        finally:
+            job.is_abandoned = not job.is_done
+        if job.is_abandoned:
+            destinations.note_delay(name, destinations.timeout)
+            log_failure(self._log, TimeoutError(f"the effect {name} is still running after"
+                                                f" {destinations.timeout:g} seconds"),
+                        unsent.message_id)
+        return bool(job.value)
+
+    async def _attempt(self, unsent: Unsent, job: Job) -> bool:
+        started = time.monotonic()
+        with self._log.catching(Event.PUBLISHING_FAILED):
+            try:
+                is_deleted = await self._destinations.deliver(unsent.outgoing, job)
+            except RunnerStopped:
+                return False
+            except EffectUnsettled as error:  # the stored error may be the provider's answer
+                log_failure(self._log, error, unsent.message_id)
+                return False
+            except Exception as error:
+                await self._record(unsent, error, started)
+                return False
+            self._destinations.note_success(unsent.outgoing.destination)
+            if not is_deleted:
+                await self._transactions.statement(self._consumer.sql.sent, [unsent.outgoing.id])
+            return True
+        return False
+
+    async def _record(self, unsent: Unsent, error: Exception, started: float) -> None:
+        sql, run, failure = self._consumer.sql, self._transactions.statement, failure_of(error)
+        self._destinations.note_failure(unsent.outgoing.destination, time.monotonic() - started)
+        log_failure(self._log, error, unsent.message_id)
+        with self._log.catching(Event.PUBLISHING_FAILED):  # what was confirmed is still deleted
+            if self.has_leases:
+                arrays = [*_ids_and_tries([unsent]), *([each] for each in failure)]
+                [[is_reported]] = await run(sql.unsent_report, self._consumer.name, *arrays)
+                if is_reported:
+                    return
+            # It has failed or was taken before, and so is on the schedule already.
+            await run(sql.unsent_fail, unsent.outgoing.id, failure.reason, failure.retry)
+
+    async def _hand_over(self, unsent: Sequence[Unsent]) -> None:
+        """Makes them due at once. On an older inbox, they become due by their age."""
+        if unsent and self.has_leases:
+            await self._transactions.statement(self._consumer.sql.unsent_release,
+                                               self._consumer.name, *_ids_and_tries(unsent))
+            self._dispatcher.wake()
+
+
+def _ids_and_tries(unsent: Sequence[Unsent]) -> tuple[list[str], list[int]]:
+    return [each.outgoing.id for each in unsent], [HANDLERS_TRY] * len(unsent)

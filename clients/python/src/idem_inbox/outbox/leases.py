@@ -1,0 +1,143 @@
+"""The dispatcher's side of the database: one transaction records what has ended, and takes more."""
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any, NamedTuple
+
+from ..database.consumer import Consumer
+from ..database.interface import Rows
+from ..database.statements import interval
+from ..database.time_limits import Job
+from ..database.transactions import Transactions
+from .failures import Failure
+
+LEASE_SECONDS = 15
+
+
+@dataclass(eq=False, slots=True)
+class Lease:
+    """The first fields are the columns of a take."""
+
+    id: str
+    try_number: int
+    failures: int
+    message_id: str
+    destination: str
+    body: bytes | memoryview | None
+    headers: str | None
+    has_key: bool
+    stored_reason: str | None
+
+    size: int = 0
+    renewed_at: float = 0
+    is_lost: bool = False  # another relay has taken it, or an operator has settled it
+    started_at: float = 0
+    job: Job = field(default_factory=Job)
+    cancel: Callable[[], object] | None = None
+
+
+class Take(NamedTuple):
+    effect: str | None
+    how_many: int
+    most_bytes: int
+
+
+@dataclass
+class Round:
+    """What to tell the database, and what to ask of it."""
+
+    confirmed: list[str] = field(default_factory=list)
+    given_back: list[Lease] = field(default_factory=list)
+    failed: list[tuple[Lease, Failure]] = field(default_factory=list)
+    renewing: list[Lease] = field(default_factory=list)
+    takes: list[Take] = field(default_factory=list)
+    measures_age: bool = False
+
+    def has_outcomes(self) -> bool:
+        return bool(self.confirmed or self.given_back or self.failed)
+
+
+@dataclass
+class Answer:
+    taken: dict[str | None, list[Lease]] = field(default_factory=dict)  # by Take.effect
+    lost: set[str] = field(default_factory=set)
+    oldest_unsent_seconds: float | None = None
+
+
+def _ids_and_tries(leases: Sequence[Lease]) -> tuple[list[str], list[int]]:
+    return [lease.id for lease in leases], [lease.try_number for lease in leases]
+
+
+class LeaseStore:
+    """older_than: for how many seconds a claim's unkeyed messages are left to its handler."""
+
+    def __init__(self, sender: Consumer, transactions: Transactions, older_than: float,
+                 effects: Sequence[str], destinations: Sequence[str] | None) -> None:
+        self._sender = sender
+        self._transactions = transactions
+        self._older_than = interval(older_than)
+        self._effects = list(effects)
+        self._destinations = None if destinations is None else list(destinations)
+
+    async def exchange(self, asked: Round) -> Answer:
+        return await self._transactions.run_read_committed(partial(self._exchange, asked))
+
+    async def _exchange(self, asked: Round, tx: Any) -> Answer:
+        query, answer = partial(self._transactions.query, tx), Answer()
+        sql, name = self._sender.sql, self._sender.name
+        if asked.confirmed:  # first, so that the take finds the messages behind these
+            await query(sql.sent, asked.confirmed)
+        if asked.given_back:
+            await query(sql.unsent_release, name, *_ids_and_tries(asked.given_back))
+        if asked.failed:
+            leases, failures = zip(*asked.failed, strict=True)
+            await query(sql.unsent_report, name, *_ids_and_tries(leases),
+                        *map(list, zip(*failures, strict=True)))
+        if asked.renewing:
+            held = await query(sql.unsent_renew, name, *_ids_and_tries(asked.renewing),
+                               interval(LEASE_SECONDS))
+            answer.lost = {lease.id for lease in asked.renewing} - {each for [each] in held}
+        if asked.takes:
+            rows = await query(sql.unsent_lease, *map(list, zip(*asked.takes, strict=True)), name,
+                               self._older_than, interval(LEASE_SECONDS), self._destinations,
+                               self._effects)
+            for effect, *columns in rows:
+                answer.taken.setdefault(effect, []).append(Lease(*columns))
+        if asked.measures_age:
+            [[answer.oldest_unsent_seconds]] = await query(sql.unsent_age, name)
+        return answer
+
+
+class OlderLeaseStore:
+    """The same on an inbox of 1.4 or 1.5, which cannot select destinations, or end a lease early.
+
+    So there is only one room, and a lease has to outlast a publish.
+    """
+
+    def __init__(self, sender: Consumer, transactions: Transactions, older_than: float,
+                 publish_timeout: float) -> None:
+        self._sender = sender
+        self._transactions = transactions
+        self._times = interval(older_than), interval(publish_timeout + 5)
+
+    async def exchange(self, asked: Round) -> Answer:
+        return await self._transactions.run(partial(self._exchange, asked))
+
+    async def _exchange(self, asked: Round, tx: Any) -> Answer:
+        query, sql = partial(self._transactions.query, tx), self._sender.sql
+        if asked.confirmed:
+            await query(sql.sent, asked.confirmed)
+        for lease, failure in asked.failed:
+            await query(sql.unsent_fail, lease.id, failure.reason, failure.retry)
+        leases: list[Lease] = []
+        for _, count, free_bytes in asked.takes:
+            # One at a time, because a larger take can return several messages of a queue.
+            while len(leases) < count and free_bytes > 0:
+                rows: Rows = await query(sql.unsent_take, self._sender.name, 1, *self._times)
+                if not rows:
+                    break
+                [[new_id, destination, body, headers, message_id, _]] = rows
+                leases.append(Lease(new_id, 1, 0, message_id, destination, body, headers,
+                                    has_key=False, stored_reason=None))
+                free_bytes -= len(body or b"")
+        return Answer({None: leases})

@@ -1,0 +1,208 @@
+"""The dispatcher: nothing is in the way, and nothing repeats without a cause."""
+import time
+
+from harness import (
+    Gate, Mailer, Raise, StepFailed, eventually, expect, finish, require, scenario, wait_until,
+)
+
+PORTED = ("python", "asyncio")
+FAILING_SECONDS = 5  # Failures that have taken this long make a destination count as failing.
+
+
+def enqueue(world, destination, count=1, key=None):
+    """The bodies are "email 1", "email 2" and so on. A key gets the same numbers."""
+    world.sql("SELECT idem_enqueue_text('orders', %s, concat_ws(' ', %s::text, n), NULL,"
+              " %s::text || n) FROM generate_series(1, %s) n", destination, destination, key, count)
+
+
+def texts(runner):
+    return [outgoing.text for outgoing in runner.published]
+
+
+@scenario(since="1.6", only=PORTED, any_edition=True)
+def a_slow_effect_holds_up_neither_events_nor_other_effects(world):
+    gate, payments = Gate(), Mailer()
+    enqueue(world, "email", 150)
+    relay = world.start(relay=True, publish=True, publish_timeout=600,
+                        mailers={"email": Mailer(gate, lease=600), "payment": payments})
+    gate.wait_for(32)
+    enqueue(world, "out")
+    enqueue(world, "payment")
+    eventually(lambda: (texts(relay), payments.called()), (["out 1"], ["payment 1"]))
+    require(len(gate.arrived) <= 100, "the emails have no limit")
+
+
+@scenario(since="1.6", only=PORTED, any_edition=True)
+def a_destination_that_keeps_failing_occupies_no_slot(world):
+    hanging = Gate()
+
+    def publish(outgoing):
+        if outgoing.text == "first":
+            time.sleep(FAILING_SECONDS)
+            raise Raise()
+        if outgoing.destination == "out":
+            hanging(outgoing)
+
+    def handler(attempt):
+        attempt.send(attempt.id.encode(), destination="well" if attempt.id == "other" else "out")
+
+    world.sql("SELECT idem_set_schedule('orders', '1 hour', '1 hour')")
+    runner = world.start(handler, publish=publish, publish_timeout=600, slots=1)
+    for name in ("first", "second", "third", "other"):
+        runner.handle(name).wait()
+    expect(texts(runner), ["other"])
+    hanging.open()
+    eventually(lambda: sorted(texts(runner)), ["other", "second", "third"])
+
+
+@scenario(since="1.6", only=PORTED, any_edition=True, any_runtime=True)
+def a_long_send_is_published_once(world):
+    bodies = [str(number) for number in range(45)]
+
+    def handler(attempt):
+        for body in bodies:
+            attempt.send(body.encode())
+
+    # This takes longer than the two timeouts after which a dispatcher takes what is left.
+    runner = world.start(handler, publish=lambda _: time.sleep(0.2), publish_timeout=3)
+    runner.handle("a").wait()
+    eventually(lambda: world.backlog("unsent"), 0)
+    expect(texts(runner), bodies)
+
+
+@scenario(since="1.6", only=PORTED, any_runtime=True)
+def what_is_being_published_stays_leased(world):
+    gate = Gate()
+    world.sql("SELECT idem_claim('old', 'orders'); SELECT idem_send('out', 'by its duplicate')")
+    world.age("15 min")
+    enqueue(world, "out")
+    runner = world.start(publish=gate, publish_timeout=600)
+    duplicate = runner.handle("old")
+    gate.wait_for(2)
+    lease_end = world.unsent("leased_until")["out 1"]
+    wait_until(lambda: world.unsent("leased_until")["out 1"] > lease_end)
+    expect(world.sql("SELECT id FROM idem_unsent_lease('orders', older_than => '0')"), [])
+    gate.open()
+    duplicate.wait()
+    eventually(lambda: world.backlog("unsent"), 0)
+    expect(len(gate.arrived), 2)
+
+
+@scenario(since="1.6", only=PORTED, any_runtime=True)
+def a_failure_waits_for_the_schedule_and_not_for_a_lease(world):
+    offered = []
+
+    def fail_twice(outgoing):
+        offered.append(outgoing.text)
+        if len(offered) <= 2:
+            raise Raise()
+
+    def handler(attempt):
+        attempt.send(b"first")
+        attempt.send(b"second")
+
+    world.retry_at_once()
+    world.start(handler, publish=fail_twice, publish_timeout=600).handle("a").wait()
+    eventually(lambda: offered, ["first"] * 3 + ["second"])
+
+
+@scenario(since="1.6", only=PORTED, any_edition=True)
+def a_publisher_overlaps_only_with_keys_or_the_option(world):
+    gate = Gate()
+    enqueue(world, "unkeyed", 3)
+    runner = world.start(publish=gate, publish_timeout=600, grace=0)
+    gate.wait_for()
+    enqueue(world, "keyed", 40, key="k")
+    gate.wait_for(41)
+    time.sleep(1)  # A relay's patience would have ended by now.
+    expect(len(gate.arrived), 41)
+
+    # Stopping gives the leases back, so the next process need not wait for them.
+    runner.stop().wait()
+    expect(set(world.unsent("(failures, taken, due_at <= now())::text").values()), {"(0,,t)"})
+    gate = Gate()
+    world.start(publish=gate, publish_timeout=600, publish_concurrency=42)
+    gate.wait_for(42)
+    expect(sum(world.unsent("taken IS TRUE").values()), 42)
+
+
+@scenario(since="1.6", only=PORTED, any_edition=True, any_runtime=True)
+def a_relay_holds_only_so_many_bytes(world):
+    gate = Gate()
+    world.sql("SELECT idem_enqueue_text('orders', 'out', rpad(n::text, 6000000), NULL, n::text)"
+              " FROM generate_series(1, 6) n")
+    world.start(relay=True, publish=gate, publish_timeout=600)
+    gate.wait_for(3)
+    lease_end = world.value("SELECT min(leased_until) FROM idem_outbox")
+    wait_until(lambda: world.value("SELECT min(leased_until) FROM idem_outbox") > lease_end)
+    expect(world.value("SELECT count(taken) FROM idem_outbox"), 3)
+
+
+@scenario(since="1.6", only=PORTED, adapters=True, any_edition=True)
+def a_relay_takes_at_read_committed(world):
+    world.sql("""
+        ALTER ROLE app SET default_transaction_isolation = serializable;
+        CREATE FUNCTION note_isolation() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+            INSERT INTO public.effect VALUES (current_setting('transaction_isolation'));
+            RETURN NULL;
+        END $$;
+        CREATE TRIGGER note_isolation AFTER DELETE ON idem_outbox
+            FOR EACH ROW EXECUTE FUNCTION note_isolation()""")
+    enqueue(world, "out")
+    world.start(relay=True, publish=True)
+    eventually(world.effects, ["read committed"])
+
+
+@scenario(since="1.6", only=PORTED, any_edition=True, any_runtime=True)
+def results_and_the_oldest_age_are_measured(world):
+    def handler(attempt):
+        attempt.send(attempt.id.encode(), destination=attempt.id.split()[0])
+
+    def publish(outgoing):
+        if "bad" in outgoing.text:
+            raise Raise("invalid")
+
+    enqueue(world, "out", 2)
+    runner = world.start(handler, publish=publish, mailer=Mailer(publish))
+    finish(map(runner.handle, ["out", "out bad", "email", "email bad", "email bad too"]))
+    world.age("1 hour")
+    wait_until(lambda: (runner.outbox_metrics()["oldest_unsent_seconds"] or 0) >= 3600)
+    eventually(lambda: runner.outbox_metrics() | {"oldest_unsent_seconds": None}, {
+        "publishing": {"succeeded": 3, "failed": 1},
+        "effects": {"email": {"succeeded": 1, "failed": 2}},
+        "dropped": 0, "oldest_unsent_seconds": None})
+
+
+@scenario(since="1.6", only=PORTED, any_edition=True)
+def an_older_inbox_is_served_and_refuses_what_it_cannot_keep(world):
+    refusals, offered = [], []
+
+    def send_both(tx, **fields):
+        try:
+            tx.send(b"keyed", properties={"ordering_key": "k"}, **fields)
+        except StepFailed as failure:
+            refusals.append(failure.error)
+        tx.send(b"first", **fields)
+        tx.send(b"second", **fields)
+
+    def fail_once(outgoing):
+        offered.append(outgoing.text)
+        if len(offered) == 1:
+            raise Raise()
+
+    for name in ("idem_enqueue", "idem_unsent_lease", "idem_unsent_report", "idem_unsent_release"):
+        world.sql(f"ALTER FUNCTION {name} RENAME TO missing_{name}")
+    require("1.6" in world.create(mailer=Mailer(per_second=2)).start().error(), "no remedy")
+
+    runner = world.start(send_both, publish=fail_once, publish_timeout=600)
+    runner.handle("a").wait()
+    world.age("1 hour")
+    eventually(lambda: offered, ["first", "first", "second"])
+    runner.transaction(lambda tx: send_both(tx, sender="orders")).wait()
+    expect(["ALTER EXTENSION" in each for each in refusals], [True, True])
+
+    world.sql("""SELECT idem_claim('b', 'orders'),
+                   idem_send('payment', 'marked', '{"$idem_send": {"idempotency_key": "7"}}')""")
+    relay = world.start(relay=True, publish=True)
+    eventually(lambda: (sorted(texts(relay)), world.unsent("error ~ 'payment'")),
+               (["first", "second"], {"marked": True}))
