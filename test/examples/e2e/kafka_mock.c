@@ -7,8 +7,9 @@
  *
  * It takes commands from standard input, and echoes each when it is done:
  * "down", "up", "create TOPIC PARTITIONS", "topic-error TOPIC ERROR" for its
- * metadata, and "fail API ERROR N", which makes only the next N requests of
- * that API fail.  APIs and errors are the protocol's numbers.
+ * metadata, "leader TOPIC PARTITION BROKER" with -1 for none, and
+ * "fail API ERROR N", which makes only the next N requests of that API fail.
+ * APIs and errors are the protocol's numbers.
  */
 #include <stdio.h>
 #include <stdlib.h>
@@ -24,6 +25,8 @@ run_command(rd_kafka_mock_cluster_t *cluster, const char *command)
 	int			api;
 	int			error;
 	int			count;
+	int			partition;
+	int			broker;
 	char		topic[64];
 
 	if (strcmp(command, "down\n") == 0)
@@ -34,6 +37,8 @@ run_command(rd_kafka_mock_cluster_t *cluster, const char *command)
 		rd_kafka_mock_topic_create(cluster, topic, count, 1);
 	else if (sscanf(command, "topic-error %63s %d", topic, &error) == 2)
 		rd_kafka_mock_topic_set_error(cluster, topic, error);
+	else if (sscanf(command, "leader %63s %d %d", topic, &partition, &broker) == 3)
+		rd_kafka_mock_partition_set_leader(cluster, topic, partition, broker);
 	else if (sscanf(command, "fail %d %d %d", &api, &error, &count) == 3)
 	{
 		rd_kafka_mock_clear_request_errors(cluster, api);

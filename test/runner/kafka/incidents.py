@@ -151,7 +151,47 @@ def sending_without_a_producer_id_or_a_topic(world: World) -> None:
     require("Message timed out" not in world.log(), "a timeout is blamed")
 
 
-SCENARIOS = [a_rewind_repeats_no_work, the_status_names_what_cannot_be_read,
+def a_partition_without_a_leader_stalls_no_consumer(world: World) -> None:
+    output = world.cluster.output
+    world.cluster.tell("leader", output, 0, -1)
+    world.settings["message.timeout.ms"] = 6000
+    world.column("SELECT idem_set_schedule(%s, '1 hour', '1 hour')", world.name)
+    world.answer = lambda seen: [{"to": output, "body": b"", "key": seen["id"].encode()}]
+    world.send(range(200))
+    world.start()
+    world.await_effects(200)
+    wait_until(lambda: all(world.column("SELECT error FROM idem_outbox")),
+               "only the messages for that partition are left")
+    [in_slots] = world.column("SELECT count(*) FROM idem_outbox WHERE tries IS NULL")
+    require(in_slots <= 20, f"{in_slots} messages have waited in a slot")
+
+    world.cluster.tell("leader", output, 0, 1)
+    world.column("SELECT idem_replay(%s)", world.name)
+    world.column("SELECT idem_set_schedule(%s, '200 ms', '1 s')", world.name)
+    world.cluster.published(200)
+
+
+def an_outage_costs_a_relay_no_try(world: World) -> None:
+    world.settings["message.timeout.ms"] = 20_000
+    world.column("SELECT idem_set_schedule(%s, '1 hour', '1 hour')", world.name)
+    world.store(world.cluster.output)
+    world.start("--relay")
+    world.cluster.published(1)
+    wait_until(lambda: not world.column("SELECT id FROM idem_outbox"), "it is deleted")
+    world.cluster.tell("down")
+    ids = world.column("SELECT idem_enqueue(%s, %s, '', NULL, 'k')::text"
+                       " FROM generate_series(1, 5)", world.name, world.cluster.output)
+    wait_until(lambda: world.column("SELECT max(failures) FROM idem_outbox") == [0],
+               "the lease is given back")
+    world.cluster.tell("up")
+    records = [each for each in world.cluster.published(6)
+               if "idem-ordering-key" in dict(each.headers())]
+    equal([(each.key(), dict(each.headers())["message_id"].decode()) for each in records],
+          [(b"k", each) for each in ids], "keys and ids")
+
+
+SCENARIOS = [an_outage_costs_a_relay_no_try, a_partition_without_a_leader_stalls_no_consumer,
+             a_rewind_repeats_no_work, the_status_names_what_cannot_be_read,
              a_restart_does_not_get_past_a_rewind, a_commit_finds_the_topic_deleted,
              a_rewind_that_ends_midway_keeps_the_offset,
              a_spare_replica_is_ready, a_pause_discards_little, deleted_records_cause_a_warning,

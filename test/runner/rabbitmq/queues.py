@@ -1,6 +1,7 @@
 """A queue on the broker, and what its consumer has done in the database."""
 import json
 import uuid
+from collections import defaultdict
 from contextlib import contextmanager
 
 import pika
@@ -67,3 +68,16 @@ class Queue:
     def at_gate(self):
         return len(column("SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND NOT granted"
                           " AND objid = hashtext(%s)::oid", self.name))
+
+
+def enqueue(queue, body="", key=None, destination=None, headers=None):
+    return column("SELECT idem_enqueue_text(%s, %s, %s, %s::jsonb, %s)::text", queue.name,
+                  destination or queue.name, body, json.dumps(headers or {}), key)[0]
+
+
+def first_arrivals(queue):
+    bodies = defaultdict(dict)
+    while (delivery := channel.basic_get(queue.name, auto_ack=True))[0]:
+        _, properties, body = delivery
+        bodies[properties.headers["idem-ordering-key"]].setdefault(properties.message_id, int(body))
+    return {key: list(by_id.values()) for key, by_id in bodies.items()}

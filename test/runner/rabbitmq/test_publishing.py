@@ -2,8 +2,10 @@
 import subprocess
 from contextlib import contextmanager
 
+import pika
+import pytest
 from network import Network
-from queues import Queue, column, database
+from queues import Queue, broker, channel, column, database, enqueue, first_arrivals
 from services import LANGUAGES, PORT, until
 
 
@@ -34,6 +36,7 @@ def test_a_refused_message_has_the_reason_and_delays_no_other(language, start):
     errors = queue.unsent("error")
     assert "max size" in errors["large"]
     assert "evnts" in errors["typo"]
+    assert "mandatory" in errors["unroutable"].lower()
     until(out.length, 50)
 
 
@@ -46,13 +49,12 @@ def test_a_memory_alarm_is_reported_and_does_not_stop_consuming(start):
     with memory_alarm():
         services = [start(language, queue.name)
                     for language, queue in zip(LANGUAGES, queues, strict=True)]
-        until(lambda: [sum(queue.unsent("(error ~ 'low on memory') IS TRUE").values())
-                       for queue in queues], [30] * len(queues))
+        until(lambda: [list(queue.unsent("failures").values()) for queue in queues],
+              [[0] * 30] * len(queues))
         until(lambda: {service.state() for service in services}, {"waiting_for_broker"})
         until(lambda: all("low on memory" in service.log() for service in services))
 
     until(lambda: {service.state() for service in services}, {"ready"})
-    column("SELECT idem_age('1 hour')")
     until(lambda: any(queue.unsent("true") for queue in queues), False)
     assert out.length() >= 30 * len(queues)
 
@@ -75,3 +77,48 @@ def test_a_relay_publishes_and_notices_an_outage_while_idle(language, start):
         until(relay.state, "waiting_for_broker")
     passes("after")
     relay.stop()
+
+
+def test_an_outage_costs_a_relay_no_try(language, start):
+    out, network = Queue(), Network(("127.0.0.1", PORT))
+    column("SELECT idem_set_schedule(%s, '1 hour', '1 hour')", out.name)
+    relay = start(language, out.name, relay=True, port=network.port)
+    until(relay.state, "ready")
+    network.silence_sessions()
+    for n in range(30):
+        enqueue(out, str(n), str(n % 10), f"{out.name}.placed")
+    until(lambda: sum(out.unsent("taken IS TRUE").values()), 10)
+
+    with network.outage():
+        until(lambda: set(out.unsent("coalesce(failures, 0)").values()), {0})
+    until(lambda: out.unsent("true"), {})
+    assert first_arrivals(out) == {str(key): [key, key + 10, key + 20] for key in range(10)}
+
+
+@pytest.mark.parametrize("is_relay", [False, True])
+def test_without_mandatory_an_event_needs_no_subscriber(language, start, is_relay):
+    queue = Queue()
+    if is_relay:
+        enqueue(queue, destination="nowhere")
+    else:
+        queue.put("a", {"to": "nowhere"})
+    service = start(language, queue.name, relay=is_relay, mandatory=False)
+    until(service.dropped, 1)
+    until(lambda: queue.unsent("true"), {})
+
+
+def test_a_direct_reply_is_sent_once(language, start):
+    def has_reply():
+        broker.process_data_events()
+        return bool(replies)
+
+    queue, replies = Queue(), []
+    tag = channel.basic_consume("amq.rabbitmq.reply-to", lambda *reply: replies.append(reply),
+                                auto_ack=True)
+    channel.basic_publish("", queue.name, '{"reply": true}', pika.BasicProperties(
+        message_id="a", reply_to="amq.rabbitmq.reply-to"))
+    service = start(language, queue.name)
+    until(has_reply)
+    until(lambda: queue.unsent("true"), {})
+    channel.basic_cancel(tag)
+    assert (len(replies), service.dropped()) == (1, 0)

@@ -1,14 +1,12 @@
 """The command idem-inbox relay."""
 import http.client
-import json
 import socket
 import subprocess
 import sys
-from collections import defaultdict
 
 import pytest
 from network import Network
-from queues import Queue, channel, column, database
+from queues import Queue, column, database, enqueue, first_arrivals
 from services import PORT, TIMEOUT, until
 
 COMMAND = [sys.executable, "-m", "idem_inbox", "relay"]
@@ -44,27 +42,14 @@ def queue():
 def relay(queue):
     relays = []
 
-    def start(wanted="--all-destinations", **options):
-        relays.append(Relay(queue.name, wanted, **options))
+    def start(*flags, **options):
+        relays.append(Relay(queue.name, *(flags or ["--all-destinations"]), **options))
         return relays[-1]
 
     yield start
     for each in relays:
         each.process.kill()
         each.process.wait()
-
-
-def enqueue(queue, body="", key=None, destination=None, headers=None):
-    return column("SELECT idem_enqueue_text(%s, %s, %s, %s::jsonb, %s)::text", queue.name,
-                  destination or queue.name, body, json.dumps(headers or {}), key)[0]
-
-
-def first_arrivals(queue):
-    bodies = defaultdict(dict)
-    while (delivery := channel.basic_get(queue.name, auto_ack=True))[0]:
-        _, properties, body = delivery
-        bodies[properties.headers["idem-ordering-key"]].setdefault(properties.message_id, int(body))
-    return {key: list(by_id.values()) for key, by_id in bodies.items()}
 
 
 def test_keys_stay_in_order_through_a_kill_and_a_refusal(queue, relay):
@@ -115,6 +100,13 @@ def test_effects_and_other_destinations_stay(queue, relay):
     assert (properties.message_id, properties.type, properties.headers, body.decode()) == (
         event, "Paid", {"tenant": "a"}, "é")
     until(lambda: queue.unsent("tries"), {effect: None, other: None})
+
+
+def test_no_mandatory_drops_what_no_queue_takes(queue, relay):
+    enqueue(queue, destination="nowhere")
+    running = relay("--all-destinations", "--no-mandatory")
+    until(lambda: f'dropped_total{{sender="{queue.name}"}} 1' in running.get("/metrics")[1])
+    until(lambda: queue.unsent("true"), {})
 
 
 @pytest.mark.parametrize(("arguments", "remedy"), [

@@ -25,6 +25,8 @@ def sending(message):
     job = json.loads(message.body)
     if job.get("crash"):
         os._exit(1)
+    if job.get("reply"):
+        job |= {"to": message.properties.reply_to, "exchange": ""}
     return "to" in job and {
         "destination": job["to"], "body": bytes(job.get("size", 1)),
         "headers": {"padding": "x" * job["padding"]} if "padding" in job else message.headers,
@@ -48,7 +50,7 @@ def handler_of(queue):
 def watched(target):
     def watch():
         while True:
-            os.write(1, f"{target.status().state}\n".encode())
+            os.write(1, f"{target.status().state} {target.outbox_metrics().dropped}\n".encode())
             time.sleep(0.2)
 
     threading.Thread(target=watch, daemon=True).start()
@@ -58,11 +60,12 @@ def watched(target):
 first, *others = settings["names"]
 if settings["relay"]:
     relay(settings["url"], watched((AsyncRelay if is_async else Relay)("", first)),
-          exchange="amq.topic")
+          exchange="amq.topic", mandatory=settings["mandatory"])
 else:
     options = {"slots": settings["slots"], "grace": 600, "publish_timeout": 600,
                "find_id": lambda message: message.headers.get("id"),
                "find_key": lambda message: message.headers.get("key")}
     runner = (AsyncRunner if is_async else Runner)("", first, handler_of(first), **options)
     handlers = {first: watched(runner)} | {name: handler_of(name) for name in others}
-    consume_all(settings["url"], handlers, reread=settings["reread"], **(options if others else {}))
+    consume_all(settings["url"], handlers, reread=settings["reread"],
+                mandatory=settings["mandatory"], **(options if others else {}))
