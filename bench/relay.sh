@@ -1,32 +1,123 @@
 #!/bin/bash
-# The relay command's dispatcher and Python's Relay, compared with a hand-written relay.
+# Each package's relay compared with a hand-written one in the same language.
 #
-# Packages: python3-psycopg
+#     SYSTEMS="asyncio node"   only these of: asyncio threads node dotnet
+#     KINDS=imitated           only these of: imitated RabbitMQ Kafka memory
+#
+# A program takes a broker, the rounds and the messages.  The broker is "imitated", RabbitMQ's URL or
+# Kafka's address.  It prints "round THEIRS OURS" in messages per second, and then "latency SECONDS".
+# With the broker "memory", it only publishes that many messages, and prints its peak size in kB.
+#
+# Packages: python3-psycopg python3-pika python3-confluent-kafka librdkafka-dev rabbitmq-server
 
 set -eu -o pipefail
 top=$(cd "$(dirname "$0")/.." && pwd)
 # shellcheck source=bench/lib.sh
 . "$top/bench/lib.sh"
+. "$top/test/support/sandbox.sh"
 . "$top/test/support/clients.sh"
+. "$top/test/support/rabbitmq.sh"
 
 rounds=${ROUNDS:-5}
-messages=${MESSAGES:-5000}
+messages=${MESSAGES:-20000}
+systems=${SYSTEMS:-asyncio threads}
+kinds=${KINDS:-imitated RabbitMQ Kafka memory}
+declare -A titles=([asyncio]="Python, asyncio" [threads]="Python, threads")
+declare -A brokers=([imitated]=imitated)
 
-sql -c "ALTER SYSTEM SET fsync = on" -c "SELECT pg_reload_conf()" >/dev/null
-sql -c "CREATE DATABASE relay"
-sql -d relay -c "CREATE EXTENSION idem_inbox" -c "SELECT idem_register('web')" \
-    -c "CREATE TABLE plain_outbox (id bigserial PRIMARY KEY, destination text, body bytea)" >/dev/null
+# program SYSTEM ARGUMENT...
+program()
+{
+    case $1 in
+        asyncio | threads) /usr/bin/python3 "$top/bench/clients/relay.py" "$@" ;;
+    esac
+}
+
+start_brokers()
+{
+    local port dist_port epmd_port
+
+    if [[ $kinds == *RabbitMQ* ]]; then
+        read -r port dist_port epmd_port <<<"$(free_ports 3)"
+        sandbox=$IDEM_SANDBOX start_rabbitmq "$port" "$dist_port" "$epmd_port"
+        brokers[RabbitMQ]=amqp://127.0.0.1:$port
+    fi
+    if [[ $kinds == *Kafka* ]]; then
+        gcc -o "$work/kafka_mock" "$top/test/examples/e2e/kafka_mock.c" -lrdkafka
+        coproc mock { exec "$work/kafka_mock" orders 4 2>/dev/null; }
+        read -r "brokers[Kafka]" <&"${mock[0]}"
+    fi
+}
+
+empty_queue()
+{
+    /usr/bin/python3 -c '
+import pika, sys
+channel = pika.BlockingConnection(pika.URLParameters(sys.argv[1])).channel()
+channel.queue_declare("orders", durable=True)
+channel.queue_purge("orders")' "${brokers[RabbitMQ]}"
+}
+
+# middle EXPRESSION: its median over the rounds
+middle()
+{
+    awk "/^round/ { print $1 }" "$work/out" | median
+}
+
+# row SYSTEM KIND
+row()
+{
+    [ "$2" != RabbitMQ ] || empty_queue
+    program "$1" "${brokers[$2]}" "$rounds" "$messages" >"$work/out"
+    # shellcheck disable=SC2016
+    printf '| %s | %s | %.0f | %.0f | %.2f | %.0f |\n' "${titles[$1]}" "$2" "$(middle '$2')" \
+        "$(middle '$3')" "$(middle '$3 / $2')" "$(awk '/^latency/ { print 1000 * $2 }' "$work/out")"
+}
+
+start_brokers
+sql -c "ALTER SYSTEM SET fsync = on" -c "SELECT pg_reload_conf()" -c "CREATE DATABASE relay" >/dev/null
+export PGDATABASE=relay
+sql >/dev/null <<'SQL'
+CREATE EXTENSION idem_inbox;
+SELECT idem_register('web');
+CREATE TABLE plain_outbox (id bigserial PRIMARY KEY, destination text, body bytea);
+CREATE PROCEDURE fill_plain(how_many int) LANGUAGE sql AS $$
+    TRUNCATE plain_outbox;
+    INSERT INTO plain_outbox (destination, body)
+    SELECT 'orders', repeat('x', 200)::bytea FROM generate_series(1, how_many) $$;
+CREATE PROCEDURE fill_outbox(how_many int) LANGUAGE sql AS $$
+    TRUNCATE idem_outbox;
+    SELECT count(idem_enqueue_text('web', 'orders', repeat('x', 200), NULL, mod(n, 1000)::text))
+    FROM generate_series(1, how_many) n $$;
+SQL
+
 cat <<TEXT
 ## Relays
 
-Each relay drains $messages messages of 200 bytes with 1,000 ordering keys, on psycopg with asyncio and \`fsync = on\`. The broker is imitated, and confirms in 1 to 5 ms.
-The hand-written relay deletes 100 rows of a plain table with \`SKIP LOCKED\`, publishes them concurrently and commits, so it keeps no order.
-Rates are medians of $rounds alternating rounds. Latency is the median from a lone message's commit to its confirmation.
+Each relay drains $messages messages of 200 bytes with 1,000 ordering keys, with its default options and \`fsync = on\`. The hand-written relay, in the same language,
+deletes 100 rows of a plain table with \`SKIP LOCKED\`, publishes them concurrently and commits, so it keeps no order. The imitated broker is a \`publish\` function that takes 1 to 5 ms.
+RabbitMQ has one durable queue, and Kafka is librdkafka's mock cluster. The server, the broker and the relay share the machine.
 
-| Relay | Messages per second | To the hand-written one | Latency, ms |
-|---|--:|--:|--:|
+Rates are messages per second, and medians of $rounds alternating rounds. Latency is the median from a lone message's commit to its confirmation.
+
+| Package | Broker | Hand-written | Relay | Ratio | Latency, ms |
+|---|---|--:|--:|--:|--:|
 TEXT
-PGDATABASE=relay /usr/bin/python3 "$top/bench/clients/relay.py" "$rounds" "$messages"
-sql -c "DROP DATABASE relay" -c "ALTER SYSTEM RESET fsync" -c "SELECT pg_reload_conf()" >/dev/null
+for system in $systems; do
+    for kind in ${kinds/memory/}; do
+        [ "$system $kind" = "node Kafka" ] || row "$system" "$kind"
+    done
+done
+
+if [[ $kinds == *memory* ]]; then
+    sql -c "CALL fill_outbox(1000000)" >/dev/null
+    printf '\nWith a million messages waiting, a process that publishes 50,000 of them peaks at this size.\n\n'
+    printf '| Package | MB |\n|---|--:|\n'
+    for system in $systems; do
+        echo "| ${titles[$system]} | $(($(program "$system" memory 1 50000) / 1024)) |"
+    done
+fi
+
+sql -d postgres -c "DROP DATABASE relay" -c "ALTER SYSTEM RESET fsync" -c "SELECT pg_reload_conf()" >/dev/null
 echo
 echo "Command: \`make bench BENCH=relay\`."

@@ -1,92 +1,165 @@
-"""relay.py ROUNDS MESSAGES: prints the rows of ../relay.sh's table."""
+"""relay.py threads|asyncio BROKER ROUNDS MESSAGES: Python's part of ../relay.sh."""
 import asyncio
 import random
+import re
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
 from statistics import median
+from typing import Any
+from uuid import uuid4
 
+import pika
 import psycopg
-from idem_inbox.psycopg import AsyncRelay
-from idem_inbox.relay_command.options import Options
-from idem_inbox.relay_command.sender import SenderRelay
+from confluent_kafka import Producer
+from idem_inbox import kafka, rabbitmq
+from idem_inbox.psycopg import AsyncRelay, Relay
+from pika.adapters.asyncio_connection import AsyncioConnection
 
-ROUNDS, MESSAGES = map(int, sys.argv[1:])
-ENQUEUE = """SELECT count(idem_enqueue_text('web', 'orders', repeat('x', 200), NULL,
-                                            mod(n, 1000)::text)) FROM generate_series(1, %s) n"""
-INSERT = """INSERT INTO plain_outbox (destination, body)
-            SELECT 'orders', repeat('x', 200)::bytea FROM generate_series(1, %s)"""
+Publish = Callable[[Sequence[Any]], Awaitable[object]]
+
+FLAVOR, BROKER = sys.argv[1:3]
+ROUNDS, MESSAGES = map(int, sys.argv[3:])
+KAFKA = {"bootstrap.servers": BROKER}
 DELETE = """DELETE FROM plain_outbox WHERE id = ANY (ARRAY(
                 SELECT id FROM plain_outbox ORDER BY id LIMIT 100 FOR UPDATE SKIP LOCKED))
-            RETURNING *"""
-RELAYS: dict[str, Callable[[], AsyncRelay]] = {
-    "`idem-inbox relay`": lambda: SenderRelay("web", Options(
-        senders=["web"], destinations=None, broker="", exchange="", database="", schema=None,
-        concurrency=100, health=None)),
-    "`AsyncRelay`": lambda: AsyncRelay("", "web"),
-}
+            RETURNING destination, body"""
 
 database = psycopg.connect(autocommit=True)
 
 
-class Broker:
-    def __init__(self) -> None:
-        self._confirmations = asyncio.Semaphore(0)
-
-    async def publish(self, _message: object) -> None:
-        await asyncio.sleep(random.uniform(0.001, 0.005))
-        self._confirmations.release()
-
-    async def seconds_for(self, count: int) -> float:
-        started = time.monotonic()
-        for _ in range(count):
-            await self._confirmations.acquire()
-        return time.monotonic() - started
+async def imitate(_message: object) -> None:
+    await asyncio.sleep(random.uniform(0.001, 0.005))
 
 
-async def hand_written_rate() -> float:
-    database.execute(INSERT, [MESSAGES])
-    broker = Broker()
+def imitate_in_thread(_message: object) -> None:
+    time.sleep(random.uniform(0.001, 0.005))
+
+
+async def answer_to(call: Callable[[Callable[[Any], None]], object]) -> Any:
+    answer: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
+    call(answer.set_result)
+    return await answer
+
+
+async def plain_rabbitmq() -> Publish:
+    connection = await answer_to(lambda then: AsyncioConnection(
+        pika.URLParameters(BROKER), then, custom_ioloop=asyncio.get_running_loop()))
+    channel = await answer_to(lambda then: connection.channel(on_open_callback=then))
+    unconfirmed: set[int] = set()
+    tags, confirmed = iter(range(1, sys.maxsize)), asyncio.Event()
+
+    def on_confirm(frame: Any) -> None:
+        tag = frame.method.delivery_tag
+        unconfirmed.difference_update(
+            [each for each in unconfirmed if each <= tag] if frame.method.multiple else [tag])
+        if not unconfirmed:
+            confirmed.set()
+
+    async def publish(rows: Sequence[tuple[str, bytes]]) -> None:
+        confirmed.clear()
+        for destination, body in rows:
+            unconfirmed.add(next(tags))
+            properties = pika.BasicProperties(message_id=str(uuid4()), delivery_mode=2)
+            channel.basic_publish("", destination, body, properties, mandatory=True)
+        await confirmed.wait()
+
+    await answer_to(lambda then: channel.confirm_delivery(on_confirm, then))
+    return publish
+
+
+async def plain_publisher() -> Publish:
+    if BROKER == "imitated":
+        return lambda rows: asyncio.gather(*map(imitate, rows))
+    if BROKER.startswith("amqp:"):
+        return await plain_rabbitmq()
+    producer = Producer({**KAFKA, "enable.idempotence": "true", "linger.ms": "1"})
+
+    async def publish(rows: Sequence[tuple[str, bytes]]) -> None:
+        errors: list[object] = []
+        for destination, body in rows:
+            producer.produce(destination, body, headers={"message_id": str(uuid4())},
+                             on_delivery=lambda error, _: errors.append(error))
+        if producer.flush() or any(errors):
+            sys.exit("Kafka has refused a message")
+
+    return publish
+
+
+async def hand_written_rate(publish: Publish) -> float:
+    database.execute("CALL fill_plain(%s)", [MESSAGES])
+    started = 0.0
     async with await psycopg.AsyncConnection.connect() as connection:
-        seconds = asyncio.create_task(broker.seconds_for(MESSAGES))
         while rows := await (await connection.execute(DELETE)).fetchall():
-            await asyncio.gather(*map(broker.publish, rows))
+            await publish(rows)
             await connection.commit()
-    return MESSAGES / await seconds
+            started = started or time.monotonic()
+    return (MESSAGES - 100) / (time.monotonic() - started)
 
 
-async def rate(relay: AsyncRelay) -> float:
-    database.execute(ENQUEUE, [MESSAGES])
-    broker = Broker()
-    relay.set_default_publisher(broker.publish)
-    async with relay:
-        return MESSAGES / await broker.seconds_for(MESSAGES)
+@asynccontextmanager
+async def running() -> AsyncIterator[Callable[[], int]]:
+    """Yields a function that tells how many messages the broker has confirmed."""
+    relay: AsyncRelay | Relay
+    relay = AsyncRelay("", "web") if FLAVOR == "asyncio" else Relay("", "web")
+
+    def count() -> int:
+        return relay.outbox_metrics().publishing.succeeded
+
+    if BROKER not in ("imitated", "memory"):
+        serving = asyncio.create_task(rabbitmq.relay_async(BROKER, relay)
+                                      if BROKER.startswith("amqp:")
+                                      else kafka.relay_async(KAFKA, relay))
+        yield count
+        serving.cancel()
+        with suppress(asyncio.CancelledError):
+            await serving
+    elif isinstance(relay, AsyncRelay):
+        relay.set_default_publisher(imitate)
+        async with relay:
+            yield count
+    else:
+        relay.set_default_publisher(imitate_in_thread)
+        with relay:
+            yield count
 
 
-async def latency(relay: AsyncRelay) -> float:
-    broker, seconds = Broker(), []
-    relay.set_default_publisher(broker.publish)
-    async with relay:
-        for _ in range(21):
-            await asyncio.sleep(random.uniform(0, 0.5))
-            database.execute(ENQUEUE, [1])
-            seconds.append(await broker.seconds_for(1))
+async def reached(count: Callable[[], int], wanted: int) -> float:
+    while count() < wanted:
+        await asyncio.sleep(0.002)
+    return time.monotonic()
+
+
+async def rate() -> float:
+    database.execute("CALL fill_outbox(%s)", [MESSAGES])
+    async with running() as count:
+        started, before = await reached(count, 100), count()
+        return (MESSAGES - before) / (await reached(count, MESSAGES) - started)
+
+
+async def latency() -> float:
+    seconds = []
+    async with running() as count:
+        for number in range(1, 22):
+            await asyncio.sleep(random.uniform(0, 0.2))
+            database.execute("SELECT idem_enqueue('web', 'orders', '', NULL, 'key')")
+            committed = time.monotonic()
+            seconds.append(await reached(count, number) - committed)
     return median(seconds)
 
 
 async def main() -> None:
-    plain = []
-    rates: dict[str, list[float]] = {name: [] for name in RELAYS}
+    if BROKER == "memory":
+        async with running() as count:
+            await reached(count, MESSAGES)
+        print(re.findall(r"VmHWM:\s*(\d+)", Path("/proc/self/status").read_text())[0])
+        return
+    publish = await plain_publisher()
     for _ in range(ROUNDS):
-        database.execute("TRUNCATE plain_outbox")
-        plain.append(await hand_written_rate())
-        for name, make in RELAYS.items():
-            database.execute("TRUNCATE idem_outbox")
-            rates[name].append(await rate(make()))
-    print(f"| hand-written | {median(plain):.0f} | 1.00 | |")
-    for name, make in RELAYS.items():
-        print(f"| {name} | {median(rates[name]):.0f} | {median(rates[name]) / median(plain):.2f} |"
-              f" {1000 * await latency(make()):.0f} |")
+        print("round", await hand_written_rate(publish), await rate())
+    print("latency", await latency())
 
 
 asyncio.run(main())
