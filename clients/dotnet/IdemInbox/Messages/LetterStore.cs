@@ -129,6 +129,15 @@ internal sealed class LetterStore(
         transactions.CommitAsync(
             (connection, token) => PostponeAsync(connection, id, delay, token), cancellation);
 
+    // Of these letters of a line, how many precede the first open one. For a letter that is in line
+    // already, idem_set_key() only tells whether it is open.
+    public Task<int> CountClosedAsync(string key, string[] ids, CancellationToken cancellation) =>
+        transactions.CommitAsync(async (connection, token) => await connection.ScalarAsync(
+            "SELECT n::int FROM unnest($1) WITH ORDINALITY m (id, n) " +
+            $"WHERE {prefix}idem_set_key(id, $2, $3) ORDER BY n LIMIT 1",
+            [Sql.Value(ids), Sql.Text(consumer), Sql.Text(key)], token) is int first
+                ? first - 1 : ids.Length, cancellation);
+
     // One at a time, so that a letter that is slow or kills the process costs no other letter a try.
     public Task<Letter?> TakeNextAsync(CancellationToken cancellation) =>
         transactions.CommitAsync(async (connection, token) => await canRetry(connection, token)

@@ -4,7 +4,7 @@ namespace IdemInbox;
 // order is that of the calls, so a message joins its lanes before the first await.
 internal sealed class Deliveries(
     Runtime runtime, Startup startup, PendingMessages messages, Storing storing, Slots slots,
-    Tries tries, RetryLoop retryLoop, CatchUp catchUp, Outbox outbox)
+    Tries tries, RetryLoop retryLoop, CatchUp catchUp, Pacing pacing, Outbox outbox)
 {
     // A keyed message keeps its place here until it is processed or stored.
     private readonly Lanes keys = new();
@@ -31,6 +31,8 @@ internal sealed class Deliveries(
                 return;
             }
             await catchUp.WaitAsync(message, waiting);
+            if (message.Key != null)
+                await pacing.WaitAsync(message.Key, waiting);
             await TryAsync(message, place, waiting);
         }, waiting);
     }
@@ -38,7 +40,9 @@ internal sealed class Deliveries(
     public Task ReceiveAsync(ConsumedMessage delivered, CancellationToken waiting)
     {
         var arrival = messages.Identify(delivered);
-        return InTurnAsync(arrival, startup.WaitUnlessAwayAsync, async () =>
+        return arrival.Message.Key is { } key ? pacing.HurryAsync(key, StoreInTurnAsync) : StoreInTurnAsync();
+
+        Task StoreInTurnAsync() => InTurnAsync(arrival, startup.WaitUnlessAwayAsync, async () =>
         {
             var receipt = await storing.ReceiveAsync(arrival.Message);
             if (receipt == Receipt.Stored)
@@ -106,8 +110,11 @@ internal sealed class Deliveries(
         place.Dispose();
         try
         {
-            if (await tries.RunAsync(messages.Of(message), waiting) == TryEnd.OutOfOrder)
+            var pending = messages.Of(message);
+            if (await tries.RunAsync(pending, waiting) == TryEnd.OutOfOrder)
                 await StoreBehindKeyAsync(message, waiting);
+            else if (message.Key != null && pending.Outcome == Outcome.Claimed)
+                pacing.NoteNoLine(message.Key);
         }
         finally
         {
@@ -117,7 +124,10 @@ internal sealed class Deliveries(
 
     private async Task StoreBehindKeyAsync(ConsumedMessage message, CancellationToken waiting)
     {
-        if (await StoreAsync(message, waiting) == Receipt.Refused)
+        var receipt = await StoreAsync(message, waiting);
+        if (receipt == Receipt.Stored)
+            pacing.NoteJoined(message.Key!, message.Id);
+        else if (receipt == Receipt.Refused)
             await storing.ParkAsync(new(message, new InvalidMessageException(
                 "The message is too large to wait behind an earlier one of its key.")), waiting);
         retryLoop.Wake();

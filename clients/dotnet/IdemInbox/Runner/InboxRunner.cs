@@ -41,8 +41,9 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable
         outbox = new(runtime);
         var storing = new Storing(runtime, messages);
         var catchUp = new CatchUp(hasOneSlot: Slots == 1);
+        var pacing = new Pacing(storing.CountClosedAsync);
         tries = new(runtime, storing, outbox);
-        var retryLoop = new RetryLoop(runtime, messages, storing, slots, tries, catchUp);
+        var retryLoop = new RetryLoop(runtime, messages, storing, slots, tries, catchUp, pacing);
         startup = new(runtime, async () =>
         {
             await runtime.Inbox.StartAsync();
@@ -50,7 +51,8 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable
             background = Task.WhenAll(
                 retryLoop.RunAsync(), outbox.RunSweeperAsync(), runtime.KeepHouseAsync());
         });
-        deliveries = new(runtime, startup, messages, storing, slots, tries, retryLoop, catchUp, outbox);
+        deliveries = new(
+            runtime, startup, messages, storing, slots, tries, retryLoop, catchUp, pacing, outbox);
     }
 
     /// <summary>The subscriber's name.</summary>

@@ -6,7 +6,7 @@ namespace IdemInbox;
 // Takes the stored messages that are due, and tries each in a slot.
 internal sealed class RetryLoop(
     Runtime runtime, PendingMessages messages, Storing storing, Slots slots, Tries tries,
-    CatchUp catchUp)
+    CatchUp catchUp, Pacing pacing)
 {
     private static readonly TimeSpan TimeToPostpone = TimeSpan.FromSeconds(2);
 
@@ -93,6 +93,7 @@ internal sealed class RetryLoop(
     private async Task RetryAsync(Letter letter)
     {
         var (id, succeeded) = (letter.Message.Id, false);
+        var endTry = letter.Message.Key is { } key ? pacing.BeginTry(key, id) : null;
         try
         {
             succeeded = await SettleAsync(letter);
@@ -110,6 +111,7 @@ internal sealed class RetryLoop(
         }
         finally
         {
+            endTry?.Invoke(succeeded);
             catchUp.NoteTried(letter, succeeded);
             slots.ReleaseRetry();
             if (!letter.WasReported)

@@ -66,6 +66,19 @@ internal sealed class Storing(Runtime runtime, PendingMessages messages)
         return stored;
     }
 
+    public async Task<int> CountClosedAsync(string key, string[] ids, CancellationToken waiting)
+    {
+        try
+        {
+            return await Letters.CountClosedAsync(key, ids, waiting);
+        }
+        catch (Exception)
+        {
+            waiting.ThrowIfCancellationRequested();
+            return 0;   // the caller's claim will meet and report an outage
+        }
+    }
+
     // Parks a message that cannot be tried.
     public Task ParkAsync(Arrival arrival, CancellationToken waiting)
     {

@@ -55,6 +55,9 @@ export function statements(schema: string | undefined, fingerprint: Fingerprint)
     receive: `SELECT ${s}idem_receive(
       ${key}, $3::bytea, $4::text::jsonb, ${digest('$5::bytea')}, $6::interval) AS value`,
     setKey: `SELECT ${s}idem_set_key(${key}, $3::text) AS value`,
+    // For a letter that is in line already, idem_set_key() only tells whether it is open.
+    firstOpen: `SELECT n::int AS value FROM unnest($1::text[]) WITH ORDINALITY m (id, n)
+      WHERE ${s}idem_set_key(id, $2::text, $3::text) ORDER BY n LIMIT 1`,
     finish: `SELECT ${s}idem_finish() AS value`,
     postpone: `SELECT ${s}idem_postpone(${key}, $3::interval) AS value`,
     retryTake: `SELECT message_id AS id, body, headers::text, payload::text, reason, failures,

@@ -2,6 +2,7 @@
 
 import { requireKeys } from '../database/installation.js';
 import { notesOf, withNotes } from '../messages/headers.js';
+import { keyOf } from '../messages/values.js';
 import { UNKEYED } from '../order/catch_up.js';
 import type { Outbox } from '../outbox/outbox.js';
 import type { Result } from '../types.js';
@@ -16,10 +17,12 @@ export class Deliveries<Tx> {
   ) {}
 
   async handleFresh(task: Task, leaveLane?: () => void): Promise<Result> {
-    const { catchUp, observer } = this.parts;
+    const { catchUp, pacing, letters, observer } = this.parts;
     this.admit(task);
-    const lane = catchUp.laneOf(task.key);
+    const { key } = task;
+    const lane = catchUp.laneOf(key);
     if (lane !== null) await catchUp.wait(lane);
+    if (key !== null) await pacing.wait(key, (ids) => letters.countClosed(key, ids));
     return this.inSlot(() => {
       // Nothing can overtake the holder of the only slot, and redeliveries can be stored meanwhile.
       if (lane === UNKEYED) leaveLane?.();
@@ -64,9 +67,16 @@ export class Deliveries<Tx> {
   }
 
   private async run(task: Task): Promise<Result> {
-    const result = await this.parts.tries.run(task);
-    // The letter that it was stored behind may have been closed meanwhile.
-    if (result.outcome === 'received') this.retryLoop.wake();
+    const { tries, pacing } = this.parts;
+    const result = await tries.run(task);
+    if (task.key === null) return result;
+    if (result.outcome === 'received') {
+      pacing.noteJoined(task.key, keyOf(task.message));
+      // The letter that it was stored behind may have been closed meanwhile.
+      this.retryLoop.wake();
+    } else if (result.outcome === 'claimed' || result.error) {
+      pacing.noteNoLine(task.key);
+    }
     return result;
   }
 

@@ -156,6 +156,17 @@ export class LetterStore<Tx> {
     await this.db.call(this.db.sql.failAgain, id, reason ?? '', false);
   }
 
+  /** Of these letters of a line, how many precede the first open one; 0 after an error. */
+  async countClosed(key: string, ids: string[]): Promise<number> {
+    const { db } = this;
+    try {
+      const first = await db.commit((tx) => db.value<number>(tx, db.sql.firstOpen, ids, db.consumer, key));
+      return first === undefined ? ids.length : first - 1;
+    } catch {
+      return 0; // the caller's claim will meet and report an outage
+    }
+  }
+
   /** Also ends the letter's lease. */
   async postpone(id: string, delayMs: number): Promise<void> {
     await this.db.call(this.db.sql.postpone, id, interval(delayMs));

@@ -5,6 +5,7 @@ import { RunnerStopped } from '../messages/errors.js';
 import { LogEvent } from '../messages/events.js';
 import { notesOf } from '../messages/headers.js';
 import type { CatchUp } from '../order/catch_up.js';
+import type { Pacing } from '../order/pacing.js';
 import { pause, settlesWithin } from '../timers.js';
 import type { Finders } from './finders.js';
 import type { LetterStore, Taken } from './letter_store.js';
@@ -26,6 +27,7 @@ export interface RetryParts<Tx> {
   slots: Slots;
   observer: Observer;
   catchUp: CatchUp;
+  pacing: Pacing;
   finders: Finders;
 }
 
@@ -93,12 +95,14 @@ export class RetryLoop<Tx> {
 
   /** Never rejects. */
   private async start(letter: Taken): Promise<void> {
-    const { slots, catchUp, service: { shutdown, log } } = this.parts;
+    const { slots, catchUp, pacing, service: { shutdown, log } } = this.parts;
     const { id, reported } = letter;
     if (!reported) {
       this.isSuspectRunning = true;
       log.write(LogEvent.SuspectedOfCrash, { id });
     }
+    const { key } = notesOf(letter.headers);
+    const endTry = key === null ? undefined : pacing.beginTry(key, id);
     let hasSucceeded = false;
     try {
       hasSucceeded = await shutdown.track(
@@ -107,6 +111,7 @@ export class RetryLoop<Tx> {
       // The letter is due again when its lease ends.
       if (!(error instanceof RunnerStopped)) log.write(LogEvent.RetryFailed, { id, error });
     }
+    endTry?.(hasSucceeded);
     catchUp.letterEnded(letter, hasSucceeded);
     slots.releaseRetries(1);
     if (!reported) this.isSuspectRunning = false;

@@ -8,6 +8,7 @@ import { UsageError, requireFunction } from '../messages/errors.js';
 import { LogEvent } from '../messages/events.js';
 import { CatchUp } from '../order/catch_up.js';
 import { Lanes } from '../order/lanes.js';
+import { Pacing } from '../order/pacing.js';
 import { Outbox } from '../outbox/outbox.js';
 import type { Adapter, Handler, Logger, Message, Published } from '../types.js';
 import { Claims } from './claims.js';
@@ -67,6 +68,7 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
   private readonly messageFinders: Finders;
   private readonly keyLanes = new Lanes();
   private readonly laneCatchUp: CatchUp;
+  private readonly linePacing: Pacing;
   private areKeysRequired: boolean;
   private startsInBackground = false;
   private starting: Promise<Started<Tx>> | undefined;
@@ -85,6 +87,7 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
     this.scheduler = new Slots(slots);
     this.messageFinders = new Finders(options, service.log);
     this.laneCatchUp = new CatchUp(slots === 1, service.shutdown.signal);
+    this.linePacing = new Pacing(service.shutdown.signal);
     this.areKeysRequired = options.findKey != null;
   }
 
@@ -174,7 +177,8 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
       throw new Error(`the runner has not started: ${health.status().detail ?? 'it is still connecting'}`);
     }
     const task = this.messageFinders.taskOf(message, envelope);
-    await this.accept(task.key ?? parkingLane(task), ({ deliveries }) => deliveries.receive(task));
+    const store = () => this.accept(task.key ?? parkingLane(task), ({ deliveries }) => deliveries.receive(task));
+    await (task.key === null ? store() : this.linePacing.hurrying(task.key, store));
   }
 
   /**
@@ -239,7 +243,7 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
     }, letters, outbox);
     const parts = {
       service, letters, tries, observer: new Observer(options, log),
-      slots: this.scheduler, catchUp: this.laneCatchUp, finders: this.messageFinders,
+      slots: this.scheduler, catchUp: this.laneCatchUp, pacing: this.linePacing, finders: this.messageFinders,
     };
     const retryLoop = new RetryLoop(parts);
     return { letters, outbox, tries, retryLoop, deliveries: new Deliveries(parts, retryLoop, outbox) };

@@ -1,6 +1,8 @@
 """Order per key, and the order of a single slot. A message's id begins with its key."""
 import hashlib
 import random
+import threading
+import time
 
 from harness import (
     Gate, Raise, eventually, expect, expect_to_wait, finish, names_option, require, scenario,
@@ -208,6 +210,131 @@ def deliveries_catch_up_with_stored_redeliveries(world):
     finish(submit(runner, ["y1", "z1"], redelivered=True) + submit(runner, ["y2", "z2"]))
     eventually(lambda: lines(world),
                {"y1": "received", "y2": "held", "z1": "retrying", "z2": "held"})
+
+
+def store_a_line(world, runner):
+    """Returns the ids of a line of key a. Its first letter has failed, and is not due."""
+    names = [f"a{number}" for number in range(8)]
+    finish(submit(runner, names))
+    expect(lines(world), {"a0": "retrying"} | dict.fromkeys(names[1:], "held"))
+    return names
+
+
+class Turnstile:
+    """A handler that fails a0 once, and otherwise lets one try of key a pass for each step()."""
+
+    def __init__(self, world):
+        self._world, self._permits = world, threading.Semaphore(0)
+
+    def __call__(self, attempt):
+        if (attempt.id, attempt.try_number) == ("a0", 1):
+            raise Raise()
+        if attempt.message_key == "a":
+            self._permits.acquire()
+
+    def step(self):
+        done = len(self._world.history("a"))
+        self._permits.release()
+        wait_until(lambda: len(self._world.history("a")) > done)
+
+    def open(self):
+        self._permits.release(1000)
+
+
+def deliver_until_caught_up(world, runner, names, step):
+    """Plays a broker with an endless backlog of keys a and b. step() processes a letter of a."""
+    prefetch, unacknowledged = 10, []
+    for _ in range(80):
+        step()
+        if not lines(world):
+            break
+        unacknowledged = [call for call in unacknowledged if not call.ended.is_set()]
+        while len(unacknowledged) < prefetch:
+            names.append(f"{'ab'[len(names) % 2]}{len(names)}")
+            unacknowledged += submit(runner, names[-1:])
+        time.sleep(0.1)  # Handling is slower than storing.
+    else:
+        require(False, f"the line has grown to {len(lines(world))} letters")
+    require(len(world.history("b")) > prefetch + 2, "the other key waited for the line's end")
+
+
+@scenario(since="1.6", any_edition=True)
+def a_busy_line_catches_up_while_other_keys_go_on(world):
+    handler = Turnstile(world)
+    runner = world.start(handler, time_limit=600)
+    names = store_a_line(world, runner)
+    world.operate("SELECT idem_replay('orders')")
+    deliver_until_caught_up(world, runner, names, handler.step)
+    handler.open()
+    eventually(lambda: world.history("a"), [name for name in names if name[0] == "a"])
+
+
+@scenario(since="1.6", adapters=True)
+def a_line_catches_up_while_another_replica_drains_it(world):
+    take = "SELECT message_id::text FROM idem_retry_take('orders', 1, '1 hour')"
+    world.tighten()
+    runner = world.start({"a0": Raise()})
+    names = store_a_line(world, runner)
+    replica = world.server.connect()
+    # The replica takes each letter in the transaction that makes it due, so the runner gets none.
+    with replica.transaction():
+        replica.execute("SELECT idem_replay('orders')")
+        taken = replica.execute(take).fetchall()
+
+    def step():
+        with replica.transaction():
+            for name, in taken:
+                replica.execute("SELECT idem_claim_retry(%s::text, 'orders')", [name])
+                replica.execute("INSERT INTO effect VALUES (%s)", [name])
+                replica.execute("SELECT idem_finish()")
+            taken[:] = replica.execute(take).fetchall()
+
+    deliver_until_caught_up(world, runner, names, step)
+    eventually(lambda: world.history("a"), [name for name in names if name[0] == "a"])
+
+
+@scenario(since="1.6", any_edition=True, any_runtime=True)
+def no_delivery_waits_for_a_line_that_has_stopped(world):
+    hanging = Gate()
+    handlers = {"a0": Raise(), "a1": Raise("invalid"), "a3": hanging}
+    runner = world.start(handlers, time_limit=600)
+    store_a_line(world, runner)
+    del handlers["a0"]
+    world.operate("SELECT idem_replay('orders')")
+    eventually(lambda: lines(world).get("a1"), "parked")
+    finish(submit(runner, series("a, behind a parked letter ", 10)))
+
+    world.operate("SELECT idem_settle('a1', 'orders', 'letter', 'dismiss')")
+    hanging.wait_for()
+    finish(submit(runner, series("a, behind a handler that hangs ", 10)))
+    expect((world.history(), len(lines(world))), (["a0", "a2"], 25))
+
+
+@scenario(since="1.6", any_edition=True)
+def a_moving_line_delays_neither_a_webhook_nor_a_stop(world):
+    handler = Turnstile(world)
+    runner = world.start(handler, time_limit=600, grace=0)
+    names = store_a_line(world, runner)
+    world.operate("SELECT idem_replay('orders')")
+    handler.step()
+    ahead = series("a, ahead ", 10)
+    submit(runner, ahead)
+    webhook = runner.receive("a, webhook", key="a", in_order=True)
+    while not webhook.ended.wait(1):
+        handler.step()
+    require(ahead[-1] in lines(world), "the webhook had to wait for the line's end")
+
+    handler.step()
+    behind = series("a, behind ", 10)
+    calls = submit(runner, behind)
+    runner.catch_up()
+    runner.stop().wait()
+    for name, call in zip(behind, calls, strict=True):
+        if call.outcome() != "stopped":
+            expect((call.outcome(), lines(world).get(name)), ("returned", "held"))
+    world.age("1 hour")
+    finish(submit(world.start(), behind))
+    eventually(world.history, [*names, *ahead, "a, webhook", *behind])
 
 
 @scenario(since="1.5", any_edition=True)

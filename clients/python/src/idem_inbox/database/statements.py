@@ -71,6 +71,9 @@ class Statements:
             f" was_reported, headers ->> '{KEY}'"
             f" FROM {s}idem_retry_take(%s::text, %s::int, %s::interval, %s::int)")
         self.set_key = f"SELECT {s}idem_set_key({key}, %s::text)"
+        # For a letter that is in line already, idem_set_key() only tells whether it is open.
+        self.first_open = ("SELECT n FROM unnest(%s::text[]) WITH ORDINALITY m (id, n)"
+                           f" WHERE {s}idem_set_key(id, %s::text, %s::text) ORDER BY n LIMIT 1")
         self.postpone = f"SELECT {s}idem_postpone({key}, %s::interval)"
 
         self.dead = f"SELECT {s}idem_dead({key}, {failure})"

@@ -6,9 +6,10 @@ from functools import partial
 from ..database.transactions import Transactions
 from ..messages.envelope import Envelope
 from ..messages.errors import InvalidMessage, RunnerStopped, UnstorableMessage
-from ..messages.types import Result
+from ..messages.types import Result, key_of
 from ..order.catch_up import CatchUp
 from ..order.lanes import UNKEYED, Lanes, Place, lane_of
+from ..order.pacing import Pacing
 from ..runtime.interface import Signal
 from .letter_store import LetterStore
 from .slots import Slots
@@ -28,13 +29,14 @@ class Delivery:
 
 class Deliveries:
     def __init__(self, transactions: Transactions, slots: Slots, letters: LetterStore, tries: Tries,
-                 catch_up: CatchUp, signal: Callable[[], Signal],
+                 catch_up: CatchUp, pacing: Pacing, signal: Callable[[], Signal],
                  wake_retry_loop: Callable[[], None]) -> None:
         self._transactions = transactions
         self._slots = slots
         self._letters = letters
         self._tries = tries
         self._catch_up = catch_up
+        self._pacing = pacing
         self._signal = signal
         self._wake_retry_loop = wake_retry_loop
         self._lanes = Lanes()
@@ -72,7 +74,10 @@ class Deliveries:
 
     async def run(self, delivery: Delivery) -> Result:
         envelope = delivery.envelope
-        if delivery.turn:
+        if delivery.turn and delivery.only_store and envelope.key:
+            with self._pacing.hurrying(envelope.key):
+                await delivery.turn.wait(None)
+        elif delivery.turn:
             await delivery.turn.wait(None)
         if error := self.eviction_of(delivery):
             raise error
@@ -91,6 +96,8 @@ class Deliveries:
         envelope, place = delivery.envelope, delivery.place
         if place:
             await self._catch_up.wait(place.key)
+        if envelope.key and not delivery.only_store:
+            await self._pacing.wait(envelope.key, self._transactions.refuse_if_stopping)
         await self._slots.acquire()
         try:
             if place and place.key == UNKEYED:  # the slot keeps the order from here on
@@ -98,10 +105,20 @@ class Deliveries:
             result = await self._tries.run(envelope)
         finally:
             self._slots.release()
-        if result.outcome != "out_of_order":
-            return result
-        return await self._store(delivery) or await self._tries.fail(envelope, InvalidMessage(
-            "the message is too large to wait behind an earlier one of its key"))
+        if envelope.key and result.outcome == "out_of_order":
+            return await self._store_behind(envelope.key, delivery)
+        if envelope.key and (result.outcome == "claimed" or result.error):
+            self._pacing.note_no_line(envelope.key)
+        return result
+
+    async def _store_behind(self, key: str, delivery: Delivery) -> Result:
+        result = await self._store(delivery)
+        if result is None:
+            return await self._tries.fail(delivery.envelope, InvalidMessage(
+                "the message is too large to wait behind an earlier one of its key"))
+        if result.outcome == "received":
+            self._pacing.note_joined(key, key_of(delivery.envelope.message))
+        return result
 
     async def _store(self, delivery: Delivery) -> Result | None:
         """Returns None if the inbox refuses it."""

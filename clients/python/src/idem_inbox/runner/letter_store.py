@@ -1,5 +1,6 @@
 """Stores the messages that a runner has not processed, and takes them when they are due."""
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -134,6 +135,16 @@ class LetterStore:
                 self._consumer.sql.retry_take, self._consumer.name, count,
                 interval(self._transactions.lease), most_unreported)
         return [Letter(*row) for row in rows]
+
+    async def count_closed(self, key: str, ids: list[str]) -> int:
+        """Of these letters of a line, how many precede the first open one; 0 after an error."""
+        sql, query = self._consumer.sql, self._transactions.query
+        with suppress(Exception):  # the caller's claim will meet and report an outage
+            rows = await self._transactions.run(
+                lambda tx: query(tx, sql.first_open, ids, self._consumer.name, key),
+                is_urgent=False)
+            return int(rows[0][0]) - 1 if rows else len(ids)
+        return 0
 
     async def postpone(self, message_id: str, seconds: float) -> None:
         await self._transactions.statement(self._consumer.sql.postpone, message_id,

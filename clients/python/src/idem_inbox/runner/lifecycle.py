@@ -14,6 +14,7 @@ from ..hosting.startup import InboxFacts
 from ..messages.events import Event
 from ..messages.types import Message, has_ignored_key
 from ..order.catch_up import CatchUp
+from ..order.pacing import Pacing
 from ..outbox.handler_outbox import HandlerOutbox
 from ..runtime.tasks import start_task
 from ..runtime.threads import run_blocking
@@ -50,13 +51,14 @@ class Lifecycle(Service):
         self._letters = letters = LetterStore(consumer, transactions, log)
         self._slots = Slots(slots, runtime.signal)
         self._catch_up = CatchUp(slots, runtime.signal)
+        pacing = Pacing(letters.count_closed, runtime.sleep)
         self._tries = tries = Tries(consumer, self._handler, runtime, transactions, letters,
                                     self.outbox, observe, log)
         self._retry_loop = RetryLoop(
-            runtime, self._slots, letters, tries, self._catch_up,
+            runtime, self._slots, letters, tries, self._catch_up, pacing,
             Substitutes(finders, transactions, letters, tries), self._activities, log)
         self._deliveries = Deliveries(transactions, self._slots, letters, tries, self._catch_up,
-                                      runtime.signal, self._retry_loop.wake)
+                                      pacing, runtime.signal, self._retry_loop.wake)
 
     async def accept(self, message: Message, only_store: bool) -> None:
         delivery = self._prepare(message, only_store)

@@ -9,6 +9,7 @@ from ..messages.events import CauseLog, Event
 from ..messages.types import Message, Result, bytes_of
 from ..order.catch_up import CatchUp
 from ..order.lanes import UNKEYED
+from ..order.pacing import Pacing
 from ..runtime.interface import Activities, Runtime
 from .letter_store import Letter, LetterStore
 from .slots import Slots
@@ -22,12 +23,13 @@ HEAD_START_SECONDS = 3
 
 class RetryLoop:
     def __init__(self, runtime: Runtime, slots: Slots, letters: LetterStore, tries: Tries,
-                 catch_up: CatchUp, substitutes: Substitutes, activities: Activities,
-                 log: CauseLog) -> None:
+                 catch_up: CatchUp, pacing: Pacing, substitutes: Substitutes,
+                 activities: Activities, log: CauseLog) -> None:
         self._slots = slots
         self._letters = letters
         self._tries = tries
         self._catch_up = catch_up
+        self._pacing = pacing
         self._substitutes = substitutes
         self._activities = activities
         self._log = log
@@ -72,12 +74,15 @@ class RetryLoop:
 
     async def _run_in_slot(self, letter: Letter) -> None:
         succeeded = False
+        end_try = self._pacing.begin_try(letter.key, letter.message_id) if letter.key else None
         try:
             with self._log.catching(Event.RETRYING_FAILED):
                 message = to_message(letter.message_id, letter.body, letter.headers, letter.payload)
                 retry = self._retry(letter, message)
                 succeeded = (await self._tries.observed("retry", message, retry)).verdict == "ack"
         finally:
+            if end_try:
+                end_try(succeeded)
             self._catch_up.note_tried(letter.key, succeeded, letter.is_untried_redelivery)
             self._slots.release(was_for_letter=True)
             if not letter.was_reported:
