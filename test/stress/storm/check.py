@@ -341,7 +341,7 @@ class Check:
             for key in self.events.keys() - answers.keys():
                 self.found("a key that was not claimed in the end", f"{number} {key}")
             self.figures["final claims"] += len(answers)
-        if not self.final:
+        if self.transactions and not self.final:
             self.found("a key that was not claimed in the end", "none was")
 
 

@@ -18,6 +18,7 @@ import others
 import planted
 import repack
 import retries
+import sending
 from client import CONSUMERS, Client
 from history import Writer, lines
 from replicas import Replicas, Standby
@@ -36,6 +37,7 @@ REQUIRED = (
     "forget True", "snapshots compared", "COMMIT PREPARED done",
     "maintenance: REINDEX TABLE CONCURRENTLY done", "maintenance: VACUUM FULL done",
     "letters stored", "letters replayed", "retries processed", "copies processed",
+    "keyed messages sent", "publishes refused", "keyed messages held behind a failure",
     "standby_restarted", "standby: records compared", "subscriber: records compared",
     "decoded: INSERT", "decoded: UPDATE", "decoded: DELETE", "decoded: records compared",
     "decoded: packed records forgotten", "decoded: packed records renewed",
@@ -78,6 +80,9 @@ class Round:
                            (others.BRIEF,))
         for database in self.databases[1:]:
             server.execute(retries.SETUP, database)
+        self.outbox = f"storm{number}_outbox"
+        server.execute("CREATE DATABASE " + self.outbox)
+        server.execute(sending.SETUP, self.outbox)
         server.execute(repack.SETUP, self.databases[0])
         self.replicas = Replicas(standby, subscriber, self.databases[0], SETUP)
         self.blow(seconds)
@@ -103,6 +108,8 @@ class Round:
                         for kind in (others.Packer, *kinds)]
         workers += [retries.Retrier(self.directory, database, i, self.seed, over)
                     for database in self.databases[1:] for i in range(2)]
+        workers += [kind(self.directory, self.outbox, i, self.seed, over)
+                    for kind in (sending.Request, sending.Relay) for i in range(2)]
         workers += finishers
         self.killer = Killer(self.server, self.standby, self.seed, seconds)
         processes = [context.Process(target=guarded, args=(w.work,), daemon=True) for w in workers]
@@ -141,9 +148,11 @@ class Round:
             self.findings += end.findings
         self.replicas.compare()
         self.replicas.close()
+        self.misordered = sending.Relay(self.directory, self.outbox, "end", self.seed,
+                                        multiprocessing.RawValue("b", 0)).drain()
 
     def forget(self):
-        for database in self.databases:
+        for database in (*self.databases, self.outbox):
             self.server.execute(f"DROP DATABASE {database} WITH (FORCE)")
         shutil.rmtree(self.directory)
 
@@ -259,6 +268,7 @@ def main():
         one = Round(server, standby, subscriber, number, min(ROUND, max(left, 5)), seed)
         found, counted = check.check(one.directory)
         found["anything left behind or broken"] = one.findings
+        found["an ordering key out of order"] = one.misordered
         found["a replica that differs from the primary"] = one.replicas.findings
         counted.update(one.killer.done)
         counted.update(one.replicas.figures)
