@@ -14,8 +14,9 @@ SETUP = f"""
     SELECT idem_register(name, '10 years'), idem_set_schedule(name, '10 ms', '10 ms')
     FROM unnest(ARRAY['web', 'billing']) name"""
 SEND = "SELECT idem_enqueue_text('web', 'out', %(token)s, NULL, %(key)s)"
-WRITE = """WITH changed AS (UPDATE account SET version = version + 1 WHERE key = %(key)s RETURNING *)
-           INSERT INTO written SELECT %(token)s, * FROM changed"""
+WRITE = """
+    WITH changed AS (UPDATE account SET version = version + 1 WHERE key = %(key)s RETURNING *)
+    INSERT INTO written SELECT %(token)s, * FROM changed"""
 HANDLE = """
     WITH claim AS (SELECT {} AS outcome),
          work AS (INSERT INTO handled SELECT %(token)s FROM claim WHERE outcome = 'claimed')
