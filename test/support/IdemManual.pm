@@ -16,7 +16,7 @@ use IPC::Run;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-our @EXPORT_OK = qw(blocks_of start_session send_sql await_output check_output run_block end_session);
+our @EXPORT_OK = qw(blocks_of start_session send_sql await_output is_shown check_output run_block end_session);
 
 my $top = abs_path(dirname(__FILE__) . '/../..');
 my $mark = 'the block ends here';
@@ -95,17 +95,32 @@ sub normalized
 	return join '', map { join(' ', split) . "\n" } grep { /\S/ } split /\n/, $text;
 }
 
+# What a block's arrows show; undef if it has none.
+sub pattern_of
+{
+	my ($block) = @_;
+	my @shown = $block->{text} =~ /-- \xe2\x86\x92 (.*)$/mg or return;
+	my $pattern = join '.*?', map { quotemeta } split /\.\.\./, normalized(join "\n", @shown), -1;
+
+	return qr/\A$pattern\z/;
+}
+
+# is_shown BLOCK, OUTPUT
+sub is_shown
+{
+	my ($block, $output) = @_;
+
+	return normalized($output) =~ pattern_of($block);
+}
+
 # check_output BLOCK, OUTPUT: one test.
 sub check_output
 {
 	my ($block, $output) = @_;
-	my @shown = $block->{text} =~ /-- \xe2\x86\x92 (.*)$/mg;
+	my $pattern = pattern_of($block);
 
-	return unlike($output, qr/^(ERROR|FATAL|WARNING)/m, "$block->{where} succeeds")
-	  unless @shown;
-
-	my $pattern = join '.*?', map { quotemeta } split /\.\.\./, normalized(join "\n", @shown), -1;
-	return like(normalized($output), qr/\A$pattern\z/, "$block->{where} prints this");
+	return like(normalized($output), $pattern, "$block->{where} prints this") if $pattern;
+	return unlike($output, qr/^(ERROR|FATAL|WARNING)/m, "$block->{where} succeeds");
 }
 
 sub run_block

@@ -1,6 +1,6 @@
 """Two services in a chain on RabbitMQ, each killed at every point between claim and
 acknowledgement, and again while it handles the redelivery.  Every order must be reserved
-once and confirmed once.  The services follow docs/guides/sending.md, one on each edition."""
+once and confirmed once.  The services follow docs/sql/outbox.md, one on each edition."""
 import collections
 import json
 import multiprocessing

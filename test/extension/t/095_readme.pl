@@ -136,7 +136,6 @@ sub run_file
 #
 # The reference
 #
-my $readme = slurp_file("$top/README.md");
 my $reference = slurp_file("$top/docs/reference/reference.md");
 my $in_extension = q{
 	FROM pg_depend d JOIN pg_extension e ON d.refobjid = e.oid
@@ -248,9 +247,9 @@ sub check_reference
 
 	my $outcomes = $node->safe_psql('postgres',
 		'SELECT unnest(enum_range(NULL::idem_outcome))');
-	($section) = $readme =~ /^## Outcomes\n(.*?)^## /ms;
+	($section) = slurp_file("$top/docs/sql/claims.md") =~ /^## Outcomes\n(.*?)^## /ms;
 	@shown = $section =~ /^\| `(\w+)` \|/mg;
-	is(join("\n", @shown), $outcomes, 'the README lists the outcomes');
+	is(join("\n", @shown), $outcomes, 'docs/sql/claims.md lists the outcomes');
 	return;
 }
 
@@ -352,8 +351,8 @@ foreach my $file ($ENV{PAGES} ? map { find_page($_) } split(' ', $ENV{PAGES}) : 
 {
 	check_links($file);
 	check_targets($file);
-	# 097_tutorial.pl runs that one.
-	run_file($file) if $file ne 'docs/start/tutorial.md';
+	# 097_tutorial.pl runs those.
+	run_file($file) if $file !~ /tutorial\.md$/;
 }
 if ($ENV{PAGES} && $ENV{PAGES} !~ /reference/)
 {

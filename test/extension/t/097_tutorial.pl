@@ -1,4 +1,4 @@
-# Follows the README, the tutorial and the production checklist from their text,
+# Follows the README, both tutorials and the production checklist from their text,
 # in that order and in the one database of "make try", as a new user does.
 #
 # Tags: slow host
@@ -11,7 +11,7 @@ use Cwd qw(abs_path);
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use HTTP::Tiny;
-use IdemManual qw(blocks_of start_session send_sql await_output check_output run_block end_session);
+use IdemManual qw(blocks_of start_session send_sql await_output is_shown check_output run_block end_session);
 use IdemTest;
 use IO::Socket::INET;
 use IPC::Run;
@@ -21,6 +21,8 @@ use Time::HiRes qw(usleep);
 
 my $top = abs_path("$FindBin::RealBin/../../..");
 my ($try, @tutorial) = blocks_of('docs/start/tutorial.md');
+my ($sql_try, @sql_tutorial) = blocks_of('docs/start/sql-tutorial.md');
+is($sql_try->{text}, $try->{text}, 'both tutorials start alike');
 
 # Stands for the reader's checkout after "make", in which the tutorial saves a file.
 my $checkout = PostgreSQL::Test::Utils::tempdir;
@@ -99,18 +101,12 @@ sub stop_script
 	return;
 }
 
-# The last two steps, which run programs.  The console's buttons have tests of their own.
-sub run_programs
+# The console's buttons have tests of their own.
+sub correct_in_console
 {
-	my ($source_code, $start, $counts, $bad_order, $open_console, $billed) = @_;
+	my ($block) = @_;
+	my $console = start_script("cd examples\n$block->{text}");
 
-	append_to_file("$checkout/examples/billing.py", $source_code->{text});
-	my $consumer = start_script($start->{text});
-	await_true('SELECT count(*) >= 85 AND NOT EXISTS (TABLE inbox.idem_outbox) FROM invoice');
-	run_block($first, $_) foreach $counts, $bad_order;
-	await_true('SELECT sum(parked) = 1 FROM inbox.idem_backlog');
-
-	my $console = start_script("cd examples\n$open_console->{text}");
 	$console->{harness}->pump until $console->{output} =~ m{http://\S+\s};
 	my ($link) = $console->{output} =~ m{(http://\S+)};
 	like(HTTP::Tiny->new(proxy => undef, http_proxy => undef, max_redirect => 0)->get($link)->{status},
@@ -118,53 +114,79 @@ sub run_programs
 	stop_script($console, 'the console');
 
 	query(<<'SQL');
-SET ROLE ops;
-SELECT inbox.idem_correct('order-106', 'billing', '{"data": {"order_id": 106}}');
-SELECT inbox.idem_settle('order-106', 'billing', 'letter', 'replay');
-RESET ROLE;
+SELECT inbox.idem_correct('order-902', 'billing', '{"data": {"order_id": 902}}');
+SELECT inbox.idem_settle('order-902', 'billing', 'letter', 'replay');
 SQL
-	await_true('SELECT count(*) = 86 FROM invoice');
-	run_block($first, $billed);
-	stop_script($consumer, "the tutorial's consumer");
-	like($consumer->{output}, qr/order-106/, 'it logs the parked message');
 	return;
 }
 
-run_block($first, $_) foreach grep { $_->{language} eq 'sql' } blocks_of('README.md');
-
-while (my $block = shift @tutorial)
+# Returns the output of the program that the tutorial has left running.
+sub follow
 {
-	if ($block->{text} =~ /\A-- another session, which waits\n/)
-	{
-		my $other = start_session(in_second_terminal('psql -X'));
+	my (@blocks) = @_;
+	my $program;
 
-		send_sql($other, $block->{text});
-		await_true('SELECT bool_or(NOT granted) FROM pg_locks');
-		run_block($first, shift @tutorial);
-		check_output($block, await_output($other));
-		end_session($other);
-	}
-	elsif ($block->{language} eq 'python')
+	while (my $block = shift @blocks)
 	{
-		run_programs($block, splice @tutorial);
+		if ($block->{text} =~ /\A-- another session, which waits\n/)
+		{
+			my $other = start_session(in_second_terminal('psql -X'));
+
+			send_sql($other, $block->{text});
+			await_true('SELECT bool_or(NOT granted) FROM pg_locks');
+			run_block($first, shift @blocks);
+			check_output($block, await_output($other));
+			end_session($other);
+		}
+		elsif ($block->{text} =~ /\A-- after a moment\n/)
+		{
+			foreach (1 .. 1800)
+			{
+				last if is_shown($block, query($block->{text}));
+				usleep 100_000;
+			}
+			run_block($first, $block);
+		}
+		elsif ($block->{language} eq 'python')
+		{
+			append_to_file("$checkout/examples/billing.py", $block->{text});
+		}
+		elsif ($block->{language} eq 'sql')
+		{
+			run_block($first, $block);
+		}
+		elsif ($block->{text} =~ /idem_inbox console/)
+		{
+			correct_in_console($block);
+		}
+		else
+		{
+			$program = start_script($block->{text});
+		}
 	}
-	else
-	{
-		run_block($first, $block);
-	}
+	stop_script($program, "the tutorial's program");
+	return $program->{output};
 }
+
+run_block($first, $_) foreach grep { $_->{language} eq 'sql' } blocks_of('README.md');
+follow(@sql_tutorial);
+
+# The other tutorial would begin with a new "make try".
+query('DROP TABLE invoice; SELECT inbox.idem_reset()');
+like(follow(@tutorial), qr/order-902/, 'the consumer logs the parked message');
 
 my ($readme_consumer) = grep { $_->{language} eq 'python' } blocks_of('README.md');
 append_to_file("$checkout/examples/inventory.py", $readme_consumer->{text});
-my ($readme_start) = grep { $_->{text} =~ /publish\.py/ } blocks_of('README.md');
-my $inventory = start_script($readme_start->{text});
+my $inventory = start_script("examples/publish.py stock 10 inventory\npython3 examples/inventory.py\n");
 await_true('SELECT reserved >= 18 FROM stock');
 stop_script($inventory, "the README's consumer");
 is(query('SELECT reserved FROM stock'), 18, 'it reserves two copies for each of eight orders');
 
 my ($preload, $install, $grant, $configure, $check) = blocks_of('docs/start/production.md');
 is(query('SHOW shared_preload_libraries'), ($preload->{text} =~ /'(.*)'/)[0], 'the library is preloaded');
+query('CREATE ROLE consumers; CREATE ROLE app LOGIN; CREATE ROLE ops LOGIN; CREATE ROLE exporter LOGIN');
 run_block($first, $_) foreach $install, $grant;
+query(q{SELECT inbox.idem_register('billing', owner => 'consumers')});
 run_as('ops', $configure);
 is(run_as('exporter', $check), '', 'the inbox is healthy');
 
