@@ -28,3 +28,11 @@ install_python_latest()
     conda_install python-client python=3.12 psycopg=3.3 psycopg-c psycopg-pool sqlalchemy=2.1 \
         greenlet django=6.0 pytest=9 mypy=1.20 celery=5 opentelemetry-sdk=1 pika=1 flask=3 waitress=3
 }
+
+# Web servers and asyncpg, in $cache/python-hosts.  No one Python has builds of these and of the above.
+install_python_hosts()
+{
+    conda_install python-hosts python=3.13 psycopg=3.2 psycopg-pool sqlalchemy=2.1 greenlet asyncpg=0.31 \
+        django=6.0 fastapi-core=0.136 uvicorn gunicorn gevent=25 uwsgi=2 pika=1 sentry-sdk=2 pytest=9 \
+        pytest-asyncio=1 celery=5 mypy=1.20
+}

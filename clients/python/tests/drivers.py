@@ -4,6 +4,7 @@ import contextlib
 import inspect
 import os
 import time
+from importlib.util import find_spec
 
 import django
 import django.conf
@@ -20,6 +21,7 @@ import idem_inbox.sqlalchemy
 from servers import EXTENSION, PORTABLE, SCHEMA
 
 SQLALCHEMY_2 = not sqlalchemy.__version__.startswith("1.")
+HAS_ASYNCPG = find_spec("asyncpg") is not None
 BOUNCER = {"host": "127.0.0.1", "port": os.getenv("BOUNCER_PORT"), "prepare_threshold": None}
 
 django.conf.settings.configure(DATABASES={"default": {}} | {
@@ -30,6 +32,10 @@ django.setup()
 
 async def resolved(value):
     return await value if inspect.isawaitable(value) else value
+
+
+def async_sessions(bind, **options):
+    return sqlalchemy.orm.sessionmaker(bind, class_=sqlalchemy.ext.asyncio.AsyncSession, **options)
 
 
 class Driver:
@@ -136,10 +142,10 @@ class Alchemy(Driver):
 class AsyncAlchemy(Async, Alchemy):
     kind = idem_inbox.sqlalchemy.AsyncInbox
 
-    def __init__(self, edition):
+    def __init__(self, edition, dialect="psycopg"):
         self.engine = sqlalchemy.ext.asyncio.create_async_engine(
-            f"postgresql+psycopg://app@/{edition}")
-        self.database = sqlalchemy.ext.asyncio.async_sessionmaker(self.engine)
+            f"postgresql+{dialect}://app@/{edition}")
+        self.database = async_sessions(self.engine)
 
     @contextlib.contextmanager
     def enclosed(self, consumer):
@@ -179,3 +185,5 @@ DRIVERS = {
     "sqlalchemy-portable": (Alchemy, PORTABLE, {}),
     "django-extension": (Django, EXTENSION, {}),
 } | ({"async-sqlalchemy-portable": (AsyncAlchemy, PORTABLE, {})} if SQLALCHEMY_2 else {})
+if HAS_ASYNCPG:
+    DRIVERS["asyncpg-extension"] = (AsyncAlchemy, EXTENSION, {"dialect": "asyncpg"})

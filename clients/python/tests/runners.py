@@ -13,7 +13,9 @@ import sqlalchemy.orm
 import idem_inbox.django
 import idem_inbox.psycopg
 import idem_inbox.sqlalchemy
-from drivers import BOUNCER, SQLALCHEMY_2, Alchemy, Django, Driver, Psycopg, resolved
+from drivers import (
+    BOUNCER, HAS_ASYNCPG, SQLALCHEMY_2, Alchemy, Django, Driver, Psycopg, async_sessions, resolved,
+)
 from servers import EXTENSION, PORTABLE
 
 POOL_SIZE = 3
@@ -129,6 +131,16 @@ class AsyncSessions(AsyncRig, Sessions):
         return sqlalchemy.ext.asyncio.async_sessionmaker(engine)
 
 
+class AsyncpgSessions(AsyncSessions):
+    def open(self):
+        address = dict(self.address)
+        engine = sqlalchemy.ext.asyncio.create_async_engine(
+            f"postgresql+asyncpg:///{address.pop('dbname')}", max_overflow=0, pool_size=POOL_SIZE,
+            connect_args=address)
+        self.closing.callback(lambda: self.run(engine.dispose()))
+        return async_sessions(engine)
+
+
 class Atomic(Rig):
     kind = idem_inbox.django.Runner
     execute = Django.execute
@@ -161,5 +173,7 @@ RIGS = {
 }
 if SQLALCHEMY_2:
     RIGS["async-sqlalchemy-extension"] = (AsyncSessions, EXTENSION, {})
+if HAS_ASYNCPG:
+    RIGS["asyncpg-portable"] = (AsyncpgSessions, PORTABLE, {})
 if django.VERSION >= (5, 1):
     RIGS["django-pool-portable"] = (PooledAtomic, PORTABLE, {})

@@ -54,8 +54,8 @@ def no_loops(monkeypatch):
 def start(rig, world, **options):
     async def handler(tx, message):
         await rig.sql(tx, "INSERT INTO effect VALUES (%s)", message.id)
-        if message.body:
-            await rig.sql(tx, message.body)
+        for statement in message.body.split("; ") if message.body else []:
+            await rig.sql(tx, statement)
 
     return rig.start(world.consumer, handler, **options)
 

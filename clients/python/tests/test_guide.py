@@ -15,8 +15,8 @@ import idem_inbox.psycopg
 import idem_inbox.sqlalchemy
 from callbacks import wait_until
 from drivers import SQLALCHEMY_2
+from manual import DOCS, example
 
-DOCS = Path(__file__).parents[3] / "docs"
 SETTINGS = """
 import os
 from shop.settings import *
@@ -84,12 +84,6 @@ app.worker_main(["worker", "--concurrency=1", "--without-mingle", "--without-gos
 """
 
 
-def example(word, page="guides/python.md"):
-    blocks = re.findall("```python\n(.*?)```", (DOCS / page).read_text(), re.S)
-    [code] = [each for each in blocks if word in each]
-    return code
-
-
 @pytest.fixture
 def run(inbox_database):
     """Runs a program and returns the titles that it has reserved."""
@@ -114,7 +108,7 @@ def run(inbox_database):
     return run
 
 
-@pytest.mark.parametrize("word", ['"orders", reserve)\n', "sessionmaker"])
+@pytest.mark.parametrize("word", ['"orders", reserve)\n', "create_engine"])
 def test_rabbitmq(amqp_url, run, word):
     with pika.BlockingConnection(pika.URLParameters(amqp_url)) as connection:
         channel = connection.channel()
@@ -125,12 +119,12 @@ def test_rabbitmq(amqp_url, run, word):
 
 
 def test_asyncio(run):
-    assert run(example("AsyncRunner"), terminate_at=1) == ["Emma"]
+    assert run(example("stopping.wait"), terminate_at=1) == ["Emma"]
 
 
 @pytest.mark.parametrize(("word", "output"), [
-    ("find_key", ""), ("effects=", "ada@example.com We have reserved Emma. [-0-9a-f]{36}\n"),
-    ("Relay", "order.placed\n")])
+    ("find_key", ""), ("broker.put", "order.placed\n"),
+    ("call your provider", "ada@example.com We have reserved Emma. [-0-9a-f]{36}\n")])
 def test_samples_that_end_by_themselves(run, capfd, word, output):
     assert run(example(word)) == ["Emma"]
     assert re.fullmatch(output, capfd.readouterr().out)
@@ -145,7 +139,7 @@ def test_django_starts_the_runner_only_in_a_server(inbox_database, tmp_path):
     shutil.copytree(Path(__file__).with_name("shop"), tmp_path / "shop")
     files = {
         "site_settings.py": SETTINGS, "urls.py": URLS, "shop/tests.py": example("TestCase"),
-        "shop/views.py": "from .models import Reservation\n" + example("def webhook"),
+        "shop/views.py": "from .models import Reservation\n" + example("shop/views.py"),
         "asgi.py": "from django.core.asgi import get_asgi_application\n" + example("asgi.py"),
         "wsgi.py": "from django.core.wsgi import get_wsgi_application\n" + example("wsgi.py")}
     for name, text in files.items():

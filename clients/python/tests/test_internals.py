@@ -8,9 +8,11 @@ import pytest
 import sqlalchemy
 
 from callbacks import nothing
+from drivers import HAS_ASYNCPG
 from idem_inbox import Message
 from idem_inbox.database import django_internals, sqlalchemy_internals
 from idem_inbox.database.cancel import Canceller
+from idem_inbox.database.settings import ServerLimits
 from servers import APP, EXTENSION
 
 
@@ -41,6 +43,23 @@ def test_a_libpq_that_cannot_be_reached_is_reported(monkeypatch, unsupported):
     connection = Mock(["cancel"])
     Canceller(connection).cancel(connection)
     assert (connection.cancel.call_count, unsupported()) == (1, ["psycopg2"])
+
+
+@pytest.mark.skipif(not HAS_ASYNCPG, reason="needs asyncpg")
+@pytest.mark.parametrize("rig", ["asyncpg-portable"], indirect=True)
+@pytest.mark.parametrize("can_cancel", [True, False])
+def test_the_time_limit_ends_a_query_on_asyncpg(rig, world, monkeypatch, unsupported, can_cancel):
+    async def handler(tx, _message):
+        await rig.sql(tx, "SELECT pg_advisory_xact_lock(3)")
+
+    if not can_cancel:
+        monkeypatch.delattr("asyncpg.Connection._cancel")
+    world.execute("SELECT pg_advisory_lock(3), idem_set_schedule($consumer, '1 hour', '1 hour')")
+    runner = rig.start(world.consumer, handler, time_limit=1)
+    if can_cancel:  # then the server's own limit is not needed
+        runner._lifecycle._transactions._server_limits = ServerLimits(600, 1)
+    rig.handle(Message("a"))  # which cannot store it while the query keeps its claim
+    assert (list(world.letters()), unsupported()) == (["a"], [] if can_cancel else ["asyncpg"])
 
 
 def test_the_runner_works_without_psycopgs_private_modules(world):

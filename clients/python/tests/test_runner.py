@@ -13,7 +13,7 @@ from callbacks import nothing, raising, wait_until
 from drivers import resolved
 from idem_inbox import InvalidMessage, Message, RetryLater, RunnerStopped
 from idem_inbox.database.settings import ServerLimits
-from runners import POOL_SIZE, Atomic, Sessions
+from runners import POOL_SIZE, RIGS, Atomic, Sessions
 from servers import require_pooler
 
 
@@ -236,6 +236,7 @@ def wire(tmp_path_factory):
         relay.kill()
 
 
+@pytest.mark.parametrize("rig", [name for name in RIGS if "asyncpg" not in name], indirect=True)
 def test_the_round_trips_of_a_healthy_message(rig, world, wire, monkeypatch):
     """The claim, the work and COMMIT. An ORM sends BEGIN by itself."""
     monkeypatch.setattr("idem_inbox.runtime.interface.Activities.spawn", lambda *_: None)

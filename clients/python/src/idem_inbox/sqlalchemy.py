@@ -1,4 +1,4 @@
-"""The inbox and the runner on SQLAlchemy with psycopg. Handlers get a session."""
+"""The inbox and the runner on SQLAlchemy with psycopg or asyncpg. Handlers get a session."""
 import weakref
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
@@ -76,8 +76,9 @@ def send(
     connection = tx.connection() if isinstance(tx, Session | scoped_session) else tx
     if not isinstance(connection, Connection):
         raise _wrong_transaction(tx)
-    if connection.dialect.paramstyle not in ("format", "pyformat"):
-        raise UsageError("send() needs an engine on psycopg, version 2 or 3")
+    dialect = connection.dialect
+    if dialect.paramstyle not in ("format", "pyformat") and dialect.driver != "asyncpg":
+        raise UsageError("send() needs an engine on psycopg, version 2 or 3, or on asyncpg")
     if not connection.in_transaction() or getattr(connection.connection, "autocommit", False):
         raise UsageError(f"{request.NO_TRANSACTION}; call it inside begin(), without AUTOCOMMIT")
 

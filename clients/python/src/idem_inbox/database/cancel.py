@@ -8,10 +8,11 @@ import sys
 import threading
 import weakref
 from contextlib import ExitStack, suppress
-from functools import cache
+from functools import cache, partial
 from typing import Any
 
 from ..messages.log import log_unsupported
+from ..runtime.interface import Runtime
 
 CANCEL_SECONDS = 2
 
@@ -60,7 +61,10 @@ class Canceller:
         thread.start()
         thread.join(CANCEL_SECONDS)
 
-    def cancel_and_disconnect(self, connection: Any) -> None:
+    async def disconnect(self, connection: Any, runtime: Runtime) -> None:
+        await runtime.unblocked(partial(self._cancel_and_disconnect, connection))
+
+    def _cancel_and_disconnect(self, connection: Any) -> None:
         """Cancels first, because a pooler forwards that only for a connected client.
 
         Unlike closing the connection, shutting its socket down is safe while a thread uses it.

@@ -1,12 +1,18 @@
 """What a runner needs of a database library: to lend connections, and to discard them."""
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
-from typing import Any
+from typing import Any, Protocol
 
 from ..runtime.interface import Runtime
+from .cancel import Canceller
 from .connection import IN_TRANSACTION
 from .interface import Rows, T
 from .settings import MARK
+
+
+class Disconnector(Protocol):
+    async def disconnect(self, connection: Any, runtime: Runtime) -> None:
+        """Cancels the query and ends the connection, while another thread or task is using it."""
 
 
 class Loan(ABC):
@@ -23,10 +29,16 @@ class Loan(ABC):
 
     def __init__(self, tx: Any, connection: Any) -> None:
         self.tx = tx  # for the handler
-        self.connection = connection  # of psycopg 2 or 3, below any ORM
+        self.connection = connection  # the driver's own, below any ORM
 
     def is_held(self) -> bool:
         return not self.is_over
+
+    def is_closed(self) -> bool:
+        return bool(self.connection.closed)
+
+    def make_canceller(self) -> Disconnector:
+        return Canceller(self.connection)
 
     def is_marked(self) -> bool:
         """Whether the transaction that set the mark is still open, and can commit."""

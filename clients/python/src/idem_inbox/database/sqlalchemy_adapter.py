@@ -1,10 +1,12 @@
 """Transactions on SQLAlchemy's sessions, for an inbox or a runner."""
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any
+from contextlib import AsyncExitStack, ExitStack, contextmanager
+from functools import lru_cache
+from typing import TYPE_CHECKING, Any, cast
 
 from sqlalchemy import event
 from sqlalchemy.engine import Connection
+from sqlalchemy.exc import OperationalError
 from sqlalchemy.orm import Session
 
 from ..messages.errors import UsageError, wrong_database
@@ -13,23 +15,31 @@ from .interface import Rows, T
 from .sqlalchemy_internals import is_committed
 
 if TYPE_CHECKING:  # importing it requires greenlet
-    from sqlalchemy.ext.asyncio import AsyncSession
+    from sqlalchemy.ext.asyncio import AsyncConnection, AsyncSession
 
 
-def _require_idle(session: Session) -> None:
-    bind = session.bind
-    if session.in_transaction() or (isinstance(bind, Connection) and bind.in_transaction()):
+def _needs_savepoint(session: Session, may_nest: bool) -> bool:
+    """A test's fixture binds sessions to a connection whose transaction it will roll back."""
+    is_nested = isinstance(session.bind, Connection) and session.bind.in_transaction()
+    if session.in_transaction() or (is_nested and not may_nest):
         raise UsageError("the session is already in a transaction, so the inbox could not commit")
+    return is_nested
+
+
+def _connect(session: Session) -> None:
+    try:
+        session.connection()
+    except OSError as error:
+        if getattr(session.bind, "driver", None) != "asyncpg":
+            raise
+        raise OperationalError(None, None, error) from error  # as with psycopg
+    if getattr(session.connection().connection, "autocommit", False):
+        raise UsageError("under AUTOCOMMIT, the claim would commit without the work")
 
 
 def _refuse_commit(session: Session) -> None:
     if not session.in_nested_transaction():
         raise UsageError("a handler must not commit; use session.flush()")
-
-
-def _refuse_autocommit(session: Session) -> None:
-    if getattr(session.connection().connection, "autocommit", False):
-        raise UsageError("under AUTOCOMMIT, the claim would commit without the work")
 
 
 @contextmanager
@@ -52,7 +62,18 @@ def _execute(session: Session, sql: str, values: tuple[object, ...]) -> Rows:
     return execute_on(session.connection(), sql, values)
 
 
+@lru_cache
+def _for_asyncpg(sql: str, paramstyle: str) -> str:
+    """asyncpg takes only a timedelta for an interval. SQLAlchemy 1.4 numbers the parameters."""
+    sql = sql.replace("%s::interval", "%s::text::interval")
+    if paramstyle == "format":
+        return sql
+    return sql % tuple(f"${number + 1}" for number in range(sql.count("%s")))
+
+
 def execute_on(connection: Connection, sql: str, values: tuple[object, ...]) -> Rows:
+    if values and connection.dialect.driver == "asyncpg":
+        sql = _for_asyncpg(sql, connection.dialect.paramstyle)
     # A list of one row, or version 1.4 would take a leading array for several rows.
     result = connection.exec_driver_sql(sql, [values] if values else None)
     return result.fetchall() if result.returns_rows else []
@@ -66,16 +87,19 @@ class SessionAdapter:
             raise wrong_database(self._takes, sessions)
         self._sessions = sessions
 
-    async def transact(self, work: Callable[[Any], Awaitable[T]], late: list[Exception]) -> T:
+    async def transact(self, work: Callable[[Any], Awaitable[T]], late: list[Exception],
+                       may_nest: bool = False) -> T:
         session = self._sessions()
         if not isinstance(session, Session):
             raise wrong_database(self._takes, session)
-        _require_idle(session)
-        with session:
+        with ExitStack() as stack:
+            if _needs_savepoint(session, may_nest):
+                stack.enter_context(cast(Connection, session.bind).begin_nested())
+            stack.enter_context(session)
             transaction = session.begin()
             try:
                 with transaction, _without_commits(session):
-                    _refuse_autocommit(session)
+                    _connect(session)
                     with EndingQueries(session.connection().connection.driver_connection):
                         result = await work(session)
             except Exception as error:
@@ -96,16 +120,20 @@ class AsyncSessionAdapter:
             raise wrong_database(self._takes, sessions)
         self._sessions = sessions
 
-    async def transact(self, work: Callable[[Any], Awaitable[T]], late: list[Exception]) -> T:
+    async def transact(self, work: Callable[[Any], Awaitable[T]], late: list[Exception],
+                       may_nest: bool = False) -> T:
         session = self._sessions()
         if not hasattr(session, "sync_session"):
             raise wrong_database(self._takes, session)
-        _require_idle(session.sync_session)
-        async with session:
+        async with AsyncExitStack() as stack:
+            if _needs_savepoint(session.sync_session, may_nest):
+                savepoint = cast("AsyncConnection", session.bind).begin_nested()
+                await stack.enter_async_context(savepoint)
+            await stack.enter_async_context(session)
             transaction = session.begin()
             try:
                 async with transaction:
-                    await session.run_sync(_refuse_autocommit)
+                    await session.run_sync(_connect)
                     with _without_commits(session.sync_session):
                         result = await work(session)
             except Exception as error:

@@ -1,15 +1,19 @@
 """A runner's connections on SQLAlchemy, for threads and for asyncio."""
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any
 from weakref import WeakSet
 
 from sqlalchemy import event
+from sqlalchemy.engine import Connection
 from sqlalchemy.pool import AssertionPool, QueuePool, SingletonThreadPool, StaticPool
 
 from ..messages.errors import UsageError
 from ..runtime.interface import Runtime
-from .driver import Driver, Loan
-from .interface import Adapter, Rows, T
+from .asyncpg_internals import AsyncpgCanceller
+from .driver import Disconnector, Driver, Loan
+from .interface import Rows, T
+from .sqlalchemy_adapter import AsyncSessionAdapter, SessionAdapter
 from .sqlalchemy_internals import check_pool, most_connections, replace_connections
 
 LOAN = "idem_inbox.loan"  # in the info of a pooled connection
@@ -17,9 +21,13 @@ LOAN = "idem_inbox.loan"  # in the info of a pooled connection
 _watched_pools: WeakSet[object] = WeakSet()
 
 
-def _pool_size(sessions: object) -> int | None:
-    bind = getattr(sessions, "kw", {}).get("bind")
-    if bind is None:
+def _is_in_test_transaction(bind: object) -> bool:
+    connection = getattr(bind, "sync_connection", bind)
+    return isinstance(connection, Connection) and connection.in_transaction()
+
+
+def _pool_size(bind: object) -> int | None:
+    if bind is None or _is_in_test_transaction(bind):
         return None
     pool = getattr(bind, "pool", None)  # a Connection has none
     if pool is None or isinstance(pool, StaticPool | SingletonThreadPool | AssertionPool):
@@ -32,7 +40,7 @@ def _end_loan(_connection: object, record: Any) -> None:
     if loan := record.info.pop(LOAN, None):
         loan.is_over = True
         if loan.is_condemned:
-            record.invalidate()
+            loan.invalidate(record)
 
 
 class SessionLoan(Loan):
@@ -40,8 +48,7 @@ class SessionLoan(Loan):
         """wrapper is the session's Connection or AsyncConnection."""
         connection = wrapper.sync_connection if runtime.is_async else wrapper
         super().__init__(session, connection.connection.driver_connection)
-        if not hasattr(getattr(self.connection, "info", None), "parameter_status"):
-            raise UsageError("the runner needs an engine on psycopg, version 2 or 3")
+        self._check_driver()
         self._wrapper = wrapper
         self._runtime = runtime
         self.pool = connection.engine.pool
@@ -50,26 +57,56 @@ class SessionLoan(Loan):
     async def discard(self) -> None:
         await self._runtime.result(self._wrapper.invalidate())
 
+    def invalidate(self, record: Any) -> None:
+        record.invalidate()
+
+    def _check_driver(self) -> None:
+        if not hasattr(getattr(self.connection, "info", None), "parameter_status"):
+            raise UsageError("the runner needs an engine on psycopg, version 2 or 3, or on asyncpg")
+
+
+class AsyncpgLoan(SessionLoan):
+    def is_closed(self) -> bool:
+        return bool(self.connection.is_closed())
+
+    def make_canceller(self) -> Disconnector:
+        return AsyncpgCanceller(self.connection)
+
+    def is_marked(self) -> bool:
+        """asyncpg does not tell a failed transaction from a sound one, so the server is asked."""
+        return False
+
+    async def discard(self) -> None:
+        self.connection.terminate()  # or SQLAlchemy would wait for the server
+        await super().discard()
+
+    def invalidate(self, record: Any) -> None:
+        """Does not wait, because a cancellation here would cost the pool this place for good."""
+        self.connection.terminate()
+        record.invalidate(soft=True)
+
+    def _check_driver(self) -> None:
+        pass
+
 
 class SessionDriver(Driver):
-    def __init__(self, sessions: object, adapter: Adapter, runtime: Runtime) -> None:
+    def __init__(self, sessions: object, adapter: SessionAdapter | AsyncSessionAdapter,
+                 runtime: Runtime) -> None:
+        bind = getattr(sessions, "kw", {}).get("bind")
         self.runtime = runtime
-        self.pool_size = _pool_size(sessions)
+        self.pool_size = _pool_size(bind)
+        self._is_only_for_tests = _is_in_test_transaction(bind)
         self._adapter = adapter
         self._pool: Any = None  # a function that makes sessions does not tell beforehand
 
     async def transact(self, work: Callable[[Loan], Awaitable[T]], late: list[Exception]) -> T:
-        async def lend(session: Any) -> T:
-            wrapper = await self.runtime.result(session.connection())
-            loan = SessionLoan(session, wrapper, self.runtime)
-            if loan.pool not in _watched_pools:
-                check_pool(loan.pool)
-                event.listen(loan.pool, "checkin", _end_loan)
-                _watched_pools.add(loan.pool)
-            self._pool = loan.pool
-            return await work(loan)
+        if self._is_only_for_tests:
+            raise UsageError("these sessions share one connection, which is enough only for"
+                             " try_once(); bind them to an engine")
+        return await self._adapter.transact(partial(self._lend, work), late)
 
-        return await self._adapter.transact(lend, late)
+    async def transact_here(self, work: Callable[[Loan], Awaitable[T]], late: list[Exception]) -> T:
+        return await self._adapter.transact(partial(self._lend, work), late, may_nest=True)
 
     async def query(self, tx: Any, sql: str, *values: object) -> Rows:
         return await self._adapter.query(tx, sql, *values)
@@ -77,3 +114,14 @@ class SessionDriver(Driver):
     async def drop_spares(self) -> None:
         if self._pool is not None:
             replace_connections(self._pool)
+
+    async def _lend(self, work: Callable[[Loan], Awaitable[T]], session: Any) -> T:
+        wrapper = await self.runtime.result(session.connection())
+        kind = AsyncpgLoan if wrapper.dialect.driver == "asyncpg" else SessionLoan
+        loan = kind(session, wrapper, self.runtime)
+        if loan.pool not in _watched_pools:
+            check_pool(loan.pool)
+            event.listen(loan.pool, "checkin", _end_loan)
+            _watched_pools.add(loan.pool)
+        self._pool = loan.pool
+        return await work(loan)

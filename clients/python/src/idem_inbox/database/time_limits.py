@@ -7,8 +7,7 @@ from typing import Any
 
 from ..messages.errors import RunnerStopped, classify
 from ..runtime.interface import Signal
-from .cancel import Canceller
-from .driver import Driver, Loan
+from .driver import Disconnector, Driver, Loan
 
 UNWIND_SECONDS = 1  # for an abandoned job to give its connection back by itself
 LAST_SECONDS = 2  # for a statement after the grace period
@@ -16,7 +15,7 @@ LAST_SECONDS = 2  # for a statement after the grace period
 
 class Job:
     loan: Loan | None = None
-    canceller: Canceller  # of the loan's connection
+    canceller: Disconnector  # of the loan's connection
     value: Any = None
     error: Exception | None = None
     has_sent = has_sent_keyed = False  # a message without an ordering key, and one with it
@@ -46,8 +45,8 @@ class Job:
             return False
         if self.loan is None:  # SQLAlchemy says so if one of the application's hooks has noticed
             return bool(getattr(error, "connection_invalidated", False))
-        return self.loan.is_condemned or bool(
-            self.loan.connection.closed and classify(error) == "disconnected")
+        return self.loan.is_condemned or (
+            self.loan.is_closed() and classify(error) == "disconnected")
 
     def check(self) -> None:
         if self.is_abandoned:
@@ -119,8 +118,7 @@ class TimeLimits:
             loan.is_condemned = True
         try:
             if loan and loan.is_held():
-                await self._runtime.unblocked(
-                    partial(job.canceller.cancel_and_disconnect, loan.connection))
+                await job.canceller.disconnect(loan.connection, self._runtime)
         finally:
             if cancel:
                 cancel()

@@ -22,9 +22,8 @@ from ..messages.errors import (
 from ..messages.events import CauseLog, Event
 from ..messages.log import log_late
 from ..runtime.permits import Permits
-from .cancel import Canceller
 from .conflicts import StaleRows, repeat_conflicts
-from .driver import Driver, Loan
+from .driver import Disconnector, Driver, Loan
 from .interface import Rows, T
 from .outages import Outages
 from .scope import query_in_claim_scope
@@ -45,7 +44,7 @@ QUIET_SECONDS = 5  # between two such drops, while no transaction succeeds
 
 @dataclass
 class ConnectionState:
-    canceller: Canceller
+    canceller: Disconnector
     settings: Settings | None = None
     settings_expire_at: float = 0
 
@@ -242,14 +241,14 @@ class Transactions:
         """Encloses the work within its job, before the driver commits or rolls back."""
         connection = loan.connection
         if (state := self._states.get(connection)) is None:
-            state = self._states[connection] = ConnectionState(Canceller(connection))
+            state = self._states[connection] = ConnectionState(loan.make_canceller())
         job.canceller, job.loan = state.canceller, loan
         try:
             job.check()
             result = await work(loan)
             job.check()
         except Exception as error:
-            if job.is_abandoned or connection.closed or sqlstate(error) == READ_ONLY:
+            if job.is_abandoned or loan.is_closed() or sqlstate(error) == READ_ONLY:
                 loan.is_condemned = True
                 if loan.is_held():
                     with suppress(Exception):

@@ -10,15 +10,17 @@ from psycopg import AsyncConnection
 
 from idem_inbox import Message
 
+ENGINES = {"sqlalchemy-async": "postgresql+psycopg://", "asyncpg": "postgresql+asyncpg://"}
+
 
 async def open_adapter(name, size):
     """Returns the adapter's module, its database, and what makes a statement of text."""
-    if name == "sqlalchemy-async":
+    if name in ENGINES:
         from sqlalchemy import text
         from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 
         import idem_inbox.sqlalchemy as module
-        engine = create_async_engine("postgresql+psycopg://", pool_size=size, max_overflow=0)
+        engine = create_async_engine(ENGINES[name], pool_size=size, max_overflow=0)
         return module, async_sessionmaker(engine), text
     import idem_inbox.psycopg as module
     if name == "asyncio-pool":
@@ -31,7 +33,7 @@ async def open_adapter(name, size):
 
 @asynccontextmanager
 async def transaction(name, database):
-    if name == "sqlalchemy-async":
+    if name in ENGINES:
         async with database.begin() as session:
             yield session
     else:

@@ -1,0 +1,40 @@
+"""All that the package uses of asyncpg beyond its public interface."""
+import asyncio
+import inspect
+from contextlib import suppress
+from typing import Any
+
+from ..messages.log import log_unsupported
+from ..runtime.interface import Runtime
+from .cancel import CANCEL_SECONDS
+
+# For SQLAlchemy to notice the lost connection. It logs an error if the task is cancelled meanwhile.
+SETTLE_SECONDS = 0.05
+
+
+class AsyncpgCanceller:
+    """The public way to cancel a query is to cancel its task.
+
+    SQLAlchemy then waits for the server's answer, without a time limit, and asyncpg can no longer
+    be made to drop the connection.
+    """
+
+    def __init__(self, connection: Any) -> None:
+        self._can_cancel = True
+        try:
+            inspect.signature(connection._cancel).bind("waiter")
+        except (AttributeError, TypeError):
+            self._can_cancel = False
+            log_unsupported("asyncpg", "a query that exceeds the time limit runs on for seconds")
+
+    async def disconnect(self, connection: Any, runtime: Runtime) -> None:
+        """Cancels first, because a pooler forwards that only for a connected client."""
+        try:
+            if self._can_cancel:
+                sent = asyncio.get_running_loop().create_future()
+                with suppress(Exception):
+                    await asyncio.wait_for(connection._cancel(sent), CANCEL_SECONDS)
+                    sent.result()  # or asyncio would log its error
+        finally:
+            connection.terminate()
+        await runtime.sleep(SETTLE_SECONDS)
