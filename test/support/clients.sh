@@ -33,6 +33,6 @@ install_python_latest()
 install_python_hosts()
 {
     conda_install python-hosts python=3.13 psycopg=3.2 psycopg-pool sqlalchemy=2.1 greenlet asyncpg=0.31 \
-        django=6.0 fastapi-core=0.136 uvicorn gunicorn gevent=25 uwsgi=2 pika=1 sentry-sdk=2 pytest=9 \
+        django=6.0 fastapi-core=0.136 uvicorn gunicorn gevent=25 pika=1 sentry-sdk=2 pytest=9 \
         pytest-asyncio=1 celery=5 mypy=1.20
 }

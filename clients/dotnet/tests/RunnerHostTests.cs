@@ -43,6 +43,40 @@ public class RunnerHostTests(PortableEdition edition) : RunnerBase(edition)
     }
 
     [Fact]
+    public async Task A_deploy_lets_requests_and_effects_finish()
+    {
+        TaskCompletionSource requested = new(), mailing = new();
+        await using var app = Build(services => services
+            .AddScoped(_ => new SlowMailer(mailing, Gate.Task))
+            .AddIdemInboxRunner<BookstoreContext, SendsEmail>(Name).AddEffect<SlowMailer>("email"));
+        var runner = RunnerOf(app, Name);
+        app.MapPost("/hooks/{id}", async (int id) =>
+        {
+            if (id == 2)
+            {
+                requested.SetResult();
+                await Wait.UntilAsync(async () => app.Lifetime.ApplicationStopping.IsCancellationRequested);
+                await Task.Delay(500);  // A runner that stopped before the server would refuse it now.
+            }
+            await runner.ReceiveAsync(Order(id));
+        });
+        await app.StartAsync().WaitAsync(Patience);
+        var shutdown = app.WaitForShutdownAsync();
+        using var http = new HttpClient(new HttpClientHandler { UseProxy = false });
+        (await http.PostAsync(app.Urls.First() + "/hooks/1", null)).EnsureSuccessStatusCode();
+        var request = http.PostAsync(app.Urls.First() + "/hooks/2", null);
+        await Task.WhenAll(mailing.Task, requested.Task).WaitAsync(Patience);
+
+        app.Lifetime.StopApplication();     // This is all that the host does on SIGTERM.
+        (await request).EnsureSuccessStatusCode();
+        await Wait.UntilAsync(async () => runner.Status.State == RunnerState.Stopped);
+        Assert.False(shutdown.IsCompleted);
+        Gate.SetResult();
+        await shutdown.WaitAsync(Patience);
+        Assert.Equal(0L, await Ask("SELECT count(*) FROM idem_unsent(1, $consumer)"));
+    }
+
+    [Fact]
     public async Task By_default_the_host_waits_and_its_log_names_the_option()
     {
         await using var away = await RefusedSourceAsync();
@@ -153,6 +187,15 @@ public class RunnerHostTests(PortableEdition edition) : RunnerBase(edition)
     sealed class DoesNothing : IInboxHandler
     {
         public Task HandleAsync(InboxWork work, CancellationToken cancellation) => Task.CompletedTask;
+    }
+
+    sealed class SlowMailer(TaskCompletionSource begun, Task gate) : IInboxEffect
+    {
+        public Task PerformAsync(UnsentMessage message, CancellationToken cancellation)
+        {
+            begun.TrySetResult();
+            return gate.WaitAsync(cancellation);
+        }
     }
 
     sealed class Mailer(ConcurrentQueue<string> calls) : IVerifiableInboxEffect, IDisposable

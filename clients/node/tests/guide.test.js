@@ -7,8 +7,10 @@ const { once } = require('node:events');
 const { readFileSync } = require('node:fs');
 const { createServer } = require('node:net');
 const { test } = require('node:test');
+const { setTimeout: sleep } = require('node:timers/promises');
 const { promisify } = require('node:util');
-const { newPool, until } = require('./drivers');
+const { Pool } = require('pg');
+const { until } = require('./drivers');
 const { DATABASES } = require('./servers');
 
 const page = readFileSync(`${__dirname}/../../../docs/guides/node.md`, 'utf8');
@@ -37,10 +39,32 @@ test("the guide's examples run", async (t) => {
   const server = run(examples.find((code) => code.includes('createServer')), { PORT: port });
   t.after(() => server.child.kill('SIGKILL'));
   await until(() => fetch(`${url}/ready`).then(({ ok }) => ok, () => false));
-  const { status } = await fetch(url, { method: 'POST', headers: { 'webhook-id': '1' }, body: 'Kim' });
-  assert.equal(status, 202);
-  const pool = newPool(database);
-  await until(async () => (await pool.query("SELECT FROM reservation WHERE title = 'Kim'")).rowCount);
+  const post = (id) => fetch(url, { method: 'POST', headers: { 'webhook-id': id, connection: 'close' }, body: id });
+
+  // SIGTERM arrives while a handler and a request are waiting for locks. Both must finish.
+  const pool = new Pool({ database, user: 'app', allowExitOnIdle: true });
+  const hold = async (statement) => {
+    const session = await pool.connect();
+    t.after(() => session.release(true));
+    await session.query(`BEGIN; ${statement}`);
+    return {
+      isWaitedFor: async () => (await pool.query(
+        'SELECT FROM pg_stat_activity WHERE $1 = ANY (pg_blocking_pids(pid))', [session.processID])).rowCount,
+      release: () => session.query('ROLLBACK'),
+    };
+  };
+  const handler = await hold('LOCK TABLE reservation');
+  assert.equal((await post('Kim')).status, 202);
+  await until(handler.isWaitedFor);
+  const request = await hold("SELECT idem_claim('Emma', 'webhooks')");
+  const answer = post('Emma');
+  await until(request.isWaitedFor);
   server.child.kill('SIGTERM');
+  await until(() => fetch(`${url}/ready`).then(() => false, () => true));
+  await request.release();
+  assert.equal((await answer).status, 202);
+  await sleep(500); // a process that does not wait for its handler has ended by now
+  await handler.release();
   assert.match((await server).stderr, /consumer 'webhooks': started/);
+  assert.equal((await pool.query("SELECT FROM reservation WHERE title = 'Kim'")).rowCount, 1);
 });

@@ -139,8 +139,8 @@ def test_django_starts_the_runner_only_in_a_server(inbox_database, tmp_path):
     shutil.copytree(Path(__file__).with_name("shop"), tmp_path / "shop")
     files = {
         "site_settings.py": SETTINGS, "urls.py": URLS, "shop/tests.py": example("TestCase"),
-        "shop/views.py": "from .models import Reservation\n" + example("shop/views.py"),
-        "asgi.py": "from django.core.asgi import get_asgi_application\n" + example("asgi.py"),
+        "shop/views.py": example("shop/views.py"), "shop/mail.py": "send_mail = print",
+        "asgi.py": "from django.core.asgi import get_asgi_application\n" + example("of asgi.py"),
         "wsgi.py": "from django.core.wsgi import get_wsgi_application\n" + example("wsgi.py")}
     for name, text in files.items():
         (tmp_path / name).write_text(text)

@@ -3,6 +3,7 @@ import asyncio
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from .sources.gevent_guard import refuse_django_under_gevent
 from .sources.hosting import Calls, Handler, Sender, finish, relay_for, runners_for, until_signal
 from .sources.kafka_consumer import GroupMember
 from .sources.kafka_publisher import Publisher
@@ -26,6 +27,7 @@ def consume(settings: Mapping[str, Any], topics: str | Iterable[str], handler: H
     database: a connection string or a pool; by default, libpq's environment variables apply.
     consumer: its name in the inbox; by default the group's.
     """
+    refuse_django_under_gevent(handler)
     until_signal(consume_async(settings, topics, handler, refuse_old_records=refuse_old_records,
                                **options))
 
@@ -46,6 +48,7 @@ def relay(settings: Mapping[str, Any], sender: Sender, **options: Any) -> None:
     sender: that name, or a relay on any driver.
     settings, database: as for consume(). The remaining options are those of Relay.
     """
+    refuse_django_under_gevent(sender)
     until_signal(relay_async(settings, sender, **options))
 
 

@@ -8,6 +8,7 @@ from .messages.types import Message, Outgoing
 from .sources.amqp_consumer import QueueConsumer
 from .sources.amqp_publisher import Publisher
 from .sources.broker_connection import broker_parameters
+from .sources.gevent_guard import refuse_django_under_gevent
 from .sources.hosting import (
     Calls,
     Handler,
@@ -36,6 +37,7 @@ def consume(url: str, queue: str, handler: Handler, **options: Any) -> None:
     database: a connection string or a pool; by default, libpq's environment variables apply.
     consumer: its name in the inbox; by default the queue's.
     """
+    refuse_django_under_gevent(handler)
     until_signal(consume_async(url, queue, handler, **options))
 
 
@@ -47,6 +49,7 @@ async def consume_async(url: str, queue: str, handler: Handler, *, exchange: str
 
 def consume_all(url: str, handlers: Mapping[str, Handler], **options: Any) -> None:
     """As consume(), for several queues. They stop together, also if one cannot start."""
+    refuse_django_under_gevent(*handlers.values())
     until_signal(consume_all_async(url, handlers, **options))
 
 
@@ -72,6 +75,7 @@ def relay(url: str, sender: Sender, **options: Any) -> None:
     sender: that name, or a relay on any driver.
     exchange, mandatory, database: as for consume(). The remaining options are those of Relay.
     """
+    refuse_django_under_gevent(sender)
     until_signal(relay_async(url, sender, **options))
 
 

@@ -9,15 +9,18 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
-from pathlib import Path
 
 import psycopg
 import pytest
 
 from callbacks import wait_until
 
-LISTEN = {"gunicorn": "--bind=unix:http.socket", "uvicorn": "--uds=http.socket",
-          "uwsgi": "--http-socket=./http.socket"}
+PROGRAMS = {
+    "gunicorn": [sys.executable, "-m", "gunicorn", "--bind=unix:http.socket"],
+    "uvicorn": [sys.executable, "-m", "uvicorn", "--uds=http.socket"],
+    # With Debian's Python and libraries, because conda-forge's build crashes.
+    "uwsgi": ["/usr/bin/uwsgi-core", "--plugin=python3", "--http-socket=./http.socket"],
+}
 # The first mail goes on until the second has been sent, which the test delays until the stop.
 MAIL = """
 import asyncio, os, pathlib, sys, time
@@ -48,8 +51,7 @@ class Site:
     def __init__(self, folder, database, afterwards):
         self.folder, self.database, self._afterwards = folder, database, afterwards
         self.environment = os.environ | {
-            "PGDATABASE": database.info.dbname, "HOME": str(folder),
-            "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"}
+            "PGDATABASE": database.info.dbname, "HOME": str(folder)}
         (folder / "shop").mkdir()
 
     def write(self, name, text):
@@ -61,13 +63,18 @@ class Site:
     def has(self, name):
         return (self.folder / name).exists()
 
+    def log(self):
+        return (self.folder / "log").read_text()
+
     def titles(self):
         return [title for [title] in self.database.execute("TABLE reservation ORDER BY 1")]
 
     def serve(self, command):
         program, *arguments = shlex.split(command)
-        self.server = subprocess.Popen([program, LISTEN[program], *arguments], cwd=self.folder,
-                                       env=self.environment, start_new_session=True)
+        with open(self.folder / "log", "w") as log:
+            self.server = subprocess.Popen(PROGRAMS[program] + arguments, cwd=self.folder,
+                                           env=self.environment, stderr=log, start_new_session=True)
+        self._afterwards.callback(lambda: print(self.log()))
         self._afterwards.callback(self._kill)
         wait_until(self._is_listening)
 

@@ -1,0 +1,100 @@
+"""The manual's recipes for Django, in each server that it names."""
+from pathlib import Path
+
+import pika
+import pytest
+
+from callbacks import wait_until
+from manual import DOCS, example
+
+from .sites import BLOCKING, PROGRAMS
+
+SERVERS = {
+    "gunicorn": "gunicorn wsgi",
+    "gunicorn-threads": "gunicorn --threads 4 wsgi",
+    "gunicorn-gevent": "gunicorn -k gevent wsgi",
+    "uwsgi": "uwsgi --module wsgi --master --lazy-apps --enable-threads"
+             ' --hook-master-start "unix_signal:15 gracefully_kill_them_all"',
+    "uvicorn": "uvicorn asgi:application",
+    "gunicorn-uvicorn": "gunicorn -k uvicorn.workers.UvicornWorker asgi",
+}
+SETTINGS = """
+import os
+SECRET_KEY, ALLOWED_HOSTS, ROOT_URLCONF, INSTALLED_APPS = "test", ["*"], "urls", ["shop"]
+DATABASES = {"default": {"ENGINE": "django.db.backends.postgresql",
+                         "NAME": os.environ["PGDATABASE"]}}
+"""
+MODELS = """
+from django.db import models
+class Reservation(models.Model):
+    title = models.TextField(primary_key=True)
+    class Meta:
+        db_table = "reservation"
+"""
+URLS = """
+from django.db import transaction
+from django.http import HttpResponse
+from django.urls import path
+from idem_inbox.django import send
+from shop.views import webhook
+
+@transaction.atomic
+def order(request):
+    send("default", "web", "order.placed", request.body)
+    return HttpResponse(status=201)
+
+urlpatterns = [path("hook", webhook), path("orders", order)]
+"""
+THREADS = example("daemon=True")
+
+
+@pytest.fixture(autouse=True)
+def shop(require, site):
+    require("gevent", "gunicorn", "uvicorn")
+    site.environment["DJANGO_SETTINGS_MODULE"] = "settings"
+    site.write_mail("shop.views", BLOCKING)
+    for name, text in {"settings.py": SETTINGS, "urls.py": URLS, "shop/models.py": MODELS,
+                       "shop/views.py": example("shop/views.py")}.items():
+        site.write(name, text)
+
+
+def serve(site, server, more=""):
+    assert f"`{SERVERS[server]}`" in (DOCS / "guides/python.md").read_text()
+    for kind in "wsgi", "asgi":
+        site.write(f"{kind}.py", f"from django.core.{kind} import get_{kind}_application\n"
+                   + example(f"end of {kind}.py") + more)
+    site.serve(SERVERS[server])
+
+
+@pytest.mark.parametrize("server", SERVERS)
+def test_a_deploy_is_no_crash(site, server):
+    if server == "uwsgi" and not Path(PROGRAMS[server][0]).exists():
+        pytest.skip("needs Debian's uwsgi-core and uwsgi-plugin-python3")
+    serve(site, server)
+    site.check_deploy()
+
+
+@pytest.mark.parametrize("server", ["gunicorn", "uvicorn"])
+def test_a_consumer_and_a_relay_in_daemon_threads(site, amqp_url, server):
+    def deliver(title):
+        channel.basic_publish("", "orders", title, pika.BasicProperties(message_id=title))
+
+    with pika.BlockingConnection(pika.URLParameters(amqp_url)) as connection:
+        channel = connection.channel()
+        channel.queue_delete("orders")
+        channel.queue_declare("orders", durable=True)
+        channel.queue_declare("order.placed", exclusive=True)
+        serve(site, server, THREADS + ("application = stop_on_shutdown(application, runner, sender)"
+                                       if server == "uvicorn" else ""))
+        assert site.post("/orders", "Emma") == 201
+        assert wait_until(lambda: channel.basic_get("order.placed", auto_ack=True)[2]) == b"Emma"
+        site.check_deploy(deliver)
+        assert channel.queue_delete("orders").method.message_count == 0
+
+
+def test_under_gevent_they_refuse_and_the_site_works(site, amqp_url):
+    serve(site, "gunicorn-gevent", THREADS)
+    wait_until(lambda: site.log().count("UsageError: under gevent") == 2)
+    assert site.post("/orders", "Emma") == 201
+    site.post_hook("Dune")
+    wait_until(lambda: site.has("Dune mailed"))
