@@ -4,6 +4,7 @@ Import Runner, Relay or Inbox from the module for your driver: psycopg, sqlalche
 """
 from .database.install import install_sql
 from .hosting.status import Status
+from .messages.delivered import Delivered, DeliveredAs
 from .messages.errors import (
     InvalidMessage,
     RetryLater,
@@ -18,7 +19,7 @@ from .outbox.effects import Effect
 from .runner.single_try import TryResult
 
 __all__ = [
-    "Call", "Counts", "Effect", "InvalidMessage", "Message", "OutboxMetrics", "Outgoing",
-    "Position", "Properties", "Result", "RetryLater", "RunnerStopped", "Status", "TryResult",
-    "UnstorableMessage", "UsageError", "Verdict", "install_sql",
+    "Call", "Counts", "Delivered", "DeliveredAs", "Effect", "InvalidMessage", "Message",
+    "OutboxMetrics", "Outgoing", "Position", "Properties", "Result", "RetryLater", "RunnerStopped",
+    "Status", "TryResult", "UnstorableMessage", "UsageError", "Verdict", "install_sql",
 ]

@@ -1,19 +1,25 @@
 """A Kafka consumer around a runner, and a publisher around a relay. Needs confluent-kafka."""
 import asyncio
-from collections.abc import Iterable, Mapping
-from typing import Any
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, Unpack
 
+from .messages.delivered import DeliveredAs
+from .runner.interface import AnyRunner
 from .sources.gevent_guard import refuse_django_under_gevent
-from .sources.hosting import Calls, Handler, Sender, finish, relay_for, runners_for, until_signal
+from .sources.hosting import Calls, Sender, finish, relay_for, runners_for, until_signal
 from .sources.kafka_consumer import GroupMember
 from .sources.kafka_publisher import Publisher
 from .sources.kafka_settings import consumer_settings, topic_list
+from .sources.options import Option, RelayOptions, RunnerOptions
 
 __all__ = ["consume", "consume_async", "relay", "relay_async"]
 
+# A tombstone has no body.
+Handler = Callable[[Any, DeliveredAs[bytes | None]], object] | AnyRunner[Any, Any]
+
 
 def consume(settings: Mapping[str, Any], topics: str | Iterable[str], handler: Handler, *,
-            refuse_old_records: bool = False, **options: Any) -> None:
+            refuse_old_records: Option = False, **options: Unpack[RunnerOptions]) -> None:
     """Consumes the topics until SIGTERM or SIGINT, and then stops gracefully and returns.
 
     settings: those of Confluent's consumer and producer, with bootstrap.servers and group.id.
@@ -33,8 +39,8 @@ def consume(settings: Mapping[str, Any], topics: str | Iterable[str], handler: H
 
 
 async def consume_async(settings: Mapping[str, Any], topics: str | Iterable[str],
-                        handler: Handler, *, refuse_old_records: bool = False,
-                        **options: Any) -> None:
+                        handler: Handler, *, refuse_old_records: Option = False,
+                        **options: Unpack[RunnerOptions]) -> None:
     """As consume(), for a program with an event loop. Cancel it to stop gracefully."""
     consuming, names = consumer_settings(settings), topic_list(topics)
     [runner] = runners_for({consuming["group.id"]: handler}, options).values()
@@ -42,7 +48,7 @@ async def consume_async(settings: Mapping[str, Any], topics: str | Iterable[str]
         await GroupMember(consuming, names, runner, publisher.note_error, refuse_old_records).run()
 
 
-def relay(settings: Mapping[str, Any], sender: Sender, **options: Any) -> None:
+def relay(settings: Mapping[str, Any], sender: Sender, **options: Unpack[RelayOptions]) -> None:
     """Publishes what send() has stored under the sender's name, until SIGTERM or SIGINT.
 
     sender: that name, or a relay on any driver.
@@ -52,7 +58,8 @@ def relay(settings: Mapping[str, Any], sender: Sender, **options: Any) -> None:
     until_signal(relay_async(settings, sender, **options))
 
 
-async def relay_async(settings: Mapping[str, Any], sender: Sender, **options: Any) -> None:
+async def relay_async(settings: Mapping[str, Any], sender: Sender,
+                      **options: Unpack[RelayOptions]) -> None:
     """As relay(), for a program with an event loop. Cancel it to stop gracefully."""
     target = relay_for(sender, options)
     calls = Calls(target)

@@ -1,10 +1,12 @@
 """A RabbitMQ consumer around a runner, and a publisher around a relay. Needs pika."""
 import asyncio
-from collections.abc import Mapping
-from typing import Any
+from collections.abc import Callable, Mapping
+from typing import Any, Unpack
 
+from .messages.delivered import Delivered
 from .messages.errors import RunnerStopped, UnstorableMessage, UsageError
 from .messages.types import Message, Outgoing
+from .runner.interface import AnyRunner
 from .sources.amqp_consumer import QueueConsumer
 from .sources.amqp_publisher import Publisher
 from .sources.broker_connection import broker_parameters
@@ -19,12 +21,23 @@ from .sources.hosting import (
     runners_for,
     until_signal,
 )
+from .sources.options import (
+    Option,
+    QueueOptions,
+    RabbitConsumerOptions,
+    RabbitRelayOptions,
+    RelayOptions,
+    RunnerOptions,
+)
 
 __all__ = ["Handler", "Message", "Outgoing", "RunnerStopped", "UnstorableMessage", "UsageError",
            "consume", "consume_all", "consume_all_async", "consume_async", "relay", "relay_async"]
 
+_Handler = Callable[[Any, Delivered], object] | AnyRunner[Any, Any]
 
-def consume(url: str, queue: str, handler: Handler, **options: Any) -> None:
+
+def consume(url: str, queue: str, handler: _Handler,
+            **options: Unpack[RabbitConsumerOptions]) -> None:
     """Consumes the queue until SIGTERM or SIGINT, and then stops gracefully and returns.
 
     handler: a function, with or without async, or a runner on any driver.
@@ -41,21 +54,22 @@ def consume(url: str, queue: str, handler: Handler, **options: Any) -> None:
     until_signal(consume_async(url, queue, handler, **options))
 
 
-async def consume_async(url: str, queue: str, handler: Handler, *, exchange: str = "",
-                        **options: Any) -> None:
+async def consume_async(url: str, queue: str, handler: _Handler, *, exchange: str = "",
+                        **options: Unpack[QueueOptions]) -> None:
     """As consume(), for a program with an event loop. Cancel it to stop gracefully."""
     await consume_all_async(url, {queue: handler}, exchange=exchange, **options)
 
 
-def consume_all(url: str, handlers: Mapping[str, Handler], **options: Any) -> None:
+def consume_all(url: str, handlers: Mapping[str, _Handler],
+                **options: Unpack[RabbitConsumerOptions]) -> None:
     """As consume(), for several queues. They stop together, also if one cannot start."""
     refuse_django_under_gevent(*handlers.values())
     until_signal(consume_all_async(url, handlers, **options))
 
 
-async def consume_all_async(url: str, handlers: Mapping[str, Handler], *, exchange: str = "",
-                            mandatory: bool = True, reread: float | None = None,
-                            **options: Any) -> None:
+async def consume_all_async(url: str, handlers: Mapping[str, _Handler], *, exchange: str = "",
+                            mandatory: Option = True, reread: float | None = None,
+                            **options: Unpack[RunnerOptions]) -> None:
     """As consume_all(), for a program with an event loop. Cancel it to stop gracefully."""
     _check_names(url, exchange, *handlers)
     if not handlers:
@@ -69,7 +83,7 @@ async def consume_all_async(url: str, handlers: Mapping[str, Handler], *, exchan
     await run_together(consumer.run() for consumer in consumers)
 
 
-def relay(url: str, sender: Sender, **options: Any) -> None:
+def relay(url: str, sender: Sender, **options: Unpack[RabbitRelayOptions]) -> None:
     """Publishes what send() has stored under the sender's name, until SIGTERM or SIGINT.
 
     sender: that name, or a relay on any driver.
@@ -79,8 +93,8 @@ def relay(url: str, sender: Sender, **options: Any) -> None:
     until_signal(relay_async(url, sender, **options))
 
 
-async def relay_async(url: str, sender: Sender, *, exchange: str = "", mandatory: bool = True,
-                      **options: Any) -> None:
+async def relay_async(url: str, sender: Sender, *, exchange: str = "", mandatory: Option = True,
+                      **options: Unpack[RelayOptions]) -> None:
     """As relay(), for a program with an event loop. Cancel it to stop gracefully."""
     _check_names(url, exchange)
     calls = Calls(relay_for(sender, options))

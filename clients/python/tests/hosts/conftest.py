@@ -10,7 +10,7 @@ import pytest
 from .sites import Site
 
 
-@pytest.fixture
+@pytest.fixture(scope="session")
 def require():
     def check(*modules):
         if missing := [name for name in modules if not find_spec(name)]:

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from enum import Enum
 
 from .error_text import describe
-from .errors import NO_COMMIT, RunnerStopped, sqlstate
-from .log import log, remedy
+from .errors import NO_COMMIT, RunnerStopped, classify, sqlstate
+from .log import failures, log, remedy
 from .types import Message, label_of
 
 REPEAT_SECONDS = 60
@@ -87,6 +87,8 @@ class CauseLog:
             frames = traceback.walk_tb(error.__traceback__)
             origin = [(frame.f_code, line) for frame, line in frames][-1:]
             key = (event, type(error), sqlstate(error), *origin)
+            if message is not None and failures.level:
+                self._track(event, error, message, text)
         with self._lock:
             if key not in self._causes and len(self._causes) >= MOST_CAUSES:
                 key = "all others"
@@ -96,6 +98,12 @@ class CauseLog:
                 return
             self._causes[key] = Cause(event.level, time.monotonic())
         log.log(event.level, "consumer %a: %s", self._consumer, text, exc_info=error)
+
+    def _track(self, event: Event, error: Exception, message: Message, text: str) -> None:
+        """Unlike the log, this gets every occurrence. A postponed try is no failure."""
+        if event.level >= logging.ERROR or classify(error) != "later":
+            failures.error("consumer %a: %s", self._consumer, text, exc_info=error,
+                           extra={"consumer": self._consumer, "message_id": label_of(message)})
 
     def announce(self, event: Event) -> None:
         """Logs a change of state, which is never merely counted."""

@@ -8,6 +8,9 @@ from .errors import sqlstate
 from .types import Message, Position, Result, label_of
 
 log = logging.getLogger("idem_inbox")
+# For error trackers, which by default take only errors. It is silent until it is given a level.
+failures = log.getChild("failures")
+failures.addHandler(logging.NullHandler())
 
 MISSING = ("42883", "3F000", "42704")  # a function, a schema, a type
 

@@ -1,13 +1,15 @@
 """Applies the options find_id and find_key to a message."""
 import inspect
 from collections.abc import Callable
+from typing import Any
 
+from ..messages.delivered import DeliveredAs
 from ..messages.envelope import Envelope
 from ..messages.errors import InvalidMessage, UsageError
 from ..messages.names import MOST_BYTES, stored_key, valid_id
 from ..messages.types import Id, Message
 
-Finder = Callable[[Message], Id]
+Finder = Callable[[DeliveredAs[Any]], Id]
 
 
 def _failure(option: str, cause: Exception) -> InvalidMessage:
@@ -17,7 +19,8 @@ def _failure(option: str, cause: Exception) -> InvalidMessage:
 
 
 class Finders:
-    def __init__(self, find_id: Finder | None, find_key: Finder | None) -> None:
+    def __init__(self, find_id: Callable[..., Id] | None,
+                 find_key: Callable[..., Id] | None) -> None:
         for each in (find_id, find_key):
             if each is not None and (not callable(each) or inspect.iscoroutinefunction(each)):
                 raise UsageError("find_id and find_key must be functions without async")
@@ -43,7 +46,7 @@ class Finders:
         return envelope
 
     @staticmethod
-    def _id_of(find_id: Finder, envelope: Envelope) -> Id:
+    def _id_of(find_id: Callable[..., Id], envelope: Envelope) -> Id:
         found = find_id(envelope.view())
         if found is None or (isinstance(found, str | bytes) and not found):
             return envelope.message.id

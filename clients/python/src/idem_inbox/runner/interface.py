@@ -14,6 +14,7 @@ from ..database.fork import ForkWatch
 from ..database.interface import Db, Tx
 from ..hosting.interface import Hosted, HostedInTasks, HostedInThreads
 from ..hosting.service import ServiceOptions
+from ..messages.delivered import DeliveredAs
 from ..messages.errors import UsageError
 from ..messages.fallback import prefer_mixins
 from ..messages.properties import Properties
@@ -54,7 +55,7 @@ class AnyRunner(Hosted, Generic[Db, Tx], metaclass=ABCMeta):
     _lifecycle: Lifecycle
 
     def __init__(
-        self, database: Db, consumer: str, handler: Callable[[Tx, Message], object], *,
+        self, database: Db, consumer: str, handler: Callable[[Tx, DeliveredAs[Any]], object], *,
         slots: int | None = None, time_limit: float = 60, grace: float = 20,
         schema: str | None = None, fingerprint: Literal["bytes", "json", "none"] = "bytes",
         publish: Callable[[Outgoing], object] | None = None, publish_timeout: float = 30,

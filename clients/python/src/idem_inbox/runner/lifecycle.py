@@ -4,7 +4,6 @@ from collections.abc import Callable
 from concurrent.futures import CancelledError, Future
 from contextvars import copy_context
 from functools import partial
-from typing import Any
 
 from ..database.consumer import Consumer
 from ..database.driver import Driver
@@ -38,7 +37,7 @@ _running: dict[object, tuple[object, object]] = {}
 class Lifecycle(Service):
     def __init__(
         self, driver: Driver, fork: ForkWatch, consumer: Consumer, options: ServiceOptions,
-        handler: Callable[[Any, Message], object], *, slots: int, finders: Finders,
+        handler: Callable[..., object], *, slots: int, finders: Finders,
         observe: Observe | None,
     ) -> None:
         super().__init__(driver, fork, consumer, options, connections=slots + 1, stuck_at=slots)

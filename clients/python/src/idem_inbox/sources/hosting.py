@@ -16,7 +16,7 @@ from ..runner.interface import AnyRunner, TaskRunner, ThreadRunner
 from ..runner.relay import AnyRelay, TaskRelay, ThreadRelay
 from ..runtime.tasks import start_task
 
-Handler = Callable[[Any, Message], object] | AnyRunner[Any, Any]
+Handler = Callable[[Any, Any], object] | AnyRunner[Any, Any]
 Sender = str | AnyRelay[Any]
 
 

@@ -1,0 +1,113 @@
+"""What mypy --strict says about the manual's handlers, about mistakes, and about older programs."""
+import ast
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+import idem_inbox
+from manual import DOCS, example, examples
+
+# Only handlers and finders are checked: an example may leave other names to the reader.
+IMPORTS = """
+import json
+from typing import Any
+from psycopg import AsyncConnection, Connection
+from sqlalchemy import text
+from sqlalchemy.ext.asyncio import AsyncSession
+from sqlalchemy.orm import Session
+from idem_inbox import Delivered, DeliveredAs, Properties
+from idem_inbox.psycopg import Runner
+Reservation: Any
+RESERVE = text("")
+"""
+TRANSACTIONS = {"tx": ("Connection[Any]", "AsyncConnection[Any]"),
+                "session": ("Session", "AsyncSession"), "connection": ("Any", "Any")}
+MISTAKES = """
+from typing import Any
+from idem_inbox import Delivered, DeliveredAs, kafka, rabbitmq
+def on_bytes(tx: Any, message: Delivered) -> None: ...
+def on_text(tx: Any, message: DeliveredAs[str]) -> None: ...
+def on_record(tx: Any, message: DeliveredAs[bytes | None]) -> None:
+    message.body.decode()  # error
+async def main() -> None:
+    rabbitmq.consume("", "", on_bytes, slots=1, exchange="", mandatory=False, reread=1)
+    rabbitmq.consume("", "", on_bytes, slot=1)  # error
+    rabbitmq.consume("", "", on_text)  # error
+    rabbitmq.consume_all("", {"": on_bytes}, exchnage="")  # error
+    rabbitmq.relay("", "", slots=1)  # error
+    await rabbitmq.consume_async("", "", on_bytes, slot=1)  # error
+    await rabbitmq.consume_all_async("", {"": on_bytes}, slot=1)  # error
+    await rabbitmq.relay_async("", "", grase=1)  # error
+    kafka.consume({}, "", on_record, refuse_old_records=True)
+    kafka.consume({}, "", on_bytes)  # error
+    kafka.consume({}, "", on_record, exchange="")  # error
+    kafka.relay({}, "", grase=1)  # error
+    await kafka.consume_async({}, "", on_record, slot=1)  # error
+    await kafka.relay_async({}, "", grase=1)  # error
+"""
+
+
+def annotated(page):
+    """Yields the page's handlers, with the annotations that the manual recommends, and finders."""
+    for code in examples(page):
+        message = "DeliveredAs[bytes | None]" if page.name == "kafka.md" else "Delivered"
+        if 'f"We have reserved {message.body}' in code:
+            message = "DeliveredAs[str]"
+        for node in ast.walk(ast.parse(code)):
+            if isinstance(node, ast.keyword) and node.arg in ("find_id", "find_key"):
+                yield f'Runner("", "", print, {ast.unparse(node)})'
+            elif (isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
+                  and [each.arg for each in node.args.args[1:]] == ["message"]):
+                first, second = node.args.args
+                is_async = isinstance(node, ast.AsyncFunctionDef)
+                first.annotation = first.annotation or ast.Name(TRANSACTIONS[first.arg][is_async])
+                second.annotation = second.annotation or ast.Name(message)
+                node.name, node.returns = "_", ast.Constant(None)
+                yield ast.unparse(node)
+
+
+@pytest.fixture(scope="module")
+def checked(tmp_path_factory, require):
+    """Runs mypy once. Returns the programs, and each one's errors by line."""
+    require("fastapi", "mypy")
+    pages = [DOCS.parent / "README.md", DOCS.parent / "clients/python/README.md"]
+    handlers = [each for page in [*pages, *sorted(DOCS.rglob("*.md"))] for each in annotated(page)]
+    programs = {
+        "handlers": IMPORTS + "\n".join(
+            each.replace("def _(", f"def handler_{n}(") for n, each in enumerate(handlers)),
+        "mistakes": MISTAKES,
+        "released": Path(__file__).with_name("released_types.py").read_text(),
+        "site_on_fastapi": example("FastAPI(").replace(
+            "from shop.mail import send_mail", "async def send_mail(mail: object) -> None: ...")}
+    folder = tmp_path_factory.mktemp("types")
+    for name, text in programs.items():
+        (folder / f"{name}.py").write_text(text)
+    # On the module path it counts as installed, so it needs its py.typed.
+    environment = os.environ | {"PYTHONPATH": str(Path(idem_inbox.__file__).parents[1])}
+    run = subprocess.run([sys.executable, "-m", "mypy", "--strict", "--cache-dir=/dev/null", "."],
+                         cwd=folder, env=environment, capture_output=True, text=True, timeout=280)
+    assert f"checked {len(programs)} source files" in run.stdout, run
+    return programs, {
+        name: dict(re.findall(rf"^{name}\.py:(\d+): error: (.*)", run.stdout, re.M))
+        for name in programs}
+
+
+def test_the_manuals_handlers_pass(checked):
+    programs, errors = checked
+    assert programs["handlers"].count("def handler_") >= 15
+    assert (errors["handlers"], errors["site_on_fastapi"]) == ({}, {}), programs["handlers"]
+
+
+def test_mistakes_are_errors(checked):
+    _, errors = checked
+    assert list(errors["mistakes"]) == [
+        str(n) for n, line in enumerate(MISTAKES.split("\n"), 1) if line.endswith("# error")]
+
+
+def test_a_program_for_the_last_release_passes(checked):
+    _, errors = checked
+    assert errors["released"] == {}
