@@ -1,6 +1,6 @@
 // Overhead ROUNDS MESSAGES: for each comparison, prints "name|ours|theirs|ratio", as medians of
 // messages per second over alternating rounds. NPGSQL names the database.
-// With a third argument, "runner", it runs RunnerBenchmark instead.
+// With a third argument, "runner", it runs RunnerBenchmark instead, and with "parking FILE", Parking.
 using System.Diagnostics;
 using System.Globalization;
 using IdemInbox;
@@ -13,6 +13,11 @@ const string Consumer = "inventory.reserve-stock", Insert = """INSERT INTO "Rese
 var rounds = int.Parse(args[0], CultureInfo.InvariantCulture);
 var messages = int.Parse(args[1], CultureInfo.InvariantCulture);
 var connectionString = Environment.GetEnvironmentVariable("NPGSQL")!;
+if (args is [_, _, "parking", var file])
+{
+    Console.WriteLine(await Parking.RunAsync(connectionString, file));
+    return;
+}
 if (args is [_, _, "runner"])
 {
     var benchmark = new RunnerBenchmark(connectionString, rounds, messages);

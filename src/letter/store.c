@@ -10,6 +10,7 @@
 #include "table/shared.h"
 #include "watch/watch.h"
 
+#include "utils/array.h"
 #include "utils/json.h"
 
 /* As in _idem_cut_reason(). */
@@ -28,27 +29,34 @@ idem_reason_arg(FunctionCallInfo fcinfo, int argno)
 											  Int32GetDatum(MAX_REASON_CHARACTERS)));
 }
 
+/* A payload can have hundreds of megabytes, and this copies it only once. */
+static Datum
+add_payload(Datum details, Jsonb *payload)
+{
+	Datum		name = CStringGetTextDatum("payload");
+	ArrayType  *path = construct_array(&name, 1, TEXTOID, -1, false, TYPALIGN_INT);
+
+	return DirectFunctionCall4(jsonb_set, details, PointerGetDatum(path),
+							   JsonbPGetDatum(payload), BoolGetDatum(true));
+}
+
 /* The caller, and why it dead-letters a message, as jsonb. */
 Datum
 idem_describe_failure(const IdemFailure *failure)
 {
-	Jsonb	   *payload = failure->payload;
 	StringInfoData why;
+	Datum		details;
 
 	initStringInfo(&why);
 	appendStringInfoString(&why, "{\"reason\": ");
 	escape_json(&why, text_to_cstring(failure->reason));
 	if (failure->kind == IDEM_KIND_POSITION)
 		appendStringInfoString(&why, ", \"stream\": true");
-	if (payload != NULL)
-	{
-		appendStringInfoString(&why, ", \"payload\": ");
-		(void) JsonbToCString(&why, &payload->root, VARSIZE(payload));
-	}
 	appendStringInfoChar(&why, '}');
-	return DirectFunctionCall2(jsonb_concat, idem_describe_caller(),
-							   DirectFunctionCall1(jsonb_in,
-												   CStringGetDatum(why.data)));
+	details = DirectFunctionCall2(jsonb_concat, idem_describe_caller(),
+								  DirectFunctionCall1(jsonb_in,
+													  CStringGetDatum(why.data)));
+	return failure->payload == NULL ? details : add_payload(details, failure->payload);
 }
 
 /* False if the letter was open already. */

@@ -1,5 +1,6 @@
 // How the runner starts, waits and logs. What all runners share is in test/runner/contract.
 using System.Collections.Concurrent;
+using System.Security.Cryptography;
 using IdemInbox;
 
 namespace Packages;
@@ -44,6 +45,15 @@ public class RunnerPolicyOnExtension(ExtensionEdition edition) : RunnerPolicyTes
             """);
         await Runner(Reserves).HandleAsync(Order(1));
         Assert.Equal("1", await Orders());
+    }
+
+    [Fact]
+    public async Task A_body_too_large_for_jsonb_is_compared_as_bytes()
+    {
+        var body = new byte[1 << 28];
+        Array.Fill(body, (byte)'1');
+        await Runner(Reserves, options => options.Fingerprint = BodyComparison.Json).HandleAsync(new("1", body));
+        Assert.Equal(SHA256.HashData(body)[..16], await Ask("SELECT fingerprint FROM idem_status('1', $consumer)"));
     }
 
     [Fact]

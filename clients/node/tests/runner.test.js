@@ -2,6 +2,7 @@
 'use strict';
 
 const assert = require('node:assert/strict');
+const { createHash } = require('node:crypto');
 const { InvalidMessage, RetryLater, UnstorableMessage, UsageError } = require('idem-inbox');
 const { fromPool } = require('idem-inbox/pg');
 const {
@@ -154,6 +155,13 @@ testPool('the claim is prepared, and survives losing that', async (world) => {
   }, {}, fromPool(newPool(database, { max: 2 })));
   for (let id = 0; id < 7; id++) await consumer.handle({ id });
   assert.deepEqual([(await effects()).length, (await effects()).at(-1)], [7, '1']);
+});
+
+testPool('a body too large for jsonb is compared as bytes', async ({ runner, execute }) => {
+  const body = Buffer.alloc(2 ** 28, '1');
+  await runner(nothing, { fingerprint: 'json' }).handle({ id: 'huge', body });
+  const { rows } = await execute("SELECT fingerprint FROM idem_status('huge', $consumer)");
+  assert.deepEqual(rows, [[createHash('sha256').update(body).digest().subarray(0, 16)]]);
 });
 
 testPool('a message that nothing can store is refused, unless all would be', async (world) => {

@@ -1,5 +1,6 @@
 """What does not depend on the runner's driver: starting, outages and limits."""
 import contextlib
+import hashlib
 import time
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
@@ -160,6 +161,14 @@ def test_a_message_too_large_to_store(world, monkeypatch):
         monkeypatch.setattr(runner._lifecycle._letters.parking, "_statement", refuse)
         with pytest.raises(UnstorableMessage):
             runner.handle(Message("huge", "c", headers=headers))
+
+
+def test_a_body_too_large_for_jsonb_is_compared_as_bytes(world):
+    body = b"1" * 2 ** 28
+    with Runner(APP, world.consumer, insert, fingerprint="json") as runner:
+        runner.handle(Message("huge", body))
+    stored = world.value("SELECT fingerprint FROM idem_status('huge', $consumer)")
+    assert stored == hashlib.sha256(body).digest()[:16]
 
 
 def test_optimistic_locking_repeats_the_transaction(world):

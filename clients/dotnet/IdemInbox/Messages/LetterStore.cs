@@ -10,8 +10,13 @@ internal sealed class LetterStore(
     ITransactions transactions, string consumer, string? schema,
     Func<NpgsqlConnection, CancellationToken, ValueTask<bool>> canRetry)
 {
-    // How all packages pass a body to the functions that take a JSON payload.
-    private const string Payload = "to_jsonb(encode($4, 'escape'))";
+    // How all packages pass a body to the functions that take a JSON payload. The subquery frees its
+    // intermediate copies before the call, and the setting keeps the inbox's own statements from
+    // copying the payload into each of their plans.
+    private const string Payload = """
+        (SELECT to_jsonb(encode(body, 'escape')) FROM (
+            SELECT $4, set_config('plan_cache_mode', 'force_generic_plan', true) OFFSET 0) s (body))
+        """;
 
     private readonly string prefix = Sql.Prefix(schema);
 
@@ -52,6 +57,7 @@ internal sealed class LetterStore(
         PendingMessage pending, Exception? error, CancellationToken cancellation)
     {
         var (message, reason) = (pending.Message, error?.Describe() ?? "mismatch");
+        Sizes.CheckPayload(message.Body);
         bool? stored = null;
         if (message.Stream != null)
         {
@@ -62,10 +68,7 @@ internal sealed class LetterStore(
         }
         else if (pending.HasValidId)
         {
-            stored = await UnlessInvalidAsync(FailAsync(pending, reason, error, cancellation));
-            // Without a claim, nothing has shown yet that the body is no JSON.
-            if (stored == null && pending.IsUntried && pending.FallBackToBytes())
-                stored = await UnlessInvalidAsync(FailAsync(pending, reason, error, cancellation));
+            stored = await StoreWholeAsync(pending, reason, error, cancellation);
             stored ??= await UnlessInvalidAsync(ParkAsync(pending, reason, error, cancellation));
             if (error == null && stored != null)
                 return new(Verdict.Dead, Outcome.Mismatch);
@@ -85,6 +88,7 @@ internal sealed class LetterStore(
     public async Task<string> ParkUnderSubstituteAsync(
         ConsumedMessage message, string reason, CancellationToken cancellation)
     {
+        Sizes.CheckPayload(message.Body);
         var id = Letter.SubstitutePrefix + Guid.NewGuid();
         await CallAsync($"idem_dead($1, $2, $3, {Payload})",
             Failure(id, WithOwnId(message, reason), message.Body), cancellation);
@@ -95,6 +99,8 @@ internal sealed class LetterStore(
     public async Task<string> ParkWithoutIdAsync(
         ConsumedMessage message, string reason, CancellationToken cancellation)
     {
+        if (Sizes.IsTooLargeToRetry(message.Body))
+            return await ParkUnderSubstituteAsync(message, reason, cancellation);
         var id = Letter.SubstitutePrefix + Guid.NewGuid();
         var headers = StoredHeaders.Encode(message, withoutBody: message.Body == null, withoutId: true);
         var stored = await UnlessInvalidAsync(CallAsync("idem_fail($1, $2, $3, $4, $5, retry => false)",
@@ -198,6 +204,19 @@ internal sealed class LetterStore(
             await results.DrainAsync(token);
             return stored;
         }, cancellation);
+
+    // Null if the inbox cannot keep it for a retry.
+    private async Task<bool?> StoreWholeAsync(
+        PendingMessage pending, string reason, Exception? error, CancellationToken cancellation)
+    {
+        if (Sizes.IsTooLargeToRetry(pending.Message.Body))
+            return null;
+        var stored = await UnlessInvalidAsync(FailAsync(pending, reason, error, cancellation));
+        // Without a claim, nothing has shown yet that the body is no JSON.
+        if (stored == null && pending.IsUntried && pending.FallBackToBytes())
+            stored = await UnlessInvalidAsync(FailAsync(pending, reason, error, cancellation));
+        return stored;
+    }
 
     // Null if the inbox cannot retry.
     private Task<bool?> FailAsync(

@@ -1,3 +1,4 @@
+using System.Security.Cryptography;
 using System.Text;
 using Npgsql;
 
@@ -59,6 +60,13 @@ internal sealed class PendingMessage(ConsumedMessage message, string consumer, I
     public byte[]? Content => options.Fingerprint == BodyComparison.None ? null
         : asJson && message.Body.AsSpan().StartsWith(Encoding.UTF8.Preamble) ? message.Body![3..] : message.Body;
 
+    // A large body is hashed here instead of being sent, unless it may yet be compared as JSON.
+    private bool IsHashedHere => asJson
+        ? message.Body?.Length >= Sizes.JsonbLimit
+        : options.Fingerprint != BodyComparison.None && Sizes.IsTooLargeToRetry(message.Body);
+
+    private byte[]? ClaimContent => IsHashedHere ? SHA256.HashData(message.Body!)[..16] : Content;
+
     public static InvalidMessageException InvalidId() =>
         new("The message id is missing or is not text.");
 
@@ -78,10 +86,10 @@ internal sealed class PendingMessage(ConsumedMessage message, string consumer, I
         : isLetter
             ? ($"{Sql.Prefix(Schema)}idem_claim_retry($1, $2, $3)", [Sql.Text(message.Id), Sql.Text(consumer), Sql.Interval(MaxWait)])
         : Key != null
-            ? ($"{Sql.Prefix(Schema)}idem_claim_in_order($1, $2, $3, {Fingerprint("$4")})",
-                [Sql.Text(message.Id), Sql.Text(consumer), Sql.Text(Key), Sql.Bytes(Content)])
-            : ($"{Sql.Prefix(Schema)}idem_claim($1, $2, {Fingerprint("$3")}, $4)",
-                [Sql.Text(message.Id), Sql.Text(consumer), Sql.Bytes(Content), Sql.Interval(MaxWait)]);
+            ? ($"{Sql.Prefix(Schema)}idem_claim_in_order($1, $2, $3, {ClaimFingerprint("$4")})",
+                [Sql.Text(message.Id), Sql.Text(consumer), Sql.Text(Key), Sql.Bytes(ClaimContent)])
+            : ($"{Sql.Prefix(Schema)}idem_claim($1, $2, {ClaimFingerprint("$3")}, $4)",
+                [Sql.Text(message.Id), Sql.Text(consumer), Sql.Bytes(ClaimContent), Sql.Interval(MaxWait)]);
 
     public bool SharesClaimWith(PendingMessage previous) =>
         message.Stream == previous.Message.Stream && (message.Stream == null || message.After == previous.Message.Position);
@@ -108,4 +116,6 @@ internal sealed class PendingMessage(ConsumedMessage message, string consumer, I
                 Sql.Interval(first.MaxWait)],
             willFinish: true, cancellation);
     }
+
+    private string ClaimFingerprint(string bytes) => IsHashedHere ? bytes : Fingerprint(bytes);
 }

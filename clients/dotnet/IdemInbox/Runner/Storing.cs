@@ -24,6 +24,13 @@ internal sealed class Storing(Runtime runtime, PendingMessages messages)
     // Stores a message that has not been tried. Throws if the database is away.
     public async Task<Receipt> ReceiveAsync(ConsumedMessage message)
     {
+        if (Sizes.IsTooLargeToRetry(message.Body))
+        {
+            // A webhook must learn of an outage.
+            await runtime.Transactions.UseAsync(
+                (connection, token) => connection.ScalarAsync("SELECT 1", [], token), lifetime.Aborting);
+            return Receipt.Refused;
+        }
         var pending = messages.Of(message);
         do
         {

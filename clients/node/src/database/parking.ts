@@ -5,6 +5,7 @@ import { inspect } from 'node:util';
 import { describe } from '../messages/error_text.js';
 import { classify } from '../messages/errors.js';
 import { log } from '../messages/log_text.js';
+import { isTooLargeToRetry } from '../messages/sizes.js';
 import { bytesOf, keyOf } from '../messages/values.js';
 import type { Message } from '../types.js';
 import type { Database } from './database.js';
@@ -67,7 +68,7 @@ export async function storeAsSubstitute<Tx>(
   { substituteId = newSubstituteId(), headers }: { substituteId?: string; headers?: string } = {},
 ): Promise<void> {
   const letter = [substituteId, `id ${describe(inspect(id))}: ${reason}`, body] as const;
-  if (headers !== undefined) {
+  if (headers !== undefined && !isTooLargeToRetry(body)) {
     try {
       await db.call(db.sql.fail, ...letter, headers, null, false);
       return;

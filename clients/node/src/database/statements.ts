@@ -8,6 +8,10 @@ import type { Fingerprint } from '../types.js';
 const CENTURY_MS = 100 * 365 * 86_400_000;
 const PREFIX_ON_PATH = `(pg_identify_object(
   'pg_proc'::regclass, 'idem_finish(jsonb)'::regprocedure, 0)).schema || '.'`;
+// A body as a JSON payload. The subquery frees its intermediate copies before the call, and the
+// setting keeps the inbox's own statements from copying the payload into each of their plans.
+const PAYLOAD = `(SELECT to_jsonb(encode(body, 'escape')) FROM (
+  SELECT $4::bytea, set_config('plan_cache_mode', 'force_generic_plan', true) OFFSET 0) s (body))`;
 
 export function prefixOf(schema: string): string {
   return `"${schema.replaceAll('"', '""')}".`;
@@ -21,7 +25,7 @@ export function statements(schema: string | undefined, fingerprint: Fingerprint)
     json: `${s}idem_fingerprint(convert_from(${body}, 'UTF8')::jsonb)`,
     none: body,
   })[fingerprint];
-  const failure = "$3::text, to_jsonb(encode($4::bytea, 'escape'))";
+  const failure = `$3::text, ${PAYLOAD}`;
   const outgoing = 'o.id::text, o.destination, o.body, o.headers::text, o.message_id AS key';
   const ofKeys = (name: string) => `unnest($1::text[]) WITH ORDINALITY m (id, n),
     ${s}${name}(m.id, $2::text) WITH ORDINALITY o`;

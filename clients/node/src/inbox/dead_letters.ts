@@ -4,6 +4,7 @@ import { storeAsSubstitute, storeIfNew } from '../database/parking.js';
 import { reasonOf } from '../messages/error_text.js';
 import { NO_COMMIT, TransactionEnded, UsageError, classify } from '../messages/errors.js';
 import { encodeIncoming } from '../messages/headers.js';
+import { checkPayload, isTooLargeToRetry } from '../messages/sizes.js';
 import { bytesOf, contentOf, isPosition, keyOf } from '../messages/values.js';
 import type { Fingerprint, Message, Position, Result } from '../types.js';
 import type { InboxDatabase } from './inbox_database.js';
@@ -34,9 +35,10 @@ export async function deadLetter<Tx>(
       if (outcome === 'duplicate') await asSubstitute(keyOf(message));
       else if (outcome !== 'claimed') return { verdict: 'retry', outcome };
     } else if (db.options.storeDead !== false) {
-      const stored = claim && await storeWhole(
-        db, message, reason, claim.fingerprint, classify(error) !== 'invalid');
+      const stored = !claim || isTooLargeToRetry(body) ? undefined
+        : await storeWhole(db, message, reason, claim.fingerprint, classify(error) !== 'invalid');
       if (stored === undefined) {
+        checkPayload(body);
         if (!error) await db.call(db.sql.dead, keyOf(message), reason, body);
         else if (!await storeIfNew(db, message, reason)) await asSubstitute(message.id);
       } else if (!stored && error) {

@@ -1,9 +1,11 @@
 // The statement with which a try begins. It claims the message and sets the server's limits.
 
+import { createHash } from 'node:crypto';
 import type { Database } from '../database/database.js';
 import type { Limits } from '../database/limits.js';
 import type { FirstStatement, Parameter, TextRow } from '../database/pg_first_query.js';
 import type { Transaction } from '../database/transaction.js';
+import { JSONB_LIMIT, isTooLargeToRetry } from '../messages/sizes.js';
 import { contentOf, keyOf } from '../messages/values.js';
 import type { Fingerprint } from '../types.js';
 import type { Task } from './types.js';
@@ -15,13 +17,17 @@ export class Claims<Tx> {
 
   /** The row's "value" is the outcome. */
   claim(
-    transaction: Transaction<Tx>, tx: Tx, { message, letter, key }: Task, fingerprint: Fingerprint,
+    transaction: Transaction<Tx>, tx: Tx, { message, bytes, letter, key }: Task, fingerprint: Fingerprint,
   ): Promise<TextRow> {
     const values: Parameter[] = [keyOf(message), this.db.consumer];
     let call = 'idem_claim_retry($1::text, $2::text)';
     if (!letter) {
-      const digest = this.db.sqlFor(fingerprint).digest('$3::bytea');
-      values.push(contentOf(message, fingerprint));
+      // A large body is hashed here instead of being sent, unless it may yet be compared as JSON.
+      const isHashedHere = fingerprint === 'json' ? bytes.length >= JSONB_LIMIT
+        : fingerprint === 'bytes' && isTooLargeToRetry(bytes);
+      const digest = isHashedHere ? '$3::bytea' : this.db.sqlFor(fingerprint).digest('$3::bytea');
+      values.push(isHashedHere ? createHash('sha256').update(bytes).digest().subarray(0, 16)
+        : contentOf(message, fingerprint));
       if (key !== null) values.push(key);
       call = key === null ? `idem_claim($1::text, $2::text, ${digest})`
         : `idem_claim_in_order($1::text, $2::text, $4::text, ${digest})`;

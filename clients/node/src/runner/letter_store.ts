@@ -10,6 +10,7 @@ import type { Transactions } from '../database/transactions.js';
 import { reasonOf } from '../messages/error_text.js';
 import { TransactionEnded, classify, delayOf, sqlstate } from '../messages/errors.js';
 import { decodeIncoming, notesOf, withNotes } from '../messages/headers.js';
+import { checkPayload, isTooLargeToRetry } from '../messages/sizes.js';
 import { contentOf, isValidName, keyOf, textOfId, withFingerprint } from '../messages/values.js';
 import { backoff } from '../timers.js';
 import type { Fingerprint, Result } from '../types.js';
@@ -58,6 +59,10 @@ export class LetterStore<Tx> {
     const { db } = this;
     const { message, bytes, headers } = task;
     if (task.defect) return 'refused';
+    if (isTooLargeToRetry(bytes)) {
+      await db.rows('SELECT 1'); // a webhook must learn of an outage
+      return 'refused';
+    }
     try {
       const isStored = await this.commitDurably(async (tx, fingerprint) => {
         await first?.(tx);
@@ -102,29 +107,18 @@ export class LetterStore<Tx> {
 
   /** Without an error, the message is a mismatch. Throws a refusal if nothing of it can be stored. */
   async fail(task: Task, substituteId: string, error?: Error): Promise<Fate> {
-    const { db } = this;
-    const { message, bytes } = task;
     const reason = error ? reasonOf(error) : 'mismatch';
+    if (!task.letter && isTooLargeToRetry(task.bytes)) return this.park(task, substituteId, reason, error);
+    let fate: Fate;
     try {
-      const fate = await this.storeWhole(task, reason, error);
-      // A handler that has committed by itself may have done only a part of its work.
-      if (fate !== 'processed' || !(error instanceof TransactionEnded)) return fate;
+      fate = await this.storeWhole(task, reason, error);
     } catch (storingError) {
       if (!isRefusal(storingError)) throw storingError;
-      if (!error) {
-        await this.commitDurably(
-          (tx) => db.query(tx, db.sql.dead, keyOf(message), db.consumer, reason, bytes));
-        return 'parked';
-      }
-      if (await storeIfNew(db, message, reason, task.key)) return 'parked';
-      if (!isValidName(textOfId(message.id))) {
-        const notes = { ...notesOf(task.headers), ownId: textOfId(task.ownId) ?? '' };
-        const headers = withNotes(task.headers, notes);
-        await storeAsSubstitute(db, message.id, reason, bytes, { substituteId, headers });
-        return 'parked without id';
-      }
+      return this.park(task, substituteId, reason, error);
     }
-    await storeAsSubstitute(db, message.id, reason, bytes);
+    // A handler that has committed by itself may have done only a part of its work.
+    if (fate !== 'processed' || !(error instanceof TransactionEnded)) return fate;
+    await storeAsSubstitute(this.db, task.message.id, reason, task.bytes);
     return 'parked';
   }
 
@@ -188,6 +182,27 @@ export class LetterStore<Tx> {
     });
     if (!isOpen) return 'processed';
     return mayRetry && !letter?.isLast ? 'scheduled' : 'parked';
+  }
+
+  /** For a message that idem_fail() refuses. */
+  private async park(task: Task, substituteId: string, reason: string, error?: Error): Promise<Fate> {
+    const { db } = this;
+    const { message, bytes } = task;
+    checkPayload(bytes);
+    if (!error) {
+      await this.commitDurably(
+        (tx) => db.query(tx, db.sql.dead, keyOf(message), db.consumer, reason, bytes));
+      return 'parked';
+    }
+    if (await storeIfNew(db, message, reason, task.key)) return 'parked';
+    if (isValidName(textOfId(message.id))) {
+      await storeAsSubstitute(db, message.id, reason, bytes);
+      return 'parked';
+    }
+    const notes = { ...notesOf(task.headers), ownId: textOfId(task.ownId) ?? '' };
+    const headers = withNotes(task.headers, notes);
+    await storeAsSubstitute(db, message.id, reason, bytes, { substituteId, headers });
+    return 'parked without id';
   }
 
   private async joinLine(tx: Tx, { message, key }: Task): Promise<void> {

@@ -1,9 +1,11 @@
-"""Handlers that hang, and processes that freeze or die."""
+"""Handlers that hang, processes that freeze or die, and messages that are too large."""
 import signal
 import time
 from contextlib import suppress
 
-from harness import SHORT_LIMIT, Gate, StepFailed, eventually, expect, finish, require, scenario
+from harness import (
+    SHORT_LIMIT, Gate, Raise, StepFailed, eventually, expect, finish, require, scenario,
+)
 
 
 @scenario(quick=True, adapters=True)
@@ -135,3 +137,31 @@ def a_commit_that_hangs_is_not_blamed_on_the_handler(world):
             break
     require("did not end within" in error, error)
     expect(world.effects(), [])
+
+
+@scenario(since="1.6", any_edition=True, any_runtime=True)
+def a_body_too_large_to_park_is_refused_without_being_sent(world):
+    body = b"\xff" * 2 ** 26  # Each of these bytes is escaped as four.
+    runner = world.start(Raise(), find_key="key")
+    # It is parked without a try, which spares the driver sending the body back.
+    expect(runner.handle("huge", body, {"key": "throw"}).outcome(), "unstorable")
+    require(runner.logged("too large to park"), "the refusal was not logged")
+    runner.handle("next", b"\xff\\", {"key": "throw", "large": "x" * 2 ** 20}).wait()
+    expect(world.letters("decode(payload ->> 0, 'escape')"), {"next": b"\xff\\"})
+    require("too long" not in world.server.log.read_text(), "the server had to refuse the body")
+
+
+@scenario(since="1.5", any_edition=True, any_runtime=True)
+def a_webhook_learns_of_an_outage_even_if_it_is_too_large_to_store(world):
+    runner = world.start()
+    world.server.crash()
+    runner.receive("large", b"x" * (2 ** 24 + 1)).error()
+
+
+@scenario(any_runtime=True)
+def a_large_body_has_the_fingerprint_that_the_server_computes(world):
+    size = 2 ** 24 + 1
+    world.sql("SELECT idem_claim('a', 'orders', idem_fingerprint(repeat('x', %s)::bytea))", size)
+    runner = world.start()
+    runner.handle("a", b"x" * size).wait()
+    expect((runner.tried(), world.letters()), ([], {}))

@@ -1,8 +1,11 @@
 """A consumer's name, with the statements for its schema and its kind of fingerprint."""
 from collections.abc import Awaitable, Callable, Sequence
+from hashlib import sha256
 from typing import Any
 
 from ..messages.errors import UsageError, classify
+from ..messages.sizes import JSONB_LIMIT, LARGEST_BODY
+from ..messages.types import Message
 from .interface import T
 from .statements import Statements
 
@@ -31,6 +34,18 @@ class Consumer:
         self.sql = Statements(schema, self._fingerprint)
         # For a body that PostgreSQL does not accept as JSON.
         self.bytes_sql = Statements(schema, "bytes") if self._fingerprint == "json" else self.sql
+
+    def for_claim(self, sql: Statements, message: Message) -> tuple[Statements, bytes | None]:
+        """Returns the statements that claim it, and their argument for the fingerprint.
+
+        A large body is hashed here instead of being sent, unless it may yet be compared as JSON.
+        """
+        content = sql.content(message)
+        longest_sent = LARGEST_BODY if sql is self.bytes_sql else JSONB_LIMIT - 1
+        if content is None or len(content) <= longest_sent:
+            return sql, content
+        body = self.bytes_sql.content(message) or b""
+        return Statements(self.schema, "none"), sha256(body).digest()[:16]
 
     async def compared(self, run: Callable[[Statements], Awaitable[T]]) -> T:
         """Runs a statement with a fingerprint: that of the bytes, if the body is not JSON."""

@@ -6,6 +6,7 @@ from ..messages.envelope import Envelope
 from ..messages.errors import InvalidMessage, classify
 from ..messages.headers import NO_ID, with_note
 from ..messages.names import valid_id
+from ..messages.sizes import check_payload, is_too_large_to_retry
 from ..messages.types import Message, Result, bytes_of, key_of
 from .consumer import Consumer
 from .interface import Rows
@@ -34,7 +35,7 @@ class Parking:
     async def park(self, message: Message, reason: str, is_mismatch: bool,
                    order_key: str | None = None) -> bool:
         """Returns whether it could be parked under its own id."""
-        body = bytes_of(message.body)
+        check_payload(body := bytes_of(message.body))
         if is_mismatch:
             await self._statement(self._consumer.sql.dead, key_of(message), self._consumer.name,
                                   reason, body)
@@ -44,6 +45,7 @@ class Parking:
         return True
 
     async def park_as_substitute(self, own_id: object, reason: str, body: bytes | None) -> None:
+        check_payload(body)
         await self._statement(self._consumer.sql.dead, new_substitute_id(), self._consumer.name,
                               _naming(own_id, reason), body)
 
@@ -53,12 +55,15 @@ class Parking:
         headers = with_note(envelope.headers, NO_ID, valid_id(own_id) or "")
         sql, letter = self._consumer.sql, (substitute_id, self._consumer.name)
         reason = _naming(own_id, reason)
-        try:
-            await self._statement(sql.fail, *letter, reason, envelope.body, headers, None, False)
-        except Exception as error:
-            if classify(error) != "invalid":
-                raise
-            await self._statement(sql.dead, *letter, reason, bytes_of(envelope.message.body))
+        if not is_too_large_to_retry(body := envelope.body):
+            try:
+                await self._statement(sql.fail, *letter, reason, body, headers, None, False)
+                return
+            except Exception as error:
+                if classify(error) != "invalid":
+                    raise
+        check_payload(body)
+        await self._statement(sql.dead, *letter, reason, bytes_of(envelope.message.body))
 
     async def park_again(self, letter: Message, reason: str) -> list[Result]:
         await self._statement(self._consumer.sql.fail_again, letter.id, self._consumer.name,

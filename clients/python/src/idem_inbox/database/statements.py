@@ -12,6 +12,12 @@ FINGERPRINTS = {
     "none": "{1}",
 }
 
+# A body as a JSON payload. The subquery frees its intermediate copies before the call, and the
+# setting keeps the inbox's own statements from copying the payload into each of their plans.
+PAYLOAD = """(SELECT to_jsonb(encode(body, 'escape')) FROM (
+    SELECT %s::bytea, set_config('plan_cache_mode', 'force_generic_plan', true) OFFSET 0
+) s (body))"""
+
 # A commit waits for the synchronous standby, and so for all earlier WAL, only if its transaction
 # has written WAL. Rolling the subtransaction back keeps this message out of logical decoding.
 AWAIT_STANDBY = """
@@ -33,7 +39,7 @@ class Statements:
         digest = FINGERPRINTS[fingerprint].format(s, "%s::bytea")
         digests = (f"ARRAY(SELECT {FINGERPRINTS[fingerprint].format(s, 'body')}"
                    " FROM unnest(%s::bytea[]) WITH ORDINALITY u (body, n) ORDER BY n)")
-        failure = "%s::text, to_jsonb(encode(%s::bytea, 'escape'))"
+        failure = f"%s::text, {PAYLOAD}"
         outgoing = "o.id::text, o.destination, o.body, o.headers::text, o.message_id"
 
         self.claim = f"SELECT {s}idem_claim({key}, {digest}, %s::interval)::text{SAVING_SCOPE}"

@@ -4,6 +4,7 @@ from ..database.interface import Db, Tx
 from ..messages.error_text import describe
 from ..messages.errors import NO_COMMIT, TransactionEnded, UsageError, classify
 from ..messages.headers import TEXT_BODY, encode_incoming
+from ..messages.sizes import is_too_large_to_retry
 from ..messages.types import Message, Position, Result, bytes_of, key_of, retry
 from .options import Base
 
@@ -38,6 +39,8 @@ class DeadLetters(Base[Db, Tx]):
     async def _fail(self, message: Message, error: Exception | None, reason: str,
                     body: bytes | None) -> bool | None:
         """Returns None if idem_fail() is unavailable, or refuses the id or the size."""
+        if is_too_large_to_retry(body):
+            return None
         headers = encode_incoming(getattr(message, "headers", None),
                                   TEXT_BODY if isinstance(message.body, str) else None)
         again = error is None or classify(error) != "invalid"

@@ -21,6 +21,7 @@ from ..messages.errors import (
     requested_delay,
 )
 from ..messages.events import CauseLog, Event
+from ..messages.sizes import is_too_large_to_retry
 from ..messages.types import Result, key_of
 from ..order.lanes import UNKEYED
 
@@ -67,6 +68,9 @@ class LetterStore:
     async def receive(self, envelope: Envelope) -> Result | None:
         """Returns None if the inbox refuses it, so that it has to be tried at once."""
         message = envelope.message
+        if is_too_large_to_retry(envelope.body):
+            await self._transactions.statement("SELECT 1")  # a webhook must learn of an outage
+            return None
 
         async def store(sql: Statements, tx: Any) -> bool:
             [[is_open]] = await self._transactions.query(
@@ -96,7 +100,8 @@ class LetterStore:
         reason = describe(error) if error else "mismatch"
         again = error is None or classify(error) != "invalid"
         delay = requested_delay(error) if error else None
-        if envelope.is_id_unknown:
+        is_too_large = not envelope.is_letter and is_too_large_to_retry(envelope.body)
+        if envelope.is_id_unknown or is_too_large:
             return await self._park(envelope, error, reason, substitute_id)
 
         async def store(sql: Statements, tx: Any) -> bool:

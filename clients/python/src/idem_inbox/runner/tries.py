@@ -141,14 +141,14 @@ class Tries:
         done.outcome = done.value = None  # after a conflict, this runs again
         message = envelope.open()
         key = (key_of(message), self._consumer.name)
+        sql, content = self._consumer.for_claim(sql, message)
         if envelope.is_letter:
             done.outcome = await self._transactions.claim(loan, sql.claim_letter, *key)
         elif envelope.key:
             done.outcome = await self._transactions.claim(loan, sql.claim_in_order, *key,
-                                                          envelope.key, sql.content(message))
+                                                          envelope.key, content)
         else:
-            done.outcome = await self._transactions.claim(loan, sql.claim_delivery, *key,
-                                                          sql.content(message))
+            done.outcome = await self._transactions.claim(loan, sql.claim_delivery, *key, content)
         if done.outcome == "duplicate":
             await self._letters.await_standby(loan.tx)
         if done.outcome != "claimed":
