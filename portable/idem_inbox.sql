@@ -2316,7 +2316,10 @@ BEGIN
 	IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = '@schema@.idem_outbox'::regclass AND attname = 'leased_until') THEN
 		ALTER TABLE @schema@.idem_outbox
 			ADD ordering_key text COLLATE "C", ADD place bigint, ADD leased_until timestamptz, ADD tries int;
-		CREATE INDEX idem_outbox_ordered ON @schema@.idem_outbox (consumer_id, ordering_key, leased_until, place)
+		ALTER INDEX @schema@.idem_outbox_pkey SET (fillfactor = 45);
+		ALTER INDEX @schema@.idem_outbox_claim SET (fillfactor = 45);
+		ALTER INDEX @schema@.idem_outbox_age SET (fillfactor = 45);
+		CREATE INDEX idem_outbox_ordered ON @schema@.idem_outbox (consumer_id, ordering_key, place)
 			WHERE ordering_key IS NOT NULL;
 		CREATE INDEX idem_outbox_route ON @schema@.idem_outbox (
 			consumer_id,
@@ -2344,6 +2347,8 @@ END $$;
 
 CREATE OR REPLACE FUNCTION @schema@._idem_check_outgoing(destination text, body bytea, headers jsonb)
 RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+	ignored text;		-- an assignment costs less than PERFORM
 BEGIN
 	IF destination IS NULL THEN
 		RAISE null_value_not_allowed USING MESSAGE = 'destination must not be null';
@@ -2351,7 +2356,7 @@ BEGIN
 		RAISE invalid_parameter_value USING MESSAGE = 'destination must have 1 to 1024 bytes',
 			HINT = 'Name the queue, topic or address to publish to.';
 	END IF;
-	PERFORM @schema@._idem_check_content('outgoing message', body, headers);
+	ignored := @schema@._idem_check_content('outgoing message', body, headers);
 END $$;
 
 -- The one claim of this transaction that matches; a NULL argument matches any.
@@ -2397,10 +2402,11 @@ DECLARE
 	-- Version 7: ascending ids are cheap to index, also for the receiver.
 	new_id uuid := lpad(to_hex(microseconds / 1000), 12, '0') || '7' || substr(gen_random_uuid()::text, 16);
 	part text[];
+	ignored text;		-- an assignment costs less than PERFORM
 BEGIN
-	PERFORM @schema@._idem_check_outgoing(destination, body, headers);
+	ignored := @schema@._idem_check_outgoing(destination, body, headers);
 	IF claim IS NULL OR headers -> @schema@._idem_properties_header() ->> 'ordering_key' IS NOT NULL THEN
-		PERFORM @schema@._idem_enqueue(c, new_id, moment, claim, destination, body, headers, key);
+		ignored := @schema@._idem_enqueue(c, new_id, moment, claim, destination, body, headers, key);
 	ELSE
 		-- A claim without a record is a stream position.
 		IF (@schema@._idem_ledger()).positions > 0 THEN
@@ -2410,7 +2416,7 @@ BEGIN
 		INSERT INTO @schema@.idem_outbox (stored_at, id, consumer_id, message_id, destination, headers, body, stream, stream_position)
 		VALUES (moment, new_id, c, claim, destination, headers, body, part[1], part[2]::bigint);
 	END IF;
-	PERFORM set_config('@ledger@_sent', microseconds::text, true);
+	ignored := set_config('@ledger@_sent', microseconds::text, true);
 	-- A commit lost after publishing would be repeated with other ids.
 	IF current_setting('synchronous_commit') NOT IN ('on', 'remote_apply') THEN
 		SET LOCAL synchronous_commit = on;
@@ -2422,8 +2428,9 @@ CREATE OR REPLACE FUNCTION @schema@._idem_send(destination text, body bytea, hea
 RETURNS uuid LANGUAGE plpgsql AS $$
 DECLARE
 	claim record;
+	ignored text;		-- an assignment costs less than PERFORM
 BEGIN
-	PERFORM @schema@._idem_check_writable('idem_send');
+	ignored := @schema@._idem_check_writable('idem_send');
 	claim := @schema@._idem_choose_claim(consumer, wanted);
 	RETURN @schema@._idem_store_outgoing(claim.consumer_id, claim.id, destination, body, headers, NULL::text);
 END $$;
@@ -2507,24 +2514,33 @@ RETURNS SETOF record ROWS 1 LANGUAGE sql @definer@ AS $$
 $$;
 
 -- Most claims have only new messages and belong to no stream, which needs no shared query.
-CREATE OR REPLACE FUNCTION @schema@._idem_unsent_ready(c @schema@.idem_consumer, claim_id text)
+CREATE OR REPLACE FUNCTION @schema@._idem_unsent_ready(claim text, consumer text)
 RETURNS TABLE (id uuid, destination text, body bytea, headers jsonb, message_id text, stored_at timestamptz)
 LANGUAGE plpgsql AS $$
+#variable_conflict use_column
+DECLARE
+	claim_id text COLLATE "C" := claim;
+	c int := (@schema@._idem_get_consumer(consumer)).consumer_id;
 BEGIN
-	IF claim_id COLLATE "C" ~ '@[0-9]+$' OR EXISTS (SELECT FROM @schema@._idem_unsent(c, claim_id) u WHERE u.due_at IS NOT NULL) THEN
-		RETURN QUERY SELECT * FROM @schema@._idem_ready(c.consumer_id, claim_id COLLATE "C") u
+	PERFORM FROM @schema@.idem_outbox
+	WHERE message_id = claim_id AND consumer_id + 0 = c AND ordering_key IS NULL AND due_at IS NOT NULL;
+	IF FOUND OR claim_id ~ '@[0-9]+$' THEN
+		RETURN QUERY SELECT * FROM @schema@._idem_ready(c, claim_id) u
 		WHERE NOT (SELECT @schema@._idem_stored_here(o.xmin, o.stored_at) FROM @schema@.idem_outbox o WHERE o.id = u.id) IS TRUE;
 	ELSE
-		RETURN QUERY SELECT u.id, u.destination, u.body, u.headers, u.message_id, u.stored_at FROM @schema@._idem_unsent(c, claim_id) u;
+		RETURN QUERY SELECT id, destination, body, headers, message_id, stored_at FROM @schema@.idem_outbox
+		WHERE message_id = claim_id AND consumer_id + 0 = c
+		  AND ordering_key IS NULL AND NOT @schema@._idem_stored_here(xmin, stored_at)
+		ORDER BY stored_at;
 	END IF;
 END $$;
 
+-- The body is planned on every call, so it is as short as it can be.
 CREATE OR REPLACE FUNCTION @schema@.idem_unsent_ready(
 	message_id anycompatible, consumer text, OUT id uuid, OUT destination text, OUT body bytea,
 	OUT headers jsonb, OUT message_id text, OUT stored_at timestamptz)
 RETURNS SETOF record ROWS 1 LANGUAGE sql @definer@ AS $$
-	SELECT u.* FROM (SELECT @id@ AS claim_id OFFSET 0) argument,
-		 @schema@._idem_unsent_ready(@schema@._idem_get_consumer(consumer), claim_id) u
+	SELECT * FROM @schema@._idem_unsent_ready(@id@, consumer)
 $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_unsent_take(
@@ -2598,8 +2614,9 @@ RETURNS int LANGUAGE plpgsql @definer@ SET plan_cache_mode = force_generic_plan 
 DECLARE
 	locked tid[];
 	gone record;
+	ignored text;		-- an assignment costs less than PERFORM
 BEGIN
-	PERFORM @schema@._idem_check_writable('idem_sent');
+	ignored := @schema@._idem_check_writable('idem_sent');
 	IF array_ndims(ids) > 1 THEN
 		RAISE array_subscript_error USING MESSAGE = 'ids must have one dimension';
 	ELSIF ids IS NULL OR array_position(ids, NULL) IS NOT NULL THEN
@@ -2613,13 +2630,13 @@ BEGIN
 		RETURNING consumer_id, ordering_key, stream, message_id, leased_until, due_at)
 	SELECT count(*) AS messages, count(due_at) AS scheduled, array_agg(consumer_id) AS consumers,
 		   array_agg(ordering_key) AS keys, array_agg(stream) AS streams, array_agg(message_id) AS claims,
-		   array_agg(leased_until) AS leases
+		   every(leased_until IS NOT NULL) AS were_leased
 	INTO gone FROM deleted;
 
 	-- For another role's message this raises an error, which undoes the deletions.
 	PERFORM @schema@._idem_get_consumer(name) FROM @schema@.idem_consumer WHERE consumer_id = ANY (gone.consumers);
 	IF gone.scheduled > 0 THEN
-		PERFORM @schema@._idem_wake_queues(gone.consumers, gone.keys, gone.streams, gone.claims, gone.leases);
+		PERFORM @schema@._idem_wake_queues(gone.consumers, gone.keys, gone.streams, gone.claims, gone.were_leased);
 	END IF;
 	RETURN gone.messages;
 END $$;
@@ -4130,6 +4147,13 @@ CREATE OR REPLACE FUNCTION @schema@._idem_is_effect(headers jsonb) RETURNS bool
 LANGUAGE sql IMMUTABLE
 RETURN (jsonb_typeof(headers -> @schema@._idem_properties_header() -> 'idempotency_key') = 'string') IS TRUE;
 
+-- A time in microseconds, raised above previous and the transaction's other places.
+CREATE OR REPLACE FUNCTION @schema@._idem_next_place(moment timestamptz, previous bigint)
+RETURNS bigint LANGUAGE sql
+RETURN set_config('idem.last_place', greatest(
+	(1000000 * extract(epoch FROM moment))::bigint, previous + 1,
+	nullif(current_setting('idem.last_place', true), '')::bigint + 1)::text, true)::bigint;
+
 -- claim: NULL for idem_enqueue().  key: NULL to use the one in the headers, if there is any.
 CREATE OR REPLACE FUNCTION @schema@._idem_enqueue(
 	c int, new_id uuid, moment timestamptz, claim text,
@@ -4138,6 +4162,7 @@ RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
 	header CONSTANT text := @schema@._idem_properties_header();
 	properties jsonb := coalesce(headers -> header, '{}');
+	place bigint;
 BEGIN
 	IF jsonb_typeof(properties) <> 'object' OR
 	   jsonb_typeof(properties -> 'ordering_key') NOT IN ('string', 'null') THEN
@@ -4156,46 +4181,52 @@ BEGIN
 			HINT = 'Pass NULL for no key, or shorten it with idem_short_id().';
 	END IF;
 
+	IF key IS NOT NULL THEN
+		place := @schema@._idem_next_place(moment, NULL::bigint);
+	END IF;
 	INSERT INTO @schema@.idem_outbox (
-		stored_at, id, consumer_id, message_id, destination, headers, body, ordering_key, due_at)
-	VALUES (moment, new_id, c, coalesce(claim, new_id::text), destination, headers, body, key, moment);
+		stored_at, id, consumer_id, message_id, destination, headers, body, ordering_key, place, due_at)
+	VALUES (moment, new_id, c, coalesce(claim, new_id::text), destination, headers, body, key, place, moment);
 END $$;
 
--- Numbers a keyed message at the commit, when its transaction holds all of its row locks:
+-- Puts a keyed message last at the commit, when its transaction holds all of its row locks:
 --
---     A: send "paid"                              UPDATE order 7   COMMIT   place 2
---     B:              send "packed"   UPDATE order 7   COMMIT               place 1
+--     A: send "paid" (place 1)                               UPDATE order 7   COMMIT (place 3)
+--     B:        send "packed" (place 2)   UPDATE order 7   COMMIT
 --
--- The clock needs no sequence, which logical replication would not carry.  The key's last
--- place covers a clock that steps back, but reading it would make SERIALIZABLE senders conflict.
+-- Most messages are still last by then, and need no update.  Places come from the clock, because
+-- logical replication would not carry a sequence.  The key's last place covers a clock that
+-- steps back, but reading it would make SERIALIZABLE senders conflict.
 CREATE OR REPLACE FUNCTION @schema@._idem_assign_place() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER @settings@ SET enable_sort = off SET enable_bitmapscan = off AS $$
 DECLARE
+	isolation text := current_setting('transaction_isolation');
 	previous bigint;
-	assigned bigint := 1000000 * extract(epoch FROM clock_timestamp());
+	assigned bigint;
 	ignored text;		-- an assignment costs less than PERFORM
 BEGIN
-	ignored := NULL;
-	IF current_setting('transaction_isolation') = 'serializable' THEN
-		previous := nullif(current_setting('idem.last_place', true), '');
-	ELSE
-		-- The bound starts the scan after this transaction's messages that have no place yet.
+	IF isolation <> 'serializable' THEN
 		SELECT place INTO previous FROM @schema@.idem_outbox
 		WHERE consumer_id = NEW.consumer_id AND ordering_key = NEW.ordering_key
-		  AND leased_until IS NULL AND place < 9223372036854775807
-		ORDER BY leased_until DESC, place DESC LIMIT 1;
+		  AND place >= NEW.place AND id <> NEW.id
+		ORDER BY place DESC LIMIT 1;
+		-- At other levels, the snapshot could be too old to show a later message.
+		IF NOT FOUND AND isolation = 'read committed' THEN
+			RETURN NULL;
+		END IF;
 	END IF;
-	assigned := greatest(assigned, previous + 1);
-	ignored := set_config('idem.last_place', assigned::text, true);
+	assigned := @schema@._idem_next_place(clock_timestamp(), previous);
 
 	-- Unlike an index, the TID takes no predicate lock.  It is stale if the row has changed.
+	ignored := NULL;
 	UPDATE @schema@.idem_outbox SET place = assigned WHERE ctid = NEW.ctid;
 	IF NOT FOUND THEN
-		UPDATE @schema@.idem_outbox SET place = assigned WHERE id = NEW.id AND place IS NULL;
+		UPDATE @schema@.idem_outbox SET place = assigned WHERE id = NEW.id AND place = NEW.place;
 	END IF;
 	RETURN NULL;
 END $$;
 
+-- It fires only for the place that _idem_enqueue() has just given, so a restored row keeps its own.
 DO $$
 DECLARE
 	outbox regclass := format('%s.idem_outbox', '@schema@');
@@ -4203,7 +4234,7 @@ BEGIN
 	IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = outbox AND tgname = 'idem_assign_place') THEN
 		EXECUTE format($trigger$
 			CREATE CONSTRAINT TRIGGER idem_assign_place AFTER INSERT ON %s
-			INITIALLY DEFERRED FOR EACH ROW WHEN (NEW.ordering_key IS NOT NULL AND NEW.place IS NULL)
+			INITIALLY DEFERRED FOR EACH ROW WHEN (NEW.place::text = current_setting('idem.last_place', true))
 			EXECUTE FUNCTION @schema@._idem_assign_place()$trigger$, outbox);
 	END IF;
 END $$;
@@ -4230,10 +4261,10 @@ END $$;
 CREATE OR REPLACE FUNCTION @schema@._idem_queue(
 	c int, of_key text, of_stream text, of_claim text, how_many int)
 RETURNS SETOF @schema@.idem_outbox LANGUAGE sql STABLE AS $$
-	-- A message that has been taken stays first, even if one with a lower place commits later.
+	-- Taking a message sets its place to 0, so that it stays first whatever commits later.
 	(SELECT * FROM @schema@.idem_outbox
 	 WHERE of_key IS NOT NULL AND consumer_id = c AND ordering_key = of_key
-	 ORDER BY leased_until NULLS LAST, place LIMIT how_many)
+	 ORDER BY place LIMIT how_many)
 	UNION ALL
 	(SELECT * FROM @schema@.idem_outbox
 	 WHERE of_stream IS NOT NULL AND consumer_id = c AND stream = of_stream
@@ -4286,6 +4317,25 @@ CREATE OR REPLACE FUNCTION @schema@._idem_is_held(held bool, due_at timestamptz,
 RETURNS bool LANGUAGE sql IMMUTABLE
 RETURN (held OR due_at = 'infinity' AND parked IS NULL) IS TRUE;
 
+-- The id of a queue's first message; with only_held, NULL unless that is held.  A relay asks twice
+-- for each message, and this costs half as much as _idem_queue().  The planner inlines it too.
+CREATE OR REPLACE FUNCTION @schema@._idem_first(
+	c int, of_key text, of_stream text, of_claim text, max_place bigint, only_held bool)
+RETURNS TABLE (id uuid) LANGUAGE sql STABLE AS $$
+	SELECT CASE WHEN of_key IS NOT NULL THEN (
+		SELECT CASE WHEN held OR NOT only_held THEN id END FROM @schema@.idem_outbox
+		WHERE consumer_id = c AND ordering_key = of_key AND place <= max_place ORDER BY place LIMIT 1
+	) WHEN of_stream IS NOT NULL THEN (
+		SELECT CASE WHEN held OR NOT only_held THEN id END FROM @schema@.idem_outbox
+		WHERE consumer_id = c AND stream = of_stream ORDER BY stream_position, stored_at LIMIT 1
+	) ELSE (
+		SELECT CASE WHEN held OR NOT only_held THEN id END FROM @schema@.idem_outbox
+		WHERE message_id BETWEEN of_claim AND of_claim AND consumer_id = c AND ordering_key IS NULL
+		ORDER BY message_id, stored_at LIMIT 1
+	) END
+	OFFSET 0		-- or each use of the result would repeat the lookup
+$$;
+
 CREATE OR REPLACE FUNCTION @schema@._idem_blocks(message @schema@.idem_outbox)
 RETURNS bool LANGUAGE plpgsql AS $$
 BEGIN
@@ -4315,23 +4365,42 @@ END $$;
 -- Wakes the fronts of queues after deletions.  It does not ask whether a queue is
 -- still blocked: if two transactions delete a1 and a2 at once, each sees the other's.
 --
--- The arrays have an element for each deleted message.  A relay that has leased that one
--- will take only the next, whereas a sweeper takes many.
+-- The arrays have an element for each deleted message.  were_leased: by a relay, which will take
+-- only the next of each queue, whereas a sweeper takes many.
 CREATE OR REPLACE FUNCTION @schema@._idem_wake_queues(
-	consumers int[], keys text[], streams text[], claims text[], leases timestamptz[])
+	consumers int[], keys text[], streams text[], claims text[], were_leased bool)
 RETURNS void LANGUAGE plpgsql SET enable_sort = off SET enable_bitmapscan = off SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
-	ids uuid[] := ARRAY(
-		SELECT m.id
-		FROM (SELECT DISTINCT c, key, stream, CASE WHEN stream IS NULL THEN claim END AS claim,
-					 CASE WHEN lease IS NULL THEN 100 ELSE 1 END AS how_many
-			  FROM unnest(consumers, keys, streams, claims, leases) deleted(c, key, stream, claim, lease)) q,
-			 @schema@._idem_queue(q.c, q.key, q.stream, q.claim, q.how_many) m
-		WHERE @schema@._idem_is_held(m.held, m.due_at, m.parked));
+	deletions int := cardinality(consumers);
+	waiting text[];
+	ids uuid[];
 BEGIN
-	IF cardinality(ids) > 0 THEN
+	IF were_leased THEN
+		-- Usually few messages are held, and listing their queues spares most of the lookups.
+		waiting := ARRAY(
+			SELECT coalesce(ordering_key, stream, message_id::text)
+			FROM (SELECT DISTINCT unnest(consumers)) senders(c), LATERAL (
+				SELECT * FROM @schema@.idem_outbox
+				WHERE consumer_id = c AND parked IS NULL AND held AND due_at IS NOT NULL
+				ORDER BY due_at DESC LIMIT deletions) m);
+		IF waiting = '{}' THEN
+			RETURN;
+		END IF;
+		SELECT array_agg(f.id) INTO ids
+		FROM unnest(consumers, keys, streams, claims) deleted(c, key, stream, claim),
+			 @schema@._idem_first(c, key, stream, claim, 9223372036854775807, true) f
+		WHERE f.id IS NOT NULL AND (
+			cardinality(waiting) >= deletions OR coalesce(key, stream, claim) IN (SELECT unnest(waiting)));
+	ELSE
+		SELECT array_agg(m.id) INTO ids
+		FROM (SELECT DISTINCT c, key, stream, CASE WHEN key IS NULL AND stream IS NULL THEN claim END AS claim
+			  FROM unnest(consumers, keys, streams, claims) deleted(c, key, stream, claim)) q,
+			 @schema@._idem_queue(q.c, q.key, q.stream, q.claim, CASE WHEN q.key IS NULL THEN 100 ELSE 1 END) m
+		WHERE @schema@._idem_is_held(m.held, m.due_at, m.parked);
+	END IF;
+	IF ids IS NOT NULL THEN
 		BEGIN
-			PERFORM @schema@._idem_unhold(ids, num_nonnulls(VARIADIC leases) > 0);
+			PERFORM @schema@._idem_unhold(ids, were_leased);
 		EXCEPTION WHEN serialization_failure THEN
 			-- Losing the wake-up only delays a message; losing the deletion repeats one.
 			NULL;
@@ -4552,6 +4621,7 @@ BEGIN
 	END IF;
 	UPDATE @schema@.idem_outbox
 	SET failures = coalesce(failures, 0) + 1, tries = coalesce(tries, 0) + 1, taken = true, held = NULL,
+		place = CASE WHEN ordering_key IS NOT NULL THEN 0 END,
 		leased_until = CASE WHEN ordering_key IS NOT NULL THEN moment + lease END,
 		due_at = m.due_at, parked = m.parked, delay = m.delay, retry_until = m.retry_until
 	WHERE id = m.id;
@@ -4595,9 +4665,9 @@ BEGIN
 		due := @schema@._idem_due_by_age(c, round_size, stored_before, '{}'::text[], true);
 		FOR queue IN
 			SELECT o.ordering_key AS key, o.stream, min(o.message_id::text) AS claim, array_agg(o.id) AS due
-			FROM @schema@.idem_outbox o WHERE o.ctid = ANY (due)
+			FROM unnest(due) WITH ORDINALITY d(tid, n) JOIN @schema@.idem_outbox o ON o.ctid = d.tid
 			GROUP BY o.ordering_key, o.stream, coalesce(o.ordering_key, o.stream, o.message_id::text)
-			ORDER BY min(array_position(due, o.ctid))
+			ORDER BY min(d.n)
 		LOOP
 			CONTINUE WHEN NOT @schema@._idem_try_lock_key(c, queue.key);
 			is_first := true;
@@ -4688,6 +4758,7 @@ DECLARE
 	-- The lock keeps a first message from being deleted before the hold commits.
 	locked uuid[] := ARRAY(
 		SELECT id FROM @schema@.idem_outbox WHERE id = ANY (firsts) FOR UPDATE SKIP LOCKED);
+	recheck_at timestamptz := clock_timestamp() + '10 minutes';
 BEGIN
 	-- One that is held has lost its wake-up.  One without a due_at would wake nobody.
 	UPDATE @schema@.idem_outbox
@@ -4696,8 +4767,7 @@ BEGIN
 
 	behind := ARRAY(SELECT tid FROM unnest(behind, firsts) m(tid, first)
 					WHERE first IN (SELECT unnest(locked)));
-	UPDATE @schema@.idem_outbox SET held = true, due_at = clock_timestamp() + '10 minutes'
-	WHERE ctid = ANY (behind);
+	UPDATE @schema@.idem_outbox SET held = true, due_at = recheck_at WHERE ctid = ANY (behind);
 	RETURN FOUND;
 END $$;
 
@@ -4727,7 +4797,7 @@ DECLARE
 BEGIN
 	RETURN QUERY UPDATE @schema@.idem_outbox
 	SET taken = true, tries = coalesce(tries, 0) + 1, failures = coalesce(failures, 0) + 1,
-		leased_until = moment + lease,
+		place = CASE WHEN ordering_key IS NOT NULL THEN 0 END, leased_until = moment + lease,
 		due_at = CASE WHEN taken IS NULL THEN moment + lease
 					  WHEN retry_until <= moment THEN 'infinity'
 					  ELSE moment + greatest(lease, @schema@._idem_next_delay(schedule, delay)) END,
@@ -4739,7 +4809,8 @@ BEGIN
 END $$;
 
 -- idem_unsent_lease().  It waits for no message.  A round locks some due messages, and holds those
--- that are not first in their queue.  If that leaves none, there is another and larger round.
+-- that are not first in their queue, unless they are few.  If that leaves none, there is another
+-- and larger round.
 CREATE OR REPLACE FUNCTION @schema@._idem_lease(
 	c int, how_many int, older_than interval, lease interval, max_bytes bigint,
 	destinations text[], excluded text[], effects bool)
@@ -4763,6 +4834,13 @@ BEGIN
 			MESSAGE = 'effects must not be null, and destinations and excluded must not contain nulls',
 			HINT = 'Omit them for the defaults.';
 	END IF;
+	-- Most polls find the outbox empty.  One for some destinations must not step over the others' dead rows.
+	IF destinations IS NULL THEN
+		PERFORM FROM @schema@.idem_outbox WHERE consumer_id = c ORDER BY stored_at DESC LIMIT 1;
+		IF NOT FOUND THEN
+			RETURN;
+		END IF;
+	END IF;
 	older_than := @schema@._idem_exact(older_than);
 	lease := @schema@._idem_exact(lease);
 	PERFORM @schema@._idem_wake_overdue(c);
@@ -4779,7 +4857,7 @@ BEGIN
 			   sum(@schema@._idem_outgoing_bytes(o.body, o.headers))
 		INTO chosen, behind, firsts, bytes
 		FROM @schema@.idem_outbox o,
-			 @schema@._idem_queue(c, o.ordering_key, o.stream, o.message_id::text, 1) f
+			 @schema@._idem_first(c, o.ordering_key, o.stream, o.message_id::text, o.place, false) f
 		WHERE o.ctid = ANY (due);
 
 		IF chosen IS NOT NULL THEN
@@ -4788,7 +4866,8 @@ BEGIN
 			END IF;
 			RETURN QUERY SELECT * FROM @schema@._idem_start_leases(c, chosen, lease);
 		END IF;
-		EXIT WHEN behind IS NULL;
+		-- Holding and waking write a message twice, so a few are better read again by the next call.
+		EXIT WHEN behind IS NULL OR 2 * cardinality(behind) <= cardinality(chosen);
 		has_held := @schema@._idem_hold(behind, firsts, older_than);
 		EXIT WHEN chosen IS NOT NULL OR NOT has_held OR clock_timestamp() > deadline;
 		round_size := greatest(how_many, 1000);
@@ -5177,19 +5256,17 @@ END $$;
 CREATE OR REPLACE FUNCTION @schema@._idem_dismiss_unsent(ids uuid[])
 RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
-	wanted uuid;
 	gone record;
-	deleted bigint := 0;
 BEGIN
-	FOR wanted IN SELECT unnest(ids) ORDER BY 1 LOOP
-		DELETE FROM @schema@.idem_outbox WHERE id = wanted
-		RETURNING consumer_id, ordering_key, stream, message_id::text INTO gone;
-		CONTINUE WHEN NOT FOUND;
-		PERFORM @schema@._idem_wake_queues(ARRAY[gone.consumer_id], ARRAY[gone.ordering_key],
-			ARRAY[gone.stream], ARRAY[gone.message_id], ARRAY[NULL::timestamptz]);
-		deleted := deleted + 1;
-	END LOOP;
-	RETURN deleted;
+	PERFORM FROM @schema@.idem_outbox WHERE id = ANY (ids) ORDER BY id FOR UPDATE;
+	WITH deleted AS (
+		DELETE FROM @schema@.idem_outbox WHERE id = ANY (ids)
+		RETURNING consumer_id, ordering_key, stream, message_id::text)
+	SELECT count(*) AS messages, array_agg(consumer_id) AS consumers, array_agg(ordering_key) AS keys,
+		   array_agg(stream) AS streams, array_agg(message_id) AS claims
+	INTO gone FROM deleted;
+	PERFORM @schema@._idem_wake_queues(gone.consumers, gone.keys, gone.streams, gone.claims, false);
+	RETURN gone.messages;
 END $$;
 
 -- What idem_attention lists under a claim.
@@ -5235,7 +5312,7 @@ END $$;
 -- Deletes or replays the outgoing message of an effect, once the caller has settled its record.
 -- The runners name that record "effect:" and the idempotency key, and lock it first too.
 CREATE OR REPLACE FUNCTION @schema@._idem_settle_effect(c int, record_id text, has_happened bool)
-RETURNS bigint LANGUAGE plpgsql AS $$
+RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
 	ids uuid[] := ARRAY(
 		SELECT id FROM @schema@.idem_outbox
@@ -5244,9 +5321,12 @@ DECLARE
 			headers -> @schema@._idem_properties_header() ->> 'idempotency_key', id::text));
 BEGIN
 	IF has_happened THEN
-		RETURN @schema@._idem_dismiss_unsent(ids);
+		PERFORM @schema@._idem_dismiss_unsent(ids);
+	ELSE
+		PERFORM @schema@._idem_replay_unsent(ids);
+		-- The settled attempt's error must not pass for the answer to the next one.
+		UPDATE @schema@.idem_outbox SET error = NULL, cause = NULL WHERE id = ANY (ids);
 	END IF;
-	RETURN @schema@._idem_replay_unsent(ids);
 END $$;
 
 ---- Settling an entry, a cause, a line or all of a consumer's failures
@@ -5515,11 +5595,16 @@ SELECT reason, message_id::text COLLATE "C" AS message_id, c.name AS consumer,
 	   coalesce(client_addr, details ->> 'client_addr') AS client_addr,
 	   format('SELECT %s.idem_settle(%L, %L, %L, %s', '@schema@', message_id, c.name, entry, CASE
 		   WHEN kind = 'unfinished'
-				THEN $$'complete'); -- or 'abandon', if it certainly did not happen$$
+				THEN $$'complete'); -- or 'abandon', if it certainly did not happen$$ ||
+					 CASE WHEN starts_with(message_id, 'effect:')
+						  THEN $$; 'done' and 'redo' also settle its outgoing message$$ ELSE '' END
 		   WHEN kind = 'mismatch'
 				THEN $$'dismiss'); -- or 'forget', and publish the new content again$$
 		   WHEN kind = 'unsent'
 				THEN $$'replay'); -- for the next sweep; or 'dismiss', which deletes them$$
+		   WHEN kind = 'skippable'
+				THEN $$'replay'); -- for the next sweep; or 'dismiss', which deletes them; $$ ||
+					 $$or 'skip', which deletes only the one that failed$$
 		   WHEN kind = 'position' OR details -> 'stream' IS NOT NULL
 				THEN $$'dismiss'); -- to process it, publish it again first$$
 		   WHEN kind = 'no body'
@@ -5567,7 +5652,8 @@ FROM (
 		   NULL, NULL, NULL, NULL, NULL, NULL, NULL, delivered_to
 	FROM @schema@.idem_quarantine WHERE dismissed_at IS NULL AND fingerprint = ''
 	UNION ALL
-	SELECT 'unsent', 'unsent', 'unsent', consumer_id, message_id, min(stored_at), NULL, NULL,
+	SELECT 'unsent', CASE WHEN count(*) > 1 AND count(error) > 0 THEN 'skippable' ELSE 'unsent' END,
+		   'unsent', consumer_id, message_id, min(stored_at), NULL, NULL,
 		   CASE WHEN bool_or(parked) THEN 'parked' WHEN min(next_try) = 'infinity' THEN 'held'
 				WHEN max(failures) > 0 THEN 'retrying' END,
 		   coalesce(max(failures), 0),
@@ -5581,7 +5667,7 @@ FROM (
 		ordering_key IS NULL OR id = (
 			SELECT f.id FROM @schema@.idem_outbox f
 			WHERE f.consumer_id = m.consumer_id AND f.ordering_key = m.ordering_key
-			ORDER BY f.leased_until, f.place LIMIT 1))
+			ORDER BY f.place LIMIT 1))
 	GROUP BY consumer_id, message_id
 ) entries (reason, kind, entry, consumer_id, message_id, since, attempt, deliveries, state,
 		   failures, due_at, error, cause, role, application_name, client_addr,
@@ -5707,7 +5793,7 @@ SELECT DISTINCT ON (c.name, ordering_key) c.name AS consumer, ordering_key, id, 
 	   cause, stored_at AS since, nullif(due_at, 'infinity') AS due_at,
 	   count(*) OVER (PARTITION BY c.name, ordering_key) - 1 AS waiting
 FROM @schema@.idem_outbox JOIN @schema@.idem_consumer c USING (consumer_id)
-WHERE ordering_key IS NOT NULL ORDER BY c.name, ordering_key, leased_until, place;
+WHERE ordering_key IS NOT NULL ORDER BY c.name, ordering_key, place;
 COMMENT ON VIEW @schema@.idem_ordering_keys IS
 'for each ordering key that has unsent messages, the first one and how many wait behind it';
 

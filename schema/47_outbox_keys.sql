@@ -6,12 +6,18 @@ ALTER TABLE idem_outbox
 	ADD COLUMN place int8,
 	ADD COLUMN leased_until timestamptz,
 	ADD COLUMN tries int4;
-COMMENT ON COLUMN idem_outbox.place IS 'ascends within an ordering key; NULL until the commit';
+COMMENT ON COLUMN idem_outbox.place IS 'ascends within an ordering key; 0 once the message has been taken, so that it stays first';
 COMMENT ON COLUMN idem_outbox.leased_until IS
 'the end of its latest lease, if it was taken as the only message of its queue';
 COMMENT ON COLUMN idem_outbox.tries IS 'how often it was taken; unlike failures, this never decreases';
 
-CREATE INDEX idem_outbox_ordered ON idem_outbox (consumer_id, ordering_key, leased_until, place)
+-- Taking a message adds a second entry to these indexes.  Without room for it, a backlog's
+-- pages would be searched for dead entries, deduplicated and split while it drains.
+ALTER INDEX idem_outbox_pkey SET (fillfactor = 45);
+ALTER INDEX idem_outbox_claim SET (fillfactor = 45);
+ALTER INDEX idem_outbox_age SET (fillfactor = 45);
+
+CREATE INDEX idem_outbox_ordered ON idem_outbox (consumer_id, ordering_key, place)
 	WHERE ordering_key IS NOT NULL;
 
 -- The expression is _idem_is_effect().

@@ -19,12 +19,13 @@ SELECT count(*) FROM idem_inbox;
 SELECT sweep();
 SELECT sent('plain');
 
--- the key joins the other properties, and the place comes at the commit
+-- the key joins the other properties, and a message that is last at the commit is written only once
 BEGIN;
 SELECT idem_enqueue_text('c', 'q', 'a1', '{"h": 1, "$idem_send": {"type": "T"}}', 'a') IS NOT NULL;
-SELECT headers, ordering_key, place IS NULL FROM idem_outbox;
+SELECT headers, ordering_key FROM idem_outbox;
+SELECT ctid AS inserted FROM idem_outbox \gset
 COMMIT;
-SELECT place IS NULL FROM idem_outbox;
+SELECT ctid = :'inserted', place > 0 FROM idem_outbox;
 
 -- a claim's queue excludes its keyed messages
 BEGIN;
@@ -104,6 +105,7 @@ SELECT idem_enqueue('c', 'q', '', '[]');
 SELECT idem_enqueue('c', 'q', '', NULL, '');
 SELECT idem_enqueue('c', 'q', '', keyed(repeat('k', 1025)));
 SELECT idem_enqueue('c', 'q', '', '{"$idem_send": 1}', 'k');
+SELECT idem_enqueue('c', 'q', '', '{"$idem_send": []}');
 SELECT idem_claim('bad', 'c'), idem_send('q', '', '{"$idem_send": {"ordering_key": 7}}');
 BEGIN READ ONLY;
 SELECT idem_enqueue('c', 'q', '');

@@ -19,6 +19,7 @@ COMMIT;
 SELECT refuse('m1');
 SELECT idem_age('1 day');
 SELECT count(*) FROM idem_unsent_lease('c');
+SELECT resolve FROM idem_attention;
 SELECT idem_settle('m', 'c', 'unsent', 'skip');
 SELECT idem_settle('m', 'c', 'unsent', 'skip');
 TABLE remaining;
@@ -51,6 +52,7 @@ SELECT count(idem_enqueue('c', action, '', jsonb_build_object('$idem_send', json
 FROM actions;
 SELECT count(idem_enqueue('other', 'other', '', '{"$idem_send": {"idempotency_key": "done"}}'));
 SELECT outcome, refuse(action) FROM actions, idem_begin('effect:' || action, 'c', lease => '0');
+SELECT resolve FROM idem_attention WHERE message_id = 'effect:redo';
 
 -- an answer about another attempt changes nothing
 SELECT bool_or(idem_settle('effect:' || action, 'c', 'attempt 2', action)) FROM actions;
@@ -59,7 +61,7 @@ SELECT count(*) FROM idem_outbox WHERE parked;
 -- only done and redo touch the message
 SELECT bool_and(idem_settle('effect:' || action, 'c', 'attempt 1', action)) FROM actions;
 TABLE remaining;
-SELECT destination FROM idem_unsent_lease('c', effects => true);
+SELECT destination, error FROM idem_unsent_lease('c', effects => true);
 SELECT action, outcome FROM actions, idem_begin('effect:' || action, 'c');
 SELECT action FROM idem_resolution WHERE changed ORDER BY resolved_at;
 

@@ -50,6 +50,21 @@ DELETE FROM idem_outbox WHERE body = 'a2';
 SELECT lease(), idem_age('10 minutes'), lease();
 SELECT idem_reset();
 
+-- a few messages behind their keys' first ones are not worth holding, until nothing else is due
+SELECT count(idem_enqueue_text('c', 'q', body, NULL, left(body, 1))) FROM unnest('{a1,a2,b1,c1,d1}'::text[]) body;
+SELECT lease();
+SELECT count(held) FROM idem_outbox;
+SELECT lease();
+SELECT count(held) FROM idem_outbox;
+
+-- a deletion wakes the next message whether fewer or more are held than it deletes
+SELECT idem_sent(ARRAY[id_of('a1'), id_of('b1')]), lease();
+SELECT count(idem_enqueue_text('c', 'q', body, NULL, left(body, 1))) FROM unnest('{c2,d2}'::text[]) body;
+SELECT lease();
+SELECT count(idem_enqueue_text('c', 'q', 'a' || n, NULL, 'a')) FROM generate_series(3, 5) n;
+SELECT lease(), idem_sent(ARRAY[id_of('c1'), id_of('d1')]), lease();
+SELECT idem_reset();
+
 -- a handler's messages are its own as try 0, and leave one at a time
 BEGIN;
 SELECT idem_claim('m', 'c');

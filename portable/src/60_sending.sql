@@ -39,7 +39,10 @@ BEGIN
 	IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = '@schema@.idem_outbox'::regclass AND attname = 'leased_until') THEN
 		ALTER TABLE @schema@.idem_outbox
 			ADD ordering_key text COLLATE "C", ADD place bigint, ADD leased_until timestamptz, ADD tries int;
-		CREATE INDEX idem_outbox_ordered ON @schema@.idem_outbox (consumer_id, ordering_key, leased_until, place)
+		ALTER INDEX @schema@.idem_outbox_pkey SET (fillfactor = 45);
+		ALTER INDEX @schema@.idem_outbox_claim SET (fillfactor = 45);
+		ALTER INDEX @schema@.idem_outbox_age SET (fillfactor = 45);
+		CREATE INDEX idem_outbox_ordered ON @schema@.idem_outbox (consumer_id, ordering_key, place)
 			WHERE ordering_key IS NOT NULL;
 		CREATE INDEX idem_outbox_route ON @schema@.idem_outbox (
 			consumer_id,
@@ -67,6 +70,8 @@ END $$;
 
 CREATE OR REPLACE FUNCTION @schema@._idem_check_outgoing(destination text, body bytea, headers jsonb)
 RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+	ignored text;		-- an assignment costs less than PERFORM
 BEGIN
 	IF destination IS NULL THEN
 		RAISE null_value_not_allowed USING MESSAGE = 'destination must not be null';
@@ -74,7 +79,7 @@ BEGIN
 		RAISE invalid_parameter_value USING MESSAGE = 'destination must have 1 to 1024 bytes',
 			HINT = 'Name the queue, topic or address to publish to.';
 	END IF;
-	PERFORM @schema@._idem_check_content('outgoing message', body, headers);
+	ignored := @schema@._idem_check_content('outgoing message', body, headers);
 END $$;
 
 -- The one claim of this transaction that matches; a NULL argument matches any.
@@ -120,10 +125,11 @@ DECLARE
 	-- Version 7: ascending ids are cheap to index, also for the receiver.
 	new_id uuid := lpad(to_hex(microseconds / 1000), 12, '0') || '7' || substr(gen_random_uuid()::text, 16);
 	part text[];
+	ignored text;		-- an assignment costs less than PERFORM
 BEGIN
-	PERFORM @schema@._idem_check_outgoing(destination, body, headers);
+	ignored := @schema@._idem_check_outgoing(destination, body, headers);
 	IF claim IS NULL OR headers -> @schema@._idem_properties_header() ->> 'ordering_key' IS NOT NULL THEN
-		PERFORM @schema@._idem_enqueue(c, new_id, moment, claim, destination, body, headers, key);
+		ignored := @schema@._idem_enqueue(c, new_id, moment, claim, destination, body, headers, key);
 	ELSE
 		-- A claim without a record is a stream position.
 		IF (@schema@._idem_ledger()).positions > 0 THEN
@@ -133,7 +139,7 @@ BEGIN
 		INSERT INTO @schema@.idem_outbox (stored_at, id, consumer_id, message_id, destination, headers, body, stream, stream_position)
 		VALUES (moment, new_id, c, claim, destination, headers, body, part[1], part[2]::bigint);
 	END IF;
-	PERFORM set_config('@ledger@_sent', microseconds::text, true);
+	ignored := set_config('@ledger@_sent', microseconds::text, true);
 	-- A commit lost after publishing would be repeated with other ids.
 	IF current_setting('synchronous_commit') NOT IN ('on', 'remote_apply') THEN
 		SET LOCAL synchronous_commit = on;
@@ -145,8 +151,9 @@ CREATE OR REPLACE FUNCTION @schema@._idem_send(destination text, body bytea, hea
 RETURNS uuid LANGUAGE plpgsql AS $$
 DECLARE
 	claim record;
+	ignored text;		-- an assignment costs less than PERFORM
 BEGIN
-	PERFORM @schema@._idem_check_writable('idem_send');
+	ignored := @schema@._idem_check_writable('idem_send');
 	claim := @schema@._idem_choose_claim(consumer, wanted);
 	RETURN @schema@._idem_store_outgoing(claim.consumer_id, claim.id, destination, body, headers, NULL::text);
 END $$;

@@ -21,24 +21,33 @@ RETURNS SETOF record ROWS 1 LANGUAGE sql @definer@ AS $$
 $$;
 
 -- Most claims have only new messages and belong to no stream, which needs no shared query.
-CREATE OR REPLACE FUNCTION @schema@._idem_unsent_ready(c @schema@.idem_consumer, claim_id text)
+CREATE OR REPLACE FUNCTION @schema@._idem_unsent_ready(claim text, consumer text)
 RETURNS TABLE (id uuid, destination text, body bytea, headers jsonb, message_id text, stored_at timestamptz)
 LANGUAGE plpgsql AS $$
+#variable_conflict use_column
+DECLARE
+	claim_id text COLLATE "C" := claim;
+	c int := (@schema@._idem_get_consumer(consumer)).consumer_id;
 BEGIN
-	IF claim_id COLLATE "C" ~ '@[0-9]+$' OR EXISTS (SELECT FROM @schema@._idem_unsent(c, claim_id) u WHERE u.due_at IS NOT NULL) THEN
-		RETURN QUERY SELECT * FROM @schema@._idem_ready(c.consumer_id, claim_id COLLATE "C") u
+	PERFORM FROM @schema@.idem_outbox
+	WHERE message_id = claim_id AND consumer_id + 0 = c AND ordering_key IS NULL AND due_at IS NOT NULL;
+	IF FOUND OR claim_id ~ '@[0-9]+$' THEN
+		RETURN QUERY SELECT * FROM @schema@._idem_ready(c, claim_id) u
 		WHERE NOT (SELECT @schema@._idem_stored_here(o.xmin, o.stored_at) FROM @schema@.idem_outbox o WHERE o.id = u.id) IS TRUE;
 	ELSE
-		RETURN QUERY SELECT u.id, u.destination, u.body, u.headers, u.message_id, u.stored_at FROM @schema@._idem_unsent(c, claim_id) u;
+		RETURN QUERY SELECT id, destination, body, headers, message_id, stored_at FROM @schema@.idem_outbox
+		WHERE message_id = claim_id AND consumer_id + 0 = c
+		  AND ordering_key IS NULL AND NOT @schema@._idem_stored_here(xmin, stored_at)
+		ORDER BY stored_at;
 	END IF;
 END $$;
 
+-- The body is planned on every call, so it is as short as it can be.
 CREATE OR REPLACE FUNCTION @schema@.idem_unsent_ready(
 	message_id anycompatible, consumer text, OUT id uuid, OUT destination text, OUT body bytea,
 	OUT headers jsonb, OUT message_id text, OUT stored_at timestamptz)
 RETURNS SETOF record ROWS 1 LANGUAGE sql @definer@ AS $$
-	SELECT u.* FROM (SELECT @id@ AS claim_id OFFSET 0) argument,
-		 @schema@._idem_unsent_ready(@schema@._idem_get_consumer(consumer), claim_id) u
+	SELECT * FROM @schema@._idem_unsent_ready(@id@, consumer)
 $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_unsent_take(
@@ -112,8 +121,9 @@ RETURNS int LANGUAGE plpgsql @definer@ SET plan_cache_mode = force_generic_plan 
 DECLARE
 	locked tid[];
 	gone record;
+	ignored text;		-- an assignment costs less than PERFORM
 BEGIN
-	PERFORM @schema@._idem_check_writable('idem_sent');
+	ignored := @schema@._idem_check_writable('idem_sent');
 	IF array_ndims(ids) > 1 THEN
 		RAISE array_subscript_error USING MESSAGE = 'ids must have one dimension';
 	ELSIF ids IS NULL OR array_position(ids, NULL) IS NOT NULL THEN
@@ -127,13 +137,13 @@ BEGIN
 		RETURNING consumer_id, ordering_key, stream, message_id, leased_until, due_at)
 	SELECT count(*) AS messages, count(due_at) AS scheduled, array_agg(consumer_id) AS consumers,
 		   array_agg(ordering_key) AS keys, array_agg(stream) AS streams, array_agg(message_id) AS claims,
-		   array_agg(leased_until) AS leases
+		   every(leased_until IS NOT NULL) AS were_leased
 	INTO gone FROM deleted;
 
 	-- For another role's message this raises an error, which undoes the deletions.
 	PERFORM @schema@._idem_get_consumer(name) FROM @schema@.idem_consumer WHERE consumer_id = ANY (gone.consumers);
 	IF gone.scheduled > 0 THEN
-		PERFORM @schema@._idem_wake_queues(gone.consumers, gone.keys, gone.streams, gone.claims, gone.leases);
+		PERFORM @schema@._idem_wake_queues(gone.consumers, gone.keys, gone.streams, gone.claims, gone.were_leased);
 	END IF;
 	RETURN gone.messages;
 END $$;

@@ -20,10 +20,10 @@
 CREATE OR REPLACE FUNCTION @private@._idem_queue(
 	c int, of_key text, of_stream text, of_claim text, how_many int)
 RETURNS SETOF @private@.idem_outbox LANGUAGE sql STABLE AS $$
-	-- A message that has been taken stays first, even if one with a lower place commits later.
+	-- Taking a message sets its place to 0, so that it stays first whatever commits later.
 	(SELECT * FROM @private@.idem_outbox
 	 WHERE of_key IS NOT NULL AND consumer_id = c AND ordering_key = of_key
-	 ORDER BY leased_until NULLS LAST, place LIMIT how_many)
+	 ORDER BY place LIMIT how_many)
 	UNION ALL
 	(SELECT * FROM @private@.idem_outbox
 	 WHERE of_stream IS NOT NULL AND consumer_id = c AND stream = of_stream
@@ -76,6 +76,25 @@ CREATE OR REPLACE FUNCTION @private@._idem_is_held(held bool, due_at timestamptz
 RETURNS bool LANGUAGE sql IMMUTABLE
 RETURN (held OR due_at = 'infinity' AND parked IS NULL) IS TRUE;
 
+-- The id of a queue's first message; with only_held, NULL unless that is held.  A relay asks twice
+-- for each message, and this costs half as much as _idem_queue().  The planner inlines it too.
+CREATE OR REPLACE FUNCTION @private@._idem_first(
+	c int, of_key text, of_stream text, of_claim text, max_place bigint, only_held bool)
+RETURNS TABLE (id uuid) LANGUAGE sql STABLE AS $$
+	SELECT CASE WHEN of_key IS NOT NULL THEN (
+		SELECT CASE WHEN held OR NOT only_held THEN id END FROM @private@.idem_outbox
+		WHERE consumer_id = c AND ordering_key = of_key AND place <= max_place ORDER BY place LIMIT 1
+	) WHEN of_stream IS NOT NULL THEN (
+		SELECT CASE WHEN held OR NOT only_held THEN id END FROM @private@.idem_outbox
+		WHERE consumer_id = c AND stream = of_stream ORDER BY stream_position, stored_at LIMIT 1
+	) ELSE (
+		SELECT CASE WHEN held OR NOT only_held THEN id END FROM @private@.idem_outbox
+		WHERE message_id BETWEEN of_claim AND of_claim AND consumer_id = c AND ordering_key IS NULL
+		ORDER BY message_id, stored_at LIMIT 1
+	) END
+	OFFSET 0		-- or each use of the result would repeat the lookup
+$$;
+
 CREATE OR REPLACE FUNCTION @private@._idem_blocks(message @private@.idem_outbox)
 RETURNS bool LANGUAGE plpgsql AS $$
 BEGIN
@@ -105,23 +124,42 @@ END $$;
 -- Wakes the fronts of queues after deletions.  It does not ask whether a queue is
 -- still blocked: if two transactions delete a1 and a2 at once, each sees the other's.
 --
--- The arrays have an element for each deleted message.  A relay that has leased that one
--- will take only the next, whereas a sweeper takes many.
+-- The arrays have an element for each deleted message.  were_leased: by a relay, which will take
+-- only the next of each queue, whereas a sweeper takes many.
 CREATE OR REPLACE FUNCTION @private@._idem_wake_queues(
-	consumers int[], keys text[], streams text[], claims text[], leases timestamptz[])
+	consumers int[], keys text[], streams text[], claims text[], were_leased bool)
 RETURNS void LANGUAGE plpgsql @index_order@ SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
-	ids uuid[] := ARRAY(
-		SELECT m.id
-		FROM (SELECT DISTINCT c, key, stream, CASE WHEN stream IS NULL THEN claim END AS claim,
-					 CASE WHEN lease IS NULL THEN 100 ELSE 1 END AS how_many
-			  FROM unnest(consumers, keys, streams, claims, leases) deleted(c, key, stream, claim, lease)) q,
-			 @private@._idem_queue(q.c, q.key, q.stream, q.claim, q.how_many) m
-		WHERE @private@._idem_is_held(m.held, m.due_at, m.parked));
+	deletions int := cardinality(consumers);
+	waiting text[];
+	ids uuid[];
 BEGIN
-	IF cardinality(ids) > 0 THEN
+	IF were_leased THEN
+		-- Usually few messages are held, and listing their queues spares most of the lookups.
+		waiting := ARRAY(
+			SELECT coalesce(ordering_key, stream, message_id::text)
+			FROM (SELECT DISTINCT unnest(consumers)) senders(c), LATERAL (
+				SELECT * FROM @private@.idem_outbox
+				WHERE consumer_id = c AND parked IS NULL AND held AND due_at IS NOT NULL
+				ORDER BY due_at DESC LIMIT deletions) m);
+		IF waiting = '{}' THEN
+			RETURN;
+		END IF;
+		SELECT array_agg(f.id) INTO ids
+		FROM unnest(consumers, keys, streams, claims) deleted(c, key, stream, claim),
+			 @private@._idem_first(c, key, stream, claim, 9223372036854775807, true) f
+		WHERE f.id IS NOT NULL AND (
+			cardinality(waiting) >= deletions OR coalesce(key, stream, claim) IN (SELECT unnest(waiting)));
+	ELSE
+		SELECT array_agg(m.id) INTO ids
+		FROM (SELECT DISTINCT c, key, stream, CASE WHEN key IS NULL AND stream IS NULL THEN claim END AS claim
+			  FROM unnest(consumers, keys, streams, claims) deleted(c, key, stream, claim)) q,
+			 @private@._idem_queue(q.c, q.key, q.stream, q.claim, CASE WHEN q.key IS NULL THEN 100 ELSE 1 END) m
+		WHERE @private@._idem_is_held(m.held, m.due_at, m.parked);
+	END IF;
+	IF ids IS NOT NULL THEN
 		BEGIN
-			PERFORM @private@._idem_unhold(ids, num_nonnulls(VARIADIC leases) > 0);
+			PERFORM @private@._idem_unhold(ids, were_leased);
 		EXCEPTION WHEN serialization_failure THEN
 			-- Losing the wake-up only delays a message; losing the deletion repeats one.
 			NULL;

@@ -20,6 +20,7 @@ BEGIN
 	END IF;
 	UPDATE @private@.idem_outbox
 	SET failures = coalesce(failures, 0) + 1, tries = coalesce(tries, 0) + 1, taken = true, held = NULL,
+		place = CASE WHEN ordering_key IS NOT NULL THEN 0 END,
 		leased_until = CASE WHEN ordering_key IS NOT NULL THEN moment + lease END,
 		due_at = m.due_at, parked = m.parked, delay = m.delay, retry_until = m.retry_until
 	WHERE id = m.id;
@@ -63,9 +64,9 @@ BEGIN
 		due := @private@._idem_due_by_age(c, round_size, stored_before, '{}'::text[], true);
 		FOR queue IN
 			SELECT o.ordering_key AS key, o.stream, min(o.message_id::text) AS claim, array_agg(o.id) AS due
-			FROM @private@.idem_outbox o WHERE o.ctid = ANY (due)
+			FROM unnest(due) WITH ORDINALITY d(tid, n) JOIN @private@.idem_outbox o ON o.ctid = d.tid
 			GROUP BY o.ordering_key, o.stream, coalesce(o.ordering_key, o.stream, o.message_id::text)
-			ORDER BY min(array_position(due, o.ctid))
+			ORDER BY min(d.n)
 		LOOP
 			CONTINUE WHEN NOT @private@._idem_try_lock_key(c, queue.key);
 			is_first := true;

@@ -15,6 +15,7 @@ DECLARE
 	-- The lock keeps a first message from being deleted before the hold commits.
 	locked uuid[] := ARRAY(
 		SELECT id FROM @private@.idem_outbox WHERE id = ANY (firsts) FOR UPDATE SKIP LOCKED);
+	recheck_at timestamptz := clock_timestamp() + '10 minutes';
 BEGIN
 	-- One that is held has lost its wake-up.  One without a due_at would wake nobody.
 	UPDATE @private@.idem_outbox
@@ -23,8 +24,7 @@ BEGIN
 
 	behind := ARRAY(SELECT tid FROM unnest(behind, firsts) m(tid, first)
 					WHERE first IN (SELECT unnest(locked)));
-	UPDATE @private@.idem_outbox SET held = true, due_at = clock_timestamp() + '10 minutes'
-	WHERE ctid = ANY (behind);
+	UPDATE @private@.idem_outbox SET held = true, due_at = recheck_at WHERE ctid = ANY (behind);
 	RETURN FOUND;
 END $$;
 
@@ -54,7 +54,7 @@ DECLARE
 BEGIN
 	RETURN QUERY UPDATE @private@.idem_outbox
 	SET taken = true, tries = coalesce(tries, 0) + 1, failures = coalesce(failures, 0) + 1,
-		leased_until = moment + lease,
+		place = CASE WHEN ordering_key IS NOT NULL THEN 0 END, leased_until = moment + lease,
 		due_at = CASE WHEN taken IS NULL THEN moment + lease
 					  WHEN retry_until <= moment THEN 'infinity'
 					  ELSE moment + greatest(lease, @private@._idem_next_delay(schedule, delay)) END,
@@ -66,7 +66,8 @@ BEGIN
 END $$;
 
 -- idem_unsent_lease().  It waits for no message.  A round locks some due messages, and holds those
--- that are not first in their queue.  If that leaves none, there is another and larger round.
+-- that are not first in their queue, unless they are few.  If that leaves none, there is another
+-- and larger round.
 CREATE OR REPLACE FUNCTION @private@._idem_lease(
 	c int, how_many int, older_than interval, lease interval, max_bytes bigint,
 	destinations text[], excluded text[], effects bool)
@@ -90,6 +91,13 @@ BEGIN
 			MESSAGE = 'effects must not be null, and destinations and excluded must not contain nulls',
 			HINT = 'Omit them for the defaults.';
 	END IF;
+	-- Most polls find the outbox empty.  One for some destinations must not step over the others' dead rows.
+	IF destinations IS NULL THEN
+		PERFORM FROM @private@.idem_outbox WHERE consumer_id = c ORDER BY stored_at DESC LIMIT 1;
+		IF NOT FOUND THEN
+			RETURN;
+		END IF;
+	END IF;
 	older_than := @private@._idem_exact(older_than);
 	lease := @private@._idem_exact(lease);
 	PERFORM @private@._idem_wake_overdue(c);
@@ -106,7 +114,7 @@ BEGIN
 			   sum(@private@._idem_outgoing_bytes(o.body, o.headers))
 		INTO chosen, behind, firsts, bytes
 		FROM @private@.idem_outbox o,
-			 @private@._idem_queue(c, o.ordering_key, o.stream, o.message_id::text, 1) f
+			 @private@._idem_first(c, o.ordering_key, o.stream, o.message_id::text, o.place, false) f
 		WHERE o.ctid = ANY (due);
 
 		IF chosen IS NOT NULL THEN
@@ -115,7 +123,8 @@ BEGIN
 			END IF;
 			RETURN QUERY SELECT * FROM @private@._idem_start_leases(c, chosen, lease);
 		END IF;
-		EXIT WHEN behind IS NULL;
+		-- Holding and waking write a message twice, so a few are better read again by the next call.
+		EXIT WHEN behind IS NULL OR 2 * cardinality(behind) <= cardinality(chosen);
 		has_held := @private@._idem_hold(behind, firsts, older_than);
 		EXIT WHEN chosen IS NOT NULL OR NOT has_held OR clock_timestamp() > deadline;
 		round_size := greatest(how_many, 1000);

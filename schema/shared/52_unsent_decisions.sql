@@ -22,19 +22,17 @@ END $$;
 CREATE OR REPLACE FUNCTION @private@._idem_dismiss_unsent(ids uuid[])
 RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
-	wanted uuid;
 	gone record;
-	deleted bigint := 0;
 BEGIN
-	FOR wanted IN SELECT unnest(ids) ORDER BY 1 LOOP
-		DELETE FROM @private@.idem_outbox WHERE id = wanted
-		RETURNING consumer_id, ordering_key, stream, message_id::text INTO gone;
-		CONTINUE WHEN NOT FOUND;
-		PERFORM @private@._idem_wake_queues(ARRAY[gone.consumer_id], ARRAY[gone.ordering_key],
-			ARRAY[gone.stream], ARRAY[gone.message_id], ARRAY[NULL::timestamptz]);
-		deleted := deleted + 1;
-	END LOOP;
-	RETURN deleted;
+	PERFORM FROM @private@.idem_outbox WHERE id = ANY (ids) ORDER BY id FOR UPDATE;
+	WITH deleted AS (
+		DELETE FROM @private@.idem_outbox WHERE id = ANY (ids)
+		RETURNING consumer_id, ordering_key, stream, message_id::text)
+	SELECT count(*) AS messages, array_agg(consumer_id) AS consumers, array_agg(ordering_key) AS keys,
+		   array_agg(stream) AS streams, array_agg(message_id) AS claims
+	INTO gone FROM deleted;
+	PERFORM @private@._idem_wake_queues(gone.consumers, gone.keys, gone.streams, gone.claims, false);
+	RETURN gone.messages;
 END $$;
 
 -- What idem_attention lists under a claim.
@@ -80,7 +78,7 @@ END $$;
 -- Deletes or replays the outgoing message of an effect, once the caller has settled its record.
 -- The runners name that record "effect:" and the idempotency key, and lock it first too.
 CREATE OR REPLACE FUNCTION @private@._idem_settle_effect(c int, record_id text, has_happened bool)
-RETURNS bigint LANGUAGE plpgsql AS $$
+RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
 	ids uuid[] := ARRAY(
 		SELECT id FROM @private@.idem_outbox
@@ -89,7 +87,10 @@ DECLARE
 			headers -> @private@._idem_properties_header() ->> 'idempotency_key', id::text));
 BEGIN
 	IF has_happened THEN
-		RETURN @private@._idem_dismiss_unsent(ids);
+		PERFORM @private@._idem_dismiss_unsent(ids);
+	ELSE
+		PERFORM @private@._idem_replay_unsent(ids);
+		-- The settled attempt's error must not pass for the answer to the next one.
+		UPDATE @private@.idem_outbox SET error = NULL, cause = NULL WHERE id = ANY (ids);
 	END IF;
-	RETURN @private@._idem_replay_unsent(ids);
 END $$;

@@ -12,11 +12,16 @@ SELECT reason, message_id::@id_type@ AS message_id, c.name AS consumer,
 	   coalesce(client_addr, details ->> 'client_addr') AS client_addr,
 	   format('SELECT %s.idem_settle(%L, %L, %L, %s', @home@, message_id, c.name, entry, CASE
 		   WHEN kind = 'unfinished'
-				THEN $$'complete'); -- or 'abandon', if it certainly did not happen$$
+				THEN $$'complete'); -- or 'abandon', if it certainly did not happen$$ ||
+					 CASE WHEN starts_with(message_id, 'effect:')
+						  THEN $$; 'done' and 'redo' also settle its outgoing message$$ ELSE '' END
 		   WHEN kind = 'mismatch'
 				THEN $$'dismiss'); -- or 'forget', and publish the new content again$$
 		   WHEN kind = 'unsent'
 				THEN $$'replay'); -- for the next sweep; or 'dismiss', which deletes them$$
+		   WHEN kind = 'skippable'
+				THEN $$'replay'); -- for the next sweep; or 'dismiss', which deletes them; $$ ||
+					 $$or 'skip', which deletes only the one that failed$$
 		   WHEN kind = 'position' OR details -> 'stream' IS NOT NULL
 				THEN $$'dismiss'); -- to process it, publish it again first$$
 		   WHEN kind = 'no body'
@@ -64,7 +69,8 @@ FROM (
 		   NULL, NULL, NULL, NULL, NULL, NULL, NULL, delivered_to
 	FROM @schema@.idem_quarantine WHERE dismissed_at IS NULL AND fingerprint = ''
 	UNION ALL
-	SELECT 'unsent', 'unsent', 'unsent', consumer_id, message_id, min(stored_at), NULL, NULL,
+	SELECT 'unsent', CASE WHEN count(*) > 1 AND count(error) > 0 THEN 'skippable' ELSE 'unsent' END,
+		   'unsent', consumer_id, message_id, min(stored_at), NULL, NULL,
 		   CASE WHEN bool_or(parked) THEN 'parked' WHEN min(next_try) = 'infinity' THEN 'held'
 				WHEN max(failures) > 0 THEN 'retrying' END,
 		   coalesce(max(failures), 0),
@@ -78,7 +84,7 @@ FROM (
 		ordering_key IS NULL OR id = (
 			SELECT f.id FROM @schema@.idem_outbox f
 			WHERE f.consumer_id = m.consumer_id AND f.ordering_key = m.ordering_key
-			ORDER BY f.leased_until, f.place LIMIT 1))
+			ORDER BY f.place LIMIT 1))
 	GROUP BY consumer_id, message_id
 ) entries (reason, kind, entry, consumer_id, message_id, since, attempt, deliveries, state,
 		   failures, due_at, error, cause, role, application_name, client_addr,

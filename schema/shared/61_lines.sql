@@ -27,6 +27,6 @@ SELECT DISTINCT ON (c.name, ordering_key) c.name AS consumer, ordering_key, id, 
 	   cause, stored_at AS since, nullif(due_at, 'infinity') AS due_at,
 	   count(*) OVER (PARTITION BY c.name, ordering_key) - 1 AS waiting
 FROM @schema@.idem_outbox JOIN @schema@.idem_consumer c USING (consumer_id)
-WHERE ordering_key IS NOT NULL ORDER BY c.name, ordering_key, leased_until, place;
+WHERE ordering_key IS NOT NULL ORDER BY c.name, ordering_key, place;
 COMMENT ON VIEW @schema@.idem_ordering_keys IS
 'for each ordering key that has unsent messages, the first one and how many wait behind it';

@@ -80,7 +80,7 @@ static const struct IndexDefinition definitions[] = {
 	{"idem_outbox", "idem_outbox_stream", OPTIONAL_INDEX,
 	"(consumer_id, stream, stream_position, stored_at) WHERE stream IS NOT NULL", "idem_letter"},
 	{"idem_outbox", "idem_outbox_ordered", OPTIONAL_INDEX,
-	"(consumer_id, ordering_key, leased_until, place) WHERE ordering_key IS NOT NULL", "idem_ordering_keys"},
+	"(consumer_id, ordering_key, place) WHERE ordering_key IS NOT NULL", "idem_ordering_keys"},
 	{"idem_outbox", "idem_outbox_route", OPTIONAL_INDEX,
 		"(consumer_id, ((jsonb_typeof(headers -> '$idem_send' -> 'idempotency_key') = 'string') IS TRUE), "
 	"destination COLLATE \"C\", due_at, stored_at) WHERE held IS NULL AND parked IS NULL", "idem_ordering_keys"},

@@ -16,6 +16,7 @@
 #include "access/genam.h"
 #include "access/htup_details.h"
 #include "access/table.h"
+#include "access/transam.h"
 #include "access/xact.h"
 #include "utils/array.h"
 #include "utils/fmgroids.h"
@@ -129,6 +130,20 @@ column_array(Relation table, List *rows, const char *name, Oid type)
 	return (IdemArg) IDEM_DATUM_ARG(get_array_type(type), makeArrayResult(array, CurrentMemoryContext), false);
 }
 
+static bool
+were_leased(Relation table, List *rows)
+{
+	int			column = column_named(table, "leased_until");
+	ListCell   *lc;
+
+	foreach(lc, rows)
+	{
+		if (heap_attisnull(lfirst(lc), column + 1, RelationGetDescr(table)))
+			return false;
+	}
+	return true;
+}
+
 /* Make due what was held behind rows that have been deleted. */
 void
 idem_outbox_wake(Relation table, List *rows)
@@ -143,37 +158,74 @@ idem_outbox_wake(Relation table, List *rows)
 										   column_array(table, rows, "ordering_key", TEXTOID),
 										   column_array(table, rows, "stream", TEXTOID),
 										   column_array(table, rows, "message_id", TEXTOID),
-										   column_array(table, rows, "leased_until", TIMESTAMPTZOID)));
+										   IDEM_BOOL_ARG(were_leased(table, rows))));
 }
 
-/* Add the two parts of "stream@position" to a row; returns its new length. */
+/* As idem_row_extend(), but without looking up defaults where there are none. */
 static int
-add_position(Relation table, Datum **values, bool **isnull)
+extend_row(Relation table, Datum **values, bool **isnull)
 {
-	char	   *name = TextDatumGetCString((*values)[OUTBOX_MESSAGE_ID]);
-	char	   *at = strrchr(name, '@');
-	int			columns = idem_row_extend(table, OUTBOX_COLUMNS, values, isnull);
-	int			stream = column_named(table, "stream");
-	int			position = column_named(table, "stream_position");
+	TupleDesc	desc = RelationGetDescr(table);
+	bool		has_defaults = false;
+	Datum	   *all;
+	bool	   *all_null;
 
-	(*values)[stream] = PointerGetDatum(cstring_to_text_with_len(name, (int) (at - name)));
-	(*values)[position] = DirectFunctionCall1(int8in, CStringGetDatum(at + 1));
-	(*isnull)[stream] = (*isnull)[position] = false;
-	return columns;
+	/* A user's type can have a default too. */
+	for (int i = OUTBOX_COLUMNS; i < desc->natts; i++)
+		has_defaults |= TupleDescAttr(desc, i)->atthasdef || TupleDescAttr(desc, i)->attidentity != '\0' ||
+			TupleDescAttr(desc, i)->atttypid >= FirstGenbkiObjectId;
+	if (has_defaults || desc->natts <= OUTBOX_COLUMNS)
+		return idem_row_extend(table, OUTBOX_COLUMNS, values, isnull);
+
+	all = palloc0(desc->natts * sizeof(Datum));
+	all_null = memset(palloc(desc->natts * sizeof(bool)), true, desc->natts * sizeof(bool));
+	*values = memcpy(all, *values, OUTBOX_COLUMNS * sizeof(Datum));
+	*isnull = memcpy(all_null, *isnull, OUTBOX_COLUMNS * sizeof(bool));
+	return desc->natts;
+}
+
+static void
+set_column(Relation table, const char *name, Datum value, Datum *values, bool *isnull)
+{
+	int			column = column_named(table, name);
+
+	values[column] = value;
+	isnull[column] = false;
+}
+
+/* Add the two parts of "stream@position" to a row. */
+static void
+add_position(Relation table, Datum *values, bool *isnull)
+{
+	char	   *name = TextDatumGetCString(values[OUTBOX_MESSAGE_ID]);
+	char	   *at = strrchr(name, '@');
+
+	set_column(table, "stream", PointerGetDatum(cstring_to_text_with_len(name, (int) (at - name))), values, isnull);
+	set_column(table, "stream_position", DirectFunctionCall1(int8in, CStringGetDatum(at + 1)), values, isnull);
 }
 
 /* A version 7 UUID: ascending ids are cheap to index, also for the receiver. */
 static Datum
 make_id(TimestampTz now)
 {
-	Datum		id = OidFunctionCall0(F_GEN_RANDOM_UUID);
-	unsigned char *bytes = DatumGetUUIDP(id)->data;
+	/* Drawing many random values costs little more than drawing one. */
+	static pg_uuid_t drawn[32];
+	static int	unused = 0;
+	pg_uuid_t  *id = palloc(sizeof(pg_uuid_t));
 	uint64		ms = (now - SetEpochTimestamp()) / 1000;
 
+	if (unused == 0)
+	{
+		if (!pg_strong_random(drawn, sizeof(drawn)))
+			elog(ERROR, "could not generate random values");
+		unused = lengthof(drawn);
+	}
+	*id = drawn[--unused];
 	for (int i = 5; i >= 0; i--, ms >>= 8)
-		bytes[i] = (unsigned char) ms;
-	bytes[6] = (bytes[6] & 0x0f) | 0x70;
-	return id;
+		id->data[i] = (unsigned char) ms;
+	id->data[6] = (id->data[6] & 0x0f) | 0x70;
+	id->data[8] = (id->data[8] & 0x3f) | 0x80;
+	return UUIDPGetDatum(id);
 }
 
 /*
@@ -198,8 +250,8 @@ stamp_message(Datum *values)
 }
 
 /*
- * Store a message that only a relay publishes.  SQL writes it, so that the
- * trigger that numbers it fires.
+ * Store a message with an ordering key.  SQL writes it, so that the trigger
+ * that numbers it fires.
  *
  * key: without a claim, its message id is 0.
  * ordering_key: NULL to use the one in the headers, if there is any.
@@ -221,19 +273,28 @@ idem_outbox_enqueue(const IdemKey *key, const text *ordering_key, Datum *values,
 									   IDEM_POINTER_ARG(TEXTOID, ordering_key)));
 }
 
-/* Store a message, filling in the columns before its destination. */
+/*
+ * Store a message without an ordering key, filling in the columns before its
+ * destination.
+ *
+ * key: without a claim, its message id is 0.
+ */
 void
 idem_outbox_insert(const IdemKey *key, bool is_position, Datum *values, bool *isnull)
 {
 	Relation	table = idem_table_open(IDEM_OUTBOX_TABLE, RowExclusiveLock);
-	int			columns = OUTBOX_COLUMNS;
+	int			columns;
 	ItemPointerData tid;
 
 	stamp_message(values);
 	values[OUTBOX_CONSUMER_ID] = Int32GetDatum(key->consumer_id);
-	values[OUTBOX_MESSAGE_ID] = idem_message_id_text_datum(key->message_id);
-	if (is_position && idem_has_letters())
-		columns = add_position(table, &values, &isnull);
+	values[OUTBOX_MESSAGE_ID] = key->message_id != 0 ? idem_message_id_text_datum(key->message_id)
+		: CStringGetTextDatum(DatumGetCString(DirectFunctionCall1(uuid_out, values[OUTBOX_ID])));
+	columns = extend_row(table, &values, &isnull);
+	if (key->message_id == 0)
+		set_column(table, "due_at", values[OUTBOX_STORED_AT], values, isnull);
+	else if (is_position && idem_has_letters())
+		add_position(table, values, isnull);
 	(void) idem_insert_row(table, columns, values, isnull, InvalidOid, &tid);
 	table_close(table, NoLock);
 }

@@ -163,15 +163,26 @@ claim_arg(FunctionCallInfo fcinfo, const char *function)
 	return *chosen;
 }
 
-static bool
-headers_have_key(const NullableDatum * headers)
+/* The value of an object's member, or NULL. */
+static JsonbValue *
+object_member(JsonbContainer * object, const char *name)
 {
-	Datum		path[] = {CStringGetTextDatum("$idem_send"), CStringGetTextDatum("ordering_key")};
-	bool		isnull = true;
+	return getKeyJsonValueFromContainer(object, name, (int) strlen(name), NULL);
+}
 
-	if (!headers->isnull)
-		(void) jsonb_get_element(DatumGetJsonbP(headers->value), path, lengthof(path), &isnull, true);
-	return !isnull;
+/* Whether the headers hold an ordering key, or properties that idem_enqueue() must refuse. */
+static bool
+headers_need_query(const NullableDatum * headers, bool has_claim)
+{
+	JsonbValue *properties = headers->isnull ? NULL : object_member(&DatumGetJsonbP(headers->value)->root, "$idem_send");
+	JsonbValue *key;
+
+	if (properties == NULL)
+		return false;
+	if (properties->type != jbvBinary || !JsonContainerIsObject(properties->val.binary.data))
+		return !has_claim;
+	key = object_member(properties->val.binary.data, "ordering_key");
+	return key != NULL && key->type != jbvNull && idem_has_ordering_keys();
 }
 
 /* claim: its message id is 0 for idem_enqueue(). */
@@ -190,7 +201,7 @@ store_message(const RememberedClaim *claim, const NullableDatum * args, const by
 	};
 
 	check_message(args, body);
-	if (claim->key.message_id == 0 || (headers_have_key(&args[ARG_HEADERS]) && idem_has_ordering_keys()))
+	if (ordering_key != NULL || headers_need_query(&args[ARG_HEADERS], claim->key.message_id != 0))
 		idem_outbox_enqueue(&claim->key, ordering_key, values, isnull);
 	else
 		idem_outbox_insert(&claim->key, claim->kind == IDEM_KIND_POSITION, values, isnull);

@@ -19,6 +19,7 @@ teardown
 
 session a
 step a_begin		{ BEGIN; }
+step a_repeatable	{ BEGIN ISOLATION LEVEL REPEATABLE READ; }
 step a_serializable	{ BEGIN ISOLATION LEVEL SERIALIZABLE; }
 step a_send			{ CALL send('a'); }
 step a_write		{ UPDATE orders SET version = version + 1; }
@@ -39,6 +40,10 @@ step b_commit		{ COMMIT; }
 
 # The order is that of the writes, not of the sends.
 permutation a_begin a_send b_begin b_send b_write a_write b_commit a_commit a_lease a_sent a_lease
+
+# The same if the snapshot does not show the other message.
+permutation a_repeatable a_send b_send a_commit a_lease a_sent a_lease
+permutation a_serializable a_send b_send a_commit a_lease a_sent a_lease
 
 # PREPARE gives the place, and SERIALIZABLE senders do not conflict.
 permutation a_serializable a_send b_serializable b_send a_prepare b_commit a_finish a_lease
