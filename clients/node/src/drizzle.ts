@@ -2,8 +2,9 @@
 // nothing from its library, whose ES module and CommonJS builds have incompatible types.
 
 import type { Pool, PoolClient } from 'pg';
-import { ownTransaction } from './database/lending.js';
+import { ownQuery, ownTransaction } from './database/lending.js';
 import { DIRECT, directOf } from './database/pg_connection.js';
+import { connectionInTransaction } from './database/pg_internals.js';
 import { PgPool } from './database/pg_pool.js';
 import { transactionsOn } from './database/pg_transaction.js';
 import { lend } from './database/transaction_guard.js';
@@ -25,12 +26,16 @@ function sessionOf<Tx>(owner: unknown): Session<Tx> | undefined {
   return (owner as { _?: { session?: Session<Tx> } })._?.session;
 }
 
-function query(tx: unknown, text: string, values: unknown[]) {
+function clientOf(tx: unknown): PoolClient {
   const client = sessionOf(tx)?.client;
   if (!client || 'totalCount' in client) {
     throw new UsageError("pass the handler's transaction, or an open transaction of db.transaction()");
   }
-  return client.query(text, values);
+  return client as PoolClient;
+}
+
+function query(tx: unknown, text: string, values: unknown[]) {
+  return clientOf(tx).query(text, values);
 }
 
 /** Takes what drizzle() from drizzle-orm/node-postgres returns. Handlers get its transaction. */
@@ -63,10 +68,10 @@ export function fromDrizzle<Tx>(db: Transactions<Tx>): Adapter<Tx> {
   return {
     transaction: ownTransaction((loan, work, defersBegin) => transact(
       loan, (client) => lend(client, async (lent) => work(await wrap(lent))), defersBegin)),
-    query,
+    query: ownQuery(query),
     maxConnections: (pool as Partial<Pool>).options?.max,
   };
 }
 
 /** Stores a message for a Relay, inside db.transaction(). */
-export const send: Send<Transactions<unknown>> = sendWith(query);
+export const send: Send<Transactions<unknown>> = sendWith(query, (tx) => connectionInTransaction(clientOf(tx)));

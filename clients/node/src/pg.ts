@@ -1,7 +1,8 @@
 // The adapter for node-postgres.
 
 import type { ClientBase, Pool, PoolClient } from 'pg';
-import { ownTransaction } from './database/lending.js';
+import { ownQuery, ownTransaction } from './database/lending.js';
+import { connectionInTransaction } from './database/pg_internals.js';
 import { PgPool } from './database/pg_pool.js';
 import { transactionsOn } from './database/pg_transaction.js';
 import { UsageError } from './messages/errors.js';
@@ -15,10 +16,11 @@ export function fromPool(pool: Pool): Adapter<PoolClient> {
   }
   return {
     transaction: ownTransaction(transactionsOn(PgPool.of(pool))),
-    query: (client, text, values) => client.query(text, values),
+    query: ownQuery((client, text, values) => client.query(text, values)),
     maxConnections: (pool as Partial<Pool>).options?.max,
   };
 }
 
 /** Stores a message for a Relay, on a client between BEGIN and COMMIT. */
-export const send: Send<ClientBase> = sendWith((client, text, values) => client.query(text, values));
+export const send: Send<ClientBase> = sendWith(
+  (client, text, values) => client.query(text, values), connectionInTransaction);

@@ -4,19 +4,22 @@ import type { ConsumeMessage } from 'amqplib';
 import type { PoolClient } from 'pg';
 import type { RelayOptions } from './hosting/types.js';
 import { UsageError, requireFunction } from './messages/errors.js';
+import { publishWith } from './outbox/broker.js';
 import type { Relay } from './outbox/relay.js';
 import { Runner } from './runner/runner.js';
 import type { Consumed, Delivery, RunnerOptions } from './runner/types.js';
 import {
   type HostOptions, refuseOptions, runRelay, runTogether, withRunner,
 } from './sources/hosting.js';
-import { Publisher } from './sources/rabbitmq_publisher.js';
+import { Publisher, type Routing } from './sources/rabbitmq_publisher.js';
 import { type Queue, Subscription, defaultMessage } from './sources/rabbitmq_subscription.js';
 import type { Handler, Message, Outgoing, Published } from './types.js';
 
 interface BrokerOptions<Tx> extends HostOptions<Tx> {
   /** Gets the outgoing messages. The default exchange routes them to the destination's queue. */
   exchange?: string | undefined;
+  /** False drops an outgoing message that no queue takes, instead of trying it again. Default: true. */
+  mandatory?: boolean | undefined;
 }
 
 export interface ConsumeOptions<Tx, M extends Outgoing = Outgoing>
@@ -48,10 +51,10 @@ function checkNames(url: string, exchange: string | undefined, queues: string[])
 }
 
 async function consumeUntil<Tx>(
-  signal: AbortSignal, runner: Runner<Tx, Buffer>, queue: Queue, exchange: string,
+  signal: AbortSignal, runner: Runner<Tx, Buffer>, queue: Queue, routing: Routing,
 ): Promise<void> {
-  const publisher = new Publisher(queue.url, exchange, runner);
-  runner.setDefaultPublisher((message) => publisher.publish(message));
+  const publisher = new Publisher(queue.url, routing, runner);
+  runner.setDefaultPublisher(publishWith(publisher));
   const subscription = new Subscription(runner, queue);
   signal.addEventListener('abort', () => void subscription.stop());
   try {
@@ -85,7 +88,7 @@ export async function consume<Tx>(
 export async function consumeAll<Tx = PoolClient>(
   url: string, handlers: Record<string, QueueHandler<Tx>>, options: ConsumeOptions<Tx, Published> = {},
 ): Promise<void> {
-  const { exchange = '', toMessage = defaultMessage, rereadMs, signal, ...ofRunner } = options;
+  const { exchange = '', mandatory = true, toMessage = defaultMessage, rereadMs, signal, ...ofRunner } = options;
   const queues = Object.entries(handlers);
   checkNames(url, exchange, Object.keys(handlers));
   if (queues.length === 0) throw new UsageError('there must be at least one queue');
@@ -102,18 +105,19 @@ export async function consumeAll<Tx = PoolClient>(
 
   await runTogether(queues.map(([name, handler]) => (stopping) =>
     withRunner(handler, options.consumer ?? name, options,
-      (runner) => consumeUntil(stopping, runner, { url, name, toMessage, rereadMs }, exchange))),
+      (runner) => consumeUntil(stopping, runner, { url, name, toMessage, rereadMs }, { exchange, mandatory }))),
   signal);
 }
 
 /** Publishes what send() has stored under the sender's name, until SIGTERM or SIGINT. */
 export async function relay<Tx = PoolClient>(
-  url: string, sender: string | Relay<Tx>, { exchange = '', ...options }: RabbitRelayOptions<Tx> = {},
+  url: string, sender: string | Relay<Tx>,
+  { exchange = '', mandatory = true, ...options }: RabbitRelayOptions<Tx> = {},
 ): Promise<void> {
   checkNames(url, exchange, []);
   await runRelay(sender, options, (owner) => {
-    const publisher = new Publisher(url, exchange, owner);
-    owner.setDefaultPublisher((message) => publisher.publish(message));
+    const publisher = new Publisher(url, { exchange, mandatory }, owner);
+    owner.setDefaultPublisher(publishWith(publisher));
     publisher.connectEarly();
     return publisher;
   });

@@ -1,6 +1,6 @@
 // Timers around asynchronous work.
 
-import { setTimeout as sleep } from 'node:timers/promises';
+import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises';
 
 /** Runs a job, which must not throw, at intervals until the work ends. */
 export async function repeating<T>(
@@ -19,18 +19,15 @@ export async function repeating<T>(
 }
 
 /** Stops waiting after that time. The work goes on. */
-export async function within<T>(milliseconds: number, what: string, work: Promise<T>): Promise<T> {
-  let timer;
-  const timeout = new Promise<never>((_, reject) => {
-    timer = setTimeout(() => {
+export function within<T>(milliseconds: number, what: string, work: Promise<T>): Promise<T> {
+  return new Promise((resolve, reject) => {
+    const timer = setTimeout(() => {
       reject(new Error(`${what} took more than ${String(milliseconds)} ms`));
     }, milliseconds);
+    const stopTimer = () => { clearTimeout(timer); };
+    work.then(stopTimer, stopTimer);
+    work.then(resolve, reject);
   });
-  try {
-    return await Promise.race([work, timeout]);
-  } finally {
-    clearTimeout(timer);
-  }
 }
 
 /** Whether the work ends in time, be it with an error. */
@@ -46,4 +43,30 @@ export async function pause(milliseconds: number, signal: AbortSignal): Promise<
 /** The wait after some failures in a row: 100 ms, 200 ms and so on, up to the longest. */
 export function backoff(failures: number, longestMs: number): number {
   return Math.min(50 * 2 ** failures, longestMs);
+}
+
+/** Wakes a loop. If it rings while the loop is busy, the next wait ends at once. */
+export class Alarm {
+  private hasRung = false;
+  private onRing: (() => void) | undefined;
+
+  ring(): void {
+    this.hasRung = true;
+    this.onRing?.();
+  }
+
+  async wait(milliseconds: number): Promise<void> {
+    let timer;
+    if (!this.hasRung) {
+      await new Promise<void>((resolve) => {
+        this.onRing = resolve;
+        timer = setTimeout(resolve, milliseconds);
+      });
+    }
+    clearTimeout(timer);
+    this.onRing = undefined;
+    // What ends in the same turn of the event loop then joins the same batch.
+    await nextTurn();
+    this.hasRung = false;
+  }
 }

@@ -77,7 +77,7 @@ export interface Published<B extends Buffer | null = Buffer> extends Outgoing<B>
   idempotencyKey: string;
 }
 
-/** What a broker says about a message besides its headers. Each member is null if it is absent. */
+/** What a broker says about a message besides its headers. A member is null if it is absent. */
 export interface Properties {
   routingKey: string | null;
   exchange: string | null;
@@ -93,11 +93,18 @@ export interface Properties {
   key: Buffer | null;
   /** All values of each header whose name repeats. */
   repeatedHeaders: Record<string, unknown[]> | null;
+  /** Only an outgoing message that was sent with one has this member. */
+  orderingKey?: string;
 }
 
 /** Properties as a source or a sender passes them. */
 export type GivenProperties = {
-  [Name in keyof Properties]?: (Name extends 'key' ? Body : Properties[Name]) | undefined;
+  [Name in Exclude<keyof Properties, 'orderingKey'>]?: (Name extends 'key' ? Body : Properties[Name]) | undefined;
+} & {
+  /** For sending: a sender's messages with the same one leave in order. */
+  orderingKey?: string | number | bigint | null | undefined;
+  /** For sending: the message waits for a process that has this effect, and never goes to a broker. */
+  isEffect?: boolean | null | undefined;
 };
 
 export interface SendOptions {

@@ -3,8 +3,10 @@
 
 const assert = require('node:assert/strict');
 const { drizzle } = require('drizzle-orm/node-postgres');
-const { Relay, UsageError } = require('idem-inbox');
+const { Relay, UsageError, install, installSql } = require('idem-inbox');
+const { send: sendOnClient } = require('idem-inbox/pg');
 const { CamelCasePlugin, Kysely, PostgresDialect } = require('kysely');
+const { Client } = require('pg');
 const { newPool, testPool } = require('./drivers');
 const { newPrisma } = require('./prisma');
 
@@ -25,6 +27,7 @@ const LIBRARIES = {
 const MISTAKES = [
   ['', 'x'], ['out', {}], ['out', 'x', { tenant: 'a header' }], ['out', 'x', { schema: 'nowhere' }],
   ['out', 'x', { properties: { content_type: 'a' } }], ['out', 'x', { properties: { type: 7 } }],
+  ['out', 'x', { properties: { orderingKey: 0.5 } }], ['out', 'x', { properties: { isEffect: 'yes' } }],
 ];
 
 for (const [name, open] of Object.entries(LIBRARIES)) {
@@ -48,4 +51,55 @@ for (const [name, open] of Object.entries(LIBRARIES)) {
 
 testPool('a relay without a publisher refuses to start', async ({ adapter, consumer }) => {
   await assert.rejects(new Relay(adapter, consumer).start(), /UsageError: .*publish or effects/);
+});
+
+/** Returns a client with a connection of its own. */
+async function connect({ t, database }, options) {
+  const client = new Client({ database, ...options });
+  await client.connect();
+  t.after(() => client.end());
+  return client;
+}
+
+async function sendAndCommit(client, sender, body, { before = '', ...options } = {}) {
+  await client.query(`BEGIN; ${before}`);
+  await sendOnClient(client, sender, 'out', body, options);
+  await client.query('COMMIT');
+}
+
+testPool('a connection that knows the inbox still needs a transaction', async (world) => {
+  const { consumer, value } = world;
+  const client = await connect(world, { user: 'app' });
+  const send = () => sendOnClient(client, consumer, 'out', 'x');
+  await sendAndCommit(client, consumer, 'x');
+  await assert.rejects(send(), /an open transaction/);
+  await client.query('BEGIN');
+  await Promise.all([client.query('COMMIT'), assert.rejects(send(), /an open transaction/)]);
+  await Promise.all([client.query('BEGIN'), send()]);
+  await client.query('COMMIT');
+  assert.equal(await value('SELECT unsent::int FROM idem_backlog WHERE consumer = $consumer'), 2);
+});
+
+testPool('a connection follows the inbox that a request would find', async (world) => {
+  const database = 'idem_node_requests';
+  await world.execute(`DROP DATABASE IF EXISTS ${database} (FORCE)`);
+  await world.execute(`CREATE DATABASE ${database}`);
+  const client = await connect(world, { database });
+  const bodiesIn = async (schema) => (await client.query(
+    `SELECT convert_from(body, 'UTF8') AS body FROM ${schema}.idem_outbox ORDER BY stored_at`))
+    .rows.map(({ body }) => body);
+  const installLater = installSql('north');
+
+  await install(client, 'dropped');
+  await sendAndCommit(client, 'web', 'first test');
+  await client.query('DROP SCHEMA dropped CASCADE');
+  await install(client, 'south');
+  await sendAndCommit(client, 'web', 'the only one');
+  await client.query(installLater);
+  for (const schema of ['north', 'south', 'north']) {
+    await sendAndCommit(client, 'web', 'on the path', { before: `SET LOCAL search_path = ${schema}` });
+    await sendAndCommit(client, 'web', 'named', { schema });
+  }
+  assert.deepEqual([await bodiesIn('north'), await bodiesIn('south')], [
+    ['on the path', 'named', 'on the path', 'named'], ['the only one', 'on the path', 'named']]);
 });

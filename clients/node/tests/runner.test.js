@@ -113,12 +113,12 @@ for (const [name, makeAdapter] of Object.entries(ADAPTERS)) {
   testPool(`${name}: the round trips of a healthy message`, async ({ database, runner }) => {
     const pool = newPool(database);
     let trips = 0;
-    // Each transaction is counted when it ends, so that the retry loop's can be left out.
+    // Each transaction is counted when it ends, so that the polls can be left out.
     pool.on('connect', ({ connection }) => {
       let [answers, isPolling] = [0, false];
       const parse = connection.parse.bind(connection);
       connection.parse = (query) => {
-        isPolling ||= /idem_(retry|unsent)_take/.test(query.text);
+        isPolling ||= /idem_(retry_take|unsent_lease)/.test(query.text);
         parse(query);
       };
       connection.on('readyForQuery', ({ status }) => {
@@ -253,7 +253,9 @@ testPool('an asynchronous findKey parks the message, and says why', async ({ run
 testPool('bad options are refused', async ({ database, runner }) => {
   for (const options of [{ slots: 0 }, { slots: 1.5 }, { slots: 10 }, { timeLimitMs: 0 },
     { timeLimitMs: Infinity }, { graceMs: -1 }, { logger: {} }, { fingerprint: 'md5' },
-    { findId: 'id' }, { effects: { email: {} } }, { effects: { email: { perform: nothing, leaseMs: 0 } } }]) {
+    { findId: 'id' }, { effects: { email: {} } }, { effects: { email: { perform: nothing, leaseMs: 0 } } },
+    { publishConcurrency: 0 }, { effects: { email: { perform: nothing, concurrency: 1.5 } } },
+    { effects: { email: { perform: nothing, perSecond: 0 } } }]) {
     assert.throws(() => runner(nothing, options), UsageError);
   }
   assert.throws(() => runner('reserve'), UsageError);

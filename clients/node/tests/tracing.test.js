@@ -6,6 +6,7 @@ const { SpanKind, SpanStatusCode, context, propagation, trace } = require('@open
 const {
   InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor,
 } = require('@opentelemetry/sdk-trace-node');
+const { Relay } = require('idem-inbox');
 const { nothing, testPool, until } = require('./drivers');
 
 const exporter = new InMemorySpanExporter();
@@ -58,4 +59,30 @@ testPool('a retry does not join the request that started the runner', async ({ r
     runner(nothing).receive({ id: 'a', headers: { traceparent: 'malformed' } }));
   const [span] = await spansOf(consumer, 1);
   assert.equal(span.parentSpanContext, undefined);
+});
+
+testPool('a relay continues the stored trace, and polls leave no spans', async (world) => {
+  const { t, adapter, consumer, execute, runner } = world;
+  const [polls, spans] = [new Map(), []];
+  const instrumented = {
+    ...adapter,
+    query(tx, text, values) {
+      const [name] = /idem_(unsent_lease|retry_take)\(/.exec(text) ?? [];
+      if (name) polls.set(name, polls.get(name) || tracer.startSpan(name).isRecording());
+      return adapter.query(tx, text, values);
+    },
+  };
+  for (const headers of [{ traceparent }, {}]) {
+    await execute("SELECT idem_enqueue($consumer, 'out', '', $1, 'key')", [headers]);
+  }
+  const relay = new Relay(instrumented, consumer, { logger: { warn: nothing, error: nothing },
+    publish() { spans.push(trace.getActiveSpan()); } });
+  t.after(() => relay.stop());
+  await Promise.all([relay.start(), runner(nothing, {}, instrumented).start()]);
+  await until(() => spans.length === 2 && polls.size === 2);
+
+  const [traced, untraced] = spans;
+  assert.deepEqual([traced.kind, traced.spanContext().traceId, traced.parentSpanContext.spanId, untraced],
+    [SpanKind.PRODUCER, TRACE, PARENT, undefined]);
+  assert.deepEqual([...polls.values()], [false, false]);
 });

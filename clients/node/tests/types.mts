@@ -47,4 +47,10 @@ await consume('amqp://', 'q', (_, { properties, key }) => properties.routingKey 
 // @ts-expect-error: the key belongs in the second argument
 await runner.handle({ id: 1, key: 'k' });
 await drizzle(pool).transaction((tx) => sendInDrizzle(tx, 'web', 'q', '', { properties: { key: 'k' } }));
+await consume('amqp://', 'q', (_, { send }) => send('pay', '', {}, { orderingKey: 7, isEffect: true }), {
+  mandatory: false,
+  publishConcurrency: 10,
+  effects: { pay: { perform: ({ properties }) => properties.orderingKey?.length, concurrency: 4, perSecond: 2 } },
+});
+runner.outboxMetrics().effects.pay?.failed satisfies number | undefined;
 await kysely.transaction().execute((tx) => sendInKysely(tx, 'web', 'q', null));

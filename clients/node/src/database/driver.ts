@@ -1,7 +1,7 @@
 // A runner's view of its adapter: it lends connections for transactions, and discards them.
 
 import type { Adapter } from '../types.js';
-import { type Work, transactOnLoan } from './lending.js';
+import { type Work, hasOwnQuery, transactOnLoan } from './lending.js';
 import type { Loan } from './loan.js';
 import { directOf } from './pg_connection.js';
 import type { FirstStatement, Parameter, TextRow } from './pg_first_query.js';
@@ -24,6 +24,12 @@ export class Driver<Tx> {
 
   query(tx: Tx, text: string, values: unknown[]): Promise<{ rows: readonly unknown[] }> {
     return this.adapter.query(tx, text, values);
+  }
+
+  /** For a frequent statement. Unlike query(), it does not notice that a lent transaction has ended. */
+  queryPrepared(tx: Tx, text: string, values: unknown[]): Promise<{ rows: readonly unknown[] }> {
+    const direct = hasOwnQuery(this.adapter) ? directOf(tx) : undefined;
+    return direct?.queryPrepared(text, values) ?? this.query(tx, text, values);
   }
 
   /** The transaction is undefined if it has not begun. Never rejects. */

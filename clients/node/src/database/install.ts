@@ -2,6 +2,7 @@
 
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { forgetInboxes } from './known_inboxes.js';
 
 function read(name: string): string {
   return readFileSync(join(__dirname, '..', name), 'utf8');
@@ -14,6 +15,7 @@ function read(name: string): string {
  * one would process its messages again; a new one goes into the current schema.
  */
 export function installSql(schema?: string): string {
+  forgetInboxes();
   const target = schema === undefined ? 'NULL'
     : `convert_from(decode('${Buffer.from(schema).toString('hex')}', 'hex'), 'UTF8')`;
   // In a replacement string, the script's dollar signs would be patterns.

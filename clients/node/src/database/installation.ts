@@ -23,11 +23,16 @@ const FORBIDDEN = `SELECT string_agg(DISTINCT proname || '()', ', ') AS value
   WHERE nspname = $1::text AND proname = ANY ($2::text[]::name[])
     AND NOT has_function_privilege(p.oid, 'EXECUTE')`;
 
+const MAY_LEASE = `SELECT count(*) = 5 AS value FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace
+  WHERE nspname = $1::text AND has_function_privilege(p.oid, 'EXECUTE') AND proname IN (
+    'idem_unsent_lease', 'idem_unsent_renew', 'idem_unsent_release', 'idem_unsent_report', 'idem_unsent_age')`;
+
 const FOR_CONSUMING = [
   'claim', 'claim_retry', 'finish', 'receive', 'retry_take', 'postpone', 'fail', 'dead', 'status'];
 const FOR_PUBLISHING = ['send', 'unsent_ready', 'unsent_take', 'unsent_fail', 'sent'];
 
-export interface Installation {
+/** A row of INBOXES. */
+export interface Found {
   schema: string;
   visible: boolean;
   /** Version 1.4 or later. */
@@ -39,7 +44,12 @@ export interface Installation {
   portable: boolean;
 }
 
-function updateCommand({ portable }: Installation): string {
+export interface Installation extends Found {
+  /** Version 1.6 or later, and this role may lease outgoing messages. */
+  leases: boolean;
+}
+
+function updateCommand({ portable }: Found): string {
   return portable ? 'install()' : 'ALTER EXTENSION idem_inbox UPDATE';
 }
 
@@ -49,17 +59,26 @@ export function requireKeys(inbox: Installation): void {
     `keys need an inbox of version 1.5 or later. Run ${updateCommand(inbox)}, and restart the runner.`);
 }
 
+export function requireLeases(inbox: Installation): void {
+  if (inbox.leases) return;
+  throw new UsageError("an effect's concurrency and perSecond need an inbox of version 1.6 or later. " +
+    `Run ${updateCommand(inbox)}, and restart the process.`);
+}
+
 /** Throws UsageError for what waiting cannot fix. */
 export async function findInbox<Tx>(db: Database<Tx>): Promise<Installation> {
   // A worker lacks the grants or the tables, so its own error would mislead.
   if ((await db.rows(HAS_CITUS)).length > 0 && (await db.rows(IS_CITUS_WORKER)).length > 0) {
     throw new UsageError('this server is a Citus worker. Connect to the coordinator.');
   }
-  return chooseInbox(await db.rows<Installation>(INBOXES), db.options.schema);
+  return db.commit(async (tx) => {
+    const found = chooseInbox((await db.query<Found>(tx, INBOXES)).rows, db.options.schema);
+    return { ...found, leases: await db.value(tx, MAY_LEASE, found.schema) === true };
+  });
 }
 
 /** Takes the rows of INBOXES. */
-export function chooseInbox<Row extends Installation>(all: Row[], schema: string | undefined): Row {
+export function chooseInbox<Row extends Found>(all: Row[], schema: string | undefined): Row {
   const candidates = schema === undefined ? all : all.filter((each) => each.schema === schema);
   const found = candidates.length === 1 ? candidates[0] : all.find(({ visible }) => visible);
   if (candidates.length === 0) {
@@ -78,9 +97,9 @@ export function chooseInbox<Row extends Installation>(all: Row[], schema: string
 
 /** Throws the error that a message would meet. */
 export async function checkInbox<Tx>(
-  db: Database<Tx>, { schema, portable }: Installation,
+  db: Database<Tx>, { schema, portable }: Installation, { publishes = db.options.publish != null } = {},
 ): Promise<void> {
-  const needed = [...FOR_CONSUMING, ...db.options.publish ? FOR_PUBLISHING : []];
+  const needed = [...FOR_CONSUMING, ...publishes ? FOR_PUBLISHING : []];
   const probe = [`probe:${randomUUID()}`, db.consumer];
   const rollBack = new Error('the check has passed');
   await db.commit(async (tx) => {

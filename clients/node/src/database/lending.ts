@@ -21,6 +21,17 @@ const offers = new AsyncLocalStorage<{ loan: Loan | undefined }>();
 const intercepted = new WeakSet<Pool>();
 /** By an adapter's transaction function, so that an adapter which replaces it is not bypassed. */
 const shortcuts = new WeakMap<object, unknown>();
+const ownQueries = new WeakSet<object>();
+
+/** Marks the query function of an adapter that has a PgConnection, which may then stand in for it. */
+export function ownQuery<Tx>(query: Adapter<Tx>['query']): Adapter<Tx>['query'] {
+  ownQueries.add(query);
+  return query;
+}
+
+export function hasOwnQuery<Tx>(adapter: Adapter<Tx>): boolean {
+  return ownQueries.has(Reflect.get(adapter, 'query'));
+}
 
 export function offeredLoan(): Loan | undefined {
   const loan = offers.getStore()?.loan;

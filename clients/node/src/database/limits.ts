@@ -49,6 +49,8 @@ export class Limits {
    * claim would cost as much as the claim.
    */
   session: Session = { role: 'none', guarded: true, limits: '' };
+  /** Whether any such transaction has run above READ COMMITTED. */
+  hasHighIsolation = false;
 
   constructor(readonly timeLimitMs: number, { isEmbedded }: { isEmbedded: boolean }) {
     const marginMs = Math.max(MIN_MARGIN_MS, timeLimitMs / 10);
@@ -63,13 +65,21 @@ export class Limits {
     this.statement = {
       text: `SELECT pg_backend_pid() AS pid, ${epochOf('now()')} AS started,
         current_setting('role') AS role, (${guards.join(' OR ')})::text AS guarded,
+        current_setting('transaction_isolation') AS isolation,
         ${limits.join(' || ')}::text AS limits`,
-      columns: ['pid', 'started', 'role', 'guarded', 'limits'],
+      columns: ['pid', 'started', 'role', 'guarded', 'isolation', 'limits'],
       isFrequent: false,
     };
   }
 
-  remember({ role, guarded, limits }: TextRow): void {
+  /** Sets the limits that were last found, at a fraction of the cost. */
+  get briefStatement(): FirstStatement {
+    const text = `SELECT pg_backend_pid() AS pid, ${epochOf('now()')} AS started${this.session.limits}`;
+    return { text, columns: ['pid', 'started'], isFrequent: true };
+  }
+
+  remember({ role, guarded, isolation, limits }: TextRow): void {
+    this.hasHighIsolation ||= isolation === 'repeatable read' || isolation === 'serializable';
     this.session = { role: String(role), guarded: String(guarded) === 'true', limits: limits ?? '' };
   }
 }

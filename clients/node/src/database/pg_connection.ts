@@ -15,7 +15,7 @@ export const DIRECT = Symbol('direct');
 
 const BEGINS_TRANSACTION = /^(BEGIN|START TRANSACTION)/;
 const ENDS_TRANSACTION = /^(COMMIT|ROLLBACK|PREPARE TRANSACTION)/;
-const NO_SUCH_STATEMENT = '26000';
+export const NO_SUCH_STATEMENT = '26000';
 const READY_AFTER_ERROR_MS = 1000;
 
 export class PgConnection {
@@ -98,7 +98,7 @@ export class PgConnection {
           return;
         }
         if (named && isCustom) named.exists = true;
-        this.canPrepare ??= Number(row.pid) === cancelKeyOf(this.client).processId;
+        if (row.pid != null) this.canPrepare ??= Number(row.pid) === cancelKeyOf(this.client).processId;
         resolve(row);
       };
       if (isCustom) {
@@ -109,6 +109,16 @@ export class PgConnection {
           .then(({ rows }) => { onAnswer(null, rows[0]); }, onAnswer);
       }
     });
+  }
+
+  /** For a frequent statement later in the transaction. */
+  async queryPrepared(text: string, values: unknown[]): Promise<{ rows: unknown[] }> {
+    try {
+      return await this.client.query({ text, values, ...this.canPrepare && { name: this.named(text).name } });
+    } catch (error) {
+      if (sqlstate(error) === NO_SUCH_STATEMENT) this.canPrepare = false;
+      throw error;
+    }
   }
 
   /** Waits briefly until the server is ready after an error. */

@@ -2,7 +2,7 @@
 // nor close a silent connection, and does not show the server's answers to a handler's queries.
 
 import { Socket } from 'node:net';
-import type { Connection, Pool, PoolClient } from 'pg';
+import type { ClientBase, Connection, Pool, PoolClient } from 'pg';
 
 /** The native client has no connection, and so tells nothing. */
 interface ClientInternals {
@@ -12,6 +12,7 @@ interface ClientInternals {
   processID?: number;
   secretKey?: number;
   _connecting?: boolean;
+  getTransactionStatus?: () => string | null;
 }
 
 interface Listener {
@@ -20,7 +21,7 @@ interface Listener {
   onReady: (answer: { status: string }) => void;
 }
 
-const inside = (client: PoolClient): ClientInternals => client;
+const inside = (client: ClientBase): ClientInternals => client;
 
 export function listenToServer(client: PoolClient, { onError, onCommand, onReady }: Listener): void {
   inside(client).connection
@@ -34,6 +35,14 @@ export function whenReady(client: PoolClient): Promise<unknown> {
 /** Undefined if the client does not tell. */
 export function isReady(client: PoolClient): boolean | undefined {
   return inside(client).readyForQuery;
+}
+
+/** Returns the client's connection if a query that is made now is certain to run in a transaction. */
+export function connectionInTransaction(client: ClientBase): Connection | undefined {
+  const internals = inside(client);
+  // A query that is under way could be the COMMIT.
+  const isIdle = internals.readyForQuery === true && !internals.pipeline;
+  return isIdle && internals.getTransactionStatus?.() === 'T' ? internals.connection : undefined;
 }
 
 export function isConnecting(client: PoolClient): boolean | undefined {

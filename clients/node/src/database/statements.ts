@@ -27,6 +27,7 @@ export function statements(schema: string | undefined, fingerprint: Fingerprint)
   })[fingerprint];
   const failure = `$3::text, ${PAYLOAD}`;
   const outgoing = 'o.id::text, o.destination, o.body, o.headers::text, o.message_id AS key';
+  const tries = '$2::text[]::uuid[], $3::text[]::int[]';
   const ofKeys = (name: string) => `unnest($1::text[]) WITH ORDINALITY m (id, n),
     ${s}${name}(m.id, $2::text) WITH ORDINALITY o`;
   // The columns of a Claimant.
@@ -82,6 +83,8 @@ export function statements(schema: string | undefined, fingerprint: Fingerprint)
     takeover: `SELECT ${s}idem_takeover(${key}, $3::interval) AS value`,
     extend: `SELECT ${s}idem_extend(${key}, $3::interval, $4::int)`,
     complete: `SELECT ${s}idem_complete(${key}, attempt => $3::int) AS value, ${claimant}`,
+    completeEffect: `SELECT ${s}idem_complete(${key}, attempt => $3::int),
+      ${s}idem_sent(ARRAY[$4::text::uuid])`,
     abandon: `SELECT ${s}idem_abandon(${key}, $3::int)`,
 
     unsent: `SELECT ${outgoing} FROM ${ofKeys('idem_unsent')} ORDER BY m.n, o.ordinality`,
@@ -94,6 +97,24 @@ export function statements(schema: string | undefined, fingerprint: Fingerprint)
     unsentFail: `SELECT ${s}idem_unsent_fail($1::text::uuid, $2::text, $3::bool)`,
     unsentNext: `SELECT ${outgoing} FROM ${s}idem_unsent_next($1::text, 100, $2::interval) o`,
     sent: `SELECT ${s}idem_sent($1::text[]::uuid[])`,
+
+    unsentOfClaim: `SELECT ${outgoing}, 1000 * date_part('epoch', clock_timestamp() - o.stored_at) AS "ageMs"
+      FROM ${s}idem_unsent_ready(${key}) o`,
+    // One take for each room: an effect's, or with NULL the broker's, which leaves out all effects.
+    unsentLease: `SELECT ${outgoing}, r.effect, o.try, o.failures, o.error AS "storedReason",
+        o.ordering_key IS NOT NULL AS "hasOrderingKey"
+      FROM json_to_recordset($2::text::json) r (effect text, "howMany" int, "maxBytes" int8),
+        ${s}idem_unsent_lease($1::text, r."howMany", $3::interval, $4::interval, r."maxBytes",
+          CASE WHEN r.effect IS NOT NULL THEN ARRAY[r.effect] END,
+          CASE WHEN r.effect IS NULL THEN $5::text[] END, r.effect IS NOT NULL) o
+      ORDER BY o.stored_at`,
+    unsentRenew: `SELECT unnest(${s}idem_unsent_renew($1::text, ${tries}, $4::interval))::text AS id`,
+    unsentRelease: `SELECT ${s}idem_unsent_release($1::text, ${tries})`,
+    // In the order of the ids, in which other calls lock the messages too.
+    unsentReport: `SELECT ${s}idem_unsent_report($1::text, id, try, reason, retry, after) AS value
+      FROM json_to_recordset($2::text::json) f (id uuid, try int, reason text, retry bool, after interval)
+      ORDER BY id`,
+    unsentAge: `SELECT date_part('epoch', ${s}idem_unsent_age($1::text)) AS value`,
   };
 }
 

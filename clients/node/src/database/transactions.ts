@@ -3,9 +3,11 @@
 
 import { RunnerStopped, isConnectionLost, isReadOnly, sqlstate } from '../messages/errors.js';
 import type { Adapter } from '../types.js';
+import { Conflicts } from './conflicts.js';
 import type { Driver } from './driver.js';
 import type { Work } from './lending.js';
 import { type Limits, epochOf } from './limits.js';
+import { NO_SUCH_STATEMENT } from './pg_connection.js';
 import type { FirstStatement, TextRow } from './pg_first_query.js';
 import { Semaphore } from './semaphore.js';
 import { AWAIT_STANDBY } from './standby.js';
@@ -21,6 +23,14 @@ const TERMINATE: FirstStatement = {
   isFrequent: false,
 };
 
+const READ_COMMITTED: FirstStatement = {
+  text: 'SET TRANSACTION ISOLATION LEVEL READ COMMITTED', columns: [], isFrequent: false,
+};
+const ALREADY_QUERIED = '25001';
+
+/** Begins a transaction, and sets the server's limits. */
+type Opening<Tx> = (transaction: Transaction<Tx>, tx: Tx) => Promise<unknown>;
+
 export class Transactions<Tx> implements Adapter<Tx> {
   private readonly connections: Semaphore;
   private readonly running = new Set<Transaction<Tx>>();
@@ -28,6 +38,8 @@ export class Transactions<Tx> implements Adapter<Tx> {
   private readonly staleErrors = new WeakSet<object>();
   /** Whether a COMMIT has gone unanswered, and the standby has confirmed nothing since. */
   private isStandbyInDoubt = false;
+  private mayPrepare = true;
+  private mayLowerIsolation = true;
   private isClosed = false;
 
   constructor(
@@ -38,9 +50,41 @@ export class Transactions<Tx> implements Adapter<Tx> {
   }
 
   /** For the runner's own statements. */
-  async transaction<T>(work: Work<Tx, T>): Promise<T> {
-    if (this.isStandbyInDoubt) await this.awaitStandby();
-    return this.runWithServerLimits(work);
+  transaction<T>(work: Work<Tx, T>): Promise<T> {
+    return this.runOwn(work, this.setServerLimits);
+  }
+
+  /** For those that it runs for every outgoing message. They are prepared, where that works. */
+  readonly frequent: Adapter<Tx> = {
+    transaction: async (work) => {
+      try {
+        if (this.mayPrepare) {
+          return await this.runOwn(work, (transaction, tx) => transaction.queryFirst(tx, this.limits.briefStatement));
+        }
+      } catch (error) {
+        if (sqlstate(error) !== NO_SUCH_STATEMENT) throw error;
+        this.mayPrepare = false; // the program runs DISCARD ALL, or the like
+      }
+      return this.transaction(work);
+    },
+    query: (tx, text, values) =>
+      this.mayPrepare ? this.driver.queryPrepared(tx, text, values) : this.query(tx, text, values),
+  };
+
+  /** At a higher level, relays would conflict with each other, and with the senders. */
+  async readCommitted<T>(work: Work<Tx, T>): Promise<T> {
+    try {
+      if (this.limits.hasHighIsolation && this.mayLowerIsolation) {
+        return await this.runOwn(work, async (transaction, tx) => {
+          await this.driver.queryFirst(tx, READ_COMMITTED);
+          await this.setServerLimits(transaction, tx);
+        });
+      }
+    } catch (error) {
+      if (sqlstate(error) !== ALREADY_QUERIED) throw error;
+      this.mayLowerIsolation = false; // the program's adapter runs a query first
+    }
+    return new Conflicts().repeat(() => this.transaction(work));
   }
 
   query(tx: Tx, text: string, values: unknown[]): Promise<{ rows: readonly unknown[] }> {
@@ -75,9 +119,9 @@ export class Transactions<Tx> implements Adapter<Tx> {
     return transaction.loan.hasConnection || this.driver.isEmbedded;
   }
 
-  async setServerLimits(transaction: Transaction<Tx>, tx: Tx): Promise<void> {
+  readonly setServerLimits: Opening<Tx> = async (transaction, tx) => {
     this.limits.remember(await transaction.queryFirst(tx, this.limits.statement));
-  }
+  };
 
   /** Whether the error came from a connection that was closed or read-only. Another may work. */
   wasStale(error: unknown): boolean {
@@ -90,12 +134,17 @@ export class Transactions<Tx> implements Adapter<Tx> {
     for (const transaction of this.running) transaction.abort(new RunnerStopped());
   }
 
-  private async runWithServerLimits<T>(work: Work<Tx, T>): Promise<T> {
+  private async runOwn<T>(work: Work<Tx, T>, open: Opening<Tx>): Promise<T> {
+    if (this.isStandbyInDoubt) await this.awaitStandby();
+    return this.runWithServerLimits(work, open);
+  }
+
+  private async runWithServerLimits<T>(work: Work<Tx, T>, open: Opening<Tx>): Promise<T> {
     const transaction = this.create();
     const progress = { isCommitting: false };
     try {
       return await this.run(transaction, async (tx) => {
-        await this.setServerLimits(transaction, tx);
+        await open(transaction, tx);
         const result = await work(tx);
         progress.isCommitting = true;
         return result;
@@ -112,7 +161,7 @@ export class Transactions<Tx> implements Adapter<Tx> {
    */
   private async awaitStandby(): Promise<void> {
     try {
-      await this.runWithServerLimits((tx) => this.query(tx, AWAIT_STANDBY, []));
+      await this.runWithServerLimits((tx) => this.query(tx, AWAIT_STANDBY, []), this.setServerLimits);
     } catch (error) {
       // A server that refuses this statement may still take the others.
       if (!sqlstate(error) || this.wasStale(error)) throw error;

@@ -4,11 +4,39 @@ import { createHash } from 'node:crypto';
 import { isDuration } from '../database/database.js';
 import type { Effect, RelayOptions } from '../hosting/types.js';
 import { UsageError, requireFunction } from '../messages/errors.js';
+import { Limit } from './limit.js';
 
 export const DEFAULT_LEASE_MS = 60_000;
+const DEFAULT_CONCURRENCY = 32;
+/** By default, RabbitMQ allows a connection 2047 channels. */
+const MAX_CONCURRENCY = 2000;
 
-export function effectsOf({ effects }: RelayOptions): Map<string, Effect> {
-  const checked = new Map<string, Effect>();
+export interface Definition {
+  effect: Effect;
+  limit: Limit | undefined;
+}
+
+const limits = new WeakMap<Effect, Limit>();
+
+export function checkConcurrency(name: string, value: number | undefined): void {
+  if (value == null || (Number.isInteger(value) && value >= 1 && value <= MAX_CONCURRENCY)) return;
+  throw new UsageError(`${name} must be an integer from 1 to ${String(MAX_CONCURRENCY)}`);
+}
+
+function limitOf(effect: Effect): Limit | undefined {
+  const { concurrency, perSecond } = effect;
+  if (concurrency == null && perSecond == null) return undefined;
+  checkConcurrency('concurrency', concurrency);
+  if (perSecond != null && !(Number.isFinite(perSecond) && perSecond > 0)) {
+    throw new UsageError('perSecond must be positive and finite');
+  }
+  const limit = limits.get(effect) ?? new Limit(concurrency ?? DEFAULT_CONCURRENCY, perSecond);
+  limits.set(effect, limit);
+  return limit;
+}
+
+export function effectsOf({ effects }: RelayOptions): Map<string, Definition> {
+  const checked = new Map<string, Definition>();
   for (const [name, given] of Object.entries(effects ?? {})) {
     const effect: Effect = typeof given === 'function' ? { perform: given } : given;
     const { perform, wasDone, leaseMs = DEFAULT_LEASE_MS } = Object(effect) as Effect;
@@ -17,7 +45,7 @@ export function effectsOf({ effects }: RelayOptions): Map<string, Effect> {
     if (!(Number.isFinite(leaseMs) && leaseMs > 0 && isDuration(leaseMs))) {
       throw new UsageError('leaseMs must be positive and finite');
     }
-    checked.set(name, effect);
+    checked.set(name, { effect, limit: limitOf(effect) });
   }
   return checked;
 }

@@ -21,9 +21,10 @@ export class EffectRecord<Tx> {
   /** When the current lease was asked for. It runs from then, however long its commit took. */
   private leasedAt = 0;
 
+  /** onCall() is told when one of the user's functions begins. */
   constructor(
     private readonly service: Service<Tx>, private readonly db: Database<Tx>, readonly id: string,
-    private readonly leaseMs: number,
+    private readonly leaseMs: number, private readonly onCall: () => void,
   ) {}
 
   /** Returns the outcome. */
@@ -70,32 +71,30 @@ export class EffectRecord<Tx> {
     const renew = () => this.renew().catch((error: unknown) => {
       log.write(LogEvent.LeaseNotRenewed, { id: this.id, error });
     });
+    this.onCall();
     return repeating(this.leaseMs / 3, renew, () => shutdown.track(async () => await job()));
   }
 
   async abandon(): Promise<void> {
-    const { db } = this;
-    await this.settle((tx) => db.query(tx, db.sql.abandon, this.id, db.consumer, this.attempt));
+    await this.settle(() => this.db.call(this.db.sql.abandon, this.id, this.attempt));
   }
 
-  /** Deletes the outgoing message in the same transaction, so that it cannot outlive the record. */
+  /** Deletes the outgoing message in the same statement, so that it cannot outlive the record. */
   async complete(outgoingId: string): Promise<void> {
     const { db, id } = this;
-    const deleteMessage = (tx: Tx) => db.query(tx, db.sql.sent, [outgoingId]);
-    const isRecorded = await this.settle(async (tx) => {
-      await db.query(tx, db.sql.complete, id, db.consumer, this.attempt);
-      await deleteMessage(tx);
-    });
-    if (isRecorded) return;
+    if (await this.settle(() => db.call(db.sql.completeEffect, id, this.attempt, outgoingId))) return;
     this.service.log.write(LogEvent.EffectOvertaken, { id });
-    await db.commit(deleteMessage);
+    await this.deleteMessage(outgoingId);
+  }
+
+  async deleteMessage(outgoingId: string): Promise<void> {
+    await this.db.rows(this.db.sql.sent, [outgoingId]);
   }
 
   /** Only this process knows the result, so it outwaits an outage. False if it was overtaken. */
-  private async settle(work: (tx: Tx) => Promise<unknown>): Promise<boolean> {
+  private async settle(job: () => Promise<unknown>): Promise<boolean> {
     try {
-      await this.service.throughOutages(
-        () => this.db.commit(work), { isFinal: isOvertaken, usesGrace: true });
+      await this.service.throughOutages(job, { isFinal: isOvertaken, usesGrace: true });
       return true;
     } catch (error) {
       if (!isOvertaken(error)) throw error;

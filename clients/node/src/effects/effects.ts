@@ -1,5 +1,4 @@
-// Performs effects under two-phase records. To the outbox this is a publisher: it returns once the
-// effect has happened, now or earlier, and throws otherwise.
+// Performs effects under two-phase records, and never repeats one whose outcome is unknown.
 //
 // An error that leaves the outcome unknown is only quoted. As a cause, its class could park the
 // message.
@@ -9,20 +8,42 @@ import type { Service } from '../hosting/service.js';
 import type { Effect } from '../hosting/types.js';
 import { reasonOf } from '../messages/error_text.js';
 import { InvalidMessage, RetryLater } from '../messages/errors.js';
-import { LogEvent } from '../messages/events.js';
-import { settlesWithin } from '../timers.js';
 import type { Published } from '../types.js';
 import { DEFAULT_LEASE_MS } from './definitions.js';
 import { EffectRecord } from './effect_record.js';
 
-export class EffectInProgress extends Error {
+const UNKNOWN = '\nThe outcome of ';
+
+/** The outcome is unknown. */
+export class EffectThrew extends Error {
+  /** The same in every language. Its first line, and so its cause, is the provider's answer. */
+  readonly storedForm: string;
+
+  constructor(id: string, answer: unknown) {
+    super(`'${id}' may or may not have happened: ${reasonOf(answer)}`);
+    this.storedForm = `${reasonOf(answer)}${UNKNOWN}${id} is unknown until the provider or an operator settles it.`;
+  }
+
+  static isStoredForm(text: string): boolean {
+    return text.includes(UNKNOWN);
+  }
+}
+
+/** This try has not called the effect, because of an earlier attempt. */
+export class EffectUnsettled extends Error {
+  override name = 'EffectUnsettled';
+}
+
+export class EffectInProgress extends EffectUnsettled {
+  override name = 'EffectInProgress';
+
   constructor(id: string) {
-    super(`an earlier attempt at '${id}' is running, or its lease has not ended`);
+    super(`an earlier attempt at ${id} is running, or its lease has not ended`);
   }
 }
 
 function unknownOutcome(id: string, why: string): Error {
-  return new Error(`the outcome of '${id}' is unknown, so an operator must settle it: ${why}`);
+  return new EffectUnsettled(`the outcome of ${id} is unknown, so an operator must settle it: ${why}`);
 }
 
 /** Whether the effect says that it did not happen. As another error's cause, that proves nothing. */
@@ -36,21 +57,19 @@ export class Effects<Tx> {
 
   constructor(private readonly service: Service<Tx>, private readonly db: Database<Tx>) {}
 
-  /** An attempt that outlasts the publish timeout goes on, and records its own result. */
-  async perform(effect: Effect, message: Published): Promise<void> {
+  /** Resolves once the effect has happened, now or earlier, and the message is deleted. */
+  async perform(effect: Effect, message: Published, onCall: () => void): Promise<void> {
     const { service, db } = this;
     const id = `effect:${message.idempotencyKey}`;
     this.requireTime();
     if (this.running.has(id)) throw new EffectInProgress(id);
     this.running.add(id);
-    const record = new EffectRecord(service, db, id, effect.leaseMs ?? DEFAULT_LEASE_MS);
-    const attempt = service.shutdown.track(() => this.attempt(effect, message, record))
-      .finally(() => this.running.delete(id));
-    if (await settlesWithin(db.publishTimeoutMs, attempt)) return attempt;
-
-    service.health.countAbandoned(attempt.catch((error: unknown) => this.failLate(message, id, error)));
-    throw new Error(
-      `the effect '${message.destination}' is still running after ${String(db.publishTimeoutMs)} ms`);
+    const record = new EffectRecord(service, db, id, effect.leaseMs ?? DEFAULT_LEASE_MS, onCall);
+    try {
+      await service.shutdown.track(() => this.attempt(effect, message, record));
+    } finally {
+      this.running.delete(id);
+    }
   }
 
   /** An effect that the shutdown cuts off has an unknown outcome, so none begins shortly before. */
@@ -61,9 +80,8 @@ export class Effects<Tx> {
   }
 
   private async attempt(effect: Effect, message: Published, record: EffectRecord<Tx>): Promise<void> {
-    const outgoingId = message.id;
     const outcome = await record.begin();
-    if (outcome === 'duplicate') return;
+    if (outcome === 'duplicate') return record.deleteMessage(message.id);
     if (outcome === 'claimed') {
       await this.act(effect, message, record);
     } else if (outcome !== 'needs_reconciliation') {
@@ -72,7 +90,7 @@ export class Effects<Tx> {
       await record.renew(); // the answer is stale if another process has taken over meanwhile
       await this.act(effect, message, record);
     }
-    await record.complete(outgoingId);
+    await record.complete(message.id);
   }
 
   private async act(effect: Effect, message: Published, record: EffectRecord<Tx>): Promise<void> {
@@ -81,10 +99,8 @@ export class Effects<Tx> {
       this.requireTime();
       await record.whileLeased(() => effect.perform(message));
     } catch (error) {
-      if (!isDenial(error)) {
-        // The lease runs on, because the other system may still be working.
-        throw new Error(`'${record.id}' may or may not have happened: ${reasonOf(error)}`);
-      }
+      // The lease runs on, because the other system may still be working.
+      if (!isDenial(error)) throw new EffectThrew(record.id, error);
       await record.abandon();
       throw error;
     }
@@ -103,11 +119,5 @@ export class Effects<Tx> {
     }
     await record.renew(0); // an operator sees the record only once its lease has ended
     throw unknownOutcome(record.id, why);
-  }
-
-  private async failLate(message: Published, id: string, error: unknown): Promise<void> {
-    const isInvalid = error instanceof InvalidMessage;
-    this.service.log.write(isInvalid ? LogEvent.OutgoingParked : LogEvent.OutgoingLeft, { id, error });
-    await this.db.rows(this.db.sql.unsentFail, message.id, reasonOf(error), !isInvalid);
   }
 }

@@ -3,19 +3,21 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Database, isDuration } from '../database/database.js';
 import { Driver } from '../database/driver.js';
-import { type Installation, findInbox } from '../database/installation.js';
+import { type Installation, findInbox, requireLeases } from '../database/installation.js';
 import { Limits } from '../database/limits.js';
 import { Transactions } from '../database/transactions.js';
-import { effectsOf } from '../effects/definitions.js';
+import { type Definition, checkConcurrency, effectsOf } from '../effects/definitions.js';
 import { CountingLogger } from '../messages/counting_logger.js';
 import { RunnerStopped, UsageError, requireFunction } from '../messages/errors.js';
 import { LogEvent, RunnerLog } from '../messages/events.js';
 import { outsideTrace } from '../messages/tracing.js';
+import { type Broker, brokerOf } from '../outbox/broker.js';
+import { Tally } from '../outbox/tally.js';
 import { backoff } from '../timers.js';
 import type { Adapter, Options, Published } from '../types.js';
 import { Health } from './health.js';
 import { Shutdown } from './shutdown.js';
-import type { Effect, RelayOptions } from './types.js';
+import type { OutboxMetrics, RelayOptions } from './types.js';
 
 const LONGEST_PAUSE_MS = 2000;
 
@@ -30,10 +32,11 @@ interface Persistence {
 
 export class Service<Tx> {
   readonly options: CommonOptions;
-  readonly effects: Map<string, Effect>;
+  readonly effects: Map<string, Definition>;
   readonly publishTimeoutMs: number;
   readonly log: RunnerLog;
   readonly health: Health;
+  readonly tally: Tally;
   readonly transactions: Transactions<Tx>;
   readonly shutdown = new Shutdown();
   private readonly graceMs: number;
@@ -48,6 +51,7 @@ export class Service<Tx> {
     if (!(timeLimitMs > 0 && isDuration(timeLimitMs) && isDuration(graceMs))) {
       throw new UsageError('timeLimitMs must be positive, graceMs not negative, and both finite');
     }
+    checkConcurrency('publishConcurrency', givenOptions.publishConcurrency);
     const checked = new Database(adapter, consumer, givenOptions);
     this.logger = new CountingLogger(checked.logger);
     this.options = { ...givenOptions, logger: this.logger };
@@ -56,6 +60,7 @@ export class Service<Tx> {
     this.graceMs = graceMs;
     this.log = new RunnerLog(consumer, this.logger);
     this.health = new Health(slots, this.log);
+    this.tally = new Tally([...this.effects.keys()], this.publishTimeoutMs);
     const driver = new Driver(adapter);
     this.transactions = new Transactions(driver, new Limits(timeLimitMs, driver), connections,
       (error) => { this.log.write(LogEvent.ConnectionDiscarded, { error }); });
@@ -63,6 +68,15 @@ export class Service<Tx> {
 
   get canPublish(): boolean {
     return this.options.publish != null || this.effects.size > 0;
+  }
+
+  /** The publisher, if it is a packaged one. */
+  get broker(): Broker | undefined {
+    return brokerOf(this.options.publish);
+  }
+
+  outboxMetrics(): OutboxMetrics {
+    return this.tally.metrics(this.broker?.dropped ?? 0);
   }
 
   setDefaultPublisher(publish: (message: Published) => unknown): void {
@@ -77,8 +91,11 @@ export class Service<Tx> {
     return installation;
   }
 
-  waitForInbox(): Promise<Installation> {
-    return this.throughOutages(() => this.findInbox(), { isFinal: (error) => error instanceof UsageError });
+  async waitForInbox(): Promise<Installation> {
+    const installation = await this.throughOutages(
+      () => this.findInbox(), { isFinal: (error) => error instanceof UsageError });
+    if ([...this.effects.values()].some(({ limit }) => limit)) requireLeases(installation);
+    return installation;
   }
 
   /** Repeats a job until the database lets it succeed, or the runner stops. */

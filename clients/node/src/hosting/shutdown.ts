@@ -12,7 +12,7 @@ export class Shutdown {
   private readonly controller = new AbortController();
   /** Aborted once the shutdown has begun. */
   readonly signal: AbortSignal = this.controller.signal;
-  /** The tries that are running. */
+  /** What is cut off at the end of the grace period: the running tries, and the dispatcher. */
   readonly tries = new Set<{ cutOff(reason: Error): void }>();
   isPastGrace = false;
   /** What rejects each job that is running. */

@@ -1,5 +1,7 @@
 // Continues a message's trace, if the application uses OpenTelemetry.
 
+import type { Outgoing } from '../types.js';
+import { asError } from './errors.js';
 import { decodeHeaders } from './headers.js';
 
 type Context = object;
@@ -16,13 +18,14 @@ interface Span {
 /** The part of @opentelemetry/api that is used here. */
 interface Api {
   ROOT_CONTEXT: Context;
-  SpanKind: { CONSUMER: number };
+  SpanKind: { CONSUMER: number; PRODUCER: number };
   SpanStatusCode: { ERROR: number };
   context: { active(): Context; with<T>(context: Context, job: () => T): T };
   propagation: { extract(context: Context, carrier: Carrier): Context };
   trace: {
     getSpan(context: Context): Span | undefined;
     setSpan(context: Context, span: Span): Context;
+    setSpanContext(context: Context, spanContext: object): Context;
     getTracer(name: string): { startSpan(name: string, options: object, parent: Context): Span };
   };
 }
@@ -37,6 +40,7 @@ function loadApi(): Api | undefined {
 }
 
 const api = loadApi();
+const UNSAMPLED = { traceId: '1'.padStart(32, '0'), spanId: '1'.padStart(16, '0'), traceFlags: 0 };
 
 function traceHeadersOf(headers: Record<string, unknown>): Carrier {
   const carrier: Carrier = {};
@@ -48,12 +52,16 @@ function traceHeadersOf(headers: Record<string, unknown>): Carrier {
 }
 
 /** A current span of the message's trace, such as one of observe, stays the parent. */
-function parentOf({ context, propagation, trace }: Api, headers: string | null): Context {
+function parentOf({ context, propagation, trace }: Api, headers: Carrier): Context {
   const current = context.active();
-  if (!headers?.includes('traceparent')) return current;
-  const remote = propagation.extract(current, traceHeadersOf(decodeHeaders(headers)));
+  const remote = propagation.extract(current, headers);
   const traceOf = (each: Context) => trace.getSpan(each)?.spanContext().traceId;
   return traceOf(current) === traceOf(remote) ? current : remote;
+}
+
+function recordError({ SpanStatusCode }: Api, span: Span, error: Error): void {
+  span.recordException(error);
+  span.setStatus({ code: SpanStatusCode.ERROR, message: error.message });
 }
 
 /** Runs one try in a consumer span. The headers are JSON. */
@@ -61,7 +69,8 @@ export function inSpan<T extends { outcome: string; error?: Error }>(
   consumer: string, id: string, headers: string | null, job: () => Promise<T>,
 ): Promise<T> {
   if (!api) return job();
-  const parent = parentOf(api, headers);
+  const parent = headers?.includes('traceparent')
+    ? parentOf(api, traceHeadersOf(decodeHeaders(headers))) : api.context.active();
   const span = api.trace.getTracer('idem-inbox').startSpan(`process ${consumer}`, {
     kind: api.SpanKind.CONSUMER,
     attributes: { 'messaging.consumer.group.name': consumer, 'messaging.message.id': id },
@@ -70,15 +79,39 @@ export function inSpan<T extends { outcome: string; error?: Error }>(
     try {
       const tried = await job();
       span.setAttribute('idem_inbox.outcome', tried.outcome);
-      if (tried.error) {
-        span.recordException(tried.error);
-        span.setStatus({ code: api.SpanStatusCode.ERROR, message: tried.error.message });
-      }
+      if (tried.error) recordError(api, span, tried.error);
       return tried;
     } finally {
       span.end();
     }
   });
+}
+
+/** Encloses a publish or an effect, so that the libraries that it uses continue the message's trace. */
+export function inProducerSpan<M extends Outgoing>(
+  sender: string, message: M, job: (message: M) => Promise<void>,
+): Promise<void> {
+  if (!api || message.headers.traceparent === undefined) return job(message);
+  const parent = parentOf(api, traceHeadersOf(message.headers));
+  const span = api.trace.getTracer('idem-inbox').startSpan(`send ${sender}`, {
+    kind: api.SpanKind.PRODUCER,
+    attributes: { 'messaging.destination.name': message.destination, 'messaging.message.id': message.id },
+  }, parent);
+  return api.context.with(api.trace.setSpan(parent, span), async () => {
+    try {
+      await job(message);
+    } catch (error) {
+      recordError(api, span, asError(error));
+      throw error;
+    } finally {
+      span.end();
+    }
+  });
+}
+
+/** Encloses a poll. The usual samplers follow the parent, so its statements leave no spans. */
+export function unsampled<T>(job: () => T): T {
+  return api ? api.context.with(api.trace.setSpanContext(api.ROOT_CONTEXT, UNSAMPLED), job) : job();
 }
 
 /** For a loop, which must not stay in the trace of the request that happened to start it. */

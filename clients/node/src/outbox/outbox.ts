@@ -1,71 +1,129 @@
-// A runner's outgoing messages: published after each commit, and swept if that fails.
+// A runner's outgoing messages. A handler's slot delivers the unkeyed ones after the commit, and
+// leaves to the dispatcher whatever it would only wait for.
 
 import { Database } from '../database/database.js';
-import { EffectInProgress, Effects } from '../effects/effects.js';
+import type { Installation } from '../database/installation.js';
+import type { Definition } from '../effects/definitions.js';
+import { EffectInProgress, EffectUnsettled } from '../effects/effects.js';
 import type { Service } from '../hosting/service.js';
+import { RunnerStopped, asError } from '../messages/errors.js';
 import { LogEvent } from '../messages/events.js';
 import { nameOf } from '../messages/values.js';
-import { pause } from '../timers.js';
-import type { Message, Published, Result } from '../types.js';
-import { resend } from './publish.js';
-import { BATCH_SIZE, keepRelaying } from './relay_loop.js';
-import { sweep, takeUnsent } from './sweep.js';
+import { repeating } from '../timers.js';
+import type { Message, Result } from '../types.js';
+import { Destinations } from './destinations.js';
+import { Dispatcher } from './dispatcher.js';
+import { failureOf, logFailure } from './failures.js';
+import { HandlerBatch, LEFT_TO_HANDLER_MS } from './handler_batch.js';
+import { type Unsent, isMarkedAsEffect } from './outgoing.js';
 
-const SWEEP_EVERY_MS = 5000;
+const POLL_MS = 1000;
+/** A crash repeats no more than was published in that time. */
+const SAVE_EVERY_MS = 1000;
 
 export class Outbox<Tx> {
-  /** Its publisher also performs the effects. */
-  readonly db: Database<Tx>;
-  private readonly effects: Effects<Tx>;
+  readonly dispatcher: Dispatcher<Tx>;
+  private readonly db: Database<Tx>;
+  private readonly destinations: Destinations<Tx>;
+  private readonly hasLeases: boolean;
 
-  constructor(private readonly service: Service<Tx>) {
-    this.db = new Database(service.transactions, service.consumer,
-      { ...service.options, publish: (message) => this.dispatch(message) });
-    this.effects = new Effects(service, this.db);
+  constructor(private readonly service: Service<Tx>, { leases }: Installation) {
+    this.hasLeases = leases;
+    this.db = new Database(service.transactions.frequent, service.consumer, service.options);
+    this.destinations = new Destinations(service);
+    this.dispatcher = new Dispatcher(service, this.destinations,
+      { isRelay: false, hasLeases: leases, olderThanMs: LEFT_TO_HANDLER_MS, pollMs: POLL_MS });
   }
 
-  /** Publishes what the message's handler has sent. A failure is added to the result. */
+  /** Delivers what the message's handler has sent. A failure is added to the result. */
   async publish(message: Message, result: Result): Promise<Result> {
-    const { db, service } = this;
-    if (!service.canPublish) return result;
-    const [failure] = (await resend(db, [message], [], db.publishTimeoutMs)).values();
-    // It is normal for a duplicate to find the first copy's effect still running.
-    if (!failure || failure.error instanceof EffectInProgress) return result;
-    const { parked, error } = failure;
-    const event = parked ? LogEvent.OutgoingParked : LogEvent.OutgoingLeft;
-    service.log.write(event, { id: nameOf(message), error });
-    return Object.assign(result, { error });
-  }
-
-  /** One slow provider must not hold up the other messages, so effects are swept concurrently. */
-  keepSweeping(): Promise<void> {
-    const { db, service } = this;
-    if (service.effects.size === 0) return this.keepSweepingSerially();
-    const take = () => takeUnsent(db, BATCH_SIZE, '1 min').catch((error: unknown) => {
-      service.log.write(LogEvent.SweepFailed, { error });
-      return [];
+    if (!this.service.canPublish) return result;
+    const id = nameOf(message);
+    const error = await this.deliverSent(id).catch((thrown: unknown) => {
+      this.service.log.write(LogEvent.OutgoingLeft, { id, error: thrown });
+      return asError(thrown);
     });
-    return keepRelaying(service, db, SWEEP_EVERY_MS, take);
+    // It is normal for a duplicate to find the first copy's effect still running.
+    return !error || error instanceof EffectInProgress ? result : Object.assign(result, { error });
   }
 
-  private async keepSweepingSerially(): Promise<void> {
-    const { log, shutdown: { signal } } = this.service;
-    while (!signal.aborted) {
-      try {
-        // A source may provide the publisher after the start.
-        if (this.service.canPublish) await sweep(this.db, undefined, signal);
-      } catch (error) {
-        log.write(LogEvent.SweepFailed, { error });
-      }
-      await pause(SWEEP_EVERY_MS, signal);
+  /** Returns the error of the message that has failed, if any. */
+  private async deliverSent(id: string): Promise<Error | undefined> {
+    const batch = await HandlerBatch.read(this.db, id, this.hasLeases);
+    // If saving fails, the last call repeats it.
+    const error = await repeating(SAVE_EVERY_MS, () => batch.save().catch(() => undefined),
+      () => this.deliverInOrder(batch));
+    await batch.deleteConfirmed();
+    // The slot that is performing that effect will go on with the rest.
+    if (!(error instanceof EffectInProgress) && await batch.handOver()) this.dispatcher.wake();
+    return error;
+  }
+
+  private async deliverInOrder(batch: HandlerBatch<Tx>): Promise<Error | undefined> {
+    const { effects, publishTimeoutMs } = this.service;
+    const deadline = performance.now() + publishTimeoutMs;
+    for (let row = batch.next; row && !this.isForDispatcher(row); row = batch.next) {
+      const effect = effects.get(row.destination);
+      const error = await (effect ? this.perform(batch, row, effect) : this.publishOne(batch, row));
+      if (error || performance.now() > deadline) return error;
     }
+    return undefined;
   }
 
-  private dispatch(message: Published): unknown {
-    const { effects, options: { publish } } = this.service;
-    const effect = effects.get(message.destination);
-    if (effect) return this.effects.perform(effect, message);
-    if (publish) return publish(message);
-    throw new Error(`the destination '${message.destination}' is no effect, and there is no publisher`);
+  /** Whether it would only occupy the slot. On an older inbox, it would have to wait for a minute. */
+  private isForDispatcher(row: Unsent): boolean {
+    const { broker, effects, tally } = this.service;
+    if (!this.hasLeases) return false;
+    if (tally.isFailing(row.destination)) return true;
+    const effect = effects.get(row.destination);
+    return effect ? effect.limit !== undefined : isMarkedAsEffect(row) || broker?.isAway === true;
+  }
+
+  private async publishOne(batch: HandlerBatch<Tx>, row: Unsent): Promise<Error | undefined> {
+    const startedAt = performance.now();
+    try {
+      await this.destinations.publish(row);
+    } catch (thrown) {
+      const error = asError(thrown);
+      if (error instanceof RunnerStopped || (this.hasLeases && this.service.broker?.isAway)) return error;
+      batch.remove(row);
+      await this.report(batch, row, error, startedAt);
+      return error;
+    }
+    this.service.tally.succeeded(row.destination);
+    batch.confirm(row);
+    return undefined;
+  }
+
+  /** An effect that outlasts the publish timeout goes on, and records its own result. */
+  private async perform(batch: HandlerBatch<Tx>, row: Unsent, effect: Definition): Promise<Error | undefined> {
+    const attempt = this.service.shutdown.track(() => this.attempt(batch, row, effect));
+    const error = await this.destinations.awaitEffect(row, attempt) ?? await attempt;
+    batch.remove(row);
+    return error;
+  }
+
+  private async attempt(batch: HandlerBatch<Tx>, row: Unsent, effect: Definition): Promise<Error | undefined> {
+    const startedAt = performance.now();
+    try {
+      await this.destinations.perform(row, effect);
+    } catch (thrown) {
+      const error = asError(thrown);
+      // The stored error may be the provider's answer.
+      if (error instanceof EffectUnsettled) logFailure(this.service.log, row, error);
+      else await this.report(batch, row, error, startedAt);
+      return error;
+    }
+    this.service.tally.succeeded(row.destination);
+    return undefined;
+  }
+
+  private async report(batch: HandlerBatch<Tx>, row: Unsent, failed: Error, startedAt: number): Promise<void> {
+    const { log, tally } = this.service;
+    tally.failed(row.destination, performance.now() - startedAt);
+    logFailure(log, row, failed);
+    await batch.report(row, failureOf(failed)).catch((error: unknown) => {
+      log.write(LogEvent.OutgoingLeft, { id: row.key, error });
+    });
   }
 }

@@ -1,9 +1,15 @@
 // Converts an outgoing message to its stored form and back.
 
+import { randomUUID } from 'node:crypto';
+import { UsageError } from '../messages/errors.js';
 import { decodeOutgoing, encodeOutgoing } from '../messages/headers.js';
 import { hiddenMembers } from '../messages/hidden_members.js';
 import { checkOutgoing, propertiesFromNote, propertiesToNote } from '../messages/properties.js';
-import type { Outgoing, Published, SendOptions } from '../types.js';
+import { isValidName, textOfId } from '../messages/values.js';
+import type { GivenProperties, Outgoing, Published, SendOptions } from '../types.js';
+
+export const KEY_NEEDS_UPDATE = 'an ordering key needs an inbox of version 1.6 or later. ' +
+  'Run ALTER EXTENSION idem_inbox UPDATE, or install() for the portable edition.';
 
 export interface Unsent {
   id: string;
@@ -15,22 +21,44 @@ export interface Unsent {
   stream?: string | null;
 }
 
+/** The members that only an outgoing message's note has. The second marks it as an effect. */
+interface SendNote {
+  ordering_key?: unknown;
+  idempotency_key?: unknown;
+}
+
 const addMembers = hiddenMembers<Omit<Published, keyof Outgoing>>('properties', 'idempotencyKey');
 
-/** Returns the JSON for idem_send(). */
+function checkedKey(orderingKey: GivenProperties['orderingKey']): string | undefined {
+  const key = textOfId(orderingKey);
+  if (isValidName(key)) return key;
+  throw new UsageError(
+    'the property orderingKey must be an integer, or text of 1 to 1024 bytes without NUL. Pass null for no order.');
+}
+
+/** Returns the JSON for idem_send(). With an idempotency key, the message is marked as an effect. */
 export function headersToStore(
   destination: string, { headers, properties }: SendOptions, idempotencyKey?: string,
 ): string | null {
-  if (properties) checkOutgoing(properties, destination);
-  const note = propertiesToNote(properties);
-  return encodeOutgoing(headers, idempotencyKey ? { ...note, idempotency_key: idempotencyKey } : note);
+  const { orderingKey, isEffect, ...others } = properties ?? {};
+  checkOutgoing(others, destination);
+  if (typeof (isEffect ?? false) !== 'boolean') throw new UsageError('the property isEffect has the wrong type');
+  const note: SendNote = { ...propertiesToNote(properties) };
+  if (orderingKey != null) note.ordering_key = checkedKey(orderingKey);
+  if (idempotencyKey ?? isEffect) note.idempotency_key = idempotencyKey ?? randomUUID();
+  return encodeOutgoing(headers, Object.keys(note).length > 0 ? note : undefined);
 }
 
 export function outgoingOf({ id, destination, body, headers: json }: Unsent): Published {
   const { headers, note } = decodeOutgoing(json);
-  const key: unknown = Reflect.get(Object(note), 'idempotency_key');
-  return addMembers({ id, destination, body: body && Buffer.from(body), headers } as Outgoing, {
-    properties: propertiesFromNote(note),
-    idempotencyKey: typeof key === 'string' && key !== '' ? key : id,
-  });
+  const { ordering_key: orderingKey, idempotency_key: mark } = Object(note) as SendNote;
+  const properties = propertiesFromNote(note);
+  if (typeof orderingKey === 'string') properties.orderingKey = orderingKey;
+  return addMembers({ id, destination, body: body && Buffer.from(body), headers } as Outgoing,
+    { properties, idempotencyKey: isValidName(mark) ? mark as string : id });
+}
+
+export function isMarkedAsEffect({ headers }: Unsent): boolean {
+  if (!headers?.includes('idempotency_key')) return false;
+  return typeof (Object(decodeOutgoing(headers).note) as SendNote).idempotency_key === 'string';
 }

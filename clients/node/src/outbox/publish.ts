@@ -1,4 +1,4 @@
-// Publishes the messages that handlers have stored.
+// Publishes the messages that an Inbox's handlers have stored.
 
 import type { Database } from '../database/database.js';
 import { reasonOf } from '../messages/error_text.js';
@@ -26,14 +26,19 @@ export const failedRecently = new Set<string>();
  * A boolean that is there before any I/O could happen is that of a socket's write(), not a
  * confirmation. Some libraries do resolve to a boolean once the broker has answered.
  */
-async function confirmation(returned: unknown): Promise<void> {
+export async function confirmation(returned: unknown): Promise<void> {
   const pending = new Promise((resolve) => { process.nextTick(resolve); }); // after all microtasks
   if (typeof await Promise.race([returned, pending]) === 'boolean') throw new UsageError(UNCONFIRMED);
   await returned;
 }
 
+/** Whether the publisher says that trying again cannot help. */
+export function isInvalid(error: Error): boolean {
+  return causes(error).some((each) => each instanceof InvalidMessage);
+}
+
 /** The messages of one line must leave in order. */
-function lineOf({ key, stream }: Unsent): string {
+export function lineOf({ key, stream }: Unsent): string {
   return stream == null ? `claim ${key}` : `stream ${stream}`;
 }
 
@@ -68,14 +73,6 @@ export class Round<Tx> {
     }
   }
 
-  /** Publishes all lines at once, and waits for each even if another throws. */
-  async publishConcurrently(rows: Unsent[]): Promise<void> {
-    const lines = [...new Set(rows.map(lineOf))];
-    const running = lines.map((line) => this.publish(rows.filter((row) => lineOf(row) === line)));
-    await Promise.allSettled(running);
-    await Promise.all(running);
-  }
-
   async deleteConfirmed(): Promise<void> {
     const ids = [...this.confirmed];
     if (ids.length > 0) await this.db.rows(this.db.sql.sent, ids);
@@ -91,12 +88,12 @@ export class Round<Tx> {
   /** Returns whether the message is now parked. */
   private async record({ id, key }: Unsent, error: Error): Promise<boolean> {
     const { db } = this;
-    const isInvalid = causes(error).some((each) => each instanceof InvalidMessage);
-    if (!isInvalid) failedRecently.add(`${db.consumer}\0${key}`);
+    const mayRetry = !isInvalid(error);
+    if (mayRetry) failedRecently.add(`${db.consumer}\0${key}`);
     if (failedRecently.size > MAX_REMEMBERED) failedRecently.delete(failedRecently.keys().next().value as string);
     const recorded = await db.ifAvailable('idem_unsent_fail()', 'failed publishes are not recorded or parked',
-      () => db.rows(db.sql.unsentFail, id, reasonOf(error), !isInvalid));
-    return isInvalid && recorded !== undefined;
+      () => db.rows(db.sql.unsentFail, id, reasonOf(error), mayRetry));
+    return !mayRetry && recorded !== undefined;
   }
 }
 
@@ -110,7 +107,6 @@ export async function readUnsent<Tx>(db: Database<Tx>, keys: string[], needed = 
 /** Publishes what the messages of one claim have left. Returns the failures by incoming message. */
 export async function resend<Tx>(
   db: Database<Tx>, messages: (Message | Position)[], duplicates: (Message | Position)[],
-  timeoutMs?: number,
 ): Promise<Map<string, Failure>> {
   const last = messages.at(-1);
   if (!last) return new Map();
@@ -118,7 +114,7 @@ export async function resend<Tx>(
   const stream = isPosition(last) ? last.stream : null;
   // A position brings along the earlier ones' messages, except those that 1.2 stored.
   const needed = stream === null ? keys : [...new Set([...duplicates, last].map(keyOf))];
-  const round = new Round(db, timeoutMs);
+  const round = new Round(db);
   try {
     for (let isPartial = true; isPartial && round.failures.length === 0;) {
       const rows = await readUnsent(db, keys, needed);

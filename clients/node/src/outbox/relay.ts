@@ -1,11 +1,11 @@
+import { Database } from '../database/database.js';
 import { checkInbox } from '../database/installation.js';
 import { Service } from '../hosting/service.js';
-import type { RelayOptions, StartOptions, Status } from '../hosting/types.js';
+import type { OutboxMetrics, RelayOptions, StartOptions, Status } from '../hosting/types.js';
 import { UsageError } from '../messages/errors.js';
 import type { Adapter, Logger, Published } from '../types.js';
-import { Outbox } from './outbox.js';
-import { BATCH_SIZE, keepRelaying } from './relay_loop.js';
-import { takeUnsent } from './sweep.js';
+import { Destinations } from './destinations.js';
+import { Dispatcher, TURNS } from './dispatcher.js';
 
 const POLL_MS = 500;
 /** The rest of the pool is left to the application's requests. */
@@ -22,7 +22,7 @@ export class Relay<Tx = unknown> {
   private starting: Promise<void> | undefined;
 
   constructor(adapter: Adapter<Tx>, readonly sender: string, options: RelayOptions = {}) {
-    this.relayService = new Service(adapter, sender, options, { slots: BATCH_SIZE, connections: CONNECTIONS });
+    this.relayService = new Service(adapter, sender, options, { slots: TURNS, connections: CONNECTIONS });
     this.logger = this.relayService.log.logger;
     this.publishTimeoutMs = this.relayService.publishTimeoutMs;
   }
@@ -46,6 +46,10 @@ export class Relay<Tx = unknown> {
     return this.relayService.health.status();
   }
 
+  outboxMetrics(): OutboxMetrics {
+    return this.relayService.outboxMetrics();
+  }
+
   setDefaultPublisher(publish: (message: Published) => unknown): void {
     this.relayService.setDefaultPublisher(publish);
   }
@@ -65,9 +69,10 @@ export class Relay<Tx = unknown> {
   private async connect(): Promise<void> {
     const service = this.relayService;
     const installation = await service.waitForInbox();
-    const { db } = new Outbox(service);
-    await service.throughOutages(() => checkInbox(db, installation));
-    const take = () => service.health.watchPoll(takeUnsent(db, BATCH_SIZE, '0'));
-    service.runLoop(() => keepRelaying(service, db, POLL_MS, take));
+    const db = new Database(service.transactions, this.sender, service.options);
+    await service.throughOutages(() => checkInbox(db, installation, { publishes: true }));
+    const dispatcher = new Dispatcher(service, new Destinations(service),
+      { isRelay: true, hasLeases: installation.leases, olderThanMs: 0, pollMs: POLL_MS });
+    service.runLoop(() => dispatcher.run());
   }
 }

@@ -1,34 +1,72 @@
 // Stores an outgoing message in the application's own transaction, as in a web request.
+//
+// A first statement finds the inbox, and lets the second tell whether both are in one transaction.
+// It is left out if the connection is known to be in a transaction, and has found the inbox before.
 
 import { randomUUID } from 'node:crypto';
-import { INBOXES, type Installation, chooseInbox } from '../database/installation.js';
+import { type Found, INBOXES, chooseInbox } from '../database/installation.js';
+import { type KnownInboxes, knownInboxes } from '../database/known_inboxes.js';
 import { prefixOf } from '../database/statements.js';
 import { UsageError } from '../messages/errors.js';
 import { bytesOf, isValidName } from '../messages/values.js';
-import type { Adapter, Send } from '../types.js';
-import { headersToStore } from './outgoing.js';
+import type { Adapter, Send, SendOptions } from '../types.js';
+import { KEY_NEEDS_UPDATE, headersToStore } from './outgoing.js';
 
-const LOCATE = `SELECT *, pg_current_xact_id()::text AS xid FROM (${INBOXES}) inboxes`;
+type Run = (text: string, ...values: unknown[]) => Promise<string | undefined>;
+type Located = Found & { xid: string; enqueues: boolean };
+
+const LOCATE = `SELECT *, pg_current_xact_id()::text AS xid,
+    EXISTS (SELECT FROM pg_proc WHERE proname = 'idem_enqueue' AND has_function_privilege(oid, 'EXECUTE')
+              AND pronamespace = to_regnamespace(quote_ident(schema))) AS enqueues
+  FROM (${INBOXES}) inboxes`;
 
 const NO_TRANSACTION =
   'send() needs an open transaction, so that the message commits with your changes';
 
-/**
- * Claims a fresh id, sends under it, and completes that claim alone. Outside a transaction, each
- * statement has another transaction id, so this one does nothing and returns no row.
- */
-function claimAndSend(prefix: string): string {
-  return `WITH claim AS MATERIALIZED (
-      SELECT ${prefix}idem_claim($1::text, $2::text) WHERE pg_current_xact_id()::text = $6::text
-    ), sent AS MATERIALIZED (
-      SELECT ${prefix}idem_send($3::text, $4::bytea, $5::text::jsonb, $1::text, $2::text) AS id
-      FROM claim
-    )
-    SELECT id::text, ${prefix}idem_complete($1::text, $2::text) FROM sent`;
+/** Outside a transaction, each statement has another transaction id. */
+const SAME_TRANSACTION = 'pg_current_xact_id()::text = $5::text';
+/** An inbox that was installed later takes over once it is on the search path. */
+const NO_OTHER_INBOX = "coalesce(to_regprocedure('idem_version()') = to_regprocedure($5::text), true)";
+
+function enqueue(prefix: string): string {
+  return `SELECT ${prefix}idem_enqueue($1::text, $2::text, $3::bytea, $4::text::jsonb)::text AS id`;
 }
 
-/** Makes an adapter's send(). */
-export function sendWith<Tx>(query: Adapter<Tx>['query']): Send<Tx> {
+/** Before 1.6, every message belongs to a claim. This makes one with a fresh id, and completes it alone. */
+function claimAndSend(prefix: string): string {
+  return `WITH claim AS MATERIALIZED (
+      SELECT ${prefix}idem_claim($6::text, $1::text) WHERE ${SAME_TRANSACTION}
+    ), sent AS MATERIALIZED (
+      SELECT ${prefix}idem_send($2::text, $3::bytea, $4::text::jsonb, $6::text, $1::text) AS id
+      FROM claim
+    )
+    SELECT id::text, ${prefix}idem_complete($6::text, $1::text) FROM sent`;
+}
+
+/** Returns undefined if the inbox has to be looked for after all. */
+function sendToKnown(run: Run, prefix: string, schema: string | undefined): Promise<string | undefined> {
+  if (schema !== undefined) return run(enqueue(prefix));
+  return run(`${enqueue(prefix)} WHERE ${NO_OTHER_INBOX}`, `${prefix}idem_version()`);
+}
+
+async function sendToFound(
+  run: Run, inboxes: Located[], { schema, properties }: SendOptions, known: KnownInboxes | undefined,
+): Promise<string> {
+  const { enqueues, xid, ...inbox } = chooseInbox(inboxes, schema);
+  const prefix = prefixOf(inbox.schema);
+  if (!enqueues && properties?.orderingKey != null) throw new UsageError(KEY_NEEDS_UPDATE);
+  const id = await (enqueues
+    ? run(`${enqueue(prefix)} WHERE ${SAME_TRANSACTION}`, xid) : run(claimAndSend(prefix), xid, randomUUID()));
+  if (id === undefined) throw new UsageError(NO_TRANSACTION);
+  // Among several inboxes, each request's search path decides.
+  if (enqueues && (schema !== undefined || inboxes.length === 1)) known?.set(schema, prefix);
+  return id;
+}
+
+/** Makes an adapter's send(). openConnectionOf() returns one only if its next query is in a transaction. */
+export function sendWith<Tx>(
+  query: Adapter<Tx>['query'], openConnectionOf?: (tx: Tx) => object | undefined,
+): Send<Tx> {
   return async (tx, sender, destination, body, options = {}) => {
     if (!isValidName(sender) || !isValidName(destination)) {
       throw new UsageError('sender and destination must have 1 to 1024 bytes, and no NUL');
@@ -37,12 +75,22 @@ export function sendWith<Tx>(query: Adapter<Tx>['query']): Send<Tx> {
     if (Object.keys(options).some((name) => !['headers', 'properties', 'schema'].includes(name))) {
       throw new UsageError('the options of send() are headers, properties and schema');
     }
-    const message = [destination, bytesOf(body === undefined ? '' : body), headersToStore(destination, options)];
-    const inboxes = (await query(tx, LOCATE, [])).rows as (Installation & { xid: string })[];
-    const { schema, xid } = chooseInbox(inboxes, options.schema);
-    const { rows } = await query(tx, claimAndSend(prefixOf(schema)), [randomUUID(), sender, ...message, xid]);
-    const [sent] = rows as { id: string }[];
-    if (!sent) throw new UsageError(NO_TRANSACTION);
-    return sent.id;
+    const message = [
+      sender, destination, bytesOf(body === undefined ? '' : body), headersToStore(destination, options)];
+    const run: Run = async (text, ...values) =>
+      ((await query(tx, text, [...message, ...values])).rows as { id: string }[])[0]?.id;
+
+    const connection = openConnectionOf?.(tx);
+    const known = connection && knownInboxes(connection);
+    const prefix = known?.get(options.schema);
+    if (known && prefix) {
+      known.delete(options.schema); // in case it fails
+      const id = await sendToKnown(run, prefix, options.schema);
+      if (id !== undefined) {
+        known.set(options.schema, prefix);
+        return id;
+      }
+    }
+    return sendToFound(run, (await query(tx, LOCATE, [])).rows as Located[], options, known);
   };
 }

@@ -1,4 +1,4 @@
-// Publishes the messages that were left unsent.
+// An Inbox's sweep, which publishes the messages that were left unsent.
 
 import type { Database } from '../database/database.js';
 import { interval } from '../database/statements.js';
@@ -30,24 +30,25 @@ async function sweepInTransactions<Tx>(db: Database<Tx>, olderThan: string): Pro
 }
 
 /** No publish outlasts the lease. */
-export function takeUnsent<Tx>(db: Database<Tx>, howMany: number, olderThan: string): Promise<Unsent[]> {
-  return db.rows(db.sql.unsentTake, db.consumer, howMany, olderThan, interval(2 * db.publishTimeoutMs));
+export async function takeUnsent<Tx>(
+  db: Database<Tx>, tx: Tx, howMany: number, olderThan: string,
+): Promise<Unsent[]> {
+  const lease = interval(2 * db.publishTimeoutMs);
+  return (await db.query<Unsent>(tx, db.sql.unsentTake, db.consumer, howMany, olderThan, lease)).rows;
 }
 
 /** Returns undefined if the inbox is older than 1.3. */
 function take<Tx>(db: Database<Tx>, howMany: number, olderThan: string): Promise<Unsent[] | undefined> {
   return db.ifAvailable('idem_unsent_take()', 'the sweeper publishes inside a transaction',
-    () => takeUnsent(db, howMany, olderThan));
+    () => db.commit((tx) => takeUnsent(db, tx, howMany, olderThan)));
 }
 
-export async function publishTaken<Tx>(
-  db: Database<Tx>, rows: Unsent[], { concurrently = false } = {},
-): Promise<Round<Tx>> {
+async function publishTaken<Tx>(db: Database<Tx>, rows: Unsent[]): Promise<Round<Tx>> {
   const round = new Round(db, db.publishTimeoutMs);
   try {
     // If a deletion fails, the last one repeats it.
     await repeating(DELETE_EVERY_MS, () => round.deleteConfirmed().catch(() => undefined),
-      () => concurrently ? round.publishConcurrently(rows) : round.publish(rows));
+      () => round.publish(rows));
   } finally {
     await round.deleteConfirmed();
   }

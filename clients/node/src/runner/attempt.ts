@@ -7,13 +7,11 @@ import { directOf } from '../database/pg_connection.js';
 import { awaitStandbyAtCommit } from '../database/standby.js';
 import type { Transaction } from '../database/transaction.js';
 import { lend } from '../database/transaction_guard.js';
-import { idempotencyKeyOf } from '../effects/definitions.js';
 import type { Service } from '../hosting/service.js';
 import { RunnerStopped, TransactionEnded, asError } from '../messages/errors.js';
 import { LogEvent } from '../messages/events.js';
 import { nameOf } from '../messages/values.js';
-import { headersToStore } from '../outbox/outgoing.js';
-import { send, trackSending } from '../outbox/send.js';
+import { HandlerSender, type Sent } from '../outbox/handler_sender.js';
 import type { Fingerprint, Handler } from '../types.js';
 import type { Claims } from './claims.js';
 import { deliveryOf } from './handler_message.js';
@@ -26,13 +24,17 @@ export interface AttemptParts<Tx> {
   claims: Claims<Tx>;
   handler: Handler<Tx, Consumed>;
   awaitsStandby: boolean;
+  /** Whether the inbox was of version 1.6 or later at the start. */
+  hasLeases: boolean;
 }
 
 export interface Tried {
   /** The claim's. */
   outcome: string;
   value?: unknown;
-  hasSent?: boolean;
+  hasSentUnkeyed?: boolean;
+  /** Through its message's send(), even if a savepoint has undone that. */
+  sent?: Sent[];
   /** Of the handler or the commit. */
   error?: Error;
 }
@@ -100,9 +102,12 @@ export class Attempt<Tx> {
     this.hasHandlerStarted = true;
     transaction.restartTimeLimit();
     const tried = await lend(tx, async (lent) => {
-      const sender = trackSending(lent, db.sql.prefix);
-      const value = await this.callHandler(transaction, lent);
-      return { outcome, value, hasSent: sender.hasSent };
+      const sender = new HandlerSender(this.parts, lent, this.task.message);
+      try {
+        return { outcome, value: await this.callHandler(transaction, lent, sender.send), ...sender.report() };
+      } finally {
+        sender.close();
+      }
     });
 
     this.isCommitting = true;
@@ -110,9 +115,9 @@ export class Attempt<Tx> {
     return tried;
   }
 
-  private callHandler(transaction: Transaction<Tx>, tx: Tx): Promise<unknown> {
+  private callHandler(transaction: Transaction<Tx>, tx: Tx, send: Consumed['send']): Promise<unknown> {
     const { handler, service: { log, health } } = this.parts;
-    const delivery = deliveryOf(this.task, this.controller, this.sendIn(tx));
+    const delivery = deliveryOf(this.task, this.controller, send);
     return runAsHandler({ log, id: delivery.id }, async () => {
       const running = Promise.resolve(handler(tx, delivery));
       try {
@@ -121,22 +126,6 @@ export class Attempt<Tx> {
         if (transaction.reason) health.countAbandoned(running);
       }
     });
-  }
-
-  private sendIn(tx: Tx): Consumed['send'] {
-    const { db, service: { effects } } = this.parts;
-    const { message } = this.task;
-    const sentToEffect = new Map<string, number>();
-    return async (destination, body, headers, properties) => {
-      let key;
-      if (effects.has(destination)) {
-        const count = (sentToEffect.get(destination) ?? 0) + 1;
-        sentToEffect.set(destination, count);
-        key = idempotencyKeyOf(db.consumer, nameOf(message), destination, count);
-      }
-      const json = headersToStore(destination, { headers, properties }, key);
-      return send(db, tx, message, destination, body, json);
-    };
   }
 
   /** Makes sure that the handler has neither swallowed an error nor ended the transaction. */

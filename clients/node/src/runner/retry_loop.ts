@@ -4,6 +4,7 @@ import type { Service } from '../hosting/service.js';
 import { RunnerStopped } from '../messages/errors.js';
 import { LogEvent } from '../messages/events.js';
 import { notesOf } from '../messages/headers.js';
+import { unsampled } from '../messages/tracing.js';
 import type { CatchUp } from '../order/catch_up.js';
 import type { Pacing } from '../order/pacing.js';
 import { pause, settlesWithin } from '../timers.js';
@@ -86,7 +87,7 @@ export class RetryLoop<Tx> {
     if (this.alarm.signal.aborted) this.alarm = new AbortController();
     const mayRisk = !this.isSuspectRunning && performance.now() >= this.headStartEnds;
     catchUp.takeBegins();
-    const taken = await health.watchPoll(letters.take(howMany, mayRisk ? 1 : 0));
+    const taken = await health.watchPoll(unsampled(() => letters.take(howMany, mayRisk ? 1 : 0)));
     if (!taken) return [];
     for (const letter of taken) catchUp.letterBegins(letter);
     if (taken.length < howMany) catchUp.takeWasShort();

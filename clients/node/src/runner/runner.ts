@@ -3,7 +3,7 @@ import { type Installation, requireKeys } from '../database/installation.js';
 import { readStandbyAccess } from '../database/standby.js';
 import { checkForRivals } from '../hosting/rivals.js';
 import { Service } from '../hosting/service.js';
-import type { StartOptions, Status } from '../hosting/types.js';
+import type { OutboxMetrics, StartOptions, Status } from '../hosting/types.js';
 import { UsageError, requireFunction } from '../messages/errors.js';
 import { LogEvent } from '../messages/events.js';
 import { CatchUp } from '../order/catch_up.js';
@@ -23,7 +23,7 @@ import type { Consumed, Envelope, Incoming, RunnerOptions, TryResult } from './t
 
 export const DEFAULT_SLOTS = 10;
 
-/** One connection stays free, to receive and sweep while all handlers run. */
+/** One connection stays free, to receive and dispatch while all handlers run. */
 function countSlots(adapter: Adapter<unknown> | undefined, wanted?: number): number {
   const maxConnections = adapter?.maxConnections ?? Infinity;
   const available = maxConnections === 'embedded' ? 1 : maxConnections - 1;
@@ -101,6 +101,11 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
     return this.runnerService.health.status();
   }
 
+  /** Tells how outgoing messages have fared, without any I/O. */
+  outboxMetrics(): OutboxMetrics {
+    return this.runnerService.outboxMetrics();
+  }
+
   /** For a source that can publish. It has no effect if there is a publisher already. */
   setDefaultPublisher(publish: (message: Published) => unknown): void {
     this.runnerService.setDefaultPublisher(publish);
@@ -127,7 +132,7 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
   }
 
   /**
-   * Waits until a claim would work, and starts the retry loop and the sweeper. Throws UsageError
+   * Waits until a claim would work, and starts the retry loop and the dispatcher. Throws UsageError
    * if the inbox is missing or too old.
    */
   // eslint-disable-next-line @typescript-eslint/unified-signatures -- so that then() accepts it
@@ -219,7 +224,7 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
     const started = this.assembleParts(installation, { awaitsStandby });
     await this.waitUntilClaimable(started);
     service.runLoop(() => started.retryLoop.run());
-    service.runLoop(() => started.outbox.keepSweeping());
+    service.runLoop(() => started.outbox.dispatcher.run());
     checkForRivals(service, installation, this.handler);
     return started;
   }
@@ -236,10 +241,10 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
     const { transactions, options, log } = service;
     const db = new Database(transactions, this.consumer, options);
     const letters = new LetterStore(db, transactions, installation, awaitsStandby);
-    const outbox = new Outbox(service);
+    const outbox = new Outbox(service, installation);
     const tries = new Tries({
       service, db, claims: new Claims(db, transactions.limits),
-      handler: this.handler as Handler<Tx, Consumed>, awaitsStandby,
+      handler: this.handler as Handler<Tx, Consumed>, awaitsStandby, hasLeases: installation.leases,
     }, letters, outbox);
     const parts = {
       service, letters, tries, observer: new Observer(options, log),

@@ -7,6 +7,7 @@ import { LogEvent } from '../messages/events.js';
 import { inSpan } from '../messages/tracing.js';
 import { nameOf, withFingerprint, withValue } from '../messages/values.js';
 import { Lanes } from '../order/lanes.js';
+import type { Sent } from '../outbox/handler_sender.js';
 import type { Outbox } from '../outbox/outbox.js';
 import { type Unsent, outgoingOf } from '../outbox/outgoing.js';
 import type { Result } from '../types.js';
@@ -25,6 +26,14 @@ const FAILURE_EVENTS: Record<Fate, LogEvent> = {
   processed: LogEvent.ProcessedDespiteError,
 };
 
+/** The inbox lists only a claim's unkeyed messages. This adds the others, in the order of the calls. */
+function withKeyed(listed: Unsent[], sent: Sent[]): Unsent[] {
+  if (!sent.some(({ hasOrderingKey }) => hasOrderingKey)) return listed;
+  const ids = new Set(listed.map(({ id }) => id));
+  const kept = sent.filter(({ id, hasOrderingKey }) => hasOrderingKey || ids.has(id));
+  return [...new Map([...kept, ...listed].map((row) => [row.id, row])).values()];
+}
+
 export class Tries<Tx> {
   /** A letter's commit releases its key in the database, while its messages have yet to leave. */
   private readonly publishing = new Lanes();
@@ -38,7 +47,7 @@ export class Tries<Tx> {
   async run(task: Task): Promise<Result> {
     // Behind a slow publish, the letters of one key would otherwise fill all slots.
     if (task.key !== null) await this.publishing.whenEmpty(task.key);
-    const { outcome, value, hasSent, error } = await this.traced(
+    const { outcome, value, hasSentUnkeyed, sent, error } = await this.traced(
       task, () => this.parts.service.throughOutages(() => this.try(task)));
     if (error) return this.fail(task, error);
     if (outcome === 'mismatch') return this.fail(task);
@@ -46,18 +55,19 @@ export class Tries<Tx> {
     if (outcome === 'out_of_order') return this.storeBehindOthers(task);
     if (outcome === 'duplicate') return this.publish(task, { verdict: 'ack', outcome });
     if (outcome !== 'claimed') return this.fail(task, new Error(`the claim returned ${outcome}`));
+    if (sent?.some(({ hasOrderingKey }) => hasOrderingKey)) this.outbox.dispatcher.wake();
     const result = withValue({ verdict: 'ack', outcome }, value);
-    return hasSent ? this.publish(task, result) : result;
+    return hasSentUnkeyed ? this.publish(task, result) : result;
   }
 
   /** Neither waits for the database, nor stores or publishes anything after the try. */
   async runForTest(task: Task): Promise<TryResult> {
     const { db } = this.parts;
-    const { outcome, error } = await this.traced(task, () => this.try(task));
+    const { outcome, sent = [], error } = await this.traced(task, () => this.try(task));
     if (error) throw error;
     if (outcome !== 'claimed') return { outcome, sent: [] };
     const rows = await db.rows<Unsent>(db.sql.unsent, [nameOf(task.message)], db.consumer);
-    return { outcome, sent: rows.map(outgoingOf) };
+    return { outcome, sent: withKeyed(rows, sent).map(outgoingOf) };
   }
 
   private traced({ message, headers }: Task, job: () => Promise<Tried>): Promise<Tried> {

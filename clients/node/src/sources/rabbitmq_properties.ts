@@ -6,6 +6,10 @@ import type { Properties, Published } from '../types.js';
 /** AMQP counts seconds, but many senders write milliseconds. This is the year 5138, or else 1973. */
 const FIRST_IN_MILLISECONDS = 1e11;
 const YEAR_10000 = Date.UTC(10_000, 0);
+/** Passes the ordering key on, for the receiver's findKey. */
+const ORDERING_HEADER = 'idem-ordering-key';
+/** Before version 4.2, RabbitMQ delivers a mandatory message to such a name, and also returns it. */
+const DIRECT_REPLY = 'amq.rabbitmq.reply-to.';
 
 /** amqplib replaces invalid UTF-8 with U+FFFD, which could make two different ids equal. */
 function text(value: unknown): string | null {
@@ -29,13 +33,18 @@ export function incomingProperties({ fields, properties }: ConsumeMessage): Part
   };
 }
 
-export function publishOptions({ id, headers, properties }: Published): Options.Publish {
-  const { type, contentType, correlationId, replyTo, timestamp } = properties;
+/** Even with the option off, the broker must return a message for it to be counted as dropped. */
+function isMandatory(exchange: string, destination: string): boolean {
+  return exchange !== '' || !destination.startsWith(DIRECT_REPLY);
+}
+
+export function publishOptions(exchange: string, { id, destination, headers, properties }: Published): Options.Publish {
+  const { type, contentType, correlationId, replyTo, timestamp, orderingKey } = properties;
   return {
     messageId: id,
-    headers,
+    headers: orderingKey === undefined ? headers : { ...headers, [ORDERING_HEADER]: orderingKey },
     persistent: true,
-    mandatory: true,
+    mandatory: isMandatory(exchange, destination),
     ...type !== null && { type },
     ...contentType !== null && { contentType },
     ...correlationId !== null && { correlationId },

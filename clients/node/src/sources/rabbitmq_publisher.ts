@@ -4,6 +4,7 @@
 
 import type { ConfirmChannel } from 'amqplib';
 import { InvalidMessage, RunnerStopped, asError } from '../messages/errors.js';
+import type { Broker } from '../outbox/broker.js';
 import type { Runner } from '../runner/runner.js';
 import { pause, within } from '../timers.js';
 import type { Published } from '../types.js';
@@ -18,6 +19,12 @@ const PRECONDITION_FAILED = 406;
 
 type Owner = Pick<Runner<unknown>,
   'publishTimeoutMs' | 'reportSourceWaiting' | 'reportSourceReady' | 'reportSourceError'>;
+
+export interface Routing {
+  exchange: string;
+  /** Whether a message fails if no queue takes it. */
+  mandatory: boolean;
+}
 
 /** Publishes one message at a time. */
 class PublishingChannel {
@@ -80,13 +87,16 @@ class PublishingChannel {
     if (this.endReason) throw this.endReason;
     const content = (message.body as Buffer | null) ?? Buffer.alloc(0); // AMQP has no null body
     const refusal = await new Promise((resolve) => {
-      channel.publish(exchange, message.destination, content, publishOptions(message), resolve);
+      channel.publish(exchange, message.destination, content, publishOptions(exchange, message), resolve);
     });
     if (refusal) throw asError(refusal);
   }
 }
 
-export class Publisher {
+export class Publisher implements Broker {
+  readonly concurrency = 100;
+  dropped = 0;
+  isAway = false;
   private session: Session | undefined;
   private watching: Promise<void> | undefined;
   private readonly idle: PublishingChannel[] = [];
@@ -94,11 +104,12 @@ export class Publisher {
   private readonly closing = new AbortController();
 
   constructor(
-    private readonly url: string, private readonly exchange: string, private readonly owner: Owner,
+    private readonly url: string, private readonly routing: Routing, private readonly owner: Owner,
   ) {}
 
   /** Otherwise the first message does, since many consumers never send. */
   connectEarly(): void {
+    this.isAway = true;
     this.owner.reportSourceWaiting(SOURCE);
     this.watching = this.watch();
   }
@@ -106,20 +117,27 @@ export class Publisher {
   /** The destination is the routing key. */
   async publish(message: Published): Promise<void> {
     this.watching ??= this.watch();
-    const channel = this.borrowChannel(await this.requireSession());
+    const session = await this.requireSession();
+    const channel = this.borrowChannel(session);
     let isRouted;
     this.busy.add(channel);
     try {
       isRouted = await within(this.owner.publishTimeoutMs, 'publish',
-        channel.publish(message.properties.exchange ?? this.exchange, message));
+        channel.publish(message.properties.exchange ?? this.routing.exchange, message));
     } catch (error) {
       channel.end(asError(error));
+      if (session.endReason && session === this.session) this.noteOutage(session.endReason);
       throw error;
     } finally {
       this.busy.delete(channel);
     }
     this.idle.push(channel);
-    if (!isRouted) throw new Error(`no queue takes the routing key ${message.destination}`);
+    if (isRouted) return;
+    if (this.routing.mandatory) {
+      throw new Error(`no queue takes the routing key ${message.destination}; ` +
+        'bind one, or turn the option mandatory off to drop such messages');
+    }
+    this.dropped++;
   }
 
   async close(): Promise<void> {
@@ -141,22 +159,33 @@ export class Publisher {
       this.session = new Session(this.url);
     }
     const { session } = this;
-    await session.opened;
-    if (session.block && performance.now() > session.block.since + BLOCK_MS) {
-      throw new Error(`RabbitMQ has blocked publishing: ${session.block.reason}`);
+    try {
+      await session.opened;
+      if (session.block && performance.now() > session.block.since + BLOCK_MS) {
+        throw new Error(`RabbitMQ has blocked publishing: ${session.block.reason}`);
+      }
+    } catch (error) {
+      this.noteOutage(error);
+      throw error;
     }
     return session;
   }
 
+  /** It comes before a publish fails, so that the caller can tell an outage from a refusal. */
+  private noteOutage(error: unknown): void {
+    if (this.closing.signal.aborted) return;
+    this.isAway = true;
+    this.owner.reportSourceError(error, SOURCE);
+  }
+
   /** Keeps the status true while nothing is sent, and ends the waiting in a long block. */
   private async watch(): Promise<void> {
-    for (;;) {
+    while (!this.closing.signal.aborted) {
       try {
         await this.requireSession();
+        this.isAway = false;
         this.owner.reportSourceReady(SOURCE);
       } catch (error) {
-        if (this.closing.signal.aborted) return;
-        this.owner.reportSourceError(error, SOURCE);
         for (const channel of this.busy) channel.end(asError(error));
       }
       await pause(WATCH_MS, this.closing.signal);

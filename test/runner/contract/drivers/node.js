@@ -15,9 +15,11 @@ async function inTransaction(pool, work) {
     await client.query('BEGIN');
     await work(client);
     await client.query('COMMIT');
-  } finally {
+  } catch (error) {
     client.release(true);
+    throw error;
   }
+  client.release();
 }
 
 /** Each returns an adapter and its send(), and how a program runs a statement and a transaction. */
@@ -81,6 +83,8 @@ function errorOf({ kind, text, after, within }, last) {
 const renamed = (object, rename) =>
   Object.fromEntries(Object.entries(object).map(([name, value]) => [rename(name), value]));
 
+const snakeCase = (name) => name.replace(/[A-Z]/g, '_$&').toLowerCase();
+
 function readProperties({ properties }) {
   return properties && {
     ...renamed(properties, (name) => name.replace(/_(.)/g, (_, letter) => letter.toUpperCase())),
@@ -91,7 +95,7 @@ function readProperties({ properties }) {
 
 function writeProperties({ properties }) {
   return properties && {
-    ...renamed(properties, (name) => name.replace(/[A-Z]/g, '_$&').toLowerCase()),
+    ...renamed(properties, snakeCase),
     timestamp: properties.timestamp?.getTime(),
     key: properties.key?.toString('base64'),
   };
@@ -133,12 +137,14 @@ const finder = (name) => ({ headers }) => {
   return headers[name];
 };
 
-function effectOf({ was_done: canAsk, lease }) {
-  if (!canAsk && !lease) return callback('perform');
+function effectOf({ was_done: canAsk, lease, concurrency, per_second: perSecond }) {
+  if (!canAsk && !lease && !concurrency && !perSecond) return callback('perform');
   return {
     perform: callback('perform'),
     wasDone: canAsk ? callback('was_done') : undefined,
     leaseMs: milliseconds(lease),
+    concurrency,
+    perSecond,
   };
 }
 
@@ -152,6 +158,7 @@ function create({ consumer, publishes, pool, options, relay, effects = {}, ...re
     timeLimitMs: milliseconds(options.time_limit),
     graceMs: milliseconds(options.grace),
     publishTimeoutMs: milliseconds(options.publish_timeout),
+    publishConcurrency: options.publish_concurrency,
     publish: publishes ? callback('publish') : undefined,
     findId: request.find_id && finder(request.find_id),
     findKey: request.find_key && finder(request.find_key),
@@ -192,6 +199,7 @@ async function perform(request, tx, message) {
     case 'stop': case 'status': return runner[request.do]();
     case 'handle': case 'receive': return runner[request.do](...readMessage(request));
     case 'try_once': return tryOnce(request);
+    case 'outbox_metrics': return renamed(runner.outboxMetrics(), snakeCase);
     case 'slots': return runner.slots;
     case 'require_keys': return runner.requireKeys();
     case 'report': return report(request);

@@ -5,7 +5,7 @@ from harness import (
     Gate, Mailer, Raise, StepFailed, eventually, expect, finish, require, scenario, wait_until,
 )
 
-PORTED = ("python", "asyncio")
+PORTED = ("python", "asyncio", "node", "kysely", "drizzle", "prisma")
 FAILING_SECONDS = 5  # Failures that have taken this long make a destination count as failing.
 
 
@@ -74,9 +74,11 @@ def a_long_send_is_published_once(world):
 def what_is_being_published_stays_leased(world):
     gate = Gate()
     world.sql("SELECT idem_claim('old', 'orders'); SELECT idem_send('out', 'by its duplicate')")
-    world.age("15 min")
+    # Soon a dispatcher would take it: after two timeouts, or in Node.js after a minute.
+    is_node = world.runner_name in ("node", "kysely", "drizzle", "prisma")
+    world.age("46 s" if is_node else "15 min")
     enqueue(world, "out")
-    runner = world.start(publish=gate, publish_timeout=600)
+    runner = world.start(publish=gate, publish_timeout=600, publish_concurrency=2)
     duplicate = runner.handle("old")
     gate.wait_for(2)
     lease_end = world.unsent("leased_until")["out 1"]

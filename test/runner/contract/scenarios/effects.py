@@ -292,7 +292,7 @@ def a_duplicate_during_an_effect_is_no_failure(world):
     expect((len(mailer.calls), [text for level, text in runner.log if level != "info"]), (1, []))
 
 
-PORTED = ("python", "asyncio")
+PORTED = ("python", "asyncio", "node", "kysely", "drizzle", "prisma")
 
 
 @scenario(since="1.6", only=PORTED, any_runtime=True)

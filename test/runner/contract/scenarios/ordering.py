@@ -5,7 +5,7 @@ from contextlib import suppress
 
 from harness import Mailer, Raise, StepFailed, eventually, expect, finish, scenario, wait_until
 
-PORTED = ("python", "asyncio")
+PORTED = ("python", "asyncio", "node", "kysely", "drizzle", "prisma")
 
 
 def keyed(key):

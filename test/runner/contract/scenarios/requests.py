@@ -89,7 +89,8 @@ def relays_get_past_bad_messages_and_outages(world):
     eventually(lambda: (first.status(), second.status()), ("ready", "stopped"))
 
 
-@scenario(since="1.6", only=("python", "asyncio"), adapters=True, any_edition=True)
+@scenario(since="1.6", only=("python", "asyncio", "node", "kysely", "drizzle", "prisma"),
+          adapters=True, any_edition=True)
 def a_request_sends_in_one_statement(world):
     def request(tx):
         tx.sql("SELECT 'before'")
@@ -101,4 +102,6 @@ def a_request_sends_in_one_statement(world):
     for _ in ("finds the inbox", "knows it"):
         process.transaction(request).wait()
     statements = world.server.log.read_text().rpartition("'before'")[2].partition("'after'")[0]
-    expect((statements.count("LOG:") - 1, world.backlog("unsent")), (1, 2))
+    # These hide their connection, so only the server can tell that the transaction is still open.
+    needed = 2 if world.runner_name in ("kysely", "prisma") else 1
+    expect((statements.count("LOG:") - 1, world.backlog("unsent")), (needed, 2))

@@ -7,6 +7,7 @@ const { consumeAll, relay } = require('idem-inbox/rabbitmq');
 const { Pool } = require('pg');
 
 const settings = JSON.parse(process.argv[2]);
+const mandatory = settings.mandatory ? undefined : false; // version 1.5 refuses the option
 const [first, ...others] = settings.names;
 const database = fromPool(new Pool({ allowExitOnIdle: true }));
 
@@ -16,6 +17,7 @@ const handlerOf = (queue) => async (tx, { id, body, headers, properties, key, se
   await tx.query('SELECT work($1, $2, $3, $4, $5)', [queue, id, String(body), JSON.stringify(seen), key]);
   const job = JSON.parse(body);
   if (job.crash) process.exit(1);
+  if (job.reply) Object.assign(job, { to: replyTo, exchange: '' });
   if (!job.to) return;
   await send(job.to, Buffer.alloc(job.size ?? 1),
     job.padding ? { padding: 'x'.repeat(job.padding) } : headers,
@@ -23,13 +25,13 @@ const handlerOf = (queue) => async (tx, { id, body, headers, properties, key, se
 };
 
 function watched(target) {
-  setInterval(() => console.log(target.status().state), 200).unref();
+  setInterval(() => console.log(target.status().state, target.outboxMetrics?.().dropped ?? 0), 200).unref();
   return target;
 }
 
 const logger = { warn: console.error, error: console.error };
 if (settings.relay) {
-  relay(settings.url, watched(new Relay(database, first, { logger })), { exchange: 'amq.topic' });
+  relay(settings.url, watched(new Relay(database, first, { logger })), { exchange: 'amq.topic', mandatory });
 } else {
   const options = {
     logger,
@@ -42,5 +44,9 @@ if (settings.relay) {
   consumeAll(settings.url, {
     [first]: watched(new Runner(database, first, handlerOf(first), options)),
     ...Object.fromEntries(others.map((name) => [name, handlerOf(name)])),
-  }, { rereadMs: settings.reread ? 1000 * settings.reread : undefined, ...others.length > 0 && options });
+  }, {
+    rereadMs: settings.reread ? 1000 * settings.reread : undefined,
+    mandatory,
+    ...others.length > 0 && options,
+  });
 }

@@ -1,0 +1,96 @@
+// The unkeyed messages of one claim, while its slot delivers them. It does not take them, because
+// the dispatchers leave them alone for a minute. It leases them only if that minute runs out.
+
+import type { Database } from '../database/database.js';
+import { interval } from '../database/statements.js';
+import type { Failure } from './failures.js';
+import { LEASE_MS, RENEW_EVERY_MS, type Try, idsAndTries } from './leases.js';
+import type { Unsent } from './outgoing.js';
+
+export const LEFT_TO_HANDLER_MS = 60_000;
+
+/** A message that has not been taken has the try 0. */
+function handlersTry({ id }: Unsent): Try {
+  return { id, try: 0 };
+}
+
+export class HandlerBatch<Tx> {
+  private readonly left: Set<Unsent>;
+  /** The messages that a dispatcher has taken, or that have failed before. */
+  private readonly lost = new Set<Unsent>();
+  /** Confirmed, but not yet deleted. */
+  private readonly confirmed: string[] = [];
+
+  private constructor(
+    private readonly db: Database<Tx>, rows: Unsent[], private readonly hasLeases: boolean,
+    private renewAt: number,
+  ) {
+    this.left = new Set(rows);
+  }
+
+  static async read<Tx>(db: Database<Tx>, id: string, hasLeases: boolean): Promise<HandlerBatch<Tx>> {
+    const askedAt = performance.now();
+    const rows = await db.rows<Unsent & { ageMs: number }>(db.sql.unsentOfClaim, id, db.consumer);
+    const dueAt = askedAt - (rows[0]?.ageMs ?? 0) + LEFT_TO_HANDLER_MS;
+    const batch = new HandlerBatch(db, rows, hasLeases, dueAt - LEASE_MS);
+    await batch.renewIfDue(); // after a slow handler, or for the duplicate after a crash
+    return batch;
+  }
+
+  /** The message to deliver now. */
+  get next(): Unsent | undefined {
+    const [first] = this.left;
+    return first && !this.lost.has(first) ? first : undefined;
+  }
+
+  confirm(row: Unsent): void {
+    this.confirmed.push(row.id);
+    this.remove(row);
+  }
+
+  remove(row: Unsent): void {
+    this.left.delete(row);
+  }
+
+  /** Call it at intervals. */
+  async save(): Promise<void> {
+    await this.deleteConfirmed();
+    await this.renewIfDue();
+  }
+
+  async deleteConfirmed(): Promise<void> {
+    const ids = [...this.confirmed];
+    if (ids.length > 0) await this.db.rows(this.db.sql.sent, ids);
+    this.confirmed.splice(0, ids.length);
+  }
+
+  /** Makes the rest due at once, and returns whether there is any. On an older inbox, they must age. */
+  async handOver(): Promise<boolean> {
+    const { db } = this;
+    if (this.left.size === 0 || !this.hasLeases) return false;
+    await db.rows(db.sql.unsentRelease, db.consumer, ...idsAndTries([...this.left].map(handlersTry)));
+    return true;
+  }
+
+  async report(row: Unsent, failure: Failure): Promise<void> {
+    const { db } = this;
+    await db.commit(async (tx) => {
+      const failed = JSON.stringify([{ ...handlersTry(row), ...failure }]);
+      if (this.hasLeases && await db.value(tx, db.sql.unsentReport, db.consumer, failed)) return;
+      // It has failed or was taken before, and so is on the schedule already.
+      await db.query(tx, db.sql.unsentFail, row.id, failure.reason, failure.retry);
+    });
+  }
+
+  private async renewIfDue(): Promise<void> {
+    const { db } = this;
+    const askedAt = performance.now();
+    if (askedAt < this.renewAt || !this.hasLeases) return;
+    const rows = [...this.left];
+    const kept = await db.rows<{ id: string }>(
+      db.sql.unsentRenew, db.consumer, ...idsAndTries(rows.map(handlersTry)), interval(LEASE_MS));
+    const keptIds = new Set(kept.map(({ id }) => id));
+    for (const row of rows) if (!keptIds.has(row.id)) this.lost.add(row);
+    this.renewAt = askedAt + RENEW_EVERY_MS;
+  }
+}

@@ -1,0 +1,70 @@
+// Stores what a runner's handler sends in one transaction.
+
+import type { Database } from '../database/database.js';
+import { sendQuery } from '../database/statements.js';
+import { idempotencyKeyOf } from '../effects/definitions.js';
+import type { Service } from '../hosting/service.js';
+import { UsageError } from '../messages/errors.js';
+import { bytesOf, keyOf } from '../messages/values.js';
+import type { Body, GivenProperties, Headers, Message } from '../types.js';
+import { KEY_NEEDS_UPDATE, type Unsent, headersToStore } from './outgoing.js';
+import { type Sender, trackSending } from './send.js';
+
+interface Parts<Tx> {
+  service: Service<Tx>;
+  db: Database<Tx>;
+  hasLeases: boolean;
+}
+
+export interface Sent extends Unsent {
+  hasOrderingKey: boolean;
+}
+
+export class HandlerSender<Tx> {
+  /** The handler may send through an Inbox too. */
+  private readonly unkeyed: Sender;
+  private readonly sent: Sent[] = [];
+  private sentToEffect: Map<string, number> | undefined;
+  private isOpen = true;
+
+  constructor(private readonly parts: Parts<Tx>, private readonly tx: Tx, private readonly cause: Message) {
+    this.unkeyed = trackSending(tx, parts.db.sql.prefix);
+  }
+
+  readonly send = async (
+    destination: string, body: Body, headers?: Headers, properties?: GivenProperties,
+  ): Promise<string> => {
+    const { db, hasLeases, service: { effects, transactions } } = this.parts;
+    const isEffect = effects.has(destination) || properties?.isEffect;
+    const json = headersToStore(destination, { headers, properties }, isEffect ? this.nextKey(destination) : undefined);
+    const [key, bytes] = [keyOf(this.cause), body === null ? null : bytesOf(body ?? '')];
+    const hasOrderingKey = properties?.orderingKey != null;
+    this.unkeyed.hasSent ||= !hasOrderingKey;
+    // The inbox may have been updated since the start.
+    if (hasOrderingKey && !hasLeases && !await db.value(this.tx, db.sql.exists, `${db.sql.prefix}idem_enqueue`)) {
+      throw new UsageError(KEY_NEEDS_UPDATE);
+    }
+    // After the handler's end, the connection may be another transaction's. Only the plain way refuses that.
+    const adapter = this.isOpen ? transactions.frequent : transactions;
+    const values = [key, db.consumer, destination, bytes, json];
+    const { rows } = await adapter.query(this.tx, sendQuery(db.sql.prefix), values);
+    const [{ value: id }] = rows as [{ value: string }];
+    this.sent.push({ id, destination, body: bytes, headers: json, key, hasOrderingKey });
+    return id;
+  };
+
+  report(): { hasSentUnkeyed: boolean; sent: Sent[] } {
+    return { hasSentUnkeyed: this.unkeyed.hasSent, sent: this.sent };
+  }
+
+  close(): void {
+    this.isOpen = false;
+  }
+
+  private nextKey(destination: string): string {
+    this.sentToEffect ??= new Map();
+    const count = (this.sentToEffect.get(destination) ?? 0) + 1;
+    this.sentToEffect.set(destination, count);
+    return idempotencyKeyOf(this.parts.db.consumer, keyOf(this.cause), destination, count);
+  }
+}

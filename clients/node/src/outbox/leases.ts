@@ -1,0 +1,117 @@
+// The dispatcher's side of the database: one transaction records what has ended, and takes more.
+
+import type { Database } from '../database/database.js';
+import { interval } from '../database/statements.js';
+import type { Service } from '../hosting/service.js';
+import type { Failure } from './failures.js';
+import type { Unsent } from './outgoing.js';
+
+export const LEASE_MS = 15_000;
+export const RENEW_EVERY_MS = 5000;
+
+/** What fences a call about a leased message. */
+export interface Try {
+  id: string;
+  try: number;
+}
+
+export interface Lease extends Unsent, Try {
+  /** The room that it was taken for: an effect's, or null for the broker's. */
+  effect: string | null;
+  failures: number;
+  hasOrderingKey: boolean;
+  storedReason: string | null;
+  /** A call that begins later could be overtaken by another process. */
+  startBy: number;
+}
+
+export interface Take {
+  effect: string | null;
+  howMany: number;
+  maxBytes: number;
+}
+
+export interface Outcomes {
+  confirmed: string[];
+  givenBack: Try[];
+  failed: (Try & Failure)[];
+}
+
+export interface Store {
+  /** Records the outcomes, renews the leases that are to be kept, and returns the new ones. */
+  exchange(outcomes: Outcomes, held: Iterable<Lease>, takes: Take[]): Promise<Lease[]>;
+}
+
+export function noOutcomes(): Outcomes {
+  return { confirmed: [], givenBack: [], failed: [] };
+}
+
+export function hasOutcomes({ confirmed, givenBack, failed }: Outcomes): boolean {
+  return confirmed.length + givenBack.length + failed.length > 0;
+}
+
+/** Returns two parameters of a statement. */
+export function idsAndTries(tries: Try[]): [string[], string[]] {
+  return [tries.map(({ id }) => id), tries.map((each) => String(each.try))];
+}
+
+const AGE_EVERY_MS = 5000;
+const START_WITHIN_MS = LEASE_MS - RENEW_EVERY_MS;
+const LOST = -Infinity;
+
+export class LeaseStore<Tx> implements Store {
+  private measuredAt = -Infinity;
+
+  constructor(
+    private readonly service: Service<Tx>, private readonly db: Database<Tx>,
+    private readonly olderThanMs: number,
+  ) {}
+
+  async exchange(outcomes: Outcomes, held: Iterable<Lease>, takes: Take[]): Promise<Lease[]> {
+    const { shutdown, transactions } = this.service;
+    const now = performance.now();
+    const aging = [...held].filter(
+      ({ startBy }) => startBy !== LOST && startBy - START_WITHIN_MS < now - RENEW_EVERY_MS);
+    const measuresAge = now > this.measuredAt + AGE_EVERY_MS && !shutdown.signal.aborted;
+    if (!hasOutcomes(outcomes) && aging.length === 0 && takes.length === 0 && !measuresAge) return [];
+
+    const { kept, taken } = await transactions.readCommitted(async (tx) => {
+      await this.record(tx, outcomes); // first, so that the take finds the messages behind these
+      if (measuresAge) await this.measureAge(tx);
+      return { kept: await this.renew(tx, aging), taken: await this.take(tx, takes) };
+    });
+    for (const lease of aging) lease.startBy = kept.has(lease.id) ? now + START_WITHIN_MS : LOST;
+    for (const lease of taken) lease.startBy = now + START_WITHIN_MS;
+    return taken;
+  }
+
+  private async record(tx: Tx, { confirmed, givenBack, failed }: Outcomes): Promise<void> {
+    const { db } = this;
+    if (confirmed.length > 0) await db.query(tx, db.sql.sent, confirmed);
+    if (givenBack.length > 0) await db.query(tx, db.sql.unsentRelease, db.consumer, ...idsAndTries(givenBack));
+    if (failed.length > 0) await db.query(tx, db.sql.unsentReport, db.consumer, JSON.stringify(failed));
+  }
+
+  private async measureAge(tx: Tx): Promise<void> {
+    const { db } = this;
+    this.service.tally.oldestUnsentSeconds = await db.value<number>(tx, db.sql.unsentAge, db.consumer) ?? null;
+    this.measuredAt = performance.now();
+  }
+
+  /** Leaves out the ids that another relay has taken, or an operator has settled. */
+  private async renew(tx: Tx, leases: Lease[]): Promise<Set<string>> {
+    const { db } = this;
+    if (leases.length === 0) return new Set();
+    const { rows } = await db.query<{ id: string }>(
+      tx, db.sql.unsentRenew, db.consumer, ...idsAndTries(leases), interval(LEASE_MS));
+    return new Set(rows.map(({ id }) => id));
+  }
+
+  private async take(tx: Tx, takes: Take[]): Promise<Lease[]> {
+    const { db } = this;
+    if (takes.length === 0) return [];
+    const { rows } = await db.query<Lease>(tx, db.sql.unsentLease, db.consumer, JSON.stringify(takes),
+      interval(this.olderThanMs), interval(LEASE_MS), [...this.service.effects.keys()]);
+    return rows;
+  }
+}
