@@ -8,7 +8,8 @@
 # Kafka's address.  It prints "round THEIRS OURS" in messages per second, and then "latency SECONDS".
 # With the broker "memory", it only publishes that many messages, and prints its peak size in kB.
 #
-# Packages: python3-psycopg python3-pika python3-confluent-kafka librdkafka-dev rabbitmq-server
+# Packages: python3-psycopg python3-pika python3-confluent-kafka librdkafka-dev rabbitmq-server npm=npm
+# Npm: pg@8.23.1
 
 set -eu -o pipefail
 top=$(cd "$(dirname "$0")/.." && pwd)
@@ -20,9 +21,9 @@ top=$(cd "$(dirname "$0")/.." && pwd)
 
 rounds=${ROUNDS:-5}
 messages=${MESSAGES:-20000}
-systems=${SYSTEMS:-asyncio threads}
+systems=${SYSTEMS:-asyncio threads node}
 kinds=${KINDS:-imitated RabbitMQ Kafka memory}
-declare -A titles=([asyncio]="Python, asyncio" [threads]="Python, threads")
+declare -A titles=([asyncio]="Python, asyncio" [threads]="Python, threads" [node]=Node.js)
 declare -A brokers=([imitated]=imitated)
 
 # program SYSTEM ARGUMENT...
@@ -30,6 +31,7 @@ program()
 {
     case $1 in
         asyncio | threads) /usr/bin/python3 "$top/bench/clients/relay.py" "$@" ;;
+        node) node "$top/bench/clients/relay.js" "${@:2}" ;;
     esac
 }
 
@@ -74,6 +76,7 @@ row()
         "$(middle '$3')" "$(middle '$3 / $2')" "$(awk '/^latency/ { print 1000 * $2 }' "$work/out")"
 }
 
+[[ $systems != *node* ]] || sandbox=$IDEM_SANDBOX install_node_client
 start_brokers
 sql -c "ALTER SYSTEM SET fsync = on" -c "SELECT pg_reload_conf()" -c "CREATE DATABASE relay" >/dev/null
 export PGDATABASE=relay
