@@ -81,7 +81,7 @@ internal sealed class ContextTransaction : IAsyncDisposable
         {
             // COMMIT shares the round trip, unless an interceptor expects to see it.
             var direct = context.GetService<IInterceptors>().Aggregate<IDbTransactionInterceptor>() == null;
-            await FinishCursor.RunAsync(Connection, commit: direct, cancellation);
+            await FinishCursor.RunAsync(Connection, commit: direct, cancellation, held.IsPrepared);
             if (direct)
                 return;
         }

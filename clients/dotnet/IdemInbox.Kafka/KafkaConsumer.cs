@@ -1,3 +1,4 @@
+using System.Runtime.CompilerServices;
 using Confluent.Kafka;
 using Microsoft.Extensions.DependencyInjection;
 using Microsoft.Extensions.Hosting;
@@ -62,6 +63,7 @@ public static class KafkaConsumer
     /// <param name="topics">Names, or patterns that begin with ^.</param>
     /// <param name="refreshToken"><inheritdoc cref="KafkaConsumerOptions.RefreshToken"/></param>
     /// <exception cref="ArgumentException">A setting is missing, or could lose records.</exception>
+    [OverloadResolutionPriority(1)]     // so that an argument of "default" is the handler
     public static InboxRunnerBuilder FromKafka(
         this InboxRunnerBuilder runner, IEnumerable<KeyValuePair<string, string>> settings,
         IEnumerable<string> topics, Action<IClient, string>? refreshToken = null) =>

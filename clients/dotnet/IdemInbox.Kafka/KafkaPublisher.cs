@@ -4,7 +4,7 @@ using Microsoft.Extensions.Logging;
 namespace IdemInbox;
 
 // Publishes with delivery reports, and reports whether the cluster can be reached.
-internal sealed class KafkaPublisher : IDisposable
+internal sealed class KafkaPublisher : IBrokerPublisher, IDisposable
 {
     public const string Source = "Kafka";
 
@@ -15,7 +15,7 @@ internal sealed class KafkaPublisher : IDisposable
 
     private readonly LastingProducer batching, single;
     private volatile Error? lastError;
-    private volatile bool isInDoubt = true;
+    private volatile bool isInDoubt = true, isAway;
 
     public KafkaPublisher(
         Dictionary<string, string> settings, TimeSpan publishTimeout,
@@ -32,9 +32,14 @@ internal sealed class KafkaPublisher : IDisposable
         batching.Connect();     // so that a bad setting shows at the start
     }
 
-    public async Task PublishAsync(UnsentMessage message, CancellationToken cancellation)
+    // So many that those for a partition without a leader leave room for the others.
+    public int Concurrency => 1000;
+
+    public bool IsConnected => !isAway;
+
+    public async Task<bool> PublishAsync(UnsentMessage message, CancellationToken cancellation)
     {
-        var record = KafkaRecords.ToRecord(message);
+        var record = KafkaRecords.ToRecord(message, OutgoingHeaders.ToPublish(message));
         try
         {
             try
@@ -45,6 +50,7 @@ internal sealed class KafkaPublisher : IDisposable
             {
                 await single.DeliverAsync(message.Destination, record, cancellation);
             }
+            return true;
         }
         catch (KafkaException refusal) when (IsRefusal(refusal.Error))
         {
@@ -76,12 +82,12 @@ internal sealed class KafkaPublisher : IDisposable
                 await Task.Factory.StartNew(
                     () => batching.Probe(ProbeTimeout), CancellationToken.None, TaskCreationOptions.LongRunning,
                     TaskScheduler.Default);
-                lastError = null;
+                (lastError, isAway) = (null, false);
                 reportReady(Source);
             }
             catch (KafkaException error)
             {
-                isInDoubt = true;
+                isInDoubt = isAway = true;
                 reportError(new KafkaException(lastError ?? error.Error), Source);
             }
         }

@@ -39,13 +39,13 @@ internal static class KafkaRecords
         };
     }
 
-    public static Message<byte[]?, byte[]?> ToRecord(UnsentMessage message)
+    public static Message<byte[]?, byte[]?> ToRecord(UnsentMessage message, Dictionary<string, object?> given)
     {
         if (!KafkaSettings.IsTopicName(message.Destination))
             throw new InvalidMessageException("The destination is not a valid name for a topic.");
         var properties = message.Properties;
         var headers = new Headers();
-        foreach (var (name, value) in InboxHeaders.FromJson(message.Headers))
+        foreach (var (name, value) in given)
             headers.Add(name, Encode(value));
         if (properties.RepeatedHeaders is { } repeated)
             foreach (var (name, values) in repeated)
@@ -61,7 +61,7 @@ internal static class KafkaRecords
                 headers.Replace(name, [value]);
         return new()
         {
-            Key = properties.Key,
+            Key = properties.Key ?? Encode(properties.OrderingKey),
             Value = message.HasBody ? message.Body : null,
             Headers = headers,
             Timestamp = properties.Timestamp is { } time && time > DateTimeOffset.UnixEpoch

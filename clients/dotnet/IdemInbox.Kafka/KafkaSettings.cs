@@ -67,7 +67,7 @@ internal static class KafkaSettings
     {
         var chosen = Select(settings, ProducerRules, without: ConsumerOnly);
         chosen.TryAdd("topic.metadata.propagation.max.ms", "1000");     // how long a missing topic holds a slot
-        // A relay waits for each report in turn, so it would pay the usual 5 ms for every message.
+        // A handler, and an ordering key, wait for each report, and would pay the usual 5 ms each time.
         if (!chosen.ContainsKey("queue.buffering.max.ms"))      // its other name
             chosen.TryAdd("linger.ms", "1");
         return chosen;

@@ -33,6 +33,8 @@ internal sealed class BlockableConnection : IAsyncDisposable
     // Cancelled once the current block, or the next one, has lasted long.
     public CancellationToken Stalled => stalled.Token;
 
+    public bool CanPublish => Client.IsOpen && !stalled.IsCancellationRequested;
+
     public IOException BlockError() => new($"RabbitMQ has blocked publishing: {reason}");
 
     public async ValueTask DisposeAsync() => await Client.DiscardAsync();

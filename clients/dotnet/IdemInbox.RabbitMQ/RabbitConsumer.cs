@@ -1,3 +1,4 @@
+using System.Runtime.CompilerServices;
 using System.Text;
 using Microsoft.Extensions.DependencyInjection;
 using Microsoft.Extensions.Hosting;
@@ -25,6 +26,12 @@ public sealed record RabbitConsumerOptions : InboxRunnerOptions
     /// </summary>
     public string Exchange { get; set; } = "";
 
+    /// <summary>
+    /// Whether an outgoing message that no queue takes is tried again, which is the default. If false,
+    /// it is dropped, and counted in <see cref="OutboxMetrics.Dropped"/>.
+    /// </summary>
+    public bool Mandatory { get; set; } = true;
+
     /// <summary>Changes the settings of the broker's connection, such as those of TLS.</summary>
     public Action<ConnectionFactory>? ConfigureBroker { get; set; }
 
@@ -48,7 +55,7 @@ public static class RabbitConsumer
         await StandaloneHost.RunAsync(
             options.Database, options.Consumer ?? queue, handler, options,
             runner => runner.Subscribe(
-                url, new(queue, options.Reread), options.Exchange, options.ConfigureBroker),
+                url, new(queue, options.Reread), options.Exchange, options.Mandatory, options.ConfigureBroker),
             cancellation);
     }
 
@@ -61,22 +68,36 @@ public static class RabbitConsumer
     /// <param name="queue">The queue's name.</param>
     /// <param name="exchange"><inheritdoc cref="RabbitConsumerOptions.Exchange"/></param>
     /// <param name="configure">Changes the connection's settings, such as those of TLS.</param>
+    [OverloadResolutionPriority(1)]     // so that an argument of "default" is the exchange
     public static InboxRunnerBuilder FromRabbitMQ(
         this InboxRunnerBuilder runner, string url, string queue, string exchange = "",
         Action<ConnectionFactory>? configure = null) =>
-        runner.Subscribe(url, new(queue, Reread: null), exchange, configure);
+        runner.Subscribe(url, new(queue, Reread: null), exchange, mandatory: true, configure);
+
+    /// <summary>The same with <see cref="RabbitConsumerOptions.Mandatory"/>.</summary>
+    public static InboxRunnerBuilder FromRabbitMQ(
+        this InboxRunnerBuilder runner, string url, string queue, bool mandatory, string exchange = "",
+        Action<ConnectionFactory>? configure = null) =>
+        runner.Subscribe(url, new(queue, Reread: null), exchange, mandatory, configure);
 
     /// <summary>
-    /// As <see cref="FromRabbitMQ"/>, for a stream. Each subscription begins as far back as
+    /// As FromRabbitMQ(), for a stream. Each subscription begins as far back as
     /// <paramref name="reread"/>, which must be shorter than the inbox's retention.
     /// </summary>
+    [OverloadResolutionPriority(1)]
     public static InboxRunnerBuilder FromRabbitMQStream(
         this InboxRunnerBuilder runner, string url, string queue, TimeSpan reread,
         string exchange = "", Action<ConnectionFactory>? configure = null) =>
-        runner.Subscribe(url, new(queue, reread), exchange, configure);
+        runner.Subscribe(url, new(queue, reread), exchange, mandatory: true, configure);
+
+    /// <summary>The same with <see cref="RabbitConsumerOptions.Mandatory"/>.</summary>
+    public static InboxRunnerBuilder FromRabbitMQStream(
+        this InboxRunnerBuilder runner, string url, string queue, TimeSpan reread, bool mandatory,
+        string exchange = "", Action<ConnectionFactory>? configure = null) =>
+        runner.Subscribe(url, new(queue, reread), exchange, mandatory, configure);
 
     private static InboxRunnerBuilder Subscribe(
-        this InboxRunnerBuilder runner, string url, RabbitQueue queue, string exchange,
+        this InboxRunnerBuilder runner, string url, RabbitQueue queue, string exchange, bool mandatory,
         Action<ConnectionFactory>? configure)
     {
         var broker = BrokerConnection.FromUrl(url, runner.Name, configure);
@@ -87,7 +108,7 @@ public static class RabbitConsumer
         if (queue.Reread is { TotalSeconds: <= 0 or >= 1e9 })
             throw new ArgumentException("Reread must be positive, and below 1e9 seconds.");
 
-        var publisher = new RabbitPublisher(broker, exchange);
+        var publisher = new RabbitPublisher(broker, exchange, mandatory);
         runner.Services.AddKeyedSingleton<UnsentMessagePublisher>(
             runner.Name, publisher.PublishAsync);
         runner.Services.AddSingleton<IHostedService>(provider => new RabbitService(

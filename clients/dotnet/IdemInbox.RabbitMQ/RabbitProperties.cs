@@ -25,7 +25,7 @@ internal static class RabbitProperties
 
     public static BasicProperties Outgoing(UnsentMessage message)
     {
-        var (given, headers) = (message.Properties, InboxHeaders.FromJson(message.Headers));
+        var (given, headers) = (message.Properties, OutgoingHeaders.ToPublish(message));
         string?[] shortStrings =
         [
             message.Destination, given.Exchange, given.Type, given.ContentType, given.CorrelationId,

@@ -7,9 +7,13 @@ namespace IdemInbox;
 // Publishes with confirmations. It has a connection of its own, because a broker that is short of
 // memory stops reading from publishers, which would also hold up acknowledgements. Each message in
 // flight has a channel to itself, because the broker closes a channel to refuse a message.
-internal sealed class RabbitPublisher(ConnectionFactory broker, string exchange) : IAsyncDisposable
+internal sealed class RabbitPublisher(ConnectionFactory broker, string exchange, bool mandatory)
+    : IBrokerPublisher, IAsyncDisposable
 {
     public const string Source = "RabbitMQ publisher";
+
+    // Before version 4.2, RabbitMQ delivers a mandatory message to such a name, and also returns it.
+    private const string DirectReply = "amq.rabbitmq.reply-to.";
 
     // What a frame has besides the properties, and the header with which the client numbers it.
     private const int HeaderFrameOverhead = 20 + 29;
@@ -21,16 +25,28 @@ internal sealed class RabbitPublisher(ConnectionFactory broker, string exchange)
     private readonly TaskCompletionSource needed = new(TaskCreationOptions.RunContinuationsAsynchronously);
     private readonly CancellationTokenSource closing = new();
     private volatile BlockableConnection? current;
-    private Task watching = Task.CompletedTask;
+    private volatile Task watching = Task.CompletedTask;
+
+    // False until the first attempt to connect has ended.
+    private volatile bool needsConnection;
+
+    public int Concurrency => 100;
+
+    // Only the watch would end an outage. Without it, as in a host that is not started, each message tries.
+    public bool IsConnected => watching.IsCompleted || (current?.CanPublish ?? !needsConnection);
 
     // Otherwise the first message does, since many consumers never send.
-    public void ConnectEarly() => needed.TrySetResult();
+    public void ConnectEarly()
+    {
+        needsConnection = true;
+        needed.TrySetResult();
+    }
 
     // Keeps the status true while nothing is sent.
     public void Watch(Action<string> reportReady, Action<Exception, string> reportError) =>
         watching = WatchAsync(reportReady, reportError);
 
-    public async Task PublishAsync(UnsentMessage message, CancellationToken cancellation)
+    public async Task<bool> PublishAsync(UnsentMessage message, CancellationToken cancellation)
     {
         var properties = RabbitProperties.Outgoing(message);
         needed.TrySetResult();
@@ -46,6 +62,14 @@ internal sealed class RabbitPublisher(ConnectionFactory broker, string exchange)
             // The client may be stuck in a write, or in cleaning up, whatever its token says.
             await SendAsync(connection.Client, message, properties, waiting.Token)
                 .WaitAsync(waiting.Token);
+            return true;
+        }
+        catch (PublishException refusal) when (refusal.IsReturn)
+        {
+            if (!mandatory)
+                return false;
+            throw new IOException($"RabbitMQ has no queue for a message to '{message.Destination}'; " +
+                "bind one, or turn the option Mandatory off to drop such messages.");
         }
         catch (OperationCanceledException) when (
             waiting.IsCancellationRequested && !cancellation.IsCancellationRequested)
@@ -75,9 +99,11 @@ internal sealed class RabbitPublisher(ConnectionFactory broker, string exchange)
         try
         {
             cancellation.ThrowIfCancellationRequested();
+            var target = message.Properties.Exchange ?? exchange;
+            var isReply = target == "" && message.Destination.StartsWith(DirectReply, StringComparison.Ordinal);
+            // Even without the option, since only a mandatory message tells that it was dropped.
             await channel.BasicPublishAsync(
-                message.Properties.Exchange ?? exchange, message.Destination, mandatory: true,
-                properties, message.Body, cancellation);
+                target, message.Destination, mandatory: !isReply, properties, message.Body, cancellation);
         }
         finally
         {
@@ -100,6 +126,8 @@ internal sealed class RabbitPublisher(ConnectionFactory broker, string exchange)
 
     private async Task<BlockableConnection> RequireConnectionAsync(CancellationToken cancellation)
     {
+        if (current is { CanPublish: true } usable)
+            return usable;
         await connecting.WaitAsync(cancellation);
         try
         {
@@ -113,6 +141,7 @@ internal sealed class RabbitPublisher(ConnectionFactory broker, string exchange)
         }
         finally
         {
+            needsConnection = true;
             connecting.Release();
         }
     }

@@ -125,7 +125,8 @@ public class RunnerHostTests(PortableEdition edition) : RunnerBase(edition)
         var created = 0;
         await using var app = Build(services => services
             .AddScoped(_ => ++created == 1 ? throw new IOException() : new Mailer(calls))
-            .AddIdemInboxRunner<BookstoreContext, SendsEmail>(Name, (_, options) => options.SweepAfter = TimeSpan.FromDays(1))
+            .AddIdemInboxRunner<BookstoreContext, SendsEmail>(Name, (_, options) =>
+                options.SweepAfter = options.Interval = TimeSpan.FromDays(1))
             .AddEffect<Mailer>("email", lease: TimeSpan.FromHours(1)));
         var runner = RunnerOf(app, Name);
         await runner.HandleAsync(Order(1));     // The effect cannot be created, so it did not happen.
@@ -136,6 +137,27 @@ public class RunnerHostTests(PortableEdition edition) : RunnerBase(edition)
         await runner.HandleAsync(Order(1));
         Assert.Equal(["performed", "disposed", "asked", "disposed"], calls);
         Assert.Equal(0L, await Ask("SELECT count(*) FROM idem_unsent(1, $consumer)"));
+    }
+
+    [Fact]
+    public async Task A_runner_and_a_relay_share_the_limit_of_an_effect()
+    {
+        await using var app = Build(services =>
+        {
+            services.AddIdemInboxRunner<SendsEmail>(Name).AddLimitedEffect<Mailer>("email", perSecond: 0.001);
+            services.AddIdemInboxRelay(Name + " web", (_, options) => options.Publisher = async (_, _) => calls.Enqueue("published"))
+                .AddLimitedEffect<Mailer>("email", perSecond: 0.001);
+        });
+        await app.StartAsync();
+        await RunnerOf(app, Name).HandleAsync(Order(1));
+        await Wait.UntilAsync(async () => calls.Contains("disposed"));
+        // The take that finds the event would have found the email too.
+        await Ask("SELECT idem_enqueue_text($consumer || ' web', name, '') FROM unnest('{email, event}'::text[]) name");
+        await Wait.UntilAsync(async () => calls.Contains("published"));
+        await app.StopAsync();
+        Assert.Equal(["performed", "disposed", "published"], calls);
+        Assert.Equal(0L, await Ask(
+            "SELECT count(tries) FROM idem_outbox JOIN idem_consumer USING (consumer_id) WHERE name = $consumer || ' web'"));
     }
 
     [Theory]

@@ -3,6 +3,7 @@ using System.Collections.Concurrent;
 using System.Diagnostics;
 using System.Text;
 using IdemInbox;
+using Npgsql;
 
 namespace Packages;
 
@@ -47,6 +48,43 @@ public class RunnerTraceTests(PortableEdition edition) : RunnerBase(edition)
         Assert.Equal(isParent ? caller.Id : Parent, span!.ParentId);
         Assert.Equal("new", span.GetBaggageItem("tenant"));
         Assert.Equal(isParent ? [] : [caller.SpanId], span.Links.Select(link => link.Context.SpanId));
+    }
+
+    [Fact]
+    public async Task A_relay_continues_the_stored_trace_and_its_polls_leave_no_spans()
+    {
+        var (polls, recorded) = (0, new ConcurrentQueue<Activity>());
+        using var own = Listen();
+        // Like OpenTelemetry's default sampler.
+        using var driver = new ActivityListener
+        {
+            ShouldListenTo = source => source.Name == "Npgsql",
+            Sample = (ref options) => options.Parent == default || options.Parent.TraceFlags == ActivityTraceFlags.Recorded
+                ? ActivitySamplingResult.AllDataAndRecorded : ActivitySamplingResult.AllData,
+            ActivityStopped = span =>
+            {
+                if (span.GetTagItem("db.npgsql.data_source") as string != Name)
+                    return;
+                if (span.Recorded)
+                    recorded.Enqueue(span);
+                else
+                    Interlocked.Increment(ref polls);
+            },
+        };
+        var published = new TaskCompletionSource<Activity?>();
+        await using var source = new NpgsqlDataSourceBuilder(Server.Name) { Name = Name }.Build();
+        await using var relay = new InboxRelay(
+            source, Name, this, new() { Publisher = async (_, _) => published.SetResult(Activity.Current) });
+        await using var runner = new InboxRunner(
+            source, Name + " runner", Reserves, this, new() { Interval = TimeSpan.FromMilliseconds(20) });
+        await Task.WhenAll(relay.StartAsync(), runner.StartAsync());
+        ActivitySource.AddActivityListener(driver);
+
+        await Ask($"SELECT idem_enqueue_text($consumer, 'out', '', jsonb_build_object('traceparent', '{Parent}'))");
+        var span = await published.Task.WaitAsync(Patience);
+        Assert.Equal(("idem_inbox.send", ActivityKind.Producer, Parent), (span!.OperationName, span.Kind, span.ParentId));
+        await Wait.UntilAsync(async () => polls + recorded.Count > 20);
+        Assert.Empty(recorded);
     }
 
     static ActivityListener Listen()

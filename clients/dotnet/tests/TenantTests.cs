@@ -23,6 +23,7 @@ public abstract class TenantTests(Edition edition) : EditionTests(edition)
     [InlineData("own transaction")]
     [InlineData("EF Core")]
     [InlineData("InboxConsumer")]
+    [InlineData("request's send")]
     public async Task The_work_and_what_it_sends_commit_as_the_tenant(string with)
     {
         // The deferred trigger shows whose role and search path are in force at the commit.
@@ -80,6 +81,17 @@ public abstract class TenantTests(Edition edition) : EditionTests(edition)
                 await Work(own);
                 await own.FinishAsync();
                 await transaction.CommitAsync();
+                break;
+            case "request's send":  // which knows the inbox from the first transaction
+                await using (var earlier = await own.BeginTransactionAsync())
+                    await earlier.SendAsync(Name, "out", []);
+                await own.CloseAsync();
+                await source.ProcessAsync(claim, async connection =>
+                {
+                    await connection.ExecuteAsync($"SET LOCAL ROLE {tenant}; SET LOCAL search_path = {tenant}");
+                    await connection.SendAsync(Name, "out", []);
+                    await connection.ExecuteAsync("INSERT INTO invoice VALUES (1)");
+                });
                 break;
             case "EF Core":
                 await context.ProcessAsync(

@@ -43,6 +43,7 @@ internal static class ClaimTransaction
         NpgsqlConnection connection, IClaim claim, string columns, NpgsqlParameter[] parameters,
         bool willFinish)
     {
+        Claimant.NoteClaim(connection);
         var batch = connection.CreateBatch().Add($"SELECT {columns}, {Claimant.Save}", parameters);
         batch.Timeout = connection.TimeoutAfter(claim.MaxWait);
         return willFinish ? batch.Add(FinishCursor.Declare(claim.Schema)) : batch;

@@ -1,3 +1,6 @@
+using System.Data;
+using System.Runtime.CompilerServices;
+using System.Transactions;
 using Npgsql;
 
 namespace IdemInbox;
@@ -12,11 +15,29 @@ internal static class Claimant
     public const string Save = "set_config('idem_client.claimant', " +
         "ARRAY[current_setting('role'), current_setting('search_path')]::text, true)";
 
+    // An expression for the saved role. If a RESET ALL has removed that, null chooses the session's own.
+    public const string Role = "(nullif(current_setting('idem_client.claimant', true), '')::text[])[1]";
+
     public const string Exchange = $"""
         SELECT {Save}, set_config('role', saved[1], true), set_config('search_path', saved[2], true)
         FROM CAST(nullif(current_setting('idem_client.claimant', true), '') AS text[]) saved
         WHERE saved IS NOT NULL
         """;
+
+    // The open connections and the ambient transactions on which this process has claimed.
+    private static readonly ConditionalWeakTable<object, object?> Claimed = [];
+
+    public static void NoteClaim(NpgsqlConnection connection)
+    {
+        if (Claimed.TryAdd(connection, null))
+            connection.StateChange += ForgetConnection;
+        if (Transaction.Current is { } ambient)
+            Claimed.TryAdd(ambient, null);
+    }
+
+    // If not, a call needs no exchange.
+    public static bool MayBeSaved(NpgsqlConnection connection) =>
+        Claimed.TryGetValue(connection, out _) || (Transaction.Current is { } ambient && Claimed.TryGetValue(ambient, out _));
 
     // Returns the value of a call that belongs to the transaction's claim.
     public static async Task<object> CallAsClaimantAsync(
@@ -27,9 +48,15 @@ internal static class Claimant
         batch.Add(Exchange).Add($"SELECT {call}", parameters).Add(Exchange);
         await using var results = await batch.ExecuteReaderAsync(cancellation);
         await results.NextResultAsync(cancellation);
-        await results.ReadAsync(cancellation);
-        var value = results.GetValue(0);
+        var value = await results.ReadValueAsync(cancellation);
         await results.DrainAsync(cancellation);
         return value;
+    }
+
+    // A pooled DbContext opens the same object again.
+    private static void ForgetConnection(object sender, StateChangeEventArgs change)
+    {
+        Claimed.Remove(sender);
+        ((NpgsqlConnection)sender).StateChange -= ForgetConnection;
     }
 }

@@ -19,6 +19,11 @@ internal interface IDriver
     // The user's own code, by which two runners' handlers are compared.
     MethodInfo HandlerMethod { get; }
 
+    // For a runner or a relay, before its first call. A driver may ignore it.
+    void KeepConnections()
+    {
+    }
+
     Task<T> UseAsync<T>(Func<NpgsqlConnection, Task<T>> use, CancellationToken cancellation);
 
     Task CommitAsync(ConsumerTransaction work, CancellationToken cancellation);
@@ -29,6 +34,7 @@ internal sealed class DataSourceDriver : IDriver
     private readonly NpgsqlDataSource database;
     private readonly InboxHandler handler;
     private readonly IServiceProvider? services;
+    private KeptConnections? kept;
 
     public DataSourceDriver(
         NpgsqlDataSource database, InboxHandler handler, IServiceProvider? services)
@@ -50,24 +56,34 @@ internal sealed class DataSourceDriver : IDriver
             provider.GetRequiredService<NpgsqlDataSource>(), handler, provider);
     }
 
-    public async Task<T> UseAsync<T>(Func<NpgsqlConnection, Task<T>> use, CancellationToken cancellation)
-    {
-        await using var connection = await database.OpenConnectionAsync(cancellation);
-        return await use(connection);
-    }
+    public void KeepConnections() => kept = new(database);
+
+    public Task<T> UseAsync<T>(Func<NpgsqlConnection, Task<T>> use, CancellationToken cancellation) =>
+        BorrowAsync(use, needsReset: false, cancellation);
 
     public async Task CommitAsync(ConsumerTransaction work, CancellationToken cancellation)
     {
         await using var scope = services?.CreateAsyncScope();
-        await using var connection = await database.OpenConnectionAsync(cancellation);
-        await using var transaction = await connection.BeginTransactionAsync(cancellation);
-        var held = await work(connection, async pending =>
+        await BorrowAsync(async connection =>
         {
-            await handler(new(pending, connection, scope?.ServiceProvider), cancellation);
-            ClaimTransaction.EnsureOpen(transaction);
-        });
-        await (held != null
-            ? FinishCursor.RunAsync(connection, commit: true, cancellation)
-            : transaction.CommitAsync(cancellation));   // keeps the record of a mismatch
+            await using var transaction = await connection.BeginTransactionAsync(cancellation);
+            var held = await work(connection, async pending =>
+            {
+                await handler(new(pending, connection, scope?.ServiceProvider), cancellation);
+                ClaimTransaction.EnsureOpen(transaction);
+            });
+            await (held != null
+                ? FinishCursor.RunAsync(connection, commit: true, cancellation, held.IsPrepared)
+                : transaction.CommitAsync(cancellation));   // keeps the record of a mismatch
+            return held;
+        }, needsReset: true, cancellation);
+    }
+
+    private async Task<T> BorrowAsync<T>(Func<NpgsqlConnection, Task<T>> use, bool needsReset, CancellationToken cancellation)
+    {
+        if (kept != null)
+            return await kept.UseAsync(use, needsReset, cancellation);
+        await using var connection = await database.OpenConnectionAsync(cancellation);
+        return await use(connection);
     }
 }

@@ -18,7 +18,7 @@ internal static class FinishCursor
         $"SELECT current_setting('{Name}') WHERE {Sql.Prefix(schema)}idem_finish() = 0";
 
     public static async Task RunAsync(
-        NpgsqlConnection connection, bool commit, CancellationToken cancellation)
+        NpgsqlConnection connection, bool commit, CancellationToken cancellation, bool prepare = false)
     {
         await using var batch = connection.CreateBatch();
         batch.Add($"MOVE {Name}");
@@ -26,6 +26,8 @@ internal static class FinishCursor
             batch.Add("COMMIT");
         try
         {
+            if (prepare)
+                await batch.PrepareAsync(cancellation);
             await batch.ExecuteNonQueryAsync(cancellation);
         }
         catch (PostgresException error) when (HasNoClaim(error))

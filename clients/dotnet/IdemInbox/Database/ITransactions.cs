@@ -5,6 +5,9 @@ namespace IdemInbox;
 // Statements on a borrowed connection. They must use the given token, which carries any time limit.
 internal delegate Task<T> DatabaseWork<T>(NpgsqlConnection connection, CancellationToken token);
 
+// Reads a batch's results, beginning with those of its first statement.
+internal delegate Task<T> BatchReader<T>(NpgsqlDataReader results, CancellationToken token);
+
 // How the letter store and the outbox reach the database. The work must be safe to repeat.
 internal interface ITransactions
 {

@@ -6,9 +6,8 @@ namespace IdemInbox;
 
 // Npgsql has no public way to get from a connection to its data source, or to abort a connection:
 // a cancellation is put off until BEGIN has been answered, and disposal's ROLLBACK takes no token.
-// These methods read its private members, only after a failure. If a later version lacks them,
-// calls still end in time, but a bad connection is left to Npgsql's own timeouts, and a runner
-// says so when it is created.
+// These methods read its private members. If a later version lacks them, calls still end in time,
+// but a bad connection is left to Npgsql's own timeouts, and a runner says so when it is created.
 internal static class NpgsqlInternals
 {
     private const BindingFlags Members =
@@ -38,6 +37,10 @@ internal static class NpgsqlInternals
     // One broken connection marks its host as offline for ten seconds, even the only primary.
     public static void RecheckHostsOf(NpgsqlConnection connection) =>
         (DataSourceOf(connection) as NpgsqlMultiHostDataSource)?.ClearDatabaseStates();
+
+    // Npgsql has no public property for this either. False if it cannot tell.
+    public static bool IsInTransaction(NpgsqlConnection connection) =>
+        Read(Read(connection, "Connector"), "InTransaction") is true;
 
     // Makes the connection's current and later operations fail. Safe from any thread.
     public static void Disconnect(NpgsqlConnection connection)

@@ -82,6 +82,13 @@ internal static class Sql
         return batch;
     }
 
+    // The first value of the current statement's result, which must have a row.
+    public static async Task<object> ReadValueAsync(this NpgsqlDataReader results, CancellationToken cancellation)
+    {
+        await results.ReadAsync(cancellation);
+        return results.GetValue(0);
+    }
+
     // Throws the error of any remaining statement.
     public static async Task DrainAsync(
         this NpgsqlDataReader results, CancellationToken cancellation)

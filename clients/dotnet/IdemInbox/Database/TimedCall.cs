@@ -101,7 +101,11 @@ internal sealed class TimedCall : IDisposable
     }
 
     // Work that was given up may still use its token, whose source holds no timer.
-    public void Dispose() => limit.Dispose();
+    public void Dispose()
+    {
+        limit.Dispose();
+        Connection?.StateChange -= OnClosed;    // it may be kept open for the next call
+    }
 
     // From here on, a pooled DbContext may open the same object for another caller.
     private void OnClosed(object sender, StateChangeEventArgs change)

@@ -1,3 +1,4 @@
+using System.Data;
 using System.Diagnostics;
 using System.Diagnostics.CodeAnalysis;
 using Npgsql;
@@ -37,6 +38,8 @@ internal sealed class Transactions(
 
     private volatile bool isStandbyInDoubt;
 
+    public StatementPreparation Preparation { get; } = new(pool);
+
     // AwaitStandby needs two privileges that PUBLIC has by default, but that a DBA may revoke.
     public bool MayAwaitStandby { get; private set; }
 
@@ -68,19 +71,31 @@ internal sealed class Transactions(
 
     public async Task<T> CommitAsync<T>(DatabaseWork<T> work, CancellationToken cancellation)
     {
-        // A commit that timed out waiting for the standby has still taken effect on the primary.
-        // Repeating a take or a failure's report that way would use up the letter's tries.
-        if (isStandbyInDoubt && MayAwaitStandby)
-        {
-            await UseAsync(
-                (connection, token) => connection.ScalarAsync(AwaitStandby, [], token), cancellation);
-            isStandbyInDoubt = false;
-        }
+        await AwaitStandbyInDoubtAsync(cancellation);
         return await UseAsync((connection, token) => connection.InTransactionAsync(async () =>
         {
             await connection.ScalarAsync(idleLimit, [], token);
             return await work(connection, token);
         }, token), cancellation);
+    }
+
+    // Runs frequent statements in one round trip, and prepares them where that is possible.
+    public Task<T> RunBatchAsync<T>(Action<NpgsqlBatch> fill, BatchReader<T> read, CancellationToken cancellation) =>
+        UseAsync((connection, token) => ExecuteAsync(connection, fill, read, token), cancellation);
+
+    // The same in a READ COMMITTED transaction, which is never idle.
+    public async Task<T> CommitBatchAsync<T>(Action<NpgsqlBatch> fill, BatchReader<T> read, CancellationToken cancellation)
+    {
+        await AwaitStandbyInDoubtAsync(cancellation);
+        return await UseAsync(async (connection, token) =>
+        {
+            await using var transaction = await connection.BeginTransactionAsync(IsolationLevel.ReadCommitted, token);
+            return await ExecuteAsync(connection, batch =>
+            {
+                fill(batch);
+                batch.Add("COMMIT");
+            }, read, token);
+        }, cancellation);
     }
 
     // Runs a claim's transaction. It is not repeated once its handler has started.
@@ -103,6 +118,35 @@ internal sealed class Transactions(
     private static NpgsqlException NoAnswer() =>
         new("The database did not answer within the time limit.", new TimeoutException());
 
+    // A commit that timed out waiting for the standby has still taken effect on the primary.
+    // Repeating a take or a failure's report that way would use up the letter's tries.
+    private async Task AwaitStandbyInDoubtAsync(CancellationToken cancellation)
+    {
+        if (!isStandbyInDoubt || !MayAwaitStandby)
+            return;
+        await UseAsync((connection, token) => connection.ScalarAsync(AwaitStandby, [], token), cancellation);
+        isStandbyInDoubt = false;
+    }
+
+    private async Task<T> ExecuteAsync<T>(
+        NpgsqlConnection connection, Action<NpgsqlBatch> fill, BatchReader<T> read, CancellationToken cancellation)
+    {
+        await using var batch = connection.CreateBatch();
+        var asksForBackend = Preparation.IsUnsureOf(connection);
+        fill(asksForBackend ? batch.Add("SELECT pg_backend_pid()") : batch);
+        if (!asksForBackend)
+            await Preparation.TryPrepareAsync(batch, cancellation);
+        await using var results = await batch.ExecuteReaderAsync(cancellation);
+        if (asksForBackend)
+        {
+            Preparation.NoteBackend(connection, (int)await results.ReadValueAsync(cancellation));
+            await results.NextResultAsync(cancellation);
+        }
+        var result = await read(results, cancellation);
+        await results.DrainAsync(cancellation);
+        return result;
+    }
+
     private async Task RunAsync(Func<TimedCall, Task> work, CancellationToken cancellation)
     {
         var (began, timeLeft) = (Stopwatch.GetTimestamp(), options.CallLimit);
@@ -122,6 +166,12 @@ internal sealed class Transactions(
                 throw new TimeoutException(call.IsCommitting
                     ? $"The commit did not end within the time limit of {options.TimeLimit}."
                     : $"The handler passed its time limit of {options.TimeLimit}.");
+            }
+            catch (Exception error) when (StatementPreparation.IsMissingStatement(error) && Preparation.TryTurnOff())
+            {
+                log.Report(RunnerEvent.NotPreparing, error);
+                if (call.HasRunHandler)
+                    throw;
             }
             catch (Exception error) when (repeats < RepeatDelays.Length
                 && call is { Connection: not null, HasRunHandler: false } && IsClosedOrReadOnly(error))

@@ -2,11 +2,7 @@ using System.Collections.Concurrent;
 
 namespace IdemInbox;
 
-internal sealed class EffectInProgressException(string recordId)
-    : Exception($"An earlier attempt at '{recordId}' is running, or its lease has not ended.");
-
-// Performs effects under two-phase records. To the outbox it is a publisher: it returns once the
-// effect has happened, now or earlier, and throws otherwise. Thread-safe.
+// Performs effects under two-phase records, and never repeats one whose outcome is unknown. Thread-safe.
 internal sealed class EffectPerformer(Runtime runtime)
 {
     private static readonly TimeSpan DefaultLease = TimeSpan.FromMinutes(1);
@@ -18,25 +14,28 @@ internal sealed class EffectPerformer(Runtime runtime)
 
     public Task WhenIdleAsync() => Task.WhenAll(attempts.Values);
 
-    // An attempt that outlasts the timeout goes on, and records its own result.
-    public async Task PerformAsync(
-        InboxEffect effect, UnsentMessage message, CancellationToken cancellation)
+    // Returns once the effect has happened: whether that was now, which deletes the message.
+    // beforeCall runs before each call of one of the effect's functions.
+    public async Task<bool> PerformAsync(InboxEffect effect, UnsentMessage message, Action? beforeCall)
     {
         RequireTime();
-        var record = new EffectRecord(runtime, message, effect.Lease ?? DefaultLease);
-        var attempt = AttemptAloneAsync(effect, message, record);
-        if (!await attempt.EndsWithinAsync(runtime.Options.PublishTimeout, cancellation))
+        var record = new EffectRecord(runtime, message, effect.Lease ?? DefaultLease, beforeCall);
+        var ended = new TaskCompletionSource(TaskCreationOptions.RunContinuationsAsynchronously);
+        if (!attempts.TryAdd(record.Id, ended.Task))
+            throw new EffectInProgressException(record.Id);
+        try
         {
-            runtime.Health.NoteAbandoned(ReportLateFailureAsync(attempt, message));
-            cancellation.ThrowIfCancellationRequested();
-            throw new TimeoutException($"The effect '{message.Destination}' is still running " +
-                $"after {runtime.Options.PublishTimeout}.");
+            return await AttemptAsync(effect, message, record);
         }
-        await attempt;
+        finally
+        {
+            attempts.Remove(record.Id, out _);
+            ended.SetResult();
+        }
     }
 
     // Without an inner exception, whose type could park the message.
-    private static InvalidOperationException Unknown(EffectRecord record, string why) =>
+    private static EffectUnsettledException Unknown(EffectRecord record, string why) =>
         new($"The outcome of '{record.Id}' is unknown, so an operator must settle it: {why}");
 
     // An effect that shutdown cuts off has an unknown outcome, so none begins shortly before.
@@ -47,28 +46,12 @@ internal sealed class EffectPerformer(Runtime runtime)
             throw new RetryLaterException("The effect was not begun, because the runner is stopping.");
     }
 
-    private async Task AttemptAloneAsync(InboxEffect effect, UnsentMessage message, EffectRecord record)
-    {
-        var ended = new TaskCompletionSource(TaskCreationOptions.RunContinuationsAsynchronously);
-        if (!attempts.TryAdd(record.Id, ended.Task))
-            throw new EffectInProgressException(record.Id);
-        try
-        {
-            await AttemptAsync(effect, message, record);
-        }
-        finally
-        {
-            attempts.Remove(record.Id, out _);
-            ended.SetResult();
-        }
-    }
-
-    private async Task AttemptAsync(InboxEffect effect, UnsentMessage message, EffectRecord record)
+    private async Task<bool> AttemptAsync(InboxEffect effect, UnsentMessage message, EffectRecord record)
     {
         switch (await record.BeginAsync())
         {
             case Outcome.Duplicate:
-                return;
+                return false;
             case Outcome.Claimed:
                 await ActAsync(effect, message, record);
                 break;
@@ -81,7 +64,7 @@ internal sealed class EffectPerformer(Runtime runtime)
             default:
                 throw new EffectInProgressException(record.Id);
         }
-        await record.CompleteAsync();
+        return await record.CompleteAsync();
     }
 
     private async Task ActAsync(InboxEffect effect, UnsentMessage message, EffectRecord record)
@@ -97,10 +80,9 @@ internal sealed class EffectPerformer(Runtime runtime)
             await record.AbandonAsync();
             throw;
         }
-        catch (Exception error) when (error.Find<InvalidMessageException>() != null)
+        catch (Exception error)
         {
-            // A refusal among the causes proves nothing: a second provider may then have timed out.
-            throw new InvalidOperationException($"The outcome of '{record.Id}' is unknown: {error.Describe()}");
+            throw new EffectThrewException(record.Id, error);
         }
     }
 
@@ -126,20 +108,5 @@ internal sealed class EffectPerformer(Runtime runtime)
             return answer.Value;
         await record.EndLeaseAsync().ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
         throw Unknown(record, why);
-    }
-
-    private async Task ReportLateFailureAsync(Task attempt, UnsentMessage message)
-    {
-        try
-        {
-            await attempt;
-        }
-        catch (Exception error)
-        {
-            var parked = await ClaimPublisher.TryMarkFailedAsync(
-                runtime.Transactions, runtime.Inbox.Schema, message.Id, error);
-            runtime.Log.Report(parked ? RunnerEvent.OutgoingParked : RunnerEvent.LeftToSweeper,
-                error, message.IncomingId);
-        }
     }
 }

@@ -4,7 +4,7 @@ using Npgsql;
 namespace IdemInbox;
 
 // The two-phase record of one outgoing message's effect, and this process's attempt at it.
-internal sealed class EffectRecord(Runtime runtime, UnsentMessage message, TimeSpan lease)
+internal sealed class EffectRecord(Runtime runtime, UnsentMessage message, TimeSpan lease, Action? beforeCall)
 {
     private const int MaxSlowRenewals = 5;
 
@@ -18,8 +18,8 @@ internal sealed class EffectRecord(Runtime runtime, UnsentMessage message, TimeS
 
     public async Task<Outcome> BeginAsync()
     {
-        var row = (string?[])(await CallAsync(
-            $"ARRAY[outcome::text, attempt::text] FROM {prefix}idem_begin($1, $2, NULL, $3)", lease))!;
+        var row = (string?[])await CallAsync(
+            $"ARRAY[outcome::text, attempt::text] FROM {prefix}idem_begin($1, $2, NULL, $3)", lease);
         attempt = int.TryParse(row[1], out var number) ? number : null;
         return Sql.ToOutcome(row[0]);
     }
@@ -56,7 +56,11 @@ internal sealed class EffectRecord(Runtime runtime, UnsentMessage message, TimeS
     // Runs one of the user's functions, which may block, and renews the lease until it ends.
     public async Task RunLeasedAsync(Func<Task> function)
     {
-        var running = Task.Run(function);
+        var running = Task.Run(() =>
+        {
+            beforeCall?.Invoke();
+            return function();
+        });
         while (!await running.EndsWithinAsync(lease / 3))
         {
             try
@@ -73,15 +77,15 @@ internal sealed class EffectRecord(Runtime runtime, UnsentMessage message, TimeS
 
     public Task AbandonAsync() => SettleAsync($"{prefix}idem_abandon($1, $2, $3)", attempt);
 
-    // Deletes the outgoing message in the same transaction.
-    public async Task CompleteAsync()
+    // Deletes the outgoing message in the same statement. False if the record has been taken away.
+    public async Task<bool> CompleteAsync()
     {
         Guid[] sent = [message.Id];
         var call = $"{prefix}idem_complete($1, $2, attempt => $3), {prefix}idem_sent($4)";
         if (await SettleAsync(call, attempt, sent) is not { } refusal)
-            return;
+            return true;
         runtime.Log.Report(RunnerEvent.EffectOvertaken, refusal, Id);
-        await UnsentMessage.DeleteAsync(runtime.Transactions, runtime.Inbox.Schema, sent);
+        return false;
     }
 
     // Throws unless the record still belongs to this attempt.
@@ -92,7 +96,7 @@ internal sealed class EffectRecord(Runtime runtime, UnsentMessage message, TimeS
         leasedAt = asked;
     }
 
-    private Task<object?> ExtendAsync(TimeSpan time) =>
+    private Task<object> ExtendAsync(TimeSpan time) =>
         CallAsync($"{prefix}idem_extend($1, $2, $3, $4)", time, attempt);
 
     // Only this process knows the result, so it outwaits an outage. Returns the error if an
@@ -116,8 +120,8 @@ internal sealed class EffectRecord(Runtime runtime, UnsentMessage message, TimeS
         }, runtime.Lifetime.Aborting);
 
     // $1 and $2 are the record's id and the consumer.
-    private Task<object?> CallAsync(string call, params object?[] values) =>
-        runtime.Transactions.CommitAsync((connection, token) => connection.ScalarAsync(
-            $"SELECT {call}", [Sql.Text(Id), Sql.Text(runtime.Name), .. values.Select(Sql.Value)], token),
-            CancellationToken.None);
+    private Task<object> CallAsync(string call, params object?[] values) =>
+        runtime.Transactions.CommitBatchAsync(
+            batch => batch.Add($"SELECT {call}", [Sql.Text(Id), Sql.Text(runtime.Name), .. values.Select(Sql.Value)]),
+            Sql.ReadValueAsync, CancellationToken.None);
 }

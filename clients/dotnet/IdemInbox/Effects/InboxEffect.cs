@@ -14,7 +14,20 @@ namespace IdemInbox;
 public sealed record InboxEffect(
     Func<UnsentMessage, CancellationToken, Task> Perform,
     Func<UnsentMessage, CancellationToken, Task<bool?>>? WasDone = null,
-    TimeSpan? Lease = null);
+    TimeSpan? Lease = null)
+{
+    /// <summary>
+    /// How many calls may run at once, from 1 to 2000. With only <see cref="PerSecond"/>, it is 32. With
+    /// either limit, calls overlap and run after the acknowledgement. They need idem_inbox 1.6, and hold
+    /// among all runners and relays that have this object.
+    /// </summary>
+    public int? Concurrency { get; init; }
+
+    /// <summary>How many calls may begin in any second. With 0.1, one begins every ten seconds.</summary>
+    public double? PerSecond { get; init; }
+
+    internal bool HasLimits => Concurrency != null || PerSecond != null;
+}
 
 /// <summary>An effect with constructor injection. Each call resolves it from a new scope.</summary>
 public interface IInboxEffect

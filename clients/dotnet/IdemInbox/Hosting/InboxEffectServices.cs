@@ -14,7 +14,7 @@ public static class InboxEffectServices
         this InboxRunnerBuilder runner, string name, TimeSpan? lease = null)
         where TEffect : class, IInboxEffect
     {
-        Register<TEffect>(runner.Services, runner.Name, name, lease);
+        Register<TEffect>(runner.Services, runner.Name, new(name, lease));
         return runner;
     }
 
@@ -23,7 +23,35 @@ public static class InboxEffectServices
         this InboxRelayBuilder relay, string name, TimeSpan? lease = null)
         where TEffect : class, IInboxEffect
     {
-        Register<TEffect>(relay.Services, relay.Name, name, lease);
+        Register<TEffect>(relay.Services, relay.Name, new(name, lease));
+        return relay;
+    }
+
+    /// <summary>
+    /// Like AddEffect(), for a provider that takes only so many calls. The host's runners and relays
+    /// share the limits if they pass the same class and arguments.
+    /// </summary>
+    /// <param name="runner">From AddIdemInboxRunner().</param>
+    /// <param name="name">The destination to which the handler sends.</param>
+    /// <param name="concurrency">See <see cref="InboxEffect.Concurrency"/>.</param>
+    /// <param name="perSecond">See <see cref="InboxEffect.PerSecond"/>.</param>
+    /// <param name="lease">See <see cref="InboxEffect.Lease"/>.</param>
+    public static InboxRunnerBuilder AddLimitedEffect<TEffect>(
+        this InboxRunnerBuilder runner, string name, int? concurrency = null, double? perSecond = null,
+        TimeSpan? lease = null)
+        where TEffect : class, IInboxEffect
+    {
+        Register<TEffect>(runner.Services, runner.Name, new(name, lease, concurrency, perSecond));
+        return runner;
+    }
+
+    /// <summary>The same for a relay.</summary>
+    public static InboxRelayBuilder AddLimitedEffect<TEffect>(
+        this InboxRelayBuilder relay, string name, int? concurrency = null, double? perSecond = null,
+        TimeSpan? lease = null)
+        where TEffect : class, IInboxEffect
+    {
+        Register<TEffect>(relay.Services, relay.Name, new(name, lease, concurrency, perSecond));
         return relay;
     }
 
@@ -40,20 +68,28 @@ public static class InboxEffectServices
         return effects;
     }
 
-    private static void Register<TEffect>(
-        IServiceCollection services, string consumer, string name, TimeSpan? lease)
+    private static void Register<TEffect>(IServiceCollection services, string consumer, Settings settings)
         where TEffect : class, IInboxEffect
     {
-        ArgumentException.ThrowIfNullOrEmpty(name);
+        ArgumentException.ThrowIfNullOrEmpty(settings.Name, "name");
         var isVerifiable = typeof(TEffect).IsAssignableTo(typeof(IVerifiableInboxEffect));
         services.TryAddScoped<TEffect>();
-        services.AddKeyedSingleton(consumer, (provider, _) =>
+        // Equal registrations get one object, and so share its limits.
+        var key = (typeof(TEffect), settings);
+        services.TryAddKeyedSingleton(key, (provider, _) =>
         {
             var scoped = new ScopedEffect(provider, typeof(TEffect));
-            return new NamedEffect(
-                name, new(scoped.PerformAsync, isVerifiable ? scoped.WasDoneAsync : null, lease));
+            return new InboxEffect(scoped.PerformAsync, isVerifiable ? scoped.WasDoneAsync : null, settings.Lease)
+            {
+                Concurrency = settings.Concurrency,
+                PerSecond = settings.PerSecond,
+            };
         });
+        services.AddKeyedSingleton(consumer, (provider, _) =>
+            new NamedEffect(settings.Name, provider.GetRequiredKeyedService<InboxEffect>(key)));
     }
+
+    private sealed record Settings(string Name, TimeSpan? Lease, int? Concurrency = null, double? PerSecond = null);
 
     private sealed record NamedEffect(string Name, InboxEffect Effect);
 

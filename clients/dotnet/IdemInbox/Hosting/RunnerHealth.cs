@@ -91,11 +91,12 @@ internal sealed class RunnerHealth(int slots, RunnerLog log)
             failedCalls.Remove(caller);
     }
 
-    public async Task<T> WatchPollAsync<T>(object loop, Task<T> poll)
+    public async Task<T> WatchPollAsync<T>(object loop, Func<Task<T>> poll)
     {
+        using var unsampled = InboxTrace.StartPoll();
         try
         {
-            var result = await poll;
+            var result = await poll();
             CallSucceeded(loop);
             return result;
         }

@@ -57,5 +57,8 @@ internal interface IClaim
 
     TimeSpan? MaxWait { get; }
 
+    // Whether its statement was prepared, so that those which end it can be too.
+    bool IsPrepared => false;
+
     (string Expression, NpgsqlParameter[] Parameters) ToCall(bool strict);
 }

@@ -42,4 +42,16 @@ public sealed record InboxProperties
 
     /// <summary>All values of each header whose name occurs more than once.</summary>
     public IReadOnlyDictionary<string, IReadOnlyList<object?>>? RepeatedHeaders { get; init; }
+
+    /// <summary>
+    /// For an outgoing message: a sender's messages with the same key leave in order. It has 1 to 1024
+    /// bytes, and needs idem_inbox 1.6 and a runner or a relay.
+    /// </summary>
+    public string? OrderingKey { get; init; }
+
+    /// <summary>
+    /// For sending: the message waits for a runner or a relay that has the destination as an effect,
+    /// and never goes to a broker.
+    /// </summary>
+    public bool IsEffect { get; init; }
 }

@@ -6,12 +6,14 @@ namespace IdemInbox;
 // The span and the metrics of one call. Messages without an outcome at disposal count as errors.
 internal sealed class InboxTrace : IDisposable
 {
+    public const string ConsumerTag = "idem_inbox.consumer", OutcomeTag = "idem_inbox.outcome";
+
+    public static readonly Meter Meter = new("IdemInbox");
+
     private const string ParentHeader = "traceparent", StateHeader = "tracestate";
     private const string SpanName = "idem_inbox.process";
-    private const string ConsumerTag = "idem_inbox.consumer", OutcomeTag = "idem_inbox.outcome";
 
     private static readonly ActivitySource Source = new("IdemInbox");
-    private static readonly Meter Meter = new("IdemInbox");
     private static readonly Counter<long> Messages =
         Meter.CreateCounter<long>("idem_inbox.messages", "{message}", "Messages by consumer and outcome.");
     private static readonly Counter<long> Verdicts =
@@ -42,22 +44,22 @@ internal sealed class InboxTrace : IDisposable
     public static InboxTrace Start(IClaim claim, int count = 1) =>
         new(claim, count, Source.StartActivity(SpanName));
 
-    // For a runner's try, which belongs to the sender's trace. The caller's span stays the parent
-    // if it is in that trace too, and otherwise becomes a link.
-    public static InboxTrace Continue(PendingMessage pending)
+    // For a runner's try, which belongs to the sender's trace.
+    public static InboxTrace Continue(PendingMessage pending) =>
+        new(pending, 1, StartInTraceOf(SenderOf(pending.Message.Headers), SpanName, ActivityKind.Consumer));
+
+    // Encloses a publish or an effect, so that the libraries that it uses continue the message's trace.
+    public static Activity? StartSending(string consumer, UnsentMessage message)
     {
-        string? Header(string name) => Notes.AsText(pending.Message.Headers.GetValueOrDefault(name));
-        var caller = Activity.Current;
-        if (!ActivityContext.TryParse(Header(ParentHeader), Header(StateHeader), isRemote: true, out var sender)
-            || sender.TraceId == caller?.TraceId)
-            return new(pending, 1, Source.StartActivity(SpanName, ActivityKind.Consumer));
-        var span = Source.StartActivity(SpanName, ActivityKind.Consumer, sender,
-            links: caller == null ? null : [new(caller.Context)]);
-        // Only a child inherits baggage. The newest item comes first, and wins.
-        foreach (var (name, value) in caller?.Baggage.Reverse() ?? [])
-            span?.AddBaggage(name, value);
-        return new(pending, 1, span);
+        if (!Source.HasListeners() || SenderOf(InboxHeaders.FromJson(message.Headers)) is not { } sender)
+            return null;
+        return StartInTraceOf(sender, "idem_inbox.send", ActivityKind.Producer)?.SetTag(ConsumerTag, consumer)
+            .SetTag("messaging.message.id", $"{message.Id}").SetTag("messaging.destination.name", message.Destination);
     }
+
+    // Encloses a poll. The usual samplers follow the parent, so its statements leave no spans.
+    public static Activity StartPoll() => new Activity("idem_inbox.poll") { IsAllDataRequested = false }
+        .SetParentId(ActivityTraceId.CreateRandom(), ActivitySpanId.CreateRandom(), ActivityTraceFlags.None).Start();
 
     public static void Count(string consumer, Verdict verdict)
     {
@@ -89,5 +91,25 @@ internal sealed class InboxTrace : IDisposable
         }
         Duration.Record(Stopwatch.GetElapsedTime(started).TotalSeconds, consumer);
         activity?.Dispose();
+    }
+
+    private static ActivityContext? SenderOf(IReadOnlyDictionary<string, object?> headers)
+    {
+        string? Header(string name) => Notes.AsText(headers.GetValueOrDefault(name));
+        return ActivityContext.TryParse(Header(ParentHeader), Header(StateHeader), isRemote: true, out var sender)
+            ? sender : null;
+    }
+
+    // The caller's span stays the parent if it is in the sender's trace too, and otherwise becomes a link.
+    private static Activity? StartInTraceOf(ActivityContext? sender, string name, ActivityKind kind)
+    {
+        var caller = Activity.Current;
+        if (sender == null || sender.Value.TraceId == caller?.TraceId)
+            return Source.StartActivity(name, kind);
+        var span = Source.StartActivity(name, kind, sender.Value, links: caller == null ? null : [new(caller.Context)]);
+        // Only a child inherits baggage. The newest item comes first, and wins.
+        foreach (var (key, value) in caller?.Baggage.Reverse() ?? [])
+            span?.AddBaggage(key, value);
+        return span;
     }
 }

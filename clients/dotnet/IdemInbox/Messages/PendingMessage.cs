@@ -25,10 +25,14 @@ internal sealed class PendingMessage(ConsumedMessage message, string consumer, I
 
     public bool IsLastTry { get; init; }
 
-    // Only a runner sets these three.
+    // Only a runner sets these five.
     public string? Key { get; init; }
 
     public RunningHandler? Handler { get; set; }
+
+    public bool ListsSent { get; set; }
+
+    public bool IsPrepared { get; set; }
 
     public bool IsUntried { get; set; }
 

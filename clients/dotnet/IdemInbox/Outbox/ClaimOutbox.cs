@@ -37,39 +37,41 @@ public sealed class ClaimOutbox
     [OverloadResolutionPriority(1)]   // so that a fourth argument of "default" is the token
     public Task<Guid> SendAsync(
         string destination, ReadOnlyMemory<byte> body, string? headers = null, CancellationToken cancellation = default) =>
-        StoreAsync(destination, Sql.Value(body), headers, null, cancellation);
+        StoreAsync(destination, body, headers, null, cancellation);
 
     /// <summary>The same with properties, which the publisher gets with the message.</summary>
     public Task<Guid> SendAsync(
         string destination, ReadOnlyMemory<byte> body, string? headers, InboxProperties properties,
         CancellationToken cancellation = default) =>
-        StoreAsync(destination, Sql.Value(body), headers, properties, cancellation);
+        StoreAsync(destination, body, headers, properties, cancellation);
 
     /// <summary>The same with a body that stays null if it is, as that of a Kafka tombstone.</summary>
     public Task<Guid> SendAsync(
         string destination, byte[]? body, string? headers, InboxProperties properties,
         CancellationToken cancellation = default) =>
-        StoreAsync(destination, Sql.Bytes(body), headers, properties, cancellation);
+        body == null
+            ? SendWithoutBodyAsync(destination, headers, properties, cancellation)
+            : StoreAsync(destination, body, headers, properties, cancellation);
 
     /// <summary>Like SendAsync, storing the body as UTF-8.</summary>
     public Task<Guid> SendTextAsync(string destination, string body, string? headers = null, CancellationToken cancellation = default) =>
-        StoreAsync(destination, Sql.Bytes(StrictUtf8.GetBytes(body)), headers, null, cancellation);
+        StoreAsync(destination, StrictUtf8.GetBytes(body), headers, null, cancellation);
 
     /// <summary>The same with properties, which the publisher gets with the message.</summary>
     public Task<Guid> SendTextAsync(
         string destination, string body, string? headers, InboxProperties properties,
         CancellationToken cancellation = default) =>
-        StoreAsync(destination, Sql.Bytes(StrictUtf8.GetBytes(body)), headers, properties, cancellation);
+        StoreAsync(destination, StrictUtf8.GetBytes(body), headers, properties, cancellation);
 
     /// <summary>Like SendAsync, with a NULL body; see <see cref="UnsentMessage.HasBody"/>. Needs idem_inbox 1.3.</summary>
     public Task<Guid> SendWithoutBodyAsync(string destination, string? headers = null, CancellationToken cancellation = default) =>
-        StoreAsync(destination, Sql.Bytes(null), headers, null, cancellation);
+        StoreAsync(destination, null, headers, null, cancellation);
 
     /// <summary>The same with properties, which the publisher gets with the message.</summary>
     public Task<Guid> SendWithoutBodyAsync(
         string destination, string? headers, InboxProperties properties,
         CancellationToken cancellation = default) =>
-        StoreAsync(destination, Sql.Bytes(null), headers, properties, cancellation);
+        StoreAsync(destination, null, headers, properties, cancellation);
 
     /// <summary>
     /// Publishes the committed messages in order, and deletes those that went out. Call it after the commit,
@@ -107,17 +109,29 @@ public sealed class ClaimOutbox
         ClaimPublisher.TryMarkFailedAsync(new HeldConnection(connection), claim.Schema, id, error);
 
     private async Task<Guid> StoreAsync(
-        string destination, NpgsqlParameter body, string? headers, InboxProperties? properties,
+        string destination, ReadOnlyMemory<byte>? body, string? headers, InboxProperties? properties,
         CancellationToken cancellation)
     {
+        var (hasKey, isEffect) = (properties?.OrderingKey != null, properties?.IsEffect == true);
+        // PublishAsync() would never publish the first kind, and would give the second to the broker.
+        if (Handler == null && (hasKey || isEffect))
+            throw new InvalidOperationException(
+                "Only a runner's handler can set OrderingKey or IsEffect here. Elsewhere, call SendAsync() " +
+                "on the transaction's connection or context, and run an InboxRelay for that sender.");
         headers = OutgoingHeaders.Encode(
-            destination, headers, properties, Handler?.NextIdempotencyKey(destination));
+            destination, headers, properties, Handler?.NextIdempotencyKey(destination, isEffect));
         NpgsqlParameter[] parameters =
         [
-            Sql.Text(destination), body, Sql.Jsonb(headers), Sql.Id(claim.MessageId),
-            Sql.Text(claim.Consumer),
+            Sql.Text(destination), body.HasValue ? Sql.Value(body.Value) : Sql.Bytes(null), Sql.Jsonb(headers),
+            Sql.Id(claim.MessageId), Sql.Text(claim.Consumer),
         ];
-        return (Guid)await connection.CallAsClaimantAsync(
-            $"{Sql.Prefix(claim.Schema)}idem_send($1, $2, $3, $4, $5)", parameters, cancellation);
+        if (Handler == null)
+            return (Guid)await connection.CallAsClaimantAsync(
+                $"{Sql.Prefix(claim.Schema)}idem_send($1, $2, $3, $4, $5)", parameters, cancellation);
+
+        var id = await Handler.SendAsync(connection, parameters, hasKey, cancellation);
+        Handler.Sent?.Add(OutgoingHeaders.Decode(
+            new(id, destination, body?.ToArray() ?? [], headers, $"{claim.MessageId}") { HasBody = body.HasValue }));
+        return id;
     }
 }

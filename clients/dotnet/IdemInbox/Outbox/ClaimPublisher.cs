@@ -39,8 +39,7 @@ internal sealed class ClaimPublisher(
         }
     }
 
-    // The same for messages that a sweeper has taken.
-    public async Task<Exception?> PublishEachAsync(
+    private async Task<Exception?> PublishEachAsync(
         IReadOnlyList<UnsentMessage> messages, CancellationToken cancellation)
     {
         var published = 0;

@@ -10,7 +10,7 @@ namespace IdemInbox;
 public sealed class InboxRelay : IAsyncDisposable, IDisposable
 {
     private readonly Runtime runtime;
-    private readonly Outbox outbox;
+    private readonly Destinations destinations;
     private readonly Startup startup;
     private Task background = Task.CompletedTask;
 
@@ -28,7 +28,7 @@ public sealed class InboxRelay : IAsyncDisposable, IDisposable
     internal InboxRelay(IDriver driver, string sender, ILogger logger, InboxRelayOptions options)
     {
         runtime = new(driver, sender, logger, options.ForRuntime());
-        outbox = new(runtime);
+        destinations = new(runtime);
         startup = new(runtime, StartOnceAsync);
     }
 
@@ -40,6 +40,9 @@ public sealed class InboxRelay : IAsyncDisposable, IDisposable
 
     /// <inheritdoc cref="InboxRunner.Status"/>
     public RunnerStatus Status => runtime.Health.Status;
+
+    /// <inheritdoc cref="InboxRunner.OutboxMetrics"/>
+    public OutboxMetrics OutboxMetrics => destinations.Meter.Snapshot();
 
     /// <summary>For a source: sets the publisher, unless the relay already has one.</summary>
     public void SetDefaultPublisher(UnsentMessagePublisher publisher) =>
@@ -69,7 +72,7 @@ public sealed class InboxRelay : IAsyncDisposable, IDisposable
     /// <summary>Takes no more messages, and gives those in flight the grace period.</summary>
     /// <param name="cancellation">Cuts the grace period short.</param>
     public Task StopAsync(CancellationToken cancellation = default) =>
-        runtime.StopAsync(() => background, outbox.Effects, cancellation);
+        runtime.StopAsync(() => background, destinations.Performer, cancellation);
 
     /// <summary>Stops the relay.</summary>
     public async ValueTask DisposeAsync() => await StopAsync();
@@ -83,10 +86,10 @@ public sealed class InboxRelay : IAsyncDisposable, IDisposable
 
     private async Task StartOnceAsync()
     {
-        if (!outbox.CanDeliver)
+        if (!destinations.CanDeliver)
             throw new InvalidOperationException(
                 $"Relay '{Name}' cannot start: it needs a Publisher, an effect or a broker.");
         await runtime.Inbox.StartAsync();
-        background = Task.WhenAll(outbox.RunOverlappingSweeperAsync(), runtime.KeepHouseAsync());
+        background = Task.WhenAll(new Dispatcher(runtime, destinations, isRelay: true).RunAsync(), runtime.KeepHouseAsync());
     }
 }

@@ -17,6 +17,9 @@ public record InboxRelayOptions
     /// <inheritdoc cref="IdemInboxOptions.PublishTimeout"/>
     public TimeSpan PublishTimeout { get; set; } = Defaults.PublishTimeout;
 
+    /// <inheritdoc cref="InboxRunnerOptions.PublishConcurrency"/>
+    public int? PublishConcurrency { get; set; }
+
     /// <summary>How long a call to the database may take. The default is 1 minute.</summary>
     public TimeSpan TimeLimit { get; set; } = Defaults.TimeLimit;
 
@@ -29,6 +32,7 @@ public record InboxRelayOptions
         Publisher = Publisher,
         Effects = Effects,
         PublishTimeout = PublishTimeout,
+        PublishConcurrency = PublishConcurrency,
         TimeLimit = TimeLimit,
         Grace = Grace,
         SweepAfter = TimeSpan.Zero,

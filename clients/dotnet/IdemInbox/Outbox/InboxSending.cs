@@ -15,7 +15,7 @@ public static class InboxSending
     /// <param name="body">At most 16 MB. Null sends none, as in a Kafka tombstone.</param>
     /// <param name="headers">A JSON object; see <see cref="InboxHeaders.ToJson"/>.</param>
     /// <param name="properties">The publisher gets these with the message.</param>
-    /// <param name="schema">The inbox's schema. Null looks it up, which takes a round trip.</param>
+    /// <param name="schema">The inbox's schema. Null uses the search path, or else the database's only inbox.</param>
     /// <param name="cancellation">Cancels the statement.</param>
     /// <exception cref="InvalidOperationException">No transaction is open.</exception>
     public static async Task<Guid> SendAsync(
@@ -34,25 +34,60 @@ public static class InboxSending
     {
         ArgumentException.ThrowIfNullOrEmpty(sender);
         ArgumentException.ThrowIfNullOrEmpty(destination);
-        headers = OutgoingHeaders.Encode(destination, headers, properties, idempotencyKey: null);
-        if (schema == null)
-        {
-            var found = await InboxSearch.FindAsync(connection, null, cancellation);
-            schema = found.Schema
-                ?? throw new InvalidOperationException($"'{sender}' cannot send: {found.Refusal}");
-        }
-        var (prefix, claimId) = (Sql.Prefix(schema), Guid.CreateVersion7());
-        NpgsqlParameter[] Claim() => [Sql.Value(claimId), Sql.Text(sender)];
+        headers = OutgoingHeaders.Encode(
+            destination, headers, properties, idempotencyKey: properties?.IsEffect == true ? $"{Guid.NewGuid()}" : null);
+        NpgsqlParameter[] Message() => [Sql.Text(sender), Sql.Text(destination), Sql.Bytes(body), Sql.Jsonb(headers)];
 
+        var isPlain = NpgsqlInternals.IsInTransaction(connection) && !Claimant.MayBeSaved(connection);
+        var inbox = RequestInbox.Recall(connection, schema);
+        try
+        {
+            if (isPlain && inbox is { MayEnqueue: true }
+                && await TryEnqueueAsync(connection, inbox, checksPath: schema == null, Message(), cancellation) is { } id)
+                return id;
+            if (schema == null || inbox == null || (properties?.OrderingKey != null && !inbox.HasKeys))
+                inbox = await RequestInbox.FindAsync(connection, sender, schema, cancellation);
+            if (properties?.OrderingKey != null && !inbox.HasKeys)
+                throw OutgoingHeaders.KeyNeedsUpdate();
+            return await SendAsClaimantAsync(connection, inbox, sender, Message(), cancellation);
+        }
+        catch (PostgresException)
+        {
+            RequestInbox.ForgetAll();
+            throw;
+        }
+    }
+
+    // Returns null if the search path now leads to another inbox, which was installed meanwhile.
+    private static async Task<Guid?> TryEnqueueAsync(
+        NpgsqlConnection connection, RequestInbox inbox, bool checksPath, NpgsqlParameter[] message,
+        CancellationToken cancellation)
+    {
+        var prefix = Sql.Prefix(inbox.Schema);
+        var enqueue = $"SELECT {prefix}idem_enqueue($1, $2, $3, $4)";
+        return await (checksPath
+            ? connection.ScalarAsync(
+                $"{enqueue} WHERE coalesce(to_regprocedure('idem_version()') = to_regprocedure($5), true)",
+                [.. message, Sql.Text($"{prefix}idem_version()")], cancellation)
+            : connection.ScalarAsync(enqueue, message, cancellation)) as Guid?;
+    }
+
+    // Works on any inbox, and in a handler that has changed its role.
+    private static async Task<Guid> SendAsClaimantAsync(
+        NpgsqlConnection connection, RequestInbox inbox, string sender, NpgsqlParameter[] message,
+        CancellationToken cancellation)
+    {
+        var (prefix, claimId) = (Sql.Prefix(inbox.Schema), Guid.CreateVersion7());
         // The savepoint only makes the server refuse the batch outside a transaction block.
         await using var batch = connection.CreateBatch()
-            .Add("SAVEPOINT idem_send").Add("RELEASE idem_send")
-            .Add(Claimant.Exchange)
-            .Add($"SELECT {prefix}idem_claim($1, $2)::text", Claim())
-            .Add($"SELECT {prefix}idem_send($3, $4, $5, $1, $2) AS sent",
-                [.. Claim(), Sql.Text(destination), Sql.Bytes(body), Sql.Jsonb(headers)])
-            .Add($"SELECT {prefix}idem_complete($1, $2)", Claim())
-            .Add(Claimant.Exchange);
+            .Add("SAVEPOINT idem_send").Add("RELEASE idem_send").Add(Claimant.Exchange);
+        if (inbox.MayEnqueue)
+            batch.Add($"SELECT {prefix}idem_enqueue($1, $2, $3, $4) AS sent", message);
+        else    // every other way to send needs a claim
+            batch.Add($"SELECT {prefix}idem_claim($1, $2)::text", Sql.Value(claimId), Sql.Text(sender))
+                .Add($"SELECT {prefix}idem_send($2, $3, $4, $5, $1) AS sent", [.. message, Sql.Value(claimId)])
+                .Add($"SELECT {prefix}idem_complete($1, $2)", Sql.Value(claimId), Sql.Text(sender));
+        batch.Add(Claimant.Exchange);
         try
         {
             await using var results = await batch.ExecuteReaderAsync(cancellation);

@@ -6,12 +6,29 @@ namespace IdemInbox;
 // are copied as text, so that no value changes on the way.
 internal static class OutgoingHeaders
 {
-    private const string IdempotencyKey = "idempotency_key";
+    // The header in which the packaged publishers pass the key on, for the receiver's FindKey.
+    private const string OrderingHeader = "idem-ordering-key";
+
+    // Members of the note that no incoming message has. The second marks a message as an effect.
+    private const string OrderingKey = "ordering_key", IdempotencyKey = "idempotency_key";
+
+    public static InvalidOperationException KeyNeedsUpdate() =>
+        new($"An ordering key needs version 1.6 of the inbox. {InboxSearch.Update}");
+
+    public static Dictionary<string, object?> ToPublish(UnsentMessage message)
+    {
+        var headers = InboxHeaders.FromJson(message.Headers);
+        if (message.Properties.OrderingKey is { } key)
+            headers[OrderingHeader] = key;
+        return headers;
+    }
 
     public static string? Encode(
         string destination, string? headers, InboxProperties? properties, string? idempotencyKey)
     {
         var note = properties == null ? [] : Notes.FromProperties(Validated(properties, destination));
+        if (properties?.OrderingKey is { } key)
+            note[OrderingKey] = key;
         if (idempotencyKey != null)
             note[IdempotencyKey] = idempotencyKey;
         if (note.Count == 0 && !MayHaveNotes(headers))
@@ -35,10 +52,12 @@ internal static class OutgoingHeaders
         var message = stored with
         {
             Headers = entries.Count == 0 ? null : Join(entries),
-            Properties = Notes.ToProperties(note),
+            Properties = note?.GetValueOrDefault(OrderingKey) is string key
+                ? Notes.ToProperties(note) with { OrderingKey = key }
+                : Notes.ToProperties(note),
         };
-        return note?.GetValueOrDefault(IdempotencyKey) is string key and not ""
-            ? message with { IdempotencyKey = key }
+        return note?.GetValueOrDefault(IdempotencyKey) is string mark
+            ? message with { IdempotencyKey = Sql.IsId(mark) ? mark : $"{stored.Id}" }
             : message;
     }
 
@@ -53,6 +72,10 @@ internal static class OutgoingHeaders
         if (properties.Partition != null || properties.Offset != null)
             throw new ArgumentException(
                 "An outgoing message cannot set its partition or offset. Give it a Key instead.",
+                nameof(properties));
+        if (properties.OrderingKey is { } key && !Sql.IsId(key))
+            throw new ArgumentException(
+                $"An OrderingKey is text of 1 to {Sql.MaxIdBytes} bytes without NUL. Leave it null for no order.",
                 nameof(properties));
         return properties;
     }

@@ -8,9 +8,13 @@ namespace IdemInbox;
 /// <param name="Destination">As given to SendAsync.</param>
 /// <param name="Body">As given to SendAsync. Empty unless <see cref="HasBody"/>.</param>
 /// <param name="Headers">A JSON object, or null. See <see cref="InboxHeaders"/>.</param>
-/// <param name="IncomingId">The id of the message whose handler stored it.</param>
+/// <param name="IncomingId">The id of the message whose handler stored it, or else one of its own.</param>
 public sealed record UnsentMessage(Guid Id, string Destination, byte[] Body, string? Headers, string IncomingId)
 {
+    internal const string Columns = "id, destination, body, headers::text, message_id";
+
+    private readonly string? mark;
+
     /// <summary>False if the body is NULL, as in a Kafka tombstone.</summary>
     public bool HasBody { get; init; } = true;
 
@@ -23,24 +27,28 @@ public sealed record UnsentMessage(Guid Id, string Destination, byte[] Body, str
     /// same even when a failover makes that handler run again. Otherwise it is <see cref="Id"/>.
     /// </summary>
     [JsonIgnore]
-    public string IdempotencyKey { get => field ?? $"{Id}"; init; }
+    public string IdempotencyKey { get => mark ?? $"{Id}"; init => mark = value; }
+
+    internal bool IsForEffect => mark != null;
 
     // Only idem_unsent_take() reports it.
     internal string? Stream { get; private init; }
 
+    // From a row that begins with the Columns. The headers still contain the note.
+    internal static UnsentMessage ReadStored(NpgsqlDataReader row) =>
+        new(row.GetGuid(0), row.GetString(1), row[2] as byte[] ?? [], row[3] as string, row.GetString(4))
+        {
+            HasBody = !row.IsDBNull(2),
+        };
+
     internal static async Task<List<UnsentMessage>> ReadAsync(
         NpgsqlConnection connection, string call, NpgsqlParameter[] parameters, CancellationToken cancellation, bool withStream = false)
     {
-        await using var command = connection.Command(
-            $"SELECT id, destination, body, headers::text, message_id, {(withStream ? "stream" : "NULL")} FROM {call}", parameters);
+        await using var command = connection.Command($"SELECT {Columns}, {(withStream ? "stream" : "NULL")} FROM {call}", parameters);
         await using var rows = await command.ExecuteReaderAsync(cancellation);
         var messages = new List<UnsentMessage>();
         while (await rows.ReadAsync(cancellation))
-            messages.Add(new(rows.GetGuid(0), rows.GetString(1), rows[2] as byte[] ?? [], rows[3] as string, rows.GetString(4))
-            {
-                HasBody = !rows.IsDBNull(2),
-                Stream = rows[5] as string,
-            });
+            messages.Add(ReadStored(rows) with { Stream = rows[5] as string });
         return messages.ConvertAll(OutgoingHeaders.Decode);
     }
 
@@ -61,7 +69,7 @@ public sealed record UnsentMessage(Guid Id, string Destination, byte[] Body, str
     // Returns whether it parked the message.
     internal static async Task<bool> FailAsync(ITransactions transactions, string? schema, Guid id, Exception error)
     {
-        var park = error.Find<InvalidMessageException>() != null;
+        var park = SendFailure.Parks(error);
         await transactions.UseAsync((connection, token) => connection.ScalarAsync(
             $"SELECT {Sql.Prefix(schema)}idem_unsent_fail($1, $2, $3)",
             [Sql.Value(id), Sql.Text(error.Describe()), Sql.Value(!park)], token), CancellationToken.None);

@@ -4,7 +4,7 @@ namespace IdemInbox;
 // order is that of the calls, so a message joins its lanes before the first await.
 internal sealed class Deliveries(
     Runtime runtime, Startup startup, PendingMessages messages, Storing storing, Slots slots,
-    Tries tries, RetryLoop retryLoop, CatchUp catchUp, Pacing pacing, Outbox outbox)
+    Tries tries, RetryLoop retryLoop, CatchUp catchUp, Pacing pacing, HandlerOutbox outbox)
 {
     // A keyed message keeps its place here until it is processed or stored.
     private readonly Lanes keys = new();

@@ -9,8 +9,7 @@ namespace IdemInbox;
 // A handler that ignores the token cannot be stopped, so it is left running without a transaction:
 // its backend is terminated, its connection is closed, and that connection refuses to reopen, as
 // Dapper and EF Core would otherwise do. If the whole process is frozen, the server ends it.
-internal sealed class HandlerTransaction(
-    Runtime runtime, ClaimPreparation preparation, PendingMessage pending)
+internal sealed class HandlerTransaction(Runtime runtime, PendingMessage pending)
 {
     private static readonly TimeSpan TimeToClose = TimeSpan.FromSeconds(1);
     private static readonly TimeSpan TimeToTerminate = TimeSpan.FromSeconds(3);
@@ -74,13 +73,14 @@ internal sealed class HandlerTransaction(
     private async Task RunHandlerAsync(TimedCall call, Func<PendingMessage, Task> handle)
     {
         var connection = call.Connection!;
+        var isSendPrepared = await runtime.Sending.PrepareAsync(connection, call.Token);
         call.BeforeHandler(runtime.Options.TimeLimit);
         connection.StateChange += RefuseToReopen;
         lock (gate)
             lent = connection;
         try
         {
-            pending.Handler = new(runtime, pending.Message.Id);
+            pending.Handler = new(runtime, pending.Message.Id, isSendPrepared) { Sent = pending.ListsSent ? [] : null };
             await pending.Handler.RunAsync(() => handle(pending));
         }
         catch (Exception error)
@@ -107,28 +107,19 @@ internal sealed class HandlerTransaction(
     {
         var (call, parameters) = pending.ToCall(strict: false);
         await using var batch = ClaimTransaction.Batch(connection, pending,
-            $"{call}::text, pg_backend_pid(), pg_current_xact_id_if_assigned()::xid", parameters,
-            willFinish: true);
-        foreach (var statement in runtime.Inbox.ServerLimits)
-            batch.Add(statement);
+            $"{call}::text, pg_backend_pid(), pg_current_xact_id_if_assigned()::xid{runtime.Inbox.ServerLimits}",
+            parameters, willFinish: true);
         // Another runner may hold the message until its own limit.
         batch.Timeout = connection.TimeoutAfter(runtime.Options.ServerLimit);
-        try
+        var preparation = runtime.Transactions.Preparation;
+        pending.IsPrepared = await preparation.TryPrepareAsync(batch, cancellation);
+        return await ClaimTransaction.ReadAsync(batch, row =>
         {
-            await preparation.PrepareAsync(batch, cancellation);
-            return await ClaimTransaction.ReadAsync(batch, row =>
-            {
-                var pid = row.GetInt32(1);
-                preparation.NoteBackend(connection, pid);
-                backend = row.IsDBNull(2) ? null : (pid, row.GetFieldValue<uint>(2));
-                return Sql.ToOutcome(row[0]);
-            }, cancellation);
-        }
-        catch (PostgresException error)
-        {
-            preparation.NoteError(error);
-            throw;
-        }
+            var pid = row.GetInt32(1);
+            preparation.NoteBackend(connection, pid);
+            backend = row.IsDBNull(2) ? null : (pid, row.GetFieldValue<uint>(2));
+            return Sql.ToOutcome(row[0]);
+        }, cancellation);
     }
 
     private async Task AbandonAsync()

@@ -15,7 +15,7 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable
     private readonly Startup startup;
     private readonly Slots slots;
     private readonly PendingMessages messages;
-    private readonly Outbox outbox;
+    private readonly Destinations destinations;
     private readonly Tries tries;
     private readonly Deliveries deliveries;
     private Task background = Task.CompletedTask;
@@ -38,7 +38,9 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable
         runtime = new(driver, name, logger, options);
         slots = new(Slots);
         messages = new(runtime);
-        outbox = new(runtime);
+        destinations = new(runtime);
+        var dispatcher = new Dispatcher(runtime, destinations, isRelay: false);
+        var outbox = new HandlerOutbox(runtime, destinations, dispatcher);
         var storing = new Storing(runtime, messages);
         var catchUp = new CatchUp(hasOneSlot: Slots == 1);
         var pacing = new Pacing(storing.CountClosedAsync);
@@ -49,7 +51,7 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable
             await runtime.Inbox.StartAsync();
             StartedRunners.Add(runtime, driver.HandlerMethod);
             background = Task.WhenAll(
-                retryLoop.RunAsync(), outbox.RunSweeperAsync(), runtime.KeepHouseAsync());
+                retryLoop.RunAsync(), dispatcher.RunAsync(), runtime.KeepHouseAsync());
         });
         deliveries = new(
             runtime, startup, messages, storing, slots, tries, retryLoop, catchUp, pacing, outbox);
@@ -66,6 +68,9 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable
 
     /// <summary>The current state, for a probe. Reading it does no I/O.</summary>
     public RunnerStatus Status => runtime.Health.Status;
+
+    /// <summary>What has been published and performed so far. Reading it does no I/O.</summary>
+    public OutboxMetrics OutboxMetrics => destinations.Meter.Snapshot();
 
     /// <summary>For a source: sets the publisher, unless the runner already has one.</summary>
     public void SetDefaultPublisher(UnsentMessagePublisher publisher) =>
@@ -116,7 +121,7 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable
     public void RequireKeys() => runtime.Inbox.NeedsKeys = true;
 
     /// <summary>
-    /// Finds the inbox, waits until a claim would work, and starts the retry loop and the sweeper.
+    /// Finds the inbox, waits until a claim would work, and starts the retry loop and the dispatcher.
     /// The first message does this too.
     /// </summary>
     /// <exception cref="InvalidOperationException">There is no inbox of version 1.4.</exception>
@@ -191,7 +196,7 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable
     /// </summary>
     /// <param name="cancellation">Cuts the grace period short.</param>
     public Task StopAsync(CancellationToken cancellation = default) => runtime.StopAsync(
-        () => Task.WhenAll(slots.WhenIdleAsync(), background), outbox.Effects, cancellation);
+        () => Task.WhenAll(slots.WhenIdleAsync(), background), destinations.Performer, cancellation);
 
     /// <summary>Stops the runner.</summary>
     public async ValueTask DisposeAsync() => await StopAsync();

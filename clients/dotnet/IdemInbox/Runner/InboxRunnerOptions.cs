@@ -7,7 +7,10 @@ public record InboxRunnerOptions
 {
     private const int DefaultSlots = 10;
 
-    // One to store and to sweep, and one in place of a connection that is still being closed.
+    // By default, RabbitMQ allows a connection 2047 channels.
+    private const int MostConcurrency = 2000;
+
+    // One to store and to dispatch, and one in place of a connection that is still being closed.
     private const int SpareConnections = 2;
 
     /// <summary>
@@ -36,7 +39,16 @@ public record InboxRunnerOptions
     /// <inheritdoc cref="IdemInboxOptions.PublishTimeout"/>
     public TimeSpan PublishTimeout { get; set; } = OutboxSweep.DefaultTimeout;
 
-    /// <inheritdoc cref="IdemInboxOptions.SweepAfter"/>
+    /// <summary>
+    /// How many messages the dispatcher publishes at once, from 1 to 2000. Set it for a Publisher that
+    /// is thread-safe, since its messages without an ordering key otherwise take turns.
+    /// </summary>
+    public int? PublishConcurrency { get; set; }
+
+    /// <summary>
+    /// How long the dispatchers leave a message without an ordering key to its handler, unless it has
+    /// failed. The default is 1 minute. Below twice the PublishTimeout, a slow publish can be repeated.
+    /// </summary>
     public TimeSpan SweepAfter { get; set; } = TimeSpan.FromMinutes(1);
 
     /// <summary>
@@ -96,12 +108,19 @@ public record InboxRunnerOptions
                 "TimeLimit must be positive, Grace not negative, and both at most one day.");
         if (Slots is < 1 or > 10_000)
             throw new ArgumentException("Slots must be between 1 and 10000.");
+        if (PublishConcurrency is < 1 or > MostConcurrency)
+            throw new ArgumentException($"PublishConcurrency must be between 1 and {MostConcurrency}.");
         var effects = Effects?.ToDictionary() ?? [];
         foreach (var (name, effect) in effects)
+        {
             if (!Sql.IsId(name) || effect?.Perform == null
                 || effect.Lease is { TotalMilliseconds: < 10 } or { TotalDays: > 1 })
                 throw new ArgumentException($"Effect '{name}' needs a name of 1 to 1024 bytes, " +
                     "a function to perform, and a lease between 10 ms and one day.");
+            if (effect.Concurrency is < 1 or > MostConcurrency || effect.PerSecond is not (null or (> 0 and < 1e6)))
+                throw new ArgumentException($"Effect '{name}' needs a Concurrency between 1 and " +
+                    $"{MostConcurrency}, and a PerSecond above 0 and below a million.");
+        }
 
         var room = pool.Pooling ? pool.MaxPoolSize - SpareConnections : int.MaxValue;
         var slots = Slots ?? Math.Clamp(room, 1, DefaultSlots);

@@ -15,6 +15,9 @@ internal sealed class Readiness(
 
     private static readonly string[] KeyFunctions = ["idem_claim_in_order", "idem_set_key"];
 
+    private static readonly string[] LeaseFunctions =
+        ["idem_unsent_lease", "idem_unsent_renew", "idem_unsent_release", "idem_unsent_report", "idem_unsent_age"];
+
     private volatile bool hasKeys, isPortable;
 
     public bool NeedsKeys { get; set; } = options.FindKey != null;
@@ -24,15 +27,22 @@ internal sealed class Readiness(
 
     public string Schema { get; private set; } = "";
 
+    // Whether this role may lease outgoing messages, which needs version 1.6.
+    public bool HasLeases { get; private set; }
+
     // Whether a call that writes nothing must wait for the standby. The extension does so by itself.
     public bool AwaitsStandby => isPortable && transactions.MayAwaitStandby;
 
-    public string[] ServerLimits { get; private set; } = [];
+    // More columns for the claim, which make the server enforce the time limit.
+    public string ServerLimits { get; private set; } = "";
 
     public async Task StartAsync()
     {
         Accept(await PersistAsync(FindAsync, lifetime.Stopping));
         await WaitAsync(lifetime.Stopping);
+        if (!HasLeases && options.Effects?.Values.Any(effect => effect.HasLimits) == true)
+            throw new InvalidOperationException($"Consumer '{consumer}' cannot start: an effect's Concurrency " +
+                $"and PerSecond need version 1.6 of the inbox. {InboxSearch.Update}");
     }
 
     // Like StartAsync(), but it throws instead of waiting.
@@ -77,6 +87,7 @@ internal sealed class Readiness(
         await transactions.CheckStandbyPrivilegesAsync(connection, cancellation);
         await FindKeysAsync(connection, cancellation);
         await TryClaimAsync(connection, cancellation);
+        HasLeases = await FindMissingAsync(connection, LeaseFunctions, cancellation) == null;
         await ReadServerLimitsAsync(connection, cancellation);
         return true;
     }
@@ -109,11 +120,7 @@ internal sealed class Readiness(
     {
         var prefix = Sql.Prefix(Schema);
         var functions = NeedsKeys && hasKeys ? [.. Functions, .. KeyFunctions] : Functions;
-        var missing = await connection.ScalarAsync("""
-            SELECT string_agg(f || '()', ', ') FROM unnest($2) f
-            WHERE has_function_privilege(to_regproc($1 || f), 'EXECUTE') IS NOT TRUE
-            """, [Sql.Text(prefix), Sql.Value(functions)], cancellation);
-        if (missing is string names)
+        if (await FindMissingAsync(connection, functions, cancellation) is { } names)
             throw new InvalidOperationException(
                 $"This role cannot call {names}. Run idem_grant(role, 'consumer') for it.");
 
@@ -134,6 +141,14 @@ internal sealed class Readiness(
             await ProbeAsync("idem_claim_retry($1, $2)", "COMMIT");
     }
 
+    // Lists the functions that do not exist, or that this role may not call.
+    private async Task<string?> FindMissingAsync(
+        NpgsqlConnection connection, string[] functions, CancellationToken cancellation) =>
+        await connection.ScalarAsync("""
+            SELECT string_agg(f || '()', ', ') FROM unnest($2) f
+            WHERE has_function_privilege(to_regproc($1 || f), 'EXECUTE') IS NOT TRUE
+            """, [Sql.Text(Sql.Prefix(Schema)), Sql.Value(functions)], cancellation) as string;
+
     private static async Task<bool> IsExtensionAsync(
         NpgsqlConnection connection, string schema, CancellationToken cancellation) =>
         await connection.ScalarAsync("""
@@ -141,13 +156,12 @@ internal sealed class Readiness(
             WHERE extname = 'idem_inbox' AND nspname = $1
             """, [Sql.Text(schema)], cancellation) is true;
 
-    // Statements that make the server enforce a limit, unless the user has set a shorter one.
-    private async Task<string[]> ReadServerLimitsAsync(
+    // A shorter limit that the user has set stays in force.
+    private async Task<string> ReadServerLimitsAsync(
         NpgsqlConnection connection, CancellationToken cancellation) =>
-        ServerLimits = (string[])(await connection.ScalarAsync("""
-            SELECT ARRAY(SELECT format('SET LOCAL %s = %s', name, $1)
-                FROM unnest('{statement_timeout, idle_in_transaction_session_timeout}'::text[]) name
-                WHERE 1000 * extract(epoch FROM current_setting(name)::interval)
-                    NOT BETWEEN 1 AND $1)
+        ServerLimits = (string)(await connection.ScalarAsync("""
+            SELECT coalesce(string_agg(format(', set_config(%L, %L, true)', name, $1), ''), '')
+            FROM unnest('{statement_timeout, idle_in_transaction_session_timeout}'::text[]) name
+            WHERE 1000 * extract(epoch FROM current_setting(name)::interval) NOT BETWEEN 1 AND $1
             """, [Sql.Value((int)options.ServerLimit.TotalMilliseconds)], cancellation))!;
 }

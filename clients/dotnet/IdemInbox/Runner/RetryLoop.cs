@@ -55,7 +55,7 @@ internal sealed class RetryLoop(
         try
         {
             catchUp.BeginTake();
-            taken = await runtime.Health.WatchPollAsync(this, storing.Letters.TakeAsync(
+            taken = await runtime.Health.WatchPollAsync(this, () => storing.Letters.TakeAsync(
                 granted, runtime.Options.Lease, maxUnreported: mayRisk ? 1 : 0, lifetime.Aborting));
             catchUp.EndTake(taken, isShort: taken.Count < granted);
         }

@@ -5,7 +5,7 @@ using Npgsql;
 namespace IdemInbox;
 
 // One call of a runner's handler, as its sends and its calls of ActAsync() need to know it.
-internal sealed class RunningHandler(Runtime runtime, string messageId)
+internal sealed class RunningHandler(Runtime runtime, string messageId, bool isSendPrepared)
 {
     private static readonly AsyncLocal<RunningHandler?> Ambient = new();
 
@@ -15,6 +15,14 @@ internal sealed class RunningHandler(Runtime runtime, string messageId)
 
     // A task that a handler has started may outlive it.
     public static RunningHandler? Current => Ambient.Value is { hasEnded: false } running ? running : null;
+
+    // Whether it has sent a message with an ordering key, and one without.
+    public bool HasSentKeyed { get; private set; }
+
+    public bool HasSentUnkeyed { get; private set; }
+
+    // Only for TryOnceAsync().
+    public List<UnsentMessage>? Sent { get; init; }
 
     public async Task RunAsync(Func<Task> handle)
     {
@@ -32,11 +40,23 @@ internal sealed class RunningHandler(Runtime runtime, string messageId)
             runtime.Log.Report(RunnerEvent.ActSkipped, null, messageId);
     }
 
-    // Null unless the destination is an effect. If a failover loses the commit and the message is
-    // processed again, its outgoing messages get new ids, but the same keys.
-    public string? NextIdempotencyKey(string? destination)
+    public async Task<Guid> SendAsync(
+        NpgsqlConnection connection, NpgsqlParameter[] parameters, bool hasKey, CancellationToken cancellation)
     {
-        if (destination == null || runtime.Options.Effects?.ContainsKey(destination) != true)
+        // The inbox may have been updated since the start.
+        if (hasKey && !runtime.Inbox.HasLeases
+            && !(await RequestInbox.FindAsync(connection, runtime.Name, runtime.Inbox.Schema, cancellation)).HasKeys)
+            throw OutgoingHeaders.KeyNeedsUpdate();
+        HasSentKeyed |= hasKey;
+        HasSentUnkeyed |= !hasKey;
+        return await runtime.Sending.SendAsync(connection, parameters, isSendPrepared, cancellation);
+    }
+
+    // Null unless the message is for an effect. If a failover loses the commit and the message is
+    // processed again, its outgoing messages get new ids, but the same keys.
+    public string? NextIdempotencyKey(string? destination, bool isMarked)
+    {
+        if (destination == null || !(isMarked || runtime.Options.Effects?.ContainsKey(destination) == true))
             return null;
         sendsByEffect ??= [];
         var number = sendsByEffect[destination] = sendsByEffect.GetValueOrDefault(destination) + 1;

@@ -26,8 +26,11 @@ internal sealed class Runtime
             Log.ReportAlways(RunnerEvent.UnknownDriver);
         Health = new(Options.Slots!.Value, Log);
         Lifetime = new(Options.Interval, Log, Health);
+        if (Pool is { Pooling: true, Multiplexing: false })
+            driver.KeepConnections();
         Transactions = new(driver, Pool, Options, Log);
         Inbox = new(Transactions, name, Options, Lifetime);
+        Sending = new(this);
     }
 
     public string Name { get; }
@@ -46,6 +49,8 @@ internal sealed class Runtime
 
     public Readiness Inbox { get; }
 
+    public HandlerSending Sending { get; }
+
     public ConsumerAddress Address => new(Pool, Inbox.Schema, Name);
 
     public void SetDefaultPublisher(UnsentMessagePublisher publisher)
@@ -58,6 +63,7 @@ internal sealed class Runtime
     {
         await Task.Delay(HousekeepingInterval, Lifetime.Stopping);
         Log.Flush();
+        using var unsampled = InboxTrace.StartPoll();
         await Inbox.RefreshAsync();
     }, pause: () => Task.CompletedTask);
 

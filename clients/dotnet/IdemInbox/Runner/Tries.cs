@@ -8,12 +8,11 @@ internal enum TryEnd
 }
 
 // What becomes of a message that has a slot, whether it comes from a source or from the retry loop.
-internal sealed class Tries(Runtime runtime, Storing storing, Outbox outbox)
+internal sealed class Tries(Runtime runtime, Storing storing, HandlerOutbox outbox)
 {
     private const int ConflictRetries = 20;
 
     private readonly Lifetime lifetime = runtime.Lifetime;
-    private readonly ClaimPreparation preparation = new(runtime.Pool);
 
     // A key's next message can be claimed as soon as a letter has committed, but must not publish
     // before it. So a letter has its place here throughout its try. It waits before its claim, or else
@@ -27,8 +26,12 @@ internal sealed class Tries(Runtime runtime, Storing storing, Outbox outbox)
         try
         {
             var end = await SettleAsync(pending, waiting);
+            if (pending.Handler is { HasSentKeyed: true })
+                outbox.WakeDispatcher();
             // Unless this very try has committed, another one may have left messages.
-            var mayHaveSent = pending.HasUsedOutbox || pending is not { Outcome: Outcome.Claimed, Error: null };
+            var hasSentOnlyKeyed = pending.Handler is { HasSentKeyed: true, HasSentUnkeyed: false };
+            var mayHaveSent = (pending.HasUsedOutbox && !hasSentOnlyKeyed)
+                || pending is not { Outcome: Outcome.Claimed, Error: null };
             if (end == TryEnd.Processed && mayHaveSent)
             {
                 using var place = publishing.Join(pending.IsLetter ? null : pending.Key);
@@ -46,6 +49,7 @@ internal sealed class Tries(Runtime runtime, Storing storing, Outbox outbox)
     // One transaction, whose error is thrown rather than stored.
     public async Task<InboxTryResult> RunOnceAsync(PendingMessage pending, CancellationToken cancellation)
     {
+        pending.ListsSent = true;
         try
         {
             await CommitAsync(pending, cancellation);
@@ -56,10 +60,15 @@ internal sealed class Tries(Runtime runtime, Storing storing, Outbox outbox)
                 throw;
             await CommitAsync(pending, cancellation);
         }
-        var sent = pending.Outcome != Outcome.Claimed ? [] : await runtime.Transactions.UseAsync(
-            (connection, token) => new ClaimOutbox(connection, pending).GetUnsentAsync(token),
-            cancellation);
-        return new(pending.Outcome!.Value, sent);
+        if (pending.Outcome != Outcome.Claimed)
+            return new(pending.Outcome!.Value, []);
+        var sent = (await runtime.Transactions.UseAsync(
+            (connection, token) => new ClaimOutbox(connection, pending).GetUnsentAsync(token), cancellation)).ToList();
+        // The database returns a message with an ordering key only to a take.
+        foreach (var (place, message) in pending.Handler!.Sent!.Index())
+            if (message.Properties.OrderingKey != null)
+                sent.Insert(Math.Min(place, sent.Count), message);
+        return new(Outcome.Claimed, sent);
     }
 
     private async Task<TryEnd> SettleAsync(PendingMessage pending, CancellationToken waiting)
@@ -119,7 +128,7 @@ internal sealed class Tries(Runtime runtime, Storing storing, Outbox outbox)
         using var trace = InboxTrace.Continue(pending);
         try
         {
-            await new HandlerTransaction(runtime, preparation, pending).RunAsync(cancellation);
+            await new HandlerTransaction(runtime, pending).RunAsync(cancellation);
             trace.Record(pending.Outcome!.Value);
         }
         catch (Exception error) when (!cancellation.IsCancellationRequested)

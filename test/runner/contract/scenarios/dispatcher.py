@@ -5,7 +5,6 @@ from harness import (
     Gate, Mailer, Raise, StepFailed, eventually, expect, finish, require, scenario, wait_until,
 )
 
-PORTED = ("python", "asyncio", "node", "kysely", "drizzle", "prisma")
 FAILING_SECONDS = 5  # Failures that have taken this long make a destination count as failing.
 
 
@@ -19,7 +18,7 @@ def texts(runner):
     return [outgoing.text for outgoing in runner.published]
 
 
-@scenario(since="1.6", only=PORTED, any_edition=True)
+@scenario(since="1.6", any_edition=True)
 def a_slow_effect_holds_up_neither_events_nor_other_effects(world):
     gate, payments = Gate(), Mailer()
     enqueue(world, "email", 150)
@@ -32,7 +31,7 @@ def a_slow_effect_holds_up_neither_events_nor_other_effects(world):
     require(len(gate.arrived) <= 100, "the emails have no limit")
 
 
-@scenario(since="1.6", only=PORTED, any_edition=True)
+@scenario(since="1.6", any_edition=True)
 def a_destination_that_keeps_failing_occupies_no_slot(world):
     hanging = Gate()
 
@@ -55,7 +54,7 @@ def a_destination_that_keeps_failing_occupies_no_slot(world):
     eventually(lambda: sorted(texts(runner)), ["other", "second", "third"])
 
 
-@scenario(since="1.6", only=PORTED, any_edition=True, any_runtime=True)
+@scenario(since="1.6", any_edition=True, any_runtime=True)
 def a_long_send_is_published_once(world):
     bodies = [str(number) for number in range(45)]
 
@@ -70,7 +69,7 @@ def a_long_send_is_published_once(world):
     expect(texts(runner), bodies)
 
 
-@scenario(since="1.6", only=PORTED, any_runtime=True)
+@scenario(since="1.6", any_runtime=True)
 def what_is_being_published_stays_leased(world):
     gate = Gate()
     world.sql("SELECT idem_claim('old', 'orders'); SELECT idem_send('out', 'by its duplicate')")
@@ -90,7 +89,7 @@ def what_is_being_published_stays_leased(world):
     expect(len(gate.arrived), 2)
 
 
-@scenario(since="1.6", only=PORTED, any_runtime=True)
+@scenario(since="1.6", any_runtime=True)
 def a_failure_waits_for_the_schedule_and_not_for_a_lease(world):
     offered = []
 
@@ -108,7 +107,7 @@ def a_failure_waits_for_the_schedule_and_not_for_a_lease(world):
     eventually(lambda: offered, ["first"] * 3 + ["second"])
 
 
-@scenario(since="1.6", only=PORTED, any_edition=True)
+@scenario(since="1.6", any_edition=True)
 def a_publisher_overlaps_only_with_keys_or_the_option(world):
     gate = Gate()
     enqueue(world, "unkeyed", 3)
@@ -128,7 +127,7 @@ def a_publisher_overlaps_only_with_keys_or_the_option(world):
     expect(sum(world.unsent("taken IS TRUE").values()), 42)
 
 
-@scenario(since="1.6", only=PORTED, any_edition=True, any_runtime=True)
+@scenario(since="1.6", any_edition=True, any_runtime=True)
 def a_relay_holds_only_so_many_bytes(world):
     gate = Gate()
     world.sql("SELECT idem_enqueue_text('orders', 'out', rpad(n::text, 6000000), NULL, n::text)"
@@ -140,7 +139,7 @@ def a_relay_holds_only_so_many_bytes(world):
     expect(world.value("SELECT count(taken) FROM idem_outbox"), 3)
 
 
-@scenario(since="1.6", only=PORTED, adapters=True, any_edition=True)
+@scenario(since="1.6", adapters=True, any_edition=True)
 def a_relay_takes_at_read_committed(world):
     world.sql("""
         ALTER ROLE app SET default_transaction_isolation = serializable;
@@ -155,7 +154,7 @@ def a_relay_takes_at_read_committed(world):
     eventually(world.effects, ["read committed"])
 
 
-@scenario(since="1.6", only=PORTED, any_edition=True, any_runtime=True)
+@scenario(since="1.6", any_edition=True, any_runtime=True)
 def results_and_the_oldest_age_are_measured(world):
     def handler(attempt):
         attempt.send(attempt.id.encode(), destination=attempt.id.split()[0])
@@ -175,7 +174,7 @@ def results_and_the_oldest_age_are_measured(world):
         "dropped": 0, "oldest_unsent_seconds": None})
 
 
-@scenario(since="1.6", only=PORTED, any_edition=True)
+@scenario(since="1.6", any_edition=True)
 def an_older_inbox_is_served_and_refuses_what_it_cannot_keep(world):
     refusals, offered = [], []
 

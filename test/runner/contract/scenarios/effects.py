@@ -292,10 +292,7 @@ def a_duplicate_during_an_effect_is_no_failure(world):
     expect((len(mailer.calls), [text for level, text in runner.log if level != "info"]), (1, []))
 
 
-PORTED = ("python", "asyncio", "node", "kysely", "drizzle", "prisma")
-
-
-@scenario(since="1.6", only=PORTED, any_runtime=True)
+@scenario(since="1.6", any_runtime=True)
 def a_message_for_an_effect_never_goes_to_the_broker(world):
     def handler(attempt):
         mail_id(attempt)
@@ -328,7 +325,7 @@ def a_message_for_an_effect_never_goes_to_the_broker(world):
     require("receipt 7" in [each.idempotency_key for each in mailer.calls], "the key was lost")
 
 
-@scenario(since="1.6", only=PORTED, any_runtime=True)
+@scenario(since="1.6", any_runtime=True)
 def the_answer_of_the_provider_stays(world):
     def wait_for_a_try():
         tries = world.unsent("coalesce(tries, 0)")
@@ -353,7 +350,7 @@ def the_answer_of_the_provider_stays(world):
     expect((mailer.called(), len(mailer.questions) >= 3), (sorted(answers), True))
 
 
-@scenario(since="1.6", only=PORTED, any_edition=True, any_runtime=True)
+@scenario(since="1.6", any_edition=True, any_runtime=True)
 def an_effect_can_say_when_to_try_again(world):
     def wait_for_hours(hours):
         eventually(lambda: world.unsent("round(extract(epoch FROM due_at - now()) / 3600)"),
@@ -372,7 +369,7 @@ def an_effect_can_say_when_to_try_again(world):
     expect(mailer.called(), ["a", "a"])
 
 
-@scenario(since="1.6", only=PORTED, any_edition=True)
+@scenario(since="1.6", any_edition=True)
 def an_effect_keeps_to_its_concurrency(world):
     gate, names = Gate(), [f"m{number}" for number in range(6)]
     mailer = Mailer(gate, concurrency=2, lease=600)
@@ -388,7 +385,7 @@ def an_effect_keeps_to_its_concurrency(world):
     eventually(mailer.called, names)
 
 
-@scenario(since="1.6", only=PORTED, any_edition=True)
+@scenario(since="1.6", any_edition=True)
 def an_effect_keeps_to_its_rate(world):
     def handler(attempt):
         attempt.send(attempt.id.encode(), destination=attempt.id.split()[0])

@@ -5,8 +5,6 @@ from contextlib import suppress
 
 from harness import Mailer, Raise, StepFailed, eventually, expect, finish, scenario, wait_until
 
-PORTED = ("python", "asyncio", "node", "kysely", "drizzle", "prisma")
-
 
 def keyed(key):
     return {"properties": {"ordering_key": key}}
@@ -63,7 +61,7 @@ class Pipeline:
             expect(self._world.history(key), [f"{key} {number:02}" for number in numbers])
 
 
-@scenario(since="1.6", only=PORTED)
+@scenario(since="1.6")
 def a_key_keeps_its_order_from_a_request_to_a_consumer(world):
     pipeline, keys = Pipeline(world), ["a", "b", "c", "d"]
     pipeline.request(["refused", *keys], range(10))
@@ -77,7 +75,7 @@ def a_key_keeps_its_order_from_a_request_to_a_consumer(world):
     expect(world.value("SELECT count(*) FROM idem_attention"), 1)
 
 
-@scenario(since="1.6", only=PORTED, any_edition=True, any_runtime=True)
+@scenario(since="1.6", any_edition=True, any_runtime=True)
 def a_key_keeps_its_order_through_a_failover(world):
     pipeline, keys = Pipeline(world), ["a", "b", "c"]
     standby = world.add_synchronous_standby()
@@ -90,7 +88,7 @@ def a_key_keeps_its_order_through_a_failover(world):
     pipeline.expect_in_order(keys, range(20))
 
 
-@scenario(since="1.6", only=PORTED, adapters=True)
+@scenario(since="1.6", adapters=True)
 def a_refund_waits_for_its_charge(world):
     def handler(attempt):
         for destination in ("email", "out"):  # A key spans destinations.
@@ -116,7 +114,7 @@ def a_refund_waits_for_its_charge(world):
            ["charge 1", "charge 1", "refund 1"])
 
 
-@scenario(since="1.6", only=PORTED, any_edition=True, any_runtime=True)
+@scenario(since="1.6", any_edition=True, any_runtime=True)
 def only_a_valid_ordering_key_orders(world):
     def handler(attempt):
         for mistake in ("", "x" * 1025, "a\0b"):

@@ -89,8 +89,7 @@ def relays_get_past_bad_messages_and_outages(world):
     eventually(lambda: (first.status(), second.status()), ("ready", "stopped"))
 
 
-@scenario(since="1.6", only=("python", "asyncio", "node", "kysely", "drizzle", "prisma"),
-          adapters=True, any_edition=True)
+@scenario(since="1.6", adapters=True, any_edition=True)
 def a_request_sends_in_one_statement(world):
     def request(tx):
         tx.sql("SELECT 'before'")

@@ -34,6 +34,10 @@ internal static class Conversions
         Key = Protocol.Bytes(given["key"]),
         RepeatedHeaders = given["repeated_headers"]?.AsObject().ToDictionary(
             header => header.Key, IReadOnlyList<object?> (header) => header.Value.Deserialize<string[]>()!),
+#if SINCE_1_6
+        OrderingKey = (string?)given["ordering_key"],
+        IsEffect = (bool?)given["is_effect"] == true,
+#endif
     };
 
     public static JsonObject Describe(InboxProperties properties) => new()
@@ -51,7 +55,16 @@ internal static class Conversions
         ["key"] = properties.Key is { } key ? Convert.ToBase64String(key) : null,
         ["repeated_headers"] = properties.RepeatedHeaders is { } repeated
             ? JsonSerializer.SerializeToNode(repeated) : null,
+#if SINCE_1_6
+        ["ordering_key"] = properties.OrderingKey,
+#endif
     };
+
+#if SINCE_1_6
+    private static readonly JsonSerializerOptions PythonsNames = new() { PropertyNamingPolicy = JsonNamingPolicy.SnakeCaseLower };
+
+    public static JsonNode? Describe(OutboxMetrics metrics) => JsonSerializer.SerializeToNode(metrics, PythonsNames);
+#endif
 
     public static JsonObject Describe(RunnerStatus status) =>
         new() { ["state"] = SnakeCase(status.State), ["detail"] = status.Detail };

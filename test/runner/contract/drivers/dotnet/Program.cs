@@ -105,6 +105,10 @@ async Task<JsonNode?> PerformAsync(JsonNode request, Scope? scope)
             await (onContext ? TransactOnContextAsync(opened) : TransactAsync(opened));
             return null;
 #endif
+#if SINCE_1_6
+        case "outbox_metrics":
+            return Conversions.Describe(relay?.OutboxMetrics ?? runner.OutboxMetrics);
+#endif
         case "start_rival":
             await CreateOnDataSource((_, _) => Task.CompletedTask).StartAsync();
             return null;
@@ -195,6 +199,10 @@ InboxRunnerOptions Configure(InboxRunnerOptions options)
     options.FindKey = Conversions.Finder(created["find_key"]);
     options.Effects = created["effects"]?.AsObject().ToDictionary(x => x.Key, x => EffectOf(x.Value!));
 #endif
+#if SINCE_1_6
+    options.PublishConcurrency = (int?)given["publish_concurrency"];
+    options.SweepAfter = 2 * options.PublishTimeout;    // as in the packages that lack this option
+#endif
     return options;
 }
 
@@ -204,7 +212,13 @@ InboxEffect EffectOf(JsonNode given) => new(
     (bool?)given["was_done"] == true
         ? async (outgoing, _) => (bool?)await ObeyAsync("was_done", Describe(outgoing), null)
         : null,
-    Seconds(given["lease"]));
+    Seconds(given["lease"]))
+{
+#if SINCE_1_6
+    Concurrency = (int?)given["concurrency"],
+    PerSecond = (double?)given["per_second"],
+#endif
+};
 
 InboxRelay CreateRelay() => onContext
     ? ServicesWithContext().AddIdemInboxRelay<DbContext>(Consumer(), (_, options) => ConfigureRelay(options))
@@ -217,6 +231,9 @@ InboxRelayOptions ConfigureRelay(InboxRelayOptions options)
     (options.Schema, options.Publisher, options.Effects) = (given.Schema, given.Publisher, given.Effects);
     (options.TimeLimit, options.Grace) = (given.TimeLimit, given.Grace);
     options.PublishTimeout = given.PublishTimeout;
+#if SINCE_1_6
+    options.PublishConcurrency = given.PublishConcurrency;
+#endif
     return options;
 }
 

@@ -11,14 +11,14 @@ using Npgsql;
 
 var settings = JsonNode.Parse(args[0])!;
 var names = settings["names"]!.AsArray().Select(name => (string)name!).ToList();
-var (url, isRelay) = ((string)settings["url"]!, (bool)settings["relay"]!);
+var (url, isRelay, mandatory) = ((string)settings["url"]!, (bool)settings["relay"]!, (bool)settings["mandatory"]!);
 
 var builder = Host.CreateEmptyApplicationBuilder(null);
 builder.Logging.AddConsole(console => console.LogToStandardErrorThreshold = LogLevel.Trace);
 builder.Services.Configure<HostOptions>(host => host.ShutdownTimeout = TimeSpan.FromMinutes(10))
     .AddSingleton(NpgsqlDataSource.Create($"Host={Environment.GetEnvironmentVariable("PGHOST")}"));
 if (isRelay)
-    builder.Services.AddIdemInboxRelay(names[0]).ToRabbitMQ(url, "amq.topic");
+    builder.Services.AddIdemInboxRelay(names[0]).ToRabbitMQ(url, mandatory, "amq.topic");
 else
     names.ForEach(AddConsumer);
 
@@ -27,7 +27,8 @@ var relay = app.Services.GetKeyedService<InboxRelay>(names[0]);
 var first = app.Services.GetKeyedService<InboxRunner>(names[0]);
 await app.StartAsync();
 await using var watch = new Timer(_ => Console.WriteLine(
-    JsonNamingPolicy.SnakeCaseLower.ConvertName($"{(relay?.Status ?? first!.Status).State}")), null, 0, 200);
+    JsonNamingPolicy.SnakeCaseLower.ConvertName($"{(relay?.Status ?? first!.Status).State}") +
+    $" {(relay?.OutboxMetrics ?? first!.OutboxMetrics).Dropped}"), null, 0, 200);
 await app.WaitForShutdownAsync();
 
 void AddConsumer(string queue)
@@ -41,9 +42,9 @@ void AddConsumer(string queue)
             options.FindKey = message => message.Headers.GetValueOrDefault("key");
         });
     if ((int?)settings["reread"] is { } seconds)
-        runner.FromRabbitMQStream(url, queue, TimeSpan.FromSeconds(seconds));
+        runner.FromRabbitMQStream(url, queue, TimeSpan.FromSeconds(seconds), mandatory);
     else
-        runner.FromRabbitMQ(url, queue);
+        runner.FromRabbitMQ(url, queue, mandatory);
 }
 
 static async Task HandleAsync(string queue, InboxWork work, CancellationToken cancellation)
@@ -61,6 +62,8 @@ static async Task HandleAsync(string queue, InboxWork work, CancellationToken ca
     var job = JsonNode.Parse(body)!;
     if (job["crash"] != null)
         Process.GetCurrentProcess().Kill();
+    if (job["reply"] != null)
+        (job["to"], job["exchange"]) = (given.ReplyTo, "");
     if ((string?)job["to"] is not { } destination)
         return;
     var headers = (int?)job["padding"] is { } length

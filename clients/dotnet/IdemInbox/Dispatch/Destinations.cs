@@ -1,0 +1,128 @@
+using System.Diagnostics;
+
+namespace IdemInbox;
+
+// Gives an outgoing message to its effect, or else to the publisher, and notes how that ends. It
+// holds no connection while it waits for either. Thread-safe.
+internal sealed class Destinations(Runtime runtime)
+{
+    private const int MostFailing = 1000;
+
+    // A destination is failing once its failed calls have taken this long in all, without a pause of
+    // a PublishTimeout between them. Quick failures cost a handler's slot nothing, so they hardly count.
+    private static readonly TimeSpan FailingTime = TimeSpan.FromSeconds(5);
+
+    private readonly InboxRunnerOptions options = runtime.Options;
+    private readonly OrderedDictionary<string, (TimeSpan Lost, long NotedAt)> failing = [];
+
+    public EffectPerformer Performer { get; } = new(runtime);
+
+    public OutboxMeter Meter { get; } = new(runtime.Name, runtime.Options.Effects?.Keys ?? []);
+
+    public bool CanDeliver => options.Publisher != null || options.Effects != null;
+
+    public IBrokerPublisher? Broker =>
+        options.Publisher is { HasSingleTarget: true, Target: IBrokerPublisher broker } ? broker : null;
+
+    public bool IsBrokerAway => Broker?.IsConnected == false;
+
+    public InboxEffect? EffectOf(UnsentMessage message) => options.Effects?.GetValueOrDefault(message.Destination);
+
+    public bool IsFailing(string destination)
+    {
+        lock (failing)
+            return TimeLost(destination) >= (options.PublishTimeout < FailingTime ? options.PublishTimeout : FailingTime);
+    }
+
+    // A publish ends at the timeout, but an effect goes on, because only it can tell its outcome.
+    // Returns whether the message has been deleted too.
+    public async Task<bool> DeliverAsync(UnsentMessage message, Action? beforeEffect = null)
+    {
+        using var span = InboxTrace.StartSending(runtime.Name, message);
+        try
+        {
+            if (EffectOf(message) is { } effect)
+                return await Performer.PerformAsync(effect, message, beforeEffect);
+            await PublishAsync(message);
+            return false;
+        }
+        catch (Exception error)
+        {
+            span?.SetStatus(ActivityStatusCode.Error).AddException(error);
+            throw;
+        }
+    }
+
+    // Returns false if the effect's attempt has outlasted the timeout or the runner.
+    public async Task<bool> AwaitEffectAsync(Task attempt, UnsentMessage message)
+    {
+        if (await attempt.EndsWithinAsync(options.PublishTimeout, runtime.Lifetime.Aborting))
+            return true;
+        runtime.Health.NoteAbandoned(attempt);
+        if (!runtime.Lifetime.Aborting.IsCancellationRequested)
+        {
+            NoteTimeLost(message.Destination, options.PublishTimeout);
+            Log(message, new TimeoutException(
+                $"The effect '{message.Destination}' is still running after {options.PublishTimeout}."));
+        }
+        return false;
+    }
+
+    public void NoteSuccess(UnsentMessage message) => Count(message, hasSucceeded: true);
+
+    // began: a Stopwatch timestamp.
+    public void NoteFailure(UnsentMessage message, Exception error, long began)
+    {
+        Count(message, hasSucceeded: false);
+        NoteTimeLost(message.Destination, Stopwatch.GetElapsedTime(began));
+        Log(message, error);
+    }
+
+    public void Log(UnsentMessage message, Exception error)
+    {
+        if (error is not EffectInProgressException)     // that attempt reports its own failure
+            runtime.Log.Report(SendFailure.Parks(error) ? RunnerEvent.OutgoingParked : RunnerEvent.LeftToSweeper,
+                (error as EffectThrewException)?.Answer ?? error, message.IncomingId);
+    }
+
+    private Task PublishAsync(UnsentMessage message)
+    {
+        if (message.IsForEffect)    // only the take of an older inbox returns such a message
+            throw new InvalidOperationException($"This process lacks the effect '{message.Destination}'.");
+        if (options.Publisher == null)
+            throw new InvalidOperationException(
+                $"The destination '{message.Destination}' is no effect, and there is no publisher.");
+        UnsentMessagePublisher publish = Broker == null ? CallPublisherAsync : CallBrokerAsync;
+        return publish.Within(options.PublishTimeout)(message, runtime.Lifetime.Aborting);
+    }
+
+    // On a thread of its own, so that the timeout also ends the wait for a publisher that blocks.
+    private Task CallPublisherAsync(UnsentMessage message, CancellationToken cancellation) =>
+        Task.Run(() => options.Publisher!(message, cancellation), cancellation);
+
+    private async Task CallBrokerAsync(UnsentMessage message, CancellationToken cancellation)
+    {
+        if (!await Broker!.PublishAsync(message, cancellation))
+            Meter.CountDropped();
+    }
+
+    private void Count(UnsentMessage message, bool hasSucceeded) =>
+        Meter.Count(EffectOf(message) == null ? null : message.Destination, hasSucceeded);
+
+    private void NoteTimeLost(string destination, TimeSpan time)
+    {
+        lock (failing)
+        {
+            var lost = TimeLost(destination) + time;
+            failing.Remove(destination);
+            failing.Add(destination, (lost, Stopwatch.GetTimestamp()));
+            if (failing.Count > MostFailing)
+                failing.RemoveAt(0);
+        }
+    }
+
+    private TimeSpan TimeLost(string destination) =>
+        failing.TryGetValue(destination, out var noted)
+        && Stopwatch.GetElapsedTime(noted.NotedAt) < options.PublishTimeout + FailingTime
+            ? noted.Lost : TimeSpan.Zero;
+}

@@ -1,0 +1,139 @@
+using Npgsql;
+
+namespace IdemInbox;
+
+// The dispatcher's side of the database: one transaction records what has ended, and takes more.
+internal interface ILeaseStore
+{
+    Task<Answer> ExchangeAsync(Round round, CancellationToken cancellation);
+}
+
+// For an inbox of 1.6 or later, where that transaction is one round trip.
+internal sealed class LeaseStore(Runtime runtime) : ILeaseStore
+{
+    private readonly string prefix = Sql.Prefix(runtime.Inbox.Schema);
+    private readonly string[] effects = [.. runtime.Options.Effects?.Keys ?? []];
+
+    // The parameters $1 to $3 of the functions that end or renew leases.
+    public static NpgsqlParameter[] Tries(string sender, IEnumerable<TryId> tries) =>
+    [
+        Sql.Text(sender), Sql.Value(tries.Select(each => each.Message).ToArray()),
+        Sql.Value(tries.Select(each => each.Number).ToArray()),
+    ];
+
+    public Task<Answer> ExchangeAsync(Round round, CancellationToken cancellation) =>
+        runtime.Transactions.CommitBatchAsync(
+            batch => AddStatements(batch, round), (results, token) => ReadAsync(results, round, token), cancellation);
+
+    private static async Task<Answer> ReadAsync(NpgsqlDataReader results, Round round, CancellationToken cancellation)
+    {
+        var answer = new Answer();
+        answer.Lost.UnionWith(round.Renewing.Select(lease => lease.Stored.Id));
+        do
+        {
+            // The first column tells the statements apart.
+            switch (results.GetName(0))
+            {
+                case "renewed":
+                    while (await results.ReadAsync(cancellation))
+                        answer.Lost.Remove(results.GetGuid(0));
+                    break;
+                case "id":
+                    var taken = new List<Lease>();
+                    while (await results.ReadAsync(cancellation))
+                        taken.Add(ReadLease(results));
+                    answer.Taken.Add(taken);
+                    break;
+                case "age":
+                    answer.OldestUnsentSeconds = await results.ReadValueAsync(cancellation) as double?;
+                    break;
+            }
+        }
+        while (await results.NextResultAsync(cancellation));
+        return answer;
+    }
+
+    private static Lease ReadLease(NpgsqlDataReader row) => new(UnsentMessage.ReadStored(row), row.GetInt32(5))
+    {
+        Failures = row.GetInt32(6),
+        LatestError = row[7] as string,
+        HasKey = row.GetBoolean(8),
+        StoredAt = row.GetDateTime(9),
+    };
+
+    private void AddStatements(NpgsqlBatch batch, Round round)
+    {
+        var sender = runtime.Name;
+        // Before the takes, so that they find the messages behind these.
+        if (round.Confirmed.Count > 0)
+            batch.Add($"SELECT {prefix}idem_sent($1)", Sql.Value(round.Confirmed.ToArray()));
+        if (round.GivenBack.Count > 0)
+            batch.Add($"SELECT {prefix}idem_unsent_release($1, $2, $3)", Tries(sender, round.GivenBack));
+        if (round.Failed.Count > 0)
+            batch.Add($"""
+                SELECT {prefix}idem_unsent_report($1, id, try, reason, retry, after)
+                FROM unnest($2, $3, $4, $5, $6) f (id, try, reason, retry, after) ORDER BY id
+                """,
+                [
+                    .. Tries(sender, round.Failed.Select(each => each.Try)),
+                    Sql.Value(round.Failed.Select(each => each.Failure.Reason).ToArray()),
+                    Sql.Value(round.Failed.Select(each => each.Failure.Retry).ToArray()),
+                    Sql.Value(round.Failed.Select(each => each.Failure.After).ToArray()),
+                ]);
+        if (round.Renewing.Count > 0)
+            batch.Add($"SELECT unnest({prefix}idem_unsent_renew($1, $2, $3, $4)) AS renewed",
+                [.. Tries(sender, round.Renewing.Select(TryId.Of)), Sql.Interval(Lease.Length)]);
+        foreach (var (room, count) in round.Takes)
+            batch.Add($"""
+                SELECT {UnsentMessage.Columns}, try, failures, error, ordering_key IS NOT NULL, stored_at
+                FROM {prefix}idem_unsent_lease($1, $2, $3, $4, $5,
+                    {(room.Effect == null ? "excluded => $6" : "destinations => $6, effects => true")})
+                """,
+                Sql.Text(sender), Sql.Value(count), Sql.Interval(runtime.Options.SweepAfter),
+                Sql.Interval(Lease.Length), Sql.Bigint(room.FreeBytes),
+                Sql.Value(room.Effect == null ? effects : [room.Effect]));
+        if (round.MeasuresAge)
+            batch.Add($"SELECT date_part('epoch', {prefix}idem_unsent_age($1)) AS age", Sql.Text(sender));
+    }
+}
+
+// For an inbox of 1.4 or 1.5, which can neither select destinations nor end a lease early. So there
+// is only one room, and a lease has to outlast a publish.
+internal sealed class OlderLeaseStore(Runtime runtime) : ILeaseStore
+{
+    private static readonly TimeSpan TimeToRecord = TimeSpan.FromSeconds(5);
+
+    private readonly string prefix = Sql.Prefix(runtime.Inbox.Schema);
+
+    public Task<Answer> ExchangeAsync(Round round, CancellationToken cancellation) =>
+        runtime.Transactions.CommitAsync(async (connection, token) =>
+        {
+            if (round.Confirmed.Count > 0)
+                await connection.ScalarAsync(
+                    $"SELECT {prefix}idem_sent($1)", [Sql.Value(round.Confirmed.ToArray())], token);
+            foreach (var (failed, failure) in round.Failed)
+                await connection.ScalarAsync($"SELECT {prefix}idem_unsent_fail($1, $2, $3)",
+                    [Sql.Value(failed.Message), Sql.Text(failure.Reason), Sql.Value(failure.Retry)], token);
+            var answer = new Answer();
+            foreach (var take in round.Takes)
+                answer.Taken.Add(await TakeAsync(connection, take, token));
+            return answer;
+        }, cancellation);
+
+    // One at a time, because a larger take can return several messages of a queue.
+    private async Task<List<Lease>> TakeAsync(NpgsqlConnection connection, Take take, CancellationToken cancellation)
+    {
+        var (options, taken) = (runtime.Options, new List<Lease>());
+        for (var freeBytes = take.Room.FreeBytes; taken.Count < take.Count && freeBytes > 0; freeBytes -= taken[^1].Size)
+        {
+            await using var command = connection.Command(
+                $"SELECT {UnsentMessage.Columns} FROM {prefix}idem_unsent_take($1, 1, $2, $3)",
+                [Sql.Text(runtime.Name), Sql.Interval(options.SweepAfter), Sql.Interval(options.PublishTimeout + TimeToRecord)]);
+            await using var row = await command.ExecuteReaderAsync(cancellation);
+            if (!await row.ReadAsync(cancellation))
+                break;
+            taken.Add(new(UnsentMessage.ReadStored(row), tryNumber: 1));
+        }
+        return taken;
+    }
+}

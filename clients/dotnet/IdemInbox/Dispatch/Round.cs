@@ -1,0 +1,34 @@
+namespace IdemInbox;
+
+// What the dispatcher tells the database in one transaction, and what it asks of it.
+internal sealed class Round
+{
+    public List<Guid> Confirmed { get; } = [];
+
+    public List<TryId> GivenBack { get; } = [];
+
+    public List<(TryId Try, SendFailure Failure)> Failed { get; } = [];
+
+    public List<Lease> Renewing { get; set; } = [];
+
+    public List<Take> Takes { get; set; } = [];
+
+    public bool MeasuresAge { get; set; }
+
+    public bool HasOutcomes => Confirmed.Count + GivenBack.Count + Failed.Count > 0;
+
+    public bool IsEmpty => !HasOutcomes && Renewing.Count + Takes.Count == 0 && !MeasuresAge;
+}
+
+internal sealed record Take(Room Room, int Count);
+
+// What a round has got from the database.
+internal sealed class Answer
+{
+    // For each of the round's takes.
+    public List<List<Lease>> Taken { get; } = [];
+
+    public HashSet<Guid> Lost { get; } = [];
+
+    public double? OldestUnsentSeconds { get; set; }
+}

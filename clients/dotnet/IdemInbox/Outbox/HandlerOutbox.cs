@@ -1,0 +1,195 @@
+using System.Diagnostics;
+using Npgsql;
+
+namespace IdemInbox;
+
+// Delivers the unkeyed messages of a runner's handler, in its slot and before the acknowledgement.
+//
+// The dispatchers leave those alone for SweepAfter. So no call begins here after half of that, or
+// after one PublishTimeout, and the rest is handed over.
+internal sealed class HandlerOutbox(Runtime runtime, Destinations destinations, Dispatcher dispatcher)
+{
+    // A crash repeats no more than was published in this time.
+    private static readonly TimeSpan DeletionInterval = TimeSpan.FromSeconds(1);
+
+    private readonly InboxRunnerOptions options = runtime.Options;
+
+    private string Prefix => field ??= Sql.Prefix(runtime.Inbox.Schema);
+
+    public void WakeDispatcher() => dispatcher.Wake();
+
+    // After the message's commit, or its duplicate. What fails here is the dispatcher's to repeat.
+    public async Task PublishAsync(PendingMessage pending)
+    {
+        if (!destinations.CanDeliver)
+            return;
+        try
+        {
+            var readAt = Stopwatch.GetTimestamp();
+            var (unsent, age) = await ReadAsync(pending.Message.Id);
+            var time = TimeSpan.FromTicks(Math.Min(options.PublishTimeout.Ticks, options.SweepAfter.Ticks / 2)) - age;
+            // After a slow handler or a crash, a dispatcher could soon take them.
+            if (unsent.Count > 0 && age >= options.SweepAfter / 4)
+                (unsent, time) = (await RenewAsync(unsent), options.PublishTimeout);
+            await DeliverInOrderAsync(unsent, time - Stopwatch.GetElapsedTime(readAt));
+        }
+        catch (Exception error)
+        {
+            runtime.Log.Report(RunnerEvent.LeftToSweeper, error, pending.Message.Id);
+        }
+    }
+
+    // Also returns the age of the oldest.
+    private Task<(List<UnsentMessage>, TimeSpan)> ReadAsync(string messageId) => runtime.Transactions.RunBatchAsync(
+        batch => batch.Add(
+            $"SELECT {UnsentMessage.Columns}, clock_timestamp() - stored_at FROM {Prefix}idem_unsent_ready($1, $2)",
+            Sql.Text(messageId), Sql.Text(runtime.Name)),
+        async (rows, token) =>
+        {
+            var (unsent, oldest) = (new List<UnsentMessage>(), TimeSpan.Zero);
+            while (await rows.ReadAsync(token))
+            {
+                unsent.Add(OutgoingHeaders.Decode(UnsentMessage.ReadStored(rows)));
+                if (rows.GetTimeSpan(5) is var age && age > oldest)
+                    oldest = age;
+            }
+            return (unsent, oldest);
+        }, runtime.Lifetime.Aborting);
+
+    // Returns those that are still the handler's.
+    private async Task<List<UnsentMessage>> RenewAsync(List<UnsentMessage> unsent)
+    {
+        if (!runtime.Inbox.HasLeases)
+            return unsent;
+        var held = (Guid[])await CallAsync($"{Prefix}idem_unsent_renew($1, $2, $3, $4)",
+            () => [.. TriesOf(unsent), Sql.Interval(2 * options.PublishTimeout)]);
+        var kept = unsent.TakeWhile(message => held.Contains(message.Id)).ToList();
+        await HandOverAsync(unsent[kept.Count..]);
+        return kept;
+    }
+
+    private async Task DeliverInOrderAsync(List<UnsentMessage> unsent, TimeSpan time)
+    {
+        var (running, undeleted) = (Stopwatch.StartNew(), Stopwatch.StartNew());
+        var (confirmed, tried) = (new List<Guid>(), 0);
+        async Task DeleteConfirmedAsync()
+        {
+            await DeleteAsync([.. confirmed]);
+            confirmed.Clear();
+            undeleted.Restart();
+        }
+
+        foreach (var message in unsent)
+        {
+            if ((tried > 0 && running.Elapsed > time) || IsForDispatcher(message))
+                break;
+            tried++;
+            if (destinations.EffectOf(message) == null)
+            {
+                if (!await TryPublishAsync(message))
+                    break;
+                confirmed.Add(message.Id);
+                if (undeleted.Elapsed > DeletionInterval)
+                    await DeleteConfirmedAsync();
+            }
+            else
+            {
+                await DeleteConfirmedAsync();   // an effect may be slow
+                // One that outlasts the timeout goes on, and records its own result.
+                var attempt = TryPerformAsync(message);
+                if (!await destinations.AwaitEffectAsync(attempt, message) || !await attempt)
+                    break;
+            }
+        }
+        await DeleteConfirmedAsync();
+        await HandOverAsync(unsent[tried..]);
+    }
+
+    // Whether it would only occupy the slot.
+    private bool IsForDispatcher(UnsentMessage message) => destinations.IsFailing(message.Destination)
+        || (destinations.EffectOf(message)?.HasLimits ?? (message.IsForEffect || destinations.IsBrokerAway));
+
+    private async Task<bool> TryPublishAsync(UnsentMessage message)
+    {
+        var began = Stopwatch.GetTimestamp();
+        try
+        {
+            await destinations.DeliverAsync(message);
+            destinations.NoteSuccess(message);
+            return true;
+        }
+        catch (Exception error)
+        {
+            var isBlameless = runtime.Lifetime.Aborting.IsCancellationRequested || destinations.IsBrokerAway;
+            await ReportErrorOfAsync(isBlameless ? HandOverAsync([message]) : RecordAsync(message, error, began), message);
+            return false;
+        }
+    }
+
+    private async Task<bool> TryPerformAsync(UnsentMessage message)
+    {
+        var began = Stopwatch.GetTimestamp();
+        try
+        {
+            var isDeleted = await destinations.DeliverAsync(message);
+            destinations.NoteSuccess(message);
+            if (!isDeleted)
+                await ReportErrorOfAsync(DeleteAsync([message.Id]), message);
+            return true;
+        }
+        catch (EffectUnsettledException error)  // the stored error may be the provider's answer
+        {
+            destinations.Log(message, error);
+        }
+        catch (Exception error)
+        {
+            await ReportErrorOfAsync(RecordAsync(message, error, began), message);
+        }
+        return false;
+    }
+
+    // Without throwing, so that what was confirmed before is still deleted.
+    private async Task ReportErrorOfAsync(Task call, UnsentMessage message)
+    {
+        try
+        {
+            await call;
+        }
+        catch (Exception error)
+        {
+            runtime.Log.Report(RunnerEvent.LeftToSweeper, error, message.IncomingId);
+        }
+    }
+
+    private async Task RecordAsync(UnsentMessage message, Exception error, long began)
+    {
+        destinations.NoteFailure(message, error, began);
+        var failure = SendFailure.Of(error);
+        NpgsqlParameter[] Values() => [Sql.Value(message.Id), Sql.Text(failure.Reason), Sql.Value(failure.Retry)];
+        if (runtime.Inbox.HasLeases && await CallAsync($"{Prefix}idem_unsent_report($4, $1, 0, $2, $3, $5)",
+            () => [.. Values(), Sql.Text(runtime.Name), Sql.Interval(failure.After)]) is true)
+            return;
+        // It has failed or was taken before, and so is on the schedule already.
+        await CallAsync($"{Prefix}idem_unsent_fail($1, $2, $3)", Values);
+    }
+
+    private Task DeleteAsync(Guid[] ids) =>
+        ids.Length == 0 ? Task.CompletedTask : CallAsync($"{Prefix}idem_sent($1)", () => [Sql.Value(ids)]);
+
+    // Makes them due at once. On an older inbox, they become due by their age.
+    private async Task HandOverAsync(List<UnsentMessage> unsent)
+    {
+        if (unsent.Count == 0 || !runtime.Inbox.HasLeases)
+            return;
+        await CallAsync($"{Prefix}idem_unsent_release($1, $2, $3)", () => TriesOf(unsent));
+        dispatcher.Wake();
+    }
+
+    private NpgsqlParameter[] TriesOf(List<UnsentMessage> unsent) =>
+        LeaseStore.Tries(runtime.Name, unsent.Select(TryId.OfHandler));
+
+    // Only a time limit may cancel this: a message that is out would be published again.
+    private Task<object> CallAsync(string call, Func<NpgsqlParameter[]> parameters) =>
+        runtime.Transactions.RunBatchAsync(
+            batch => batch.Add($"SELECT {call}", parameters()), Sql.ReadValueAsync, CancellationToken.None);
+}
