@@ -10,6 +10,7 @@
 #
 # Packages: python3-psycopg python3-pika python3-confluent-kafka librdkafka-dev rabbitmq-server npm=npm
 # Npm: pg@8.23.1
+# Dotnet: bench/clients/dotnet_relay/build
 
 set -eu -o pipefail
 top=$(cd "$(dirname "$0")/.." && pwd)
@@ -21,9 +22,10 @@ top=$(cd "$(dirname "$0")/.." && pwd)
 
 rounds=${ROUNDS:-5}
 messages=${MESSAGES:-20000}
-systems=${SYSTEMS:-asyncio threads node}
+systems=${SYSTEMS:-asyncio threads node dotnet}
+[ -e "$IDEM_SANDBOX/dotnet/Relay" ] || systems=${systems/dotnet/}
 kinds=${KINDS:-imitated RabbitMQ Kafka memory}
-declare -A titles=([asyncio]="Python, asyncio" [threads]="Python, threads" [node]=Node.js)
+declare -A titles=([asyncio]="Python, asyncio" [threads]="Python, threads" [node]=Node.js [dotnet]=.NET)
 declare -A brokers=([imitated]=imitated)
 
 # program SYSTEM ARGUMENT...
@@ -32,6 +34,7 @@ program()
     case $1 in
         asyncio | threads) /usr/bin/python3 "$top/bench/clients/relay.py" "$@" ;;
         node) node "$top/bench/clients/relay.js" "${@:2}" ;;
+        dotnet) dotnet "$IDEM_SANDBOX/dotnet/Relay/Relay.dll" "${@:2}" ;;
     esac
 }
 

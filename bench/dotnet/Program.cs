@@ -1,6 +1,7 @@
 // Overhead ROUNDS MESSAGES: for each comparison, prints "name|ours|theirs|ratio", as medians of
 // messages per second over alternating rounds. NPGSQL names the database.
-// With a third argument, "runner", it runs RunnerBenchmark instead, and with "parking FILE", Parking.
+// With a third argument, "runner", it runs RunnerBenchmark instead, with "parking FILE", Parking,
+// and with "count WORKLOAD", InstructionCount.
 using System.Diagnostics;
 using System.Globalization;
 using IdemInbox;
@@ -16,6 +17,11 @@ var connectionString = Environment.GetEnvironmentVariable("NPGSQL")!;
 if (args is [_, _, "parking", var file])
 {
     Console.WriteLine(await Parking.RunAsync(connectionString, file));
+    return;
+}
+if (args is [_, _, "count", var workload])
+{
+    await InstructionCount.RunAsync(connectionString, workload, messages);
     return;
 }
 if (args is [_, _, "runner"])

@@ -3,13 +3,12 @@ using System.Diagnostics;
 using IdemInbox;
 using Microsoft.Extensions.Logging.Abstractions;
 using Npgsql;
+using static Workloads;
 
 sealed class RunnerBenchmark(string connectionString, int rounds, int messages)
 {
-    const string Consumer = "inventory.reserve-stock";
+    const string Consumer = Workloads.Consumer;
     const int Slots = 10;
-
-    static readonly byte[] Body = new byte[200];
 
     readonly NpgsqlDataSource database = NpgsqlDataSource.Create(connectionString);
     TaskCompletionSource? drained;
@@ -18,7 +17,7 @@ sealed class RunnerBenchmark(string connectionString, int rounds, int messages)
     public async Task MeasureCostsAsync()
     {
         await CountRoundTripsAsync();
-        await using var runner = RunnerOn(database, TimeSpan.FromSeconds(1));
+        await using var runner = RunnerOn(database);
         await RateAsync(10_000, () => DeliverAsync(runner));
         var early = GC.GetTotalMemory(forceFullCollection: true) / 1e6;
         await RateAsync(40_000, () => DeliverAsync(runner));
@@ -28,7 +27,7 @@ sealed class RunnerBenchmark(string connectionString, int rounds, int messages)
 
     public async Task MeasureRatesAsync()
     {
-        await using var runner = RunnerOn(database, TimeSpan.FromSeconds(1));
+        await using var runner = RunnerOn(database);
         // The runner's prepared statements would change how a shared pool resets connections.
         await using var bareDatabase = NpgsqlDataSource.Create(connectionString);
         Task<double> LiveRate() => RateAsync(messages, () => DeliverAsync(runner));
@@ -42,34 +41,10 @@ sealed class RunnerBenchmark(string connectionString, int rounds, int messages)
     public async Task MeasureWithoutResetAsync()
     {
         await using var source = NpgsqlDataSource.Create($"{connectionString};No Reset On Close=true");
-        await using var runner = RunnerOn(source, TimeSpan.FromSeconds(1));
+        await using var runner = RunnerOn(source);
         await CompareAsync("messages per second / a bare loop, both with `No Reset On Close`",
             () => RateAsync(messages, () => DeliverAsync(runner)),
             () => RateAsync(messages, () => BareAsync(source)));
-    }
-
-    static Task DeliverAsync(InboxRunner runner) => runner.HandleAsync(new(Guid.NewGuid(), Body));
-
-    static async Task<int> ExecuteAsync(
-        NpgsqlConnection connection, string sql, params object[] values)
-    {
-        await using var command = new NpgsqlCommand(sql, connection);
-        foreach (var value in values)
-            command.Parameters.AddWithValue(value);
-        return await command.ExecuteNonQueryAsync();
-    }
-
-    static Task<int> WorkAsync(NpgsqlConnection connection) => ExecuteAsync(connection,
-        "UPDATE stock_item SET reserved = reserved + 1 WHERE id = $1", Random.Shared.Next(10_000));
-
-    static async Task BareAsync(NpgsqlDataSource source)
-    {
-        await using var connection = await source.OpenConnectionAsync();
-        await using var transaction = await connection.BeginTransactionAsync();
-        const string insert = "INSERT INTO plain_inbox VALUES ($1, $2) ON CONFLICT DO NOTHING";
-        if (await ExecuteAsync(connection, insert, $"{Guid.NewGuid()}", Consumer) == 1)
-            await WorkAsync(connection);
-        await transaction.CommitAsync();
     }
 
     static async Task<double> RateAsync(int count, Func<Task> handle)
@@ -84,7 +59,7 @@ sealed class RunnerBenchmark(string connectionString, int rounds, int messages)
         Console.WriteLine($"| {name} | {ours.ToString(format, null)} | " +
             $"{theirs.ToString(format, null)} | {ratio:F2} |");
 
-    InboxRunner RunnerOn(NpgsqlDataSource source, TimeSpan interval) => new(source, Consumer,
+    InboxRunner RunnerOn(NpgsqlDataSource source) => new(source, Consumer,
         async (work, _) =>
         {
             await WorkAsync(work.Connection);
@@ -93,7 +68,6 @@ sealed class RunnerBenchmark(string connectionString, int rounds, int messages)
         }, NullLogger.Instance, new()
         {
             Slots = Slots,
-            Interval = interval,
             Publisher = (_, _) => Task.CompletedTask,
         });
 
@@ -101,9 +75,6 @@ sealed class RunnerBenchmark(string connectionString, int rounds, int messages)
     {
         using var relay = new RoundTripCounter(connectionString);
         await using var source = NpgsqlDataSource.Create(relay.ConnectionString);
-        // The loops make their first queries, and then sleep.
-        await using var runner = RunnerOn(source, TimeSpan.FromHours(1));
-        await runner.StartAsync();
         async Task<double> CountAsync(Func<Task> handle)
         {
             var counts = new List<int>();
@@ -116,9 +87,18 @@ sealed class RunnerBenchmark(string connectionString, int rounds, int messages)
             return counts.Order().ElementAt(counts.Count / 2);
         }
 
-        var ours = await CountAsync(() => DeliverAsync(runner));
         var theirs = await CountAsync(() => BareAsync(source));
-        Print("round trips per message / a bare loop", ours, theirs, ours / theirs, "F0");
+        (string Name, string? Destination)[] handlers =
+        [
+            ("round trips per message / a bare loop", null), ("the same, publishing one message", "event"),
+            ("the same, performing one effect", "effect"),
+        ];
+        foreach (var (name, destination) in handlers)
+        {
+            await using var runner = QuietRunner(source, destination);
+            var ours = await CountAsync(() => DeliverAsync(runner));
+            Print(name, ours, theirs, ours / theirs, "F0");
+        }
     }
 
     async Task<double> DrainAsync(InboxRunner runner)
