@@ -56,24 +56,38 @@ def keys_keep_order(trial):
 
 
 def stored_message_kills_process(trial):
-    """Its neighbors are slow, so each crash catches all of them that are running."""
-    def answer_slowly():
-        time.sleep(0.5)
+    """Each crash catches all that is running, and after the restart all of it is due at once."""
+    replica, other = trial.replicas
+    letters = trial.compose("killer", 1, calls=True, then="crash")
+    [killer] = letters
+    letters |= trial.compose("neighbor", 2, calls=True)
+
+    def answer_unless_killer_runs():
+        pid = replica.pid
+        time.sleep(1.5)  # longer than a retry loop's pause, so that the others can begin
+        if replica.pid == pid and trial.endpoint.calls()[killer] > len(replica.deaths):
+            replica.send_signal(signal.SIGKILL)  # on its behalf, before a neighbor can commit
         return 200
 
-    trial.endpoint.answer = answer_slowly
-    trial.allowed_deaths = 10
-    trial.replicas[1].stop()
-    killer = trial.compose("killer", 1, then="crash")
-    neighbors = trial.compose("neighbor", 9, calls=True)
-    letters = killer | neighbors
+    trial.endpoint.answer = answer_unless_killer_runs
+    trial.allowed_deaths = 5
+    other.stop()
     database.run_as_application(
         """SELECT inbox.idem_receive(id, %s, body)
            FROM unnest(%s::text[], %s::bytea[]) AS letter (id, body)""",
         trial.name, list(letters), list(letters.values()))
-    trial.await_processed(neighbors, "the neighbors")
-    wait_until(lambda: trial.listed() == dict.fromkeys(killer, "parked"), "the killer is parked")
-    trial.replicas[1].start()
+    for count in range(1, trial.allowed_deaths + 1):
+        wait_until(lambda count=count: len(replica.deaths) >= count, f"crash {count} has happened")
+        database.administer(
+            f"""UPDATE inbox.idem_letter letter
+                SET leased_until = now(), due_at = CASE WHEN due_at IS NOT NULL THEN now() END
+                FROM inbox.idem_consumer consumer
+                WHERE consumer.consumer_id = letter.consumer_id AND name = '{trial.name}'
+                  AND leased_until > now()""")
+    wait_until(lambda: trial.listed().get(killer) == "parked", "the killer is parked")
+    wait_until(lambda: "retrying" not in trial.listed().values(), "nothing is left to retry")
+    require(trial.listed().keys() == {killer}, "its neighbors were parked with it")
+    other.start()
 
 
 def _failures(trial):
