@@ -73,12 +73,12 @@ const (
 	setKeySQL       = "SELECT inbox.idem_set_key($1::text, $2::text, $3::text)"
 
 	// Only one, because a crash counts against every letter that was taken.
-	takeSQL = `SELECT message_id, body, body IS NOT NULL, reason, was_reported,
+	takeSQL = `SELECT message_id, body, body IS NOT NULL, reason,
 			(SELECT coalesce(json_object_agg(key, value), '{}')::text FROM jsonb_each_text(headers))
 		FROM inbox.idem_retry_take($1::text, 1, $2::text::interval, $3::int)`
 
 	// With these limits, the server releases a message even if this process freezes.
-	beginSQL = "BEGIN; SET LOCAL statement_timeout = %[1]d; SET LOCAL idle_in_transaction_session_timeout = %[1]d"
+	beginSQL = "BEGIN; SET LOCAL statement_timeout = TIME_LIMIT; SET LOCAL idle_in_transaction_session_timeout = TIME_LIMIT"
 
 	// This fails if the handler has swallowed a SQL error, or has ended the transaction and so
 	// holds no claim. COMMIT alone would report success in both cases.
@@ -102,15 +102,13 @@ type Inbox struct {
 	consumer string
 	handler  Handler
 	options  Options
-	begin    string
-	expand   func(statement string) string
+	expand   func(statement string) string // fills in the options
 
 	accepting, alive context.Context // the first ends when Close begins, the second after the grace period
 	stop, abort      context.CancelFunc
 	running          sync.WaitGroup
 	slots            chan struct{}
-	wake             chan struct{}
-	mayRunUnreported chan struct{} // holds one permit
+	idle             chan func() // a goroutine that has run a transaction waits here for the next
 
 	mu        sync.Mutex
 	lastOfKey map[string]chan struct{} // each is closed when its delivery has ended
@@ -136,30 +134,25 @@ func NewInbox(db *sql.DB, consumer string, handler Handler, options Options) (*I
 	if options.CompareAsJSON {
 		fingerprint = asJSON
 	}
+	limit := fmt.Sprint((options.TimeLimit + time.Second).Milliseconds())
 	in := &Inbox{
 		db: db, consumer: consumer, handler: handler, options: options,
-		begin: fmt.Sprintf(beginSQL, (options.TimeLimit + time.Second).Milliseconds()),
-		expand: func(statement string) string {
-			return strings.ReplaceAll(strings.ReplaceAll(statement, "FINGERPRINT", fingerprint), "inbox.", prefix)
-		},
-		slots:            make(chan struct{}, options.Slots),
-		wake:             make(chan struct{}, 1),
-		mayRunUnreported: make(chan struct{}, 1),
-		lastOfKey:        map[string]chan struct{}{},
+		expand: strings.NewReplacer("inbox.", prefix, "TIME_LIMIT", limit,
+			"FINGERPRINT", strings.ReplaceAll(fingerprint, "inbox.", prefix)).Replace,
+		slots:     make(chan struct{}, options.Slots),
+		idle:      make(chan func()),
+		lastOfKey: map[string]chan struct{}{},
 	}
 	in.accepting, in.stop = context.WithCancel(context.Background())
 	in.alive, in.abort = context.WithCancel(context.Background())
 	in.running.Add(options.RetrySlots)
-	for i := 0; i < options.RetrySlots; i++ {
-		go in.retryLoop()
+	// A letter whose last try was never reported may have killed its process, or may have died with
+	// another. Only one loop takes those, which tells them apart. It starts late, so that the
+	// broker's redeliveries are stored before the next crash.
+	go in.retryLoop(1, 3*time.Second)
+	for i := 1; i < options.RetrySlots; i++ {
+		go in.retryLoop(0, 0)
 	}
-	go func() {
-		for in.pause() {
-			in.wakeRetrySlot()
-		}
-	}()
-	// After a crash, the broker's redeliveries get time to be stored before the next one.
-	time.AfterFunc(3*time.Second, func() { in.mayRunUnreported <- struct{}{} })
 	return in, nil
 }
 
@@ -223,7 +216,7 @@ func (in *Inbox) deliver(m Message, key string, redelivered bool) error {
 	}
 	// It may be what killed the last process. Once it is stored, its tries are counted.
 	if redelivered {
-		if err := in.receive(m, key); !isInvalid(err) {
+		if err := in.store(receiveSQL, m.ID, key, m.Body, headersOf(m)); !isInvalid(err) {
 			return err
 		}
 	}
@@ -237,7 +230,7 @@ func (in *Inbox) deliver(m Message, key string, redelivered bool) error {
 	case outcome == "claimed", outcome == "duplicate":
 		return nil
 	case outcome == "out_of_order":
-		if err = in.receive(m, key); !isInvalid(err) {
+		if err = in.store(receiveSQL, m.ID, key, m.Body, headersOf(m)); !isInvalid(err) {
 			return err
 		}
 	default:
@@ -264,11 +257,6 @@ func (in *Inbox) process(m Message, claim string, args ...any) (string, error) {
 
 // Storing
 
-func (in *Inbox) receive(m Message, key string) error {
-	defer in.wakeRetrySlot()
-	return in.store(receiveSQL, m.ID, key, m.Body, headersOf(m))
-}
-
 func (in *Inbox) fail(m Message, key string, failure error) error {
 	reason := describe(failure)
 	log.Printf("message %q failed: %s", m.ID, reason)
@@ -292,7 +280,7 @@ func (in *Inbox) parkAsSubstitute(m Message, key, problem string) error {
 	err := in.store(parkSQL, id, key, m.Body, headersOf(m), reason)
 	for isInvalid(err) {
 		// This takes a far larger body, but no headers.
-		if err = in.store(parkLargeSQL, id, key, m.Body, reason); err != nil && !in.pause() {
+		if err = in.store(parkLargeSQL, id, key, m.Body, reason); err != nil && !in.pause(time.Second) {
 			return ErrClosed
 		}
 	}
@@ -316,7 +304,7 @@ func (in *Inbox) store(statement, id, key string, args ...any) error {
 		if isInvalid(err) {
 			return err
 		}
-		if !in.pause() {
+		if !in.pause(time.Second) {
 			return ErrClosed
 		}
 	}
@@ -326,53 +314,22 @@ func (in *Inbox) store(statement, id, key string, args ...any) error {
 
 type letter struct {
 	Message
-	reason               string
-	hasBody, wasReported bool
+	reason  string
+	hasBody bool
 }
 
-func (in *Inbox) wakeRetrySlot() {
-	select {
-	case in.wake <- struct{}{}:
-	default:
-	}
-}
-
-func (in *Inbox) retryLoop() {
+func (in *Inbox) retryLoop(maxUnreported int, delay time.Duration) {
 	defer in.running.Done()
-	for in.accepting.Err() == nil {
-		found, err := in.retryNext()
+	for in.pause(delay) {
+		delay = time.Second
+		l, err := in.take(maxUnreported)
+		if l != nil {
+			delay, err = 0, in.retry(l)
+		}
 		if err != nil {
 			log.Printf("cannot retry stored messages: %s", describe(err))
 		}
-		if !found {
-			select {
-			case <-in.wake:
-			case <-in.accepting.Done():
-			}
-		}
 	}
-}
-
-func (in *Inbox) retryNext() (found bool, err error) {
-	// A letter whose last try was never reported may have killed its process, or may have died
-	// with another. Running one of those at a time tells them apart.
-	maxUnreported, release := 0, func() {}
-	select {
-	case permit := <-in.mayRunUnreported:
-		maxUnreported, release = 1, func() { in.mayRunUnreported <- permit }
-	default:
-	}
-	l, err := in.take(maxUnreported)
-	if l == nil || l.wasReported {
-		release()
-	} else {
-		defer release()
-	}
-	if l == nil {
-		return false, err
-	}
-	in.wakeRetrySlot() // more may be due
-	return true, in.retry(l)
 }
 
 // take returns nil if no letter is due.
@@ -382,7 +339,7 @@ func (in *Inbox) take(maxUnreported int) (*letter, error) {
 	err := in.transact(func(ctx context.Context, tx Tx) (string, error) {
 		var headers []byte
 		err := tx.QueryRowContext(ctx, in.expand(takeSQL), in.consumer, lease, maxUnreported).
-			Scan(&l.ID, &l.Body, &l.hasBody, &l.reason, &l.wasReported, &headers)
+			Scan(&l.ID, &l.Body, &l.hasBody, &l.reason, &headers)
 		if errors.Is(err, sql.ErrNoRows) {
 			return "COMMIT", nil // even an empty take may have moved a key's line forward
 		} else if err != nil {
@@ -424,7 +381,7 @@ func (in *Inbox) transact(work transaction) error {
 	ctx, cancel := context.WithTimeout(in.alive, in.options.TimeLimit)
 	defer cancel()
 	result, connected := make(chan error, 1), make(chan func(reuse bool), 1)
-	go func() {
+	in.start(func() {
 		conn, err := in.db.Conn(ctx)
 		if err != nil {
 			result <- err
@@ -440,7 +397,7 @@ func (in *Inbox) transact(work transaction) error {
 		}
 		release(reuse && ctx.Err() == nil)
 		result <- err
-	}()
+	})
 	select {
 	case err := <-result:
 		if ctx.Err() == nil { // a canceled COMMIT can report success before the standby has it
@@ -456,6 +413,26 @@ func (in *Inbox) transact(work transaction) error {
 	return fmt.Errorf("the time limit was exceeded: %w", ctx.Err())
 }
 
+// start is like "go job()", but spares most transactions the growing of a new stack.
+func (in *Inbox) start(job func()) {
+	select {
+	case in.idle <- job:
+	default:
+		go in.runJobs(job)
+	}
+}
+
+func (in *Inbox) runJobs(job func()) {
+	for {
+		job()
+		select {
+		case job = <-in.idle:
+		case <-in.accepting.Done():
+			return
+		}
+	}
+}
+
 // runOn does not use sql.Tx, which would cost more round trips. With lib/pq, it would also
 // keep writing to an old primary that was made read-only with default_transaction_read_only.
 func (in *Inbox) runOn(ctx context.Context, conn *sql.Conn, work transaction) (err error) {
@@ -465,7 +442,7 @@ func (in *Inbox) runOn(ctx context.Context, conn *sql.Conn, work transaction) (e
 			log.Printf("%s\n%s", describe(err), debug.Stack())
 		}
 	}()
-	if _, err := conn.ExecContext(ctx, in.begin); err != nil {
+	if _, err := conn.ExecContext(ctx, in.expand(beginSQL)); err != nil {
 		return err
 	}
 	// The wrapper hides BeginTx from an ORM that would look for it, and then commit.
@@ -494,14 +471,13 @@ func releaserOf(conn *sql.Conn) func(reuse bool) {
 	}
 }
 
-// pause waits for a second, and returns false if the inbox closes.
-func (in *Inbox) pause() bool {
+// pause returns false if the inbox closes.
+func (in *Inbox) pause(delay time.Duration) bool {
 	select {
-	case <-time.After(time.Second):
-		return true
+	case <-time.After(delay):
 	case <-in.accepting.Done():
-		return false
 	}
+	return in.accepting.Err() == nil
 }
 
 // Messages and errors

@@ -1,6 +1,7 @@
 import static java.lang.System.Logger.Level.WARNING;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
+import static java.util.concurrent.TimeUnit.NANOSECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
 import java.security.MessageDigest;
@@ -9,6 +10,7 @@ import java.sql.*;
 import java.time.Duration;
 import java.util.*;
 import java.util.concurrent.*;
+import java.util.function.IntConsumer;
 import java.util.stream.Stream;
 
 /**
@@ -50,18 +52,12 @@ public final class Inbox implements AutoCloseable {
     }
 
     public static final class Options {
-        /** The inbox's schema, or null if it is on the search path. */
-        public String schema;
-        /** How many deliveries are handled at once. */
-        public int slots = 10;
-        /** How many stored messages are handled at once, in addition. */
-        public int retrySlots = 4;
-        /** For each transaction, including its handler. */
-        public Duration timeLimit = Duration.ofSeconds(60);
-        /** How long close() lets handlers finish. */
-        public Duration grace = Duration.ofSeconds(20);
-        /** Whether copies of a message are compared as JSON, instead of byte for byte. */
-        public boolean compareAsJson;
+        public String schema; // the inbox's, or null if it is on the search path
+        public int slots = 10; // how many deliveries are handled at once
+        public int retrySlots = 4; // how many stored messages are, in addition
+        public Duration timeLimit = Duration.ofSeconds(60); // for each transaction, including its handler
+        public Duration grace = Duration.ofSeconds(20); // how long close() lets handlers finish
+        public boolean compareAsJson; // compare copies of a message as JSON, instead of byte for byte
     }
 
     public interface Work<T> {
@@ -101,12 +97,10 @@ public final class Inbox implements AutoCloseable {
     private final String prefix, fingerprint, serverLimits;
     private final String claim, claimInOrder, claimRetry, finish;
 
-    private final ExecutorService slots, retrySlots;
-    private final ExecutorService transactionThreads = Executors.newCachedThreadPool(Inbox::daemon);
-    private final ScheduledExecutorService timer = Executors.newScheduledThreadPool(1, Inbox::daemon);
+    private final ThreadPoolExecutor slots;
+    private final ScheduledExecutorService retrySlots;
+    private final ExecutorService spareThreads = Executors.newCachedThreadPool(Inbox::daemon);
     private final Map<String, CompletableFuture<Void>> lastOfKey = new ConcurrentHashMap<>();
-    private final Semaphore mayRunUnreported = new Semaphore(0);
-    private volatile boolean stopping;
 
     /** Starts retrying the consumer's stored messages. The database need not be up yet. */
     public Inbox(Transactions transactions, String consumer, Handler handler, Options options) {
@@ -132,14 +126,18 @@ public final class Inbox implements AutoCloseable {
         claimRetry = sql("SELECT inbox.idem_claim_retry(?::text, ?::text)::text, %s", serverLimits);
         // This fails if the handler has swallowed a SQL error, or has ended the transaction and
         // so holds no claim. JDBC's commit() would report success in both cases.
-        finish = sql("SELECT 1 / inbox.idem_finish()");
+        finish = sql("SELECT CASE WHEN inbox.idem_complete() THEN 1 ELSE 1 / inbox.idem_finish() END");
 
-        slots = Executors.newFixedThreadPool(options.slots, Inbox::daemon);
-        retrySlots = new ThreadPoolExecutor(options.retrySlots, options.retrySlots, 0, SECONDS,
-                new ArrayBlockingQueue<>(1), Inbox::daemon, new ThreadPoolExecutor.DiscardPolicy());
-        timer.scheduleWithFixedDelay(this::wakeRetrySlot, 0, 1, SECONDS);
-        // After a crash, the broker's redeliveries get time to be stored before the next one.
-        timer.schedule(() -> mayRunUnreported.release(), 3, SECONDS);
+        slots = new ThreadPoolExecutor(options.slots, options.slots, 0, SECONDS,
+                new LinkedBlockingQueue<>(), Inbox::daemon);
+        retrySlots = Executors.newScheduledThreadPool(options.retrySlots, Inbox::daemon);
+        // A letter whose last try was never reported may have killed its process, or may have died
+        // with another. Only one loop takes those, which tells them apart. It starts late, so that
+        // the broker's redeliveries are stored before the next crash.
+        retrySlots.scheduleWithFixedDelay(() -> retryWhileDue(1), 3, 1, SECONDS);
+        for (int i = 1; i < options.retrySlots; i++) {
+            retrySlots.scheduleWithFixedDelay(() -> retryWhileDue(0), 0, 1, SECONDS);
+        }
     }
 
     /**
@@ -151,89 +149,84 @@ public final class Inbox implements AutoCloseable {
      */
     public CompletionStage<Void> submit(Message message, String key, boolean redelivered) {
         String line = storedKey(key);
-        Runnable delivery = () -> deliver(message, line, redelivered);
-        var now = CompletableFuture.<Void>completedFuture(null);
-        if (line == null) {
-            return now.thenRunAsync(delivery, slots);
-        }
-        var result = lastOfKey.compute(line,
-                (unused, previous) -> (previous == null ? now : previous).thenRunAsync(delivery, slots));
+        var outcome = new CompletableFuture<String>();
+        CompletableFuture<Void> result = outcome.handle((value, error) -> settle(message, line, value, error));
+        CompletableFuture<Void> previous = line == null ? null : lastOfKey.put(line, result);
+        (previous == null ? CompletableFuture.completedFuture(null) : previous)
+                .thenRunAsync(() -> deliver(message, line, redelivered, outcome), slots)
+                .exceptionally(closed -> {
+                    result.completeExceptionally(closed);
+                    return null;
+                });
         // A failed one stays, so that nothing overtakes it.
-        return result.thenRun(() -> lastOfKey.remove(line, result));
+        return line == null ? result : result.thenRun(() -> lastOfKey.remove(line, result));
     }
 
-    /** Starts nothing new, waits for the grace period at most, and ends the remaining transactions. */
+    /** Starts nothing new, and waits for the grace period at most. What still runs then ends with the process. */
     @Override
     public void close() {
-        stopping = true;
-        timer.shutdownNow();
         slots.shutdown();
         retrySlots.shutdown();
-        long deadline = System.nanoTime() + grace.toNanos();
+        long end = System.nanoTime() + grace.toNanos();
         try {
-            slots.awaitTermination(deadline - System.nanoTime(), TimeUnit.NANOSECONDS);
-            retrySlots.awaitTermination(deadline - System.nanoTime(), TimeUnit.NANOSECONDS);
+            slots.awaitTermination(end - System.nanoTime(), NANOSECONDS);
+            retrySlots.awaitTermination(end - System.nanoTime(), NANOSECONDS);
         } catch (InterruptedException interruption) {
             Thread.currentThread().interrupt();
         }
-        slots.shutdownNow().forEach(Runnable::run); // which only fails their results
-        retrySlots.shutdownNow();
         transactions.closeIdleConnections();
     }
 
     // Delivering
 
-    private void deliver(Message message, String key, boolean redelivered) {
+    private void deliver(Message message, String key, boolean redelivered, CompletableFuture<String> outcome) {
         refuseIfStopping();
         if (!isStorable(message.id) || message.id.startsWith(SUBSTITUTE)) {
             parkAsSubstitute(message, key, "the id is missing or invalid");
-            return;
-        }
-        // It may be what killed the last process. Once it is stored, its tries are counted.
-        if (redelivered && receive(message, key)) {
-            return;
-        }
-        try {
-            String outcome = key == null
-                    ? process(message, claim, message.id, consumer, message.body)
-                    : process(message, claimInOrder, message.id, consumer, key, message.body);
-            switch (outcome) {
-                case "claimed", "duplicate" -> {}
-                case "out_of_order" -> {
-                    if (!receive(message, key)) {
-                        fail(message, key, new InvalidMessage("it is too large to wait for its turn"));
-                    }
-                }
-                default -> fail(message, key, new IllegalStateException(outcome));
-            }
-        } catch (ExecutionException failure) {
-            fail(message, key, failure.getCause());
+            outcome.complete("stored");
+        } else if (redelivered && receive(message, key)) {
+            // It may be what killed the last process. Now that it is stored, its tries are counted.
+            outcome.complete("stored");
+        } else {
+            Work<String> work = key == null
+                    ? tx -> process(tx, message, claim, message.id, consumer, message.body)
+                    : tx -> process(tx, message, claimInOrder, message.id, consumer, key, message.body);
+            transactHere(work, outcome, this::addSlots);
         }
     }
 
-    /** One try. Returns the claim's outcome, once the transaction has committed. */
-    private String process(Message message, String statement, Object... values) throws ExecutionException {
-        return withinTimeLimit(tx -> {
-            String outcome = execute(tx, statement, values);
-            if (outcome.equals("claimed")) {
-                handler.handle(tx, message);
-                transactions.endWith(tx, finish);
-            } else {
-                execute(tx, AWAIT_STANDBY);
+    /** One try. Returns the claim's outcome. */
+    private String process(Connection tx, Message message, String statement, Object... values) throws Exception {
+        String outcome = execute(tx, statement, values);
+        if (outcome.equals("claimed")) {
+            handler.handle(tx, message);
+            transactions.endWith(tx, finish);
+        } else {
+            execute(tx, AWAIT_STANDBY);
+        }
+        return outcome;
+    }
+
+    /** Stores a message that is neither processed nor stored yet. */
+    private Void settle(Message message, String key, String outcome, Throwable error) {
+        if (error != null) {
+            fail(message, key, error);
+        } else if (outcome.equals("out_of_order")) {
+            if (!receive(message, key)) {
+                fail(message, key, new InvalidMessage("it is too large to wait for its turn"));
             }
-            return outcome;
-        });
+        } else if (!List.of("claimed", "duplicate", "stored").contains(outcome)) {
+            fail(message, key, new IllegalStateException(outcome));
+        }
+        return null;
     }
 
     // Storing
 
     private boolean receive(Message message, String key) {
-        boolean stored = store(message.id, key,
-                sql("SELECT inbox.idem_receive(?::text, ?::text, ?::bytea, jsonb_object(?::text[]), %s)",
-                        fingerprint),
+        return store(message.id, key,
+                sql("SELECT inbox.idem_receive(?::text, ?::text, ?::bytea, jsonb_object(?::text[]), %s)", fingerprint),
                 message.id, consumer, message.body, flatten(message.headers), message.body);
-        wakeRetrySlot();
-        return stored;
     }
 
     private void fail(Message message, String key, Throwable error) {
@@ -261,8 +254,7 @@ public final class Inbox implements AutoCloseable {
         }
     }
 
-    private boolean storeFailure(
-            String id, Message message, String key, String reason, String digest, boolean retry) {
+    private boolean storeFailure(String id, Message message, String key, String reason, String digest, boolean retry) {
         return store(id, key, sql("""
                 SELECT inbox.idem_fail(?::text, ?::text, ?::text, ?::bytea, jsonb_object(?::text[]),
                                        %s, ?::bool)""", digest),
@@ -273,17 +265,16 @@ public final class Inbox implements AutoCloseable {
     private boolean store(String id, String key, String statement, Object... values) {
         while (true) {
             try {
-                return withinTimeLimit(tx -> {
+                return transact(tx -> {
                     execute(tx, "SELECT " + serverLimits);
                     execute(tx, statement, values);
                     if (key != null) {
-                        execute(tx, sql("SELECT inbox.idem_set_key(?::text, ?::text, ?::text)"),
-                                id, consumer, key);
+                        execute(tx, sql("SELECT inbox.idem_set_key(?::text, ?::text, ?::text)"), id, consumer, key);
                     }
                     execute(tx, AWAIT_STANDBY);
                     return true;
                 });
-            } catch (ExecutionException failure) {
+            } catch (CompletionException failure) {
                 LOG.log(WARNING, "cannot store message " + printable(id) + ": " + describe(failure));
                 if (isInvalid(failure)) {
                     return false;
@@ -295,42 +286,19 @@ public final class Inbox implements AutoCloseable {
 
     // Retrying
 
-    private record Letter(Message message, boolean hasBody, String reason, boolean wasReported) {}
+    private record Letter(Message message, boolean hasBody, String reason) {}
 
-    private void wakeRetrySlot() {
-        retrySlots.execute(() -> {
-            try {
-                boolean found = true;
-                while (found && !stopping) {
-                    found = retryNext();
-                }
-            } catch (ExecutionException | CancellationException failure) {
-                LOG.log(WARNING, "cannot retry stored messages: " + describe(failure));
-            }
-        });
-    }
-
-    private boolean retryNext() throws ExecutionException {
-        // A letter whose last try was never reported may have killed its process, or may have
-        // died with another. Running one of those at a time tells them apart.
-        boolean hasPermit = mayRunUnreported.tryAcquire();
+    private void retryWhileDue(int maxUnreported) {
         try {
-            int maxUnreported = hasPermit ? 1 : 0;
-            Letter letter = withinTimeLimit(tx -> take(tx, maxUnreported));
-            if (letter == null) {
-                return false;
+            while (!slots.isShutdown()) {
+                Letter letter = transact(tx -> take(tx, maxUnreported));
+                if (letter == null) {
+                    return;
+                }
+                retry(letter);
             }
-            if (hasPermit && letter.wasReported) {
-                hasPermit = false;
-                mayRunUnreported.release();
-            }
-            wakeRetrySlot(); // more may be due
-            retry(letter);
-            return true;
-        } finally {
-            if (hasPermit) {
-                mayRunUnreported.release();
-            }
+        } catch (RuntimeException | Error failure) { // or this loop would never run again
+            LOG.log(WARNING, "cannot retry stored messages: " + describe(failure));
         }
     }
 
@@ -338,7 +306,7 @@ public final class Inbox implements AutoCloseable {
     private Letter take(Connection tx, int maxUnreported) throws SQLException {
         execute(tx, "SELECT " + serverLimits);
         try (PreparedStatement take = tx.prepareStatement(sql("""
-                SELECT message_id, body, reason, was_reported,
+                SELECT message_id, body, reason,
                        ARRAY(SELECT unnest(ARRAY[key, value]) FROM jsonb_each_text(headers)) AS headers
                 FROM inbox.idem_retry_take(?::text, 1, ?::interval, ?::int)"""))) {
             take.setString(1, consumer);
@@ -355,7 +323,7 @@ public final class Inbox implements AutoCloseable {
             }
             byte[] body = row.getBytes("body");
             return new Letter(new Message(row.getString("message_id"), body, headers), body != null,
-                    row.getString("reason"), row.getBoolean("was_reported"));
+                    row.getString("reason"));
         }
     }
 
@@ -370,10 +338,10 @@ public final class Inbox implements AutoCloseable {
             return;
         }
         try {
-            if (process(letter.message, claimRetry, id, consumer).equals("busy")) {
+            if (transact(tx -> process(tx, letter.message, claimRetry, id, consumer)).equals("busy")) {
                 store(id, null, sql("SELECT inbox.idem_postpone(?::text, ?::text, '1 s')"), id, consumer);
             }
-        } catch (ExecutionException failure) {
+        } catch (CompletionException failure) {
             LOG.log(WARNING, "stored message " + printable(id) + " failed", failure.getCause());
             store(id, null, report, id, consumer, describe(failure), !isInvalid(failure));
         }
@@ -381,10 +349,21 @@ public final class Inbox implements AutoCloseable {
 
     // Transactions
 
-    /** Runs a transaction on another thread, so that a handler or a socket that hangs can be left behind. */
-    private <T> T withinTimeLimit(Work<T> work) throws ExecutionException {
+    /** Waits for a transaction, for the time limit at most. */
+    private <T> T transact(Work<T> work) {
+        var result = new CompletableFuture<T>();
+        spareThreads.execute(() -> transactHere(work, result, count -> {})); // that pool grows by itself
+        return result.join();
+    }
+
+    /**
+     * Runs a transaction on this thread, since a handover would cost a delivery a tenth of its time.
+     * If it hangs in a handler or a socket, another thread fails the result at the time limit, and
+     * its pool gets an extra thread for as long as it hangs.
+     */
+    private <T> void transactHere(Work<T> work, CompletableFuture<T> result, IntConsumer addThreads) {
         var connection = new CompletableFuture<Connection>();
-        Future<T> result = transactionThreads.submit(() -> transactions.run(tx -> {
+        var task = new FutureTask<>(() -> transactions.run(tx -> {
             connection.complete(tx);
             try {
                 return work.run(tx);
@@ -395,19 +374,36 @@ public final class Inbox implements AutoCloseable {
                 throw error;
             }
         }));
-        try {
-            return result.get(timeLimit.toMillis(), MILLISECONDS);
-        } catch (TimeoutException timeout) {
-            throw new ExecutionException(new TimeoutException("the time limit was exceeded"));
-        } catch (InterruptedException interruption) {
-            throw new CancellationException("the inbox is closed");
-        } finally {
-            if (!result.isDone()) {
-                // In this order, so that a handler that swallows the interruption cannot commit.
-                connection.thenAccept(Inbox::abort);
-                result.cancel(true);
-            }
+        var deadline = new CompletableFuture<Void>().orTimeout(timeLimit.toMillis(), MILLISECONDS);
+        CompletableFuture<Void> abandoned = deadline.exceptionally(passed -> {
+            addThreads.accept(1);
+            spareThreads.execute(() -> {
+                if (!task.isDone()) {
+                    // In this order, so that a handler that swallows the interruption cannot commit.
+                    connection.thenAccept(Inbox::abort);
+                    task.cancel(true);
+                }
+                result.completeExceptionally(new TimeoutException("the time limit was exceeded"));
+            });
+            return null;
+        });
+        task.run();
+        if (!deadline.complete(null)) {
+            abandoned.thenRun(() -> addThreads.accept(-1));
+            return;
         }
+        try {
+            result.complete(task.get());
+        } catch (ExecutionException | InterruptedException failure) {
+            result.completeExceptionally(failure);
+        }
+    }
+
+    private synchronized void addSlots(int count) {
+        int size = slots.getCorePoolSize() + count;
+        slots.setMaximumPoolSize(Math.max(size, slots.getCorePoolSize())); // never less than the core size
+        slots.setCorePoolSize(size);
+        slots.setMaximumPoolSize(size);
     }
 
     /** Opens connections as they are needed, and keeps them. It needs no pool. */
@@ -497,7 +493,7 @@ public final class Inbox implements AutoCloseable {
     }
 
     private void refuseIfStopping() {
-        if (stopping) {
+        if (slots.isShutdown()) {
             throw new CancellationException("the inbox is closed");
         }
     }

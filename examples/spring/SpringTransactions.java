@@ -1,5 +1,6 @@
 import java.lang.reflect.UndeclaredThrowableException;
 import java.sql.Connection;
+import java.sql.PreparedStatement;
 import javax.sql.DataSource;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceUtils;
@@ -39,7 +40,7 @@ public record SpringTransactions(PlatformTransactionManager manager, DataSource 
         TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronizationAdapter() {
             @Override
             public void beforeCommit(boolean readOnly) {
-                new JdbcTemplate(dataSource).execute(statement);
+                new JdbcTemplate(dataSource).execute(statement, (PreparedStatement prepared) -> prepared.execute());
             }
         });
     }
