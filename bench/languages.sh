@@ -12,19 +12,53 @@ sandbox=$IDEM_SANDBOX
 . "$top/test/support/languages.sh"
 . "$top/test/support/rabbitmq.sh"
 
-rounds=${ROUNDS:-31}
-messages=${MESSAGES:-1000}
-warm_up=20
+rounds=${ROUNDS:-101}
+messages=${MESSAGES:-500}
+counted=500
 
-# measure NAME COMMAND...: the command prints the two rates of each round.
-measure()
+reset()
 {
-    sql -c "SELECT idem_reset()" -c "TRUNCATE plain_inbox" -c "CHECKPOINT" >/dev/null
-    "${@:2}" $((warm_up + rounds)) "$messages" | tail -n "$rounds" >"$work/rates"
+    sql -c "SELECT idem_reset()" -c "TRUNCATE plain_inbox, stock" \
+        -c "INSERT INTO stock SELECT n, 1000 FROM generate_series(0, 9999) n" \
+        -c "VACUUM ANALYZE stock" -c "CHECKPOINT" >/dev/null
+}
+
+# rates NAME WARM_UP COMMAND...: a row of the first table.  WARM_UP is in messages for each side.
+rates()
+{
+    local i side sides=() orders=("example bare" "bare example")
+
+    for i in $(seq $(($2 / messages + rounds))); do
+        read -ra side <<<"${orders[i % 2]}"
+        sides+=("${side[@]}")
+    done
+    reset
+    "${@:3}" "$messages" "${sides[@]}" | tail -n $((2 * rounds)) >"$work/rates"
     # A message that failed would have been stored, and acknowledged all the same.
     [ "$(sql -c "SELECT count(*) FROM idem_letter")" -eq 0 ]
-    printf '| %s | %.0f | %.0f | %.2f |\n' "$1" "$(cut -d ' ' -f 1 "$work/rates" | median)" \
-        "$(cut -d ' ' -f 2 "$work/rates" | median)" "$(awk '{ print $1 / $2 }' "$work/rates" | median)"
+    sed -n 's/^example //p' "$work/rates" >"$work/example"
+    sed -n 's/^bare //p' "$work/rates" >"$work/bare"
+    printf '| %s | %.0f | %.0f | %.2f |\n' "$1" "$(median <"$work/example")" "$(median <"$work/bare")" \
+        "$(paste "$work/example" "$work/bare" | awk '{ print $1 / $2 }' | median)"
+}
+
+# costs NAME COMMAND...: a row of the second table.  Callgrind writes a file for each transaction.
+costs()
+{
+    local side trips=() thousands=()
+
+    for side in example bare; do
+        reset
+        rm -f "$work"/profiles/*
+        "${@:2}" "$counted" "$side" >/dev/null
+        awk '/^summary: / { instructions = $2 }
+             /^calls=/ && callee == "cfn=ReadyForQuery" { trips += substr($1, 7) }
+             /^cfn=/ { callee = $1 }
+             /^totals: / { print instructions / 1000, trips + 0; trips = 0 }' "$work"/profiles/* >"$work/costs"
+        thousands+=("$(cut -d ' ' -f 1 "$work/costs" | median)")
+        trips+=("$(cut -d ' ' -f 2 "$work/costs" | median)")
+    done
+    printf '| %s | %d | %d | %.0f | %.0f |\n' "$1" "${trips[@]}" "${thousands[@]}"
 }
 
 javac -d "$work" "$top/examples/java/Inbox.java" "$top/bench/clients/Rates.java"
@@ -34,8 +68,8 @@ PGPORT=$(free_ports 1)
 export PGPORT
 start_own
 create
-sql -c "CREATE TABLE stock (book int PRIMARY KEY, copies int) WITH (fillfactor = 50)" \
-    -c "INSERT INTO stock SELECT n, 1000 FROM generate_series(0, 9999) n" -c "ANALYZE stock"
+sql -c "CREATE TABLE stock (book int PRIMARY KEY, copies int) WITH (fillfactor = 50)"
+java=(java -cp "$java_libraries$work" Rates)
 cat <<TEXT
 ## Java and Go
 
@@ -45,9 +79,35 @@ the same work, without a fingerprint or a time limit. A message updates one row 
 | Example | Messages per second | The bare loops | Ratio |
 |---|--:|--:|--:|
 TEXT
-measure "Java" java -cp "$java_libraries$work" Rates
-measure "Go with pgx" "$sandbox/rates" pgx
-measure "Go with lib/pq" "$sandbox/rates" postgres
+# The JVM keeps compiling for tens of thousands of messages.
+rates "Java" 50000 "${java[@]}"
+rates "Go with pgx" 2000 "$sandbox/rates" pgx
+rates "Go with lib/pq" 2000 "$sandbox/rates" postgres
 stop_own
-echo
-echo "Command: \`make bench BENCH=languages\`. Medians of $rounds alternating rounds of $messages messages, after $warm_up to warm up."
+
+mkdir "$work/profiles"
+valgrind --tool=callgrind --callgrind-out-file="$work/profiles/%p" --compress-strings=no \
+    --dump-after=ProcArrayEndTransaction postgres -D "$data" -c fsync=off 2>"$work/log" &
+until pg_isready -q; do
+    kill -0 $!
+    sleep 1
+done
+cat <<TEXT
+
+Both sides make the same round trips. The example has the server do more in them: it computes a fingerprint, sets two time limits, and checks
+in a further statement that the handler has not ended the transaction. \`database/sql\` can send that statement with COMMIT only as text,
+which the server parses and plans for every message.
+
+| Example | Round trips | The bare loops | Thousands of the server's instructions | The bare loops |
+|---|--:|--:|--:|--:|
+TEXT
+costs "Java" "${java[@]}"
+costs "Go with pgx" "$sandbox/rates" pgx
+costs "Go with lib/pq" "$sandbox/rates" postgres
+stop_own
+wait
+cat <<TEXT
+
+Command: \`make bench BENCH=languages\`. Rates are medians of $rounds alternating rounds of $messages messages, after a warm-up.
+Costs are counted by callgrind, and are medians of $counted messages.
+TEXT

@@ -4,7 +4,7 @@ import java.util.*;
 import java.util.concurrent.*;
 import java.util.concurrent.atomic.AtomicInteger;
 
-/** Rates ROUNDS MESSAGES: prints the example's rate and the bare loops' for each round of languages.sh. */
+/** Rates MESSAGES SIDE...: runs a round for each SIDE, "example" or "bare", and prints that with its rate. */
 public class Rates {
     static final int SLOTS = 10, PREFETCH = 20;
     static final String URL = "jdbc:postgresql://127.0.0.1:" + System.getenv("PGPORT") + "/postgres?user=postgres";
@@ -43,7 +43,7 @@ public class Rates {
     }
 
     public static void main(String[] arguments) throws Exception {
-        int rounds = Integer.parseInt(arguments[0]), messages = Integer.parseInt(arguments[1]);
+        int messages = Integer.parseInt(arguments[0]);
         var inbox = new Inbox(new Inbox.JdbcTransactions(() -> DriverManager.getConnection(URL)), "bench",
                 (tx, message) -> work(tx), new Inbox.Options());
         var left = new AtomicInteger();
@@ -55,25 +55,21 @@ public class Rates {
         }
         ExecutorService threads = Executors.newFixedThreadPool(SLOTS);
         try (inbox) {
-            for (int round = 0; round < rounds; round++) {
-                double[] rates = new double[2];
-                for (int side : List.of(round % 2, 1 - round % 2)) {
-                    left.set(messages);
-                    long started = System.nanoTime();
-                    if (side == 0) {
-                        var drained = new CountDownLatch(PREFETCH);
-                        for (int i = 0; i < PREFETCH; i++) {
-                            feed(inbox, left, drained);
-                        }
-                        drained.await();
-                    } else {
-                        for (Future<Void> loop : threads.invokeAll(loops)) {
-                            loop.get();
-                        }
+            for (String side : List.of(arguments).subList(1, arguments.length)) {
+                left.set(messages);
+                long started = System.nanoTime();
+                if (side.equals("example")) {
+                    var drained = new CountDownLatch(PREFETCH);
+                    for (int i = 0; i < PREFETCH; i++) {
+                        feed(inbox, left, drained);
                     }
-                    rates[side] = messages * 1e9 / (System.nanoTime() - started);
+                    drained.await();
+                } else {
+                    for (Future<Void> loop : threads.invokeAll(loops)) {
+                        loop.get();
+                    }
                 }
-                System.out.println(rates[0] + " " + rates[1]);
+                System.out.println(side + " " + messages * 1e9 / (System.nanoTime() - started));
             }
         } finally {
             threads.shutdown();

@@ -1,4 +1,4 @@
-// rates DRIVER ROUNDS MESSAGES: prints the example's rate and the bare loops' for each round of languages.sh.
+// rates DRIVER MESSAGES SIDE...: runs a round for each SIDE, "example" or "bare", and prints that with its rate.
 package main
 
 import (
@@ -61,7 +61,7 @@ func rateOf(messages, atOnce int, process func(Message)) float64 {
 }
 
 func main() {
-	rounds, messages := must(strconv.Atoi(os.Args[2])), must(strconv.Atoi(os.Args[3]))
+	messages := must(strconv.Atoi(os.Args[2]))
 	db, inbox := open(), must(NewInbox(open(), "bench", work, Options{}))
 	defer inbox.Close()
 	example := func(m Message) {
@@ -77,13 +77,11 @@ func main() {
 		}
 		must(0, tx.Commit())
 	}
-	for round := 0; round < rounds; round++ {
-		var ours, theirs float64
-		if round%2 == 0 {
-			ours, theirs = rateOf(messages, prefetch, example), rateOf(messages, slots, bare)
+	for _, side := range os.Args[3:] {
+		if side == "example" {
+			fmt.Println(side, rateOf(messages, prefetch, example))
 		} else {
-			theirs, ours = rateOf(messages, slots, bare), rateOf(messages, prefetch, example)
+			fmt.Println(side, rateOf(messages, slots, bare))
 		}
-		fmt.Println(ours, theirs)
 	}
 }
