@@ -21,11 +21,11 @@ public abstract class Edition(InboxEdition kind) : IAsyncLifetime
 {
     public const string Schema = "My.Inbox; {0}", Quoted = $"\"{Schema}\"";
 
-    public string Name { get; } = TestServer.Settings($"idem_dotnet_{kind}");
+    public string Name => TestServer.Settings($"idem_dotnet_{GetType().Name}");
 
     public NpgsqlDataSource Source => field ??= NpgsqlDataSource.Create(Name);
 
-    public async ValueTask InitializeAsync()
+    public virtual async ValueTask InitializeAsync()
     {
         await TestServer.CreateDatabaseAsync(Name);
         await using var context = Migrations();

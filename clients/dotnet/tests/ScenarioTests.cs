@@ -29,6 +29,8 @@ public abstract class ScenarioTests(Edition edition, bool efCore = false) : Edit
 
     public static TheoryData<string> Names => [.. Scenarios.Keys];
 
+    public static IEnumerable<string> ChecklistNames => Scenarios.Keys.Where(name => Scenarios[name]["checklist"] != null);
+
     static string Read(string name) => File.ReadAllText(Path.Combine(AppContext.BaseDirectory, name));
 
     static string[] Strings(JsonNode? list) => [.. list?.AsArray().Select(item => (string)item!) ?? []];

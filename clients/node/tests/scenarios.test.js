@@ -4,7 +4,8 @@
 const assert = require('node:assert/strict');
 const { InvalidMessage, RetryLater, UsageError } = require('idem-inbox');
 const { fromPool } = require('idem-inbox/pg');
-const { testDrivers } = require('./drivers');
+const { ADAPTERS, newPool, testDrivers } = require('./drivers');
+const { DATABASES } = require('./servers');
 const scenarios = require('../../../test/runner/clients/scenarios.json');
 
 const ERRORS = {
@@ -77,25 +78,48 @@ function refused(error) {
   throw error;
 }
 
-for (const scenario of scenarios.filter(({ only }) => only?.includes('node') ?? true)) {
-  testDrivers(scenario.name, async (world) => {
-    const published = [];
-    for (const step of scenario.steps) {
-      if (step.other) {
-        await world.execute(step.other);
-        continue;
-      }
-      if (step.check) {
-        assert.equal(await world.value(step.check), true, step.check);
-        continue;
-      }
-      const [verdicts] = await Promise.all(
-        [call(world, step, published).catch(refused), step.meanwhile && world.execute(step.meanwhile)]);
-      assert.deepEqual(verdicts, step.expect);
-      // Prisma returns a connection that died in COMMIT to its pool, where a pause would let it close.
-      if (verdicts.includes('retry error')) await world.adapter.transaction(async () => {}).catch(() => {});
+async function play(scenario, world) {
+  const published = [];
+  for (const step of scenario.steps) {
+    if (step.other) {
+      await world.execute(step.other);
+      continue;
     }
-    assert.deepEqual([await world.effects(), await world.dead(), published],
-      [scenario.effects ?? [], scenario.dead ?? [], scenario.published ?? []]);
-  });
+    if (step.check) {
+      assert.equal(await world.value(step.check), true, step.check);
+      continue;
+    }
+    const [verdicts] = await Promise.all(
+      [call(world, step, published).catch(refused), step.meanwhile && world.execute(step.meanwhile)]);
+    assert.deepEqual(verdicts, step.expect);
+    // Prisma returns a connection that died in COMMIT to its pool, where a pause would let it close.
+    if (verdicts.includes('retry error')) await world.adapter.transaction(async () => {}).catch(() => {});
+  }
+  assert.deepEqual([await world.effects(), await world.dead(), published],
+    [scenario.effects ?? [], scenario.dead ?? [], scenario.published ?? []]);
+}
+
+for (const scenario of scenarios.filter(({ only }) => only?.includes('node') ?? true)) {
+  testDrivers(scenario.name, (world) => play(scenario, world));
+}
+
+// The guards of docs/start/production.md. The extension's are settings, and the portable edition's are in a table.
+const GUARDS = {
+  extension: { options: '-c idem_inbox.lone_claim=error -c idem_inbox.auto_register=off -c idem_inbox.require_finish=on' },
+  portable: {},
+};
+const GUARDED = Object.entries(ADAPTERS).flatMap(([name, adapt]) => Object.entries(GUARDS).map(
+  ([edition, options]) => ({ name, edition, adapter: adapt(newPool(DATABASES[edition], options)) })));
+
+for (const scenario of scenarios.filter(({ checklist }) => checklist)) {
+  testDrivers(`under the checklist's guards, ${scenario.name}`, async (world) => {
+    const guard = (isOn) => world.edition === 'portable'
+      && world.execute(`UPDATE idem_setting SET auto_register = ${!isOn}, require_finish = ${isOn}`);
+    await guard(true);
+    try {
+      await play(scenario, world);
+    } finally {
+      await guard(false);
+    }
+  }, GUARDED);
 }

@@ -5,7 +5,8 @@
 -- registers a new consumer, runs the steps, and compares "effects" and "dead"
 -- with the functions below, and "published" with the bodies that its publish
 -- callback accepted.  A missing list is empty.  "only" names the runners that a
--- scenario applies to.  In SQL, $consumer stands for the name as a literal.
+-- scenario applies to, and one with "checklist" also runs under the guards of
+-- docs/start/production.md.  In SQL, $consumer stands for the name as a literal.
 --
 -- A step has one of these keys:
 --   other		SQL for a second session, which has the inbox on its search path

@@ -100,7 +100,7 @@ def a_handler_that_ends_its_transaction_is_noticed(world):
     require("half done" in world.letters("payload").values(), "the commit was not reported")
 
 
-@scenario(edition="extension")
+@scenario(edition="extension", adapters=True)
 def the_inboxs_guards_are_satisfied(world):
     world.sql("ALTER ROLE app SET idem_inbox.require_finish = on")
     world.sql("ALTER ROLE app SET idem_inbox.lone_claim = error")
