@@ -3,6 +3,7 @@
 --
 --     psql -v shard=0 -f shard.sql       on the first server, 1 on the second
 CREATE EXTENSION idem_inbox;
+SELECT idem_register('inventory.reserve-stock') \gset
 
 CREATE TABLE stock_item (
 	title	 text PRIMARY KEY,

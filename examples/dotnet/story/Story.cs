@@ -26,6 +26,8 @@ static class Story
         {
             context.Add(new StockItem { Title = "Dune" });
             await context.SaveChangesAsync();
+            foreach (var consumer in new[] { Approaches.Reservation, Approaches.Mail, Approaches.Payment })
+                await context.Database.ExecuteSqlAsync($"SELECT idem_register({consumer})");
             var provider = new Provider();
             var approaches = new Approaches(options, database, provider);
             await new Scenes(new(database), approaches, provider, afterUpdate.Mark).PlayAsync();

@@ -7,7 +7,7 @@ import pika
 from proton import Message
 from proton.utils import BlockingConnection
 
-from lib import EXAMPLES, Consumer, Work, equal, finish, wait_until
+from lib import EXAMPLES, Consumer, Work, equal, finish, register, wait_until
 
 QUEUE = "amqp1"
 ADDRESS = "/amq/queue/" + QUEUE
@@ -29,6 +29,7 @@ channel = pika.BlockingConnection(pika.URLParameters(os.environ["AMQP_URL"])).ch
 channel.confirm_delivery()
 channel.queue_declare(QUEUE)
 work = Work(ADDRESS)
+register(ADDRESS)
 consumer = Consumer(QUEUE, 1, ["/usr/bin/python3", EXAMPLES + "/python/amqp1.py", ADDRESS])
 try:
     for order in (*range(1, COUNT), *range(1, COUNT + 1)):

@@ -6,7 +6,7 @@ import contextlib
 import os
 
 import transports
-from lib import EXAMPLES, SANDBOX, Consumer, connect, equal, finish, ok, wait_until
+from lib import EXAMPLES, SANDBOX, Consumer, connect, equal, finish, ok, register, wait_until
 from message_table import DEAD, DURING_OUTAGE, MESSAGES, PROCESSED, build, failing_work
 
 PYTHON = EXAMPLES + "/python/"
@@ -65,7 +65,6 @@ def fates(transport, consumer, messages):
 def hurry(transport, give_up_after):
     """Shortens a runner's schedule from hours to what a test can wait for."""
     if transport.has_runner:
-        database.execute("SELECT idem_register(%s)", [transport.consumer])
         database.execute("SELECT idem_set_schedule(%s, '50 ms', '50 ms', %s)",
                          [transport.consumer, give_up_after])
 
@@ -114,6 +113,7 @@ def check_outage(name, transport, consumer):
 def check(name):
     kind, program, options = CONSUMERS[name]
     with failing_work(database), contextlib.closing(kind("bad-" + name)) as transport:
+        register(transport.consumer)
         consumer = Consumer(transport.name, 1, [*program, transport.consumer, *options])
         try:
             check_table(name, transport, consumer)

@@ -7,7 +7,7 @@ import pika
 
 from envelopes import envelope
 from kill_points import message_id
-from lib import Consumer, Work, connect, dotnet, equal, finish, ok, queues, wait_until
+from lib import Consumer, Work, connect, dotnet, equal, finish, ok, queues, register, wait_until
 
 PROGRAM = dotnet("Buses/Buses.dll")
 POINTS = ["before publishing", "after publishing"]
@@ -66,6 +66,7 @@ def effects(consumer):
 def play(mode, consumer, messages, output):
     """Kills the service once per message, and returns what it published, with copies."""
     channel.queue_declare(consumer, durable=True)
+    register(consumer)
     service = Consumer("chain", mode, ["dotnet", PROGRAM, mode])
     try:
         # Each order's first copy meets a kill. The others follow.

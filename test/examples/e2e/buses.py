@@ -6,7 +6,7 @@ import uuid
 import pika
 
 from envelopes import bad_messages, envelope
-from lib import Consumer, Work, dotnet, equal, finish, queues, wait_until
+from lib import Consumer, Work, dotnet, equal, finish, queues, register, wait_until
 from message_table import PROCESSED, failing_work
 
 PROGRAM = dotnet("Buses/Buses.dll")
@@ -25,6 +25,7 @@ FAILS_ONCE = """
 class Bus:
     def __init__(self, name, queue, errors):
         self.name, self.queue, self.errors = name, queue, errors
+        register(queue)
         self.consumers = [Consumer(name, slot, ["dotnet", PROGRAM, name]) for slot in (1, 2)]
 
     def ready(self):

@@ -11,7 +11,7 @@ import tempfile
 import pika
 import psycopg
 
-from lib import SANDBOX, TOP, connect, equal, finish, wait_until
+from lib import SANDBOX, TOP, connect, equal, finish, register, wait_until
 
 BEFORE_COMMIT = ["claimed", "worked", "stored"]
 AFTER_COMMIT = ["committed", "published one", "published all", "deleted"]
@@ -83,6 +83,7 @@ class Service:
                                         (message_id, self.name)).fetchone()
             if outcome == "claimed" and order["event"] == "first":
                 self.work(database, order)
+            database.execute("SELECT idem_complete()")
         self.reach("committed", order)
         unsent = database.execute("SELECT id, destination, body FROM idem_unsent(%s, %s)",
                                   (message_id, self.name)).fetchall()
@@ -94,8 +95,7 @@ class Service:
         self.reach("deleted", order)
 
     def run(self):
-        database = psycopg.connect(dbname=self.database, autocommit=True,
-                                   options="-c idem_inbox.lone_claim=off")
+        database = psycopg.connect(dbname=self.database, user="app", autocommit=True)
         channel = open_channel()
         channel.basic_qos(prefetch_count=1)
         for delivery, properties, body in channel.consume(self.source):
@@ -113,10 +113,13 @@ def create_database(edition):
     with connect() as server:
         server.execute(f"CREATE DATABASE chain_{edition}")
     with connect(dbname=f"chain_{edition}") as database, \
-            open(TOP + "/portable/idem_inbox.sql", encoding="utf-8") as portable:
+            open(TOP + "/portable/idem_inbox.sql", encoding="utf-8") as portable, \
+            open(TOP + "/test/support/checklist.sql", encoding="utf-8") as checklist:
         scripts = {"portable": portable.read(), "extension": "CREATE EXTENSION idem_inbox"}
         database.execute(scripts[edition])
+        database.execute(checklist.read())
         database.execute("CREATE TABLE effect (service text, order_id int)")
+    register("reserve", "confirm", dbname=f"chain_{edition}")
 
 
 def run_chain(first, second):

@@ -4,7 +4,7 @@ import json
 import os
 import subprocess
 
-from lib import SANDBOX, TOP, dotnet, equal, finish, ok
+from lib import SANDBOX, TOP, connect, dotnet, equal, finish, ok
 
 TESTS = dotnet("Tests/Tests.dll")
 BOOKSTORE = dotnet("Bookstore/Bookstore.dll")
@@ -33,12 +33,17 @@ def test(environment, name, *options):
                f"{case.get('message')}\n{case.get('trace')}".replace("\n", "\n# "))
 
 
+played = lines("dotnet", BOOKSTORE)
+
+# The demo and the tests make mistakes on purpose.  ChecklistTests.cs has guards of its own.
+connect().execute("ALTER ROLE postgres RESET ALL")
+
 # Here, who has asked the provider does the rest, too, instead of leaving that to another delivery.
 story = [line.replace("abandon; redelivered -> claimed", "execute; redelivered -> duplicate")
          for line in lines(TOP + "/tools/demo/story")
          if not line.startswith(("[natural key]", "[publish]", "[idem_send]", "[outage]"))
          and "idem_complete()" not in line]
-equal(lines("dotnet", BOOKSTORE), story, "the bookstore, as make demo plays it")
+equal(played, story, "the bookstore, as make demo plays it")
 
 for command in (["add_user", "consumer", "consumer"], ["set_permissions", "consumer", ".*", ".*", ".*"]):
     subprocess.run(["/usr/lib/rabbitmq/bin/rabbitmqctl", "-q", *command], check=True)

@@ -10,7 +10,7 @@ import sys
 
 import psycopg
 
-from lib import EXAMPLES, SANDBOX, connect, equal, finish, wait_until
+from lib import EXAMPLES, SANDBOX, connect, create_database, equal, finish, register, wait_until
 
 PROGRAMS = {  # and the package, Debian's, npm's or NuGet's, that has the driver
     "with_psycopg.py": "python3-psycopg",
@@ -78,6 +78,7 @@ def can_run(file):
 
 def play(file, way, failing=False):
     consumer = f"{file} {way}" + (", a batch with a failing message" if failing else "")
+    register(consumer, dbname="drivers")
     environment = dict(os.environ, PGHOST="127.0.0.1", PGPORT=PORTS[way], PGDATABASE="drivers",
                        JDBC_URL=f"jdbc:postgresql://127.0.0.1:{PORTS[way]}/drivers?user=postgres",
                        NPGSQL=f"Host=127.0.0.1;Port={PORTS[way]};Username=postgres;Database=drivers",
@@ -118,17 +119,13 @@ def without_versions(table):
     return re.sub(r"[^|]*\|$", "", table, flags=re.M)
 
 
-connect().execute("CREATE DATABASE drivers")
-subprocess.run(["psql", "-qX", "-d", "drivers", "-f", EXAMPLES + "/schema.sql"], check=True)
+create_database("drivers")
 database = connect(dbname="drivers")
 database.execute(
-    """-- work on another connection than the claim's is an error, and so are a
-       -- claim without a transaction, and a commit without idem_complete()
+    """-- work on another connection than the claim's is an error
        CREATE TRIGGER claimed BEFORE INSERT ON reservation
            FOR EACH ROW EXECUTE FUNCTION idem_require_claim();
-       ALTER TABLE reservation ADD CHECK (order_id <> 3 OR consumer NOT LIKE '%failing%');
-       ALTER DATABASE drivers SET idem_inbox.lone_claim = error;
-       ALTER DATABASE drivers SET idem_inbox.require_finish = on""")
+       ALTER TABLE reservation ADD CHECK (order_id <> 3 OR consumer NOT LIKE '%failing%')""")
 
 # Each transaction on another of three server connections
 wait_until(listens, "PgBouncer")

@@ -8,7 +8,7 @@ import json
 import os
 import threading
 
-from lib import EXAMPLES, Consumer, connect, equal, finish, ok, wait_until
+from lib import EXAMPLES, Consumer, connect, equal, finish, ok, register, wait_until
 from message_table import MESSAGES, PROCESSED
 
 PORT = int(os.environ["HTTP_PORT"])
@@ -293,6 +293,7 @@ database.execute("""
 provider = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Provider)
 threading.Thread(target=provider.serve_forever, daemon=True).start()
 os.environ["PAYMENTS"] = f"http://127.0.0.1:{provider.server_port}/"
+register("POST /orders", "POST /payments")
 for name, command in SERVERS.items():
     print("#", name)
     database.execute("TRUNCATE placed_order; DELETE FROM book WHERE title = 'Momo'")

@@ -49,14 +49,22 @@ def connect(**options):
 
 
 def create_database(name, schema="public"):
-    """With the examples' tables, and the inbox in that schema."""
+    """With the examples' tables, and the inbox in that schema, as the production checklist has it."""
     with connect() as server:
         server.execute(f"CREATE DATABASE {name}")
     subprocess.run(
         ["psql", "-qX", "-v", "ON_ERROR_STOP=1", "-d", name, "-c",
          "SET client_min_messages = warning", "-c",
          f"CREATE SCHEMA IF NOT EXISTS {schema}; CREATE EXTENSION idem_inbox SCHEMA {schema}",
-         "-f", EXAMPLES + "/schema.sql"], check=True)
+         "-c", f"SET search_path = {schema}", "-f", TOP + "/test/support/checklist.sql",
+         "-c", "RESET search_path", "-f", EXAMPLES + "/schema.sql"], check=True)
+
+
+def register(*consumers, **options):
+    """The checklist has turned auto_register off.  The options are those of connect()."""
+    with connect(**options) as database:
+        database.execute("SELECT idem_register(name, owner => 'consumers') FROM unnest(%s::text[]) name",
+                         [list(consumers)])
 
 
 def queues():
@@ -114,9 +122,11 @@ def drain_inbox(consumers):
 
 
 class Consumer:
-    """A program that is started again whenever it has ended."""
+    """A program that is started again whenever it has ended.  It logs in as the checklist's role,
+    and name is registered as a consumer."""
 
     def __init__(self, name, slot, command):
+        register(name)
         self.name, self.slot, self.command = name, slot, command
         self.started = 0
         self.process = None
@@ -128,11 +138,11 @@ class Consumer:
     def start(self):
         self.started += 1
         command = [a.format(generation=f"{self.slot}.{self.started}") for a in self.command]
-        environment = dict(os.environ, PGAPPNAME=self.application())
+        environment = dict(os.environ, PGUSER="app", PGAPPNAME=self.application())
         if "JDBC_URL" in environment:
-            environment["JDBC_URL"] += "&ApplicationName=" + self.application().replace(" ", "+")
+            environment["JDBC_URL"] += "&user=app&ApplicationName=" + self.application().replace(" ", "+")
         if "NPGSQL" in environment:
-            environment["NPGSQL"] += ";Application Name=" + self.application()
+            environment["NPGSQL"] += ";Username=app;Application Name=" + self.application()
         with open(f"{SANDBOX}/{self.name}.{self.slot}.log", "a", encoding="utf-8") as log:
             self.process = subprocess.Popen(
                 command, stderr=log, stdout=log, env=environment, start_new_session=True

@@ -146,6 +146,8 @@ def move(queue, heading, acknowledges_first=False, deduplicates=True):
     new.kill()
     work.end()
 
+# The old consumers create their own tables.
+database.execute("GRANT CREATE ON DATABASE postgres TO app; GRANT CREATE ON SCHEMA public TO app")
 move("table.v1", "A plain inbox table")
 move("wolverine.v1", "Wolverine", acknowledges_first=True)
 move("cap.v1", "CAP", acknowledges_first=True, deduplicates=False)

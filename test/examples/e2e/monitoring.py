@@ -235,7 +235,6 @@ def check_dashboard(inbox):
         ok(found, "there is a choice of " + variable["label"])
         values[variable["name"]] = variable.get("allValue", found[-1])
 
-    inbox.execute("SET idem_inbox.lone_claim = off")
     for panel in dashboard["panels"]:
         for target in panel["targets"]:
             # without the exporter there is no such zero, which would be green
@@ -259,7 +258,10 @@ for name in ("monitoring", "another"):
 connect(dbname="another").execute("CREATE EXTENSION idem_inbox")
 database.execute("CREATE ROLE exporter LOGIN IN ROLE pg_monitor")
 try:
-    session = connect(dbname="monitoring")
+    # This session plays the mistakes that monitoring is there to show.
+    session = connect(dbname="monitoring",
+                      options="-c idem_inbox.require_finish=off -c idem_inbox.auto_register=on"
+                              " -c idem_inbox.lone_claim=off")
     happen(session)
     check_metrics()
     check_others()

@@ -8,7 +8,7 @@ from xml.sax.saxutils import escape
 
 from envelopes import bad_messages
 from kill_points import POINTS, kill_at, message_id
-from lib import (SANDBOX, Consumer, Work, connect, create_database, dotnet, equal, finish,
+from lib import (SANDBOX, Consumer, Work, connect, create_database, dotnet, equal, finish, register,
                  wait_until)
 from message_table import DEAD, PROCESSED, failing_work
 
@@ -91,6 +91,7 @@ def compare(mode, doubled):
 
 def test_inbox_outside_search_path():
     create_database("sales", schema="inbox")
+    register("Sales", dbname="sales")
     os.environ["NPGSQL"] += ";Database=sales;Search Path=public"
     transport = Transport()
     transport.send(1)
@@ -107,6 +108,7 @@ def test_inbox_outside_search_path():
           ((1, 0), 1, []), "NServiceBus: the inbox can be outside the search path")
 
 
+register("Sales")
 work = Work("Sales")
 try:
     compare("inbox", doubled=0)

@@ -11,7 +11,7 @@ import pika
 
 from envelopes import envelope
 from kill_points import POINTS, kill_at, message_id
-from lib import Consumer, Work, dotnet, equal, finish, ok, queues, wait_until
+from lib import Consumer, Work, dotnet, equal, finish, ok, queues, register, wait_until
 
 PROGRAM = dotnet("Installed/Installed.dll")
 QUEUES = {"npgsql": "nuget-npgsql", "efcore": "nuget-efcore", "masstransit": "ReserveStock",
@@ -53,6 +53,7 @@ def test(mode, queue):
     if mode in ("npgsql", "efcore", "rabbitmq"):
         channel.queue_declare(queue)
     work = Work(queue)
+    register("http /orders" if mode == "http" else queue)
     consumer = Consumer("nuget", mode, ["dotnet", PROGRAM, mode])
     try:
         for order, point in zip(ORDERS, points, strict=False):
@@ -91,6 +92,7 @@ ok("error IDEM001: IdemInbox 0.0.0-test does not work with IdemInbox.EntityFrame
    "mixed versions fail the build with the remedy, even as indirect references", refusal)
 
 # This shows that the package brings its native library.  test/runner/kafka kills its consumers.
+register("nuget-kafka")
 handled = subprocess.check_output(["dotnet", PROGRAM, "kafka"], text=True, timeout=180)
 equal(handled.split(), ["a", "b"], "kafka: each record is handled once, in order")
 

@@ -6,7 +6,7 @@ happens. Lines starting with "control" prove that the cache or the routing is ac
 import os
 import subprocess
 
-from lib import EXAMPLES, SANDBOX, TOP, connect, equal, finish
+from lib import EXAMPLES, SANDBOX, TOP, connect, create_database, equal, finish, register
 
 HERE = TOP + "/test/examples/e2e/orms/"
 STANDBY = SANDBOX + "/standby"
@@ -30,16 +30,14 @@ ORMS = {
     "typeorm": (NODE, [CACHED, ROUTED, TWICE, REFUSED]),
 }
 
-connect().execute("CREATE DATABASE orms")
+create_database("orms")
 os.environ.update(PGDATABASE="orms", REPLICA_HOST=STANDBY, DRIVERS=EXAMPLES + "/drivers")
-subprocess.run(["psql", "-qX", "-f", EXAMPLES + "/schema.sql"], check=True)
+register(*ORMS)
 database = connect()
 database.execute(
     """CREATE TRIGGER claimed BEFORE INSERT ON reservation
            FOR EACH ROW EXECUTE FUNCTION idem_require_claim();
-       CREATE VIEW probe AS SELECT pg_is_in_recovery() AS replica, gen_random_uuid() AS token;
-       ALTER DATABASE orms SET idem_inbox.lone_claim = error;
-       ALTER DATABASE orms SET idem_inbox.require_finish = on""")
+       CREATE VIEW probe AS SELECT pg_is_in_recovery() AS replica, gen_random_uuid() AS token""")
 subprocess.run(["pg_basebackup", "-D", STANDBY, "-R", "-N", "-c", "fast"], check=True)
 subprocess.run(["pg_ctl", "-s", "-w", "-D", STANDBY, "-l", STANDBY + ".log",
                 "-o", f"-h '' -k {STANDBY}", "start"], check=True)

@@ -1,11 +1,12 @@
 """The claim scenes through PgBouncer in transaction mode: three server
 connections for all clients, another one for each transaction."""
+import contextlib
 import os
 import threading
 
 import psycopg
 
-from lib import connect, equal, finish, ok, wait_until
+from lib import connect, equal, finish, ok, register, wait_until
 
 CONSUMER = "pgbouncer"
 direct = connect()
@@ -31,8 +32,12 @@ def value(session, sql, *arguments):
 
 def claim(session, message_id, **options):
     extra = "".join(f", {name} => %s" for name in options)
-    return value(session, f"SELECT idem_claim(%s, %s{extra})", message_id, CONSUMER,
-                 *options.values())
+    in_autocommit = session.info.transaction_status == psycopg.pq.TransactionStatus.IDLE
+    with session.transaction() if in_autocommit else contextlib.nullcontext():
+        outcome = value(session, f"SELECT idem_claim(%s, %s{extra})", message_id, CONSUMER,
+                        *options.values())
+        session.execute("SELECT idem_complete()")
+    return outcome
 
 
 def waits():
@@ -54,6 +59,7 @@ def second_copy(end):
     return first, outcomes[0]
 
 
+register(CONSUMER)
 wait_until(listens, "PgBouncer")
 a, b, c = client(), client(), client()
 
@@ -96,6 +102,7 @@ with a.transaction():
     outcomes = [row[0] for row in a.execute(
         "SELECT outcome FROM idem_claim_many(%s, %s)",
         (["batch-1", "free", "batch-1"], CONSUMER))]
+    a.execute("SELECT idem_complete()")
 equal(outcomes, ["claimed", "duplicate", "duplicate"], "a batch")
 
 BEGIN = "SELECT (idem_begin(%s, %s, lease => %s)).outcome"
@@ -117,10 +124,9 @@ equal(value(b, "SELECT idem_finish('2'::jsonb)"), 0, "the next client has no cla
 equal(value(c, "SELECT idem_result(%s, %s)", "answer", CONSUMER), 1, "the result is the first's")
 
 with a.transaction():
-    a.execute("SET LOCAL idem_inbox.require_finish = on")
-    claim(a, "strict")
-    a.execute("SELECT idem_finish()")
-equal({value(s, "SHOW idem_inbox.require_finish") for s in (a, b, c)}, {"off"},
+    a.execute("SET LOCAL idem_inbox.require_finish = off")
+    value(a, "SELECT idem_claim('lenient', %s)", CONSUMER)
+equal({value(s, "SHOW idem_inbox.require_finish") for s in (a, b, c)}, {"on"},
       "SET LOCAL ends with the transaction")
 equal(value(direct, """SELECT count(*) FROM pg_locks JOIN pg_stat_activity USING (pid)
     WHERE pid <> pg_backend_pid() AND backend_type = 'client backend'"""), 0,

@@ -6,7 +6,7 @@ import subprocess
 
 from psycopg.pq import DiagnosticField, ExecStatus
 
-from lib import EXAMPLES, SANDBOX, connect, equal, finish, ok, wait_until
+from lib import EXAMPLES, SANDBOX, connect, equal, finish, ok, register, wait_until
 from message_table import MESSAGES, PROCESSED, failing_work
 
 HERE = EXAMPLES + "/round-trip/"
@@ -25,6 +25,7 @@ NEEDS = {"Npgsql": ".NET SDK 10", "tokio-postgres": "cargo with librust-tokio-po
 SERVER = os.environ["PGPORT"]
 WIRE = os.environ["WIRE_PORT"]
 
+register("orders", "prefetched")
 database = connect()
 database.execute(
     """CREATE TABLE failing (at text);

@@ -38,7 +38,8 @@ class Server:
                 open(self.data() + "/postgresql.conf", "a", encoding="utf-8") as conf:
             conf.write(load.read() + f"cluster_name = '{name}'\nport = {PORT}\n"
                        f"unix_socket_directories = '{self.home}'\nlisten_addresses = ''\n"
-                       "fsync = off\nidem_inbox.require_finish = on\n")
+                       "fsync = off\nidem_inbox.lone_claim = error\n"
+                       "idem_inbox.auto_register = off\nidem_inbox.require_finish = on\n")
         self.start()
 
     def data(self):

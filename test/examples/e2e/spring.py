@@ -1,7 +1,7 @@
 """The Spring example loses and doubles nothing when a @Transactional handler goes wrong."""
 import subprocess
 
-from lib import SANDBOX, connect, equal, finish
+from lib import SANDBOX, connect, equal, finish, register
 
 PROCESSED, STORED = (1, None), (0, "retrying")
 FATES = {
@@ -12,6 +12,7 @@ FATES = {
     "fails after commit": PROCESSED,
 }
 
+register("spring")
 with open(f"{SANDBOX}/spring.log", "w") as log:
     subprocess.run(["java", "SpringMistakes", *FATES, *FATES], stderr=log, check=True)
 database = connect()

@@ -55,6 +55,8 @@ def consume(language, **variables):
                               pika.BasicProperties(message_id="order-1"))
 
     with psycopg.connect(port=variables.get("PGPORT"), autocommit=True) as database:
+        database.execute("SELECT idem_register(%s, owner => 'consumers')", [queue])
+
         def transport(_output):
             query = "SELECT min(transport) FROM reservation WHERE consumer = %s"
             return database.execute(query, [queue]).fetchone()[0]
