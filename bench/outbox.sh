@@ -5,69 +5,160 @@
 # shellcheck source=bench/lib.sh
 . "$(dirname "$0")/lib.sh"
 
-batch=100 batches=10 warm_up=7 held=${ROWS:-100000}
-own_server "shared_buffers = 128MB" "autovacuum = off"
+backlog=20000 many=${ROWS:-100000}
+warm_up=7    # PostgreSQL plans a prepared statement's first five executions anew
+own_server "shared_buffers = 256MB"
+body="repeat('x', 200)::bytea"
 
-# store SENDER COUNT KEY: the key is an expression in the message's number, n.
+# repeat COUNT STATEMENT...: a # in a statement becomes the number of the repetition.
+repeat()
+{
+    local n count=$1
+
+    shift
+    for n in $(seq "$count"); do
+        printf '%s\n' "${@//#/$n}"
+    done
+}
+
+# part NAME COUNT STATEMENT...: a part of the profile, which pg_backend_pid() starts and ends.
+part()
+{
+    local name=$1 count=$2
+
+    shift 2
+    repeat $warm_up "${@//#/0#}"
+    echo "select pg_backend_pid()"
+    repeat "$count" "$@"
+    echo "select '$name' as part, $count as repetitions, pg_backend_pid()"
+}
+
+# store COUNT KEY: a transaction for each message.  The key is an expression in its number, n.
 store()
 {
-    sql -c "SELECT count(idem_enqueue('$1', 'orders', repeat('x', 200)::bytea, NULL, ($3)::text))
-            FROM generate_series(1, $2) n" >/dev/null
+    echo "do \$\$ begin for n in 1 .. $1 loop" \
+        "perform idem_enqueue('s', 'orders', $body, null, ($2)::text); commit; end loop; end \$\$"
 }
 
-# Each case has a sender with a backlog of 3,000 messages.
-fill()
+# A round deletes what the previous one has leased, whose ids a setting carries.
+round=(begin "execute sent" "execute lease" commit)
+prepare_relay()
 {
-    store blocked $((held + 1)) "'stuck'"
-    sql -c "SELECT idem_unsent_report('blocked', id, try, 'refused', false)
-            FROM idem_unsent_lease('blocked')" >/dev/null
-    until [ "$(sql -Atc "SELECT count(held) FROM idem_outbox")" -eq "$held" ]; do
-        sql -c "SELECT idem_unsent_lease('blocked')" >/dev/null
-    done
-    store unkeyed 3000 NULL
-    store keyed 3000 "n % 1000"
-    store blocked 3000 "n % 1000"
-    sql -c VACUUM
+    echo "select set_config('bench.ids', '{}', false)"
+    echo "prepare sent as select idem_sent(current_setting('bench.ids')::uuid[])"
+    echo "prepare lease as select set_config('bench.ids', coalesce(array_agg(id), '{}')::text, false) is null" \
+        "from idem_unsent_lease('s', $1, '0', '15 s', 16777216, null, '{mail}')"
 }
 
-# twice WARM_UP COUNT STATEMENT: two parts of the profile, which pg_backend_pid() ends.
-twice()
+# drain BATCH COUNT: that many rounds, which leave nothing leased.
+drain()
 {
-    local count
-
-    for count in "$1" "$2"; do
-        seq "$count" | sed "s/.*/$3/"
-        echo "select pg_backend_pid()"
-    done
+    prepare_relay "$1"
+    repeat "$2" "${round[@]}"
+    echo "execute sent"
 }
 
-profile()
+# single [COMMAND...]: runs the standard input in the database $edition, under that command.
+single()
 {
-    {
-        echo "prepare relay(text) as select idem_sent(array_agg(id)) from idem_unsent_lease(\$1, $batch)"
-        echo "prepare store(text) as select idem_enqueue('keyed', 'orders', repeat('x', 200)::bytea, NULL, \$1)"
-        for sender in unkeyed keyed blocked; do
-            twice $warm_up $batches "execute relay('$sender')"
-        done
-        twice $warm_up $batch "execute store(NULL)"
-        twice $warm_up $batch "execute store('&')"
-    } | valgrind --tool=callgrind --callgrind-out-file="$work/$1" --dump-before=pg_backend_pid \
-        postgres --single -D "$data" "$1" >"$work/output" 2>"$work/errors"
-
-    if [ "$(grep -c "idem_sent = \"$batch\"" "$work/output")" -ne $((3 * (warm_up + batches))) ] ||
-        grep -qE 'ERROR|FATAL' "$work/errors"; then
-        echo "$1: not every batch was full" >&2
-        cat "$work/errors" >&2
+    "$@" postgres --single -D "$data" "$edition" >"$work/output" 2>"$work/errors"
+    if grep -E 'ERROR|FATAL' "$work/errors" >&2; then
         exit 1
     fi
 }
 
-# row NAME PART MESSAGES
+# fresh: empties the outbox, and runs the standard input without counting.
+fresh()
+{
+    { printf '%s\n' "truncate idem_outbox" "select setseed(0)"; cat; } | single
+}
+
+# Appends "name, instructions" for each part: per deleted message if it deletes any, or else per repetition.
+profile()
+{
+    single valgrind --tool=callgrind --callgrind-out-file="$work/profile" --dump-before=pg_backend_pid
+    awk -F '"' -v profile="$work/profile" '
+        /idem_sent = / { deleted += $2 }
+        /: part = / { name = $2 }
+        /: repetitions = / { repetitions = $2 }
+        /pg_backend_pid = / {
+            if (++n % 2 == 0) {
+                while ((getline line <(profile "." n)) > 0 && !sub(/^summary: /, "", line))
+                    continue
+                close(profile "." n)
+                print name, line / (deleted ? deleted : repetitions)
+            }
+            deleted = 0
+        }' "$work/output" >>"$work/$edition"
+}
+
+# relay NAME BATCH: about 1,500 messages.
+relay()
+{
+    { prepare_relay "$2"; part "$1" $((1500 / $2)) "${round[@]}"; } | profile
+}
+
+measure_calls()
+{
+    fresh <<<"select idem_register('s')"
+    {
+        prepare_relay 100
+        echo "prepare effect as select count(*) from idem_unsent_lease('s', 10, '0', '15 s', 16777216, '{mail}', null, true)"
+        echo "prepare nothing(text) as select \$1, $body is null"
+        echo "prepare enqueue(text) as select idem_enqueue('s', 'orders', $body, null, \$1)"
+        echo "prepare claim(text) as select idem_claim(\$1, 's')"
+        echo "prepare send(text) as select idem_send('orders', $body, null, \$1, 's')"
+        echo "prepare ready(text) as select set_config('bench.ids', array_agg(id)::text, false) is null" \
+            "from idem_unsent_ready(\$1, 's')"
+        part nothing 100 "execute nothing('#')"
+        part empty 100 "execute lease"
+        part effect 100 "execute effect"
+        part one 100 "execute enqueue('#')" "${round[@]}"
+        echo "execute sent"
+        part claim 100 begin "execute claim('a#')" commit
+        part send 100 begin "execute claim('b#')" "execute send('b#')" commit
+        part publish 100 "execute ready('b#')" "execute sent"
+        part unkeyed 100 "execute enqueue(null)"
+        part keyed 100 "execute enqueue('#')"
+    } | profile
+}
+
+measure_relay()
+{
+    local random='floor(random() * 1000)'
+
+    store $backlog null | fresh
+    relay no_keys 100
+    store $backlog 'n % 1000' | fresh
+    relay in_turn 100
+    store $backlog 'n % 1000' | fresh
+    relay in_turn_250 250
+    store $backlog "$random" | fresh
+    relay random 100
+    store $backlog "$random" | fresh
+    relay random_250 250
+    { store $backlog 'n % 100'; drain 10000 3; echo vacuum; } | fresh
+    relay all_held 100
+    {
+        store "$many" "'stuck'"
+        echo "select idem_unsent_report('s', id, try, 'refused', false) from idem_unsent_lease('s')"
+        echo "do \$\$ begin while exists (select from idem_outbox where held is null and parked is null) loop" \
+            "perform idem_unsent_lease('s', 10000); commit; end loop; end \$\$"
+        echo vacuum
+        store $backlog 'n % 1000'
+    } | fresh
+    relay blocked 100
+    { store $((many + backlog)) 'n % 1000'; drain 250 $((many / 250)); } | fresh
+    relay late 100
+}
+
+# row TITLE PART [OTHER]: less the other part.
 row()
 {
     printf '| %s |' "$1"
     for edition in extension portable; do
-        printf ' %.0f |' "$(calc "$(sed -n 's/^summary: //p' "$work/$edition.$2") / $3 / 1000")"
+        awk -v part="$2" -v other="${3:-}" '{ count[$1] = $2 }
+            END { printf " %.0f |", (count[part] - count[other]) / 1000 }' "$work/$edition"
     done
     echo
 }
@@ -76,25 +167,44 @@ start_own
 sql -c "CREATE DATABASE extension" -c "CREATE DATABASE portable"
 sql -d extension -c "CREATE EXTENSION idem_inbox"
 sql -d portable -f "$here/../portable/idem_inbox.sql"
-PGDATABASE=extension fill
-PGDATABASE=portable fill
 stop_own
-profile extension
-profile portable
+for edition in extension portable; do
+    measure_calls
+    measure_relay
+done
 
 cat <<TEXT
 ## Instructions per outgoing message
 
-Thousands of instructions per message of 200 bytes. \`idem_enqueue()\` is counted with its whole transaction.
-Messages are leased and deleted in batches of $batch, without the cost of sending their rows to a client.
+Thousands of instructions for a message of 200 bytes. The statements are prepared, and are counted with their transactions.
 
 | Step | Extension | Portable |
 |---|--:|--:|
-$(row "Enqueue, without a key" 8 $batch)
-$(row "Enqueue, with a key" 10 $batch)
-$(row "Lease and delete, without keys" 2 $((batch * batches)))
-$(row "Lease and delete, with 1,000 keys" 4 $((batch * batches)))
-$(row "The same, behind $held held messages" 6 $((batch * batches)))
+$(row "For comparison, a statement that reads no table" nothing)
+$(row "\`idem_enqueue()\` without a key" unkeyed)
+$(row "\`idem_enqueue()\` with a key" keyed)
+$(row "What \`idem_send()\` adds to a handler's transaction" send claim)
+$(row "\`idem_unsent_ready()\` and \`idem_sent()\` after it" publish)
+$(row "A lease that finds the outbox empty" empty)
+$(row "The same for one effect's destination" effect)
+$(row "A relay's round for a single message" one keyed)
+
+A round is one transaction, which deletes the previous round's messages and leases up to 100 more. The next table shows the cost per message, for about 1,500 from a backlog of $backlog.
+It does not include sending the rows to a client.
+
+| Backlog | Extension | Portable |
+|---|--:|--:|
+$(row "Without keys" no_keys)
+$(row "1,000 keys in turn" in_turn)
+$(row "1,000 keys in turn, in rounds of 250" in_turn_250)
+$(row "1,000 random keys" random)
+$(row "1,000 random keys, in rounds of 250" random_250)
+$(row "100 keys, whose messages have all been held and must be woken" all_held)
+$(row "1,000 keys in turn, behind $many held messages" blocked)
+$(row "1,000 keys in turn, after $many have been sent without a vacuum" late)
+
+A lease does not read held messages, but if many are held, a deletion has to check each of its queues for one to wake.
+Until the next vacuum, each lease steps over the index entries of sent messages, as any query on a queue table does.
 
 Command: \`make bench BENCH=outbox\`. Counted by callgrind.
 TEXT
