@@ -3,11 +3,11 @@ using System.Collections.Concurrent;
 namespace IdemInbox;
 
 // Performs effects under two-phase records, and never repeats one whose outcome is unknown. Thread-safe.
-internal sealed class EffectPerformer(Runtime runtime)
+internal sealed class EffectPerformer(Service service)
 {
     private static readonly TimeSpan DefaultLease = TimeSpan.FromMinutes(1);
 
-    private readonly Lifetime lifetime = runtime.Lifetime;
+    private readonly Lifetime lifetime = service.Lifetime;
 
     // By record. An outage may end the lease of an attempt that this process knows to be running.
     private readonly ConcurrentDictionary<string, Task> attempts = [];
@@ -19,7 +19,7 @@ internal sealed class EffectPerformer(Runtime runtime)
     public async Task<bool> PerformAsync(InboxEffect effect, UnsentMessage message, Action? beforeCall)
     {
         RequireTime();
-        var record = new EffectRecord(runtime, message, effect.Lease ?? DefaultLease, beforeCall);
+        var record = new EffectRecord(service, message, effect.Lease ?? DefaultLease, beforeCall);
         var ended = new TaskCompletionSource(TaskCreationOptions.RunContinuationsAsynchronously);
         if (!attempts.TryAdd(record.Id, ended.Task))
             throw new EffectInProgressException(record.Id);
@@ -42,7 +42,7 @@ internal sealed class EffectPerformer(Runtime runtime)
     private void RequireTime()
     {
         if (lifetime.Aborting.IsCancellationRequested
-            || lifetime.SinceStop > runtime.Options.Grace / 2)
+            || lifetime.SinceStop > service.Options.Grace / 2)
             throw new RetryLaterException("The effect was not begun, because the runner is stopping.");
     }
 

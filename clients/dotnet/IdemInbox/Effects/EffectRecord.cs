@@ -4,11 +4,11 @@ using Npgsql;
 namespace IdemInbox;
 
 // The two-phase record of one outgoing message's effect, and this process's attempt at it.
-internal sealed class EffectRecord(Runtime runtime, UnsentMessage message, TimeSpan lease, Action? beforeCall)
+internal sealed class EffectRecord(Service service, UnsentMessage message, TimeSpan lease, Action? beforeCall)
 {
     private const int MaxSlowRenewals = 5;
 
-    private readonly string prefix = Sql.Prefix(runtime.Inbox.Schema);
+    private readonly string prefix = Sql.Prefix(service.Inbox.Schema);
     private int? attempt;
 
     // The current lease began no earlier than this.
@@ -69,7 +69,7 @@ internal sealed class EffectRecord(Runtime runtime, UnsentMessage message, TimeS
             }
             catch (Exception error)
             {
-                runtime.Log.Report(RunnerEvent.LeaseNotRenewed, error, Id);
+                service.Log.Report(RunnerEvent.LeaseNotRenewed, error, Id);
             }
         }
         await running;
@@ -84,7 +84,7 @@ internal sealed class EffectRecord(Runtime runtime, UnsentMessage message, TimeS
         var call = $"{prefix}idem_complete($1, $2, attempt => $3), {prefix}idem_sent($4)";
         if (await SettleAsync(call, attempt, sent) is not { } refusal)
             return true;
-        runtime.Log.Report(RunnerEvent.EffectOvertaken, refusal, Id);
+        service.Log.Report(RunnerEvent.EffectOvertaken, refusal, Id);
         return false;
     }
 
@@ -102,7 +102,7 @@ internal sealed class EffectRecord(Runtime runtime, UnsentMessage message, TimeS
     // Only this process knows the result, so it outwaits an outage. Returns the error if an
     // operator or another process has taken the record away meanwhile.
     private Task<PostgresException?> SettleAsync(string call, params object?[] values) =>
-        runtime.Lifetime.PersistAsync<PostgresException?>(async () =>
+        service.Lifetime.PersistAsync<PostgresException?>(async () =>
         {
             try
             {
@@ -117,11 +117,11 @@ internal sealed class EffectRecord(Runtime runtime, UnsentMessage message, TimeS
             {
                 return error;
             }
-        }, runtime.Lifetime.Aborting);
+        }, service.Lifetime.Aborting);
 
     // $1 and $2 are the record's id and the consumer.
     private Task<object> CallAsync(string call, params object?[] values) =>
-        runtime.Transactions.CommitBatchAsync(
-            batch => batch.Add($"SELECT {call}", [Sql.Text(Id), Sql.Text(runtime.Name), .. values.Select(Sql.Value)]),
+        service.Transactions.CommitBatchAsync(
+            batch => batch.Add($"SELECT {call}", [Sql.Text(Id), Sql.Text(service.Name), .. values.Select(Sql.Value)]),
             Sql.ReadValueAsync, CancellationToken.None);
 }

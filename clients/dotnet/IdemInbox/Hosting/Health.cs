@@ -1,7 +1,7 @@
 namespace IdemInbox;
 
 // Derives a runner's status from what its parts report, and logs its recoveries. Thread-safe.
-internal sealed class RunnerHealth(int slots, RunnerLog log)
+internal sealed class Health(int slots, RunnerLog log)
 {
     private readonly Lock gate = new();
     private readonly TaskCompletionSource firstOutage =

@@ -4,7 +4,7 @@ using Npgsql;
 namespace IdemInbox;
 
 // What the parts of one runner or relay share: its settings, connections, log and lifetime.
-internal sealed class Runtime
+internal sealed class Service
 {
     private static readonly TimeSpan HousekeepingInterval = TimeSpan.FromMinutes(1);
 
@@ -14,7 +14,7 @@ internal sealed class Runtime
     // For an effect that answers its cancellation with a result.
     private static readonly TimeSpan TimeToRecord = TimeSpan.FromSeconds(1);
 
-    public Runtime(IDriver driver, string name, ILogger logger, InboxRunnerOptions options)
+    public Service(IDriver driver, string name, ILogger logger, InboxRunnerOptions options)
     {
         ArgumentNullException.ThrowIfNull(name);
         ArgumentNullException.ThrowIfNull(logger);
@@ -41,7 +41,7 @@ internal sealed class Runtime
 
     public RunnerLog Log { get; }
 
-    public RunnerHealth Health { get; }
+    public Health Health { get; }
 
     public Lifetime Lifetime { get; }
 

@@ -7,16 +7,16 @@ internal static class StartedRunners
 {
     private static readonly List<(ConsumerAddress Address, MethodInfo Handler)> Running = [];
 
-    public static void Add(Runtime runtime, MethodInfo handler)
+    public static void Add(Service service, MethodInfo handler)
     {
-        var address = runtime.Address;
+        var address = service.Address;
         lock (Running)
         {
             if (Running.Exists(other => other.Address == address && other.Handler != handler))
-                runtime.Log.ReportOnce(RunnerEvent.SharedConsumer);
+                service.Log.ReportOnce(RunnerEvent.SharedConsumer);
             Running.Add((address, handler));
         }
-        runtime.Lifetime.Stopping.Register(() =>
+        service.Lifetime.Stopping.Register(() =>
         {
             lock (Running)
                 Running.Remove((address, handler));

@@ -4,7 +4,7 @@ namespace IdemInbox;
 
 // Gives an outgoing message to its effect, or else to the publisher, and notes how that ends. It
 // holds no connection while it waits for either. Thread-safe.
-internal sealed class Destinations(Runtime runtime)
+internal sealed class Destinations(Service service)
 {
     private const int MostFailing = 1000;
 
@@ -12,12 +12,12 @@ internal sealed class Destinations(Runtime runtime)
     // a PublishTimeout between them. Quick failures cost a handler's slot nothing, so they hardly count.
     private static readonly TimeSpan FailingTime = TimeSpan.FromSeconds(5);
 
-    private readonly InboxRunnerOptions options = runtime.Options;
+    private readonly InboxRunnerOptions options = service.Options;
     private readonly OrderedDictionary<string, (TimeSpan Lost, long NotedAt)> failing = [];
 
-    public EffectPerformer Performer { get; } = new(runtime);
+    public EffectPerformer Performer { get; } = new(service);
 
-    public OutboxMeter Meter { get; } = new(runtime.Name, runtime.Options.Effects?.Keys ?? []);
+    public Tally Tally { get; } = new(service.Name, service.Options.Effects?.Keys ?? []);
 
     public bool CanDeliver => options.Publisher != null || options.Effects != null;
 
@@ -38,7 +38,7 @@ internal sealed class Destinations(Runtime runtime)
     // Returns whether the message has been deleted too.
     public async Task<bool> DeliverAsync(UnsentMessage message, Action? beforeEffect = null)
     {
-        using var span = InboxTrace.StartSending(runtime.Name, message);
+        using var span = InboxTrace.StartSending(service.Name, message);
         try
         {
             if (EffectOf(message) is { } effect)
@@ -56,10 +56,10 @@ internal sealed class Destinations(Runtime runtime)
     // Returns false if the effect's attempt has outlasted the timeout or the runner.
     public async Task<bool> AwaitEffectAsync(Task attempt, UnsentMessage message)
     {
-        if (await attempt.EndsWithinAsync(options.PublishTimeout, runtime.Lifetime.Aborting))
+        if (await attempt.EndsWithinAsync(options.PublishTimeout, service.Lifetime.Aborting))
             return true;
-        runtime.Health.NoteAbandoned(attempt);
-        if (!runtime.Lifetime.Aborting.IsCancellationRequested)
+        service.Health.NoteAbandoned(attempt);
+        if (!service.Lifetime.Aborting.IsCancellationRequested)
         {
             NoteTimeLost(message.Destination, options.PublishTimeout);
             Log(message, new TimeoutException(
@@ -81,7 +81,7 @@ internal sealed class Destinations(Runtime runtime)
     public void Log(UnsentMessage message, Exception error)
     {
         if (error is not EffectInProgressException)     // that attempt reports its own failure
-            runtime.Log.Report(SendFailure.Parks(error) ? RunnerEvent.OutgoingParked : RunnerEvent.LeftToSweeper,
+            service.Log.Report(SendFailure.Parks(error) ? RunnerEvent.OutgoingParked : RunnerEvent.LeftToSweeper,
                 (error as EffectThrewException)?.Answer ?? error, message.IncomingId);
     }
 
@@ -93,7 +93,7 @@ internal sealed class Destinations(Runtime runtime)
             throw new InvalidOperationException(
                 $"The destination '{message.Destination}' is no effect, and there is no publisher.");
         UnsentMessagePublisher publish = Broker == null ? CallPublisherAsync : CallBrokerAsync;
-        return publish.Within(options.PublishTimeout)(message, runtime.Lifetime.Aborting);
+        return publish.Within(options.PublishTimeout)(message, service.Lifetime.Aborting);
     }
 
     // On a thread of its own, so that the timeout also ends the wait for a publisher that blocks.
@@ -103,11 +103,11 @@ internal sealed class Destinations(Runtime runtime)
     private async Task CallBrokerAsync(UnsentMessage message, CancellationToken cancellation)
     {
         if (!await Broker!.PublishAsync(message, cancellation))
-            Meter.CountDropped();
+            Tally.CountDropped();
     }
 
     private void Count(UnsentMessage message, bool hasSucceeded) =>
-        Meter.Count(EffectOf(message) == null ? null : message.Destination, hasSucceeded);
+        Tally.Count(EffectOf(message) == null ? null : message.Destination, hasSucceeded);
 
     private void NoteTimeLost(string destination, TimeSpan time)
     {

@@ -9,7 +9,7 @@ namespace IdemInbox;
 // Only the loop in RunAsync() uses the database and the rooms. Whatever ends while it waits for the
 // database is recorded together in its next round, so batches grow with the load.
 [SuppressMessage("Design", "CA1001", Justification = "The semaphores have no wait handles.")]
-internal sealed class Dispatcher(Runtime runtime, Destinations destinations, bool isRelay)
+internal sealed class Dispatcher(Service service, Destinations destinations, bool isRelay)
 {
     // How many keyed messages the application's publisher gets at once, by default.
     private const int KeyedPublishes = 500;
@@ -26,11 +26,11 @@ internal sealed class Dispatcher(Runtime runtime, Destinations destinations, boo
     // After the grace period, to record the last outcomes and give the other leases back.
     private static readonly TimeSpan TimeToGiveBack = TimeSpan.FromSeconds(4);
 
-    private readonly InboxRunnerOptions options = runtime.Options;
-    private readonly Lifetime lifetime = runtime.Lifetime;
+    private readonly InboxRunnerOptions options = service.Options;
+    private readonly Lifetime lifetime = service.Lifetime;
 
     // A runner without effects gives its publisher the unkeyed messages strictly one at a time.
-    private readonly bool losesPatience = isRelay || runtime.Options.Effects != null;
+    private readonly bool losesPatience = isRelay || service.Options.Effects != null;
 
     private readonly List<Room> rooms = [];
     private readonly Dictionary<Lease, Room> held = [];
@@ -60,8 +60,8 @@ internal sealed class Dispatcher(Runtime runtime, Destinations destinations, boo
         using var cutOff = new CancellationTokenSource();
         using var stopping = lifetime.Stopping.Register(Wake);
         using var aborting = lifetime.Aborting.Register(() => cutOff.CancelAfter(TimeToGiveBack));
-        var hasLeases = runtime.Inbox.HasLeases;
-        ILeaseStore store = hasLeases ? new LeaseStore(runtime) : new OlderLeaseStore(runtime);
+        var hasLeases = service.Inbox.HasLeases;
+        ILeaseStore store = hasLeases ? new LeaseStore(service) : new OlderLeaseStore(service);
         for (var round = new Round(); ;)
         {
             // If a take is what keeps failing, it must not keep outcomes from being recorded.
@@ -138,12 +138,12 @@ internal sealed class Dispatcher(Runtime runtime, Destinations destinations, boo
         Answer? answer = null;
         try
         {
-            answer = await runtime.Health.WatchPollAsync(this, () => store.ExchangeAsync(round, cancellation));
+            answer = await service.Health.WatchPollAsync(this, () => store.ExchangeAsync(round, cancellation));
         }
         catch (Exception error)
         {
             if (!lifetime.Aborting.IsCancellationRequested)
-                runtime.Log.Report(RunnerEvent.WaitingForDatabase, error);
+                service.Log.Report(RunnerEvent.WaitingForDatabase, error);
         }
         foreach (var (index, take) in round.Takes.Index())
             Admit(take, answer?.Taken[index] ?? [], askedAt);
@@ -154,7 +154,7 @@ internal sealed class Dispatcher(Runtime runtime, Destinations destinations, boo
         if (round.MeasuresAge)
         {
             measuredAt = askedAt;
-            destinations.Meter.NoteOldestUnsent(answer.OldestUnsentSeconds);
+            destinations.Tally.NoteOldestUnsent(answer.OldestUnsentSeconds);
         }
         return true;
     }

@@ -7,14 +7,14 @@ namespace IdemInbox;
 //
 // The dispatchers leave those alone for SweepAfter. So no call begins here after half of that, or
 // after one PublishTimeout, and the rest is handed over.
-internal sealed class HandlerOutbox(Runtime runtime, Destinations destinations, Dispatcher dispatcher)
+internal sealed class HandlerOutbox(Service service, Destinations destinations, Dispatcher dispatcher)
 {
     // A crash repeats no more than was published in this time.
     private static readonly TimeSpan DeletionInterval = TimeSpan.FromSeconds(1);
 
-    private readonly InboxRunnerOptions options = runtime.Options;
+    private readonly InboxRunnerOptions options = service.Options;
 
-    private string Prefix => field ??= Sql.Prefix(runtime.Inbox.Schema);
+    private string Prefix => field ??= Sql.Prefix(service.Inbox.Schema);
 
     public void WakeDispatcher() => dispatcher.Wake();
 
@@ -35,15 +35,15 @@ internal sealed class HandlerOutbox(Runtime runtime, Destinations destinations, 
         }
         catch (Exception error)
         {
-            runtime.Log.Report(RunnerEvent.LeftToSweeper, error, pending.Message.Id);
+            service.Log.Report(RunnerEvent.LeftToSweeper, error, pending.Message.Id);
         }
     }
 
     // Also returns the age of the oldest.
-    private Task<(List<UnsentMessage>, TimeSpan)> ReadAsync(string messageId) => runtime.Transactions.RunBatchAsync(
+    private Task<(List<UnsentMessage>, TimeSpan)> ReadAsync(string messageId) => service.Transactions.RunBatchAsync(
         batch => batch.Add(
             $"SELECT {UnsentMessage.Columns}, clock_timestamp() - stored_at FROM {Prefix}idem_unsent_ready($1, $2)",
-            Sql.Text(messageId), Sql.Text(runtime.Name)),
+            Sql.Text(messageId), Sql.Text(service.Name)),
         async (rows, token) =>
         {
             var (unsent, oldest) = (new List<UnsentMessage>(), TimeSpan.Zero);
@@ -54,12 +54,12 @@ internal sealed class HandlerOutbox(Runtime runtime, Destinations destinations, 
                     oldest = age;
             }
             return (unsent, oldest);
-        }, runtime.Lifetime.Aborting);
+        }, service.Lifetime.Aborting);
 
     // Returns those that are still the handler's.
     private async Task<List<UnsentMessage>> RenewAsync(List<UnsentMessage> unsent)
     {
-        if (!runtime.Inbox.HasLeases)
+        if (!service.Inbox.HasLeases)
             return unsent;
         var held = (Guid[])await CallAsync($"{Prefix}idem_unsent_renew($1, $2, $3, $4)",
             () => [.. TriesOf(unsent), Sql.Interval(2 * options.PublishTimeout)]);
@@ -120,7 +120,7 @@ internal sealed class HandlerOutbox(Runtime runtime, Destinations destinations, 
         }
         catch (Exception error)
         {
-            var isBlameless = runtime.Lifetime.Aborting.IsCancellationRequested || destinations.IsBrokerAway;
+            var isBlameless = service.Lifetime.Aborting.IsCancellationRequested || destinations.IsBrokerAway;
             await ReportErrorOfAsync(isBlameless ? HandOverAsync([message]) : RecordAsync(message, error, began), message);
             return false;
         }
@@ -157,7 +157,7 @@ internal sealed class HandlerOutbox(Runtime runtime, Destinations destinations, 
         }
         catch (Exception error)
         {
-            runtime.Log.Report(RunnerEvent.LeftToSweeper, error, message.IncomingId);
+            service.Log.Report(RunnerEvent.LeftToSweeper, error, message.IncomingId);
         }
     }
 
@@ -166,8 +166,8 @@ internal sealed class HandlerOutbox(Runtime runtime, Destinations destinations, 
         destinations.NoteFailure(message, error, began);
         var failure = SendFailure.Of(error);
         NpgsqlParameter[] Values() => [Sql.Value(message.Id), Sql.Text(failure.Reason), Sql.Value(failure.Retry)];
-        if (runtime.Inbox.HasLeases && await CallAsync($"{Prefix}idem_unsent_report($4, $1, 0, $2, $3, $5)",
-            () => [.. Values(), Sql.Text(runtime.Name), Sql.Interval(failure.After)]) is true)
+        if (service.Inbox.HasLeases && await CallAsync($"{Prefix}idem_unsent_report($4, $1, 0, $2, $3, $5)",
+            () => [.. Values(), Sql.Text(service.Name), Sql.Interval(failure.After)]) is true)
             return;
         // It has failed or was taken before, and so is on the schedule already.
         await CallAsync($"{Prefix}idem_unsent_fail($1, $2, $3)", Values);
@@ -179,17 +179,17 @@ internal sealed class HandlerOutbox(Runtime runtime, Destinations destinations, 
     // Makes them due at once. On an older inbox, they become due by their age.
     private async Task HandOverAsync(List<UnsentMessage> unsent)
     {
-        if (unsent.Count == 0 || !runtime.Inbox.HasLeases)
+        if (unsent.Count == 0 || !service.Inbox.HasLeases)
             return;
         await CallAsync($"{Prefix}idem_unsent_release($1, $2, $3)", () => TriesOf(unsent));
         dispatcher.Wake();
     }
 
     private NpgsqlParameter[] TriesOf(List<UnsentMessage> unsent) =>
-        LeaseStore.Tries(runtime.Name, unsent.Select(TryId.OfHandler));
+        LeaseStore.Tries(service.Name, unsent.Select(TryId.OfHandler));
 
     // Only a time limit may cancel this: a message that is out would be published again.
     private Task<object> CallAsync(string call, Func<NpgsqlParameter[]> parameters) =>
-        runtime.Transactions.RunBatchAsync(
+        service.Transactions.RunBatchAsync(
             batch => batch.Add($"SELECT {call}", parameters()), Sql.ReadValueAsync, CancellationToken.None);
 }

@@ -7,14 +7,14 @@ namespace IdemInbox;
 // A handler may have entered a role that must not call the inbox; see Claimant. The search path does
 // not matter here, since the runner knows the schema. So one statement goes back to the claim's role,
 // and the send itself returns to the handler's.
-internal sealed class HandlerSending(Runtime runtime)
+internal sealed class HandlerSending(Service service)
 {
     private const string EnterClaimsRole =
         $"SELECT set_config('idem_client.handler', current_setting('role'), true), set_config('role', {Claimant.Role}, true)";
 
     private volatile bool isUsed;
 
-    private string Send => field ??= $"SELECT {Sql.Prefix(runtime.Inbox.Schema)}idem_send($1, $2, $3, $4, $5), " +
+    private string Send => field ??= $"SELECT {Sql.Prefix(service.Inbox.Schema)}idem_send($1, $2, $3, $4, $5), " +
         "set_config('role', current_setting('idem_client.handler'), true)";
 
     // Before the handler, whose role may not even name the function. Returns whether they are prepared.
@@ -24,7 +24,7 @@ internal sealed class HandlerSending(Runtime runtime)
             return false;
         await using var batch = Batch(
             connection, [Sql.Text(null), Sql.Bytes(null), Sql.Jsonb(null), Sql.Text(null), Sql.Text(null)]);
-        return await runtime.Transactions.Preparation.TryPrepareAsync(batch, cancellation);
+        return await service.Transactions.Preparation.TryPrepareAsync(batch, cancellation);
     }
 
     // The parameters are those of idem_send().

@@ -9,7 +9,7 @@ namespace IdemInbox;
 /// </summary>
 public sealed class InboxRelay : IAsyncDisposable, IDisposable
 {
-    private readonly Runtime runtime;
+    private readonly Service service;
     private readonly Destinations destinations;
     private readonly Startup startup;
     private Task background = Task.CompletedTask;
@@ -27,36 +27,36 @@ public sealed class InboxRelay : IAsyncDisposable, IDisposable
 
     internal InboxRelay(IDriver driver, string sender, ILogger logger, InboxRelayOptions options)
     {
-        runtime = new(driver, sender, logger, options.ForRuntime());
-        destinations = new(runtime);
-        startup = new(runtime, StartOnceAsync);
+        service = new(driver, sender, logger, options.ForService());
+        destinations = new(service);
+        startup = new(service, StartOnceAsync);
     }
 
     /// <summary>The sender's name.</summary>
-    public string Name => runtime.Name;
+    public string Name => service.Name;
 
     /// <summary>How long the relay waits for the publisher to confirm a message.</summary>
-    public TimeSpan PublishTimeout => runtime.Options.PublishTimeout;
+    public TimeSpan PublishTimeout => service.Options.PublishTimeout;
 
     /// <inheritdoc cref="InboxRunner.Status"/>
-    public RunnerStatus Status => runtime.Health.Status;
+    public RunnerStatus Status => service.Health.Status;
 
     /// <inheritdoc cref="InboxRunner.OutboxMetrics"/>
-    public OutboxMetrics OutboxMetrics => destinations.Meter.Snapshot();
+    public OutboxMetrics OutboxMetrics => destinations.Tally.Snapshot();
 
     /// <summary>For a source: sets the publisher, unless the relay already has one.</summary>
     public void SetDefaultPublisher(UnsentMessagePublisher publisher) =>
-        runtime.SetDefaultPublisher(publisher);
+        service.SetDefaultPublisher(publisher);
 
     /// <inheritdoc cref="InboxRunner.ReportSourceError(Exception, string)"/>
     public void ReportSourceError(Exception error, string source = "") =>
-        runtime.Health.SourceFailed(source, error);
+        service.Health.SourceFailed(source, error);
 
     /// <inheritdoc cref="InboxRunner.ReportSourceWaiting"/>
-    public void ReportSourceWaiting(string source = "") => runtime.Health.SourceWaits(source);
+    public void ReportSourceWaiting(string source = "") => service.Health.SourceWaits(source);
 
     /// <inheritdoc cref="InboxRunner.ReportSourceReady(string)"/>
-    public void ReportSourceReady(string source = "") => runtime.Health.SourceIsReady(source);
+    public void ReportSourceReady(string source = "") => service.Health.SourceIsReady(source);
 
     /// <summary>Waits for the database, and then starts publishing in the background.</summary>
     /// <exception cref="InvalidOperationException">
@@ -72,13 +72,13 @@ public sealed class InboxRelay : IAsyncDisposable, IDisposable
     /// <summary>Takes no more messages, and gives those in flight the grace period.</summary>
     /// <param name="cancellation">Cuts the grace period short.</param>
     public Task StopAsync(CancellationToken cancellation = default) =>
-        runtime.StopAsync(() => background, destinations.Performer, cancellation);
+        service.StopAsync(() => background, destinations.Performer, cancellation);
 
     /// <summary>Stops the relay.</summary>
     public async ValueTask DisposeAsync() => await StopAsync();
 
     /// <inheritdoc cref="InboxRunner.Dispose"/>
-    public void Dispose() => runtime.Abort();
+    public void Dispose() => service.Abort();
 
     // A relay uses only its driver's connections.
     internal static Task NoHandler(InboxWork work, CancellationToken cancellation) =>
@@ -89,7 +89,7 @@ public sealed class InboxRelay : IAsyncDisposable, IDisposable
         if (!destinations.CanDeliver)
             throw new InvalidOperationException(
                 $"Relay '{Name}' cannot start: it needs a Publisher, an effect or a broker.");
-        await runtime.Inbox.StartAsync();
-        background = Task.WhenAll(new Dispatcher(runtime, destinations, isRelay: true).RunAsync(), runtime.KeepHouseAsync());
+        await service.Inbox.StartAsync();
+        background = Task.WhenAll(new Dispatcher(service, destinations, isRelay: true).RunAsync(), service.KeepHouseAsync());
     }
 }

@@ -26,7 +26,7 @@ public record InboxRelayOptions
     /// <summary>How long messages in flight may take at shutdown. The default is 20 seconds.</summary>
     public TimeSpan Grace { get; set; } = Defaults.Grace;
 
-    internal InboxRunnerOptions ForRuntime() => new()
+    internal InboxRunnerOptions ForService() => new()
     {
         Schema = Schema,
         Publisher = Publisher,

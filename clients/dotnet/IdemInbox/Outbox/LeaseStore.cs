@@ -9,10 +9,10 @@ internal interface ILeaseStore
 }
 
 // For an inbox of 1.6 or later, where that transaction is one round trip.
-internal sealed class LeaseStore(Runtime runtime) : ILeaseStore
+internal sealed class LeaseStore(Service service) : ILeaseStore
 {
-    private readonly string prefix = Sql.Prefix(runtime.Inbox.Schema);
-    private readonly string[] effects = [.. runtime.Options.Effects?.Keys ?? []];
+    private readonly string prefix = Sql.Prefix(service.Inbox.Schema);
+    private readonly string[] effects = [.. service.Options.Effects?.Keys ?? []];
 
     // The parameters $1 to $3 of the functions that end or renew leases.
     public static NpgsqlParameter[] Tries(string sender, IEnumerable<TryId> tries) =>
@@ -22,7 +22,7 @@ internal sealed class LeaseStore(Runtime runtime) : ILeaseStore
     ];
 
     public Task<Answer> ExchangeAsync(Round round, CancellationToken cancellation) =>
-        runtime.Transactions.CommitBatchAsync(
+        service.Transactions.CommitBatchAsync(
             batch => AddStatements(batch, round), (results, token) => ReadAsync(results, round, token), cancellation);
 
     private static async Task<Answer> ReadAsync(NpgsqlDataReader results, Round round, CancellationToken cancellation)
@@ -63,7 +63,7 @@ internal sealed class LeaseStore(Runtime runtime) : ILeaseStore
 
     private void AddStatements(NpgsqlBatch batch, Round round)
     {
-        var sender = runtime.Name;
+        var sender = service.Name;
         // Before the takes, so that they find the messages behind these.
         if (round.Confirmed.Count > 0)
             batch.Add($"SELECT {prefix}idem_sent($1)", Sql.Value(round.Confirmed.ToArray()));
@@ -89,7 +89,7 @@ internal sealed class LeaseStore(Runtime runtime) : ILeaseStore
                 FROM {prefix}idem_unsent_lease($1, $2, $3, $4, $5,
                     {(room.Effect == null ? "excluded => $6" : "destinations => $6, effects => true")})
                 """,
-                Sql.Text(sender), Sql.Value(count), Sql.Interval(runtime.Options.SweepAfter),
+                Sql.Text(sender), Sql.Value(count), Sql.Interval(service.Options.SweepAfter),
                 Sql.Interval(Lease.Length), Sql.Bigint(room.FreeBytes),
                 Sql.Value(room.Effect == null ? effects : [room.Effect]));
         if (round.MeasuresAge)
@@ -99,14 +99,14 @@ internal sealed class LeaseStore(Runtime runtime) : ILeaseStore
 
 // For an inbox of 1.4 or 1.5, which can neither select destinations nor end a lease early. So there
 // is only one room, and a lease has to outlast a publish.
-internal sealed class OlderLeaseStore(Runtime runtime) : ILeaseStore
+internal sealed class OlderLeaseStore(Service service) : ILeaseStore
 {
     private static readonly TimeSpan TimeToRecord = TimeSpan.FromSeconds(5);
 
-    private readonly string prefix = Sql.Prefix(runtime.Inbox.Schema);
+    private readonly string prefix = Sql.Prefix(service.Inbox.Schema);
 
     public Task<Answer> ExchangeAsync(Round round, CancellationToken cancellation) =>
-        runtime.Transactions.CommitAsync(async (connection, token) =>
+        service.Transactions.CommitAsync(async (connection, token) =>
         {
             if (round.Confirmed.Count > 0)
                 await connection.ScalarAsync(
@@ -123,12 +123,12 @@ internal sealed class OlderLeaseStore(Runtime runtime) : ILeaseStore
     // One at a time, because a larger take can return several messages of a queue.
     private async Task<List<Lease>> TakeAsync(NpgsqlConnection connection, Take take, CancellationToken cancellation)
     {
-        var (options, taken) = (runtime.Options, new List<Lease>());
+        var (options, taken) = (service.Options, new List<Lease>());
         for (var freeBytes = take.Room.FreeBytes; taken.Count < take.Count && freeBytes > 0; freeBytes -= taken[^1].Size)
         {
             await using var command = connection.Command(
                 $"SELECT {UnsentMessage.Columns} FROM {prefix}idem_unsent_take($1, 1, $2, $3)",
-                [Sql.Text(runtime.Name), Sql.Interval(options.SweepAfter), Sql.Interval(options.PublishTimeout + TimeToRecord)]);
+                [Sql.Text(service.Name), Sql.Interval(options.SweepAfter), Sql.Interval(options.PublishTimeout + TimeToRecord)]);
             await using var row = await command.ExecuteReaderAsync(cancellation);
             if (!await row.ReadAsync(cancellation))
                 break;

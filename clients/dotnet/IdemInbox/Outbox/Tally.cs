@@ -3,7 +3,7 @@ using System.Diagnostics.Metrics;
 namespace IdemInbox;
 
 // Keeps one sender's OutboxMetrics, and reports the same to the meter. Thread-safe.
-internal sealed class OutboxMeter(string sender, IEnumerable<string> effects)
+internal sealed class Tally(string sender, IEnumerable<string> effects)
 {
     private static readonly Counter<long> Publishes = InboxTrace.Meter.CreateCounter<long>(
         "idem_inbox.outbox.publishes", "{message}", "Publishes by consumer and outcome.");

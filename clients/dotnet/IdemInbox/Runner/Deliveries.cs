@@ -3,7 +3,7 @@ namespace IdemInbox;
 // Takes in a source's messages. Each is either tried in a slot or stored for the retry loop. Their
 // order is that of the calls, so a message joins its lanes before the first await.
 internal sealed class Deliveries(
-    Runtime runtime, Startup startup, PendingMessages messages, Storing storing, Slots slots,
+    Service service, Startup startup, PendingMessages messages, Storing storing, Slots slots,
     Tries tries, RetryLoop retryLoop, CatchUp catchUp, Pacing pacing, HandlerOutbox outbox)
 {
     // A keyed message keeps its place here until it is processed or stored.
@@ -19,7 +19,7 @@ internal sealed class Deliveries(
     {
         var arrival = messages.Identify(delivered);
         var message = arrival.Message;
-        var lane = message.Key == null && runtime.Options.Slots == 1 ? CatchUp.Unkeyed : null;
+        var lane = message.Key == null && service.Options.Slots == 1 ? CatchUp.Unkeyed : null;
         using var place = entrance.Join(lane);
         await InTurnAsync(arrival, startup.WaitAsync, async () =>
         {
@@ -63,7 +63,7 @@ internal sealed class Deliveries(
         {
             await waitForStart(waiting);
             if (arrival.Message.Key != null)
-                await runtime.Inbox.CheckKeysAsync(waiting);
+                await service.Inbox.CheckKeysAsync(waiting);
             await place.WaitAsync(waiting);
             await parkingPlace.WaitAsync(waiting);
             isSettling = true;
@@ -71,7 +71,7 @@ internal sealed class Deliveries(
         }
         catch (Exception error) when (isSettling && error.Kind() == ErrorKind.Invalid)
         {
-            runtime.Log.Report(RunnerEvent.Unstorable, error, arrival.Message.Id);
+            service.Log.Report(RunnerEvent.Unstorable, error, arrival.Message.Id);
             throw new UnstorableMessageException(
                 "The database refuses to store the message.", error);
         }
@@ -80,7 +80,7 @@ internal sealed class Deliveries(
             place.Fail();
             // At shutdown, the message ahead may fail this one before its own token is cancelled.
             if (!isSettling)
-                runtime.Lifetime.Stopping.ThrowIfCancellationRequested();
+                service.Lifetime.Stopping.ThrowIfCancellationRequested();
             throw;
         }
     }
@@ -134,5 +134,5 @@ internal sealed class Deliveries(
     }
 
     private Task<Receipt> StoreAsync(ConsumedMessage message, CancellationToken waiting) =>
-        runtime.Lifetime.PersistAsync(() => storing.ReceiveAsync(message), waiting);
+        service.Lifetime.PersistAsync(() => storing.ReceiveAsync(message), waiting);
 }

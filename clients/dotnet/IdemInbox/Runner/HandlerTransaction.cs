@@ -9,7 +9,7 @@ namespace IdemInbox;
 // A handler that ignores the token cannot be stopped, so it is left running without a transaction:
 // its backend is terminated, its connection is closed, and that connection refuses to reopen, as
 // Dapper and EF Core would otherwise do. If the whole process is frozen, the server ends it.
-internal sealed class HandlerTransaction(Runtime runtime, PendingMessage pending)
+internal sealed class HandlerTransaction(Service service, PendingMessage pending)
 {
     private static readonly TimeSpan TimeToClose = TimeSpan.FromSeconds(1);
     private static readonly TimeSpan TimeToTerminate = TimeSpan.FromSeconds(3);
@@ -33,7 +33,7 @@ internal sealed class HandlerTransaction(Runtime runtime, PendingMessage pending
     {
         try
         {
-            await runtime.Transactions.ProcessAsync(this, abort);
+            await service.Transactions.ProcessAsync(this, abort);
             pending.Outcome = outcome;
         }
         catch
@@ -42,7 +42,7 @@ internal sealed class HandlerTransaction(Runtime runtime, PendingMessage pending
             if (latestCall is { WasDisconnected: true })
                 await AbandonAsync();
             if (latestCall is { HasRunHandler: true } && !handlerEnded.Task.IsCompleted)
-                runtime.Health.NoteAbandoned(handlerEnded.Task);
+                service.Health.NoteAbandoned(handlerEnded.Task);
             throw;
         }
     }
@@ -52,14 +52,14 @@ internal sealed class HandlerTransaction(Runtime runtime, PendingMessage pending
     {
         latestCall = call;
         outcome = await ClaimAsync(call.Connection!, call.Token);
-        runtime.Health.CallSucceeded(pending);
+        service.Health.CallSucceeded(pending);
         if (outcome == Outcome.Claimed)
         {
             await RunHandlerAsync(call, handle);
             return pending;
         }
         // The first copy's commit may not have reached the standby.
-        if (outcome == Outcome.Duplicate && runtime.Inbox.AwaitsStandby)
+        if (outcome == Outcome.Duplicate && service.Inbox.AwaitsStandby)
             await call.Connection!.ScalarAsync(Transactions.AwaitStandby, [], call.Token);
         return null;
     }
@@ -73,14 +73,14 @@ internal sealed class HandlerTransaction(Runtime runtime, PendingMessage pending
     private async Task RunHandlerAsync(TimedCall call, Func<PendingMessage, Task> handle)
     {
         var connection = call.Connection!;
-        var isSendPrepared = await runtime.Sending.PrepareAsync(connection, call.Token);
-        call.BeforeHandler(runtime.Options.TimeLimit);
+        var isSendPrepared = await service.Sending.PrepareAsync(connection, call.Token);
+        call.BeforeHandler(service.Options.TimeLimit);
         connection.StateChange += RefuseToReopen;
         lock (gate)
             lent = connection;
         try
         {
-            pending.Handler = new(runtime, pending.Message.Id, isSendPrepared) { Sent = pending.ListsSent ? [] : null };
+            pending.Handler = new(service, pending.Message.Id, isSendPrepared) { Sent = pending.ListsSent ? [] : null };
             await pending.Handler.RunAsync(() => handle(pending));
         }
         catch (Exception error)
@@ -107,11 +107,11 @@ internal sealed class HandlerTransaction(Runtime runtime, PendingMessage pending
     {
         var (call, parameters) = pending.ToCall(strict: false);
         await using var batch = ClaimTransaction.Batch(connection, pending,
-            $"{call}::text, pg_backend_pid(), pg_current_xact_id_if_assigned()::xid{runtime.Inbox.ServerLimits}",
+            $"{call}::text, pg_backend_pid(), pg_current_xact_id_if_assigned()::xid{service.Inbox.ServerLimits}",
             parameters, willFinish: true);
         // Another runner may hold the message until its own limit.
-        batch.Timeout = connection.TimeoutAfter(runtime.Options.ServerLimit);
-        var preparation = runtime.Transactions.Preparation;
+        batch.Timeout = connection.TimeoutAfter(service.Options.ServerLimit);
+        var preparation = service.Transactions.Preparation;
         pending.IsPrepared = await preparation.TryPrepareAsync(batch, cancellation);
         return await ClaimTransaction.ReadAsync(batch, row =>
         {
@@ -142,7 +142,7 @@ internal sealed class HandlerTransaction(Runtime runtime, PendingMessage pending
     {
         if (backend is not var (pid, xid))
             return;
-        await runtime.Transactions.UseAsync(async (connection, token) =>
+        await service.Transactions.UseAsync(async (connection, token) =>
         {
             await using var batch = connection.CreateBatch();
             batch.Add("SELECT set_config('role', 'none', true)").Add(

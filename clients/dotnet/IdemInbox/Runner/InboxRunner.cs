@@ -11,7 +11,7 @@ namespace IdemInbox;
 /// </summary>
 public sealed class InboxRunner : IAsyncDisposable, IDisposable
 {
-    private readonly Runtime runtime;
+    private readonly Service service;
     private readonly Startup startup;
     private readonly Slots slots;
     private readonly PendingMessages messages;
@@ -35,63 +35,63 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable
 
     internal InboxRunner(IDriver driver, string name, ILogger logger, InboxRunnerOptions options)
     {
-        runtime = new(driver, name, logger, options);
+        service = new(driver, name, logger, options);
         slots = new(Slots);
-        messages = new(runtime);
-        destinations = new(runtime);
-        var dispatcher = new Dispatcher(runtime, destinations, isRelay: false);
-        var outbox = new HandlerOutbox(runtime, destinations, dispatcher);
-        var storing = new Storing(runtime, messages);
+        messages = new(service);
+        destinations = new(service);
+        var dispatcher = new Dispatcher(service, destinations, isRelay: false);
+        var outbox = new HandlerOutbox(service, destinations, dispatcher);
+        var storing = new Storing(service, messages);
         var catchUp = new CatchUp(hasOneSlot: Slots == 1);
         var pacing = new Pacing(storing.CountClosedAsync);
-        tries = new(runtime, storing, outbox);
-        var retryLoop = new RetryLoop(runtime, messages, storing, slots, tries, catchUp, pacing);
-        startup = new(runtime, async () =>
+        tries = new(service, storing, outbox);
+        var retryLoop = new RetryLoop(service, messages, storing, slots, tries, catchUp, pacing);
+        startup = new(service, async () =>
         {
-            await runtime.Inbox.StartAsync();
-            StartedRunners.Add(runtime, driver.HandlerMethod);
+            await service.Inbox.StartAsync();
+            StartedRunners.Add(service, driver.HandlerMethod);
             background = Task.WhenAll(
-                retryLoop.RunAsync(), dispatcher.RunAsync(), runtime.KeepHouseAsync());
+                retryLoop.RunAsync(), dispatcher.RunAsync(), service.KeepHouseAsync());
         });
         deliveries = new(
-            runtime, startup, messages, storing, slots, tries, retryLoop, catchUp, pacing, outbox);
+            service, startup, messages, storing, slots, tries, retryLoop, catchUp, pacing, outbox);
     }
 
     /// <summary>The subscriber's name.</summary>
-    public string Name => runtime.Name;
+    public string Name => service.Name;
 
     /// <summary>How many handlers run at once. Let the broker prefetch twice as many.</summary>
-    public int Slots => runtime.Options.Slots!.Value;
+    public int Slots => service.Options.Slots!.Value;
 
     /// <summary>How long the runner waits for the publisher to confirm a message.</summary>
-    public TimeSpan PublishTimeout => runtime.Options.PublishTimeout;
+    public TimeSpan PublishTimeout => service.Options.PublishTimeout;
 
     /// <summary>The current state, for a probe. Reading it does no I/O.</summary>
-    public RunnerStatus Status => runtime.Health.Status;
+    public RunnerStatus Status => service.Health.Status;
 
     /// <summary>What has been published and performed so far. Reading it does no I/O.</summary>
-    public OutboxMetrics OutboxMetrics => destinations.Meter.Snapshot();
+    public OutboxMetrics OutboxMetrics => destinations.Tally.Snapshot();
 
     /// <summary>For a source: sets the publisher, unless the runner already has one.</summary>
     public void SetDefaultPublisher(UnsentMessagePublisher publisher) =>
-        runtime.SetDefaultPublisher(publisher);
+        service.SetDefaultPublisher(publisher);
 
     /// <summary>For a source: logs why it waits for its broker, and counts the repeats.</summary>
     public void ReportSourceError(Exception error) => ReportSourceError(error, "");
 
     /// <summary>For one of several sources: logs why it waits, and shows that in the status.</summary>
     public void ReportSourceError(Exception error, string source) =>
-        runtime.Health.SourceFailed(source, error);
+        service.Health.SourceFailed(source, error);
 
     /// <summary>For a source that has not connected yet: shows that in the status.</summary>
-    public void ReportSourceWaiting(string source = "") => runtime.Health.SourceWaits(source);
+    public void ReportSourceWaiting(string source = "") => service.Health.SourceWaits(source);
 
     /// <summary>For a source: ends the waiting or the error that it has reported.</summary>
-    public void ReportSourceReady(string source = "") => runtime.Health.SourceIsReady(source);
+    public void ReportSourceReady(string source = "") => service.Health.SourceIsReady(source);
 
     /// <summary>For a source that works only in part: the status is ready, and shows the detail.</summary>
     public void ReportSourceReady(string source, string? detail) =>
-        runtime.Health.SourceIsReady(source, detail);
+        service.Health.SourceIsReady(source, detail);
 
     /// <summary>
     /// For a source that reads messages again: whether this one could take effect twice, because it
@@ -103,12 +103,12 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable
     {
         Validate(message);
         var (arrival, answer) = (messages.Identify(message), false);
-        await runtime.Lifetime.WhileRunningAsync(async waiting =>
+        await service.Lifetime.WhileRunningAsync(async waiting =>
         {
             await startup.WaitAsync(waiting);
-            answer = await runtime.Lifetime.PersistAsync(() => runtime.Transactions.UseAsync(
+            answer = await service.Lifetime.PersistAsync(() => service.Transactions.UseAsync(
                 (connection, token) =>
-                    new Retention(connection, runtime.Inbox.Schema, Name).MayHaveForgottenAsync(arrival, token),
+                    new Retention(connection, service.Inbox.Schema, Name).MayHaveForgottenAsync(arrival, token),
                 waiting), waiting);
         }, cancellation);
         return answer;
@@ -118,7 +118,7 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable
     /// For a source that sets keys: makes StartAsync() and WaitUntilReadyAsync() refuse an inbox
     /// that is older than 1.5.
     /// </summary>
-    public void RequireKeys() => runtime.Inbox.NeedsKeys = true;
+    public void RequireKeys() => service.Inbox.NeedsKeys = true;
 
     /// <summary>
     /// Finds the inbox, waits until a claim would work, and starts the retry loop and the dispatcher.
@@ -137,10 +137,10 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable
     /// deliveries.
     /// </summary>
     public Task WaitUntilReadyAsync(CancellationToken cancellation = default) =>
-        runtime.Lifetime.WhileRunningAsync(async waiting =>
+        service.Lifetime.WhileRunningAsync(async waiting =>
         {
             await startup.WaitAsync(waiting);
-            await runtime.Inbox.WaitAsync(waiting);
+            await service.Inbox.WaitAsync(waiting);
         }, cancellation);
 
     /// <summary>
@@ -156,7 +156,7 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable
     public Task HandleAsync(ConsumedMessage message, CancellationToken cancellation = default)
     {
         Validate(message);
-        return runtime.Lifetime.WhileRunningAsync(
+        return service.Lifetime.WhileRunningAsync(
             waiting => deliveries.HandleAsync(message, waiting), cancellation);
     }
 
@@ -169,7 +169,7 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable
     public Task ReceiveAsync(ConsumedMessage message, CancellationToken cancellation = default)
     {
         Validate(message);
-        return runtime.Lifetime.WhileRunningAsync(
+        return service.Lifetime.WhileRunningAsync(
             waiting => deliveries.ReceiveAsync(message, waiting), cancellation);
     }
 
@@ -185,9 +185,9 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable
         var arrival = messages.Identify(message);
         if (arrival.Error != null)
             throw arrival.Error;
-        await runtime.Inbox.CheckOnceAsync(cancellation);
+        await service.Inbox.CheckOnceAsync(cancellation);
         if (arrival.Message.Key != null)
-            await runtime.Inbox.CheckKeysAsync(cancellation);
+            await service.Inbox.CheckKeysAsync(cancellation);
         return await tries.RunOnceAsync(messages.Of(arrival.Message), cancellation);
     }
 
@@ -195,14 +195,14 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable
     /// Takes no more messages, gives handlers and effects the grace period, and cancels the rest.
     /// </summary>
     /// <param name="cancellation">Cuts the grace period short.</param>
-    public Task StopAsync(CancellationToken cancellation = default) => runtime.StopAsync(
+    public Task StopAsync(CancellationToken cancellation = default) => service.StopAsync(
         () => Task.WhenAll(slots.WhenIdleAsync(), background), destinations.Performer, cancellation);
 
     /// <summary>Stops the runner.</summary>
     public async ValueTask DisposeAsync() => await StopAsync();
 
     /// <summary>Cancels all work without waiting for it. Call StopAsync first.</summary>
-    public void Dispose() => runtime.Abort();
+    public void Dispose() => service.Abort();
 
     internal Task StartWithHostAsync(CancellationToken cancellation) =>
         startup.StartWithHostAsync(cancellation);

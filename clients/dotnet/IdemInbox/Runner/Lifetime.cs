@@ -6,7 +6,7 @@ namespace IdemInbox;
 
 // The two stages of a runner's shutdown, and the ways to keep at a task until then.
 [SuppressMessage("Design", "CA1001", Justification = "The tokens outlive the runner.")]
-internal sealed class Lifetime(TimeSpan interval, RunnerLog log, RunnerHealth health)
+internal sealed class Lifetime(TimeSpan interval, RunnerLog log, Health health)
 {
     private readonly CancellationTokenSource stopping = new(), aborting = new();
     private readonly Stopwatch sinceStop = new();

@@ -4,12 +4,12 @@ namespace IdemInbox;
 internal sealed record Arrival(ConsumedMessage Message, Exception? Error = null, bool HasId = true);
 
 // Prepares deliveries and letters for their claims, so that every try sees the same message.
-internal sealed class PendingMessages(Runtime runtime)
+internal sealed class PendingMessages(Service service)
 {
-    private readonly InboxRunnerOptions options = runtime.Options;
+    private readonly InboxRunnerOptions options = service.Options;
 
     private InboxConsumerOptions ClaimOptions =>
-        field ??= options.ForClaims() with { Schema = runtime.Inbox.Schema };
+        field ??= options.ForClaims() with { Schema = service.Inbox.Schema };
 
     // Applies FindId and FindKey. It does not need the database.
     public Arrival Identify(ConsumedMessage delivered)
@@ -36,14 +36,14 @@ internal sealed class PendingMessages(Runtime runtime)
         return WithKey(message);
     }
 
-    public PendingMessage Of(ConsumedMessage message) => new(message, runtime.Name, ClaimOptions)
+    public PendingMessage Of(ConsumedMessage message) => new(message, service.Name, ClaimOptions)
     {
         StoresMissingBody = true,
         Key = message.Key,
     };
 
     public PendingMessage Of(Letter letter) =>
-        new(letter.Message, runtime.Name, ClaimOptions, isLetter: true)
+        new(letter.Message, service.Name, ClaimOptions, isLetter: true)
         {
             TryNumber = letter.TryNumber,
             IsLastTry = letter.IsLast,

@@ -5,7 +5,7 @@ namespace IdemInbox;
 
 // Takes the stored messages that are due, and tries each in a slot.
 internal sealed class RetryLoop(
-    Runtime runtime, PendingMessages messages, Storing storing, Slots slots, Tries tries,
+    Service service, PendingMessages messages, Storing storing, Slots slots, Tries tries,
     CatchUp catchUp, Pacing pacing)
 {
     private static readonly TimeSpan TimeToPostpone = TimeSpan.FromSeconds(2);
@@ -15,7 +15,7 @@ internal sealed class RetryLoop(
     private static readonly TimeSpan HeadStart = TimeSpan.FromSeconds(3);
     private readonly Stopwatch sinceStart = new();
 
-    private readonly Lifetime lifetime = runtime.Lifetime;
+    private readonly Lifetime lifetime = service.Lifetime;
 
     // Holds at most one wake-up call for the retry loop.
     private readonly Channel<bool> alarm = Channel.CreateBounded<bool>(1);
@@ -42,7 +42,7 @@ internal sealed class RetryLoop(
     private async Task SleepUntilWokenAsync()
     {
         using var poll = CancellationTokenSource.CreateLinkedTokenSource(lifetime.Stopping);
-        poll.CancelAfter(runtime.Options.Interval);
+        poll.CancelAfter(service.Options.Interval);
         await alarm.Reader.ReadAsync(poll.Token);
     }
 
@@ -55,8 +55,8 @@ internal sealed class RetryLoop(
         try
         {
             catchUp.BeginTake();
-            taken = await runtime.Health.WatchPollAsync(this, () => storing.Letters.TakeAsync(
-                granted, runtime.Options.Lease, maxUnreported: mayRisk ? 1 : 0, lifetime.Aborting));
+            taken = await service.Health.WatchPollAsync(this, () => storing.Letters.TakeAsync(
+                granted, service.Options.Lease, maxUnreported: mayRisk ? 1 : 0, lifetime.Aborting));
             catchUp.EndTake(taken, isShort: taken.Count < granted);
         }
         finally
@@ -86,7 +86,7 @@ internal sealed class RetryLoop(
         var end = await tries.RunAsync(messages.Of(letter), lifetime.Stopping);
         if (end == TryEnd.OutOfOrder)
             await storing.Letters.PostponeAsync(
-                letter.Message.Id, runtime.Options.Interval, lifetime.Aborting);
+                letter.Message.Id, service.Options.Interval, lifetime.Aborting);
         return end == TryEnd.Processed;
     }
 
@@ -107,7 +107,7 @@ internal sealed class RetryLoop(
         }
         catch (Exception error)
         {
-            runtime.Log.Report(RunnerEvent.LeftToLease, error, id);
+            service.Log.Report(RunnerEvent.LeftToLease, error, id);
         }
         finally
         {

@@ -5,7 +5,7 @@ using Npgsql;
 namespace IdemInbox;
 
 // One call of a runner's handler, as its sends and its calls of ActAsync() need to know it.
-internal sealed class RunningHandler(Runtime runtime, string messageId, bool isSendPrepared)
+internal sealed class RunningHandler(Service service, string messageId, bool isSendPrepared)
 {
     private static readonly AsyncLocal<RunningHandler?> Ambient = new();
 
@@ -37,40 +37,40 @@ internal sealed class RunningHandler(Runtime runtime, string messageId, bool isS
         }
         // The handler may have dealt with that outcome, so its try must not fail.
         if (hasSkippedAct)
-            runtime.Log.Report(RunnerEvent.ActSkipped, null, messageId);
+            service.Log.Report(RunnerEvent.ActSkipped, null, messageId);
     }
 
     public async Task<Guid> SendAsync(
         NpgsqlConnection connection, NpgsqlParameter[] parameters, bool hasKey, CancellationToken cancellation)
     {
         // The inbox may have been updated since the start.
-        if (hasKey && !runtime.Inbox.HasLeases
-            && !(await RequestInbox.FindAsync(connection, runtime.Name, runtime.Inbox.Schema, cancellation)).HasKeys)
+        if (hasKey && !service.Inbox.HasLeases
+            && !(await RequestInbox.FindAsync(connection, service.Name, service.Inbox.Schema, cancellation)).HasKeys)
             throw OutgoingHeaders.KeyNeedsUpdate();
         HasSentKeyed |= hasKey;
         HasSentUnkeyed |= !hasKey;
-        return await runtime.Sending.SendAsync(connection, parameters, isSendPrepared, cancellation);
+        return await service.Sending.SendAsync(connection, parameters, isSendPrepared, cancellation);
     }
 
     // Null unless the message is for an effect. If a failover loses the commit and the message is
     // processed again, its outgoing messages get new ids, but the same keys.
     public string? NextIdempotencyKey(string? destination, bool isMarked)
     {
-        if (destination == null || !(isMarked || runtime.Options.Effects?.ContainsKey(destination) == true))
+        if (destination == null || !(isMarked || service.Options.Effects?.ContainsKey(destination) == true))
             return null;
         sendsByEffect ??= [];
         var number = sendsByEffect[destination] = sendsByEffect.GetValueOrDefault(destination) + 1;
         var hash = SHA256.HashData(
-            Encoding.UTF8.GetBytes($"{runtime.Name}\0{messageId}\0{destination}\0{number}"));
+            Encoding.UTF8.GetBytes($"{service.Name}\0{messageId}\0{destination}\0{number}"));
         return new Guid(hash.AsSpan(0, 16), bigEndian: true).ToString();
     }
 
     public async Task<Outcome> GuardActAsync(
         NpgsqlDataSource database, Claim claim, Func<Claim, Task<Outcome>> act)
     {
-        runtime.Log.ReportOnce(RunnerEvent.ActInHandler);
+        service.Log.ReportOnce(RunnerEvent.ActInHandler);
         // The same names may belong to another inbox, so they are tried, but without waiting.
-        var hasOwnNames = claim.Consumer == runtime.Name && $"{claim.MessageId}" == messageId;
+        var hasOwnNames = claim.Consumer == service.Name && $"{claim.MessageId}" == messageId;
         var outcome = await act(hasOwnNames ? claim with { MaxWait = TimeSpan.Zero } : claim);
         // During a retry, the record of the failed message makes it a duplicate instead.
         if (hasOwnNames
@@ -83,6 +83,6 @@ internal sealed class RunningHandler(Runtime runtime, string messageId, bool isS
         return outcome;
     }
 
-    private bool IsOwnInbox(NpgsqlDataSource database, Claim claim) => runtime.Address ==
-        new ConsumerAddress(new(database.ConnectionString), claim.Schema ?? runtime.Inbox.Schema, claim.Consumer);
+    private bool IsOwnInbox(NpgsqlDataSource database, Claim claim) => service.Address ==
+        new ConsumerAddress(new(database.ConnectionString), claim.Schema ?? service.Inbox.Schema, claim.Consumer);
 }

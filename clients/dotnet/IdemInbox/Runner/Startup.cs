@@ -3,13 +3,13 @@ using Npgsql;
 namespace IdemInbox;
 
 // Starts a runner or a relay once, whoever asks first. Thread-safe.
-internal sealed class Startup(Runtime runtime, Func<Task> start)
+internal sealed class Startup(Service service, Func<Task> start)
 {
     private readonly Lazy<Task> started = new(() =>
     {
         // The loops must not inherit the first caller's trace.
         using (ExecutionContext.SuppressFlow())
-            return Task.Run(() => RunAsync(runtime.Health, start));
+            return Task.Run(() => RunAsync(service.Health, start));
     });
 
     private volatile bool isInBackground;
@@ -21,17 +21,17 @@ internal sealed class Startup(Runtime runtime, Func<Task> start)
     {
         if (isInBackground && !started.Value.IsCompleted)
         {
-            await Task.WhenAny(started.Value, runtime.Health.FirstOutage).WaitAsync(waiting);
-            if (!runtime.Inbox.IsKnown && !started.Value.IsCompleted)
-                throw new NpgsqlException($"Consumer '{runtime.Name}' is waiting for the database.");
+            await Task.WhenAny(started.Value, service.Health.FirstOutage).WaitAsync(waiting);
+            if (!service.Inbox.IsKnown && !started.Value.IsCompleted)
+                throw new NpgsqlException($"Consumer '{service.Name}' is waiting for the database.");
         }
         await WaitAsync(waiting);
     }
 
     public async Task StartAsync(CancellationToken cancellation)
     {
-        await runtime.Lifetime.WhileRunningAsync(WaitAsync, cancellation);
-        runtime.Log.ReportOnce(RunnerEvent.Started);
+        await service.Lifetime.WhileRunningAsync(WaitAsync, cancellation);
+        service.Log.ReportOnce(RunnerEvent.Started);
     }
 
     public void StartInBackground()
@@ -42,14 +42,14 @@ internal sealed class Startup(Runtime runtime, Func<Task> start)
 
     public async Task StartWithHostAsync(CancellationToken cancellation)
     {
-        if (runtime.Options.StartInBackground)
+        if (service.Options.StartInBackground)
         {
             StartInBackground();
             return;
         }
         var starting = StartAsync(cancellation);
-        if (await Task.WhenAny(starting, runtime.Health.FirstOutage) != starting)
-            runtime.Log.ReportOnce(RunnerEvent.HostWaits);
+        if (await Task.WhenAny(starting, service.Health.FirstOutage) != starting)
+            service.Log.ReportOnce(RunnerEvent.HostWaits);
         try
         {
             await starting;
@@ -60,7 +60,7 @@ internal sealed class Startup(Runtime runtime, Func<Task> start)
         }
     }
 
-    private static async Task RunAsync(RunnerHealth health, Func<Task> start)
+    private static async Task RunAsync(Health health, Func<Task> start)
     {
         try
         {
@@ -83,7 +83,7 @@ internal sealed class Startup(Runtime runtime, Func<Task> start)
         catch (Exception error)
         {
             if (error is not RunnerStoppingException)
-                runtime.Log.Report(RunnerEvent.Refused, error);
+                service.Log.Report(RunnerEvent.Refused, error);
         }
     }
 }

@@ -10,15 +10,15 @@ internal enum Receipt
 }
 
 // Stores a runner's messages as letters, and logs why.
-internal sealed class Storing(Runtime runtime, PendingMessages messages)
+internal sealed class Storing(Service service, PendingMessages messages)
 {
-    private readonly Lifetime lifetime = runtime.Lifetime;
+    private readonly Lifetime lifetime = service.Lifetime;
 
     // Usable once the inbox has been found.
     public LetterStore Letters => field ??=
-        new(runtime.Transactions, runtime.Name, runtime.Inbox.Schema, canRetry: (_, _) => new(true))
+        new(service.Transactions, service.Name, service.Inbox.Schema, canRetry: (_, _) => new(true))
         {
-            AwaitsStandby = runtime.Inbox.AwaitsStandby,
+            AwaitsStandby = service.Inbox.AwaitsStandby,
         };
 
     // Stores a message that has not been tried. Throws if the database is away.
@@ -27,7 +27,7 @@ internal sealed class Storing(Runtime runtime, PendingMessages messages)
         if (Sizes.IsTooLargeToRetry(message.Body))
         {
             // A webhook must learn of an outage.
-            await runtime.Transactions.UseAsync(
+            await service.Transactions.UseAsync(
                 (connection, token) => connection.ScalarAsync("SELECT 1", [], token), lifetime.Aborting);
             return Receipt.Refused;
         }
@@ -36,7 +36,7 @@ internal sealed class Storing(Runtime runtime, PendingMessages messages)
         {
             try
             {
-                return await Letters.ReceiveWithinAsync(pending, runtime.Options.CallLimit, lifetime.Aborting)
+                return await Letters.ReceiveWithinAsync(pending, service.Options.CallLimit, lifetime.Aborting)
                     ? Receipt.Stored
                     : Receipt.AlreadyProcessed;
             }
@@ -69,7 +69,7 @@ internal sealed class Storing(Runtime runtime, PendingMessages messages)
             _ when retry && !pending.IsLastTry => RunnerEvent.WillRetry,
             _ => RunnerEvent.Parked,
         };
-        runtime.Log.Report(happened, error, id);
+        service.Log.Report(happened, error, id);
         return stored;
     }
 
@@ -128,7 +128,7 @@ internal sealed class Storing(Runtime runtime, PendingMessages messages)
 
     public Task ParkAgainAsync(Letter letter, RunnerEvent why, Exception? error)
     {
-        runtime.Log.Report(why, error, letter.Message.Id);
+        service.Log.Report(why, error, letter.Message.Id);
         return Letters.FailAgainAsync(
             letter.Message.Id, letter.Reason, retry: false, null, lifetime.Aborting);
     }
@@ -138,7 +138,7 @@ internal sealed class Storing(Runtime runtime, PendingMessages messages)
         CancellationToken waiting)
     {
         var substitute = await lifetime.PersistAsync(park, waiting);
-        InboxTrace.Count(runtime.Name, Verdict.Dead);
-        runtime.Log.Report(why, error, why == RunnerEvent.ParkedWithoutId ? substitute : message.Id);
+        InboxTrace.Count(service.Name, Verdict.Dead);
+        service.Log.Report(why, error, why == RunnerEvent.ParkedWithoutId ? substitute : message.Id);
     }
 }

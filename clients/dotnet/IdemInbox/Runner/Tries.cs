@@ -8,11 +8,11 @@ internal enum TryEnd
 }
 
 // What becomes of a message that has a slot, whether it comes from a source or from the retry loop.
-internal sealed class Tries(Runtime runtime, Storing storing, HandlerOutbox outbox)
+internal sealed class Tries(Service service, Storing storing, HandlerOutbox outbox)
 {
     private const int ConflictRetries = 20;
 
-    private readonly Lifetime lifetime = runtime.Lifetime;
+    private readonly Lifetime lifetime = service.Lifetime;
 
     // A key's next message can be claimed as soon as a letter has committed, but must not publish
     // before it. So a letter has its place here throughout its try. It waits before its claim, or else
@@ -42,7 +42,7 @@ internal sealed class Tries(Runtime runtime, Storing storing, HandlerOutbox outb
         }
         finally
         {
-            runtime.Health.Forget(pending);
+            service.Health.Forget(pending);
         }
     }
 
@@ -62,7 +62,7 @@ internal sealed class Tries(Runtime runtime, Storing storing, HandlerOutbox outb
         }
         if (pending.Outcome != Outcome.Claimed)
             return new(pending.Outcome!.Value, []);
-        var sent = (await runtime.Transactions.UseAsync(
+        var sent = (await service.Transactions.UseAsync(
             (connection, token) => new ClaimOutbox(connection, pending).GetUnsentAsync(token), cancellation)).ToList();
         // The database returns a message with an ordering key only to a take.
         foreach (var (place, message) in pending.Handler!.Sent!.Index())
@@ -128,7 +128,7 @@ internal sealed class Tries(Runtime runtime, Storing storing, HandlerOutbox outb
         using var trace = InboxTrace.Continue(pending);
         try
         {
-            await new HandlerTransaction(runtime, pending).RunAsync(cancellation);
+            await new HandlerTransaction(service, pending).RunAsync(cancellation);
             trace.Record(pending.Outcome!.Value);
         }
         catch (Exception error) when (!cancellation.IsCancellationRequested)

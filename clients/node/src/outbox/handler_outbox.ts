@@ -21,7 +21,7 @@ const POLL_MS = 1000;
 /** A crash repeats no more than was published in that time. */
 const SAVE_EVERY_MS = 1000;
 
-export class Outbox<Tx> {
+export class HandlerOutbox<Tx> {
   readonly dispatcher: Dispatcher<Tx>;
   private readonly db: Database<Tx>;
   private readonly destinations: Destinations<Tx>;

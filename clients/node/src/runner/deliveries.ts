@@ -4,7 +4,7 @@ import { requireKeys } from '../database/installation.js';
 import { notesOf, withNotes } from '../messages/headers.js';
 import { keyOf } from '../messages/values.js';
 import { UNKEYED } from '../order/catch_up.js';
-import type { Outbox } from '../outbox/outbox.js';
+import type { HandlerOutbox } from '../outbox/handler_outbox.js';
 import type { Result } from '../types.js';
 import { type Fate, resultOf } from './letter_store.js';
 import type { RetryLoop, RetryParts } from './retry_loop.js';
@@ -13,7 +13,7 @@ import type { Task } from './types.js';
 export class Deliveries<Tx> {
   constructor(
     private readonly parts: RetryParts<Tx>, private readonly retryLoop: RetryLoop<Tx>,
-    private readonly outbox: Outbox<Tx>,
+    private readonly outbox: HandlerOutbox<Tx>,
   ) {}
 
   async handleFresh(task: Task, leaveLane?: () => void): Promise<Result> {

@@ -18,7 +18,7 @@ import { deliveryOf } from './handler_message.js';
 import { runAsHandler } from './running_handlers.js';
 import type { Consumed, Task } from './types.js';
 
-export interface AttemptParts<Tx> {
+export interface TryParts<Tx> {
   service: Service<Tx>;
   db: Database<Tx>;
   claims: Claims<Tx>;
@@ -39,7 +39,7 @@ export interface Tried {
   error?: Error;
 }
 
-export class Attempt<Tx> {
+export class HandlerTransaction<Tx> {
   /** There is a new one after each conflict. */
   private transaction: Transaction<Tx> | undefined;
   private hasHandlerStarted = false;
@@ -50,7 +50,7 @@ export class Attempt<Tx> {
   private readonly timer: NodeJS.Timeout;
 
   constructor(
-    private readonly parts: AttemptParts<Tx>, private readonly task: Task,
+    private readonly parts: TryParts<Tx>, private readonly task: Task,
     private readonly fingerprint: Fingerprint,
   ) {
     this.timer = setTimeout(() => { this.onTimeLimit(); }, parts.service.transactions.limits.timeLimitMs);

@@ -9,7 +9,7 @@ import { LogEvent } from '../messages/events.js';
 import { CatchUp } from '../order/catch_up.js';
 import { Lanes } from '../order/lanes.js';
 import { Pacing } from '../order/pacing.js';
-import { Outbox } from '../outbox/outbox.js';
+import { HandlerOutbox } from '../outbox/handler_outbox.js';
 import type { Adapter, Handler, Logger, Message, Published } from '../types.js';
 import { Claims } from './claims.js';
 import { Deliveries } from './deliveries.js';
@@ -47,7 +47,7 @@ async function mayAwaitStandby<Tx>(service: Service<Tx>): Promise<boolean> {
 /** The parts that need to know where the inbox is. */
 interface Started<Tx> {
   letters: LetterStore<Tx>;
-  outbox: Outbox<Tx>;
+  outbox: HandlerOutbox<Tx>;
   tries: Tries<Tx>;
   retryLoop: RetryLoop<Tx>;
   deliveries: Deliveries<Tx>;
@@ -241,7 +241,7 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
     const { transactions, options, log } = service;
     const db = new Database(transactions, this.consumer, options);
     const letters = new LetterStore(db, transactions, installation, awaitsStandby);
-    const outbox = new Outbox(service, installation);
+    const outbox = new HandlerOutbox(service, installation);
     const tries = new Tries({
       service, db, claims: new Claims(db, transactions.limits),
       handler: this.handler as Handler<Tx, Consumed>, awaitsStandby, hasLeases: installation.leases,

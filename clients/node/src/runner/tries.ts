@@ -8,10 +8,10 @@ import { inSpan } from '../messages/tracing.js';
 import { nameOf, withFingerprint, withValue } from '../messages/values.js';
 import { Lanes } from '../order/lanes.js';
 import type { Sent } from '../outbox/handler_sender.js';
-import type { Outbox } from '../outbox/outbox.js';
+import type { HandlerOutbox } from '../outbox/handler_outbox.js';
 import { type Unsent, outgoingOf } from '../outbox/outgoing.js';
 import type { Result } from '../types.js';
-import { Attempt, type AttemptParts, type Tried } from './attempt.js';
+import { HandlerTransaction, type TryParts, type Tried } from './handler_transaction.js';
 import { type Fate, type LetterStore, isRefusal, resultOf } from './letter_store.js';
 import type { Task, TryResult } from './types.js';
 
@@ -39,8 +39,8 @@ export class Tries<Tx> {
   private readonly publishing = new Lanes();
 
   constructor(
-    private readonly parts: AttemptParts<Tx>, private readonly letters: LetterStore<Tx>,
-    private readonly outbox: Outbox<Tx>,
+    private readonly parts: TryParts<Tx>, private readonly letters: LetterStore<Tx>,
+    private readonly outbox: HandlerOutbox<Tx>,
   ) {}
 
   /** Gives the handler one try, and stores the message if that fails. */
@@ -99,7 +99,7 @@ export class Tries<Tx> {
     let tried: Tried;
     try {
       tried = await withFingerprint(this.parts.db.fingerprint,
-        (fingerprint) => new Attempt(this.parts, task, fingerprint).run());
+        (fingerprint) => new HandlerTransaction(this.parts, task, fingerprint).run());
     } catch (error) {
       if (classify(error) !== 'invalid' && sqlstate(error) !== NOT_REPLAYABLE) throw error;
       return { outcome: '', error: asError(error) };
