@@ -327,7 +327,7 @@ declare -A names=(
     [wolverine_durable]="Wolverine, durable inbox"
     [wolverine_partitioned]="Wolverine, durable inbox, partitioned"
 )
-warm=500
+warm=${WARM_UP:-5000}
 
 # version PACKAGE: of NuGet
 version()
@@ -342,7 +342,7 @@ cat <<EOF
 ## Frameworks
 
 Real programs consume $messages messages from RabbitMQ $(/usr/lib/rabbitmq/bin/rabbitmqctl -q version), every tenth delivered twice, with
-16 handlers, one UPDATE each and durable commits. Throughput is the median and range of $rounds
+16 handlers, one UPDATE each and durable commits, after $warm to warm up. Those with EF Core create a context for each message. Throughput is the median and range of $rounds
 alternating runs. The other figures are per message in the last run, without full-page images.
 
 | System | Per second | Statements | Commits | WAL bytes | Disk bytes | Cleanup WAL bytes |

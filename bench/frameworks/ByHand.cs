@@ -1,6 +1,6 @@
 // No deduplication; and the inbox table that people write with EF Core.
 using Microsoft.EntityFrameworkCore;
-using Microsoft.EntityFrameworkCore.Infrastructure;
+using Microsoft.Extensions.DependencyInjection;
 using Npgsql;
 
 namespace Frameworks;
@@ -19,10 +19,11 @@ public static class ByHand
 
     public static Task InboxTableAsync(int handlers)
     {
-        var contexts = Contexts();
+        var services = new ServiceCollection().AddStockContext().BuildServiceProvider();
         return Consumer.ConsumeAsync(handlers, async (id, message) =>
         {
-            await using var context = await contexts.CreateDbContextAsync();
+            await using var scope = services.CreateAsyncScope();
+            var context = scope.ServiceProvider.GetRequiredService<StockContext>();
             await using var transaction = await context.Database.BeginTransactionAsync();
             context.Add(new InboxMessage { MessageId = id, Consumer = "inventory.reserve-stock", ReceivedAt = DateTime.UtcNow });
             try
@@ -37,7 +38,4 @@ public static class ByHand
             await transaction.CommitAsync();
         });
     }
-
-    public static PooledDbContextFactory<StockContext> Contexts() =>
-        new(new DbContextOptionsBuilder<StockContext>().UseNpgsql(Stock.Database).Options);
 }

@@ -1,6 +1,7 @@
 // The work: one UPDATE. Each message has a row of its own, so that the table tells afterwards
 // which message was lost, and which one took effect twice.
 using Microsoft.EntityFrameworkCore;
+using Microsoft.Extensions.DependencyInjection;
 using Npgsql;
 
 namespace Frameworks;
@@ -13,6 +14,10 @@ public static class Stock
     public static readonly Uri Broker = new(Environment.GetEnvironmentVariable("AMQP_URL")!);
     public static readonly string Queue = Environment.GetEnvironmentVariable("QUEUE")!;
     public const string Update = "UPDATE stock_item SET reserved = reserved + 1 WHERE id = $1";
+
+    // Wolverine's integration cannot pool its contexts, so no system does. It shares their options.
+    public static IServiceCollection AddStockContext(this IServiceCollection services) =>
+        services.AddDbContext<StockContext>(context => context.UseNpgsql(Database), optionsLifetime: ServiceLifetime.Singleton);
 
     public static async Task ReserveAsync(this NpgsqlConnection connection, Reserve message)
     {

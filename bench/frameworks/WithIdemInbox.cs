@@ -1,5 +1,6 @@
 // idem_inbox, by the packages of clients/dotnet.
 using IdemInbox;
+using Microsoft.Extensions.DependencyInjection;
 using Npgsql;
 
 namespace Frameworks;
@@ -26,10 +27,11 @@ public static class WithIdemInbox
 
     public static Task EfCoreAsync(int handlers)
     {
-        var contexts = ByHand.Contexts();
+        var services = new ServiceCollection().AddStockContext().BuildServiceProvider();
         return Consumer.ConsumeAsync(handlers, async (id, message) =>
         {
-            await using var context = await contexts.CreateDbContextAsync();
+            await using var scope = services.CreateAsyncScope();
+            var context = scope.ServiceProvider.GetRequiredService<StockContext>();
             Expect(await context.ProcessAsync(new(id, Name), () => context.ReserveAsync(message)));
         });
     }

@@ -29,7 +29,7 @@ public static class WithMassTransit
     {
         var host = Host.CreateApplicationBuilder();
         host.Logging.SetMinimumLevel(LogLevel.Critical);
-        host.Services.AddDbContext<StockContext>(context => context.UseNpgsql(Stock.Database));
+        host.Services.AddStockContext();
         host.Services.AddScoped<DbContext>(scope => scope.GetRequiredService<StockContext>());
         host.Services.AddMassTransit(bus =>
         {

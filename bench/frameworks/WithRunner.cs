@@ -1,7 +1,6 @@
 // idem_inbox's runner, with the same handler and scoped DbContext as Wolverine's durable inbox.
 using System.Text.Json;
 using IdemInbox;
-using Microsoft.EntityFrameworkCore;
 using Microsoft.Extensions.DependencyInjection;
 using Microsoft.Extensions.Hosting;
 using Microsoft.Extensions.Logging;
@@ -19,9 +18,7 @@ public static class WithRunner
         var host = Host.CreateApplicationBuilder();
         host.Logging.SetMinimumLevel(LogLevel.Critical);
         host.Services
-            .AddDbContext<StockContext>(
-                context => context.UseNpgsql(Stock.Database),
-                optionsLifetime: ServiceLifetime.Singleton)
+            .AddStockContext()
             .AddIdemInboxRunner<StockContext>(Stock.Queue,
                 (context, work, _) =>
                     context.ReserveAsync(JsonSerializer.Deserialize<Reserve>(work.Message.Body)!),

@@ -42,8 +42,7 @@ public static class WithWolverine
     public static Task IdemInboxAsync(int handlers) =>
         StartAsync(typeof(ReserveByEfCoreHandler), options =>
         {
-            options.Services.AddDbContext<StockContext>(
-                context => context.UseNpgsql(Stock.Database), optionsLifetime: ServiceLifetime.Singleton);
+            options.Services.AddStockContext();
             options.Policies.AddMiddleware(typeof(IdemInboxMiddleware<StockContext>));
             Listen(options).ListenerCount(handlers);
         });
