@@ -1,7 +1,7 @@
 #!/bin/bash
 # The Kafka consumers compared with a serial loop, and behind a long lag.
 #
-# Packages: python3-confluent-kafka python3-psycopg librdkafka-dev
+# Packages: python3-confluent-kafka python3-psycopg librdkafka-dev python3-pytest
 # Dotnet: test/runner/kafka/consumers/dotnet/Consumer.csproj
 
 set -eu -o pipefail
@@ -34,7 +34,7 @@ in the database before it handled them.
 | | rate | serial loop | ratio | memory (MB) | records handled | letters |
 |---|--:|--:|--:|--:|--:|--:|
 TEXT
-PYTHONPATH+=:$top/test/runner/kafka:$top/test/support:$top/test/runner/bad_days
+PYTHONPATH+=:$top/test/runner/kafka:$top/test/support
 /usr/bin/python3 "$top/bench/clients/kafka.py" "$seconds" "$lag" "${consumers[@]}"
 echo
 echo "Command: \`make bench BENCH=kafka\`."

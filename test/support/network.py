@@ -46,6 +46,12 @@ class Link:
     def cut(self):
         _hang_up(self._client)
 
+    def close(self):
+        """Also ends a silent link."""
+        self.is_silent = False
+        _hang_up(self._client)
+        _hang_up(self._server)
+
     def forward_requests(self, address):
         answers = None
         with suppress(OSError):
@@ -117,9 +123,18 @@ class Network:
         yield
         self._is_down = False
 
+    def close(self):
+        _hang_up(self._listener)
+        self._listener.close()
+        for link in self.links:
+            link.close()
+
     def _accept(self):
         while True:
-            client, _ = self._listener.accept()
+            try:
+                client, _ = self._listener.accept()
+            except OSError:  # closed
+                return
             if self._is_down:
                 client.close()
                 continue

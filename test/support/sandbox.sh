@@ -301,6 +301,9 @@ sandbox_leave()
             sleep 0.1
         done
     done
+
+    # A program that is frozen or faulty has ignored SIGTERM.
+    [ -z "${sandbox_job:-}" ] || kill -KILL -- "-$sandbox_job" 2>/dev/null || true
     rm -rf "$sandbox"
 }
 

@@ -24,10 +24,6 @@ def _connect():
     return pika.BlockingConnection(pika.URLParameters(URL + "?heartbeat=0"))
 
 
-def version():
-    return _control("version").strip()
-
-
 def start():
     """Does nothing if it is running."""
     if not PID_FILE.exists():

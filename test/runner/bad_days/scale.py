@@ -19,8 +19,6 @@ class Scale:
     retry_delay: float | None
     skips_sweeper_delay: bool  # the minute for which a sweeper leaves an outgoing message alone
     flow_timeout: int  # for healthy messages; at full scale, less than a handler's time limit
-    timeout: int  # for any other state
-    suite_timeout: int  # for all days together
 
 
 SCALE = {
@@ -28,10 +26,10 @@ SCALE = {
         endpoint_outage=0, endpoint_tries=DELIVERY_LIMIT + 2,
         database_outage=8, database_delivery_limit=3, letters=500,
         time_limit=2, heartbeat=3, retry_delay=0.05, skips_sweeper_delay=True,
-        flow_timeout=90, timeout=180, suite_timeout=2400),
+        flow_timeout=90),
     "full": Scale(
         endpoint_outage=120, endpoint_tries=2,
         database_outage=150, database_delivery_limit=DELIVERY_LIMIT, letters=20_000,
         time_limit=None, heartbeat=None, retry_delay=None, skips_sweeper_delay=False,
-        flow_timeout=45, timeout=900, suite_timeout=7200),
+        flow_timeout=45),
 }[os.environ.get("SCALE") or "quick"]

@@ -25,9 +25,9 @@ import broker
 import database
 from endpoint import Endpoint
 from network import Network
-from replica import Replica
+from processes import Replica
 from scale import SCALE
-from waiting import require, wait_until
+from waiting import TIMEOUT, require, wait_until
 
 REPLICAS = 2
 
@@ -53,6 +53,7 @@ class Trial:
         self.operator = database.Operator()
         self.queues = broker.Queues(name, day.delivery_limit, day.is_ordered)
         self.endpoint = Endpoint()
+        self.network = None
         self._bodies = {}  # of all messages so far, by id
         self._hopeless = set()  # the ids that no try can process
 
@@ -67,8 +68,8 @@ class Trial:
             environment["TIME_LIMIT"] = str(SCALE.time_limit)
             environment["AMQP_URL"] += f"?heartbeat={SCALE.heartbeat}"
         logs = Path(os.environ["IDEM_SANDBOX"])
-        self.replicas = [Replica([*command, name], environment, logs / f"{name}.{number}.log")
-                         for number in range(REPLICAS)]
+        self.replicas = [Replica([*command, name], environment, logs / f"{name}.{number}.log",
+                                 SCALE.flow_timeout) for number in range(REPLICAS)]
         self._relays = []
         if needs_relay:
             # Without -P, Python would import the working directory's idem_inbox.so.
@@ -112,7 +113,7 @@ class Trial:
     def await_subscribers(self, count=REPLICAS):
         wait_until(lambda: self.queues.subscribers() == count, f"{count} replicas are subscribed")
 
-    def await_processed(self, ids, what, timeout=SCALE.timeout):
+    def await_processed(self, ids, what, timeout=TIMEOUT):
         wait_until(lambda: self.processed(ids) == len(ids), f"{what} are processed", timeout)
 
     def require_flow(self, count=50):
@@ -156,6 +157,8 @@ class Trial:
     def close(self):
         for replica in self.replicas + self._relays:
             replica.kill()
+        if self.network:
+            self.network.close()
         self.endpoint.close()
         self.operator.close()
         self.queues.delete()

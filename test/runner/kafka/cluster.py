@@ -3,6 +3,7 @@ import os
 import subprocess
 from contextlib import suppress
 
+import pytest
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
@@ -12,10 +13,6 @@ PARTITIONS = 4  # as many as the mock gives a topic that it creates on demand
 TIMEOUT = 60
 # The protocol's numbers for these requests.
 PRODUCE, FETCH, OFFSET_COMMIT, OFFSET_FETCH, INIT_PRODUCER_ID = 0, 1, 8, 9, 22
-
-
-class Skipped(Exception):
-    """Says why the scenario cannot run with this cluster or client."""
 
 
 class Cluster:
@@ -101,7 +98,7 @@ class Cluster:
 
     def require_mock(self):
         if not self.is_mock:
-            raise Skipped("it needs the mock cluster")
+            pytest.skip("it needs the mock cluster")
 
     def tell(self, *command):
         """test/examples/e2e/kafka_mock.c lists the commands."""

@@ -21,18 +21,15 @@ from socketserver import StreamRequestHandler, ThreadingTCPServer
 from uuid import uuid4
 
 import psycopg
+import pytest
 
-from cluster import TIMEOUT, Cluster, Skipped
+from cluster import TIMEOUT, Cluster
 from consumers.lines import decode, encode
 from network import in_background
-from replica import Replica
-from waiting import require, wait_until
+from processes import Replica
+from waiting import expect, require, wait_until
 
 MAX_POLL_SECONDS = 8
-
-
-def equal(actual, expected, what):
-    require(actual == expected, f"{what}:\n{actual!r}\ninstead of\n{expected!r}")
 
 
 class _Control(ThreadingTCPServer):
@@ -87,10 +84,10 @@ class World:
 
     def use_new_protocol(self):
         if int(self.ask("--version")) < 0x020C0000:
-            raise Skipped("the client is too old for group.protocol=consumer")
+            pytest.skip("the client is too old for group.protocol=consumer")
         if self.cluster.is_mock:
             if not os.path.exists(os.environ["NEWER_LIBRDKAFKA"]):
-                raise Skipped("it needs the mock of .NET's librdkafka")
+                pytest.skip("it needs the mock of .NET's librdkafka")
             self.cluster.close()
             self.cluster = Cluster(self.name, os.environ["NEWER_LIBRDKAFKA"])
         self.settings = {"bootstrap.servers": self.cluster.address, "group.id": self.name,
@@ -161,13 +158,13 @@ class World:
         self.await_effects(sum(map(len, self._sent.values())))
         self.await_commits()
         self.replicas[0].stop()
-        equal(sum(len(replica.deaths) for replica in self.replicas), deaths, "deaths")
+        expect(sum(len(replica.deaths) for replica in self.replicas), deaths, "deaths")
         done = defaultdict(list)
         for message_id in self.effects():
             done[message_id.partition(":")[0]].append(message_id)
         for key in {*done, *self._sent}:
-            equal(done[key], self._sent[key], f"the effects of key {key}")
-        equal(self.column("SELECT message_id FROM idem_keyed_letters"), [], "open letters")
+            expect(done[key], self._sent[key], f"the effects of key {key}")
+        expect(self.column("SELECT message_id FROM idem_keyed_letters"), [], "open letters")
 
     def describe(self):
         return [f"{len(self.effects())} effects",

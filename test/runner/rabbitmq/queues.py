@@ -6,7 +6,8 @@ from contextlib import contextmanager
 
 import pika
 import psycopg
-from services import PORT, TIMEOUT, until
+from services import PORT
+from waiting import TIMEOUT, wait_until
 
 QUORUM = {"x-queue-type": "quorum", "x-delivery-limit": 3}
 
@@ -46,7 +47,7 @@ class Queue:
         return column("SELECT id FROM done WHERE queue = %s ORDER BY place", self.name)
 
     def properties_of(self, message_id):
-        until(lambda: message_id in self.done())
+        wait_until(lambda: message_id in self.done())
         return column("SELECT properties FROM done WHERE queue = %s AND id = %s",
                       self.name, message_id)[0]
 

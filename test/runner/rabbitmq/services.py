@@ -18,8 +18,9 @@ import os
 import subprocess
 import sys
 import tempfile
-import time
 from pathlib import Path
+
+from waiting import TIMEOUT
 
 PROGRAMS = Path(__file__).with_name("programs")
 COMMANDS = {
@@ -30,14 +31,6 @@ COMMANDS = {
 }
 LANGUAGES = os.environ["CONSUMERS"].split()
 PORT = int(os.environ["AMQP_PORT"])
-TIMEOUT = int(os.environ.get("TIMEOUT", "120"))
-
-
-def until(read, expected=True):
-    deadline = time.monotonic() + TIMEOUT
-    while (found := read()) != expected:
-        assert time.monotonic() < deadline, f"{found!r} did not become {expected!r}"
-        time.sleep(0.1)
 
 
 class Service:

@@ -3,7 +3,7 @@ import struct
 from unittest import mock
 
 from queues import QUORUM, Queue, column
-from services import until
+from waiting import eventually
 
 SECONDS = 1_700_000_000
 
@@ -37,8 +37,8 @@ def test_properties_come_in_and_go_out(language, start):
     method, sent, _ = out.take()
     assert (method.exchange, sent.headers["id"], sent.delivery_mode) == ("amq.topic", "whole", 2)
     assert {name: getattr(sent, name) for name in given} == given
-    until(lambda: column("SELECT state FROM idem_attention WHERE consumer = %s", queue.name),
-          ["parked"])
+    eventually(lambda: column("SELECT state FROM idem_attention WHERE consumer = %s", queue.name),
+               ["parked"])
 
 
 def test_numbers_in_headers_keep_their_values(language, start):
@@ -51,7 +51,7 @@ def test_numbers_in_headers_keep_their_values(language, start):
     put_encoded(first, "b", {"price": price}, {"to": second.name})
     start(language, first.name)
 
-    until(lambda: first.unsent("headers - '$idem_send'").get("a"), {
+    eventually(lambda: first.unsent("headers - '$idem_send'").get("a"), {
         "price": 19.99, "prices": [19.99], "half": 0.5, "byte": -1, "unsigned": 255,
         "long": -2**40})
     with mock.patch("pika.data.decode_value", lambda data, at: (data[at:at + 9], at + 9)):
@@ -74,7 +74,7 @@ def test_every_integer_type_is_an_id_and_a_key(language, start):
     def parked():
         return column("SELECT error FROM idem_attention WHERE consumer = %s", queue.name)
 
-    until(lambda: len(queue.done()) + len(parked()), 2 * len(sent))
+    eventually(lambda: len(queue.done()) + len(parked()), 2 * len(sent))
     # amqplib rounds the others, which must not pass for their neighbors.
     exact = [number for number in sent if language != "node" or abs(number) < 2**53]
     assert dict(column("SELECT ARRAY[id, key] FROM done WHERE queue = %s", queue.name)) == (
@@ -97,7 +97,7 @@ def test_an_odd_header_costs_no_other_message(language, start):
     service = start(language, queue.name)
 
     undecodable = {"decimal"} if language == "dotnet" else set()
-    until(lambda: {*odd, *good} - set(queue.done()), undecodable)
+    eventually(lambda: {*odd, *good} - set(queue.done()), undecodable)
     if undecodable:
         assert f"cannot decode a message in queue '{queue.name}'" in service.log()
         assert "decimal" in service.log()

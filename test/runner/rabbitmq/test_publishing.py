@@ -4,9 +4,9 @@ from contextlib import contextmanager
 
 import pika
 import pytest
-from network import Network
 from queues import Queue, broker, channel, column, database, enqueue, first_arrivals
-from services import LANGUAGES, PORT, until
+from services import LANGUAGES, PORT
+from waiting import eventually, wait_until
 
 
 @contextmanager
@@ -30,14 +30,14 @@ def test_a_refused_message_has_the_reason_and_delays_no_other(language, start):
         queue.put(name, {"to": out.name} | job)
     start(language, queue.name)
 
-    until(lambda: queue.unsent("error IS NOT NULL"), dict.fromkeys(bad, True))
+    eventually(lambda: queue.unsent("error IS NOT NULL"), dict.fromkeys(bad, True))
     assert {name for name, is_parked in queue.unsent("parked").items() if is_parked} == {
         "large", "large headers", "long exchange"}
     errors = queue.unsent("error")
     assert "max size" in errors["large"]
     assert "evnts" in errors["typo"]
     assert "mandatory" in errors["unroutable"].lower()
-    until(out.length, 50)
+    eventually(out.length, 50)
 
 
 def test_a_memory_alarm_is_reported_and_does_not_stop_consuming(start):
@@ -49,49 +49,49 @@ def test_a_memory_alarm_is_reported_and_does_not_stop_consuming(start):
     with memory_alarm():
         services = [start(language, queue.name)
                     for language, queue in zip(LANGUAGES, queues, strict=True)]
-        until(lambda: [list(queue.unsent("failures").values()) for queue in queues],
-              [[0] * 30] * len(queues))
-        until(lambda: {service.state() for service in services}, {"waiting_for_broker"})
-        until(lambda: all("low on memory" in service.log() for service in services))
+        eventually(lambda: [list(queue.unsent("failures").values()) for queue in queues],
+                   [[0] * 30] * len(queues))
+        eventually(lambda: {service.state() for service in services}, {"waiting_for_broker"})
+        wait_until(lambda: all("low on memory" in service.log() for service in services))
 
-    until(lambda: {service.state() for service in services}, {"ready"})
-    until(lambda: any(queue.unsent("true") for queue in queues), False)
+    eventually(lambda: {service.state() for service in services}, {"ready"})
+    eventually(lambda: any(queue.unsent("true") for queue in queues), False)
     assert out.length() >= 30 * len(queues)
 
 
-def test_a_relay_publishes_and_notices_an_outage_while_idle(language, start):
-    out, network = Queue(), Network(("127.0.0.1", PORT))
+def test_a_relay_publishes_and_notices_an_outage_while_idle(language, start, proxy):
+    out, network = Queue(), proxy(("127.0.0.1", PORT))
     relay = start(language, out.name, relay=True, port=network.port)
 
     def passes(body):
-        until(relay.state, "ready")
+        eventually(relay.state, "ready")
         with database.transaction():
             column("SELECT idem_claim(%s::text, %s)", body, out.name)
             column("SELECT idem_send_text(%s, %s)", f"{out.name}.placed", body)
             column("SELECT idem_complete(%s::text, %s)", body, out.name)
         assert out.take()[2].decode() == body
-        until(lambda: out.unsent("true"), {})
+        eventually(lambda: out.unsent("true"), {})
 
     passes("before")
     with network.outage():
-        until(relay.state, "waiting_for_broker")
+        eventually(relay.state, "waiting_for_broker")
     passes("after")
     relay.stop()
 
 
-def test_an_outage_costs_a_relay_no_try(language, start):
-    out, network = Queue(), Network(("127.0.0.1", PORT))
+def test_an_outage_costs_a_relay_no_try(language, start, proxy):
+    out, network = Queue(), proxy(("127.0.0.1", PORT))
     column("SELECT idem_set_schedule(%s, '1 hour', '1 hour')", out.name)
     relay = start(language, out.name, relay=True, port=network.port)
-    until(relay.state, "ready")
+    eventually(relay.state, "ready")
     network.silence_sessions()
     for n in range(30):
         enqueue(out, str(n), str(n % 10), f"{out.name}.placed")
-    until(lambda: sum(out.unsent("taken IS TRUE").values()), 10)
+    eventually(lambda: sum(out.unsent("taken IS TRUE").values()), 10)
 
     with network.outage():
-        until(lambda: set(out.unsent("coalesce(failures, 0)").values()), {0})
-    until(lambda: out.unsent("true"), {})
+        eventually(lambda: set(out.unsent("coalesce(failures, 0)").values()), {0})
+    eventually(lambda: out.unsent("true"), {})
     assert first_arrivals(out) == {str(key): [key, key + 10, key + 20] for key in range(10)}
 
 
@@ -103,8 +103,8 @@ def test_without_mandatory_an_event_needs_no_subscriber(language, start, is_rela
     else:
         queue.put("a", {"to": "nowhere"})
     service = start(language, queue.name, relay=is_relay, mandatory=False)
-    until(service.dropped, 1)
-    until(lambda: queue.unsent("true"), {})
+    eventually(service.dropped, 1)
+    eventually(lambda: queue.unsent("true"), {})
 
 
 def test_a_direct_reply_is_sent_once(language, start):
@@ -118,7 +118,7 @@ def test_a_direct_reply_is_sent_once(language, start):
     channel.basic_publish("", queue.name, '{"reply": true}', pika.BasicProperties(
         message_id="a", reply_to="amq.rabbitmq.reply-to"))
     service = start(language, queue.name)
-    until(has_reply)
-    until(lambda: queue.unsent("true"), {})
+    wait_until(has_reply)
+    eventually(lambda: queue.unsent("true"), {})
     channel.basic_cancel(tag)
     assert (len(replies), service.dropped()) == (1, 0)

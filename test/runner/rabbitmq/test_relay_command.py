@@ -5,9 +5,9 @@ import subprocess
 import sys
 
 import pytest
-from network import Network
 from queues import Queue, column, database, enqueue, first_arrivals
-from services import PORT, TIMEOUT, until
+from services import PORT
+from waiting import TIMEOUT, eventually, wait_until
 
 COMMAND = [sys.executable, "-m", "idem_inbox", "relay"]
 
@@ -18,7 +18,7 @@ class Relay:
             self._port = free.getsockname()[1]
         self.process = subprocess.Popen([*COMMAND, *arguments, f"--health={self._port}",
                                          f"--rabbitmq=amqp://127.0.0.1:{port}"])
-        until(lambda: self.get("/ready")[0], 200)
+        eventually(lambda: self.get("/ready")[0], 200)
 
     def get(self, path):
         connection = http.client.HTTPConnection("127.0.0.1", self._port)
@@ -52,41 +52,41 @@ def relay(queue):
         each.process.wait()
 
 
-def test_keys_stay_in_order_through_a_kill_and_a_refusal(queue, relay):
-    network = Network(("127.0.0.1", PORT))
+def test_keys_stay_in_order_through_a_kill_and_a_refusal(queue, relay, proxy):
+    network = proxy(("127.0.0.1", PORT))
     victim = relay(port=network.port)
     network.silence_sessions()
     with database.transaction():
         stuck = {enqueue(queue, "x" * 200_000, "stuck"): True, enqueue(queue, "0", "stuck"): None}
         for n in range(300):
             enqueue(queue, str(n), str(n % 10))
-    until(lambda: sum(queue.unsent("taken IS TRUE").values()), 11)
+    eventually(lambda: sum(queue.unsent("taken IS TRUE").values()), 11)
     survivors = [relay(), relay()]
     victim.process.kill()
 
-    until(lambda: queue.unsent("parked"), stuck)
+    eventually(lambda: queue.unsent("parked"), stuck)
     assert first_arrivals(queue) == {str(key): list(range(key, 300, 10)) for key in range(10)}
     for each in survivors:
         each.process.terminate()
         assert each.process.wait(TIMEOUT) == 0
 
 
-def test_a_slow_message_keeps_its_lease_and_an_outage_costs_no_try(queue, relay):
+def test_a_slow_message_keeps_its_lease_and_an_outage_costs_no_try(queue, relay, proxy):
     column("SELECT idem_set_schedule(%s, '1 hour', '1 hour')", queue.name)
-    network = Network(("127.0.0.1", PORT))
+    network = proxy(("127.0.0.1", PORT))
     running = relay(port=network.port)
     network.silence_sessions()
     first = enqueue(queue, "1", "k")
-    until(lambda: queue.unsent("taken"), {first: True})
+    eventually(lambda: queue.unsent("taken"), {first: True})
     lease = queue.unsent("leased_until")
-    until(lambda: queue.unsent("leased_until") != lease)
+    wait_until(lambda: queue.unsent("leased_until") != lease)
     assert queue.unsent("tries") == {first: 1}
 
     with network.outage():
-        until(lambda: queue.unsent("failures"), {first: 0})
+        eventually(lambda: queue.unsent("failures"), {first: 0})
         assert (running.get("/ready")[0], running.get("/live")[0]) == (503, 200)
         enqueue(queue, "2", "k")
-    until(lambda: f'published_total{{sender="{queue.name}"}} 2' in running.get("/metrics")[1])
+    wait_until(lambda: f'published_total{{sender="{queue.name}"}} 2' in running.get("/metrics")[1])
     assert first_arrivals(queue) == {"k": [1, 2]}
 
 
@@ -99,14 +99,14 @@ def test_effects_and_other_destinations_stay(queue, relay):
     _, properties, body = queue.take()
     assert (properties.message_id, properties.type, properties.headers, body.decode()) == (
         event, "Paid", {"tenant": "a"}, "é")
-    until(lambda: queue.unsent("tries"), {effect: None, other: None})
+    eventually(lambda: queue.unsent("tries"), {effect: None, other: None})
 
 
 def test_no_mandatory_drops_what_no_queue_takes(queue, relay):
     enqueue(queue, destination="nowhere")
     running = relay("--all-destinations", "--no-mandatory")
-    until(lambda: f'dropped_total{{sender="{queue.name}"}} 1' in running.get("/metrics")[1])
-    until(lambda: queue.unsent("true"), {})
+    wait_until(lambda: f'dropped_total{{sender="{queue.name}"}} 1' in running.get("/metrics")[1])
+    eventually(lambda: queue.unsent("true"), {})
 
 
 @pytest.mark.parametrize(("arguments", "remedy"), [

@@ -2,9 +2,9 @@
 import time
 
 import pytest
-from network import Network
 from queues import QUORUM, Queue
-from services import PORT, TIMEOUT, until
+from services import PORT
+from waiting import TIMEOUT, eventually
 
 IDS = [str(n) for n in range(20)]
 STREAM = {"x-queue-type": "stream"}
@@ -18,35 +18,35 @@ def test_a_standby_takes_over_in_order_after_the_last_handler(language, start):
             for message_id in IDS:
                 queue.put(message_id, waiting if message_id == "1" else None)
         active = start(language, *names, slots=1)
-        until(queues[0].at_gate, 2)
-        until(start(language, *names, slots=1).state, "ready")
+        eventually(queues[0].at_gate, 2)
+        eventually(start(language, *names, slots=1).state, "ready")
         active.process.terminate()
         time.sleep(1)  # for a standby that is activated too early to show itself
         assert [queue.done() for queue in queues] == [["0"], ["0"]]
     assert active.process.wait(TIMEOUT) == 0
-    until(lambda: [queue.done() for queue in queues], [IDS, IDS])
+    eventually(lambda: [queue.done() for queue in queues], [IDS, IDS])
 
 
 @pytest.mark.parametrize(("slots", "headers"), [(1, None), (4, {"key": "k"})], ids=["slot", "key"])
-def test_the_order_survives_a_reconnection(language, start, slots, headers):
-    queue, network = Queue(QUORUM), Network(("127.0.0.1", PORT))
+def test_the_order_survives_a_reconnection(language, start, slots, headers, proxy):
+    queue, network = Queue(QUORUM), proxy(("127.0.0.1", PORT))
     with queue.gate() as waiting:
         for message_id in IDS:
             queue.put(message_id, waiting if message_id == "5" else None, headers=headers)
         service = start(language, queue.name, slots=slots, port=network.port)
-        until(queue.at_gate, 1)
+        eventually(queue.at_gate, 1)
         with network.outage():
-            until(service.state, "waiting_for_broker")
-        until(service.state, "ready")
-    until(queue.done, IDS)
+            eventually(service.state, "waiting_for_broker")
+        eventually(service.state, "ready")
+    eventually(queue.done, IDS)
 
 
 def test_a_stream_is_reported_or_else_reread(language, start):
     stream = Queue(STREAM)
     service = start(language, stream.name)
-    until(service.state, "ready")
+    eventually(service.state, "ready")
     # The broker confirms a subscription before it looks for the stream's end.
-    until(lambda: stream.put("before") or stream.done(), ["before"])
+    eventually(lambda: stream.put("before") or stream.done(), ["before"])
     service.stop()
     assert service.log().count("seems to be a stream") == 1
 
@@ -54,5 +54,5 @@ def test_a_stream_is_reported_or_else_reread(language, start):
     assert start(language, stream.name, reread=3600).process.wait(TIMEOUT) != 0
     stream.put("meanwhile")
     service = start(language, stream.name, reread=3600, slots=1)
-    until(stream.done, ["before", "meanwhile"])
+    eventually(stream.done, ["before", "meanwhile"])
     assert "seems to be a stream" not in service.log()

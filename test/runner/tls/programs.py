@@ -8,12 +8,12 @@ import re
 import subprocess
 import sys
 import tempfile
-import time
 import uuid
 from pathlib import Path
 
 import pika
 import psycopg
+from waiting import becomes_true
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
 PLAIN_BROKER = f"amqp://127.0.0.1:{os.environ['AMQP_PORT']}"
@@ -27,20 +27,22 @@ if Path("dotnet/Consumer").exists():
 
 def run(command, variables, success):
     """Returns what success() makes of the output, or else "refused: " and the output."""
+    def has_result():
+        nonlocal result, output
+        has_ended = process.poll() is not None
+        output = Path(log.name).read_text()
+        result = success(output)
+        if not result and (has_ended or re.search(r"(waiting for|reconnecting to) .*\n", output)):
+            result = f"refused: {output}"
+        return result
+
+    result = output = None
     environment = os.environ | {"PGHOST": "localhost", "AMQP_URL": PLAIN_BROKER} | variables
     with (tempfile.NamedTemporaryFile() as log,
           subprocess.Popen(command, env=environment, stdout=log, stderr=log) as process):
         try:
-            deadline = time.monotonic() + 120
-            while True:
-                has_ended = process.poll() is not None
-                output = Path(log.name).read_text()
-                if result := success(output):
-                    return result
-                if has_ended or re.search(r"(waiting for|reconnecting to) .*\n", output):
-                    return f"refused: {output}"
-                assert time.monotonic() < deadline, output
-                time.sleep(0.05)
+            assert becomes_true(has_result), output
+            return result
         finally:
             process.kill()
 

@@ -2,7 +2,7 @@
 import threading
 from base64 import b64decode, b64encode
 
-from .checks import wait_until
+from waiting import wait_until
 
 
 class Raise(Exception):

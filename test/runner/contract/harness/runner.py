@@ -1,7 +1,6 @@
 """A runner in a driver's process. Its handler and its publisher run here, by remote control."""
 import itertools
 import json
-import shlex
 import subprocess
 import threading
 import traceback
@@ -9,9 +8,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from network import in_background
+from waiting import TIMEOUT, expect, require
 
 from .callbacks import Callback, Raise, encode, obey
-from .checks import TIMEOUT, expect, require
 
 
 class Call:
@@ -62,7 +61,7 @@ class Runner:
         self._scripts = {"try": self._try, "publish": self._confirm}
         self._calls, self._numbers, self._writing = {}, itertools.count(1), threading.Lock()
         self.process = subprocess.Popen(
-            shlex.split(command), env=environment, cwd=Path(__file__).parents[1] / "drivers",
+            command, env=environment, cwd=Path(__file__).parents[1] / "drivers",
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
         in_background(self._read)
         in_background(self.stderr.extend, self.process.stderr)

@@ -5,20 +5,19 @@ import uuid
 from contextlib import ExitStack
 from pathlib import Path
 
-from network import Network
+from waiting import eventually, require
 
-from .checks import eventually, require
 from .runner import Runner
-from .server import Server
+from .templates import copy_template
 
 
 class World(ExitStack):
-    def __init__(self, runner_name, command, edition):
+    def __init__(self, runner_name, command, edition, proxy):
         super().__init__()
         self.runner_name, self._command, self._runners = runner_name, command, []
         self._directory = Path(self.enter_context(tempfile.TemporaryDirectory()))
-        self.server = self._start_server(Server.from_template(edition, self._directory / "primary"))
-        self.network = Network(self.server.socket)
+        self.server = self._start_server(copy_template(edition, self._directory / "primary"))
+        self.network = proxy(self.server.socket)
 
     def launch(self, handler=None, publish=None):
         """Starts a driver's process.
@@ -117,13 +116,12 @@ class World(ExitStack):
 
     def add_synchronous_standby(self):
         standby = self._start_server(self.server.make_standby(self._directory / "standby"))
-        self.server.configure("synchronous_standby_names", "*")
-        eventually(lambda: self.column("SELECT sync_state FROM pg_stat_replication"), ["sync"])
+        self.server.wait_for_standby()
         return standby
 
     def promote(self, standby):
         """New connections then go to the standby, as after a change in DNS. Old ones stay."""
-        require(standby.value("SELECT pg_promote()"), "the standby was not promoted")
+        standby.promote()
         self.server, self.network.address = standby, standby.socket
 
     def check_callbacks(self):

@@ -5,7 +5,7 @@ from harness import Gate, eventually, expect, finish, require, scenario
 
 
 @scenario(any_edition=True)
-def ten_handlers_run_at_once(world):
+def test_ten_handlers_run_at_once(world):
     gate = Gate()
     runner = world.start(gate)
     calls = [runner.handle(f"m{n}") for n in range(15)]
@@ -35,17 +35,16 @@ def share_slots(world, slots):
 
 
 @scenario(any_edition=True)
-def letters_and_deliveries_share_the_slots(world):
+def test_letters_and_deliveries_share_the_slots(world):
     share_slots(world, 4)
 
 
 @scenario(any_edition=True)
-def a_single_slot_serves_both_in_turn(world):
+def test_a_single_slot_serves_both_in_turn(world):
     share_slots(world, 1)
 
 
-@scenario()
-def the_first_message_of_a_new_consumer_holds_up_no_other(world):
+def test_the_first_message_of_a_new_consumer_holds_up_no_other(world):
     gate = Gate()
     runner = world.start({"first": gate}, consumer="unregistered", time_limit=600)
     runner.handle("first")
@@ -55,7 +54,7 @@ def the_first_message_of_a_new_consumer_holds_up_no_other(world):
 
 
 @scenario(any_edition=True, only=["asyncio", "dotnet"])
-def a_cancelled_waiter_keeps_no_slot(world):
+def test_a_cancelled_waiter_keeps_no_slot(world):
     gates = {f"running {n}": Gate() for n in range(3)}
     runner = world.start(gates, slots=1)
     # Several rounds, because a freed slot may go to the retry loop first.

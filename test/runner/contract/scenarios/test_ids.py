@@ -3,7 +3,7 @@ from harness import Raise, eventually, expect, finish, names_option, require, sc
 
 
 @scenario(since="1.5", edition="portable", any_runtime=True)
-def find_id_comes_before_the_messages_own_id(world):
+def test_find_id_comes_before_the_messages_own_id(world):
     runner = world.start({"fails": Raise()}, find_id="id")
     for own, found in [(None, "a"), ("ignored", "a"), ("own", ""), (None, "fails"),
                        ("unused", "throw")]:
@@ -17,7 +17,7 @@ def find_id_comes_before_the_messages_own_id(world):
 
 
 @scenario(since="1.5", any_edition=True, any_runtime=True)
-def a_replay_processes_messages_under_their_real_ids(world):
+def test_a_replay_processes_messages_under_their_real_ids(world):
     world.tighten()
     careless = world.start()
     for name in ["c", "a", "a", "done", "b", "throw", ""]:
@@ -45,7 +45,7 @@ def a_replay_processes_messages_under_their_real_ids(world):
 
 
 @scenario(since="1.5", any_edition=True, any_runtime=True)
-def messages_without_an_id_keep_their_order_for_a_replay(world):
+def test_messages_without_an_id_keep_their_order_for_a_replay(world):
     names = [f"m{number}" for number in range(30)]
     runner = world.start()
     for call in [runner.submit(None, headers={"id": name, "key": "k"}) for name in names]:

@@ -9,8 +9,10 @@ With "--windows", a consumer's program takes scripts, and prints a line for each
 
 After each step, the program advances and fills the window, and notes what happens.
 """
-from waiting import require
-from world import World, equal
+import pytest
+
+from waiting import expect, require
+from world import World
 
 SCRIPTS = {
     # Nothing happens before the committed offset is known.
@@ -35,17 +37,15 @@ SCRIPTS = {
 }
 
 
-def windows_follow_epochs_and_markers(world: World) -> None:
+def test_windows_follow_epochs_and_markers(world: World) -> None:
     lines = world.ask("--windows", *SCRIPTS).splitlines()
     for (script, expected), line in zip(SCRIPTS.items(), lines, strict=True):
-        equal(line, expected, script)
+        expect(line, expected, script)
 
 
-def a_seek_carries_the_epoch(world: World) -> None:
+@pytest.mark.only("dotnet")
+def test_a_seek_carries_the_epoch(world: World) -> None:
     """Only .NET needs a private member for this."""
     log = world.ask("--seek", world.cluster.address, world.name)
     require("to offset 7 (leader epoch 3)" in log, log)
     require("to offset 6 (leader epoch -1)" in log, "the public Seek() now suffices")
-
-
-SCENARIOS = [windows_follow_epochs_and_markers, a_seek_carries_the_epoch]

@@ -11,7 +11,7 @@ def bodies(runner):
 
 
 @scenario(quick=True, adapters=True)
-def only_a_try_that_commits_publishes(world):
+def test_only_a_try_that_commits_publishes(world):
     sent = {}
 
     def handler(attempt):
@@ -36,7 +36,7 @@ def only_a_try_that_commits_publishes(world):
 
 
 @scenario(quick=True)
-def a_duplicate_publishes_what_is_still_unsent(world):
+def test_a_duplicate_publishes_what_is_still_unsent(world):
     runner = world.start(publish=True)
     for name in ("copy", "redelivery"):
         # This is what a process leaves if it dies between its commit and its publish.
@@ -49,7 +49,7 @@ def a_duplicate_publishes_what_is_still_unsent(world):
 
 
 @scenario(quick=True)
-def a_publish_that_fails_or_hangs_is_left_to_the_sweeper(world):
+def test_a_publish_that_fails_or_hangs_is_left_to_the_sweeper(world):
     def publish(outgoing):
         if outgoing.body == b"hangs":
             Gate()(outgoing)
@@ -69,7 +69,7 @@ def a_publish_that_fails_or_hangs_is_left_to_the_sweeper(world):
 
 
 @scenario(adapters=True)
-def a_commit_whose_answer_is_lost_counts_once_and_publishes(world):
+def test_a_commit_whose_answer_is_lost_counts_once_and_publishes(world):
     def handler(attempt):
         send_id(attempt)
         world.link_of(attempt).loses_commit = True

@@ -4,25 +4,26 @@ import shlex
 import subprocess
 from collections.abc import Callable
 
+import pytest
 from confluent_kafka import Producer
 
-from cluster import PARTITIONS, TIMEOUT, Skipped
-from waiting import wait_until
-from world import World, equal
+from cluster import PARTITIONS, TIMEOUT
+from waiting import expect, wait_until
+from world import World
 
 
 def _control() -> Callable[..., object]:
     command = shlex.split(os.environ.get("KAFKA_CONTROL", ""))
     if not command:
-        raise Skipped("it needs KAFKA_CONTROL")
+        pytest.skip("it needs KAFKA_CONTROL")
     return lambda *words: subprocess.run([*command, *words], check=True)
 
 
-def a_new_leader_has_a_shorter_log(world: World) -> None:
+def test_a_new_leader_has_a_shorter_log(world: World) -> None:
     """By the time the consumer returns, the log has grown past its offset again."""
     control = _control()
     if int(world.ask("--version")) < 0x02010000:
-        raise Skipped("the client is too old for leader epochs")
+        pytest.skip("the client is too old for leader epochs")
     for _ in range(2):  # so that a batch ends at offset 100
         world.send(range(10), rounds=10, body="quiet", partition=0)
     replica = world.start()
@@ -35,7 +36,7 @@ def a_new_leader_has_a_shorter_log(world: World) -> None:
     world.finish()
 
 
-def a_topic_is_recreated_while_paused(world: World) -> None:
+def test_a_topic_is_recreated_while_paused(world: World) -> None:
     def new_effects() -> list[str]:
         return [each for each in world.effects() if each.startswith("new")]
 
@@ -49,10 +50,10 @@ def a_topic_is_recreated_while_paused(world: World) -> None:
     world.cluster.create(world.name, PARTITIONS)
     world.send([f"new{key}" for key in range(20)], rounds=100, body="quiet", partition=0)
     wait_until(lambda: len(set(new_effects())) == 2000, "all new records have taken effect")
-    equal(len(new_effects()), 2000, "effects")
+    expect(len(new_effects()), 2000, "effects")
 
 
-def transaction_markers_leave_no_lag(world: World) -> None:
+def test_transaction_markers_leave_no_lag(world: World) -> None:
     producer = Producer({"bootstrap.servers": world.cluster.address,
                          "transactional.id": world.name})
     producer.init_transactions(TIMEOUT)
@@ -65,10 +66,10 @@ def transaction_markers_leave_no_lag(world: World) -> None:
     world.start()
     wait_until(lambda: world.cluster.committed()[0] == 22, "the offset is past both markers")
     world.await_effects(10)
-    equal(len(world.effects()), 10, "effects")
+    expect(len(world.effects()), 10, "effects")
 
 
-def a_frozen_broker_gets_no_second_copy(world: World) -> None:
+def test_a_frozen_broker_gets_no_second_copy(world: World) -> None:
     control, output = _control(), world.cluster.output
     world.settings["socket.timeout.ms"] = 2000
     world.start("--relay")
@@ -82,8 +83,4 @@ def a_frozen_broker_gets_no_second_copy(world: World) -> None:
     finally:
         control("thaw")
     wait_until(lambda: not any(world.column("SELECT unsent FROM idem_backlog")), "all are sent")
-    equal(world.cluster.size(output), 11, "records")
-
-
-SCENARIOS = [a_new_leader_has_a_shorter_log, a_topic_is_recreated_while_paused,
-             transaction_markers_leave_no_lag, a_frozen_broker_gets_no_second_copy]
+    expect(world.cluster.size(output), 11, "records")

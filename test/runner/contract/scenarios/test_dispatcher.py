@@ -19,7 +19,7 @@ def texts(runner):
 
 
 @scenario(since="1.6", any_edition=True)
-def a_slow_effect_holds_up_neither_events_nor_other_effects(world):
+def test_a_slow_effect_holds_up_neither_events_nor_other_effects(world):
     gate, payments = Gate(), Mailer()
     enqueue(world, "email", 150)
     relay = world.start(relay=True, publish=True, publish_timeout=600,
@@ -32,7 +32,7 @@ def a_slow_effect_holds_up_neither_events_nor_other_effects(world):
 
 
 @scenario(since="1.6", any_edition=True)
-def a_destination_that_keeps_failing_occupies_no_slot(world):
+def test_a_destination_that_keeps_failing_occupies_no_slot(world):
     hanging = Gate()
 
     def publish(outgoing):
@@ -55,7 +55,7 @@ def a_destination_that_keeps_failing_occupies_no_slot(world):
 
 
 @scenario(since="1.6", any_edition=True, any_runtime=True)
-def a_long_send_is_published_once(world):
+def test_a_long_send_is_published_once(world):
     bodies = [str(number) for number in range(45)]
 
     def handler(attempt):
@@ -70,7 +70,7 @@ def a_long_send_is_published_once(world):
 
 
 @scenario(since="1.6", any_runtime=True)
-def what_is_being_published_stays_leased(world):
+def test_what_is_being_published_stays_leased(world):
     gate = Gate()
     world.sql("SELECT idem_claim('old', 'orders'); SELECT idem_send('out', 'by its duplicate')")
     # Soon a dispatcher would take it: after two timeouts, or in Node.js after a minute.
@@ -90,7 +90,7 @@ def what_is_being_published_stays_leased(world):
 
 
 @scenario(since="1.6", any_runtime=True)
-def a_failure_waits_for_the_schedule_and_not_for_a_lease(world):
+def test_a_failure_waits_for_the_schedule_and_not_for_a_lease(world):
     offered = []
 
     def fail_twice(outgoing):
@@ -108,7 +108,7 @@ def a_failure_waits_for_the_schedule_and_not_for_a_lease(world):
 
 
 @scenario(since="1.6", any_edition=True)
-def a_publisher_overlaps_only_with_keys_or_the_option(world):
+def test_a_publisher_overlaps_only_with_keys_or_the_option(world):
     gate = Gate()
     enqueue(world, "unkeyed", 3)
     runner = world.start(publish=gate, publish_timeout=600, grace=0)
@@ -128,7 +128,7 @@ def a_publisher_overlaps_only_with_keys_or_the_option(world):
 
 
 @scenario(since="1.6", any_edition=True, any_runtime=True)
-def a_relay_holds_only_so_many_bytes(world):
+def test_a_relay_holds_only_so_many_bytes(world):
     gate = Gate()
     world.sql("SELECT idem_enqueue_text('orders', 'out', rpad(n::text, 6000000), NULL, n::text)"
               " FROM generate_series(1, 6) n")
@@ -140,7 +140,7 @@ def a_relay_holds_only_so_many_bytes(world):
 
 
 @scenario(since="1.6", adapters=True, any_edition=True)
-def a_relay_takes_at_read_committed(world):
+def test_a_relay_takes_at_read_committed(world):
     world.sql("""
         ALTER ROLE app SET default_transaction_isolation = serializable;
         CREATE FUNCTION note_isolation() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
@@ -155,7 +155,7 @@ def a_relay_takes_at_read_committed(world):
 
 
 @scenario(since="1.6", any_edition=True, any_runtime=True)
-def results_and_the_oldest_age_are_measured(world):
+def test_results_and_the_oldest_age_are_measured(world):
     def handler(attempt):
         attempt.send(attempt.id.encode(), destination=attempt.id.split()[0])
 
@@ -175,7 +175,7 @@ def results_and_the_oldest_age_are_measured(world):
 
 
 @scenario(since="1.6", any_edition=True)
-def an_older_inbox_is_served_and_refuses_what_it_cannot_keep(world):
+def test_an_older_inbox_is_served_and_refuses_what_it_cannot_keep(world):
     refusals, offered = [], []
 
     def send_both(tx, **fields):

@@ -3,7 +3,7 @@ from harness import Gate, eventually, expect, require, scenario, wait_until
 
 
 @scenario(any_edition=True)
-def bad_options_are_refused(world):
+def test_bad_options_are_refused(world):
     runner = world.launch()
     for options in ({"slots": 0}, {"time_limit": 0}, {"grace": -1}, {"publish_timeout": -1}):
         runner.create(**options).error()
@@ -11,7 +11,7 @@ def bad_options_are_refused(world):
 
 
 @scenario(any_edition=True, only=["psycopg-pool", "sqlalchemy", "node", "kysely", "dotnet"])
-def a_small_pool_has_fewer_slots(world):
+def test_a_small_pool_has_fewer_slots(world):
     runner = world.launch()
     require("connections" in runner.create(pool={"size": 4}, slots=4).error(), "an unclear error")
     runner.create(pool={"size": 4}).wait()
@@ -19,7 +19,7 @@ def a_small_pool_has_fewer_slots(world):
 
 
 @scenario(edition="portable")
-def the_inbox_is_found_by_option_or_search_path(world):
+def test_the_inbox_is_found_by_option_or_search_path(world):
     world.sql("CREATE SCHEMA second; SET search_path = second")
     world.sql((world.server.directory / "install.sql").read_text())
     world.sql("SELECT idem_grant('app', 'consumer'); RESET search_path")
@@ -34,7 +34,7 @@ def the_inbox_is_found_by_option_or_search_path(world):
 
 
 @scenario(edition="extension")
-def an_old_or_missing_inbox_is_refused(world):
+def test_an_old_or_missing_inbox_is_refused(world):
     world.sql("DROP EXTENSION idem_inbox CASCADE")
     require("inbox" in world.create().start().error(), "the error does not help")
     world.sql("CREATE EXTENSION idem_inbox VERSION '1.3'")
@@ -43,7 +43,7 @@ def an_old_or_missing_inbox_is_refused(world):
 
 
 @scenario(edition="extension")
-def a_citus_worker_is_refused(world):
+def test_a_citus_worker_is_refused(world):
     # This table stands in for Citus. The coordinator's group is 0.
     world.sql("""SET allow_system_table_mods = on;
                  CREATE TABLE pg_catalog.pg_dist_local_group AS SELECT 0 AS groupid;
@@ -66,13 +66,13 @@ def expect_start_to_wait(world, complaint, remedy):
 
 
 @scenario(quick=True)
-def start_waits_for_a_missing_grant(world):
+def test_start_waits_for_a_missing_grant(world):
     world.sql("REVOKE EXECUTE ON FUNCTION idem_fail FROM app")
     expect_start_to_wait(world, "idem_fail", "SELECT idem_grant('app', 'consumer')")
 
 
 @scenario(since="1.5", any_edition=True)
-def the_log_gives_the_servers_hint_for_anothers_consumer(world):
+def test_the_log_gives_the_servers_hint_for_anothers_consumer(world):
     runner = world.start()
     world.sql("SELECT idem_register('orders', owner => 'postgres')")
     runner.handle("a")
@@ -80,15 +80,14 @@ def the_log_gives_the_servers_hint_for_anothers_consumer(world):
     expect(runner.logged("idem_grant()"), [])
 
 
-@scenario()
-def start_waits_for_the_right_to_its_consumer(world):
+def test_start_waits_for_the_right_to_its_consumer(world):
     world.sql("SELECT idem_register('orders', owner => 'postgres')")
     expect_start_to_wait(world, "permission denied for consumer",
                          "SELECT idem_register('orders', owner => 'app')")
 
 
 @scenario(any_edition=True)
-def stop_ends_a_start_that_waits(world):
+def test_stop_ends_a_start_that_waits(world):
     world.server.crash()
     runner = world.create()
     starting = runner.start()
@@ -98,7 +97,7 @@ def stop_ends_a_start_that_waits(world):
 
 
 @scenario(any_edition=True)
-def stop_lets_handlers_finish_and_starts_no_more(world):
+def test_stop_lets_handlers_finish_and_starts_no_more(world):
     gate = Gate()
     runner = world.start(gate, slots=2, grace=600)
     runner.receive("letter").wait()
@@ -130,14 +129,14 @@ def stop_hung_handlers(world, letter):
 
 
 @scenario(quick=True, adapters=True)
-def stop_ends_what_outlasts_the_grace_period(world):
+def test_stop_ends_what_outlasts_the_grace_period(world):
     # stop() allows only a few seconds for handing a letter back, which a busy machine can miss.
     require(any(stop_hung_handlers(world, f"letter {n}") for n in range(3)),
             "the letter was not handed back")
 
 
 @scenario(any_edition=True, only=["python", "psycopg-pool", "sqlalchemy", "django"])
-def a_forked_child_leaves_its_parents_connections_alone(world):
+def test_a_forked_child_leaves_its_parents_connections_alone(world):
     gate = Gate()
     runner = world.start({"running": gate}, grace=0, time_limit=600)
     running = runner.handle("running")

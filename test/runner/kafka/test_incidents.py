@@ -6,8 +6,8 @@ import time
 from confluent_kafka import KafkaError
 
 from cluster import FETCH, INIT_PRODUCER_ID, OFFSET_COMMIT, PRODUCE
-from waiting import require, wait_until
-from world import World, equal
+from waiting import expect, require, wait_until
+from world import World
 
 OLD_RECORDS = "older than the inbox's retention"
 
@@ -16,13 +16,13 @@ def _days_ago(days: int) -> int:
     return int(time.time() - days * 86400) * 1000
 
 
-def a_rewind_repeats_no_work(world: World) -> None:
+def test_a_rewind_repeats_no_work(world: World) -> None:
     """The consumer's role cannot read the retention, as in an inbox older than 1.6."""
     world.cluster.require_mock()  # a broker would delete these records
     world.database.execute("REVOKE ALL ON FUNCTION idem_get_retention FROM app")
     world.send(range(5), partition=0, timestamp=_days_ago(90))
     world.require_failure({}, OLD_RECORDS, "--refuse")
-    equal((world.effects(), world.cluster.committed()[0]), ([], 0), "work despite the refusal")
+    expect((world.effects(), world.cluster.committed()[0]), ([], 0), "work despite the refusal")
     replica = world.start()
     world.await_log(OLD_RECORDS)
     world.await_effects(5)
@@ -33,21 +33,21 @@ def a_rewind_repeats_no_work(world: World) -> None:
     world.send(["later"], partition=0)
     world.await_effects(6)
     world.await_commits()
-    equal(replica.deaths, [], "deaths while the inbox knows the records")
+    expect(replica.deaths, [], "deaths while the inbox knows the records")
 
     world.column("SELECT idem_forget(message_id, consumer) FROM effect")
     world.cluster.tell("fail", FETCH, KafkaError.OFFSET_OUT_OF_RANGE, 1)
     wait_until(lambda: replica.deaths or len(world.effects()) > 6, "the consumer ends")
-    equal((len(world.effects()), world.cluster.committed()[0]), (6, 6), "effects and the offset")
+    expect((len(world.effects()), world.cluster.committed()[0]), (6, 6), "effects and the offset")
     require("--reset-offsets" in world.log(), "the error names no remedy")
 
 
-def a_restart_does_not_get_past_a_rewind(world: World) -> None:
+def test_a_restart_does_not_get_past_a_rewind(world: World) -> None:
     world.column("SELECT idem_set_retention('1 day')")
     world.send(range(5), partition=0, timestamp=_days_ago(2))
     world.cluster.commit(0, 50)
     world.require_failure({}, "had reached offset 50")
-    equal((world.effects(), world.cluster.committed()[0]), ([], 50), "effects and the offset")
+    expect((world.effects(), world.cluster.committed()[0]), ([], 50), "effects and the offset")
 
     world.column("SELECT idem_register(%s, retention => '3 days')", world.name)
     world.start()
@@ -55,18 +55,18 @@ def a_restart_does_not_get_past_a_rewind(world: World) -> None:
     world.finish()
 
 
-def a_rewind_that_ends_midway_keeps_the_offset(world: World) -> None:
+def test_a_rewind_that_ends_midway_keeps_the_offset(world: World) -> None:
     """More recent records come first than a window holds, so some of them are committed."""
     world.cluster.require_mock()  # a broker would delete these records
     world.send(range(120), body="quiet", partition=0)
     world.send(["old"], partition=0, timestamp=_days_ago(90))
     world.cluster.commit(0, 500)
     world.require_failure({}, "had reached offset 500")
-    equal(world.cluster.committed()[0], 500, "the offset")
+    expect(world.cluster.committed()[0], 500, "the offset")
     require("old:0" not in world.effects(), "the old record took effect")
 
 
-def deleted_records_cause_a_warning(world: World) -> None:
+def test_deleted_records_cause_a_warning(world: World) -> None:
     world.cluster.require_mock()
     for _ in range(9):  # more than the mock keeps
         world.cluster.produce(b"quiet" + os.urandom(900_000), partition=0)
@@ -76,7 +76,7 @@ def deleted_records_cause_a_warning(world: World) -> None:
     wait_until(lambda: re.search(r"(?i)warn.*\s*.*offset reset", world.log()), "it warns")
 
 
-def the_status_names_what_cannot_be_read(world: World) -> None:
+def test_the_status_names_what_cannot_be_read(world: World) -> None:
     other = world.cluster.output
     world.cluster.tell("topic-error", other, KafkaError.UNKNOWN_TOPIC_OR_PART)
     world.start("--status", f"--topics={world.name},{other}")
@@ -89,7 +89,7 @@ def the_status_names_what_cannot_be_read(world: World) -> None:
     world.await_status("ready ")  # although no record arrives
 
 
-def a_spare_replica_is_ready(world: World) -> None:
+def test_a_spare_replica_is_ready(world: World) -> None:
     world.use_new_protocol()
     topic = f"{world.name}.single"
     world.cluster.create(topic, partitions=1)
@@ -100,18 +100,18 @@ def a_spare_replica_is_ready(world: World) -> None:
     require("does not tell" not in world.log(), "the client's internals have changed")
 
 
-def a_commit_finds_the_topic_deleted(world: World) -> None:
+def test_a_commit_finds_the_topic_deleted(world: World) -> None:
     world.cluster.tell("fail", OFFSET_COMMIT, KafkaError.UNKNOWN_TOPIC_OR_PART, 1000)
     world.send(range(3), partition=0)
     world.start()
     world.await_log("Unknown topic")
     world.cluster.tell("fail", OFFSET_COMMIT, 0, 0)
     world.await_commits()
-    equal(world.log().count("assigned 4 "), 2, "assignments before the first commit")
+    expect(world.log().count("assigned 4 "), 2, "assignments before the first commit")
     world.finish()
 
 
-def a_pause_discards_little(world: World) -> None:
+def test_a_pause_discards_little(world: World) -> None:
     world.settings["debug"] = "topic,fetch"
     world.cluster.tell("fail", OFFSET_COMMIT, KafkaError.GROUP_AUTHORIZATION_FAILED, 1000)
     for _ in range(100):
@@ -124,7 +124,7 @@ def a_pause_discards_little(world: World) -> None:
     require(8000 < fetched < 10_000, f"{fetched} records were fetched, to read 8,000 ahead")
 
 
-def a_refused_batch_is_sent_singly(world: World) -> None:
+def test_a_refused_batch_is_sent_singly(world: World) -> None:
     world.settings |= {"linger.ms": 3000, "debug": "msg"}  # long enough for all to share a batch
     world.cluster.tell("fail", PRODUCE, KafkaError.MSG_SIZE_TOO_LARGE, 2)
     for _ in range(3):
@@ -132,12 +132,12 @@ def a_refused_batch_is_sent_singly(world: World) -> None:
     world.start("--relay")
     world.cluster.published(2)
     world.await_attention("parked", 1)
-    equal(re.findall(r"Produce MessageSet with (\d+) ", world.log()), ["3", "1", "1", "1"],
-          "the batches")
+    expect(re.findall(r"Produce MessageSet with (\d+) ", world.log()), ["3", "1", "1", "1"],
+           "the batches")
     require(re.search(r"with 3 .*PID\{Id", world.log()), "the producer is not idempotent")
 
 
-def sending_without_a_producer_id_or_a_topic(world: World) -> None:
+def test_sending_without_a_producer_id_or_a_topic(world: World) -> None:
     world.cluster.tell("fail", INIT_PRODUCER_ID, KafkaError.CLUSTER_AUTHORIZATION_FAILED, 1000)
     world.cluster.tell("topic-error", "missing", KafkaError.UNKNOWN_TOPIC_OR_PART)
     world.store(world.cluster.output)
@@ -151,7 +151,7 @@ def sending_without_a_producer_id_or_a_topic(world: World) -> None:
     require("Message timed out" not in world.log(), "a timeout is blamed")
 
 
-def a_partition_without_a_leader_stalls_no_consumer(world: World) -> None:
+def test_a_partition_without_a_leader_stalls_no_consumer(world: World) -> None:
     output = world.cluster.output
     world.cluster.tell("leader", output, 0, -1)
     world.settings["message.timeout.ms"] = 6000
@@ -171,7 +171,7 @@ def a_partition_without_a_leader_stalls_no_consumer(world: World) -> None:
     world.cluster.published(200)
 
 
-def an_outage_costs_a_relay_no_try(world: World) -> None:
+def test_an_outage_costs_a_relay_no_try(world: World) -> None:
     world.settings["message.timeout.ms"] = 20_000
     world.column("SELECT idem_set_schedule(%s, '1 hour', '1 hour')", world.name)
     world.store(world.cluster.output)
@@ -186,13 +186,5 @@ def an_outage_costs_a_relay_no_try(world: World) -> None:
     world.cluster.tell("up")
     records = [each for each in world.cluster.published(6)
                if "idem-ordering-key" in dict(each.headers())]
-    equal([(each.key(), dict(each.headers())["message_id"].decode()) for each in records],
-          [(b"k", each) for each in ids], "keys and ids")
-
-
-SCENARIOS = [an_outage_costs_a_relay_no_try, a_partition_without_a_leader_stalls_no_consumer,
-             a_rewind_repeats_no_work, the_status_names_what_cannot_be_read,
-             a_restart_does_not_get_past_a_rewind, a_commit_finds_the_topic_deleted,
-             a_rewind_that_ends_midway_keeps_the_offset,
-             a_spare_replica_is_ready, a_pause_discards_little, deleted_records_cause_a_warning,
-             a_refused_batch_is_sent_singly, sending_without_a_producer_id_or_a_topic]
+    expect([(each.key(), dict(each.headers())["message_id"].decode()) for each in records],
+           [(b"k", each) for each in ids], "keys and ids")

@@ -5,12 +5,13 @@ import threading
 import time
 from itertools import count
 
-from network import Network
-from waiting import require, wait_until
-from world import MAX_POLL_SECONDS, TIMEOUT, equal
+import pytest
+
+from waiting import expect, require, wait_until
+from world import MAX_POLL_SECONDS, TIMEOUT
 
 
-def a_bug_fails_five_records(world):
+def test_a_bug_fails_five_records(world):
     world.column("SELECT idem_set_schedule(%s, '50 ms', '50 ms', '100 ms')", world.name)
     broken = [f"{key}:1" for key in range(5)]
     world.answer = lambda seen: "fail" if seen["id"] in broken else "ok"
@@ -21,25 +22,25 @@ def a_bug_fails_five_records(world):
     world.await_commits()
     world.await_attention("parked", 5)
     world.await_effects(30)
-    equal(world.column("SELECT waiting FROM idem_lines"), [3] * 5, "records behind the five")
+    expect(world.column("SELECT waiting FROM idem_lines"), [3] * 5, "records behind the five")
     broken.clear()
     world.column("SELECT idem_replay(%s)", world.name)
     world.finish()
 
 
-def a_service_is_away_for_five_keys(world):
+def test_a_service_is_away_for_five_keys(world):
     world.answer = lambda _seen: "fail"
     world.send(range(5), rounds=25, partition=0)  # more than a window
     world.send(range(5, 25), rounds=10, body="quiet", partition=0)
     world.start()
     world.await_effects(200)
     world.await_commits()
-    equal({seen["id"] for seen in world.tries}, {f"{key}:0" for key in range(5)}, "tried")
+    expect({seen["id"] for seen in world.tries}, {f"{key}:0" for key in range(5)}, "tried")
     world.answer = lambda _seen: "ok"
     world.finish()
 
 
-def a_record_crashes_the_process(world):
+def test_a_record_crashes_the_process(world):
     world.answer = lambda _seen: "crash"
     world.send(range(10), rounds=25, body="quiet", partition=0)
     world.send(["poison"], rounds=3, partition=0)
@@ -55,7 +56,8 @@ def a_record_crashes_the_process(world):
     world.finish(deaths=crashes)
 
 
-def ten_handlers_run_at_once(world):
+@pytest.mark.also_asyncio
+def test_ten_handlers_run_at_once(world):
     def answer(seen):
         key, number = seen["id"].split(":")
         running.append(key)
@@ -72,11 +74,11 @@ def ten_handlers_run_at_once(world):
     world.start()
     world.finish()
     require(not together.broken, "ten handlers never ran at once")
-    equal(overlaps, [], "keys with two handlers at once")
+    expect(overlaps, [], "keys with two handlers at once")
 
 
-def a_database_outage_outlasts_the_poll_interval(world):
-    network = Network(os.environ["PGHOST"] + "/.s.PGSQL.5432")
+def test_a_database_outage_outlasts_the_poll_interval(world, proxy):
+    network = proxy(os.environ["PGHOST"] + "/.s.PGSQL.5432")
     world.environment |= {"PGHOST": "127.0.0.1", "PGPORT": str(network.port)}
     world.start()
     world.send(range(10), partition=0)
@@ -86,12 +88,12 @@ def a_database_outage_outlasts_the_poll_interval(world):
     with network.outage():
         world.send(range(10), rounds=15, body="quiet", partition=0)
         time.sleep(MAX_POLL_SECONDS + 3)
-        equal(world.cluster.committed()[0], 10, "the offset during the outage")
+        expect(world.cluster.committed()[0], 10, "the offset during the outage")
     world.finish()
-    equal(world.log().count(" partitions of "), 1, "assignments")
+    expect(world.log().count(" partitions of "), 1, "assignments")
 
 
-def a_second_replica_joins_freezes_and_dies(world):
+def test_a_second_replica_joins_freezes_and_dies(world):
     def answer(seen):
         if seen["process"] == second.pid and signals:  # in the middle of a transaction
             second.send_signal(signals.pop())
@@ -127,12 +129,6 @@ def a_second_replica_joins_freezes_and_dies(world):
     world.finish()
 
 
-def the_same_with_cooperative_rebalancing(world):
+def test_the_same_with_cooperative_rebalancing(world):
     world.settings["partition.assignment.strategy"] = "cooperative-sticky"
-    a_second_replica_joins_freezes_and_dies(world)
-
-
-# The longest come first.
-SCENARIOS = [a_second_replica_joins_freezes_and_dies, the_same_with_cooperative_rebalancing,
-             a_record_crashes_the_process, a_database_outage_outlasts_the_poll_interval,
-             a_bug_fails_five_records, a_service_is_away_for_five_keys, ten_handlers_run_at_once]
+    test_a_second_replica_joins_freezes_and_dies(world)

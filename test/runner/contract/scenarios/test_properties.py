@@ -21,7 +21,7 @@ def as_note(properties):
 
 
 @scenario(since="1.5", any_edition=True, any_runtime=True)
-def every_try_gets_the_same_properties(world):
+def test_every_try_gets_the_same_properties(world):
     def fail_once(attempt):
         if attempt.try_number == 1:
             raise Raise()
@@ -49,7 +49,7 @@ def every_try_gets_the_same_properties(world):
 
 
 @scenario(since="1.5", any_edition=True, any_runtime=True)
-def malformed_notes_are_ignored(world):
+def test_malformed_notes_are_ignored(world):
     for number, note in enumerate(MALFORMED):
         headers = json.dumps(OWN | dict.fromkeys(FORGED, note))
         world.sql("SELECT idem_receive(%s::int, 'orders', '', %s)", number, headers)
@@ -63,7 +63,7 @@ def malformed_notes_are_ignored(world):
 
 
 @scenario(since="1.5", any_edition=True)
-def an_outgoing_message_keeps_its_properties(world):
+def test_an_outgoing_message_keeps_its_properties(world):
     offered = []
 
     def handler(attempt):

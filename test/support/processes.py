@@ -3,27 +3,19 @@ import signal
 import subprocess
 import threading
 
-from scale import SCALE
-from waiting import require
+from waiting import TIMEOUT, require
 
 RESTART_DELAY = 0.2
 
 
 class Replica:
-    _all = []
-
-    @classmethod
-    def kill_all(cls):
-        for replica in cls._all:
-            replica.kill()
-
-    def __init__(self, command, environment, log):
+    def __init__(self, command, environment, log, seconds_to_stop=TIMEOUT):
         self._command, self._environment, self.log = command, environment, log
+        self._seconds_to_stop = seconds_to_stop
         self._lock = threading.RLock()  # so that no restart slips past a signal
         self._stopping = threading.Event()
         self.deaths = []  # the status of each exit that the suite did not ask for
         self.start()
-        self._all.append(self)
 
     def start(self):
         self._stopping.clear()
@@ -52,7 +44,7 @@ class Replica:
     def _end(self, number):
         self._stopping.set()
         self.send_signal(number)
-        self._supervisor.join(SCALE.flow_timeout)
+        self._supervisor.join(self._seconds_to_stop)
 
     def _spawn(self):
         with open(self.log, "a") as log:

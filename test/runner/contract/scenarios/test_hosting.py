@@ -10,7 +10,7 @@ def levels(runner, part):
 
 
 @scenario(since="1.5", any_edition=True)
-def the_status_follows_the_database_and_each_source(world):
+def test_the_status_follows_the_database_and_each_source(world):
     runner = world.create()
     expect(runner.status(), "starting")
     runner.start().wait()
@@ -37,7 +37,7 @@ def the_status_follows_the_database_and_each_source(world):
 
 
 @scenario(since="1.5", any_edition=True)
-def abandoned_handlers_make_a_runner_stuck(world):
+def test_abandoned_handlers_make_a_runner_stuck(world):
     gate = Gate()
     runner = world.start(gate, slots=2, time_limit=SHORT_LIMIT)
     # On a busy machine, a try can time out before it reaches the gate.
@@ -51,7 +51,7 @@ def abandoned_handlers_make_a_runner_stuck(world):
 
 
 @scenario(since="1.5", any_edition=True)
-def a_host_starts_while_the_database_is_away(world):
+def test_a_host_starts_while_the_database_is_away(world):
     world.server.crash()
     runner = world.create()
     runner.start(wait=False).wait()
@@ -74,7 +74,7 @@ def a_host_starts_while_the_database_is_away(world):
 
 
 @scenario(since="1.5", any_edition=True)
-def try_once_runs_only_the_handler(world):
+def test_try_once_runs_only_the_handler(world):
     def handler(attempt):
         attempt.send(b"", {"a": "b"}, properties={"type": "reserved"})
         attempt.send(b"", destination="email")

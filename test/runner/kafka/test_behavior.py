@@ -7,17 +7,17 @@ import threading
 import time
 from hashlib import sha256
 
+import pytest
 from confluent_kafka import KafkaError
 
 from cluster import OFFSET_COMMIT, OFFSET_FETCH, PRODUCE
-from waiting import require, wait_until
-from world import equal
+from waiting import expect, require, wait_until
 
 WINDOW = 100
 NOW = time.time_ns() // 10**6  # a real broker would delete old records
 
 
-def records_survive_a_retry(world):
+def test_records_survive_a_retry(world):
     def digest(key):
         return "sha256:" + sha256(f"{topic}/".encode() + key).hexdigest()
 
@@ -60,11 +60,11 @@ def records_survive_a_retry(world):
     world.await_commits()
     world.await_attention("parked", 3)
     replica.stop()
-    equal(len(world.effects()), len(cases), "effects")
+    expect(len(world.effects()), len(cases), "effects")
     for offset, (_, expected) in enumerate(cases):
         first, *retries = [seen for seen in world.tries if seen["offset"] == offset]
-        equal({name: first[name] for name in expected}, expected, f"offset {offset}")
-        equal(retries, [first], f"the retry of offset {offset}")
+        expect({name: first[name] for name in expected}, expected, f"offset {offset}")
+        expect(retries, [first], f"the retry of offset {offset}")
     require("will be ignored" not in world.log(), "a client got the other's settings")
 
 
@@ -79,7 +79,7 @@ def _start_at_the_end(world):
     return replica
 
 
-def no_offset_passes_a_running_handler(world):
+def test_no_offset_passes_a_running_handler(world):
     replica = _start_at_the_end(world)
     release = world.block("slow:0")
     world.send(["slow"], partition=0)
@@ -88,8 +88,8 @@ def no_offset_passes_a_running_handler(world):
     world.send(["other"], partition=1)
     world.await_effects(WINDOW + 1)
     wait_until(lambda: world.cluster.committed()[1] == 1, "another partition moves on")
-    equal((world.cluster.committed()[0], len(world.effects())), (WINDOW, WINDOW + 1),
-          "the offset and the effects")
+    expect((world.cluster.committed()[0], len(world.effects())), (WINDOW, WINDOW + 1),
+           "the offset and the effects")
 
     threading.Timer(1, release.set).start()
     replica.stop()
@@ -99,7 +99,7 @@ def no_offset_passes_a_running_handler(world):
     world.finish()
 
 
-def a_paused_partition_resumes(world):
+def test_a_paused_partition_resumes(world):
     """It is paused once during a rebalance, and once more afterwards."""
     world.settings["debug"] = "topic"
     _start_at_the_end(world)
@@ -113,7 +113,7 @@ def a_paused_partition_resumes(world):
     world.finish()
 
 
-def the_cluster_fails(world):
+def test_the_cluster_fails(world):
     world.cluster.tell("fail", OFFSET_COMMIT, KafkaError.GROUP_AUTHORIZATION_FAILED, 1000)
     world.send(range(10), rounds=11, body="quiet", partition=0)
     replica = world.start()
@@ -122,7 +122,7 @@ def the_cluster_fails(world):
     world.cluster.tell("down")
     wait_until(lambda: any("waiting for" in line and "Connection refused" in line
                            for line in world.log().splitlines()), "the outage is reported")
-    equal(len(world.effects()), WINDOW, "effects while nothing could be committed")
+    expect(len(world.effects()), WINDOW, "effects while nothing could be committed")
     world.cluster.tell("fail", OFFSET_COMMIT, 0, 0)
     world.cluster.tell("up")
     wait_until(lambda: world.log().count("recovered") >= 2, "both recoveries are reported")
@@ -135,10 +135,10 @@ def the_cluster_fails(world):
     world.cluster.tell("down")
     release.set()
     replica.stop()
-    equal(len(world.effects()), 111, "effects")
+    expect(len(world.effects()), 111, "effects")
 
 
-def the_coordinator_moves_after_an_assignment(world):
+def test_the_coordinator_moves_after_an_assignment(world):
     world.send(range(3))
     world.cluster.tell("fail", OFFSET_FETCH, KafkaError.NOT_COORDINATOR, 1)
     world.start()
@@ -146,7 +146,8 @@ def the_coordinator_moves_after_an_assignment(world):
     world.finish()
 
 
-def sending(world):
+@pytest.mark.also_asyncio
+def test_sending(world):
     output = world.cluster.output
     answers = {
         "a:0": [{"to": output, "body": b"1", "key": b"\xff", "timestamp": NOW, "type": "t",
@@ -164,11 +165,11 @@ def sending(world):
     world.send("ab", rounds=2)
     world.start()
     full, tombstone = world.cluster.published(2)
-    equal((full.value(), full.key(), full.timestamp()[1]), (b"1", b"\xff", NOW), "the record")
-    equal((tombstone.value(), tombstone.key()), (None, b"\xff"), "the tombstone")
+    expect((full.value(), full.key(), full.timestamp()[1]), (b"1", b"\xff", NOW), "the record")
+    expect((tombstone.value(), tombstone.key()), (None, b"\xff"), "the tombstone")
     own_id = dict(full.headers())["message_id"]
-    equal(len(own_id), 36, "the id's length")
-    equal(sorted(full.headers()), [
+    expect(len(own_id), 36, "the id's length")
+    expect(sorted(full.headers()), [
         ("bytes", b"\0"), ("content-type", b"c/t"), ("correlation_id", b"c"), ("hop", b"x"),
         ("hop", b"y"), ("json", b"[1,true]"), ("message_id", own_id), ("null", None),
         ("reply_to", b"r"), ("text", "é".encode()), ("type", b"t")], "the headers")
@@ -177,7 +178,7 @@ def sending(world):
     require("will be ignored" not in world.log(), "a client got the other's settings")
 
 
-def a_relay_waits_for_the_delivery_report(world):
+def test_a_relay_waits_for_the_delivery_report(world):
     # These make the error fatal for the client, which must then be replaced.
     world.settings |= {"enable.idempotence": True, "enable.gapless.guarantee": True}
     world.cluster.tell("fail", PRODUCE, KafkaError.CLUSTER_AUTHORIZATION_FAILED, 1000)
@@ -187,13 +188,14 @@ def a_relay_waits_for_the_delivery_report(world):
     relay = world.start("--relay")
     wait_until(lambda: re.search("not published|to the sweeper", world.log()), "publishing fails")
     world.cluster.tell("fail", PRODUCE, 0, 0)
-    equal(world.cluster.published(1)[0].headers(), [("message_id", sent_id.encode())], "headers")
+    expect(world.cluster.published(1)[0].headers(), [("message_id", sent_id.encode())], "headers")
     wait_until(lambda: not any(world.column("SELECT unsent FROM idem_backlog")), "it is deleted")
     relay.stop()
-    equal(relay.deaths, [], "deaths")
+    expect(relay.deaths, [], "deaths")
 
 
-def the_relay_command_keeps_a_key_in_order(world):
+@pytest.mark.only("python")
+def test_the_relay_command_keeps_a_key_in_order(world):
     ids = world.column("SELECT idem_enqueue(%s, %s, '', NULL, 'k')::text"
                        " FROM generate_series(1, 5)", world.name, world.cluster.output)
     with subprocess.Popen([sys.executable, "-m", "idem_inbox", "relay", world.name,
@@ -203,13 +205,13 @@ def the_relay_command_keeps_a_key_in_order(world):
             records = world.cluster.published(5)
         finally:
             relay.terminate()
-    equal([(each.key(), dict(each.headers())) for each in records],
-          [(b"k", {"idem-ordering-key": b"k", "message_id": each.encode()}) for each in ids],
-          "keys and headers")
-    equal(relay.returncode, 0, "the exit status")
+    expect([(each.key(), dict(each.headers())) for each in records],
+           [(b"k", {"idem-ordering-key": b"k", "message_id": each.encode()}) for each in ids],
+           "keys and headers")
+    expect(relay.returncode, 0, "the exit status")
 
 
-def refusals(world):
+def test_refusals(world):
     for name, value in [("enable.auto.commit", True), ("enable.auto.offset.store", "1"),
                         ("auto.offset.reset", "latest"), ("topic.request.required.acks", 1),
                         ("acks", 0), ("delivery.report.only.error", True), ("group.id", ""),
@@ -218,9 +220,3 @@ def refusals(world):
     world.require_failure({"auto.offset.reset": "error"}, "offset")
     world.database.execute("ALTER FUNCTION idem_set_key RENAME TO as_before_keys")
     world.require_failure({}, "1.5")
-
-
-SCENARIOS = [a_paused_partition_resumes, the_cluster_fails, no_offset_passes_a_running_handler,
-             refusals, records_survive_a_retry, sending, a_relay_waits_for_the_delivery_report,
-             the_relay_command_keeps_a_key_in_order,
-             the_coordinator_moves_after_an_assignment]

@@ -1,11 +1,9 @@
-"""The scenarios, and the runners and editions on which each one runs."""
-from collections.abc import Callable, Sequence
+"""The runners and editions on which a scenario runs."""
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 # The others are the same runners on another adapter.
 PLAIN_RUNNERS = ("python", "asyncio", "node", "dotnet")
-
-SCENARIOS = []
 
 
 def _version(text):
@@ -13,8 +11,9 @@ def _version(text):
 
 
 @dataclass(frozen=True)
-class Scenario:
-    story: Callable
+class Reach:
+    """The fields are the options of the marker scenario."""
+
     quick: bool = False  # It is part of SCOPE=quick.
     adapters: bool = False  # It runs on every adapter too, on one edition.
     any_edition: bool = False  # The edition plays no part, so one is enough.
@@ -22,10 +21,6 @@ class Scenario:
     edition: str | None = None  # It needs this edition.
     only: Sequence[str] = ()  # It needs one of these runners or adapters.
     since: str = "1.4"  # Older packages do not pass it.
-
-    @property
-    def name(self):
-        return f"{self.story.__module__.removeprefix('scenarios.')}.{self.story.__name__}"
 
     def holds_in(self, release):
         return release is None or _version(release) >= _version(self.since)
@@ -44,11 +39,3 @@ class Scenario:
             return editions[:1] if is_one_enough else editions
         # The last is the portable edition, which leaves more to the runner.
         return editions[-1:] if self.adapters or self.only else []
-
-
-def scenario(**options):
-    """Registers a function that takes a World. The options are the fields of Scenario."""
-    def register(story):
-        SCENARIOS.append(Scenario(story, **options))
-        return story
-    return register

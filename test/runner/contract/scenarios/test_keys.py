@@ -24,7 +24,7 @@ def lines(world, column="state"):
 
 
 @scenario(since="1.5", any_edition=True)
-def a_keys_messages_wait_for_each_other_without_a_slot(world):
+def test_a_keys_messages_wait_for_each_other_without_a_slot(world):
     handling, publishing, names = Gate(), Gate(), series("a", 20)
 
     def handler(attempt):
@@ -44,7 +44,7 @@ def a_keys_messages_wait_for_each_other_without_a_slot(world):
 
 
 @scenario(since="1.5", any_edition=True)
-def a_letter_is_not_overtaken_while_it_publishes(world):
+def test_a_letter_is_not_overtaken_while_it_publishes(world):
     gate = Gate()
 
     def publish(outgoing):
@@ -71,7 +71,7 @@ def a_letter_is_not_overtaken_while_it_publishes(world):
 
 
 @scenario(since="1.5", adapters=True)
-def a_failure_holds_back_its_key_until_an_operator_acts(world):
+def test_a_failure_holds_back_its_key_until_an_operator_acts(world):
     world.tighten()
     handlers = {"a1": Raise(), "b1": Raise("invalid")}
     runner = world.start(handlers)
@@ -95,7 +95,7 @@ def a_failure_holds_back_its_key_until_an_operator_acts(world):
 
 
 @scenario(since="1.5", any_edition=True, any_runtime=True)
-def every_language_stores_a_key_alike(world):
+def test_every_language_stores_a_key_alike(world):
     def digest(data):
         return "sha256:" + hashlib.sha256(data).hexdigest()
 
@@ -111,7 +111,7 @@ def every_language_stores_a_key_alike(world):
 
 
 @scenario(since="1.5", edition="portable", any_runtime=True)
-def a_message_without_a_usable_key_or_size_is_parked(world):
+def test_a_message_without_a_usable_key_or_size_is_parked(world):
     large = {"large": "x" * 2 ** 20}
     runner = world.start({"a1": Raise(), "b1": Raise()}, find_key="key")
     for name, headers in [("a1", {}), ("a2", large), ("b1", large), ("b2", {}), ("c1", large)]:
@@ -127,7 +127,7 @@ def a_message_without_a_usable_key_or_size_is_parked(world):
 
 
 @scenario(since="1.5", any_edition=True, only=["asyncio", "dotnet"])
-def nothing_overtakes_a_cancelled_call(world):
+def test_nothing_overtakes_a_cancelled_call(world):
     gate, names = Gate(), ["a1", "a2", "a3"]
     runner = world.start({"a1": gate}, time_limit=600)
     first, second, third = submit(runner, names)
@@ -143,7 +143,7 @@ def nothing_overtakes_a_cancelled_call(world):
 
 
 @scenario(since="1.5", edition="portable")
-def a_key_moves_to_another_replica_in_order(world):
+def test_a_key_moves_to_another_replica_in_order(world):
     gate, names = Gate(), series("a", 5)
     world.retry_at_once()
     old, new = world.start({names[1]: gate}, grace=0, time_limit=600), world.start()
@@ -160,7 +160,7 @@ def a_key_moves_to_another_replica_in_order(world):
 
 
 @scenario(since="1.5", any_edition=True)
-def a_key_costs_no_round_trip(world):
+def test_a_key_costs_no_round_trip(world):
     def round_trips(name, **fields):
         before = sum(link.round_trips for link in world.network.links)
         runner.handle(name, **fields).wait()
@@ -175,7 +175,7 @@ def a_key_costs_no_round_trip(world):
 
 
 @scenario(since="1.5", any_edition=True, any_runtime=True)
-def a_line_drains_faster_than_the_runner_polls(world):
+def test_a_line_drains_faster_than_the_runner_polls(world):
     names = series("a", 130)  # At one a second, they would outlast the suite's timeout.
     for name in names:
         world.sql(f"SELECT idem_receive('{name}', 'orders', '');"
@@ -185,7 +185,7 @@ def a_line_drains_faster_than_the_runner_polls(world):
 
 
 @scenario(since="1.5", any_edition=True)
-def deliveries_catch_up_with_stored_redeliveries(world):
+def test_deliveries_catch_up_with_stored_redeliveries(world):
     handlers = {"z1": Raise()}
 
     def stores_only_redeliveries(key):
@@ -259,7 +259,7 @@ def deliver_until_caught_up(world, runner, names, step):
 
 
 @scenario(since="1.6", any_edition=True)
-def a_busy_line_catches_up_while_other_keys_go_on(world):
+def test_a_busy_line_catches_up_while_other_keys_go_on(world):
     handler = Turnstile(world)
     runner = world.start(handler, time_limit=600)
     names = store_a_line(world, runner)
@@ -270,7 +270,7 @@ def a_busy_line_catches_up_while_other_keys_go_on(world):
 
 
 @scenario(since="1.6", adapters=True)
-def a_line_catches_up_while_another_replica_drains_it(world):
+def test_a_line_catches_up_while_another_replica_drains_it(world):
     take = "SELECT message_id::text FROM idem_retry_take('orders', 1, '1 hour')"
     world.tighten()
     runner = world.start({"a0": Raise()})
@@ -294,7 +294,7 @@ def a_line_catches_up_while_another_replica_drains_it(world):
 
 
 @scenario(since="1.6", any_edition=True, any_runtime=True)
-def no_delivery_waits_for_a_line_that_has_stopped(world):
+def test_no_delivery_waits_for_a_line_that_has_stopped(world):
     hanging = Gate()
     handlers = {"a0": Raise(), "a1": Raise("invalid"), "a3": hanging}
     runner = world.start(handlers, time_limit=600)
@@ -311,7 +311,7 @@ def no_delivery_waits_for_a_line_that_has_stopped(world):
 
 
 @scenario(since="1.6", any_edition=True)
-def a_moving_line_delays_neither_a_webhook_nor_a_stop(world):
+def test_a_moving_line_delays_neither_a_webhook_nor_a_stop(world):
     handler = Turnstile(world)
     runner = world.start(handler, time_limit=600, grace=0)
     names = store_a_line(world, runner)
@@ -338,7 +338,7 @@ def a_moving_line_delays_neither_a_webhook_nor_a_stop(world):
 
 
 @scenario(since="1.5", any_edition=True)
-def one_slot_keeps_the_order_without_keys(world):
+def test_one_slot_keeps_the_order_without_keys(world):
     gate, names = Gate(), series("m", 24)
     for name in names[:4]:  # An earlier process has left these.
         world.sql("SELECT idem_receive(%s, 'orders', 'body', %s)", name, '{"$idem_key": ""}')
@@ -358,7 +358,7 @@ def one_slot_keeps_the_order_without_keys(world):
 
 
 @scenario(since="1.5", any_edition=True, any_runtime=True)
-def one_slot_keeps_the_order_through_an_outage(world):
+def test_one_slot_keeps_the_order_through_an_outage(world):
     publishing, names = Gate(), series("m", 8)
     runner = world.start({names[0]: lambda attempt: attempt.send()}, publish=publishing, slots=1,
                          publish_timeout=600)
@@ -375,7 +375,7 @@ def one_slot_keeps_the_order_through_an_outage(world):
 
 
 @scenario(since="1.5", any_edition=True)
-def keys_stay_in_order_through_random_failures(world):
+def test_keys_stay_in_order_through_random_failures(world):
     chance = random.Random(1)
     names = [f"{chance.choice('abcde')}{number}" for number in chance.sample(range(1000), 80)]
     faults = ["CALL fail('23505')", "CALL fail('40001')", "CALL disconnect()",
@@ -406,7 +406,7 @@ def keys_stay_in_order_through_random_failures(world):
 
 
 @scenario(since="1.5", quick=True, edition="portable", any_runtime=True)
-def an_inbox_without_keys_is_refused_with_the_remedy(world):
+def test_an_inbox_without_keys_is_refused_with_the_remedy(world):
     # With INBOX set to release 1.4, they are really missing.
     world.sql("DROP FUNCTION IF EXISTS idem_set_key, idem_claim_in_order")
     runner = world.create(find_key="key")

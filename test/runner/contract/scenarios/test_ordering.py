@@ -62,7 +62,7 @@ class Pipeline:
 
 
 @scenario(since="1.6")
-def a_key_keeps_its_order_from_a_request_to_a_consumer(world):
+def test_a_key_keeps_its_order_from_a_request_to_a_consumer(world):
     pipeline, keys = Pipeline(world), ["a", "b", "c", "d"]
     pipeline.request(["refused", *keys], range(10))
     wait_until(lambda: len(pipeline.arrived) >= 5)
@@ -76,7 +76,7 @@ def a_key_keeps_its_order_from_a_request_to_a_consumer(world):
 
 
 @scenario(since="1.6", any_edition=True, any_runtime=True)
-def a_key_keeps_its_order_through_a_failover(world):
+def test_a_key_keeps_its_order_through_a_failover(world):
     pipeline, keys = Pipeline(world), ["a", "b", "c"]
     standby = world.add_synchronous_standby()
     pipeline.request(keys, range(15))
@@ -89,7 +89,7 @@ def a_key_keeps_its_order_through_a_failover(world):
 
 
 @scenario(since="1.6", adapters=True)
-def a_refund_waits_for_its_charge(world):
+def test_a_refund_waits_for_its_charge(world):
     def handler(attempt):
         for destination in ("email", "out"):  # A key spans destinations.
             attempt.send(attempt.id.encode(), destination=destination,
@@ -115,7 +115,7 @@ def a_refund_waits_for_its_charge(world):
 
 
 @scenario(since="1.6", any_edition=True, any_runtime=True)
-def only_a_valid_ordering_key_orders(world):
+def test_only_a_valid_ordering_key_orders(world):
     def handler(attempt):
         for mistake in ("", "x" * 1025, "a\0b"):
             with suppress(StepFailed):

@@ -13,7 +13,7 @@ def ignoring_errors(*statements):
 
 
 @scenario(quick=True, adapters=True)
-def what_is_parked_and_what_is_retried(world):
+def test_what_is_parked_and_what_is_retried(world):
     parked = {
         "invalid": Raise("invalid"),
         "invalid as a cause": Raise("invalid", within="cause"),
@@ -49,7 +49,7 @@ def what_is_parked_and_what_is_retried(world):
 
 
 @scenario(quick=True)
-def a_retry_can_be_parked_postponed_and_replayed(world):
+def test_a_retry_can_be_parked_postponed_and_replayed(world):
     handlers = {"invalid": Raise("invalid"), "later": Raise("later", after=7200)}
     world.retry_at_once()
     runner = world.start(handlers)
@@ -62,8 +62,7 @@ def a_retry_can_be_parked_postponed_and_replayed(world):
     expect((len(runner.tries), world.letters()), (4, {}))
 
 
-@scenario()
-def the_last_try_of_the_schedule_parks(world):
+def test_the_last_try_of_the_schedule_parks(world):
     world.sql("SELECT idem_set_schedule('orders', '1 ms', '1 ms', give_up_after => '1 ms')")
     runner = world.start(Raise())
     runner.handle("a").wait()
@@ -72,7 +71,7 @@ def the_last_try_of_the_schedule_parks(world):
 
 
 @scenario(adapters=True, any_edition=True)
-def a_conflict_repeats_the_transaction(world):
+def test_a_conflict_repeats_the_transaction(world):
     conflicts = ["CALL fail('40001')", "CALL fail('40P01')",
                  "INSERT INTO at_commit VALUES ($$CALL fail('40001')$$)"]
 
@@ -88,7 +87,7 @@ def a_conflict_repeats_the_transaction(world):
 
 
 @scenario(adapters=True)
-def a_handler_that_ends_its_transaction_is_noticed(world):
+def test_a_handler_that_ends_its_transaction_is_noticed(world):
     half = "INSERT INTO effect VALUES ('half')"
     rollbacks = {"rolls back": ignoring_errors("ROLLBACK"),
                  "chains": ignoring_errors("ROLLBACK AND CHAIN", half),
@@ -101,7 +100,7 @@ def a_handler_that_ends_its_transaction_is_noticed(world):
 
 
 @scenario(edition="extension", adapters=True)
-def the_inboxs_guards_are_satisfied(world):
+def test_the_inboxs_guards_are_satisfied(world):
     world.sql("ALTER ROLE app SET idem_inbox.require_finish = on")
     world.sql("ALTER ROLE app SET idem_inbox.lone_claim = error")
     runner = world.start({"commits": "COMMIT"})
@@ -111,7 +110,7 @@ def the_inboxs_guards_are_satisfied(world):
 
 
 @scenario(edition="portable", adapters=True, since="1.6")
-def the_portable_guard_is_satisfied(world):
+def test_the_portable_guard_is_satisfied(world):
     world.sql("UPDATE idem_setting SET require_finish = true")
     runner = world.start({"commits": "COMMIT", "checks": "SET CONSTRAINTS ALL IMMEDIATE"})
     for name in ("new", "checks", "next", "commits"):
@@ -122,7 +121,7 @@ def the_portable_guard_is_satisfied(world):
 
 
 @scenario(any_edition=True, since="1.6")
-def a_letter_that_is_erased_during_its_try_stays_erased(world):
+def test_a_letter_that_is_erased_during_its_try_stays_erased(world):
     with world.server.connect() as operator:
         world.sql("SELECT pg_advisory_lock(1)")
         runner = world.start("SELECT 1 / length(pg_advisory_xact_lock(1)::text)")
@@ -139,7 +138,7 @@ def a_letter_that_is_erased_during_its_try_stays_erased(world):
 
 
 @scenario(any_edition=True)
-def a_repeated_cause_is_logged_once_and_then_counted(world):
+def test_a_repeated_cause_is_logged_once_and_then_counted(world):
     handlers = {f"order-{n}": Raise("later", f"no stock for order-{n}") for n in range(20)}
     runner = world.start(handlers | {"a\nforged": Raise("invalid", "no address")})
     finish(map(runner.handle, [*handlers, "a\nforged"]))

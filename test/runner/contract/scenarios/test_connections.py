@@ -26,7 +26,7 @@ def start_with_spares(world, **options):
 
 
 @scenario(adapters=True, any_edition=True)
-def deliveries_wait_while_the_database_is_away(world):
+def test_deliveries_wait_while_the_database_is_away(world):
     world.retry_at_once()
     runner = world.start(time_limit=SHORT_LIMIT)
     world.server.crash()
@@ -41,7 +41,7 @@ def deliveries_wait_while_the_database_is_away(world):
 
 
 @scenario(quick=True)
-def deliveries_wait_while_the_claim_is_refused(world):
+def test_deliveries_wait_while_the_claim_is_refused(world):
     runner = world.start()
     world.sql("SELECT idem_register('orders', owner => 'postgres')")
     calls = [runner.handle("new"), runner.handle("redelivered", redelivered=True)]
@@ -55,7 +55,7 @@ def deliveries_wait_while_the_claim_is_refused(world):
 
 
 @scenario(since="1.5", quick=True, adapters=True)
-def nothing_is_acknowledged_while_the_standby_is_away(world):
+def test_nothing_is_acknowledged_while_the_standby_is_away(world):
     slots = 6
     world.retry_at_once()
     standby = world.add_synchronous_standby()
@@ -88,7 +88,7 @@ def nothing_is_acknowledged_while_the_standby_is_away(world):
 
 
 @scenario(since="1.5", adapters=True)
-def a_switchover_moves_the_runner_to_the_new_primary(world):
+def test_a_switchover_moves_the_runner_to_the_new_primary(world):
     standby = world.add_synchronous_standby()
     runner = start_with_spares(world)
     # The old primary stays up, and so do the connections to it.
@@ -103,7 +103,7 @@ def a_switchover_moves_the_runner_to_the_new_primary(world):
 
 
 @scenario(since="1.5", adapters=True, any_edition=True)
-def a_handler_that_makes_itself_read_only_just_fails(world):
+def test_a_handler_that_makes_itself_read_only_just_fails(world):
     def handler(attempt):
         attempt.sql("SET TRANSACTION READ ONLY")
         attempt.sql("INSERT INTO effect VALUES ('refused')")
@@ -115,7 +115,7 @@ def a_handler_that_makes_itself_read_only_just_fails(world):
 
 
 @scenario(since="1.5", adapters=True, any_edition=True)
-def silent_spares_are_not_tried_one_by_one(world):
+def test_silent_spares_are_not_tried_one_by_one(world):
     limit = 2 * SHORT_LIMIT
     runner = start_with_spares(world, time_limit=limit)
     silent = world.network.silence_sessions()
@@ -131,7 +131,7 @@ def silent_spares_are_not_tried_one_by_one(world):
 
 
 @scenario(since="1.5", adapters=True, any_edition=True)
-def a_connection_falls_silent_within_a_try(world):
+def test_a_connection_falls_silent_within_a_try(world):
     def fall_silent(attempt):
         world.link_of(attempt).is_silent = True
         del handlers[attempt.id]
@@ -150,7 +150,7 @@ def a_connection_falls_silent_within_a_try(world):
 
 
 @scenario(since="1.5", adapters=True, any_edition=True)
-def a_silent_server_blocks_neither_the_process_nor_stop(world):
+def test_a_silent_server_blocks_neither_the_process_nor_stop(world):
     runner = world.start(time_limit=SHORT_LIMIT, grace=0)
     world.network.is_silent = True  # This also holds for requests to cancel a query.
     world.network.silence_sessions()
@@ -163,7 +163,7 @@ def a_silent_server_blocks_neither_the_process_nor_stop(world):
 
 
 @scenario(since="1.5", adapters=True, any_edition=True)
-def connecting_to_a_silent_server_has_a_time_limit(world):
+def test_connecting_to_a_silent_server_has_a_time_limit(world):
     world.retry_at_once()
     world.network.is_silent = True
     runner = world.create(time_limit=SHORT_LIMIT, slots=1)
@@ -176,7 +176,7 @@ def connecting_to_a_silent_server_has_a_time_limit(world):
 
 
 @scenario(since="1.5", adapters=True, any_edition=True)
-def stale_spares_do_not_refuse_webhooks(world):
+def test_stale_spares_do_not_refuse_webhooks(world):
     runner = start_with_spares(world)
     # As after a load balancer's idle timeout, the runner finds out only when it uses them.
     for link in world.network.sessions():
@@ -186,7 +186,7 @@ def stale_spares_do_not_refuse_webhooks(world):
 
 
 @scenario(since="1.5", adapters=True, any_edition=True)
-def a_runner_holds_one_connection_more_than_it_has_slots(world):
+def test_a_runner_holds_one_connection_more_than_it_has_slots(world):
     gate, slots = Gate(), 4
     runner = world.start(gate, slots=slots, publish=True, time_limit=600)
     calls = [runner.handle(name) for name in names("new", 2 * slots)]
@@ -207,7 +207,7 @@ def a_runner_holds_one_connection_more_than_it_has_slots(world):
 
 
 @scenario(any_edition=True)
-def every_handler_can_call_receive(world):
+def test_every_handler_can_call_receive(world):
     gate = Gate()
 
     def handler(attempt):
@@ -222,8 +222,7 @@ def every_handler_can_call_receive(world):
     eventually(world.effects, ["a", "b", "from a", "from b"])
 
 
-@scenario()
-def a_redelivery_that_waits_for_a_lock_holds_up_no_other(world):
+def test_a_redelivery_that_waits_for_a_lock_holds_up_no_other(world):
     runner, other = world.start(time_limit=600), world.server.connect()
     other.execute("BEGIN; SELECT idem_claim('held', 'orders')")
     held = runner.handle("held", redelivered=True)
@@ -237,7 +236,7 @@ def a_redelivery_that_waits_for_a_lock_holds_up_no_other(world):
 
 @scenario(since="1.5", any_edition=True,
           only=["node", "kysely", "drizzle", "prisma", "dotnet", "efcore"])
-def a_try_that_the_pool_timed_out_is_never_committed(world):
+def test_a_try_that_the_pool_timed_out_is_never_committed(world):
     def outlast_the_timeout(attempt):
         if attempt.try_number == 1:
             attempt.sql(f"SELECT 1 FROM pg_sleep({attempt.id})")
@@ -253,7 +252,7 @@ def a_try_that_the_pool_timed_out_is_never_committed(world):
 
 
 @scenario(since="1.5", edition="portable")
-def a_role_that_cannot_wait_for_the_standby_is_warned(world):
+def test_a_role_that_cannot_wait_for_the_standby_is_warned(world):
     for function in world.column("""SELECT oid::regprocedure::text FROM pg_proc
                                     WHERE proname = 'pg_logical_emit_message'"""):
         world.sql(f"REVOKE EXECUTE ON FUNCTION {function} FROM PUBLIC")

@@ -1,30 +1,5 @@
-"""Waiting for a state, and for the other consumers' threads."""
+"""Lets the consumers' threads wait for each other."""
 import threading
-import time
-
-from scale import SCALE
-
-
-class Failure(Exception):
-    """A consumer has not survived its day."""
-
-
-def require(condition, complaint):
-    if not condition:
-        raise Failure(complaint)
-
-
-def becomes_true(condition, timeout):
-    deadline = time.monotonic() + timeout
-    while not condition():
-        if time.monotonic() > deadline:
-            return False
-        time.sleep(0.1)
-    return True
-
-
-def wait_until(condition, what, timeout=SCALE.timeout):
-    require(becomes_true(condition, timeout), f"waited {timeout} s in vain until {what}")
 
 
 class Group:

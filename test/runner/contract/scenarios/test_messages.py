@@ -3,7 +3,7 @@ from harness import Gate, Raise, eventually, expect, finish, require, scenario, 
 
 
 @scenario(quick=True)
-def copies_take_effect_once(world):
+def test_copies_take_effect_once(world):
     runner = world.start()
     finish(runner.handle("a") for _ in range(3))
     expect(world.effects(), ["a"])
@@ -15,8 +15,7 @@ def copies_take_effect_once(world):
     expect(runner.tried(), ["a"])
 
 
-@scenario()
-def the_json_fingerprint_ignores_formatting(world):
+def test_the_json_fingerprint_ignores_formatting(world):
     runner = world.start(fingerprint="json")
     for message_id, body in [("same", b"{}"), ("same", b"{ }"), ("other", b"{}"), ("other", b"[]"),
                              ("text", b"not JSON"), ("text", b"not JSON")]:
@@ -26,7 +25,7 @@ def the_json_fingerprint_ignores_formatting(world):
 
 
 @scenario(any_edition=True)
-def without_a_fingerprint_the_body_is_ignored(world):
+def test_without_a_fingerprint_the_body_is_ignored(world):
     runner = world.start(fingerprint="none")
     runner.handle("a", b"one").wait()
     finish([runner.handle("a", b"two"), runner.receive("a", b"three")])
@@ -34,7 +33,7 @@ def without_a_fingerprint_the_body_is_ignored(world):
 
 
 @scenario(quick=True)
-def redeliveries_and_webhooks_are_stored_first(world):
+def test_redeliveries_and_webhooks_are_stored_first(world):
     gate = Gate()
     runner = world.start(gate, time_limit=600)
     finish([runner.handle("redelivered", redelivered=True), runner.receive("webhook")])
@@ -45,7 +44,7 @@ def redeliveries_and_webhooks_are_stored_first(world):
 
 
 @scenario(quick=True)
-def every_try_gets_the_same_message(world):
+def test_every_try_gets_the_same_message(world):
     def fail_twice(attempt):
         if attempt.try_number < 3:
             raise Raise()
@@ -66,7 +65,7 @@ def every_try_gets_the_same_message(world):
 
 
 @scenario(quick=True)
-def a_bad_id_is_parked_with_its_body(world):
+def test_a_bad_id_is_parked_with_its_body(world):
     runner = world.start()
     finish(runner.handle(message_id, b"kept", redelivered=redelivered)
            for message_id in (None, "", "x" * 2000, "a\0b") for redelivered in (False, True))
@@ -74,8 +73,7 @@ def a_bad_id_is_parked_with_its_body(world):
     expect((set(world.letters().values()), runner.tried()), ({"parked"}, []))
 
 
-@scenario()
-def oversized_headers_run_directly(world):
+def test_oversized_headers_run_directly(world):
     headers = {"large": "x" * 2 ** 20}
     runner = world.start({"fails": Raise()})
     runner.receive("works", headers=headers).wait()
@@ -85,7 +83,7 @@ def oversized_headers_run_directly(world):
 
 
 @scenario(any_edition=True)
-def an_oversized_body_runs_directly(world):
+def test_an_oversized_body_runs_directly(world):
     size = 2 ** 24 + 1
     runner = world.start(Raise())
     runner.handle("a", b"x" * size, redelivered=True).wait()
@@ -94,7 +92,7 @@ def an_oversized_body_runs_directly(world):
 
 
 @scenario(edition="portable")
-def a_message_that_cannot_be_stored_is_refused(world):
+def test_a_message_that_cannot_be_stored_is_refused(world):
     # The trigger stands in for a body of hundreds of megabytes.
     world.sql("""
         CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql
@@ -107,8 +105,7 @@ def a_message_that_cannot_be_stored_is_refused(world):
     expect(world.effects(), ["healthy"])
 
 
-@scenario()
-def a_copy_waits_for_the_transaction_that_holds_it(world):
+def test_a_copy_waits_for_the_transaction_that_holds_it(world):
     runner, other = world.start(slots=2), world.server.connect()
     for ending in ("COMMIT", "ROLLBACK"):
         other.execute(f"BEGIN; SELECT idem_claim('{ending}', 'orders')")
@@ -121,8 +118,7 @@ def a_copy_waits_for_the_transaction_that_holds_it(world):
     expect(world.effects(), ["ROLLBACK", "before COMMIT", "before ROLLBACK"])
 
 
-@scenario()
-def an_interrupted_side_effect_with_the_same_id_holds_no_slot(world):
+def test_an_interrupted_side_effect_with_the_same_id_holds_no_slot(world):
     world.sql("SELECT idem_begin('a', 'orders')")
     world.sql("SELECT idem_extend('a', 'orders', '0')")
     runner = world.start()

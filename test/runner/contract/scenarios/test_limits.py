@@ -9,7 +9,7 @@ from harness import (
 
 
 @scenario(quick=True, adapters=True)
-def a_handler_that_hangs_loses_its_transaction_and_its_slot(world):
+def test_a_handler_that_hangs_loses_its_transaction_and_its_slot(world):
     gate, woken = Gate(), []
 
     def hang(attempt):
@@ -48,7 +48,7 @@ def a_handler_that_hangs_loses_its_transaction_and_its_slot(world):
 
 
 @scenario(any_edition=True)
-def the_server_ends_the_transaction_of_a_frozen_process(world):
+def test_the_server_ends_the_transaction_of_a_frozen_process(world):
     gate = Gate()
     world.retry_at_once()
     runner = world.start(gate, time_limit=SHORT_LIMIT)
@@ -62,7 +62,7 @@ def the_server_ends_the_transaction_of_a_frozen_process(world):
 
 
 @scenario(any_edition=True)
-def a_shorter_timeout_of_the_user_stays(world):
+def test_a_shorter_timeout_of_the_user_stays(world):
     world.sql("ALTER ROLE app SET statement_timeout = '50 s'")
     world.sql("ALTER ROLE app SET idle_in_transaction_session_timeout = '1 h'")
     runner = world.start("""
@@ -76,7 +76,7 @@ def a_shorter_timeout_of_the_user_stays(world):
 
 
 @scenario(quick=True)
-def a_letter_is_leased_for_the_time_limit(world):
+def test_a_letter_is_leased_for_the_time_limit(world):
     take = "SELECT message_id::text, was_reported FROM idem_retry_take('orders')"
     gate = Gate()
     world.retry_at_once()
@@ -91,7 +91,7 @@ def a_letter_is_leased_for_the_time_limit(world):
 
 
 @scenario(any_edition=True)
-def a_message_that_kills_five_processes_is_parked(world):
+def test_a_message_that_kills_five_processes_is_parked(world):
     world.retry_at_once()
     for try_number in range(1, 6):
         gate = Gate()
@@ -106,8 +106,7 @@ def a_message_that_kills_five_processes_is_parked(world):
     expect((world.letters(), world.effects()), ({"killer": "parked"}, []))
 
 
-@scenario()
-def letters_whose_process_died_run_one_at_a_time(world):
+def test_letters_whose_process_died_run_one_at_a_time(world):
     world.retry_at_once()
     world.sql("SELECT idem_receive('suspect ' || n, 'orders', '') FROM generate_series(1, 3) n")
     world.sql("SELECT idem_retry_take('orders', 3, '1 ms')")
@@ -127,7 +126,7 @@ def letters_whose_process_died_run_one_at_a_time(world):
 
 
 @scenario(since="1.5")
-def a_commit_that_hangs_is_not_blamed_on_the_handler(world):
+def test_a_commit_that_hangs_is_not_blamed_on_the_handler(world):
     # COMMIT runs this cursor's query.
     runner = world.start("DECLARE slow CURSOR WITH HOLD FOR SELECT pg_sleep(600)",
                          time_limit=SHORT_LIMIT)
@@ -140,7 +139,7 @@ def a_commit_that_hangs_is_not_blamed_on_the_handler(world):
 
 
 @scenario(since="1.6", any_edition=True, any_runtime=True)
-def a_body_too_large_to_park_is_refused_without_being_sent(world):
+def test_a_body_too_large_to_park_is_refused_without_being_sent(world):
     body = b"\xff" * 2 ** 26  # Each of these bytes is escaped as four.
     runner = world.start(Raise(), find_key="key")
     # It is parked without a try, which spares the driver sending the body back.
@@ -152,14 +151,14 @@ def a_body_too_large_to_park_is_refused_without_being_sent(world):
 
 
 @scenario(since="1.5", any_edition=True, any_runtime=True)
-def a_webhook_learns_of_an_outage_even_if_it_is_too_large_to_store(world):
+def test_a_webhook_learns_of_an_outage_even_if_it_is_too_large_to_store(world):
     runner = world.start()
     world.server.crash()
     runner.receive("large", b"x" * (2 ** 24 + 1)).error()
 
 
 @scenario(any_runtime=True)
-def a_large_body_has_the_fingerprint_that_the_server_computes(world):
+def test_a_large_body_has_the_fingerprint_that_the_server_computes(world):
     size = 2 ** 24 + 1
     world.sql("SELECT idem_claim('a', 'orders', idem_fingerprint(repeat('x', %s)::bytea))", size)
     runner = world.start()

@@ -1,12 +1,11 @@
 """Npgsql's own timeout, and its lists of hosts."""
 from harness import eventually, expect, scenario, wait_until
-from network import Network
 
 NPGSQL = ["dotnet", "efcore"]
 
 
 @scenario(since="1.5", only=NPGSQL)
-def a_commit_that_npgsql_cancels_is_no_success(world):
+def test_a_commit_that_npgsql_cancels_is_no_success(world):
     world.retry_at_once()
     standby = world.add_synchronous_standby()
     runner = world.start(pool={"query_timeout": 1}, time_limit=600)
@@ -21,9 +20,9 @@ def a_commit_that_npgsql_cancels_is_no_success(world):
 
 
 @scenario(since="1.5", any_edition=True, only=NPGSQL)
-def a_list_of_hosts_leads_to_the_new_primary(world):
+def test_a_list_of_hosts_leads_to_the_new_primary(world, proxy):
     old, new = world.server, world.add_synchronous_standby()
-    hosts = ",".join(f"127.0.0.1:{Network(server.socket).port}" for server in (old, new))
+    hosts = ",".join(f"127.0.0.1:{proxy(server.socket).port}" for server in (old, new))
     runner = world.start(pool={
         "settings": f"Host={hosts};Target Session Attributes=read-write;Host Recheck Seconds=1"})
     runner.handle("before").wait()

@@ -7,7 +7,7 @@ def texts(*relays):
 
 
 @scenario(since="1.5", adapters=True)
-def a_request_sends_if_its_transaction_commits(world):
+def test_a_request_sends_if_its_transaction_commits(world):
     ids = {}
 
     def request(tx):
@@ -46,7 +46,7 @@ def a_request_sends_if_its_transaction_commits(world):
 
 
 @scenario(since="1.5", quick=True, any_edition=True)
-def relays_get_past_bad_messages_and_outages(world):
+def test_relays_get_past_bad_messages_and_outages(world):
     hanging, mailer = Gate(), Mailer()
 
     def publish(outgoing):
@@ -90,7 +90,7 @@ def relays_get_past_bad_messages_and_outages(world):
 
 
 @scenario(since="1.6", adapters=True, any_edition=True)
-def a_request_sends_in_one_statement(world):
+def test_a_request_sends_in_one_statement(world):
     def request(tx):
         tx.sql("SELECT 'before'")
         tx.send(sender="web")

@@ -46,7 +46,7 @@ def crash_while_mailing(world, names):
 
 
 @scenario(since="1.5", quick=True, adapters=True)
-def an_effect_runs_once_after_the_commit(world):
+def test_an_effect_runs_once_after_the_commit(world):
     conflicts = ["CALL fail('40001')"]
 
     def handler(attempt):
@@ -79,7 +79,7 @@ def an_effect_runs_once_after_the_commit(world):
 
 
 @scenario(since="1.5", any_edition=True, any_runtime=True)
-def an_effect_that_did_not_happen_is_retried_or_parked(world):
+def test_an_effect_that_did_not_happen_is_retried_or_parked(world):
     refusals = {"for long": Raise("later"), "for ever": Raise("later", "over quota"),
                 "invalid": Raise("invalid", "no such mailbox")}
     world.sql("SELECT idem_set_schedule('orders', '1 hour', '1 hour', '4 hours')")
@@ -103,7 +103,7 @@ def an_effect_that_did_not_happen_is_retried_or_parked(world):
 
 
 @scenario(since="1.5", edition="portable")
-def after_a_crash_the_provider_is_asked(world):
+def test_after_a_crash_the_provider_is_asked(world):
     def deny(outgoing):
         expect((record(world, "lost", "attempt"), outgoing.idempotency_key), (2, key_of("lost")))
         return False
@@ -127,7 +127,7 @@ def after_a_crash_the_provider_is_asked(world):
 
 
 @scenario(since="1.5", any_edition=True, any_runtime=True)
-def a_slow_answer_holds_up_no_other_and_can_be_outdated(world):
+def test_a_slow_answer_holds_up_no_other_and_can_be_outdated(world):
     gate = Gate()
 
     def deny_slowly(outgoing):
@@ -154,7 +154,7 @@ def a_slow_answer_holds_up_no_other_and_can_be_outdated(world):
 
 
 @scenario(since="1.5", any_edition=True, any_runtime=True)
-def an_operator_settles_an_unknown_outcome(world):
+def test_an_operator_settles_an_unknown_outcome(world):
     # A refusal within another error proves nothing: a fallback may have timed out after it.
     failures = {"lost": Raise(), "arrived": Raise(), "cause": Raise("later", within="cause"),
                 "group": Raise("invalid", within="group")}
@@ -182,7 +182,7 @@ def an_operator_settles_an_unknown_outcome(world):
 
 
 @scenario(since="1.5", any_edition=True)
-def a_slow_effect_keeps_its_lease_and_counts_when_it_ends(world):
+def test_a_slow_effect_keeps_its_lease_and_counts_when_it_ends(world):
     gate = Gate()
     mailer = Mailer({"slow": gate}, lease=SHORT_LIMIT)
     runner = start(world, mailer, publish_timeout=1, slots=1)
@@ -202,7 +202,7 @@ def a_slow_effect_keeps_its_lease_and_counts_when_it_ends(world):
 
 
 @scenario(since="1.5", any_edition=True)
-def a_result_is_recorded_after_an_outage_and_before_a_stop(world):
+def test_a_result_is_recorded_after_an_outage_and_before_a_stop(world):
     outage, stop = Gate(), Gate()
     mailer = Mailer({"outage": outage, "stop": stop}, lease=600)
     runner = start(world, mailer, grace=600)
@@ -227,7 +227,7 @@ def a_result_is_recorded_after_an_outage_and_before_a_stop(world):
 
 
 @scenario(since="1.5", any_runtime=True)
-def an_effect_begins_only_once_a_failover_would_remember_it(world):
+def test_an_effect_begins_only_once_a_failover_would_remember_it(world):
     def mail_after_an_event(attempt):
         attempt.send()
         mail_id(attempt)
@@ -260,7 +260,7 @@ def an_effect_begins_only_once_a_failover_would_remember_it(world):
 
 
 @scenario(since="1.5", any_edition=True)
-def act_in_a_handler_points_to_effects(world):
+def test_act_in_a_handler_points_to_effects(world):
     errors = []
 
     def handler(attempt):
@@ -280,7 +280,7 @@ def act_in_a_handler_points_to_effects(world):
 
 
 @scenario(since="1.5", any_edition=True, any_runtime=True)
-def a_duplicate_during_an_effect_is_no_failure(world):
+def test_a_duplicate_during_an_effect_is_no_failure(world):
     gate = Gate()
     mailer = Mailer(gate, lease=600)
     runner = start(world, mailer)
@@ -293,7 +293,7 @@ def a_duplicate_during_an_effect_is_no_failure(world):
 
 
 @scenario(since="1.6", any_runtime=True)
-def a_message_for_an_effect_never_goes_to_the_broker(world):
+def test_a_message_for_an_effect_never_goes_to_the_broker(world):
     def handler(attempt):
         mail_id(attempt)
         attempt.send(b"behind it")
@@ -326,7 +326,7 @@ def a_message_for_an_effect_never_goes_to_the_broker(world):
 
 
 @scenario(since="1.6", any_runtime=True)
-def the_answer_of_the_provider_stays(world):
+def test_the_answer_of_the_provider_stays(world):
     def wait_for_a_try():
         tries = world.unsent("coalesce(tries, 0)")
         world.age("90 min")
@@ -351,7 +351,7 @@ def the_answer_of_the_provider_stays(world):
 
 
 @scenario(since="1.6", any_edition=True, any_runtime=True)
-def an_effect_can_say_when_to_try_again(world):
+def test_an_effect_can_say_when_to_try_again(world):
     def wait_for_hours(hours):
         eventually(lambda: world.unsent("round(extract(epoch FROM due_at - now()) / 3600)"),
                    {"a": hours})
@@ -370,7 +370,7 @@ def an_effect_can_say_when_to_try_again(world):
 
 
 @scenario(since="1.6", any_edition=True)
-def an_effect_keeps_to_its_concurrency(world):
+def test_an_effect_keeps_to_its_concurrency(world):
     gate, names = Gate(), [f"m{number}" for number in range(6)]
     mailer = Mailer(gate, concurrency=2, lease=600)
     runner = start(world, mailer, slots=1)
@@ -386,7 +386,7 @@ def an_effect_keeps_to_its_concurrency(world):
 
 
 @scenario(since="1.6", any_edition=True)
-def an_effect_keeps_to_its_rate(world):
+def test_an_effect_keeps_to_its_rate(world):
     def handler(attempt):
         attempt.send(attempt.id.encode(), destination=attempt.id.split()[0])
 
