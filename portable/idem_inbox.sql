@@ -2984,6 +2984,11 @@ DECLARE
 		-- JSON that Python has printed as bytes
 		['@bs@mb''([{].*[}]) *''', '@bs@1'],
 
+		-- A mail server's reply as Python prints it, and its enhanced status code
+		['@bs@(([45]@bs@d@bs@d), b(''([^'']*)''|"([^"]*)")@bs@)', '(' || keep || '@bs@1 @bs@3@bs@4)'],
+		['@bs@m([45]@bs@d@bs@d[ -])([45]@bs@.)(@bs@d{1,3}@bs@.)(@bs@d{1,3})@bs@M',
+		 keep || '@bs@1' || keep || '@bs@2' || keep || '@bs@3' || keep || '@bs@4'],
+
 		-- Quoted text that names the problem: a constraint or column, a key in JSON, the
 		-- value of a key such as "code", a missing table, field or method, or a nested error.
 		-- A class's name, as in "ValueError: 'Dune'", is not such a key.

@@ -81,6 +81,15 @@ SELECT consumer_id, 'older', '', '', 1, now(), now(), '{"reason": "order 8", "pa
 TABLE causes;
 SELECT idem_settle_cause('c', 'letter', 'order *', 'replay');
 
+-- a mail server's replies
+SELECT idem_cause(error) FROM unnest(ARRAY[
+	$$SMTPDataError: (550, b'5.7.1 blocked as unsolicited mail')$$,
+	$$SMTPDataError: (550, b'5.4.5 daily quota exceeded, id 4f2a91')$$,
+	$$SMTPRecipientsRefused: {'zoe@example.com': (550, b"<zoe@example.com> doesn't exist")}$$,
+	'InvalidMessage: 550 5.1.1 Recipient address rejected',
+	'InvalidMessage: 450-4.2.0 Recipient address rejected',
+	'version 5.1.1 is too old']) error;
+
 -- errors
 \set VERBOSITY sqlstate
 SELECT idem_settle_cause('c', 'letter', NULL, 'replay');

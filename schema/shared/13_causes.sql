@@ -38,6 +38,11 @@ DECLARE
 		-- JSON that Python has printed as bytes
 		['\mb''([{].*[}]) *''', '\1'],
 
+		-- A mail server's reply as Python prints it, and its enhanced status code
+		['\(([45]\d\d), b(''([^'']*)''|"([^"]*)")\)', '(' || keep || '\1 \3\4)'],
+		['\m([45]\d\d[ -])([45]\.)(\d{1,3}\.)(\d{1,3})\M',
+		 keep || '\1' || keep || '\2' || keep || '\3' || keep || '\4'],
+
 		-- Quoted text that names the problem: a constraint or column, a key in JSON, the
 		-- value of a key such as "code", a missing table, field or method, or a nested error.
 		-- A class's name, as in "ValueError: 'Dune'", is not such a key.
