@@ -89,6 +89,15 @@ def test_an_effect_is_settled_from_its_message(browser):
     assert (stored(), stored(parked=True)) == ([1, 3], [])
 
 
+def test_a_refresh_does_not_clear_the_answers(operator):
+    send_emails(2, keyed=True)
+    refuse("mailbox full", 1)
+    sql("SELECT idem_settle_cause('news', 'unsent', 'mailbox full', 'replay')")
+    assert b"refresh" in operator.get("/causes", watch=1).body
+    interrupt(2)
+    assert b"refresh" not in operator.get("/causes", watch=1).body
+
+
 def test_answers_are_recorded_together_or_not_at_all(operator, monitor):
     send_emails(2, keyed=True)
     interrupt(1, 2)

@@ -168,7 +168,7 @@ def test_outgoing_messages_that_no_sweeper_tries(operator):
     sql("SELECT idem_claim('sender', 'billing'), idem_complete(), idem_send('q', 'x')")
     sql("SELECT idem_age('2 hours')")
     assert "9 outgoing messages are stuck" in operator.get("/").text
-    assert "sender No sweeper has tried" in operator.get("/causes").text
+    assert "sender No process has taken" in operator.get("/causes").text
 
 
 def test_finding(operator):

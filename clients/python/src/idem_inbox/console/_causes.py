@@ -23,7 +23,7 @@ CAUSES = f"""
     SELECT * FROM idem_causes WHERE {OF_CONSUMER}
     ORDER BY parked > 0 DESC, messages DESC, consumer, entry, cause COLLATE "C" {ONE_PAGE}"""
 
-# What belongs to no cause: mismatches, unfinished attempts, and messages that no sweeper tries.
+# What belongs to no cause: mismatches, unfinished attempts, and messages that nothing tries.
 SINGLE_ENTRIES = f"""
     SELECT reason, message_id, consumer, entry, since FROM idem_attention
     WHERE entry <> 'letter' AND entry <> 'unsent' AND {OF_CONSUMER}
