@@ -54,6 +54,23 @@ internal static class BrokerConnection
         return broker;
     }
 
+    // The client has no limit for the broker's greeting, so it would wait for ever at a load
+    // balancer that accepts the connection and then stays silent.
+    public static async Task<IConnection> ConnectAsync(this ConnectionFactory broker, CancellationToken cancellation)
+    {
+        using var limit = CancellationTokenSource.CreateLinkedTokenSource(cancellation);
+        if (broker.RequestedConnectionTimeout > TimeSpan.Zero && broker.HandshakeContinuationTimeout > TimeSpan.Zero)
+            limit.CancelAfter(broker.RequestedConnectionTimeout + broker.HandshakeContinuationTimeout);
+        try
+        {
+            return await broker.CreateConnectionAsync(limit.Token).WaitAsync(limit.Token);
+        }
+        catch (Exception) when (limit.IsCancellationRequested && !cancellation.IsCancellationRequested)
+        {
+            throw new TimeoutException("RabbitMQ has not answered the attempt to connect.");
+        }
+    }
+
     // Neither throws nor waits long for a broker that does not answer.
     public static Task DiscardAsync(this IConnection connection) =>
         connection.DisposeAsync().AsTask().EndsWithinAsync(TimeSpan.FromSeconds(2));

@@ -136,7 +136,7 @@ internal sealed class RabbitPublisher(ConnectionFactory broker, string exchange,
                 await current.DisposeAsync();
                 current = null;
             }
-            current ??= new(await broker.CreateConnectionAsync(cancellation));
+            current ??= new(await broker.ConnectAsync(cancellation));
             return current.Stalled.IsCancellationRequested ? throw current.BlockError() : current;
         }
         finally

@@ -64,7 +64,7 @@ internal sealed partial class RabbitService(
     {
         // Each subscription may cost the prefetched messages one of a quorum queue's 20 deliveries.
         await runner.WaitUntilReadyAsync(stopping);
-        var connection = await broker.CreateConnectionAsync(stopping);
+        var connection = await broker.ConnectAsync(stopping);
         try
         {
             var channel = await connection.CreateChannelAsync(cancellationToken: stopping);

@@ -1,6 +1,7 @@
 """A broker that refuses, blocks or is away."""
 import subprocess
 from contextlib import contextmanager
+from itertools import product
 
 import pika
 import pytest
@@ -36,6 +37,7 @@ def test_a_refused_message_has_the_reason_and_delays_no_other(language, start):
     errors = queue.unsent("error")
     assert "max size" in errors["large"]
     assert "evnts" in errors["typo"]
+    assert "no exchange" in queue.unsent("cause")["typo"]
     assert "mandatory" in errors["unroutable"].lower()
     eventually(out.length, 50)
 
@@ -93,6 +95,19 @@ def test_an_outage_costs_a_relay_no_try(language, start, proxy):
         eventually(lambda: set(out.unsent("coalesce(failures, 0)").values()), {0})
     eventually(lambda: out.unsent("true"), {})
     assert first_arrivals(out) == {str(key): [key, key + 10, key + 20] for key in range(10)}
+
+
+def test_a_connection_that_is_never_answered_is_given_up(start, proxy):
+    """All languages at once, since each waits for its timeout."""
+    cases = []
+    for language, is_relay in product(LANGUAGES, [False, True]):
+        queue, network = Queue(), proxy(("127.0.0.1", PORT))
+        network.is_silent = True
+        cases.append((network, start(language, queue.name, relay=is_relay, port=network.port)))
+    for network, _ in cases:
+        wait_until(lambda network=network: network.links)
+        network.is_silent = False
+    eventually(lambda: [service.state() for _, service in cases], ["ready"] * len(cases))
 
 
 @pytest.mark.parametrize("is_relay", [False, True])

@@ -13,11 +13,11 @@ COMMAND = [sys.executable, "-m", "idem_inbox", "relay"]
 
 
 class Relay:
-    def __init__(self, *arguments, port=PORT):
+    def __init__(self, *arguments, port=PORT, query="?heartbeat=60"):
         with socket.create_server(("127.0.0.1", 0)) as free:
             self._port = free.getsockname()[1]
         self.process = subprocess.Popen([*COMMAND, *arguments, f"--health={self._port}",
-                                         f"--rabbitmq=amqp://127.0.0.1:{port}"])
+                                         f"--rabbitmq=amqp://127.0.0.1:{port}/%2F{query}"])
         eventually(lambda: self.get("/ready")[0], 200)
 
     def get(self, path):
@@ -69,6 +69,15 @@ def test_keys_stay_in_order_through_a_kill_and_a_refusal(queue, relay, proxy):
     for each in survivors:
         each.process.terminate()
         assert each.process.wait(TIMEOUT) == 0
+
+
+def test_a_silent_broker_is_given_up_before_a_publish_times_out(queue, relay, proxy):
+    column("SELECT idem_set_schedule(%s, '1 hour', '1 hour')", queue.name)
+    network = proxy(("127.0.0.1", PORT))
+    relay(port=network.port, query="")
+    network.silence_sessions()
+    enqueue(queue, "1", "k")
+    eventually(lambda: queue.unsent("true"), {})
 
 
 def test_a_slow_message_keeps_its_lease_and_an_outage_costs_no_try(queue, relay, proxy):

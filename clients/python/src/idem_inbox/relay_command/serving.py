@@ -1,6 +1,7 @@
 """Connects each sender's relay to the broker, and runs them until a signal arrives."""
 import logging
 import sys
+from urllib.parse import parse_qs, urlsplit
 
 from psycopg import ProgrammingError
 from psycopg.conninfo import conninfo_to_dict
@@ -46,13 +47,21 @@ async def _run_all(options: Options) -> None:
     await run_together(_run_one(relay, options) for relay in relays)
 
 
+def _with_heartbeat(url: str) -> str:
+    """No application code can block this event loop, so a silent broker may be given up early."""
+    parts = urlsplit(url)
+    if "heartbeat" in parse_qs(parts.query):
+        return url
+    return parts._replace(query=f"{parts.query}&heartbeat=5".lstrip("&")).geturl()
+
+
 async def _run_one(relay: SenderRelay, options: Options) -> None:
     """Only the chosen broker's library has to be installed."""
     if isinstance(options.broker, str):
         from .. import rabbitmq
 
-        await rabbitmq.relay_async(options.broker, relay, exchange=options.exchange,
-                                   mandatory=options.mandatory)
+        await rabbitmq.relay_async(_with_heartbeat(options.broker), relay,
+                                   exchange=options.exchange, mandatory=options.mandatory)
     else:
         from confluent_kafka import KafkaException
 

@@ -6,7 +6,7 @@ from contextlib import suppress
 from typing import Any
 
 import pika
-from pika.exceptions import AMQPError
+from pika.exceptions import AMQPError, ChannelClosedByBroker
 
 from .pika_internals import HeaderReadingConnection
 
@@ -35,7 +35,11 @@ class Endpoint:
         return answer.result()
 
     def error(self) -> ConnectionError:
-        return ConnectionError(f"RabbitMQ: {self.lost.result()!r}")
+        reason = self.lost.result()
+        if isinstance(reason, ChannelClosedByBroker):  # idem_causes would mask the quoted reply
+            return ConnectionError(
+                f"RabbitMQ: ChannelClosedByBroker: ({reason.reply_code}) {reason.reply_text}")
+        return ConnectionError(f"RabbitMQ: {reason!r}")
 
     def _on_closed(self, _endpoint: object, reason: object) -> None:
         settle(self.lost, reason)
