@@ -11,7 +11,7 @@ jobs:
           - lint clients latest console
           - contract adapters
           - dotnet e2e bookstore
-          - rabbitmq kafka tls few-days
+          - rabbitmq kafka tls few-bad-days
           - programs old-runners old-inbox portable
     uses: ./.github/workflows/legs.yml
     with:

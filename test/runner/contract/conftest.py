@@ -24,8 +24,9 @@ def cases_of(function):
     reach = Reach(**marks[0].kwargs) if marks else Reach()
     if not reach.holds_in(os.environ.get("RELEASE") or None):
         return []
+    scope, wants_one = os.environ.get("SCOPE"), os.environ.get("EDITION") == "either"
     return [(runner, edition) for runner in RUNNERS
-            for edition in reach.editions_for(runner, list(BUILDS), os.environ.get("SCOPE"))]
+            for edition in reach.editions_for(runner, list(BUILDS), scope, wants_one)]
 
 
 def pytest_pycollect_makeitem(name, obj):

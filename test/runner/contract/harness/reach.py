@@ -25,7 +25,7 @@ class Reach:
     def holds_in(self, release):
         return release is None or _version(release) >= _version(self.since)
 
-    def editions_for(self, runner, available, scope):
+    def editions_for(self, runner, available, scope, wants_one):
         if (self.only and runner not in self.only) or (scope == "quick" and not self.quick):
             return []
         editions = [each for each in available if self.edition in (None, each)]
@@ -36,6 +36,8 @@ class Reach:
         if runner in PLAIN_RUNNERS:
             # Python's two runners share their SQL, so asyncio repeats only the main scenarios.
             is_one_enough = self.any_edition or (runner == "asyncio" and not self.quick)
-            return editions[:1] if is_one_enough else editions
+            if is_one_enough or (wants_one and runner in ("python", "asyncio")):
+                return editions[:1]
+            return editions[-1:] if wants_one else editions
         # The last is the portable edition, which leaves more to the runner.
         return editions[-1:] if self.adapters or self.only else []
