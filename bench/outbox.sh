@@ -131,12 +131,8 @@ measure_relay()
     relay no_keys 100
     store $backlog 'n % 1000' | fresh
     relay in_turn 100
-    store $backlog 'n % 1000' | fresh
-    relay in_turn_250 250
     store $backlog "$random" | fresh
     relay random 100
-    store $backlog "$random" | fresh
-    relay random_250 250
     { store $backlog 'n % 100'; drain 10000 3; echo vacuum; } | fresh
     relay all_held 100
     {
@@ -148,8 +144,6 @@ measure_relay()
         store $backlog 'n % 1000'
     } | fresh
     relay blocked 100
-    { store $((many + backlog)) 'n % 1000'; drain 250 $((many / 250)); } | fresh
-    relay late 100
 }
 
 # row TITLE PART [OTHER]: less the other part.
@@ -196,12 +190,9 @@ It does not include sending the rows to a client.
 |---|--:|--:|
 $(row "Without keys" no_keys)
 $(row "1,000 keys in turn" in_turn)
-$(row "1,000 keys in turn, in rounds of 250" in_turn_250)
 $(row "1,000 random keys" random)
-$(row "1,000 random keys, in rounds of 250" random_250)
 $(row "100 keys, whose messages have all been held and must be woken" all_held)
 $(row "1,000 keys in turn, behind $many held messages" blocked)
-$(row "1,000 keys in turn, after $many have been sent without a vacuum" late)
 
 A lease does not read held messages, but if many are held, a deletion has to check each of its queues for one to wake.
 Until the next vacuum, each lease steps over the index entries of sent messages, as any query on a queue table does.

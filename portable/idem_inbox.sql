@@ -2316,6 +2316,9 @@ BEGIN
 	IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = '@schema@.idem_outbox'::regclass AND attname = 'leased_until') THEN
 		ALTER TABLE @schema@.idem_outbox
 			ADD ordering_key text COLLATE "C", ADD place bigint, ADD leased_until timestamptz, ADD tries int;
+		ALTER INDEX @schema@.idem_outbox_pkey SET (fillfactor = 45);
+		ALTER INDEX @schema@.idem_outbox_claim SET (fillfactor = 45);
+		ALTER INDEX @schema@.idem_outbox_age SET (fillfactor = 45);
 		CREATE INDEX idem_outbox_ordered ON @schema@.idem_outbox (consumer_id, ordering_key, place)
 			WHERE ordering_key IS NOT NULL;
 		CREATE INDEX idem_outbox_route ON @schema@.idem_outbox (

@@ -11,6 +11,12 @@ COMMENT ON COLUMN idem_outbox.leased_until IS
 'the end of its latest lease, if it was taken as the only message of its queue';
 COMMENT ON COLUMN idem_outbox.tries IS 'how often it was taken; unlike failures, this never decreases';
 
+-- Taking a message adds a second entry to these indexes.  Without room for it, a backlog's
+-- pages would be searched for dead entries, deduplicated and split while it drains.
+ALTER INDEX idem_outbox_pkey SET (fillfactor = 45);
+ALTER INDEX idem_outbox_claim SET (fillfactor = 45);
+ALTER INDEX idem_outbox_age SET (fillfactor = 45);
+
 CREATE INDEX idem_outbox_ordered ON idem_outbox (consumer_id, ordering_key, place)
 	WHERE ordering_key IS NOT NULL;
 

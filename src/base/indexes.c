@@ -94,6 +94,17 @@ static const struct IndexDefinition definitions[] = {
 	PRIMARY_KEY("idem_history_filter", "segment_id, part")
 };
 
+/* The indexes that schema/47_outbox_keys.sql leaves half empty. */
+static const char *
+storage_of(const struct IndexDefinition *index)
+{
+	if (strcmp(index->name, "idem_outbox_pkey") == 0 ||
+		strcmp(index->name, "idem_outbox_claim") == 0 ||
+		strcmp(index->name, "idem_outbox_age") == 0)
+		return " WITH (fillfactor = 45)";
+	return "";
+}
+
 static char *
 create_statement(Oid schema, const struct IndexDefinition *index)
 {
@@ -101,10 +112,10 @@ create_statement(Oid schema, const struct IndexDefinition *index)
 												   index->table);
 
 	if (index->kind == CONSTRAINT_INDEX)
-		return psprintf("ALTER TABLE %s ADD CONSTRAINT %s %s;",
-						table, index->name, index->clause);
-	return psprintf("CREATE INDEX %s ON %s %s;",
-					index->name, table, index->clause);
+		return psprintf("ALTER TABLE %s ADD CONSTRAINT %s %s%s;",
+						table, index->name, index->clause, storage_of(index));
+	return psprintf("CREATE INDEX %s ON %s %s%s;",
+					index->name, table, index->clause, storage_of(index));
 }
 
 /* Whether an index is incomplete, as after a failed concurrent build. */
