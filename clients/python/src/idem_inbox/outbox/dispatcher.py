@@ -3,6 +3,7 @@
 Only the loop in run() uses the database and the rooms. Whatever ends while it waits for the
 database is recorded together in its next round, so batches grow with the load.
 """
+import asyncio
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
@@ -31,6 +32,7 @@ RECENT_SECONDS = 30  # after a message, polls stay quick for this long
 PATIENCE_SECONDS = 0.5
 # How many keyed messages the application's publish function gets at once, by default.
 KEYED_IN_THREADS, KEYED_IN_TASKS = 100, 500
+STARTS_PER_PAUSE = 10
 # A message may itself be what breaks the connection, so later losses count as its failures.
 MOST_RELEASES = 3
 
@@ -158,10 +160,22 @@ class Dispatcher:
         if in_turn:
             self._runtime.spawn(partial(self._start_in_turn, in_turn))
         if at_once and take.effect is None and (packaged := self._destinations.packaged):
-            packaged.loop.call_soon_threadsafe(self._start_in_loop, packaged.broker, at_once)
+            start = partial(self._start_in_loop, packaged.broker)
+            packaged.loop.call_soon_threadsafe(
+                lambda: start_task(self._start_gradually(at_once, start)))
+        elif at_once and self._runtime.is_async:
+            start_task(self._start_gradually(at_once, partial(self._start, ended=self._woken)))
         else:
             for lease in at_once:
                 self._start(lease, self._woken)
+
+    async def _start_gradually(self, leases: list[Lease], start: Callable[[Lease], None]) -> None:
+        """The pauses let the database's answers in, so that it works on the next round meanwhile."""
+        for number, lease in enumerate(leases, 1):
+            if lease in self._open:
+                start(lease)
+            if number % STARTS_PER_PAUSE == 0:
+                await asyncio.sleep(0)
 
     async def _start_in_turn(self, leases: list[Lease]) -> None:
         """They run one after another while that is quick. Then the rest start together."""
@@ -186,13 +200,11 @@ class Dispatcher:
         lease.cancel = self._runtime.launch(partial(self._try, lease, deliver), ended,
                                             is_transaction=False)
 
-    def _start_in_loop(self, broker: Broker, leases: list[Lease]) -> None:
+    def _start_in_loop(self, broker: Broker, lease: Lease) -> None:
         """Runs in a packaged publisher's event loop, which may be another thread's."""
-        publish, now = partial(self._destinations.publish_to, broker), time.monotonic()
-        for lease in leases:
-            task = start_task(self._try(lease, publish))
-            lease.cancel = partial(task.get_loop().call_soon_threadsafe, task.cancel)
-            lease.started_at = now
+        task = start_task(self._try(lease, partial(self._destinations.publish_to, broker)))
+        lease.cancel = partial(task.get_loop().call_soon_threadsafe, task.cancel)
+        lease.started_at = time.monotonic()
 
     async def _try(self, lease: Lease, deliver: Callable[[Outgoing], Awaitable[object]]) -> bool:
         was_in_time = await lease.job.run(lambda: deliver(stored_form.to_outgoing(

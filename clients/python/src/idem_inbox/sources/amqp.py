@@ -11,6 +11,7 @@ from pika.exceptions import AMQPError, ChannelClosedByBroker
 from .pika_internals import HeaderReadingConnection
 
 CLOSE_SECONDS = 5
+LOST = object()
 
 
 def settle(future: asyncio.Future[Any], outcome: object) -> None:
@@ -27,11 +28,17 @@ class Endpoint:
 
     async def call(self, start: Callable[[Callable[[object], None]], object]) -> Any:
         """Gives start a callback, and returns what that gets, unless this is lost first."""
+        def on_lost(_: object) -> None:
+            settle(answer, LOST)
+
         answer: asyncio.Future[object] = asyncio.get_running_loop().create_future()
         start(lambda value: settle(answer, value))
-        await asyncio.wait([answer, self.lost], return_when=asyncio.FIRST_COMPLETED)
-        if not answer.done():
-            raise self.error()
+        self.lost.add_done_callback(on_lost)  # asyncio.wait() is too slow for each message
+        try:
+            if await answer is LOST:
+                raise self.error()
+        finally:
+            self.lost.remove_done_callback(on_lost)
         return answer.result()
 
     def error(self) -> ConnectionError:

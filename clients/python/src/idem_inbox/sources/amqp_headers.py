@@ -6,6 +6,7 @@ cannot write a float. All other values are left to it.
 """
 import struct
 from copy import copy
+from functools import cached_property
 from typing import Any
 
 import pika
@@ -95,7 +96,13 @@ def _write_value(value: object) -> bytes:
 
 
 class HeaderWritingProperties(pika.BasicProperties):
+    """It must not change once it has been encoded, because the publisher does that twice."""
+
     def encode(self) -> list[bytes]:
+        return list(self._pieces)
+
+    @cached_property
+    def _pieces(self) -> list[bytes]:
         others = copy(self)
         others.headers = {} if self.headers else None
         before, table, after = _split(b"".join(pika.BasicProperties.encode(others)))

@@ -1,8 +1,9 @@
 """A producer with delivery reports, which outlives the fatal errors of its client."""
 import asyncio
 import time
-from concurrent.futures import Future
+from collections import deque
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from confluent_kafka import KafkaError, KafkaException, Producer
@@ -20,23 +21,40 @@ class LastingProducer:
         self._settings = settings
         self._adds_idempotence = prefer_idempotence and "enable.idempotence" not in settings
         self._is_closing = False
+        self._loop = asyncio.get_running_loop()
+        self._reports: deque[tuple[asyncio.Future[Any], Any]] = deque()
+        self._is_loop_woken = False
         self.client = self._create_client()
         self._serving = in_thread(self._serve_callbacks)
 
     async def deliver(self, record: dict[str, Any]) -> Any:
         """Returns the error, or None."""
-        report: Future[Any] = Future()
-        report.set_running_or_notify_cancel()
+        report: asyncio.Future[Any] = self._loop.create_future()
         try:
-            self.client.produce(**record, on_delivery=lambda error, _: report.set_result(error))
+            self.client.produce(**record, on_delivery=partial(self._on_delivery, report))
         except KafkaException as refusal:
             return refusal.args[0]
-        return await asyncio.wrap_future(report)
+        return await report
 
     async def close(self, seconds: float) -> None:
         self._is_closing = True
         await asyncio.wait([self._serving], timeout=seconds)
         del self.client  # this closes it; what is unconfirmed stays in the outbox
+
+    def _on_delivery(self, report: asyncio.Future[Any], error: Any, _record: object) -> None:
+        """Runs in the polling thread. A batch's reports wake the event loop only once."""
+        self._reports.append((report, error))
+        if not self._is_loop_woken:
+            self._is_loop_woken = True
+            with suppress(RuntimeError):  # the loop is closed
+                self._loop.call_soon_threadsafe(self._pass_reports_on)
+
+    def _pass_reports_on(self) -> None:
+        self._is_loop_woken = False
+        while self._reports:
+            report, error = self._reports.popleft()
+            if not report.cancelled():
+                report.set_result(error)
 
     def _create_client(self) -> Any:
         if self._adds_idempotence:
