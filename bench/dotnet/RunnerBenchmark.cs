@@ -42,6 +42,10 @@ sealed class RunnerBenchmark(string connectionString, int rounds, int messages)
     {
         await using var source = NpgsqlDataSource.Create($"{connectionString};No Reset On Close=true");
         await using var runner = RunnerOn(source);
+        await using var bareDatabase = NpgsqlDataSource.Create(connectionString);
+        await CompareAsync("messages per second with `No Reset On Close` / a bare loop without it",
+            () => RateAsync(messages, () => DeliverAsync(runner)),
+            () => RateAsync(messages, () => BareAsync(bareDatabase)));
         await CompareAsync("messages per second / a bare loop, both with `No Reset On Close`",
             () => RateAsync(messages, () => DeliverAsync(runner)),
             () => RateAsync(messages, () => BareAsync(source)));
