@@ -263,7 +263,7 @@ many_handlers()
     cleaned=— cleaning=—
     if [[ $1 != npgsql && $1 != masstransit && $1 != wolverine ]]; then
         start=$(date +%s.%N)
-        cleaned=$(calc "$(wal_of clean "$1") / $messages" %.0f)
+        cleaned=$(calc "$(wal_of clean "$1") / $last" %.0f)
         cleaning=$(calc "1000 * ($(date +%s.%N) - $start)" %.0f)
     fi
     costs=$(printf '%.1f | %.2f | %.0f | %.0f | %s' "$statements" "$commits" "$wal" "$size" "$cleaned")

@@ -28,10 +28,10 @@ Ten slots on librdkafka's mock cluster, with 40 keys and \`fsync = off\`. The ra
 of 10 ms on one partition. The serial loop is in Python, and claims and handles one record at a time.
 
 For the other columns, a consumer whose handler only inserts a row starts $lag records behind, on four partitions.
-Memory is its resident size after $seconds, $((2 * seconds)) and $((3 * seconds)) seconds, when it is stopped. Letters are the records that it stored
+Memory is its resident size after $seconds, $((2 * seconds)) and $((3 * seconds)) seconds, when it is stopped. The last column counts the records that it stored
 in the database before it handled them.
 
-| | rate | serial loop | ratio | memory (MB) | records handled | letters |
+| | rate | serial loop | ratio | memory (MB) | records handled | stored first |
 |---|--:|--:|--:|--:|--:|--:|
 TEXT
 PYTHONPATH+=:$top/test/runner/kafka:$top/test/support

@@ -111,17 +111,17 @@ done
 cat <<TEXT
 ## Order per key
 
-A claim is counted in thousands of instructions for its whole transaction, while $held letters of other keys are held.
+A claim is counted in thousands of instructions for its whole transaction, while $held messages of other keys are held. Its ids are short and nearly sequential, so it costs less than with random ones.
 A line is drained by one client with an empty handler, without vacuum and with \`fsync = off\`.
 
 | Edition | \`idem_claim()\` | \`idem_claim_in_order()\` | Draining $((long / 10)), s | Draining $long, s | Ratio |
 |---|--:|--:|--:|--:|--:|
 $(cat "$work/costs")
 
-These are the buffers that one call reads. Each stored letter leaves a note, and a take consumes up to 110 of them.
+These are the buffers that one call reads. Each stored message leaves a wake-up row, and \`idem_retry_take()\` consumes up to 110 of them.
 The last column is measured after they have been consumed and vacuumed.
 
-| Edition | Held letters | Keys | Claim on a free key | Claim on a held key | Take with notes | Take without |
+| Edition | Held messages | Keys | Claim on a free key | Claim on a held key | Taking, with wake-up rows | Taking, without |
 |---|--:|--:|--:|--:|--:|--:|
 $(cat "$work/buffers")
 

@@ -73,7 +73,7 @@ cat <<TEXT
 Thousands of instructions per message of 200 bytes that is stored with \`idem_receive()\`, taken
 in batches of $batch and claimed. Each call is a prepared statement, and its whole transaction is counted.
 
-| Edition | Receive | Take | Claim | Total | A claim without a letter |
+| Edition | Receive | Take | Claim | Total | An ordinary claim |
 |---|--:|--:|--:|--:|--:|
 TEXT
 for edition in extension portable; do
