@@ -23,7 +23,7 @@ public final class Inbox implements AutoCloseable {
         public Message {
             body = body == null ? new byte[0] : body.clone(); // NULL would never be retried
             var storable = new HashMap<String, String>();
-            headers.forEach((name, value) -> {
+            (headers == null ? Map.<String, String>of() : headers).forEach((name, value) -> {
                 if (value != null && isStorable(name) && !name.startsWith("$idem_")) {
                     storable.put(name, value.replace('\0', '\uFFFD'));
                 }
