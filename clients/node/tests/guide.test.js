@@ -39,7 +39,7 @@ test("the guide's examples run", async (t) => {
   const server = run(examples.find((code) => code.includes('createServer')), { PORT: port });
   t.after(() => server.child.kill('SIGKILL'));
   await until(() => fetch(`${url}/ready`).then(({ ok }) => ok, () => false));
-  const post = (id) => fetch(url, { method: 'POST', headers: { 'webhook-id': id, connection: 'close' }, body: id });
+  const post = (id) => fetch(url, { method: 'POST', headers: { 'webhook-id': id }, body: id });
 
   // SIGTERM arrives while a handler and a request are waiting for locks. Both must finish.
   const pool = new Pool({ database, user: 'app', allowExitOnIdle: true });
@@ -63,6 +63,7 @@ test("the guide's examples run", async (t) => {
   await until(() => fetch(`${url}/ready`).then(() => false, () => true));
   await request.release();
   assert.equal((await answer).status, 202);
+  assert.equal((await answer).headers.get('connection'), 'close');
   await sleep(500); // a process that does not wait for its handler has ended by now
   await handler.release();
   assert.match((await server).stderr, /consumer 'webhooks': started/);
