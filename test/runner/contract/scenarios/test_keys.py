@@ -3,6 +3,7 @@ import hashlib
 import random
 import threading
 import time
+from functools import partial
 
 from harness import (
     Gate, Raise, eventually, expect, expect_to_wait, finish, names_option, require, scenario,
@@ -243,16 +244,25 @@ class Turnstile:
 
 def deliver_until_caught_up(world, runner, names, step):
     """Plays a broker with an endless backlog of keys a and b. step() processes a letter of a."""
-    prefetch, unacknowledged = 10, []
-    for _ in range(80):
+    prefetch, calls = 10, {}
+
+    def unacknowledged(key=""):
+        return sum(name.startswith(key) and not call.ended.is_set() for name, call in calls.items())
+
+    def has_kept_up(steps):
+        """A runner lets one delivery join for every two steps, however busy the machine is."""
+        joined = sum(name[0] == "a" for name in calls) - unacknowledged("a")
+        return not unacknowledged("b") and joined >= (steps - 1) // 2
+
+    for steps in range(80):
         step()
         if not lines(world):
             break
-        unacknowledged = [call for call in unacknowledged if not call.ended.is_set()]
-        while len(unacknowledged) < prefetch:
+        for _ in range(prefetch - unacknowledged()):
             names.append(f"{'ab'[len(names) % 2]}{len(names)}")
-            unacknowledged += submit(runner, names[-1:])
+            [calls[names[-1]]] = submit(runner, names[-1:])
         time.sleep(0.1)  # Handling is slower than storing.
+        wait_until(partial(has_kept_up, steps))
     else:
         require(False, f"the line has grown to {len(lines(world))} letters")
     require(len(world.history("b")) > prefetch + 2, "the other key waited for the line's end")
