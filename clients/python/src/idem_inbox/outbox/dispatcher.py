@@ -170,7 +170,7 @@ class Dispatcher:
                 self._start(lease, self._woken)
 
     async def _start_gradually(self, leases: list[Lease], start: Callable[[Lease], None]) -> None:
-        """The pauses let the database's answers in, so that it works on the next round meanwhile."""
+        """The pauses let the database's answers in, so it can work on the next round."""
         for number, lease in enumerate(leases, 1):
             if lease in self._open:
                 start(lease)
