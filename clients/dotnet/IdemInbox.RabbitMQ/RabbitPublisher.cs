@@ -81,6 +81,12 @@ internal sealed class RabbitPublisher(ConnectionFactory broker, string exchange,
         {
             throw new InvalidMessageException(refusal.ShutdownReason.ReplyText, refusal);
         }
+        catch (OperationInterruptedException refusal) when (
+            refusal.ShutdownReason?.ReplyCode is Constants.NotFound or Constants.AccessRefused)
+        {
+            // The client quotes the broker's reply, which idem_causes would mask.
+            throw new IOException($"RabbitMQ has refused a message: {refusal.ShutdownReason.ReplyText}", refusal);
+        }
     }
 
     public async ValueTask DisposeAsync()
