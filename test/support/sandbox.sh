@@ -293,8 +293,8 @@ sandbox_leave()
 
     # A pid file that a killed server left behind may name a stranger by now;
     # a server's working directory is its data directory.
-    find "$sandbox" -name postmaster.pid | while read -r file; do
-        pid=$(head -n 1 "$file")
+    { find "$sandbox" -name postmaster.pid 2>/dev/null || true; } | while read -r file; do
+        pid=$(head -n 1 "$file" 2>/dev/null) || continue    # it has just shut down
         for tries in $(seq 100); do
             [ "/proc/$pid/cwd" -ef "${file%/*}" ] || break
             kill -QUIT "$pid" 2>/dev/null || true
