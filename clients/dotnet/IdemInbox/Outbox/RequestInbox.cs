@@ -13,7 +13,7 @@ internal sealed record RequestInbox(string Schema, bool HasKeys, bool MayEnqueue
     private const int MostKnown = 1000;
     private const long KnownForMs = 60_000;
 
-    // By session, because the next one may reach a database that has been restored or created anew.
+    // By session, because the next one may reach a database that has been restored or recreated.
     private static readonly ConcurrentDictionary<(string Pool, int Session, string? Option), (RequestInbox Inbox, long Until)>
         Known = [];
 
