@@ -26,6 +26,13 @@ def proxy():
         network.close()
 
 
+def pytest_collection_modifyitems(items):
+    """Leaves out a test that has no cases in this run, which pytest would report as skipped."""
+    items[:] = [item for item in items if not any(
+        mark.kwargs.get("reason", "").startswith("got empty parameter set")
+        for mark in item.iter_markers("skip"))]
+
+
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(item):
     """A fixture can explain a failure, with a method describe() that returns lines."""

@@ -29,13 +29,9 @@ def cases_of(function):
             for edition in reach.editions_for(runner, list(BUILDS), scope, wants_one)]
 
 
-def pytest_pycollect_makeitem(name, obj):
-    """Leaves out a scenario without cases, which pytest would report as skipped."""
-    return [] if name.startswith("test_") and not cases_of(obj) else None
-
-
 def pytest_generate_tests(metafunc):
-    metafunc.parametrize("world", cases_of(metafunc.function), indirect=True, ids="-".join)
+    cases = [pytest.param(case, id="-".join(case)) for case in cases_of(metafunc.function)]
+    metafunc.parametrize("world", cases, indirect=True)
 
 
 @pytest.fixture

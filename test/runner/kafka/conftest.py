@@ -26,11 +26,6 @@ def consumers_of(function):
             if name in marks.get("only", CONSUMERS) and (name != "asyncio" or wants_asyncio)]
 
 
-def pytest_pycollect_makeitem(name, obj):
-    """Leaves out a scenario without consumers, which pytest would report as skipped."""
-    return [] if name.startswith("test_") and not consumers_of(obj) else None
-
-
 def pytest_generate_tests(metafunc):
     metafunc.parametrize("world", consumers_of(metafunc.function), indirect=True)
 
