@@ -28,6 +28,7 @@ class Link:
         self.is_silent = is_silent  # Nothing gets through, and neither end sees the other close.
         self.loses_commit = False  # It breaks in place of the answer to the next COMMIT.
         self.has_lost_commit = False
+        self.loses_answers = False  # The server still gets the requests.
         self.is_stale = False  # It breaks when it is next used.
         self.recent_bytes = b""
         self.round_trips, self._is_answered = 0, True
@@ -82,7 +83,7 @@ class Link:
                 if self.loses_commit and COMMIT_COMPLETE in data:
                     self.has_lost_commit = True
                     break
-                if not self.is_silent:
+                if not (self.is_silent or self.loses_answers):
                     self._is_answered = True
                     self._client.sendall(data)
         if not self.is_silent:

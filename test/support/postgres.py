@@ -25,6 +25,20 @@ class Server:
         self.log = Path(f"{directory}.log")
         self._process = self._session = None
 
+    @property
+    def conninfo(self):
+        return f"host={self._host} port={self.port} user=postgres dbname=postgres"
+
+    def initialize(self, *settings):
+        run_quietly("initdb", "-D", self.directory, "-U", "postgres", "-A", "trust", "-E", "UTF8",
+                    "--locale=C", "--no-sync")
+        self.add_settings("listen_addresses = ''", "fsync = off", *settings)
+
+    def add_settings(self, *lines):
+        """They take effect at the next start."""
+        with (self.directory / "postgresql.conf").open("a") as conf:
+            print(*lines, sep="\n", file=conf)
+
     def make_standby(self, directory, host=None, port=5432):
         run_quietly("pg_basebackup", "-h", self._host, "-p", str(self.port), "-U", "postgres",
                     "-D", directory, "--write-recovery-conf", "--checkpoint=fast", "--no-sync",

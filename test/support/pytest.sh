@@ -13,23 +13,36 @@ sandbox_keep+=" TIMEOUT"
 # The programs under test, each as NAME=COMMAND.
 commands=()
 
-# run_suite DIRECTORY [JOBS]: its last line is "N passed, N failed".
-run_suite()
+# A command in front of pytest's.
+pytest_prefix=()
+
+# run_pytest DIRECTORY ARGUMENT...: adds the results to the counts.
+run_pytest()
 {
-    local status=0 selection=${TESTS:-} words workers=()
+    local status=0 selection=${TESTS:-} words
 
     if [[ ! " $selection " =~ \ (and|or|not)\  ]]; then
         read -ra words <<<"$selection"
         selection=${words[*]}
         selection=${selection// / or }
     fi
-    [ "${2:-1}" -eq 1 ] || workers=(-n "$2")
 
     COMMANDS=$(printf '%s\n' "${commands[@]}") PYTHONPATH=$top/test/support:$1:${PYTHONPATH:-} \
-        timeout --foreground "${suite_seconds:-0}" /usr/bin/python3 -P -m pytest -p suite_plugin -p no:cacheprovider \
+        timeout --foreground --kill-after=60 "${suite_seconds:-0}" "${pytest_prefix[@]}" \
+        /usr/bin/python3 -P -m pytest -p suite_plugin -p no:cacheprovider \
         -q -rN --tb=short --strict-markers -o console_output_style=classic --rootdir "$1" \
-        "${workers[@]}" -k "$selection" "$1" |
+        -k "$selection" "${@:2}" |
         tee "$IDEM_SANDBOX/suite.out" || status=$?
-    count "$IDEM_SANDBOX/suite.out" "$status"
+    # With 5, no test was selected.  count_end fails if none has run at all.
+    [ "$status" -eq 5 ] || count "$IDEM_SANDBOX/suite.out" "$status"
+}
+
+# run_suite DIRECTORY [JOBS]: its last line is "N passed, N failed".
+run_suite()
+{
+    local workers=()
+
+    [ "${2:-1}" -eq 1 ] || workers=(-n "$2")
+    run_pytest "$1" "${workers[@]}" "$1"
     count_end
 }

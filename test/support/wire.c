@@ -6,9 +6,7 @@
  *
  * Every byte arrives half of the MICROSECONDS after it was sent, in each
  * direction.  Prints "ready", and a dot for each round trip: a question that
- * comes after an answer.  After SIGUSR1, to which it says "!", answers do not
- * arrive any more, though the server gets all that is sent to it; SIGKILL cuts
- * the connections.
+ * comes after an answer.
  */
 #include <arpa/inet.h>
 #include <netinet/in.h>
@@ -42,17 +40,7 @@ typedef struct Direction
 }			Direction;
 
 static long delay;				/* ns, one way */
-static volatile sig_atomic_t mute = 0;
 static atomic_bool answered = true;
-
-static void
-be_mute(int signal)
-{
-	(void) signal;
-	mute = 1;
-	if (write(STDOUT_FILENO, "!", 1) < 0)
-		_exit(1);
-}
 
 static void *
 take(void *argument)
@@ -87,8 +75,7 @@ bring(void *argument)
 	while (read(direction->way[0], &parcel, sizeof(parcel)) == sizeof(parcel))
 	{
 		clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &parcel.arrives, NULL);
-		if (!(mute && direction->answers) &&
-			write(direction->to, parcel.bytes, parcel.length) < 0)
+		if (write(direction->to, parcel.bytes, parcel.length) < 0)
 			break;
 	}
 	shutdown(direction->to, SHUT_WR);
@@ -127,7 +114,6 @@ main(int argc, char **argv)
 	server.sin_port = htons(atoi(argv[2]));
 	here.sin_addr.s_addr = server.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
 	delay = atol(argv[3]) * 1000 / 2;
-	signal(SIGUSR1, be_mute);
 	signal(SIGPIPE, SIG_IGN);
 	prctl(PR_SET_TIMERSLACK, 1);	/* ns; 50 µs is the default */
 

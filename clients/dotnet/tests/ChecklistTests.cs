@@ -1,5 +1,5 @@
 // The entry points besides the runner, under the guards of docs/start/production.md.
-// The contract suite does this for the runner, and test/examples/e2e/buses.py for Wolverine.
+// The contract suite does this for the runner, and test/examples/e2e/test_buses.py for Wolverine.
 using Bookstore;
 using IdemInbox;
 using Microsoft.EntityFrameworkCore;

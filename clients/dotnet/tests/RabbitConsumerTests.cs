@@ -1,4 +1,4 @@
-// IdemInbox.RabbitMQ on a real broker. nuget_packages.py has it killed and terminated.
+// IdemInbox.RabbitMQ on a real broker. test_nuget_packages.py has it killed and terminated.
 using System.Collections.Concurrent;
 using System.Text;
 using IdemInbox;

@@ -1,4 +1,4 @@
-// RetryingConsumer.cs on RabbitMQ. outage.py has it killed and its downstream service away.
+// RetryingConsumer.cs on RabbitMQ. test_outage.py has it killed and its downstream service away.
 using System.Text;
 using Bookstore;
 using IdemInbox;

@@ -4,10 +4,11 @@ import collections
 import email
 import os
 import smtplib
+from pathlib import Path
 
 import aiosmtpd.controller
 
-MAIL_LOG, SMTP_PORT = os.environ["MAIL_LOG"], int(os.environ["SMTP_PORT"])
+SMTP_PORT = int(os.environ["SMTP_PORT"])
 # The steps at which it can hold a client.
 UNSENT, SENT = "before the mail is accepted", "after the mail is accepted"
 
@@ -18,7 +19,8 @@ class MailServer:
     def __init__(self):
         self.mails = collections.Counter()  # by order
         self.stall_at, self.is_stalled, self.refusal = None, False, None
-        open(MAIL_LOG, "w", encoding="utf-8").close()
+        self.log = Path(os.environ["MAIL_LOG"])
+        self.log.touch()
         self.start()
 
     def start(self):
@@ -47,7 +49,7 @@ class MailServer:
             return self.refusal
         mail = email.message_from_bytes(envelope.content)
         self.mails[int(mail["Subject"].split()[-1])] += 1
-        with open(MAIL_LOG, "a", encoding="utf-8") as log:
+        with self.log.open("a") as log:
             log.write(f"cleanup: message-id={mail['Message-ID']}\n")
         await self.reach(SENT)
         return "250 OK"

@@ -3,7 +3,6 @@
 Each message is processed exactly once or dead-lettered with its body intact.
 Bodies are unique, so a dead letter is recognized by its body.
 """
-import contextlib
 import json
 from dataclasses import dataclass, replace
 
@@ -76,8 +75,7 @@ MESSAGES = [build(order, *row) for order, row in enumerate(ROWS, 9001)]
 DURING_OUTAGE = build(9000, "disk full", PROCESSED, {"data": {"title": "disk-full"}})
 
 
-@contextlib.contextmanager
-def failing_work(database):
+def make_work_fail(database):
     """Makes the reservations of the titles above fail."""
     database.execute(
         """CREATE SEQUENCE attempts;
@@ -96,7 +94,3 @@ def failing_work(database):
            CREATE CONSTRAINT TRIGGER commit_fails AFTER INSERT ON reservation
                DEFERRABLE INITIALLY DEFERRED FOR EACH ROW
                WHEN (NEW.title = 'commit-fails') EXECUTE FUNCTION fail_by_title('23514')""")
-    try:
-        yield
-    finally:
-        database.execute("DROP FUNCTION fail_by_title CASCADE; DROP SEQUENCE attempts")

@@ -1,10 +1,10 @@
 # shellcheck shell=bash disable=SC2154,SC2034
-# What each part of "make check-e2e" needs, so that a run installs, builds and
-# starts no more than that.  A need has entries in some of the three tables of
-# packages, and may have a function build_NEED and a server.
+# What each part of "make check-e2e" needs, so that a run installs and builds
+# no more than that.  A need has entries in some of the three tables of
+# packages, and may have a function build_NEED.
 
 declare -A needs_of_part=(
-    [consumers]="rabbitmq node java c shell csharp bookstore"
+    [consumers]=""
     [mail]="rabbitmq smtp"
     [webhook]="flask"
     [chain]="rabbitmq"
@@ -34,7 +34,7 @@ declare -A needs_of_part=(
     [nservicebus]="sales"
 )
 
-# bad_messages needs what its consumers do.
+# The parts consumers and bad_messages need what their consumers do.
 declare -A needs_of_consumer=(
     [python]="rabbitmq"
     [batch]="rabbitmq"
@@ -155,65 +155,9 @@ build_drivers()
 build_round_trips()
 {
     compile libpq examples/round-trip/libpq.c -lpq
-    compile wire test/support/wire.c -pthread
     javac -d "$sandbox/classes" "$top/examples/round-trip/Jdbc.java"
     GO111MODULE=off GOPATH=/usr/share/gocode \
         go build -o "$sandbox/pgx" "$top/examples/round-trip/pgx.go"
     # half a minute, so only where somebody has installed what it takes
     build_rust "$top/examples/round-trip" "$sandbox/rust"
-}
-
-listens()
-{
-    (: <"/dev/tcp/127.0.0.1/$1") 2>/dev/null
-}
-
-# serve NEED: starts its server, if it has one that is not running.
-serve()
-{
-    case $1 in
-        rabbitmq) [ -e "$sandbox/rabbitmq" ] ||
-            start_rabbitmq "$AMQP_PORT" "$DIST_PORT" "$EPMD_PORT" rabbitmq_amqp1_0 ;;
-        redis) listens "$REDIS_PORT" || start_redis ;;
-        nats) listens "$NATS_PORT" || start_nats ;;
-        mosquitto) listens "$MQTT_PORT" || start_mosquitto ;;
-        pgbouncer) [ -e "$sandbox/pgbouncer.ini" ] || start_pgbouncer ;;
-    esac
-}
-
-start_redis()
-{
-    redis-server --bind 127.0.0.1 --port "$REDIS_PORT" --save '' \
-        --dir "$sandbox/tmp" >"$sandbox/redis.log" 2>&1 &
-}
-
-start_nats()
-{
-    /usr/sbin/nats-server --addr 127.0.0.1 --port "$NATS_PORT" --jetstream \
-        --store_dir "$sandbox/nats" --pid "$sandbox/nats.pid" >"$sandbox/nats.log" 2>&1 &
-}
-
-start_mosquitto()
-{
-    printf '%s\n' "listener $MQTT_PORT 127.0.0.1" "allow_anonymous true" "log_type all" \
-        >"$sandbox/mqtt.conf"
-    /usr/sbin/mosquitto -c "$sandbox/mqtt.conf" >"$sandbox/mosquitto.log" 2>&1 &
-}
-
-start_pgbouncer()
-{
-    cat >"$sandbox/pgbouncer.ini" <<INI
-[databases]
-* = host=$sandbox port=$PGPORT user=postgres
-[pgbouncer]
-listen_addr = 127.0.0.1
-listen_port = $BOUNCER_PORT
-unix_socket_dir =
-auth_type = any
-admin_users = postgres
-ignore_startup_parameters = extra_float_digits
-pool_mode = transaction
-default_pool_size = 3
-INI
-    /usr/sbin/pgbouncer "$sandbox/pgbouncer.ini" >"$sandbox/pgbouncer.log" 2>&1 &
 }

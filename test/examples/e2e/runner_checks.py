@@ -1,33 +1,32 @@
 """What every example that calls handle() must do, whatever its broker."""
-from lib import equal, wait_until
+from waiting import expect, wait_until
 
 
 def check_redelivery(consumer, work, order, send, redeliver=lambda: None):
     """Kills it in a commit that fails. The broker's flag must make it store the next delivery."""
     def received():
-        return work.one("SELECT coalesce(sum(received), 0) FROM idem_backlog WHERE consumer = %s")
+        return work.value("SELECT coalesce(sum(received), 0) FROM idem_backlog WHERE consumer = %s")
 
     work.hold()
     send(order)
-    work.wait()
+    work.await_commit()
     consumer.kill()
-    work.database.execute("SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity"
-                          " WHERE application_name = %s", [consumer.application()])
+    work.database.end_sessions_of(consumer.application)
     consumer.start()
     redeliver()
-    work.wait()
-    equal(received(), (1,), "a redelivered message is stored before it runs")
+    work.await_commit()
+    expect(received(), 1, "the number of messages that were stored before they ran")
     work.release()
-    wait_until(lambda: received() == (0,) and work.done(order), "the stored message")
-    equal(work.done(order), 1, "and takes effect once")
+    wait_until(lambda: not received() and work.done(order), "the stored message is processed")
+    expect(work.done(order), 1, "its number of effects")
 
 
 def check_stop(consumer, work, order, send):
-    """Sends SIGTERM while a handler is running."""
+    """Sends SIGTERM while a handler is running. It must finish the message."""
     work.hold()
     send(order)
-    work.wait()
+    work.await_commit()
     consumer.terminate()
     work.release()
-    equal((consumer.process.wait(60), work.done(order)), (0, 1),
-          "after SIGTERM, it finishes the message and exits with status 0")
+    expect(consumer.exit_status(), 0, "the status after SIGTERM")
+    expect(work.done(order), 1, "the running message's number of effects")

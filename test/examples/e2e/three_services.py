@@ -2,23 +2,27 @@
 import contextlib
 import json
 import os
+import signal
 import time
 import urllib.request
 
-import pika
-
-from lib import EXAMPLES, SANDBOX, Consumer, connect, equal, finish, wait_until
+import rabbit
+from consumer import Consumers
+from databases import connect
 from mail_server import SENT, UNSENT, MailServer
+from pika import BasicProperties
+from settings import EXAMPLES, HAS_DOTNET, SANDBOX, port
+from waiting import expect, wait_until
 
-ORDERS_URL = f"http://127.0.0.1:{os.environ['HTTP_PORT']}/orders"
-STOCK_DLL = SANDBOX + "/dotnet/stock/stock.dll"
-STOCKS = {"C#": ["dotnet", STOCK_DLL]} if os.path.exists(STOCK_DLL) else {}
-STOCKS["Python"] = [EXAMPLES + "/bookstore/stock.py"]
+ORDERS_URL = f"http://127.0.0.1:{port('HTTP')}/orders"
+STOCKS = {"C#": ["dotnet", SANDBOX / "dotnet/stock/stock.dll"]} if HAS_DOTNET else {}
+STOCKS["Python"] = [EXAMPLES / "bookstore/stock.py"]
 without_proxy = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
-def rows(query, *values):
-    return database.execute(query, values or None).fetchall()
+def confirm(actual, expected, claim):
+    expect(actual, expected, f'the result for "{claim}"')
+    print("ok -", claim)
 
 
 def request(method, order):
@@ -32,7 +36,7 @@ def request(method, order):
             return False
         return True
 
-    wait_until(is_answered, "the shop's answer")
+    wait_until(is_answered, "the shop answers")
 
 
 def place_orders(count=10):
@@ -42,9 +46,8 @@ def place_orders(count=10):
 
 
 def publish(routing_key, body):
-    with pika.BlockingConnection(pika.URLParameters(os.environ["AMQP_URL"])) as broker:
-        broker.channel().basic_publish("bookstore", routing_key, body, pika.BasicProperties(
-            message_id=f"{routing_key} {len(orders)}"))
+    channel.basic_publish("bookstore", routing_key, body,
+                          BasicProperties(message_id=f"{routing_key} {len(orders)}"))
 
 
 def movements(order):
@@ -54,16 +57,15 @@ def movements(order):
 
 def wait_for_mails():
     wait_until(lambda: mail_server.mails.keys() == set(orders) and not rows(
-        "SELECT FROM idem_backlog WHERE received + retrying + unsent > 0"), "the emails")
+        "SELECT FROM idem_backlog WHERE received + retrying + unsent > 0"), "the emails are sent")
 
 
 def restart_later(killed):
     """Ends the leases, which is safe only while the mailer is not sending."""
     if killed is not mail:
-        mail.terminate()
-        mail.process.wait(60)
+        mail.stop()
     wait_until(lambda: not rows("SELECT FROM pg_stat_activity WHERE application_name = ANY (%s)",
-                                [killed.application(), mail.application()]), "the sessions' end")
+                                [killed.application, mail.application]), "the sessions have ended")
     database.execute("SELECT idem_age('11 min')")
     killed.revive()
     mail.revive()
@@ -73,11 +75,12 @@ def restart_later(killed):
 def kill_in_database(service, event):
     """A trigger holds the service there. If it is deferred, the commit still succeeds."""
     database.execute(f"""CREATE CONSTRAINT TRIGGER held AFTER {event} FOR EACH ROW
-                         WHEN (current_setting('application_name') = '{service.application()}')
+                         WHEN (current_setting('application_name') = '{service.application}')
                          EXECUTE FUNCTION hold()""")
     database.execute("SELECT pg_advisory_lock(1)")
     place_orders()
-    wait_until(lambda: rows("SELECT FROM pg_stat_activity WHERE wait_event = 'advisory'"), event)
+    wait_until(lambda: rows("SELECT FROM pg_stat_activity WHERE wait_event = 'advisory'"),
+               f"it waits after {event}")
     service.kill()
     database.execute("SELECT pg_advisory_unlock(1)")
     restart_later(service)
@@ -87,7 +90,7 @@ def kill_in_database(service, event):
 def kill_mailer(step):
     mail_server.stall_at = step
     place_orders()
-    wait_until(lambda: mail_server.is_stalled, step)
+    wait_until(lambda: mail_server.is_stalled, f"it waits {step}")
     mail.kill()
     mail_server.release()
     restart_later(mail)
@@ -105,18 +108,18 @@ def check_events():
         return rows("SELECT split_part(message_id::text, ' ', 1), state FROM idem_attention"
                     " WHERE consumer = 'stock' ORDER BY 1")
 
-    wait_until(lambda: len(listed()) == 3 and len(movements(cancelled)) > 1, "the events")
-    equal(listed(), [("order.cancelled", "retrying"), ("order.placed", "parked"),
-                     ("order.shipped", "parked")],
-          "a cancellation waits for its order; a bad body and an unknown event are parked")
+    wait_until(lambda: len(listed()) == 3 and len(movements(cancelled)) > 1, "all are handled")
+    confirm(listed(), [("order.cancelled", "retrying"), ("order.placed", "parked"),
+                       ("order.shipped", "parked")],
+            "a cancellation waits for its order; a bad body and an unknown event are parked")
     rows("SELECT idem_settle(message_id, consumer, entry, 'dismiss') FROM idem_attention"
          " WHERE consumer = 'stock' AND state = 'parked'")
     place_orders(1)
-    wait_until(lambda: movements(early), "the late order")
+    wait_until(lambda: movements(early), "the late order is reserved")
     rows("SELECT idem_replay('stock')")
     wait_for_mails()
-    equal([movements(cancelled), movements(early)], [[-1, 1]] * 2,
-          "each cancellation put its book back once")
+    confirm([movements(cancelled), movements(early)], [[-1, 1]] * 2,
+            "each cancellation put its book back once")
 
 
 def play():
@@ -149,12 +152,12 @@ def play():
 
     for service in services:
         service.terminate()
-    equal([service.process.wait(60) for service in services], [0, 0, 0],
-          "after SIGTERM, each service exits with status 0")
-    equal(rows("SELECT order_id FROM stock_movement WHERE copies < 0 ORDER BY 1"),
-          [(order,) for order in orders], f"each of the {len(orders)} orders was reserved once")
-    equal(sorted(mail_server.mails.elements()), orders, "and mailed once")
-    equal(rows("SELECT * FROM idem_attention"), [], "nothing needs an operator")
+    confirm([service.exit_status() for service in services], [0, 0, 0],
+            "after SIGTERM, each service exits with status 0")
+    confirm(rows("SELECT order_id FROM stock_movement WHERE copies < 0 ORDER BY 1"),
+            [(order,) for order in orders], f"each of the {len(orders)} orders was reserved once")
+    confirm(sorted(mail_server.mails.elements()), orders, "and mailed once")
+    confirm(rows("SELECT * FROM idem_attention"), [], "nothing needs an operator")
 
 
 def serve():
@@ -174,20 +177,23 @@ def serve():
             time.sleep(0.2)
 
 
+# So that the services are killed.
+signal.signal(signal.SIGTERM, signal.default_int_handler)
 database = connect()
+rows = database.rows
+channel = rabbit.open_channel()
 mail_server = MailServer()
 orders = []
-services = shop, stock, mail = (
-    Consumer("shop", 1, ["node", EXAMPLES + "/bookstore/shop.js"]),
-    Consumer("stock", 1, next(iter(STOCKS.values()))),
-    Consumer("mail", 1, [EXAMPLES + "/bookstore/mail.py", "mail"]))
+start = Consumers(SANDBOX)
 try:
+    services = shop, stock, mail = (
+        start("shop", ["node", EXAMPLES / "bookstore/shop.js"]),
+        start("stock", next(iter(STOCKS.values()))),
+        start("mail", [EXAMPLES / "bookstore/mail.py", "mail"]))
     if os.environ.get("SERVE") == "yes":
         serve()
     else:
         play()
 finally:
-    for each in services:
-        each.kill()
+    start.close()
     mail_server.controller.stop()
-finish()

@@ -1,16 +1,16 @@
-"""How bad_messages.py sends a message to each consumer and finds out what became of it.
+"""How test_bad_messages.py sends a message to each consumer and finds out what became of it.
 
 A broker's client library is imported only where it is used, so that a run needs only its own.
 """
 import email
 import json
-import os
 import socket
-import subprocess
 
-from brokers import Nats, start_kafka, wait_for_port
-from lib import EXAMPLES, connect, wait_until
+from databases import connect
 from message_table import PROCESSED
+from nats_client import Nats
+from settings import port
+from waiting import wait_until
 
 
 class Transport:
@@ -19,7 +19,7 @@ class Transport:
     id_in_body = False
     has_runner = False
 
-    def __init__(self, name):
+    def __init__(self, name, _daemons):
         self.name = self.consumer = name
         self.database = connect()
 
@@ -48,14 +48,15 @@ class Transport:
 
 
 class RabbitMq(Transport):
-    def __init__(self, name):
+    def __init__(self, name, daemons):
         import pika
+        import rabbit
 
-        super().__init__(name)
+        super().__init__(name, daemons)
         self.properties = pika.BasicProperties
-        subprocess.run([EXAMPLES + "/publish.py", name, "0", name], check=True)
-        self.channel = pika.BlockingConnection(pika.URLParameters(os.environ["AMQP_URL"])).channel()
-        self.channel.confirm_delivery()
+        rabbit.publish_orders(name, 0, name)
+        self.channel = rabbit.open_channel()
+        self.channel.queue_purge(name)
         self.channel.queue_purge("dead-letters")
         self.dead = []
 
@@ -72,7 +73,6 @@ class RabbitMq(Transport):
         return self.dead
 
     def close(self):
-        self.channel.queue_delete(self.name)
         self.channel.connection.close()
         super().close()
 
@@ -98,28 +98,27 @@ class Shell(RabbitMq):
 
 
 class Amqp1(RabbitMqWithPackage):
-    def __init__(self, name):
-        super().__init__(name)
+    def __init__(self, name, daemons):
+        super().__init__(name, daemons)
         self.consumer = "/amq/queue/" + name
 
 
 class Mail(RabbitMqWithRunner):
     """The work is a mail, so the SMTP server fails in place of the triggers."""
 
-    def __init__(self, name):
+    def __init__(self, name, daemons):
         import aiosmtpd.controller
 
-        super().__init__(name)
+        super().__init__(name, daemons)
         self.bodies = {}
         self.subjects = []
         self.refusals = {}
         self.server = aiosmtpd.controller.Controller(
-            self, hostname="127.0.0.1", port=int(os.environ["SMTP_PORT"]), ready_timeout=60)
+            self, hostname="127.0.0.1", port=port("SMTP"), ready_timeout=60)
         self.server.start()
 
     def carries(self, message):
-        needs_trigger = message.data["title"] in ("commit-fails", "disk-full")
-        return super().carries(message) and not needs_trigger
+        return super().carries(message) and message.data["title"] != "commit-fails"
 
     def expected(self, message):
         """A mail does not contain the title, and a fingerprint accepts what jsonb refuses."""
@@ -160,11 +159,12 @@ class Mail(RabbitMqWithRunner):
 class Redis(Transport):
     has_runner = True
 
-    def __init__(self, name):
+    def __init__(self, name, daemons):
         import redis
 
-        super().__init__(name)
-        self.broker = redis.Redis("127.0.0.1", wait_for_port("REDIS_PORT"))
+        super().__init__(name, daemons)
+        daemons.start_redis()
+        self.broker = redis.Redis("127.0.0.1", port("REDIS"))
 
     def carries(self, _message):
         return True
@@ -177,8 +177,9 @@ class Redis(Transport):
 class JetStream(Transport):
     has_runner = True
 
-    def __init__(self, name):
-        super().__init__(name)
+    def __init__(self, name, daemons):
+        super().__init__(name, daemons)
+        daemons.start_nats()
         self.nats = Nats()
         self.nats.ask(f"$JS.API.STREAM.CREATE.{name}", json.dumps(
             {"name": name, "subjects": [name], "duplicate_window": 10 ** 8}).encode())
@@ -191,7 +192,7 @@ class JetStream(Transport):
         if message.id is not None:
             header = f"Nats-Msg-Id: {message.id.decode(errors='surrogateescape')}\r\n"
         wait_until(lambda: not self.nats.ask(self.name, message.body, header).get("duplicate"),
-                   "the end of the stream's duplicate window")
+                   "the stream's duplicate window has ended")
 
     def close(self):
         self.nats.socket.shutdown(socket.SHUT_RDWR)
@@ -202,21 +203,21 @@ class Mqtt(Transport):
     id_in_body = True
     has_runner = True
 
-    def __init__(self, name):
+    def __init__(self, name, daemons):
         from paho.mqtt.client import Client
 
-        super().__init__(name)
-        port = wait_for_port("MQTT_PORT")
+        super().__init__(name, daemons)
+        daemons.start_mosquitto()
         # Create the consumer's session, so that the broker keeps messages for it.
         granted = []
         session = Client(name, clean_session=False)
         session.on_subscribe = lambda *_: granted.append(True)
-        session.connect("127.0.0.1", port)
+        session.connect("127.0.0.1", port("MQTT"))
         session.subscribe(name, qos=1)
-        wait_until(lambda: session.loop() or granted, "the subscription")
+        wait_until(lambda: session.loop() or granted, "the subscription is granted")
         session.disconnect()
         self.broker = Client()
-        self.broker.connect("127.0.0.1", port)
+        self.broker.connect("127.0.0.1", port("MQTT"))
         self.broker.loop_start()
 
     def send(self, message):
@@ -230,12 +231,11 @@ class Mqtt(Transport):
 class Kafka(Transport):
     has_runner = True
 
-    def __init__(self, name):
+    def __init__(self, name, daemons):
         from confluent_kafka import Producer
 
-        super().__init__(name)
-        self.cluster, settings = start_kafka(name, 1)
-        self.producer = Producer(settings)
+        super().__init__(name, daemons)
+        self.producer = Producer(daemons.start_kafka(name, 1))
 
     def carries(self, _message):
         return True
@@ -248,11 +248,6 @@ class Kafka(Transport):
         self.producer.produce(self.name, message.body,
                               headers={} if message.id is None else {"message_id": message.id})
         self.producer.flush(20)
-
-    def close(self):
-        self.cluster.kill()
-        self.cluster.wait()
-        super().close()
 
 
 class KafkaPositions(Kafka):

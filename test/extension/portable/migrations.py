@@ -79,7 +79,7 @@ def main() -> None:
     for tool, (files, command, table) in TOOLS.items():
         database = tool.lower()
         subprocess.check_call(["createdb", database])
-        with tempfile.TemporaryDirectory(dir=os.environ["SANDBOX"]) as directory:
+        with tempfile.TemporaryDirectory(dir=os.environ["IDEM_SANDBOX"]) as directory:
             for name, text in {**files, "install.sql": SQL}.items():
                 path = Path(directory, name)
                 path.parent.mkdir(parents=True, exist_ok=True)

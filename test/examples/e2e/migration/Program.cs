@@ -1,4 +1,4 @@
-// The consumers that test/examples/e2e/migration.py moves to idem_inbox:
+// The consumers that test/examples/e2e/test_migration.py moves to idem_inbox:
 //     OldConsumer QUEUE
 // The queue's name serves as the consumer's name.
 using Npgsql;

@@ -1,4 +1,4 @@
-// Outage QUEUE: the example's consumer with the handler that outage.py describes.
+// Outage QUEUE: the example's consumer with the handler that test_outage.py describes.
 using System.Text.Json.Nodes;
 using Bookstore;
 using Npgsql;

@@ -1,4 +1,4 @@
-// The Node.js consumer of outage.py: node consumer.js QUEUE
+// The Node.js consumer of test_outage.py: node consumer.js QUEUE
 'use strict';
 
 const amqp = require('amqplib');

@@ -1,4 +1,4 @@
-"""The Python consumer of outage.py: consumer.py QUEUE"""
+"""The Python consumer of test_outage.py: consumer.py QUEUE"""
 import json
 import os
 import sys

@@ -1,0 +1,131 @@
+"""The programs in examples/drivers all do and print the same, directly and through PgBouncer.
+
+The table in examples/drivers/README.md is made of each program's first comment, and of its
+driver's version. FIX=yes writes it.
+"""
+import json
+import os
+import re
+import subprocess
+
+import pytest
+from daemons import connect_through_pgbouncer
+from databases import register, variables_for
+from programs import PYTHON, cases, dotnet
+from settings import EXAMPLES, SANDBOX, port
+from waiting import TIMEOUT
+
+PROGRAMS = {  # and the package, Debian's, npm's or NuGet's, that has the driver
+    "with_psycopg.py": "python3-psycopg",
+    "with_psycopg2.py": "python3-psycopg2",
+    "with_asyncpg.py": "python3-asyncpg",
+    "with_sqlalchemy.py": "python3-sqlalchemy",
+    "with_django.py": "python3-django",
+    "node_postgres.js": "pg",
+    "postgres_js.js": "postgres",
+    "knex.js": "knex",
+    "kysely.js": "kysely",
+    "drizzle.js": "drizzle-orm",
+    "sequelize.js": "sequelize",
+    "typeorm.js": "typeorm",
+    "PlainNpgsql.cs": "Npgsql",
+    "WithEfCore.cs": "Npgsql.EntityFrameworkCore.PostgreSQL",
+    "WithDapper.cs": "Dapper",
+    "WithJdbc.java": "libpostgresql-jdbc-java",
+    "libpq.c": "libpq-dev",
+    "lib_pq.go": "golang-github-lib-pq-dev",
+    "pg.rb": "ruby-pg",
+    "activerecord.rb": "ruby-activerecord",
+    "pdo.php": "php-pgsql",
+    "dbd_pg.pl": "libdbd-pg-perl",
+}
+INTERPRETERS = {"py": [PYTHON], "js": ["node"], "go": ["go", "run"], "rb": ["ruby"],
+                "php": ["php"], "pl": ["perl"], "java": ["java"]}
+TOLD = """\
+uuid: claimed
+the same as text: duplicate
+rolled back: the handler fails
+rolled back: the handler swallows an error
+a copy meanwhile: busy
+redelivered: claimed
+batch: duplicate claimed
+without a transaction: 25P01
+"""
+DRIVERS = EXAMPLES / "drivers"
+HEAD = "| Driver | Notes | Tested |\n|---|---|---|\n"
+
+
+def command(file):
+    name, language = file.split(".")
+    built = {"c": [SANDBOX / "drivers" / name], "cs": dotnet(name)}
+    return built.get(language) or [*INTERPRETERS[language], DRIVERS / file]
+
+
+@pytest.fixture
+def _pooler(database, daemons):
+    """Each transaction gets another of three server connections."""
+    daemons.start_pgbouncer("server_round_robin = 1")
+    clients = [connect_through_pgbouncer() for _ in range(3)]
+    for statement in ("BEGIN", "COMMIT"):
+        for client in clients:
+            client.execute(statement)
+    assert len({clients[0].value("SELECT pg_backend_pid()") for _ in range(3)}) == 3
+
+
+@pytest.mark.usefixtures("_pooler")
+@pytest.mark.parametrize("file", cases({file: command(file) for file in PROGRAMS}))
+def test_a_program_prints_each_outcome_and_does_the_work_once(file, database):
+    def run(consumer, number=None):
+        """Returns its output, its orders, and how many records the third order has."""
+        register(consumer)
+        environment = {**os.environ, **variables_for(database.info.dbname, number),
+                       "GO111MODULE": "off", "GOPATH": "/usr/share/gocode"}
+        output = subprocess.run([*command(file), consumer], env=environment, text=True,
+                                timeout=TIMEOUT, check=False, stdout=subprocess.PIPE,
+                                stderr=subprocess.STDOUT).stdout
+        return output, *database.row(
+            """SELECT ARRAY(SELECT order_id FROM reservation WHERE consumer = %s ORDER BY 1),
+                      count(*) FROM idem_inbox WHERE consumer = %s AND message_id = 'order-3'""",
+            consumer, consumer)
+
+    # The trigger refuses work on another connection than the claim's.
+    database.execute("""
+        CREATE TRIGGER claimed BEFORE INSERT ON reservation
+            FOR EACH ROW EXECUTE FUNCTION idem_require_claim();
+        ALTER TABLE reservation ADD CHECK (order_id <> 3 OR consumer <> 'failing')""")
+    assert run("direct") == (TOLD, [1, 2, 3], 1)
+    assert run("pooled", port("BOUNCER")) == (TOLD, [1, 2, 3], 1)
+    assert run("failing") == (TOLD.replace("duplicate claimed", "duplicate released"), [1, 2], 0)
+
+
+def version(file, package):
+    if file.endswith(".cs"):
+        return re.search(f"#:package {package}@(.*)", (DRIVERS / file).read_text())[1]
+    module = SANDBOX / f"node_modules/{package}/package.json"
+    if module.exists():
+        return json.loads(module.read_text())["version"]
+    found = subprocess.check_output(["dpkg-query", "-W", "-f", "${Version}", package], text=True)
+    return re.match(r"(?:\d+:)?([\d.]+\d)", found)[1]
+
+
+def row(file, tested):
+    source = (DRIVERS / file).read_text()
+    comment = re.search(r'"""[^"]+"""|(^(#|//) .*\n)+|/\*[^/]+/', source, re.M)[0]
+    words = re.sub(r'"""|^(#|//| \*) |^/\*+| \*/$', "", comment, flags=re.M).split()
+    name, advice = " ".join(words).split(": ", 1)
+    return f"| [{name}]({file}) | {advice} | {tested} |\n"
+
+
+def without_versions(table):
+    return re.sub(r"[^|]*\|$", "", table, flags=re.M)
+
+
+def test_the_readme_has_each_programs_comment():
+    readme = DRIVERS / "README.md"
+    shown = re.search(re.escape(HEAD) + r"(\|.*\n)*", readme.read_text())[0]
+    if os.environ.get("FIX") == "yes":
+        table = HEAD + "".join(row(file, version(file, PROGRAMS[file])) for file in PROGRAMS)
+        readme.write_text(readme.read_text().replace(shown, table))
+    else:
+        table = HEAD + "".join(row(file, "") for file in PROGRAMS)
+        assert without_versions(shown) == without_versions(table)
