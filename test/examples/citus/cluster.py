@@ -1,11 +1,11 @@
 """Citus nodes that talk over Unix sockets in the sandbox, which stops them in the end."""
 import os
 import subprocess
-import time
 from contextlib import contextmanager
 from pathlib import Path
 
 import psycopg
+from waiting import wait_until
 
 TOP = Path(__file__).resolve().parents[3]
 SANDBOX = Path(os.environ["IDEM_SANDBOX"])
@@ -19,13 +19,6 @@ SETTINGS = """
     wal_writer_delay = 10s              # so that a crash loses an asynchronous commit
     idem_inbox.naptime = 1s
 """
-
-
-def wait_until(condition, seconds=120):
-    end = time.monotonic() + seconds
-    while not condition():
-        assert time.monotonic() < end, "timed out"
-        time.sleep(0.02)
 
 
 def run(*command):

@@ -6,10 +6,11 @@ from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
 import pytest
-from cluster import SANDBOX, TOP, pay, run, wait_until
+from cluster import SANDBOX, TOP, pay, run
 
 from idem_inbox import InvalidMessage, Message
 from idem_inbox.psycopg import Inbox
+from waiting import wait_until
 
 REMEDY = "only on the Citus coordinator"
 

@@ -3,10 +3,11 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
-from cluster import pay, wait_until
+from cluster import pay
 
 from idem_inbox import Message, Position
 from idem_inbox.psycopg import Inbox
+from waiting import wait_until
 
 
 def work(tx, message):

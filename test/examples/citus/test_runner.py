@@ -4,10 +4,11 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from cluster import pay, wait_until
+from cluster import pay
 
 from idem_inbox import Message, UsageError
 from idem_inbox.psycopg import Runner
+from waiting import wait_until
 
 
 def test_every_message_takes_effect_once(cluster):
