@@ -1,7 +1,6 @@
-"""What a runner does with its connections, on every driver."""
+"""What Python's runners do with their connections, beyond the contract suite."""
 import asyncio
 import contextlib
-import threading
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 
@@ -11,38 +10,11 @@ import pytest
 from psycopg_pool import AsyncConnectionPool
 
 from callbacks import nothing, wait_until
-from drivers import resolved
 from idem_inbox import Message
 from idem_inbox.psycopg import AsyncRunner
 from idem_inbox.runtime.threads import run_blocking
-from relay import Relay
 from runners import Atomic
 from servers import EXTENSION
-
-WAITS_FOR_LOCK = "SELECT pg_advisory_xact_lock_shared(2)"
-
-
-@pytest.fixture
-def relay(server):
-    with contextlib.closing(Relay(server.host, server.port)) as made:
-        yield made
-
-
-@pytest.fixture
-def threads():
-    made = ThreadPoolExecutor(20)
-    yield made
-    made.shutdown(wait=False)
-
-
-@pytest.fixture
-def relayed(rig, relay, monkeypatch):
-    """The rig behind the relay, with a pool that is larger than the runner needs."""
-    monkeypatch.setattr("runners.POOL_SIZE", 5)
-    monkeypatch.setattr("idem_inbox.database.transactions.DROP_SECONDS", 60)
-    made = type(rig)(rig.edition, **relay.address)
-    with made.closing:
-        yield made
 
 
 @pytest.fixture
@@ -51,43 +23,9 @@ def no_loops(monkeypatch):
     monkeypatch.setattr("idem_inbox.runtime.interface.Activities.spawn", lambda *_: None)
 
 
-def start(rig, world, **options):
-    async def handler(tx, message):
-        await rig.sql(tx, "INSERT INTO effect VALUES (%s)", message.id)
-        for statement in message.body.split("; ") if message.body else []:
-            await rig.sql(tx, statement)
-
-    return rig.start(world.consumer, handler, **options)
-
-
-def receive(rig, message_id):
-    rig.run(rig.runner.receive(Message(message_id)))
-
-
 def waiting_for(world, event):
     return world.value(f"SELECT count(*) FROM pg_stat_activity WHERE wait_event = '{event}'"
                        " AND backend_type = 'client backend'")
-
-
-@contextlib.contextmanager
-def all_slots_hanging(rig, world, threads, then="SELECT", name="hangs"):
-    body = f"{WAITS_FOR_LOCK}; {then}"
-    world.execute("SELECT pg_advisory_lock(2)")
-    try:
-        handlings = [threads.submit(rig.handle, Message(f"{name} {n}", body))
-                     for n in range(rig.runner.slots)]
-        wait_until(lambda: waiting_for(world, "advisory") == rig.runner.slots)
-        yield
-    finally:
-        world.execute("SELECT pg_advisory_unlock(2)")
-    for each in handlings:
-        each.result(60)
-
-
-def start_with_spares(rig, world, threads, then="SELECT"):
-    start(rig, world, slots=4)
-    with all_slots_hanging(rig, world, threads, then):
-        rig.run(rig.runner.start())  # on a fifth, so that no pool is still connecting
 
 
 @contextlib.contextmanager
@@ -96,84 +34,6 @@ def time_limit(rig, seconds):
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(rig.runner._lifecycle._transactions, "_time_limit", seconds)
         yield
-
-
-def test_receive_survives_closed_spares(relayed, relay, world, threads, no_loops):
-    start_with_spares(relayed, world, threads)
-    relay.disconnect()
-    list(threads.map(lambda number: receive(relayed, number), range(2)))
-    assert world.value("SELECT received FROM idem_backlog WHERE consumer = $consumer") == 2
-
-
-def test_read_only_connections_are_replaced(relayed, world, threads, no_loops, caplog):
-    start_with_spares(relayed, world, threads, "SET default_transaction_read_only = on")
-    for number in range(5):
-        receive(relayed, number)
-    relayed.handle(Message("after"))
-    assert "after" in world.effects() and world.letters() == {}
-    assert "dropped a database connection" in caplog.text
-
-
-def test_silent_spares_cost_one_time_limit(relayed, relay, world, threads, no_loops):
-    start_with_spares(relayed, world, threads)
-    relay.silence()
-    with time_limit(relayed, 0.3), pytest.raises(TimeoutError):
-        receive(relayed, "first")
-    with time_limit(relayed, 600), all_slots_hanging(relayed, world, threads, name="after"):
-        receive(relayed, "second")
-    assert len(world.effects()) == 8
-
-
-def test_a_frozen_server_freezes_no_thread(relayed, relay, world, no_loops, monkeypatch):
-    """The relay is in this process, so a cancel that held the interpreter would hang for ever."""
-    monkeypatch.setattr("idem_inbox.database.cancel.CANCEL_SECONDS", 0.1)
-    start(relayed, world)
-    relay.is_frozen = True
-    relay.silence()
-    for _ in ("on a connection", "while connecting"):
-        with time_limit(relayed, 0.2), pytest.raises(TimeoutError):
-            receive(relayed, "a")
-    relay.is_frozen = False
-    relay.disconnect()
-
-
-def test_one_more_connection_serves_all_else_while_handlers_hang(relayed, world, threads):
-    runner = start(relayed, world, slots=2, publish=nothing)
-    driver, held, most = runner._lifecycle._driver, [], []
-    transact = driver.transact
-
-    async def counted(*arguments):
-        held.append(None)
-        most.append(len(held))
-        try:
-            return await transact(*arguments)
-        finally:
-            held.pop()
-
-    driver.transact = counted
-    with all_slots_hanging(relayed, world, threads):
-        copy = threads.submit(relayed.handle,
-                              Message("hangs 0", f"{WAITS_FOR_LOCK}; SELECT", redelivered=True))
-        wait_until(lambda: waiting_for(world, "transactionid"))
-        list(threads.map(lambda number: receive(relayed, number), range(10), timeout=50))
-        assert not copy.done()
-    copy.result(60)
-    wait_until(lambda: len(world.effects()) == 12)
-    assert max(most) == 3 and world.letters() == {}
-
-
-def test_a_handler_may_call_receive(rig, world):
-    followed = threading.Event()
-
-    async def handler(_tx, message):
-        if message.id == "first":
-            await resolved(rig.runner.receive(Message("second")))
-        else:
-            followed.set()
-
-    rig.start(world.consumer, handler, slots=1)
-    rig.handle(Message("first"))
-    assert followed.wait(60)
 
 
 @contextlib.contextmanager
@@ -196,42 +56,19 @@ def standby_away(world):
         world.execute("SELECT pg_reload_conf()")
 
 
-def test_a_cancelled_commit_is_no_success(relayed, world, threads, no_loops):
-    async def time_is_up():
-        [ended] = limits._waiting
-        ended.set()
-
-    limits = start(relayed, world)._lifecycle._limits
-    other = type(relayed)(relayed.edition)
-    with other.closing:
-        start(other, world)
-        with standby_away(world):
-            calls = [threads.submit(relayed.handle, Message("a"))]
-            backend = wait_until(lambda: world.value(
-                "SELECT min(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
-                " AND usename = 'app'"))
-            relayed.run(relayed.callback(time_is_up)())
-            wait_until(lambda: not world.value(
-                f"SELECT count(*) FROM pg_stat_activity WHERE pid = {backend}"))
-            assert world.effects() == ["a"]  # but on this server alone
-            calls += [threads.submit(other.handle, Message("a", redelivered=flag))
-                      for flag in (False, True)]
-            wait_until(lambda: waiting_for(world, "SyncRep") == 3
-                       or any(each.done() for each in calls))
-            assert not any(each.done() for each in calls)
-        assert ([each.result(60) for each in calls], world.letters()) == ([None] * 3, {})
-
-
 @pytest.mark.parametrize("rig", ["psycopg-extension"], indirect=True)
 def test_takes_pause_while_the_standby_is_away(rig, world, no_loops):
     """A take whose COMMIT is cancelled has still counted a try."""
+    async def handler(*_):
+        pass
+
     def count_taken():
         with time_limit(rig, 0.3), pytest.raises(TimeoutError):
             run_blocking(letters.take(1, most_unreported=0))
         return 5 - world.value("SELECT count(*) FROM idem_letter JOIN idem_consumer"
                                " USING (consumer_id) WHERE name = $consumer AND due_at <= now()")
 
-    letters = start(rig, world)._lifecycle._letters
+    letters = rig.start(world.consumer, handler)._lifecycle._letters
     world.execute("SELECT idem_receive(n, $consumer, '') FROM generate_series(1, 5) n")
     with standby_away(world):
         wait_until(count_taken)
@@ -256,7 +93,7 @@ def test_a_wait_that_times_out_costs_an_async_pool_no_connection(no_loops):
     asyncio.run(main())
 
 
-def test_an_effect_on_django_gets_a_working_connection(relay, world):
+def test_an_effect_on_django_gets_a_working_connection(world):
     sent = []
 
     async def handler(_tx, message):
@@ -267,10 +104,14 @@ def test_an_effect_on_django_gets_a_working_connection(relay, world):
             cursor.execute("SELECT")
         sent.append(mail.body.decode())
 
-    rig = Atomic(EXTENSION, **relay.address)
+    class Named(Atomic):
+        options = {"application_name": world.consumer}
+
+    rig = Named(EXTENSION)
     with rig.closing:
         rig.start(world.consumer, handler, effects={"email": email})
         for name in "abcd":
             rig.handle(Message(name))
-            relay.disconnect()
+            world.execute("SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity"
+                          f" WHERE application_name = '{world.consumer}'")
     assert sent == list("abcd")

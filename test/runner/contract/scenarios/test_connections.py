@@ -67,6 +67,7 @@ def test_nothing_is_acknowledged_while_the_standby_is_away(world):
     world.sql("""SELECT idem_claim('copy', 'orders'); INSERT INTO effect VALUES ('copy');
                  SELECT idem_receive('known', 'orders', 'body', after => '1 hour')""")
     calls = [runner.handle("new"), runner.handle("fails"), runner.handle("copy"),
+             runner.handle("copy", redelivered=True),
              runner.handle("redelivered", redelivered=True)]
     # A webhook's sender repeats it, and each repeat finds what the one before has left.
     for _ in range(5):
@@ -185,13 +186,24 @@ def test_stale_spares_do_not_refuse_webhooks(world):
     eventually(world.effects, names("webhook", 10))
 
 
+@scenario(since="1.5", quick=True, adapters=True, any_edition=True)
+def test_closed_spares_do_not_refuse_webhooks(world):
+    runner = start_with_spares(world)
+    for link in world.network.sessions():
+        link.cut()
+    finish(map(runner.receive, names("webhook", 10)))
+    eventually(world.effects, names("webhook", 10))
+
+
 @scenario(since="1.5", adapters=True, any_edition=True)
 def test_a_runner_holds_one_connection_more_than_it_has_slots(world):
     gate, slots = Gate(), 4
     runner = world.start(gate, slots=slots, publish=True, time_limit=600)
     calls = [runner.handle(name) for name in names("new", 2 * slots)]
     gate.wait_for(slots)
-    calls += [runner.handle(name, redelivered=True) for name in names("redelivered", 10)]
+    # The first has to wait for a handler's transaction.
+    calls += [runner.handle(name, redelivered=True)
+              for name in [runner.tries[0].id, *names("redelivered", 10)]]
 
     # Storing and sweeping go on while all handlers hang.
     finish(map(runner.receive, names("webhook", 10)))
@@ -206,7 +218,7 @@ def test_a_runner_holds_one_connection_more_than_it_has_slots(world):
     require(peak <= slots + 1, f"{slots} slots held {peak} connections")
 
 
-@scenario(any_edition=True)
+@scenario(adapters=True, any_edition=True)
 def test_every_handler_can_call_receive(world):
     gate = Gate()
 
