@@ -77,6 +77,13 @@ def reserve(tx, message):
         pathlib.Path(message.id).touch()
         time.sleep(600)
 """
+ASKS_PROBE = """
+import http.client
+def reserve(tx, message):
+    probe = http.client.HTTPConnection(*probes.server_address)
+    probe.request("GET", "/")
+    tx.execute("INSERT INTO reservation VALUES (%s)", [str(probe.getresponse().status)])
+"""
 WORKER = """
 reserve_book.apply_async(["1", "soft"], soft_time_limit=1)
 reserve_book.apply_async(["2", "hard"], time_limit=1)
@@ -108,12 +115,22 @@ def run(inbox_database):
     return run
 
 
-@pytest.mark.parametrize("word", ['"orders", reserve)\n', "create_engine"])
-def test_rabbitmq(amqp_url, run, word):
+@pytest.fixture
+def order(amqp_url):
     with pika.BlockingConnection(pika.URLParameters(amqp_url)) as connection:
         channel = connection.channel()
         channel.queue_declare("orders", durable=True)
         channel.basic_publish("", "orders", "Emma", pika.BasicProperties(message_id="1"))
+
+
+def test_a_probe_without_a_web_server(order, run, monkeypatch):
+    monkeypatch.setenv("PORT", "0")
+    program = example("Liveness", "guides/hosting.md").replace('(("", ', '(("127.0.0.1", ')
+    assert run(ASKS_PROBE + program, terminate_at=1) == ["200"]
+
+
+@pytest.mark.parametrize("word", ['"orders", reserve)\n', "create_engine"])
+def test_rabbitmq(order, run, word):
     program = example(word) if SQLALCHEMY_2 else example(word).replace("+psycopg", "+psycopg2")
     assert run(program, terminate_at=1) == ["Emma"]
 
