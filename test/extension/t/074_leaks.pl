@@ -38,6 +38,9 @@ my %values = (
 	message_ids => q{ARRAY['n-' || i, 'm-' || i, 'n-' || i / 2, CASE i % 5 WHEN 4 THEN '' ELSE 'o-' || i END]},
 	fingerprints => q{CASE i % 3 WHEN 0 THEN ARRAY['\x01', NULL, '\x02', '\x03']::bytea[] END},
 	consumer => q{CASE i % 7 WHEN 6 THEN '' ELSE 'leak' END},
+	# A session caches each consumer that it has used, so these are not all different.
+	sender => q{CASE i % 7 WHEN 6 THEN '' ELSE 'leak' END},
+	headers => q{CASE i % 5 WHEN 4 THEN '[]' ELSE jsonb_build_object('n', i) END},
 	action => q{(ARRAY['abandon', 'complete', 'forget', 'nothing'])[1 + i % 4]},
 	max_wait => q{CASE i % 11 WHEN 10 THEN '-1 s' ELSE '0' END},
 	retention => q{CASE i % 2 WHEN 1 THEN '10 years' ELSE '-1 s' END},
@@ -55,6 +58,8 @@ my %values = (
 	idem_id => q{'id ' || i},
 	uuid => q{md5(i::text)},
 	'uuid[]' => q{ARRAY[md5(i::text)]},
+	'text[]' => q{ARRAY['text ' || i]},
+	'integer[]' => 'ARRAY[i % 3]',
 	interval => q{'0'},
 	bigint => 'i',
 	'bigint[]' => 'ARRAY[3 * i, 3 * i + i % 3]',
@@ -129,7 +134,7 @@ foreach my $function ($read_view,
 	my $contexts = 'SELECT sum(total_bytes) FROM pg_backend_memory_contexts';
 	my (@contexts, @process);
 	# These are written in SQL or read whole tables, and take milliseconds each.
-	my $times = $name =~ /^idem_(health|set_retention|check|maintain|pack|dead|fail\b|re(solve|play|try|ceive)|postpone|set_key|correct|settle|unsent_(take|fail))/
+	my $times = $name =~ /^idem_(health|set_retention|check|maintain|pack|dead|fail\b|re(solve|play|try|ceive)|postpone|set_key|correct|settle|unsent_(take|fail|lease))/
 	  ? min($calls, 300) : $calls;
 
 	# whatever the call before has left; 'leak' stays
