@@ -39,8 +39,8 @@ def pytest_runtest_makereport(item):
     report = (yield).get_result()
     if report.failed and report.when == "call":
         for name, value in item.funcargs.items():
-            if hasattr(value, "describe"):
-                report.sections.append((name, "\n".join(line[:500] for line in value.describe())))
+            if hasattr(value, "describe") and (lines := value.describe()):
+                report.sections.append((name, "\n".join(line[:500] for line in lines)))
 
 
 class TapReport:

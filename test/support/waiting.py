@@ -37,4 +37,4 @@ def eventually(read, expected):
 
     actual = None
     becomes_true(has_arrived)
-    expect(actual, expected)
+    expect(actual, expected, f"after {TIMEOUT} s, the result")
