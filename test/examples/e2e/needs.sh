@@ -4,7 +4,7 @@
 # packages, and may have a function build_NEED.
 
 declare -A needs_of_part=(
-    [consumers]=""
+    [consumers]="rabbitmq"
     [mail]="rabbitmq smtp"
     [webhook]="flask"
     [chain]="rabbitmq"
@@ -34,7 +34,7 @@ declare -A needs_of_part=(
     [nservicebus]="sales"
 )
 
-# The parts consumers and bad_messages need what their consumers do.
+# The parts consumers and bad_messages also need what their consumers do.
 declare -A needs_of_consumer=(
     [python]="rabbitmq"
     [batch]="rabbitmq"

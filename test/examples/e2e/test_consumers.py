@@ -19,6 +19,8 @@ SLOW = chosen(["shell", "dotnet", "csharp"] if HAS_DOTNET else ["shell"])
 EXCHANGES = {"orders": (FAST, MESSAGE_COUNT), "few": (SLOW, MESSAGE_COUNT // 10)}
 RANDOM_KILLS = 12
 
+__test__ = bool(FAST or SLOW)  # CONSUMERS may name only those of other brokers.
+
 
 def totals():
     with connect() as database:
