@@ -151,7 +151,7 @@ class Atomic(Rig):
         databases[alias] = django.db.connections[EXTENSION].settings_dict | {
             "NAME": self.edition, "HOST": self.address.get("host", ""),
             "PORT": self.address.get("port", ""), "OPTIONS": self.options}
-        if "pool" in self.options:
+        if self.options:
             self.closing.callback(django.db.connections[alias].close_pool)
         return alias
 

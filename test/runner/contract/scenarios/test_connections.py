@@ -201,9 +201,8 @@ def test_a_runner_holds_one_connection_more_than_it_has_slots(world):
     runner = world.start(gate, slots=slots, publish=True, time_limit=600)
     calls = [runner.handle(name) for name in names("new", 2 * slots)]
     gate.wait_for(slots)
-    # The first has to wait for a handler's transaction.
-    calls += [runner.handle(name, redelivered=True)
-              for name in [runner.tries[0].id, *names("redelivered", 10)]]
+    copy = runner.handle(runner.tries[0].id, redelivered=True)
+    calls += [runner.handle(name, redelivered=True) for name in names("redelivered", 10)]
 
     # Storing and sweeping go on while all handlers hang.
     finish(map(runner.receive, names("webhook", 10)))
@@ -211,9 +210,11 @@ def test_a_runner_holds_one_connection_more_than_it_has_slots(world):
                  UPDATE idem_outbox SET stored_at = now() - interval '1 hour',
                                         due_at = due_at - interval '1 hour'""")
     wait_until(lambda: runner.published)
+    expect_to_wait([copy])  # for a handler's transaction
     gate.open()
-    finish(calls)
+    finish([*calls, copy])
     eventually(lambda: len(world.effects()), 2 * slots + 20)
+    eventually(world.letters, {})
     peak = world.network.most_sessions()
     require(peak <= slots + 1, f"{slots} slots held {peak} connections")
 
