@@ -7,8 +7,9 @@ import smtplib
 from pathlib import Path
 
 import aiosmtpd.controller
+from settings import port
 
-SMTP_PORT = int(os.environ["SMTP_PORT"])
+SMTP_PORT = port("SMTP")
 # The steps at which it can hold a client.
 UNSENT, SENT = "before the mail is accepted", "after the mail is accepted"
 

@@ -2,7 +2,6 @@
 import json
 import random
 
-import pika
 import rabbit
 from consumer import drain_inbox, revive
 from databases import connect
@@ -61,7 +60,7 @@ def publish_mismatches(database):
             _, message_id = json.loads(message_id)
         body = order_body(1, "Emma", specversion="1.0", type="OrderPlaced", source="/bookstore",
                           id=message_id)
-        channel.basic_publish("", name, body, pika.BasicProperties(message_id=message_id))
+        rabbit.publish(channel, name, message_id, body)
 
 
 def test_every_order_takes_effect_once_through_kills_and_restarts(server, database, channel, start):

@@ -12,7 +12,7 @@ import pytest
 from daemons import connect_through_pgbouncer
 from databases import register, variables_for
 from programs import PYTHON, cases, dotnet
-from settings import EXAMPLES, SANDBOX, port
+from settings import EXAMPLES, HAS_DOTNET, SANDBOX, port
 from waiting import TIMEOUT
 
 PROGRAMS = {  # and the package, Debian's, npm's or NuGet's, that has the driver
@@ -100,6 +100,8 @@ def test_a_program_prints_each_outcome_and_does_the_work_once(file, database):
 
 def version(file, package):
     if file.endswith(".cs"):
+        if not HAS_DOTNET:
+            return "not here"
         return re.search(f"#:package {package}@(.*)", (DRIVERS / file).read_text())[1]
     module = SANDBOX / f"node_modules/{package}/package.json"
     if module.exists():

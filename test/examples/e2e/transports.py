@@ -49,11 +49,10 @@ class Transport:
 
 class RabbitMq(Transport):
     def __init__(self, name, daemons):
-        import pika
         import rabbit
 
         super().__init__(name, daemons)
-        self.properties = pika.BasicProperties
+        self.rabbit = rabbit
         rabbit.publish_orders(name, 0, name)
         self.channel = rabbit.open_channel()
         self.channel.queue_purge(name)
@@ -64,12 +63,10 @@ class RabbitMq(Transport):
         return super().carries(message) and len(message.id or b"") < 256
 
     def send(self, message):
-        self.channel.basic_publish("", self.name, message.body,
-                                   self.properties(message_id=message.id))
+        self.rabbit.publish(self.channel, self.name, message.id, message.body)
 
     def dead_letters(self):
-        while (letter := self.channel.basic_get("dead-letters", auto_ack=True))[0]:
-            self.dead.append(letter[2])
+        self.dead += [body for _, body in self.rabbit.take_all(self.channel, "dead-letters")]
         return self.dead
 
     def close(self):
