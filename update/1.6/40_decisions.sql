@@ -1,1 +1,0 @@
--- @create idem_dismiss_line

@@ -1,1 +1,0 @@
--- @create idem_get_retention

@@ -1,1 +1,0 @@
-GRANT SELECT ON idem_ordering_keys TO pg_monitor;
