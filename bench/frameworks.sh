@@ -1,8 +1,8 @@
 #!/bin/bash
 # One handler under several inboxes, frameworks' own ones among them: programs that
-# run, fed by RabbitMQ.  Each system plays three times on a database of its own: its
-# process killed again and again, with sixteen handlers, and with one.  KILLS=0 omits
-# the first, and TIMINGS=no the last.
+# run, fed by RabbitMQ.  Each system plays twice on a database of its own: with
+# sixteen handlers, and with its process killed again and again.  KILLS=0 omits the
+# second.
 #
 # Packages: rabbitmq-server
 # Dotnet: bench/frameworks/build
@@ -26,7 +26,7 @@ trap 'kill $(jobs -p) 2>/dev/null || true
       kill -KILL "${consumer:-}" 2>/dev/null || true
       pg_ctl -D "$data" -s -m immediate stop 2>/dev/null || true; rm -rf "$work"' EXIT
 start_own
-read -r amqp dist epmd relay <<<"$(free_ports 4)"
+read -r amqp dist epmd <<<"$(free_ports 3)"
 start_rabbitmq "$amqp" "$dist" "$epmd"
 export AMQP_URL=amqp://guest:guest@127.0.0.1:$amqp/%2F
 export NPGSQL="Host=$work;Username=postgres;Database=shop"
@@ -51,8 +51,6 @@ CREATE EXTENSION idem_inbox;
 CREATE EXTENSION pg_stat_statements;
 CREATE TABLE stock_item (id int PRIMARY KEY, reserved int NOT NULL) WITH (fillfactor = 40);
 INSERT INTO stock_item SELECT i, 0 FROM generate_series(1, $2) i;
-CREATE TABLE sent (id int, at timestamptz);
-CREATE TABLE acknowledged (id int, at float8);
 -- the inbox as people write it with EF Core, with the index that its clean-up needs
 CREATE TABLE inbox_message (
 	message_id	uuid,
@@ -90,7 +88,7 @@ publish()
 {
     local left=-1 before moved=$SECONDS
 
-    dotnet "$program" publish "$@" >"$work/sent"
+    dotnet "$program" publish "$@"
     until [ "$left" = 0 ] || [ $((SECONDS - moved)) -gt "${PATIENCE:-30}" ]; do
         sleep 0.3
         before=$left
@@ -122,22 +120,6 @@ describe_stall()
         sql -c "SELECT status, count(*) FROM wolverine.wolverine_incoming_envelopes GROUP BY 1"
 } >&2
 
-# ticks PID: user and system time, in hundredths of a second
-ticks()
-{
-    awk '{ print $14 + $15 }' "/proc/$1/stat"
-}
-
-# server_ticks: of the server's processes, and of those that have ended
-server_ticks()
-{
-    local postmaster
-
-    postmaster=$(head -n 1 "$data/postmaster.pid")
-    cat "/proc/$postmaster/stat" $(printf '/proc/%s/stat ' $(cat "/proc/$postmaster/task/$postmaster/children")) 2>/dev/null |
-        awk 'NR == 1 { n = $16 + $17 } { n += $14 + $15 } END { print n }'
-}
-
 # flow FIRST LAST: messages per second
 flow()
 {
@@ -146,11 +128,11 @@ flow()
                   WHERE reserved > 0 AND id BETWEEN $1 AND $2) s"
 }
 
-# inbox_size: of all tables but those that every system has
+# inbox_size: of all tables but the work's
 inbox_size()
 {
     sql -c "SELECT sum(pg_total_relation_size(oid)) FROM pg_class
-            WHERE relkind = 'r' AND oid >= 16384 AND relname NOT IN ('stock_item', 'sent', 'acknowledged')"
+            WHERE relkind = 'r' AND oid >= 16384 AND relname <> 'stock_item'"
 }
 
 # clean SYSTEM: what it does with records that have expired, all at once; those that
@@ -196,43 +178,7 @@ SQL
     esac
 }
 
-# one_handler SYSTEM: sets one, its messages per second, and latency
-one_handler()
-{
-    local first=$((warm + 1)) last=$((warm + messages / 4)) relayed
-
-    fresh "$1.1" $((last + warm + 250))
-    start "$1" 1
-    publish 1 $warm 100000
-    publish $first $last 100000
-    one=$(flow $first $last)
-    end
-
-    # once more, slowly, for the time that a message takes
-    /usr/bin/python3 "$here/frameworks/acks.py" "$relay" "$amqp" >"$work/acknowledged" &
-    relayed=$!
-    AMQP_URL=${AMQP_URL/:$amqp/:$relay} start "$1" 1
-    publish $((last + 1)) $((last + warm)) 100000
-    publish $((last + warm + 1)) $((last + warm + 250)) 50
-    drain
-    end
-    kill "$relayed"
-    wait "$relayed" || true
-    sql -c "\\copy sent FROM '$work/sent'" -c "\\copy acknowledged FROM '$work/acknowledged'"
-    latency="$(percentiles 'extract(epoch FROM pg_xact_commit_timestamp(i.xmin))') | $(percentiles a.at)"
-}
-
-# percentiles TIME: from publishing to then, in ms: the median, and that of 99 in 100
-percentiles()
-{
-    sql -F '; ' -c "SELECT round(p[1]::numeric, 1), round(p[2]::numeric, 1) FROM (
-        SELECT percentile_cont(ARRAY[0.5, 0.99]) WITHIN GROUP (
-            ORDER BY 1000 * ($1 - extract(epoch FROM s.at))) p
-        FROM sent s JOIN stock_item i USING (id) JOIN acknowledged a USING (id)) l"
-}
-
-# many_handlers SYSTEM: sets many, its messages per second, what a message costs, and
-# how long the clean-up took
+# many_handlers SYSTEM: sets many, its messages per second, and costs, those of a message
 many_handlers()
 {
     local first=$((warm + 1)) last=$((warm + messages)) start size unprocessed
@@ -243,15 +189,12 @@ many_handlers()
     publish 1 $warm 100000
     sql -c "SELECT pg_stat_statements_reset()" >/dev/null
     start=$(sql -c "SELECT pg_current_wal_insert_lsn()")
-    client=$(ticks "$consumer") server=$(server_ticks)
     publish $first "$last" 100000
     unprocessed=$(sql -c "SELECT count(*) FROM stock_item WHERE reserved = 0")
     if [ "$unprocessed" != 0 ]; then
         describe_stall "$1"
         echo "- ${names[$1]}: $unprocessed in run $round" >>"$work/stalls"
     fi
-    client=$(calc "($(ticks "$consumer") - $client) * 10000 / $messages" %.0f)
-    server=$(calc "($(server_ticks) - $server) * 10000 / $messages" %.0f)
     many=$(flow $first "$last")
     statements=$(sql -c "SELECT sum(calls) / $messages FROM pg_stat_statements WHERE query NOT LIKE 'DISCARD%'")
     wal=$(sql -c "SELECT pg_wal_lsn_diff(pg_current_wal_insert_lsn(), '$start') / $messages")
@@ -260,12 +203,8 @@ many_handlers()
     size=$(calc "($(inbox_size) - $size) / $last")
     end
 
-    cleaned=— cleaning=—
-    if [[ $1 != npgsql && $1 != masstransit && $1 != wolverine ]]; then
-        start=$(date +%s.%N)
-        cleaned=$(calc "$(wal_of clean "$1") / $last" %.0f)
-        cleaning=$(calc "1000 * ($(date +%s.%N) - $start)" %.0f)
-    fi
+    cleaned=—
+    [ "$1" = npgsql ] || cleaned=$(calc "$(wal_of clean "$1") / $last" %.0f)
     costs=$(printf '%.1f | %.2f | %.0f | %.0f | %s' "$statements" "$commits" "$wal" "$size" "$cleaned")
 }
 
@@ -315,17 +254,12 @@ declare -A names=(
     [npgsql]="Npgsql, no deduplication"
     [efcore]="EF Core, plain inbox table"
     [idem_npgsql]="idem_inbox, Npgsql"
-    [idem_batch]="idem_inbox, Npgsql, one round trip"
     [idem_efcore]="idem_inbox, EF Core"
     [idem_runner]="idem_inbox, runner with EF Core"
-    [idem_masstransit]="idem_inbox, MassTransit's filter"
     [idem_wolverine]="idem_inbox, Wolverine's middleware"
     [cap]="CAP"
-    [masstransit]="MassTransit alone"
-    [wolverine]="Wolverine alone"
     [wolverine_inline]="Wolverine, EF Core transactions"
     [wolverine_durable]="Wolverine, durable inbox"
-    [wolverine_partitioned]="Wolverine, durable inbox, partitioned"
 )
 warm=${WARM_UP:-5000}
 
@@ -335,8 +269,8 @@ version()
     sed -n "s/.*Include=\"$1\" Version=\"\(.*\)\".*/\1/p" "$here/frameworks/Frameworks.csproj"
 }
 
-systems=${SYSTEMS:-npgsql efcore idem_npgsql idem_batch idem_efcore idem_runner idem_masstransit idem_wolverine
-    masstransit cap wolverine wolverine_inline wolverine_durable wolverine_partitioned}
+systems=${SYSTEMS:-npgsql efcore idem_npgsql idem_efcore idem_runner idem_wolverine
+    cap wolverine_inline wolverine_durable}
 
 cat <<EOF
 ## Frameworks
@@ -354,9 +288,6 @@ for round in $(seq "$rounds"); do
         echo "$many" >>"$work/rates.$system"
         [ "$round" = "$rounds" ] || continue
         echo "| ${names[$system]} | $(spread %d <"$work/rates.$system") | $costs |"
-        [ "${TIMINGS:-yes}" = yes ] || continue
-        one_handler "$system"
-        echo "| ${names[$system]} | $one | $client | $server | $latency | $cleaning |" >>"$work/timings"
     done
 done
 if [ -e "$work/stalls" ]; then
@@ -365,16 +296,6 @@ if [ -e "$work/stalls" ]; then
 These messages were still unprocessed after ${PATIENCE:-30} seconds without progress, and the rates leave them out:
 
 $(cat "$work/stalls")
-EOF
-fi
-if [ "${TIMINGS:-yes}" = yes ]; then
-    cat <<EOF
-
-These timings are single runs. Latencies are the median and 99th percentile from publication.
-
-| System | Per second, one handler | Client CPU, µs | Server CPU, µs | To commit, ms | To acknowledgement, ms | Cleanup, ms |
-|---|---|---|---|---|---|---|
-$(cat "$work/timings")
 EOF
 fi
 if [ "$kills" -gt 0 ]; then
@@ -393,5 +314,5 @@ fi
 cat <<EOF
 
 Command: \`make bench BENCH=frameworks\`.
-Built with Npgsql's EF Core provider $(version Npgsql.EntityFrameworkCore.PostgreSQL), Wolverine $(version WolverineFx.Postgresql), MassTransit $(version MassTransit.RabbitMQ) and CAP $(version DotNetCore.CAP.PostgreSql).
+Built with Npgsql's EF Core provider $(version Npgsql.EntityFrameworkCore.PostgreSQL), Wolverine $(version WolverineFx.Postgresql) and CAP $(version DotNetCore.CAP.PostgreSql).
 EOF

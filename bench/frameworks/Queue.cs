@@ -10,12 +10,11 @@ namespace Frameworks;
 public static class Publisher
 {
     // Every tenth message is published twice: at once, or 300 messages later. The last 400 are not,
-    // so that all copies have been delivered when these are done. Prints when each was sent.
+    // so that all copies have been delivered when these are done.
     public static async Task PublishAsync(int first, int last, int perSecond)
     {
         await using var connection = await new ConnectionFactory { Uri = Stock.Broker }.CreateConnectionAsync();
         await using var channel = await connection.CreateChannelAsync();
-        using var output = new StreamWriter(Console.OpenStandardOutput());
         var started = DateTime.UtcNow;
 
         for (var item = first; item <= last; item++)
@@ -23,24 +22,12 @@ public static class Publisher
             var early = started.AddSeconds((double)(item - first) / perSecond) - DateTime.UtcNow;
             if (early > TimeSpan.Zero)
                 await Task.Delay(early);
-            output.WriteLine($"{item}\t{DateTime.UtcNow:O}");
             await SendAsync(channel, item);
             if (item % 20 == 0 && item <= last - 400)
                 await SendAsync(channel, item);
             if (item % 20 == 10 && item - 300 >= first && item <= last - 100)
                 await SendAsync(channel, item - 300);
         }
-    }
-
-    public static async Task FillAsync(int count)
-    {
-        await using var connection = await new ConnectionFactory { Uri = Stock.Broker }.CreateConnectionAsync();
-        await using var channel = await connection.CreateChannelAsync();
-        await Consumer.DeclareAsync(channel);
-        for (var item = 1; item <= count; item++)
-            await SendAsync(channel, item);
-        while (await channel.MessageCountAsync(Stock.Queue) < count)
-            await Task.Delay(50);
     }
 
     private static async Task SendAsync(IChannel channel, int item)

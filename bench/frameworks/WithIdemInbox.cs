@@ -16,15 +16,6 @@ public static class WithIdemInbox
             Expect(await database.ProcessAsync(new(id, Name), connection => connection.ReserveAsync(message))));
     }
 
-    // in one round trip
-    public static Task AtOnceAsync(int handlers)
-    {
-        var database = NpgsqlDataSource.Create(Stock.Database);
-        return Consumer.ConsumeAsync(handlers, async (id, message) =>
-            Expect(await database.ProcessAtOnceAsync(new(id, Name),
-                [new(Stock.Update) { Parameters = { new() { Value = message.Item } } }])));
-    }
-
     public static Task EfCoreAsync(int handlers)
     {
         var services = new ServiceCollection().AddStockContext().BuildServiceProvider();

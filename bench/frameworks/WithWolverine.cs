@@ -16,15 +16,6 @@ using Wolverine.RabbitMQ;
 
 namespace Frameworks;
 
-public static class ReserveHandler
-{
-    public static async Task Handle(Reserve message, NpgsqlDataSource database)
-    {
-        await using var connection = await database.OpenConnectionAsync();
-        await connection.ReserveAsync(message);
-    }
-}
-
 public static class ReserveByEfCoreHandler
 {
     public static Task Handle(Reserve message, StockContext context) => context.ReserveAsync(message);
@@ -32,13 +23,6 @@ public static class ReserveByEfCoreHandler
 
 public static class WithWolverine
 {
-    public static Task WithoutInboxAsync(int handlers) =>
-        StartAsync(typeof(ReserveHandler), options =>
-        {
-            options.Services.AddSingleton(NpgsqlDataSource.Create(Stock.Database));
-            Listen(options).ListenerCount(handlers);
-        });
-
     public static Task IdemInboxAsync(int handlers) =>
         StartAsync(typeof(ReserveByEfCoreHandler), options =>
         {
@@ -54,26 +38,11 @@ public static class WithWolverine
             Listen(options).ListenerCount(handlers);
         });
 
-    public static Task DurableAsync(int handlers, bool partitioned) =>
+    public static Task DurableAsync(int handlers) =>
         StartAsync(typeof(ReserveByEfCoreHandler), options =>
         {
             KeepMessages(options);
-            options.Durability.EnableInboxPartitioning = partitioned;
             Listen(options).UseDurableInbox().MaximumParallelMessages(handlers);
-        });
-
-    public static Task SendingAsync(int handlers, bool durableInbox) =>
-        StartAsync(typeof(SendingHandler), options =>
-        {
-            KeepMessages(options);
-            // The queue exists already, without a dead-letter exchange.
-            options.UseRabbitMq().DisableDeadLetterQueueing().ConfigureChannelCreation(channel =>
-                (channel.PublisherConfirmationsEnabled, channel.PublisherConfirmationTrackingEnabled) = (true, true));
-            options.PublishMessage<Reserved>().ToRabbitQueue(Sending.Queue).UseDurableOutbox();
-            if (durableInbox)
-                Listen(options).UseDurableInbox().MaximumParallelMessages(handlers);
-            else
-                Listen(options).ListenerCount(handlers);
         });
 
     private static void KeepMessages(WolverineOptions options)

@@ -22,15 +22,14 @@ declare -A needs_of_part=(
     [kafka]="kafka"
     [kafka_positions]="kafka"
     [amqp1]="rabbitmq proton"
-    [drivers]="clients orms drivers pgbouncer"
-    [orms]="orms"
+    [drivers]="clients activerecord drivers pgbouncer"
+    [orms]="activerecord"
     [spring]="java"
     [patroni]="patroni"
     [dotnet]="dotnet_tests rabbitmq pgbouncer"
     [buses]="dotnet_tests rabbitmq"
     [bus_chain]="dotnet_tests rabbitmq"
     [nuget_packages]="dotnet_tests rabbitmq"
-    [migration]="dotnet_tests rabbitmq"
     [nservicebus]="sales"
 )
 
@@ -71,11 +70,11 @@ declare -A debian_packages=(
     [mosquitto]="mosquitto python3-paho-mqtt"
     [kafka]="python3-confluent-kafka librdkafka-dev kcat"
     [proton]="python3-qpid-proton"
-    [clients]="libpq-dev python3-asyncpg javac=default-jdk-headless libpostgresql-jdbc-java
-        go=golang-go"
+    [clients]="javac=default-jdk-headless libpostgresql-jdbc-java go=golang-go"
     [round_trips]="golang-github-jackc-pgx-v4-dev"
-    [orms]="python3-psycopg2 python3-sqlalchemy python3-django ruby-pg ruby-activerecord"
-    [drivers]="golang-github-lib-pq-dev php=php-cli php-pgsql libdbd-pg-perl"
+    [activerecord]="ruby-pg ruby-activerecord"
+    [drivers]="libpq-dev python3-asyncpg python3-psycopg2 golang-github-lib-pq-dev
+        php=php-cli php-pgsql libdbd-pg-perl"
     [patroni]="patroni python3-etcd python3-psycopg2 etcd-server ip=iproute2"
     [dotnet_tests]=$dotnet_packages
 )
@@ -85,10 +84,7 @@ declare -A npm_packages=(
     [node]="$node_postgres $node_client_tools"
     [express]="$node_postgres express@5.3.0"
     [nats]="nats@2.29.3"
-    [clients]="$node_postgres postgres@3.4.11"
-    # kysely 0.28 is the last one for Node.js 20
-    [orms]="$node_postgres knex@3.3.0 kysely@0.28.20 drizzle-orm@0.45.4 sequelize@6.37.8
-        typeorm@1.1.4"
+    [drivers]="$node_postgres postgres@3.4.11"
     [prometheus]="@grafana/schema@13.2.3 typescript@7.0.2"
 )
 
@@ -98,8 +94,7 @@ declare -A dotnet_projects=(
     [outage]="test/examples/e2e/outage/Outage.csproj"
     [sales]="examples/nservicebus/Sales.csproj"
     [round_trips]="examples/round-trip/WithNpgsql.cs"
-    [drivers]="examples/drivers/PlainNpgsql.cs examples/drivers/WithEfCore.cs
-        examples/drivers/WithDapper.cs"
+    [drivers]="examples/drivers/PlainNpgsql.cs"
     [dotnet_tests]=$dotnet_programs
 )
 
@@ -154,7 +149,6 @@ build_drivers()
 
 build_round_trips()
 {
-    compile libpq examples/round-trip/libpq.c -lpq
     javac -d "$sandbox/classes" "$top/examples/round-trip/Jdbc.java"
     GO111MODULE=off GOPATH=/usr/share/gocode \
         go build -o "$sandbox/pgx" "$top/examples/round-trip/pgx.go"

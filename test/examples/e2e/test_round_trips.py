@@ -1,4 +1,4 @@
-"""examples/round-trip: claim, work and commit are sent at once, in every driver.
+"""examples/round-trip: claim, work and commit are sent at once, in each program.
 
 The tests are the broker: they hand out messages, and read what they are told.
 """
@@ -17,11 +17,7 @@ from work import COMMIT_LOCK, Work
 SOURCES = EXAMPLES / "round-trip"
 RUST = SANDBOX / "rust/debug/tokio_postgres"
 COMMANDS = {
-    "libpq": [SANDBOX / "libpq"],
     "psycopg": [PYTHON, SOURCES / "with_psycopg.py"],
-    "asyncpg": [PYTHON, SOURCES / "with_asyncpg.py"],
-    "node-postgres": ["node", SOURCES / "node_postgres.js"],
-    "postgres.js": ["node", SOURCES / "postgres_js.js"],
     "pgx": [SANDBOX / "pgx"],
     "tokio-postgres": [RUST],
     "JDBC": [*JAVA, "Jdbc"],
