@@ -32,6 +32,6 @@ SKIP:
 }
 
 $diff = qx("$FindBin::RealBin/../../../tools/errors/run" 2>&1);
-is($? . $diff, '0', 'the messages are listed as the sources have them (tools/errors/run --fix)');
+is($? . $diff, '0', 'the manual lists the SQLSTATEs, and has the pages that hints name');
 
 done_testing();

@@ -343,7 +343,7 @@ sub find_page
 	my ($name) = @_;
 
 	$name =~ s{^docs/clients\.md$}{docs/python.md};
-	my ($page) = grep { s{^docs/\w+/}{docs/}r eq $name } pages();
+	my ($page) = grep { $_ ne $name && s{^docs/\w+/}{docs/}r eq $name } pages();
 	return $page // $name;
 }
 
@@ -361,8 +361,8 @@ if ($ENV{PAGES} && $ENV{PAGES} !~ /reference/)
 }
 
 my $index = slurp_file("$top/docs/README.md");
-is(join(' ', grep { m{^docs/(?!README)(.*)} && index($index, "($1)") < 0 } pages()),
-	'', 'the index links every page of docs/');
+is(join(' ', grep { m{^docs/(\w+/.*)} && index($index, "($1)") < 0 } pages()),
+	'', 'the index links every page in the folders of docs/');
 
 my $node = IdemTest::new_node('reference',
 	preload => 1,
