@@ -1,6 +1,14 @@
 --
 -- Recent and unfinished records
 --
+-- A record is in the first of these states that fits:
+--
+--     unfinished    completed_at is NULL.  A two-phase attempt is in progress until
+--                   lease_until, and then needs reconciliation.
+--     abandoned     completed_at is infinity.  The message can be claimed again.
+--     dead letter   lease_until is infinity.  Copies are duplicates, but it was not processed.
+--     completed     The message was processed, and detail is its result.
+--
 -- Column order keeps a plain claim of a UUID at 64 bytes: fixed-width columns
 -- first, and the nullable ones cost nothing when NULL.  With at most eight
 -- columns, the null bitmap stays inside the 24-byte tuple header.

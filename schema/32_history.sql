@@ -28,6 +28,7 @@ COMMENT ON TABLE idem_history_filter IS
 'the Bloom filters of segments and their groups';
 SELECT pg_catalog.pg_extension_config_dump('idem_history_filter', '');
 
+-- A row is a segment, or a group of segments if records is NULL.  parent_id is a segment's group.
 CREATE TABLE idem_history_segment (
 	segment_id		int8 CONSTRAINT idem_history_segment_pkey PRIMARY KEY,
 	parent_id		int8,

@@ -1,56 +1,79 @@
 --
--- Messages that a handler sends, stored until they are published
+-- Outgoing messages, stored until they are published
+--
+-- A message is in the first of these states that fits:
+--
+--     parked      parked is true, and due_at is infinity.  It waits for an operator.  A
+--                 last try is parked when it is taken, so its lease may still be running.
+--     held        held is true.  It waits for an earlier message of its queue, and due_at is
+--                 when a relay checks that again.  Version 1.3 set only due_at, to infinity.
+--     new         due_at is NULL.  No relay has scheduled it yet.
+--     taken       taken is true.  A relay is publishing it, or has died; it is offered
+--                 again at due_at.
+--     scheduled   It is offered at due_at, because it has failed, was released or was woken.
+--
+-- A published message is deleted.  The flags are true or NULL, and the columns of the
+-- schedule are NULL in a new message, so that they cost it nothing.
 --
 -- The table is normally empty, so vacuum would truncate it on every visit.  That
 -- takes an exclusive lock, which stalls senders and cancels queries on standbys.
+--
+-- Taking a message adds a second entry to the indexes that have a fillfactor.  Without room for
+-- it, a backlog's pages would be searched for dead entries, deduplicated and split while it drains.
 CREATE TABLE idem_outbox (
-	stored_at	timestamptz NOT NULL,
-	id			uuid NOT NULL,
-	consumer_id	int4 NOT NULL,
-	message_id	idem_id COLLATE "C" NOT NULL,
-	destination	text NOT NULL,
-	headers		jsonb,
-	body		bytea NOT NULL,
-	CONSTRAINT idem_outbox_pkey PRIMARY KEY (id)
+	stored_at		timestamptz NOT NULL,
+	id				uuid NOT NULL,
+	consumer_id		int4 NOT NULL,
+	message_id		idem_id COLLATE "C" NOT NULL,
+	destination		text NOT NULL,
+	headers			jsonb,
+	body			bytea,
+	stream			text COLLATE "C",
+	stream_position	int8,
+	due_at			timestamptz,
+	retry_until		timestamptz,
+	delay			interval,
+	failures		int4,
+	taken			bool,
+	parked			bool,
+	error			text,
+	held			bool,
+	cause			text,
+	ordering_key	text COLLATE "C",
+	place			int8,
+	leased_until	timestamptz,
+	tries			int4,
+	CONSTRAINT idem_outbox_pkey PRIMARY KEY (id) WITH (fillfactor = 45)
 ) USING heap WITH (vacuum_truncate = off, toast.vacuum_truncate = off);
 COMMENT ON TABLE idem_outbox IS
 'messages stored by idem_send() and not yet deleted by idem_sent(), with the id of the claim that sent them; they never expire';
+COMMENT ON COLUMN idem_outbox.due_at IS
+'NULL until the message is first taken; infinity if it is parked';
+COMMENT ON COLUMN idem_outbox.taken IS 'its latest try was counted, and no error has been reported for it';
+COMMENT ON COLUMN idem_outbox.held IS 'it waits for an earlier message of its claim or stream';
+COMMENT ON COLUMN idem_outbox.place IS 'ascends within an ordering key; 0 once the message has been taken, so that it stays first';
+COMMENT ON COLUMN idem_outbox.leased_until IS
+'the end of its latest lease, if it was taken as the only message of its queue';
+COMMENT ON COLUMN idem_outbox.tries IS 'how often it was taken; unlike failures, this never decreases';
 SELECT pg_catalog.pg_extension_config_dump('idem_outbox', '');
 
-CREATE INDEX idem_outbox_claim ON idem_outbox (message_id, consumer_id, stored_at);
+CREATE INDEX idem_outbox_claim ON idem_outbox (message_id, consumer_id, stored_at) WITH (fillfactor = 45);
 
-CREATE INDEX idem_outbox_age ON idem_outbox (consumer_id, stored_at);
+CREATE INDEX idem_outbox_age ON idem_outbox (consumer_id, stored_at) WITH (fillfactor = 45);
 
-CREATE FUNCTION idem_send(
-	destination text, body bytea, headers jsonb DEFAULT NULL,
-	message_id anycompatible DEFAULT NULL::text, consumer text DEFAULT NULL
-) RETURNS uuid
-	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
-COMMENT ON FUNCTION idem_send(text, bytea, jsonb, anycompatible, text) IS
-'stores an outgoing message under this transaction''s claim, stream position or completed attempt, and returns the id to publish it with after the commit. message_id, consumer: choose among several claims. Errors: 55000 without a claim, 21000 with several, 54000 for a body above 16 MB or headers above 1 MB';
-REVOKE ALL ON FUNCTION idem_send(text, bytea, jsonb, anycompatible, text) FROM PUBLIC;
+-- NULLS FIRST gives it an order that idem_outbox_age cannot provide.
+CREATE INDEX idem_outbox_new ON idem_outbox (consumer_id, stored_at NULLS FIRST) WHERE due_at IS NULL;
 
-CREATE FUNCTION idem_unsent(message_id anycompatible, consumer text,
-	OUT id uuid, OUT destination text, OUT body bytea, OUT headers jsonb,
-	OUT message_id text, OUT stored_at timestamptz
-) RETURNS SETOF record
-	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE ROWS 1;
-COMMENT ON FUNCTION idem_unsent(anycompatible, text) IS
-'the unsent messages stored under a message''s claim, in order, once their commit is durable; publish them before acknowledging, also on a duplicate';
-REVOKE ALL ON FUNCTION idem_unsent(anycompatible, text) FROM PUBLIC;
+CREATE INDEX idem_outbox_next ON idem_outbox (consumer_id, held, due_at)
+	WHERE due_at IS NOT NULL AND parked IS NULL;
 
-CREATE FUNCTION idem_unsent_next(
-	consumer text, how_many int4 DEFAULT 100, older_than interval DEFAULT '1 min',
-	OUT id uuid, OUT destination text, OUT body bytea, OUT headers jsonb,
-	OUT message_id text, OUT stored_at timestamptz
-) RETURNS SETOF record
-	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE ROWS 100;
-COMMENT ON FUNCTION idem_unsent_next(text, int4, interval) IS
-'locks and returns a consumer''s oldest unsent messages, skipping those that another sweeper has locked and the later ones of the same claim; publish them and call idem_sent() before the commit';
-REVOKE ALL ON FUNCTION idem_unsent_next(text, int4, interval) FROM PUBLIC;
+CREATE INDEX idem_outbox_stream ON idem_outbox (consumer_id, stream, stream_position, stored_at) WHERE stream IS NOT NULL;
 
-CREATE FUNCTION idem_sent(ids uuid[]) RETURNS int4
-	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
-COMMENT ON FUNCTION idem_sent(uuid[]) IS
-'deletes messages that the broker has confirmed, and returns how many; unknown ids are ignored';
-REVOKE ALL ON FUNCTION idem_sent(uuid[]) FROM PUBLIC;
+CREATE INDEX idem_outbox_ordered ON idem_outbox (consumer_id, ordering_key, place)
+	WHERE ordering_key IS NOT NULL;
+
+-- The expression is _idem_is_effect().
+CREATE INDEX idem_outbox_route ON idem_outbox
+	(consumer_id, ((jsonb_typeof(headers -> '$idem_send' -> 'idempotency_key') = 'string') IS TRUE),
+	 destination COLLATE "C", due_at, stored_at)
+	WHERE held IS NULL AND parked IS NULL;

@@ -1,6 +1,17 @@
 --
 -- Dead letters
 --
+-- A row is in the first of these states that fits:
+--
+--     earlier content   superseded > 0.  A later delivery has replaced it, and it has no schedule.
+--     settled           settled_at is set, and settled_as says how.
+--     leased            leased_until is set.  A try was taken and has not been reported.
+--     parked            due_at is NULL.  It waits for an operator.
+--     received          received is true, and failures is 0.  It waits for its first try.
+--     scheduled         It is retried at due_at.
+--
+-- An open letter with a key may also be held behind an earlier one.  The query in
+-- test/support/letter_states.sql says what the other columns contain in each state.
 CREATE TABLE idem_letter (
 	settled_at		timestamptz,
 	first_at		timestamptz NOT NULL,
@@ -58,8 +69,8 @@ SELECT pg_catalog.pg_extension_config_dump('idem_letter', '');
 CREATE INDEX idem_letter_next ON idem_letter (consumer_id, due_at, first_at)
 	WHERE due_at IS NOT NULL AND settled_at IS NULL AND held IS NOT TRUE;
 
-CREATE INDEX idem_quarantine_letters ON idem_quarantine (consumer_id, last_at)
-	WHERE fingerprint OPERATOR(pg_catalog.=) ''::pg_catalog.bytea;
+CREATE INDEX idem_letter_line ON idem_letter (consumer_id, key, held, place)
+	WHERE key IS NOT NULL AND settled_at IS NULL;
 
 CREATE FUNCTION idem_fail(
 	message_id anycompatible, consumer text, reason text, body bytea,

@@ -1,9 +1,6 @@
 --
 -- Order per key; schema/shared/29_keys.sql explains it
 --
-CREATE INDEX idem_letter_line ON idem_letter (consumer_id, key, held, place)
-	WHERE key IS NOT NULL AND settled_at IS NULL;
-
 CREATE TABLE idem_wakeup (
 	noted_at		timestamptz NOT NULL,
 	place			int8 NOT NULL,

@@ -94,7 +94,7 @@ static const struct IndexDefinition definitions[] = {
 	PRIMARY_KEY("idem_history_filter", "segment_id, part")
 };
 
-/* The indexes that schema/47_outbox_keys.sql leaves half empty. */
+/* The indexes that schema/45_outbox.sql leaves half empty. */
 static const char *
 storage_of(const struct IndexDefinition *index)
 {
