@@ -6747,7 +6747,7 @@ RETURNS SETOF record LANGUAGE sql AS $$
 		   format('REVOKE ALL ON ROUTINE %s FROM PUBLIC;', oid::regprocedure)
 	FROM pg_proc
 	WHERE pronamespace = '@schema@'::regnamespace AND prosecdef AND has_function_privilege('public', oid, 'EXECUTE')
-	  AND obj_description(oid, 'pg_proc') = 'part of idem_inbox, portable edition'
+	  AND obj_description(oid, 'pg_proc') LIKE '%part of idem_inbox, portable edition%'
 	UNION ALL
 	SELECT 'warning', format('Role %s owns the schema, so it can drop and replace parts of the inbox.', owner::regrole),
 		   format('ALTER SCHEMA @schema@ OWNER TO %I;', current_user)
@@ -6915,7 +6915,8 @@ caller_messages CONSTANT pg_catalog.text := pg_catalog.current_setting('client_m
 objects pg_catalog.text;
 existing pg_catalog.text[];
 previous pg_catalog.tid[];
-mark CONSTANT pg_catalog.text := 'part of idem_inbox, portable edition';	-- uninstall.sql looks for it
+mark CONSTANT pg_catalog.text := 'part of idem_inbox, portable edition';	-- in every function's comment; see uninstall.sql
+comments pg_catalog.jsonb;
 fingerprint pg_catalog.text;
 installed pg_catalog.text;
 script pg_catalog.text;
@@ -6949,11 +6950,11 @@ BEGIN
 	-- The schema's relations and routines that have one of this file's names.
 	objects := format($$
 		SELECT * FROM (
-			SELECT 'TABLE', oid::regclass::text, relname, relnamespace, relowner, relacl FROM pg_class
+			SELECT 'TABLE', oid::regclass::text, relname, relnamespace, relowner, relacl, xmin FROM pg_class
 			WHERE relkind NOT IN ('c', 'i')
 			UNION ALL
-			SELECT 'ROUTINE', oid::regprocedure::text, proname, pronamespace, proowner, proacl FROM pg_proc
-		) o(kind, identity, name, namespace, owner, acl)
+			SELECT 'ROUTINE', oid::regprocedure::text, proname, pronamespace, proowner, proacl, xmin FROM pg_proc
+		) o(kind, identity, name, namespace, owner, acl, written_by)
 		WHERE namespace = %L::regnamespace AND name = ANY (%L)$$, quote_ident(target),
 		ARRAY(SELECT DISTINCT split_part(part, '.', 2)
 			  FROM regexp_matches(tables || functions, '@[.][a-z_]+', 'g') m, unnest(m) part));
@@ -7023,7 +7024,7 @@ BEGIN
 
 	previous := ARRAY(SELECT ctid FROM pg_proc
 					  WHERE pronamespace = quote_ident(target)::regnamespace AND starts_with(proname, '_idem_')
-						AND pg_get_userbyid(proowner) = current_user AND obj_description(oid, 'pg_proc') = mark);
+						AND pg_get_userbyid(proowner) = current_user AND strpos(obj_description(oid, 'pg_proc'), mark) > 0);
 
 	script := concat(CASE WHEN installed IS NULL THEN tables END, functions);
 	-- Plans are cached, and one made while a table was small would go on scanning it.
@@ -7054,13 +7055,100 @@ BEGIN
 			HINT = 'Run this file unchanged, and without parameter substitution.';
 	END IF;
 
+	-- The script has just written our functions, unlike a user's overloads of them.
+	SELECT jsonb_object_agg(to_regprocedure(format('%I.%s', target, signature))::text, comment) INTO comments
+	FROM (VALUES
+('idem_register(text, interval, interval, name, bool)', 'advanced: creates a consumer or changes its policy; NULL leaves a value unchanged. owner: the role whose members may act for it. renew: whether a duplicate restarts the retention. Errors: 42501 unless the caller belongs to both the old and the new owner, 42704 for an unknown role'),
+('idem_unregister(text, bool)', 'advanced: for operators, waits for open claims, then removes a consumer; its records are hidden, and expire as usual. unfinished: also forget its unfinished records. Errors: 42704 for an unknown consumer, 55000 if it has unfinished records or unsent messages'),
+('idem_claim(anycompatible, text, bytea, interval)', 'core: claims a message for a consumer in the transaction that does the work; do that work only if the outcome is claimed. fingerprint: see idem_fingerprint(). max_wait: how long to wait for another transaction that holds the message. Errors: 22004 and 22023 for bad arguments, 42704 for an unknown consumer if auto_register is off, 42501 for another owner''s consumer, 25006 when read-only, 40001 if the transaction must be retried'),
+('idem_claim_strict(anycompatible, text, bytea, interval)', 'advanced: claims a message as idem_claim() does, for a pipeline or batch that sends claim, work and COMMIT at once: returns claimed or raises, so that the server skips the rest. Errors: ID001 duplicate (acknowledge), ID002 busy, ID003 in progress (retry later), ID004 needs reconciliation, ID005 mismatch (dead-letter), 55000 if this transaction has claimed it before (redeliver), else as idem_claim()'),
+('idem_claim_many(anycompatiblearray, text, bytea[], interval)', 'advanced: claims a batch as idem_claim() would, and returns a row for each element, in the order given. It locks in key order, so overlapping batches of one consumer do not deadlock. max_wait covers the whole call. Errors: 22004 for a NULL id, 2202E for multidimensional arrays or different lengths, else as idem_claim()'),
+('idem_release(anycompatible, text)', 'advanced: withdraws a claim of this transaction, so that the message is processed when redelivered; false if there is no such claim. Roll its work back to a savepoint first'),
+('idem_complete(anycompatible, text, jsonb, int4)', 'core: completes the open claims of this transaction or, given a message id and a consumer, that claim or two-phase record; false if nothing was left to complete. result: stored for duplicates, see idem_result(). attempt: the fencing token; NULL: not checked. Errors: P0002 without a record, 55000 for the wrong attempt, otherwise as idem_claim()'),
+('idem_finish(jsonb)', 'advanced: completes the one-transaction claims of this transaction, stores the result with those that have none, and returns the number of claims. Errors: 42501 for a result with a claim of another role''s consumer'),
+('idem_begin(anycompatible, text, bytea, interval, interval)', 'advanced: starts a two-phase record for a side effect outside the database, and returns the outcome and the attempt number, which is the fencing token of further calls. Call it in FROM, because (idem_begin(...)).* calls it twice. Errors: as idem_claim()'),
+('idem_extend(anycompatible, text, interval, int4)', 'advanced: restarts the lease of an attempt, and returns its end. Errors: P0002 without a record, 55000 if it is completed or at another attempt, else as idem_claim()'),
+('idem_takeover(anycompatible, text, interval)', 'advanced: returns the next attempt number to exactly one caller once a lease has expired, and otherwise NULL. Errors: as idem_claim()'),
+('idem_takeover_next(text, int4, interval)', 'advanced: takes over the oldest records whose leases have expired, skipping locked ones. claimed_by describes the previous holder'),
+('idem_abandon(anycompatible, text, int4)', 'advanced: ends an attempt whose side effect certainly did not happen, so that the message can be claimed again; false if none is in progress. Errors: 55000 at another attempt, else as idem_claim()'),
+('idem_seen(anycompatible, text)', 'advanced: whether a completed record of the message has committed; use it before idem_claim(), never instead of it. Works on a hot standby'),
+('idem_status(anycompatible, text)', 'advanced: the record of a message, or no row. state: completed, in_progress, needs_reconciliation or abandoned. Works on a hot standby'),
+('idem_result(anycompatible, text)', 'advanced: the result stored with a completed record, or NULL. Works on a hot standby'),
+('idem_import(anycompatible, text, timestamptz, bytea)', 'advanced: adds a completed record from another inbox; false if the message already has one. The retention counts from the import. Errors: 22008 if received_at is infinite, else as idem_claim()'),
+('idem_forget(anycompatible, text)', 'advanced: for operators, forgets a record, so that its message is processed again; false if there is none'),
+('idem_forget_many(text, timestamptz, timestamptz, anycompatiblearray, bool, bool, int8)', 'advanced: for operators, forgets a consumer''s completed records by time or by id, lists them in idem_resolution, and counts them. two_phase: include two-phase records. dry_run: only count. Error: 22004 if both received_from and message_ids are NULL'),
+('idem_fingerprint(jsonb)', 'core: a 16-byte digest of a payload that ignores key order, whitespace and number formatting'),
+('idem_fingerprint(text)', 'core: 16-byte digest (of SHA-256) of a payload, exact to the byte'),
+('idem_fingerprint(bytea)', 'core: 16-byte digest (of SHA-256) of a payload, exact to the byte'),
+('idem_fingerprint(json)', 'core: the fingerprint of the payload converted to jsonb'),
+('idem_cloudevent_id(jsonb)', 'advanced: the message id of a CloudEvent: source and id as a JSON array, which together identify the event (CloudEvents 1.0, "id"). Error: 22023 if either is missing or empty'),
+('idem_short_id(text)', 'advanced: the id unchanged or, if it exceeds 1024 bytes, its SHA-256 digest; apply it exactly once in every call'),
+('idem_send(text, bytea, jsonb, anycompatible, text)', 'core: stores an outgoing message under this transaction''s claim, stream position or completed attempt, and returns the id to publish it with after the commit. message_id, consumer: choose among several claims. Errors: 55000 without a claim, 21000 with several, 54000 for a body above 16 MB or headers above 1 MB'),
+('idem_send_text(text, text, jsonb, anycompatible, text)', 'advanced: as idem_send(), with a body that is stored in UTF-8'),
+('idem_enqueue(text, text, bytea, jsonb, text)', 'advanced: stores an outgoing message without a claim, and returns its id; those with the same ordering_key leave in order'),
+('idem_enqueue_text(text, text, text, jsonb, text)', 'advanced: as idem_enqueue(), with a body that is stored in UTF-8'),
+('idem_unsent(anycompatible, text)', 'superseded: use idem_unsent_ready(). Returns the unsent messages of a claim, but ignores parking, relays and streams'),
+('idem_unsent_ready(anycompatible, text)', 'advanced: the committed, unsent messages of a claim in order, up to the first that is parked or left to a relay; for a stream position, those of earlier positions come first'),
+('idem_unsent_lease(text, int4, interval, interval, int8, text[], text[], bool)', 'advanced: leases due messages, at most one of each queue; commit, publish them in any order, then call idem_sent() or idem_unsent_report()'),
+('idem_unsent_renew(text, uuid[], int4[], interval)', 'advanced: extends the leases of these tries, and returns the ids that the caller still holds'),
+('idem_unsent_release(text, uuid[], int4[])', 'advanced: gives leases back without counting a failure, and returns how many'),
+('idem_unsent_report(text, uuid, int4, text, bool, interval)', 'advanced: ends a lease with a failure, and schedules the next try or parks the message; false if the try is no longer current'),
+('idem_sent(uuid[])', 'advanced: deletes messages that the broker has confirmed, and returns how many; unknown ids are ignored'),
+('idem_unsent_age(text)', 'advanced: the age of a sender''s oldest unsent message; zero if it has none, and NULL if it is not registered'),
+('idem_unsent_take(text, int4, interval, interval, int8)', 'advanced: takes a consumer''s due messages in the order of each claim or stream, and schedules their next try; commit, publish them, then call idem_sent() or idem_unsent_fail()'),
+('idem_unsent_fail(uuid, text, bool)', 'advanced: records why a message could not be published, and parks it if retry is false; false if the id is unknown'),
+('idem_unsent_next(text, int4, interval)', 'superseded: use idem_unsent_take(). Locks a consumer''s oldest unsent messages until the commit, and ignores failures and streams'),
+('idem_dead(anycompatible, text, text, jsonb)', 'advanced: stores a message as parked, so that its copies are duplicates and idem_attention lists it; false if it already has a record. Errors: 22004 without a reason, else as idem_claim()'),
+('idem_dead_attempt(anycompatible, text, int4, text, jsonb)', 'advanced: dead-letters a two-phase record whose side effect can never succeed; false if it is completed already. attempt: the fencing token. Errors: 22004 without a reason, P0002 without a record, 55000 at another attempt, else as idem_claim()'),
+('idem_resolve(anycompatible, text, text)', 'superseded: use idem_settle(). Applies complete, abandon, forget or dismiss to whichever entries a message has in idem_attention; true if anything changed'),
+('idem_fail(anycompatible, text, text, bytea, jsonb, bytea, bool)', 'advanced: after a rollback: stores a message as a dead letter that idem_retry_take() offers on a schedule, or parks it if retry is false; for an open letter, updates the reason. False if the message has been processed. Without a body, its next copy is claimed. Errors: 22004 without a reason, 54000 for a body above 16 MB or headers above 1 MB, 55000 for an unfinished attempt, else as idem_claim()'),
+('idem_retry_next(text, int4)', 'superseded: use idem_retry_take(). Takes due dead letters without a lease, and so does not notice a process that died'),
+('idem_claim_retry(anycompatible, text, interval)', 'advanced: claims a message whose dead letter is open, else returns duplicate or busy; the commit settles the letter, and a rollback leaves it. Errors: 0A000 for a two-phase attempt, else as idem_claim()'),
+('idem_replay(text, anycompatiblearray, timestamptz)', 'core: for operators, makes a consumer''s open dead letters and unsent messages due now, records that in idem_resolution, and returns how many; since: only those first stored then or later. Errors: 42704 for an unknown consumer'),
+('idem_settle(anycompatible, text, text, text)', 'advanced: for operators, acts on one entry of idem_attention or restores a dismissed letter, and records that in idem_resolution; false if the entry is gone. Errors: 22023 for an action that does not suit the entry, 0A000 to replay a stream position or a two-phase attempt'),
+('idem_claim_position(text, int8, text, int8, interval)', 'advanced: claims a position of an ordered stream in the transaction that does the work: claimed above the stored position, otherwise duplicate. after: the position that the caller saw before this one; out_of_order unless the stream has reached it. max_wait and errors: as idem_claim()'),
+('idem_claim_position_strict(text, int8, text, int8, interval)', 'advanced: idem_claim_position() for pipelines: returns claimed or raises an error. Errors: ID001 duplicate (acknowledge), ID002 busy, ID006 out of order (retry later), 55000 instead of ID001 if this transaction has moved the stream (redeliver)'),
+('idem_claim_positions(text, int8[], text, int8, interval)', 'advanced: claims strictly ascending positions of one stream with a single write, and returns the outcome of each. after: the position before the first. Errors: 22023 if they do not ascend, 2202E for a multidimensional array, otherwise as idem_claim_position()'),
+('idem_dead_position(text, int8, text, text, jsonb, int8)', 'advanced: dead-letters a position that always fails. claimed: the stream moves past it, and idem_attention lists it as stream@position; duplicate, out_of_order: nothing changes. Errors: 22004 without a reason, otherwise as idem_claim_position()'),
+('idem_position(text, text)', 'advanced: the last claimed position of a stream, or NULL; resume reading after it. Works on a hot standby'),
+('idem_import_position(text, int8, text)', 'advanced: for a migration, marks this position and all earlier ones as processed, without a claim. False if the stream has already reached it; never moves a stream back'),
+('idem_rewind(text, int8, text)', 'advanced: for operators, lets this position and all later ones be claimed again; 0 removes the stream. False if the stream has not reached the position. Recorded in idem_resolution'),
+('idem_claim_in_order(anycompatible, text, text, bytea, interval)', 'advanced: as idem_claim(), but out_of_order instead of claimed while the key has an open letter; then call idem_receive() and idem_set_key(). Errors: 22004 or 22023 unless the key has 1 to 1024 bytes'),
+('idem_set_key(anycompatible, text, text)', 'advanced: in the transaction of idem_receive() or idem_fail(): puts the letter last in its key''s line, unless it has a place; false if no letter is open. Errors: 22004 or 22023 unless the key has 1 to 1024 bytes'),
+('idem_dismiss_line(text, text, timestamptz)', 'advanced: for operators, dismisses the open letters of a key as one row of idem_dismissals, and returns how many. until: leaves out those stored later. Errors: 22004 without a key, 42704 for an unknown consumer'),
+('idem_receive(anycompatible, text, bytea, jsonb, bytea, interval)', 'advanced: stores a message for the retry loop, due after the interval; false if it has been processed. The first claim that commits deletes it. Errors: 22004 without a body, 54000 for a body above 16 MB or headers above 1 MB, 55000 after a two-phase attempt, else as idem_claim()'),
+('idem_retry_take(text, int4, interval, int4)', 'advanced: takes a consumer''s due dead letters under a lease; commit, process each after idem_claim_retry(), and report a failure with idem_fail(). max_unreported: how many rows may have was_reported false'),
+('idem_postpone(anycompatible, text, interval)', 'advanced: makes the next try of an open letter due after the delay; false if it is parked or not open'),
+('idem_set_schedule(text, interval, interval, interval)', 'advanced: sets when a consumer''s dead letters and unsent messages are retried; NULL is the default, 10 seconds, 10 minutes and 6 hours. Errors: 22023 for an impossible schedule, else as idem_claim()'),
+('idem_settle_cause(text, text, text, text, timestamptz)', 'advanced: for operators, replays or dismisses the messages of one row of idem_causes, records that in idem_resolution, and returns how many; until: only those first stored by then. Errors: 22004 for a NULL cause, 42704 for an unknown consumer'),
+('idem_undo_dismissal(text, timestamptz)', 'advanced: for operators, reopens the letters of one row of idem_dismissals, records that in idem_resolution, and returns how many. Errors: 22004 for a NULL time, 42704 for an unknown consumer'),
+('idem_correct(anycompatible, text, bytea, jsonb)', 'advanced: for operators, replaces the body or the headers of an open letter, keeps the original, and records that in idem_resolution; false if no letter is open. Errors: 0A000 for a stream position or a two-phase attempt, 22004 if both are NULL'),
+('idem_cause(text)', 'advanced: an error with its ids, values, URL paths and credentials masked; see idem_causes'),
+('idem_error_text(text)', 'advanced: an error that a client package has stored, with the escapes of printable characters decoded'),
+('idem_body_text(bytea, jsonb)', 'advanced: a body or a payload as text; NULL if it is not text in UTF-8'),
+('idem_grant(name, text)', 'core: for the inbox''s owner, grants a role what a consumer, operator, monitor, backup, replication or test suite needs, including USAGE on the schema'),
+('idem_reset()', 'advanced: for tests, deletes the messages of all consumers and resets the counters; consumers, retention and grants stay'),
+('idem_age(interval)', 'advanced: for tests, makes everything stored that much older, leases included; idem_maintain() then expires what is due'),
+('idem_use_citus()', 'advanced: for the inbox''s owner, on a Citus coordinator, makes claims commit atomically with the work on other nodes, and refuses claims on those nodes'),
+('idem_maintain()', 'advanced: takes one maintenance step without waiting, and returns the last thing it did, or else waiting or nothing. Schedule it where no background worker runs. Error: 25006 when read-only'),
+('idem_pack()', 'advanced: packs every completed record now, except those that open transactions hold, and returns how many; the portable edition packs nothing'),
+('idem_set_retention(interval)', 'core: stores how long records are kept at least; in the extension, the setting idem_inbox.retention overrides it'),
+('idem_get_retention(text)', 'advanced: how long a consumer''s records are kept at least'),
+('idem_erase(text, anycompatiblearray, bool)', 'advanced: for operators, deletes the records, results, dead letters, mismatches and decisions of these messages, which can then be processed again; with everything, those of all the consumer''s messages, and its stream positions. idem_resolution gets only the number of records. Errors: 22023 unless exactly one of message_ids and everything is given, 42704 for an unknown consumer, 55000 for unfinished attempts or unsent messages and on a subscriber, else as idem_claim()'),
+('idem_version()', 'advanced: the version of the library or of the portable edition; extversion in pg_extension is that of the extension''s SQL objects'),
+('idem_health()', 'core: checks whether the inbox is sound, without scanning the records: one row per check, with status ok, warning or error; hint: SQL for a superuser to review and run, NULL if ok. For members of pg_monitor, also on a hot standby')
+	) c(signature, comment) WHERE to_regprocedure(format('%I.%s', target, signature)) IS NOT NULL;
+	FOR o IN EXECUTE format($$%s AND kind = 'ROUTINE'
+		AND written_by = (SELECT xmin FROM pg_proc WHERE oid = %L::regprocedure)$$,
+		objects, format('%I.idem_version()', target)) LOOP
+		EXECUTE format('COMMENT ON ROUTINE %s IS %L', o.identity,
+					   coalesce((comments ->> o.identity) || ' (' || mark || ')', 'internal: ' || mark));
+	END LOOP;
+
 	-- Undo default privileges on new objects; grants on the others are deliberate.
 	-- A function restored without its privileges has no ACL, and is open to PUBLIC.
 	FOR o IN EXECUTE objects LOOP
 		CONTINUE WHEN o.identity = ANY (existing) AND o.acl IS NOT NULL;
-		IF o.kind = 'ROUTINE' THEN
-			EXECUTE format('COMMENT ON ROUTINE %s IS %L', o.identity, mark);
-		END IF;
 		FOR grantee IN SELECT 'PUBLIC' UNION
 			SELECT a.grantee::regrole::text FROM aclexplode(o.acl) a WHERE a.grantee NOT IN (0, o.owner) LOOP
 			EXECUTE format('REVOKE ALL ON %s %s FROM %s', o.kind, o.identity, grantee);

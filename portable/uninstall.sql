@@ -11,7 +11,7 @@ BEGIN
 	PERFORM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
 	SELECT string_agg(oid::regprocedure::text, ', ') INTO routines FROM pg_proc
 	WHERE pronamespace = quote_ident(target)::regnamespace
-	  AND obj_description(oid, 'pg_proc') = 'part of idem_inbox, portable edition';
+	  AND obj_description(oid, 'pg_proc') LIKE '%part of idem_inbox, portable edition%';
 	IF routines IS NULL THEN
 		RAISE undefined_object USING
 			MESSAGE = format('schema "%s" does not hold the portable edition of idem_inbox', target),

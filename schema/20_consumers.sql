@@ -44,7 +44,7 @@ SELECT pg_catalog.pg_extension_config_dump('idem_consumer_consumer_id_seq', '');
 CREATE FUNCTION idem_invalidate() RETURNS trigger
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_invalidate() IS
-'trigger: makes every backend forget what it cached of this table';
+'internal: a trigger that invalidates what backends have cached of this table';
 REVOKE ALL ON FUNCTION idem_invalidate() FROM PUBLIC;
 
 CREATE TRIGGER idem_invalidate
@@ -63,11 +63,11 @@ CREATE FUNCTION idem_register(
 ) RETURNS void
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_register(text, interval, interval, name, bool) IS
-'creates a consumer or changes its policy; what is NULL stays as it is, in a new consumer as the settings say. retention: how long its records are kept if longer than idem_inbox.retention; lease: of attempts that name none; owner: the role whose members may act for it, of a new consumer the current role; renew: whether retention restarts at each duplicate. To go back to a setting, set the column of idem_consumer to NULL. Errors: 42501 if the current role is no member of the present or the new owner, 42704 for an unknown role';
+'advanced: creates a consumer or changes its policy; NULL leaves a value unchanged. owner: the role whose members may act for it. renew: whether a duplicate restarts the retention. Errors: 42501 unless the caller belongs to both the old and the new owner, 42704 for an unknown role';
 REVOKE ALL ON FUNCTION idem_register(text, interval, interval, name, bool) FROM PUBLIC;
 
 CREATE PROCEDURE idem_unregister(consumer text, unfinished bool DEFAULT false)
 	AS 'MODULE_PATHNAME' LANGUAGE C;
 COMMENT ON PROCEDURE idem_unregister(text, bool) IS
-'for the administrator: a consumer goes, with its policy and counters; its records are no longer shown, and expire as usual. Waits for the transactions that are open; meanwhile claims for it are error 55006, afterwards they are a new consumer''s. unfinished: forget its records that are not completed. Errors: 42704 for an unknown consumer, 55000 if it has such records and unfinished is not set, 25001 in a transaction block, else as idem_claim()';
+'advanced: for operators, waits for open claims, then removes a consumer; its records are hidden, and expire as usual. unfinished: also forget its unfinished records. Errors: 42704 for an unknown consumer, 55000 if it has unfinished records or unsent messages';
 REVOKE ALL ON PROCEDURE idem_unregister(text, bool) FROM PUBLIC;

@@ -88,7 +88,7 @@ ALTER TABLE idem_ring ENABLE REPLICA TRIGGER idem_invalidate_row;
 CREATE FUNCTION idem_replace_ring() RETURNS trigger
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_replace_ring() IS
-'trigger: a state that is inserted takes the place of the one that is there';
+'internal: a trigger that replaces the existing row with an inserted one';
 REVOKE ALL ON FUNCTION idem_replace_ring() FROM PUBLIC;
 
 CREATE TRIGGER idem_replace_ring

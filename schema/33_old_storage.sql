@@ -75,11 +75,11 @@ SELECT pg_catalog.pg_extension_config_dump('idem_kept', '');
 CREATE FUNCTION idem_text_handler(internal) RETURNS index_am_handler
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE;
 COMMENT ON FUNCTION idem_text_handler(internal) IS
-'unused; dumps of older versions may grant it';
+'internal: unused; dumps of older versions may grant it';
 REVOKE ALL ON FUNCTION idem_text_handler(internal) FROM PUBLIC;
 
 CREATE FUNCTION idem_filter_handler(internal) RETURNS index_am_handler
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE;
 COMMENT ON FUNCTION idem_filter_handler(internal) IS
-'unused; dumps of older versions may grant it';
+'internal: unused; dumps of older versions may grant it';
 REVOKE ALL ON FUNCTION idem_filter_handler(internal) FROM PUBLIC;

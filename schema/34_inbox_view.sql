@@ -7,12 +7,12 @@
 CREATE FUNCTION idem_clock() RETURNS timestamptz
 	AS 'clock_timestamp' LANGUAGE internal STABLE STRICT PARALLEL SAFE;
 COMMENT ON FUNCTION idem_clock() IS
-'the current time, for the view idem_inbox';
+'internal: the current time, for the view idem_inbox';
 
 CREATE FUNCTION idem_records_handler() RETURNS fdw_handler
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE;
 COMMENT ON FUNCTION idem_records_handler() IS
-'the foreign-data wrapper behind the view idem_inbox';
+'internal: the foreign-data wrapper behind the view idem_inbox';
 REVOKE ALL ON FUNCTION idem_records_handler() FROM PUBLIC;
 CREATE FOREIGN DATA WRAPPER idem_records HANDLER idem_records_handler;
 CREATE SERVER idem_records FOREIGN DATA WRAPPER idem_records;

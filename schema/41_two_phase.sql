@@ -11,7 +11,7 @@ CREATE FUNCTION idem_begin(
 	AS 'MODULE_PATHNAME', 'idem_begin_attempt'
 	LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_begin(anycompatible, text, bytea, interval, interval) IS
-'phase one of a two-phase record, for a side effect outside the database: in progress once committed, and committed synchronously. attempt: the fencing token of the further calls, NULL unless claimed. lease: how long a redelivery is told in_progress (NULL: the consumer''s, else idem_inbox.lease). fingerprint, max_wait and errors: as idem_claim(). Call it in FROM: (idem_begin(...)).* calls it twice';
+'advanced: starts a two-phase record for a side effect outside the database, and returns the outcome and the attempt number, which is the fencing token of further calls. Call it in FROM, because (idem_begin(...)).* calls it twice. Errors: as idem_claim()';
 REVOKE ALL ON FUNCTION idem_begin(anycompatible, text, bytea, interval, interval) FROM PUBLIC;
 
 CREATE FUNCTION idem_extend(
@@ -19,7 +19,7 @@ CREATE FUNCTION idem_extend(
 ) RETURNS timestamptz
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_extend(anycompatible, text, interval, int4) IS
-'heartbeat of a long side effect: the lease ends so long from now (NULL: the consumer''s lease, else idem_inbox.lease), by the server''s clock; returns when. Committed synchronously. attempt: the fencing token; NULL: not checked. Errors: P0002 without a record, 55000 if it is completed or at another attempt, else as idem_claim()';
+'advanced: restarts the lease of an attempt, and returns its end. Errors: P0002 without a record, 55000 if it is completed or at another attempt, else as idem_claim()';
 REVOKE ALL ON FUNCTION idem_extend(anycompatible, text, interval, int4) FROM PUBLIC;
 
 CREATE FUNCTION idem_takeover(
@@ -27,7 +27,7 @@ CREATE FUNCTION idem_takeover(
 ) RETURNS int4
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_takeover(anycompatible, text, interval) IS
-'after an attempt''s lease ran out: exactly one caller gets the next attempt number, the fencing token of its further calls; the others, and a call without such an attempt, get NULL. Committed synchronously. lease: of the new attempt (NULL: the consumer''s, else idem_inbox.lease). Errors: as idem_claim()';
+'advanced: returns the next attempt number to exactly one caller once a lease has expired, and otherwise NULL. Errors: as idem_claim()';
 REVOKE ALL ON FUNCTION idem_takeover(anycompatible, text, interval) FROM PUBLIC;
 
 CREATE FUNCTION idem_takeover_next(
@@ -37,7 +37,7 @@ CREATE FUNCTION idem_takeover_next(
 ) RETURNS SETOF record
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_takeover_next(text, int4, interval) IS
-'for a reconciler: takes over up to how_many half-done records whose lease ran out, oldest first, each for one caller, skipping what others hold; attempt: the fencing token, claimed_by: who left it half-done. Committed synchronously. lease: as in idem_takeover(). Errors: 22004 and 22023 for a bad how_many, else as idem_claim()';
+'advanced: takes over the oldest records whose leases have expired, skipping locked ones. claimed_by describes the previous holder';
 REVOKE ALL ON FUNCTION idem_takeover_next(text, int4, interval) FROM PUBLIC;
 
 CREATE FUNCTION idem_abandon(
@@ -45,5 +45,5 @@ CREATE FUNCTION idem_abandon(
 ) RETURNS bool
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_abandon(anycompatible, text, int4) IS
-'the side effect certainly did not happen: gives the attempt up, so that the message can be claimed again, with the next number; false if there is none or it is completed. attempt: the fencing token; NULL: not checked. Errors: 55000 at another attempt, else as idem_claim()';
+'advanced: ends an attempt whose side effect certainly did not happen, so that the message can be claimed again; false if none is in progress. Errors: 55000 at another attempt, else as idem_claim()';
 REVOKE ALL ON FUNCTION idem_abandon(anycompatible, text, int4) FROM PUBLIC;

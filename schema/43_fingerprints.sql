@@ -6,7 +6,7 @@ CREATE FUNCTION idem_fingerprint(payload jsonb) RETURNS bytea
 	AS 'MODULE_PATHNAME', 'idem_fingerprint_jsonb'
 	LANGUAGE C IMMUTABLE STRICT PARALLEL SAFE;
 COMMENT ON FUNCTION idem_fingerprint(jsonb) IS
-'16-byte digest (of SHA-256) of a payload, the same for any order of keys, any blanks and any spelling of a number';
+'core: a 16-byte digest of a payload that ignores key order, whitespace and number formatting';
 REVOKE ALL ON FUNCTION idem_fingerprint(jsonb) FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_fingerprint(jsonb) TO PUBLIC;
 
@@ -14,7 +14,7 @@ CREATE FUNCTION idem_fingerprint(payload text) RETURNS bytea
 	AS 'MODULE_PATHNAME', 'idem_fingerprint_text'
 	LANGUAGE C IMMUTABLE STRICT PARALLEL SAFE;
 COMMENT ON FUNCTION idem_fingerprint(text) IS
-'16-byte digest (of SHA-256) of a payload, exact to the byte';
+'core: 16-byte digest (of SHA-256) of a payload, exact to the byte';
 REVOKE ALL ON FUNCTION idem_fingerprint(text) FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_fingerprint(text) TO PUBLIC;
 
@@ -22,7 +22,7 @@ CREATE FUNCTION idem_fingerprint(payload bytea) RETURNS bytea
 	AS 'MODULE_PATHNAME', 'idem_fingerprint_bytea'
 	LANGUAGE C IMMUTABLE STRICT PARALLEL SAFE;
 COMMENT ON FUNCTION idem_fingerprint(bytea) IS
-'16-byte digest (of SHA-256) of a payload, exact to the byte';
+'core: 16-byte digest (of SHA-256) of a payload, exact to the byte';
 REVOKE ALL ON FUNCTION idem_fingerprint(bytea) FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_fingerprint(bytea) TO PUBLIC;
 
@@ -30,20 +30,20 @@ CREATE FUNCTION idem_fingerprint(payload json) RETURNS bytea
 	AS 'MODULE_PATHNAME', 'idem_fingerprint_json'
 	LANGUAGE C IMMUTABLE STRICT PARALLEL SAFE;
 COMMENT ON FUNCTION idem_fingerprint(json) IS
-'the fingerprint of the payload converted to jsonb';
+'core: the fingerprint of the payload converted to jsonb';
 REVOKE ALL ON FUNCTION idem_fingerprint(json) FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_fingerprint(json) TO PUBLIC;
 
 CREATE FUNCTION idem_cloudevent_id(cloudevent jsonb) RETURNS text
 	AS 'MODULE_PATHNAME' LANGUAGE C IMMUTABLE STRICT PARALLEL SAFE;
 COMMENT ON FUNCTION idem_cloudevent_id(jsonb) IS
-'the message id of a CloudEvent: source and id as a JSON array, which together identify the event (CloudEvents 1.0, "id"). Error: 22023 if either is missing or empty';
+'advanced: the message id of a CloudEvent: source and id as a JSON array, which together identify the event (CloudEvents 1.0, "id"). Error: 22023 if either is missing or empty';
 REVOKE ALL ON FUNCTION idem_cloudevent_id(jsonb) FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_cloudevent_id(jsonb) TO PUBLIC;
 
 CREATE FUNCTION idem_short_id(id text) RETURNS text
 	AS 'MODULE_PATHNAME' LANGUAGE C IMMUTABLE STRICT PARALLEL SAFE;
 COMMENT ON FUNCTION idem_short_id(text) IS
-'an id that may be too long, such as a mail''s Message-ID: up to 1024 bytes as it is, else its digest (SHA-256). No two ids give one. Pass each call of a consumer the same: what the producer sent, shortened once';
+'advanced: the id unchanged or, if it exceeds 1024 bytes, its SHA-256 digest; apply it exactly once in every call';
 REVOKE ALL ON FUNCTION idem_short_id(text) FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_short_id(text) TO PUBLIC;

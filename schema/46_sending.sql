@@ -7,7 +7,7 @@ CREATE FUNCTION idem_send(
 ) RETURNS uuid
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_send(text, bytea, jsonb, anycompatible, text) IS
-'stores an outgoing message under this transaction''s claim, stream position or completed attempt, and returns the id to publish it with after the commit. message_id, consumer: choose among several claims. Errors: 55000 without a claim, 21000 with several, 54000 for a body above 16 MB or headers above 1 MB';
+'core: stores an outgoing message under this transaction''s claim, stream position or completed attempt, and returns the id to publish it with after the commit. message_id, consumer: choose among several claims. Errors: 55000 without a claim, 21000 with several, 54000 for a body above 16 MB or headers above 1 MB';
 REVOKE ALL ON FUNCTION idem_send(text, bytea, jsonb, anycompatible, text) FROM PUBLIC;
 
 CREATE FUNCTION idem_send_text(
@@ -16,7 +16,7 @@ CREATE FUNCTION idem_send_text(
 ) RETURNS uuid
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_send_text(text, text, jsonb, anycompatible, text) IS
-'as idem_send(), with a body that is stored in UTF-8';
+'advanced: as idem_send(), with a body that is stored in UTF-8';
 REVOKE ALL ON FUNCTION idem_send_text(text, text, jsonb, anycompatible, text) FROM PUBLIC;
 
 CREATE FUNCTION idem_enqueue(
@@ -24,7 +24,7 @@ CREATE FUNCTION idem_enqueue(
 ) RETURNS uuid
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_enqueue(text, text, bytea, jsonb, text) IS
-'stores an outgoing message without a claim, and returns its id; those with the same ordering_key leave in order';
+'advanced: stores an outgoing message without a claim, and returns its id; those with the same ordering_key leave in order';
 REVOKE ALL ON FUNCTION idem_enqueue(text, text, bytea, jsonb, text) FROM PUBLIC;
 
 CREATE FUNCTION idem_enqueue_text(
@@ -32,5 +32,5 @@ CREATE FUNCTION idem_enqueue_text(
 ) RETURNS uuid
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_enqueue_text(text, text, text, jsonb, text) IS
-'as idem_enqueue(), with a body that is stored in UTF-8';
+'advanced: as idem_enqueue(), with a body that is stored in UTF-8';
 REVOKE ALL ON FUNCTION idem_enqueue_text(text, text, text, jsonb, text) FROM PUBLIC;

@@ -7,7 +7,7 @@ CREATE FUNCTION idem_unsent(message_id anycompatible, consumer text,
 ) RETURNS SETOF record
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE ROWS 1;
 COMMENT ON FUNCTION idem_unsent(anycompatible, text) IS
-'the unsent messages stored under a message''s claim, in order, once their commit is durable; publish them before acknowledging, also on a duplicate';
+'superseded: use idem_unsent_ready(). Returns the unsent messages of a claim, but ignores parking, relays and streams';
 REVOKE ALL ON FUNCTION idem_unsent(anycompatible, text) FROM PUBLIC;
 
 CREATE FUNCTION idem_unsent_ready(message_id anycompatible, consumer text,
@@ -16,7 +16,7 @@ CREATE FUNCTION idem_unsent_ready(message_id anycompatible, consumer text,
 ) RETURNS SETOF record
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE ROWS 1;
 COMMENT ON FUNCTION idem_unsent_ready(anycompatible, text) IS
-'as idem_unsent(), up to the first message that is parked or left to a sweeper; for a stream position, the unsent messages of earlier positions come first';
+'advanced: the committed, unsent messages of a claim in order, up to the first that is parked or left to a relay; for a stream position, those of earlier positions come first';
 REVOKE ALL ON FUNCTION idem_unsent_ready(anycompatible, text) FROM PUBLIC;
 
 CREATE FUNCTION idem_unsent_lease(
@@ -28,20 +28,20 @@ CREATE FUNCTION idem_unsent_lease(
 ) RETURNS SETOF record
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE ROWS 100;
 COMMENT ON FUNCTION idem_unsent_lease(text, int4, interval, interval, int8, text[], text[], bool) IS
-'leases due messages, at most one of each queue; commit, publish them in any order, then call idem_sent() or idem_unsent_report()';
+'advanced: leases due messages, at most one of each queue; commit, publish them in any order, then call idem_sent() or idem_unsent_report()';
 REVOKE ALL ON FUNCTION idem_unsent_lease(text, int4, interval, interval, int8, text[], text[], bool) FROM PUBLIC;
 
 CREATE FUNCTION idem_unsent_renew(sender text, ids uuid[], tries int4[], lease interval DEFAULT '1 min')
 	RETURNS uuid[]
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_unsent_renew(text, uuid[], int4[], interval) IS
-'extends the leases of these tries, and returns the ids that the caller still holds';
+'advanced: extends the leases of these tries, and returns the ids that the caller still holds';
 REVOKE ALL ON FUNCTION idem_unsent_renew(text, uuid[], int4[], interval) FROM PUBLIC;
 
 CREATE FUNCTION idem_unsent_release(sender text, ids uuid[], tries int4[]) RETURNS int4
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_unsent_release(text, uuid[], int4[]) IS
-'gives leases back without counting a failure, and returns how many';
+'advanced: gives leases back without counting a failure, and returns how many';
 REVOKE ALL ON FUNCTION idem_unsent_release(text, uuid[], int4[]) FROM PUBLIC;
 
 CREATE FUNCTION idem_unsent_report(
@@ -49,19 +49,19 @@ CREATE FUNCTION idem_unsent_report(
 ) RETURNS bool
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_unsent_report(text, uuid, int4, text, bool, interval) IS
-'ends a lease with a failure, and schedules the next try or parks the message; false if the try is no longer current';
+'advanced: ends a lease with a failure, and schedules the next try or parks the message; false if the try is no longer current';
 REVOKE ALL ON FUNCTION idem_unsent_report(text, uuid, int4, text, bool, interval) FROM PUBLIC;
 
 CREATE FUNCTION idem_sent(ids uuid[]) RETURNS int4
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_sent(uuid[]) IS
-'deletes messages that the broker has confirmed, and returns how many; unknown ids are ignored';
+'advanced: deletes messages that the broker has confirmed, and returns how many; unknown ids are ignored';
 REVOKE ALL ON FUNCTION idem_sent(uuid[]) FROM PUBLIC;
 
 CREATE FUNCTION idem_unsent_age(sender text) RETURNS interval
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_unsent_age(text) IS
-'the age of a sender''s oldest unsent message; zero if it has none, and NULL if it is not registered';
+'advanced: the age of a sender''s oldest unsent message; zero if it has none, and NULL if it is not registered';
 REVOKE ALL ON FUNCTION idem_unsent_age(text) FROM PUBLIC;
 
 CREATE FUNCTION idem_unsent_take(
@@ -72,13 +72,13 @@ CREATE FUNCTION idem_unsent_take(
 ) RETURNS SETOF record
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE ROWS 100;
 COMMENT ON FUNCTION idem_unsent_take(text, int4, interval, interval, int8) IS
-'takes a consumer''s due messages in the order of each claim or stream, and schedules their next try; commit, publish them, then call idem_sent() or idem_unsent_fail()';
+'advanced: takes a consumer''s due messages in the order of each claim or stream, and schedules their next try; commit, publish them, then call idem_sent() or idem_unsent_fail()';
 REVOKE ALL ON FUNCTION idem_unsent_take(text, int4, interval, interval, int8) FROM PUBLIC;
 
 CREATE FUNCTION idem_unsent_fail(id uuid, reason text, retry bool DEFAULT true) RETURNS bool
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_unsent_fail(uuid, text, bool) IS
-'records why a message could not be published, and parks it if retry is false; false if the id is unknown';
+'advanced: records why a message could not be published, and parks it if retry is false; false if the id is unknown';
 REVOKE ALL ON FUNCTION idem_unsent_fail(uuid, text, bool) FROM PUBLIC;
 
 CREATE FUNCTION idem_unsent_next(
@@ -88,5 +88,5 @@ CREATE FUNCTION idem_unsent_next(
 ) RETURNS SETOF record
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE ROWS 100;
 COMMENT ON FUNCTION idem_unsent_next(text, int4, interval) IS
-'locks and returns a consumer''s oldest unsent messages, skipping those that another sweeper has locked and the later ones of the same claim; publish them and call idem_sent() before the commit';
+'superseded: use idem_unsent_take(). Locks a consumer''s oldest unsent messages until the commit, and ignores failures and streams';
 REVOKE ALL ON FUNCTION idem_unsent_next(text, int4, interval) FROM PUBLIC;

@@ -34,7 +34,7 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION idem_separate_decisions() IS
-'trigger: moves a loaded decision by a microsecond if its key is taken, since versions before 1.3 had no key';
+'internal: a trigger that moves a loaded decision by a microsecond if its key is taken, since versions before 1.3 had no key';
 REVOKE ALL ON FUNCTION idem_separate_decisions() FROM PUBLIC;
 CREATE TRIGGER idem_separate_decisions BEFORE INSERT ON idem_resolution
 	FOR EACH ROW EXECUTE FUNCTION idem_separate_decisions();

@@ -30,7 +30,7 @@ CREATE FUNCTION idem_dead(
 ) RETURNS bool
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_dead(anycompatible, text, text, jsonb) IS
-'gives a message up that fails every time: from the commit on it is a duplicate, to be acknowledged, and idem_attention lists it with the reason, until somebody settles it with idem_settle(); false if it has a record already, which stays; reason and payload then go to its open mismatch, if any. payload: to process it later, if the broker will not have it any more. Errors: 22004 without a reason, else as idem_claim()';
+'advanced: stores a message as parked, so that its copies are duplicates and idem_attention lists it; false if it already has a record. Errors: 22004 without a reason, else as idem_claim()';
 REVOKE ALL ON FUNCTION idem_dead(anycompatible, text, text, jsonb) FROM PUBLIC;
 
 CREATE FUNCTION idem_dead_attempt(
@@ -39,20 +39,20 @@ CREATE FUNCTION idem_dead_attempt(
 ) RETURNS bool
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_dead_attempt(anycompatible, text, int4, text, jsonb) IS
-'dead-letters a two-phase record whose side effect can never succeed; false if it is completed already. attempt: the fencing token. Errors: 22004 without a reason, P0002 without a record, 55000 at another attempt, else as idem_claim()';
+'advanced: dead-letters a two-phase record whose side effect can never succeed; false if it is completed already. attempt: the fencing token. Errors: 22004 without a reason, P0002 without a record, 55000 at another attempt, else as idem_claim()';
 REVOKE ALL ON FUNCTION idem_dead_attempt(anycompatible, text, int4, text, jsonb) FROM PUBLIC;
 
 CREATE FUNCTION idem_resolve(message_id anycompatible, consumer text, action text)
 	RETURNS bool
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_resolve(anycompatible, text, text) IS
-'a person''s decision on what idem_attention lists, recorded with role and time in idem_resolution: complete (the side effect happened), abandon (it certainly did not), forget (process the message again), dismiss (leave it at that: a delivery with other content, or a message that was given up); true if it changed anything. Errors: 22023 for another action, P0002 to complete without a record, else as idem_claim()';
+'superseded: use idem_settle(). Applies complete, abandon, forget or dismiss to whichever entries a message has in idem_attention; true if anything changed';
 REVOKE ALL ON FUNCTION idem_resolve(anycompatible, text, text) FROM PUBLIC;
 
 CREATE FUNCTION idem_attention_after() RETURNS interval
 	AS 'MODULE_PATHNAME', 'idem_attention_after_interval'
 	LANGUAGE C STABLE PARALLEL SAFE;
 COMMENT ON FUNCTION idem_attention_after() IS
-'the setting idem_inbox.attention_after';
+'internal: the setting idem_inbox.attention_after';
 REVOKE ALL ON FUNCTION idem_attention_after() FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_attention_after() TO pg_monitor;

@@ -28,7 +28,7 @@ CREATE FUNCTION idem_claim_position(
 ) RETURNS idem_outcome
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_claim_position(text, int8, text, int8, interval) IS
-'claims a position of an ordered stream in the transaction that does the work: claimed above the stored position, otherwise duplicate. after: the position that the caller saw before this one; out_of_order unless the stream has reached it. max_wait and errors: as idem_claim()';
+'advanced: claims a position of an ordered stream in the transaction that does the work: claimed above the stored position, otherwise duplicate. after: the position that the caller saw before this one; out_of_order unless the stream has reached it. max_wait and errors: as idem_claim()';
 REVOKE ALL ON FUNCTION idem_claim_position(text, int8, text, int8, interval) FROM PUBLIC;
 
 CREATE FUNCTION idem_claim_position_strict(
@@ -37,7 +37,7 @@ CREATE FUNCTION idem_claim_position_strict(
 ) RETURNS idem_outcome
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_claim_position_strict(text, int8, text, int8, interval) IS
-'idem_claim_position() for pipelines: returns claimed or raises an error. Errors: ID001 duplicate (acknowledge), ID002 busy, ID006 out of order (retry later), 55000 instead of ID001 if this transaction has moved the stream (redeliver)';
+'advanced: idem_claim_position() for pipelines: returns claimed or raises an error. Errors: ID001 duplicate (acknowledge), ID002 busy, ID006 out of order (retry later), 55000 instead of ID001 if this transaction has moved the stream (redeliver)';
 REVOKE ALL ON FUNCTION idem_claim_position_strict(text, int8, text, int8, interval) FROM PUBLIC;
 
 CREATE FUNCTION idem_claim_positions(
@@ -47,7 +47,7 @@ CREATE FUNCTION idem_claim_positions(
 ) RETURNS SETOF record
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_claim_positions(text, int8[], text, int8, interval) IS
-'claims strictly ascending positions of one stream with a single write, and returns the outcome of each. after: the position before the first. Errors: 22023 if they do not ascend, 2202E for a multidimensional array, otherwise as idem_claim_position()';
+'advanced: claims strictly ascending positions of one stream with a single write, and returns the outcome of each. after: the position before the first. Errors: 22023 if they do not ascend, 2202E for a multidimensional array, otherwise as idem_claim_position()';
 REVOKE ALL ON FUNCTION idem_claim_positions(text, int8[], text, int8, interval) FROM PUBLIC;
 
 CREATE FUNCTION idem_dead_position(
@@ -56,25 +56,25 @@ CREATE FUNCTION idem_dead_position(
 ) RETURNS idem_outcome
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_dead_position(text, int8, text, text, jsonb, int8) IS
-'dead-letters a position that always fails. claimed: the stream moves past it, and idem_attention lists it as stream@position; duplicate, out_of_order: nothing changes. Errors: 22004 without a reason, otherwise as idem_claim_position()';
+'advanced: dead-letters a position that always fails. claimed: the stream moves past it, and idem_attention lists it as stream@position; duplicate, out_of_order: nothing changes. Errors: 22004 without a reason, otherwise as idem_claim_position()';
 REVOKE ALL ON FUNCTION idem_dead_position(text, int8, text, text, jsonb, int8) FROM PUBLIC;
 
 CREATE FUNCTION idem_position(stream text, consumer text) RETURNS int8
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_position(text, text) IS
-'the last claimed position of a stream, or NULL; resume reading after it. Works on a hot standby';
+'advanced: the last claimed position of a stream, or NULL; resume reading after it. Works on a hot standby';
 REVOKE ALL ON FUNCTION idem_position(text, text) FROM PUBLIC;
 
 CREATE FUNCTION idem_import_position(stream text, stream_position int8, consumer text)
 	RETURNS bool
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_import_position(text, int8, text) IS
-'for a migration: marks this position and all earlier ones as processed, without a claim. False if the stream has already reached it; never moves a stream back';
+'advanced: for a migration, marks this position and all earlier ones as processed, without a claim. False if the stream has already reached it; never moves a stream back';
 REVOKE ALL ON FUNCTION idem_import_position(text, int8, text) FROM PUBLIC;
 
 CREATE FUNCTION idem_rewind(stream text, stream_position int8, consumer text)
 	RETURNS bool
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_rewind(text, int8, text) IS
-'for the administrator: lets this position and all later ones be claimed again; 0 removes the stream. False if the stream has not reached the position. Recorded in idem_resolution';
+'advanced: for operators, lets this position and all later ones be claimed again; 0 removes the stream. False if the stream has not reached the position. Recorded in idem_resolution';
 REVOKE ALL ON FUNCTION idem_rewind(text, int8, text) FROM PUBLIC;

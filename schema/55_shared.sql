@@ -68,20 +68,16 @@ END
 $shared$;
 
 COMMENT ON FUNCTION idem_cause(text) IS
-'an error with its ids, values, URL paths and credentials masked; see idem_causes';
+'advanced: an error with its ids, values, URL paths and credentials masked; see idem_causes';
 COMMENT ON FUNCTION idem_error_text(text) IS
-'an error that a client package has stored, with the escapes of printable characters decoded';
+'advanced: an error that a client package has stored, with the escapes of printable characters decoded';
 COMMENT ON FUNCTION idem_body_text(bytea, jsonb) IS
-'a body or a payload as text; NULL if it is not text in UTF-8';
+'advanced: a body or a payload as text; NULL if it is not text in UTF-8';
 COMMENT ON FUNCTION idem_grant(name, text) IS
-'for the extension''s owner: grants a role what a consumer, operator, monitor, backup, replication '
-'or test suite needs, including USAGE on the schema';
+'core: for the inbox''s owner, grants a role what a consumer, operator, monitor, backup, replication or test suite needs, including USAGE on the schema';
 COMMENT ON FUNCTION idem_reset() IS
-'for tests: deletes the messages of all consumers and resets the counters; '
-'consumers, retention and grants stay';
+'advanced: for tests, deletes the messages of all consumers and resets the counters; consumers, retention and grants stay';
 COMMENT ON FUNCTION idem_age(interval) IS
-'for tests: makes everything stored that much older, leases included; '
-'idem_maintain() then expires what is due';
+'advanced: for tests, makes everything stored that much older, leases included; idem_maintain() then expires what is due';
 COMMENT ON FUNCTION idem_use_citus() IS
-'for the extension''s owner, on a Citus coordinator: makes claims commit atomically with the work '
-'on other nodes, and refuses claims on those nodes';
+'advanced: for the inbox''s owner, on a Citus coordinator, makes claims commit atomically with the work on other nodes, and refuses claims on those nodes';

@@ -37,7 +37,7 @@ CREATE INDEX idem_manifest_name ON idem_manifest (relation COLLATE "C", name COL
 CREATE FUNCTION idem_note_consumer() RETURNS trigger
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_note_consumer() IS
-'trigger: applies a change of idem_consumer to idem_manifest';
+'internal: a trigger that applies a change of idem_consumer to idem_manifest';
 REVOKE ALL ON FUNCTION idem_note_consumer() FROM PUBLIC;
 
 CREATE TRIGGER idem_note_consumer AFTER UPDATE OR DELETE ON idem_consumer
@@ -51,7 +51,7 @@ ALTER TABLE idem_consumer
 CREATE FUNCTION idem_note_load() RETURNS trigger
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_note_load() IS
-'trigger: makes open sessions notice loaded rows';
+'internal: a trigger that makes open sessions notice loaded rows';
 REVOKE ALL ON FUNCTION idem_note_load() FROM PUBLIC;
 
 -- Claims do not fire these triggers.
@@ -73,19 +73,19 @@ $$;
 CREATE FUNCTION idem_load_problem(OUT problem text, OUT hint text) RETURNS record
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_load_problem() IS
-'the first contradiction between idem_manifest and idem_consumer, for which a consumer is refused with 55000; NULL if there is none';
+'advanced: the first contradiction between idem_manifest and idem_consumer, for which a consumer is refused with 55000; NULL if there is none';
 REVOKE ALL ON FUNCTION idem_load_problem() FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_load_problem() TO pg_monitor;
 
 CREATE FUNCTION idem_load_warning() RETURNS text
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_load_warning() IS
-'for idem_health(): a sign that idem_consumer was not loaded, or NULL';
+'internal: for idem_health(), a sign that idem_consumer was not loaded, or NULL';
 REVOKE ALL ON FUNCTION idem_load_warning() FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_load_warning() TO pg_monitor;
 
 CREATE FUNCTION idem_accept_load() RETURNS bool
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_accept_load() IS
-'continues with the loaded data as it is: messages whose records are missing can be claimed again, and records belong to the consumer that has their id here. Also replaces damaged filters. False if there was nothing to accept. Errors: 42501 for roles other than the extension''s owner, 25006 when read-only';
+'advanced: continues with the loaded data as it is: messages whose records are missing can be claimed again, and records belong to the consumer that has their id here. Also replaces damaged filters. False if there was nothing to accept. Errors: 42501 for roles other than the extension''s owner, 25006 when read-only';
 REVOKE ALL ON FUNCTION idem_accept_load() FROM PUBLIC;

@@ -11,7 +11,7 @@ CREATE FUNCTION idem_stats_rows(
 ) RETURNS SETOF record
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL SAFE;
 COMMENT ON FUNCTION idem_stats_rows() IS
-'the counters behind the view idem_stats, by the consumer''s number';
+'internal: the counters behind the view idem_stats, by the consumer''s number';
 REVOKE ALL ON FUNCTION idem_stats_rows() FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_stats_rows() TO pg_monitor;
 
@@ -33,7 +33,7 @@ CREATE FUNCTION idem_stream_stats_rows(OUT consumer_id int4, OUT out_of_order in
 	RETURNS SETOF record
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL SAFE;
 COMMENT ON FUNCTION idem_stream_stats_rows() IS
-'the counters behind the view idem_stream_stats';
+'internal: the counters behind the view idem_stream_stats';
 REVOKE ALL ON FUNCTION idem_stream_stats_rows() FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_stream_stats_rows() TO pg_monitor;
 
@@ -52,7 +52,7 @@ CREATE FUNCTION idem_failing_rows(
 ) RETURNS SETOF record
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL SAFE;
 COMMENT ON FUNCTION idem_failing_rows() IS
-'the list behind the view idem_failing';
+'internal: the list behind the view idem_failing';
 REVOKE ALL ON FUNCTION idem_failing_rows() FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_failing_rows() TO pg_monitor;
 
@@ -69,11 +69,11 @@ CREATE FUNCTION idem_failures(
 ) RETURNS record
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_failures(anycompatible, text) IS
-'how often claims of a message were rolled back since the last that was committed, and when; one row, 0 if none is known: see idem_failing for what is. For a handler that has failed, after its ROLLBACK, to decide about idem_dead(). Errors: 55000 unless the library is in shared_preload_libraries, else as idem_claim()';
+'advanced: how often and when claims of a message were rolled back since it last succeeded; see idem_failing. Errors: 55000 unless the library is preloaded, else as idem_claim()';
 REVOKE ALL ON FUNCTION idem_failures(anycompatible, text) FROM PUBLIC;
 
 CREATE FUNCTION idem_stats_reset(consumer text DEFAULT NULL) RETURNS void
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_stats_reset(text) IS
-'counts from zero for a consumer, or with NULL for all of this database, and forgets its rows of idem_failing. Errors: 42501 for another owner''s consumer, and for all of them to others than the extension''s owner, 42704 for an unknown consumer';
+'advanced: resets the counters and failures of a consumer or, with NULL, of the whole database. Errors: 42501 for another owner''s consumer, or for NULL unless the caller owns the extension, 42704 for an unknown consumer';
 REVOKE ALL ON FUNCTION idem_stats_reset(text) FROM PUBLIC;

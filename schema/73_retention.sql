@@ -44,11 +44,11 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION idem_set_retention(interval) IS
-'stores how long records are kept at least; the setting idem_inbox.retention overrides it';
+'core: stores how long records are kept at least; in the extension, the setting idem_inbox.retention overrides it';
 REVOKE ALL ON FUNCTION idem_set_retention(interval) FROM PUBLIC;
 
 CREATE FUNCTION idem_get_retention(consumer text) RETURNS interval
 	AS 'MODULE_PATHNAME' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 COMMENT ON FUNCTION idem_get_retention(text) IS
-'how long a consumer''s records are kept at least';
+'advanced: how long a consumer''s records are kept at least';
 REVOKE ALL ON FUNCTION idem_get_retention(text) FROM PUBLIC;

@@ -84,7 +84,7 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION idem_health_maintenance() IS
-'for idem_health(): whether maintenance runs and makes progress';
+'internal: for idem_health(), whether maintenance runs and makes progress';
 REVOKE ALL ON FUNCTION idem_health_maintenance() FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_health_maintenance() TO pg_monitor;
 
@@ -149,7 +149,7 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION idem_health_retention() IS
-'for idem_health(): the retention in force and its source, and settings that are ignored';
+'internal: for idem_health(), the retention in force and its source, and settings that are ignored';
 REVOKE ALL ON FUNCTION idem_health_retention() FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_health_retention() TO pg_monitor;
 
@@ -220,7 +220,7 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION idem_health_ring() IS
-'for idem_health(): tables that are missing or in conflict after a load, or on a subscriber';
+'internal: for idem_health(), tables that are missing or in conflict after a load, or on a subscriber';
 REVOKE ALL ON FUNCTION idem_health_ring() FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_health_ring() TO pg_monitor;
 
@@ -232,14 +232,14 @@ AS $$
 	SELECT * FROM idem_inbox_private._idem_health_retries()
 $$;
 COMMENT ON FUNCTION idem_health_retries() IS
-'for idem_health(): whether failed messages can be stored and retried, how many there are, and due retries that no application takes';
+'internal: for idem_health(), whether failed messages can be stored and retried, how many there are, and due retries that no application takes';
 REVOKE ALL ON FUNCTION idem_health_retries() FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_health_retries() TO pg_monitor;
 
 CREATE FUNCTION idem_version() RETURNS text
 	AS 'MODULE_PATHNAME' LANGUAGE C IMMUTABLE STRICT PARALLEL SAFE;
 COMMENT ON FUNCTION idem_version() IS
-'the version of the loaded library; extversion in pg_extension is that of the SQL objects';
+'advanced: the version of the library or of the portable edition; extversion in pg_extension is that of the extension''s SQL objects';
 REVOKE ALL ON FUNCTION idem_version() FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_version() TO pg_monitor;
 
@@ -272,6 +272,6 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION idem_health_version() IS
-'for idem_health(): whether the SQL objects match the library';
+'internal: for idem_health(), whether the SQL objects match the library';
 REVOKE ALL ON FUNCTION idem_health_version() FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_health_version() TO pg_monitor;

@@ -9,7 +9,7 @@ CREATE FUNCTION idem_index_rows(
 ) RETURNS SETOF record
 	AS 'MODULE_PATHNAME' LANGUAGE C STABLE PARALLEL SAFE ROWS 20;
 COMMENT ON FUNCTION idem_index_rows() IS
-'for idem_health(): the indexes that should exist, and the statements that create them';
+'internal: for idem_health(), the indexes that should exist, and the statements that create them';
 REVOKE ALL ON FUNCTION idem_index_rows() FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_index_rows() TO pg_monitor;
 
@@ -54,7 +54,7 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION idem_health_indexes() IS
-'for idem_health(): missing, invalid and redefined indexes';
+'internal: for idem_health(), missing, invalid and redefined indexes';
 REVOKE ALL ON FUNCTION idem_health_indexes() FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_health_indexes() TO pg_monitor;
 
@@ -90,7 +90,7 @@ AS $$
 	WHERE e.extname = 'idem_inbox' AND t.tgenabled <> installed.mode AND t.tgenabled <> 'A'
 $$;
 COMMENT ON FUNCTION idem_health_triggers() IS
-'for idem_health(): triggers that are disabled, or that pg_restore --disable-triggers has reset';
+'internal: for idem_health(), triggers that are disabled, or that pg_restore --disable-triggers has reset';
 REVOKE ALL ON FUNCTION idem_health_triggers() FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_health_triggers() TO pg_monitor;
 
@@ -102,7 +102,7 @@ AS $$
 	SELECT * FROM idem_inbox_private._idem_health_publishing()
 $$;
 COMMENT ON FUNCTION idem_health_publications() IS
-'for idem_health(): publications that contain only part of the inbox, or a table without a replica identity';
+'internal: for idem_health(), publications that contain only part of the inbox, or a table without a replica identity';
 REVOKE ALL ON FUNCTION idem_health_publications() FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_health_publications() TO pg_monitor;
 
@@ -147,7 +147,7 @@ AS $$
 	SELECT * FROM idem_inbox_private._idem_health_grants()
 $$;
 COMMENT ON FUNCTION idem_health_privileges() IS
-'for idem_health(): roles that may write the tables directly or lack a newer object, and row security';
+'internal: for idem_health(), roles that may write the tables directly or lack a newer object, and row security';
 REVOKE ALL ON FUNCTION idem_health_privileges() FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_health_privileges() TO pg_monitor;
 
@@ -197,7 +197,7 @@ AS $$
 	GROUP BY n.nspname
 $$;
 COMMENT ON FUNCTION idem_health_casts() IS
-'for idem_health(): implicit casts that conflict with the operators on idem_id';
+'internal: for idem_health(), implicit casts that conflict with the operators on idem_id';
 REVOKE ALL ON FUNCTION idem_health_casts() FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_health_casts() TO pg_monitor;
 
@@ -209,6 +209,6 @@ AS $$
 	SELECT * FROM idem_inbox_private._idem_health_persistence()
 $$;
 COMMENT ON FUNCTION idem_health_persistence() IS
-'for idem_health(): unlogged tables and sequences';
+'internal: for idem_health(), unlogged tables and sequences';
 REVOKE ALL ON FUNCTION idem_health_persistence() FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_health_persistence() TO pg_monitor;

@@ -9,6 +9,6 @@ AS $$
 	SELECT * FROM idem_inbox_private._idem_health_citus()
 $$;
 COMMENT ON FUNCTION idem_health_citus() IS
-'for idem_health(): an inbox that is not set up for Citus, and tables of it that Citus manages';
+'internal: for idem_health(), an inbox that is not set up for Citus, and tables of it that Citus manages';
 REVOKE ALL ON FUNCTION idem_health_citus() FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_health_citus() TO pg_monitor;

@@ -9,6 +9,7 @@
 #     -- @create NAME    a new function, procedure, view, table, index or type
 #     -- @replace NAME   a changed function, procedure or view
 #     -- @comment NAME   only the comments of an object
+#     -- @function_comments   the comments of all functions and procedures
 #
 # An object is its CREATE and what follows up to the next CREATE, DO or empty
 # line between statements.  For an overloaded function, NAME continues into the
@@ -52,12 +53,15 @@ function read_definition(line)
 			sub(/^CREATE (UNIQUE )?[A-Z]+ /, "", heading[object])
 		}
 		verb = $1
+		is_function_comment = (line ~ /^COMMENT ON (FUNCTION|PROCEDURE) /)
 	}
 	whole[object] = whole[object] line "\n"
 	if (verb == "CREATE" || verb == "COMMENT")
 		definition[object] = definition[object] line "\n"
 	if (verb == "COMMENT")
 		comments[object] = comments[object] line "\n"
+	if (is_function_comment)
+		function_comments = function_comments line "\n"
 
 	if (line !~ /^[ \t]*(--|\\|$)/) {
 		track_quotes(line)
@@ -85,6 +89,8 @@ function expand(directive, name,    text)
 		return whole[find_object(name)]
 	if (directive == "@comment")
 		return comments[find_object(name)]
+	if (directive == "@function_comments")
+		return function_comments
 	if (directive == "@replace") {
 		text = definition[find_object(name)]
 		sub(/^CREATE/, "CREATE OR REPLACE", text)

@@ -89,7 +89,7 @@ RETURNS SETOF record LANGUAGE sql AS $$
 		   format('REVOKE ALL ON ROUTINE %s FROM PUBLIC;', oid::regprocedure)
 	FROM pg_proc
 	WHERE pronamespace = '@schema@'::regnamespace AND prosecdef AND has_function_privilege('public', oid, 'EXECUTE')
-	  AND obj_description(oid, 'pg_proc') = 'part of idem_inbox, portable edition'
+	  AND obj_description(oid, 'pg_proc') LIKE '%part of idem_inbox, portable edition%'
 	UNION ALL
 	SELECT 'warning', format('Role %s owns the schema, so it can drop and replace parts of the inbox.', owner::regrole),
 		   format('ALTER SCHEMA @schema@ OWNER TO %I;', current_user)

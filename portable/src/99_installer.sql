@@ -9,7 +9,8 @@ caller_messages CONSTANT pg_catalog.text := pg_catalog.current_setting('client_m
 objects pg_catalog.text;
 existing pg_catalog.text[];
 previous pg_catalog.tid[];
-mark CONSTANT pg_catalog.text := 'part of idem_inbox, portable edition';	-- uninstall.sql looks for it
+mark CONSTANT pg_catalog.text := 'part of idem_inbox, portable edition';	-- in every function's comment; see uninstall.sql
+comments pg_catalog.jsonb;
 fingerprint pg_catalog.text;
 installed pg_catalog.text;
 script pg_catalog.text;
@@ -43,11 +44,11 @@ BEGIN
 	-- The schema's relations and routines that have one of this file's names.
 	objects := format($$
 		SELECT * FROM (
-			SELECT 'TABLE', oid::regclass::text, relname, relnamespace, relowner, relacl FROM pg_class
+			SELECT 'TABLE', oid::regclass::text, relname, relnamespace, relowner, relacl, xmin FROM pg_class
 			WHERE relkind NOT IN ('c', 'i')
 			UNION ALL
-			SELECT 'ROUTINE', oid::regprocedure::text, proname, pronamespace, proowner, proacl FROM pg_proc
-		) o(kind, identity, name, namespace, owner, acl)
+			SELECT 'ROUTINE', oid::regprocedure::text, proname, pronamespace, proowner, proacl, xmin FROM pg_proc
+		) o(kind, identity, name, namespace, owner, acl, written_by)
 		WHERE namespace = %L::regnamespace AND name = ANY (%L)$$, quote_ident(target),
 		ARRAY(SELECT DISTINCT split_part(part, '.', 2)
 			  FROM regexp_matches(tables || functions, '@[.][a-z_]+', 'g') m, unnest(m) part));
@@ -117,7 +118,7 @@ BEGIN
 
 	previous := ARRAY(SELECT ctid FROM pg_proc
 					  WHERE pronamespace = quote_ident(target)::regnamespace AND starts_with(proname, '_idem_')
-						AND pg_get_userbyid(proowner) = current_user AND obj_description(oid, 'pg_proc') = mark);
+						AND pg_get_userbyid(proowner) = current_user AND strpos(obj_description(oid, 'pg_proc'), mark) > 0);
 
 	script := concat(CASE WHEN installed IS NULL THEN tables END, functions);
 	-- Plans are cached, and one made while a table was small would go on scanning it.
@@ -148,13 +149,22 @@ BEGIN
 			HINT = 'Run this file unchanged, and without parameter substitution.';
 	END IF;
 
+	-- The script has just written our functions, unlike a user's overloads of them.
+	SELECT jsonb_object_agg(to_regprocedure(format('%I.%s', target, signature))::text, comment) INTO comments
+	FROM (VALUES
+@comments@
+	) c(signature, comment) WHERE to_regprocedure(format('%I.%s', target, signature)) IS NOT NULL;
+	FOR o IN EXECUTE format($$%s AND kind = 'ROUTINE'
+		AND written_by = (SELECT xmin FROM pg_proc WHERE oid = %L::regprocedure)$$,
+		objects, format('%I.idem_version()', target)) LOOP
+		EXECUTE format('COMMENT ON ROUTINE %s IS %L', o.identity,
+					   coalesce((comments ->> o.identity) || ' (' || mark || ')', 'internal: ' || mark));
+	END LOOP;
+
 	-- Undo default privileges on new objects; grants on the others are deliberate.
 	-- A function restored without its privileges has no ACL, and is open to PUBLIC.
 	FOR o IN EXECUTE objects LOOP
 		CONTINUE WHEN o.identity = ANY (existing) AND o.acl IS NOT NULL;
-		IF o.kind = 'ROUTINE' THEN
-			EXECUTE format('COMMENT ON ROUTINE %s IS %L', o.identity, mark);
-		END IF;
 		FOR grantee IN SELECT 'PUBLIC' UNION
 			SELECT a.grantee::regrole::text FROM aclexplode(o.acl) a WHERE a.grantee NOT IN (0, o.owner) LOOP
 			EXECUTE format('REVOKE ALL ON %s %s FROM %s', o.kind, o.identity, grantee);

@@ -54,6 +54,22 @@ is( $node->safe_psql('migrated', "$before $script $after
 like(($node->psql('migrated', "SET LOCAL idem.schema = inbox; $script"))[2],
 	qr/WARNING:  installing idem_inbox into schema public/, 'a setting that has lapsed is reported');
 
+is( as('NONE', q{
+		SELECT count(*) > 500, string_agg(oid::regprocedure::text, ' ') FILTER (
+			WHERE obj_description(oid, 'pg_proc') ~ '^(core|advanced|superseded|internal): .' IS NOT TRUE)
+		FROM pg_proc WHERE pronamespace::regnamespace::text IN ('public', 'idem_inbox_private', '"My inbox"')}),
+	't|', "in both editions, each function's comment begins with its rank");
+is( as('NONE', q{
+		SELECT p.proname FROM pg_proc p
+		WHERE p.pronamespace = '"My inbox"'::regnamespace AND p.proname ^@ 'idem_' AND NOT EXISTS (
+			SELECT FROM pg_proc e
+			WHERE e.pronamespace = 'public'::regnamespace AND e.proname = p.proname
+			  AND obj_description(p.oid, 'pg_proc') ^@ obj_description(e.oid, 'pg_proc'))}),
+	'', "and is the extension's");
+is( as('NONE', "SET search_path = shared; CREATE FUNCTION idem_seen(own bool) RETURNS bool RETURN own") .
+	  as('NONE', "SET search_path = shared; $script SELECT obj_description('idem_seen(bool)'::regprocedure, 'pg_proc') IS NULL"),
+	't', "a user's overload is not marked as part of the inbox");
+
 my $open_to_anon = q{
 	SELECT proname FROM pg_proc
 	WHERE pronamespace = '"My inbox"'::regnamespace AND has_function_privilege('anon', oid, 'EXECUTE')

@@ -1,0 +1,3 @@
+-- @function_comments
+
+-- @include 89_comments.sql
