@@ -2275,6 +2275,274 @@ BEGIN
 		consumer, id, 'correct', @schema@._idem_correct(c.consumer_id, id, body, headers));
 END $$;
 
+---- A whole consumer in four calls; see schema/shared for how they store a message
+
+-- The same bodies for internal calls, which must not go to a polymorphic function.
+DO $$
+DECLARE
+	copy record;
+BEGIN
+	FOR copy IN
+		SELECT v.heading, p.prosrc FROM pg_proc p JOIN (VALUES
+			('@schema@.idem_fail(anycompatible, text, text, bytea, jsonb, bytea, bool)',
+			 '@schema@._idem_fail_text(message_id text, consumer text, reason text, body bytea,
+									   headers jsonb, fingerprint bytea, retry bool)'),
+			('@schema@.idem_receive(anycompatible, text, bytea, jsonb, bytea, interval)',
+			 '@schema@._idem_receive_text(message_id text, consumer text, body bytea, headers jsonb,
+										  fingerprint bytea, after interval)'),
+			('@schema@.idem_dead(anycompatible, text, text, jsonb)',
+			 '@schema@._idem_dead_text(message_id text, consumer text, reason text, payload jsonb)')
+		) v(original, heading) ON p.oid = v.original::regprocedure
+	LOOP
+		EXECUTE format('CREATE OR REPLACE FUNCTION %s RETURNS bool LANGUAGE plpgsql AS %L', copy.heading, copy.prosrc);
+	END LOOP;
+END $$;
+
+-- Raises the error for a bad option.  With a SQLSTATE of class 22, idem_defer() would park
+-- every message for a mistake in the program.  A bare number is read as seconds, so the
+-- upper bound of time_limit catches drivers that send milliseconds or nanoseconds.
+--
+-- Then limits the rest of the transaction.  Only lock_timeout affects the running call.
+CREATE OR REPLACE FUNCTION @schema@._idem_apply_options(origin text, time_limit interval, fingerprint text)
+RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+	setting text;
+	ignored text;		-- an assignment costs less than PERFORM
+BEGIN
+	IF (origin IN ('new', 'redelivered', 'stored')) IS NOT TRUE THEN
+		RAISE syntax_error USING MESSAGE = format('origin must be new, redelivered or stored, not %L', origin);
+	ELSIF (fingerprint IN ('bytes', 'json', 'none')) IS NOT TRUE THEN
+		RAISE syntax_error USING MESSAGE = format('fingerprint must be bytes, json or none, not %L', fingerprint);
+	ELSIF (time_limit > '0' AND time_limit <= '1 hour') IS NOT TRUE THEN
+		RAISE syntax_error USING MESSAGE = 'time_limit must be positive and at most 1 hour',
+			HINT = 'Pass a string with a unit, such as ''30 s''.';
+	END IF;
+	FOREACH setting IN ARRAY '{lock_timeout,statement_timeout,idle_in_transaction_session_timeout}'::text[] LOOP
+		ignored := set_config(setting, ceil(1000 * extract(epoch FROM
+			least(nullif(current_setting(setting)::interval, '0'), time_limit)))::text, true);
+	END LOOP;
+END $$;
+
+-- A delivery's id as text.  If it is unusable, id is NULL, and unusable has its bytes, if any.
+-- The arguments are those of _idem_id(), except that id_type must not be a domain.
+CREATE OR REPLACE FUNCTION @schema@._idem_delivered_id(
+	id_type regtype, printed text, is_null bool, OUT id text, OUT unusable bytea)
+LANGUAGE plpgsql AS $$
+BEGIN
+	IF is_null THEN
+		RETURN;
+	ELSIF id_type = 'bytea'::regtype THEN
+		BEGIN
+			id := convert_from(printed::bytea, 'UTF8');
+		EXCEPTION WHEN character_not_in_repertoire OR untranslatable_character THEN
+			NULL;
+		END;
+	ELSE
+		id := CASE @schema@._idem_base_id_type(id_type) WHEN 'bpchar'::regtype THEN rtrim(printed) ELSE printed END;
+	END IF;
+	IF @schema@._idem_is_bad_id(id) OR starts_with(id, 'substitute:') THEN
+		unusable := CASE WHEN id_type = 'bytea'::regtype THEN printed::bytea
+						 ELSE convert_to(id, getdatabaseencoding()) END;
+		id := NULL;
+	END IF;
+END $$;
+
+-- As in the packages, a body that is not JSON is compared by its bytes, and a byte order mark
+-- is skipped.  In a SQL_ASCII database, PostgreSQL 15 refuses Unicode escapes as unsupported.
+CREATE OR REPLACE FUNCTION @schema@._idem_digest(body bytea, fingerprint text) RETURNS bytea
+LANGUAGE plpgsql AS $$
+BEGIN
+	IF fingerprint = 'json' THEN
+		BEGIN
+			RETURN @schema@.idem_fingerprint(convert_from(
+				substr(body, CASE substr(body, 1, 3) WHEN decode('efbbbf', 'hex') THEN 4 ELSE 1 END), 'UTF8')::jsonb);
+		EXCEPTION WHEN data_exception OR program_limit_exceeded OR feature_not_supported THEN
+			NULL;
+		END;
+	END IF;
+	RETURN CASE WHEN fingerprint <> 'none' THEN @schema@.idem_fingerprint(body) END;
+END $$;
+
+-- Checks the consumer's owner, and calls _idem_store_delivery(), which describes the arguments.
+CREATE OR REPLACE FUNCTION @schema@._idem_store_for(
+	consumer text, id text, unusable_id bytea, body bytea, headers text, key text,
+	delivered bytea, origin text, outcome text, reason text DEFAULT NULL, code text DEFAULT NULL)
+RETURNS text LANGUAGE plpgsql AS $$
+DECLARE
+	c @schema@.idem_consumer := @schema@._idem_add_consumer(consumer, true);
+	completed int := (@schema@._idem_ledger()).completed;
+	r @schema@.idem_record;
+BEGIN
+	IF current_setting('@ledger@_keys', true) <> '' THEN
+		r := @schema@._idem_find(c, id);
+		IF r.claim_number <= completed AND @schema@._idem_completed_here(r) THEN
+			outcome := 'processed';
+		END IF;
+	END IF;
+	RETURN @schema@._idem_store_delivery(
+		c.consumer_id, consumer, id, unusable_id, body, headers, key, delivered, origin, outcome, reason, code);
+END $$;
+
+-- A commit waits for a synchronous standby, and so for the first copy's commit, only if its
+-- transaction has written WAL.  The rollback keeps this message out of logical decoding.
+CREATE OR REPLACE FUNCTION @schema@._idem_wait_at_commit() RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+	IF current_setting('synchronous_standby_names') <> '' THEN
+		BEGIN
+			PERFORM pg_logical_emit_message(true, 'idem_inbox', '');
+			RAISE SQLSTATE 'ID000';
+		EXCEPTION WHEN SQLSTATE 'ID000' THEN
+			NULL;
+		END;
+	END IF;
+END $$;
+
+-- While a delivery is unfinished, a parameter has its consumer and id, and a cursor WITH HOLD
+-- is open.  COMMIT runs that cursor's query, which calls this function.
+CREATE OR REPLACE FUNCTION @schema@._idem_refuse_unfinished_delivery(state text, action text, hint text)
+RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+	delivery text[] := nullif(current_setting('@ledger@_delivery', true), '');
+BEGIN
+	RAISE USING ERRCODE = state, HINT = hint,
+		MESSAGE = format('cannot %s while a delivery is unfinished', action),
+		DETAIL = format('Message "%s" was claimed for consumer "%s" without idem_done() after it.',
+						delivery[2], delivery[1]);
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@._idem_refuse_commit() RETURNS void
+LANGUAGE plpgsql @definer@ AS $$
+BEGIN
+	PERFORM @schema@._idem_refuse_unfinished_delivery(text '2D000', text 'commit',
+		text 'Send BEGIN before idem_deliver(), and idem_done() after the handler. Roll back if the handler fails.');
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_deliver(
+	message_id anycompatible, consumer text, body bytea, headers text DEFAULT NULL, key text DEFAULT NULL,
+	origin text DEFAULT 'new', time_limit interval DEFAULT '1 min', fingerprint text DEFAULT 'bytes')
+RETURNS text LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	given record;
+	id text COLLATE "C";
+	delivered bytea;
+	c @schema@.idem_consumer;
+	outcome text;
+	answer text;
+BEGIN
+	PERFORM @schema@._idem_apply_options(origin COLLATE "C", time_limit, fingerprint);
+	IF current_setting('@ledger@_delivery', true) <> '' THEN
+		PERFORM @schema@._idem_refuse_unfinished_delivery(
+			text '55000', text 'deliver a message', text 'Call idem_done() first, or roll back.');
+	END IF;
+	-- coalesce() turns a domain into its base type.
+	given := @schema@._idem_delivered_id(
+		pg_typeof(coalesce(message_id, NULL)), concat(message_id) COLLATE "C", message_id IS NULL);
+	id := given.id;
+	body := coalesce(body, '');
+	IF origin <> 'stored' THEN
+		delivered := @schema@._idem_digest(body, fingerprint);
+	END IF;
+
+	IF origin = 'new' AND id IS NOT NULL AND (key <> '') IS NOT TRUE THEN
+		outcome := @schema@._idem_claim_text(id, consumer, delivered, NULL::interval);
+	ELSE
+		c := @schema@._idem_get_consumer(consumer, 'idem_deliver');
+		IF origin = 'redelivered' OR id IS NULL THEN
+			answer := @schema@._idem_store_for(
+				consumer, id, given.unusable, body, headers, key, delivered, origin, text 'untried');
+		END IF;
+		IF answer IS NOT NULL THEN
+			NULL;
+		ELSIF origin = 'stored' THEN
+			IF current_setting('idem.taken', true) = 'yes' THEN
+				RAISE WARNING 'idem_take() has not been committed' USING
+					DETAIL = 'A message that kills the process would never be parked.',
+					HINT = 'Call idem_take() in a transaction of its own.';
+			END IF;
+			outcome := (@schema@._idem_decide(c, id, NULL::bytea, 'retry')).outcome;
+		ELSE
+			outcome := (@schema@._idem_decide(c, id, delivered, 'claim', line => @schema@._idem_stored_key(key))).outcome;
+		END IF;
+	END IF;
+
+	IF outcome = 'claimed' THEN
+		answer := set_config('@ledger@_delivery', ARRAY[consumer, id]::text, true);
+		EXECUTE 'DECLARE "@ledger@_delivery" NO SCROLL CURSOR WITH HOLD FOR SELECT @schema@._idem_refuse_commit()';
+		RETURN outcome;
+	ELSIF outcome <> 'duplicate' THEN
+		answer := @schema@._idem_store_for(consumer, id, NULL::bytea, body, headers, key, delivered, origin, outcome);
+	END IF;
+	PERFORM @schema@._idem_wait_at_commit();
+	RETURN coalesce(answer, outcome);
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_done() RETURNS bool LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	delivery text[] := nullif(current_setting('@ledger@_delivery', true), '');
+	guard refcursor := '@ledger@_delivery';
+	ignored text;
+BEGIN
+	-- The fast path is that of idem_complete(): one open claim, to which nothing has happened.
+	IF delivery IS NOT NULL AND (current_setting('@ledger@', true) <> '') IS NOT TRUE THEN
+		ignored := set_config('@ledger@', '(1,1,1,0,0,0)', true);
+	ELSIF EXISTS (SELECT FROM @schema@.idem_record r JOIN @schema@.idem_consumer c USING (consumer_id)
+				  WHERE c.name = delivery[1] COLLATE "C" AND r.message_id = delivery[2] COLLATE "C"
+					AND r.claim_number IS NOT NULL AND @schema@._idem_written_here(r.xmin, r.written_at)) THEN
+		ignored := @schema@._idem_complete_all(NULL::jsonb, true);
+	ELSE
+		RAISE invalid_transaction_state USING MESSAGE = 'this transaction holds no unfinished delivery',
+			HINT = 'Call idem_done() once, and only if idem_deliver() returned claimed. The handler must not end the transaction.';
+	END IF;
+	ignored := set_config('@ledger@_delivery', '', true);
+
+	-- Rolling an earlier call back to a savepoint has not reopened the cursor.
+	BEGIN
+		CLOSE guard;
+	EXCEPTION WHEN invalid_cursor_name THEN
+		NULL;
+	END;
+	RETURN true;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_defer(
+	message_id anycompatible, consumer text, body bytea, headers text DEFAULT NULL, key text DEFAULT NULL,
+	origin text DEFAULT 'new', reason text DEFAULT NULL, code text DEFAULT NULL, fingerprint text DEFAULT 'bytes')
+RETURNS text LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	given record;
+	delivered bytea;
+	answer text;
+BEGIN
+	PERFORM @schema@._idem_apply_options(origin COLLATE "C", interval '1 min', fingerprint);
+	IF current_setting('@ledger@_delivery', true) <> '' THEN
+		PERFORM @schema@._idem_refuse_unfinished_delivery(text '55000', text 'defer a message', text 'Roll back first.');
+	END IF;
+	PERFORM @schema@._idem_get_consumer(consumer, 'idem_defer');
+	given := @schema@._idem_delivered_id(
+		pg_typeof(coalesce(message_id, NULL)), concat(message_id) COLLATE "C", message_id IS NULL);
+	body := coalesce(body, '');
+	-- A larger body is parked without a fingerprint, and may be too large to parse.
+	IF origin <> 'stored' AND octet_length(body) <= 16777216 THEN
+		delivered := @schema@._idem_digest(body, fingerprint);
+	END IF;
+	answer := @schema@._idem_store_for(
+		consumer, given.id COLLATE "C", given.unusable, body, headers, key, delivered, origin, text 'failed', reason, code);
+	PERFORM @schema@._idem_wait_at_commit();
+	RETURN answer;
+END $$;
+
+CREATE OR REPLACE FUNCTION @schema@.idem_take(
+	consumer text, time_limit interval DEFAULT '1 min', suspects bool DEFAULT true,
+	OUT message_id text, OUT body bytea, OUT headers text, OUT failures int)
+RETURNS SETOF record ROWS 1 LANGUAGE plpgsql @definer@ AS $$
+DECLARE
+	c @schema@.idem_consumer;
+BEGIN
+	PERFORM @schema@._idem_apply_options(text 'stored', time_limit, text 'none');
+	c := @schema@._idem_get_consumer(consumer, 'idem_take');
+	RETURN QUERY SELECT * FROM @schema@._idem_take_delivery(c.consumer_id, consumer, time_limit, suspects);
+END $$;
+
 ---- Sending
 --
 -- The table is normally empty.  Vacuum must not truncate it, because that takes
@@ -2945,6 +3213,15 @@ EXCEPTION
 		RETURN payload ->> 0;
 	WHEN character_not_in_repertoire OR untranslatable_character THEN
 		RETURN NULL;
+END $$;
+
+-- Any bytes as a key or a reason.  Not for an id, because two ids could become equal.
+CREATE OR REPLACE FUNCTION @schema@.idem_text(bytes bytea) RETURNS text
+LANGUAGE plpgsql STABLE STRICT SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+	RETURN convert_from(bytes, 'UTF8');
+EXCEPTION WHEN character_not_in_repertoire OR untranslatable_character THEN
+	RETURN encode(bytes, 'escape');
 END $$;
 
 ---- Grouping errors by cause
@@ -4139,6 +4416,170 @@ BEGIN
 		leased_until = NULL, unreported = NULL
 	WHERE consumer_id = c AND message_id = id AND superseded = 0;
 	RETURN has_next_try;
+END $$;
+
+---- Storing and taking messages for idem_deliver(), idem_defer() and idem_take()
+--
+-- Each edition provides _idem_fail_text(), _idem_receive_text() and _idem_dead_text().
+-- They are the public functions with an id of type text, and act as the calling role.
+
+-- A key as the packages store it; NULL for none.
+CREATE OR REPLACE FUNCTION @schema@._idem_stored_key(key text) RETURNS text
+LANGUAGE plpgsql STABLE AS $$
+DECLARE
+	bytes bytea := convert_to(key,
+		CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END);
+BEGIN
+	IF octet_length(bytes) > 1024 OR octet_length(key) > 1024 THEN
+		RETURN 'sha256:' || encode(sha256(bytes), 'hex');
+	END IF;
+	RETURN CASE WHEN octet_length(key) > 0 THEN key END;
+END $$;
+
+-- Any text as headers that can be stored, or NULL for none.  What is not a JSON object
+-- becomes the header "unparsed".  A publisher must not set the inbox's own headers.
+CREATE OR REPLACE FUNCTION @schema@._idem_stored_headers(headers text) RETURNS jsonb
+LANGUAGE plpgsql STABLE STRICT SET standard_conforming_strings = on AS $$
+DECLARE
+	given text COLLATE "C" := headers;
+	-- jsonb refuses the escape of a zero byte or of half a surrogate pair, so its
+	-- backslash is doubled.  The first group skips whole pairs and escaped backslashes.
+	refused CONSTANT text :=
+		'(@bs@@bs@@bs@@bs@|@bs@@bs@ud[89ab][0-9a-f]{2}@bs@@bs@ud[c-f][0-9a-f]{2})|(@bs@@bs@)(u0000|ud[89a-f][0-9a-f]{2})';
+	parsed jsonb;
+BEGIN
+	BEGIN
+		-- Some drivers send JSON as bytea if the program holds it as bytes.
+		IF starts_with(given, '@bs@x') THEN
+			given := convert_from(given::bytea, 'UTF8');
+		END IF;
+		-- PHP and Go encode an empty map in these ways.
+		IF given IN ('', '[]', 'null') THEN
+			RETURN NULL;
+		END IF;
+		SELECT jsonb_object_agg(key, value) INTO parsed
+		FROM jsonb_each(regexp_replace(given, refused, '@bs@1@bs@2@bs@2@bs@3', 'gi')::jsonb)
+		WHERE NOT starts_with(key, '$idem_');
+
+		-- Deep nesting could exhaust the stack later, and 1e100000 is long when printed.
+		IF parsed IS NULL OR
+		   NOT jsonb_path_exists(parsed, 'strict $.**{100}') AND octet_length(parsed::text) <= 16777216 THEN
+			RETURN parsed;
+		END IF;
+	EXCEPTION WHEN data_exception OR program_limit_exceeded OR feature_not_supported THEN
+		NULL;
+	END;
+	RETURN jsonb_build_object('unparsed', given);
+END $$;
+
+-- Reports a failed try of a stored message; false if that is no longer open.
+CREATE OR REPLACE FUNCTION @schema@._idem_report_try(id text, consumer text, reason text, retry bool)
+RETURNS bool LANGUAGE plpgsql AS $$
+BEGIN
+	RETURN @schema@._idem_fail_text(id, consumer, reason, NULL::bytea,
+									 jsonb_build_object('$idem_existing', true), NULL::bytea, retry);
+END $$;
+
+-- Stores a message that was not processed, and returns the answer of idem_deliver() or
+-- idem_defer().  Returns NULL if it is untried and too large to store, and so must be claimed.
+--
+-- id: NULL if the message has no usable id; unusable_id then has its bytes, if any.
+-- delivered: the fingerprint.
+-- outcome: that of the claim, or "untried" without a claim, or "failed" for idem_defer().
+--   It is "processed" if this transaction has completed a claim of the message, which
+--   idem_fail() would take for the failed try.
+-- reason, code: the arguments of idem_defer().
+CREATE OR REPLACE FUNCTION @schema@._idem_store_delivery(
+	c int, consumer text, id text, unusable_id bytea, body bytea, headers text, key text,
+	delivered bytea, origin text, outcome text, reason text, code text)
+RETURNS text LANGUAGE plpgsql AS $$
+#variable_conflict use_variable
+DECLARE
+	-- Bad data and limits would fail again.  So would a handler that has ended its
+	-- transaction, and each retry would repeat what it wrote afterwards.
+	retry bool := (code LIKE ANY ('{22___,54___,25000,2D000}')) IS NOT TRUE;
+	stored_headers jsonb;
+	is_large bool;
+	is_open bool;
+BEGIN
+	-- Without a reason, the message is stored as one that has not failed.
+	reason := CASE WHEN outcome = 'failed' THEN coalesce(nullif(reason, ''), 'no reason was given')
+				   WHEN outcome NOT IN ('untried', 'processed', 'out_of_order', 'busy') THEN outcome END;
+
+	IF origin = 'stored' THEN
+		IF id IS NULL OR outcome = 'processed' THEN
+			is_open := false;
+		ELSIF outcome = 'failed' THEN
+			is_open := @schema@._idem_report_try(id, consumer, reason, retry);
+		ELSE
+			-- An earlier message of its key has come back since it was taken.
+			is_open := true;
+			PERFORM @schema@._idem_postpone(c, id, interval '1 s');
+		END IF;
+	ELSE
+		stored_headers := @schema@._idem_stored_headers(headers);
+		is_large := octet_length(body) > 16777216 OR @schema@._idem_json_bytes(stored_headers) > 1048576;
+		IF is_large AND outcome = 'untried' AND id IS NOT NULL THEN
+			RETURN NULL;
+		ELSIF is_large OR id IS NULL THEN
+			reason := concat_ws(': ',
+				format('id "%s"', coalesce(id, encode(substr(unusable_id, 1, 1100), 'escape'))),
+				CASE WHEN id IS NULL THEN 'it is missing or invalid' END,
+				CASE WHEN is_large THEN 'the message is too large' END, reason);
+			id := 'substitute:' || gen_random_uuid();
+			retry := false;
+		END IF;
+
+		IF is_large THEN
+			is_open := @schema@._idem_dead_text(id, consumer, reason, @schema@._idem_as_payload(body));
+		ELSIF reason IS NOT NULL THEN
+			is_open := @schema@._idem_fail_text(id, consumer, reason, body, stored_headers, delivered, retry);
+		ELSE
+			-- The delay lets a process store all its redeliveries before one of them kills it again.
+			is_open := @schema@._idem_receive_text(id, consumer, body, stored_headers, delivered,
+				CASE outcome WHEN 'untried' THEN interval '3 s' ELSE interval '0' END);
+		END IF;
+		IF is_open AND key <> '' THEN
+			PERFORM @schema@._idem_set_key(c, id, @schema@._idem_stored_key(key));
+		END IF;
+
+		IF outcome = 'mismatch' OR reason IS NULL AND EXISTS (
+			SELECT FROM @schema@.idem_quarantine q
+			WHERE q.consumer_id = c AND q.message_id = id AND q.fingerprint = delivered
+			  AND q.dismissed_at IS NULL)
+		THEN
+			RETURN 'mismatch';
+		END IF;
+	END IF;
+
+	IF NOT is_open THEN
+		RETURN 'duplicate';
+	END IF;
+	PERFORM FROM @schema@.idem_letter l
+	WHERE l.consumer_id = c AND l.message_id = id AND l.superseded = 0
+	  AND l.due_at IS NULL AND l.leased_until IS NULL AND l.settled_at IS NULL;
+	RETURN CASE WHEN FOUND THEN 'parked' ELSE 'stored' END;
+END $$;
+
+-- idem_take().  A replay can make a letter due that no handler may run, because it lacks
+-- its body or its own id.  Those are parked again, a limited number in each call.
+CREATE OR REPLACE FUNCTION @schema@._idem_take_delivery(c int, consumer text, time_limit interval, suspects bool)
+RETURNS TABLE (message_id text, body bytea, headers text, failures int) LANGUAGE plpgsql AS $$
+DECLARE
+	letter record;
+BEGIN
+	FOR turn IN 1 .. 100 LOOP
+		SELECT * INTO letter FROM @schema@._idem_take_letters(
+			c, 1, @schema@._idem_exact(time_limit + '5 s'), suspects::int);
+		EXIT WHEN NOT FOUND;
+		IF letter.body IS NOT NULL AND NOT starts_with(letter.message_id, 'substitute:') THEN
+			-- idem_deliver() warns if it sees this, because a crash would undo the count of tries.
+			PERFORM set_config('idem.taken', 'yes', true);
+			RETURN QUERY SELECT letter.message_id, letter.body, coalesce(letter.headers::text, '{}'), letter.failures;
+			RETURN;
+		END IF;
+		PERFORM @schema@._idem_report_try(letter.message_id, consumer, letter.reason, false);
+	END LOOP;
 END $$;
 
 ---- Storing a message that only a relay publishes: one with an ordering key, or without a claim
@@ -5843,6 +6284,7 @@ DECLARE
 	-- Functions, procedures, views and tables, without the prefix idem_.
 	lookups text[] := '{seen, status, result, position, failures, get_retention, version}';
 	consumer text[] := lookups || '{
+		deliver, done, defer, take,
 		claim, claim_strict, claim_many, claim_position, claim_position_strict, claim_positions,
 		begin, complete, finish, release, extend, takeover, takeover_next, abandon,
 		dead, dead_attempt, dead_position, claims, require_claim, register, set_schedule,
@@ -5912,6 +6354,7 @@ BEGIN
 			('dead', '{fail, retry_next, claim_retry}'), ('fail', '{receive}'),
 			('retry_next', '{retry_take, postpone}'), ('register', '{set_schedule}'),
 			('claim_retry', '{claim_in_order}'), ('receive', '{set_key}'),
+			('claim_in_order', '{deliver, done}'), ('set_key', '{defer}'), ('retry_take', '{take}'),
 			('send', '{send_text, enqueue}'), ('send_text', '{enqueue_text}'), ('unsent', '{unsent_ready}'),
 			('unsent_next', '{unsent_take}'), ('sent', '{unsent_fail}'),
 			('unsent_take', '{unsent_lease, unsent_renew, unsent_release, unsent_report, unsent_age}'),
@@ -7123,9 +7566,19 @@ BEGIN
 ('idem_settle_cause(text, text, text, text, timestamptz)', 'advanced: for operators, replays or dismisses the messages of one row of idem_causes, records that in idem_resolution, and returns how many; until: only those first stored by then. Errors: 22004 for a NULL cause, 42704 for an unknown consumer'),
 ('idem_undo_dismissal(text, timestamptz)', 'advanced: for operators, reopens the letters of one row of idem_dismissals, records that in idem_resolution, and returns how many. Errors: 22004 for a NULL time, 42704 for an unknown consumer'),
 ('idem_correct(anycompatible, text, bytea, jsonb)', 'advanced: for operators, replaces the body or the headers of an open letter, keeps the original, and records that in idem_resolution; false if no letter is open. Errors: 0A000 for a stream position or a two-phase attempt, 22004 if both are NULL'),
+('idem_deliver(anycompatible, text, bytea, text, text, text, interval, text)', 'core: claims or stores a message. If it returns claimed, run the handler and call idem_done(); '
+'in any case, commit and acknowledge. origin: new, redelivered or stored. fingerprint: bytes, json '
+'or none. Errors: 42601 for a bad option, 55000 while another delivery is unfinished, else as idem_claim()'),
+('idem_done()', 'core: says that the handler has finished, which lets a claim of idem_deliver() commit. '
+'Error: 25000 unless this transaction holds an unfinished delivery'),
+('idem_defer(anycompatible, text, bytea, text, text, text, text, text, text)', 'core: after a rollback, stores a failed message for idem_take(), or parks it; returns stored, '
+'parked or duplicate. code: the error''s SQLSTATE. Errors: as idem_deliver()'),
+('idem_take(text, interval, bool)', 'core: takes at most one stored message that is due; commit, then pass it to idem_deliver() with '
+'the origin stored. suspects: false in all but one loop of a process. Error: 42601 for a bad time_limit'),
 ('idem_cause(text)', 'advanced: an error with its ids, values, URL paths and credentials masked; see idem_causes'),
 ('idem_error_text(text)', 'advanced: an error that a client package has stored, with the escapes of printable characters decoded'),
 ('idem_body_text(bytea, jsonb)', 'advanced: a body or a payload as text; NULL if it is not text in UTF-8'),
+('idem_text(bytea)', 'advanced: any bytes as a key or a reason: their text if they are UTF-8, otherwise the escape format'),
 ('idem_grant(name, text)', 'core: for the inbox''s owner, grants a role what a consumer, operator, monitor, backup, replication or test suite needs, including USAGE on the schema'),
 ('idem_reset()', 'advanced: for tests, deletes the messages of all consumers and resets the counters; consumers, retention and grants stay'),
 ('idem_age(interval)', 'advanced: for tests, makes everything stored that much older, leases included; idem_maintain() then expires what is due'),
@@ -7164,7 +7617,7 @@ BEGIN
 	EXECUTE format('GRANT EXECUTE ON FUNCTION %1$I.idem_fingerprint(bytea), %1$I.idem_fingerprint(text),
 		%1$I.idem_fingerprint(jsonb), %1$I.idem_fingerprint(json), %1$I.idem_cloudevent_id(jsonb),
 		%1$I.idem_short_id(text), %1$I.idem_cause(text), %1$I.idem_error_text(text),
-		%1$I.idem_body_text(bytea, jsonb) TO PUBLIC', target);
+		%1$I.idem_body_text(bytea, jsonb), %1$I.idem_text(bytea) TO PUBLIC', target);
 	IF format('%I.idem_health()', target) = ANY (existing) IS NOT TRUE THEN
 		EXECUTE format('GRANT EXECUTE ON FUNCTION %I.idem_health() TO pg_monitor', target);
 	END IF;

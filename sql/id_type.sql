@@ -85,6 +85,8 @@ INSERT INTO call VALUES
 	('idem_correct($1, ''c'', '''')', 'true', 'SELECT idem_dead($1, ''c'', ''reason'')'),
 	('idem_claim_retry($1, ''c'')', 'claimed', 'SELECT idem_dead($1, ''c'', ''reason'')'),
 	('idem_settle($1, ''c'', ''letter'', ''dismiss'')', 'true', 'SELECT idem_dead($1, ''c'', ''reason'')'),
+	('idem_deliver($1, ''c'', '''')', 'duplicate', 'SELECT idem_claim($1, ''c'')'),
+	('idem_defer($1, ''c'', '''')', 'duplicate', 'SELECT idem_claim($1, ''c''), idem_complete()'),
 	('idem_claim_strict($1, ''c'')', 'claimed', NULL),
 	('idem_dead($1, ''c'', ''reason'')', 'true', NULL);
 -- none is missing but the one that needs the library preloaded

@@ -180,7 +180,7 @@ BEGIN
 	EXECUTE format('GRANT EXECUTE ON FUNCTION %1$I.idem_fingerprint(bytea), %1$I.idem_fingerprint(text),
 		%1$I.idem_fingerprint(jsonb), %1$I.idem_fingerprint(json), %1$I.idem_cloudevent_id(jsonb),
 		%1$I.idem_short_id(text), %1$I.idem_cause(text), %1$I.idem_error_text(text),
-		%1$I.idem_body_text(bytea, jsonb) TO PUBLIC', target);
+		%1$I.idem_body_text(bytea, jsonb), %1$I.idem_text(bytea) TO PUBLIC', target);
 	IF format('%I.idem_health()', target) = ANY (existing) IS NOT TRUE THEN
 		EXECUTE format('GRANT EXECUTE ON FUNCTION %I.idem_health() TO pg_monitor', target);
 	END IF;

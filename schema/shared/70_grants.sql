@@ -8,6 +8,7 @@ DECLARE
 	-- Functions, procedures, views and tables, without the prefix idem_.
 	lookups text[] := '{seen, status, result, position, failures, get_retention, version}';
 	consumer text[] := lookups || '{
+		deliver, done, defer, take,
 		claim, claim_strict, claim_many, claim_position, claim_position_strict, claim_positions,
 		begin, complete, finish, release, extend, takeover, takeover_next, abandon,
 		dead, dead_attempt, dead_position, claims, require_claim, register, set_schedule,
@@ -77,6 +78,7 @@ BEGIN
 			('dead', '{fail, retry_next, claim_retry}'), ('fail', '{receive}'),
 			('retry_next', '{retry_take, postpone}'), ('register', '{set_schedule}'),
 			('claim_retry', '{claim_in_order}'), ('receive', '{set_key}'),
+			('claim_in_order', '{deliver, done}'), ('set_key', '{defer}'), ('retry_take', '{take}'),
 			('send', '{send_text, enqueue}'), ('send_text', '{enqueue_text}'), ('unsent', '{unsent_ready}'),
 			('unsent_next', '{unsent_take}'), ('sent', '{unsent_fail}'),
 			('unsent_take', '{unsent_lease, unsent_renew, unsent_release, unsent_report, unsent_age}'),

@@ -29,7 +29,7 @@
 #include "utils/syscache.h"
 #include "utils/tuplestore.h"
 
-#define MAX_ARGS 10
+#define MAX_ARGS 12
 
 static const IdemRelation written_tables[] = {
 	IDEM_QUARANTINE_TABLE, IDEM_OUTBOX_TABLE, IDEM_LETTER_TABLE

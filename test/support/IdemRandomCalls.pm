@@ -63,6 +63,9 @@ my %values = (
 	},
 	action => sub { pick("'complete'", "'abandon'", "'forget'", "'dismiss'", "'replay'", "'restore'", "'retry'", "''", 'NULL') },
 	entry => sub { pick("'letter'", "'letter'", "'unsent'", "'attempt 1'", "'mismatch 00'", "''", 'NULL') },
+	origin => sub { pick("'new'", "'new'", "'new'", "'redelivered'", "'stored'", "''", 'NULL') },
+	'fingerprint text' => sub { pick("'bytes'", "'bytes'", "'json'", "'json'", "'none'", 'NULL') },
+	time_limit => sub { pick("'1 min'", "'1 min'", "'1 min'", "'3 ms'", "'0'", "'178000000 years'", 'NULL') },
 	owner => sub { pick("'nobody at all'", 'current_user', 'NULL', 'NULL', 'NULL') },
 	max_wait => sub { pick("'0'", "'3 ms'", "'50 ms'", "'50 ms'", 'NULL', 'NULL', 'NULL', 'NULL', "'-1 s'") },
 	retention => sub { pick("'1 s'", "'1000 years'", "'-1 day'", "'0'", "'1 month'", 'NULL', 'NULL') },
@@ -103,7 +106,7 @@ my %journal = (
 	idem_claim_many => "SELECT message_id, 1 FROM %s WHERE outcome = 'claimed'");
 
 # The ways to make or end a record that the journal does not know of.
-my %untold = map { ; "idem_$_" => 1 } qw(resolve register dead forget_many fail receive claim_retry settle settle_cause dismiss_line undo_dismissal erase);
+my %untold = map { ; "idem_$_" => 1 } qw(resolve register dead forget_many fail receive claim_retry settle settle_cause dismiss_line undo_dismissal erase deliver defer);
 
 sub call
 {

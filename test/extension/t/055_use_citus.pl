@@ -117,6 +117,10 @@ foreach my $edition ('extension', 'portable')
 	  "SELECT idem_begin('t', 'c')", "SELECT idem_complete('t', 'c', attempt => 1)",
 	  "SELECT idem_receive('r', 'c', 'x')", "SELECT idem_claim_retry('r', 'c')",
 	  "SELECT idem_fail('f', 'c', 'bug', 'x')", "SELECT idem_claim_in_order('o', 'c', 'k')",
+	  "SELECT idem_deliver('d', 'c', 'x'), idem_done()", "SELECT idem_defer('e', 'c', 'x')",
+	  "SELECT idem_deliver('e', 'c', NULL, origin => 'stored'), idem_done()",
+	  "SELECT idem_deliver('g', 'c', 'x', key => 'k'), idem_done()",
+	  "SELECT idem_deliver('h', 'c', 'x', origin => 'redelivered')",
 	  "SAVEPOINT s; SELECT idem_claim('u', 'c') \\gset\n ROLLBACK TO s; SELECT idem_claim('u', 'c')";
 	is( sql(q{
 			SET synchronous_commit = off; BEGIN;
@@ -128,6 +132,7 @@ foreach my $edition ('extension', 'portable')
 	sql('UPDATE pg_dist_local_group SET groupid = 1');
 	like(error_of($_), qr/only on the Citus coordinator\nHINT:  Connect to/, "a worker refuses: $_")
 	  foreach "SELECT idem_claim('x', 'c')", "SELECT idem_claim_position('s', 9, 'c')",
+	  "SELECT idem_deliver('x', 'c', 'x')", "SELECT idem_defer('x', 'c', 'x')",
 	  "SELECT idem_receive('x', 'c', 'x')", 'SELECT idem_use_citus()';
 	like(health(), qr/^warning.*Citus worker.*Connect to the coordinator/, 'as its health says');
 	sql('UPDATE pg_dist_local_group SET groupid = 0');

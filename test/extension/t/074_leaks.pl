@@ -42,6 +42,10 @@ my %values = (
 	sender => q{CASE i % 7 WHEN 6 THEN '' ELSE 'leak' END},
 	headers => q{CASE i % 5 WHEN 4 THEN '[]' ELSE jsonb_build_object('n', i) END},
 	action => q{(ARRAY['abandon', 'complete', 'forget', 'nothing'])[1 + i % 4]},
+	'headers text' => q{CASE i % 5 WHEN 4 THEN '[' ELSE '{"n": 1}' END},
+	origin => q{(ARRAY['new', 'new', 'redelivered', 'stored', 'new', 'old'])[1 + i % 6]},
+	'fingerprint text' => q{(ARRAY['bytes', 'json', 'json', 'none'])[1 + i % 4]},
+	time_limit => q{'1 h'},
 	max_wait => q{CASE i % 11 WHEN 10 THEN '-1 s' ELSE '0' END},
 	retention => q{CASE i % 2 WHEN 1 THEN '10 years' ELSE '-1 s' END},
 	lease => q{CASE i % 13 WHEN 12 THEN '-1 s' ELSE '0' END},
@@ -79,6 +83,7 @@ $records =~ s/:calls/$calls/;
 sub procedure
 {
 	my ($call) = @_;
+	my $finish = $call =~ /^idem_deliver/ ? " = 'claimed' AND idem_done()" : '';
 
 	return qq{
 		CREATE OR REPLACE PROCEDURE run(first int, last int) LANGUAGE plpgsql AS \$\$
@@ -87,7 +92,7 @@ sub procedure
 		BEGIN
 			FOR i IN first .. last LOOP
 				BEGIN
-					PERFORM $call;
+					PERFORM $call$finish;
 				EXCEPTION WHEN OTHERS THEN
 					failed := failed + 1;
 				END;
@@ -134,7 +139,7 @@ foreach my $function ($read_view,
 	my $contexts = 'SELECT sum(total_bytes) FROM pg_backend_memory_contexts';
 	my (@contexts, @process);
 	# These are written in SQL or read whole tables, and take milliseconds each.
-	my $times = $name =~ /^idem_(health|set_retention|check|maintain|pack|dead|fail\b|re(solve|play|try|ceive)|postpone|set_key|correct|settle|unsent_(take|fail|lease))/
+	my $times = $name =~ /^idem_(health|set_retention|check|maintain|pack|dead|deliver|defer|take\b|fail\b|re(solve|play|try|ceive)|postpone|set_key|correct|settle|unsent_(take|fail|lease))/
 	  ? min($calls, 300) : $calls;
 
 	# whatever the call before has left; 'leak' stays

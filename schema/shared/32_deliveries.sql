@@ -1,0 +1,163 @@
+---- Storing and taking messages for idem_deliver(), idem_defer() and idem_take()
+--
+-- Each edition provides _idem_fail_text(), _idem_receive_text() and _idem_dead_text().
+-- They are the public functions with an id of type text, and act as the calling role.
+
+-- A key as the packages store it; NULL for none.
+CREATE OR REPLACE FUNCTION @private@._idem_stored_key(key text) RETURNS text
+LANGUAGE plpgsql STABLE AS $$
+DECLARE
+	bytes bytea := convert_to(key,
+		CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END);
+BEGIN
+	IF octet_length(bytes) > 1024 OR octet_length(key) > 1024 THEN
+		RETURN 'sha256:' || encode(sha256(bytes), 'hex');
+	END IF;
+	RETURN CASE WHEN octet_length(key) > 0 THEN key END;
+END $$;
+
+-- Any text as headers that can be stored, or NULL for none.  What is not a JSON object
+-- becomes the header "unparsed".  A publisher must not set the inbox's own headers.
+CREATE OR REPLACE FUNCTION @private@._idem_stored_headers(headers text) RETURNS jsonb
+LANGUAGE plpgsql STABLE STRICT SET standard_conforming_strings = on AS $$
+DECLARE
+	given text COLLATE "C" := headers;
+	-- jsonb refuses the escape of a zero byte or of half a surrogate pair, so its
+	-- backslash is doubled.  The first group skips whole pairs and escaped backslashes.
+	refused CONSTANT text :=
+		'(\\\\|\\ud[89ab][0-9a-f]{2}\\ud[c-f][0-9a-f]{2})|(\\)(u0000|ud[89a-f][0-9a-f]{2})';
+	parsed jsonb;
+BEGIN
+	BEGIN
+		-- Some drivers send JSON as bytea if the program holds it as bytes.
+		IF starts_with(given, '\x') THEN
+			given := convert_from(given::bytea, 'UTF8');
+		END IF;
+		-- PHP and Go encode an empty map in these ways.
+		IF given IN ('', '[]', 'null') THEN
+			RETURN NULL;
+		END IF;
+		SELECT jsonb_object_agg(key, value) INTO parsed
+		FROM jsonb_each(regexp_replace(given, refused, '\1\2\2\3', 'gi')::jsonb)
+		WHERE NOT starts_with(key, '$idem_');
+
+		-- Deep nesting could exhaust the stack later, and 1e100000 is long when printed.
+		IF parsed IS NULL OR
+		   NOT jsonb_path_exists(parsed, 'strict $.**{100}') AND octet_length(parsed::text) <= 16777216 THEN
+			RETURN parsed;
+		END IF;
+	EXCEPTION WHEN data_exception OR program_limit_exceeded OR feature_not_supported THEN
+		NULL;
+	END;
+	RETURN jsonb_build_object('unparsed', given);
+END $$;
+
+-- Reports a failed try of a stored message; false if that is no longer open.
+CREATE OR REPLACE FUNCTION @private@._idem_report_try(id text, consumer text, reason text, retry bool)
+RETURNS bool LANGUAGE plpgsql AS $$
+BEGIN
+	RETURN @private@._idem_fail_text(id, consumer, reason, NULL::bytea,
+									 jsonb_build_object('$idem_existing', true), NULL::bytea, retry);
+END $$;
+
+-- Stores a message that was not processed, and returns the answer of idem_deliver() or
+-- idem_defer().  Returns NULL if it is untried and too large to store, and so must be claimed.
+--
+-- id: NULL if the message has no usable id; unusable_id then has its bytes, if any.
+-- delivered: the fingerprint.
+-- outcome: that of the claim, or "untried" without a claim, or "failed" for idem_defer().
+--   It is "processed" if this transaction has completed a claim of the message, which
+--   idem_fail() would take for the failed try.
+-- reason, code: the arguments of idem_defer().
+CREATE OR REPLACE FUNCTION @private@._idem_store_delivery(
+	c int, consumer text, id text, unusable_id bytea, body bytea, headers text, key text,
+	delivered bytea, origin text, outcome text, reason text, code text)
+RETURNS text LANGUAGE plpgsql AS $$
+#variable_conflict use_variable
+DECLARE
+	-- Bad data and limits would fail again.  So would a handler that has ended its
+	-- transaction, and each retry would repeat what it wrote afterwards.
+	retry bool := (code LIKE ANY ('{22___,54___,25000,2D000}')) IS NOT TRUE;
+	stored_headers jsonb;
+	is_large bool;
+	is_open bool;
+BEGIN
+	-- Without a reason, the message is stored as one that has not failed.
+	reason := CASE WHEN outcome = 'failed' THEN coalesce(nullif(reason, ''), 'no reason was given')
+				   WHEN outcome NOT IN ('untried', 'processed', 'out_of_order', 'busy') THEN outcome END;
+
+	IF origin = 'stored' THEN
+		IF id IS NULL OR outcome = 'processed' THEN
+			is_open := false;
+		ELSIF outcome = 'failed' THEN
+			is_open := @private@._idem_report_try(id, consumer, reason, retry);
+		ELSE
+			-- An earlier message of its key has come back since it was taken.
+			is_open := true;
+			PERFORM @private@._idem_postpone(c, id, interval '1 s');
+		END IF;
+	ELSE
+		stored_headers := @private@._idem_stored_headers(headers);
+		is_large := octet_length(body) > 16777216 OR @private@._idem_json_bytes(stored_headers) > 1048576;
+		IF is_large AND outcome = 'untried' AND id IS NOT NULL THEN
+			RETURN NULL;
+		ELSIF is_large OR id IS NULL THEN
+			reason := concat_ws(': ',
+				format('id "%s"', coalesce(id, encode(substr(unusable_id, 1, 1100), 'escape'))),
+				CASE WHEN id IS NULL THEN 'it is missing or invalid' END,
+				CASE WHEN is_large THEN 'the message is too large' END, reason);
+			id := 'substitute:' || gen_random_uuid();
+			retry := false;
+		END IF;
+
+		IF is_large THEN
+			is_open := @private@._idem_dead_text(id, consumer, reason, @private@._idem_as_payload(body));
+		ELSIF reason IS NOT NULL THEN
+			is_open := @private@._idem_fail_text(id, consumer, reason, body, stored_headers, delivered, retry);
+		ELSE
+			-- The delay lets a process store all its redeliveries before one of them kills it again.
+			is_open := @private@._idem_receive_text(id, consumer, body, stored_headers, delivered,
+				CASE outcome WHEN 'untried' THEN interval '3 s' ELSE interval '0' END);
+		END IF;
+		IF is_open AND key <> '' THEN
+			PERFORM @private@._idem_set_key(c, id, @private@._idem_stored_key(key));
+		END IF;
+
+		IF outcome = 'mismatch' OR reason IS NULL AND EXISTS (
+			SELECT FROM @private@.idem_quarantine q
+			WHERE q.consumer_id = c AND q.message_id = id AND q.fingerprint = delivered
+			  AND q.dismissed_at IS NULL)
+		THEN
+			RETURN 'mismatch';
+		END IF;
+	END IF;
+
+	IF NOT is_open THEN
+		RETURN 'duplicate';
+	END IF;
+	PERFORM FROM @private@.idem_letter l
+	WHERE l.consumer_id = c AND l.message_id = id AND l.superseded = 0
+	  AND l.due_at IS NULL AND l.leased_until IS NULL AND l.settled_at IS NULL;
+	RETURN CASE WHEN FOUND THEN 'parked' ELSE 'stored' END;
+END $$;
+
+-- idem_take().  A replay can make a letter due that no handler may run, because it lacks
+-- its body or its own id.  Those are parked again, a limited number in each call.
+CREATE OR REPLACE FUNCTION @private@._idem_take_delivery(c int, consumer text, time_limit interval, suspects bool)
+RETURNS TABLE (message_id text, body bytea, headers text, failures int) LANGUAGE plpgsql AS $$
+DECLARE
+	letter record;
+BEGIN
+	FOR turn IN 1 .. 100 LOOP
+		SELECT * INTO letter FROM @private@._idem_take_letters(
+			c, 1, @private@._idem_exact(time_limit + '5 s'), suspects::int);
+		EXIT WHEN NOT FOUND;
+		IF letter.body IS NOT NULL AND NOT starts_with(letter.message_id, 'substitute:') THEN
+			-- idem_deliver() warns if it sees this, because a crash would undo the count of tries.
+			PERFORM set_config('idem.taken', 'yes', true);
+			RETURN QUERY SELECT letter.message_id, letter.body, coalesce(letter.headers::text, '{}'), letter.failures;
+			RETURN;
+		END IF;
+		PERFORM @private@._idem_report_try(letter.message_id, consumer, letter.reason, false);
+	END LOOP;
+END $$;

@@ -1,0 +1,1 @@
+-- @include 54_protocol.sql
