@@ -174,7 +174,7 @@ sub check_reference
 {
 	my ($node) = @_;
 
-	# Not the message id's type and operators, nor triggers.
+	# Not internal functions, nor triggers.
 	my @functions = map { signature(split /\|/, $_) } split /\n/,
 	  $node->safe_psql(
 		'postgres', qq{
@@ -184,21 +184,22 @@ sub check_reference
 		WHERE oid IN (SELECT objid $in_extension
 					  AND d.classid = 'pg_proc'::regclass)
 		  AND prorettype <> 'trigger'::regtype
-		  AND proname !~ '^idem_message_id|^text\$'});
+		  AND NOT obj_description(oid, 'pg_proc') ^@ 'internal:'});
 
-	# Internal functions are listed by name, all others with their signature.
-	my ($section) = $reference =~ /^## Internal functions\n(.*?)^## /ms;
-	foreach my $name ($section =~ /`(_?idem_[\w*]+)`/g)
-	{
-		my $pattern = $name =~ s/\*/\\w+/r;
-		my $before = @functions;
-
-		@functions = grep { !/^$pattern\(/ } @functions;
-		cmp_ok(scalar @functions, '<', $before, "$name exists");
-	}
+	my $section;
 	my @shown = $reference =~ /^\*\*`(\w+\(.*)`\*\*$/mg;
 	is_deeply([ sort @shown ], [ sort @functions ],
 		'the reference lists the functions');
+
+	foreach my $rank (qw(core advanced superseded))
+	{
+		($section) = $reference =~ /^## \u$rank functions\n(.*?)^## /ms;
+		is( join("\n", sort $section =~ /^\*\*`(\w+)\(/mg),
+			$node->safe_psql('postgres', qq{
+				SELECT proname FROM pg_proc
+				WHERE obj_description(oid, 'pg_proc') ^@ '$rank:' AND prorettype <> 'trigger'::regtype ORDER BY 1}),
+			"the $rank functions are those whose comments say so");
+	}
 
 	($section) = slurp_file("$top/docs/operations/monitoring.md") =~ /^## Health checks\n(.*?)^## /ms;
 	is( join("\n", sort $section =~ /^\| `(\w+)` \|/mg),
