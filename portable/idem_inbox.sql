@@ -132,7 +132,7 @@ COMMENT ON TABLE @schema@.idem_sweep IS 'progress of idem_maintain()';
 $tables$;
 
 --
--- Part 2: functions and views, replaced by every run
+-- Part 2: functions, replaced by every run, and views, replaced by every update
 --
 functions CONSTANT pg_catalog.text := $functions$
 
@@ -1174,8 +1174,9 @@ END $$;
 
 ---- The guard require_finish
 --
--- Deferred triggers named idem_require_finish check the commit.  They exist only while the
--- setting is on, so other inboxes pay nothing for them.  The packages look for that name.
+-- Deferred triggers named idem_require_finish check the commit.  They are dropped when the
+-- setting is turned off, so other inboxes pay nothing for them.  The packages look for that
+-- name; one that is merely disabled costs them a needless call of idem_finish().
 --
 -- SET CONSTRAINTS ALL IMMEDIATE fires them early, when claims may rightly be open.  So a
 -- claim's trigger refuses nothing itself.  If it finds open claims, it queues one final
@@ -1246,12 +1247,22 @@ BEGIN
 		HINT = 'Call idem_complete() or idem_finish() as the last statement of the work; a handler that failed must roll back.';
 END $$;
 
--- Creates or drops the guard's triggers to match the setting.  That waits for open claims.
+-- Dropping a trigger waits for readers such as pg_dump, and claims would wait behind that.
+-- Disabling it does not.  The caller has locked out writers, so only a reader can be in the way.
+CREATE OR REPLACE FUNCTION @schema@._idem_remove_guard(relation regclass) RETURNS void
+LANGUAGE plpgsql SET lock_timeout = '50ms' AS $$
+BEGIN
+	EXECUTE format('DROP TRIGGER idem_require_finish ON %s', relation);
+EXCEPTION WHEN lock_not_available OR deadlock_detected THEN
+	EXECUTE format('ALTER TABLE %s DISABLE TRIGGER idem_require_finish', relation);
+END $$;
+
+-- Creates or removes the guard's triggers to match the setting.  That waits for open claims.
 CREATE OR REPLACE FUNCTION @schema@._idem_switch_guard() RETURNS trigger
 LANGUAGE plpgsql @definer@ AS $$
 DECLARE
 	is_wanted bool := (@schema@._idem_settings()).require_finish;
-	is_present bool;
+	is_enabled bool;	-- NULL if the trigger does not exist
 	relation regclass;
 	checker text;
 	condition text;
@@ -1262,13 +1273,16 @@ BEGIN
 		('@schema@.idem_stream'::regclass, '_idem_check_claim', 'NEW.updated_at = now()'),
 		('@schema@.idem_unfinished'::regclass, '_idem_final_check', 'NEW.consumer_id = 0')
 	LOOP
-		is_present := EXISTS (SELECT FROM pg_trigger WHERE tgrelid = relation AND tgname = 'idem_require_finish');
-		IF is_wanted AND NOT is_present THEN
+		is_enabled := (SELECT tgenabled <> 'D' FROM pg_trigger WHERE tgrelid = relation AND tgname = 'idem_require_finish');
+		IF is_wanted AND is_enabled IS NULL THEN
 			EXECUTE format('CREATE CONSTRAINT TRIGGER idem_require_finish AFTER INSERT OR UPDATE ON %s
 				INITIALLY DEFERRED FOR EACH ROW WHEN (%s)
 				EXECUTE FUNCTION @schema@.%s()', relation, condition, checker);
-		ELSIF is_present AND NOT is_wanted THEN
-			EXECUTE format('DROP TRIGGER idem_require_finish ON %s', relation);
+		ELSIF is_wanted AND NOT is_enabled THEN
+			EXECUTE format('ALTER TABLE %s ENABLE TRIGGER idem_require_finish', relation);
+		ELSIF is_enabled AND NOT is_wanted THEN
+			EXECUTE format('LOCK TABLE %s IN SHARE ROW EXCLUSIVE MODE', relation);
+			PERFORM @schema@._idem_remove_guard(relation);
 		END IF;
 	END LOOP;
 	RETURN NULL;
@@ -7426,14 +7440,14 @@ BEGIN
 			MESSAGE = format('idem_inbox %s is installed, which is newer than this file (%s)', installed, file_version);
 	END IF;
 
-	-- Lock what will change: the views, and for another minor version the tables.  That
+	-- Lock what an update changes: the views, and for another minor version the tables.  That
 	-- also waits for open claims, which versions list differently.  Calls take their
 	-- locks in no fixed order, so wait only while holding nothing: if another relation
 	-- is busy, release all and wait for that.  Writers start with idem_record, whose lock
 	-- leaves readers alone, since they start with idem_consumer.  In 1.1, writers do too.
 	changes_tables := (string_to_array(installed, '.'))[1:2] <> (string_to_array(file_version, '.'))[1:2];
 	deadline := clock_timestamp() + nullif(caller_timeout, '0')::interval;
-	WHILE installed IS NOT NULL LOOP
+	WHILE installed <> file_version LOOP
 		holding := false;
 		BEGIN
 			FOR o IN SELECT oid::regclass, relname, relkind, relowner::regrole FROM pg_class
@@ -7470,6 +7484,13 @@ BEGIN
 						AND pg_get_userbyid(proowner) = current_user AND strpos(obj_description(oid, 'pg_proc'), mark) > 0);
 
 	script := concat(CASE WHEN installed IS NULL THEN tables END, functions);
+	-- Replacing a view would wait for pg_dump, and its readers would wait behind that.  So
+	-- a rerun leaves out the views that exist; each ends at the first line that ends with ";".
+	IF installed = file_version THEN
+		script := regexp_replace(script, format('CREATE OR REPLACE VIEW @schema@[.](%s) AS([^;]|;[^%2$s])*;%2$s', (
+			SELECT string_agg(relname, '|') FROM pg_class WHERE relkind = 'v' AND oid::regclass::text = ANY (existing)
+		), chr(10)), '', 'g');
+	END IF;
 	-- Plans are cached, and one made while a table was small would go on scanning it.
 	-- Without jit = off, the penalty on the remaining scans would have them compiled.
 	script := replace(script, '@definer@', 'SECURITY DEFINER @settings@');

@@ -106,6 +106,6 @@ COMMENT ON TABLE @schema@.idem_sweep IS 'progress of idem_maintain()';
 $tables$;
 
 --
--- Part 2: functions and views, replaced by every run
+-- Part 2: functions, replaced by every run, and views, replaced by every update
 --
 functions CONSTANT pg_catalog.text := $functions$

@@ -1,7 +1,8 @@
 ---- The guard require_finish
 --
--- Deferred triggers named idem_require_finish check the commit.  They exist only while the
--- setting is on, so other inboxes pay nothing for them.  The packages look for that name.
+-- Deferred triggers named idem_require_finish check the commit.  They are dropped when the
+-- setting is turned off, so other inboxes pay nothing for them.  The packages look for that
+-- name; one that is merely disabled costs them a needless call of idem_finish().
 --
 -- SET CONSTRAINTS ALL IMMEDIATE fires them early, when claims may rightly be open.  So a
 -- claim's trigger refuses nothing itself.  If it finds open claims, it queues one final
@@ -72,12 +73,22 @@ BEGIN
 		HINT = 'Call idem_complete() or idem_finish() as the last statement of the work; a handler that failed must roll back.';
 END $$;
 
--- Creates or drops the guard's triggers to match the setting.  That waits for open claims.
+-- Dropping a trigger waits for readers such as pg_dump, and claims would wait behind that.
+-- Disabling it does not.  The caller has locked out writers, so only a reader can be in the way.
+CREATE OR REPLACE FUNCTION @schema@._idem_remove_guard(relation regclass) RETURNS void
+LANGUAGE plpgsql SET lock_timeout = '50ms' AS $$
+BEGIN
+	EXECUTE format('DROP TRIGGER idem_require_finish ON %s', relation);
+EXCEPTION WHEN lock_not_available OR deadlock_detected THEN
+	EXECUTE format('ALTER TABLE %s DISABLE TRIGGER idem_require_finish', relation);
+END $$;
+
+-- Creates or removes the guard's triggers to match the setting.  That waits for open claims.
 CREATE OR REPLACE FUNCTION @schema@._idem_switch_guard() RETURNS trigger
 LANGUAGE plpgsql @definer@ AS $$
 DECLARE
 	is_wanted bool := (@schema@._idem_settings()).require_finish;
-	is_present bool;
+	is_enabled bool;	-- NULL if the trigger does not exist
 	relation regclass;
 	checker text;
 	condition text;
@@ -88,13 +99,16 @@ BEGIN
 		('@schema@.idem_stream'::regclass, '_idem_check_claim', 'NEW.updated_at = now()'),
 		('@schema@.idem_unfinished'::regclass, '_idem_final_check', 'NEW.consumer_id = 0')
 	LOOP
-		is_present := EXISTS (SELECT FROM pg_trigger WHERE tgrelid = relation AND tgname = 'idem_require_finish');
-		IF is_wanted AND NOT is_present THEN
+		is_enabled := (SELECT tgenabled <> 'D' FROM pg_trigger WHERE tgrelid = relation AND tgname = 'idem_require_finish');
+		IF is_wanted AND is_enabled IS NULL THEN
 			EXECUTE format('CREATE CONSTRAINT TRIGGER idem_require_finish AFTER INSERT OR UPDATE ON %s
 				INITIALLY DEFERRED FOR EACH ROW WHEN (%s)
 				EXECUTE FUNCTION @schema@.%s()', relation, condition, checker);
-		ELSIF is_present AND NOT is_wanted THEN
-			EXECUTE format('DROP TRIGGER idem_require_finish ON %s', relation);
+		ELSIF is_wanted AND NOT is_enabled THEN
+			EXECUTE format('ALTER TABLE %s ENABLE TRIGGER idem_require_finish', relation);
+		ELSIF is_enabled AND NOT is_wanted THEN
+			EXECUTE format('LOCK TABLE %s IN SHARE ROW EXCLUSIVE MODE', relation);
+			PERFORM @schema@._idem_remove_guard(relation);
 		END IF;
 	END LOOP;
 	RETURN NULL;

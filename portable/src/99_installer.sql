@@ -77,14 +77,14 @@ BEGIN
 			MESSAGE = format('idem_inbox %s is installed, which is newer than this file (%s)', installed, file_version);
 	END IF;
 
-	-- Lock what will change: the views, and for another minor version the tables.  That
+	-- Lock what an update changes: the views, and for another minor version the tables.  That
 	-- also waits for open claims, which versions list differently.  Calls take their
 	-- locks in no fixed order, so wait only while holding nothing: if another relation
 	-- is busy, release all and wait for that.  Writers start with idem_record, whose lock
 	-- leaves readers alone, since they start with idem_consumer.  In 1.1, writers do too.
 	changes_tables := (string_to_array(installed, '.'))[1:2] <> (string_to_array(file_version, '.'))[1:2];
 	deadline := clock_timestamp() + nullif(caller_timeout, '0')::interval;
-	WHILE installed IS NOT NULL LOOP
+	WHILE installed <> file_version LOOP
 		holding := false;
 		BEGIN
 			FOR o IN SELECT oid::regclass, relname, relkind, relowner::regrole FROM pg_class
@@ -121,6 +121,13 @@ BEGIN
 						AND pg_get_userbyid(proowner) = current_user AND strpos(obj_description(oid, 'pg_proc'), mark) > 0);
 
 	script := concat(CASE WHEN installed IS NULL THEN tables END, functions);
+	-- Replacing a view would wait for pg_dump, and its readers would wait behind that.  So
+	-- a rerun leaves out the views that exist; each ends at the first line that ends with ";".
+	IF installed = file_version THEN
+		script := regexp_replace(script, format('CREATE OR REPLACE VIEW @schema@[.](%s) AS([^;]|;[^%2$s])*;%2$s', (
+			SELECT string_agg(relname, '|') FROM pg_class WHERE relkind = 'v' AND oid::regclass::text = ANY (existing)
+		), chr(10)), '', 'g');
+	END IF;
 	-- Plans are cached, and one made while a table was small would go on scanning it.
 	-- Without jit = off, the penalty on the remaining scans would have them compiled.
 	script := replace(script, '@definer@', 'SECURITY DEFINER @settings@');

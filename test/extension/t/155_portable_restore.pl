@@ -1,4 +1,5 @@
-# Running the portable file again closes functions restored without privileges.
+# The portable edition and dumps: running the file again repairs a restore, and no routine
+# action waits for a backup.
 
 use strict;
 use warnings;
@@ -7,6 +8,7 @@ use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemPortable;
 use IdemTest;
+use PostgreSQL::Test::Utils;
 use Test::More;
 
 my $node = IdemTest::new_node('main', extension => 0, conf => ['log_statement = none']);
@@ -22,6 +24,52 @@ $node->command_ok([ 'pg_restore', '--no-privileges', '-d', 'copy', $dump ], 'res
 cmp_ok($node->safe_psql('copy', $open), '>', 0, 'the restore opens the functions to PUBLIC');
 is($node->safe_psql('copy', "$script $open"), '0', 'the file closes them');
 is($node->safe_psql('copy', "SELECT idem_claim('m', 'c')"), 'duplicate', 'and keeps the records');
+
+$node->safe_psql('copy', "DROP VIEW idem_streams; COMMENT ON FUNCTION idem_claim IS NULL");
+is( $node->safe_psql('copy', "$script SELECT count(*) FROM idem_streams;
+		SELECT left(obj_description('idem_claim'::regproc, 'pg_proc'), 5)"),
+	"0\ncore:", 'it also brings back views and comments that a restore left out');
+
+# Returns the rows, then any SQLSTATE.  A wait for the backup would end in 55P03.
+sub answer
+{
+	my ($sql) = @_;
+	my (undef, $rows, $errors) = $node->psql('postgres', "\\set VERBOSITY sqlstate\nSET lock_timeout = '5s'; $sql");
+
+	return join ' ', grep { /[^|]/ } split(/\n/, $rows), $errors =~ /ERROR:  (\w+)/g;
+}
+
+$node->safe_psql('postgres', 'CREATE ROLE app; UPDATE idem_setting SET require_finish = true');
+my $install = slurp_file(IdemPortable::path('portable/prelude.sql')) =~ s/\@target\@/NULL/r =~ s/\@script\@/$script/r;
+
+# pg_dump has all its locks before it writes, and keeps them while the pipe is full.
+open my $backup, '-|', 'pg_dump', $node->connstr('postgres') or die "cannot run pg_dump: $!";
+getc $backup;
+
+is(answer($script), '', 'during a backup, the file runs again');
+is(answer($install), '', "and so does the packages' install()");
+is(answer("UPDATE idem_setting SET $_"), '', "SET $_")
+  foreach "retention = '30 days'", "lease = '1 min'", "attention_after = '2 hours'", 'max_result = 100',
+  'auto_register = false', "consumer_owner = 'app'", 'require_finish = false';
+is(answer("SELECT idem_claim('open', 'c'), idem_claim_position('s', 1, 'c')"), 'claimed|claimed', 'the guard is off');
+is(answer("UPDATE idem_setting SET require_finish = true; SELECT idem_claim('refused', 'c')"), '2D000', 'and on again');
+is(answer("SELECT idem_claim_position('s', 2, 'c')"), '2D000', 'also for streams');
+is(answer("DELETE FROM idem_setting; SELECT idem_claim('unguarded', 'c')"), 'claimed', 'the settings return to their defaults');
+is(answer($_->[0]), $_->[1] // '', $_->[0])
+  foreach [ "SELECT idem_set_retention('20 days')" ], [ "SELECT idem_grant('app', 'consumer'), idem_grant('app', 'backup')" ],
+  [ "SELECT idem_register('other', owner => 'app'), idem_set_schedule('other', '1 s')" ], [ "CALL idem_unregister('other')" ],
+  [ "SELECT idem_maintain()", 'expired' ], [ "SELECT count(*) > 0 FROM idem_health()", 't' ],
+  [ "SELECT idem_replay('c')", '0' ], [ "CALL idem_forget_many('c', message_ids => '{open}'::text[])", '1' ],
+  [ "CALL idem_erase('c', everything => true)" ], [ "SELECT idem_age('1 day'), idem_reset()" ];
+
+is( answer(q{SELECT count(*) FROM pg_locks JOIN pg_stat_activity USING (pid)
+		WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() AND relation = 'idem_record'::regclass}),
+	'1', 'the backup has held its locks throughout');
+my @rest = <$backup>;
+ok(close $backup, 'and succeeds');
+is( answer(q{UPDATE idem_setting SET require_finish = true; UPDATE idem_setting SET require_finish = false;
+		SELECT count(*) FROM pg_trigger WHERE tgname = 'idem_require_finish'}),
+	'0', "without a backup, the guard's triggers are dropped");
 
 $node->stop;
 done_testing();
