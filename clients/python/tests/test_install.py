@@ -143,7 +143,7 @@ def test_an_error_keeps_its_fields_but_does_not_quote_the_script(database):
 @pytest.mark.parametrize("setting, kind", [("lock_timeout", psycopg.errors.LockNotAvailable),
                                            ("statement_timeout", psycopg.errors.QueryCanceled)])
 def test_a_timeout_does_not_quote_the_script(database, setting, kind):
-    install(database.watcher)
+    database.watcher.execute(script_of(OLDER, None))
     with database.connect() as reader:
         reader.execute("TABLE idem_attention")
         database.watcher.execute(f"SET {setting} = '300ms'")

@@ -43,7 +43,7 @@ $node->safe_psql('postgres', 'CREATE ROLE app; UPDATE idem_setting SET require_f
 my $install = slurp_file(IdemPortable::path('portable/prelude.sql')) =~ s/\@target\@/NULL/r =~ s/\@script\@/$script/r;
 
 # pg_dump has all its locks before it writes, and keeps them while the pipe is full.
-open my $backup, '-|', 'pg_dump', $node->connstr('postgres') or die "cannot run pg_dump: $!";
+open my $backup, '-|', 'pg_dump', $node->connstr('postgres') or die "cannot run pg_dump: $!";    ## no critic (RequireBriefOpen)
 getc $backup;
 
 is(answer($script), '', 'during a backup, the file runs again');
