@@ -38,6 +38,12 @@ is(as_app(q{SELECT idem_fail('m', 'c', 'down', 'x'); BEGIN; SELECT idem_claim_re
 	"t\nclaimed", 'a letter is stored and retried in a renamed schema');
 is($node->safe_psql('postgres', q{SELECT state, (SELECT count(*) FROM inbox.idem_letter) FROM "it's".idem_dead_letters}),
 	'settled|0', 'and not in the schema that took its name');
+is( as_app(q{
+		SELECT idem_deliver('d', 'c', 'x', key => idem_text('k'), origin => 'redelivered'),
+			   idem_defer('d', 'c', 'x'), idem_postpone('d', 'c', '0');
+		SELECT message_id FROM idem_take('c');
+		SELECT idem_deliver('d', 'c', NULL, origin => 'stored'), idem_done()}),
+	"stored|stored|t\nd\nclaimed|t", 'so is a delivery');
 
 is( $node->safe_psql('postgres', q{
 		SELECT nspowner::regrole = 'app'::regrole OR has_schema_privilege('app', oid, 'USAGE, CREATE'),

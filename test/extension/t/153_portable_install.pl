@@ -77,7 +77,7 @@ my $open_to_anon = q{
 	SELECT relname FROM pg_class, aclexplode(relacl)
 	WHERE relnamespace = '"My inbox"'::regnamespace AND grantee NOT IN (relowner, 'pg_monitor'::regrole)};
 is( as('NONE', "SELECT DISTINCT * FROM ($open_to_anon) o ORDER BY 1"),
-	'idem_body_text idem_cause idem_cloudevent_id idem_error_text idem_fingerprint idem_short_id',
+	'idem_body_text idem_cause idem_cloudevent_id idem_error_text idem_fingerprint idem_short_id idem_text',
 	'default privileges open nothing but the pure functions');
 is(as('anon', "SELECT idem_claim('m', 'c')"), '42501', 'a role without grants cannot claim');
 

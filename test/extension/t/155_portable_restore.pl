@@ -16,7 +16,7 @@ my $script = IdemPortable::script();
 my $dump = $node->basedir . '/inbox.dump';
 my $open = q{SELECT count(*) FROM pg_proc
 	WHERE pronamespace = 'public'::regnamespace AND has_function_privilege('public', oid, 'EXECUTE')
-	  AND proname NOT IN ('idem_fingerprint', 'idem_cloudevent_id', 'idem_short_id', 'idem_cause', 'idem_error_text', 'idem_body_text')};
+	  AND proname NOT IN ('idem_fingerprint', 'idem_cloudevent_id', 'idem_short_id', 'idem_cause', 'idem_error_text', 'idem_body_text', 'idem_text')};
 
 $node->safe_psql('postgres', "$script SELECT idem_claim('m', 'c'); CREATE DATABASE copy");
 $node->command_ok([ 'pg_dump', '-Fc', '--no-sync', '-f', $dump, 'postgres' ], 'dump');
