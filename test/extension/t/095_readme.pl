@@ -157,7 +157,7 @@ sub signature
 		$argument =~ s/ DEFAULT NULL::idem_omitted/ = omitted/;
 		$argument =~ s/ DEFAULT NULL::[a-z \[\]]+/ = NULL/;
 		$argument =~ s/ DEFAULT / = /;
-		$argument =~ s/'::interval/'/;
+		$argument =~ s/'::(interval|text)/'/;
 		if ($argument =~ s/^(?:IN)?OUT //) { push @out, $argument =~ s/ = NULL$//r }
 		else { push @in, $argument }
 	}
