@@ -10,7 +10,8 @@ s/idem_inbox\._core/idem_inbox.inbox.calls/
 s/idem_inbox\._publish/idem_inbox.outbox.outbox/
 s/idem_inbox\._limits/idem_inbox.database.time_limits/
 s/idem_inbox\._tries/idem_inbox.database.transactions/
-s/idem_inbox\._runner\.RunnerCore\._in_background/idem_inbox.runner.activities.Activities.spawn/
+s/idem_inbox\._runner\.RunnerCore\._in_background/idem_inbox.runtime.interface.Activities.spawn/
+s/idem_inbox\.runner\.activities/idem_inbox.runtime.interface/
 s/idem_inbox\._runner/idem_inbox.runner.lifecycle/
 
 # Members

@@ -51,7 +51,7 @@ class Node:
     def rows(self, query, *values, user="postgres"):
         with self.connect(user) as connection:
             cursor = connection.execute(query, values or None)
-            return cursor.fetchall() if cursor.description else []
+            return cursor.fetchall() if cursor.description is not None else []
 
     def value(self, query, *values, user="postgres"):
         return self.rows(query, *values, user=user)[0][0]

@@ -32,8 +32,8 @@ def test_every_message_takes_effect_once(cluster):
 
     def is_settled():
         coordinator.rows("SELECT recover_prepared_transactions(), idem_age('2 min')")
-        return not coordinator.rows("""SELECT FROM idem_letter WHERE settled_at IS NULL
-                                       UNION ALL SELECT FROM idem_outbox""")
+        return not coordinator.rows("""SELECT 1 FROM idem_letter WHERE settled_at IS NULL
+                                       UNION ALL SELECT 1 FROM idem_outbox""")
 
     runner = Runner(coordinator.dsn("app"), "billing", handler, slots=4,
                     publish=lambda outgoing: published.add((outgoing.id, outgoing.body)))

@@ -75,7 +75,7 @@ class Server:
             connection.autocommit = True
             cursor = connection.cursor()
             cursor.execute(sql, arguments)
-            return cursor.fetchall() if cursor.description else None
+            return cursor.fetchall() if cursor.description is not None else None
         finally:
             connection.close()
 

@@ -51,7 +51,7 @@ class Session:
 
     def run(self, sql, arguments=None):
         self.cursor.execute(sql, arguments)
-        return self.cursor.fetchall() if self.cursor.description else None
+        return self.cursor.fetchall() if self.cursor.description is not None else None
 
     def close(self):
         if self.connection is not None:

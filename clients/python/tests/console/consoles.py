@@ -26,7 +26,7 @@ def sql(query, *parameters, database=DATABASE):
     """Runs a query as a superuser, and returns its rows."""
     with connect(database, autocommit=True) as connection:
         cursor = connection.execute(query, parameters or None)
-        return cursor.fetchall() if cursor.description else None
+        return cursor.fetchall() if cursor.description is not None else None
 
 
 def value(query, *parameters):

@@ -32,7 +32,7 @@ class World:
 
     def sql(self, query, *values):
         cursor = self.admin.execute(query.replace("$name", self.name), values or None)
-        return cursor.fetchall() if cursor.description else None
+        return cursor.fetchall() if cursor.description is not None else None
 
     def work(self, tx, message):
         tx.execute(self.insert, [message.id])

@@ -48,4 +48,4 @@ class DjangoAdapter:
     async def query(self, tx: BaseDatabaseWrapper, sql: str, *values: object) -> Rows:
         with tx.cursor() as cursor:
             cursor.execute(sql, values)
-            return list(cursor.fetchall()) if cursor.description else []
+            return list(cursor.fetchall()) if cursor.description is not None else []
