@@ -1,6 +1,6 @@
 #!/bin/bash
-# What order per key costs in both editions: a claim's instructions, the buffers that are read
-# behind many held letters, and draining a line.
+# What order per key costs in both editions: a claim's instructions behind many held
+# letters, and draining a line.
 #
 #     ROWS=100000      held letters
 #     MESSAGES=20000   the longer of the two lines that are drained
@@ -19,16 +19,7 @@ install()
     else
         sql -f "$here/../portable/idem_inbox.sql"
     fi
-    sql >/dev/null <<'SQL'
-SELECT idem_register('c');
-CREATE FUNCTION buffers(query text) RETURNS int LANGUAGE plpgsql AS $$
-DECLARE
-    plan jsonb;
-BEGIN
-    EXECUTE 'EXPLAIN (ANALYZE, BUFFERS, FORMAT JSON) ' || query INTO plan;
-    RETURN (plan #> '{0,Plan,Shared Hit Blocks}')::int + (plan #> '{0,Plan,Shared Read Blocks}')::int;
-END $$;
-SQL
+    sql -c "SELECT idem_register('c')" >/dev/null
 }
 
 # fill HELD KEYS DELAY: that many letters behind one for each key, all due after the delay.
@@ -37,25 +28,6 @@ fill()
     sql -c "TRUNCATE idem_record, idem_letter, idem_wakeup" \
         -c "SELECT count(idem_receive(i, 'c', 'body', after => '$3') AND idem_set_key(i, 'c', (i % $2)::text))
             FROM generate_series(1, $1 + $2) i" >/dev/null
-}
-
-# buffers QUERY: the median of nine runs in one session.
-buffers()
-{
-    sql -c "SELECT buffers(\$\$$1\$\$) FROM generate_series(1, 9)" | median
-}
-
-# blocked HELD KEYS: the buffers of two claims, of a take that finds notes, and of one that finds none.
-blocked()
-{
-    local take="SELECT idem_retry_take('c')" free refused noted
-
-    fill "$1" "$2" '1 day'
-    free=$(buffers "SELECT idem_claim_in_order(gen_random_uuid(), 'c', 'free')")
-    refused=$(buffers "SELECT idem_claim_in_order('new', 'c', '0')")
-    noted=$(sql -c "BEGIN; $take; ROLLBACK" -c "SELECT buffers(\$\$$take\$\$)")
-    sql -c "SELECT idem_retry_take('c', $1 + $2)" -c "VACUUM idem_wakeup"
-    echo "| $PGDATABASE | $1 | $2 | $free | $refused | $noted | $(buffers "$take") |"
 }
 
 # drain LENGTH: seconds to take and claim a line, letter by letter.
@@ -97,33 +69,25 @@ for edition in extension portable; do
     install
     short_time=$(drain $((long / 10)))
     long_time=$(drain "$long")
-    {
-        blocked 100 1
-        blocked "$held" 1
-        blocked "$held" $((held / 2))
-    } >>"$work/buffers"
+    fill "$held" $((held / 2)) '1 day'
+    # Consume the wake-up rows that storing has left.
+    sql -c "SELECT idem_retry_take('c', $((held * 2)))" -c "VACUUM idem_wakeup"
     stop_own
     plain=$(instructions "idem_claim(\$1, 'c')")
     keyed=$(instructions "idem_claim_in_order(\$1, 'c', '5-free')")
-    echo "| $edition | $plain | $keyed | $short_time | $long_time | $(calc "$long_time / $short_time" %.1f) |" >>"$work/costs"
+    echo "| $edition | $(calc "$keyed / $plain" %.2f) | $short_time | $long_time |" \
+        "$(calc "$long_time / $short_time" %.1f) |" >>"$work/costs"
 done
 
 cat <<TEXT
 ## Order per key
 
-A claim is counted in thousands of instructions for its whole transaction, while $held messages of other keys are held. Its ids are short and nearly sequential, so it costs less than with random ones.
+The first ratio compares the instructions of a transaction with a keyed claim and with an ordinary one, while $held messages of other keys are held.
 A line is drained by one client with an empty handler, without vacuum and with \`fsync = off\`.
 
-| Edition | \`idem_claim()\` | \`idem_claim_in_order()\` | Draining $((long / 10)), s | Draining $long, s | Ratio |
-|---|--:|--:|--:|--:|--:|
+| Edition | Keyed, to ordinary | Draining $((long / 10)), s | Draining $long, s | Ratio |
+|---|--:|--:|--:|--:|
 $(cat "$work/costs")
-
-These are the buffers that one call reads. Each stored message leaves a wake-up row, and \`idem_retry_take()\` consumes up to 110 of them.
-The last column is measured after they have been consumed and vacuumed.
-
-| Edition | Held messages | Keys | Claim on a free key | Claim on a held key | Taking, with wake-up rows | Taking, without |
-|---|--:|--:|--:|--:|--:|--:|
-$(cat "$work/buffers")
 
 Command: \`make bench BENCH=keys\`.
 TEXT

@@ -73,14 +73,14 @@ cat <<TEXT
 Thousands of instructions per message of 200 bytes that is stored with \`idem_receive()\`, taken
 in batches of $batch and claimed. Each call is a prepared statement, and its whole transaction is counted.
 
-| Edition | Receive | Take | Claim | Total | An ordinary claim |
+| Edition | Receive | Take | Claim | Total | To an ordinary claim |
 |---|--:|--:|--:|--:|--:|
 TEXT
 for edition in extension portable; do
     profile $edition
     receive=$(each $edition 6) take=$(each $edition 7) retry=$(each $edition 8)
     printf '| %s | %.0f | %.0f | %.0f | %.0f | %.1f |\n' $edition "$receive" "$take" "$retry" \
-        "$(calc "$receive + $take + $retry")" "$(each $edition 2)"
+        "$(calc "$receive + $take + $retry")" "$(calc "($receive + $take + $retry) / $(each $edition 2)")"
 done
 cat <<TEXT
 

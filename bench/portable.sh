@@ -1,12 +1,9 @@
 #!/bin/bash
-# The portable edition compared with a plain inbox table: instructions per call,
-# transactions per second over a 0.5 ms network, and the speed of expiry.
-# TIMINGS=no counts instructions only.
+# The portable edition compared with a plain inbox table, in instructions per call.
 
 set -eu
 # shellcheck source=bench/lib.sh
 . "$(dirname "$0")/lib.sh"
-. "$here/../test/support/rabbitmq.sh"
 
 sizes=${SIZES:-1000000}
 few=20 many=220
@@ -26,21 +23,16 @@ SET position = ID WHERE consumer = '$consumer' AND stream = 'orders/0' AND posit
     "new, with \`idem_complete()\` and \`require_finish\`|guarded|$claim; SELECT portable.idem_complete()|$insert"
 )
 
-read -r port far_port <<<"$(free_ports 2)"
-own_server "listen_addresses = '127.0.0.1'" "port = $port" "shared_preload_libraries = ''" \
-    "shared_buffers = 2GB" "work_mem = 1GB"
-export PGPORT=$port
+own_server "shared_preload_libraries = ''" "shared_buffers = 2GB" "work_mem = 1GB"
 start_own
 create
 # An ordinary role, since a superuser skips the privilege checks.
 sql -c "CREATE SCHEMA portable" -c "SET search_path = portable" -f "$here/../portable/idem_inbox.sql" \
     -c "CREATE ROLE app LOGIN; SELECT idem_grant('app', 'consumer');
-        CREATE TABLE public.stock AS SELECT 0 AS reserved;
         CREATE TABLE public.plain_offsets (consumer text, stream text, position bigint, PRIMARY KEY (consumer, stream));
         INSERT INTO public.plain_offsets VALUES ('$consumer', 'orders/0', 0);
-        GRANT ALL ON public.plain_inbox, public.stock, public.plain_offsets TO app;
+        GRANT ALL ON public.plain_inbox, public.plain_offsets TO app;
         SELECT idem_register('$consumer', owner => 'app'), idem_claim_position('orders/0', 0, '$consumer')" >/dev/null
-gcc -O2 -pthread -o "$work/wire" "$here/../test/support/wire.c"
 
 # fill FIRST LAST: the same random UUIDs in both tables
 fill()
@@ -112,16 +104,6 @@ count_instructions()
     done
 }
 
-# rate STATEMENT: with BEGIN, an UPDATE and COMMIT, a round trip each
-rate()
-{
-    printf '%s;\n' BEGIN "${1//ID/gen_random_uuid()::text}" "UPDATE stock SET reserved = reserved + 1" COMMIT \
-        >"$work/script"
-    SECONDS_EACH=${SECONDS_EACH:-1} tps "$work/script" 1 -h 127.0.0.1 -p "$far_port" -U app
-}
-rate_of_claim() { rate "$claim"; }
-rate_of_insert() { rate "$insert"; }
-
 cat <<'TEXT'
 ## The portable edition
 
@@ -137,33 +119,6 @@ for size in $sizes; do
     fill $((filled + 1)) "$size"
     filled=$size
     count_instructions
-    [ "${TIMINGS:-yes}" = yes ] || continue
-
-    "$work/wire" "$far_port" "$port" 500 >"$work/wire.$size" &
-    until grep -qs ready "$work/wire.$size"; do
-        sleep 0.01
-    done
-    alternate "${ROUNDS:-7}" rate_of_claim rate_of_insert
-    kill $!
-    printf '| %s | transactions per second | %.0f | %.0f | %.2f |\n' \
-        "$size" "$ours" "$theirs" "$ratio"
 done
-
-if [ "${TIMINGS:-yes}" = yes ]; then
-    echo "${claim//ID/gen_random_uuid()}" >"$work/script"
-    claims=$(tps "$work/script" 1)
-    deleted=$(sql <<'SQL'
-UPDATE portable.idem_setting SET retention = '1 second';
-SELECT count(*) AS records FROM portable.idem_record \gset
-SELECT now() AS started \gset
-SELECT count(portable.idem_maintain()) FROM generate_series(1, 20) \gset
-SELECT round((:records - count(*)) / extract(epoch FROM now() - :'started')) FROM portable.idem_record;
-SQL
-    )
-    printf '\n%s\n%s\n' "The timed transaction is BEGIN, claim, UPDATE and COMMIT, from one client over a network" \
-        "with a round trip of 0.5 ms. Rates are medians, with fsync off."
-    printf 'Maintenance deletes %s records per second; a local client that only claims adds %.0f.\n' \
-        "$deleted" "$claims"
-fi
 echo
 echo "Command: \`make bench BENCH=portable\`. Counted by callgrind."

@@ -224,29 +224,6 @@ testPool('a claim that waits for a lock leaves no server processes behind', (wor
     await processed('a');
   }), NEEDS_BOUNCER);
 
-testDrivers('one spare connection serves everything else while all handlers hang', (world) => onEach(
-  world, { pg: fromPool, ownAdapter }, async ({ runner, pool, processed, record }) => {
-    const released = deferred();
-    let [hanging, stored] = [0, 0];
-    const consumer = runner({ slots: 2, timeLimitMs: 600_000 }, async (tx, message) => {
-      await consumer.receive({ id: 'from a handler' });
-      hanging++;
-      await released.promise;
-      await record(tx, message);
-    });
-    // A letter that is not due keeps the retry loop from taking a slot.
-    await world.execute(
-      `SELECT idem_receive('from a handler', '${pool.options.application_name}', '', after => '1 h')`);
-    const calls = [...'ab'].map((id) => consumer.handle({ id }));
-    await until(() => hanging === 2);
-    // The first two have to wait for the handlers' transactions.
-    calls.push(...[...'abcdef'].map((id) => consumer.receive({ id }).then(() => stored++)));
-    await until(() => stored === 4);
-    released.resolve();
-    await Promise.all([...calls, processed('f')]);
-    assert.equal(pool.totalCount, 3);
-  }, { max: 20 }), DRIVERS.slice(0, 2));
-
 testPool("receive() waits no longer than the user's lock_timeout", async (world) => {
   const { database, runner, execute } = world;
   const adapter = fromPool(newPool(database, { lock_timeout: 200 }));

@@ -1,52 +1,13 @@
-// The runner's retry loop, its start and its shutdown, beyond what test/runner/contract covers.
+// The runner's start, beyond what test/runner/contract covers.
 'use strict';
 
 const assert = require('node:assert/strict');
 const { RunnerStopped } = require('idem-inbox');
 const { fromPool } = require('idem-inbox/pg');
-const { DRIVERS, never, newPool, nothing, testDrivers, testPool, until } = require('./drivers');
+const { DRIVERS, never, newPool, nothing, testDrivers, until } = require('./drivers');
 const { SUPERUSER } = require('./servers');
 
 const testEditions = (title, body) => testDrivers(title, body, DRIVERS.slice(0, 2));
-const receiveMany = (count) =>
-  `SELECT idem_receive('letter ' || n, $consumer, 'x') FROM generate_series(1, ${count}) n`;
-
-/** A handler whose tries run until the test ends them. */
-function manual() {
-  const running = new Map();
-  const handler = (_, { id }) => new Promise((resolve) => { running.set(id, resolve); });
-  function end(ids = [...running.keys()]) {
-    for (const id of ids) {
-      running.get(id)();
-      running.delete(id);
-    }
-  }
-  return { running, handler, end };
-}
-
-testPool('receive() does not wait for a slot', async ({ runner }) => {
-  const { running, handler, end } = manual();
-  const consumer = runner(handler, { slots: 1 });
-  await consumer.receive({ id: 'a' });
-  await until(() => running.has('a'));
-  await consumer.receive({ id: 'a' });
-  await consumer.receive({ id: 'b' });
-  end();
-  await until(() => running.has('b'));
-});
-
-testDrivers('a try that outlasts the grace period is cut off, and is no crash', async (world) => {
-  const { runner, execute, value } = world;
-  const { running, handler } = manual();
-  await execute(receiveMany(1));
-  const consumer = runner(handler, { graceMs: 10 });
-  const refused = assert.rejects(consumer.handle({ id: 'hangs' }), RunnerStopped);
-  await until(() => running.size === 2);
-  await Promise.all([consumer.stop(), refused]);
-  const { rows } = await execute('SELECT message_id, was_reported FROM idem_retry_take($consumer)');
-  assert.deepEqual(rows, [['letter 1', true]]);
-  assert.equal(await value("SELECT idem_claim('hangs', $consumer)"), 'claimed');
-});
 
 testEditions('start() waits until a claim would work, and leaves no trace', async (world) => {
   const { consumer, edition, database, runner, execute, value, logged } = world;

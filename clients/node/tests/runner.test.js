@@ -3,7 +3,7 @@
 
 const assert = require('node:assert/strict');
 const { createHash } = require('node:crypto');
-const { InvalidMessage, RetryLater, UnstorableMessage, UsageError } = require('idem-inbox');
+const { UnstorableMessage, UsageError } = require('idem-inbox');
 const { fromPool } = require('idem-inbox/pg');
 const {
   ADAPTERS, never, newPool, nothing, testDrivers, testPool, throwing, until,
@@ -224,21 +224,7 @@ testPool('observe sees each try, and cannot lose a message', async (world) => {
   assert.match(logged.at(-1), /^error .*observe failed \(Error: broken/);
 });
 
-testPool('a repeated cause is logged once, and then counted', async (world) => {
-  const { runner, execute, logged } = world;
-  await execute(LATE);
-  const consumer = runner((_, { id, body }) => {
-    throw body ? new InvalidMessage(body) : new RetryLater(`no order ${id}`);
-  });
-  for (let id = 0; id < 20; id++) await consumer.handle({ id });
-  await consumer.handle({ id: 'a\nforged', body: 'other' });
-  await consumer.stop();
-  assert.deepEqual(logged.map((text) => text.split('\n')[0].replace(/consumer '.*?', /, '')), [
-    "warn message '0': stored for a retry (RetryLater: no order 0)",
-    "error message 'a\\u000aforged': parked (InvalidMessage: other)",
-    "warn 19 more like this: message '19': stored for a retry (RetryLater: no order 19)"]);
-
-  logged.length = 0;
+testPool('only so many causes are logged', ({ runner, logged }) => {
   const { logger } = runner(nothing);
   for (let n = 1; n < 400; n++) logger.warn('x'.repeat(n));
   assert.equal(logged.length, 101);

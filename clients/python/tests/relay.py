@@ -18,6 +18,7 @@ class Link:
     def __init__(self, client, server):
         self.client, self.server = client, server
         self.is_silent = False
+        self.round_trips, self._last_source = 0, None
         client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         for ends in ((client, self.server), (self.server, client)):
             threading.Thread(target=self._forward, args=ends, daemon=True).start()
@@ -25,6 +26,9 @@ class Link:
     def _forward(self, source, target):
         with contextlib.suppress(OSError):
             while data := source.recv(65536):
+                if source is self.client and self._last_source is not source:
+                    self.round_trips += 1
+                self._last_source = source
                 if not self.is_silent:
                     target.sendall(data)
         if source is self.client or not self.is_silent:
@@ -49,6 +53,9 @@ class Relay:
             while True:
                 client, _ = self._listener.accept()
                 self.links.append(Link(client, connect(*self._target)))
+
+    def count_round_trips(self):
+        return sum(link.round_trips for link in self.links)
 
     def silence(self):
         for link in list(self.links):

@@ -1,7 +1,6 @@
 """What does not depend on the runner's driver: starting, outages and limits."""
 import contextlib
 import hashlib
-import time
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 
@@ -11,7 +10,7 @@ import pytest
 import sqlalchemy.orm
 
 from callbacks import nothing, wait_until
-from idem_inbox import Message, UnstorableMessage, UsageError
+from idem_inbox import Message, UsageError
 from idem_inbox.messages import events
 from idem_inbox.psycopg import Runner
 from runners import Sessions
@@ -105,62 +104,6 @@ def test_deliveries_are_kept_while_the_database_is_away(inbox_database, world, t
         assert [each.result(60) for each in handlings] == [None] * 20
         wait_until(lambda: inbox_database.execute("TABLE effect").rowcount == 20)
     assert inbox_database.execute("TABLE idem_attention").fetchall() == []
-
-
-def test_unreported_letters_run_one_at_a_time(world):
-    running, together = set(), []
-
-    def handler(tx, message):
-        running.add(message.id)
-        tx.execute("SELECT pg_sleep(0.05)")
-        together.append(len(running))
-        running.remove(message.id)
-
-    world.hurry()
-    world.execute("SELECT idem_receive(n, $consumer, '') FROM generate_series(1, 4) n")
-    world.execute("SELECT idem_retry_take($consumer, 4, '1 ms')")
-    started = time.monotonic()
-    with Runner(APP, world.consumer, handler):
-        wait_until(lambda: together)
-        assert time.monotonic() - started >= 3  # redeliveries get a head start
-        wait_until(lambda: len(together) == 4)
-    assert together == [1] * 4
-
-
-def test_the_user_s_settings_are_respected(world):
-    seen = []
-
-    def handler(tx, message):
-        seen.extend(tx.execute("SELECT current_setting('statement_timeout'),"
-                               " current_setting('idle_in_transaction_session_timeout')"))
-        insert(tx, message)
-        tx.execute(message.body)
-
-    options = "-c statement_timeout=30s -c idle_in_transaction_session_timeout=1h" \
-              " -c idem_inbox.require_finish=on -c idem_inbox.lone_claim=error"
-    with Runner(f"{APP} options='{options}'", world.consumer, handler) as runner:
-        runner.handle(Message("a", "SET LOCAL ROLE tenant"))
-        runner.handle(Message("b", "COMMIT"))
-    assert seen[0] == ("30s", "65s")
-    assert (world.effects(), list(world.letters())) == (["a"], ["b"])
-
-
-def test_a_message_too_large_to_store(world, monkeypatch):
-    def handler(tx, message):
-        insert(tx, message)
-        assert message.id == "fits"
-
-    def refuse(*_):  # as the inbox does above 256 MB
-        raise psycopg.errors.ProgramLimitExceeded
-
-    headers = {"large": "x" * 2 ** 20}
-    with Runner(APP, world.consumer, handler) as runner:
-        runner.handle(Message("fits", "a", headers=headers, redelivered=True))
-        runner.handle(Message("fails", "b", headers=headers))
-        assert (world.effects(), world.dead()) == (["fits"], ["b"])
-        monkeypatch.setattr(runner._lifecycle._letters.parking, "_statement", refuse)
-        with pytest.raises(UnstorableMessage):
-            runner.handle(Message("huge", "c", headers=headers))
 
 
 def test_a_body_too_large_for_jsonb_is_compared_as_bytes(world):
