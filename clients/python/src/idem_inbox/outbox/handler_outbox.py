@@ -25,7 +25,7 @@ DELETE_EVERY = 1  # seconds; a crash repeats no more than was published in that 
 HANDLERS_TRY = 0  # the try's number of a message that has not been taken
 
 HAS_ORDERING_KEYS = """
-    SELECT FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace
+    SELECT 1 FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace
     WHERE p.proname = 'idem_enqueue' AND n.nspname = %s::text"""
 
 
