@@ -8,6 +8,10 @@
  * because a commit is visible before they are sent.  They only cover writes
  * that bypass maintenance, such as a restore or VACUUM FULL.
  *
+ * Most steps update that row without changing history.  Its summary tells them
+ * apart: whatever adds a segment or a group raises last_segment_id, and any
+ * other change that matters to a claim lowers packed_records.
+ *
  *-------------------------------------------------------------------------
  */
 #include "history/state.h"
@@ -23,6 +27,9 @@
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 
+/* Reading this many index entries costs about as much as a new descent. */
+#define ENTRIES_PER_DESCENT 100
+
 static const IdemRelation tables[] = {
 	IDEM_SEGMENT_TABLE, IDEM_FILTER_TABLE, IDEM_BLOCK_TABLE
 };
@@ -32,6 +39,7 @@ static MemoryContext cache_context = NULL;
 static MemoryContext parts_context = NULL;
 static IdemRowRef state_row;	/* its TID is invalid if there was none */
 static Oid	state_table;
+static IdemSummary summary;		/* from that row, if it was committed */
 static bool valid = false;
 static uint64 invalidations = 0;
 
@@ -170,6 +178,8 @@ idem_directory_read(Snapshot snapshot)
 		IdemNode   *parent = node->parent_id > node->id
 		? idem_directory_node(directory, node->parent_id) : NULL;
 
+		if (!node->is_group)
+			directory->records += node->records;
 		if (parent != NULL && parent->is_group)
 		{
 			parent->children = lappend(parent->children, node);
@@ -191,31 +201,40 @@ idem_first_orphan(const IdemDirectory *directory, Snapshot snapshot)
 {
 	IdemIndexScan rows;
 	ScanKeyData key;
-	int64		id = 0;
+	int64		orphan = 0;
+	int64		known = 0;
+	int			entries = 0;	/* that have been read of that segment */
 	bool		isnull;
 
-	ScanKeyInit(&key, 1, BTGreaterStrategyNumber, F_INT8GT, Int64GetDatum(id));
+	ScanKeyInit(&key, 1, BTGreaterStrategyNumber, F_INT8GT, Int64GetDatum(0));
 	idem_index_scan_begin(&rows, IDEM_BLOCK_TABLE, IDEM_BLOCK_KEY, snapshot, &key, 1);
 	rows.scan->xs_want_itup = true;
 	index_rescan(rows.scan, &key, 1, NULL, 0);
 
-	/* Skip from segment to segment, and read only rows of unknown ones. */
-	while (id == 0 && index_getnext_tid(rows.scan, ForwardScanDirection) != NULL)
+	/* Skip the rest of a large segment, and read only rows of unknown ones. */
+	while (orphan == 0 && index_getnext_tid(rows.scan, ForwardScanDirection) != NULL)
 	{
+		int64		id = DatumGetInt64(index_getattr(rows.scan->xs_itup, 1,
+													 rows.scan->xs_itupdesc, &isnull));
+
 		CHECK_FOR_INTERRUPTS();
-		id = DatumGetInt64(index_getattr(rows.scan->xs_itup, 1, rows.scan->xs_itupdesc, &isnull));
-		if (idem_directory_node(directory, id) != NULL)
+		if (id == known)
 		{
 			key.sk_argument = Int64GetDatum(id);
-			index_rescan(rows.scan, &key, 1, NULL, 0);
-			id = 0;
+			if (++entries == ENTRIES_PER_DESCENT)
+				index_rescan(rows.scan, &key, 1, NULL, 0);
 		}
-		else if (!index_fetch_heap(rows.scan, rows.slot) ||
-				 !table_tuple_satisfies_snapshot(rows.table, rows.slot, snapshot))
-			id = 0;
+		else if (idem_directory_node(directory, id) != NULL)
+		{
+			known = id;
+			entries = 1;
+		}
+		else if (index_fetch_heap(rows.scan, rows.slot) &&
+				 table_tuple_satisfies_snapshot(rows.table, rows.slot, snapshot))
+			orphan = id;
 	}
 	idem_index_scan_end(&rows);
-	return id;
+	return orphan;
 }
 
 /*
@@ -237,7 +256,6 @@ replace_cache(IdemDirectory *directory, MemoryContext context)
 		else if (old->parts != NULL)
 			pfree(old->parts);
 	}
-	directory->version = cached != NULL ? cached->version + 1 : 1;
 	if (cache_context != NULL)
 		MemoryContextDelete(cache_context);
 	MemoryContextSetParent(context, CacheMemoryContext);
@@ -245,27 +263,52 @@ replace_cache(IdemDirectory *directory, MemoryContext context)
 	cached = directory;
 }
 
+/* Read the directory into the cache.  The caller has locked its tables. */
 static void
-reload(void)
+read_into_cache(const IdemState *state, Snapshot snapshot, bool check)
 {
 	MemoryContext context = AllocSetContextCreate(CurrentMemoryContext,
 												  "idem_inbox directory",
 												  ALLOCSET_SMALL_SIZES);
 	MemoryContext caller = MemoryContextSwitchTo(context);
+	IdemDirectory *directory = idem_directory_read(snapshot);
+
+	MemoryContextSwitchTo(caller);
+
+	/* Maintenance stores a number of records only if there is no orphan. */
+	if (check && (directory->records == 0 || directory->records != state->summary.records))
+		directory->orphan = idem_first_orphan(directory, snapshot);
+	if (parts_context == NULL)
+		parts_context = AllocSetContextCreate(CacheMemoryContext, "idem_inbox filters",
+											  ALLOCSET_SMALL_SIZES);
+	replace_cache(directory, context);
+}
+
+static bool
+history_is_as_cached(const IdemState *state)
+{
+	return valid && cached->orphan == 0 && summary.records > 0 &&
+		state->summary.records == summary.records &&
+		state->summary.last_segment_id == summary.last_segment_id;
+}
+
+static void
+reload(void)
+{
+	static uint64 reloads = 0;
+	MemoryContext scratch = AllocSetContextCreate(CurrentMemoryContext, "idem_inbox state",
+												  ALLOCSET_SMALL_SIZES);
+	MemoryContext caller = MemoryContextSwitchTo(scratch);
 	Relation	ring = idem_table_open(IDEM_RING_TABLE, AccessShareLock);
 	bool		has_history = idem_has_history();
 	uint64		before = invalidations;
 
 	/* Maintenance leaves no orphans, and other writers invalidate. */
 	bool		check = has_history && !(valid && cached->orphan == 0);
+	bool		as_cached;
 	Snapshot	snapshot;
 	IdemState	state;
-	IdemDirectory *directory;
 
-	valid = false;
-	if (parts_context == NULL)
-		parts_context = AllocSetContextCreate(CacheMemoryContext, "idem_inbox filters",
-											  ALLOCSET_SMALL_SIZES);
 	if (has_history)
 		(void) idem_lock(IDEM_SEGMENT_TABLE, AccessShareLock, true);
 	if (check)
@@ -273,29 +316,36 @@ reload(void)
 	CommandCounterIncrement();
 	snapshot = RegisterSnapshot(GetLatestSnapshot());
 	idem_state_read(ring, snapshot, &state);
-	directory = idem_directory_read(snapshot);
-	if (check)
-		directory->orphan = idem_first_orphan(directory, snapshot);
+	as_cached = history_is_as_cached(&state);
+	valid = false;
+	if (!as_cached)
+		read_into_cache(&state, snapshot, check);
 	UnregisterSnapshot(snapshot);
 
-	directory->active = has_history ? IDEM_RECENT : state.generation;
-	directory->old_tables = idem_old_tables() & ~(1U << directory->active);
-	directory->retention = state.retention;
+	cached->version = ++reloads;
+	cached->active = has_history ? IDEM_RECENT : state.generation;
+	cached->old_tables = idem_old_tables() & ~(1U << cached->active);
+	cached->retention = state.retention;
 	if (state.configured_retention > 0)
-		directory->retention = Min(state.configured_retention,
-								   state.retention > 0 ? state.retention : PG_INT64_MAX);
+		cached->retention = Min(state.configured_retention,
+								state.retention > 0 ? state.retention : PG_INT64_MAX);
 	state_table = RelationGetRelid(ring);
 	memset(&state_row, 0, sizeof(state_row));
 	if (state.row != NULL)
 		idem_row_remember(&state_row, ring, state.row);
+
+	/* After a rollback, another change could lead to the same summary. */
+	summary = state.summary;
+	if (TransactionIdIsCurrentTransactionId(state_row.xmin))
+		summary.records = 0;
+
 	if (check)
 		idem_unlock(IDEM_BLOCK_TABLE, AccessShareLock);
 	if (has_history)
 		idem_unlock(IDEM_SEGMENT_TABLE, AccessShareLock);
 	table_close(ring, AccessShareLock);
-
 	MemoryContextSwitchTo(caller);
-	replace_cache(directory, context);
+	MemoryContextDelete(scratch);
 	valid = invalidations == before;
 }
 

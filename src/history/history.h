@@ -87,6 +87,7 @@ typedef struct IdemDirectory
 	int			count;
 	IdemNode   *nodes;			/* by id */
 	List	   *roots;
+	int64		records;		/* in all segments */
 	bool		missing_ok;		/* a search skips missing and damaged blocks */
 
 	/* only in the directory that idem_directory() returns */

@@ -51,7 +51,7 @@ next_id(void)
 	idem_state_read(ring, SnapshotSelf, &state);
 	table_close(ring, AccessShareLock);
 
-	last = state.last_segment_id;
+	last = state.summary.last_segment_id;
 	scan_rows_of(&scan, IDEM_SEGMENT_TABLE, IDEM_SEGMENT_KEY, BTGreaterEqualStrategyNumber, last);
 	while (idem_index_scan_next(&scan) != NULL)
 		last = DatumGetInt64(slot_getattr(scan.slot, SEGMENT_ID + 1, &isnull));

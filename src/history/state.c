@@ -172,31 +172,38 @@ idem_state_read(Relation table, Snapshot snapshot, IdemState *state)
 		state->vacuum_after = DatumGetFullTransactionId(value);
 	state->due_in = microseconds(get(&row, "due_in", INTERVALOID));
 	if ((value = get(&row, "last_segment_id", INT8OID)) != 0)
-		state->last_segment_id = DatumGetInt64(value);
+		state->summary.last_segment_id = DatumGetInt64(value);
+	if ((value = get(&row, "packed_records", INT8OID)) != 0)
+		state->summary.records = DatumGetInt64(value);
 }
 
-/* Without the lock, this transaction has not changed history. */
-static void
-summarize_history(Row *row, const IdemState *state)
+static bool
+may_have_orphan(const IdemDirectory *directory)
 {
-	IdemIndexScan scan;
-	int64		last = state->last_segment_id;
-	int64		records = 0;
+	return !idem_lock(IDEM_BLOCK_TABLE, AccessShareLock, false) ||
+		idem_first_orphan(directory, SnapshotSelf) != 0;
+}
 
+/*
+ * Sessions look for orphans only if the directory disagrees with the stored
+ * number of records.  So a new number is stored only if there is none.
+ */
+static void
+summarize_history(Row *row, const IdemSummary * stored)
+{
+	IdemDirectory *directory;
+	int64		last = stored->last_segment_id;
+
+	/* Without the lock, this transaction has not changed history. */
 	if (find_column(row, "last_segment_id", INT8OID) < 0 ||
 		!idem_lock(IDEM_SEGMENT_TABLE, RowExclusiveLock, false))
 		return;
-	idem_index_scan_begin(&scan, IDEM_SEGMENT_TABLE, IDEM_SEGMENT_KEY, SnapshotSelf, NULL, 0);
-	while (idem_index_scan_next(&scan) != NULL)
-	{
-		slot_getsomeattrs(scan.slot, SEGMENT_RECORDS + 1);
-		last = Max(last, DatumGetInt64(scan.slot->tts_values[SEGMENT_ID]));
-		if (!scan.slot->tts_isnull[SEGMENT_RECORDS])
-			records += DatumGetInt64(scan.slot->tts_values[SEGMENT_RECORDS]);
-	}
-	idem_index_scan_end(&scan);
+	directory = idem_directory_read(SnapshotSelf);
+	if (directory->count > 0)
+		last = Max(last, directory->nodes[directory->count - 1].id);
 	set(row, "last_segment_id", INT8OID, Int64GetDatum(last), last == 0);
-	set(row, "packed_records", INT8OID, Int64GetDatum(records), false);
+	set(row, "packed_records", INT8OID, Int64GetDatum(directory->records),
+		directory->records != stored->records && may_have_orphan(directory));
 }
 
 /* Error: 55006 unless a write of history succeeded. */
@@ -243,7 +250,7 @@ idem_state_write(Relation table, IdemState *state)
 	set(&row, "vacuum_after", XID8OID, FullTransactionIdGetDatum(state->vacuum_after),
 		!FullTransactionIdIsValid(state->vacuum_after));
 	set(&row, "due_in", INTERVALOID, interval_of(state->due_in), false);
-	summarize_history(&row, state);
+	summarize_history(&row, &state->summary);
 
 	tid = tuple->t_self;
 	idem_history_written(idem_update_row(table, &tid, row.desc->natts, row.values,

@@ -30,6 +30,13 @@ typedef struct IdemMark
 	int64		skipped;
 } IdemMark;
 
+/* What history was like when the state was written; 0 if unknown. */
+typedef struct IdemSummary
+{
+	int64		last_segment_id;
+	int64		records;
+}			IdemSummary;
+
 /* The row of idem_ring.  Durations are in microseconds. */
 typedef struct IdemState
 {
@@ -49,7 +56,7 @@ typedef struct IdemState
 	BlockNumber packing_block;
 	FullTransactionId vacuum_after; /* deleted rows; invalid if none did */
 	int64		due_in;			/* until the next step; negative if overdue */
-	int64		last_segment_id;	/* only read; 0 if unknown */
+	IdemSummary summary;		/* only read */
 } IdemState;
 
 typedef struct IdemPolicy

@@ -79,5 +79,9 @@ foreach my $case (
 is(sql(load_without('idem_history_block'), $dump->{idem_history_block}, $findings, $deliver),
 	"\nok\nf\nduplicate\nduplicate", 'loading the missing table also ends the refusal');
 
+# Maintenance must not make the state agree with what is left.
+is(sql("DELETE FROM idem_history_segment WHERE segment_id = $segment;", pass_days_sql(1)), '', 'one segment loses its row');
+is(sql(q{SELECT outcome($$idem_claim('m', 'whole')$$)}), '55000', 'a new session refuses claims after maintenance too');
+
 $node->stop;
 done_testing();
