@@ -1,18 +1,22 @@
 #!/bin/bash
-# The instructions that a claim adds to its transaction in a full inbox, counted
-# by callgrind on a single-user server.  They do not depend on the machine's load.
+# The instructions that a claim adds to its transaction in a full inbox, from a session's first
+# to its steady state.  They are counted by callgrind on a single-user server, and do not
+# depend on the machine's load.
 
 # shellcheck source=bench/inbox.sh
 . "$(dirname "$0")/inbox.sh"
 
 rows=${ROWS:-1000000}
-recent=1200 warm_up=200
-own_server "shared_buffers = 512MB"
+# The server settles on a statement's plan in its first runs, which are not counted.
+measured=1000 planning=10
+count=$((measured + planning))
+lookups=$((rows / 100))
+own_server "shared_buffers = $((256 + rows / 4000))MB"
 
 # ids FILE FIRST STEP
 ids()
 {
-    sql -c "SELECT id($2 + i * $3) FROM generate_series(0, $recent - 1) i" >"$work/$1"
+    sql -c "SELECT id($2 + i * $3) FROM generate_series(0, $count - 1) i" >"$work/$1"
 }
 
 prepare()
@@ -20,76 +24,110 @@ prepare()
     local system
 
     start_own
+    sql -c "CREATE EXTENSION IF NOT EXISTS pg_prewarm"
     fill "$rows" "$1" inbox tuned plain
     for system in inbox tuned plain; do
         claim_in "$system" "id(:i)" "now()" >"$work/claim"
-        for ((i = rows + 1; i <= rows + recent; i++)); do
+        for ((i = rows + 1; i <= rows + count; i++)); do
             printf '\\set i %d\n%s;\n' "$i" "$(<"$work/claim")"
         done | sql >/dev/null
     done
-    ids new $((rows + recent + 1)) 1
     ids recent $((rows + 1)) 1
-    ids packed 1 $((rows / recent))
+    ids first $((rows + count + 1)) 1
+    ids early $((rows + 2 * count + 1)) 1
+    ids new $((rows + 3 * count + 1)) 1
+    ids packed 1 $((rows / count))
     stop_own
 }
 
-# transactions STATEMENT IDS.  pg_backend_pid() ends a part of the profile.
-transactions()
-{
-    echo "prepare c(text) as $1"
-    sed -e "s/.*/execute c('&')/" -e "${warm_up}a select pg_backend_pid()" "$work/$2"
-    echo "select pg_backend_pid()"
-    echo "deallocate c"
-}
-
-# The lookups at the start load the pages, as a session in use would have.
+# profile NAME: runs the statements on standard input.  pg_backend_pid() ends a part of the profile.
 profile()
 {
-    local outcome
-
-    {
-        echo "prepare l(text) as select idem_seen(\$1, '$consumer')," \
-            "exists (select from tuned_inbox where id = \$1::uuid and consumer = 1)," \
-            "exists (select from plain_inbox where message_id = \$1 and consumer = '$consumer')"
-        sed "s/.*/execute l('&')/" "$work"/{new,recent,packed}
-        transactions "select \$1" new
-        transactions "select \$1 where \$1 is null" new
-        for outcome in new recent packed; do
-            transactions "$(claim_in inbox "\$1" "")" $outcome
-            transactions "$(claim_in tuned "\$1::uuid" "now()")" $outcome
-            transactions "$(claim_in plain "\$1" "now()")" $outcome
-        done
-    } | valgrind --tool=callgrind --callgrind-out-file="$work/callgrind" --dump-before=pg_backend_pid \
+    valgrind --tool=callgrind --callgrind-out-file="$work/$1" --dump-before=pg_backend_pid \
         postgres --single -D "$data" postgres >/dev/null 2>"$work/errors"
     ! grep -E 'ERROR|FATAL|WARNING:  ' "$work/errors" >&2
 }
 
-# each N: thousands of instructions per transaction of the profile's Nth statement
-each()
+# part NAME N: the instructions of the Nth measured part of that profile
+part()
 {
-    calc "$(sed -n 's/^summary: //p' "$work/callgrind.$((2 * $1))") / ($recent - $warm_up) / 1000"
+    sed -n 's/^summary: //p' "$work/$1.$((2 * $2))"
+}
+
+# first_claim SYSTEM: in a session of its own, whose catalog caches are still empty
+first_claim()
+{
+    printf '%s\n' "select 1" "select pg_backend_pid()" \
+        "$(claim_in "$1" "'$(head -n 1 "$work/first")'" "now()")" "select pg_backend_pid()" | profile "$1"
+}
+
+# transactions STATEMENT IDS
+transactions()
+{
+    echo "prepare c(text) as $1"
+    sed -e "s/.*/execute c('&')/" -e "${planning}a select pg_backend_pid()" "$work/$2"
+    echo "select pg_backend_pid()"
+    echo "deallocate c"
+}
+
+claims()
+{
+    transactions "$(claim_in inbox "\$1" "")" "$1"
+    transactions "$(claim_in tuned "\$1::uuid" "now()")" "$1"
+    transactions "$(claim_in plain "\$1" "now()")" "$1"
+}
+
+# A session remembers where each page of a filter is once it has read it.  The lookups
+# stand for the claims that lead to the steady state, and are of other ids than those measured.
+session()
+{
+    echo "select count(pg_prewarm(oid)) from pg_class" \
+        "where relkind in ('r', 'i') and relname ~ '^(idem_|tuned_inbox|plain_inbox)'"
+    transactions "select \$1" new
+    transactions "select \$1 where \$1 is null" new
+    claims early
+    echo "select count(idem_seen(id($rows + 4 * $count + i), '$consumer'))," \
+        "count(idem_seen(id(i * 100 - 50), '$consumer')) from generate_series(1, $lookups) i"
+    claims new
+    claims recent
+    claims packed
+}
+
+# added N BASELINE: thousands of instructions per transaction of the session's Nth statement
+added()
+{
+    calc "($(part session "$1") - $(part session "$2")) / $measured / 1000"
+}
+
+# row NAME OURS TUNED PLAIN
+row()
+{
+    printf '| %s | %s | %.1f | %.1f | %.1f | %.2f | %.2f |\n' "$1" "$kind" "$2" "$3" "$4" \
+        "$(calc "$2 / $3")" "$(calc "$2 / $4")"
 }
 
 cat <<TEXT
 ## Instructions per claim
 
-Thousands of instructions that one prepared claim or INSERT adds to an otherwise empty transaction,
-with $rows records in shared buffers.
+Thousands of instructions that one claim or INSERT adds to an otherwise empty transaction, with $rows records.
+The first is not prepared, and reads its pages from the operating system.  The others are prepared, and find them in shared buffers.
 
 | Message | Ids | idem_inbox | Tuned table | Plain table | To tuned | To plain |
 |---|---|--:|--:|--:|--:|--:|
 TEXT
 for kind in ${KINDS:-uuid4 uuid7}; do
     prepare "$kind"
-    profile
+    first=()
+    for system in inbox tuned plain; do
+        first_claim "$system"
+        first+=("$(calc "$(part "$system" 1) / 1000")")
+    done
+    row "a session's first" "${first[@]}"
+    session | profile session
     n=3
-    for name in "new" "duplicate, recent" "duplicate, packed"; do
-        ours=$(calc "$(each $n) - $(each 1)")
-        tuned=$(calc "$(each $((n + 1))) - $(each 2)")
-        plain=$(calc "$(each $((n + 2))) - $(each 2)")
+    for name in "its next $measured" "new, steady state" "duplicate, recent" "duplicate, packed"; do
+        row "$name" "$(added $n 1)" "$(added $((n + 1)) 2)" "$(added $((n + 2)) 2)"
         n=$((n + 3))
-        printf '| %s | %s | %.1f | %.1f | %.1f | %.2f | %.2f |\n' "$name" "$kind" \
-            "$ours" "$tuned" "$plain" "$(calc "$ours / $tuned")" "$(calc "$ours / $plain")"
     done
 done
 cat <<TEXT

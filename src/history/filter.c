@@ -14,6 +14,7 @@
  */
 #include "history/history.h"
 
+#include "access/table.h"
 #include "miscadmin.h"
 #include "storage/bufmgr.h"
 #include "utils/builtins.h"
@@ -177,38 +178,67 @@ peek_part(const IdemNode *node, Part *part)
 	return false;
 }
 
+/* Take a copy of the row's bits, if it is the part's row and is intact. */
 static void
-read_part(IdemNode *node, Snapshot snapshot, Part *part)
+copy_part(IdemNode *node, Part *part, Relation table, HeapTuple row, Buffer buffer)
 {
 	Datum		values[FILTER_COLUMNS];
-	bool		isnull[FILTER_COLUMNS] = {[FILTER_BITS] = true};
+	bool		isnull[FILTER_COLUMNS];
+	bytea	   *copy;
+
+	idem_row_read(table, row, FILTER_COLUMNS, values, isnull);
+	if (isnull[FILTER_BITS] || DatumGetInt64(values[FILTER_SEGMENT_ID]) != node->id ||
+		DatumGetUInt32(values[FILTER_PART]) != part->number)
+		return;
+
+	copy = DatumGetByteaPCopy(values[FILTER_BITS]);
+	if (VARSIZE(copy) - VARHDRSZ != part_bytes(node, part->number) ||
+		checksum(node, part->number, (uint8 *) VARDATA(copy)) != DatumGetInt32(values[FILTER_CHECKSUM]))
+	{
+		pfree(copy);
+		return;
+	}
+	part->copy = copy;
+	part->bits = (uint8 *) VARDATA(copy);
+	idem_row_remember(&node->parts[part->number], table, row);
+	node->parts[part->number].buffer = buffer;
+}
+
+static void
+search_part(IdemNode *node, Snapshot snapshot, Part *part)
+{
 	ScanKeyData keys[2];
 	IdemIndexScan scan;
 	HeapTuple	row;
 
+	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(node->id));
+	ScanKeyInit(&keys[1], 2, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(part->number));
+	idem_index_scan_begin(&scan, IDEM_FILTER_TABLE, IDEM_FILTER_KEY, snapshot, keys, 2);
+	if ((row = idem_index_scan_next(&scan)) != NULL)
+		copy_part(node, part, scan.table, row, scan.buffer);
+	idem_index_scan_end(&scan);
+}
+
+/* A session's early claims each do this several times, so avoid an index scan. */
+static void
+read_part(IdemNode *node, Snapshot snapshot, Part *part)
+{
+	Relation	table = idem_table_open(IDEM_FILTER_TABLE, AccessShareLock);
+	HeapTupleData row;
+	Buffer		buffer;
+
 	if (node->parts == NULL)
 		node->parts = MemoryContextAllocZero(node->context,
 											 count_parts(node) * sizeof(IdemRowRef));
-	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(node->id));
-	ScanKeyInit(&keys[1], 2, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(part->number));
-	idem_index_scan_begin(&scan, IDEM_FILTER_TABLE, IDEM_FILTER_KEY,
-						  snapshot, keys, 2);
-	row = idem_index_scan_next(&scan);
-	if (row != NULL)
-		idem_row_read(scan.table, row, FILTER_COLUMNS, values, isnull);
-	if (row != NULL && !isnull[FILTER_BITS])
+	buffer = idem_guess_row(table, IDEM_FILTER_KEY, node->id, part->number, snapshot, &row);
+	if (BufferIsValid(buffer))
 	{
-		part->copy = DatumGetByteaPCopy(values[FILTER_BITS]);
-		if (VARSIZE(part->copy) - VARHDRSZ == part_bytes(node, part->number) &&
-			checksum(node, part->number, (uint8 *) VARDATA(part->copy)) ==
-			DatumGetInt32(values[FILTER_CHECKSUM]))
-		{
-			part->bits = (uint8 *) VARDATA(part->copy);
-			idem_row_remember(&node->parts[part->number], scan.table, row);
-			node->parts[part->number].buffer = scan.buffer;
-		}
+		copy_part(node, part, table, &row, buffer);
+		ReleaseBuffer(buffer);
 	}
-	idem_index_scan_end(&scan);
+	if (part->bits == NULL)
+		search_part(node, snapshot, part);
+	table_close(table, AccessShareLock);
 }
 
 static inline void

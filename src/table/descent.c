@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * descent.c
- *	  A read-only B-tree descent for the primary keys of records and blocks.
+ *	  A read-only B-tree descent for the primary keys of records and history.
  *
  * Most lookups find no entry or exactly one, and setting up an index scan costs
  * as much as the descent itself.  This file handles those two cases.  For any
@@ -14,6 +14,7 @@
 #include "base/message_id.h"
 
 #include "access/nbtree.h"
+#include "catalog/pg_type.h"
 #include "pgstat.h"
 #include "utils/rel.h"
 
@@ -33,6 +34,14 @@ typedef struct Sought
 	int			length;
 	uint64		prefix;			/* the first bytes, zero-padded */
 } Sought;
+
+/* A key of a bigint and either a bigint or an integer. */
+typedef struct Numbers
+{
+	int64		first;
+	int64		second;
+	bool		second_is_int4;
+}			Numbers;
 
 /*
  * Compares an index tuple with a key.  Truncated columns of a pivot tuple,
@@ -80,15 +89,19 @@ compare_numbers(Page page, OffsetNumber offset, const void *sought, bool pivot)
 {
 	IndexTuple	entry = (IndexTuple) PageGetItem(page, PageGetItemId(page, offset));
 	const int64 *data = (const int64 *) ((char *) entry + MAXALIGN(sizeof(IndexTupleData)));
-	const int64 *key = sought;
+	const		Numbers *key = sought;
 	int			columns = 2;
 
 	if (pivot && BTreeTupleIsPivot(entry))
 		columns = ItemPointerGetOffsetNumberNoCheck(&entry->t_tid) & BT_OFFSET_MASK;
-	for (int i = 0; i < Min(columns, 2); i++)
+	if (columns > 0 && data[0] != key->first)
+		return data[0] < key->first ? -1 : 1;
+	if (columns > 1)
 	{
-		if (data[i] != key[i])
-			return data[i] < key[i] ? -1 : 1;
+		int64		second = key->second_is_int4 ? *(const int32 *) &data[1] : data[1];
+
+		if (second != key->second)
+			return second < key->second ? -1 : 1;
 	}
 	return pivot && BTreeTupleGetHeapTID(entry) == NULL ? -1 : 0;
 }
@@ -241,14 +254,14 @@ idem_descend(Relation index, const IdemKey *key, ItemPointer tid, Buffer *leaf)
 }
 
 /*
- * The TID of the first entry that is not less than a key of two bigints; false
+ * The TID of the first entry that is not less than a key of two numbers; false
  * if that takes an index scan.  Nothing stays pinned.
  */
 bool
 idem_descend_numbers(Relation index, int64 first, int64 second, ItemPointer tid)
 {
 	const		BTMetaPageData *meta = index->rd_amcache;
-	int64		key[] = {first, second};
+	Numbers		key = {first, second, index->rd_opcintype[1] == INT4OID};
 	OffsetNumber offset;
 	Buffer		leaf;
 	Page		page;
@@ -256,13 +269,13 @@ idem_descend_numbers(Relation index, int64 first, int64 second, ItemPointer tid)
 
 	if (!index->rd_index->indisprimary || meta == NULL || meta->btm_version != KNOWN_BTREE_VERSION)
 		return false;
-	leaf = lock_leaf(index, meta->btm_fastroot, meta->btm_fastlevel, compare_numbers, key);
+	leaf = lock_leaf(index, meta->btm_fastroot, meta->btm_fastlevel, compare_numbers, &key);
 	if (!BufferIsValid(leaf))
 		return false;
 
 	pgstat_count_index_scan(index);
 	page = BufferGetPage(leaf);
-	offset = lower_bound(page, P_FIRSTDATAKEY(BTPageGetOpaque(page)), compare_numbers, key, false);
+	offset = lower_bound(page, P_FIRSTDATAKEY(BTPageGetOpaque(page)), compare_numbers, &key, false);
 	found = offset <= PageGetMaxOffsetNumber(page);
 	if (found)
 		*tid = *BTreeTupleGetHeapTID((IndexTuple) PageGetItem(page, PageGetItemId(page, offset)));

@@ -61,7 +61,7 @@ idem_index_scan_end(IdemIndexScan *scan)
 }
 
 /*
- * Probably the first row whose primary key of two bigints is not less than
+ * Probably the first row whose primary key of two numbers is not less than
  * (first, second); the caller has to check the row's key.  Returns the pinned
  * buffer that holds it, or InvalidBuffer if only an index scan can tell.
  */
