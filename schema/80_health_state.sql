@@ -13,6 +13,8 @@ DECLARE
 	tolerance interval;
 	preloaded bool;
 	worker_on bool;
+	table_spare int8;
+	index_spare int8;
 BEGIN
 	EXECUTE format($q$
 		SELECT max(maintained_at) AS maintained_at, max(paused) AS paused,
@@ -81,6 +83,28 @@ BEGIN
 					   format($q$BEGIN WHILE %s.idem_maintain() NOT IN ('nothing', 'waiting') LOOP COMMIT; END LOOP; END$q$, home));
 	END IF;
 	RETURN NEXT;
+
+	-- A standby has no count of rows, and what a backlog fills is not spare.
+	IF status <> 'ok' OR pg_is_in_recovery() OR ring.next_step <> 'expire' THEN
+		RETURN;
+	END IF;
+
+	-- A row takes at most about 2 kB of the table, and as much of its index.
+	SELECT pg_relation_size(c.oid) - used, pg_indexes_size(c.oid) - used INTO table_spare, index_spare
+	FROM pg_class c, int8(2048 * greatest(c.reltuples, pg_stat_get_live_tuples(c.oid))) used
+	WHERE c.relnamespace = home AND c.relname = 'idem_record';
+	status := 'warning';
+	IF table_spare > pg_size_bytes('128 MB') THEN
+		detail := format('Table idem_record has at least %s of unused space from a backlog, which maintenance cannot return while claims overlap.',
+						 pg_size_pretty(table_spare));
+		hint := format(E'SET lock_timeout = ''2s'';\nVACUUM FULL %s.idem_record; -- claims wait while it copies the remaining rows', home);
+		RETURN NEXT;
+	ELSIF index_spare > pg_size_bytes('64 MB') THEN
+		detail := format('The indexes of idem_record have at least %s of unused space from a backlog, which each vacuum reads.',
+						 pg_size_pretty(index_spare));
+		hint := format('REINDEX TABLE CONCURRENTLY %s.idem_record;', home);
+		RETURN NEXT;
+	END IF;
 END
 $$;
 COMMENT ON FUNCTION idem_health_maintenance() IS

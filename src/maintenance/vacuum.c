@@ -37,6 +37,21 @@ idem_vacuum_is_possible(const IdemState *state)
 	return deleter >= next || deleter < next - ((uint32) next - horizon);
 }
 
+/*
+ * Truncation needs a moment in which nobody uses the table, and waits five
+ * seconds for one.  A consumer whose handlers overlap never leaves it one.
+ */
+static bool
+is_used_by_others(Oid relid)
+{
+	LOCKTAG		tag;
+	int			users;
+
+	SET_LOCKTAG_RELATION(tag, MyDatabaseId, relid);
+	pfree(GetLockConflicts(&tag, AccessExclusiveLock, &users));
+	return users > 0;
+}
+
 /* Vacuum a table and its TOAST table unless in use; true if it has shrunk. */
 static bool
 vacuum_table(Oid relid, BlockNumber truncate_above)
@@ -61,17 +76,22 @@ vacuum_table(Oid relid, BlockNumber truncate_above)
 	table = table_open(relid, NoLock);
 	toast = table->rd_rel->reltoastrelid;
 	blocks = RelationGetNumberOfBlocks(table);
-	params.truncate = blocks > truncate_above ? VACOPTVALUE_ENABLED : VACOPTVALUE_DISABLED;
+	params.truncate = blocks > truncate_above && !is_used_by_others(relid)
+		? VACOPTVALUE_ENABLED : VACOPTVALUE_DISABLED;
 
 	/* This transaction must have no open scan of the table, and no DDL on it. */
 	if (table->rd_refcnt == 1 && !CheckRelationLockedByMe(table, ShareLock, true))
 	{
+		/* A ring of buffers leaves the application's pages in the cache. */
+		BufferAccessStrategy ring = GetAccessStrategy(BAS_VACUUM);
+
 		GetUserIdAndSecContext(&userid, &context);
 		SetUserIdAndSecContext(table->rd_rel->relowner, context | SECURITY_RESTRICTED_OPERATION);
 		level = NewGUCNestLevel();
-		table_relation_vacuum(table, &params, NULL);
+		table_relation_vacuum(table, &params, ring);
 		AtEOXact_GUC(false, level);
 		SetUserIdAndSecContext(userid, context);
+		FreeAccessStrategy(ring);
 	}
 	shrunk = RelationGetNumberOfBlocks(table) < blocks;
 	table_close(table, NoLock);

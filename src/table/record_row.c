@@ -12,6 +12,11 @@
 #include "miscadmin.h"
 #include "utils/fmgroids.h"
 #include "utils/rel.h"
+#include "utils/snapmgr.h"
+
+/* After a backlog, a large idem_record can be nearly empty. */
+#define SPARSE_MIN_BLOCKS 2048
+#define SPARSE_MAX_ROWS 200000
 
 /* Scan keys for a key, the first two columns of every index that has it. */
 void
@@ -48,6 +53,34 @@ idem_lease_runs(const IdemRecord *record, TimestampTz now)
 		DatumGetTimestampTz(record->values[IDEM_LEASE_UNTIL]) > now;
 }
 
+/*
+ * The blocks of idem_record that its primary key points to.  False if the
+ * table is too small or too full for that to save anything.
+ */
+static bool
+find_occupied_blocks(Relation table, Bitmapset **blocks)
+{
+	IdemIndexScan keys;
+	ItemPointer tid = NULL;
+
+	if (RelationGetNumberOfBlocks(table) < SPARSE_MIN_BLOCKS)
+		return false;
+
+	idem_index_scan_begin(&keys, IDEM_RECORDS(IDEM_RECENT), IDEM_RECORDS_KEY(IDEM_RECENT),
+						  SnapshotAny, NULL, 0);
+	for (int rows = 0; rows < SPARSE_MAX_ROWS; rows++)
+	{
+		CHECK_FOR_INTERRUPTS();
+		if ((tid = index_getnext_tid(keys.scan, ForwardScanDirection)) == NULL)
+			break;
+		*blocks = bms_add_member(*blocks, (int) ItemPointerGetBlockNumber(tid));
+	}
+	idem_index_scan_end(&keys);
+	if (tid != NULL)
+		*blocks = NULL;
+	return tid == NULL;
+}
+
 /* Start reading a table from a block to its present end. */
 void
 idem_record_scan_begin(IdemRecordScan *scan, int number, Snapshot snapshot,
@@ -55,16 +88,41 @@ idem_record_scan_begin(IdemRecordScan *scan, int number, Snapshot snapshot,
 {
 	ItemPointerData from;
 	ItemPointerData to;
+	bool		sparse;
 
-	ItemPointerSet(&from, first, FirstOffsetNumber);
-	ItemPointerSet(&to, MaxBlockNumber, MaxOffsetNumber);
 	scan->number = number;
 	scan->table = idem_table_open(IDEM_RECORDS(number), AccessShareLock);
 	scan->slot = table_slot_create(scan->table, NULL);
-	scan->from_start = first == 0;
-	scan->scan = scan->from_start
+	scan->blocks = NULL;
+	scan->block = first;
+
+	/* Only maintenance skips blocks; a query needs its predicate locks. */
+	sparse = number == IDEM_RECENT && snapshot == SnapshotSelf &&
+		find_occupied_blocks(scan->table, &scan->blocks);
+
+	ItemPointerSet(&from, first, FirstOffsetNumber);
+	ItemPointerSet(&to, sparse ? first : MaxBlockNumber, MaxOffsetNumber);
+	scan->whole_table = first == 0 && !sparse;
+	scan->scan = scan->whole_table
 		? table_beginscan_strat(scan->table, snapshot, 0, NULL, true, false)
 		: idem_beginscan_tidrange(scan->table, snapshot, &from, &to);
+}
+
+/* Move the scan to the next occupied block; false if there is none. */
+static bool
+next_block(IdemRecordScan *scan)
+{
+	int			block = bms_next_member(scan->blocks, (int) scan->block);
+	ItemPointerData from;
+	ItemPointerData to;
+
+	if (block < 0)
+		return false;
+	scan->block = (BlockNumber) block;
+	ItemPointerSet(&from, scan->block, FirstOffsetNumber);
+	ItemPointerSet(&to, scan->block, MaxOffsetNumber);
+	table_rescan_tidrange(scan->scan, &from, &to);
+	return true;
 }
 
 /* The record is valid until the next call. */
@@ -72,10 +130,13 @@ bool
 idem_record_scan_next(IdemRecordScan *scan, IdemRecord *record)
 {
 	CHECK_FOR_INTERRUPTS();
-	if (scan->from_start
-		? !table_scan_getnextslot(scan->scan, ForwardScanDirection, scan->slot)
-		: !table_scan_getnextslot_tidrange(scan->scan, ForwardScanDirection, scan->slot))
-		return false;
+	while (scan->whole_table
+		   ? !table_scan_getnextslot(scan->scan, ForwardScanDirection, scan->slot)
+		   : !table_scan_getnextslot_tidrange(scan->scan, ForwardScanDirection, scan->slot))
+	{
+		if (!next_block(scan))
+			return false;
+	}
 	idem_record_read(scan->table, ExecFetchSlotHeapTuple(scan->slot, false, NULL),
 					 scan->number, record);
 	return true;

@@ -147,7 +147,9 @@ typedef struct IdemRecordScan
 	int			number;
 	Relation	table;
 	TableScanDesc scan;
-	bool		from_start;
+	bool		whole_table;
+	Bitmapset  *blocks;			/* in a sparse table, those that have rows */
+	BlockNumber block;			/* which of them is being read */
 	TupleTableSlot *slot;
 } IdemRecordScan;
 

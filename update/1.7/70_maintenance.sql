@@ -1,0 +1,3 @@
+-- @replace idem_set_retention
+
+-- @replace idem_health_maintenance
