@@ -65,6 +65,14 @@ sub new_node
 	return $node;
 }
 
+# Output without the warning that CREATE EXTENSION gives on most of the tests' servers.
+sub without_worker_warning
+{
+	my ($output) = @_;
+
+	return $output =~ s/^.*WARNING:  no background worker will maintain.*\n?(?:DETAIL: .*\nHINT: .*\n?)?//gmr;
+}
+
 # poll NODE, QUERY: waits until the query answers "t", for the state that a
 # test depends on; dies, with the query, if that never comes.
 sub poll

@@ -6,3 +6,8 @@ s/^(resolve +\| SELECT public\.)idem_resolve.*/\1idem_settle(.../
 # idem_generation keeps its columns, but lists today's tables.
 /^ *idem_generation_[23] +\| spare/,/rows\)$/d
 s/^ *idem_generation_1 +\| current +\| +\| *$/ idem_record | current | expire | ...\n(1 row)/
+# CREATE EXTENSION warns that these servers have no worker.
+/^CREATE EXTENSION .*idem_inbox.*;$/{
+i SET client_min_messages = error;
+a RESET client_min_messages;
+}

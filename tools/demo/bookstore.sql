@@ -1,6 +1,9 @@
 -- The bookstore: what its database holds before the first message arrives.
 
+-- The story calls idem_maintain() itself, so the warning of a missing worker does not apply.
+SET client_min_messages = error;
 CREATE EXTENSION idem_inbox;
+RESET client_min_messages;
 
 CREATE TABLE stock_item (
 	book_id		uuid PRIMARY KEY,

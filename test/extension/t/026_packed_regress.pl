@@ -70,7 +70,7 @@ foreach my $test (@tests)
 	my ($output, $differences);
 
 	IPC::Run::run([ 'psql', '-Xaq', '-d', $node->connstr('postgres') ], '<', \$input, '>&', \$output);
-	$output =~ s/^\Q$pack\E//gm;
+	$output = IdemTest::without_worker_warning($output) =~ s/^\Q$pack\E//gmr;
 	IPC::Run::run([ 'diff', '-u', "$top/expected/$test.out", '-' ], '<', \$output, '>&', \$differences);
 	is($differences, '', $test);
 }

@@ -72,7 +72,7 @@ $node->reload;
 
 # One database's own retention.
 $node->safe_psql('postgres', 'CREATE DATABASE app');
-$node->safe_psql('app', 'CREATE EXTENSION idem_inbox');
+is(($node->psql('app', 'CREATE EXTENSION idem_inbox'))[2], '', 'with a worker, the installation is silent');
 $node->safe_psql('app', "ALTER DATABASE app SET idem_inbox.retention = '1s'");
 $node->safe_psql($_, "SELECT idem_claim('m-2', 'c')") foreach qw(app postgres);
 $node->poll_query_until('app', "SELECT NOT idem_seen('m-2', 'c')")
@@ -94,6 +94,8 @@ is($node->safe_psql('postgres', 'SELECT counted_at FROM idem_ring'),
 	$counted_at, 'nothing is maintained with idem_inbox.worker = off');
 is(visits($node, qr/idem_inbox worker for database \d+/, $offset),
 	0, 'and no worker is started');
+like(($node->psql('template1', 'BEGIN; CREATE EXTENSION idem_inbox; ROLLBACK'))[2],
+	qr/WARNING:  no background worker.*HINT:  Turn idem_inbox.worker on/s, 'an installation warns of that');
 set_conf($node, 'idem_inbox.worker', 'on');
 wait_for_run();
 pass('it goes on with idem_inbox.worker = on');

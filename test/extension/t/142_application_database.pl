@@ -20,12 +20,12 @@ sub sql
 	return $node->safe_psql($database, $query);
 }
 
-# The warnings and errors that a script raises.
+# The warnings and errors that a script raises, besides that of the missing worker.
 sub messages
 {
 	my ($query) = @_;
 
-	return ($node->psql($database, $query))[2];
+	return IdemTest::without_worker_warning(($node->psql($database, $query))[2]);
 }
 
 sub use_new_database
@@ -63,7 +63,10 @@ SQL
 
 # The database owner
 use_new_database('owned');
-is(messages('CREATE EXTENSION idem_inbox'), '', 'a plain installation is silent');
+my $installed = ($node->psql($database, 'CREATE EXTENSION idem_inbox'))[2];
+like($installed, qr/WARNING:  no background worker.*HINT:  Add idem_inbox to shared_preload_libraries/s,
+	'the installation warns if the library is not preloaded');
+is(IdemTest::without_worker_warning($installed), '', 'and of nothing else');
 sql(q{SELECT idem_claim('m', 'c'); SET ROLE boss; CREATE TABLE book (id serial)});
 sql("SET ROLE boss; GRANT ALL ON ALL $_ IN SCHEMA public TO anon") foreach qw(TABLES SEQUENCES);
 is(sql(q{SELECT has_table_privilege('anon', 'book', 'DELETE')}),
