@@ -33,9 +33,9 @@ CREATE FUNCTION idem_complete() RETURNS int RETURN idem_finish();
 ALTER EXTENSION idem_inbox UPDATE;
 
 -- other names, other schemas and overloads of existing functions do not conflict
-ALTER FUNCTION idem_complete() RENAME TO idem_done;
+ALTER FUNCTION idem_complete() RENAME TO idem_finished;
 CREATE FUNCTION pg_temp.idem_release(text, text) RETURNS bool RETURN true;
 CREATE FUNCTION idem_dead(point) RETURNS bool RETURN true;
 ALTER EXTENSION idem_inbox UPDATE;
-DROP FUNCTION idem_done(), idem_dead(point);
+DROP FUNCTION idem_finished(), idem_dead(point);
 DROP EXTENSION idem_inbox;
