@@ -182,6 +182,10 @@ BEGIN
 		RAISE null_value_not_allowed USING MESSAGE = 'retention must not be null';
 	ELSIF retention NOT BETWEEN '1 second' AND '68 years' THEN
 		RAISE invalid_parameter_value USING MESSAGE = 'retention must be between 1 second and 68 years';
+	ELSIF retention < '1 hour' THEN
+		RAISE WARNING 'a retention of % is under an hour', retention
+		USING DETAIL = 'Maintenance will remove older records, and those messages are processed again if they are redelivered.',
+			  HINT = 'A number without a unit means seconds, and "M" means minutes. If that is not intended, set the retention again now, as in idem_set_retention(''30 days'').';
 	END IF;
 	UPDATE @schema@.idem_setting SET retention = retention WHERE only_row;
 	IF NOT FOUND THEN
