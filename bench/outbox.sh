@@ -5,7 +5,7 @@
 # shellcheck source=bench/lib.sh
 . "$(dirname "$0")/lib.sh"
 
-backlog=20000 many=${ROWS:-100000}
+backlog=20000
 warm_up=7    # PostgreSQL plans a prepared statement's first five executions anew
 own_server "shared_buffers = 256MB"
 body="repeat('x', 200)::bytea"
@@ -135,15 +135,6 @@ measure_relay()
     relay random 100
     { store $backlog 'n % 100'; drain 10000 3; echo vacuum; } | fresh
     relay all_held 100
-    {
-        store "$many" "'stuck'"
-        echo "select idem_unsent_report('s', id, try, 'refused', false) from idem_unsent_lease('s')"
-        echo "do \$\$ begin while exists (select from idem_outbox where held is null and parked is null) loop" \
-            "perform idem_unsent_lease('s', 10000); commit; end loop; end \$\$"
-        echo vacuum
-        store $backlog 'n % 1000'
-    } | fresh
-    relay blocked 100
 }
 
 # row TITLE PART [OTHER]: less the other part.
@@ -192,7 +183,6 @@ $(row "Without keys" no_keys)
 $(row "1,000 keys in turn" in_turn)
 $(row "1,000 random keys" random)
 $(row "100 keys, whose messages have all been held and must be woken" all_held)
-$(row "1,000 keys in turn, behind $many held messages" blocked)
 
 A lease does not read held messages, but if many are held, a deletion has to check each of its queues for one to wake.
 Until the next vacuum, each lease steps over the index entries of sent messages, as any query on a queue table does.

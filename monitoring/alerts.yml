@@ -32,6 +32,15 @@ groups:
           summary: "a retry of {{ $labels.consumer }} has been due for {{ $value | humanizeDuration }}: {{ $labels.reason }}"
           description: "Check that the application runs its retry loop and its sweeper. SELECT * FROM idem_attention WHERE state = 'retrying';"
 
+      # A relay that has died serves no metrics, so this asks the database.
+      - alert: IdemInboxOutboxStalled
+        expr: max by (server, datname, consumer) (idem_inbox_unsent_overdue_seconds) > 600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "an outgoing message of {{ $labels.consumer }} has been due for {{ $value | humanizeDuration }}"
+          description: "No relay or sweeper takes it, or they are that far behind. SELECT consumer, unsent, unsent_due_at FROM idem_backlog;"
+
       # A line can fall behind although every try succeeds.
       - alert: IdemInboxHeldLong
         expr: max by (server, datname, consumer) (idem_inbox_held_oldest_seconds) > 900
@@ -104,13 +113,14 @@ groups:
           summary: "more consumers than idem_inbox.max_consumers: some are counted as one"
           description: "Raise idem_inbox.max_consumers, which costs about 200 bytes per consumer and needs a restart."
 
-      # Maintenance and overdue retries have rules of their own above.
+      # Maintenance, overdue retries and a stalled outbox have rules of their own above.
       - alert: IdemInboxUnhealthy
         expr: >-
           max by (server, datname, check_name) (
             idem_inbox_health_status{check_name!="maintenance"}
             unless (idem_inbox_health_status{check_name="retries"} == 1
-              and on (server, datname) idem_inbox_attention_overdue_seconds > 600)) > 0
+              and on (server, datname)
+                (idem_inbox_attention_overdue_seconds > 600 or idem_inbox_unsent_overdue_seconds > 600))) > 0
         for: 5m
         labels: {severity: warning}
         annotations:

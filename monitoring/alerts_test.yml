@@ -140,7 +140,7 @@ tests:
               description: *health
       - {eval_time: 12m, alertname: IdemInboxUnhealthy}
 
-  # the retries check alerts, except for a warning that IdemInboxRetriesStalled explains
+  # the retries check alerts, except for a warning that another alert explains
   - interval: 1m
     input_series:
       - {series: 'idem_inbox_health_status{server="a", datname="refused", check_name="retries"}', values: '2x10'}
@@ -148,6 +148,8 @@ tests:
       - {series: 'idem_inbox_health_status{server="a", datname="stuck_key", check_name="retries"}', values: '1x10'}
       - {series: 'idem_inbox_health_status{server="a", datname="stalled", check_name="retries"}', values: '1x10'}
       - {series: 'idem_inbox_attention_overdue_seconds{server="a", datname="stalled", consumer="mail"}', values: '900x10'}
+      - {series: 'idem_inbox_health_status{server="a", datname="no_relay", check_name="retries"}', values: '1x10'}
+      - {series: 'idem_inbox_unsent_overdue_seconds{server="a", datname="no_relay", consumer="web"}', values: '900x10'}
     alert_rule_test:
       - eval_time: 6m
         alertname: IdemInboxUnhealthy
@@ -218,3 +220,18 @@ tests:
             exp_annotations:
               summary: "a message of billing has been held for 21m 0s"
               description: "The first letter of its key keeps failing, or the line grows faster than it drains. SELECT * FROM idem_lines WHERE consumer = 'billing' ORDER BY since;"
+
+  # web: has no relay; mail: always has a backlog, but a short one
+  - interval: 1m
+    input_series:
+      - {series: 'idem_inbox_unsent_overdue_seconds{server="a", datname="d", consumer="web"}', values: '0+60x30'}
+      - {series: 'idem_inbox_unsent_overdue_seconds{server="a", datname="d", consumer="mail"}', values: '300x30'}
+    alert_rule_test:
+      - {eval_time: 15m, alertname: IdemInboxOutboxStalled}
+      - eval_time: 16m
+        alertname: IdemInboxOutboxStalled
+        exp_alerts:
+          - exp_labels: {severity: warning, server: a, datname: d, consumer: web}
+            exp_annotations:
+              summary: "an outgoing message of web has been due for 16m 0s"
+              description: "No relay or sweeper takes it, or they are that far behind. SELECT consumer, unsent, unsent_due_at FROM idem_backlog;"

@@ -55,7 +55,7 @@ def portable() -> dict[str, object]:
     with open(os.path.dirname(os.path.abspath(__file__)) + "/queries.yaml", encoding="utf-8") as file:
         groups = yaml.safe_load(file)
     names = ("idem_inbox_waiting", "idem_inbox_attention", "idem_inbox_outage", "idem_inbox_held",
-             "idem_inbox_health")
+             "idem_inbox_unsent", "idem_inbox_health")
     return {name: groups[name] for name in names}
 
 

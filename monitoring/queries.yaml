@@ -137,6 +137,18 @@ idem_inbox_held:
     - messages: {usage: GAUGE, description: "letters that wait behind an earlier one of their key"}
     - oldest_seconds: {usage: GAUGE, description: "age of the oldest of them"}
 
+# Has a row for each sender with unsent messages. Requires version 1.7 of the SQL objects.
+idem_inbox_unsent:
+  query: |
+    SELECT current_database() AS datname, consumer, unsent AS messages,
+           GREATEST(extract(epoch FROM clock_timestamp() - unsent_due_at), 0) AS overdue_seconds
+    FROM idem_backlog WHERE unsent > 0
+  metrics:
+    - datname: {usage: LABEL, description: "database"}
+    - consumer: {usage: LABEL, description: "sender"}
+    - messages: {usage: GAUGE, description: "outgoing messages that have not been published"}
+    - overdue_seconds: {usage: GAUGE, description: "how long the earliest of them has been due, tried or not; 0: none is"}
+
 # Of the last hour: nothing tells the server that a message was dead-lettered.
 idem_inbox_failing:
   query: |

@@ -29,7 +29,8 @@ BEGIN
 		DROP TRIGGER IF EXISTS idem_switch_guard ON %1$I.idem_setting;
 		DROP VIEW IF EXISTS %1$I.idem_inbox, %1$I.idem_attention, %1$I.idem_streams, %1$I.idem_dead_letters,
 			%1$I.idem_failing_consumers, %1$I._idem_failing_consumers, %1$I.idem_lines, %1$I.idem_keyed_letters,
-			%1$I.idem_ordering_keys, %1$I.idem_dismissals, %1$I.idem_causes, %1$I.idem_backlog, %1$I._idem_letters;
+			%1$I.idem_ordering_keys, %1$I.idem_dismissals, %1$I.idem_causes, %1$I.idem_backlog, %1$I._idem_letters,
+			%1$I._idem_senders;
 		DROP ROUTINE %2$s;
 		DROP TABLE IF EXISTS %1$I.idem_consumer, %1$I.idem_record, %1$I.idem_stream, %1$I.idem_quarantine,
 			%1$I.idem_resolution, %1$I.idem_outbox, %1$I.idem_letter, %1$I.idem_wakeup,

@@ -46,7 +46,7 @@ BEGIN
 	END IF;
 	EXECUTE replace(script, '@schema@', home::text);
 	EXECUTE format('CREATE VIEW idem_inbox_private._idem_attention AS
-					SELECT consumer, state, since, due_at FROM %s.idem_attention', home);
+					SELECT consumer, state, since, due_at, entry FROM %s.idem_attention', home);
 
 	-- Default privileges do not apply to private objects.
 	FOR private IN

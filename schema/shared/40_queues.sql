@@ -11,9 +11,12 @@
 --     a3  new                            the next sweep holds it too
 --     b1  new                            the next sweep takes it
 --
--- A wake-up can be lost, for example to a snapshot that predates the hold.  So a held
--- message also has a due_at, when a sweeper looks at it again.  Version 1.3 held a
--- message by setting due_at to infinity instead, which now means only "parked".
+-- A wake-up can be lost, for example to a snapshot that predates the hold.  So the last
+-- held message of a queue is its timer: at its due_at, a take rechecks whether the first one
+-- is held.  The others have a due_at of infinity, and are not written while they wait.
+--
+-- Versions 1.4 to 1.6 made a timer of every held message.  Version 1.3 left "held" NULL,
+-- and only set due_at to infinity.
 
 -- The first messages of a key, or else of a stream, or else of a claim.  how_many: NULL for all.
 -- The planner inlines this, and its callers disable sorting so that each branch uses its own index.
@@ -95,6 +98,23 @@ RETURNS TABLE (id uuid) LANGUAGE sql STABLE AS $$
 	OFFSET 0		-- or each use of the result would repeat the lookup
 $$;
 
+-- The id of a queue's last held message.  The planner inlines this.
+CREATE OR REPLACE FUNCTION @private@._idem_last_held(c int, of_key text, of_stream text, of_claim text)
+RETURNS TABLE (id uuid) LANGUAGE sql STABLE AS $$
+	SELECT CASE WHEN of_key IS NOT NULL THEN (
+		SELECT id FROM @private@.idem_outbox
+		WHERE consumer_id = c AND ordering_key = of_key AND held ORDER BY place DESC LIMIT 1
+	) WHEN of_stream IS NOT NULL THEN (
+		SELECT id FROM @private@.idem_outbox
+		WHERE consumer_id = c AND stream = of_stream AND held
+		ORDER BY stream_position DESC, stored_at DESC LIMIT 1
+	) ELSE (
+		SELECT id FROM @private@.idem_outbox
+		WHERE message_id BETWEEN of_claim AND of_claim AND consumer_id = c AND ordering_key IS NULL AND held
+		ORDER BY message_id DESC, stored_at DESC LIMIT 1
+	) END
+$$;
+
 CREATE OR REPLACE FUNCTION @private@._idem_blocks(message @private@.idem_outbox)
 RETURNS bool LANGUAGE plpgsql AS $$
 BEGIN
@@ -107,6 +127,61 @@ END $$;
 CREATE OR REPLACE FUNCTION @private@._idem_outgoing_bytes(body bytea, headers jsonb)
 RETURNS bigint LANGUAGE sql STABLE
 RETURN coalesce(octet_length(body), 0) + @private@._idem_json_bytes(headers);
+
+CREATE OR REPLACE FUNCTION @private@._idem_next_recheck() RETURNS timestamptz LANGUAGE sql
+RETURN clock_timestamp() + interval '10 minutes';
+
+-- Holds locked messages, and makes a timer of the last one of each queue.
+CREATE OR REPLACE FUNCTION @private@._idem_hold_messages(messages tid[])
+RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+	timers tid[] := ARRAY(
+		SELECT DISTINCT ON (ordering_key, stream, coalesce(ordering_key, stream, message_id::text)) ctid
+		FROM @private@.idem_outbox WHERE ctid = ANY (messages)
+		ORDER BY ordering_key, stream, coalesce(ordering_key, stream, message_id::text),
+				 place DESC, stream_position DESC, stored_at DESC);
+BEGIN
+	UPDATE @private@.idem_outbox SET held = true, due_at = @private@._idem_next_recheck()
+	WHERE ctid = ANY (timers);
+	-- The timers have new TIDs now, so this finds only the others.
+	UPDATE @private@.idem_outbox SET held = true, due_at = 'infinity' WHERE ctid = ANY (messages);
+END $$;
+
+-- Of locked messages whose queues another transaction is using, those that can be held.
+-- That transaction may be deleting the first message, and would not see a hold.  So the
+-- earliest one of each queue stays due, and the others wait for it:
+--
+--     a1  locked by another transaction
+--     a2  stays due                       every take reads it again
+--     a3  can be held                     deleting a2 wakes it
+CREATE OR REPLACE FUNCTION @private@._idem_spare_earliest(messages tid[], older_than interval)
+RETURNS tid[] LANGUAGE plpgsql AS $$
+DECLARE
+	spared tid[] := ARRAY(
+		SELECT DISTINCT ON (ordering_key, stream, coalesce(ordering_key, stream, message_id::text)) ctid
+		FROM @private@.idem_outbox WHERE ctid = ANY (messages)
+		ORDER BY ordering_key, stream, coalesce(ordering_key, stream, message_id::text),
+				 place, stream_position, stored_at);
+BEGIN
+	-- Deleting a message without a due_at would wake nobody.
+	UPDATE @private@.idem_outbox SET due_at = stored_at + older_than
+	WHERE ctid = ANY (spared) AND due_at IS NULL;
+	RETURN ARRAY(SELECT unnest(messages) EXCEPT SELECT unnest(spared));
+END $$;
+
+-- Starts the timer of a queue, and returns its id.  NULL if that message is in use, or none is held.
+CREATE OR REPLACE FUNCTION @private@._idem_start_timer(c int, of_key text, of_stream text, of_claim text)
+RETURNS uuid LANGUAGE plpgsql @index_order@ AS $$
+DECLARE
+	timer uuid := (SELECT id FROM @private@._idem_last_held(c, of_key, of_stream, of_claim));
+BEGIN
+	PERFORM FROM @private@.idem_outbox WHERE id = timer AND held FOR UPDATE SKIP LOCKED;
+	IF NOT FOUND THEN
+		RETURN NULL;
+	END IF;
+	UPDATE @private@.idem_outbox SET due_at = @private@._idem_next_recheck() WHERE id = timer;
+	RETURN timer;
+END $$;
 
 -- Makes held messages due.  Skipping those in use rules out deadlocks with other deletions.
 -- by_age: they go before newer messages, so that a queue moves while a backlog is being held.
@@ -167,23 +242,45 @@ BEGIN
 	END IF;
 END $$;
 
--- Wakes up to 100 messages that have been held long enough, and as many that version 1.3
--- held.  The limit keeps a long queue behind a parked message from being rewritten for ever.
+-- Rechecks the queues of up to 100 timers that have run out.  A queue that was held
+-- in several steps has several timers, and keeps only the last:
+--
+--     a1  parked
+--     a2  held, its timer has run out     due_at becomes infinity
+--     a3  held until infinity             not even read
+--     a4  held, the last                  its timer starts again
 CREATE OR REPLACE FUNCTION @private@._idem_wake_overdue(c int)
-RETURNS void LANGUAGE plpgsql @index_order@ AS $$
+RETURNS void LANGUAGE plpgsql @index_order@ SET enable_incremental_sort = off AS $$
 DECLARE
 	moment timestamptz := clock_timestamp();
-	ids uuid[];
+	queue record;
+	timer uuid;
+	to_wake uuid[];
 BEGIN
-	ids := ARRAY(SELECT id FROM @private@.idem_outbox
-				 WHERE consumer_id = c AND parked IS NULL AND held AND due_at <= moment
-				 ORDER BY due_at LIMIT 100);
-	ids := ids || ARRAY(SELECT id FROM @private@.idem_outbox
-						WHERE consumer_id = c AND parked IS NULL AND held IS NULL
-						  AND due_at >= 'infinity'
-						ORDER BY held, due_at LIMIT 100);
-	IF cardinality(ids) > 0 THEN
-		PERFORM @private@._idem_unhold(ids, false);
+	-- Version 1.3's messages are all woken, and the take holds them again.
+	to_wake := ARRAY(
+		SELECT id FROM @private@.idem_outbox
+		WHERE consumer_id = c AND parked IS NULL AND held IS NULL AND due_at >= 'infinity'
+		ORDER BY held, due_at LIMIT 100);
+
+	FOR queue IN
+		SELECT ordering_key AS key, stream, min(message_id) AS claim, array_agg(id) AS timers
+		FROM (SELECT id, ordering_key, stream, message_id::text FROM @private@.idem_outbox
+			  WHERE consumer_id = c AND parked IS NULL AND held AND due_at <= moment
+			  ORDER BY due_at LIMIT 100 FOR UPDATE SKIP LOCKED) overdue
+		GROUP BY ordering_key, stream, coalesce(ordering_key, stream, message_id)
+	LOOP
+		to_wake := to_wake || ARRAY(
+			SELECT id FROM @private@._idem_first(c, queue.key, queue.stream, queue.claim, 9223372036854775807, true)
+			WHERE id IS NOT NULL);
+		timer := @private@._idem_start_timer(c, queue.key, queue.stream, queue.claim);
+		UPDATE @private@.idem_outbox
+		SET due_at = CASE WHEN timer IS NULL THEN @private@._idem_next_recheck() ELSE 'infinity' END
+		WHERE id = ANY (array_remove(queue.timers, timer));
+	END LOOP;
+
+	IF to_wake <> '{}' THEN
+		PERFORM @private@._idem_unhold(to_wake, false);
 	END IF;
 END $$;
 

@@ -30,7 +30,8 @@ END $$;
 --
 -- A round groups some due messages by queue.  From the front of each queue it takes as
 -- many as the queue had among them; if it meets one that blocks, it holds the rest.  If
--- a round has only held messages back, there is another and larger one.
+-- a round takes nothing, because it held messages back or was full of queues that other
+-- transactions are using, there is another and larger one.
 --
 -- Of an ordering key it takes only the first.  It returns the key as that message's stream,
 -- so that a sweeper does not skip it after a failure of another message of its claim.
@@ -47,20 +48,26 @@ DECLARE
 	stored_before timestamptz;
 	round_size int := how_many;
 	due tid[];
+	to_hold tid[];
 	has_held bool;
+	is_in_use bool;
+	in_use int;
 	queue record;
 	is_first bool;
 	is_behind bool;
+	is_blocked bool;
 	m @private@.idem_outbox;
 	returned int := 0;
 	bytes bigint := 0;
 BEGIN
-	stored_before := started - @private@._idem_exact(older_than);
+	older_than := @private@._idem_exact(older_than);
+	stored_before := started - older_than;
 	lease := @private@._idem_exact(lease);
 	PERFORM @private@._idem_wake_overdue(c);
 
 	LOOP
 		has_held := false;
+		in_use := 0;
 		due := @private@._idem_due_by_age(c, round_size, stored_before, '{}'::text[], true);
 		FOR queue IN
 			SELECT o.ordering_key AS key, o.stream, min(o.message_id::text) AS claim, array_agg(o.id) AS due
@@ -68,25 +75,24 @@ BEGIN
 			GROUP BY o.ordering_key, o.stream, coalesce(o.ordering_key, o.stream, o.message_id::text)
 			ORDER BY min(d.n)
 		LOOP
-			CONTINUE WHEN NOT @private@._idem_try_lock_key(c, queue.key);
+			is_in_use := NOT @private@._idem_try_lock_key(c, queue.key);
+			is_blocked := false;
 			is_first := true;
 			FOR id IN SELECT f.id FROM @private@._idem_front(
 				c, queue.key, queue.stream, queue.claim, least(cardinality(queue.due), how_many)) f
 			LOOP
+				EXIT WHEN is_in_use;
 				-- The lock keeps a blocking message from being deleted before the hold commits.
 				SELECT * INTO m FROM @private@.idem_outbox o
 				WHERE o.id = _idem_take.id FOR UPDATE SKIP LOCKED;
-				EXIT WHEN NOT FOUND;
+				is_in_use := NOT FOUND;
+				EXIT WHEN is_in_use;
 				is_behind := queue.key IS NOT NULL AND NOT is_first;
 				IF NOT is_behind THEN
 					queue.due := array_remove(queue.due, m.id);
 				END IF;
-				IF is_behind OR @private@._idem_blocks(m) THEN
-					UPDATE @private@.idem_outbox o SET held = true, due_at = started + '10 minutes'
-					WHERE o.id = ANY (queue.due);
-					has_held := has_held OR FOUND;
-					EXIT;
-				END IF;
+				is_blocked := is_behind OR @private@._idem_blocks(m);
+				EXIT WHEN is_blocked;
 
 				bytes := bytes + @private@._idem_outgoing_bytes(m.body, m.headers);
 				IF returned > 0 AND bytes > max_bytes THEN
@@ -101,12 +107,26 @@ BEGIN
 					RETURN;
 				END IF;
 			END LOOP;
+
+			-- The messages of a queue that is in use are held only if they may be hiding others.
+			IF is_blocked OR (is_in_use AND cardinality(due) >= how_many) THEN
+				to_hold := ARRAY(SELECT o.ctid FROM @private@.idem_outbox o WHERE o.id = ANY (queue.due));
+				IF is_in_use THEN
+					in_use := in_use + 1;
+					to_hold := @private@._idem_spare_earliest(to_hold, older_than);
+				END IF;
+				IF to_hold <> '{}' THEN
+					PERFORM @private@._idem_hold_messages(to_hold);
+					has_held := true;
+				END IF;
+			END IF;
 			IF has_held AND clock_timestamp() > deadline THEN
 				RETURN;
 			END IF;
 		END LOOP;
-		EXIT WHEN returned > 0 OR NOT has_held;
-		round_size := greatest(how_many, 1000);
+		EXIT WHEN returned > 0;
+		EXIT WHEN NOT has_held AND (in_use = 0 OR cardinality(due) < round_size);
+		round_size := greatest(how_many, 1000, 2 * in_use);
 	END LOOP;
 END $$;
 

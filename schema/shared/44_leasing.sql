@@ -8,24 +8,74 @@
 --     idem_unsent_release()   the message is due again, and the try does not count
 --     it runs out             the next take advances the schedule
 
--- Holds locked messages behind the first ones of their queues; false if it could hold none.
-CREATE OR REPLACE FUNCTION @private@._idem_hold(behind tid[], firsts uuid[], older_than interval)
+-- Whether a lease may have work: a message that is due, or a queue to recheck.  This makes an idle
+-- poll cheap.  It reads only index entries that the lease would read, because an old snapshot keeps
+-- those of all messages sent since, and it starts with the newest.  The planner inlines it.
+CREATE OR REPLACE FUNCTION @private@._idem_find_work(c int, moment timestamptz, is_selective bool)
+RETURNS TABLE (may_lease bool, must_recheck bool) LANGUAGE sql STABLE AS $$
+	SELECT
+		-- A lease for some destinations must not step over the others' dead rows.
+		is_selective OR coalesce(
+			(SELECT true FROM @private@.idem_outbox
+			 WHERE consumer_id = c AND parked IS NULL AND held IS NULL AND due_at <= moment
+			 ORDER BY held DESC, due_at DESC LIMIT 1),
+			(SELECT true FROM @private@.idem_outbox WHERE consumer_id = c AND due_at IS NULL
+			 ORDER BY stored_at DESC NULLS LAST LIMIT 1),
+			false),
+		coalesce(
+			(SELECT true FROM @private@.idem_outbox
+			 WHERE consumer_id = c AND parked IS NULL AND held AND due_at <= moment
+			 ORDER BY due_at DESC LIMIT 1),
+			(SELECT true FROM @private@.idem_outbox
+			 WHERE consumer_id = c AND parked IS NULL AND held IS NULL AND due_at >= 'infinity'
+			 ORDER BY held, due_at LIMIT 1),
+			false)
+$$;
+
+-- Holding and waking write a message twice, so a few are better read again by the next call.
+-- That ends when they have fallen far behind the others, or they would pass for a stalled relay's.
+CREATE OR REPLACE FUNCTION @private@._idem_is_worth_holding(behind tid[], chosen tid[])
 RETURNS bool LANGUAGE plpgsql AS $$
+BEGIN
+	IF 2 * cardinality(behind) > cardinality(chosen) THEN
+		RETURN true;
+	END IF;
+	RETURN (SELECT min(coalesce(due_at, stored_at)) FROM @private@.idem_outbox WHERE ctid = ANY (behind)) <
+		(SELECT coalesce(due_at, stored_at) - interval '5 minutes' FROM @private@.idem_outbox WHERE ctid = chosen[1]);
+END $$;
+
+-- Holds locked messages behind the first ones of their queues, and returns how many.
+CREATE OR REPLACE FUNCTION @private@._idem_hold_behind(behind tid[], firsts uuid[], older_than interval)
+RETURNS int LANGUAGE plpgsql AS $$
 DECLARE
 	-- The lock keeps a first message from being deleted before the hold commits.
 	locked uuid[] := ARRAY(
 		SELECT id FROM @private@.idem_outbox WHERE id = ANY (firsts) FOR UPDATE SKIP LOCKED);
-	recheck_at timestamptz := clock_timestamp() + '10 minutes';
+	to_hold tid[];
+	behind_others tid[];
 BEGIN
-	-- One that is held has lost its wake-up.  One without a due_at would wake nobody.
+	SELECT coalesce(array_agg(tid) FILTER (WHERE is_ours), '{}'), array_agg(tid) FILTER (WHERE NOT is_ours)
+	INTO to_hold, behind_others
+	FROM (SELECT tid, first IN (SELECT unnest(locked)) AS is_ours FROM unnest(behind, firsts) m(tid, first)) m;
+
+	IF behind_others IS NOT NULL THEN
+		to_hold := to_hold || @private@._idem_spare_earliest(behind_others, older_than);
+	END IF;
+	PERFORM @private@._idem_hold_messages(to_hold);
+	RETURN cardinality(to_hold);
+END $$;
+
+-- Makes sure that the first messages will wake those held behind them.  One that is held has
+-- lost its own wake-up, and one without a due_at would wake nobody.
+CREATE OR REPLACE FUNCTION @private@._idem_schedule_firsts(firsts uuid[], older_than interval)
+RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
 	UPDATE @private@.idem_outbox
 	SET held = NULL, due_at = CASE WHEN due_at IS NULL THEN stored_at + older_than ELSE stored_at END
-	WHERE id = ANY (locked) AND (due_at IS NULL OR @private@._idem_is_held(held, due_at, parked));
-
-	behind := ARRAY(SELECT tid FROM unnest(behind, firsts) m(tid, first)
-					WHERE first IN (SELECT unnest(locked)));
-	UPDATE @private@.idem_outbox SET held = true, due_at = recheck_at WHERE ctid = ANY (behind);
-	RETURN FOUND;
+	WHERE id = ANY (ARRAY(
+		SELECT id FROM @private@.idem_outbox
+		WHERE id = ANY (firsts) AND (due_at IS NULL OR @private@._idem_is_held(held, due_at, parked))
+		FOR UPDATE SKIP LOCKED));
 END $$;
 
 -- As many of these messages as the limits allow, and at least one.
@@ -65,9 +115,16 @@ BEGIN
 	RETURNING id, tries, destination, body, headers, ordering_key, message_id::text, stored_at, failures - 1, error;
 END $$;
 
--- idem_unsent_lease().  It waits for no message.  A round locks some due messages, and holds those
--- that are not first in their queue, unless they are few.  If that leaves none, there is another
--- and larger round.
+-- idem_unsent_lease().  It waits for no message.  A round locks some due messages, and sorts them:
+--
+--     a1  first in its queue                         chosen, and leased
+--     a2  behind a1                                  held, unless such messages are few
+--     b2  behind b1, which an operator has locked    passed over
+--     b3  behind b2                                  held
+--     c1  first, but another take has its key        passed over
+--
+-- If a round has chosen none but held some, or was crowded with messages that it had to pass
+-- over, there is another and larger one.  Only the last round leases.
 CREATE OR REPLACE FUNCTION @private@._idem_lease(
 	c int, how_many int, older_than interval, lease interval, max_bytes bigint,
 	destinations text[], excluded text[], effects bool)
@@ -79,37 +136,41 @@ DECLARE
 	deadline timestamptz :=
 		@private@._idem_begin_take(how_many, older_than, lease, max_bytes, interval '250 ms');
 	round_size int := how_many;
+	moment timestamptz;
+	work record;
 	due tid[];
+	key_in_use tid[];
 	chosen tid[];
 	behind tid[];
 	firsts uuid[];
 	bytes bigint;
-	has_held bool;
+	holds int;
+	is_crowded bool;
 BEGIN
 	IF effects IS NULL OR num_nulls(VARIADIC destinations) > 0 OR num_nulls(VARIADIC excluded) > 0 THEN
 		RAISE null_value_not_allowed USING
 			MESSAGE = 'effects must not be null, and destinations and excluded must not contain nulls',
 			HINT = 'Omit them for the defaults.';
 	END IF;
-	-- Most polls find the outbox empty.  One for some destinations must not step over the others' dead rows.
-	IF destinations IS NULL THEN
-		PERFORM FROM @private@.idem_outbox WHERE consumer_id = c ORDER BY stored_at DESC LIMIT 1;
-		IF NOT FOUND THEN
-			RETURN;
-		END IF;
+	moment := clock_timestamp();
+	SELECT * INTO work FROM @private@._idem_find_work(c, moment, destinations IS NOT NULL);
+	IF work.must_recheck THEN
+		PERFORM @private@._idem_wake_overdue(c);
+	ELSIF NOT work.may_lease THEN
+		RETURN;
 	END IF;
 	older_than := @private@._idem_exact(older_than);
 	lease := @private@._idem_exact(lease);
-	PERFORM @private@._idem_wake_overdue(c);
 
 	LOOP
 		due := @private@._idem_due_messages(
 			c, round_size, clock_timestamp() - older_than, destinations, coalesce(excluded, '{}'), effects);
 		EXIT WHEN due = '{}';
-		due := ARRAY(SELECT ctid FROM @private@.idem_outbox
-					 WHERE ctid = ANY (due) AND @private@._idem_try_lock_key(c, ordering_key));
 
-		SELECT array_agg(o.ctid) FILTER (WHERE o.id = f.id),
+		-- The keys must be locked before the next statement takes its snapshot.
+		key_in_use := ARRAY(SELECT ctid FROM @private@.idem_outbox
+							WHERE ctid = ANY (due) AND NOT @private@._idem_try_lock_key(c, ordering_key));
+		SELECT coalesce(array_agg(o.ctid) FILTER (WHERE o.id = f.id AND o.ctid <> ALL (key_in_use)), '{}'),
 			   array_agg(o.ctid) FILTER (WHERE o.id <> f.id), array_agg(f.id) FILTER (WHERE o.id <> f.id),
 			   sum(@private@._idem_outgoing_bytes(o.body, o.headers))
 		INTO chosen, behind, firsts, bytes
@@ -117,17 +178,30 @@ BEGIN
 			 @private@._idem_first(c, o.ordering_key, o.stream, o.message_id::text, o.place, false) f
 		WHERE o.ctid = ANY (due);
 
-		IF chosen IS NOT NULL THEN
+		holds := 0;
+		IF behind IS NOT NULL AND @private@._idem_is_worth_holding(behind, chosen) THEN
+			holds := @private@._idem_hold_behind(behind, firsts, older_than);
+		END IF;
+		is_crowded := cardinality(due) = round_size AND cardinality(chosen) < how_many
+			AND 2 * (cardinality(chosen) + holds) < round_size;
+
+		IF chosen <> '{}' AND NOT is_crowded THEN
 			IF cardinality(chosen) > how_many OR bytes > max_bytes THEN
 				chosen := @private@._idem_fit(chosen, how_many, max_bytes);
 			END IF;
 			RETURN QUERY SELECT * FROM @private@._idem_start_leases(c, chosen, lease);
 		END IF;
-		-- Holding and waking write a message twice, so a few are better read again by the next call.
-		EXIT WHEN behind IS NULL OR 2 * cardinality(behind) <= cardinality(chosen);
-		has_held := @private@._idem_hold(behind, firsts, older_than);
-		EXIT WHEN chosen IS NOT NULL OR NOT has_held OR clock_timestamp() > deadline;
-		round_size := greatest(how_many, 1000);
+		-- This comes after the leases, because it can change the TIDs of chosen messages.
+		IF holds > 0 THEN
+			PERFORM @private@._idem_schedule_firsts(firsts, older_than);
+		END IF;
+
+		IF is_crowded THEN
+			round_size := 2 * round_size;
+		ELSE
+			EXIT WHEN chosen <> '{}' OR holds = 0 OR clock_timestamp() > deadline;
+			round_size := greatest(round_size, 1000);
+		END IF;
 	END LOOP;
 END $$;
 
@@ -222,10 +296,26 @@ BEGIN
 	RETURN @private@._idem_unsent_fail(c, failed, reason, retry AND NOT m.was_last);
 END $$;
 
+-- The oldest stored_at of a sender with fewer than 1000 messages: infinity if it has none, and NULL
+-- if it has more.  Under an old snapshot, a scan in index order would alternate between the pages
+-- of each sent message's two row versions, whereas a bitmap scan reads each page once.
+CREATE OR REPLACE FUNCTION @private@._idem_oldest_of_few(c int) RETURNS timestamptz LANGUAGE plpgsql
+SET enable_indexscan = off SET enable_bitmapscan = on SET plan_cache_mode = force_custom_plan AS $$
+BEGIN
+	RETURN (SELECT coalesce(min(stored_at), 'infinity')
+			FROM (SELECT stored_at FROM @private@.idem_outbox WHERE consumer_id = c LIMIT 1000) few
+			HAVING count(*) < 1000);
+END $$;
+
 -- idem_unsent_age()
 CREATE OR REPLACE FUNCTION @private@._idem_unsent_age(c int) RETURNS interval
 LANGUAGE plpgsql STRICT @index_order@ AS $$
+DECLARE
+	oldest timestamptz := @private@._idem_oldest_of_few(c);
+	moment timestamptz := clock_timestamp();
 BEGIN
-	RETURN greatest('0', clock_timestamp() - (
-		SELECT stored_at FROM @private@.idem_outbox WHERE consumer_id = c ORDER BY stored_at LIMIT 1));
+	IF oldest IS NULL THEN
+		SELECT stored_at INTO oldest FROM @private@.idem_outbox WHERE consumer_id = c ORDER BY stored_at LIMIT 1;
+	END IF;
+	RETURN moment - least(oldest, moment);
 END $$;

@@ -27,11 +27,16 @@ BEGIN
 	PERFORM FROM @private@.idem_outbox WHERE id = ANY (ids) ORDER BY id FOR UPDATE;
 	WITH deleted AS (
 		DELETE FROM @private@.idem_outbox WHERE id = ANY (ids)
-		RETURNING consumer_id, ordering_key, stream, message_id::text)
+		RETURNING consumer_id, ordering_key, stream, message_id::text, held)
 	SELECT count(*) AS messages, array_agg(consumer_id) AS consumers, array_agg(ordering_key) AS keys,
-		   array_agg(stream) AS streams, array_agg(message_id) AS claims
+		   array_agg(stream) AS streams, array_agg(message_id) AS claims, array_agg(held) AS held
 	INTO gone FROM deleted;
 	PERFORM @private@._idem_wake_queues(gone.consumers, gone.keys, gone.streams, gone.claims, false);
+
+	-- A queue's timer may have been among them.
+	PERFORM @private@._idem_start_timer(c, key, stream, min(claim))
+	FROM unnest(gone.consumers, gone.keys, gone.streams, gone.claims, gone.held) m(c, key, stream, claim, held)
+	WHERE held GROUP BY c, key, stream, coalesce(key, stream, claim);
 	RETURN gone.messages;
 END $$;
 

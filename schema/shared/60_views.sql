@@ -77,14 +77,20 @@ FROM (
 		   CASE WHEN bool_or(parked) IS NULL THEN nullif(min(next_try), 'infinity') END,
 		   (array_agg(error ORDER BY stored_at) FILTER (WHERE error IS NOT NULL))[1],
 		   NULL, NULL, NULL, NULL, NULL, NULL, NULL
-	FROM @schema@.idem_outbox m,
-		 LATERAL (SELECT CASE WHEN held THEN 'infinity' ELSE due_at END) o(next_try)
-	-- Of an ordering key, only the first message needs attention.
-	WHERE parked OR clock_timestamp() - stored_at >= @attention_after@ AND (
-		ordering_key IS NULL OR id = (
-			SELECT f.id FROM @schema@.idem_outbox f
-			WHERE f.consumer_id = m.consumer_id AND f.ordering_key = m.ordering_key
-			ORDER BY f.place LIMIT 1))
+	FROM (
+		SELECT consumer_id, message_id, stored_at, due_at, failures, error, held, parked
+		FROM @schema@.idem_outbox WHERE ordering_key IS NULL OR parked
+		UNION ALL
+		-- Of an ordering key, only the first message needs attention.  A lookup for each
+		-- message would cost far more, and its estimate would set off JIT compilation.
+		SELECT * FROM (
+			SELECT DISTINCT ON (consumer_id, ordering_key)
+				   consumer_id, message_id, stored_at, due_at, failures, error, held, parked
+			FROM @schema@.idem_outbox WHERE ordering_key IS NOT NULL
+			ORDER BY consumer_id, ordering_key, place) firsts
+		WHERE parked IS NULL
+	) m, LATERAL (SELECT CASE WHEN held THEN 'infinity' ELSE due_at END) o(next_try)
+	WHERE parked OR (SELECT clock_timestamp()) - stored_at >= (SELECT @attention_after@)
 	GROUP BY consumer_id, message_id
 ) entries (reason, kind, entry, consumer_id, message_id, since, attempt, deliveries, state,
 		   failures, due_at, error, cause, role, application_name, client_addr,
@@ -159,24 +165,34 @@ GROUP BY c.name, l.settled_at;
 COMMENT ON VIEW @schema@.idem_dismissals IS
 'dismissed letters that are still stored, one row for each decision; see idem_undo_dismissal()';
 
+-- For each sender with unsent messages, due_at is when a relay should next act, or should have.
+-- Of the held messages' timers only the latest counts, since a take rechecks only some at a time.
+CREATE OR REPLACE VIEW @private@._idem_senders AS
+SELECT consumer_id, count(*) AS messages, min(stored_at) AS oldest_at, least(
+	min(coalesce(due_at, stored_at)) FILTER (WHERE held IS NULL AND due_at IS DISTINCT FROM 'infinity'),
+	max(due_at) FILTER (WHERE held AND due_at <> 'infinity'),
+	-- Held by version 1.3
+	max(stored_at) FILTER (WHERE held IS NULL AND parked IS NULL AND due_at = 'infinity')) AS due_at
+FROM @schema@.idem_outbox GROUP BY consumer_id;
+
 CREATE OR REPLACE VIEW @schema@.idem_backlog AS
 SELECT c.name AS consumer,
 	   count(*) FILTER (WHERE kind = 'received') AS received,
 	   count(*) FILTER (WHERE kind = 'retrying') AS retrying,
 	   count(*) FILTER (WHERE kind = 'parked') AS parked,
 	   count(*) FILTER (WHERE kind = 'mismatch') AS mismatches,
-	   count(*) FILTER (WHERE kind = 'unsent') AS unsent,
-	   min(since) AS oldest_at,
-	   count(*) FILTER (WHERE kind = 'held') AS held
+	   coalesce(sender.messages, 0) AS unsent,
+	   least(min(since), sender.oldest_at) AS oldest_at,
+	   count(*) FILTER (WHERE kind = 'held') AS held,
+	   sender.due_at AS unsent_due_at
 FROM @schema@.idem_consumer c LEFT JOIN (
 	SELECT consumer_id, CASE WHEN is_waiting AND state <> 'held' THEN 'received' ELSE state END, first_at
 	FROM @private@._idem_letters WHERE settled_at IS NULL AND superseded = 0
 	UNION ALL
 	SELECT consumer_id, CASE fingerprint WHEN '' THEN 'parked' ELSE 'mismatch' END, first_at
 	FROM @schema@.idem_quarantine WHERE dismissed_at IS NULL
-	UNION ALL
-	SELECT consumer_id, 'unsent', stored_at FROM @schema@.idem_outbox
-) stored (consumer_id, kind, since)
-USING (consumer_id) GROUP BY c.name;
+) stored (consumer_id, kind, since) USING (consumer_id)
+LEFT JOIN @private@._idem_senders sender USING (consumer_id)
+GROUP BY c.name, sender.messages, sender.oldest_at, sender.due_at;
 COMMENT ON VIEW @schema@.idem_backlog IS
 'for each consumer, how many messages are stored and not yet processed or sent';

@@ -72,13 +72,13 @@ EXCEPTION
 		RETURN NEXT;
 END $$;
 
--- A sentence that names what keeps many old row versions of idem_letter from being removed, or
--- NULL.  Every take reads past them.  The age is in transactions, because the owner of the
--- portable edition may not see when another role's transaction began.
+-- A sentence that names what keeps many old row versions of idem_letter or idem_outbox from being
+-- removed, or NULL.  Every take reads past them.  The age is in transactions, because the owner of
+-- the portable edition may not see when another role's transaction began.
 CREATE OR REPLACE FUNCTION @private@._idem_describe_old_snapshot() RETURNS text
 LANGUAGE sql AS $$
-	SELECT format('Taking letters is slowed by an old snapshot: %s is %s transactions behind.',
-				  holder, behind)
+	SELECT format('Taking %s is slowed by an old snapshot: %s is %s transactions behind.',
+				  slowed, holder, behind)
 	FROM (
 		-- Readers in other databases hold nothing back here, and neither does VACUUM.
 		SELECT format('process %s of role %I', pid, usename),
@@ -92,8 +92,14 @@ LANGUAGE sql AS $$
 		FROM pg_prepared_xacts
 		UNION ALL
 		SELECT format('replication slot %I', slot_name), age(xmin), false FROM pg_replication_slots
-	) snapshots (holder, behind, is_writer)
-	WHERE behind >= 1000 AND pg_stat_get_dead_tuples(@letter_table@) >= 10000
+	) snapshots (holder, behind, is_writer), (
+		SELECT string_agg(CASE relname WHEN 'idem_letter' THEN 'letters' ELSE 'outgoing messages' END,
+						  ' and ' ORDER BY relname)
+		FROM pg_class
+		WHERE oid = ANY (@private@._idem_tables()) AND relname IN ('idem_letter', 'idem_outbox')
+		  AND pg_stat_get_dead_tuples(oid) >= 10000
+	) bloat (slowed)
+	WHERE behind >= 1000 AND slowed IS NOT NULL
 	-- Every snapshot is as old as the oldest open writer, so that is the one to name.
 	ORDER BY behind DESC, is_writer IS NOT TRUE LIMIT 1
 $$;
@@ -118,14 +124,45 @@ BEGIN
 	GROUP BY c.name;
 END $$;
 
+-- How many entries of idem_attention for unsent messages are being retried, and how many are parked.
+-- The view itself would also group the untried ones, which can be far more.
+CREATE OR REPLACE FUNCTION @private@._idem_count_failed_unsent(OUT retrying bigint, OUT parked bigint)
+LANGUAGE plpgsql AS $$
+DECLARE
+	moment timestamptz := clock_timestamp();
+	attention_after interval := @private@._idem_attention_after();
+BEGIN
+	SELECT count(*) FILTER (WHERE is_parked IS NULL), count(is_parked) INTO retrying, parked
+	FROM (SELECT bool_or(m.parked) AS is_parked FROM @private@.idem_outbox m
+		  WHERE m.parked OR (failures > 0 AND held IS NULL AND moment - stored_at >= attention_after)
+		  GROUP BY consumer_id, message_id) claims;
+END $$;
+
+-- The queues whose first message is held, and which have no timer to wake it.  That takes both
+-- a lost wake-up and the loss of the queue's last message, as after a manual DELETE.
+CREATE OR REPLACE FUNCTION @private@._idem_count_sleeping_queues() RETURNS bigint
+LANGUAGE plpgsql STABLE AS $$
+BEGIN
+	RETURN (
+		SELECT count(*)
+		FROM (SELECT consumer_id, ordering_key, stream, min(message_id::text) AS claim
+			  FROM @private@.idem_outbox WHERE held
+			  GROUP BY consumer_id, ordering_key, stream, coalesce(ordering_key, stream, message_id::text)
+			  HAVING min(due_at) = 'infinity') q,
+			 @private@._idem_front(q.consumer_id, q.ordering_key, q.stream, q.claim, 1) first
+		WHERE first.held);
+END $$;
+
 CREATE OR REPLACE FUNCTION @private@._idem_health_retries(
 	OUT status text, OUT detail text, OUT hint text)
 RETURNS SETOF record LANGUAGE plpgsql SET enable_seqscan = on SET jit = off AS $$
 DECLARE
 	overdue timestamptz := clock_timestamp() - interval '10 minutes';
 	entries record;
+	unsent record;
 	lines record;
 	stalled text;
+	sleeping_queues bigint;
 	failing text;
 BEGIN
 	RETURN QUERY SELECT * FROM @private@._idem_health_refusal();
@@ -137,20 +174,18 @@ BEGIN
 		   count(*) FILTER (WHERE state = 'parked') AS parked,
 		   array_agg(DISTINCT consumer) FILTER (
 			   WHERE state = 'retrying' AND coalesce(due_at, since) < overdue) AS stalled
-	INTO entries FROM @private@.idem_attention;
+	INTO entries FROM @private@.idem_attention WHERE entry <> 'unsent';
+	SELECT * INTO unsent FROM @private@._idem_count_failed_unsent();
 
 	SELECT array_agg(consumer) FILTER (WHERE since < overdue) AS stalled, sum(stuck) AS stuck
 	INTO lines FROM @private@._idem_count_sleeping_lines();
 
-	-- A sweeper would have looked at some of the held messages again.
-	SELECT string_agg(name, ', ' ORDER BY name) INTO stalled FROM @private@.idem_consumer
-	WHERE name = ANY (entries.stalled) OR name = ANY (lines.stalled) OR consumer_id IN (
-		SELECT consumer_id FROM @private@.idem_outbox
-		WHERE @private@._idem_is_held(held, due_at, parked)
-		GROUP BY consumer_id HAVING max(CASE WHEN held THEN due_at ELSE stored_at END) < overdue);
-
 	status := 'ok';
-	detail := format('Messages being retried: %s. Parked: %s.', entries.retrying, entries.parked);
+	detail := format('Messages being retried: %s. Parked: %s.',
+					 entries.retrying + unsent.retrying, entries.parked + unsent.parked);
+
+	SELECT string_agg(name, ', ' ORDER BY name) INTO stalled FROM @private@.idem_consumer
+	WHERE name = ANY (entries.stalled) OR name = ANY (lines.stalled);
 	IF stalled IS NOT NULL THEN
 		status := 'warning';
 		detail := format('%s Retries have been due for over ten minutes for: %s.', detail, stalled);
@@ -163,6 +198,24 @@ BEGIN
 		hint := concat_ws(chr(10), format(
 			'SELECT %1$s.idem_replay(consumer, array_agg(message_id::text)) FROM %1$s.idem_lines '
 			'WHERE held GROUP BY consumer;', @home@), hint);
+	END IF;
+
+	SELECT string_agg(name, ', ' ORDER BY name) INTO stalled
+	FROM @private@._idem_senders JOIN @private@.idem_consumer USING (consumer_id) WHERE due_at < overdue;
+	IF stalled IS NOT NULL THEN
+		status := 'warning';
+		detail := format('%s Outgoing messages have been due for over ten minutes for: %s.', detail, stalled);
+		hint := concat_ws(chr(10), hint, format(
+			'SELECT consumer, unsent, unsent_due_at FROM %s.idem_backlog; '
+			'-- then start a relay or sweeper, or find out why it is behind', @home@));
+	END IF;
+	sleeping_queues := @private@._idem_count_sleeping_queues();
+	IF sleeping_queues > 0 THEN
+		status := 'warning';
+		detail := format('%s Outgoing queues whose first message is held and will not be woken: %s.',
+						 detail, sleeping_queues);
+		hint := concat_ws(chr(10), format(
+			'UPDATE %s.idem_outbox SET due_at = now() WHERE held AND due_at = ''infinity'';', @home@), hint);
 	END IF;
 
 	-- These leave the status alone.  The inbox is working, and a readiness check that

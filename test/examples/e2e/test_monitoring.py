@@ -136,6 +136,7 @@ def test_the_exporter_counts_each_problem_and_names_no_message(exporters):
         ("attention_parked", "shipping", "given up"): 1,
         ("outage_messages", "billing", "letter"): 10,
         ("held_messages", "shipping"): 1,
+        ("unsent_messages", "ledger"): 3,
         ("failing_messages", "ledger"): 1,
         ("failing_times_max", "ledger"): 5,
         ("step_waiting", "age", "expire"): 1,
@@ -189,7 +190,8 @@ def test_each_problem_raises_its_alert_and_no_other(prometheus):
                          ("IdemInboxAttention", "shipping", "given up"),
                          ("IdemInboxFailuresGrowing", "billing", None),
                          ("IdemInboxMessageFails", "ledger", None),
-                         ("IdemInboxNotMaintained", "another", None)})
+                         ("IdemInboxNotMaintained", "another", None),
+                         ("IdemInboxOutboxStalled", "ledger", None)})
 
 
 def test_the_cheat_sheet_shows_each_problem_and_who_waits(inbox, exporters, daemons):

@@ -130,6 +130,7 @@ foreach my $edition (@editions)
 
 	as('app', $edition, q{SELECT idem_fail(n, 'inventory', 'down', 'body') FROM generate_series(1, 10) n});
 	as('app', $edition, q{SELECT idem_receive(11, 'inventory', 'body'), idem_set_key(1, 'inventory', 'k'), idem_set_key(11, 'inventory', 'k')});
+	as('app', $edition, q{SELECT idem_enqueue('inventory', 'events', 'body')});
 	as('root', $edition, q{SELECT idem_age('1 hour'); SELECT idem_maintain(); GRANT DELETE ON idem_record TO app});
 	as('app', $edition, q{
 		SELECT idem_fail('parked', 'inventory', 'bug', 'body', retry => false);}
@@ -139,7 +140,8 @@ foreach my $edition (@editions)
 	push @sessions, $holder, @waiters;
 }
 as('ops', 'extension', 'SELECT idem_pack(); SELECT idem_maintain()');
-my @lasting = (on_both(qw(Attention FailuresGrowing HeldLong RetriesStalled Unhealthy)), 'MessageFails extension');
+my @lasting = (on_both(qw(Attention FailuresGrowing HeldLong OutboxStalled RetriesStalled Unhealthy)),
+	on_both('Attention'), 'MessageFails extension');    # one for letters, and one for the unsent message
 firing('failures, a stray grant, and a transaction that stays open', @lasting, on_both('WaitsLong'), 'RingBlocked extension');
 
 # Three claims that have waited for over four seconds exceed one on average.
