@@ -41,21 +41,14 @@ store()
 }
 
 # A round deletes what the previous one has leased, whose ids a setting carries.
+# The leases are long, so that the count does not depend on the machine's speed.
 round=(begin "execute sent" "execute lease" commit)
 prepare_relay()
 {
     echo "select set_config('bench.ids', '{}', false)"
     echo "prepare sent as select idem_sent(current_setting('bench.ids')::uuid[])"
     echo "prepare lease as select set_config('bench.ids', coalesce(array_agg(id), '{}')::text, false) is null" \
-        "from idem_unsent_lease('s', $1, '0', '15 s', 16777216, null, '{mail}')"
-}
-
-# drain BATCH COUNT: that many rounds, which leave nothing leased.
-drain()
-{
-    prepare_relay "$1"
-    repeat "$2" "${round[@]}"
-    echo "execute sent"
+        "from idem_unsent_lease('s', $1, '0', '1 day', 16777216, null, '{mail}')"
 }
 
 # single [COMMAND...]: runs the standard input in the database $edition, under that command.
@@ -70,7 +63,7 @@ single()
 # fresh: empties the outbox, and runs the standard input without counting.
 fresh()
 {
-    { printf '%s\n' "truncate idem_outbox" "select setseed(0)"; cat; } | single
+    { echo "truncate idem_outbox"; cat; } | single
 }
 
 # Appends "name, instructions" for each part: per deleted message if it deletes any, or else per repetition.
@@ -125,16 +118,10 @@ measure_calls()
 
 measure_relay()
 {
-    local random='floor(random() * 1000)'
-
     store $backlog null | fresh
     relay no_keys 100
     store $backlog 'n % 1000' | fresh
     relay in_turn 100
-    store $backlog "$random" | fresh
-    relay random 100
-    { store $backlog 'n % 100'; drain 10000 3; echo vacuum; } | fresh
-    relay all_held 100
 }
 
 # row TITLE PART [OTHER]: less the other part.
@@ -173,19 +160,11 @@ $(row "\`idem_unsent_ready()\` and \`idem_sent()\` after it" publish)
 $(row "A lease that finds the outbox empty" empty)
 $(row "The same for one effect's destination" effect)
 $(row "A relay's round for a single message" one keyed)
+$(row "Leasing and deleting a message without a key" no_keys)
+$(row "The same with 1,000 keys in turn" in_turn)
 
-A round is one transaction, which deletes the previous round's messages and leases up to 100 more. The next table shows the cost per message, for about 1,500 from a backlog of $backlog.
-It does not include sending the rows to a client.
-
-| Backlog | Extension | Portable |
-|---|--:|--:|
-$(row "Without keys" no_keys)
-$(row "1,000 keys in turn" in_turn)
-$(row "1,000 random keys" random)
-$(row "100 keys, whose messages have all been held and must be woken" all_held)
-
-A lease does not read held messages, but if many are held, a deletion has to check each of its queues for one to wake.
-Until the next vacuum, each lease steps over the index entries of sent messages, as any query on a queue table does.
+A round is one transaction, which deletes the previous round's messages and leases up to 100 more. The last two rows are for about 1,500 messages from a backlog of $backlog,
+and do not include sending them to a client. A message that had to be held and woken is written twice more.
 
 Command: \`make bench BENCH=outbox\`. Counted by callgrind.
 TEXT

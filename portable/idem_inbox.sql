@@ -4716,9 +4716,12 @@ END $$;
 --     a3  new                            the next sweep holds it too
 --     b1  new                            the next sweep takes it
 --
--- A wake-up can be lost, for example to a snapshot that predates the hold.  So a held
--- message also has a due_at, when a sweeper looks at it again.  Version 1.3 held a
--- message by setting due_at to infinity instead, which now means only "parked".
+-- A wake-up can be lost, for example to a snapshot that predates the hold.  So the last
+-- held message of a queue is its timer: at its due_at, a take rechecks whether the first one
+-- is held.  The others have a due_at of infinity, and are not written while they wait.
+--
+-- Versions 1.4 to 1.6 made a timer of every held message.  Version 1.3 left "held" NULL,
+-- and only set due_at to infinity.
 
 -- The first messages of a key, or else of a stream, or else of a claim.  how_many: NULL for all.
 -- The planner inlines this, and its callers disable sorting so that each branch uses its own index.
@@ -4800,6 +4803,23 @@ RETURNS TABLE (id uuid) LANGUAGE sql STABLE AS $$
 	OFFSET 0		-- or each use of the result would repeat the lookup
 $$;
 
+-- The id of a queue's last held message.  The planner inlines this.
+CREATE OR REPLACE FUNCTION @schema@._idem_last_held(c int, of_key text, of_stream text, of_claim text)
+RETURNS TABLE (id uuid) LANGUAGE sql STABLE AS $$
+	SELECT CASE WHEN of_key IS NOT NULL THEN (
+		SELECT id FROM @schema@.idem_outbox
+		WHERE consumer_id = c AND ordering_key = of_key AND held ORDER BY place DESC LIMIT 1
+	) WHEN of_stream IS NOT NULL THEN (
+		SELECT id FROM @schema@.idem_outbox
+		WHERE consumer_id = c AND stream = of_stream AND held
+		ORDER BY stream_position DESC, stored_at DESC LIMIT 1
+	) ELSE (
+		SELECT id FROM @schema@.idem_outbox
+		WHERE message_id BETWEEN of_claim AND of_claim AND consumer_id = c AND ordering_key IS NULL AND held
+		ORDER BY message_id DESC, stored_at DESC LIMIT 1
+	) END
+$$;
+
 CREATE OR REPLACE FUNCTION @schema@._idem_blocks(message @schema@.idem_outbox)
 RETURNS bool LANGUAGE plpgsql AS $$
 BEGIN
@@ -4812,6 +4832,61 @@ END $$;
 CREATE OR REPLACE FUNCTION @schema@._idem_outgoing_bytes(body bytea, headers jsonb)
 RETURNS bigint LANGUAGE sql STABLE
 RETURN coalesce(octet_length(body), 0) + @schema@._idem_json_bytes(headers);
+
+CREATE OR REPLACE FUNCTION @schema@._idem_next_recheck() RETURNS timestamptz LANGUAGE sql
+RETURN clock_timestamp() + interval '10 minutes';
+
+-- Holds locked messages, and makes a timer of the last one of each queue.
+CREATE OR REPLACE FUNCTION @schema@._idem_hold_messages(messages tid[])
+RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+	timers tid[] := ARRAY(
+		SELECT DISTINCT ON (ordering_key, stream, coalesce(ordering_key, stream, message_id::text)) ctid
+		FROM @schema@.idem_outbox WHERE ctid = ANY (messages)
+		ORDER BY ordering_key, stream, coalesce(ordering_key, stream, message_id::text),
+				 place DESC, stream_position DESC, stored_at DESC);
+BEGIN
+	UPDATE @schema@.idem_outbox SET held = true, due_at = @schema@._idem_next_recheck()
+	WHERE ctid = ANY (timers);
+	-- The timers have new TIDs now, so this finds only the others.
+	UPDATE @schema@.idem_outbox SET held = true, due_at = 'infinity' WHERE ctid = ANY (messages);
+END $$;
+
+-- Of locked messages whose queues another transaction is using, those that can be held.
+-- That transaction may be deleting the first message, and would not see a hold.  So the
+-- earliest one of each queue stays due, and the others wait for it:
+--
+--     a1  locked by another transaction
+--     a2  stays due                       every take reads it again
+--     a3  can be held                     deleting a2 wakes it
+CREATE OR REPLACE FUNCTION @schema@._idem_spare_earliest(messages tid[], older_than interval)
+RETURNS tid[] LANGUAGE plpgsql AS $$
+DECLARE
+	spared tid[] := ARRAY(
+		SELECT DISTINCT ON (ordering_key, stream, coalesce(ordering_key, stream, message_id::text)) ctid
+		FROM @schema@.idem_outbox WHERE ctid = ANY (messages)
+		ORDER BY ordering_key, stream, coalesce(ordering_key, stream, message_id::text),
+				 place, stream_position, stored_at);
+BEGIN
+	-- Deleting a message without a due_at would wake nobody.
+	UPDATE @schema@.idem_outbox SET due_at = stored_at + older_than
+	WHERE ctid = ANY (spared) AND due_at IS NULL;
+	RETURN ARRAY(SELECT unnest(messages) EXCEPT SELECT unnest(spared));
+END $$;
+
+-- Starts the timer of a queue, and returns its id.  NULL if that message is in use, or none is held.
+CREATE OR REPLACE FUNCTION @schema@._idem_start_timer(c int, of_key text, of_stream text, of_claim text)
+RETURNS uuid LANGUAGE plpgsql SET enable_sort = off SET enable_bitmapscan = off AS $$
+DECLARE
+	timer uuid := (SELECT id FROM @schema@._idem_last_held(c, of_key, of_stream, of_claim));
+BEGIN
+	PERFORM FROM @schema@.idem_outbox WHERE id = timer AND held FOR UPDATE SKIP LOCKED;
+	IF NOT FOUND THEN
+		RETURN NULL;
+	END IF;
+	UPDATE @schema@.idem_outbox SET due_at = @schema@._idem_next_recheck() WHERE id = timer;
+	RETURN timer;
+END $$;
 
 -- Makes held messages due.  Skipping those in use rules out deadlocks with other deletions.
 -- by_age: they go before newer messages, so that a queue moves while a backlog is being held.
@@ -4872,24 +4947,51 @@ BEGIN
 	END IF;
 END $$;
 
--- Wakes up to 100 messages that have been held long enough, and as many that version 1.3
--- held.  The limit keeps a long queue behind a parked message from being rewritten for ever.
+-- Rechecks the queues of up to 100 timers that have run out.  A queue that was held
+-- in several steps has several timers, and keeps only the last:
+--
+--     a1  parked
+--     a2  held, its timer has run out     due_at becomes infinity
+--     a3  held until infinity             not even read
+--     a4  held, the last                  its timer starts again
 CREATE OR REPLACE FUNCTION @schema@._idem_wake_overdue(c int)
 RETURNS void LANGUAGE plpgsql SET enable_sort = off SET enable_bitmapscan = off AS $$
 DECLARE
 	moment timestamptz := clock_timestamp();
-	ids uuid[];
+	earliest timestamptz;
+	queue record;
+	timer uuid;
+	to_wake uuid[];
 BEGIN
-	ids := ARRAY(SELECT id FROM @schema@.idem_outbox
-				 WHERE consumer_id = c AND parked IS NULL AND held AND due_at <= moment
-				 ORDER BY due_at LIMIT 100);
-	ids := ids || ARRAY(SELECT id FROM @schema@.idem_outbox
-						WHERE consumer_id = c AND parked IS NULL AND held IS NULL
-						  AND due_at >= 'infinity'
-						ORDER BY held, due_at LIMIT 100);
-	IF cardinality(ids) > 0 THEN
-		PERFORM @schema@._idem_unhold(ids, false);
+	-- Version 1.3's messages are all woken, and the take holds them again.
+	SELECT ARRAY(SELECT id FROM @schema@.idem_outbox
+				 WHERE consumer_id = c AND parked IS NULL AND held IS NULL AND due_at >= 'infinity'
+				 ORDER BY held, due_at LIMIT 100),
+		   (SELECT due_at FROM @schema@.idem_outbox
+			WHERE consumer_id = c AND parked IS NULL AND held AND due_at <= moment
+			ORDER BY due_at LIMIT 1)
+	INTO to_wake, earliest;
+	IF to_wake = '{}' AND earliest IS NULL THEN
+		RETURN;
 	END IF;
+
+	FOR queue IN
+		SELECT ordering_key AS key, stream, min(message_id) AS claim, array_agg(id) AS timers
+		FROM (SELECT id, ordering_key, stream, message_id::text FROM @schema@.idem_outbox
+			  WHERE consumer_id = c AND parked IS NULL AND held AND due_at BETWEEN earliest AND moment
+			  ORDER BY due_at LIMIT 100 FOR UPDATE SKIP LOCKED) overdue
+		GROUP BY ordering_key, stream, coalesce(ordering_key, stream, message_id)
+	LOOP
+		to_wake := to_wake || ARRAY(
+			SELECT id FROM @schema@._idem_first(c, queue.key, queue.stream, queue.claim, 9223372036854775807, true)
+			WHERE id IS NOT NULL);
+		timer := @schema@._idem_start_timer(c, queue.key, queue.stream, queue.claim);
+		UPDATE @schema@.idem_outbox
+		SET due_at = CASE WHEN timer IS NULL THEN @schema@._idem_next_recheck() ELSE 'infinity' END
+		WHERE id = ANY (array_remove(queue.timers, timer));
+	END LOOP;
+
+	PERFORM @schema@._idem_unhold(to_wake, false);
 END $$;
 
 -- idem_unsent_ready(): a claim's messages, after those of its stream's earlier positions.
@@ -5095,7 +5197,8 @@ END $$;
 --
 -- A round groups some due messages by queue.  From the front of each queue it takes as
 -- many as the queue had among them; if it meets one that blocks, it holds the rest.  If
--- a round has only held messages back, there is another and larger one.
+-- a round takes nothing, because it held messages back or was full of queues that other
+-- transactions are using, there is another and larger one.
 --
 -- Of an ordering key it takes only the first.  It returns the key as that message's stream,
 -- so that a sweeper does not skip it after a failure of another message of its claim.
@@ -5112,20 +5215,26 @@ DECLARE
 	stored_before timestamptz;
 	round_size int := how_many;
 	due tid[];
+	to_hold tid[];
 	has_held bool;
+	is_in_use bool;
+	in_use int;
 	queue record;
 	is_first bool;
 	is_behind bool;
+	is_blocked bool;
 	m @schema@.idem_outbox;
 	returned int := 0;
 	bytes bigint := 0;
 BEGIN
-	stored_before := started - @schema@._idem_exact(older_than);
+	older_than := @schema@._idem_exact(older_than);
+	stored_before := started - older_than;
 	lease := @schema@._idem_exact(lease);
 	PERFORM @schema@._idem_wake_overdue(c);
 
 	LOOP
 		has_held := false;
+		in_use := 0;
 		due := @schema@._idem_due_by_age(c, round_size, stored_before, '{}'::text[], true);
 		FOR queue IN
 			SELECT o.ordering_key AS key, o.stream, min(o.message_id::text) AS claim, array_agg(o.id) AS due
@@ -5133,25 +5242,24 @@ BEGIN
 			GROUP BY o.ordering_key, o.stream, coalesce(o.ordering_key, o.stream, o.message_id::text)
 			ORDER BY min(d.n)
 		LOOP
-			CONTINUE WHEN NOT @schema@._idem_try_lock_key(c, queue.key);
+			is_in_use := NOT @schema@._idem_try_lock_key(c, queue.key);
+			is_blocked := false;
 			is_first := true;
 			FOR id IN SELECT f.id FROM @schema@._idem_front(
 				c, queue.key, queue.stream, queue.claim, least(cardinality(queue.due), how_many)) f
 			LOOP
+				EXIT WHEN is_in_use;
 				-- The lock keeps a blocking message from being deleted before the hold commits.
 				SELECT * INTO m FROM @schema@.idem_outbox o
 				WHERE o.id = _idem_take.id FOR UPDATE SKIP LOCKED;
-				EXIT WHEN NOT FOUND;
+				is_in_use := NOT FOUND;
+				EXIT WHEN is_in_use;
 				is_behind := queue.key IS NOT NULL AND NOT is_first;
 				IF NOT is_behind THEN
 					queue.due := array_remove(queue.due, m.id);
 				END IF;
-				IF is_behind OR @schema@._idem_blocks(m) THEN
-					UPDATE @schema@.idem_outbox o SET held = true, due_at = started + '10 minutes'
-					WHERE o.id = ANY (queue.due);
-					has_held := has_held OR FOUND;
-					EXIT;
-				END IF;
+				is_blocked := is_behind OR @schema@._idem_blocks(m);
+				EXIT WHEN is_blocked;
 
 				bytes := bytes + @schema@._idem_outgoing_bytes(m.body, m.headers);
 				IF returned > 0 AND bytes > max_bytes THEN
@@ -5166,12 +5274,26 @@ BEGIN
 					RETURN;
 				END IF;
 			END LOOP;
+
+			-- The messages of a queue that is in use are held only if they may be hiding others.
+			IF is_blocked OR (is_in_use AND cardinality(due) >= how_many) THEN
+				to_hold := ARRAY(SELECT o.ctid FROM @schema@.idem_outbox o WHERE o.id = ANY (queue.due));
+				IF is_in_use THEN
+					in_use := in_use + 1;
+					to_hold := @schema@._idem_spare_earliest(to_hold, older_than);
+				END IF;
+				IF to_hold <> '{}' THEN
+					PERFORM @schema@._idem_hold_messages(to_hold);
+					has_held := true;
+				END IF;
+			END IF;
 			IF has_held AND clock_timestamp() > deadline THEN
 				RETURN;
 			END IF;
 		END LOOP;
-		EXIT WHEN returned > 0 OR NOT has_held;
-		round_size := greatest(how_many, 1000);
+		EXIT WHEN returned > 0;
+		EXIT WHEN NOT has_held AND (in_use = 0 OR cardinality(due) < round_size);
+		round_size := greatest(how_many, 1000, 2 * in_use);
 	END LOOP;
 END $$;
 
@@ -5215,24 +5337,50 @@ END $$;
 --     idem_unsent_release()   the message is due again, and the try does not count
 --     it runs out             the next take advances the schedule
 
--- Holds locked messages behind the first ones of their queues; false if it could hold none.
-CREATE OR REPLACE FUNCTION @schema@._idem_hold(behind tid[], firsts uuid[], older_than interval)
+-- Holding and waking write a message twice, so a few are better read again by the next call.
+-- That ends when they have fallen far behind the others, or they would pass for a stalled relay's.
+CREATE OR REPLACE FUNCTION @schema@._idem_is_worth_holding(behind tid[], chosen tid[])
 RETURNS bool LANGUAGE plpgsql AS $$
+BEGIN
+	IF 2 * cardinality(behind) > cardinality(chosen) THEN
+		RETURN true;
+	END IF;
+	RETURN (SELECT min(coalesce(due_at, stored_at)) FROM @schema@.idem_outbox WHERE ctid = ANY (behind)) <
+		(SELECT coalesce(due_at, stored_at) - interval '5 minutes' FROM @schema@.idem_outbox WHERE ctid = chosen[1]);
+END $$;
+
+-- Holds locked messages behind the first ones of their queues, and returns how many.
+CREATE OR REPLACE FUNCTION @schema@._idem_hold_behind(behind tid[], firsts uuid[], older_than interval)
+RETURNS int LANGUAGE plpgsql AS $$
 DECLARE
 	-- The lock keeps a first message from being deleted before the hold commits.
 	locked uuid[] := ARRAY(
 		SELECT id FROM @schema@.idem_outbox WHERE id = ANY (firsts) FOR UPDATE SKIP LOCKED);
-	recheck_at timestamptz := clock_timestamp() + '10 minutes';
+	to_hold tid[];
+	behind_others tid[];
 BEGIN
-	-- One that is held has lost its wake-up.  One without a due_at would wake nobody.
+	SELECT coalesce(array_agg(tid) FILTER (WHERE is_ours), '{}'), array_agg(tid) FILTER (WHERE NOT is_ours)
+	INTO to_hold, behind_others
+	FROM (SELECT tid, first IN (SELECT unnest(locked)) AS is_ours FROM unnest(behind, firsts) m(tid, first)) m;
+
+	IF behind_others IS NOT NULL THEN
+		to_hold := to_hold || @schema@._idem_spare_earliest(behind_others, older_than);
+	END IF;
+	PERFORM @schema@._idem_hold_messages(to_hold);
+	RETURN cardinality(to_hold);
+END $$;
+
+-- Makes sure that the first messages will wake those held behind them.  One that is held has
+-- lost its own wake-up, and one without a due_at would wake nobody.
+CREATE OR REPLACE FUNCTION @schema@._idem_schedule_firsts(firsts uuid[], older_than interval)
+RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
 	UPDATE @schema@.idem_outbox
 	SET held = NULL, due_at = CASE WHEN due_at IS NULL THEN stored_at + older_than ELSE stored_at END
-	WHERE id = ANY (locked) AND (due_at IS NULL OR @schema@._idem_is_held(held, due_at, parked));
-
-	behind := ARRAY(SELECT tid FROM unnest(behind, firsts) m(tid, first)
-					WHERE first IN (SELECT unnest(locked)));
-	UPDATE @schema@.idem_outbox SET held = true, due_at = recheck_at WHERE ctid = ANY (behind);
-	RETURN FOUND;
+	WHERE id = ANY (ARRAY(
+		SELECT id FROM @schema@.idem_outbox
+		WHERE id = ANY (firsts) AND (due_at IS NULL OR @schema@._idem_is_held(held, due_at, parked))
+		FOR UPDATE SKIP LOCKED));
 END $$;
 
 -- As many of these messages as the limits allow, and at least one.
@@ -5272,9 +5420,16 @@ BEGIN
 	RETURNING id, tries, destination, body, headers, ordering_key, message_id::text, stored_at, failures - 1, error;
 END $$;
 
--- idem_unsent_lease().  It waits for no message.  A round locks some due messages, and holds those
--- that are not first in their queue, unless they are few.  If that leaves none, there is another
--- and larger round.
+-- idem_unsent_lease().  It waits for no message.  A round locks some due messages, and sorts them:
+--
+--     a1  first in its queue                         chosen, and leased
+--     a2  behind a1                                  held, unless such messages are few
+--     b2  behind b1, which an operator has locked    passed over
+--     b3  behind b2                                  held
+--     c1  first, but another take has its key        passed over
+--
+-- If a round has chosen none but held some, or was crowded with messages that it had to pass
+-- over, there is another and larger one.  Only the last round leases.
 CREATE OR REPLACE FUNCTION @schema@._idem_lease(
 	c int, how_many int, older_than interval, lease interval, max_bytes bigint,
 	destinations text[], excluded text[], effects bool)
@@ -5287,36 +5442,34 @@ DECLARE
 		@schema@._idem_begin_take(how_many, older_than, lease, max_bytes, interval '250 ms');
 	round_size int := how_many;
 	due tid[];
+	key_in_use tid[];
 	chosen tid[];
 	behind tid[];
 	firsts uuid[];
 	bytes bigint;
-	has_held bool;
+	holds int;
+	is_crowded bool;
 BEGIN
 	IF effects IS NULL OR num_nulls(VARIADIC destinations) > 0 OR num_nulls(VARIADIC excluded) > 0 THEN
 		RAISE null_value_not_allowed USING
 			MESSAGE = 'effects must not be null, and destinations and excluded must not contain nulls',
 			HINT = 'Omit them for the defaults.';
 	END IF;
-	-- Most polls find the outbox empty.  One for some destinations must not step over the others' dead rows.
-	IF destinations IS NULL THEN
-		PERFORM FROM @schema@.idem_outbox WHERE consumer_id = c ORDER BY stored_at DESC LIMIT 1;
-		IF NOT FOUND THEN
-			RETURN;
-		END IF;
-	END IF;
 	older_than := @schema@._idem_exact(older_than);
 	lease := @schema@._idem_exact(lease);
 	PERFORM @schema@._idem_wake_overdue(c);
 
+	-- There is no shortcut for an empty outbox.  Under an old snapshot, it would
+	-- have to read the rows of all messages sent since, and this search reads fewer.
 	LOOP
 		due := @schema@._idem_due_messages(
 			c, round_size, clock_timestamp() - older_than, destinations, coalesce(excluded, '{}'), effects);
 		EXIT WHEN due = '{}';
-		due := ARRAY(SELECT ctid FROM @schema@.idem_outbox
-					 WHERE ctid = ANY (due) AND @schema@._idem_try_lock_key(c, ordering_key));
 
-		SELECT array_agg(o.ctid) FILTER (WHERE o.id = f.id),
+		-- The keys must be locked before the next statement takes its snapshot.
+		key_in_use := ARRAY(SELECT ctid FROM @schema@.idem_outbox
+							WHERE ctid = ANY (due) AND NOT @schema@._idem_try_lock_key(c, ordering_key));
+		SELECT coalesce(array_agg(o.ctid) FILTER (WHERE o.id = f.id AND o.ctid <> ALL (key_in_use)), '{}'),
 			   array_agg(o.ctid) FILTER (WHERE o.id <> f.id), array_agg(f.id) FILTER (WHERE o.id <> f.id),
 			   sum(@schema@._idem_outgoing_bytes(o.body, o.headers))
 		INTO chosen, behind, firsts, bytes
@@ -5324,17 +5477,30 @@ BEGIN
 			 @schema@._idem_first(c, o.ordering_key, o.stream, o.message_id::text, o.place, false) f
 		WHERE o.ctid = ANY (due);
 
-		IF chosen IS NOT NULL THEN
+		holds := 0;
+		IF behind IS NOT NULL AND @schema@._idem_is_worth_holding(behind, chosen) THEN
+			holds := @schema@._idem_hold_behind(behind, firsts, older_than);
+		END IF;
+		is_crowded := cardinality(due) = round_size AND cardinality(chosen) < how_many
+			AND 2 * (cardinality(chosen) + holds) < round_size;
+
+		IF chosen <> '{}' AND NOT is_crowded THEN
 			IF cardinality(chosen) > how_many OR bytes > max_bytes THEN
 				chosen := @schema@._idem_fit(chosen, how_many, max_bytes);
 			END IF;
 			RETURN QUERY SELECT * FROM @schema@._idem_start_leases(c, chosen, lease);
 		END IF;
-		-- Holding and waking write a message twice, so a few are better read again by the next call.
-		EXIT WHEN behind IS NULL OR 2 * cardinality(behind) <= cardinality(chosen);
-		has_held := @schema@._idem_hold(behind, firsts, older_than);
-		EXIT WHEN chosen IS NOT NULL OR NOT has_held OR clock_timestamp() > deadline;
-		round_size := greatest(how_many, 1000);
+		-- This comes after the leases, because it can change the TIDs of chosen messages.
+		IF holds > 0 THEN
+			PERFORM @schema@._idem_schedule_firsts(firsts, older_than);
+		END IF;
+
+		IF is_crowded THEN
+			round_size := 2 * round_size;
+		ELSE
+			EXIT WHEN chosen <> '{}' OR holds = 0 OR clock_timestamp() > deadline;
+			round_size := greatest(round_size, 1000);
+		END IF;
 	END LOOP;
 END $$;
 
@@ -5429,12 +5595,28 @@ BEGIN
 	RETURN @schema@._idem_unsent_fail(c, failed, reason, retry AND NOT m.was_last);
 END $$;
 
+-- The oldest stored_at of a sender with fewer than 1000 messages: infinity if it has none, and NULL
+-- if it has more.  Under an old snapshot, a scan in index order would alternate between the pages
+-- of each sent message's two row versions, whereas a bitmap scan reads each page once.
+CREATE OR REPLACE FUNCTION @schema@._idem_oldest_of_few(c int) RETURNS timestamptz LANGUAGE plpgsql
+SET enable_indexscan = off SET enable_bitmapscan = on SET plan_cache_mode = force_custom_plan AS $$
+BEGIN
+	RETURN (SELECT coalesce(min(stored_at), 'infinity')
+			FROM (SELECT stored_at FROM @schema@.idem_outbox WHERE consumer_id = c LIMIT 1000) few
+			HAVING count(*) < 1000);
+END $$;
+
 -- idem_unsent_age()
 CREATE OR REPLACE FUNCTION @schema@._idem_unsent_age(c int) RETURNS interval
 LANGUAGE plpgsql STRICT SET enable_sort = off SET enable_bitmapscan = off AS $$
+DECLARE
+	oldest timestamptz := @schema@._idem_oldest_of_few(c);
+	moment timestamptz := clock_timestamp();
 BEGIN
-	RETURN greatest('0', clock_timestamp() - (
-		SELECT stored_at FROM @schema@.idem_outbox WHERE consumer_id = c ORDER BY stored_at LIMIT 1));
+	IF oldest IS NULL THEN
+		SELECT stored_at INTO oldest FROM @schema@.idem_outbox WHERE consumer_id = c ORDER BY stored_at LIMIT 1;
+	END IF;
+	RETURN moment - least(oldest, moment);
 END $$;
 
 ---- Operators' decisions on a letter
@@ -5725,11 +5907,16 @@ BEGIN
 	PERFORM FROM @schema@.idem_outbox WHERE id = ANY (ids) ORDER BY id FOR UPDATE;
 	WITH deleted AS (
 		DELETE FROM @schema@.idem_outbox WHERE id = ANY (ids)
-		RETURNING consumer_id, ordering_key, stream, message_id::text)
+		RETURNING consumer_id, ordering_key, stream, message_id::text, held)
 	SELECT count(*) AS messages, array_agg(consumer_id) AS consumers, array_agg(ordering_key) AS keys,
-		   array_agg(stream) AS streams, array_agg(message_id) AS claims
+		   array_agg(stream) AS streams, array_agg(message_id) AS claims, array_agg(held) AS held
 	INTO gone FROM deleted;
 	PERFORM @schema@._idem_wake_queues(gone.consumers, gone.keys, gone.streams, gone.claims, false);
+
+	-- A queue's timer may have been among them.
+	PERFORM @schema@._idem_start_timer(c, key, stream, min(claim))
+	FROM unnest(gone.consumers, gone.keys, gone.streams, gone.claims, gone.held) m(c, key, stream, claim, held)
+	WHERE held GROUP BY c, key, stream, coalesce(key, stream, claim);
 	RETURN gone.messages;
 END $$;
 
@@ -6124,14 +6311,20 @@ FROM (
 		   CASE WHEN bool_or(parked) IS NULL THEN nullif(min(next_try), 'infinity') END,
 		   (array_agg(error ORDER BY stored_at) FILTER (WHERE error IS NOT NULL))[1],
 		   NULL, NULL, NULL, NULL, NULL, NULL, NULL
-	FROM @schema@.idem_outbox m,
-		 LATERAL (SELECT CASE WHEN held THEN 'infinity' ELSE due_at END) o(next_try)
-	-- Of an ordering key, only the first message needs attention.
-	WHERE parked OR clock_timestamp() - stored_at >= coalesce((SELECT attention_after FROM @schema@.idem_setting ORDER BY retention DESC, ctid DESC LIMIT 1), '1 hour') AND (
-		ordering_key IS NULL OR id = (
-			SELECT f.id FROM @schema@.idem_outbox f
-			WHERE f.consumer_id = m.consumer_id AND f.ordering_key = m.ordering_key
-			ORDER BY f.place LIMIT 1))
+	FROM (
+		SELECT consumer_id, message_id, stored_at, due_at, failures, error, held, parked
+		FROM @schema@.idem_outbox WHERE ordering_key IS NULL OR parked
+		UNION ALL
+		-- Of an ordering key, only the first message needs attention.  A lookup for each
+		-- message would cost far more, and its estimate would set off JIT compilation.
+		SELECT * FROM (
+			SELECT DISTINCT ON (consumer_id, ordering_key)
+				   consumer_id, message_id, stored_at, due_at, failures, error, held, parked
+			FROM @schema@.idem_outbox WHERE ordering_key IS NOT NULL
+			ORDER BY consumer_id, ordering_key, place) firsts
+		WHERE parked IS NULL
+	) m, LATERAL (SELECT CASE WHEN held THEN 'infinity' ELSE due_at END) o(next_try)
+	WHERE parked OR (SELECT clock_timestamp()) - stored_at >= (SELECT coalesce((SELECT attention_after FROM @schema@.idem_setting ORDER BY retention DESC, ctid DESC LIMIT 1), '1 hour'))
 	GROUP BY consumer_id, message_id
 ) entries (reason, kind, entry, consumer_id, message_id, since, attempt, deliveries, state,
 		   failures, due_at, error, cause, role, application_name, client_addr,
@@ -6206,25 +6399,35 @@ GROUP BY c.name, l.settled_at;
 COMMENT ON VIEW @schema@.idem_dismissals IS
 'dismissed letters that are still stored, one row for each decision; see idem_undo_dismissal()';
 
+-- For each sender with unsent messages, due_at is when a relay should next act, or should have.
+-- Of the held messages' timers only the latest counts, since a take rechecks only some at a time.
+CREATE OR REPLACE VIEW @schema@._idem_senders AS
+SELECT consumer_id, count(*) AS messages, min(stored_at) AS oldest_at, least(
+	min(coalesce(due_at, stored_at)) FILTER (WHERE held IS NULL AND due_at IS DISTINCT FROM 'infinity'),
+	max(due_at) FILTER (WHERE held AND due_at <> 'infinity'),
+	-- Held by version 1.3
+	max(stored_at) FILTER (WHERE held IS NULL AND parked IS NULL AND due_at = 'infinity')) AS due_at
+FROM @schema@.idem_outbox GROUP BY consumer_id;
+
 CREATE OR REPLACE VIEW @schema@.idem_backlog AS
 SELECT c.name AS consumer,
 	   count(*) FILTER (WHERE kind = 'received') AS received,
 	   count(*) FILTER (WHERE kind = 'retrying') AS retrying,
 	   count(*) FILTER (WHERE kind = 'parked') AS parked,
 	   count(*) FILTER (WHERE kind = 'mismatch') AS mismatches,
-	   count(*) FILTER (WHERE kind = 'unsent') AS unsent,
-	   min(since) AS oldest_at,
-	   count(*) FILTER (WHERE kind = 'held') AS held
+	   coalesce(sender.messages, 0) AS unsent,
+	   least(min(since), sender.oldest_at) AS oldest_at,
+	   count(*) FILTER (WHERE kind = 'held') AS held,
+	   sender.due_at AS unsent_due_at
 FROM @schema@.idem_consumer c LEFT JOIN (
 	SELECT consumer_id, CASE WHEN is_waiting AND state <> 'held' THEN 'received' ELSE state END, first_at
 	FROM @schema@._idem_letters WHERE settled_at IS NULL AND superseded = 0
 	UNION ALL
 	SELECT consumer_id, CASE fingerprint WHEN '' THEN 'parked' ELSE 'mismatch' END, first_at
 	FROM @schema@.idem_quarantine WHERE dismissed_at IS NULL
-	UNION ALL
-	SELECT consumer_id, 'unsent', stored_at FROM @schema@.idem_outbox
-) stored (consumer_id, kind, since)
-USING (consumer_id) GROUP BY c.name;
+) stored (consumer_id, kind, since) USING (consumer_id)
+LEFT JOIN @schema@._idem_senders sender USING (consumer_id)
+GROUP BY c.name, sender.messages, sender.oldest_at, sender.due_at;
 COMMENT ON VIEW @schema@.idem_backlog IS
 'for each consumer, how many messages are stored and not yet processed or sent';
 
@@ -6618,13 +6821,13 @@ EXCEPTION
 		RETURN NEXT;
 END $$;
 
--- A sentence that names what keeps many old row versions of idem_letter from being removed, or
--- NULL.  Every take reads past them.  The age is in transactions, because the owner of the
--- portable edition may not see when another role's transaction began.
+-- A sentence that names what keeps many old row versions of idem_letter or idem_outbox from being
+-- removed, or NULL.  Every take reads past them.  The age is in transactions, because the owner of
+-- the portable edition may not see when another role's transaction began.
 CREATE OR REPLACE FUNCTION @schema@._idem_describe_old_snapshot() RETURNS text
 LANGUAGE sql AS $$
-	SELECT format('Taking letters is slowed by an old snapshot: %s is %s transactions behind.',
-				  holder, behind)
+	SELECT format('Taking %s is slowed by an old snapshot: %s is %s transactions behind.',
+				  slowed, holder, behind)
 	FROM (
 		-- Readers in other databases hold nothing back here, and neither does VACUUM.
 		SELECT format('process %s of role %I', pid, usename),
@@ -6638,8 +6841,14 @@ LANGUAGE sql AS $$
 		FROM pg_prepared_xacts
 		UNION ALL
 		SELECT format('replication slot %I', slot_name), age(xmin), false FROM pg_replication_slots
-	) snapshots (holder, behind, is_writer)
-	WHERE behind >= 1000 AND pg_stat_get_dead_tuples('@schema@.idem_letter'::regclass) >= 10000
+	) snapshots (holder, behind, is_writer), (
+		SELECT string_agg(CASE relname WHEN 'idem_letter' THEN 'letters' ELSE 'outgoing messages' END,
+						  ' and ' ORDER BY relname)
+		FROM pg_class
+		WHERE oid = ANY (@schema@._idem_tables()) AND relname IN ('idem_letter', 'idem_outbox')
+		  AND pg_stat_get_dead_tuples(oid) >= 10000
+	) bloat (slowed)
+	WHERE behind >= 1000 AND slowed IS NOT NULL
 	-- Every snapshot is as old as the oldest open writer, so that is the one to name.
 	ORDER BY behind DESC, is_writer IS NOT TRUE LIMIT 1
 $$;
@@ -6664,14 +6873,45 @@ BEGIN
 	GROUP BY c.name;
 END $$;
 
+-- How many entries of idem_attention for unsent messages are being retried, and how many are parked.
+-- The view itself would also group the untried ones, which can be far more.
+CREATE OR REPLACE FUNCTION @schema@._idem_count_failed_unsent(OUT retrying bigint, OUT parked bigint)
+LANGUAGE plpgsql AS $$
+DECLARE
+	moment timestamptz := clock_timestamp();
+	attention_after interval := @schema@._idem_attention_after();
+BEGIN
+	SELECT count(*) FILTER (WHERE is_parked IS NULL), count(is_parked) INTO retrying, parked
+	FROM (SELECT bool_or(m.parked) AS is_parked FROM @schema@.idem_outbox m
+		  WHERE m.parked OR (failures > 0 AND held IS NULL AND moment - stored_at >= attention_after)
+		  GROUP BY consumer_id, message_id) claims;
+END $$;
+
+-- The queues whose first message is held, and which have no timer to wake it.  That takes both
+-- a lost wake-up and the loss of the queue's last message, as after a manual DELETE.
+CREATE OR REPLACE FUNCTION @schema@._idem_count_sleeping_queues() RETURNS bigint
+LANGUAGE plpgsql STABLE AS $$
+BEGIN
+	RETURN (
+		SELECT count(*)
+		FROM (SELECT consumer_id, ordering_key, stream, min(message_id::text) AS claim
+			  FROM @schema@.idem_outbox WHERE held
+			  GROUP BY consumer_id, ordering_key, stream, coalesce(ordering_key, stream, message_id::text)
+			  HAVING min(due_at) = 'infinity') q,
+			 @schema@._idem_front(q.consumer_id, q.ordering_key, q.stream, q.claim, 1) first
+		WHERE first.held);
+END $$;
+
 CREATE OR REPLACE FUNCTION @schema@._idem_health_retries(
 	OUT status text, OUT detail text, OUT hint text)
 RETURNS SETOF record LANGUAGE plpgsql SET enable_seqscan = on SET jit = off AS $$
 DECLARE
 	overdue timestamptz := clock_timestamp() - interval '10 minutes';
 	entries record;
+	unsent record;
 	lines record;
 	stalled text;
+	sleeping_queues bigint;
 	failing text;
 BEGIN
 	RETURN QUERY SELECT * FROM @schema@._idem_health_refusal();
@@ -6683,20 +6923,18 @@ BEGIN
 		   count(*) FILTER (WHERE state = 'parked') AS parked,
 		   array_agg(DISTINCT consumer) FILTER (
 			   WHERE state = 'retrying' AND coalesce(due_at, since) < overdue) AS stalled
-	INTO entries FROM @schema@.idem_attention;
+	INTO entries FROM @schema@.idem_attention WHERE entry <> 'unsent';
+	SELECT * INTO unsent FROM @schema@._idem_count_failed_unsent();
 
 	SELECT array_agg(consumer) FILTER (WHERE since < overdue) AS stalled, sum(stuck) AS stuck
 	INTO lines FROM @schema@._idem_count_sleeping_lines();
 
-	-- A sweeper would have looked at some of the held messages again.
-	SELECT string_agg(name, ', ' ORDER BY name) INTO stalled FROM @schema@.idem_consumer
-	WHERE name = ANY (entries.stalled) OR name = ANY (lines.stalled) OR consumer_id IN (
-		SELECT consumer_id FROM @schema@.idem_outbox
-		WHERE @schema@._idem_is_held(held, due_at, parked)
-		GROUP BY consumer_id HAVING max(CASE WHEN held THEN due_at ELSE stored_at END) < overdue);
-
 	status := 'ok';
-	detail := format('Messages being retried: %s. Parked: %s.', entries.retrying, entries.parked);
+	detail := format('Messages being retried: %s. Parked: %s.',
+					 entries.retrying + unsent.retrying, entries.parked + unsent.parked);
+
+	SELECT string_agg(name, ', ' ORDER BY name) INTO stalled FROM @schema@.idem_consumer
+	WHERE name = ANY (entries.stalled) OR name = ANY (lines.stalled);
 	IF stalled IS NOT NULL THEN
 		status := 'warning';
 		detail := format('%s Retries have been due for over ten minutes for: %s.', detail, stalled);
@@ -6709,6 +6947,24 @@ BEGIN
 		hint := concat_ws(chr(10), format(
 			'SELECT %1$s.idem_replay(consumer, array_agg(message_id::text)) FROM %1$s.idem_lines '
 			'WHERE held GROUP BY consumer;', '@schema@'), hint);
+	END IF;
+
+	SELECT string_agg(name, ', ' ORDER BY name) INTO stalled
+	FROM @schema@._idem_senders JOIN @schema@.idem_consumer USING (consumer_id) WHERE due_at < overdue;
+	IF stalled IS NOT NULL THEN
+		status := 'warning';
+		detail := format('%s Outgoing messages have been due for over ten minutes for: %s.', detail, stalled);
+		hint := concat_ws(chr(10), hint, format(
+			'SELECT consumer, unsent, unsent_due_at FROM %s.idem_backlog; '
+			'-- then start a relay or sweeper, or find out why it is behind', '@schema@'));
+	END IF;
+	sleeping_queues := @schema@._idem_count_sleeping_queues();
+	IF sleeping_queues > 0 THEN
+		status := 'warning';
+		detail := format('%s Outgoing queues whose first message is held and will not be woken: %s.',
+						 detail, sleeping_queues);
+		hint := concat_ws(chr(10), format(
+			'UPDATE %s.idem_outbox SET due_at = now() WHERE held AND due_at = ''infinity'';', '@schema@'), hint);
 	END IF;
 
 	-- These leave the status alone.  The inbox is working, and a readiness check that

@@ -250,23 +250,30 @@ END $$;
 --     a3  held until infinity             not even read
 --     a4  held, the last                  its timer starts again
 CREATE OR REPLACE FUNCTION @private@._idem_wake_overdue(c int)
-RETURNS void LANGUAGE plpgsql @index_order@ SET enable_incremental_sort = off AS $$
+RETURNS void LANGUAGE plpgsql @index_order@ AS $$
 DECLARE
 	moment timestamptz := clock_timestamp();
+	earliest timestamptz;
 	queue record;
 	timer uuid;
 	to_wake uuid[];
 BEGIN
 	-- Version 1.3's messages are all woken, and the take holds them again.
-	to_wake := ARRAY(
-		SELECT id FROM @private@.idem_outbox
-		WHERE consumer_id = c AND parked IS NULL AND held IS NULL AND due_at >= 'infinity'
-		ORDER BY held, due_at LIMIT 100);
+	SELECT ARRAY(SELECT id FROM @private@.idem_outbox
+				 WHERE consumer_id = c AND parked IS NULL AND held IS NULL AND due_at >= 'infinity'
+				 ORDER BY held, due_at LIMIT 100),
+		   (SELECT due_at FROM @private@.idem_outbox
+			WHERE consumer_id = c AND parked IS NULL AND held AND due_at <= moment
+			ORDER BY due_at LIMIT 1)
+	INTO to_wake, earliest;
+	IF to_wake = '{}' AND earliest IS NULL THEN
+		RETURN;
+	END IF;
 
 	FOR queue IN
 		SELECT ordering_key AS key, stream, min(message_id) AS claim, array_agg(id) AS timers
 		FROM (SELECT id, ordering_key, stream, message_id::text FROM @private@.idem_outbox
-			  WHERE consumer_id = c AND parked IS NULL AND held AND due_at <= moment
+			  WHERE consumer_id = c AND parked IS NULL AND held AND due_at BETWEEN earliest AND moment
 			  ORDER BY due_at LIMIT 100 FOR UPDATE SKIP LOCKED) overdue
 		GROUP BY ordering_key, stream, coalesce(ordering_key, stream, message_id)
 	LOOP
@@ -279,9 +286,7 @@ BEGIN
 		WHERE id = ANY (array_remove(queue.timers, timer));
 	END LOOP;
 
-	IF to_wake <> '{}' THEN
-		PERFORM @private@._idem_unhold(to_wake, false);
-	END IF;
+	PERFORM @private@._idem_unhold(to_wake, false);
 END $$;
 
 -- idem_unsent_ready(): a claim's messages, after those of its stream's earlier positions.

@@ -8,30 +8,6 @@
 --     idem_unsent_release()   the message is due again, and the try does not count
 --     it runs out             the next take advances the schedule
 
--- Whether a lease may have work: a message that is due, or a queue to recheck.  This makes an idle
--- poll cheap.  It reads only index entries that the lease would read, because an old snapshot keeps
--- those of all messages sent since, and it starts with the newest.  The planner inlines it.
-CREATE OR REPLACE FUNCTION @private@._idem_find_work(c int, moment timestamptz, is_selective bool)
-RETURNS TABLE (may_lease bool, must_recheck bool) LANGUAGE sql STABLE AS $$
-	SELECT
-		-- A lease for some destinations must not step over the others' dead rows.
-		is_selective OR coalesce(
-			(SELECT true FROM @private@.idem_outbox
-			 WHERE consumer_id = c AND parked IS NULL AND held IS NULL AND due_at <= moment
-			 ORDER BY held DESC, due_at DESC LIMIT 1),
-			(SELECT true FROM @private@.idem_outbox WHERE consumer_id = c AND due_at IS NULL
-			 ORDER BY stored_at DESC NULLS LAST LIMIT 1),
-			false),
-		coalesce(
-			(SELECT true FROM @private@.idem_outbox
-			 WHERE consumer_id = c AND parked IS NULL AND held AND due_at <= moment
-			 ORDER BY due_at DESC LIMIT 1),
-			(SELECT true FROM @private@.idem_outbox
-			 WHERE consumer_id = c AND parked IS NULL AND held IS NULL AND due_at >= 'infinity'
-			 ORDER BY held, due_at LIMIT 1),
-			false)
-$$;
-
 -- Holding and waking write a message twice, so a few are better read again by the next call.
 -- That ends when they have fallen far behind the others, or they would pass for a stalled relay's.
 CREATE OR REPLACE FUNCTION @private@._idem_is_worth_holding(behind tid[], chosen tid[])
@@ -136,8 +112,6 @@ DECLARE
 	deadline timestamptz :=
 		@private@._idem_begin_take(how_many, older_than, lease, max_bytes, interval '250 ms');
 	round_size int := how_many;
-	moment timestamptz;
-	work record;
 	due tid[];
 	key_in_use tid[];
 	chosen tid[];
@@ -152,16 +126,12 @@ BEGIN
 			MESSAGE = 'effects must not be null, and destinations and excluded must not contain nulls',
 			HINT = 'Omit them for the defaults.';
 	END IF;
-	moment := clock_timestamp();
-	SELECT * INTO work FROM @private@._idem_find_work(c, moment, destinations IS NOT NULL);
-	IF work.must_recheck THEN
-		PERFORM @private@._idem_wake_overdue(c);
-	ELSIF NOT work.may_lease THEN
-		RETURN;
-	END IF;
 	older_than := @private@._idem_exact(older_than);
 	lease := @private@._idem_exact(lease);
+	PERFORM @private@._idem_wake_overdue(c);
 
+	-- There is no shortcut for an empty outbox.  Under an old snapshot, it would
+	-- have to read the rows of all messages sent since, and this search reads fewer.
 	LOOP
 		due := @private@._idem_due_messages(
 			c, round_size, clock_timestamp() - older_than, destinations, coalesce(excluded, '{}'), effects);
