@@ -42,11 +42,15 @@ internal sealed class KafkaPublisher : IBrokerPublisher, IDisposable
         var record = KafkaRecords.ToRecord(message, OutgoingHeaders.ToPublish(message));
         try
         {
+            var report = batching.DeliverAsync(message.Destination, record, cancellation);
+            // From a fatal error until it is replaced, the client refuses each message at once. It
+            // gives that error's code, such as that of a refused producer id, but not as fatal.
+            var wasRefused = report.IsFaulted;
             try
             {
-                await batching.DeliverAsync(message.Destination, record, cancellation);
+                await report;
             }
-            catch (KafkaException failure) when (MayBeShared(failure.Error))
+            catch (KafkaException failure) when (wasRefused || MayBeShared(failure.Error))
             {
                 await single.DeliverAsync(message.Destination, record, cancellation);
             }
