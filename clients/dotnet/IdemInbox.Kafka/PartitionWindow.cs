@@ -143,6 +143,8 @@ internal sealed class PartitionWindow(int size, Task lingering, RewindGuard guar
             (NextOffset, IsPastMarkers, Uncommitted) = (offset, true, Math.Max(1, Uncommitted));
     }
 
-    // With the constant, one limit bounds both the bytes and the number of records.
-    private static long WeightOf(Record record) => (record.Message.Value?.Length ?? 0) + 1024L;
+    // With the constants, one limit bounds both the bytes and the number of records.
+    private static long WeightOf(Record record) =>
+        1024L + (record.Message.Value?.Length ?? 0) + (record.Message.Key?.Length ?? 0)
+        + (record.Message.Headers?.Sum(header => 100L + header.Key.Length + (header.GetValueBytes()?.Length ?? 0)) ?? 0);
 }

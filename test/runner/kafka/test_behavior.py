@@ -68,6 +68,14 @@ def test_records_survive_a_retry(world):
     require("will be ignored" not in world.log(), "a client got the other's settings")
 
 
+def test_a_new_group_begins_at_a_header_name_that_is_not_text(world):
+    subprocess.run(["kcat", "-P", "-b", world.cluster.address, "-t", world.name,
+                    "-H", b"\xff=x"], input=b"x", check=True)
+    replica = world.start()
+    wait_until(lambda: world.tries or replica.deaths, "the record is read")
+    expect([seen["headers"] for seen in world.tries], [{"\ufffd": "x"}], "the headers")
+
+
 def _start_at_the_end(world):
     """Returns a replica for which the next record, at offset WINDOW, is no redelivery."""
     for _ in range(WINDOW - 1):  # copies cost little

@@ -1,9 +1,14 @@
 """Rewinds, unreadable topics and refusals by the cluster, as far as the mock can show them."""
+import asyncio
+import logging
 import os
 import re
+import threading
 import time
 
-from confluent_kafka import KafkaError
+import pytest
+from confluent_kafka import KafkaError, KafkaException, Producer
+from idem_inbox.sources import kafka_producer, kafka_settings
 
 from cluster import FETCH, INIT_PRODUCER_ID, OFFSET_COMMIT, PRODUCE
 from waiting import expect, require, wait_until
@@ -121,7 +126,18 @@ def test_a_pause_discards_little(world: World) -> None:
     world.start()
     world.await_log("Application pausing")
     fetched = sum(map(int, re.findall(r"Enqueue (\d+) message", world.log())))
-    require(8000 < fetched < 10_000, f"{fetched} records were fetched, to read 8,000 ahead")
+    require(7300 < fetched < 9300, f"{fetched} records were fetched, to read 7,300 ahead")
+
+
+def test_keys_and_headers_count_as_read_ahead(world: World) -> None:
+    world.settings["debug"] = "topic"
+    world.cluster.tell("fail", OFFSET_COMMIT, KafkaError.GROUP_AUTHORIZATION_FAILED, 1000)
+    for _ in range(350):  # 14 MB, of which a partition may hold 8
+        world.cluster.produce("quiet", key=bytes(20_000), partition=0,
+                              headers={"message_id": "copy", "trace": bytes(20_000)})
+    world.cluster.flush()
+    world.start()
+    world.await_log("Application pausing")
 
 
 def test_a_refused_batch_is_sent_singly(world: World) -> None:
@@ -149,6 +165,48 @@ def test_sending_without_a_producer_id_or_a_topic(world: World) -> None:
     wait_until(lambda: re.search("not published|to the sweeper", world.log()), "publishing fails")
     world.await_log("Unknown topic")
     require("Message timed out" not in world.log(), "a timeout is blamed")
+
+
+def test_no_message_fails_while_the_producer_is_replaced(world: World) -> None:
+    def has_fallen_back() -> bool:
+        world.store(world.cluster.output)
+        return "without idempotence" in world.log()
+
+    world.cluster.tell("fail", INIT_PRODUCER_ID, KafkaError.CONCURRENT_TRANSACTIONS, 1000)
+    world.store(world.cluster.output)
+    world.start("--relay")
+    wait_until(lambda: any(world.column("SELECT taken FROM idem_outbox")), "it is in flight")
+    world.cluster.tell("fail", INIT_PRODUCER_ID, KafkaError.CLUSTER_AUTHORIZATION_FAILED, 1000)
+    wait_until(has_fallen_back, "the publisher has fallen back")
+    wait_until(lambda: not world.column("SELECT 1 FROM idem_outbox"), "all are published")
+    require(not re.search("not published|to the sweeper", world.log()), "a message had to wait")
+
+
+@pytest.mark.only("python")
+def test_what_a_recent_client_does_in_an_outage(world: World, monkeypatch: pytest.MonkeyPatch,
+                                                caplog: pytest.LogCaptureFixture) -> None:
+    """It gives up without a token, and logs each failed connection. Debian's does neither."""
+    def create(chosen: dict[str, object]) -> object:
+        attempts.append((chosen.get("enable.idempotence"), threading.current_thread()))
+        if len(attempts) == 1:
+            raise KafkaException(KafkaError(KafkaError.SASL_AUTHENTICATION_FAILED))
+        return Producer(chosen)
+
+    async def deliver() -> object:
+        producer = kafka_producer.LastingProducer(settings, prefer_idempotence=True)
+        error = await producer.deliver({"topic": world.cluster.output})
+        await producer.close(5)
+        return error
+
+    attempts: list[tuple[object, threading.Thread]] = []
+    settings = kafka_settings.producer_settings(world.settings, publish_timeout=60)
+    monkeypatch.setattr(kafka_producer, "Producer", create)
+    expect(asyncio.run(deliver()), None, "the error")
+    expect([(is_on, thread is threading.main_thread()) for is_on, thread in attempts],
+           [(True, False)] * 2, "idempotence, and whether the event loop had to wait")
+    for _ in range(20):
+        settings["logger"].log(logging.ERROR, "%s: %s", "FAIL", "refused")
+    expect([line.levelname for line in caplog.records if "FAIL" in line.message], ["WARNING"])
 
 
 def test_a_partition_without_a_leader_stalls_no_consumer(world: World) -> None:

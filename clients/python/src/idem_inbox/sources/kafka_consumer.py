@@ -17,6 +17,7 @@ from .hosting import Calls, finish, in_thread
 from .kafka_internals import has_joined
 from .kafka_records import to_message
 from .kafka_rewind import RewindGuard
+from .kafka_settings import create_client
 from .kafka_status import CHECK_SECONDS, MemberStatus, Partition
 from .kafka_window import Window, epoch_of
 
@@ -85,7 +86,7 @@ class GroupMember:
             self._join_and_poll()
 
     def _join_and_poll(self) -> None:
-        with closing(Consumer(self._settings)) as client:
+        with closing(create_client(Consumer, self._settings, lambda: self._is_stopping)) as client:
             client.subscribe(self._topics, on_assign=self._on_assign, on_revoke=self._on_revoke,
                              on_lost=self._release)
             while not (self._is_closing or self._must_rejoin):

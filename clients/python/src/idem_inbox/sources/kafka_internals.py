@@ -15,8 +15,10 @@ def read_headers(record: Any) -> list[tuple[str, bytes | None]] | None:
     # interpreter has optimized it.
     read = methodcaller("headers")
     with suppress(UnicodeDecodeError, SystemError):
-        return read(record) or []
-    # A name is not UTF-8. The client has kept the list, with a NULL pointer in place of that name.
+        if not read(record):
+            return []
+    # If a name is not UTF-8, only a record's first call fails, and that may have been an earlier
+    # one. The client keeps the list, with a NULL pointer in place of that name.
     # Reading one would crash the interpreter. get_referents() leaves them out, so it shows what is
     # safe to read, whatever another version of the client has left unfilled.
     with suppress(UnicodeDecodeError, SystemError):

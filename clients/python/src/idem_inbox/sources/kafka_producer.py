@@ -10,6 +10,7 @@ from confluent_kafka import KafkaError, KafkaException, Producer
 
 from ..messages.log import log
 from .hosting import in_thread
+from .kafka_settings import create_client
 
 POLL_SECONDS = 0.2
 NO_PRODUCER_ID = (KafkaError.CLUSTER_AUTHORIZATION_FAILED, KafkaError._UNSUPPORTED_FEATURE,
@@ -17,6 +18,8 @@ NO_PRODUCER_ID = (KafkaError.CLUSTER_AUTHORIZATION_FAILED, KafkaError._UNSUPPORT
 
 
 class LastingProducer:
+    client: Any = None
+
     def __init__(self, settings: dict[str, Any], prefer_idempotence: bool) -> None:
         self._settings = settings
         self._adds_idempotence = prefer_idempotence and "enable.idempotence" not in settings
@@ -24,11 +27,18 @@ class LastingProducer:
         self._loop = asyncio.get_running_loop()
         self._reports: deque[tuple[asyncio.Future[Any], Any]] = deque()
         self._is_loop_woken = False
-        self.client = self._create_client()
-        self._serving = in_thread(self._serve_callbacks)
+        self._creating = in_thread(self._create_client)  # which can wait for a token
+        self._serving: asyncio.Future[None] | None = None
+
+    async def start(self) -> None:
+        """Raises KafkaException for a bad setting."""
+        await asyncio.shield(self._creating)
+        self._serving = self._serving or in_thread(self._serve_callbacks)
 
     async def deliver(self, record: dict[str, Any]) -> Any:
         """Returns the error, or None."""
+        if not self._serving:
+            await self.start()
         report: asyncio.Future[Any] = self._loop.create_future()
         try:
             self.client.produce(**record, on_delivery=partial(self._on_delivery, report))
@@ -38,8 +48,8 @@ class LastingProducer:
 
     async def close(self, seconds: float) -> None:
         self._is_closing = True
-        await asyncio.wait([self._serving], timeout=seconds)
-        del self.client  # this closes it; what is unconfirmed stays in the outbox
+        await asyncio.wait([self._serving or self._creating], timeout=seconds)
+        self.client = None  # this closes it; what is unconfirmed stays in the outbox
 
     def _on_delivery(self, report: asyncio.Future[Any], error: Any, _record: object) -> None:
         """Runs in the polling thread. A batch's reports wake the event loop only once."""
@@ -56,12 +66,17 @@ class LastingProducer:
             if not report.cancelled():
                 report.set_result(error)
 
-    def _create_client(self) -> Any:
-        if self._adds_idempotence:
-            with suppress(KafkaException):  # a setting such as retries=0 rules it out
-                return Producer({**self._settings, "enable.idempotence": True})
-            self._adds_idempotence = False
-        return Producer(self._settings)
+    def _create_client(self) -> None:
+        added = {"enable.idempotence": True} if self._adds_idempotence else {}
+        try:
+            self.client = create_client(Producer, self._settings | added, lambda: self._is_closing)
+        except KafkaException:
+            if self._is_closing:
+                return
+            if not added:
+                raise
+            self._adds_idempotence = False  # a setting such as retries=0 rules it out
+            self._create_client()
 
     def _serve_callbacks(self) -> None:
         while not self._is_closing:
@@ -78,6 +93,7 @@ class LastingProducer:
             self._adds_idempotence = False
         else:
             time.sleep(1)
-        broken, self.client = self.client, self._create_client()
+        broken = self.client
+        self._create_client()
         with suppress(Exception):
             broken.flush(1)  # reports the messages that failed with it

@@ -49,6 +49,11 @@ class Publisher:
 
     async def __aenter__(self) -> Self:
         self._batching = LastingProducer(self._settings, prefer_idempotence=True)
+        try:
+            await self._batching.start()
+        except BaseException:
+            await self._batching.close(0)
+            raise
         Calls(self._target).publish_with(self)
         self._methods.report_source_waiting(self._target, SOURCE)
         self._watching = in_thread(self._watch_cluster)

@@ -1,13 +1,17 @@
 """Checks the application's Kafka settings, and divides them between consumer and producer."""
+import logging
 import re
-from collections.abc import Iterable, Mapping
+import time
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from typing import Any
 
-from confluent_kafka import libversion
+from confluent_kafka import KafkaError, KafkaException, libversion
 
 from ..messages.log import log
 
 TOPIC_NAME = re.compile(r"[A-Za-z0-9._-]{1,249}")
+QUIET_SECONDS = 60
 
 # librdkafka warns of a setting that is meant for the other kind of client. These are prefixes.
 CONSUMER_ONLY = ("auto.", "check.crcs", "coordinator.", "enable.auto.", "enable.partition.",
@@ -37,6 +41,31 @@ PRODUCER_RULES: Rules = {
 }
 
 
+class ClientLog:
+    """While no broker answers, a recent client logs a failed connection every 50 ms."""
+
+    _quiet_until = 0.0
+
+    def log(self, level: int, text: str, facility: str, *rest: object) -> None:
+        if facility == "FAIL":  # the publisher reports the outage, with its cause
+            if time.monotonic() < self._quiet_until:
+                level = logging.DEBUG
+            elif level >= logging.WARNING:
+                level, self._quiet_until = logging.WARNING, time.monotonic() + QUIET_SECONDS
+        log.log(level, text, facility, *rest)
+
+
+def create_client(kind: Any, settings: dict[str, Any], is_stopping: Callable[[], bool]) -> Any:
+    """Blocks until oauth_cb has a token. A recent client would give up after ten seconds."""
+    while True:
+        try:
+            return kind(settings)
+        except KafkaException as error:
+            if error.args[0].code() != KafkaError.SASL_AUTHENTICATION_FAILED or is_stopping():
+                raise
+        time.sleep(1)
+
+
 def consumer_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
     chosen = _select(settings, CONSUMER_RULES, without=PRODUCER_ONLY)
     if not chosen.get("group.id"):
@@ -50,8 +79,6 @@ def consumer_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
         defaults["max.partition.fetch.bytes"] = 65536
     if libversion()[1] >= 0x02020000:  # otherwise a full queue delays fetching by a second
         defaults["fetch.queue.backoff.ms"] = 100
-    if "debug" not in chosen:  # a logger's level would hide those lines
-        defaults["logger"] = log
     return {**defaults, **chosen, "enable.auto.commit": False,
             "enable.auto.offset.store": False, "enable.partition.eof": True}
 
@@ -83,4 +110,17 @@ def _select(settings: Mapping[str, Any], rules: Rules, without: tuple[str, ...])
             safe, harm = rule
             if str(value).lower() not in safe:
                 raise ValueError(f"remove the setting {name}={value}, because it {harm}")
-    return {name: value for name, value in settings.items() if not name.startswith(without)}
+    chosen = {name: value for name, value in settings.items() if not name.startswith(without)}
+    if "debug" not in chosen:  # a logger's level would hide those lines
+        chosen.setdefault("logger", ClientLog())
+    if callable(fetch := chosen.get("oauth_cb")):
+        chosen["oauth_cb"] = partial(_fetch_token, fetch)
+    return chosen
+
+
+def _fetch_token(fetch: Callable[[str], object], config: str) -> object:
+    try:
+        return fetch(config)
+    except Exception as error:  # a recent client drops it
+        log.warning("oauth_cb failed (%r)", error)
+        raise

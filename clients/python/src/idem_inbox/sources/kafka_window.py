@@ -10,11 +10,12 @@ from confluent_kafka import KafkaException
 from ..messages.errors import UnstorableMessage
 from ..messages.log import log
 from ..messages.types import Message
+from .kafka_internals import read_headers
 from .kafka_records import to_message
 from .kafka_rewind import RewindGuard
 
-# Added to each body's size, so that one limit bounds both the bytes and the number of records.
-RECORD_WEIGHT = 1024
+# Added to their sizes, so that one limit bounds both the bytes and the number of records.
+RECORD_WEIGHT, HEADER_WEIGHT = 1024, 100
 # Starting threads is slow on an overloaded machine, and polling must go on.
 FILL_SECONDS = 0.1
 
@@ -24,6 +25,12 @@ def epoch_of(position: Any) -> int | None:
     epoch = getattr(position, "leader_epoch", None)
     known: int | None = epoch() if callable(epoch) else epoch
     return known
+
+
+def _weight_of(record: Any) -> int:
+    headers = sum(HEADER_WEIGHT + len(name) + len(value or b"")
+                  for name, value in read_headers(record) or ())
+    return RECORD_WEIGHT + len(record) + len(record.key() or b"") + headers
 
 
 class _Running(NamedTuple):
@@ -90,7 +97,7 @@ class Window:
 
     def add(self, record: Any) -> None:
         self._waiting.append(record)
-        self.weight += len(record) + RECORD_WEIGHT
+        self.weight += _weight_of(record)
         self._end = None
 
     def note_end(self, offset: int) -> None:
@@ -125,7 +132,7 @@ class Window:
             elif handling.exception():
                 return
             self._running.popleft()
-            self.weight -= len(record) + RECORD_WEIGHT
+            self.weight -= _weight_of(record)
             self.uncommitted += 1
             if self._before_rewind and record.offset() >= self._before_rewind[0]:
                 self._before_rewind = None
