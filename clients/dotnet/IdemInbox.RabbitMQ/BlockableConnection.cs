@@ -14,6 +14,7 @@ internal sealed class BlockableConnection : IAsyncDisposable
     public BlockableConnection(IConnection client)
     {
         Client = client;
+        Channels = new(client);
         client.ConnectionBlockedAsync += (_, block) =>
         {
             reason = block.Reason;
@@ -29,6 +30,8 @@ internal sealed class BlockableConnection : IAsyncDisposable
     }
 
     public IConnection Client { get; }
+
+    public PublishingChannels Channels { get; }
 
     // Cancelled once the current block, or the next one, has lasted long.
     public CancellationToken Stalled => stalled.Token;

@@ -2,31 +2,37 @@ using System.Globalization;
 using System.Net.Security;
 using System.Security.Authentication;
 using System.Security.Cryptography.X509Certificates;
+using System.Text.RegularExpressions;
 using System.Web;
 using RabbitMQ.Client;
 
 namespace IdemInbox;
 
 // The connection settings that a broker's URL stands for.
-internal static class BrokerConnection
+internal static partial class BrokerConnection
 {
     // The client drops the connection at a larger message, and accepts no higher limit than this.
     private const uint LargestMessage = 128 << 20;
+
+    private const string BadUrl = "The URL must be valid, and begin with amqp:// or amqps://. " +
+        "Percent-encode special characters in the password, as in %2F for a slash.";
 
     public static ConnectionFactory FromUrl(
         string url, string clientName, Action<ConnectionFactory>? configure)
     {
         // The error must not quote the URL, which has a password.
         if (!Uri.TryCreate(url, UriKind.Absolute, out var uri)
-            || uri.Scheme is not ("amqp" or "amqps"))
-            throw new ArgumentException(
-                "The URL must begin with amqp:// or amqps://.", nameof(url));
-        var broker = new ConnectionFactory
+            || uri.Scheme is not ("amqp" or "amqps") || SplitPassword().IsMatch(url))
+            throw new ArgumentException(BadUrl, nameof(url));
+        var broker = new ConnectionFactory { MaxInboundMessageBodySize = LargestMessage, ClientProvidedName = clientName };
+        try
         {
-            MaxInboundMessageBodySize = LargestMessage,
-            ClientProvidedName = clientName,
-            Uri = uri,
-        };
+            broker.Uri = uri;
+        }
+        catch (ArgumentException)   // which quotes the password
+        {
+            throw new ArgumentException(BadUrl, nameof(url));
+        }
         // The client ignores the query, unlike pika and amqplib. The heartbeat decides how long a
         // frozen process keeps its prefetched messages.
         if (HttpUtility.ParseQueryString(uri.Query)["heartbeat"] is { } heartbeat)
@@ -74,6 +80,10 @@ internal static class BrokerConnection
     // Neither throws nor waits long for a broker that does not answer.
     public static Task DiscardAsync(this IConnection connection) =>
         connection.DisposeAsync().AsTask().EndsWithinAsync(TimeSpan.FromSeconds(2));
+
+    // In amqp://app:7/rest@host, the beginning of a password would be taken for a port, and logged.
+    [GeneratedRegex(@"^amqps?://[^/?#@]*:\d{0,2}[/?#].*@")]
+    private static partial Regex SplitPassword();
 
     // The client's own check knows only one name, and its error does not say what is wrong.
     private static bool Verify(

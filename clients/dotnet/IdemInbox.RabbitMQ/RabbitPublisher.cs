@@ -1,19 +1,14 @@
-using System.Collections.Concurrent;
 using RabbitMQ.Client;
 using RabbitMQ.Client.Exceptions;
 
 namespace IdemInbox;
 
 // Publishes with confirmations. It has a connection of its own, because a broker that is short of
-// memory stops reading from publishers, which would also hold up acknowledgements. Each message in
-// flight has a channel to itself, because the broker closes a channel to refuse a message.
+// memory stops reading from publishers, which would also hold up acknowledgements.
 internal sealed class RabbitPublisher(ConnectionFactory broker, string exchange, bool mandatory)
     : IBrokerPublisher, IAsyncDisposable
 {
     public const string Source = "RabbitMQ publisher";
-
-    // Before version 4.2, RabbitMQ delivers a mandatory message to such a name, and also returns it.
-    private const string DirectReply = "amq.rabbitmq.reply-to.";
 
     // What a frame has besides the properties, and the header with which the client numbers it.
     private const int HeaderFrameOverhead = 20 + 29;
@@ -21,16 +16,16 @@ internal sealed class RabbitPublisher(ConnectionFactory broker, string exchange,
     private static readonly TimeSpan WatchInterval = TimeSpan.FromSeconds(1);
 
     private readonly SemaphoreSlim connecting = new(1);
-    private readonly ConcurrentStack<IChannel> idle = [];
     private readonly TaskCompletionSource needed = new(TaskCreationOptions.RunContinuationsAsynchronously);
     private readonly CancellationTokenSource closing = new();
     private volatile BlockableConnection? current;
     private volatile Task watching = Task.CompletedTask;
+    private volatile Action<Exception, string>? reportLoss;
 
     // False until the first attempt to connect has ended.
     private volatile bool needsConnection;
 
-    public int Concurrency => 100;
+    public int Concurrency => 500;
 
     // Only the watch would end an outage. Without it, as in a host that is not started, each message tries.
     public bool IsConnected => watching.IsCompleted || (current?.CanPublish ?? !needsConnection);
@@ -43,8 +38,11 @@ internal sealed class RabbitPublisher(ConnectionFactory broker, string exchange,
     }
 
     // Keeps the status true while nothing is sent.
-    public void Watch(Action<string> reportReady, Action<Exception, string> reportError) =>
+    public void Watch(Action<string> reportReady, Action<Exception, string> reportError)
+    {
+        reportLoss = reportError;
         watching = WatchAsync(reportReady, reportError);
+    }
 
     public async Task<bool> PublishAsync(UnsentMessage message, CancellationToken cancellation)
     {
@@ -60,7 +58,8 @@ internal sealed class RabbitPublisher(ConnectionFactory broker, string exchange,
         try
         {
             // The client may be stuck in a write, or in cleaning up, whatever its token says.
-            await SendAsync(connection.Client, message, properties, waiting.Token)
+            await connection.Channels
+                .PublishAsync(message.Properties.Exchange ?? exchange, message, properties, waiting.Token)
                 .WaitAsync(waiting.Token);
             return true;
         }
@@ -97,39 +96,6 @@ internal sealed class RabbitPublisher(ConnectionFactory broker, string exchange,
             await current.DisposeAsync();
     }
 
-    private async Task SendAsync(
-        IConnection connection, UnsentMessage message, BasicProperties properties,
-        CancellationToken cancellation)
-    {
-        var channel = await BorrowChannelAsync(connection);
-        try
-        {
-            cancellation.ThrowIfCancellationRequested();
-            var target = message.Properties.Exchange ?? exchange;
-            var isReply = target == "" && message.Destination.StartsWith(DirectReply, StringComparison.Ordinal);
-            // Even without the option, since only a mandatory message tells that it was dropped.
-            await channel.BasicPublishAsync(
-                target, message.Destination, mandatory: !isReply, properties, message.Body, cancellation);
-        }
-        finally
-        {
-            idle.Push(channel);
-        }
-    }
-
-    private async Task<IChannel> BorrowChannelAsync(IConnection connection)
-    {
-        while (idle.TryPop(out var channel))
-        {
-            if (channel.IsOpen)
-                return channel;
-            await channel.DisposeAsync();
-        }
-        return await connection.CreateChannelAsync(
-            new(publisherConfirmationsEnabled: true, publisherConfirmationTrackingEnabled: true),
-            closing.Token);
-    }
-
     private async Task<BlockableConnection> RequireConnectionAsync(CancellationToken cancellation)
     {
         if (current is { CanPublish: true } usable)
@@ -139,6 +105,10 @@ internal sealed class RabbitPublisher(ConnectionFactory broker, string exchange,
         {
             if (current is { Client.IsOpen: false })
             {
+                // A silent broker would leave the next attempt unanswered for long.
+                if (!closing.IsCancellationRequested)
+                    reportLoss?.Invoke(
+                        new IOException($"RabbitMQ's connection is lost: {current.Client.CloseReason?.ReplyText}"), Source);
                 await current.DisposeAsync();
                 current = null;
             }

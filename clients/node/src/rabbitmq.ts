@@ -36,14 +36,18 @@ export interface RabbitRelayOptions<Tx> extends RelayOptions, BrokerOptions<Tx> 
 
 export type QueueHandler<Tx> = Handler<Tx, Consumed<Buffer>> | Runner<Tx, Buffer>;
 
+/** In amqp://app:7/rest@host, the beginning of a password would be taken for a port, and logged. */
+const SPLIT_PASSWORD = /^amqps?:\/\/[^/?#@]*:\d{0,2}[/?#].*@/;
+
 function isName(name: unknown): boolean {
   return typeof name === 'string' && Buffer.byteLength(name) <= 255;
 }
 
 function checkNames(url: string, exchange: string | undefined, queues: string[]): void {
   // The message must not quote the URL, which has a password.
-  if (!URL.canParse(url) || !/^amqps?:/.test(url)) {
-    throw new UsageError('the URL must be valid, and begin with amqp:// or amqps://');
+  if (!URL.canParse(url) || !/^amqps?:/.test(url) || SPLIT_PASSWORD.test(url)) {
+    throw new UsageError('the URL must be valid, and begin with amqp:// or amqps://; ' +
+      'percent-encode special characters in the password, as in %2F for /');
   }
   if (!queues.every((queue) => queue && isName(queue)) || !isName(exchange ?? '')) {
     throw new UsageError('queue must have 1 to 255 bytes, and exchange at most 255');

@@ -43,6 +43,13 @@ class Queue:
     def length(self):
         return channel.queue_declare(self.name, passive=True).method.message_count
 
+    def drain(self):
+        """Returns the ids of all its messages."""
+        ids = []
+        while (delivery := channel.basic_get(self.name, auto_ack=True))[0]:
+            ids.append(delivery[1].message_id)
+        return ids
+
     def done(self):
         return column("SELECT id FROM done WHERE queue = %s ORDER BY place", self.name)
 

@@ -34,9 +34,9 @@ PORT = int(os.environ["AMQP_PORT"])
 
 
 class Service:
-    def __init__(self, language, *names, port=PORT, **settings):
-        settings = {"url": f"amqp://127.0.0.1:{port}", "names": names, "slots": 4, "reread": None,
-                    "relay": False, "mandatory": True} | settings
+    def __init__(self, language, *names, port=PORT, query="", **settings):
+        settings = {"url": f"amqp://127.0.0.1:{port}{query}", "names": names, "slots": 4,
+                    "reread": None, "relay": False, "mandatory": True} | settings
         directory = Path(tempfile.mkdtemp())
         self._states, self._log = directory / "states", directory / "log"
         with self._states.open("w") as states, self._log.open("w") as log:

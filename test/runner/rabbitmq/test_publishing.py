@@ -1,4 +1,5 @@
 """A broker that refuses, blocks or is away."""
+import re
 import subprocess
 from contextlib import contextmanager
 from itertools import product
@@ -7,7 +8,7 @@ import pika
 import pytest
 from queues import Queue, broker, channel, column, database, enqueue, first_arrivals
 from services import LANGUAGES, PORT
-from waiting import eventually, wait_until
+from waiting import TIMEOUT, eventually, wait_until
 
 
 @contextmanager
@@ -39,7 +40,48 @@ def test_a_refused_message_has_the_reason_and_delays_no_other(language, start):
     assert "evnts" in errors["typo"]
     assert "no exchange" in queue.unsent("cause")["typo"]
     assert "mandatory" in errors["unroutable"].lower()
-    eventually(out.length, 50)
+    assert len(set(out.drain())) == 50
+
+
+def test_only_the_guilty_messages_of_a_backlog_use_a_try(language, start):
+    """It is more than a socket takes at once, and has more exchanges than channel_max allows."""
+    def add(exchange="amq.topic", destination=None, size=40_000, **headers):
+        return enqueue(out, "x" * size, None, destination or f"{out.name}.placed",
+                       {"$idem_send": {"exchange": exchange}, **headers})
+
+    out, full = Queue(), Queue({"x-max-length": 0, "x-overflow": "reject-publish"})
+    column("SELECT idem_set_schedule(%s, '1 hour', '1 hour')", out.name)
+    good, is_parked = set(), {}
+    for n in range(15):
+        channel.exchange_declare(f"{out.name}.{n}", "fanout")
+        channel.queue_bind(out.name, f"{out.name}.{n}")
+    with database.transaction():
+        for n in range(15):
+            good |= {add(f"{out.name}.{n}"), *(add() for _ in range(20))}
+            if n % 5 == 0:
+                is_parked |= {add(size=200_000): True, add(**{"n" * 70_000: 1}): True,
+                              add("evnts"): False, add(destination="nowhere"): False,
+                              add(destination=f"{full.name}.placed"): False}
+    relay = start(language, out.name, relay=True)
+
+    eventually(lambda: out.unsent("ARRAY[failures, (parked IS TRUE)::int]"),
+               {name: [1, int(parked)] for name, parked in is_parked.items()})
+    assert set(out.drain()) == good
+    assert "waiting for the broker" not in relay.log().lower()
+
+
+def test_a_return_and_a_refusal_find_their_messages(language, start):
+    out, full = Queue(), Queue({"x-max-length": 0, "x-overflow": "reject-publish"})
+    column("SELECT idem_set_schedule(%s, '1 hour', '1 hour')", out.name)
+    with database.transaction():
+        ids = [enqueue(out, destination=f"{name}.placed")
+               for name in [out.name, "nowhere", out.name, full.name] * 50]
+    start(language, out.name, relay=True)
+
+    eventually(lambda: out.unsent("failures"), dict.fromkeys(ids[1::2], 1))
+    errors = out.unsent("error")
+    assert {name for name in errors if "mandatory" in errors[name].lower()} == set(ids[1::4])
+    assert sorted(out.drain()) == sorted(ids[::2])
 
 
 def test_a_memory_alarm_is_reported_and_does_not_stop_consuming(start):
@@ -95,6 +137,32 @@ def test_an_outage_costs_a_relay_no_try(language, start, proxy):
         eventually(lambda: set(out.unsent("coalesce(failures, 0)").values()), {0})
     eventually(lambda: out.unsent("true"), {})
     assert first_arrivals(out) == {str(key): [key, key + 10, key + 20] for key in range(10)}
+
+
+def test_a_silent_broker_is_reported_before_reconnecting_fails(start, proxy):
+    """All languages at once, since each waits for its heartbeats."""
+    networks = [proxy(("127.0.0.1", PORT)) for _ in LANGUAGES]
+    relays = [start(language, Queue().name, relay=True, port=network.port, query="?heartbeat=2")
+              for language, network in zip(LANGUAGES, networks, strict=True)]
+    eventually(lambda: {relay.state() for relay in relays}, {"ready"})
+    for network in networks:
+        network.is_silent = True
+        network.silence_sessions()
+    eventually(lambda: {relay.state() for relay in relays}, {"waiting_for_broker"})
+    for relay in relays:
+        first = next(line for line in relay.log().splitlines() if "waiting for the broker" in line)
+        assert re.search("heartbeat|connection is lost", first, re.IGNORECASE)
+
+
+def test_a_bad_url_is_refused_without_its_password(language, start):
+    """The user's name is an address too, in case that it is taken for the host."""
+    passwords = ["hush/rest", "/hush", *([f"{PORT}/hush/rest"] if language == "dotnet" else [])]
+    services = [start(language, "web", relay=True, url=f"amqp://127.0.0.1:{each}@127.0.0.1:{PORT}")
+                for each in passwords]
+    for service in services:
+        assert service.process.wait(TIMEOUT) != 0
+        assert "percent-encode" in service.log().lower()
+        assert "hush" not in service.log()
 
 
 def test_a_connection_that_is_never_answered_is_given_up(start, proxy):

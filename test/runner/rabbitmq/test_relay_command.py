@@ -1,11 +1,12 @@
 """The command idem-inbox relay."""
 import http.client
+import re
 import socket
 import subprocess
 import sys
 
 import pytest
-from queues import Queue, column, database, enqueue, first_arrivals
+from queues import Queue, channel, column, database, enqueue, first_arrivals
 from services import PORT
 from waiting import TIMEOUT, eventually, wait_until
 
@@ -13,15 +14,16 @@ COMMAND = [sys.executable, "-m", "idem_inbox", "relay"]
 
 
 class Relay:
-    def __init__(self, *arguments, port=PORT, query="?heartbeat=60"):
+    def __init__(self, *arguments, port=PORT, query="?heartbeat=60", health="", status=200):
         with socket.create_server(("127.0.0.1", 0)) as free:
             self._port = free.getsockname()[1]
-        self.process = subprocess.Popen([*COMMAND, *arguments, f"--health={self._port}",
+        self._host = "::1" if "::1" in health else "127.0.0.1"
+        self.process = subprocess.Popen([*COMMAND, *arguments, f"--health={health}{self._port}",
                                          f"--rabbitmq=amqp://127.0.0.1:{port}/%2F{query}"])
-        eventually(lambda: self.get("/ready")[0], 200)
+        eventually(lambda: self.get("/ready")[0], status)
 
     def get(self, path):
-        connection = http.client.HTTPConnection("127.0.0.1", self._port)
+        connection = http.client.HTTPConnection(self._host, self._port)
         try:
             connection.request("GET", path)
         except ConnectionRefusedError:
@@ -118,7 +120,63 @@ def test_no_mandatory_drops_what_no_queue_takes(queue, relay):
     eventually(lambda: queue.unsent("true"), {})
 
 
+def test_it_takes_nothing_while_its_exchange_is_missing(queue, relay):
+    def waits_and_then_publishes():
+        sent = enqueue(queue)
+        eventually(lambda: running.get("/ready"), (503, f"'{queue.name}': waiting_for_broker\n"))
+        channel.exchange_declare(queue.name + ".new", "fanout")
+        channel.queue_bind(queue.name, queue.name + ".new")
+        channel.exchange_declare(queue.name, "fanout", arguments={
+            "alternate-exchange": queue.name + ".new"})  # so that it routes from the start
+        assert queue.take()[1].message_id == sent
+        eventually(lambda: queue.unsent("true"), {})
+
+    column("SELECT idem_set_schedule(%s, '1 hour', '1 hour')", queue.name)
+    running = relay("--all-destinations", f"--exchange={queue.name}", status=503)
+    waits_and_then_publishes()
+    channel.exchange_delete(queue.name)
+    waits_and_then_publishes()
+
+
+def test_the_metrics_tell_that_the_database_is_away(queue, relay):
+    def gauges():
+        return re.findall(r"^idem_inbox_relay_(ready|oldest)\S* (\d)", running.get("/metrics")[1],
+                          re.MULTILINE)
+
+    database.execute(f'CREATE ROLE "{queue.name}" LOGIN SUPERUSER')
+    running = relay("--all-destinations", f"--database=user={queue.name}")
+    eventually(gauges, [("ready", "1"), ("oldest", "0")])
+    database.execute(f'ALTER ROLE "{queue.name}" NOLOGIN')
+    column("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = %s", queue.name)
+    eventually(gauges, [("ready", "0")])
+
+
+@pytest.mark.parametrize("health", [":", "[::1]:"])
+def test_other_addresses_and_a_list_of_destinations(relay, capfd, health):
+    if "::1" in health:
+        try:
+            socket.create_server(("::1", 0), family=socket.AF_INET6).close()
+        except OSError:
+            pytest.skip("the loopback interface has no IPv6")
+    relay("--destination=placed,paid", health=health)
+    assert "repeat the flag" in capfd.readouterr().err
+
+
+@pytest.mark.parametrize("rest", [
+    "app:hush/rest@127.0.0.1:{port}", "app:[hush]@127.0.0.1:{port}", "hush@127.0.0.1:{port}",
+    "127.0.0.1:{port}?ssl_options={{'password':'hush'", "127.0.0.1:{port}?hush=1",
+    "127.0.0.1:{port}?ssl_options={{'ca_certs':'missing.pem'}}"])
+def test_a_bad_url_ends_it_with_one_line(rest):
+    result = subprocess.run(
+        [*COMMAND, "web", "--all-destinations", f"--rabbitmq=amqps://{rest.format(port=PORT)}"],
+        capture_output=True, text=True, timeout=TIMEOUT)
+    [line] = result.stderr.splitlines()
+    assert (result.returncode, "the broker's URL" in line, "hush" in line) == (1, True, False)
+
+
 @pytest.mark.parametrize(("arguments", "remedy"), [
+    ("{name} amqp://app:hush@127.0.0.1 --all-destinations", "put --rabbitmq"),
+    ("{name} --all-destinations --kafka=app:hush@127.0.0.1:1", "--kafka-config"),
     ("{name}", "--all-destinations"),
     ("{name} --all-destinations --kafka=127.0.0.1:1", "name one broker"),
     ("{name} --all-destinations --health=http", "must be a port"),

@@ -1,5 +1,4 @@
 """A RabbitMQ consumer around a runner, and a publisher around a relay. Needs pika."""
-import asyncio
 from collections.abc import Callable, Mapping
 from typing import Any, Unpack
 
@@ -15,7 +14,6 @@ from .sources.hosting import (
     Calls,
     Handler,
     Sender,
-    finish,
     relay_for,
     run_together,
     runners_for,
@@ -71,7 +69,7 @@ async def consume_all_async(url: str, handlers: Mapping[str, _Handler], *, excha
                             mandatory: Option = True, reread: float | None = None,
                             **options: Unpack[RunnerOptions]) -> None:
     """As consume_all(), for a program with an event loop. Cancel it to stop gracefully."""
-    _check_names(url, exchange, *handlers)
+    _check_names(exchange, *handlers)
     if not handlers:
         raise ValueError("there must be at least one queue")
     if reread is not None and not 0 < reread < 1e9:
@@ -96,21 +94,11 @@ def relay(url: str, sender: Sender, **options: Unpack[RabbitRelayOptions]) -> No
 async def relay_async(url: str, sender: Sender, *, exchange: str = "", mandatory: Option = True,
                       **options: Unpack[RelayOptions]) -> None:
     """As relay(), for a program with an event loop. Cancel it to stop gracefully."""
-    _check_names(url, exchange)
-    calls = Calls(relay_for(sender, options))
-    publisher = Publisher(broker_parameters(url), exchange, mandatory, calls)
-    calls.publish_with(publisher)
-    try:
-        publisher.connect_early()
-        await calls.start()
-        await asyncio.Event().wait()
-    finally:
-        await finish(calls.stop())
-        await finish(publisher.close())
+    _check_names(exchange)
+    parameters = broker_parameters(url)
+    await Publisher(parameters, exchange, mandatory, Calls(relay_for(sender, options))).run_relay()
 
 
-def _check_names(url: str, exchange: str, *queues: str) -> None:
-    if not url.startswith(("amqp://", "amqps://")):
-        raise ValueError("the broker's URL must begin with amqp:// or amqps://")
+def _check_names(exchange: str, *queues: str) -> None:
     if not all(0 < len(queue.encode()) <= 255 for queue in queues) or len(exchange.encode()) > 255:
         raise ValueError("queue must have 1 to 255 bytes, and exchange at most 255")

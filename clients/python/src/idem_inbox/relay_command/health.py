@@ -1,17 +1,21 @@
 """Serves the relays' probes and metrics over HTTP."""
+import socket
 import threading
 from collections.abc import Callable, Sequence
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 from ..messages.errors import UsageError
-from ..outbox.destinations import OutboxMetrics
 from ..psycopg import AsyncRelay
 
-METRICS: list[tuple[str, str, Callable[[OutboxMetrics], float | None]]] = [
-    ("published_total", "counter", lambda metrics: metrics.publishing.succeeded),
-    ("failures_total", "counter", lambda metrics: metrics.publishing.failed),
-    ("dropped_total", "counter", lambda metrics: metrics.dropped),
-    ("oldest_unsent_seconds", "gauge", lambda metrics: metrics.oldest_unsent_seconds),
+METRICS: list[tuple[str, str, Callable[[AsyncRelay], float | None]]] = [
+    ("ready", "gauge", lambda relay: int(relay.status().state == "ready")),
+    ("published_total", "counter", lambda relay: relay.outbox_metrics().publishing.succeeded),
+    ("failures_total", "counter", lambda relay: relay.outbox_metrics().publishing.failed),
+    ("dropped_total", "counter", lambda relay: relay.outbox_metrics().dropped),
+    # Without the database, the last measurement would pass for the present age.
+    ("oldest_unsent_seconds", "gauge",
+     lambda relay: None if relay.status().state == "waiting_for_database"
+     else relay.outbox_metrics().oldest_unsent_seconds),
 ]
 LABEL_ESCAPES = str.maketrans({"\\": r"\\", '"': r"\"", "\n": r"\n"})
 
@@ -31,8 +35,18 @@ def serve_health(address: tuple[str, int], relays: Sequence[AsyncRelay]) -> None
         def log_message(self, format: str, *args: object) -> None:
             """Probes would flood the log."""
 
+    is_dual = not address[0] and socket.has_dualstack_ipv6()
+
+    class Server(ThreadingHTTPServer):
+        address_family = socket.AF_INET6 if is_dual or ":" in address[0] else socket.AF_INET
+
+        def server_bind(self) -> None:
+            if is_dual:
+                self.socket.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+            super().server_bind()
+
     try:
-        server = ThreadingHTTPServer(address, Handler)
+        server = Server(address, Handler)
     except OSError as error:
         raise UsageError(f"cannot listen for --health: {error.strerror}") from None
     threading.Thread(target=server.serve_forever, name="idem_inbox health", daemon=True).start()
@@ -55,6 +69,6 @@ def _metrics(relays: Sequence[AsyncRelay]) -> list[str]:
         lines.append(f"# TYPE idem_inbox_relay_{name} {kind}")
         for relay in relays:
             sender = relay.sender.translate(LABEL_ESCAPES)
-            if (value := read(relay.outbox_metrics())) is not None:
+            if (value := read(relay)) is not None:
                 lines.append(f'idem_inbox_relay_{name}{{sender="{sender}"}} {value}')
     return lines

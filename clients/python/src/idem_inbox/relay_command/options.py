@@ -38,10 +38,11 @@ def declare(parser: argparse.ArgumentParser) -> None:
                         help="a libpq URL or connection string (default: PGHOST, PGUSER and so on)")
     parser.add_argument("--schema", help="the inbox's schema, if the database has several inboxes")
     parser.add_argument("--concurrency", type=int, metavar="N",
-                        help="how many of a sender's messages are in flight (default: 100 on"
+                        help="how many of a sender's messages are in flight (default: 500 on"
                              " RabbitMQ, 1000 on Kafka)")
     parser.add_argument("--health", metavar="[ADDRESS:]PORT",
-                        help="serve /ready, /live and /metrics; the default address is 127.0.0.1")
+                        help="serve /ready, /live and /metrics: 8080 on 127.0.0.1, :8080 on all"
+                             " addresses, or as in [::1]:8080")
 
 
 def check(arguments: argparse.Namespace, environment: Mapping[str, str]) -> Options:
@@ -49,6 +50,10 @@ def check(arguments: argparse.Namespace, environment: Mapping[str, str]) -> Opti
     broker = _broker(arguments, environment)
     if (arguments.exchange or not arguments.mandatory) and not isinstance(broker, str):
         raise ValueError("--exchange and --no-mandatory apply only to RabbitMQ")
+    if len(arguments.exchange.encode()) > 255:
+        raise ValueError("--exchange must have at most 255 bytes")
+    if any(name.startswith(("amqp://", "amqps://")) for name in arguments.senders):
+        raise ValueError("a URL is no sender; put --rabbitmq before it")
     if "" in (arguments.destination or ()):
         raise ValueError("--destination must not be empty")
     if arguments.concurrency is not None and not 1 <= arguments.concurrency <= 2000:
@@ -68,6 +73,9 @@ def _broker(arguments: argparse.Namespace, environment: Mapping[str, str]) -> st
         url = None if arguments.kafka_config else environment.get("AMQP_URL")
     if servers:
         settings["bootstrap.servers"] = servers
+    if "@" in settings.get("bootstrap.servers", ""):  # the client would log the password
+        raise ValueError("Kafka's servers must have the form host:port; put a user and a password"
+                         " into the file of --kafka-config")
     if bool(url) == bool(settings):
         raise ValueError("name one broker, with --rabbitmq or --kafka, or in AMQP_URL or"
                          " KAFKA_BOOTSTRAP_SERVERS")
@@ -90,7 +98,9 @@ def _read_settings(path: Path) -> dict[str, str]:
 
 
 def _address(text: str) -> tuple[str, int]:
-    match = re.fullmatch(r"(?:([^:]+):)?([0-9]+)", text)
+    """An empty host stands for all addresses."""
+    match = re.fullmatch(r"(?:(\[.+\]|[^:]*):)?([0-9]+)", text)
     if not match or not 0 < int(match[2]) < 65536:
-        raise ValueError("--health must be a port, or an address and a port such as 0.0.0.0:8080")
-    return match[1] or "127.0.0.1", int(match[2])
+        raise ValueError("--health must be a port, or an address and a port such as :8080,"
+                         " 10.0.0.5:8080 or [::1]:8080")
+    return "127.0.0.1" if match[1] is None else match[1].strip("[]"), int(match[2])

@@ -1,17 +1,21 @@
 """Connects each sender's relay to the broker, and runs them until a signal arrives."""
 import logging
 import sys
-from urllib.parse import parse_qs, urlsplit
+from collections.abc import Awaitable, Callable
 
 from psycopg import ProgrammingError
 from psycopg.conninfo import conninfo_to_dict
 
 from ..messages.errors import UsageError
 from ..messages.log import log
-from ..sources.hosting import run_together, until_signal
+from ..sources.hosting import Calls, run_together, until_signal
 from .health import serve_health
 from .options import Options
 from .sender import SenderRelay
+
+HEARTBEAT_SECONDS = 5
+
+Run = Callable[[SenderRelay], Awaitable[None]]
 
 
 class OneLine(logging.Formatter):
@@ -38,36 +42,44 @@ async def _run_all(options: Options) -> None:
     except ProgrammingError:  # its text may quote a password
         raise UsageError("--database must be a URL, or a connection string such as"
                          " dbname=shop") from None
+    # Only the chosen broker's library has to be installed.
+    broker = options.broker
+    run = _for_rabbitmq(broker, options) if isinstance(broker, str) else _for_kafka(broker)
     for name in options.destinations or ():
         if "*" in name or "#" in name:
             log.warning("--destination %a is compared as it is, and is no pattern", name)
+        elif "," in name:
+            log.warning("--destination %a is one name; repeat the flag for several", name)
     relays = [SenderRelay(sender, options) for sender in options.senders]
     if options.health:
         serve_health(options.health, relays)
-    await run_together(_run_one(relay, options) for relay in relays)
+    await run_together(map(run, relays))
 
 
-def _with_heartbeat(url: str) -> str:
-    """No application code can block this event loop, so a silent broker may be given up early."""
-    parts = urlsplit(url)
-    if "heartbeat" in parse_qs(parts.query):
-        return url
-    return parts._replace(query=f"{parts.query}&heartbeat=5".lstrip("&")).geturl()
+def _for_rabbitmq(url: str, options: Options) -> Run:
+    from ..sources.amqp_publisher import Publisher
+    from ..sources.broker_connection import broker_parameters
+
+    try:
+        parameters = broker_parameters(url)
+    except OSError as error:
+        raise UsageError(f"cannot load a file that the broker's URL names: {error}") from None
+    # No application code can block this event loop, so a silent broker may be given up early.
+    if parameters.heartbeat is None:
+        parameters.heartbeat = HEARTBEAT_SECONDS
+    return lambda relay: Publisher(parameters, options.exchange, options.mandatory, Calls(relay),
+                                   awaits_exchange=True).run_relay()
 
 
-async def _run_one(relay: SenderRelay, options: Options) -> None:
-    """Only the chosen broker's library has to be installed."""
-    if isinstance(options.broker, str):
-        from .. import rabbitmq
+def _for_kafka(settings: dict[str, str]) -> Run:
+    from confluent_kafka import KafkaException
 
-        await rabbitmq.relay_async(_with_heartbeat(options.broker), relay,
-                                   exchange=options.exchange, mandatory=options.mandatory)
-    else:
-        from confluent_kafka import KafkaException
+    from .. import kafka
 
-        from .. import kafka
-
+    async def run(relay: SenderRelay) -> None:
         try:
-            await kafka.relay_async(options.broker, relay)
+            await kafka.relay_async(settings, relay)
         except KafkaException as error:
             raise UsageError(f"Kafka's client cannot start: {error.args[0].str()}") from None
+
+    return run

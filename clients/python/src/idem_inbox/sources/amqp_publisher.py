@@ -1,33 +1,26 @@
 """Publishes to RabbitMQ with confirmations.
 
 It has a connection of its own, because a broker that is short of memory or disk stops reading from
-publishers, and would then not see acknowledgments either. Each message in flight has a channel to
-itself, because the broker closes a channel to refuse a message.
+publishers, and would then not see acknowledgments either.
 """
 import asyncio
-import struct
 import time
-from collections.abc import Callable
 from contextlib import suppress
 
 import pika
-from pika.exceptions import ChannelClosedByBroker, ShortStringTooLong, UnsupportedAMQPFieldException
 
-from ..messages.errors import InvalidMessage, RunnerStopped
+from ..messages.errors import RunnerStopped
 from ..messages.types import Outgoing
 from ..runtime.tasks import start_task
-from .amqp import Channel, Connection, settle
-from .amqp_headers import HEADER_FRAME
-from .amqp_properties import outgoing_properties
-from .hosting import Calls
+from .amqp import Channel, Connection
+from .amqp_channels import Answer, MissingExchange, PublishingChannels
+from .hosting import Calls, finish
 
 SOURCE = "RabbitMQ publisher"
 WATCH_SECONDS = 1
 HANDSHAKE_SECONDS = 3
 # A short block is waited out. During a longer one publishing fails at once, to free the slots.
 BLOCK_SECONDS = 5
-# Before version 4.2, RabbitMQ delivers a mandatory message to such a name, and also returns it.
-DIRECT_REPLY = "amq.rabbitmq.reply-to."
 
 
 class BrokerBlocked(ConnectionError):
@@ -42,74 +35,35 @@ class Unroutable(ConnectionError):
     pass
 
 
-class ConfirmChannel(Channel):
-    """Publishes one message at a time."""
-
-    _on_confirm: Callable[[object], None]
-    _is_returned = False
-
-    async def open(self, connection: Connection) -> None:
-        await super().open(connection)
-        self.pika.add_on_return_callback(self._on_return)
-        await self.call(lambda then: self.pika.confirm_delivery(
-            lambda frame: self._on_confirm(frame.method), then))
-
-    async def publish(self, exchange: str, outgoing: Outgoing) -> ConnectionError | None:
-        """Returns why the broker has not taken it. If this raises, close the channel."""
-        def send(answer: Callable[[object], None]) -> None:
-            properties = outgoing_properties(outgoing)
-            size = HEADER_FRAME.size + sum(map(len, properties.encode()))
-            if size >= self.pika.connection.params.frame_max:  # it would cost the whole connection
-                raise InvalidMessage("the headers do not fit into an AMQP frame")
-            self._on_confirm, self._is_returned = answer, False
-            is_reply = not exchange and outgoing.destination.startswith(DIRECT_REPLY)
-            self.pika.basic_publish(exchange, outgoing.destination, outgoing.body or b"",
-                                    properties, mandatory=not is_reply)
-
-        try:
-            confirmation = await self.call(send)
-        except (ShortStringTooLong, UnsupportedAMQPFieldException, struct.error) as error:
-            raise InvalidMessage(
-                "pika cannot encode the destination or a header or property") from error
-        except ConnectionError:
-            reason = self.lost.result()
-            if (isinstance(reason, ChannelClosedByBroker)
-                    and reason.reply_code == pika.spec.PRECONDITION_FAILED):
-                raise InvalidMessage(reason.reply_text) from None
-            raise
-        if isinstance(confirmation, pika.spec.Basic.Nack):
-            return Refused(f"RabbitMQ has refused a message to {outgoing.destination!r}")
-        if self._is_returned:
-            return Unroutable(f"RabbitMQ has no queue for a message to {outgoing.destination!r};"
-                              " bind one, or turn the option mandatory off to drop such messages")
-        return None
-
-    def _on_return(self, *_: object) -> None:
-        """An unroutable message is confirmed too, but only after this."""
-        self._is_returned = True
-
-
 class Publisher:
-    concurrency = 100
+    concurrency = 500
 
     def __init__(self, parameters: pika.URLParameters, exchange: str, mandatory: bool,
-                 owner: Calls) -> None:
+                 owner: Calls, *, awaits_exchange: bool = False) -> None:
+        """awaits_exchange: whether the broker counts as away while that exchange is missing."""
         self._parameters, self._exchange, self._owner = parameters, exchange, owner
         self._mandatory = mandatory
+        self._awaits_exchange = awaits_exchange and exchange != ""
         self.dropped = 0
         self._is_away = False
         self._connection = Connection()
+        self._channels = PublishingChannels(self._connection)
         self._connecting: asyncio.Future[None] | None = None
         self._watching: asyncio.Future[None] | None = None
-        self._idle: list[ConfirmChannel] = []
-        self._busy: set[ConfirmChannel] = set()
         self._is_closed = False
 
-    def connect_early(self) -> None:
-        """Otherwise the first message does, since many consumers never send."""
+    async def run_relay(self) -> None:
+        """Connects at once. A consumer's first message does that, since many never send."""
+        self._owner.publish_with(self)
         self._is_away = True
         self._owner.report_waiting(SOURCE)
         self._watching = start_task(self._watch())
+        try:
+            await self._owner.start()
+            await asyncio.Event().wait()
+        finally:
+            await finish(self._owner.stop())
+            await finish(self.close())
 
     def is_connected(self) -> bool:
         return not self._is_away
@@ -118,35 +72,27 @@ class Publisher:
         if self._is_closed:
             raise RunnerStopped
         self._watching = self._watching or start_task(self._watch())
+        chosen = outgoing.properties.exchange
+        exchange = self._exchange if chosen is None else chosen
         try:
             await self._require_connection()
-            await self._publish_on_channel(outgoing)
+            answer = await self._channels.publish(exchange, outgoing)
         except Exception as error:
             # Now, so that the caller can tell an outage from the refusal of this message.
             is_lost = not (self._connection.is_open or self._is_closed)
-            if is_lost or isinstance(error, BrokerBlocked):
+            is_awaited = self._awaits_exchange and exchange == self._exchange
+            if (is_lost or isinstance(error, BrokerBlocked)
+                    or (is_awaited and isinstance(error, MissingExchange))):
                 self._note_outage(error)
             raise
-
-    async def _publish_on_channel(self, outgoing: Outgoing) -> None:
-        exchange = outgoing.properties.exchange
-        channel = self._borrow_channel()
-        self._busy.add(channel)
-        try:
-            if not channel.pika:
-                await channel.open(self._connection)
-            refusal = await channel.publish(self._exchange if exchange is None else exchange,
-                                            outgoing)
-        except BaseException:
-            channel.close()  # a late confirmation would pass for that of the next message
-            raise
-        finally:
-            self._busy.remove(channel)
-        self._idle.append(channel)
-        if isinstance(refusal, Unroutable) and not self._mandatory:
+        if answer is Answer.REFUSED:
+            raise Refused(f"RabbitMQ has refused a message to {outgoing.destination!r}")
+        if answer is Answer.RETURNED:
+            if self._mandatory:
+                raise Unroutable(
+                    f"RabbitMQ has no queue for a message to {outgoing.destination!r};"
+                    " bind one, or turn the option mandatory off to drop such messages")
             self.dropped += 1
-        elif refusal:
-            raise refusal
 
     async def close(self) -> None:
         self._is_closed = True
@@ -158,21 +104,31 @@ class Publisher:
                 await asyncio.wait_for(self._connecting, HANDSHAKE_SECONDS)
         await self._connection.close()
 
-    def _borrow_channel(self) -> ConfirmChannel:
-        while self._idle:
-            if not (channel := self._idle.pop()).lost.done():
-                return channel
-        return ConfirmChannel()
-
     async def _require_connection(self) -> None:
         if not self._connection.is_open:
             if not self._connecting or self._connecting.done():
+                if self._connection.lost.done() and not self._is_away:
+                    # A silent broker would leave the next attempt unanswered for long.
+                    self._note_outage(self._connection.error())
                 self._connection = Connection()
+                self._channels = PublishingChannels(self._connection)
                 self._connecting = start_task(self._connection.open(self._parameters))
             await asyncio.shield(self._connecting)
         blocked_at = self._connection.blocked_at
         if blocked_at is not None and time.monotonic() > blocked_at + BLOCK_SECONDS:
             raise BrokerBlocked(f"RabbitMQ has blocked publishing: {self._connection.block_reason}")
+
+    async def _require_exchange(self) -> None:
+        channel = Channel()
+        await channel.open(self._connection)
+        try:
+            await channel.call(lambda then: channel.pika.exchange_declare(
+                self._exchange, passive=True, callback=then))
+        except ConnectionError:
+            # A user who may not ask about it may still publish to it.
+            if getattr(channel.lost.result(), "reply_code", None) != pika.spec.ACCESS_REFUSED:
+                raise
+        channel.close()
 
     def _note_outage(self, error: Exception) -> None:
         self._is_away = True
@@ -183,10 +139,13 @@ class Publisher:
         while True:
             try:
                 await self._require_connection()
+                if self._is_away and self._awaits_exchange:
+                    await self._require_exchange()
                 self._is_away = False
                 self._owner.report_ready(SOURCE)
             except Exception as error:
                 self._note_outage(error)
-                for channel in self._busy:
-                    settle(channel.lost, error)
+                if isinstance(error, BrokerBlocked):
+                    self._channels.abandon(error)
+                    self._channels = PublishingChannels(self._connection)
             await asyncio.sleep(WATCH_SECONDS)

@@ -1,0 +1,91 @@
+using RabbitMQ.Client;
+using RabbitMQ.Client.Exceptions;
+
+namespace IdemInbox;
+
+// The channels on which one connection publishes. The client matches confirmations and returns.
+//
+// Each exchange has a channel with many messages in flight. The broker refuses a message by closing
+// that channel, and does not say which one it means. So the unconfirmed ones are sent again, one at
+// a time, on another channel:
+//
+//     shared   a b C d    a is confirmed, and then C closes the channel
+//     singly   b, C, d    only C fails; b may now have arrived twice
+//
+// A closed channel is not disposed of, because that would strand the publishes that wait for its lock.
+internal sealed class PublishingChannels(IConnection connection)
+{
+    // Further exchanges use the default exchange's channel, so a low channel_max is enough.
+    private const int MostShared = 8;
+
+    // Before version 4.2, RabbitMQ delivers a mandatory message to such a name, and also returns it.
+    private const string DirectReply = "amq.rabbitmq.reply-to.";
+
+    private readonly Dictionary<string, Task<IChannel>> shared = [];
+    private readonly SemaphoreSlim turn = new(1);
+    private Task<IChannel>? single;
+
+    public async Task PublishAsync(
+        string exchange, UnsentMessage message, BasicProperties properties, CancellationToken cancellation)
+    {
+        var isReply = exchange == "" && message.Destination.StartsWith(DirectReply, StringComparison.Ordinal);
+        try
+        {
+            await SendAsync(SharedChannel(exchange));
+        }
+        catch (OperationInterruptedException closed) when (connection.IsOpen && !IsMissing(exchange, closed))
+        {
+            await SendSinglyAsync();
+        }
+
+        async Task SendSinglyAsync()
+        {
+            await turn.WaitAsync(cancellation);
+            var channel = single = single != null && IsUsable(single) ? single : OpenAsync();
+            try
+            {
+                await SendAsync(channel);
+            }
+            catch (OperationCanceledException)
+            {
+                single = null;  // a late refusal would pass for that of the next message
+                _ = AbortAsync(channel);
+                throw;
+            }
+            finally
+            {
+                turn.Release();
+            }
+        }
+
+        // Mandatory even without the option, since only such a message tells that it was dropped.
+        async Task SendAsync(Task<IChannel> opening) =>
+            await (await opening.WaitAsync(cancellation)).BasicPublishAsync(
+                exchange, message.Destination, mandatory: !isReply, properties, message.Body, cancellation);
+    }
+
+    // Then each message for that exchange would fail alike.
+    private static bool IsMissing(string exchange, OperationInterruptedException closed) =>
+        closed.ShutdownReason?.ReplyText.Contains($"no exchange '{exchange}' in", StringComparison.Ordinal) == true;
+
+    private static bool IsUsable(Task<IChannel> opening) =>
+        !opening.IsCompleted || opening is { IsCompletedSuccessfully: true, Result.IsOpen: true };
+
+    private static async Task AbortAsync(Task<IChannel> opening) => await (await opening).AbortAsync();
+
+    private Task<IChannel> SharedChannel(string exchange)
+    {
+        lock (shared)
+        {
+            if (shared.TryGetValue(exchange, out var channel) && IsUsable(channel))
+                return channel;
+            foreach (var (lost, _) in shared.Where(each => !IsUsable(each.Value)).ToList())
+                shared.Remove(lost);
+            var name = shared.Count < MostShared ? exchange : "";
+            return shared.GetValueOrDefault(name) ?? (shared[name] = OpenAsync());
+        }
+    }
+
+    private async Task<IChannel> OpenAsync() => await connection.CreateChannelAsync(
+        new(publisherConfirmationsEnabled: true, publisherConfirmationTrackingEnabled: true));
+}
