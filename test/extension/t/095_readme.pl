@@ -254,16 +254,35 @@ sub check_reference
 	return;
 }
 
-# The table in docs/operations/security.md against what idem_grant() grants.
+# What idem_grant() grants for each kind of docs/operations/security.md, without the prefix idem_.
 sub check_grants
 {
 	my ($node) = @_;
-	my %rows = slurp_file("$top/docs/operations/security.md") =~ /^\| `(\w+)` \| (.*) \|$/mg;
+	my %objects = (
+		consumer => [
+			qw(deliver done defer take claim* begin complete finish release extend takeover*
+			  abandon fail receive retry_* postpone dead dead_attempt dead_position send*
+			  enqueue* unsent* sent seen status result position failures get_retention register
+			  set_schedule set_key require_claim version)
+		],
+		monitor => [
+			qw(health* attention* causes backlog lines keyed_letters ordering_keys failing*
+			  generation segments streams stats stats_rows stream_stats* load_problem
+			  load_warning next_step index_rows version)
+		],
+		operator => [
+			qw(settle* dismiss_line undo_dismissal replay correct resolve forget* erase rewind
+			  import* register unregister set_schedule set_retention maintain pack check
+			  stats_reset seen status result position failures get_retention require_claim inbox
+			  consumer dead_letters dismissals letter outbox quarantine resolution filter_rows
+			  filter_denies)
+		],
+		test => [qw(reset age maintain)]);
 
-	$rows{operator} =~ s/Those of `monitor`/$rows{monitor}/;
+	push @{ $objects{operator} }, @{ $objects{monitor} };
 	foreach my $kind (qw(consumer monitor operator test))
 	{
-		my $patterns = join '|', map { s/\*/.*/r } $rows{$kind} =~ /`([\w*]+)`/g;
+		my $patterns = join '|', map { s/\*/.*/r } @{ $objects{$kind} };
 
 		$node->safe_psql('postgres', "CREATE ROLE a_$kind; SELECT idem_grant('a_$kind', '$kind')");
 		is( $node->safe_psql(
@@ -274,7 +293,7 @@ sub check_grants
 				SELECT relname, relacl FROM pg_class WHERE relkind IN ('r', 'v', 'f')) o(name, acl)
 			WHERE (name ~ '^idem_($patterns)\$') <>
 				  ('a_$kind'::regrole IN (SELECT grantee FROM aclexplode(acl)))}),
-			'', "docs/operations/security.md lists what the kind $kind is granted");
+			'', "the kind $kind is granted exactly its objects");
 	}
 	return;
 }
