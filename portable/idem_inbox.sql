@@ -4868,9 +4868,10 @@ DECLARE
 		ORDER BY ordering_key, stream, coalesce(ordering_key, stream, message_id::text),
 				 place, stream_position, stored_at);
 BEGIN
-	-- Deleting a message without a due_at would wake nobody.
+	-- Deleting a message without a due_at would wake nobody.  With IS NULL,
+	-- the planner could scan all of idem_outbox_new instead of the TIDs.
 	UPDATE @schema@.idem_outbox SET due_at = stored_at + older_than
-	WHERE ctid = ANY (spared) AND due_at IS NULL;
+	WHERE ctid = ANY (spared) AND num_nulls(due_at) = 1;
 	RETURN ARRAY(SELECT unnest(messages) EXCEPT SELECT unnest(spared));
 END $$;
 
@@ -5466,9 +5467,10 @@ BEGIN
 			c, round_size, clock_timestamp() - older_than, destinations, coalesce(excluded, '{}'), effects);
 		EXIT WHEN due = '{}';
 
-		-- The keys must be locked before the next statement takes its snapshot.
+		-- The keys must be locked before the next statement takes its snapshot.  With NOT
+		-- instead of IS FALSE, the planner could scan idem_outbox_ordered, and lock every key.
 		key_in_use := ARRAY(SELECT ctid FROM @schema@.idem_outbox
-							WHERE ctid = ANY (due) AND NOT @schema@._idem_try_lock_key(c, ordering_key));
+							WHERE ctid = ANY (due) AND @schema@._idem_try_lock_key(c, ordering_key) IS FALSE);
 		SELECT coalesce(array_agg(o.ctid) FILTER (WHERE o.id = f.id AND o.ctid <> ALL (key_in_use)), '{}'),
 			   array_agg(o.ctid) FILTER (WHERE o.id <> f.id), array_agg(f.id) FILTER (WHERE o.id <> f.id),
 			   sum(@schema@._idem_outgoing_bytes(o.body, o.headers))

@@ -163,9 +163,10 @@ DECLARE
 		ORDER BY ordering_key, stream, coalesce(ordering_key, stream, message_id::text),
 				 place, stream_position, stored_at);
 BEGIN
-	-- Deleting a message without a due_at would wake nobody.
+	-- Deleting a message without a due_at would wake nobody.  With IS NULL,
+	-- the planner could scan all of idem_outbox_new instead of the TIDs.
 	UPDATE @private@.idem_outbox SET due_at = stored_at + older_than
-	WHERE ctid = ANY (spared) AND due_at IS NULL;
+	WHERE ctid = ANY (spared) AND num_nulls(due_at) = 1;
 	RETURN ARRAY(SELECT unnest(messages) EXCEPT SELECT unnest(spared));
 END $$;
 

@@ -137,9 +137,10 @@ BEGIN
 			c, round_size, clock_timestamp() - older_than, destinations, coalesce(excluded, '{}'), effects);
 		EXIT WHEN due = '{}';
 
-		-- The keys must be locked before the next statement takes its snapshot.
+		-- The keys must be locked before the next statement takes its snapshot.  With NOT
+		-- instead of IS FALSE, the planner could scan idem_outbox_ordered, and lock every key.
 		key_in_use := ARRAY(SELECT ctid FROM @private@.idem_outbox
-							WHERE ctid = ANY (due) AND NOT @private@._idem_try_lock_key(c, ordering_key));
+							WHERE ctid = ANY (due) AND @private@._idem_try_lock_key(c, ordering_key) IS FALSE);
 		SELECT coalesce(array_agg(o.ctid) FILTER (WHERE o.id = f.id AND o.ctid <> ALL (key_in_use)), '{}'),
 			   array_agg(o.ctid) FILTER (WHERE o.id <> f.id), array_agg(f.id) FILTER (WHERE o.id <> f.id),
 			   sum(@private@._idem_outgoing_bytes(o.body, o.headers))
