@@ -1,4 +1,4 @@
-// What Consumer.cs tells the broker, and what becomes of a message when a process or a connection ends.
+// What Consumer.cs tells the broker. The end-to-end tests kill it and send it bad messages.
 using System.Diagnostics;
 using Bookstore;
 using IdemInbox;
@@ -80,32 +80,6 @@ public class ConsumerTests(Database test)
         Assert.Equal(ActivityStatusCode.Error, activity.Status);
     }
 
-    [Theory]
-    [InlineData("EF Core")]
-    [InlineData("Npgsql")]
-    [InlineData("Dapper")]
-    [InlineData("one round trip")]
-    public async Task Copies_and_what_is_wrong(string with)
-    {
-        await using var queue = await TestQueue.CreateAsync();
-        await queue.PublishAsync("1", Order);
-        await queue.PublishAsync("1", Order);
-        await queue.PublishAsync("1", Order.Replace("2", "3"));
-        await queue.PublishAsync("2", "{");
-        await queue.PublishAsync("2", "null");
-        await queue.PublishAsync("2", """{"data": {"order_id": 2}}""");
-        await queue.PublishAsync(null, Order);
-        using var consumer = Start(queue, with switch
-        {
-            "EF Core" => Handlers.WithEfCore(Database.Options()),
-            "Npgsql" => Handlers.WithNpgsql(test.Source),
-            "Dapper" => Handlers.WithDapper(test.Source),
-            _ => Handlers.AtOnce(test.Source),
-        });
-        await Wait.UntilAsync(async () => await queue.CountAsync() == (0, 0, 5));
-        Assert.Equal(1, await Reservations(queue));
-    }
-
     // An outage of the database says nothing about the message, so it does not use up the budget.
     [Theory]
     [InlineData("P0001", 5, 1)]
@@ -138,33 +112,6 @@ public class ConsumerTests(Database test)
         Assert.Equal(1, await Reservations(queue));
     }
 
-    // Runs the consumer, and something else while its COMMIT waits.
-    async Task WhileCommitting(Action start, Func<int, Task> then)
-    {
-        await using var holder = await test.Source.OpenConnectionAsync();
-        await new NpgsqlCommand("SELECT pg_advisory_lock(24)", holder).ExecuteNonQueryAsync();
-        start();
-        var pid = 0;
-        await Wait.UntilAsync(async () => (pid = await test.AskAsync<int>("""
-            SELECT coalesce(max(pid), 0) FROM pg_stat_activity
-            WHERE datname = current_database() AND wait_event = 'advisory'
-            """)) != 0);
-        await then(pid);
-        await new NpgsqlCommand("SELECT pg_advisory_unlock(24)", holder).ExecuteNonQueryAsync();
-    }
-
-    [Fact]
-    public async Task Session_ends_during_the_commit()
-    {
-        await using var queue = await TestQueue.CreateAsync();
-        await queue.PublishAsync("1", Order);
-        Consumer? consumer = null;
-        await WhileCommitting(() => consumer = Start(queue, Handlers.WithNpgsql(test.Source)),
-            pid => test.ExecuteAsync($"SELECT pg_terminate_backend({pid})"));
-        await Wait.UntilAsync(async () => await Reservations(queue) == 1);
-        consumer!.Dispose();
-    }
-
     // This copy of the bookstore finds its libraries where the tests do.
     static Process Run(params TestQueue[] queues) => Process.Start(
         new ProcessStartInfo("dotnet",
@@ -179,22 +126,6 @@ public class ConsumerTests(Database test)
     {
         process.Kill();     // SIGKILL
         await process.WaitForExitAsync();
-    }
-
-    [Fact]
-    public async Task Process_is_killed_between_commit_and_acknowledgement()
-    {
-        await using var queue = await TestQueue.CreateAsync();
-        await queue.PublishAsync("1", Order);
-        Process? process = null;
-        await WhileCommitting(() => process = Run(queue), _ => Kill(process!));
-        await Wait.UntilAsync(async () => await Reservations(queue) == 1);
-
-        process = Run(queue);
-        await Wait.UntilAsync(() => test.AskAsync<bool>(
-            "SELECT coalesce(max(duplicate), 0) = 1 FROM idem_stats WHERE consumer = $1", queue.Name));
-        await Kill(process);
-        Assert.Equal(1, await Reservations(queue));
     }
 
     [Fact]

@@ -33,13 +33,6 @@ public sealed class Database : IAsyncLifetime
         await context.SaveChangesAsync();
         // were a message processed twice, only the inbox should be there to prevent it
         await ExecuteAsync("""ALTER TABLE reservation DROP CONSTRAINT "PK_reservation" """);
-        // whoever has this lock has the commits of reservations wait
-        await ExecuteAsync("""
-            CREATE FUNCTION wait_for_release() RETURNS trigger LANGUAGE plpgsql AS
-                'BEGIN PERFORM pg_advisory_xact_lock_shared(24); RETURN NULL; END';
-            CREATE CONSTRAINT TRIGGER held AFTER INSERT ON reservation
-                DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION wait_for_release();
-            """);
     }
 
     public ValueTask DisposeAsync() => Source.DisposeAsync();

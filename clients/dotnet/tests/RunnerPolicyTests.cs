@@ -1,5 +1,4 @@
 // How the runner starts, waits and logs. What all runners share is in test/runner/contract.
-using System.Collections.Concurrent;
 using System.Security.Cryptography;
 using IdemInbox;
 
@@ -98,18 +97,6 @@ public class RunnerPolicyOnExtension(ExtensionEdition edition) : RunnerPolicyTes
         await redelivery;
         await UntilOrders(1);
     }
-
-    [Fact]
-    public async Task A_repeated_cause_is_logged_once_and_then_counted()
-    {
-        var runner = Runner((work, _) => throw new IOException($"order {Guid.NewGuid()}\nforged"));
-        for (var i = 0; i < 25; i++)
-            await runner.HandleAsync(Order(i));
-        Assert.Contains("message '0' failed and will be retried", Assert.Single(Logged).Text);
-        await runner.StopAsync();
-        Assert.Contains("24 more like this: message '24'", Logged.Last().Text);
-        Assert.Empty(Lines("\n"));
-    }
 }
 
 public class RunnerPolicyOnPortable(PortableEdition edition) : RunnerPolicyTests(edition);
@@ -165,33 +152,5 @@ public abstract class RunnerPolicyTests(Edition edition) : RunnerBase(edition)
         }));
         await copy;
         Assert.Equal(("1 2", ""), (await Orders(), await States()));
-    }
-
-    [Fact]
-    public async Task Letters_of_a_process_that_died_run_one_at_a_time()
-    {
-        await Ask("SELECT count(idem_receive(n, $consumer, '')) FROM generate_series(1, 5) n");
-        await Ask("SELECT count(*) FROM idem_retry_take($consumer)");
-        await Ask("SELECT idem_age('2 hours')");
-        var started = new ConcurrentQueue<string>();
-        var clock = System.Diagnostics.Stopwatch.StartNew();
-        var runner = Runner(async (work, token) =>
-        {
-            started.Enqueue(work.Message.Id);
-            if (work.TryNumber > 1)
-                await Gate.Task;
-            await Reserves(work, token);
-        });
-        await runner.StartAsync();
-        await Wait.UntilAsync(() => Task.FromResult(!started.IsEmpty));
-        Assert.True(clock.Elapsed.TotalSeconds >= 3, "redeliveries get a head start");
-        foreach (var number in new[] { 6, 7 })
-        {
-            await runner.ReceiveAsync(Order(number));
-            await UntilOrders(number - 5);
-        }
-        Assert.Equal(3, started.Count);
-        Gate.SetResult();
-        await UntilOrders(7);
     }
 }

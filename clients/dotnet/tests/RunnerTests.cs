@@ -1,4 +1,5 @@
-// What the runner does with one message. With EF Core, these also run through PgBouncer.
+// What the runner does with one message, beyond test/runner/contract.
+// With EF Core, these also run through PgBouncer.
 using System.Collections.Concurrent;
 using Bookstore;
 using Dapper;
@@ -10,8 +11,6 @@ using Npgsql;
 namespace Packages;
 
 public class RunnerOnExtension(ExtensionEdition edition) : RunnerTests(edition);
-
-public class RunnerOnPortable(PortableEdition edition) : RunnerTests(edition);
 
 public class RunnerWithEfCore(ExtensionEdition edition) : RunnerTests(edition, efCore: true);
 
@@ -98,36 +97,6 @@ public abstract class RunnerTests(Edition edition, bool efCore = false)
         Assert.Equal("", await Orders());
     }
 
-    [Fact]
-    public async Task A_handler_may_enter_its_tenant()
-    {
-        await Runner(async (work, token) =>
-        {
-            await Reserves(work, token);
-            await work.Connection.ExecuteAsync(
-                "SET LOCAL ROLE pg_monitor; SET LOCAL search_path = ''");
-        }).HandleAsync(Order(1));
-        Assert.Equal("1", await Orders());
-    }
-
-    [Theory]
-    [InlineData(false)]
-    [InlineData(true)]
-    public async Task Bad_ids_and_huge_bodies_are_parked_with_their_content(bool redelivered)
-    {
-        var runner = Runner((work, token) =>
-            work.Message.Id == "1" ? Reserves(work, token) : throw new IOException());
-        foreach (var id in new[] { null, "a\0", new string('x', 2000) })
-            await runner.HandleAsync(new(id, [65]) { Redelivered = redelivered });
-        var huge = new byte[(1 << 20) + 1];
-        foreach (var id in new[] { 1, 2 })
-            await runner.HandleAsync(
-                new(id, [65], [new("huge", huge)]) { Redelivered = redelivered });
-        Assert.Equal(("1", "parked parked parked parked"), (await Orders(), await States()));
-        Assert.Equal(true, await Ask(
-            "SELECT every(payload = '\"A\"') FROM idem_attention WHERE consumer = $consumer"));
-    }
-
     [Theory]
     [InlineData("awaits its token")]
     [InlineData("ignores its token")]
@@ -172,47 +141,6 @@ public abstract class RunnerTests(Edition edition, bool efCore = false)
         await Wait.UntilAsync(async () =>
             await Ask("SELECT idem_replay($consumer, '{2, 3}'::text[])") is 0L
                 && await Orders() == "2 3");
-    }
-
-    [Fact]
-    public async Task The_server_enforces_a_limit_too_for_a_frozen_process()
-    {
-        string[] seen = [];
-        await Runner(async (work, _) => seen = await work.Connection.QuerySingleAsync<string[]>(
-            "SELECT ARRAY[current_setting('statement_timeout'), " +
-            "current_setting('idle_in_transaction_session_timeout')]"))
-            .HandleAsync(Order(1));
-        Assert.Equal(["62s", "62s"], seen);
-    }
-
-    [Fact]
-    public async Task What_a_publisher_leaves_is_swept_and_a_retry_publishes_too()
-    {
-        var (hangs, published) = (true, new ConcurrentQueue<string>());
-        UnsentMessagePublisher publish = async (message, _) =>
-        {
-            if (hangs)
-                Gate.Task.Wait(CancellationToken.None);
-            else
-                published.Enqueue(message.Destination);
-        };
-        InboxHandler sends = (work, token) => work.Outbox.SendTextAsync(work.Message.Id, "", null, token);
-        var runner = Runner(
-            sends, options => (options.Publisher, options.PublishTimeout) = (publish, Short));
-        await Task.WhenAll(runner.HandleAsync(Order(1)), runner.HandleAsync(Order(2)),
-            runner.HandleAsync(Order(3)));
-        Assert.Single(Lines("left messages to the sweeper"));
-        await runner.StopAsync();
-
-        hangs = false;
-        runner = Runner(sends, options => options.Publisher = publish);
-        await runner.HandleAsync(Order(1));
-        await runner.HandleAsync(Order(2, redelivered: true));
-        await runner.ReceiveAsync(Order(4));
-        await Wait.UntilAsync(async () => published.Count == 3);
-        await Ask("SELECT idem_age('2 hours')");
-        await Wait.UntilAsync(async () => published.Contains("3"));
-        Assert.Equal(["1", "2", "4", "3"], published.Distinct());
     }
 
     [Fact]
