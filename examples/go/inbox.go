@@ -5,8 +5,6 @@ package main
 
 import (
 	"context"
-	"crypto/rand"
-	"crypto/sha256"
 	"database/sql"
 	"database/sql/driver"
 	"encoding/json"
@@ -14,14 +12,12 @@ import (
 	"fmt"
 	"log"
 	"runtime/debug"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
-	"unicode/utf8"
 )
 
-// Message has the same content on every try.
+// Message is what the handler gets, on the first try and on each retry.
 type Message struct {
 	ID      string
 	Body    []byte
@@ -51,50 +47,16 @@ type Options struct {
 	Schema        string        // the inbox's schema; by default, it is on the search path
 	Slots         int           // how many deliveries are handled at once; 10
 	RetrySlots    int           // how many stored messages are, in addition; 4
-	TimeLimit     time.Duration // for each transaction, including its handler; 60 s
+	TimeLimit     time.Duration // for each transaction, including its handler; 60 s, and under an hour
 	Grace         time.Duration // how long Close lets handlers finish; 20 s
 	CompareAsJSON bool          // compare copies of a message as JSON, instead of byte for byte
 }
 
-// In every statement about a message, $1 is its id, $2 the consumer, and $3 the body if it has one.
-const (
-	asBytes = "inbox.idem_fingerprint($3::bytea)"
-	asJSON  = "inbox.idem_fingerprint(convert_from($3::bytea, 'UTF8')::jsonb)"
-
-	claimSQL        = "SELECT inbox.idem_claim($1::text, $2::text, FINGERPRINT)::text"
-	claimInOrderSQL = "SELECT inbox.idem_claim_in_order($1::text, $2::text, $4::text, FINGERPRINT)::text"
-	claimRetrySQL   = "SELECT inbox.idem_claim_retry($1::text, $2::text)::text"
-	receiveSQL      = "SELECT inbox.idem_receive($1::text, $2::text, $3::bytea, $4::text::jsonb, FINGERPRINT)"
-	failSQL         = "SELECT inbox.idem_fail($1::text, $2::text, $5::text, $3::bytea, $4::text::jsonb, FINGERPRINT, $6::bool)"
-	parkSQL         = "SELECT inbox.idem_fail($1::text, $2::text, $5::text, $3::bytea, $4::text::jsonb, " + asBytes + ", false)"
-	parkLargeSQL    = "SELECT inbox.idem_dead($1::text, $2::text, $4::text, to_jsonb(encode($3::bytea, 'escape')))"
-	reportSQL       = "SELECT inbox.idem_fail($1::text, $2::text, $3::text, NULL::bytea, jsonb_build_object('$idem_existing', true), retry => $4::bool)"
-	postponeSQL     = "SELECT inbox.idem_postpone($1::text, $2::text, '1 s')"
-	setKeySQL       = "SELECT inbox.idem_set_key($1::text, $2::text, $3::text)"
-
-	// Only one, because a crash counts against every letter that was taken.
-	takeSQL = `SELECT message_id, body, body IS NOT NULL, reason,
-			(SELECT coalesce(json_object_agg(key, value), '{}')::text FROM jsonb_each_text(headers))
-		FROM inbox.idem_retry_take($1::text, 1, $2::text::interval, $3::int)`
-
-	// With these limits, the server releases a message even if this process freezes.
-	beginSQL = "BEGIN; SET LOCAL statement_timeout = TIME_LIMIT; SET LOCAL idle_in_transaction_session_timeout = TIME_LIMIT"
-
-	// This fails if the handler has swallowed a SQL error, or has ended the transaction and so
-	// holds no claim. COMMIT alone would report success in both cases.
-	commitWorkSQL = "SELECT 1 / inbox.idem_finish(); COMMIT"
-
-	// A transaction that only finds an earlier one's record writes nothing, so its commit would
-	// not wait for a synchronous standby, which may still lack that record.
-	commitDurablySQL = `DO $$ BEGIN
-			IF current_setting('synchronous_standby_names') <> '' THEN
-				PERFORM pg_logical_emit_message(true, 'idem_inbox', '');
-				RAISE SQLSTATE 'ID000';
-			END IF;
-		EXCEPTION WHEN SQLSTATE 'ID000' THEN END $$; COMMIT`
-
-	substitute = "substitute:"
-)
+// A delivery has the values that idem_deliver() and idem_defer() need.
+type delivery struct {
+	id, headers, key, origin string
+	body                     []byte
+}
 
 // Inbox runs one consumer's handler.
 type Inbox struct {
@@ -102,7 +64,8 @@ type Inbox struct {
 	consumer string
 	handler  Handler
 	options  Options
-	expand   func(statement string) string // fills in the options
+
+	deliverSQL, doneSQL, deferSQL, takeSQL string
 
 	accepting, alive context.Context // the first ends when Close begins, the second after the grace period
 	stop, abort      context.CancelFunc
@@ -121,24 +84,31 @@ func NewInbox(db *sql.DB, consumer string, handler Handler, options Options) (*I
 	setDefault(&options.RetrySlots, 4)
 	setDefault(&options.TimeLimit, 60*time.Second)
 	setDefault(&options.Grace, 20*time.Second)
-	if db == nil || !isStorable(consumer) || handler == nil {
+	if db == nil || consumer == "" || handler == nil {
 		return nil, errors.New("an inbox needs a database, a consumer's name and a handler")
 	}
-	if options.Slots < 0 || options.RetrySlots < 0 || options.TimeLimit < time.Millisecond {
-		return nil, errors.New("an inbox needs slots, and a time limit of at least a millisecond")
+	limit := options.TimeLimit + time.Second // the server's, in case this process freezes
+	if options.Slots < 0 || options.RetrySlots < 0 || options.TimeLimit < time.Millisecond || limit > time.Hour {
+		return nil, errors.New("an inbox needs slots, and a time limit between a millisecond and an hour")
 	}
-	prefix, fingerprint := "", asBytes
+	prefix, fingerprint := "", "bytes"
 	if options.Schema != "" {
 		prefix = `"` + strings.ReplaceAll(options.Schema, `"`, `""`) + `".`
 	}
 	if options.CompareAsJSON {
-		fingerprint = asJSON
+		fingerprint = "json"
 	}
-	limit := fmt.Sprint((options.TimeLimit + time.Second).Milliseconds())
+	expand := strings.NewReplacer("inbox.", prefix, "LIMIT", fmt.Sprint(limit.Milliseconds(), " ms"),
+		"FINGERPRINT", fingerprint).Replace
 	in := &Inbox{
 		db: db, consumer: consumer, handler: handler, options: options,
-		expand: strings.NewReplacer("inbox.", prefix, "TIME_LIMIT", limit,
-			"FINGERPRINT", strings.ReplaceAll(fingerprint, "inbox.", prefix)).Replace,
+		deliverSQL: expand("SELECT inbox.idem_deliver($1::bytea, $2, $3, $4, inbox.idem_text($5), $6, 'LIMIT', 'FINGERPRINT')"),
+		doneSQL:    expand("SELECT inbox.idem_done(); COMMIT"), // one round trip for both
+		deferSQL: expand(`SELECT inbox.idem_defer($1::bytea, $2, $3, $4, inbox.idem_text($5), $6,
+			inbox.idem_text($7), nullif($8, ''), 'FINGERPRINT')`),
+		takeSQL: expand(`SELECT message_id, body,
+			(SELECT coalesce(json_object_agg(key, value), '{}')::text FROM jsonb_each_text(headers::jsonb))
+			FROM inbox.idem_take($1, 'LIMIT', $2)`),
 		slots:     make(chan struct{}, options.Slots),
 		idle:      make(chan func()),
 		lastOfKey: map[string]chan struct{}{},
@@ -146,12 +116,8 @@ func NewInbox(db *sql.DB, consumer string, handler Handler, options Options) (*I
 	in.accepting, in.stop = context.WithCancel(context.Background())
 	in.alive, in.abort = context.WithCancel(context.Background())
 	in.running.Add(options.RetrySlots)
-	// A letter whose last try was never reported may have killed its process, or may have died with
-	// another. Only one loop takes those, which tells them apart. It starts late, so that the
-	// broker's redeliveries are stored before the next crash.
-	go in.retryLoop(1, 3*time.Second)
-	for i := 1; i < options.RetrySlots; i++ {
-		go in.retryLoop(0, 0)
+	for i := 0; i < options.RetrySlots; i++ {
+		go in.retryLoop(i == 0) // messages that may have killed a process must run one at a time
 	}
 	return in, nil
 }
@@ -162,9 +128,13 @@ func NewInbox(db *sql.DB, consumer string, handler Handler, options Options) (*I
 // Messages with the same key, unless it is empty, take effect in the order of these calls.
 // Pass the broker's flag as redelivered, or true if you cannot tell.
 func (in *Inbox) Submit(m Message, key string, redelivered bool, done func(error)) {
-	m = storableCopy(m)
-	if key != "" && !isStorable(key) {
-		key = fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(key)))
+	d := delivery{id: m.ID, body: append([]byte{}, m.Body...), headers: "{}", key: key, origin: "new"}
+	if len(m.Headers) > 0 {
+		text, _ := json.Marshal(m.Headers) // strings cannot fail
+		d.headers = string(text)
+	}
+	if redelivered {
+		d.origin = "redelivered"
 	}
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -183,7 +153,10 @@ func (in *Inbox) Submit(m Message, key string, redelivered bool, done func(error
 			<-previous // if that ends with ErrClosed, so does this one
 		}
 		in.slots <- struct{}{}
-		err := in.deliver(m, key, redelivered)
+		err := ErrClosed
+		if in.accepting.Err() == nil {
+			err = in.processOrStore(d)
+		}
 		<-in.slots
 		close(ended)
 		in.mu.Lock()
@@ -205,172 +178,68 @@ func (in *Inbox) Close() {
 	in.running.Wait()
 }
 
-// Delivering
-
-func (in *Inbox) deliver(m Message, key string, redelivered bool) error {
-	if in.accepting.Err() != nil {
-		return ErrClosed
+// processOrStore fails only if the inbox closes while the message cannot be stored.
+func (in *Inbox) processOrStore(d delivery) error {
+	var key any // NULL costs the server less than an empty key
+	if d.key != "" {
+		key = []byte(d.key)
 	}
-	if !isStorable(m.ID) || strings.HasPrefix(m.ID, substitute) {
-		return in.parkAsSubstitute(m, key, "the id is missing or invalid")
-	}
-	// It may be what killed the last process. Once it is stored, its tries are counted.
-	if redelivered {
-		if err := in.store(receiveSQL, m.ID, key, m.Body, headersOf(m)); !isInvalid(err) {
-			return err
+	args := []any{[]byte(d.id), in.consumer, d.body, d.headers, key, d.origin}
+	failure := in.transact(func(ctx context.Context, tx Tx) (string, error) {
+		var outcome string
+		if err := tx.QueryRowContext(ctx, in.deliverSQL, args...).Scan(&outcome); outcome != "claimed" || err != nil {
+			if outcome == "parked" || outcome == "mismatch" {
+				log.Printf("message %q needs an operator: %s", d.id, outcome)
+			}
+			return "COMMIT", err
 		}
-	}
-	claim, args := claimSQL, []any{m.ID, in.consumer, m.Body}
-	if key != "" {
-		claim, args = claimInOrderSQL, append(args, key)
-	}
-	outcome, err := in.process(m, claim, args...)
-	switch {
-	case err != nil:
-	case outcome == "claimed", outcome == "duplicate":
-		return nil
-	case outcome == "out_of_order":
-		if err = in.store(receiveSQL, m.ID, key, m.Body, headersOf(m)); !isInvalid(err) {
-			return err
+		m := Message{ID: d.id, Body: append([]byte{}, d.body...)} // the handler may change its copy
+		if err := json.Unmarshal([]byte(d.headers), &m.Headers); err != nil {
+			return "", err
 		}
-	default:
-		err = errors.New(outcome)
-	}
-	return in.fail(m, key, err)
-}
-
-// process is one try. It returns the claim's outcome, once the transaction has committed.
-func (in *Inbox) process(m Message, claim string, args ...any) (string, error) {
-	var outcome string
-	err := in.transact(func(ctx context.Context, tx Tx) (string, error) {
-		err := tx.QueryRowContext(ctx, in.expand(claim), args...).Scan(&outcome)
-		if err != nil || outcome != "claimed" {
-			return commitDurablySQL, err
-		}
-		return commitWorkSQL, in.handler(ctx, tx, storableCopy(m))
+		return in.doneSQL, in.handler(ctx, tx, m)
 	})
-	if err != nil {
-		return "", err
+	if failure == nil {
+		return nil
 	}
-	return outcome, nil
-}
-
-// Storing
-
-func (in *Inbox) fail(m Message, key string, failure error) error {
-	reason := describe(failure)
-	log.Printf("message %q failed: %s", m.ID, reason)
-	err := in.store(failSQL, m.ID, key, m.Body, headersOf(m), reason, !isInvalid(failure))
-	if isInvalid(err) { // perhaps the body should be JSON, and is not
-		err = in.store(parkSQL, m.ID, key, m.Body, headersOf(m), reason)
-	}
-	if isInvalid(err) {
-		err = in.parkAsSubstitute(m, key, reason)
-	}
-	return err
-}
-
-func (in *Inbox) parkAsSubstitute(m Message, key, problem string) error {
-	var random [16]byte
-	if _, err := rand.Read(random[:]); err != nil {
-		panic(err)
-	}
-	id, reason := fmt.Sprintf("%s%x", substitute, random), fmt.Sprintf("id %+.1100q: %s", m.ID, problem)
-	log.Printf("parking %s, %s", id, reason)
-	err := in.store(parkSQL, id, key, m.Body, headersOf(m), reason)
-	for isInvalid(err) {
-		// This takes a far larger body, but no headers.
-		if err = in.store(parkLargeSQL, id, key, m.Body, reason); err != nil && !in.pause(time.Second) {
-			return ErrClosed
-		}
-	}
-	return err
-}
-
-// store repeats the statement until it commits, the database refuses its values, or the inbox closes.
-func (in *Inbox) store(statement, id, key string, args ...any) error {
+	reason := fmt.Sprintf("error: %v", failure)
+	log.Printf("message %q failed: %q", d.id, reason)
+	deferArgs := append(args, []byte(reason), sqlState(failure))
 	for {
 		err := in.transact(func(ctx context.Context, tx Tx) (string, error) {
-			_, err := tx.ExecContext(ctx, in.expand(statement), append([]any{id, in.consumer}, args...)...)
-			if err == nil && key != "" {
-				_, err = tx.ExecContext(ctx, in.expand(setKeySQL), id, in.consumer, key)
-			}
-			return commitDurablySQL, err
+			_, err := tx.ExecContext(ctx, in.deferSQL, deferArgs...)
+			return "COMMIT", err
 		})
 		if err == nil {
 			return nil
 		}
-		log.Printf("cannot store message %q: %s", id, describe(err))
-		if isInvalid(err) {
-			return err
-		}
+		log.Printf("cannot store message %q: %v", d.id, err)
 		if !in.pause(time.Second) {
 			return ErrClosed
 		}
 	}
 }
 
-// Retrying
-
-type letter struct {
-	Message
-	reason  string
-	hasBody bool
-}
-
-func (in *Inbox) retryLoop(maxUnreported int, delay time.Duration) {
+func (in *Inbox) retryLoop(suspects bool) {
 	defer in.running.Done()
-	for in.pause(delay) {
+	for delay := time.Duration(0); in.pause(delay); {
 		delay = time.Second
-		l, err := in.take(maxUnreported)
-		if l != nil {
-			delay, err = 0, in.retry(l)
+		d := delivery{origin: "stored"}
+		err := in.transact(func(ctx context.Context, tx Tx) (string, error) {
+			err := tx.QueryRowContext(ctx, in.takeSQL, in.consumer, suspects).Scan(&d.id, &d.body, &d.headers)
+			if errors.Is(err, sql.ErrNoRows) {
+				err = nil // even an empty take must commit, since it may have moved a key's line forward
+			}
+			return "COMMIT", err
+		})
+		if err == nil && d.id != "" {
+			delay, err = 0, in.processOrStore(d)
 		}
 		if err != nil {
-			log.Printf("cannot retry stored messages: %s", describe(err))
+			log.Printf("cannot retry stored messages: %v", err)
 		}
 	}
 }
-
-// take returns nil if no letter is due.
-func (in *Inbox) take(maxUnreported int) (*letter, error) {
-	var l letter
-	lease := fmt.Sprintf("%d ms", (in.options.TimeLimit + 5*time.Second).Milliseconds())
-	err := in.transact(func(ctx context.Context, tx Tx) (string, error) {
-		var headers []byte
-		err := tx.QueryRowContext(ctx, in.expand(takeSQL), in.consumer, lease, maxUnreported).
-			Scan(&l.ID, &l.Body, &l.hasBody, &l.reason, &headers)
-		if errors.Is(err, sql.ErrNoRows) {
-			return "COMMIT", nil // even an empty take may have moved a key's line forward
-		} else if err != nil {
-			return "", err
-		}
-		return "COMMIT", json.Unmarshal(headers, &l.Headers)
-	})
-	if err != nil || l.ID == "" {
-		return nil, err
-	}
-	return &l, nil
-}
-
-func (in *Inbox) retry(l *letter) error {
-	// Under a substitute id, the inbox cannot tell whether the work was done before.
-	if strings.HasPrefix(l.ID, substitute) || !l.hasBody {
-		log.Printf("parking %q again: it lacks its own id or its body", l.ID)
-		return in.store(reportSQL, l.ID, "", l.reason, false)
-	}
-	outcome, err := in.process(l.Message, claimRetrySQL, l.ID, in.consumer)
-	if err != nil {
-		log.Printf("stored message %q failed: %s", l.ID, describe(err))
-		return in.store(reportSQL, l.ID, "", describe(err), !isInvalid(err))
-	}
-	if outcome == "busy" {
-		return in.store(postponeSQL, l.ID, "")
-	}
-	return nil
-}
-
-// Transactions
 
 // A transaction returns the statement that commits it.
 type transaction func(ctx context.Context, tx Tx) (commit string, err error)
@@ -439,10 +308,10 @@ func (in *Inbox) runOn(ctx context.Context, conn *sql.Conn, work transaction) (e
 	defer func() {
 		if value := recover(); value != nil {
 			err = fmt.Errorf("panic: %v", value)
-			log.Printf("%s\n%s", describe(err), debug.Stack())
+			log.Printf("%q\n%s", err, debug.Stack())
 		}
 	}()
-	if _, err := conn.ExecContext(ctx, in.expand(beginSQL)); err != nil {
+	if _, err := conn.ExecContext(ctx, "BEGIN"); err != nil {
 		return err
 	}
 	// The wrapper hides BeginTx from an ORM that would look for it, and then commit.
@@ -451,7 +320,7 @@ func (in *Inbox) runOn(ctx context.Context, conn *sql.Conn, work transaction) (e
 		err = ctx.Err()
 	}
 	if err == nil {
-		_, err = conn.ExecContext(ctx, in.expand(commit))
+		_, err = conn.ExecContext(ctx, commit)
 	}
 	return err
 }
@@ -480,47 +349,15 @@ func (in *Inbox) pause(delay time.Duration) bool {
 	return in.accepting.Err() == nil
 }
 
-// Messages and errors
-
-func isStorable(name string) bool {
-	return name != "" && len(name) <= 1024 && utf8.ValidString(name) && !strings.Contains(name, "\x00")
-}
-
-func storableCopy(m Message) Message {
-	headers := make(map[string]string, len(m.Headers))
-	for name, value := range m.Headers {
-		if isStorable(name) && !strings.HasPrefix(name, "$idem_") {
-			headers[name] = strings.ToValidUTF8(strings.ReplaceAll(value, "\x00", "\uFFFD"), "\uFFFD")
-		}
-	}
-	// A nil body would be NULL, which is never retried.
-	return Message{ID: m.ID, Body: append([]byte{}, m.Body...), Headers: headers}
-}
-
-func headersOf(m Message) string {
-	text, _ := json.Marshal(m.Headers) // strings cannot fail
-	return string(text)
-}
-
+// sqlState returns the code by which the database decides whether to retry.
 func sqlState(err error) string {
 	var fromServer interface{ SQLState() string }
-	if errors.As(err, &fromServer) {
+	if errors.Is(err, ErrInvalidMessage) {
+		return "22000"
+	} else if errors.As(err, &fromServer) {
 		return fromServer.SQLState()
 	}
 	return ""
-}
-
-// isInvalid says whether a retry would fail too. SQLSTATE class 22 is bad data, and 54 is a limit.
-func isInvalid(err error) bool {
-	state := sqlState(err)
-	return errors.Is(err, ErrInvalidMessage) || strings.HasPrefix(state, "22") || strings.HasPrefix(state, "54")
-}
-
-// describe returns one line of ASCII, which a database of any encoding accepts. The inbox's views
-// decode the escapes of a line that begins with a word and a colon.
-func describe(err error) string {
-	quoted := strconv.QuoteToASCII(fmt.Sprintf("error: %.2000v", err))
-	return strings.ReplaceAll(quoted[1:len(quoted)-1], `\"`, `"`)
 }
 
 func setDefault[T int | time.Duration](option *T, value T) {

@@ -4,31 +4,24 @@ import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static java.util.concurrent.TimeUnit.NANOSECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
-import java.security.MessageDigest;
-import java.security.NoSuchAlgorithmException;
 import java.sql.*;
 import java.time.Duration;
 import java.util.*;
 import java.util.concurrent.*;
 import java.util.function.IntConsumer;
-import java.util.stream.Stream;
+import java.util.stream.*;
 
 /**
  * Gives each message one effect, by following idem_inbox's docs/sql/protocol.md.
  * Copy this file. It needs Java 17 and PostgreSQL's JDBC driver, and works with any broker.
  */
 public final class Inbox implements AutoCloseable {
-    /** Every try of a message gets the same content. */
     public record Message(String id, byte[] body, Map<String, String> headers) {
         public Message {
-            body = body == null ? new byte[0] : body.clone(); // NULL would never be retried
-            var storable = new HashMap<String, String>();
-            (headers == null ? Map.<String, String>of() : headers).forEach((name, value) -> {
-                if (value != null && isStorable(name) && !name.startsWith("$idem_")) {
-                    storable.put(name, value.replace('\0', '\uFFFD'));
-                }
-            });
-            headers = Map.copyOf(storable);
+            body = body == null ? new byte[0] : body.clone();
+            headers = headers == null ? Map.of() : headers.entrySet().stream()
+                    .filter(header -> header.getKey() != null && header.getValue() != null)
+                    .collect(Collectors.toUnmodifiableMap(Map.Entry::getKey, Map.Entry::getValue));
         }
 
         @Override
@@ -55,7 +48,7 @@ public final class Inbox implements AutoCloseable {
         public String schema; // the inbox's, or null if it is on the search path
         public int slots = 10; // how many deliveries are handled at once
         public int retrySlots = 4; // how many stored messages are, in addition
-        public Duration timeLimit = Duration.ofSeconds(60); // for each transaction, including its handler
+        public Duration timeLimit = Duration.ofSeconds(60); // for each transaction with its handler; under an hour
         public Duration grace = Duration.ofSeconds(20); // how long close() lets handlers finish
         public boolean compareAsJson; // compare copies of a message as JSON, instead of byte for byte
     }
@@ -75,27 +68,15 @@ public final class Inbox implements AutoCloseable {
         default void closeIdleConnections() {}
     }
 
-    private static final String BYTES = "inbox.idem_fingerprint(?::bytea)";
-    private static final String JSON = "inbox.idem_fingerprint(convert_from(?::bytea, 'UTF8')::jsonb)";
-    private static final String SUBSTITUTE = "substitute:";
-    private static final System.Logger LOG = System.getLogger(Inbox.class.getName());
+    private record Delivery(Message message, String key, String origin) {}
 
-    // A transaction that only finds an earlier one's record writes nothing, so its commit would
-    // not wait for a synchronous standby, which may still lack that record.
-    private static final String AWAIT_STANDBY = """
-            DO $$ BEGIN
-                IF current_setting('synchronous_standby_names') <> '' THEN
-                    PERFORM pg_logical_emit_message(true, 'idem_inbox', '');
-                    RAISE SQLSTATE 'ID000';
-                END IF;
-            EXCEPTION WHEN SQLSTATE 'ID000' THEN END $$""";
+    private static final System.Logger LOG = System.getLogger(Inbox.class.getName());
 
     private final Transactions transactions;
     private final String consumer;
     private final Handler handler;
     private final Duration timeLimit, grace;
-    private final String prefix, fingerprint, serverLimits;
-    private final String claim, claimInOrder, claimRetry, finish;
+    private final String deliverSql, doneSql, deferSql, takeSql;
 
     private final ThreadPoolExecutor slots;
     private final ScheduledExecutorService retrySlots;
@@ -104,39 +85,34 @@ public final class Inbox implements AutoCloseable {
 
     /** Starts retrying the consumer's stored messages. The database need not be up yet. */
     public Inbox(Transactions transactions, String consumer, Handler handler, Options options) {
-        if (!isStorable(consumer) || options.slots < 1 || options.retrySlots < 1
-                || options.timeLimit.toMillis() < 1) {
-            throw new IllegalArgumentException("an inbox needs a consumer's name, slots and a time limit");
+        if (consumer == null || consumer.isEmpty() || options.slots < 1 || options.retrySlots < 1
+                || options.timeLimit.toMillis() < 1 || options.timeLimit.toMillis() > 3_599_000) {
+            throw new IllegalArgumentException("an inbox needs a consumer's name, slots and a time limit under an hour");
         }
         this.transactions = Objects.requireNonNull(transactions);
         this.consumer = consumer;
         this.handler = Objects.requireNonNull(handler);
         timeLimit = options.timeLimit;
         grace = options.grace;
-        prefix = options.schema == null ? "" : '"' + options.schema.replace("\"", "\"\"") + "\".";
-        fingerprint = options.compareAsJson ? JSON : BYTES;
-        // With these, the server releases a message even if this process freezes.
-        serverLimits = """
-                set_config('statement_timeout', '%1$s', true),
-                set_config('idle_in_transaction_session_timeout', '%1$s', true)"""
-                .formatted(timeLimit.plusSeconds(1).toMillis());
-        claim = sql("SELECT inbox.idem_claim(?::text, ?::text, %s)::text, %s", fingerprint, serverLimits);
-        claimInOrder = sql("SELECT inbox.idem_claim_in_order(?::text, ?::text, ?::text, %s)::text, %s",
-                fingerprint, serverLimits);
-        claimRetry = sql("SELECT inbox.idem_claim_retry(?::text, ?::text)::text, %s", serverLimits);
-        // This fails if the handler has swallowed a SQL error, or has ended the transaction and
-        // so holds no claim. JDBC's commit() would report success in both cases.
-        finish = sql("SELECT CASE WHEN inbox.idem_complete() THEN 1 ELSE 1 / inbox.idem_finish() END");
+
+        String prefix = options.schema == null ? "" : '"' + options.schema.replace("\"", "\"\"") + "\".";
+        String fingerprint = options.compareAsJson ? "json" : "bytes";
+        String limit = timeLimit.plusSeconds(1).toMillis() + " ms"; // the server's, in case this process freezes
+        deliverSql = "SELECT %1$sidem_deliver(?::bytea, ?, ?, ?, %1$sidem_text(?), ?, '%2$s', '%3$s')"
+                .formatted(prefix, limit, fingerprint);
+        doneSql = "SELECT %sidem_done()".formatted(prefix);
+        deferSql = "SELECT %1$sidem_defer(?::bytea, ?, ?, ?, %1$sidem_text(?), ?, %1$sidem_text(?), ?, '%2$s')"
+                .formatted(prefix, fingerprint);
+        takeSql = """
+                SELECT message_id, body, ARRAY(SELECT unnest(ARRAY[key, value]) FROM jsonb_each_text(headers::jsonb))
+                FROM %sidem_take(?, '%s', ?)""".formatted(prefix, limit);
 
         slots = new ThreadPoolExecutor(options.slots, options.slots, 0, SECONDS,
                 new LinkedBlockingQueue<>(), Inbox::daemon);
         retrySlots = Executors.newScheduledThreadPool(options.retrySlots, Inbox::daemon);
-        // A letter whose last try was never reported may have killed its process, or may have died
-        // with another. Only one loop takes those, which tells them apart. It starts late, so that
-        // the broker's redeliveries are stored before the next crash.
-        retrySlots.scheduleWithFixedDelay(() -> retryWhileDue(1), 3, 1, SECONDS);
-        for (int i = 1; i < options.retrySlots; i++) {
-            retrySlots.scheduleWithFixedDelay(() -> retryWhileDue(0), 0, 1, SECONDS);
+        for (int i = 0; i < options.retrySlots; i++) {
+            boolean suspects = i == 0; // messages that may have killed a process must run one at a time
+            retrySlots.scheduleWithFixedDelay(() -> retryWhileDue(suspects), 0, 1, SECONDS);
         }
     }
 
@@ -148,12 +124,16 @@ public final class Inbox implements AutoCloseable {
      * @param redelivered the broker's flag; pass true if you cannot tell
      */
     public CompletionStage<Void> submit(Message message, String key, boolean redelivered) {
-        String line = storedKey(key);
+        String line = key == null || key.isEmpty() ? null : key;
+        var delivery = new Delivery(message, line, redelivered ? "redelivered" : "new");
         var outcome = new CompletableFuture<String>();
-        CompletableFuture<Void> result = outcome.handle((value, error) -> settle(message, line, value, error));
+        CompletableFuture<Void> result = outcome.handle((value, error) -> settle(delivery, value, error));
         CompletableFuture<Void> previous = line == null ? null : lastOfKey.put(line, result);
         (previous == null ? CompletableFuture.completedFuture(null) : previous)
-                .thenRunAsync(() -> deliver(message, line, redelivered, outcome), slots)
+                .thenRunAsync(() -> {
+                    refuseIfStopping();
+                    transactHere(tx -> process(tx, delivery), outcome, this::addSlots);
+                }, slots)
                 .exceptionally(closed -> {
                     result.completeExceptionally(closed);
                     return null;
@@ -177,183 +157,95 @@ public final class Inbox implements AutoCloseable {
         transactions.closeIdleConnections();
     }
 
-    // Delivering
-
-    private void deliver(Message message, String key, boolean redelivered, CompletableFuture<String> outcome) {
-        refuseIfStopping();
-        if (!isStorable(message.id) || message.id.startsWith(SUBSTITUTE)) {
-            parkAsSubstitute(message, key, "the id is missing or invalid");
-            outcome.complete("stored");
-        } else if (redelivered && receive(message, key)) {
-            // It may be what killed the last process. Now that it is stored, its tries are counted.
-            outcome.complete("stored");
-        } else {
-            Work<String> work = key == null
-                    ? tx -> process(tx, message, claim, message.id, consumer, message.body)
-                    : tx -> process(tx, message, claimInOrder, message.id, consumer, key, message.body);
-            transactHere(work, outcome, this::addSlots);
-        }
-    }
-
-    /** One try. Returns the claim's outcome. */
-    private String process(Connection tx, Message message, String statement, Object... values) throws Exception {
-        String outcome = execute(tx, statement, values);
+    /** One try. Returns the outcome of idem_deliver(). */
+    private String process(Connection tx, Delivery delivery) throws Exception {
+        String outcome = call(tx, deliverSql, delivery);
         if (outcome.equals("claimed")) {
-            handler.handle(tx, message);
-            transactions.endWith(tx, finish);
-        } else {
-            execute(tx, AWAIT_STANDBY);
+            handler.handle(tx, delivery.message);
+            transactions.endWith(tx, doneSql);
         }
         return outcome;
     }
 
-    /** Stores a message that is neither processed nor stored yet. */
-    private Void settle(Message message, String key, String outcome, Throwable error) {
+    /** Stores the message if its try has failed, however long the database is away. */
+    private Void settle(Delivery delivery, String outcome, Throwable error) {
         if (error != null) {
-            fail(message, key, error);
-        } else if (outcome.equals("out_of_order")) {
-            if (!receive(message, key)) {
-                fail(message, key, new InvalidMessage("it is too large to wait for its turn"));
+            LOG.log(WARNING, "message " + quote(delivery.message.id) + " failed", error);
+        }
+        while (outcome == null) {
+            try {
+                outcome = transact(tx -> call(tx, deferSql, delivery, describe(error).getBytes(UTF_8), codeOf(error)))
+                        .join();
+            } catch (CompletionException failure) {
+                LOG.log(WARNING, "cannot store message " + quote(delivery.message.id) + ": " + describe(failure));
+                pause();
             }
-        } else if (!List.of("claimed", "duplicate", "stored").contains(outcome)) {
-            fail(message, key, new IllegalStateException(outcome));
+        }
+        if (outcome.equals("parked") || outcome.equals("mismatch")) {
+            LOG.log(WARNING, "message " + quote(delivery.message.id) + " needs an operator: " + outcome);
         }
         return null;
     }
 
-    // Storing
-
-    private boolean receive(Message message, String key) {
-        return store(message.id, key,
-                sql("SELECT inbox.idem_receive(?::text, ?::text, ?::bytea, jsonb_object(?::text[]), %s)", fingerprint),
-                message.id, consumer, message.body, flatten(message.headers), message.body);
-    }
-
-    private void fail(Message message, String key, Throwable error) {
-        LOG.log(WARNING, "message " + printable(message.id) + " failed", error);
-        String reason = describe(error);
-        // The second call is for a body that should be JSON, and is not.
-        if (!storeFailure(message.id, message, key, reason, fingerprint, !isInvalid(error))
-                && !storeFailure(message.id, message, key, reason, BYTES, false)) {
-            parkAsSubstitute(message, key, reason);
-        }
-    }
-
-    private void parkAsSubstitute(Message message, String key, String problem) {
-        String id = SUBSTITUTE + UUID.randomUUID();
-        String reason = "id '" + printable(message.id) + "': " + problem;
-        LOG.log(WARNING, "parking " + id + ", " + reason);
-        if (storeFailure(id, message, key, reason, BYTES, false)) {
-            return;
-        }
-        // This takes a far larger body, but no headers.
-        while (!store(id, key,
-                sql("SELECT inbox.idem_dead(?::text, ?::text, ?::text, to_jsonb(encode(?::bytea, 'escape')))"),
-                id, consumer, reason, message.body)) {
-            pause();
-        }
-    }
-
-    private boolean storeFailure(String id, Message message, String key, String reason, String digest, boolean retry) {
-        return store(id, key, sql("""
-                SELECT inbox.idem_fail(?::text, ?::text, ?::text, ?::bytea, jsonb_object(?::text[]),
-                                       %s, ?::bool)""", digest),
-                id, consumer, reason, message.body, flatten(message.headers), message.body, retry);
-    }
-
-    /** Repeats the statement until it commits. Returns false if the database refuses its values. */
-    private boolean store(String id, String key, String statement, Object... values) {
-        while (true) {
-            try {
-                return transact(tx -> {
-                    execute(tx, "SELECT " + serverLimits);
-                    execute(tx, statement, values);
-                    if (key != null) {
-                        execute(tx, sql("SELECT inbox.idem_set_key(?::text, ?::text, ?::text)"), id, consumer, key);
-                    }
-                    execute(tx, AWAIT_STANDBY);
-                    return true;
-                });
-            } catch (CompletionException failure) {
-                LOG.log(WARNING, "cannot store message " + printable(id) + ": " + describe(failure));
-                if (isInvalid(failure)) {
-                    return false;
-                }
-                pause();
-            }
-        }
-    }
-
-    // Retrying
-
-    private record Letter(Message message, boolean hasBody, String reason) {}
-
-    private void retryWhileDue(int maxUnreported) {
+    private void retryWhileDue(boolean suspects) {
         try {
             while (!slots.isShutdown()) {
-                Letter letter = transact(tx -> take(tx, maxUnreported));
-                if (letter == null) {
+                Delivery stored = transact(tx -> take(tx, suspects)).join();
+                if (stored == null) {
                     return;
                 }
-                retry(letter);
+                transact(tx -> process(tx, stored)).handle((outcome, error) -> settle(stored, outcome, error)).join();
             }
         } catch (RuntimeException | Error failure) { // or this loop would never run again
             LOG.log(WARNING, "cannot retry stored messages: " + describe(failure));
         }
     }
 
-    /** Takes only one, because a crash counts against every letter that was taken. */
-    private Letter take(Connection tx, int maxUnreported) throws SQLException {
-        execute(tx, "SELECT " + serverLimits);
-        try (PreparedStatement take = tx.prepareStatement(sql("""
-                SELECT message_id, body, reason,
-                       ARRAY(SELECT unnest(ARRAY[key, value]) FROM jsonb_each_text(headers)) AS headers
-                FROM inbox.idem_retry_take(?::text, 1, ?::interval, ?::int)"""))) {
+    private Delivery take(Connection tx, boolean suspects) throws SQLException {
+        try (PreparedStatement take = tx.prepareStatement(takeSql)) {
             take.setString(1, consumer);
-            take.setString(2, timeLimit.plusSeconds(5).toMillis() + " ms");
-            take.setInt(3, maxUnreported);
+            take.setBoolean(2, suspects);
             ResultSet row = take.executeQuery();
             if (!row.next()) {
                 return null;
             }
             var headers = new HashMap<String, String>();
-            String[] pairs = (String[]) row.getArray("headers").getArray();
+            String[] pairs = (String[]) row.getArray(3).getArray();
             for (int i = 0; i < pairs.length; i += 2) {
                 headers.put(pairs[i], pairs[i + 1]);
             }
-            byte[] body = row.getBytes("body");
-            return new Letter(new Message(row.getString("message_id"), body, headers), body != null,
-                    row.getString("reason"));
+            return new Delivery(new Message(row.getString(1), row.getBytes(2), headers), null, "stored");
         }
     }
 
-    private void retry(Letter letter) {
-        String id = letter.message.id;
-        String report = sql("SELECT inbox.idem_fail(?::text, ?::text, ?::text, NULL::bytea,"
-                + " jsonb_build_object('$idem_existing', true), retry => ?::bool)");
-        // Under a substitute id, the inbox cannot tell whether the work was done before.
-        if (id.startsWith(SUBSTITUTE) || !letter.hasBody) {
-            LOG.log(WARNING, "parking " + printable(id) + " again: it lacks its own id or its body");
-            store(id, null, report, id, consumer, letter.reason, false);
-            return;
-        }
-        try {
-            if (transact(tx -> process(tx, letter.message, claimRetry, id, consumer)).equals("busy")) {
-                store(id, null, sql("SELECT inbox.idem_postpone(?::text, ?::text, '1 s')"), id, consumer);
+    /** Runs idem_deliver() or idem_defer(), which begin with the same six arguments. */
+    private String call(Connection tx, String sql, Delivery delivery, Object... more) throws SQLException {
+        Message message = delivery.message;
+        try (PreparedStatement call = tx.prepareStatement(sql)) {
+            // getBytes() turns half a surrogate pair into "?", which could make two ids equal.
+            boolean hasId = message.id != null && UTF_8.newEncoder().canEncode(message.id);
+            call.setBytes(1, hasId ? message.id.getBytes(UTF_8) : null);
+            call.setString(2, consumer);
+            call.setBytes(3, message.body);
+            call.setString(4, message.headers.entrySet().stream()
+                    .map(header -> quote(header.getKey()) + ":" + quote(header.getValue()))
+                    .collect(Collectors.joining(",", "{", "}")));
+            call.setBytes(5, delivery.key == null ? null : delivery.key.getBytes(UTF_8));
+            call.setString(6, delivery.origin);
+            for (int i = 0; i < more.length; i++) {
+                call.setObject(7 + i, more[i]);
             }
-        } catch (CompletionException failure) {
-            LOG.log(WARNING, "stored message " + printable(id) + " failed", failure.getCause());
-            store(id, null, report, id, consumer, describe(failure), !isInvalid(failure));
+            ResultSet row = call.executeQuery();
+            row.next();
+            return row.getString(1);
         }
     }
 
-    // Transactions
-
-    /** Waits for a transaction, for the time limit at most. */
-    private <T> T transact(Work<T> work) {
+    /** The result fails at the time limit. */
+    private <T> CompletableFuture<T> transact(Work<T> work) {
         var result = new CompletableFuture<T>();
         spareThreads.execute(() -> transactHere(work, result, count -> {})); // that pool grows by itself
-        return result.join();
+        return result;
     }
 
     /**
@@ -441,7 +333,9 @@ public final class Inbox implements AutoCloseable {
 
         @Override
         public void endWith(Connection tx, String statement) throws SQLException {
-            execute(tx, statement + "; COMMIT"); // one round trip for both
+            try (PreparedStatement both = tx.prepareStatement(statement + "; COMMIT")) { // in one round trip
+                both.execute();
+            }
         }
 
         @Override
@@ -468,21 +362,6 @@ public final class Inbox implements AutoCloseable {
         }
     }
 
-    /** Returns the first value of the result, if there is one. */
-    private static String execute(Connection tx, String sql, Object... values) throws SQLException {
-        try (PreparedStatement statement = tx.prepareStatement(sql)) {
-            for (int i = 0; i < values.length; i++) {
-                statement.setObject(i + 1, values[i]);
-            }
-            ResultSet rows = statement.execute() ? statement.getResultSet() : null;
-            return rows != null && rows.next() ? rows.getString(1) : null;
-        }
-    }
-
-    private String sql(String template, Object... parts) {
-        return template.formatted(parts).replace("inbox.", prefix);
-    }
-
     private void pause() {
         try {
             Thread.sleep(1000);
@@ -504,58 +383,40 @@ public final class Inbox implements AutoCloseable {
         return thread;
     }
 
-    // Ids, keys and errors
-
-    private static boolean isStorable(String name) {
-        if (name == null || name.isEmpty() || name.contains("\0")) {
-            return false;
+    /** The innermost SQLSTATE, by which the database decides whether to retry. */
+    private static String codeOf(Throwable error) {
+        String code = null;
+        for (Throwable cause : causes(error)) {
+            if (cause instanceof InvalidMessage) {
+                return "22000";
+            } else if (cause instanceof SQLException sql && sql.getSQLState() != null) {
+                code = sql.getSQLState();
+            }
         }
-        byte[] bytes = name.getBytes(UTF_8); // turns half a surrogate pair into "?"
-        return bytes.length <= 1024 && new String(bytes, UTF_8).equals(name);
-    }
-
-    private static String storedKey(String key) {
-        if (key == null || key.isEmpty()) {
-            return null;
-        }
-        try {
-            return isStorable(key) ? key : "sha256:"
-                    + HexFormat.of().formatHex(MessageDigest.getInstance("SHA-256").digest(key.getBytes(UTF_8)));
-        } catch (NoSuchAlgorithmException impossible) {
-            throw new AssertionError(impossible);
-        }
-    }
-
-    private static String[] flatten(Map<String, String> headers) {
-        return headers.entrySet().stream()
-                .flatMap(header -> Stream.of(header.getKey(), header.getValue())).toArray(String[]::new);
-    }
-
-    /** SQLSTATE class 22 is bad data, and 54 is a limit. */
-    private static boolean isInvalid(Throwable error) {
-        return causes(error).stream().anyMatch(cause -> cause instanceof InvalidMessage
-                || cause instanceof SQLException sql && String.valueOf(sql.getSQLState()).matches("(22|54)..."));
+        return code;
     }
 
     /** The root cause, because a wrapper's text is often the same for all failures. */
     private static String describe(Throwable error) {
         List<Throwable> causes = causes(error);
         Throwable root = causes.get(causes.size() - 1);
-        return printable(root.getClass().getSimpleName() + ": " + Objects.toString(root.getMessage(), "no text"));
+        return root.getClass().getSimpleName() + ": " + Objects.toString(root.getMessage(), "no text");
     }
 
     private static List<Throwable> causes(Throwable error) {
         return Stream.iterate(error, Objects::nonNull, Throwable::getCause).limit(20).toList();
     }
 
-    /** One line of ASCII, which a database of any encoding accepts. */
-    private static String printable(String text) {
-        var line = new StringBuilder();
-        String.valueOf(text).chars().limit(2000).forEach(c -> line.append(switch (c) {
-            case '\n' -> "\\n";
-            case '\\' -> "\\\\";
-            default -> c >= ' ' && c <= '~' ? Character.toString(c) : "\\u%04x".formatted(c);
-        }));
-        return line.toString();
+    /** A JSON string in ASCII. */
+    private static String quote(String text) {
+        var json = new StringBuilder("\"");
+        for (char c : String.valueOf(text).toCharArray()) {
+            if (c < ' ' || c > '~' || c == '"' || c == '\\') {
+                json.append("\\u").append(HexFormat.of().toHexDigits(c));
+            } else {
+                json.append(c);
+            }
+        }
+        return json.append('"').toString();
     }
 }
