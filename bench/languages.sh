@@ -1,5 +1,6 @@
 #!/bin/bash
 # The Java and Go examples compared with bare loops on a plain inbox table.
+# With ROUNDS=41 it also measures their rates, which needs a quiet machine.
 #
 # Packages: javac=default-jdk-headless libpostgresql-jdbc-java go=golang-go
 # Packages: golang-github-jackc-pgx-v4-dev golang-github-lib-pq-dev golang-github-rabbitmq-amqp091-go-dev
@@ -12,7 +13,7 @@ sandbox=$IDEM_SANDBOX
 . "$top/test/support/languages.sh"
 . "$top/test/support/rabbitmq.sh"
 
-rounds=${ROUNDS:-101}
+rounds=${ROUNDS:-0}
 messages=${MESSAGES:-500}
 counted=500
 
@@ -23,7 +24,7 @@ reset()
         -c "VACUUM ANALYZE stock" -c "CHECKPOINT" >/dev/null
 }
 
-# rates NAME WARM_UP COMMAND...: a row of the first table.  WARM_UP is in messages for each side.
+# rates NAME WARM_UP COMMAND...: a row of the rates.  WARM_UP is in messages for each side.
 rates()
 {
     local i side sides=() orders=("example bare" "bare example")
@@ -42,7 +43,7 @@ rates()
         "$(paste "$work/example" "$work/bare" | awk '{ print $1 / $2 }' | median)"
 }
 
-# costs NAME COMMAND...: a row of the second table.  Callgrind writes a file for each transaction.
+# costs NAME COMMAND...: a row of the costs.  Callgrind writes a file for each transaction.
 costs()
 {
     local side trips=() thousands=()
@@ -73,16 +74,19 @@ java=(java -cp "$java_libraries$work" Rates)
 cat <<TEXT
 ## Java and Go
 
-Each example has ten slots and no broker. It is compared with ten bare loops, each of which inserts the id into a plain inbox table and does
-the same work, without a fingerprint or a time limit. A message updates one row over TCP on loopback, and commits are durable.
+Each example has ten slots and no broker, and a message updates one row. It is compared with ten bare loops on a plain inbox table, which have
+no fingerprint or time limit, and do not check that the handler has left the transaction open.
 
-| Example | Messages per second | The bare loops | Ratio |
-|---|--:|--:|--:|
 TEXT
-# The JVM keeps compiling for tens of thousands of messages.
-rates "Java" 50000 "${java[@]}"
-rates "Go with pgx" 2000 "$sandbox/rates" pgx
-rates "Go with lib/pq" 2000 "$sandbox/rates" postgres
+if [ "$rounds" -gt 0 ]; then
+    echo "| Example | Messages per second | The bare loops | Ratio |"
+    echo "|---|--:|--:|--:|"
+    # The JVM keeps compiling for tens of thousands of messages.
+    rates "Java" 50000 "${java[@]}"
+    rates "Go with pgx" 2000 "$sandbox/rates" pgx
+    rates "Go with lib/pq" 2000 "$sandbox/rates" postgres
+    echo
+fi
 stop_own
 
 mkdir "$work/profiles"
@@ -93,11 +97,6 @@ until pg_isready -q; do
     sleep 1
 done
 cat <<TEXT
-
-Both sides make the same round trips. The example has the server do more in them: it computes a fingerprint, sets two time limits, and checks
-in a further statement that the handler has not ended the transaction. \`database/sql\` can send that statement with COMMIT only as text,
-which the server parses and plans for every message.
-
 | Example | Round trips | The bare loops | Thousands of the server's instructions | The bare loops |
 |---|--:|--:|--:|--:|
 TEXT
@@ -108,6 +107,5 @@ stop_own
 wait
 cat <<TEXT
 
-Command: \`make bench BENCH=languages\`. Rates are medians of $rounds alternating rounds of $messages messages, after a warm-up.
-Costs are counted by callgrind, and are medians of $counted messages.
+Command: \`make bench BENCH=languages\`. The figures are medians of $counted messages, counted by callgrind.
 TEXT
