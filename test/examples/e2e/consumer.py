@@ -50,7 +50,7 @@ class Consumer:
             self.start()
 
     def kill(self):
-        """Also kills its children, such as the psql that amqp-consume has started."""
+        """Also kills its children."""
         with suppress(ProcessLookupError):
             os.killpg(self.process.pid, signal.SIGKILL)
         self.process.wait()

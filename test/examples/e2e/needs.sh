@@ -8,7 +8,7 @@ declare -A needs_of_part=(
     [mail]="rabbitmq smtp"
     [webhook]="flask"
     [chain]="rabbitmq"
-    [search_path]="rabbitmq shell"
+    [search_path]="rabbitmq ruby"
     [bad_messages]=""
     [idempotency_key]="flask express"
     [pgbouncer]="pgbouncer"
@@ -42,8 +42,8 @@ declare -A needs_of_consumer=(
     [java]="rabbitmq java"
     [spring]="rabbitmq java"
     [go]="rabbitmq go"
-    [c]="rabbitmq c"
-    [shell]="rabbitmq shell"
+    [ruby]="rabbitmq ruby"
+    [php]="rabbitmq php"
     [dotnet]="rabbitmq bookstore"
     [amqp1]="rabbitmq proton"
     [redis]="redis"
@@ -57,8 +57,8 @@ declare -A debian_packages=(
     [rabbitmq]="rabbitmq-server python3-pika"
     [java]=$java_packages
     [go]=$go_packages
-    [c]="librabbitmq-dev libpq-dev"
-    [shell]="amqp-tools"
+    [ruby]=$ruby_packages
+    [php]=$php_packages
     [smtp]="python3-aiosmtpd"
     [flask]="python3-flask python3-waitress python3-psycopg-pool"
     [pgbouncer]="pgbouncer"
@@ -112,11 +112,6 @@ compile()
 {
     gcc -Wall -Wextra -Werror -I"$("$PG_CONFIG" --includedir)" \
         -o "$sandbox/$1" "$top/$2" "${@:3}"
-}
-
-build_c()
-{
-    compile consumer examples/c/consumer.c -lpq -lrabbitmq
 }
 
 build_java()

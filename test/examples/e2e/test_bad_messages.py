@@ -20,8 +20,8 @@ TRANSPORTS = {
     "java": transports.RabbitMqWithRunner,
     "spring": transports.RabbitMqWithRunner,
     "go": transports.RabbitMqWithRunner,
-    "c": transports.RabbitMq,
-    "shell": transports.Shell,
+    "ruby": transports.RabbitMqWithRunner,
+    "php": transports.RabbitMqWithRunner,
     "dotnet": transports.RabbitMq,
     "amqp1": transports.Amqp1,
     "redis": transports.Redis,
@@ -32,8 +32,6 @@ TRANSPORTS = {
 }
 # What follows the consumer's name on the command line.
 OPTIONS = {"redis": ["reader"], "kafka-positions": ["--positions", "id", "--attempts", "3"]}
-# These exit during an outage. The others wait for its end.
-EXITING = ("c", "shell")
 # Consumer.cs neither exits nor logs its retries, which test_dotnet.py covers. A mail fills no disk.
 WITHOUT_OUTAGE = ("dotnet", "mail")
 
@@ -80,7 +78,7 @@ def hurry(transport, give_up_after):
                                    [transport.consumer, give_up_after])
 
 
-def check_outage(name, transport, consumer):
+def check_outage(transport, consumer):
     def retries():
         if transport.has_runner:
             return transport.database.value(
@@ -90,15 +88,11 @@ def check_outage(name, transport, consumer):
     hurry(transport, "6 hours")
     before = retries()
     messages = send(transport, [DURING_OUTAGE])
-    if name in EXITING:
-        assert consumer.exit_status() != 0
-    else:
-        wait_until(lambda: retries() > before, "the message is retried")
-        assert consumer.is_running
+    wait_until(lambda: retries() > before, "the message is retried")
+    assert consumer.is_running
     assert fates(transport, messages) == {DURING_OUTAGE.name: []}
 
     transport.database.execute("DROP TRIGGER disk_full ON reservation")
-    consumer.revive()
     check_fates(transport, consumer, messages)
 
 
@@ -117,7 +111,7 @@ def test_each_message_is_processed_once_or_kept_whole(name, database, open_trans
         transport.consumer), [])
 
     if name not in WITHOUT_OUTAGE:
-        check_outage(name, transport, consumer)
+        check_outage(transport, consumer)
 
 
 @pytest.mark.parametrize("name", chosen(["batch"]))

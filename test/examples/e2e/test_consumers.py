@@ -1,5 +1,4 @@
-"""Six languages on one RabbitMQ: every order takes effect once, whoever dies when."""
-import json
+"""Five languages on one RabbitMQ: every order takes effect once, whoever dies when."""
 import random
 
 import rabbit
@@ -11,9 +10,9 @@ from settings import HAS_DOTNET, MESSAGE_COUNT
 from waiting import wait_until
 from work import order_body
 
-FAST = chosen(["python", "batch", "node", "java", "c"])
-# These start a process for each message, or are slow to start.
-SLOW = chosen(["shell", "dotnet", "csharp"] if HAS_DOTNET else ["shell"])
+FAST = chosen(["python", "batch", "node", "java", "ruby"])
+# These are slow to start.
+SLOW = chosen(["dotnet", "csharp"] if HAS_DOTNET else [])
 # An exchange's queues get the same messages.
 EXCHANGES = {"orders": (FAST, MESSAGE_COUNT), "few": (SLOW, MESSAGE_COUNT // 10)}
 RANDOM_KILLS = 12
@@ -56,8 +55,6 @@ def publish_mismatches(database):
     for name in FAST + SLOW:
         message_id = database.value(
             "SELECT message_id::text FROM idem_inbox WHERE consumer = %s LIMIT 1", name)
-        if name == "shell":  # It claims the event's source and id.
-            _, message_id = json.loads(message_id)
         body = order_body(1, "Emma", specversion="1.0", type="OrderPlaced", source="/bookstore",
                           id=message_id)
         rabbit.publish(channel, name, message_id, body)

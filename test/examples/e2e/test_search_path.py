@@ -9,7 +9,7 @@ COMMANDS = {
     # A runner does not depend on what schema.sql has added to the search path.
     "runner": ["env", "PGOPTIONS=-c search_path=public", *CONSUMERS["python"]],
     "package": CONSUMERS["batch"],
-    "sql": CONSUMERS["shell"],
+    "sql": CONSUMERS["ruby"],
 }
 
 

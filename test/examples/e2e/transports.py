@@ -84,16 +84,6 @@ class RabbitMqWithRunner(RabbitMqWithPackage):
     has_runner = True
 
 
-class Shell(RabbitMq):
-    """The id is in the body, so AMQP does not limit its length."""
-
-    id_in_body = True
-    carries = Transport.carries
-
-    def send(self, message):
-        self.channel.basic_publish("", self.name, message.body)
-
-
 class Amqp1(RabbitMqWithPackage):
     def __init__(self, name, daemons):
         super().__init__(name, daemons)

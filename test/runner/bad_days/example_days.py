@@ -1,4 +1,4 @@
-"""Days for the Java and Go examples. For the packages, the contract suite covers the same."""
+"""Days for consumers without a package. For the packages, the contract suite covers the same."""
 import random
 import signal
 import time

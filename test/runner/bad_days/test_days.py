@@ -13,12 +13,13 @@ from group import Group
 from trial import Trial
 
 CONSUMERS = commands()
-EXAMPLES = ("java", "spring", "go", "go-pq")
+EXAMPLES = ("java", "spring", "go", "go-pq", "ruby", "php")
 RELAYED = (*EXAMPLES, "command") if os.environ.get("RELAY") == "yes" else EXAMPLES
+ON_ALL_DAYS = (*EXAMPLES, "command") if os.environ.get("ALL_DAYS") == "yes" else EXAMPLES
 
 
 def consumers_of(name):
-    return [each for each in CONSUMERS if each in EXAMPLES or not DAYS[name].is_for_examples]
+    return [each for each in CONSUMERS if each in ON_ALL_DAYS or not DAYS[name].is_for_examples]
 
 
 def live_through(day, trial, group):

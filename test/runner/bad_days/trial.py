@@ -1,18 +1,35 @@
 """One consumer on one day: its replicas, its messages, and what must hold at the end.
 
-A consumer is run as "COMMAND QUEUE", with AMQP_URL and libpq's variables. TIME_LIMIT, if set, is
-its time limit and grace period in seconds. The queue's name is also the consumer's.
+To test your own consumer, give it the handler below, and start with a short day:
 
-Its handler inserts that name and the message's id into the table effect, and sends the id to the
-queue QUEUE.out. Then it obeys the JSON body, in this order:
+    make check-bad-days COMMAND="perl /tmp/consumer.pl" RELAY=yes EDITION=portable TESTS=crash
+
+The suite starts two replicas as "COMMAND QUEUE", and restarts one that dies. They run in another
+directory, and as the user postgres if you are root, so use absolute paths that anyone can read.
+A failure shows the end of their output. Their environment has little more than these variables:
+
+    AMQP_URL      the broker, on some days with "?heartbeat=SECONDS"
+    PGHOST, PGPORT, PGUSER, PGDATABASE
+                  the database, without a password. The inbox is in the schema inbox, which is not
+                  on the search path.
+    TIME_LIMIT    the time limit and the grace period in seconds, on the days that shorten them
+
+The queue exists, so do not declare it. Its name is also the consumer's, which is registered.
+Subscribe with a prefetch of about 20. A message's id is its property message_id, and its key is the
+header idem-ordering-key. Keep running while the broker or the database is away. On SIGTERM, let
+the running handlers finish, acknowledge their messages, and exit with status 0.
+
+The handler runs "INSERT INTO effect VALUES (QUEUE, ID)", and sends the id to the queue QUEUE.out.
+With RELAY=yes, it does that with "SELECT inbox.idem_send_text('QUEUE.out', ID)". Then it obeys the
+JSON body, in this order:
 
     "call": URL        gets the URL, and fails unless the status is 200
     "then": "fail"     raises an error
     "then": "crash"    kills its process with SIGKILL
-    "then": "hang"     never returns, and ignores cancellation
+    "then": "hang"     never returns, and ignores a request to cancel
 
-The examples' handlers also make the mistakes that example_days.py lists, and leave publishing to a
-relay.
+With ALL_DAYS=yes, "then" can also be one of the MISTAKES in example_days.py.
+consumers/consumer.rb is such a handler in 30 lines.
 """
 import json
 import os

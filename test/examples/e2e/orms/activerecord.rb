@@ -17,7 +17,7 @@ def probe(column) = Reservation.connection.select_value("SELECT #{column} FROM p
 
 def deliver(order) = process("order-#{order}") { reserve(order) }
 
-puts 'control: a SELECT is cached' if probe('token') == probe('token')
+puts 'control: a SELECT is cached' if Array.new(2) { probe('token') }.uniq.size == 1
 puts 'control: a SELECT goes to the replica' if base.connected_to(role: :reading) { probe('replica') }
 
 # Unlike create!, this write does not clear the cache.
