@@ -1,3 +1,4 @@
+using System.Diagnostics.CodeAnalysis;
 using RabbitMQ.Client;
 using RabbitMQ.Client.Exceptions;
 
@@ -13,6 +14,7 @@ namespace IdemInbox;
 //     singly   b, C, d    only C fails; b may now have arrived twice
 //
 // A closed channel is not disposed of, because that would strand the publishes that wait for its lock.
+[SuppressMessage("Design", "CA1001", Justification = "The semaphore has no wait handle, and may have waiters.")]
 internal sealed class PublishingChannels(IConnection connection)
 {
     // Further exchanges use the default exchange's channel, so a low channel_max is enough.
