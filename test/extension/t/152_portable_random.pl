@@ -53,6 +53,9 @@ my %valid = (
 	attempt => sub { pick('NULL', 'NULL', 1, 2) },
 	result => sub { pick('NULL', "'" . document(2) . "'") },
 	document => sub { "'" . document(4) . "'" },
+	origin => sub { pick("'new'", "'new'", "'redelivered'", "'stored'") },
+	comparison => sub { pick("'bytes'", "'json'", "'none'") },
+	usable_id => sub { pick("'a$round'", "'b$round'::bytea", $round) },	# a substitute would be random
 	reason => sub { "'failed'" },
 	action => sub { pick(map { "'$_'" } qw(complete abandon forget dismiss)) },
 	time => sub { pick('NULL', "'2000-01-01'") },
@@ -86,6 +89,9 @@ my @templates = (
 	'idem_claim(<id>, <consumer>, <fingerprint>, <interval>)',
 	'idem_claim_strict(<id>, <consumer>, <fingerprint>)',
 	'* FROM idem_claim_many(<ids>, <consumer>, <fingerprints>, <interval>)',
+	"answer, CASE answer WHEN 'claimed' THEN idem_done() END FROM idem_deliver(<usable_id>, <consumer>, "
+	  . "convert_to(<document>, 'UTF8'), origin => <origin>, fingerprint => <comparison>) answer",
+	"idem_defer(<usable_id>, <consumer>, '[1]', <document>, origin => <origin>, fingerprint => <comparison>)",
 	'idem_complete()',
 	'idem_complete(result => <result>)',
 	'idem_complete(<result>::jsonb)',
