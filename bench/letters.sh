@@ -1,6 +1,6 @@
 #!/bin/bash
-# The instructions of a message that is received, taken and claimed, and of a claim
-# without a letter, in both editions.  Counted by callgrind on a single-user server.
+# The instructions of a message that is received, taken and claimed, of a claim without a
+# letter, and of a delivery, in both editions.  Counted by callgrind on a single-user server.
 
 # shellcheck source=bench/lib.sh
 . "$(dirname "$0")/lib.sh"
@@ -37,6 +37,33 @@ claim()
     echo "select pg_backend_pid()"
 }
 
+# transactions PREFIX STATEMENT...: one for each message, with a warm-up.  ID stands for its id.
+transactions()
+{
+    local id
+
+    for id in "${ids[@]}"; do
+        [ "$id" != "${ids[warm_up]}" ] || echo "select pg_backend_pid()"
+        printf '%s\n' begin "${@:2}" commit | sed "s/ID/'$1$id'/"
+    done
+    echo "select pg_backend_pid()"
+}
+
+# deliveries: a new message with the older statements, and then with idem_deliver().
+deliveries()
+{
+    local body
+
+    body="'{\"text\": \"$(printf %188s | tr ' ' x)\"}'"
+    echo "prepare older as select idem_claim(\$1::text, \$2::text, idem_fingerprint(\$3::bytea))::text"
+    echo "prepare finish as select idem_finish()"
+    echo "prepare deliver as select idem_deliver(\$1::bytea, \$2, \$3, \$4, idem_text(\$5), \$6, \$7)"
+    echo "prepare done as select idem_done()"
+    transactions a "set local statement_timeout = '61 s'" "set local idle_in_transaction_session_timeout = '61 s'" \
+        "execute older(ID, 'orders', $body)" "execute finish"
+    transactions b "execute deliver(ID, 'orders', $body, '{}', NULL, 'new', '61 s')" "execute done"
+}
+
 # profile EDITION.  The take only counts its rows, because printing them is expensive.
 profile()
 {
@@ -50,10 +77,11 @@ profile()
         claim "${ids[@]:warm_up}"
         round "${ids[@]:0:warm_up}"
         round "${ids[@]:warm_up}"
+        deliveries
     } | valgrind --tool=callgrind --callgrind-out-file="$work/$1" --dump-before=pg_backend_pid \
         postgres --single -D "$data" "$1" >"$work/output" 2>"$work/errors"
 
-    if [ "$(grep -c '= "claimed"' "$work/output")" -ne $((2 * (warm_up + messages))) ] ||
+    if [ "$(grep -c '= "claimed"' "$work/output")" -ne $((4 * (warm_up + messages))) ] ||
         grep -qE 'ERROR|FATAL' "$work/errors"; then
         echo "$1: not every message was processed" >&2
         cat "$work/errors" >&2
@@ -61,7 +89,7 @@ profile()
     fi
 }
 
-# each EDITION PART: thousands of instructions per message.  Parts 1 and 3 to 5 warm up.
+# each EDITION PART: thousands of instructions per message.  Parts 1, 3 to 5, 9 and 11 warm up.
 each()
 {
     calc "$(sed -n 's/^summary: //p' "$work/$1.$2") / $messages / 1000"
@@ -81,6 +109,17 @@ for edition in extension portable; do
     receive=$(each $edition 6) take=$(each $edition 7) retry=$(each $edition 8)
     printf '| %s | %.0f | %.0f | %.0f | %.0f | %.1f |\n' $edition "$receive" "$take" "$retry" \
         "$(calc "$receive + $take + $retry")" "$(calc "($receive + $take + $retry) / $(each $edition 2)")"
+done
+cat <<TEXT
+
+The next table counts the whole transaction of a new message of that size, without a handler. It compares
+\`idem_deliver()\` and \`idem_done()\` with the older statements: two timeouts, \`idem_claim()\` with a fingerprint, and \`idem_finish()\`.
+
+| Edition | \`idem_deliver()\` | Older statements |
+|---|--:|--:|
+TEXT
+for edition in extension portable; do
+    printf '| %s | %.0f | %.0f |\n' $edition "$(each $edition 12)" "$(each $edition 10)"
 done
 cat <<TEXT
 
