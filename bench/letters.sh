@@ -54,7 +54,7 @@ deliveries()
 {
     local body
 
-    body="'{\"text\": \"$(printf %188s | tr ' ' x)\"}'"
+    body="'{\"text\": \"$(printf %188s '' | tr ' ' x)\"}'"
     echo "prepare older as select idem_claim(\$1::text, \$2::text, idem_fingerprint(\$3::bytea))::text"
     echo "prepare finish as select idem_finish()"
     echo "prepare deliver as select idem_deliver(\$1::bytea, \$2, \$3, \$4, idem_text(\$5), \$6, \$7)"
