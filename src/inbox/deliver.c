@@ -107,7 +107,7 @@ unfinished_delivery(void)
 
 /* Raise an error if a delivery is unfinished. */
 static void
-refuse_unfinished(int sqlstate, const char *action, const char *hint)
+refuse_unfinished(bool at_commit, const char *action, const char *hint)
 {
 	const ClaimedDelivery *delivery = unfinished_delivery();
 	const RememberedClaim *claim;
@@ -116,7 +116,8 @@ refuse_unfinished(int sqlstate, const char *action, const char *hint)
 		return;
 	claim = idem_nth_claim(delivery->claim);
 	ereport(ERROR,
-			(errcode(sqlstate),
+			(errcode(at_commit ? ERRCODE_INVALID_TRANSACTION_TERMINATION
+					 : ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 			 errmsg("cannot %s while a delivery is unfinished", action),
 			 errdetail("Message \"%s\" was claimed for consumer \"%s\" without idem_done() after it.",
 					   idem_message_id_text(claim->key.message_id), claim->consumer),
@@ -127,7 +128,7 @@ static void
 check_deliveries(XactEvent event, void *arg)
 {
 	if (event == XACT_EVENT_PRE_COMMIT || event == XACT_EVENT_PRE_PREPARE)
-		refuse_unfinished(ERRCODE_INVALID_TRANSACTION_TERMINATION, "commit",
+		refuse_unfinished(true, "commit",
 						  "Send BEGIN before idem_deliver(), and idem_done() after the handler. Roll back if the handler fails.");
 	else
 		deliveries = NIL;
@@ -540,8 +541,7 @@ idem_deliver(PG_FUNCTION_ARGS)
 	delivery.origin = choice_arg(fcinfo, ARG_ORIGIN, "origin", origins);
 	delivery.comparison = choice_arg(fcinfo, ARG_FINGERPRINT, "fingerprint", comparisons);
 	limit_time(time_limit_arg(fcinfo, ARG_TIME_LIMIT));
-	refuse_unfinished(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, "deliver a message",
-					  "Call idem_done() first, or roll back.");
+	refuse_unfinished(false, "deliver a message", "Call idem_done() first, or roll back.");
 
 	idem_watch_cursor(fcinfo);
 	start_delivery(&delivery, "idem_deliver()", fcinfo);
@@ -591,7 +591,7 @@ idem_defer(PG_FUNCTION_ARGS)
 	delivery.origin = choice_arg(fcinfo, ARG_ORIGIN, "origin", origins);
 	delivery.comparison = choice_arg(fcinfo, ARG_DEFER_FINGERPRINT, "fingerprint", comparisons);
 	limit_time(DEFER_LIMIT_MS);
-	refuse_unfinished(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, "defer a message", "Roll back first.");
+	refuse_unfinished(false, "defer a message", "Roll back first.");
 
 	start_delivery(&delivery, "idem_defer()", fcinfo);
 
