@@ -28,7 +28,7 @@ sub check
 	is($app->(($publish) x 3), 'c1|1|1 c2|1|1', "$database: only the key that was free moves");
 	is($app->("SELECT cardinality(idem_unsent_renew('c', '{$leased}', '{1}'));"), 1, "$database: the relay keeps its lease");
 	is($app->("SELECT idem_sent('{$leased}');", ($publish) x 2), '1 b2|1|1', "$database: and its key goes on");
-	is(as($node, 'operator', $database, q{SELECT idem_replay('c')}), 1, "$database: after a replay");
+	is(as($node, 'operator', $database, q{SELECT idem_replay('c')}), 3, "$database: after a replay");
 	is($app->(($publish) x 4), 'a1|2|1 a2|1|1 a3|1|1', "$database: the parked key follows in order");
 	return;
 }

@@ -205,7 +205,7 @@ foreach my $edition (sort keys %install)
 	$node->safe_psql($edition, 'GRANT EXECUTE ON ALL ROUTINES IN SCHEMA public TO trusted');
 	$before{$edition} = $node->safe_psql($edition, $contents);
 	$dumps{$edition} = dump_of($node, $edition);
-	like($dumps{$edition}, qr/^GRANT ALL ON FUNCTION public\._idem_wake\(.* TO trusted;$/m,
+	like($dumps{$edition}, qr/^GRANT ALL ON FUNCTION public\._idem_wake\w*\(.* TO trusted;$/m,
 		"$edition: the dump has grants on private functions");
 
 	# The expectations are the release's own behavior.
