@@ -13,7 +13,7 @@
 --
 -- A wake-up can be lost, for example to a snapshot that predates the hold.  So the last
 -- held message of a queue is its timer: at its due_at, a take rechecks whether the first one
--- is held.  The others have a due_at of infinity, and are not written while they wait.
+-- still blocks.  The others have a due_at of infinity, and are not written while they wait.
 --
 -- Versions 1.4 to 1.6 made a timer of every held message.  Version 1.3 left "held" NULL,
 -- and only set due_at to infinity.
@@ -243,8 +243,8 @@ BEGIN
 	END IF;
 END $$;
 
--- Rechecks the queues of up to 100 timers that have run out.  A queue that was held
--- in several steps has several timers, and keeps only the last:
+-- Rechecks the queues of up to 100 timers that have run out, and wakes the front of each that is
+-- no longer blocked.  A queue that was held in several steps has several timers, and keeps the last:
 --
 --     a1  parked
 --     a2  held, its timer has run out     due_at becomes infinity
@@ -256,6 +256,7 @@ DECLARE
 	moment timestamptz := clock_timestamp();
 	earliest timestamptz;
 	queue record;
+	first @private@.idem_outbox;
 	timer uuid;
 	to_wake uuid[];
 BEGIN
@@ -278,9 +279,14 @@ BEGIN
 			  ORDER BY due_at LIMIT 100 FOR UPDATE SKIP LOCKED) overdue
 		GROUP BY ordering_key, stream, coalesce(ordering_key, stream, message_id)
 	LOOP
-		to_wake := to_wake || ARRAY(
-			SELECT id FROM @private@._idem_first(c, queue.key, queue.stream, queue.claim, 9223372036854775807, true)
-			WHERE id IS NOT NULL);
+		SELECT * INTO first FROM @private@._idem_front(c, queue.key, queue.stream, queue.claim, 1);
+		IF NOT @private@._idem_blocks(first) THEN
+			-- A sweeper takes many of a queue at once, unless that has a key.
+			to_wake := to_wake || ARRAY(
+				SELECT id FROM @private@._idem_front(
+					c, queue.key, queue.stream, queue.claim, CASE WHEN queue.key IS NULL THEN 100 ELSE 1 END)
+				WHERE held);
+		END IF;
 		timer := @private@._idem_start_timer(c, queue.key, queue.stream, queue.claim);
 		UPDATE @private@.idem_outbox
 		SET due_at = CASE WHEN timer IS NULL THEN @private@._idem_next_recheck() ELSE 'infinity' END
