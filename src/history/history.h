@@ -158,16 +158,18 @@ extern bool idem_unpack_key(const IdemPacked *packed, IdemKey *key);
 extern bool idem_unpack_record(const IdemPacked *packed, IdemRecord *record);
 
 /* directory.c */
-extern void idem_directory_init(void);
 extern IdemDirectory *idem_directory_read(Snapshot snapshot);
-extern IdemDirectory *idem_directory(void);
-extern bool idem_directory_unchanged(uint64 version);
 extern bool idem_segments_have_times(Relation table);
-extern int	idem_active_table(void);
 extern IdemNode *idem_directory_node(const IdemDirectory *directory, int64 id);
 extern int64 idem_first_orphan(const IdemDirectory *directory, Snapshot snapshot);
 extern bool idem_history_lock(LOCKMODE lockmode, bool wait);
 extern void idem_history_unlock(LOCKMODE lockmode);
+
+/* directory_cache.c */
+extern void idem_directory_init(void);
+extern IdemDirectory *idem_directory(void);
+extern bool idem_directory_unchanged(uint64 version);
+extern int	idem_active_table(void);
 
 /* consumers.c */
 extern int	idem_segment_consumers(const IdemNode *segment, Snapshot snapshot,

@@ -189,7 +189,7 @@ may_have_orphan(const IdemDirectory *directory)
  * number of records.  So a new number is stored only if there is none.
  */
 static void
-summarize_history(Row *row, const IdemSummary * stored)
+summarize_history(Row *row, const IdemSummary *stored)
 {
 	IdemDirectory *directory;
 	int64		last = stored->last_segment_id;

@@ -35,7 +35,7 @@ typedef struct IdemSummary
 {
 	int64		last_segment_id;
 	int64		records;
-}			IdemSummary;
+} IdemSummary;
 
 /* The row of idem_ring.  Durations are in microseconds. */
 typedef struct IdemState

@@ -41,7 +41,7 @@ typedef struct Numbers
 	int64		first;
 	int64		second;
 	bool		second_is_int4;
-}			Numbers;
+} Numbers;
 
 /*
  * Compares an index tuple with a key.  Truncated columns of a pivot tuple,
@@ -89,7 +89,7 @@ compare_numbers(Page page, OffsetNumber offset, const void *sought, bool pivot)
 {
 	IndexTuple	entry = (IndexTuple) PageGetItem(page, PageGetItemId(page, offset));
 	const int64 *data = (const int64 *) ((char *) entry + MAXALIGN(sizeof(IndexTupleData)));
-	const		Numbers *key = sought;
+	const Numbers *key = sought;
 	int			columns = 2;
 
 	if (pivot && BTreeTupleIsPivot(entry))
