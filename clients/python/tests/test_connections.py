@@ -11,7 +11,7 @@ from psycopg_pool import AsyncConnectionPool
 
 from callbacks import nothing, wait_until
 from idem_inbox import Message
-from idem_inbox.psycopg import AsyncRunner
+from idem_inbox.psycopg import AsyncRunner, Runner
 from idem_inbox.runtime.threads import run_blocking
 from relay import Relay
 from runners import Atomic
@@ -167,6 +167,14 @@ def test_a_wait_that_times_out_costs_an_async_pool_no_connection(no_loops):
             await exhaust_and_recover(pool, runner)
 
     asyncio.run(main())
+
+
+def test_a_runner_closes_its_own_connections_before_it_drops_them(world, recwarn):
+    with Runner(f"dbname={EXTENSION}", world.consumer, lambda *_: None) as runner:
+        runner.handle(Message("a"))
+    runner = Runner(f"dbname={EXTENSION}", world.consumer, lambda *_: None)
+    runner.try_once(Message("b"))
+    assert [each for each in recwarn if "while still open" in str(each.message)] == []
 
 
 def test_an_effect_on_django_gets_a_working_connection(relay, world):

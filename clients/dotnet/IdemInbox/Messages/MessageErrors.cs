@@ -38,6 +38,8 @@ internal static class MessageErrors
 {
     private const string LostRaceKey = "IdemInbox.LostRace";
 
+    private static readonly TimeSpan ShortestDelay = TimeSpan.FromMilliseconds(500);
+
     // The server, the schema or another transaction is at fault.
     private static readonly string[] TransientStates =
         ["0A", "25006", "25P03", "26", "3F", "40", "42", "53", "55", "57014", "58", "XX"];
@@ -57,6 +59,10 @@ internal static class MessageErrors
     // The delay that a RetryLaterException asks for.
     public static TimeSpan? Delay(this Exception error) =>
         (Decisive(error) as RetryLaterException)?.After;
+
+    // The same for what a loop retries, which a delay of zero would make spin.
+    public static TimeSpan? DelayInLoop(this Exception error) =>
+        error.Delay() < ShortestDelay ? ShortestDelay : error.Delay();
 
     public static Exception Decisive(this Exception error) =>
         WithCauses(error).FirstOrDefault(each => OwnKind(each) != ErrorKind.Other) ?? error;

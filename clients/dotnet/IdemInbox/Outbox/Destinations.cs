@@ -6,14 +6,16 @@ namespace IdemInbox;
 // holds no connection while it waits for either. Thread-safe.
 internal sealed class Destinations(Service service)
 {
-    private const int MostFailing = 1000;
+    private const int MostDestinations = 1000;
 
-    // A destination is failing once its failed calls have taken this long in all, without a pause of
-    // a PublishTimeout between them. Quick failures cost a handler's slot nothing, so they hardly count.
+    // A destination is failing once calls have been failing there for this long in all, and none has
+    // succeeded. Quick failures cost a handler's slot nothing, so they hardly count.
     private static readonly TimeSpan FailingTime = TimeSpan.FromSeconds(5);
 
     private readonly InboxRunnerOptions options = service.Options;
-    private readonly OrderedDictionary<string, (TimeSpan Lost, long NotedAt)> failing = [];
+
+    // By destination: the time lost since its last success, and when its last call ended.
+    private readonly OrderedDictionary<string, (TimeSpan Lost, long EndedAt)> losses = [];
 
     public EffectPerformer Performer { get; } = new(service);
 
@@ -30,8 +32,8 @@ internal sealed class Destinations(Service service)
 
     public bool IsFailing(string destination)
     {
-        lock (failing)
-            return TimeLost(destination) >= (options.PublishTimeout < FailingTime ? options.PublishTimeout : FailingTime);
+        lock (losses)
+            return RecentLoss(destination).Lost >= (options.PublishTimeout < FailingTime ? options.PublishTimeout : FailingTime);
     }
 
     // A publish ends at the timeout, but an effect goes on, because only it can tell its outcome.
@@ -58,7 +60,9 @@ internal sealed class Destinations(Service service)
     {
         if (await attempt.EndsWithinAsync(options.PublishTimeout, service.Lifetime.Aborting))
             return true;
-        service.Health.NoteAbandoned(attempt);
+        // A limit bounds the calls that hang, so they are no reason for a restart.
+        if (EffectOf(message) is { HasLimits: false })
+            service.Health.NoteAbandoned(attempt);
         if (!service.Lifetime.Aborting.IsCancellationRequested)
         {
             NoteTimeLost(message.Destination, options.PublishTimeout);
@@ -68,7 +72,12 @@ internal sealed class Destinations(Service service)
         return false;
     }
 
-    public void NoteSuccess(UnsentMessage message) => Count(message, hasSucceeded: true);
+    public void NoteSuccess(UnsentMessage message)
+    {
+        Count(message, hasSucceeded: true);
+        lock (losses)
+            SetLoss(message.Destination, TimeSpan.Zero);
+    }
 
     // began: a Stopwatch timestamp.
     public void NoteFailure(UnsentMessage message, Exception error, long began)
@@ -109,20 +118,26 @@ internal sealed class Destinations(Service service)
     private void Count(UnsentMessage message, bool hasSucceeded) =>
         Tally.Count(EffectOf(message) == null ? null : message.Destination, hasSucceeded);
 
+    // A call that hung for 30 seconds, while another succeeded a second ago, adds a second.
     private void NoteTimeLost(string destination, TimeSpan time)
     {
-        lock (failing)
+        lock (losses)
         {
-            var lost = TimeLost(destination) + time;
-            failing.Remove(destination);
-            failing.Add(destination, (lost, Stopwatch.GetTimestamp()));
-            if (failing.Count > MostFailing)
-                failing.RemoveAt(0);
+            var (lost, since) = RecentLoss(destination);
+            SetLoss(destination, lost + (time < since ? time : since));
         }
     }
 
-    private TimeSpan TimeLost(string destination) =>
-        failing.TryGetValue(destination, out var noted)
-        && Stopwatch.GetElapsedTime(noted.NotedAt) < options.PublishTimeout + FailingTime
-            ? noted.Lost : TimeSpan.Zero;
+    private (TimeSpan Lost, TimeSpan SinceLastCall) RecentLoss(string destination)
+    {
+        var since = losses.TryGetValue(destination, out var loss) ? Stopwatch.GetElapsedTime(loss.EndedAt) : TimeSpan.MaxValue;
+        return (since < options.PublishTimeout + FailingTime ? loss.Lost : TimeSpan.Zero, since);
+    }
+
+    private void SetLoss(string destination, TimeSpan lost)
+    {
+        losses[destination] = (lost, Stopwatch.GetTimestamp());
+        if (losses.Count > MostDestinations)
+            losses.Remove(losses.Keys.FirstOrDefault(each => !IsFailing(each), destination));
+    }
 }

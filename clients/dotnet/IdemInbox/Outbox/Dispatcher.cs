@@ -17,8 +17,12 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
     // A message may itself be what breaks the connection, so later losses count as its failures.
     private const int MostReleases = 3;
 
-    private static readonly TimeSpan QuickPoll = TimeSpan.FromMilliseconds(40);
-    private static readonly TimeSpan QuickPollsFor = TimeSpan.FromSeconds(30);
+    // After a message, polls stay quick for a while.
+    private const double QuickPollSeconds = 0.04, RecentSeconds = 1.2;
+
+    // So that polling keeps a connection busy for at most a fifth of the time.
+    private const int PausePerRound = 4;
+
     private static readonly TimeSpan PollWhileHolding = TimeSpan.FromSeconds(1);
     private static readonly TimeSpan AgeInterval = TimeSpan.FromSeconds(5);
     private static readonly TimeSpan Patience = TimeSpan.FromMilliseconds(500);
@@ -37,6 +41,7 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
     private readonly ConcurrentQueue<(Lease Lease, Ending How, SendFailure? Failure)> ended = [];
     private readonly SemaphoreSlim turn = new(1), alarm = new(0);
     private long? takenAt, measuredAt;
+    private bool hasLeases;
 
     private enum Ending
     {
@@ -60,19 +65,20 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
         using var cutOff = new CancellationTokenSource();
         using var stopping = lifetime.Stopping.Register(Wake);
         using var aborting = lifetime.Aborting.Register(() => cutOff.CancelAfter(TimeToGiveBack));
-        var hasLeases = service.Inbox.HasLeases;
+        hasLeases = service.Inbox.HasLeases;
         ILeaseStore store = hasLeases ? new LeaseStore(service) : new OlderLeaseStore(service);
         for (var round = new Round(); ;)
         {
             // If a take is what keeps failing, it must not keep outcomes from being recorded.
             var mayTake = !round.HasOutcomes && !IsStopping;
             CollectOutcomes(round);
-            OpenRooms(hasLeases);
+            OpenRooms();
             round.Takes = mayTake ? ReserveTakes() : [];
             round.Renewing = [.. held.Keys.Where(lease => !lease.IsLost && lease.SinceRenewal > Lease.RenewalInterval)];
             round.MeasuresAge = hasLeases && rooms.Count > 0 && !IsStopping && !IsWithin(AgeInterval, measuredAt);
 
             // An outcome stays in the round until that has committed, so an outage repeats nothing.
+            var askedAt = Stopwatch.GetTimestamp();
             var hasSucceeded = round.IsEmpty || await TryExchangeAsync(store, round, cutOff.Token);
             if (hasSucceeded)
                 round = new();
@@ -80,23 +86,28 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
                 return;
             if (IsStopping && held.Count == 0 && !round.HasOutcomes)
                 return;
-            await alarm.WaitAsync(NextPause(hasSucceeded), CancellationToken.None);
+            await alarm.WaitAsync(NextPause(hasSucceeded, askedAt), CancellationToken.None);
         }
     }
 
     private static bool IsWithin(TimeSpan time, long? timestamp) =>
         timestamp != null && Stopwatch.GetElapsedTime(timestamp.Value) < time;
 
-    private TimeSpan NextPause(bool hasSucceeded)
+    // Once the last message is no longer recent, each pause is twice as long as the last.
+    private TimeSpan NextPause(bool hasSucceeded, long askedAt)
     {
-        var longest = hasSucceeded && IsWithin(QuickPollsFor, takenAt) ? QuickPoll
-            : held.Count > 0 || IsStopping ? PollWhileHolding
-            : options.Interval;
-        return longest < options.Interval ? longest : options.Interval;
+        var longest = (held.Count > 0 || IsStopping) && PollWhileHolding < options.Interval ? PollWhileHolding : options.Interval;
+        if (!hasSucceeded)
+            return longest;
+        var seconds = takenAt == null ? double.PositiveInfinity : Stopwatch.GetElapsedTime(takenAt.Value).TotalSeconds - RecentSeconds;
+        foreach (var room in rooms)
+            seconds = Math.Min(seconds, room.Limit?.SecondsUntilOpen ?? seconds);
+        seconds = Math.Max(seconds, Math.Max(QuickPollSeconds, PausePerRound * Stopwatch.GetElapsedTime(askedAt).TotalSeconds));
+        return seconds < longest.TotalSeconds ? TimeSpan.FromSeconds(seconds) : longest;
     }
 
     // A source may set the publisher after the start.
-    private void OpenRooms(bool hasLeases)
+    private void OpenRooms()
     {
         if (!destinations.CanDeliver || rooms.Exists(room => room.Effect == null))
             return;
@@ -125,12 +136,22 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
     {
         var takes = new List<Take>();
         foreach (var room in rooms)
-            if (!IsClosed(room) && room.Reserve() is > 0 and var count)
+        {
+            // The slots hand a failing effect's messages over, so this overlaps them no more than
+            // the slots would, until that backlog is gone.
+            if (!isRelay && IsFailing(room))
+                room.Turns = options.Slots!.Value;
+            // An older inbox has one room for everything, and its effects need no broker.
+            var isClosed = LacksBroker(room) && (hasLeases || options.Effects == null);
+            if (!isClosed && room.Reserve(Wake) is > 0 and var count)
                 takes.Add(new(room, count));
+        }
         return takes;
     }
 
-    private bool IsClosed(Room room) => room.Effect == null && destinations.IsBrokerAway;
+    private bool IsFailing(Room room) => room.Effect != null && destinations.IsFailing(room.Effect);
+
+    private bool LacksBroker(Room room) => room.Effect == null && destinations.IsBrokerAway;
 
     private async Task<bool> TryExchangeAsync(ILeaseStore store, Round round, CancellationToken cancellation)
     {
@@ -146,7 +167,11 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
                 service.Log.Report(RunnerEvent.WaitingForDatabase, error);
         }
         foreach (var (index, take) in round.Takes.Index())
+        {
             Admit(take, answer?.Taken[index] ?? [], askedAt);
+            if (answer?.Taken[index].Count < take.Count && !IsFailing(take.Room))
+                take.Room.Turns = Room.MostInTurn;
+        }
         if (answer == null)
             return false;
         foreach (var lease in round.Renewing)
@@ -218,7 +243,10 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
             var message = OutgoingHeaders.Decode(lease.Stored);
             var delivery = destinations.DeliverAsync(message, room.Limit is { } limit ? () => limit.NoteCall(lease) : null);
             if (destinations.EffectOf(message) != null && !await destinations.AwaitEffectAsync(delivery, message))
+            {
+                lease.IsOverdue = true;
                 await delivery.WaitAsync(lifetime.Aborting);
+            }
             var isDeleted = await delivery;
             destinations.NoteSuccess(message);
             End(lease, isDeleted ? Ending.Deleted : Ending.Confirmed);
@@ -226,7 +254,7 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
         catch (Exception error)
         {
             var isCutOff = error is OperationCanceledException && lifetime.Aborting.IsCancellationRequested;
-            if (isCutOff || (IsClosed(room) && lease.TryNumber - 1 - lease.Failures < MostReleases))
+            if (isCutOff || (hasLeases && LacksBroker(room) && lease.TryNumber - 1 - lease.Failures < MostReleases))
                 End(lease, Ending.GivenBack);
             else
             {

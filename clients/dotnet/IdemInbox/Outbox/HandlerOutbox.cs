@@ -105,9 +105,10 @@ internal sealed class HandlerOutbox(Service service, Destinations destinations, 
         await HandOverAsync(unsent[tried..]);
     }
 
-    // Whether it would only occupy the slot.
-    private bool IsForDispatcher(UnsentMessage message) => destinations.IsFailing(message.Destination)
-        || (destinations.EffectOf(message)?.HasLimits ?? (message.IsForEffect || destinations.IsBrokerAway));
+    // Whether it would only occupy the slot. On an older inbox, it would wait for SweepAfter.
+    private bool IsForDispatcher(UnsentMessage message) => service.Inbox.HasLeases
+        && (destinations.IsFailing(message.Destination)
+            || (destinations.EffectOf(message)?.HasLimits ?? (message.IsForEffect || destinations.IsBrokerAway)));
 
     private async Task<bool> TryPublishAsync(UnsentMessage message)
     {
@@ -120,7 +121,8 @@ internal sealed class HandlerOutbox(Service service, Destinations destinations, 
         }
         catch (Exception error)
         {
-            var isBlameless = service.Lifetime.Aborting.IsCancellationRequested || destinations.IsBrokerAway;
+            var isBlameless = service.Lifetime.Aborting.IsCancellationRequested
+                || (service.Inbox.HasLeases && destinations.IsBrokerAway);
             await ReportErrorOfAsync(isBlameless ? HandOverAsync([message]) : RecordAsync(message, error, began), message);
             return false;
         }

@@ -32,6 +32,9 @@ internal sealed class Lease(UnsentMessage stored, int tryNumber)
     public bool IsLost { get; set; }
 
     public bool HasStarted { get; set; }
+
+    // Its effect has outlasted the publish timeout.
+    public bool IsOverdue { get; set; }
 }
 
 // The name of a try in the database's functions.

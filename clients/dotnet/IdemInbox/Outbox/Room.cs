@@ -28,17 +28,23 @@ internal sealed class Room(string? effect, int size)
     // A take can exceed this by one message.
     public long FreeBytes { get; private set; } = 16 << 20;
 
+    // How many messages may be in turn, not counting those that are overdue.
+    public int Turns { get; set; } = MostInTurn;
+
+    private int FreeTurns =>
+        Math.Max(0, Math.Min(MostInTurn, Turns + inTurn.Count(lease => lease.IsOverdue)) - inTurn.Count);
+
     // Returns how many messages to take. Call EndTake() after that.
-    public int Reserve()
+    public int Reserve(Action wake)
     {
         var count = FreeBytes > 0 ? Math.Min(free, LargestTake) : 0;
         if (TakesTurns && !expectsKeys)
         {
             // Taken one by one, they would never run out of patience, however slow they were.
             var isWaiting = LosesPatience && inTurn.Any(lease => !lease.HasStarted);
-            count = isWaiting ? 0 : Math.Min(count, MostInTurn - inTurn.Count);
+            count = isWaiting ? 0 : Math.Min(count, FreeTurns);
         }
-        return Limit?.Reserve(count) ?? count;
+        return Limit != null && count > 0 ? Limit.Reserve(count, wake) : count;
     }
 
     public void EndTake(int reserved, List<Lease> taken)
@@ -54,7 +60,7 @@ internal sealed class Room(string? effect, int size)
     public bool MustTakeTurns(Lease lease) => TakesTurns && !lease.HasKey;
 
     // False if there are too many, as when a take has expected keys.
-    public bool TryJoinTurns(Lease lease) => inTurn.Count < MostInTurn && inTurn.Add(lease);
+    public bool TryJoinTurns(Lease lease) => FreeTurns > 0 && inTurn.Add(lease);
 
     public void Leave(Lease lease)
     {

@@ -16,7 +16,7 @@ internal sealed record SendFailure(string Reason, bool Retry, TimeSpan? After)
         };
         // A delay may come from another system's Retry-After header, so any value must be accepted.
         return new(reason, !Parks(error),
-            error.Delay() is { } delay ? new TimeSpan(Math.Clamp(delay.Ticks, 0, LongestDelay)) : null);
+            error.DelayInLoop() is { } delay ? new TimeSpan(Math.Min(delay.Ticks, LongestDelay)) : null);
     }
 
     public static bool Parks(Exception error) => error.Find<InvalidMessageException>() != null;

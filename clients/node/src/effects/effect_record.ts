@@ -3,7 +3,7 @@
 import type { Database } from '../database/database.js';
 import { interval } from '../database/statements.js';
 import type { Service } from '../hosting/service.js';
-import { RetryLater, causes, sqlstate } from '../messages/errors.js';
+import { RetryLater, isFatal, sqlstate } from '../messages/errors.js';
 import { LogEvent } from '../messages/events.js';
 import { repeating } from '../timers.js';
 
@@ -11,9 +11,7 @@ const MAX_SLOW_RENEWALS = 3;
 
 /** Whether an operator or another process has taken the record from this attempt. */
 function isOvertaken(error: unknown): boolean {
-  // A database that allows no connections also says 55000.
-  const isFatal = causes(error).some(({ severity }) => severity === 'FATAL');
-  return ['55000', 'P0002'].includes(sqlstate(error)) && !isFatal;
+  return ['55000', 'P0002'].includes(sqlstate(error)) && !isFatal(error);
 }
 
 export class EffectRecord<Tx> {

@@ -4,6 +4,12 @@
 // a call can begin when the last but one began a second ago. With 0.5, it can when the last one
 // began two seconds ago. A message that has not got to its call counts as one that calls now, so
 // that a slow database cannot bunch the calls.
+//
+// Dispatchers that were refused are served in order. Otherwise a busy one would reserve each place
+// again as it frees it.
+
+/** A dispatcher that has not asked again for this long has stopped, or waits for its database. */
+const WAITING_MS = 2000;
 
 export class Limit {
   private readonly perWindow: number;
@@ -13,19 +19,36 @@ export class Limit {
   private readonly yetToCall = new Set<object>();
   /** When the calls of the last window began. */
   private calls: number[] = [];
+  /** What wakes each waiting dispatcher, and when that last asked. */
+  private readonly waiting = new Map<() => void, number>();
 
   constructor(readonly concurrency: number, perSecond: number | undefined) {
     this.perWindow = perSecond ? Math.max(1, Math.floor(perSecond)) : concurrency;
     this.windowMs = perSecond ? 1000 * this.perWindow / perSecond : 0;
   }
 
+  /** It is infinite unless the rate is used up. */
+  get msUntilOpen(): number {
+    const [oldest = Infinity] = this.calls;
+    return this.windowMs && this.calls.length >= this.perWindow ? oldest + this.windowMs - performance.now() : Infinity;
+  }
+
   /** Returns how many places a take has got. Call endTake() after it. */
-  reserve(wanted: number): number {
-    const windowStart = performance.now() - this.windowMs;
-    this.calls = this.calls.filter((time) => time > windowStart);
+  reserve(wanted: number, wake: () => void): number {
+    const now = performance.now();
+    this.calls = this.calls.filter((time) => time > now - this.windowMs);
     const free = Math.min(
       this.concurrency - this.running.size, this.perWindow - this.calls.length - this.yetToCall.size);
-    const count = Math.max(0, Math.min(wanted, free - this.reserved));
+    const count = Math.min(wanted, free - this.reserved);
+    for (const [each, askedAt] of this.waiting) if (askedAt < now - WAITING_MS) this.waiting.delete(each);
+    this.waiting.set(wake, now);
+    if (count <= 0) return 0;
+    const [wakeFirst] = this.waiting.keys();
+    if (wakeFirst !== wake) {
+      wakeFirst?.();
+      return 0;
+    }
+    this.waiting.delete(wake);
     this.reserved += count;
     return count;
   }
@@ -36,6 +59,8 @@ export class Limit {
       this.running.add(message);
       this.yetToCall.add(message);
     }
+    const [wakeFirst] = this.waiting.keys();
+    if (taken.length < reserved) wakeFirst?.();
   }
 
   noteCall(message: object): void {

@@ -33,6 +33,7 @@ interface Persistence {
 export class Service<Tx> {
   readonly options: CommonOptions;
   readonly effects: Map<string, Definition>;
+  readonly slots: number;
   readonly publishTimeoutMs: number;
   readonly log: RunnerLog;
   readonly health: Health;
@@ -57,6 +58,7 @@ export class Service<Tx> {
     this.options = { ...givenOptions, logger: this.logger };
     this.effects = effectsOf(givenOptions);
     this.publishTimeoutMs = checked.publishTimeoutMs;
+    this.slots = slots;
     this.graceMs = graceMs;
     this.log = new RunnerLog(consumer, this.logger);
     this.health = new Health(slots, this.log);

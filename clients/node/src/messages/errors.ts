@@ -13,6 +13,8 @@ const NETWORK = new RegExp('^(ECONN(REFUSED|RESET|ABORTED)|ETIMEDOUT|EPIPE|ENOTF
 const HTTP_UNAVAILABLE: unknown[] = [408, 429, 502, 503, 504];
 const MAX_CAUSES = 100;
 const JOB_MOVED = ['DelayedError', 'WaitingError', 'WaitingChildrenError'];
+/** For what a loop retries, which a delay of zero would make spin. */
+export const SHORTEST_DELAY_MS = 500;
 export const NO_COMMIT = 'a handler must not commit or roll back';
 export const NOT_AWAITED = 'a query that the handler did not await aborted the transaction';
 
@@ -105,6 +107,11 @@ export function sqlstate(error: unknown): string {
   return causes(error).map(ownSqlstate).find((state) => state) ?? '';
 }
 
+/** Whether the server has refused or ended the session. A database that allows no connections says 55000 too. */
+export function isFatal(error: unknown): boolean {
+  return causes(error).some(({ severity }) => severity === 'FATAL');
+}
+
 export function isConnectionLost(error: unknown): boolean {
   return CONNECTION_LOST.test(sqlstate(error));
 }
@@ -132,7 +139,8 @@ export function classify(error: unknown): 'invalid' | 'later' | 'transient' | 'f
 }
 
 /** The delay that the error asks for, if any. */
-export function delayOf(error: unknown): number | undefined {
+export function delayOf(error: unknown, shortestMs = 0): number | undefined {
   if (classify(error) !== 'later') return undefined;
-  return (causes(error).find((each) => each instanceof RetryLater) as RetryLater).afterMs;
+  const { afterMs } = causes(error).find((each) => each instanceof RetryLater) as RetryLater;
+  return afterMs === undefined ? undefined : Math.max(afterMs, shortestMs);
 }

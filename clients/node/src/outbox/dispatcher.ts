@@ -13,12 +13,14 @@ import type { Destinations } from './destinations.js';
 import { failureOf, logFailure } from './failures.js';
 import { type Lease, LeaseStore, type Store, type Take, hasOutcomes, noOutcomes } from './leases.js';
 import { OlderLeaseStore } from './older_leases.js';
-import { type Plan, Room } from './rooms.js';
+import { MAX_IN_TURN, type Plan, Room } from './rooms.js';
 import { Turns } from './turns.js';
 
 const QUICK_POLL_MS = 40;
 /** After a message, polls stay quick for this long. */
-const RECENT_MS = 30_000;
+const RECENT_MS = 1200;
+/** So that polling keeps a connection busy for at most a fifth of the time. */
+const PAUSE_PER_ROUND = 4;
 export const TURNS = 10;
 const PATIENCE_MS = 500;
 /** How many keyed messages the program's own functions get at once, by default. */
@@ -60,9 +62,9 @@ export class Dispatcher<Tx> {
     this.turns = overlaps ? new Turns(TURNS, PATIENCE_MS, run) : new Turns(1, undefined, run);
   }
 
-  wake(): void {
+  readonly wake = (): void => {
     this.alarm.ring();
-  }
+  };
 
   /** Returns when the service is stopping, and nothing is left to record. */
   async run(): Promise<void> {
@@ -75,13 +77,21 @@ export class Dispatcher<Tx> {
     const isDone = () => shutdown.signal.aborted && this.held.size === 0 && !hasOutcomes(this.outcomes);
     for (let mayTake = true; !isDone();) {
       const isLast = shutdown.isPastGrace;
+      const askedAt = performance.now();
       const hasSucceeded = await this.round(mayTake ? this.reserve() : []);
       if (isLast || isDone()) return;
       // If a take is what keeps failing, it must not keep outcomes from being recorded.
       mayTake = hasSucceeded || !hasOutcomes(this.outcomes);
-      const isBusy = hasSucceeded && performance.now() < this.takenAt + RECENT_MS;
-      await this.alarm.wait(isBusy ? QUICK_POLL_MS : this.duty.pollMs);
+      await this.alarm.wait(Math.min(this.duty.pollMs, hasSucceeded ? this.pauseAfter(askedAt) : Infinity));
     }
+  }
+
+  /** Once the last message is no longer recent, each pause is twice as long as the last. */
+  private pauseAfter(askedAt: number): number {
+    const now = performance.now();
+    const untilOpen = [...this.service.effects.values()].map(({ limit }) => limit?.msUntilOpen ?? Infinity);
+    const pauseMs = Math.min(now - this.takenAt - RECENT_MS, ...untilOpen);
+    return Math.max(pauseMs, QUICK_POLL_MS, PAUSE_PER_ROUND * (now - askedAt));
   }
 
   private reserve(): Take[] {
@@ -91,7 +101,16 @@ export class Dispatcher<Tx> {
     // An older inbox has one room for everything, and its effects need no broker.
     const isClosed = ({ effect }: Room) =>
       effect === null && broker?.isAway && (this.duty.hasLeases || this.service.effects.size === 0);
-    return [...this.rooms.values()].flatMap((room) => isClosed(room) ? [] : room.reserve() ?? []);
+    return [...this.rooms.values()].flatMap((room) => {
+      // The slots hand a failing effect's messages over, so this overlaps them no more than the
+      // slots would, until that backlog is gone.
+      if (this.isFailing(room)) room.maxInTurn = this.duty.isRelay ? MAX_IN_TURN : this.service.slots;
+      return isClosed(room) ? [] : room.reserve(this.wake) ?? [];
+    });
+  }
+
+  private isFailing({ effect }: Room): boolean {
+    return effect !== null && this.service.tally.isFailing(effect);
   }
 
   /** A source may set the publisher after the start. */
@@ -132,7 +151,10 @@ export class Dispatcher<Tx> {
     }
     for (const room of this.rooms.values()) {
       const leases = taken?.filter(({ effect }) => effect === room.effect) ?? [];
-      this.admit(room, takes.find(({ effect }) => effect === room.effect)?.howMany ?? 0, leases);
+      const reserved = takes.find(({ effect }) => effect === room.effect)?.howMany ?? 0;
+      if (taken && leases.length < reserved && !this.isFailing(room)) room.maxInTurn = MAX_IN_TURN;
+      this.admit(room, reserved, leases);
+      this.turns.serve(room);
     }
     // What was taken as the stop began has had its chance to start.
     if (this.service.shutdown.signal.aborted) this.giveBackWaiting();
@@ -154,7 +176,6 @@ export class Dispatcher<Tx> {
     this.takenAt = performance.now();
     for (const lease of leases) this.held.set(lease, room);
     void room.start((lease) => this.deliver(lease));
-    this.turns.serve(room);
     if (leases.length === reserved && room.isRunningLow) this.wake(); // there may be more
   }
 
@@ -169,7 +190,7 @@ export class Dispatcher<Tx> {
     }
     try {
       const running = effect ? destinations.perform(lease, effect) : destinations.publish(lease);
-      if (effect) void destinations.awaitEffect(lease, running);
+      if (effect) void destinations.awaitEffect(lease, running).then((error) => { lease.isOverdue = !!error; });
       await running;
     } catch (error) {
       this.fail(lease, asError(error), performance.now() - startedAt);

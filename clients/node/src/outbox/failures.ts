@@ -3,7 +3,7 @@
 import { interval } from '../database/statements.js';
 import { EffectInProgress, EffectThrew, EffectUnsettled } from '../effects/effects.js';
 import { reasonOf } from '../messages/error_text.js';
-import { delayOf } from '../messages/errors.js';
+import { SHORTEST_DELAY_MS, delayOf } from '../messages/errors.js';
 import { LogEvent, type RunnerLog } from '../messages/events.js';
 import type { Unsent } from './outgoing.js';
 import { isInvalid } from './publish.js';
@@ -23,7 +23,7 @@ function reasonToStore(error: Error, stored: string | null): string {
 }
 
 export function failureOf(error: Error, storedReason: string | null = null): Failure {
-  const delayMs = delayOf(error);
+  const delayMs = delayOf(error, SHORTEST_DELAY_MS);
   return {
     reason: reasonToStore(error, storedReason),
     retry: !isInvalid(error),

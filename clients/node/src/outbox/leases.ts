@@ -23,6 +23,8 @@ export interface Lease extends Unsent, Try {
   storedReason: string | null;
   /** A call that begins later could be overtaken by another process. */
   startBy: number;
+  /** Its effect has outlasted the publish timeout. */
+  isOverdue?: boolean;
 }
 
 export interface Take {

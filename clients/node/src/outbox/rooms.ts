@@ -30,8 +30,10 @@ function bytesOf({ body, headers }: Lease): number {
 export class Room {
   /** The messages that wait for their turn, oldest first. */
   readonly waiting: Lease[] = [];
-  /** How many have had their turn, and are still running. */
-  inTurn = 0;
+  /** Those that have had their turn, and are still running. */
+  readonly inTurn = new Set<Lease>();
+  /** It does not count those that are overdue. */
+  maxInTurn = MAX_IN_TURN;
   /** The messages that need no turn, and have not started yet. */
   private readonly ready: Lease[] = [];
   private running = 0;
@@ -46,17 +48,22 @@ export class Room {
     return this.ready.length <= this.plan.size;
   }
 
+  get freeTurns(): number {
+    const overdue = [...this.inTurn].filter(({ isOverdue }) => isOverdue).length;
+    return Math.min(MAX_IN_TURN, this.maxInTurn + overdue) - this.inTurn.size;
+  }
+
   /** Returns what to take, if anything. Call admit() after that. */
-  reserve(): Take | undefined {
+  reserve(wake: () => void): Take | undefined {
     const { size, prefetch = 0, takesTurns, limit } = this.plan;
     if (this.freeBytes <= 0) return undefined;
     let howMany = Math.min(size + prefetch - this.running - this.ready.length, LARGEST_TAKE);
     if (takesTurns) {
       // A take cannot ask for keyed messages, so it grows for as long as it finds them.
-      const unkeyed = Math.min(size, MAX_WAITING, MAX_IN_TURN - this.inTurn) - this.waiting.length;
+      const unkeyed = Math.min(size, MAX_WAITING, this.freeTurns) - this.waiting.length;
       howMany = Math.min(howMany, unkeyed + 2 * this.keyedInLastTake);
     }
-    if (limit) howMany = limit.reserve(howMany);
+    if (limit && howMany > 0) howMany = limit.reserve(howMany, wake);
     return howMany > 0 ? { effect: this.effect, howMany, maxBytes: this.freeBytes } : undefined;
   }
 

@@ -2,22 +2,19 @@
 
 import type { Counts, OutboxMetrics } from '../hosting/types.js';
 
-/** Quick failures cost a handler's slot nothing, so it is their time that counts. */
+/**
+ * A destination is failing once calls have been failing there for this long in all, and none has
+ * succeeded. Quick failures cost a handler's slot nothing, so they hardly count.
+ */
 const FAILING_MS = 5000;
 const MAX_DESTINATIONS = 1000;
-
-interface Losses {
-  /** What failed calls have taken since countedSince. */
-  lostMs: number;
-  countedSince: number;
-  failingUntil: number;
-}
 
 export class Tally {
   oldestUnsentSeconds: number | null = null;
   private readonly publishing: Counts = { succeeded: 0, failed: 0 };
   private readonly effects: Map<string, Counts>;
-  private readonly losses = new Map<string, Losses>();
+  /** By destination: the time lost since its last success, and when its last call ended. */
+  private readonly losses = new Map<string, { lostMs: number; endedAt: number }>();
 
   constructor(effects: string[], private readonly publishTimeoutMs: number) {
     this.effects = new Map(effects.map((name) => [name, { succeeded: 0, failed: 0 }]));
@@ -25,6 +22,7 @@ export class Tally {
 
   succeeded(destination: string): void {
     this.countsOf(destination).succeeded++;
+    this.setLoss(destination, 0);
   }
 
   failed(destination: string, tookMs: number): void {
@@ -32,27 +30,34 @@ export class Tally {
     this.lost(destination, tookMs);
   }
 
-  /** For a call that has failed or is overdue. Old losses are forgotten, or rare ones would add up. */
+  /** For a call that has failed or is overdue. If another succeeded a second ago, it adds at most a second. */
   lost(destination: string, milliseconds: number): void {
-    const now = performance.now();
-    const recentMs = this.publishTimeoutMs + FAILING_MS;
-    const losses = this.losses.get(destination) ?? { lostMs: 0, countedSince: now, failingUntil: 0 };
-    if (now > losses.countedSince + recentMs) Object.assign(losses, { lostMs: 0, countedSince: now });
-    losses.lostMs += milliseconds;
-    if (losses.lostMs >= Math.min(FAILING_MS, this.publishTimeoutMs)) losses.failingUntil = now + recentMs;
-
-    this.losses.delete(destination);
-    this.losses.set(destination, losses);
-    if (this.losses.size > MAX_DESTINATIONS) this.losses.delete(this.losses.keys().next().value as string);
+    const { lostMs, sinceMs } = this.recentLoss(destination);
+    this.setLoss(destination, lostMs + Math.min(milliseconds, sinceMs));
   }
 
   isFailing(destination: string): boolean {
-    return performance.now() < (this.losses.get(destination)?.failingUntil ?? 0);
+    return this.recentLoss(destination).lostMs >= Math.min(FAILING_MS, this.publishTimeoutMs);
   }
 
   metrics(dropped: number): OutboxMetrics {
     const { publishing, oldestUnsentSeconds } = this;
     return structuredClone({ publishing, effects: Object.fromEntries(this.effects), dropped, oldestUnsentSeconds });
+  }
+
+  private recentLoss(destination: string): { lostMs: number; sinceMs: number } {
+    const { lostMs, endedAt } = this.losses.get(destination) ?? { lostMs: 0, endedAt: -Infinity };
+    const sinceMs = performance.now() - endedAt;
+    return { lostMs: sinceMs < this.publishTimeoutMs + FAILING_MS ? lostMs : 0, sinceMs };
+  }
+
+  private setLoss(destination: string, lostMs: number): void {
+    this.losses.delete(destination);
+    this.losses.set(destination, { lostMs, endedAt: performance.now() });
+    for (const each of this.losses.keys()) {
+      if (this.losses.size <= MAX_DESTINATIONS) break;
+      if (each === destination || !this.isFailing(each)) this.losses.delete(each);
+    }
   }
 
   private countsOf(destination: string): Counts {

@@ -6,7 +6,7 @@
 
 import { settlesWithin } from '../timers.js';
 import type { Lease } from './leases.js';
-import { MAX_IN_TURN, type Room } from './rooms.js';
+import type { Room } from './rooms.js';
 
 export class Turns {
   /** How many turns each room has. */
@@ -18,7 +18,7 @@ export class Turns {
     private readonly run: (lease: Lease) => Promise<void>,
   ) {}
 
-  /** Call it when messages have begun to wait in the room. */
+  /** Call it when the room may have messages that can start. */
   serve(room: Room): void {
     this.rooms.set(room, this.rooms.get(room) ?? 0);
     this.distribute();
@@ -35,15 +35,15 @@ export class Turns {
 
   /** It is the one with the fewest turns, so that a slow room cannot keep them all. */
   private nextRoom(): Room | undefined {
-    const ready = [...this.rooms].filter(([room]) => room.waiting.length > 0 && room.inTurn < MAX_IN_TURN);
+    const ready = [...this.rooms].filter(([room]) => room.waiting.length > 0 && room.freeTurns > 0);
     return ready.sort(([, first], [, second]) => first - second)[0]?.[0];
   }
 
   private async takeTurn(room: Room, lease: Lease): Promise<void> {
     this.lend(room, 1);
-    room.inTurn++;
+    room.inTurn.add(lease);
     const running = this.run(lease).then(() => {
-      room.inTurn--;
+      room.inTurn.delete(lease);
       this.distribute();
     });
     await (this.patienceMs === undefined ? running : settlesWithin(this.patienceMs, running));

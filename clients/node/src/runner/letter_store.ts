@@ -8,7 +8,7 @@ import { awaitStandbyAtCommit } from '../database/standby.js';
 import { interval } from '../database/statements.js';
 import type { Transactions } from '../database/transactions.js';
 import { reasonOf } from '../messages/error_text.js';
-import { TransactionEnded, classify, delayOf, sqlstate } from '../messages/errors.js';
+import { SHORTEST_DELAY_MS, TransactionEnded, classify, delayOf, isFatal, sqlstate } from '../messages/errors.js';
 import { decodeIncoming, notesOf, withNotes } from '../messages/headers.js';
 import { checkPayload, isTooLargeToRetry } from '../messages/sizes.js';
 import { contentOf, isValidName, keyOf, textOfId, withFingerprint } from '../messages/values.js';
@@ -40,7 +40,7 @@ export interface Taken extends Stored {
 
 /** Whether the inbox refuses this very message, for its id, its size or its two-phase record. */
 export function isRefusal(error: unknown): boolean {
-  return classify(error) === 'invalid' || sqlstate(error) === UNFINISHED_ATTEMPT;
+  return classify(error) === 'invalid' || (sqlstate(error) === UNFINISHED_ATTEMPT && !isFatal(error));
 }
 
 export class LetterStore<Tx> {
@@ -171,7 +171,7 @@ export class LetterStore<Tx> {
     const { message, bytes, headers, letter } = task;
     const key = [keyOf(message), db.consumer];
     const mayRetry = classify(error) !== 'invalid';
-    const delayMs = delayOf(error);
+    const delayMs = delayOf(error, letter ? SHORTEST_DELAY_MS : 0);
     const isOpen = await this.commitDurably(async (tx, fingerprint) => {
       const isStored = letter ? await db.value(tx, db.sql.failAgain, ...key, reason, mayRetry)
         : await db.value(tx, db.sqlFor(fingerprint).fail,

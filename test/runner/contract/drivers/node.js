@@ -204,6 +204,7 @@ async function perform(request, tx, message) {
     case 'require_keys': return runner.requireKeys();
     case 'report': return report(request);
     case 'start_rival': return new Runner(library.adapter, runner.consumer, () => {}, settings).start();
+    case 'start_relay': return new Relay(library.adapter, request.sender, settings).start();
     case 'transaction': return library.transact((own) => obey('transaction', own, null, { call }));
     case 'sql': return void await library.execute(tx, request.statement);
     case 'send': return send(request, tx, message);

@@ -1,5 +1,7 @@
 """The dispatcher: nothing is in the way, and nothing repeats without a cause."""
+import re
 import time
+from itertools import pairwise
 
 from harness import (
     Gate, Mailer, Raise, StepFailed, eventually, expect, finish, require, scenario, wait_until,
@@ -16,6 +18,26 @@ def enqueue(world, destination, count=1, key=None):
 
 def texts(runner):
     return [outgoing.text for outgoing in runner.published]
+
+
+def send_id(attempt, destination="out"):
+    attempt.send(attempt.id.encode(), destination=destination)
+
+
+def fail_slowly(_):
+    time.sleep(FAILING_SECONDS)
+    raise Raise("later")
+
+
+def is_leased(world, outgoing):
+    """Whether the dispatcher is making this call, rather than a handler's slot."""
+    return world.unsent("taken IS TRUE")[outgoing.text]
+
+
+def make_inbox_older(world):
+    for name in ("idem_enqueue", "idem_unsent_lease", "idem_unsent_report", "idem_unsent_release"):
+        if world.value("SELECT to_regproc(%s)", name):
+            world.sql(f"ALTER FUNCTION {name} RENAME TO missing_{name}")
 
 
 @scenario(since="1.6", any_edition=True)
@@ -37,8 +59,7 @@ def test_a_destination_that_keeps_failing_occupies_no_slot(world):
 
     def publish(outgoing):
         if outgoing.text == "first":
-            time.sleep(FAILING_SECONDS)
-            raise Raise()
+            fail_slowly(outgoing)
         if outgoing.destination == "out":
             hanging(outgoing)
 
@@ -52,6 +73,91 @@ def test_a_destination_that_keeps_failing_occupies_no_slot(world):
     expect(texts(runner), ["other"])
     hanging.open()
     eventually(lambda: sorted(texts(runner)), ["other", "second", "third"])
+
+
+@scenario(since="1.7", quick=True, any_edition=True, any_runtime=True)
+def test_one_slow_failure_diverts_no_healthy_destination(world):
+    gate, leased = Gate(), {}
+
+    def publish(outgoing):
+        if outgoing.text == "slow":
+            gate(outgoing)
+            raise Raise()
+        leased[outgoing.text] = is_leased(world, outgoing)
+
+    runner = world.start(send_id, publish=publish, publish_timeout=600, slots=2)
+    slow = runner.handle("slow")
+    gate.wait_for()
+    time.sleep(FAILING_SECONDS)
+    runner.handle("meanwhile").wait()
+    gate.open()
+    slow.wait()
+    runner.handle("afterwards").wait()
+    expect(leased, {"meanwhile": False, "afterwards": False})
+
+
+@scenario(since="1.7", any_edition=True)
+def test_a_failing_effect_overlaps_no_more_than_the_slots_and_returns_to_them(world):
+    gate, names, leased = Gate(), [f"m{number}" for number in range(8)], []
+    scripts = dict.fromkeys(names, gate) | {
+        "first": fail_slowly, "last": lambda outgoing: leased.append(is_leased(world, outgoing))}
+    runner = world.start(lambda attempt: send_id(attempt, "email"), slots=2, publish_timeout=600,
+                         mailer=Mailer(scripts, lease=600))
+    for name in ("first", *names):
+        runner.handle(name).wait()
+    gate.wait_for(2)
+    time.sleep(2)  # The dispatcher's patience would have ended by now.
+    expect(len(gate.arrived), 2)
+    gate.open()
+    eventually(lambda: (list(world.unsent("id")), runner.outbox_metrics()["effects"]["email"]),
+               (["first"], {"succeeded": 8, "failed": 1}))
+    runner.handle("last").wait()
+    expect(leased, [False])
+
+
+@scenario(since="1.7", quick=True, any_edition=True, any_runtime=True)
+def test_on_an_older_inbox_a_failing_destination_is_still_tried_at_once(world):
+    make_inbox_older(world)
+    runner = world.start(send_id, publish_timeout=600,
+                         publish=lambda each: each.text == "first" and fail_slowly(each))
+    for name in ("first", "second"):
+        runner.handle(name).wait()
+    expect(texts(runner), ["second"])
+
+
+@scenario(since="1.7", quick=True, any_edition=True, any_runtime=True)
+def test_polls_slow_down_once_they_find_nothing(world):
+    def count_polls():
+        return len(re.findall(r"idem_unsent_(lease|take)\(", world.server.log.read_text()))
+
+    world.sql("ALTER ROLE app SET log_statement = 'all'")
+    world.sql("SELECT idem_claim('a', 'orders'); SELECT idem_send('out', 'a')")
+    relay = world.start(relay=True, publish=True)
+    wait_until(lambda: relay.published)
+    time.sleep(2)
+    before, started = count_polls(), time.monotonic()
+    time.sleep(2)
+    polls, seconds = count_polls() - before, time.monotonic() - started
+    require(before and polls <= 2 * seconds + 3, f"{polls} polls in {seconds:.1f} seconds")
+
+
+@scenario(since="1.7", any_edition=True, any_runtime=True)
+def test_a_delay_of_zero_does_not_make_a_loop_spin(world):
+    times = {"handler": [], "effect": []}
+
+    def refuse(name):
+        times[name].append(time.monotonic())
+        raise Raise("later", after=0)
+
+    # With one slot, the retry loop asks again as soon as the try has ended.
+    runner = world.start({"a": lambda attempt: send_id(attempt, "email"),
+                          "b": lambda _: refuse("handler")},
+                         mailer=Mailer(lambda _: refuse("effect")), slots=1)
+    finish(map(runner.handle, "ab"))
+    wait_until(lambda: all(len(each) >= 5 for each in times.values()))
+    for name, (_, *retries) in times.items():
+        pause = min(later - earlier for earlier, later in pairwise(retries))
+        require(pause > 0.45, f"the {name} was tried again after {pause:.2f} seconds")
 
 
 @scenario(since="1.6", any_edition=True, any_runtime=True)
@@ -191,8 +297,7 @@ def test_an_older_inbox_is_served_and_refuses_what_it_cannot_keep(world):
         if len(offered) == 1:
             raise Raise()
 
-    for name in ("idem_enqueue", "idem_unsent_lease", "idem_unsent_report", "idem_unsent_release"):
-        world.sql(f"ALTER FUNCTION {name} RENAME TO missing_{name}")
+    make_inbox_older(world)
     require("1.6" in world.create(mailer=Mailer(per_second=2)).start().error(), "no remedy")
 
     runner = world.start(send_both, publish=fail_once, publish_timeout=600)

@@ -226,6 +226,22 @@ def test_a_result_is_recorded_after_an_outage_and_before_a_stop(world):
     expect(mailer.called(), ["outage", "stop"])
 
 
+@scenario(since="1.7", any_edition=True, only=["python", "asyncpg", "node", "dotnet"])
+def test_a_database_that_allows_no_connections_has_not_taken_the_record(world):
+    """Both are SQLSTATE 55000."""
+    gate = Gate()
+    runner = start(world, Mailer(gate, lease=600))
+    call = runner.handle("a")
+    gate.wait_for()
+    world.sql("UPDATE pg_database SET datallowconn = false")
+    world.sql("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'app'")
+    gate.open()
+    wait_until(lambda: world.server.log.read_text().count("not currently accepting") >= 10)
+    world.sql("UPDATE pg_database SET datallowconn = true")
+    call.wait()
+    eventually(lambda: (record(world, "a"), runner.logged("twice")), ("completed", []))
+
+
 @scenario(since="1.5", any_runtime=True)
 def test_an_effect_begins_only_once_a_failover_would_remember_it(world):
     def mail_after_an_event(attempt):
@@ -383,6 +399,33 @@ def test_an_effect_keeps_to_its_concurrency(world):
     expect([record(world, name) for name in names].count("in_progress"), 2)
     gate.open()
     eventually(mailer.called, names)
+
+
+@scenario(since="1.7", any_edition=True)
+def test_an_overdue_effect_with_a_limit_is_logged_and_not_stuck(world):
+    gate = Gate()
+    runner = start(world, Mailer(gate, concurrency=2, lease=600), publish_timeout=1, slots=1)
+    runner.handle("a").wait()
+    wait_until(lambda: runner.logged("still running"))
+    expect(runner.status(), "ready")
+    gate.open()
+    eventually(lambda: (record(world, "a"), world.backlog("unsent")), ("completed", 0))
+
+
+@scenario(since="1.7", any_edition=True)
+def test_a_busy_runner_leaves_a_relay_its_share_of_a_limit(world):
+    mailer = Mailer(lambda _: time.sleep(0.2), concurrency=1)
+    world.sql("SELECT idem_register('web', owner => 'app')")
+    runner = start(world, mailer)
+    runner.call("start_relay", sender="web").wait()
+    world.sql("SELECT idem_enqueue_text('orders', 'email', 'news', NULL, n::text)"
+              " FROM generate_series(1, 40) n")
+    wait_until(lambda: mailer.calls)
+    world.sql("SELECT idem_enqueue_text('web', 'email', 'password')")
+    wait_until(lambda: "password" in mailer.called())
+    place = [each.text for each in mailer.calls].index("password")
+    require(place < 35, f"the relay had to wait for {place} calls")
+    wait_until(lambda: len(mailer.calls) > place + 2)
 
 
 @scenario(since="1.6", any_edition=True)

@@ -63,7 +63,8 @@ class OwnPool:
     def _close_idle(self) -> None:
         with suppress(IndexError):
             while True:
-                self._idle.pop().pgconn.finish()
+                connection = self._idle.pop()  # psycopg warns if it is deleted while open
+                connection.pgconn.finish()
 
 
 class ApplicationPool:

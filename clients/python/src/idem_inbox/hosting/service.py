@@ -43,13 +43,14 @@ class ServiceOptions:
 
 class Service(ABC):
     def __init__(self, driver: Driver, fork: ForkWatch, consumer: Consumer, options: ServiceOptions,
-                 *, connections: int, stuck_at: int) -> None:
+                 *, connections: int, slots: int) -> None:
+        """slots: for a relay, how many overdue effects make it stuck."""
         self.runtime = runtime = driver.runtime
         self._driver = driver
         self._fork = fork
         self.consumer = consumer
         self._grace = options.grace
-        self._stuck_at = stuck_at
+        self._slot_count = slots
         self._first_start = threading.Lock()
         self._is_started = self._starts_in_background = False
         self._refusal: str | None = None  # why the start in the background has ended
@@ -97,7 +98,7 @@ class Service(ABC):
             return Status("stopped", "it was started before the fork")
         if self._transactions.is_stopping or self._refusal:
             return Status("stopped", self._refusal)
-        if (abandoned := self._count_abandoned()) >= self._stuck_at:
+        if (abandoned := self._count_abandoned()) >= self._slot_count:
             return Status("stuck", f"{abandoned} abandoned handlers or effects are still running")
         if reason := self._transactions.outages.reason():
             return Status("waiting_for_database", reason)
@@ -113,7 +114,8 @@ class Service(ABC):
     def _begin_dispatcher(self, inbox: startup.InboxFacts, is_relay: bool,
                           poll_seconds: float) -> None:
         self._activities.spawn(partial(self.dispatcher.run, has_leases=inbox.has_leases,
-                                       is_relay=is_relay, poll_seconds=poll_seconds))
+                                       is_relay=is_relay, slots=self._slot_count,
+                                       poll_seconds=poll_seconds))
 
     def _end_loops(self) -> None:
         self.dispatcher.wake()

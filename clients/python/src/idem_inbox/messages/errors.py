@@ -25,6 +25,7 @@ TASK_SIGNALS = {
     ("huey", "RetryTask"), ("huey", "CancelExecution"), ("arq", "Retry"),
     ("rq", "BaseTimeoutException"),
 }
+SHORTEST_DELAY = 0.5  # for what a loop retries, or RetryLater(after=0) would make it spin
 LONGEST_DELAY = 365 * 86400
 MOST_CAUSES = 100  # a chain can be circular
 ENDED = "the handler ended the transaction"
@@ -100,6 +101,15 @@ def sqlstate(error: BaseException) -> str:
     return next(filter(None, map(_own_state, causes(error))), "")
 
 
+def is_fatal(error: BaseException) -> bool:
+    """Whether the server has refused or ended the session, rather than a statement.
+
+    A database that allows no connections says 55000 too. Only asyncpg passes that on.
+    """
+    return any((getattr(each, "severity_en", None) or getattr(each, "severity", None)) == "FATAL"
+               for each in causes(error))
+
+
 def is_refused_commit(error: Exception) -> bool:
     """Refused by Statements.forbid_commit, psycopg or Django. None has an error of its own."""
     if state := sqlstate(error):
@@ -152,7 +162,7 @@ def classify(error: Exception) -> Kind:
     return "failure"
 
 
-def requested_delay(error: Exception) -> float | None:
+def requested_delay(error: Exception, shortest: float = 0) -> float | None:
     """Returns the seconds that a RetryLater asks for."""
     if classify(error) != "later":
         return None
@@ -161,9 +171,9 @@ def requested_delay(error: Exception) -> float | None:
         seconds = after.total_seconds() if isinstance(after, timedelta) else float(str(after))
     except ValueError:
         return None
-    return min(seconds, LONGEST_DELAY) if seconds >= 0 else None
+    return min(max(seconds, shortest), LONGEST_DELAY) if seconds >= 0 else None
 
 
 def is_refusal(error: Exception) -> bool:
     """Whether the inbox will not store a message: for its id, its size or an open attempt."""
-    return classify(error) == "invalid" or sqlstate(error) == "55000"
+    return classify(error) == "invalid" or (sqlstate(error) == "55000" and not is_fatal(error))

@@ -16,10 +16,10 @@ from ..runtime.interface import Runtime
 from . import stored_form
 from .effects import Effects
 
-# A destination is failing once its failed calls have taken this long in all, without a pause of a
-# publish_timeout between them. Quick failures cost a handler's slot nothing, so they hardly count.
+# A destination is failing once calls have been failing there for this long in all, and none has
+# succeeded. Quick failures cost a handler's slot nothing, so they hardly count.
 FAILING_SECONDS = 5
-MOST_FAILING = 1000
+MOST_DESTINATIONS = 1000
 
 
 @dataclass(frozen=True)
@@ -109,7 +109,8 @@ class Destinations:
         self.timeout = timeout
         self._lock = threading.Lock()
         self._counts: Counter[tuple[str | None, bool]] = Counter()  # by effect, and by success
-        self._failing: dict[str, tuple[float, float]] = {}  # the seconds lost, and until when
+        # By destination: the seconds lost since its last success, and when its last call ended.
+        self._losses: dict[str, tuple[float, float]] = {}
 
     @property
     def packaged(self) -> PackagedPublisher | None:
@@ -122,7 +123,8 @@ class Destinations:
         return bool(self.packaged and not self.packaged.broker.is_connected())
 
     def is_failing(self, destination: str) -> bool:
-        return self._seconds_lost(destination) >= min(FAILING_SECONDS, self.timeout)
+        lost, _ = self._recent_loss(destination)
+        return lost >= min(FAILING_SECONDS, self.timeout)
 
     async def deliver(self, outgoing: Outgoing, job: Job) -> bool:
         """Has no time limit. Returns whether the message has been deleted too."""
@@ -147,20 +149,18 @@ class Destinations:
     def note_success(self, destination: str) -> None:
         with self._lock:
             self._counts[self._effect_of(destination), True] += 1
+            self._set_loss(destination, 0)
 
     def note_failure(self, destination: str, seconds: float) -> None:
         with self._lock:
             self._counts[self._effect_of(destination), False] += 1
-        self.note_delay(destination, seconds)
+            self._add_loss(destination, seconds)
 
-    def note_delay(self, destination: str, seconds: float) -> None:
-        """For a call that has failed or is overdue."""
+    def note_overdue(self, effect: str) -> TimeoutError:
+        """Returns the error to log."""
         with self._lock:
-            lost = self._seconds_lost(destination) + seconds
-            self._failing.pop(destination, None)
-            self._failing[destination] = lost, time.monotonic() + self.timeout + FAILING_SECONDS
-            if len(self._failing) > MOST_FAILING:
-                del self._failing[next(iter(self._failing))]
+            self._add_loss(effect, self.timeout)
+        return TimeoutError(f"the effect {effect} is still running after {self.timeout:g} seconds")
 
     def metrics(self, oldest_unsent_seconds: float | None) -> OutboxMetrics:
         def counts(effect: str | None) -> Counts:
@@ -173,6 +173,20 @@ class Destinations:
     def _effect_of(self, destination: str) -> str | None:
         return destination if destination in self.effects.by_name else None
 
-    def _seconds_lost(self, destination: str) -> float:
-        lost, until = self._failing.get(destination, (0, 0))
-        return lost if time.monotonic() < until else 0
+    def _recent_loss(self, destination: str) -> tuple[float, float]:
+        """Returns the seconds lost, and the seconds since the last call ended."""
+        lost, ended_at = self._losses.get(destination, (0, float("-inf")))
+        since = time.monotonic() - ended_at
+        return lost if since < self.timeout + FAILING_SECONDS else 0, since
+
+    def _add_loss(self, destination: str, seconds: float) -> None:
+        """A call that hung for 30 seconds, while another succeeded a second ago, adds a second."""
+        lost, since = self._recent_loss(destination)
+        self._set_loss(destination, lost + min(seconds, since))
+
+    def _set_loss(self, destination: str, seconds: float) -> None:
+        self._losses.pop(destination, None)
+        self._losses[destination] = seconds, time.monotonic()
+        if len(self._losses) > MOST_DESTINATIONS:
+            healthy = (each for each in self._losses if not self.is_failing(each))
+            del self._losses[next(healthy, destination)]

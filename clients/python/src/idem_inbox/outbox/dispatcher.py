@@ -7,6 +7,7 @@ import asyncio
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from functools import partial
 
 from ..database.consumer import Consumer
@@ -28,7 +29,8 @@ from .rooms import MOST_IN_TURN, Room
 RENEW_SECONDS = 5
 AGE_SECONDS = 5  # between two measurements of the oldest message's age
 QUICK_POLL_SECONDS = 0.04
-RECENT_SECONDS = 30  # after a message, polls stay quick for this long
+RECENT_SECONDS = 1.2  # after a message, polls stay quick for this long
+PAUSE_PER_ROUND = 4  # so that polling keeps a connection busy for at most a fifth of the time
 PATIENCE_SECONDS = 0.5
 # How many keyed messages the application's publish function gets at once, by default.
 KEYED_IN_THREADS, KEYED_IN_TASKS = 100, 500
@@ -61,8 +63,11 @@ class Dispatcher:
     def wake(self) -> None:
         self._woken.set()
 
-    async def run(self, *, has_leases: bool, is_relay: bool, poll_seconds: float) -> None:
+    async def run(self, *, has_leases: bool, is_relay: bool, slots: int,
+                  poll_seconds: float) -> None:
         """Returns when the service is stopping, and nothing is left to record."""
+        self._has_leases, self._slots = has_leases, slots
+        self._loop = asyncio.get_running_loop() if self._runtime.is_async else None
         effects, timeout = self._destinations.effects.by_name, self._destinations.timeout
         # A runner's younger messages may still be on their way from their own slots.
         older_than = 0 if is_relay else 2 * timeout
@@ -79,25 +84,38 @@ class Dispatcher:
             may_take = not (asked.has_outcomes() or self._transactions.is_stopping)
             self._watch(asked)
             self._collect(asked)
-            self._open_rooms(has_leases)
+            self._open_rooms()
             asked.takes = self._reserve() if may_take else []
-            pause = poll_seconds
+            pause, asked_at = poll_seconds, time.monotonic()
             with self._log.catching(Event.WAITING_FOR_DATABASE):
                 await self._exchange(asked)
                 asked = Round()
-                if time.monotonic() < self._taken_at + RECENT_SECONDS:
-                    pause = min(pause, QUICK_POLL_SECONDS)
+                pause = min(pause, self._pause_after(asked_at))
             if is_last:
                 return
             await self._woken.wait(pause)
 
-    def _open_rooms(self, has_leases: bool) -> None:
+    def _wake_from_any_thread(self) -> None:
+        if self._loop is None:
+            self.wake()
+        else:
+            with suppress(RuntimeError):  # the loop is closed
+                self._loop.call_soon_threadsafe(self.wake)
+
+    def _pause_after(self, asked_at: float) -> float:
+        """Once the last message is no longer recent, each pause is twice as long as the last."""
+        now, limits = time.monotonic(), self._destinations.effects.limits.values()
+        pause = min([now - self._taken_at - RECENT_SECONDS,
+                     *(limit.seconds_until_open() for limit in limits)])
+        return max(pause, QUICK_POLL_SECONDS, PAUSE_PER_ROUND * (now - asked_at))
+
+    def _open_rooms(self) -> None:
         """A source may set the publisher after the start."""
         destinations, rooms = self._destinations, self._rooms
         if None in rooms or not destinations.can_deliver():
             return
         room = partial(Room, patience=self._patience)
-        if not has_leases:  # leases are not renewed, so none may wait for long
+        if not self._has_leases:  # leases are not renewed, so none may wait for long
             size = MOST_IN_TURN if self._patience == PATIENCE_SECONDS else 1
             rooms[None] = room(None, size, takes_turns=True)
             return
@@ -115,17 +133,24 @@ class Dispatcher:
                                takes_turns=self._publish_concurrency is None)
 
     def _reserve(self) -> list[Take]:
-        takes = []
+        destinations, takes = self._destinations, []
+        # An older inbox has one room for everything, and its effects need no broker.
+        awaits_broker = destinations.is_broker_away() and (
+            self._has_leases or not destinations.effects.by_name)
         for effect, room in self._rooms.items():
-            is_closed = effect is None and self._destinations.is_broker_away()
-            if not is_closed and (count := room.reserve()):
+            # The slots hand a failing effect's messages over, so this overlaps them no more than
+            # the slots would, until that backlog is gone.
+            if effect and destinations.is_failing(effect):
+                room.most_in_turn = min(self._slots, MOST_IN_TURN)
+            is_closed = effect is None and awaits_broker
+            if not is_closed and (count := room.reserve(self._wake_from_any_thread)):
                 takes.append(Take(effect, count, room.free_bytes))
         return takes
 
     async def _exchange(self, asked: Round) -> None:
         now, answer = time.monotonic(), Answer()
-        asked.measures_age = bool(self._rooms and now > self._measured_at + AGE_SECONDS
-                                  and not self._transactions.is_stopping)
+        asked.measures_age = (self._has_leases and now > self._measured_at + AGE_SECONDS
+                              and bool(self._rooms) and not self._transactions.is_stopping)
         if not (asked.has_outcomes() or asked.renewing or asked.takes or asked.measures_age):
             return
         try:
@@ -134,6 +159,10 @@ class Dispatcher:
         finally:
             for take in asked.takes:
                 self._admit(take, answer.taken.get(take.effect, []), now)
+        for effect, how_many, _ in asked.takes:
+            is_drained = len(answer.taken.get(effect, [])) < how_many
+            if is_drained and effect and not self._destinations.is_failing(effect):
+                self._rooms[effect].most_in_turn = MOST_IN_TURN
         for lease in asked.renewing:
             lease.renewed_at, lease.is_lost = now, lease.id in answer.lost
         if asked.measures_age:
@@ -216,7 +245,8 @@ class Dispatcher:
         """Only the first call counts. With RunnerStopped, the lease is given back."""
         if self._open.pop(lease, False) is False:
             return
-        if (error and self._room_of[lease].effect is None and self._destinations.is_broker_away()
+        if (error and self._has_leases and self._room_of[lease].effect is None
+                and self._destinations.is_broker_away()
                 and lease.try_number - 1 - lease.failures < MOST_RELEASES):
             error = RunnerStopped()
         self._ended.append((lease, error))
@@ -229,13 +259,17 @@ class Dispatcher:
         if now < self._watched_at + QUICK_POLL_SECONDS and not is_cut_off:
             return
         self._watched_at, timeout = now, self._destinations.timeout
+        effects = self._destinations.effects
         for lease, waiting in self._open.copy().items():
-            is_overdue = lease.started_at and now > lease.started_at + timeout
-            if is_overdue:
-                lease.job.is_abandoned = True
-            # An effect that is overdue goes on, because only it can tell its outcome.
-            is_effect = lease.destination in self._destinations.effects.by_name
-            if is_cut_off or (is_overdue and not is_effect):
+            is_effect = lease.destination in effects.by_name
+            if not lease.is_overdue and lease.started_at and now > lease.started_at + timeout:
+                lease.is_overdue = True
+                # A limit bounds the calls that hang, so they are no reason for a restart.
+                lease.job.is_abandoned = lease.destination not in effects.limits
+                if is_effect:  # it goes on, because only it can tell its outcome
+                    log_failure(self._log, self._destinations.note_overdue(lease.destination),
+                                lease.message_id)
+            if is_cut_off or (lease.is_overdue and not is_effect):
                 self._end(lease, RunnerStopped() if is_cut_off
                           else TimeoutError(f"no confirmation within {timeout:g} seconds"))
                 if lease.cancel and not is_effect:

@@ -4,7 +4,7 @@ import time
 from ..database.consumer import Consumer
 from ..database.statements import interval
 from ..database.transactions import Transactions
-from ..messages.errors import RetryLater, sqlstate
+from ..messages.errors import RetryLater, is_fatal, sqlstate
 from ..messages.types import Outgoing
 
 TAKEN_AWAY = ("55000", "P0002")  # the attempt is outdated, or the record is gone
@@ -65,7 +65,7 @@ class EffectRecord:
             try:
                 await self._transactions.statement(sql, *self._key, self._attempt, *values)
             except Exception as error:
-                if sqlstate(error) not in TAKEN_AWAY:
+                if sqlstate(error) not in TAKEN_AWAY or is_fatal(error):
                     raise
                 return False
             return True

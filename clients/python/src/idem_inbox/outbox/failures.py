@@ -3,7 +3,7 @@ from typing import NamedTuple
 
 from ..database.statements import interval
 from ..messages.error_text import describe
-from ..messages.errors import InvalidMessage, RetryLater, requested_delay
+from ..messages.errors import SHORTEST_DELAY, InvalidMessage, RetryLater, requested_delay
 from ..messages.events import CauseLog, Event
 from ..messages.types import Message
 from .effects import EffectInProgress, EffectRaised, EffectUnsettled
@@ -23,7 +23,7 @@ def failure_of(error: Exception, stored_reason: str | None = None) -> Failure:
         reason = str(stored_reason)
     else:
         reason = describe(error)
-    delay = requested_delay(error) if isinstance(error, RetryLater) else None
+    delay = requested_delay(error, SHORTEST_DELAY) if isinstance(error, RetryLater) else None
     return Failure(reason, not isinstance(error, InvalidMessage),
                    None if delay is None else interval(delay))
 

@@ -130,8 +130,10 @@ class HandlerOutbox:
         await self._hand_over(unsent[done:])
 
     def _is_for_dispatcher(self, outgoing: Outgoing) -> bool:
-        """Whether it would only occupy the slot."""
+        """Whether it would only occupy the slot. On an older inbox, it would wait for a minute."""
         destinations, name = self._destinations, outgoing.destination
+        if not self.has_leases:
+            return False
         if destinations.is_failing(name):
             return True
         if name in destinations.effects.by_name:
@@ -147,7 +149,8 @@ class HandlerOutbox:
                                           destinations.timeout, is_transaction=False):
                 raise TimeoutError(f"no confirmation within {destinations.timeout:g} seconds")
         except Exception as error:
-            if isinstance(error, RunnerStopped) or destinations.is_broker_away():
+            if isinstance(error, RunnerStopped) or (self.has_leases
+                                                    and destinations.is_broker_away()):
                 await self._hand_over([unsent])
             else:
                 await self._record(unsent, error, started)
@@ -166,10 +169,7 @@ class HandlerOutbox:
         finally:
             job.is_abandoned = not job.is_done
         if job.is_abandoned:
-            destinations.note_delay(name, destinations.timeout)
-            log_failure(self._log, TimeoutError(f"the effect {name} is still running after"
-                                                f" {destinations.timeout:g} seconds"),
-                        unsent.message_id)
+            log_failure(self._log, destinations.note_overdue(name), unsent.message_id)
         return bool(job.value)
 
     async def _attempt(self, unsent: Unsent, job: Job) -> bool:

@@ -32,6 +32,7 @@ class Lease:
     renewed_at: float = 0
     is_lost: bool = False  # another relay has taken it, or an operator has settled it
     started_at: float = 0
+    is_overdue: bool = False
     job: Job = field(default_factory=Job)
     cancel: Callable[[], object] | None = None
 

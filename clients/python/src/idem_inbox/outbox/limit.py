@@ -3,7 +3,10 @@ import math
 import threading
 import time
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+
+# A dispatcher that has not asked again for this long has stopped, or waits for its database.
+WAITING_SECONDS = 2
 
 
 class Limit:
@@ -12,6 +15,9 @@ class Limit:
     With per_second=2, a call can begin when the last but one began a second ago. With 0.5, it can
     when the last one began two seconds ago. An attempt that has not got to its call counts as one
     that calls now, so that a slow database cannot bunch the calls.
+
+    Dispatchers that were refused are served in order. Otherwise a busy one would reserve each place
+    again as it frees it.
     """
 
     def __init__(self, concurrency: int, per_second: float | None) -> None:
@@ -23,16 +29,25 @@ class Limit:
         self._running: set[object] = set()
         self._yet_to_call: set[object] = set()
         self._calls: deque[float] = deque()
+        self._waiting: dict[Callable[[], None], float] = {}  # what wakes each, and when it asked
 
-    def reserve(self, wanted: int) -> int:
+    def reserve(self, wanted: int, wake: Callable[[], None]) -> int:
         """Before a take. Returns how many places it has got."""
         with self._lock:
-            window_start = time.monotonic() - self._window
-            while self._calls and self._calls[0] <= window_start:
+            now = time.monotonic()
+            while self._calls and self._calls[0] <= now - self._window:
                 self._calls.popleft()
             free = min(self.concurrency - len(self._running),
                        self._per_window - len(self._calls) - len(self._yet_to_call))
-            count = max(0, min(wanted, free - self._reserved))
+            count = min(wanted, free - self._reserved)
+            self._waiting = {each: asked_at for each, asked_at in self._waiting.items()
+                             if asked_at > now - WAITING_SECONDS} | {wake: now}
+            if count <= 0:
+                return 0
+            if (wake_first := next(iter(self._waiting))) != wake:
+                wake_first()
+                return 0
+            del self._waiting[wake]
             self._reserved += count
             return count
 
@@ -41,6 +56,15 @@ class Limit:
             self._reserved -= reserved
             self._running.update(attempts)
             self._yet_to_call.update(attempts)
+            if len(attempts) < reserved and self._waiting:
+                next(iter(self._waiting))()
+
+    def seconds_until_open(self) -> float:
+        """It is infinite unless the rate is used up."""
+        with self._lock:
+            if self._window and len(self._calls) >= self._per_window:
+                return self._calls[0] + self._window - time.monotonic()
+            return math.inf
 
     def note_call(self, attempt: object) -> None:
         with self._lock:

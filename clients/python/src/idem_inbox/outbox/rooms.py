@@ -1,4 +1,6 @@
 """How many messages the dispatcher may hold for the broker, and for each effect."""
+from collections.abc import Callable
+
 from .leases import Lease
 from .limit import Limit
 
@@ -23,19 +25,20 @@ class Room:
         self.free_bytes = MOST_BYTES
         self._free = size
         self._takes_turns = takes_turns
+        self.most_in_turn = MOST_IN_TURN  # not counting those that are overdue
         self._in_turn: set[Lease] = set()
         self._expects_keys = False
 
-    def reserve(self) -> int:
+    def reserve(self, wake: Callable[[], None]) -> int:
         """Returns how many messages to take. Call end_take() after that."""
         count = min(self._free, LARGEST_TAKE) if self.free_bytes > 0 else 0
         if self._takes_turns and not self._expects_keys:
-            count = min(count, MOST_IN_TURN - len(self._in_turn))
+            count = min(count, self._free_turns())
             # Taken one by one, they would never run out of patience, however slow they were.
             is_waiting = not all(lease.started_at for lease in self._in_turn)
             if is_waiting and self._patience < float("inf"):
                 count = 0
-        return self._limit.reserve(count) if self._limit else count
+        return self._limit.reserve(count, wake) if self._limit and count else count
 
     def end_take(self, reserved: int, leases: list[Lease]) -> None:
         if self._limit:
@@ -50,7 +53,7 @@ class Room:
 
     def join_turns(self, lease: Lease) -> bool:
         """Returns False if there are too many, as when a take has expected keys."""
-        if len(self._in_turn) == MOST_IN_TURN:
+        if not self._free_turns():
             return False
         self._in_turn.add(lease)
         return True
@@ -61,3 +64,7 @@ class Room:
         self._in_turn.discard(lease)
         if self._limit:
             self._limit.release(lease.job)
+
+    def _free_turns(self) -> int:
+        overdue = sum(lease.is_overdue for lease in self._in_turn)
+        return max(0, min(MOST_IN_TURN, self.most_in_turn + overdue) - len(self._in_turn))

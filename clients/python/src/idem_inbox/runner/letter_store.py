@@ -13,6 +13,7 @@ from ..messages import tracing
 from ..messages.envelope import Envelope
 from ..messages.error_text import describe
 from ..messages.errors import (
+    SHORTEST_DELAY,
     TransactionEnded,
     UnstorableMessage,
     UsageError,
@@ -99,7 +100,8 @@ class LetterStore:
         message, query = envelope.message, self._transactions.query
         reason = describe(error) if error else "mismatch"
         again = error is None or classify(error) != "invalid"
-        delay = requested_delay(error) if error else None
+        shortest = SHORTEST_DELAY if envelope.is_letter else 0
+        delay = requested_delay(error, shortest) if error else None
         is_too_large = not envelope.is_letter and is_too_large_to_retry(envelope.body)
         if envelope.is_id_unknown or is_too_large:
             return await self._park(envelope, error, reason, substitute_id)

@@ -40,7 +40,7 @@ class Lifecycle(Service):
         handler: Callable[..., object], *, slots: int, finders: Finders,
         observe: Observe | None,
     ) -> None:
-        super().__init__(driver, fork, consumer, options, connections=slots + 1, stuck_at=slots)
+        super().__init__(driver, fork, consumer, options, connections=slots + 1, slots=slots)
         runtime, transactions, log = self.runtime, self._transactions, self.log
         self._finders = finders
         self.needs_keys = finders.find_key is not None

@@ -47,7 +47,7 @@ class AnyRelay(Hosted, Generic[Db], metaclass=ABCMeta):
         self.sender = sender
         self._lifecycle = self._lifecycle_class(
             driver, ForkWatch(database), Consumer(sender, schema, "none"), options,
-            connections=min(CONNECTIONS, driver.pool_size or CONNECTIONS), stuck_at=MOST_IN_TURN)
+            connections=min(CONNECTIONS, driver.pool_size or CONNECTIONS), slots=MOST_IN_TURN)
 
     @abstractmethod
     def _make_driver(self, database: Db, time_limit: float) -> Driver:

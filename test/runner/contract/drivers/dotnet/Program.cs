@@ -21,6 +21,7 @@ NpgsqlDataSource source = null!;
 var onContext = args[0] == "efcore";
 #if SINCE_1_5
 InboxRelay? relay = null;
+Dictionary<string, InboxEffect>? effects = null;
 #endif
 
 while (Console.ReadLine() is { } line)
@@ -72,6 +73,7 @@ async Task<JsonNode?> PerformAsync(JsonNode request, Scope? scope)
         case "create":
             (created, source) = (request, NpgsqlDataSource.Create(ConnectionString(request["pool"]!)));
 #if SINCE_1_5
+            effects = created["effects"]?.AsObject().ToDictionary(x => x.Key, x => EffectOf(x.Value!));
             relay = (bool?)request["relay"] == true ? CreateRelay() : null;
             if (relay != null)
                 return null;
@@ -89,6 +91,9 @@ async Task<JsonNode?> PerformAsync(JsonNode request, Scope? scope)
             return null;
         case "stop" when relay != null:
             await relay.StopAsync();
+            return null;
+        case "start_relay":
+            await new InboxRelay(source, (string)request["sender"]!, new SuiteLog(), ConfigureRelay(new())).StartAsync();
             return null;
         case "status":
             return Conversions.Describe(relay?.Status ?? runner.Status);
@@ -197,7 +202,7 @@ InboxRunnerOptions Configure(InboxRunnerOptions options)
 #if SINCE_1_5
     options.FindId = Conversions.Finder(created["find_id"]);
     options.FindKey = Conversions.Finder(created["find_key"]);
-    options.Effects = created["effects"]?.AsObject().ToDictionary(x => x.Key, x => EffectOf(x.Value!));
+    options.Effects = effects;
 #endif
 #if SINCE_1_6
     options.PublishConcurrency = (int?)given["publish_concurrency"];

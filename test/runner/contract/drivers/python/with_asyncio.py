@@ -87,6 +87,9 @@ class Driver:
                 await getattr(self.runner, method)(**protocol.start_options(request))
             case "start_rival":
                 await self.module.AsyncRunner(self.database, self.runner.consumer, nothing).start()
+            case "start_relay":
+                await self.module.AsyncRelay(self.database, request["sender"],
+                                             effects=self.effects).start()
             case "handle" | "receive" as method:
                 await getattr(self.runner, method)(protocol.message_of(request))
                 if task := self.cancel_after.get(request["call"]):
@@ -119,7 +122,7 @@ class Driver:
         self.module, self.database, self.statement = await open_adapter(
             sys.argv[1], request["pool"].get("size", protocol.POOL_SIZE))
         name, options = request["consumer"], protocol.options_of(request, self.on_outgoing)
-        self.schema = options.get("schema")
+        self.schema, self.effects = options.get("schema"), options.get("effects")
         if request.get("relay"):
             self.runner = self.module.AsyncRelay(self.database, name, **options)
         else:

@@ -97,6 +97,9 @@ class Driver:
                 getattr(self.runner, method)(**protocol.start_options(request))
             case "start_rival":
                 self.module.Runner(self.database, self.runner.consumer, lambda *_: None).start()
+            case "start_relay":
+                relay = self.module.Relay(self.database, request["sender"], effects=self.effects)
+                relay.start()
             case "handle" if "future" in request:
                 request["future"].result()
             case "handle" | "receive" as method:
@@ -126,7 +129,7 @@ class Driver:
         self.module, self.database, self.execute = open_adapter(
             sys.argv[1], request["pool"].get("size", protocol.POOL_SIZE))
         name, options = request["consumer"], protocol.options_of(request, self.on_outgoing)
-        self.schema = options.get("schema")
+        self.schema, self.effects = options.get("schema"), options.get("effects")
         if request.get("relay"):
             self.runner = self.module.Relay(self.database, name, **options)
         else:
