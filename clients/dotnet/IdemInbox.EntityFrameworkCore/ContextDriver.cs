@@ -64,7 +64,7 @@ internal sealed class ContextDriver<TContext>(
             using var origins = new EntityOrigins(context);
             using var entities = new BatchEntities(context, origins);
             var watch = Guard == null ? null : new UnsavedContextGuard.Watch(
-                Guard, new(context), other => WorksOn(transaction.Connection, (DbContext)other));
+                Guard, new(context), other => ((DbContext)other).WorksOn(transaction.Connection));
             transaction.Hold(await work(transaction.Connection, async pending =>
             {
                 entities.BeforeMessage();
@@ -87,9 +87,6 @@ internal sealed class ContextDriver<TContext>(
             await transaction.CommitAsync(cancellation);
         });
     }
-
-    private static bool WorksOn(NpgsqlConnection connection, DbContext context) =>
-        context.Database.IsRelational() && context.Database.GetDbConnection() == connection;
 
     // Suspends EnableRetryOnFailure(), because the consumer decides what is repeated.
     private sealed class SingleTry(DbContext context) : ExecutionStrategy(context, 0, TimeSpan.Zero)

@@ -119,7 +119,7 @@ internal sealed class Delivery<T> : ConsumeContextScope<T> where T : class
             InnerRetryGuard.Arm(received);
             using (new EarlierContexts(outgoing.Holder, received, scope?.GetService<IScopedBusContextProvider<IBus>>()?.Context.PublishEndpoint))
             {
-                await outgoing.ConsumeAsync(database);
+                await ContextEvents.ObserveAsync(() => outgoing.ConsumeAsync(database), SecondInstances.WarnerFor(database));
                 if (failed)
                     throw new NothingToCommitException();
                 if (IsReleased)

@@ -1,4 +1,5 @@
 using Microsoft.EntityFrameworkCore;
+using Wolverine;
 using Wolverine.Runtime;
 
 namespace IdemInbox;
@@ -8,6 +9,7 @@ internal sealed class HandlerScope(DbContext database, MessageContext? messages)
 {
     // Invoked handlers share one connection, so they take turns.
     private readonly SemaphoreSlim turn = new(1);
+    private readonly ContextEvents.Listener listener = ContextEvents.Listen();
     private bool closed;
 
     private ContextTransaction? own;
@@ -32,6 +34,12 @@ internal sealed class HandlerScope(DbContext database, MessageContext? messages)
             return outcome;
         await own.CommitAsync(cancellation);    // keeps the record of a mismatch
         return trace.Record(outcome);
+    }
+
+    public HandlerContinuation Continue()
+    {
+        listener.Notify = SecondInstances.WarnerFor(database);
+        return HandlerContinuation.Continue;
     }
 
     public async Task FinishAsync(CancellationToken cancellation)
@@ -92,6 +100,7 @@ internal sealed class HandlerScope(DbContext database, MessageContext? messages)
     // Waits for an invoked handler that is still running. Later ones get their own transactions.
     private async Task CloseAsync()
     {
+        listener.Notify = null;
         await turn.WaitAsync();
         closed = true;
         turn.Release();

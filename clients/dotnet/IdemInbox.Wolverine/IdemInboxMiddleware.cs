@@ -40,7 +40,7 @@ public static class IdemInboxMiddleware<TContext> where TContext : DbContext
             await scope.DisposeAsync();
     }
 
-    // Not async, or the handler would not see the new value of Current.
+    // Not async, or the handler would see neither the new value of Current nor the scope's listener.
     private static Task<HandlerContinuation> Enter(
         TContext database, Envelope envelope, MessageContext? context, CancellationToken cancellation)
     {
@@ -56,7 +56,7 @@ public static class IdemInboxMiddleware<TContext> where TContext : DbContext
             {
                 return await scope.BeginAsync(ClaimOf(database, envelope), caller, cancellation) switch
                 {
-                    Outcome.Claimed => HandlerContinuation.Continue,
+                    Outcome.Claimed => scope.Continue(),
                     Outcome.Duplicate => HandlerContinuation.Stop,
                     var outcome => throw ClaimTransaction.Refused(envelope.Id, outcome),
                 };

@@ -22,6 +22,9 @@ internal sealed class ContextEvents : IObserver<DiagnosticListener>, IObserver<K
 
     static ContextEvents() => DiagnosticListener.AllListeners.Subscribe(new ContextEvents());
 
+    // It hears the rest of the calling async method, and what that starts.
+    public static Listener Listen() => Current.Value = new();
+
     // The handler's tasks may call notify concurrently. Those that outlive it are no longer observed.
     public static async Task ObserveAsync(Func<Task> handler, Action<UntypedContext, ContextEvent> notify)
     {
@@ -64,7 +67,7 @@ internal sealed class ContextEvents : IObserver<DiagnosticListener>, IObserver<K
     {
     }
 
-    private sealed class Listener
+    internal sealed class Listener
     {
         public Action<UntypedContext, ContextEvent>? Notify { get; set; }
     }

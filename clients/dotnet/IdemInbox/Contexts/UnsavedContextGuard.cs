@@ -55,10 +55,12 @@ internal sealed partial class UnsavedContextGuard(IServiceCollection services, s
         // The other contexts, and whether the handler has taken charge of saving each. What then
         // remains is its affair, such as a row whose unique violation it has caught.
         private ConcurrentDictionary<UntypedContext, bool>? others;
-        private bool hasSavedOwn;
+        private ConcurrentDictionary<UntypedContext, bool>? wroteDirectly;
+        private bool hasSavedOwn, hasCommitted;
 
         public async Task RunAsync(InboxWork work, Func<Task> handler)
         {
+            hasCommitted = false;
             await ContextEvents.ObserveAsync(handler, Note);
             if (others == null)
                 return;
@@ -87,7 +89,12 @@ internal sealed partial class UnsavedContextGuard(IServiceCollection services, s
                     // A handler that takes it for the saved one expects its later changes to be saved.
                     if (happened == ContextEvent.WroteRows && IsSecondInstance(context))
                         seen[context] = context.Changes().Any();
-                    if (hasJoined?.Invoke(context.Instance) == false)
+                    if (happened == ContextEvent.WroteDirectly)
+                        LazyInitializer.EnsureInitialized(ref wroteDirectly)[context] = true;
+                    var isInClaim = hasJoined?.Invoke(context.Instance);
+                    if (isInClaim != true)
+                        hasCommitted = true;
+                    if (isInClaim == false)
                         guard.WarnOnce($"The handler saved {NameOf(context)} outside the claim's " +
                             "transaction, so a retry repeats that work. " + Remedy(context));
                     break;
@@ -101,12 +108,16 @@ internal sealed partial class UnsavedContextGuard(IServiceCollection services, s
                 return;
             var problem = $"The handler left unsaved changes in {NameOf(context)}. {Remedy(context)}";
             // A handler may load and change an entity, and then write it in another way.
-            var mayBeWritten = work.HasUsedConnection && states.All(state => state == "Modified");
+            var mayBeWritten = (work.HasUsedConnection || wroteDirectly?.ContainsKey(context) == true)
+                && states.All(state => state == "Modified");
             // Another class, such as an audit log, is not mistaken for the named one, and may save itself later.
             var isSeparate = own != null && !IsSecondInstance(context);
-            if (!mayBeWritten && !isSeparate)
+            if (mayBeWritten || isSeparate)
+                guard.WarnOnce($"{problem} The message counts as processed without those changes.");
+            else if (hasCommitted)      // each retry would repeat that work
+                throw new InvalidMessageException(problem);
+            else
                 throw new InvalidOperationException(problem);
-            guard.WarnOnce($"{problem} The message counts as processed without those changes.");
         }
 
         private string[] DroppedStates(UntypedContext context, IServiceProvider scope)
