@@ -44,6 +44,9 @@ class Link:
         """Returns for how long the runner waited on it in vain."""
         return (self.closed_at or time.monotonic()) - self.ignored_at if self.ignored_at else 0
 
+    def send_to_server(self, data):
+        self._server.sendall(data)
+
     def cut(self):
         _hang_up(self._client)
 

@@ -38,6 +38,10 @@ internal sealed class BlockableConnection : IAsyncDisposable
 
     public bool CanPublish => Client.IsOpen && !stalled.IsCancellationRequested;
 
+    // The client can write a message to a channel just after it has confirmed that channel's closing.
+    // The broker then closes the connection, so this is no outage, but the result of a refusal.
+    public bool EndedAtRefusal => Client.CloseReason?.ReplyCode == Constants.ChannelError;
+
     public IOException BlockError() => new($"RabbitMQ has blocked publishing: {reason}");
 
     public async ValueTask DisposeAsync() => await Client.DiscardAsync();

@@ -28,14 +28,16 @@ internal sealed class PublishingChannels(IConnection connection)
     private Task<IChannel>? single;
 
     public async Task PublishAsync(
-        string exchange, UnsentMessage message, BasicProperties properties, CancellationToken cancellation)
+        string exchange, UnsentMessage message, BasicProperties properties, bool singly,
+        CancellationToken cancellation)
     {
         var isReply = exchange == "" && message.Destination.StartsWith(DirectReply, StringComparison.Ordinal);
         try
         {
-            await SendAsync(SharedChannel(exchange));
+            await (singly ? SendSinglyAsync() : SendAsync(SharedChannel(exchange)));
         }
-        catch (OperationInterruptedException closed) when (connection.IsOpen && !IsMissing(exchange, closed))
+        catch (OperationInterruptedException closed) when (
+            !singly && connection.IsOpen && !IsMissing(exchange, closed))
         {
             await SendSinglyAsync();
         }

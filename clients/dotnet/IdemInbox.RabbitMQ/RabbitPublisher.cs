@@ -48,7 +48,32 @@ internal sealed class RabbitPublisher(ConnectionFactory broker, string exchange,
     {
         var properties = RabbitProperties.Outgoing(message);
         needed.TrySetResult();
-        var connection = await RequireConnectionAsync(cancellation);
+        for (var singly = false; ; singly = true)
+        {
+            var connection = await RequireConnectionAsync(cancellation);
+            try
+            {
+                return await SendAsync(connection, message, properties, singly, cancellation);
+            }
+            catch (Exception) when (connection.EndedAtRefusal && !closing.IsCancellationRequested)
+            {
+                cancellation.ThrowIfCancellationRequested();
+            }
+        }
+    }
+
+    public async ValueTask DisposeAsync()
+    {
+        await closing.CancelAsync();
+        await watching.EndsWithinAsync(WatchInterval);
+        if (current != null)
+            await current.DisposeAsync();
+    }
+
+    private async Task<bool> SendAsync(
+        BlockableConnection connection, UnsentMessage message, BasicProperties properties, bool singly,
+        CancellationToken cancellation)
+    {
         var size = HeaderFrameOverhead + ((IAmqpWriteable)properties).GetRequiredBufferSize();
         if (connection.Client.FrameMax is > 0 and var most && size > most)
             throw new InvalidMessageException("The headers do not fit into an AMQP frame.");
@@ -59,7 +84,7 @@ internal sealed class RabbitPublisher(ConnectionFactory broker, string exchange,
         {
             // The client may be stuck in a write, or in cleaning up, whatever its token says.
             await connection.Channels
-                .PublishAsync(message.Properties.Exchange ?? exchange, message, properties, waiting.Token)
+                .PublishAsync(message.Properties.Exchange ?? exchange, message, properties, singly, waiting.Token)
                 .WaitAsync(waiting.Token);
             return true;
         }
@@ -88,14 +113,6 @@ internal sealed class RabbitPublisher(ConnectionFactory broker, string exchange,
         }
     }
 
-    public async ValueTask DisposeAsync()
-    {
-        await closing.CancelAsync();
-        await watching.EndsWithinAsync(WatchInterval);
-        if (current != null)
-            await current.DisposeAsync();
-    }
-
     private async Task<BlockableConnection> RequireConnectionAsync(CancellationToken cancellation)
     {
         if (current is { CanPublish: true } usable)
@@ -106,7 +123,7 @@ internal sealed class RabbitPublisher(ConnectionFactory broker, string exchange,
             if (current is { Client.IsOpen: false })
             {
                 // A silent broker would leave the next attempt unanswered for long.
-                if (!closing.IsCancellationRequested)
+                if (!closing.IsCancellationRequested && !current.EndedAtRefusal)
                     reportLoss?.Invoke(
                         new IOException($"RabbitMQ's connection is lost: {current.Client.CloseReason?.ReplyText}"), Source);
                 await current.DisposeAsync();

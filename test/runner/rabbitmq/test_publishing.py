@@ -70,6 +70,25 @@ def test_only_the_guilty_messages_of_a_backlog_use_a_try(language, start):
     assert "waiting for the broker" not in relay.log().lower()
 
 
+@pytest.mark.parametrize("language", [each for each in LANGUAGES if each == "dotnet"])
+def test_a_late_frame_of_the_client_is_no_outage(language, start, proxy):
+    """RabbitMQ.Client can write to a channel that the broker has closed, as imitated here."""
+    out, network = Queue(), proxy(("127.0.0.1", PORT))
+    column("SELECT idem_set_schedule(%s, '1 hour', '1 hour')", out.name)
+    relay = start(language, out.name, relay=True, port=network.port, query="?heartbeat=0")
+    eventually(relay.state, "ready")
+    [link] = network.silence_sessions()
+    with database.transaction():
+        ids = {enqueue(out, destination=f"{out.name}.placed") for _ in range(10)}
+    wait_until(lambda: link.ignored_at)
+    link.is_silent = False
+    link.send_to_server(pika.frame.Method(11, pika.spec.Basic.Ack()).marshal())
+
+    eventually(lambda: out.unsent("true"), {})
+    assert set(out.drain()) == ids
+    assert "waiting for the broker" not in relay.log()
+
+
 def test_a_return_and_a_refusal_find_their_messages(language, start):
     out, full = Queue(), Queue({"x-max-length": 0, "x-overflow": "reject-publish"})
     column("SELECT idem_set_schedule(%s, '1 hour', '1 hour')", out.name)
@@ -150,6 +169,7 @@ def test_a_silent_broker_is_reported_before_reconnecting_fails(start, proxy):
         network.silence_sessions()
     eventually(lambda: {relay.state() for relay in relays}, {"waiting_for_broker"})
     for relay in relays:
+        wait_until(lambda relay=relay: "waiting for the broker" in relay.log())
         first = next(line for line in relay.log().splitlines() if "waiting for the broker" in line)
         assert re.search("heartbeat|connection is lost", first, re.IGNORECASE)
 
