@@ -68,7 +68,7 @@ public final class Inbox implements AutoCloseable {
         default void closeIdleConnections() {}
     }
 
-    private record Delivery(Message message, String key, String origin) {}
+    private record Delivery(Message message, byte[] key, String origin) {}
 
     private static final System.Logger LOG = System.getLogger(Inbox.class.getName());
 
@@ -76,7 +76,7 @@ public final class Inbox implements AutoCloseable {
     private final String consumer;
     private final Handler handler;
     private final Duration timeLimit, grace;
-    private final String deliverSql, doneSql, deferSql, takeSql;
+    private final String deliverSql, deliverNewSql, doneSql, deferSql, takeSql;
 
     private final ThreadPoolExecutor slots;
     private final ScheduledExecutorService retrySlots;
@@ -100,6 +100,8 @@ public final class Inbox implements AutoCloseable {
         String limit = timeLimit.plusSeconds(1).toMillis() + " ms"; // the server's, in case this process freezes
         deliverSql = "SELECT %1$sidem_deliver(?::bytea, ?, ?, ?, %1$sidem_text(?), ?, '%2$s', '%3$s')"
                 .formatted(prefix, limit, fingerprint);
+        // Most messages are new and have no key, and constants cost the server less than parameters.
+        deliverNewSql = deliverSql.replace(prefix + "idem_text(?), ?", "NULL, 'new'");
         doneSql = "SELECT %sidem_done()".formatted(prefix);
         deferSql = "SELECT %1$sidem_defer(?::bytea, ?, ?, ?, %1$sidem_text(?), ?, %1$sidem_text(?), ?, '%2$s')"
                 .formatted(prefix, fingerprint);
@@ -125,7 +127,8 @@ public final class Inbox implements AutoCloseable {
      */
     public CompletionStage<Void> submit(Message message, String key, boolean redelivered) {
         String line = key == null || key.isEmpty() ? null : key;
-        var delivery = new Delivery(message, line, redelivered ? "redelivered" : "new");
+        var delivery = new Delivery(message, line == null ? null : line.getBytes(UTF_8),
+                redelivered ? "redelivered" : "new");
         var outcome = new CompletableFuture<String>();
         CompletableFuture<Void> result = outcome.handle((value, error) -> settle(delivery, value, error));
         CompletableFuture<Void> previous = line == null ? null : lastOfKey.put(line, result);
@@ -159,7 +162,9 @@ public final class Inbox implements AutoCloseable {
 
     /** One try. Returns the outcome of idem_deliver(). */
     private String process(Connection tx, Delivery delivery) throws Exception {
-        String outcome = call(tx, deliverSql, delivery);
+        String outcome = delivery.key == null && delivery.origin.equals("new")
+                ? call(tx, deliverNewSql, delivery.message)
+                : call(tx, deliverSql, delivery.message, delivery.key, delivery.origin);
         if (outcome.equals("claimed")) {
             handler.handle(tx, delivery.message);
             transactions.endWith(tx, doneSql);
@@ -174,8 +179,8 @@ public final class Inbox implements AutoCloseable {
         }
         while (outcome == null) {
             try {
-                outcome = transact(tx -> call(tx, deferSql, delivery, describe(error).getBytes(UTF_8), codeOf(error)))
-                        .join();
+                outcome = transact(tx -> call(tx, deferSql, delivery.message, delivery.key, delivery.origin,
+                        describe(error).getBytes(UTF_8), codeOf(error))).join();
             } catch (CompletionException failure) {
                 LOG.log(WARNING, "cannot store message " + quote(delivery.message.id) + ": " + describe(failure));
                 pause();
@@ -218,9 +223,8 @@ public final class Inbox implements AutoCloseable {
         }
     }
 
-    /** Runs idem_deliver() or idem_defer(), which begin with the same six arguments. */
-    private String call(Connection tx, String sql, Delivery delivery, Object... more) throws SQLException {
-        Message message = delivery.message;
+    /** Runs idem_deliver() or idem_defer(), which begin with the same four arguments. */
+    private String call(Connection tx, String sql, Message message, Object... more) throws SQLException {
         try (PreparedStatement call = tx.prepareStatement(sql)) {
             // getBytes() turns half a surrogate pair into "?", which could make two ids equal.
             boolean hasId = message.id != null && UTF_8.newEncoder().canEncode(message.id);
@@ -230,10 +234,8 @@ public final class Inbox implements AutoCloseable {
             call.setString(4, message.headers.entrySet().stream()
                     .map(header -> quote(header.getKey()) + ":" + quote(header.getValue()))
                     .collect(Collectors.joining(",", "{", "}")));
-            call.setBytes(5, delivery.key == null ? null : delivery.key.getBytes(UTF_8));
-            call.setString(6, delivery.origin);
             for (int i = 0; i < more.length; i++) {
-                call.setObject(7 + i, more[i]);
+                call.setObject(5 + i, more[i]);
             }
             ResultSet row = call.executeQuery();
             row.next();
