@@ -1,7 +1,8 @@
 """Runs the programs in programs/, which all do the same.
 
-A program consumes the given queues, or else relays for that sender to amq.topic. It keeps
-printing the state of the first, and how many messages it has dropped, as in "ready 0".
+A program consumes the given queues, or else relays for that sender to amq.topic, with an
+effect "email" that does nothing. It keeps printing the state of the first, and how many messages
+it has dropped, as in "ready 0".
 
 The headers "id" and "key" are a message's id and key. A body is a
 job in JSON, which the handler passes to work() of schema.sql. Then it obeys these members:

@@ -31,7 +31,8 @@ function watched(target) {
 
 const logger = { warn: console.error, error: console.error };
 if (settings.relay) {
-  relay(settings.url, watched(new Relay(database, first, { logger })), { exchange: 'amq.topic', mandatory });
+  const effects = { email() {} };
+  relay(settings.url, watched(new Relay(database, first, { logger, effects })), { exchange: 'amq.topic', mandatory });
 } else {
   const options = {
     logger,

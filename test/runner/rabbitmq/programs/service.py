@@ -47,6 +47,10 @@ def handler_of(queue):
     return async_handler if is_async else handler
 
 
+async def do_nothing(_):
+    pass
+
+
 def watched(target):
     def watch():
         while True:
@@ -59,7 +63,8 @@ def watched(target):
 
 first, *others = settings["names"]
 if settings["relay"]:
-    relay(settings["url"], watched((AsyncRelay if is_async else Relay)("", first)),
+    effects = {"email": do_nothing if is_async else lambda _: None}
+    relay(settings["url"], watched((AsyncRelay if is_async else Relay)("", first, effects=effects)),
           exchange="amq.topic", mandatory=settings["mandatory"])
 else:
     options = {"slots": settings["slots"], "grace": 600, "publish_timeout": 600,

@@ -18,7 +18,9 @@ builder.Logging.AddConsole(console => console.LogToStandardErrorThreshold = LogL
 builder.Services.Configure<HostOptions>(host => host.ShutdownTimeout = TimeSpan.FromMinutes(10))
     .AddSingleton(NpgsqlDataSource.Create($"Host={Environment.GetEnvironmentVariable("PGHOST")}"));
 if (isRelay)
-    builder.Services.AddIdemInboxRelay(names[0]).ToRabbitMQ(url, mandatory, "amq.topic");
+    builder.Services.AddIdemInboxRelay(names[0], (_, options) => options.Effects =
+            new Dictionary<string, InboxEffect> { ["email"] = new((_, _) => Task.CompletedTask) })
+        .ToRabbitMQ(url, mandatory, "amq.topic");
 else
     names.ForEach(AddConsumer);
 
