@@ -1,7 +1,7 @@
 -- A full inbox and its two baselines, on a simulated clock.  :rows messages
 -- arrive in one retention period of 14 days, and :kind is their id function.
 -- If :fingerprint is true, each has one of 16 bytes.
-SET client_min_messages = warning;
+SET client_min_messages = error;
 DROP EXTENSION IF EXISTS idem_inbox CASCADE;
 DROP TABLE IF EXISTS plain_inbox, tuned_inbox;
 DROP SCHEMA IF EXISTS portable CASCADE;

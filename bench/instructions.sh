@@ -8,15 +8,15 @@
 
 rows=${ROWS:-1000000}
 # The server settles on a statement's plan in its first runs, which are not counted.
-measured=1000 planning=10
+measured=1000 early=100 planning=10
 count=$((measured + planning))
 lookups=$((rows / 100))
 own_server "shared_buffers = $((256 + rows / 4000))MB"
 
-# ids FILE FIRST STEP
+# ids FILE FIRST STEP [COUNT]
 ids()
 {
-    sql -c "SELECT id($2 + i * $3) FROM generate_series(0, $count - 1) i" >"$work/$1"
+    sql -c "SELECT id($2 + i * $3) FROM generate_series(0, ${4:-$count} - 1) i" >"$work/$1"
 }
 
 prepare()
@@ -24,7 +24,7 @@ prepare()
     local system
 
     start_own
-    sql -c "CREATE EXTENSION IF NOT EXISTS pg_prewarm"
+    sql -c "SET client_min_messages = warning" -c "CREATE EXTENSION IF NOT EXISTS pg_prewarm"
     fill "$rows" "$1" inbox tuned plain
     for system in inbox tuned plain; do
         claim_in "$system" "id(:i)" "now()" >"$work/claim"
@@ -34,7 +34,7 @@ prepare()
     done
     ids recent $((rows + 1)) 1
     ids first $((rows + count + 1)) 1
-    ids early $((rows + 2 * count + 1)) 1
+    ids early $((rows + 2 * count + 1)) 1 $((early + planning))
     ids new $((rows + 3 * count + 1)) 1
     ids packed 1 $((rows / count))
     stop_own
@@ -93,10 +93,10 @@ session()
     claims packed
 }
 
-# added N BASELINE: thousands of instructions per transaction of the session's Nth statement
+# added N BASELINE COUNT: thousands of instructions per transaction of the session's Nth statement
 added()
 {
-    calc "($(part session "$1") - $(part session "$2")) / $measured / 1000"
+    calc "($(part session "$1") / $3 - $(part session "$2") / $measured) / 1000"
 }
 
 # row NAME OURS TUNED PLAIN
@@ -110,7 +110,7 @@ cat <<TEXT
 ## Instructions per claim
 
 Thousands of instructions that one claim or INSERT adds to an otherwise empty transaction, with $rows records.
-The first is not prepared, and reads its pages from the operating system.  The others are prepared, and find them in shared buffers.
+The first is not prepared, and reads its pages from the operating system. The others are prepared, and find them in shared buffers.
 
 | Message | Ids | idem_inbox | Tuned table | Plain table | To tuned | To plain |
 |---|---|--:|--:|--:|--:|--:|
@@ -124,10 +124,10 @@ for kind in ${KINDS:-uuid4 uuid7}; do
     done
     row "a session's first" "${first[@]}"
     session | profile session
-    n=3
-    for name in "its next $measured" "new, steady state" "duplicate, recent" "duplicate, packed"; do
-        row "$name" "$(added $n 1)" "$(added $((n + 1)) 2)" "$(added $((n + 2)) 2)"
-        n=$((n + 3))
+    n=3 claims=$early
+    for name in "its 11th to 110th" "new, steady state" "duplicate, recent" "duplicate, packed"; do
+        row "$name" "$(added $n 1 "$claims")" "$(added $((n + 1)) 2 "$claims")" "$(added $((n + 2)) 2 "$claims")"
+        n=$((n + 3)) claims=$measured
     done
 done
 cat <<TEXT
