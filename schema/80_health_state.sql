@@ -89,9 +89,13 @@ BEGIN
 		RETURN;
 	END IF;
 
-	-- A row takes at most about 2 kB of the table, and as much of its index.
+	-- A row takes at most about 2 kB of the table, and as much of its index.  A vacuum counts
+	-- the index's entries, whereas for the table it assumes rows on the pages that it skips.
 	SELECT pg_relation_size(c.oid) - used, pg_indexes_size(c.oid) - used INTO table_spare, index_spare
-	FROM pg_class c, int8(2048 * greatest(c.reltuples, pg_stat_get_live_tuples(c.oid))) used
+	FROM pg_class c
+		 JOIN pg_index i ON i.indrelid = c.oid AND i.indisprimary
+		 JOIN pg_class pkey ON pkey.oid = i.indexrelid,
+		 int8(2048 * (pkey.reltuples + pg_stat_get_ins_since_vacuum(c.oid))) used
 	WHERE c.relnamespace = home AND c.relname = 'idem_record';
 	status := 'warning';
 	IF table_spare > pg_size_bytes('128 MB') THEN

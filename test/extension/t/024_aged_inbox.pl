@@ -65,6 +65,9 @@ sql(q{
 	ALTER TABLE idem_record SET (fillfactor = 10);
 	INSERT INTO idem_record (received_at, completed_at, consumer_id, message_id, detail)
 	SELECT now(), now(), 1, i::text, to_jsonb(repeat('x', 500)) FROM generate_series(1, 17000) i;
+	-- After this, the table's estimate of its rows stays far too high.
+	DELETE FROM idem_record WHERE ctid < '(8000,0)';
+	VACUUM idem_record;
 	SELECT idem_pack();});
 my $health = q{SELECT status, hint FROM idem_health() WHERE "check" = 'maintenance'};
 
@@ -77,7 +80,7 @@ sql(('SELECT count(*) FROM orders;') x 5);
 is(sql('SELECT idem_maintain()'), 'vacuumed', 'the backlog is vacuumed');
 is(sql($orders_are_cached), 't', "which leaves the application's pages in the cache");
 $session->query_safe('COMMIT');
-sql($catch_up, 'SELECT pg_stat_reset();');
+sql($catch_up);
 
 cmp_ok(pages_read($session, 'SELECT idem_maintain();', 'idem_record'), '<', 20, 'a step skips the empty pages');
 sql(q{SELECT idem_claim('low', 'c')});
