@@ -2487,7 +2487,7 @@ BEGIN
 		answer := set_config('@ledger@_delivery', ARRAY[consumer, id]::text, true);
 		EXECUTE 'DECLARE "@ledger@_delivery" NO SCROLL CURSOR WITH HOLD FOR SELECT @schema@._idem_refuse_commit()';
 		RETURN outcome;
-	ELSIF outcome <> 'duplicate' THEN
+	ELSIF outcome <> 'duplicate' OR (outcome = 'duplicate' AND origin = 'stored') THEN
 		answer := @schema@._idem_store_for(consumer, id, NULL::bytea, body, headers, key, delivered, origin, outcome);
 	END IF;
 	PERFORM @schema@._idem_wait_at_commit();
@@ -4527,6 +4527,14 @@ BEGIN
 	IF origin = 'stored' THEN
 		IF id IS NULL OR outcome = 'processed' THEN
 			is_open := false;
+		ELSIF outcome = 'duplicate' THEN
+			-- This is no error, because a take's message can be processed or erased meanwhile.
+			is_open := false;
+			IF NOT EXISTS (SELECT FROM @schema@.idem_letter l WHERE l.consumer_id = c AND l.message_id = id) THEN
+				RAISE WARNING 'message "%" is not stored for consumer "%"', id, consumer USING
+					DETAIL = 'It is treated as a duplicate, so its handler does not run.',
+					HINT = 'Pass the origin stored only for a message that idem_take() has returned.';
+			END IF;
 		ELSIF outcome = 'failed' THEN
 			is_open := @schema@._idem_report_try(id, consumer, reason, retry);
 		ELSE

@@ -152,6 +152,7 @@ SELECT idem_deliver('f', 'c', NULL, origin => 'stored'), idem_done();
 COMMIT;
 SELECT idem_deliver('f', 'c', 'body'), idem_defer('f', 'c', NULL, origin => 'stored'),
 	   idem_defer('never', 'c', 'x', origin => 'stored'), idem_defer(NULL, 'c', 'x', origin => 'stored');
+SELECT idem_deliver('never', 'c', 'x', origin => 'stored');
 TABLE letters;
 
 -- which errors park

@@ -192,7 +192,7 @@ BEGIN
 		answer := set_config('@ledger@_delivery', ARRAY[consumer, id]::text, true);
 		EXECUTE 'DECLARE "@ledger@_delivery" NO SCROLL CURSOR WITH HOLD FOR SELECT @schema@._idem_refuse_commit()';
 		RETURN outcome;
-	ELSIF outcome <> 'duplicate' THEN
+	ELSIF outcome <> 'duplicate' OR (outcome = 'duplicate' AND origin = 'stored') THEN
 		answer := @schema@._idem_store_for(consumer, id, NULL::bytea, body, headers, key, delivered, origin, outcome);
 	END IF;
 	PERFORM @schema@._idem_wait_at_commit();

@@ -89,6 +89,14 @@ BEGIN
 	IF origin = 'stored' THEN
 		IF id IS NULL OR outcome = 'processed' THEN
 			is_open := false;
+		ELSIF outcome = 'duplicate' THEN
+			-- This is no error, because a take's message can be processed or erased meanwhile.
+			is_open := false;
+			IF NOT EXISTS (SELECT FROM @private@.idem_letter l WHERE l.consumer_id = c AND l.message_id = id) THEN
+				RAISE WARNING 'message "%" is not stored for consumer "%"', id, consumer USING
+					DETAIL = 'It is treated as a duplicate, so its handler does not run.',
+					HINT = 'Pass the origin stored only for a message that idem_take() has returned.';
+			END IF;
 		ELSIF outcome = 'failed' THEN
 			is_open := @private@._idem_report_try(id, consumer, reason, retry);
 		ELSE

@@ -519,7 +519,7 @@ deliver(Delivery *delivery, FunctionCallInfo fcinfo)
 	outcome = idem_claim_message(&delivery->claim);
 	if (outcome == IDEM_CLAIMED)
 		remember_delivery();
-	else if (outcome != IDEM_DUPLICATE)
+	else if (outcome != IDEM_DUPLICATE || delivery->claim.retry)
 		return store_delivery(delivery, fcinfo, outcome_names[outcome], NULL, NULL);
 	return CStringGetTextDatum(outcome_names[outcome]);
 }
