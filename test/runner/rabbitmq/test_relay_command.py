@@ -176,6 +176,9 @@ def test_a_bad_url_ends_it_with_one_line(rest):
 
 @pytest.mark.parametrize(("arguments", "remedy"), [
     ("{name} amqp://app:hush@127.0.0.1 --all-destinations", "put --rabbitmq"),
+    ("{name} --all-destinations amqp://app:hush@127.0.0.1", "unrecognized arguments"),
+    ("{name} --all-destinations --exchange=amqp://app:hush@127.0.0.1", "put --rabbitmq"),
+    ("{name} --all-destinations --kafka-config=amqp://app:hush@127.0.0.1", "cannot read"),
     ("{name} --all-destinations --kafka=app:hush@127.0.0.1:1", "--kafka-config"),
     ("{name}", "--all-destinations"),
     ("{name} --all-destinations --kafka=127.0.0.1:1", "name one broker"),
@@ -193,3 +196,4 @@ def test_a_mistake_ends_it_with_the_remedy(queue, arguments, remedy):
     assert result.returncode != 0
     assert remedy in result.stderr.splitlines()[-1]
     assert "Traceback" not in result.stderr
+    assert "hush" not in result.stderr

@@ -1,9 +1,11 @@
 """The command idem-inbox."""
 import argparse
 import os
+import re
 import sys
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from typing import NoReturn
 
 from .console import _options as console_options
 from .relay_command import options as relay_options
@@ -13,8 +15,14 @@ CONSOLE_EXTRAS = dict.fromkeys(["flask", "waitress", "psycopg"], "console")
 RELAY_EXTRAS = {"psycopg": "psycopg", "pika": "rabbitmq", "confluent_kafka": "kafka"}
 
 
+class Parser(argparse.ArgumentParser):
+    def error(self, message: str) -> NoReturn:
+        """The message can quote a misplaced URL, whose password may have any character."""
+        super().error(re.sub(r"(?<=:/).*@", "/...@", message, flags=re.DOTALL))
+
+
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="idem-inbox")
+    parser = Parser(prog="idem-inbox")
     commands = parser.add_subparsers(dest="command", required=True)
     console = commands.add_parser(
         "console", help="see and settle failed messages in a browser",

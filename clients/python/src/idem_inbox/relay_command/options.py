@@ -52,8 +52,9 @@ def check(arguments: argparse.Namespace, environment: Mapping[str, str]) -> Opti
         raise ValueError("--exchange and --no-mandatory apply only to RabbitMQ")
     if len(arguments.exchange.encode()) > 255:
         raise ValueError("--exchange must have at most 255 bytes")
-    if any(name.startswith(("amqp://", "amqps://")) for name in arguments.senders):
-        raise ValueError("a URL is no sender; put --rabbitmq before it")
+    if any(name.startswith(("amqp://", "amqps://"))
+           for name in (*arguments.senders, arguments.exchange)):
+        raise ValueError("a URL is no sender or exchange; put --rabbitmq before it")
     if "" in (arguments.destination or ()):
         raise ValueError("--destination must not be empty")
     if arguments.concurrency is not None and not 1 <= arguments.concurrency <= 2000:
