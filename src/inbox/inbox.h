@@ -30,4 +30,9 @@ extern bool idem_forget_if(IdemCall *call, IdemRecord *record,
 extern void idem_prevent_in_transaction_block(const char *function,
 											  FunctionCallInfo fcinfo);
 
+/* done.c */
+extern void idem_remember_delivery(void);
+extern void idem_refuse_unfinished_delivery(bool at_commit, const char *action,
+											const char *hint);
+
 #endif							/* IDEM_INBOX_H */
