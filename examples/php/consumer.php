@@ -17,8 +17,8 @@ class Consumer {
     private const DEFER = 'SELECT idem_defer($1::bytea, $2, $3, $4, idem_text($5), $6, idem_text($7), $8)';
     private const TAKE = 'SELECT * FROM idem_take($1, $2)';
     private ?PgSql\Connection $db = null;
-    private bool $stopping = false;
 
+    // Each transaction, including its handler, may take $maxSeconds.
     public function __construct(protected string $queue, private int $maxSeconds = 60) {}
 
     // Your work goes here. It must not commit or roll back, and its network calls need their own timeouts.
@@ -63,9 +63,8 @@ class Consumer {
                 return $this->withDatabase(fn (): ?array => $this->query($sql, $values));
             } catch (Failure $error) {
                 error_log("waiting for the database: {$error->getMessage()}");
-                sleep(1);
             }
-        } while (!$this->stopping);
+        } while (pcntl_sigtimedwait([SIGTERM], seconds: 1) !== SIGTERM);
         exit;
     }
 
@@ -98,15 +97,16 @@ class Consumer {
         $url = array_map('rawurldecode', parse_url($amqpUrl));
         pcntl_async_signals(true);
         pcntl_signal(SIGALRM, fn (): never => throw new Failure('the time limit has passed'), false);
-        pcntl_signal(SIGTERM, fn (): bool => $this->stopping = true);
-        while (!$this->stopping) {
+        // Poll for SIGTERM, because PHP skips a signal's handler while an exception is in flight.
+        pcntl_sigprocmask(SIG_BLOCK, [SIGTERM]);
+        do {
             try {
                 $broker = new PhpAmqpLib\Connection\AMQPStreamConnection($url['host'], $url['port'],
                     $url['user'], $url['pass'], substr($url['path'] ?? '', 1) ?: '/', heartbeat: $this->maxSeconds + 1);
                 $channel = $broker->channel();
                 $channel->basic_qos(0, 20, false);
                 $channel->basic_consume($this->queue, callback: $this->deliver(...));
-                for ($nextTake = 0; !$this->stopping;) {
+                for ($nextTake = 0; pcntl_sigtimedwait([SIGTERM], nanoseconds: 1) !== SIGTERM;) {
                     if (microtime(true) < $nextTake) {
                         $broker->select(0, 100_000);
                     } elseif ($row = $this->repeatUntilCommitted(self::TAKE, [$this->queue, "$this->maxSeconds s"])) {
@@ -116,12 +116,11 @@ class Consumer {
                     }
                     $channel->wait(non_blocking: true); // at most one delivery
                 }
-                $broker->close();
+                exit; // which closes the broker's connection
             } catch (PhpAmqpLib\Exception\AMQPExceptionInterface $error) {
                 error_log("waiting for the broker: {$error->getMessage()}");
-                sleep(1);
             }
-        }
+        } while (pcntl_sigtimedwait([SIGTERM], seconds: 1) !== SIGTERM);
     }
 }
 
