@@ -6,24 +6,9 @@ DECLARE
 	script_path pg_catalog.text := pg_catalog.current_setting('search_path');
 	home pg_catalog.regnamespace;
 	finding record;
-	remedy pg_catalog.text;
 BEGIN
 	SET LOCAL search_path = pg_catalog, pg_temp;
 	SELECT extnamespace INTO home FROM pg_extension WHERE extname = 'idem_inbox';
-
-	-- The library defines max_consumers only if it is preloaded.
-	EXECUTE format('SELECT %s.idem_version()', home);
-	IF current_setting('idem_inbox.max_consumers', true) IS NULL THEN
-		remedy := 'Add idem_inbox to shared_preload_libraries and restart the server';
-	ELSIF NOT current_setting('idem_inbox.worker')::bool THEN
-		remedy := 'Turn idem_inbox.worker on and reload the configuration';
-	END IF;
-	-- If an update finds that maintenance has run, a scheduler does it.
-	IF remedy IS NOT NULL AND pg_relation_size(home || '.idem_ring') = 0 THEN
-		RAISE WARNING 'no background worker will maintain extension "idem_inbox"'
-		USING DETAIL = 'Without maintenance, records never expire and the inbox keeps growing.',
-			  HINT = format('%s, or have a scheduler call %s.idem_maintain() every minute.', remedy, home);
-	END IF;
 
 	SELECT string_agg(DISTINCT a.grantee::regrole::text, ', ') AS roles INTO finding
 	FROM pg_default_acl def, aclexplode(def.defaclacl) a

@@ -246,7 +246,7 @@ foreach my $case ([ 'opened', 'COMMIT', 'duplicate|duplicate' ], [ 'sealed', 'RO
 
 my ($status, undef, $messages) = $node->psql('postgres', $update);
 is($status, 0, 'the update succeeds');
-like(IdemTest::without_worker_warning($messages), $early ? qr/WARNING: .*CREATE EXTENSION idem_inbox_compat/s : qr/\A\z/,
+like($messages, $early ? qr/WARNING: .*CREATE EXTENSION idem_inbox_compat/s : qr/\A\z/,
 	'only the early layout gets a warning');
 $node->safe_psql('postgres', 'CREATE DATABASE fresh');
 $node->safe_psql('fresh', 'CREATE EXTENSION idem_inbox');
