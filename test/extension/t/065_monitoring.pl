@@ -76,7 +76,7 @@ sub value
 
 my $plain = IdemTest::new_node('plain', extension => 0);
 create($plain);
-all_answer($plain, 'not preloaded', map { ("idem_inbox_$_" => 0) } 'consumer', 'failing', 'attention', 'outage', 'held');
+all_answer($plain, 'not preloaded', map { ("idem_inbox_$_" => 0) } 'consumer', 'failing', 'attention', 'outage', 'held', 'unsent');
 is(value($plain, 'idem_inbox_maintenance', 'last_timestamp_seconds || $$|$$ || interval_seconds'),
 	'0|60', 'never maintained');
 $plain->stop;
@@ -96,6 +96,7 @@ $node->safe_psql('postgres', <<'SQL');
 SELECT idem_register('orders');
 SELECT idem_fail(n, 'orders', 'timeout', 'body') FROM generate_series(1, 10) n;
 SELECT idem_set_key(1, 'orders', 'k'), idem_receive(11, 'orders', 'body'), idem_set_key(11, 'orders', 'k');
+SELECT idem_enqueue_text('orders', 'out', 'body');
 SELECT idem_age('5 min');
 BEGIN;
 SELECT idem_claim('poison', 'orders');
