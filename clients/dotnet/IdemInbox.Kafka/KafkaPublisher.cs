@@ -35,6 +35,8 @@ internal sealed class KafkaPublisher : IBrokerPublisher, IDisposable
     // So many that those for a partition without a leader leave room for the others.
     public int Concurrency => 1000;
 
+    public bool HasPartitions => true;
+
     public bool IsConnected => !isAway;
 
     public async Task<bool> PublishAsync(UnsentMessage message, CancellationToken cancellation)

@@ -75,6 +75,8 @@ internal sealed class Destinations(Service service)
     public void NoteSuccess(UnsentMessage message)
     {
         Count(message, hasSucceeded: true);
+        if (EffectOf(message) == null && Broker?.HasPartitions == true)
+            return;
         lock (losses)
             SetLoss(message.Destination, TimeSpan.Zero);
     }

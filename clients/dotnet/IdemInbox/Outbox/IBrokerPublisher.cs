@@ -7,6 +7,9 @@ internal interface IBrokerPublisher
     // How many messages it should have in flight.
     int Concurrency { get; }
 
+    // Whether a part of a destination can be down while the rest answers.
+    bool HasPartitions => false;
+
     // False from the loss of its connection until that is back.
     bool IsConnected { get; }
 

@@ -49,6 +49,7 @@ class Broker(Protocol):
     """The publisher of a packaged consumer or relay."""
 
     concurrency: int
+    has_partitions: bool  # one of a destination's can be down while the others answer
     dropped: int
 
     def is_connected(self) -> bool:
@@ -147,9 +148,11 @@ class Destinations:
             await broker.publish(outgoing)
 
     def note_success(self, destination: str) -> None:
+        effect = self._effect_of(destination)
         with self._lock:
-            self._counts[self._effect_of(destination), True] += 1
-            self._set_loss(destination, 0)
+            self._counts[effect, True] += 1
+            if effect or not (self.packaged and self.packaged.broker.has_partitions):
+                self._set_loss(destination, 0)
 
     def note_failure(self, destination: str, seconds: float) -> None:
         with self._lock:

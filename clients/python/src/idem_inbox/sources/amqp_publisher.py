@@ -37,6 +37,7 @@ class Unroutable(ConnectionError):
 
 class Publisher:
     concurrency = 500
+    has_partitions = False
 
     def __init__(self, parameters: pika.URLParameters, exchange: str, mandatory: bool,
                  owner: Calls, *, awaits_exchange: bool = False) -> None:

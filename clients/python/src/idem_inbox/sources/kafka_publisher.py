@@ -33,6 +33,7 @@ class Publisher:
 
     # So many that those for a partition without a leader leave room for the others.
     concurrency = 1000
+    has_partitions = True
     dropped = 0
 
     def __init__(self, settings: Mapping[str, Any],
