@@ -85,6 +85,7 @@ foreach my $edition (@editions)
 	sql($edition, "SELECT pg_create_logical_replication_slot('$edition', 'pgoutput')");
 	sql("subscriber_$edition",
 		"CREATE SUBSCRIPTION $edition CONNECTION '$source' PUBLICATION p WITH (create_slot = false)");
+	$node->wait_for_subscription_sync($node, $edition, "subscriber_$edition");
 	sql($edition, handle('later') . "SELECT idem_sent(ARRAY(SELECT id FROM idem_unsent('$edition', 'c')))");
 	$node->poll_query_until("subscriber_$edition",
 		q{SELECT string_agg(message_id, ' ') = 'later later' FROM idem_outbox})
