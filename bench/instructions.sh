@@ -1,7 +1,7 @@
 #!/bin/bash
 # The instructions that a claim adds to its transaction in a full inbox, from a session's first
 # to its steady state.  They are counted by callgrind on a single-user server, and do not
-# depend on the machine's load.
+# depend on the machine's load.  KINDS=uuid7 uses time-ordered ids.
 
 # shellcheck source=bench/inbox.sh
 . "$(dirname "$0")/inbox.sh"
@@ -115,7 +115,7 @@ The first is not prepared, and reads its pages from the operating system. The ot
 | Message | Ids | idem_inbox | Tuned table | Plain table | To tuned | To plain |
 |---|---|--:|--:|--:|--:|--:|
 TEXT
-for kind in ${KINDS:-uuid4 uuid7}; do
+for kind in ${KINDS:-uuid4}; do
     prepare "$kind"
     first=()
     for system in inbox tuned plain; do

@@ -107,7 +107,7 @@ count_instructions()
 cat <<'TEXT'
 ## The portable edition
 
-`idem_claim()` of `portable/idem_inbox.sql` compared with `INSERT … ON CONFLICT DO NOTHING`
+`idem_claim()` of `portable/idem_inbox.sql` is compared with `INSERT … ON CONFLICT DO NOTHING`
 into a plain inbox table, with random UUIDs as text; a position is compared with an UPDATE of
 an offsets table. Instructions are what the calls add to statements that do nothing.
 
