@@ -2,8 +2,8 @@
 --
 -- The functions named _idem_* are private and work on the ordinary tables.  Their
 -- callers have checked the consumer's owner and pinned search_path.  The argument
--- c is the consumer's number, and id is a message id.  docs/internals/architecture.md draws
--- the states of a letter and of an unsent message.
+-- c is the consumer's number, and id is a message id.  schema/51_letters.sql lists
+-- the states of a letter, and schema/45_outbox.sql those of an unsent message.
 --
 -- The rules at the top of portable/idem_inbox.sql apply, and each edition fills in
 -- the placeholders.  A PL/pgSQL body looks its names up when it runs, so it uses

@@ -1,4 +1,4 @@
-# A model of the states of letters and unsent messages; see docs/internals/architecture.md.
+# A model of the states of letters and unsent messages; see schema/51_letters.sql and 45_outbox.sql.
 #
 #	my @steps = IdemFailureModel::steps(300, @keys);	# each [SQL, the expected answer]
 #
