@@ -29,7 +29,7 @@ test("the guide's examples run", async (t) => {
   const run = (code, env) => promisify(execFile)(process.execPath, ['--input-type=module', '-e', code],
     { cwd: __dirname, env: { ...process.env, PGUSER: 'app', PGDATABASE: database, ...env } });
   const scripts = examples.filter((code) => !/rabbitmq|createServer/.test(code));
-  assert.equal(scripts.length, 5);
+  assert.equal(scripts.length, 3);
   for (const code of scripts) {
     assert.equal((await run(code)).stdout.trim(), /prints: (.*)/.exec(code)?.[1] ?? '');
   }

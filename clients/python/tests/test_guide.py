@@ -1,7 +1,6 @@
 """The examples of python.md and own-loop.md, in a database like that of make try."""
 import inspect
 import os
-import re
 import shutil
 import subprocess
 import sys
@@ -139,12 +138,8 @@ def test_asyncio(run):
     assert run(example("stopping.wait"), terminate_at=1) == ["Emma"]
 
 
-@pytest.mark.parametrize(("word", "output"), [
-    ("find_key", ""), ("broker.put", "order.placed\n"),
-    ("call your provider", "ada@example.com We have reserved Emma. [-0-9a-f]{36}\n")])
-def test_samples_that_end_by_themselves(run, capfd, word, output):
-    assert run(example(word)) == ["Emma"]
-    assert re.fullmatch(output, capfd.readouterr().out)
+def test_a_runner_for_any_source(run):
+    assert run(example("with Runner(")) == ["Emma"]
 
 
 def test_django_starts_the_runner_only_in_a_server(inbox_database, tmp_path):

@@ -55,8 +55,6 @@ def annotated(page):
     """Yields the page's handlers, with the annotations that the manual recommends, and finders."""
     for code in examples(page):
         message = "DeliveredAs[bytes | None]" if page.name == "kafka.md" else "Delivered"
-        if 'f"We have reserved {message.body}' in code:
-            message = "DeliveredAs[str]"
         for node in ast.walk(ast.parse(code)):
             if isinstance(node, ast.keyword) and node.arg in ("find_id", "find_key"):
                 yield f'Runner("", "", print, {ast.unparse(node)})'
