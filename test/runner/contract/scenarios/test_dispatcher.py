@@ -141,6 +141,23 @@ def test_polls_slow_down_once_they_find_nothing(world):
     require(before and polls <= 2 * seconds + 3, f"{polls} polls in {seconds:.1f} seconds")
 
 
+@scenario(since="1.7", any_edition=True)
+def test_polls_pause_longer_when_the_server_answers_slowly(world):
+    def polls():
+        return list(map(float, re.findall(r"LOG:  poll at (\S+)", world.server.log.read_text())))
+
+    slowly = """BEGIN RAISE LOG 'poll at %', extract(epoch FROM clock_timestamp());
+                      PERFORM pg_sleep(0.1);"""
+    lease = world.value("SELECT pg_get_functiondef(oid) FROM pg_proc WHERE proname = '_idem_lease'")
+    world.sql(lease.replace("BEGIN", slowly, 1))
+    enqueue(world, "out")
+    world.start(relay=True, publish=True)
+    wait_until(lambda: len(polls()) >= 7)
+    # The confirmation may cut two pauses short. Quick polls would come every 0.14 seconds.
+    gaps = sorted(later - earlier for earlier, later in pairwise(polls()))
+    require(gaps[2] > 0.45, f"the seconds between polls were {gaps}")
+
+
 @scenario(since="1.7", any_edition=True, any_runtime=True)
 def test_a_delay_of_zero_does_not_make_a_loop_spin(world):
     times = {"handler": [], "effect": []}
