@@ -45,3 +45,13 @@ $$;
 
 -- idem_pack() without output.
 CREATE OR REPLACE PROCEDURE test.pack() LANGUAGE plpgsql AS 'BEGIN PERFORM idem_pack(); END';
+
+-- Begins a spec's permutation.  Emptying the inbox is much quicker than creating it.
+CREATE OR REPLACE PROCEDURE test.empty_inbox() LANGUAGE plpgsql AS $$
+BEGIN
+	CREATE EXTENSION IF NOT EXISTS idem_inbox;
+	EXECUTE (SELECT format('TRUNCATE %s RESTART IDENTITY', string_agg(c.oid::regclass::text, ', '))
+			 FROM pg_extension e JOIN pg_class c ON c.oid = ANY (e.extconfig)
+			 WHERE e.extname = 'idem_inbox' AND c.relkind = 'r');
+END
+$$;

@@ -3,16 +3,11 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.empty_inbox();
 }
 setup
 {
 	SELECT idem_begin('m-1', 'payment');
-}
-
-teardown
-{
-	DROP EXTENSION idem_inbox;
 }
 
 # Began as attempt 1, and is only slow.

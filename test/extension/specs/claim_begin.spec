@@ -3,16 +3,11 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.empty_inbox();
 }
 setup
 {
 	SELECT idem_register('mail.confirm');
-}
-
-teardown
-{
-	DROP EXTENSION idem_inbox;
 }
 
 session first

@@ -4,16 +4,11 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.empty_inbox();
 }
 setup
 {
 	SELECT idem_claim('m-0', 'inventory.reserve', '\x01');
-}
-
-teardown
-{
-	DROP EXTENSION idem_inbox;
 }
 
 session first

@@ -3,7 +3,7 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.empty_inbox();
 	CREATE TABLE effect (message_id text);
 }
 setup
@@ -14,7 +14,6 @@ setup
 teardown
 {
 	DROP TABLE effect;
-	DROP EXTENSION idem_inbox;
 }
 
 session first

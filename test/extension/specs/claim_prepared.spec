@@ -6,16 +6,11 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.empty_inbox();
 }
 setup
 {
 	SELECT idem_register('inventory.reserve');
-}
-
-teardown
-{
-	DROP EXTENSION idem_inbox;
 }
 
 session first

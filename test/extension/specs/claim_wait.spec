@@ -4,7 +4,7 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.empty_inbox();
 	CREATE TABLE effect (consumer_session text);
 	CREATE TABLE answer (consumer_session text, outcome idem_outcome);
 }
@@ -16,7 +16,6 @@ setup
 teardown
 {
 	DROP TABLE answer, effect;
-	DROP EXTENSION idem_inbox;
 }
 
 session first

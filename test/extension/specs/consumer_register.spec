@@ -4,12 +4,7 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
-}
-
-teardown
-{
-	DROP EXTENSION idem_inbox;
+	CALL test.empty_inbox();
 }
 
 session first

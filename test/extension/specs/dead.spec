@@ -3,13 +3,8 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.empty_inbox();
 	SELECT idem_register('billing');
-}
-
-teardown
-{
-	DROP EXTENSION idem_inbox;
 }
 
 session one

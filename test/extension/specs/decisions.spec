@@ -2,7 +2,7 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.empty_inbox();
 	SELECT count(idem_fail(id, 'c', 'no account for Ann', 'x')) FROM unnest(ARRAY['a', 'b']) id;
 	CREATE FUNCTION pause() RETURNS trigger LANGUAGE plpgsql
 		AS 'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NULL; END';
@@ -13,7 +13,6 @@ setup
 teardown
 {
 	DROP TRIGGER pause ON idem_letter;
-	DROP EXTENSION idem_inbox;
 	DROP FUNCTION pause();
 }
 

@@ -3,7 +3,7 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.empty_inbox();
 	CREATE TABLE taken (attempt int);
 	SELECT idem_claim('done', 'c'), idem_begin('begun', 'c'),
 		   idem_begin('abandoned', 'c'), idem_abandon('abandoned', 'c');
@@ -14,7 +14,7 @@ setup
 	INSERT INTO idem_generation_2 SELECT * FROM old;
 }
 
-teardown			{ DROP TABLE taken; DROP EXTENSION idem_inbox; }
+teardown			{ DROP TABLE taken; }
 
 session worker
 step begin			{ BEGIN; }

@@ -4,17 +4,12 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.empty_inbox();
 }
 setup
 {
 	SELECT outcome FROM idem_begin('z', 'mail', lease => '1 hour');
 	SELECT count(idem_import(i, 'mail')) FROM generate_series(1, 10000) i;
-}
-
-teardown
-{
-	DROP EXTENSION idem_inbox;
 }
 
 session forgetter

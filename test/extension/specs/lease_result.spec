@@ -3,7 +3,7 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.empty_inbox();
 	CREATE FUNCTION answer(delivery int) RETURNS text LANGUAGE plpgsql AS $$
 	DECLARE
 		result jsonb;
@@ -30,7 +30,6 @@ setup
 teardown
 {
 	DROP FUNCTION answer;
-	DROP EXTENSION idem_inbox;
 }
 
 session other

@@ -2,11 +2,9 @@
 # its way: it never waits, and claims do not wait for it.  One packed record and
 # one row have expired.
 
-setup				{ CREATE EXTENSION idem_inbox; SELECT idem_claim('packed', 'c'); }
+setup				{ CALL test.empty_inbox(); SELECT idem_claim('packed', 'c'); }
 setup				{ SELECT idem_pack(), idem_claim('row', 'c'), idem_begin('begun', 'c'); }
 setup				{ SELECT idem_age('1 year') IS NOT NULL AS aged; }
-
-teardown			{ DROP EXTENSION idem_inbox; }
 
 session one
 step begin			{ BEGIN; SAVEPOINT s; }

@@ -2,7 +2,7 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.empty_inbox();
 	-- A pid and a duration differ from run to run.
 	CREATE VIEW next_step AS
 		SELECT relation, next_step,
@@ -15,7 +15,7 @@ setup
 	SELECT idem_claim('m-1', 'c');
 }
 
-teardown			{ DROP VIEW next_step; DROP EXTENSION idem_inbox; }
+teardown			{ DROP VIEW next_step; }
 
 session elder
 step elder_begin	{ BEGIN; SAVEPOINT s; SELECT pg_current_xact_id() IS NOT NULL AS has_xid; }

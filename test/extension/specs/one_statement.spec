@@ -3,7 +3,7 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.empty_inbox();
 	CREATE TABLE stock (title text, reserved int);
 	INSERT INTO stock VALUES ('Dune', 0);
 }
@@ -11,7 +11,6 @@ setup
 teardown
 {
 	DROP TABLE stock;
-	DROP EXTENSION idem_inbox;
 }
 
 session other

@@ -2,7 +2,7 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.empty_inbox();
 	CREATE TABLE orders AS SELECT 0 AS version;
 	DO $$ BEGIN PERFORM idem_register('c'); END $$;
 	CREATE PROCEDURE send(body bytea) LANGUAGE sql AS $$ SELECT idem_enqueue('c', 'q', body, NULL, 'k') $$;
@@ -14,7 +14,6 @@ teardown
 {
 	DROP ROUTINE send, lease;
 	DROP TABLE orders;
-	DROP EXTENSION idem_inbox;
 }
 
 session a

@@ -3,11 +3,9 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.empty_inbox();
 	SELECT idem_claim('done', 'c'), idem_begin('begun', 'c');
 }
-
-teardown			{ DROP EXTENSION idem_inbox; }
 
 session packer
 step p_begin		{ BEGIN; SAVEPOINT s; }

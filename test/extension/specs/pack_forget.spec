@@ -1,13 +1,11 @@
 # Packed records are forgotten beside claims, packing, merging and expiry.  There
 # are four segments, so a maintenance step merges them.
 
-setup				{ CREATE EXTENSION idem_inbox; SELECT idem_claim('m', 'c'); }
+setup				{ CALL test.empty_inbox(); SELECT idem_claim('m', 'c'); }
 setup				{ SELECT idem_pack(), idem_begin('a', 'c'), idem_complete('a', 'c'); }
 setup				{ SELECT idem_pack(), idem_claim('x', 'c'); }
 setup				{ SELECT idem_pack(), idem_claim('y', 'c'); }
 setup				{ CALL test.pack(); }
-
-teardown			{ DROP EXTENSION idem_inbox; }
 
 session one
 step begin			{ BEGIN; SAVEPOINT s; }

@@ -3,7 +3,7 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.empty_inbox();
 	CREATE TABLE shipped (id text);
 	SELECT idem_claim('m', 'c'), idem_claim('other', 'c');
 }
@@ -11,7 +11,6 @@ setup
 teardown
 {
 	DROP TABLE shipped;
-	DROP EXTENSION idem_inbox;
 }
 
 session shipper

@@ -1,10 +1,8 @@
 # Packing is invisible to snapshots: the view shows each record once, and
 # SERIALIZABLE fails only where it would fail with rows.
 
-setup				{ CREATE EXTENSION idem_inbox; SELECT idem_claim('packed', 'c'); }
+setup				{ CALL test.empty_inbox(); SELECT idem_claim('packed', 'c'); }
 setup				{ SELECT idem_pack(), idem_claim('row', 'c'), idem_begin('begun', 'c'); }
-
-teardown			{ DROP EXTENSION idem_inbox; }
 
 session reader
 step repeatable		{ BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1 AS snapshot; }

@@ -3,16 +3,11 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.empty_inbox();
 }
 setup
 {
 	SELECT idem_claim('m-1', 'orders', '\x01');
-}
-
-teardown
-{
-	DROP EXTENSION idem_inbox;
 }
 
 session first

@@ -3,18 +3,13 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.empty_inbox();
 }
 setup
 {
 	SELECT idem_claim('m-1', 'orders', '\x01');
 	SELECT idem_claim('say "ä\"', 'orders', '\x01');
 	SELECT idem_claim('m-1', 'say "ä\"', '\x01');
-}
-
-teardown
-{
-	DROP EXTENSION idem_inbox;
 }
 
 session consumer

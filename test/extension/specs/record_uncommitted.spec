@@ -3,17 +3,12 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.empty_inbox();
 }
 setup
 {
 	SELECT idem_begin('m-1', 'mail.confirm');
 	SELECT idem_claim('m-2', 'mail.confirm');
-}
-
-teardown
-{
-	DROP EXTENSION idem_inbox;
 }
 
 session first

@@ -3,14 +3,9 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.empty_inbox();
 	SELECT idem_fail('m', 'c', 'down', 'body');
 	SELECT idem_age('10 s');
-}
-
-teardown
-{
-	DROP EXTENSION idem_inbox;
 }
 
 session retrier

@@ -2,13 +2,8 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.empty_inbox();
 	SELECT count(idem_receive(n, 'c', 'body')) FROM generate_series(1, 5) n;
-}
-
-teardown
-{
-	DROP EXTENSION idem_inbox;
 }
 
 session first

@@ -3,7 +3,7 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.empty_inbox();
 }
 setup
 {
@@ -12,11 +12,6 @@ setup
 setup
 {
 	CALL test.pack();
-}
-
-teardown
-{
-	DROP EXTENSION idem_inbox;
 }
 
 session reader

@@ -2,7 +2,7 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.empty_inbox();
 	DO $$
 	BEGIN
 		PERFORM idem_claim('a', 'stock');
@@ -11,11 +11,6 @@ setup
 		PERFORM idem_send('b1', '', NULL, 'b', 'stock');
 	END
 	$$;
-}
-
-teardown
-{
-	DROP EXTENSION idem_inbox;
 }
 
 session one

@@ -3,12 +3,10 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.empty_inbox();
 	SELECT idem_register('c');
 	SELECT idem_begin('begun-a', 'c'), idem_begin('begun-b', 'c');
 }
-
-teardown		{ DROP EXTENSION idem_inbox; }
 
 session a
 setup			{ BEGIN ISOLATION LEVEL SERIALIZABLE; }

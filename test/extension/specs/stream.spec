@@ -2,13 +2,8 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.empty_inbox();
 	SELECT idem_register('c');
-}
-
-teardown
-{
-	DROP EXTENSION idem_inbox;
 }
 
 session one

@@ -1,7 +1,6 @@
 # An import waits for an open claim on its stream, and does not undo it.
 
-setup		{ CREATE EXTENSION idem_inbox; SELECT idem_register('c'); }
-teardown	{ DROP EXTENSION idem_inbox; }
+setup		{ CALL test.empty_inbox(); SELECT idem_register('c'); }
 
 session consumer
 setup			{ BEGIN; }

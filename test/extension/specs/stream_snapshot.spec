@@ -3,7 +3,7 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.empty_inbox();
 	SELECT idem_register('c');
 	CREATE TABLE orders (state text);
 }
@@ -11,7 +11,6 @@ setup
 teardown
 {
 	DROP TABLE orders;
-	DROP EXTENSION idem_inbox;
 }
 
 session one

@@ -2,16 +2,11 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.empty_inbox();
 }
 setup
 {
 	SELECT idem_begin('m-' || i, 'mail.confirm') FROM generate_series(1, 4) i;
-}
-
-teardown
-{
-	DROP EXTENSION idem_inbox;
 }
 
 session first

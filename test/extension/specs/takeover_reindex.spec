@@ -3,16 +3,11 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.empty_inbox();
 }
 setup
 {
 	DO $$ BEGIN PERFORM idem_begin('m-1', 'payment', lease => '0'); END $$;
-}
-
-teardown
-{
-	DROP EXTENSION idem_inbox;
 }
 
 session admin

@@ -2,14 +2,9 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.empty_inbox();
 	SELECT idem_fail('m', 'c', 'down', 'body'), idem_claim('sender', 'c'),
 		   idem_send_text('q', 'event') IS NOT NULL AS stored;
-}
-
-teardown
-{
-	DROP EXTENSION idem_inbox;
 }
 
 session consumer

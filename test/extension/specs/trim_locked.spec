@@ -2,12 +2,10 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.empty_inbox();
 	SELECT idem_fail('m', 'c', 'down', 'body');
 }
 setup				{ SELECT idem_settle('m', 'c', 'letter', 'dismiss'); }
-
-teardown			{ DROP EXTENSION idem_inbox; }
 
 session maintenance
 step age			{ SELECT idem_age('1 year'); }

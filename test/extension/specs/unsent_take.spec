@@ -2,7 +2,7 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.empty_inbox();
 	SELECT idem_claim('a', 'c'), idem_send_text('q', 'a1'), idem_send_text('q', 'a2');
 	SELECT idem_claim('b', 'c'), idem_send_text('q', 'b1', NULL, 'b', 'c');
 	CREATE FUNCTION take(how_many int) RETURNS text LANGUAGE sql
@@ -12,7 +12,6 @@ setup
 teardown
 {
 	DROP FUNCTION take;
-	DROP EXTENSION idem_inbox;
 }
 
 session one

@@ -3,7 +3,7 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.empty_inbox();
 	SELECT idem_claim('a', 'c'), idem_send_text('q', 'a1'), idem_send_text('q', 'a2'), idem_send_text('q', 'a3');
 	CREATE TABLE taken AS SELECT id, body FROM idem_outbox;
 	CREATE FUNCTION take(how_many int) RETURNS text LANGUAGE sql
@@ -14,7 +14,6 @@ teardown
 {
 	DROP FUNCTION take;
 	DROP TABLE taken;
-	DROP EXTENSION idem_inbox;
 }
 
 session one

@@ -4,7 +4,7 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.empty_inbox();
 	SELECT idem_register('inventory.reserve');
 	CREATE TABLE note (message_id text);
 }
@@ -12,7 +12,6 @@ setup
 teardown
 {
 	DROP TABLE note;
-	DROP EXTENSION idem_inbox;
 }
 
 session reader

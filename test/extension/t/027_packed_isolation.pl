@@ -31,9 +31,6 @@ sub with_packing
 
 	$spec =~ s/^permutation $unordered\n//m;
 
-	# Emptying the inbox is much quicker than creating it.
-	$spec =~ s/(?:CREATE|DROP) EXTENSION idem_inbox;/CALL empty_inbox();/g;
-
 	# The tester cannot tell that a step marked (*) waits, so the next one must end that.
 	$spec =~ s/^permutation\K((?:[ \t]+.*\n)+)/' PACK' . $1 =~ s{\w++(?!\(\*)(?:\([^)]*\))?\K}{ PACK}gr/gme;
 	$spec =~ s/^(?=permutation)/session packer\nstep PACK { CALL pack(); }\n/m;
@@ -55,7 +52,8 @@ my $node = IdemTest::new_node('main',
 $node->safe_psql('postgres', q{
 	CREATE TABLE packed (records bigint);
 	CREATE PROCEDURE pack() LANGUAGE sql AS 'INSERT INTO packed SELECT idem_pack()';
-	CREATE PROCEDURE empty_inbox() LANGUAGE sql AS $$
+	CREATE SCHEMA test;
+	CREATE PROCEDURE test.empty_inbox() LANGUAGE sql AS $$
 		SELECT idem_reset();
 		DELETE FROM idem_consumer;
 	$$});

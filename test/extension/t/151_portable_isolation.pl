@@ -37,7 +37,6 @@ sub for_portable
 {
 	my ($test, $spec) = @_;
 
-	$spec =~ s/(?:CREATE|DROP) EXTENSION idem_inbox;/CALL empty_inbox();/g;
 	$spec =~ s/^(permutation .*(?:\n[ \t]+\S.*)*)/IdemPortable::known_difference($test, $1) ? '' : $1/gme;
 
 	# The tester would move on during a short max_wait; an empty step of the
@@ -68,7 +67,8 @@ my $node = IdemTest::new_node('main', extension => 0,
 		'intervalstyle = postgres_verbose' ]);
 IdemPortable::install($node, 'postgres');
 $node->safe_psql('postgres', q{
-	CREATE PROCEDURE empty_inbox() LANGUAGE sql AS $$
+	CREATE SCHEMA test;
+	CREATE PROCEDURE test.empty_inbox() LANGUAGE sql AS $$
 		SELECT idem_reset();
 		DELETE FROM idem_consumer;
 	$$});
