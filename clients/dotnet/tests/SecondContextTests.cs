@@ -36,6 +36,9 @@ public class SecondContextTests(ExtensionEdition edition) : RunnerBase(edition)
     [InlineData("interface", "changes, adds to own", "", "retrying retrying", 0)]
     [InlineData("interface", "adds, saves, changes", "1 2", "parked parked", 1)]
     [InlineData("interface", "inserts directly, changes", "1 2", "", 2)]
+    [InlineData("interface", "inserts returning, changes", "1 2", "", 2)]
+    [InlineData("interface", "inserts in a block, changes", "1 2", "", 2)]
+    [InlineData("interface", "locks, changes", "", "retrying retrying", 0)]
     [InlineData("transient", "changes, inserts directly", "1 2", "", 2)]
     [InlineData("interface", "inserts directly, adds", "1 2", "parked parked", 1)]
     [InlineData("interface", "joins, inserts directly, adds", "", "retrying retrying", 0)]
@@ -196,6 +199,7 @@ public class SecondContextTests(ExtensionEdition edition) : RunnerBase(edition)
     void Play(string steps, Shop own, DbContext second, InboxWork work)
     {
         var row = Row(work);
+        var insert = $"INSERT INTO reservation (consumer, order_id, title, copies) VALUES ('{Name}', {row.OrderId}, 'Dune', 1)";
         foreach (var step in steps.Split(", "))
             _ = step switch
             {
@@ -203,8 +207,10 @@ public class SecondContextTests(ExtensionEdition edition) : RunnerBase(edition)
                 "adds" => second.Add(row),
                 "changes" => second.Attach(row).Entity.Copies++,
                 "saves" => second.SaveChanges(),
-                "inserts directly" => second.Database.ExecuteSql(
-                    $"INSERT INTO reservation (consumer, order_id, title, copies) VALUES ({Name}, {row.OrderId}, 'Dune', 1)"),
+                "inserts directly" => second.Database.ExecuteSqlRaw(insert),
+                "inserts returning" => second.Database.SqlQueryRaw<int>(string.Concat(insert, " RETURNING copies")).ToList(),
+                "inserts in a block" => second.Database.ExecuteSqlRaw(string.Concat("DO $$BEGIN ", insert, "; END$$")),
+                "locks" => second.Database.SqlQuery<int>($"SELECT copies FROM reservation FOR UPDATE SKIP LOCKED").ToList(),
                 "joins" => Join(),
                 "adds to own" => own.Add(Row(work)),
                 "hands over" => (object?)own.Add(row),

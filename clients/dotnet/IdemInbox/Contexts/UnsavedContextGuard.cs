@@ -115,7 +115,8 @@ internal sealed partial class UnsavedContextGuard(IServiceCollection services, s
             if (mayBeWritten || isSeparate)
                 guard.WarnOnce($"{problem} The message counts as processed without those changes.");
             else if (hasCommitted)      // each retry would repeat that work
-                throw new InvalidMessageException(problem);
+                throw new InvalidMessageException(
+                    $"{problem} This try has also committed work outside the claim, which a replay would repeat.");
             else
                 throw new InvalidOperationException(problem);
         }

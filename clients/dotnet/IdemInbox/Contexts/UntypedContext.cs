@@ -1,9 +1,11 @@
 using System.Collections;
+using System.Data.Common;
+using System.Text.RegularExpressions;
 
 namespace IdemInbox;
 
 // A DbContext. This package does not reference EF Core, so it reads public members by their names.
-internal readonly record struct UntypedContext(object Instance)
+internal readonly partial record struct UntypedContext(object Instance)
 {
     public const string EfCore = "Microsoft.EntityFrameworkCore";
 
@@ -14,10 +16,17 @@ internal readonly record struct UntypedContext(object Instance)
 
     public static bool WroteRows(object saveEvent) => Read(saveEvent, "EntitiesSavedCount") is > 0;
 
-    // ExecuteUpdate(), ExecuteDelete() and ExecuteSql() return a number of rows.
-    public static bool WroteDirectly(object commandEvent) =>
-        Read(commandEvent, "Result") is > 0 && $"{Read(commandEvent, "ExecuteMethod")}" == "ExecuteNonQuery"
-        && Read(commandEvent, "Context") != null;
+    // ExecuteUpdate(), ExecuteDelete() and ExecuteSql() return a number of rows. Where there is none,
+    // as with CALL or SqlQuery("UPDATE ... RETURNING"), only the handler's SQL can tell.
+    public static bool WroteDirectly(object commandEvent)
+    {
+        if (Read(commandEvent, "Context") == null)
+            return false;
+        if ($"{Read(commandEvent, "ExecuteMethod")}" == "ExecuteNonQuery" && Read(commandEvent, "Result") is int rows and >= 0)
+            return rows > 0;
+        return $"{Read(commandEvent, "CommandSource")}" is "ExecuteSqlRaw" or "FromSqlQuery"
+            && WritingSql().IsMatch(((DbCommand)Read(commandEvent, "Command")).CommandText);
+    }
 
     public IEnumerable<(object Entity, string State)> Entries()
     {
@@ -39,6 +48,10 @@ internal readonly record struct UntypedContext(object Instance)
         return ((IEnumerable<object>)Read(options, "Extensions")).Any(extension =>
             extension.GetType().GetProperty("ApplicationServiceProvider")?.GetValue(extension) == scope);
     }
+
+    [GeneratedRegex(@"^\s*CALL\b|\b(INSERT\s+INTO|UPDATE\b.+\bSET|DELETE\s+FROM|MERGE\s+INTO)\b",
+        RegexOptions.IgnoreCase | RegexOptions.Singleline | RegexOptions.CultureInvariant)]
+    private static partial Regex WritingSql();
 
     private static object Read(object owner, string name) =>
         owner.GetType().GetProperty(name)!.GetValue(owner)!;
