@@ -6,6 +6,7 @@
 #
 # A program takes a broker, the rounds and the messages.  The broker is "imitated", RabbitMQ's URL or
 # Kafka's address.  It prints "round THEIRS OURS" in messages per second, and then "latency SECONDS".
+# IN_FLIGHT, unless it is empty, is the relay's publish_concurrency.
 # With the broker "memory", it only publishes that many messages, and prints its peak size in kB.
 #
 # Packages: python3-psycopg python3-pika python3-confluent-kafka librdkafka-dev rabbitmq-server npm=npm
@@ -69,14 +70,14 @@ middle()
     awk "/^round/ { print $1 }" "$work/out" | median
 }
 
-# row SYSTEM KIND
+# row SYSTEM KIND [IN_FLIGHT]
 row()
 {
     [ "$2" != RabbitMQ ] || empty_queue
-    program "$1" "${brokers[$2]}" "$rounds" "$messages" >"$work/out"
+    IN_FLIGHT=${3:-} program "$1" "${brokers[$2]}" "$rounds" "$messages" >"$work/out"
     # shellcheck disable=SC2016
-    printf '| %s | %s | %.0f | %.0f | %.2f | %.0f |\n' "${titles[$1]}" "$2" "$(middle '$2')" \
-        "$(middle '$3')" "$(middle '$3 / $2')" "$(awk '/^latency/ { print 1000 * $2 }' "$work/out")"
+    printf '| %s | %s | %.0f | %.0f | %.2f | %.0f |\n' "${titles[$1]}" "$2${3:+, $3 in flight}" \
+        "$(middle '$2')" "$(middle '$3')" "$(middle '$3 / $2')" "$(awk '/^latency/ { print 1000 * $2 }' "$work/out")"
 }
 
 [[ $systems != *node* ]] || sandbox=$IDEM_SANDBOX install_node_client
@@ -100,7 +101,7 @@ SQL
 cat <<TEXT
 ## Relays
 
-Each relay drains $messages messages of 200 bytes with 1,000 ordering keys, with its default options and \`fsync = on\`. The hand-written relay, in the same language,
+Each relay drains $messages messages of 200 bytes with 1,000 ordering keys, with \`fsync = on\`. Its options are the defaults, except where a row sets \`publish_concurrency\`. The hand-written relay, in the same language,
 deletes 100 rows of a plain table with \`SKIP LOCKED\`, publishes them concurrently and commits, so it keeps no order. The imitated broker is a \`publish\` function that takes 1 to 5 ms.
 RabbitMQ has one durable queue, and Kafka is librdkafka's mock cluster. The server, the broker and the relay share the machine.
 
@@ -112,6 +113,7 @@ TEXT
 for system in $systems; do
     for kind in ${kinds/memory/}; do
         [ "$system $kind" = "node Kafka" ] || row "$system" "$kind"
+        [ "$kind" != RabbitMQ ] || row "$system" "$kind" 500
     done
 done
 

@@ -11,6 +11,7 @@ const { Pool } = require('pg');
 
 const BROKER = process.argv[2];
 const [ROUNDS, MESSAGES] = process.argv.slice(3).map(Number);
+const IN_FLIGHT = Number(process.env.IN_FLIGHT) || undefined;
 const IS_RABBITMQ = BROKER.startsWith('amqp:');
 const DELETE = `DELETE FROM plain_outbox WHERE id = ANY (ARRAY(
     SELECT id FROM plain_outbox ORDER BY id LIMIT 100 FOR UPDATE SKIP LOCKED))
@@ -55,7 +56,8 @@ async function handWrittenRate(publish) {
 /** @param {(count: Count) => Promise<number>} measure */
 async function withRelay(measure) {
   const logger = { warn: console.error, error: console.error };
-  const relay = new Relay(fromPool(pool), 'web', { logger, publish: IS_RABBITMQ ? undefined : imitate });
+  const relay = new Relay(fromPool(pool), 'web',
+    { logger, publishConcurrency: IN_FLIGHT, publish: IS_RABBITMQ ? undefined : imitate });
   const stopping = new AbortController();
   const serving = IS_RABBITMQ ? rabbitmq.relay(BROKER, relay, { signal: stopping.signal }) : relay.start();
   const result = await measure(() => relay.outboxMetrics().publishing.succeeded);

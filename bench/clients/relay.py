@@ -1,5 +1,6 @@
 """relay.py threads|asyncio BROKER ROUNDS MESSAGES: Python's part of ../relay.sh."""
 import asyncio
+import os
 import random
 import re
 import sys
@@ -22,6 +23,7 @@ Publish = Callable[[Sequence[Any]], Awaitable[object]]
 
 FLAVOR, BROKER = sys.argv[1:3]
 ROUNDS, MESSAGES = map(int, sys.argv[3:])
+IN_FLIGHT = int(os.environ.get("IN_FLIGHT") or 0) or None
 KAFKA = {"bootstrap.servers": BROKER}
 DELETE = """DELETE FROM plain_outbox WHERE id = ANY (ARRAY(
                 SELECT id FROM plain_outbox ORDER BY id LIMIT 100 FOR UPDATE SKIP LOCKED))
@@ -103,7 +105,8 @@ async def hand_written_rate(publish: Publish) -> float:
 async def running() -> AsyncIterator[Callable[[], int]]:
     """Yields a function that tells how many messages the broker has confirmed."""
     relay: AsyncRelay | Relay
-    relay = AsyncRelay("", "web") if FLAVOR == "asyncio" else Relay("", "web")
+    relay = (AsyncRelay("", "web", publish_concurrency=IN_FLIGHT) if FLAVOR == "asyncio"
+             else Relay("", "web", publish_concurrency=IN_FLIGHT))
 
     def count() -> int:
         return relay.outbox_metrics().publishing.succeeded

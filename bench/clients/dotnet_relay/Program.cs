@@ -61,7 +61,12 @@ async Task<T> WithRelayAsync<T>(Func<InboxRelay, Task<T>> measure)
 {
     var builder = Host.CreateEmptyApplicationBuilder(null);
     var relay = builder.Services.AddSingleton(_ => NpgsqlDataSource.Create(settings))
-        .AddIdemInboxRelay("web", (_, options) => options.Publisher = isImitated ? (_, _) => ImitateAsync() : null);
+        .AddIdemInboxRelay("web", (_, options) =>
+        {
+            options.Publisher = isImitated ? (_, _) => ImitateAsync() : null;
+            if (int.TryParse(Environment.GetEnvironmentVariable("IN_FLIGHT"), out var inFlight))
+                options.PublishConcurrency = inFlight;
+        });
     if (isRabbitMQ)
         relay.ToRabbitMQ(broker);
     else if (!isImitated)
