@@ -25,7 +25,7 @@ internal sealed class RabbitPublisher(ConnectionFactory broker, string exchange,
     // False until the first attempt to connect has ended.
     private volatile bool needsConnection;
 
-    public int Concurrency => 500;
+    public int Concurrency => 100;
 
     // Only the watch would end an outage. Without it, as in a host that is not started, each message tries.
     public bool IsConnected => watching.IsCompleted || (current?.CanPublish ?? !needsConnection);

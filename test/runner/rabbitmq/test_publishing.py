@@ -158,6 +158,18 @@ def test_an_outage_costs_a_relay_no_try(language, start, proxy):
     assert first_arrivals(out) == {str(key): [key, key + 10, key + 20] for key in range(10)}
 
 
+def test_a_relay_has_100_messages_in_flight_by_default(language, start, proxy):
+    """On a slow link, more would wait in the connection until their timeout, try after try."""
+    out, network = Queue(), proxy(("127.0.0.1", PORT))
+    relay = start(language, out.name, relay=True, port=network.port)
+    eventually(relay.state, "ready")
+    network.silence_sessions()
+    with database.transaction():
+        for _ in range(150):
+            enqueue(out)
+    eventually(lambda: sum(out.unsent("taken IS TRUE").values()), 100)
+
+
 def test_a_silent_broker_is_reported_before_reconnecting_fails(start, proxy):
     """All languages at once, since each waits for its heartbeats."""
     networks = [proxy(("127.0.0.1", PORT)) for _ in LANGUAGES]

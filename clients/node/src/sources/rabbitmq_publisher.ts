@@ -36,7 +36,7 @@ function connect(url: string): Link {
 }
 
 export class Publisher implements Broker {
-  readonly concurrency = 500;
+  readonly concurrency = 100;
   dropped = 0;
   isAway = false;
   private link: Link | undefined;

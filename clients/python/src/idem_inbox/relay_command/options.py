@@ -38,7 +38,7 @@ def declare(parser: argparse.ArgumentParser) -> None:
                         help="a libpq URL or connection string (default: PGHOST, PGUSER and so on)")
     parser.add_argument("--schema", help="the inbox's schema, if the database has several inboxes")
     parser.add_argument("--concurrency", type=int, metavar="N",
-                        help="how many of a sender's messages are in flight (default: 500 on"
+                        help="how many of a sender's messages are in flight (default: 100 on"
                              " RabbitMQ, 1000 on Kafka)")
     parser.add_argument("--health", metavar="[ADDRESS:]PORT",
                         help="serve /ready, /live and /metrics: 8080 on 127.0.0.1, :8080 on all"

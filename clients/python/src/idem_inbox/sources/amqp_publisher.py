@@ -36,7 +36,7 @@ class Unroutable(ConnectionError):
 
 
 class Publisher:
-    concurrency = 500
+    concurrency = 100
     has_partitions = False
 
     def __init__(self, parameters: pika.URLParameters, exchange: str, mandatory: bool,
