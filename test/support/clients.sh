@@ -29,10 +29,11 @@ install_python_latest()
         greenlet django=6.0 pytest=9 mypy=1.20 celery=5 opentelemetry-sdk=1 pika=1 flask=3 waitress=3
 }
 
-# Web servers and asyncpg, in $cache/python-hosts.  No one Python has builds of these and of the above.
+# Web servers, asyncpg and a recent Kafka client, in $cache/python-hosts.
+# No one Python has builds of these and of the above.
 install_python_hosts()
 {
     conda_install python-hosts python=3.13 psycopg=3.2 psycopg-pool sqlalchemy=2.1 greenlet asyncpg=0.31 \
         django=6.0 fastapi-core=0.136 uvicorn gunicorn gevent=25 pika=1 sentry-sdk=2 pytest=9 \
-        pytest-asyncio=1 celery=5 mypy=1.20
+        pytest-asyncio=1 celery=5 mypy=1.20 python-confluent-kafka=2
 }
