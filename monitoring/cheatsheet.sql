@@ -15,7 +15,7 @@ SELECT w.pid AS waits, now() - w.query_start AS for_long, b.pid AS holds,
 FROM pg_stat_activity w
      LEFT JOIN LATERAL unnest(pg_blocking_pids(w.pid)) b(pid) ON true  -- a claim with max_wait does not tell for whom
      LEFT JOIN pg_stat_activity h ON h.pid = b.pid
-WHERE w.datname = current_database() AND w.state = 'active' AND w.query ~* 'idem_(claim|begin)'
+WHERE w.datname = current_database() AND w.state = 'active' AND w.query ~* 'idem_(claim|begin|deliver|defer|receive)'
   AND w.wait_event_type IN ('Lock', 'Extension')
 ORDER BY h.xact_start LIMIT 20;
 

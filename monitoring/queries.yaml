@@ -58,7 +58,7 @@ idem_inbox_waiting:
     SELECT current_database() AS datname, count(*) AS sessions,
            COALESCE(extract(epoch FROM max(clock_timestamp() - query_start)), 0) AS longest_seconds
     FROM pg_stat_activity
-    WHERE datname = current_database() AND state = 'active' AND query ~* 'idem_(claim|begin)'
+    WHERE datname = current_database() AND state = 'active' AND query ~* 'idem_(claim|begin|deliver|defer|receive)'
       AND wait_event_type IN ('Lock', 'Extension')
   metrics:
     - datname: {usage: LABEL, description: "database"}

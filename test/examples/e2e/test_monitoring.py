@@ -195,11 +195,13 @@ def test_each_problem_raises_its_alert_and_no_other(prometheus):
 
 
 def test_the_cheat_sheet_shows_each_problem_and_who_waits(inbox, exporters, daemons):
-    claim = "SELECT idem_claim('held', 'ledger')"
+    waiters = ("idem_claim", "idem_deliver", "idem_defer", "idem_receive")
     with inbox.transaction(force_rollback=True):
-        inbox.execute(claim)
-        daemons.start("waiter", ["psql", "-X", "-d", "monitoring", "-c", claim])
-        eventually(lambda: metrics()["waiting_sessions",], 1)
+        inbox.execute("SELECT idem_claim('held', 'ledger')")
+        for name in waiters:
+            daemons.start(name, ["psql", "-X", "-d", "monitoring", "-c",
+                                 f"SELECT {name}('held', 'ledger', 'x')"])
+        eventually(lambda: metrics()["waiting_sessions",], len(waiters))
         result = subprocess.run(
             ["psql", "-XAt", "-v", "ON_ERROR_STOP=1", "-U", "exporter", "-d", "monitoring",
              "-f", MONITORING / "cheatsheet.sql"], capture_output=True, text=True, check=False)
@@ -214,6 +216,7 @@ def test_the_cheat_sheet_shows_each_problem_and_who_waits(inbox, exporters, daem
         (5, r"^idem_record\|current\|.*\|expire\|age: due in"),
     ):
         assert re.search(pattern, sections[number], re.MULTILINE)
+    assert len(set(re.findall(r"^\d+", sections[3], re.MULTILINE))) == len(waiters)
 
 
 def test_the_dashboard_has_grafanas_types(directory):
