@@ -1243,6 +1243,11 @@ BEGIN
 		RETURN NULL;
 	END IF;
 
+	-- A delivery has its own advice.
+	IF current_setting('@ledger@_delivery', true) <> '' THEN
+		PERFORM @schema@._idem_refuse_commit();
+	END IF;
+
 	SELECT format(', and message "%s" was claimed for consumer "%s" without idem_finish() after it', id, consumer)
 	INTO example FROM @schema@._idem_held_claims() WHERE is_open LIMIT 1;
 	RAISE invalid_transaction_termination USING

@@ -132,6 +132,10 @@ foreach my $edition ('extension', 'portable')
 	like(as_app(q{SELECT idem_take('theirs')}), qr/permission denied for consumer/, 'nor can it take');
 	like(as_app(q{SELECT idem_defer('m', 'misspelled', 'x')}), qr/is not registered/, 'an unknown consumer');
 
+	like(as_app($_), qr/HINT:  Send BEGIN before idem_deliver\(\), and idem_done\(\) after/,
+		"$edition: require_finish does not advise idem_complete(): $_")
+	  foreach q{SELECT idem_deliver('p', 'c', 'x')}, q{BEGIN; SELECT idem_deliver('p', 'c', 'x'); COMMIT};
+
 	like(as_app(q{BEGIN; SELECT idem_deliver('p', 'c', 'x'), idem_complete(); PREPARE TRANSACTION 'p'}),
 		qr/ERROR:  cannot (commit|PREPARE)/, 'PREPARE needs idem_done()');
 	is(as_app(q{BEGIN; SELECT idem_deliver('p', 'c', 'x'), idem_done(); PREPARE TRANSACTION 'p'}),
