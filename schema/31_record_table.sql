@@ -5,9 +5,10 @@
 --
 --     unfinished    completed_at is NULL.  A two-phase attempt is in progress until
 --                   lease_until, and then needs reconciliation.
---     abandoned     completed_at is infinity.  The message can be claimed again.
+--     abandoned     completed_at is infinity.  The message can be claimed again.  If
+--                   lease_until is infinity too, it also has an open letter, such as a received one.
 --     dead letter   lease_until is infinity.  Copies are duplicates, but it was not processed.
---     completed     The message was processed, and detail is its result.
+--     completed     The message was processed or dismissed, and detail is its result.
 --
 -- Column order keeps a plain claim of a UUID at 64 bytes: fixed-width columns
 -- first, and the nullable ones cost nothing when NULL.  With at most eight

@@ -3,14 +3,15 @@
 --
 -- A message is in the first of these states that fits:
 --
---     parked      parked is true, and due_at is infinity.  It waits for an operator.  A
---                 last try is parked when it is taken, so its lease may still be running.
---     held        held is true.  It waits for an earlier message of its queue, and due_at is
+--     parked      parked is true, and due_at is infinity.  It waits for an operator.  A take
+--                 can park a message in advance of its last try, so a lease may still be running.
+--     held        held is true.  It waits for an earlier message of its queue.  A finite due_at is
 --                 when a relay checks that again.  Version 1.3 set only due_at, to infinity.
---     new         due_at is NULL.  No relay has scheduled it yet.
+--     new         due_at is NULL.  Its handler may still publish it, and no relay has scheduled it.
 --     taken       taken is true.  A relay is publishing it, or has died; it is offered
 --                 again at due_at.
---     scheduled   It is offered at due_at, because it has failed, was released or was woken.
+--     scheduled   It is offered at due_at, because it has failed, was released or was woken.  A message
+--                 with an ordering key or without a claim begins here; the views call it new.
 --
 -- A published message is deleted.  The flags are true or NULL, and the columns of the
 -- schedule are NULL in a new message, so that they cost it nothing.
@@ -48,9 +49,9 @@ CREATE TABLE idem_outbox (
 COMMENT ON TABLE idem_outbox IS
 'messages stored by idem_send() and not yet deleted by idem_sent(), with the id of the claim that sent them; they never expire';
 COMMENT ON COLUMN idem_outbox.due_at IS
-'NULL until the message is first taken; infinity if it is parked';
+'when a relay may take it; NULL if it is left to its handler for now, and infinity if it is parked';
 COMMENT ON COLUMN idem_outbox.taken IS 'its latest try was counted, and no error has been reported for it';
-COMMENT ON COLUMN idem_outbox.held IS 'it waits for an earlier message of its claim or stream';
+COMMENT ON COLUMN idem_outbox.held IS 'it waits for an earlier message of its ordering key, stream or claim';
 COMMENT ON COLUMN idem_outbox.place IS 'ascends within an ordering key; 0 once the message has been taken, so that it stays first';
 COMMENT ON COLUMN idem_outbox.leased_until IS
 'the end of its latest lease, if it was taken as the only message of its queue';

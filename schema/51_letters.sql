@@ -5,7 +5,8 @@
 --
 --     earlier content   superseded > 0.  A later delivery has replaced it, and it has no schedule.
 --     settled           settled_at is set, and settled_as says how.
---     leased            leased_until is set.  A try was taken and has not been reported.
+--     leased            leased_until is set.  A try was taken and has not been reported.  Once
+--                       the lease has ended, it is retried at due_at, or parked if that is NULL.
 --     parked            due_at is NULL.  It waits for an operator.
 --     received          received is true, and failures is 0.  It waits for its first try.
 --     scheduled         It is retried at due_at.

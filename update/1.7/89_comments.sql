@@ -1,3 +1,5 @@
 -- @function_comments
 
+-- @comment idem_outbox
+
 -- @include 89_comments.sql
