@@ -169,7 +169,8 @@ DATA = $(call find,update/%.sql,update/%.sql) update/idem_inbox_early_dump.sed
 MODULE_big = idem_inbox
 # A folder for each layer, see docs/internals/architecture.md.
 OBJS = $(sort $(patsubst $(source)%.c,%.o,$(wildcard $(source)src/*/*.c)))
-PG_CPPFLAGS = -I$(srcdir)/src
+# Not $(srcdir)/src: that is .//src, which ccache takes for /src.
+PG_CPPFLAGS = -I$(source)src
 PGFILEDESC = "idem_inbox - process each message once"
 
 # The unused parameters are those of PG_FUNCTION_ARGS and of hooks.
