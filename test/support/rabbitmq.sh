@@ -40,7 +40,7 @@ rabbitmq_programs()
 # The Debian wrapper insists on the user rabbitmq; the program itself does not.
 start_rabbitmq()
 {
-    local dir=$sandbox/rabbitmq PATH=$PATH
+    local dir=$sandbox/rabbitmq PATH=$PATH deadline=$((SECONDS + 240))
 
     PATH=$(rabbitmq_programs):$PATH
     mkdir "$dir"
@@ -57,7 +57,10 @@ start_rabbitmq()
     # On a busy machine, a rabbitmqctl whose schedulers spin while they wait takes minutes.
     export RABBITMQ_CTL_ERL_ARGS="+S 1 +sbwt none +sbwtdcpu none +sbwtdio none"
     rabbitmq-server >"$dir/out" 2>&1 &
-    timeout 240 rabbitmqctl -q wait --timeout 240 \
-        "$RABBITMQ_PID_FILE" >/dev/null ||
-        { cat "$dir/out" >&2; die "RabbitMQ did not start"; }
+    # It says so once it listens.  "rabbitmqctl wait" would start a second Erlang VM.
+    until grep -qs 'completed with [0-9]* plugins' "$dir/out"; do
+        kill -0 $! && [ "$SECONDS" -lt "$deadline" ] ||
+            { cat "$dir/out" >&2; die "RabbitMQ did not start"; }
+        sleep 0.5
+    done
 }
