@@ -43,6 +43,8 @@ my @nodes = map { start_server($_) } 'off', 'on';
 my $claim = "SELECT idem_claim(gen_random_uuid(), 'orders')";
 my $script = $nodes[0]->basedir . '/claim.sql';
 append_to_file($script, $claim);
+# pg_cron starts jobs on the minute.  An earlier consumer would only keep a core busy.
+$nodes[0]->safe_psql('postgres', 'SELECT pg_sleep(50 - extract(second FROM now()))');
 my $consumer = IPC::Run::start(
 	[ 'pgbench', '-n', '-M', 'prepared', '-T', '600', '-f', $script, $nodes[0]->connstr('postgres') ]);
 IdemTest::poll($nodes[0], 'SELECT count(*) > 55000 FROM idem_record');
