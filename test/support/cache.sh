@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Tools that Debian does not package, installed once and kept between runs.
+# Tools that Debian does not package, and builds, kept between runs.
 # The directory can be deleted at any time.
 
 if [ "$(id -u)" -eq 0 ]; then

@@ -241,8 +241,11 @@ sandbox_enter()
 
     # By the caller, whose settings say where from.
     if [ -n "$sandbox_npm" ] && command -v npm >/dev/null; then
-        npm install --prefix "$sandbox" --no-audit --no-fund \
-            --loglevel=error $sandbox_npm >&2 || die "could not npm install"
+        . "$(dirname "$(realpath "${BASH_SOURCE[0]}")")/cache.sh"
+        name=npm-$(sha256sum <<<"$sandbox_npm $(node --version)" | cut -c -16)
+        cache_install "$name" npm install --prefix "$cache/$name" --no-audit --no-fund \
+            --loglevel=error $sandbox_npm || die "could not npm install"
+        cp -a "$cache/$name"/* "$sandbox"
     fi
     if [ -n "$sandbox_dotnet" ] && has_dotnet; then
         for name in $sandbox_dotnet; do
