@@ -4,7 +4,7 @@ import subprocess
 from pathlib import Path
 
 import psycopg
-from waiting import eventually, require, wait_until
+from waiting import TIMEOUT, eventually, require, wait_until
 
 
 def run_quietly(*command):
@@ -51,7 +51,8 @@ class Server:
         eventually(lambda: self.rows("SELECT sync_state FROM pg_stat_replication"), [("sync",)])
 
     def promote(self):
-        require(self.value("SELECT pg_promote()"), "the standby was not promoted")
+        """pg_promote() would hold a snapshot, and replaying the last changes could cancel it."""
+        run_quietly("pg_ctl", "promote", "-D", self.directory, "--timeout", str(TIMEOUT))
 
     def start(self):
         """Does nothing if it is running."""
