@@ -18,6 +18,8 @@ my $user = $node->safe_psql('postgres', 'CREATE DATABASE tests; SELECT current_u
 my $results = $node->basedir . '/results.json';
 my @classes = qw(InboxTests TransactionTests OnExtension OnPortable);
 
+# The tests of 1.6 and later read libpq's variables, and earlier ones NPGSQL.
+local @ENV{qw(PGHOST PGPORT PGUSER)} = ($node->host, $node->port, $user);
 local $ENV{NPGSQL} = sprintf 'Host=%s;Port=%d;Username=%s', $node->host, $node->port, $user;
 IPC::Run::run([ 'dotnet', "$ENV{RELEASE_DOTNET}/Tests.dll", qw(-reporter silent -result-ctrf),
 	$results, map { ('-class', "*$_") } @classes ]);
