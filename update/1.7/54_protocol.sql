@@ -1,1 +1,0 @@
--- @include 54_protocol.sql

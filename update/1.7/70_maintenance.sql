@@ -1,3 +1,0 @@
--- @replace idem_set_retention
-
--- @replace idem_health_maintenance
