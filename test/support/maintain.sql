@@ -50,6 +50,16 @@ CREATE OR REPLACE PROCEDURE test.pack() LANGUAGE plpgsql AS 'BEGIN PERFORM idem_
 CREATE OR REPLACE PROCEDURE test.empty_inbox() LANGUAGE plpgsql AS $$
 BEGIN
 	CREATE EXTENSION IF NOT EXISTS idem_inbox;
+	PERFORM idem_reset();
+	DELETE FROM idem_consumer;
+END
+$$;
+
+-- A slower form for the specs about storage.  It leaves no dead rows, and also
+-- resets the state of maintenance and the consumers' ids.
+CREATE OR REPLACE PROCEDURE test.truncate_inbox() LANGUAGE plpgsql AS $$
+BEGIN
+	CREATE EXTENSION IF NOT EXISTS idem_inbox;
 	EXECUTE (SELECT format('TRUNCATE %s RESTART IDENTITY', string_agg(c.oid::regclass::text, ', '))
 			 FROM pg_extension e JOIN pg_class c ON c.oid = ANY (e.extconfig)
 			 WHERE e.extname = 'idem_inbox' AND c.relkind = 'r');

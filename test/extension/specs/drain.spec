@@ -3,7 +3,7 @@
 
 setup
 {
-	CALL test.empty_inbox();
+	CALL test.truncate_inbox();
 	CREATE TABLE taken (attempt int);
 	SELECT idem_claim('done', 'c'), idem_begin('begun', 'c'),
 		   idem_begin('abandoned', 'c'), idem_abandon('abandoned', 'c');

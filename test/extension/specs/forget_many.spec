@@ -4,7 +4,7 @@
 
 setup
 {
-	CALL test.empty_inbox();
+	CALL test.truncate_inbox();
 }
 setup
 {

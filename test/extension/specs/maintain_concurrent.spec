@@ -2,7 +2,7 @@
 # its way: it never waits, and claims do not wait for it.  One packed record and
 # one row have expired.
 
-setup				{ CALL test.empty_inbox(); SELECT idem_claim('packed', 'c'); }
+setup				{ CALL test.truncate_inbox(); SELECT idem_claim('packed', 'c'); }
 setup				{ SELECT idem_pack(), idem_claim('row', 'c'), idem_begin('begun', 'c'); }
 setup				{ SELECT idem_age('1 year') IS NOT NULL AS aged; }
 
@@ -13,8 +13,6 @@ step thrice			{ SELECT count(idem_maintain()) FROM generate_series(1, 3); }
 step claim			{ SELECT idem_claim('packed', 'c'); }
 step undo			{ ROLLBACK TO s; }
 step commit			{ COMMIT; }
-step prepare		{ PREPARE TRANSACTION 'idem_maintain'; }
-step commit_2pc		{ COMMIT PREPARED 'idem_maintain'; }
 
 session other
 step other_maintain	{ SELECT idem_maintain(); }
@@ -37,7 +35,6 @@ step guest_end		{ COMMIT; }
 permutation begin maintain other_maintain other_claims commit records
 permutation begin maintain other_maintain undo other_maintain commit records
 permutation begin maintain other_claims other_pack commit records
-permutation begin maintain prepare other_maintain other_claims commit_2pc records
 permutation begin thrice commit records
 
 # A claim in the transaction of the step

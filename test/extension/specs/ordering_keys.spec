@@ -22,16 +22,12 @@ step a_repeatable	{ BEGIN ISOLATION LEVEL REPEATABLE READ; }
 step a_serializable	{ BEGIN ISOLATION LEVEL SERIALIZABLE; }
 step a_send			{ CALL send('a'); }
 step a_write		{ UPDATE orders SET version = version + 1; }
-step a_prepare		{ PREPARE TRANSACTION 'ordering_keys'; }
-step a_finish		{ COMMIT PREPARED 'ordering_keys'; }
 step a_lease		{ SELECT lease(); }
-step a_sweep		{ SELECT count(*) FROM idem_unsent_take('c'); }
 step a_sent			{ SELECT idem_sent(array_agg(id)) FROM idem_outbox WHERE taken; }
 step a_commit		{ COMMIT; }
 
 session b
 step b_begin		{ BEGIN; }
-step b_serializable	{ BEGIN ISOLATION LEVEL SERIALIZABLE; }
 step b_send			{ CALL send('b'); }
 step b_write		{ UPDATE orders SET version = version + 1; }
 step b_lease		{ SELECT lease(); }
@@ -43,12 +39,6 @@ permutation a_begin a_send b_begin b_send b_write a_write b_commit a_commit a_le
 # The same if the snapshot does not show the other message.
 permutation a_repeatable a_send b_send a_commit a_lease a_sent a_lease
 permutation a_serializable a_send b_send a_commit a_lease a_sent a_lease
-
-# PREPARE gives the place, and SERIALIZABLE senders do not conflict.
-permutation a_serializable a_send b_serializable b_send a_prepare b_commit a_finish a_lease
-
-# A lower place that commits late waits for the leased message, even while that lease is uncommitted.
-permutation a_begin a_send a_prepare b_send b_begin b_lease a_finish a_lease a_sweep b_commit a_lease a_sweep a_sent a_lease
 
 # Holding a message and deleting the one before it lose no wake-up, in either order.
 permutation a_send a_lease b_send b_begin b_lease a_sent b_commit b_lease

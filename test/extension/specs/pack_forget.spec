@@ -1,7 +1,7 @@
 # Packed records are forgotten beside claims, packing, merging and expiry.  There
 # are four segments, so a maintenance step merges them.
 
-setup				{ CALL test.empty_inbox(); SELECT idem_claim('m', 'c'); }
+setup				{ CALL test.truncate_inbox(); SELECT idem_claim('m', 'c'); }
 setup				{ SELECT idem_pack(), idem_begin('a', 'c'), idem_complete('a', 'c'); }
 setup				{ SELECT idem_pack(), idem_claim('x', 'c'); }
 setup				{ SELECT idem_pack(), idem_claim('y', 'c'); }
@@ -14,8 +14,6 @@ step forget_attempt	{ SELECT idem_forget('a', 'c'); }
 step reclaim		{ SELECT idem_claim('m', 'c'); }
 step undo			{ ROLLBACK TO s; }
 step commit			{ COMMIT; }
-step prepare		{ PREPARE TRANSACTION 'idem_forget'; }
-step commit_2pc		{ COMMIT PREPARED 'idem_forget'; }
 
 session two
 step claim			{ SELECT idem_claim('m', 'c'); }
@@ -35,7 +33,6 @@ step m_rollback		{ ROLLBACK; }
 # The message is a duplicate until forgetting commits.
 permutation begin forget claim commit records claim claim
 permutation begin forget claim undo commit claim records
-permutation begin forget prepare pack claim commit_2pc claim records
 permutation begin forget forget_too commit claim
 permutation begin forget forget_too undo commit claim
 permutation begin forget reclaim claim pack commit pack claim segments

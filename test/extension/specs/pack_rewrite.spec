@@ -1,7 +1,7 @@
 # Sessions remember where the state and the filters are.  Rewriting the tables
 # or their indexes moves those rows, and later packing must still be noticed.
 
-setup				{ CALL test.empty_inbox(); SELECT idem_claim('forgotten', 'c'); }
+setup				{ CALL test.truncate_inbox(); SELECT idem_claim('forgotten', 'c'); }
 setup				{ SELECT idem_pack(), idem_claim('packed', 'c'); }
 # This leaves dead rows in front of the live ones.
 setup				{ SELECT idem_pack(), idem_forget('forgotten', 'c'); }

@@ -3,7 +3,7 @@
 
 setup
 {
-	CALL test.empty_inbox();
+	CALL test.truncate_inbox();
 	CREATE TABLE shipped (id text);
 	SELECT idem_claim('m', 'c'), idem_claim('other', 'c');
 }

@@ -1,7 +1,7 @@
 # Packing is invisible to snapshots: the view shows each record once, and
 # SERIALIZABLE fails only where it would fail with rows.
 
-setup				{ CALL test.empty_inbox(); SELECT idem_claim('packed', 'c'); }
+setup				{ CALL test.truncate_inbox(); SELECT idem_claim('packed', 'c'); }
 setup				{ SELECT idem_pack(), idem_claim('row', 'c'), idem_begin('begun', 'c'); }
 
 session reader

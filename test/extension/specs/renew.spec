@@ -1,7 +1,7 @@
 # Duplicates that renew their records wait for nobody, whether the record is a
 # row or packed.  Both records are ten days old, of a retention of fourteen.
 
-setup				{ CALL test.empty_inbox(); SELECT idem_register('export', renew => true); }
+setup				{ CALL test.truncate_inbox(); SELECT idem_register('export', renew => true); }
 setup				{ SELECT outcome FROM idem_claim_many(ARRAY['m-1', 'm-2'], 'export'); }
 setup				{ SELECT idem_age('10 days') IS NOT NULL AS aged; }
 

@@ -2,7 +2,7 @@
 
 setup
 {
-	CALL test.empty_inbox();
+	CALL test.truncate_inbox();
 	SELECT idem_fail('m', 'c', 'down', 'body');
 }
 setup				{ SELECT idem_settle('m', 'c', 'letter', 'dismiss'); }

@@ -4,7 +4,7 @@
 
 setup
 {
-	CALL test.empty_inbox();
+	CALL test.truncate_inbox();
 	SELECT idem_register('inventory.reserve');
 	CREATE TABLE note (message_id text);
 }

@@ -1,5 +1,7 @@
 # Batches that overlap, in opposite orders: no deadlock.  A large batch in
 # bounded memory.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -1,4 +1,6 @@
 # A bounded wait is no lock that somebody waits for: it polls, and shows that.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -1,5 +1,7 @@
 # What a claim and a maintenance step read follows their work, and not the inbox's
 # age or a backlog that it once had.
+#
+# Tags: slow
 
 use strict;
 use warnings;

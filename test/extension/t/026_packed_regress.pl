@@ -1,5 +1,7 @@
 # Runs the consumer's regression tests again, with idem_pack() after each
 # statement outside a transaction block, and expects the same output.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -1,5 +1,7 @@
 # Runs the isolation tests of the consumer's interface (test/extension/specs) again, with
 # idem_pack() between the steps.  The expected output is the same.
+#
+# Tags: slow
 
 use strict;
 use warnings;

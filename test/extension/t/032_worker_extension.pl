@@ -1,5 +1,7 @@
 # The worker and what is done to the extension in its database: dropped,
 # locked, without a table that the library knows, owned by somebody else.
+#
+# Tags: slow
 
 use strict;
 use warnings;

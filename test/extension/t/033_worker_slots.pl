@@ -1,4 +1,6 @@
 # No slot for a worker, and no worker at all: what else there is works.
+#
+# Tags: slow
 
 use strict;
 use warnings;

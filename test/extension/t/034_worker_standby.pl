@@ -1,4 +1,6 @@
 # Maintenance is the primary's: a standby has no launcher until it is promoted.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -1,5 +1,7 @@
 # A database that nobody writes to is left alone for some rounds, unless there is
 # a record in progress, whose lease runs out although nobody writes.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -1,5 +1,7 @@
 # With autovacuum off, the worker alone packs, vacuums, merges and expires.  It
 # waits for no lock, and returns the space of a backlog.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -1,5 +1,7 @@
 # A consumer is registered apart from its first claim, by a worker, wherever
 # that can be had; else in the claim's transaction.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -1,4 +1,6 @@
 # The worker clears a backlog without waiting for the next round, whatever timeouts are set.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -1,5 +1,7 @@
 # The commit of a take-over is synchronous, whatever the session says: its
 # number, once given away, is never given to somebody else.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -1,5 +1,7 @@
 # The worker logs once when a record comes to need a person's attention, not at
 # every round.
+#
+# Tags: slow
 
 use strict;
 use warnings;

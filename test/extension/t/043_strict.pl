@@ -1,4 +1,6 @@
 # idem_claim_strict() in pipelines, and how quiet it is.
+#
+# Tags: slow
 
 use strict;
 use warnings;

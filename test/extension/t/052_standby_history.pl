@@ -1,5 +1,7 @@
 # A hot standby's answers follow packing, merging and expiry on the primary;
 # once promoted, it goes on with them.
+#
+# Tags: slow
 
 use strict;
 use warnings;

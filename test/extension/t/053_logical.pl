@@ -1,6 +1,8 @@
 # Logical replication of the inbox, as for moving a database to another server
 # without stopping: what was claimed on the publisher is a duplicate on the
 # subscriber, also for sessions that are there already.
+#
+# Tags: slow
 
 use strict;
 use warnings;

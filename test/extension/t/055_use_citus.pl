@@ -1,5 +1,7 @@
 # idem_use_citus() in both editions, with stubs for the catalogs of Citus.  That it
 # makes the commit atomic is left to "make check-citus".
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -1,4 +1,6 @@
 # Counters in shared memory: idem_stats and idem_failing.
+#
+# Tags: slow
 
 use strict;
 use warnings;

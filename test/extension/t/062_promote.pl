@@ -1,6 +1,8 @@
 # Fail-over in the middle of the load, with a synchronous standby: redelivered
 # to the new primary, no message is processed twice, and none that was
 # acknowledged to the broker is processed at all.
+#
+# Tags: slow
 
 use strict;
 use warnings;

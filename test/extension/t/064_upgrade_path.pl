@@ -1,5 +1,7 @@
 # Every update path leads to the catalog of a fresh installation: definitions,
 # comments, privileges and what a dump keeps.  Users' grants survive the update.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -2,6 +2,8 @@
 # columns that it describes, with the library preloaded or not, before the first
 # maintenance, and on a standby; none reads the records; and what waits is seen
 # while it waits.
+#
+# Tags: slow
 
 use strict;
 use warnings;

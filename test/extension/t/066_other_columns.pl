@@ -1,6 +1,8 @@
 # Tables and functions with other columns than the library knows: of a later
 # version, in a session from before ALTER EXTENSION UPDATE; of an earlier one,
 # whose library was replaced; somebody's own.
+#
+# Tags: slow
 
 use strict;
 use warnings;

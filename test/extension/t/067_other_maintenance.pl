@@ -1,6 +1,8 @@
 # Other people's maintenance between two calls of a session that has cached all
 # there is: every relation of the extension, every command that PostgreSQL
 # allows on it, then every function, with the right answers.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -1,6 +1,8 @@
 # A second unique index on idem_record, which REINDEX CONCURRENTLY builds,
 # and leaves behind when it is cancelled: sessions that race for the same
 # messages while it is there are told claimed or duplicate, never 23505.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -1,4 +1,6 @@
 # Whatever removes a consumer frees its slot in idem_stats.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -1,5 +1,7 @@
 # Sessions that change their role, functions that act for another, row security,
 # and message ids that want to be more than that.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -1,5 +1,7 @@
 # The database's owner cannot create the extension.  If it were trusted, its
 # scripts would run as a superuser in a session that the owner has prepared.
+#
+# Tags: slow
 
 use strict;
 use warnings;

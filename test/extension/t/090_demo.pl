@@ -1,4 +1,6 @@
 # The bookstore story of "make demo" ends as the README says it does.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -1,5 +1,7 @@
 # Runs docs/start/production.md twice as written, on both editions, and restores a
 # dump of the result.  Only the extension's installation has a superuser.
+#
+# Tags: slow
 
 use strict;
 use warnings;

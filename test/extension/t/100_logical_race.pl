@@ -1,5 +1,7 @@
 # Copies of a message race on a publisher.  The loser leaves nothing in the
 # change stream, so the subscriber ends up with the same rows.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -1,5 +1,7 @@
 # Rewriting the tables and changing their storage loses no record, even for a
 # session that has cached where things are.
+#
+# Tags: slow
 
 use strict;
 use warnings;

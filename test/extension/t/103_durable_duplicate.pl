@@ -1,4 +1,6 @@
 # A message that was reported as a duplicate survives a crash and a failover.
+#
+# Tags: slow
 
 use strict;
 use warnings;

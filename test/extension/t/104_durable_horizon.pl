@@ -1,4 +1,6 @@
 # Duplicates need no spare shared memory, and no fresh report from a standby.
+#
+# Tags: slow
 
 use strict;
 use warnings;

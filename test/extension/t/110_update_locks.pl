@@ -1,5 +1,7 @@
 # The update holds no lock while it waits, so it cannot deadlock with a
 # transaction, whichever relation that transaction locked first.
+#
+# Tags: slow
 
 use strict;
 use warnings;

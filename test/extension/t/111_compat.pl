@@ -1,4 +1,6 @@
 # Calls and settings of the early 1.0 release, with and without idem_inbox_compat.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -1,5 +1,7 @@
 # Stream positions under concurrency, in the counters, and across a crash, a
 # dump and both kinds of replication.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -1,5 +1,7 @@
 # A load into an inbox that has consumers: only a contradiction refuses, and
 # only the consumers concerned.
+#
+# Tags: slow
 
 use strict;
 use warnings;

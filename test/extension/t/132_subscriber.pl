@@ -1,4 +1,6 @@
 # Maintenance stands still on a subscriber, and resumes after cutover.
+#
+# Tags: slow
 
 use strict;
 use warnings;

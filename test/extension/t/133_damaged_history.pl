@@ -1,5 +1,7 @@
 # History that lacks rows refuses only the consumers in it, is reported, and can
 # be accepted for good.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -1,4 +1,6 @@
 # Transactions and locks in one database do not hold up the inbox of another.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -1,5 +1,7 @@
 # Trimming old decisions takes no more memory for many rows than for one.
 # HISTORY_ROWS lists the sizes to compare.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -1,5 +1,7 @@
 # The manifest follows every deliberate change, so a healthy inbox is never
 # refused, and it costs the same with few consumers and with many.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -1,5 +1,7 @@
 # Rows in the tables of older versions are found at once, drained into history,
 # and kept for a full retention.  test/upgrade does this with the releases' code.
+#
+# Tags: slow
 
 use strict;
 use warnings;

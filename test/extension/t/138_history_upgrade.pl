@@ -1,4 +1,6 @@
 # What is packed depends on the version of the SQL objects and on the encoding.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -1,4 +1,6 @@
 # Registering a consumer: who owns it, and how long its first claim waits.
+#
+# Tags: slow
 
 use strict;
 use warnings;

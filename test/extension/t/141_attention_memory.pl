@@ -1,5 +1,7 @@
 # The worker's memory does not grow with the number of unfinished records.
 # ATTENTION_ROWS lists the sizes to compare with a single record.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -1,5 +1,7 @@
 # Installing and updating in an application's database: its owner, its default
 # privileges, its grants and its casts.
+#
+# Tags: slow
 
 use strict;
 use warnings;

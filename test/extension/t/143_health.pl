@@ -1,4 +1,6 @@
 # idem_health(): cause each problem, run its hint, and see the check pass.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -1,4 +1,6 @@
 # idem_erase() leaves nothing of its messages in a dump, and everything of the others.
+#
+# Tags: slow
 
 use strict;
 use warnings;

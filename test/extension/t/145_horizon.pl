@@ -1,5 +1,7 @@
 # When vacuuming is held up, idem_health() names the cause, and not a handler or
 # a standby whose snapshot merely reflects it.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -1,5 +1,7 @@
 # The portable edition and dumps: running the file again repairs a restore, and no routine
 # action waits for a backup.
+#
+# Tags: slow
 
 use strict;
 use warnings;

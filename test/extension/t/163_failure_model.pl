@@ -1,5 +1,7 @@
 # Random calls on letters and unsent messages get the answers of a model, in both editions.
 # RANDOM_SEED and RANDOM_CALLS choose other runs.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -1,5 +1,7 @@
 # In both editions, idem_health() reports what keeps consumers from storing and retrying
 # failures, and the grants that a dump of an older version lacks.  Its hints repair both.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -1,6 +1,8 @@
 # Many sessions receive, fail, replay, correct and retry identical copies of the same
 # messages, in both editions.  Each takes effect once, and no copy becomes a mismatch
 # or takes the place of a correction.
+#
+# Tags: slow
 
 use strict;
 use warnings;

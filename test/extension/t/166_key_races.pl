@@ -1,4 +1,6 @@
 # Concurrent transactions on one key lose no wake-up and keep the order, in both editions.
+#
+# Tags: slow
 
 use strict;
 use warnings;

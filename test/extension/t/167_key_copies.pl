@@ -1,4 +1,6 @@
 # A line goes on in order in a restored dump and on a former subscriber, in both editions.
+#
+# Tags: slow
 
 use strict;
 use warnings;

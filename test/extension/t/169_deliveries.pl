@@ -1,6 +1,8 @@
 # idem_deliver() and its companions in both editions: random bytes, other encodings,
 # the production checklist, waits, prepared transactions and a synchronous standby.
 # sql/deliver.sql has the rest.  RANDOM_SEED selects other bytes.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -1,5 +1,7 @@
 # In both editions, a locked queue, a parked message or an old snapshot neither stops the
 # outbox nor makes waiting expensive, and idem_health() reports what does stop it.
+#
+# Tags: slow
 
 use strict;
 use warnings;

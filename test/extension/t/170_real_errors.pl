@@ -1,5 +1,7 @@
 # idem_cause() against the real errors of test/extension/causes/errors.csv, in both editions and in
 # several encodings; and what becomes of the causes that version 1.4 stored.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -1,4 +1,6 @@
 # In both editions, the report of a failed retry does not bring back a letter that is gone.
+#
+# Tags: slow
 
 use strict;
 use warnings;

@@ -3,7 +3,7 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.truncate_inbox();
 	CREATE EXTENSION idem_test;
 	SELECT idem_register('c', renew => true);
 }
@@ -11,7 +11,7 @@ setup				{ SELECT idem_claim('m', 'c'), idem_begin('a', 'c'), idem_abandon('a', 
 setup				{ SELECT idem_age('10 days') IS NOT NULL AS aged; }
 setup				{ VACUUM (INDEX_CLEANUP ON) idem_record; }
 
-teardown			{ DROP EXTENSION idem_test, idem_inbox; }
+teardown			{ DROP EXTENSION idem_test; }
 
 session stopped
 step stop_row		{ SELECT idem_test_stop_at('row', 1); }

@@ -3,12 +3,12 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.truncate_inbox();
 	CREATE EXTENSION idem_test;
 	SELECT idem_register('c');
 }
 
-teardown			{ DROP EXTENSION idem_test, idem_inbox; }
+teardown			{ DROP EXTENSION idem_test; }
 
 session stopped
 step stop_table		{ SELECT idem_test_stop_at('table', 1); }

@@ -3,14 +3,14 @@
 
 setup
 {
-	CREATE EXTENSION idem_inbox;
+	CALL test.truncate_inbox();
 	CREATE EXTENSION idem_test;
 	SELECT idem_register('mail');
 }
 
 teardown
 {
-	DROP EXTENSION idem_test, idem_inbox;
+	DROP EXTENSION idem_test;
 }
 
 session stopped

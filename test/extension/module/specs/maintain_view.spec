@@ -1,8 +1,11 @@
 # idem_generation says who holds up the vacuum that follows packing.
+#
+# Any other transaction would, even autovacuum's.  So this spec is in the suite that
+# has a server to itself, although it does not use the module.
 
 setup
 {
-	CALL test.empty_inbox();
+	CALL test.truncate_inbox();
 	-- A pid and a duration differ from run to run.
 	CREATE VIEW next_step AS
 		SELECT relation, next_step,
