@@ -5,7 +5,7 @@
 # do not run alone at the end.
 tap_files()
 {
-    local file tags slow=() others=()
+    local file tags slow='' others=''
 
     for file in test/extension/t/*.pl; do
         tags=$(sed -n 's/^# Tags: *//p' "$file")
@@ -17,11 +17,11 @@ tap_files()
             server) [[ $tags != *host* ]] || continue ;;
         esac
         case $tags in
-            *slow*) slow+=("$file") ;;
-            *) others+=("$file") ;;
+            *slow*) slow+="$file " ;;
+            *) others+="$file " ;;
         esac
     done
-    echo "${slow[@]}" "${others[@]}"
+    echo "$slow$others"
 }
 
 # tap_packages FILE...: prints the packages that these tests need.
@@ -30,23 +30,40 @@ tap_packages()
     sed -n 's/^# Packages: *//p' "$@"
 }
 
+# Prints the directory in which PostgreSQL installs its test programs.
+server_test_tools()
+{
+    echo "$(dirname "$("$PG_CONFIG" --pgxs)")/../test"
+}
+
+# Prints the directory of PostgreSQL's Perl modules, or fails.  A server that was
+# built without --enable-tap-tests borrows those in PERL5LIB, or another server's.
+tap_modules()
+{
+    local directory IFS=:
+
+    for directory in "$(server_test_tools)/perl" ${PERL5LIB:-} \
+        /usr/lib/postgresql/*/lib/pgxs/src/test/perl; do
+        if [ -e "$directory/PostgreSQL/Test/Cluster.pm" ]; then
+            echo "$directory"
+            return
+        fi
+    done
+    return 1
+}
+
 # tap_prove DIRECTORY ARGUMENT...: runs prove as "make installcheck" does, but
 # with data and logs in DIRECTORY/tmp_check.
 tap_prove()
 {
-    local directory=$1 tools modules
+    local directory=$1
 
     shift
-    tools=$(dirname "$("$PG_CONFIG" --pgxs)")/../test
-    # A server built without --enable-tap-tests borrows another's modules.
-    for modules in "$tools/perl" /usr/lib/postgresql/*/lib/pgxs/src/test/perl; do
-        [ ! -e "$modules/PostgreSQL/Test/Cluster.pm" ] || break
-    done
     rm -rf "$directory/tmp_check"
     mkdir -p "$directory/tmp_check"
     TESTDIR=$directory TESTDATADIR=$directory/tmp_check \
-        TESTLOGDIR=$directory/tmp_check/log PG_REGRESS=$tools/regress/pg_regress \
-        prove -I "$modules" -I test/support "$@"
+        TESTLOGDIR=$directory/tmp_check/log PG_REGRESS=$(server_test_tools)/regress/pg_regress \
+        prove -I "$(tap_modules)" -I test/support "$@"
 }
 
 # tap_prove_in_sandbox FILE: with the sandbox's build, and with clusters that are
