@@ -12,7 +12,7 @@ CREATE SCHEMA idem_inbox_private;
 COMMENT ON SCHEMA idem_inbox_private IS 'internal to idem_inbox; do not rename it or grant on it';
 
 CREATE VIEW idem_inbox_private._idem_consumer AS
-SELECT consumer_id, name, first_delay, longest_delay, give_up_after FROM idem_consumer;
+SELECT consumer_id, name, first_delay, longest_delay, give_up_after, owner FROM idem_consumer;
 
 CREATE VIEW idem_inbox_private._idem_letter AS
 SELECT settled_at, first_at, last_at, due_at, retry_until, delay, deliveries, failures,
@@ -102,7 +102,8 @@ BEGIN
 			turned_at = ARRAY(
 				SELECT t - $1
 				FROM unnest(COALESCE(NULLIF(turned_at, '{}'), ARRAY[clock_timestamp()])) t),
-			turned_skipped = COALESCE(NULLIF(turned_skipped, '{}'), ARRAY[skipped])$q$, home)
+			turned_skipped = COALESCE(NULLIF(turned_skipped, '{}'), ARRAY[skipped])
+		WHERE only_row$q$, home)
 	USING age;
 END
 $$;

@@ -20,10 +20,11 @@ BEGIN
 			  HINT = 'Revoke EXECUTE on the idem_* functions from roles that do not consume messages.';
 	END IF;
 
-	-- pg_write_all_data applies to every table and needs no warning here.
+	-- pg_write_all_data applies to every table and needs no warning here.  Missing
+	-- grants and owners are not about write access.
 	FOR finding IN EXECUTE format($q$
 		SELECT * FROM %s.idem_health_privileges()
-		WHERE NOT starts_with(hint, 'REVOKE pg_write_all_data') AND NOT starts_with(hint, 'GRANT')$q$, home)
+		WHERE hint !~ '^(REVOKE pg_write_all_data|GRANT|SELECT)'$q$, home)
 	LOOP
 		RAISE WARNING 'a role has write access to the data of extension "idem_inbox"'
 		USING DETAIL = finding.detail,

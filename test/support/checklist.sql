@@ -16,7 +16,8 @@ BEGIN
 		ALTER ROLE app SET idem_inbox.auto_register = off;
 		ALTER ROLE app SET idem_inbox.require_finish = on;
 	ELSE
-		UPDATE idem_setting SET auto_register = false, require_finish = true;
+		INSERT INTO idem_setting (require_finish) SELECT true WHERE NOT EXISTS (SELECT FROM idem_setting);
+		UPDATE idem_setting SET auto_register = false, require_finish = true WHERE only_row;
 	END IF;
 END $$;
 

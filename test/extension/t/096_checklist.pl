@@ -15,7 +15,7 @@ use Test::More;
 
 my $page = slurp_file(IdemPortable::path('docs/start/production.md'));
 my ($install, $grant, $configure, $check) = $page =~ /^```psql\n(.*?)^```$/msg;
-my ($settings) = $page =~ /`(UPDATE inbox\.idem_setting .*?)`/;
+my ($settings) = $page =~ /^ +```psql\n(.*?)^ +```$/ms;
 my $node = IdemTest::new_node('main',
 	extension => 0,
 	conf => [ $page =~ /^```ini\n(.*?)^```$/msg, 'idem_inbox.worker = off' ]);

@@ -57,6 +57,8 @@ is(answer("SELECT idem_claim('open', 'c'), idem_claim_position('s', 1, 'c')"), '
 is(answer("UPDATE idem_setting SET require_finish = true; SELECT idem_claim('refused', 'c')"), '2D000', 'and on again');
 is(answer("SELECT idem_claim_position('s', 2, 'c')"), '2D000', 'also for streams');
 is(answer("DELETE FROM idem_setting; SELECT idem_claim('unguarded', 'c')"), 'claimed', 'the settings return to their defaults');
+is(answer("SELECT idem_set_retention('10 days'); SELECT require_finish FROM idem_setting"),
+	'f', 'a new row of settings does not revive the disabled guard');
 is(answer($_->[0]), $_->[1] // '', $_->[0])
   foreach [ "SELECT idem_set_retention('20 days')" ], [ "SELECT idem_grant('app', 'consumer'), idem_grant('app', 'backup')" ],
   [ "SELECT idem_register('other', owner => 'app'), idem_set_schedule('other', '1 s')" ], [ "CALL idem_unregister('other')" ],

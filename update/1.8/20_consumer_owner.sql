@@ -1,0 +1,1 @@
+-- @replace idem_inbox_private._idem_consumer
