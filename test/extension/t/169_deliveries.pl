@@ -98,6 +98,23 @@ sub check_random_bytes
 	return;
 }
 
+# The argument is an expression for what becomes of an e with an acute accent.
+sub check_foreign_headers
+{
+	my ($accented) = @_;
+
+	is(sql(<<~'SQL' =~ s/ACCENTED/$accented/r), "stored\nt", "$database: a foreign character costs no other header");
+		BEGIN;
+		SELECT idem_deliver('h', 'c', 'x', origin => 'redelivered', headers =>
+			'{"tenant": "\u0061cme", "city": "\u00e9", "\u65e5": ["5 \u20AC", "\ud83d\ude00 \u0000 \\u20ac \""]}');
+		SELECT headers = jsonb_build_object('tenant', 'acme', 'city', ACCENTED,
+											'\u65e5', ARRAY['5 \u20AC', '\ud83d\ude00 \u0000 \u20ac "'])
+		FROM idem_letter;
+		ROLLBACK;
+		SQL
+	return;
+}
+
 $node->safe_psql('postgres', q{
 	CREATE ROLE app LOGIN;
 	ALTER ROLE app SET idem_inbox.lone_claim = error;
@@ -108,9 +125,11 @@ foreach my $edition ('extension', 'portable')
 {
 	create_inbox($edition, 'SQL_ASCII');
 	check_random_bytes();
+	check_foreign_headers(q{'\u00e9'});
 
 	create_inbox($edition, 'LATIN1');
 	check_random_bytes();
+	check_foreign_headers('chr(233)');
 	is( as_app(q{
 			BEGIN;
 			SELECT idem_claim(chr(233), 'c', idem_fingerprint(to_jsonb(chr(233)))), idem_complete();
