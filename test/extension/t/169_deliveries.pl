@@ -98,6 +98,26 @@ sub check_random_bytes
 	return;
 }
 
+# Large headers have a body parked in the same way as a large one.  It has 7 MB as a payload.
+sub check_parking_memory
+{
+	my $megabytes = sql(<<~'SQL');
+		BEGIN;
+		CREATE FUNCTION note_memory() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$
+		BEGIN
+			PERFORM set_config('test.bytes', sum(total_bytes)::text, false) FROM pg_backend_memory_contexts;
+			RETURN NEW;
+		END $$;
+		CREATE TRIGGER note_memory BEFORE INSERT ON idem_letter FOR EACH ROW EXECUTE FUNCTION note_memory();
+		SELECT idem_defer('big', 'c', decode(repeat('00', 1835008), 'hex'), repeat('h', 1048576)) \gset
+		SELECT current_setting('test.bytes')::bigint >> 20;
+		ROLLBACK;
+		SQL
+
+	cmp_ok($megabytes, '<', 85, "$database: parking makes few copies ($megabytes MB)");
+	return;
+}
+
 # The argument is an expression for what becomes of an e with an acute accent.
 sub check_foreign_headers
 {
@@ -140,6 +160,7 @@ foreach my $edition ('extension', 'portable')
 
 	create_inbox($edition, 'UTF8');
 	check_random_bytes();
+	check_parking_memory();
 
 	is( as_app(q{
 			BEGIN; SELECT idem_deliver('m', 'c', 'x'); SELECT idem_done(); COMMIT;
