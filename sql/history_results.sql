@@ -8,7 +8,7 @@ SET idem_inbox.max_result = '1MB';
 
 CREATE FUNCTION items(i int, n int) RETURNS jsonb LANGUAGE sql RETURN (
 	SELECT jsonb_agg(jsonb_build_object('sku', 'SKU-' || (i * 37 + g * 911) % 100000, 'quantity', (i + g) % 5 + 1,
-										'price', (i * g * 7919) % 9973, 'currency', 'EUR', 'state', 'reserved'))
+										'price', (i::bigint * g * 7919) % 9973, 'currency', 'EUR', 'state', 'reserved'))
 	FROM generate_series(1, n) g);
 CREATE FUNCTION noise(i int, n int) RETURNS jsonb LANGUAGE sql RETURN (
 	SELECT to_jsonb(string_agg(encode(sha256((i || '-' || g)::bytea), 'base64'), '')) FROM generate_series(1, n) g);
@@ -21,7 +21,7 @@ CREATE VIEW wrong AS
 		   (SELECT count(*) FROM idem_check()) AS problems;
 
 -- Packs results, and compares the size of their blocks with that of a table.
-CREATE PROCEDURE try(count int, result text, limit_ratio float8, OUT small_enough bool, OUT versions int[])
+CREATE PROCEDURE try(count int, result text, limit_ratio float8, OUT small_enough bool, OUT compressed bool)
 LANGUAGE plpgsql AS $$
 BEGIN
 	TRUNCATE plain, idem_history_block, idem_history_filter, idem_history_segment;
@@ -30,8 +30,10 @@ BEGIN
 	COMMIT;
 	PERFORM idem_pack();
 	small_enough := pg_table_size('idem_history_block') <= limit_ratio * pg_table_size('plain');
-	-- The most common one, since a block's short last run may happen to be mostly results.
-	versions := ARRAY(SELECT mode() WITHIN GROUP (ORDER BY get_byte(data, 0)) FROM idem_history_block);
+	-- Compression would replace the repetitions of a key.  Most results count, not all, since a
+	-- block's short last run may happen to be mostly results.
+	compressed := (SELECT sum(regexp_count(encode(data, 'escape'), '"currency": "EUR"')) FROM idem_history_block) <
+				  (SELECT sum(regexp_count(p.result::text, '"currency": "EUR"')) FROM plain p) / 2;
 END
 $$;
 

@@ -359,6 +359,15 @@ idem_message_id_eq(PG_FUNCTION_ARGS)
 	PG_RETURN_BOOL(compare(fcinfo) == 0);
 }
 
+/* That function for a scan key.  A new session would pay dearly for looking it up. */
+FmgrInfo *
+idem_message_id_equality(void)
+{
+	static FmgrInfo equality = {.fn_addr = idem_message_id_eq,.fn_nargs = 2,.fn_strict = true};
+
+	return &equality;
+}
+
 PG_FUNCTION_INFO_V1(idem_message_id_ne);
 Datum
 idem_message_id_ne(PG_FUNCTION_ARGS)
