@@ -79,9 +79,17 @@ BEGIN
 		RAISE invalid_parameter_value USING MESSAGE = 'how_many must be positive';
 	END IF;
 	PERFORM @schema@._idem_deadline('lease', lease);
-	FOR r IN SELECT t.* FROM @schema@.idem_unfinished NATURAL JOIN @schema@.idem_record t
-			 WHERE t.consumer_id = c.consumer_id AND t.completed_at IS NULL AND t.lease_until <= moment
-			 ORDER BY t.received_at LIMIT how_many FOR UPDATE OF t SKIP LOCKED LOOP
+	-- An ordinary join that was planned on an empty inbox would read all the consumer's records.
+	FOR r IN
+		SELECT locked.* FROM (
+			SELECT * FROM @schema@.idem_unfinished u WHERE u.consumer_id = c.consumer_id ORDER BY u.received_at
+		) oldest, LATERAL (
+			SELECT * FROM @schema@.idem_record t
+			WHERE t.consumer_id = c.consumer_id AND t.message_id = oldest.message_id
+			  AND t.received_at = oldest.received_at AND t.completed_at IS NULL AND t.lease_until <= moment
+			FOR UPDATE SKIP LOCKED) locked
+		LIMIT how_many
+	LOOP
 		RETURN QUERY SELECT r.message_id, @schema@._idem_take_over(c, r, lease), r.received_at, r.detail;
 	END LOOP;
 END $$;
