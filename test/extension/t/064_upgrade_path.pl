@@ -1,5 +1,6 @@
 # Every update path leads to the catalog of a fresh installation: definitions,
 # comments, privileges and what a dump keeps.  Users' grants survive the update.
+# With ALL_UPDATES=yes, every release gets the tests that the first and the last get.
 #
 # Tags: slow
 
@@ -9,6 +10,7 @@ use warnings;
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemTest;
+use List::Util qw(uniq);
 use PostgreSQL::Test::Utils;
 use Test::More;
 
@@ -54,7 +56,7 @@ sub dumped_grants
 	return map { $_ => 1 } $dump =~ /^GRANT \w+ ON \w+ public\.(\w+).* TO app;$/mg;
 }
 
-my @releases = map { /([\d.]+)\.sql$/ } glob "$FindBin::RealBin/../../../update/idem_inbox--*.sql";
+my @releases = uniq sort map { /([\d.]+)\.sql$/ } glob "$FindBin::RealBin/../../../update/idem_inbox--*.sql";
 cmp_ok(scalar @releases, '>=', 2, 'there are released scripts');
 
 $node->safe_psql('postgres', 'CREATE ROLE app');
@@ -64,6 +66,9 @@ foreach my $release (@releases)
 	my $update = 'ALTER EXTENSION idem_inbox UPDATE';
 
 	is(differences(database_after($create, $update)), '', "update from $release");
+
+	# The update from the first release runs every script.
+	next unless $ENV{ALL_UPDATES} || $release eq $releases[0] || $release eq $releases[-1];
 	is(differences(database_after("BEGIN; $create; $update; COMMIT")), '',
 		"update from $release in the transaction that installed it");
 

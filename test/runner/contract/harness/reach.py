@@ -33,6 +33,8 @@ class Reach:
             return editions
         if self.any_runtime and runner == "asyncio":
             return []
+        if scope == "short" and runner == "asyncio" and not (self.quick or self.only):
+            return []
         if runner in PLAIN_RUNNERS:
             # Python's two runners share their SQL, so asyncio repeats only the main scenarios.
             is_one_enough = self.any_edition or (runner == "asyncio" and not self.quick)
