@@ -69,6 +69,8 @@ missing_for()
 {
     local tools remedy="Install the package with PostgreSQL's test tools, such as postgresql-test."
 
+    # These programs usually come with the server, whose absence is reported already.
+    [ "$1" = tap ] || "$PG_CONFIG" --pgxs >/dev/null 2>&1 || return 0
     tools=$(server_test_tools 2>/dev/null) || true
     case $1 in
         regress)
