@@ -1,6 +1,9 @@
 """The PostgreSQL server that all consumers share."""
 import os
 import socket
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 import psycopg
 from postgres import Server
@@ -33,7 +36,7 @@ def socket_path():
     return _primary.socket
 
 
-class Switchover:
+class _Replacement:
     """Replaces the server by its synchronous standby, also for the days that follow."""
 
     def add_standby(self):
@@ -44,18 +47,53 @@ class Switchover:
         self._new.start()
         self._old.wait_for_standby()
 
+    def _promote_standby(self) -> None:
+        global _primary
+        self._new.promote()
+        _primary, os.environ["PGPORT"] = self._new, str(self._new.port)
+
+
+class Switchover(_Replacement):
     def promote(self):
         """The old primary stays up and keeps its connections, but is read-only."""
-        global _primary
         self._old.configure("default_transaction_read_only", "on")
         wait_until(
             lambda: not administer("SELECT FROM pg_stat_activity WHERE backend_xid IS NOT NULL"),
             "the last transactions on the old primary have ended")
-        self._new.promote()
-        _primary, os.environ["PGPORT"] = self._new, str(self._new.port)
+        self._promote_standby()
 
     def stop_old_primary(self):
         self._old.crash()
+
+
+class Failover(_Replacement):
+    """Loses the commits that were still waiting for the standby."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+
+    def stop_standby(self) -> None:
+        self._new.shut_down()
+
+    @contextmanager
+    def awaiting_commit(self) -> Iterator[None]:
+        """Ends once another commit waits. Blocks take turns, so that it is known whose that is."""
+        with self._lock:
+            before = self._waiting_sessions()
+            yield
+            wait_until(lambda: self._waiting_sessions() - before, "a commit waits for the standby")
+
+    def promote(self) -> None:
+        # Unlike a crash, this is sure to send a waiting session its statement's rows.
+        self._old.shut_down()
+        self._new.start()
+        self._promote_standby()
+
+    def _waiting_sessions(self) -> set[tuple[int]]:
+        # Commits with a NOTIFY queue up behind the first one, on an object's lock.
+        return set(self._old.rows(
+            """SELECT pid FROM pg_stat_activity
+               WHERE usename = 'app' AND wait_event IN ('SyncRep', 'object')"""))
 
 
 class Operator:

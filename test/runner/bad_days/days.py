@@ -13,6 +13,7 @@ import broker
 import database
 import example_days
 from scale import DELIVERY_LIMIT, SCALE
+from trial import Trial
 from waiting import require, wait_until
 
 
@@ -74,6 +75,20 @@ def database_switches_over(switchover, trial):
     trial.await_processed(backlog, "the messages")
     trial.require_flow()
     trial.together(switchover.stop_old_primary)
+
+
+def failover_loses_a_commit(failover: database.Failover, trial: Trial) -> None:
+    """The statement that stores a failed message succeeds, but its commit does not survive."""
+    trial.together(failover.add_standby)
+    trial.together(failover.stop_standby)
+    try:
+        with failover.awaiting_commit():
+            trial.publish("failing", 1, calls=True, then="fail")
+            wait_until(trial.endpoint.calls, "the handler has run")
+    finally:  # or no later day could commit
+        trial.together(failover.promote)
+    trial.network.address = database.socket_path()
+    trial.require_flow()
 
 
 def connections_fall_silent(trial):
@@ -222,6 +237,8 @@ DAYS = {
     # A short time limit would replace the old connections by itself.
     "switchover": Day(partial(database_switches_over, database.Switchover()),
                       is_scaled=False, has_network=True),
+    "failover": Day(partial(failover_loses_a_commit, database.Failover()),
+                    is_scaled=False, has_network=True),
     "silence": Day(connections_fall_silent, has_network=True),
     # Without backoff, the oldest letters would always be due, and come before all others.
     "tenant": Day(one_tenant_fails, is_scaled=False),
@@ -236,6 +253,7 @@ DAYS = {
                  is_for_examples=True),
     "neighbors": Day(example_days.stored_message_kills_process, is_scaled=False,
                      is_for_examples=True),
+    "slow-retries": Day(example_days.retries_fail_slowly, is_for_examples=True),
     "mistakes": Day(example_days.handlers_make_mistakes, is_scaled=False, is_for_examples=True),
     "unstorable": Day(example_days.messages_cannot_be_stored, delivery_limit=None, is_scaled=False,
                       is_ordered=True, is_for_examples=True),

@@ -4,6 +4,8 @@ import signal
 import time
 
 import database
+from scale import SCALE
+from trial import Trial
 from waiting import require, wait_until
 
 KEY = "idem-ordering-key"
@@ -88,6 +90,23 @@ def stored_message_kills_process(trial):
     wait_until(lambda: "retrying" not in trial.listed().values(), "nothing is left to retry")
     require(trial.listed().keys() == {killer}, "its neighbors were parked with it")
     other.start()
+
+
+def retries_fail_slowly(trial: Trial) -> None:
+    """A slow failure is always due, so a loop that only alternates gets one delivery for each."""
+    def fail_slowly() -> int:
+        time.sleep(1.5)
+        return 503
+
+    trial.endpoint.answer = fail_slowly
+    slow = trial.publish("slow", 4, calls=True)
+    wait_until(lambda: trial.listed().keys() >= slow, "the slow messages are stored")
+    before = trial.endpoint.calls().total()
+    healthy = trial.publish("healthy", 250)
+    # Not all of them: on a busy machine, some exceed the time limit and join the stored ones.
+    wait_until(lambda: trial.processed(healthy) >= 200, "healthy messages flow", SCALE.flow_timeout)
+    trial.note = f"200 deliveries during {trial.endpoint.calls().total() - before} slow tries"
+    trial.endpoint.answer = lambda: 200
 
 
 def _failures(trial):
