@@ -10,8 +10,8 @@ A failure shows the end of their output. Their environment has little more than 
 
     AMQP_URL      the broker, on some days with "?heartbeat=SECONDS"
     PGHOST, PGPORT, PGUSER, PGDATABASE
-                  the database, without a password. The inbox is in the schema inbox, which is not
-                  on the search path.
+                  the database, without a password
+    INBOX_SCHEMA  always inbox; that schema is not on the search path
     TIME_LIMIT    the time limit and the grace period in seconds, on the days that shorten them
 
 The queue exists, so do not declare it. Its name is also the consumer's, which is registered.
@@ -75,7 +75,7 @@ class Trial:
         self._hopeless = set()  # the ids that no try can process
 
         self.operator.value("SELECT inbox.idem_register(%s, owner => 'consumers')", name)
-        environment = dict(os.environ, PGUSER="app")
+        environment = dict(os.environ, PGUSER="app", INBOX_SCHEMA="inbox")
         if day.has_network:
             self.network = Network(database.socket_path())
             environment["PGPORT"] = str(self.network.port)

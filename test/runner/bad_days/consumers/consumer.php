@@ -6,7 +6,7 @@ require __DIR__ . '/../../../../examples/php/consumer.php';
 final class TrialConsumer extends Consumer {
     protected function handle(string $id, string $body, array $headers): void {
         $this->query('INSERT INTO effect VALUES ($1, $2)', [$this->queue, $id]);
-        $this->query('SELECT idem_send_text($1, $2)', ["$this->queue.out", $id]);
+        $this->query('SELECT inbox.idem_send_text($1, $2)', ["$this->queue.out", $id]);
         $fields = json_decode($body, true);
         if (isset($fields['call']) && @file_get_contents($fields['call']) === false) {
             throw new RuntimeException('the endpoint has failed');
@@ -20,7 +20,7 @@ final class TrialConsumer extends Consumer {
             'panic' => intdiv(1, 0),
             'mute' => throw new RuntimeException(),
             'garble' => throw new RuntimeException("Zoë \0\xff"),
-            'invalid' => throw new Failure('no title', '22000'),
+            'invalid' => throw new InvalidMessage('no title'),
             'echo' => throw new RuntimeException($headers['note']),
             null => null,
         };
@@ -41,4 +41,4 @@ final class TrialConsumer extends Consumer {
     }
 }
 
-(new TrialConsumer($argv[1], (int) getenv('TIME_LIMIT') ?: 60))->run(getenv('AMQP_URL'));
+(new TrialConsumer($argv[1], (int) getenv('TIME_LIMIT') ?: 60, 'inbox'))->run(getenv('AMQP_URL'));

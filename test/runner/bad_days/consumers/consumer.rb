@@ -4,7 +4,7 @@ require_relative '../../../../examples/ruby/consumer'
 
 def handle(db, id, body, headers)
   db.exec_params('INSERT INTO effect VALUES ($1, $2)', [QUEUE, id])
-  db.exec_params('SELECT idem_send_text($1, $2)', ["#{QUEUE}.out", id])
+  db.exec_params('SELECT inbox.idem_send_text($1, $2)', ["#{QUEUE}.out", id])
   fields = JSON.parse(body)
   Net::HTTP.get_response(URI(fields['call'])).value if fields['call']
   case fields['then']
