@@ -1,9 +1,13 @@
-"""The Spring example loses and doubles nothing when a @Transactional handler goes wrong."""
+"""The Spring example loses and doubles nothing when a handler goes wrong or a context starts."""
 import subprocess
+from collections.abc import Callable
+from pathlib import Path
 
 import pytest
-from databases import register
+from databases import Session, register
 from programs import JAVA
+from settings import HERE, SANDBOX, TOP
+from waiting import TIMEOUT
 
 PROCESSED, STORED = (1, None), (0, "retrying")
 
@@ -20,3 +24,20 @@ def test_a_message_and_its_copy_are_processed_once_or_stored(database, mistake, 
     subprocess.run([*JAVA, "SpringMistakes", mistake, mistake], check=True)
     assert database.row("""SELECT (SELECT count(*) FROM reservation),
                                   (SELECT state FROM idem_attention)""") == fate
+
+
+def test_the_manuals_beans_run_handlers_only_while_all_other_beans_exist(
+        create_database: Callable[..., Session], directory: Path) -> None:
+    database = create_database(schema="inbox")
+    register("billing")
+    database.execute("SELECT idem_receive('stored', 'billing', 'Dune')")
+    section = (TOP / "docs/guides/java.md").read_text().partition("\n## Spring\n")[2]
+    beans = section.partition("```java\n")[2].partition("```")[0]
+    source = directory / "SpringShop.java"
+    source.write_text((HERE / source.name).read_text().replace(
+        "// test_spring.py inserts the manual's beans here.", beans))
+    subprocess.run(["javac", "-d", SANDBOX / "classes", source], check=True)
+
+    while_destroying = subprocess.check_output([*JAVA, "SpringShop"], text=True, timeout=TIMEOUT)
+    assert database.rows("SELECT title FROM reservation ORDER BY 1") == [("Dune",), ("Emma",)]
+    assert while_destroying == "closed\n"
