@@ -15,6 +15,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"unicode"
+	"unicode/utf16"
 )
 
 // Message is what the handler gets, on the first try and on each retry.
@@ -106,8 +108,10 @@ func NewInbox(db *sql.DB, consumer string, handler Handler, options Options) (*I
 		doneSQL:    expand("SELECT inbox.idem_done(); COMMIT"), // one round trip for both
 		deferSQL: expand(`SELECT inbox.idem_defer($1::bytea, $2, $3, $4, inbox.idem_text($5), $6,
 			inbox.idem_text($7), nullif($8, ''), 'FINGERPRINT')`),
-		takeSQL: expand(`SELECT message_id, body,
-			(SELECT coalesce(json_object_agg(key, value), '{}')::text FROM jsonb_each_text(headers::jsonb))
+		// By default, pgx would get text in the database's encoding.
+		takeSQL: expand(`SELECT convert_to(message_id, 'UTF8'), body,
+			(SELECT convert_to(coalesce(json_object_agg(key, value), '{}')::text, 'UTF8')
+			 FROM jsonb_each_text(headers::jsonb))
 			FROM inbox.idem_take($1, 'LIMIT', $2)`),
 		slots:     make(chan struct{}, options.Slots),
 		idle:      make(chan func()),
@@ -123,7 +127,7 @@ func NewInbox(db *sql.DB, consumer string, handler Handler, options Options) (*I
 }
 
 // Submit returns at once. It calls done with nil when the message is processed or stored, and
-// can be acknowledged. That waits while the database is away. The only error is ErrClosed.
+// can be acknowledged. That waits while the database is unavailable. The only error is ErrClosed.
 //
 // Messages with the same key, unless it is empty, take effect in the order of these calls.
 // Pass the broker's flag as redelivered, or true if you cannot tell.
@@ -184,13 +188,10 @@ func (in *Inbox) processOrStore(d delivery) error {
 	if d.key != "" {
 		key = []byte(d.key)
 	}
-	args := []any{[]byte(d.id), in.consumer, d.body, d.headers, key, d.origin}
+	args := []any{[]byte(d.id), in.consumer, d.body, escapeNonASCII(d.headers), key, d.origin}
+	var outcome string
 	failure := in.transact(func(ctx context.Context, tx Tx) (string, error) {
-		var outcome string
 		if err := tx.QueryRowContext(ctx, in.deliverSQL, args...).Scan(&outcome); outcome != "claimed" || err != nil {
-			if outcome == "parked" || outcome == "mismatch" {
-				log.Printf("message %q needs an operator: %s", d.id, outcome)
-			}
 			return "COMMIT", err
 		}
 		m := Message{ID: d.id, Body: append([]byte{}, d.body...)} // the handler may change its copy
@@ -199,21 +200,28 @@ func (in *Inbox) processOrStore(d delivery) error {
 		}
 		return in.doneSQL, in.handler(ctx, tx, m)
 	})
-	if failure == nil {
-		return nil
+	if failure != nil {
+		return in.store(d.id, args, failure)
 	}
+	reportOutcome(d.id, outcome)
+	return nil
+}
+
+// store repeats idem_defer() until it has committed, or the inbox closes.
+func (in *Inbox) store(id string, args []any, failure error) error {
 	reason := fmt.Sprintf("error: %v", failure)
-	log.Printf("message %q failed: %q", d.id, reason)
+	log.Printf("message %q failed: %q", id, reason)
 	deferArgs := append(args, []byte(reason), sqlState(failure))
 	for {
+		var outcome string
 		err := in.transact(func(ctx context.Context, tx Tx) (string, error) {
-			_, err := tx.ExecContext(ctx, in.deferSQL, deferArgs...)
-			return "COMMIT", err
+			return "COMMIT", tx.QueryRowContext(ctx, in.deferSQL, deferArgs...).Scan(&outcome)
 		})
 		if err == nil {
+			reportOutcome(id, outcome)
 			return nil
 		}
-		log.Printf("cannot store message %q: %v", d.id, err)
+		log.Printf("cannot store message %q: %v", id, err)
 		if !in.pause(time.Second) {
 			return ErrClosed
 		}
@@ -358,6 +366,28 @@ func sqlState(err error) string {
 		return fromServer.SQLState()
 	}
 	return ""
+}
+
+func reportOutcome(id, outcome string) {
+	if outcome == "parked" || outcome == "mismatch" {
+		log.Printf("message %q needs an operator: %s", id, outcome)
+	}
+}
+
+// escapeNonASCII rewrites JSON so that a database in any encoding accepts it.
+func escapeNonASCII(jsonText string) string {
+	var escaped strings.Builder
+	escaped.Grow(len(jsonText))
+	for _, char := range jsonText {
+		if char <= unicode.MaxASCII {
+			escaped.WriteRune(char)
+			continue
+		}
+		for _, unit := range utf16.Encode([]rune{char}) {
+			fmt.Fprintf(&escaped, `\u%04x`, unit)
+		}
+	}
+	return escaped.String()
 }
 
 func setDefault[T int | time.Duration](option *T, value T) {

@@ -4,6 +4,7 @@ import java.sql.DriverManager;
 import java.sql.PreparedStatement;
 import java.sql.SQLException;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeoutException;
@@ -61,7 +62,7 @@ public class Consumer {
         try {
             while (true) {
                 try {
-                    broker = factory.newConnection();
+                    broker = connect(factory);
                     String reason = subscribe(broker.createChannel(), queue, inbox).join();
                     System.err.println("the subscription has ended: " + reason);
                 } catch (IOException | TimeoutException | ShutdownSignalException error) {
@@ -128,6 +129,15 @@ public class Consumer {
             });
         }
         return factory;
+    }
+
+    private static Connection connect(ConnectionFactory factory) throws IOException, TimeoutException {
+        if (!factory.isSSL()) {
+            return factory.newConnection();
+        }
+        // Older clients would replace the host's name by its address, which is not in the certificate.
+        var address = new Address(factory.getHost(), factory.getPort());
+        return factory.newConnection(new ListAddressResolver(List.of(address)));
     }
 
     private static void disconnect() {

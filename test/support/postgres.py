@@ -98,7 +98,8 @@ class Server:
             self._session.close()
 
     def _try_to_connect(self):
-        require(self._process.poll() is None, f"the server did not start: {self.log.read_text()}")
+        require(self._process.poll() is None,
+                f"the server did not start: {self.log.read_text(errors='replace')}")
         try:
             self._session = self.connect()
         except psycopg.OperationalError:
