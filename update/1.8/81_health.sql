@@ -1,1 +1,3 @@
 -- @replace idem_health_privileges
+
+-- @replace idem_health_persistence

@@ -44,6 +44,13 @@ $node->safe_psql('extension', q{
 	CREATE EXTENSION idem_inbox VERSION '1.7'; INSERT INTO idem_consumer (name, owner) VALUES ('old', 'gone')});
 is(messages('extension', 'ALTER EXTENSION idem_inbox UPDATE'), '',
 	'an update mentions no access method, and does not mistake a missing owner for a writer');
+is($node->safe_psql($_, q{SELECT status FROM idem_health() WHERE "check" = 'persistence'}),
+	'ok', "$_: the tables' access method is healthy")
+  foreach qw(extension portable);
+
+# The name of this schema is the end of the first one's.
+is(messages('portable', 'BEGIN; CREATE SCHEMA lic; SET search_path = lic;' . IdemPortable::script() . 'ROLLBACK'),
+	'', 'a deliberate second portable inbox needs no warning');
 
 my $silence = qr/\A\z/;
 my $mistyped = qr/\AWARNING: .* is under an hour\nDETAIL: .*"mail" are kept for 20 days.*\nHINT: .*\z/;

@@ -184,8 +184,12 @@ is_cured('triggers', qr/^warning: .* does not fire during replication/,
 	"SELECT format('ALTER TABLE %I ENABLE TRIGGER ALL', relname) $alter_all");
 is(sql($definitions), $installed, 'the hints restore indexes and triggers as installed');
 
+is_cured('persistence', qr/^error: Table idem_record uses the access method other/, q{
+	CREATE ACCESS METHOD other TYPE TABLE HANDLER heap_tableam_handler;
+	ALTER TABLE idem_record SET ACCESS METHOD other});
+
 # A load whose consumers were rejected
-is_cured('ring', qr/^error: The inbox is only partly restored: consumer "c" shares.*\. Empty/,
+is_cured('ring', qr/^error: The inbox is only partly restored: consumer "c" shares.*\. Empty.* SELECT \Q$home\E\.idem_accept_load\(\)/,
 	q{INSERT INTO idem_manifest (stamp, kind, relation, consumer_id, name)
 	  VALUES (0, 'state', 'idem_consumer', 1, 'loaded')});
 
