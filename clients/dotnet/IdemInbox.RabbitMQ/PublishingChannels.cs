@@ -13,6 +13,8 @@ namespace IdemInbox;
 //     shared   a b C d    a is confirmed, and then C closes the channel
 //     singly   b, C, d    only C fails; b may now have arrived twice
 //
+// A routing key that the broker has forbidden then goes singly, until one of its messages succeeds.
+//
 // A closed channel is not disposed of, because that would strand the publishes that wait for its lock.
 [SuppressMessage("Design", "CA1001", Justification = "The semaphore has no wait handle, and may have waiters.")]
 internal sealed class PublishingChannels(IConnection connection)
@@ -20,10 +22,13 @@ internal sealed class PublishingChannels(IConnection connection)
     // Further exchanges use the default exchange's channel, so a low channel_max is enough.
     private const int MostShared = 8;
 
+    private const int MostForbidden = 1000;
+
     // Before version 4.2, RabbitMQ delivers a mandatory message to such a name, and also returns it.
     private const string DirectReply = "amq.rabbitmq.reply-to.";
 
     private readonly Dictionary<string, Task<IChannel>> shared = [];
+    private readonly OrderedDictionary<(string Exchange, string RoutingKey), bool> forbidden = [];
     private readonly SemaphoreSlim turn = new(1);
     private Task<IChannel>? single;
 
@@ -32,33 +37,58 @@ internal sealed class PublishingChannels(IConnection connection)
         CancellationToken cancellation)
     {
         var isReply = exchange == "" && message.Destination.StartsWith(DirectReply, StringComparison.Ordinal);
+        var route = (exchange, message.Destination);
+        if ((singly || IsForbidden(route)) && await TrySendSinglyAsync(isSuspect: singly))
+            return;
         try
         {
-            await (singly ? SendSinglyAsync() : SendAsync(SharedChannel(exchange)));
+            await SendAsync(SharedChannel(exchange));
         }
-        catch (OperationInterruptedException closed) when (
-            !singly && connection.IsOpen && !IsMissing(exchange, closed))
+        catch (OperationInterruptedException closed) when (connection.IsOpen && !IsMissing(exchange, closed))
         {
-            await SendSinglyAsync();
+            await TrySendSinglyAsync(isSuspect: true);
         }
 
-        async Task SendSinglyAsync()
+        // False if the message has waited only because of its route, and that is now allowed.
+        async Task<bool> TrySendSinglyAsync(bool isSuspect)
         {
             await turn.WaitAsync(cancellation);
+            try
+            {
+                if (!isSuspect && !IsForbidden(route))
+                    return false;
+                await SendAloneAsync();
+                return true;
+            }
+            finally
+            {
+                turn.Release();
+            }
+        }
+
+        async Task SendAloneAsync()
+        {
             var channel = single = single != null && IsUsable(single) ? single : OpenAsync();
             try
             {
                 await SendAsync(channel);
+                Allow(route);
+            }
+            catch (PublishException)    // it was permitted, but no queue has taken it
+            {
+                Allow(route);
+                throw;
+            }
+            catch (OperationInterruptedException closed) when (closed.ShutdownReason?.ReplyCode == Constants.AccessRefused)
+            {
+                Forbid(route);
+                throw;
             }
             catch (OperationCanceledException)
             {
                 single = null;  // a late refusal would pass for that of the next message
                 _ = AbortAsync(channel);
                 throw;
-            }
-            finally
-            {
-                turn.Release();
             }
         }
 
@@ -76,6 +106,25 @@ internal sealed class PublishingChannels(IConnection connection)
         !opening.IsCompleted || opening is { IsCompletedSuccessfully: true, Result.IsOpen: true };
 
     private static async Task AbortAsync(Task<IChannel> opening) => await (await opening).AbortAsync();
+
+    private bool IsForbidden((string, string) route)
+    {
+        lock (forbidden)
+            return forbidden.ContainsKey(route);
+    }
+
+    private void Forbid((string, string) route)
+    {
+        lock (forbidden)
+            if (forbidden.TryAdd(route, true) && forbidden.Count > MostForbidden)
+                forbidden.RemoveAt(0);
+    }
+
+    private void Allow((string, string) route)
+    {
+        lock (forbidden)
+            forbidden.Remove(route);
+    }
 
     private Task<IChannel> SharedChannel(string exchange)
     {

@@ -1,5 +1,6 @@
 """A queue on the broker, and what its consumer has done in the database."""
 import json
+import subprocess
 import uuid
 from collections import defaultdict
 from contextlib import contextmanager
@@ -19,6 +20,10 @@ channel.confirm_delivery()
 
 def column(query, *values):
     return [row[0] for row in database.execute(query, values)]
+
+
+def rabbitmqctl(*arguments):
+    subprocess.run(["rabbitmqctl", "-q", *arguments], check=True)
 
 
 class Queue:
@@ -72,6 +77,15 @@ class Queue:
             yield {"gate": self.name}
         finally:
             column("SELECT pg_advisory_unlock_all()")
+
+    @contextmanager
+    def unavailable(self):
+        """For a quorum queue, which confirms nothing until the block ends."""
+        rabbitmqctl("eval", f"sys:suspend('%2F_{self.name}').")
+        try:
+            yield
+        finally:
+            rabbitmqctl("eval", f"sys:resume('%2F_{self.name}').")
 
     def at_gate(self):
         return len(column("SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND NOT granted"

@@ -1,24 +1,22 @@
 """A broker that refuses, blocks or is away."""
 import re
-import subprocess
 from contextlib import contextmanager
 from itertools import product
 
 import pika
 import pytest
-from queues import Queue, broker, channel, column, database, enqueue, first_arrivals
+from queues import Queue, broker, channel, column, database, enqueue, first_arrivals, rabbitmqctl
 from services import LANGUAGES, PORT
 from waiting import TIMEOUT, eventually, wait_until
 
 
 @contextmanager
 def memory_alarm():
-    command = ["rabbitmqctl", "-q", "set_vm_memory_high_watermark"]
-    subprocess.run([*command, "0.00001"], check=True)
+    rabbitmqctl("set_vm_memory_high_watermark", "0.00001")
     try:
         yield
     finally:
-        subprocess.run([*command, "0.6"], check=True)
+        rabbitmqctl("set_vm_memory_high_watermark", "0.6")
 
 
 def test_a_refused_message_has_the_reason_and_delays_no_other(language, start):

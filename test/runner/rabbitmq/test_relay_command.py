@@ -6,7 +6,7 @@ import subprocess
 import sys
 
 import pytest
-from queues import Queue, channel, column, database, enqueue, first_arrivals
+from queues import QUORUM, Queue, channel, column, database, enqueue, first_arrivals
 from services import PORT
 from waiting import TIMEOUT, eventually, wait_until
 
@@ -111,6 +111,19 @@ def test_effects_and_other_destinations_stay(queue, relay):
     assert (properties.message_id, properties.type, properties.headers, body.decode()) == (
         event, "Paid", {"tenant": "a"}, "é")
     eventually(lambda: queue.unsent("tries"), {effect: None, other: None})
+
+
+def test_a_relay_of_its_own_isolates_an_unavailable_queue(queue, relay):
+    audit = Queue(QUORUM)
+    relay(f"--destination={audit.name}")
+    relay(f"--destination={queue.name}")
+    with audit.unavailable():
+        with database.transaction():
+            held = {enqueue(queue, destination=audit.name) for _ in range(100)}
+        wait_until(lambda: all(queue.unsent("tries").values()))
+        sent = enqueue(queue)
+        assert queue.take()[1].message_id == sent
+        eventually(lambda: set(queue.unsent("true")), held)
 
 
 def test_no_mandatory_drops_what_no_queue_takes(queue, relay):

@@ -6,6 +6,8 @@
 //
 //     shared   a b C d    a is confirmed, and then C closes the channel
 //     singly   b, C, d    only C fails; b may now have arrived twice
+//
+// A routing key that the broker has forbidden then goes singly, until one of its messages succeeds.
 
 import type { Duplex } from 'node:stream';
 import { finished } from 'node:stream/promises';
@@ -17,6 +19,8 @@ import { publishOptions } from './rabbitmq_properties.js';
 
 /** Further exchanges use the default exchange's channel, so a low channel_max is enough. */
 const MOST_SHARED = 8;
+const MOST_FORBIDDEN = 1000;
+const ACCESS_REFUSED = 403;
 const PRECONDITION_FAILED = 406;
 
 type Refusal = Error & { code?: number };
@@ -35,6 +39,10 @@ interface Flight {
   isReturned: boolean;
   channel?: PublishingChannel;
   tag?: number;
+}
+
+function routeOf({ exchange, message }: Flight): string {
+  return JSON.stringify([exchange, message.destination]);
 }
 
 /**
@@ -132,6 +140,8 @@ export class PublishingChannels {
   private single: PublishingChannel | undefined;
   /** Only the first is in flight. */
   private readonly suspects = new Set<Flight>();
+  /** Routes, oldest first. */
+  private readonly forbidden = new Set<string>();
   /** The output of channels that the broker has closed. */
   private readonly draining = new Set<Promise<unknown>>();
 
@@ -144,9 +154,12 @@ export class PublishingChannels {
       flight = { exchange, message, resolve, reject, isReturned: false };
     });
     this.flights.add(flight);
-    this.sharedChannel(exchange).publish(flight);
+    if (this.isForbidden(flight)) this.publishSingly(flight);
+    else this.sharedChannel(exchange).publish(flight);
     try {
-      return await within(timeoutMs, 'publish', outcome);
+      const isRouted = await within(timeoutMs, 'publish', outcome);
+      if (flight.channel === this.single) this.forbidden.delete(routeOf(flight));
+      return isRouted;
     } finally {
       this.release(flight);
     }
@@ -182,16 +195,36 @@ export class PublishingChannels {
   private readonly suspect = (refusal: Refusal, flight: Flight): void => {
     if (refusal.message.includes(`no exchange '${flight.exchange}' in`)) { // each would fail alike
       flight.reject(refusal);
-    } else if (this.suspects.add(flight).size === 1) {
-      this.publishNextSuspect();
+    } else {
+      this.publishSingly(flight);
     }
   };
 
+  private isForbidden(flight: Flight): boolean {
+    return this.forbidden.size > 0 && this.forbidden.has(routeOf(flight));
+  }
+
+  private forbid(flight: Flight): void {
+    const [oldest = ''] = this.forbidden.add(routeOf(flight));
+    if (this.forbidden.size > MOST_FORBIDDEN) this.forbidden.delete(oldest);
+  }
+
+  private publishSingly(flight: Flight): void {
+    if (this.suspects.add(flight).size === 1) this.publishNextSuspect();
+  }
+
   private publishNextSuspect(): void {
+    // One without a channel is here only for its route, which may have been allowed meanwhile.
+    for (const each of this.suspects) {
+      if (each.channel || this.isForbidden(each)) break;
+      this.suspects.delete(each);
+      this.sharedChannel(each.exchange).publish(each);
+    }
     const [flight] = this.suspects;
     if (!flight) return;
     if (!this.single?.isUsable) {
       this.single = new PublishingChannel(this.open(), (refusal, guilty) => {
+        if (refusal.code === ACCESS_REFUSED) this.forbid(guilty);
         guilty.reject(refusal.code === PRECONDITION_FAILED ? new InvalidMessage(refusal.message) : refusal);
       });
     }
