@@ -52,6 +52,15 @@ internal sealed class EffectLimit
         }
     }
 
+    public bool AreAllOverdue
+    {
+        get
+        {
+            lock (gate)
+                return running.Count(lease => lease.IsOverdue) >= Concurrency;
+        }
+    }
+
     public static EffectLimit? Of(InboxEffect effect) =>
         effect.HasLimits ? Shared.GetValue(effect, _ => new(effect)) : null;
 

@@ -1,7 +1,7 @@
 namespace IdemInbox;
 
 // Derives a runner's status from what its parts report, and logs its recoveries. Thread-safe.
-internal sealed class Health(int slots, RunnerLog log)
+internal sealed class Health(InboxRunnerOptions options, RunnerLog log)
 {
     private readonly Lock gate = new();
     private readonly TaskCompletionSource firstOutage =
@@ -31,7 +31,7 @@ internal sealed class Health(int slots, RunnerLog log)
             {
                 if (stopped != null)
                     return stopped;
-                if (abandoned >= slots)
+                if (abandoned >= options.Slots)
                     return new(RunnerState.Stuck,
                         $"{abandoned} abandoned handlers or effects are still running");
                 if (failedCalls.Values.Concat(failedPolls.Values).FirstOrDefault() is { } reason)
@@ -40,7 +40,8 @@ internal sealed class Health(int slots, RunnerLog log)
                     return new(RunnerState.Starting);
                 if (sources.Count > 0)
                     return new(RunnerState.WaitingForBroker, string.Join("; ", sources.Select(Describe)));
-                return new(RunnerState.Ready, details.Count > 0 ? string.Join("; ", details.Values) : null);
+                string[] problems = [.. details.Values, .. DescribeOverdue()];
+                return new(RunnerState.Ready, problems.Length > 0 ? string.Join("; ", problems) : null);
             }
         }
     }
@@ -136,6 +137,10 @@ internal sealed class Health(int slots, RunnerLog log)
         if (error != null)
             log.ReportAlways(RunnerEvent.BrokerRecovered);
     }
+
+    private IEnumerable<string> DescribeOverdue() => options.Effects?
+        .Where(each => EffectLimit.Of(each.Value)?.AreAllOverdue == true)
+        .Select(each => $"all calls that the effect '{each.Key}' allows are overdue") ?? [];
 
     private static string Describe(KeyValuePair<string, string?> source) =>
         (source.Key == "" ? "" : $"{source.Key}: ") + (source.Value ?? "not yet connected");

@@ -38,6 +38,9 @@ internal static class MessageErrors
 {
     private const string LostRaceKey = "IdemInbox.LostRace";
 
+    // So many tries of a message may ask for less than the shortest delay.
+    private const int QuickTries = 10;
+
     private static readonly TimeSpan ShortestDelay = TimeSpan.FromMilliseconds(500);
 
     // The server, the schema or another transaction is at fault.
@@ -61,8 +64,12 @@ internal static class MessageErrors
         (Decisive(error) as RetryLaterException)?.After;
 
     // The same for what a loop retries, which a delay of zero would make spin.
-    public static TimeSpan? DelayInLoop(this Exception error) =>
-        error.Delay() < ShortestDelay ? ShortestDelay : error.Delay();
+    public static TimeSpan? DelayInLoop(this Exception error, int tryNumber)
+    {
+        var delay = error.Delay();
+        var mayBeShort = delay > TimeSpan.Zero && tryNumber <= QuickTries;
+        return delay < ShortestDelay && !mayBeShort ? ShortestDelay : delay;
+    }
 
     public static Exception Decisive(this Exception error) =>
         WithCauses(error).FirstOrDefault(each => OwnKind(each) != ErrorKind.Other) ?? error;

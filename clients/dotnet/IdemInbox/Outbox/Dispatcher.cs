@@ -137,16 +137,27 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
         var takes = new List<Take>();
         foreach (var room in rooms)
         {
-            // The slots hand a failing effect's messages over, so this overlaps them no more than
-            // the slots would, until that backlog is gone.
-            if (!isRelay && IsFailing(room))
-                room.Turns = options.Slots!.Value;
+            BoundTurns(room);
             // An older inbox has one room for everything, and its effects need no broker.
             var isClosed = LacksBroker(room) && (hasLeases || options.Effects == null);
             if (!isClosed && room.Reserve(Wake) is > 0 and var count)
                 takes.Add(new(room, count));
         }
         return takes;
+    }
+
+    // What the slots hand over overlaps no more than it would there, until that is gone. While some
+    // calls succeed, this also makes those that the slots no longer do.
+    private void BoundTurns(Room room)
+    {
+        if (isRelay || destinations.CrowdingOf(room.Effect) is not { } crowding)
+            return;
+        var wasTakenOver = crowding.IsTakenOver;
+        crowding.HandBackIfOver(room.TurnsInUse);
+        if (IsFailing(room))
+            room.Turns = options.Slots!.Value;
+        else if (wasTakenOver)
+            room.Turns = options.Slots!.Value + crowding.ExtraTurns;
     }
 
     private bool IsFailing(Room room) => room.Effect != null && destinations.IsFailing(room.Effect);
@@ -259,7 +270,10 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
             else
             {
                 destinations.NoteFailure(lease.Stored, error, began);
-                End(lease, Ending.Failed, SendFailure.Of(error, lease.LatestError));
+                // What a slot would have tried prolongs a takeover. Only a slot begins one.
+                if (lease is { Failures: 0, HasKey: false } && destinations.CrowdingOf(room.Effect) is { IsTakenOver: true } crowding)
+                    crowding.AddFailure(began);
+                End(lease, Ending.Failed, SendFailure.Of(error, lease.Failures + 1, lease.LatestError));
             }
         }
     }

@@ -31,6 +31,8 @@ internal sealed class Room(string? effect, int size)
     // How many messages may be in turn, not counting those that are overdue.
     public int Turns { get; set; } = MostInTurn;
 
+    public int TurnsInUse => inTurn.Count(lease => !lease.IsOverdue);
+
     private int FreeTurns =>
         Math.Max(0, Math.Min(MostInTurn, Turns + inTurn.Count(lease => lease.IsOverdue)) - inTurn.Count);
 

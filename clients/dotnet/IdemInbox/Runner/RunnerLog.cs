@@ -13,19 +13,19 @@ internal sealed partial class RunnerLog(ILogger log, string consumer)
     private static readonly TimeSpan Period = TimeSpan.FromMinutes(1);
 
     private readonly Dictionary<string, Repeats> causes = [];
-    private readonly HashSet<RunnerEvent> reported = [];
+    private readonly HashSet<(RunnerEvent, string?)> reported = [];
 
-    public void ReportAlways(RunnerEvent happened)
+    public void ReportAlways(RunnerEvent happened, string? name = null)
     {
         var (level, text) = happened.Describe();
-        LogFirst(log, level, consumer, text, null);
+        LogFirst(log, level, consumer, name == null ? text : $"{text} '{name}'", null);
     }
 
-    public void ReportOnce(RunnerEvent happened)
+    public void ReportOnce(RunnerEvent happened, string? name = null)
     {
         lock (reported)
-            if (reported.Add(happened))
-                ReportAlways(happened);
+            if (reported.Add((happened, name)))
+                ReportAlways(happened, name);
     }
 
     public void Report(RunnerEvent happened, Exception? error, string? messageId = null)

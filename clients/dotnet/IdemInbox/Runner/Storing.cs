@@ -58,7 +58,7 @@ internal sealed class Storing(Service service, PendingMessages messages)
         var (id, retry) = (pending.Message.Id, error != null && error.Kind() != ErrorKind.Invalid);
         var stored = await lifetime.PersistAsync(async () => pending.IsLetter
             ? await Letters.FailAgainAsync(
-                id, error!.Describe(), retry, error!.DelayInLoop(), lifetime.Aborting)
+                id, error!.Describe(), retry, error!.DelayInLoop(pending.TryNumber), lifetime.Aborting)
             : (await Letters.StoreAsync(pending, error, lifetime.Aborting)).Verdict == Verdict.Dead,
             waiting);
         InboxTrace.Count(pending.Consumer, stored ? Verdict.Dead : Verdict.Ack);

@@ -15,7 +15,7 @@ export class Limit {
   private readonly perWindow: number;
   private readonly windowMs: number;
   private reserved = 0;
-  private readonly running = new Set<object>();
+  private readonly running = new Set<{ isOverdue?: boolean }>();
   private readonly yetToCall = new Set<object>();
   /** When the calls of the last window began. */
   private calls: number[] = [];
@@ -31,6 +31,10 @@ export class Limit {
   get msUntilOpen(): number {
     const [oldest = Infinity] = this.calls;
     return this.windowMs && this.calls.length >= this.perWindow ? oldest + this.windowMs - performance.now() : Infinity;
+  }
+
+  get areAllOverdue(): boolean {
+    return this.running.size >= this.concurrency && [...this.running].every(({ isOverdue }) => isOverdue);
   }
 
   /** Returns how many places a take has got. Call endTake() after it. */

@@ -1,5 +1,6 @@
 // Derives the status from what the other parts report, and logs outages and recoveries.
 
+import type { Definition } from '../effects/definitions.js';
 import { reasonOf } from '../messages/error_text.js';
 import { RunnerStopped } from '../messages/errors.js';
 import { LogEvent, type RunnerLog } from '../messages/events.js';
@@ -17,7 +18,10 @@ export class Health {
   private abandoned = 0;
   private end: Status | undefined;
 
-  constructor(private readonly slots: number, private readonly log: RunnerLog) {}
+  constructor(
+    private readonly slots: number, private readonly effects: Map<string, Definition>,
+    private readonly log: RunnerLog,
+  ) {}
 
   status(): Status {
     if (this.end) return { ...this.end };
@@ -28,7 +32,7 @@ export class Health {
     const [outage] = this.waiting.values();
     if (outage !== undefined) return { state: 'waiting_for_database', detail: outage };
     if (!this.hasStarted) return { state: 'starting', detail: null };
-    if (this.sources.size === 0) return { state: 'ready', detail: null };
+    if (this.sources.size === 0) return { state: 'ready', detail: this.describeOverdue() };
     const reasons = [...this.sources].map(
       ([name, reason]) => !name || reason.includes(`${name}: `) ? reason : `${name}: ${reason}`);
     return { state: 'waiting_for_broker', detail: reasons.join('; ') };
@@ -87,5 +91,10 @@ export class Health {
     const reason = this.sources.get(name) ?? NOT_CONNECTED;
     this.sources.delete(name);
     if (reason !== NOT_CONNECTED) this.log.write(LogEvent.BrokerRecovered);
+  }
+
+  private describeOverdue(): string | null {
+    return [...this.effects].filter(([, { limit }]) => limit?.areAllOverdue)
+      .map(([name]) => `all calls that the effect '${name}' allows are overdue`).join('; ') || null;
   }
 }

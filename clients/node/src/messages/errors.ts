@@ -14,7 +14,9 @@ const HTTP_UNAVAILABLE: unknown[] = [408, 429, 502, 503, 504];
 const MAX_CAUSES = 100;
 const JOB_MOVED = ['DelayedError', 'WaitingError', 'WaitingChildrenError'];
 /** For what a loop retries, which a delay of zero would make spin. */
-export const SHORTEST_DELAY_MS = 500;
+const SHORTEST_DELAY_MS = 500;
+/** So many tries of a message may ask for less than that. */
+const QUICK_TRIES = 10;
 export const NO_COMMIT = 'a handler must not commit or roll back';
 export const NOT_AWAITED = 'a query that the handler did not await aborted the transaction';
 
@@ -139,8 +141,15 @@ export function classify(error: unknown): 'invalid' | 'later' | 'transient' | 'f
 }
 
 /** The delay that the error asks for, if any. */
-export function delayOf(error: unknown, shortestMs = 0): number | undefined {
+export function delayOf(error: unknown): number | undefined {
   if (classify(error) !== 'later') return undefined;
   const { afterMs } = causes(error).find((each) => each instanceof RetryLater) as RetryLater;
-  return afterMs === undefined ? undefined : Math.max(afterMs, shortestMs);
+  return afterMs === undefined ? undefined : Math.max(afterMs, 0);
+}
+
+/** The same for what a loop retries. */
+export function delayInLoop(error: unknown, tryNumber: number): number | undefined {
+  const delayMs = delayOf(error);
+  if (delayMs === undefined || (delayMs > 0 && tryNumber <= QUICK_TRIES)) return delayMs;
+  return Math.max(delayMs, SHORTEST_DELAY_MS);
 }

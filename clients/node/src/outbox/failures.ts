@@ -3,7 +3,7 @@
 import { interval } from '../database/statements.js';
 import { EffectInProgress, EffectThrew, EffectUnsettled } from '../effects/effects.js';
 import { reasonOf } from '../messages/error_text.js';
-import { SHORTEST_DELAY_MS, delayOf } from '../messages/errors.js';
+import { delayInLoop } from '../messages/errors.js';
 import { LogEvent, type RunnerLog } from '../messages/events.js';
 import type { Unsent } from './outgoing.js';
 import { isInvalid } from './publish.js';
@@ -22,8 +22,8 @@ function reasonToStore(error: Error, stored: string | null): string {
   return reasonOf(error);
 }
 
-export function failureOf(error: Error, storedReason: string | null = null): Failure {
-  const delayMs = delayOf(error, SHORTEST_DELAY_MS);
+export function failureOf(error: Error, tryNumber = 1, storedReason: string | null = null): Failure {
+  const delayMs = delayInLoop(error, tryNumber);
   return {
     reason: reasonToStore(error, storedReason),
     retry: !isInvalid(error),

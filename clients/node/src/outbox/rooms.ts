@@ -48,8 +48,12 @@ export class Room {
     return this.ready.length <= this.plan.size;
   }
 
+  get turnsInUse(): number {
+    return [...this.inTurn].filter(({ isOverdue }) => !isOverdue).length;
+  }
+
   get freeTurns(): number {
-    const overdue = [...this.inTurn].filter(({ isOverdue }) => isOverdue).length;
+    const overdue = this.inTurn.size - this.turnsInUse;
     return Math.min(MAX_IN_TURN, this.maxInTurn + overdue) - this.inTurn.size;
   }
 

@@ -8,7 +8,7 @@ import { awaitStandbyAtCommit } from '../database/standby.js';
 import { interval } from '../database/statements.js';
 import type { Transactions } from '../database/transactions.js';
 import { reasonOf } from '../messages/error_text.js';
-import { SHORTEST_DELAY_MS, TransactionEnded, classify, delayOf, isFatal, sqlstate } from '../messages/errors.js';
+import { TransactionEnded, classify, delayInLoop, delayOf, isFatal, sqlstate } from '../messages/errors.js';
 import { decodeIncoming, notesOf, withNotes } from '../messages/headers.js';
 import { checkPayload, isTooLargeToRetry } from '../messages/sizes.js';
 import { contentOf, isValidName, keyOf, textOfId, withFingerprint } from '../messages/values.js';
@@ -171,7 +171,7 @@ export class LetterStore<Tx> {
     const { message, bytes, headers, letter } = task;
     const key = [keyOf(message), db.consumer];
     const mayRetry = classify(error) !== 'invalid';
-    const delayMs = delayOf(error, letter ? SHORTEST_DELAY_MS : 0);
+    const delayMs = letter ? delayInLoop(error, letter.failures + 1) : delayOf(error);
     const isOpen = await this.commitDurably(async (tx, fingerprint) => {
       const isStored = letter ? await db.value(tx, db.sql.failAgain, ...key, reason, mayRetry)
         : await db.value(tx, db.sqlFor(fingerprint).fail,

@@ -177,6 +177,37 @@ def test_a_delay_of_zero_does_not_make_a_loop_spin(world):
         require(pause > 0.45, f"the {name} was tried again after {pause:.2f} seconds")
 
 
+@scenario(since="1.8", any_edition=True, any_runtime=True)
+def test_a_short_delay_is_honored_for_ten_tries(world):
+    times = {"idem_letter": [], "idem_outbox": []}
+
+    def refuse(table):
+        times[table].append(time.monotonic())
+        raise Raise("later", after=0.05)
+
+    # A busy machine lengthens every pause, so the short ones are read from what is stored.
+    world.sql("""
+        CREATE FUNCTION note_short_delay() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+            INSERT INTO public.effect VALUES (TG_TABLE_NAME || ' ' || coalesce(NEW.failures, 1));
+            RETURN NULL;
+        END $$""")
+    for table in times:
+        world.sql(f"""
+            CREATE TRIGGER note_short_delay AFTER UPDATE ON {table} FOR EACH ROW
+            WHEN (NEW.due_at IS DISTINCT FROM OLD.due_at
+                  AND NEW.due_at <= clock_timestamp() + '50 ms')
+            EXECUTE FUNCTION note_short_delay()""")
+    runner = world.start({"a": lambda attempt: send_id(attempt, "email"),
+                          "b": lambda _: refuse("idem_letter")},
+                         mailer=Mailer(lambda _: refuse("idem_outbox")), slots=1)
+    finish(map(runner.handle, "ab"))
+    wait_until(lambda: all(len(each) >= 13 for each in times.values()))
+    for table, tries in times.items():
+        expect(world.history(table)[:10], [f"{table} {number}" for number in range(1, 11)])
+        pause = min(later - earlier for earlier, later in pairwise(tries[10:]))
+        require(pause > 0.45, f"a late try in {table} came after {pause:.2f} seconds")
+
+
 @scenario(since="1.6", any_edition=True, any_runtime=True)
 def test_a_long_send_is_published_once(world):
     bodies = [str(number) for number in range(45)]

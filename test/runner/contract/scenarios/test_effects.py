@@ -412,6 +412,20 @@ def test_an_overdue_effect_with_a_limit_is_logged_and_not_stuck(world):
     eventually(lambda: (record(world, "a"), world.backlog("unsent")), ("completed", 0))
 
 
+@scenario(since="1.8", any_edition=True, any_runtime=True)
+def test_the_status_names_an_effect_whose_calls_are_all_overdue(world):
+    gates = {"a": Gate(), "b": Gate()}
+    runner = start(world, Mailer(gates, concurrency=2, lease=600), publish_timeout=1, slots=1)
+    runner.handle("a").wait()
+    wait_until(lambda: runner.logged("still running"))
+    expect(runner.status("detail"), None)
+    runner.handle("b").wait()
+    eventually(lambda: (runner.status(), runner.status("detail")),
+               ("ready", "all calls that the effect 'email' allows are overdue"))
+    gates["a"].open()
+    eventually(lambda: runner.status("detail"), None)
+
+
 @scenario(since="1.7", any_edition=True)
 def test_a_busy_runner_leaves_a_relay_its_share_of_a_limit(world):
     mailer = Mailer(lambda _: time.sleep(0.2), concurrency=1)
