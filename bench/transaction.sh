@@ -1,6 +1,7 @@
 #!/bin/bash
-# Durable throughput of a full inbox compared with the tuned table.  While either
-# side runs, it expires as many records as it receives.
+# Durable throughput of both editions' full inboxes compared with the tuned table, with the
+# calls that the manual prescribes.  Each side pays for expiring as many records as it receives.
+# KINDS chooses the rows, and BUFFERS the values of shared_buffers.
 
 # shellcheck source=bench/inbox.sh
 . "$(dirname "$0")/inbox.sh"
@@ -9,45 +10,70 @@ rows=${ROWS:-20000000}
 rounds=${ROUNDS:-7}
 export SECONDS_EACH=${SECONDS_EACH:-15}
 
-own_server "checkpoint_timeout = 5min"
+kinds=${KINDS:-claim joined deliver batch}
+declare -A titles=(
+    [claim]="claim and complete"
+    [joined]="the same, in three round trips"
+    [deliver]="deliver and done"
+    [batch]="a batch of 100")
+for kind in $kinds; do
+    [ -n "${titles[$kind]:-}" ] || { echo "KINDS must be some of: ${!titles[*]}" >&2; exit 1; }
+done
+
+own_server "checkpoint_timeout = 5min" "shared_buffers = 4GB" "idem_inbox.require_finish = on"
 start_own
-fill "$rows" uuid4 inbox tuned
+fill "$rows" uuid4 inbox portable tuned
 sql <<SQL
 CREATE TABLE stock_item (id int PRIMARY KEY, reserved bigint NOT NULL DEFAULT 0) WITH (fillfactor = 50);
 INSERT INTO stock_item SELECT generate_series(1, 10000);
 CREATE TABLE progress AS SELECT 0::bigint AS expired;
 ALTER TABLE tuned_inbox SET (autovacuum_enabled = off);
+ALTER TABLE portable.idem_record SET (autovacuum_enabled = off);
+UPDATE portable.idem_setting SET require_finish = true;
 SQL
-sed -i '/^\(autovacuum\|fsync\|max_wal_size\|full_page_writes\) = /d' "$data/postgresql.conf"
+sed -i '/^\(autovacuum\|fsync\|max_wal_size\|full_page_writes\|shared_buffers\) = /d' "$data/postgresql.conf"
 
-# Seconds of VACUUM per message in a copy of the tuned table.  Autovacuum would
-# start when a fifth is dead, and then run through the rounds of both sides.
-vacuum_time()
+# cleanup_time PREPARATION STATEMENTS: their seconds per message, in the database "copy".
+# Autovacuum would start when a fifth is dead, and then run through the rounds of all sides.
+cleanup_time()
 {
-    sql -d template1 -c "CREATE DATABASE copy TEMPLATE postgres STRATEGY file_copy"
     sql -d copy <<SQL
-DELETE FROM tuned_inbox WHERE received_at <= arrival($rows / 5);
+$1;
 CHECKPOINT;
 SELECT clock_timestamp() AS started \\gset
-VACUUM (PARALLEL 0) tuned_inbox;
+$2;
 SELECT extract(epoch FROM clock_timestamp() - :'started') / ($rows / 5);
 SQL
-    sql -c "DROP DATABASE copy"
 }
 
-# script SYSTEM BATCH
+# script SYSTEM KIND
 script()
 {
-    local ids="ARRAY(SELECT uuid4_of(:m + i) FROM generate_series(1, $2::bigint) i)"
+    local ids="ARRAY(SELECT uuid4_of(:m + i) FROM generate_series(1, 100::bigint) i)"
+    local update="UPDATE stock_item SET reserved = reserved + 1 WHERE id = :item;"
+    local schema=public first last
 
-    printf '%s\n' '\set m random(1000000000, 1000000000000000)' '\set item random(1, 10000)' 'BEGIN;'
+    [ "$1" != portable ] || schema=portable
     case $1,$2 in
-        none,1) echo "SELECT uuid4_of(:m)" ;;
-        *,1) claim_in "$1" "uuid4_of(:m)" "now()" ;;
-        inbox,*) echo "SELECT count(*) FROM idem_claim_many($ids, '$consumer')" ;;
-        tuned,*) echo "INSERT INTO tuned_inbox SELECT unnest($ids), now(), 1 ON CONFLICT DO NOTHING" ;;
+        none,*) first="SELECT uuid4_of(:m);" ;;
+        tuned,batch) first="INSERT INTO tuned_inbox SELECT unnest($ids), now(), 1 ON CONFLICT DO NOTHING;" ;;
+        tuned,* | *,claim | *,joined) first="$(claim_in "$1" "uuid4_of(:m)" "now()");" ;;
+        *,deliver) first="SELECT $schema.idem_deliver(uuid4_of(:m), '$consumer', '$(printf %0200d 0)', '{}');" ;;
+        *,batch) first="SELECT count(*) FROM $schema.idem_claim_many($ids, '$consumer');" ;;
     esac
-    printf '%s\n' ';' 'UPDATE stock_item SET reserved = reserved + 1 WHERE id = :item;' 'COMMIT;'
+    case $1,$2 in
+        none,* | tuned,*) last="" ;;
+        *,deliver) last="SELECT $schema.idem_done();" ;;
+        *) last="SELECT $schema.idem_complete();" ;;
+    esac
+
+    printf '%s\n' '\set m random(1000000000, 1000000000000000)' '\set item random(1, 10000)'
+    if [ "$2" = joined ]; then
+        printf '%s\n' '\startpipeline' 'BEGIN;' "$first" '\endpipeline' "$update" \
+            '\startpipeline' "$last" 'COMMIT;' '\endpipeline'
+    else
+        printf '%s\n' 'BEGIN;' "$first" "$update" "$last" 'COMMIT;'
+    fi
 }
 
 # upkeep SYSTEM BATCH: maintenance, once a second.  Each transaction id stands for one batch.
@@ -55,7 +81,7 @@ upkeep()
 {
     local step="CALL pass(duration(messages)); COMMIT; CALL maintain();"
 
-    [ "$1" != none ] || return 0
+    [[ $1 == inbox || $1 == tuned ]] || return 0
     [ "$1" = inbox ] || step="UPDATE progress SET expired = expired + messages RETURNING expired INTO messages;
         DELETE FROM tuned_inbox WHERE received_at <= arrival(messages);"
     sql <<SQL
@@ -77,58 +103,80 @@ END \$\$;
 SQL
 }
 
-# rate SYSTEM BATCH: messages per second
+# rate SYSTEM KIND: messages per second
 rate()
 {
-    local transactions
+    local batch=1 transactions
 
+    [ "$2" != batch ] || batch=100
     script "$1" "$2" >"$work/script.sql"
     sql -c CHECKPOINT
-    upkeep "$1" "$2" &
+    upkeep "$1" $batch &
     transactions=$(tps "$work/script.sql" 8)
     wait $!
-    if [ "$1" = tuned ]; then
-        calc "1 / (1 / ($transactions * $2) + $vacuum / $(nproc))" %.0f
-    else
-        calc "$transactions * $2" %.0f
-    fi
+    calc "1 / (1 / ($transactions * $batch) + ${charged[$1]:-0} / $(nproc))" %.0f
+}
+
+# row KIND
+row()
+{
+    local systems="inbox portable" system theirs ours
+
+    [ "$1" != claim ] || systems+=" none"
+    rm -f "$work"/rounds.*
+    for _ in $(seq "$rounds"); do
+        theirs=$(rate tuned "$1")
+        echo "$theirs" >>"$work/rounds.tuned"
+        for system in $systems; do
+            ours=$(rate "$system" "$1")
+            calc "$ours / $theirs" '%f\n' >>"$work/rounds.$system"
+        done
+    done
+    echo "| $buffers | ${titles[$1]} | $(median <"$work/rounds.tuned") |" \
+        "$(spread %.2f <"$work/rounds.inbox") | $(spread %.2f <"$work/rounds.portable") |" \
+        "$([ "$1" != claim ] || spread %.2f <"$work/rounds.none") |"
 }
 
 stop_own
 start_own
-vacuum=$(vacuum_time)
+declare -A charged
+sql -d template1 -c "CREATE DATABASE copy TEMPLATE postgres STRATEGY file_copy"
+charged[tuned]=$(cleanup_time "DELETE FROM tuned_inbox WHERE received_at <= arrival($rows / 5)" \
+    "VACUUM (PARALLEL 0) tuned_inbox")
+# The portable edition sweeps its table ten times per retention period.
+charged[portable]=$(cleanup_time "" "CALL sweep_portable(arrival($rows / 10));
+    CALL sweep_portable(arrival($rows / 5)); VACUUM (PARALLEL 0) portable.idem_record")
+sql -c "DROP DATABASE copy"
 
 cat <<TEXT
 ## Throughput
 
-Eight pgbench clients send BEGIN, a claim of random UUIDs, one UPDATE and a durable COMMIT, to a server
-with stock settings and $rows records. Meanwhile each side expires as many records as arrive, and
-idem_inbox packs, merges and vacuums. The tuned table is charged $(calc "$vacuum * 1e6" %.1f) µs of one core per message
-for VACUUM, timed with a fifth of it dead. The limit is the ratio without any deduplication.
+Eight pgbench clients send BEGIN, a claim of random UUIDs, one UPDATE, \`idem_complete()\` and a
+durable COMMIT, to a server with stock settings, \`require_finish\` on and $rows records. The tuned
+table needs no completion, and so one round trip less. In three round trips, both sides send BEGIN
+with the claim, and [the completion with COMMIT](../sql/round-trips.md#completing-with-the-commit).
+A delivery has a body of 200 bytes.
 
-| \`shared_buffers\` | Batch | idem_inbox, messages per second | Tuned table | Ratio | Limit |
-|---|--:|--:|--:|---|---|
+Meanwhile the extension and the tuned table expire as many records as arrive, and the extension
+packs, merges and vacuums. Other cleanup is timed with a fifth of the records expired, and charged
+to one core: $(calc "${charged[tuned]} * 1e6" %.1f) µs per message for the tuned table's VACUUM, and $(calc "${charged[portable]} * 1e6" %.1f) µs for the portable edition's
+expiry and VACUUM. The last three columns are ratios to the tuned table, and the limit is the ratio
+without any deduplication.
+
+| \`shared_buffers\` | Transaction | Tuned table, messages per second | Extension | Portable edition | Limit |
+|---|---|--:|---|---|---|
 TEXT
-for buffers in 128MB 4GB; do
+for buffers in ${BUFFERS:-128MB 4GB}; do
     echo "shared_buffers = $buffers" >>"$data/postgresql.conf"
     stop_own
     start_own
-    [ $buffers = 128MB ] || sql >/dev/null <<SQL
-CREATE EXTENSION pg_prewarm;
-SELECT pg_prewarm(oid) FROM pg_class WHERE relname ~ '^(tuned_inbox|idem_history)' AND relkind IN ('r', 'i');
+    [ "$buffers" = 128MB ] || sql >/dev/null <<SQL
+CREATE EXTENSION IF NOT EXISTS pg_prewarm;
+SELECT pg_prewarm(oid) FROM pg_class
+WHERE relname ~ '^(tuned_inbox_pkey|idem_record_pkey|idem_history)' AND relkind IN ('r', 'i');
 SQL
-    for batch in 1 100; do
-        rm -f "$work"/{ours,theirs,ratios,limits}
-        for _ in $(seq "$rounds"); do
-            ours=$(rate inbox $batch)
-            theirs=$(rate tuned $batch)
-            echo "$ours" >>"$work/ours"
-            echo "$theirs" >>"$work/theirs"
-            calc "$ours / $theirs" '%f\n' >>"$work/ratios"
-            [ $batch != 1 ] || calc "$(rate none 1) / $theirs" '%f\n' >>"$work/limits"
-        done
-        echo "| $buffers | $batch | $(median <"$work/ours") | $(median <"$work/theirs") |" \
-            "$(spread %.2f <"$work/ratios") | $([ $batch != 1 ] || spread %.2f <"$work/limits") |"
+    for kind in $kinds; do
+        row "$kind"
     done
 done
 cat <<TEXT
