@@ -6,6 +6,7 @@ from .messages.delivered import Delivered
 from .messages.errors import RunnerStopped, UnstorableMessage, UsageError
 from .messages.types import Message, Outgoing
 from .runner.interface import AnyRunner
+from .runtime.event_loop import refuse_proactor_loop
 from .sources.amqp_consumer import QueueConsumer
 from .sources.amqp_publisher import Publisher
 from .sources.broker_connection import broker_parameters
@@ -74,6 +75,7 @@ async def consume_all_async(url: str, handlers: Mapping[str, _Handler], *, excha
         raise ValueError("there must be at least one queue")
     if reread is not None and not 0 < reread < 1e9:
         raise ValueError("reread must be a positive number of seconds, below 1e9")
+    refuse_proactor_loop()
     parameters = broker_parameters(url)
     consumers = [QueueConsumer(parameters, queue, runner, exchange=exchange, mandatory=mandatory,
                                reread=reread)
@@ -95,6 +97,7 @@ async def relay_async(url: str, sender: Sender, *, exchange: str = "", mandatory
                       **options: Unpack[RelayOptions]) -> None:
     """As relay(), for a program with an event loop. Cancel it to stop gracefully."""
     _check_names(exchange)
+    refuse_proactor_loop()
     parameters = broker_parameters(url)
     await Publisher(parameters, exchange, mandatory, Calls(relay_for(sender, options))).run_relay()
 

@@ -1,8 +1,6 @@
 """Ends what another thread or task is doing on a connection of psycopg 2 or 3."""
-import asyncio
 import ctypes
 import inspect
-import os
 import socket
 import sys
 import threading
@@ -12,6 +10,7 @@ from functools import cache, partial
 from typing import Any
 
 from ..messages.log import log_unsupported
+from ..runtime.event_loop import run_in_new_loop
 from ..runtime.interface import Runtime
 
 CANCEL_SECONDS = 2
@@ -72,7 +71,7 @@ class Canceller:
         """
         with suppress(OSError, RuntimeError), ExitStack() as afterwards:  # closed, or exiting
             with suppress(Exception):
-                duplicate = socket.socket(fileno=os.dup(connection.fileno()))
+                duplicate = socket.socket(fileno=socket.dup(connection.fileno()))
                 afterwards.enter_context(duplicate)
                 afterwards.callback(duplicate.shutdown, socket.SHUT_RDWR)
             self.cancel(connection)
@@ -85,4 +84,4 @@ class Canceller:
             elif not self._is_safe:
                 connection.cancel()
             elif inspect.iscoroutine(request := connection.cancel_safe(timeout=CANCEL_SECONDS)):
-                asyncio.run(request)
+                run_in_new_loop(request)

@@ -1,5 +1,6 @@
 """Serves the relays' probes and metrics over HTTP."""
 import socket
+import sys
 import threading
 from collections.abc import Callable, Sequence
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -39,6 +40,8 @@ def serve_health(address: tuple[str, int], relays: Sequence[AsyncRelay]) -> None
 
     class Server(ThreadingHTTPServer):
         address_family = socket.AF_INET6 if is_dual or ":" in address[0] else socket.AF_INET
+        # On Windows this option would let a second relay listen on the same port.
+        allow_reuse_address = sys.platform != "win32"
 
         def server_bind(self) -> None:
             if is_dual:
