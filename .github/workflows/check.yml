@@ -4,12 +4,17 @@ permissions:
   contents: read
 jobs:
   check:
-    runs-on: ubuntu-24.04
+    runs-on: ${{ matrix.os }}
     timeout-minutes: 45
     strategy:
       fail-fast: false
       matrix:
+        os: [ubuntu-24.04]
         postgres: [15, 16, 17, 18]
+        # Only a real Arm processor can show a missing memory barrier.
+        include:
+          - os: ubuntu-24.04-arm
+            postgres: 18
     env:
       PG_CONFIG: /usr/lib/postgresql/${{ matrix.postgres }}/bin/pg_config
     steps:
@@ -25,5 +30,26 @@ jobs:
       - if: ${{ failure() }}
         uses: actions/upload-artifact@v4
         with:
-          name: postgres-${{ matrix.postgres }}
+          name: postgres-${{ matrix.postgres }}-${{ matrix.os }}
           path: ${{ runner.temp }}/check.log
+
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v4
+      - uses: ankane/setup-postgres@v1
+        with:
+          postgres-version: 17
+      # With Apple's own tools, as a user would install it.
+      - run: make && make install && make installcheck TAP_TESTS=
+      - if: ${{ failure() }}
+        run: find . -name regression.diffs -exec cat {} +
+      - name: Install the tools that temporary servers need
+        run: |
+          brew install bash coreutils gnu-sed gnu-tar
+          for formula in coreutils gnu-sed gnu-tar; do
+            echo "$(brew --prefix)/opt/$formula/libexec/gnubin" >>"$GITHUB_PATH"
+          done
+      - run: make demo
+      - run: make check TESTS="module tap" COPT=
