@@ -40,7 +40,7 @@ rabbitmq_programs()
 # The Debian wrapper insists on the user rabbitmq; the program itself does not.
 start_rabbitmq()
 {
-    local dir=$sandbox/rabbitmq PATH=$PATH deadline=$((SECONDS + 240))
+    local dir=$sandbox/rabbitmq PATH=$PATH deadline=$((SECONDS + 600))
 
     PATH=$(rabbitmq_programs):$PATH
     mkdir "$dir"
