@@ -53,8 +53,9 @@ missing_server_parts()
     [ "${version:-0}" -lt 15 ] || bindir=$("$PG_CONFIG" --bindir)
 
     if [ -z "$bindir" ] || [ ! -x "$bindir/postgres" ]; then
-        report_missing "A PostgreSQL server, version 15 or later (\"$PG_CONFIG\" leads to none)" \
-            'Install one (on macOS, "brew install postgresql@18"), and add' \
+        report_missing "A PostgreSQL server, version 15 or later" \
+            "$PG_CONFIG was not found, or belongs to an older server or only to a client." \
+            'Install a server (on macOS, "brew install postgresql@18"), and add' \
             'PG_CONFIG=/path/to/pg_config to the make command.'
     elif [ ! -e "$("$PG_CONFIG" --includedir-server)/postgres.h" ]; then
         report_missing "The headers of PostgreSQL $version" \

@@ -28,7 +28,7 @@ is( $node->safe_psql(
 	PREPARE TRANSACTION 'rolled back';
 	SELECT idem_finish();
 }),
-	join("\n", '', qw(claimed 0 claimed 1 (claimed,1) claimed 0)),
+	join("\n", '', qw(claimed 0 claimed 1), '(claimed,1)', qw(claimed 0)),
 	'a prepared transaction takes its claims with it');
 
 sub claims_are_held

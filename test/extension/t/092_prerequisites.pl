@@ -33,4 +33,7 @@ foreach my $script (qw(tools/try/run tools/demo/run test/run))
 	is(!!($output =~ /IPC::Run/), $script eq 'test/run', 'only the tests need Perl');
 }
 
+command_fails_like([ 'make', '-n', '-C', $top ], qr/Could not run .*pg_config\. Install/,
+	'a plain "make" fails without pg_config');
+
 done_testing();
