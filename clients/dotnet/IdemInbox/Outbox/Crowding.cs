@@ -23,6 +23,7 @@ internal sealed class Crowding(string effect, int slots, TimeSpan publishTimeout
     private long failures;      // since the last period without one
     private double lost;        // in this period
     private double failedAt, periodEnd, until;
+    private double overdueAt = double.NegativeInfinity;
 
     public bool IsTakenOver { get; private set; }
 
@@ -53,12 +54,18 @@ internal sealed class Crowding(string effect, int slots, TimeSpan publishTimeout
             failedAt = now;
             failures++;
             lost += Math.Min(seconds, Math.Min(publishTimeout.TotalSeconds, PeriodSeconds));
+            // With a takeover, more calls would be overdue at once, which makes a runner stuck.
+            if (seconds >= publishTimeout.TotalSeconds)
+                overdueAt = until = now;
             // A complete outage costs each slot one call, and is over at the first success.
             if (failures <= slots || lost <= slots * PeriodSeconds * Share)
                 return;
-            // By then, the next such failures will have ended.
-            until = now + Math.Max(seconds, PeriodSeconds) + MarginSeconds;
-            IsTakenOver = 2 * slots <= Room.MostInTurn;
+            if (now > overdueAt + PeriodSeconds)
+            {
+                // By then, the next such failures will have ended.
+                until = now + Math.Max(seconds, PeriodSeconds) + MarginSeconds;
+                IsTakenOver = 2 * slots <= Room.MostInTurn;
+            }
         }
         log.ReportOnce(RunnerEvent.EffectCrowdsSlots, effect);
     }

@@ -22,6 +22,7 @@ export class Crowding {
   /** In this period. */
   private lostMs = 0;
   private failedAt = -Infinity;
+  private overdueAt = -Infinity;
   private periodEnd = -Infinity;
   private until = -Infinity;
 
@@ -42,11 +43,15 @@ export class Crowding {
     this.failedAt = now;
     this.failures++;
     this.lostMs += Math.min(tookMs, this.publishTimeoutMs, PERIOD_MS);
+    // With a takeover, more calls would be overdue at once, which makes a runner stuck.
+    if (tookMs >= this.publishTimeoutMs) [this.overdueAt, this.until] = [now, now];
     // A complete outage costs each slot one call, and is over at the first success.
     if (this.failures <= this.slots || this.lostMs <= this.slots * PERIOD_MS * SHARE) return;
-    // By then, the next such failures will have ended.
-    this.until = now + Math.max(tookMs, PERIOD_MS) + MARGIN_MS;
-    this.isTakenOver = 2 * this.slots <= MAX_IN_TURN;
+    if (now > this.overdueAt + PERIOD_MS) {
+      // By then, the next such failures will have ended.
+      this.until = now + Math.max(tookMs, PERIOD_MS) + MARGIN_MS;
+      this.isTakenOver = 2 * this.slots <= MAX_IN_TURN;
+    }
     this.log.writeOnce(LogEvent.EffectCrowdsSlots, this.effect);
   }
 

@@ -12,7 +12,8 @@ TAKEOVER_SECONDS = 35
 class Webhooks:
     """A runner whose handler sends one message. The first word of the id says how its call ends."""
 
-    def __init__(self, world: World, slots: int, *, is_effect: bool = True) -> None:
+    def __init__(self, world: World, slots: int, *, is_effect: bool = True,
+                 publish_timeout: int = 600) -> None:
         self._world = world
         self._timeout, self.held = Gate(), Gate()
         self._was_leased: dict[str, bool] = {}
@@ -20,7 +21,7 @@ class Webhooks:
         target = {"mailer": Mailer(self._call, lease=600)} if is_effect else {"publish": self._call}
         self.runner = world.start(
             lambda attempt: attempt.send(attempt.id.encode(), destination="email"),
-            slots=slots, pool={"size": slots + 2}, publish_timeout=600, **target)
+            slots=slots, pool={"size": slots + 2}, publish_timeout=publish_timeout, **target)
 
     def time_out(self, count: int) -> None:
         """So many calls fail together, and then one succeeds."""
@@ -31,6 +32,8 @@ class Webhooks:
         time.sleep(CROWDING_SECONDS)
         self._timeout.open()
         finish(calls)
+        # A slot does not wait for an overdue call.
+        eventually(lambda: sum(self._world.unsent("failures > 0 IS TRUE").values()), count)
         self.who_calls()
 
     def fail(self, name: str) -> None:
@@ -96,6 +99,15 @@ def test_with_too_many_slots_crowding_is_only_logged(world: World) -> None:
     hooks.time_out(slots)
     hooks.fail("slow 1")
     hooks.fail("slow 2")
+    expect((hooks.who_calls(), hooks.advice()), ("slot", ["warning"]))
+
+
+@scenario(since="1.8", any_edition=True, any_runtime=True)
+def test_crowding_by_overdue_calls_is_only_logged(world: World) -> None:
+    """More of them at once would make the runner stuck, and fail its liveness probe."""
+    hooks = Webhooks(world, slots=2, publish_timeout=CROWDING_SECONDS)
+    hooks.time_out(2)
+    hooks.fail("slow 1")
     expect((hooks.who_calls(), hooks.advice()), ("slot", ["warning"]))
 
 
