@@ -140,6 +140,8 @@ class Runner:
 
     def _read(self):
         for line in self.process.stdout:
+            if line[-1:] not in ("\n", b"\n"):  # the driver was killed while it wrote this
+                break
             event = json.loads(line)
             match event["event"]:
                 case "reply":
