@@ -140,7 +140,7 @@ class Runner:
 
     def _read(self):
         for line in self.process.stdout:
-            if line[-1:] not in ("\n", b"\n"):  # the driver was killed while it wrote this
+            if not line.endswith("\n"):  # the driver was killed while it wrote this
                 break
             event = json.loads(line)
             match event["event"]:
