@@ -42,6 +42,29 @@ ROLLBACK;
 SQL
 }
 
+# pages_per_claim FIRST STEP: buffers read or hit, after as many claims to warm the session up
+pages_per_claim()
+{
+    sql <<SQL
+CREATE TEMP TABLE counted (pages int);
+DO \$\$
+DECLARE
+    explained json;
+BEGIN
+    FOR i IN 0 .. 1999 LOOP
+        EXECUTE 'EXPLAIN (ANALYZE, BUFFERS, FORMAT JSON) SELECT idem_claim(\$1, \$2)'
+        INTO explained USING id($1 + i * $2), '$consumer';
+        INSERT INTO counted
+        SELECT (explained -> 0 -> 'Plan' ->> 'Shared Hit Blocks')::int +
+               (explained -> 0 -> 'Plan' ->> 'Shared Read Blocks')::int
+        WHERE i >= 1000;
+        COMMIT;
+    END LOOP;
+END \$\$;
+SELECT round(avg(pages)) FROM counted;
+SQL
+}
+
 # latency [COMMAND...]: the 99th percentile at 1,000 claims a second, in ms
 latency()
 {
@@ -82,22 +105,27 @@ SQL
 cat <<TEXT
 ## Growth
 
-Random UUIDs, with 1 GB of shared buffers. CPU time is per claim within one query. Memory is the peak of
-the backend that filled and maintained the inbox. Latency is the 99th percentile at 1,000 claims a
-second, without maintenance and while it keeps packing and rebuilding the largest filter.
+Each inbox holds 14 days of random UUIDs, and the server has 1 GB of shared buffers. Pages are those
+that a claim visits in a transaction of its own, and CPU time is per claim within one query. The
+duplicates are of packed records. Memory is the peak of the backend that filled and maintained the
+inbox. Latency is the 99th percentile at 1,000 claims a second, without maintenance and while it
+keeps packing and rebuilding the largest filter.
 
-| Records | Filters probed | New, µs | Packed duplicate, µs | Bytes per record | Memory, MB | Latency, ms | With maintenance |
-|--:|--:|--:|--:|--:|--:|--:|--:|
+| Records | Bytes per record | Filters | New, pages | Duplicate, pages | New, µs | Duplicate, µs | Memory, MB | Latency, ms | With maintenance |
+|--:|--:|--:|--:|--:|--:|--:|--:|--:|--:|
 TEXT
 for rows in ${SIZES:-1000000 10000000 100000000}; do
     memory=$(peak_memory fill "$rows" uuid4 inbox)
     filters=$(sql -c "SELECT count(*) FROM idem_history_segment WHERE parent_id IS NULL")
     bytes=$(bytes_per_record inbox)
+    new_pages=$(pages_per_claim $((2 * rows)) 1)
+    packed_pages=$(pages_per_claim 1 $((rows / 2000)))
     new=$(cpu_per_claim $((rows + 1)) 1)
     packed=$(cpu_per_claim 1 $((rows / 100000)))
     quiet=$(latency)
     busy=$(latency churn)
-    echo "| $rows | $filters | $new | $packed | $bytes | $memory | $quiet | $busy |"
+    echo "| $rows | $bytes | $filters | $new_pages | $packed_pages | $new | $packed | $memory |" \
+        "$quiet | $busy |"
 done
 cat <<TEXT
 

@@ -1,7 +1,8 @@
 #!/bin/bash
 # Durable throughput of both editions' full inboxes compared with the tuned table, with the
 # calls that the manual prescribes.  Each side pays for expiring as many records as it receives.
-# KINDS chooses the rows, and BUFFERS the values of shared_buffers.
+# KINDS chooses the rows, and BUFFERS the values of shared_buffers.  The values after the first
+# get only the first row.
 
 # shellcheck source=bench/inbox.sh
 . "$(dirname "$0")/inbox.sh"
@@ -178,6 +179,7 @@ SQL
     for kind in $kinds; do
         row "$kind"
     done
+    kinds=${kinds%% *}
 done
 cat <<TEXT
 
