@@ -1,5 +1,7 @@
 # The launcher and its workers are not in the way of what is done to whole
 # databases, and keep out of those that are not theirs.
+#
+# Tags: slow
 
 use strict;
 use warnings;
