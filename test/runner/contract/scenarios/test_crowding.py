@@ -32,8 +32,7 @@ class Webhooks:
         time.sleep(CROWDING_SECONDS)
         self._timeout.open()
         finish(calls)
-        # A slot does not wait for an overdue call.
-        eventually(lambda: sum(self._world.unsent("failures > 0 IS TRUE").values()), count)
+        eventually(self.failures, count)  # a slot does not wait for an overdue call
         self.who_calls()
 
     def fail(self, name: str) -> None:
@@ -47,6 +46,9 @@ class Webhooks:
         self.runner.handle(name := f"good {number}").wait()
         eventually(self._successes, number)
         return "dispatcher" if self._was_leased[name] else "slot"
+
+    def failures(self) -> int:
+        return sum(self._world.unsent("failures > 0 IS TRUE").values())
 
     def advice(self) -> list[str]:
         return [level for level, _ in self.runner.logged("oncurrency for the effect 'email'")]
@@ -62,6 +64,9 @@ class Webhooks:
                 self._was_leased[outgoing.text] = self._world.unsent("taken IS TRUE")[outgoing.text]
             case "held":
                 self.held(outgoing)
+            case "doomed":
+                self.held(outgoing)
+                raise Raise("later")
             case "timeout":
                 self._timeout(outgoing)
                 raise Raise("later")
@@ -90,6 +95,23 @@ def test_the_dispatcher_takes_over_an_effect_that_crowds_the_slots(world: World)
                {"succeeded": 11, "failed": 3})
     wait_until(lambda: hooks.who_calls() == "slot")
     expect(hooks.advice(), ["warning"])
+
+
+@scenario(since="1.8", any_edition=True, any_runtime=True)
+def test_failures_in_the_dispatcher_prolong_a_takeover(world: World) -> None:
+    hooks = Webhooks(world, slots=1)
+    hooks.time_out(1)
+    hooks.fail("slow 1")
+    expect(hooks.who_calls(), "dispatcher")
+
+    # While the dispatcher has more calls than there are slots, it keeps the effect.
+    finish(hooks.runner.handle(f"doomed {number}") for number in range(2))
+    hooks.held.wait_for(2)
+    time.sleep(TAKEOVER_SECONDS)
+    hooks.held.open()
+    eventually(hooks.failures, 4)
+    hooks.who_calls()  # it is no longer failing
+    expect(hooks.who_calls(), "dispatcher", "after further failures, the caller")
 
 
 @scenario(since="1.8", any_edition=True, any_runtime=True)
