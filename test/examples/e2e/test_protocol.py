@@ -1,4 +1,5 @@
 """The consumers that make the four calls themselves, in unusual setups."""
+import re
 import subprocess
 from collections.abc import Callable
 from contextlib import closing
@@ -6,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from consumer import Consumers
-from databases import Session
+from databases import Session, register
 from pika.adapters.blocking_connection import BlockingChannel
 from programs import CONSUMERS, chosen
 from rabbit import publish, publish_orders
@@ -16,9 +17,15 @@ from work import order_body
 
 LANGUAGES = chosen(["ruby", "php", "java", "go"])
 __test__ = bool(LANGUAGES)
-pytestmark = pytest.mark.parametrize("language", LANGUAGES)
+
+HERE = Path(__file__).parent
+FAILING_SLOWLY = {
+    "ruby": ["ruby", str(HERE / "slow_failures.rb")],
+    "php": ["php", "-d", "disable_functions=hrtime", str(HERE / "slow_failures.php")],
+}
 
 
+@pytest.mark.parametrize("language", LANGUAGES)
 def test_messages_are_parked_logged_and_retried_in_latin1_outside_the_search_path(
         language: str, create_database: Callable[..., Session], channel: BlockingChannel,
         start: Consumers) -> None:
@@ -50,6 +57,7 @@ def trusting(language: str, store: Path, *certificates: Path) -> str:
 
 
 @pytest.mark.usefixtures("channel")
+@pytest.mark.parametrize("language", LANGUAGES)
 def test_it_waits_for_a_trusted_broker_and_for_its_queue(
         language: str, database: Session, directory: Path, start: Consumers) -> None:
     unknown = make_certificate(directory / "unknown", "localhost")
@@ -70,3 +78,21 @@ def test_it_waits_for_a_trusted_broker_and_for_its_queue(
         eventually(lambda: database.value("SELECT count(*) FROM reservation"), orders)
         # Not for long, because the broker would end a leaked connection when it misses heartbeats.
         wait_until(lambda: len(proxy.clients) == 1, "its earlier connections are closed", 30)
+
+
+@pytest.mark.parametrize("language", chosen(FAILING_SLOWLY))
+def test_an_empty_queue_ends_the_deliveries_turn_after_a_tenth(
+        language: str, database: Session, channel: BlockingChannel, start: Consumers) -> None:
+    """A try only pretends to take a minute, which leaves a busy machine a wide margin."""
+    channel.queue_declare("stock", durable=True)
+    register("stock")
+    database.execute("SELECT idem_receive(id, 'stock', '') FROM unnest(ARRAY['a', 'b']) id")
+    consumer = start("stock", ["env", "TIME_LIMIT=600", *FAILING_SLOWLY[language], "stock"])
+
+    def beginnings() -> list[str]:
+        return re.findall(r"a try begins at ([\d.]+) s", consumer.log.read_text())
+
+    wait_until(lambda: len(beginnings()) >= 2, "the second try has begun")
+    first, second = map(float, beginnings()[:2])
+    turn = second - (first + 60)
+    assert 6 <= turn < 60
