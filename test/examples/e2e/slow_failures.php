@@ -4,8 +4,10 @@
 declare(strict_types=1);
 require __DIR__ . '/../../../examples/php/consumer.php';
 
-function hrtime(bool $asNumber): float {
-    return (microtime(true) + SlowConsumer::$skippedSeconds) * 1e9;
+if (!function_exists('hrtime')) {
+    function hrtime(bool $asNumber): float {
+        return (microtime(true) + SlowConsumer::$skippedSeconds) * 1e9;
+    }
 }
 
 final class SlowConsumer extends Consumer {
