@@ -154,6 +154,7 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
             return;
         var wasTakenOver = crowding.IsTakenOver;
         crowding.HandBackIfOver(room.TurnsInUse);
+        room.UsualTurns = crowding.IsTakenOver ? options.Slots!.Value : Room.MostInTurn;
         if (IsFailing(room))
             room.Turns = options.Slots!.Value;
         else if (wasTakenOver)
@@ -253,7 +254,8 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
         {
             var message = OutgoingHeaders.Decode(lease.Stored);
             var delivery = destinations.DeliverAsync(message, room.Limit is { } limit ? () => limit.NoteCall(lease) : null);
-            if (destinations.EffectOf(message) != null && !await destinations.AwaitEffectAsync(delivery, message))
+            if (destinations.EffectOf(message) != null &&
+                !await destinations.AwaitEffectAsync(delivery, message, lease.IsExtra))
             {
                 lease.IsOverdue = true;
                 await delivery.WaitAsync(lifetime.Aborting);

@@ -31,6 +31,9 @@ internal sealed class Room(string? effect, int size)
     // How many messages may be in turn, not counting those that are overdue.
     public int Turns { get; set; } = MostInTurn;
 
+    // Those beyond it are extra.
+    public int UsualTurns { get; set; } = MostInTurn;
+
     public int TurnsInUse => inTurn.Count(lease => !lease.IsOverdue);
 
     private int FreeTurns =>
@@ -62,7 +65,11 @@ internal sealed class Room(string? effect, int size)
     public bool MustTakeTurns(Lease lease) => TakesTurns && !lease.HasKey;
 
     // False if there are too many, as when a take has expected keys.
-    public bool TryJoinTurns(Lease lease) => FreeTurns > 0 && inTurn.Add(lease);
+    public bool TryJoinTurns(Lease lease)
+    {
+        lease.IsExtra = inTurn.Count(other => !other.IsExtra && !other.IsOverdue) >= UsualTurns;
+        return FreeTurns > 0 && inTurn.Add(lease);
+    }
 
     public void Leave(Lease lease)
     {

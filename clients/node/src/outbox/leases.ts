@@ -25,6 +25,8 @@ export interface Lease extends Unsent, Try {
   startBy: number;
   /** Its effect has outlasted the publish timeout. */
   isOverdue?: boolean;
+  /** It has its turn only because of a takeover. */
+  isExtra?: boolean;
 }
 
 export interface Take {

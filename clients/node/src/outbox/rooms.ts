@@ -34,6 +34,8 @@ export class Room {
   readonly inTurn = new Set<Lease>();
   /** It does not count those that are overdue. */
   maxInTurn = MAX_IN_TURN;
+  /** Those beyond it are extra. */
+  usualTurns = MAX_IN_TURN;
   /** The messages that need no turn, and have not started yet. */
   private readonly ready: Lease[] = [];
   private running = 0;
@@ -78,6 +80,12 @@ export class Room {
       this.freeBytes -= bytesOf(lease);
       (this.plan.takesTurns && !lease.hasOrderingKey ? this.waiting : this.ready).push(lease);
     }
+  }
+
+  joinTurns(lease: Lease): void {
+    const usual = [...this.inTurn].filter(({ isExtra, isOverdue }) => !isExtra && !isOverdue);
+    lease.isExtra = usual.length >= this.usualTurns;
+    this.inTurn.add(lease);
   }
 
   /** Starts the messages that need no turn. run() must not reject. */

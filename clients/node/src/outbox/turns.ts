@@ -41,7 +41,7 @@ export class Turns {
 
   private async takeTurn(room: Room, lease: Lease): Promise<void> {
     this.lend(room, 1);
-    room.inTurn.add(lease);
+    room.joinTurns(lease);
     const running = this.run(lease).then(() => {
       room.inTurn.delete(lease);
       this.distribute();

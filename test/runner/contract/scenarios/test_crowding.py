@@ -133,6 +133,22 @@ def test_crowding_by_overdue_calls_is_only_logged(world: World) -> None:
     expect((hooks.who_calls(), hooks.advice()), ("slot", ["warning"]))
 
 
+@scenario(since="1.8", any_edition=True, any_runtime=True)
+def test_the_extra_calls_of_a_takeover_do_not_count_as_abandoned(world: World) -> None:
+    """Without the takeover, only one of the two calls would have begun."""
+    publish_timeout = 2 * CROWDING_SECONDS
+    hooks = Webhooks(world, slots=1, publish_timeout=publish_timeout)
+    hooks.time_out(1)
+    hooks.fail("slow 1")
+    finish(hooks.runner.handle(f"held {number}") for number in range(2))
+    hooks.held.wait_for(2)
+    time.sleep(publish_timeout + 2)  # the log shows only the first overdue call
+    eventually(lambda: (hooks.runner.status(), hooks.runner.status("detail")),
+               ("stuck", "1 abandoned handlers or effects are still running"))
+    hooks.held.open()
+    eventually(hooks.runner.status, "ready")
+
+
 @scenario(since="1.7", any_edition=True, any_runtime=True)
 def test_failures_that_leave_the_slots_enough_time_divert_nothing(world: World) -> None:
     hooks = Webhooks(world, slots=4)

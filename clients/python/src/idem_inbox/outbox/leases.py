@@ -33,6 +33,7 @@ class Lease:
     is_lost: bool = False  # another relay has taken it, or an operator has settled it
     started_at: float = 0
     is_overdue: bool = False
+    is_extra: bool = False  # it has its turn only because of a takeover
     job: Job = field(default_factory=Job)
     cancel: Callable[[], object] | None = None
 
