@@ -8,8 +8,10 @@ DROP SCHEMA IF EXISTS portable CASCADE;
 CREATE EXTENSION idem_inbox;
 SELECT idem_register('inventory.reserve-stock'), idem_maintain() \g /dev/null
 
+-- The hash folds its argument to 32 bits, so the upper half goes into the seed.
 CREATE OR REPLACE FUNCTION uuid4_of(i bigint) RETURNS uuid LANGUAGE sql IMMUTABLE
-	RETURN encode(int8send(hashint8extended(i, 1)) || int8send(hashint8extended(i, 2)), 'hex')::uuid;
+	RETURN encode(int8send(hashint8extended(i, 1 - (i >> 32))) ||
+				  int8send(hashint8extended(i, 2 + (i >> 32))), 'hex')::uuid;
 CREATE OR REPLACE FUNCTION uuid7_of(i bigint) RETURNS uuid LANGUAGE sql IMMUTABLE
 	RETURN encode(int8send((1764547200000 + i * 1209600000 / :rows) << 16 | 28672 | (hashint8(i) & 4095)) ||
 				  int8send(hashint8extended(i, 2)), 'hex')::uuid;
