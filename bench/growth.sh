@@ -114,7 +114,7 @@ keeps packing and rebuilding the largest filter.
 | Records | Bytes per record | Filters | New, pages | Duplicate, pages | New, µs | Duplicate, µs | Memory, MB | Latency, ms | With maintenance |
 |--:|--:|--:|--:|--:|--:|--:|--:|--:|--:|
 TEXT
-for rows in ${SIZES:-1000000 10000000 100000000}; do
+for rows in ${SIZES:-1000000 10000000 50000000}; do
     memory=$(peak_memory fill "$rows" uuid4 inbox)
     filters=$(sql -c "SELECT count(*) FROM idem_history_segment WHERE parent_id IS NULL")
     bytes=$(bytes_per_record inbox)
