@@ -14,7 +14,8 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 
 my $manual = slurp_file(IdemPortable::path('docs/operations/backup.md'));
-my ($publish, $check) = $manual =~ /^   ```psql\n(.*?)^   ```$/msg;
+my ($section) = $manual =~ /^## Logical replication\n(.*)/ms;
+my ($publish, $check) = $section =~ /^   ```psql\n(.*?)^   ```$/msg;
 my ($compare) = $manual =~ /^(SELECT kind, count.*?;)$/ms;
 
 my ($source, $target) = map {

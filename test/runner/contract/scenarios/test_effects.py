@@ -1,13 +1,17 @@
 """Side effects that run after the commit, and are never repeated blindly."""
 import hashlib
 import json
+import re
 import time
 import uuid
+from pathlib import Path
 
 from harness import (
     SHORT_LIMIT, Gate, Mailer, Raise, StepFailed, eventually, expect, expect_to_wait, finish,
     names_option, require, scenario, wait_until,
 )
+
+TOP = Path(__file__).parents[4]
 
 
 def mail_id(attempt):
@@ -179,6 +183,39 @@ def test_an_operator_settles_an_unknown_outcome(world):
     world.operate("SELECT idem_replay('orders')")
     eventually(lambda: world.backlog("unsent"), 0)
     expect(mailer.called(), sorted([*names, "lost"]))
+
+
+@scenario(since="1.5", any_runtime=True)
+def test_effects_imported_after_a_restore_are_not_repeated(world):
+    # The backup has a message in each state.
+    world.tighten()
+    gate = Gate()
+    mailer = Mailer({"refused": Raise("later"), "parked": Raise("invalid"), "running": gate},
+                    lease=600)
+    runner = start(world, mailer, dict.fromkeys(["done", "refused", "parked", "running"], mail_id)
+                   | {"retrying": Raise()})
+    finish(map(runner.handle, ["done", "refused", "parked", "retrying"]))
+    runner.handle("running")
+    gate.wait_for()
+    runner.kill()
+    eventually(world.backends, [])
+
+    # By now, the provider has the keys of all these.
+    is_new = {"done": False, "running": False, "refused": True, "parked": True, "retrying": True,
+              "resent": True}
+    page = (TOP / "docs/operations/backup.md").read_text()
+    recipe = re.search(r"SELECT inbox\.idem_import\(.*?;", page, re.DOTALL)[0]
+    query = re.sub(r"ARRAY\[.*\]", "ARRAY[%s]", recipe.replace("inbox.", ""))
+    expect({name: world.operate(query, key_of(name)) for name in is_new}, is_new)
+
+    world.age("90 min")
+    mailer = Mailer(was_done={"running": True})
+    runner = start(world, mailer)
+    finish(map(runner.handle, ["resent", "new"]))
+    world.operate("SELECT idem_replay('orders')")
+    eventually(world.effects, sorted([*is_new, "new"]))
+    eventually(lambda: world.backlog("unsent"), 0)
+    expect((mailer.called(), world.sql("TABLE idem_attention")), (["new"], []))
 
 
 @scenario(since="1.5", any_edition=True)
