@@ -207,12 +207,12 @@ def test_effects_imported_after_a_restore_are_not_repeated(world):
     recipe = re.search(r"SELECT inbox\.idem_import\(.*?;", page, re.DOTALL)[0]
     query = re.sub(r"ARRAY\[.*\]", "ARRAY[%s]", recipe.replace("inbox.", ""))
     expect({name: world.operate(query, key_of(name)) for name in is_new}, is_new)
+    world.operate("SELECT idem_replay('orders')")
 
     world.age("90 min")
     mailer = Mailer(was_done={"running": True})
     runner = start(world, mailer)
     finish(map(runner.handle, ["resent", "new"]))
-    world.operate("SELECT idem_replay('orders')")
     eventually(world.effects, sorted([*is_new, "new"]))
     eventually(lambda: world.backlog("unsent"), 0)
     expect((mailer.called(), world.sql("TABLE idem_attention")), (["new"], []))
