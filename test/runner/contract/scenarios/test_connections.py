@@ -25,6 +25,20 @@ def start_with_spares(world, **options):
     return runner
 
 
+def expect_abandoned_sessions_to_end(world, slots):
+    """Idle sessions are not counted, because psycopg_pool keeps the size that it has grown to."""
+    committing = set()
+
+    def find_commits():
+        committing.update(world.backends("wait_event = 'SyncRep'"))
+        return committing
+
+    wait_until(find_commits, "a commit waits for the standby")
+    eventually(lambda: committing.intersection(world.backends()), set())
+    wait_until(lambda: len(world.backends("state <> 'idle'")) <= slots + 1,
+               "no more sessions are busy than the slots allow")
+
+
 @scenario(adapters=True, any_edition=True)
 def test_deliveries_wait_while_the_database_is_away(world):
     world.retry_at_once()
@@ -77,7 +91,7 @@ def test_nothing_is_acknowledged_while_the_standby_is_away(world):
     expect(runner.published, [])
     # A commit that times out still takes effect on the primary, so repeating one could count tries.
     expect(world.sql("SELECT message_id::text, failures FROM idem_letter WHERE failures > 2"), [])
-    wait_until(lambda: len(world.backends()) <= slots + 1)  # Abandoned ones do not pile up.
+    expect_abandoned_sessions_to_end(world, slots)
 
     standby.start()
     finish(calls)
