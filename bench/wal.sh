@@ -19,6 +19,18 @@ set_rate "${ROWS:-1000000}"
 own_server "full_page_writes = on" "checkpoint_timeout = 1d" "shared_buffers = 1GB" "jit = off"
 start_own
 
+# set_checksums on|off: initdb's default depends on the version.
+set_checksums()
+{
+    local option=--disable
+
+    [ "$(sql -c "SHOW data_checksums")" != "$1" ] || return 0
+    [ "$1" = off ] || option=--enable
+    stop_own
+    pg_checksums -D "$data" --no-sync "$option" >/dev/null
+    start_own
+}
+
 # wal_per_message SYSTEM COMPRESSION
 wal_per_message()
 {
@@ -77,15 +89,18 @@ maintenance. The baselines get an hourly DELETE, and every table one VACUUM, as 
 | Ids | \`wal_compression\` | idem_inbox | Tuned table | Plain table | Portable edition |
 |---|---|--:|--:|--:|--:|
 TEXT
-# A run is IDS:COMPRESSION, and optionally :fingerprint or :slow.
-for run in ${KINDS:-uuid4:off uuid4:lz4 uuid7:off uuid4:off:fingerprint uuid4:off:slow}; do
+# A run is IDS:COMPRESSION, and optionally :checksums, :fingerprint or :slow.
+runs="uuid4:off uuid4:lz4 uuid7:off uuid4:off:checksums uuid4:off:fingerprint uuid4:off:slow"
+for run in ${KINDS:-$runs}; do
     IFS=: read -r kind compression variant <<<"$run"
-    name=$kind fingerprint=false
+    name=$kind checksums=off fingerprint=false
     set_rate "${ROWS:-1000000}"
     case $variant in
+        checksums) name+=", with data checksums" checksums=on ;;
         fingerprint) name+=", with a fingerprint" fingerprint=true ;;
         slow) name+=", two messages a minute" && set_rate $((2 * 14 * 24 * 60)) ;;
     esac
+    set_checksums "$checksums"
     line="| $name | $compression |" sizes="| $name |"
     for system in inbox tuned plain portable; do
         if [[ " ${SYSTEMS:-$system} " == *" $system "* ]]; then

@@ -13,7 +13,10 @@ use IdemTest;
 use Test::More;
 
 my ($between, $checkpoints) = (250, 28);
+
+# Data checksums, the default since PostgreSQL 18, add WAL; bench/wal.sh measures how much.
 my $node = IdemTest::new_node('main',
+	init => { no_data_checksums => 1 },
 	conf => [ 'autovacuum = off', 'full_page_writes = on', 'wal_compression = off',
 		'checkpoint_timeout = 1d', 'max_wal_size = 1GB', 'log_statement = none' ]);
 
