@@ -1,1 +1,0 @@
--- @replace idem_inbox_private._idem_consumer

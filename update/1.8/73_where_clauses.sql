@@ -1,3 +1,0 @@
--- @replace idem_set_retention
-
--- @replace idem_inbox_private._idem_age_state

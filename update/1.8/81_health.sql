@@ -1,3 +1,0 @@
--- @replace idem_health_privileges
-
--- @replace idem_health_persistence
