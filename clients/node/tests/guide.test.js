@@ -1,4 +1,4 @@
-// Runs the examples of docs/guides/node.md that need no broker. Their comments say what they print.
+// Runs the examples of docs/packages/node.md that need no broker. Their comments say what they print.
 'use strict';
 
 const assert = require('node:assert/strict');
@@ -13,7 +13,7 @@ const { Pool } = require('pg');
 const { until } = require('./drivers');
 const { DATABASES } = require('./servers');
 
-const page = readFileSync(`${__dirname}/../../../docs/guides/node.md`, 'utf8');
+const page = readFileSync(`${__dirname}/../../../docs/packages/node.md`, 'utf8');
 const examples = [...page.matchAll(/^```js\n(.*?)^```/gms)].map(([, code]) => code);
 
 async function freePort() {

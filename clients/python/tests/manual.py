@@ -9,6 +9,6 @@ def examples(page):
     return re.findall("```python\n(.*?)```", (DOCS / page).read_text(), re.S)
 
 
-def example(word, page="guides/python.md"):
+def example(word, page="packages/python.md"):
     [code] = [each for each in examples(page) if word in each]
     return code

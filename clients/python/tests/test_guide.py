@@ -124,7 +124,7 @@ def order(amqp_url):
 
 def test_a_probe_without_a_web_server(order, run, monkeypatch):
     monkeypatch.setenv("PORT", "0")
-    program = example("Liveness", "guides/hosting.md").replace('(("", ', '(("127.0.0.1", ')
+    program = example("Liveness", "packages/hosting.md").replace('(("", ', '(("127.0.0.1", ')
     assert run(ASKS_PROBE + program, terminate_at=1) == ["200"]
 
 
@@ -166,14 +166,14 @@ def test_django_starts_the_runner_only_in_a_server(inbox_database, tmp_path):
 
 
 def test_process_and_celery(run):
-    assert run(example("install(", "sql/own-loop.md")
+    assert run(example("install(", "packages/own-loop.md")
                + "import celery; app = celery.Celery(broker='memory://')\n"
-               + example("reserve_book", "sql/own-loop.md") + PREFORK) == ["Dune"] + 20 * ["Emma"]
+               + example("reserve_book", "packages/own-loop.md") + PREFORK) == ["Dune"] + 20 * ["Emma"]
 
 
 def test_celerys_time_limits_lose_no_message(amqp_url, run, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    program = SLOW_AT_FIRST + example("reserve_book", "sql/own-loop.md") + WORKER
+    program = SLOW_AT_FIRST + example("reserve_book", "packages/own-loop.md") + WORKER
     assert run(program, terminate_at=2) == ["hard", "soft"]
 
 

@@ -31,7 +31,7 @@ def test_the_manuals_beans_run_handlers_only_while_all_other_beans_exist(
     database = create_database(schema="inbox")
     register("billing")
     database.execute("SELECT idem_receive('stored', 'billing', 'Dune')")
-    section = (TOP / "docs/guides/java.md").read_text().partition("\n## Spring\n")[2]
+    section = (TOP / "docs/sql/java.md").read_text().partition("\n## Spring\n")[2]
     beans = section.partition("```java\n")[2].partition("```")[0]
     source = directory / "SpringShop.java"
     source.write_text((HERE / source.name).read_text().replace(

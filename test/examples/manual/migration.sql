@@ -1,4 +1,4 @@
--- The other inboxes' tables, with the rows that docs/guides/migration.md imports.
+-- The other inboxes' tables, with the rows that docs/start/migration.md imports.
 -- Each "-- ##" line names a section of that page.
 
 -- ## A plain inbox table

@@ -43,7 +43,7 @@
 -- A missing body is recorded as "null".  A retried or published message with
 -- the header h is recorded as BODY|VALUE, with bytes in hexadecimal.
 --
--- docs/guides/python.md describes the policy.
+-- docs/packages/python.md describes the policy.
 
 CREATE TABLE effect (body text NOT NULL);
 CREATE TABLE at_commit (statement text NOT NULL);

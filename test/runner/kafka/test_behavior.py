@@ -1,4 +1,4 @@
-"""What docs/guides/kafka.md promises about records, offsets, sending and settings."""
+"""What docs/packages/kafka.md promises about records, offsets, sending and settings."""
 import json
 import re
 import subprocess

@@ -59,7 +59,7 @@ def shop(require, site):
 
 
 def serve(site, server, more=""):
-    assert f"`{SERVERS[server]}`" in (DOCS / "guides/python.md").read_text()
+    assert f"`{SERVERS[server]}`" in (DOCS / "packages/python.md").read_text()
     for kind in "wsgi", "asgi":
         site.write(f"{kind}.py", f"from django.core.{kind} import get_{kind}_application\n"
                    + example(f"end of {kind}.py") + more)
