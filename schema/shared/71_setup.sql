@@ -1,0 +1,125 @@
+---- Setting up the inbox for one application
+--
+-- This runs with the caller's rights, and a role that repeats it cannot call private
+-- functions.  So it uses only public ones, and handles both editions' guards itself.
+
+CREATE OR REPLACE FUNCTION @schema@.idem_setup(
+	consumers text[], role name DEFAULT NULL, guards bool DEFAULT NULL)
+RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+	extension_guards CONSTANT text[] :=
+		'{idem_inbox.lone_claim=error, idem_inbox.auto_register=off, idem_inbox.require_finish=on}';
+	home regnamespace := @home@;
+	inbox_owner regrole := @owner@;
+	is_owner bool := pg_has_role(inbox_owner::oid, 'USAGE');
+	is_portable bool := NOT EXISTS (SELECT FROM pg_extension WHERE extname = 'idem_inbox' AND extnamespace = home);
+	this_function regprocedure := format('%s.idem_setup(text[], name, bool)', home);
+	this_database record;
+	application oid;
+	was_set_up bool;
+	has_consumers bool;
+	is_in_use bool;
+	is_guarded bool;
+	setting text;
+	consumer text;
+	holder name;
+	other_consumers text[];
+BEGIN
+	SELECT oid, datname, datdba INTO this_database FROM pg_database WHERE datname = current_database();
+	-- Not pg_database_owner, which would lock the application out of a database that changes hands.
+	role := coalesce(role, pg_get_userbyid(this_database.datdba));
+	application := (SELECT oid FROM pg_roles WHERE rolname = role);
+	IF consumers IS NULL OR EXISTS (SELECT FROM unnest(consumers) name WHERE name IS NULL) THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'consumers must not be null or contain nulls';
+	ELSIF application IS NULL THEN
+		RAISE undefined_object USING MESSAGE = format('role "%s" does not exist', role),
+			HINT = 'Create the application''s role first.';
+	END IF;
+
+	-- Several instances of an application may migrate at once.  The portable installer takes this lock too.
+	PERFORM pg_advisory_xact_lock(hashtext('idem_inbox'), hashtext(nspname)) FROM pg_namespace WHERE oid = home;
+
+	was_set_up := has_function_privilege(application, this_function, 'EXECUTE');
+	IF is_owner THEN
+		EXECUTE format('SELECT %s.idem_grant($1, kind) FROM unnest($2) kind', home)
+		USING role, '{consumer, operator, backup}'::text[];
+		EXECUTE format('GRANT EXECUTE ON FUNCTION %s TO %I', this_function, role);
+	ELSIF NOT was_set_up THEN
+		RAISE insufficient_privilege USING MESSAGE = format('permission denied to set up the inbox for role "%s"', role),
+			HINT = format('Name the application''s role, or call it once as role %s, which owns the inbox.', inbox_owner);
+	END IF;
+
+	-- An application that may claim, but has not yet, would be refused by the guards too.
+	EXECUTE format('SELECT EXISTS (SELECT FROM %s.idem_consumer)', home) INTO has_consumers;
+	is_in_use := has_consumers OR EXISTS (
+		SELECT FROM pg_proc p, aclexplode(p.proacl) a
+		WHERE p.pronamespace = home AND p.proname ~ '^idem_(claim|deliver|begin|receive|send|enqueue)'
+		  AND a.grantee NOT IN (p.proowner, application));
+	IF is_portable THEN
+		EXECUTE format('SELECT bool_and(require_finish AND NOT auto_register) FROM %s.idem_setting', home) INTO is_guarded;
+	ELSE
+		is_guarded := (SELECT setconfig @> extension_guards FROM pg_db_role_setting
+					   WHERE setdatabase = this_database.oid AND setrole = 0);
+	END IF;
+
+	IF is_guarded OR guards IS FALSE THEN
+		NULL;
+	ELSIF guards IS NULL AND is_in_use THEN
+		RAISE WARNING 'the guards were not turned on, because the inbox is already in use'
+		USING DETAIL = 'They would apply to every application in this database.',
+			  HINT = 'Once each application registers its consumers and completes its claims, pass guards => true. To do without them, pass guards => false.';
+	ELSIF is_portable THEN
+		IF NOT is_owner THEN
+			RAISE insufficient_privilege USING MESSAGE = 'permission denied to turn on the guards',
+				HINT = format('Call it as role %s, which owns the inbox, or pass guards => false.', inbox_owner);
+		ELSIF is_guarded IS NOT NULL THEN
+			EXECUTE format('UPDATE %s.idem_setting SET auto_register = false, require_finish = true WHERE only_row', home);
+		ELSIF has_consumers THEN
+			RAISE object_not_in_prerequisite_state USING MESSAGE = 'the table idem_setting is empty',
+				DETAIL = 'A new row would have the default retention, which could expire records too early.',
+				HINT = 'Call idem_set_retention() first.';
+		ELSE
+			-- A database that was built from a schema dump has no row.
+			EXECUTE format('INSERT INTO %s.idem_setting (auto_register, require_finish) VALUES (false, true)', home);
+		END IF;
+	ELSE
+		IF NOT pg_has_role(this_database.datdba, 'USAGE') THEN
+			RAISE insufficient_privilege USING MESSAGE = 'permission denied to turn on the guards',
+				HINT = format('Call it as role %s, which owns the database, or pass guards => false.',
+							  this_database.datdba::regrole);
+		END IF;
+		-- This loads the library.  Only a superuser may store a parameter that is not yet defined.
+		EXECUTE format('SELECT %s.idem_version()', home);
+		FOREACH setting IN ARRAY extension_guards LOOP
+			EXECUTE format('ALTER DATABASE %I SET %s', this_database.datname, setting);
+			-- A test suite goes on using the connection that has migrated.
+			PERFORM set_config(split_part(setting, '=', 1), split_part(setting, '=', 2), false);
+		END LOOP;
+	END IF;
+
+	FOREACH consumer IN ARRAY consumers LOOP
+		EXECUTE format('SELECT owner FROM %s.idem_consumer WHERE name = $1 COLLATE "C"', home) INTO holder USING consumer;
+		IF to_regrole(quote_ident(holder)) IS NOT NULL THEN
+			CONTINUE WHEN pg_has_role(role, holder, 'USAGE');
+			-- A consumer moves only if its owner keeps access.  The inbox's owner acts for all.
+			IF NOT pg_has_role(holder, application, 'USAGE') AND NOT pg_has_role(holder, inbox_owner::oid, 'USAGE') THEN
+				RAISE insufficient_privilege USING MESSAGE = format('consumer "%s" belongs to role "%s"', consumer, holder),
+					HINT = 'Choose another name, or hand the consumer over with idem_register().';
+			END IF;
+		END IF;
+		EXECUTE format('SELECT %s.idem_register($1, NULL::interval, NULL::interval, $2, NULL::bool)', home)
+		USING consumer, role;
+	END LOOP;
+
+	IF NOT was_set_up THEN
+		EXECUTE format('SELECT array_agg(name ORDER BY name) FROM %s.idem_consumer
+						WHERE pg_has_role($1, to_regrole(quote_ident(owner))::oid, ''USAGE'') IS NOT TRUE', home)
+		INTO other_consumers USING application;
+		IF other_consumers IS NOT NULL THEN
+			RAISE NOTICE 'role "%" can now read the stored messages of other roles'' consumers, and change their retention', role
+			USING DETAIL = format('Those are %s%s.', to_json(other_consumers[1]),
+								  ' and ' || nullif(cardinality(other_consumers) - 1, 0)::text || ' more'),
+				  HINT = 'If applications share this inbox, give each its access with idem_grant() instead.';
+		END IF;
+	END IF;
+END $$;

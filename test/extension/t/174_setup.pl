@@ -1,0 +1,229 @@
+# idem_setup() in both editions.  Only the extension's installation has a superuser.
+#
+# Tags: slow
+
+use strict;
+use warnings;
+
+use FindBin;
+use lib "$FindBin::RealBin/../../support";
+use IdemPortable;
+use IdemTest;
+use PostgreSQL::Test::Utils;
+use Test::More;
+
+my $node = IdemTest::new_node('main', extension => 0, conf => [ 'log_statement = none', 'autovacuum = off' ]);
+my $setup = q{SELECT inbox.idem_setup('{inventory, web}')};
+my %installer = (extension => 'root', portable => 'master');
+my %installation = (
+	extension => 'CREATE SCHEMA IF NOT EXISTS inbox; CREATE EXTENSION IF NOT EXISTS idem_inbox SCHEMA inbox',
+	portable => 'CREATE SCHEMA IF NOT EXISTS inbox; SET search_path = inbox;' . IdemPortable::script());
+my ($edition, $database, $installer);
+
+sub as
+{
+	my ($role, $sql) = @_;
+
+	return $node->safe_psql($database, $sql, extra_params => [ '-U', $role ]);
+}
+
+# The errors, warnings and notices of a new session, with their SQLSTATEs.
+sub messages
+{
+	my ($role, $sql) = @_;
+	my (undef, undef, $messages) =
+	  $node->psql($database, $sql, extra_params => [ '-U', $role, '-v', 'VERBOSITY=verbose' ]);
+
+	return $messages;
+}
+
+sub verdict
+{
+	my ($role, $sql) = @_;
+
+	return messages($role, $sql) =~ /ERROR:  (\w{5})/ ? $1 : 'ok';
+}
+
+sub claim
+{
+	my ($consumer) = @_;
+
+	return "SELECT inbox.idem_claim(gen_random_uuid(), '$consumer');";
+}
+
+sub whole_work
+{
+	my ($consumer) = @_;
+
+	return 'BEGIN;' . claim($consumer) . 'SELECT inbox.idem_complete(); COMMIT;';
+}
+
+sub half_work
+{
+	my ($consumer) = @_;
+
+	return 'BEGIN;' . claim($consumer) . 'COMMIT;';
+}
+
+sub is_guarded
+{
+	my ($role, $when) = @_;
+	my @verdicts = map { verdict($role, $_) } whole_work('inventory'), half_work('inventory'),
+	  whole_work('inventroy'), claim('inventory');
+
+	return like("@verdicts", qr/^ok 2D000 42704 (25P01|2D000)$/, "$edition: $when");
+}
+
+sub create_database
+{
+	my ($name, $template) = @_;
+
+	$database = "${edition}_$name";
+	$node->safe_psql('postgres',
+		qq{CREATE DATABASE "$database" OWNER app TEMPLATE $template; GRANT CREATE ON DATABASE "$database" TO master});
+	return;
+}
+
+sub new_inbox
+{
+	my ($name) = @_;
+
+	return create_database($name, "${edition}_empty");
+}
+
+sub session
+{
+	my ($role) = @_;
+
+	return $node->background_psql($database, extra_params => [ '-U', $role ]);
+}
+
+sub test_new_inbox
+{
+	new_inbox('new');
+	is(verdict($installer, "$setup;" . half_work('inventory')), '2D000', "$edition: the calling session is guarded");
+	is_guarded('app', "the database's owner gets a guarded inbox");
+	is_guarded('rotated', 'and so does a member of that role');
+	is( messages('app', qq{
+			SELECT inbox.idem_maintain(); SELECT FROM inbox.idem_health(); TABLE inbox.idem_dead_letters;
+			SELECT inbox.idem_set_retention('90 days'), inbox.idem_enqueue_text('web', 'order.placed', 'body');
+			$setup; SELECT inbox.idem_setup('{billing}');} . whole_work('billing')),
+		'', "$edition: the role operates the inbox, repeats the call and adds a consumer");
+	is(verdict('app', 'SELECT inbox.idem_reset()'), '42501', "$edition: it cannot reset the inbox");
+	like(messages('app', q{SELECT inbox.idem_setup('{}', 'older')}),
+		qr/42501.*HINT: .* as role $installer/s, "$edition: nor set up another role");
+	is(verdict('older', q{SELECT inbox.idem_setup('{}', 'older')}), '42501', "$edition: no other role may call it");
+	is(verdict($installer, "SELECT inbox.idem_setup($_->[0])"), $_->[1], "$edition: idem_setup($_->[0]) is refused")
+	  foreach [ q{'{a}', 'nobody'}, '42704' ], [ q{'{a}', 'public'}, '42704' ], [ 'NULL', '22004' ],
+	  [ q{'{a, NULL}'}, '22004' ], [ q{'{a, ""}'}, '22023' ];
+
+	my $handler = session('app');
+	$handler->query_safe('BEGIN;' . claim('inventory'));
+	is(messages($_, "SET lock_timeout = '10s'; $setup"), '', "$edition: a repeat by $_ does not wait for a claim")
+	  foreach $installer, 'app';
+	$handler->quit;
+	is(as('app', q{SELECT inbox.idem_get_retention('inventory') = '90 days'}), 't', "$edition: it keeps the retention");
+
+	as($installer, qq{CREATE ROLE ${edition}_group; GRANT ${edition}_group TO app, ops;
+		SELECT inbox.idem_setup('{inventory, web, billing}', '${edition}_group'); $setup});
+	is(verdict('ops', q{SELECT inbox.idem_seen('1', 'inventory')}), 'ok', "$edition: an operator is added later");
+	is_guarded('app', 'and the application keeps its access');
+	return;
+}
+
+sub test_copies
+{
+	my $dump = $node->basedir . '/structure.sql';
+
+	$node->command_ok([ 'pg_dump', '-U', 'app', '-f', $dump, $database ], "$edition: the role can dump the data");
+	$node->command_ok([ 'pg_dump', '-U', 'app', '--schema-only', '-O', '-x', '-f', $dump, $database ], 'and the schema');
+
+	create_database('clone', $database);
+	like(messages('app', $setup), $edition eq 'extension' ? qr/WARNING.*guards => true/s : qr/^$/,
+		"$edition: a repeat in a clone warns if it lacks the guards");
+	as('app', q{SELECT inbox.idem_setup('{inventory}', guards => true)});
+	is_guarded('app', 'the role restores them');
+
+	create_database('built', 'template0');
+	as($installer, $_) foreach slurp_file($dump), $installation{$edition}, $setup;
+	is_guarded('app', 'a database that was built from a schema dump');
+	return if $edition eq 'extension';
+
+	as($installer, 'DELETE FROM inbox.idem_setting');
+	like(messages($installer, q{SELECT inbox.idem_setup('{}', guards => true)}),
+		qr/55000.*idem_set_retention/s, 'portable: beside records, it does not choose a retention');
+	return;
+}
+
+sub test_inbox_in_use
+{
+	new_inbox('granted');
+	as($installer, q{SELECT inbox.idem_grant('older', 'consumer')});
+	like(messages($installer, $setup), qr/WARNING.*already in use/, "$edition: another role's grant counts as use");
+	is(verdict('older', half_work('legacy')), 'ok', "$edition: that application goes on working");
+	is(messages($installer, q{SELECT inbox.idem_setup('{}', guards => false)}), '', "$edition: the warning can be silenced");
+	like(messages($installer, q{SELECT inbox.idem_setup('{first, legacy}', 'ops', true)}),
+		qr/42501: consumer "legacy" belongs to role "older"/, "$edition: its consumer is not taken");
+	is( as($installer, q{
+			SELECT count(*), has_schema_privilege('ops', 'inbox', 'USAGE') FROM inbox.idem_consumer WHERE name = 'first'})
+		  . verdict('older', half_work('legacy')),
+		'0|fok', "$edition: and the failed call has changed nothing");
+
+	like(messages($installer, q{SELECT inbox.idem_setup('{}', 'ops', false)}),
+		qr/NOTICE.*role "ops" can now read.*"inventory" and 2 more/s, "$edition: access to others' consumers is pointed out");
+	like(messages('ops', q{SELECT inbox.idem_setup('{}', 'ops', true)}),
+		qr/42501: permission denied to turn on the guards.*HINT/s, "$edition: not every role can turn on the guards");
+	as($installer, q{SELECT inbox.idem_setup('{}', guards => true); SELECT inbox.idem_setup('{}', guards => false)});
+	is_guarded('app', 'they go on when asked for, and never off');
+
+	new_inbox('tried');
+	as($installer, whole_work('inventory') . q{SELECT inbox.idem_grant('exporter', 'monitor')});
+	like(messages($installer, $setup), qr/WARNING.*already in use/, "$edition: a consumer counts as use");
+	is(verdict('app', half_work('inventory')), 'ok', "$edition: one of the inbox's owner moves to the role");
+	return;
+}
+
+sub test_concurrent_calls
+{
+	new_inbox('concurrent');
+	as($installer, q{SELECT inbox.idem_grant('exporter', 'monitor')});
+
+	my ($first, $other) = map { session($installer) } 1, 2;
+	$first->query_safe("BEGIN; $setup");
+	$other->query_until(qr/started/, "\\echo started\n$setup;\n");
+	IdemTest::poll($node, 'SELECT bool_or(NOT granted) FROM pg_locks');
+	$first->query_safe('COMMIT');
+	is($other->query_safe('SELECT count(*) FROM inbox.idem_consumer') =~ s/\s//gr, '2', "$edition: concurrent calls");
+	$_->quit foreach $first, $other;
+	is_guarded('app', "a monitor's grant does not count as use");
+	return;
+}
+
+sub test_odd_names
+{
+	new_inbox('Odd; name');
+	as($installer, q{SELECT inbox.idem_setup(ARRAY['it''s %I; --'], 'An "odd" role')});
+	is(verdict('An "odd" role', whole_work(q{it''s %I; --})) . verdict('An "odd" role', half_work(q{it''s %I; --})),
+		'ok2D000', "$edition: names stay text");
+	return;
+}
+
+$node->safe_psql('postgres', q{
+	CREATE ROLE root LOGIN SUPERUSER; CREATE ROLE master LOGIN CREATEROLE;
+	CREATE ROLE app LOGIN; CREATE ROLE rotated LOGIN IN ROLE app; CREATE ROLE "An ""odd"" role" LOGIN;
+	CREATE ROLE older LOGIN; CREATE ROLE ops LOGIN; CREATE ROLE exporter});
+foreach my $name (qw(extension portable))
+{
+	($edition, $installer) = ($name, $installer{$name});
+	create_database('empty', 'template0');
+	as($installer, $installation{$edition});
+
+	test_new_inbox();
+	test_copies();
+	test_inbox_in_use();
+	test_concurrent_calls();
+	test_odd_names();
+}
+
+$node->stop;
+done_testing();

@@ -1,0 +1,1 @@
+REVOKE ALL ON FUNCTION idem_setup(text[], name, bool) FROM PUBLIC;
