@@ -16,7 +16,7 @@ use IPC::Run;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-our @EXPORT_OK = qw(blocks_of start_session send_sql await_output is_shown check_output run_block end_session);
+our @EXPORT_OK = qw(blocks_of readme_table start_session send_sql await_output is_shown check_output run_block end_session);
 
 my $top = abs_path(dirname(__FILE__) . '/../..');
 my $mark = 'the block ends here';
@@ -47,6 +47,14 @@ sub blocks_of
 	}
 	die "$file: a block does not end" if $block;
 	return @blocks;
+}
+
+# The statement with which the README, in a sentence, creates its example's table.
+sub readme_table
+{
+	my ($statement) = slurp_file("$top/README.md") =~ /`(CREATE TABLE .*?)`/ or die 'the README creates no table';
+
+	return $statement;
 }
 
 # start_session COMMAND...: starts a command that behaves like psql.

@@ -1,4 +1,4 @@
--- Applies docs/start/production.md to the current database, which has either edition on its search
+-- Applies docs/operations/sharing.md to the current database, which has either edition on its search
 -- path.  The role app may use the tables that are created afterwards.  Tests register their consumers.
 
 DO $$

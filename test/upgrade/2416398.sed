@@ -1,4 +1,4 @@
-# The steps that docs/operations/upgrading-1.0.md gives for programs written for this release.
+# The steps that UPGRADING.md gives for programs written for this release.
 /^CREATE EXTENSION idem_inbox;$/a\
 CREATE EXTENSION idem_inbox_compat;\
 ALTER ROLE ALL SET search_path = idem_compat, public;\

@@ -19,7 +19,7 @@ use warnings;
 use File::Find;
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
-use IdemManual qw(blocks_of start_session run_block end_session);
+use IdemManual qw(blocks_of readme_table start_session run_block end_session);
 use IdemTest;
 use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
@@ -80,10 +80,12 @@ sub prepare_database
 			  . 'cron.use_background_workers = on');
 		$node->safe_psql($database, 'CREATE EXTENSION pg_cron');
 	}
-	elsif ($file ne 'README.md')
+	else
 	{
 		$node->safe_psql($database, 'CREATE SCHEMA inbox; CREATE EXTENSION idem_inbox SCHEMA inbox');
 	}
+
+	$node->safe_psql($database, readme_table()) if $file eq 'README.md';
 
 	my $samples = $file =~ s{^docs/\w+/(.*)\.md$}{$top/test/examples/manual/$1.sql}r;
 	$node->safe_psql($database, slurp_file($samples)) if $samples ne $file && -e $samples;
@@ -335,7 +337,7 @@ sub pages
 
 	find(
 		sub {
-			$File::Find::prune = /^(node_modules|bin|obj|packages|target)$/;
+			$File::Find::prune = /^(node_modules|bin|obj|target)$/ || $File::Find::name =~ m{/clients/(.*/)?packages$};
 			push @pages, $File::Find::name if /\.md$/;
 		},
 		map { "$top/$_" } qw(docs examples clients));

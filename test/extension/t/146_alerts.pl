@@ -1,5 +1,5 @@
 # Every alert fires on a real Prometheus, on the editions that docs/operations/monitoring.md
-# names, with the roles of docs/start/production.md.  Only durations are shortened;
+# names, with the roles of docs/operations/sharing.md.  Only durations are shortened;
 # monitoring/alerts_test.yml checks those.
 #
 # Tags: slow host
@@ -21,7 +21,7 @@ use Test::More;
 use Time::HiRes qw(usleep);
 
 my @editions = qw(extension portable);
-my $page = slurp_file(IdemPortable::path('docs/start/production.md'));
+my $page = slurp_file(IdemPortable::path('docs/operations/sharing.md'));
 my ($install, $grant, $configure) = $page =~ /^```psql\n(.*?)^```$/msg;
 my $node = IdemTest::new_node('main', extension => 0, preload => 1,
 	conf => [ 'idem_inbox.worker = off', "idem_inbox.naptime = '1h'", 'idem_inbox.max_consumers = 1',

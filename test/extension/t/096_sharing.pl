@@ -1,4 +1,4 @@
-# Runs docs/start/production.md twice as written, on both editions, and restores a
+# Runs docs/operations/sharing.md twice as written, on both editions, and restores a
 # dump of the result.  Only the extension's installation has a superuser.
 #
 # Tags: slow
@@ -13,12 +13,13 @@ use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-my $page = slurp_file(IdemPortable::path('docs/start/production.md'));
-my ($install, $grant, $configure, $check) = $page =~ /^```psql\n(.*?)^```$/msg;
+my $page = slurp_file(IdemPortable::path('docs/operations/sharing.md'));
+my ($install, $grant, $configure) = $page =~ /^```psql\n(.*?)^```$/msg;
+my $check = q{SELECT * FROM inbox.idem_health() WHERE status <> 'ok'};
 my ($settings) = $page =~ /^ +```psql\n(.*?)^ +```$/ms;
 my $node = IdemTest::new_node('main',
 	extension => 0,
-	conf => [ $page =~ /^```ini\n(.*?)^```$/msg, 'idem_inbox.worker = off' ]);
+	conf => [ 'shared_preload_libraries = idem_inbox', 'idem_inbox.worker = off' ]);
 
 sub as
 {

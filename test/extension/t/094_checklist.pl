@@ -1,0 +1,94 @@
+# Follows docs/start/production.md as written, on both editions, and the README's installation.
+# Only the extension's installation has a superuser.
+#
+# Tags: slow
+
+use strict;
+use warnings;
+
+use FindBin;
+use lib "$FindBin::RealBin/../../support";
+use IdemManual qw(blocks_of);
+use IdemPortable;
+use IdemTest;
+use PostgreSQL::Test::Utils;
+use Test::More;
+
+my ($install, $install_portable, $setup, $preload, $maintain, $check, $roles) =
+  map { $_->{text} } blocks_of('docs/start/production.md');
+my ($retention) = slurp_file(IdemPortable::path('docs/start/production.md')) =~ /^ +```psql\n(.*?)^ +```$/ms;
+my $node = IdemTest::new_node('main', extension => 0, conf => [ $preload, 'idem_inbox.worker = off' ]);
+my $database = 'postgres';
+
+sub as
+{
+	my ($role, $sql) = @_;
+
+	return $node->safe_psql($database, $sql, extra_params => [ '-U', $role ]);
+}
+
+sub is_usable_and_guarded
+{
+	my ($id, $when) = @_;
+	my $claim = "BEGIN; SELECT inbox.idem_claim('$id', 'inventory');";
+	my (undef, undef, $error) = $node->psql($database, "$claim COMMIT", extra_params => [ '-U', 'app' ]);
+
+	like($error, qr/did not complete 1 claim/, "$database: $when, half-done work is refused");
+	is(as('app', "$claim SELECT inbox.idem_complete(); COMMIT"), "claimed\nt", "$database: and whole work commits");
+	return;
+}
+
+sub create_database
+{
+	my ($name) = @_;
+
+	$database = $name;
+	$node->safe_psql('postgres', "CREATE DATABASE $name OWNER app; GRANT CREATE ON DATABASE $name TO master");
+	return;
+}
+
+$node->safe_psql('postgres', q{
+	CREATE ROLE root LOGIN SUPERUSER;
+	CREATE ROLE app LOGIN;
+	CREATE ROLE master LOGIN CREATEROLE;
+	GRANT pg_monitor TO master WITH ADMIN OPTION});
+
+foreach my $edition (qw(portable extension))
+{
+	my $installer = $edition eq 'extension' ? 'root' : 'master';
+
+	create_database($edition);
+	foreach my $round (1, 2)
+	{
+		if ($edition eq 'extension')
+		{
+			as($installer, $install);
+		}
+		else
+		{
+			$node->command_ok(
+				[ 'env', '-C', IdemPortable::path('.'), "PGUSER=$installer", "PGDATABASE=$database", 'sh', '-c', $install_portable ],
+				'the portable edition is installed');
+		}
+		as($installer, $setup);
+	}
+	as('app', $_) foreach $maintain, $retention;
+	is(as('app', $check), '', "$edition: the inbox is healthy");
+	is_usable_and_guarded('first', 'with one role');
+
+	as($installer, $roles);
+	is_usable_and_guarded('second', 'with further roles');
+	as('app', q{SELECT inbox.idem_dead('poison', 'inventory', 'bad', '1')});
+	is(as('ops', q{SELECT inbox.idem_resolve('poison', 'inventory', 'forget'), pg_has_role('app', 'MEMBER')}),
+		't|f', "$edition: an operator acts on the messages, without the application's privileges");
+	is(as('exporter', qq{$check SELECT has_table_privilege('idem_dead_letters', 'SELECT')}),
+		'f', "$edition: a monitor checks the health, and reads no bodies");
+	$node->safe_psql($database, 'DROP OWNED BY consumers, exporter; DROP ROLE consumers, ops, exporter');
+}
+
+create_database('readme');
+as('root', $_->{text}) foreach grep { $_->{language} eq 'psql' } blocks_of('README.md');
+is_usable_and_guarded('first', 'after the installation');
+
+$node->stop;
+done_testing();
