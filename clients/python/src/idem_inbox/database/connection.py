@@ -11,6 +11,11 @@ IDLE, ACTIVE, IN_TRANSACTION, FAILED = range(4)
 COPYING = (3, 4, 8)
 
 
+def lending_pool(connection: Any) -> Any:
+    """Returns the pool of psycopg_pool that is waiting to get this connection back, if any."""
+    return getattr(connection, "_pool", None)
+
+
 def end_query(connection: Any) -> None:
     """Ends a query that an exception has interrupted, such as a task's time limit.
 

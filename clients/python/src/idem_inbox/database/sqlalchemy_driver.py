@@ -1,6 +1,6 @@
 """A runner's connections on SQLAlchemy, for threads and for asyncio."""
+import threading
 from collections.abc import Awaitable, Callable
-from functools import partial
 from typing import Any
 from weakref import WeakSet
 
@@ -11,6 +11,7 @@ from sqlalchemy.pool import AssertionPool, QueuePool, SingletonThreadPool, Stati
 from ..messages.errors import UsageError
 from ..runtime.interface import Runtime
 from .asyncpg_internals import AsyncpgCanceller
+from .connection import lending_pool
 from .driver import Disconnector, Driver, Loan
 from .interface import Rows, T
 from .sqlalchemy_adapter import AsyncSessionAdapter, SessionAdapter
@@ -44,6 +45,12 @@ def _end_loan(_connection: object, record: Any) -> None:
 
 
 class SessionLoan(Loan):
+    """An engine may get its connections from psycopg's pool, with close_returns=True.
+
+    SQLAlchemy's close() then gives a connection back to be lent again, so this closes it first.
+    But close() does nothing to a closed connection, so this also has to give that back.
+    """
+
     def __init__(self, session: object, wrapper: Any, runtime: Runtime) -> None:
         """wrapper is the session's Connection or AsyncConnection."""
         connection = wrapper.sync_connection if runtime.is_async else wrapper
@@ -52,13 +59,28 @@ class SessionLoan(Loan):
         self._wrapper = wrapper
         self._runtime = runtime
         self.pool = connection.engine.pool
+        self.lender = lending_pool(self.connection)
+        self._giving_back = threading.Lock()
         connection.info[LOAN] = self
 
     async def discard(self) -> None:
+        self._close()
         await self._runtime.result(self._wrapper.invalidate())
+        await self.give_back_if_closed()
 
     def invalidate(self, record: Any) -> None:
+        if record.dbapi_connection is not None:  # or else another borrower may have it by now
+            self._close()
         record.invalidate()
+
+    async def give_back_if_closed(self) -> None:
+        is_owed = self.lender and self.is_closed() and lending_pool(self.connection)
+        if is_owed and self._giving_back.acquire(blocking=False):  # by the job or its time limit
+            await self._runtime.result(self.lender.putconn(self.connection))
+
+    def _close(self) -> None:
+        if pgconn := getattr(self.connection, "pgconn", None):  # psycopg2 has no such pool
+            pgconn.finish()
 
     def _check_driver(self) -> None:
         if not hasattr(getattr(self.connection, "info", None), "parameter_status"):
@@ -76,14 +98,13 @@ class AsyncpgLoan(SessionLoan):
         """asyncpg does not tell a failed transaction from a sound one, so the server is asked."""
         return False
 
-    async def discard(self) -> None:
-        self.connection.terminate()  # or SQLAlchemy would wait for the server
-        await super().discard()
-
     def invalidate(self, record: Any) -> None:
         """Does not wait, because a cancellation here would cost the pool this place for good."""
-        self.connection.terminate()
+        self._close()
         record.invalidate(soft=True)
+
+    def _close(self) -> None:
+        self.connection.terminate()  # or SQLAlchemy would wait for the server
 
     def _check_driver(self) -> None:
         pass
@@ -98,15 +119,16 @@ class SessionDriver(Driver):
         self._is_only_for_tests = _is_in_test_transaction(bind)
         self._adapter = adapter
         self._pool: Any = None  # a function that makes sessions does not tell beforehand
+        self._lender: Any = None  # psycopg's pool, if the engine borrows from one
 
     async def transact(self, work: Callable[[Loan], Awaitable[T]], late: list[Exception]) -> T:
         if self._is_only_for_tests:
             raise UsageError("these sessions share one connection, which is enough only for"
                              " try_once(); bind them to an engine")
-        return await self._adapter.transact(partial(self._lend, work), late)
+        return await self._transact(work, late, may_nest=False)
 
     async def transact_here(self, work: Callable[[Loan], Awaitable[T]], late: list[Exception]) -> T:
-        return await self._adapter.transact(partial(self._lend, work), late, may_nest=True)
+        return await self._transact(work, late, may_nest=True)
 
     async def query(self, tx: Any, sql: str, *values: object) -> Rows:
         return await self._adapter.query(tx, sql, *values)
@@ -114,8 +136,27 @@ class SessionDriver(Driver):
     async def drop_spares(self) -> None:
         if self._pool is not None:
             replace_connections(self._pool)
+        if self._lender is not None:
+            from .pool import ApplicationPool  # without one, psycopg 3 may not be installed
 
-    async def _lend(self, work: Callable[[Loan], Awaitable[T]], session: Any) -> T:
+            await ApplicationPool(self._lender, self.runtime).drop_spares()
+
+    async def _transact(self, work: Callable[[Loan], Awaitable[T]], late: list[Exception],
+                        may_nest: bool) -> T:
+        loan: SessionLoan | None = None
+
+        async def lend(session: Any) -> T:
+            nonlocal loan
+            loan = await self._make_loan(session)
+            return await work(loan)
+
+        try:
+            return await self._adapter.transact(lend, late, may_nest)
+        finally:
+            if loan:
+                await loan.give_back_if_closed()
+
+    async def _make_loan(self, session: Any) -> SessionLoan:
         wrapper = await self.runtime.result(session.connection())
         kind = AsyncpgLoan if wrapper.dialect.driver == "asyncpg" else SessionLoan
         loan = kind(session, wrapper, self.runtime)
@@ -123,5 +164,5 @@ class SessionDriver(Driver):
             check_pool(loan.pool)
             event.listen(loan.pool, "checkin", _end_loan)
             _watched_pools.add(loan.pool)
-        self._pool = loan.pool
-        return await work(loan)
+        self._pool, self._lender = loan.pool, loan.lender
+        return loan
