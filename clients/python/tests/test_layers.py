@@ -1,5 +1,6 @@
-"""A folder of the package imports only from those before it."""
+"""A folder of the package imports only from those before it, and no imports form a circle."""
 import ast
+from graphlib import TopologicalSorter
 from importlib.util import resolve_name
 from pathlib import Path
 
@@ -26,3 +27,11 @@ def test_imports_run_one_way():
     for path in files:
         later = tuple(f"idem_inbox.{name}." for name in LAYERS[LAYERS.index(path.parent.name) + 1:])
         assert [name for name in imported_names(path) if f"{name}.".startswith(later)] == [], path
+
+
+def test_no_modules_import_each_other():
+    files = {f"idem_inbox.{path.parent.name}.{path.stem}": path for path in PACKAGE.glob("*/*.py")}
+    imports = {module: {".".join(name.split(".")[:3]) for name in imported_names(path)}
+               for module, path in files.items()}
+    assert "idem_inbox.messages.handling" in imports["idem_inbox.messages.types"]
+    TopologicalSorter(imports).prepare()  # raises CycleError

@@ -120,7 +120,7 @@ class Statements:
             f" FROM {s}idem_unsent_ready({key}) o")
         self.complete_effect = (f"SELECT {s}idem_complete({key}, attempt => %s::int),"
                                 f" {s}idem_sent(ARRAY[%s::text::uuid])")
-        # One take for each room: an effect's, or with NULL the broker's.
+        # One take for each effect, and with NULL one for the broker.
         self.unsent_lease = (
             "SELECT r.effect, o.id::text, o.try, o.failures, o.message_id, o.destination, o.body,"
             " o.headers::text, o.ordering_key IS NOT NULL, o.error"

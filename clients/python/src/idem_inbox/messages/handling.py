@@ -2,10 +2,9 @@
 from collections.abc import Callable
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from .types import Outgoing
+# An outgoing message as it is stored: its id, destination, body and headers.
+Sent = tuple[str, str, bytes | None, str | None]
 
 
 @dataclass(slots=True)
@@ -16,7 +15,7 @@ class Handling:
     message_id: str
     warn_of_act: Callable[[], None]
     send: Callable[..., object]
-    sent: "list[Outgoing] | None"  # collected only for try_once()
+    sent: list[Sent] | None  # collected only for try_once()
     sends_by_effect: dict[str, int] = field(default_factory=dict)
     has_ended: bool = False
 

@@ -11,11 +11,9 @@ from typing import Any, Protocol
 from ..database.time_limits import Job, TimeLimits
 from ..messages import tracing
 from ..messages.errors import UsageError
-from ..messages.events import CauseLog
 from ..messages.types import Outgoing
 from ..runtime.interface import Runtime
 from . import stored_form
-from .crowding import Crowding
 from .effects import Effects
 
 # A destination is failing once calls have been failing there for this long in all, and none has
@@ -102,8 +100,7 @@ def require_confirmation(result: Any) -> None:
 
 class Destinations:
     def __init__(self, sender: str, runtime: Runtime, limits: TimeLimits, effects: Effects,
-                 publish: Callable[[Outgoing], object] | None, timeout: float, slots: int,
-                 log: CauseLog) -> None:
+                 publish: Callable[[Outgoing], object] | None, timeout: float) -> None:
         check_timeout(timeout)
         self._sender = sender
         self._runtime = runtime
@@ -115,7 +112,6 @@ class Destinations:
         self._counts: Counter[tuple[str | None, bool]] = Counter()  # by effect, and by success
         # By destination: the seconds lost since its last success, and when its last call ended.
         self._losses: dict[str, tuple[float, float]] = {}
-        self.crowding = {name: Crowding(name, slots, timeout, log) for name in effects.by_name}
 
     @property
     def packaged(self) -> PackagedPublisher | None:

@@ -18,7 +18,7 @@ from ..messages.handling import Handling
 from ..messages.types import Message, Outgoing
 from ..runtime.interface import Runtime
 from .effect_record import EffectRecord
-from .limit import Limit
+from .limit import SharedLimit
 
 DEFAULT_CONCURRENCY = 32
 MOST_CONCURRENCY = 2000  # by default, RabbitMQ allows a connection 2047 channels
@@ -57,10 +57,10 @@ class Effect:
             raise ValueError("per_second must be positive and finite")
 
     @cached_property
-    def _limit(self) -> Limit | None:
+    def _limit(self) -> SharedLimit | None:
         if self.concurrency is None and self.per_second is None:
             return None
-        return Limit(self.concurrency or DEFAULT_CONCURRENCY, self.per_second)
+        return SharedLimit(self.concurrency or DEFAULT_CONCURRENCY, self.per_second)
 
 
 EffectsOption = Mapping[str, Effect | Callable[[Outgoing], object]]

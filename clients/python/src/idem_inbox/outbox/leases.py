@@ -33,7 +33,6 @@ class Lease:
     is_lost: bool = False  # another relay has taken it, or an operator has settled it
     started_at: float = 0
     is_overdue: bool = False
-    is_extra: bool = False  # it has its turn only because of a takeover
     job: Job = field(default_factory=Job)
     cancel: Callable[[], object] | None = None
 
@@ -113,7 +112,7 @@ class LeaseStore:
 class OlderLeaseStore:
     """The same on an inbox of 1.4 or 1.5, which cannot select destinations, or end a lease early.
 
-    So there is only one room, and a lease has to outlast a publish.
+    So there is one take for everything, and a lease has to outlast a publish.
     """
 
     def __init__(self, sender: Consumer, transactions: Transactions, older_than: float,

@@ -59,7 +59,7 @@ class Outbox:
         if job := current_job.get():  # a runner's handler may send through an Inbox
             job.has_sent = True
         if (handling := running_handler()) and handling.sent is not None:
-            handling.sent.append(stored_form.to_outgoing(new_id, destination, content, stored))
+            handling.sent.append((new_id, destination, content, stored))
         return str(new_id)
 
     async def _deliver(self, outgoing: Outgoing, has_timeout: bool) -> None:

@@ -8,7 +8,7 @@ from ..database.time_limits import Job
 from ..messages import handling
 from ..messages.errors import UsageError
 from ..messages.events import CauseLog, Event
-from ..messages.types import Message, Outgoing, key_of
+from ..messages.types import Message, key_of
 from ..outbox.handler_outbox import HandlerOutbox
 from ..runtime.interface import Runtime
 from ..runtime.threads import run_blocking
@@ -27,7 +27,7 @@ class Handler:
         self._running: set[Job] = set()
 
     async def call(self, job: Job, tx: Any, message: Message,
-                   sent: list[Outgoing] | None = None) -> object:
+                   sent: list[handling.Sent] | None = None) -> object:
         sends: Sends = []
         call = handling.Handling(self._consumer, key_of(message), self._warn_of_act,
                                  partial(self._send, sends, tx, message), sent)

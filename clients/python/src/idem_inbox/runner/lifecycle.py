@@ -40,12 +40,13 @@ class Lifecycle(Service):
         handler: Callable[..., object], *, slots: int, finders: Finders,
         observe: Observe | None,
     ) -> None:
-        super().__init__(driver, fork, consumer, options, connections=slots + 1, slots=slots)
+        super().__init__(driver, fork, consumer, options, is_relay=False, connections=slots + 1,
+                         slots=slots)
         runtime, transactions, log = self.runtime, self._transactions, self.log
         self._finders = finders
         self.needs_keys = finders.find_key is not None
         self.outbox = HandlerOutbox(consumer, transactions, runtime, self._limits, self._activities,
-                                    self.destinations, self.dispatcher, log)
+                                    self.destinations, self.dispatcher, log, slots)
         self._handler = Handler(consumer.name, handler, runtime, self.outbox, log)
         self._letters = letters = LetterStore(consumer, transactions, log)
         self._slots = Slots(slots, runtime.signal)
@@ -161,7 +162,7 @@ class Lifecycle(Service):
         if any(place == address and other != function for place, other in list(_running.values())):
             self.log.announce(Event.SHARED_CONSUMER)
         self._activities.spawn(partial(self._retry_loop.run, POLL_SECONDS))
-        self._begin_dispatcher(inbox, is_relay=False, poll_seconds=POLL_SECONDS)
+        self._begin_dispatcher(inbox, POLL_SECONDS)
 
     def _end_loops(self) -> None:
         super()._end_loops()

@@ -13,8 +13,8 @@ from ..hosting.service import Service, ServiceOptions
 from ..hosting.startup import InboxFacts
 from ..messages.errors import UsageError
 from ..messages.types import Outgoing
+from ..outbox.concurrency import MOST_SERIAL
 from ..outbox.effects import EffectsOption
-from ..outbox.rooms import MOST_IN_TURN
 
 POLL_SECONDS = 0.5
 CONNECTIONS = 2
@@ -22,7 +22,7 @@ CONNECTIONS = 2
 
 class RelayLifecycle(Service):
     def _begin_loops(self, inbox: InboxFacts) -> None:
-        self._begin_dispatcher(inbox, is_relay=True, poll_seconds=POLL_SECONDS)
+        self._begin_dispatcher(inbox, POLL_SECONDS)
 
 
 class AnyRelay(Hosted, Generic[Db], metaclass=ABCMeta):
@@ -46,8 +46,8 @@ class AnyRelay(Hosted, Generic[Db], metaclass=ABCMeta):
             raise UsageError("a callback defined with async def needs an AsyncRelay")
         self.sender = sender
         self._lifecycle = self._lifecycle_class(
-            driver, ForkWatch(database), Consumer(sender, schema, "none"), options,
-            connections=min(CONNECTIONS, driver.pool_size or CONNECTIONS), slots=MOST_IN_TURN)
+            driver, ForkWatch(database), Consumer(sender, schema, "none"), options, is_relay=True,
+            connections=min(CONNECTIONS, driver.pool_size or CONNECTIONS), slots=MOST_SERIAL)
 
     @abstractmethod
     def _make_driver(self, database: Db, time_limit: float) -> Driver:

@@ -10,7 +10,9 @@ from ..database.time_limits import Job
 from ..messages import tracing
 from ..messages.envelope import Envelope
 from ..messages.errors import ENDED, InvalidMessage, TransactionEnded, classify
+from ..messages.handling import Sent
 from ..messages.types import Outgoing, key_of
+from ..outbox.stored_form import to_outgoing
 from .handler import Handler
 
 
@@ -60,11 +62,11 @@ class SingleTry:
         sql, message = consumer.bytes_sql if as_bytes else consumer.sql, self._envelope.open()
         [[outcome]] = await query(sql.claim, key_of(message), consumer.name, sql.content(message),
                                   None)
-        result = TryResult(outcome, [])
+        sent: list[Sent] = []
         if outcome == "claimed":
             self._has_claimed = True
-            await self._handler.call(Job(), loan.tx, message, result.sent)
+            await self._handler.call(Job(), loan.tx, message, sent)
             [[has_claim]] = await query_in_claim_scope(query, consumer.name, None, sql.finish)
             if not has_claim:
                 raise TransactionEnded(ENDED)
-        return result
+        return TryResult(outcome, [to_outgoing(*each) for each in sent])
