@@ -226,7 +226,7 @@ BEGIN
 			   'SELECT * FROM pg_stat_subscription_stats; -- if the copy fails, see the log; '
 			   'on the publisher, the role needs idem_grant(role, ''replication'')'
 		FROM pg_extension e
-			 JOIN pg_class c ON c.oid = ANY (e.extconfig)
+			 JOIN pg_class c ON c.oid = ANY (e.extconfig) AND c.relkind = 'r'
 			 JOIN pg_subscription_rel r ON r.srrelid = c.oid AND r.srsubstate NOT IN ('s', 'r')
 			 JOIN pg_subscription s ON s.oid = r.srsubid
 			 JOIN pg_database d ON d.oid = s.subdbid AND d.datname = current_database()
@@ -236,7 +236,8 @@ BEGIN
 		RETURN;
 	END IF;
 
-	-- Each step of the publisher replaces the state, but not what was packed here.
+	-- Each step of the publisher replaces the state, but not what was packed here.  The
+	-- segments cannot be counted if their table was rewritten after the snapshot.
 	RETURN QUERY EXECUTE format($q$
 		SELECT 'error',
 			   format('This subscriber has %%s packed records, but its publisher has %%s. Maintenance may have run here before the subscription began.',
@@ -244,7 +245,10 @@ BEGIN
 			   '-- Do not cut over. Seed the subscriber again, with idem_inbox.worker off until it has subscribed.'
 		FROM (SELECT COALESCE(max(rows_estimate) FILTER (WHERE role = 'previous'), 0), max(publisher_records)
 			  FROM %s.idem_generation) packed(here, there)
-		WHERE here <> there$q$, home);
+		WHERE here <> there
+		  AND (SELECT relfilenode = pg_relation_filenode(oid) FROM pg_class
+			   WHERE relname = 'idem_history_segment' AND relnamespace = $1)$q$, home)
+	USING home;
 END
 $$;
 COMMENT ON FUNCTION idem_health_ring() IS

@@ -53,6 +53,8 @@ BEGIN
 		  AND now() - greatest(r.written_at, r.received_at, nullif(r.completed_at, 'infinity'))
 			  > greatest(keep, c.retention) + CASE WHEN c.renew THEN keep ELSE '0' END
 		FOR UPDATE OF r SKIP LOCKED));
+	-- A record without a consumer was taken for that of an unregistered one.
+	PERFORM @schema@._idem_check_not_rewritten('{idem_consumer}'::name[]);
 	DELETE FROM @schema@.idem_quarantine WHERE ctid = ANY (ARRAY(
 		SELECT ctid FROM @schema@.idem_quarantine
 		WHERE ctid >= low AND ctid < high AND now() - dismissed_at > 2 * keep FOR UPDATE SKIP LOCKED));

@@ -20,6 +20,28 @@ BEGIN
 	END IF;
 END $$;
 
+-- For a caller that acts on the absence of rows from these tables, and has them locked.
+-- REPACK (CONCURRENTLY), pg_repack and a rewriting ALTER TABLE hide rows from older
+-- snapshots.  Such a snapshot still sees the table's old file in pg_class.  At READ
+-- COMMITTED, a statement takes its locks before its snapshot.
+CREATE OR REPLACE FUNCTION @private@._idem_check_not_rewritten(tables name[])
+RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+	rewritten name;
+BEGIN
+	IF current_setting('transaction_isolation') = 'read committed' THEN
+		RETURN;
+	END IF;
+	SELECT relname INTO rewritten FROM pg_class
+	WHERE relname = ANY (tables) AND relnamespace = @home@::regnamespace
+	  AND relfilenode <> pg_relation_filenode(oid);
+	IF FOUND THEN
+		RAISE serialization_failure USING
+			MESSAGE = format('could not serialize access due to a concurrent rewrite of table "%s"', rewritten),
+			HINT = 'The transaction might succeed if retried.';
+	END IF;
+END $$;
+
 -- An interval in seconds, so that its length does not depend on the time zone.
 CREATE OR REPLACE FUNCTION @private@._idem_exact(span interval) RETURNS interval
 LANGUAGE sql IMMUTABLE

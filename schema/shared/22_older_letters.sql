@@ -93,5 +93,6 @@ BEGIN
 			RETURN true;
 		END IF;
 	END LOOP;
+	PERFORM @private@._idem_check_not_rewritten('{idem_quarantine}'::name[]);
 	RETURN false;
 END $$;

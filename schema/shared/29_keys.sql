@@ -163,6 +163,10 @@ BEGIN
 		END IF;
 		DELETE FROM @private@.idem_wakeup WHERE ctid = note.location;
 	END LOOP;
+	-- A line that only seems empty would lose its note, and never wake.
+	IF FOUND THEN
+		PERFORM @private@._idem_check_not_rewritten('{idem_letter}'::name[]);
+	END IF;
 	IF has_new_notes THEN
 		PERFORM @private@._idem_wake_lines(c, how_many);
 	END IF;
@@ -196,4 +200,8 @@ BEGIN
 	DELETE FROM @private@.idem_wakeup
 	WHERE consumer_id = c AND @private@._idem_last_place(c, key) IS NULL;
 	PERFORM @private@._idem_note_line(c, NULL::text, bigint '0', true);
+
+	-- The erasure has locked all of these by now, and must not have overlooked a row.
+	PERFORM @private@._idem_check_not_rewritten('{idem_record, idem_letter, idem_wakeup,
+		idem_quarantine, idem_stream, idem_outbox, idem_resolution}'::name[]);
 END $$;

@@ -218,11 +218,16 @@ idem_manifest_groups(void)
 	if (!idem_manifest_is_current())
 		return NIL;
 
+	/* Locks come first: a repack's swap is not MVCC-safe. */
+	(void) idem_lock(IDEM_CONSUMER_TABLE, AccessShareLock, true);
+	(void) idem_lock(IDEM_MANIFEST_TABLE, AccessShareLock, true);
 	CommandCounterIncrement();
 	snapshot = RegisterSnapshot(GetLatestSnapshot());
 	entries = list_concat(idem_consumer_entries(IDEM_NO_CONSUMER, snapshot),
 						  idem_manifest_entries(IDEM_NO_CONSUMER, NULL, snapshot));
 	UnregisterSnapshot(snapshot);
+	idem_unlock(IDEM_MANIFEST_TABLE, AccessShareLock);
+	idem_unlock(IDEM_CONSUMER_TABLE, AccessShareLock);
 
 	list_sort(entries, compare_ids);
 	foreach(lc, entries)

@@ -15,11 +15,15 @@
  */
 #include "history/history.h"
 
+#include "access/htup_details.h"
 #include "access/table.h"
+#include "access/xact.h"
 #include "miscadmin.h"
 #include "storage/bufmgr.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
+#include "utils/snapmgr.h"
+#include "utils/syscache.h"
 
 /* Start with the block that covers a hash. */
 void
@@ -186,10 +190,35 @@ idem_segment_lacks_rows(int64 id, IdemRelation table)
 			 errhint(SALVAGE_HINT)));
 }
 
-/* Errors: 55000 if rows are missing, XX001 if one is damaged. */
+/* A repack hides rows from older snapshots, and updates the table's row in pg_class. */
+static bool
+may_be_repacked_since(Snapshot snapshot)
+{
+	Oid			relid = idem_relation(IDEM_BLOCK_TABLE);
+	HeapTuple	tuple = SearchSysCache1(RELOID, ObjectIdGetDatum(relid));
+	TransactionId xmin;
+
+	if (!HeapTupleIsValid(tuple))
+		elog(ERROR, "cache lookup failed for relation %u", relid);
+	xmin = HeapTupleHeaderGetXmin(tuple->t_data);
+	ReleaseSysCache(tuple);
+	return IsMVCCSnapshot(snapshot) && !TransactionIdIsCurrentTransactionId(xmin) &&
+		XidInMVCCSnapshot(xmin, snapshot);
+}
+
+/*
+ * Errors: 55000 if rows are missing, 40001 if they may only be hidden from the
+ * snapshot, XX001 if one is damaged.
+ */
 void
 idem_blocks_check(const IdemBlockScan *scan)
 {
+	if (scan->missing && may_be_repacked_since(scan->snapshot))
+		ereport(ERROR,
+				(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+				 errmsg("could not serialize access due to a concurrent rewrite of table \"%s\"",
+						idem_relation_name(IDEM_BLOCK_TABLE)),
+				 errhint("The transaction might succeed if retried.")));
 	if (scan->missing)
 		idem_segment_lacks_rows(scan->segment->id, IDEM_BLOCK_TABLE);
 	if (idem_blocks_problem(scan) != NULL)

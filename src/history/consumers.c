@@ -90,6 +90,11 @@ idem_history_has_consumer(const int32 *consumer_id)
 	IdemDirectory *directory;
 	bool		found = false;
 
+	if (!idem_has_history())
+		return false;
+
+	/* The lock comes first: a repack's swap is not MVCC-safe. */
+	(void) idem_lock(IDEM_SEGMENT_TABLE, AccessShareLock, true);
 	CommandCounterIncrement();
 	snapshot = RegisterSnapshot(GetLatestSnapshot());
 	directory = idem_directory_read(snapshot);
@@ -97,6 +102,7 @@ idem_history_has_consumer(const int32 *consumer_id)
 		found = consumer_id == NULL ||
 			idem_segment_has_consumer(&directory->nodes[i], snapshot, *consumer_id);
 	UnregisterSnapshot(snapshot);
+	idem_unlock(IDEM_SEGMENT_TABLE, AccessShareLock);
 	pfree(directory->nodes);
 	return found;
 }

@@ -154,6 +154,12 @@ erase_rows(Erasure *erasure, IdemRelation relation,
 static void
 erase_tables(Erasure *erasure)
 {
+	/* Locks come first: a repack's swap is not MVCC-safe.  The records have theirs. */
+	(void) idem_lock(IDEM_OUTBOX_TABLE, RowExclusiveLock, true);
+	(void) idem_lock(IDEM_LETTER_TABLE, RowExclusiveLock, true);
+	(void) idem_lock(IDEM_QUARANTINE_TABLE, RowExclusiveLock, true);
+	(void) idem_lock(IDEM_STREAM_TABLE, RowExclusiveLock, true);
+	(void) idem_lock(IDEM_RESOLUTION_TABLE, RowExclusiveLock, true);
 	CommandCounterIncrement();
 	erasure->snapshot = RegisterSnapshot(GetLatestSnapshot());
 	erase_rows(erasure, IDEM_OUTBOX_TABLE, refuse_unsent);
@@ -204,6 +210,7 @@ erase_keys(const Erasure *erasure)
 		(void) idem_shared_value("_idem_erase_keys", IDEM_ARGS(IDEM_INT_ARG(erasure->consumer_id)));
 		return;
 	}
+	(void) idem_lock(IDEM_WAKEUP_TABLE, RowExclusiveLock, true);
 	all.snapshot = RegisterSnapshot(GetLatestSnapshot());
 	erase_rows(&all, IDEM_WAKEUP_TABLE, NULL);
 	UnregisterSnapshot(all.snapshot);

@@ -91,11 +91,14 @@ collect_named(Selection *selection, Datum *ids, int n)
 static void
 collect_selected(Selection *selection)
 {
-	Snapshot	snapshot = RegisterSnapshot(GetLatestSnapshot());
-	IdemDirectory *directory = idem_records_at(snapshot);
-	IdemScan   *scan = idem_scan_begin(directory, snapshot, &selection->consumer_id);
+	Snapshot	snapshot;
+	IdemScan   *scan;
 	IdemRecord	record;
 
+	/* Locks come first: a repack's swap is not MVCC-safe. */
+	(void) idem_records_lock(AccessShareLock, true);
+	snapshot = RegisterSnapshot(GetLatestSnapshot());
+	scan = idem_scan_begin(idem_records_at(snapshot), snapshot, &selection->consumer_id);
 	idem_scan_restrict(scan, selection->from, selection->to);
 	while (idem_scan_next(scan, &record))
 	{
