@@ -17,9 +17,12 @@
 #include "miscadmin.h"
 #include "utils/builtins.h"
 
+/* A sequence says nothing: PostgreSQL 19 publishes either all of them or none. */
 static bool
-is_inbox_relation(Oid relid)
+is_inbox_table(Oid relid)
 {
+	if (relid == idem_relation(IDEM_CONSUMER_NUMBERS))
+		return false;
 	for (int i = 0; i < IDEM_RELATIONS; i++)
 	{
 		if (idem_relation((IdemRelation) i) == relid)
@@ -50,7 +53,7 @@ idem_subscription_pause(void)
 	{
 		Form_pg_subscription_rel member = (Form_pg_subscription_rel) GETSTRUCT(tuple);
 
-		if (is_inbox_relation(member->srrelid))
+		if (is_inbox_table(member->srrelid))
 			name = name_if_ours(member->srsubid);
 	}
 	systable_endscan(scan);
