@@ -2,9 +2,9 @@
 
 import type { ConsumeMessage } from 'amqplib';
 import type { PoolClient } from 'pg';
+import { publishWith } from './destinations/broker.js';
 import type { RelayOptions } from './hosting/types.js';
 import { UsageError, requireFunction } from './messages/errors.js';
-import { publishWith } from './outbox/broker.js';
 import type { Relay } from './outbox/relay.js';
 import { Runner } from './runner/runner.js';
 import type { Consumed, Delivery, RunnerOptions } from './runner/types.js';

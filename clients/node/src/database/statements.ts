@@ -100,7 +100,7 @@ export function statements(schema: string | undefined, fingerprint: Fingerprint)
 
     unsentOfClaim: `SELECT ${outgoing}, 1000 * date_part('epoch', clock_timestamp() - o.stored_at) AS "ageMs"
       FROM ${s}idem_unsent_ready(${key}) o`,
-    // One take for each room: an effect's, or with NULL the broker's, which leaves out all effects.
+    // One take for each queue: an effect's, or with NULL the broker's, which leaves out all effects.
     unsentLease: `SELECT ${outgoing}, r.effect, o.try, o.failures, o.error AS "storedReason",
         o.ordering_key IS NOT NULL AS "hasOrderingKey"
       FROM json_to_recordset($2::text::json) r (effect text, "howMany" int, "maxBytes" int8),

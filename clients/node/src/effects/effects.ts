@@ -4,12 +4,12 @@
 // message.
 
 import type { Database } from '../database/database.js';
+import { DEFAULT_LEASE_MS } from '../destinations/effect_definitions.js';
+import type { Effect } from '../destinations/types.js';
 import type { Service } from '../hosting/service.js';
-import type { Effect } from '../hosting/types.js';
 import { reasonOf } from '../messages/error_text.js';
 import { InvalidMessage, RetryLater } from '../messages/errors.js';
 import type { Published } from '../types.js';
-import { DEFAULT_LEASE_MS } from './definitions.js';
 import { EffectRecord } from './effect_record.js';
 
 const UNKNOWN = '\nThe outcome of ';

@@ -1,6 +1,6 @@
 // Derives the status from what the other parts report, and logs outages and recoveries.
 
-import type { Definition } from '../effects/definitions.js';
+import type { Definition } from '../destinations/effect_definitions.js';
 import { reasonOf } from '../messages/error_text.js';
 import { RunnerStopped } from '../messages/errors.js';
 import { LogEvent, type RunnerLog } from '../messages/events.js';

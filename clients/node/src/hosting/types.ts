@@ -1,23 +1,5 @@
+import type { Effect } from '../destinations/types.js';
 import type { Options, Outgoing, Published } from '../types.js';
-
-/** Work that cannot be rolled back. It runs after the commit, and is never repeated blindly. */
-export interface Effect {
-  /**
-   * It may throw RetryLater or InvalidMessage only if it certainly did not happen. Any other error
-   * leaves the outcome unknown.
-   */
-  perform: (message: Published) => unknown;
-  /** Tells whether an interrupted attempt succeeded. Without true or false, an operator decides. */
-  wasDone?: ((message: Published) => Answer | PromiseLike<Answer>) | undefined;
-  /** How long an interrupted attempt may still take effect in the other system. Default: 60,000. */
-  leaseMs?: number | undefined;
-  /** How many calls may run at once, among all runners and relays that are given this object. */
-  concurrency?: number | undefined;
-  /** How many calls may begin in any second, likewise. With 0.1, one begins every ten seconds. */
-  perSecond?: number | undefined;
-}
-
-type Answer = boolean | null | undefined;
 
 export interface RelayOptions<M extends Outgoing = Published> extends Pick<Options<M>, 'publish' | 'logger'> {
   /** The destinations that are performed instead of published. */
@@ -30,7 +12,7 @@ export interface RelayOptions<M extends Outgoing = Published> extends Pick<Optio
   graceMs?: number | undefined;
   /** How long to wait for one confirmation. Default: 30,000. */
   publishTimeoutMs?: number | undefined;
-  /** How many messages the dispatcher publishes at once. Without it, unkeyed ones take turns in publish. */
+  /** How many messages the dispatcher publishes at once. Without it, few unkeyed ones overlap in publish. */
   publishConcurrency?: number | undefined;
 }
 
@@ -44,20 +26,4 @@ export interface Status {
   state: 'starting' | 'ready' | 'waiting_for_database' | 'waiting_for_broker' | 'stuck' | 'stopped';
   /** The reason, for an operator. */
   detail: string | null;
-}
-
-/** A message that is tried again counts once for each try. */
-export interface Counts {
-  succeeded: number;
-  failed: number;
-}
-
-/** What outboxMetrics() returns. The counts are this runner's or relay's, since its creation. */
-export interface OutboxMetrics {
-  publishing: Counts;
-  effects: Record<string, Counts>;
-  /** How many of the published messages RabbitMQ had no queue for, with mandatory: false. */
-  dropped: number;
-  /** For all processes, as of a few seconds ago. Null until then, and on an inbox older than 1.6. */
-  oldestUnsentSeconds: number | null;
 }

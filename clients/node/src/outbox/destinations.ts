@@ -1,7 +1,7 @@
 // Gives an outgoing message to its effect, or else to the publisher, and notes how that ends.
 
 import { Database } from '../database/database.js';
-import type { Definition } from '../effects/definitions.js';
+import type { Definition } from '../destinations/effect_definitions.js';
 import { Effects } from '../effects/effects.js';
 import type { Service } from '../hosting/service.js';
 import { inProducerSpan } from '../messages/tracing.js';
@@ -34,13 +34,13 @@ export class Destinations<Tx> {
   }
 
   /** Returns an error if an effect outlasts the publish timeout. Only it can tell its outcome, so it goes on. */
-  async awaitEffect(row: Unsent, attempt: Promise<unknown>, isExtra = false): Promise<Error | undefined> {
+  async awaitEffect(row: Unsent, attempt: Promise<unknown>): Promise<Error | undefined> {
     const { effects, health, log, tally, publishTimeoutMs } = this.service;
     if (await settlesWithin(publishTimeoutMs, attempt)) return undefined;
     const error = new Error(
       `the effect '${row.destination}' is still running after ${String(publishTimeoutMs)} ms`);
-    // A limit bounds the calls that hang, and a takeover must not bring on a restart.
-    if (!effects.get(row.destination)?.limit && !isExtra) health.countAbandoned(attempt);
+    // A limit bounds the calls that hang, so they are no reason for a restart.
+    if (!effects.get(row.destination)?.limit) health.countAbandoned(attempt);
     tally.lost(row.destination, publishTimeoutMs);
     logFailure(log, row, error);
     return error;

@@ -2,7 +2,7 @@
 
 import type { Database } from '../database/database.js';
 import { sendQuery } from '../database/statements.js';
-import { idempotencyKeyOf } from '../effects/definitions.js';
+import { idempotencyKeyOf } from '../destinations/effect_definitions.js';
 import type { Service } from '../hosting/service.js';
 import { UsageError } from '../messages/errors.js';
 import { bytesOf, keyOf } from '../messages/values.js';

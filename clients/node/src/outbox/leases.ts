@@ -16,7 +16,7 @@ export interface Try {
 }
 
 export interface Lease extends Unsent, Try {
-  /** The room that it was taken for: an effect's, or null for the broker's. */
+  /** The queue that it was taken for: an effect's, or null for the broker's. */
   effect: string | null;
   failures: number;
   hasOrderingKey: boolean;
@@ -25,8 +25,6 @@ export interface Lease extends Unsent, Try {
   startBy: number;
   /** Its effect has outlasted the publish timeout. */
   isOverdue?: boolean;
-  /** It has its turn only because of a takeover. */
-  isExtra?: boolean;
 }
 
 export interface Take {

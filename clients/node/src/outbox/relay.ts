@@ -1,11 +1,13 @@
 import { Database } from '../database/database.js';
 import { checkInbox } from '../database/installation.js';
+import type { OutboxMetrics } from '../destinations/types.js';
 import { Service } from '../hosting/service.js';
-import type { OutboxMetrics, RelayOptions, StartOptions, Status } from '../hosting/types.js';
+import type { RelayOptions, StartOptions, Status } from '../hosting/types.js';
 import { UsageError } from '../messages/errors.js';
 import type { Adapter, Logger, Published } from '../types.js';
 import { Destinations } from './destinations.js';
-import { Dispatcher, TURNS } from './dispatcher.js';
+import { Dispatcher } from './dispatcher.js';
+import { PERMITS } from './throttle.js';
 
 const POLL_MS = 500;
 /** The rest of the pool is left to the application's requests. */
@@ -22,7 +24,7 @@ export class Relay<Tx = unknown> {
   private starting: Promise<void> | undefined;
 
   constructor(adapter: Adapter<Tx>, readonly sender: string, options: RelayOptions = {}) {
-    this.relayService = new Service(adapter, sender, options, { slots: TURNS, connections: CONNECTIONS });
+    this.relayService = new Service(adapter, sender, options, { slots: PERMITS, connections: CONNECTIONS });
     this.logger = this.relayService.log.logger;
     this.publishTimeoutMs = this.relayService.publishTimeoutMs;
   }

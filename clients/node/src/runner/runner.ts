@@ -1,9 +1,10 @@
 import { Database } from '../database/database.js';
 import { type Installation, requireKeys } from '../database/installation.js';
 import { readStandbyAccess } from '../database/standby.js';
+import type { OutboxMetrics } from '../destinations/types.js';
 import { checkForRivals } from '../hosting/rivals.js';
 import { Service } from '../hosting/service.js';
-import type { OutboxMetrics, StartOptions, Status } from '../hosting/types.js';
+import type { StartOptions, Status } from '../hosting/types.js';
 import { UsageError, requireFunction } from '../messages/errors.js';
 import { LogEvent } from '../messages/events.js';
 import { CatchUp } from '../order/catch_up.js';

@@ -1,8 +1,8 @@
 // Publishes with confirmations. It has a connection of its own, because a broker that is short of
 // memory or disk stops reading from publishers, and would then not see acknowledgements either.
 
+import type { Broker } from '../destinations/broker.js';
 import { RunnerStopped } from '../messages/errors.js';
-import type { Broker } from '../outbox/broker.js';
 import type { Runner } from '../runner/runner.js';
 import { pause } from '../timers.js';
 import type { Published } from '../types.js';

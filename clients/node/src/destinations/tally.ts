@@ -1,6 +1,6 @@
 // Counts how a runner's or a relay's outgoing messages end, and notices a destination that is failing.
 
-import type { Counts, OutboxMetrics } from '../hosting/types.js';
+import type { Counts, OutboxMetrics } from './types.js';
 
 /**
  * A destination is failing once calls have been failing there for this long in all, and none has

@@ -2,9 +2,9 @@
 
 import { createHash } from 'node:crypto';
 import { isDuration } from '../database/database.js';
-import type { Effect, RelayOptions } from '../hosting/types.js';
 import { UsageError, requireFunction } from '../messages/errors.js';
-import { Limit } from './limit.js';
+import { SharedLimit } from './shared_limit.js';
+import type { Effect } from './types.js';
 
 export const DEFAULT_LEASE_MS = 60_000;
 const DEFAULT_CONCURRENCY = 32;
@@ -13,29 +13,29 @@ const MAX_CONCURRENCY = 2000;
 
 export interface Definition {
   effect: Effect;
-  limit: Limit | undefined;
+  limit: SharedLimit | undefined;
 }
 
-const limits = new WeakMap<Effect, Limit>();
+const limits = new WeakMap<Effect, SharedLimit>();
 
 export function checkConcurrency(name: string, value: number | undefined): void {
   if (value == null || (Number.isInteger(value) && value >= 1 && value <= MAX_CONCURRENCY)) return;
   throw new UsageError(`${name} must be an integer from 1 to ${String(MAX_CONCURRENCY)}`);
 }
 
-function limitOf(effect: Effect): Limit | undefined {
+function limitOf(effect: Effect): SharedLimit | undefined {
   const { concurrency, perSecond } = effect;
   if (concurrency == null && perSecond == null) return undefined;
   checkConcurrency('concurrency', concurrency);
   if (perSecond != null && !(Number.isFinite(perSecond) && perSecond > 0)) {
     throw new UsageError('perSecond must be positive and finite');
   }
-  const limit = limits.get(effect) ?? new Limit(concurrency ?? DEFAULT_CONCURRENCY, perSecond);
+  const limit = limits.get(effect) ?? new SharedLimit(concurrency ?? DEFAULT_CONCURRENCY, perSecond);
   limits.set(effect, limit);
   return limit;
 }
 
-export function effectsOf({ effects }: RelayOptions): Map<string, Definition> {
+export function effectsOf(effects: Record<string, Effect | Effect['perform']> | undefined): Map<string, Definition> {
   const checked = new Map<string, Definition>();
   for (const [name, given] of Object.entries(effects ?? {})) {
     const effect: Effect = typeof given === 'function' ? { perform: given } : given;

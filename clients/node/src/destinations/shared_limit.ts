@@ -11,7 +11,7 @@
 /** A dispatcher that has not asked again for this long has stopped, or waits for its database. */
 const WAITING_MS = 2000;
 
-export class Limit {
+export class SharedLimit {
   private readonly perWindow: number;
   private readonly windowMs: number;
   private reserved = 0;
