@@ -21,9 +21,12 @@ class Reach:
     edition: str | None = None  # It needs this edition.
     only: Sequence[str] = ()  # It needs one of these runners or adapters.
     since: str = "1.4"  # Older packages do not pass it.
+    inbox_since: str = "1.4"  # It needs an inbox of at least this version.
 
-    def holds_in(self, release):
-        return release is None or _version(release) >= _version(self.since)
+    def holds_in(self, packages, inbox):
+        """Each argument is the version of a release, or empty for the work tree."""
+        return all(not release or _version(release) >= _version(oldest)
+                   for release, oldest in [(packages, self.since), (inbox, self.inbox_since)])
 
     def editions_for(self, runner, available, scope, wants_one):
         if (self.only and runner not in self.only) or (scope == "quick" and not self.quick):

@@ -1,166 +1,160 @@
 """An effect whose slow failures fill the slots, while its other calls succeed."""
+import json
 import time
 
-from harness import Gate, Mailer, Raise, eventually, expect, finish, scenario, wait_until
+from harness import Gate, Mailer, Raise, eventually, expect, finish, scenario
 from harness.callbacks import Callback
 from harness.world import World
 
-CROWDING_SECONDS = 23  # for each slot: over three quarters of the period
-TAKEOVER_SECONDS = 35
+# The warning comes once failed calls have taken more than this for each slot, within the period.
+ALLOWANCE_SECONDS = 30
+PERIOD_SECONDS = 60
+OVER_HALF = ALLOWANCE_SECONDS // 2 + 1
 
 
 class Webhooks:
-    """A runner whose handler sends one message. The first word of the id says how its call ends."""
+    """A runner whose handler sends a webhook and then an event, both with the message's id.
+
+    The first word of the id says how the webhook's call ends. "cancelled" sends only the event.
+    """
 
     def __init__(self, world: World, slots: int, *, is_effect: bool = True,
-                 publish_timeout: int = 600) -> None:
+                 publish_timeout: int = 600, **limits: int) -> None:
         self._world = world
-        self._timeout, self.held = Gate(), Gate()
-        self._was_leased: dict[str, bool] = {}
-        self._is_effect = is_effect
-        target = {"mailer": Mailer(self._call, lease=600)} if is_effect else {"publish": self._call}
+        self.timeout = Gate()
+        self.events: list[str] = []
+        self.was_leased: dict[str, bool] = {}  # for each webhook that has succeeded
+        self._timeouts = 0
         self.runner = world.start(
-            lambda attempt: attempt.send(attempt.id.encode(), destination="email"),
-            slots=slots, pool={"size": slots + 2}, publish_timeout=publish_timeout, **target)
+            self._handler, slots=slots, publish=self._call, publish_timeout=publish_timeout,
+            mailer=Mailer(self._call, lease=600, **limits) if is_effect else None)
 
-    def time_out(self, count: int) -> None:
-        """So many calls fail together, and then one succeeds."""
-        calls = []
-        for number in range(count):  # one by one, so that they need few connections
-            calls.append(self.runner.handle(f"timeout {number}"))
-            self._timeout.wait_for(len(calls))
-        time.sleep(CROWDING_SECONDS)
-        self._timeout.open()
+    def time_out(self, seconds: float, count: int = 1) -> None:
+        """So many calls fail together, and then one succeeds, which ends the outage."""
+        self.timeout, calls = Gate(), []
+        for number in range(count):
+            self._timeouts += 1
+            calls.append(self.runner.handle(f"timeout {self._timeouts}"))
+            self.timeout.wait_for(number + 1)
+        time.sleep(seconds)
+        self.timeout.open()
         finish(calls)
-        eventually(self.failures, count)  # a slot does not wait for an overdue call
-        self.who_calls()
-
-    def fail(self, name: str) -> None:
-        """That call fails, and then one succeeds."""
-        self.runner.handle(name).wait()
+        eventually(self._failures, self._timeouts)  # a slot does not wait for an overdue call
         self.who_calls()
 
     def who_calls(self) -> str:
         """Has one call succeed."""
-        number = self._successes() + 1
-        self.runner.handle(name := f"good {number}").wait()
-        eventually(self._successes, number)
-        return "dispatcher" if self._was_leased[name] else "slot"
-
-    def failures(self) -> int:
-        return sum(self._world.unsent("failures > 0 IS TRUE").values())
+        self.runner.handle(name := f"good {len(self.was_leased)}").wait()
+        eventually(lambda: name in self.events, True)
+        return "dispatcher" if self.was_leased[name] else "slot"
 
     def advice(self) -> list[str]:
-        return [level for level, _ in self.runner.logged("oncurrency for the effect 'email'")]
+        lines = self.runner.logged("crowding the slots")
+        return [level for level, text in lines if "oncurrency for the effect 'email'" in text]
 
-    def _successes(self) -> int:
-        metrics = self.runner.outbox_metrics()
-        counts = metrics["effects"]["email"] if self._is_effect else metrics["publishing"]
-        return int(counts["succeeded"])
+    def _failures(self) -> int:
+        return sum(self._world.unsent("error IS NOT NULL").values())
+
+    def _handler(self, attempt: Callback) -> None:
+        if not attempt.id.startswith("cancelled"):
+            attempt.send(attempt.id.encode(), destination="email")
+        attempt.send(f"event {attempt.id}".encode())
 
     def _call(self, outgoing: Callback) -> None:
-        match outgoing.text.split()[0]:
-            case "good":
-                self._was_leased[outgoing.text] = self._world.unsent("taken IS TRUE")[outgoing.text]
-            case "held":
-                self.held(outgoing)
-            case "doomed":
-                self.held(outgoing)
-                raise Raise("later")
-            case "timeout":
-                self._timeout(outgoing)
-                raise Raise("later")
-            case "slow":
-                time.sleep(1)
-                raise Raise("later")
+        kind, _, rest = outgoing.text.partition(" ")
+        if kind == "event":
+            self.events.append(rest)
+            return
+        if kind in ("timeout", "slow"):
+            self.timeout(outgoing)
+        if kind in ("timeout", "refused"):
+            raise Raise("later")
+        self.was_leased[outgoing.text] = self._world.unsent("taken IS TRUE")[outgoing.text]
 
 
-@scenario(since="1.8", any_edition=True, any_runtime=True)
-def test_the_dispatcher_takes_over_an_effect_that_crowds_the_slots(world: World) -> None:
-    hooks = Webhooks(world, slots=2)
-    hooks.time_out(2)
-    expect((hooks.who_calls(), hooks.advice()), ("slot", []), "after a mere outage, the state")
-    hooks.fail("slow 1")
-    expect(hooks.who_calls(), "dispatcher")
+@scenario(since="1.9", any_edition=True)
+def test_an_effect_that_crowds_the_slots_stays_there_and_is_logged_once(world: World) -> None:
+    hooks = Webhooks(world, slots=1)
+    hooks.time_out(OVER_HALF)
+    expect(hooks.advice(), [])
+    hooks.time_out(OVER_HALF)
+    eventually(hooks.advice, ["warning"])
+    expect(hooks.who_calls(), "slot")
 
-    finish(hooks.runner.handle(f"held {number}") for number in range(6))
-    hooks.held.wait_for(4)
-    # The slots must not add their calls to those four, even when the failures have ceased.
-    time.sleep(TAKEOVER_SECONDS + 2)
-    hooks.runner.handle("held last").wait()
-    expect(len(hooks.held.arrived), 4)
-
-    hooks.held.open()
-    eventually(lambda: hooks.runner.outbox_metrics()["effects"]["email"],
-               {"succeeded": 11, "failed": 3})
-    wait_until(lambda: hooks.who_calls() == "slot")
+    # A job passes its messages on, waits for them, and stops.
+    hooks.events.clear()
+    orders = {str(order): [f"{'paid' if order % 3 else 'refused'} {order}", f"cancelled {order}"]
+              for order in range(6)}
+    finish(hooks.runner.submit(name, key=key) for key, names in orders.items() for name in names)
+    hooks.runner.stop().wait()
+    for key, names in orders.items():
+        expect([name for name in hooks.events if name.endswith(key)],
+               [name for name in names if not name.startswith("refused")])
+    expect([hooks.was_leased[f"paid {order}"] for order in (1, 2, 4, 5)], [False] * 4)
+    untried = [name for name, error in world.unsent("error").items() if not error]
+    expect(sorted(untried),
+           ["event refused 0", "event refused 3", "event timeout 1", "event timeout 2"])
     expect(hooks.advice(), ["warning"])
 
 
-@scenario(since="1.8", any_edition=True, any_runtime=True)
-def test_failures_in_the_dispatcher_prolong_a_takeover(world: World) -> None:
+@scenario(since="1.9", any_edition=True, any_runtime=True)
+def test_overdue_calls_count_towards_crowding_once(world: World) -> None:
+    hooks = Webhooks(world, slots=1, publish_timeout=OVER_HALF)
+    hooks.time_out(OVER_HALF + 1)
+    expect(hooks.advice(), [])
+    hooks.time_out(OVER_HALF + 1)
+    eventually(hooks.advice, ["warning"])
+
+
+@scenario(since="1.9", any_edition=True, any_runtime=True)
+def test_neither_one_outage_nor_a_slow_success_is_crowding(world: World) -> None:
+    hooks = Webhooks(world, slots=2)
+    hooks.time_out(ALLOWANCE_SECONDS + 1, count=2)
+    hooks.timeout = Gate()
+    slow = hooks.runner.handle("slow 1")
+    hooks.timeout.wait_for()
+    time.sleep(1)
+    hooks.timeout.open()
+    slow.wait()
+    expect(hooks.advice(), [])
+    hooks.time_out(0.1)  # The outage has used up the allowance.
+    eventually(hooks.advice, ["warning"])
+
+
+@scenario(since="1.9", any_edition=True, any_runtime=True)
+def test_failures_in_different_periods_do_not_add_up(world: World) -> None:
     hooks = Webhooks(world, slots=1)
     hooks.time_out(1)
-    hooks.fail("slow 1")
-    expect(hooks.who_calls(), "dispatcher")
-
-    # While the dispatcher has more calls than there are slots, it keeps the effect.
-    finish(hooks.runner.handle(f"doomed {number}") for number in range(2))
-    hooks.held.wait_for(2)
-    time.sleep(TAKEOVER_SECONDS)
-    hooks.held.open()
-    eventually(hooks.failures, 4)
-    hooks.who_calls()  # it is no longer failing
-    expect(hooks.who_calls(), "dispatcher", "after further failures, the caller")
-
-
-@scenario(since="1.8", any_edition=True, any_runtime=True)
-def test_with_too_many_slots_crowding_is_only_logged(world: World) -> None:
-    slots = 51 if world.runner_name in ("node", "kysely", "drizzle", "prisma") else 17
-    hooks = Webhooks(world, slots)
-    hooks.time_out(slots)
-    hooks.fail("slow 1")
-    hooks.fail("slow 2")
-    expect((hooks.who_calls(), hooks.advice()), ("slot", ["warning"]))
-
-
-@scenario(since="1.8", any_edition=True, any_runtime=True)
-def test_crowding_by_overdue_calls_is_only_logged(world: World) -> None:
-    """More of them at once would make the runner stuck, and fail its liveness probe."""
-    hooks = Webhooks(world, slots=2, publish_timeout=CROWDING_SECONDS)
-    hooks.time_out(2)
-    hooks.fail("slow 1")
-    expect((hooks.who_calls(), hooks.advice()), ("slot", ["warning"]))
-
-
-@scenario(since="1.8", any_edition=True, any_runtime=True)
-def test_the_extra_calls_of_a_takeover_do_not_count_as_abandoned(world: World) -> None:
-    """Without the takeover, only one of the two calls would have begun."""
-    publish_timeout = 2 * CROWDING_SECONDS
-    hooks = Webhooks(world, slots=1, publish_timeout=publish_timeout)
-    hooks.time_out(1)
-    hooks.fail("slow 1")
-    finish(hooks.runner.handle(f"held {number}") for number in range(2))
-    hooks.held.wait_for(2)
-    time.sleep(publish_timeout + 2)  # the log shows only the first overdue call
-    eventually(lambda: (hooks.runner.status(), hooks.runner.status("detail")),
-               ("stuck", "1 abandoned handlers or effects are still running"))
-    hooks.held.open()
-    eventually(hooks.runner.status, "ready")
-
-
-@scenario(since="1.7", any_edition=True, any_runtime=True)
-def test_failures_that_leave_the_slots_enough_time_divert_nothing(world: World) -> None:
-    hooks = Webhooks(world, slots=4)
-    hooks.time_out(2)
-    for number in range(3):
-        hooks.fail(f"slow {number}")
-    expect((hooks.who_calls(), hooks.advice()), ("slot", []))
+    time.sleep(PERIOD_SECONDS - ALLOWANCE_SECONDS + 1)
+    hooks.time_out(ALLOWANCE_SECONDS)
+    expect(hooks.advice(), [])
 
 
 @scenario(since="1.7", any_edition=True, any_runtime=True)
 def test_a_publisher_that_crowds_the_slots_stays_there(world: World) -> None:
     hooks = Webhooks(world, slots=1, is_effect=False)
-    hooks.time_out(1)
-    hooks.fail("slow 1")
-    expect((hooks.who_calls(), hooks.advice()), ("slot", []))
+    hooks.time_out(OVER_HALF)
+    hooks.time_out(OVER_HALF)
+    expect((hooks.who_calls(), hooks.runner.logged("crowding")), ("slot", []))
+
+
+@scenario(since="1.7", any_edition=True)
+def test_with_a_concurrency_a_consumer_keeps_up_while_some_calls_hang(world: World) -> None:
+    hooks = Webhooks(world, slots=2, concurrency=30)
+    names = [f"{'good' if number % 4 else 'timeout'} {number}" for number in range(24)]
+    finish(map(hooks.runner.handle, names))
+    hooks.timeout.wait_for(6)
+    eventually(lambda: sorted(hooks.events), sorted(name for name in names if "good" in name))
+    expect((world.effects(), hooks.runner.status()), (sorted(names), "ready"))
+
+
+@scenario(since="1.7", quick=True, inbox_since="1.6", any_edition=True, any_runtime=True)
+def test_what_a_runner_of_1_8_has_handed_over_is_sent(world: World) -> None:
+    """That version released a crowding effect's message untried, with those sent after it."""
+    mark = json.dumps({"$idem_send": {"idempotency_key": "its key"}})
+    world.sql(f"""SELECT idem_claim('a', 'orders'); SELECT idem_send('email', 'good a', '{mark}');
+                  SELECT idem_send('out', 'event a')""")
+    world.sql("SELECT idem_unsent_release('orders', array_agg(id), array_agg(0)) FROM idem_outbox")
+    hooks = Webhooks(world, slots=1)
+    eventually(lambda: world.backlog("unsent"), 0)
+    expect((hooks.was_leased, hooks.events), ({"good a": True}, ["a"]))

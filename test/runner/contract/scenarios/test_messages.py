@@ -32,6 +32,35 @@ def test_without_a_fingerprint_the_body_is_ignored(world):
     expect((world.effects(), world.letters()), (["a"], {}))
 
 
+@scenario(since="1.9", inbox_since="1.9")
+def test_without_a_fingerprint_copies_of_a_stored_message_are_no_mismatches(world):
+    def compare_in_sql(attempt):
+        attempt.sql("SELECT idem_receive('by SQL', 'orders', 'two')")
+
+    def mismatches():
+        return world.column("SELECT message_id::text FROM idem_attention WHERE reason = 'mismatch'")
+
+    gate = Gate()
+    world.sql("SELECT idem_receive('by SQL', 'orders', 'one', after => '1 hour')")
+    runner = world.start({"busy": gate, "parked": Raise("invalid"), "compares": compare_in_sql},
+                         fingerprint="none", slots=1, time_limit=600)
+    runner.handle("parked", b"one").wait()
+    busy = runner.handle("busy")
+    gate.wait_for()
+    for name in ("waiting", "parked"):
+        for body in (b"one", b"two", b"three"):
+            runner.receive(name, body).wait()
+    expect(mismatches(), [])
+    gate.open()
+    busy.wait()
+    eventually(world.effects, ["busy", "waiting"])
+    expect(runner.tries[-1].body, b"one")
+
+    # The option does not outlive the runner's own statement, on any of its connections.
+    runner.handle("compares").wait()
+    expect(mismatches(), ["by SQL"])
+
+
 @scenario(quick=True)
 def test_redeliveries_and_webhooks_are_stored_first(world):
     gate = Gate()
