@@ -131,6 +131,19 @@ BEGIN READ ONLY;
 SELECT idem_receive('m', 'c', 'x');
 ROLLBACK;
 
+-- with idem.ignore_content, the first copy stands, unless a fingerprint is given
+BEGIN;
+SELECT idem_receive('event', 'hooks', 'first'), idem_receive('printed', 'hooks', 'first', NULL, '\x01');
+SELECT stored, set_config('idem.ignore_content', 'off', true)
+FROM (SELECT idem_receive('event', 'hooks', 'second') AS stored FROM set_config('idem.ignore_content', 'on', true)) received;
+SELECT count(*) FROM idem_attention WHERE consumer = 'hooks';
+SELECT idem_receive('event', 'hooks', 'third');
+SET LOCAL idem.ignore_content = true;
+SELECT idem_receive('event', 'hooks', 'fourth'), idem_receive('printed', 'hooks', 'second', NULL, '\x02');
+SELECT message_id, reason FROM idem_attention WHERE consumer = 'hooks' ORDER BY 1;
+SELECT message_id, encode(body, 'escape') FROM idem_retry_take('hooks', 10) ORDER BY 1;
+ROLLBACK;
+
 -- a role acts only for its consumers, and needs no privileges on tables
 CREATE ROLE regress_idem_receiver;
 SELECT idem_grant('regress_idem_receiver', 'consumer');

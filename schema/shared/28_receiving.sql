@@ -49,6 +49,8 @@ BEGIN
 	IF letter.has_content THEN
 		IF letter.matches THEN
 			RETURN 'stored';
+		ELSIF delivered IS NULL AND nullif(current_setting('idem.ignore_content', true), '')::bool THEN
+			RETURN 'stored';	-- the first copy stands
 		END IF;
 		PERFORM @private@._idem_keep_mismatch(
 			c, id, caller, new_body, new_headers, delivered, letter.fingerprint);
