@@ -63,6 +63,13 @@ idem_has_ordering_keys(void)
 	return idem_shared_exists("_idem_enqueue");
 }
 
+/* False until the SQL objects have been updated to version 1.9. */
+bool
+idem_has_id_names(void)
+{
+	return idem_shared_exists("_idem_store_named");
+}
+
 /* A message's ordering key, or 0. */
 Datum
 idem_outbox_ordering_key(Relation table, HeapTuple row)
@@ -271,6 +278,31 @@ idem_outbox_enqueue(const IdemKey *key, const text *ordering_key, Datum *values,
 									   IDEM_DATUM_ARG(BYTEAOID, values[OUTBOX_BODY], isnull[OUTBOX_BODY]),
 									   IDEM_DATUM_ARG(JSONBOID, values[OUTBOX_HEADERS], isnull[OUTBOX_HEADERS]),
 									   IDEM_POINTER_ARG(TEXTOID, ordering_key)));
+}
+
+/*
+ * Store a message that has the property id_name.  SQL derives its id, so that
+ * both editions have one formula.
+ *
+ * key: without a claim, its message id is 0.
+ * Errors: 22023 without a claim, 23505 if the id is still in the table.
+ */
+void
+idem_outbox_store_named(const IdemKey *key, bool is_position, Datum *values, const bool *isnull)
+{
+	Datum		claim = key->message_id != 0 ? idem_message_id_text_datum(key->message_id) : 0;
+
+	stamp_message(values);
+	values[OUTBOX_ID] =
+		idem_shared_value("_idem_store_named",
+						  IDEM_ARGS(IDEM_INT_ARG(key->consumer_id),
+									IDEM_TEXT_ARG(idem_consumer_name(key->consumer_id)),
+									IDEM_DATUM_ARG(TIMESTAMPTZOID, values[OUTBOX_STORED_AT], false),
+									IDEM_DATUM_ARG(TEXTOID, claim, claim == 0),
+									IDEM_BOOL_ARG(is_position),
+									IDEM_DATUM_ARG(TEXTOID, values[OUTBOX_DESTINATION], false),
+									IDEM_DATUM_ARG(BYTEAOID, values[OUTBOX_BODY], isnull[OUTBOX_BODY]),
+									IDEM_DATUM_ARG(JSONBOID, values[OUTBOX_HEADERS], false)));
 }
 
 /*

@@ -18,6 +18,7 @@ step one_begin			{ BEGIN; }
 step one_serializable	{ BEGIN ISOLATION LEVEL SERIALIZABLE; }
 step one_claim			{ SELECT idem_claim('c', 'stock'); }
 step one_send			{ SELECT count(idem_send('c1', '')); }
+step one_named			{ SELECT idem_send('c1', '', jsonb_build_object('$idem_send', jsonb_build_object('id_name', 'n'))); }
 step one_sweep			{ SELECT destination FROM idem_unsent_next('stock', 2, '0'); }
 step one_sent			{ SELECT idem_sent(ARRAY(SELECT id FROM idem_unsent('a', 'stock') LIMIT 2)); }
 step one_commit			{ COMMIT; }
@@ -30,6 +31,7 @@ step two_serializable	{ BEGIN ISOLATION LEVEL SERIALIZABLE; }
 step two_claim			{ SELECT idem_claim('c', 'stock'); }
 step two_claim_other	{ SELECT idem_claim('d', 'stock'); }
 step two_send			{ SELECT count(idem_send('d1', '')); }
+step two_named			{ SELECT idem_send('d1', '', jsonb_build_object('$idem_send', jsonb_build_object('id_name', 'n'))); }
 step two_unsent			{ SELECT destination FROM idem_unsent('c', 'stock'); }
 step two_sweep			{ SELECT destination FROM idem_unsent_next('stock', 100, '0'); }
 step two_sent			{ SELECT idem_sent(ARRAY(SELECT id FROM idem_unsent('a', 'stock'))); }
@@ -56,6 +58,7 @@ permutation one_begin one_sweep two_sent one_sent one_commit two_sweep
 
 # Senders do not conflict.
 permutation one_serializable two_serializable one_claim two_claim_other one_send two_send one_send two_send one_commit two_commit
+permutation one_serializable two_serializable one_claim two_claim_other one_named two_named one_send two_send one_commit two_commit
 
 # A consumer stays if a claim that was open sent something.
 permutation two_register three_send two_unregister(three_commit) three_commit

@@ -18,7 +18,7 @@ my @tests = qw(attempt attention batch claim claim_complete complete consumer de
   fingerprint forget_many id_type import lease mistakes one_statement privilege quarantine record result retry settle
   causes dismissals dismiss_line unsent_decisions correct receive retry_take schedule
   sending stream stream_after stream_entry stream_import strict synchronous_commit takeover_next test_helpers unregister
-  failing_consumers keys unsent_take enqueue unsent_lease get_retention deliver);
+  failing_consumers keys unsent_take enqueue unsent_lease get_retention deliver named_sends);
 
 my $extension_only = join '|', qw(
   idem_ring idem_generation idem_record idem_history \btest\.(pack|maintain) idem_maintain idem_message_id idem_stats idem_fail(ing(?!_consumers)|ures)
