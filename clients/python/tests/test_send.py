@@ -1,5 +1,6 @@
 """What each library's send() takes for a transaction, and mistakes in sending."""
 import asyncio
+import uuid
 
 import django.db
 import psycopg
@@ -108,3 +109,47 @@ def test_act_in_a_handler_fails_only_if_it_would_wait(world, connection):
     with pytest.raises(UsageError, match="effects"):
         Runner(APP, world.consumer, handler).try_once(Message("a"))
     assert len(acted) == 1
+
+
+def named(name):
+    return {"properties": Properties(id_name=name)}
+
+
+def test_a_name_may_be_a_number_or_a_uuid_and_is_not_passed_on(world):
+    def handler(_tx, message):
+        for name in (0, uuid.UUID(int=1)):
+            message.send("email", "", **named(name))
+
+    def sent_with_texts(_tx, message):
+        for name in ("0", str(uuid.UUID(int=1))):
+            message.send("email", "", **named(name))
+
+    def sent_by(function):
+        runner = Runner(APP, world.consumer, function, effects={"email": print})
+        sent = runner.try_once(Message("a")).sent
+        world.execute("SELECT idem_sent(%s::text[]::uuid[])", [each.id for each in sent])
+        world.execute("SELECT idem_forget('a', $consumer)")
+        return [(each.id, each.idempotency_key, each.properties) for each in sent]
+
+    first, second = sent_by(handler)
+    assert sent_by(sent_with_texts) == [first, second]
+    assert first[:2] != second[:2] and first[2] == Properties()
+
+
+def test_a_name_that_an_older_inbox_has_ignored_leaves_no_message(world):
+    def handler(_tx, message):
+        for properties in (Properties(id_name="n"), Properties(id_name="n", ordering_key="k")):
+            with pytest.raises(UsageError, match=r"id_name needs version 1\.9"):
+                message.send("out", "named", properties=properties)
+        message.send("out", "unnamed", properties=Properties(ordering_key="k"))
+
+    world.execute("CREATE DATABASE idem_python_older")
+    try:
+        with psycopg.connect(dbname="idem_python_older", autocommit=True) as owner:
+            owner.execute("CREATE EXTENSION idem_inbox VERSION '1.8'")
+            owner.execute("SELECT idem_grant('app', 'consumer')")
+            Runner("dbname=idem_python_older user=app", "c", handler).try_once(Message("a"))
+            assert owner.execute("SELECT body, due_at <= now() FROM idem_outbox").fetchall() == [
+                (b"unnamed", True)]
+    finally:
+        world.execute("DROP DATABASE idem_python_older (FORCE)")

@@ -18,9 +18,12 @@ class Properties:
     Handlers and publishers get the timestamp in UTC, to the millisecond, and the key as bytes.
     repeated_headers has all values of each header that occurs more than once.
 
-    These two are only for outgoing messages:
+    These are only for outgoing messages:
     ordering_key: a sender's messages with the same one leave in order. Publishers get it as text.
     is_effect: the message waits for a process that has this effect, and never goes to a broker.
+    id_name: tells it from what else the handler sends to that destination. Its id, and an effect's
+        idempotency key, are then the same whenever the incoming message is processed. The name is
+        not stored, so publishers do not get it.
     """
 
     routing_key: str | None = None
@@ -37,6 +40,7 @@ class Properties:
     repeated_headers: Mapping[str, Sequence[Any]] | None = None
     ordering_key: str | UUID | int | None = None
     is_effect: bool | None = None
+    id_name: str | UUID | int | None = None
 
 
 NO_PROPERTIES = Properties()

@@ -88,12 +88,22 @@ def checked_effects(option: EffectsOption, is_async: bool) -> dict[str, Effect]:
     return effects
 
 
-def next_idempotency_key(handling: Handling, destination: str) -> str:
-    """Unlike an outgoing id, it is the same if a failover has the message processed again."""
+# Unlike a random id, these keys are the same if a failover has the message processed again. Records
+# and providers know the keys of earlier releases, so neither formula may ever change.
+def next_counted_key(handling: Handling, destination: str) -> str:
     number = handling.sends_by_effect.get(destination, 0) + 1
     handling.sends_by_effect[destination] = number
-    name = f"{handling.consumer}\0{handling.message_id}\0{destination}\0{number}"
-    return str(UUID(bytes=sha256(name.encode()).digest()[:16]))
+    return _hashed(handling.consumer, handling.message_id, destination, number)
+
+
+def named_key(consumer: str, message_id: str, destination: str, id_name: object) -> str:
+    """The empty part keeps the name "2" apart from the second send."""
+    return _hashed(consumer, message_id, destination, "", id_name)
+
+
+def _hashed(*parts: object) -> str:
+    text = "\0".join(f"{part}" for part in parts)
+    return str(UUID(bytes=sha256(text.encode()).digest()[:16]))
 
 
 class EffectRaised(RuntimeError):

@@ -36,6 +36,8 @@ async def send(query: Query, database: Hashable, sender: str, destination: str, 
     """database tells databases and roles apart. After its first call, this is one statement."""
     check_name(sender)
     note = stored_form.to_checked_note(destination, properties)
+    if stored_form.ID_NAME in note:
+        raise UsageError("the property id_name needs an incoming message, so use it in a handler")
     message = (destination, bytes_of(body), encode_outgoing(headers, note))
     if known := _known.get((database, schema)):
         try:
@@ -49,7 +51,7 @@ async def send(query: Query, database: Hashable, sender: str, destination: str, 
     found = choose_schema([row[:-1] for row in inboxes], None) if schema is None else schema
     if not any(row[0] == found and row[-1] for row in inboxes):
         if stored_form.KEY in note:
-            raise UsageError(stored_form.NEEDS_UPDATE)
+            raise UsageError(stored_form.KEY_NEEDS_UPDATE)
         return await _send_under_claim(query, Consumer(sender, found, "none"), message)
     [[new_id]] = await _enqueue(query, prefix(found), False, sender, *message)
     # Among several inboxes, each request's search path decides.

@@ -9,11 +9,12 @@ from ..messages.properties import Properties, from_note, read_member, to_note
 from ..messages.types import Outgoing
 
 # Members of the note with the properties. The second marks a message as an effect.
-KEY, EFFECT = "ordering_key", "idempotency_key"
+KEY, EFFECT, ID_NAME = "ordering_key", "idempotency_key", "id_name"
 # The header in which the packaged publishers pass the key on, for the receiver's find_key.
 ORDERING_HEADER = "idem-ordering-key"
-NEEDS_UPDATE = ("an ordering key needs version 1.6 of the inbox; run ALTER EXTENSION idem_inbox"
-                " UPDATE, or install() for the portable edition")
+UPDATE = "run ALTER EXTENSION idem_inbox UPDATE, or install() for the portable edition"
+KEY_NEEDS_UPDATE = f"an ordering key needs version 1.6 of the inbox; {UPDATE}"
+NAME_NEEDS_UPDATE = f"the property id_name needs version 1.9 of the inbox; {UPDATE}"
 
 
 def to_outgoing(new_id: str, destination: str, body: bytes | memoryview | None,
@@ -53,13 +54,14 @@ def to_checked_note(destination: str, properties: Properties | None) -> dict[str
         raise UsageError("the property timestamp must be a datetime")
     note = to_note(properties)
     is_marked = note.pop("is_effect", False)
-    if KEY in note:
-        note[KEY] = valid_id(note[KEY])
-        if note[KEY] is None:
-            raise UsageError(f"the property ordering_key must be text of 1 to {MOST_BYTES} bytes"
-                             " without NUL, a UUID or an int; pass None for no order")
+    for name, absence in (KEY, "no order"), (ID_NAME, "a random id"):
+        if name in note:
+            note[name] = valid_id(note[name])
+            if note[name] is None:
+                raise UsageError(f"the property {name} must be text of 1 to {MOST_BYTES} bytes"
+                                 f" without NUL, a UUID or an int; pass None for {absence}")
     for name, value in note.items():
-        if read_member(name, value) is None:
+        if name != ID_NAME and read_member(name, value) is None:
             raise UsageError(f"the property {name} cannot be of type {type(value).__name__}")
     if is_marked:
         note[EFFECT] = str(uuid4())
