@@ -2,92 +2,34 @@ using System.Diagnostics;
 
 namespace IdemInbox;
 
-// Notices when an effect's failures fill a runner's slots, although other calls succeed. Thread-safe.
+// Warns when a runner's slots spend much of their time on an effect's failed or overdue calls. It only
+// logs. Thread-safe.
 //
-// The dispatcher then takes the effect over. It makes as many calls as there are slots, as it does for
-// a failing effect, and also those that the slots no longer make. With 10 slots, that takes 225 seconds
-// of failed calls that end within one period, such as twelve of 20 seconds.
-internal sealed class Crowding(string effect, int slots, TimeSpan publishTimeout, RunnerLog log)
+// With 10 slots, that takes more than 300 seconds within a period, such as 16 calls of 20 seconds.
+// A complete outage costs each slot one slow call, and then the dispatcher has the effect. No call
+// counts for more than a slot's share, so that does not cause the warning.
+internal sealed class Crowding(string effect, int slots, RunnerLog log)
 {
-    private const double PeriodSeconds = 30, MarginSeconds = 5;
-
-    // Of the slots' time. With a half, a runner that keeps up would lose its keys' order.
-    private const double Share = 0.75;
-
-    // The dispatcher hardly overlaps quicker calls, so the slots do those better.
-    private const double SlowSeconds = 1;
+    private static readonly TimeSpan Period = TimeSpan.FromSeconds(60);
+    private static readonly TimeSpan SharePerSlot = TimeSpan.FromSeconds(30);
 
     private readonly Lock gate = new();
-    private readonly Stopwatch clock = Stopwatch.StartNew();
-    private int waitingSlots;
-    private long failures;      // since the last period without one
-    private double lost;        // in this period
-    private double failedAt, periodEnd, until;
-    private double overdueAt = double.NegativeInfinity;
+    private readonly Stopwatch sinceFirstFailure = new();
+    private TimeSpan total;
 
-    public bool IsTakenOver { get; private set; }
-
-    public int ExtraTurns
+    public void AddFailure(TimeSpan waited)
     {
-        get
-        {
-            lock (gate)
-                return IsTakenOver && Now < until ? Math.Max(0, slots - waitingSlots) : 0;
-        }
-    }
-
-    private double Now => clock.Elapsed.TotalSeconds;
-
-    // began: a Stopwatch timestamp.
-    public void AddFailure(long began)
-    {
-        var seconds = Stopwatch.GetElapsedTime(began).TotalSeconds;
-        if (seconds < SlowSeconds)
-            return;
         lock (gate)
         {
-            var now = Now;
-            if (now - seconds > failedAt + PeriodSeconds)
-                failures = 0;
-            if (now > periodEnd)
-                (periodEnd, lost) = (now + PeriodSeconds, 0);
-            failedAt = now;
-            failures++;
-            lost += Math.Min(seconds, Math.Min(publishTimeout.TotalSeconds, PeriodSeconds));
-            // With a takeover, more calls would be overdue at once, which makes a runner stuck.
-            if (seconds >= publishTimeout.TotalSeconds)
-                overdueAt = until = now;
-            // A complete outage costs each slot one call, and is over at the first success.
-            if (failures <= slots || lost <= slots * PeriodSeconds * Share)
-                return;
-            if (now > overdueAt + PeriodSeconds)
+            if (!sinceFirstFailure.IsRunning || sinceFirstFailure.Elapsed >= Period)
             {
-                // By then, the next such failures will have ended.
-                until = now + Math.Max(seconds, PeriodSeconds) + MarginSeconds;
-                IsTakenOver = 2 * slots <= Room.MostInTurn;
+                sinceFirstFailure.Restart();
+                total = TimeSpan.Zero;
             }
+            total += waited < SharePerSlot ? waited : SharePerSlot;
+            if (total <= slots * SharePerSlot)
+                return;
         }
         log.ReportOnce(RunnerEvent.EffectCrowdsSlots, effect);
-    }
-
-    // The extra turns must end first, or the slots' calls would come on top of them.
-    public void HandBackIfOver(int turnsInUse)
-    {
-        lock (gate)
-            if (Now >= until && turnsInUse <= slots)
-                IsTakenOver = false;
-    }
-
-    public async Task<bool> WaitInSlotAsync(Task<bool> waiting)
-    {
-        Interlocked.Increment(ref waitingSlots);
-        try
-        {
-            return await waiting;
-        }
-        finally
-        {
-            Interlocked.Decrement(ref waitingSlots);
-        }
     }
 }

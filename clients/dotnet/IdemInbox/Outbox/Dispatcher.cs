@@ -6,14 +6,11 @@ namespace IdemInbox;
 
 // Keeps many of a sender's queues in flight, with one message each.
 //
-// Only the loop in RunAsync() uses the database and the rooms. Whatever ends while it waits for the
+// Only the loop in RunAsync() uses the database and the limits. Whatever ends while it waits for the
 // database is recorded together in its next round, so batches grow with the load.
 [SuppressMessage("Design", "CA1001", Justification = "The semaphores have no wait handles.")]
 internal sealed class Dispatcher(Service service, Destinations destinations, bool isRelay)
 {
-    // How many keyed messages the application's publisher gets at once, by default.
-    private const int KeyedPublishes = 500;
-
     // A message may itself be what breaks the connection, so later losses count as its failures.
     private const int MostReleases = 3;
 
@@ -25,7 +22,6 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
 
     private static readonly TimeSpan PollWhileHolding = TimeSpan.FromSeconds(1);
     private static readonly TimeSpan AgeInterval = TimeSpan.FromSeconds(5);
-    private static readonly TimeSpan Patience = TimeSpan.FromMilliseconds(500);
 
     // After the grace period, to record the last outcomes and give the other leases back.
     private static readonly TimeSpan TimeToGiveBack = TimeSpan.FromSeconds(4);
@@ -33,13 +29,14 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
     private readonly InboxRunnerOptions options = service.Options;
     private readonly Lifetime lifetime = service.Lifetime;
 
-    // A runner without effects gives its publisher the unkeyed messages strictly one at a time.
-    private readonly bool losesPatience = isRelay || service.Options.Effects != null;
-
-    private readonly List<Room> rooms = [];
-    private readonly Dictionary<Lease, Room> held = [];
+    private readonly List<ConcurrencyLimit> limits = [];
+    private readonly Dictionary<Lease, ConcurrencyLimit> held = [];
     private readonly ConcurrentQueue<(Lease Lease, Ending How, SendFailure? Failure)> ended = [];
-    private readonly SemaphoreSlim turn = new(1), alarm = new(0);
+    private readonly SemaphoreSlim alarm = new(0);
+
+    // One for all limits, because the application's functions may share what is not thread-safe.
+    private readonly SemaphoreSlim serialLock = new(1);
+
     private long? takenAt, measuredAt;
     private bool hasLeases;
 
@@ -72,10 +69,10 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
             // If a take is what keeps failing, it must not keep outcomes from being recorded.
             var mayTake = !round.HasOutcomes && !IsStopping;
             CollectOutcomes(round);
-            OpenRooms();
+            AddLimits();
             round.Takes = mayTake ? ReserveTakes() : [];
             round.Renewing = [.. held.Keys.Where(lease => !lease.IsLost && lease.SinceRenewal > Lease.RenewalInterval)];
-            round.MeasuresAge = hasLeases && rooms.Count > 0 && !IsStopping && !IsWithin(AgeInterval, measuredAt);
+            round.MeasuresAge = hasLeases && limits.Count > 0 && !IsStopping && !IsWithin(AgeInterval, measuredAt);
 
             // An outcome stays in the round until that has committed, so an outage repeats nothing.
             var askedAt = Stopwatch.GetTimestamp();
@@ -100,70 +97,38 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
         if (!hasSucceeded)
             return longest;
         var seconds = takenAt == null ? double.PositiveInfinity : Stopwatch.GetElapsedTime(takenAt.Value).TotalSeconds - RecentSeconds;
-        foreach (var room in rooms)
-            seconds = Math.Min(seconds, room.Limit?.SecondsUntilOpen ?? seconds);
+        foreach (var limit in limits)
+            seconds = Math.Min(seconds, limit.Shared?.SecondsUntilOpen ?? seconds);
         seconds = Math.Max(seconds, Math.Max(QuickPollSeconds, PausePerRound * Stopwatch.GetElapsedTime(askedAt).TotalSeconds));
         return seconds < longest.TotalSeconds ? TimeSpan.FromSeconds(seconds) : longest;
     }
 
     // A source may set the publisher after the start.
-    private void OpenRooms()
+    private void AddLimits()
     {
-        if (!destinations.CanDeliver || rooms.Exists(room => room.Effect == null))
+        if (!destinations.CanDeliver || limits.Exists(limit => limit.Effect == null))
             return;
-        if (!hasLeases)     // leases are not renewed, so none may wait for long
-        {
-            Open(null, losesPatience ? Room.MostInTurn : 1, takesTurns: true);
-            return;
-        }
-        if (rooms.Count == 0 && options.Effects != null)
-            foreach (var (name, effect) in options.Effects)
-            {
-                var limit = EffectLimit.Of(effect);
-                Open(name, limit?.Concurrency ?? Room.MostInTurn, takesTurns: limit == null, limit);
-            }
-        if (options.Publisher != null)
-        {
-            var size = options.PublishConcurrency ?? destinations.Broker?.Concurrency;
-            Open(null, size ?? KeyedPublishes, takesTurns: size == null);
-        }
-
-        void Open(string? effect, int size, bool takesTurns, EffectLimit? limit = null) =>
-            rooms.Add(new(effect, size) { TakesTurns = takesTurns, LosesPatience = losesPatience, Limit = limit });
+        if (hasLeases && limits.Count == 0)
+            foreach (var effect in options.Effects?.Keys ?? [])
+                limits.Add(new(effect, options, destinations, isRelay, hasLeases));
+        if (!hasLeases || options.Publisher != null)
+            limits.Add(new(effect: null, options, destinations, isRelay, hasLeases));
     }
 
     private List<Take> ReserveTakes()
     {
         var takes = new List<Take>();
-        foreach (var room in rooms)
+        foreach (var limit in limits)
         {
-            BoundTurns(room);
-            // An older inbox has one room for everything, and its effects need no broker.
-            var isClosed = LacksBroker(room) && (hasLeases || options.Effects == null);
-            if (!isClosed && room.Reserve(Wake) is > 0 and var count)
-                takes.Add(new(room, count));
+            // An older inbox has one limit for everything, and its effects need no broker.
+            var mustWait = LacksBroker(limit) && (hasLeases || options.Effects == null);
+            if (!mustWait && limit.Reserve(Wake) is > 0 and var count)
+                takes.Add(new(limit, count));
         }
         return takes;
     }
 
-    // What the slots hand over overlaps no more than it would there, until that is gone. While some
-    // calls succeed, this also makes those that the slots no longer do.
-    private void BoundTurns(Room room)
-    {
-        if (isRelay || destinations.CrowdingOf(room.Effect) is not { } crowding)
-            return;
-        var wasTakenOver = crowding.IsTakenOver;
-        crowding.HandBackIfOver(room.TurnsInUse);
-        room.UsualTurns = crowding.IsTakenOver ? options.Slots!.Value : Room.MostInTurn;
-        if (IsFailing(room))
-            room.Turns = options.Slots!.Value;
-        else if (wasTakenOver)
-            room.Turns = options.Slots!.Value + crowding.ExtraTurns;
-    }
-
-    private bool IsFailing(Room room) => room.Effect != null && destinations.IsFailing(room.Effect);
-
-    private bool LacksBroker(Room room) => room.Effect == null && destinations.IsBrokerAway;
+    private bool LacksBroker(ConcurrencyLimit limit) => limit.Effect == null && destinations.IsBrokerAway;
 
     private async Task<bool> TryExchangeAsync(ILeaseStore store, Round round, CancellationToken cancellation)
     {
@@ -181,8 +146,8 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
         foreach (var (index, take) in round.Takes.Index())
         {
             Admit(take, answer?.Taken[index] ?? [], askedAt);
-            if (answer?.Taken[index].Count < take.Count && !IsFailing(take.Room))
-                take.Room.Turns = Room.MostInTurn;
+            if (answer?.Taken[index].Count < take.Count)
+                take.Limit.NoteBacklogGone();
         }
         if (answer == null)
             return false;
@@ -198,50 +163,50 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
 
     private void Admit(Take take, List<Lease> taken, long askedAt)
     {
-        var (room, atOnce, inTurn) = (take.Room, new List<Lease>(), new List<Lease>());
-        room.EndTake(take.Count, taken);
+        var (limit, concurrent, serial) = (take.Limit, new List<Lease>(), new List<Lease>());
+        limit.EndTake(take.Count, taken);
         foreach (var lease in taken.OrderBy(lease => lease.StoredAt))
         {
-            held[lease] = room;
+            held[lease] = limit;
             takenAt = lease.RenewedAt = askedAt;
-            if (!room.MustTakeTurns(lease))
-                atOnce.Add(lease);
-            else if (room.TryJoinTurns(lease))
-                inTurn.Add(lease);
+            if (!limit.IsSerial(lease))
+                concurrent.Add(lease);
+            else if (limit.TryAdmitSerial(lease))
+                serial.Add(lease);
             else
                 End(lease, Ending.GivenBack);
         }
-        if (atOnce.Count > 0)
-            _ = Task.Run(() => atOnce.ForEach(lease => _ = TryAsync(lease, room)));
-        if (inTurn.Count > 0)
-            _ = TryInTurnAsync(inTurn, room);
+        if (concurrent.Count > 0)
+            _ = Task.Run(() => concurrent.ForEach(lease => _ = TryAsync(lease, limit)));
+        if (serial.Count > 0)
+            _ = TrySeriallyAsync(serial, limit);
         if (taken.Count == take.Count)  // there may be more
             Wake();
     }
 
-    // They run one after another while that is quick. Then the rest start together.
-    private async Task TryInTurnAsync(List<Lease> leases, Room room)
+    // After the timeout, this no longer waits for a call before it begins the next.
+    private async Task TrySeriallyAsync(List<Lease> leases, ConcurrencyLimit limit)
     {
-        await turn.WaitAsync(CancellationToken.None);
+        await serialLock.WaitAsync(CancellationToken.None);
         try
         {
-            using var patience = new CancellationTokenSource(losesPatience ? Patience : Timeout.InfiniteTimeSpan);
+            using var timeout = new CancellationTokenSource(limit.SerialTimeout ?? Timeout.InfiniteTimeSpan);
             foreach (var lease in leases)
             {
                 // While the database is away, a lease runs out and another process may take it.
                 if (lease.IsLost || lease.SinceRenewal > Lease.Length - Lease.RenewalInterval)
                     End(lease, Ending.GivenBack);
                 else
-                    await TryAsync(lease, room).EndsWithinAsync(Timeout.InfiniteTimeSpan, patience.Token);
+                    await TryAsync(lease, limit).EndsWithinAsync(Timeout.InfiniteTimeSpan, timeout.Token);
             }
         }
         finally
         {
-            turn.Release();
+            serialLock.Release();
         }
     }
 
-    private async Task TryAsync(Lease lease, Room room)
+    private async Task TryAsync(Lease lease, ConcurrencyLimit limit)
     {
         if (IsStopping)
         {
@@ -253,9 +218,8 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
         try
         {
             var message = OutgoingHeaders.Decode(lease.Stored);
-            var delivery = destinations.DeliverAsync(message, room.Limit is { } limit ? () => limit.NoteCall(lease) : null);
-            if (destinations.EffectOf(message) != null &&
-                !await destinations.AwaitEffectAsync(delivery, message, lease.IsExtra))
+            var delivery = destinations.DeliverAsync(message, limit.Shared is { } shared ? () => shared.NoteCall(lease) : null);
+            if (destinations.EffectOf(message) != null && !await destinations.AwaitEffectAsync(delivery, message))
             {
                 lease.IsOverdue = true;
                 await delivery.WaitAsync(lifetime.Aborting);
@@ -267,14 +231,11 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
         catch (Exception error)
         {
             var isCutOff = error is OperationCanceledException && lifetime.Aborting.IsCancellationRequested;
-            if (isCutOff || (hasLeases && LacksBroker(room) && lease.TryNumber - 1 - lease.Failures < MostReleases))
+            if (isCutOff || (hasLeases && LacksBroker(limit) && lease.TryNumber - 1 - lease.Failures < MostReleases))
                 End(lease, Ending.GivenBack);
             else
             {
                 destinations.NoteFailure(lease.Stored, error, began);
-                // What a slot would have tried prolongs a takeover. Only a slot begins one.
-                if (lease is { Failures: 0, HasKey: false } && destinations.CrowdingOf(room.Effect) is { IsTakenOver: true } crowding)
-                    crowding.AddFailure(began);
                 End(lease, Ending.Failed, SendFailure.Of(error, lease.Failures + 1, lease.LatestError));
             }
         }
@@ -291,8 +252,8 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
         while (ended.TryDequeue(out var next))
         {
             var (lease, how, failure) = next;
-            held.Remove(lease, out var room);
-            room!.Leave(lease);
+            held.Remove(lease, out var limit);
+            limit!.Release(lease);
             if (how == Ending.Confirmed)
                 round.Confirmed.Add(lease.Stored.Id);
             else if (how == Ending.GivenBack)

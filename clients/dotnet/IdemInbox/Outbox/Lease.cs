@@ -35,9 +35,6 @@ internal sealed class Lease(UnsentMessage stored, int tryNumber)
 
     // Its effect has outlasted the publish timeout.
     public bool IsOverdue { get; set; }
-
-    // It has its turn only because of a takeover.
-    public bool IsExtra { get; set; }
 }
 
 // The name of a try in the database's functions.

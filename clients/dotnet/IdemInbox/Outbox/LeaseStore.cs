@@ -83,22 +83,22 @@ internal sealed class LeaseStore(Service service) : ILeaseStore
         if (round.Renewing.Count > 0)
             batch.Add($"SELECT unnest({prefix}idem_unsent_renew($1, $2, $3, $4)) AS renewed",
                 [.. Tries(sender, round.Renewing.Select(TryId.Of)), Sql.Interval(Lease.Length)]);
-        foreach (var (room, count) in round.Takes)
+        foreach (var (limit, count) in round.Takes)
             batch.Add($"""
                 SELECT {UnsentMessage.Columns}, try, failures, error, ordering_key IS NOT NULL, stored_at
                 FROM {prefix}idem_unsent_lease($1, $2, $3, $4, $5,
-                    {(room.Effect == null ? "excluded => $6" : "destinations => $6, effects => true")})
+                    {(limit.Effect == null ? "excluded => $6" : "destinations => $6, effects => true")})
                 """,
                 Sql.Text(sender), Sql.Value(count), Sql.Interval(service.Options.SweepAfter),
-                Sql.Interval(Lease.Length), Sql.Bigint(room.FreeBytes),
-                Sql.Value(room.Effect == null ? effects : [room.Effect]));
+                Sql.Interval(Lease.Length), Sql.Bigint(limit.FreeBytes),
+                Sql.Value(limit.Effect == null ? effects : [limit.Effect]));
         if (round.MeasuresAge)
             batch.Add($"SELECT date_part('epoch', {prefix}idem_unsent_age($1)) AS age", Sql.Text(sender));
     }
 }
 
 // For an inbox of 1.4 or 1.5, which can neither select destinations nor end a lease early. So there
-// is only one room, and a lease has to outlast a publish.
+// is only one limit, and a lease has to outlast a publish.
 internal sealed class OlderLeaseStore(Service service) : ILeaseStore
 {
     private static readonly TimeSpan TimeToRecord = TimeSpan.FromSeconds(5);
@@ -124,7 +124,7 @@ internal sealed class OlderLeaseStore(Service service) : ILeaseStore
     private async Task<List<Lease>> TakeAsync(NpgsqlConnection connection, Take take, CancellationToken cancellation)
     {
         var (options, taken) = (service.Options, new List<Lease>());
-        for (var freeBytes = take.Room.FreeBytes; taken.Count < take.Count && freeBytes > 0; freeBytes -= taken[^1].Size)
+        for (var freeBytes = take.Limit.FreeBytes; taken.Count < take.Count && freeBytes > 0; freeBytes -= taken[^1].Size)
         {
             await using var command = connection.Command(
                 $"SELECT {UnsentMessage.Columns} FROM {prefix}idem_unsent_take($1, 1, $2, $3)",

@@ -20,7 +20,7 @@ internal sealed class Round
     public bool IsEmpty => !HasOutcomes && Renewing.Count + Takes.Count == 0 && !MeasuresAge;
 }
 
-internal sealed record Take(Room Room, int Count);
+internal sealed record Take(ConcurrencyLimit Limit, int Count);
 
 // What a round has got from the database.
 internal sealed class Answer
