@@ -76,6 +76,24 @@ public abstract class RunnerSendingTests(Edition edition) : RunnerBase(edition)
         }
     }
 
+    [Fact]
+    public async Task An_older_entry_point_can_name_what_it_sends()
+    {
+        var ids = new List<Guid>();
+        Task Process(string? name) => Server.Source.ProcessAsync(
+            new(1, Name) { Schema = Edition.Schema },
+            async (_, outbox) => ids.Add(await outbox.SendTextAsync("out", "", null, new InboxProperties { IdName = name })),
+            PublishAsync);
+
+        await Assert.ThrowsAsync<ArgumentException>(() => Process(""));
+        foreach (var name in new[] { "reserved", "reserved", "shipped", null, null })
+        {
+            await Process(name);
+            await Ask("SELECT idem_forget(1, $consumer)");
+        }
+        Assert.Equal((ids[0], 4), (ids[1], ids.Distinct().Count()));
+    }
+
     [Theory]
     [InlineData(0, null, null)]
     [InlineData(null, 2001, null)]

@@ -54,4 +54,11 @@ public sealed record InboxProperties
     /// and never goes to a broker.
     /// </summary>
     public bool IsEffect { get; init; }
+
+    /// <summary>
+    /// For sending from a handler: tells the message from what else the handler sends to that destination.
+    /// Its id, and an effect's idempotency key, are then the same whenever the incoming message is
+    /// processed. It has 1 to 1024 bytes, and needs idem_inbox 1.9. A publisher does not get it.
+    /// </summary>
+    public string? IdName { get; init; }
 }

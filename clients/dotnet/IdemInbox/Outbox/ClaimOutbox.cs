@@ -119,18 +119,20 @@ public sealed class ClaimOutbox
                 "Only a runner's handler can set OrderingKey or IsEffect here. Elsewhere, call SendAsync() " +
                 "on the transaction's connection or context, and run an InboxRelay for that sender.");
         headers = OutgoingHeaders.Encode(
-            destination, headers, properties, Handler?.NextIdempotencyKey(destination, isEffect));
+            destination, headers, properties, Handler?.NextIdempotencyKey(destination, isEffect, properties?.IdName));
         NpgsqlParameter[] parameters =
         [
             Sql.Text(destination), body.HasValue ? Sql.Value(body.Value) : Sql.Bytes(null), Sql.Jsonb(headers),
             Sql.Id(claim.MessageId), Sql.Text(claim.Consumer),
         ];
-        if (Handler == null)
-            return (Guid)await connection.CallAsClaimantAsync(
-                $"{Sql.Prefix(claim.Schema)}idem_send($1, $2, $3, $4, $5)", parameters, cancellation);
-
-        var id = await Handler.SendAsync(connection, parameters, hasKey, cancellation);
-        Handler.Sent?.Add(OutgoingHeaders.Decode(
+        var id = Handler == null
+            ? (Guid)await connection.CallAsClaimantAsync(
+                $"{Sql.Prefix(claim.Schema)}idem_send($1, $2, $3, $4, $5)", parameters, cancellation)
+            : await Handler.SendAsync(connection, parameters, hasKey, cancellation);
+        // An older inbox ignores the name, and makes a random id, which has version 7.
+        if (properties?.IdName != null && id.Version != 8)
+            throw new InvalidOperationException($"The property IdName needs version 1.9 of the inbox. {InboxSearch.Update}");
+        Handler?.Sent?.Add(OutgoingHeaders.Decode(
             new(id, destination, body?.ToArray() ?? [], headers, $"{claim.MessageId}") { HasBody = body.HasValue }));
         return id;
     }

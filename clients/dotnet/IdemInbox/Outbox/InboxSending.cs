@@ -34,6 +34,9 @@ public static class InboxSending
     {
         ArgumentException.ThrowIfNullOrEmpty(sender);
         ArgumentException.ThrowIfNullOrEmpty(destination);
+        if (properties?.IdName != null)
+            throw new ArgumentException(
+                "The property IdName needs an incoming message, so use it with a handler's Outbox.", nameof(properties));
         headers = OutgoingHeaders.Encode(
             destination, headers, properties, idempotencyKey: properties?.IsEffect == true ? $"{Guid.NewGuid()}" : null);
         NpgsqlParameter[] Message() => [Sql.Text(sender), Sql.Text(destination), Sql.Bytes(body), Sql.Jsonb(headers)];

@@ -10,7 +10,7 @@ internal static class OutgoingHeaders
     private const string OrderingHeader = "idem-ordering-key";
 
     // Members of the note that no incoming message has. The second marks a message as an effect.
-    private const string OrderingKey = "ordering_key", IdempotencyKey = "idempotency_key";
+    private const string OrderingKey = "ordering_key", IdempotencyKey = "idempotency_key", IdName = "id_name";
 
     public static InvalidOperationException KeyNeedsUpdate() =>
         new($"An ordering key needs version 1.6 of the inbox. {InboxSearch.Update}");
@@ -29,6 +29,8 @@ internal static class OutgoingHeaders
         var note = properties == null ? [] : Notes.FromProperties(Validated(properties, destination));
         if (properties?.OrderingKey is { } key)
             note[OrderingKey] = key;
+        if (properties?.IdName is { } name)
+            note[IdName] = name;
         if (idempotencyKey != null)
             note[IdempotencyKey] = idempotencyKey;
         if (note.Count == 0 && !MayHaveNotes(headers))
@@ -76,6 +78,10 @@ internal static class OutgoingHeaders
         if (properties.OrderingKey is { } key && !Sql.IsId(key))
             throw new ArgumentException(
                 $"An OrderingKey is text of 1 to {Sql.MaxIdBytes} bytes without NUL. Leave it null for no order.",
+                nameof(properties));
+        if (properties.IdName is { } name && !Sql.IsId(name))
+            throw new ArgumentException(
+                $"An IdName is text of 1 to {Sql.MaxIdBytes} bytes without NUL. Leave it null for a random id.",
                 nameof(properties));
         return properties;
     }

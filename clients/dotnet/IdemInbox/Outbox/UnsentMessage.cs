@@ -24,7 +24,8 @@ public sealed record UnsentMessage(Guid Id, string Destination, byte[] Body, str
 
     /// <summary>
     /// For an effect to pass to the other system. If a handler sent the message, the key stays the
-    /// same even when a failover makes that handler run again. Otherwise it is <see cref="Id"/>.
+    /// same when a failover makes that handler run again, provided that the message has an
+    /// <see cref="InboxProperties.IdName"/> or the sends keep their order. Otherwise it is <see cref="Id"/>.
     /// </summary>
     [JsonIgnore]
     public string IdempotencyKey { get => mark ?? $"{Id}"; init => mark = value; }

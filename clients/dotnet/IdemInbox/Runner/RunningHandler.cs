@@ -53,15 +53,18 @@ internal sealed class RunningHandler(Service service, string messageId, bool isS
     }
 
     // Null unless the message is for an effect. If a failover loses the commit and the message is
-    // processed again, its outgoing messages get new ids, but the same keys.
-    public string? NextIdempotencyKey(string? destination, bool isMarked)
+    // processed again, its effects get the same keys. So this formula must never change.
+    public string? NextIdempotencyKey(string? destination, bool isMarked, string? idName)
     {
         if (destination == null || !(isMarked || service.Options.Effects?.ContainsKey(destination) == true))
             return null;
         sendsByEffect ??= [];
         var number = sendsByEffect[destination] = sendsByEffect.GetValueOrDefault(destination) + 1;
+        // A named message is counted too, so that naming it changes no other message's key. The second
+        // NUL tells the name "2" from the second message.
+        var place = idName == null ? $"{number}" : $"\0{idName}";
         var hash = SHA256.HashData(
-            Encoding.UTF8.GetBytes($"{service.Name}\0{messageId}\0{destination}\0{number}"));
+            Encoding.UTF8.GetBytes($"{service.Name}\0{messageId}\0{destination}\0{place}"));
         return new Guid(hash.AsSpan(0, 16), bigEndian: true).ToString();
     }
 

@@ -38,6 +38,9 @@ internal static class Conversions
         OrderingKey = (string?)given["ordering_key"],
         IsEffect = (bool?)given["is_effect"] == true,
 #endif
+#if SINCE_1_9
+        IdName = (string?)given["id_name"],
+#endif
     };
 
     public static JsonObject Describe(InboxProperties properties) => new()
@@ -57,6 +60,9 @@ internal static class Conversions
             ? JsonSerializer.SerializeToNode(repeated) : null,
 #if SINCE_1_6
         ["ordering_key"] = properties.OrderingKey,
+#endif
+#if SINCE_1_9
+        ["id_name"] = properties.IdName,
 #endif
     };
 
