@@ -1,4 +1,5 @@
 // What is particular to Npgsql's pools. The failovers are in test/runner/contract.
+using Dapper;
 using IdemInbox;
 using Npgsql;
 
@@ -81,5 +82,35 @@ public class RunnerConnectionTests(PortableEdition edition) : RunnerBase(edition
         Assert.False(copy.IsCompleted);
         Gate.SetResult();
         await Task.WhenAll(first, copy);
+    }
+}
+
+public class RunnerDiscardingWithNpgsql(PortableEdition edition) : RunnerDiscardingTests(edition, efCore: false);
+
+public class RunnerDiscardingWithEfCore(PortableEdition edition) : RunnerDiscardingTests(edition, efCore: true);
+
+public abstract class RunnerDiscardingTests(Edition edition, bool efCore) : RunnerBase(edition, efCore)
+{
+    [Fact]
+    public async Task A_read_only_connection_is_ended_rather_than_returned_to_its_pool()
+    {
+        var backend = 0;
+        var runner = Runner(async (work, token) =>
+        {
+            await Reserves(work, token);
+            if (backend != 0)
+                return;
+            // Like a connection to the old primary after a switchover, it stays open and cannot write.
+            backend = work.Connection.ProcessID;
+            await work.Connection.ExecuteAsync("SET default_transaction_read_only = on");
+        }, settings: "No Reset On Close=true");
+        var orders = 0;
+        await Wait.UntilAsync(async () =>
+        {
+            await runner.HandleAsync(Order(++orders)).WaitAsync(Patience);
+            return Lines("discarded its connections").Length > 0;
+        });
+        await UntilOrders(orders);
+        await Until($"SELECT NOT EXISTS (SELECT FROM pg_stat_activity WHERE pid = {backend})");
     }
 }
