@@ -83,6 +83,7 @@ public static class KafkaConsumer
         runner.Services.AddSingleton<IHostedService>(provider =>
         {
             var target = provider.GetRequiredKeyedService<InboxRunner>(runner.Name);
+            target.RequirePolling("A Kafka consumer");
             var log = provider.GetRequiredService<ILogger<InboxRunner>>();
             var publisher = new KafkaPublisher(producing, target.PublishTimeout, refreshToken, log);
             target.RequireKeys();
@@ -117,6 +118,7 @@ public static class KafkaConsumer
         relay.Services.AddSingleton<IHostedService>(provider =>
         {
             var target = provider.GetRequiredKeyedService<InboxRelay>(relay.Name);
+            target.RequirePolling("ToKafka()");
             var log = provider.GetRequiredService<ILogger<InboxRelay>>();
             var publisher = new KafkaPublisher(producing, target.PublishTimeout, refreshToken, log);
             target.SetDefaultPublisher(publisher.PublishAsync);

@@ -111,10 +111,14 @@ public static class RabbitConsumer
         var publisher = new RabbitPublisher(broker, exchange, mandatory);
         runner.Services.AddKeyedSingleton<UnsentMessagePublisher>(
             runner.Name, publisher.PublishAsync);
-        runner.Services.AddSingleton<IHostedService>(provider => new RabbitService(
-            provider.GetRequiredKeyedService<InboxRunner>(runner.Name), broker, queue, publisher,
-            provider.GetRequiredService<IHostApplicationLifetime>(),
-            provider.GetRequiredService<ILogger<InboxRunner>>()));
+        runner.Services.AddSingleton<IHostedService>(provider =>
+        {
+            var target = provider.GetRequiredKeyedService<InboxRunner>(runner.Name);
+            target.RequirePolling("A RabbitMQ consumer");
+            return new RabbitService(
+                target, broker, queue, publisher, provider.GetRequiredService<IHostApplicationLifetime>(),
+                provider.GetRequiredService<ILogger<InboxRunner>>());
+        });
         return runner;
     }
 

@@ -1,8 +1,15 @@
+using System.Diagnostics;
+
 namespace IdemInbox;
 
 // Derives a runner's status from what its parts report, and logs its recoveries. Thread-safe.
 internal sealed class Health(InboxRunnerOptions options, RunnerLog log)
 {
+    public const string NoAnswer = "it has not answered in time";
+
+    // Less than Deadline.TimeToRecord, so that the last take of a RunDueAsync() can reach it.
+    private static readonly TimeSpan LateAnswer = TimeSpan.FromSeconds(2);
+
     private readonly Lock gate = new();
     private readonly TaskCompletionSource firstOutage =
         new(TaskCreationOptions.RunContinuationsAsynchronously);
@@ -10,6 +17,9 @@ internal sealed class Health(InboxRunnerOptions options, RunnerLog log)
     // Who waits for the database, and why. Each is tracked by itself, because polls may succeed
     // while claims are refused.
     private readonly Dictionary<object, string> failedCalls = [], failedPolls = [];
+
+    // When each loop's unanswered poll began, as a Stopwatch timestamp.
+    private readonly Dictionary<object, long> runningPolls = [];
 
     // The sources that are not ready. The error is null until one has failed.
     private readonly Dictionary<string, string?> sources = [];
@@ -34,7 +44,7 @@ internal sealed class Health(InboxRunnerOptions options, RunnerLog log)
                 if (abandoned >= options.Slots)
                     return new(RunnerState.Stuck,
                         $"{abandoned} abandoned handlers or effects are still running");
-                if (failedCalls.Values.Concat(failedPolls.Values).FirstOrDefault() is { } reason)
+                if (FirstFailure is { } reason)
                     return new(RunnerState.WaitingForDatabase, reason);
                 if (!hasStarted)
                     return new(RunnerState.Starting);
@@ -45,6 +55,19 @@ internal sealed class Health(InboxRunnerOptions options, RunnerLog log)
             }
         }
     }
+
+    // For the end of RunDueAsync(): why the database is unavailable, or null.
+    public string? Outage
+    {
+        get
+        {
+            lock (gate)
+                return FirstFailure
+                    ?? (runningPolls.Values.Any(began => Stopwatch.GetElapsedTime(began) > LateAnswer) ? NoAnswer : null);
+        }
+    }
+
+    private string? FirstFailure => failedCalls.Values.Concat(failedPolls.Values).FirstOrDefault();
 
     public void NoteStarted()
     {
@@ -92,9 +115,18 @@ internal sealed class Health(InboxRunnerOptions options, RunnerLog log)
             failedCalls.Remove(caller);
     }
 
+    // When the polls pause, since none would then notice the end of an outage.
+    public void ForgetPolls()
+    {
+        lock (gate)
+            failedPolls.Clear();
+    }
+
     public async Task<T> WatchPollAsync<T>(object loop, Func<Task<T>> poll)
     {
         using var unsampled = InboxTrace.StartPoll();
+        lock (gate)
+            runningPolls[loop] = Stopwatch.GetTimestamp();
         try
         {
             var result = await poll();
@@ -106,6 +138,11 @@ internal sealed class Health(InboxRunnerOptions options, RunnerLog log)
             lock (gate)
                 failedPolls[loop] = ConsumerLog.Explain(error);
             throw;
+        }
+        finally
+        {
+            lock (gate)
+                runningPolls.Remove(loop);
         }
     }
 

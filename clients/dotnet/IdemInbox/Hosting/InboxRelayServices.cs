@@ -54,7 +54,8 @@ public static class InboxRelayServices
     {
         public Task StartAsync(CancellationToken cancellationToken)
         {
-            relay.StartInBackground();
+            if (relay.IsPolling)
+                relay.StartInBackground();
             return Task.CompletedTask;
         }
 

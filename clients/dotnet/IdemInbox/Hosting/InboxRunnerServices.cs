@@ -24,7 +24,8 @@ public static class InboxRunnerServices
 {
     /// <summary>
     /// Registers an <see cref="InboxRunner"/> with its name as the service key. It starts and stops
-    /// with the host, whose start waits for the database unless StartInBackground is set.
+    /// with the host, whose start waits for the database unless StartInBackground is set. Without
+    /// Polling, it starts at its first call instead.
     /// </summary>
     /// <inheritdoc cref="IdemInboxServices.AddIdemInboxConsumer"/>
     public static InboxRunnerBuilder AddIdemInboxRunner(
@@ -102,7 +103,7 @@ public static class InboxRunnerServices
     private sealed class RunnerService(InboxRunner runner) : IHostedService
     {
         public Task StartAsync(CancellationToken cancellationToken) =>
-            runner.StartWithHostAsync(cancellationToken);
+            runner.IsPolling ? runner.StartWithHostAsync(cancellationToken) : Task.CompletedTask;
 
         public Task StopAsync(CancellationToken cancellationToken) =>
             runner.StopAsync(cancellationToken);

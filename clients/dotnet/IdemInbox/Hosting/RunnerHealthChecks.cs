@@ -27,9 +27,9 @@ public static class RunnerHealthChecks
         {
             var statuses = new Dictionary<string, RunnerStatus>();
             foreach (var runner in services.GetKeyedServices<InboxRunner>(KeyedService.AnyKey))
-                statuses[runner.Name] = runner.Status;
+                statuses[runner.Name] = ForProbe(runner.Status, runner.IsPolling);
             foreach (var relay in services.GetKeyedServices<InboxRelay>(KeyedService.AnyKey))
-                statuses[relay.Name] = relay.Status;
+                statuses[relay.Name] = ForProbe(relay.Status, relay.IsPolling);
             if (statuses.Count == 0)
                 throw new InvalidOperationException("No runner or relay is registered.");
 
@@ -39,6 +39,10 @@ public static class RunnerHealthChecks
                 string.Join("; ", statuses.Select(each => Describe(each.Key, each.Value))),
                 data: statuses.ToDictionary(each => each.Key, each => (object)each.Value)));
         }
+
+        // Without polling, it starts at its first call, which a failing probe would keep away.
+        private static RunnerStatus ForProbe(RunnerStatus status, bool isPolling) =>
+            status.State == RunnerState.Starting && !isPolling ? new(RunnerState.Ready, "not yet connected") : status;
 
         private static string Describe(string name, RunnerStatus status) =>
             $"{name}: {status.State}" + (status.Detail == null ? "" : $" ({status.Detail})");

@@ -187,6 +187,9 @@ internal sealed class LetterStore(
             await using var batch = connection.CreateBatch();
             if (!waitsForLocks)
                 batch.Add("SET LOCAL lock_timeout = '100ms'");
+            // Without a fingerprint, idem_receive() would compare the bodies. An inbox before 1.9 still does.
+            if (pending.IgnoresContent)
+                batch.Add("SET LOCAL idem.ignore_content = on");
             var (content, more) = ContentOf(pending, body: "$3", next: "$6");
             batch.Add(
                 $"SELECT {prefix}idem_receive($1, $2, $3, $4, {pending.Fingerprint(content)}, $5)",

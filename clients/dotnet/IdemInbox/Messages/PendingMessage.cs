@@ -60,14 +60,16 @@ internal sealed class PendingMessage(ConsumedMessage message, string consumer, I
     public string? HeadersToStore =>
         StoredHeaders.Encode(message, withoutBody: message.Body != BodyToStore);
 
+    public bool IgnoresContent => options.Fingerprint == BodyComparison.None;
+
     // What the fingerprint is taken of.
-    public byte[]? Content => options.Fingerprint == BodyComparison.None ? null
+    public byte[]? Content => IgnoresContent ? null
         : asJson && message.Body.AsSpan().StartsWith(Encoding.UTF8.Preamble) ? message.Body![3..] : message.Body;
 
     // A large body is hashed here instead of being sent, unless it may yet be compared as JSON.
     private bool IsHashedHere => asJson
         ? message.Body?.Length >= Sizes.JsonbLimit
-        : options.Fingerprint != BodyComparison.None && Sizes.IsTooLargeToRetry(message.Body);
+        : !IgnoresContent && Sizes.IsTooLargeToRetry(message.Body);
 
     private byte[]? ClaimContent => IsHashedHere ? SHA256.HashData(message.Body!)[..16] : Content;
 

@@ -9,7 +9,7 @@ namespace IdemInbox;
 // Only the loop in RunAsync() uses the database and the limits. Whatever ends while it waits for the
 // database is recorded together in its next round, so batches grow with the load.
 [SuppressMessage("Design", "CA1001", Justification = "The semaphores have no wait handles.")]
-internal sealed class Dispatcher(Service service, Destinations destinations, bool isRelay)
+internal sealed class Dispatcher(Service service, Destinations destinations, bool isRelay) : ILoop
 {
     // A message may itself be what breaks the connection, so later losses count as its failures.
     private const int MostReleases = 3;
@@ -38,7 +38,9 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
     private readonly SemaphoreSlim serialLock = new(1);
 
     private long? takenAt, measuredAt;
+    private long drainedAt;
     private bool hasLeases;
+    private volatile bool isBusy;
 
     private enum Ending
     {
@@ -47,6 +49,14 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
         GivenBack,
         Failed,
     }
+
+    public TimeSpan LongestWork => destinations.CanDeliver ? options.PublishTimeout : TimeSpan.Zero;
+
+    public bool IsBusy => isBusy;
+
+    public long DrainedAt => Volatile.Read(ref drainedAt);
+
+    private bool HasTime => service.Deadlines.Allow(LongestWork);
 
     private bool IsStopping => lifetime.Stopping.IsCancellationRequested;
 
@@ -66,22 +76,30 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
         ILeaseStore store = hasLeases ? new LeaseStore(service) : new OlderLeaseStore(service);
         for (var round = new Round(); ;)
         {
+            // An outcome that an outage has left unrecorded waits for the next call too.
+            while (service.Deadlines.IsBetweenCalls && held.Count == 0 && !IsStopping)
+                await alarm.WaitAsync(CancellationToken.None);
+            isBusy = true;
+            var mayBegin = !IsStopping && HasTime;
             // If a take is what keeps failing, it must not keep outcomes from being recorded.
-            var mayTake = !round.HasOutcomes && !IsStopping;
+            var mayTake = mayBegin && !round.HasOutcomes;
             CollectOutcomes(round);
             AddLimits();
             round.Takes = mayTake ? ReserveTakes() : [];
             round.Renewing = [.. held.Keys.Where(lease => !lease.IsLost && lease.SinceRenewal > Lease.RenewalInterval)];
-            round.MeasuresAge = hasLeases && limits.Count > 0 && !IsStopping && !IsWithin(AgeInterval, measuredAt);
+            round.MeasuresAge = hasLeases && limits.Count > 0 && mayBegin && !IsWithin(AgeInterval, measuredAt);
 
             // An outcome stays in the round until that has committed, so an outage repeats nothing.
             var askedAt = Stopwatch.GetTimestamp();
             var hasSucceeded = round.IsEmpty || await TryExchangeAsync(store, round, cutOff.Token);
+            if (hasSucceeded && mayTake && round.Takes.Count == limits.Count && held.Count == 0)
+                Volatile.Write(ref drainedAt, askedAt);
             if (hasSucceeded)
                 round = new();
             else if (lifetime.Aborting.IsCancellationRequested)
                 return;
-            if (IsStopping && held.Count == 0 && !round.HasOutcomes)
+            isBusy = held.Count > 0 || round.HasOutcomes;
+            if (IsStopping && !isBusy)
                 return;
             await alarm.WaitAsync(NextPause(hasSucceeded, askedAt), CancellationToken.None);
         }
@@ -208,7 +226,7 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
 
     private async Task TryAsync(Lease lease, ConcurrencyLimit limit)
     {
-        if (IsStopping)
+        if (IsStopping || !HasTime)
         {
             End(lease, Ending.GivenBack);
             return;

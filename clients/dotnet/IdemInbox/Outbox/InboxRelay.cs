@@ -12,6 +12,8 @@ public sealed class InboxRelay : IAsyncDisposable, IDisposable
     private readonly Service service;
     private readonly Destinations destinations;
     private readonly Startup startup;
+    private readonly Dispatcher dispatcher;
+    private readonly DueWork dueWork;
     private Task background = Task.CompletedTask;
 
     /// <summary>For an application without a host; others call AddIdemInboxRelay().</summary>
@@ -29,7 +31,9 @@ public sealed class InboxRelay : IAsyncDisposable, IDisposable
     {
         service = new(driver, sender, logger, options.ForService());
         destinations = new(service);
+        dispatcher = new(service, destinations, isRelay: true);
         startup = new(service, StartOnceAsync);
+        dueWork = new(service, startup, dispatcher);
     }
 
     /// <summary>The sender's name.</summary>
@@ -43,6 +47,8 @@ public sealed class InboxRelay : IAsyncDisposable, IDisposable
 
     /// <inheritdoc cref="InboxRunner.OutboxMetrics"/>
     public OutboxMetrics OutboxMetrics => destinations.Tally.Snapshot();
+
+    internal bool IsPolling => service.Options.Polling;
 
     /// <summary>For a source: sets the publisher, unless the relay already has one.</summary>
     public void SetDefaultPublisher(UnsentMessagePublisher publisher) =>
@@ -69,6 +75,14 @@ public sealed class InboxRelay : IAsyncDisposable, IDisposable
     /// <inheritdoc cref="InboxRunner.StartInBackground"/>
     public void StartInBackground() => startup.StartInBackground();
 
+    /// <summary>
+    /// Without <see cref="InboxRelayOptions.Polling"/>: publishes the messages and performs the effects that
+    /// are due. Each begins only while the PublishTimeout and 3 seconds remain. Calls may overlap.
+    /// </summary>
+    /// <inheritdoc cref="InboxRunner.RunDueAsync"/>
+    public Task<bool> RunDueAsync(TimeSpan time, CancellationToken cancellation = default) =>
+        dueWork.RunAsync(time, cancellation);
+
     /// <summary>Takes no more messages, and gives those in flight the grace period.</summary>
     /// <param name="cancellation">Cuts the grace period short.</param>
     public Task StopAsync(CancellationToken cancellation = default) =>
@@ -84,12 +98,14 @@ public sealed class InboxRelay : IAsyncDisposable, IDisposable
     internal static Task NoHandler(InboxWork work, CancellationToken cancellation) =>
         throw new NotSupportedException();
 
-    private async Task StartOnceAsync()
+    internal void RequirePolling(string source) => service.RequirePolling(source);
+
+    private async Task StartOnceAsync(CancellationToken waiting)
     {
         if (!destinations.CanDeliver)
             throw new InvalidOperationException(
                 $"Relay '{Name}' cannot start: it needs a Publisher, an effect or a broker.");
-        await service.Inbox.StartAsync();
-        background = Task.WhenAll(new Dispatcher(service, destinations, isRelay: true).RunAsync(), service.KeepHouseAsync());
+        await service.Inbox.StartAsync(waiting);
+        background = Task.WhenAll(dispatcher.RunAsync(), service.KeepHouseAsync());
     }
 }

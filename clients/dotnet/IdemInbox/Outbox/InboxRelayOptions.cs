@@ -26,6 +26,9 @@ public record InboxRelayOptions
     /// <summary>How long messages in flight may take at shutdown. The default is 20 seconds.</summary>
     public TimeSpan Grace { get; set; } = Defaults.Grace;
 
+    /// <inheritdoc cref="InboxRunnerOptions.Polling"/>
+    public bool Polling { get; set; } = true;
+
     internal InboxRunnerOptions ForService() => new()
     {
         Schema = Schema,
@@ -35,6 +38,7 @@ public record InboxRelayOptions
         PublishConcurrency = PublishConcurrency,
         TimeLimit = TimeLimit,
         Grace = Grace,
+        Polling = Polling,
         SweepAfter = TimeSpan.Zero,
         Interval = TimeSpan.FromMilliseconds(500),
     };

@@ -30,9 +30,12 @@ internal sealed class Deliveries(
                 await HandleRedeliveryAsync(message, place, waiting);
                 return;
             }
-            await catchUp.WaitAsync(message, waiting);
-            if (message.Key != null)
-                await pacing.WaitAsync(message.Key, waiting);
+            if (service.Options.Polling)    // both wait for the retry loop
+            {
+                await catchUp.WaitAsync(message, waiting);
+                if (message.Key != null)
+                    await pacing.WaitAsync(message.Key, waiting);
+            }
             await TryAsync(message, place, waiting);
         }, waiting);
     }
@@ -44,7 +47,10 @@ internal sealed class Deliveries(
 
         Task StoreInTurnAsync() => InTurnAsync(arrival, startup.WaitUnlessAwayAsync, async () =>
         {
-            var receipt = await storing.ReceiveAsync(arrival.Message);
+            // Without polling, the database may have gone to sleep, so it gets the time limit to wake up.
+            var receipt = await (service.Options.Polling
+                ? storing.ReceiveAsync(arrival.Message)
+                : StoreAsync(arrival.Message, waiting));
             if (receipt == Receipt.Stored)
                 retryLoop.Wake();
             else if (receipt == Receipt.Refused)

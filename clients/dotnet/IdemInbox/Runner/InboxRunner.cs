@@ -18,6 +18,7 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable
     private readonly Destinations destinations;
     private readonly Tries tries;
     private readonly Deliveries deliveries;
+    private readonly DueWork dueWork;
     private Task background = Task.CompletedTask;
 
     /// <summary>For an application without a host; others call AddIdemInboxRunner().</summary>
@@ -45,16 +46,17 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable
         var catchUp = new CatchUp(hasOneSlot: Slots == 1);
         var pacing = new Pacing(storing.CountClosedAsync);
         tries = new(service, storing, outbox);
-        var retryLoop = new RetryLoop(service, messages, storing, slots, tries, catchUp, pacing);
-        startup = new(service, async () =>
+        var retryLoop = new RetryLoop(service, messages, storing, slots, tries, catchUp, pacing, dispatcher);
+        startup = new(service, async waiting =>
         {
-            await service.Inbox.StartAsync();
+            await service.Inbox.StartAsync(waiting);
             StartedRunners.Add(service, driver.HandlerMethod);
             background = Task.WhenAll(
                 retryLoop.RunAsync(), dispatcher.RunAsync(), service.KeepHouseAsync());
         });
         deliveries = new(
             service, startup, messages, storing, slots, tries, retryLoop, catchUp, pacing, outbox);
+        dueWork = new(service, startup, retryLoop, dispatcher);
     }
 
     /// <summary>The subscriber's name.</summary>
@@ -71,6 +73,8 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable
 
     /// <summary>What has been published and performed so far. Reading it does no I/O.</summary>
     public OutboxMetrics OutboxMetrics => destinations.Tally.Snapshot();
+
+    internal bool IsPolling => service.Options.Polling;
 
     /// <summary>For a source: sets the publisher, unless the runner already has one.</summary>
     public void SetDefaultPublisher(UnsentMessagePublisher publisher) =>
@@ -153,6 +157,7 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable
     /// <param name="cancellation">Ends the waiting, but not a running handler.</param>
     /// <exception cref="RunnerStoppingException">Leave the message unacknowledged.</exception>
     /// <exception cref="UnstorableMessageException">Reject it without requeueing.</exception>
+    /// <exception cref="NpgsqlException">Without Polling: the database is still away after the TimeLimit.</exception>
     public Task HandleAsync(ConsumedMessage message, CancellationToken cancellation = default)
     {
         Validate(message);
@@ -172,6 +177,21 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable
         return service.Lifetime.WhileRunningAsync(
             waiting => deliveries.ReceiveAsync(message, waiting), cancellation);
     }
+
+    /// <summary>
+    /// Without <see cref="InboxRunnerOptions.Polling"/>: does the retries, received messages, sends and effects
+    /// that are due. It interrupts nothing, so a try begins only while the TimeLimit and 3 seconds remain, and
+    /// also the PublishTimeout if the runner can send. Calls may overlap.
+    /// </summary>
+    /// <param name="time">It returns within this time.</param>
+    /// <param name="cancellation">Begins no more work, and throws once the running work has ended.</param>
+    /// <returns>True once nothing more can be taken, and false if the time has run out.</returns>
+    /// <exception cref="ArgumentOutOfRangeException">The time is too short to begin anything.</exception>
+    /// <exception cref="InvalidOperationException">Polling is on, or the start was refused.</exception>
+    /// <exception cref="NpgsqlException">The database was away until the time ran out.</exception>
+    /// <exception cref="RunnerStoppingException">It was stopped meanwhile.</exception>
+    public Task<bool> RunDueAsync(TimeSpan time, CancellationToken cancellation = default) =>
+        dueWork.RunAsync(time, cancellation);
 
     /// <summary>
     /// For tests: claims a message, runs the handler and commits, or throws the handler's exception.
@@ -206,6 +226,8 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable
 
     internal Task StartWithHostAsync(CancellationToken cancellation) =>
         startup.StartWithHostAsync(cancellation);
+
+    internal void RequirePolling(string source) => service.RequirePolling(source);
 
     private static void Validate(ConsumedMessage message)
     {

@@ -81,6 +81,13 @@ public record InboxRunnerOptions
     /// <summary>Lets the host start while the database is away, as a web application should.</summary>
     public bool StartInBackground { get; set; }
 
+    /// <summary>
+    /// False is for a host that freezes the process between requests. The first call then connects, and
+    /// stored messages wait for RunDueAsync(). A call throws if the database is still away after the
+    /// TimeLimit. The default is true.
+    /// </summary>
+    public bool Polling { get; set; } = true;
+
     // The server ends a frozen process's transaction a little after the runner would have.
     internal TimeSpan ServerLimit => TimeLimit + TimeSpan.FromSeconds(2);
 

@@ -6,10 +6,11 @@ namespace IdemInbox;
 
 // The two stages of a runner's shutdown, and the ways to keep at a task until then.
 [SuppressMessage("Design", "CA1001", Justification = "The tokens outlive the runner.")]
-internal sealed class Lifetime(TimeSpan interval, RunnerLog log, Health health)
+internal sealed class Lifetime(InboxRunnerOptions options, RunnerLog log, Health health)
 {
     private readonly CancellationTokenSource stopping = new(), aborting = new();
     private readonly Stopwatch sinceStop = new();
+    private readonly OutageLimit outageLimit = new();
 
     // Ends all waiting.
     public CancellationToken Stopping => stopping.Token;
@@ -28,20 +29,29 @@ internal sealed class Lifetime(TimeSpan interval, RunnerLog log, Health health)
 
     public Task AbortAsync() => aborting.CancelAsync();
 
-    // Runs a public call. The work's token also ends its waiting at shutdown.
-    public async Task WhileRunningAsync(Func<CancellationToken, Task> work, CancellationToken cancellation)
+    // Runs a public call. The work's token also ends its waiting at shutdown, and without polling, if
+    // the database is still away after the time limit.
+    public async Task WhileRunningAsync(
+        Func<CancellationToken, Task> work, CancellationToken cancellation, bool isOutageLimited = true)
     {
         using var waiting = CancellationTokenSource.CreateLinkedTokenSource(Stopping, cancellation);
+        var began = Stopwatch.GetTimestamp();
         try
         {
             waiting.Token.ThrowIfCancellationRequested();
-            await work(waiting.Token);
+            await (isOutageLimited
+                ? LimitOutageAsync(work, () => Stopwatch.GetElapsedTime(began) >= options.TimeLimit, waiting.Token)
+                : work(waiting.Token));
         }
         catch (OperationCanceledException) when (Stopping.IsCancellationRequested)
         {
             throw new RunnerStoppingException();
         }
     }
+
+    // Without polling, throws an NpgsqlException if the database is away once the work is overdue.
+    public Task LimitOutageAsync(Func<CancellationToken, Task> work, Func<bool> isOverdue, CancellationToken waiting) =>
+        options.Polling ? work(waiting) : outageLimit.RunAsync(work, isOverdue, waiting);
 
     // Repeats a step until the database accepts it. Only invalid data, which it never will, is
     // thrown. The first attempt is made in any case, so that a failure is stored during shutdown.
@@ -72,14 +82,17 @@ internal sealed class Lifetime(TimeSpan interval, RunnerLog log, Health health)
     // The status shows the error until the caller has succeeded or is forgotten.
     public Task PauseAsync(object caller, Exception? error, CancellationToken waiting)
     {
+        // A lock on one message is no outage.
+        var isOutage = error is not (null or PostgresException { SqlState: PostgresErrorCodes.LockNotAvailable });
         if (error != null && !waiting.IsCancellationRequested)
         {
-            // A lock on one message is no outage.
-            if (error is not PostgresException { SqlState: PostgresErrorCodes.LockNotAvailable })
+            if (isOutage)
                 health.CallFailed(caller, error);
             log.Report(RunnerEvent.WaitingForDatabase, error);
         }
-        return Task.Delay(interval, waiting);
+        if (isOutage && error is not OperationCanceledException)
+            outageLimit.NoteOutage(error!);
+        return Task.Delay(options.Interval, waiting);
     }
 
     // A background loop. The pause is the interval by default, and may end by being cancelled.
@@ -96,7 +109,7 @@ internal sealed class Lifetime(TimeSpan interval, RunnerLog log, Health health)
                 if (!Stopping.IsCancellationRequested)
                     log.Report(failure, error);
             }
-            await (pause?.Invoke() ?? Task.Delay(interval, Stopping))
+            await (pause?.Invoke() ?? Task.Delay(options.Interval, Stopping))
                 .ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
         }
     }

@@ -36,10 +36,10 @@ internal sealed class Readiness(
     // More columns for the claim, which make the server enforce the time limit.
     public string ServerLimits { get; private set; } = "";
 
-    public async Task StartAsync()
+    public async Task StartAsync(CancellationToken waiting)
     {
-        Accept(await PersistAsync(FindAsync, lifetime.Stopping));
-        await WaitAsync(lifetime.Stopping);
+        Accept(await PersistAsync(FindAsync, waiting));
+        await WaitAsync(waiting);
         if (!HasLeases && options.Effects?.Values.Any(effect => effect.HasLimits) == true)
             throw new InvalidOperationException($"Consumer '{consumer}' cannot start: an effect's Concurrency " +
                 $"and PerSecond need version 1.6 of the inbox. {InboxSearch.Update}");

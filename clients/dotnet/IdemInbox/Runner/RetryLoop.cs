@@ -6,12 +6,13 @@ namespace IdemInbox;
 // Takes the stored messages that are due, and tries each in a slot.
 internal sealed class RetryLoop(
     Service service, PendingMessages messages, Storing storing, Slots slots, Tries tries,
-    CatchUp catchUp, Pacing pacing)
+    CatchUp catchUp, Pacing pacing, Dispatcher dispatcher) : ILoop
 {
     private static readonly TimeSpan TimeToPostpone = TimeSpan.FromSeconds(2);
 
     // A letter whose process died may kill the next one too. So a new runner first gives the
     // broker's redeliveries this long to be stored; each crash before that costs them a delivery.
+    // Without polling, there is no broker.
     private static readonly TimeSpan HeadStart = TimeSpan.FromSeconds(3);
     private readonly Stopwatch sinceStart = new();
 
@@ -23,6 +24,17 @@ internal sealed class RetryLoop(
     // Whether a letter is running whose previous try killed its process. Such letters run one at a
     // time, so that the culprit does not take the same neighbors with it again.
     private volatile bool isSuspectRunning;
+
+    private volatile bool isTaking;
+    private int running;
+    private long drainedAt;
+
+    // A try includes what its handler sends.
+    public TimeSpan LongestWork => service.Options.TimeLimit + dispatcher.LongestWork;
+
+    public bool IsBusy => isTaking || Volatile.Read(ref running) > 0;
+
+    public long DrainedAt => Volatile.Read(ref drainedAt);
 
     public void Wake() => alarm.Writer.TryWrite(true);
 
@@ -42,7 +54,8 @@ internal sealed class RetryLoop(
     private async Task SleepUntilWokenAsync()
     {
         using var poll = CancellationTokenSource.CreateLinkedTokenSource(lifetime.Stopping);
-        poll.CancelAfter(service.Options.Interval);
+        if (!service.Deadlines.IsBetweenCalls)
+            poll.CancelAfter(service.Options.Interval);
         await alarm.Reader.ReadAsync(poll.Token);
     }
 
@@ -50,17 +63,17 @@ internal sealed class RetryLoop(
     private async Task<int> TakeAndStartAsync()
     {
         var granted = await slots.AcquireForRetriesAsync(lifetime.Stopping);
-        var mayRisk = !isSuspectRunning && sinceStart.Elapsed >= HeadStart;
         List<Letter> taken = [];
+        isTaking = true;
         try
         {
-            catchUp.BeginTake();
-            taken = await service.Health.WatchPollAsync(this, () => storing.Letters.TakeAsync(
-                granted, service.Options.Lease, maxUnreported: mayRisk ? 1 : 0, lifetime.Aborting));
-            catchUp.EndTake(taken, isShort: taken.Count < granted);
+            if (service.Deadlines.Allow(LongestWork))
+                taken = await TakeAsync(granted);
         }
         finally
         {
+            Interlocked.Add(ref running, taken.Count);
+            isTaking = false;
             slots.EndTake(unused: granted - taken.Count);
         }
         if (taken.Exists(letter => !letter.WasReported))
@@ -73,20 +86,33 @@ internal sealed class RetryLoop(
         return taken.Count;
     }
 
+    private async Task<List<Letter>> TakeAsync(int count)
+    {
+        var (began, wasIdle) = (Stopwatch.GetTimestamp(), Volatile.Read(ref running) == 0);
+        var mayRisk = !isSuspectRunning && (sinceStart.Elapsed >= HeadStart || !service.Options.Polling);
+        catchUp.BeginTake();
+        var taken = await service.Health.WatchPollAsync(this, () => storing.Letters.TakeAsync(
+            count, service.Options.Lease, maxUnreported: mayRisk ? 1 : 0, lifetime.Aborting));
+        catchUp.EndTake(taken, isShort: taken.Count < count);
+        if (wasIdle && taken.Count == 0)
+            Volatile.Write(ref drainedAt, began);
+        return taken;
+    }
+
     // Returns whether the letter is closed.
-    private async Task<bool> SettleAsync(Letter letter)
+    private async Task<bool> SettleAsync(Letter letter, CancellationToken waiting)
     {
         if (letter.AwaitsId)
-            return await storing.MoveToRealIdAsync(letter);
+            return await storing.MoveToRealIdAsync(letter, waiting);
         if (!letter.CanBeTried)
         {
             await storing.ParkAgainAsync(letter, RunnerEvent.ParkedIncomplete, Letter.Incomplete());
             return false;
         }
-        var end = await tries.RunAsync(messages.Of(letter), lifetime.Stopping);
-        if (end == TryEnd.OutOfOrder)
-            await storing.Letters.PostponeAsync(
-                letter.Message.Id, service.Options.Interval, lifetime.Aborting);
+        var end = await tries.RunAsync(messages.Of(letter), waiting);
+        if (end is TryEnd.OutOfOrder or TryEnd.OutOfTime)
+            await storing.Letters.PostponeAsync(letter.Message.Id,
+                end == TryEnd.OutOfOrder ? service.Options.Interval : TimeSpan.Zero, lifetime.Aborting);
         return end == TryEnd.Processed;
     }
 
@@ -96,7 +122,8 @@ internal sealed class RetryLoop(
         var endTry = letter.Message.Key is { } key ? pacing.BeginTry(key, id) : null;
         try
         {
-            succeeded = await SettleAsync(letter);
+            await lifetime.LimitOutageAsync(async waiting => succeeded = await SettleAsync(letter, waiting),
+                isOverdue: () => !service.Deadlines.Allow(TimeSpan.Zero), lifetime.Stopping);
         }
         catch (OperationCanceledException) when (lifetime.Stopping.IsCancellationRequested)
         {
@@ -116,8 +143,10 @@ internal sealed class RetryLoop(
             slots.ReleaseRetry();
             if (!letter.WasReported)
                 isSuspectRunning = false;
-            // The next letter of its key, or the next suspect, can be taken now.
-            if (succeeded || !letter.WasReported)
+            Interlocked.Decrement(ref running);
+            // The next letter of its key, or the next suspect, can be taken now. RunDueAsync() waits
+            // for a take in any case.
+            if (succeeded || !letter.WasReported || !service.Options.Polling)
                 Wake();
         }
     }

@@ -1,25 +1,27 @@
+using System.Diagnostics.CodeAnalysis;
 using Npgsql;
 
 namespace IdemInbox;
 
 // Starts a runner or a relay once, whoever asks first. Thread-safe.
-internal sealed class Startup(Service service, Func<Task> start)
+//
+// With polling, the start goes on until it succeeds. Without, it ends with the call that began it, and
+// the next call begins again.
+[SuppressMessage("Design", "CA1001", Justification = "The semaphore has no wait handle.")]
+internal sealed class Startup(Service service, Func<CancellationToken, Task> start)
 {
-    private readonly Lazy<Task> started = new(() =>
-    {
-        // The loops must not inherit the first caller's trace.
-        using (ExecutionContext.SuppressFlow())
-            return Task.Run(() => RunAsync(service.Health, start));
-    });
-
+    private readonly Lazy<Task> started = new(() => Begin(service.Health, start, service.Lifetime.Stopping));
+    private readonly SemaphoreSlim attemptLock = new(1);
+    private Task? attempt;
     private volatile bool isInBackground;
 
-    public Task WaitAsync(CancellationToken waiting) => started.Value.WaitAsync(waiting);
+    public Task WaitAsync(CancellationToken waiting) =>
+        (service.Options.Polling ? started.Value : AttemptAsync(waiting)).WaitAsync(waiting);
 
     // For a webhook, whose server is already taking requests during a start in the background.
     public async Task WaitUnlessAwayAsync(CancellationToken waiting)
     {
-        if (isInBackground && !started.Value.IsCompleted)
+        if (isInBackground && service.Options.Polling && !started.Value.IsCompleted)
         {
             await Task.WhenAny(started.Value, service.Health.FirstOutage).WaitAsync(waiting);
             if (!service.Inbox.IsKnown && !started.Value.IsCompleted)
@@ -60,17 +62,39 @@ internal sealed class Startup(Service service, Func<Task> start)
         }
     }
 
-    private static async Task RunAsync(Health health, Func<Task> start)
+    private static Task Begin(Health health, Func<CancellationToken, Task> start, CancellationToken waiting)
+    {
+        // The loops must not inherit the first caller's trace.
+        using (ExecutionContext.SuppressFlow())
+            return Task.Run(() => RunAsync(health, start, waiting), waiting);
+    }
+
+    private static async Task RunAsync(Health health, Func<CancellationToken, Task> start, CancellationToken waiting)
     {
         try
         {
-            await start();
+            await start(waiting);
             health.NoteStarted();
         }
         catch (Exception error) when (error is not OperationCanceledException)
         {
             health.NoteStopped(error.Message);
             throw;
+        }
+    }
+
+    private async Task AttemptAsync(CancellationToken waiting)
+    {
+        await attemptLock.WaitAsync(waiting);
+        try
+        {
+            if (attempt is null or { IsCanceled: true })
+                attempt = Begin(service.Health, start, waiting);
+            await attempt;
+        }
+        finally
+        {
+            attemptLock.Release();
         }
     }
 

@@ -109,20 +109,20 @@ internal sealed class Storing(Service service, PendingMessages messages)
 
     // Moves a letter that was parked without an id to the id that FindId now gives it, or else
     // parks it again. After a crash in between, the next try finds the id already stored.
-    public async Task<bool> MoveToRealIdAsync(Letter letter)
+    public async Task<bool> MoveToRealIdAsync(Letter letter, CancellationToken waiting)
     {
         var substitute = letter.Message;
         var arrival = messages.Identify(substitute.With(letter.OwnId!, substitute.Key));
         if (arrival is { HasId: true, Error: not null })
-            await ParkAsync(arrival, lifetime.Stopping);
+            await ParkAsync(arrival, waiting);
         else if (!arrival.HasId || Receipt.Refused ==
-            await lifetime.PersistAsync(() => ReceiveAsync(arrival.Message), lifetime.Stopping))
+            await lifetime.PersistAsync(() => ReceiveAsync(arrival.Message), waiting))
         {
             await ParkAgainAsync(letter, RunnerEvent.ParkedWithoutId, arrival.Error);
             return false;
         }
         await lifetime.PersistAsync(
-            () => Letters.CloseAsync(substitute.Id, lifetime.Aborting), lifetime.Stopping);
+            () => Letters.CloseAsync(substitute.Id, lifetime.Aborting), waiting);
         return true;
     }
 

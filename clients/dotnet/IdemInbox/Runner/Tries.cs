@@ -5,12 +5,16 @@ internal enum TryEnd
     Processed,
     Stored,
     OutOfOrder,     // neither: its key has an earlier letter
+    OutOfTime,      // only for a letter: RunDueAsync() would end before its handler might
 }
 
 // What becomes of a message that has a slot, whether it comes from a source or from the retry loop.
 internal sealed class Tries(Service service, Storing storing, HandlerOutbox outbox)
 {
     private const int ConflictRetries = 20;
+
+    // A letter that was taken just in time is still tried.
+    private static readonly TimeSpan TimeToTake = TimeSpan.FromSeconds(1);
 
     private readonly Lifetime lifetime = service.Lifetime;
 
@@ -71,10 +75,15 @@ internal sealed class Tries(Service service, Storing storing, HandlerOutbox outb
         return new(Outcome.Claimed, sent);
     }
 
+    private bool IsOutOfTime(PendingMessage pending) =>
+        pending.IsLetter && !service.Deadlines.Allow(service.Options.TimeLimit - TimeToTake);
+
     private async Task<TryEnd> SettleAsync(PendingMessage pending, CancellationToken waiting)
     {
         while (true)
         {
+            if (IsOutOfTime(pending))
+                return TryEnd.OutOfTime;
             var error = pending.Error = await TryCommitAsync(pending);
             switch (pending.Outcome, error)
             {
@@ -116,7 +125,7 @@ internal sealed class Tries(Service service, Storing storing, HandlerOutbox outb
             catch (Exception error)
             {
                 lifetime.Aborting.ThrowIfCancellationRequested();
-                if (!error.IsConflict() || conflicts > ConflictRetries)
+                if (!error.IsConflict() || conflicts > ConflictRetries || IsOutOfTime(pending))
                     return error;
             }
             await Task.Delay(Random.Shared.Next(1 << Math.Min(conflicts, 8)), lifetime.Aborting);

@@ -114,6 +114,11 @@ async Task<JsonNode?> PerformAsync(JsonNode request, Scope? scope)
         case "outbox_metrics":
             return Conversions.Describe(relay?.OutboxMetrics ?? runner.OutboxMetrics);
 #endif
+#if SINCE_1_9
+        case "run_due":
+            var time = Seconds(request["seconds"])!.Value;
+            return await (relay?.RunDueAsync(time) ?? runner.RunDueAsync(time));
+#endif
         case "start_rival":
             await CreateOnDataSource((_, _) => Task.CompletedTask).StartAsync();
             return null;
@@ -208,6 +213,9 @@ InboxRunnerOptions Configure(InboxRunnerOptions options)
     options.PublishConcurrency = (int?)given["publish_concurrency"];
     options.SweepAfter = 2 * options.PublishTimeout;    // as in the packages that lack this option
 #endif
+#if SINCE_1_9
+    options.Polling = (bool?)given["polling"] ?? true;
+#endif
     return options;
 }
 
@@ -238,6 +246,9 @@ InboxRelayOptions ConfigureRelay(InboxRelayOptions options)
     options.PublishTimeout = given.PublishTimeout;
 #if SINCE_1_6
     options.PublishConcurrency = given.PublishConcurrency;
+#endif
+#if SINCE_1_9
+    options.Polling = given.Polling;
 #endif
     return options;
 }
