@@ -17,7 +17,7 @@ BEGIN
 			MESSAGE = format('schema "%s" does not hold the portable edition of idem_inbox', target),
 			HINT = 'Put its schema first in search_path.';
 	END IF;
-	-- Older versions lack some of these.
+	-- Older versions lack some of these, and so does an inbox that a schema tool has damaged.
 	EXECUTE format('DROP TRIGGER IF EXISTS idem_separate_decisions ON %1$I.idem_resolution;
 		DROP TRIGGER IF EXISTS idem_delete_received ON %1$I.idem_letter;
 		DROP TRIGGER IF EXISTS idem_assign_place ON %1$I.idem_outbox;
@@ -35,7 +35,7 @@ BEGIN
 		DROP TABLE IF EXISTS %1$I.idem_consumer, %1$I.idem_record, %1$I.idem_stream, %1$I.idem_quarantine,
 			%1$I.idem_resolution, %1$I.idem_outbox, %1$I.idem_letter, %1$I.idem_wakeup,
 			%1$I.idem_unfinished, %1$I.idem_setting, %1$I.idem_sweep, %1$I.idem_citus;
-		DROP TYPE %1$I.idem_outcome, %1$I.idem_omitted, %1$I._idem_counts', target, routines);
+		DROP TYPE IF EXISTS %1$I.idem_outcome, %1$I.idem_omitted, %1$I._idem_counts', target, routines);
 	PERFORM set_config('search_path', caller_path, true);
 END
 $$;

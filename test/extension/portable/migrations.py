@@ -1,4 +1,4 @@
-"""Installs the file with Alembic, Django and knex, as docs/start/portable.md says."""
+"""Installs the file with Alembic, Django and knex, as docs/start/frameworks.md says."""
 
 import os
 import re
@@ -8,10 +8,10 @@ import tempfile
 from pathlib import Path
 
 TOP = Path(__file__).resolve().parents[3]
-PAGE = (TOP / "docs/start/portable.md").read_text(encoding="utf-8")
-PREFIX, SUFFIX = re.findall(r"^(DO .*\n)-- the text .*\n(.*)", PAGE, re.MULTILINE)[0]
+PAGE = (TOP / "docs/start/frameworks.md").read_text(encoding="utf-8")
+PREFIX, SUFFIX = re.findall(r"^(DO .*\n)-- the text .*\n([^`]*)", PAGE, re.MULTILINE)[0]
 SQL = PREFIX + (TOP / "portable/idem_inbox.sql").read_text(encoding="utf-8") + SUFFIX
-RECIPES = dict(re.findall(r"^\| (Alembic|Django|knex) \| `(.*)` \|$", PAGE, re.MULTILINE))
+RECIPES = dict(re.findall(r"^\| (Alembic|Django|knex) \| `(.*?)` \|", PAGE, re.MULTILINE))
 READ = "sql = open('install.sql').read()\n"
 
 # For each tool: its files, its command, and the table in which it notes a migration.

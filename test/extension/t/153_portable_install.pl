@@ -46,13 +46,23 @@ is(as('NONE', 'SET search_path = own;' . $script =~ s/[|]\[a-z\][+]//r),
 is(as('installer', "BEGIN; $script SHOW search_path; COMMIT"),
 	'"My inbox"', 'CREATE on the schema is enough, and search_path is left alone');
 
-my ($before, $after) = slurp_file(IdemPortable::path('docs/start/portable.md')) =~ /^(DO .*\n)-- the text .*\n(.*)/m;
+my ($before, $after) = slurp_file(IdemPortable::path('docs/start/frameworks.md')) =~ /^(DO .*\n)-- the text .*\n([^`]*)/m;
 $node->safe_psql('postgres', 'CREATE DATABASE migrated');
 is( $node->safe_psql('migrated', "$before $script $after
 		SELECT pronamespace::regnamespace FROM pg_proc WHERE proname = 'idem_version'"),
 	'inbox', "the manual's migration keeps its schema outside a transaction");
 like(($node->psql('migrated', "SET LOCAL idem.schema = inbox; $script"))[2],
 	qr/WARNING:  installing idem_inbox into schema public/, 'a setting that has lapsed is reported');
+
+# As a tool does that manages every schema.
+$node->safe_psql('migrated', q{
+	SELECT format('DROP TABLE inbox.%I CASCADE', tablename) FROM pg_tables WHERE schemaname = 'inbox' \gexec});
+like(($node->psql('migrated', "$before $script $after"))[2],
+	qr/ERROR:  the inbox in schema "inbox" has lost tables\nDETAIL: .*idem_record.*\nHINT: .*restore a backup/,
+	'dropped tables are reported, with the remedy');
+is( $node->safe_psql('migrated', 'SET search_path = inbox;' . slurp_file(IdemPortable::path('portable/uninstall.sql')) .
+		"$before $script $after SELECT idem_seen('m', 'inventory')"),
+	'f', 'uninstall.sql then makes way for an empty inbox');
 
 is( as('NONE', q{
 		SELECT count(*) > 500, string_agg(oid::regprocedure::text, ' ') FILTER (

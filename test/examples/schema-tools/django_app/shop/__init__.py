@@ -1,0 +1,1 @@
+"""An application with nothing but the inbox."""

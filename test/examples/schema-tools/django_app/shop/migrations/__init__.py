@@ -1,0 +1,1 @@
+"""The test adds the manual's migration."""
