@@ -166,9 +166,10 @@ def test_django_starts_the_runner_only_in_a_server(inbox_database, tmp_path):
 
 
 def test_process_and_celery(run):
-    assert run(example("install(", "packages/own-loop.md")
+    assert run(example("result.verdict, result.outcome", "packages/own-loop.md")
                + "import celery; app = celery.Celery(broker='memory://')\n"
-               + example("reserve_book", "packages/own-loop.md") + PREFORK) == ["Dune"] + 20 * ["Emma"]
+               + example("reserve_book", "packages/own-loop.md")
+               + PREFORK) == ["Dune"] + 20 * ["Emma"]
 
 
 def test_celerys_time_limits_lose_no_message(amqp_url, run, tmp_path, monkeypatch):

@@ -51,7 +51,8 @@ async def consume_async(settings: Mapping[str, Any], topics: str | Iterable[str]
 def relay(settings: Mapping[str, Any], sender: Sender, **options: Unpack[RelayOptions]) -> None:
     """Publishes what send() has stored under the sender's name, until SIGTERM or SIGINT.
 
-    sender: that name, or a relay on any driver.
+    sender: that name, or a relay on any driver. Or a runner without a source, such as one for
+        webhooks: this starts and stops it, and publishes what its handler sends.
     settings, database: as for consume(). The remaining options are those of Relay.
     """
     refuse_django_under_gevent(sender)

@@ -86,7 +86,8 @@ async def consume_all_async(url: str, handlers: Mapping[str, _Handler], *, excha
 def relay(url: str, sender: Sender, **options: Unpack[RabbitRelayOptions]) -> None:
     """Publishes what send() has stored under the sender's name, until SIGTERM or SIGINT.
 
-    sender: that name, or a relay on any driver.
+    sender: that name, or a relay on any driver. Or a runner without a source, such as one for
+        webhooks: this starts and stops it, and publishes what its handler sends.
     exchange, mandatory, database: as for consume(). The remaining options are those of Relay.
     """
     refuse_django_under_gevent(sender)

@@ -40,6 +40,10 @@ class Outages:
         with self._lock:
             self._calls.pop(caller, None)
 
+    def forget_polls(self) -> None:
+        with self._lock:
+            self._polls.clear()
+
     @contextmanager
     def polling(self, loop: object) -> Iterator[None]:
         try:

@@ -12,6 +12,12 @@ FINGERPRINTS = {
     "none": "{1}",
 }
 
+# Without a fingerprint, idem_receive() would compare the bodies, as an inbox before 1.9 still does.
+# The setting is turned off again, for the sake of later calls in the transaction.
+IGNORING_CONTENT = """
+    SELECT value, set_config('idem.ignore_content', 'off', true)
+    FROM (SELECT {} AS value FROM set_config('idem.ignore_content', 'on', true)) received"""
+
 # A body as a JSON payload. The subquery frees its intermediate copies before the call, and the
 # setting keeps the inbox's own statements from copying the payload into each of their plans.
 PAYLOAD = """(SELECT to_jsonb(encode(body, 'escape')) FROM (
@@ -70,8 +76,9 @@ class Statements:
                            f" FROM {s}idem_retry_next(%s::text, 1)")
         self.claim_retry = f"SELECT {s}idem_claim_retry({key}, %s::interval)::text{SAVING_SCOPE}"
 
-        self.receive = (f"SELECT {s}idem_receive({key}, %s::bytea, %s::text::jsonb, {digest},"
-                        " %s::interval)")
+        receive = f"{s}idem_receive({key}, %s::bytea, %s::text::jsonb, {digest}, %s::interval)"
+        self.receive = (IGNORING_CONTENT.format(receive) if fingerprint == "none"
+                        else f"SELECT {receive}")
         self.retry_take = (
             "SELECT message_id, body, headers::text, payload::text, failures, reason, is_last,"
             f" was_reported, headers ->> '{KEY}'"

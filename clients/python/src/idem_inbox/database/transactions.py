@@ -3,6 +3,7 @@
 Every transaction has a time limit, from before it borrows a connection until after its COMMIT. A
 connection that timed out, broke or is read-only is destroyed, and so are the spare ones.
 """
+import math
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -11,9 +12,11 @@ from functools import partial
 from typing import Any, cast
 from weakref import WeakKeyDictionary
 
+from ..messages.error_text import describe
 from ..messages.errors import (
     READ_ONLY,
     UNAVAILABLE,
+    DatabaseUnavailable,
     RunnerStopped,
     UnstorableMessage,
     UsageError,
@@ -64,7 +67,7 @@ class Transactions:
         self._connections = Permits(connections, self._runtime.signal)
         self._states: WeakKeyDictionary[Any, ConnectionState] = WeakKeyDictionary()
         self._dropping = Permits(1, self._runtime.signal)
-        self._dropped_at = self._succeeded_at = float("-inf")
+        self._dropped_at = self.succeeded_at = float("-inf")
         self._is_standby_in_doubt = False
         self.is_stopping = False
         self.has_high_isolation = False  # by default, for these connections
@@ -74,10 +77,12 @@ class Transactions:
         if self.is_stopping:
             raise RunnerStopped
 
-    async def persist(self, attempt: Callable[[], Awaitable[T]], through_grace: bool = False) -> T:
+    async def persist(self, attempt: Callable[[], Awaitable[T]], through_grace: bool = False,
+                      until: float = math.inf) -> T:
         """Repeats it for as long as the database is away or refuses.
 
         That ends when the runner is asked to stop or, with through_grace, after the grace period.
+        No repetition begins after the time until; this raises DatabaseUnavailable instead.
         """
         pause, caller = FIRST_PAUSE, object()
         try:
@@ -90,7 +95,9 @@ class Transactions:
                 except Exception as error:
                     self.outages.note_failure(caller, error)
                     self._log.report(Event.WAITING_FOR_DATABASE, error)
-                await self._runtime.sleep(pause)
+                    await self._runtime.sleep(max(0, min(pause, until - time.monotonic())))
+                    if time.monotonic() >= until:
+                        raise DatabaseUnavailable(describe(error)) from error
                 pause = min(2 * pause, LONGEST_PAUSE)
                 if self._limits.is_cut_off or not through_grace:
                     self.refuse_if_stopping()
@@ -214,7 +221,7 @@ class Transactions:
                       seconds: float, is_urgent: bool) -> T:
         # The queue may be long after a burst. Only one that stands still means trouble.
         while not await self._connections.acquire(seconds, is_urgent):
-            if time.monotonic() > self._succeeded_at + seconds:
+            if time.monotonic() > self.succeeded_at + seconds:
                 raise self._overdue()
         started = time.monotonic()
         transact = partial(self._driver.transact, partial(self._guard, job, work), late)
@@ -234,7 +241,7 @@ class Transactions:
             raise
         finally:
             self._connections.release()
-        self._succeeded_at = time.monotonic()
+        self.succeeded_at = time.monotonic()
         return cast(T, job.value)
 
     async def _guard(self, job: Job, work: Callable[[Loan], Awaitable[T]], loan: Loan) -> T:
@@ -262,7 +269,7 @@ class Transactions:
         await self._dropping.acquire()  # so that no caller goes on before they are gone
         try:
             # An application that shares the pool may still be reading from a read-only server.
-            is_futile = self._dropped_at > max(self._succeeded_at, time.monotonic() - QUIET_SECONDS)
+            is_futile = self._dropped_at > max(self.succeeded_at, time.monotonic() - QUIET_SECONDS)
             if borrowed_at >= self._dropped_at and not is_futile:
                 with self._log.catching(Event.WAITING_FOR_DATABASE):
                     await self._limits.run(Job(), self._driver.drop_spares, DROP_SECONDS,

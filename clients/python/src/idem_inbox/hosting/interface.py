@@ -1,8 +1,9 @@
 """The public methods that a runner and a relay both have."""
 from collections.abc import Callable
 from functools import cached_property
-from typing import Self
+from typing import Any, Self
 
+from ..messages.fallback import prefer_mixins
 from ..messages.types import Outgoing
 from ..outbox.destinations import OutboxMetrics
 from ..runtime.threads import run_blocking
@@ -53,13 +54,27 @@ class Hosted:
 class HostedInThreads(Hosted):
     """A with statement starts and stops it."""
 
+    def __init_subclass__(cls, **options: Any) -> None:
+        super().__init_subclass__(**options)
+        prefer_mixins(cls, HostedInThreads, "run_due")
+
     def start(self, wait: bool = True) -> None:
         """Waits until a claim would work, and then starts the work in the background.
 
         Calling it again only waits, as a consumer should before it resubscribes. With wait=False
         it returns at once, and status() tells how the start is going.
+
+        With polling=False it is optional, and raises TimeoutError after waiting for time_limit.
         """
         run_blocking(self._lifecycle.start(wait))
+
+    def run_due(self, seconds: float) -> bool:
+        """With polling=False: does the retries, received messages, sends and effects that are due.
+
+        Returns True once nothing more can be taken, or False if the seconds have run out. Work
+        begins only if its time limits fit into them. Raises TimeoutError if an outage lasts.
+        """
+        return run_blocking(self._lifecycle.run_due(seconds))
 
     def stop(self) -> None:
         """Lets running handlers and effects finish within the grace period, and ends the others."""
@@ -80,9 +95,17 @@ class HostedInThreads(Hosted):
 class HostedInTasks(Hosted):
     """An async with statement starts and stops it."""
 
+    def __init_subclass__(cls, **options: Any) -> None:
+        super().__init_subclass__(**options)
+        prefer_mixins(cls, HostedInTasks, "run_due")
+
     async def start(self, wait: bool = True) -> None:
         """Waits until a claim would work, unless wait is False, and starts the background work."""
         await self._lifecycle.start(wait)
+
+    async def run_due(self, seconds: float) -> bool:
+        """With polling=False: does what is due. Returns False if the seconds have run out."""
+        return await self._lifecycle.run_due(seconds)
 
     async def stop(self) -> None:
         """Lets running handlers and effects finish within the grace period, and ends the others."""

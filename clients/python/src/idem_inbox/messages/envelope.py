@@ -1,5 +1,6 @@
 """Turns a message into what the database stores, and back."""
 import json
+import math
 import re
 from copy import copy
 from dataclasses import dataclass, replace
@@ -61,6 +62,7 @@ class Envelope:
     key: str | None = None
     problem: Exception | None = None  # why it is to be parked without a try
     is_id_unknown: bool = False  # find_id has failed, so the message's own id must not be used
+    waits_until: float = math.inf  # for a database that is away; finite only without polling
 
     @classmethod
     def of(cls, message: Message) -> Self:

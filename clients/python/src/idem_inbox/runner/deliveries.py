@@ -30,7 +30,7 @@ class Delivery:
 class Deliveries:
     def __init__(self, transactions: Transactions, slots: Slots, letters: LetterStore, tries: Tries,
                  catch_up: CatchUp, pacing: Pacing, signal: Callable[[], Signal],
-                 wake_retry_loop: Callable[[], None]) -> None:
+                 wake_retry_loop: Callable[[], None], *, is_polling: bool) -> None:
         self._transactions = transactions
         self._slots = slots
         self._letters = letters
@@ -39,6 +39,8 @@ class Deliveries:
         self._pacing = pacing
         self._signal = signal
         self._wake_retry_loop = wake_retry_loop
+        # Without polling, the retry loop may not be running, so no delivery waits for it.
+        self._is_polling = is_polling
         self._lanes = Lanes()
 
     def join(self, delivery: Delivery, on_turn: Callable[[], None] | None = None) -> None:
@@ -94,9 +96,9 @@ class Deliveries:
 
     async def _try(self, delivery: Delivery) -> Result:
         envelope, place = delivery.envelope, delivery.place
-        if place:
+        if place and self._is_polling:
             await self._catch_up.wait(place.key)
-        if envelope.key and not delivery.only_store:
+        if envelope.key and not delivery.only_store and self._is_polling:
             await self._pacing.wait(envelope.key, self._transactions.refuse_if_stopping)
         await self._slots.acquire()
         try:
@@ -127,11 +129,12 @@ class Deliveries:
             # If this process stops first, the note makes the next one wait for the letter.
             envelope = envelope.with_key(UNKEYED)
         store = partial(self._letters.receive, envelope)
-        result = await (store() if delivery.only_store else self._transactions.persist(store))
+        result = await (store() if delivery.only_store
+                        else self._transactions.persist(store, until=envelope.waits_until))
         if result and result.outcome == "received":
-            if delivery.place and envelope.message.redelivered:
+            if delivery.place and envelope.message.redelivered and self._is_polling:
                 self._catch_up.note_stored(delivery.place.key)
             self._wake_retry_loop()
         elif result and not delivery.only_store:
-            await self._tries.publish_sent(envelope.message)
+            await self._tries.publish_sent(envelope)
         return result

@@ -62,6 +62,7 @@ class AnyRunner(Hosted, Generic[Db, Tx], metaclass=ABCMeta):
         observe: Callable[[Call], AbstractContextManager[object]] | None = None,
         find_id: Finder | None = None, find_key: Finder | None = None,
         effects: EffectsOption | None = None, publish_concurrency: int | None = None,
+        polling: bool = True,
     ) -> None:
         """
         slots: how many handlers run at once; by default 10, or one less than the pool's size.
@@ -72,11 +73,13 @@ class AnyRunner(Hosted, Generic[Db, Tx], metaclass=ABCMeta):
         find_key: returns the key within which messages keep their order, or None for no order.
         effects: the destinations that are functions, each called once after the commit.
         publish_concurrency: how many messages the dispatcher gives to the publisher at once.
+        polling: False is for a host that freezes the process between requests. The first call then
+            connects, nothing runs between calls, and what is stored waits for run_due().
         The other options are those of Inbox. publish is called concurrently.
         """
         options = ServiceOptions(time_limit, grace, publish,
                                  30 if publish_timeout is None else publish_timeout, effects,
-                                 publish_concurrency)
+                                 publish_concurrency, polling)
         driver = self._make_driver(database, time_limit)
         _check_handler(handler)
         if not all(each is None or callable(each) for each in (publish, observe)):
@@ -113,7 +116,8 @@ class ThreadRunner(AnyRunner[Db, Tx], HostedInThreads):
     def handle(self, message: Message) -> None:
         """Returns when the message is processed or stored. Then acknowledge it.
 
-        Raises RunnerStopped or UnstorableMessage if it is neither.
+        Raises RunnerStopped or UnstorableMessage if it is neither. With polling=False, it
+        raises TimeoutError if the database is still unavailable after time_limit.
         """
         run_blocking(self._lifecycle.accept(message, only_store=False))
 

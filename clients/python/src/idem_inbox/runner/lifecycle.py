@@ -46,7 +46,7 @@ class Lifecycle(Service):
         self._finders = finders
         self.needs_keys = finders.find_key is not None
         self.outbox = HandlerOutbox(consumer, transactions, runtime, self._limits, self._activities,
-                                    self.destinations, self.dispatcher, log, slots)
+                                    self.destinations, self.dispatcher, self.deadlines, log, slots)
         self._handler = Handler(consumer.name, handler, runtime, self.outbox, log)
         self._letters = letters = LetterStore(consumer, transactions, log)
         self._slots = Slots(slots, runtime.signal)
@@ -56,9 +56,11 @@ class Lifecycle(Service):
                                     self.outbox, observe, log)
         self._retry_loop = RetryLoop(
             runtime, self._slots, letters, tries, self._catch_up, pacing,
-            Substitutes(finders, transactions, letters, tries), self._activities, log)
+            Substitutes(finders, transactions, letters, tries), self._activities, self.deadlines,
+            self._longest_try, log)
         self._deliveries = Deliveries(transactions, self._slots, letters, tries, self._catch_up,
-                                      pacing, runtime.signal, self._retry_loop.wake)
+                                      pacing, runtime.signal, self._retry_loop.wake,
+                                      is_polling=options.polling)
 
     async def accept(self, message: Message, only_store: bool) -> None:
         delivery = self._prepare(message, only_store)
@@ -118,13 +120,15 @@ class Lifecycle(Service):
         envelope = self._finders.envelope_of(message)
         if has_ignored_key(message) and not (self._finders.find_key and envelope.key):
             self.log.announce_once(Event.KEY_IGNORED)
+        envelope.waits_until = self._waits_until()
         return Delivery(envelope, only_store)
 
     async def _deliver(self, delivery: Delivery) -> None:
         """For a delivery that has joined its lane."""
         try:
             if not self._is_started:
-                await self._await_start(is_patient=not delivery.only_store)
+                await self._await_start(is_patient=not delivery.only_store,
+                                        until=delivery.envelope.waits_until)
             await self._activities.run(partial(
                 self._tries.observed, "receive" if delivery.only_store else "process",
                 delivery.envelope.message, self._deliveries.run(delivery)))
@@ -139,9 +143,10 @@ class Lifecycle(Service):
 
     async def may_have_forgotten(self, message: Message) -> bool:
         envelope = self._prepare(message, only_store=False).envelope
-        await self._await_start(is_patient=True)
+        await self._await_start(is_patient=True, until=envelope.waits_until)
         return await self._transactions.persist(
-            partial(may_have_forgotten, self._transactions, self.consumer, envelope))
+            partial(may_have_forgotten, self._transactions, self.consumer, envelope),
+            until=envelope.waits_until)
 
     async def _check_database(self) -> InboxFacts:
         inbox = await super()._check_database()
@@ -161,8 +166,16 @@ class Lifecycle(Service):
         _running[self] = address, function
         if any(place == address and other != function for place, other in list(_running.values())):
             self.log.announce(Event.SHARED_CONSUMER)
-        self._activities.spawn(partial(self._retry_loop.run, POLL_SECONDS))
+        self._begin_loop(self._retry_loop, partial(self._retry_loop.run, POLL_SECONDS))
         self._begin_dispatcher(inbox, POLL_SECONDS)
+
+    def _longest_try(self) -> float:
+        return self._time_limit + self.dispatcher.longest_work()
+
+    def _longest_work(self) -> tuple[float, str]:
+        sends = self.destinations.can_deliver()
+        return self._longest_try(), ("the options time_limit and publish_timeout" if sends
+                                     else "the option time_limit")
 
     def _end_loops(self) -> None:
         super()._end_loops()

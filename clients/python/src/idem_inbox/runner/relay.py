@@ -24,6 +24,9 @@ class RelayLifecycle(Service):
     def _begin_loops(self, inbox: InboxFacts) -> None:
         self._begin_dispatcher(inbox, POLL_SECONDS)
 
+    def _longest_work(self) -> tuple[float, str]:
+        return self.dispatcher.longest_work(), "the option publish_timeout"
+
 
 class AnyRelay(Hosted, Generic[Db], metaclass=ABCMeta):
     """A source may read sender and publish_timeout."""
@@ -34,11 +37,11 @@ class AnyRelay(Hosted, Generic[Db], metaclass=ABCMeta):
         self, database: Db, sender: str, *, publish: Callable[[Outgoing], object] | None = None,
         effects: EffectsOption | None = None, publish_timeout: float = 30,
         schema: str | None = None, grace: float = 20, time_limit: float = 60,
-        publish_concurrency: int | None = None,
+        publish_concurrency: int | None = None, polling: bool = True,
     ) -> None:
         """sender is the name that send() was given. The options are those of a runner."""
         options = ServiceOptions(time_limit, grace, publish, publish_timeout, effects,
-                                 publish_concurrency)
+                                 publish_concurrency, polling)
         driver = self._make_driver(database, time_limit)
         if not (publish is None or callable(publish)):
             raise UsageError("publish must be callable")

@@ -1,15 +1,18 @@
 """Takes the letters that are due, and tries each in a slot."""
+import math
 import time
+from collections.abc import Callable
 from functools import partial
 
 from ..database.parking import SUBSTITUTE, can_be_retried
 from ..messages.envelope import Envelope, to_message
-from ..messages.errors import UNAVAILABLE, RunnerStopped, sqlstate
+from ..messages.errors import UNAVAILABLE, DatabaseUnavailable, RunnerStopped, sqlstate
 from ..messages.events import CauseLog, Event
 from ..messages.types import Message, Result, bytes_of
 from ..order.catch_up import CatchUp
 from ..order.lanes import UNKEYED
 from ..order.pacing import Pacing
+from ..runtime.deadlines import Deadlines
 from ..runtime.interface import Activities, Runtime
 from .letter_store import Letter, LetterStore
 from .slots import Slots
@@ -19,12 +22,15 @@ from .tries import Tries
 # A letter whose process died may kill the next one too. So a new runner first gives the broker's
 # redeliveries this long to be stored; each crash before that costs them one of their deliveries.
 HEAD_START_SECONDS = 3
+# A take may end this much too late for its letters. It comes out of run_due()'s last seconds.
+TAKE_SECONDS = 1
 
 
 class RetryLoop:
     def __init__(self, runtime: Runtime, slots: Slots, letters: LetterStore, tries: Tries,
                  catch_up: CatchUp, pacing: Pacing, substitutes: Substitutes,
-                 activities: Activities, log: CauseLog) -> None:
+                 activities: Activities, deadlines: Deadlines, longest_try: Callable[[], float],
+                 log: CauseLog) -> None:
         self._slots = slots
         self._letters = letters
         self._tries = tries
@@ -32,34 +38,59 @@ class RetryLoop:
         self._pacing = pacing
         self._substitutes = substitutes
         self._activities = activities
+        self._deadlines = deadlines
+        self._longest_try = longest_try
         self._log = log
         self._woken = runtime.signal()
+        self._running: set[int] = set()  # by id(), since a letter can be taken again meanwhile
         self._runs_unreported = False
+        self.drained_at = -math.inf
 
     def wake(self) -> None:
         self._woken.set()
 
+    def longest_work(self) -> float:
+        return self._longest_try()
+
     async def run(self, poll_seconds: float) -> None:
-        """Ends when the slots are closed."""
-        head_start_ends = time.monotonic() + HEAD_START_SECONDS
-        while count := await self._slots.reserve():
-            # One at a time, so that a crash does not take the same neighbors with it again.
-            may_risk = not self._runs_unreported and time.monotonic() >= head_start_ends
-            letters, substitutes = await self._take(count, most_unreported=int(may_risk)), []
-            self._slots.end_take(count - len(letters))
-            for letter in letters:
-                if not letter.was_reported:
-                    self._runs_unreported = True
-                if letter.message_id.startswith(SUBSTITUTE):
-                    substitutes.append(letter)
-                else:
-                    self._activities.spawn(partial(self._run_in_slot, letter))
-            for letter in substitutes:  # one after another, so that they keep their order
-                await self._run_in_slot(letter)
-            if not letters:
+        """Ends when the slots are closed, or when the time is up and its letters are done."""
+        head_start = HEAD_START_SECONDS if self._deadlines.is_polling else 0  # there is no broker
+        head_start_ends = time.monotonic() + head_start
+        while self._running or self._has_time():
+            has_taken = False
+            if self._has_time():
+                if not (count := await self._slots.reserve()):
+                    return
+                has_taken = await self._fill_slots(count, time.monotonic() >= head_start_ends)
+            if not has_taken:
                 await self._woken.wait(poll_seconds)
 
-    async def _take(self, count: int, most_unreported: int) -> list[Letter]:
+    def _has_time(self) -> bool:
+        return self._deadlines.allow(self.longest_work())
+
+    async def _fill_slots(self, count: int, may_risk: bool) -> bool:
+        """Takes letters for the reserved slots. Returns whether there were any."""
+        last_begin = self._deadlines.latest() - self.longest_work()
+        letters = await self._take(count, may_risk) if time.monotonic() < last_begin else []
+        self._slots.end_take(count - len(letters))
+        self._running.update(map(id, letters))
+        substitutes = []
+        for letter in letters:
+            if not letter.was_reported:
+                self._runs_unreported = True
+            run = partial(self._run_in_slot, letter, last_begin + TAKE_SECONDS)
+            if letter.message_id.startswith(SUBSTITUTE):
+                substitutes.append(run)
+            else:
+                self._activities.spawn(run)
+        for run in substitutes:  # one after another, so that they keep their order
+            await run()
+        return bool(letters)
+
+    async def _take(self, count: int, may_risk: bool) -> list[Letter]:
+        began, was_idle = time.monotonic(), not self._running
+        # One at a time, so that a crash does not take the same neighbors with it again.
+        most_unreported = int(may_risk and not self._runs_unreported)
         self._catch_up.begin_take()
         with self._log.catching(Event.WAITING_FOR_DATABASE):
             try:
@@ -69,16 +100,21 @@ class RetryLoop:
                     self._catch_up.give_up(UNKEYED)
                 raise
             self._catch_up.end_take((each.key for each in letters), is_short=len(letters) < count)
+            if was_idle and not letters:
+                self.drained_at = began
             return letters
         return []
 
-    async def _run_in_slot(self, letter: Letter) -> None:
+    async def _run_in_slot(self, letter: Letter, last_begin: float) -> None:
         succeeded = False
         end_try = self._pacing.begin_try(letter.key, letter.message_id) if letter.key else None
         try:
             with self._log.catching(Event.RETRYING_FAILED):
+                if time.monotonic() > last_begin:  # the take was slow
+                    await self._letters.give_back(letter.message_id)
+                    return
                 message = to_message(letter.message_id, letter.body, letter.headers, letter.payload)
-                retry = self._retry(letter, message)
+                retry = self._retry(letter, message, last_begin)
                 succeeded = (await self._tries.observed("retry", message, retry)).verdict == "ack"
         finally:
             if end_try:
@@ -87,12 +123,14 @@ class RetryLoop:
             self._slots.release(was_for_letter=True)
             if not letter.was_reported:
                 self._runs_unreported = False
-            if succeeded or not letter.was_reported:  # another letter may have waited for it
+            self._running.discard(id(letter))
+            # Another letter may have waited for it, or a call of run_due().
+            if succeeded or not letter.was_reported or not self._deadlines.is_polling:
                 self.wake()
 
-    async def _retry(self, letter: Letter, message: Message) -> Result:
+    async def _retry(self, letter: Letter, message: Message, last_begin: float) -> Result:
         if not can_be_retried(letter.message_id, letter.body, letter.payload):
-            if moved := await self._substitutes.move_to_real_id(letter):
+            if moved := await self._substitutes.move_to_real_id(letter, last_begin):
                 return moved
             [result] = await self._letters.parking.park_again(message, letter.reason)
             self._log.report(Event.PARKED_AGAIN, result.error, message)
@@ -100,7 +138,8 @@ class RetryLoop:
         try:
             return await self._tries.run(Envelope(
                 message, bytes_of(message.body) or b"", letter.headers, letter.failures + 1,
-                is_letter=True, is_last=letter.is_last, key=letter.key or None))
-        except RunnerStopped:  # no crash, so the next runner need not wait for the lease
-            await self._letters.postpone(letter.message_id, 0)
+                is_letter=True, is_last=letter.is_last, key=letter.key or None,
+                waits_until=last_begin))
+        except (RunnerStopped, DatabaseUnavailable):  # the next runner need not wait for the lease
+            await self._letters.give_back(letter.message_id)
             raise

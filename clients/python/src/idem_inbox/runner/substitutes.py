@@ -18,7 +18,7 @@ class Substitutes:
         self._letters = letters
         self._tries = tries
 
-    async def move_to_real_id(self, letter: Letter) -> Result | None:
+    async def move_to_real_id(self, letter: Letter, waits_until: float) -> Result | None:
         """Returns None if it has none. After a crash halfway, the next try finds it stored."""
         fields = headers.decode(letter.headers)
         own_id = fields.get(headers.NO_ID) if isinstance(fields, dict) else None
@@ -29,11 +29,13 @@ class Substitutes:
             to_message(own_id or None, letter.body, letter.headers, None))
         if not envelope.has_id():
             return None
+        envelope.waits_until = waits_until
+        persist = partial(self._transactions.persist, until=waits_until)
         result: Result | None
         if envelope.problem:
             result = await self._tries.fail(envelope, envelope.problem)
         else:
-            result = await self._transactions.persist(partial(self._letters.receive, envelope))
+            result = await persist(partial(self._letters.receive, envelope))
         if result:
-            await self._transactions.persist(partial(self._letters.close, letter.message_id))
+            await persist(partial(self._letters.close, letter.message_id))
         return result

@@ -91,7 +91,7 @@ class Tries:
 
     async def _run(self, envelope: Envelope, in_turn: InTurn | None) -> Result:
         done, error = await self._transactions.persist(
-            partial(self._commit, envelope, self._consumer.sql))
+            partial(self._commit, envelope, self._consumer.sql), until=envelope.waits_until)
         if error or done.outcome == "mismatch":
             return await self.fail(envelope, error)
         if done.outcome == "busy":  # a letter that is held, or that another process is trying
@@ -100,7 +100,7 @@ class Tries:
         if done.job.has_sent_keyed:
             self._outbox.wake_dispatcher()
         if done.job.has_sent or done.outcome == "duplicate":
-            publish = partial(self.publish_sent, envelope.message)
+            publish = partial(self.publish_sent, envelope)
             await (in_turn(publish) if in_turn else publish())
         if done.outcome == "claimed" and done.value is None and not done.late:
             return ACKS["claimed"]  # a frozen dataclass is slow to build
@@ -109,8 +109,8 @@ class Tries:
             self._log.report(Event.CALLBACK_FAILED, late, envelope.message)
         return Result("ack", done.outcome, late, value=done.value)
 
-    async def publish_sent(self, message: Message) -> None:
-        await self._outbox.deliver_sent(message)
+    async def publish_sent(self, envelope: Envelope) -> None:
+        await self._outbox.deliver_sent(envelope.message, envelope.is_letter)
 
     async def _commit(self, envelope: Envelope,
                       sql: Statements) -> tuple[Progress, Exception | None]:
@@ -168,9 +168,10 @@ class Tries:
         """Without an error, the message is a mismatch. A patient call waits for the database."""
         substitute_id = new_substitute_id()
         store = partial(self._letters.fail, envelope, error, substitute_id)
-        event = await (self._transactions.persist(store) if is_patient else store())
+        event = await (self._transactions.persist(store, until=envelope.waits_until) if is_patient
+                       else store())
         if event is None:  # a commit whose answer was lost, or another copy
-            await self.publish_sent(envelope.message)
+            await self.publish_sent(envelope)
             return Result("ack", "duplicate", error)
         stored = Message(substitute_id) if event is Event.PARKED_WITHOUT_ID else envelope.message
         self._log.report(event, error, stored)

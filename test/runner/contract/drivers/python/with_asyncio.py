@@ -85,6 +85,8 @@ class Driver:
                 await self.create(request)
             case "start" | "stop" as method:
                 await getattr(self.runner, method)(**protocol.start_options(request))
+            case "run_due":
+                return await self.runner.run_due(request["seconds"])
             case "start_rival":
                 await self.module.AsyncRunner(self.database, self.runner.consumer, nothing).start()
             case "start_relay":

@@ -95,6 +95,8 @@ class Driver:
                 self.create(request)
             case "start" | "stop" as method:
                 getattr(self.runner, method)(**protocol.start_options(request))
+            case "run_due":
+                return self.runner.run_due(request["seconds"])
             case "start_rival":
                 self.module.Runner(self.database, self.runner.consumer, lambda *_: None).start()
             case "start_relay":
