@@ -30,9 +30,10 @@ test_rails()
 
     start_application rails "$1" "rails_$1_$2"
     export SCHEMA_FORMAT=$2
-    mkdir -p config/initializers db/migrate
+    mkdir -p app/models config/initializers db/migrate
     mv inbox.sql db
-    for file in $initializer db/migrate/20240101000000_install_inbox.rb db/seeds.rb test/test_helper.rb; do
+    for file in $initializer db/migrate/20240101000000_install_inbox.rb db/seeds.rb test/test_helper.rb \
+        app/models/inbox.rb; do
         block "# $file" >>"$file"
     done
     case $1-$2 in

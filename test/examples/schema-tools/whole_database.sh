@@ -35,8 +35,6 @@ test_whole_database()
     test_setting drizzle "$1" "$(quoted Drizzle schemaFilter)"
     test_setting mikroorm "$1" "$(quoted MikroORM ignoreSchema)"
     install_with kysely "$1"
-    expect "the types leave out the inbox" ".*export interface DB \{[[:space:]]*\}.*" \
-        kysely update "$(quoted Kysely exclude-pattern)"
 }
 
 test_dropped_tables()

@@ -10,7 +10,10 @@ $db = Doctrine\DBAL\DriverManager::getConnection([
 ]);
 if ($argv[1] === 'migrate') {
     // Doctrine Migrations runs the text of addSql() with this call.
-    $db->executeQuery(file_get_contents($argv[2]));
+    $sql = trim(file_get_contents($argv[2]));
+    foreach (str_starts_with($sql, 'DO') ? [$sql] : explode("\n", $sql) as $statement) {
+        $db->executeQuery($statement);
+    }
     exit;
 }
 

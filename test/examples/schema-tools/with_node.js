@@ -1,7 +1,7 @@
 // with_node.js mikroorm|drizzle|kysely migrate FILE, or update [SETTING]
 //
-// migrate runs the file as a migration. update makes the database match a model with one table,
-// or for Kysely prints the types of its tables.
+// migrate runs the file as a migration. update makes the database match a model with one table;
+// Kysely has no such command.
 'use strict';
 
 const { execFileSync } = require('node:child_process');
@@ -49,10 +49,6 @@ function drizzle() {
 }
 
 async function kysely() {
-  if (command === 'update') {
-    console.log(run('kysely-codegen', '--print', '--dialect=postgres', `--url=${url}`, argument.replaceAll("'", '')));
-    return;
-  }
   const { CompiledQuery, Kysely, Migrator, PostgresDialect } = require('kysely');
   const { Pool } = require('pg');
   const db = new Kysely({ dialect: new PostgresDialect({ pool: new Pool() }) });

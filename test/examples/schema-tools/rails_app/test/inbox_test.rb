@@ -3,15 +3,7 @@ require "test_helper"
 class InboxTest < ActiveSupport::TestCase
   self.use_transactional_tests = false
 
-  def value(sql) = ActiveRecord::Base.connection.select_value(sql)
-
-  def claim(consumer, complete:)
-    ActiveRecord::Base.transaction do
-      value("SELECT inbox.idem_claim('m', '#{consumer}')::text").tap do |outcome|
-        value("SELECT inbox.idem_complete()") if complete && outcome == "claimed"
-      end
-    end
-  end
+  def value(sql) = ActiveRecord::Base.connection.exec_query(sql).rows.dig(0, 0)
 
   teardown { ActiveRecord::Base.connection.execute("SELECT inbox.idem_reset()") }
 
@@ -20,16 +12,20 @@ class InboxTest < ActiveSupport::TestCase
   end
 
   test "a message is claimed once" do
-    assert_equal %w[claimed duplicate], Array.new(2) { claim("inventory", complete: true) }
+    work = 0
+    outcomes = ActiveRecord::Base.cache { Array.new(2) { Inbox.once("m", "inventory") { work += 1 } } }
+    assert_equal [%w[claimed duplicate], 1], [outcomes, work]
   end
 
   test "an unfinished claim cannot commit" do
-    error = assert_raises(ActiveRecord::StatementInvalid) { claim("inventory", complete: false) }
+    error = assert_raises(ActiveRecord::StatementInvalid) do
+      ActiveRecord::Base.transaction { value("SELECT inbox.idem_claim('m', 'inventory')::text") }
+    end
     assert_match(/idem_complete/, error.message)
   end
 
   test "a misspelled consumer is refused" do
-    error = assert_raises(ActiveRecord::StatementInvalid) { claim("inventroy", complete: true) }
+    error = assert_raises(ActiveRecord::StatementInvalid) { Inbox.once("m", "inventroy") { flunk } }
     assert_match(/inventroy/, error.message)
   end
 end
