@@ -34,7 +34,7 @@ step end			{ COMMIT; }
 step correct		{ SELECT idem_correct('m', 'c', 'other'); }
 step by_cause		{ SELECT idem_settle_cause('c', 'letter', 'down', action) FROM unnest(ARRAY['replay', 'dismiss']) action; }
 step dismiss		{ SELECT idem_settle('m', 'c', 'letter', 'dismiss'); }
-step show			{ SELECT l.state, l.error, idem_seen('m', 'c') FROM idem_dead_letters l; }
+step show			{ SELECT l.state, l.error, idem_seen('m', 'c') FROM idem_dead_letters l ORDER BY 1 DESC; }
 
 # a letter that is being taken is skipped
 permutation take other_take rollback other_take
