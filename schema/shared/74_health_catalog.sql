@@ -11,31 +11,44 @@ RETURNS SETOF record LANGUAGE sql AS $$
 	FROM pg_class WHERE oid = ANY (@private@._idem_tables()) AND relpersistence <> 'p'
 $$;
 
+-- For a publication FOR ALL TABLES, the clause of ALTER PUBLICATION that takes the inbox out of
+-- its EXCEPT list; otherwise NULL.  The clause replaces everything, so it repeats the rest.
+CREATE OR REPLACE FUNCTION @private@._idem_publish_all_tables(publication oid)
+RETURNS text LANGUAGE sql STABLE AS $$
+	SELECT concat('SET ALL TABLES',
+		(SELECT ' EXCEPT (TABLE ' || string_agg('ONLY ' || prrelid::regclass, ', ' ORDER BY prrelid) || ')'
+		 FROM pg_publication_rel WHERE prpubid = p.oid AND prrelid <> ALL (@private@._idem_tables())),
+		CASE WHEN to_jsonb(p) @> '{"puballsequences": true}' THEN ', ALL SEQUENCES' END)		-- since PostgreSQL 19
+	FROM pg_publication p WHERE p.oid = publication AND p.puballtables
+$$;
+
 CREATE OR REPLACE FUNCTION @private@._idem_health_publishing(
 	OUT status text, OUT detail text, OUT hint text)
 RETURNS SETOF record LANGUAGE sql AS $$
 	WITH member AS (
-		SELECT p.pubname, c.oid::regclass::text AS relation, c.relname, c.relreplident,
+		SELECT p.oid AS pubid, p.pubname, c.oid::regclass::text AS relation, c.relname, c.relreplident,
 			   EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisprimary) AS has_key,
 			   p.pubinsert AND p.pubupdate AND p.pubdelete AND p.pubtruncate AS all_operations,
-			   p.puballtables OR n.oid IS NOT NULL OR r.oid IS NOT NULL AS published,
+			   -- The tables that are listed for FOR ALL TABLES are those after EXCEPT.
+			   CASE WHEN p.puballtables THEN r.oid IS NULL
+					ELSE n.oid IS NOT NULL OR r.oid IS NOT NULL END AS published,
 			   n.oid IS NULL AND (r.prqual IS NOT NULL OR r.prattrs IS NOT NULL) AS filtered
 		FROM pg_class c CROSS JOIN pg_publication p
 			 LEFT JOIN pg_publication_namespace n ON n.pnpubid = p.oid AND n.pnnspid = c.relnamespace
 			 LEFT JOIN pg_publication_rel r ON r.prpubid = p.oid AND r.prrelid = c.oid
 		WHERE c.oid = ANY (@private@._idem_tables()) AND c.relkind = 'r'
 	), publication AS (
-		SELECT pubname, all_operations,
+		SELECT pubid, pubname, all_operations,
 			   string_agg(relation, ', ' ORDER BY relation) FILTER (WHERE NOT published) AS missing,
 			   string_agg(relation, ', ' ORDER BY relation) FILTER (WHERE filtered) AS filtered
 		FROM member
-		GROUP BY pubname, all_operations
+		GROUP BY pubid, pubname, all_operations
 		-- The outbox alone is for change data capture, not for a copy of the inbox.
 		HAVING bool_or(published AND relname <> 'idem_outbox')
 	)
 	SELECT 'warning', format('Publication %I lacks %s.', pubname, missing),
-		   format('ALTER PUBLICATION %I ADD TABLE %s; -- then refresh its subscriptions',
-				  pubname, missing)
+		   format('ALTER PUBLICATION %I %s; -- then refresh its subscriptions', pubname,
+				  coalesce(@private@._idem_publish_all_tables(pubid), 'ADD TABLE ' || missing))
 	FROM publication WHERE missing IS NOT NULL
 	UNION ALL
 	SELECT 'warning',
