@@ -1,18 +1,26 @@
 """The RabbitMQ consumer, as a process on a real broker."""
+import asyncio
+import contextlib
 import os
+import runpy
 import signal
 import subprocess
 import sys
+import time
+from pathlib import Path
+from types import SimpleNamespace
 
 import pika
 import pytest
 
 from callbacks import wait_until
-from idem_inbox import UsageError
-from idem_inbox.psycopg import Runner
-from idem_inbox.rabbitmq import consume_all, relay
+from idem_inbox import Message, Properties, UsageError
+from idem_inbox.psycopg import AsyncRunner, Runner
+from idem_inbox.rabbitmq import consume_all, relay, relay_async
+from relay import Relay
 from servers import APP, EXTENSION
 
+RECIPE = Path(__file__).parents[3] / "examples/python/confirmed_publisher.py"
 PROGRAM = """if True:
     import asyncio, contextvars, logging, sys, time
     from idem_inbox.psycopg import AsyncRunner, Runner
@@ -153,3 +161,65 @@ def test_what_cannot_start_is_refused_and_stops_the_rest(broker, world):
     assert runner.status().state == "stopped"
     with pytest.raises(UsageError, match="missing"):
         relay(url, "web", database=database, schema="missing")
+
+
+def next_message(broker, queue):
+    """Returns its properties and body."""
+    def get():
+        method, *message = broker.basic_get(queue, auto_ack=True)
+        return method and message
+
+    return wait_until(get)
+
+
+@pytest.mark.parametrize("kind", [Runner, AsyncRunner])
+def test_a_relay_publishes_for_a_runner_without_a_queue(broker, amqp_url, world, kind):
+    def handler(_tx, message):
+        return message.send(world.consumer, message.id)
+
+    runner = kind(APP, world.consumer, handler)
+
+    async def main():
+        relaying = asyncio.create_task(relay_async(amqp_url, runner))
+        await asyncio.to_thread(wait_until, lambda: runner.status().state == "ready")
+        await (runner.receive(Message("a")) if kind is AsyncRunner
+               else asyncio.to_thread(runner.receive, Message("a")))
+        properties, body = await asyncio.to_thread(next_message, broker, world.consumer)
+        assert body == b"a" and properties.message_id
+        relaying.cancel()
+        await asyncio.wait([relaying])
+
+    asyncio.run(main())
+    assert runner.status().state == "stopped"
+
+
+def test_the_recipe_for_a_runner_that_does_not_poll(broker, amqp_url, world):
+    def handler(_tx, message):
+        ids[message.id] = message.send(message.body, message.id, {"h": 1},
+                                       properties=Properties(type="t"))
+
+    def expect_published(name):
+        properties, body = next_message(broker, world.consumer)
+        assert (body, properties.message_id, properties.delivery_mode, properties.type,
+                properties.headers["h"]) == (name.encode(), ids[name], 2, "t", 1)
+
+    ids, address = {}, pika.URLParameters(amqp_url)
+    publisher = runpy.run_path(str(RECIPE))["ConfirmedPublisher"]
+    publisher.__call__.__globals__["time"] = clock = SimpleNamespace(time=lambda: 0)
+    with contextlib.closing(Relay(address.host, address.port)) as network:
+        url = amqp_url.replace(f":{address.port}", f":{network.address['port']}")
+        with Runner(APP, world.consumer, handler, polling=False, publish=publisher(url)) as runner:
+            for name, queue in ("a", world.consumer), ("lost", "no queue"), ("b", world.consumer):
+                runner.handle(Message(name, queue))
+            expect_published("a")
+            expect_published("b")
+            assert len(network.links) == 1
+
+            network.silence()  # as after a freeze
+            clock.time = time.time
+            runner.handle(Message("thawed", world.consumer))
+            expect_published("thawed")
+    [[message_id, error]] = world.execute(
+        "SELECT message_id, error FROM idem_outbox JOIN idem_consumer USING (consumer_id)"
+        " WHERE name = $consumer")
+    assert message_id == "lost" and "Unroutable" in error
