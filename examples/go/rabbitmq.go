@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"os"
@@ -18,11 +19,20 @@ func consume(url, queue string, inbox *Inbox) {
 	defer cancel()
 	defer inbox.Close()
 	for ctx.Err() == nil {
-		if err := subscribe(ctx, url, queue, inbox); err != nil {
+		if err := subscribe(ctx, url, queue, inbox); isUndecodable(err) {
+			inbox.Close() // a new connection would only get the same message
+			log.Fatalf("amqp091-go cannot decode a message's headers: %v", err)
+		} else if err != nil {
 			log.Printf("not subscribed: %v", err)
 			time.Sleep(time.Second)
 		}
 	}
+}
+
+// The library reports this error only as the text of another one.
+func isUndecodable(err error) bool {
+	var closed *amqp.Error
+	return errors.As(err, &closed) && closed.Reason == amqp.ErrSyntax.Error()
 }
 
 func subscribe(ctx context.Context, url, queue string, inbox *Inbox) error {
@@ -36,6 +46,7 @@ func subscribe(ctx context.Context, url, queue string, inbox *Inbox) error {
 		return err
 	}
 	defer channel.Close() // waits until the broker has the acknowledgements
+	closed := channel.NotifyClose(make(chan *amqp.Error, 1))
 	if err := channel.Qos(20, 0, false); err != nil {
 		return err
 	}
@@ -50,7 +61,7 @@ func subscribe(ctx context.Context, url, queue string, inbox *Inbox) error {
 			return nil
 		case delivery, isOpen := <-deliveries:
 			if !isOpen {
-				return amqp.ErrClosed
+				return whyEnded(closed)
 			}
 			m := toMessage(delivery)
 			inbox.Submit(m, m.Headers["idem-ordering-key"], delivery.Redelivered, func(err error) {
@@ -60,6 +71,17 @@ func subscribe(ctx context.Context, url, queue string, inbox *Inbox) error {
 			})
 		}
 	}
+}
+
+func whyEnded(closed <-chan *amqp.Error) error {
+	select {
+	case err := <-closed:
+		if err != nil {
+			return err
+		}
+	default: // the broker has canceled the subscription, and the channel is still open
+	}
+	return amqp.ErrClosed
 }
 
 func toMessage(delivery amqp.Delivery) Message {

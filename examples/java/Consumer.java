@@ -63,7 +63,12 @@ public class Consumer {
             while (true) {
                 try {
                     broker = connect(factory);
-                    String reason = subscribe(broker.createChannel(), queue, inbox).join();
+                    Exception reason = subscribe(broker.createChannel(), queue, inbox).join();
+                    Throwable cause = reason.getCause();
+                    if (cause instanceof MalformedFrameException || cause instanceof StackOverflowError) {
+                        inbox.close(); // a new connection would only get the same message
+                        throw new IllegalStateException("amqp-client cannot decode a message's headers", cause);
+                    }
                     System.err.println("the subscription has ended: " + reason);
                 } catch (IOException | TimeoutException | ShutdownSignalException error) {
                     System.err.println("cannot subscribe: " + Objects.requireNonNullElse(error.getCause(), error));
@@ -78,9 +83,9 @@ public class Consumer {
     }
 
     /** The result says why the subscription has ended. */
-    private static CompletableFuture<String> subscribe(Channel channel, String queue, Inbox inbox)
+    private static CompletableFuture<Exception> subscribe(Channel channel, String queue, Inbox inbox)
             throws IOException {
-        var ended = new CompletableFuture<String>();
+        var ended = new CompletableFuture<Exception>();
         DeliverCallback deliver = (tag, delivery) -> {
             Inbox.Message message = toMessage(delivery);
             Envelope envelope = delivery.getEnvelope();
@@ -88,13 +93,13 @@ public class Consumer {
                 try {
                     channel.basicAck(envelope.getDeliveryTag(), false);
                 } catch (IOException | ShutdownSignalException error) {
-                    ended.complete(error.toString()); // it will come again, as a duplicate
+                    ended.complete(error); // it will come again, as a duplicate
                 }
             });
         };
         channel.basicQos(20);
-        channel.basicConsume(queue, false, deliver, tag -> ended.complete("the broker canceled it"),
-                (tag, signal) -> ended.complete(signal.toString()));
+        channel.basicConsume(queue, false, deliver, tag -> ended.complete(new ConsumerCancelledException()),
+                (tag, signal) -> ended.complete(signal));
         return ended;
     }
 

@@ -8,8 +8,11 @@
 // Your work goes into Consumer::handle(). PHP needs the extensions pgsql, pcntl and sockets.
 declare(strict_types=1);
 
+use PhpAmqpLib\Channel\AMQPChannel;
 use PhpAmqpLib\Connection\AMQPStreamConnection;
 use PhpAmqpLib\Exception\AMQPExceptionInterface;
+use PhpAmqpLib\Exception\AMQPInvalidArgumentException;
+use PhpAmqpLib\Exception\AMQPOutOfRangeException;
 use PhpAmqpLib\Message\AMQPMessage;
 
 require_once 'PhpAmqpLib/autoload.php'; // with Composer, vendor/autoload.php
@@ -298,7 +301,7 @@ class Consumer {
             $channel->basic_qos(0, self::PREFETCH, false);
             $channel->basic_consume($this->queue, callback: $this->deliver(...));
             while (!$this->shouldStop()) {
-                $channel->wait(non_blocking: true); // handles at most one delivery
+                $this->deliverNext($channel);
                 if (!$this->turn->isOver()) {
                     $this->turn->waitBriefly($broker);
                 } elseif (!$this->shouldStop()) {
@@ -330,6 +333,17 @@ class Consumer {
             read_write_timeout: 10,
             channel_rpc_timeout: 10, // or close() could wait for ever
         );
+    }
+
+    // Handles at most one delivery.
+    private function deliverNext(AMQPChannel $channel): void {
+        try {
+            $channel->wait(non_blocking: true);
+        } catch (AMQPInvalidArgumentException | AMQPOutOfRangeException $error) {
+            // A new connection would only get the same message.
+            error_log("php-amqplib cannot decode a message's headers: {$error->getMessage()}");
+            exit(1);
+        }
     }
 
     private function deliver(AMQPMessage $delivery): void {

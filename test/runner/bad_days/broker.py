@@ -5,6 +5,7 @@ import subprocess
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
+from struct import pack
 
 import pika
 from pika.exceptions import AMQPConnectionError
@@ -22,6 +23,16 @@ def _control(*arguments):
 
 def _connect():
     return pika.BlockingConnection(pika.URLParameters(URL + "?heartbeat=0"))
+
+
+class _EncodedProperties(pika.BasicProperties):
+    def __init__(self, message_id, headers):
+        super().__init__()
+        flags = pack(">H", self.FLAG_HEADERS | self.FLAG_MESSAGE_ID)
+        self._encoded = [flags, headers, bytes([len(message_id)]), message_id.encode()]
+
+    def encode(self):
+        return list(self._encoded)
 
 
 def start():
@@ -75,6 +86,16 @@ class Queues:
             channel.basic_publish("", self._name, body, pika.BasicProperties(
                 message_id=message_id, delivery_mode=2, headers=headers))
         channel.tx_commit()
+
+    def publish_encoded(self, message_id, body, headers):
+        """Takes the headers as the bytes of a field table."""
+        channel = self._open()
+        channel.basic_publish("", self._name, body, _EncodedProperties(message_id, headers))
+        channel.tx_commit()
+
+    def purge(self):
+        """Returns how many messages were ready, and are now deleted."""
+        return self._open().queue_purge(self._name).method.message_count
 
     def ready(self):
         return self._status(self._name).message_count

@@ -257,4 +257,6 @@ DAYS = {
     "mistakes": Day(example_days.handlers_make_mistakes, is_scaled=False, is_for_examples=True),
     "unstorable": Day(example_days.messages_cannot_be_stored, delivery_limit=None, is_scaled=False,
                       is_ordered=True, is_for_examples=True),
+    "headers": Day(example_days.headers_are_odd, delivery_limit=None, is_scaled=False,
+                   is_for_examples=True),
 }

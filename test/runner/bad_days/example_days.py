@@ -4,6 +4,7 @@ import signal
 import time
 
 import database
+import odd_headers
 from scale import SCALE
 from trial import Trial
 from waiting import require, wait_until
@@ -20,6 +21,14 @@ MISTAKES = {
     "echo": "retrying",  # an error whose text is the header "note"
     "rollback": "parked",  # ends the transaction and returns
     "invalid": "parked",  # declares the message invalid
+}
+
+# The cases of odd_headers.py that Debian's libraries cannot decode; see docs/reference/limits.md.
+UNDECODABLE = {
+    "ruby": set(),
+    "php": {"uint64", "empty-name", "long-name", "longest-name"},
+    "java": {"uint8", "uint16", "uint32", "uint64", "depth-20000"},
+    "go": {"uint16", "uint32", "uint64"},
 }
 
 
@@ -148,3 +157,59 @@ def messages_cannot_be_stored(trial):
     require(not trial.processed(behind), "a message overtook the large one")
     trial.operator.rows("""SELECT inbox.idem_settle(message_id, consumer, entry, 'dismiss')
                            FROM inbox.idem_attention WHERE consumer = %s""", trial.name)
+
+
+def _deliver_encoded(trial, replica, case, headers, then=None):
+    """Returns the message's id once it is processed or stored, or None if the consumer exits."""
+    [(message_id, body)] = trial.compose(case, 1, then=then).items()
+    deaths, logged = len(replica.deaths), replica.log.stat().st_size
+    trial.queues.publish_encoded(message_id, body, headers)
+    wait_until(lambda: trial.processed([message_id]) or message_id in trial.listed()
+               or replica.deaths[deaths:], f"{case} is processed or stored, or causes an exit")
+    if not replica.deaths[deaths:]:
+        return message_id
+
+    replica.kill()
+    require(replica.deaths[deaths] > 0, f"{case} ended it with status {replica.deaths[deaths]}")
+    require(b"cannot decode a message's headers" in replica.log.read_bytes()[logged:],
+            f"the exit for {case} does not name its cause")
+    wait_until(trial.queues.purge, f"{case} is back in the queue")
+    trial.withdraw(message_id)
+    trial.allowed_deaths = len(replica.deaths)
+    replica.start()
+    return None
+
+
+def _dismiss(trial, message_id):
+    trial.operator.value("SELECT inbox.idem_settle(%s::text, %s, 'letter', 'dismiss')",
+                         message_id, trial.name)
+    trial.withdraw(message_id)
+
+
+def headers_are_odd(trial):
+    replica, other = trial.replicas
+    other.stop()
+    trial.await_subscribers(1)
+    language = trial.name.split("-")[1].replace("spring", "java")
+    cases, undecoded = odd_headers.tables(), set()
+    if language == "go":
+        del cases["depth-20000"]  # its library's time grows with the square of the depth
+    for case, headers in cases.items():
+        message_id = _deliver_encoded(trial, replica, case, headers)
+        if message_id is None:
+            undecoded.add(case)
+            continue
+        if not trial.processed([message_id]):
+            require(case.startswith("depth"), f"{case} has failed: {_failures(trial)}")
+            _dismiss(trial, message_id)
+            continue
+        # A failing handler shows that the headers can be stored, and what it has seen of them.
+        _, text = odd_headers.VALUES.get(case, (None, None))
+        failed = _deliver_encoded(trial, replica, case, headers, then="echo" if text else "fail")
+        _, error = _failures(trial)[failed]
+        require(not text or error.endswith(f": {text}"), f"the handler saw {case} as {error}")
+        _dismiss(trial, failed)
+    trial.note = f"exits for {sorted(undecoded)}"
+    require(undecoded <= UNDECODABLE.get(language, undecoded), f"it {trial.note}")
+    other.start()
+    trial.require_flow()

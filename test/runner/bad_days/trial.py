@@ -28,9 +28,11 @@ JSON body, in this order:
     "then": "crash"    kills its process with SIGKILL
     "then": "hang"     never returns, and ignores a request to cancel
 
-With ALL_DAYS=yes, "then" can also be one of the MISTAKES in example_days.py.
+With ALL_DAYS=yes, "then" can also be one of the MISTAKES in example_days.py. If your library
+cannot decode a header, log "cannot decode a message's headers" and exit with a status other than 0.
 consumers/consumer.rb is such a handler in 30 lines.
 """
+import itertools
 import json
 import os
 import sys
@@ -72,6 +74,7 @@ class Trial:
         self.endpoint = Endpoint()
         self.network = None
         self._bodies = {}  # of all messages so far, by id
+        self._numbers = itertools.count()
         self._hopeless = set()  # the ids that no try can process
 
         self.operator.value("SELECT inbox.idem_register(%s, owner => 'consumers')", name)
@@ -96,7 +99,7 @@ class Trial:
     def compose(self, kind, count, *, calls=False, then=None):
         """Returns new bodies by id, which the consumer must account for at the end."""
         bodies = {}
-        for number in range(len(self._bodies), len(self._bodies) + count):
+        for number in itertools.islice(self._numbers, count):
             message_id = f"{kind}-{number}"
             fields = {"call": self.endpoint.url(message_id)} if calls else {}
             if then:
@@ -110,6 +113,11 @@ class Trial:
         bodies = self.compose(kind, count, **behavior)
         self.queues.publish(bodies, headers)
         return set(bodies)
+
+    def withdraw(self, message_id):
+        """The consumer no longer has to account for this message."""
+        del self._bodies[message_id]
+        self._hopeless.discard(message_id)
 
     def processed(self, ids):
         """How many of them are."""

@@ -21,7 +21,7 @@ final class TrialConsumer extends Consumer {
             'mute' => throw new RuntimeException(),
             'garble' => throw new RuntimeException("Zoë \0\xff"),
             'invalid' => throw new InvalidMessage('no title'),
-            'echo' => throw new RuntimeException($headers['note']),
+            'echo' => throw new RuntimeException((string) $headers['note']),
             null => null,
         };
     }
