@@ -1,4 +1,4 @@
-"""Each test gets a fresh copy of the sample incident, with the roles of production.md."""
+"""Each test gets a fresh copy of the sample incident, with the roles of sharing.md."""
 import pytest
 from browser import Browser
 from consoles import DATABASE, TOP, Console, blocks_of, psql, sql
@@ -28,7 +28,7 @@ def roles():
 
 @pytest.fixture(scope="session", params=LIBRARIES)
 def edition(request, roles):
-    install, grant, *_ = blocks_of("docs/start/production.md", "psql")
+    install, grant, *_ = blocks_of("docs/operations/sharing.md", "psql")
     if request.param == "portable":
         install = ("CREATE SCHEMA inbox; SET search_path = inbox;\n"
                    + (TOP / "portable/idem_inbox.sql").read_text())

@@ -34,6 +34,14 @@ def value(query, *parameters):
     return row[0]
 
 
+def add_mismatches(consumer, count, prefix="resent"):
+    ids = [f"{prefix}-{number}" for number in range(count)]
+    sql("SELECT idem_claim(id, %s, 'first'), idem_complete() FROM unnest(%s::text[]) id",
+        consumer, ids)
+    sql("""SELECT idem_fail(id, %s, 'the id was reused', 'x', fingerprint => 'second')
+           FROM unnest(%s::text[]) id""", consumer, ids)
+
+
 def psql(database, script):
     subprocess.run(["psql", "-qX", "-v", "ON_ERROR_STOP=1", "-d", database], input=script,
                    text=True, stdout=subprocess.DEVNULL, check=True)

@@ -67,6 +67,25 @@ def test_an_interrupted_effect_leads_to_its_content_and_back(browser):
     assert browser.texts("h1") == ["effect:k"]
 
 
+def test_an_error_has_its_line_breaks(browser, operator):
+    for number, (stored, shown) in enumerate([
+        (r"Error: sold out\u000a\u000aDETAIL: Zo\u00eb", "Error: sold out\n\nDETAIL: Zoë"),
+        (r"PostgresException: sold out\u000d\u000aDune", "PostgresException: sold out\nDune"),
+        (r"OSError: no C:\\new\nor \\u000a", "OSError: no C:\\\\new\nor \\\\u000a"),
+        (r"Error: no C:\new", r"Error: no C:\new"),
+        (r"Error: no .\new\u000aDune", "Error: no .\\new\nDune"),
+        ("TimeoutError: a\\nb\nThe outcome of \\n", "TimeoutError: a\nb\nThe outcome of \\n"),
+        (r"cannot open .\new", r"cannot open .\new"),
+    ]):
+        sql("SELECT idem_fail(%s, 'mail', %s, 'x')", number, stored)
+        browser.open(operator.url("/message", consumer="mail", id=number))
+        assert browser.exact_texts(".error-text") == [shown]
+    cause = value("SELECT cause FROM idem_attention WHERE message_id = '1'")
+    browser.open(operator.url("/cause", consumer="mail", entry="letter", cause=cause,
+                              action="replay"))
+    assert browser.exact_texts("td.data") == ["PostgresException: sold out\nDune"] * 2
+
+
 def test_malformed_properties(operator):
     store(b"", json.dumps({"$idem_properties": [1], "$idem_send": {"timestamp": 10 ** 20}}))
     assert f"Properties timestamp {10 ** 20} History" in operator.get("/message", **KEY).text
@@ -189,6 +208,7 @@ def test_only_the_page_of_a_message_reads_a_body(operator):
 
     before = blocks_read()
     for path, query in [
+        ("/mismatches/dismiss", {"consumer": "billing"}),
         ("/", {}), ("/causes", {}), ("/find", {"id": "m"}), ("/find", {"id": "order-5001"}),
         ("/cause", {"consumer": "billing", "entry": "letter", "cause": "bug"}),
         ("/cause", {"consumer": "billing", "entry": "unsent", "cause": "bug"}),

@@ -47,6 +47,11 @@ def test_markup_in_every_field(browser, operator):
     for selector in ["h1", ".cause h2", ".cause .consumer", ".list a"]:
         shows(selector)
 
+    browser.click(f"Dismiss 1 of {CONSUMER}…")
+    shows(".consumer")
+    shows(".list a")
+    browser.click("Cancel")
+
     browser.click(MARKUP + "attempt")
     shows("title")
     shows(".facts", MARKUP[:55])

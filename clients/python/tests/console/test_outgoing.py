@@ -1,8 +1,9 @@
 """Refused outgoing messages, and effects with an unknown outcome."""
+import re
 from urllib.parse import urlencode
 
 import pytest
-from consoles import sql, value
+from consoles import add_mismatches, sql, value
 
 KEY = {"consumer": "news", "id": "issue-1"}
 SKIP = {**KEY, "entry": "unsent", "action": "skip"}
@@ -87,6 +88,80 @@ def test_an_effect_is_settled_from_its_message(browser):
     browser.click("It happened: done…")
     browser.click("Done")
     assert (stored(), stored(parked=True)) == ([1, 3], [])
+
+
+def test_no_kind_of_entry_hides_another(operator, monitor):
+    """Each kind fills a page, and is older than the next."""
+    add_mismatches("billing", 60)
+    sql("SELECT idem_begin('charge-' || n, 'mail', lease => '0') FROM generate_series(1, 60) n")
+    for number in range(51):
+        sql("SELECT idem_claim(%s::text, 'billing'), idem_complete(), idem_send('q', 'x')",
+            f"sender-{number}")
+    sql("SELECT idem_age('2 hours')")
+    send_emails(51)
+    interrupt(*range(1, 52))
+
+    first, second = (operator.get("/causes", page=page).text for page in (1, 2))
+    for text, counts in [("It happened", (50, 1)), ("An attempt never finished", (50, 11)),
+                         ("No process has taken", (50, 1)), ("The same id came", (50, 11))]:
+        assert (first.count(text), second.count(text)) == counts, text
+    assert first.startswith("Causes · idem_inbox") and first.endswith("Next")
+    assert first.index("unknown outcome 51 in all") < first.index("TimeoutError")
+    assert "effect:1 An attempt never finished" in monitor.get("/causes").text
+
+
+def test_mismatches_do_not_hide_what_a_message_has_sent(operator):
+    send_emails(40)
+    refuse("mailbox full", 1)
+    sql("""INSERT INTO idem_quarantine
+           SELECT (jsonb_populate_record(q, jsonb_build_object(
+                       'consumer_id', (SELECT consumer_id FROM idem_consumer WHERE name = 'news'),
+                       'message_id', 'issue-1', 'fingerprint', int4send(n)))).*
+           FROM idem_quarantine q, generate_series(1, 60) n""")
+    assert "Outgoing messages are parked" in operator.get("/message", **KEY).text
+    for (outgoing_id,) in sql("SELECT id FROM idem_outbox WHERE body IN ('1', '40')"):
+        page = operator.get("/message", **KEY, content=f"unsent {outgoing_id}")
+        assert b'aria-current="true">Outgoing to' in page.body
+
+
+def test_a_cause_leads_to_the_decision(browser, operator):
+    send_emails(3)
+    interrupt(1, 2)
+    sql("SELECT idem_begin('effect:elsewhere', 'news', lease => '0')")
+    browser.find("issue-1")
+    assert "Replay" not in browser.texts("main button")
+
+    browser.open(operator.url("/causes", consumer="news"))
+    assert browser.texts(".cause .button") == ["Settle…"]
+    browser.click("Settle…")
+    assert browser.texts("#unknown td a") == ["effect:1", "effect:2"]
+    assert browser.texts("main .button") == ["Dismiss…"]
+    browser.click("Dismiss…")
+    assert "2 effects have an unknown outcome" in browser.text()
+    browser.click("Settle them instead.")
+    browser.element(f"[name='{answer(1)}'][value=redo]").click()
+    browser.click("Record the answers")
+    assert (stored(), stored(parked=True)) == ([1, 3], [2])
+
+
+def test_a_replay_is_offered_where_it_helps(operator):
+    def buttons():
+        return re.findall(r"\w+…", operator.get("/causes", consumer="news").text)
+
+    send_emails(2)
+    interrupt(1)
+    cause = {"consumer": "news", "entry": "unsent", "cause": "no answer"}
+    assert "have it asked again" in operator.get("/cause", **cause).text
+    assert "Replay 1 outgoing message" in operator.get("/cause", **cause, action="replay").text
+    refuse("no answer", 2)
+    assert buttons() == ["Settle…", "Replay…", "Dismiss…"]
+    assert b">Replay</button>" in operator.get("/message", **KEY).body
+    sql("SELECT idem_settle('effect:1', 'news', 'attempt 1', 'abandon')")
+    assert buttons() == ["Replay…", "Dismiss…"]
+
+    sql("SELECT idem_dead_attempt('order-4001', 'mail', 1, 'bug')")
+    page = operator.get("/causes", consumer="mail")
+    assert "Dismiss…" in page.text and "Replay" not in page.text
 
 
 def test_a_refresh_does_not_clear_the_answers(operator):

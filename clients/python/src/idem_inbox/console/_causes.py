@@ -1,36 +1,29 @@
 """Failures grouped by cause, and replaying or dismissing a whole cause."""
+from collections import Counter
+
 from flask import Blueprint, abort, flash, redirect, render_template, request, url_for
 from werkzeug import Response
 
-from ._database import connect
-from ._effects import awaits_answer
+from . import _entries
+from ._database import Database, Row, connect
+from ._effects import awaiting_answer
+from ._entries import OF_CONSUMER
 from ._lines import waiting_by_cause
+from ._paging import ONE_PAGE, PAGE_SIZE, paging
 from ._problem import Problem
 from ._sample import varied
 
 pages = Blueprint("causes", __name__)
 
-PAGE_SIZE = 50
-OF_CONSUMER = "(consumer = %(consumer)s) IS NOT FALSE"
-# One row more than a page shows whether there is another.
-ONE_PAGE = "LIMIT %(page_size)s + 1 OFFSET (%(page)s::bigint - 1) * %(page_size)s"
-
-# A mismatch keeps its error in one value with its body. So here and below, a CASE makes sure that
-# the entry is tested first, and the body is not read.
-IS_NEVER_TRIED = "entry = 'unsent' AND CASE entry WHEN 'unsent' THEN error IS NULL END"
-
 CAUSES = f"""
     SELECT * FROM idem_causes WHERE {OF_CONSUMER}
     ORDER BY parked > 0 DESC, messages DESC, consumer, entry, cause COLLATE "C" {ONE_PAGE}"""
 
-# What belongs to no cause: mismatches, unfinished attempts, and messages that nothing tries.
-SINGLE_ENTRIES = f"""
-    SELECT reason, message_id, consumer, entry, since FROM idem_attention
-    WHERE entry <> 'letter' AND entry <> 'unsent' AND {OF_CONSUMER}
-    UNION ALL
-    SELECT reason, message_id, consumer, entry, since FROM idem_attention
-    WHERE {IS_NEVER_TRIED} AND {OF_CONSUMER}
-    ORDER BY since, consumer, message_id {ONE_PAGE}"""
+# The letters of two-phase attempts and stream positions.
+NEVER_RETRIED = """
+    SELECT name AS consumer, coalesce(cause, idem_cause(reason)) AS cause, count(*) AS messages
+    FROM idem_letter JOIN idem_consumer USING (consumer_id)
+    WHERE kind <> 'message' AND settled_at IS NULL AND superseded = 0 GROUP BY 1, 2"""
 
 # idem_settle_cause() records "messages: 240, cause: ..." in place of a message id. So the
 # progress also covers replays made in SQL or by a colleague. A later dismissal ends it.
@@ -65,6 +58,7 @@ ONE_CAUSE = """
     SELECT * FROM idem_causes
     WHERE consumer = %(consumer)s AND entry = %(entry)s AND cause = %(cause)s"""
 
+# As in IS_NEVER_TRIED, the CASE keeps the bodies of mismatches from being read.
 LISTED_MESSAGES = """
     SELECT message_id, error, state, since FROM idem_attention
     WHERE consumer = %(consumer)s AND entry = %(entry)s
@@ -108,26 +102,38 @@ SETTLE_CAUSE = """
                              %(until)s) AS settled"""
 
 
-def paging() -> dict[str, int]:
-    return {"page": max(request.args.get("page", 1, type=int), 1), "page_size": PAGE_SIZE}
-
-
 def _cause_key() -> dict[str, str]:
     return {name: request.args[name] for name in ("consumer", "entry", "cause")}
+
+
+def _count_replayable(database: Database, causes: list[Row], awaiting: list[Row]) -> None:
+    """Adds to each cause how many messages are "unknown" effects, and how many "replayable"."""
+    unknown = Counter((row.consumer, "unsent", row.cause) for row in awaiting)
+    never_retried = {(row.consumer, "letter", row.cause): row.messages
+                     for row in (database.rows(NEVER_RETRIED) if database.reads_contents else [])}
+    for cause in causes:
+        key = (cause.consumer, cause.entry, cause.cause)
+        cause.unknown = unknown[key]
+        cause.replayable = cause.messages - cause.unknown - never_retried.get(key, 0)
 
 
 @pages.get("/causes")
 def show_all() -> str:
     database = connect()
-    chosen = {"consumer": request.args.get("consumer"), **paging()}
-    replays = database.rows(REPLAYS, **chosen) if database.reads_contents else []
+    consumer = request.args.get("consumer")
+    replays = database.rows(REPLAYS, consumer=consumer) if database.reads_contents else []
     database.prefer_hashing()
-    singles = database.rows(SINGLE_ENTRIES, **chosen)
+    causes = database.rows(CAUSES, consumer=consumer, **paging())
+    _count_replayable(database, causes, awaiting_answer(database, consumer))
     return render_template(
-        "causes.html", causes=database.rows(CAUSES, **chosen), singles=singles,
-        unknown=[entry for entry in singles[:PAGE_SIZE] if awaits_answer(database, entry)],
+        "causes.html", consumer=consumer, causes=causes,
+        unknown=_entries.one_page(database, _entries.IS_UNKNOWN_EFFECT, consumer),
+        attempts=_entries.one_page(database, _entries.IS_OTHER_ATTEMPT, consumer),
+        untried=_entries.one_page(database, _entries.IS_NEVER_TRIED, consumer),
+        mismatches=_entries.one_page(database, _entries.IS_MISMATCH, consumer),
+        mismatch_counts=database.rows(_entries.MISMATCH_COUNTS, consumer=consumer),
         drains=[(replay, database.row(PROGRESS, **vars(replay))) for replay in replays],
-        waiting=waiting_by_cause(database, request.args.get("consumer")), **chosen)
+        waiting=waiting_by_cause(database, consumer), **paging())
 
 
 @pages.get("/cause")
@@ -139,13 +145,19 @@ def show() -> str:
     if cause is None:
         raise Problem(404, "No open message has this cause",
                       "They have all been settled, or now fail for another reason.")
+    awaiting = awaiting_answer(database, cause.consumer)
+    _count_replayable(database, [cause], awaiting)
+    unknown = _entries.one_page(
+        database, f"{_entries.IS_UNKNOWN_EFFECT} AND message_id::text = ANY (%(ids)s)",
+        cause.consumer, ids=[row.record_id for row in awaiting if row.cause == cause.cause],
+    ) if cause.unknown else []
     from_outbox = cause.entry == "unsent" and database.reads_contents
     query = OUTGOING_MESSAGES if from_outbox else LISTED_MESSAGES
     messages = database.rows(query + OLDEST_FIRST, **key, **paging())
     action = request.args.get("action")
     candidates = database.rows(CANDIDATES.format(messages=query), **key) if action else []
     return render_template("cause.html", cause=cause, key=key, messages=messages, action=action,
-                           sample=varied(candidates),
+                           sample=varied(candidates), unknown=unknown,
                            waiting=waiting_by_cause(database, cause.consumer), **paging())
 
 

@@ -38,9 +38,14 @@ CONTENTS = f"""
     SELECT 'unsent ' || id, destination, 'unsent', false, stored_at, error, headers, body, NULL
     FROM idem_outbox WHERE {OF_MESSAGE}"""
 
+# The limit is for each kind, so that many mismatches cannot hide an outgoing message.
 LIST = f"""
-    SELECT name, kind, label, is_closed FROM ({CONTENTS}) c
-    ORDER BY is_closed, kind = 'earlier', kind, since LIMIT 30"""
+    SELECT name, kind, label, is_closed
+    FROM (SELECT name, kind, label, is_closed, since,
+                 row_number() OVER (PARTITION BY kind ORDER BY is_closed, since, name) AS place
+          FROM ({CONTENTS}) c) numbered
+    WHERE place <= 30 OR name = %(wanted)s
+    ORDER BY is_closed, kind = 'earlier', kind, place"""
 
 # A payload that is not text is a body in the escape format. Header values stay JSON text,
 # so that no number is rounded on its way through Python.
@@ -101,8 +106,9 @@ class Content:
                 yield name.replace("_", " "), *_readable(json.dumps(shown, ensure_ascii=False))
 
 
-def list_all(database: Database, key: dict[str, str]) -> list[Row]:
-    return database.rows(LIST, **key)
+def list_some(database: Database, key: dict[str, str], wanted: str | None = None) -> list[Row]:
+    """The first contents of each kind, and the one with the wanted name."""
+    return database.rows(LIST, **key, wanted=wanted)
 
 
 def load(database: Database, key: dict[str, str], name: str,

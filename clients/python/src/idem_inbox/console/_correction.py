@@ -118,7 +118,7 @@ def _already_settled() -> Problem:
 
 
 def _open_letter(database: Database) -> Content:
-    for each in _content.list_all(database, message_key()):
+    for each in _content.list_some(database, message_key()):
         if each.kind == "letter" and not each.is_closed:
             if content := _content.load(database, message_key(), each.name):
                 return content

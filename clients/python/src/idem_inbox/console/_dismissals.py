@@ -2,8 +2,8 @@
 from flask import Blueprint, flash, redirect, render_template, request, url_for
 from werkzeug import Response
 
-from ._causes import ONE_PAGE, paging
 from ._database import connect
+from ._paging import ONE_PAGE, paging
 from ._problem import Problem
 
 pages = Blueprint("dismissals", __name__)

@@ -6,6 +6,7 @@ from werkzeug import Response
 
 from ._content import OF_MESSAGE
 from ._database import SETTLE, Database, Row, connect
+from ._entries import IS_UNKNOWN_EFFECT, OF_CONSUMER
 from ._problem import Problem
 
 pages = Blueprint("effects", __name__)
@@ -29,6 +30,14 @@ IS_UNFINISHED = """
     WHERE consumer = %(consumer)s AND message_id = %(id)s
       AND state NOT IN ('completed', 'abandoned')"""
 
+# "IS TRUE" makes the subquery one hash table. As a join, it could run for each outgoing message.
+AWAITING_ANSWER = f"""
+    SELECT consumer, message_id, record_id, coalesce(cause, idem_cause(error)) AS cause
+    FROM (SELECT name AS consumer, message_id, {RECORD_ID} AS record_id, cause, error
+          FROM idem_outbox JOIN idem_consumer USING (consumer_id) WHERE error IS NOT NULL) failed
+    WHERE {OF_CONSUMER} AND ((consumer, record_id) IN (
+        SELECT consumer, message_id::text FROM idem_attention WHERE {IS_UNKNOWN_EFFECT})) IS TRUE"""
+
 
 def sender_of(database: Database, record: dict[str, str]) -> Row:
     """None unless this is an effect's record, and its outgoing message is still stored."""
@@ -43,10 +52,11 @@ def unfinished_of(database: Database, message: dict[str, str]) -> Row:
     return None
 
 
-def awaits_answer(database: Database, entry: Row) -> bool:
-    """Whether a row of idem_attention is an unknown outcome that this role can settle."""
-    return bool(entry.reason == "lease ran out" and entry.message_id.startswith("effect:")
-                and database.has_ordering_keys and database.may_call("idem_settle", entry.consumer))
+def awaiting_answer(database: Database, consumer: str | None) -> list[Row]:
+    """The failed outgoing messages whose outcome is unknown, so that no replay performs them."""
+    if not (database.reads_contents and database.has_ordering_keys):
+        return []
+    return database.rows(AWAITING_ANSWER, consumer=consumer)
 
 
 @pages.post("/effects")

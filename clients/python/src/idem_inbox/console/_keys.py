@@ -4,10 +4,10 @@ from typing import LiteralString
 from flask import Blueprint, abort, flash, redirect, render_template, request, url_for
 from werkzeug import Response
 
-from ._causes import ONE_PAGE, paging
 from ._content import OF_MESSAGE
 from ._database import Database, Row, connect
 from ._lines import OF_KEY, are_readable
+from ._paging import ONE_PAGE, paging
 from ._problem import Problem
 
 pages = Blueprint("keys", __name__)

@@ -26,11 +26,12 @@ STORED_BY = """
                           UNION ALL
                           SELECT consumer_id FROM idem_quarantine WHERE message_id = %(id)s)"""
 
+# Only mismatches can be many, so they come last.
 ENTRIES = """
     SELECT entry, reason, state, error, since, failures, due_at, deliveries, attempt,
            role, application_name, client_addr, resolve
     FROM idem_attention WHERE consumer = %(consumer)s AND message_id = %(id)s
-    ORDER BY entry LIMIT 50"""
+    ORDER BY reason = 'mismatch', entry LIMIT 50"""
 
 RECORD = """
     SELECT state, completed_at, attempt, lease_until FROM idem_inbox
@@ -42,7 +43,7 @@ LETTER = f"""
     FROM idem_letter WHERE {_content.OF_MESSAGE} AND superseded = 0"""
 
 OUTGOING = f"""
-    SELECT count(*) AS messages, max(failures) AS failures,
+    SELECT count(*) AS messages, count(error) AS failed, max(failures) AS failures,
            min(due_at) FILTER (WHERE isfinite(due_at) AND held IS NULL) AS due_at,
            (array_agg(error ORDER BY stored_at) FILTER (WHERE error IS NOT NULL))[1] AS error
     FROM idem_outbox WHERE {_content.OF_MESSAGE} HAVING count(*) > 0"""
@@ -122,16 +123,19 @@ def show() -> str:
     if not database.reads_contents:
         return render_template("message.html", key=key, entries=entries, line=line)
 
-    contents = _content.list_all(database, key)
     chosen = request.args.get("content")
+    contents = _content.list_some(database, key, chosen)
     if chosen not in [each.name for each in contents]:
         chosen = contents[0].name if contents else None
+    effect = _effects.unfinished_of(database, key)
+    awaiting = _effects.awaiting_answer(database, key["consumer"]) if effect else []
     return render_template(
         "message.html", key=key, entries=entries, record=database.row(RECORD, **key),
         letter=database.row(LETTER, **key), outgoing=database.row(OUTGOING, **key),
         history=database.rows(HISTORY, **key), contents=contents, line=line,
         order_key=_lines.stored_key(database, key), queues=_keys.sent_with(database, key),
-        sender=_effects.sender_of(database, key), effect=_effects.unfinished_of(database, key),
+        sender=_effects.sender_of(database, key), effect=effect,
+        unknown=sum(row.message_id == key["id"] for row in awaiting),
         content=chosen and _content.load(database, key, chosen, _content.LARGEST_SHOWN))
 
 

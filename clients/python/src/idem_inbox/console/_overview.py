@@ -4,8 +4,8 @@ from contextlib import closing
 
 from flask import Blueprint, current_app, render_template
 
-from ._causes import IS_NEVER_TRIED
 from ._database import Database, Row, connect
+from ._entries import IS_NEVER_TRIED
 from ._options import Options
 
 pages = Blueprint("overview", __name__)

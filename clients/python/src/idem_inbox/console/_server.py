@@ -11,8 +11,19 @@ import waitress
 from flask import Flask, g, render_template
 from werkzeug.exceptions import HTTPException
 
-from . import _causes, _correction, _dismissals, _effects, _guard, _keys, _message, _overview
+from . import (
+    _causes,
+    _correction,
+    _dismissals,
+    _effects,
+    _guard,
+    _keys,
+    _message,
+    _mismatches,
+    _overview,
+)
 from ._database import Database, disconnect
+from ._error_text import with_line_breaks
 from ._options import TOKEN_VARIABLE, Options
 from ._problem import Problem, explain
 
@@ -55,10 +66,13 @@ def create_app(options: Options, port: int) -> Flask:
     app.jinja_env.trim_blocks = app.jinja_env.lstrip_blocks = True
     app.jinja_env.filters.update(
         relative=relative_time, of=count_of, number="{:,}".format,
-        readable=lambda error: g.database.readable(error),
+        readable=lambda error: with_line_breaks(g.database.readable(error)),
         utc=lambda moment: moment.astimezone(UTC).strftime("%Y-%m-%d %H:%M:%S UTC"))
+    app.jinja_env.tests.update(
+        settleable=lambda entry: g.database.may_call("idem_settle", entry.consumer))
     _guard.install(app, options, port)
-    for module in (_overview, _causes, _dismissals, _effects, _keys, _message, _correction):
+    for module in (_overview, _causes, _dismissals, _effects, _keys, _message, _mismatches,
+                   _correction):
         app.register_blueprint(module.pages)
     for kind in (Problem, psycopg.Error, HTTPException):
         app.register_error_handler(kind, show_problem)

@@ -1,0 +1,35 @@
+"""The entries of idem_attention that belong to no cause."""
+from typing import LiteralString
+
+from ._database import Database, Row
+from ._paging import ONE_PAGE, paging
+
+OF_CONSUMER = "(consumer = %(consumer)s) IS NOT FALSE"
+
+# A test of the entry lets the planner skip the view's letters and outgoing messages.
+IS_MISMATCH = "entry <> 'letter' AND entry <> 'unsent' AND reason = 'mismatch'"
+IS_ATTEMPT = "attempt IS NOT NULL"
+IS_UNKNOWN_EFFECT = f"""({IS_ATTEMPT} AND reason = 'lease ran out'
+                         AND starts_with(message_id::text, 'effect:'))"""
+IS_OTHER_ATTEMPT = f"{IS_ATTEMPT} AND NOT {IS_UNKNOWN_EFFECT}"
+
+# A mismatch keeps its error in one value with its body. So a CASE makes sure that the entry is
+# tested first, and the body is not read.
+IS_NEVER_TRIED = "entry = 'unsent' AND CASE entry WHEN 'unsent' THEN error IS NULL END"
+
+OLDEST_FIRST = f"""
+    SELECT reason, message_id, consumer, entry, since, count(*) OVER () AS total
+    FROM idem_attention WHERE {{condition}} AND {OF_CONSUMER}
+    ORDER BY since, consumer, message_id, entry {ONE_PAGE}"""
+
+MISMATCH_COUNTS = f"""
+    SELECT consumer, count(*) AS mismatches, min(since) AS first_at, max(since) AS last_at
+    FROM idem_attention WHERE {IS_MISMATCH} AND {OF_CONSUMER}
+    GROUP BY consumer ORDER BY mismatches DESC, consumer"""
+
+
+def one_page(database: Database, condition: LiteralString, consumer: str | None,
+             **parameters: object) -> list[Row]:
+    """Each kind of entry gets a page of its own, so that many of one kind cannot hide another."""
+    return database.rows(OLDEST_FIRST.format(condition=condition), consumer=consumer, **paging(),
+                         **parameters)

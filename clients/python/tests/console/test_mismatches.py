@@ -1,0 +1,49 @@
+"""Dismissing a consumer's mismatches together."""
+from consoles import add_mismatches, connect, sql, value
+
+PATH = "/mismatches/dismiss"
+
+
+def open_mismatches():
+    return dict(sql("SELECT consumer, mismatches FROM idem_backlog WHERE mismatches > 0"))
+
+
+def confirmation(operator):
+    page = operator.get(PATH, consumer="mail")
+    return {name: page.field(name) for name in ("mismatches", "until")}
+
+
+def test_all_of_one_consumer_are_dismissed(browser):
+    add_mismatches("mail", 60)
+    browser.click("Causes")
+    browser.click("Dismiss 60 of mail…")
+    assert browser.text("h1") == "Dismiss 60 mismatches?"
+    add_mismatches("mail", 1, "newer")
+    assert open_mismatches() == {"billing": 1, "mail": 61}
+    browser.click("Dismiss 60 mismatches")
+    assert browser.text(".notice") == "Dismissed 60 mismatches."
+    assert open_mismatches() == {"billing": 1, "mail": 1}
+    assert value("SELECT count(*) FROM idem_resolution WHERE changed AND role = 'ops'") == 60
+
+
+def test_no_more_than_the_confirmed_number_are_dismissed(operator):
+    sql("SELECT idem_claim('late', 'mail', 'first'), idem_complete()")
+    with connect() as slow:
+        slow.execute("SELECT idem_fail('late', 'mail', 'reused', 'x', fingerprint => 'second')")
+        add_mismatches("mail", 2)
+        form = confirmation(operator)
+    page = operator.post(PATH, form, consumer="mail")
+    assert page.status == 409 and "You confirmed 2, but there are 3" in page.text
+    assert open_mismatches()["mail"] == 3
+
+    form = confirmation(operator)
+    assert operator.post(PATH, form, consumer="mail").status == 303
+    assert operator.post(PATH, form, consumer="mail").status == 409
+    assert operator.get(PATH, consumer="mail").status == 404
+
+
+def test_a_monitor_cannot_dismiss_them(operator, monitor):
+    add_mismatches("mail", 2)
+    assert b"<button class" not in monitor.get(PATH, consumer="mail").body
+    assert monitor.post(PATH, confirmation(operator), consumer="mail").status == 403
+    assert open_mismatches()["mail"] == 2
