@@ -77,6 +77,16 @@ public class RunnerWithoutPollingTests(PortableEdition edition) : RunnerBase(edi
     }
 
     [Fact]
+    public async Task A_refused_start_is_tried_again_by_the_next_call()
+    {
+        await using var relay = new InboxRelay(Server.Source, Name, this, new() { Polling = false });
+        await Assert.ThrowsAsync<InvalidOperationException>(() => relay.RunDueAsync(Ample));
+        relay.SetDefaultPublisher((_, _) => Task.CompletedTask);
+        Assert.True(await relay.RunDueAsync(Ample));
+        Assert.Equal(RunnerState.Ready, relay.Status.State);
+    }
+
+    [Fact]
     public void RabbitMQ_refuses_it()
     {
         const string url = "amqp://127.0.0.1:1";    // never used, since the host does not start

@@ -131,7 +131,12 @@ public sealed class ClaimOutbox
             : await Handler.SendAsync(connection, parameters, hasKey, cancellation);
         // An older inbox ignores the name, and makes a random id, which has version 7.
         if (properties?.IdName != null && id.Version != 8)
+        {
+            // The handler may catch the error and commit.
+            await connection.CallAsClaimantAsync(
+                $"{Sql.Prefix(claim.Schema)}idem_sent($1)", [Sql.Value(new[] { id })], cancellation);
             throw new InvalidOperationException($"The property IdName needs version 1.9 of the inbox. {InboxSearch.Update}");
+        }
         Handler?.Sent?.Add(OutgoingHeaders.Decode(
             new(id, destination, body?.ToArray() ?? [], headers, $"{claim.MessageId}") { HasBody = body.HasValue }));
         return id;

@@ -5,15 +5,15 @@ namespace IdemInbox;
 
 // Starts a runner or a relay once, whoever asks first. Thread-safe.
 //
-// With polling, the start goes on until it succeeds. Without, it ends with the call that began it, and
-// the next call begins again.
+// With polling, the start outwaits an outage, and a refusal is final. Without, it ends with the call that
+// began it, and the next call begins again.
 [SuppressMessage("Design", "CA1001", Justification = "The semaphore has no wait handle.")]
 internal sealed class Startup(Service service, Func<CancellationToken, Task> start)
 {
-    private readonly Lazy<Task> started = new(() => Begin(service.Health, start, service.Lifetime.Stopping));
+    private readonly Lazy<Task> started = new(() => Begin(service, start, service.Lifetime.Stopping));
     private readonly SemaphoreSlim attemptLock = new(1);
-    private Task? attempt;
     private volatile bool isInBackground;
+    private bool hasAttemptSucceeded;
 
     public Task WaitAsync(CancellationToken waiting) =>
         (service.Options.Polling ? started.Value : AttemptAsync(waiting)).WaitAsync(waiting);
@@ -62,23 +62,23 @@ internal sealed class Startup(Service service, Func<CancellationToken, Task> sta
         }
     }
 
-    private static Task Begin(Health health, Func<CancellationToken, Task> start, CancellationToken waiting)
+    private static Task Begin(Service service, Func<CancellationToken, Task> start, CancellationToken waiting)
     {
         // The loops must not inherit the first caller's trace.
         using (ExecutionContext.SuppressFlow())
-            return Task.Run(() => RunAsync(health, start, waiting), waiting);
+            return Task.Run(() => RunAsync(service, start, waiting), waiting);
     }
 
-    private static async Task RunAsync(Health health, Func<CancellationToken, Task> start, CancellationToken waiting)
+    private static async Task RunAsync(Service service, Func<CancellationToken, Task> start, CancellationToken waiting)
     {
         try
         {
             await start(waiting);
-            health.NoteStarted();
+            service.Health.NoteStarted();
         }
-        catch (Exception error) when (error is not OperationCanceledException)
+        catch (Exception error) when (error is not OperationCanceledException && service.Options.Polling)
         {
-            health.NoteStopped(error.Message);
+            service.Health.NoteStopped(error.Message);
             throw;
         }
     }
@@ -88,9 +88,9 @@ internal sealed class Startup(Service service, Func<CancellationToken, Task> sta
         await attemptLock.WaitAsync(waiting);
         try
         {
-            if (attempt is null or { IsCanceled: true })
-                attempt = Begin(service.Health, start, waiting);
-            await attempt;
+            if (!hasAttemptSucceeded)
+                await Begin(service, start, waiting);
+            hasAttemptSucceeded = true;
         }
         finally
         {
