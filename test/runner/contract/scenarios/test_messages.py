@@ -35,7 +35,7 @@ def test_without_a_fingerprint_the_body_is_ignored(world):
 @scenario(since="1.9", inbox_since="1.9")
 def test_without_a_fingerprint_copies_of_a_stored_message_are_no_mismatches(world):
     def compare_in_sql(attempt):
-        attempt.sql("SELECT idem_receive('by SQL', 'orders', 'two')")
+        attempt.sql("""SELECT "In box".idem_receive('by SQL', 'orders', 'two')""")
 
     def mismatches():
         return world.column("SELECT message_id::text FROM idem_attention WHERE reason = 'mismatch'")
