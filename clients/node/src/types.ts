@@ -105,6 +105,11 @@ export type GivenProperties = {
   orderingKey?: string | number | bigint | null | undefined;
   /** For sending: the message waits for a process that has this effect, and never goes to a broker. */
   isEffect?: boolean | null | undefined;
+  /**
+   * For a handler's send(): tells the message from the handler's others to that destination. Its id,
+   * and an effect's idempotency key, are then the same whenever the incoming message is processed.
+   */
+  idName?: string | number | bigint | null | undefined;
 };
 
 export interface SendOptions {

@@ -5,7 +5,7 @@ const assert = require('node:assert/strict');
 const { setTimeout: sleep } = require('node:timers/promises');
 const { Relay } = require('idem-inbox');
 const { fromPool } = require('idem-inbox/pg');
-const { deferred, newPool, nothing, testDrivers, testPool, until } = require('./drivers');
+const { DRIVERS, deferred, newPool, nothing, testDrivers, testPool, until } = require('./drivers');
 
 const UNSENT = 'SELECT coalesce(sum(unsent), 0)::int FROM idem_backlog WHERE consumer = $consumer';
 const enqueue = (destination, count) =>
@@ -116,4 +116,25 @@ testPool('only a keyed message has the property orderingKey', async ({ runner })
   assert.deepEqual(keyed.properties, { ...properties, orderingKey: '7' });
   assert.equal(Object.keys(properties).length, 12);
   assert.notEqual(idempotencyKey, id);
+});
+
+testDrivers('an integer is the same idName as its text', async ({ runner, execute }) => {
+  const seen = [];
+  for (const idName of ['7', 7, 7n]) {
+    const { sent: [{ id, idempotencyKey, properties }] } = await runner(
+      (_, { send }) => send('pay', '', {}, { idName, isEffect: true })).tryOnce({ id: 'a' });
+    assert.ok(!('idName' in properties));
+    seen.push(`${id} ${idempotencyKey}`);
+    await execute(`SELECT idem_sent('{${id}}'), idem_forget('a', $consumer)`);
+  }
+  assert.equal(new Set(seen).size, 1);
+}, DRIVERS.slice(0, 2));
+
+testPool('a name that the inbox ignores sends nothing, even if the handler goes on', async (world) => {
+  const { adapter, runner, value } = world;
+  const hideName = (each) => typeof each === 'string' ? each.replace('"id_name"', '"ignored"') : each;
+  const query = (tx, text, values) => adapter.query(tx, text, values.map(hideName));
+  const handler = (_, { send }) => assert.rejects(send('out', '', {}, { idName: 'placed' }), /version 1\.9/);
+  const { outcome } = await runner(handler, {}, { ...adapter, query }).tryOnce({ id: 'a' });
+  assert.deepEqual([outcome, await value(UNSENT)], ['claimed', 0]);
 });

@@ -51,10 +51,12 @@ export function effectsOf(effects: Record<string, Effect | Effect['perform']> | 
 }
 
 /**
- * The key of a handler's nth message to an effect. It is the same in every language, and also when
- * the incoming message is processed again after a failover.
+ * The key of a handler's nth message to an effect, or of its message with that name. It is the same
+ * in every language, and also when the incoming message is processed again, so it must never change.
  */
-export function idempotencyKeyOf(consumer: string, id: string, destination: string, n: number): string {
-  const digest = createHash('sha256').update([consumer, id, destination, n].join('\0')).digest('hex');
+export function idempotencyKeyOf(consumer: string, id: string, destination: string, n: number, name?: string): string {
+  // The extra NUL keeps the name "2" apart from the second message.
+  const place = name === undefined ? n : `\0${name}`;
+  const digest = createHash('sha256').update([consumer, id, destination, place].join('\0')).digest('hex');
   return digest.slice(0, 32).replace(/(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-');
 }

@@ -5,9 +5,9 @@ import { sendQuery } from '../database/statements.js';
 import { idempotencyKeyOf } from '../destinations/effect_definitions.js';
 import type { Service } from '../hosting/service.js';
 import { UsageError } from '../messages/errors.js';
-import { bytesOf, keyOf } from '../messages/values.js';
+import { bytesOf, keyOf, textOfId } from '../messages/values.js';
 import type { Body, GivenProperties, Headers, Message } from '../types.js';
-import { KEY_NEEDS_UPDATE, type Unsent, headersToStore } from './outgoing.js';
+import { KEY_NEEDS_UPDATE, NAME_NEEDS_UPDATE, type Unsent, headersToStore } from './outgoing.js';
 import { type Sender, trackSending } from './send.js';
 
 interface Parts<Tx> {
@@ -18,6 +18,11 @@ interface Parts<Tx> {
 
 export interface Sent extends Unsent {
   hasOrderingKey: boolean;
+}
+
+/** The inbox gives a named message a UUID of version 8. An older one ignores the name. */
+function isDerived(id: string): boolean {
+  return id.split('-')[2]?.startsWith('8') === true;
 }
 
 export class HandlerSender<Tx> {
@@ -36,7 +41,9 @@ export class HandlerSender<Tx> {
   ): Promise<string> => {
     const { db, hasLeases, service: { effects, transactions } } = this.parts;
     const isEffect = effects.has(destination) || properties?.isEffect;
-    const json = headersToStore(destination, { headers, properties }, isEffect ? this.nextKey(destination) : undefined);
+    const idName = textOfId(properties?.idName);
+    const idempotencyKey = isEffect ? this.nextKey(destination, idName) : undefined;
+    const json = headersToStore(destination, { headers, properties }, idempotencyKey);
     const [key, bytes] = [keyOf(this.cause), body === null ? null : bytesOf(body ?? '')];
     const hasOrderingKey = properties?.orderingKey != null;
     this.unkeyed.hasSent ||= !hasOrderingKey;
@@ -49,6 +56,10 @@ export class HandlerSender<Tx> {
     const values = [key, db.consumer, destination, bytes, json];
     const { rows } = await adapter.query(this.tx, sendQuery(db.sql.prefix), values);
     const [{ value: id }] = rows as [{ value: string }];
+    if (idName !== undefined && !isDerived(id)) {
+      await db.query(this.tx, db.sql.sent, [id]); // the handler may catch the error, and commit
+      throw new UsageError(NAME_NEEDS_UPDATE);
+    }
     this.sent.push({ id, destination, body: bytes, headers: json, key, hasOrderingKey });
     return id;
   };
@@ -61,10 +72,11 @@ export class HandlerSender<Tx> {
     this.isOpen = false;
   }
 
-  private nextKey(destination: string): string {
+  /** A named message is counted too, so that naming it changes no other message's key. */
+  private nextKey(destination: string, idName: string | undefined): string {
     this.sentToEffect ??= new Map();
     const count = (this.sentToEffect.get(destination) ?? 0) + 1;
     this.sentToEffect.set(destination, count);
-    return idempotencyKeyOf(this.parts.db.consumer, keyOf(this.cause), destination, count);
+    return idempotencyKeyOf(this.parts.db.consumer, keyOf(this.cause), destination, count, idName);
   }
 }

@@ -8,8 +8,9 @@ import { checkOutgoing, propertiesFromNote, propertiesToNote } from '../messages
 import { isValidName, textOfId } from '../messages/values.js';
 import type { GivenProperties, Outgoing, Published, SendOptions } from '../types.js';
 
-export const KEY_NEEDS_UPDATE = 'an ordering key needs an inbox of version 1.6 or later. ' +
-  'Run ALTER EXTENSION idem_inbox UPDATE, or install() for the portable edition.';
+const UPDATE = 'Run ALTER EXTENSION idem_inbox UPDATE, or install() for the portable edition.';
+export const KEY_NEEDS_UPDATE = `an ordering key needs an inbox of version 1.6 or later. ${UPDATE}`;
+export const NAME_NEEDS_UPDATE = `the property idName needs an inbox of version 1.9 or later. ${UPDATE}`;
 
 export interface Unsent {
   id: string;
@@ -21,30 +22,34 @@ export interface Unsent {
   stream?: string | null;
 }
 
-/** The members that only an outgoing message's note has. The second marks it as an effect. */
+/** The members that only an outgoing message's note has. */
 interface SendNote {
   ordering_key?: unknown;
+  /** It marks the message as an effect. */
   idempotency_key?: unknown;
+  /** The inbox derives the id from it, and does not store it. */
+  id_name?: unknown;
 }
 
 const addMembers = hiddenMembers<Omit<Published, keyof Outgoing>>('properties', 'idempotencyKey');
 
-function checkedKey(orderingKey: GivenProperties['orderingKey']): string | undefined {
-  const key = textOfId(orderingKey);
-  if (isValidName(key)) return key;
-  throw new UsageError(
-    'the property orderingKey must be an integer, or text of 1 to 1024 bytes without NUL. Pass null for no order.');
+function checkedText(property: string, value: string | number | bigint, nullMeans: string): string | undefined {
+  const text = textOfId(value);
+  if (isValidName(text)) return text;
+  throw new UsageError(`the property ${property} must be an integer, or text of 1 to 1024 bytes without NUL. ` +
+    `Pass null for ${nullMeans}.`);
 }
 
 /** Returns the JSON for idem_send(). With an idempotency key, the message is marked as an effect. */
 export function headersToStore(
   destination: string, { headers, properties }: SendOptions, idempotencyKey?: string,
 ): string | null {
-  const { orderingKey, isEffect, ...others } = properties ?? {};
+  const { orderingKey, isEffect, idName, ...others } = properties ?? {};
   checkOutgoing(others, destination);
   if (typeof (isEffect ?? false) !== 'boolean') throw new UsageError('the property isEffect has the wrong type');
   const note: SendNote = { ...propertiesToNote(properties) };
-  if (orderingKey != null) note.ordering_key = checkedKey(orderingKey);
+  if (orderingKey != null) note.ordering_key = checkedText('orderingKey', orderingKey, 'no order');
+  if (idName != null) note.id_name = checkedText('idName', idName, 'a random id');
   if (idempotencyKey ?? isEffect) note.idempotency_key = idempotencyKey ?? randomUUID();
   return encodeOutgoing(headers, Object.keys(note).length > 0 ? note : undefined);
 }

@@ -75,6 +75,9 @@ export function sendWith<Tx>(
     if (Object.keys(options).some((name) => !['headers', 'properties', 'schema'].includes(name))) {
       throw new UsageError('the options of send() are headers, properties and schema');
     }
+    if (options.properties?.idName != null) {
+      throw new UsageError("the property idName needs an incoming message, so use it in a handler's message.send()");
+    }
     const message = [
       sender, destination, bytesOf(body === undefined ? '' : body), headersToStore(destination, options)];
     const run: Run = async (text, ...values) =>
