@@ -17,6 +17,15 @@ export function prefixOf(schema: string): string {
   return `"${schema.replaceAll('"', '""')}".`;
 }
 
+/**
+ * Without a fingerprint, idem_receive() compares the bodies unless this setting is on; before 1.9,
+ * it always does. The setting is turned off again, because the transaction may be a caller's.
+ */
+function ignoringContent(receive: string): string {
+  return `SELECT value, set_config('idem.ignore_content', 'off', true) AS setting
+    FROM (${receive} FROM set_config('idem.ignore_content', 'on', true)) received`;
+}
+
 export function statements(schema: string | undefined, fingerprint: Fingerprint) {
   const s = schema === undefined ? '' : prefixOf(schema);
   const key = '$1::text, $2::text';
@@ -32,6 +41,8 @@ export function statements(schema: string | undefined, fingerprint: Fingerprint)
     ${s}${name}(m.id, $2::text) WITH ORDINALITY o`;
   // The columns of a Claimant.
   const claimant = `current_setting('role') AS role, ${s ? literal(s) : PREFIX_ON_PATH} AS prefix`;
+  const receive = `SELECT ${s}idem_receive(
+    ${key}, $3::bytea, $4::text::jsonb, ${digest('$5::bytea')}, $6::interval) AS value`;
   const dead = `SELECT ${s}idem_dead(${key}, ${failure}) AS value`;
 
   return {
@@ -57,8 +68,7 @@ export function statements(schema: string | undefined, fingerprint: Fingerprint)
       ${key}, $3::text, $4::bytea, $5::text::jsonb, ${digest('$6::bytea')}, $7::bool) AS value`,
     failAgain: `SELECT ${s}idem_fail(${key}, $3::text, NULL::bytea,
       jsonb_build_object('$idem_existing', true), retry => $4::bool) AS value`,
-    receive: `SELECT ${s}idem_receive(
-      ${key}, $3::bytea, $4::text::jsonb, ${digest('$5::bytea')}, $6::interval) AS value`,
+    receive: fingerprint === 'none' ? ignoringContent(receive) : receive,
     setKey: `SELECT ${s}idem_set_key(${key}, $3::text) AS value`,
     // For a letter that is in line already, idem_set_key() only tells whether it is open.
     firstOpen: `SELECT n::int AS value FROM unnest($1::text[]) WITH ORDINALITY m (id, n)
