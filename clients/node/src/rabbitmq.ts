@@ -113,9 +113,12 @@ export async function consumeAll<Tx = PoolClient>(
   signal);
 }
 
-/** Publishes what send() has stored under the sender's name, until SIGTERM or SIGINT. */
-export async function relay<Tx = PoolClient>(
-  url: string, sender: string | Relay<Tx>,
+/**
+ * Publishes what send() has stored under the sender's name, until SIGTERM or SIGINT. It also starts
+ * and stops a runner that has no queue, such as one for webhooks, and publishes what its handler sends.
+ */
+export async function relay<Tx = PoolClient, B extends Buffer | string | null = Buffer | string | null>(
+  url: string, sender: string | Relay<Tx> | Runner<Tx, B>,
   { exchange = '', mandatory = true, ...options }: RabbitRelayOptions<Tx> = {},
 ): Promise<void> {
   checkNames(url, exchange, []);

@@ -1,5 +1,6 @@
 // Timers around asynchronous work.
 
+import { once } from 'node:events';
 import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises';
 
 /** Runs a job, which must not throw, at intervals until the work ends. */
@@ -35,9 +36,10 @@ export function settlesWithin(milliseconds: number, work: Promise<unknown>): Pro
   return within(milliseconds, 'it', work.then(() => true, () => true)).catch(() => false);
 }
 
-/** Returns early if the signal is aborted. */
+/** Returns early if the signal is aborted. An infinite pause does not keep the process alive. */
 export async function pause(milliseconds: number, signal: AbortSignal): Promise<void> {
-  await sleep(milliseconds, undefined, { signal }).catch(() => undefined);
+  if (milliseconds < Infinity) await sleep(milliseconds, undefined, { signal }).catch(() => undefined);
+  else if (!signal.aborted) await once(signal, 'abort');
 }
 
 /** The wait after some failures in a row: 100 ms, 200 ms and so on, up to the longest. */
@@ -60,7 +62,7 @@ export class Alarm {
     if (!this.hasRung) {
       await new Promise<void>((resolve) => {
         this.onRing = resolve;
-        timer = setTimeout(resolve, milliseconds);
+        if (milliseconds < Infinity) timer = setTimeout(resolve, milliseconds);
       });
     }
     clearTimeout(timer);

@@ -42,7 +42,7 @@ test("the guide's examples run", async (t) => {
   const post = (id) => fetch(url, { method: 'POST', headers: { 'webhook-id': id }, body: id });
 
   // SIGTERM arrives while a handler and a request are waiting for locks. Both must finish.
-  const pool = new Pool({ database, user: 'app', allowExitOnIdle: true });
+  const pool = new Pool({ database, user: 'app', options: '-c search_path=public,inbox', allowExitOnIdle: true });
   const hold = async (statement) => {
     const session = await pool.connect();
     t.after(() => session.release(true));

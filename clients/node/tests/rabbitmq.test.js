@@ -6,9 +6,10 @@ const { spawn } = require('node:child_process');
 const { once } = require('node:events');
 const { test } = require('node:test');
 const { connect } = require('amqplib');
-const { Runner, UsageError } = require('idem-inbox');
+const { Relay, Runner, UsageError } = require('idem-inbox');
 const { fromPool } = require('idem-inbox/pg');
 const { consume, consumeAll, relay } = require('idem-inbox/rabbitmq');
+const { ConfirmedPublisher } = require('../../../examples/node/confirmed_publisher');
 const { newPool, nothing, startRelay, testPool, until } = require('./drivers');
 const { DATABASES, NEEDS_BROKER, SERVER } = require('./servers');
 
@@ -177,4 +178,72 @@ testBroker('toMessage may spread the delivery, but excludes findId', async (worl
   put('a');
   start(world, AMQP_URL, insert, { toMessage });
   await until(async () => (await world.effects()).includes('own'));
+});
+
+const forward = (_, { id, body, send }) => send(String(body), id, { n: 1 }, { type: 'placed', orderingKey: id });
+
+testBroker('relay() runs a runner without a queue, and publishes for it', async (world) => {
+  const { channel, queue } = await openBroker(world);
+  const runner = world.runner(forward);
+  const controller = new AbortController();
+  await assert.rejects(relay(AMQP_URL, runner, { graceMs: 1 }), /pass graceMs to the runner/);
+  await assert.rejects(relay(AMQP_URL, {}), UsageError);
+  const running = relay(AMQP_URL, runner, { signal: controller.signal });
+  await runner.receive({ id: 'a', body: queue });
+  const { content } = await new Promise((resolve) => { channel.consume(queue, resolve); });
+  controller.abort();
+  await running;
+  assert.deepEqual([String(content), runner.status().state], ['a', 'stopped']);
+});
+
+testBroker('consume() and relay() refuse what does not poll', async ({ adapter: database, consumer, runner }) => {
+  const polling = false;
+  for (const run of [
+    () => consume(AMQP_URL, consumer, nothing, { database, polling }),
+    () => consume(AMQP_URL, consumer, runner(nothing, { polling })),
+    () => relay(AMQP_URL, consumer, { database, polling }),
+    () => relay(AMQP_URL, new Relay(database, consumer, { polling })),
+    () => relay(AMQP_URL, runner(nothing, { polling })),
+  ]) await assert.rejects(run(), { name: 'UsageError', message: /polling/ });
+});
+
+testBroker('the example publisher confirms, and reconnects after a freeze', async (world) => {
+  const { t, execute } = world;
+  const { channel, queue } = await openBroker(world);
+  const url = new URL(AMQP_URL);
+  const network = await startRelay(t, { host: url.hostname, port: url.port });
+  url.port = network.port;
+  const publisher = new ConfirmedPublisher(url.href);
+  t.after(() => publisher.close());
+  const runner = world.runner(forward, { polling: false, publish: publisher.publish });
+  /** Returns the error that is stored with the outgoing message, if that is still there. */
+  async function errorOf(id, body = queue) {
+    await runner.handle({ id, body });
+    assert.equal(await runner.runDue(600_000), true);
+    const { rows } = await execute(`DELETE FROM idem_outbox o USING idem_consumer c
+      WHERE o.consumer_id = c.consumer_id AND name = $consumer RETURNING error`);
+    return rows[0]?.[0];
+  }
+
+  assert.equal(await errorOf('first'), undefined);
+  const { properties: { messageId, headers, type, deliveryMode } } = await channel.get(queue, { noAck: true });
+  assert.match(messageId, /^[\da-f-]{36}$/);
+  assert.deepEqual([headers, type, deliveryMode], [{ n: 1, 'idem-ordering-key': 'first' }, 'placed', 2]);
+  assert.match(await errorOf('unroutable', 'missing'), /no queue takes the routing key missing/);
+
+  network.silence();
+  const { now } = Date;
+  t.mock.method(Date, 'now', () => now() + 60_000);
+  assert.equal(await errorOf('thawed'), undefined);
+  assert.equal(String((await channel.get(queue, { noAck: true })).content), 'thawed');
+
+  const message = { id: 'a', destination: queue, body: null, headers: {}, properties: {} };
+  await publisher.publish(message);
+  network.silence();
+  await assert.rejects(publisher.publish(message), /has not answered/);
+  await assert.rejects(publisher.publish({ ...message, properties: { exchange: 'missing' } }), /no exchange/);
+  network.setUp(false);
+  await assert.rejects(publisher.publish(message));
+  network.setUp(true);
+  await publisher.publish(message);
 });

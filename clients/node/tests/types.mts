@@ -1,11 +1,13 @@
 // Compiled, not run, by "installed": the adapters infer their libraries' types.
 
+import type { PGlite } from '@electric-sql/pglite';
 import { drizzle } from 'drizzle-orm/node-postgres';
 import { pgTable, text } from 'drizzle-orm/pg-core';
 import { Inbox, type Outgoing, Runner } from 'idem-inbox';
 import { fromDrizzle, send as sendInDrizzle } from 'idem-inbox/drizzle';
 import { fromKysely, send as sendInKysely } from 'idem-inbox/kysely';
-import { consume } from 'idem-inbox/rabbitmq';
+import { createTestDatabase, fromPGlite, send as sendInPGlite } from 'idem-inbox/pglite';
+import { consume, relay } from 'idem-inbox/rabbitmq';
 import { type Kysely, type Transaction } from 'kysely';
 import type { Pool } from 'pg';
 
@@ -54,3 +56,10 @@ await consume('amqp://', 'q', (_, { send }) => send('pay', '', {}, { orderingKey
 });
 runner.outboxMetrics().effects.pay?.failed satisfies number | undefined;
 await kysely.transaction().execute((tx) => sendInKysely(tx, 'web', 'q', null));
+
+const database: PGlite = await createTestDatabase();
+await database.transaction((tx) => sendInPGlite(tx, 'web', 'q', ''));
+const frozen = new Runner(fromPGlite(database), 'c', (_, { send }) => send('q', '', {}, { idName: 'placed' }),
+  { polling: false });
+await frozen.runDue(100_000) satisfies boolean;
+await relay('amqp://', runner, { exchange: 'events' });

@@ -92,7 +92,7 @@ export class EffectRecord<Tx> {
   /** Only this process knows the result, so it outwaits an outage. False if it was overtaken. */
   private async settle(job: () => Promise<unknown>): Promise<boolean> {
     try {
-      await this.service.throughOutages(job, { isFinal: isOvertaken, usesGrace: true });
+      await this.service.throughOutages(job, { isFinal: isOvertaken, usesGrace: true, giveUpAt: Infinity });
       return true;
     } catch (error) {
       if (!isOvertaken(error)) throw error;

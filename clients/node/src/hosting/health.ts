@@ -16,20 +16,28 @@ export class Health {
   /** Why each source is not ready. */
   private readonly sources = new Map<string, string>();
   private abandoned = 0;
-  private end: Status | undefined;
+  private isStopped = false;
+  /** Why the start has failed. */
+  private refusal: string | null = null;
 
   constructor(
     private readonly slots: number, private readonly effects: Map<string, Definition>,
     private readonly log: RunnerLog,
   ) {}
 
+  /** Why it is waiting for the database, if it is. */
+  get outage(): string | undefined {
+    const [reason] = this.waiting.values();
+    return reason;
+  }
+
   status(): Status {
-    if (this.end) return { ...this.end };
+    if (this.isStopped || this.refusal !== null) return { state: 'stopped', detail: this.refusal };
     if (this.abandoned >= this.slots) {
       const detail = `${String(this.abandoned)} abandoned handlers or effects are still running`;
       return { state: 'stuck', detail };
     }
-    const [outage] = this.waiting.values();
+    const { outage } = this;
     if (outage !== undefined) return { state: 'waiting_for_database', detail: outage };
     if (!this.hasStarted) return { state: 'starting', detail: null };
     if (this.sources.size === 0) return { state: 'ready', detail: this.describeOverdue() };
@@ -40,11 +48,16 @@ export class Health {
 
   started(): void {
     this.hasStarted = true;
+    this.refusal = null;
     this.log.write(LogEvent.Started);
   }
 
-  stopped(refusal?: unknown): void {
-    this.end ??= { state: 'stopped', detail: refusal === undefined ? null : reasonOf(refusal) };
+  refused(error: unknown): void {
+    if (!this.isStopped) this.refusal = reasonOf(error);
+  }
+
+  stopped(): void {
+    this.isStopped = true;
   }
 
   /** Counts work that nobody waits for any more, until it ends. */
@@ -63,14 +76,24 @@ export class Health {
     if (!this.waiting.delete(job)) return;
     // While all slots are busy, no poll would notice that the outage is over.
     this.waiting.delete(POLL);
-    if (this.waiting.size === 0 && this.hasStarted && !this.end) this.log.write(LogEvent.DatabaseRecovered);
+    if (this.waiting.size === 0 && this.hasStarted && !this.isStopped) this.log.write(LogEvent.DatabaseRecovered);
+  }
+
+  /** The status goes on showing the outage, as after a failed poll, until databaseAnswered(). */
+  jobGaveUp(job: unknown, error: unknown): void {
+    this.waiting.delete(job);
+    this.waiting.set(POLL, reasonOf(error));
+  }
+
+  databaseAnswered(): void {
+    this.jobEnded(POLL);
   }
 
   /** Returns undefined if the poll fails. */
   async watchPoll<T>(poll: Promise<T>): Promise<T | undefined> {
     try {
       const result = await poll;
-      this.jobEnded(POLL);
+      this.databaseAnswered();
       return result;
     } catch (error) {
       if (!(error instanceof RunnerStopped)) this.jobFailed(POLL, error);

@@ -14,6 +14,11 @@ export interface RelayOptions<M extends Outgoing = Published> extends Pick<Optio
   publishTimeoutMs?: number | undefined;
   /** How many messages the dispatcher publishes at once. Without it, few unkeyed ones overlap in publish. */
   publishConcurrency?: number | undefined;
+  /**
+   * False is for a host that freezes the process between requests. Nothing then runs between calls,
+   * and what is stored waits for runDue(). Default: true.
+   */
+  polling?: boolean | undefined;
 }
 
 export interface StartOptions {

@@ -59,6 +59,13 @@ export class UnstorableMessage extends Error {
   override name = 'UnstorableMessage';
 }
 
+/** Without polling, a call has given up waiting for the database. */
+export class DatabaseUnavailable extends Error {
+  constructor(reason: string, options?: ErrorOptions) {
+    super(`the database is unavailable: ${reason}`, options);
+  }
+}
+
 /** Part of the handler's work may have taken effect. */
 export class TransactionEnded extends Error {
   override message = 'the handler ended the transaction';

@@ -1,7 +1,10 @@
 import { Database } from '../database/database.js';
 import { checkInbox } from '../database/installation.js';
 import type { OutboxMetrics } from '../destinations/types.js';
+import { markAsNotPolling } from '../hosting/polling.js';
+import { runDue } from '../hosting/run_due.js';
 import { Service } from '../hosting/service.js';
+import { Startup, type Step } from '../hosting/startup.js';
 import type { RelayOptions, StartOptions, Status } from '../hosting/types.js';
 import { UsageError } from '../messages/errors.js';
 import type { Adapter, Logger, Published } from '../types.js';
@@ -13,6 +16,11 @@ const POLL_MS = 500;
 /** The rest of the pool is left to the application's requests. */
 const CONNECTIONS = 2;
 
+function requireDestination<Tx>(service: Service<Tx>): void {
+  service.shutdown.throwIfBegun();
+  if (!service.canPublish) throw new UsageError('a relay needs the option publish or effects');
+}
+
 /**
  * Publishes the messages that an adapter's send() has stored under the sender's name, or performs
  * their effects. Any number of relays may serve one sender. Its members work as a Runner's do.
@@ -21,22 +29,33 @@ export class Relay<Tx = unknown> {
   readonly logger: Logger;
   readonly publishTimeoutMs: number;
   private readonly relayService: Service<Tx>;
-  private starting: Promise<void> | undefined;
+  private readonly relayStartup: Startup<Tx, Dispatcher<Tx>>;
 
   constructor(adapter: Adapter<Tx>, readonly sender: string, options: RelayOptions = {}) {
     this.relayService = new Service(adapter, sender, options, { slots: PERMITS, connections: CONNECTIONS });
+    this.relayStartup = new Startup(this.relayService, (step) => this.connect(step));
+    if (!this.relayService.deadlines.isPolling) markAsNotPolling(this);
     this.logger = this.relayService.log.logger;
     this.publishTimeoutMs = this.relayService.publishTimeoutMs;
   }
 
   /** Waits for the database, unless told not to. The publisher must have been set by now. */
   async start(options?: StartOptions): Promise<void> {
+    requireDestination(this.relayService);
+    if (options?.wait === false) this.relayStartup.beginInBackground();
+    else await this.relayStartup.parts();
+  }
+
+  /**
+   * With polling: false, publishes and performs what is due, and returns within that time. The
+   * result is false if the time has run out first.
+   */
+  runDue(withinMs: number): Promise<boolean> {
     const service = this.relayService;
-    service.shutdown.throwIfBegun();
-    if (!service.canPublish) throw new UsageError('a relay needs the option publish or effects');
-    this.starting ??= service.start(() => this.connect());
-    if (options?.wait === false) service.logRefusal(this.starting);
-    else await this.starting;
+    return runDue(service, withinMs, { publishTimeoutMs: service.publishTimeoutMs }, async (giveUpAt) => {
+      requireDestination(service);
+      return [await this.relayStartup.parts(giveUpAt)];
+    });
   }
 
   /** Lets running publishes and effects finish within the grace period. */
@@ -68,13 +87,14 @@ export class Relay<Tx = unknown> {
     this.relayService.health.sourceIsReady(source);
   }
 
-  private async connect(): Promise<void> {
+  private async connect(step: Step): Promise<Dispatcher<Tx>> {
     const service = this.relayService;
-    const installation = await service.waitForInbox();
+    const installation = await step(() => service.requireInbox(), { mayRefuse: true });
     const db = new Database(service.transactions, this.sender, service.options);
-    await service.throughOutages(() => checkInbox(db, installation, { publishes: true }));
+    await step(() => checkInbox(db, installation, { publishes: true }));
     const dispatcher = new Dispatcher(service, new Destinations(service),
       { isRelay: true, hasLeases: installation.leases, olderThanMs: 0, pollMs: POLL_MS });
     service.runLoop(() => dispatcher.run());
+    return dispatcher;
   }
 }

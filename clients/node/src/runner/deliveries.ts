@@ -36,7 +36,7 @@ export class Deliveries<Tx> {
     this.admit(task);
     const store = (receive: () => Promise<Fate | 'refused'>, run: () => Promise<Result>) =>
       observer.around(task, async () => {
-        const fate = await service.throughOutages(receive);
+        const fate = await service.throughOutages(receive, { giveUpAt: task.giveUpAt });
         if (fate === 'refused') return run();
         if (fate === 'processed') return this.outbox.publish(task.message, resultOf(fate));
         catchUp.redeliveryStored(task.key);

@@ -1,5 +1,7 @@
 // The retry loop: takes as many due letters as it has slots for, and gives each one try.
 
+import { Polls } from '../hosting/polls.js';
+import type { Loop } from '../hosting/run_due.js';
 import type { Service } from '../hosting/service.js';
 import { RunnerStopped } from '../messages/errors.js';
 import { LogEvent } from '../messages/events.js';
@@ -37,7 +39,11 @@ function wasParkedWithoutId({ id, headers }: Taken): boolean {
   return id.startsWith('substitute:') && notesOf(headers).ownId !== undefined;
 }
 
-export class RetryLoop<Tx> {
+export class RetryLoop<Tx> implements Loop {
+  readonly polls = new Polls();
+  handledAt = -Infinity;
+  /** The letters that have been taken, and whose tries have not ended. */
+  private taken = 0;
   private alarm = new AbortController();
   /** Suspects run one at a time, so that the one that kills the process is soon found alone. */
   private isSuspectRunning = false;
@@ -45,17 +51,26 @@ export class RetryLoop<Tx> {
 
   constructor(private readonly parts: RetryParts<Tx>) {}
 
+  get needsMs(): number {
+    return this.parts.service.longestTryMs;
+  }
+
+  get isBusy(): boolean {
+    return this.polls.isRunning || this.taken > 0;
+  }
+
   /** Has the loop look again at once, even if it is looking right now. */
   wake(): void {
     this.alarm.abort();
   }
 
   async run(): Promise<void> {
-    const { service: { shutdown }, slots } = this.parts;
-    this.headStartEnds = performance.now() + HEAD_START_MS;
+    const { service: { deadlines, shutdown }, slots } = this.parts;
+    if (deadlines.isPolling) this.headStartEnds = performance.now() + HEAD_START_MS;
     shutdown.signal.addEventListener('abort', () => { this.wake(); });
     while (!shutdown.signal.aborted) {
-      if (await this.startDueLetters() === 0) await pause(POLL_MS, this.alarm.signal);
+      if (await this.startDueLetters() > 0) continue;
+      await pause(deadlines.allow(this.needsMs) ? POLL_MS : Infinity, this.alarm.signal);
     }
     slots.pauseRetries(0);
   }
@@ -82,13 +97,17 @@ export class RetryLoop<Tx> {
   }
 
   private async take(howMany: number): Promise<Taken[]> {
-    const { letters, catchUp, service: { shutdown, health } } = this.parts;
+    const { letters, catchUp, service: { deadlines, shutdown, health } } = this.parts;
     if (shutdown.signal.aborted) return [];
     if (this.alarm.signal.aborted) this.alarm = new AbortController();
+    if (!deadlines.allow(this.needsMs)) return [];
+    const [askedAt, wasIdle] = [performance.now(), this.taken === 0];
     const mayRisk = !this.isSuspectRunning && performance.now() >= this.headStartEnds;
     catchUp.takeBegins();
-    const taken = await health.watchPoll(unsampled(() => letters.take(howMany, mayRisk ? 1 : 0)));
+    const taken = await health.watchPoll(this.polls.watch(unsampled(() => letters.take(howMany, mayRisk ? 1 : 0))));
     if (!taken) return [];
+    this.taken += taken.length;
+    if (wasIdle && taken.length === 0) this.polls.drainedAt = askedAt;
     for (const letter of taken) catchUp.letterBegins(letter);
     if (taken.length < howMany) catchUp.takeWasShort();
     return taken;
@@ -96,7 +115,7 @@ export class RetryLoop<Tx> {
 
   /** Never rejects. */
   private async start(letter: Taken): Promise<void> {
-    const { slots, catchUp, pacing, service: { shutdown, log } } = this.parts;
+    const { slots, catchUp, pacing, service: { deadlines, shutdown, log } } = this.parts;
     const { id, reported } = letter;
     if (!reported) {
       this.isSuspectRunning = true;
@@ -116,15 +135,19 @@ export class RetryLoop<Tx> {
     catchUp.letterEnded(letter, hasSucceeded);
     slots.releaseRetries(1);
     if (!reported) this.isSuspectRunning = false;
-    // The next letter of its key, or the next suspect, can be taken now.
-    if (hasSucceeded || !reported) this.wake();
+    this.taken--;
+    this.handledAt = performance.now();
+    // The next letter of its key, or the next suspect, can be taken now, or runDue() can return.
+    if (hasSucceeded || !reported || !deadlines.isPolling) this.wake();
   }
 
   /** Returns whether the letter is now closed. */
   private async retry(letter: Taken): Promise<boolean> {
-    const { letters, tries, observer } = this.parts;
+    const { letters, tries, observer, service } = this.parts;
+    const giveUpAt = service.deadlines.latest;
     const task = await letters.open(letter);
     if (!task) return false;
+    task.giveUpAt = giveUpAt;
     try {
       return (await observer.around(task, () => tries.run(task))).verdict === 'ack';
     } catch (error) {

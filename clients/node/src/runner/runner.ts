@@ -2,8 +2,11 @@ import { Database } from '../database/database.js';
 import { type Installation, requireKeys } from '../database/installation.js';
 import { readStandbyAccess } from '../database/standby.js';
 import type { OutboxMetrics } from '../destinations/types.js';
+import { markAsNotPolling } from '../hosting/polling.js';
 import { checkForRivals } from '../hosting/rivals.js';
+import { runDue } from '../hosting/run_due.js';
 import { Service } from '../hosting/service.js';
+import { Startup, type Step } from '../hosting/startup.js';
 import type { StartOptions, Status } from '../hosting/types.js';
 import { UsageError, requireFunction } from '../messages/errors.js';
 import { LogEvent } from '../messages/events.js';
@@ -38,9 +41,9 @@ function countSlots(adapter: Adapter<unknown> | undefined, wanted?: number): num
 }
 
 /** Warns if there is a synchronous standby that the role cannot wait for. */
-async function mayAwaitStandby<Tx>(service: Service<Tx>): Promise<boolean> {
+async function mayAwaitStandby<Tx>(service: Service<Tx>, step: Step): Promise<boolean> {
   const db = new Database(service.transactions, service.consumer, service.options);
-  const { hasStandby, mayAwait } = await service.throughOutages(() => readStandbyAccess(db));
+  const { hasStandby, mayAwait } = await step(() => readStandbyAccess(db));
   if (hasStandby && !mayAwait) service.log.write(LogEvent.StandbyNotAwaited);
   return mayAwait;
 }
@@ -65,6 +68,7 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
   readonly publishTimeoutMs: number;
   // The private names are unusual ones, so that they do not collide with those of a subclass.
   private readonly runnerService: Service<Tx>;
+  private readonly runnerStartup: Startup<Tx, Started<Tx>>;
   private readonly scheduler: Slots;
   private readonly messageFinders: Finders;
   private readonly keyLanes = new Lanes();
@@ -72,7 +76,6 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
   private readonly linePacing: Pacing;
   private areKeysRequired: boolean;
   private startsInBackground = false;
-  private starting: Promise<Started<Tx>> | undefined;
 
   constructor(
     adapter: Adapter<Tx>, readonly consumer: string,
@@ -83,12 +86,16 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
     const slots = countSlots(adapter, options.slots);
     const service = new Service(adapter, consumer, options, { slots, connections: slots + 1 });
     this.runnerService = service;
+    this.runnerStartup = new Startup(service, (step) => this.connect(step));
+    if (!service.deadlines.isPolling) markAsNotPolling(this);
     this.logger = service.log.logger;
     this.publishTimeoutMs = service.publishTimeoutMs;
     this.scheduler = new Slots(slots);
     this.messageFinders = new Finders(options, service.log);
-    this.laneCatchUp = new CatchUp(slots === 1, service.shutdown.signal);
-    this.linePacing = new Pacing(service.shutdown.signal);
+    // No delivery may wait for a retry loop that is not running.
+    const loopHasEnded = service.deadlines.isPolling ? service.shutdown.signal : AbortSignal.abort();
+    this.laneCatchUp = new CatchUp(slots === 1, loopHasEnded);
+    this.linePacing = new Pacing(loopHasEnded);
     this.areKeysRequired = options.findKey != null;
   }
 
@@ -140,31 +147,33 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
   start(options: StartOptions | undefined): Promise<void>;
   start(): Promise<void>;
   async start(options: StartOptions | null = null): Promise<void> {
-    const starting = this.started();
     if (options?.wait === false) {
-      this.startsInBackground = true;
-      this.runnerService.logRefusal(starting);
+      this.runnerStartup.beginInBackground();
+      this.startsInBackground = this.runnerService.deadlines.isPolling;
     } else {
-      const { letters } = await starting;
+      const { letters } = await this.runnerStartup.parts();
       if (this.areKeysRequired) requireKeys(letters.installation);
     }
   }
 
   /** Waits until a claim would work again. Call it before resubscribing. */
   ready(): Promise<void> {
-    return this.accept(null, (started) => this.waitUntilClaimable(started));
+    return this.accept(null, (started) =>
+      this.waitUntilClaimable(started, (job) => this.runnerService.throughOutages(job)));
   }
 
   /**
    * Returns once the message is processed or stored; then acknowledge it. After UnstorableMessage
    * reject it, and after RunnerStopped leave it unacknowledged. Messages with the same key take
-   * effect in the order of the calls.
+   * effect in the order of the calls. With polling: false, it throws if the database is still
+   * unavailable after the time limit.
    */
   // eslint-disable-next-line @typescript-eslint/unified-signatures -- so that map() accepts it
   handle(message: Incoming, envelope: Envelope | undefined): Promise<void>;
   handle(message: Incoming): Promise<void>;
   async handle(message: Incoming, envelope: Envelope = {}): Promise<void> {
     const task = this.messageFinders.taskOf(message, envelope);
+    task.giveUpAt = this.runnerService.timeToGiveUp();
     await this.accept(this.laneCatchUp.laneOf(task.key) ?? parkingLane(task), ({ deliveries }, leaveLane) =>
       message.redelivered ? deliveries.handleRedelivered(task) : deliveries.handleFresh(task, leaveLane));
   }
@@ -183,8 +192,22 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
       throw new Error(`the runner has not started: ${health.status().detail ?? 'it is still connecting'}`);
     }
     const task = this.messageFinders.taskOf(message, envelope);
+    task.giveUpAt = this.runnerService.timeToGiveUp();
     const store = () => this.accept(task.key ?? parkingLane(task), ({ deliveries }) => deliveries.receive(task));
     await (task.key === null ? store() : this.linePacing.hurrying(task.key, store));
+  }
+
+  /**
+   * With polling: false, does the retries, received messages, sends and effects that are due, and
+   * returns within that time. The result is false if the time has run out first.
+   */
+  runDue(withinMs: number): Promise<boolean> {
+    const service = this.runnerService;
+    const limits = { timeLimitMs: service.timeLimitMs, publishTimeoutMs: service.longestSendMs };
+    return runDue(service, withinMs, limits, async (giveUpAt) => {
+      const { retryLoop, outbox } = await this.runnerStartup.parts(giveUpAt);
+      return [retryLoop, outbox.dispatcher];
+    });
   }
 
   /**
@@ -208,31 +231,26 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
   private async accept(
     lane: string | null, job: (started: Started<Tx>, leaveLane?: () => void) => Promise<unknown>,
   ): Promise<void> {
-    const starting = this.started();
+    const starting = this.runnerStartup.parts();
     const run = (leaveLane?: () => void) => starting.then((started) => job(started, leaveLane));
     await this.runnerService.shutdown.track(() => lane === null ? run() : this.keyLanes.run(lane, run));
   }
 
-  private started(): Promise<Started<Tx>> {
-    this.runnerService.shutdown.throwIfBegun();
-    return this.starting ??= this.runnerService.start(() => this.connect());
-  }
-
-  private async connect(): Promise<Started<Tx>> {
+  private async connect(step: Step): Promise<Started<Tx>> {
     const service = this.runnerService;
-    const installation = await service.waitForInbox();
-    const awaitsStandby = installation.portable && await mayAwaitStandby(service);
+    const installation = await step(() => service.requireInbox(), { mayRefuse: true });
+    const awaitsStandby = installation.portable && await mayAwaitStandby(service, step);
     const started = this.assembleParts(installation, { awaitsStandby });
-    await this.waitUntilClaimable(started);
+    await this.waitUntilClaimable(started, step);
     service.runLoop(() => started.retryLoop.run());
     service.runLoop(() => started.outbox.dispatcher.run());
     checkForRivals(service, installation, this.handler);
     return started;
   }
 
-  private async waitUntilClaimable({ letters }: Started<Tx>): Promise<void> {
+  private async waitUntilClaimable({ letters }: Started<Tx>, step: Step): Promise<void> {
     if (this.areKeysRequired) requireKeys(letters.installation);
-    await this.runnerService.throughOutages(() => letters.check());
+    await step(() => letters.check());
   }
 
   private assembleParts(

@@ -7,8 +7,8 @@ import { LogEvent } from '../messages/events.js';
 import { inSpan } from '../messages/tracing.js';
 import { nameOf, withFingerprint, withValue } from '../messages/values.js';
 import { Lanes } from '../order/lanes.js';
-import type { Sent } from '../outbox/handler_sender.js';
 import type { HandlerOutbox } from '../outbox/handler_outbox.js';
+import type { Sent } from '../outbox/handler_sender.js';
 import { type Unsent, outgoingOf } from '../outbox/outgoing.js';
 import type { Result } from '../types.js';
 import { HandlerTransaction, type TryParts, type Tried } from './handler_transaction.js';
@@ -18,6 +18,8 @@ import type { Task, TryResult } from './types.js';
 /** idem_claim_retry() raises it for the letter of a two-phase record. */
 const NOT_REPLAYABLE = '0A000';
 const BUSY_LETTER_DELAY_MS = 1000;
+/** Stands for the claim's outcome if a letter's try would outlast runDue(). */
+const TOO_LATE = 'too late';
 
 const FAILURE_EVENTS: Record<Fate, LogEvent> = {
   scheduled: LogEvent.Stored,
@@ -48,10 +50,11 @@ export class Tries<Tx> {
     // Behind a slow publish, the letters of one key would otherwise fill all slots.
     if (task.key !== null) await this.publishing.whenEmpty(task.key);
     const { outcome, value, hasSentUnkeyed, sent, error } = await this.traced(
-      task, () => this.parts.service.throughOutages(() => this.try(task)));
+      task, () => this.throughOutages(task, () => this.try(task)));
     if (error) return this.fail(task, error);
     if (outcome === 'mismatch') return this.fail(task);
-    if (outcome === 'busy') return this.putBack(task);
+    if (outcome === 'busy') return this.putBack(task, BUSY_LETTER_DELAY_MS);
+    if (outcome === TOO_LATE) return this.putBack(task, 0);
     if (outcome === 'out_of_order') return this.storeBehindOthers(task);
     if (outcome === 'duplicate') return this.publish(task, { verdict: 'ack', outcome });
     if (outcome !== 'claimed') return this.fail(task, new Error(`the claim returned ${outcome}`));
@@ -74,20 +77,23 @@ export class Tries<Tx> {
     return inSpan(this.parts.db.consumer, nameOf(message), headers, job);
   }
 
-  private publish({ message, key }: Task, result: Result): Promise<Result> {
-    const job = () => this.outbox.publish(message, result);
+  private throughOutages<T>({ giveUpAt }: Task, job: () => Promise<T>): Promise<T> {
+    return this.parts.service.throughOutages(job, { giveUpAt });
+  }
+
+  private publish({ message, key, letter }: Task, result: Result): Promise<Result> {
+    const job = () => this.outbox.publish(message, result, { isLetter: letter !== undefined });
     return key === null ? job() : this.publishing.run(key, job);
   }
 
-  /** The letter may have been put behind another since it was taken, and must not keep its slot. */
-  private async putBack({ message }: Task): Promise<Result> {
-    await this.parts.service.throughOutages(
-      () => this.letters.postpone(nameOf(message), BUSY_LETTER_DELAY_MS));
+  /** A busy letter may have been put behind another since it was taken, and must not keep its slot. */
+  private async putBack(task: Task, delayMs: number): Promise<Result> {
+    await this.throughOutages(task, () => this.letters.postpone(nameOf(task.message), delayMs));
     return { verdict: 'retry', outcome: 'busy' };
   }
 
   private async storeBehindOthers(task: Task): Promise<Result> {
-    const fate = await this.parts.service.throughOutages(() => this.letters.receive(task));
+    const fate = await this.throughOutages(task, () => this.letters.receive(task));
     if (fate !== 'refused') return resultOf(fate);
     return this.fail(
       task, new InvalidMessage('the message is too large to wait behind an earlier one of its key'));
@@ -96,6 +102,9 @@ export class Tries<Tx> {
   /** Throws if it is worth waiting for the database, or for another transaction. */
   private async try(task: Task): Promise<Tried> {
     if (task.defect) return { outcome: '', error: task.defect };
+    const { service } = this.parts;
+    // Its take, an outage or the messages of its key's last letter may have used up the time.
+    if (task.letter && !service.deadlines.allow(service.longestTryMs)) return { outcome: TOO_LATE };
     let tried: Tried;
     try {
       tried = await withFingerprint(this.parts.db.fingerprint,
@@ -113,7 +122,7 @@ export class Tries<Tx> {
     const { log } = this.parts.service;
     const substituteId = newSubstituteId();
     const fate = await this.parts.service.throughOutages(() => this.store(task, substituteId, error),
-      { isFinal: (thrown) => thrown instanceof UnstorableMessage });
+      { isFinal: (thrown) => thrown instanceof UnstorableMessage, giveUpAt: task.giveUpAt });
     const id = fate === 'parked without id' ? substituteId : nameOf(task.message);
     if (!error) {
       log.write(LogEvent.Mismatch, { id });

@@ -82,6 +82,8 @@ export interface Task {
   ownId?: Message['id'];
   /** Why it must be parked without a try. */
   defect?: Error;
+  /** Without polling: when it stops waiting for the database, on the clock of performance.now(). */
+  giveUpAt?: number;
   /** Set if the retry loop has taken the message from the inbox. */
   letter?: { failures: number; isLast: boolean };
 }

@@ -3,6 +3,7 @@
 import { once, setMaxListeners } from 'node:events';
 import type { Pool } from 'pg';
 import { createPool } from '../database/environment.js';
+import { requirePolling } from '../hosting/polling.js';
 import { untilSignalled } from '../hosting/signals.js';
 import type { RelayOptions } from '../hosting/types.js';
 import { RunnerStopped, UsageError } from '../messages/errors.js';
@@ -55,38 +56,46 @@ async function withDatabase<Tx>(
 }
 
 /** Gives a function a runner for the time of use(), which has to stop it. */
-export function withRunner<Tx, B extends Buffer | string | null>(
+export async function withRunner<Tx, B extends Buffer | string | null>(
   handler: Handler<Tx, Consumed<B>> | Runner<Tx, B>, consumer: string,
   options: RunnerOptions<B, Published> & HostOptions<Tx>,
   use: (runner: Runner<Tx, B>) => Promise<void>,
 ): Promise<void> {
-  if (handler instanceof Runner) return use(handler);
+  function useIfPolling(runner: Runner<Tx, B>): Promise<void> {
+    requirePolling(runner);
+    return use(runner);
+  }
+
+  if (handler instanceof Runner) return useIfPolling(handler);
   return withDatabase(options.database, options.slots ?? DEFAULT_SLOTS,
-    (database) => use(new Runner(database, consumer, handler, options)));
+    (database) => useIfPolling(new Runner(database, consumer, handler, options)));
 }
 
-/** Runs a relay until it is told to stop. attach() gives it a publisher, which is closed last. */
-export async function runRelay<Tx>(
-  sender: string | Relay<Tx>, { signal, ...options }: RelayOptions & HostOptions<Tx>,
-  attach: (relay: Relay<Tx>) => { close(): Promise<void> },
+/** Runs a relay or a runner until it is told to stop. attach() gives it a publisher, which is closed last. */
+export async function runRelay<Tx, B extends Buffer | string | null>(
+  sender: string | Relay<Tx> | Runner<Tx, B>, { signal, ...options }: RelayOptions & HostOptions<Tx>,
+  attach: (owner: Relay<Tx> | Runner<Tx, B>) => { close(): Promise<void> },
 ): Promise<void> {
-  async function run(relay: Relay<Tx>, stopping: AbortSignal): Promise<void> {
+  async function run(owner: Relay<Tx> | Runner<Tx, B>, stopping: AbortSignal): Promise<void> {
+    requirePolling(owner);
     if (stopping.aborted) return;
-    const publisher = attach(relay);
+    const publisher = attach(owner);
     const stopped = once(stopping, 'abort');
     try {
-      await Promise.race([relay.start(), stopped]);
+      await Promise.race([owner.start(), stopped]);
       await stopped;
     } catch (error) {
       if (!(error instanceof RunnerStopped)) throw error;
     } finally {
-      await relay.stop();
+      await owner.stop();
       await publisher.close();
     }
   }
 
-  if (sender instanceof Relay) refuseOptions(options, 'relay');
-  await runTogether([(stopping) => sender instanceof Relay ? run(sender, stopping)
+  const isReadyMade = sender instanceof Relay || sender instanceof Runner;
+  if (isReadyMade) refuseOptions(options, sender instanceof Relay ? 'relay' : 'runner');
+  else if (typeof sender !== 'string') throw new UsageError("relay() takes a sender's name, a Relay or a Runner");
+  await runTogether([(stopping) => isReadyMade ? run(sender, stopping)
     : withDatabase(options.database, DEFAULT_SLOTS,
       (database) => run(new Relay<Tx>(database, sender, options), stopping))], signal);
 }

@@ -159,6 +159,7 @@ function create({ consumer, publishes, pool, options, relay, effects = {}, ...re
     graceMs: milliseconds(options.grace),
     publishTimeoutMs: milliseconds(options.publish_timeout),
     publishConcurrency: options.publish_concurrency,
+    polling: options.polling,
     publish: publishes ? callback('publish') : undefined,
     findId: request.find_id && finder(request.find_id),
     findKey: request.find_key && finder(request.find_key),
@@ -198,6 +199,7 @@ async function perform(request, tx, message) {
     case 'start': return runner.start({ wait });
     case 'stop': case 'status': return runner[request.do]();
     case 'handle': case 'receive': return runner[request.do](...readMessage(request));
+    case 'run_due': return runner.runDue(milliseconds(request.seconds));
     case 'try_once': return tryOnce(request);
     case 'outbox_metrics': return renamed(runner.outboxMetrics(), snakeCase);
     case 'slots': return runner.slots;
