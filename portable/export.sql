@@ -1,5 +1,5 @@
 -- Copies the inbox in the current schema, of either edition, into the tables
--- idem_export_*, which import.sql reads.  See docs/start/portable.md.
+-- idem_export_*, which import.sql reads.  See docs/operations/moving.md.
 --
 -- The inbox stays locked until the transaction ends.  Remove it in the same
 -- transaction, or a later claim will be missing from the copy.  The tables are
@@ -64,7 +64,9 @@ BEGIN
 		   delivered_to, dismissed_at
 	FROM @schema@.idem_quarantine;
 	CREATE UNLOGGED TABLE @schema@.idem_export_resolution AS
-	SELECT resolved_at, consumer, message_id::text, action, changed, role FROM @schema@.idem_resolution;
+	SELECT resolved_at, consumer, message_id::text, action, changed, role,
+		   to_jsonb(r) ->> 'entry' AS entry		-- since 1.9
+	FROM @schema@.idem_resolution r;
 
 	-- Version 1.1 has no outbox.
 	CREATE UNLOGGED TABLE @schema@.idem_export_outbox (

@@ -1,5 +1,5 @@
 -- Moves the tables that export.sql made into the empty inbox in the current
--- schema, of either edition, and drops them.  See docs/start/portable.md.
+-- schema, of either edition, and drops them.  See docs/operations/moving.md.
 
 DO $import$
 DECLARE
@@ -110,6 +110,10 @@ BEGIN
 		SET (ordering_key, place, leased_until, tries) = (e.ordering_key, e.place, e.leased_until, e.tries)
 		FROM @schema@.idem_export_order e WHERE e.id = o.id;
 		DROP TABLE @schema@.idem_export_order;
+	END IF;
+	-- An export or an inbox from before version 1.9 lacks the last column.
+	IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = '@schema@.idem_resolution'::regclass AND attname = 'entry') THEN
+		ALTER TABLE @schema@.idem_export_resolution DROP IF EXISTS entry;
 	END IF;
 	INSERT INTO @schema@.idem_resolution TABLE @schema@.idem_export_resolution;
 	IF to_regclass('@schema@.idem_export_citus') IS NOT NULL THEN

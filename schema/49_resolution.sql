@@ -10,11 +10,14 @@ CREATE TABLE idem_resolution (
 	action		text NOT NULL,
 	changed		bool NOT NULL,
 	role		name NOT NULL,
+	entry		text,
 	CONSTRAINT idem_resolution_pkey PRIMARY KEY (resolved_at, consumer, message_id)
 ) USING heap;
 ALTER TABLE idem_resolution REPLICA IDENTITY FULL;
 COMMENT ON TABLE idem_resolution IS
 'operators'' decisions, such as replays, dismissals and corrections, by whom and when; kept for twice idem_inbox.retention';
+COMMENT ON COLUMN idem_resolution.entry IS
+'what was decided on: letter, mismatch, unsent, attempt or consumer; effect marks the key of an effect whose message was deleted';
 SELECT pg_catalog.pg_extension_config_dump('idem_resolution', '');
 
 CREATE FUNCTION idem_separate_decisions() RETURNS trigger

@@ -56,6 +56,9 @@ CREATE FUNCTION idem_inbox_private._idem_try_lock_record(c int4, id text) RETURN
 CREATE FUNCTION idem_inbox_private._idem_require_usable() RETURNS void
 	AS 'MODULE_PATHNAME', 'idem_require_usable' LANGUAGE C VOLATILE PARALLEL UNSAFE;
 
+CREATE FUNCTION idem_inbox_private._idem_log_effect(c int4, record_id text) RETURNS void
+	AS 'MODULE_PATHNAME', 'idem_log_effect' LANGUAGE C VOLATILE STRICT PARALLEL UNSAFE;
+
 -- The tables and sequences.
 CREATE FUNCTION idem_inbox_private._idem_tables() RETURNS regclass[] LANGUAGE sql STABLE AS $$
 	SELECT extconfig::regclass[] FROM pg_extension WHERE extname = 'idem_inbox'

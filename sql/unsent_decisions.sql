@@ -63,7 +63,7 @@ SELECT bool_and(idem_settle('effect:' || action, 'c', 'attempt 1', action)) FROM
 TABLE remaining;
 SELECT destination, error FROM idem_unsent_lease('c', effects => true);
 SELECT action, outcome FROM actions, idem_begin('effect:' || action, 'c');
-SELECT action FROM idem_resolution WHERE changed ORDER BY resolved_at;
+SELECT entry, action FROM idem_resolution WHERE changed ORDER BY resolved_at;
 
 -- an unmarked effect goes by its message's id, and a plain attempt has no message
 SELECT 'effect:' || idem_enqueue('c', 'unmarked', '') AS effect \gset
@@ -71,10 +71,56 @@ SELECT outcome FROM unnest(ARRAY[:'effect', 'plain']) id, idem_begin(id, 'c', le
 SELECT idem_settle(:'effect', 'c', 'attempt 1', 'done'), idem_settle('plain', 'c', 'attempt 1', 'done');
 TABLE remaining;
 
+-- discard deletes all of a claim's messages at once, and the next of their key leaves
+TRUNCATE idem_outbox, idem_resolution;
+CREATE FUNCTION marked(key text) RETURNS jsonb LANGUAGE sql AS $$
+	SELECT jsonb_build_object('$idem_send', jsonb_build_object('idempotency_key', key, 'ordering_key', 'k')) $$;
+CREATE ROLE regress_idem_discarder;
+SELECT idem_grant('regress_idem_discarder', 'operator'), idem_register('d', owner => 'regress_idem_discarder');
+BEGIN;
+SELECT idem_claim('recent', 'd');
+SELECT count(idem_send('pay', '', marked(key))) FROM unnest(ARRAY['one', 'two', repeat('long', 300), NULL]) key;
+SELECT idem_send('plain', '') IS NOT NULL;
+COMMIT;
+SELECT idem_enqueue('d', 'behind', '', ordering_key => 'k') IS NOT NULL;
+SET ROLE regress_idem_discarder;
+SELECT idem_settle('recent', 'd', 'unsent', 'dismiss'), idem_settle('recent', 'd', 'unsent', 'discard'),
+	   idem_settle('recent', 'd', 'unsent', 'discard');
+RESET ROLE;
+TABLE remaining;
+SELECT destination, idem_sent(ARRAY[id]) FROM idem_unsent_lease('d');
+
+-- the keys of deleted effects are logged, but their records are not completed
+SELECT message_id, entry, action, changed, role FROM idem_resolution ORDER BY 1, 3, 4;
+SELECT idem_seen('effect:one', 'd');
+
+-- that holds for each way to delete one, and the log tells the kinds of entry apart
+TRUNCATE idem_resolution;
+CREATE TABLE sent AS
+SELECT key, idem_enqueue('d', key, '', marked(key) #- '{$idem_send, ordering_key}')::text AS claim
+FROM unnest('{skip,dismiss,resolve,cause,replay}'::text[]) key;
+SELECT bool_and(refuse(key)) FROM sent;
+SELECT bool_and(idem_settle(claim, 'd', 'unsent', key)) FROM sent WHERE key IN ('skip', 'dismiss', 'replay');
+SELECT idem_resolve(claim, 'd', 'dismiss') FROM sent WHERE key = 'resolve';
+SELECT idem_settle_cause('d', 'unsent', 'refused cause', 'dismiss');
+SELECT idem_sent(ARRAY(SELECT id FROM idem_outbox));
+SELECT idem_fail(id, 'd', 'down', 'x') FROM unnest('{settled,resolved}'::text[]) id;
+SELECT idem_settle('settled', 'd', 'letter', 'dismiss'), idem_resolve('resolved', 'd', 'dismiss');
+SELECT idem_claim('recent2', 'd', '\x01'), idem_claim('recent2', 'd', '\x02'), idem_resolve('recent2', 'd', 'dismiss');
+SELECT coalesce(key, message_id), entry, action FROM idem_resolution LEFT JOIN sent ON claim = message_id ORDER BY 2, 1;
+
+-- erasing a message leaves its effects' keys, and unregistering is logged
+SELECT claim FROM sent WHERE key = 'skip' \gset
+CALL idem_erase('d', ARRAY[:'claim']);
+CALL idem_unregister('d');
+SELECT entry, action, count(*) FROM idem_resolution WHERE entry IN ('effect', 'consumer') GROUP BY 1, 2 ORDER BY 1;
+
 SELECT idem_settle('m', 'c', 'letter', 'skip');
 SELECT idem_settle('m', 'c', 'unsent', 'done');
 
 DROP VIEW remaining;
-DROP FUNCTION refuse;
-DROP TABLE actions;
+DROP FUNCTION refuse, marked;
+DROP TABLE actions, sent;
+DROP OWNED BY regress_idem_discarder;
 DROP EXTENSION idem_inbox;
+DROP ROLE regress_idem_discarder;

@@ -1,4 +1,13 @@
----- The key of idem_resolution
+---- What later versions added to idem_resolution
+
+-- Version 1.9 added this; see schema/49_resolution.sql.
+DO $$
+BEGIN
+	IF NOT EXISTS (SELECT FROM pg_attribute
+				   WHERE attrelid = '@schema@.idem_resolution'::regclass AND attname = 'entry') THEN
+		ALTER TABLE @schema@.idem_resolution ADD entry text;
+	END IF;
+END $$;
 
 -- Older versions' data and a coarse clock can bring a key twice.
 CREATE OR REPLACE FUNCTION @schema@._idem_separate_decisions() RETURNS trigger LANGUAGE plpgsql @settings@ AS $$

@@ -61,17 +61,19 @@ BEGIN
 			SET received_at = clock_timestamp(), completed_at = 'infinity',
 				claim_number = NULL, fingerprint = NULL, detail = NULL
 			FROM chosen WHERE (r.consumer_id, r.message_id) = (%2$L, chosen.message_id) AND chosen.stays)
-		SELECT count(@schema@._idem_audit(%3$L, message_id, 'forget', true)) FROM chosen$query$,
+		SELECT count(@schema@._idem_audit(%3$L, message_id, 'forget', true, NULL::text)) FROM chosen$query$,
 		selection, c.consumer_id, consumer) INTO records;
 END $$;
 
-CREATE OR REPLACE FUNCTION @schema@._idem_audit(consumer text, id text, action text, changed bool)
+-- entry: the kind of entry; NULL if the decision is not about one kind.
+CREATE OR REPLACE FUNCTION @schema@._idem_audit(
+	consumer text, id text, action text, changed bool, entry text)
 RETURNS bool LANGUAGE plpgsql AS $$
 BEGIN
 	-- The time is part of the key, and idem_separate_decisions cannot see a concurrent decision.
 	LOOP
-		INSERT INTO @schema@.idem_resolution
-		VALUES (clock_timestamp(), consumer, id, action, changed, @schema@._idem_caller())
+		INSERT INTO @schema@.idem_resolution (resolved_at, consumer, message_id, action, changed, role, entry)
+		VALUES (clock_timestamp(), consumer, id, action, changed, @schema@._idem_caller(), entry)
 		ON CONFLICT DO NOTHING;
 		EXIT WHEN FOUND;
 	END LOOP;
@@ -83,6 +85,7 @@ RETURNS bool LANGUAGE plpgsql @definer@ AS $$
 DECLARE
 	c @schema@.idem_consumer := @schema@._idem_get_consumer(consumer, 'idem_resolve');
 	id text COLLATE "C" := @id@;
+	entry text := 'attempt';
 	changed bool;
 BEGIN
 	CASE action
@@ -103,17 +106,20 @@ BEGIN
 			WHERE (q.consumer_id, q.message_id) = (c.consumer_id, id) AND q.dismissed_at IS NULL
 			  AND (seen.consumer_id, seen.message_id, seen.fingerprint, seen.deliveries) =
 				  (q.consumer_id, q.message_id, q.fingerprint, q.deliveries);
-			changed := changed OR FOUND;
-			changed := @schema@._idem_settle_letter(c.consumer_id, id, action) OR changed;
-			-- Closing a mismatch must not also delete the only copy of a message.
-			IF action = 'dismiss' AND NOT changed THEN
-				changed := @schema@._idem_dismiss_listed_unsent(c.consumer_id, id);
+			entry := CASE WHEN FOUND THEN 'mismatch' END;
+			IF @schema@._idem_settle_letter(c.consumer_id, id, action) THEN
+				entry := 'letter';
 			END IF;
+			-- Closing a mismatch must not also delete the only copy of a message.
+			IF action = 'dismiss' AND entry IS NULL THEN
+				entry := CASE WHEN @schema@._idem_dismiss_listed_unsent(c.consumer_id, id) THEN 'unsent' END;
+			END IF;
+			changed := changed OR entry IS NOT NULL;
 		ELSE
 			RAISE invalid_parameter_value USING MESSAGE = format('unrecognized action "%s"', action),
 				HINT = 'Use complete, abandon, forget or dismiss.';
 	END CASE;
-	RETURN @schema@._idem_audit(consumer, id, action, changed);
+	RETURN @schema@._idem_audit(consumer, id, action, changed, entry);
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_settle(message_id anycompatible, consumer text, entry text, action text)
@@ -145,7 +151,7 @@ BEGIN
 			PERFORM @schema@._idem_settle_effect(c.consumer_id, id, action = 'done');
 		END IF;
 	END IF;
-	RETURN @schema@._idem_audit(consumer, id, action, changed);
+	RETURN @schema@._idem_audit(consumer, id, action, changed, split_part(entry COLLATE "C", ' ', 1));
 END $$;
 
 CREATE OR REPLACE FUNCTION @schema@.idem_rewind(stream text, stream_position bigint, consumer text)
@@ -168,7 +174,7 @@ BEGIN
 		SET stream_position = stream_position - 1, updated_at = now()
 		WHERE (s.consumer_id, s.stream) = (c.consumer_id, name);
 	END IF;
-	RETURN @schema@._idem_audit(consumer, stream || '@' || stream_position, 'rewind', changed);
+	RETURN @schema@._idem_audit(consumer, stream || '@' || stream_position, 'rewind', changed, NULL::text);
 END $$;
 
 -- Waits until no transaction writes to the inbox, and keeps new ones out; each locks
@@ -211,7 +217,7 @@ BEGIN
 	END IF;
 	PERFORM @schema@._idem_wait_for_writers();
 	c := @schema@._idem_get_consumer(consumer);
-	PERFORM @schema@._idem_audit(consumer, r.message_id, 'forget', @schema@._idem_remove(r))
+	PERFORM @schema@._idem_audit(consumer, r.message_id, 'forget', @schema@._idem_remove(r), NULL::text)
 	FROM @schema@.idem_unfinished NATURAL JOIN @schema@.idem_record r WHERE r.consumer_id = c.consumer_id;
 	IF FOUND AND unfinished IS NOT TRUE THEN
 		RAISE object_not_in_prerequisite_state USING
@@ -220,14 +226,15 @@ BEGIN
 	END IF;
 	IF EXISTS (SELECT FROM @schema@.idem_outbox WHERE consumer_id = c.consumer_id) THEN
 		RAISE object_not_in_prerequisite_state USING MESSAGE = format('consumer "%s" has unsent messages', consumer),
-			HINT = 'Publish what idem_unsent_take() returns, or delete it with idem_sent().';
+			HINT = 'Wait until they are published, or delete them with idem_settle(), entry ''unsent'' and action ''discard''.';
 	END IF;
 	DELETE FROM @schema@.idem_stream WHERE consumer_id = c.consumer_id;
 	UPDATE @schema@.idem_quarantine SET dismissed_at = clock_timestamp()
 	WHERE consumer_id = c.consumer_id AND dismissed_at IS NULL;
 	IF @schema@._idem_dismiss_all_letters(c.consumer_id) OR FOUND THEN
 		RAISE WARNING 'consumer "%" had unsettled dead letters or mismatches', consumer USING
-			HINT = 'Their payloads stay in idem_dead_letters for two retention periods.';
+			HINT = 'Their payloads stay in idem_dead_letters for twice the database''s retention.';
 	END IF;
+	PERFORM @schema@._idem_audit(consumer, 'messages: all', 'unregister', true, 'consumer');
 	DELETE FROM @schema@.idem_consumer WHERE consumer_id = c.consumer_id;
 END $$;

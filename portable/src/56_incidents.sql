@@ -15,7 +15,7 @@ BEGIN
 	END IF;
 	replayed := @schema@._idem_replay(c.consumer_id, ids, since);
 	PERFORM @schema@._idem_audit(consumer,
-		CASE cardinality(ids) WHEN 1 THEN ids[1] ELSE 'messages: ' || replayed END, 'replay', replayed > 0);
+		CASE cardinality(ids) WHEN 1 THEN ids[1] ELSE 'messages: ' || replayed END, 'replay', replayed > 0, NULL::text);
 	RETURN replayed;
 END $$;
 
@@ -27,7 +27,7 @@ DECLARE
 	settled bigint := @schema@._idem_settle_cause(c.consumer_id, entry, cause COLLATE "C", action, until);
 BEGIN
 	PERFORM @schema@._idem_audit(consumer,
-		format('messages: %s, cause: %s', settled, left(cause, 200)), action, settled > 0);
+		format('messages: %s, cause: %s', settled, left(cause, 200)), action, settled > 0, entry);
 	RETURN settled;
 END $$;
 
@@ -37,7 +37,7 @@ DECLARE
 	c @schema@.idem_consumer := @schema@._idem_known_consumer(consumer, 'idem_dismiss_line');
 	dismissed bigint := @schema@._idem_dismiss_line(c.consumer_id, key COLLATE "C", until);
 BEGIN
-	PERFORM @schema@._idem_audit(consumer, 'messages: ' || dismissed, 'dismiss', dismissed > 0);
+	PERFORM @schema@._idem_audit(consumer, 'messages: ' || dismissed, 'dismiss', dismissed > 0, 'letter');
 	RETURN dismissed;
 END $$;
 
@@ -47,7 +47,7 @@ DECLARE
 	c @schema@.idem_consumer := @schema@._idem_known_consumer(consumer, 'idem_undo_dismissal');
 	restored bigint := @schema@._idem_undo_dismissal(c.consumer_id, dismissed_at);
 BEGIN
-	PERFORM @schema@._idem_audit(consumer, 'messages: ' || restored, 'restore', restored > 0);
+	PERFORM @schema@._idem_audit(consumer, 'messages: ' || restored, 'restore', restored > 0, 'letter');
 	RETURN restored;
 END $$;
 
@@ -60,5 +60,5 @@ DECLARE
 BEGIN
 	PERFORM @schema@._idem_check_content('dead letter', body, headers);
 	RETURN @schema@._idem_audit(
-		consumer, id, 'correct', @schema@._idem_correct(c.consumer_id, id, body, headers));
+		consumer, id, 'correct', @schema@._idem_correct(c.consumer_id, id, body, headers), 'letter');
 END $$;

@@ -54,6 +54,14 @@ BEGIN
 	RETURN FOUND;
 END $$;
 
+-- Records that an effect's message was deleted.
+CREATE OR REPLACE FUNCTION @schema@._idem_log_effect(c int, record_id text) RETURNS void
+LANGUAGE plpgsql AS $$
+BEGIN
+	PERFORM @schema@._idem_audit(name, record_id, 'delete', true, 'effect')
+	FROM @schema@.idem_consumer WHERE consumer_id = c;
+END $$;
+
 -- The tables that this file creates.
 CREATE OR REPLACE FUNCTION @schema@._idem_tables() RETURNS regclass[] LANGUAGE sql STABLE
 RETURN ARRAY(SELECT oid::regclass FROM pg_class

@@ -42,7 +42,7 @@ BEGIN
 			   WHERE consumer_id = c.consumer_id AND (ids IS NULL OR message_id = ANY (ids))) THEN
 		RAISE object_not_in_prerequisite_state USING
 			MESSAGE = format('cannot erase unsent messages of consumer "%s"', consumer),
-			HINT = 'Publish them first, or delete them with idem_sent().';
+			HINT = 'Wait until they are published, or delete them with idem_settle(), entry ''unsent'' and action ''discard''.';
 	ELSIF unfinished THEN
 		RAISE object_not_in_prerequisite_state USING
 			MESSAGE = format('cannot erase unfinished attempts of consumer "%s"', consumer),
@@ -50,5 +50,5 @@ BEGIN
 	END IF;
 	PERFORM @schema@._idem_erase_keys(c.consumer_id);
 	PERFORM @schema@._idem_erase_causes(c.consumer_id, c.name);
-	PERFORM @schema@._idem_audit(c.name, 'records: ' || records, 'erase', records > 0);
+	PERFORM @schema@._idem_audit(c.name, 'records: ' || records, 'erase', records > 0, NULL::text);
 END $$;

@@ -18,7 +18,15 @@ BEGIN
 	RETURN replayed;
 END $$;
 
+-- The id of the two-phase record under which the runners perform a message's effect.
+CREATE OR REPLACE FUNCTION @private@._idem_effect_record(id uuid, headers jsonb) RETURNS text
+LANGUAGE sql IMMUTABLE
+RETURN 'effect:' || coalesce(headers -> @private@._idem_properties_header() ->> 'idempotency_key', id::text);
+
 -- Deletes them, and returns how many there were.
+--
+-- An effect's key is logged, so that it can be imported after a restore.  Completing its record
+-- instead would keep a deliberate reprocessing from performing the effect.
 CREATE OR REPLACE FUNCTION @private@._idem_dismiss_unsent(ids uuid[])
 RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
@@ -27,10 +35,16 @@ BEGIN
 	PERFORM FROM @private@.idem_outbox WHERE id = ANY (ids) ORDER BY id FOR UPDATE;
 	WITH deleted AS (
 		DELETE FROM @private@.idem_outbox WHERE id = ANY (ids)
-		RETURNING consumer_id, ordering_key, stream, message_id::text, held)
+		RETURNING consumer_id, ordering_key, stream, message_id::text, held,
+				  CASE WHEN @private@._idem_is_effect(headers) THEN @private@._idem_effect_record(id, headers) END AS effect)
 	SELECT count(*) AS messages, array_agg(consumer_id) AS consumers, array_agg(ordering_key) AS keys,
-		   array_agg(stream) AS streams, array_agg(message_id) AS claims, array_agg(held) AS held
+		   array_agg(stream) AS streams, array_agg(message_id) AS claims, array_agg(held) AS held,
+		   array_agg(effect) AS effects
 	INTO gone FROM deleted;
+
+	-- A key that is too long for a message id has no record, so no runner performs its effect.
+	PERFORM @private@._idem_log_effect(c, effect)
+	FROM unnest(gone.consumers, gone.effects) m(c, effect) WHERE octet_length(effect) <= 1024;
 	PERFORM @private@._idem_wake_queues(gone.consumers, gone.keys, gone.streams, gone.claims, false);
 
 	-- A queue's timer may have been among them.
@@ -81,15 +95,13 @@ BEGIN
 END $$;
 
 -- Deletes or replays the outgoing message of an effect, once the caller has settled its record.
--- The runners name that record "effect:" and the idempotency key, and lock it first too.
+-- The runners lock that record first too.
 CREATE OR REPLACE FUNCTION @private@._idem_settle_effect(c int, record_id text, has_happened bool)
 RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
 	ids uuid[] := ARRAY(
 		SELECT id FROM @private@.idem_outbox
-		WHERE consumer_id = c
-		  AND record_id = 'effect:' || coalesce(
-			headers -> @private@._idem_properties_header() ->> 'idempotency_key', id::text));
+		WHERE consumer_id = c AND record_id = @private@._idem_effect_record(id, headers));
 BEGIN
 	IF has_happened THEN
 		PERFORM @private@._idem_dismiss_unsent(ids);

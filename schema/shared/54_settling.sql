@@ -7,7 +7,7 @@ DECLARE
 	attempt int := substring(entry COLLATE "C" FROM '^attempt ([1-9][0-9]{0,8})$');
 	actions text[] := CASE
 		WHEN entry = 'letter' THEN '{replay,forget,dismiss,restore}'
-		WHEN entry = 'unsent' THEN '{replay,skip,dismiss}'
+		WHEN entry = 'unsent' THEN '{replay,skip,dismiss,discard}'
 		WHEN entry COLLATE "C" ~ '^mismatch ([0-9a-f]{2})+$' THEN '{dismiss,forget}'
 		WHEN attempt IS NOT NULL THEN '{complete,abandon,done,redo}' END;
 BEGIN
@@ -36,6 +36,9 @@ BEGIN
 		RETURN @private@._idem_dismiss_listed_unsent(c, id);
 	ELSIF action = 'skip' THEN
 		RETURN @private@._idem_skip_unsent(c, id);
+	ELSIF action = 'discard' THEN
+		RETURN @private@._idem_dismiss_unsent(ARRAY(
+			SELECT m.id FROM @private@._idem_sent_under(c, _idem_settle.id) m)) > 0;
 	END IF;
 	RETURN @private@._idem_replay_unsent(ARRAY(
 		SELECT m.id FROM @private@._idem_sent_under(c, _idem_settle.id) m)) > 0;

@@ -119,9 +119,9 @@ check_completed(void)
 			 errmsg_plural("transaction did not complete %lld claim",
 						   "transaction did not complete %lld claims",
 						   n, (long long) n),
-			 errdetail("The setting idem_inbox.require_%s is on, and message \"%s\" was claimed for consumer \"%s\" without idem_%s() after it.",
+			 errdetail("The setting idem_inbox.require_%s is on, and message \"%s\" was claimed for consumer \"%s\" without idem_complete() after it.",
 					   verb, idem_message_id_text(last->key.message_id),
-					   idem_consumer_name(last->key.consumer_id), verb),
+					   idem_consumer_name(last->key.consumer_id)),
 			 errhint("Call idem_complete() or idem_finish() as the last statement of the work; a handler that failed must roll back.")));
 }
 

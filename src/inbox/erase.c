@@ -107,7 +107,7 @@ refuse_unsent(Erasure *erasure, Relation table, HeapTuple row)
 	ereport(ERROR,
 			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 			 errmsg("cannot erase unsent messages of consumer \"%s\"", erasure->call.consumer_name),
-			 errhint("Publish them first, or delete them with idem_sent().")));
+			 errhint("Wait until they are published, or delete them with idem_settle(), entry 'unsent' and action 'discard'.")));
 	return false;
 }
 
@@ -154,7 +154,10 @@ erase_rows(Erasure *erasure, IdemRelation relation,
 static void
 erase_tables(Erasure *erasure)
 {
-	/* Locks come first: a repack's swap is not MVCC-safe.  The records have theirs. */
+	/*
+	 * Locks come first: a repack's swap is not MVCC-safe.  The records have
+	 * theirs.
+	 */
 	(void) idem_lock(IDEM_OUTBOX_TABLE, RowExclusiveLock, true);
 	(void) idem_lock(IDEM_LETTER_TABLE, RowExclusiveLock, true);
 	(void) idem_lock(IDEM_QUARANTINE_TABLE, RowExclusiveLock, true);
@@ -284,7 +287,7 @@ idem_erase(PG_FUNCTION_ARGS)
 	for (int i = 0; erasure.ids != NULL && i < erasure.count; i++)
 		idem_failing_claim_ended(consumers, erasure.call.consumer_name, erasure.ids[i], true);
 
-	idem_note_summary(&erasure.call, ERASE_ACTION, erasure.records > 0,
+	idem_note_summary(&erasure.call, NULL, ERASE_ACTION, erasure.records > 0,
 					  psprintf("records: %lld", (long long) erasure.records));
 	idem_call_end(&erasure.call);
 

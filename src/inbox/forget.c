@@ -67,7 +67,7 @@ idem_forget_if(IdemCall *call, IdemRecord *record,
 	} while (!forgotten && idem_record_find(&key, record));
 
 	if (forgotten)
-		idem_note_resolution(call, "forget", true);
+		idem_note_resolution(call, NULL, "forget", true);
 	call->message_id = 0;
 	return forgotten;
 }

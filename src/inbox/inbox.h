@@ -14,10 +14,10 @@
 #include "stream/stream.h"
 
 /* resolution.c */
-extern void idem_note_resolution(const IdemCall *call, const char *action,
-								 bool changed);
-extern void idem_note_summary(const IdemCall *call, const char *action,
-							  bool changed, const char *summary);
+extern void idem_note_resolution(const IdemCall *call, const char *entry,
+								 const char *action, bool changed);
+extern void idem_note_summary(const IdemCall *call, const char *entry,
+							  const char *action, bool changed, const char *summary);
 
 /* forget.c */
 extern bool idem_call_forget(IdemCall *call);

@@ -9,22 +9,26 @@
 #include "base/tally.h"
 #include "table/shared.h"
 
-static bool
+/* Returns the kind of entry that was closed, letter before mismatch; NULL if none. */
+static const char *
 dismiss(IdemCall *call, bool forgotten)
 {
 	IdemKey		key = idem_call_key(call);
-	bool		dismissed;
+	bool		had_mismatch;
 
 	if (key.consumer_id == IDEM_NO_CONSUMER)
-		return false;
+		return NULL;
 
-	dismissed = idem_quarantine_dismiss(&key, forgotten);
-	if (idem_shared_is_usable())
-		dismissed |= idem_shared_bool("_idem_settle_letter",
-									  IDEM_ARGS(IDEM_KEY_ARGS(&key), IDEM_TEXT_ARG(forgotten ? "forget" : "dismiss")));
+	had_mismatch = idem_quarantine_dismiss(&key, forgotten);
+	if (idem_shared_is_usable() &&
+		idem_shared_bool("_idem_settle_letter",
+						 IDEM_ARGS(IDEM_KEY_ARGS(&key), IDEM_TEXT_ARG(forgotten ? "forget" : "dismiss"))))
+		return "letter";
 
 	/* Closing a mismatch must not also delete the only copy of a message. */
-	return dismissed || (!forgotten && idem_outbox_dismiss(&key));
+	if (had_mismatch)
+		return "mismatch";
+	return !forgotten && idem_outbox_dismiss(&key) ? "unsent" : NULL;
 }
 
 /*
@@ -41,6 +45,7 @@ idem_resolve(PG_FUNCTION_ARGS)
 {
 	IdemCall	call;
 	char	   *action;
+	const char *entry = "attempt";
 	bool		changed;
 
 	idem_call_start(&call, "idem_resolve()", fcinfo, 0, 1, true);
@@ -52,17 +57,21 @@ idem_resolve(PG_FUNCTION_ARGS)
 	else if (strcmp(action, "forget") == 0)
 	{
 		changed = idem_call_forget(&call);
-		changed |= dismiss(&call, true);
+		entry = dismiss(&call, true);
+		changed |= entry != NULL;
 	}
 	else if (strcmp(action, "dismiss") == 0)
-		changed = dismiss(&call, false);
+	{
+		entry = dismiss(&call, false);
+		changed = entry != NULL;
+	}
 	else
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("unrecognized action \"%s\"", action),
 				 errhint("Use 'complete' if the side effect happened, 'abandon' if it certainly did not, 'forget' to process the message again, 'dismiss' to leave it at that: a delivery with other content, or a message that was given up.")));
 
-	idem_note_resolution(&call, action, changed);
+	idem_note_resolution(&call, entry, action, changed);
 	idem_call_end(&call);
 
 	PG_RETURN_BOOL(changed);

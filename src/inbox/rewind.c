@@ -50,7 +50,7 @@ idem_rewind(PG_FUNCTION_ARGS)
 		changed = move_back(&claim.stream, position);
 		table_close(claim.stream.table, NoLock);
 	}
-	idem_note_resolution(&claim.base.call, "rewind", changed);
+	idem_note_resolution(&claim.base.call, NULL, "rewind", changed);
 	idem_call_end(&claim.base.call);
 
 	PG_RETURN_BOOL(changed);

@@ -25,6 +25,16 @@ settle_attempt(IdemCall *call, int32 attempt, bool complete)
 	return complete ? idem_call_complete(call, NULL, &attempt) : idem_call_abandon(call, &attempt);
 }
 
+/* The first word of an entry such as "attempt 2". */
+static const char *
+entry_kind(const text *entry)
+{
+	char	   *kind = text_to_cstring(entry);
+
+	kind[strcspn(kind, " ")] = '\0';
+	return kind;
+}
+
 /*
  * idem_settle(message_id, consumer text, entry text, action text) → bool
  *
@@ -62,7 +72,7 @@ idem_settle(PG_FUNCTION_ARGS)
 		if (changed && strcmp(action, "forget") == 0)
 			(void) idem_call_forget(&call);
 	}
-	idem_note_resolution(&call, action, changed);
+	idem_note_resolution(&call, entry_kind(PG_GETARG_TEXT_PP(2)), action, changed);
 	idem_call_end(&call);
 
 	PG_RETURN_BOOL(changed);
@@ -90,7 +100,7 @@ idem_correct(PG_FUNCTION_ARGS)
 	changed = idem_shared_bool("_idem_correct",
 							   IDEM_ARGS(IDEM_KEY_ARGS(&key), IDEM_POINTER_ARG(BYTEAOID, body),
 										 IDEM_POINTER_ARG(JSONBOID, headers)));
-	idem_note_resolution(&call, "correct", changed);
+	idem_note_resolution(&call, "letter", "correct", changed);
 	idem_call_end(&call);
 
 	PG_RETURN_BOOL(changed);
@@ -137,10 +147,10 @@ idem_replay(PG_FUNCTION_ARGS)
 	if (ids != NULL && n == 1)
 	{
 		call.message_id = ids[0];
-		idem_note_resolution(&call, "replay", count > 0);
+		idem_note_resolution(&call, NULL, "replay", count > 0);
 	}
 	else
-		idem_note_summary(&call, "replay", count > 0, psprintf("messages: %lld", (long long) count));
+		idem_note_summary(&call, NULL, "replay", count > 0, psprintf("messages: %lld", (long long) count));
 	idem_call_end(&call);
 
 	PG_RETURN_INT64(count);
@@ -170,7 +180,7 @@ idem_settle_cause(PG_FUNCTION_ARGS)
 
 	/* No real cause is longer, and the summary must fit into a message id. */
 	cause = DirectFunctionCall2(text_left, PG_GETARG_DATUM(2), Int32GetDatum(200));
-	idem_note_summary(&call, text_to_cstring(PG_GETARG_TEXT_PP(3)), count > 0,
+	idem_note_summary(&call, entry_kind(PG_GETARG_TEXT_PP(1)), text_to_cstring(PG_GETARG_TEXT_PP(3)), count > 0,
 					  psprintf("messages: %lld, cause: %s", (long long) count, TextDatumGetCString(cause)));
 	idem_call_end(&call);
 
@@ -196,7 +206,7 @@ idem_dismiss_line(PG_FUNCTION_ARGS)
 													  IDEM_CALLERS_ARG(TIMESTAMPTZOID, 2))));
 
 	/* The key is left out, because it would outlast idem_erase(). */
-	idem_note_summary(&call, "dismiss", count > 0, psprintf("messages: %lld", (long long) count));
+	idem_note_summary(&call, "letter", "dismiss", count > 0, psprintf("messages: %lld", (long long) count));
 	idem_call_end(&call);
 
 	PG_RETURN_INT64(count);
@@ -218,7 +228,7 @@ idem_undo_dismissal(PG_FUNCTION_ARGS)
 	count = DatumGetInt64(idem_shared_value("_idem_undo_dismissal",
 											IDEM_ARGS(IDEM_INT_ARG(idem_call_known_consumer_id(&call)),
 													  IDEM_CALLERS_ARG(TIMESTAMPTZOID, 1))));
-	idem_note_summary(&call, "restore", count > 0, psprintf("messages: %lld", (long long) count));
+	idem_note_summary(&call, "letter", "restore", count > 0, psprintf("messages: %lld", (long long) count));
 	idem_call_end(&call);
 
 	PG_RETURN_INT64(count);

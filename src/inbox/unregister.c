@@ -54,7 +54,7 @@ refuse(const char *name, int32 consumer_id)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("consumer \"%s\" has unsent messages", name),
-				 errhint("Publish what idem_unsent_take() returns, or delete it with idem_sent().")));
+				 errhint("Wait until they are published, or delete them with idem_settle(), entry 'unsent' and action 'discard'.")));
 	ereport(ERROR,
 			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 			 errmsg("consumer \"%s\" has messages that are not completed", name),
@@ -115,8 +115,9 @@ idem_unregister(PG_FUNCTION_ARGS)
 			ereport(WARNING,
 					(errcode(ERRCODE_WARNING),
 					 errmsg("consumer \"%s\" had unsettled dead letters or mismatches", name),
-					 errhint("Their payloads stay in idem_dead_letters for two retention periods.")));
+					 errhint("Their payloads stay in idem_dead_letters for twice the database's retention.")));
 		idem_streams_delete(consumer.id);
+		idem_note_summary(&call, "consumer", "unregister", true, "messages: all");
 		idem_consumer_delete(name);
 	}
 	SPI_commit();

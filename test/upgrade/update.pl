@@ -104,6 +104,21 @@ sub check_redelivery
 		"$database: redelivery $name");
 }
 
+# The release's decisions are there, and new ones have the column that version 1.9 added.
+sub check_decisions
+{
+	my ($server, $database) = @_;
+
+	return is($server->safe_psql($database, q{
+			BEGIN;
+			SELECT count(*) > 0 FROM idem_resolution WHERE message_id = 'second-paid';
+			SELECT idem_settle(idem_enqueue('ledger', 'pay', '', '{"$idem_send": {"idempotency_key": "k"}}'),
+							   'ledger', 'unsent', 'discard');
+			SELECT entry FROM idem_resolution WHERE resolved_at >= now() ORDER BY 1;
+			ROLLBACK}),
+		"t\nt\neffect\nunsent", "$database: the audit log");
+}
+
 sub check_draining
 {
 	my ($server, $database, $expected) = @_;
@@ -145,6 +160,7 @@ foreach my $database (sort keys %schemas)
 	$node->wait_for_catchup('move');
 	IdemTest::same_lines($subscriber->safe_psql("${database}_subscribed", "DROP SUBSCRIPTION move; $records"),
 		$records{$database}, "$database: a subscriber has the records");
+	check_decisions($subscriber, "${database}_subscribed");
 	check_draining($subscriber, "${database}_subscribed", $records{$database});
 	is( $subscriber->safe_psql("${database}_subscribed", pass_days_sql(13) . q{
 			SELECT DISTINCT idem_claim(message_id::text, consumer) FROM idem_inbox WHERE state = 'completed';
@@ -279,6 +295,7 @@ foreach my $source (sort keys %schemas)
 		IdemTest::same_lines($got, $contents{$source},
 			"$database: records, policies, grants and dependent objects");
 		check_redelivery($database, 'at once');
+		check_decisions($node, $database);
 		is($node->safe_psql($database, q{SET ROLE app; SELECT idem_position('orders', 'ledger')}),
 			8, "$database: stream positions")
 		  if $released_tables{idem_stream};

@@ -98,6 +98,14 @@ like(
 		SELECT idem_set_schedule('c', '1 s')}),
 	qr/^t.*table "idem_consumer" is controlled/s, 'one on idem_consumer stops only what writes there');
 
+like(
+	as_app(q{
+		BEGIN;
+		CREATE FUNCTION report() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE ''ran as %'', current_user; END';
+		CREATE TRIGGER report BEFORE INSERT ON "it's".idem_resolution EXECUTE FUNCTION report();
+		SELECT idem_settle(idem_enqueue('c', 'pay', '', '{"$idem_send": {"idempotency_key": "k"}}'), 'c', 'unsent', 'discard')}),
+	qr/table "idem_resolution" is controlled/, 'nor one on idem_resolution, when a deleted effect is logged');
+
 $node->safe_psql('postgres', q{ALTER TABLE "it's".idem_outbox OWNER TO app});
 like(as_app(q{SELECT idem_fail('p', 'c', 'down', 'x')}), qr/table "idem_outbox" is controlled/, 'nor does the code of its owner');
 is(as_app(q{SELECT idem_dead('p', 'c', 'down'), idem_resolve('p', 'c', 'forget')}), 't|t', 'the older functions still work');
