@@ -1,4 +1,4 @@
-# Moves an inbox by logical replication as docs/operations/backup.md says, on both editions.
+# Moves an inbox by logical replication as docs/operations/moving.md says, on both editions.
 # Only publishing and subscribing have a superuser.
 #
 # Tags: slow
@@ -13,10 +13,9 @@ use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-my $manual = slurp_file(IdemPortable::path('docs/operations/backup.md'));
-my ($section) = $manual =~ /^## Logical replication\n(.*)/ms;
+my ($section) = slurp_file(IdemPortable::path('docs/operations/moving.md')) =~ /^## Logical replication\n(.*)/ms;
 my ($publish, $check) = $section =~ /^   ```psql\n(.*?)^   ```$/msg;
-my ($compare) = $manual =~ /^(SELECT kind, count.*?;)$/ms;
+my ($compare) = slurp_file(IdemPortable::path('docs/operations/backup.md')) =~ /^(SELECT kind, count.*?;)$/ms;
 
 my ($source, $target) = map {
 	IdemTest::new_node($_, extension => 0, init => { allows_streaming => 'logical' },
