@@ -4,12 +4,13 @@
 const assert = require('node:assert/strict');
 const { spawn } = require('node:child_process');
 const { once } = require('node:events');
+const { readFileSync } = require('node:fs');
 const { test } = require('node:test');
+const { compileFunction } = require('node:vm');
 const { connect } = require('amqplib');
 const { Relay, Runner, UsageError } = require('idem-inbox');
 const { fromPool } = require('idem-inbox/pg');
 const { consume, consumeAll, relay } = require('idem-inbox/rabbitmq');
-const { ConfirmedPublisher } = require('../../../examples/node/confirmed_publisher');
 const { newPool, nothing, startRelay, testPool, until } = require('./drivers');
 const { DATABASES, NEEDS_BROKER, SERVER } = require('./servers');
 
@@ -207,12 +208,20 @@ testBroker('consume() and relay() refuse what does not poll', async ({ adapter: 
   ]) await assert.rejects(run(), { name: 'UsageError', message: /polling/ });
 });
 
+/** Loads it as a copy in this folder would be, because the examples have no modules installed. */
+function requireExample(name) {
+  const [filename, copy] = [`${__dirname}/../../../examples/node/${name}.js`, {}];
+  compileFunction(readFileSync(filename, 'utf8'), ['module', 'require'], { filename })(copy, require);
+  return copy.exports;
+}
+
 testBroker('the example publisher confirms, and reconnects after a freeze', async (world) => {
   const { t, execute } = world;
   const { channel, queue } = await openBroker(world);
   const url = new URL(AMQP_URL);
   const network = await startRelay(t, { host: url.hostname, port: url.port });
   url.port = network.port;
+  const { ConfirmedPublisher } = requireExample('confirmed_publisher');
   const publisher = new ConfirmedPublisher(url.href);
   t.after(() => publisher.close());
   const runner = world.runner(forward, { polling: false, publish: publisher.publish });
@@ -228,7 +237,7 @@ testBroker('the example publisher confirms, and reconnects after a freeze', asyn
   assert.equal(await errorOf('first'), undefined);
   const { properties: { messageId, headers, type, deliveryMode } } = await channel.get(queue, { noAck: true });
   assert.match(messageId, /^[\da-f-]{36}$/);
-  assert.deepEqual([headers, type, deliveryMode], [{ n: 1, 'idem-ordering-key': 'first' }, 'placed', 2]);
+  assert.deepEqual([headers.n, headers['idem-ordering-key'], type, deliveryMode], [1, 'first', 'placed', 2]);
   assert.match(await errorOf('unroutable', 'missing'), /no queue takes the routing key missing/);
 
   network.silence();

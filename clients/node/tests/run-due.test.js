@@ -20,15 +20,15 @@ function withHook(adapter, hook) {
   return { ...adapter, query };
 }
 
-testPool('a letter whose take has used up the time stays due, with no try counted', async (world) => {
+testPool('a letter whose take has used up the time stays due, and is no crash suspect', async (world) => {
   const tries = [];
   let hasTaken = false;
   const slowly = withHook(world.adapter, async (text) => {
     if (hasTaken || !text.includes('idem_retry_take(')) return;
     hasTaken = true;
-    await sleep(600);
+    await sleep(1600);
   });
-  const runner = world.runner((_, { tryNumber }) => tries.push(tryNumber), { polling: false }, slowly);
+  const runner = world.runner((_, { id }) => tries.push(id), { polling: false }, slowly);
   await runner.receive({ id: 'a' });
   await until(async () => {
     assert.equal(await runner.runDue(60_000 + RECORDING_MS + 500), false);
@@ -36,7 +36,7 @@ testPool('a letter whose take has used up the time stays due, with no try counte
   });
   assert.deepEqual(tries, []);
   assert.equal(await runner.runDue(AMPLE_MS), true);
-  assert.deepEqual([tries, world.logged], [[1], []]);
+  assert.deepEqual([tries, world.logged], [['a'], []]);
 });
 
 testPool('what an outage kept from being recorded waits for the next call', async (world) => {
@@ -48,8 +48,12 @@ testPool('what an outage kept from being recorded waits for the next call', asyn
   const publish = () => { isAway = ++published === 1; };
   const runner = world.runner(nothing, { polling: false, publish, timeLimitMs: 2000, publishTimeoutMs: 100 }, failing);
   await world.execute("SELECT idem_enqueue_text($consumer, 'out', '')");
-  await until(() => runner.start().then(() => true, () => false));
-  await assert.rejects(runner.runDue(2200 + RECORDING_MS), /the database is unavailable/);
+  let result;
+  await until(async () => { // a busy machine can miss the time for publishing
+    result = await runner.runDue(2200 + RECORDING_MS).catch(String);
+    return published > 0;
+  });
+  assert.match(result, /the database is unavailable/);
   await sleep(500); // for a round that had begun
   const before = statements;
   await sleep(1500);

@@ -20,6 +20,8 @@ const NOT_REPLAYABLE = '0A000';
 const BUSY_LETTER_DELAY_MS = 1000;
 /** Stands for the claim's outcome if a letter's try would outlast runDue(). */
 const TOO_LATE = 'too late';
+/** The take has counted the try, so one that is only this late still runs, in runDue()'s last seconds. */
+const TAKE_MS = 1000;
 
 const FAILURE_EVENTS: Record<Fate, LogEvent> = {
   scheduled: LogEvent.Stored,
@@ -104,7 +106,7 @@ export class Tries<Tx> {
     if (task.defect) return { outcome: '', error: task.defect };
     const { service } = this.parts;
     // Its take, an outage or the messages of its key's last letter may have used up the time.
-    if (task.letter && !service.deadlines.allow(service.longestTryMs)) return { outcome: TOO_LATE };
+    if (task.letter && !service.deadlines.allow(service.longestTryMs - TAKE_MS)) return { outcome: TOO_LATE };
     let tried: Tried;
     try {
       tried = await withFingerprint(this.parts.db.fingerprint,
