@@ -167,7 +167,7 @@ def test_run_due_begins_no_effect_that_might_not_end_in_time(world: World) -> No
     gate = Gate()
     mailer = Mailer(gate, concurrency=1, lease=LONG_LIMIT)
     world.sql("SELECT idem_enqueue_text('orders', 'email', n::text) FROM generate_series(1, 3) n")
-    relay = create(world, relay=True, mailer=mailer)  # Without a handler, time_limit does not count.
+    relay = create(world, relay=True, mailer=mailer)  # A relay does not count time_limit.
     call = run_until_late(relay, LONG_LIMIT, gate)
     expect_to_wait([call])
     gate.open()
