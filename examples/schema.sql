@@ -1,9 +1,10 @@
 -- What the examples work on.  No key on purpose: were a message processed
 -- twice, there would be two rows, and only the inbox is there to prevent it.
-CREATE EXTENSION IF NOT EXISTS idem_inbox;
+CREATE SCHEMA IF NOT EXISTS inbox;
+CREATE EXTENSION IF NOT EXISTS idem_inbox SCHEMA inbox;
 
 -- The examples without a runner call the inbox's functions unqualified.  If it
--- is outside the search path, as under "make try", this adds its schema.
+-- is outside the search path, this adds its schema.
 DO $$
 DECLARE
 	inbox regnamespace := (SELECT min(pronamespace) FROM pg_proc WHERE proname = 'idem_version');

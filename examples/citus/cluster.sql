@@ -4,7 +4,8 @@
 --     psql -h COORDINATOR -d bookstore -f cluster.sql
 --
 -- Citus and its nodes are there already, and idem_inbox is installed on each.
-CREATE EXTENSION IF NOT EXISTS idem_inbox;
+CREATE SCHEMA IF NOT EXISTS inbox;
+CREATE EXTENSION IF NOT EXISTS idem_inbox SCHEMA inbox;
 
 -- Commands on the nodes do not get this session's search_path.
 SELECT extnamespace::regnamespace AS inbox FROM pg_extension WHERE extname = 'idem_inbox' \gset

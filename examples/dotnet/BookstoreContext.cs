@@ -35,7 +35,7 @@ public class BookstoreContext(DbContextOptions options) : DbContext(options)
     public DbSet<Reservation> Reservations => Set<Reservation>();
 
     // CREATE EXTENSION, in migrations, too
-    protected override void OnModelCreating(ModelBuilder model) => model.HasPostgresExtension("idem_inbox");
+    protected override void OnModelCreating(ModelBuilder model) => model.HasPostgresExtension("inbox", "idem_inbox");
 
     // One UPDATE. To load the item and save it changed would lose what other messages reserve
     // meanwhile: the inbox keeps apart copies of a message, not messages.

@@ -2,8 +2,9 @@
 -- calls.
 --
 --     psql -v shard=0 -f shard.sql       on the first server, 1 on the second
-CREATE EXTENSION idem_inbox;
-SELECT idem_register('inventory.reserve-stock') \gset
+CREATE SCHEMA inbox;
+CREATE EXTENSION idem_inbox SCHEMA inbox;
+SELECT inbox.idem_setup('{inventory.reserve-stock}') \gset
 
 CREATE TABLE stock_item (
 	title	 text PRIMARY KEY,
@@ -32,14 +33,14 @@ END;
 CREATE FUNCTION reserve_stock(title text, message_id text, order_id int, copies int) RETURNS text
 LANGUAGE plpgsql AS $$
 DECLARE
-	outcome idem_outcome := idem_claim(message_id, 'inventory.reserve-stock',
-		idem_fingerprint(jsonb_build_array(title, order_id, copies)));
+	outcome inbox.idem_outcome := inbox.idem_claim(message_id, 'inventory.reserve-stock',
+		inbox.idem_fingerprint(jsonb_build_array(title, order_id, copies)));
 BEGIN
 	IF outcome = 'claimed' THEN
 		INSERT INTO reservation VALUES (order_id, title, copies);
 		UPDATE stock_item SET reserved = reserved + copies
 		WHERE stock_item.title = reserve_stock.title;
-		PERFORM idem_complete();
+		PERFORM inbox.idem_complete();
 	END IF;
 	RETURN outcome;
 END $$;

@@ -179,7 +179,7 @@ def test_celerys_time_limits_lose_no_message(amqp_url, run, tmp_path, monkeypatc
 
 
 def test_every_public_name_is_listed_and_has_a_docstring():
-    listed = (DOCS / "reference/python-names.md").read_text()
+    listed = (DOCS / "packages/python.md").read_text().partition("## Public names")[2]
     public = [(name, getattr(idem_inbox, name)) for name in idem_inbox.__all__]
     for module in (idem_inbox.psycopg, idem_inbox.sqlalchemy, idem_inbox.django):
         public += [(name, value) for name, value in vars(module).items()

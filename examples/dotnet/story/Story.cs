@@ -12,6 +12,7 @@ static class Story
         var bookstore = new NpgsqlConnectionStringBuilder(server)
         {
             Database = "bookstore",
+            SearchPath = "public, inbox",
             Options = "-c idem_inbox.lease=0",      // has run out when the message comes again
         }.ConnectionString;
         var afterUpdate = new AfterUpdate();

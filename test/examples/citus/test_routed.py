@@ -7,7 +7,9 @@ EXAMPLES = TOP / "examples/citus"
 
 @pytest.fixture
 def routed(empty):
-    empty.coordinator.psql("-v", "role=app", "-f", EXAMPLES / "cluster.sql",
+    """The inbox is on the search path, where carry needs it."""
+    empty.coordinator.psql("-c", "CREATE EXTENSION idem_inbox",
+                           "-v", "role=app", "-f", EXAMPLES / "cluster.sql",
                            "-c", "GRANT ALL ON stock_item, reservation TO app",
                            "-c", "INSERT INTO stock_item VALUES ('Dune', 100)")
     return empty
@@ -28,10 +30,8 @@ def test_a_grant_that_fails_is_reported(empty):
     assert output.count('|f|ERROR:  role "typo" does not exist') == 2
 
 
-def test_the_inbox_may_have_its_own_schema(empty):
-    empty.coordinator.psql("-c", "CREATE SCHEMA inbox",
-                           "-c", "CREATE EXTENSION idem_inbox SCHEMA inbox",
-                           "-v", "role=app", "-f", EXAMPLES / "cluster.sql")
+def test_the_inbox_gets_its_own_schema(empty):
+    empty.coordinator.psql("-v", "role=app", "-f", EXAMPLES / "cluster.sql")
     assert empty.worker.rows("SELECT inbox.idem_claim('m', 'inventory.reserve-stock')",
                              user="app") == [("claimed",)]
 

@@ -1,5 +1,6 @@
 """Sessions, and databases that are set up as the production checklist has it."""
 import os
+import re
 import subprocess
 
 import psycopg
@@ -45,7 +46,7 @@ def install(database, edition, schema):
         inbox,
         (TOP / "test/support/checklist.sql").read_text(),
         "RESET search_path;",
-        tables.replace("CREATE EXTENSION IF NOT EXISTS idem_inbox;", ""),
+        re.sub(r"(?m)^CREATE (SCHEMA|EXTENSION) .*", "", tables),
         *(f"ALTER DATABASE {database} SET idem_inbox.{name} = {value};"
           for name, value in GUARDS.items() if edition == "extension"),
     ]

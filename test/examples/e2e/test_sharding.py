@@ -9,7 +9,7 @@ from collections import Counter
 
 import psycopg
 import pytest
-from databases import GUARDS, connect
+from databases import connect
 from postgres import Server
 from settings import EXAMPLES, SANDBOX
 from waiting import TIMEOUT, eventually, wait_until
@@ -117,8 +117,7 @@ class Cluster:
 
     def _create_server(self, name):
         server = Server(self._directory / name)
-        server.initialize(f"include '{SANDBOX}/load.conf'",
-                          *(f"idem_inbox.{guard} = {value}" for guard, value in GUARDS.items()))
+        server.initialize(f"include '{SANDBOX}/load.conf'")
         return self._start(server)
 
     def _start(self, server):
@@ -199,7 +198,7 @@ def test_a_failover_loses_nothing_that_was_acknowledged(cluster, messages):
     assert first + second == Counter(range(1, DISTINCT + 1))
     assert not failed_orders & first.keys()
     assert min(len(first), len(second)) > DISTINCT // 4
-    assert [shard.value("SELECT count(*) FROM idem_inbox") for shard in cluster.shards] == [
+    assert [shard.value("SELECT count(*) FROM inbox.idem_inbox") for shard in cluster.shards] == [
         len(first), len(second)]
     reserved = Counter()
     for message in messages:
@@ -221,7 +220,7 @@ def test_an_id_is_known_only_to_the_shard_of_its_title(cluster, messages):
 
     [error] = deliver_first(title="unknown", message_id="unknown")
     assert "foreign key" in error
-    assert not any(shard.rows("SELECT * FROM idem_inbox WHERE message_id = 'unknown'")
+    assert not any(shard.rows("SELECT * FROM inbox.idem_inbox WHERE message_id = 'unknown'")
                    for shard in cluster.shards)
 
 
@@ -238,11 +237,12 @@ def double(cluster):
     for table, query in (
             ("stock_item", "SELECT * FROM stock_item WHERE hashtext(title) & 3 = 3"),
             ("reservation", "SELECT * FROM reservation WHERE hashtext(title) & 3 = 3"),
-            ("old_inbox", "SELECT message_id, consumer, received_at, fingerprint FROM idem_inbox"
-                          " WHERE state = 'completed'")):
+            ("old_inbox", "SELECT message_id, consumer, received_at, fingerprint"
+                          " FROM inbox.idem_inbox WHERE state = 'completed'")):
         psql(fresh, "-c", f"COPY {table} FROM STDIN",
              input=psql(second, "-c", f"COPY ({query}) TO STDOUT"))
-    fresh.rows("SELECT idem_import(message_id, consumer, received_at, fingerprint) FROM old_inbox")
+    fresh.rows("SELECT inbox.idem_import(message_id, consumer, received_at, fingerprint)"
+               " FROM old_inbox")
 
     cluster.shards += [copy, fresh]
     for number, shard in enumerate(cluster.shards):
