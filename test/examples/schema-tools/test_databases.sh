@@ -1,4 +1,4 @@
-# shellcheck shell=bash
+# shellcheck shell=bash disable=SC2154
 # The recipes of frameworks.md for Rails and Django, taken from the page.  Each runs in three ways:
 #
 #     superuser   the extension, as a superuser

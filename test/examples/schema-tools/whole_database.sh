@@ -1,4 +1,4 @@
-# shellcheck shell=bash
+# shellcheck shell=bash disable=SC2154
 # Tools that can read or manage every schema, with the settings in the table of frameworks.md.
 
 doctrine() { php "$here/with_doctrine.php" "$@"; }
