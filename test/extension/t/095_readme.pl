@@ -383,7 +383,8 @@ if ($ENV{PAGES} && $ENV{PAGES} !~ /reference/)
 }
 
 my $index = slurp_file("$top/docs/README.md");
-is(join(' ', grep { m{^docs/(\w+/.*)} && index($index, "($1)") < 0 } pages()),
+# guides/ has only a pointer for the hints of earlier releases.
+is(join(' ', grep { m{^docs/(?!guides/)(\w+/.*)} && index($index, "($1)") < 0 } pages()),
 	'', 'the index links every page in the folders of docs/');
 
 my $node = IdemTest::new_node('reference',
