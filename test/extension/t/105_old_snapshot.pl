@@ -76,6 +76,7 @@ sql(q{SELECT idem_register('long', retention => '90 days');
 must_be_repeated('idem_outbox', q{CALL idem_erase('short', everything => true)});
 must_be_repeated('idem_consumer', 'SELECT idem_maintain()');
 must_be_repeated('idem_consumer', q{INSERT INTO idem_consumer (name, owner) VALUES ('new', user); SELECT idem_maintain()});
+must_be_repeated('idem_consumer', q{SELECT idem_seen('m', 'long')});
 must_be_repeated('idem_setting', 'SELECT idem_health()');
 must_be_repeated('idem_setting', q{SELECT idem_set_retention('30 days')});
 is(with_old_snapshot('idem_stream', 'SELECT idem_maintain() AS done'), "done\nexpired", 'other tables do not matter');
