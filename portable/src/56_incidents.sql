@@ -15,7 +15,7 @@ BEGIN
 	END IF;
 	replayed := @schema@._idem_replay(c.consumer_id, ids, since);
 	PERFORM @schema@._idem_audit(consumer,
-		CASE cardinality(ids) WHEN 1 THEN ids[1] ELSE 'messages: ' || replayed END, 'replay', replayed > 0, NULL::text);
+		CASE cardinality(ids) WHEN 1 THEN ids[1] ELSE 'messages: ' || replayed END, 'replay', replayed > 0);
 	RETURN replayed;
 END $$;
 

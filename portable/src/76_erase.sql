@@ -50,5 +50,5 @@ BEGIN
 	END IF;
 	PERFORM @schema@._idem_erase_keys(c.consumer_id);
 	PERFORM @schema@._idem_erase_causes(c.consumer_id, c.name);
-	PERFORM @schema@._idem_audit(c.name, 'records: ' || records, 'erase', records > 0, NULL::text);
+	PERFORM @schema@._idem_audit(c.name, 'records: ' || records, 'erase', records > 0);
 END $$;
