@@ -6,7 +6,7 @@ import { decodeOutgoing, encodeOutgoing } from '../messages/headers.js';
 import { hiddenMembers } from '../messages/hidden_members.js';
 import { checkOutgoing, propertiesFromNote, propertiesToNote } from '../messages/properties.js';
 import { isValidName, textOfId } from '../messages/values.js';
-import type { GivenProperties, Outgoing, Published, SendOptions } from '../types.js';
+import type { Outgoing, Published, SendOptions } from '../types.js';
 
 const UPDATE = 'Run ALTER EXTENSION idem_inbox UPDATE, or install() for the portable edition.';
 export const KEY_NEEDS_UPDATE = `an ordering key needs an inbox of version 1.6 or later. ${UPDATE}`;
