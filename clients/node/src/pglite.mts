@@ -1,14 +1,9 @@
-import { PGlite } from '@electric-sql/pglite';
-import { install } from './database/install.js';
+import type { PGlite } from '@electric-sql/pglite';
+import { createTestDatabase as createCommonJsDatabase } from './pglite.js';
 
 export * from './pglite.js';
 
-/**
- * Returns an in-memory database with the inbox. Between tests, run SELECT idem_reset(). It is of
- * the class that ES modules import, which differs from that of PGlite's CommonJS build.
- */
-export async function createTestDatabase(): Promise<PGlite> {
-  const database = await PGlite.create();
-  await install(database);
-  return database;
-}
+// PGlite declares its class once for each of its two builds, and TypeScript takes them for different types.
+
+/** Returns an in-memory database with the inbox. Between tests, run SELECT idem_reset(). */
+export const createTestDatabase = createCommonJsDatabase as () => Promise<unknown> as () => Promise<PGlite>;
