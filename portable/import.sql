@@ -8,6 +8,8 @@ DECLARE
 	old record;
 	portable bool := to_regclass('@schema@.idem_setting') IS NOT NULL;
 	longer_retention interval;
+	had_require_finish bool;
+	lost_guards text;
 BEGIN
 	LOCK @schema@.idem_consumer, @schema@.idem_record;
 	IF EXISTS (SELECT FROM @schema@.idem_consumer) THEN
@@ -16,6 +18,7 @@ BEGIN
 	END IF;
 
 	SELECT * INTO old FROM @schema@.idem_export_setting;
+	had_require_finish := to_jsonb(old) @> '{"require_finish": true}';		-- an older export lacks it
 	IF NOT FOUND THEN
 		RAISE object_not_in_prerequisite_state USING MESSAGE = 'the exported tables are empty',
 			DETAIL = 'They are unlogged, and do not survive a crash or a failover.',
@@ -25,12 +28,29 @@ BEGIN
 		INSERT INTO @schema@.idem_setting (retention, lease, attention_after, max_result, auto_register, consumer_owner,
 										   require_finish)
 		VALUES (old.retention, old.lease, old.attention_after, old.max_result, old.auto_register, old.consumer_owner,
-				to_jsonb(old) @> '{"require_finish": true}');		-- an older export lacks it
+				had_require_finish);
+		-- The export has only its own session's settings.  A role's guard is not carried over,
+		-- because here it would apply to all roles.  require_finish also refuses a lone claim.
+		SELECT string_agg(DISTINCT concat(setting, ' for role ' || nullif(s.setrole, 0)::regrole::text), ', ')
+		INTO lost_guards
+		FROM pg_db_role_setting s, unnest(s.setconfig) setting
+		WHERE s.setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))
+		  AND (setting ~* '^idem_inbox[.](require_(finish|complete)=(on|t|y|1)|lone_claim=error)' AND NOT had_require_finish
+			   OR setting ~* '^idem_inbox[.]auto_register=(of|f|n|0)' AND old.auto_register);
 	ELSE
 		PERFORM @schema@.idem_set_retention(least(old.retention, interval '68 years'));
 		SELECT CASE WHEN old.retention > max(retention) THEN old.retention END INTO longer_retention
 		FROM @schema@.idem_generation;
 		RAISE NOTICE 'set the parameters idem_inbox.* to match the previous settings: %', to_jsonb(old) - 'retention';
+		lost_guards := nullif(concat_ws(', ',
+			CASE WHEN had_require_finish AND NOT current_setting('idem_inbox.require_finish')::bool
+				 THEN 'require_finish=on' END,
+			CASE WHEN NOT old.auto_register AND current_setting('idem_inbox.auto_register')::bool
+				 THEN 'auto_register=off' END), '');
+	END IF;
+	IF lost_guards IS NOT NULL THEN
+		RAISE WARNING 'these guards are no longer in force: %', lost_guards
+		USING HINT = 'To turn them on for the whole database, call idem_setup() with guards => true.';
 	END IF;
 
 	-- If idem_inbox.retention is set and shorter, each consumer keeps the previous retention.
