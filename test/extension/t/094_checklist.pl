@@ -14,7 +14,7 @@ use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-my ($install, $install_portable, $setup, $preload, $maintain, $check, $roles) =
+my ($install, $install_portable, $setup, $preload, $maintain, $check, $roles, $grants) =
   map { $_->{text} } blocks_of('docs/start/production.md');
 my ($retention) = slurp_file(IdemPortable::path('docs/start/production.md')) =~ /^ +```psql\n(.*?)^ +```$/ms;
 my $node = IdemTest::new_node('main', extension => 0, conf => [ $preload, 'idem_inbox.worker = off' ]);
@@ -76,7 +76,8 @@ foreach my $edition (qw(portable extension))
 	is(as('app', $check), '', "$edition: the inbox is healthy");
 	is_usable_and_guarded('first', 'with one role');
 
-	as($installer, $roles);
+	as('master', $roles);
+	as($installer, $grants);
 	is_usable_and_guarded('second', 'with further roles');
 	as('app', q{SELECT inbox.idem_dead('poison', 'inventory', 'bad', '1')});
 	is(as('ops', q{SELECT inbox.idem_resolve('poison', 'inventory', 'forget'), pg_has_role('app', 'MEMBER')}),
