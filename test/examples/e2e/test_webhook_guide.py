@@ -1,0 +1,109 @@
+"""The programs of docs/packages/webhooks.md, on a host that freezes them after every request."""
+import hmac
+import json
+import os
+import re
+import signal
+import time
+
+import pytest
+from databases import administer, connect
+from idem_inbox.psycopg import install
+from managed import hand_over, request
+from programs import PYTHON, cases, dotnet
+from settings import TOP, port
+from waiting import wait_until
+
+PAGE = (TOP / "docs/packages/webhooks.md").read_text()
+SECRET = "whsec_test"
+COMMANDS = {
+    "python": [PYTHON, "-m", "waitress", f"--listen=127.0.0.1:{port('HTTP')}", "receiver:app"],
+    "node": ["node", TOP / "receiver.mjs"],  # where it finds the modules
+    "dotnet": [*dotnet("receiver"), "--urls", f"http://127.0.0.1:{port('HTTP')}"],
+}
+
+
+def block(language):
+    return re.search(rf"^```{language}\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)[1]
+
+
+class Host:
+    def __init__(self, process):
+        self._process = process
+
+    def invoke(self, *arguments):
+        self._process.send_signal(signal.SIGCONT)
+        try:
+            return request(*arguments)
+        finally:
+            self._process.send_signal(signal.SIGSTOP)
+
+    def post(self, invoice, pending=1, secret=SECRET, seconds=None):
+        body = json.dumps({"id": f"evt_{invoice}", "type": "invoice.paid",
+                           "pending_webhooks": pending, "data": {"object": {"id": invoice}}})
+        seconds = seconds or int(time.time())
+        digest = hmac.digest(secret.encode(), f"{seconds}.{body}".encode(), "sha256").hex()
+        return self.invoke("POST", "/webhook", body,
+                           {"Stripe-Signature": f"t={seconds},v1=00,v1={digest}"})
+
+    def deliver(self, invoice, **options):
+        """Tries again as a provider does, because a busy machine can exceed the time limit."""
+        wait_until(lambda: self.post(invoice, **options) == 204, f"{invoice} is accepted")
+
+    def cron(self, secret="cron"):
+        return self.invoke("GET", "/cron", None, {"Authorization": f"Bearer {secret}"})
+
+
+@pytest.fixture
+def database(create_database):
+    database = create_database(edition=None)
+    with connect(user=hand_over(database)) as owner:
+        install(owner, "inbox")
+        owner.execute(block("psql"))
+    return database
+
+
+@pytest.fixture(params=cases(COMMANDS))
+def host(request, database, daemons, directory):
+    (directory / "receiver.py").write_text(block("python"))
+    (TOP / "receiver.mjs").write_text(block("js"))
+    role = database.info.dbname
+    environment = dict(
+        os.environ, WEBHOOK_SECRET=SECRET, CRON_SECRET="cron", PGUSER=role, HOST="127.0.0.1",
+        PORT=str(port("HTTP")), ConnectionStrings__Shop=f"{os.environ['NPGSQL']};Username={role}")
+    return Host(daemons.start("receiver", COMMANDS[request.param], port("HTTP"), env=environment))
+
+
+def test_each_signed_event_takes_effect_once(host, database):
+    def await_payments(*invoices):
+        def are_recorded():
+            database.execute("SELECT inbox.idem_age('11 min')")
+            return host.cron() == 200 and database.value(
+                "SELECT array_agg(invoice ORDER BY invoice) FROM payment") == list(invoices)
+
+        wait_until(are_recorded, f"the payments are {invoices}")
+
+    assert [host.post("forged", secret="another"), host.post("old", seconds=1),
+            host.post("odd", seconds="now"), host.invoke("POST", "/webhook"),
+            host.cron("another")] == [401] * 5
+
+    host.deliver("a", pending=2)
+    host.deliver("a", pending=1)
+    await_payments("a")
+
+    # The handler fails, and only the cron can retry it.
+    database.execute("ALTER TABLE payment RENAME TO hidden")
+    host.deliver("b")
+    database.execute("ALTER TABLE hidden RENAME TO payment")
+    assert database.value("SELECT count(*) FROM payment") == 1
+    await_payments("a", "b")
+
+    name = database.info.dbname
+    administer(f"ALTER DATABASE {name} ALLOW_CONNECTIONS false")
+    database.execute("SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity"
+                     " WHERE usename = %s", [name])
+    assert host.post("c") == 500
+    administer(f"ALTER DATABASE {name} ALLOW_CONNECTIONS true")
+    host.deliver("c")
+    await_payments("a", "b", "c")
+    assert database.rows("SELECT * FROM inbox.idem_attention") == []
