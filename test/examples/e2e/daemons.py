@@ -51,10 +51,10 @@ class Daemons:
         os.environ["KAFKA"] = cluster.stdout.readline().strip()
         return {"bootstrap.servers": os.environ["KAFKA"], "log_level": 0}
 
-    def start_pgbouncer(self, *settings):
+    def start_pgbouncer(self, *settings, user="postgres"):
         """In transaction mode, with three server connections for each database."""
         (self.directory / "pgbouncer.ini").write_text("\n".join([
-            "[databases]", f"* = host={SANDBOX} port={os.environ['PGPORT']} user=postgres",
+            "[databases]", f"* = host={SANDBOX} port={os.environ['PGPORT']} user={user}",
             "[pgbouncer]", "listen_addr = 127.0.0.1", f"listen_port = {port('BOUNCER')}",
             "unix_socket_dir =", "auth_type = any", "admin_users = postgres",
             "ignore_startup_parameters = extra_float_digits", "pool_mode = transaction",

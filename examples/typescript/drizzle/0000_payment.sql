@@ -1,0 +1,5 @@
+CREATE TABLE "payment" (
+	"id" bigint PRIMARY KEY GENERATED ALWAYS AS IDENTITY (sequence name "payment_id_seq" INCREMENT BY 1 MINVALUE 1 MAXVALUE 9223372036854775807 START WITH 1 CACHE 1),
+	"invoice" text NOT NULL,
+	"cents" bigint NOT NULL
+);
