@@ -94,7 +94,8 @@ my $hidden = dump_tables($node, 'postgres');
 is(sql(empty_sql(), @{$hidden}{ sort keys %$hidden }, $redeliver), '55000', 'a restored sum does not hide the damage');
 is(sql(load_without(''), $stored_sum, $redeliver), "1600\nduplicate", 'a complete restore keeps its sum');
 
-sql(q{DROP EXTENSION idem_inbox; CREATE EXTENSION idem_inbox VERSION '1.7';}, load_without(''));
+# That table is empty, and has a column that 1.7 lacks.
+sql(q{DROP EXTENSION idem_inbox; CREATE EXTENSION idem_inbox VERSION '1.7';}, load_without('idem_resolution'));
 is( join('|', $node->psql('postgres', "BEGIN; ALTER EXTENSION idem_inbox UPDATE; $stored_sum ROLLBACK")),
 	'0|1600|', 'so does the update of a healthy inbox, without a message');
 sql("DELETE FROM idem_history_segment WHERE segment_id = $segment;", $hide_damage);
