@@ -2,6 +2,7 @@
 // with_doctrine.php migrate FILE, or update [SETTING]
 //
 // update applies the difference to a model with one table. SETTING is a line of Symfony's configuration.
+declare(strict_types=1);
 
 require '/usr/share/php/Doctrine/DBAL/autoload.php';
 
