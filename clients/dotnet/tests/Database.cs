@@ -27,6 +27,9 @@ public sealed class Database : IAsyncLifetime
     public async ValueTask InitializeAsync()
     {
         await TestServer.CreateDatabaseAsync(Name);
+        // These tests use the packages' default, which is the search path. The model would choose the schema inbox.
+        await ExecuteAsync("CREATE EXTENSION idem_inbox");
+        await Source.ReloadTypesAsync();
         await using var context = Context();
         await context.GetService<IRelationalDatabaseCreator>().CreateTablesAsync();
         context.Add(new StockItem { Title = "Dune" });
