@@ -87,9 +87,13 @@ BEGIN
 	INSERT INTO @schema@.idem_quarantine
 	SELECT new_id, message_id, fingerprint, known_fingerprint, deliveries, first_at, last_at, delivered_to, dismissed_at
 	FROM @schema@.idem_export_quarantine JOIN @schema@.idem_export_number USING (consumer_id);
-	INSERT INTO @schema@.idem_outbox (stored_at, id, consumer_id, message_id, destination, headers, body)
-	SELECT stored_at, id, new_id, message_id, destination, headers, body
-	FROM @schema@.idem_export_outbox JOIN @schema@.idem_export_number USING (consumer_id);
+	-- The export.sql of version 1.1 makes no outbox.
+	IF to_regclass('@schema@.idem_export_outbox') IS NOT NULL THEN
+		INSERT INTO @schema@.idem_outbox (stored_at, id, consumer_id, message_id, destination, headers, body)
+		SELECT stored_at, id, new_id, message_id, destination, headers, body
+		FROM @schema@.idem_export_outbox JOIN @schema@.idem_export_number USING (consumer_id);
+		DROP TABLE @schema@.idem_export_outbox;
+	END IF;
 	IF to_regclass('@schema@.idem_export_letter') IS NOT NULL THEN
 		INSERT INTO @schema@.idem_letter (
 			   consumer_id, message_id, settled_at, first_at, last_at, due_at, retry_until, delay, deliveries, failures, superseded, kind, reason,
@@ -143,8 +147,7 @@ BEGIN
 
 	DROP VIEW @schema@.idem_export_number;
 	DROP TABLE @schema@.idem_export_setting, @schema@.idem_export_consumer, @schema@.idem_export_record,
-		@schema@.idem_export_stream, @schema@.idem_export_quarantine, @schema@.idem_export_outbox,
-		@schema@.idem_export_resolution;
+		@schema@.idem_export_stream, @schema@.idem_export_quarantine, @schema@.idem_export_resolution;
 END
 $script$;
 
