@@ -11,3 +11,5 @@ s/^ *idem_generation_1 +\| current +\| +\| *$/ idem_record | current | expire | 
 i SET client_min_messages = error;
 a RESET client_min_messages;
 }
+# The guard's DETAIL names the function that the manual teaches.
+s/^(DETAIL: .* without )idem_finish(\(\) after it)/\1idem_complete\2/
