@@ -19,7 +19,10 @@ internal sealed class Deadlines(bool isPolling)
     public void Add(Deadline deadline)
     {
         lock (calls)
+        {
+            deadline.IsClosed = false;
             calls.Add(deadline);
+        }
     }
 
     // From now on, no work begins on this call's behalf. With the lock, a loop either sees this, or

@@ -14,6 +14,9 @@ internal interface ILoop
     // A Stopwatch timestamp: when its last take began that found nothing, while nothing was running.
     long DrainedAt { get; }
 
+    // Likewise, when its last take began that found something.
+    long TakenAt { get; }
+
     void Wake();
 }
 
@@ -25,25 +28,19 @@ internal sealed class DueWork(Service service, Startup startup, params ILoop[] l
 
     private readonly Deadlines deadlines = service.Deadlines;
 
+    // A drained loop goes on polling. What it takes then may lead to more work, such as the next
+    // message of a key, which another process has left to this one. So that starts over.
     public async Task<bool> RunAsync(TimeSpan time, CancellationToken cancellation)
     {
         Validate(time);
-        var (deadline, isDrained) = (new Deadline(time), false);
-        deadlines.Add(deadline);
-        try
+        var deadline = new Deadline(time);
+        while (true)
         {
-            await service.Lifetime.WhileRunningAsync(async waiting =>
-            {
-                await StartAsync(deadline, waiting);
-                isDrained = await DrainAsync(deadline, waiting);
-            }, cancellation, isOutageLimited: false);
-            if (!isDrained && service.Health.Outage is { } reason)
-                throw OutageLimit.Unavailable(reason);
-            return isDrained;
-        }
-        finally
-        {
-            await EndAsync(deadline);
+            var drained = await RunOnceAsync(deadline, cancellation);
+            if (drained.Count < loops.Length)
+                return false;
+            if (drained.TrueForAll(each => each.Loop.TakenAt < each.DrainedAt))
+                return true;
         }
     }
 
@@ -51,6 +48,28 @@ internal sealed class DueWork(Service service, Startup startup, params ILoop[] l
     {
         while (condition())
             await Task.Delay(CheckInterval, waiting);
+    }
+
+    // Returns the loops that have found nothing, and when they did.
+    private async Task<List<(ILoop Loop, long DrainedAt)>> RunOnceAsync(Deadline deadline, CancellationToken cancellation)
+    {
+        List<(ILoop, long)> drained = [];
+        deadlines.Add(deadline);
+        try
+        {
+            await service.Lifetime.WhileRunningAsync(async waiting =>
+            {
+                await StartAsync(deadline, waiting);
+                drained = await DrainAsync(deadline, waiting);
+            }, cancellation, isOutageLimited: false);
+            if (drained.Count < loops.Length && service.Health.Outage is { } reason)
+                throw OutageLimit.Unavailable(reason);
+            return drained;
+        }
+        finally
+        {
+            await EndAsync(deadline);
+        }
     }
 
     private void Validate(TimeSpan time)
@@ -78,9 +97,9 @@ internal sealed class DueWork(Service service, Startup startup, params ILoop[] l
         await starting;
     }
 
-    private async Task<bool> DrainAsync(Deadline deadline, CancellationToken waiting)
+    private async Task<List<(ILoop, long)>> DrainAsync(Deadline deadline, CancellationToken waiting)
     {
-        var isDrained = true;
+        List<(ILoop, long)> drained = [];
         loops[^1].Wake();   // it need not wait for the retries to end
         foreach (var loop in loops)
         {
@@ -88,9 +107,10 @@ internal sealed class DueWork(Service service, Startup startup, params ILoop[] l
             loop.Wake();
             await WaitWhileAsync(() => loop.DrainedAt < began
                 && (loop.IsBusy ? !deadline.IsReached : deadline.HasTimeFor(loop.LongestWork)), waiting);
-            isDrained &= loop.DrainedAt >= began;
+            if (loop.DrainedAt >= began)
+                drained.Add((loop, loop.DrainedAt));
         }
-        return isDrained;
+        return drained;
     }
 
     // The host may freeze once the call has returned, so even a cancelled one waits for the running work.

@@ -37,8 +37,8 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
     // One for all limits, because the application's functions may share what is not thread-safe.
     private readonly SemaphoreSlim serialLock = new(1);
 
-    private long? takenAt, measuredAt;
-    private long drainedAt;
+    private long? measuredAt;
+    private long drainedAt, takenAt;
     private bool hasLeases;
     private volatile bool isBusy;
 
@@ -55,6 +55,8 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
     public bool IsBusy => isBusy;
 
     public long DrainedAt => Volatile.Read(ref drainedAt);
+
+    public long TakenAt => Volatile.Read(ref takenAt);
 
     private bool HasTime => service.Deadlines.Allow(LongestWork);
 
@@ -114,7 +116,7 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
         var longest = (held.Count > 0 || IsStopping) && PollWhileHolding < options.Interval ? PollWhileHolding : options.Interval;
         if (!hasSucceeded)
             return longest;
-        var seconds = takenAt == null ? double.PositiveInfinity : Stopwatch.GetElapsedTime(takenAt.Value).TotalSeconds - RecentSeconds;
+        var seconds = takenAt == 0 ? double.PositiveInfinity : Stopwatch.GetElapsedTime(takenAt).TotalSeconds - RecentSeconds;
         foreach (var limit in limits)
             seconds = Math.Min(seconds, limit.Shared?.SecondsUntilOpen ?? seconds);
         seconds = Math.Max(seconds, Math.Max(QuickPollSeconds, PausePerRound * Stopwatch.GetElapsedTime(askedAt).TotalSeconds));
@@ -186,7 +188,8 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
         foreach (var lease in taken.OrderBy(lease => lease.StoredAt))
         {
             held[lease] = limit;
-            takenAt = lease.RenewedAt = askedAt;
+            lease.RenewedAt = askedAt;
+            Volatile.Write(ref takenAt, askedAt);
             if (!limit.IsSerial(lease))
                 concurrent.Add(lease);
             else if (limit.TryAdmitSerial(lease))

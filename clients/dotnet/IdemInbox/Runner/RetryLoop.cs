@@ -27,7 +27,7 @@ internal sealed class RetryLoop(
 
     private volatile bool isTaking;
     private int running;
-    private long drainedAt;
+    private long drainedAt, takenAt;
 
     // A try includes what its handler sends.
     public TimeSpan LongestWork => service.Options.TimeLimit + dispatcher.LongestWork;
@@ -35,6 +35,8 @@ internal sealed class RetryLoop(
     public bool IsBusy => isTaking || Volatile.Read(ref running) > 0;
 
     public long DrainedAt => Volatile.Read(ref drainedAt);
+
+    public long TakenAt => Volatile.Read(ref takenAt);
 
     public void Wake() => alarm.Writer.TryWrite(true);
 
@@ -94,7 +96,9 @@ internal sealed class RetryLoop(
         var taken = await service.Health.WatchPollAsync(this, () => storing.Letters.TakeAsync(
             count, service.Options.Lease, maxUnreported: mayRisk ? 1 : 0, lifetime.Aborting));
         catchUp.EndTake(taken, isShort: taken.Count < count);
-        if (wasIdle && taken.Count == 0)
+        if (taken.Count > 0)
+            Volatile.Write(ref takenAt, began);
+        else if (wasIdle)
             Volatile.Write(ref drainedAt, began);
         return taken;
     }

@@ -233,6 +233,29 @@ def test_calls_of_run_due_may_overlap(world: World) -> None:
 
 
 @scenario(since="1.9", any_edition=True)
+def test_run_due_follows_up_on_work_that_it_took_late(world: World) -> None:
+    def handler(attempt: Callback) -> None:
+        if attempt.id == "late":
+            handling(attempt)
+        attempt.send(attempt.id.encode(), destination="email", properties={"ordering_key": "k"})
+
+    handling, mailing = Gate(), Gate()
+    mailer = Mailer({"early": mailing})
+    runner = create(world, handler, mailer=mailer)
+    runner.handle("early").wait()
+    call = runner.run_due(AMPLE)
+    mailing.wait_for()
+    time.sleep(1)  # The retry loop finds nothing.
+    receive(world, "late")
+    handling.wait_for()
+    mailing.open()
+    wait_until(lambda: world.backlog("unsent") == 0)
+    time.sleep(1)  # Nor does the dispatcher.
+    handling.open()
+    expect((call.wait(), mailer.called()), (True, ["early", "late"]))
+
+
+@scenario(since="1.9", any_edition=True)
 def test_run_due_waits_through_an_outage(world: World) -> None:
     runner = create(world)
     for name in ("cold", "warm"):

@@ -24,6 +24,7 @@ Run = Callable[[], Awaitable[None]]
 
 class Loop(Protocol):
     drained_at: float  # when its last take began that found nothing, while nothing was running
+    taken_at: float  # when its last take began that found something
 
     def longest_work(self) -> float:
         """For how many seconds it waits for a message that it has begun."""
@@ -67,17 +68,30 @@ class DueWork:
                 outages.forget_polls()
 
     async def _drain_all(self, end: float) -> bool:
+        """A drained loop goes on polling. What it takes then may lead to more work, such as the
+        next message of a key, which another process has left to this one. So that starts over.
+        """
+        while True:
+            drained = await self._drain_each(end)
+            if len(drained) < len(self._loops):
+                return False
+            if all(loop.taken_at < drained_at for loop, drained_at in drained.items()):
+                return True
+
+    async def _drain_each(self, end: float) -> dict[Loop, float]:
+        """Returns the loops that have found nothing, and when they did."""
         deadline = end - RECORDING_SECONDS
         try:
             with self._deadlines.until(deadline):
-                drained = [await self._drain(loop, end) for loop in self._loops]
+                drained = {loop: loop.drained_at for loop in self._loops
+                           if await self._drain(loop, end)}
         finally:
             for loop in self._loops:
                 loop.wake()
         # A loop may have taken more meanwhile. A call with a later deadline waits for that instead.
         while self._running and self._deadlines.latest() < deadline and await self._pause(end):
             pass
-        return all(drained)
+        return drained
 
     async def _drain(self, loop: Loop, end: float) -> bool:
         began, last_take = time.monotonic(), end - RECORDING_SECONDS - loop.longest_work()

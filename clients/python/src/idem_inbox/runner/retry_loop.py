@@ -44,7 +44,7 @@ class RetryLoop:
         self._woken = runtime.signal()
         self._running: set[int] = set()  # by id(), since a letter can be taken again meanwhile
         self._runs_unreported = False
-        self.drained_at = -math.inf
+        self.drained_at = self.taken_at = -math.inf
 
     def wake(self) -> None:
         self._woken.set()
@@ -100,7 +100,9 @@ class RetryLoop:
                     self._catch_up.give_up(UNKEYED)
                 raise
             self._catch_up.end_take((each.key for each in letters), is_short=len(letters) < count)
-            if was_idle and not letters:
+            if letters:
+                self.taken_at = began
+            elif was_idle:
                 self.drained_at = began
             return letters
         return []
