@@ -7,9 +7,10 @@
 # shellcheck source=bench/inbox.sh
 . "$(dirname "$0")/inbox.sh"
 
-rows=${ROWS:-20000000}
-rounds=${ROUNDS:-7}
-export SECONDS_EACH=${SECONDS_EACH:-15}
+rows=${ROWS:-10000000}
+rounds=${ROUNDS:-25}
+export SECONDS_EACH=${SECONDS_EACH:-2}
+[ "$rounds" -ge 6 ] || { echo "ROUNDS must be at least 6 for a confidence interval" >&2; exit 1; }
 
 kinds=${KINDS:-claim joined deliver batch}
 declare -A titles=(
@@ -77,65 +78,78 @@ script()
     fi
 }
 
-# upkeep SYSTEM BATCH: maintenance, once a second.  Each transaction id stands for one batch.
+# upkeep SYSTEM MESSAGES: the seconds of the maintenance that so many messages make due
 upkeep()
 {
-    local step="CALL pass(duration(messages)); COMMIT; CALL maintain();"
+    local step
 
-    [[ $1 == inbox || $1 == tuned ]] || return 0
-    [ "$1" = inbox ] || step="UPDATE progress SET expired = expired + messages RETURNING expired INTO messages;
-        DELETE FROM tuned_inbox WHERE received_at <= arrival(messages);"
+    case $1 in
+        inbox) step="CALL pass(duration($2)); CALL maintain();" ;;
+        tuned) step="DELETE FROM tuned_inbox
+                     WHERE received_at > arrival(:expired) AND received_at <= arrival(:expired + $2);
+                     UPDATE progress SET expired = expired + $2;
+                     SELECT brin_summarize_new_values('tuned_inbox_received_at_idx') \\g /dev/null" ;;
+        *) echo 0; return ;;
+    esac
     sql <<SQL
-DO \$\$
-DECLARE
-    stop timestamptz := clock_timestamp() + '$SECONDS_EACH s';
-    seen bigint := txid_current();
-    messages bigint;
-BEGIN
-    WHILE clock_timestamp() < stop LOOP
-        COMMIT;
-        PERFORM pg_sleep(1);
-        COMMIT;
-        messages := (txid_current() - seen) * $2;
-        seen := txid_current();
-        $step
-    END LOOP;
-END \$\$;
+SELECT expired, clock_timestamp() AS started FROM progress \\gset
+$step
+SELECT extract(epoch FROM clock_timestamp() - :'started');
 SQL
 }
 
-# rate SYSTEM KIND: messages per second
-rate()
+# round SYSTEM KIND: its messages, and the seconds of their upkeep
+round()
 {
-    local batch=1 transactions
+    local batch=1 transactions messages seconds
 
     [ "$2" != batch ] || batch=100
     script "$1" "$2" >"$work/script.sql"
-    sql -c CHECKPOINT
-    upkeep "$1" $batch &
     transactions=$(tps "$work/script.sql" 8)
-    wait $!
-    calc "1 / (1 / ($transactions * $batch) + ${charged[$1]:-0} / $(nproc))" %.0f
+    messages=$(calc "$transactions * $batch * $SECONDS_EACH" %.0f)
+    seconds=$(upkeep "$1" "$messages")
+    echo "$messages $seconds"
+}
+
+# rates SYSTEM: messages per second in each of its rounds.  Each pays for the average upkeep,
+# because a median would leave out the few rounds that have a large merge.
+rates()
+{
+    awk -v seconds="$SECONDS_EACH" -v charged="${charged[$1]:-0}" -v cores="$(nproc)" '
+        { messages[NR] = $1; total += $1; upkeep += $2 }
+        END {
+            for (i = 1; i <= NR; i++)
+                printf "%.0f\n", 1 / (seconds / messages[i] + (charged + upkeep / total) / cores)
+        }' "$work/rounds.$1"
+}
+
+# ratio SYSTEM KIND: to the tuned table.  No third side runs in between, because its WAL would
+# bring the table's checkpoints closer together.
+ratio()
+{
+    local sides=(tuned "$1") side
+
+    rm -f "$work"/rounds.*
+    for _ in $(seq "$rounds"); do
+        for side in "${sides[@]}"; do
+            round "$side" "$2" >>"$work/rounds.$side"
+        done
+        sides=("${sides[1]}" "${sides[0]}")
+    done
+    rates tuned >>"$work/baseline"
+    paste <(rates "$1") <(rates tuned) | awk '{ print $1 / $2 }' | confidence %.2f
 }
 
 # row KIND
 row()
 {
-    local systems="inbox portable" system theirs ours
+    local extension portable limit=
 
-    [ "$1" != claim ] || systems+=" none"
-    rm -f "$work"/rounds.*
-    for _ in $(seq "$rounds"); do
-        theirs=$(rate tuned "$1")
-        echo "$theirs" >>"$work/rounds.tuned"
-        for system in $systems; do
-            ours=$(rate "$system" "$1")
-            calc "$ours / $theirs" '%f\n' >>"$work/rounds.$system"
-        done
-    done
-    echo "| $buffers | ${titles[$1]} | $(median <"$work/rounds.tuned") |" \
-        "$(spread %.2f <"$work/rounds.inbox") | $(spread %.2f <"$work/rounds.portable") |" \
-        "$([ "$1" != claim ] || spread %.2f <"$work/rounds.none") |"
+    rm -f "$work/baseline"
+    extension=$(ratio inbox "$1")
+    portable=$(ratio portable "$1")
+    [ "$1" != claim ] || limit=$(ratio none "$1")
+    echo "| $buffers | ${titles[$1]} | $(median <"$work/baseline") | $extension | $portable | $limit |"
 }
 
 stop_own
@@ -158,11 +172,14 @@ table needs no completion, and so one round trip less. In three round trips, bot
 with the claim, and [the completion with COMMIT](../sql/round-trips.md#completing-with-the-commit).
 A delivery has a body of 200 bytes.
 
-Meanwhile the extension and the tuned table expire as many records as arrive, and the extension
-packs, merges and vacuums. Other cleanup is timed with a fifth of the records expired, and charged
-to one core: $(calc "${charged[tuned]} * 1e6" %.1f) µs per message for the tuned table's VACUUM, and $(calc "${charged[portable]} * 1e6" %.1f) µs for the portable edition's
-expiry and VACUUM. The last three columns are ratios to the tuned table, and the limit is the ratio
-without any deduplication.
+The last three columns are ratios to the tuned table, and the limit is the ratio without any
+deduplication. Each comes from $rounds rounds of $SECONDS_EACH s that alternate with the table's, in new sessions.
+It is the median of the rounds' ratios, with its 95% confidence interval.
+
+Maintenance is timed apart, and charged to one core. After each round, the extension and the tuned
+table expire as many records as have arrived, and the extension packs, merges and vacuums. The rest
+is timed with a fifth of the records expired: $(calc "${charged[tuned]} * 1e6" %.1f) µs per message for the tuned table's VACUUM, and
+$(calc "${charged[portable]} * 1e6" %.1f) µs for the portable edition's expiry and VACUUM.
 
 | \`shared_buffers\` | Transaction | Tuned table, messages per second | Extension | Portable edition | Limit |
 |---|---|--:|---|---|---|
@@ -183,5 +200,5 @@ SQL
 done
 cat <<TEXT
 
-Command: \`make bench BENCH=transaction\`. Median and range of $rounds alternating rounds of $SECONDS_EACH s.
+Command: \`make bench BENCH=transaction\`.
 TEXT
