@@ -119,7 +119,7 @@ BEFORE = ["paid-old", "skipped-old", "skipped-unnamed-old", "unknown-paid-old", 
           "unknown-skipped-old", "unroutable-old", "dismissed-old", "undone-old", "cause-old"]
 LINE = ["line-first-old", "line-waiting-old"]
 AFTER = ["paid", "paid-unnamed", "skipped", "skipped-unnamed", "unknown-paid", "unknown-lost",
-         "dismissed", "undone", "reprocessed", "cause"]
+         "dismissed", "undone", "reprocessed", "cause", "skipped-not-to-ship"]
 ORDERS = [*BEFORE, *LINE, *AFTER, "first-delivered-after-the-restore"]
 
 
@@ -179,8 +179,15 @@ def test_decisions_and_payments_survive_a_restore(edition, create_database, dire
     # Steps 2 and 3
     keys = ", ".join(f"'{key}'" for _, key in shop.payments)
     psql(new, re.sub(r"ARRAY\[.*\]", f"ARRAY[{keys}]", IMPORT_KEYS))
+    for mistake in ("skip\torders\tpaid\n", "effect\torders\tpaid\n"):
+        (directory / "decisions.txt").write_text(mistake)
+        with pytest.raises(subprocess.CalledProcessError):
+            psql(new, APPLY_DECISIONS, directory=directory)
     psql(old, SAVE_DECISIONS, directory=directory)
-    psql(new, APPLY_DECISIONS, directory=directory)
+    listed = [row for row in psql(new, APPLY_DECISIONS, directory=directory) if "|" in row]
+    assert sorted(listed) == ["orders|skipped", "orders|skipped-not-to-ship",
+                              "orders|skipped-unnamed"]
+    psql(new, "SELECT inbox.idem_import('skipped-not-to-ship', 'orders')")
 
     with shop.running(new) as deliver:
         # Step 4
@@ -196,7 +203,8 @@ def test_decisions_and_payments_survive_a_restore(edition, create_database, dire
         psql(new, "SELECT inbox.idem_replay('orders')")
         wait_until_idle(new)
 
-    processed = [order for order in ORDERS if not order.startswith(("dismissed", "cause"))]
+    processed = [order for order in ORDERS
+                 if not order.startswith(("dismissed", "cause", "skipped-not-to-ship"))]
     shipped = [order for order in processed if not order.startswith("unroutable")]
     assert sorted(order for [order] in new.rows("TABLE placed")) == sorted(processed)
     assert psql(new, LIST_ENTRIES) == []
@@ -207,4 +215,5 @@ def test_decisions_and_payments_survive_a_restore(edition, create_database, dire
     received = Counter((destination, order) for destination, order, _ in set(shop.published))
     assert {destination for destination, _ in received} == {"shipping", "statistics"}
     assert {order: received["shipping", order] for order in shipped} == dict.fromkeys(shipped, 1)
+    assert received["statistics", "skipped-not-to-ship"] == 1
     assert (received["statistics", "paid-old"], received["statistics", "paid"]) == (1, 2)
