@@ -44,7 +44,7 @@ await app.RunAsync($"http://127.0.0.1:{builder.Configuration["HTTP_PORT"]}");
 // Prints the ids that it handles. The cluster runs inside the producer.
 static async Task ConsumeMockClusterAsync()
 {
-    // As docs/packages/kafka.md advises for a machine that has librdkafka-dev.
+    // As IdemInbox.Kafka's README advises for a machine that has librdkafka-dev.
     NativeLibrary.SetDllImportResolver(typeof(ConsumerConfig).Assembly, (name, assembly, path) =>
         name == "librdkafka" && NativeLibrary.TryLoad("centos8-librdkafka", assembly, path, out var own) ? own : 0);
     using var producer = new ProducerBuilder<string, string>([new("test.mock.num.brokers", "1")]).Build();
