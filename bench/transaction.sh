@@ -172,12 +172,12 @@ table needs no completion, and so one round trip less. In three round trips, bot
 with the claim, and [the completion with COMMIT](../sql/round-trips.md#completing-with-the-commit).
 A delivery has a body of 200 bytes.
 
-The last three columns are ratios to the tuned table, and the limit is the ratio without any
-deduplication. Each comes from $rounds rounds of $SECONDS_EACH s that alternate with the table's, in new sessions.
+The last three columns are ratios to the tuned table, and the limit has a trivial SELECT in place of
+the claim. Each comes from $rounds rounds of $SECONDS_EACH s that alternate with the table's, in new sessions.
 It is the median of the rounds' ratios, with its 95% confidence interval.
 
-Maintenance is timed apart, and charged to one core. After each round, the extension and the tuned
-table expire as many records as have arrived, and the extension packs, merges and vacuums. The rest
+Maintenance is timed apart, and counts as the work of one of the cores. After each round, the tuned
+table deletes as many records as have arrived, and the extension runs the steps that are due. The rest
 is timed with a fifth of the records expired: $(calc "${charged[tuned]} * 1e6" %.1f) µs per message for the tuned table's VACUUM, and
 $(calc "${charged[portable]} * 1e6" %.1f) µs for the portable edition's expiry and VACUUM.
 
