@@ -79,8 +79,13 @@ sub poll
 {
 	my ($node, $query) = @_;
 
-	$node->poll_query_until('postgres', $query)
-	  or die "timed out waiting for: $query";
+	# While the server recovers, psql can exit before IPC::Run has written the query to it.
+	my $has_come;
+	until (defined($has_come = eval { $node->poll_query_until('postgres', $query) }))
+	{
+		die $@ unless $@ =~ /^ack .*: write\(/;
+	}
+	die "timed out waiting for: $query" unless $has_come;
 	return;
 }
 

@@ -61,8 +61,7 @@ $first->query_safe(q{INSERT INTO effect VALUES ('m-1')});
 $second = start_second();
 kill 'KILL', $pid or die "could not kill process $pid: $!";
 $_->{run}->finish foreach ($first, $second);
-$node->poll_query_until('postgres', 'SELECT true')
-  or die 'the server did not come back';
+IdemTest::poll($node, 'SELECT true');
 is($node->safe_psql('postgres', $claim),
 	'claimed', 'after a crash of the server process');
 is($node->safe_psql('postgres', 'SELECT count(*) FROM effect'),

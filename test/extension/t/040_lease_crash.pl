@@ -114,8 +114,7 @@ my %crash = (
 
 		kill 'KILL', $pid or die "could not kill process $pid: $!";
 		$_->{run}->finish foreach @_;
-		$node->poll_query_until('postgres', 'SELECT true')
-		  or die 'the server did not come back';
+		IdemTest::poll($node, 'SELECT true');
 	},
 	'the server stops at once' => sub {
 		$node->stop('immediate');

@@ -85,17 +85,6 @@ sub start_load
 	return @runs;
 }
 
-# Wait until the server answers again.
-sub wait_until_up
-{
-	foreach (1 .. 600)
-	{
-		return if $node->psql('postgres', 'SELECT 1') == 0;
-		usleep(100_000);
-	}
-	die 'the server does not come back';
-}
-
 my %ways = (
 	'a backend is killed' => sub {
 		my $pid = $node->safe_psql('postgres',
@@ -132,7 +121,7 @@ foreach my $round (1 .. $rounds)
 	{
 		$run->finish;
 	}
-	wait_until_up();
+	IdemTest::poll($node, 'SELECT true');
 
 	is( $node->safe_psql('postgres', <<'SQL'), '', "round $round, $way: inbox and work agree");
 SELECT message_id, worked, completed, records
