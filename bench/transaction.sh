@@ -10,7 +10,7 @@
 rows=${ROWS:-10000000}
 rounds=${ROUNDS:-25}
 export SECONDS_EACH=${SECONDS_EACH:-2}
-[ "$rounds" -ge 6 ] || { echo "ROUNDS must be at least 6 for a confidence interval" >&2; exit 1; }
+[ "$rounds" -ge 6 ] || echo "with fewer than 6 rounds, the intervals are only ranges" >&2
 
 kinds=${KINDS:-claim joined deliver batch}
 declare -A titles=(
