@@ -156,7 +156,11 @@ like($err, qr/canceling statement due to statement timeout/, 'the claim can be c
 like($out, qr/alive/, 'and its session lives');
 
 my $claim = $node->background_psql('hanging', on_error_stop => 0);
-$claim->query_until(qr/started/, "\\echo started\nSELECT idem_claim('m-1', 'dropped');\n");
+# A claim waits for only a second, which the poll could miss.
+$claim->query_until(qr/started/, <<'SQL');
+\echo started
+SELECT format('SELECT idem_claim(%L, %L)', 'm-1', 'dropped.' || i) FROM generate_series(1, 1000) i \gexec
+SQL
 IdemTest::poll($node, "
 	SELECT count(*) > 0 FROM pg_stat_activity
 	WHERE datname = 'hanging' AND lower(wait_event) = 'bgworkershutdown'");
