@@ -67,6 +67,8 @@ my %values = (
 	'fingerprint text' => sub { pick("'bytes'", "'bytes'", "'json'", "'json'", "'none'", 'NULL') },
 	time_limit => sub { pick("'1 min'", "'1 min'", "'1 min'", "'0'", "'178000000 years'", 'NULL') },
 	owner => sub { pick("'nobody at all'", 'current_user', 'NULL', 'NULL', 'NULL') },
+	# They would stay on, and refuse most of the session's later commits.
+	guards => sub { pick('false', 'NULL') },
 	max_wait => sub { pick("'0'", "'3 ms'", "'50 ms'", "'50 ms'", 'NULL', 'NULL', 'NULL', 'NULL', "'-1 s'") },
 	retention => sub { pick("'1 s'", "'1000 years'", "'-1 day'", "'0'", "'1 month'", 'NULL', 'NULL') },
 	text => sub { pick(@texts) },

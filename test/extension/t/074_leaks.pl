@@ -40,6 +40,9 @@ my %values = (
 	consumer => q{CASE i % 7 WHEN 6 THEN '' ELSE 'leak' END},
 	# A session caches each consumer that it has used, so these are not all different.
 	sender => q{CASE i % 7 WHEN 6 THEN '' ELSE 'leak' END},
+	consumers => q{ARRAY[CASE i % 7 WHEN 6 THEN '' ELSE 'leak' END]},
+	# They would stay on, and refuse the claims that prepare the next function's calls.
+	guards => 'false',
 	headers => q{CASE i % 5 WHEN 4 THEN '[]' ELSE jsonb_build_object('n', i) END},
 	action => q{(ARRAY['abandon', 'complete', 'forget', 'nothing'])[1 + i % 4]},
 	'headers text' => q{CASE i % 5 WHEN 4 THEN '[' ELSE '{"n": 1}' END},
@@ -84,6 +87,8 @@ sub procedure
 {
 	my ($call) = @_;
 	my $finish = $call =~ /^idem_deliver/ ? " = 'claimed' AND idem_done()" : '';
+	# PostgreSQL remembers each of idem_setup()'s many grants until the commit.
+	my $per_commit = $call =~ /^idem_setup/ ? 1 : 1000;
 
 	return qq{
 		CREATE OR REPLACE PROCEDURE run(first int, last int) LANGUAGE plpgsql AS \$\$
@@ -96,7 +101,7 @@ sub procedure
 				EXCEPTION WHEN OTHERS THEN
 					failed := failed + 1;
 				END;
-				IF i % 1000 = 0 THEN
+				IF i % $per_commit = 0 THEN
 					COMMIT;
 				END IF;
 			END LOOP;
@@ -139,7 +144,7 @@ foreach my $function ($read_view,
 	my $contexts = 'SELECT sum(total_bytes) FROM pg_backend_memory_contexts';
 	my (@contexts, @process);
 	# These are written in SQL or read whole tables, and take milliseconds each.
-	my $times = $name =~ /^idem_(health|set_retention|check|maintain|pack|dead|deliver|defer|take\b|fail\b|re(solve|play|try|ceive)|postpone|set_key|correct|settle|unsent_(take|fail|lease))/
+	my $times = $name =~ /^idem_(health|set_retention|check|maintain|pack|dead|deliver|defer|take\b|fail\b|re(solve|play|try|ceive)|postpone|set_key|correct|settle|setup|unsent_(take|fail|lease))/
 	  ? min($calls, 300) : $calls;
 
 	# whatever the call before has left; 'leak' stays
