@@ -167,9 +167,10 @@ def test_a_key_costs_no_round_trip(world):
         runner.handle(name, **fields).wait()
         return sum(link.round_trips for link in world.network.links) - before
 
-    # Polls, new connections and expired caches only ever add some.
+    # Polls, new connections and expired caches only ever add some.  So does psycopg, until a
+    # connection has run a statement often enough to prepare it, and there may be several.
     runner, plain, keyed = world.start(), [], []
-    for number in range(15):
+    for number in range(50):
         plain.append(round_trips(f"a{number}"))
         keyed.append(round_trips(f"b{number}", key="b", properties={"type": "t"}))
     require(min(keyed) <= min(plain), f"{keyed} round trips with a key, and {plain} without")
