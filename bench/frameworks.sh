@@ -265,8 +265,9 @@ systems=${SYSTEMS:-npgsql efcore idem_npgsql idem_efcore idem_runner idem_wolver
 cat <<EOF
 ## Frameworks
 
-Real programs consume $messages messages from RabbitMQ $(/usr/lib/rabbitmq/bin/rabbitmqctl -q version), every tenth delivered twice, with
-16 handlers, one UPDATE each and durable commits, after $warm to warm up. Those with EF Core create a context for each message. Throughput is the median and range of $rounds
+Real programs consume $messages messages from RabbitMQ $(/usr/lib/rabbitmq/bin/rabbitmqctl -q version), after $warm messages to warm up.
+Every tenth message is delivered twice. Each program has 16 handlers, and does one UPDATE per message, with durable commits.
+The programs that use EF Core create a context for each message. Throughput is the median and range of $rounds
 alternating runs. The other figures are per message in the last run, without full-page images.
 
 | System | Per second | Commits | WAL bytes | Disk bytes | Cleanup WAL bytes |

@@ -105,11 +105,12 @@ SQL
 cat <<TEXT
 ## Growth
 
-Each inbox holds 14 days of random UUIDs, and the server has 1 GB of shared buffers. Pages are those
-that a claim visits in a transaction of its own, and CPU time is per claim within one query. The
-duplicates are of packed records. Memory is the peak of the backend that filled and maintained the
-inbox. Latency is the 99th percentile at 1,000 claims a second, without maintenance and while it
-keeps packing and rebuilding the largest filter.
+Each inbox holds 14 days of random UUIDs, and the server has 1 GB of shared buffers. The page counts are
+the pages that a claim visits in a transaction of its own. The times in microseconds are CPU time per
+claim, within one query. The duplicates are of packed records. Memory is the peak use of the backend
+that filled and maintained the inbox. Latency is the 99th percentile at 1,000 claims a second. It is
+measured first without maintenance, and then while maintenance keeps packing and rebuilding the
+largest filter.
 
 | Records | Bytes per record | Filters | New, pages | Duplicate, pages | New, µs | Duplicate, µs | Memory, MB | Latency, ms | With maintenance |
 |--:|--:|--:|--:|--:|--:|--:|--:|--:|--:|

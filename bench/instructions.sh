@@ -109,8 +109,9 @@ row()
 cat <<TEXT
 ## Instructions per claim
 
-Thousands of instructions that one claim or INSERT adds to an otherwise empty transaction, with $rows records.
-The first is not prepared, and reads its pages from the operating system. The others are prepared, and find them in shared buffers.
+The table shows the thousands of instructions that one claim or INSERT adds to an otherwise empty transaction, with $rows records.
+A session's first statement is not prepared, and reads its pages from the operating system. The later statements are prepared,
+and find their pages in shared buffers.
 
 | Message | Ids | idem_inbox | Tuned table | Plain table | To tuned | To plain |
 |---|---|--:|--:|--:|--:|--:|

@@ -98,7 +98,7 @@ each()
 cat <<TEXT
 ## Instructions per stored message
 
-Thousands of instructions per message of 200 bytes that is stored with \`idem_receive()\`, taken
+The table shows thousands of instructions per message of 200 bytes that is stored with \`idem_receive()\`, taken
 in batches of $batch and claimed. Each call is a prepared statement, and its whole transaction is counted.
 
 | Edition | Receive | Take | Claim | Total | To an ordinary claim |

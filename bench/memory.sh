@@ -148,7 +148,7 @@ done
 cat <<TEXT
 ## Beyond memory
 
-The transaction and the rounds are those of [the throughput](#throughput), with \`idem_claim()\` and \`idem_complete()\`,
+The transaction and the rounds are those of [the throughput benchmark](#throughput), with \`idem_claim()\` and \`idem_complete()\`,
 but on PostgreSQL $(sql -c "SHOW server_version") with data checksums and direct I/O. A server can therefore cache pages only in its shared buffers.
 The extension and the tuned table have a server each, with $rows records. To decide that a message is new, the
 extension searches its filters, and the table searches its primary key:

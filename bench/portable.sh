@@ -108,8 +108,8 @@ cat <<'TEXT'
 ## The portable edition
 
 `idem_claim()` of `portable/idem_inbox.sql` is compared with `INSERT … ON CONFLICT DO NOTHING`
-into a plain inbox table, with random UUIDs as text; a position is compared with an UPDATE of
-an offsets table. Instructions are what the calls add to statements that do nothing.
+into a plain inbox table, with random UUIDs as text. A stream position is compared with an UPDATE of
+an offsets table. The figures are the instructions that the calls add to statements that do nothing.
 
 | records | measure | portable | plain table | ratio |
 |---|---|---|---|---|

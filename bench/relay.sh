@@ -105,7 +105,7 @@ Each relay drains $messages messages of 200 bytes with 1,000 ordering keys, with
 deletes 100 rows of a plain table with \`SKIP LOCKED\`, publishes them concurrently and commits, so it keeps no order. The imitated broker is a \`publish\` function that takes 1 to 5 ms.
 RabbitMQ has one durable queue, and Kafka is librdkafka's mock cluster. The server, the broker and the relay share the machine.
 
-Rates are messages per second, and medians of $rounds alternating rounds. Latency is the median from a lone message's commit to its confirmation.
+Rates are in messages per second, and are the medians of $rounds alternating rounds. Latency is the median time from the commit of a single message to its confirmation.
 
 | Package | Broker | Hand-written | Relay | Ratio | Latency, ms |
 |---|---|--:|--:|--:|--:|

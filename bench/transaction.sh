@@ -77,17 +77,17 @@ cat <<TEXT
 
 Eight pgbench clients send BEGIN, a claim of random UUIDs, one UPDATE, \`idem_complete()\` and a
 durable COMMIT, to a server with stock settings, \`require_finish\` on and $rows records. The tuned
-table needs no completion, and so one round trip less. In three round trips, both sides send BEGIN
+table needs no completion, and so one round trip less. In the row with three round trips, both sides send BEGIN
 with the claim, and [the completion with COMMIT](../sql/round-trips.md#completing-with-the-commit).
 A delivery has a body of 200 bytes.
 
-The last three columns are ratios to the tuned table, and the limit has a trivial SELECT in place of
-the claim. Each comes from $rounds rounds of $SECONDS_EACH s that alternate with the table's, in new sessions.
-It is the median of the rounds' ratios, with its 95% confidence interval.
+The last three columns are ratios to the tuned table. The column "Limit" is for a transaction with a trivial
+SELECT in place of the claim. Each ratio comes from $rounds rounds of $SECONDS_EACH s that alternate with the table's, in new sessions.
+The table shows the median of the rounds' ratios, with its 95% confidence interval.
 
-Maintenance is timed apart, and counts as the work of one of the cores. After each round, the tuned
-table deletes as many records as have arrived, and the extension runs the steps that are due. The rest
-is timed with a fifth of the records expired: $(calc "${charged[tuned]} * 1e6" %.1f) µs per message for the tuned table's VACUUM, and
+Maintenance is timed separately, and counts as the work of one of the cores. After each round, the tuned
+table deletes as many records as have arrived, and the extension runs the steps that are due. The remaining
+maintenance is timed with a fifth of the records expired: $(calc "${charged[tuned]} * 1e6" %.1f) µs per message for the tuned table's VACUUM, and
 $(calc "${charged[portable]} * 1e6" %.1f) µs for the portable edition's expiry and VACUUM.
 
 | \`shared_buffers\` | Transaction | Tuned table, messages per second | Extension | Portable edition | Limit |

@@ -83,8 +83,9 @@ cat <<TEXT
 ## WAL and disk space
 
 Each system holds $rows records, 14 days' worth, and gets one claim per transaction, with a checkpoint
-every $between claims (five minutes). Bytes of WAL per message over $intervals checkpoints include the commit and all
-maintenance. The baselines get an hourly DELETE, and every table one VACUUM, as from autovacuum's defaults.
+every $between claims (five minutes). The table shows bytes of WAL per message, measured over $intervals checkpoints.
+The figures include the commit and all maintenance. The baselines get an hourly DELETE, and every table gets one VACUUM,
+as it would with autovacuum's defaults.
 
 | Ids | \`wal_compression\` | idem_inbox | Tuned table | Plain table | Portable edition |
 |---|---|--:|--:|--:|--:|
