@@ -60,9 +60,16 @@ internal sealed class Deadline(TimeSpan time)
 
     public bool IsReached => Left <= TimeToReturn;
 
+    public TimeSpan UntilReached => TimeSpan.FromTicks(Math.Max(0, (Left - TimeToReturn).Ticks));
+
     private TimeSpan Left => time - running.Elapsed;
 
-    public bool HasTimeFor(TimeSpan work) => !IsClosed && Left > work + TimeToRecord;
+    public bool HasTimeFor(TimeSpan work) => !IsClosed && LeavesTimeFor(work);
+
+    // Unlike HasTimeFor(), this also holds after the loops have been closed.
+    public bool LeavesTimeFor(TimeSpan work) => Left > work + TimeToRecord;
+
+    public bool BeganWithTimeFor(TimeSpan work) => time > work + TimeToRecord;
 
     public bool EndsAfter(Deadline other) => Left > other.Left;
 }

@@ -22,21 +22,34 @@ internal interface ILoop
 
 // Implements RunDueAsync(): lets the loops work, and waits until they have nothing left or no time for
 // more. The dispatcher is the last of them, because the retry loop's handlers send. Thread-safe.
-internal sealed class DueWork(Service service, Startup startup, params ILoop[] loops)
+internal sealed class DueWork(Service service, Startup startup, Maintenance maintenance, params ILoop[] loops)
 {
     private static readonly TimeSpan CheckInterval = TimeSpan.FromMilliseconds(5);
 
     private readonly Deadlines deadlines = service.Deadlines;
+
+    public async Task<bool> RunAsync(TimeSpan time, CancellationToken cancellation)
+    {
+        Validate(time);
+        var deadline = new Deadline(time);
+        var isDrained = await DoDueWorkAsync(deadline, cancellation);
+        await maintenance.RunWithinAsync(deadline, cancellation);
+        return isDrained;
+    }
+
+    private static async Task WaitWhileAsync(Func<bool> condition, CancellationToken waiting)
+    {
+        while (condition())
+            await Task.Delay(CheckInterval, waiting);
+    }
 
     // A drained loop goes on polling. What it takes then may lead to more work, such as the next
     // message of a key, which another process has left to this one. So that starts over.
     //
     // The loops may also overlook something, or run out of time with nothing left. So the database has
     // the last word, unless it cannot tell.
-    public async Task<bool> RunAsync(TimeSpan time, CancellationToken cancellation)
+    private async Task<bool> DoDueWorkAsync(Deadline deadline, CancellationToken cancellation)
     {
-        Validate(time);
-        var deadline = new Deadline(time);
         while (true)
         {
             var drained = await RunOnceAsync(deadline, cancellation);
@@ -46,12 +59,6 @@ internal sealed class DueWork(Service service, Startup startup, params ILoop[] l
                 && await HasDueAsync(deadline, cancellation) != true)
                 return true;
         }
-    }
-
-    private static async Task WaitWhileAsync(Func<bool> condition, CancellationToken waiting)
-    {
-        while (condition())
-            await Task.Delay(CheckInterval, waiting);
     }
 
     private async Task<bool?> HasDueAsync(Deadline deadline, CancellationToken cancellation)

@@ -50,9 +50,12 @@ public static class IdemInboxServices
         return services;
     }
 
-    /// <summary>Calls idem_maintain() in the background. Any number of processes may do so.</summary>
+    /// <summary>
+    /// Calls idem_maintain() in the background, on the container's NpgsqlDataSource, or else on the DbContext of
+    /// each runner, relay and consumer. Any number of processes may do so.
+    /// </summary>
     public static IServiceCollection AddIdemInboxMaintenance(this IServiceCollection services) =>
-        services.AddIdemInbox().AddHostedService<MaintenanceService>();
+        services.AddIdemInbox().AddHostedService(provider => MaintenanceService.Create(services, provider));
 
     /// <summary>
     /// Publishes in the background what no redelivery has, such as the messages of a handler whose own message

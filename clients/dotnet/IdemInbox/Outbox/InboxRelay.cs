@@ -7,12 +7,13 @@ namespace IdemInbox;
 /// Publishes the messages that the application sends from its own transactions; see
 /// <see cref="InboxSending"/>. Any number of processes may run one. Thread-safe.
 /// </summary>
-public sealed class InboxRelay : IAsyncDisposable, IDisposable
+public sealed class InboxRelay : IAsyncDisposable, IDisposable, IHasInbox
 {
     private readonly Service service;
     private readonly Destinations destinations;
     private readonly Startup startup;
     private readonly Dispatcher dispatcher;
+    private readonly Maintenance maintenance;
     private readonly DueWork dueWork;
     private Task background = Task.CompletedTask;
 
@@ -33,7 +34,8 @@ public sealed class InboxRelay : IAsyncDisposable, IDisposable
         destinations = new(service);
         dispatcher = new(service, destinations, isRelay: true);
         startup = new(service, StartOnceAsync);
-        dueWork = new(service, startup, dispatcher);
+        maintenance = new(service, slots: null);
+        dueWork = new(service, startup, maintenance, dispatcher);
     }
 
     /// <summary>The sender's name.</summary>
@@ -47,6 +49,8 @@ public sealed class InboxRelay : IAsyncDisposable, IDisposable
 
     /// <inheritdoc cref="InboxRunner.OutboxMetrics"/>
     public OutboxMetrics OutboxMetrics => destinations.Tally.Snapshot();
+
+    InboxLocation IHasInbox.Location => service.Location;
 
     internal bool IsPolling => service.Options.Polling;
 
@@ -86,7 +90,8 @@ public sealed class InboxRelay : IAsyncDisposable, IDisposable
     /// <summary>Takes no more messages, and gives those in flight the grace period.</summary>
     /// <param name="cancellation">Cuts the grace period short.</param>
     public Task StopAsync(CancellationToken cancellation = default) =>
-        service.StopAsync(() => background, destinations.Performer, cancellation);
+        service.StopAsync(
+            () => Task.WhenAll(background, maintenance.WhenIdleAsync()), destinations.Performer, cancellation);
 
     /// <summary>Stops the relay.</summary>
     public async ValueTask DisposeAsync() => await StopAsync();
@@ -106,6 +111,6 @@ public sealed class InboxRelay : IAsyncDisposable, IDisposable
             throw new InvalidOperationException(
                 $"Relay '{Name}' cannot start: it needs a Publisher, an effect or a broker.");
         await service.Inbox.StartAsync(waiting);
-        background = Task.WhenAll(dispatcher.RunAsync(), service.KeepHouseAsync());
+        background = Task.WhenAll(dispatcher.RunAsync(), maintenance.RunAsync(), service.KeepHouseAsync());
     }
 }

@@ -29,6 +29,9 @@ public record InboxRelayOptions
     /// <inheritdoc cref="InboxRunnerOptions.Polling"/>
     public bool Polling { get; set; } = true;
 
+    /// <inheritdoc cref="InboxRunnerOptions.Maintain"/>
+    public bool Maintain { get; set; }
+
     internal InboxRunnerOptions ForService() => new()
     {
         Schema = Schema,
@@ -39,6 +42,7 @@ public record InboxRelayOptions
         TimeLimit = TimeLimit,
         Grace = Grace,
         Polling = Polling,
+        Maintain = Maintain,
         SweepAfter = TimeSpan.Zero,
         Interval = TimeSpan.FromMilliseconds(500),
     };

@@ -9,7 +9,7 @@ namespace IdemInbox;
 /// <see cref="HandleAsync"/> returns, the message is processed or stored, so always acknowledge it.
 /// Stored messages are retried on the database's schedule. Needs idem_inbox 1.4. Thread-safe.
 /// </summary>
-public sealed class InboxRunner : IAsyncDisposable, IDisposable
+public sealed class InboxRunner : IAsyncDisposable, IDisposable, IHasInbox
 {
     private readonly Service service;
     private readonly Startup startup;
@@ -47,16 +47,17 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable
         var pacing = new Pacing(storing.CountClosedAsync);
         tries = new(service, storing, outbox);
         var retryLoop = new RetryLoop(service, messages, storing, slots, tries, catchUp, pacing, dispatcher);
+        var maintenance = new Maintenance(service, slots);
         startup = new(service, async waiting =>
         {
             await service.Inbox.StartAsync(waiting);
             StartedRunners.Add(service, driver.HandlerMethod);
             background = Task.WhenAll(
-                retryLoop.RunAsync(), dispatcher.RunAsync(), service.KeepHouseAsync());
+                retryLoop.RunAsync(), dispatcher.RunAsync(), maintenance.RunAsync(), service.KeepHouseAsync());
         });
         deliveries = new(
             service, startup, messages, storing, slots, tries, retryLoop, catchUp, pacing, outbox);
-        dueWork = new(service, startup, retryLoop, dispatcher);
+        dueWork = new(service, startup, maintenance, retryLoop, dispatcher);
     }
 
     /// <summary>The subscriber's name.</summary>
@@ -73,6 +74,8 @@ public sealed class InboxRunner : IAsyncDisposable, IDisposable
 
     /// <summary>What has been published and performed so far. Reading it does no I/O.</summary>
     public OutboxMetrics OutboxMetrics => destinations.Tally.Snapshot();
+
+    InboxLocation IHasInbox.Location => service.Location;
 
     internal bool IsPolling => service.Options.Polling;
 

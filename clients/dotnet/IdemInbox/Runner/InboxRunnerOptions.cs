@@ -88,6 +88,9 @@ public record InboxRunnerOptions
     /// </summary>
     public bool Polling { get; set; } = true;
 
+    /// <summary>Calls idem_maintain() about once a minute, which removes old records.</summary>
+    public bool Maintain { get; set; }
+
     // The server ends a frozen process's transaction a little after the runner would have.
     internal TimeSpan ServerLimit => TimeLimit + TimeSpan.FromSeconds(2);
 

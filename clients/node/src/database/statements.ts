@@ -135,6 +135,7 @@ export function statements(schema: string | undefined, fingerprint: Fingerprint)
       FROM json_to_recordset($2::text::json) f (id uuid, try int, reason text, retry bool, after interval)
       ORDER BY id`,
     unsentAge: `SELECT date_part('epoch', ${s}idem_unsent_age($1::text)) AS value`,
+    maintain: `SELECT ${s}idem_maintain() AS value`,
     // As with the takes, the effects are one question, and the publisher's messages another.
     hasDue: `SELECT ${s}idem_has_due($1::text, $2::bool, $3::interval, $4::text[], effects => true)
       OR ($5::bool AND ${s}idem_has_due($1::text, false, $3::interval, excluded => $4::text[])) AS value`,

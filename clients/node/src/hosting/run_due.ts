@@ -6,6 +6,7 @@
 import { isDuration } from '../database/database.js';
 import { DatabaseUnavailable, UsageError } from '../messages/errors.js';
 import { settlesWithin } from '../timers.js';
+import type { Maintenance } from './maintenance.js';
 import type { Polls } from './polls.js';
 import type { Service } from './service.js';
 
@@ -26,10 +27,11 @@ export interface Loop {
   wake(): void;
 }
 
-export interface Work {
+export interface Work<Tx> {
   loops: Loop[];
   /** Whether any of them could take something. It is undefined if the database cannot tell. */
   hasDue: () => Promise<boolean | undefined>;
+  maintenance: Maintenance<Tx>;
 }
 
 /** The options that bound a piece of work, with their values. Those that do not apply are 0. */
@@ -48,7 +50,7 @@ async function drain<Tx>({ deadlines, shutdown }: Service<Tx>, loops: Loop[], wo
   const began = performance.now();
   let wokenFor = began;
   for (const loop of loops) loop.wake();
-  while (performance.now() < workEnd + RECORDING_MS - RETURNING_MS) {
+  while (timeLeft(workEnd) > 0) {
     await shutdown.pause(CHECK_EVERY_MS);
     const since = Math.max(...loops.map(({ handledAt = began }) => handledAt), began);
     const undrained = loops.filter(({ polls }) => polls.drainedAt < since);
@@ -73,28 +75,22 @@ function outageOf<Tx>({ deadlines, health }: Service<Tx>, loops: Loop[]): string
   return failure ?? (isSilent ? NO_ANSWER : undefined);
 }
 
-async function hasDueBy({ hasDue }: Work, workEnd: number): Promise<boolean | undefined> {
-  const leftMs = workEnd + RECORDING_MS - RETURNING_MS - performance.now();
+function timeLeft(workEnd: number): number {
+  return workEnd + RECORDING_MS - RETURNING_MS - performance.now();
+}
+
+async function hasDueBy<Tx>({ hasDue }: Work<Tx>, workEnd: number): Promise<boolean | undefined> {
+  const leftMs = timeLeft(workEnd);
   if (leftMs <= 0) return undefined;
   const answer = hasDue();
   return await settlesWithin(leftMs, answer) ? answer : undefined;
 }
 
 /**
- * start() connects unless that has been done, and tries no longer than it is told. The loops may overlook
- * something, or run out of time with nothing left. So the database has the last word, unless it cannot tell.
+ * The loops may overlook something, or run out of time with nothing left. So the database has the last
+ * word, unless it cannot tell.
  */
-export async function runDue<Tx>(
-  service: Service<Tx>, withinMs: number, limits: WorkLimits, start: (giveUpAt: number) => Promise<Work>,
-): Promise<boolean> {
-  const workEnd = performance.now() + withinMs - RECORDING_MS;
-  if (service.deadlines.isPolling) throw new UsageError('runDue() needs the option polling: false');
-  checkTime(withinMs, limits);
-  const starting = start(workEnd);
-  if (!await settlesWithin(withinMs - RETURNING_MS, starting)) {
-    throw new DatabaseUnavailable(service.health.outage ?? NO_ANSWER);
-  }
-  const work = await starting;
+async function doDueWork<Tx>(service: Service<Tx>, work: Work<Tx>, workEnd: number): Promise<boolean> {
   const { loops } = work;
   for (;;) {
     const isDrained = await service.deadlines.until(workEnd, () => drain(service, loops, workEnd));
@@ -105,4 +101,21 @@ export async function runDue<Tx>(
   const outage = outageOf(service, loops);
   if (outage !== undefined) throw new DatabaseUnavailable(outage);
   return !loops.some(({ isBusy }) => isBusy) && await hasDueBy(work, workEnd) === false;
+}
+
+/** start() connects unless that has been done, and tries no longer than it is told. */
+export async function runDue<Tx>(
+  service: Service<Tx>, withinMs: number, limits: WorkLimits, start: (giveUpAt: number) => Promise<Work<Tx>>,
+): Promise<boolean> {
+  const workEnd = performance.now() + withinMs - RECORDING_MS;
+  if (service.deadlines.isPolling) throw new UsageError('runDue() needs the option polling: false');
+  checkTime(withinMs, limits);
+  const starting = start(workEnd);
+  if (!await settlesWithin(withinMs - RETURNING_MS, starting)) {
+    throw new DatabaseUnavailable(service.health.outage ?? NO_ANSWER);
+  }
+  const work = await starting;
+  const isDrained = await doDueWork(service, work, workEnd);
+  await settlesWithin(Math.max(0, timeLeft(workEnd)), work.maintenance.runUntil(workEnd, withinMs - RECORDING_MS));
+  return isDrained;
 }

@@ -19,6 +19,8 @@ export interface RelayOptions<M extends Outgoing = Published> extends Pick<Optio
    * and what is stored waits for runDue(). Default: true.
    */
   polling?: boolean | undefined;
+  /** Whether to call idem_maintain() about once a minute, which removes old records. Default: false. */
+  maintain?: boolean | undefined;
 }
 
 export interface StartOptions {

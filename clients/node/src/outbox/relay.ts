@@ -1,6 +1,7 @@
 import { Database } from '../database/database.js';
 import { checkInbox } from '../database/installation.js';
 import type { OutboxMetrics } from '../destinations/types.js';
+import { Maintenance } from '../hosting/maintenance.js';
 import { markAsNotPolling } from '../hosting/polling.js';
 import { runDue } from '../hosting/run_due.js';
 import { Service } from '../hosting/service.js';
@@ -30,10 +31,12 @@ export class Relay<Tx = unknown> {
   readonly publishTimeoutMs: number;
   private readonly relayService: Service<Tx>;
   private readonly relayStartup: Startup<Tx, Dispatcher<Tx>>;
+  private readonly relayMaintenance: Maintenance<Tx>;
 
   constructor(adapter: Adapter<Tx>, readonly sender: string, options: RelayOptions = {}) {
     this.relayService = new Service(adapter, sender, options, { slots: PERMITS, connections: CONNECTIONS });
     this.relayStartup = new Startup(this.relayService, (step) => this.connect(step));
+    this.relayMaintenance = new Maintenance(this.relayService);
     if (!this.relayService.deadlines.isPolling) markAsNotPolling(this);
     this.logger = this.relayService.log.logger;
     this.publishTimeoutMs = this.relayService.publishTimeoutMs;
@@ -57,7 +60,8 @@ export class Relay<Tx = unknown> {
     return runDue(service, withinMs, { publishTimeoutMs: service.publishTimeoutMs }, async (giveUpAt) => {
       requireDestination(service);
       const dispatcher = await this.relayStartup.parts(giveUpAt);
-      return { loops: [dispatcher], hasDue: () => dispatcher.dueCheck.hasDue({ withLetters: false }) };
+      const hasDue = () => dispatcher.dueCheck.hasDue({ withLetters: false });
+      return { loops: [dispatcher], hasDue, maintenance: this.relayMaintenance };
     });
   }
 
@@ -98,6 +102,7 @@ export class Relay<Tx = unknown> {
     const dispatcher = new Dispatcher(service, new Destinations(service),
       { isRelay: true, hasLeases: installation.leases, olderThanMs: 0, pollMs: POLL_MS });
     service.runLoop(() => dispatcher.run());
+    this.relayMaintenance.startIfPolling();
     return dispatcher;
   }
 }

@@ -2,6 +2,7 @@ import { Database } from '../database/database.js';
 import { type Installation, requireKeys } from '../database/installation.js';
 import { readStandbyAccess } from '../database/standby.js';
 import type { OutboxMetrics } from '../destinations/types.js';
+import { Maintenance } from '../hosting/maintenance.js';
 import { isHosted, markAsNotPolling } from '../hosting/polling.js';
 import { checkForRivals } from '../hosting/rivals.js';
 import { runDue } from '../hosting/run_due.js';
@@ -70,6 +71,7 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
   private readonly runnerService: Service<Tx>;
   private readonly runnerStartup: Startup<Tx, Started<Tx>>;
   private readonly scheduler: Slots;
+  private readonly runnerMaintenance: Maintenance<Tx>;
   private readonly messageFinders: Finders;
   private readonly keyLanes = new Lanes();
   private readonly laneCatchUp: CatchUp;
@@ -91,6 +93,7 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
     this.logger = service.log.logger;
     this.publishTimeoutMs = service.publishTimeoutMs;
     this.scheduler = new Slots(slots);
+    this.runnerMaintenance = new Maintenance(service, (step) => this.scheduler.forDelivery(step));
     service.onStandstill = () => { this.scheduler.turnAwayDeliveries((giveUpAt) => service.refusalAfter(giveUpAt)); };
     this.messageFinders = new Finders(options, service.log);
     // No delivery may wait for a retry loop that is not running.
@@ -213,7 +216,8 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
     const limits = { timeLimitMs: service.timeLimitMs, publishTimeoutMs: service.longestSendMs };
     return runDue(service, withinMs, limits, async (giveUpAt) => {
       const { retryLoop, outbox: { dispatcher } } = await this.runnerStartup.parts(giveUpAt);
-      return { loops: [retryLoop, dispatcher], hasDue: () => dispatcher.dueCheck.hasDue({ withLetters: true }) };
+      const hasDue = () => dispatcher.dueCheck.hasDue({ withLetters: true });
+      return { loops: [retryLoop, dispatcher], hasDue, maintenance: this.runnerMaintenance };
     });
   }
 
@@ -251,6 +255,7 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
     await this.waitUntilClaimable(started, step);
     service.runLoop(() => started.retryLoop.run());
     service.runLoop(() => started.outbox.dispatcher.run());
+    this.runnerMaintenance.startIfPolling();
     checkForRivals(service, installation, this.handler);
     return started;
   }

@@ -162,6 +162,7 @@ function create({ consumer, publishes, pool, options, relay, effects = {}, ...re
     publishTimeoutMs: milliseconds(options.publish_timeout),
     publishConcurrency: options.publish_concurrency,
     polling: options.polling,
+    maintain: options.maintain,
     publish: publishes ? callback('publish') : undefined,
     findId: request.find_id && finder(request.find_id),
     findKey: request.find_key && finder(request.find_key),

@@ -157,6 +157,7 @@ class Statements:
             f" FROM unnest({tries}, %s::text[], %s::bool[], %s::text[]::interval[])"
             " f (id, try, reason, retry, after) ORDER BY id")
         self.unsent_age = f"SELECT date_part('epoch', {s}idem_unsent_age(%s::text))"
+        self.maintain = f"SELECT {s}idem_maintain()"
         # As with the takes, the effects are one question, and the publisher's messages another.
         self.has_due = (
             f"SELECT {s}idem_has_due(name, letters, older_than, effects, effects => true)"

@@ -62,7 +62,7 @@ class AnyRunner(Hosted, Generic[Db, Tx], metaclass=ABCMeta):
         observe: Callable[[Call], AbstractContextManager[object]] | None = None,
         find_id: Finder | None = None, find_key: Finder | None = None,
         effects: EffectsOption | None = None, publish_concurrency: int | None = None,
-        polling: bool = True,
+        polling: bool = True, maintain: bool = False,
     ) -> None:
         """
         slots: how many handlers run at once; by default 10, or one less than the pool's size.
@@ -75,11 +75,12 @@ class AnyRunner(Hosted, Generic[Db, Tx], metaclass=ABCMeta):
         publish_concurrency: how many messages the dispatcher gives to the publisher at once.
         polling: False is for a host that freezes the process between requests. The first call then
             connects, nothing runs between calls, and what is stored waits for run_due().
+        maintain: whether to call idem_maintain() about once a minute, which removes old records.
         The other options are those of Inbox. publish is called concurrently.
         """
         options = ServiceOptions(time_limit, grace, publish,
                                  30 if publish_timeout is None else publish_timeout, effects,
-                                 publish_concurrency, polling)
+                                 publish_concurrency, polling, maintain)
         driver = self._make_driver(database, time_limit)
         _check_handler(handler)
         if not all(each is None or callable(each) for each in (publish, observe)):

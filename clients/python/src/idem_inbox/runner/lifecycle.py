@@ -8,6 +8,7 @@ from functools import partial
 from ..database.consumer import Consumer
 from ..database.driver import Driver
 from ..database.fork import ForkWatch
+from ..hosting.maintenance import Step
 from ..hosting.service import Service, ServiceOptions
 from ..hosting.startup import InboxFacts
 from ..messages.events import Event
@@ -29,6 +30,7 @@ from .substitutes import Substitutes
 from .tries import Observe, Tries
 
 POLL_SECONDS = 1
+STEP_PAUSE_SECONDS = 0.01
 
 # For each runner that is running in this process: where its letters are, and its handler.
 _running: dict[object, tuple[object, object]] = {}
@@ -168,6 +170,16 @@ class Lifecycle(Service):
             self.log.announce(Event.SHARED_CONSUMER)
         self._begin_loop(self._retry_loop, partial(self._retry_loop.run, POLL_SECONDS))
         self._begin_dispatcher(inbox, POLL_SECONDS)
+        self._begin_maintenance()
+
+    async def _run_in_slot(self, step: Step) -> None:
+        await self._slots.acquire()
+        try:
+            await step()
+        finally:
+            self._slots.release()
+        # The retry loop does not queue for a slot, so the next step must not take it back at once.
+        await self.runtime.sleep(STEP_PAUSE_SECONDS)
 
     def _longest_try(self) -> float:
         return self._time_limit + self.dispatcher.longest_work()

@@ -30,6 +30,7 @@ class RelayLifecycle(Service):
 
     def _begin_loops(self, inbox: InboxFacts) -> None:
         self._begin_dispatcher(inbox, POLL_SECONDS)
+        self._begin_maintenance()
 
     def _longest_work(self) -> tuple[float, str]:
         return self.dispatcher.longest_work(), "the option publish_timeout"
@@ -44,11 +45,11 @@ class AnyRelay(Hosted, Generic[Db], metaclass=ABCMeta):
         self, database: Db, sender: str, *, publish: Callable[[Outgoing], object] | None = None,
         effects: EffectsOption | None = None, publish_timeout: float = 30,
         schema: str | None = None, grace: float = 20, time_limit: float = 60,
-        publish_concurrency: int | None = None, polling: bool = True,
+        publish_concurrency: int | None = None, polling: bool = True, maintain: bool = False,
     ) -> None:
         """sender is the name that send() was given. The options are those of a runner."""
         options = ServiceOptions(time_limit, grace, publish, publish_timeout, effects,
-                                 publish_concurrency, polling)
+                                 publish_concurrency, polling, maintain)
         driver = self._make_driver(database, time_limit)
         if not (publish is None or callable(publish)):
             raise UsageError("publish must be callable")

@@ -9,6 +9,7 @@ class RelayOptions(TypedDict, total=False):
     database: Option
     effects: Option
     grace: Option
+    maintain: Option
     polling: Option
     publish: Option
     publish_concurrency: Option

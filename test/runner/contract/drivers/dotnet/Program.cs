@@ -220,6 +220,9 @@ InboxRunnerOptions Configure(InboxRunnerOptions options)
 #if SINCE_1_9
     options.Polling = (bool?)given["polling"] ?? true;
 #endif
+#if SINCE_1_10
+    options.Maintain = (bool?)given["maintain"] ?? false;
+#endif
     return options;
 }
 
@@ -253,6 +256,9 @@ InboxRelayOptions ConfigureRelay(InboxRelayOptions options)
 #endif
 #if SINCE_1_9
     options.Polling = given.Polling;
+#endif
+#if SINCE_1_10
+    options.Maintain = given.Maintain;
 #endif
     return options;
 }
