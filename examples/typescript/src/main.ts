@@ -11,6 +11,7 @@ import { keyOf } from './signature.js';
 
 const runner = new Runner(fromDrizzle(db), 'webhooks', recordPayment, {
   effects: { email: emailEffect(setting('EMAIL_URL'), setting('EMAIL_TOKEN')) },
+  maintain: true,
 });
 const server = createServer(runner, keyOf(setting('WEBHOOK_SECRET')));
 

@@ -114,6 +114,13 @@ def test_each_signed_event_takes_effect_once(host, database):
     await_payments("b", "c")
 
 
+def test_the_cron_removes_old_records(host, database):
+    host.deliver("a")
+    database.execute("SELECT inbox.idem_age('1 year')")
+    wait_until(lambda: host.cron() == 200 and not database.rows("SELECT FROM inbox.idem_inbox"),
+               "the record is gone")
+
+
 @pytest.mark.parametrize(("is_lengthened", "retries"), [(False, 1), (True, 7)])
 def test_a_daily_cron_allows_few_retries(database, is_lengthened, retries):
     tries = []
