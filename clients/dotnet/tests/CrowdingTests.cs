@@ -1,4 +1,7 @@
-// The rule of the warning about crowded slots, on a clock that the test moves.
+// The rule of the warning about crowded slots, and which of a runner's calls count towards it.
+using System.Collections;
+using System.Collections.Concurrent;
+using System.Reflection;
 using IdemInbox;
 
 namespace Packages;
@@ -46,4 +49,48 @@ public class CrowdingTests
 
         public override long GetTimestamp() => Seconds;
     }
+}
+
+public class CrowdingOfARunner(PortableEdition edition) : RunnerBase(edition)
+{
+    [Theory]
+    [InlineData("email", true, 1)]
+    [InlineData("email", false, 0)]
+    [InlineData("out", true, 0)]
+    public async Task Slow_calls_stay_in_the_slot_and_only_an_effects_failures_count(
+        string destination, bool firstFails, int warnings)
+    {
+        var wasLeased = new ConcurrentQueue<bool>();
+        async Task CallAsync(UnsentMessage message, CancellationToken cancellation)
+        {
+            if (firstFails && message.IncomingId == "1")
+                throw new RetryLaterException();
+            wasLeased.Enqueue(await Ask($"SELECT taken FROM idem_outbox WHERE id = '{message.Id}'") is true);
+        }
+
+        var runner = Runner((work, token) => work.Outbox.SendTextAsync(destination, "", null, token), options =>
+        {
+            (options.Publisher, options.PublishTimeout) = (CallAsync, Patience);
+            options.Effects = new Dictionary<string, InboxEffect> { ["email"] = new(CallAsync) };
+        });
+        AllowNoTime(runner, destination);
+        await runner.HandleAsync(Order(1));
+        // After a slow failure, the dispatcher has the destination until a call succeeds.
+        await runner.HandleAsync(Order(2));
+        await Until("SELECT count(*) = 0 FROM idem_outbox JOIN idem_consumer USING (consumer_id) " +
+            "WHERE name = $consumer AND error IS NULL");
+        wasLeased.Clear();
+        await runner.HandleAsync(Order(3));
+        Assert.Equal((warnings, false), (Lines("crowding the slots").Length, Assert.Single(wasLeased)));
+    }
+
+    // Counts the destination's time against zero slots, so that any call that counts causes the warning.
+    private static void AllowNoTime(InboxRunner runner, string destination)
+    {
+        var byDestination = (IDictionary)FieldOf(FieldOf(FieldOf(runner, "deliveries"), "<outbox>P"), "crowding");
+        byDestination[destination] = Activator.CreateInstance(byDestination["email"]!.GetType(), 0, TimeProvider.System);
+    }
+
+    private static object FieldOf(object owner, string name) =>
+        owner.GetType().GetField(name, BindingFlags.Instance | BindingFlags.NonPublic)!.GetValue(owner)!;
 }

@@ -1,10 +1,15 @@
-"""The rule of the warning about crowded slots, on a clock that the test moves."""
+"""The rule of the warning about crowded slots, and which of a runner's calls count towards it."""
+import math
 from types import SimpleNamespace
 
 import pytest
 
+from callbacks import wait_until
+from idem_inbox import Message
 from idem_inbox.messages.events import CauseLog
 from idem_inbox.outbox.crowding import Crowding
+from idem_inbox.psycopg import Runner
+from servers import APP
 
 
 @pytest.mark.parametrize(("failures", "warnings"), [
@@ -24,3 +29,33 @@ def test_the_warning_for_two_slots(failures, warnings, monkeypatch, caplog):
         clock.monotonic = lambda now=now: now
         crowding.add_failure(seconds)
     assert caplog.text.count("crowding the slots") == warnings
+
+
+@pytest.mark.parametrize(("destination", "calls", "warnings"), [
+    pytest.param("email", ["fails", "works", "fails", "works"], 1, id="an effect's failures"),
+    pytest.param("email", ["works", "works", "fails", "works"], 0, id="an effect's successes"),
+    pytest.param("out", ["fails", "works", "fails", "works"], 0, id="a publisher's failures"),
+])
+def test_slow_calls_stay_in_the_slot_and_only_an_effects_failures_count(
+        destination, calls, warnings, world, monkeypatch, caplog):
+    # Every call uses up the slot's share, so the second that counts causes the warning.
+    monkeypatch.setattr("idem_inbox.outbox.crowding.SECONDS_PER_SLOT", 1e-9)
+    monkeypatch.setattr("idem_inbox.outbox.crowding.PERIOD_SECONDS", math.inf)
+    monkeypatch.setattr("idem_inbox.outbox.destinations.FAILING_SECONDS", math.inf)
+    was_leased = []
+
+    def handler(_tx, message):
+        message.send(destination, message.body)
+
+    def call(outgoing):
+        if outgoing.body == b"fails":
+            raise ConnectionError
+        was_leased.append(world.value(
+            f"SELECT taken IS TRUE FROM idem_outbox WHERE id = '{outgoing.id}'"))
+
+    with Runner(APP, world.consumer, handler, slots=1, publish=call, publish_timeout=600,
+                effects={"email": call}) as runner:
+        for number, body in enumerate(calls):
+            runner.handle(Message(number, body))
+        wait_until(lambda: len(was_leased) == calls.count("works"))
+    assert (caplog.text.count("crowding the slots"), any(was_leased)) == (warnings, False)
