@@ -75,10 +75,13 @@ public class RunnerPolicyOnExtension(ExtensionEdition edition) : RunnerPolicyTes
         {
             Assert.Contains("ALTER EXTENSION idem_inbox UPDATE", await Refusal("old"));
             Assert.Contains("Set Schema", await Refusal(null));
-            await Runner(Reserves, options => options.Schema = Edition.Schema).StartAsync();
-            Assert.Empty(Lines("second inbox"));
-            await Runner(Reserves, settings: $"Search Path='{Edition.Quoted}, old'").StartAsync();
+            await Runner(Reserves, settings: $"Search Path='{Edition.Quoted}, old, public'").HandleAsync(Order(1));
             Assert.Contains("My.Inbox", Assert.Single(Lines("second inbox")));
+            // The warning's remedy silences it, and the message is still a duplicate.
+            await Runner(Reserves, options => options.Schema = Edition.Schema, "Search Path='old, public'")
+                .HandleAsync(Order(1));
+            Assert.Single(Lines("second inbox"));
+            Assert.Equal("1", await Server.OrdersAsync(Name));
         }
         finally
         {

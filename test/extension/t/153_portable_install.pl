@@ -80,9 +80,41 @@ like(($node->psql('declared', "$before $script $after"))[2],
 	qr/WARNING:  installing a second inbox into schema "inbox", although the extension idem_inbox is in schema "public"/,
 	"a second inbox gets a warning that names the extension's schema");
 is($node->safe_psql('declared', "$down $inboxes"), 'public', "the manual's migration down removes it");
+
+# The hint of that warning: remove the new inbox, and use the extension's schema.
+my $nothing_set = q{SELECT current_setting('idem.schema', true), current_setting('search_path')};
+my $defaults = '|"$user", public';
+$node->safe_psql('declared', "BEGIN; SELECT idem_claim('m', 'inventory'); COMMIT");
+like(($node->psql('declared', "$before $script $after"))[2],
+	qr/HINT: .*remove the new inbox with uninstall.sql .* use the extension's schema/, 'the warning has a remedy');
+like(($node->psql('declared', $uninstall))[2],
+	qr/ERROR:  schema "public" does not hold the portable edition.*\nHINT:  Name its schema with SET LOCAL idem.schema/,
+	'uninstall.sql spares the extension, and asks for the schema');
+is( $node->safe_psql('declared', "BEGIN; SET LOCAL idem.schema = inbox; $uninstall COMMIT; $inboxes; $nothing_set;
+		SELECT public.idem_claim('m', 'inventory')"),
+	"public\n$defaults\nduplicate", 'both hints leave one inbox, with its records, and no setting');
+
 is( $node->safe_psql('declared', 'DROP EXTENSION idem_inbox;' . example('docs/start/frameworks.md', 'install') .
 		"$down SELECT count(*) FROM pg_proc WHERE proname ~ '^_?idem_'") =~ s/\s//gr,
 	'0', 'and removes the extension too');
+
+# The installer's hints about SET LOCAL.  Both times, the file was meant for the schema inbox.
+my $in_transaction = "BEGIN; SET LOCAL idem.schema = inbox; $script COMMIT;";
+my $claim = "BEGIN; SELECT inbox.idem_claim('m', 'inventory'); COMMIT";
+$node->safe_psql('postgres', 'CREATE DATABASE hinted');
+$node->safe_psql('hinted', 'CREATE SCHEMA inbox; ALTER SCHEMA public RENAME TO hidden');
+like(($node->psql('hinted', $script))[2],
+	qr/HINT:  In the same transaction, use SET LOCAL idem.schema/, 'without a current schema, the installer asks for one');
+is($node->safe_psql('hinted', "$in_transaction $inboxes; $nothing_set; $claim"),
+	"inbox\n$defaults\nclaimed", 'that hint installs the inbox, and leaves no setting');
+
+$node->safe_psql('hinted', 'ALTER SCHEMA hidden RENAME TO public');
+like(($node->psql('hinted', "SET LOCAL idem.schema = inbox; $script"))[2],
+	qr/HINT: .*run uninstall.sql on schema public .* this file in one transaction/,
+	'an update that has landed in public gets a remedy');
+is( $node->safe_psql('hinted', "BEGIN; SET LOCAL idem.schema = public; $uninstall COMMIT;
+		$in_transaction $inboxes; $nothing_set; $claim"),
+	"inbox\n$defaults\nduplicate", 'that hint leaves one inbox, with its records, and no setting');
 
 is( as('NONE', q{
 		SELECT count(*) > 500, string_agg(oid::regprocedure::text, ' ') FILTER (
