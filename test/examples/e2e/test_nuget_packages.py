@@ -10,6 +10,7 @@ import rabbit
 from databases import register
 from envelopes import envelope
 from kill_points import POINTS, kill_at, message_id
+from pika import BasicProperties
 from pika.exceptions import UnroutableError
 from programs import dotnet, needs_dotnet
 from settings import SANDBOX, port
@@ -60,6 +61,24 @@ def test_the_kafka_package_brings_its_native_library(database):
     register("nuget-kafka")
     handled = subprocess.check_output([*dotnet("Installed"), "kafka"], text=True, timeout=TIMEOUT)
     assert handled.split() == ["a", "b"]
+
+
+def test_a_trimmed_program_retries_each_order_and_mails_it_once(database, channel, start):
+    def mailed():
+        return [line for line in consumer.log.read_text().splitlines() if line.startswith("mailed")]
+
+    queue = "nuget-trimmed"
+    channel.queue_declare(queue)
+    work = Work(queue)
+    consumer = start(queue, [SANDBOX / "dotnet/Trimmed/Trimmed"])
+    database.execute("SELECT idem_set_schedule(%s, '10 ms', '10 ms')", [queue])
+    for count, orders in enumerate(["1", "12"], start=1):
+        for order in orders:
+            channel.basic_publish("", queue, "{}", BasicProperties(
+                message_id=order, headers={"shop": {"branches": [1, "two"]}}))
+        wait_until(lambda count=count: len(mailed()) >= count, "the effect is performed")
+    assert consumer.stop() == 0
+    assert (work.effects(), mailed()) == ((2, 2), ["mailed 1", "mailed 2"])
 
 
 @pytest.mark.parametrize("mode", QUEUES)
