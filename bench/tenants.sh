@@ -1,0 +1,19 @@
+#!/bin/bash
+# The recipe of docs/packages/tenants.md for a database for each tenant, on a server with the
+# default max_connections.  SIZES is the number of databases, which take 9 MB each.
+#
+# Packages: python3-psycopg
+
+set -eu -o pipefail
+top=$(cd "$(dirname "$0")/.." && pwd)
+# shellcheck source=bench/lib.sh
+. "$top/bench/lib.sh"
+. "$top/test/support/clients.sh"
+
+own_server "max_connections = 100"
+start_own
+PYTHONPATH+=:$top/test/support /usr/bin/python3 "$top/bench/clients/tenants.py" "${SIZES:-200}" \
+    2>"$work/errors" || { tail -n 30 "$work/errors" >&2; exit 1; }
+stop_own
+echo
+echo "Command: \`make bench BENCH=tenants\`."

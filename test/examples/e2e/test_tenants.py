@@ -1,0 +1,264 @@
+"""The recipes of docs/packages/tenants.md, on the portable edition and without a superuser."""
+import json
+import os
+import re
+
+import psycopg
+import pytest
+from databases import administer, connect
+from idem_inbox.psycopg import install
+from managed import hand_over, request
+from manual import example
+from programs import PYTHON, cases, dotnet
+from settings import TOP, port
+from waiting import eventually, wait_until
+
+PAGE = "docs/packages/tenants.md"
+TENANTS = ["acme", "globex", "initech"]
+COMMANDS = {
+    "row-security": [PYTHON, "-u", "program.py"],
+    "node": ["node", TOP / "tenants.mjs"],  # where it finds the modules
+    "schemas": [PYTHON, "-u", "program.py"],
+    "databases": [PYTHON, "-u", "program.py"],
+    "dotnet": [*dotnet("tenants"), "--urls", f"http://127.0.0.1:{port('HTTP')}"],
+}
+WITH_DATABASES = {name: COMMANDS[name] for name in ("databases", "dotnet")}
+
+START_RUNNER = """
+runner.start()
+handle = runner.handle
+"""
+START_LOOP = f"""
+import threading
+PAUSE = PAUSE_AFTER_ERROR = 1
+threading.Thread(target=serve, args=[{TENANTS}, threading.Event()]).start()
+"""
+PYTHON_SERVER = f"""
+import http.server, json
+from idem_inbox import Message
+class Endpoint(http.server.BaseHTTPRequestHandler):
+    def do_POST(self):
+        given = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        try:
+            handle(Message(given["id"], given["body"].encode(), key=given["key"],
+                           headers=dict(tenant=given["tenant"])))
+            self.send_response(204)
+        except Exception as error:
+            self.send_response(400 if isinstance(error, InvalidMessage) else 500)
+        self.end_headers()
+http.server.HTTPServer(("127.0.0.1", {port('HTTP')}), Endpoint).serve_forever()
+"""
+NODE_SERVER = f"""
+import {{ createServer }} from 'node:http';
+import {{ json }} from 'node:stream/consumers';
+createServer(async (request, response) => {{
+  const {{ id, body, tenant, key }} = await json(request);
+  await runner.handle({{ id, body, headers: {{ tenant }} }}, {{ key }});
+  response.writeHead(204).end();
+}}).listen({port('HTTP')}, '127.0.0.1');
+"""
+
+
+class Layout:
+    """The tenants' tables as a recipe has them, and a superuser's view of them."""
+
+    def __init__(self, recipe, database):
+        self.recipe = recipe
+        self.role = hand_over(database)
+        self.has_databases = recipe in WITH_DATABASES
+        self.databases = dict.fromkeys(TENANTS, database.info.dbname)
+        with connect(user=self.role) as owner:
+            install(owner, "inbox")
+            owner.execute("SELECT inbox.idem_setup('{billing, web}')")
+            if recipe == "schemas":
+                for tenant in TENANTS:
+                    owner.execute(example(PAGE, "schema").replace("acme", tenant))
+            else:
+                owner.execute(example(PAGE, "database" if self.has_databases else "shared-tables"))
+        if self.has_databases:
+            for tenant in TENANTS:
+                self.databases[tenant] = f"tenant_{tenant}"
+                database.execute(f"CREATE DATABASE tenant_{tenant} OWNER {self.role}"
+                                 f" TEMPLATE {database.info.dbname}")
+
+    def ask(self, tenant, statement):
+        with connect(dbname=self.databases[tenant]) as session:
+            session.execute(f"SET search_path = tenant_{tenant}, public, inbox")
+            cursor = session.execute(statement)
+            return sorted(value for value, in cursor) if cursor.description else None
+
+    def items(self):
+        is_shared = self.recipe in ("row-security", "node")
+        return {tenant: self.ask(tenant, "SELECT item FROM invoice"
+                                 + is_shared * f" WHERE tenant = '{tenant}'") for tenant in TENANTS}
+
+    def refuse(self, item):
+        for tenant in TENANTS:
+            self.ask(tenant, "ALTER TABLE invoice DROP CONSTRAINT IF EXISTS refusal,"
+                             f" ADD CONSTRAINT refusal CHECK (item <> '{item}')")
+
+    def age(self, interval):
+        for name in set(self.databases.values()):
+            with connect(dbname=name) as session:
+                session.execute("SELECT inbox.idem_age(%s)", [interval])
+
+
+class Program:
+    def __init__(self, layout, daemons):
+        self._layout, self._daemons = layout, daemons
+        if layout.recipe == "node":
+            (TOP / "tenants.mjs").write_text(example(PAGE, "node") + NODE_SERVER)
+        elif layout.recipe != "dotnet":
+            (daemons.directory / "program.py").write_text(
+                example(PAGE, "handler") + example(PAGE, layout.recipe)
+                + (START_LOOP if layout.has_databases else START_RUNNER) + PYTHON_SERVER)
+        self.restart()
+
+    def restart(self):
+        role = self._layout.role
+        settings = {f"Tenants__{tenant}": f"{os.environ['NPGSQL']};Username={role};Database={name}"
+                    for tenant, name in self._layout.databases.items()}
+        self._daemons.close()
+        self._daemons.start("program", COMMANDS[self._layout.recipe], port("HTTP"),
+                            env=dict(os.environ, PGUSER=role, **settings))
+
+    def post(self, tenant, id, item, key=None):
+        return request("POST", "/", json.dumps(dict(tenant=tenant, id=id, body=item, key=key)),
+                       {"Content-Type": "application/json"})
+
+    def deliver(self, *message, **options):
+        """Tries again as a sender does, because a busy machine can exceed the time limit."""
+        wait_until(lambda: self.post(*message, **options) == 204, f"{message} is accepted")
+
+    def log(self):
+        return (self._daemons.directory / "program.log").read_text()
+
+    def expect(self, **items):
+        """Each item has one row and one charge, with an idempotency key of its own."""
+        expected = {tenant: items.get(tenant, []) for tenant in TENANTS}
+
+        def charges():
+            return sorted(re.findall(r"charged (\w+) (\w+) ([-0-9a-f]{36})", self.log()))
+
+        eventually(self._layout.items, expected)
+        eventually(lambda: [charge[:2] for charge in charges()],
+                   [(tenant, item) for tenant in TENANTS for item in expected[tenant]])
+        assert len({key for _, _, key in charges()}) == len(charges())
+
+
+@pytest.fixture
+def layout(recipe, create_database):
+    yield Layout(recipe, create_database(edition=None))
+    for tenant in TENANTS:
+        administer(f"DROP DATABASE IF EXISTS tenant_{tenant} (FORCE)")
+
+
+@pytest.fixture
+def program(layout, daemons):
+    return Program(layout, daemons)
+
+
+def load(*names):
+    """Runs those Python blocks in this process, and returns what they define."""
+    defined = {}
+    exec("".join(example(PAGE, name) for name in names), defined)
+    return defined
+
+
+@pytest.mark.parametrize("recipe", cases(COMMANDS))
+def test_each_tenants_message_takes_effect_once(layout, program):
+    layout.refuse("late")
+    for tenant in 2 * TENANTS:
+        program.deliver(tenant, "1", "book")
+    for tenant in TENANTS[:2]:
+        program.deliver(tenant, "2", "late", key="customer")
+    # A failed message holds back only its own tenant's message key.
+    for tenant in TENANTS:
+        program.deliver(tenant, "3", "pen", key="customer")
+    program.deliver("initech", "4", "late")
+    program.expect(acme=["book"], globex=["book"], initech=["book", "pen"])
+
+    layout.refuse("nothing")
+    layout.age("11 min")
+    program.expect(**dict.fromkeys(TENANTS, ["book", "late", "pen"]))
+
+    # Neither a missing id nor a bad tenant may become part of an id.
+    for item in ("first", "second"):
+        program.deliver("acme", None, item)
+    for tenant in (None, "", "ACME", "acme/1", "acme\n", "acme, public", 41 * "a"):
+        assert program.post(tenant, "5", "stray") == (400 if layout.has_databases else 204)
+    parked = layout.ask("acme", "SELECT message_id::text FROM idem_attention")
+    assert [id.partition(":")[0] for id in parked] == ["substitute"] * (
+        2 if layout.has_databases else 9)
+    program.expect(**dict.fromkeys(TENANTS, ["book", "late", "pen"]))
+
+    def count_records():
+        return [len(layout.ask(tenant, f"SELECT state FROM idem_status('{tenant}/1', 'billing')"))
+                for tenant in TENANTS]
+
+    assert count_records() == [1, 1, 1]
+    layout.age("30 days")
+    if not layout.has_databases:
+        program.restart()  # instead of waiting a minute for its next maintenance
+    eventually(count_records, [0, 0, 0])
+
+
+@pytest.mark.parametrize("recipe", cases(WITH_DATABASES))
+def test_a_database_that_is_down_stops_no_other(layout, program):
+    layout.refuse("late")
+    for tenant in TENANTS:
+        program.deliver(tenant, "1", "late")
+    with connect(dbname="tenant_acme") as acme:
+        administer("ALTER DATABASE tenant_acme ALLOW_CONNECTIONS false")
+        assert program.post("acme", "2", "book") == 500
+        wait_until(lambda: "cannot serve the tenant acme" in program.log(), "a visit fails")
+        acme.execute("ALTER TABLE invoice DROP CONSTRAINT refusal; SELECT inbox.idem_age('11 min')")
+    layout.ask("globex", "ALTER TABLE invoice DROP CONSTRAINT refusal")
+    layout.ask("globex", "SELECT idem_age('11 min')")
+    eventually(lambda: layout.ask("globex", "SELECT item FROM invoice"), ["late"])
+
+    administer("ALTER DATABASE tenant_acme ALLOW_CONNECTIONS true")
+    program.expect(acme=["late"], globex=["late"])
+    # Between its visits, a tenant has no connection.
+    eventually(lambda: layout.ask("acme", "SELECT count(*) FROM pg_stat_activity"
+                                          " WHERE datname = 'tenant_globex'"), [0])
+
+
+@pytest.mark.parametrize("recipe", ["row-security"])
+def test_the_policy_binds_the_owner_and_needs_a_tenant(layout):
+    recipe = load("handler", "request", "row-security")
+    with connect(user=layout.role) as owner, connect() as superuser:
+        assert [each.value(example(PAGE, "check")) for each in (owner, superuser)] == [True, False]
+        for tenant in TENANTS:
+            recipe["place_order"](owner, tenant, "customer", "book")
+        with pytest.raises(psycopg.errors.RaiseException, match="no tenant is set"):
+            owner.execute("UPDATE invoice SET item = 'lost'")
+        with owner.transaction():
+            recipe["enter"](owner, "acme")
+            owner.execute("UPDATE invoice SET item = 'pen'")
+    assert layout.items() == {"acme": ["pen"], "globex": ["book"], "initech": ["book"]}
+
+
+@pytest.mark.parametrize("recipe", ["schemas"])
+def test_a_tenant_without_a_schema_waits_for_it(layout, program):
+    with connect(user=layout.role) as owner:
+        owner.execute("DROP SCHEMA tenant_acme CASCADE; CREATE TABLE public.invoice (item text)")
+        program.deliver("acme", "1", "book")
+        owner.execute(example(PAGE, "schema"))
+        layout.age("11 min")
+        program.expect(acme=["book"])
+        assert owner.rows("TABLE public.invoice") == []
+
+
+@pytest.mark.parametrize("recipe", ["databases"])
+def test_each_database_publishes_what_its_requests_sent(layout, monkeypatch):
+    monkeypatch.setenv("PGUSER", layout.role)
+    recipe, published = load("handler", "request", "databases", "relay"), []
+    recipe["LIMITS"]["time_limit"] = 60  # for a busy machine
+    for tenant in TENANTS:
+        with connect(recipe["database_of"](tenant)) as connection:
+            recipe["place_order"](connection, tenant, "customer", "book")
+    for tenant in TENANTS:
+        wait_until(lambda tenant=tenant: recipe["publish_sent"](tenant, published.append))
+    assert [(each.headers["tenant"], each.properties.ordering_key) for each in published] == [
+        (tenant, f"{tenant}/customer") for tenant in TENANTS]
