@@ -1,7 +1,7 @@
-"""tenants.py DATABASES: runs the manual's recipe for a database for each tenant, and prints a table.
+"""tenants.py DATABASES: runs the manual's recipe for that many tenants, and prints a table.
 
-While the loop runs, each ordinary tenant gets one message, whose first try fails. The deliveries are
-spread over one pause of the loop, in random order, so that retries become due at any point of it.
+While the loop runs, each ordinary tenant gets one message, whose first try fails. The deliveries
+are spread over one pause of the loop, in random order, so that retries become due throughout it.
 """
 import logging
 import os
@@ -33,11 +33,13 @@ def create_databases(server: psycopg.Connection[Any], tenants: list[str]) -> Non
         model.execute("SELECT inbox.idem_setup('{billing}')")
         model.execute(example(PAGE, "database"))
     for tenant in tenants:
-        server.execute(f"CREATE DATABASE tenant_{tenant} OWNER app TEMPLATE model STRATEGY file_copy")
+        server.execute(f"CREATE DATABASE tenant_{tenant} OWNER app"
+                       " TEMPLATE model STRATEGY file_copy")
     server.execute("ALTER DATABASE tenant_down ALLOW_CONNECTIONS false")
     with psycopg.connect(dbname="tenant_busy", user="app") as busy:
-        busy.execute("""SELECT count(inbox.idem_receive('busy/' || n, 'billing', 'book', '{"tenant": "busy"}'))
-                        FROM generate_series(1, %s) n""", [BACKLOG])
+        busy.execute("""
+            SELECT count(inbox.idem_receive('busy/' || n, 'billing', 'book', '{"tenant": "busy"}'))
+            FROM generate_series(1, %s) n""", [BACKLOG])
         busy.execute("ANALYZE")
 
 
@@ -73,9 +75,9 @@ class Recipe(logging.Handler):
             self.failed_visits.append(record.getMessage().split()[-1])
 
     def deliver(self, tenants: list[str]) -> None:
-        began = time.monotonic()
+        began, gap = time.monotonic(), self.names["PAUSE"] / len(tenants)
         for number, tenant in enumerate(random.Random(1).sample(tenants, len(tenants))):
-            time.sleep(max(0, began + number * self.names["PAUSE"] / len(tenants) - time.monotonic()))
+            time.sleep(max(0, began + number * gap - time.monotonic()))
             self.names["handle"](Message("1", b"book", headers={"tenant": tenant}))
 
 
@@ -108,9 +110,9 @@ def main(count: int) -> None:
     print(f"| Connections | {statistics.median(connections):.0f} | {max(connections)} |")
     print(f"| Threads | {statistics.median(threads):.0f} | {max(threads)} |")
     print(f"| Delay of a retry (s) | {statistics.median(delays):.0f} | {max(delays):.0f} |")
-    print(f"\nThe loop also processed {backlog_done} of the backlog's {BACKLOG} messages. Failed visits:"
-          f" {down_visits} to the\ndatabase that was down, and {failures.total()} to the others."
-          f" The machine's load average was {os.getloadavg()[0]:.0f}.")
+    print(f"\nThe loop also processed {backlog_done} of the backlog's {BACKLOG} messages."
+          f" Failed visits: {down_visits} to the\ndatabase that was down, and {failures.total()}"
+          f" to the others. The machine's load average was {os.getloadavg()[0]:.0f}.")
 
 
 if __name__ == "__main__":

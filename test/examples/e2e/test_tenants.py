@@ -123,8 +123,8 @@ class Program:
                             env=dict(os.environ, PGUSER=role, **settings))
 
     def post(self, tenant, id, item, key=None):
-        return request("POST", "/", json.dumps(dict(tenant=tenant, id=id, body=item, key=key)),
-                       {"Content-Type": "application/json"})
+        delivery = json.dumps({"tenant": tenant, "id": id, "body": item, "key": key})
+        return request("POST", "/", delivery, {"Content-Type": "application/json"})
 
     def deliver(self, *message, **options):
         """Tries again as a sender does, because a busy machine can exceed the time limit."""
