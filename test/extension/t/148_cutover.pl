@@ -14,7 +14,8 @@ use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-my ($publish, $check) = map { example('docs/operations/moving.md', $_) } qw(publish check);
+my ($access, $publish, $check) = map { example('docs/operations/moving.md', $_) } qw(grant publish check);
+my $setup = example('docs/operations/backup.md', 'setup') =~ s/orders/c/r;
 my $compare = example('docs/operations/backup.md', 'compare');
 
 my ($source, $target) = map {
@@ -35,14 +36,14 @@ sub as
 
 sub create
 {
-	my ($node, $script) = @_;
+	my ($node, $script, $grants) = @_;
 
 	$node->safe_psql('postgres', "CREATE DATABASE $database");
 	as('', $node, "CREATE SCHEMA inbox; $script;" . q{
 		CREATE TABLE public.work (id int PRIMARY KEY);
 		GRANT INSERT ON work TO app;
-		GRANT SELECT ON work TO replicator;
-		SELECT idem_grant('app', 'consumer'), idem_grant('ops', 'operator')});
+		GRANT SELECT ON work TO replicator;}
+		  . ($grants // q{SELECT idem_grant('app', 'consumer'), idem_grant('ops', 'operator')}));
 	return;
 }
 
@@ -74,7 +75,8 @@ my %scripts = (extension => 'CREATE EXTENSION idem_inbox', portable => IdemPorta
 foreach my $edition (sort keys %scripts)
 {
 	$database = $edition;
-	create($_, $scripts{$edition}) foreach $source, $target;
+	create($source, $scripts{$edition});
+	create($target, $scripts{$edition}, $access);
 	is( as('', $source, q{
 			SELECT string_agg(substr(relname, 6), ' ' ORDER BY relname) FROM pg_class c
 			WHERE relkind = 'r' AND relname ~ '^idem_' AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisprimary)}),
@@ -117,6 +119,9 @@ foreach my $edition (sort keys %scripts)
 	is(as('ops', $target, $compare), $summary, 'and matches');
 	as('', $target, 'DROP SUBSCRIPTION move');
 	is(work($target, 1000), 100, 'after the cutover, only new messages are processed');
+	as('', $target, $setup);
+	like(($target->psql($database, q{BEGIN; SELECT idem_claim('half', 'c'); COMMIT}))[2],
+		qr/did not complete 1 claim/, 'and idem_setup() turns the guards on');
 
 	# Older versions had no key on decisions.
 	is( as('', $target, q{
