@@ -550,7 +550,8 @@ def test_a_lost_database_is_replaced_by_the_providers_keys_and_own_records(site)
     with (site.directory / "decisions.csv").open("a") as records:
         print("dismissed,orders,order-17", file=records)
     assert site.carry_over("lost-database", user="app").questions == []
-    assert psql(new, block("park"), user="app") == ["parked"]
+    park = block("park")
+    assert psql(new, park, user="app") == re.findall("-- → (.*)", park) == ["parked"]
 
     with shop.running(new) as deliver:
         deliver(*orders)
