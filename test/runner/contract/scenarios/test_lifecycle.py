@@ -1,5 +1,5 @@
 """Options, starting, stopping and forking."""
-from harness import Gate, eventually, expect, require, scenario, wait_until
+from harness import Gate, Mailer, eventually, expect, require, scenario, wait_until
 
 
 @scenario(any_edition=True)
@@ -69,6 +69,20 @@ def expect_start_to_wait(world, complaint, remedy):
 def test_start_waits_for_a_missing_grant(world):
     world.sql("REVOKE EXECUTE ON FUNCTION idem_fail FROM app")
     expect_start_to_wait(world, "idem_fail", "SELECT idem_grant('app', 'consumer')")
+
+
+@scenario(since="1.10", inbox_since="1.6", any_edition=True, any_runtime=True)
+def test_a_role_without_grants_is_not_taken_for_an_old_inbox(world):
+    world.sql('REVOKE ALL ON ALL FUNCTIONS IN SCHEMA "In box" FROM app')
+    mailer = Mailer(concurrency=1)
+    runner = world.create(lambda attempt: attempt.send(b"receipt", destination="email"),
+                          mailer=mailer)
+    starting = runner.start()
+    wait_until(lambda: runner.logged("idem_grant(") or starting.ended.is_set())
+    world.sql("SELECT idem_grant('app', 'consumer')")
+    starting.wait()
+    runner.handle("a").wait()
+    eventually(mailer.called, ["receipt"])
 
 
 @scenario(since="1.5", any_edition=True)
