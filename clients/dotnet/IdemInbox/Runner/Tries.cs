@@ -102,6 +102,10 @@ internal sealed class Tries(Service service, Storing storing, HandlerOutbox outb
                     if (pending.FallBackToBytes())
                         continue;
                     break;
+                case (Outcome.Busy, null):  // held under another message key, perhaps until an operator acts
+                    service.Log.Report(RunnerEvent.CopyIsBusy, null, pending.Message.Id);
+                    await lifetime.PauseAsync(pending, null, waiting);
+                    continue;
                 default:
                     // The claim failed, or another process has the message. It is not to blame.
                     await lifetime.PauseAsync(pending, error, waiting);

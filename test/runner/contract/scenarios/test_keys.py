@@ -431,3 +431,18 @@ def test_an_inbox_without_keys_is_refused_with_the_remedy(world):
     expect([error for error in errors if "1.5" not in error], [])
     runner.handle("no key").wait()
     expect((world.effects(), world.sql("TABLE idem_letter")), (["no key"], []))
+
+
+@scenario(since="1.10", inbox_since="1.5", any_edition=True, any_runtime=True)
+def test_a_copy_of_a_held_message_with_another_key_waits_for_the_line(world):
+    handler = {"a1": Raise("invalid")}
+    runner = world.start(handler)
+    finish(submit(runner, ["a1", "a2"]))
+    warnings = len(runner.warnings())
+    copies = [runner.handle("a2"), runner.handle("a2", key="b")]
+    wait_until(lambda: len(runner.warnings()) > warnings)
+    expect_to_wait(copies)
+    handler.clear()
+    world.operate("SELECT idem_replay('orders')")
+    finish(copies)
+    expect(world.history(), ["a1", "a2"])
