@@ -9,14 +9,17 @@ const { dirname, join } = require('node:path');
 const { test } = require('node:test');
 const { buildSync } = require('esbuild');
 const inbox = require('idem-inbox');
+const { example } = require('./manual');
 
-function bundle(contents) {
+function bundle(contents, options) {
   return buildSync({
     stdin: { contents, resolveDir: __dirname }, bundle: true, platform: 'node', write: false, logLevel: 'error',
+    ...options,
   }).outputFiles[0].text;
 }
 
-const run = (input) => execFileSync(process.execPath, { input, cwd: tmpdir(), encoding: 'utf8', maxBuffer: 2 ** 24 });
+const run = (input, flags = []) =>
+  execFileSync(process.execPath, flags, { input, cwd: tmpdir(), encoding: 'utf8', maxBuffer: 2 ** 24 });
 
 for (const load of ["import { install } from 'idem-inbox'", "const { install } = require('idem-inbox')"]) {
   test(`a bundle installs after ${load}`, () => {
@@ -24,6 +27,13 @@ for (const load of ["import { install } from 'idem-inbox'", "const { install } =
     assert.equal(sent, inbox.installSql('inbox'));
   });
 }
+
+test("a bundle that is an ES module installs with the guide's banner", () => {
+  const text = bundle(
+    "import { install } from 'idem-inbox'; await install({ query: (text) => process.stdout.write(text) }, 'inbox');",
+    { format: 'esm', banner: { js: example('docs/packages/node.md', 'banner') } });
+  assert.equal(run(text, ['--input-type=module']), inbox.installSql('inbox'));
+});
 
 test('a bundle that does not install has no SQL script', () => {
   const text = bundle(`
