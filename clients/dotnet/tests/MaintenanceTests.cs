@@ -9,13 +9,13 @@ using Npgsql;
 
 namespace Packages;
 
-public class MaintenanceTests(PortableEdition edition) : RunnerBase(edition)
+public class MaintenanceTests(PortableEdition edition, ExtensionEdition other) : RunnerBase(edition)
 {
     [Theory]
     [InlineData("source")]
     [InlineData("runner")]
     [InlineData("relay")]
-    [InlineData("consumer")]
+    [InlineData("runner, and a source for another database")]
     public async Task Maintenance_needs_no_options(string registered)
     {
         var services = new ServiceCollection().AddLogging(logging => logging.AddProvider(this))
@@ -23,9 +23,9 @@ public class MaintenanceTests(PortableEdition edition) : RunnerBase(edition)
         object _ = registered switch
         {
             "source" => services.AddSingleton(provider => NpgsqlDataSource.Create(Server.Name)),
-            "runner" => services.AddIdemInboxRunner<BookstoreContext>(Name, (_, _, _) => Task.CompletedTask),
+            "runner" => AddRunner(services),
             "relay" => services.AddIdemInboxRelay<BookstoreContext>(Name),
-            _ => services.AddIdemInboxConsumer<BookstoreContext>(Name, (_, _, _) => Task.CompletedTask),
+            _ => AddRunner(services.AddSingleton(provider => NpgsqlDataSource.Create(other.Name))),
         };
         await Ask("SELECT idem_claim('old', $consumer)");
         await Ask("SELECT idem_age('30 days')");
@@ -45,4 +45,7 @@ public class MaintenanceTests(PortableEdition edition) : RunnerBase(edition)
         Assert.Contains("needs an NpgsqlDataSource",
             Assert.Throws<InvalidOperationException>(provider.GetServices<IHostedService>).Message);
     }
+
+    InboxRunnerBuilder AddRunner(IServiceCollection services) =>
+        services.AddIdemInboxRunner<BookstoreContext>(Name, (_, _, _) => Task.CompletedTask);
 }

@@ -51,8 +51,8 @@ public static class IdemInboxServices
     }
 
     /// <summary>
-    /// Calls idem_maintain() in the background, on the container's NpgsqlDataSource, or else on the DbContext of
-    /// each runner, relay and consumer. Any number of processes may do so.
+    /// Calls idem_maintain() in the background, on the container's NpgsqlDataSource and on the inbox of each
+    /// registered runner and relay. Any number of processes may do so.
     /// </summary>
     public static IServiceCollection AddIdemInboxMaintenance(this IServiceCollection services) =>
         services.AddIdemInbox().AddHostedService(provider => MaintenanceService.Create(services, provider));

@@ -8,7 +8,7 @@ namespace IdemInbox;
 /// Runs one consumer's handler once per message, and turns each failure into a verdict for the broker. Dead letters
 /// are stored in the database, from where <see cref="RunAsync"/> retries them. Thread-safe.
 /// </summary>
-public sealed partial class InboxConsumer : IHasInbox
+public sealed partial class InboxConsumer
 {
     private const int ConflictRetries = 10, DefaultAttempts = 3;
     private static readonly TimeSpan LongestPause = TimeSpan.FromSeconds(5);
@@ -44,8 +44,6 @@ public sealed partial class InboxConsumer : IHasInbox
 
     /// <summary>The subscriber's name.</summary>
     public string Name { get; }
-
-    InboxLocation IHasInbox.Location => new(database, options.Schema);
 
     /// <summary>Runs the handler if the message is new, commits, and publishes what it sent.</summary>
     /// <exception cref="InvalidOperationException">In a TransactionScope, or the handler committed.</exception>

@@ -6,8 +6,11 @@ using Npgsql;
 
 namespace IdemInbox;
 
-// Where a runner, a relay or a consumer has its inbox. A null schema has yet to be found.
-internal sealed record InboxLocation(IDriver Database, string? Schema);
+// Where a runner or a relay has its inbox. A null schema has yet to be found.
+internal sealed record InboxLocation(IDriver Database, string? Schema)
+{
+    public ConsumerAddress Address => new(new(Database.ConnectionString), Schema ?? "", name: "");
+}
 
 internal interface IHasInbox
 {
@@ -21,22 +24,24 @@ internal sealed partial class MaintenanceService(
     public static MaintenanceService Create(IServiceCollection services, IServiceProvider provider)
     {
         var options = provider.GetRequiredService<IOptions<IdemInboxOptions>>().Value;
-        InboxLocation[] inboxes = provider.GetService<NpgsqlDataSource>() is { } source
-            ? [new(new DataSourceDriver(source, InboxRelay.NoHandler, null), options.Schema)]
-            : [.. RegisteredInboxes(services, provider)];
+        InboxLocation[] inboxes = [.. FindInboxes(services, provider, options.Schema).DistinctBy(inbox => inbox.Address)];
         if (inboxes.Length == 0)
             throw new InvalidOperationException(
-                "AddIdemInboxMaintenance() needs an NpgsqlDataSource, or a runner, a relay or a consumer on a DbContext.");
+                "AddIdemInboxMaintenance() needs an NpgsqlDataSource, or a runner or a relay on a DbContext.");
         return new(inboxes, options.MaintenanceInterval, provider.GetRequiredService<ILogger<MaintenanceService>>());
     }
 
     protected override Task ExecuteAsync(CancellationToken stoppingToken) =>
         Task.WhenAll(inboxes.Select(inbox => MaintainAsync(inbox, stoppingToken)));
 
-    private static IEnumerable<InboxLocation> RegisteredInboxes(IServiceCollection services, IServiceProvider provider) =>
-        services.Where(service => service.IsKeyedService && service.ServiceType.IsAssignableTo(typeof(IHasInbox)))
-            .Select(service => ((IHasInbox)provider.GetRequiredKeyedService(service.ServiceType, service.ServiceKey)).Location)
-            .DistinctBy(inbox => (inbox.Database.ConnectionString, inbox.Schema));
+    private static IEnumerable<InboxLocation> FindInboxes(IServiceCollection services, IServiceProvider provider, string? schema)
+    {
+        if (provider.GetService<NpgsqlDataSource>() is { } source)
+            yield return new(new DataSourceDriver(source, InboxRelay.NoHandler, null), schema);
+        foreach (var service in services)
+            if (service.IsKeyedService && service.ServiceType.IsAssignableTo(typeof(IHasInbox)))
+                yield return ((IHasInbox)provider.GetRequiredKeyedService(service.ServiceType, service.ServiceKey)).Location;
+    }
 
     // Returns null for the search path, where an inbox of any version will do.
     private static async Task<string?> FindSchemaAsync(NpgsqlConnection connection, CancellationToken cancellation)
