@@ -15,9 +15,9 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 
 my $install_portable = example('docs/start/portable.md', 'install');
-my ($install, $setup, $preload, $maintain, $check, $retention, $roles, $grants) =
+my ($install, $setup, $preload, $maintain, $check, $attention, $retention, $roles, $grants) =
   map { example('docs/start/production.md', $_) }
-  qw(install setup preload maintain check retention roles grants);
+  qw(install setup preload maintain check attention retention roles grants);
 my $node = IdemTest::new_node('main', extension => 0, conf => [ $preload, 'idem_inbox.worker = off' ]);
 my $database = 'postgres';
 
@@ -80,7 +80,10 @@ foreach my $edition (qw(portable extension))
 	as('master', $roles);
 	as($installer, $grants);
 	is_usable_and_guarded('second', 'with further roles');
+	as('app', q{SELECT inbox.idem_fail('flaky', 'inventory', 'later', '1')});
+	is(as('app', "SELECT state FROM inbox.idem_attention; $attention"), 'retrying', "$edition: a retry raises no alert");
 	as('app', q{SELECT inbox.idem_dead('poison', 'inventory', 'bad', '1')});
+	like(as('app', $attention), qr/^.*poison.*$/, "$edition: a parked message does");
 	is(as('ops', q{SELECT inbox.idem_resolve('poison', 'inventory', 'forget'), pg_has_role('app', 'MEMBER')}),
 		't|f', "$edition: an operator acts on the messages, without the application's privileges");
 	is(as('exporter', qq{$check SELECT has_table_privilege('idem_dead_letters', 'SELECT')}),
