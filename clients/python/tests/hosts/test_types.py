@@ -23,6 +23,9 @@ from idem_inbox import Delivered, DeliveredAs, Properties
 from idem_inbox.psycopg import Runner
 Reservation: Any
 RESERVE = text("")
+def tenant_of(message: object) -> str: return ""
+def prefixed(message: object, name: object) -> str | None: return None
+def enter(tx: Connection[Any], tenant: str) -> None: ...
 """
 TRANSACTIONS = {"tx": ("Connection[Any]", "AsyncConnection[Any]"),
                 "session": ("Session", "AsyncSession"), "connection": ("Any", "Any")}
