@@ -26,7 +26,8 @@ s/runner, "_dead_with_payload", refuse/runner._lifecycle._letters.parking, "_sta
 # A log event has its text and its level.
 s/causes\.report\("failed",(.*), logging\.ERROR\)/causes.report(EVENT("failed", logging.ERROR),\1)/
 s/causes\.report\(str\(number\)/causes.report(EVENT(str(number), logging.WARNING)/
-s/EVENT\(/__import__("collections").namedtuple("Event", "text level")(/
+s/EVENT\(/type("Event", (TUPLE,), {"text_about": _log.Event.text_about})(/
+s/\(TUPLE,\)/(__import__("collections").namedtuple("Event", "text level"),)/
 
 # Fewer round trips are no break.
 s/assert counts\[10:\] == \[4\] \* 10/assert set(counts[10:]) <= {3, 4}/
