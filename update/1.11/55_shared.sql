@@ -1,4 +1,3 @@
 DROP VIEW idem_inbox_private._idem_attention;
-DROP FUNCTION idem_inbox_private._idem_due_letters;
 
 -- @include 55_shared.sql

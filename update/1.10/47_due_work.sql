@@ -1,1 +1,0 @@
--- @create idem_has_due
