@@ -83,7 +83,7 @@ idem_call_find_to_change(IdemCall *call, IdemConsumer *consumer,
 				 errmsg("message \"%s\" has no record for consumer \"%s\"",
 						idem_message_id_text(call->message_id),
 						call->consumer_name),
-				 errhint("Begin it with idem_begin(), and commit.")));
+				 errhint("If the message was claimed, that claim has been rolled back; do not acknowledge the message. For a two-phase record, call idem_begin() first, and commit.")));
 }
 
 /*
