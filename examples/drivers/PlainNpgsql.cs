@@ -15,6 +15,13 @@ NpgsqlCommand Command(NpgsqlConnection connection, string query, params object[]
     return command;
 }
 
+async Task Complete(NpgsqlConnection connection)
+{
+    await using var complete = Command(connection, "SELECT idem_complete()");
+    if (await complete.ExecuteScalarAsync() is not true)
+        throw new LostClaimException();
+}
+
 async Task<string> Work(object messageId, Func<NpgsqlConnection, Task> handler)
 {
     await using var connection = await database.OpenConnectionAsync();
@@ -24,8 +31,7 @@ async Task<string> Work(object messageId, Func<NpgsqlConnection, Task> handler)
     if (outcome == "claimed")
     {
         await handler(connection);
-        await using var finish = Command(connection, "SELECT idem_complete()");
-        await finish.ExecuteNonQueryAsync();
+        await Complete(connection);
     }
     await transaction.CommitAsync();
     return outcome;
@@ -90,8 +96,8 @@ async Task ClaimBatch()
             claims[i] = claims[i] with { Outcome = "released" };
         }
     }
-    await using var finish = Command(connection, "SELECT idem_complete()");
-    await finish.ExecuteNonQueryAsync();
+    if (claims.Exists(claim => claim.Outcome == "claimed"))
+        await Complete(connection);
     await transaction.CommitAsync();
     Console.WriteLine("batch: " + string.Join(' ', claims.Select(claim => claim.Outcome)));
 }
@@ -127,3 +133,6 @@ catch (PostgresException error)
 {
     Console.WriteLine("without a transaction: " + error.SqlState);
 }
+
+// The handler has ended its transaction. Do not repeat the message.
+sealed class LostClaimException() : Exception("the claim is lost");

@@ -11,6 +11,13 @@ public class WithJdbc {
         void run() throws SQLException;
     }
 
+    /** The handler has ended its transaction. */
+    static class LostClaim extends SQLException {
+        LostClaim() {
+            super("the claim is lost");
+        }
+    }
+
     static String consumer;
     static Connection database, another;
 
@@ -29,12 +36,19 @@ public class WithJdbc {
         }
     }
 
+    static void complete() throws SQLException {
+        if (!ask(database, "SELECT idem_complete()::text").equals("true")) {
+            throw new LostClaim();
+        }
+    }
+
+    /** This commits or rolls back the connection's transaction, so a handler must not call it. */
     static String process(Object messageId, Work work) throws SQLException {
         try {
             String outcome = ask(database, "SELECT idem_claim(?, ?)", messageId, consumer);
             if (outcome.equals("claimed")) {
                 work.run();
-                ask(database, "SELECT idem_complete()");
+                complete();
             }
             database.commit();
             return outcome;
@@ -98,7 +112,9 @@ public class WithJdbc {
                         ? workOrRelease(claims.getString("message_id")) : outcome);
             }
         }
-        ask(database, "SELECT idem_complete()");
+        if (outcomes.contains("claimed")) {
+            complete();
+        }
         database.commit();
         System.out.println("batch: " + String.join(" ", outcomes));
     }
@@ -123,7 +139,12 @@ public class WithJdbc {
             System.out.println("rolled back: the handler swallows an error");
         }
         System.out.println("redelivered: " + process("order-2", WithJdbc::workBesideACopy));
-        claimBatch();
+        try {
+            claimBatch();
+        } catch (Throwable error) {
+            database.rollback();
+            throw error;
+        }
         try {
             ask(another, "SELECT idem_claim('order-4', ?)", consumer);
         } catch (SQLException error) {

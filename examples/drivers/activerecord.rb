@@ -10,6 +10,9 @@ class Reservation < ActiveRecord::Base
   self.table_name = 'reservation'
 end
 
+# The handler has ended its transaction. Do not repeat the message.
+class LostClaim < StandardError; end
+
 # Not select_rows or select_value: the query cache would answer "claimed" twice.
 def ask(query, *parameters)
   Reservation.connection.exec_query(Reservation.sanitize_sql([query, *parameters])).rows
@@ -31,12 +34,16 @@ def own_transaction(&block)
   atomically(&block)
 end
 
+def complete
+  raise LostClaim unless ask('SELECT idem_complete()').dig(0, 0)
+end
+
 def process(message_id, type = 'text')
   own_transaction do
     outcome = ask("SELECT idem_claim(?::#{type}, ?)", message_id, CONSUMER).dig(0, 0)
     if outcome == 'claimed'
       yield
-      ask('SELECT idem_complete()')
+      complete
     end
     outcome
   end
@@ -85,7 +92,7 @@ batch = own_transaction do
     ask('SELECT idem_release(?, ?)', message_id, CONSUMER)
     'released'
   end
-  ask('SELECT idem_complete()')
+  complete if outcomes.include?('claimed')
   outcomes
 end
 puts "batch: #{batch.join(' ')}"

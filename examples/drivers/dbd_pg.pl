@@ -11,6 +11,15 @@ my %options = (RaiseError => 1, PrintError => 0, pg_server_prepare => 0);
 my $connection = DBI->connect('dbi:Pg:', '', '', { %options, AutoCommit => 0 });
 my $another = DBI->connect('dbi:Pg:', '', '', \%options);
 
+# A LostClaim means that the handler has ended its transaction. Do not repeat the message.
+sub complete
+{
+	my ($completed) = $connection->selectrow_array('SELECT idem_complete()');
+	die bless {}, 'LostClaim' unless $completed;
+	return;
+}
+
+# This commits or rolls back the connection's transaction, so a handler must not call it.
 sub process
 {
 	my ($message_id, $work, $type) = @_;
@@ -21,7 +30,7 @@ sub process
 		if ($claim eq 'claimed')
 		{
 			$work->();
-			$connection->do('SELECT idem_complete()');
+			complete();
 		}
 		$connection->commit;
 		$claim;
@@ -83,7 +92,7 @@ foreach my $claim (@$batch)
 	$connection->do('SELECT idem_release(?, ?)', undef, $message_id, $consumer);
 	$claim->[1] = 'released';
 }
-$connection->do('SELECT idem_complete()');
+complete() if grep { $_->[1] eq 'claimed' } @$batch;
 $connection->commit;
 print "batch: @{[ map { $_->[1] } @$batch ]}\n";
 

@@ -21,6 +21,18 @@ var (
 	database *sql.DB
 )
 
+// ErrLostClaim means that the work has ended its transaction. Do not repeat the message.
+var ErrLostClaim = errors.New("the claim is lost")
+
+func complete(tx *sql.Tx) error {
+	var completed bool
+	err := tx.QueryRow("SELECT idem_complete()").Scan(&completed)
+	if err == nil && !completed {
+		return ErrLostClaim
+	}
+	return err
+}
+
 func inTransaction(work func(*sql.Tx) error) error {
 	tx, err := database.Begin()
 	if err != nil {
@@ -40,7 +52,7 @@ func process(claim, messageID string, work func(*sql.Tx) error) (outcome string,
 			return err
 		}
 		if err = work(tx); err == nil {
-			_, err = tx.Exec("SELECT idem_complete()")
+			err = complete(tx)
 		}
 		return err
 	})
@@ -107,8 +119,12 @@ func claimBatch(tx *sql.Tx) error {
 		outcomes[i] = "released"
 	}
 	fmt.Println("batch:", strings.Join(outcomes, " "))
-	_, err = tx.Exec("SELECT idem_complete()")
-	return err
+	for _, outcome := range outcomes {
+		if outcome == "claimed" {
+			return complete(tx)
+		}
+	}
+	return nil
 }
 
 func must(outcome string, err error) string {

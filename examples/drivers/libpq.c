@@ -31,20 +31,47 @@ ask(PGconn *connection, const char *query, const char *first, const char *second
 	return done;
 }
 
+/*
+ * Completes the claims and commits.  Returns NULL, or else "rolled back" or
+ * "lost claim".  The latter means that the handler has ended its transaction,
+ * so do not repeat the message.
+ */
+static const char *
+commit(bool has_claims)
+{
+	bool		done = ask(database, "SELECT idem_complete()", NULL, NULL);
+	bool		lost = done && has_claims && strcmp(answer, "t") != 0;
+
+	if (done && !lost && ask(database, "COMMIT", NULL, NULL))
+		return NULL;
+	ask(database, "ROLLBACK", NULL, NULL);
+	return lost ? "lost claim" : "rolled back";
+}
+
+/* Returns the claim's outcome, or else what has gone wrong. */
 static const char *
 process(const char *claim, const char *message_id, bool (*work) (void))
 {
 	static char outcome[sizeof(answer)];
-	bool		done = ask(database, "BEGIN", NULL, NULL) &&
-		ask(database, claim, message_id, consumer);
+	const char *failure;
+	bool		done;
+	bool		claimed;
 
+	/* Our COMMIT would end the caller's transaction. */
+	if (PQtransactionStatus(database) == PQTRANS_INTRANS)
+		return "refused";
+
+	done = ask(database, "BEGIN", NULL, NULL) &&
+		ask(database, claim, message_id, consumer);
 	strcpy(outcome, answer);
-	if (done && strcmp(outcome, "claimed") == 0)
-		done = work() && ask(database, "SELECT idem_complete()", NULL, NULL);
-	if (done && ask(database, "COMMIT", NULL, NULL))
-		return outcome;
-	ask(database, "ROLLBACK", NULL, NULL);
-	return "rolled back";
+	claimed = strcmp(outcome, "claimed") == 0;
+	if (!done || (claimed && !work()))
+	{
+		ask(database, "ROLLBACK", NULL, NULL);
+		return "rolled back";
+	}
+	failure = commit(claimed);
+	return failure ? failure : outcome;
 }
 
 static bool
@@ -88,6 +115,8 @@ claim_batch(void)
 {
 	const char *values[] = {"{order-2,order-3}", consumer};
 	PGresult   *claims;
+	const char *failure;
+	bool		has_claims = false;
 
 	ask(database, "BEGIN", NULL, NULL);
 	claims = PQexecParams(database, "SELECT * FROM idem_claim_many($1, $2)",
@@ -107,15 +136,13 @@ claim_batch(void)
 			ask(database, "SELECT idem_release($1, $2)", id, consumer);
 			outcome = "released";
 		}
+		has_claims |= strcmp(outcome, "claimed") == 0;
 		printf(" %s", outcome);
 	}
 	PQclear(claims);
-	if (!ask(database, "SELECT idem_complete()", NULL, NULL) ||
-		!ask(database, "COMMIT", NULL, NULL))
-	{
-		ask(database, "ROLLBACK", NULL, NULL);
-		printf(", rolled back");
-	}
+	failure = commit(has_claims);
+	if (failure)
+		printf(", %s", failure);
 	printf("\n");
 }
 

@@ -5,6 +5,17 @@ const { Pool } = require('pg');
 
 const consumer = process.argv[2];
 const pool = new Pool();
+// A connection that breaks must not end the process. Its next query reports the failure.
+pool.on('error', () => {});
+pool.on('connect', (client) => client.on('error', () => {}));
+
+// The handler has ended its transaction. Do not repeat the message.
+class LostClaim extends Error {}
+
+async function complete(client) {
+  const { rows: [{ completed }] } = await client.query('SELECT idem_complete() AS completed');
+  if (!completed) throw new LostClaim('the claim is lost');
+}
 
 async function inTransaction(work) {
   const client = await pool.connect();
@@ -27,7 +38,7 @@ function work(messageId, handler, type = 'text') {
       `SELECT idem_claim($1::${type}, $2) AS outcome`, [messageId, consumer]);
     if (outcome === 'claimed') {
       await handler(client);
-      await client.query('SELECT idem_complete()');
+      await complete(client);
     }
     return outcome;
   });
@@ -76,7 +87,7 @@ async function main() {
         claim.outcome = 'released';
       }
     }
-    await client.query('SELECT idem_complete()');
+    if (rows.some(({ outcome }) => outcome === 'claimed')) await complete(client);
     return rows;
   });
   console.log('batch:', ...batch.map(({ outcome }) => outcome));

@@ -6,6 +6,11 @@ $options = [PDO::PGSQL_ATTR_DISABLE_PREPARES => true];
 $connection = new PDO('pgsql:', null, null, $options);
 $another = new PDO('pgsql:', null, null, $options);
 
+// The handler has ended its transaction. Do not repeat the message.
+class LostClaim extends RuntimeException
+{
+}
+
 function ask(PDO $connection, string $query, array $parameters): array
 {
     $statement = $connection->prepare($query);
@@ -23,8 +28,18 @@ function in_transaction(callable $work)
         $connection->commit();
         return $result;
     } catch (Throwable $error) {
-        $connection->rollBack();
+        if ($connection->inTransaction()) { // or rollBack() would fail, and hide the error
+            $connection->rollBack();
+        }
         throw $error;
+    }
+}
+
+function complete(PDO $connection): void
+{
+    [[$completed]] = ask($connection, 'SELECT idem_complete()', []);
+    if (!$completed) {
+        throw new LostClaim('the claim is lost');
     }
 }
 
@@ -36,7 +51,7 @@ function process(string $message_id, callable $work, string $type = 'text'): str
         [[$outcome]] = ask($connection, "SELECT idem_claim(?::$type, ?)", [$message_id, $consumer]);
         if ($outcome === 'claimed') {
             $work();
-            ask($connection, 'SELECT idem_complete()', []);
+            complete($connection);
         }
         return $outcome;
     });
@@ -105,7 +120,9 @@ $batch = in_transaction(function () use ($connection, $consumer) {
             $claims[$i][1] = 'released';
         }
     }
-    ask($connection, 'SELECT idem_complete()', []);
+    if (in_array('claimed', array_column($claims, 1))) {
+        complete($connection);
+    }
     return $claims;
 });
 echo 'batch: ', implode(' ', array_column($batch, 1)), "\n";

@@ -6,13 +6,23 @@ CONSUMER = ARGV[0]
 CONNECTION = PG.connect
 ANOTHER = PG.connect
 
+# The handler has ended its transaction. Do not repeat the message.
+class LostClaim < StandardError; end
+
+def complete
+  raise LostClaim unless CONNECTION.exec('SELECT idem_complete()').getvalue(0, 0) == 't'
+end
+
 def process(message_id, type = 'text')
+  # An inner `transaction` would commit the outer one.
+  raise 'a transaction is already open' if CONNECTION.transaction_status == PG::PQTRANS_INTRANS
+
   CONNECTION.transaction do
     outcome = CONNECTION.exec_params("SELECT idem_claim($1::#{type}, $2)",
                                      [message_id, CONSUMER]).getvalue(0, 0)
     if outcome == 'claimed'
       yield
-      CONNECTION.exec('SELECT idem_complete()')
+      complete
     end
     outcome
   end
@@ -65,7 +75,7 @@ batch = CONNECTION.transaction do
     CONNECTION.exec_params('SELECT idem_release($1, $2)', [message_id, CONSUMER])
     'released'
   end
-  CONNECTION.exec('SELECT idem_complete()')
+  complete if outcomes.include?('claimed')
   outcomes
 end
 puts "batch: #{batch.join(' ')}"

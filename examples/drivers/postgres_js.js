@@ -10,13 +10,32 @@ const postgres = require('postgres');
 const consumer = process.argv[2];
 const sql = postgres({ prepare: false });
 
+// The handler has ended its transaction, or outlived its connection. Do not repeat the message.
+class LostClaim extends Error {}
+
+async function complete(transaction) {
+  const [{ completed }] = await transaction`SELECT idem_complete() AS completed`;
+  if (!completed) throw new LostClaim('the claim is lost');
+}
+
+// If the connection is lost, begin() fails at once, but the callback goes on. So wait for it too.
+async function inTransaction(callback) {
+  let running;
+  try {
+    return await sql.begin((transaction) => (running = callback(transaction)));
+  } catch (error) {
+    await running;
+    throw error;
+  }
+}
+
 // messageId: a string, or SQL
 function work(messageId, handler) {
-  return sql.begin(async (transaction) => {
+  return inTransaction(async (transaction) => {
     const [{ outcome }] = await transaction`SELECT idem_claim(${messageId}, ${consumer}) AS outcome`;
     if (outcome === 'claimed') {
       await handler(transaction);
-      await transaction`SELECT idem_complete()`;
+      await complete(transaction);
     }
     return outcome;
   });
@@ -50,7 +69,7 @@ async function main() {
     .catch(() => console.log('rolled back: the handler swallows an error'));
   console.log('redelivered:', await work('order-2', workBesideACopy));
 
-  const batch = await sql.begin(async (transaction) => {
+  const batch = await inTransaction(async (transaction) => {
     const claims = await transaction`
       SELECT * FROM idem_claim_many(${['order-2', 'order-3']}, ${consumer})`;
     for (const claim of claims.filter(({ outcome }) => outcome === 'claimed')) {
@@ -63,7 +82,7 @@ async function main() {
         claim.outcome = 'released';
       }
     }
-    await transaction`SELECT idem_complete()`;
+    if (claims.some(({ outcome }) => outcome === 'claimed')) await complete(transaction);
     return claims;
   });
   console.log('batch:', ...batch.map(({ outcome }) => outcome));

@@ -1,6 +1,6 @@
 #!/usr/bin/python3
-"""asyncpg: use an outermost `connection.transaction()`. Behind a pooler
-`statement_cache_size=0`"""
+"""asyncpg: use `connection.transaction()`, and acknowledge only after the outermost one.
+Behind a pooler `statement_cache_size=0`"""
 import asyncio
 import sys
 
@@ -9,13 +9,33 @@ import asyncpg
 consumer = sys.argv[1]
 
 
+class LostClaim(Exception):
+    """The handler has ended its transaction. Do not repeat the message."""
+
+
+async def complete(connection, message_id, kind):
+    """By id, because an enclosing transaction can hold other open claims."""
+    try:
+        completed = await connection.fetchval(
+            f"SELECT idem_complete($1::{kind}, $2)", message_id, consumer)
+    except asyncpg.NoDataFoundError:
+        completed = False
+    if not completed:
+        raise LostClaim(message_id)
+
+
 async def process(connection, message_id, work, kind="text"):
-    async with connection.transaction():
-        outcome = await connection.fetchval(
-            f"SELECT idem_claim($1::{kind}, $2)", message_id, consumer)
-        if outcome == "claimed":
-            await work(connection)
-            await connection.execute("SELECT idem_complete()")
+    try:
+        async with connection.transaction():  # inside another one, a savepoint
+            outcome = await connection.fetchval(
+                f"SELECT idem_claim($1::{kind}, $2)", message_id, consumer)
+            if outcome == "claimed":
+                await work(connection)
+                await complete(connection, message_id, kind)
+    except asyncpg.PostgresError as error:
+        if isinstance(error.__context__, LostClaim):  # the savepoint was lost with the claim
+            raise error.__context__ from None
+        raise
     return outcome
 
 
@@ -70,7 +90,9 @@ async def main():
                 # The claim precedes the savepoint, so give it back.
                 await connection.execute("SELECT idem_release($1::text, $2)", message_id, consumer)
                 batch[i] = (message_id, "released")
-        await connection.execute("SELECT idem_complete()")
+        completed = await connection.fetchval("SELECT idem_complete()")
+        if not completed and any(outcome == "claimed" for _, outcome in batch):
+            raise LostClaim("the batch")
     print("batch:", *(outcome for _, outcome in batch))
 
     try:

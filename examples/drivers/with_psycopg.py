@@ -1,6 +1,6 @@
 #!/usr/bin/python3
-"""psycopg 3: use `autocommit=True` and an outermost `transaction()`. Behind a pooler
-`prepare_threshold=None`"""
+"""psycopg 3: use `autocommit=True` and `transaction()`, and acknowledge only after the
+outermost one. Behind a pooler `prepare_threshold=None`"""
 import sys
 import uuid
 
@@ -11,14 +11,30 @@ connection, another = (
     psycopg.connect("", autocommit=True, prepare_threshold=None) for _ in range(2))
 
 
+class LostClaim(Exception):
+    """The handler has ended its transaction. Do not repeat the message."""
+
+
+def complete(message_id):
+    """By id, because an enclosing transaction can hold other open claims."""
+    try:
+        [completed] = connection.execute(
+            "SELECT idem_complete(%s, %s)", (message_id, consumer)).fetchone()
+    except psycopg.errors.NoDataFound:
+        completed = False
+    if not completed:
+        raise LostClaim(message_id)
+
+
 def process(message_id, work):
-    with connection.transaction():
+    with connection.transaction():  # inside another one, a savepoint
         [outcome] = connection.execute(
             "SELECT idem_claim(%s, %s)", (message_id, consumer)).fetchone()
         if outcome == "claimed":
             work()
-            connection.execute("SELECT idem_complete()")
-    return outcome
+            complete(message_id)
+        return outcome
+    raise RuntimeError("the handler rolled back")  # transaction() swallows psycopg.Rollback
 
 
 def reserve(order_id):
@@ -69,7 +85,9 @@ with connection.transaction():
             # The claim precedes the savepoint, so give it back.
             connection.execute("SELECT idem_release(%s, %s)", (message_id, consumer))
             batch[i] = (message_id, "released")
-    connection.execute("SELECT idem_complete()")
+    [completed] = connection.execute("SELECT idem_complete()").fetchone()
+    if not completed and any(outcome == "claimed" for _, outcome in batch):
+        raise LostClaim("the batch")
 print("batch:", *(outcome for _, outcome in batch))
 
 try:

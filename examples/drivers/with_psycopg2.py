@@ -13,6 +13,10 @@ connection, another = psycopg2.connect(""), psycopg2.connect("")
 another.autocommit = True
 
 
+class LostClaim(Exception):
+    """The handler has ended its transaction. Do not repeat the message."""
+
+
 def process(message_id, work):
     with connection, connection.cursor() as cursor:
         cursor.execute("SELECT idem_claim(%s, %s)", (message_id, consumer))
@@ -20,6 +24,8 @@ def process(message_id, work):
         if outcome == "claimed":
             work(cursor)
             cursor.execute("SELECT idem_complete()")
+            if not cursor.fetchone()[0]:
+                raise LostClaim(message_id)
     return outcome
 
 
@@ -74,6 +80,8 @@ with connection, connection.cursor() as cursor:
             cursor.execute("SELECT idem_release(%s, %s)", (message_id, consumer))
             batch[i] = (message_id, "released")
     cursor.execute("SELECT idem_complete()")
+    if not cursor.fetchone()[0] and any(outcome == "claimed" for _, outcome in batch):
+        raise LostClaim("the batch")
 print("batch:", *(outcome for _, outcome in batch))
 
 try:

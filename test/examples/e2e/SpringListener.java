@@ -13,6 +13,8 @@ import org.springframework.jdbc.datasource.DriverManagerDataSource;
 import org.springframework.scheduling.annotation.Scheduled;
 import org.springframework.stereotype.Component;
 import org.springframework.transaction.TransactionStatus;
+import org.springframework.transaction.support.TransactionSynchronizationAdapter;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /**
  * SpringListener STEP...: runs the manual's class Once through JDBC. Debian has only Spring 4.3 and no
@@ -20,6 +22,8 @@ import org.springframework.transaction.TransactionStatus;
  */
 public class SpringListener {
     // The manual's example goes here.
+
+    static class TransactionSynchronization extends TransactionSynchronizationAdapter {}
 
     static class TransactionTemplate extends org.springframework.transaction.support.TransactionTemplate {
         TransactionTemplate(DataSource source) {

@@ -9,18 +9,43 @@ from settings import EDITION, TOP
 
 on_both_editions = pytest.mark.parametrize("edition", sorted({"portable", EDITION}))
 
+OLDER_GO_NAMES = {
+    "pgx.BeginFunc(ctx, pool, ": "pool.BeginFunc(ctx, ",
+    "context.AfterFunc": "afterFunc",
+    "context.WithoutCancel": "withoutCancel",
+}
+
+
+def for_older_go(source):
+    """Adapts it to Debian's Go 1.19 and pgx v4."""
+    for newer, older in OLDER_GO_NAMES.items():
+        source = source.replace(newer, older)
+    return source
+
+
+def go_environment(*directories):
+    environment = dict(os.environ, GO111MODULE="off",
+                       GOPATH=":".join(["/usr/share/gocode", *map(str, directories)]))
+    if cache := os.environ.get("IDEM_CCACHE"):
+        environment["GOCACHE"] = f"{cache}/go"
+    return environment
+
+
+def migration(edition):
+    name = {"extension": "install", "portable": "install-portable"}[edition]
+    return example("docs/start/frameworks.md", name).replace("inventory", "billing").replace(
+        "-- the text of idem_inbox.sql", (TOP / "portable/idem_inbox.sql").read_text())
+
 
 def migrate(create_database, edition):
     """Runs the manual's migration, and has programs log in as the database's owner."""
     database = create_database(edition=None)
     owner = hand_over(database)
-    name = {"extension": "install", "portable": "install-portable"}[edition]
-    migration = example("docs/start/frameworks.md", name).replace("inventory", "billing").replace(
-        "-- the text of idem_inbox.sql", (TOP / "portable/idem_inbox.sql").read_text())
+    script = migration(edition)
     if edition == "extension":
-        database.execute(migration)
+        database.execute(script)
     with connect(user=owner) as session:
-        session.execute(migration)
+        session.execute(script)
         session.execute("CREATE TABLE invoice (id text)")
     # create_database restores these.
     os.environ["JDBC_URL"] = os.environ["JDBC_URL"].replace("user=postgres", f"user={owner}")

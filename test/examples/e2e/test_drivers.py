@@ -88,6 +88,16 @@ def test_a_program_prints_each_outcome_and_does_the_work_once(file, database):
     assert run("pooled", port("BOUNCER")) == (TOLD, [1, 2, 3], 1)
     assert run("failing") == (TOLD.replace("duplicate claimed", "duplicate released"), [1, 2], 0)
 
+    # test_recipes.py has a single message lose its claim. Here the batch does.
+    database.execute("""
+        CREATE FUNCTION lose_claim() RETURNS trigger LANGUAGE plpgsql
+            AS $$ BEGIN PERFORM idem_release('order-3', 'losing'); RETURN NULL; END $$;
+        CREATE TRIGGER lose_claim AFTER INSERT ON reservation
+            FOR EACH ROW WHEN (NEW.order_id = 3) EXECUTE FUNCTION lose_claim()""")
+    output, *effects = run("losing")
+    assert effects == [[1, 2], 0]
+    assert re.search("LostClaim|lost claim|claim is lost", output)
+
 
 def version(file, package):
     if file.endswith(".cs"):

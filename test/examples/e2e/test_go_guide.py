@@ -1,30 +1,23 @@
 """The recipes of docs/sql/go.md, adapted to Debian's Go 1.19 and pgx v4, and Rust's statements."""
-import os
 import re
 import shutil
 import subprocess
 
 import pytest
 from databases import connect
-from guides import invoices, migrate, on_both_editions
+from guides import for_older_go, go_environment, invoices, migrate, on_both_editions
 from manual import example
 from settings import EDITION, EXAMPLES, HERE, TOP
 from waiting import TIMEOUT
 
 PAGE = "docs/sql/go.md"
-OLDER_NAMES = {
-    "pgx.BeginFunc(ctx, pool, ": "pool.BeginFunc(ctx, ",
-    "context.AfterFunc": "afterFunc",
-    "context.WithoutCancel": "withoutCancel",
-}
 
 
 @pytest.fixture(scope="module")
 def run(tmp_path_factory):
     directory = tmp_path_factory.mktemp("go")
-    functions = "\n".join(example(PAGE, name) for name in ("once", "with-pgx", "kafka"))
-    for newer, older in OLDER_NAMES.items():
-        functions = functions.replace(newer, older)
+    functions = for_older_go(
+        "\n".join(example(PAGE, name) for name in ("once", "with-pgx", "kafka")))
     (directory / "main.go").write_text(
         (HERE / "go_guide/main.go.in").read_text()
         .replace("// The manual's functions go here.", functions)
@@ -32,11 +25,8 @@ def run(tmp_path_factory):
     shutil.copy(EXAMPLES / "go/inbox.go", directory)
     (directory / "src/kgo").mkdir(parents=True)
     shutil.copy(HERE / "go_guide/kgo.go.in", directory / "src/kgo/kgo.go")
-    environment = dict(os.environ, GO111MODULE="off", GOPATH=f"/usr/share/gocode:{directory}")
-    if cache := os.environ.get("IDEM_CCACHE"):
-        environment["GOCACHE"] = f"{cache}/go"
     subprocess.run(["go", "build", "-o", "guide", "main.go", "inbox.go"], cwd=directory,
-                   env=environment, check=True)
+                   env=go_environment(directory), check=True)
     return lambda *arguments: subprocess.check_output(
         [directory / "guide", *arguments], text=True, timeout=TIMEOUT).splitlines()
 
@@ -52,6 +42,14 @@ def test_the_plain_claim_commits_once_or_reports_an_error(run, create_database, 
         "good true", "good true", "swallowed false", "error false", "error true"]
     assert invoices(database) == ["good"]
     assert stored(database) == {"error": "parked"}
+
+
+@on_both_editions
+def test_a_message_with_a_lost_claim_is_parked_and_not_repeated(run, create_database, edition):
+    database = migrate(create_database, edition)
+    assert run("claim", "rollback", "rollback") == ["rollback false", "rollback true"]
+    assert invoices(database) == ["after the rollback"]
+    assert stored(database) == {"rollback": "parked"}
 
 
 @on_both_editions
