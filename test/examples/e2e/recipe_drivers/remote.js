@@ -1,0 +1,29 @@
+// The loop of a driver in JavaScript. README.md has its commands.
+'use strict';
+
+const lines = require('node:readline').createInterface({ input: process.stdin })[Symbol.asyncIterator]();
+
+const answer = console.log;
+console.log = console.error; // a library's notices are no answers
+
+// Each command gets its argument, the current block's handle, and a function for a new block.
+module.exports = function serve(commands, LostClaim) {
+  async function run(handle) {
+    for (let line = await lines.next(); !line.done; line = await lines.next()) {
+      const [, verb, argument] = /^(\S+) ?(.*)/.exec(line.value);
+      if (verb === 'return') return;
+      if (verb === 'fail') throw new Error('the work fails');
+      answer(await commands[verb](argument, handle, block).then(() => 'ok', (error) => {
+        console.error(error);
+        return error instanceof LostClaim ? 'lost' : 'error';
+      }));
+    }
+  }
+
+  function block(handle) {
+    answer('inside');
+    return run(handle);
+  }
+
+  return run();
+};

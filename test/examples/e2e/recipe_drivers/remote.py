@@ -1,0 +1,27 @@
+"""The loop of a driver in Python. README.md has its commands."""
+import sys
+import traceback
+
+
+def serve(commands, lost_claim=(), cancel=None):
+    """Each command gets its argument, its block's handle, and a function for a new block."""
+    def run(handle):
+        for line in sys.stdin:
+            verb, _, argument = line.rstrip("\n").partition(" ")
+            if verb == "return":
+                return
+            if verb in ("fail", "cancel"):
+                raise cancel() if verb == "cancel" else ValueError("the work fails")
+            command, answer = commands[verb], "ok"
+            try:
+                command(argument, handle, block)
+            except Exception as error:
+                traceback.print_exc()
+                answer = "lost" if isinstance(error, lost_claim) else "error"
+            print(answer, flush=True)
+
+    def block(handle=None):
+        print("inside", flush=True)
+        run(handle)
+
+    run(None)

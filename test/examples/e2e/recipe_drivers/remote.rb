@@ -1,0 +1,36 @@
+# The loop of a driver in Ruby. README.md has its commands.
+class Remote
+  # Each command gets its argument, and a proc for a new block.
+  def initialize(commands, lost_claim, cancel = nil)
+    @commands = commands
+    @lost_claim = lost_claim
+    @cancel = cancel
+    $stdout.sync = true
+  end
+
+  def run
+    $stdin.each_line(chomp: true) do |line|
+      verb, argument = line.split(' ', 2)
+      break if verb == 'return'
+      raise 'the work fails' if verb == 'fail'
+      raise @cancel if verb == 'cancel'
+
+      puts answer(@commands.fetch(verb.to_sym), argument)
+    end
+  end
+
+  private
+
+  def answer(command, argument)
+    command.call(argument, proc { block })
+    'ok'
+  rescue StandardError => error
+    warn error.full_message
+    error.is_a?(@lost_claim) ? 'lost' : 'error'
+  end
+
+  def block
+    puts 'inside'
+    run
+  end
+end

@@ -1,0 +1,113 @@
+"""Reads recipes.list, builds the drivers and talks to them. See recipe_drivers/README.md."""
+import os
+import re
+import select
+import subprocess
+from dataclasses import dataclass
+from pathlib import Path
+
+from guides import for_older_go, go_environment
+from manual import example
+from programs import JAVA, PYTHON, dotnet
+from settings import EDITION, HERE, TOP
+from waiting import TIMEOUT
+
+DRIVERS = HERE / "recipe_drivers"
+PLACEHOLDER = re.compile(r"(?m)^.* goes here\.$")
+INTERPRETERS = {"py": PYTHON, "js": "node", "rb": "ruby", "php": "php", "pl": "perl"}
+
+
+@dataclass(frozen=True)
+class Recipe:
+    name: str
+    inboxes: tuple
+    nesting: str
+    traits: tuple
+    files: tuple
+    source: str
+
+    @property
+    def language(self):
+        return self.files[0].removesuffix(".in").rpartition(".")[2]
+
+    def text(self):
+        path, _, part = self.source.partition(" ")
+        if path.endswith(".md"):
+            return example(path, part)
+        text = (TOP / path).read_text()
+        return text[:text.index("\n" + part.removeprefix("until "))] if part else text
+
+    def build(self, directory):
+        """Returns the driver's command line."""
+        if self.language == "cs":
+            return dotnet("Recipe")
+        text = for_older_go(self.text()) if self.language == "go" else self.text()
+        sources = []
+        for file in [*map(DRIVERS.joinpath, self.files), *DRIVERS.glob(f"remote.{self.language}*")]:
+            # A script must not hide the library that it is named after.
+            is_script = not sources and self.language in INTERPRETERS
+            name = f"driver.{self.language}" if is_script else file.name.removesuffix(".in")
+            sources.append(directory / name)
+            sources[-1].write_text(PLACEHOLDER.sub(lambda _: text, file.read_text()))
+        if self.language in INTERPRETERS:
+            return [INTERPRETERS[self.language], sources[0]]
+        return compile_driver(self.language, sources, directory)
+
+
+def compile_driver(language, sources, directory):
+    program = directory / "driver"
+    if language == "java":
+        subprocess.run(["javac", "-J-XX:TieredStopAtLevel=1", "-d", program, *sources], check=True)
+        return [*JAVA, "-cp", f"{program}:{os.environ['CLASSPATH']}", "Driver"]
+    command = {"go": ["go", "build", "-o", program, *sources],
+               "c": ["gcc", "-I/usr/include/postgresql", "-o", program, *sources, "-lpq"]}[language]
+    subprocess.run(command, env=go_environment(), check=True)
+    return [program]
+
+
+def chosen_recipes():
+    """Returns those that the variable RECIPES lists."""
+    recipes = []
+    for line in (HERE / "recipes.list").read_text().splitlines():
+        if line and line.split()[0] in os.environ["RECIPES"].split():
+            name, _, _, inboxes, nesting, traits, files, source = line.split(maxsplit=7)
+            inboxes = inboxes.replace("editions", f"{EDITION},portable").split(",")
+            recipes.append(Recipe(name, tuple(dict.fromkeys(inboxes)), nesting,
+                                  tuple(traits.split(",")), tuple(files.split(",")), source))
+    return recipes
+
+
+class Driver:
+    """It is started again if it has ended, as by a supervisor."""
+
+    def __init__(self, command, environment, log: Path):
+        self._command, self._environment, self._log = command, environment, log
+        self._process = None
+        self._dialogue = []
+
+    def ask(self, command):
+        """Returns the answer. A driver that ends has acknowledged nothing, so that is an error."""
+        if not self._process:
+            with self._log.open("w") as log:
+                self._process = subprocess.Popen(
+                    [*self._command, "billing"], env=self._environment, bufsize=0,
+                    stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log)
+        self._dialogue.append(command)
+        try:
+            self._process.stdin.write(f"{command}\n".encode())
+        except BrokenPipeError:
+            pass
+        assert select.select([self._process.stdout], [], [], TIMEOUT)[0], "the driver hangs"
+        answer = self._process.stdout.readline().decode().strip()
+        self._dialogue.append(f"    {answer or '(it has ended)'}")
+        assert answer in ("inside", "ok", "lost", "error", "")
+        return answer or "error"
+
+    def stop(self):
+        if self._process:
+            self._process.kill()
+            self._process.communicate()
+            self._process = None
+
+    def describe(self):
+        return self._dialogue[-40:] + self._log.read_text().splitlines()[-40:]

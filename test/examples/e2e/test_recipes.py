@@ -1,0 +1,291 @@
+"""No recipe acknowledges half-done work. recipe_drivers/README.md says how a recipe joins.
+
+The work of each message writes a debit and then a credit, and goes wrong between the two.
+"""
+import functools
+import itertools
+import os
+import tempfile
+from pathlib import Path
+
+import pytest
+from databases import administer, connect, variables_for
+from guides import migration
+from managed import hand_over
+from programs import needs_dotnet
+from recipes import Driver, chosen_recipes
+from settings import SANDBOX, TOP
+
+WHOLE = ["credit", "debit"]
+NUMBERS = itertools.count()
+ROLLBACKS = {
+    "method": ["rollback"],
+    "statement": ["sql ROLLBACK"],
+    "begins-again": ["sql ROLLBACK", "sql BEGIN"],
+    "refused-commit": ["sql COMMIT"],
+}
+
+
+def for_recipes(condition=lambda recipe: True):
+    return pytest.mark.parametrize(("recipe", "inbox"), [
+        pytest.param(recipe, inbox, id=f"{recipe.name}-{inbox}",
+                     marks=[needs_dotnet] if recipe.language == "cs" else [])
+        for recipe in chosen_recipes() if condition(recipe) for inbox in recipe.inboxes])
+
+
+def nested_by(*kinds):
+    return for_recipes(lambda recipe: recipe.nesting in kinds)
+
+
+def having(trait):
+    return for_recipes(lambda recipe: trait in recipe.traits)
+
+
+def install(name, inbox):
+    """As the manual says, for a role that owns the database and is no superuser."""
+    administer(f"CREATE DATABASE {name}")
+    if inbox == "starter":
+        script = (TOP / "examples/starter/inbox.sql").read_text() + (
+            "INSERT INTO inbox.consumer VALUES ('billing')")
+    else:
+        script = migration(inbox).replace("{billing}", "{billing,POST /orders}")
+    with connect(dbname=name) as superuser:
+        hand_over(superuser)
+        superuser.execute(f"ALTER DATABASE {name} SET search_path = public, inbox")
+        if inbox == "extension":
+            superuser.execute(script)
+    with connect(dbname=name, user=name) as owner:
+        owner.execute(script)
+        owner.execute("CREATE TABLE entry (message text, side text)")
+
+
+class Consumer:
+    """A recipe on an inbox, as its broker and its handler see it."""
+
+    def __init__(self, command, session):
+        self.database, database = session, session.info.dbname
+        variables = {name: value.replace("=postgres", f"={database}").replace(
+            "postgres@", f"{database}@") for name, value in variables_for(database).items()}
+        self._driver = Driver(command, os.environ | variables | {"PGUSER": database},
+                              Path(tempfile.mkstemp(dir=SANDBOX)[1]))
+        self.ask, self.describe, self.stop = (
+            self._driver.ask, self._driver.describe, self._driver.stop)
+
+    def write(self, message, side):
+        return self.ask(f"sql INSERT INTO entry VALUES ('{message}', '{side}')")
+
+    def start(self, message):
+        """Delivers the message, and does the first half of its work."""
+        assert (self.ask(f"once {message}"), self.write(message, "debit")) == ("inside", "ok")
+
+    def finish(self, message):
+        self.write(message, "credit")
+        return self.ask("return")
+
+    def process(self, message):
+        self.start(message)
+        return self.finish(message)
+
+    def rows(self, message):
+        return [side for side, in self.database.rows(
+            "SELECT side FROM entry WHERE message = %s ORDER BY 1", message)]
+
+    def break_connection(self):
+        assert self.database.rows(
+            """SELECT pg_terminate_backend(pid, 60000) FROM pg_locks
+               JOIN pg_database d ON d.oid = database AND datname = current_database()
+               WHERE relation = 'entry'::regclass AND mode = 'RowExclusiveLock'""") == [(True,)]
+
+    def expect_once(self, message):
+        """The next delivery takes effect, and a copy is acknowledged without any work."""
+        assert self.rows(message) == []
+        assert (self.process(message), self.ask(f"once {message}")) == ("ok", "ok")
+        assert self.rows(message) == WHOLE
+
+    def expect_noticed(self, message, answer):
+        """If a write has committed alone, the error must say not to repeat the message."""
+        assert (answer, self.rows(message)) in [("lost", ["credit"]), ("lost", []), ("error", [])]
+
+
+@pytest.fixture(scope="module")
+def consumers(server):
+    """The tests share the databases and the running drivers, because those are slow to start."""
+    running = {}
+
+    @functools.cache
+    def database(inbox):
+        install(name := f"recipes_{os.getpid()}_{inbox}", inbox)
+        return connect(dbname=name)
+
+    @functools.cache
+    def command(recipe):
+        return recipe.build(Path(tempfile.mkdtemp(dir=SANDBOX)))
+
+    def get(recipe, inbox):
+        if (recipe, inbox) not in running:
+            running[recipe, inbox] = Consumer(command(recipe), database(inbox))
+        return running[recipe, inbox]
+
+    yield get
+    for consumer in running.values():
+        consumer.stop()
+
+
+@pytest.fixture
+def consumer(consumers, recipe, inbox, request):
+    failures = request.session.testsfailed
+    consumer = consumers(recipe, inbox)
+    yield consumer
+    if request.session.testsfailed > failures:
+        consumer.stop()
+
+
+@pytest.fixture
+def messages():
+    return [f"message-{next(NUMBERS)}" for _ in range(3)]
+
+
+@pytest.fixture
+def message(messages):
+    return messages[0]
+
+
+@for_recipes()
+def test_work_that_fails_is_repeated(consumer, message):
+    consumer.start(message)
+    assert consumer.ask("fail") == "error"
+    consumer.expect_once(message)
+
+
+@for_recipes()
+def test_a_swallowed_sql_error_is_reported(consumer, message):
+    consumer.start(message)
+    assert consumer.ask("sql SELECT 1 / 0") == "error"
+    assert consumer.finish(message) == "error"
+    consumer.expect_once(message)
+
+
+@for_recipes()
+def test_a_rollback_in_the_handler_is_noticed(consumer, recipe):
+    for name, commands in ROLLBACKS.items():
+        if name == "method" and "rollback" not in recipe.traits:
+            continue
+        message = f"{name}-{next(NUMBERS)}"
+        consumer.start(message)
+        for command in commands:
+            consumer.ask(command)
+        answer = consumer.finish(message)
+        consumer.expect_noticed(message, answer)
+        # The connection is still of use, for this message or for the next one.
+        consumer.expect_once(message if answer == "error" else f"after-{message}")
+
+
+@having("cancel")
+def test_a_rollback_by_exception_is_reported(consumer, message):
+    consumer.start(message)
+    assert consumer.ask("cancel") == "error"
+    consumer.expect_once(message)
+
+
+@having("parks")
+def test_a_message_that_has_lost_its_claim_is_parked_at_once(consumer, message):
+    consumer.start(message)
+    consumer.ask("sql ROLLBACK")
+    assert (consumer.finish(message), consumer.ask(f"once {message}")) == ("lost", "ok")
+    assert consumer.rows(message) == ["credit"]
+    assert consumer.database.rows("SELECT state FROM idem_attention WHERE message_id ~ %s",
+                                  rf"{message}\M") == [("parked",)]
+
+
+@for_recipes()
+def test_a_lost_connection_is_noticed(consumer, message):
+    consumer.start(message)
+    consumer.break_connection()
+    answer = consumer.finish(message)
+    consumer.stop()
+    consumer.expect_noticed(message, answer)
+    if answer == "error":
+        consumer.expect_once(message)
+
+
+@having("reconnect")
+def test_a_replaced_connection_is_noticed(consumer, message):
+    consumer.start(message)
+    consumer.break_connection()
+    assert consumer.ask("reconnect") == "ok"
+    assert (consumer.finish(message), consumer.rows(message)) == ("lost", ["credit"])
+    consumer.stop()
+
+
+@nested_by("savepoint", "commits", "whole")
+def test_the_second_of_three_messages_in_a_transaction_fails(consumer, recipe):
+    for mistake in ["fail"], ["sql SELECT 1 / 0", "return"]:
+        first, second, third = messages = [f"nested-{next(NUMBERS)}" for _ in range(3)]
+        assert (consumer.ask("begin"), consumer.process(first)) == ("inside", "ok")
+        consumer.start(second)
+        assert [consumer.ask(command) for command in mistake][-1] == "error"
+        if recipe.nesting == "whole":
+            if consumer.ask(f"once {third}") == "inside":
+                consumer.finish(third)
+            assert consumer.ask("return") == "error"
+            for message in messages:
+                consumer.expect_once(message)
+        else:
+            assert (consumer.process(third), consumer.ask("return")) == ("ok", "ok")
+            assert [consumer.rows(message) for message in messages] == [WHOLE, [], WHOLE]
+            assert [consumer.ask(f"once {message}") for message in (first, third)] == ["ok", "ok"]
+            consumer.expect_once(second)
+
+
+@nested_by("savepoint", "whole")
+def test_one_call_works_within_another(consumer, messages):
+    outer, inner, _ = messages
+    consumer.start(outer)
+    assert (consumer.process(inner), consumer.finish(outer)) == ("ok", "ok")
+    assert [consumer.ask(f"once {message}") for message in (outer, inner)] == ["ok", "ok"]
+    assert (consumer.rows(outer), consumer.rows(inner)) == (WHOLE, WHOLE)
+
+
+@nested_by("savepoint", "whole")
+def test_a_transactional_test_sees_a_duplicate_and_leaves_nothing(consumer, message):
+    assert (consumer.ask("begin"), consumer.process(message)) == ("inside", "ok")
+    assert (consumer.ask(f"once {message}"), consumer.ask("fail")) == ("ok", "error")
+    consumer.expect_once(message)
+
+
+@nested_by("savepoint", "whole")
+def test_a_claim_that_is_lost_inside_a_transaction_is_noticed(consumer, messages):
+    first, second, _ = messages
+    assert (consumer.ask("begin"), consumer.process(first)) == ("inside", "ok")
+    consumer.start(second)
+    consumer.ask("sql ROLLBACK")
+    answer = consumer.finish(second)
+    assert consumer.ask("fail") != "ok"
+    consumer.stop()
+    consumer.expect_noticed(second, answer)
+    consumer.expect_once(first)
+
+
+@nested_by("savepoint", "whole")
+def test_another_copys_record_does_not_pass_for_a_lost_claim(consumer, message):
+    consumer.start(message)
+    consumer.ask("sql ROLLBACK")
+    copy = consumer.database
+    with copy.transaction():
+        assert copy.value("SELECT idem_claim(%s::text, 'billing')", message) == "claimed"
+        copy.execute("SELECT idem_complete()")
+    consumer.expect_noticed(message, consumer.finish(message))
+
+
+@nested_by("whole")
+def test_an_error_that_the_caller_swallows_later_fails_the_commit(consumer, message):
+    assert (consumer.ask("begin"), consumer.process(message)) == ("inside", "ok")
+    assert (consumer.ask("sql SELECT 1 / 0"), consumer.ask("return")) == ("error", "error")
+    consumer.expect_once(message)
+
+
+@nested_by("refused")
+def test_a_call_inside_a_transaction_is_refused(consumer, message):
+    assert (consumer.ask("begin"), consumer.ask(f"once {message}")) == ("inside", "error")
+    assert consumer.ask("return") == "ok"
+    consumer.expect_once(message)
