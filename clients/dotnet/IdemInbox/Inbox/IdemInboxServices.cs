@@ -52,7 +52,7 @@ public static class IdemInboxServices
 
     /// <summary>
     /// Calls idem_maintain() in the background, on the container's NpgsqlDataSource and on the inbox of each
-    /// registered runner and relay. Any number of processes may do so.
+    /// registered runner and relay that is neither scoped nor registered for any key. Any number of processes may do so.
     /// </summary>
     public static IServiceCollection AddIdemInboxMaintenance(this IServiceCollection services) =>
         services.AddIdemInbox().AddHostedService(provider => MaintenanceService.Create(services, provider));
