@@ -101,16 +101,23 @@ internal static class ClaimTransaction
     }
 
     // Npgsql tracks the server's transaction status, so this detects a ROLLBACK without a round trip.
-    public static void EnsureOpen(System.Data.IDbTransaction transaction)
+    public static bool IsOpen(System.Data.IDbTransaction transaction)
     {
         try
         {
             _ = transaction.IsolationLevel;
+            return true;
         }
         catch (InvalidOperationException)
         {
-            throw Ended();
+            return false;
         }
+    }
+
+    public static void EnsureOpen(System.Data.IDbTransaction transaction)
+    {
+        if (!IsOpen(transaction))
+            throw Ended();
     }
 
     // For a bus, whose error policy tells a dead letter from a retry by the exception's type.

@@ -70,7 +70,8 @@ internal sealed class DataSourceDriver : IDriver
             var lent = new LentTransaction(connection, transaction);
             var held = await work(connection, async pending =>
             {
-                await lent.RunAsync(() => handler(new(pending, lent, scope?.ServiceProvider), cancellation));
+                await lent.RunAsync(
+                    pending, () => handler(new(pending, lent, scope?.ServiceProvider), cancellation), cancellation);
                 ClaimTransaction.EnsureOpen(transaction);
             });
             await (held != null

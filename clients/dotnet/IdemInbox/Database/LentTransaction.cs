@@ -1,3 +1,4 @@
+using System.Data;
 using System.Data.Common;
 using Npgsql;
 
@@ -9,32 +10,68 @@ namespace IdemInbox;
 // use sets a CommitGuard. Handlers that never ask for the transaction do not pay for that round trip.
 internal sealed class LentTransaction(NpgsqlConnection connection, DbTransaction transaction)
 {
-    public bool IsGuarded { get; private set; }
+    // The transaction's id, once the guard has been set.
+    private string? xid;
+
+    public bool IsGuarded => xid != null;
 
     public NpgsqlConnection Connection => connection;
 
+    // Remembered, because the handler may catch the send's error.
+    public bool HasSentWithoutClaim { get; set; }
+
     public NpgsqlTransaction Take()
     {
-        if (!IsGuarded)
+        if (xid == null)
         {
             ClaimTransaction.EnsureOpen(transaction);
-            using var guard = new NpgsqlCommand(CommitGuard.Declare("idem_lent"), connection);
-            guard.ExecuteNonQuery();
-            IsGuarded = true;
+            using var guard = connection.CreateBatch()
+                .Add(CommitGuard.Declare("idem_lent")).Add("SELECT pg_catalog.pg_current_xact_id()::text");
+            xid = (string)guard.ExecuteScalar()!;
         }
         return (NpgsqlTransaction)transaction;
     }
 
-    // The server's own error would not say what the handler has done wrong.
-    public async Task RunAsync(Func<Task> handler)
+    // Replaces an error that follows from the transaction's end, so that the message is parked. A retry would
+    // fail too, and repeat whatever the handler has written outside the transaction.
+    public async Task RunAsync(PendingMessage pending, Func<Task> handler, CancellationToken cancellation)
     {
         try
         {
             await handler();
         }
-        catch (Exception error) when (IsGuarded && CommitGuard.WasTriggered(error))
+        catch (Exception error) when (IsGuarded || pending.Handler != null)
         {
-            throw ClaimTransaction.Ended();
+            if (await WasMisusedAsync(error, cancellation))
+                throw ClaimTransaction.Ended();
+            throw;
+        }
+    }
+
+    // False for a handler that has only rolled back before it threw, as a helper's catch block does.
+    private async Task<bool> WasMisusedAsync(Exception error, CancellationToken cancellation)
+    {
+        if (HasSentWithoutClaim || (IsGuarded && CommitGuard.WasTriggered(error)))
+            return true;
+        if (connection.FullState != ConnectionState.Open || ClaimTransaction.IsOpen(transaction))
+            return false;
+        // The guard require_finish may refuse a commit before the CommitGuard does.
+        return error.Find<PostgresException>()?.SqlState == PostgresErrorCodes.InvalidTransactionTermination
+            || InboxSending.LackedTransaction(error)
+            || await HasCommittedAsync(cancellation);
+    }
+
+    // A commit can succeed if a rollback to a savepoint has removed the guard.
+    private async Task<bool> HasCommittedAsync(CancellationToken cancellation)
+    {
+        try
+        {
+            return xid != null && await connection.ScalarAsync(
+                "SELECT pg_catalog.pg_xact_status($1::xid8)", [Sql.Text(xid)], cancellation) is "committed";
+        }
+        catch (PostgresException)
+        {
+            return false;   // the handler's error says more
         }
     }
 }

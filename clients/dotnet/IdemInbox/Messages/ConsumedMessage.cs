@@ -150,7 +150,7 @@ public sealed class InboxWork
         get
         {
             pending.HasUsedOutbox = true;
-            return new(lent.Connection, pending) { Handler = pending.Handler };
+            return new(lent.Connection, pending) { Handler = pending.Handler, Lent = lent };
         }
     }
 

@@ -29,6 +29,8 @@ public sealed class ClaimOutbox
 
     internal RunningHandler? Handler { get; init; }
 
+    internal LentTransaction? Lent { get; init; }
+
     /// <summary>Stores a message in the transaction that holds the claim, and returns its id.</summary>
     /// <param name="destination">Whatever the publisher needs to route it.</param>
     /// <param name="body">At most 16 MB.</param>
@@ -125,10 +127,7 @@ public sealed class ClaimOutbox
             Sql.Text(destination), body.HasValue ? Sql.Value(body.Value) : Sql.Bytes(null), Sql.Jsonb(headers),
             Sql.Id(claim.MessageId), Sql.Text(claim.Consumer),
         ];
-        var id = Handler == null
-            ? (Guid)await connection.CallAsClaimantAsync(
-                $"{Sql.Prefix(claim.Schema)}idem_send($1, $2, $3, $4, $5)", parameters, cancellation)
-            : await Handler.SendAsync(connection, parameters, hasKey, cancellation);
+        var id = await CallSendAsync(parameters, hasKey, cancellation);
         // An older inbox ignores the name, and makes a random id, which has version 7.
         if (properties?.IdName != null && id.Version != 8)
         {
@@ -140,5 +139,22 @@ public sealed class ClaimOutbox
         Handler?.Sent?.Add(OutgoingHeaders.Decode(
             new(id, destination, body?.ToArray() ?? [], headers, $"{claim.MessageId}") { HasBody = body.HasValue }));
         return id;
+    }
+
+    private async Task<Guid> CallSendAsync(NpgsqlParameter[] parameters, bool hasKey, CancellationToken cancellation)
+    {
+        try
+        {
+            return Handler == null
+                ? (Guid)await connection.CallAsClaimantAsync(
+                    $"{Sql.Prefix(claim.Schema)}idem_send($1, $2, $3, $4, $5)", parameters, cancellation)
+                : await Handler.SendAsync(connection, parameters, hasKey, cancellation);
+        }
+        catch (PostgresException error) when (
+            Lent != null && error.MessageText == "transaction holds no claim to send under")
+        {
+            Lent.HasSentWithoutClaim = true;
+            throw;
+        }
     }
 }

@@ -5,6 +5,10 @@ namespace IdemInbox;
 /// <summary>Sends messages from the application's own transactions, as in a web request.</summary>
 public static class InboxSending
 {
+    private const string NeedsTransaction =
+        "SendAsync() needs an open transaction, so that the message commits with your changes. " +
+        "Call BeginTransactionAsync() first.";
+
     /// <summary>
     /// Stores a message that commits or rolls back with the transaction, and returns its id. The
     /// <see cref="InboxRelay"/> with the sender's name publishes it.
@@ -61,6 +65,9 @@ public static class InboxSending
         }
     }
 
+    internal static bool LackedTransaction(Exception error) =>
+        error.Find<InvalidOperationException>()?.Message == NeedsTransaction;
+
     // Returns null if the search path now leads to another inbox, which was installed meanwhile.
     private static async Task<Guid?> TryEnqueueAsync(
         NpgsqlConnection connection, RequestInbox inbox, bool checksPath, NpgsqlParameter[] message,
@@ -108,7 +115,5 @@ public static class InboxSending
         }
     }
 
-    private static InvalidOperationException NoTransaction() => new(
-        "SendAsync() needs an open transaction, so that the message commits with your changes. " +
-        "Call BeginTransactionAsync() first.");
+    private static InvalidOperationException NoTransaction() => new(NeedsTransaction);
 }

@@ -57,8 +57,7 @@ internal sealed class Storing(Service service, PendingMessages messages)
     {
         var (id, retry) = (pending.Message.Id, error != null && error.Kind() != ErrorKind.Invalid);
         var stored = await lifetime.PersistAsync(async () => pending.IsLetter
-            ? await Letters.FailAgainAsync(
-                id, error!.Describe(), retry, error!.DelayInLoop(pending.TryNumber), lifetime.Aborting)
+            ? await FailLetterAsync(pending, error!, retry)
             : (await Letters.StoreAsync(pending, error, lifetime.Aborting)).Verdict == Verdict.Dead,
             waiting);
         InboxTrace.Count(pending.Consumer, stored ? Verdict.Dead : Verdict.Ack);
@@ -131,6 +130,18 @@ internal sealed class Storing(Service service, PendingMessages messages)
         service.Log.Report(why, error, letter.Message.Id);
         return Letters.FailAgainAsync(
             letter.Message.Id, letter.Reason, retry: false, null, lifetime.Aborting);
+    }
+
+    private async Task<bool> FailLetterAsync(PendingMessage pending, Exception error, bool retry)
+    {
+        var (message, reason) = (pending.Message, error.Describe());
+        if (await Letters.FailAgainAsync(message.Id, reason, retry, error.DelayInLoop(pending.TryNumber), lifetime.Aborting))
+            return true;
+        if (!ClaimTransaction.WasEnded(error))
+            return false;
+        // The handler's own commit has settled the letter, perhaps with only a part of the work.
+        await Letters.ParkUnderSubstituteAsync(message, reason, lifetime.Aborting);
+        return true;
     }
 
     private async Task SubstituteAsync(

@@ -1,0 +1,101 @@
+// Which handlers that end InboxWork.Transaction are parked at once, and which are retried.
+using IdemInbox;
+using Npgsql;
+
+namespace Packages;
+
+// The portable edition's guard refuses a commit before the package's own does.
+public sealed class GuardedEdition() : Edition(InboxEdition.Portable)
+{
+    public override async ValueTask InitializeAsync()
+    {
+        await base.InitializeAsync();
+        await AskAsync($"UPDATE {Quoted}.idem_setting SET require_finish = true");
+    }
+}
+
+public class EndedWithGuards(GuardedEdition edition)
+    : EndedTransactionTests(edition, efCore: false, hasGuards: true), IClassFixture<GuardedEdition>;
+
+public class EndedWithEfCore(ExtensionEdition edition) : EndedTransactionTests(edition, efCore: true, hasGuards: false);
+
+public abstract class EndedTransactionTests(Edition edition, bool efCore, bool hasGuards) : RunnerBase(edition, efCore)
+{
+    const string InSavepoint = "saves, takes, undoes, ";
+
+    [Theory]
+    [InlineData("takes, writes, commits", "")]
+    [InlineData("takes, rolls back, writes", "1")]
+    [InlineData("takes, rolls back, writes, sends", "1")]
+    [InlineData("takes, disposes, writes, sends", "1")]
+    [InlineData("takes, rolls back, writes, sends as a request", "1")]
+    [InlineData("takes, rolls back, begins, writes, sends", "")]
+    [InlineData("takes, rolls back, writes, tries to send, throws", "1")]
+    [InlineData(InSavepoint + "rolls back, writes", "1")]
+    [InlineData(InSavepoint + "disposes, writes, sends", "1")]
+    public async Task A_handler_that_goes_on_is_parked(string steps, string orders)
+    {
+        await Runner(Does(steps)).HandleAsync(Order(1));
+        Assert.Equal((orders, "parked"), (await Orders(), await States()));
+        Assert.Contains("ended the claim's transaction", (string?)await Errors());
+    }
+
+    // The savepoint takes the package's guard with it, so only the inbox's own can refuse the commit.
+    [Theory]
+    [InlineData("commits", false)]
+    [InlineData("commits", true)]
+    [InlineData("commits, sends", false)]
+    [InlineData("commits, throws", false)]
+    [InlineData("commits, throws", true)]
+    public async Task A_commit_after_the_first_use_was_undone_is_parked(string steps, bool isStored)
+    {
+        var runner = Runner(Does(InSavepoint + "writes, " + steps));
+        await (isStored ? runner.ReceiveAsync(Order(1)) : runner.HandleAsync(Order(1)));
+        await Wait.UntilAsync(() => Task.FromResult(Lines("message '1'").Length > 0));
+        Assert.Equal((hasGuards ? "" : "1", "parked"), (await Orders(), await States()));
+        Assert.Contains("ended the claim's transaction", (string?)await Errors());
+    }
+
+    [Theory]
+    [InlineData("takes, writes, sends, rolls back, throws")]
+    [InlineData("takes, writes, disposes, throws")]
+    [InlineData("takes, writes, rolls back, rolls back")]
+    [InlineData(InSavepoint + "writes, rolls back, throws")]
+    public async Task A_handler_that_rolls_back_and_throws_is_retried(string steps)
+    {
+        await Schedule("1 ms");
+        await Runner((work, token) => Does(work.TryNumber == 1 ? steps : "takes, writes")(work, token))
+            .HandleAsync(Order(1));
+        Assert.Empty(Lines("parked"));
+        await UntilOrders(1);
+    }
+
+    [Fact]
+    public async Task A_consumer_parks_it_too()
+    {
+        var result = await Consumer(Does("takes, disposes, writes, sends")).HandleAsync(Order(1));
+        Assert.Equal((Verdict.Dead, "1"), (result.Verdict, await Orders()));
+    }
+
+    InboxHandler Does(string steps) => async (work, _) =>
+    {
+        NpgsqlTransaction transaction = null!;
+        foreach (var step in steps.Split(", "))
+            await (step switch
+            {
+                "takes" => Task.FromResult(transaction = work.Transaction),
+                "saves" => new NpgsqlCommand("SAVEPOINT own", work.Connection).ExecuteNonQueryAsync(),
+                "undoes" => transaction.RollbackAsync("own"),
+                "writes" => Reserve(work.Connection, 1),
+                "commits" => transaction.CommitAsync(),
+                "rolls back" => transaction.RollbackAsync(),
+                "disposes" => transaction.DisposeAsync().AsTask(),
+                "begins" => work.Connection.BeginTransactionAsync().AsTask(),
+                "sends" => work.Outbox.SendTextAsync("out", "sent"),
+                "tries to send" => Task.WhenAny(work.Outbox.SendTextAsync("out", "sent")),
+                "sends as a request" => work.Connection.SendAsync(Name, "out", []),
+                "throws" => Task.FromException(new HttpRequestException("503")),
+                _ => throw new InvalidMessageException($"unknown step '{step}'"),
+            });
+    };
+}
