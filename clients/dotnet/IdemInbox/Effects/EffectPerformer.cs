@@ -16,10 +16,10 @@ internal sealed class EffectPerformer(Service service)
 
     // Returns once the effect has happened: whether this call has deleted the message.
     // beforeCall runs before each call of one of the effect's functions.
-    public async Task<bool> PerformAsync(InboxEffect effect, UnsentMessage message, int? tryNumber, Action? beforeCall)
+    public async Task<bool> PerformAsync(InboxEffect effect, UnsentMessage message, Hold hold, Action? beforeCall)
     {
         RequireTime();
-        var record = new EffectRecord(service, message, tryNumber, effect.Lease ?? DefaultLease, beforeCall);
+        var record = new EffectRecord(service, message, hold, effect.Lease ?? DefaultLease, beforeCall);
         var ended = new TaskCompletionSource(TaskCreationOptions.RunContinuationsAsynchronously);
         if (!attempts.TryAdd(record.Id, ended.Task))
             throw new EffectInProgressException(record.Id);

@@ -3,14 +3,17 @@ using Npgsql;
 
 namespace IdemInbox;
 
-// The two-phase record of one outgoing message's effect, and this process's attempt at it.
-// tryNumber is that of a dispatcher's lease on the message. A slot has none.
-internal sealed class EffectRecord(
-    Service service, UnsentMessage message, int? tryNumber, TimeSpan lease, Action? beforeCall)
+// How this process has an outgoing message, on an inbox of 1.6 or later. Before its effect begins, that
+// try's lease is renewed.
+internal readonly record struct Hold(int TryNumber, TimeSpan Lease, bool IsInSlot)
 {
-    // No try has this number, so the message is only locked.
-    private const int NoTry = -1;
+    // No try has this number, so the renewal only locks the message.
+    public const int NoTry = -1;
+}
 
+// The two-phase record of one outgoing message's effect, and this process's attempt at it.
+internal sealed class EffectRecord(Service service, UnsentMessage message, Hold hold, TimeSpan lease, Action? beforeCall)
+{
     private const int MaxSlowRenewals = 5;
 
     private readonly string prefix = Sql.Prefix(service.Inbox.Schema);
@@ -21,15 +24,21 @@ internal sealed class EffectRecord(
 
     public string Id { get; } = $"effect:{message.IdempotencyKey}";
 
-    // Whether the message still exists, on an inbox of 1.6 or later. The renewal locks it, and so waits
-    // for an operator who is deleting it. As a result column, this runs after the record is locked.
-    private string HasMessage => $"""
-        CASE WHEN cardinality({prefix}idem_unsent_renew($2, ARRAY[$4], ARRAY[$5], $6)) > 0 THEN true
-        ELSE EXISTS (SELECT FROM {prefix}idem_unsent($7, $2) u WHERE u.id = $4) END
+    // Whether this process still has the message. The renewal locks it, and so waits for an operator who is
+    // deleting it. As a result column, this runs after the record is locked.
+    //
+    // In a slot, the handler's try misses a message that has failed, and the list one that was renewed. A relay's
+    // role may lack idem_unsent_ready(), which even a branch that never runs would need.
+    private string HasMessage => !hold.IsInSlot ? Renews("$5") : $"""
+        CASE WHEN {Renews("$5")} THEN true
+        WHEN EXISTS (SELECT FROM {prefix}idem_unsent_ready($7, $2) u WHERE u.id = $4) THEN true
+        ELSE {Renews($"{TryId.HandlersNumber}")} END
         """;
 
-    // Its parameters, $4 to $7.
-    private object?[] Lookup => [message.Id, tryNumber ?? NoTry, Lease.Length, message.IncomingId];
+    // Its parameters, from $4 on.
+    private object?[] Lookup => hold.IsInSlot
+        ? [message.Id, hold.TryNumber, hold.Lease, message.IncomingId]
+        : [message.Id, hold.TryNumber, hold.Lease];
 
     // If it throws MessageGoneException, it leaves no attempt open.
     public async Task<Outcome> BeginAsync()
@@ -56,7 +65,7 @@ internal sealed class EffectRecord(
         }
         var asked = Stopwatch.GetTimestamp();
         var hasMessage = (bool)await CallAsync(
-            $"{HasMessage} FROM {prefix}idem_extend($1, $2, $3, $8)", [lease, .. Lookup, attempt]);
+            $"{HasMessage} FROM {prefix}idem_extend($1, $2, $3, ${4 + Lookup.Length})", [lease, .. Lookup, attempt]);
         leasedAt = asked;
         if (hasMessage)
             return;
@@ -128,6 +137,9 @@ internal sealed class EffectRecord(
         service.Log.Report(RunnerEvent.EffectOvertaken, refusal, Id);
         return false;
     }
+
+    private string Renews(string tryNumber) =>
+        $"cardinality({prefix}idem_unsent_renew($2, ARRAY[$4], ARRAY[{tryNumber}], $6)) > 0";
 
     // Throws unless the record still belongs to this attempt.
     private async Task RenewAsync()

@@ -243,8 +243,8 @@ internal sealed class Dispatcher(Service service, Destinations destinations, boo
         try
         {
             var message = OutgoingHeaders.Decode(lease.Stored);
-            var delivery = destinations.DeliverAsync(
-                message, lease.TryNumber, limit.Shared is { } shared ? () => shared.NoteCall(lease) : null);
+            var delivery = destinations.DeliverAsync(message, new(lease.TryNumber, Lease.Length, IsInSlot: false),
+                limit.Shared is { } shared ? () => shared.NoteCall(lease) : null);
             if (destinations.EffectOf(message) != null && !await destinations.AwaitEffectAsync(delivery, message))
             {
                 lease.IsOverdue = true;

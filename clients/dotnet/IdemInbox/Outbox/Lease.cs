@@ -40,8 +40,10 @@ internal sealed class Lease(UnsentMessage stored, int tryNumber)
 // The name of a try in the database's functions.
 internal readonly record struct TryId(Guid Message, int Number)
 {
+    // A handler publishes without taking.
+    public const int HandlersNumber = 0;
+
     public static TryId Of(Lease lease) => new(lease.Stored.Id, lease.TryNumber);
 
-    // A handler publishes without taking, which is try 0.
-    public static TryId OfHandler(UnsentMessage message) => new(message.Id, 0);
+    public static TryId OfHandler(UnsentMessage message) => new(message.Id, HandlersNumber);
 }
