@@ -1,6 +1,8 @@
 // The sweeper on a bad day.
 using System.Collections.Concurrent;
 using IdemInbox;
+using Microsoft.Extensions.DependencyInjection;
+using Microsoft.Extensions.Logging;
 
 namespace Packages;
 
@@ -8,7 +10,7 @@ public class SweeperOnExtension(ExtensionEdition edition) : SweeperTests(edition
 
 public class SweeperOnPortable(PortableEdition edition) : SweeperTests(edition);
 
-public abstract class SweeperTests(Edition edition) : VerdictsBase(edition)
+public abstract class SweeperTests(Edition edition) : VerdictsBase(edition), ILogger<IdemInboxClient>
 {
     // Not zero, which also repeats this process's own failures.
     static readonly TimeSpan Age = TimeSpan.FromMilliseconds(1);
@@ -27,6 +29,36 @@ public abstract class SweeperTests(Edition edition) : VerdictsBase(edition)
 
     Task<object?> Unsent(string what) =>
         Ask($"SELECT {what} FROM idem_outbox JOIN idem_consumer USING (consumer_id) WHERE name = $consumer");
+
+    [Theory]
+    [InlineData("the consumer's sweep")]
+    [InlineData("the consumer's duplicate")]
+    [InlineData("the client's sweep")]
+    [InlineData("the client's duplicate")]
+    public async Task Publishing_an_effect_is_logged_once(string by)
+    {
+        await Ask("""
+            SELECT idem_claim('1', $consumer);
+            SELECT idem_send_text(destination, '10', headers::jsonb) FROM (VALUES
+                ('charge', '{"$idem_send": {"idempotency_key": "first"}}'),
+                ('charge', '{"$idem_send": {"idempotency_key": "second"}}'), ('event', NULL)) v (destination, headers);
+            SELECT idem_complete()
+            """);
+        await Ask("SELECT idem_age('1 s')");
+        var consumer = Consumer(Throws(new FormatException()), options => options.Publisher = Publish);
+        await using var services = Server.AddTo(new ServiceCollection())
+            .AddSingleton<ILogger<IdemInboxClient>>(this).BuildServiceProvider();
+        var client = services.GetRequiredService<IdemInboxClient>();
+        await (by switch
+        {
+            "the consumer's sweep" => consumer.SweepAsync(Age),
+            "the consumer's duplicate" => consumer.HandleAsync(Message("1")),
+            "the client's sweep" => client.SweepAsync(Name, Publish, Age),
+            _ => (Task)client.ProcessAsync(new("1", Name), (_, _) => Task.CompletedTask, Publish),
+        });
+        Assert.Equal(["charge", "charge", "event"], published.Order());
+        Assert.Contains("is marked for the effect 'charge'", Assert.Single(Logged).Text);
+    }
 
     [Fact]
     public async Task Many_failing_messages_do_not_block_the_others()

@@ -7,6 +7,11 @@ namespace IdemInbox;
 // What operators are told about one consumer.
 internal sealed partial class ConsumerLog(ILogger log, string consumer)
 {
+    private const int MaxReportedEffects = 100;
+
+    // For the whole process, because an IdemInboxClient keeps no log between its calls.
+    private static readonly ConcurrentDictionary<(string Consumer, string Effect), bool> ReportedEffects = [];
+
     private readonly ConcurrentDictionary<InboxFeature, bool> reported = [];
     private bool hasIgnoredKey;
 
@@ -28,6 +33,24 @@ internal sealed partial class ConsumerLog(ILogger log, string consumer)
     {
         if (reported.TryAdd(feature, true))
             LogUnavailable(log, consumer, feature.Functions, feature.Consequence);
+    }
+
+    // The message is still published, since a publisher may perform the effect itself.
+    public UnsentMessagePublisher WarnOfEffects(UnsentMessagePublisher publish)
+    {
+        Task PublishAsync(UnsentMessage message, CancellationToken cancellation)
+        {
+            if (message.IsForEffect && ReportedEffects.Count < MaxReportedEffects
+                && ReportedEffects.TryAdd((consumer, message.Destination), true))
+            {
+                var shown = ErrorText.Printable(message.Destination, 200);
+                LogPublishesEffect(log, consumer, shown);
+            }
+            return publish(message, cancellation);
+        }
+
+        // Given null, ProcessAsync() leaves the messages to a sweeper.
+        return publish == null ? null! : PublishAsync;
     }
 
     public void KeyIgnored()
@@ -91,6 +114,11 @@ internal sealed partial class ConsumerLog(ILogger log, string consumer)
     [LoggerMessage(LogLevel.Warning,
         "Consumer '{Consumer}' ignores the Key of its messages. Only an InboxRunner keeps them in order.")]
     private static partial void LogKeyIgnored(ILogger log, string consumer);
+
+    [LoggerMessage(LogLevel.Warning, "Consumer '{Consumer}': publishes a message that is marked for the effect " +
+        "'{Effect}', so no runner will perform it; unless the publisher performs it, leave the outbox to a runner or " +
+        "relay that has the effect")]
+    private static partial void LogPublishesEffect(ILogger log, string consumer, string effect);
 
     [LoggerMessage(LogLevel.Information,
         "Consumer '{Consumer}' now commits each message of a batch separately, because {Reason}")]

@@ -1,3 +1,5 @@
+using Microsoft.Extensions.Logging;
+using Microsoft.Extensions.Logging.Abstractions;
 using Microsoft.Extensions.Options;
 using Npgsql;
 
@@ -8,6 +10,8 @@ public sealed class IdemInboxClient(NpgsqlDataSource database, IOptions<IdemInbo
 {
     private readonly string? schema = options.Value.Schema;
     private readonly TimeSpan publishTimeout = options.Value.PublishTimeout;
+
+    internal ILogger Logger { private get; init; } = NullLogger.Instance;
 
     /// <inheritdoc cref="Inbox.ProcessAsync(NpgsqlDataSource, Claim, Func{NpgsqlConnection, Task}, CancellationToken)"/>
     public Task<Outcome> ProcessAsync(
@@ -66,13 +70,13 @@ public sealed class IdemInboxClient(NpgsqlDataSource database, IOptions<IdemInbo
     public Task<Outcome> ProcessAsync(
         Claim claim, Func<NpgsqlConnection, ClaimOutbox, Task> work, UnsentMessagePublisher publish,
         CancellationToken cancellation = default) =>
-        database.ProcessAsync(InSchema(claim), work, publish, cancellation);
+        database.ProcessAsync(InSchema(claim), work, LogOf(claim.Consumer).WarnOfEffects(publish), cancellation);
 
     /// <summary>Processes a position once, and publishes what its work sends after the commit.</summary>
     public Task<Outcome> ProcessPositionAsync(
         PositionClaim claim, Func<NpgsqlConnection, ClaimOutbox, Task> work, UnsentMessagePublisher publish,
         CancellationToken cancellation = default) =>
-        database.ProcessPositionAsync(InSchema(claim), work, publish, cancellation);
+        database.ProcessPositionAsync(InSchema(claim), work, LogOf(claim.Consumer).WarnOfEffects(publish), cancellation);
 
     /// <inheritdoc cref="Inbox.SweepAsync"/>
     public Task<int> SweepAsync(
@@ -81,7 +85,10 @@ public sealed class IdemInboxClient(NpgsqlDataSource database, IOptions<IdemInbo
 
     internal Task<int> SweepAsync(
         string consumer, UnsentMessagePublisher publish, TimeSpan olderThan, ConsumerLog? log, CancellationToken cancellation) =>
-        Inbox.SweepWithinAsync(database, consumer, publish, olderThan, schema, publishTimeout, log, cancellation);
+        Inbox.SweepWithinAsync(database, consumer, (log ?? LogOf(consumer)).WarnOfEffects(publish), olderThan, schema,
+            publishTimeout, log, cancellation);
+
+    private ConsumerLog LogOf(string consumer) => new(Logger, consumer);
 
     private Claim InSchema(Claim claim) => claim with { Schema = claim.Schema ?? schema };
 

@@ -2,7 +2,9 @@ using Microsoft.Extensions.DependencyInjection;
 using Microsoft.Extensions.DependencyInjection.Extensions;
 using Microsoft.Extensions.Hosting;
 using Microsoft.Extensions.Logging;
+using Microsoft.Extensions.Logging.Abstractions;
 using Microsoft.Extensions.Options;
+using Npgsql;
 
 namespace IdemInbox;
 
@@ -46,7 +48,11 @@ public static class IdemInboxServices
             .Validate(options => options.PublishTimeout.TotalDays is > 0 and <= 1, "PublishTimeout must be positive, and at most one day.")
             .ValidateOnStart();
         // A factory, so that an EF Core application without a data source passes ValidateOnBuild.
-        services.TryAddSingleton(provider => ActivatorUtilities.CreateInstance<IdemInboxClient>(provider));
+        services.TryAddSingleton(provider => new IdemInboxClient(
+            provider.GetRequiredService<NpgsqlDataSource>(), provider.GetRequiredService<IOptions<IdemInboxOptions>>())
+        {
+            Logger = provider.GetService<ILogger<IdemInboxClient>>() ?? NullLogger<IdemInboxClient>.Instance,
+        });
         return services;
     }
 

@@ -45,7 +45,8 @@ public sealed partial class InboxConsumer
     public Task<int> SweepAsync(TimeSpan olderThan, CancellationToken cancellation = default)
     {
         RefuseAmbientTransaction();
-        var publish = options.Publisher ?? throw new InvalidOperationException("The consumer has no Publisher.");
+        var publish = log.WarnOfEffects(
+            options.Publisher ?? throw new InvalidOperationException("The consumer has no Publisher."));
         return database.UseAsync(connection =>
             new OutboxSweep(new HeldConnection(connection), Name, options.Schema, publish, options.PublishTimeout, cancellation).RunAsync(olderThan, log), cancellation);
     }

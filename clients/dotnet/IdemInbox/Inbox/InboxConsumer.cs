@@ -247,7 +247,7 @@ public sealed partial class InboxConsumer
         {
             if (options.Publisher is { } publish)
                 error = await database.PublishAsync(
-                    pending, publish.Within(options.PublishTimeout), cancellation) ?? error;
+                    pending, log.WarnOfEffects(publish).Within(options.PublishTimeout), cancellation) ?? error;
             return new(Verdict.Ack, pending.Outcome, error, pending.Value);
         }
         catch (Exception failure) when (!cancellation.IsCancellationRequested)

@@ -136,6 +136,8 @@ public sealed class ClaimOutbox
                 $"{Sql.Prefix(claim.Schema)}idem_sent($1)", [Sql.Value(new[] { id })], cancellation);
             throw new InvalidOperationException($"The property IdName needs version 1.9 of the inbox. {InboxSearch.Update}");
         }
+        if (hasKey && !isEffect)
+            Handler?.CheckTaker(destination);
         Handler?.Sent?.Add(OutgoingHeaders.Decode(
             new(id, destination, body?.ToArray() ?? [], headers, $"{claim.MessageId}") { HasBody = body.HasValue }));
         return id;

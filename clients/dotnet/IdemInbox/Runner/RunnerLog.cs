@@ -10,10 +10,13 @@ internal sealed partial class RunnerLog(ILogger log, string consumer)
     // Further causes are counted together.
     private const int MaxCauses = 100;
 
+    // For each event that is logged once. A name may come from a message.
+    private const int MaxNames = 100;
+
     private static readonly TimeSpan Period = TimeSpan.FromMinutes(1);
 
     private readonly Dictionary<string, Repeats> causes = [];
-    private readonly HashSet<(RunnerEvent, string?)> reported = [];
+    private readonly Dictionary<RunnerEvent, HashSet<string?>> reported = [];
 
     public void ReportAlways(RunnerEvent happened, string? name = null)
     {
@@ -31,8 +34,12 @@ internal sealed partial class RunnerLog(ILogger log, string consumer)
     public void ReportOnce(RunnerEvent happened, string? name = null)
     {
         lock (reported)
-            if (reported.Add((happened, name)))
+        {
+            if (!reported.TryGetValue(happened, out var names))
+                reported[happened] = names = [];
+            if (names.Count < MaxNames && names.Add(name))
                 ReportAlways(happened, name);
+        }
     }
 
     public void Report(RunnerEvent happened, Exception? error, string? messageId = null)

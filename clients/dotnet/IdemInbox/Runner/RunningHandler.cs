@@ -52,6 +52,15 @@ internal sealed class RunningHandler(Service service, string messageId, bool isS
         return await service.Sending.SendAsync(connection, parameters, isSendPrepared, cancellation);
     }
 
+    // For a keyed message that is not marked as an effect. Without a key, the slot finds this mistake.
+    public void CheckTaker(string destination)
+    {
+        // TryOnceAsync() needs no publisher.
+        if (Sent == null && service.Options is { Publisher: null, Effects: { Count: > 0 } effects }
+            && !effects.ContainsKey(destination))
+            service.Log.ReportOnce(RunnerEvent.NoTaker, ErrorText.Printable(destination, 200));
+    }
+
     // Null unless the message is for an effect. If a failover loses the commit and the message is
     // processed again, its effects get the same keys. So this formula must never change.
     public string? NextIdempotencyKey(string? destination, bool isMarked, string? idName)
