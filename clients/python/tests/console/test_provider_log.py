@@ -1,11 +1,11 @@
 """The mailers of side-effects.md lose their connections, and an operator follows that page."""
 import json
 import re
+import shutil
 import socketserver
 import subprocess
 import threading
 from collections import Counter
-from contextlib import contextmanager
 
 import pytest
 from consoles import DATABASE, SANDBOX, TOP, sql, value, wait_until
@@ -75,28 +75,21 @@ def provider(incident):
         server.shutdown()
 
 
-@contextmanager
-def operators_psql(folder):
-    with subprocess.Popen(["psql", "-qXAt", "-v", "ON_ERROR_STOP=1", "-U", "ops", DATABASE],
-                          stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
-                          cwd=folder) as process:
-        def run(script):
-            print(script, file=process.stdin, flush=True)
-            return process.stdout.readline().strip()
-
-        yield run
-
-
 def test_each_email_arrives_once(provider, tmp_path):
     def take_over(order):
         sql("""SELECT idem_takeover('effect:' || (headers #>> '{$idem_send,idempotency_key}'),
                                     'confirmations', '0')
                FROM idem_outbox WHERE message_id = %s""", f"order-{order}")
 
-    def redo(start, end):
+    def settle(start, end):
+        """How many are done, redone, left, skipped and out of scope."""
         times = iter([start, end])
-        return psql(re.sub(r"'2030[^']*'", lambda _: f"'{next(times)}'", example("redo-others")))
+        command = re.sub(r"'2030[^']*'", lambda _: f"'{next(times)}'", example("settle-many"))
+        command = command.strip().replace("-d shop", f"-d {DATABASE} -U ops -v apply=yes")
+        output = subprocess.check_output(["sh", "-c", command], cwd=tmp_path, text=True)
+        return [int(count) for count in re.findall(r"(?m)\| +(\d+)$", output)]
 
+    shutil.copy(TOP / "tools/restore/idem_inbox_settle.sql", tmp_path)
     # This provider knows neither of another effect, nor of keys that are not UUIDs.
     for name, key in [("payment", "00000000-0000-0000-0000-000000000000"), ("email", "own-key")]:
         sql("""SELECT idem_begin(%s::text, 'confirmations', lease => '0'), idem_unsent_fail(
@@ -106,19 +99,11 @@ def test_each_email_arrives_once(provider, tmp_path):
     (tmp_path / "provider.log").write_text(f"Order;Message-ID\r\n{rows}", "utf-8-sig")
     saved_at = value("SELECT clock_timestamp()")
 
-    with operators_psql(tmp_path) as psql:
-        take_over(0)  # after the log was saved
-        assert psql(example("compare-keys")) == "12|8|2"
-        take_over(1)
-        assert psql(example("record-done")) == "7|1"
-        assert redo(saved_at, "infinity") == "0|0"
-        assert redo("-infinity", saved_at) == "3|0"
-        assert psql(example("compare-keys")) == "2|1|2"
-        assert psql(example("record-done")) == "1|0"
-        take_over(0)
-        assert redo("-infinity", "infinity") == "0|1"
-        assert psql(example("compare-keys")) == "1|0|2"
-        assert redo("-infinity", "infinity") == "1|0"
+    take_over(0)  # after the log was saved
+    assert settle("", "") == [8, 0, 4, 0, 2]
+    assert settle(saved_at, value("SELECT clock_timestamp()")) == [0, 0, 4, 0, 2]
+    assert settle("-infinity", saved_at) == [0, 3, 1, 0, 2]
+    assert settle("-infinity", value("SELECT clock_timestamp()")) == [0, 1, 0, 0, 2]
 
     wait_until(lambda: value(UNSENT) == 2)
     assert Counter(order for order, _ in provider.log) == Counter(ORDERS)
