@@ -4,6 +4,7 @@ import re
 import subprocess
 import uuid
 from hashlib import md5
+from urllib.parse import urlencode
 
 import pytest
 from consoles import DATABASE, TOP, sql, value, wait_until
@@ -63,6 +64,14 @@ def form_of(page, action):
 
 def paste(operator, *lines, **scope):
     return operator.post("/effects/keys", {"keys": "\r\n".join(lines)}, **scope or EMAILS)
+
+
+def run_script(name, **variables):
+    """Returns its warnings."""
+    options = [f"--set={variable}={text}" for variable, text in variables.items()]
+    script = TOP / f"tools/restore/idem_inbox_{name}.sql"
+    return subprocess.run(["psql", "-X", "-d", DATABASE, *options, "-f", script],
+                          capture_output=True, text=True, check=True).stderr
 
 
 def test_an_effect_shows_what_it_was(browser, operator, monitor):
@@ -175,22 +184,18 @@ def test_an_empty_log_redoes_nothing(operator):
 
 
 def test_a_redo_after_a_restore_needs_the_period_that_the_page_shows(operator, tmp_path):
-    def run(script):
-        subprocess.run(["psql", "-X", "-d", DATABASE, "-v", "file=old.tsv", "-f",
-                        TOP / f"tools/restore/idem_inbox_{script}.sql"],
-                       cwd=tmp_path, stdout=subprocess.DEVNULL, check=True)
-
     def ask(start, end):
         period = {"keys": key(99), "start": start, "end": end}
         return operator.post("/effects/others", period, **EMAILS)
 
     interrupt(1, 2, has_raised=False)
+    sql("SELECT idem_import(%s::text, 'shop')", f"effect:{key(99)}")
     sql("SELECT idem_age('2 hours')")
-    run("save")
+    run_script("save", file=tmp_path / "old.tsv")
     for number in (1, 2):  # the backup has their messages, but no attempts
         sql("SELECT idem_abandon(%s::text, 'shop', 1)", f"effect:{key(number)}")
     restored_at = now()
-    run("carry_over")
+    run_script("carry_over", file=tmp_path / "old.tsv")
     listed = operator.get("/causes", consumer="shop").text
     assert "A restore has carried" in listed and "may have died" not in listed
     take_over(2)
@@ -230,21 +235,55 @@ def test_keys_as_providers_and_spreadsheets_write_them(operator):
         operator, "\ufeffMessage-ID;Status", f" {key(1)} ", f"effect:{key(2)}", key(2), "",
         f'"<{key(3)}@shop.example>";"250"', f"17:05\t{key(4).upper()}\tsent",
         key(5).replace("-", ""), f"postfix/cleanup[250]: 4F2: message-id=<{key(6)}@shop.example>",
-        f"{key(7)}0", '"<order 7@shop.example>"', "a@b", f"refund-{key(9)}")
+        key(7)[:-1], '"<order 7@shop.example>"', "a@b", f"refund-{key(9)}")
     assert "No key was recognized in 2 of 12 lines" in page.text
     operator.post("/effects/done", form_of(page, "/effects/done"), **EMAILS)
     left = sql("SELECT substr(message_id, 8) FROM idem_attention WHERE consumer = 'shop'")
     assert {each for (each,) in left} == {key(7), key(8), key(9), "250"}
 
 
-def test_the_providers_own_ids_get_a_warning(operator):
-    def warns(keys):
-        form = ALL_TIME | {"end": now(), "keys": keys}
-        return "None of the pasted UUIDs" in operator.post("/effects/others", form, **EMAILS).text
-
+def test_a_log_without_a_key_of_the_consumer_redoes_nothing(operator, tmp_path):
     interrupt(1, 3)
     sql("SELECT idem_settle(%s::text, 'shop', 'attempt 1', 'done')", f"effect:{key(1)}")
-    assert [warns(key(number)) for number in (1, 2, 99)] == [False, False, True]
+    sql("SELECT idem_import(id, 'shop') FROM unnest(%s::text[]) id",
+        ["effect:order 7", f"effect:{key(7).upper()}"])
+    sql("SELECT idem_import(%s::text, 'billing')", f"effect:{key(97)}")
+    (tmp_path / "keys.csv").write_text(key(98))  # the same slip, made in a restore
+    run_script("carry_over", provider_keys=tmp_path / "keys.csv", consumer="shop")
+    period = ALL_TIME | {"end": now()}
+    for own in (key(1), "<order 7@shop.example>", f"250 OK {key(7)}"):
+        page = operator.post("/effects/others", period | {"keys": own}, **EMAILS)
+        assert "Perform 2 effects again?" in page.text
+    confirmed = form_of(page, "/effects/redo")
+
+    for foreign in ("Message-ID", "0100018d-relay,delivered\0" * 500, key(97), key(98), key(99)):
+        preview = paste(operator, foreign)
+        assert "no key of this consumer" in preview.text and "See which" not in preview.text
+        for path, form in [("/effects/others", period), ("/effects/redo", confirmed)]:
+            assert operator.post(path, form | {"keys": foreign}, **EMAILS).status == 400
+    assert "None of the pasted UUIDs" in preview.text and numbers_in("abandoned") == []
+
+    attempt = urlencode({"consumer": "shop", "id": f"effect:{key(2)}", "entry": "attempt 1"})
+    operator.post("/effects", {attempt: "redo"})
+    assert numbers_in("abandoned") == [2]
+
+
+def test_a_carried_effect_is_not_called_deleted_before_its_message_is_resent(operator, tmp_path):
+    interrupt(1, 2)
+    sql("SELECT idem_age('3 days')")
+    began = value("SELECT min(received_at AT TIME ZONE 'UTC') FROM idem_inbox"
+                  " WHERE message_id = %s::text", f"effect:{key(1)}")
+    run_script("save", file=tmp_path / "old.tsv")
+    sql("SELECT idem_reset()")
+    run_script("carry_over", file=tmp_path / "old.tsv")
+
+    listed = operator.get("/causes", consumer="shop").text
+    preview = paste(operator, key(1), consumer="shop").text
+    own_page = operator.get("/message", consumer="shop", id=f"effect:{key(1)}").text
+    for text in (listed, preview, own_page):
+        assert "A restore has carried" in text and "is resent" in text
+        assert not re.search("w(as|ere) deleted|deletes their|nothing to perform", text)
+    assert f"{began:%Y-%m-%d %H:%M:%S} UTC Attempt began" in own_page
 
 
 def test_an_effect_without_its_message_is_not_redone(operator):

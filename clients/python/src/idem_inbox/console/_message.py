@@ -33,8 +33,9 @@ ENTRIES = """
     FROM idem_attention WHERE consumer = %(consumer)s AND message_id = %(id)s
     ORDER BY reason = 'mismatch', entry LIMIT 50"""
 
-RECORD = """
-    SELECT state, completed_at, attempt, lease_until FROM idem_inbox
+RECORD = f"""
+    SELECT state, completed_at, attempt, lease_until, {_unknown.CARRIED_START} AS carried_start
+    FROM idem_inbox
     WHERE consumer = %(consumer)s AND message_id = %(id)s"""
 
 LETTER = f"""
@@ -54,7 +55,8 @@ HISTORY = f"""
         SELECT first_at, last_at, received, settled_at, settled_as FROM idem_letter
         WHERE {_content.OF_MESSAGE} AND superseded = 0
     ), record AS (
-        SELECT received_at, completed_at, attempt FROM idem_inbox
+        SELECT coalesce({_unknown.CARRIED_START}, received_at) AS received_at, completed_at, attempt
+        FROM idem_inbox
         WHERE consumer = %(consumer)s AND message_id = %(id)s AND state <> 'abandoned'
           AND NOT EXISTS (SELECT FROM letter WHERE settled_as IS DISTINCT FROM 'forgotten')
     ), decision AS (

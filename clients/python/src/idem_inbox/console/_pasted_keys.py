@@ -6,21 +6,33 @@ from uuid import UUID
 
 from ._unknown import RECORD_PREFIX
 
-# Some providers change the case, or drop the hyphens.
-ANY_UUID = re.compile(r"(?<![0-9a-f])[0-9a-f]{8}(?:-?[0-9a-f]{4}){3}-?[0-9a-f]{12}(?![0-9a-f])",
-                      re.IGNORECASE)
+# The scripts in tools/restore/ have the same pattern, for a line in lower case. Hyphens show where
+# a key begins and ends. Some providers drop them, and then an escape must not pass for more digits.
+KEY_IN_LOG = re.compile(
+    r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|"
+    r"(?:^|[^0-9a-f]|\\u00..|%..)[0-9a-f]{32}(?![0-9a-f])")
+WHOLE_UUID = re.compile(r"[0-9a-f]{8}(?:-?[0-9a-f]{4}){3}-?[0-9a-f]{12}", re.IGNORECASE)
+
+# A crash leaves a run of zero bytes in a log, and UTF-16 has single ones. Browsers replace them.
+GAP = re.compile("[\0\ufffd]{4,}")
+NOISE = re.compile("[\0\ufffd\ufeff]")
 
 
 @dataclass
 class Match:
     keys: set[str]  # those of the wanted keys that were pasted
     uuids: set[str]  # all that were pasted, as the runners write them
-    lines: int
+    lines: list[str]
     unread: list[str]  # the lines in which no key was recognized
 
+    def other_readings(self) -> set[str]:
+        """What may be keys of the application's own, besides those UUIDs."""
+        return ({key for line in self.lines for key in _readings(line)}
+                | {key for uuid in self.uuids for key in (uuid.upper(), UUID(uuid).hex)})
 
-def _canonical(uuid: str) -> str:
-    return str(UUID(uuid))
+
+def _canonical(found: str) -> str:
+    return str(UUID(found.replace("-", "")[-32:]))
 
 
 def _readings(line: str) -> list[str]:
@@ -37,17 +49,17 @@ def match(text: str, wanted: Iterable[str]) -> Match:
     uuids: dict[str, set[str]] = {}
     others = set()
     for key in wanted:
-        if ANY_UUID.fullmatch(key):
+        if WHOLE_UUID.fullmatch(key):
             uuids.setdefault(_canonical(key), set()).add(key)
         else:
             others.add(key)
 
-    lines = list(filter(None, map(str.strip, text.replace("\ufeff", "").splitlines())))
-    found = Match(set(), set(), len(lines), [])
+    lines = list(filter(None, map(str.strip, NOISE.sub("", GAP.sub("\n", text)).splitlines())))
+    found = Match(set(), set(), lines, [])
     for line in lines:
         if whole := next((key for key in _readings(line) if key in others), None):
             found.keys.add(whole)
-        elif pasted := ANY_UUID.findall(line):
+        elif pasted := KEY_IN_LOG.findall(line.lower()):
             found.uuids.update(map(_canonical, pasted))
         else:
             found.unread.append(line)

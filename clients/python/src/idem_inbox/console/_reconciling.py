@@ -24,10 +24,12 @@ SETTLE_ALL = """
     FROM (SELECT key AS id, value AS attempt FROM jsonb_each_text(%(attempts)s::jsonb)
           ORDER BY key COLLATE "C") confirmed"""
 
+# A record that a restore has made from a provider's file alone may have one of the provider's ids.
 IS_ANY_RECORDED = """
-    SELECT uuid FROM unnest(%(uuids)s::text[]) uuid, LATERAL (
+    SELECT key FROM unnest(%(keys)s::text[]) key, LATERAL (
         SELECT FROM idem_inbox
-        WHERE consumer = %(consumer)s AND message_id = 'effect:' || uuid OFFSET 0) record
+        WHERE consumer = %(consumer)s AND message_id = 'effect:' || key
+          AND fingerprint IS DISTINCT FROM 'from a log' OFFSET 0) record
     LIMIT 1"""
 
 Attempts = dict[str, int]  # by the record's id
@@ -38,7 +40,7 @@ class Comparison:
     pasted: _pasted_keys.Match
     matching: list[UnknownEffect]
     others: list[UnknownEffect]
-    is_foreign: bool  # the pasted UUIDs may be the provider's own ids
+    is_foreign: bool  # no pasted key is the consumer's, so a missing key proves nothing
 
     @property
     def needed(self) -> tuple[datetime, datetime] | None:
@@ -58,14 +60,18 @@ def _connect() -> Database:
     return database
 
 
+def _is_any_recorded(database: Database, consumer: str, keys: set[str]) -> bool:
+    return bool(keys and database.rows(IS_ANY_RECORDED, consumer=consumer, keys=list(keys)))
+
+
 def _compare(database: Database) -> Comparison:
-    """Without a name in the URL, this concerns the effects whose message has been deleted."""
+    """Without a name in the URL, this concerns the effects that have no outgoing message."""
     consumer = request.args["consumer"]
     effects = [effect for effect in _unknown.find(database, consumer)
                if effect.name == request.args.get("name")]
     pasted = _pasted_keys.match(request.form.get("keys", ""), (effect.key for effect in effects))
-    is_foreign = bool(pasted.uuids and not pasted.keys and not database.rows(
-        IS_ANY_RECORDED, consumer=consumer, uuids=list(pasted.uuids)))
+    is_foreign = not (pasted.keys or _is_any_recorded(database, consumer, pasted.uuids)
+                      or _is_any_recorded(database, consumer, pasted.other_readings()))
     return Comparison(pasted, [effect for effect in effects if effect.key in pasted.keys],
                       [effect for effect in effects if effect.key not in pasted.keys], is_foreign)
 
@@ -124,6 +130,9 @@ def _period(database: Database, compared: Comparison) -> tuple[datetime, datetim
     """The period for which the operator says that the pasted log is complete."""
     if not compared.pasted.lines:
         raise Problem(400, "Nothing is redone by an empty log",
+                      "If the provider accepted no call in that period, paste an earlier key.")
+    if compared.is_foreign:
+        raise Problem(400, "Nothing is redone by a log that has no key of this consumer",
                       "If the provider accepted no call in that period, paste an earlier key.")
     start, end = _moment("start"), _moment("end")
     if start >= end:

@@ -12,6 +12,11 @@ RECORD_PREFIX = "effect:"
 RECORD_ID = "'effect:' || coalesce(headers #>> '{$idem_send,idempotency_key}', id::text)"
 LONGEST_EXCERPT = 160
 
+# If a restore has carried an attempt over, its fingerprint says when it really began.
+CARRIED_START = """
+    CASE WHEN starts_with(message_id::text, 'effect:')
+         THEN substring(encode(fingerprint, 'escape') FROM '^began (.*)')::timestamptz END"""
+
 EXPIRED = f"""
     SELECT consumer, message_id::text AS id, attempt, since FROM idem_attention
     WHERE {IS_UNKNOWN_EFFECT} AND {OF_CONSUMER}"""
@@ -28,13 +33,11 @@ OUTGOING = f"""
     ORDER BY stored_at"""
 
 # OFFSET makes it a lookup for each id. A join could read every record.
-# If a restore has carried an attempt over, its fingerprint says when it really began.
-UNFINISHED = """
+UNFINISHED = f"""
     SELECT wanted.consumer, id, attempt, coalesce(carried_start, received_at) AS since, lease_until,
            carried_start IS NOT NULL AS is_carried_over
     FROM unnest(%(consumers)s::text[], %(ids)s::text[]) wanted(consumer, id), LATERAL (
-        SELECT attempt, received_at, lease_until, substring(
-                   encode(fingerprint, 'escape') FROM '^began (.*)')::timestamptz AS carried_start
+        SELECT attempt, received_at, lease_until, {CARRIED_START} AS carried_start
         FROM idem_inbox
         WHERE consumer = wanted.consumer AND message_id = wanted.id
           AND state NOT IN ('completed', 'abandoned') OFFSET 0) record"""
@@ -63,7 +66,8 @@ class UnknownEffect:
     lease_until: datetime | None = None  # only if idem_attention does not list it yet
     until: datetime | None = None  # the end of its lease, if the role can read that
     is_carried_over: bool = False
-    # None are known if they were deleted or the role cannot read them. Reprocessing adds another.
+    # None are known if they were deleted, a restore has lost them, or the role cannot read them.
+    # Reprocessing adds another.
     messages: list[Row] = field(default_factory=list)
     excerpt: Excerpt | None = None
 
