@@ -110,7 +110,9 @@ BEGIN
 			-- A consumer moves only if its owner keeps access.  The inbox's owner acts for all.
 			IF NOT pg_has_role(holder, application, 'USAGE') AND NOT pg_has_role(holder, inbox_owner::oid, 'USAGE') THEN
 				RAISE insufficient_privilege USING MESSAGE = format('consumer "%s" belongs to role "%s"', consumer, holder),
-					HINT = 'Choose another name, or hand the consumer over with idem_register().';
+					HINT = format('If this is the same application under a new role, hand the consumer over: as role %s, '
+								  'run SELECT %s.idem_register(%L, owner => %L); and repeat this call. '
+								  'Only another application should choose another name.', inbox_owner, home, consumer, role);
 			END IF;
 		END IF;
 		EXECUTE format('SELECT %s.idem_register(%L::text, NULL::interval, NULL::interval, %L::name, NULL::bool)',
