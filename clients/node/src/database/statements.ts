@@ -44,11 +44,21 @@ export function statements(schema: string | undefined, fingerprint: Fingerprint)
   const receive = `SELECT ${s}idem_receive(
     ${key}, $3::bytea, $4::text::jsonb, ${digest('$5::bytea')}, $6::interval) AS value`;
   const dead = `SELECT ${s}idem_dead(${key}, ${failure}) AS value`;
-  // Whether an effect's message still exists. The renewal locks it, and so waits for an operator
-  // who is deleting it. As a result column, this runs after the record is locked.
-  const hasMessage = `CASE
-    WHEN ${s}idem_unsent_renew($2::text, ARRAY[$4::text::uuid], ARRAY[$5::int], $6::interval) <> '{}' THEN true
-    ELSE EXISTS (SELECT FROM ${s}idem_unsent($7::text, $2::text) u WHERE u.id = $4::text::uuid) END`;
+  // Whether this process still has an effect's message. The renewal locks it, and so waits for an
+  // operator who is deleting it. As a result column, this runs after the record is locked.
+  const renewed = (number: string) =>
+    `${s}idem_unsent_renew($2::text, ARRAY[$4::text::uuid], ARRAY[${number}], $6::interval) <> '{}'`;
+  // The handler's try misses a message that has failed, and the list one that was renewed.
+  const listed = `CASE WHEN ${renewed('$5::int')} THEN true
+    WHEN EXISTS (SELECT FROM ${s}idem_unsent_ready($7::text, $2::text) u WHERE u.id = $4::text::uuid) THEN true
+    ELSE ${renewed('0')} END`;
+  const checking = (hasMessage: string, attempt: string) => ({
+    begin: `SELECT outcome::text, attempt, "hasMessage",
+        CASE WHEN outcome = 'claimed' AND NOT "hasMessage" THEN ${s}idem_abandon(${key}, attempt) END AS abandoned
+      FROM (SELECT b.*, ${hasMessage} AS "hasMessage"
+        FROM ${s}idem_begin(${key}, NULL::bytea, $3::interval) b OFFSET 0) begun`,
+    resume: `SELECT ${hasMessage} AS value FROM ${s}idem_extend(${key}, $3::interval, ${attempt})`,
+  });
 
   return {
     prefix: s,
@@ -98,11 +108,8 @@ export function statements(schema: string | undefined, fingerprint: Fingerprint)
     takeover: `SELECT ${s}idem_takeover(${key}, $3::interval) AS value`,
     extend: `SELECT ${s}idem_extend(${key}, $3::interval, $4::int)`,
     complete: `SELECT ${s}idem_complete(${key}, attempt => $3::int) AS value, ${claimant}`,
-    beginEffect: `SELECT outcome::text, attempt, "hasMessage",
-        CASE WHEN outcome = 'claimed' AND NOT "hasMessage" THEN ${s}idem_abandon(${key}, attempt) END AS abandoned
-      FROM (SELECT b.*, ${hasMessage} AS "hasMessage"
-        FROM ${s}idem_begin(${key}, NULL::bytea, $3::interval) b OFFSET 0) begun`,
-    resumeEffect: `SELECT ${hasMessage} AS value FROM ${s}idem_extend(${key}, $3::interval, $8::int)`,
+    leasedEffect: checking(renewed('$5::int'), '$7::int'),
+    listedEffect: checking(listed, '$8::int'),
     completeEffect: `SELECT ${s}idem_complete(${key}, attempt => $3::int),
       ${s}idem_sent(ARRAY[$4::text::uuid]) AS value`,
     abandon: `SELECT ${s}idem_abandon(${key}, $3::int)`,

@@ -17,20 +17,21 @@ function isOvertaken(error: unknown): boolean {
 /** How this process has an outgoing message, on an inbox of 1.6 or later. */
 export interface Hold {
   id: string;
-  /** Of the incoming message. */
-  key: string;
-  /** A dispatcher's lease, which is renewed. A slot has none, so the message is only locked. */
-  lease?: { try: number; ms: number };
+  /** The lease of this try is renewed. */
+  try: number;
+  leaseMs: number;
+  /** A slot also names the claim, whose list may have the message. */
+  claim?: string;
 }
 
-/** An operator or another process has deleted an effect's message. If this is thrown, the effect was not begun. */
+/** An operator or another process has deleted or taken an effect's message, so the effect was not begun. */
 export class MessageGone extends Error {
   override name = 'MessageGone';
 }
 
-/** The parameters with which a statement looks for the message. No try has the number -1. */
-function lookupOf({ id, key, lease }: Hold): unknown[] {
-  return [id, lease?.try ?? -1, interval(lease?.ms ?? 0), key];
+/** The parameters with which a statement looks for the message. */
+function lookupOf(hold: Hold): unknown[] {
+  return [hold.id, hold.try, interval(hold.leaseMs), ...hold.claim === undefined ? [] : [hold.claim]];
 }
 
 export class EffectRecord<Tx> {
@@ -49,7 +50,7 @@ export class EffectRecord<Tx> {
     const { db, id, hold } = this;
     const lease = interval(this.leaseMs);
     this.leasedAt = performance.now();
-    const rows = await (hold ? db.rows(db.sql.beginEffect, id, db.consumer, lease, ...lookupOf(hold))
+    const rows = await (hold ? db.rows(this.checking(hold).begin, id, db.consumer, lease, ...lookupOf(hold))
       : db.rows(db.sql.begin, id, db.consumer, null, lease, null));
     const { outcome, attempt, hasMessage = true } =
       rows[0] as { outcome: string; attempt: number | null; hasMessage?: boolean };
@@ -64,7 +65,7 @@ export class EffectRecord<Tx> {
     if (!hold) return this.renew();
     const askedAt = performance.now();
     const hasMessage = await db.call<boolean>(
-      db.sql.resumeEffect, this.id, interval(this.leaseMs), ...lookupOf(hold), this.attempt);
+      this.checking(hold).resume, this.id, interval(this.leaseMs), ...lookupOf(hold), this.attempt);
     this.leasedAt = askedAt;
     if (hasMessage) return;
     await this.abandon();
@@ -129,6 +130,10 @@ export class EffectRecord<Tx> {
   async deleteMessage(outgoingId: string): Promise<boolean> {
     const [deleted] = await this.db.rows<Value<number>>(this.db.sql.sent, [outgoingId]);
     return deleted?.value === 1;
+  }
+
+  private checking({ claim }: Hold): Record<'begin' | 'resume', string> {
+    return claim === undefined ? this.db.sql.leasedEffect : this.db.sql.listedEffect;
   }
 
   /** Only this process knows the result, so it outwaits an outage. Undefined if it was overtaken. */

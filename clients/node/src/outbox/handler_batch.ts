@@ -1,13 +1,18 @@
 // The unkeyed messages of one claim, while its slot delivers them. It does not take them, because
-// the dispatchers leave them alone for a minute. It leases them only if that minute runs out.
+// the dispatchers leave them alone for a minute. It leases them if that minute runs out.
 
 import type { Database } from '../database/database.js';
 import { interval } from '../database/statements.js';
+import type { Hold } from '../effects/effect_record.js';
 import type { Failure } from './failures.js';
 import { LEASE_MS, RENEW_EVERY_MS, type Try, idsAndTries } from './leases.js';
 import type { Unsent } from './outgoing.js';
 
 export const LEFT_TO_HANDLER_MS = 60_000;
+/** So many messages may be read again before each effect. */
+const SHORT_LIST = 10;
+/** Renewing it only locks the message. */
+const NO_TRY = -1;
 
 /** A message that has not been taken has the try 0. */
 function handlersTry({ id }: Unsent): Try {
@@ -41,6 +46,13 @@ export class HandlerBatch<Tx> {
   get next(): Unsent | undefined {
     const [first] = this.left;
     return first && !this.lost.has(first) ? first : undefined;
+  }
+
+  /** A renewal finds the message by its id, but writes it and hides it from a redelivery. */
+  holdOf(row: Unsent): Hold | undefined {
+    if (!this.hasLeases) return undefined;
+    const attempt = this.left.size > SHORT_LIST ? handlersTry(row) : { id: row.id, try: NO_TRY };
+    return { ...attempt, leaseMs: LEFT_TO_HANDLER_MS, claim: row.key };
   }
 
   confirm(row: Unsent): void {

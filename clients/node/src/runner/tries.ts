@@ -60,7 +60,7 @@ export class Tries<Tx> {
     if (outcome === 'out_of_order') return this.storeBehindOthers(task);
     if (outcome === 'duplicate') return this.publish(task, { verdict: 'ack', outcome });
     if (outcome !== 'claimed') return this.fail(task, new Error(`the claim returned ${outcome}`));
-    if (sent?.some(({ hasOrderingKey }) => hasOrderingKey)) this.outbox.dispatcher.wake();
+    this.outbox.dispatchKeyed(sent?.filter(({ hasOrderingKey }) => hasOrderingKey) ?? []);
     const result = withValue({ verdict: 'ack', outcome }, value);
     return hasSentUnkeyed ? this.publish(task, result) : result;
   }

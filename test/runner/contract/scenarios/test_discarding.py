@@ -1,6 +1,8 @@
 """What an operator discards does not begin, although a runner has read it already."""
 import pytest
-from harness import Gate, Mailer, Raise, eventually, expect, scenario, wait_until
+from harness import Gate, Mailer, Raise, eventually, expect, require, scenario, wait_until
+
+FIXED = ["python", "asyncio", "node"]
 
 
 def discard(world, name):
@@ -109,3 +111,60 @@ def test_a_dispatcher_does_not_repeat_a_discarded_effect(world, key):
     runner.stop().wait()
     world.age("1 hour")
     expect((len(mailer.calls), world.sql("TABLE idem_attention")), (1, []))
+
+
+@scenario(since="1.11", inbox_since="1.6", any_runtime=True, only=FIXED)
+def test_a_slots_work_is_linear_in_its_effects(world):
+    count = 100
+    runner, begun = start(world, count * ["email"], lambda _: None)
+    runner.handle("a").wait()
+    expect(begun, [f"email {number + 1}" for number in range(count)])
+    runner.kill()
+    eventually(world.backends, [])  # a session reports its statistics when it ends
+    counters = "SELECT {} FROM pg_stat_all_tables WHERE relname = 'idem_outbox'"
+    eventually(lambda: world.value(counters.format("n_tup_del")), count)
+    rows = world.value(counters.format("idx_tup_fetch + seq_tup_read"))
+    require(rows <= 20 * count, f"{rows} rows were read for {count} effects")
+
+
+@scenario(since="1.11", inbox_since="1.6", any_runtime=True, only=FIXED)
+def test_a_discard_stops_a_long_list_too(world):
+    gate = Gate()
+    runner, begun = start(world, ["event", *20 * ["email"]], gate)
+    call = runner.handle("a")
+    gate.wait_for()
+    discard(world, "a")
+    gate.open()
+    call.wait()
+    expect(begun, ["event 1"])
+    expect_no_trace(world, runner)
+
+
+@scenario(since="1.10", inbox_since="1.6", any_edition=True, any_runtime=True)
+@pytest.mark.parametrize("count", [1, 12])
+def test_a_duplicate_retries_an_effect_that_has_failed(world, count):
+    def refuse_once(_):
+        if len(begun) == 1:
+            raise Raise("later")
+
+    runner, begun = start(world, count * ["email"], refuse_once)
+    runner.handle("a").wait()
+    runner.handle("a").wait()
+    eventually(lambda: begun, ["email 1", *(f"email {number + 1}" for number in range(count))])
+
+
+@scenario(since="1.11", inbox_since="1.6", any_edition=True, any_runtime=True, only=FIXED)
+@pytest.mark.parametrize("relay", [False, True])
+def test_effects_need_no_grant_that_1_9_did_not(world, relay):
+    world.sql("REVOKE EXECUTE ON FUNCTION idem_unsent FROM app")
+    mailer = Mailer(lease=600)
+    if relay:
+        if world.runner_name != "node":  # whose relay has always asked for it at the start
+            world.sql("REVOKE EXECUTE ON FUNCTION idem_unsent_ready FROM app")
+        world.sql("SELECT idem_enqueue_text('orders', 'email', 'receipt')")
+        world.start(mailer=mailer, relay=True)
+    else:
+        runner = world.start(lambda attempt: attempt.send(b"receipt", destination="email"),
+                             mailer=mailer)
+        runner.handle("a").wait()
+    eventually(mailer.called, ["receipt"])

@@ -2,6 +2,7 @@
 import re
 from pathlib import Path
 
+import pytest
 from harness import Gate, Mailer, Raise, expect, finish, scenario, wait_until
 
 PAGE = Path(__file__).parents[4] / "docs/reference/log.md"
@@ -106,3 +107,33 @@ def test_each_message_that_may_have_killed_a_process_is_named_before_its_try(wor
     gates["neighbor"].wait_for()
     expect_line(world, runner, "it may have killed a process", "neighbor")
     expect(levels(runner, "parked"), ["error"])
+
+
+def send_keyed(attempt):
+    attempt.send(destination=attempt.body.decode(),
+                 properties={"ordering_key": attempt.id, "is_effect": attempt.id == "marked"})
+
+
+@scenario(since="1.11", inbox_since="1.6", any_edition=True, any_runtime=True,
+          only=["python", "asyncio", "node"])
+def test_a_keyed_send_that_nothing_takes_gets_one_warning(world):
+    mailer, row = Mailer(lease=600), "waits for a relay and holds back its key"
+    runner = world.start(send_keyed, mailer=mailer)
+    runner.try_once("tested", b"event").wait()
+    for name, target in {"a": b"email", "marked": b"sms", "b": b"emial", "c": b"emial"}.items():
+        runner.handle(name, target).wait()
+    expect_line(world, runner, row, "'emial'")
+    expect(levels(runner, row), ["warning"])
+    wait_until(lambda: mailer.calls)
+
+    relay = world.start(relay=True, publish=True)
+    wait_until(lambda: [each.destination for each in relay.published].count("emial") == 2)
+
+
+@scenario(since="1.10", inbox_since="1.6", any_edition=True, any_runtime=True)
+@pytest.mark.parametrize("has_both", [False, True])
+def test_a_keyed_send_is_no_mistake_with_a_publisher_or_without_effects(world, has_both):
+    runner = world.start(send_keyed, publish=has_both, mailer=Mailer() if has_both else None)
+    runner.handle("a", b"event").wait()
+    runner.stop().wait()
+    expect(runner.warnings(), [])

@@ -1,5 +1,6 @@
 """The statements. Casts keep them independent of how a driver types its parameters."""
 from codecs import BOM_UTF8
+from typing import NamedTuple
 
 from ..messages.errors import NO_COMMIT
 from ..messages.headers import KEY
@@ -33,6 +34,11 @@ AWAIT_STANDBY = """
             RAISE SQLSTATE 'ID000';
         END IF;
     EXCEPTION WHEN SQLSTATE 'ID000' THEN END $$"""
+
+
+class EffectStatements(NamedTuple):
+    begin: str
+    resume: str
 
 
 class Statements:
@@ -125,18 +131,22 @@ class Statements:
         self.unsent_of_claim = (
             f"SELECT {outgoing}, date_part('epoch', clock_timestamp() - o.stored_at)"
             f" FROM {s}idem_unsent_ready({key}) o")
-        # Whether an effect's message still exists. The renewal locks it, and so waits for an
-        # operator who is deleting it. As a result column, this runs after the record is locked.
-        exists = (f"CASE WHEN {s}idem_unsent_renew(%s::text, ARRAY[%s::text::uuid], ARRAY[%s::int],"
-                  f" %s::interval) <> '{{}}' THEN true"
-                  f" ELSE EXISTS (SELECT FROM {s}idem_unsent({key}) u"
-                  " WHERE u.id = %s::text::uuid) END")
-        self.begin_effect = (
-            "SELECT outcome::text, attempt, has_message, CASE WHEN outcome = 'claimed'"
-            f" AND NOT has_message THEN {s}idem_abandon({key}, attempt) END"
-            f" FROM (SELECT b.*, {exists} AS has_message"
-            f" FROM {s}idem_begin({key}, NULL::bytea, %s::interval) b OFFSET 0) begun")
-        self.resume_effect = f"SELECT {exists} FROM {s}idem_extend({key}, %s::interval, %s::int)"
+        # Whether this process still has an effect's message. The renewal locks it, and so waits for
+        # an operator who is deleting it. As a result column, this runs after the record is locked.
+        renewed = (f"{s}idem_unsent_renew(%s::text, ARRAY[%s::text::uuid], ARRAY[%s::int],"
+                   " %s::interval) <> '{}'")
+        # The handler's try misses a message that has failed, and the list one that was renewed.
+        listed = (f"CASE WHEN {renewed} THEN true WHEN EXISTS (SELECT FROM"
+                  f" {s}idem_unsent_ready({key}) u WHERE u.id = %s::text::uuid) THEN true"
+                  f" ELSE {renewed} END")
+        # A relay's role may lack idem_unsent_ready(), and even a branch that never runs needs it.
+        self.leased_effect, self.listed_effect = (EffectStatements(
+            begin=("SELECT outcome::text, attempt, has_message, CASE WHEN outcome = 'claimed'"
+                   f" AND NOT has_message THEN {s}idem_abandon({key}, attempt) END"
+                   f" FROM (SELECT b.*, {has_message} AS has_message"
+                   f" FROM {s}idem_begin({key}, NULL::bytea, %s::interval) b OFFSET 0) begun"),
+            resume=f"SELECT {has_message} FROM {s}idem_extend({key}, %s::interval, %s::int)",
+        ) for has_message in (renewed, listed))
         self.complete_effect = (f"SELECT {s}idem_complete({key}, attempt => %s::int),"
                                 f" {s}idem_sent(ARRAY[%s::text::uuid])")
         # One take for each effect, and with NULL one for the broker.

@@ -11,22 +11,32 @@ from ..messages.types import Outgoing
 
 TAKEN_AWAY = ("55000", "P0002")  # the attempt is outdated, or the record is gone
 MOST_SLOW_RENEWALS = 3
+HANDLERS_TRY = 0  # the try's number of a message that has not been taken
+NO_TRY = -1  # renewing it only locks the message
 
 
 class Hold(NamedTuple):
     """How this process has an outgoing message, on an inbox of 1.6 or later.
 
-    A dispatcher names its try, whose lease is renewed. A slot has no lease, and the default matches
-    no try, so the message is only locked.
+    The lease of that try is renewed. A slot also names the claim, whose list may have the message.
     """
 
-    message_id: str
-    try_number: int = -1
-    lease: float = 0
+    try_number: int
+    lease: float
+    claim: str | None = None
+
+    def parameters(self, consumer: str, outgoing_id: str) -> tuple[object, ...]:
+        """Those with which a statement looks for the message."""
+        lease = interval(self.lease)
+        renewal = (consumer, outgoing_id, self.try_number, lease)
+        if self.claim is None:
+            return renewal
+        return (*renewal, self.claim, consumer, outgoing_id,
+                consumer, outgoing_id, HANDLERS_TRY, lease)
 
 
 class MessageGone(Exception):
-    """An operator or another process has deleted the message, so its effect was not begun."""
+    """An operator or another process has deleted or taken the message. Its effect was not begun."""
 
 
 class EffectRecord:
@@ -37,9 +47,9 @@ class EffectRecord:
         self.lease = lease
         self._key = (self.id, consumer.name)
         self._sql = consumer.sql
-        # The parameters with which a statement looks for the message.
-        self._lookup = hold and (consumer.name, outgoing.id, hold.try_number, interval(hold.lease),
-                                 hold.message_id, consumer.name, outgoing.id)
+        self._lookup = hold.parameters(consumer.name, outgoing.id) if hold else None
+        is_in_slot = hold is not None and hold.claim is not None
+        self._checking = self._sql.listed_effect if is_in_slot else self._sql.leased_effect
         self._transactions = transactions
         self._attempt: int | None = None
         self._leased_at = time.monotonic()  # no later than the lease began
@@ -51,7 +61,7 @@ class EffectRecord:
             [[outcome, self._attempt]] = await run(self._sql.begin, *self._key, None, lease, None)
             return str(outcome)
         [[outcome, self._attempt, has_message, _]] = await run(
-            self._sql.begin_effect, *self._key, *self._lookup, *self._key, lease)
+            self._checking.begin, *self._key, *self._lookup, *self._key, lease)
         if not has_message:
             raise MessageGone
         return str(outcome)
@@ -63,7 +73,7 @@ class EffectRecord:
             return
         asked_at = time.monotonic()
         [[has_message]] = await self._transactions.statement(
-            self._sql.resume_effect, *self._lookup, *self._key, interval(self.lease), self._attempt)
+            self._checking.resume, *self._lookup, *self._key, interval(self.lease), self._attempt)
         self._leased_at = asked_at
         if not has_message:
             await self.abandon()
