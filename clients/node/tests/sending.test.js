@@ -4,6 +4,7 @@
 const assert = require('node:assert/strict');
 const { setImmediate: nextTurn, setTimeout: sleep } = require('node:timers/promises');
 const { InvalidMessage, UsageError } = require('idem-inbox');
+const { send } = require('idem-inbox/pg');
 const { testDrivers, testPool, verdicts } = require('./drivers');
 
 const UNSENT = `SELECT ARRAY(SELECT convert_from(body, 'UTF8') FROM unnest('{a,b,c}'::text[]) m, idem_unsent(m, $consumer))`;
@@ -114,4 +115,19 @@ testPool("a position publishes its stream's whole backlog first", async ({ inbox
   await inbox().processBatch(positions.slice(0, 248), send);
   await sender.processBatch(positions.slice(246), send);
   assert.deepEqual(published, positions.map(({ position }) => position));
+});
+
+testPool('a message for an effect is published, with one warning', async (world) => {
+  const { adapter, consumer, inbox, logged } = world;
+  const published = [];
+  for (let round = 0; round < 2; round++) {
+    await adapter.transaction(async (tx) => {
+      await send(tx, consumer, 'event', '');
+      await send(tx, consumer, 'charge', '', { properties: { isEffect: true } });
+    });
+    await inbox({ publish: ({ destination }) => { published.push(destination); } }).sweep(0);
+  }
+  assert.deepEqual(published.sort(), ['charge', 'charge', 'event', 'event']);
+  assert.equal(logged.length, 1);
+  assert.match(logged[0], /^warn .*marked for the effect 'charge'/);
 });

@@ -13,10 +13,12 @@ from types import SimpleNamespace
 import psycopg
 import pytest
 
+from callbacks import wait_until
 from conftest import World
 from drivers import Async, resolved
-from idem_inbox import Message, Position, UsageError
-from idem_inbox.psycopg import Inbox
+from idem_inbox import Message, Position, Properties, UsageError
+from idem_inbox.psycopg import Inbox, Relay, send
+from manual import example
 from servers import EXTENSION, PORTABLE, SCHEMA
 
 
@@ -181,3 +183,33 @@ def test_two_sweepers_killed_at_random_keep_the_order(edition, tmp_path):
         name, number = line.split()
         arrived.setdefault(name, []).append(int(number))
     assert arrived == expected
+
+
+def test_a_message_for_an_effect_is_published_with_one_warning(connection, world, caplog):
+    published = []
+    for _ in range(2):
+        with connection.transaction():
+            for name, is_effect in ("event", False), ("charge", True):
+                send(connection, world.consumer, name, "", schema=SCHEMA,
+                     properties=Properties(is_effect=is_effect))
+        sweep(connection, world, lambda outgoing: published.append(outgoing.destination))
+    assert sorted(published) == ["charge", "charge", "event", "event"]
+    [record] = caplog.records
+    assert record.levelname == "WARNING"
+    assert "marked for the effect 'charge'" in record.getMessage()
+
+
+def test_the_manuals_steps_for_sql_leave_an_effect_to_a_relay(inbox_database):
+    database, charged = inbox_database, []
+    with database.transaction():
+        database.execute("SELECT idem_claim('order-1042', 'inventory')")
+        database.execute("SELECT idem_send_text('charge', '10', %s)",
+                         ['{"$idem_send": {"idempotency_key": "k"}}'])
+        database.execute("SELECT idem_send_text('event', ''), idem_complete()")
+    listing = example("docs/sql/outbox.md", "ready").replace("inbox.", "").replace("\\gset", "")
+    [(event, destination, *_)] = database.execute(listing)
+    assert destination == "event"
+    database.execute("SELECT idem_sent(%s)", [[event]])
+    with Relay(f"dbname={database.info.dbname}", "inventory", effects={"charge": charged.append}):
+        wait_until(lambda: not database.execute("TABLE idem_outbox").rowcount)
+    assert [each.idempotency_key for each in charged] == ["k"]

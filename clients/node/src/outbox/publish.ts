@@ -1,14 +1,16 @@
 // Publishes the messages that an Inbox's handlers have stored.
 
 import type { Database } from '../database/database.js';
-import { reasonOf } from '../messages/error_text.js';
+import { describe, reasonOf } from '../messages/error_text.js';
 import { InvalidMessage, UsageError, asError, causes } from '../messages/errors.js';
+import { log } from '../messages/log_text.js';
 import { isPosition, keyOf } from '../messages/values.js';
 import { within } from '../timers.js';
 import type { Message, Position } from '../types.js';
-import { type Unsent, outgoingOf } from './outgoing.js';
+import { type Unsent, isMarkedAsEffect, outgoingOf } from './outgoing.js';
 
 const MAX_REMEMBERED = 1000;
+const MAX_WARNINGS = 100;
 const UNCONFIRMED = "publish returned a boolean without waiting for the broker; return a promise of the broker's " +
   'confirmation. With amqplib, use a confirm channel and the callback of publish().';
 
@@ -21,6 +23,16 @@ export interface Failure {
 
 /** The incoming messages with a failed publish in this process, as "consumer NUL key". */
 export const failedRecently = new Set<string>();
+/** As "consumer NUL effect". It is the process's, since an Inbox may last for one call. */
+const warnedOf = new Set<string>();
+
+function warnOfEffect<Tx>(db: Database<Tx>, effect: string): void {
+  const name = `${db.consumer}\0${effect}`;
+  if (warnedOf.has(name) || warnedOf.size >= MAX_WARNINGS) return;
+  warnedOf.add(name);
+  log(db, 'warn', `publishes a message that is marked for the effect '${describe(effect)}', so no runner will ` +
+    'perform it; unless the publisher performs it, leave the outbox to a runner or relay that has the effect');
+}
 
 /**
  * A boolean that is there before any I/O could happen is that of a socket's write(), not a
@@ -81,6 +93,7 @@ export class Round<Tx> {
 
   private async publishOne(row: Unsent): Promise<void> {
     const { publish } = this.db.options;
+    if (isMarkedAsEffect(row)) warnOfEffect(this.db, row.destination);
     const confirmed = confirmation(publish?.(outgoingOf(row)));
     await (this.timeoutMs ? within(this.timeoutMs, 'publish', confirmed) : confirmed);
   }

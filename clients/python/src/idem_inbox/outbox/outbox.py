@@ -24,6 +24,9 @@ Within = Callable[[float, Callable[[], Awaitable[object]]], Awaitable[object]]
 FIRST_TAKE = 10
 LARGEST_TAKE = 100
 DELETE_EVERY = 1  # seconds; a crash repeats no more than was published in that time
+MOST_WARNINGS = 100
+
+_warned_of: set[tuple[str, str]] = set()  # for the process, since an Inbox may last for one call
 
 
 @dataclass
@@ -36,6 +39,14 @@ class Progress:
 def _sequence_of(message_id: str, stream: str | None) -> tuple[bool, str]:
     """The outgoing messages of one claim, or of one stream, are published in order."""
     return (False, message_id) if stream is None else (True, stream)
+
+
+def _warn_of_effect(consumer: str, effect: str) -> None:
+    if (consumer, effect) not in _warned_of and len(_warned_of) < MOST_WARNINGS:
+        _warned_of.add((consumer, effect))
+        log.warning("consumer %a: publishes a message that is marked for the effect %a, so no"
+                    " runner will perform it; unless the publisher performs it, leave the outbox"
+                    " to a runner or relay that has the effect", consumer, effect)
 
 
 class Outbox:
@@ -70,6 +81,8 @@ class Outbox:
 
     async def _publish_one(self, outgoing: Outgoing) -> None:
         assert self.publish
+        if stored_form.is_effect(outgoing):
+            _warn_of_effect(self._consumer.name, outgoing.destination)
         require_confirmation(await self._runtime.call(self.publish, outgoing))
 
     async def _publish_rows(self, rows: Rows, progress: Progress, deadline: float | None = None,
