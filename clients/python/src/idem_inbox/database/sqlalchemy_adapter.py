@@ -6,11 +6,12 @@ from typing import TYPE_CHECKING, Any, cast
 
 from sqlalchemy import event
 from sqlalchemy.engine import Connection
-from sqlalchemy.exc import OperationalError
+from sqlalchemy.exc import OperationalError, UnboundExecutionError
+from sqlalchemy.ext.horizontal_shard import ShardedSession
 from sqlalchemy.orm import Session
 
 from ..messages.errors import UsageError, raise_as_outage, wrong_database
-from ..messages.log import log
+from ..messages.log import log, set_remedy
 from .connection import EndingQueries
 from .interface import Rows, T
 from .sqlalchemy_internals import commit_ending_with, is_committed
@@ -35,6 +36,14 @@ def _connect(session: Session) -> Connection:
         if getattr(session.bind, "driver", None) != "asyncpg":
             raise
         raise OperationalError(None, None, error) from error  # as with psycopg
+    except UnboundExecutionError as error:  # no refusal, since the engine may be configured later
+        set_remedy(error, "Pass the inbox's engine too, as in sessionmaker(engine, binds=...).")
+        raise
+    except AssertionError as error:
+        if isinstance(session, ShardedSession):
+            set_remedy(error, "Give the sessionmaker a subclass of ShardedSession whose get_bind()"
+                              " returns the inbox's engine if it gets no mapper or shard_id.")
+        raise
     if getattr(connection.connection, "autocommit", False):
         raise UsageError("under AUTOCOMMIT, the claim would commit without the work")
     return connection

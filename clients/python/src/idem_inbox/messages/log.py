@@ -13,10 +13,18 @@ failures = log.getChild("failures")
 failures.addHandler(logging.NullHandler())
 
 MISSING = ("42883", "3F000", "42704")  # a function, a schema, a type
+REMEDY = "_idem_inbox_remedy"
+
+
+def set_remedy(error: Exception, text: str) -> None:
+    """For a library's error whose cause is known only where it is raised."""
+    vars(error)[REMEDY] = text
 
 
 def remedy(error: Exception) -> str:
     """The server's own hint is part of the error's text, but it knows none for a missing inbox."""
+    if REMEDY in vars(error):
+        return f". {vars(error)[REMEDY]}"
     state, text = sqlstate(error), str(error)
     if state in MISSING and "idem_" in text and "does not exist" in text:
         return ". Install the inbox, or pass its schema as schema=..."
