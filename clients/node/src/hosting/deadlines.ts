@@ -19,6 +19,11 @@ export class Deadlines {
 
   constructor(readonly isPolling: boolean) {}
 
+  /** Whether the loops would keep the context of the call that starts them. */
+  get lacksStart(): boolean {
+    return this.isPolling && !this.context;
+  }
+
   get isInCall(): boolean {
     return this.isPolling || this.calls.length > 0;
   }

@@ -40,3 +40,10 @@ export function log(
 export function warnOfLibrary(text: string): void {
   process.emitWarning(`idem-inbox: ${text}`, { code: 'IDEM_INBOX_UNGUARDED' });
 }
+
+/** Not for the logger, because a program with one tenant works without start(), and may treat any line as a failure. */
+export function warnOfMissingStart(consumer: string): void {
+  process.emitWarning(`idem-inbox: the runner '${describe(consumer)}' was called before start(), so its retries and ` +
+    'received messages all run in the context of that first call. Call start() outside any request.',
+  { code: 'IDEM_INBOX_NOT_STARTED' });
+}

@@ -11,6 +11,7 @@ import { Startup, type Step } from '../hosting/startup.js';
 import type { StartOptions, Status } from '../hosting/types.js';
 import { DatabaseUnavailable, RunnerStopped, UsageError, requireFunction } from '../messages/errors.js';
 import { LogEvent } from '../messages/events.js';
+import { warnOfMissingStart } from '../messages/log_text.js';
 import { CatchUp } from '../order/catch_up.js';
 import { Lanes } from '../order/lanes.js';
 import { Pacing } from '../order/pacing.js';
@@ -253,6 +254,7 @@ export class Runner<Tx, B extends Buffer | string | null = Buffer | string | nul
     const awaitsStandby = installation.portable && await mayAwaitStandby(service, step);
     const started = this.assembleParts(installation, { awaitsStandby });
     await this.waitUntilClaimable(started, step);
+    if (service.deadlines.lacksStart) warnOfMissingStart(this.consumer);
     service.runLoop(() => started.retryLoop.run());
     service.runLoop(() => started.outbox.dispatcher.run());
     this.runnerMaintenance.startIfPolling();
