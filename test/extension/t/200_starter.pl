@@ -1,0 +1,306 @@
+# The starter inbox: its page's tables of mistakes and of differences, its ids and its expiry.
+#
+# Tags: slow
+
+use strict;
+use warnings;
+
+use FindBin;
+use lib "$FindBin::RealBin/../../support";
+use IdemExamples qw(example prose_of);
+use IdemManual qw(send_sql await_output end_session);
+use IdemStarter qw($page session_as ask answers_as create_starter create_edition);
+use IdemTest;
+use Test::More;
+
+my $node = IdemTest::new_node('main', extension => 0, conf => ['autovacuum = off']);
+
+create_starter($node, 'starter');
+create_edition($node, $_) foreach qw(extension portable);
+$node->safe_psql('starter', q{
+	CREATE TABLE plain (consumer text, message_id text, claimed_at timestamptz DEFAULT now(),
+						PRIMARY KEY (consumer, message_id));
+	CREATE TABLE entry (side text);
+	GRANT ALL ON plain, entry TO app});
+
+my $app = session_as($node, 'starter', 'app');
+my $complete = 'SELECT inbox.idem_complete()';
+my $maintain = example($page, 'maintain');
+
+sub claim
+{
+	my ($id, $consumer) = @_;
+
+	return sprintf "SELECT inbox.idem_claim(%s, '%s')", $id, $consumer // 'billing';
+}
+
+# The first column of the tables under a heading of the page.
+sub rows_under
+{
+	my ($heading) = @_;
+	my ($section) = prose_of($page) =~ /^## \Q$heading\E\n(.*?)^## /ms;
+
+	return [ $section =~ /^\| (.*?) \|.*\n(?!\|---)/mg ];
+}
+
+is(example($page, 'pgx'), example('docs/sql/go.md', 'once'), 'the recipe for pgx is the same as in go.md');
+
+#
+# The mistakes
+#
+my $debit = "INSERT INTO entry VALUES ('debit')";
+my $credit = "INSERT INTO entry VALUES ('credit')";
+my $inbox;
+
+sub run
+{
+	my ($statement) = @_;
+	my $answer = ask($app, $statement);
+
+	die "$answer\n" if $answer =~ /^[0-9][0-9A-Z]{4}$/;
+	return $answer;
+}
+
+sub try_claim
+{
+	my ($id, $consumer) = @_;
+
+	return run($inbox eq 'starter'
+		? claim("'$id'", $consumer)
+		: "INSERT INTO plain VALUES ('$consumer', '$id') ON CONFLICT DO NOTHING RETURNING 'claimed'");
+}
+
+# What a consumer does with a delivery.  The work is a list of statements and functions.
+# Returns "ack", or the error.
+sub deliver
+{
+	my (@options) = @_;
+	my %delivery = (id => 'm', consumer => 'billing', begin => 'BEGIN', work => [ $debit, $credit ], @options);
+
+	return 'ack' if eval {
+		run($delivery{begin});
+		if (try_claim(@delivery{qw(id consumer)}) eq 'claimed')
+		{
+			ref $_ ? $_->() : run($_) foreach @{ $delivery{work} };
+			die "lost\n" if $inbox eq 'starter' && run($complete) ne 't';
+		}
+		run('COMMIT');
+		1;
+	};
+	chomp(my $error = $@);
+	run('ROLLBACK');
+	return $error;
+}
+
+# The broker repeats a failed delivery, and this time nothing goes wrong.  A lost claim is dead-lettered.
+sub with_retry
+{
+	my (%delivery) = @_;
+	my $verdict = deliver(%delivery);
+
+	return $verdict =~ /^(ack|lost)$/ ? $verdict : ($verdict, deliver());
+}
+
+sub give_up { die "failed\n" }
+
+sub expire_all
+{
+	my $table = $inbox eq 'starter' ? 'inbox.processed' : 'plain';
+
+	run("UPDATE $table SET claimed_at = now() - interval '32 days'");
+	run($inbox eq 'starter' ? $maintain : "DELETE FROM plain WHERE claimed_at < now() - interval '31 days'");
+	return;
+}
+
+# The page's row, how to make that mistake, and the verdicts and effects with a plain table and,
+# if they differ, with the starter.  The right effect is one debit and one credit.
+my @mistakes = (
+	[
+		'The work commits early, and then fails.',
+		sub { with_retry(work => [ $debit, 'COMMIT', \&give_up ]) },
+		'failed ack: debit', '2D000 ack: debit credit'
+	],
+	[
+		'The work swallows a SQL error.',
+		sub { with_retry(work => [ $debit, sub { ask($app, 'SELECT 1 / 0') } ]) },
+		'ack: ', '25P02 ack: debit credit'
+	],
+	[
+		'The work rolls back, and goes on.',
+		sub { with_retry(work => [ $debit, 'ROLLBACK', $credit ]) },
+		'ack: credit', 'lost: credit'
+	],
+	[
+		'The work fails, and its transaction goes on to the next message.',
+		sub {
+			run('BEGIN');
+			try_claim('m', 'billing');
+			run($debit);
+			return (deliver(id => 'next', begin => '', work => []), deliver());
+		},
+		'ack ack: debit', '55000 ack: debit credit'
+	],
+	[
+		'The claim is made outside a transaction.',
+		sub { with_retry(begin => '', work => [ \&give_up ]) },
+		'failed ack: ', '2D000 ack: debit credit'
+	],
+	[
+		"The consumer's name is misspelled.",
+		sub { (deliver(), deliver(consumer => 'biling')) },
+		'ack ack: debit debit credit credit', 'ack 42704: debit credit'
+	],
+	[
+		'The work hides a failure, by catching its own exception or rolling back to its own savepoint.',
+		sub { with_retry(work => [ $debit, 'SAVEPOINT s', sub { ask($app, 'SELECT 1 / 0') }, 'ROLLBACK TO s' ]) },
+		'ack: debit'
+	],
+	[
+		'The work calls `idem_complete()` itself, commits, and then fails.',
+		sub { with_retry(work => [ $debit, $complete, 'COMMIT', \&give_up ]) },
+		'failed ack: debit'
+	],
+	[
+		'The work writes through another connection, or calls another system, and then fails.',
+		sub { with_retry(work => [ sub { answers_as($node, 'starter', 'app', $debit) }, \&give_up ]) },
+		'failed ack: debit debit credit'
+	],
+	[
+		'A resent message has a new id, as it does if the broker assigns the ids.',
+		sub { (deliver(), deliver(id => 'resent')) },
+		'ack ack: debit debit credit credit'
+	],
+	[
+		'A copy arrives after the retention.',
+		sub { (deliver(), expire_all(), deliver()) },
+		'ack ack: debit debit credit credit'
+	]);
+
+is_deeply([ map { $_->[0] } @mistakes ], rows_under('Which mistakes it catches'), "these are the page's mistakes");
+foreach my $mistake (
+	[ 'no mistake', sub { (with_retry(work => [ $debit, \&give_up ]), deliver()) }, 'failed ack ack: debit credit' ],
+	@mistakes)
+{
+	my ($row, $make, $plain, $starter) = @$mistake;
+
+	foreach my $name (qw(plain starter))
+	{
+		$inbox = $name;
+		run(example($page, 'clean-up') . 'TRUNCATE plain, entry');
+		my $verdicts = join ' ', $make->();
+		is("$verdicts: " . run('SELECT side FROM entry ORDER BY side DESC'),
+			$inbox eq 'plain' ? $plain : $starter // $plain, "$inbox: $row");
+	}
+}
+
+#
+# Ids and guards
+#
+my $uuid = '0192f0c1-7b1e-7cc2-9d5e-5d0f2b8f6c11';
+my $immediate = 'SET CONSTRAINTS ALL IMMEDIATE';
+
+$node->safe_psql('starter', "INSERT INTO inbox.consumer (name) VALUES ('mail')");
+foreach my $case (
+	[ 'a number and its text', 'claimed t duplicate f', claim(1), $complete, claim("'1'"), $complete ],
+	[ 'two consumers', 'claimed t claimed', claim(1), $complete, claim(1, 'mail') ],
+	[ 'a UUID, its text, and that in upper case', 'claimed t duplicate claimed',
+		claim("'\U$uuid\E'::uuid"), $complete, claim("'$uuid'"), claim("'\U$uuid\E'") ],
+	[ 'the longest id', 'claimed', claim("repeat('x', 1024)") ],
+	[ 'a longer id', '22023', claim("repeat('x', 1025)") ],
+	[ 'an empty id', '22023', claim("''") ],
+	[ 'a null id', '22004', claim('NULL') ],
+	[ 'an id of bytes', '42804', claim("'1'::bytea") ],
+	[ 'completing by id', 'claimed f f t', claim("'a'::char(5)"),
+		map { "SELECT inbox.idem_complete($_)" } "'b', 'billing'", "'a', 'mail'", "'a', 'billing'" ],
+	[ 'constraints that are immediate before the claim', 'claimed t', $immediate, claim(2), $complete, 'COMMIT' ],
+	[ 'an early commit after that', 'claimed 2D000', $immediate, claim(3), 'COMMIT' ],
+	[ 'a claim that is rolled back to a savepoint', 'claimed f', 'SAVEPOINT s', claim(3), 'ROLLBACK TO s', $complete ],
+	[ 'a completion that is rolled back', 'claimed t 2D000', claim(3), 'SAVEPOINT s', $complete, 'ROLLBACK TO s', 'COMMIT' ])
+{
+	my ($name, $answers, @statements) = @$case;
+
+	is(ask($app, 'BEGIN', @statements, 'ROLLBACK'), $answers, $name);
+}
+is(answers_as($node, 'starter', 'master', map { "UPDATE inbox.consumer SET retention = '$_'" } '30', '9999 years'),
+	'23514 23514', 'a retention without a unit, or an endless one');
+
+# The answer to a copy that arrives while the first one's transaction is open.
+sub concurrent_copy
+{
+	my ($database, $id, $begin, $end) = @_;
+	my ($first, $copy) = map { session_as($node, $database, 'app') } 1, 2;
+
+	ask($first, 'BEGIN', claim($id), $complete);
+	send_sql($copy, "$begin; " . claim($id));
+	IdemTest::poll($node, 'SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted)');
+	ask($first, $end);
+	my ($answer) = await_output($copy) =~ /(\S+)$/;
+	end_session($_) foreach $first, $copy;
+	return $answer;
+}
+
+is(concurrent_copy('starter', 10, 'BEGIN', 'COMMIT'), 'duplicate', 'a concurrent copy waits for a commit');
+is(concurrent_copy('starter', 11, 'BEGIN', 'ROLLBACK'), 'claimed', 'and for a rollback');
+
+#
+# The differences, with the answers of the starter, the extension and the portable edition
+#
+sub in_transaction
+{
+	my (@statements) = @_;
+
+	return sub { answers_as($node, $_[0], 'app', 'BEGIN', @statements) };
+}
+
+my @differences = (
+	[ "A claim's result", in_transaction("SELECT pg_typeof(inbox.idem_claim(20, 'billing'))"),
+		'text', ('inbox.idem_outcome') x 2 ],
+	[ 'An id of a domain type', in_transaction(claim('20::information_schema.cardinal_number')), '42804', ('claimed') x 2 ],
+	[ 'A second claim before the first is completed', in_transaction(claim(20), claim(21)),
+		'claimed 55000', ('claimed claimed') x 2 ],
+	[ '`SET CONSTRAINTS ALL IMMEDIATE` during the work', in_transaction(claim(20), $immediate),
+		'claimed 2D000', ('claimed') x 2 ],
+	[ '`RESET ALL` during the work', in_transaction(claim(20), 'RESET ALL', $complete), 'claimed f', 'claimed t', 'claimed f' ],
+	[ '`idem_complete(id, consumer)` for a lost claim',
+		in_transaction(claim(20), 'ROLLBACK AND CHAIN', "SELECT inbox.idem_complete('20', 'billing')"),
+		'claimed f', ('claimed P0002') x 2 ],
+	[ 'A claim in autocommit mode', sub { answers_as($node, $_[0], 'app', claim(20)) =~ s/^claimed //r }, '2D000', '25P01', '2D000' ],
+	[ 'A concurrent copy under REPEATABLE READ',
+		sub { concurrent_copy($_[0], 22, 'BEGIN ISOLATION LEVEL REPEATABLE READ', 'COMMIT') }, '40001', 'duplicate', '40001' ]);
+
+is_deeply([ map { $_->[0] } @differences ], rows_under('Differences from the editions'), "these are the page's differences");
+foreach my $difference (@differences)
+{
+	my ($row, $try, @answers) = @$difference;
+
+	is_deeply([ map { $try->($_) } qw(starter extension portable) ], \@answers, $row);
+}
+
+#
+# Expiry
+#
+sub old_ids
+{
+	my ($consumer, $age, $count) = @_;
+
+	return "INSERT INTO inbox.processed SELECT '$consumer', '$age ' || i, now() - interval '$age' FROM generate_series(1, $count) i";
+}
+
+$node->safe_psql('starter', 'TRUNCATE inbox.processed; VACUUM ANALYZE inbox.processed');
+is( answers_as($node, 'starter', 'app', $maintain, 'BEGIN', old_ids('billing', '32 days', 10_001), $maintain,
+		"SELECT pg_stat_get_xact_tuples_returned('inbox.processed'::regclass)", 'SELECT count(*) FROM inbox.processed'),
+	'nothing expired 0 1', 'a call deletes 10,000 ids, and scans no table even with a plan for an empty one');
+
+ask($app, old_ids('billing', '30 days', 3), old_ids('billing', '32 days', 10_001),
+	old_ids('mail', '13 days', 2), old_ids('mail', '15 days', 5));
+is(ask($app, 'BEGIN', $maintain), 'expired', 'one call is under way');
+is(answers_as($node, 'starter', 'app', "SET lock_timeout = '10s'", ($maintain) x 2), 'expired nothing', 'another does not wait for it');
+is(ask($app, 'COMMIT', 'SELECT consumer, count(*) FROM inbox.processed GROUP BY 1 ORDER BY 1'),
+	'billing|3 mail|2', "each consumer keeps the ids within its retention");
+end_session($app);
+
+is( answers_as($node, 'starter', 'master', example($page, 'undo'), "SELECT count(*) FROM pg_proc WHERE proowner = 'master'::regrole",
+		"SELECT count(*) FROM pg_class WHERE relowner = 'master'::regrole"),
+	'0 0', 'undoing the migration leaves nothing');
+
+done_testing();
