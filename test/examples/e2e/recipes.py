@@ -9,7 +9,7 @@ from pathlib import Path
 from guides import for_older_go, go_environment
 from manual import example
 from programs import JAVA, PYTHON, dotnet
-from settings import EDITION, HERE, TOP
+from settings import EDITION, HERE, SANDBOX, TOP
 from waiting import TIMEOUT
 
 DRIVERS = HERE / "recipe_drivers"
@@ -59,6 +59,11 @@ def compile_driver(language, sources, directory):
     if language == "java":
         subprocess.run(["javac", "-J-XX:TieredStopAtLevel=1", "-d", program, *sources], check=True)
         return [*JAVA, "-cp", f"{program}:{os.environ['CLASSPATH']}", "Driver"]
+    if language == "ts":
+        subprocess.run([SANDBOX / "node_modules/.bin/tsc", "--strict", "--skipLibCheck",
+                        "--types", "node", "--module", "node16", sources[0]],
+                       cwd=directory, check=True)
+        return ["node", sources[0].with_suffix(".js")]
     command = {"go": ["go", "build", "-o", program, *sources],
                "c": ["gcc", "-I/usr/include/postgresql", "-o", program, *sources, "-lpq"]}[language]
     subprocess.run(command, env=go_environment(), check=True)

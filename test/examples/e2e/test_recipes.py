@@ -289,3 +289,44 @@ def test_a_call_inside_a_transaction_is_refused(consumer, message):
     assert (consumer.ask("begin"), consumer.ask(f"once {message}")) == ("inside", "error")
     assert consumer.ask("return") == "ok"
     consumer.expect_once(message)
+
+
+@having("defer")
+def test_a_deferred_write_shares_its_messages_fate(consumer):
+    for mistake in ["fail"], ["sql SELECT 1 / 0", "return"], ["sql ROLLBACK", "return"]:
+        failed, following = (f"deferred-{next(NUMBERS)}" for _ in range(2))
+        consumer.start(failed)
+        assert consumer.ask(f"defer {failed}") == "ok"
+        assert [consumer.ask(command) for command in mistake][-1] != "ok"
+        consumer.start(following)
+        assert (consumer.ask(f"defer {following}"), consumer.ask("return")) == ("ok", "ok")
+        assert consumer.rows(following) == WHOLE
+        consumer.expect_once(failed)
+
+
+@having("levels")
+def test_a_stray_call_for_transactions_undoes_only_its_message(consumer):
+    for command, is_nested in itertools.product(["rollback", "commit", "open"], [False, True]):
+        first, second, third = messages = [f"stray-{next(NUMBERS)}" for _ in range(3)]
+        assert not is_nested or consumer.ask("begin") == "inside"
+        assert consumer.process(first) == "ok"
+        consumer.start(second)
+        assert (consumer.ask(command), consumer.finish(second)) == ("ok", "lost")
+        assert consumer.process(third) == "ok"
+        assert not is_nested or consumer.ask("return") == "ok"
+        assert [consumer.rows(message) for message in messages] == [WHOLE, [], WHOLE]
+        consumer.expect_once(second)
+
+
+@having("levels")
+def test_a_transaction_that_is_gone_does_not_report_success(consumer):
+    for end in consumer.break_connection, lambda: consumer.ask("sql ROLLBACK"):
+        first, second, third = (f"gone-{next(NUMBERS)}" for _ in range(3))
+        assert (consumer.ask("begin"), consumer.process(first)) == ("inside", "ok")
+        consumer.start(second)
+        end()
+        assert consumer.ask("return") != "ok"
+        assert (consumer.process(third), consumer.ask("return")) == ("ok", "error")
+        consumer.expect_once(first)
+        consumer.expect_once(second)
+        assert (consumer.ask(f"once {third}"), consumer.rows(third)) == ("ok", WHOLE)

@@ -1,0 +1,61 @@
+<?php
+// Processes a message once with Laravel. Tested with its database component 8.83.
+//
+//     once(DB::connection(), $messageId, function () use ($order) { Invoice::create($order); });
+//
+// Acknowledge the message after once() has returned. The work must write through that connection,
+// and must neither end the transaction nor call idem_complete().
+//
+// Inside a transaction of yours, once() takes a savepoint, so acknowledge only after your commit. If you
+// catch its exception there and transactionLevel() is 0, rethrow it. Your whole transaction is then
+// gone, as after a lost connection, and Laravel would report its commit as a success.
+declare(strict_types=1);
+
+use Illuminate\Database\Connection;
+use Illuminate\Database\QueryException;
+
+// The work has ended its transaction, and its later writes may have committed. Do not repeat the message.
+final class LostClaim extends RuntimeException {
+}
+
+function once(Connection $db, string $id, Closure $work): void {
+    $level = $db->transactionLevel();
+    try {
+        // A stray commit() or rollBack() in the work ends only the second level, so all of it can be undone.
+        $db->beginTransaction();
+        $db->beginTransaction();
+        $outcome = $db->selectOne("SELECT inbox.idem_claim(?::text, 'billing')::text AS outcome", [$id])->outcome;
+        if ($outcome === 'claimed') {
+            $work($db);
+            if ($db->transactionLevel() !== $level + 2 || !completeClaim($db, $id)) {
+                throw new LostClaim("message $id has lost its claim");
+            }
+        } elseif ($outcome !== 'duplicate') {
+            throw new RuntimeException("message $id is $outcome");
+        }
+        $db->commit();
+        $db->commit();
+    } catch (Throwable $error) {
+        rollBackTo($db, $level);
+        throw $error;
+    }
+}
+
+function completeClaim(Connection $db, string $id): bool {
+    try {
+        return $db->selectOne("SELECT inbox.idem_complete(?::text, 'billing') AS completed", [$id])->completed;
+    } catch (QueryException $error) {
+        return $error->getCode() === 'P0002' ? false : throw $error;
+    }
+}
+
+function rollBackTo(Connection $db, int $level): void {
+    try {
+        $db->rollBack($level);
+    } catch (PDOException) {
+        // The whole transaction is gone. Only a successful rollback drops its afterCommit() callbacks.
+        $db->reconnect();
+        $db->beginTransaction();
+        $db->rollBack();
+    }
+}

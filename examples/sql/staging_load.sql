@@ -1,0 +1,56 @@
+-- Loads a staging table in batches, with one row for each message id.  Register the consumer for the loader's role:
+--     SELECT inbox.idem_setup('{sales}', role => 'loader');
+-- Then repeat "SELECT load_sales(1000)", each time in a new transaction, until it returns 0.
+--
+-- Two shorter forms are wrong:
+--   * With idem_claim() in WHERE, a join or a LIMIT can drop a row that is already claimed.  That message is lost.
+--   * Joining the result of idem_claim_many() by id matches every copy of a repeated id, and loads them all.
+
+CREATE TABLE product (title text PRIMARY KEY, price numeric NOT NULL);
+
+CREATE TABLE staged_sale (
+    line       bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
+    message_id text NOT NULL,
+    title      text NOT NULL,
+    copies     int NOT NULL
+);
+
+CREATE TABLE sale (message_id text NOT NULL, title text NOT NULL, amount numeric NOT NULL);
+
+-- Returns how many staged rows it has removed, including duplicates.  Those without a product stay staged.
+CREATE FUNCTION load_sales(batch_size int) RETURNS int LANGUAGE plpgsql AS $$
+DECLARE
+    batch sale[];
+    outcomes text[];
+BEGIN
+    -- Do every join, filter and LIMIT before the claim.
+    WITH chosen AS MATERIALIZED (
+        SELECT s.line, ROW(s.message_id, s.title, s.copies * p.price)::sale AS new_sale
+        FROM staged_sale s JOIN product p USING (title)
+        ORDER BY s.line LIMIT batch_size FOR UPDATE OF s SKIP LOCKED
+    ), removed AS (
+        DELETE FROM staged_sale WHERE line IN (SELECT line FROM chosen)
+    )
+    SELECT ARRAY(SELECT new_sale FROM chosen ORDER BY line) INTO batch;
+
+    -- The outcomes come in the order of the ids, and only the first copy of an id is claimed.
+    outcomes := ARRAY(SELECT outcome::text
+                      FROM inbox.idem_claim_many(ARRAY(SELECT message_id FROM unnest(batch)), 'sales'));
+
+    -- Match rows and outcomes by position.
+    INSERT INTO sale (message_id, title, amount)
+    SELECT message_id, title, amount FROM unnest(batch, outcomes) b(message_id, title, amount, outcome)
+    WHERE outcome = 'claimed';
+
+    -- Completing by id leaves the transaction's other claims open.
+    FOR i IN 1 .. cardinality(batch) LOOP
+        CONTINUE WHEN outcomes[i] = 'duplicate';
+        IF outcomes[i] <> 'claimed' THEN
+            RAISE 'message "%" is %', batch[i].message_id, outcomes[i] USING ERRCODE = '55000',
+                HINT = 'Repeat the load later, or take that message out of staged_sale.';
+        ELSIF NOT inbox.idem_complete(batch[i].message_id, 'sales') THEN
+            RAISE 'message "%" has lost its claim', batch[i].message_id USING ERRCODE = '55000';
+        END IF;
+    END LOOP;
+    RETURN cardinality(batch);
+END $$;

@@ -1,0 +1,116 @@
+# The row trigger and the staging load in examples/sql/, on both editions with their guards on.
+#
+# Tags: slow
+
+use strict;
+use warnings;
+
+use FindBin;
+use lib "$FindBin::RealBin/../../support";
+use IdemManual qw(end_session);
+use IdemPortable;
+use IdemStarter qw(session_as ask answers_as create_edition);
+use IdemTest;
+use PostgreSQL::Test::Utils;
+use Test::More;
+
+my $node = IdemTest::new_node('main', extension => 0);
+my $csv = PostgreSQL::Test::Utils::tempdir . '/payments.csv';
+my $edition;
+
+$node->safe_psql('postgres', 'CREATE ROLE sink LOGIN; CREATE ROLE loader LOGIN');
+append_to_file($csv, "b,1,10\nc,1,10\nc,1,10\n");
+
+# Runs the example with its header's setup, and returns a session of that role.
+sub install
+{
+	my ($name, $role) = @_;
+	my $file = slurp_file(IdemPortable::path("examples/sql/$name.sql"));
+
+	$node->safe_psql($edition, join "\n", $file, $file =~ /^-- +(SELECT .*)$/m, "GRANT ALL ON ALL TABLES IN SCHEMA public TO $role");
+	return session_as($node, $edition, $role);
+}
+
+sub pay
+{
+	my (@ids) = @_;
+
+	return 'INSERT INTO payment VALUES ' . join ', ', map { "('$_', 1, 10)" } @ids;
+}
+
+sub test_row_trigger
+{
+	my $sink = install('row_trigger', 'sink');
+	my $paid = 'SELECT message_id FROM payment ORDER BY 1';
+
+	is(ask($sink, pay(qw(a b a)), "\\echo :ROW_COUNT\n", pay('b'), "\\echo :ROW_COUNT\n", $paid),
+		'2 0 a b', "$edition: a duplicate is skipped, and counts as zero");
+	is(ask($sink, "\\copy payment FROM '$csv' (FORMAT csv)\n", $paid),
+		'a b c', "$edition: also in COPY");
+	is(ask($sink, pay('d') . ", ('e', 1, NULL)", $paid, pay(qw(d e)), $paid),
+		'23502 a b c a b c d e', "$edition: a failed insert takes its claims with it");
+	is(ask($sink, "SELECT outcome FROM inbox.idem_begin('f', 'payments', lease => '1 hour')", pay(qw(g f)), $paid),
+		'claimed 55000 a b c d e', "$edition: another outcome is an error");
+	is(ask($sink, 'BEGIN', "SELECT inbox.idem_claim('half-done', 'payments')", pay('g'), 'COMMIT'),
+		'claimed 2D000', "$edition: the trigger completes only its own claim");
+	is( ask($sink, 'TRUNCATE payment', 'INSERT INTO payment SELECT i % 1500, 1, 10 FROM generate_series(1, 2000) i',
+			'SELECT count(*), count(DISTINCT message_id) FROM payment'),
+		'1500|1500', "$edition: a large batch");
+	end_session($sink);
+	return;
+}
+
+# Stages the messages with these numbers.  Every tenth is for a product that does not exist yet.
+sub stage
+{
+	my ($first, $last) = @_;
+
+	return "INSERT INTO staged_sale (message_id, title, copies)
+			SELECT i, CASE i % 10 WHEN 0 THEN 'Emma' ELSE 'Dune' END, 2 FROM generate_series($first, $last) i";
+}
+
+sub test_staging_load
+{
+	my $loader = install('staging_load', 'loader');
+	my $load = 'SELECT load_sales(60)';
+	my $sold = 'SELECT count(*), count(DISTINCT message_id) FROM sale';
+
+	ask($loader, "INSERT INTO product VALUES ('Dune', 5)", stage(1, 1), stage(1, 100));
+	is( ask($loader, 'BEGIN', q{
+			WITH claimed AS MATERIALIZED (SELECT * FROM staged_sale WHERE inbox.idem_claim(message_id, 'sales') = 'claimed')
+			SELECT count(*) FROM claimed JOIN product USING (title)},
+			'SELECT inbox.idem_finish()', 'ROLLBACK'),
+		'90 100', "$edition: a claim before a join loses messages");
+	is( ask($loader, 'BEGIN', q{
+			SELECT count(*) FROM inbox.idem_claim_many(ARRAY(SELECT message_id FROM staged_sale), 'sales')
+			JOIN staged_sale USING (message_id) WHERE outcome = 'claimed' AND message_id = '1'}, 'ROLLBACK'),
+		'2', "$edition: a join by id doubles a repeated one");
+
+	is(ask($loader, ($load) x 3, $sold), '60 31 0 90|90', "$edition: the example loads each message once");
+	is(ask($loader, "INSERT INTO product VALUES ('Emma', 7)", $load, $sold, 'SELECT sum(amount) FROM sale'),
+		'10 100|100 1040', "$edition: and those that it has left, once their product exists");
+	is(ask($loader, stage(91, 110), $load, $sold), '20 110|110', "$edition: copies in a later batch are skipped");
+
+	is( ask($loader, stage(111, 112), "INSERT INTO staged_sale VALUES (DEFAULT, 'begun', 'Dune', 1)",
+			"SELECT outcome FROM inbox.idem_begin('begun', 'sales', lease => '1 hour')", $load, $sold),
+		'claimed 55000 110|110', "$edition: another outcome fails the batch");
+	is(ask($loader, "DELETE FROM staged_sale WHERE message_id = 'begun'", $load, $sold),
+		'2 112|112', "$edition: which loads without that message");
+
+	is(ask($loader, stage(113, 182), 'BEGIN', "SELECT inbox.idem_claim('half-done', 'sales')", $load),
+		'claimed 60', "$edition: one load is under way");
+	is(answers_as($node, $edition, 'loader', "SET lock_timeout = '10s'", $load), '10', "$edition: another takes the other rows");
+	is(ask($loader, 'COMMIT', $load, $sold), '2D000 60 182|182', "$edition: a load completes only its own claims");
+	end_session($loader);
+	return;
+}
+
+foreach my $name (qw(extension portable))
+{
+	$edition = $name;
+	create_edition($node, $edition);
+	test_row_trigger();
+	test_staging_load();
+}
+
+done_testing();
