@@ -64,7 +64,7 @@ public abstract class EndedTransactionTests(Edition edition, bool efCore, bool h
     public async Task A_handler_that_rolls_back_and_throws_is_retried(string steps)
     {
         await Schedule("1 ms");
-        await Runner((work, token) => Does(work.TryNumber == 1 ? steps : "takes, writes")(work, token))
+        await Runner((work, _) => DoAsync(work, work.TryNumber == 1 ? steps : "takes, writes"))
             .HandleAsync(Order(1));
         Assert.Empty(Lines("parked"));
         await UntilOrders(1);
@@ -77,7 +77,9 @@ public abstract class EndedTransactionTests(Edition edition, bool efCore, bool h
         Assert.Equal((Verdict.Dead, "1"), (result.Verdict, await Orders()));
     }
 
-    InboxHandler Does(string steps) => async (work, _) =>
+    InboxHandler Does(string steps) => (work, _) => DoAsync(work, steps);
+
+    async Task DoAsync(InboxWork work, string steps)
     {
         NpgsqlTransaction transaction = null!;
         foreach (var step in steps.Split(", "))
@@ -97,5 +99,5 @@ public abstract class EndedTransactionTests(Edition edition, bool efCore, bool h
                 "throws" => Task.FromException(new HttpRequestException("503")),
                 _ => throw new InvalidMessageException($"unknown step '{step}'"),
             });
-    };
+    }
 }
