@@ -2,8 +2,6 @@
 import pytest
 from harness import Gate, Mailer, Raise, eventually, expect, require, scenario, wait_until
 
-FIXED = ["python", "asyncio", "node"]
-
 
 def discard(world, name):
     """An inbox before 1.9 has no such action, but other decisions delete its messages too."""
@@ -113,7 +111,7 @@ def test_a_dispatcher_does_not_repeat_a_discarded_effect(world, key):
     expect((len(mailer.calls), world.sql("TABLE idem_attention")), (1, []))
 
 
-@scenario(since="1.11", inbox_since="1.6", any_runtime=True, only=FIXED)
+@scenario(since="1.11", inbox_since="1.6", any_runtime=True)
 def test_a_slots_work_is_linear_in_its_effects(world):
     count = 100
     runner, begun = start(world, count * ["email"], lambda _: None)
@@ -127,7 +125,7 @@ def test_a_slots_work_is_linear_in_its_effects(world):
     require(rows <= 20 * count, f"{rows} rows were read for {count} effects")
 
 
-@scenario(since="1.11", inbox_since="1.6", any_runtime=True, only=FIXED)
+@scenario(since="1.11", inbox_since="1.6", any_runtime=True)
 def test_a_discard_stops_a_long_list_too(world):
     gate = Gate()
     runner, begun = start(world, ["event", *20 * ["email"]], gate)
@@ -153,7 +151,7 @@ def test_a_duplicate_retries_an_effect_that_has_failed(world, count):
     eventually(lambda: begun, ["email 1", *(f"email {number + 1}" for number in range(count))])
 
 
-@scenario(since="1.11", inbox_since="1.6", any_edition=True, any_runtime=True, only=FIXED)
+@scenario(since="1.11", inbox_since="1.6", any_edition=True, any_runtime=True)
 @pytest.mark.parametrize("relay", [False, True])
 def test_effects_need_no_grant_that_1_9_did_not(world, relay):
     world.sql("REVOKE EXECUTE ON FUNCTION idem_unsent FROM app")

@@ -114,8 +114,7 @@ def send_keyed(attempt):
                  properties={"ordering_key": attempt.id, "is_effect": attempt.id == "marked"})
 
 
-@scenario(since="1.11", inbox_since="1.6", any_edition=True, any_runtime=True,
-          only=["python", "asyncio", "node"])
+@scenario(since="1.11", inbox_since="1.6", any_edition=True, any_runtime=True)
 def test_a_keyed_send_that_nothing_takes_gets_one_warning(world):
     mailer, row = Mailer(lease=600), "waits for a relay and holds back its key"
     runner = world.start(send_keyed, mailer=mailer)
