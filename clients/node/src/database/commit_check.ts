@@ -11,6 +11,8 @@ import { directOf } from './pg_connection.js';
 import { literal } from './statements.js';
 
 const UNDEFINED_OBJECT = '42704';
+/** By SQLSTATE: the inbox's words for a COMMIT that require_finish refuses, and for a send after the end. */
+const AFTER_END = new Map([['2D000', 'transaction did not complete'], ['55000', 'holds no claim to send under']]);
 
 /** Who made a claim, and where. */
 export interface Claimant {
@@ -40,6 +42,12 @@ export function finishQuery(tx: unknown, { role, prefix }: Claimant): string {
 /** Whether the error is that of a check whose condition did not hold, or of a forbidden COMMIT. */
 export function isFailedCheck(error: unknown): boolean {
   return sqlstate(error) === UNDEFINED_OBJECT && reasonOf(error).includes(NO_COMMIT);
+}
+
+/** Whether a handler's error shows that it has ended its transaction and gone on. */
+export function followsEnd(error: unknown): boolean {
+  const words = AFTER_END.get(sqlstate(error));
+  return words !== undefined && reasonOf(error).includes(words);
 }
 
 export function translateFailedCheck(error: unknown): never {

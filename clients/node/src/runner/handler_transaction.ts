@@ -1,6 +1,6 @@
 // The transaction of one try: the claim, the handler and the commit, within the time limit.
 
-import { finishQuery, isFailedCheck } from '../database/commit_check.js';
+import { finishQuery, followsEnd, isFailedCheck } from '../database/commit_check.js';
 import { Conflicts } from '../database/conflicts.js';
 import type { Database } from '../database/database.js';
 import { directOf } from '../database/pg_connection.js';
@@ -122,6 +122,9 @@ export class HandlerTransaction<Tx> {
       const running = Promise.resolve(handler(tx, delivery));
       try {
         return await transaction.unlessAborted(running);
+      } catch (error) {
+        // A retry would repeat whatever the handler has written outside the transaction.
+        throw followsEnd(error) ? new TransactionEnded() : error;
       } finally {
         if (transaction.reason) health.countAbandoned(running);
       }

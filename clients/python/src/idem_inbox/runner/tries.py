@@ -13,7 +13,7 @@ from ..database.time_limits import Job
 from ..database.transactions import Transactions
 from ..messages import tracing
 from ..messages.envelope import Envelope
-from ..messages.errors import ENDED, RunnerStopped, TransactionEnded, classify
+from ..messages.errors import ENDED, RunnerStopped, TransactionEnded, classify, follows_end
 from ..messages.events import CauseLog, Event
 from ..messages.types import ACKS, Call, Message, Result, key_of
 from ..order.lanes import InTurn, PublishingOrder
@@ -155,7 +155,12 @@ class Tries:
             return
         was_marked = loan.is_marked()
         done.job.check()
-        done.value = await self._handler.call(done.job, loan.tx, message)
+        try:
+            done.value = await self._handler.call(done.job, loan.tx, message)
+        except Exception as error:
+            if follows_end(error):  # a retry would repeat what it wrote outside the transaction
+                raise TransactionEnded(ENDED) from error
+            raise
         done.job.check()
         if not (was_marked and loan.is_marked()):
             # This also fails after a swallowed error, where COMMIT would roll back silently.
