@@ -37,13 +37,16 @@ def declare(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--schema", help="the inbox's schema, if the database has several inboxes")
     parser.add_argument("--listen", default="127.0.0.1", metavar="ADDRESS",
                         help="the IP address to listen on (default: %(default)s)")
-    parser.add_argument("--port", type=int, default=0, help="default: any free port")
+    parser.add_argument("--port", type=int, default=0,
+                        help="choose one for an SSH tunnel (default: any free port)")
     parser.add_argument("--allow-remote", action="append", default=[], metavar="NAME",
                         help="serve other machines, whose browsers use this host name; "
-                             f"needs a token in {TOKEN_VARIABLE}")
+                             "needs a token of at least 20 letters and digits in "
+                             f"{TOKEN_VARIABLE}, which replaces the random one in the link")
     parser.add_argument("--external-url", default="", metavar="URL",
                         help="where a proxy serves the console, such as https://ops.example/inbox; "
-                             "implies --allow-remote for its host")
+                             "the proxy may forward or remove the path, https makes the cookie "
+                             "Secure, and the option implies --allow-remote for its host")
 
 
 def _remote_names(arguments: argparse.Namespace) -> list[str]:
