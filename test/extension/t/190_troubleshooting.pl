@@ -153,6 +153,19 @@ sub test_parked_overdue_and_held
 	return;
 }
 
+# docs/operations/failures.md warns of this.
+sub test_copy_of_parked_message
+{
+	is(app(q{SELECT idem_deliver('m', 'orders', 'Dune', origin => 'redelivered')}), 'stored', 'a redelivery is stored');
+	pass_time();
+	is( app(q{
+			SELECT idem_defer(message_id, 'orders', body, origin => 'stored', reason => 'unknown recipient', code => '22000')
+			FROM idem_take('orders')}),
+		'parked', 'its first try parks it');
+	is(join(' ', map { deliver('m') } 1 .. 2) . ' ' . work(), 'claimed duplicate m', 'a copy runs it, once');
+	return;
+}
+
 sub test_substitute
 {
 	app(q{SELECT idem_defer(text '', 'orders', 'Dune', reason => 'no id')});
@@ -236,6 +249,7 @@ my @cases = (
 	'a claim hangs' => \&test_hanging_claim,
 	'a duplicate lacks its work' => \&test_duplicate_without_work,
 	'a message is parked, overdue or held' => \&test_parked_overdue_and_held,
+	'a copy of a parked message arrives' => \&test_copy_of_parked_message,
 	'a message has a substitute id' => \&test_substitute,
 	'a message has no body' => \&test_without_body,
 	'a position or an attempt is stored' => \&test_position_and_attempt,
