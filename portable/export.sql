@@ -4,6 +4,9 @@
 -- The inbox stays locked until the transaction ends.  Remove it in the same
 -- transaction, or a later claim will be missing from the copy.  The tables are
 -- unlogged, so no publication carries them, and a crash empties them.
+--
+-- The retention is kept.  A portable inbox gets the extension's other settings as
+-- this session has them.
 
 DO $export$
 DECLARE
