@@ -2,11 +2,15 @@
 'use strict';
 
 const assert = require('node:assert/strict');
-const { InvalidMessage, RetryLater } = require('idem-inbox');
+const { test } = require('node:test');
+const { buildSync } = require('esbuild');
+const own = require('idem-inbox');
 const { DatabaseError } = require('pg');
 const { OptimisticLockError } = require('sequelize');
-const { testPool, throwing } = require('./drivers');
+const { nothing, testPool, throwing, until } = require('./drivers');
 const { vectors } = require('../../../test/runner/clients/errors.json');
+
+const { InvalidMessage, RetryLater } = own;
 
 const MAKERS = {
   plain: () => new Error('plain'),
@@ -73,4 +77,46 @@ testPool('a stored error keeps its name, its end and its letters', async ({ runn
   await runner(throwing(error)).handle({ id: 'a' });
   assert.match(await value('SELECT error FROM idem_attention WHERE consumer = $consumer'),
     /^RangeError: x+ \.\.\. x+ ungültig\\u000a$/);
+});
+
+testPool('a message whose findId has failed is parked with its own id in the error', async ({ runner, value }) => {
+  await runner(nothing, { findId: throwing(new Error('no tenant')) }).handle({ id: 'order-1042', body: '' });
+  assert.match(await value('SELECT error FROM idem_attention WHERE consumer = $consumer'),
+    /^id 'order-1042': .*no tenant/);
+});
+
+/** Returns another copy of the package, as a handler's own minified bundle has it. */
+function loadCopy() {
+  const [{ text }] = buildSync({
+    entryPoints: [require.resolve('idem-inbox')], bundle: true, minify: true, platform: 'node', write: false,
+  }).outputFiles;
+  const module = { exports: {} };
+  new Function('module', 'exports', 'require', text)(module, module.exports, require);
+  return module.exports;
+}
+
+test("instanceof accepts another copy's errors, and nothing else", () => {
+  const copy = loadCopy();
+  const names = ['InvalidMessage', 'RetryLater', 'RunnerStopped', 'UnstorableMessage', 'UsageError'];
+  for (const name of names) {
+    assert.notEqual(copy[name], own[name]);
+    assert.deepEqual(names.filter((each) => new copy[name]() instanceof own[each]), [name]);
+    for (const other of [null, name, Object.assign(new Error(), { name })]) assert.ok(!(other instanceof own[name]));
+  }
+  class Throttled extends RetryLater {}
+  assert.ok(new Throttled() instanceof Throttled && new Throttled() instanceof copy.RetryLater);
+  assert.ok(!(new RetryLater() instanceof Throttled));
+});
+
+testPool("a runner obeys another copy's errors", async ({ runner, listed }) => {
+  const copy = loadCopy();
+  let calls = 0;
+  const consumer = runner(async (_, { id, send }) => {
+    if (id === 'malformed') throw new copy.InvalidMessage('no total');
+    await send('charge', '');
+  }, { effects: { charge() { if (++calls === 1) throw new copy.RetryLater('busy', { afterMs: 1 }); } } });
+  await consumer.start();
+  for (const id of ['malformed', 'order']) await consumer.handle({ id, body: '' });
+  await until(() => calls === 2);
+  assert.equal((await listed()).malformed, 'parked');
 });

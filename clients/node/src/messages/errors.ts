@@ -71,6 +71,25 @@ export class TransactionEnded extends Error {
   override message = 'the handler ended the transaction';
 }
 
+/**
+ * A handler may come with its own copy of the package, as in a bundle. The errors of all copies get
+ * the same mark, which instanceof then accepts. Their names would not do, because other libraries
+ * use them too.
+ */
+function shareWithOtherCopies(name: string, type: { prototype: Error }): void {
+  const mark = Symbol.for(`idem-inbox.${name}`);
+  Object.defineProperty(type.prototype, mark, { value: true });
+  Object.defineProperty(type, Symbol.hasInstance, {
+    // A subclass inherits this method, and must not take every marked error for its own.
+    value(this: unknown, value: unknown): boolean {
+      return this === type ? mark in Object(value) : Function.prototype[Symbol.hasInstance].call(this, value);
+    },
+  });
+}
+
+const SHARED = { InvalidMessage, RetryLater, RunnerStopped, TransactionEnded, UnstorableMessage, UsageError };
+for (const [name, type] of Object.entries(SHARED)) shareWithOtherCopies(name, type);
+
 /** Throws an error that is meant for the caller. With its own, a BullMQ job asks to run later. */
 export function throwIfNoVerdict(error: unknown): void {
   if (error instanceof UsageError) throw error;

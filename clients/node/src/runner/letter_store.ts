@@ -201,7 +201,7 @@ export class LetterStore<Tx> {
     }
     const notes = { ...notesOf(task.headers), ownId: textOfId(task.ownId) ?? '' };
     const headers = withNotes(task.headers, notes);
-    await storeAsSubstitute(db, message.id, reason, bytes, { substituteId, headers });
+    await storeAsSubstitute(db, message.id ?? task.ownId, reason, bytes, { substituteId, headers });
     return 'parked without id';
   }
 
