@@ -61,7 +61,8 @@ class Model(Session): ...
 class AsyncModel(AsyncSession): ...
 def reserve(session: Model, message: Message) -> None: ...
 async def reserve_async(session: AsyncModel, message: Message) -> None: ...
-async def main(message: Message, bare: Inbox) -> None:
+def start_all(runners: list[Runner], others: list[AsyncRunner]) -> None: ...
+async def main(message: Message, plain_inbox: Inbox[Session]) -> None:
     Runner(sessionmaker(class_=Model), "", reserve)
     AsyncRunner(async_sessionmaker(class_=AsyncModel), "", reserve_async)
     Inbox(sessionmaker(class_=Model), "").process(message, reserve)
@@ -69,7 +70,10 @@ async def main(message: Message, bare: Inbox) -> None:
     plain, async_plain = sessionmaker(), async_sessionmaker()
     Runner(plain, "", reserve)  # error
     AsyncRunner(async_plain, "", reserve_async)  # error
-    bare.process(message, reserve)  # error
+    plain_inbox.process(message, reserve)  # error
+    runners = [Runner(sessionmaker(class_=Model), "", reserve)]
+    others = [AsyncRunner(async_sessionmaker(class_=AsyncModel), "", reserve_async)]
+    start_all(runners, others)
 """
 
 
