@@ -48,6 +48,27 @@ def webhook(request):
 
 urlpatterns = [django.urls.path("hook", webhook)]
 """
+# The runner is on another alias, and its handler creates the pool of the one that the test uses.
+OTHER_ALIAS = """
+from idem_inbox import Message
+from idem_inbox.django import Runner
+from shop.models import Reservation
+
+with Runner("other", "hooks", lambda *_: Reservation.objects.count()) as runner:
+    runner.handle(Message("1", ""))
+"""
+STARTED = """
+from shop.views import runner
+runner.start()
+runner.stop()
+"""
+EMPTYING_TEST = """
+from django.test import TransactionTestCase
+
+class EmptyingTest(TransactionTestCase):
+    def test_nothing(self):
+        pass
+"""
 SIZES = """
 import django.conf, django.db, pytest
 from idem_inbox.django import Runner, UsageError
@@ -107,6 +128,20 @@ def shop(python, site):
 def test_the_tests_leave_the_real_database_alone(python, shop, site):
     site.database.execute("INSERT INTO shop_reservation VALUES ('Dune')")
     python("-m", "django", "test", "--noinput", "shop.tests")
+    assert site.database.execute("TABLE shop_reservation").fetchall() == [("Dune",)]
+
+
+@pytest.mark.parametrize("start", [STARTED, OTHER_ALIAS], ids=["own alias", "other alias"])
+def test_tests_that_would_run_in_the_real_database_stop(python, shop, site, capfd, start):
+    site.database.execute("INSERT INTO shop_reservation VALUES ('Dune')")
+    site.write("settings.py", SETTINGS + 'DATABASES["other"] = dict(DATABASES["default"])')
+    site.write("shop/tests.py", start + EMPTYING_TEST)
+    try:
+        with pytest.raises(subprocess.CalledProcessError):
+            python("-m", "django", "test", "--noinput", "shop.tests")
+    finally:
+        site.database.execute(f'DROP DATABASE IF EXISTS "test_{site.database.info.dbname}"')
+    assert "no test may import a module that starts a runner" in capfd.readouterr().err
     assert site.database.execute("TABLE shop_reservation").fetchall() == [("Dune",)]
 
 

@@ -11,6 +11,7 @@ from ..messages.errors import UsageError
 from ..runtime.threads import ThreadRuntime
 from .django_adapter import DjangoAdapter
 from .django_internals import close_from_any_thread, close_if_broken, close_unless_usable
+from .django_pools import watch_pools
 from .driver import Driver, Loan
 from .interface import Rows, T
 
@@ -74,6 +75,7 @@ class DjangoDriver(Driver):
             loan = DjangoLoan(wrapper, wrapper.connection)
             return work(loan)
 
+        watch_pools()
         drops = self._drops
         if getattr(self._seen, "drops", drops) != drops:
             connections[self._alias].close()
