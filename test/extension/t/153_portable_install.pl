@@ -116,6 +116,14 @@ is( $node->safe_psql('hinted', "BEGIN; SET LOCAL idem.schema = public; $uninstal
 		$in_transaction $inboxes; $nothing_set; $claim"),
 	"inbox\n$defaults\nduplicate", 'that hint leaves one inbox, with its records, and no setting');
 
+like(($node->psql('hinted', $script))[2],
+	qr/\A[^\n]*WARNING:  installing a second inbox into schema "public", although schema "inbox" has one\nDETAIL: .*\nHINT: .*run uninstall.sql on schema public .* SET LOCAL idem.schema .*\z/,
+	'an update that names no schema gets one warning');
+is(($node->psql('hinted', $script))[2], '', 'an update of that second inbox gets none');
+is( $node->safe_psql('hinted', "BEGIN; SET LOCAL idem.schema = public; $uninstall COMMIT;
+		$in_transaction $inboxes; $claim"),
+	"inbox\nduplicate", 'its hint leaves one inbox, with its records');
+
 is( as('NONE', q{
 		SELECT count(*) > 500, string_agg(oid::regprocedure::text, ' ') FILTER (
 			WHERE obj_description(oid, 'pg_proc') ~ '^(core|advanced|superseded|internal): .' IS NOT TRUE)
