@@ -1,5 +1,5 @@
 #!/bin/bash
-# The recipe of docs/packages/tenants.md for a database for each tenant, on a server with the
+# examples/python/tenants.py, with a database for each tenant, on a server with the
 # default max_connections.  SIZES is the number of databases, which take 9 MB each.
 #
 # Packages: python3-psycopg

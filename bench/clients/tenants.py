@@ -1,4 +1,4 @@
-"""tenants.py DATABASES: runs the manual's recipe for that many tenants, and prints a table.
+"""tenants.py DATABASES: runs examples/python/tenants.py for that many tenants, and prints a table.
 
 While the loop runs, each ordinary tenant gets one message, whose first try fails. The deliveries
 are spread over one pause of the loop, in random order, so that retries become due throughout it.
@@ -11,6 +11,7 @@ import sys
 import threading
 import time
 from collections import Counter
+from pathlib import Path
 from typing import Any
 
 import psycopg
@@ -19,6 +20,7 @@ from idem_inbox.psycopg import install
 from manual import example
 
 PAGE = "docs/packages/tenants.md"
+EXAMPLE = Path(__file__).parents[2] / "examples/python/tenants.py"
 BACKLOG = 50_000
 RETRY_AFTER = 10
 PATIENCE = 600
@@ -30,7 +32,7 @@ def create_databases(server: psycopg.Connection[Any], tenants: list[str]) -> Non
     server.execute("CREATE DATABASE model OWNER app")
     with psycopg.connect(dbname="model", user="app") as model:
         install(model, "inbox")
-        model.execute("SELECT inbox.idem_setup('{billing}')")
+        model.execute("SELECT inbox.idem_setup('{billing, web}')")
         model.execute(example(PAGE, "database"))
     for tenant in tenants:
         server.execute(f"CREATE DATABASE tenant_{tenant} OWNER app"
@@ -44,14 +46,16 @@ def create_databases(server: psycopg.Connection[Any], tenants: list[str]) -> Non
 
 
 class Recipe(logging.Handler):
-    """The manual's code, with a handler and an effect that keep count."""
+    """The example, with a handler and an effect that keep count."""
 
-    def __init__(self) -> None:
+    def __init__(self, tenants: list[str]) -> None:
         super().__init__()
         self.names: dict[str, Any] = {}
-        exec(example(PAGE, "handler") + example(PAGE, "databases"), self.names)
-        self._bill, self.names["bill"] = self.names["bill"], self.bill
-        self.names["OPTIONS"]["effects"] = {"charge": self.charge}
+        exec(EXAMPLE.read_text(), self.names)
+        self._bill = self.names["bill"]
+        self.names.update(bill=self.bill, charge=self.charge)
+        databases = {tenant: f"dbname=tenant_{tenant}" for tenant in tenants}
+        self.tenants = self.names["Tenants"](lambda: databases, lambda _event: None)
         self.due_at: dict[str, float] = {}
         self.delays: dict[str, float] = {}
         self.charged: list[str] = []
@@ -78,7 +82,7 @@ class Recipe(logging.Handler):
         began, gap = time.monotonic(), self.names["PAUSE"] / len(tenants)
         for number, tenant in enumerate(random.Random(1).sample(tenants, len(tenants))):
             time.sleep(max(0, began + number * gap - time.monotonic()))
-            self.names["handle"](Message("1", b"book", headers={"tenant": tenant}))
+            self.tenants.handle(Message("1", b"book", headers={"tenant": tenant}))
 
 
 def main(count: int) -> None:
@@ -88,8 +92,8 @@ def main(count: int) -> None:
     create_databases(server, tenants)
     os.environ["PGUSER"] = "app"
 
-    recipe, stopping, began = Recipe(), threading.Event(), time.monotonic()
-    loop = threading.Thread(target=recipe.names["serve"], args=[tenants, stopping])
+    recipe, stopping, began = Recipe(tenants), threading.Event(), time.monotonic()
+    loop = threading.Thread(target=recipe.tenants.serve, args=[stopping])
     loop.start()
     threading.Thread(target=recipe.deliver, args=[ordinary]).start()
     connections, threads = [], []

@@ -28,10 +28,13 @@ START_RUNNER = """
 runner.start()
 handle = runner.handle
 """
-START_LOOP = f"""
-import threading
+START_LOOP = """
+import json, pathlib
 PAUSE = PAUSE_AFTER_ERROR = 1
-threading.Thread(target=serve, args=[{TENANTS}, threading.Event()]).start()
+tenants = Tenants(lambda: json.loads(pathlib.Path("tenants.json").read_text()), lambda event: print(
+    f"published {event.headers['tenant']} {event.properties.ordering_key}"))
+threading.Thread(target=tenants.serve, args=[threading.Event()]).start()
+handle = tenants.handle
 """
 PYTHON_SERVER = f"""
 import http.server, json
@@ -108,11 +111,21 @@ class Program:
         self._layout, self._daemons = layout, daemons
         if layout.recipe == "node":
             (TOP / "tenants.mjs").write_text(example(PAGE, "node") + NODE_SERVER)
+        elif layout.recipe == "databases":
+            (daemons.directory / "program.py").write_text(
+                (TOP / "examples/python/tenants.py").read_text() + START_LOOP + PYTHON_SERVER)
         elif layout.recipe != "dotnet":
             (daemons.directory / "program.py").write_text(
-                example(PAGE, "handler") + example(PAGE, layout.recipe)
-                + (START_LOOP if layout.has_databases else START_RUNNER) + PYTHON_SERVER)
+                example(PAGE, "handler") + example(PAGE, layout.recipe) + START_RUNNER
+                + PYTHON_SERVER)
+        self.configure(TENANTS)
         self.restart()
+
+    def configure(self, tenants):
+        """Replaces the list of tenants, which a program with a database for each keeps reading."""
+        draft = self._daemons.directory / "draft.json"
+        draft.write_text(json.dumps({tenant: f"dbname=tenant_{tenant}" for tenant in tenants}))
+        draft.replace(draft.with_name("tenants.json"))
 
     def restart(self):
         role = self._layout.role
@@ -156,6 +169,18 @@ def layout(recipe, create_database):
 @pytest.fixture
 def program(layout, daemons):
     return Program(layout, daemons)
+
+
+def is_visited(tenant, meanwhile):
+    """Whether its database gets a connection while another tenant's gets ten."""
+    def count_sessions(name):
+        with connect() as session:
+            return session.value("SELECT sessions FROM pg_stat_database"
+                                 f" WHERE datname = 'tenant_{name}'")
+
+    before, others = count_sessions(tenant), count_sessions(meanwhile)
+    wait_until(lambda: count_sessions(meanwhile) >= others + 10, f"{meanwhile} is visited")
+    return count_sessions(tenant) > before
 
 
 def load(*names):
@@ -251,14 +276,43 @@ def test_a_tenant_without_a_schema_waits_for_it(layout, program):
 
 
 @pytest.mark.parametrize("recipe", ["databases"])
-def test_each_database_publishes_what_its_requests_sent(layout, monkeypatch):
-    monkeypatch.setenv("PGUSER", layout.role)
-    recipe, published = load("handler", "request", "databases", "relay"), []
-    recipe["LIMITS"]["time_limit"] = 60  # for a busy machine
+def test_each_database_publishes_what_its_requests_sent(layout, program):
+    recipe = load("handler", "request")
+    recipe["enter"] = lambda connection, tenant: None  # the connection belongs to the tenant
     for tenant in TENANTS:
-        with connect(recipe["database_of"](tenant)) as connection:
+        with connect(user=layout.role, dbname=layout.databases[tenant]) as connection:
             recipe["place_order"](connection, tenant, "customer", "book")
+    eventually(lambda: sorted(re.findall(r"published (\w+) (\w+/customer)", program.log())),
+               [(tenant, f"{tenant}/customer") for tenant in TENANTS])
+
+
+@pytest.mark.parametrize("recipe", ["databases"])
+def test_tenants_are_removed_and_added_while_the_loop_runs(layout, program):
+    layout.refuse("late")
     for tenant in TENANTS:
-        wait_until(lambda tenant=tenant: recipe["publish_sent"](tenant, published.append))
-    assert [(each.headers["tenant"], each.properties.ordering_key) for each in published] == [
-        (tenant, f"{tenant}/customer") for tenant in TENANTS]
+        program.deliver(tenant, "1", "late")
+    program.configure(TENANTS[1:])
+    # A tenant that this process does not know may be a new one, so its sender must try again.
+    eventually(lambda: program.post("acme", "1", "late"), 500)
+    wait_until(lambda: not is_visited("acme", meanwhile="globex"), "the visits end")
+    layout.refuse("nothing")
+    layout.age("11 min")
+    program.expect(globex=["late"], initech=["late"])
+
+    program.configure(TENANTS)
+    program.expect(**dict.fromkeys(TENANTS, ["late"]))
+    program.deliver("acme", "2", "book")
+    program.expect(acme=["book", "late"], globex=["late"], initech=["late"])
+
+
+@pytest.mark.parametrize("recipe", ["databases"])
+def test_the_loop_outlasts_a_list_of_tenants_that_cannot_be_read(layout, program, daemons):
+    layout.refuse("late")
+    program.deliver("acme", "1", "late")
+    (daemons.directory / "tenants.json").unlink()
+    wait_until(lambda: "cannot list the tenants" in program.log(), "the loop notices")
+    assert program.post("acme", "2", "book") == 500
+    layout.refuse("nothing")
+    program.configure(TENANTS)
+    layout.age("11 min")
+    program.expect(acme=["late"])
