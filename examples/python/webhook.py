@@ -33,7 +33,8 @@ if not SECRET:
     sys.exit("WEBHOOK_SECRET is empty")
 
 app = Flask(__name__)
-runner = Runner("connect_timeout=5", "webhook", reserve("webhook"), fingerprint="json")
+runner = Runner("connect_timeout=5", "webhook", reserve("webhook"), fingerprint="json",
+                maintain=True)
 
 
 def is_signed(event_id: bytes, body: bytes) -> bool:
