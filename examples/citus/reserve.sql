@@ -16,6 +16,8 @@ SELECT :'outcome' = 'claimed' AS claimed \gset
 \if :claimed
 INSERT INTO reservation VALUES (:order_id, :'title', :copies);
 UPDATE stock_item SET reserved = reserved + :copies WHERE title = :'title';
-SELECT :inbox.idem_complete() FROM stock_item WHERE title = :'title' \gset
+SELECT :inbox.idem_complete() AS completed FROM stock_item WHERE title = :'title' \gset
+-- If the claim is lost, this finds no row, and psql stops without a commit.
+SELECT WHERE :'completed' \gset
 \endif
 COMMIT;

@@ -15,6 +15,12 @@ const express = require('express');
 const { Pool } = require('pg');
 
 const TOO_LARGE = '54000';
+const NO_TRANSACTION = '25P01';
+
+// The handler's later writes may have committed alone.
+class LostClaim extends Error {
+  message = 'the handler has ended its transaction';
+}
 
 const pool = new Pool();
 // A connection that breaks, idle or in use, must not end the service.
@@ -70,7 +76,7 @@ function identify(request) {
 async function known(outcome, id, consumer) {
   if (outcome === 'duplicate') {
     const first = await pool.query('SELECT idem_result($1, $2) AS answer', [id, consumer]);
-    // There is none if an operator completed the request with idem_resolve().
+    // There is none if the request is parked, or an operator completed it with idem_resolve().
     return first.rows[0].answer ?? reply(410, { error: 'already processed; no response was stored' });
   }
   if (outcome === 'mismatch') throw problem(422, 'this key was used for another request');
@@ -80,6 +86,22 @@ async function known(outcome, id, consumer) {
      FROM idem_status($1, $2) WHERE lease_until > now()`, [id, consumer]);
   throw problem(409, 'a request with this key is being processed',
     { 'Retry-After': String(lease.rows[0]?.seconds ?? 1) });
+}
+
+async function completeClaim(client, answer) {
+  const complete = async (result) => {
+    const { rows: [{ completed }] } = await client.query(
+      'SELECT idem_complete(result => $1) AS completed', [JSON.stringify(result)]);
+    if (!completed) throw new LostClaim();
+  };
+  await client.query('SAVEPOINT result').catch((error) => {
+    throw error.code === NO_TRANSACTION ? new LostClaim() : error;
+  });
+  await complete(answer).catch(async (error) => {
+    if (error.code !== TOO_LARGE) throw error;
+    await client.query('ROLLBACK TO result');
+    await complete(abridged(answer));
+  });
 }
 
 // For work in this database, which commits together with the claim.
@@ -97,18 +119,14 @@ function once(work) {
       outcome = claim.rows[0].outcome;
       if (outcome === 'claimed') {
         answer = await work(request, client);
-        const complete = (result) => client.query(
-          'SELECT idem_complete(result => $1)', [JSON.stringify(result)]);
-        await client.query('SAVEPOINT result');
-        await complete(answer).catch(async (error) => {
-          if (error.code !== TOO_LARGE) throw error;
-          await client.query('ROLLBACK TO result');
-          await complete(abridged(answer));
-        });
+        await completeClaim(client, answer);
       }
       await client.query('COMMIT');
     } catch (error) {
       await client.query('ROLLBACK').catch(() => {}); // a broken connection has done so
+      if (error instanceof LostClaim) { // park the request, or each retry would repeat those writes
+        await client.query('SELECT idem_dead($1, $2, $3, $4::jsonb)', [id, consumer, error.message, content]);
+      }
       throw error;
     } finally {
       client.release();

@@ -24,8 +24,13 @@ public static class IdemInboxConfiguration
         endpoint.EnableOutbox().DisableCleanup();
         endpoint.GetSettings().Set<InboxLocation>(new InboxLocation(database, schema));
         endpoint.EnableFeature<IdemInboxFeature>();
+        endpoint.Recoverability().AddUnrecoverableException<LostClaimException>();
     }
 }
+
+// What the handler wrote afterwards may have committed, so the message goes to the error queue without a retry.
+public sealed class LostClaimException(string messageId)
+    : Exception($"A handler of message {messageId} has ended the transaction that held its claim.");
 
 sealed record InboxLocation(NpgsqlDataSource Database, string? Schema);
 
@@ -84,12 +89,16 @@ sealed class IdemInboxStorage(string consumer, InboxLocation inbox) : IOutboxSto
     public async Task Store(OutboxMessage message, OutboxTransaction transaction, ContextBag context)
     {
         var delivery = context.Get<Delivery>();
+        // First, because without a claim, sending would fail with an error that is retried.
+        var prefix = inbox.Schema is null ? "" : new NpgsqlCommandBuilder().QuoteIdentifier(inbox.Schema) + ".";
+        await using var complete = new NpgsqlCommand($"SELECT {prefix}idem_complete()", delivery.Connection);
+        if (await complete.ExecuteScalarAsync() is not true)
+            throw new LostClaimException(message.MessageId);
         var outbox = new ClaimOutbox(delivery.Connection, delivery.Claim);
         foreach (var operation in message.TransportOperations)
             delivery.Stored.Add(await outbox.SendAsync(
                 operation.Options.GetValueOrDefault("Destination") ?? operation.Options["EventType"], operation.Body,
                 JsonSerializer.Serialize(new Envelope(operation.MessageId, operation.Options, operation.Headers))));
-        await delivery.Connection.FinishAsync(inbox.Schema, CancellationToken.None);
     }
 
     public async Task SetAsDispatched(string messageId, ContextBag context)

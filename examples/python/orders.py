@@ -37,12 +37,14 @@ def complete(connection, answer):
     query = "SELECT idem_complete(result => %s)"
     try:
         with connection.transaction():  # a savepoint
-            connection.execute(query, [Jsonb(answer)])
+            [completed] = connection.execute(query, [Jsonb(answer)]).fetchone()
     except psycopg.errors.ProgramLimitExceeded:
         _, status, headers = answer
         body = {"detail": "already processed; the response was too large to store"}
         location = {name: value for name, value in headers.items() if name == "Location"}
-        connection.execute(query, [Jsonb([body, status, location])])
+        [completed] = connection.execute(query, [Jsonb([body, status, location])]).fetchone()
+    if not completed:  # Without autocommit, the view's later writes roll back too.
+        raise RuntimeError("the view has ended the transaction that held its claim")
 
 
 def once(work):

@@ -40,7 +40,10 @@ BEGIN
 		INSERT INTO reservation VALUES (order_id, title, copies);
 		UPDATE stock_item SET reserved = reserved + copies
 		WHERE stock_item.title = reserve_stock.title;
-		PERFORM inbox.idem_complete();
+		-- By id, because the caller's transaction can hold other open claims.
+		IF NOT inbox.idem_complete(message_id, 'inventory.reserve-stock') THEN
+			RAISE 'message "%" has lost its claim', message_id;
+		END IF;
 	END IF;
 	RETURN outcome;
 END $$;

@@ -8,6 +8,8 @@ SELECT :'outcome' = 'claimed' AS claimed \gset
 \if :claimed
 	UPDATE stock_item SET reserved = reserved + 2 WHERE book_id = :'dune';
 	SELECT idem_complete()::text AS completed \gset
+	-- If the claim is lost, this finds no row, and psql stops without a commit.
+	SELECT WHERE :'completed' \gset
 \endif
 COMMIT;
 

@@ -8,7 +8,8 @@ SELECT :'outcome' = 'claimed' AS claimed \gset
 	UPDATE stock_item
 	SET reserved = reserved + (:'content'::jsonb ->> 'copies')::int
 	WHERE book_id = :'dune';
-	SELECT idem_complete() AS completed \gset
+	-- If the claim is lost, this finds no row, and psql stops without a commit.
+	SELECT WHERE idem_complete() \gset
 \endif
 COMMIT;
 

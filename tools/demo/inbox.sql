@@ -7,7 +7,8 @@ SELECT idem_claim(:'message', 'inventory.reserve-stock') AS outcome \gset
 SELECT :'outcome' = 'claimed' AS claimed \gset
 \if :claimed
 	UPDATE stock_item SET reserved = reserved + 2 WHERE book_id = :'dune';
-	SELECT idem_complete() AS completed \gset
+	-- If the claim is lost, this finds no row, and psql stops without a commit.
+	SELECT WHERE idem_complete() \gset
 \endif
 \! eval "$at_mark"
 COMMIT;

@@ -12,7 +12,8 @@ SELECT :'outcome' = 'claimed' AS claimed \gset
 		RETURNING book_id, copies)
 	UPDATE stock_item SET reserved = reserved + new.copies
 	FROM new WHERE stock_item.book_id = new.book_id;
-	SELECT idem_complete() AS completed \gset
+	-- If the claim is lost, this finds no row, and psql stops without a commit.
+	SELECT WHERE idem_complete() \gset
 \endif
 COMMIT;
 

@@ -16,13 +16,20 @@ BEGIN
 	END IF;
 END $$;
 
+CREATE FUNCTION complete() RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+	IF NOT idem_complete() THEN
+		RAISE 'the claim is lost';
+	END IF;
+END $$;
+
 -- The broker delivers a range of orders.
 CREATE PROCEDURE deliver(first int, last int) LANGUAGE plpgsql AS $$
 BEGIN
 	FOR id IN first .. last LOOP
 		BEGIN
 			IF idem_claim(id, 'shipping') = 'claimed' THEN
-				PERFORM ship(id::text::bytea), idem_complete();
+				PERFORM ship(id::text::bytea), complete();
 			END IF;
 		EXCEPTION WHEN raise_exception THEN
 			PERFORM idem_fail(id, 'shipping', SQLERRM, id::text::bytea);
@@ -40,7 +47,7 @@ BEGIN
 		COMMIT;
 		BEGIN
 			IF idem_claim_retry(letter.message_id, 'shipping') = 'claimed' THEN
-				PERFORM ship(letter.body), idem_complete();
+				PERFORM ship(letter.body), complete();
 			END IF;
 		EXCEPTION WHEN raise_exception THEN
 			PERFORM idem_fail(letter.message_id, 'shipping', SQLERRM, NULL);

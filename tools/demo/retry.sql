@@ -5,7 +5,9 @@ SELECT message_id, body FROM idem_retry_next('shipping', 1) \gset
 BEGIN;
 SELECT idem_claim_retry(:'message_id', 'shipping') = 'claimed' AS claimed \gset
 \if :claimed
-	SELECT ship(:'body'), idem_complete() \gset
+	SELECT ship(:'body') \gset
+	-- If the claim is lost, this finds no row, and psql stops without a commit.
+	SELECT WHERE idem_complete() \gset
 \endif
 \! eval "$at_mark"
 COMMIT;

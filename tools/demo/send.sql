@@ -9,6 +9,8 @@ SELECT :'outcome' = 'claimed' AS claimed \gset
 \if :claimed
 	UPDATE stock_item SET reserved = reserved + 2 WHERE book_id = :'dune';
 	SELECT idem_send('stock-events', 'StockReserved') \gset
+	-- If the claim is lost, this finds no row, and psql stops without a commit.
+	SELECT WHERE idem_complete() \gset
 \endif
 COMMIT;
 \if :after_commit

@@ -32,6 +32,8 @@ class Recipe:
 
     def text(self):
         path, _, part = self.source.partition(" ")
+        if path == "-":
+            return ""
         if path.endswith(".md"):
             return example(path, part)
         text = (TOP / path).read_text()

@@ -97,6 +97,25 @@ def test_each_bad_message_is_processed_once_or_kept_whole(database, transport, s
             message.name)
 
 
+def test_a_message_with_a_lost_claim_goes_to_the_error_queue_at_once(database, transport,
+                                                                     start_sales):
+    database.execute(f"""
+        CREATE SEQUENCE tries;
+        CREATE FUNCTION lose_claim() RETURNS trigger LANGUAGE plpgsql AS $$
+        BEGIN
+            PERFORM nextval('tries'), idem_release('{message_id(1)}', 'Sales');
+            RETURN NEW;
+        END $$;
+        CREATE TRIGGER lose_claim BEFORE INSERT ON reservation
+            FOR EACH ROW EXECUTE FUNCTION lose_claim()""")
+    transport.send(1)
+    start_sales("inbox")
+    transport.drain()
+    assert database.value("SELECT last_value FROM tries") == 1
+    assert database.rows("TABLE reservation") == []
+    assert (len(transport.bodies("error")), transport.bodies("Statistics")) == (1, [])
+
+
 def test_the_inbox_can_be_outside_the_search_path(create_database, transport, start_sales,
                                                   monkeypatch):
     database = create_database(schema="inbox")

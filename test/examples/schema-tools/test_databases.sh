@@ -46,8 +46,8 @@ test_rails()
 
     expect "the migration runs" ".*" bin/rails db:create db:migrate
     expect "the dump is short" "[0-9]{1,2}" sh -c 'cat db/s[ct]* | grep -c .'
-    expect "the tests pass" ".*5 runs, .* 0 failures, 0 errors.*" env PARALLEL_WORKERS=1 bin/rails test
-    expect "also in parallel" ".*5 runs, .* 0 failures, 0 errors.*" env PARALLEL_WORKERS=2 bin/rails test
+    expect "the tests pass" ".*6 runs, .* 0 failures, 0 errors.*" env PARALLEL_WORKERS=1 bin/rails test
+    expect "also in parallel" ".*6 runs, .* 0 failures, 0 errors.*" env PARALLEL_WORKERS=2 bin/rails test
     if [ "$1" = template ]; then
         expect_no_test_grant
     else

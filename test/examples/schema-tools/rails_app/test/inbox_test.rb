@@ -34,3 +34,10 @@ class InboxTest < ActiveSupport::TestCase
     assert_match(/inventroy/, error.message)
   end
 end
+
+class TransactionalInboxTest < ActiveSupport::TestCase
+  test "a failed message can be repeated inside the test's transaction" do
+    assert_raises(KeyError) { Inbox.once("t", "inventory") { raise KeyError } }
+    assert_equal %w[claimed duplicate], Array.new(2) { Inbox.once("t", "inventory") { next } }
+  end
+end
