@@ -40,6 +40,8 @@ public static class WithMassTransit
                 {
                     retry.Intervals(100, 1000, 5000);
                     retry.Ignore<InvalidDataException>();
+                    // A retry would repeat what a handler wrote after it had ended its transaction.
+                    retry.Ignore<InvalidOperationException>(error => error.Data.Contains("IdemInbox.TransactionEnded"));
                 });
                 rabbit.UseIdemInboxAndOutbox<BookstoreContext>(context);
                 rabbit.ConfigureEndpoints(context);

@@ -112,7 +112,7 @@ public sealed class Consumer(
         }
         catch (Exception error) when (!stopping.IsCancellationRequested)
         {
-            dead = IsWrong(error) || (!IsOutage(error) && ++failures >= maxFailures);
+            dead = IsWrong(error) || HasLostClaim(error) || (!IsOutage(error) && ++failures >= maxFailures);
             activity?.SetStatus(ActivityStatusCode.Error, error.Message);
             log.LogError(error, "{Queue}: {Id} failed", queue, claim.MessageId);
         }
@@ -143,6 +143,10 @@ public sealed class Consumer(
     // another system's answer.
     private static bool IsWrong(Exception error) =>
         error.GetBaseException() is InvalidDataException or PostgresException { SqlState: ['2', '2' or '3', ..] };
+
+    // Whether the handler has ended its transaction. What it wrote afterwards may have committed, and
+    // every retry would write it again.
+    private static bool HasLostClaim(Exception error) => error.Data.Contains("IdemInbox.TransactionEnded");
 
     // Whether the database or its inbox is unavailable. Every message would fail, and
     // dead-lettering would drain the queue.

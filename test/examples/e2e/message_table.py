@@ -94,3 +94,18 @@ def make_work_fail(database):
            CREATE CONSTRAINT TRIGGER commit_fails AFTER INSERT ON reservation
                DEFERRABLE INITIALLY DEFERRED FOR EACH ROW
                WHEN (NEW.title = 'commit-fails') EXECUTE FUNCTION fail_by_title('23514')""")
+
+
+def make_work_lose_claim(database, statement):
+    """A trigger cannot roll back, so it runs this. Returns a function that counts the tries."""
+    database.execute(f"""
+        CREATE SEQUENCE lost_claims;
+        CREATE FUNCTION lose_claim() RETURNS trigger LANGUAGE plpgsql AS $$
+        BEGIN
+            PERFORM nextval('lost_claims');
+            {statement};
+            RETURN NEW;
+        END $$;
+        CREATE TRIGGER lose_claim BEFORE INSERT ON reservation
+            FOR EACH ROW EXECUTE FUNCTION lose_claim()""")
+    return lambda: database.value("SELECT last_value * is_called::int FROM lost_claims")

@@ -3,7 +3,7 @@ import pytest
 import rabbit
 from envelopes import bad_messages, envelope
 from kill_points import message_id
-from message_table import PROCESSED, make_work_fail
+from message_table import PROCESSED, make_work_fail, make_work_lose_claim
 from programs import dotnet, needs_dotnet
 from waiting import eventually, wait_until
 from work import Work
@@ -106,6 +106,16 @@ def check_bad_messages(bus):
                        for message, _ in sent})
 
 
+def check_lost_claim(bus):
+    # The package knows a rollback by the loss of this cursor.
+    tries = make_work_lose_claim(bus.database, "EXECUTE 'CLOSE idem_finish_claim'")
+    bus.send(6)
+    wait_until(lambda: rabbit.queues().get(bus.errors), "the message is in the error queue")
+    assert (tries(), bus.work.done(6)) == (1, 0)
+    bus.database.execute("DROP TRIGGER lose_claim ON reservation")
+    bus.channel.queue_purge(bus.errors)
+
+
 # It is one test, because the processes take long to start.
 @pytest.mark.parametrize("name", QUEUES)
 def test_each_message_is_processed_once_or_moved_to_the_error_queue(name, database, channel, start):
@@ -115,6 +125,7 @@ def test_each_message_is_processed_once_or_moved_to_the_error_queue(name, databa
     check_retry(bus)
     check_kill_before_acknowledgement(bus)
     check_attempt_elsewhere(bus)
+    check_lost_claim(bus)
     check_bad_messages(bus)
 
     for consumer in bus.consumers:

@@ -2,12 +2,16 @@
 import json
 import os
 import subprocess
+from contextlib import closing
 
 import pytest
 import rabbit
+import transports
 from databases import GUARDS
+from message_table import DEAD, build, make_work_lose_claim
 from programs import dotnet, needs_dotnet
 from settings import TOP, port
+from waiting import eventually
 
 pytestmark = needs_dotnet
 
@@ -44,6 +48,16 @@ def test_the_bookstore_tells_the_story_of_make_demo(create_database):
     story = subprocess.check_output(dotnet("Bookstore"), env=dict(os.environ, PGOPTIONS=guards),
                                     text=True)
     assert story.splitlines() == expected
+
+
+def test_the_consumer_dead_letters_a_lost_claim_at_once(database, daemons, start):
+    message = build(1, "lost claim", DEAD, {})
+    tries = make_work_lose_claim(database, "PERFORM idem_release('bad-1', 'losing')")
+    with closing(transports.RabbitMq("losing", daemons)) as transport:
+        transport.send(message)
+        start("losing", [*dotnet("Bookstore"), "losing"])
+        eventually(transport.dead_letters, [message.body])
+        assert (tries(), transport.effects(message)) == (1, 0)
 
 
 def test_the_packages_directly(run_xunit):

@@ -7,7 +7,7 @@ from xml.sax.saxutils import escape
 import pytest
 from envelopes import bad_messages
 from kill_points import POINTS, kill_at, message_id
-from message_table import DEAD, PROCESSED, make_work_fail
+from message_table import DEAD, PROCESSED, make_work_fail, make_work_lose_claim
 from programs import dotnet, needs_dotnet
 from waiting import wait_until
 from work import Work
@@ -99,20 +99,11 @@ def test_each_bad_message_is_processed_once_or_kept_whole(database, transport, s
 
 def test_a_message_with_a_lost_claim_goes_to_the_error_queue_at_once(database, transport,
                                                                      start_sales):
-    database.execute(f"""
-        CREATE SEQUENCE tries;
-        CREATE FUNCTION lose_claim() RETURNS trigger LANGUAGE plpgsql AS $$
-        BEGIN
-            PERFORM nextval('tries'), idem_release('{message_id(1)}', 'Sales');
-            RETURN NEW;
-        END $$;
-        CREATE TRIGGER lose_claim BEFORE INSERT ON reservation
-            FOR EACH ROW EXECUTE FUNCTION lose_claim()""")
+    tries = make_work_lose_claim(database, f"PERFORM idem_release('{message_id(1)}', 'Sales')")
     transport.send(1)
     start_sales("inbox")
     transport.drain()
-    assert database.value("SELECT last_value FROM tries") == 1
-    assert database.rows("TABLE reservation") == []
+    assert (tries(), database.rows("TABLE reservation")) == (1, [])
     assert (len(transport.bodies("error")), transport.bodies("Statistics")) == (1, [])
 
 

@@ -10,9 +10,10 @@ from pathlib import Path
 
 import pytest
 from databases import administer, connect, variables_for
-from guides import migration
+from guides import migrate, migration, on_both_editions
 from managed import hand_over
 from programs import needs_dotnet
+from psycopg.errors import NoDataFound
 from recipes import Driver, chosen_recipes
 from settings import SANDBOX, TOP
 
@@ -330,3 +331,14 @@ def test_a_transaction_that_is_gone_does_not_report_success(consumer):
         consumer.expect_once(first)
         consumer.expect_once(second)
         assert (consumer.ask(f"once {third}"), consumer.rows(third)) == ("ok", WHOLE)
+
+
+@on_both_editions
+def test_the_hint_for_completing_by_id_names_a_rolled_back_claim_first(create_database, edition):
+    database = migrate(create_database, edition)
+    database.execute("BEGIN; SELECT inbox.idem_claim('m', 'billing'); ROLLBACK")
+    with pytest.raises(NoDataFound, match=r"HINT: [^.]* rolled back.* idem_begin\(\)"):
+        database.execute("SELECT inbox.idem_complete('m', 'billing')")
+    # The hint's second sentence.
+    database.execute("SELECT inbox.idem_begin('m', 'billing')")
+    assert database.value("SELECT inbox.idem_complete('m', 'billing')")
