@@ -20,7 +20,7 @@ COMMANDS = {
     "node": ["node", TOP / "tenants.mjs"],  # where it finds the modules
     "schemas": [PYTHON, "-u", "program.py"],
     "databases": [PYTHON, "-u", "program.py"],
-    "dotnet": [*dotnet("tenants"), "--urls", f"http://127.0.0.1:{port('HTTP')}"],
+    "dotnet": [*dotnet("TenantHost"), "--urls", f"http://127.0.0.1:{port('HTTP')}"],
 }
 WITH_DATABASES = {name: COMMANDS[name] for name in ("databases", "dotnet")}
 
@@ -123,17 +123,19 @@ class Program:
 
     def configure(self, tenants):
         """Replaces the list of tenants, which a program with a database for each keeps reading."""
+        name, settings = "tenants.json", {tenant: f"dbname=tenant_{tenant}" for tenant in tenants}
+        if self._layout.recipe == "dotnet":
+            server = f"{os.environ['NPGSQL']};Username={self._layout.role}"
+            name, settings = "appsettings.json", {"Tenants": {
+                tenant: f"{server};Database=tenant_{tenant}" for tenant in tenants}}
         draft = self._daemons.directory / "draft.json"
-        draft.write_text(json.dumps({tenant: f"dbname=tenant_{tenant}" for tenant in tenants}))
-        draft.replace(draft.with_name("tenants.json"))
+        draft.write_text(json.dumps(settings))
+        draft.replace(draft.with_name(name))
 
     def restart(self):
-        role = self._layout.role
-        settings = {f"Tenants__{tenant}": f"{os.environ['NPGSQL']};Username={role};Database={name}"
-                    for tenant, name in self._layout.databases.items()}
         self._daemons.close()
         self._daemons.start("program", COMMANDS[self._layout.recipe], port("HTTP"),
-                            env=dict(os.environ, PGUSER=role, **settings))
+                            env=dict(os.environ, PGUSER=self._layout.role))
 
     def post(self, tenant, id, item, key=None):
         delivery = json.dumps({"tenant": tenant, "id": id, "body": item, "key": key})
@@ -275,7 +277,7 @@ def test_a_tenant_without_a_schema_waits_for_it(layout, program):
         assert owner.rows("TABLE public.invoice") == []
 
 
-@pytest.mark.parametrize("recipe", ["databases"])
+@pytest.mark.parametrize("recipe", cases(WITH_DATABASES))
 def test_each_database_publishes_what_its_requests_sent(layout, program):
     recipe = load("handler", "request")
     recipe["enter"] = lambda connection, tenant: None  # the connection belongs to the tenant
@@ -286,7 +288,7 @@ def test_each_database_publishes_what_its_requests_sent(layout, program):
                [(tenant, f"{tenant}/customer") for tenant in TENANTS])
 
 
-@pytest.mark.parametrize("recipe", ["databases"])
+@pytest.mark.parametrize("recipe", cases(WITH_DATABASES))
 def test_tenants_are_removed_and_added_while_the_loop_runs(layout, program):
     layout.refuse("late")
     for tenant in TENANTS:
