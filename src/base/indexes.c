@@ -25,8 +25,8 @@
 enum IndexKind
 {
 	CONSTRAINT_INDEX,
-	REQUIRED_INDEX,
-	OPTIONAL_INDEX				/* claims are correct without it */
+	REQUIRED_INDEX,				/* the calls that read it fail without it */
+	OPTIONAL_INDEX				/* calls are only slower without it */
 };
 
 struct IndexDefinition
@@ -35,66 +35,64 @@ struct IndexDefinition
 	const char *name;
 	enum IndexKind kind;
 	const char *clause;
-	const char *came_with;		/* an object of its version, or NULL */
+	int			since;			/* the minor version that brought it */
 };
 
-#define PRIMARY_KEY(table, columns) \
-	{table, table "_pkey", CONSTRAINT_INDEX, "PRIMARY KEY (" columns ")", NULL}
+#define PRIMARY_KEY(table, columns, since) \
+	{table, table "_pkey", CONSTRAINT_INDEX, "PRIMARY KEY (" columns ")", since}
 
-#define RECORD_INDEXES(table) \
-	PRIMARY_KEY(table, "consumer_id, message_id"), \
+#define RECORD_INDEXES(table, since) \
+	PRIMARY_KEY(table, "consumer_id, message_id", since), \
 	{table, table "_unfinished", REQUIRED_INDEX, \
-	 "(consumer_id, received_at) WHERE completed_at IS NULL", NULL}
+	 "(consumer_id, received_at) WHERE completed_at IS NULL", since}
 
 static const struct IndexDefinition definitions[] = {
-	PRIMARY_KEY("idem_consumer", "consumer_id"),
-	{"idem_consumer", "idem_consumer_name_key", CONSTRAINT_INDEX, "UNIQUE (name)", NULL},
-	PRIMARY_KEY("idem_ring", "only_row"),
-	PRIMARY_KEY("idem_quarantine", "consumer_id, message_id, fingerprint"),
+	PRIMARY_KEY("idem_consumer", "consumer_id", 0),
+	{"idem_consumer", "idem_consumer_name_key", CONSTRAINT_INDEX, "UNIQUE (name)", 0},
+	PRIMARY_KEY("idem_ring", "only_row", 0),
+	PRIMARY_KEY("idem_quarantine", "consumer_id, message_id, fingerprint", 0),
 	{"idem_resolution", "idem_resolution_pkey", CONSTRAINT_INDEX,
-	"PRIMARY KEY (resolved_at, consumer, message_id)", "idem_letter"},
-	PRIMARY_KEY("idem_stream", "consumer_id, stream"),
-	PRIMARY_KEY("idem_outbox", "id"),
-	{"idem_outbox", "idem_outbox_claim", REQUIRED_INDEX, "(message_id, consumer_id, stored_at)", NULL},
-	{"idem_outbox", "idem_outbox_age", REQUIRED_INDEX, "(consumer_id, stored_at)", NULL},
+	"PRIMARY KEY (resolved_at, consumer, message_id)", 3},
+	PRIMARY_KEY("idem_stream", "consumer_id, stream", 1),
+	PRIMARY_KEY("idem_outbox", "id", 2),
+	{"idem_outbox", "idem_outbox_claim", REQUIRED_INDEX, "(message_id, consumer_id, stored_at)", 2},
+	{"idem_outbox", "idem_outbox_age", REQUIRED_INDEX, "(consumer_id, stored_at)", 2},
 	{"idem_manifest", "idem_manifest_id", OPTIONAL_INDEX,
-	"(relation COLLATE \"C\", consumer_id)", "idem_outbox"},
+	"(relation COLLATE \"C\", consumer_id)", 2},
 	{"idem_manifest", "idem_manifest_name", OPTIONAL_INDEX,
-	"(relation COLLATE \"C\", name COLLATE \"C\")", "idem_outbox"},
-	PRIMARY_KEY("idem_letter", "consumer_id, message_id, superseded"),
+	"(relation COLLATE \"C\", name COLLATE \"C\")", 2},
+	PRIMARY_KEY("idem_letter", "consumer_id, message_id, superseded", 3),
 	{"idem_letter", "idem_letter_next", OPTIONAL_INDEX,
-		"(consumer_id, due_at, first_at) WHERE due_at IS NOT NULL AND settled_at IS NULL",
-	IDEM_PRIVATE_SCHEMA},
+	"(consumer_id, due_at, first_at) WHERE due_at IS NOT NULL AND settled_at IS NULL", 4},
 	{"idem_letter", "idem_letter_next", OPTIONAL_INDEX,
-		"(consumer_id, due_at, first_at) WHERE due_at IS NOT NULL AND settled_at IS NULL AND held IS NOT TRUE",
-	"idem_wakeup"},
+	"(consumer_id, due_at, first_at) WHERE due_at IS NOT NULL AND settled_at IS NULL AND held IS NOT TRUE", 5},
 	{"idem_letter", "idem_letter_line", OPTIONAL_INDEX,
-	"(consumer_id, key, held, place) WHERE key IS NOT NULL AND settled_at IS NULL", "idem_wakeup"},
-	PRIMARY_KEY("idem_wakeup", "consumer_id, vacant, noted_at, id"),
+	"(consumer_id, key, held, place) WHERE key IS NOT NULL AND settled_at IS NULL", 5},
+	PRIMARY_KEY("idem_wakeup", "consumer_id, vacant, noted_at, id", 5),
 	{"idem_quarantine", "idem_quarantine_letters", OPTIONAL_INDEX,
-	"(consumer_id, last_at) WHERE fingerprint = ''", "idem_letter"},
+	"(consumer_id, last_at) WHERE fingerprint = ''", 3},
 	{"idem_outbox", "idem_outbox_new", OPTIONAL_INDEX,
-	"(consumer_id, stored_at NULLS FIRST) WHERE due_at IS NULL", "idem_letter"},
+	"(consumer_id, stored_at NULLS FIRST) WHERE due_at IS NULL", 3},
 	{"idem_outbox", "idem_outbox_next", OPTIONAL_INDEX,
-	"(consumer_id, held, due_at) WHERE due_at IS NOT NULL AND parked IS NULL", IDEM_PRIVATE_SCHEMA},
+	"(consumer_id, held, due_at) WHERE due_at IS NOT NULL AND parked IS NULL", 4},
 	{"idem_outbox", "idem_outbox_stream", OPTIONAL_INDEX,
-	"(consumer_id, stream, stream_position, stored_at) WHERE stream IS NOT NULL", "idem_letter"},
+	"(consumer_id, stream, stream_position, stored_at) WHERE stream IS NOT NULL", 3},
 	{"idem_outbox", "idem_outbox_ordered", OPTIONAL_INDEX,
-	"(consumer_id, ordering_key, place) WHERE ordering_key IS NOT NULL", "idem_ordering_keys"},
+	"(consumer_id, ordering_key, place) WHERE ordering_key IS NOT NULL", 6},
 	{"idem_outbox", "idem_outbox_route", OPTIONAL_INDEX,
 		"(consumer_id, ((jsonb_typeof(headers -> '$idem_send' -> 'idempotency_key') = 'string') IS TRUE), "
-	"destination COLLATE \"C\", due_at, stored_at) WHERE held IS NULL AND parked IS NULL", "idem_ordering_keys"},
+	"destination COLLATE \"C\", due_at, stored_at) WHERE held IS NULL AND parked IS NULL", 6},
 	{"idem_outbox", "idem_outbox_effect", OPTIONAL_INDEX,
 		"(hashtext(headers #>> '{$idem_send,idempotency_key}')) "
-	"WHERE headers #>> '{$idem_send,idempotency_key}' IS NOT NULL", "_idem_effect_messages"},
-	RECORD_INDEXES("idem_generation_1"),
-	RECORD_INDEXES("idem_generation_2"),
-	RECORD_INDEXES("idem_generation_3"),
-	PRIMARY_KEY("idem_kept", "consumer_id, message_id"),
-	RECORD_INDEXES("idem_record"),
-	PRIMARY_KEY("idem_history_segment", "segment_id"),
-	PRIMARY_KEY("idem_history_block", "segment_id, last_hash"),
-	PRIMARY_KEY("idem_history_filter", "segment_id, part")
+	"WHERE headers #>> '{$idem_send,idempotency_key}' IS NOT NULL", 10},
+	RECORD_INDEXES("idem_generation_1", 0),
+	RECORD_INDEXES("idem_generation_2", 0),
+	RECORD_INDEXES("idem_generation_3", 0),
+	PRIMARY_KEY("idem_kept", "consumer_id, message_id", 0),
+	RECORD_INDEXES("idem_record", 2),
+	PRIMARY_KEY("idem_history_segment", "segment_id", 2),
+	PRIMARY_KEY("idem_history_block", "segment_id, last_hash", 2),
+	PRIMARY_KEY("idem_history_filter", "segment_id, part", 2)
 };
 
 /* The indexes that schema/45_outbox.sql leaves half empty. */
@@ -204,6 +202,14 @@ definition_named(const char *name)
 	return NULL;
 }
 
+/* Whether idem_require_index() would accept the relation found for an index. */
+bool
+idem_index_is_usable(const char *name, Oid relid)
+{
+	return OidIsValid(relid) && !is_redefined(relid, definition_named(name)) &&
+		!is_invalid(relid, name);
+}
+
 /*
  * If name is a required index of an existing table, check the relation that
  * was found for it.
@@ -251,25 +257,16 @@ is_member(Oid table)
 	return OidIsValid(getExtensionOfObject(RelationRelationId, table));
 }
 
-/* Whether the SQL objects are new enough to have an index. */
+/* Whether a version has an index as it is defined here, and not by the next entry. */
 static bool
-is_expected(Oid schema, const struct IndexDefinition *index)
+is_current(size_t i, int version)
 {
-	if (index->came_with == NULL)
-		return true;
-	if (strcmp(index->came_with, IDEM_PRIVATE_SCHEMA) == 0)
-		return OidIsValid(idem_find_private_schema());
-	if (index->came_with[0] == '_')
-		return idem_function_exists(idem_find_private_schema(), index->came_with);
-	return is_member(get_relname_relid(index->came_with, schema));
-}
+	const struct IndexDefinition *next = &definitions[i + 1];
 
-/* Whether the next definition is a newer one of the same index, and applies. */
-static bool
-is_superseded(Oid schema, size_t i)
-{
-	return i + 1 < lengthof(definitions) && strcmp(definitions[i].name, definitions[i + 1].name) == 0 &&
-		is_expected(schema, &definitions[i + 1]);
+	if (version < IDEM_SQL_VERSION(1, definitions[i].since))
+		return false;
+	return i + 1 == lengthof(definitions) || strcmp(definitions[i].name, next->name) != 0 ||
+		version < IDEM_SQL_VERSION(1, next->since);
 }
 
 /*
@@ -284,7 +281,8 @@ Datum
 idem_index_rows(PG_FUNCTION_ARGS)
 {
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
-	Oid			schema = get_func_namespace(fcinfo->flinfo->fn_oid);
+	IdemExtension extension = idem_read_extension();
+	Oid			schema = extension.schema;
 
 	InitMaterializedSRF(fcinfo, 0);
 	for (size_t i = 0; i < lengthof(definitions); i++)
@@ -303,7 +301,7 @@ idem_index_rows(PG_FUNCTION_ARGS)
 
 		if (rsinfo->setDesc->natts != lengthof(values))
 			elog(ERROR, "incorrect number of output arguments");
-		if (is_member(table) && is_expected(schema, index) && !is_superseded(schema, i))
+		if (is_member(table) && is_current(i, extension.version))
 			tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, isnull);
 	}
 	return (Datum) 0;

@@ -10,6 +10,7 @@
 
 #include "base/base.h"
 
+extern bool idem_index_is_usable(const char *name, Oid relid);
 extern void idem_require_index(Oid schema, const char *name, Oid relid);
 
 #endif							/* IDEM_INDEXES_H */

@@ -1,22 +1,74 @@
 /*-------------------------------------------------------------------------
  *
  * install.c
- *	  Support for the extension's SQL scripts.
+ *	  What is installed in this database, and support for the SQL scripts.
  *
  *-------------------------------------------------------------------------
  */
 #include "base/base.h"
 
+#include "access/genam.h"
 #include "access/htup_details.h"
+#include "access/table.h"
 #include "catalog/dependency.h"
 #include "catalog/namespace.h"
+#include "catalog/pg_extension.h"
 #include "catalog/pg_namespace.h"
 #include "catalog/pg_proc.h"
 #include "commands/extension.h"
 #include "executor/spi.h"
 #include "utils/builtins.h"
 #include "utils/catcache.h"
+#include "utils/fmgroids.h"
+#include "utils/rel.h"
 #include "utils/syscache.h"
+
+/* A name that no release has counts as the newest, which must lack nothing. */
+static int
+version_number(const char *name)
+{
+	int			major;
+	int			minor;
+
+	if (sscanf(name, "%3d.%3d", &major, &minor) != 2 || major < 1 || minor < 0)
+		return PG_INT32_MAX;
+	return IDEM_SQL_VERSION(major, minor);
+}
+
+/*
+ * Within a script, the version is already the one that the script creates.
+ *
+ * Error: 42704 without the extension.
+ */
+IdemExtension
+idem_read_extension(void)
+{
+	Relation	rel = table_open(ExtensionRelationId, AccessShareLock);
+	IdemExtension extension;
+	ScanKeyData key;
+	SysScanDesc scan;
+	HeapTuple	tuple;
+	Datum		version;
+	bool		isnull;
+
+	ScanKeyInit(&key, Anum_pg_extension_extname, BTEqualStrategyNumber,
+				F_NAMEEQ, CStringGetDatum("idem_inbox"));
+	scan = systable_beginscan(rel, ExtensionNameIndexId, true, NULL, 1, &key);
+	tuple = systable_getnext(scan);
+	if (!HeapTupleIsValid(tuple))
+		ereport(ERROR,
+				(errcode(ERRCODE_UNDEFINED_OBJECT),
+				 errmsg("extension \"idem_inbox\" does not exist in this database"),
+				 errhint("Run CREATE EXTENSION idem_inbox.")));
+
+	extension.schema = ((Form_pg_extension) GETSTRUCT(tuple))->extnamespace;
+	extension.owner = ((Form_pg_extension) GETSTRUCT(tuple))->extowner;
+	version = heap_getattr(tuple, Anum_pg_extension_extversion, RelationGetDescr(rel), &isnull);
+	extension.version = version_number(TextDatumGetCString(version));
+	systable_endscan(scan);
+	table_close(rel, AccessShareLock);
+	return extension;
+}
 
 /*
  * The schema of the private functions.  InvalidOid before version 1.4, when

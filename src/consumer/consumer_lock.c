@@ -74,7 +74,7 @@ try_filed_tables(List **held)
 	{
 		IdemRelation table = idem_filed_tables[i].table;
 
-		if (OidIsValid(idem_relation(table)) && !try_table(table, AccessShareLock, held))
+		if (idem_relation_exists(table) && !try_table(table, AccessShareLock, held))
 			return false;
 	}
 	return !idem_has_history() || try_table(IDEM_SEGMENT_TABLE, AccessShareLock, held);

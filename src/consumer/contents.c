@@ -11,6 +11,8 @@
 
 #include "access/table.h"
 #include "utils/fmgroids.h"
+#include "utils/lsyscache.h"
+#include "utils/rel.h"
 #include "utils/snapmgr.h"
 
 /* Each index begins with the number.  Older SQL objects lack some of them. */
@@ -27,23 +29,52 @@ const IdemFiledTable idem_filed_tables[] = {
 };
 const int	idem_filed_table_count = lengthof(idem_filed_tables);
 
+/* A first claim must not depend on an index of the outbox. */
 static bool
-has_row(const IdemFiledTable *filed, ScanKey key, int nkeys)
+scan_table(Relation table, Snapshot snapshot, int32 id, TupleTableSlot *slot)
+{
+	ScanKeyData key;
+	TableScanDesc scan;
+	bool		found;
+
+	ScanKeyInit(&key, get_attnum(RelationGetRelid(table), "consumer_id"),
+				BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(id));
+	scan = table_beginscan_strat(table, snapshot, id != IDEM_NO_CONSUMER, &key, true, false);
+	found = table_scan_getnextslot(scan, ForwardScanDirection, slot);
+	table_endscan(scan);
+	return found;
+}
+
+static bool
+scan_index(Relation table, IdemRelation name, Snapshot snapshot, int32 id, TupleTableSlot *slot)
+{
+	Relation	index = idem_index_open(name, AccessShareLock);
+	int			nkeys = id != IDEM_NO_CONSUMER;
+	IndexScanDesc scan = idem_index_beginscan(table, index, snapshot, nkeys);
+	ScanKeyData key;
+	bool		found;
+
+	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(id));
+	index_rescan(scan, &key, nkeys, NULL, 0);
+	found = index_getnext_slot(scan, ForwardScanDirection, slot);
+	index_endscan(scan);
+	index_close(index, AccessShareLock);
+	return found;
+}
+
+static bool
+has_row(const IdemFiledTable *filed, int32 id)
 {
 	Relation	table = idem_table_open(filed->table, AccessShareLock);
-	Relation	index = idem_index_open(filed->index, AccessShareLock);
 	TupleTableSlot *slot = table_slot_create(table, NULL);
 	SnapshotData dirty;
-	IndexScanDesc scan;
 	bool		found;
 
 	InitDirtySnapshot(dirty);
-	scan = idem_index_beginscan(table, index, &dirty, nkeys);
-	index_rescan(scan, key, nkeys, NULL, 0);
-	found = index_getnext_slot(scan, ForwardScanDirection, slot);
-	index_endscan(scan);
+	found = idem_relation_exists(filed->index)
+		? scan_index(table, filed->index, &dirty, id, slot)
+		: scan_table(table, &dirty, id, slot);
 	ExecDropSingleTupleTableSlot(slot);
-	index_close(index, AccessShareLock);
 	table_close(table, AccessShareLock);
 
 	return found;
@@ -53,13 +84,9 @@ has_row(const IdemFiledTable *filed, ScanKey key, int nkeys)
 bool
 idem_consumer_has_rows(int32 id)
 {
-	ScanKeyData key;
-
-	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(id));
 	for (int i = 0; i < idem_filed_table_count; i++)
 	{
-		if (OidIsValid(idem_relation(idem_filed_tables[i].index)) &&
-			has_row(&idem_filed_tables[i], &key, id != IDEM_NO_CONSUMER))
+		if (idem_relation_exists(idem_filed_tables[i].table) && has_row(&idem_filed_tables[i], id))
 			return true;
 	}
 

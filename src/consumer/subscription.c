@@ -25,7 +25,7 @@ is_inbox_table(Oid relid)
 		return false;
 	for (int i = 0; i < IDEM_RELATIONS; i++)
 	{
-		if (idem_relation((IdemRelation) i) == relid)
+		if (idem_catalog()->relations[i] == relid)
 			return true;
 	}
 	return false;

@@ -16,7 +16,8 @@
 bool
 idem_protect_older_letters(void)
 {
-	return idem_has_private_schema() && idem_shared_try_lock() && idem_shared_is_usable() &&
+	return OidIsValid(idem_catalog()->private_schema) && idem_relation_exists(IDEM_LETTER_TABLE) &&
+		idem_shared_try_lock() && idem_shared_is_usable() &&
 		idem_shared_bool("_idem_protect_older_letters", IDEM_NO_ARGS);
 }
 

@@ -73,7 +73,7 @@ idem_trim_settled(const IdemState *state)
 	bool		more = trim(state, IDEM_QUARANTINE_TABLE, IDEM_QUARANTINE_DISMISSED_AT);
 
 	more |= trim(state, IDEM_RESOLUTION_TABLE, IDEM_RESOLUTION_RESOLVED_AT);
-	if (OidIsValid(idem_relation(IDEM_LETTER_TABLE)))
+	if (idem_relation_exists(IDEM_LETTER_TABLE))
 		more |= trim(state, IDEM_LETTER_TABLE, LETTER_SETTLED_AT);
 	return more;
 }

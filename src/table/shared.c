@@ -55,7 +55,7 @@ others_may_add_triggers(Relation table)
 		const AclItem *item = (AclItem *) ((char *) items + ARR_OVERHEAD_NONULLS(1)) + i;
 
 		found |= (ACLITEM_GET_PRIVS(*item) & ACL_TRIGGER) != 0 &&
-			!has_privs_of_role(item->ai_grantee, idem_catalog()->extension_owner);
+			!has_privs_of_role(item->ai_grantee, idem_catalog()->extension.owner);
 	}
 	return found;
 }
@@ -68,7 +68,7 @@ static bool
 is_unsafe(IdemRelation name, LOCKMODE lockmode)
 {
 	Relation	table = idem_table_open(name, lockmode);
-	bool		unsafe = !has_privs_of_role(table->rd_rel->relowner, idem_catalog()->extension_owner);
+	bool		unsafe = !has_privs_of_role(table->rd_rel->relowner, idem_catalog()->extension.owner);
 
 	if (lockmode == RowExclusiveLock && idem_has_user_triggers(table))
 		unsafe |= others_may_add_triggers(table);
@@ -85,7 +85,7 @@ unsafe_table(void)
 		if (is_unsafe(written_tables[i], RowExclusiveLock))
 			return idem_relation_name(written_tables[i]);
 	}
-	if (idem_has_keys() && is_unsafe(IDEM_WAKEUP_TABLE, RowExclusiveLock))
+	if (idem_relation_exists(IDEM_WAKEUP_TABLE) && is_unsafe(IDEM_WAKEUP_TABLE, RowExclusiveLock))
 		return idem_relation_name(IDEM_WAKEUP_TABLE);
 	if (idem_has_private_schema() && is_unsafe(IDEM_CONSUMER_TABLE, AccessShareLock))
 		return idem_relation_name(IDEM_CONSUMER_TABLE);
@@ -111,7 +111,7 @@ idem_shared_try_lock(void)
 		if (!idem_lock(written_tables[i], RowExclusiveLock, false))
 			return false;
 	}
-	return !idem_has_keys() || idem_lock(IDEM_WAKEUP_TABLE, RowExclusiveLock, false);
+	return !idem_relation_exists(IDEM_WAKEUP_TABLE) || idem_lock(IDEM_WAKEUP_TABLE, RowExclusiveLock, false);
 }
 
 /* If this is false, the functions of version 1.2 work as they did in that version. */
@@ -159,11 +159,29 @@ idem_require_usable(PG_FUNCTION_ARGS)
 	PG_RETURN_VOID();
 }
 
+/* InvalidOid before version 1.4.  Error: 3F000 if it is missing since. */
+static Oid
+private_schema(void)
+{
+	Oid			schema = idem_catalog()->private_schema;
+
+	/* Renaming a schema, or renaming it back, invalidates no relation. */
+	if (OidIsValid(schema) || !idem_has_private_schema())
+		return schema;
+	schema = idem_find_private_schema();
+	if (!OidIsValid(schema))
+		ereport(ERROR,
+				(errcode(ERRCODE_UNDEFINED_SCHEMA),
+				 errmsg("schema \"%s\" of extension \"idem_inbox\" does not exist", IDEM_PRIVATE_SCHEMA),
+				 errhint("If it was renamed, change that back.")));
+	return schema;
+}
+
 /* Whether a private function exists.  The newest do not until the SQL objects are updated. */
 bool
 idem_shared_exists(const char *function)
 {
-	return idem_function_exists(idem_catalog()->private_schema, function);
+	return idem_function_exists(private_schema(), function);
 }
 
 /* Set a parameter until AtEOXact_GUC(), as a function's SET clause does. */
@@ -198,9 +216,9 @@ begin_shared(Caller *caller)
 	pin("jit", "off");
 
 	GetUserIdAndSecContext(&caller->user, &caller->context);
-	SetUserIdAndSecContext(idem_catalog()->extension_owner,
+	SetUserIdAndSecContext(idem_catalog()->extension.owner,
 						   caller->context | SECURITY_LOCAL_USERID_CHANGE);
-	return idem_has_private_schema() ? idem_catalog()->private_schema
+	return idem_has_private_schema() ? private_schema()
 		: get_rel_namespace(idem_relation(IDEM_LETTER_TABLE));
 }
 
@@ -324,7 +342,7 @@ idem_shared_rows(const char *function, const IdemArg *args, ReturnSetInfo *rsinf
 void
 idem_require_shared_caller(void)
 {
-	if (!has_privs_of_role(GetUserId(), idem_catalog()->extension_owner))
+	if (!has_privs_of_role(GetUserId(), idem_catalog()->extension.owner))
 		ereport(ERROR,
 				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 				 errmsg("permission denied for an internal function of extension \"idem_inbox\""),

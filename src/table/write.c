@@ -240,7 +240,7 @@ static bool
 can_insert_directly(Relation table, Relation key, const IdemRecord *record)
 {
 	bool		has_triggers = idem_has_user_triggers(table);
-	Oid			unfinished = idem_relation(IDEM_RECORDS_UNFINISHED(record->table));
+	Oid			unfinished = idem_catalog()->relations[IDEM_RECORDS_UNFINISHED(record->table)];
 	TupleDesc	desc = RelationGetDescr(table);
 	ListCell   *lc;
 

@@ -160,15 +160,16 @@ is_cured('indexes', qr/^error: Index idem_record_pkey has the wrong definition\.
 my $invalidate = q{
 	UPDATE pg_index SET indisvalid = false WHERE indexrelid = 'idem_record_unfinished'::regclass};
 is_cured('indexes', qr/^error: Index idem_record_unfinished is not valid\.$/, $invalidate);
+sql("$path SELECT idem_register('idle')");
 foreach my $damage ('DROP INDEX idem_record_unfinished',
 	'ALTER TABLE idem_record DROP CONSTRAINT idem_record_pkey', $invalidate)
 {
-	my $claim = "$path SELECT idem_claim('unfinished', 'c')";
+	my $claim = "$path SELECT idem_claim('unfinished', 'c'), count(*) FROM idem_takeover_next('idle')";
 
 	sql("$path $damage");
 	my ($repair) = ($node->psql('postgres', $claim))[2] =~ /^HINT: .* the index with: (.*)$/m
 	  or die "no hint after $damage";
-	is(sql("$repair $claim"), 'needs_reconciliation', "a claim's hint works: $repair");
+	is(sql("$repair $claim"), 'needs_reconciliation|0', "a call's hint works: $repair");
 }
 
 $session = $node->background_psql('postgres');

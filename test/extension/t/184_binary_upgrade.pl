@@ -1,0 +1,44 @@
+# pg_upgrade registers the extension before it creates the tables.  Afterwards an
+# inbox of any version has its records, and a missing table is still an error.
+#
+# Tags: slow host
+
+use strict;
+use warnings;
+
+use FindBin;
+use lib "$FindBin::RealBin/../../support";
+use IdemTest;
+use PostgreSQL::Test::Utils;
+use Test::More;
+
+my $old = IdemTest::new_node('old', preload => 1);
+my $new = IdemTest::new_node('new', preload => 1, start => 0);
+my $copies = q{
+	SELECT string_agg(DISTINCT idem_claim(n, 'orders')::text, ' ') FROM generate_series(1, 20) n};
+
+$old->safe_psql('postgres', "$copies; SELECT idem_pack(); CREATE DATABASE outdated");
+$old->safe_psql('outdated', "CREATE EXTENSION idem_inbox VERSION '1.1'; $copies");
+$old->stop;
+
+# pg_upgrade writes into its working directory.
+my ($bindir) = run_command([ 'pg_config', '--bindir' ]);
+chdir $new->basedir or die "chdir: $!\n";
+command_ok(
+	[ 'pg_upgrade', '--no-sync', '-b', $bindir, '-B', $bindir, '-d', $old->data_dir, '-D', $new->data_dir,
+		'-s', $new->host, '-p', $old->port, '-P', $new->port ],
+	'pg_upgrade');
+
+$new->start;
+foreach ([ postgres => 'idem_outbox' ], [ outdated => 'idem_stream' ])
+{
+	my ($database, $table) = @$_;
+
+	is($new->safe_psql($database, $copies), 'duplicate', "$database: the records are there");
+	like(($new->psql($database, "BEGIN; ALTER TABLE $table RENAME TO retired; $copies"))[2],
+		qr/ERROR:  relation "$table" of extension/, "$database: $table is expected");
+}
+is($new->safe_psql('outdated', "ALTER EXTENSION idem_inbox UPDATE; $copies"), 'duplicate', 'an update follows');
+
+$new->stop;
+done_testing();
