@@ -33,7 +33,7 @@ COMMENT ON TABLE idem_record IS
 COMMENT ON COLUMN idem_record.completed_at IS
 'infinity if the attempt was abandoned or the record forgotten';
 COMMENT ON COLUMN idem_record.lease_until IS
-'for an imported record, when it was imported';
+'for a finished record, when its retention begins, if it was imported or the system clock was behind';
 SELECT pg_catalog.pg_extension_config_dump('idem_record', '');
 
 CREATE INDEX idem_record_unfinished ON idem_record

@@ -20,6 +20,7 @@ is_due(const IdemRecord *record)
 	TimestampTz since = DatumGetTimestampTz(record->values[IDEM_RECEIVED_AT]);
 	int64		retention = (int64) idem_retention * USECS_PER_SEC;
 	int64		stored = idem_directory()->retention;
+	TimestampTz now = GetCurrentTimestamp();
 
 	/* This transaction has already recorded a delivery. */
 	if (since >= GetCurrentTransactionStartTimestamp() &&
@@ -28,7 +29,10 @@ is_due(const IdemRecord *record)
 
 	if (stored > 0)
 		retention = Min(retention, stored);
-	return since < GetCurrentTimestamp() - retention / IDEM_RENEWALS;
+
+	/* The clock may be behind now, or have been ahead at the last delivery. */
+	return since < Max(now, idem_last_step()) - retention / IDEM_RENEWALS ||
+		since > now + retention / IDEM_RENEWALS;
 }
 
 /*

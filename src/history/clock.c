@@ -4,8 +4,8 @@
  *	  The inbox's clock, by which records expire.
  *
  * It is the system clock less the time that was skipped.  A maintenance run
- * advances it by at most ten naptimes, so that neither a clock jump nor an
- * outage, during which the broker keeps its messages, expires a record.
+ * advances it by at most ten naptimes.  So that is all that a record loses to a
+ * clock jump, or to an outage, during which the broker keeps its messages.
  *
  * Packed records hold a reading of this clock.  Rows hold system times, which
  * are converted with the help of marks.  In case of doubt a row is younger.
@@ -45,13 +45,20 @@ last_run(const IdemState *state)
 	};
 }
 
+/* The most that one run adds to the clock. */
+int64
+idem_clock_longest_advance(void)
+{
+	return (int64) idem_naptime * 10 * USECS_PER_SEC;
+}
+
 /* Advance the clock to the present; returns by how much. */
 int64
 idem_clock_advance(IdemState *state)
 {
 	TimestampTz now = GetCurrentTimestamp();
 	int64		elapsed = state->row != NULL ? minus(now, state->counted_at) : 0;
-	int64		counted = Max(0, Min(elapsed, (int64) idem_naptime * 10 * USECS_PER_SEC));
+	int64		counted = Max(0, Min(elapsed, idem_clock_longest_advance()));
 
 	state->skipped = minus(state->skipped, minus(counted, elapsed));
 	state->age = minus(state->age, -counted);

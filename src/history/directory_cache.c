@@ -32,6 +32,7 @@ static MemoryContext parts_context = NULL;
 static IdemRowRef state_row;	/* its TID is invalid if there was none */
 static Oid	state_table;
 static IdemSummary summary;		/* from that row, if it was committed */
+static TimestampTz last_step;	/* from that row; 0 if there was none */
 static bool valid = false;
 static uint64 invalidations = 0;
 
@@ -143,6 +144,7 @@ reload(void)
 	if (state.configured_retention > 0)
 		cached->retention = Min(state.configured_retention,
 								state.retention > 0 ? state.retention : PG_INT64_MAX);
+	last_step = state.counted_at;
 	state_table = RelationGetRelid(ring);
 	memset(&state_row, 0, sizeof(state_row));
 	if (state.row != NULL)
@@ -218,6 +220,13 @@ idem_directory(void)
 		} while (!valid);
 	}
 	return cached;
+}
+
+/* The system time of the last maintenance step, as idem_directory() last saw it. */
+TimestampTz
+idem_last_step(void)
+{
+	return last_step;
 }
 
 /* The number of the table that claims insert into. */

@@ -46,11 +46,11 @@ typedef struct Batch
 #define NOT_KEPT DT_NOBEGIN
 
 /*
- * When a finished record's retention began.  For an imported record, whose own
- * times may be long past, lease_until holds the time of the import.
+ * The system time at which a finished record's retention began.  If its own
+ * times cannot tell, lease_until does; see idem_record_retain_from().
  */
 static TimestampTz
-retained_from(const IdemState *state, const IdemRecord *record)
+finished_at(const IdemRecord *record)
 {
 	TimestampTz since = DatumGetTimestampTz(record->values[IDEM_RECEIVED_AT]);
 
@@ -58,16 +58,14 @@ retained_from(const IdemState *state, const IdemRecord *record)
 		since = Max(since, DatumGetTimestampTz(record->values[IDEM_COMPLETED_AT]));
 	if (!record->isnull[IDEM_LEASE_UNTIL])
 		since = Max(since, DatumGetTimestampTz(record->values[IDEM_LEASE_UNTIL]));
-
-	/* The rows of older versions do not tell. */
-	return idem_clock_at(state, record->table == IDEM_RECENT ? since : DT_NOEND);
+	return since;
 }
 
-/* Whether a record's retention runs.  That of an open dead letter does not. */
-static bool
-is_finished(const IdemRecord *record)
+/* The same by the inbox's clock.  The rows of older versions do not tell. */
+static TimestampTz
+retained_from(const IdemState *state, const IdemRecord *record)
 {
-	return !record->isnull[IDEM_COMPLETED_AT] && !IDEM_IS_DEAD_LETTER(record);
+	return idem_clock_at(state, record->table == IDEM_RECENT ? finished_at(record) : DT_NOEND);
 }
 
 /*
@@ -103,6 +101,7 @@ survey_rows(const IdemStep *step, const IdemDirectory *directory, bool exact)
 	int			enough = directory->count > 0 ? ENOUGH_ROWS : ENOUGH_FOR_FIRST_SEGMENT;
 	Survey		survey = {true, PACK_AFTER, PG_INT64_MAX};
 	int			rows = 0;
+	bool		from_future = false;
 	IdemRecordScan scan;
 	IdemRecord	record;
 
@@ -114,7 +113,7 @@ survey_rows(const IdemStep *step, const IdemDirectory *directory, bool exact)
 		bool		stays = false;
 
 		survey.empty = false;
-		if (!is_finished(&record))
+		if (!IDEM_IS_FINISHED(&record))
 			continue;
 		since = retained_from(&step->state, &record);
 		survey.expiry_in = Min(survey.expiry_in,
@@ -132,11 +131,17 @@ survey_rows(const IdemStep *step, const IdemDirectory *directory, bool exact)
 			continue;
 		survey.pack_in = Min(survey.pack_in, PACK_AFTER - idem_clock_age(&step->state, since));
 		rows++;
+
+		/* Such a row does not age until its time has come, or it is packed. */
+		from_future |= finished_at(&record) > step->state.counted_at + PACK_AFTER;
 	}
 	idem_record_scan_end(&scan);
 	MemoryContextDelete(per_row);
 
-	survey.pack_in = rows == MANY_ROWS ? 0 : rows < enough ? PG_INT64_MAX : survey.pack_in;
+	if (rows == MANY_ROWS || from_future)
+		survey.pack_in = 0;
+	else if (rows < enough)
+		survey.pack_in = PG_INT64_MAX;
 	return survey;
 }
 
@@ -187,7 +192,7 @@ take_row(Batch *batch, Relation table, IdemRecord *record)
 {
 	IdemStep   *step = batch->step;
 	IdemKey		key = idem_record_key(record);
-	bool		finished = is_finished(record);
+	bool		finished = IDEM_IS_FINISHED(record);
 	TimestampTz since = finished ? retained_from(&step->state, record) : 0;
 	bool		expired = finished && idem_has_expired(step, key.consumer_id, since);
 	bool		has_key = false;

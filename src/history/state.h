@@ -87,6 +87,7 @@ extern void idem_history_written(TM_Result result);
 extern void idem_state_write(Relation table, IdemState *state);
 
 /* clock.c */
+extern int64 idem_clock_longest_advance(void);
 extern int64 idem_clock_advance(IdemState *state);
 extern TimestampTz idem_clock_at(const IdemState *state, TimestampTz time);
 extern int64 idem_clock_age(const IdemState *state, TimestampTz reading);

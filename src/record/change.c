@@ -10,12 +10,26 @@
  *-------------------------------------------------------------------------
  */
 #include "record/record.h"
+#include "history/state.h"
 
 #include "access/table.h"
 #include "access/xact.h"
 #include "utils/rel.h"
 
 static const IdemPatience unbounded = {.bounded = false};
+
+/*
+ * If the system clock goes back and returns between two steps, maintenance never
+ * notices, and would take the records of that time for old ones.  Such a record
+ * was written after the last step, so it gets the latest time that the inbox's
+ * clock can reach with the next one.
+ */
+static void
+allow_for_clock(IdemRecord *record)
+{
+	if (unlikely(GetCurrentTimestamp() < idem_last_step()) && IDEM_IS_FINISHED(record))
+		idem_record_retain_from(record, idem_last_step() + idem_clock_longest_advance());
+}
 
 /*
  * Insert a row, and end the lookup that found no row for its key.  False if the
@@ -31,6 +45,7 @@ idem_record_insert(IdemRecord *record, IdemLookup *lookup)
 
 	lookup->index = NULL;
 	record->table = lookup->table;
+	allow_for_clock(record);
 	inserted = idem_insert_record(table, index, record, NULL, &nothing_packed);
 	index_close(index, NoLock);
 	table_close(table, NoLock);
@@ -110,6 +125,11 @@ idem_record_update_within(IdemRecord *record, const IdemPatience *patience)
 
 	if (record->table == IDEM_PACKED)
 		return override_packed(record, patience);
+	if (IDEM_IS_FINISHED(record))
+	{
+		(void) idem_directory();
+		allow_for_clock(record);
+	}
 	if (patience->bounded)
 		result = idem_record_lock_within(record, patience);
 	if (result != TM_Ok)
@@ -168,7 +188,7 @@ idem_record_replace(IdemRecord *old, IdemRecord *record, IdemLookup *lookup)
 
 /*
  * Let a finished record's retention begin later than its own times say; see
- * retained_from() in pack.c.  The older tables have no way to tell.
+ * finished_at() in pack.c.  The older tables have no way to tell.
  */
 void
 idem_record_retain_from(IdemRecord *record, TimestampTz since)

@@ -97,6 +97,10 @@ typedef struct IdemRecord
 	(!(record)->isnull[IDEM_LEASE_UNTIL] && !(record)->isnull[IDEM_COMPLETED_AT] && \
 	 DatumGetTimestampTz((record)->values[IDEM_LEASE_UNTIL]) == DT_NOEND)
 
+/* The record's retention runs.  That of an open dead letter does not. */
+#define IDEM_IS_FINISHED(record) \
+	(!(record)->isnull[IDEM_COMPLETED_AT] && !IDEM_IS_DEAD_LETTER(record))
+
 static inline IdemKey
 idem_record_key(const IdemRecord *record)
 {

@@ -1,0 +1,1 @@
+-- @comment idem_record
