@@ -186,6 +186,10 @@ store_claim(IdemClaim *claim, IdemLookup *lookup, IdemRecord *left)
 	IdemRecord	record;
 	bool		has_letter = left != NULL && IDEM_IS_DEAD_LETTER(left);
 
+	/* Only a record that does not stand for a processed message is replaced. */
+	IDEM_ASSERT(left == NULL || IDEM_IS_ABANDONED(left) || IDEM_IS_PLACEHOLDER(left) ||
+				(claim->retry && has_letter));
+
 	claim->attempt = left != NULL && !left->isnull[IDEM_ATTEMPT]
 		? DatumGetInt32(left->values[IDEM_ATTEMPT]) + 1 : claim->two_phase;
 
@@ -237,46 +241,68 @@ is_in_force(const IdemClaim *claim, const IdemRecord *record)
 	return !IDEM_IS_PLACEHOLDER(record);
 }
 
-/* One round of lookup and insert; false if it has to be repeated. */
-static bool
+/* How one round of lookup and insert has ended. */
+typedef enum Round
+{
+	ROUND_DECIDED,				/* the outcome is set */
+	ROUND_BUSY,					/* max_wait has passed; do not try again */
+	ROUND_AGAIN					/* what the lookup found has changed */
+} Round;
+
+static Round
+decide(IdemOutcome *outcome, IdemOutcome value)
+{
+	*outcome = value;
+	return ROUND_DECIDED;
+}
+
+/* Answer a copy of a message whose record is in force. */
+static Round
+answer_copy(const IdemClaim *claim, IdemRecord *record, IdemOutcome *outcome)
+{
+	IdemOutcome answer;
+
+	if (!record->isnull[IDEM_COMPLETED_AT] && !idem_record_await_durable(record, &claim->patience))
+		return ROUND_BUSY;
+	answer = outcome_of_record(claim, record);
+	if (answer == IDEM_DUPLICATE && !idem_renew(claim, record))
+		return ROUND_AGAIN;
+	return decide(outcome, answer);
+}
+
+static Round
 try_claim(IdemClaim *claim, IdemLookup *lookup, IdemOutcome *outcome)
 {
 	IdemRecord	record;
 	TransactionId pending;
 	IdemProbe	probe = idem_record_probe(&claim->key, lookup, &record, &pending);
 
-	*outcome = IDEM_BUSY;
 	if (probe == IDEM_PENDING)
 	{
+		IDEM_ASSERT(TransactionIdIsValid(pending) && !TransactionIdIsCurrentTransactionId(pending));
 		idem_lookup_end(lookup);
-		return !idem_claim_wait(claim, pending);
+		return idem_claim_wait(claim, pending) ? ROUND_AGAIN : ROUND_BUSY;
 	}
 	if (probe == IDEM_FOUND)
+	{
+		IDEM_ASSERT(idem_record_key(&record).consumer_id == claim->key.consumer_id);
+		IDEM_ASSERT(idem_message_id_compare(record.values[IDEM_MESSAGE_ID], claim->key.message_id) == 0);
 		idem_record_check_serializable(&record);
+	}
 
 	if (unlikely(claim->retry))
 	{
 		if (!is_retriable(probe == IDEM_FOUND ? &record : NULL))
-		{
-			*outcome = IDEM_DUPLICATE;
-			return true;
-		}
+			return decide(outcome, IDEM_DUPLICATE);
 	}
 	else if (probe == IDEM_FOUND && is_in_force(claim, &record))
 	{
 		idem_lookup_end(lookup);
-		if (!record.isnull[IDEM_COMPLETED_AT] &&
-			!idem_record_await_durable(&record, &claim->patience))
-			return true;
-		*outcome = outcome_of_record(claim, &record);
-		return *outcome != IDEM_DUPLICATE || idem_renew(claim, &record);
+		return answer_copy(claim, &record, outcome);
 	}
 
 	if (claim->order_key != NULL && idem_is_out_of_order(claim))
-	{
-		*outcome = IDEM_OUT_OF_ORDER;
-		return true;
-	}
+		return decide(outcome, IDEM_OUT_OF_ORDER);
 
 	IDEM_AT_POINT(probe == IDEM_FOUND ? "abandoned" : "looked");
 	if (probe == IDEM_FOUND && record.table != IDEM_PACKED)
@@ -285,12 +311,13 @@ try_claim(IdemClaim *claim, IdemLookup *lookup, IdemOutcome *outcome)
 		TM_Result	locked = lock_abandoned(claim, &record);
 
 		if (locked != TM_Ok)
-			return locked == TM_WouldBlock;
+			return locked == TM_WouldBlock ? ROUND_BUSY : ROUND_AGAIN;
 		if (IDEM_IS_DEAD_LETTER(&record) && !idem_letter_is_available(claim))
-			return true;
+			return ROUND_BUSY;
 	}
-	*outcome = IDEM_CLAIMED;
-	return store_claim(claim, lookup, probe == IDEM_FOUND ? &record : NULL);
+	if (!store_claim(claim, lookup, probe == IDEM_FOUND ? &record : NULL))
+		return ROUND_AGAIN;
+	return decide(outcome, IDEM_CLAIMED);
 }
 
 /*
@@ -301,8 +328,8 @@ try_claim(IdemClaim *claim, IdemLookup *lookup, IdemOutcome *outcome)
 IdemOutcome
 idem_claim_message(IdemClaim *claim)
 {
-	IdemOutcome outcome;
-	bool		decided;
+	IdemOutcome outcome = IDEM_BUSY;	/* unless a round decides */
+	Round		round;
 
 	do
 	{
@@ -314,9 +341,9 @@ idem_claim_message(IdemClaim *claim)
 											&claim->consumer))
 			return IDEM_BUSY;
 		claim->key.consumer_id = claim->consumer.id;
-		decided = try_claim(claim, &lookup, &outcome);
+		round = try_claim(claim, &lookup, &outcome);
 		idem_lookup_end(&lookup);
-	} while (!decided);
+	} while (round == ROUND_AGAIN);
 
 	if (outcome != IDEM_CLAIMED)
 	{

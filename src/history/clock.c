@@ -78,6 +78,7 @@ idem_clock_advance(IdemState *state)
 		state->nmarks--;
 	if (state->nmarks == IDEM_MAX_MARKS)
 		memmove(&state->marks[1], &state->marks[2], (--state->nmarks - 1) * sizeof(IdemMark));
+	IDEM_ASSERT(state->nmarks < IDEM_MAX_MARKS);
 	state->marks[state->nmarks++] = last_run(state);
 	return counted;
 }

@@ -54,11 +54,13 @@ idem_expire_segments(IdemStep *step)
 	int64		handled = 0;
 	int64		bytes = 0;
 
+	IDEM_ASSERT(IDEM_HOLDS_STEP_LOCK());
 	for (int i = 0; i < directory->count; i++)
 	{
 		IdemNode   *segment = &directory->nodes[i];
 		int64		due_in = segment->is_group ? PG_INT64_MAX : segment_due_in(step, segment);
 
+		IDEM_ASSERT(i == 0 || segment[-1].id < segment->id);
 		due[i] = due_in <= 0;
 		step->due_in = Min(step->due_in, due_in);
 		if (!due[i] && !segment->is_group && segment->records < SMALL_SEGMENT &&
@@ -71,6 +73,7 @@ idem_expire_segments(IdemStep *step)
 	{
 		if (!due[i])
 			continue;
+		IDEM_ASSERT(!directory->nodes[i].is_group && small != &directory->nodes[i]);
 		if (idem_rewrite_segments(step, &directory->nodes[i], small ? list_make1(small) : NIL))
 			small = NULL;
 		bytes += directory->nodes[i].bytes;

@@ -211,6 +211,8 @@ take_row(Batch *batch, Relation table, IdemRecord *record)
 		return;
 	}
 
+	/* Any other row that is deleted has expired, or goes into the segment. */
+	IDEM_ASSERT(IDEM_IS_PLACEHOLDER(record) || (finished && (expired || has_key)));
 	if (idem_delete_row(table, &record->tid, false) != TM_Ok)
 		return;
 	batch->deleted++;
@@ -262,18 +264,23 @@ run_batch(Batch *batch, int table, BlockNumber * block)
 	MemoryContext caller = CurrentMemoryContext;
 	IdemSegmentWriter writer;
 
+	IDEM_ASSERT(IDEM_HOLDS_STEP_LOCK());
+	IDEM_ASSERT(table >= 0 && table < IDEM_RECORD_TABLES);
 	batch->context = AllocSetContextCreate(caller, "idem_inbox batch", 0, 8192, 16384);
 	MemoryContextSwitchTo(batch->context);
 	batch->directory = idem_directory_read(SnapshotSelf);
 	batch->items = palloc((batch->size = 1024) * sizeof(IdemPacked *));
 	*block = collect(batch, table, *block);
 	batch->step->deleted |= batch->deleted > 0;
+	IDEM_ASSERT(batch->count <= batch->deleted && batch->deleted <= IDEM_STEP_RECORDS);
 
 	qsort(batch->items, batch->count, sizeof(IdemPacked *), compare_items);
 	idem_supersede(batch->directory->roots, batch->items, batch->count);
 	idem_segment_begin(&writer);
 	for (int i = 0; i < batch->count; i++)
 	{
+		/* The rows of one table have distinct keys. */
+		IDEM_ASSERT(i == 0 || idem_packed_compare(batch->items[i - 1], batch->items[i]) < 0);
 		if (batch->items[i]->retained_from != NOT_KEPT)
 			idem_segment_add(&writer, batch->items[i]);
 	}

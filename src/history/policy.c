@@ -50,6 +50,8 @@ idem_has_expired(const IdemStep *step, int32 consumer_id, TimestampTz retained_f
 {
 	int64		age = idem_clock_age(&step->state, retained_from);
 
+	/* A step has applied the retention, and no consumer's is shorter. */
+	IDEM_ASSERT(step->state.retention > 0 && idem_retention_of(step, consumer_id) >= step->state.retention);
 	return age >= step->state.retention && age >= idem_retention_of(step, consumer_id);
 }
 

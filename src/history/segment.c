@@ -65,6 +65,7 @@ next_id(void)
 void
 idem_node_start(IdemNode *node)
 {
+	IDEM_ASSERT(IDEM_HOLDS_STEP_LOCK());
 	memset(node, 0, sizeof(*node));
 	node->id = next_id();
 	node->packed_at = GetCurrentTimestamp();
@@ -120,6 +121,8 @@ idem_node_update(const IdemNode *node)
 	HeapTuple	row;
 	ItemPointerData tid;
 
+	IDEM_ASSERT(IDEM_HOLDS_STEP_LOCK());
+	IDEM_ASSERT(node->is_group || node->records > 0);
 	set_columns(node, values, isnull);
 	scan_rows_of(&scan, IDEM_SEGMENT_TABLE, IDEM_SEGMENT_KEY,
 				 BTEqualStrategyNumber, node->id);
@@ -148,6 +151,7 @@ delete_rows_of(IdemRelation table, IdemRelation index, int64 id)
 void
 idem_node_delete(const IdemNode *node)
 {
+	IDEM_ASSERT(IDEM_HOLDS_STEP_LOCK());
 	delete_rows_of(IDEM_SEGMENT_TABLE, IDEM_SEGMENT_KEY, node->id);
 	delete_rows_of(IDEM_FILTER_TABLE, IDEM_FILTER_KEY, node->id);
 	delete_rows_of(IDEM_BLOCK_TABLE, IDEM_BLOCK_KEY, node->id);

@@ -15,6 +15,10 @@
 
 #include "access/transam.h"
 
+/* For assertions: this session is the only one that may change history. */
+#define IDEM_HOLDS_STEP_LOCK() \
+	idem_holds_lock(idem_relation(IDEM_RING_TABLE), ShareUpdateExclusiveLock)
+
 #define IDEM_MAX_MARKS 100
 
 /* About how many records one step packs, and how many it expires. */

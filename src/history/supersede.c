@@ -70,6 +70,7 @@ remove_from_segment(IdemNode *segment, IdemPacked **keys, int count)
 		idem_blocks_check(&scan);
 		for (end = first; end < count && keys[end]->hash <= scan.header.last_hash;)
 			end++;
+		IDEM_ASSERT(end > first);
 		segment->records -= remove_from_block(&scan, keys + first, end - first);
 		idem_blocks_end(&scan);
 	}

@@ -43,6 +43,10 @@ idem_record_insert(IdemRecord *record, IdemLookup *lookup)
 	Relation	index = lookup->index;
 	bool		inserted;
 
+	IDEM_ASSERT(index != NULL && index->rd_index->indisunique &&
+				index->rd_index->indrelid == RelationGetRelid(table));
+	IDEM_ASSERT(idem_holds_lock(RelationGetRelid(index), RowExclusiveLock));
+
 	lookup->index = NULL;
 	record->table = lookup->table;
 	allow_for_clock(record);
@@ -56,8 +60,10 @@ idem_record_insert(IdemRecord *record, IdemLookup *lookup)
 static Relation
 open_table(const IdemRecord *record)
 {
-	Relation	table = idem_table_open(IDEM_RECORDS(record->table), RowExclusiveLock);
+	Relation	table;
 
+	IDEM_ASSERT(record->table >= 0 && record->table < IDEM_RECORD_TABLES);
+	table = idem_table_open(IDEM_RECORDS(record->table), RowExclusiveLock);
 	if (idem_locator_number(idem_locator(table)) == record->file)
 		return table;
 	table_close(table, RowExclusiveLock);

@@ -102,6 +102,7 @@ insert_speculatively(Relation table, HeapTuple tuple, const Datum *values,
 	int			accepted = 0;
 	bool		won;
 
+	IDEM_ASSERT(narbiters > 0 && idem_holds_lock(RelationGetRelid(table), RowExclusiveLock));
 	HeapTupleHeaderSetSpeculativeToken(tuple->t_data, token);
 	heap_insert(table, tuple, command, HEAP_INSERT_SPECULATIVE, NULL);
 	while (accepted < narbiters &&
@@ -362,6 +363,8 @@ idem_update_row(Relation table, ItemPointer tid,
 	IdemUpdatedIndexes indexes;
 	TM_Result	result = TM_Ok;
 
+	IDEM_ASSERT(idem_holds_lock(RelationGetRelid(table), RowExclusiveLock));
+
 	/* The heap cannot update without waiting, and triggers need the lock. */
 	if (!wait || idem_has_user_triggers(table))
 		result = idem_lock_row(table, tid, LockTupleNoKeyExclusive,
@@ -402,6 +405,7 @@ idem_delete_row(Relation table, ItemPointer tid, bool wait)
 	TM_Result	result = TM_Ok;
 	bool		lock_first = idem_has_user_triggers(table);
 
+	IDEM_ASSERT(idem_holds_lock(RelationGetRelid(table), RowExclusiveLock));
 	if (lock_first)
 		result = idem_lock_row(table, tid, LockTupleExclusive,
 							   wait ? LockWaitBlock : LockWaitSkip);

@@ -160,7 +160,7 @@ make_room(void)
 			 failing->last_at < least->last_at))
 			least = failing;
 	}
-	Assert(least != NULL);
+	IDEM_ASSERT(least != NULL);
 	unlist(least);
 }
 
