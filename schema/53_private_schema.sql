@@ -67,6 +67,41 @@ CREATE FUNCTION idem_inbox_private._idem_tables() RETURNS regclass[] LANGUAGE sq
 	SELECT extconfig::regclass[] FROM pg_extension WHERE extname = 'idem_inbox'
 $$;
 
+-- For _idem_blocker().  A step locks the row of idem_ring, and waits for no row of the history.
+CREATE FUNCTION idem_inbox_private._idem_blocking_locks()
+	RETURNS TABLE (tables text, weakest_mode text, is_certain bool) LANGUAGE sql IMMUTABLE
+AS $$
+	VALUES ('^idem_ring$', 'RowShareLock', true),
+		   ('^idem_(record|history|manifest|generation|kept)', 'ShareLock', true),
+		   ('^idem_consumer$', 'AccessExclusiveLock', true),
+		   ('^idem_history', 'RowShareLock', false)
+$$;
+
+-- For _idem_trigger_findings(): the triggers that schema/shared does not create.
+CREATE FUNCTION idem_inbox_private._idem_triggers()
+	RETURNS TABLE (relation text, name text, enabled text, definition text) LANGUAGE sql IMMUTABLE
+AS $$
+	SELECT 'idem_' || unnest(tables::text[]), name, enabled,
+		   concat_ws(' ', 'TRIGGER', name, events, 'ON %1$s FOR EACH', level, 'EXECUTE FUNCTION %2$s.' || routine || '()')
+	FROM (VALUES
+		('{consumer, history_segment}', 'idem_invalidate', 'O',
+		 'AFTER INSERT OR UPDATE OR DELETE OR TRUNCATE', 'STATEMENT', 'idem_invalidate'),
+		('{ring}', 'idem_invalidate', 'O',
+		 'AFTER INSERT OR DELETE OR TRUNCATE OR UPDATE OF current, next_open, previous_sealed, look_in_kept',
+		 'STATEMENT', 'idem_invalidate'),
+		('{consumer, ring, history_segment}', 'idem_invalidate_row', 'R',
+		 'AFTER INSERT OR UPDATE OR DELETE', 'ROW', 'idem_invalidate'),
+		('{generation_1, generation_2, generation_3, kept}', 'idem_invalidate_row', 'R',
+		 'AFTER INSERT', 'ROW WHEN (NEW.ctid OPERATOR(pg_catalog.<) ''(1,0)'')', 'idem_invalidate'),
+		('{ring}', 'idem_replace_ring', 'A',
+		 'BEFORE INSERT OR UPDATE OF current, next_open, previous_sealed, look_in_kept', 'ROW', 'idem_replace_ring'),
+		('{resolution}', 'idem_separate_decisions', 'A', 'BEFORE INSERT', 'ROW', 'idem_separate_decisions'),
+		('{consumer}', 'idem_note_consumer', 'A', 'AFTER UPDATE OR DELETE', 'ROW', 'idem_note_consumer'),
+		('{consumer}', 'idem_note_truncate', 'A', 'AFTER TRUNCATE', 'STATEMENT', 'idem_note_consumer'),
+		('{ring, manifest, consumer, generation_1, generation_2, generation_3, kept, stream}', 'idem_note_load', 'A',
+		 'AFTER INSERT', 'STATEMENT', 'idem_note_load')) t(tables, name, enabled, events, level, routine)
+$$;
+
 -- The routines and relations on which roles can have grants.
 CREATE FUNCTION idem_inbox_private._idem_members()
 	RETURNS TABLE (id oid, name text, privilege text, object text, owner oid, acl aclitem[],

@@ -23,6 +23,21 @@ COMMENT ON FUNCTION idem_next_step() IS
 REVOKE ALL ON FUNCTION idem_next_step() FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION idem_next_step() TO pg_monitor;
 
+CREATE FUNCTION idem_inbox_private._idem_last_error() RETURNS text
+	AS 'MODULE_PATHNAME', 'idem_last_error' LANGUAGE C VOLATILE PARALLEL UNSAFE;
+REVOKE ALL ON FUNCTION idem_inbox_private._idem_last_error() FROM PUBLIC;
+
+-- What stalls maintenance, for idem_generation and idem_health(); see 90_privileges.sql.
+CREATE FUNCTION idem_inbox_private._idem_stall(
+	OUT blocker text, OUT description text, OUT remedy text, OUT is_certain bool, OUT last_error text
+) RETURNS record
+	LANGUAGE sql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
+	SET search_path = pg_catalog, pg_temp
+AS $$
+	SELECT b.*, idem_inbox_private._idem_last_error() FROM idem_inbox_private._idem_blocker() b
+$$;
+REVOKE ALL ON FUNCTION idem_inbox_private._idem_stall() FROM PUBLIC;
+
 -- Declaring a C function has loaded the library, which defines max_consumers only if it is preloaded.
 DO $$
 DECLARE

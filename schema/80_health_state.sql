@@ -2,122 +2,6 @@
 -- The checks of idem_health() that read the inbox's state.  A check returns one
 -- row per finding.  The schema is looked up on each call, as it can be renamed.
 --
-CREATE FUNCTION idem_health_maintenance()
-	RETURNS TABLE (status text, detail text, hint text)
-	LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
-	SET search_path = pg_catalog, pg_temp
-AS $$
-DECLARE
-	home regnamespace := (SELECT extnamespace FROM pg_extension WHERE extname = 'idem_inbox');
-	ring record;
-	tolerance interval;
-	preloaded bool;
-	worker_on bool;
-	table_spare int8;
-	index_spare int8;
-BEGIN
-	EXECUTE format($q$
-		SELECT max(maintained_at) AS maintained_at, max(paused) AS paused,
-			   max(subscription) AS subscription, max(waits_for) AS waits_for,
-			   max(overdue) AS overdue, max(next_step) AS next_step
-		FROM %s.idem_generation$q$, home) INTO ring;
-
-	IF ring.paused IS NOT NULL THEN
-		detail := format('Maintenance is paused: %s.', rtrim(ring.paused, '.'));
-		IF ring.subscription IS NULL THEN
-			hint := format('SELECT %s.idem_maintain(); -- once the failed restore is repaired', home);
-		ELSE
-			SELECT format('ALTER SUBSCRIPTION %I ENABLE; -- after a cutover, drop it instead', s.subname)
-			INTO hint
-			FROM pg_subscription s JOIN pg_database d ON d.oid = s.subdbid
-			WHERE d.datname = current_database() AND s.subname = ring.subscription
-			  AND NOT s.subenabled;
-		END IF;
-		status := CASE WHEN hint IS NULL THEN 'ok' ELSE 'warning' END;
-		RETURN NEXT;
-		RETURN;
-	END IF;
-
-	-- Reading the view has loaded the library, which defines these settings.
-	tolerance := 10 * current_setting('idem_inbox.naptime')::interval;
-	worker_on := current_setting('idem_inbox.worker');
-	preloaded := current_setting('idem_inbox.max_consumers', true) IS NOT NULL;
-
-	status := 'ok';
-	detail := concat_ws(' ',
-		COALESCE('Maintenance last ran at ' || date_trunc('second', ring.maintained_at) || '.',
-				 'Maintenance has never run.'),
-		CASE
-			WHEN pg_is_in_recovery() THEN 'It runs on the primary only.'
-			WHEN NOT preloaded THEN 'Without idem_inbox in shared_preload_libraries, a scheduler must call idem_maintain().'
-			WHEN NOT worker_on THEN 'With idem_inbox.worker off, a scheduler must call idem_maintain().'
-		END);
-	IF ring.maintained_at IS NULL OR ring.maintained_at < clock_timestamp() - tolerance THEN
-		status := 'warning';
-		hint := concat_ws(E'\n',
-			CASE WHEN preloaded AND NOT worker_on
-				 THEN E'ALTER SYSTEM SET idem_inbox.worker = on;\nSELECT pg_reload_conf();' END,
-			format('SELECT %s.idem_maintain();', home));
-	ELSIF ring.overdue > tolerance AND ring.waits_for ~ '^(prepared |transaction|lock |replication |standby )' THEN
-		status := 'warning';
-		detail := format('The next step is %s overdue and waits for: %s.',
-						 justify_hours(date_trunc('second', ring.overdue)), ring.waits_for);
-		hint := COALESCE(
-			'SELECT pg_terminate_backend(' ||
-				substring(ring.waits_for FROM '^(?:transaction of|lock held by) pid ([0-9]+)') ||
-				', 60000); -- rolls back that session''s transaction',
-			(SELECT format('ROLLBACK PREPARED %L; -- %sor COMMIT PREPARED, as its coordinator decided', gid,
-						   CASE WHEN database <> current_database() THEN 'in its own database; ' END)
-			 FROM pg_prepared_xacts
-			 WHERE starts_with(ring.waits_for, format('prepared transaction %L,', gid))
-			 LIMIT 1),
-			(SELECT format('SELECT pg_drop_replication_slot(%L); -- only if its standby is gone for good', slot_name)
-			 FROM pg_replication_slots
-			 WHERE ring.waits_for = 'replication slot ' || slot_name AND NOT active),
-			'SELECT pid, application_name, client_addr FROM pg_stat_replication; -- then end the oldest query on the standby');
-	ELSIF ring.overdue > tolerance AND ring.next_step = 'pack' THEN
-		status := 'warning';
-		detail := format('Maintenance runs, but has had a backlog for %s, so records can outlive their retention.',
-						 justify_hours(date_trunc('second', ring.overdue)));
-		hint := format('DO %L; -- have a scheduled job do the same, or raise maintenance_work_mem',
-					   format($q$BEGIN WHILE %s.idem_maintain() NOT IN ('nothing', 'waiting') LOOP COMMIT; END LOOP; END$q$, home));
-	END IF;
-	RETURN NEXT;
-
-	-- A standby has no count of rows, and what a backlog fills is not spare.
-	IF status <> 'ok' OR pg_is_in_recovery() OR ring.next_step <> 'expire' THEN
-		RETURN;
-	END IF;
-
-	-- A row takes at most about 2 kB of the table, and as much of its index.  A vacuum counts
-	-- the index's entries, whereas for the table it assumes rows on the pages that it skips.
-	SELECT pg_relation_size(c.oid) - used, pg_indexes_size(c.oid) - used INTO table_spare, index_spare
-	FROM pg_class c
-		 JOIN pg_index i ON i.indrelid = c.oid AND i.indisprimary
-		 JOIN pg_class pkey ON pkey.oid = i.indexrelid,
-		 int8(2048 * (pkey.reltuples + pg_stat_get_ins_since_vacuum(c.oid))) used
-	WHERE c.relnamespace = home AND c.relname = 'idem_record';
-	status := 'warning';
-	IF table_spare > pg_size_bytes('128 MB') THEN
-		detail := format('Table idem_record has at least %s of unused space from a backlog, which maintenance cannot return while claims overlap.',
-						 pg_size_pretty(table_spare));
-		-- VACUUM FULL cannot run in a transaction, so its timeout would stay on a pooled connection.
-		hint := format('BEGIN; SET LOCAL lock_timeout = ''2s''; CLUSTER %s.idem_record USING idem_record_pkey; COMMIT; '
-					   '-- claims wait while it copies the remaining rows', home);
-		RETURN NEXT;
-	ELSIF index_spare > pg_size_bytes('64 MB') THEN
-		detail := format('The indexes of idem_record have at least %s of unused space from a backlog, which each vacuum reads.',
-						 pg_size_pretty(index_spare));
-		hint := format('REINDEX TABLE CONCURRENTLY %s.idem_record;', home);
-		RETURN NEXT;
-	END IF;
-END
-$$;
-COMMENT ON FUNCTION idem_health_maintenance() IS
-'internal: for idem_health(), whether maintenance runs and makes progress';
-REVOKE ALL ON FUNCTION idem_health_maintenance() FROM PUBLIC;
-GRANT EXECUTE ON FUNCTION idem_health_maintenance() TO pg_monitor;
-
 CREATE FUNCTION idem_health_retention()
 	RETURNS TABLE (status text, detail text, hint text)
 	LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
@@ -149,6 +33,18 @@ BEGIN
 		status := 'ok';
 	END IF;
 	RETURN NEXT;
+
+	-- The worker connects as the bootstrap superuser, whose OID is fixed.
+	RETURN QUERY
+		SELECT 'warning', format('The worker applies the setting %s of role %s, which other roles do not see.', item, s.setrole::regrole),
+			   format('ALTER ROLE %s%s RESET idem_inbox.retention; -- then choose the retention with idem_set_retention()',
+					  s.setrole::regrole, ' IN DATABASE ' || quote_ident(d.datname))
+		FROM pg_db_role_setting s
+			 LEFT JOIN pg_database d ON d.oid = s.setdatabase,
+			 unnest(s.setconfig) item
+		WHERE s.setrole = 10 AND (s.setdatabase = 0 OR d.datname = current_database())
+		  AND starts_with(item, 'idem_inbox.retention=')
+		  AND current_setting('idem_inbox.max_consumers', true) IS NOT NULL AND current_setting('idem_inbox.worker')::bool;
 
 	-- Unless the library is loaded, ALTER DATABASE and ALTER ROLE accept any name and value.
 	RETURN QUERY

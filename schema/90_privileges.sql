@@ -50,12 +50,13 @@ BEGIN
 		EXECUTE outside USING command;
 	END LOOP;
 
-	-- Nor are they meant for functions that act on every consumer's data.
+	-- Nor are they meant for private functions, or those that act on every consumer's data.
 	FOR command IN
 		SELECT format('REVOKE ALL ON FUNCTION %s FROM %s', p.oid::regprocedure, a.grantee::regrole)
 		FROM pg_proc p, aclexplode(p.proacl) a
 		WHERE p.oid = ANY (new_functions)
-		  AND p.prosecdef AND NOT starts_with(p.proname, 'idem_health_') AND a.grantee <> p.proowner
+		  AND (p.pronamespace <> inbox.home OR p.prosecdef AND NOT starts_with(p.proname, 'idem_health_'))
+		  AND a.grantee <> p.proowner
 	LOOP
 		EXECUTE command;
 	END LOOP;
@@ -86,6 +87,10 @@ BEGIN
 	LOOP
 		EXECUTE outside USING command;
 	END LOOP;
+
+	-- idem_generation and idem_health_maintenance() refer to these by OID.  Nobody can name
+	-- them, so they need no grant of their own, which the dump of an older version would lack.
+	GRANT EXECUTE ON FUNCTION idem_inbox_private._idem_stall, idem_inbox_private._idem_health_maintenance TO PUBLIC;
 
 	PERFORM set_config('search_path', script_path, true);
 END

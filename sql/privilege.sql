@@ -15,6 +15,7 @@ FROM pg_extension e
 	 JOIN pg_proc p ON d.classid = 'pg_proc'::regclass AND d.objid = p.oid
 WHERE e.extname = 'idem_inbox'
   AND has_function_privilege('regress_idem_stranger', p.oid, 'EXECUTE')
+  AND has_schema_privilege('regress_idem_stranger', p.pronamespace, 'USAGE')
 ORDER BY p.oid::regprocedure::text;
 SELECT c.oid::regclass AS for_public
 FROM pg_extension e

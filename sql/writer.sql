@@ -140,6 +140,7 @@ BEGIN;
 DROP INDEX idem_record_unfinished;
 CREATE INDEX idem_record_unfinished ON idem_record (consumer_id, received_at);
 SELECT idem_claim('m-1', 'c');
+SELECT idem_takeover_next('c');
 ROLLBACK;
 
 -- A stale copy of the key, such as an invalid index that pg_repack skipped

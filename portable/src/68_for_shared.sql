@@ -75,6 +75,28 @@ CREATE OR REPLACE FUNCTION @schema@._idem_tables() RETURNS regclass[] LANGUAGE s
 RETURN ARRAY(SELECT oid::regclass FROM pg_class
 			 WHERE relnamespace = '@schema@'::regnamespace AND relname = ANY ('@tables@') ORDER BY relname);
 
+-- For _idem_blocker().  A running idem_maintain() has an ExclusiveLock on idem_sweep.
+CREATE OR REPLACE FUNCTION @schema@._idem_blocking_locks()
+RETURNS TABLE (tables text, weakest_mode text, is_certain bool) LANGUAGE sql AS $$
+	VALUES ('^idem_(record|quarantine|letter|resolution)', 'ShareLock', true),
+		   ('^idem_(sweep|setting|consumer)', 'AccessExclusiveLock', true),
+		   ('^idem_sweep', 'RowShareLock', false)
+$$;
+
+-- For _idem_trigger_findings(): the triggers that schema/shared does not create.
+CREATE OR REPLACE FUNCTION @schema@._idem_triggers()
+RETURNS TABLE (relation text, name text, enabled text, definition text) LANGUAGE plpgsql AS $$
+BEGIN
+	RETURN QUERY
+	VALUES ('idem_setting', 'idem_switch_guard', 'A', 'TRIGGER idem_switch_guard AFTER INSERT OR UPDATE OR DELETE ON %s '
+			'FOR EACH ROW EXECUTE FUNCTION %s._idem_switch_guard()'),
+		   ('idem_resolution', 'idem_separate_decisions', 'A', 'TRIGGER idem_separate_decisions BEFORE INSERT ON %s '
+			'FOR EACH ROW EXECUTE FUNCTION %s._idem_separate_decisions()')
+	UNION ALL
+	SELECT g.relation, 'idem_require_finish', 'O', g.definition FROM @schema@._idem_guard_triggers() g
+	WHERE (@schema@._idem_settings()).require_finish;
+END $$;
+
 -- The functions run as their owner, who needs every table.
 CREATE OR REPLACE FUNCTION @schema@._idem_require_usable() RETURNS void LANGUAGE plpgsql AS $$
 DECLARE

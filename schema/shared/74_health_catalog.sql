@@ -79,3 +79,41 @@ RETURNS SETOF record LANGUAGE sql AS $$
 		   string_agg(command, chr(10) ORDER BY name)
 	FROM @private@._idem_missing_grants() GROUP BY grantee
 $$;
+
+-- Triggers that are missing, or do not fire when they should.  Each edition lists its own in
+-- _idem_triggers(), with "enabled" as in pg_trigger.  A definition is a format for the table's
+-- name and the inbox's schema.
+CREATE OR REPLACE FUNCTION @private@._idem_trigger_findings(
+	OUT status text, OUT detail text, OUT hint text)
+RETURNS SETOF record LANGUAGE plpgsql AS $$
+DECLARE
+	home regnamespace := @home@;
+BEGIN
+	RETURN QUERY
+	WITH expected(relation, name, enabled, definition) AS (
+		SELECT * FROM @private@._idem_triggers()
+		UNION ALL
+		VALUES ('idem_letter', 'idem_delete_received', 'O',
+				'CONSTRAINT TRIGGER idem_delete_received AFTER UPDATE OF settled_at ON %s INITIALLY DEFERRED FOR EACH ROW '
+				'WHEN (NEW.received AND NEW.settled_at IS NOT NULL) EXECUTE FUNCTION %3$s._idem_delete_received()'),
+			   ('idem_outbox', 'idem_assign_place', 'O',
+				'CONSTRAINT TRIGGER idem_assign_place AFTER INSERT ON %s INITIALLY DEFERRED FOR EACH ROW '
+				'WHEN (NEW.place::text = current_setting(''idem.last_place'', true)) EXECUTE FUNCTION %3$s._idem_assign_place()')
+	)
+	SELECT 'warning',
+		   format('Trigger %I on %I %s.', e.name, e.relation,
+				  CASE t.tgenabled WHEN 'D' THEN 'is disabled'
+								   WHEN 'O' THEN 'does not fire during replication'
+								   WHEN 'R' THEN 'fires only during replication'
+								   ELSE 'is missing' END),
+		   concat_ws(' ',
+			   CASE WHEN t.oid IS NULL THEN format('CREATE ' || e.definition || ';', c.oid::regclass, home, '@private@') END,
+			   CASE WHEN t.oid IS NOT NULL OR e.enabled <> 'O' THEN
+				   format('ALTER TABLE %s %s TRIGGER %I;', c.oid::regclass,
+						  CASE e.enabled WHEN 'O' THEN 'ENABLE' WHEN 'R' THEN 'ENABLE REPLICA' ELSE 'ENABLE ALWAYS' END, e.name)
+			   END)
+	FROM expected e
+		 JOIN pg_class c ON c.relname = e.relation AND c.relnamespace = home
+		 LEFT JOIN pg_trigger t ON t.tgrelid = c.oid AND t.tgname = e.name
+	WHERE t.oid IS NULL OR t.tgenabled::text NOT IN (e.enabled, 'A');
+END $$;

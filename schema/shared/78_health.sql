@@ -20,7 +20,7 @@ BEGIN
 		('maintenance', NULL, 'Maintenance is up to date.'),
 		('retention', NULL, NULL),
 		('indexes', NULL, 'All indexes are present and valid.'),
-		('triggers', 'extension', 'All triggers are enabled.'),
+		('triggers', NULL, 'All triggers are present and enabled.'),
 		('ring', 'extension', 'No restore is incomplete or in conflict.'),
 		('version', 'extension', NULL),
 		('publications', NULL, 'No publication contains only part of the inbox.'),

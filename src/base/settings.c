@@ -23,6 +23,7 @@ int			idem_lease = 5 * SECS_PER_MINUTE * 1000;
 int			idem_retention = 14 * SECS_PER_DAY;
 int			idem_naptime = 60;
 bool		idem_worker = true;
+int			idem_log_maintenance_min_duration = -1;
 int			idem_max_result = 8192;
 int			idem_attention_after = SECS_PER_HOUR;
 int			idem_lone_claim = WARNING;
@@ -138,7 +139,7 @@ idem_settings_init(void)
 							 NULL, NULL, NULL);
 
 	DefineCustomBoolVariable("idem_inbox.require_finish",
-							 "Refuses to commit claims that were not declared finished by idem_finish().",
+							 "Refuses to commit claims that were not completed by idem_complete() or idem_finish().",
 							 "Catches a handler that swallowed its own error.",
 							 &idem_require_finish,
 							 false,
@@ -163,6 +164,15 @@ idem_settings_init(void)
 							 PGC_SUSET,
 							 0,
 							 NULL, NULL, NULL);
+
+	DefineCustomIntVariable("idem_inbox.log_maintenance_min_duration",
+							"Sets the minimum execution time above which maintenance steps will be logged.",
+							"Zero logs all steps. -1 turns this logging off.",
+							&idem_log_maintenance_min_duration,
+							-1, -1, INT_MAX,
+							PGC_SUSET,
+							GUC_UNIT_MS,
+							NULL, NULL, NULL);
 
 	DefineCustomBoolVariable("idem_inbox.worker",
 							 "Maintains every database that has the extension.",

@@ -338,10 +338,10 @@ idem_pass_is_long(const IdemState *state)
 
 /*
  * Continue the pass until a batch has removed any rows, and return how many
- * that were.  Adds the number of packed records to *packed.
+ * that were.
  */
 int64
-idem_pack_batch(IdemStep *step, int64 *packed)
+idem_pack_batch(IdemStep *step)
 {
 	IdemState  *state = &step->state;
 
@@ -349,7 +349,7 @@ idem_pack_batch(IdemStep *step, int64 *packed)
 	{
 		Batch		batch = {.step = step};
 
-		*packed += run_batch(&batch, state->packing_table, &state->packing_block);
+		step->packed += run_batch(&batch, state->packing_table, &state->packing_block);
 		if (state->packing_block == InvalidBlockNumber)
 		{
 			state->packing_block = 0;

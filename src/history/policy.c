@@ -75,6 +75,7 @@ idem_count_expired(IdemStep *step, int32 consumer_id)
 {
 	IdemPolicy *policy = policy_of(step, consumer_id);
 
+	step->expired++;
 	if (policy != NULL)
 		policy->expired++;
 }

@@ -78,6 +78,8 @@ typedef struct IdemStep
 	IdemPolicy *policies;		/* of all consumers, by number */
 	int64		due_in;			/* the least that any part has reported */
 	bool		deleted;		/* rows of records, which need vacuuming */
+	int64		packed;			/* records */
+	int64		expired;		/* records, of removed consumers too */
 } IdemStep;
 
 /* salvage.c */
@@ -135,7 +137,7 @@ extern IdemTableNeed idem_survey_table(IdemStep *step, const IdemDirectory *dire
 extern void idem_pack_start(IdemState *state);
 extern bool idem_drain_start(IdemState *state);
 extern bool idem_pass_is_long(const IdemState *state);
-extern int64 idem_pack_batch(IdemStep *step, int64 *packed);
+extern int64 idem_pack_batch(IdemStep *step);
 extern bool idem_expire_rows(IdemStep *step);
 
 #endif							/* IDEM_STATE_H */

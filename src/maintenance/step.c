@@ -10,16 +10,29 @@
  *-------------------------------------------------------------------------
  */
 #include "maintenance/maintenance.h"
+#include "base/settings.h"
 #include "record/record.h"
 #include "consumer/manifest.h"
 
 #include "access/table.h"
 #include "access/xact.h"
+#include "commands/dbcommands.h"
 #include "funcapi.h"
+#include "miscadmin.h"
+#include "portability/instr_time.h"
 #include "utils/builtins.h"
 #include "utils/inval.h"
+#include "utils/lsyscache.h"
 #include "utils/snapmgr.h"
 #include "utils/xid8.h"
+
+/* A step of idem_maintain() or of the worker. */
+typedef struct Run
+{
+	IdemStep	step;
+	IdemPhaseHook enter_phase;
+	List	   *vacuumed;		/* the names of tables */
+} Run;
 
 static bool
 lock_tables(bool wait)
@@ -86,12 +99,12 @@ end_step(IdemStep *step, Relation ring, bool worked)
 	table_close(ring, NoLock);
 }
 
-/* Pack or expire rows; returns what was done, or NULL. */
-static const char *
-maintain_tables(IdemStep *step)
+/* Pack or expire rows. */
+static IdemStepResult
+maintain_tables(Run *run)
 {
+	IdemStep   *step = &run->step;
 	IdemState  *state = &step->state;
-	int64		packed = 0;
 
 	if (!state->packing)
 	{
@@ -99,113 +112,184 @@ maintain_tables(IdemStep *step)
 		IdemTableNeed need = idem_survey_table(step, directory);
 
 		if (need == IDEM_TABLE_EXPIRE && idem_expire_rows(step))
-			return "expired";
+			return IDEM_STEP_EXPIRED;
 		if (need == IDEM_TABLE_PACK)
 			idem_pack_start(state);
 		else if (!idem_drain_start(state) && need == IDEM_TABLE_EMPTY && directory->count == 0)
 			state->age = 0;
 	}
-	if (idem_pack_batch(step, &packed) > 0)
-		return "packed";
-	if (!step->deleted && !FullTransactionIdIsValid(state->vacuum_after) &&
-		idem_vacuum_drained())
-		return "vacuumed";
-	return NULL;
+	run->enter_phase("packing");
+	if (idem_pack_batch(step) > 0)
+		return IDEM_STEP_PACKED;
+	if (step->deleted || FullTransactionIdIsValid(state->vacuum_after))
+		return IDEM_STEP_NOTHING;
+	run->enter_phase("vacuuming");
+	return idem_vacuum_drained(&run->vacuumed) ? IDEM_STEP_VACUUMED : IDEM_STEP_NOTHING;
 }
 
-/* Do what is due, and return the last thing that was done. */
-static const char *
-work(IdemStep *step)
+/* Do what is due. */
+static IdemStepResult
+work(Run *run)
 {
+	IdemStep   *step = &run->step;
 	IdemState  *state = &step->state;
-	const char *done = NULL;
-	const char *in_tables;
+	IdemStepResult done = IDEM_STEP_NOTHING;
+	IdemStepResult in_tables;
 	bool		cleanup_is_due = idem_cleanup_due_in(state) <= 0;
 
 	if (idem_protect_older_letters())
-		return "packed";
+		return IDEM_STEP_PACKED;
+
+	run->enter_phase("vacuuming");
 	if (FullTransactionIdIsValid(state->vacuum_after) && !idem_pass_is_long(state) &&
 		idem_vacuum_is_possible(state))
 	{
-		state->vacuum_after = InvalidFullTransactionId;
-		done = "vacuumed";
-		if (idem_vacuum_records())
+		IdemVacuumResult vacuum = idem_vacuum_records(&run->vacuumed);
+
+		if (vacuum != IDEM_VACUUM_DEFERRED)
+		{
+			state->vacuum_after = InvalidFullTransactionId;
+			done = IDEM_STEP_VACUUMED;
+		}
+		if (vacuum == IDEM_VACUUM_TRUNCATED)
 			return done;
 	}
 	if (cleanup_is_due)
 	{
-		idem_vacuum_history();
+		idem_vacuum_history(&run->vacuumed);
+		run->enter_phase("expiring");
 
 		/* With rows left, the cleanup stays due for the next step. */
 		if (idem_trim_settled(state))
 		{
-			done = "expired";
+			done = IDEM_STEP_EXPIRED;
 			cleanup_is_due = false;
 		}
 	}
+
+	run->enter_phase("merging");
 	if (idem_combine_segments() || idem_merge_filters())
-		done = "merged";
+		done = IDEM_STEP_MERGED;
+
+	run->enter_phase("expiring");
 	if (idem_expire_segments(step))
-		done = "expired";
+		done = IDEM_STEP_EXPIRED;
 	else if (cleanup_is_due)
 		state->since_trim = 0;
 
 	/* This comes last, because it locks rows that callers may wait for. */
-	if ((in_tables = maintain_tables(step)) != NULL)
+	if ((in_tables = maintain_tables(run)) != IDEM_STEP_NOTHING)
 		return in_tables;
-	if (done != NULL)
-		return done;
-	return step->due_in <= 0 || FullTransactionIdIsValid(state->vacuum_after)
-		? "waiting" : "nothing";
+	if (done == IDEM_STEP_NOTHING && (step->due_in <= 0 || FullTransactionIdIsValid(state->vacuum_after)))
+		return IDEM_STEP_WAITING;
+	return done;
 }
 
-/*
- * Take one step.  Returns 'packed', 'expired', 'merged', 'vacuumed', 'waiting'
- * (something is due but not yet possible) or 'nothing'.
- *
- * due_in: microseconds until it is worth calling again if nobody writes, or 0.
- * paused: why maintenance stands still until an operator acts, or NULL.
- */
-const char *
-idem_maintain_step(int64 *due_in, const char **paused)
+static IdemStepReport
+take_step(Run *run)
 {
-	const char *done = "waiting";
-	IdemStep	step;
+	IdemStepReport report = {.result = IDEM_STEP_BLOCKED};
+	IdemState  *state = &run->step.state;
 	Relation	ring;
 	HeapTuple	row;
 	bool		possible;
 	bool		behind;
 
-	*due_in = 0;
-	*paused = NULL;
 	AcceptInvalidationMessages();
-	if (!idem_lock(IDEM_RING_TABLE, ShareUpdateExclusiveLock, false) ||
-		!idem_manifest_lock(false) || (*paused = reason_to_keep_out()) != NULL)
-		return done;
+	if (!idem_lock(IDEM_RING_TABLE, ShareUpdateExclusiveLock, false) || !idem_manifest_lock(false))
+		return report;
+	if ((report.paused = reason_to_keep_out()) != NULL)
+	{
+		report.result = IDEM_STEP_PAUSED;
+		return report;
+	}
 
 	ring = idem_table_open(IDEM_RING_TABLE, NoLock);
 	if ((row = idem_state_row(SnapshotSelf)) != NULL &&
 		idem_lock_row(ring, &row->t_self, LockTupleNoKeyExclusive, LockWaitSkip) != TM_Ok)
 	{
 		table_close(ring, NoLock);
-		return done;
+		return report;
 	}
-	possible = begin_step(&step, ring, false);
-	behind = step.state.packing;
+	possible = begin_step(&run->step, ring, false);
+	behind = state->packing;
+	report.paused = state->paused;
 	if (possible)
-		done = work(&step);
-	behind |= step.state.packing;
-	if (strcmp(done, "nothing") == 0)
-		*due_in = step.due_in;
+		report.result = work(run);
+	else if (report.paused != NULL)
+		report.result = IDEM_STEP_PAUSED;
+	behind |= state->packing;
+	if (report.result == IDEM_STEP_NOTHING)
+		report.due_in = run->step.due_in;
 
 	/* Work stays overdue until one step is enough, and no vacuum is held up. */
-	if (behind || strcmp(done, "waiting") == 0 || FullTransactionIdIsValid(step.state.vacuum_after))
-		step.state.due_in = Min(step.state.due_in, 0);
+	if (behind || report.result <= IDEM_STEP_WAITING || FullTransactionIdIsValid(state->vacuum_after))
+		state->due_in = Min(state->due_in, 0);
 	else
-		step.state.due_in = *due_in;
-	*paused = step.state.paused;
-	end_step(&step, ring, possible);
-	return done;
+		state->due_in = report.due_in;
+	end_step(&run->step, ring, possible);
+	return report;
+}
+
+/* What idem_maintain() returns for a result. */
+const char *
+idem_step_result_name(IdemStepResult result)
+{
+	static const char *const names[] = {
+		[IDEM_STEP_PAUSED] = "waiting",
+		[IDEM_STEP_BLOCKED] = "waiting",
+		[IDEM_STEP_WAITING] = "waiting",
+		[IDEM_STEP_NOTHING] = "nothing",
+		[IDEM_STEP_VACUUMED] = "vacuumed",
+		[IDEM_STEP_MERGED] = "merged",
+		[IDEM_STEP_EXPIRED] = "expired",
+		[IDEM_STEP_PACKED] = "packed"
+	};
+
+	return names[result];
+}
+
+static void
+log_step(const Run *run, IdemStepResult result, double milliseconds)
+{
+	StringInfoData tables;
+	ListCell   *lc;
+
+	initStringInfo(&tables);
+	foreach(lc, run->vacuumed)
+		appendStringInfo(&tables, "%s%s", tables.len > 0 ? ", " : "", (const char *) lfirst(lc));
+	ereport(LOG,
+			(errmsg("idem_inbox maintenance step in database \"%s\": %s, duration: %.3f ms",
+					get_database_name(MyDatabaseId), idem_step_result_name(result), milliseconds),
+			 errdetail("Records packed: %lld, expired: %lld. Tables vacuumed: %s.",
+					   (long long) run->step.packed, (long long) run->step.expired,
+					   tables.len > 0 ? tables.data : "none"),
+			 errhidestmt(true)));
+}
+
+/* Take one step, and log it if it was slow enough. */
+IdemStepReport
+idem_maintain_step(IdemPhaseHook enter_phase)
+{
+	Run			run = {.enter_phase = enter_phase};
+	IdemStepReport report;
+	instr_time	start;
+	instr_time	duration;
+
+	INSTR_TIME_SET_CURRENT(start);
+	report = take_step(&run);
+	INSTR_TIME_SET_CURRENT(duration);
+	INSTR_TIME_SUBTRACT(duration, start);
+	if (idem_log_maintenance_min_duration >= 0 &&
+		INSTR_TIME_GET_MILLISEC(duration) >= idem_log_maintenance_min_duration)
+		log_step(&run, report.result, INSTR_TIME_GET_MILLISEC(duration));
+	return report;
+}
+
+/* In a client's session, pg_stat_activity keeps showing its query. */
+static void
+ignore_phase(const char *phase)
+{
 }
 
 static void
@@ -222,25 +306,19 @@ PG_FUNCTION_INFO_V1(idem_maintain);
 Datum
 idem_maintain(PG_FUNCTION_ARGS)
 {
-	int64		due_in;
-	const char *paused;
-	const char *done;
+	IdemStepReport report;
 
 	idem_prevent_if_read_only("idem_maintain()");
-	done = idem_maintain_step(&due_in, &paused);
-	report_pause(paused);
-	PG_RETURN_TEXT_P(cstring_to_text(done));
+	report = idem_maintain_step(ignore_phase);
+	report_pause(report.paused);
+	PG_RETURN_TEXT_P(cstring_to_text(idem_step_result_name(report.result)));
 }
 
-/* Returns the number of records packed. */
-static int64
+static void
 finish_pass(IdemStep *step)
 {
-	int64		packed = 0;
-
-	while (idem_pack_batch(step, &packed) > 0)
+	while (idem_pack_batch(step) > 0)
 		continue;
-	return packed;
 }
 
 /*
@@ -256,7 +334,6 @@ idem_pack(PG_FUNCTION_ARGS)
 	const char *paused;
 	IdemStep	step;
 	Relation	ring;
-	int64		packed = 0;
 	bool		possible;
 
 	idem_prevent_if_read_only("idem_pack()");
@@ -271,13 +348,13 @@ idem_pack(PG_FUNCTION_ARGS)
 	if (possible)
 	{
 		if (idem_drain_start(&step.state))
-			packed += finish_pass(&step);
+			finish_pass(&step);
 		idem_pack_start(&step.state);
-		packed += finish_pass(&step);
+		finish_pass(&step);
 	}
 	report_pause(step.state.paused);
 	end_step(&step, ring, possible);
-	PG_RETURN_INT64(packed);
+	PG_RETURN_INT64(step.packed);
 }
 
 /*

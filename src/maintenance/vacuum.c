@@ -7,17 +7,26 @@
  * whether autovacuum is busy, slow or off.  The VACUUM command cannot run in a
  * function, so this calls the table's access method, as that command does.
  *
+ * Like autovacuum, it leaves a table for later if it would have to wait, which
+ * would hold up the expiry and the packing of the same step.  The exception is
+ * a cursor's pin on an index page, which cannot be seen beforehand.
+ *
  *-------------------------------------------------------------------------
  */
 #include "maintenance/maintenance.h"
 #include "record/record.h"
 
+#include "access/genam.h"
 #include "access/table.h"
+#include "catalog/pg_class.h"
 #include "commands/vacuum.h"
 #include "miscadmin.h"
 #include "storage/bufmgr.h"
 #include "storage/lmgr.h"
+#include "utils/fmgroids.h"
 #include "utils/guc.h"
+#include "utils/rel.h"
+#include "utils/snapmgr.h"
 
 /* A table this large holds a backlog, or did.  Truncating it takes a lock. */
 #define OVERSIZE_BLOCKS 16384
@@ -52,9 +61,57 @@ is_used_by_others(Oid relid)
 	return users > 0;
 }
 
-/* Vacuum a table and its TOAST table unless in use; true if it has shrunk. */
+/*
+ * A vacuum ends by updating the relation's row in pg_class.  It would wait there
+ * for an uncommitted GRANT, REVOKE or ALTER INDEX, none of which locks the table.
+ */
 static bool
-vacuum_table(Oid relid, BlockNumber truncate_above)
+has_uncommitted_change(Oid relid)
+{
+	Relation	classes = table_open(RelationRelationId, AccessShareLock);
+	SnapshotData dirty;
+	ScanKeyData key;
+	SysScanDesc scan;
+	bool		is_changed;
+
+	InitDirtySnapshot(dirty);
+	ScanKeyInit(&key, Anum_pg_class_oid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(relid));
+	scan = systable_beginscan(classes, ClassOidIndexId, true, &dirty, 1, &key);
+	is_changed = HeapTupleIsValid(systable_getnext(scan)) &&
+		(TransactionIdIsValid(dirty.xmin) || TransactionIdIsValid(dirty.xmax));
+	systable_endscan(scan);
+	table_close(classes, AccessShareLock);
+	return is_changed;
+}
+
+/* Open a table, and lock it and its indexes; NULL if its vacuum would wait. */
+static Relation
+open_for_vacuum(Oid relid)
+{
+	Relation	table;
+	ListCell   *lc;
+
+	if (has_uncommitted_change(relid) || !ConditionalLockRelationOid(relid, ShareUpdateExclusiveLock))
+		return NULL;
+	table = table_open(relid, NoLock);
+	foreach(lc, RelationGetIndexList(table))
+	{
+		if (has_uncommitted_change(lfirst_oid(lc)) ||
+			!ConditionalLockRelationOid(lfirst_oid(lc), RowExclusiveLock))
+		{
+			table_close(table, ShareUpdateExclusiveLock);
+			return NULL;
+		}
+	}
+	return table;
+}
+
+/*
+ * Vacuum a table and add its name to *vacuumed.  Its TOAST table follows, or is
+ * left to autovacuum if it is in use.
+ */
+static IdemVacuumResult
+vacuum_table(Oid relid, BlockNumber truncate_above, List **vacuumed)
 {
 	VacuumParams params = {
 		.options = VACOPT_VACUUM,
@@ -63,7 +120,7 @@ vacuum_table(Oid relid, BlockNumber truncate_above)
 		.index_cleanup = VACOPTVALUE_ENABLED,
 		.nworkers = -1
 	};
-	Relation	table;
+	Relation	table = open_for_vacuum(relid);
 	BlockNumber blocks;
 	Oid			toast;
 	Oid			userid;
@@ -71,9 +128,8 @@ vacuum_table(Oid relid, BlockNumber truncate_above)
 	int			level;
 	bool		shrunk;
 
-	if (!OidIsValid(relid) || !ConditionalLockRelationOid(relid, ShareUpdateExclusiveLock))
-		return false;
-	table = table_open(relid, NoLock);
+	if (table == NULL)
+		return IDEM_VACUUM_DEFERRED;
 	toast = table->rd_rel->reltoastrelid;
 	blocks = RelationGetNumberOfBlocks(table);
 	params.truncate = blocks > truncate_above && !is_used_by_others(relid)
@@ -92,38 +148,40 @@ vacuum_table(Oid relid, BlockNumber truncate_above)
 		AtEOXact_GUC(false, level);
 		SetUserIdAndSecContext(userid, context);
 		FreeAccessStrategy(ring);
+		if (table->rd_rel->relkind != RELKIND_TOASTVALUE)
+			*vacuumed = lappend(*vacuumed, pstrdup(RelationGetRelationName(table)));
 	}
 	shrunk = RelationGetNumberOfBlocks(table) < blocks;
 	table_close(table, NoLock);
-	return vacuum_table(toast, truncate_above) || shrunk;
+	if (OidIsValid(toast))
+		shrunk |= vacuum_table(toast, truncate_above, vacuumed) == IDEM_VACUUM_TRUNCATED;
+	return shrunk ? IDEM_VACUUM_TRUNCATED : IDEM_VACUUM_DONE;
 }
 
-/*
- * True if the table was truncated.  The transaction should then end, which
- * releases the lock on standbys.
- */
-bool
-idem_vacuum_records(void)
+/* After a truncation the transaction should end, which releases the lock on standbys. */
+IdemVacuumResult
+idem_vacuum_records(List **vacuumed)
 {
-	return vacuum_table(idem_relation(IDEM_RECORDS(IDEM_RECENT)), OVERSIZE_BLOCKS);
+	return vacuum_table(idem_relation(IDEM_RECORDS(IDEM_RECENT)), OVERSIZE_BLOCKS, vacuumed);
 }
 
+/* What is deferred here waits for the next cleanup. */
 void
-idem_vacuum_history(void)
+idem_vacuum_history(List **vacuumed)
 {
-	(void) vacuum_table(idem_relation(IDEM_SEGMENT_TABLE), MaxBlockNumber);
-	(void) vacuum_table(idem_relation(IDEM_FILTER_TABLE), MaxBlockNumber);
-	(void) vacuum_table(idem_relation(IDEM_BLOCK_TABLE), MaxBlockNumber);
+	(void) vacuum_table(idem_relation(IDEM_SEGMENT_TABLE), MaxBlockNumber, vacuumed);
+	(void) vacuum_table(idem_relation(IDEM_FILTER_TABLE), MaxBlockNumber, vacuumed);
+	(void) vacuum_table(idem_relation(IDEM_BLOCK_TABLE), MaxBlockNumber, vacuumed);
 }
 
 /* Truncate drained tables, so that claims stop searching them; true if any. */
 bool
-idem_vacuum_drained(void)
+idem_vacuum_drained(List **vacuumed)
 {
 	bool		shrunk = false;
 	ListCell   *lc;
 
 	foreach(lc, idem_drained_tables())
-		shrunk |= vacuum_table(lfirst_oid(lc), 0);
+		shrunk |= vacuum_table(lfirst_oid(lc), 0, vacuumed) == IDEM_VACUUM_TRUNCATED;
 	return shrunk;
 }

@@ -28,11 +28,15 @@ extern void idem_stats_add(Oid consumers, int32 consumer_id,
 extern void idem_stats_forget(Oid consumers, int32 consumer_id,
 							  const char *consumer);
 extern void idem_stats_prune(void);
+extern bool idem_stats_has_database(Oid database);
 
 /* failing.c */
 extern void idem_failing_claim_ended(Oid consumers, const char *consumer,
 									 Datum message_id, bool committed);
 extern void idem_failing_forget(Oid consumers, const char *consumer);
+
+/* last_error.c */
+extern void idem_set_last_error(Oid database, const char *message);
 
 /* attention.c */
 extern bool idem_log_attention(void);

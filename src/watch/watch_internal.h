@@ -1,8 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * watch_internal.h
- *	  The list of failing messages, for stats.c, which allots the memory of
- *	  both and resets both.
+ *	  For stats.c, which allots all of the library's shared memory.
  *
  *-------------------------------------------------------------------------
  */
@@ -16,5 +15,9 @@
 /* failing.c */
 extern Size idem_failing_size(void);
 extern void idem_failing_start(LWLock *lock);
+
+/* last_error.c */
+extern Size idem_last_error_size(void);
+extern void idem_last_error_start(LWLock *slots_lock);
 
 #endif							/* IDEM_WATCH_INTERNAL_H */

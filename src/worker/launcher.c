@@ -68,15 +68,17 @@
 typedef struct Known
 {
 	Oid			database;		/* hash key */
-	/* if the last visit failed: */
-	int			error;
+	IdemStall	stall;
+	bool		has_inbox;		/* as of the last visit */
+	int			locked_out;		/* rounds in a row; see can_connect() */
+	int			error;			/* of the last visit */
+	/* if its steps failed: */
 	int			visits;			/* so many in a row */
 	int			left_out;		/* not to be visited in so many rounds */
 	/* or else: */
 	PgStat_Counter written;		/* rows, in all, when it ended */
 	double		due;			/* time of the next one if no more are */
-	bool		paused;			/* see IdemVisit */
-	bool		unfinished;		/* likewise */
+	bool		unfinished;		/* see IdemVisit */
 	/* while a visit lasts: */
 	BackgroundWorkerHandle *worker;
 	dsm_segment *segment;		/* holds its IdemVisit */
@@ -136,12 +138,40 @@ idem_launcher_init(void)
 	RegisterBackgroundWorker(&worker);
 }
 
+/* What is remembered of a database, which may be new. */
+static Known *
+remember(Oid database)
+{
+	bool		found;
+	Known	   *this = hash_search(known, &database, HASH_ENTER, &found);
+
+	if (!found)
+	{
+		memset(this, 0, sizeof(*this));
+		this->database = database;
+	}
+	return this;
+}
+
+/*
+ * Say why a database is not visited.  Whether it has an inbox is known only from
+ * an earlier visit, or from claims since the server's start.
+ */
+static void
+skip(Known *this, IdemSkip reason)
+{
+	if (this->worker == NULL && (this->has_inbox || idem_stats_has_database(this->database)))
+		idem_report_skipped(&this->stall, this->database, reason);
+	this->due = 0;
+}
+
 /*
  * The databases to visit: no templates, and none that cannot be connected to,
- * because it does not allow that or because dropping it was interrupted.
+ * because it does not allow that or because dropping it was interrupted.  Sets
+ * *skipped to those of the first two kinds.
  */
 static List *
-list_databases(MemoryContext context)
+list_databases(MemoryContext context, List **skipped)
 {
 	List	   *databases = NIL;
 	Relation	table;
@@ -156,9 +186,18 @@ list_databases(MemoryContext context)
 	while (HeapTupleIsValid(tuple = heap_getnext(scan, ForwardScanDirection)))
 	{
 		Form_pg_database database = (Form_pg_database) GETSTRUCT(tuple);
+		Known	   *this;
 
-		if (!database->datistemplate && database->datallowconn &&
-			database->datconnlimit >= -1)
+		if (database->datconnlimit < -1)
+			continue;
+		this = remember(database->oid);
+		this->stall.database = database->datname;
+		if (database->datistemplate || !database->datallowconn)
+		{
+			skip(this, database->datistemplate ? IDEM_SKIP_TEMPLATE : IDEM_SKIP_NO_CONNECTIONS);
+			*skipped = lappend_oid(*skipped, database->oid);
+		}
+		else
 			databases = lappend_oid(databases, database->oid);
 	}
 	table_endscan(scan);
@@ -256,20 +295,22 @@ rows_written(Oid database)
 
 /* Start a database's worker; false if there is no slot. */
 static bool
-begin_visit(Known *this, const NameData *name)
+begin_visit(Known *this)
 {
 	MemoryContext caller = MemoryContextSwitchTo(TopMemoryContext);
 	IdemVisit  *visit;
 
 	this->segment = dsm_create(sizeof(IdemVisit), 0);
 	visit = dsm_segment_address(this->segment);
-	visit->database = *name;
+	visit->stall = this->stall;
 	visit->last_error = this->error;
-	visit->paused = this->paused;
+	visit->has_inbox = this->has_inbox;
 	visit->unfinished = false;
 
 	/* This is what remains if the worker is not able to say. */
 	visit->error = ERRCODE_CONNECTION_FAILURE;
+	visit->steps_failed = true;
+	visit->has_ended = false;
 
 	this->worker = start_worker("idem_inbox worker", "idem_worker_main",
 								this->database, this->segment);
@@ -284,10 +325,16 @@ begin_visit(Known *this, const NameData *name)
 static void
 note_outcome(Known *this, const IdemVisit *visit)
 {
-	this->paused = visit->paused;
+	/* An error after the steps, as from a missing index, must not slow them. */
+	bool		failed = visit->error != 0 && visit->steps_failed;
+
+	this->stall = visit->stall;
+	this->has_inbox = visit->has_inbox;
 	this->error = visit->error;
-	this->unfinished = visit->unfinished && visit->error == 0;
-	if (visit->error == 0)
+	this->unfinished = visit->unfinished && !failed;
+	if (failed && !visit->has_ended)
+		idem_set_last_error(this->database, "the worker exited prematurely; see the server's log");
+	if (!failed)
 	{
 		/*
 		 * What others wrote during the visit is not told from what the worker
@@ -343,15 +390,8 @@ static bool
 visit_database(Oid database)
 {
 	PgStat_Counter written = rows_written(database);
-	bool		found;
-	NameData	name;
-	Known	   *this = hash_search(known, &database, HASH_ENTER, &found);
+	Known	   *this = remember(database);
 
-	if (!found)
-	{
-		memset(this, 0, sizeof(*this));
-		this->database = database;
-	}
 	if (!end_visit(this, 0))
 		return true;
 	if (this->left_out > 0)
@@ -360,12 +400,22 @@ visit_database(Oid database)
 		return true;
 	}
 	this->quiet = pgstat_track_counts && written == this->written;
-	if ((this->quiet && idem_monotonic_ms() < this->due) ||
-		!can_connect(database, &name))
+	if (this->quiet && idem_monotonic_ms() < this->due)
 		return true;
+	if (!can_connect(database, &this->stall.database))
+	{
+		if (++this->locked_out >= IDEM_BLOCKED_TIMES)
+			skip(this, IDEM_SKIP_LOCKED);
+		return true;
+	}
+	this->locked_out = 0;
 
-	if (!begin_visit(this, &name))
+	if (!begin_visit(this))
+	{
+		/* The check "maintenance" of idem_health() recognizes this. */
+		idem_set_last_error(database, "no background worker slot is free");
 		return false;
+	}
 	(void) end_visit(this, VISIT_WAIT_MS);
 	return true;
 }
@@ -414,11 +464,12 @@ go_round(MemoryContext context)
 	HASH_SEQ_STATUS status;
 	Known	   *this;
 	List	   *databases;
+	List	   *skipped = NIL;
 	ListCell   *lc;
 
 	pgstat_report_activity(STATE_RUNNING, "visiting the databases");
 
-	databases = list_databases(context);
+	databases = list_databases(context, &skipped);
 	foreach(lc, databases)
 	{
 		/* The end of a transaction switches to another context. */
@@ -432,8 +483,12 @@ go_round(MemoryContext context)
 	hash_seq_init(&status, known);
 	while ((this = hash_seq_search(&status)) != NULL)
 	{
-		if (!list_member_oid(databases, this->database) && end_visit(this, 0))
+		if (!list_member_oid(databases, this->database) && end_visit(this, 0) &&
+			!list_member_oid(skipped, this->database))
+		{
+			idem_set_last_error(this->database, NULL);
 			hash_search(known, &this->database, HASH_REMOVE, NULL);
+		}
 	}
 
 	if (missed && !out_of_slots)

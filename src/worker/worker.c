@@ -38,18 +38,32 @@
  */
 #define STEP_TIME_MS 10000
 
+#define STEP_ACTIVITY "taking a maintenance step"
+
 static IdemVisit *visit;
 
+/* What the latest transaction has found. */
+static bool has_inbox = false;
+static bool is_read_only = false;
+static IdemStepResult step_result = IDEM_STEP_NOTHING;
+
+/* Whether a step of this visit has committed without being blocked. */
+static bool has_got_through = false;
+
 /*
- * Lock the extension against being dropped; false if there is none.  Whoever
- * is about to drop it already is not waited for.
+ * Lock the extension against being dropped; false if there is none to work on.
+ * Whoever is about to drop it already is not waited for.
  */
 static bool
 lock_extension(void)
 {
 	Oid			extension = get_extension_oid("idem_inbox", true);
 
-	if (!OidIsValid(extension))
+	has_inbox = OidIsValid(extension);
+
+	/* A database that is read-only by default shall stay as it is. */
+	is_read_only = XactReadOnly;
+	if (!has_inbox || is_read_only)
 		return false;
 	if (!ConditionalLockDatabaseObject(ExtensionRelationId, extension, 0,
 									   AccessShareLock))
@@ -59,39 +73,36 @@ lock_extension(void)
 	return get_extension_oid("idem_inbox", true) == extension;
 }
 
+static void
+show_phase(const char *phase)
+{
+	pgstat_report_activity(STATE_RUNNING, psprintf(STEP_ACTIVITY ": %s", phase));
+}
+
 /* Take one maintenance step; false if there is none to take now. */
 static bool
 take_step(void)
 {
-	const char *paused;
-	const char *done = idem_maintain_step(&visit->due_in, &paused);
+	IdemStepReport report = idem_maintain_step(show_phase);
 
-	if (paused != NULL && !visit->paused)
-	{
-		ereport(LOG,
-				(errmsg("idem_inbox maintenance is paused in database \"%s\": %s",
-						NameStr(visit->database), paused)));
-		visit->paused = true;
-	}
-	else if (visit->paused && strcmp(done, "waiting") != 0)
-	{
-		ereport(LOG,
-				(errmsg("idem_inbox maintenance has resumed in database \"%s\"",
-						NameStr(visit->database))));
-		visit->paused = false;
-	}
+	visit->due_in = report.due_in;
+	step_result = report.result;
+
+	/* A blocked step cannot tell whether a pause has ended. */
+	if (report.result != IDEM_STEP_BLOCKED)
+		idem_report_paused(&visit->stall, report.paused);
 
 	ereport(DEBUG1,
 			(errmsg_internal("idem_inbox worker in database \"%s\": %s",
-							 NameStr(visit->database), done)));
-	return strcmp(done, "waiting") != 0 && strcmp(done, "nothing") != 0;
+							 NameStr(visit->stall.database), idem_step_result_name(report.result))));
+	return IDEM_STEP_WORKED(report.result);
 }
 
 static bool
 log_attention(void)
 {
 	/* It marks the records that it logs, and a subscriber must not. */
-	if (!visit->paused && idem_log_attention())
+	if (!visit->stall.paused && idem_log_attention())
 		visit->due_in = 0;
 	return false;
 }
@@ -111,8 +122,7 @@ idem_worker_perform(const char *activity, int timeout_ms, bool (*part) (void))
 	StartTransactionCommand();
 	PushActiveSnapshot(GetTransactionSnapshot());
 
-	/* A database that is read-only by default shall stay as it is. */
-	if (!XactReadOnly && lock_extension())
+	if (lock_extension())
 	{
 		Oid			userid;
 		int			context;
@@ -172,6 +182,18 @@ pin_settings(void)
 						PGC_SUSET, PGC_S_OVERRIDE);
 }
 
+/* An error's message, with where it happened, on one line. */
+static char *
+describe_error(const ErrorData *error)
+{
+	char	   *text = error->context != NULL
+	? psprintf("%s (%s)", error->message, error->context) : pstrdup(error->message);
+
+	for (char *c = text; (c = strchr(c, '\n')) != NULL;)
+		*c = ' ';
+	return text;
+}
+
 /* Abort the transaction and report why, to the launcher and in the log. */
 static void
 report_error(MemoryContext context)
@@ -181,6 +203,7 @@ report_error(MemoryContext context)
 	MemoryContextSwitchTo(context);
 	error = CopyErrorData();
 	FlushErrorState();
+	disable_timeout(STATEMENT_TIMEOUT, false);
 	AbortCurrentTransaction();
 
 	/* Somebody was in the way; that is no failure. */
@@ -189,16 +212,23 @@ report_error(MemoryContext context)
 		error->sqlerrcode == ERRCODE_T_R_DEADLOCK_DETECTED)
 	{
 		visit->error = visit->last_error;
+		if (has_got_through)
+			idem_set_last_error(MyDatabaseId, NULL);
+		else if (visit->steps_failed)
+			idem_report_blocked(&visit->stall, describe_error(error));
 		return;
 	}
 
 	visit->error = error->sqlerrcode;
+	if (visit->steps_failed)
+		idem_set_last_error(MyDatabaseId, describe_error(error));
 	ereport(visit->error == visit->last_error ? DEBUG1 : LOG,
 			(errcode(error->sqlerrcode),
 			 errmsg("idem_inbox worker failed in database \"%s\": %s",
-					NameStr(visit->database), error->message),
+					NameStr(visit->stall.database), error->message),
 			 error->detail ? errdetail_internal("%s", error->detail) : 0,
-			 error->hint ? errhint("%s", error->hint) : 0));
+			 error->hint ? errhint("%s", error->hint) : 0,
+			 error->context ? errcontext("%s", error->context) : 0));
 }
 
 /* Wait for the next step to be due; false if that is not during this visit. */
@@ -214,6 +244,32 @@ wait_for_step(double started)
 
 	idem_sleep((long) due + 1, idem_wait_event(&wait_event, "IdemInboxWorker"));
 	return true;
+}
+
+/* Take the steps that are due during this visit. */
+static void
+take_steps(double started)
+{
+	do
+	{
+		CHECK_FOR_INTERRUPTS();
+		visit->unfinished = perform(STEP_ACTIVITY, take_step);
+		idem_report_skipped(&visit->stall, MyDatabaseId,
+							has_inbox && is_read_only ? IDEM_SKIP_READ_ONLY : IDEM_NOT_SKIPPED);
+		if (visit->stall.skipped != IDEM_NOT_SKIPPED)
+			return;
+		if (step_result != IDEM_STEP_BLOCKED && !has_got_through)
+		{
+			has_got_through = true;
+			idem_report_unblocked(&visit->stall);
+		}
+	} while ((visit->unfinished || wait_for_step(started)) &&
+			 idem_monotonic_ms() - started < WORKER_TIME_MS);
+
+	if (has_got_through)
+		idem_set_last_error(MyDatabaseId, NULL);
+	else
+		idem_report_blocked(&visit->stall, NULL);
 }
 
 /*
@@ -263,12 +319,8 @@ idem_worker_main(Datum arg)
 
 	PG_TRY();
 	{
-		do
-		{
-			CHECK_FOR_INTERRUPTS();
-			visit->unfinished = perform("taking a maintenance step", take_step);
-		} while ((visit->unfinished || wait_for_step(started)) &&
-				 idem_monotonic_ms() - started < WORKER_TIME_MS);
+		take_steps(started);
+		visit->steps_failed = false;
 
 		/* An error there shall not take the step back. */
 		(void) perform("looking for what needs attention", log_attention);
@@ -277,7 +329,7 @@ idem_worker_main(Datum arg)
 		if (visit->last_error != 0)
 			ereport(LOG,
 					(errmsg("idem_inbox worker no longer fails in database \"%s\"",
-							NameStr(visit->database))));
+							NameStr(visit->stall.database))));
 		visit->error = 0;
 	}
 	PG_CATCH();
@@ -285,4 +337,6 @@ idem_worker_main(Datum arg)
 		report_error(context);
 	}
 	PG_END_TRY();
+	visit->has_inbox = has_inbox;
+	visit->has_ended = true;
 }

@@ -12,20 +12,50 @@
 
 #include "storage/dsm.h"
 
+/* Why a database that has an inbox is left alone. */
+typedef enum IdemSkip
+{
+	IDEM_NOT_SKIPPED,
+	IDEM_SKIP_READ_ONLY,
+	IDEM_SKIP_TEMPLATE,
+	IDEM_SKIP_NO_CONNECTIONS,
+	IDEM_SKIP_LOCKED
+} IdemSkip;
+
+/* What has been logged about a database, so that only changes are; see stall.c. */
+typedef struct IdemStall
+{
+	NameData	database;
+	bool		paused;
+	IdemSkip	skipped;
+	int			blocked;		/* visits in a row */
+} IdemStall;
+
 /*
  * What launcher and worker tell each other, in dynamic shared memory.  Errors
  * are SQLSTATEs; 0: there was none.
  */
 typedef struct IdemVisit
 {
-	NameData	database;
+	IdemStall	stall;
 	int			last_error;		/* how the last visit ended */
 	int			error;			/* how this one did */
+	bool		has_ended;		/* in good order, so the rest is filled in */
+	bool		has_inbox;
+	bool		steps_failed;	/* the error did not just follow the steps */
 	int64		due_in;			/* microseconds until there is something to
 								 * do, if nobody writes */
 	bool		unfinished;		/* time ran out while steps were still due */
-	bool		paused;			/* a pause has been logged, but not its end */
 } IdemVisit;
+
+/* Giving way is normal, so only so many times in a row are logged. */
+#define IDEM_BLOCKED_TIMES 3
+
+/* stall.c */
+extern void idem_report_paused(IdemStall *stall, const char *reason);
+extern void idem_report_skipped(IdemStall *stall, Oid database, IdemSkip reason);
+extern void idem_report_blocked(IdemStall *stall, const char *lock_error);
+extern void idem_report_unblocked(IdemStall *stall);
 
 /* launcher.c */
 extern double idem_monotonic_ms(void);

@@ -52,7 +52,7 @@ IdemTest::poll($node, 'SELECT count(*) = 1 FROM idem_ring');
 pass('and maintained once it is there again');
 
 # Meanwhile it has failed twice in the other database.
-$node->wait_for_log(qr/LOG:  $failed.*HINT:  [^\n]*ALTER EXTENSION/s);
+$node->wait_for_log(qr/LOG:  $failed.*HINT:  If it was renamed/s);
 $node->wait_for_log(qr/DEBUG:  $failed/);
 is(count_in_log($node, qr/LOG:  $failed/), 1, 'a failure is logged once');
 $node->safe_psql('old', 'ALTER TABLE renamed RENAME TO idem_ring');

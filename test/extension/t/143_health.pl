@@ -104,15 +104,20 @@ my $overdue = q{
 	SELECT idem_age('1 hour');
 	SELECT idem_maintain();} x 3;
 sql("$path SELECT idem_pack()");
-is_cured('maintenance', qr/^warning: .*overdue.*pid $pid,/, $overdue);
-$session->{run}->kill_kill;
+sql("$path $overdue");
+my ($delay, $advice) = health('maintenance');
+like($delay, qr/^warning: A vacuum is .* overdue.*pid $pid,/, 'maintenance: a session delays a vacuum');
+like(sql($advice), qr/idle in transaction/, 'the hint shows that session');
+$session->query_safe('COMMIT');
+$session->quit;
+is(findings(), '', 'all is ok after its commit');
 is_cured('maintenance', qr/^warning: .*overdue.*prepared transaction/,
 	"BEGIN; SELECT idem_claim('open', 'c'); PREPARE TRANSACTION 'it''s pid 1'; $overdue");
 sql("$path SELECT idem_maintain()");
 $session = $node->background_psql('postgres');
 $pid = $session->query_safe('SELECT pg_backend_pid()');
 $session->query_safe("$path BEGIN; LOCK idem_history_block IN SHARE MODE");
-is_cured('maintenance', qr/^warning: .*overdue.*lock held by pid $pid\./,
+is_cured('maintenance', qr/^warning: Maintenance is blocked.* pid $pid .* holds ShareLock on .*idem_history_block\./,
 	q{UPDATE idem_ring SET counted_at = counted_at - interval '9 hours'; SELECT idem_maintain();} x 3);
 $session->{run}->kill_kill;
 
@@ -183,6 +188,8 @@ is_cured('triggers', qr/^warning: .* is disabled/,
 	"SELECT format('ALTER TABLE %I DISABLE TRIGGER ALL', relname) $alter_all");
 is_cured('triggers', qr/^warning: .* does not fire during replication/,
 	"SELECT format('ALTER TABLE %I ENABLE TRIGGER ALL', relname) $alter_all");
+is_cured('triggers', qr/^warning: .* is missing/,
+	"SELECT format('DROP TRIGGER %I ON %s', tgname, tgrelid::regclass) FROM pg_trigger WHERE tgrelid = $ours \\gexec");
 is(sql($definitions), $installed, 'the hints restore indexes and triggers as installed');
 
 is_cured('persistence', qr/^error: Table idem_record uses the access method other/, q{
@@ -250,7 +257,7 @@ is_cured('persistence', qr/^error: idem_departures is unlogged.*\nidem_history_b
 	'ALTER TABLE idem_history_block SET UNLOGGED; ALTER SEQUENCE idem_departures SET UNLOGGED');
 
 $session->query_safe('BEGIN; LOCK idem_ring');
-like((health('maintenance'))[0], qr/^warning: .*locked/, 'a locked table does not block the call');
+like((health('maintenance'))[0], qr/^warning: .*blocked.* holds AccessExclusiveLock/, 'a locked table does not block the call');
 $session->query_safe('ROLLBACK');
 $session->quit;
 
