@@ -488,3 +488,14 @@ def test_an_effect_keeps_to_its_rate(world):
     expect((len(times), len(rare.calls)), (7, 1))
     for number, moment in enumerate(times):
         require(moment >= started + number // 2, f"call {number + 1} came too early")
+
+
+@scenario(since="1.10", inbox_since="1.6", any_edition=True, any_runtime=True)
+def test_a_late_duplicate_performs_the_effect_whose_lease_it_has_renewed(world):
+    mailer = Mailer(lease=600)
+    without_effects = world.start(lambda attempt: attempt.send(b"receipt", destination="email"))
+    runner = world.start(mailer=mailer, polling=False, publish_timeout=30)
+    without_effects.handle("a").wait()
+    world.age("50 s")
+    runner.handle("a").wait()
+    expect(mailer.called(), ["receipt"])
