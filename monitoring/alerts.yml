@@ -1,5 +1,6 @@
 # Alert rules over the metrics of queries.yaml.  Each description names what to
-# run in psql; see docs/operations/monitoring.md.
+# run in psql; see docs/operations/monitoring.md.  An alert works on both editions
+# unless it is marked.
 groups:
   - name: idem_inbox
     rules:
@@ -24,6 +25,7 @@ groups:
           summary: "{{ $value }} messages of {{ $labels.consumer }} keep failing to be {{ if eq $labels.entry \"unsent\" }}published{{ else }}processed{{ end }}"
           description: "The messages are stored, so the broker's queue may be empty. SELECT * FROM idem_failing_consumers; shows the commonest cause."
 
+      # This covers a failed outgoing message too, so the next alert can fire for the same message.
       - alert: IdemInboxRetriesStalled
         expr: max by (server, datname, consumer, reason) (idem_inbox_attention_overdue_seconds) > 600
         for: 5m
@@ -50,7 +52,7 @@ groups:
           summary: "a message of {{ $labels.consumer }} has been held for {{ $value | humanizeDuration }}"
           description: "The first letter of its key keeps failing, or the line grows faster than it drains. SELECT * FROM idem_lines WHERE consumer = '{{ $labels.consumer }}' ORDER BY since;"
 
-      - alert: IdemInboxMessageFails
+      - alert: IdemInboxMessageFails  # extension only
         expr: max by (server, datname, consumer) (idem_inbox_failing_times_max) >= 5
         for: 5m
         labels: {severity: warning}
@@ -58,7 +60,7 @@ groups:
           summary: "a message of {{ $labels.consumer }} was rolled back {{ $value }} times"
           description: "SELECT * FROM idem_failing WHERE consumer = '{{ $labels.consumer }}' ORDER BY times DESC; then look for its id in the consumer's log, and dead-letter it."
 
-      - alert: IdemInboxWaits
+      - alert: IdemInboxWaits  # extension only
         expr: sum by (server, datname, consumer) (rate(idem_inbox_consumer_waited_seconds_total[5m])) > 1
         for: 10m
         labels: {severity: warning}
@@ -87,7 +89,7 @@ groups:
           summary: "maintenance is overdue, so records outlive their retention"
           description: "Preload idem_inbox or schedule idem_maintain(). SELECT * FROM idem_health(); has the details."
 
-      - alert: IdemInboxRingBlocked
+      - alert: IdemInboxRingBlocked  # extension only
         expr: max by (server, datname, step) (idem_inbox_step_waiting{cause=~"transaction|lock"}) == 1
         for: 1h
         labels: {severity: warning}
@@ -95,7 +97,7 @@ groups:
           summary: "maintenance step {{ $labels.step }} is blocked by a transaction, a standby, a replication slot or a lock"
           description: "Claims go on, but the inbox grows. SELECT next_step, waits_for FROM idem_generation; names the blocker."
 
-      - alert: IdemInboxBehind
+      - alert: IdemInboxBehind  # extension only
         expr: >-
           max by (server, datname) (idem_inbox_maintenance_overdue_seconds)
             > 10 * max by (server, datname) (idem_inbox_maintenance_interval_seconds)
@@ -106,7 +108,7 @@ groups:
           summary: "maintenance has had a backlog for {{ $value | humanizeDuration }}"
           description: "Have the scheduled job repeat idem_maintain() until nothing is due, or raise maintenance_work_mem."
 
-      - alert: IdemInboxConsumersUncounted
+      - alert: IdemInboxConsumersUncounted  # extension only
         expr: max by (server) (idem_inbox_consumer_claimed_total{consumer="(others)"}) > 0
         labels: {severity: info}
         annotations:

@@ -1,5 +1,6 @@
 -- The five queries that an operator runs, all of them as a member of pg_monitor.
--- psql -f monitoring/cheatsheet.sql, or copy one of them.
+-- psql -f monitoring/cheatsheet.sql, or copy one of them.  They expect the inbox's
+-- schema in the search path, and queries 2, 4 and 5 need the extension.
 
 \echo 1. What needs attention, and which statement settles it?
 SELECT reason, consumer, message_id, date_trunc('second', age) AS age, attempt, deliveries, state, resolve

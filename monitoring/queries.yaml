@@ -5,8 +5,13 @@
 # shared_preload_libraries = 'idem_inbox' the consumer and failing metrics are
 # missing. (others) counts for all databases of the server. For the portable
 # edition, use the output of "convert.py portable".
+#
+# A scrape reads no completed records. The time that it takes grows with the
+# number of stored and unsent messages.
 
-# Counted since the server's start or idem_stats_reset().
+# Counted since the server's start or idem_stats_reset(). Claims are counted when
+# their transaction ends or is prepared, and waits when they end. Other outcomes
+# are counted even if the transaction rolls back.
 idem_inbox_consumer:
   query: |
     SELECT current_database() AS datname, COALESCE(consumer, '(others)') AS consumer,

@@ -1,4 +1,4 @@
-# Every alert fires on a real Prometheus, on the editions that docs/operations/monitoring.md
+# Every alert fires on a real Prometheus, on the editions that monitoring/alerts.yml
 # names, with the roles of a shared inbox.  Only durations are shortened;
 # monitoring/alerts_test.yml checks those.
 #
@@ -155,12 +155,11 @@ as('root', 'extension', q{
 	SELECT idem_age('1 hour'); SELECT idem_maintain(); SELECT idem_age('11 hours'); SELECT idem_maintain()});
 firing('a backlog, and one consumer too many', @lasting, 'Behind extension', 'ConsumersUncounted extension');
 
-my $manual = slurp_file(IdemPortable::path('docs/operations/monitoring.md'));
 foreach my $alert ($rules =~ /alert: IdemInbox(\w+)/g)
 {
-	my ($meant_for) = $manual =~ /^\|.*`IdemInbox$alert`.*\| (\w+) \|$/m;
+	my $meant_for = $rules =~ /alert: IdemInbox$alert +# extension only$/m ? 'extension' : "@editions";
 
-	is(join(' ', grep { $fired{"$alert $_"} } @editions), $meant_for eq 'both' ? "@editions" : $meant_for, "$alert has fired");
+	is(join(' ', grep { $fired{"$alert $_"} } @editions), $meant_for, "$alert has fired");
 }
 
 $node->stop;
