@@ -2,6 +2,11 @@
 # What a runner that does not poll needs for its first message, and for each later one.
 # KINDS chooses among "python node dotnet".  The statements are counted in the server's log.
 #
+# A new process creates the runner, and passes it a message with handle(), whose handler inserts
+# one row.  The driver's and the handler's statements count too, and several statements in one query
+# string count once.  The time for the first message begins when the runner is created.  That for
+# the whole process also includes starting the language's runtime and loading the libraries.
+#
 # Packages: python3-psycopg npm=npm
 # Npm: pg@8.23.1
 # Dotnet: bench/cold_start/build

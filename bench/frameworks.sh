@@ -4,6 +4,11 @@
 # sixteen handlers, and with its process killed again and again.  KILLS=0 omits the
 # second.
 #
+# A handler does one UPDATE, with a durable commit, and a warm-up comes first.  The programs
+# that use EF Core create a context for each message.  The costs per message are those of
+# the last run, without full-page images.  CAP's handler uses Npgsql directly, and runs on
+# frameworks/RabbitMqTransport.cs.
+#
 # Packages: rabbitmq-server
 # Dotnet: bench/frameworks/build
 
@@ -265,10 +270,8 @@ systems=${SYSTEMS:-npgsql efcore idem_npgsql idem_efcore idem_runner idem_wolver
 cat <<EOF
 ## Frameworks
 
-Real programs consume $messages messages from RabbitMQ $(/usr/lib/rabbitmq/bin/rabbitmqctl -q version), after $warm messages to warm up.
-Every tenth message is delivered twice. Each program has 16 handlers, and does one UPDATE per message, with durable commits.
-The programs that use EF Core create a context for each message. Throughput is the median and range of $rounds
-alternating runs. The other figures are per message in the last run, without full-page images.
+Each program consumes $messages messages from RabbitMQ $(/usr/lib/rabbitmq/bin/rabbitmqctl -q version) with 16 handlers, and every tenth message is
+delivered twice. Throughput is the median and range of $rounds runs, and the other figures are per message.
 
 | System | Per second | Commits | WAL bytes | Disk bytes | Cleanup WAL bytes |
 |---|---|--:|--:|--:|--:|

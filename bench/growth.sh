@@ -1,6 +1,12 @@
 #!/bin/bash
 # How the cost of a claim, the disk space and the memory of maintenance grow with
 # the inbox, and what packing and merging do to the latency of claims.
+#
+# The server has 1 GB of shared buffers, which 50 million records no longer fit into.
+# The page counts are the pages that a claim visits in a transaction of its own, and the
+# times are CPU time per claim, within one query.  Memory is the peak use of the backend
+# that filled and maintained the inbox.  For the last column, maintenance keeps packing
+# and rebuilding the largest filter.
 
 # shellcheck source=bench/inbox.sh
 . "$(dirname "$0")/inbox.sh"
@@ -105,12 +111,8 @@ SQL
 cat <<TEXT
 ## Growth
 
-Each inbox holds 14 days of random UUIDs, and the server has 1 GB of shared buffers. The page counts are
-the pages that a claim visits in a transaction of its own. The times in microseconds are CPU time per
-claim, within one query. The duplicates are of packed records. Memory is the peak use of the backend
-that filled and maintained the inbox. Latency is the 99th percentile at 1,000 claims a second. It is
-measured first without maintenance, and then while maintenance keeps packing and rebuilding the
-largest filter.
+Each inbox holds 14 days of random UUIDs, and the duplicates are of packed records. Memory is the peak
+use of maintenance. Latency is the 99th percentile at 1,000 claims a second, without and with maintenance.
 
 | Records | Bytes per record | Filters | New, pages | Duplicate, pages | New, µs | Duplicate, µs | Memory, MB | Latency, ms | With maintenance |
 |--:|--:|--:|--:|--:|--:|--:|--:|--:|--:|

@@ -20,7 +20,8 @@ fill()
         if [ "$system" = inbox ]; then
             sql -c "CALL fill_inbox($rows)"
         elif [ "$system" = portable ]; then
-            sql -c "CREATE SCHEMA portable" -c "SET search_path = portable" \
+            # The installation would warn of the extension.
+            sql -c "CREATE SCHEMA portable" -c "SET search_path = portable" -c "SET client_min_messages = error" \
                 -f "$here/../portable/idem_inbox.sql" -c "RESET search_path" \
                 -c "CALL fill_portable($rows)" -c "VACUUM ANALYZE $(table_of portable)"
         else

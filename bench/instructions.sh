@@ -2,6 +2,12 @@
 # The instructions that a claim adds to its transaction in a full inbox, from a session's first
 # to its steady state.  They are counted by callgrind on a single-user server, and do not
 # depend on the machine's load.  KINDS=uuid7 uses time-ordered ids.
+#
+# A session's first statement is not prepared, and reads its pages from the operating system.
+# The later statements are prepared, and find their pages in shared buffers.
+#
+# COPT=-DIDEM_DESCENT_TESTED=0 shows what src/table/descent.c saves.  With ROWS=100000, that is
+# 7 thousand instructions for a new message or a recent duplicate, and 16 for a packed one.
 
 # shellcheck source=bench/inbox.sh
 . "$(dirname "$0")/inbox.sh"
@@ -109,9 +115,7 @@ row()
 cat <<TEXT
 ## Instructions per claim
 
-The table shows the thousands of instructions that one claim or INSERT adds to an otherwise empty transaction, with $rows records.
-A session's first statement is not prepared, and reads its pages from the operating system. The later statements are prepared,
-and find their pages in shared buffers.
+The table shows the thousands of instructions that one claim or INSERT adds to its transaction, with $rows records.
 
 | Message | Ids | idem_inbox | Tuned table | Plain table | To tuned | To plain |
 |---|---|--:|--:|--:|--:|--:|

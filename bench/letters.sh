@@ -1,6 +1,7 @@
 #!/bin/bash
 # The instructions of a message that is received, taken and claimed, of a claim without a
 # letter, and of a delivery, in both editions.  Counted by callgrind on a single-user server.
+# Each call is a prepared statement, and its whole transaction is counted.
 
 # shellcheck source=bench/lib.sh
 . "$(dirname "$0")/lib.sh"
@@ -49,18 +50,14 @@ transactions()
     echo "select pg_backend_pid()"
 }
 
-# deliveries: a new message with the older statements, and then with idem_deliver().
+# deliveries: new messages, without a handler.
 deliveries()
 {
     local body
 
     body="'{\"text\": \"$(printf %188s '' | tr ' ' x)\"}'"
-    echo "prepare older as select idem_claim(\$1::text, \$2::text, idem_fingerprint(\$3::bytea))::text"
-    echo "prepare finish as select idem_finish()"
     echo "prepare deliver as select idem_deliver(\$1::bytea, \$2, \$3, \$4, idem_text(\$5), \$6, \$7)"
     echo "prepare done as select idem_done()"
-    transactions a "set local statement_timeout = '61 s'" "set local idle_in_transaction_session_timeout = '61 s'" \
-        "execute older(ID, 'orders', $body)" "execute finish"
     transactions b "execute deliver(ID, 'orders', $body, '{}', NULL, 'new', '61 s')" "execute done"
 }
 
@@ -81,7 +78,7 @@ profile()
     } | valgrind --tool=callgrind --callgrind-out-file="$work/$1" --dump-before=pg_backend_pid \
         postgres --single -D "$data" "$1" >"$work/output" 2>"$work/errors"
 
-    if [ "$(grep -c '= "claimed"' "$work/output")" -ne $((4 * (warm_up + messages))) ] ||
+    if [ "$(grep -c '= "claimed"' "$work/output")" -ne $((3 * (warm_up + messages))) ] ||
         grep -qE 'ERROR|FATAL' "$work/errors"; then
         echo "$1: not every message was processed" >&2
         cat "$work/errors" >&2
@@ -89,7 +86,7 @@ profile()
     fi
 }
 
-# each EDITION PART: thousands of instructions per message.  Parts 1, 3 to 5, 9 and 11 warm up.
+# each EDITION PART: thousands of instructions per message.  Parts 1, 3 to 5 and 9 warm up.
 each()
 {
     calc "$(sed -n 's/^summary: //p' "$work/$1.$2") / $messages / 1000"
@@ -98,28 +95,18 @@ each()
 cat <<TEXT
 ## Instructions per stored message
 
-The table shows thousands of instructions per message of 200 bytes that is stored with \`idem_receive()\`, taken
-in batches of $batch and claimed. Each call is a prepared statement, and its whole transaction is counted.
+The table shows thousands of instructions per message of 200 bytes that is stored, taken in batches of $batch
+and claimed. The last column is for a new message that \`idem_deliver()\` and \`idem_done()\` process instead.
 
-| Edition | Receive | Take | Claim | Total | To an ordinary claim |
-|---|--:|--:|--:|--:|--:|
+| Edition | Receive | Take | Claim | Total | To an ordinary claim | A delivery |
+|---|--:|--:|--:|--:|--:|--:|
 TEXT
 for edition in extension portable; do
     profile $edition
     receive=$(each $edition 6) take=$(each $edition 7) retry=$(each $edition 8)
-    printf '| %s | %.0f | %.0f | %.0f | %.0f | %.1f |\n' $edition "$receive" "$take" "$retry" \
-        "$(calc "$receive + $take + $retry")" "$(calc "($receive + $take + $retry) / $(each $edition 2)")"
-done
-cat <<TEXT
-
-The next table counts the whole transaction of a new message of that size, without a handler. It compares
-\`idem_deliver()\` and \`idem_done()\` with the older statements: two timeouts, \`idem_claim()\` with a fingerprint, and \`idem_finish()\`.
-
-| Edition | \`idem_deliver()\` | Older statements |
-|---|--:|--:|
-TEXT
-for edition in extension portable; do
-    printf '| %s | %.0f | %.0f |\n' $edition "$(each $edition 12)" "$(each $edition 10)"
+    printf '| %s | %.0f | %.0f | %.0f | %.0f | %.1f | %.0f |\n' $edition "$receive" "$take" "$retry" \
+        "$(calc "$receive + $take + $retry")" "$(calc "($receive + $take + $retry) / $(each $edition 2)")" \
+        "$(each $edition 10)"
 done
 cat <<TEXT
 

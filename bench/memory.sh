@@ -4,8 +4,13 @@
 # The extension and the tuned table have a server each, so that neither evicts the other's pages.
 # KINDS chooses the ids, and BUFFERS the values of shared_buffers.
 #
+# Reads and writes are pages of tables and indexes, without the WAL.  They include a checkpoint and
+# each side's maintenance.  The table's VACUUM is measured once, with a fifth of the records expired.
+#
 # Server: newest
 
+# The pages of a warm-up would be counted, but not its messages.
+WARM_UP=0
 # shellcheck source=bench/rounds.sh
 . "$(dirname "$0")/rounds.sh"
 
@@ -148,18 +153,14 @@ done
 cat <<TEXT
 ## Beyond memory
 
-The transaction and the rounds are those of [the throughput benchmark](#throughput), with \`idem_claim()\` and \`idem_complete()\`,
-but on PostgreSQL $(sql -c "SHOW server_version") with data checksums and direct I/O. A server can therefore cache pages only in its shared buffers.
-The extension and the tuned table have a server each, with $rows records. To decide that a message is new, the
-extension searches its filters, and the table searches its primary key:
+This runs the same claims on PostgreSQL $(sql -c "SHOW server_version"), with $rows records, data checksums and direct I/O, so
+a server can cache pages only in its shared buffers. Each new claim searches one of these:
 
 | Ids | The extension's filters | The table's primary key |
 |---|--:|--:|
 $(for kind in $kinds; do echo "${sizes[$kind]}"; done)
 
-Reads and writes are pages of tables and indexes per message, without the WAL. They include a checkpoint and each side's
-maintenance. The throughput counts maintenance too. The table's VACUUM is measured once, with a fifth of the records expired.
-The last column is the median ratio of $rounds rounds of $SECONDS_EACH s, with its 95% confidence interval.
+Reads and writes are pages per message. The ratios come from $(describe_rounds).
 
 | Ids | \`shared_buffers\` | Extension, reads | Extension, writes | Table, reads | Table, writes | Table, messages per second | Extension's throughput, to the table's |
 |---|---|--:|--:|--:|--:|--:|---|

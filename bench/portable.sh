@@ -107,9 +107,8 @@ count_instructions()
 cat <<'TEXT'
 ## The portable edition
 
-`idem_claim()` of `portable/idem_inbox.sql` is compared with `INSERT … ON CONFLICT DO NOTHING`
-into a plain inbox table, with random UUIDs as text. A stream position is compared with an UPDATE of
-an offsets table. The figures are the instructions that the calls add to statements that do nothing.
+The figures are the instructions that each call adds, with random UUIDs as text. A stream position is
+compared with an UPDATE of an offsets table.
 
 | records | measure | portable | plain table | ratio |
 |---|---|---|---|---|

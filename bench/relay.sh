@@ -1,5 +1,8 @@
 #!/bin/bash
-# Each package's relay compared with a hand-written one in the same language.
+# Each package's relay compared with a hand-written one in the same language, which deletes
+# 100 rows of a plain table with SKIP LOCKED, publishes them concurrently and commits.
+# Messages have 200 bytes, fsync is on, and RabbitMQ has one durable queue.  The relay's options
+# are the defaults, except where a row sets publish_concurrency.
 #
 #     SYSTEMS="asyncio node"   only these of: asyncio threads node dotnet
 #     KINDS=imitated           only these of: imitated RabbitMQ Kafka memory
@@ -101,11 +104,9 @@ SQL
 cat <<TEXT
 ## Relays
 
-Each relay drains $messages messages of 200 bytes with 1,000 ordering keys, with \`fsync = on\`. Its options are the defaults, except where a row sets \`publish_concurrency\`. The hand-written relay, in the same language,
-deletes 100 rows of a plain table with \`SKIP LOCKED\`, publishes them concurrently and commits, so it keeps no order. The imitated broker is a \`publish\` function that takes 1 to 5 ms.
-RabbitMQ has one durable queue, and Kafka is librdkafka's mock cluster. The server, the broker and the relay share the machine.
-
-Rates are in messages per second, and are the medians of $rounds alternating rounds. Latency is the median time from the commit of a single message to its confirmation.
+Each relay drains $messages messages with 1,000 ordering keys, and the hand-written one keeps no order. The imitated
+broker takes 1 to 5 ms, and Kafka is a mock cluster. Rates are messages per second, from $rounds rounds, and
+latency is the median time from the commit of a single message to its confirmation.
 
 | Package | Broker | Hand-written | Relay | Ratio | Latency, ms |
 |---|---|--:|--:|--:|--:|

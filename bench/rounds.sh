@@ -1,6 +1,12 @@
 # shellcheck shell=bash
 # For the benchmarks of throughput: rounds of pgbench that alternate between a system and the
-# tuned table, each followed by the maintenance that its messages make due.
+# tuned table, each followed by the maintenance that its messages make due.  The rounds are
+# ROUNDS times SECONDS_EACH, with eight clients.  Each round has new sessions, whose early claims
+# cost more, so it begins with WARM_UP seconds that are not counted.
+#
+# Maintenance is timed separately, and counts as the work of one of the cores.  After each round,
+# the tuned table deletes as many records as have arrived, and the extension runs the steps that
+# are due.  The intervals treat the rounds as independent, and leave out how maintenance varies.
 
 # shellcheck source=bench/inbox.sh
 . "$(dirname "$0")/inbox.sh"
@@ -8,6 +14,7 @@
 rows=${ROWS:-10000000}
 rounds=${ROUNDS:-25}
 export SECONDS_EACH=${SECONDS_EACH:-2}
+warm_up=${WARM_UP:-1}
 [ "$rounds" -ge 6 ] || echo "with fewer than 6 rounds, the intervals are only ranges" >&2
 
 # A new message's id, in pgbench's script.
@@ -26,7 +33,37 @@ CREATE TABLE progress AS SELECT 0::bigint AS expired;
 SQL
 }
 
-# script SYSTEM KIND
+# restart_with_stock_settings: undoes the settings that make filling quick
+restart_with_stock_settings()
+{
+    sed -i '/^\(autovacuum\|fsync\|max_wal_size\|full_page_writes\|shared_buffers\) = /d' "$data/postgresql.conf"
+    stop_own
+    start_own
+}
+
+# cleanup_time PREPARATION STATEMENTS: their seconds per message, in a copy of the database.
+# Autovacuum would start when a fifth is dead, and then run through the rounds of all sides.
+cleanup_time()
+{
+    sql -d template1 -c "CREATE DATABASE copy TEMPLATE postgres STRATEGY file_copy"
+    sql -d copy <<SQL
+$1;
+CHECKPOINT;
+SELECT clock_timestamp() AS started \\gset
+$2;
+SELECT extract(epoch FROM clock_timestamp() - :'started') / ($rows / 5);
+SQL
+    sql -c "DROP DATABASE copy"
+}
+
+# tuned_vacuum_time: in seconds per message
+tuned_vacuum_time()
+{
+    cleanup_time "DELETE FROM tuned_inbox WHERE received_at <= arrival($rows / 5)" \
+        "VACUUM (PARALLEL 0) tuned_inbox"
+}
+
+# script SYSTEM KIND.  The systems four_statements and five_statements store nothing.
 script()
 {
     local ids="ARRAY(SELECT uuid4_of(:m + i) FROM generate_series(1, 100::bigint) i)"
@@ -35,14 +72,15 @@ script()
 
     [ "$1" != portable ] || schema=portable
     case $1,$2 in
-        none,*) first="SELECT $new_id;" ;;
+        *_statements,*) first="SELECT $new_id;" ;;
         tuned,batch) first="INSERT INTO tuned_inbox SELECT unnest($ids), now(), 1 ON CONFLICT DO NOTHING;" ;;
         tuned,* | *,claim | *,joined) first="$(claim_in "$1" "$new_id" "now()");" ;;
         *,deliver) first="SELECT $schema.idem_deliver($new_id, '$consumer', '$(printf %0200d 0)', '{}');" ;;
         *,batch) first="SELECT count(*) FROM $schema.idem_claim_many($ids, '$consumer');" ;;
     esac
     case $1,$2 in
-        none,* | tuned,*) last="" ;;
+        four_statements,* | tuned,*) last="" ;;
+        five_statements,*) last="SELECT true;" ;;
         *,deliver) last="SELECT $schema.idem_done();" ;;
         *) last="SELECT $schema.idem_complete();" ;;
     esac
@@ -76,17 +114,30 @@ SELECT extract(epoch FROM clock_timestamp() - :'started');
 SQL
 }
 
-# round SYSTEM KIND: its messages, and the seconds of their upkeep
+# warm_tps SCRIPT: transactions per second after the warm-up, by the times in pgbench's log
+warm_tps()
+{
+    rm -f "$work"/transactions.*
+    SECONDS_EACH=$((warm_up + SECONDS_EACH)) tps "$1" 8 --log --log-prefix="$work/transactions" >/dev/null
+    awk '{ printf "%d.%06d\n", $5, $6 }' "$work"/transactions.* | sort -n | awk -v warm_up="$warm_up" '
+        NR == 1 { start = $1 + warm_up }
+        $1 > start { count++; end = $1 }
+        END { print count / (end - start) }'
+}
+
+# round SYSTEM KIND: its counted messages, and the seconds of their upkeep
 round()
 {
-    local batch=1 transactions messages seconds
+    local batch=1 transactions messages share seconds
 
     [ "$2" != batch ] || batch=100
     script "$1" "$2" >"$work/script.sql"
-    transactions=$(tps "$work/script.sql" 8)
+    transactions=$(warm_tps "$work/script.sql")
     messages=$(calc "$transactions * $batch * $SECONDS_EACH" %.0f)
-    seconds=$(upkeep "$1" "$messages")
-    echo "$messages $seconds"
+    # The warm-up's messages need their upkeep too, but the round does not pay for it.
+    share=$(calc "$SECONDS_EACH / ($warm_up + $SECONDS_EACH)" %f)
+    seconds=$(upkeep "$1" "$(calc "$messages / $share" %.0f)")
+    echo "$messages $(calc "$seconds * $share" %f)"
 }
 
 # rates SYSTEM: messages per second in each of its rounds.  Each pays for the average upkeep,
@@ -120,4 +171,13 @@ run_rounds()
 ratio_to_tuned()
 {
     paste <(rates "$1") <(rates tuned) | awk '{ print $1 / $2 }' | confidence %.2f
+}
+
+# describe_rounds: for the text above a table
+describe_rounds()
+{
+    local sessions=warm
+
+    [ "$warm_up" -gt 0 ] || sessions=new
+    echo "$rounds rounds of $SECONDS_EACH s in $sessions sessions"
 }

@@ -1,6 +1,8 @@
 #!/bin/bash
 # WAL per message and disk per record in a full inbox, with checkpoints as far
 # apart as in production.  ROWS messages arrive in one retention period.
+# Each claim has a transaction of its own.  The baselines get an hourly DELETE, and
+# every table gets one VACUUM, as it would with autovacuum's defaults.
 
 # shellcheck source=bench/inbox.sh
 . "$(dirname "$0")/inbox.sh"
@@ -82,10 +84,8 @@ SQL
 cat <<TEXT
 ## WAL and disk space
 
-Each system holds $rows records, 14 days' worth, and gets one claim per transaction, with a checkpoint
-every $between claims (five minutes). The table shows bytes of WAL per message, measured over $intervals checkpoints.
-The figures include the commit and all maintenance. The baselines get an hourly DELETE, and every table gets one VACUUM,
-as it would with autovacuum's defaults.
+Each system holds $rows records, 14 days' worth, and has a checkpoint every $between claims (five minutes).
+The table shows bytes of WAL per message over $intervals checkpoints, including the commit and all maintenance.
 
 | Ids | \`wal_compression\` | idem_inbox | Tuned table | Plain table | Portable edition |
 |---|---|--:|--:|--:|--:|

@@ -17,9 +17,7 @@ from typing import Any
 import psycopg
 from idem_inbox import Message, Outgoing, RetryLater
 from idem_inbox.psycopg import install
-from manual import example
 
-PAGE = "docs/packages/tenants.md"
 EXAMPLE = Path(__file__).parents[2] / "examples/python/tenants.py"
 BACKLOG = 50_000
 RETRY_AFTER = 10
@@ -33,7 +31,7 @@ def create_databases(server: psycopg.Connection[Any], tenants: list[str]) -> Non
     with psycopg.connect(dbname="model", user="app") as model:
         install(model, "inbox")
         model.execute("SELECT inbox.idem_setup('{billing, web}')")
-        model.execute(example(PAGE, "database"))
+        model.execute("CREATE TABLE invoice (id serial PRIMARY KEY, item text)")
     for tenant in tenants:
         server.execute(f"CREATE DATABASE tenant_{tenant} OWNER app"
                        " TEMPLATE model STRATEGY file_copy")
@@ -116,7 +114,7 @@ def main(count: int) -> None:
     print(f"| Delay of a retry (s) | {statistics.median(delays):.0f} | {max(delays):.0f} |")
     print(f"\nThe loop also processed {backlog_done} of the backlog's {BACKLOG} messages."
           f" Failed visits: {down_visits} to the\ndatabase that was down, and {failures.total()}"
-          f" to the others. The machine's load average was {os.getloadavg()[0]:.0f}.")
+          " to the others.")
 
 
 if __name__ == "__main__":
