@@ -1,4 +1,5 @@
-# Follows docs/start/production.md as written, on both editions, and the README's installation.
+# Follows docs/start/production.md as written, on both editions, with the optional roles of
+# docs/operations/sharing.md, and the README's installation.
 # Only the extension's installation has a superuser.
 #
 # Tags: slow
@@ -14,10 +15,10 @@ use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-my $install_portable = example('docs/start/portable.md', 'install');
-my ($install, $setup, $preload, $maintain, $check, $attention, $retention, $roles, $grants) =
-  map { example('docs/start/production.md', $_) }
-  qw(install setup preload maintain check attention retention roles grants);
+my $install_portable = example('docs/start/production.md', 'install-portable');
+my ($install, $setup, $preload, $maintain, $check, $attention, $retention) =
+  map { example('docs/start/production.md', $_) } qw(install setup preload maintain check attention retention);
+my ($roles, $grants) = map { example('docs/operations/sharing.md', $_) } qw(roles grants);
 my $node = IdemTest::new_node('main', extension => 0, conf => [ $preload, 'idem_inbox.worker = off' ]);
 my $database = 'postgres';
 
