@@ -1,4 +1,4 @@
-"""The recipes of docs/sql/go.md, adapted to Debian's Go 1.19 and pgx v4, and Rust's statements."""
+"""The recipes for Go, adapted to Debian's Go 1.19 and pgx v4, and Rust's statements."""
 import re
 import shutil
 import subprocess
@@ -11,13 +11,14 @@ from settings import EDITION, EXAMPLES, HERE, TOP
 from waiting import TIMEOUT
 
 PAGE = "docs/sql/go.md"
+README = "examples/go/README.md"
 
 
 @pytest.fixture(scope="module")
 def run(tmp_path_factory):
     directory = tmp_path_factory.mktemp("go")
     functions = for_older_go(
-        "\n".join(example(PAGE, name) for name in ("once", "with-pgx", "kafka")))
+        "\n".join([example(PAGE, "once"), example(README, "with-pgx"), example(README, "kafka")]))
     (directory / "main.go").write_text(
         (HERE / "go_guide/main.go.in").read_text()
         .replace("// The manual's functions go here.", functions)
@@ -78,7 +79,7 @@ def test_the_statements_for_sqlc_and_sqlx_claim_once(create_database, edition):
     database = migrate(create_database, edition)
     claim, complete = re.findall(r'query_scalar!\((?:r#)?"(.*?)"(?:#, id)?\)',
                                  example("docs/sql/rust.md", "once"))
-    generated = re.search(r"`(SELECT [^`]*@id[^`]*)`", (TOP / PAGE).read_text())[1]
+    generated = re.search(r"`(SELECT [^`]*@id[^`]*)`", (TOP / README).read_text())[1]
     generated = generated.replace("@id", "$1").replace("@consumer", "'billing'")
     with connect(user=database.info.dbname) as owner:
         # Like sqlx, this leaves the parameter's type to the server.

@@ -1,4 +1,4 @@
-"""The recipes of docs/sql/java.md. test_spring.py has the beans for Inbox.java."""
+"""The recipes of docs/sql/java.md and examples/spring/README.md. test_spring.py has the beans."""
 import subprocess
 from contextlib import contextmanager
 
@@ -13,9 +13,10 @@ from waiting import TIMEOUT, wait_until
 @pytest.fixture(scope="module", autouse=True)
 def _compile(tmp_path_factory):
     directory = tmp_path_factory.mktemp("java")
-    for file, name in ("SpringListener.java", "once"), ("SpringTenants.java", "tenants"):
+    for file, page, name in (("SpringListener.java", "docs/sql/java.md", "once"),
+                             ("SpringTenants.java", "examples/spring/README.md", "tenants")):
         (directory / file).write_text((HERE / file).read_text().replace(
-            "// The manual's example goes here.", example("docs/sql/java.md", name)))
+            "// The manual's example goes here.", example(page, name)))
     subprocess.run(["javac", "-J-XX:TieredStopAtLevel=1", "-d", SANDBOX / "classes",
                     *directory.iterdir()], check=True)
 
