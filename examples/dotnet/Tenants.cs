@@ -4,6 +4,15 @@
 //     services.AddSingleton<UnsentMessagePublisher>(new ConfirmedPublisher(url).PublishAsync);
 //     services.AddSingleton<Tenants>().AddHostedService(provider => provider.GetRequiredService<Tenants>());
 //
+// These lines replace AddIdemInboxRunner() and AddIdemInboxMaintenance(). A host can register only one
+// runner for each consumer's name, so use this class for a few tenants too. An endpoint then calls:
+//
+//     await tenants.HandleAsync(new(id, body, [new("tenant", tenant)]));
+//
+// Answer InvalidMessageException with 400, and any other exception with an error that makes the sender
+// try again. Each call has up to four connections, so limit how many run at once. The setting
+// Logging__LogLevel__Tenants=Warning hides the line with which each new runner logs its start.
+//
 // A runner that polls keeps connections open, which many databases cannot afford. So each call gets a
 // runner of its own, and a loop visits the databases in turn for their retries, sends and maintenance.
 //
@@ -11,6 +20,8 @@
 // Each database needs an inbox with the consumer "billing" and the sender "web", and this table:
 //
 //     CREATE TABLE invoice (id serial PRIMARY KEY, item text);
+//
+// To run an EF Core migration in each, call Database.MigrateAsync() on a context with its connection string.
 using System.ComponentModel.DataAnnotations.Schema;
 using System.Text;
 using System.Text.RegularExpressions;

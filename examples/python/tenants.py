@@ -7,6 +7,11 @@ runner of its own, and a loop visits the databases in turn for their retries, se
     threading.Thread(target=tenants.serve, args=[stopping]).start()
     tenants.handle(Message("order-1", b"Dune", headers={"tenant": "acme"}))
 
+Run serve() in a thread or a process of its own. Call handle() from your endpoint or your own
+source, because the consumers for RabbitMQ and Kafka need a runner that polls. Each call has up to
+three connections, so limit how many run at once. Each new runner logs its start, so limit the
+logger idem_inbox to warnings and errors.
+
 Each database needs an inbox with the consumer "billing" and the sender "web", and this table:
 
     CREATE TABLE invoice (id serial PRIMARY KEY, item text);

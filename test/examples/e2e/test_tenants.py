@@ -17,7 +17,7 @@ PAGE = "docs/packages/tenants.md"
 TENANTS = ["acme", "globex", "initech"]
 COMMANDS = {
     "row-security": [PYTHON, "-u", "program.py"],
-    "node": ["node", TOP / "tenants.mjs"],  # where it finds the modules
+    "node": ["node", TOP / "tenants.mjs"],
     "schemas": [PYTHON, "-u", "program.py"],
     "databases": [PYTHON, "-u", "program.py"],
     "dotnet": [*dotnet("TenantHost"), "--urls", f"http://127.0.0.1:{port('HTTP')}"],
@@ -54,6 +54,7 @@ http.server.HTTPServer(("127.0.0.1", {port('HTTP')}), Endpoint).serve_forever()
 NODE_SERVER = f"""
 import {{ createServer }} from 'node:http';
 import {{ json }} from 'node:stream/consumers';
+import {{ runner }} from './examples/node/tenants.mjs';
 createServer(async (request, response) => {{
   const {{ id, body, tenant, key }} = await json(request);
   await runner.handle({{ id, body, headers: {{ tenant }} }}, {{ key }});
@@ -110,7 +111,7 @@ class Program:
     def __init__(self, layout, daemons):
         self._layout, self._daemons = layout, daemons
         if layout.recipe == "node":
-            (TOP / "tenants.mjs").write_text(example(PAGE, "node") + NODE_SERVER)
+            (TOP / "tenants.mjs").write_text(NODE_SERVER)
         elif layout.recipe == "databases":
             (daemons.directory / "program.py").write_text(
                 (TOP / "examples/python/tenants.py").read_text() + START_LOOP + PYTHON_SERVER)

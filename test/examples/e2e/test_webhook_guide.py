@@ -1,4 +1,4 @@
-"""The programs of docs/packages/webhooks.md, on a host that freezes them after every request."""
+"""Stripe's receivers in docs/packages/webhooks.md and examples/, frozen after every request."""
 import hmac
 import json
 import os
@@ -19,7 +19,7 @@ PAGE = "docs/packages/webhooks.md"
 SECRET = "whsec_test"
 COMMANDS = {
     "python": [PYTHON, "-m", "waitress", f"--listen=127.0.0.1:{port('HTTP')}", "receiver:app"],
-    "node": ["node", TOP / "receiver.mjs"],  # where it finds the modules
+    "node": ["node", TOP / "examples/node/stripe_webhook.mjs"],
     "dotnet": [*dotnet("receiver"), "--urls", f"http://127.0.0.1:{port('HTTP')}"],
 }
 
@@ -63,7 +63,6 @@ def database(create_database):
 @pytest.fixture(params=cases(COMMANDS))
 def host(request, database, daemons, directory):
     (directory / "receiver.py").write_text(example(PAGE, "python"))
-    (TOP / "receiver.mjs").write_text(example(PAGE, "node"))
     role = database.info.dbname
     environment = dict(
         os.environ, WEBHOOK_SECRET=SECRET, CRON_SECRET="cron", PGUSER=role, HOST="127.0.0.1",
