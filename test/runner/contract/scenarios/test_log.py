@@ -15,6 +15,10 @@ def expect_line(world, runner, row, name=""):
     [cell] = [each for each in cells if f"`{row}`" in each]
     parts = [part for part, languages in re.findall(r"`(.*?)`(?: \((.*?)\))?", cell)
              if not languages or LANGUAGES[world.runner_name] in languages]
+    expect_words(runner, parts, name)
+
+
+def expect_words(runner, parts, name):
     wait_until(lambda: any(name in text.partition("\n")[0]
                            for part in parts for _, text in runner.logged(part)),
                f"a line about {name!r} says one of {parts}")
@@ -42,7 +46,7 @@ def test_the_lines_about_a_failed_message(world):
         runner.handle(name).wait()
         expect_line(world, runner, row, name)
     runner.handle(None).wait()
-    expect_line(world, runner, "because it has no id", "substitute:")
+    expect_words(runner, ["because it has no id; set the option"], "substitute:")
     world.sql("SELECT idem_receive('substitute:older', 'orders', 'body')")
     expect_line(world, runner, "was parked again", "substitute:older")
 
@@ -121,7 +125,7 @@ def test_a_keyed_send_that_nothing_takes_gets_one_warning(world):
     runner.try_once("tested", b"event").wait()
     for name, target in {"a": b"email", "marked": b"sms", "b": b"emial", "c": b"emial"}.items():
         runner.handle(name, target).wait()
-    expect_line(world, runner, row, "'emial'")
+    expect_words(runner, [f"{row}; run a relay, or correct the destination"], "'emial'")
     expect(levels(runner, row), ["warning"])
     wait_until(lambda: mailer.calls)
 
