@@ -30,6 +30,15 @@ public sealed record KafkaConsumerOptions : InboxRunnerOptions
 }
 
 /// <summary>Feeds an <see cref="InboxRunner"/> from Kafka, and publishes to Kafka.</summary>
+/// <remarks>
+/// A message's Headers have the last value of each of the record's headers, as a string if it is UTF-8
+/// without NUL. Properties.RepeatedHeaders has all values of those that occur more than once. The
+/// properties Type, ContentType, CorrelationId and ReplyTo are the headers type (or else ce_type),
+/// content-type, correlation_id and reply_to, also in what a handler sends.
+/// To set a record key, pass new InboxProperties { Key = key } to SendAsync(). A null byte[] is then a
+/// tombstone, as with SendWithoutBodyAsync(), but the overload without properties sends an empty body.
+/// A fatal error of the client stops the host.
+/// </remarks>
 public static class KafkaConsumer
 {
     /// <summary>

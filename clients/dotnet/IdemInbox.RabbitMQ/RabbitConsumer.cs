@@ -35,7 +35,10 @@ public sealed record RabbitConsumerOptions : InboxRunnerOptions
     /// <summary>Changes the settings of the broker's connection, such as those of TLS.</summary>
     public Action<ConnectionFactory>? ConfigureBroker { get; set; }
 
-    /// <summary>For a stream: how far back each subscription begins.</summary>
+    /// <summary>
+    /// For a stream: how far back each subscription begins. A stream does not flag redeliveries, so
+    /// each new message is stored before its handler runs, and a backlog moves into the database.
+    /// </summary>
     public TimeSpan? Reread { get; set; }
 }
 

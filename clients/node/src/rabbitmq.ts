@@ -28,7 +28,10 @@ export interface ConsumeOptions<Tx, M extends Outgoing = Outgoing>
   consumer?: string | undefined;
   /** Default: the id is the property message_id, and the body and headers are the delivery's. */
   toMessage?: ((delivery: ConsumeMessage) => Message & { body: Buffer }) | undefined;
-  /** For a stream: how far back each subscription begins. */
+  /**
+   * For a stream: how far back each subscription begins. A stream does not flag redeliveries, so
+   * each new message is stored before its handler runs, and a backlog moves into the database.
+   */
   rereadMs?: number | undefined;
 }
 

@@ -33,7 +33,11 @@ public sealed record InboxConsumerOptions
     /// </summary>
     public int? Attempts { get; set; }
 
-    /// <summary>How long one message's transient errors are not counted. The default is 5 minutes.</summary>
+    /// <summary>
+    /// How long one message's transient errors are not counted. The default is 5 minutes. Each process measures
+    /// this in its memory, so it must not exit on the verdict Retry. A stored copy of the message becomes due if
+    /// no redelivery arrives for as long, so keep this above the longest gap between redeliveries.
+    /// </summary>
     public TimeSpan RetryFor { get; set; } = TimeSpan.FromMinutes(5);
 
     /// <summary>The first pause after a failure. It grows while failures continue. The default is 200 ms.</summary>

@@ -29,7 +29,18 @@ export class Inbox<Tx> {
     trackHandlers();
   }
 
-  /** Calls the handler if the message is new, and commits its work with the claim. */
+  /**
+   * Calls the handler if the message is new, and commits its work with the claim. The verdict is:
+   *
+   * - ack for committed work or a duplicate.
+   * - dead, and never retried, for a mismatch, an invalid id, InvalidMessage, or an error of
+   *   SQLSTATE class 22 or 54.
+   * - retry, without a limit, for any other outcome or error of the claim, or RetryLater.
+   * - retry for a transient error, such as a timeout, until retryForMs has passed. Each process
+   *   measures that time in its memory, so it must not exit on this verdict. A stored copy becomes
+   *   due if no redelivery arrives for as long.
+   * - dead, and retried by runDue(), once the handler has otherwise used up its attempts.
+   */
   async process<M extends Message | Position, T = unknown>(
     message: M, handler: Handler<Tx, M, T>,
   ): Promise<Result<Awaited<T>>> {

@@ -23,7 +23,8 @@ def consume(settings: Mapping[str, Any], topics: str | Iterable[str], handler: H
     """Consumes the topics until SIGTERM or SIGINT, and then stops gracefully and returns.
 
     settings: those of Confluent's consumer and producer, with bootstrap.servers and group.id.
-        One that could lose records raises ValueError.
+        One that could lose records raises ValueError. For OAUTHBEARER with your own tokens, set
+        oauth_cb. Both eager and cooperative-sticky assignment work.
     handler: a function, with or without async, or a runner on any driver. What it sends is
         published to the topic that the destination names.
     refuse_old_records: raise KafkaException, instead of warning, if a partition has no committed
@@ -32,6 +33,26 @@ def consume(settings: Mapping[str, Any], topics: str | Iterable[str], handler: H
     For a function, this creates a runner on psycopg, with the options and:
     database: a connection string or a pool; by default, libpq's environment variables apply.
     consumer: its name in the inbox; by default the group's.
+
+    A message's headers have the last value of each of the record's headers: text if it is UTF-8
+    without NUL, and otherwise bytes or None. properties.repeated_headers has all values of those
+    that occur more than once. The properties type, content_type, correlation_id and reply_to are
+    the headers type (or else ce_type), content-type, correlation_id and reply_to. A record whose
+    header message_id is null, empty or not text is parked, and holds back no other.
+
+    The message key is the topic, a slash and the record key, or their digest if they are binary or
+    too long. Have find_key return the topic and the partition to keep a whole partition in order,
+    or None if order does not matter.
+
+    An outgoing message's properties become the same headers, and the record's key and timestamp.
+    A header that is not text, bytes or None is written as JSON. A message that is too large or
+    invalid, or has an invalid topic name, is parked without the rest of its batch. After any other
+    failure it is tried again.
+
+    The runner's state is waiting_for_broker while the cluster is unavailable or refuses commits.
+    The status names a missing or forbidden topic in its detail, and stays ready while another topic
+    is readable. A fatal error of the client is raised. The consumer reads ahead by a bounded
+    amount, and librdkafka's queue takes up to queued.max.messages.kbytes more.
     """
     refuse_django_under_gevent(handler)
     until_signal(consume_async(settings, topics, handler, refuse_old_records=refuse_old_records,

@@ -39,11 +39,23 @@ def consume(url: str, queue: str, handler: _Handler,
             **options: Unpack[RabbitConsumerOptions]) -> None:
     """Consumes the queue until SIGTERM or SIGINT, and then stops gracefully and returns.
 
+    It subscribes only once the database accepts claims. The runner's state is waiting_for_broker
+    while a queue is not subscribed, or the publisher is disconnected or blocked. The publisher has
+    a connection of its own, and cuts a timestamp to whole seconds.
+
+    A header of any integer type can serve as an id or a message key, and stands for its decimal
+    digits. AMQP's properties that Properties lacks, such as app_id, are dropped.
+
+    url: percent-encode special characters in the password. Otherwise, a part of it can be mistaken
+        for the host, and appear in error messages.
     handler: a function, with or without async, or a runner on any driver.
     exchange: where outgoing messages are published, with the destination as the routing key.
         The default exchange delivers them to the queue of that name.
     mandatory: whether an outgoing message fails if no queue takes it. Otherwise it is dropped.
-    reread: for a stream, how many seconds back each subscription begins.
+        A direct reply, to amq.rabbitmq.reply-to, is never mandatory.
+    reread: for a stream, how many seconds back each subscription begins. A stream does not flag
+        redeliveries, so each new message is stored before its handler runs, and a backlog moves
+        into the database. A message without an id is parked again each time it is read.
 
     For a function, this creates a runner on psycopg, with the remaining options and:
     database: a connection string or a pool; by default, libpq's environment variables apply.
@@ -61,7 +73,10 @@ async def consume_async(url: str, queue: str, handler: _Handler, *, exchange: st
 
 def consume_all(url: str, handlers: Mapping[str, _Handler],
                 **options: Unpack[RabbitConsumerOptions]) -> None:
-    """As consume(), for several queues. They stop together, also if one cannot start."""
+    """As consume(), for several queues. They stop together, also if one cannot start.
+
+    One runner may serve several queues. If runners share a pool, it must suffice for all of them.
+    """
     refuse_django_under_gevent(*handlers.values())
     until_signal(consume_all_async(url, handlers, **options))
 

@@ -32,16 +32,25 @@ class Base(ABC, Generic[Db, Tx]):
         observe: Callable[[Call], AbstractContextManager[object]] | None = None,
     ) -> None:
         """
-        schema: where the inbox is installed; None uses the search path.
+        schema: where the inbox is installed; None uses the search path, and unlike a runner does
+            not look in other schemas.
         fingerprint: how to compare the bodies of two messages with the same id.
-        attempts: how often a message may fail before it is dead; by default 3.
-        pause: seconds to wait after an error. It grows while errors follow each other.
+        attempts: how often a message may fail before it is dead; by default 3. Unless it is given,
+            a position's ordinary errors first count as transient, since it is never retried later.
+        pause: seconds to wait after an error. Consecutive errors double it, up to 5 seconds.
         max_wait: seconds to wait for a concurrent copy; None waits until lock_timeout.
-        store_dead: keep dead letters in the database; False leaves that to the broker.
-        publish: publishes what handlers send, and returns once the broker has confirmed it.
-        retry_for: seconds for which a message's transient errors do not count as failures.
+        store_dead: keep dead letters in the database; False leaves that to the broker, so a dead
+            message must then be rejected to its dead-letter queue, and not acknowledged.
+        publish: publishes what handlers send, and returns once the broker has confirmed it. After
+            InvalidMessage, the outgoing message is parked and the verdict is ack. After another
+            error the verdict is retry, and the redelivery publishes it, unless sweep() has tried.
+        retry_for: seconds for which a message's transient errors do not count as failures. Each
+            process measures them in its memory, so it must not exit on the verdict retry. The
+            stored copy of such a message also waits this long for a redelivery before it is due,
+            so keep this above the longest gap between redeliveries.
         publish_timeout: seconds that sweep() waits for one confirmation; by default 30. A
             synchronous inbox enforces it only if it is given, by publishing from other threads.
+            If the broker's client forbids that, as pika does, set its own timeout instead.
         observe: returns a context manager that encloses each call, for metrics and traces.
         """
         adapter = self._adapt(database)

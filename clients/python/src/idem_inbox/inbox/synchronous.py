@@ -32,7 +32,21 @@ class SyncBase(Core[Db, Tx]):
     _runtime = ThreadRuntime()
 
     def process(self, message: M, handler: Callable[[Tx, M], object]) -> Result:
-        """Calls the handler if the message is new, and commits its work with the claim."""
+        """Calls the handler if the message is new, and commits its work with the claim.
+
+        The verdict is:
+        ack: for committed work or a duplicate, also if an ORM's callback fails after the commit.
+        dead, and never retried: for a mismatch, an invalid id, InvalidMessage, or an error of
+            SQLSTATE class 22 or 54.
+        retry, without a limit: for any other outcome or error of the claim, or RetryLater.
+        retry, for the time retry_for: for a transient error, which is a network error, a timeout,
+            HTTP 408, 429 or 502 to 504, or a missing table or privilege.
+        dead, and retried by run_due(): once the handler has otherwise failed attempts times.
+
+        After a serialization failure or a deadlock, the transaction is first repeated up to ten
+        times. The exception of Celery's task.retry() is passed on after a rollback. This raises
+        UsageError if the handler commits, or if it is called inside a transaction.
+        """
         return run_blocking(
             self._deliver("process", [message], self._process([message], handler)))[0]
 
@@ -43,7 +57,10 @@ class SyncBase(Core[Db, Tx]):
         return run_blocking(self._deliver("process", batch, self._process_batch(batch, handler)))
 
     def retry_due(self, handler: Callable[[Tx, Message], object], limit: int = 100) -> int:
-        """Gives up to limit due dead letters one more try each. Returns how many succeeded."""
+        """Gives up to limit due dead letters one more try each. Returns how many succeeded.
+
+        The handler gets the id as text, and dates and decimals in the headers as strings.
+        """
         return run_blocking(self._retry_due(handler, limit))
 
     def run_due(self, handler: Callable[[Tx, Message], object], every: float = 5) -> None:
@@ -63,8 +80,10 @@ class SyncBase(Core[Db, Tx]):
             | None = None, lease: float = 60) -> Result:
         """Performs a side effect outside the database, under a lease that a thread renews.
 
-        effect: may raise RetryLater or InvalidMessage only if it certainly did not happen.
-        was_done: tells whether an interrupted attempt succeeded; None means unknown.
+        effect: may raise RetryLater or InvalidMessage only if it certainly did not happen. If it
+            queries the database, the inbox needs a pool.
+        was_done: tells whether an interrupted attempt succeeded; None means unknown. The first
+            delivery after the end of the lease calls it.
         on_done: runs in the transaction that completes the record. If it requires a third argument,
             that is the effect's value, or None after was_done has returned True.
         """
@@ -72,12 +91,18 @@ class SyncBase(Core[Db, Tx]):
             "act", [message], self._act(message, effect, was_done, on_done, lease)))[0]
 
     def sweep(self, older_than: float = 60) -> int:
-        """Publishes and counts what has been unsent for that many seconds. Raises if some fail."""
+        """Publishes and counts what has been unsent for that many seconds. Raises if some fail.
+
+        That includes what was sent through an inbox without the option publish.
+        """
         return run_blocking(self._outbox.sweep(older_than))
 
     def send(self, tx: Tx, cause: Message | Position, destination: str, body: Body,
              headers: Mapping[str, object] | None = None) -> str:
-        """In the handler of cause: stores a message to publish after the commit. Returns its id."""
+        """In the handler of cause: stores a message to publish after the commit. Returns its id.
+
+        Django's TestCase never commits, so test the publishing in a TransactionTestCase.
+        """
         return run_blocking(self._send(tx, cause, destination, body, headers))
 
     def _publish_limit(self, is_requested: bool) -> Within:

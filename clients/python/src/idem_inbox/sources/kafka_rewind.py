@@ -17,6 +17,9 @@ class RewindGuard:
 
     Records are processed in about the order of their offsets. If the inbox cannot have forgotten
     the first of a rewind, it knows the later ones too, so only still older ones are looked up.
+
+    An old record leaves the committed offset where it was before the rewind. So a restarted
+    consumer ends in the same way, for as long as that offset is invalid.
     """
 
     def __init__(self, may_have_forgotten: Callable[[Any], Future[bool]],

@@ -1,4 +1,23 @@
-"""Checks the application's Kafka settings, and divides them between consumer and producer."""
+"""Checks the application's Kafka settings, and divides them between consumer and producer.
+
+These defaults differ from librdkafka's, also in .NET. The application's settings override them.
+
+auto.offset.reset=earliest: with "error", the consumer ends when an offset is missing or deleted.
+topic.metadata.refresh.interval.ms=30000: how soon the consumer notices a new or deleted topic.
+max.partition.fetch.bytes=65536, queued.min.messages=1000, fetch.queue.backoff.ms=100: the consumer
+    pauses a partition when it has read far enough ahead, and a pause discards what was fetched.
+    With larger fetches, a backlog is downloaded many times over. Raise the first setting only if
+    large records or a distant cluster make small fetches too slow.
+message.timeout.ms: 90% of publish_timeout, up to 5 minutes. With more, retries pile up in the
+    client during an outage.
+linger.ms=1: a handler waits for the report of what it has sent.
+topic.metadata.propagation.max.ms=1000: sending to a missing topic fails after a second.
+enable.idempotence=true, unless a setting such as retries=0 rules it out: if the cluster refuses a
+    producer id, the publisher warns and continues without one. It has no such fallback if the
+    application has set this to true.
+logger, in Python: idem_inbox gets librdkafka's lines, unless debug is set. Failed connections are
+    reported in one warning a minute.
+"""
 import logging
 import re
 import time
