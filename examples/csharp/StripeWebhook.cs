@@ -1,7 +1,7 @@
 // A receiver of Stripe's webhooks for a host that freezes between requests. docs/packages/webhooks.md
 // has its migration, and explains its options. Run it like this:
 //
-//     WEBHOOK_SECRET=whsec_... CRON_SECRET=... ConnectionStrings__Shop="Host=..." dotnet run stripe_webhook.cs
+//     WEBHOOK_SECRET=whsec_... CRON_SECRET=... ConnectionStrings__Shop="Host=..." dotnet run StripeWebhook.cs
 //
 // Without the lines that begin with #:, it is Program.cs for "dotnet new web" with the package IdemInbox.
 // With EF Core, register the runner on your context instead, with the same options. Do not add
