@@ -143,23 +143,29 @@ END $$;
 
 ---- Settling
 
+CREATE TEMP TABLE outgoing ON COMMIT DROP AS
+SELECT 'effect:' || coalesce(headers #>> '{$idem_send,idempotency_key}', id::text) AS id,
+	   bool_or(destination = :'effect') AS is_named
+FROM idem_outbox JOIN idem_consumer USING (consumer_id) WHERE name = :'consumer' GROUP BY 1;
+ANALYZE outgoing;
+
 CREATE TEMP TABLE verdict ON COMMIT DROP AS
 SELECT outgoing.id, s.attempt, began_at, s.lease_until,
 	   CASE WHEN logged.id IS NOT NULL THEN 'done'
 			WHEN began_at >= log_start AND s.lease_until <= log_end THEN 'redo' END AS action
-FROM given CROSS JOIN LATERAL (
-		 SELECT DISTINCT 'effect:' || coalesce(headers #>> '{$idem_send,idempotency_key}', id::text) AS id
-		 FROM idem_outbox JOIN idem_consumer USING (consumer_id) WHERE name = given.consumer AND destination = given.effect
-	 ) outgoing LEFT JOIN logged USING (id),
+FROM given CROSS JOIN outgoing LEFT JOIN logged USING (id),
 	 idem_status(outgoing.id, given.consumer) s,
 	 -- A restore keeps the time of the original attempt in the fingerprint.
 	 coalesce(substring(encode(s.fingerprint, 'escape') FROM '^began (.*)')::timestamptz, s.received_at) began_at
-WHERE s.state = 'needs_reconciliation' AND outgoing.id ~ '^effect:[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$';
+WHERE is_named AND s.state = 'needs_reconciliation' AND outgoing.id ~ '^effect:[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$';
 
-SELECT count(*) AS left_out FROM (
-	SELECT message_id::text FROM idem_attention
-	WHERE consumer = :'consumer' AND reason = 'lease ran out' AND starts_with(message_id::text, 'effect:')
-	EXCEPT SELECT id FROM verdict) others \gset
+-- An effect that a restore has carried over has no outgoing message until its handler runs again.
+SELECT count(*) FILTER (WHERE awaits_resend) AS to_resend, count(*) FILTER (WHERE awaits_resend IS NOT TRUE) AS left_out
+FROM (SELECT starts_with(encode(s.fingerprint, 'escape'), 'began ') AND outgoing.id IS NULL AS awaits_resend
+	  FROM (SELECT message_id::text AS id FROM idem_attention
+			WHERE consumer = :'consumer' AND reason = 'lease ran out' AND starts_with(message_id::text, 'effect:')
+			EXCEPT SELECT id FROM verdict) others LEFT JOIN outgoing USING (id),
+		   idem_status(others.id, :'consumer') s) classified \gset
 
 -- The order keeps two operators from deadlocking.
 DO $$
@@ -178,8 +184,37 @@ SELECT what AS "effects with an unknown outcome", how_many AS count FROM (VALUES
 	(2, 'redone, because the log covers their attempts', (SELECT count(*) FROM verdict WHERE action = 'redo')),
 	(3, 'left, because no given period covers their attempts', (SELECT count(*) FROM verdict WHERE action IS NULL)),
 	(4, 'skipped, because they were settled or tried again meanwhile', (SELECT count(*) FROM verdict WHERE action = 'skipped')),
-	(5, 'others, with another name, a key that is not a UUID, or no outgoing message', :left_out)
-	) summary(step, what, how_many) ORDER BY step;
+	(5, 'others, with another name, a key that is not a UUID, or no outgoing message', :left_out),
+	(6, 'carried over without their messages: resend, then run this again', nullif(:to_resend, 0))
+	) summary(step, what, how_many) WHERE how_many IS NOT NULL ORDER BY step;
+
+-- This cannot refuse, because a completed effect's record does not say which provider has performed it.
+-- An effect that an operator has settled may have been canceled.  The console has the same check.
+DO $$
+DECLARE
+	argument given := (SELECT given FROM given);
+	lacking record;
+BEGIN
+	IF NOT EXISTS (SELECT FROM verdict WHERE action = 'redo') THEN
+		RETURN;
+	END IF;
+	SELECT count(*) OVER () AS total, substr(id, 8) AS key, date_trunc('second', completed_at) AS completed_at INTO lacking
+	FROM (SELECT message_id::text AS id, completed_at FROM idem_inbox
+		  WHERE consumer = argument.consumer AND state = 'completed' AND attempt IS NOT NULL AND fingerprint IS NULL
+			AND received_at >= argument.log_start AND completed_at <= argument.log_end) completed
+	WHERE id ~ '^effect:[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$'
+	  AND NOT EXISTS (SELECT FROM logged WHERE logged.id = completed.id)
+	  AND NOT EXISTS (SELECT FROM idem_resolution
+					  WHERE consumer = argument.consumer AND message_id::text = id AND changed AND action IN ('done', 'complete'))
+	ORDER BY completed.completed_at DESC LIMIT 1;
+	IF FOUND THEN
+		RAISE WARNING USING
+			MESSAGE = format('"%s" lacks %s of the effects that were completed in that period', argument.file, lacking.total),
+			DETAIL = format('The latest is %s, at %s. Unless they went to another provider, or a restore has recorded them, '
+							'the log is incomplete, and a redo can repeat an effect.', lacking.key, lacking.completed_at),
+			HINT = 'Export the log for the whole period, or give only the period for which it is complete.';
+	END IF;
+END $$;
 
 SELECT count(*) > 0 AS has_left,
 	   format('To redo those that are left, the log must be complete from %s until %s.', date_trunc('second', min(began_at)),

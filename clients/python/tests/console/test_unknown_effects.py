@@ -172,6 +172,28 @@ def test_a_redo_keeps_to_the_period(operator):
     assert numbers_in("abandoned") == [6]
 
 
+def test_a_log_that_lacks_completed_effects_of_its_period_is_questioned(operator):
+    def complete(number):
+        interrupt(number, number)
+        sql("SELECT idem_complete(%s::text, 'shop', attempt => 1)", f"effect:{key(number)}")
+
+    def preview(*numbers):
+        keys = "\n".join(map(key, numbers))
+        return operator.post("/effects/others", period | {"keys": keys}, **EMAILS).text
+
+    complete(1)
+    start = now()
+    complete(2)
+    complete(3)
+    interrupt(4, 5)
+    sql("SELECT idem_settle(%s::text, 'shop', 'attempt 1', 'done')", f"effect:{key(4)}")  # canceled
+    period = {"start": start, "end": now()}
+    complete(6)
+
+    assert re.search(f"The log lacks 1 of the effects .*{key(2)}", preview(3))
+    assert "Perform 1 effect again?" in preview(2, 3) and "The log lacks" not in preview(2, 3)
+
+
 def test_an_empty_log_redoes_nothing(operator):
     interrupt(1, 2)
     period = ALL_TIME | {"end": now()}

@@ -11,7 +11,7 @@ from flask import Blueprint, abort, flash, redirect, render_template, request, u
 from werkzeug import Response
 
 from . import _pasted_keys, _unknown
-from ._database import Database, connect
+from ._database import Database, Row, connect
 from ._problem import Problem
 from ._unknown import UnknownEffect
 
@@ -31,6 +31,17 @@ IS_ANY_RECORDED = """
         WHERE consumer = %(consumer)s AND message_id = 'effect:' || key
           AND fingerprint IS DISTINCT FROM 'from a log' OFFSET 0) record
     LIMIT 1"""
+
+# An effect that an operator has settled may have been canceled. The latest comes first.
+COMPLETED_IN_PERIOD = """
+    SELECT substr(message_id::text, 8) AS key, completed_at FROM idem_inbox r
+    WHERE consumer = %(consumer)s AND starts_with(message_id::text, 'effect:')
+      AND state = 'completed' AND attempt IS NOT NULL AND fingerprint IS NULL
+      AND received_at >= %(start)s AND completed_at <= %(end)s
+      AND NOT EXISTS (SELECT FROM idem_resolution
+                      WHERE consumer = %(consumer)s AND message_id::text = r.message_id::text
+                        AND changed AND action IN ('done', 'complete'))
+    ORDER BY completed_at DESC"""
 
 Attempts = dict[str, int]  # by the record's id
 
@@ -149,6 +160,14 @@ def _covered(effects: list[UnknownEffect], start: datetime, end: datetime) -> li
             if effect.messages and effect.until and start <= effect.since and effect.until <= end]
 
 
+def _unlogged(database: Database, start: datetime, end: datetime) -> list[Row]:
+    """Completed effects that the log lacks. Their records do not say which provider they had."""
+    completed = database.rows(COMPLETED_IN_PERIOD, consumer=request.args["consumer"],
+                              start=start, end=end)
+    logged = _pasted_keys.match(request.form["keys"], (effect.key for effect in completed)).keys
+    return [effect for effect in completed if effect.key not in logged]
+
+
 @pages.get("/keys")
 def ask() -> str:
     return _render("paste_keys.html", _compare(_connect()))
@@ -183,6 +202,7 @@ def confirm_redo() -> str | tuple[str, int]:
         return _preview(compared, problem=problem), problem.status
     covered = _covered(compared.others, start, end)
     return _render("redo_others.html", compared, start=start, end=end, covered=len(covered),
+                   unlogged=_unlogged(database, start, end) if covered else [],
                    listing=_unknown.one_page(database, covered),
                    attempts=json.dumps(_attempts_of(covered)))
 
