@@ -292,6 +292,27 @@ def test_a_call_inside_a_transaction_is_refused(consumer, message):
     consumer.expect_once(message)
 
 
+@having("django")
+def test_work_that_a_call_does_not_run_is_refused(consumer):
+    for kind in "coroutine", "generator", "async_generator":
+        message = f"{kind}-{next(NUMBERS)}"
+        assert consumer.ask(f"{kind} {message}") == "error"
+        consumer.expect_once(message)
+
+
+@having("django")
+def test_a_failed_commit_hook_is_not_retried(consumer, message):
+    consumer.start(message)
+    assert (consumer.ask("failing-hook"), consumer.finish(message)) == ("ok", "error")
+    assert (consumer.ask(f"once {message}"), consumer.rows(message)) == ("ok", WHOLE)
+
+
+@having("django")
+def test_bytes_are_another_id_than_their_text(consumer, message):
+    assert (consumer.ask(f"bytes {message}"), consumer.ask("return")) == ("inside", "ok")
+    consumer.expect_once(message)
+
+
 @having("defer")
 def test_a_deferred_write_shares_its_messages_fate(consumer):
     for mistake in ["fail"], ["sql SELECT 1 / 0", "return"], ["sql ROLLBACK", "return"]:

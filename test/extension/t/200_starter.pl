@@ -126,7 +126,7 @@ my @mistakes = (
 		'ack: ', '25P02 ack: debit credit'
 	],
 	[
-		'The work rolls back, and goes on.',
+		'The work rolls back, goes on, and returns.',
 		sub { with_retry(work => [ $debit, 'ROLLBACK', $credit ]) },
 		'ack: credit', 'lost: credit'
 	],
@@ -158,6 +158,31 @@ my @mistakes = (
 	[
 		'The work calls `idem_complete()` itself, commits, and then fails.',
 		sub { with_retry(work => [ $debit, $complete, 'COMMIT', \&give_up ]) },
+		'failed ack: debit'
+	],
+	[
+		'The work runs `RESET ALL`, commits, and then fails.',
+		sub { with_retry(work => [ $debit, 'RESET ALL; SET client_min_messages = error', 'COMMIT', \&give_up ]) },
+		'failed ack: debit'
+	],
+	[
+		'The work rolls back, writes, and then fails.',
+		sub { with_retry(work => [ $debit, 'ROLLBACK', $credit, \&give_up ]) },
+		'failed ack: debit credit credit'
+	],
+	[
+		'In Node.js, the work does not await one of its steps, which then fails.',
+		sub {
+			my $verdict = with_retry(work => [$debit]);
+			ask($app, "INSERT INTO entry VALUES ('credit' || 1 / 0)");
+			return $verdict;
+		},
+		'ack: debit'
+	],
+	[
+		'In Django, an `on_commit` hook fails.',
+		# The hook would have written the credit.  test_recipes.py has a real one.
+		sub { (deliver(work => [$debit]) =~ s/ack/failed/r, deliver()) },
 		'failed ack: debit'
 	],
 	[

@@ -140,6 +140,7 @@ sub test_under_load
 	ask($waiting, 'PREPARE claim AS ' . sprintf($claim, '$1'), 'BEGIN', "EXECUTE claim('old')", 'COMMIT');
 	ask($stale, 'BEGIN ISOLATION LEVEL REPEATABLE READ', 'SELECT 1');
 	ask($open, 'BEGIN', sprintf($claim, "'open'"));
+	my $log_start = -s $node->logfile;
 	my $move = start_move();
 	await_waiter($open, "mode = 'AccessExclusiveLock'");
 	send_sql($waiting, "BEGIN; EXECUTE claim('open'); ROLLBACK");
@@ -147,6 +148,8 @@ sub test_under_load
 	is(ask($open, $complete, 'COMMIT'), 't', "$edition: the move waits for an open claim");
 	ok($move->finish, "$edition: the move succeeds under load") or diag $output;
 	like(await_output($waiting), qr/^ERROR: +42P01$/, "$edition: a claim that has waited fails");
+	my ($expected) = prose_of($page) =~ /`(relation .*?)`/ or die 'the page lacks the error';
+	like(slurp_file($node->logfile, $log_start), qr/ERROR: +\Q$expected/, "$edition: with the page's error");
 	is(ask($waiting, 'BEGIN', (map { "EXECUTE claim('$_')" } qw(open old new)), $complete, 'COMMIT'),
 		'duplicate duplicate claimed t', "$edition: its prepared statement then works");
 	is(ask($stale, sprintf($claim, "'open'")), $edition eq 'extension' ? 'duplicate' : '40001',
@@ -211,6 +214,12 @@ sub test_ids_and_retentions
 
 	my ($register) = prose_of($page) =~ /`(SELECT inbox\.idem_register.*?)`/;
 	is(as('app', $register, map { s/billing/mail/r } once('m')), 'claimed t', "$edition: the application adds a consumer");
+
+	my ($grant) = prose_of($page) =~ /`(SELECT inbox\.idem_grant.*?)`/ or die 'the page lacks the grant';
+	my $reset = 'SELECT FROM inbox.idem_reset()';
+	is(as('app', $reset), '42501', "$edition: it may not reset the inbox");
+	as($edition eq 'portable' ? 'master' : $superuser, $grant);
+	is(as('app', $reset, map { s/billing/mail/r } once('m')), 'claimed t', "$edition: until it gets the page's grant");
 	return;
 }
 
