@@ -4,6 +4,9 @@
 -- One row at most.  The script inserts none, so that a restored dump brings its
 -- own.  Columns without a comment exist only for dumps of older versions.  The
 -- fill factor has old row versions pruned early, which keeps page images small.
+--
+-- Autovacuum takes the lock that a step needs, and would keep it while it waits for
+-- an uncommitted GRANT.  So maintenance vacuums this table itself.
 CREATE TABLE idem_ring (
 	only_row		bool CONSTRAINT idem_ring_pkey PRIMARY KEY
 					DEFAULT true CHECK (only_row),
@@ -41,7 +44,7 @@ CREATE TABLE idem_ring (
 	last_segment_id	int8,
 	packed_records	int8,
 	CHECK (NOT (next_open AND previous_sealed))
-) USING heap WITH (fillfactor = 10);
+) USING heap WITH (fillfactor = 10, autovacuum_enabled = off, toast.autovacuum_enabled = on);
 COMMENT ON TABLE idem_ring IS
 'the state of maintenance, one row; every change of history updates it';
 COMMENT ON COLUMN idem_ring.counted_at IS

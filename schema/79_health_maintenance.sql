@@ -100,12 +100,14 @@ BEGIN
 		ELSIF last_error IS NOT NULL THEN
 			-- What somebody has added to the tables, if the error names it.
 			hint := (
-				SELECT string_agg(command || ' -- the error names it', E'\n' ORDER BY command)
-				FROM (SELECT format('ALTER TABLE %s DROP CONSTRAINT %I;', conrelid::regclass, conname), confrelid
+				SELECT string_agg(command, E'\n' ORDER BY command)
+				FROM (SELECT format('ALTER TABLE %s DROP CONSTRAINT %I; -- the error names it', conrelid::regclass, conname), confrelid
 					  FROM pg_constraint WHERE contype = 'f' AND strpos(last_error, '"' || conname || '"') > 0
 					  UNION ALL
-					  SELECT format('ALTER TABLE %s DISABLE TRIGGER %I;', tgrelid::regclass, tgname), tgrelid
-					  FROM pg_trigger WHERE NOT tgisinternal AND strpos(last_error, tgfoid::regprocedure::text) > 0
+					  SELECT format('ALTER TABLE %s DISABLE TRIGGER %I; -- the error comes from its function',
+									tgrelid::regclass, tgname), tgrelid
+					  FROM pg_trigger
+					  WHERE NOT tgisinternal AND tgenabled IN ('O', 'A') AND strpos(last_error, tgfoid::regprocedure::text) > 0
 					 ) addition(command, relation)
 					 JOIN pg_extension e ON e.extname = 'idem_inbox' AND relation = ANY (e.extconfig));
 			IF hint IS NULL THEN

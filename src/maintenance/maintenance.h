@@ -68,6 +68,7 @@ extern bool idem_trim_settled(const IdemState *state);
 extern bool idem_vacuum_is_possible(const IdemState *state);
 extern IdemVacuumResult idem_vacuum_records(List **vacuumed);
 extern void idem_vacuum_history(List **vacuumed);
+extern void idem_vacuum_state(List **vacuumed);
 extern bool idem_vacuum_drained(List **vacuumed);
 
 #endif							/* IDEM_MAINTENANCE_H */

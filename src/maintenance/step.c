@@ -32,6 +32,7 @@ typedef struct Run
 	IdemStep	step;
 	IdemPhaseHook enter_phase;
 	List	   *vacuumed;		/* the names of tables */
+	bool		is_cleanup;
 } Run;
 
 static bool
@@ -156,6 +157,7 @@ work(Run *run)
 	}
 	if (cleanup_is_due)
 	{
+		run->is_cleanup = true;
 		idem_vacuum_history(&run->vacuumed);
 		run->enter_phase("expiring");
 
@@ -228,6 +230,10 @@ take_step(Run *run)
 	else
 		state->due_in = report.due_in;
 	end_step(&run->step, ring, possible);
+
+	/* A table cannot be vacuumed while it is open. */
+	if (run->is_cleanup)
+		idem_vacuum_state(&run->vacuumed);
 	return report;
 }
 

@@ -174,6 +174,18 @@ idem_vacuum_history(List **vacuumed)
 	(void) vacuum_table(idem_relation(IDEM_BLOCK_TABLE), MaxBlockNumber, vacuumed);
 }
 
+/* Pruning keeps idem_ring at one page, unless a snapshot has held it back. */
+void
+idem_vacuum_state(List **vacuumed)
+{
+	Relation	ring = idem_table_open(IDEM_RING_TABLE, NoLock);
+	BlockNumber blocks = RelationGetNumberOfBlocks(ring);
+
+	table_close(ring, NoLock);
+	if (blocks > 1)
+		(void) vacuum_table(idem_relation(IDEM_RING_TABLE), MaxBlockNumber, vacuumed);
+}
+
 /* Truncate drained tables, so that claims stop searching them; true if any. */
 bool
 idem_vacuum_drained(List **vacuumed)

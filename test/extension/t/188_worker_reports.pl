@@ -14,7 +14,8 @@ use IdemWorkerTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-my $node = new_worker_node('main', 'autovacuum = off', 'idem_inbox.worker = off', 'log_statement = none');
+my $node = new_worker_node('main', 'autovacuum = off', "autovacuum_naptime = '1s'", 'track_counts = on',
+	'idem_inbox.worker = off', 'log_statement = none');
 my $session = $node->background_psql('postgres');
 my $pid = $session->query_safe('SELECT pg_backend_pid()');
 
@@ -58,6 +59,24 @@ is( logged_step(0),
 	'expired|expired|Records packed: 0, expired: 5000. Tables vacuumed: idem_history_segment, idem_history_filter.',
 	'expiry, which does not wait for a vacuum');
 $session->query_safe('ROLLBACK');
+
+# Autovacuum would lock idem_ring, and then wait for the GRANT.  By its third
+# round, it has had its chance.
+$session->query_safe('BEGIN; GRANT SELECT ON idem_ring TO PUBLIC');
+sql('SELECT idem_maintain();' x 200);
+set_conf($node, 'autovacuum', 'on');
+foreach my $round (1 .. 3)
+{
+	sql("CREATE TABLE round_$round AS SELECT generate_series(1, 1000)");
+	IdemTest::poll($node, "SELECT pg_stat_get_autoanalyze_count('round_$round'::regclass) > 0");
+}
+set_conf($node, 'autovacuum', 'off');
+is(sql('SELECT idem_maintain()'), 'nothing', 'no autovacuum that a GRANT holds up is in the way of a step');
+$session->query_safe('ROLLBACK');
+
+# Its dead rows are therefore maintenance's own business.
+sql(q{SELECT idem_claim(1, 'c'), idem_age('1 day')});
+like(logged_step(0), qr/Tables vacuumed: .*idem_ring\./, 'a cleanup vacuums idem_ring once that has grown');
 
 # A role with only the grants of version 1.10, as its dump restores them.
 sql(q{
