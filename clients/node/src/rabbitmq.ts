@@ -26,7 +26,12 @@ export interface ConsumeOptions<Tx, M extends Outgoing = Outgoing>
   extends RunnerOptions<Buffer, M>, BrokerOptions<Tx> {
   /** The name under which the inbox keeps the messages. Default: the queue's. */
   consumer?: string | undefined;
-  /** Default: the id is the property message_id, and the body and headers are the delivery's. */
+  /**
+   * Converts a delivery, for example to decompress it. By default, the id is the property message_id,
+   * and the body and headers are the delivery's. It cannot be combined with findId or your own runner.
+   * If it throws, the message is parked unconverted and without an id, and a replay does not call it.
+   * So fix the function, have the message published again, and dismiss the parked one.
+   */
   toMessage?: ((delivery: ConsumeMessage) => Message & { body: Buffer }) | undefined;
   /**
    * For a stream: how far back each subscription begins. A stream does not flag redeliveries, so

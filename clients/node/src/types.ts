@@ -70,7 +70,10 @@ export interface Outgoing<B extends Buffer | null = Buffer> {
   headers: Record<string, unknown>;
 }
 
-/** What a publisher or an effect gets. These two members are not enumerable. */
+/**
+ * What a publisher or an effect gets. These two members are not enumerable. If your publish function
+ * reads them, declare its message with this type, as in RunnerOptions<Buffer, Published>.
+ */
 export interface Published<B extends Buffer | null = Buffer> extends Outgoing<B> {
   properties: Properties;
   /** The same on every attempt. An effect passes it to the other system. */

@@ -3,7 +3,10 @@ import type {
   Body, GivenProperties, Headers, Message, Options, Outgoing, Properties, Published,
 } from '../types.js';
 
-/** A message as the broker delivered it. */
+/**
+ * A message as the broker delivered it. Its id must be UTF-8 without U+FFFD, which broker clients
+ * put in place of binary data.
+ */
 export interface Incoming extends Message {
   /** Whether an earlier delivery may have reached a handler, and so may have killed a process. */
   redelivered?: boolean | undefined;
@@ -11,7 +14,8 @@ export interface Incoming extends Message {
 
 /**
  * What else a source knows about a message. It is an argument of its own, because programs pass
- * their broker's objects as messages, where these names mean something else.
+ * their broker's objects as messages, where these names mean something else. The runner warns once
+ * if it ignores a message's own member key; pass { key: null } if the messages need no order.
  */
 export interface Envelope {
   properties?: GivenProperties | undefined;
