@@ -18,7 +18,8 @@ def ask(query, *parameters)
   Reservation.connection.exec_query(Reservation.sanitize_sql([query, *parameters])).rows
 end
 
-# A transaction or savepoint that does not swallow ActiveRecord::Rollback.
+# A transaction or savepoint that does not swallow ActiveRecord::Rollback. Use it in handlers
+# too: a plain `transaction` there swallows that error, and its earlier writes then commit.
 def atomically
   Reservation.transaction(requires_new: true) do
     yield

@@ -1,6 +1,7 @@
 #!/usr/bin/python3
 """asyncpg: use `connection.transaction()`, and acknowledge only after the outermost one.
-Behind a pooler `statement_cache_size=0`"""
+Inside that, never catch LostClaim, nor any error if `connection.is_closed()`: the earlier
+messages are gone too. Behind a pooler `statement_cache_size=0`"""
 import asyncio
 import sys
 

@@ -1,6 +1,7 @@
 #!/usr/bin/python3
 """psycopg 3: use `autocommit=True` and `transaction()`, and acknowledge only after the
-outermost one. Behind a pooler `prepare_threshold=None`"""
+outermost one. Inside that, never catch LostClaim, nor any error if `connection.broken`: the
+earlier messages are gone too. Behind a pooler `prepare_threshold=None`"""
 import sys
 import uuid
 

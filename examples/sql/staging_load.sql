@@ -1,6 +1,7 @@
 -- Loads a staging table in batches, with one row for each message id.  Register the consumer for the loader's role:
 --     SELECT inbox.idem_setup('{sales}', role => 'loader');
 -- Then repeat "SELECT load_sales(1000)", each time in a new transaction, until it returns 0.
+-- A row that raises an error fails its whole batch each time, until you correct or delete it.
 --
 -- Two shorter forms are wrong:
 --   * With idem_claim() in WHERE, a join or a LIMIT can drop a row that is already claimed.  That message is lost.
