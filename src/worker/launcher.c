@@ -35,10 +35,8 @@
 #include "commands/dbcommands.h"
 #include "miscadmin.h"
 #include "pgstat.h"
-#include "portability/instr_time.h"
 #include "postmaster/bgworker.h"
 #include "postmaster/interrupt.h"
-#include "storage/ipc.h"
 #include "storage/sinval.h"
 #include "tcop/tcopprot.h"
 #include "utils/builtins.h"
@@ -48,9 +46,6 @@
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
-
-/* The launcher is started again so many seconds after it died. */
-#define LAUNCHER_RESTART_TIME 5
 
 /*
  * A database that failed is left out of 1, 3, then 7 rounds.  Not of more: a
@@ -88,55 +83,6 @@ typedef struct Known
 static uint32 wait_event = 0;
 static HTAB *known;
 static bool out_of_slots = false;
-
-/* A clock that does not jump. */
-double
-idem_monotonic_ms(void)
-{
-	instr_time	now;
-
-	INSTR_TIME_SET_CURRENT(now);
-	return INSTR_TIME_GET_MILLISEC(now);
-}
-
-/* A step that never fits into transaction_timeout would be repeated forever. */
-void
-idem_worker_lift_timeout(void)
-{
-	/* The setting exists from PostgreSQL 17 on. */
-	if (GetConfigOption("transaction_timeout", true, false) != NULL)
-		SetConfigOption("transaction_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
-}
-
-/* What a launcher's and a worker's registration have in common. */
-static void
-describe(BackgroundWorker *worker, const char *type, const char *function)
-{
-	memset(worker, 0, sizeof(BackgroundWorker));
-	worker->bgw_flags = BGWORKER_SHMEM_ACCESS |
-		BGWORKER_BACKEND_DATABASE_CONNECTION;
-	/* not on a standby, but on one that was promoted */
-	worker->bgw_start_time = BgWorkerStart_RecoveryFinished;
-	strlcpy(worker->bgw_library_name, "idem_inbox", BGW_MAXLEN);
-	strlcpy(worker->bgw_function_name, function, BGW_MAXLEN);
-	strlcpy(worker->bgw_name, type, BGW_MAXLEN);
-	strlcpy(worker->bgw_type, type, BGW_MAXLEN);
-}
-
-/* Register the launcher, if the library is being preloaded. */
-void
-idem_launcher_init(void)
-{
-	BackgroundWorker worker;
-
-	/* pg_upgrade wants the databases as they are. */
-	if (!process_shared_preload_libraries_in_progress || IsBinaryUpgrade)
-		return;
-
-	describe(&worker, "idem_inbox launcher", "idem_launcher_main");
-	worker.bgw_restart_time = LAUNCHER_RESTART_TIME;
-	RegisterBackgroundWorker(&worker);
-}
 
 /* What is remembered of a database, which may be new. */
 static Known *
@@ -242,46 +188,6 @@ can_connect(Oid database, Name database_name)
 	return name != NULL;
 }
 
-/* Start a worker in a database; NULL if there is no slot for it. */
-static BackgroundWorkerHandle *
-start_worker(const char *type, const char *function, Oid database,
-			 dsm_segment *segment)
-{
-	BackgroundWorkerHandle *handle;
-	BackgroundWorker worker;
-	dsm_handle	shared = dsm_segment_handle(segment);
-
-	describe(&worker, type, function);
-	snprintf(worker.bgw_name, BGW_MAXLEN, "%s for database %u", type, database);
-	worker.bgw_restart_time = BGW_NEVER_RESTART;
-	worker.bgw_notify_pid = MyProcPid;
-	worker.bgw_main_arg = ObjectIdGetDatum(database);
-	memcpy(worker.bgw_extra, &shared, sizeof(shared));
-
-	return RegisterDynamicBackgroundWorker(&worker, &handle) ? handle : NULL;
-}
-
-/*
- * Run a worker in a database, which gets a segment, and wait until it has
- * ended; false if there is no slot for it.
- */
-bool
-idem_run_worker(const char *type, const char *function, Oid database,
-				dsm_segment *segment)
-{
-	BackgroundWorkerHandle *handle = start_worker(type, function, database, segment);
-
-	if (handle == NULL)
-		return false;
-
-	/* It takes its time at most, and interrupts are served meanwhile. */
-	if (WaitForBackgroundWorkerShutdown(handle) == BGWH_POSTMASTER_DIED)
-		proc_exit(1);
-	pfree(handle);
-
-	return true;
-}
-
 /* How many rows were written in a database so far, as far as that is counted. */
 static PgStat_Counter
 rows_written(Oid database)
@@ -312,8 +218,8 @@ begin_visit(Known *this)
 	visit->steps_failed = true;
 	visit->has_ended = false;
 
-	this->worker = start_worker("idem_inbox worker", "idem_worker_main",
-								this->database, this->segment);
+	this->worker = idem_start_worker("idem_inbox worker", "idem_worker_main",
+									 this->database, this->segment);
 	if (this->worker == NULL)
 		dsm_detach(this->segment);
 	MemoryContextSwitchTo(caller);

@@ -10,6 +10,7 @@
 
 #include "worker/worker.h"
 
+#include "postmaster/bgworker.h"
 #include "storage/dsm.h"
 
 /* Why a database that has an inbox is left alone. */
@@ -57,9 +58,11 @@ extern void idem_report_skipped(IdemStall *stall, Oid database, IdemSkip reason)
 extern void idem_report_blocked(IdemStall *stall, const char *lock_error);
 extern void idem_report_unblocked(IdemStall *stall);
 
-/* launcher.c */
+/* process.c */
 extern double idem_monotonic_ms(void);
 extern void idem_worker_lift_timeout(void);
+extern BackgroundWorkerHandle *idem_start_worker(const char *type, const char *function,
+												 Oid database, dsm_segment *segment);
 extern bool idem_run_worker(const char *type, const char *function,
 							Oid database, dsm_segment *segment);
 
