@@ -50,7 +50,7 @@ like(advice(), qr/^warning\|.*prepared transaction 'forgotten'.*\|ROLLBACK PREPA
 my $reader = $standby->background_psql('postgres');
 $reader->query_safe('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1');
 $node->safe_psql('other', q{ROLLBACK PREPARED 'forgotten'});
-like(advice(), qr/^warning\|.*standby of WAL sender \d+\.\|SELECT .* FROM pg_stat_replication;/, 'a query on a standby');
+like(advice(), qr/^warning\|.*standby of WAL sender \d+\. .*\|SELECT .* FROM pg_stat_replication;/, 'a query on a standby');
 $reader->quit;
 
 $node->wait_for_catchup($standby);
@@ -61,7 +61,7 @@ $standby->stop('immediate');
 IdemTest::poll($node, 'SELECT NOT active FROM pg_replication_slots');
 sql('SELECT idem_maintain()');
 my $advice = advice();
-like($advice, qr/^warning\|.*replication slot old\.\|SELECT pg_drop_replication_slot\('old'\);/, 'a forgotten slot');
+like($advice, qr/^warning\|.*replication slot old\. .*\|SELECT pg_drop_replication_slot\('old'\);/, 'a forgotten slot');
 sql($advice =~ s/.*\|//r);
 is(sql('SELECT idem_maintain()'), 'vacuumed', 'the hint lets vacuuming go on');
 
