@@ -44,7 +44,8 @@ BEGIN
 		EXECUTE format('GRANT EXECUTE ON FUNCTION %s TO %I', this_function, role);
 		-- GRANT replaces the latest version of a catalog row.  If another call has committed since
 		-- our snapshot, queries now see both ours and the version that the other call has replaced.
-		IF (SELECT count(*) FROM pg_proc WHERE oid = this_function) > 1 THEN
+		-- The casts prevent an index scan, which returns only one of them if they share a page.
+		IF (SELECT count(*) FROM pg_proc WHERE oid::int8 = this_function::oid::int8) > 1 THEN
 			RAISE serialization_failure USING MESSAGE = 'the inbox was set up concurrently',
 				HINT = 'Repeat the transaction, or use READ COMMITTED.';
 		END IF;
