@@ -34,57 +34,57 @@ struct IndexDefinition
 	const char *table;
 	const char *name;
 	enum IndexKind kind;
-	const char *clause;
 	int			since;			/* the minor version that brought it */
+	const char *clause;
 };
 
 #define PRIMARY_KEY(table, columns, since) \
-	{table, table "_pkey", CONSTRAINT_INDEX, "PRIMARY KEY (" columns ")", since}
+	{table, table "_pkey", CONSTRAINT_INDEX, since, "PRIMARY KEY (" columns ")"}
 
 #define RECORD_INDEXES(table, since) \
 	PRIMARY_KEY(table, "consumer_id, message_id", since), \
-	{table, table "_unfinished", REQUIRED_INDEX, \
-	 "(consumer_id, received_at) WHERE completed_at IS NULL", since}
+	{table, table "_unfinished", REQUIRED_INDEX, since, \
+	 "(consumer_id, received_at) WHERE completed_at IS NULL"}
 
 static const struct IndexDefinition definitions[] = {
 	PRIMARY_KEY("idem_consumer", "consumer_id", 0),
-	{"idem_consumer", "idem_consumer_name_key", CONSTRAINT_INDEX, "UNIQUE (name)", 0},
+	{"idem_consumer", "idem_consumer_name_key", CONSTRAINT_INDEX, 0, "UNIQUE (name)"},
 	PRIMARY_KEY("idem_ring", "only_row", 0),
 	PRIMARY_KEY("idem_quarantine", "consumer_id, message_id, fingerprint", 0),
-	{"idem_resolution", "idem_resolution_pkey", CONSTRAINT_INDEX,
-	"PRIMARY KEY (resolved_at, consumer, message_id)", 3},
+	{"idem_resolution", "idem_resolution_pkey", CONSTRAINT_INDEX, 3,
+	"PRIMARY KEY (resolved_at, consumer, message_id)"},
 	PRIMARY_KEY("idem_stream", "consumer_id, stream", 1),
 	PRIMARY_KEY("idem_outbox", "id", 2),
-	{"idem_outbox", "idem_outbox_claim", REQUIRED_INDEX, "(message_id, consumer_id, stored_at)", 2},
-	{"idem_outbox", "idem_outbox_age", REQUIRED_INDEX, "(consumer_id, stored_at)", 2},
-	{"idem_manifest", "idem_manifest_id", OPTIONAL_INDEX,
-	"(relation COLLATE \"C\", consumer_id)", 2},
-	{"idem_manifest", "idem_manifest_name", OPTIONAL_INDEX,
-	"(relation COLLATE \"C\", name COLLATE \"C\")", 2},
+	{"idem_outbox", "idem_outbox_claim", REQUIRED_INDEX, 2, "(message_id, consumer_id, stored_at)"},
+	{"idem_outbox", "idem_outbox_age", REQUIRED_INDEX, 2, "(consumer_id, stored_at)"},
+	{"idem_manifest", "idem_manifest_id", OPTIONAL_INDEX, 2,
+	"(relation COLLATE \"C\", consumer_id)"},
+	{"idem_manifest", "idem_manifest_name", OPTIONAL_INDEX, 2,
+	"(relation COLLATE \"C\", name COLLATE \"C\")"},
 	PRIMARY_KEY("idem_letter", "consumer_id, message_id, superseded", 3),
-	{"idem_letter", "idem_letter_next", OPTIONAL_INDEX,
-	"(consumer_id, due_at, first_at) WHERE due_at IS NOT NULL AND settled_at IS NULL", 4},
-	{"idem_letter", "idem_letter_next", OPTIONAL_INDEX,
-	"(consumer_id, due_at, first_at) WHERE due_at IS NOT NULL AND settled_at IS NULL AND held IS NOT TRUE", 5},
-	{"idem_letter", "idem_letter_line", OPTIONAL_INDEX,
-	"(consumer_id, key, held, place) WHERE key IS NOT NULL AND settled_at IS NULL", 5},
+	{"idem_letter", "idem_letter_next", OPTIONAL_INDEX, 4,
+	"(consumer_id, due_at, first_at) WHERE due_at IS NOT NULL AND settled_at IS NULL"},
+	{"idem_letter", "idem_letter_next", OPTIONAL_INDEX, 5,
+	"(consumer_id, due_at, first_at) WHERE due_at IS NOT NULL AND settled_at IS NULL AND held IS NOT TRUE"},
+	{"idem_letter", "idem_letter_line", OPTIONAL_INDEX, 5,
+	"(consumer_id, key, held, place) WHERE key IS NOT NULL AND settled_at IS NULL"},
 	PRIMARY_KEY("idem_wakeup", "consumer_id, vacant, noted_at, id", 5),
-	{"idem_quarantine", "idem_quarantine_letters", OPTIONAL_INDEX,
-	"(consumer_id, last_at) WHERE fingerprint = ''", 3},
-	{"idem_outbox", "idem_outbox_new", OPTIONAL_INDEX,
-	"(consumer_id, stored_at NULLS FIRST) WHERE due_at IS NULL", 3},
-	{"idem_outbox", "idem_outbox_next", OPTIONAL_INDEX,
-	"(consumer_id, held, due_at) WHERE due_at IS NOT NULL AND parked IS NULL", 4},
-	{"idem_outbox", "idem_outbox_stream", OPTIONAL_INDEX,
-	"(consumer_id, stream, stream_position, stored_at) WHERE stream IS NOT NULL", 3},
-	{"idem_outbox", "idem_outbox_ordered", OPTIONAL_INDEX,
-	"(consumer_id, ordering_key, place) WHERE ordering_key IS NOT NULL", 6},
-	{"idem_outbox", "idem_outbox_route", OPTIONAL_INDEX,
+	{"idem_quarantine", "idem_quarantine_letters", OPTIONAL_INDEX, 3,
+	"(consumer_id, last_at) WHERE fingerprint = ''"},
+	{"idem_outbox", "idem_outbox_new", OPTIONAL_INDEX, 3,
+	"(consumer_id, stored_at NULLS FIRST) WHERE due_at IS NULL"},
+	{"idem_outbox", "idem_outbox_next", OPTIONAL_INDEX, 4,
+	"(consumer_id, held, due_at) WHERE due_at IS NOT NULL AND parked IS NULL"},
+	{"idem_outbox", "idem_outbox_stream", OPTIONAL_INDEX, 3,
+	"(consumer_id, stream, stream_position, stored_at) WHERE stream IS NOT NULL"},
+	{"idem_outbox", "idem_outbox_ordered", OPTIONAL_INDEX, 6,
+	"(consumer_id, ordering_key, place) WHERE ordering_key IS NOT NULL"},
+	{"idem_outbox", "idem_outbox_route", OPTIONAL_INDEX, 6,
 		"(consumer_id, ((jsonb_typeof(headers -> '$idem_send' -> 'idempotency_key') = 'string') IS TRUE), "
-	"destination COLLATE \"C\", due_at, stored_at) WHERE held IS NULL AND parked IS NULL", 6},
-	{"idem_outbox", "idem_outbox_effect", OPTIONAL_INDEX,
+	"destination COLLATE \"C\", due_at, stored_at) WHERE held IS NULL AND parked IS NULL"},
+	{"idem_outbox", "idem_outbox_effect", OPTIONAL_INDEX, 10,
 		"(hashtext(headers #>> '{$idem_send,idempotency_key}')) "
-	"WHERE headers #>> '{$idem_send,idempotency_key}' IS NOT NULL", 10},
+	"WHERE headers #>> '{$idem_send,idempotency_key}' IS NOT NULL"},
 	RECORD_INDEXES("idem_generation_1", 0),
 	RECORD_INDEXES("idem_generation_2", 0),
 	RECORD_INDEXES("idem_generation_3", 0),
