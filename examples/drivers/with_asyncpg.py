@@ -1,7 +1,6 @@
 #!/usr/bin/python3
 """asyncpg: use `connection.transaction()`, and acknowledge only after the outermost one.
-Inside that, never catch LostClaim, nor any error if `connection.is_closed()`: the earlier
-messages are gone too. Behind a pooler `statement_cache_size=0`"""
+Behind a pooler `statement_cache_size=0`"""
 import asyncio
 import sys
 
@@ -11,7 +10,11 @@ consumer = sys.argv[1]
 
 
 class LostClaim(Exception):
-    """The handler has ended its transaction. Do not repeat the message."""
+    """The handler has ended its transaction. Do not repeat the message.
+
+    An enclosing transaction has lost its earlier messages too. So inside one, never catch this
+    error, nor any other if `connection.is_closed()`.
+    """
 
 
 async def complete(connection, message_id, kind):

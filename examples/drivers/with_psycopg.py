@@ -1,7 +1,6 @@
 #!/usr/bin/python3
 """psycopg 3: use `autocommit=True` and `transaction()`, and acknowledge only after the
-outermost one. Inside that, never catch LostClaim, nor any error if `connection.broken`: the
-earlier messages are gone too. Behind a pooler `prepare_threshold=None`"""
+outermost one. Behind a pooler `prepare_threshold=None`"""
 import sys
 import uuid
 
@@ -13,7 +12,11 @@ connection, another = (
 
 
 class LostClaim(Exception):
-    """The handler has ended its transaction. Do not repeat the message."""
+    """The handler has ended its transaction. Do not repeat the message.
+
+    An enclosing transaction has lost its earlier messages too. So inside one, never catch this
+    error, nor any other if `connection.broken`.
+    """
 
 
 def complete(message_id):
