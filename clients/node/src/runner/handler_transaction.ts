@@ -124,7 +124,7 @@ export class HandlerTransaction<Tx> {
         return await transaction.unlessAborted(running);
       } catch (error) {
         // A retry would repeat whatever the handler has written outside the transaction.
-        throw followsEnd(error) ? new TransactionEnded() : error;
+        throw followsEnd(error) ? new TransactionEnded(undefined, { cause: error }) : error;
       } finally {
         if (transaction.reason) health.countAbandoned(running);
       }

@@ -39,3 +39,12 @@ def test_a_handler_that_rolls_back_and_fails_is_retried(world):
     world.retry_at_once()
     world.start(handler).handle("passing").wait()
     eventually(world.effects, ["passing"])
+
+
+@scenario(since="1.11", inbox_since="1.6", any_edition=True, any_runtime=True)
+def test_a_send_under_another_message_keeps_the_error_of_the_server(world):
+    send = world.value("SELECT format('%%s.idem_send', relnamespace::regnamespace) FROM pg_class"
+                       " WHERE relname = %s", "idem_outbox")
+    runner = world.start(does(f"SELECT {send}('out', '', NULL, 'other', 'orders')"))
+    runner.handle("astray").wait()
+    expect(world.letters("error ~ 'holds no claim'"), {"astray": True})
