@@ -13,6 +13,7 @@ use IdemTest;
 use IdemWorkerTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
+use Time::HiRes qw(usleep);
 
 my $node = new_worker_node('main', 'autovacuum = off', "autovacuum_naptime = '1s'", 'track_counts = on',
 	'idem_inbox.worker = off', 'log_statement = none');
@@ -115,6 +116,52 @@ ok( $node->poll_query_until('postgres', q{
 	'pg_stat_activity shows the phase');
 $session->quit;
 is(wait_for_packing($node, 'postgres'), 5000, 'which then ends');
+
+# Databases to which the worker cannot connect.  Each has had a claim, so the
+# launcher knows of its inbox.
+sub open_inbox
+{
+	my ($database) = @_;
+
+	sql("CREATE DATABASE $database");
+	$node->safe_psql($database, q{CREATE EXTENSION idem_inbox; BEGIN; SELECT idem_claim(1, 'c'); COMMIT});
+	return $node->background_psql($database);
+}
+
+sub check_resumed
+{
+	my ($database) = @_;
+
+	$node->wait_for_log(qr/maintenance has resumed in database "$database"/);
+	ok($node->poll_query_until($database, 'SELECT count(*) = 0 FROM idem_inbox'), "$database: then the record expires");
+	is(count_in_log($node, qr/skips database "$database"/), 1, "$database: the log has named the cause once");
+	return;
+}
+
+$session = open_inbox('closed');
+sql('ALTER DATABASE closed ALLOW_CONNECTIONS false');
+$node->wait_for_log(qr/skips database "closed": the database does not allow connections/);
+$session->query_safe(q{SELECT idem_age('30 days')});
+
+# The check warns only once maintenance is late.
+my $hint = '';
+foreach (1 .. 10 * $PostgreSQL::Test::Utils::timeout_default)
+{
+	$hint = $session->query_safe(q{SELECT hint FROM idem_health() WHERE "check" = 'maintenance'});
+	last if $hint ne '';
+	usleep(100_000);
+}
+like($hint, qr/ALLOW_CONNECTIONS true/, 'closed: a session that was already open gets a hint');
+$session->query_safe($hint);
+$session->quit;
+check_resumed('closed');
+
+$session = open_inbox('locked');
+$session->query_safe(q{BEGIN; SELECT idem_age('30 days'); LOCK pg_class});
+$node->wait_for_log(qr/skips database "locked": another transaction has locked the database or its pg_class/);
+$session->query_safe('COMMIT');
+$session->quit;
+check_resumed('locked');
 
 # The portable edition, owned by a role that cannot see what others do.
 sql('CREATE ROLE master LOGIN; CREATE DATABASE managed OWNER master');

@@ -6,12 +6,18 @@ import socketserver
 import subprocess
 import threading
 from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from consoles import DATABASE, SANDBOX, TOP, sql, value, wait_until
+from consoles import DATABASE, SANDBOX, TOP, connect, sql, value, wait_until
 
 ORDERS = range(12)
 UNKNOWN = "SELECT count(*) FROM idem_attention WHERE consumer = 'confirmations' AND reason = %s"
+IS_WAITING = """SELECT count(*) > 0 FROM pg_stat_activity
+                WHERE usename = 'ops' AND wait_event_type = 'Lock'"""
+TAKE_OVER = """SELECT idem_takeover('effect:' || (headers #>> '{$idem_send,idempotency_key}'),
+                                    'confirmations', '0')
+               FROM idem_outbox WHERE message_id = 'order-0'"""
 UNSENT = "SELECT unsent FROM idem_backlog WHERE consumer = 'confirmations'"
 
 # Half of the emails go through each of the page's mailers.
@@ -76,11 +82,6 @@ def provider(incident):
 
 
 def test_each_email_arrives_once(provider, tmp_path):
-    def take_over(order):
-        sql("""SELECT idem_takeover('effect:' || (headers #>> '{$idem_send,idempotency_key}'),
-                                    'confirmations', '0')
-               FROM idem_outbox WHERE message_id = %s""", f"order-{order}")
-
     def settle(start, end):
         """How many are done, redone, left, skipped and out of scope."""
         times = iter([start, end])
@@ -99,10 +100,17 @@ def test_each_email_arrives_once(provider, tmp_path):
     (tmp_path / "provider.log").write_text(f"Order;Message-ID\r\n{rows}", "utf-8-sig")
     saved_at = value("SELECT clock_timestamp()")
 
-    take_over(0)  # after the log was saved
+    sql(TAKE_OVER)  # after the log was saved
     assert settle("", "") == [8, 0, 4, 0, 2]
     assert settle(saved_at, value("SELECT clock_timestamp()")) == [0, 0, 4, 0, 2]
     assert settle("-infinity", saved_at) == [0, 3, 1, 0, 2]
+
+    # No log can cover an attempt that begins while the script runs.
+    with ThreadPoolExecutor() as pool, connect() as runner:
+        runner.execute(TAKE_OVER)
+        counts = pool.submit(settle, "-infinity", value("SELECT clock_timestamp()"))
+        wait_until(lambda: value(IS_WAITING))
+    assert counts.result() == [0, 0, 0, 1, 2]
     assert settle("-infinity", value("SELECT clock_timestamp()")) == [0, 1, 0, 0, 2]
 
     wait_until(lambda: value(UNSENT) == 2)

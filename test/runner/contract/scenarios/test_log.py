@@ -3,7 +3,7 @@ import re
 from pathlib import Path
 
 import pytest
-from harness import Gate, Mailer, Raise, expect, finish, scenario, wait_until
+from harness import Gate, Mailer, Raise, eventually, expect, finish, scenario, wait_until
 
 PAGE = Path(__file__).parents[4] / "docs/reference/log.md"
 LANGUAGES = {"python": "Python", "asyncio": "Python", "node": "Node.js", "dotnet": ".NET"}
@@ -131,6 +131,26 @@ def test_a_keyed_send_that_nothing_takes_gets_one_warning(world):
 
     relay = world.start(relay=True, publish=True)
     wait_until(lambda: [each.destination for each in relay.published].count("emial") == 2)
+
+
+@scenario(since="1.11", inbox_since="1.6", any_edition=True, any_runtime=True)
+def test_registering_the_mistyped_name_too_performs_the_stored_effects(world):
+    def handler(attempt):
+        attempt.send(attempt.id.encode(), destination=attempt.body.decode(),
+                     properties={} if attempt.id == "unkeyed" else {"ordering_key": "reader"})
+
+    mailer = Mailer(lease=600)
+    runner = world.start(handler, mailer=mailer)
+    for name, target in {"unkeyed": b"emial", "keyed": b"emial", "behind": b"email"}.items():
+        runner.handle(name, target).wait()
+    expect_line(world, runner, "is no effect", "unkeyed")
+    runner.stop().wait()
+    expect(mailer.calls, [])
+
+    world.age("2 hours")
+    world.start(handler, mailers={"email": mailer, "emial": mailer})
+    eventually(lambda: world.unsent("destination"), {})
+    expect(mailer.called(), ["behind", "keyed", "unkeyed"])
 
 
 @scenario(since="1.10", inbox_since="1.6", any_edition=True, any_runtime=True)
