@@ -77,4 +77,4 @@ for kind in $kinds; do
 done
 sql -c "DROP DATABASE cold_start (FORCE)" -c "DROP ROLE cold_start"
 echo
-echo "Times are the median and range of $rounds processes. Command: \`make bench BENCH=cold_start\`."
+echo "The times are the median and the range of $rounds processes. Command: \`make bench BENCH=cold_start\`."

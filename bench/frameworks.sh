@@ -271,7 +271,7 @@ cat <<EOF
 ## Frameworks
 
 Each program consumes $messages messages from RabbitMQ $(/usr/lib/rabbitmq/bin/rabbitmqctl -q version) with 16 handlers, and every tenth message is
-delivered twice. Throughput is the median and range of $rounds runs, and the other figures are per message.
+delivered twice. The throughput is the median and the range of $rounds runs, and the other figures are per message.
 
 | System | Per second | Commits | WAL bytes | Disk bytes | Cleanup WAL bytes |
 |---|---|--:|--:|--:|--:|
@@ -295,7 +295,7 @@ fi
 if [ "$kills" -gt 0 ]; then
     cat <<EOF
 
-With the consumer killed up to $kills times, and PostgreSQL crashed before the second kill:
+In a second run, the consumer is killed up to $kills times, and PostgreSQL crashes before the second kill:
 
 | System | Unprocessed | Processed twice |
 |---|--:|--:|

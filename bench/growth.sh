@@ -111,8 +111,9 @@ SQL
 cat <<TEXT
 ## Growth
 
-Each inbox holds 14 days of random UUIDs, and the duplicates are of packed records. Memory is the peak
-use of maintenance. Latency is the 99th percentile at 1,000 claims a second, without and with maintenance.
+Each inbox holds 14 days of random UUIDs, and the duplicates are of packed records. The memory is the most
+that maintenance has used. The latency is the 99th percentile at 1,000 claims a second, and the last
+column is the same while maintenance runs.
 
 | Records | Bytes per record | Filters | New, pages | Duplicate, pages | New, µs | Duplicate, µs | Memory, MB | Latency, ms | With maintenance |
 |--:|--:|--:|--:|--:|--:|--:|--:|--:|--:|

@@ -95,8 +95,8 @@ each()
 cat <<TEXT
 ## Instructions per stored message
 
-The table shows thousands of instructions per message of 200 bytes that is stored, taken in batches of $batch
-and claimed. The last column is for a new message that \`idem_deliver()\` and \`idem_done()\` process instead.
+The table shows the thousands of instructions that a message of 200 bytes needs to be stored, taken in a batch
+of $batch, and claimed. The last column is for a new message that \`idem_deliver()\` and \`idem_done()\` process instead.
 
 | Edition | Receive | Take | Claim | Total | To an ordinary claim | A delivery |
 |---|--:|--:|--:|--:|--:|--:|

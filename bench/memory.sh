@@ -160,7 +160,7 @@ a server can cache pages only in its shared buffers. Each new claim searches one
 |---|--:|--:|
 $(for kind in $kinds; do echo "${sizes[$kind]}"; done)
 
-Reads and writes are pages per message. The ratios come from $(describe_rounds).
+The reads and writes are counted in pages per message. The ratios come from $(describe_rounds).
 
 | Ids | \`shared_buffers\` | Extension, reads | Extension, writes | Table, reads | Table, writes | Table, messages per second | Extension's throughput, to the table's |
 |---|---|--:|--:|--:|--:|--:|---|

@@ -85,7 +85,7 @@ cat <<TEXT
 ## WAL and disk space
 
 Each system holds $rows records, 14 days' worth, and has a checkpoint every $between claims (five minutes).
-The table shows bytes of WAL per message over $intervals checkpoints, including the commit and all maintenance.
+The table shows the bytes of WAL per message over $intervals checkpoints, including the commit and all maintenance.
 
 | Ids | \`wal_compression\` | idem_inbox | Tuned table | Plain table | Portable edition |
 |---|---|--:|--:|--:|--:|
@@ -115,7 +115,7 @@ for run in ${KINDS:-$runs}; do
 done
 cat <<TEXT
 
-Bytes on disk per retained record afterwards, with indexes and free space:
+Afterwards, a retained record takes this many bytes on disk, including the indexes and the free space:
 
 | Ids | idem_inbox | Tuned table | Plain table | Portable edition |
 |---|--:|--:|--:|--:|
