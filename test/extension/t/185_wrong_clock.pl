@@ -47,7 +47,7 @@ SH
 
 	# It also takes a server that seems to have started in the past for another one.
 	system_or_bail('pg_ctl', '-D', $node->data_dir, '-l', $node->logfile, '-p', $program, '--no-wait', 'start');
-	$node->poll_query_until('postgres', 'SELECT true') or die "the server did not start\n";
+	IdemTest::poll($node, 'SELECT true');
 	$node->_update_pid(1);    ## no critic (ProtectPrivateSubs)
 	return;
 }

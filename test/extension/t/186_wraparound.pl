@@ -32,12 +32,20 @@ sub claimed
 		COMMIT});
 }
 
+# Old rows start an autovacuum although it is off, and a step would wait for that.
+sub freeze
+{
+	system_or_bail('vacuumdb', '--all', '--freeze', '--quiet', '-h', $node->host, '-p', $node->port);
+	IdemTest::poll($node, q{SELECT NOT EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'autovacuum worker')});
+	return;
+}
+
 # A server refuses ids that are two billion ahead of its unfrozen rows.
 sub skip_to
 {
 	my ($xid) = @_;
 
-	system_or_bail('vacuumdb', '--all', '--freeze', '--quiet', '-h', $node->host, '-p', $node->port);
+	freeze();
 	$node->stop;
 	system_or_bail('pg_resetwal', '-x', $xid, $node->data_dir);
 
@@ -53,6 +61,7 @@ claimed('packed', 6000);
 sql(q{SELECT idem_pack(); SELECT idem_forget(5, 'packed')});
 claimed('rows', 100);
 skip_to($_) foreach 1_500_000_000, 3_000_000_000, 2**32 - 300;
+freeze();
 
 is(sql('SELECT txid_current() >> 32'), 0, 'the ids are about to wrap around');
 is( sql(q{
