@@ -161,7 +161,10 @@ export interface Options<M extends Outgoing = Outgoing> {
   retryForMs?: number | undefined;
   /** The wait for a concurrent copy. By default, lock_timeout applies. */
   maxWaitMs?: number | undefined;
-  /** Keep dead letters in the database; false leaves that to the broker. Default: true. */
+  /**
+   * Whether dead letters are kept in the database. Default: true. With false, reject a dead message
+   * to the broker's dead-letter queue, because acknowledging it would lose it.
+   */
   storeDead?: boolean | undefined;
   /** Publishes what handlers send, and resolves once the broker has confirmed it. */
   publish?: ((message: M) => unknown) | undefined;

@@ -46,6 +46,13 @@ public sealed partial class InboxConsumer
     public string Name { get; }
 
     /// <summary>Runs the handler if the message is new, commits, and publishes what it sent.</summary>
+    /// <remarks>
+    /// A mismatch, an invalid id, an <see cref="InvalidMessageException"/> or an error of SQLSTATE class 22 or 54
+    /// makes the message Dead, and it is never retried. Any other outcome or error of the claim, or a
+    /// <see cref="RetryLaterException"/>, leads to Retry without a limit. A transient error, such as a timeout or
+    /// HTTP 408, 429 or 502 to 504, leads to Retry until RetryFor has passed. Once the handler has otherwise used
+    /// up its Attempts, the message is Dead, and <see cref="RunAsync"/> retries it later.
+    /// </remarks>
     /// <exception cref="InvalidOperationException">In a TransactionScope, or the handler committed.</exception>
     public async Task<InboxResult> HandleAsync(ConsumedMessage message, CancellationToken cancellation = default) =>
         (await HandleBatchAsync([message], cancellation))[0];
