@@ -203,13 +203,15 @@ def test_the_manuals_steps_for_sql_leave_an_effect_to_a_relay(inbox_database):
     database, charged = inbox_database, []
     with database.transaction():
         database.execute("SELECT idem_claim('order-1042', 'inventory')")
+        database.execute("SELECT idem_send_text('placed', '')")
         database.execute("SELECT idem_send_text('charge', '10', %s)",
                          ['{"$idem_send": {"idempotency_key": "k"}}'])
-        database.execute("SELECT idem_send_text('event', ''), idem_complete()")
+        database.execute("SELECT idem_send_text('paid', ''), idem_complete()")
     listing = example("docs/sql/outbox.md", "ready").replace("inbox.", "").replace("\\gset", "")
     [(event, destination, *_)] = database.execute(listing)
-    assert destination == "event"
+    assert destination == "placed"
     database.execute("SELECT idem_sent(%s)", [[event]])
     with Relay(f"dbname={database.info.dbname}", "inventory", effects={"charge": charged.append}):
-        wait_until(lambda: not database.execute("TABLE idem_outbox").rowcount)
+        wait_until(lambda: database.execute("TABLE idem_outbox").rowcount == 1)
     assert [each.idempotency_key for each in charged] == ["k"]
+    assert [destination for _, destination, *_ in database.execute(listing)] == ["paid"]
