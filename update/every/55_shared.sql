@@ -1,0 +1,1 @@
+-- @include 55_shared.sql
