@@ -22,4 +22,4 @@
 
 DO $install$
 DECLARE
-file_version CONSTANT pg_catalog.text := '1.11.0';
+file_version CONSTANT pg_catalog.text := '1.12.0';

@@ -1,1 +1,0 @@
-DROP VIEW idem_inbox_private._idem_attention;
