@@ -86,6 +86,24 @@ TABLE records;
 CALL test.maintain('6 hours');
 TABLE records;
 
+-- It is behind only between two runs, so maintenance never sees the wrong time.
+CREATE PROCEDURE set_back(distance interval) LANGUAGE sql AS $$
+	UPDATE idem_ring SET counted_at = counted_at + distance,
+		turned_at = ARRAY(SELECT t + distance FROM unnest(turned_at) t);
+	UPDATE idem_record SET received_at = received_at + distance, completed_at = completed_at + distance,
+		lease_until = lease_until + distance;
+$$;
+SELECT idem_reset(), idem_register('renewing', renew => true);
+SELECT idem_claim('renewed', 'renewing'), idem_begin('completed', 'c');
+CALL test.maintain('8 hours');
+CALL set_back('8 hours');
+SELECT idem_claim('renewed', 'renewing'), idem_complete('completed', 'c'), idem_claim('claimed', 'c');
+CALL set_back('-8 hours');
+CALL test.maintain('9 hours');
+TABLE records;
+CALL test.maintain('3 hours');
+TABLE records;
+
 -- Every run skips time, more often than there are marks to remember it.
 SET idem_inbox.retention = '30 h';
 CALL start();
@@ -119,5 +137,5 @@ CALL test.maintain('29 hours');
 TABLE records;
 
 DROP VIEW records;
-DROP PROCEDURE jump, start, seldom;
+DROP PROCEDURE jump, set_back, start, seldom;
 DROP EXTENSION idem_inbox;

@@ -127,4 +127,11 @@ COMMIT;
 SELECT result, count(*) FROM idem_inbox
 WHERE message_id >= 'n-' AND message_id < 'o' GROUP BY 1 ORDER BY 1;
 
+-- one id for two consumers is two claims
+BEGIN;
+SELECT idem_claim('shared', 'first'), idem_claim('shared', 'second');
+SELECT idem_complete('shared', 'first', '1'), idem_complete('shared', 'second', '2');
+COMMIT;
+SELECT idem_result('shared', 'first'), idem_result('shared', 'second');
+
 DROP EXTENSION idem_inbox;

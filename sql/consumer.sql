@@ -129,5 +129,21 @@ RESET idem_inbox.auto_register;
 -- a misspelt setting is an error
 SET idem_inbox.auto_registre = off;
 
+-- A registration that is rolled back to a savepoint leaves no number to claim under.
+BEGIN;
+SAVEPOINT s;
+SELECT idem_register('undone'), idem_claim('m-1', 'undone');
+ROLLBACK TO s;
+SELECT idem_claim('m-1', 'undone');
+COMMIT;
+SELECT message_id FROM idem_inbox WHERE consumer = 'undone';
+
+-- A load can bring records before their consumer, and leave the sequence behind.
+-- A new consumer must not take them for its own.
+UPDATE idem_record SET consumer_id = 1001 WHERE message_id = 'm-1'
+	AND consumer_id = (SELECT consumer_id FROM idem_consumer WHERE name = 'undone');
+SELECT setval(pg_get_serial_sequence('idem_consumer', 'consumer_id'), 1000);
+SELECT idem_claim('m-1', 'newcomer');
+
 DROP VIEW consumers;
 DROP EXTENSION idem_inbox;

@@ -52,6 +52,14 @@ TABLE records;
 CALL test.maintain('5 hours');
 TABLE records;
 
+-- The row that hides a forgotten record expires before the segment is due, and takes the record along.
+SELECT idem_claim('forgotten', 'plain');
+CALL test.pack();
+SELECT idem_forget('forgotten', 'plain');
+SELECT idem_age('49 hours') \gset
+CALL test.pack();
+SELECT idem_claim('forgotten', 'plain');
+
 -- The setting of the session or the database applies to what is already packed.
 SELECT idem_claim('m', 'plain');
 CALL test.pack();
@@ -97,6 +105,27 @@ SELECT * FROM idem_check();
 DELETE FROM idem_consumer WHERE name = 'c-3';
 CALL test.maintain();
 SELECT count(*) FROM idem_segments;
+
+-- Maintenance runs during a restore, which has brought the records but not yet their consumers.
+SELECT idem_claim('restored', 'c-1');
+CALL test.pack();
+CALL test.maintain('20 days');
+CREATE TEMP TABLE dumped_consumer AS TABLE idem_consumer;
+CREATE TEMP TABLE dumped_manifest AS TABLE idem_manifest;
+TRUNCATE idem_consumer;
+TRUNCATE idem_manifest;
+CALL test.maintain();
+INSERT INTO idem_consumer OVERRIDING SYSTEM VALUE TABLE dumped_consumer;
+INSERT INTO idem_manifest TABLE dumped_manifest;
+SELECT idem_claim('restored', 'c-1');
+
+-- A retention outlasts its setting, which a restore does not bring.
+SET idem_inbox.retention = '30d';
+SELECT idem_claim('remembered', 'plain');
+CALL test.maintain();
+\connect
+CALL test.maintain('29 days');
+SELECT idem_claim('remembered', 'plain');
 
 DROP VIEW lifetime, records, survivors;
 DROP TABLE seen;

@@ -5,6 +5,7 @@ CREATE EXTENSION idem_inbox;
 CREATE ROLE regress_idem_stranger;
 CREATE ROLE regress_idem_consumer;
 CREATE ROLE regress_idem_member IN ROLE regress_idem_consumer;
+CREATE ROLE regress_idem_noinherit NOINHERIT IN ROLE regress_idem_consumer;
 CREATE ROLE regress_idem_other;
 
 -- nothing but the message id's type is for PUBLIC
@@ -83,6 +84,14 @@ SET ROLE regress_idem_member;
 SELECT idem_claim('m-1', 'inventory.reserve');
 SELECT state FROM idem_status('m-1', 'inventory.reserve');
 RESET ROLE;
+-- one that does not inherit the owner's privileges has to set that role first
+GRANT EXECUTE ON FUNCTION idem_claim TO regress_idem_noinherit;
+SET SESSION AUTHORIZATION regress_idem_noinherit;
+SELECT idem_claim('m-1', 'inventory.reserve');
+SET ROLE regress_idem_consumer;
+SELECT idem_claim('m-1', 'inventory.reserve');
+RESET ROLE;
+RESET SESSION AUTHORIZATION;
 -- what a member registers belongs to the member
 SET ROLE regress_idem_member;
 SELECT idem_claim('m-1', 'member.consumer');
@@ -128,6 +137,17 @@ RESET ROLE;
 SET LOCAL ROLE regress_idem_member;
 SELECT idem_claim('m-4', 'inventory.reserve');
 RESET ROLE;
+ROLLBACK;
+
+-- a role cannot store a result with another's claim, or send under it
+GRANT EXECUTE ON FUNCTION idem_send TO regress_idem_other;
+BEGIN;
+SELECT idem_claim('m-4', 'inventory.reserve');
+SET LOCAL ROLE regress_idem_other;
+SAVEPOINT s;
+SELECT idem_complete(result => '"foreign"');
+ROLLBACK TO s;
+SELECT idem_send('orders', 'foreign') IS NOT NULL;
 ROLLBACK;
 
 -- a superuser may
@@ -177,4 +197,4 @@ RESET ROLE;
 SELECT idem_claim('m-2', 'other.consumer');
 
 DROP EXTENSION idem_inbox;
-DROP ROLE regress_idem_stranger, regress_idem_consumer, regress_idem_member, regress_idem_other;
+DROP ROLE regress_idem_stranger, regress_idem_consumer, regress_idem_member, regress_idem_noinherit, regress_idem_other;

@@ -88,5 +88,13 @@ RESET statement_timeout;
 SELECT message_id, received_at > now() - interval '1 day' AS renewed FROM idem_inbox
 WHERE message_id LIKE 'i-%' ORDER BY message_id;
 
+-- A stored retention that is shorter than the default makes renewals more frequent.
+SELECT idem_set_retention('1 day');
+SELECT idem_claim('short', 'export');
+CALL test.maintain('20 hours');
+SELECT idem_claim('short', 'export');
+CALL test.maintain('23 hours');
+SELECT idem_claim('short', 'export');
+
 DROP VIEW renewed;
 DROP EXTENSION idem_inbox;

@@ -12,6 +12,7 @@ step begin			{ BEGIN; SAVEPOINT s; }
 step forget			{ SELECT idem_forget('m', 'c'); }
 step forget_attempt	{ SELECT idem_forget('a', 'c'); }
 step reclaim		{ SELECT idem_claim('m', 'c'); }
+step retry			{ SELECT * FROM idem_begin('a', 'c'); }
 step undo			{ ROLLBACK TO s; }
 step commit			{ COMMIT; }
 
@@ -19,6 +20,7 @@ session two
 step claim			{ SELECT idem_claim('m', 'c'); }
 step forget_too		{ SELECT idem_forget('m', 'c'); }
 step attempt		{ SELECT * FROM idem_begin('a', 'c'); }
+step no_wait		{ SELECT * FROM idem_begin('a', 'c', max_wait => '0'); }
 step records		{ SELECT message_id, state, attempt FROM idem_inbox WHERE message_id < 'x' ORDER BY 1; }
 
 session maintenance
@@ -55,6 +57,7 @@ permutation forget reclaim m_begin pack forget m_rollback records claim
 # Attempt numbers go on.
 permutation begin forget_attempt attempt commit pack records segments attempt
 permutation forget_attempt m_begin pack attempt m_commit records
+permutation forget_attempt pack begin retry no_wait attempt commit records
 
 # Merging
 permutation m_begin maintain segments claim forget m_commit claim pack claim segments

@@ -1,6 +1,4 @@
 # A message that was reported as a duplicate survives a crash and a failover.
-#
-# Tags: slow
 
 use strict;
 use warnings;
@@ -112,11 +110,21 @@ is(sql(q{SET synchronous_commit = remote_apply; SELECT idem_claim('delayed', 'c'
 is($standby->safe_psql('postgres', q{SELECT idem_seen('delayed', 'c')}), 't', 'makes it visible on the standby');
 is(sql(q{SELECT idem_claim('old', 'c')}), 'duplicate', 'as are old records');
 
+$standby->safe_psql('postgres', 'SELECT pg_wal_replay_pause()');
+IdemTest::poll($standby, q{SELECT pg_get_wal_replay_pause_state() = 'paused'});
+is(sql(q{SELECT idem_claim('flushed', 'c');} x 2), "claimed\nduplicate", 'a record that the standby has only flushed');
+is(redeliver('flushed', 'remote_apply'), 'busy', 'is busy with remote_apply');
+$standby->safe_psql('postgres', 'SELECT pg_wal_replay_resume()');
+
+# Later commits move the horizon past that record, which will share a block with 'lost'.
+sql(q{SELECT idem_claim('later 1', 'c'); SELECT idem_claim('later 2', 'c')});
+
 # Cut the standby off, end a commit's wait, redeliver, and fail over.
 $standby->stop;
 cancel_waiting(q{SELECT idem_claim('lost', 'c')});
 sql('SET synchronous_commit = local; SELECT idem_pack()');
 my @acknowledged = grep { redeliver($_) eq 'duplicate' } qw(old delayed lost);
+is("@acknowledged", 'old delayed', 'only replicated messages were acknowledged');
 
 $session = start_waiting(q{SELECT idem_claim('lost', 'c')});
 sql(q{ALTER SYSTEM SET synchronous_standby_names = ''; SELECT pg_reload_conf()});
@@ -126,7 +134,6 @@ $session->quit;
 $primary->stop('immediate');
 $standby->start;
 $standby->promote;
-is("@acknowledged", 'old delayed', 'only replicated messages were acknowledged');
 is($standby->safe_psql('postgres', "SELECT idem_seen('$_', 'c')"), 't', "$_ survives the failover")
   foreach @acknowledged;
 is($standby->safe_psql('postgres', q{SELECT idem_claim('lost', 'c')}), 'claimed', 'the other is processed again');
