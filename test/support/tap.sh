@@ -53,17 +53,25 @@ tap_modules()
 }
 
 # tap_prove DIRECTORY ARGUMENT...: runs prove as "make installcheck" does, but
-# with data and logs in DIRECTORY/tmp_check.
+# with data and logs in DIRECTORY/tmp_check.  It fails after TAP_TIMEOUT seconds,
+# unless that is 0, and leaves the hanging test for the sandbox to stop.
 tap_prove()
 {
-    local directory=$1
+    local directory=$1 status=0
+    # The default grows with the settings that make tests longer.
+    local limit=${TAP_TIMEOUT:-$((5 * (${PG_TEST_TIMEOUT_DEFAULT:-180} +
+        ${STRESS_SECONDS:-0} + ${STORM_SECONDS:-0} + 4 * ${CRASH_ROUNDS:-0})))}
 
     shift
     rm -rf "$directory/tmp_check"
     mkdir -p "$directory/tmp_check"
     TESTDIR=$directory TESTDATADIR=$directory/tmp_check \
         TESTLOGDIR=$directory/tmp_check/log PG_REGRESS=$(server_test_tools)/regress/pg_regress \
-        prove -I "$(tap_modules)" -I test/support "$@"
+        timeout --foreground "$limit" prove -I "$(tap_modules)" -I test/support "$@" || status=$?
+    if [ "$status" -eq 124 ]; then
+        printf '\nnot ok 1 - prove %s timed out after %s s; see TAP_TIMEOUT\n' "$*" "$limit"
+    fi
+    return "$status"
 }
 
 # tap_prove_in_sandbox FILE: with the sandbox's build, and with clusters that are
