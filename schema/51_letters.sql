@@ -60,7 +60,7 @@ COMMENT ON COLUMN idem_letter.unreported IS 'how many tries in a row idem_retry_
 COMMENT ON COLUMN idem_letter.pending IS 'how many tries were taken and not reported, and so may still claim it';
 COMMENT ON COLUMN idem_letter.stale IS 'its content was replaced while a try was pending';
 COMMENT ON COLUMN idem_letter.corrected IS 'its content is from idem_correct(), so no copy from the broker has it';
-COMMENT ON COLUMN idem_letter.settled_as IS 'processed, dismissed or forgotten; NULL before version 1.4';
+COMMENT ON COLUMN idem_letter.settled_as IS 'processed, superseded (other content was processed), dismissed or forgotten; NULL before version 1.4';
 COMMENT ON COLUMN idem_letter.cause IS 'idem_cause(reason), stored so that grouping is cheap; NULL before version 1.4';
 COMMENT ON COLUMN idem_letter.key IS 'from idem_set_key(); NULL if the letter is unordered';
 COMMENT ON COLUMN idem_letter.place IS 'orders the letters of a key';

@@ -60,6 +60,14 @@ SELECT idem_release('released', 'c');
 ROLLBACK;
 SELECT idem_reset();
 
+-- if other content runs in place of a failed message, that message is superseded, with no mismatch
+SELECT idem_receive(id, 'c', 'Dune', fingerprint => 'Dune'), idem_fail(id, 'c', 'timeout', NULL)
+FROM unnest('{other,same,unknown,released}'::text[]) id;
+SELECT idem_claim('other', 'c', 'Emma'), idem_claim('same', 'c', 'Dune'), idem_claim('unknown', 'c');
+SELECT idem_claim('released', 'c', 'Emma'), idem_release('released', 'c');
+SELECT message_id, state, settled_as, body_text FROM idem_dead_letters ORDER BY 1;
+SELECT idem_reset();
+
 -- once it fails it is a dead letter on the schedule; with a body, its copies are duplicates
 SELECT idem_receive(id, 'c', 'x', after => '1 day') FROM unnest('{noted,stored}'::text[]) id;
 SELECT idem_fail('noted', 'c', 'timeout', NULL), idem_fail('stored', 'c', 'timeout', 'x'), idem_age('10 s');

@@ -46,6 +46,11 @@ BEGIN
 	ELSIF letter.received AND letter.fingerprint <> delivered THEN
 		doubt := 'a copy with other content was processed first';
 	END IF;
+	-- After a failure, other content may be the producer's correction, so it is no mismatch.
+	IF NOT is_retry AND letter.fingerprint <> delivered THEN
+		UPDATE @private@.idem_letter SET settled_as = 'superseded'
+		WHERE consumer_id = c AND message_id = id AND superseded = 0;
+	END IF;
 
 	-- A delivery that has locked the mismatch may be waiting for the record.
 	IF letter.has_mismatch THEN

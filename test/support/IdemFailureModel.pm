@@ -104,6 +104,22 @@ sub claim
 	return ("BEGIN; SELECT $call('$id', 'c'); $end", $claims ? 'claimed' : 'duplicate');
 }
 
+# Other content arrives under the id of a letter that has failed, and runs in its place.
+# The record is then forgotten, because its fingerprint would make later copies mismatches.
+sub claim_other_content
+{
+	my ($id) = @_;
+	my $l = $letter{$id};
+
+	return claim($id) if $record{$id} ne 'open' || $l->{received} || $l->{corrected} || $l->{held};
+	process($id);
+	$record{$id} = 'none';
+	return (
+		"SELECT idem_claim('$id', 'c', 'other'); SELECT idem_forget('$id', 'c');"
+		  . "SELECT settled_as FROM idem_letter WHERE message_id = '$id' AND superseded = 0",
+		'claimed t superseded');
+}
+
 sub receive
 {
 	my ($id) = @_;
@@ -114,7 +130,7 @@ sub receive
 		$letter{$id} = { received => 1, due => $now, pending => 0, unreported => 0 };
 		delete $dismissed{$id};
 	}
-	return ("SELECT idem_receive('$id', 'c', 'x')", bool($letter{$id}));
+	return ("SELECT idem_receive('$id', 'c', 'x', fingerprint => 'x')", bool($letter{$id}));
 }
 
 # A delivery fails with its body, or the try of an open letter is reported without.
@@ -124,7 +140,7 @@ sub fail
 	my $retry = rand() < 0.85;
 	my $is_report = $letter{$id} && rand() < 0.7;
 	my $sql = sprintf(q{SELECT idem_fail('%s', 'c', 'e', %s, retry => %s)},
-		$id, $is_report ? 'NULL' : q{'x'}, $retry ? 'true' : 'false');
+		$id, $is_report ? 'NULL' : q{'x', fingerprint => 'x'}, $retry ? 'true' : 'false');
 
 	return ($sql, 'f') if $record{$id} eq 'done';
 	my $is_new = !$letter{$id};
@@ -363,7 +379,7 @@ sub steps
 	(my $count, @keys) = @_;
 	my @ids = qw(a b c d);
 	my @calls = (
-		(\&take) x 5, (\&tick) x 5, (\&claim, \&receive, \&fail, \&settle) x 2,
+		(\&take) x 5, (\&tick) x 5, \&claim, \&claim_other_content, (\&receive, \&fail, \&settle) x 2,
 		@keys
 		? ((\&set_key) x 6, (\&settle) x 4, \&receive, \&claim_in_order)
 		: ((\&sweep, \&publish) x 2, \&send_message),

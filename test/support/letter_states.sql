@@ -44,7 +44,8 @@ WHERE (
 	AND (received IS NULL OR
 		 received AND can_retry AND num_nonnulls(payload, stale, corrected) = 0)
 	AND (settled_as IS NULL OR
-		 settled_as IN ('processed', 'dismissed', 'forgotten') AND settled_at IS NOT NULL)
+		 settled_as IN ('processed', 'superseded', 'dismissed', 'forgotten') AND settled_at IS NOT NULL)
+	AND (settled_as IS DISTINCT FROM 'superseded' OR fingerprint IS NOT NULL)
 
 	-- A letter in any open state can also be held.  Then something must be left to wake it.
 	AND num_nonnulls(key, place, held) IN (0, 3)

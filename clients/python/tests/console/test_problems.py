@@ -149,6 +149,9 @@ def test_every_state_of_a_message(operator):
         ("SELECT idem_fail('silent', 'billing', '', 'x')", "Being retried", True),
         ("SELECT idem_begin('running', 'mail')", "In progress", False),
         ("SELECT idem_import('done', 'mail')", "Processed", False),
+        ("SELECT idem_receive('reused', 'billing', 'x', fingerprint => 'x'), "
+         "idem_fail('reused', 'billing', 'bug', NULL), idem_claim('reused', 'billing', 'y'), "
+         "idem_complete()", "This content was not processed", False),
         ("SELECT 's@0', idem_dead_position('s', 0, 'billing', 'bug')", "never retried", False),
         ("SELECT idem_dead_attempt('order-4001', 'mail', 1, 'bug')", "never retried", False),
         ("SELECT idem_settle('order-1002', 'billing', 'letter', 'forget')", "Not processed", False),

@@ -1,0 +1,1 @@
+-- @comment idem_letter
