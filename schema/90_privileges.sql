@@ -88,9 +88,10 @@ BEGIN
 		EXECUTE outside USING command;
 	END LOOP;
 
-	-- idem_generation and idem_health_maintenance() refer to these by OID.  Nobody can name
-	-- them, so they need no grant of their own, which the dump of an older version would lack.
-	GRANT EXECUTE ON FUNCTION idem_inbox_private._idem_stall, idem_inbox_private._idem_health_maintenance TO PUBLIC;
+	-- idem_generation and idem_health_maintenance() call these, and the dump of an older version
+	-- has no grant on them.  pg_monitor keeps them if a hardening script revokes them from PUBLIC.
+	GRANT EXECUTE ON FUNCTION idem_inbox_private._idem_stall, idem_inbox_private._idem_health_maintenance
+		TO PUBLIC, pg_monitor;
 
 	PERFORM set_config('search_path', script_path, true);
 END

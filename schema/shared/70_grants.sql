@@ -26,6 +26,9 @@ DECLARE
 		set_retention, maintain, pack, stats_reset, check, filter_rows, filter_denies,
 		inbox, dead_letters, dismissals, letter, outbox, quarantine, resolution, consumer, setting}';
 	test text[] := '{reset, age, maintain}';
+	-- PUBLIC has these, unless a hardening script has revoked them.
+	pure text[] := '{cause, error_text, body_text, text, clock, fingerprint, cloudevent_id, short_id, message_id%}';
+	helpers regprocedure[];
 
 	patterns text[] := CASE kind WHEN 'consumer' THEN consumer WHEN 'monitor' THEN monitor
 								 WHEN 'operator' THEN operator WHEN 'test' THEN test
@@ -59,6 +62,19 @@ BEGIN
 		   OR kind IN ('backup', 'replication') AND m.is_stored
 	LOOP
 		EXECUTE format('GRANT %s TO %I', granted, role);
+	END LOOP;
+
+	IF kind IN ('consumer', 'monitor', 'operator') THEN
+		helpers := ARRAY(SELECT m.id FROM @private@._idem_members() m
+						 WHERE m.privilege = 'EXECUTE' AND substr(m.name, 6) LIKE ANY (pure));
+	END IF;
+	IF kind IN ('monitor', 'operator') AND '@edition@' = 'extension' THEN
+		helpers := helpers || ARRAY[to_regprocedure(format('%1$s.text(%1$s.idem_message_id)', home)),
+									to_regprocedure('@private@._idem_stall()'),
+									to_regprocedure('@private@._idem_health_maintenance(text, text, bool, text)')];
+	END IF;
+	FOR granted IN SELECT helper FROM unnest(helpers) helper WHERE NOT has_function_privilege(role, helper, 'EXECUTE') LOOP
+		EXECUTE format('GRANT EXECUTE ON FUNCTION %s TO %I', granted, role);
 	END LOOP;
 END $$;
 

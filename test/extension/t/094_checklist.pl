@@ -92,6 +92,15 @@ foreach my $edition (qw(portable extension))
 	$node->safe_psql($database, 'DROP OWNED BY consumers, exporter; DROP ROLE consumers, ops, exporter');
 }
 
+# The application logs in as another role than the database's owner, who runs pg_dump.
+create_database('dumped');
+as('root', "ALTER DATABASE dumped OWNER TO master; $install SELECT inbox.idem_setup('{inventory}', role => 'app')");
+is_usable_and_guarded('first', 'with another owner');
+my @dump = ('pg_dump', '-U', 'master', 'dumped');
+$node->command_fails_like(\@dump, qr/permission denied for schema inbox/, 'the owner has no access unless it is granted');
+as('root', example('docs/start/production.md', 'dump'));
+$node->command_like(\@dump, qr/\tfirst\t/, 'then its dump has the record');
+
 create_database('readme');
 as('root', example('README.md', 'install'));
 is_usable_and_guarded('first', 'after the installation');
