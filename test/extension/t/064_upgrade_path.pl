@@ -67,8 +67,11 @@ foreach my $release (@releases)
 {
 	my $create = "CREATE EXTENSION idem_inbox VERSION '$release'";
 	my $update = 'ALTER EXTENSION idem_inbox UPDATE';
+	my $updated = database_after($create, $update);
 
-	is(differences(database_after($create, $update)), '', "update from $release");
+	is(differences($updated), '', "update from $release");
+	is($node->safe_psql($updated, q{SELECT detail FROM idem_health() WHERE status <> 'ok' AND "check" <> 'maintenance'}),
+		'', 'idem_health() has no finding');
 
 	# The update from the first release runs every script.
 	next unless $ENV{ALL_UPDATES} || $release eq $releases[0] || $release eq $releases[-1];
