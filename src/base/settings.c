@@ -14,6 +14,7 @@
 #include <limits.h>
 
 #include "miscadmin.h"
+#include "tcop/pquery.h"
 #include "utils/guc.h"
 #include "utils/memutils.h"
 
@@ -39,6 +40,24 @@ static const struct config_enum_entry lone_claim_options[] = {
 	{"error", ERROR, false},
 	{NULL, 0, false}
 };
+
+/*
+ * Warn when a short retention is stored, but not whenever a session reads it.
+ * ALTER DATABASE and ALTER ROLE validate with a source of their own.  ALTER
+ * SYSTEM uses that of a reload, so only its command tag tells it apart.
+ */
+static bool
+check_retention(int *seconds, void **extra, GucSource source)
+{
+	CommandTag	command = ActivePortal != NULL ? ActivePortal->commandTag : CMDTAG_UNKNOWN;
+
+	if (*seconds < SECS_PER_HOUR && (source == PGC_S_TEST || command == CMDTAG_ALTER_SYSTEM))
+		ereport(WARNING,
+				(errmsg("a retention of %d s is under an hour", *seconds),
+				 errdetail("Maintenance will remove older records, and those messages are processed again if they are redelivered."),
+				 errhint("A number without a unit means seconds. If that is not intended, repeat the command now with a unit, as in '30d'.")));
+	return true;
+}
 
 /* Those that shared memory is allotted by. */
 static void
@@ -99,7 +118,7 @@ idem_settings_init(void)
 							14 * SECS_PER_DAY, 1, INT_MAX,
 							PGC_SUSET,
 							GUC_UNIT_S,
-							NULL, NULL, NULL);
+							check_retention, NULL, NULL);
 
 	DefineCustomIntVariable("idem_inbox.naptime",
 							"Time between two maintenance runs in a database.",

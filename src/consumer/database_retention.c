@@ -17,8 +17,8 @@
 #include "utils/snapmgr.h"
 
 /* The longest retention that any row states, capped like the setting. */
-static int64
-stored_retention(const IdemState *state)
+int64
+idem_stored_retention(const IdemState *state)
 {
 	int64		stated = idem_manifest_retention();
 	int64		stored = Max(state->retention, stated);
@@ -37,7 +37,7 @@ idem_retention_in_force(const IdemState *state)
 		return setting;
 	if (state->configured_retention > 0)
 		return Min(state->configured_retention, PG_INT32_MAX * USECS_PER_SEC);
-	stored = stored_retention(state);
+	stored = idem_stored_retention(state);
 	return Max(setting, stored);
 }
 

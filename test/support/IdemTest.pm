@@ -65,6 +65,23 @@ sub new_node
 	return $node;
 }
 
+# binary_upgrade OLD, NEW: stops the old server, runs pg_upgrade, and starts the new one.
+sub binary_upgrade
+{
+	my ($old, $new) = @_;
+	my ($bindir) = run_command([ 'pg_config', '--bindir' ]);
+
+	$old->stop;
+	# pg_upgrade writes into its working directory.
+	chdir $new->basedir or die "chdir: $!\n";
+	command_ok(
+		[ 'pg_upgrade', '--no-sync', '-b', $bindir, '-B', $bindir, '-d', $old->data_dir, '-D', $new->data_dir,
+			'-s', $new->host, '-p', $old->port, '-P', $new->port ],
+		'pg_upgrade');
+	$new->start;
+	return;
+}
+
 # Output without the warning that CREATE EXTENSION gives on most of the tests' servers.
 sub without_worker_warning
 {

@@ -9,7 +9,6 @@ use warnings;
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemTest;
-use PostgreSQL::Test::Utils;
 use Test::More;
 
 my $old = IdemTest::new_node('old', preload => 1);
@@ -19,17 +18,8 @@ my $copies = q{
 
 $old->safe_psql('postgres', "$copies; SELECT idem_pack(); CREATE DATABASE outdated");
 $old->safe_psql('outdated', "CREATE EXTENSION idem_inbox VERSION '1.1'; $copies");
-$old->stop;
+IdemTest::binary_upgrade($old, $new);
 
-# pg_upgrade writes into its working directory.
-my ($bindir) = run_command([ 'pg_config', '--bindir' ]);
-chdir $new->basedir or die "chdir: $!\n";
-command_ok(
-	[ 'pg_upgrade', '--no-sync', '-b', $bindir, '-B', $bindir, '-d', $old->data_dir, '-D', $new->data_dir,
-		'-s', $new->host, '-p', $old->port, '-P', $new->port ],
-	'pg_upgrade');
-
-$new->start;
 foreach ([ postgres => 'idem_outbox' ], [ outdated => 'idem_stream' ])
 {
 	my ($database, $table) = @$_;

@@ -56,8 +56,8 @@ my @activities = (
 	},
 	{
 		setup => q{ALTER ROLE CURRENT_USER IN DATABASE shop SET idem_inbox.retention = '400d'},
-		health => 'retention: .*worker applies the setting idem_inbox.retention=400d',
-		then => q{SELECT idem_set_retention('14 days')}
+		health => 'retention: .*worker applies a retention of 400 days',
+		then => q{ALTER ROLE CURRENT_USER IN DATABASE shop RESET ALL; SELECT idem_set_retention('14 days')}
 	},
 	{
 		session => q{SET enable_seqscan = off; SET enable_bitmapscan = off;

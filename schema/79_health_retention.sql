@@ -1,0 +1,119 @@
+--
+-- The check "retention" of idem_health().
+--
+-- No hint may shorten a retention, so none resets a valid idem_inbox.retention.  A reset
+-- can uncover a shorter value, and one for the server or a role reaches other databases.
+-- All hints name the same value, so that they can run in any order.
+--
+CREATE FUNCTION idem_health_retention()
+	RETURNS TABLE (status text, detail text, hint text)
+	LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+	SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+	home regnamespace := (SELECT extnamespace FROM pg_extension WHERE extname = 'idem_inbox');
+	-- The worker connects as the bootstrap superuser, whose OID is fixed.
+	worker_role CONSTANT regrole := 10;
+	-- The setting can be slightly longer than idem_set_retention() allows.
+	storable CONSTANT interval := '68 years';
+	retention interval;
+	source text;
+	configured interval;
+	longest interval;
+	of_worker interval;
+	safe interval;
+	entry record;
+	previous_role oid;
+	store text;
+	set_clause text;
+BEGIN
+	EXECUTE format('SELECT retention, retention_source, configured_retention FROM %s.idem_generation LIMIT 1', home)
+	INTO retention, source, configured;
+	longest := retention;
+	status := 'warning';
+
+	-- Maintenance may run as another role, or in a newer session.  Of a role's
+	-- settings, the one for this database comes first and wins.
+	FOR entry IN
+		SELECT s.setrole, d.datname, m[1] AS name, m[2] AS value,
+			   round(amount[1]::numeric * extract(epoch FROM ('1' || COALESCE(amount[2], 's'))::interval)) AS seconds
+		FROM pg_db_role_setting s
+			 LEFT JOIN pg_database d ON d.oid = s.setdatabase,
+			 unnest(s.setconfig) item,
+			 regexp_match(item, '^(idem_inbox[.][^=]*)=(.*)') m,
+			 regexp_match(m[2], '^ *[+]?([0-9]+[.]?[0-9]*) *(us|ms|s|min|h|d)? *$') amount
+		WHERE (s.setdatabase = 0 OR d.datname = current_database())
+		  AND lower(m[1]) NOT IN (SELECT name FROM pg_settings WHERE name <> 'idem_inbox.retention')
+		ORDER BY s.setrole, s.setdatabase DESC
+	LOOP
+		-- Unless the library is loaded, ALTER DATABASE and ALTER ROLE accept any name and value.
+		IF lower(entry.name) <> 'idem_inbox.retention' OR entry.seconds BETWEEN 1 AND 2147483647 IS NOT TRUE THEN
+			detail := format('The setting %s = %L is not valid, and is ignored.', entry.name, entry.value);
+			hint := format('ALTER ROLE %s%s RESET %I; -- if it was meant as a retention, call idem_set_retention()',
+						   COALESCE(NULLIF(entry.setrole, 0)::regrole::text, 'ALL'),
+						   ' IN DATABASE ' || quote_ident(entry.datname), entry.name);
+			RETURN NEXT;
+		ELSIF entry.setrole IS DISTINCT FROM previous_role AND
+			  (entry.setrole = 0 OR has_function_privilege(entry.setrole, home || '.idem_maintain()', 'EXECUTE')) THEN
+			previous_role := entry.setrole;
+			longest := GREATEST(longest, justify_hours(make_interval(secs => entry.seconds)));
+			IF entry.setrole = worker_role THEN
+				of_worker := justify_hours(make_interval(secs => entry.seconds));
+			END IF;
+		END IF;
+	END LOOP;
+
+	safe := LEAST(GREATEST(longest, configured), storable);
+	IF safe < '1 hour' THEN
+		safe := '14 days';
+	END IF;
+	store := format('SELECT %s.idem_set_retention(%L);', home, safe);
+	-- A year counts as 360 days in a retention, but as 365.25 in an epoch.
+	set_clause := format('DATABASE %I SET idem_inbox.retention = ''%ss'';', current_database(),
+						 floor(extract(epoch FROM safe - extract(year FROM safe) * interval '5.25 days')));
+
+	detail := format('The retention is %s (source: %s).', retention, source);
+	IF source = 'stored' THEN
+		detail := detail || ' idem_inbox.retention is no longer set; a restore may have lost other settings too.';
+		hint := store;
+	ELSIF retention < '1 hour' THEN
+		detail := detail || ' That is under an hour; a number without a unit means seconds.';
+		hint := CASE
+			WHEN source IN ('user', 'database user', 'client', 'session') THEN
+				'-- Lengthen idem_inbox.retention where this role or session sets it.'
+			WHEN source = 'idem_set_retention' THEN store || ' -- or your longest redelivery delay'
+			ELSE format('ALTER %s %s -- or your longest redelivery delay, in both', set_clause, store)
+		END;
+	ELSIF LEAST(longest, storable) > configured THEN
+		detail := detail || format(' idem_inbox.retention is set to %s, but idem_set_retention() has stored only %s, '
+								   'which applies if a dump, a failover or pg_upgrade loses the setting.', longest, configured);
+		hint := store || ' -- unless the setting is temporary';
+	ELSE
+		status := 'ok';
+		hint := NULL;
+	END IF;
+	RETURN NEXT;
+
+	status := 'warning';
+	IF of_worker IS NOT NULL AND LEAST(of_worker, storable) IS DISTINCT FROM configured AND
+	   current_setting('idem_inbox.max_consumers', true) IS NOT NULL AND current_setting('idem_inbox.worker')::bool THEN
+		detail := format('The worker applies a retention of %s, from a setting of role %s that other roles do not see.',
+						 of_worker, worker_role);
+		hint := concat(CASE WHEN of_worker < safe THEN format('ALTER ROLE %s IN %s ', worker_role, set_clause) END, store);
+		RETURN NEXT;
+	END IF;
+
+	IF has_table_privilege('pg_file_settings', 'SELECT') AND
+	   has_function_privilege('pg_show_all_file_settings()', 'EXECUTE') THEN
+		RETURN QUERY
+			SELECT 'warning', format('The setting %s = %L is not valid, and is ignored.', f.name, f.setting),
+				   format('-- Correct line %s of %s, and reload.', f.sourceline, f.sourcefile)
+			FROM pg_file_settings f
+			WHERE f.name = 'idem_inbox.retention' AND f.error IS NOT NULL;
+	END IF;
+END
+$$;
+COMMENT ON FUNCTION idem_health_retention() IS
+'internal: for idem_health(), the retention in force and its source, and settings that are ignored or can get lost';
+REVOKE ALL ON FUNCTION idem_health_retention() FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION idem_health_retention() TO pg_monitor;
