@@ -5,6 +5,12 @@
 -- A skipped row counts as zero rows inserted.  Some connectors refuse that, so try a duplicate with yours.
 -- Nothing else may skip a row, such as ON CONFLICT DO NOTHING or a later trigger, because its claim would commit.
 -- Concurrent batches with the same ids can deadlock, so have the sink retry a failed batch.
+-- For a partitioned table, use view_trigger.sql instead.
+--
+-- The inbox keeps the ids if you empty the table, so the trigger silently skips those rows if you load them again.
+-- To restore them from a backup, disable the trigger, load them and enable it, all in one transaction.
+-- Before the sink refills an empty table, run:
+--     CALL inbox.idem_forget_many('payments', received_from => '-infinity');
 
 CREATE TABLE payment (
     message_id text NOT NULL,
@@ -15,8 +21,14 @@ CREATE TABLE payment (
 CREATE FUNCTION claim_payment() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    outcome text := inbox.idem_claim(NEW.message_id, 'payments');
+    outcome text;
 BEGIN
+    IF pg_partition_root(TG_RELID) IS NOT NULL THEN
+        RAISE 'trigger "%" cannot deduplicate the partition %', TG_NAME, TG_RELID::regclass USING ERRCODE = '0A000',
+            DETAIL = 'A row that moves between partitions would be taken for a duplicate, and deleted.',
+            HINT = 'Drop this trigger, and claim in a trigger on a view, as idem_inbox''s view_trigger.sql does.';
+    END IF;
+    outcome := inbox.idem_claim(NEW.message_id, 'payments');
     IF outcome = 'duplicate' THEN
         RETURN NULL;
     ELSIF outcome <> 'claimed' THEN

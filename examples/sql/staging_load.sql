@@ -3,6 +3,10 @@
 -- Then repeat "SELECT load_sales(1000)", each time in a new transaction, until it returns 0.
 -- A row that raises an error fails its whole batch each time, until you correct or delete it.
 --
+-- The inbox keeps the ids if you empty the table sale, so load_sales() silently discards those rows if you stage them
+-- again.  Restore a backup into sale itself.  Before you refill the empty table from staged rows, run:
+--     CALL inbox.idem_forget_many('sales', received_from => '-infinity');
+--
 -- Two shorter forms are wrong:
 --   * With idem_claim() in WHERE, a join or a LIMIT can drop a row that is already claimed.  That message is lost.
 --   * Joining the result of idem_claim_many() by id matches every copy of a repeated id, and loads them all.

@@ -1,4 +1,4 @@
-# The row trigger and the staging load in examples/sql/, on both editions with their guards on.
+# The triggers and the staging load in examples/sql/, on both editions with their guards on.
 #
 # Tags: slow
 
@@ -21,14 +21,40 @@ my $edition;
 $node->safe_psql('postgres', 'CREATE ROLE sink LOGIN; CREATE ROLE loader LOGIN');
 append_to_file($csv, "b,1,10\nc,1,10\nc,1,10\n");
 
+sub source
+{
+	my ($name) = @_;
+
+	return slurp_file(IdemPortable::path("examples/sql/$name.sql"));
+}
+
 # Runs the example with its header's setup, and returns a session of that role.
 sub install
 {
 	my ($name, $role) = @_;
-	my $file = slurp_file(IdemPortable::path("examples/sql/$name.sql"));
+	my $file = source($name);
+	my ($grant) = $file =~ /^-- +(GRANT .*)$/m;
 
-	$node->safe_psql($edition, join "\n", $file, $file =~ /^-- +(SELECT .*)$/m, "GRANT ALL ON ALL TABLES IN SCHEMA public TO $role");
+	$node->safe_psql($edition, join "\n", $file, $file =~ /^-- +(SELECT .*)$/m,
+		$grant // "GRANT ALL ON ALL TABLES IN SCHEMA public TO $role");
 	return session_as($node, $edition, $role);
+}
+
+# The statements load one row, whose id is known.
+sub test_refill
+{
+	my ($name, $table, $session, @statements) = @_;
+	my ($forget) = source($name) =~ /^-- +(CALL .*)$/m;
+	my @counts;
+
+	foreach my $step ("TRUNCATE $table", $forget)
+	{
+		$node->safe_psql($edition, $step);
+		ask($session, @statements, @statements);
+		push @counts, $node->safe_psql($edition, "SELECT count(*) FROM $table");
+	}
+	is("@counts", '0 1', "$edition: $name refills an emptied table only after its header's call");
+	return;
 }
 
 sub pay
@@ -56,6 +82,63 @@ sub test_row_trigger
 	is( ask($sink, 'TRUNCATE payment', 'INSERT INTO payment SELECT i % 1500, 1, 10 FROM generate_series(1, 2000) i',
 			'SELECT count(*), count(DISTINCT message_id) FROM payment'),
 		'1500|1500', "$edition: a large batch");
+	test_refill('row_trigger', 'payment', $sink, pay('a'));
+	$node->safe_psql($edition, join ';', 'TRUNCATE payment', 'BEGIN', 'ALTER TABLE payment DISABLE TRIGGER claim', pay('a'),
+		'ALTER TABLE payment ENABLE TRIGGER claim', 'COMMIT');
+	is(ask($sink, pay('a'), $paid), 'a', "$edition: a restore without the trigger keeps the row and its id");
+
+	$node->safe_psql($edition, q{
+		CREATE TABLE ledger (LIKE payment) PARTITION BY LIST (account);
+		CREATE TABLE ledger_default PARTITION OF ledger DEFAULT;
+		ALTER TABLE ledger ATTACH PARTITION payment FOR VALUES IN (1);
+		GRANT ALL ON ledger TO sink});
+	is(ask($sink, pay('h'), (map { "UPDATE ledger SET account = $_" } 2, 1), 'TABLE ledger'),
+		'0A000 0A000 a|2|10', "$edition: on a partition the trigger fails, and a moving row stays");
+	end_session($sink);
+	return;
+}
+
+sub report
+{
+	my (@ids) = @_;
+
+	return pay(@ids) =~ s/payment/incoming_reading/r;
+}
+
+sub test_view_trigger
+{
+	my $sink = install('view_trigger', 'sink');
+	my $count = "\\echo :ROW_COUNT\n";
+	my $stored = sub { $node->safe_psql($edition, join ';', @_, "SELECT string_agg(message_id, ' ' ORDER BY message_id) FROM reading") };
+
+	is(ask($sink, report(qw(a b a)), $count, "\\set QUIET off\n\\copy incoming_reading FROM '$csv' (FORMAT csv)\n\\set QUIET on\n"),
+		'2 COPY 3', "$edition: only COPY counts the rows that the view skips");
+	is($stored->(), 'a b c', "$edition: each is stored once");
+	is($node->safe_psql($edition, 'SELECT count(received_at) FROM reading'), 3, "$edition: with the table's default");
+
+	is( $stored->(q{
+			CREATE TABLE reading_old PARTITION OF reading FOR VALUES FROM (MINVALUE) TO ('1970-01-01');
+			UPDATE reading SET received_at = '1960-01-01' WHERE message_id = 'a';
+			CREATE TEMP TABLE moving AS TABLE reading_default;
+			TRUNCATE reading_default;
+			CREATE TABLE reading_new PARTITION OF reading FOR VALUES FROM ('1970-01-01') TO (MAXVALUE);
+			INSERT INTO reading TABLE moving}),
+		'a b c', "$edition: rows survive a move to another partition, and a reload into the table");
+	is(ask($sink, report('a'), $count), 0, "$edition: a copy for another partition is skipped");
+
+	is(ask($sink, report('d') . ", ('e', 1, NULL)", "SELECT outcome FROM inbox.idem_begin('f', 'readings', lease => '1 hour')", report(qw(d f))),
+		'23502 claimed 55000', "$edition: a bad row or another outcome fails the statement");
+	$node->safe_psql($edition, 'GRANT ALL ON incoming_reading TO sink');
+	is(ask($sink, report('d') . ' ON CONFLICT (message_id) DO UPDATE SET value = 1'), '42P10', "$edition: so does an upsert");
+	$node->safe_psql($edition, 'REVOKE INSERT ON reading FROM sink');
+	is(ask($sink, report('d')), '42501', "$edition: and a missing grant on the table");
+	$node->safe_psql($edition, q{
+		GRANT INSERT ON reading TO sink;
+		CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM FROM payment; RETURN NEW; END';
+		CREATE TRIGGER audit BEFORE INSERT ON reading FOR EACH ROW EXECUTE FUNCTION audit()});
+	is(ask($sink, report(qw(d e))) . $stored->(), 'a b c d e',
+		"$edition: those rows can be sent again, and the table's trigger keeps its search path");
+	test_refill('view_trigger', 'reading', $sink, report('a'));
 	end_session($sink);
 	return;
 }
@@ -101,6 +184,7 @@ sub test_staging_load
 		'claimed 60', "$edition: one load is under way");
 	is(answers_as($node, $edition, 'loader', "SET lock_timeout = '10s'", $load), '10', "$edition: another takes the other rows");
 	is(ask($loader, 'COMMIT', $load, $sold), '2D000 60 182|182', "$edition: a load completes only its own claims");
+	test_refill('staging_load', 'sale', $loader, stage(1, 1), $load);
 	end_session($loader);
 	return;
 }
@@ -110,6 +194,7 @@ foreach my $name (qw(extension portable))
 	$edition = $name;
 	create_edition($node, $edition);
 	test_row_trigger();
+	test_view_trigger();
 	test_staging_load();
 }
 

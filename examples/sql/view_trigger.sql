@@ -1,0 +1,46 @@
+-- Deduplicates a sink's rows for a table that is partitioned by time, and so can have no unique index on the id.
+-- A copy is skipped within the consumer's retention, whichever partition it would go to.  The sink inserts into a view.
+-- The table itself has no trigger, so rows can move between its partitions, and a direct insert is not deduplicated.
+-- After this file, register the consumer.  The trigger runs as the sink's role, which needs the grant on the table too:
+--     SELECT inbox.idem_setup('{readings}', role => 'sink');
+--     GRANT INSERT ON incoming_reading, reading TO sink;
+--
+-- The view allows no upsert.  Give Kafka Connect's JDBC sink insert.mode=insert and table.types=VIEW.
+-- COPY counts a skipped row, but INSERT does not.  Some connectors refuse that, so try a duplicate with yours.
+-- Concurrent batches with the same ids can deadlock, so have the sink retry a failed batch.
+--
+-- The inbox keeps the ids if you empty the table or drop a partition, so the view silently skips those rows if you
+-- load them again.  Restore a backup into the table itself.  Before the sink refills an empty table, run:
+--     CALL inbox.idem_forget_many('readings', received_from => '-infinity');
+
+CREATE TABLE public.reading (
+    message_id  text NOT NULL,
+    sensor      int NOT NULL,
+    value       numeric NOT NULL,
+    received_at timestamptz NOT NULL DEFAULT now()
+) PARTITION BY RANGE (received_at);
+
+CREATE TABLE public.reading_default PARTITION OF public.reading DEFAULT;    -- add your own partitions
+
+-- Name only the columns that the sink always sends, both here and in the trigger's INSERT.  A view does not
+-- inherit the table's defaults, so with * and NEW.*, a column that the sink omits would silently become NULL.
+CREATE VIEW incoming_reading AS SELECT message_id, sensor, value FROM public.reading;
+
+-- It sets no search_path, because the table's own triggers would inherit that.
+CREATE FUNCTION claim_reading() RETURNS trigger LANGUAGE plpgsql AS $$
+DECLARE
+    outcome text := inbox.idem_claim(NEW.message_id, 'readings');
+BEGIN
+    IF outcome = 'duplicate' THEN
+        RETURN NULL;
+    ELSIF outcome <> 'claimed' THEN
+        RAISE 'message "%" is %', NEW.message_id, outcome USING ERRCODE = '55000', HINT = 'Send the row again later.';
+    END IF;
+    INSERT INTO public.reading (message_id, sensor, value) VALUES (NEW.message_id, NEW.sensor, NEW.value);
+    IF NOT inbox.idem_complete(NEW.message_id, 'readings') THEN
+        RAISE 'message "%" has lost its claim', NEW.message_id USING ERRCODE = '55000';
+    END IF;
+    RETURN NEW;
+END $$;
+
+CREATE TRIGGER claim INSTEAD OF INSERT ON incoming_reading FOR EACH ROW EXECUTE FUNCTION claim_reading();
