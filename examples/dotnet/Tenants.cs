@@ -88,7 +88,8 @@ internal sealed partial class Tenants(IConfiguration settings, UnsentMessagePubl
     private static string? Prefixed(ConsumedMessage message, string? name) =>
         string.IsNullOrEmpty(name) ? null : $"{TenantOf(message.Headers)}/{name}";
 
-    // The runner does not know this context, so the handler must save it.
+    // The runner does not know this context, so the handler must save it. The context gets nothing from
+    // AddDbContext(), so add your interceptors and other options here.
     private static async Task BillAsync(InboxWork work, CancellationToken cancellation)
     {
         var tenant = TenantOf(work.Message.Headers);

@@ -1,26 +1,29 @@
 <?php
-// Processes a message once with Doctrine. Tested with ORM 2.14 and DBAL 3.6; it needs the driver pdo_pgsql.
+// Processes a message once with Doctrine ORM 2 or 3. It needs the driver pdo_pgsql.
 //
-//     once($connection, $ormConfiguration, $messageId, fn (EntityManager $em) => $em->persist(new Invoice($order)));
+//     processOnce($em, $messageId, fn () => $em->persist(new Invoice($order)));
 //
-// Acknowledge the message after once() has returned. The work must neither end the transaction nor
-// call idem_complete(). It must use only the entity manager that it is given, and that manager's
-// repositories. A shared manager would flush a failed message's entities with the next message.
+// Pass your application's entity manager, so that its filters and listeners apply. Acknowledge the message
+// after processOnce() has returned. The work must neither end the transaction nor call idem_complete().
 //
-// Inside a transaction of yours, once() takes a savepoint, so acknowledge only after your commit.
-// Call setNestTransactionsWithSavepoints(true) before you begin that transaction, or once() fails.
+// Like wrapInTransaction(), this flushes the manager after the work, and closes it after a failure, or the
+// failed message's entities would be saved with the next one. Get a new manager then, as with Symfony's
+// resetManager(), and enable your filters on it again. In a worker, clear() the manager between messages.
+//
+// Inside a transaction of yours, processOnce() takes a savepoint, so acknowledge only after your commit.
+// With DBAL 3, call setNestTransactionsWithSavepoints(true) before you begin that transaction.
 declare(strict_types=1);
 
 use Doctrine\DBAL\Connection;
 use Doctrine\DBAL\Exception\DriverException;
-use Doctrine\ORM\Configuration;
-use Doctrine\ORM\EntityManager;
+use Doctrine\ORM\EntityManagerInterface;
 
 // The work has ended its transaction, and its later writes may have committed. Do not repeat the message.
 final class LostClaim extends RuntimeException {
 }
 
-function once(Connection $db, Configuration $orm, string $id, Closure $work): void {
+function processOnce(EntityManagerInterface $em, string $id, Closure $work): void {
+    $db = $em->getConnection();
     if (!$db->getNestTransactionsWithSavepoints()) {
         $db->setNestTransactionsWithSavepoints(true);
     }
@@ -31,7 +34,6 @@ function once(Connection $db, Configuration $orm, string $id, Closure $work): vo
         $db->beginTransaction();
         $outcome = $db->fetchOne("SELECT inbox.idem_claim(?::text, 'billing')::text", [$id]);
         if ($outcome === 'claimed') {
-            $em = new EntityManager($db, $orm);
             $work($em);
             // Without the transaction, flush() would commit the entities alone.
             if ($db->getTransactionNestingLevel() !== $level + 2 || !$db->getNativeConnection()->inTransaction()) {
@@ -48,6 +50,7 @@ function once(Connection $db, Configuration $orm, string $id, Closure $work): vo
         $db->commit();
     } catch (Throwable $error) {
         rollBackTo($db, $level);
+        $em->close();
         throw $error;
     }
 }

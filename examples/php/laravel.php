@@ -1,12 +1,12 @@
 <?php
-// Processes a message once with Laravel. Tested with its database component 8.83.
+// Processes a message once with Laravel. The name once() is taken by one of its helpers.
 //
-//     once(DB::connection(), $messageId, function () use ($order) { Invoice::create($order); });
+//     processOnce(DB::connection(), $messageId, function () use ($order) { Invoice::create($order); });
 //
-// Acknowledge the message after once() has returned. The work must write through that connection,
+// Acknowledge the message after processOnce() has returned. The work must write through that connection,
 // and must neither end the transaction nor call idem_complete().
 //
-// Inside a transaction of yours, once() takes a savepoint, so acknowledge only after your commit. If you
+// Inside a transaction of yours, processOnce() takes a savepoint, so acknowledge only after your commit. If you
 // catch its exception there and transactionLevel() is 0, rethrow it. Your whole transaction is then
 // gone, as after a lost connection, and Laravel would report its commit as a success.
 declare(strict_types=1);
@@ -18,7 +18,7 @@ use Illuminate\Database\QueryException;
 final class LostClaim extends RuntimeException {
 }
 
-function once(Connection $db, string $id, Closure $work): void {
+function processOnce(Connection $db, string $id, Closure $work): void {
     $level = $db->transactionLevel();
     try {
         // A stray commit() or rollBack() in the work ends only the second level, so all of it can be undone.
