@@ -17,11 +17,17 @@ DECLARE
 			 JOIN pg_catalog.pg_namespace n ON n.oid OPERATOR(pg_catalog.=) p.pronamespace
 		WHERE n.nspname OPERATOR(pg_catalog.=) pg_catalog.current_schema()
 		  AND p.proname OPERATOR(pg_catalog.~) '^_?idem_');
+	target pg_catalog.name := pg_catalog.current_schema();
+	is_starter pg_catalog.bool :=
+		pg_catalog.to_regprocedure(pg_catalog.format('%I.require_finish()', target)) IS NOT NULL
+		AND pg_catalog.to_regclass(pg_catalog.format('%I.processed', target)) IS NOT NULL;
 BEGIN
 	IF planted IS NOT NULL THEN
 		RAISE duplicate_function USING
 			MESSAGE = pg_catalog.format('function %s already exists', planted),
-			HINT = 'Drop it, or create the extension in another schema.';
+			HINT = CASE WHEN is_starter
+				THEN 'This schema holds the starter inbox. To keep its ids, install with examples/starter/move-up.sql instead.'
+				ELSE 'Drop it, or create the extension in another schema.' END;
 	END IF;
 END
 $$;
