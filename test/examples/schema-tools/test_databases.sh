@@ -79,5 +79,5 @@ test_django()
 prepare_roles()
 {
     sql "CREATE ROLE app LOGIN CREATEDB"
-    example template | psql -Xq -v ON_ERROR_STOP=1 &>/dev/null
+    { example template; example template-inbox; } | psql -Xq -v ON_ERROR_STOP=1 &>/dev/null
 }
