@@ -17,6 +17,7 @@ CREATE TABLE inbox.consumer (
     retention interval NOT NULL DEFAULT '14 days' CHECK (retention BETWEEN '1 hour' AND '100 years')
 );
 
+-- You can partition this table by consumer or by id, but not by time, which would have to be in the key.
 CREATE TABLE inbox.processed (
     consumer   text COLLATE "C",        -- no foreign key, because every claim would lock the consumer's row
     message_id text COLLATE "C",
@@ -29,6 +30,7 @@ CREATE INDEX ON inbox.processed (consumer, claimed_at);
 -- The setting idem.open_claim remembers the claim; a rollback, also to a savepoint, forgets both.
 CREATE FUNCTION inbox.idem_claim(message_id anycompatible, consumer text) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+#variable_conflict use_column
 BEGIN
     IF message_id IS NULL THEN
         RAISE 'message id must not be null' USING ERRCODE = '22004';
@@ -43,7 +45,8 @@ BEGIN
             USING ERRCODE = '55000', HINT = 'Call idem_complete() after its work, or roll it back.';
     END IF;
     SET CONSTRAINTS inbox.require_finish DEFERRED;       -- even after SET CONSTRAINTS ALL IMMEDIATE
-    INSERT INTO inbox.processed (consumer, message_id) VALUES (consumer, message_id::text) ON CONFLICT DO NOTHING;
+    INSERT INTO inbox.processed (consumer, message_id) VALUES (consumer, message_id::text)
+    ON CONFLICT (consumer, message_id) DO NOTHING;       -- fails if the key has gained a column
     IF NOT FOUND THEN
         RETURN 'duplicate';
     END IF;
@@ -53,12 +56,12 @@ END $$;
 
 -- Call this last.  It fails after a swallowed SQL error, whereas COMMIT would roll back and report success.
 -- It returns false if the claim is not open, as when the work has rolled it back.  Treat that as an error.
-CREATE FUNCTION inbox.idem_complete(message_id text = NULL, consumer text = NULL) RETURNS bool
+CREATE FUNCTION inbox.idem_complete(message_id anycompatible = NULL::text, consumer text = NULL) RETURNS bool
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     claim text := current_setting('idem.open_claim', true);
 BEGIN
-    IF claim <> '' AND (num_nulls(message_id, consumer) = 2 OR claim = ROW(consumer, message_id)::text) THEN
+    IF claim <> '' AND (num_nulls(message_id, consumer) = 2 OR claim = ROW(consumer, message_id::text)::text) THEN
         PERFORM set_config('idem.open_claim', '', true);
         RETURN true;
     END IF;
@@ -70,11 +73,15 @@ END $$;
 CREATE FUNCTION inbox.idem_maintain() RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 SET enable_seqscan = off SET enable_sort = off SET jit = off AS $$
+DECLARE
+    batch record;
 BEGIN
-    DELETE FROM inbox.processed WHERE ctid = ANY (ARRAY(
-        SELECT expired.ctid FROM inbox.consumer c, LATERAL (
-            SELECT ctid FROM inbox.processed p WHERE p.consumer = c.name AND p.claimed_at < now() - c.retention
-            ORDER BY p.claimed_at LIMIT 10000 FOR UPDATE SKIP LOCKED) expired));
+    FOR batch IN SELECT part, array_agg(tid) AS tids FROM inbox.consumer c, LATERAL (
+        SELECT tableoid, ctid FROM inbox.processed p WHERE p.consumer = c.name AND p.claimed_at < now() - c.retention
+        ORDER BY p.claimed_at LIMIT 10000 FOR UPDATE SKIP LOCKED) expired(part, tid) GROUP BY part
+    LOOP
+        DELETE FROM inbox.processed WHERE ctid = ANY (batch.tids) AND tableoid = batch.part;  -- partitions share ctids
+    END LOOP;
     RETURN CASE WHEN FOUND THEN 'expired' ELSE 'nothing' END;
 END $$;
 

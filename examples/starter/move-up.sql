@@ -1,4 +1,4 @@
--- Replaces the starter inbox with a full edition, in one transaction.  Read "Moving up" in README.md first.
+-- Replaces the starter inbox with a full edition, in one transaction.  Read moving-up.md first.
 --     psql -v portable=portable/idem_inbox.sql -f move-up.sql      (as the starter's owner)
 --     psql -f move-up.sql                                          (the extension; as a superuser)
 -- Add -v app=ROLE to choose the role that the consumers will belong to.  Afterwards, restart the consumers.
@@ -36,6 +36,9 @@ DECLARE
     shortest interval := (SELECT min(retention) FROM inbox.consumer);
     maintainers name[] := ARRAY(SELECT rolname FROM pg_roles WHERE has_table_privilege(oid, starter.oid, 'DELETE')
                                 AND NOT rolsuper AND NOT starts_with(rolname, 'pg_'));
+    publications name[] := ARRAY(SELECT DISTINCT pubname FROM pg_publication_tables
+                                 WHERE format('%I.%I', schemaname, tablename) IN (
+                                     SELECT 'inbox.processed' UNION SELECT relid::text FROM pg_partition_tree(starter.oid)));
     losers name[];
     maintainer name;
 BEGIN
@@ -55,6 +58,12 @@ BEGIN
     ELSIF losers <> '{}' THEN
         RAISE WARNING 'the roles % can no longer claim', losers
             USING HINT = format('If one of them must claim, grant it the role %I.', app);
+    END IF;
+
+    IF publications <> '{}' THEN
+        RAISE WARNING 'the move replaces inbox.processed, which is in the publications %', publications
+            USING DETAIL = 'A subscriber will either stop at the new tables, or get your work without its ids.',
+                  HINT = 'Follow "Logical replication" in examples/starter/moving-up.md.';
     END IF;
 
     PERFORM inbox.idem_setup('{}', role => starter_owner, guards => true);

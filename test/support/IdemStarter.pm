@@ -11,9 +11,29 @@ use IdemManual qw(start_session send_sql await_output end_session);
 use IdemPortable;
 use PostgreSQL::Test::Utils;
 
-our @EXPORT_OK = qw($page session_as ask answers_as create_starter create_edition);
+our @EXPORT_OK = qw($page $moving_page starter_script partitioned session_as ask answers_as create_starter create_edition);
 
 our $page = 'examples/starter/README.md';
+our $moving_page = 'examples/starter/moving-up.md';
+
+# starter_script [VERSION]: today's file, or an earlier release's.
+sub starter_script
+{
+	my ($version) = @_;
+
+	return slurp_file(IdemPortable::path($version ? "test/upgrade/starter-$version.sql" : 'examples/starter/inbox.sql'));
+}
+
+# partitioned SCRIPT, COLUMN: the starter with its ids in four partitions.
+sub partitioned
+{
+	my ($script, $column) = @_;
+	my $key = $column eq 'claimed_at' ? ', claimed_at' : '';
+
+	$script =~ s/PRIMARY KEY \(consumer, message_id\K\)\s*\)/$key)) PARTITION BY HASH ($column)/ or die 'the key has changed';
+	return join "\n", $script,
+	  map { "CREATE TABLE inbox.part_$_ PARTITION OF inbox.processed FOR VALUES WITH (MODULUS 4, REMAINDER $_);" } 0 .. 3;
+}
 
 sub session_as
 {
@@ -55,12 +75,12 @@ sub create_database
 	return;
 }
 
-# create_starter NODE, DATABASE: as the page and the file's header say, with the consumer billing.
+# create_starter NODE, DATABASE [, SCRIPT]: as the page and the file's header say, with the consumer billing.
 sub create_starter
 {
-	my ($node, $database) = @_;
-	my $file = slurp_file(IdemPortable::path('examples/starter/inbox.sql'));
+	my ($node, $database, $file) = @_;
 
+	$file //= starter_script();
 	create_database($node, $database);
 	$node->safe_psql(
 		$database, join "\n",

@@ -9,7 +9,7 @@ use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemExamples qw(example prose_of);
 use IdemManual qw(send_sql await_output end_session);
-use IdemStarter qw($page session_as ask answers_as create_starter create_edition);
+use IdemStarter qw($page $moving_page starter_script partitioned session_as ask answers_as create_starter create_edition);
 use IdemTest;
 use Test::More;
 
@@ -34,11 +34,11 @@ sub claim
 	return sprintf "SELECT inbox.idem_claim(%s, '%s')", $id, $consumer // 'billing';
 }
 
-# The first column of the tables under a heading of the page.
+# The first column of the tables under a heading of a page.
 sub rows_under
 {
-	my ($heading) = @_;
-	my ($section) = prose_of($page) =~ /^## \Q$heading\E\n(.*?)^## /ms;
+	my ($file, $heading) = @_;
+	my ($section) = prose_of($file) =~ /^## \Q$heading\E\n(.*?)^## /ms;
 
 	return [ $section =~ /^\| (.*?) \|.*\n(?!\|---)/mg ];
 }
@@ -201,7 +201,7 @@ my @mistakes = (
 		'ack ack: debit debit credit credit'
 	]);
 
-is_deeply([ map { $_->[0] } @mistakes ], rows_under('Which mistakes it catches'), "these are the page's mistakes");
+is_deeply([ map { $_->[0] } @mistakes ], rows_under($page, 'Which mistakes it catches'), "these are the page's mistakes");
 foreach my $mistake (
 	[ 'no mistake', sub { (with_retry(work => [ $debit, \&give_up ]), deliver()) }, 'failed ack ack: debit credit' ],
 	@mistakes)
@@ -237,6 +237,8 @@ foreach my $case (
 	[ 'an id of bytes', '42804', claim("'1'::bytea") ],
 	[ 'completing by id', 'claimed f f t', claim("'a'::char(5)"),
 		map { "SELECT inbox.idem_complete($_)" } "'b', 'billing'", "'a', 'mail'", "'a', 'billing'" ],
+	(map { [ "completing the id $_", 'claimed t', claim($_), "SELECT inbox.idem_complete($_, 'billing')" ] }
+		"'$uuid'::uuid", map { "7::$_" } qw(int2 int4 int8 varchar char(5))),
 	[ 'constraints that are immediate before the claim', 'claimed t', $immediate, claim(2), $complete, 'COMMIT' ],
 	[ 'an early commit after that', 'claimed 2D000', $immediate, claim(3), 'COMMIT' ],
 	[ 'a claim that is rolled back to a savepoint', 'claimed f', 'SAVEPOINT s', claim(3), 'ROLLBACK TO s', $complete ],
@@ -248,6 +250,15 @@ foreach my $case (
 }
 is(answers_as($node, 'starter', 'master', map { "UPDATE inbox.consumer SET retention = '$_'" } '30', '9999 years'),
 	'23514 23514', 'a retention without a unit, or an endless one');
+
+is( ask($app, 'TRUNCATE entry', qq{
+		CREATE FUNCTION pg_temp.book(divisor int) RETURNS void LANGUAGE plpgsql AS \$\$ BEGIN
+			IF inbox.idem_claim('one call', 'billing') = 'claimed' THEN
+				$debit; PERFORM 1 / divisor; $credit;
+				PERFORM inbox.idem_complete();
+			END IF;
+		END \$\$}, (map { "SELECT pg_temp.book($_)" } 0, 1, 1), 'SELECT side FROM entry ORDER BY side DESC'),
+	'22012 debit credit', 'a function that claims needs no interactive transaction');
 
 # The answer to a copy that arrives while the first one's transaction is open.
 sub concurrent_copy
@@ -293,7 +304,7 @@ my @differences = (
 	[ 'A concurrent copy under REPEATABLE READ',
 		sub { concurrent_copy($_[0], 22, 'BEGIN ISOLATION LEVEL REPEATABLE READ', 'COMMIT') }, '40001', 'duplicate', '40001' ]);
 
-is_deeply([ map { $_->[0] } @differences ], rows_under('Differences from the editions'), "these are the page's differences");
+is_deeply([ map { $_->[0] } @differences ], rows_under($moving_page, 'Differences from the editions'), "these are the page's differences");
 foreach my $difference (@differences)
 {
 	my ($row, $try, @answers) = @$difference;
@@ -327,5 +338,32 @@ end_session($app);
 is( answers_as($node, 'starter', 'master', example($page, 'undo'), "SELECT count(*) FROM pg_proc WHERE proowner = 'master'::regrole",
 		"SELECT count(*) FROM pg_class WHERE relowner = 'master'::regrole"),
 	'0 0', 'undoing the migration leaves nothing');
+
+#
+# Partitions
+#
+sub test_partitions
+{
+	my ($name, $script) = @_;
+	my $fresh = "SELECT count(*) FILTER (WHERE inbox.idem_claim('1 day ' || i, 'billing') = 'duplicate') FROM generate_series(1, 100) i";
+
+	foreach my $column (qw(consumer message_id))
+	{
+		my $database = "${name}_$column";
+
+		create_starter($node, $database, partitioned($script, $column));
+		$node->safe_psql($database, join ';', "INSERT INTO inbox.consumer SELECT generate_series(1, 4), '1 hour'",
+			old_ids('billing', '1 day', 100), map { old_ids($_, '1 day', 10) } 1 .. 4);
+		is(answers_as($node, $database, 'app', ($maintain) x 2, 'SELECT count(*) FROM inbox.processed', $fresh),
+			'expired nothing 100 100', "$name: partitioned by $column, only old ids expire");
+		is(answers_as($node, $database, 'app', 'BEGIN', $immediate, claim(1), $complete, claim(2), 'COMMIT'),
+			'claimed t claimed 2D000', "$name: and the guard holds");
+	}
+	create_starter($node, "${name}_time", partitioned($script, 'claimed_at'));
+	is(answers_as($node, "${name}_time", 'app', 'BEGIN', claim(1)), '42P10', "$name: with the time in the key, a claim fails");
+	return;
+}
+
+test_partitions('today', starter_script());
 
 done_testing();

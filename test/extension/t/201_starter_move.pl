@@ -11,13 +11,14 @@ use IPC::Run;
 use IdemExamples qw(example prose_of);
 use IdemManual qw(send_sql await_output end_session);
 use IdemPortable;
-use IdemStarter qw($page session_as ask answers_as create_starter);
+use IdemStarter qw($page $moving_page starter_script partitioned session_as ask answers_as create_starter);
 use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
 my $node = IdemTest::new_node('main', extension => 0, preload => 1,
-	conf => [ 'idem_inbox.worker = off', 'log_statement = none' ]);
+	conf => [ 'idem_inbox.worker = off', 'log_statement = none', 'wal_level = logical', 'max_wal_senders = 10' ]);
+my $subscriber = IdemTest::new_node('subscriber', extension => 0, conf => ['wal_retrieve_retry_interval = 100ms']);
 my $superuser = $node->safe_psql('postgres', 'SELECT current_user');
 my $directory = PostgreSQL::Test::Utils::tempdir;
 my $claim = "SELECT inbox.idem_claim(%s::text, 'billing')::text";
@@ -25,7 +26,7 @@ my $complete = 'SELECT inbox.idem_complete()';
 my $maintain = example($page, 'maintain');
 
 my %command;
-@command{qw(portable extension)} = map { [ split ' ', s/#.*//r ] } split /\n/, example($page, 'move-up');
+@command{qw(portable extension)} = map { [ split ' ', s/#.*//r ] } split /\n/, example($moving_page, 'move-up');
 
 my ($edition, $database, $databases, $output);
 
@@ -148,7 +149,7 @@ sub test_under_load
 	is(ask($open, $complete, 'COMMIT'), 't', "$edition: the move waits for an open claim");
 	ok($move->finish, "$edition: the move succeeds under load") or diag $output;
 	like(await_output($waiting), qr/^ERROR: +42P01$/, "$edition: a claim that has waited fails");
-	my ($expected) = prose_of($page) =~ /`(relation .*?)`/ or die 'the page lacks the error';
+	my ($expected) = prose_of($moving_page) =~ /`(relation .*?)`/ or die 'the page lacks the error';
 	like(slurp_file($node->logfile, $log_start), qr/ERROR: +\Q$expected/, "$edition: with the page's error");
 	is(ask($waiting, 'BEGIN', (map { "EXECUTE claim('$_')" } qw(open old new)), $complete, 'COMMIT'),
 		'duplicate duplicate claimed t', "$edition: its prepared statement then works");
@@ -212,10 +213,10 @@ sub test_ids_and_retentions
 	is($after->('29 days'), 'billing', "$edition: a long one has started again");
 	is($after->('6 days'), '', "$edition: and ends");
 
-	my ($register) = prose_of($page) =~ /`(SELECT inbox\.idem_register.*?)`/;
+	my ($register) = prose_of($moving_page) =~ /`(SELECT inbox\.idem_register.*?)`/;
 	is(as('app', $register, map { s/billing/mail/r } once('m')), 'claimed t', "$edition: the application adds a consumer");
 
-	my ($grant) = prose_of($page) =~ /`(SELECT inbox\.idem_grant.*?)`/ or die 'the page lacks the grant';
+	my ($grant) = prose_of($moving_page) =~ /`(SELECT inbox\.idem_grant.*?)`/ or die 'the page lacks the grant';
 	my $reset = 'SELECT FROM inbox.idem_reset()';
 	is(as('app', $reset), '42501', "$edition: it may not reset the inbox");
 	as($edition eq 'portable' ? 'master' : $superuser, $grant);
@@ -275,12 +276,73 @@ sub test_roles
 	return;
 }
 
+sub installation
+{
+	return $edition eq 'extension' ? 'CREATE EXTENSION idem_inbox SCHEMA inbox;' : 'SET idem.schema = inbox;' . IdemPortable::script();
+}
+
+sub test_old_copy
+{
+	$database = 'shop' . ++$databases;
+	create_starter($node, $database, starter_script('1.11'));
+	as('app', once('old'));
+	foreach my $role ('NONE', $edition eq 'portable' ? 'master' : ())
+	{
+		like(($node->psql($database, "SET ROLE $role;" . installation()))[2],
+			qr{HINT: .*examples/starter/move-up\.sql}, "$edition: the installer names the move, with the role $role");
+	}
+	moves("the move succeeds from 1.11's starter");
+	unlike($output, qr/publication/, "$edition: without a warning of replication");
+	is(as('app', once('old'), once('new')), 'duplicate f claimed t', "$edition: and keeps its ids");
+	return;
+}
+
+# Follows the page's steps.
+sub test_replication
+{
+	my ($tables, $script) = @_;
+	my ($grant, $refresh) = prose_of($moving_page) =~ /`(SELECT [^`]*'replication'\)|ALTER SUBSCRIPTION .*?)`/g;
+	my $await = sub {
+		$subscriber->poll_query_until($database, "SELECT bool_and(srsubstate = 'r') AND $_[0] FROM pg_subscription_rel")
+		  or die 'the subscriber has stopped';
+	};
+
+	$database = 'shop' . ++$databases;
+	create_starter($_, $database, "$script CREATE TABLE bill (id text); GRANT ALL ON bill TO PUBLIC;") foreach $node, $subscriber;
+	as('app', once('old'));
+	$node->safe_psql($database, "GRANT USAGE ON SCHEMA inbox TO replicator; GRANT SELECT ON ALL TABLES IN SCHEMA inbox TO replicator;
+		CREATE PUBLICATION ids FOR $tables");
+	$subscriber->safe_psql($database, 'DELETE FROM inbox.consumer; CREATE SUBSCRIPTION name CONNECTION $$'
+		  . $node->connstr($database) . ' user=replicator$$ PUBLICATION ids');
+	$await->('true');
+
+	moves("the move succeeds with a publication for $tables");
+	like($output, qr/WARNING: .* publications \{ids\}/, "$edition: and warns of it");
+	as('app', once('meanwhile'));
+	$subscriber->safe_psql($database, example($page, 'undo') . 'CREATE SCHEMA inbox;' . installation() . example('docs/operations/moving.md', 'grant'));
+	$node->safe_psql($database, qq{$grant;
+		SELECT format('ALTER PUBLICATION ids ADD TABLE inbox.%I', tablename) FROM pg_tables, pg_publication
+		WHERE schemaname = 'inbox' AND NOT puballtables \\gexec});
+	$subscriber->safe_psql($database, $refresh);
+	as('app', once('later'), "INSERT INTO bill VALUES ('later')");
+	$await->('EXISTS (TABLE bill)');
+	$subscriber->safe_psql($database, 'DROP SUBSCRIPTION name');
+	is(answers_as($subscriber, $database, 'app', map { once($_) } qw(old meanwhile later new)),
+		'duplicate f ' x 3 . 'claimed t', "$edition: after the page's steps, the subscriber has every id");
+	return;
+}
+
+$node->safe_psql('postgres', 'CREATE ROLE replicator LOGIN REPLICATION');
 foreach my $name (qw(extension portable))
 {
 	$edition = $name;
 	test_under_load();
 	test_ids_and_retentions();
 	test_roles();
+	test_old_copy();
+	test_replication($edition eq 'extension'
+		? ('ALL TABLES', starter_script())
+		: ('TABLE bill, inbox.consumer, inbox.processed', partitioned(starter_script(), 'message_id')));
 }
 
 # The lock comes before anything that depends on the edition.

@@ -1,0 +1,39 @@
+// A handler for a queue that acknowledges a job when its handler returns, and retries every exception.
+// Save the node-postgres recipe of README.md next to this file as once.ts, and add this to your migration:
+//     CREATE TABLE lost_message (message_id text PRIMARY KEY, body text NOT NULL);
+// Grant your application's role INSERT on that table, and schedule idem_maintain() as README.md says.
+// Give your pool a listener for 'error', and have the queue await this call for each job:
+//     handle(pool, job.data.messageId, job.data, createInvoice)
+//
+// Watch lost_message. To repeat such a message, undo what it wrote, delete its id from inbox.processed, and send
+// it again. If the process dies or the job times out before the message is set aside, those writes are repeated.
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { Pool, PoolClient } from 'pg';
+import { LostClaim, once } from './once.js';
+
+export async function handle<Body>(
+  pool: Pool, id: string, body: Body, work: (tx: PoolClient, body: Body) => Promise<void>,
+): Promise<void> {
+  const original = JSON.stringify(body ?? null); // before the work can change it
+  try {
+    await once(pool, id, (tx) => work(tx, body));
+  } catch (error) {
+    if (!(error instanceof LostClaim)) throw error;
+    console.error(error);
+    await setAside(pool, id, original);
+  }
+}
+
+// Waits out any error, because an exception would make the queue repeat the work.
+async function setAside(pool: Pool, id: string, body: string): Promise<void> {
+  for (;;) {
+    try {
+      await pool.query('INSERT INTO lost_message (message_id, body) VALUES ($1, $2) ON CONFLICT DO NOTHING', [id, body]);
+      await once(pool, id, async () => {}); // makes later copies duplicates
+      return;
+    } catch (error) {
+      console.error('could not set message %s aside:', id, error);
+      await sleep(1000);
+    }
+  }
+}
