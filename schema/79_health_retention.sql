@@ -26,6 +26,7 @@ DECLARE
 	previous_role oid;
 	store text;
 	set_clause text;
+	lengthen_setting text;
 BEGIN
 	EXECUTE format('SELECT retention, retention_source, configured_retention FROM %s.idem_generation LIMIT 1', home)
 	INTO retention, source, configured;
@@ -71,6 +72,9 @@ BEGIN
 	-- A year counts as 360 days in a retention, but as 365.25 in an epoch.
 	set_clause := format('DATABASE %I SET idem_inbox.retention = ''%ss'';', current_database(),
 						 floor(extract(epoch FROM safe - extract(year FROM safe) * interval '5.25 days')));
+	IF retention < safe AND source IN ('configuration file', 'command line', 'global', 'database') THEN
+		lengthen_setting := 'ALTER ' || set_clause;
+	END IF;
 
 	detail := format('The retention is %s (source: %s).', retention, source);
 	IF source = 'stored' THEN
@@ -79,10 +83,9 @@ BEGIN
 	ELSIF retention < '1 hour' THEN
 		detail := detail || ' That is under an hour; a number without a unit means seconds.';
 		hint := CASE
-			WHEN source IN ('user', 'database user', 'client', 'session') THEN
-				'-- Lengthen idem_inbox.retention where this role or session sets it.'
 			WHEN source = 'idem_set_retention' THEN store || ' -- or your longest redelivery delay'
-			ELSE format('ALTER %s %s -- or your longest redelivery delay, in both', set_clause, store)
+			WHEN lengthen_setting IS NULL THEN '-- Lengthen idem_inbox.retention where this role or session sets it.'
+			ELSE concat_ws(' ', lengthen_setting, store, '-- or your longest redelivery delay, in both')
 		END;
 	ELSIF LEAST(longest, storable) > configured THEN
 		detail := detail || format(' idem_inbox.retention is set to %s, but idem_set_retention() has stored only %s, '
@@ -95,11 +98,12 @@ BEGIN
 	RETURN NEXT;
 
 	status := 'warning';
-	IF of_worker IS NOT NULL AND LEAST(of_worker, storable) IS DISTINCT FROM configured AND
+	IF of_worker IS NOT NULL AND (LEAST(of_worker, storable) IS DISTINCT FROM configured OR lengthen_setting IS NOT NULL) AND
 	   current_setting('idem_inbox.max_consumers', true) IS NOT NULL AND current_setting('idem_inbox.worker')::bool THEN
 		detail := format('The worker applies a retention of %s, from a setting of role %s that other roles do not see.',
 						 of_worker, worker_role);
-		hint := concat(CASE WHEN of_worker < safe THEN format('ALTER ROLE %s IN %s ', worker_role, set_clause) END, store);
+		hint := concat_ws(' ', CASE WHEN of_worker < safe THEN format('ALTER ROLE %s IN %s', worker_role, set_clause) END,
+						  lengthen_setting, store);
 		RETURN NEXT;
 	END IF;
 

@@ -56,7 +56,7 @@ foreach my $database (qw(shop other))
 }
 $node->safe_psql('shop', q{
 	CREATE ROLE monitor LOGIN IN ROLE pg_monitor;
-	CREATE ROLE scheduler;
+	CREATE ROLE scheduler LOGIN;
 	CREATE ROLE reader;
 	SELECT idem_grant('scheduler', 'operator');
 	SELECT idem_claim(n, 'c') FROM generate_series(1, 100) n;
@@ -73,6 +73,7 @@ foreach (
 	[ "SELECT idem_set_retention('1 year 1 mon'); ALTER DATABASE shop $set 90", 'under an hour', '390 days' ],
 	[ "ALTER ROLE CURRENT_USER $set '400d'", 'worker applies a retention of 400 days', '400 days' ],
 	[ "ALTER ROLE CURRENT_USER $set '400d'; ALTER DATABASE shop $set 90", 'under an hour', '400 days' ],
+	[ "ALTER ROLE CURRENT_USER $set '30d'; ALTER DATABASE shop $set '7d'", 'worker applies', '30 days' ],
 	[ "ALTER ROLE CURRENT_USER $set '7d'", 'worker applies a retention of 7 days', '30 days' ])
 {
 	my ($settings, $finding, $expected) = @$_;
@@ -84,7 +85,7 @@ foreach (
 	like(health('status, detail'), qr/^warning\|.*$finding/s, $settings);
 	$node->safe_psql('shop', health('hint'));
 	$node->restart;
-	$node->safe_psql('shop', 'SELECT idem_maintain()');
+	$node->safe_psql('shop', 'SELECT idem_maintain()', extra_params => $_) foreach [], [ '-U', 'scheduler' ];
 	is_deeply(
 		[ health('status'), retention_of('shop'), retention_of('other'), $node->safe_psql('shop', 'SELECT count(*) FROM idem_inbox') ],
 		[ 'ok', $expected, $other, 100 ], 'the hint ends the warning, keeps the records and spares the other database');
