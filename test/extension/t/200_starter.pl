@@ -9,8 +9,10 @@ use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemExamples qw(example prose_of);
 use IdemManual qw(send_sql await_output end_session);
+use IdemPortable;
 use IdemStarter qw($page $moving_page starter_script partitioned session_as ask answers_as create_starter create_edition);
 use IdemTest;
+use PostgreSQL::Test::Utils;
 use Test::More;
 
 my $node = IdemTest::new_node('main', extension => 0, conf => ['autovacuum = off']);
@@ -365,5 +367,8 @@ sub test_partitions
 }
 
 test_partitions('today', starter_script());
+
+my ($changes) = run_command([ 'sh', '-c', 'cd "$0" && ' . example('UPGRADING.md', 'starter-functions'), IdemPortable::path('') ]);
+test_partitions('updated', starter_script('1.11') . $changes);
 
 done_testing();
