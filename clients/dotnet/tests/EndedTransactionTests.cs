@@ -71,6 +71,14 @@ public abstract class EndedTransactionTests(Edition edition, bool efCore, bool h
     }
 
     [Fact]
+    public async Task The_handlers_error_is_kept_but_does_not_decide()
+    {
+        await Runner(Does("takes, rolls back, tries to send, postpones")).HandleAsync(Order(1));
+        Assert.Equal("parked", await States());
+        Assert.Matches("ended the claim's transaction.*RetryLaterException: not yet", (string?)await Errors());
+    }
+
+    [Fact]
     public async Task A_consumer_parks_it_too()
     {
         var result = await Consumer(Does("takes, disposes, writes, sends")).HandleAsync(Order(1));
@@ -96,6 +104,7 @@ public abstract class EndedTransactionTests(Edition edition, bool efCore, bool h
                 "sends" => work.Outbox.SendTextAsync("out", "sent"),
                 "tries to send" => Task.WhenAny(work.Outbox.SendTextAsync("out", "sent")),
                 "sends as a request" => work.Connection.SendAsync(Name, "out", []),
+                "postpones" => Task.FromException(new RetryLaterException("not yet")),
                 "throws" => Task.FromException(new HttpRequestException("503")),
                 _ => throw new InvalidMessageException($"unknown step '{step}'"),
             });

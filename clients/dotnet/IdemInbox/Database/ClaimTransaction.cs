@@ -125,8 +125,11 @@ internal static class ClaimTransaction
         ? new InvalidDataException($"Message {id} was received before with different content.")
         : new InvalidOperationException($"Message {id} cannot be processed now: {outcome}.");
 
-    public static InvalidOperationException Ended() =>
-        new("The work has ended the claim's transaction. Throw an exception to roll back.") { Data = { [EndedKey] = true } };
+    public static InvalidOperationException Ended(Exception? handlersError = null) =>
+        new("The work has ended the claim's transaction. Throw an exception to roll back.", handlersError)
+        {
+            Data = { [EndedKey] = true },
+        };
 
     public static bool WasEnded(Exception? error) => error is InvalidOperationException && error.Data.Contains(EndedKey);
 

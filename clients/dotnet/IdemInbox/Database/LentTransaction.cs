@@ -20,6 +20,16 @@ internal sealed class LentTransaction(NpgsqlConnection connection, DbTransaction
     // Remembered, because the handler may catch the send's error.
     public bool HasSentWithoutClaim { get; set; }
 
+    // Whether the error is that of a commit that require_finish has refused, or of a request's send without a
+    // transaction. The SQLSTATE alone does not tell, because a procedure's COMMIT raises 2D000 too.
+    public static bool FollowsEnd(Exception error) =>
+        (error.Find<PostgresException>() is { SqlState: PostgresErrorCodes.InvalidTransactionTermination } refusal
+            && refusal.MessageText.StartsWith("transaction did not complete", StringComparison.Ordinal))
+        || InboxSending.LackedTransaction(error);
+
+    public static bool LackedClaim(Exception error) =>
+        error.Find<PostgresException>()?.MessageText == "transaction holds no claim to send under";
+
     public NpgsqlTransaction Take()
     {
         if (xid == null)
@@ -32,7 +42,7 @@ internal sealed class LentTransaction(NpgsqlConnection connection, DbTransaction
         return (NpgsqlTransaction)transaction;
     }
 
-    // Replaces an error that follows from the transaction's end, so that the message is parked. A retry would
+    // Wraps an error that follows from the transaction's end, so that the message is parked. A retry would
     // fail too, and repeat whatever the handler has written outside the transaction.
     public async Task RunAsync(PendingMessage pending, Func<Task> handler, CancellationToken cancellation)
     {
@@ -42,8 +52,8 @@ internal sealed class LentTransaction(NpgsqlConnection connection, DbTransaction
         }
         catch (Exception error) when (IsGuarded || pending.Handler != null)
         {
-            if (await WasMisusedAsync(error, cancellation))
-                throw ClaimTransaction.Ended();
+            if (!ClaimTransaction.WasEnded(error) && await WasMisusedAsync(error, cancellation))
+                throw ClaimTransaction.Ended(error);
             throw;
         }
     }
@@ -56,9 +66,7 @@ internal sealed class LentTransaction(NpgsqlConnection connection, DbTransaction
         if (connection.FullState != ConnectionState.Open || ClaimTransaction.IsOpen(transaction))
             return false;
         // The guard require_finish may refuse a commit before the CommitGuard does.
-        return error.Find<PostgresException>()?.SqlState == PostgresErrorCodes.InvalidTransactionTermination
-            || InboxSending.LackedTransaction(error)
-            || await HasCommittedAsync(cancellation);
+        return FollowsEnd(error) || await HasCommittedAsync(cancellation);
     }
 
     // A commit can succeed if a rollback to a savepoint has removed the guard.

@@ -8,7 +8,9 @@ internal static class ErrorText
     public static string Describe(this Exception error)
     {
         var cause = error.GetBaseException();
-        return Printable($"{error.GetType().Name}: {error.Message}" + (cause == error ? "" : $" ({cause.Message})"), 2000);
+        // The handler's own error may wrap another one.
+        var detail = ClaimTransaction.WasEnded(error) && error.InnerException is { } own ? own.Describe() : cause.Message;
+        return Printable($"{error.GetType().Name}: {error.Message}" + (cause == error ? "" : $" ({detail})"), 2000);
     }
 
     // One line of ASCII, because an error may quote the very bytes that PostgreSQL rejected.

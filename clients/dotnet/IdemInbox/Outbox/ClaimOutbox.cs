@@ -152,8 +152,7 @@ public sealed class ClaimOutbox
                     $"{Sql.Prefix(claim.Schema)}idem_send($1, $2, $3, $4, $5)", parameters, cancellation)
                 : await Handler.SendAsync(connection, parameters, hasKey, cancellation);
         }
-        catch (PostgresException error) when (
-            Lent != null && error.MessageText == "transaction holds no claim to send under")
+        catch (PostgresException error) when (Lent != null && LentTransaction.LackedClaim(error))
         {
             Lent.HasSentWithoutClaim = true;
             throw;

@@ -1,6 +1,6 @@
 // Turns an error into the text that is stored and logged.
 
-import { asError, causes } from './errors.js';
+import { TransactionEnded, asError, causes } from './errors.js';
 
 const LONGEST = 2000;
 const KEPT_END = 500;
@@ -20,6 +20,8 @@ function shorten(text: string): string {
 
 export function reasonOf(thrown: unknown): string {
   const error = asError(thrown);
+  // The handler's own error may wrap another one.
+  if (error instanceof TransactionEnded && error.cause) return shorten(`${reasonOf(error.cause)}; ${textOf(error)}`);
   // A query builder's error may only quote the statement.
   const cause = causes(error).slice(1).findLast((each) => each instanceof Error);
   return describe(shorten((cause ? `${textOf(cause)}; ` : '') + textOf(error)));

@@ -1,5 +1,5 @@
 """Which handlers that end their transaction are parked at once, and which are retried."""
-from harness import Raise, eventually, expect, finish, scenario
+from harness import Raise, StepFailed, eventually, expect, finish, scenario
 
 
 def does(*steps):
@@ -48,3 +48,51 @@ def test_a_send_under_another_message_keeps_the_error_of_the_server(world):
     runner = world.start(does(f"SELECT {send}('out', '', NULL, 'other', 'orders')"))
     runner.handle("astray").wait()
     expect(world.letters("error ~ 'holds no claim'"), {"astray": True})
+
+
+@scenario(since="1.12", any_edition=True)
+def test_a_handlers_own_2d000_is_not_taken_for_the_guards(world):
+    def handler(attempt):
+        if attempt.try_number == 1:
+            does("ROLLBACK", "CALL public.fail('2D000')")(attempt)
+
+    world.start(handler).handle("a").wait()
+    expect(world.letters(), {"a": "retrying"})
+    expect(world.letters("error ~ 'planned failure'"), {"a": True})
+    world.age("2 hours")
+    eventually(world.effects, ["a"])
+
+
+@scenario(since="1.12", inbox_since="1.6", any_runtime=True)
+def test_a_parked_message_keeps_the_handlers_error(world):
+    def wraps(attempt):
+        try:
+            does("ROLLBACK", "send")(attempt)
+        except StepFailed:
+            raise Raise("last", within="cause") from None
+
+    world.tighten()
+    handlers = {"commits": does("COMMIT"), "sends": does("ROLLBACK", "send"), "wraps": wraps}
+    finish(map(world.start(handlers).handle, handlers))
+    expect(world.letters(), dict.fromkeys(handlers, "parked"))
+    parts = ["ended the", "did not complete", "holds no claim", "outer"]
+    expect({name: [part for part in parts if part in error]
+            for name, error in world.letters("error").items()},
+           {"commits": ["ended the", "did not complete"], "sends": ["ended the", "holds no claim"],
+            "wraps": ["ended the", "holds no claim", "outer"]})
+
+
+@scenario(since="1.11", inbox_since="1.6", any_edition=True)
+def test_a_savepoint_is_the_remedy_for_a_rollback(world):
+    write = "INSERT INTO effect (message_id) VALUES ('undone')"
+    world.tighten()
+    handlers = {"a": does(write, "ROLLBACK", "send")}
+    runner = world.start(handlers, publish=True)
+    runner.handle("a").wait()
+    expect(world.letters(), {"a": "parked"})
+
+    handlers["a"] = does("SAVEPOINT work", write, "ROLLBACK TO SAVEPOINT work", "send")
+    expect(world.operate("SELECT idem_replay('orders')"), 1)
+    eventually(lambda: (world.letters(), world.unsent("id")), ({}, {}))
+    runner.handle("a").wait()
+    expect((world.effects(), len(runner.published)), (["a"], 1))
