@@ -83,6 +83,19 @@ public abstract class EndedTransactionTests(Edition edition, bool efCore, bool h
     {
         var result = await Consumer(Does("takes, disposes, writes, sends")).HandleAsync(Order(1));
         Assert.Equal((Verdict.Dead, "1"), (result.Verdict, await Orders()));
+        Assert.Empty(Lines("use a savepoint"));
+    }
+
+    [Fact]
+    public async Task A_consumer_retries_after_a_ROLLBACK_and_names_the_remedy()
+    {
+        var result = await Consumer(Does("executes ROLLBACK, sends")).HandleAsync(Order(1));
+        Assert.Equal((Verdict.Retry, 1), (result.Verdict, Lines("use a savepoint").Length));
+
+        var corrected = Consumer(Does("saves, writes, executes ROLLBACK TO, writes, sends"));
+        for (var delivery = 0; delivery < 4; delivery++)
+            Assert.Equal(Verdict.Ack, (await corrected.HandleAsync(Order(1))).Verdict);
+        Assert.Equal(("1", 1), (await Orders(), Lines("use a savepoint").Length));
     }
 
     InboxHandler Does(string steps) => (work, _) => DoAsync(work, steps);
@@ -95,6 +108,8 @@ public abstract class EndedTransactionTests(Edition edition, bool efCore, bool h
             {
                 "takes" => Task.FromResult(transaction = work.Transaction),
                 "saves" => new NpgsqlCommand("SAVEPOINT own", work.Connection).ExecuteNonQueryAsync(),
+                "executes ROLLBACK" => new NpgsqlCommand("ROLLBACK", work.Connection).ExecuteNonQueryAsync(),
+                "executes ROLLBACK TO" => new NpgsqlCommand("ROLLBACK TO own", work.Connection).ExecuteNonQueryAsync(),
                 "undoes" => transaction.RollbackAsync("own"),
                 "writes" => Reserve(work.Connection, 1),
                 "commits" => transaction.CommitAsync(),

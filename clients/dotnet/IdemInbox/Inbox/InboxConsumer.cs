@@ -211,7 +211,7 @@ public sealed partial class InboxConsumer
         }
     }
 
-    private static async Task<IClaim?> WorkAsync(
+    private async Task<IClaim?> WorkAsync(
         NpgsqlConnection connection, PendingMessage[] run, Func<PendingMessage, Task> handle, CancellationToken cancellation)
     {
         var outcomes = await PendingMessage.ClaimAsync(connection, run, cancellation);
@@ -222,7 +222,17 @@ public sealed partial class InboxConsumer
         if (guarded)
             await CommitGuard.SetAsync(connection, cancellation);
         foreach (var pending in claimed)
-            await handle(pending);
+            try
+            {
+                await handle(pending);
+            }
+            catch (Exception error) when (!ClaimTransaction.WasEnded(error)
+                && (LentTransaction.FollowsEnd(error) || LentTransaction.LackedClaim(error)))
+            {
+                // A runner would park the message, but programs rely on this retry.
+                log.EndedTransaction(pending.Message.Id);
+                throw;
+            }
         if (guarded)
             await CommitGuard.RemoveAsync(connection, cancellation);
         return claimed.FirstOrDefault();

@@ -2,7 +2,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises';
 import {
-  type Claimant, finishQuery, isFailedCheck, translateFailedCheck,
+  type Claimant, finishQuery, followsEnd, isFailedCheck, translateFailedCheck,
 } from '../database/commit_check.js';
 import { Conflicts } from '../database/conflicts.js';
 import type { Rows, Value } from '../database/database.js';
@@ -22,6 +22,8 @@ import { claimFailed, retry } from './verdicts.js';
 
 const IN_FAILED_TRANSACTION = '25P02';
 const PRISMA_TIMEOUT = 'P2028';
+const ENDED_TRANSACTION = 'the handler seems to have executed ROLLBACK or COMMIT, so each retry can repeat what ' +
+  'it writes afterwards; remove that statement, and use a savepoint to undo part of the work';
 
 /** Messages that share a claim. */
 export type Run<M> = [M, ...M[]];
@@ -64,7 +66,7 @@ function isConnected<Tx>(db: InboxDatabase<Tx>, tx: Tx): Promise<boolean> {
 }
 
 /** Tries once to commit the claim with the handlers' work. */
-export async function tryOnce<Tx, M>(
+export async function tryOnce<Tx, M extends Message | Position>(
   db: InboxDatabase<Tx>, messages: Run<M>, handler: Handler<Tx, M>,
   claimAll: (tx: Tx) => Promise<Rows<Claim>>, conflicts?: Conflicts,
 ): Promise<Progress> {
@@ -84,6 +86,8 @@ export async function tryOnce<Tx, M>(
         try {
           progress.values[i] = await handler(tx, message);
         } catch (error) {
+          // A runner would park the message, but programs rely on this retry.
+          if (followsEnd(error)) log(db, 'warn', ENDED_TRANSACTION, nameOf(message));
           progress.handlerFailed = !sqlstate(error) && await isConnected(db, tx);
           throw error;
         }

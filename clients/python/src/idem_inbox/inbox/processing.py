@@ -10,9 +10,10 @@ from ..messages.errors import (
     TransactionEnded,
     UsageError,
     classify,
+    follows_end,
     raise_if_no_verdict,
 )
-from ..messages.log import log_late
+from ..messages.log import log_ended_transaction, log_late
 from ..messages.types import ACKS, Message, Position, Result, key_of, retry, shares_claim
 from . import memory
 from .dead_letters import DeadLetters
@@ -96,7 +97,13 @@ class Processing(DeadLetters[Db, Tx], Keeping[Db, Tx]):
         for message, outcome in zip(messages, done.outcomes, strict=True):
             value = None
             if outcome == "claimed":
-                value = await self._runtime.call(handler, tx, message)
+                try:
+                    value = await self._runtime.call(handler, tx, message)
+                except Exception as error:
+                    # A runner would park the message, but programs rely on this retry.
+                    if follows_end(error):
+                        log_ended_transaction(self._consumer, message)
+                    raise
                 await self._finish(tx, is_batch)
             done.values.append(value)
         if is_batch:

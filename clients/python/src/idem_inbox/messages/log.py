@@ -41,6 +41,13 @@ def log_result(consumer: str, message: Message | Position, result: Result) -> No
             exc_info=error)
 
 
+def log_ended_transaction(consumer: str, message: Message | Position) -> None:
+    log.warning("consumer %a, message %.200a: the handler seems to have executed ROLLBACK or"
+                " COMMIT, so each retry can repeat what it writes afterwards; remove that"
+                " statement, and use a savepoint to undo part of the work",
+                consumer, label_of(message))
+
+
 def log_late(consumer: str, error: Exception) -> None:
     log.error("consumer %a: a callback failed after a commit", consumer, exc_info=error)
 
