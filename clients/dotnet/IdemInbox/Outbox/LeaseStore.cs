@@ -61,9 +61,24 @@ internal sealed class LeaseStore(Service service) : ILeaseStore
         StoredAt = row.GetDateTime(9),
     };
 
+    // Each statement locks its own messages in the order of their ids, as an operator's decisions do. Several
+    // statements would break that order, and could deadlock with a decision.
+    private void AddLocks(NpgsqlBatch batch, Round round)
+    {
+        IEnumerable<Guid>[] groups =
+        [
+            round.Confirmed, round.GivenBack.Select(each => each.Message),
+            round.Failed.Select(each => each.Try.Message), round.Renewing.Select(lease => lease.Stored.Id),
+        ];
+        if (groups.Count(ids => ids.Any()) > 1)
+            batch.Add($"SELECT {prefix}idem_unsent_renew($1, $2, $3, '0')",
+                Tries(service.Name, groups.SelectMany(ids => ids).Select(id => new TryId(id, Hold.NoTry))));
+    }
+
     private void AddStatements(NpgsqlBatch batch, Round round)
     {
         var sender = service.Name;
+        AddLocks(batch, round);
         // Before the takes, so that they find the messages behind these.
         if (round.Confirmed.Count > 0)
             batch.Add($"SELECT {prefix}idem_sent($1)", Sql.Value(round.Confirmed.ToArray()));

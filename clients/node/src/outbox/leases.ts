@@ -8,6 +8,8 @@ import type { Unsent } from './outgoing.js';
 
 export const LEASE_MS = 15_000;
 export const RENEW_EVERY_MS = 5000;
+/** No try has this number, so renewing it only locks the message. */
+export const NO_TRY = -1;
 
 /** What fences a call about a leased message. */
 export interface Try {
@@ -78,6 +80,7 @@ export class LeaseStore<Tx> implements Store {
     if (!hasOutcomes(outcomes) && aging.length === 0 && takes.length === 0 && !measuresAge) return [];
 
     const { kept, taken } = await transactions.readCommitted(async (tx) => {
+      await this.lockFirst(tx, outcomes, aging);
       await this.record(tx, outcomes); // first, so that the take finds the messages behind these
       if (measuresAge) await this.measureAge(tx);
       return { kept: await this.renew(tx, aging), taken: await this.take(tx, takes) };
@@ -85,6 +88,17 @@ export class LeaseStore<Tx> implements Store {
     for (const lease of aging) lease.startBy = kept.has(lease.id) ? now + START_WITHIN_MS : LOST;
     for (const lease of taken) lease.startBy = now + START_WITHIN_MS;
     return taken;
+  }
+
+  /**
+   * Each statement locks its own messages in the order of their ids, as an operator's decisions do.
+   * Several statements would break that order, and could deadlock with a decision.
+   */
+  private async lockFirst(tx: Tx, { confirmed, givenBack, failed }: Outcomes, aging: Lease[]): Promise<void> {
+    const groups = [confirmed, ...[givenBack, failed, aging].map((tries) => tries.map(({ id }) => id))];
+    if (groups.filter((ids) => ids.length > 0).length > 1) {
+      await this.renew(tx, groups.flat().map((id) => ({ id, try: NO_TRY })));
+    }
   }
 
   private async record(tx: Tx, { confirmed, givenBack, failed }: Outcomes): Promise<void> {
@@ -101,7 +115,7 @@ export class LeaseStore<Tx> implements Store {
   }
 
   /** Leaves out the ids that another relay has taken, or an operator has settled. */
-  private async renew(tx: Tx, leases: Lease[]): Promise<Set<string>> {
+  private async renew(tx: Tx, leases: Try[]): Promise<Set<string>> {
     const { db } = this;
     if (leases.length === 0) return new Set();
     const { rows } = await db.query<{ id: string }>(

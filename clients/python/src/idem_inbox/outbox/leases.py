@@ -13,6 +13,7 @@ from ..database.statements import interval
 from ..database.time_limits import Job
 from ..database.transactions import Transactions
 from ..runtime.interface import Signal
+from .effect_record import NO_TRY
 from .failures import Failure
 
 LEASE_SECONDS = 15
@@ -106,6 +107,16 @@ def _ids_and_tries(leases: Sequence[Lease]) -> tuple[list[str], list[int]]:
     return [lease.id for lease in leases], [lease.try_number for lease in leases]
 
 
+def _to_lock_first(asked: Round) -> list[str]:
+    """Each statement locks its own messages in the order of their ids, as an operator's decisions
+    do. Several statements would break that order, and could deadlock with a decision.
+    """
+    groups = [ids for ids in (asked.confirmed, [lease.id for lease in asked.given_back],
+                              [lease.id for lease, _ in asked.failed],
+                              [lease.id for lease in asked.renewing]) if ids]
+    return [each for ids in groups for each in ids] if len(groups) > 1 else []
+
+
 class LeaseStore:
     """older_than: for how many seconds a claim's unkeyed messages are left to its handler."""
 
@@ -123,6 +134,8 @@ class LeaseStore:
     async def _exchange(self, asked: Round, tx: Any) -> Answer:
         query, answer = partial(self._transactions.query, tx), Answer()
         sql, name = self._sender.sql, self._sender.name
+        if ids := _to_lock_first(asked):
+            await query(sql.unsent_renew, name, ids, [NO_TRY] * len(ids), interval(0))
         if asked.confirmed:  # first, so that the take finds the messages behind these
             await query(sql.sent, asked.confirmed)
         if asked.given_back:
