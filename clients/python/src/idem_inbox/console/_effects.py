@@ -7,7 +7,7 @@ from werkzeug import Response
 from ._content import OF_MESSAGE
 from ._database import SETTLE, Database, Row, connect
 from ._problem import Problem
-from ._unknown import RECORD_ID, UnknownEffect, failed_messages
+from ._unknown import RECORD_ID, UnknownEffect, failed_messages, find, in_lock_order
 
 pages = Blueprint("effects", __name__)
 
@@ -50,14 +50,18 @@ def awaiting_answer(database: Database, effects: list[UnknownEffect]) -> list[Ro
 @pages.post("/effects")
 def settle() -> Response:
     """Records several outcomes, or none. Each field's name is an attempt, as a query string."""
-    answers = sorted((name, action) for name, action in request.form.items() if name != "csrf")
+    answers = [(dict(parse_qsl(name)), action)
+               for name, action in sorted(request.form.items()) if name != "csrf"]
     if not answers:
         raise Problem(400, "Nothing was chosen", "Say of at least one effect whether it happened.")
-    database = connect()
-    for name, action in answers:
-        attempt = dict(parse_qsl(name))
+    for attempt, action in answers:
         if attempt.keys() != {"consumer", "id", "entry"} or action not in ("done", "redo"):
             abort(400)
+    database = connect()
+    places = {(effect.consumer, effect.id): place
+              for place, effect in enumerate(in_lock_order(find(database, None)))}
+    answers.sort(key=lambda answer: places.get((answer[0]["consumer"], answer[0]["id"]), -1))
+    for attempt, action in answers:
         if not database.row(SETTLE, **attempt, action=action).changed:
             raise Problem(409, "An attempt has ended meanwhile",
                           f"{attempt['id']} was settled or taken over, so nothing was changed.")

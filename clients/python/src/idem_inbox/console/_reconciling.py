@@ -17,12 +17,10 @@ from ._unknown import UnknownEffect
 
 pages = Blueprint("reconciling", __name__, url_prefix="/effects")
 
-# The order keeps two operators from deadlocking.
 SETTLE_ALL = """
     SELECT count(*) FILTER (WHERE idem_settle(id, %(consumer)s, 'attempt ' || attempt, %(action)s))
            AS settled
-    FROM (SELECT key AS id, value AS attempt FROM jsonb_each_text(%(attempts)s::jsonb)
-          ORDER BY key COLLATE "C") confirmed"""
+    FROM unnest(%(ids)s::text[], %(attempts)s::int[]) confirmed(id, attempt)"""
 
 # A record that a restore has made from a provider's file alone may have one of the provider's ids.
 IS_ANY_RECORDED = """
@@ -117,10 +115,10 @@ def _confirmed() -> Attempts:
 def _settle(database: Database, effects: list[UnknownEffect], action: str, report: str) -> str:
     """Settles the effects that the operator has confirmed, unless they have a new attempt."""
     confirmed = _confirmed()
-    attempts = {effect.id: effect.attempt for effect in effects
+    attempts = {effect.id: effect.attempt for effect in _unknown.in_lock_order(effects)
                 if confirmed.get(effect.id) == effect.attempt}
     settled = database.row(SETTLE_ALL, consumer=request.args["consumer"], action=action,
-                           attempts=json.dumps(attempts)).settled
+                           ids=list(attempts), attempts=list(attempts.values())).settled
     report = report.format(f"{settled:,} effect{'' if settled == 1 else 's'}")
     if skipped := len(confirmed) - settled:
         report += f" Skipped {skipped:,} that had been settled or tried again since the preview."

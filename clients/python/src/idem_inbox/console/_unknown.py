@@ -112,6 +112,12 @@ def find(database: Database, consumer: str | None) -> list[UnknownEffect]:
     return sorted(found.values(), key=lambda effect: (effect.since, effect.consumer, effect.id))
 
 
+def in_lock_order(effects: list[UnknownEffect]) -> list[UnknownEffect]:
+    """A dispatcher locks outgoing messages by their ids. Settling in another order can deadlock."""
+    return sorted(effects, key=lambda effect: (
+        min((row.id for row in effect.messages), default=""), effect.consumer, effect.id))
+
+
 def failed_messages(effects: list[UnknownEffect]) -> list[Row]:
     """Their outgoing messages that idem_causes counts."""
     return [row for effect in effects for row in effect.messages if row.cause is not None]
