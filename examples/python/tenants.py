@@ -4,13 +4,17 @@ A runner that polls keeps connections open, which many databases cannot afford. 
 runner of its own, and a loop visits the databases in turn for their retries, sends and maintenance.
 
     tenants = Tenants(lambda: {"acme": "dbname=tenant_acme"}, publish)
-    threading.Thread(target=tenants.serve, args=[stopping]).start()
+    loop = threading.Thread(target=tenants.serve, args=[stopping])
+    loop.start()
     tenants.handle(Message("order-1", b"Dune", headers={"tenant": "acme"}))
+    loop.join()  # returns after your shutdown code has called stopping.set()
 
-Run serve() in a thread or a process of its own. Call handle() from your endpoint or your own
-source, because the consumers for RabbitMQ and Kafka need a runner that polls. Each call has up to
-three connections, so limit how many run at once. Each new runner logs its start, so limit the
-logger idem_inbox to warnings and errors.
+Run serve() in a thread or a process of its own. If you use a thread, join it before the main thread
+ends, because Python's executors accept no work after that.
+
+Call handle() from your endpoint or your own source, because the consumers for RabbitMQ and Kafka
+need a runner that polls. Each call has up to three connections, so limit how many run at once. Each
+new runner logs its start, so limit the logger idem_inbox to warnings and errors.
 
 Each database needs an inbox with the consumer "billing" and the sender "web", and this table:
 
