@@ -22,6 +22,11 @@ BEGIN
 			HINT = 'Erase them on the publisher.';
 	END IF;
 
+	-- A batch of claims locks the records of failed messages in this order too.
+	PERFORM FROM @schema@.idem_record r JOIN @schema@.idem_letter l USING (consumer_id, message_id)
+	WHERE consumer_id = c.consumer_id AND (ids IS NULL OR message_id = ANY (ids)) AND l.settled_at IS NULL
+	ORDER BY message_id FOR UPDATE OF r;
+
 	-- One statement, so that a record never parts from its letter or its messages.
 	WITH record AS (
 		DELETE FROM @schema@.idem_record WHERE consumer_id = c.consumer_id AND (ids IS NULL OR message_id = ANY (ids))

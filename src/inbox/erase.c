@@ -37,6 +37,8 @@ typedef struct Erasure
 	Snapshot	snapshot;
 	bool		raced;			/* a row changed after the snapshot */
 	int64		records;
+	List	   *failed;			/* the ids of open letters */
+	MemoryContext memory;		/* of that list */
 } Erasure;
 
 static Datum
@@ -150,6 +152,63 @@ erase_rows(Erasure *erasure, IdemRelation relation,
 	table_close(table, NoLock);
 }
 
+static int
+compare_listed_ids(const ListCell *a, const ListCell *b)
+{
+	return idem_message_id_compare(PointerGetDatum(lfirst(a)), PointerGetDatum(lfirst(b)));
+}
+
+/* Deletes nothing. */
+static bool
+note_open_letter(Erasure *erasure, Relation table, HeapTuple row)
+{
+	bool		isnull;
+
+	(void) column(table, row, "settled_at", &isnull);
+	if (isnull)
+	{
+		text	   *id = DatumGetTextPP(column(table, row, "message_id", &isnull));
+		MemoryContext per_row = MemoryContextSwitchTo(erasure->memory);
+
+		erasure->failed = lappend(erasure->failed, DatumGetPointer(idem_message_id_make(id)));
+		MemoryContextSwitchTo(per_row);
+	}
+	return false;
+}
+
+/*
+ * A batch of claims locks the records of failed messages in the order of their
+ * ids.  Deleting them in the table's order could deadlock with it.
+ */
+static void
+lock_failed_records(Erasure *erasure)
+{
+	MemoryContext per_row = AllocSetContextCreate(CurrentMemoryContext, "idem_inbox erasure",
+												  ALLOCSET_DEFAULT_SIZES);
+	ListCell   *cell;
+
+	erasure->memory = CurrentMemoryContext;
+	erasure->failed = NIL;
+	erase_rows(erasure, IDEM_LETTER_TABLE, note_open_letter);
+	list_sort(erasure->failed, compare_listed_ids);
+
+	MemoryContextSwitchTo(per_row);
+	foreach(cell, erasure->failed)
+	{
+		IdemKey		key = {erasure->consumer_id, PointerGetDatum(lfirst(cell))};
+		IdemRecord	record;
+
+		while (idem_find_any_record(&key, &record) && record.table != IDEM_PACKED)
+		{
+			if (idem_record_lock(&record))
+				break;
+		}
+		MemoryContextReset(per_row);
+	}
+	MemoryContextSwitchTo(erasure->memory);
+	MemoryContextDelete(per_row);
+}
+
 /* One snapshot, so that a record never parts from its letter or its messages. */
 static void
 erase_tables(Erasure *erasure)
@@ -166,6 +225,7 @@ erase_tables(Erasure *erasure)
 	CommandCounterIncrement();
 	erasure->snapshot = RegisterSnapshot(GetLatestSnapshot());
 	erase_rows(erasure, IDEM_OUTBOX_TABLE, refuse_unsent);
+	lock_failed_records(erasure);
 	for (int i = 0; i < IDEM_RECORD_TABLES; i++)
 		erase_rows(erasure, IDEM_RECORDS(i), check_record);
 	erase_rows(erasure, IDEM_LETTER_TABLE, NULL);

@@ -113,6 +113,14 @@ foreach (qw(extension portable))
 	IdemTest::poll($node, q{SELECT count(*) = 1 FROM pg_locks WHERE NOT granted});
 	$reader->query_safe('COMMIT');
 	is($eraser->query('\echo :LAST_ERROR_SQLSTATE'), '55000', 'a row that changed meanwhile is checked again');
+
+	# The table has these records in the opposite order to that of a batch.
+	as('ops', "SELECT idem_fail('$_', 'c', 'bad', 'x'), idem_settle('$_', 'c', 'letter', 'replay')") foreach qw(batch-2 batch-1);
+	$reader->query_safe(q{BEGIN; SELECT idem_claim('batch-1', 'c')});
+	$eraser->query_until(qr/started/, "SET enable_indexscan = off;\n\\echo started\nCALL idem_erase('c', '{batch-2, batch-1}');\n");
+	IdemTest::poll($node, q{SELECT count(*) = 1 FROM pg_locks WHERE NOT granted});
+	is($reader->query_safe(q{SELECT idem_claim('batch-2', 'c'); COMMIT}), 'claimed', 'a batch of failed messages goes on');
+	is($eraser->query('\echo :SQLSTATE'), '00000', 'and the erasure does not deadlock with it');
 	$_->quit foreach $reader, $eraser;
 
 	store('xenia-later', 'c');
