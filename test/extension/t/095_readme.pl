@@ -1,7 +1,6 @@
 # Runs the examples of each Markdown page in order, compares the reference with
-# the catalogs, and checks all links.  A page starts as the production checklist
-# leaves a database: the extension is in the schema inbox, outside the search
-# path, and a claim in autocommit is an error.
+# the catalogs, and checks all links.  IdemReaders.pm has the settings and the
+# roles with which the examples run.
 #
 #	```sql	is run in the reader's session; in a second one if its first line is
 #			"-- another session".  IdemManual.pm explains the arrows.
@@ -23,7 +22,7 @@ use File::Find;
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemExamples qw(blocks_of prose_of);
-use IdemManual qw(readme_table start_session run_block end_session);
+use IdemReaders qw(run_for_each_reader);
 use IdemTest;
 use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
@@ -44,98 +43,13 @@ sub examples_of
 	return grep { $_->{language} =~ /^(sql|ini)$/ } @blocks;
 }
 
-sub pg_cron_is_available
-{
-	my ($node) = @_;
-
-	return $node->safe_psql('postgres',
-		"SELECT count(*) FROM pg_available_extensions WHERE name = 'pg_cron'");
-}
-
-sub configure
-{
-	my ($node, $conf) = @_;
-
-	$node->append_conf('postgresql.conf', $conf);
-	$node->restart;
-	IdemTest::poll(
-		$node, q{
-		SELECT EXISTS (SELECT FROM pg_stat_activity
-					   WHERE backend_type = 'idem_inbox launcher'
-						 AND state = 'idle')})
-	  if $conf =~ /preload.*idem_inbox/;
-	return;
-}
-
-# Installs what the page takes for granted.
-sub prepare_database
-{
-	my ($node, $database, $file) = @_;
-
-	$node->safe_psql('postgres', "CREATE DATABASE $database");
-	if ($file eq 'docs/start/portable.md')
-	{
-		$node->safe_psql($database,
-			"CREATE ROLE app; CREATE SCHEMA inbox; SET search_path = inbox;\n"
-			  . slurp_file("$top/portable/idem_inbox.sql"));
-		return unless pg_cron_is_available($node);
-		configure($node,
-			"shared_preload_libraries = pg_cron\ncron.database_name = $database\n"
-			  . 'cron.use_background_workers = on');
-		$node->safe_psql($database, 'CREATE EXTENSION pg_cron');
-	}
-	else
-	{
-		$node->safe_psql($database, 'CREATE SCHEMA inbox; CREATE EXTENSION idem_inbox SCHEMA inbox');
-	}
-
-	$node->safe_psql($database, readme_table()) if $file eq 'README.md';
-
-	my $samples = $file =~ s{^docs/\w+/(.*)\.md$}{$top/test/examples/manual/$1.sql}r;
-	$node->safe_psql($database, slurp_file($samples)) if $samples ne $file && -e $samples;
-	return;
-}
-
-# Runs the examples of a file on a server of their own.
+# test/upgrade/data calls this too, once this version has been released.
 sub run_file
 {
 	my ($file) = @_;
 	my @examples = examples_of($file) or return;
-	my $node = IdemTest::new_node(
-		$file =~ s/\W/_/gr,
-		extension => 0,
-		conf => [
-			# its transactions would make steps wait
-			'autovacuum = off',
-			# what readers get, unlike the other tests
-			'idem_inbox.lone_claim = error', 'idem_inbox.lease = 5min'
-		]);
-	my $database = 'bookstore';
-	my %sessions;
 
-	prepare_database($node, $database, $file);
-	foreach my $example (@examples)
-	{
-	  SKIP:
-		{
-			skip "$example->{where}: pg_cron is not installed", 1
-			  if $example->{text} =~ /cron/ && !pg_cron_is_available($node);
-
-			if ($example->{language} eq 'ini')
-			{
-				end_session($_) foreach values %sessions;
-				%sessions = ();
-				configure($node, $example->{text});
-				next;
-			}
-
-			my $which = $example->{text} =~ /\A-- another session\n/ ? 2 : 1;
-			$sessions{$which} //= start_session('psql', '-X', '-d', $node->connstr($database));
-			run_block($sessions{$which}, $example);
-		}
-	}
-	end_session($_) foreach values %sessions;
-	$node->stop;
+	run_for_each_reader($file, @examples);
 	return;
 }
 
