@@ -273,7 +273,7 @@ cat <<EOF
 Each program consumes $messages messages from RabbitMQ $(/usr/lib/rabbitmq/bin/rabbitmqctl -q version) with 16 handlers, and every tenth message is
 delivered twice. The throughput is the median and the range of $rounds runs, and the other figures are per message.
 
-| System | Per second | Commits | WAL bytes | Disk bytes | Cleanup WAL bytes |
+| System | Messages per second | Commits | WAL bytes | Disk bytes | Cleanup WAL bytes |
 |---|---|--:|--:|--:|--:|
 EOF
 for round in $(seq "$rounds"); do

@@ -112,11 +112,10 @@ cat <<TEXT
 ## Growth
 
 Each inbox holds 14 days of random UUIDs, and the duplicates are of packed records. The memory is the most
-that maintenance has used. The latency is the 99th percentile at 1,000 claims a second, and the last
-column is the same while maintenance runs.
+that maintenance has used. The latency is the 99th percentile at 1,000 claims a second.
 
-| Records | Bytes per record | Filters | New, pages | Duplicate, pages | New, µs | Duplicate, µs | Memory, MB | Latency, ms | With maintenance |
-|--:|--:|--:|--:|--:|--:|--:|--:|--:|--:|
+| Records | Bytes per record | Filters | New claim, pages | Duplicate, pages | Memory, MB |
+|--:|--:|--:|--:|--:|--:|
 TEXT
 for rows in ${SIZES:-1000000 10000000 50000000}; do
     memory=$(peak_memory fill "$rows" uuid4 inbox)
@@ -128,10 +127,14 @@ for rows in ${SIZES:-1000000 10000000 50000000}; do
     packed=$(cpu_per_claim 1 $((rows / 100000)))
     quiet=$(latency)
     busy=$(latency churn)
-    echo "| $rows | $bytes | $filters | $new_pages | $packed_pages | $new | $packed | $memory |" \
-        "$quiet | $busy |"
+    echo "| $rows | $bytes | $filters | $new_pages | $packed_pages | $memory |"
+    echo "| $rows | $new | $packed | $quiet | $busy |" >>"$work/timings"
 done
 cat <<TEXT
+
+| Records | New claim, µs | Duplicate, µs | Latency, ms | Latency during maintenance, ms |
+|--:|--:|--:|--:|--:|
+$(cat "$work/timings")
 
 Command: \`make bench BENCH=growth\`.
 TEXT

@@ -31,7 +31,20 @@ fill()
     done
 }
 
-# claim_in SYSTEM ID TIME [FINGERPRINT]: the statement with which a system claims a uuid
+# set_checksums on|off: initdb's default depends on the version.
+set_checksums()
+{
+    local option=--disable
+
+    [ "$(sql -c "SHOW data_checksums")" != "$1" ] || return 0
+    [ "$1" = off ] || option=--enable
+    stop_own
+    pg_checksums -D "$data" --no-sync "$option" >/dev/null
+    start_own
+}
+
+# claim_in SYSTEM ID TIME [FINGERPRINT]: the statement with which a system claims a uuid.
+# The systems probed and dated are the two ways to use the partitions of daily.sql.
 claim_in()
 {
     case $1 in
@@ -39,6 +52,8 @@ claim_in()
         portable) echo "SELECT portable.idem_claim($2, '$consumer'${4:+, $4})" ;;
         tuned) echo "INSERT INTO tuned_inbox VALUES ($2, $3, 1${4:+, $4}) ON CONFLICT DO NOTHING" ;;
         plain) echo "INSERT INTO plain_inbox VALUES ($2, '$consumer', $3${4:+, $4}) ON CONFLICT DO NOTHING" ;;
+        probed) echo "SELECT lock_and_probe($2, $3, 1::smallint)" ;;
+        dated) echo "INSERT INTO daily_inbox VALUES ($2, $3, 1) ON CONFLICT DO NOTHING" ;;
     esac
 }
 

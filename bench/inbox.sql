@@ -24,13 +24,14 @@ CREATE OR REPLACE FUNCTION duration(messages bigint) RETURNS interval LANGUAGE s
 CREATE OR REPLACE FUNCTION arrival(i bigint) RETURNS timestamptz LANGUAGE sql STABLE
 	RETURN timestamptz '2025-12-01 00:00+00' + duration(i);
 
--- Advances the inbox's clock.  Unlike idem_age(), this rewrites no records.
-CREATE OR REPLACE PROCEDURE pass(elapsed interval) LANGUAGE sql AS $$
+-- Advances the inbox's clock.  Unlike idem_age(), this rewrites no records.  The clock
+-- remembers so many earlier calls, which must span the half hour after which rows are packed.
+CREATE OR REPLACE PROCEDURE pass(elapsed interval, marks int DEFAULT 8) LANGUAGE sql AS $$
 	LOCK idem_ring IN SHARE UPDATE EXCLUSIVE MODE;
 	UPDATE idem_ring
 	SET skipped = skipped - elapsed, current_age = current_age + elapsed, previous_age = previous_age + elapsed,
-		turned_at = turned_at[cardinality(turned_at) - 8:] || clock_timestamp(),
-		turned_skipped = turned_skipped[cardinality(turned_at) - 8:] || (skipped - elapsed)
+		turned_at = turned_at[cardinality(turned_at) - marks:] || clock_timestamp(),
+		turned_skipped = turned_skipped[cardinality(turned_at) - marks:] || (skipped - elapsed)
 $$;
 
 CREATE OR REPLACE PROCEDURE maintain() LANGUAGE plpgsql AS $$
@@ -44,9 +45,9 @@ $$;
 
 -- Fills the inbox in segments of the size that this rate leads to.  The times
 -- within a segment are spread as in production, which decides their encoding.
-CREATE OR REPLACE PROCEDURE fill_inbox(total bigint) LANGUAGE plpgsql AS $$
+CREATE OR REPLACE PROCEDURE fill_inbox(total bigint, in_14_days bigint DEFAULT NULL) LANGUAGE plpgsql AS $$
 DECLARE
-	size bigint := least(100000, greatest(500, total / (14 * 48)));
+	size bigint := least(100000, greatest(500, coalesce(in_14_days, total) / (14 * 48)));
 BEGIN
 	FOR low IN 1 .. total BY size LOOP
 		CALL pass(duration(size));

@@ -115,9 +115,9 @@ row()
 cat <<TEXT
 ## Instructions per claim
 
-The table shows the thousands of instructions that one claim or INSERT adds to its transaction, with $rows records.
+The table shows what one claim or INSERT adds to its transaction, with $rows records.
 
-| Message | Ids | idem_inbox | Tuned table | Plain table | To tuned | To plain |
+| Message | Ids | Extension, thousand instructions | Tuned table, thousand instructions | Plain table, thousand instructions | Ratio to the tuned table | Ratio to the plain table |
 |---|---|--:|--:|--:|--:|--:|
 TEXT
 for kind in ${KINDS:-uuid4}; do

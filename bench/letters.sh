@@ -95,10 +95,10 @@ each()
 cat <<TEXT
 ## Instructions per stored message
 
-The table shows the thousands of instructions that a message of 200 bytes needs to be stored, taken in a batch
+The table shows the instructions that a message of 200 bytes needs to be stored, taken in a batch
 of $batch, and claimed. The last column is for a new message that \`idem_deliver()\` and \`idem_done()\` process instead.
 
-| Edition | Receive | Take | Claim | Total | To an ordinary claim | A delivery |
+| Edition | Receive, thousands | Take, thousands | Claim, thousands | Total, thousands | Ratio to an ordinary claim | A delivery, thousands |
 |---|--:|--:|--:|--:|--:|--:|
 TEXT
 for edition in extension portable; do

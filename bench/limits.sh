@@ -19,7 +19,7 @@ charged[tuned]=$(tuned_vacuum_time)
 ratio()
 {
     run_rounds round "$1" claim
-    ratio_to_tuned "$1"
+    ratio_to_baseline "$1"
 }
 
 four=$(ratio four_statements)
@@ -33,7 +33,7 @@ A claim and its completion need five statements, and the tuned table needs four.
 throughput with a trivial SELECT in place of each of the inbox's statements. The figures are ratios
 to the tuned table, with $rows records, from $(describe_rounds).
 
-| Limit with four statements | Limit with five statements | Extension |
+| Limit with four statements, ratio | Limit with five statements, ratio | Extension, ratio |
 |---|---|---|
 | $four | $five | $extension |
 

@@ -112,7 +112,7 @@ row()
     read -r tuned_reads tuned_writes <"$saved/pages.tuned"
     printf '| %s | %s | %.2f | %.2f | %.2f | %.2f | %s | %s |\n' "$1" "$2" "$reads" "$writes" \
         "$(calc "$tuned_reads + ${vacuum_reads[$1]}")" "$(calc "$tuned_writes + ${vacuum_writes[$1]}")" \
-        "$(rates tuned | median)" "$(ratio_to_tuned inbox)"
+        "$(rates tuned | median)" "$(ratio_to_baseline inbox)"
 }
 
 own_server "shared_buffers = 2GB" "idem_inbox.require_finish = on"
@@ -160,9 +160,9 @@ a server can cache pages only in its shared buffers. Each new claim searches one
 |---|--:|--:|
 $(for kind in $kinds; do echo "${sizes[$kind]}"; done)
 
-The reads and writes are counted in pages per message. The ratios come from $(describe_rounds).
+The pages are counted per message. The ratios come from $(describe_rounds).
 
-| Ids | \`shared_buffers\` | Extension, reads | Extension, writes | Table, reads | Table, writes | Table, messages per second | Extension's throughput, to the table's |
+| Ids | \`shared_buffers\` | Extension, pages read | Extension, pages written | Table, pages read | Table, pages written | Table, messages per second | Extension's throughput, ratio |
 |---|---|--:|--:|--:|--:|--:|---|
 TEXT
 for kind in $kinds; do

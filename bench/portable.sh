@@ -100,7 +100,8 @@ count_instructions()
         done
         ours=$(((counts[0] - counts[1]) / (many - few)))
         theirs=$(((counts[2] - counts[3]) / (many - few)))
-        echo "| $size | instructions, ${call%%|*} | $ours | $theirs | $(calc "$ours / $theirs" %.2f) |"
+        echo "| ${call%%|*} | $(calc "$ours / 1000" %.1f) | $(calc "$theirs / 1000" %.1f) |" \
+            "$(calc "$ours / $theirs" %.2f) |"
     done
 }
 
@@ -109,14 +110,16 @@ cat <<'TEXT'
 
 The figures are the instructions that each call adds, with random UUIDs as text. A stream position is
 compared with an UPDATE of an offsets table.
-
-| records | measure | portable | plain table | ratio |
-|---|---|---|---|---|
 TEXT
 filled=0
 for size in $sizes; do
     fill $((filled + 1)) "$size"
     filled=$size
+    cat <<TEXT
+
+| Claim, with $size records | Portable edition, thousand instructions | Plain table, thousand instructions | Ratio |
+|---|--:|--:|--:|
+TEXT
     count_instructions
 done
 echo

@@ -105,10 +105,10 @@ cat <<TEXT
 ## Relays
 
 Each relay drains $messages messages with 1,000 ordering keys, and the hand-written one keeps no order. The imitated
-broker takes 1 to 5 ms, and Kafka is a mock cluster. The rates are messages per second, from $rounds rounds, and
+broker takes 1 to 5 ms, and Kafka is a mock cluster. The rates come from $rounds rounds, and
 the latency is the median time from the commit of a single message to its confirmation.
 
-| Package | Broker | Hand-written | Relay | Ratio | Latency, ms |
+| Package | Broker | Hand-written, messages per second | Relay, messages per second | Ratio | Latency, ms |
 |---|---|--:|--:|--:|--:|
 TEXT
 for system in $systems; do

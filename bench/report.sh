@@ -16,8 +16,8 @@ for name; do
     esac
 done
 
-# The section of that benchmark names its own server.
-[ -e "$results/memory.md" ] || cat >"$results/machine.md" <<TEXT
+# These sections name their own server or machine, or count only bytes.
+[ -e "$results/memory.md" ] || compgen -G "$results/partitions*.md" >/dev/null || cat >"$results/machine.md" <<TEXT
 Measured on PostgreSQL $(pg_config --version | cut -d ' ' -f 2) in the C locale, with $(nproc) cores
 ($(lscpu | sed -n 's/^Model name: *//p' | head -n 1)) shared by clients and server.
 TEXT

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# For the benchmarks of throughput: rounds of pgbench that alternate between a system and the
-# tuned table, each followed by the maintenance that its messages make due.  The rounds are
+# For the benchmarks of throughput: rounds of pgbench that alternate between a system and a
+# baseline, each followed by the maintenance that its messages make due.  The rounds are
 # ROUNDS times SECONDS_EACH, with eight clients.  Each round has new sessions, whose early claims
 # cost more, so it begins with WARM_UP seconds that are not counted.
 #
@@ -17,13 +17,16 @@ export SECONDS_EACH=${SECONDS_EACH:-2}
 warm_up=${WARM_UP:-1}
 [ "$rounds" -ge 6 ] || echo "with fewer than 6 rounds, the intervals are only ranges" >&2
 
-# A new message's id, in pgbench's script.
+baseline=tuned
+
+# A new message's id and time, in pgbench's script.
 new_id="uuid4_of(:m)"
+now="now()"
 
 # For each system, the seconds per message of maintenance that is too rare to occur in the rounds.
 declare -A charged
 
-# create_work: the table that the messages update, and the count of the tuned table's expired records
+# create_work: the table that the messages update, and the count of the baseline's expired records
 create_work()
 {
     sql <<SQL
@@ -74,12 +77,12 @@ script()
     case $1,$2 in
         *_statements,*) first="SELECT $new_id;" ;;
         tuned,batch) first="INSERT INTO tuned_inbox SELECT unnest($ids), now(), 1 ON CONFLICT DO NOTHING;" ;;
-        tuned,* | *,claim | *,joined) first="$(claim_in "$1" "$new_id" "now()");" ;;
+        tuned,* | *,claim | *,joined) first="$(claim_in "$1" "$new_id" "$now");" ;;
         *,deliver) first="SELECT $schema.idem_deliver($new_id, '$consumer', '$(printf %0200d 0)', '{}');" ;;
         *,batch) first="SELECT count(*) FROM $schema.idem_claim_many($ids, '$consumer');" ;;
     esac
     case $1,$2 in
-        four_statements,* | tuned,*) last="" ;;
+        four_statements,* | tuned,* | probed,* | dated,*) last="" ;;
         five_statements,*) last="SELECT true;" ;;
         *,deliver) last="SELECT $schema.idem_done();" ;;
         *) last="SELECT $schema.idem_complete();" ;;
@@ -105,6 +108,8 @@ upkeep()
                      WHERE received_at > arrival(:expired) AND received_at <= arrival(:expired + $2);
                      UPDATE progress SET expired = expired + $2;
                      SELECT brin_summarize_new_values('tuned_inbox_received_at_idx') \\g /dev/null" ;;
+        probed | dated) step="SELECT * FROM midnights($rows + :expired + 1, $rows + :expired + $2 + 1) \\gexec
+                              UPDATE progress SET expired = expired + $2;" ;;
         *) echo 0; return ;;
     esac
     sql <<SQL
@@ -156,7 +161,7 @@ rates()
 # sides take turns at going first.
 run_rounds()
 {
-    local sides=(tuned "$2") side
+    local sides=("$baseline" "$2") side
 
     rm -f "$work"/rounds.*
     for _ in $(seq "$rounds"); do
@@ -167,10 +172,10 @@ run_rounds()
     done
 }
 
-# ratio_to_tuned SYSTEM: the median of the rounds' ratios, with its confidence interval
-ratio_to_tuned()
+# ratio_to_baseline SYSTEM: the median of the rounds' ratios, with its confidence interval
+ratio_to_baseline()
 {
-    paste <(rates "$1") <(rates tuned) | awk '{ print $1 / $2 }' | confidence %.2f
+    paste <(rates "$1") <(rates "$baseline") | awk '{ print $1 / $2 }' | confidence %.2f
 }
 
 # describe_rounds: for the text above a table

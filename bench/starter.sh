@@ -67,9 +67,9 @@ cat <<TEXT
 ## The starter inbox
 
 [The starter](../../examples/starter/README.md) and the portable edition have their guards on, and each system
-holds $rows random UUIDs. The instructions are those of a new message's whole transaction, in thousands.
+holds $rows random UUIDs. The instructions are those of a new message's whole transaction.
 
-| Instructions | To the portable edition | To the plain table | Bytes per record | To the plain table |
+| Thousand instructions | Instructions, ratio to the portable edition | Instructions, ratio to the plain table | Bytes per record | Bytes, ratio to the plain table |
 |--:|--:|--:|--:|--:|
 | $(calc "$starter" %.0f) | $(calc "$starter / $portable" %.2f) | $(calc "$starter / $plain" %.2f) | $bytes | $(calc "$bytes / $plain_bytes" %.2f) |
 

@@ -36,8 +36,7 @@ SQL
 ratio()
 {
     run_rounds round "$1" "$2"
-    rates tuned >>"$work/baseline"
-    ratio_to_tuned "$1"
+    ratio_to_baseline "$1"
 }
 
 # row KIND
@@ -45,10 +44,9 @@ row()
 {
     local extension portable
 
-    rm -f "$work/baseline"
     extension=$(ratio inbox "$1")
     portable=$(ratio portable "$1")
-    echo "| $buffers | ${titles[$1]} | $(median <"$work/baseline") | $extension | $portable |"
+    echo "| $buffers | ${titles[$1]} | $extension | $portable |"
 }
 
 restart_with_stock_settings
@@ -65,8 +63,8 @@ durable COMMIT, to an inbox with $rows records. A delivery has a body of 200 byt
 columns are ratios to the tuned table, from $(describe_rounds). They include all maintenance,
 of which the table's VACUUM takes $(calc "${charged[tuned]} * 1e6" %.1f) µs per message, and the portable edition's cleanup $(calc "${charged[portable]} * 1e6" %.1f) µs.
 
-| \`shared_buffers\` | Transaction | Tuned table, messages per second | Extension | Portable edition |
-|---|---|--:|---|---|
+| \`shared_buffers\` | Transaction | Extension, ratio | Portable edition, ratio |
+|---|---|---|---|
 TEXT
 for buffers in ${BUFFERS:-128MB 4GB}; do
     echo "shared_buffers = $buffers" >>"$data/postgresql.conf"

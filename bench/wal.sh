@@ -21,18 +21,6 @@ set_rate "${ROWS:-1000000}"
 own_server "full_page_writes = on" "checkpoint_timeout = 1d" "shared_buffers = 1GB" "jit = off"
 start_own
 
-# set_checksums on|off: initdb's default depends on the version.
-set_checksums()
-{
-    local option=--disable
-
-    [ "$(sql -c "SHOW data_checksums")" != "$1" ] || return 0
-    [ "$1" = off ] || option=--enable
-    stop_own
-    pg_checksums -D "$data" --no-sync "$option" >/dev/null
-    start_own
-}
-
 # wal_per_message SYSTEM COMPRESSION
 wal_per_message()
 {
@@ -87,7 +75,7 @@ cat <<TEXT
 Each system holds $rows records, 14 days' worth, and has a checkpoint every $between claims (five minutes).
 The table shows the bytes of WAL per message over $intervals checkpoints, including the commit and all maintenance.
 
-| Ids | \`wal_compression\` | idem_inbox | Tuned table | Plain table | Portable edition |
+| Ids | \`wal_compression\` | Extension, WAL bytes | Tuned table, WAL bytes | Plain table, WAL bytes | Portable edition, WAL bytes |
 |---|---|--:|--:|--:|--:|
 TEXT
 # A run is IDS:COMPRESSION, and optionally :checksums, :fingerprint or :slow.
@@ -117,7 +105,7 @@ cat <<TEXT
 
 Afterwards, a retained record takes this many bytes on disk, including the indexes and the free space:
 
-| Ids | idem_inbox | Tuned table | Plain table | Portable edition |
+| Ids | Extension, disk bytes | Tuned table, disk bytes | Plain table, disk bytes | Portable edition, disk bytes |
 |---|--:|--:|--:|--:|
 $(cat "$work/sizes")
 
