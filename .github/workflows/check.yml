@@ -19,6 +19,8 @@ jobs:
       PG_CONFIG: /usr/lib/postgresql/${{ matrix.postgres }}/bin/pg_config
     steps:
       - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
       - uses: ankane/setup-postgres@v1
         with:
           postgres-version: ${{ matrix.postgres }}
@@ -38,6 +40,8 @@ jobs:
     timeout-minutes: 45
     steps:
       - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
       - uses: ankane/setup-postgres@v1
         with:
           postgres-version: 17
