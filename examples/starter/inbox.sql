@@ -18,6 +18,7 @@ CREATE TABLE inbox.consumer (
 );
 
 -- You can partition this table by consumer or by id, but not by time, which would have to be in the key.
+-- If you replace the table, also create the trigger require_finish on the new one, because LIKE copies no triggers.
 CREATE TABLE inbox.processed (
     consumer   text COLLATE "C",        -- no foreign key, because every claim would lock the consumer's row
     message_id text COLLATE "C",
