@@ -6,7 +6,8 @@
 //     handle(pool, job.data.messageId, job.data, createInvoice)
 //
 // Watch lost_message. To repeat such a message, undo what it wrote, delete its id from inbox.processed, and send
-// it again. If the process dies or the job times out before the message is set aside, those writes are repeated.
+// it again. Those writes are repeated if, before the message is set aside, a copy arrives, the job times out, the
+// process dies, or the work's connection fails.
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Pool, PoolClient } from 'pg';
 import { LostClaim, once } from './once.js';
@@ -28,12 +29,24 @@ export async function handle<Body>(
 async function setAside(pool: Pool, id: string, body: string): Promise<void> {
   for (;;) {
     try {
-      await pool.query('INSERT INTO lost_message (message_id, body) VALUES ($1, $2) ON CONFLICT DO NOTHING', [id, body]);
+      await store(pool, id, body);
       await once(pool, id, async () => {}); // makes later copies duplicates
       return;
     } catch (error) {
       console.error('could not set message %s aside:', id, error);
       await sleep(1000);
     }
+  }
+}
+
+async function store(pool: Pool, id: string, body: string): Promise<void> {
+  const tx = await pool.connect();
+  tx.on('error', () => {}); // the next query reports a lost connection
+  try {
+    await tx.query('BEGIN READ WRITE'); // in case the role is read-only by default
+    await tx.query('INSERT INTO lost_message (message_id, body) VALUES ($1, $2) ON CONFLICT DO NOTHING', [id, body]);
+    await tx.query('COMMIT');
+  } finally {
+    tx.release(true); // closes the connection, which rolls back after a failure
   }
 }

@@ -7,7 +7,8 @@ into migrations/, and save the Django recipe of ../README.md here as once.py. Ha
 
 A task that always fails is retried without end, so watch Celery's retries and the table of
 LostMessage. To repeat a lost message, undo what it wrote, delete its id from inbox.processed, and
-send it again. If the worker dies before it has set the message aside, those writes are repeated.
+send it again. Those writes are repeated if, before the message is set aside, a copy arrives, the
+worker dies, or the work's connection fails.
 """
 # mypy: allow-untyped-decorators
 import itertools
@@ -17,7 +18,7 @@ import time
 
 from celery import shared_task
 from celery.worker.request import Request
-from django.db import connection
+from django.db import connection, transaction
 
 from .models import Invoice, LostMessage
 from .once import LostClaim, once
@@ -48,7 +49,9 @@ def set_aside(message_id: str, body: str) -> None:
     for failures in itertools.count():
         try:
             time.sleep(min(failures, 10))  # in the try block, because of the soft time limit
-            LostMessage.objects.get_or_create(message_id=message_id, defaults={"body": body})
+            with transaction.atomic(), connection.cursor() as cursor:
+                cursor.execute("SET TRANSACTION READ WRITE")  # in case the role is read-only
+                LostMessage.objects.get_or_create(message_id=message_id, defaults={"body": body})
             once(message_id, lambda: None)  # makes later copies duplicates
             return
         except Exception:
@@ -58,8 +61,9 @@ def set_aside(message_id: str, body: str) -> None:
 
 @shared_task
 def expire_ids() -> None:
-    with connection.cursor() as cursor:
-        while True:
+    while True:
+        with transaction.atomic(), connection.cursor() as cursor:
+            cursor.execute("SET TRANSACTION READ WRITE")
             cursor.execute("SELECT inbox.idem_maintain()")
             if cursor.fetchone()[0] != "expired":
                 return

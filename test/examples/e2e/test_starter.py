@@ -33,11 +33,30 @@ def database(create_database):
 
 
 @pytest.fixture
-def manage(database, directory, monkeypatch):
+def read_only():
+    return False
+
+
+def recipe(name, read_only):
+    """For a role that is read-only by default, it begins as docs/sql/claims.md says."""
+    text = example(PAGE, name)
+    if read_only:
+        text = text.replace("'BEGIN'", "'BEGIN READ WRITE'").replace(
+            "as cursor:", 'as cursor:\n        cursor.execute("SET TRANSACTION READ WRITE")')
+    return text
+
+
+def set_default_mode(database, read_only):
+    name = database.value("SELECT quote_ident(current_database())")
+    database.execute(f"ALTER DATABASE {name} SET default_transaction_read_only = {read_only}")
+
+
+@pytest.fixture
+def manage(database, directory, monkeypatch, read_only):
     """Runs Django's commands in a migrated project."""
     shutil.copytree(STARTER / "billing", directory / "billing")
     shutil.copy(STARTER / "inbox.sql", directory / "billing/migrations")
-    (directory / "billing/once.py").write_text(example(PAGE, "django"))
+    (directory / "billing/once.py").write_text(recipe("django", read_only))
     schedule = re.search(r"app\.conf.*", (STARTER / "billing/tasks.py").read_text())[0]
     (directory / "project.py").write_text(
         (HERE / "starter/project.py").read_text() + schedule.replace("3600", "1"))
@@ -50,6 +69,7 @@ def manage(database, directory, monkeypatch):
         return result.stderr
 
     run("migrate")
+    set_default_mode(database, read_only)
     return run
 
 
@@ -69,14 +89,15 @@ def celery(manage, channel, daemons):
 
 
 @pytest.fixture
-def node(database, directory, daemons):
+def node(database, directory, daemons, read_only):
     """It connects through PgBouncer in transaction mode."""
     handler = Path(shutil.copy(STARTER / "handler.ts", directory))
-    (directory / "once.ts").write_text(example(PAGE, "node-postgres"))
+    (directory / "once.ts").write_text(recipe("node-postgres", read_only))
     compile_driver("ts", [handler], directory)
     database.execute(SCRIPT + example(PAGE, "consumers")
                      + re.search("CREATE TABLE.*", handler.read_text())[0]
                      + "CREATE TABLE billing_invoice (amount int)")
+    set_default_mode(database, read_only)
     daemons.start_pgbouncer()
     process = daemons.start("queue", ["node", shutil.copy(HERE / "starter/queue.js", directory)],
                             env=os.environ | {"PGPORT": str(port("BOUNCER"))},
@@ -132,6 +153,15 @@ def test_a_lost_claim_is_set_aside_before_it_is_acknowledged(database, queue, lo
     eventually(lambda: (logged(queue.success), invoices(database)), (3, 1))
 
 
+@pytest.mark.parametrize("read_only", [True])
+def test_a_read_only_role_can_set_a_message_aside(database, queue, logged, read_only):
+    database.execute("INSERT INTO mistake VALUES ('ROLLBACK; BEGIN READ WRITE')")
+    queue.send("m")
+    wait_until(lambda: logged(queue.success) or logged("could not set"), "it has tried")
+    assert database.rows(f"SELECT message_id FROM {queue.table}") == [("m",)]
+    assert (logged(queue.success), invoices(database)) == (1, 0)
+
+
 def test_a_killed_celery_task_is_repeated(database, celery):
     on_first_try(database, "pg_advisory_xact_lock(1)")
     database.execute("SELECT pg_advisory_lock(1)")
@@ -143,7 +173,8 @@ def test_a_killed_celery_task_is_repeated(database, celery):
     eventually(lambda: (invoices(database), rabbit.queues()["celery"]), (1, 0))
 
 
-def test_beat_expires_old_ids(database, celery, daemons):
+@pytest.mark.parametrize("read_only", [True])
+def test_beat_expires_old_ids_even_as_a_read_only_role(database, celery, daemons):
     database.execute("""INSERT INTO inbox.processed SELECT 'billing', i, now() - i * interval '1 d'
                         FROM unnest('{30, 32}'::int[]) i""")
     daemons.start("beat", [PYTHON, "-m", "celery", "-A", "project", "beat"])
