@@ -145,5 +145,10 @@ UPDATE idem_record SET consumer_id = 1001 WHERE message_id = 'm-1'
 SELECT setval(pg_get_serial_sequence('idem_consumer', 'consumer_id'), 1000);
 SELECT idem_claim('m-1', 'newcomer');
 
+-- The same holds for the records of a deleted consumer.
+DELETE FROM idem_consumer WHERE name = 'newcomer';
+SELECT setval(pg_get_serial_sequence('idem_consumer', 'consumer_id'), 1000);
+SELECT idem_claim('m-1', 'successor');
+
 DROP VIEW consumers;
 DROP EXTENSION idem_inbox;

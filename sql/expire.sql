@@ -52,6 +52,13 @@ TABLE records;
 CALL test.maintain('5 hours');
 TABLE records;
 
+-- For a dead letter, it begins with the dismissal.
+SELECT idem_dead('dismissed', 'plain', 'invalid');
+CALL test.maintain('10 days');
+SELECT idem_resolve('dismissed', 'plain', 'dismiss');
+CALL test.maintain('47 hours');
+SELECT idem_claim('dismissed', 'plain');
+
 -- The row that hides a forgotten record expires before the segment is due, and takes the record along.
 SELECT idem_claim('forgotten', 'plain');
 CALL test.pack();
@@ -117,6 +124,7 @@ TRUNCATE idem_manifest;
 CALL test.maintain();
 INSERT INTO idem_consumer OVERRIDING SYSTEM VALUE TABLE dumped_consumer;
 INSERT INTO idem_manifest TABLE dumped_manifest;
+DROP TABLE dumped_consumer, dumped_manifest;
 SELECT idem_claim('restored', 'c-1');
 
 -- A retention outlasts its setting, which a restore does not bring.

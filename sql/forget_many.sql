@@ -88,5 +88,10 @@ BEGIN
 END
 $$;
 
+-- a range includes its start, but not its end
+SELECT idem_import('start', 'bounds', '2020-01-01'), idem_import('end', 'bounds', '2020-01-02');
+CALL idem_forget_many('bounds', '2020-01-01', '2020-01-02');
+SELECT idem_claim('start', 'bounds'), idem_claim('end', 'bounds');
+
 DROP VIEW records;
 DROP EXTENSION idem_inbox;

@@ -55,11 +55,8 @@ DROP TABLE t;
 RESET ROLE;
 
 -- EXECUTE is all that a consumer's role needs
-SELECT format('GRANT EXECUTE ON FUNCTION %s TO regress_idem_consumer, regress_idem_other',
-			  string_agg(p.oid::regprocedure::text, ', '
-						 ORDER BY p.oid::regprocedure::text COLLATE "C"))
-FROM pg_proc p
-WHERE proname ~ '^idem_(claim|begin|complete|seen|status|forget|register|version)$' \gexec
+GRANT EXECUTE ON FUNCTION idem_begin, idem_claim, idem_complete, idem_forget, idem_register,
+	idem_seen, idem_status, idem_version TO regress_idem_consumer, regress_idem_other;
 SET ROLE regress_idem_consumer;
 SELECT idem_version() IS NOT NULL;
 SELECT idem_claim('m-1', 'inventory.reserve');
@@ -149,6 +146,15 @@ SELECT idem_complete(result => '"foreign"');
 ROLLBACK TO s;
 SELECT idem_send('orders', 'foreign') IS NOT NULL;
 ROLLBACK;
+
+-- nor can it delete another's outgoing message together with its own, whose id comes first
+GRANT EXECUTE ON FUNCTION idem_sent TO regress_idem_other;
+SELECT idem_enqueue('other.consumer', 'orders', '') AS own, idem_enqueue('inventory.reserve', 'orders', '') AS theirs \gset
+UPDATE idem_outbox SET id = '00000000-0000-0000-0000-000000000000' WHERE id = :'own' RETURNING id AS own \gset
+SET ROLE regress_idem_other;
+SELECT idem_sent(ARRAY[:'own', :'theirs']::uuid[]);
+RESET ROLE;
+SELECT count(*) FROM idem_outbox;
 
 -- a superuser may
 SELECT idem_claim('m-1', 'inventory.reserve');

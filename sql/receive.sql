@@ -166,6 +166,17 @@ SELECT idem_correct('m', 'own', 'y');
 RESET ROLE;
 SELECT count(*) FROM idem_letter;
 
+-- after a release, the message still admits a copy
+SELECT idem_reset(), idem_receive('m', 'c', 'one');
+SELECT idem_claim('m', 'c'), idem_release('m', 'c');
+SELECT idem_seen('m', 'c'), idem_claim('m', 'c');
+
+-- other content is kept even if another consumer has it, and is listed again after a dismissal
+SELECT idem_receive('n', 'c', 'one'), idem_receive('n', 'd', 'two'), idem_receive('n', 'c', 'two');
+SELECT reason, idem_settle(message_id, consumer, entry, 'dismiss') FROM idem_attention;
+SELECT idem_receive('n', 'c', 'two');
+TABLE listed;
+
 DROP VIEW listed, shown;
 DROP OWNED BY regress_idem_receiver;
 DROP EXTENSION idem_inbox;

@@ -255,6 +255,13 @@ SELECT outcome FROM idem_begin('charge', 'c');
 SELECT idem_dead_attempt('charge', 'c', 1, 'declined'), idem_fail('charge', 'c', 'again', 'x');
 SELECT kind, due_at FROM idem_letter WHERE message_id = 'charge';
 
+-- the payload of a settled letter is not retried in place of a missing body
+SELECT idem_reset(), idem_dead('m', 'c', 'invalid', '"withdrawn"');
+SELECT idem_resolve('m', 'c', 'forget');
+SELECT idem_fail('m', 'c', 'timeout', NULL);
+SELECT idem_replay('c');
+SELECT message_id, payload FROM idem_retry_next('c');
+
 DROP FUNCTION drain, one_by_one;
 DROP VIEW letters;
 DROP OWNED BY regress_idem_retry;

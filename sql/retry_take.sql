@@ -23,6 +23,12 @@ SELECT idem_age('10 s'), take();
 SELECT idem_fail('m', 'c', 'with its body', 'x'), idem_age('20 s'), take();
 SELECT idem_reset();
 
+-- a lease that is longer than the next delay holds
+SELECT idem_receive('m', 'c', 'x');
+SELECT message_id FROM idem_retry_take('c', lease => '1 day');
+SELECT idem_age('23 hours'), take(), idem_age('1 hour'), take();
+SELECT idem_reset();
+
 -- the letter says that a try went unreported, and the fifth in a row parks it
 SELECT idem_receive('m', 'c', 'x'), take();
 TABLE listed;

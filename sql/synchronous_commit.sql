@@ -62,6 +62,17 @@ COMMIT;
 SELECT pg_current_wal_flush_lsn() >= :'written' AS on_disk;
 SHOW synchronous_commit;
 
+-- so is the commit of every other lease
+SELECT idem_enqueue('mail.confirm', 'orders', '') IS NOT NULL AS enqueued;
+SELECT idem_extend('m-1', 'mail.confirm', '1 hour'), pg_current_wal_insert_lsn() AS written \gset
+SELECT pg_current_wal_flush_lsn() >= :'written' AS on_disk;
+SELECT idem_takeover('m-2', 'mail.confirm'), pg_current_wal_insert_lsn() AS written \gset
+SELECT pg_current_wal_flush_lsn() >= :'written' AS on_disk;
+SELECT attempt, pg_current_wal_insert_lsn() AS written FROM idem_takeover_next('mail.confirm') \gset
+SELECT pg_current_wal_flush_lsn() >= :'written' AS on_disk;
+SELECT try, pg_current_wal_insert_lsn() AS written FROM idem_unsent_lease('mail.confirm') \gset
+SELECT pg_current_wal_flush_lsn() >= :'written' AS on_disk;
+
 -- a change of the session's own setting that was made in the transaction
 BEGIN;
 SET synchronous_commit = local;

@@ -25,6 +25,10 @@ SELECT idem_settle('m', 'c', 'unsent', 'skip');
 TABLE remaining;
 SELECT destination FROM idem_unsent_lease('c');
 
+-- forgetting their claim deletes none
+SELECT idem_resolve('m', 'c', 'forget');
+TABLE remaining;
+
 -- dismiss deletes the untried ones too, and says so
 SELECT refuse('m2');
 SELECT idem_settle('m', 'c', 'unsent', 'dismiss');

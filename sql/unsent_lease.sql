@@ -50,6 +50,12 @@ DELETE FROM idem_outbox WHERE body = 'a2';
 SELECT lease(), idem_age('10 minutes'), lease();
 SELECT idem_reset();
 
+-- the lease after one that ran out holds too, and another sender cannot end it
+SELECT idem_enqueue_text('c', 'q', 'slow') IS NOT NULL, idem_register('other');
+SELECT lease(), idem_age('1 hour'), lease(), idem_age('30 minutes'), lease();
+SELECT idem_unsent_release('other', ARRAY[id_of('slow')], '{2}'), lease();
+SELECT idem_reset();
+
 -- a few messages behind their keys' first ones are not worth holding, until nothing else is due
 SELECT count(idem_enqueue_text('c', 'q', body, NULL, left(body, 1))) FROM unnest('{a1,a2,b1,c1,d1}'::text[]) body;
 SELECT lease();

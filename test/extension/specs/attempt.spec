@@ -67,6 +67,7 @@ permutation takeover abandon savepoint begin two_begin rollback_to commit record
 # A claim in one transaction takes the next number, too.
 permutation takeover abandon claim two_claim commit record two_forget two_begin
 permutation takeover abandon claim two_claim rollback record two_forget two_begin
+permutation takeover abandon claim two_begin commit record
 permutation takeover abandon begin two_many commit record
 permutation takeover abandon begin two_many rollback record
 

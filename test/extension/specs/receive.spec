@@ -12,6 +12,8 @@ step take			{ SELECT message_id FROM idem_retry_take('c'); }
 step retry			{ SELECT idem_claim_retry('m', 'c'); }
 step claim_new		{ SELECT idem_claim('n', 'c'); }
 step receive_new	{ SELECT idem_receive('n', 'c', 'body'); }
+step line_up		{ SELECT idem_set_key('m', 'c', 'k'), idem_set_key('n', 'c', 'k'); }
+step postpone_new	{ SELECT idem_postpone('n', 'c', '0'); }
 step commit			{ COMMIT; }
 step rollback		{ ROLLBACK; }
 
@@ -19,6 +21,7 @@ session two
 step snapshot		{ BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1 AS started; }
 step other_take		{ SELECT message_id FROM idem_retry_take('c'); }
 step copy			{ SELECT idem_claim('m', 'c'); }
+step copy_new		{ SELECT idem_claim('n', 'c'); }
 step copy_now		{ SELECT idem_claim('m', 'c', NULL, '0'); }
 step repeat			{ SELECT idem_receive('m', 'c', 'body'); }
 step repeat_new		{ SELECT idem_receive('n', 'c', 'body'); }
@@ -44,3 +47,9 @@ permutation begin receive_new repeat_new rollback show
 
 # a snapshot that cannot see the letter is an error, not a second letter
 permutation snapshot receive_new repeat_new end show
+
+# nor does it process a copy and leave the letter open
+permutation snapshot receive_new copy_new end show
+
+# a letter that is locked when its turn comes is woken by a later take
+permutation receive_new line_up retry begin postpone_new other_take commit other_take

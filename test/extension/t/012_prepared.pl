@@ -123,5 +123,24 @@ is( $node->safe_psql(
 		'postgres', q{SELECT idem_claim('m-5', 'inventory.reserve')}),
 	'duplicate', 'completed');
 
+is( $node->safe_psql(
+		'postgres', q{
+	BEGIN;
+	SELECT idem_register('undone'), idem_claim('m-6', 'undone');
+	PREPARE TRANSACTION 'registration';
+	ROLLBACK PREPARED 'registration';
+	SELECT idem_claim('m-6', 'undone');
+	SELECT message_id FROM idem_inbox WHERE consumer = 'undone'}),
+	"|claimed\nclaimed\nm-6", 'a registration that is rolled back leaves no number to claim under');
+
+(undef, undef, $err) = $node->psql(
+	'postgres', q{
+	BEGIN;
+	SELECT idem_claim('m-7', 'undone');
+	PREPARE TRANSACTION 'claim';
+	SET lock_timeout = '100ms';
+	CALL idem_unregister('undone')});
+like($err, qr/lock timeout/, 'a consumer is not removed while a prepared transaction holds its claim');
+
 $node->stop;
 done_testing();

@@ -7,11 +7,13 @@ use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
+use IdemPortable;
 use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-my $node = IdemTest::new_node('main', init => { allows_streaming => 1 });
+my $node = IdemTest::new_node('main', init => { allows_streaming => 1 }, conf => ['max_prepared_transactions = 1']);
+$node->safe_psql('postgres', 'CREATE SCHEMA portable; SET search_path = portable;' . IdemPortable::script());
 
 IdemTest::await_no_standby($node);
 
@@ -41,6 +43,10 @@ foreach my $level ('off', 'local')
 		't', 'nor does phase two');
 	$session->quit;
 }
+
+IdemTest::check_waits_for_standby($node, 'local', $_, '(claimed,1)')->quit
+  foreach q{SELECT portable.idem_begin('begun', 'mail.confirm')},
+  q{BEGIN \; SELECT idem_begin('prepared', 'mail.confirm') \; PREPARE TRANSACTION 'begun'};
 
 $node->stop;
 done_testing();
