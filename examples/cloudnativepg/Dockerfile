@@ -6,7 +6,7 @@
 #        docker build -f examples/cloudnativepg/Dockerfile --build-arg BASE=YOUR_POSTGRESQL_IMAGE .
 #
 # 2. Add "extensions" to the Cluster.  Add "shared_preload_libraries" only after that change has
-#    rolled out.
+#    rolled out, and keep the libraries that it already lists.
 #
 #        spec:
 #          postgresql:
