@@ -1,4 +1,5 @@
 -- The starter inbox: deduplication only, for PostgreSQL 15 or later.  It needs no superuser.
+-- Copyright (c) 2026, idem_inbox contributors.  Released under the PostgreSQL License.
 -- Copy this file into a migration; it is yours from then on.  Add your consumers and your application's role:
 --     INSERT INTO inbox.consumer (name, retention) VALUES ('billing', '31 days');
 --     GRANT USAGE ON SCHEMA inbox TO app;
