@@ -70,7 +70,8 @@ def _naming_extras(command: str, extras: Mapping[str, str]) -> Iterator[None]:
         if not (extra := extras.get(error.name or "")):
             raise
         sys.exit(f"idem-inbox: the {command} needs {error.name}. Activate a virtual environment, "
-                 f"and run this in the repository: pip install './clients/python[{extra}]'")
+                 f"and install the wheel with its extra: pip install 'FILE.whl[{extra}]'. "
+                 f"In the repository, run: pip install './clients/python[{extra}]'")
 
 
 if __name__ == "__main__":
