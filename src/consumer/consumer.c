@@ -204,6 +204,16 @@ check_owner(const char *name, const IdemConsumer *consumer)
 			 : errhint("A superuser can change the owner with idem_register(). If login roles rotate, set idem_inbox.consumer_owner to their group so that it owns new consumers.")));
 }
 
+/* The same for a row of idem_consumer, which may be newer than the cache. */
+void
+idem_consumer_check_owner(const char *name, Relation table, HeapTuple tuple)
+{
+	IdemConsumer consumer;
+
+	read_consumer(table, tuple, &consumer);
+	check_owner(name, &consumer);
+}
+
 /* Find a consumer, whoever owns it; false if there is none of this name. */
 static bool
 find_cached(const char *name, IdemConsumer *consumer)

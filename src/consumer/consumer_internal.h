@@ -27,6 +27,7 @@ extern int	idem_consumer_renew_column(Relation table);
 extern bool idem_consumer_renews(Relation table, HeapTuple tuple);
 
 /* consumer.c */
+extern void idem_consumer_check_owner(const char *name, Relation table, HeapTuple tuple);
 extern void idem_consumer_forget(const char *name);
 extern void idem_consumer_forget_on_abort(void);
 extern HeapTuple idem_consumer_row(Relation table, const char *name);
