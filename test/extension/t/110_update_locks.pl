@@ -18,6 +18,8 @@ $node->safe_psql('postgres', q{
 my $consumer = $node->background_psql('postgres');
 my $admin = $node->background_psql('postgres');
 my $pid = $admin->query_safe('SELECT pg_backend_pid()');
+# Each round runs every update script, so together they can outlast a session's timeout.
+$_->set_query_timer_restart foreach $consumer, $admin;
 
 foreach my $first (q{SELECT idem_claim('first', 'c')},
 	map { "TABLE idem_$_" } qw(consumer ring quarantine kept failing generation))
