@@ -53,7 +53,8 @@ check_retention(int *seconds, void **extra, GucSource source)
 
 	if (*seconds < SECS_PER_HOUR && (source == PGC_S_TEST || command == CMDTAG_ALTER_SYSTEM))
 		ereport(WARNING,
-				(errmsg("a retention of %d s is under an hour", *seconds),
+				(errcode(ERRCODE_WARNING),
+				 errmsg("a retention of %d s is under an hour", *seconds),
 				 errdetail("Maintenance will remove older records, and those messages are processed again if they are redelivered."),
 				 errhint("A number without a unit means seconds. If that is not intended, repeat the command now with a unit, as in '30d'.")));
 	return true;
