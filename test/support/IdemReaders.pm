@@ -36,9 +36,6 @@ my %for_installer = (
 	'docs/operations/security.md' => qr/^(CREATE ROLE|ALTER DATABASE)/,
 	$portable_page => qr/^UPDATE inbox\.idem_setting|cron\.schedule/);
 
-# The pages that say that their examples are for a database without require_finish.
-my %without_require_finish = map { $_ => 1 } qw(docs/sql/round-trips.md examples/round-trip/README.md);
-
 my $node;
 my $page_settings = '';
 
@@ -172,7 +169,6 @@ sub run_for_each_reader
 		recreate_database($owners{$reader});
 		$page eq $portable_page ? install_portable($installer) : as($installer, example($checklist, 'install'));
 		as($installer, "SELECT inbox.idem_setup($consumers$role)") if $reader ne 'try';
-		as($installer, 'ALTER ROLE app SET idem_inbox.require_finish = off') if $without_require_finish{$page};
 		# The pages use this test helper in place of waiting.
 		as($installer, 'GRANT EXECUTE ON FUNCTION inbox.idem_age TO app');
 		load_samples($page);
