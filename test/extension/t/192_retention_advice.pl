@@ -92,6 +92,23 @@ foreach (
 	start_over();
 }
 
+# A database's setting would not override these, so the hint leaves the statement to the reader.
+foreach my $scope ('ALTER ROLE scheduler', '')
+{
+	my $in_session = sub {
+		my ($value, $sql) = @_;
+
+		$node->safe_psql('shop', "GRANT SET ON PARAMETER idem_inbox.retention TO scheduler; $scope $set $value");
+		return $node->safe_psql('shop', $scope ? $sql : "$set $value; $sql", extra_params => [ '-U', 'scheduler' ]);
+	};
+	my $finding = q{SELECT status, hint FROM idem_health() WHERE "check" = 'retention'};
+
+	like($in_session->(90, $finding), qr/^warning\|-- Lengthen .* where this role or session sets it/, "$scope $set 90");
+	is($in_session->("'30d'", "SELECT FROM idem_maintain(); $finding; SELECT count(*) FROM idem_inbox"),
+		"ok|\n100", 'a longer value there ends the warning, and keeps the records');
+	start_over();
+}
+
 $node->safe_psql('shop', "ALTER ROLE reader $set '90d'; ALTER DATABASE other $set '90d'; ALTER DATABASE shop $set '25d'");
 is(health('status'), 'ok', 'a shorter setting is no finding, nor is one that maintenance cannot have');
 like(messages(q{SELECT idem_set_retention('30 days')}), qr/HINT: +Give the setting the same value, for this database/,
