@@ -13,7 +13,7 @@ def discard(world, name):
                   name)
 
 
-def start(world, kinds, script):
+def start(world, kinds, script, **options):
     """Returns a runner whose handler sends effects and events, and the texts that have begun."""
     def handler(attempt):
         for number, kind in enumerate(kinds, 1):
@@ -24,7 +24,18 @@ def start(world, kinds, script):
         script(outgoing)
 
     begun, mailer = [], Mailer(begin, lease=600)
-    return world.start(handler, mailer=mailer, publish=begin, publish_timeout=600), begun
+    return world.start(handler, mailer=mailer, publish=begin, publish_timeout=600, **options), begun
+
+
+def start_after_a_refusal(world, count, **options):
+    """Like start(), once message "a" has sent that many emails and the first has been refused."""
+    def refuse_once(_):
+        if len(begun) == 1:
+            raise Raise("later")
+
+    runner, begun = start(world, count * ["email"], refuse_once, **options)
+    runner.handle("a").wait()
+    return runner, begun
 
 
 def expect_no_trace(world, runner):
@@ -113,8 +124,9 @@ def test_a_dispatcher_does_not_repeat_a_discarded_effect(world, key):
 
 @scenario(since="1.11", inbox_since="1.6", any_runtime=True)
 def test_a_slots_work_is_linear_in_its_effects(world):
+    """Polls read the outbox too, and a slow run has more of them."""
     count = 100
-    runner, begun = start(world, count * ["email"], lambda _: None)
+    runner, begun = start(world, count * ["email"], lambda _: None, polling=False)
     runner.handle("a").wait()
     expect(begun, [f"email {number + 1}" for number in range(count)])
     runner.kill()
@@ -141,14 +153,28 @@ def test_a_discard_stops_a_long_list_too(world):
 @scenario(since="1.10", inbox_since="1.6", any_edition=True, any_runtime=True)
 @pytest.mark.parametrize("count", [1, 12])
 def test_a_duplicate_retries_an_effect_that_has_failed(world, count):
-    def refuse_once(_):
-        if len(begun) == 1:
-            raise Raise("later")
+    runner, begun = start_after_a_refusal(world, count, polling=False)
+    runner.handle("a").wait()
+    expect(begun, ["email 1", *(f"email {number + 1}" for number in range(count))])
 
-    runner, begun = start(world, count * ["email"], refuse_once)
-    runner.handle("a").wait()
-    runner.handle("a").wait()
-    eventually(lambda: begun, ["email 1", *(f"email {number + 1}" for number in range(count))])
+
+@scenario(since="1.10", inbox_since="1.6", any_edition=True, any_runtime=True)
+def test_an_effect_that_the_dispatcher_takes_from_a_duplicate_happens_once(world):
+    """Each may give way to the other, and the effect then waits for its next retry."""
+    runner, begun = start_after_a_refusal(world, 3)
+    key = world.unsent("headers -> '$idem_send' ->> 'idempotency_key'")["email 2"]
+    # This lock stops whichever comes first, until the other has come too.
+    with world.server.connect() as session, session.transaction(force_rollback=True):
+        session.execute("SELECT idem_begin(%s::text, 'orders')", [f"effect:{key}"])
+        duplicate = runner.handle("a")
+        wait_until(lambda: world.unsent("error")["email 2"] or duplicate.ended.is_set())
+    duplicate.wait()
+    runner.stop().wait()
+
+    world.age("90 min")
+    _, begun_later = start(world, [], lambda _: None)
+    eventually(lambda: world.unsent("id"), {})
+    expect(begun + begun_later, ["email 1", "email 1", "email 2", "email 3"])
 
 
 @scenario(since="1.11", inbox_since="1.6", any_edition=True, any_runtime=True)
