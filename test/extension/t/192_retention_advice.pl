@@ -93,12 +93,13 @@ foreach (
 }
 
 # A database's setting would not override these, so the hint leaves the statement to the reader.
+$node->safe_psql('shop', 'GRANT SET ON PARAMETER idem_inbox.retention TO scheduler');
 foreach my $scope ('ALTER ROLE scheduler', '')
 {
 	my $in_session = sub {
 		my ($value, $sql) = @_;
 
-		$node->safe_psql('shop', "GRANT SET ON PARAMETER idem_inbox.retention TO scheduler; $scope $set $value");
+		$node->safe_psql('shop', "$scope $set $value");
 		return $node->safe_psql('shop', $scope ? $sql : "$set $value; $sql", extra_params => [ '-U', 'scheduler' ]);
 	};
 	my $finding = q{SELECT status, hint FROM idem_health() WHERE "check" = 'retention'};
