@@ -39,7 +39,7 @@ cat <<TEXT
 ### Throughput against partitions
 
 This runs [the two calls](#throughput) with $rows records, in $(describe_rounds), on
-$(nproc) cores ($(lscpu | sed -n 's/^Model name: *//p' | head -n 1)). Days of messages arrive between two checkpoints, which favors the partitions.
+$(nproc) cores (\`$(lscpu | sed -n 's/^Model name: *//p' | head -n 1)\`). Days of messages arrive between two checkpoints, which favors the partitions.
 
 | Ids | Extension, ratio to lock and probe | Extension, ratio to the day from the message |
 |---|---|---|
