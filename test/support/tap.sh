@@ -9,12 +9,13 @@ tap_files()
 
     for file in test/extension/t/*.pl; do
         tags=$(sed -n 's/^# Tags: *//p' "$file")
-        [[ $tags =~ ^((slow|host)\ *)*$ ]] ||
-            die "$file: unknown tag in \"$tags\"; the tags are slow and host"
+        [[ $tags =~ ^((slow|host|load)\ *)*$ ]] ||
+            die "$file: unknown tag in \"$tags\"; the tags are slow, host and load"
         case $1 in
             quick) [ -z "$tags" ] || continue ;;
             rest) [ -n "$tags" ] || continue ;;
             server) [[ $tags != *host* ]] || continue ;;
+            load) [[ $tags == *load* ]] || continue ;;
         esac
         case $tags in
             *slow*) slow+="$file " ;;
