@@ -36,6 +36,8 @@ step two_unsent			{ SELECT destination FROM idem_unsent('c', 'stock'); }
 step two_sweep			{ SELECT destination FROM idem_unsent_next('stock', 100, '0'); }
 step two_sent			{ SELECT idem_sent(ARRAY(SELECT id FROM idem_unsent('a', 'stock'))); }
 step two_unregister		{ CALL idem_unregister('mail'); }
+step two_give_up		{ CALL idem_unregister('mail', unfinished => true); }
+step two_attempt		{ SELECT outcome FROM idem_begin('payment', 'mail', lease => '0'); }
 step two_register		{ SELECT idem_register('mail'); }
 step two_commit			{ COMMIT; }
 
@@ -62,3 +64,6 @@ permutation one_serializable two_serializable one_claim two_claim_other one_name
 
 # A consumer stays if a claim that was open sent something.
 permutation two_register three_send two_unregister(three_commit) three_commit
+
+# It then keeps its unfinished attempts too.
+permutation two_attempt three_send two_give_up(three_commit) three_commit two_attempt

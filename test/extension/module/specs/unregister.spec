@@ -28,8 +28,12 @@ step elder_end			{ COMMIT; }
 
 session other
 step other_claim		{ SELECT idem_claim('m-1', 'mail'); }
+step other_attempts		{ SELECT outcome FROM unnest(ARRAY['m-1', 'm-2']) id, idem_begin(id, 'mail', lease => '0'); }
+step other_send			{ BEGIN; SELECT idem_complete('m-2', 'mail', attempt => 1), idem_send('events', '') IS NOT NULL AS sent; }
+step other_commit		{ COMMIT; }
 
 session admin
+step give_up			{ CALL idem_unregister('mail', unfinished => true); }
 step unregister			{ CALL idem_unregister('mail'); }
 step consumers			{ SELECT name, created_at < 'infinity' AS stays FROM idem_consumer; }
 step records			{ SELECT message_id, state FROM idem_inbox; }
@@ -52,3 +56,6 @@ permutation hold stop_insert claim_many unregister other_claim release commit ot
 
 # What has been begun meanwhile keeps the consumer.
 permutation hold stop_insert begin unregister release commit consumers other_claim records
+
+# An attempt sends something after the other has been forgotten.  The refusal undoes that.
+permutation other_attempts elder_begin give_up other_send elder_end other_commit consumers other_attempts
