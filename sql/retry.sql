@@ -214,6 +214,17 @@ SELECT idem_claim_retry('m', 'c'), idem_claim('m', 'c', '\x03');
 SELECT count(*) FROM idem_attention;
 SELECT idem_reset();
 
+-- nor if that try has released its claim, and the next one processes the correction
+SELECT idem_fail('m', 'c', 'timeout', '2 copies'), idem_age('1 min');
+SELECT count(*) FROM idem_retry_take('c');
+SELECT idem_fail('m', 'c', 'timeout', '3 copies');
+SELECT idem_claim_retry('m', 'c'), idem_release('m', 'c');
+SELECT idem_fail('m', 'c', 'timeout', NULL, '{"$idem_existing": true}'), idem_age('5 min');
+SELECT encode(body, 'escape') FROM idem_retry_take('c');
+SELECT idem_claim_retry('m', 'c');
+SELECT count(*) FROM idem_attention;
+SELECT idem_reset();
+
 -- letters return in the order in which they were first stored, despite jitter and replays
 SELECT count(idem_fail(md5(i::text), 'c', 'down', i::text::bytea)) FROM generate_series(1, 12) i;
 CREATE FUNCTION one_by_one() RETURNS text LANGUAGE sql AS $$
