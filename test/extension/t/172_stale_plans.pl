@@ -62,6 +62,18 @@ foreach my $edition (qw(extension portable))
 			qr/much read:$/, "$edition: $name reads only a few rows and pages");
 	}
 	$session->quit;
+
+	# The statistics know of no open letter of this consumer.
+	$node->safe_psql($edition, qq{
+		SELECT count(idem_claim_retry(n, 'c')) FROM generate_series(1, $rows) n;
+		ANALYZE idem_record, idem_letter;
+		SELECT count(idem_fail(md5(n::text), 'other', 'down', 'x')) FROM generate_series(1, $rows) n});
+	cmp_ok($node->safe_psql($edition, q{
+			BEGIN;
+			CALL idem_erase('other', everything => true);
+			SELECT sum(seq_tup_read + idx_tup_fetch) FROM pg_stat_xact_user_tables
+			WHERE relname IN ('idem_record', 'idem_letter')}),
+		'<', 50 * $rows, "$edition: erasing a new consumer reads each row only a few times");
 }
 
 $node->stop;
