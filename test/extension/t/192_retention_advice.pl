@@ -68,6 +68,12 @@ foreach (
 	[ "ALTER SYSTEM $set '7d'; ALTER DATABASE shop $set '90d'", 'set to 90 days', '90 days' ],
 	[ "ALTER DATABASE shop $set 2147483647", 'set to 24855 days', '24855 days 03:14:07' ],
 	[ "ALTER ROLE scheduler $set '90d'", 'set to 90 days', '90 days' ],
+	[ "ALTER SYSTEM $set '14d'", 'expire earlier.* 14 days for the server', '30 days' ],
+	[ "ALTER DATABASE shop $set '14d'", 'expire earlier.* 14d for this database', '30 days' ],
+	[ "ALTER ROLE ALL $set '14d'", 'expire earlier.* 14d for this database', '30 days' ],
+	[ "ALTER ROLE scheduler $set '14d'", 'expire earlier.* 14d for role scheduler', '30 days' ],
+	[ "ALTER SYSTEM $set '7d'; ALTER ROLE scheduler $set '14d'", 'scheduler and 7 days for the server', '30 days' ],
+	[ "ALTER SYSTEM $set '90d'; ALTER ROLE scheduler $set '14d'", 'expire earlier', '90 days' ],
 	[ "ALTER SYSTEM $set 90", 'under an hour', '30 days' ],
 	[ "ALTER SYSTEM $set 1; ALTER DATABASE shop $set 90", 'under an hour', '30 days' ],
 	[ "SELECT idem_set_retention('1 year 1 mon'); ALTER DATABASE shop $set 90", 'under an hour', '390 days' ],
@@ -110,10 +116,26 @@ foreach my $scope ('ALTER ROLE scheduler', '')
 	start_over();
 }
 
-$node->safe_psql('shop', "ALTER ROLE reader $set '90d'; ALTER DATABASE other $set '90d'; ALTER DATABASE shop $set '25d'");
-is(health('status'), 'ok', 'a shorter setting is no finding, nor is one that maintenance cannot have');
+foreach my $settings (
+	"ALTER ROLE reader $set '90d'; ALTER DATABASE other $set '90d'",
+	"ALTER ROLE monitor $set '7d'; ALTER DATABASE other $set '7d'",
+	"CREATE ROLE team; SELECT idem_grant('team', 'operator'); ALTER ROLE team $set '7d'",
+	"ALTER ROLE scheduler $set '7d'; ALTER ROLE scheduler IN DATABASE shop $set '30d'",
+	"ALTER SYSTEM $set '7d'; ALTER ROLE ALL $set '7d'; ALTER DATABASE shop $set '30d'")
+{
+	$node->safe_psql('shop', $settings);
+	$node->restart;
+	is(health('status'), 'ok', "a value that maintenance cannot have is no finding: $settings");
+	start_over();
+}
+$node->restart;
+
+$node->safe_psql('shop', "ALTER DATABASE shop $set '25d'");
+like(health('hint'), qr/unless the shorter value is meant; then store that/, 'a shorter setting may be meant');
+$node->safe_psql('shop', q{SELECT idem_set_retention('25 days')});
+is(health('status') . ' ' . retention_of('shop'), 'ok 25 days', 'and storing it ends the warning');
 like(messages(q{SELECT idem_set_retention('30 days')}), qr/HINT: +Give the setting the same value, for this database/,
-	'idem_set_retention() warns of it');
+	'idem_set_retention() warns of a shorter setting too');
 is(messages("ALTER DATABASE shop $set '30d'; SELECT idem_set_retention('30 days')"), '', 'until its hint is followed');
 is(retention_of('shop'), '30 days', 'which puts the stored value in force');
 
