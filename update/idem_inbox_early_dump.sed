@@ -1,5 +1,5 @@
 # Rewrites the function signatures in the GRANT and REVOKE commands of a dump
-# taken from the early 1.0 release.  See docs/upgrading-1.0.md.
+# taken from the early 1.0 release.  See UPGRADING.md.
 
 # Leave table data alone.
 /^COPY .* FROM stdin;$/,/^\\\.$/b
