@@ -122,6 +122,18 @@ class Sessions(Rig):
     def open(self):
         return sqlalchemy.orm.sessionmaker(self.engine(sqlalchemy.create_engine))
 
+    @property
+    def sync_engine(self):
+        engine = self.database.kw["bind"]
+        return getattr(engine, "sync_engine", engine)
+
+    def session_class(self):
+        """Returns a class of its own, for listeners."""
+        return self.database.class_
+
+    async def run_sync(self, session, function):
+        function(session)
+
 
 class AsyncSessions(AsyncRig, Sessions):
     kind = idem_inbox.sqlalchemy.AsyncRunner
@@ -129,6 +141,13 @@ class AsyncSessions(AsyncRig, Sessions):
     def open(self):
         engine = self.engine(sqlalchemy.ext.asyncio.create_async_engine)
         return sqlalchemy.ext.asyncio.async_sessionmaker(engine)
+
+    def session_class(self):
+        own = type("Listened", (sqlalchemy.orm.Session,), {})
+        return self.database.kw.setdefault("sync_session_class", own)
+
+    async def run_sync(self, session, function):
+        await session.run_sync(function)
 
 
 class AsyncpgSessions(AsyncSessions):
@@ -177,3 +196,4 @@ if HAS_ASYNCPG:
     RIGS["asyncpg-portable"] = (AsyncpgSessions, PORTABLE, {})
 if django.VERSION >= (5, 1):
     RIGS["django-pool-portable"] = (PooledAtomic, PORTABLE, {})
+SESSION_RIGS = [name for name, (kind, *_) in RIGS.items() if issubclass(kind, Sessions)]

@@ -8,11 +8,10 @@ from drivers import async_sessions
 from idem_inbox import Message
 from idem_inbox.database.sqlalchemy_adapter import _warn_of_second_connection
 from idem_inbox.sqlalchemy import send
-from runners import RIGS, AsyncRig, Sessions
+from runners import SESSION_RIGS, AsyncRig
 from servers import SCHEMA
 
-pytestmark = pytest.mark.parametrize(
-    "rig", [name for name, (kind, *_) in RIGS.items() if issubclass(kind, Sessions)], indirect=True)
+pytestmark = pytest.mark.parametrize("rig", SESSION_RIGS, indirect=True)
 # Without an order, about half of these would commit their claim first.
 IDS = list("abcdefghijklmnop")
 FAIL = "SELECT fail('23503')"

@@ -1,11 +1,15 @@
 """The boundaries between the package's logic and a database library."""
 from collections.abc import Awaitable, Callable, Sequence
+from contextvars import ContextVar
 from typing import Any, Protocol, TypeVar
 
 Db = TypeVar("Db")  # what the application passes as its database
 Tx = TypeVar("Tx")  # what a handler gets
 T = TypeVar("T")
 Rows = Sequence[Sequence[Any]]
+
+# Set it before passing a transaction to the application. An adapter that reads it clears it first.
+has_handler = ContextVar("idem_inbox.has_handler", default=False)
 
 
 class Adapter(Protocol):

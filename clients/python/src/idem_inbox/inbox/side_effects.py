@@ -2,7 +2,7 @@
 import inspect
 from collections.abc import Callable
 
-from ..database.interface import Db, Tx
+from ..database.interface import Db, Tx, has_handler
 from ..database.statements import interval
 from ..messages.error_text import describe
 from ..messages.errors import (
@@ -56,6 +56,7 @@ class SideEffects(Processing[Db, Tx]):
 
         async def complete(tx: Tx) -> None:
             if (await self._tx.query(tx, self._sql.complete, *key, attempt))[0][0] and on_done:
+                has_handler.set(True)
                 await self._runtime.call(on_done, tx, message, *[value] * _wants_value(on_done))
                 if not (await self._tx.query_as_consumer(tx, self._sql.is_completed, *key))[0][0]:
                     raise TransactionEnded(ENDED)

@@ -4,6 +4,7 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any
 
+from ..database.interface import has_handler
 from ..database.time_limits import Job
 from ..messages import handling
 from ..messages.errors import UsageError
@@ -33,6 +34,7 @@ class Handler:
                                  partial(self._send, sends, tx, message), sent)
         outer = handling.current.get()
         handling.current.set(call)
+        has_handler.set(True)
         self._running.add(job)
         try:
             value = await self._runtime.call(self.function, tx, message)
