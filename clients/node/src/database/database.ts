@@ -77,8 +77,23 @@ export class Database<Tx> {
     return fingerprint === this.fingerprint ? this.sql : this.bytesSql;
   }
 
-  commit<T>(work: (tx: Tx) => Promise<T>, conflicts = new Conflicts()): Promise<T> {
-    return conflicts.repeat(() => this.adapter.transaction((tx) => lend(tx, work)));
+  /**
+   * Knex reports success as soon as a handler commits or rolls back, and the rest of the work then
+   * fails. That error counts, unless hasCommitted() finds that it was a commit.
+   */
+  commit<T>(
+    work: (tx: Tx) => Promise<T>, conflicts = new Conflicts(), hasCommitted?: () => Promise<boolean>,
+  ): Promise<T> {
+    return conflicts.repeat(async () => {
+      let working: Promise<T> | undefined;
+      const result = await this.adapter.transaction((tx) => working = lend(tx, work));
+      try {
+        await working;
+      } catch (error) {
+        if (!await hasCommitted?.()) throw error;
+      }
+      return result;
+    });
   }
 
   query<Row>(tx: Tx, text: string, ...values: unknown[]): Promise<Rows<Row>> {

@@ -6,9 +6,11 @@
 
 import { AsyncLocalStorage } from 'node:async_hooks';
 import type { Pool, PoolClient } from 'pg';
+import { ROLLED_BACK, UsageError } from '../messages/errors.js';
 import { warnOfLibrary } from '../messages/log_text.js';
 import type { Adapter } from '../types.js';
 import { Loan } from './loan.js';
+import type { Ending } from './pg_connection.js';
 import { PgPool } from './pg_pool.js';
 
 export type Work<Tx, T> = (tx: Tx) => Promise<T>;
@@ -68,21 +70,29 @@ export function libraryTransaction<Tx>(
   transact: Adapter<Tx>['transaction'], { library, remedy }: { library: string; remedy: string },
 ): Adapter<Tx>['transaction'] {
   let hasWarned = false;
-  const checking = <T>(loan: Loan, work: Work<Tx, T>) => (tx: Tx) => {
-    if (loan.canBorrow && !hasWarned) {
-      hasWarned = true;
-      warnOfLibrary(`cannot reach ${library}'s connections, so it cannot discard one whose ROLLBACK ` +
-        `was lost, and a later transaction may commit failed work. ${remedy}`);
-    }
-    return work(tx);
-  };
+
+  async function transactChecked<T>(loan: Loan, work: Work<Tx, T>): Promise<T> {
+    let ending: Ending | undefined;
+    const result = await transact((tx) => {
+      if (loan.canBorrow && !hasWarned) {
+        hasWarned = true;
+        warnOfLibrary(`cannot reach ${library}'s connections, so it cannot discard one whose ROLLBACK ` +
+          `was lost, and a later transaction may commit failed work. ${remedy}`);
+      }
+      ending = loan.connection?.reset();
+      return work(tx);
+    });
+    // Prisma and older versions of Kysely do not read the answer to their COMMIT.
+    if (ending?.isRollback) throw new UsageError(ROLLED_BACK);
+    return result;
+  }
 
   return async <T>(work: Work<Tx, T>) => {
     const offered = offeredLoan();
-    if (offered) return transact(checking(offered, work));
+    if (offered) return transactChecked(offered, work);
     const loan = new Loan();
     try {
-      return await offering<Tx, T>(loan, transact, checking(loan, work));
+      return await offering<Tx, T>(loan, (job) => transactChecked(loan, job), work);
     } finally {
       await loan.end();
     }

@@ -29,6 +29,10 @@ export class Loan {
     return this.held !== undefined;
   }
 
+  get connection(): PgConnection | undefined {
+    return this.held?.connection;
+  }
+
   get canBorrow(): boolean {
     return !this.held && !this.isWaiting && !this.hasEnded;
   }
@@ -72,7 +76,7 @@ export class Loan {
   }
 
   private settle(returning: Promise<void>): void {
-    this.returning = returning.catch(() => undefined); // a handler has released the client itself
+    this.returning = returning.catch(() => undefined); // a handler has destroyed the client itself
   }
 
   private async giveBackIfRecovered(held: Held): Promise<void> {

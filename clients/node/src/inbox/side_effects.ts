@@ -106,15 +106,20 @@ export async function act<Tx, M extends Message, T>(
     return { verdict: 'dead', error };
   }
 
+  const isCompleted = (prefix: string) => `(SELECT state = 'completed'
+    FROM ${prefix}idem_status(${literal(key)}::text, ${literal(db.consumer)}))`;
+
   async function complete(tx: Tx): Promise<void> {
     const { rows: [completed] } = await db.query<Value<boolean> & Claimant>(
       tx, db.sql.complete, key, db.consumer, attempt);
     if (!completed?.value || !onDone) return;
     trackSending(tx, completed.prefix);
     await onDone(tx, message, value);
-    const isCompleted = `(SELECT state = 'completed'
-      FROM ${completed.prefix}idem_status(${literal(key)}::text, ${literal(db.consumer)}))`;
-    await db.query(tx, checkQuery(tx, completed.role, isCompleted)).catch(translateFailedCheck);
+    await db.query(tx, checkQuery(tx, completed.role, isCompleted(completed.prefix))).catch(translateFailedCheck);
+  }
+
+  async function hasCommitted(): Promise<boolean> {
+    return await db.commit((tx) => db.value(tx, `SELECT ${isCompleted(db.sql.prefix)} AS value`)) === true;
   }
 
   try {
@@ -127,7 +132,7 @@ export async function act<Tx, M extends Message, T>(
       const earlier = attempt - 1;
       const failure = await repeating(leaseMs / 3, renew, () => interrupted ? reconcile(earlier) : perform());
       if (failure) return await giveUp(failure);
-      await db.commit(complete);
+      await db.commit(complete, undefined, hasCommitted);
       outcome = 'claimed';
     }
   } catch (error) {

@@ -19,6 +19,7 @@ const SHORTEST_DELAY_MS = 500;
 const QUICK_TRIES = 10;
 export const NO_COMMIT = 'a handler must not commit or roll back';
 export const NOT_AWAITED = 'a query that the handler did not await aborted the transaction';
+export const ROLLED_BACK = 'the transaction was rolled back by a hook, or by a query that the handler did not await';
 
 /** Throw it if repeating cannot help: the message is parked without further attempts. */
 export class InvalidMessage extends Error {

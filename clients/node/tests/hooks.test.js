@@ -1,0 +1,161 @@
+// Hooks and handlers that abort a transaction without throwing, or give its connection away.
+'use strict';
+
+const assert = require('node:assert/strict');
+const { test } = require('node:test');
+const { drizzle } = require('drizzle-orm/node-postgres');
+const { Inbox, InvalidMessage, UsageError } = require('idem-inbox');
+const { fromDrizzle } = require('idem-inbox/drizzle');
+const { fromKysely } = require('idem-inbox/kysely');
+const { fromPool } = require('idem-inbox/pg');
+const { createTestDatabase, fromPGlite } = require('idem-inbox/pglite');
+const { fromPrisma } = require('idem-inbox/prisma');
+const knex = require('knex');
+const { Kysely, PostgresDialect } = require('kysely');
+const { ADAPTERS, newPool, nothing, testPool, verdicts } = require('./drivers');
+const { newPrisma } = require('./prisma');
+
+const WRITE = "INSERT INTO effect VALUES ('a')";
+
+const kyselyWith = (pool, options) =>
+  fromKysely(new Kysely({ dialect: new PostgresDialect({ pool }), ...options }), pool);
+
+const thenCalling = (hook) => async (result) => {
+  await hook();
+  return result;
+};
+
+/** Each makes an adapter whose library calls the hook. */
+const HOOKS = {
+  ...Object.fromEntries(Object.entries(ADAPTERS).map(([library, adapterOf]) => [
+    `a wrapper of the client's query() under ${library}`,
+    (pool, hook) => adapterOf(pool.on('connect', (client) => {
+      const query = client.query.bind(client);
+      client.query = (...values) => hook().then(() => query(...values));
+    })),
+  ])),
+  "Drizzle's logger": (pool, hook) => fromDrizzle(drizzle(pool, { logger: { logQuery: hook } })),
+  "Kysely's log": (pool, hook) => kyselyWith(pool, { log: hook }),
+  'a plugin of Kysely': (pool, hook) => kyselyWith(pool, {
+    plugins: [{ transformQuery: ({ node }) => node, transformResult: ({ result }) => thenCalling(hook)(result) }],
+  }),
+  'a query extension of Prisma': (pool, hook) => fromPrisma(newPrisma(pool).$extends({
+    query: { $allOperations: ({ args, query }) => query(args).then(thenCalling(hook)) },
+  }), { maxWait: 60_000, timeout: 120_000 }),
+};
+
+/** With the library's own interface, because the package's queries bypass some hooks. */
+function read(tx) {
+  if (tx.selectFrom) return tx.selectFrom('effect').selectAll().execute();
+  if (tx.effect) return tx.effect.count();
+  return tx.execute ? tx.execute('TABLE effect') : tx.query('TABLE effect');
+}
+
+for (const [name, adapterWith] of Object.entries(HOOKS)) {
+  testPool(`a message is kept if ${name} aborts its transaction`, async (world) => {
+    let borrowed, client, abort, callsLeft;
+    const pool = newPool(world.database)
+      .on('acquire', (acquired) => { borrowed = acquired; })
+      .on('release', () => { client = undefined; });
+    const adapter = adapterWith(pool, async () => {
+      if (client?.getTransactionStatus() === 'T' && --callsLeft === 0) await client.query(abort).catch(nothing);
+    });
+    async function handler(tx) {
+      await adapter.query(tx, WRITE, []);
+      client = borrowed;
+      await read(tx);
+    }
+    const runner = world.runner(handler, { polling: false }, adapter);
+    const inbox = world.inbox({ attempts: 1 }, adapter);
+
+    /** Aborts in the hook's first call, then in its second, and so on until there are no more. */
+    async function abortEachCall(caller, deliver) {
+      for (let call = 1; ; call++) {
+        const id = `${caller}, ${abort} in call ${call}`;
+        callsLeft = call;
+        const isRefused = await deliver({ id, body: '' }).then(() => false, (error) => error instanceof UsageError);
+        if (callsLeft > 0) return assert.ok(call > 1, 'the hook has run');
+        assert.ok(isRefused || id in await world.listed(), id);
+      }
+    }
+
+    for (abort of ['SELECT 1 / 0', 'ROLLBACK']) {
+      await abortEachCall('runner', (message) => runner.handle(message));
+      await abortEachCall('inbox', (message) => inbox.process(message, handler));
+    }
+    assert.deepEqual(await world.effects(), [...'aaaa'], 'the last message of each series commits');
+  });
+}
+
+test('PGlite has no hooks, and reports a transaction that has failed after the work', async (t) => {
+  const db = await createTestDatabase();
+  t.after(() => db.close());
+  const failing = fromPGlite({
+    transaction: (work) => db.transaction(
+      (tx) => work(tx).then(thenCalling(() => tx.query('SELECT 1 / 0').catch(nothing)))),
+  });
+  const inbox = new Inbox(failing, 'c', { attempts: 1, logger: { warn: nothing, error: nothing } });
+  assert.equal((await inbox.process({ id: 'a' }, nothing)).verdict, 'retry');
+});
+
+function fromKnex({ t, database }) {
+  const db = knex({ client: 'pg', connection: { database, user: 'app' } });
+  t.after(() => db.destroy());
+  return {
+    transaction: (work) => db.transaction(work),
+    query(trx, text, values) {
+      const bound = [...text.matchAll(/\$(\d+)/g)].map(([, number]) => values[number - 1] ?? null);
+      return trx.raw(text.replaceAll('?', '\\?').replace(/\$\d+/g, '?'), bound);
+    },
+  };
+}
+
+const ENDINGS = {
+  'rolls back and rethrows': (trx) => trx.rollback().then(() => { throw new Error('no such customer'); }),
+  'rolls back and returns': (trx) => trx.rollback(),
+  'commits after an error': (trx) => trx.raw('SELECT 1 / 0').catch(() => trx.commit()),
+};
+
+for (const [name, end] of Object.entries(ENDINGS)) {
+  testPool(`a message is kept if a handler on Knex ${name}`, async (world) => {
+    const adapter = fromKnex(world);
+    const inbox = world.inbox({ attempts: 1 }, adapter);
+    async function handler(trx, { id }) {
+      await trx('effect').insert({ body: id });
+      if (id !== 'neighbor') await end(trx);
+    }
+    const message = (id) => ({ id, body: '' });
+    const results = [
+      await inbox.process(message('single'), handler),
+      ...await inbox.processBatch(['neighbor', 'culprit'].map(message), handler),
+      await inbox.act(message('act'), nothing, { onDone: handler, leaseMs: 3_600_000 }),
+    ];
+    assert.deepEqual(verdicts(results), ['dead', 'ack', 'dead', 'retry']);
+    await world.runner(handler, { polling: false }, adapter).handle(message('runner'));
+    assert.deepEqual(await world.listed(), { single: 'retrying', culprit: 'retrying', runner: 'retrying' });
+    assert.deepEqual(await world.effects(), ['neighbor']);
+  });
+}
+
+testPool('a handler on Knex that commits has processed its message, position or letter', async (world) => {
+  const inbox = world.inbox({}, fromKnex(world));
+  const handler = (trx) => trx.raw(WRITE).then(() => trx.commit());
+  for (const message of [{ id: 'a' }, { stream: 's', position: 1, after: null }]) {
+    assert.equal((await inbox.process(message, handler)).outcome, 'claimed');
+  }
+  await world.execute("SELECT idem_receive('b'::text, $consumer, 'x')");
+  assert.deepEqual([await inbox.retryDue(handler), await world.effects()], [1, [...'aaa']]);
+});
+
+testPool('a client that its handler releases stays out of the pool until its transaction ends', async (world) => {
+  const pool = newPool(world.database, { max: 1 });
+  let request;
+  const { verdict } = await world.inbox({}, fromPool(pool)).process({ id: 'a', body: '' }, async (client) => {
+    await client.query(WRITE);
+    request = pool.query("BEGIN; INSERT INTO effect VALUES ('request'); COMMIT");
+    client.release();
+    throw new InvalidMessage('no such customer');
+  });
+  await request;
+  assert.deepEqual([verdict, await world.effects()], ['dead', ['request']]);
+});
