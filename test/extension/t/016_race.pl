@@ -16,15 +16,15 @@ my $node = IdemTest::new_node('main',
 # No constraint: what was processed twice is to be counted, not prevented.
 $node->safe_psql(
 	'postgres', q{
+	CREATE SEQUENCE delivery;
 	CREATE TABLE effect (message_id text, consumer text);
 	CREATE TABLE outcome (outcome idem_outcome)});
 
-# The clock makes the clients meet: all of them claim one message of the
-# moment, and now and then a consumer that nobody knows yet.
+# Four deliveries in a row have the same message, so the clients meet on a
+# machine of any speed.  Now and then, the consumer is one that nobody knows yet.
 my $message = q{
 	\set roll random(1, 10)
-	SELECT (extract(epoch FROM clock_timestamp()) * 2000)::bigint AS m,
-		   (extract(epoch FROM clock_timestamp()) * 4)::bigint AS c \gset
+	SELECT n / 4 AS m, n / 400 AS c FROM nextval('delivery') n \gset
 };
 
 # in one statement, in a transaction that may roll back, after a savepoint,
@@ -87,11 +87,11 @@ my %scripts = (
 });
 
 $node->pgbench(
-	'--no-vacuum --client=6 --jobs=2 --time=5',
+	'--no-vacuum --client=6 --jobs=2 --transactions=2000 --random-seed=16',
 	0,
 	[qr{number of failed transactions: 0|^((?!aborted).)*$}s],
 	[qr{^(?!.*ERROR)}s],
-	'six clients claim what the clock says',
+	'six clients claim the same messages',
 	\%scripts);
 
 is( $node->safe_psql(
