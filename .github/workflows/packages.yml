@@ -8,9 +8,9 @@ jobs:
       fail-fast: false
       matrix:
         legs:
-          - lint clients latest console
+          - lint clients hosts latest console
           - contract adapters
-          - dotnet e2e bookstore
+          - dotnet buses e2e bookstore
           - rabbitmq kafka tls few-bad-days
           - programs old-runners old-inbox portable
     uses: ./.github/workflows/legs.yml
