@@ -7,8 +7,7 @@ tap_files()
 {
     local file tags slow='' others=''
 
-    for file in test/extension/t/*.pl; do
-        tags=$(sed -n 's/^# Tags: *//p' "$file")
+    while read -r file tags; do
         [[ $tags =~ ^((slow|host|load)\ *)*$ ]] ||
             die "$file: unknown tag in \"$tags\"; the tags are slow, host and load"
         case $1 in
@@ -21,7 +20,8 @@ tap_files()
             *slow*) slow+="$file " ;;
             *) others+="$file " ;;
         esac
-    done
+    done <<<"$(awk 'FNR == 1 { printf "%s%s", (NR > 1 ? "\n" : ""), FILENAME }
+        sub(/^# Tags:/, " ") { printf "%s", $0 }' test/extension/t/*.pl)"
     echo "$slow$others"
 }
 
