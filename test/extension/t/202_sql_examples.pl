@@ -139,6 +139,11 @@ sub test_view_trigger
 	is(ask($sink, report(qw(d e))) . $stored->(), 'a b c d e',
 		"$edition: those rows can be sent again, and the table's trigger keeps its search path");
 	test_refill('view_trigger', 'reading', $sink, report('a'));
+
+	is($stored->('SET session_replication_role = replica', report('g')), 'a', "$edition: a replica's session stores nothing");
+	my ($view) = source('view_trigger') =~ /^(CREATE VIEW .*)$/m;
+	$node->safe_psql($edition, "DROP VIEW incoming_reading; $view GRANT INSERT ON incoming_reading TO sink");
+	is(ask($sink, report('a')) . ' ' . $stored->(), '55000 a', "$edition: without its trigger, the view refuses rows");
 	end_session($sink);
 	return;
 }
