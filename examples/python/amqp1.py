@@ -21,7 +21,7 @@ from proton.utils import BlockingConnection
 from bookstore import reserve
 
 address = sys.argv[1]
-inbox = Inbox(psycopg.connect(), address, fingerprint="json")
+inbox = Inbox(psycopg.connect(), address, schema="inbox", fingerprint="json")
 receiver = BlockingConnection(os.environ["AMQP1_URL"]).create_receiver(address)
 while True:
     inbox.run_due(reserve(address))

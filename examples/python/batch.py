@@ -15,7 +15,7 @@ from bookstore import reserve
 
 SIZE = 50
 queue = sys.argv[1]
-inbox = Inbox(psycopg.connect(), queue, fingerprint="json")
+inbox = Inbox(psycopg.connect(), queue, schema="inbox", fingerprint="json")
 broker = pika.BlockingConnection(pika.URLParameters(os.environ["AMQP_URL"])).channel()
 broker.basic_qos(prefetch_count=SIZE)
 batch: dict[int, Message] = {}  # by delivery tag

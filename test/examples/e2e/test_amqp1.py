@@ -10,6 +10,7 @@ from proton import Message
 from proton.utils import BlockingConnection
 from work import Work, order_body
 
+SCHEMA = "inbox"
 QUEUE = "amqp1"
 ADDRESS = "/amq/queue/" + QUEUE
 COUNT = 100

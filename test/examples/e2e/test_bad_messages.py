@@ -11,6 +11,7 @@ from message_table import DEAD, DURING_OUTAGE, MESSAGES, PROCESSED, build, make_
 from programs import CONSUMERS, cases, chosen
 from waiting import becomes_true, eventually, wait_until
 
+SCHEMA = "inbox"
 TRANSPORTS = {
     "python": transports.RabbitMqWithRunner,
     "batch": transports.RabbitMqWithPackage,

@@ -10,6 +10,7 @@ from settings import HAS_DOTNET, MESSAGE_COUNT
 from waiting import wait_until
 from work import order_body
 
+SCHEMA = "inbox"
 FAST = chosen(["python", "batch", "node", "java", "ruby"])
 # These are slow to start.
 SLOW = chosen(["dotnet", "csharp"] if HAS_DOTNET else [])

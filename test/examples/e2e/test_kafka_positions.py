@@ -10,6 +10,7 @@ from settings import EXAMPLES
 from waiting import eventually, wait_until
 from work import Work, order_body
 
+SCHEMA = "inbox"
 TOPIC = "positions"
 PARTITIONS = (0, 1)
 

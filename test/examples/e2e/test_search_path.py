@@ -6,9 +6,9 @@ from waiting import wait_until
 from work import Work
 
 COMMANDS = {
-    # A runner does not depend on what schema.sql has added to the search path.
+    # The first two do not depend on what schema.sql has added to the search path.
     "runner": ["env", "PGOPTIONS=-c search_path=public", *CONSUMERS["python"]],
-    "package": CONSUMERS["batch"],
+    "package": ["env", "PGOPTIONS=-c search_path=public", *CONSUMERS["batch"]],
     "sql": CONSUMERS["ruby"],
 }
 

@@ -11,13 +11,18 @@ module.exports = function serve(commands, LostClaim) {
   async function run(handle) {
     for (let line = await lines.next(); !line.done; line = await lines.next()) {
       const [, verb, argument] = /^(\S+) ?(.*)/.exec(line.value);
-      if (verb === 'return') return;
+      if (verb === 'stray') failAfter(Number(argument), handle).catch(console.error);
+      if (verb === 'return' || verb === 'stray') return;
       if (verb === 'fail') throw new Error('the work fails');
       answer(await commands[verb](argument, handle, block).then(() => 'ok', (error) => {
         console.error(error);
         return error instanceof LostClaim ? 'lost' : 'error';
       }));
     }
+  }
+
+  async function failAfter(queries, handle) {
+    for (let left = queries; left >= 0; left--) await commands.sql(`SELECT 1 / ${left}`, handle);
   }
 
   function block(handle) {
