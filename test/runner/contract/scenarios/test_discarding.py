@@ -1,4 +1,6 @@
 """What an operator discards does not begin, although a runner has read it already."""
+from contextlib import contextmanager
+
 import pytest
 from harness import Gate, Mailer, Raise, eventually, expect, require, scenario, wait_until
 
@@ -152,29 +154,60 @@ def test_a_discard_stops_a_long_list_too(world):
 
 @scenario(since="1.10", inbox_since="1.6", any_edition=True, any_runtime=True)
 @pytest.mark.parametrize("count", [1, 12])
-def test_a_duplicate_retries_an_effect_that_has_failed(world, count):
+def test_a_duplicate_retries_a_failed_effect_without_polling(world, count):
     runner, begun = start_after_a_refusal(world, count, polling=False)
     runner.handle("a").wait()
     expect(begun, ["email 1", *(f"email {number + 1}" for number in range(count))])
 
 
-@scenario(since="1.10", inbox_since="1.6", any_edition=True, any_runtime=True)
-def test_an_effect_that_the_dispatcher_takes_from_a_duplicate_happens_once(world):
-    """Each may give way to the other, and the effect then waits for its next retry."""
-    runner, begun = start_after_a_refusal(world, 3)
+@scenario(since="1.13", inbox_since="1.13", any_edition=True, any_runtime=True)
+@pytest.mark.parametrize("count", [1, 12])
+def test_a_duplicate_retries_an_effect_that_has_failed(world, count):
+    runner, begun = start_after_a_refusal(world, count)
+    runner.handle("a").wait()
+    eventually(lambda: begun, ["email 1", *(f"email {number + 1}" for number in range(count))])
+
+
+@contextmanager
+def race_for_second_email(world):
+    """Locks its record, to stop the slot or the dispatcher until the other has come too."""
+    def have_both_come():
+        """Their statements differ. Python waits at intervals, so they may never wait at once."""
+        statements.update(world.column("SELECT query FROM pg_stat_activity"
+                                       " WHERE wait_event_type = 'Lock' AND query ~ 'idem_begin'"))
+        expect(world.unsent("error")["email 2"], None)
+        return len(statements) == 2
+
+    statements = set()
     key = world.unsent("headers -> '$idem_send' ->> 'idempotency_key'")["email 2"]
-    # This lock stops whichever comes first, until the other has come too.
+    wait_until(lambda: world.unsent("held")["email 2"])
     with world.server.connect() as session, session.transaction(force_rollback=True):
         session.execute("SELECT idem_begin(%s::text, 'orders')", [f"effect:{key}"])
-        duplicate = runner.handle("a")
-        wait_until(lambda: world.unsent("error")["email 2"] or duplicate.ended.is_set())
-    duplicate.wait()
-    runner.stop().wait()
+        yield
+        wait_until(have_both_come, "the slot and the dispatcher wait for the record")
 
-    world.age("90 min")
-    _, begun_later = start(world, [], lambda _: None)
-    eventually(lambda: world.unsent("id"), {})
-    expect(begun + begun_later, ["email 1", "email 1", "email 2", "email 3"])
+
+@scenario(since="1.13", inbox_since="1.13", any_runtime=True)
+def test_a_duplicate_after_a_refusal_does_not_postpone_the_next_effect(world):
+    runner, begun = start_after_a_refusal(world, 3)
+    with race_for_second_email(world):
+        runner.handle("a")
+    eventually(lambda: world.unsent("error"), {})
+    expect(begun, ["email 1", "email 1", "email 2", "email 3"])
+
+
+@scenario(since="1.13", inbox_since="1.13", only=["python", "dotnet"])
+def test_a_duplicate_during_an_effect_does_not_postpone_the_next(world):
+    """In Node.js, such a duplicate hands nothing over to the dispatcher."""
+    gate = Gate()
+    runner, begun = start(world, 3 * ["email"], gate)
+    runner.handle("a")
+    gate.wait_for()
+    runner.handle("a").wait()
+    with race_for_second_email(world):
+        gate.open()
+    eventually(lambda: world.unsent("error"), {})
+    expect(begun, ["email 1", "email 2", "email 3"])
 
 
 @scenario(since="1.11", inbox_since="1.6", any_edition=True, any_runtime=True)
