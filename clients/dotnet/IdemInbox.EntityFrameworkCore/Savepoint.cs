@@ -7,6 +7,8 @@ namespace IdemInbox;
 // A savepoint that behaves like a transaction: it rolls back unless it is committed.
 internal sealed class Savepoint(DbTransaction outer, Action? rolledBack = null) : IDbContextTransaction, IInfrastructure<DbTransaction>
 {
+    private readonly DbConnection? connection = outer.Connection;
+
     public Guid TransactionId { get; } = Guid.NewGuid();
 
     public bool IsOpen { get; private set; }
@@ -75,15 +77,5 @@ internal sealed class Savepoint(DbTransaction outer, Action? rolledBack = null) 
         outer.ReleaseAsync(name, cancellationToken);
 
     // After a lost connection, an error here would hide the first one.
-    private bool MustRollBack()
-    {
-        try
-        {
-            return IsOpen && outer.Connection?.State == System.Data.ConnectionState.Open;
-        }
-        catch (ObjectDisposedException)
-        {
-            return false;
-        }
-    }
+    private bool MustRollBack() => IsOpen && connection?.State == System.Data.ConnectionState.Open && outer.IsOn(connection);
 }

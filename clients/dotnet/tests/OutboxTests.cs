@@ -61,6 +61,8 @@ public class OutboxTests(Database test)
 
     internal sealed class Acknowledgement() : TaskCompletionSource(TaskCreationOptions.RunContinuationsAsynchronously), IReceiveObserver
     {
+        public bool HasFaulted { get; private set; }
+
         public async Task PostReceive(ReceiveContext context) => TrySetResult();
 
         public async Task ReceiveFault(ReceiveContext context, Exception exception) => TrySetException(exception);
@@ -70,8 +72,8 @@ public class OutboxTests(Database test)
         public Task PostConsume<T>(ConsumeContext<T> context, TimeSpan duration, string consumerType)
             where T : class => Task.CompletedTask;
 
-        public Task ConsumeFault<T>(ConsumeContext<T> context, TimeSpan duration, string consumerType, Exception exception)
-            where T : class => Task.CompletedTask;
+        public async Task ConsumeFault<T>(ConsumeContext<T> context, TimeSpan duration, string consumerType, Exception exception)
+            where T : class => HasFaulted = true;
     }
 
     [Theory]

@@ -1,6 +1,7 @@
 // UseIdemInbox() with Wolverine on RabbitMQ.
 using System.Collections.Concurrent;
 using System.ComponentModel.DataAnnotations.Schema;
+using System.Diagnostics;
 using IdemInbox;
 using Microsoft.EntityFrameworkCore;
 using Microsoft.Extensions.DependencyInjection;
@@ -103,8 +104,14 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
         }
     }
 
-    async Task<IHost> StartAsync(TestQueue input, TestQueue output, string setup, Type? incoming = null)
+    async Task<IHost> StartAsync(TestQueue input, TestQueue output, string setup, Type? incoming = null, CommitHooks? hooks = null)
     {
+        void Connect(DbContextOptionsBuilder shop)
+        {
+            shop.UseNpgsql(Server.Name);
+            hooks?.AddTo(shop);
+        }
+
         var builder = Host.CreateEmptyApplicationBuilder(null);
         builder.Services.AddSingleton<Failures>().AddScoped<Repository>().AddIdemInbox(options => options.Schema = Edition.Schema);
         builder.UseWolverine(options =>
@@ -116,23 +123,23 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
             options.ListenToRabbitQueue(input.Name).ProcessInline().DefaultIncomingMessage(incoming ?? typeof(Order));
             var confirmations = options.PublishMessage<Confirmation>().ToRabbitQueue(output.Name);
             options.UseIdemInbox<Shop>();
-            options.OnException<FormatException>().RetryWithCooldown(TimeSpan.Zero, TimeSpan.Zero);
+            options.OnException(error => error is FormatException || hooks != null).RetryWithCooldown(TimeSpan.Zero, TimeSpan.Zero);
             options.Services.AddDbContext<Ledger>(ledger => ledger.UseNpgsql(Server.Name), optionsLifetime: ServiceLifetime.Singleton);
             if (setup == "pool")
-                options.Services.AddDbContextPool<Shop>(shop => shop.UseNpgsql(Server.Name));
+                options.Services.AddDbContextPool<Shop>(Connect);
             else if (setup == "store only")
             {
                 confirmations.UseDurableOutbox();
                 options.PersistMessagesWithPostgresql(Server.Name, "wolverine");
-                options.Services.AddDbContext<Shop>(shop => shop.UseNpgsql(Server.Name));
+                options.Services.AddDbContext<Shop>(Connect);
             }
             else if (setup == "plain")
-                options.Services.AddDbContext<Shop>(shop => shop.UseNpgsql(Server.Name), optionsLifetime: ServiceLifetime.Singleton);
+                options.Services.AddDbContext<Shop>(Connect, optionsLifetime: ServiceLifetime.Singleton);
             else
             {
                 confirmations.UseDurableOutbox();
                 options.PersistMessagesWithPostgresql(Server.Name, "wolverine");
-                options.Services.AddDbContextWithWolverineIntegration<Shop>(shop => shop.UseNpgsql(Server.Name));
+                options.Services.AddDbContextWithWolverineIntegration<Shop>(Connect);
                 options.UseEntityFrameworkCoreTransactions(TransactionMiddlewareMode.Lightweight);
                 options.Policies.AutoApplyTransactions();
                 options.PublishDomainEventsFromEntityFrameworkCore<Row>(row => row.Events);
@@ -143,11 +150,11 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
         return host;
     }
 
-    // Delivers a message twice. The listener takes one at a time, so a third marks the end.
-    async Task<string> PlayAsync(TestQueue input, string plan)
+    // Delivers copies of a message. The listener takes one at a time, so another message marks the end.
+    async Task<string> PlayAsync(TestQueue input, string plan, int copies = 2)
     {
         var (id, consumer) = (Guid.NewGuid(), Name + plan);
-        for (var copy = 0; copy < 2; copy++)
+        for (var copy = 0; copy < copies; copy++)
             await input.PublishAsync($"{id}", $$"""{"Consumer": "{{consumer}}", "Plan": "{{plan}}"}""");
         await input.PublishAsync($"{Guid.NewGuid()}", $$"""{"Consumer": "{{id}}", "Plan": ""}""");
         await Wait.UntilAsync(async () => await Server.OrdersAsync($"{id}") != "" || (await input.CountAsync()).Item3 > 0);
@@ -222,6 +229,49 @@ public class WolverineTests(PortableEdition edition) : EditionTests(edition)
             await Server.AskAsync("DROP FUNCTION note CASCADE; DROP SEQUENCE outside");
         }
         Assert.Equal(sent, (await output.CountAsync()).Item1);
+    }
+
+    // Each message has one copy, so only a retry can bring its work back.
+    [Theory]
+    [InlineData("plain", false)]
+    [InlineData("plain", true)]
+    [InlineData("outbox", false)]
+    [InlineData("outbox", true)]
+    public async Task A_hook_that_aborts_the_transaction_loses_no_message(string setup, bool seesCommits)
+    {
+        await using var input = await TestQueue.CreateAsync();
+        await using var output = await TestQueue.CreateAsync();
+        var hooks = new CommitHooks(seesCommits);
+        using var host = await StartAsync(input, output, setup, hooks: hooks);
+        async Task ExpectOnceAsync(string hook, string plan)
+        {
+            // The previous message has committed, so none of its hooks is left to run.
+            hooks.Next = hook;
+            var orders = await PlayAsync(input, $"{Guid.NewGuid()} {plan}", copies: 1);
+            Assert.Equal((hook, "1", null), (hook, orders, hooks.Next));
+        }
+
+        // Without an interceptor of commits, a healthy transaction costs no further round trip.
+        var checks = 0;
+        using var queries = new ActivityListener
+        {
+            ShouldListenTo = source => source.Name == "Npgsql",
+            Sample = (ref _) => ActivitySamplingResult.AllData,
+            ActivityStopped = span => Interlocked.Add(ref checks, span.Tags.Count(tag => $"{tag.Value}".Contains("pg_xact_status"))),
+        };
+        ActivitySource.AddActivityListener(queries);
+        Assert.Equal(("1", seesCommits), (await PlayAsync(input, "healthy"), checks > 0));
+
+        var names = seesCommits ? [CommitHooks.OfCommit] : CommitHooks.OfSave;
+        foreach (var hook in names)
+            await ExpectOnceAsync(hook, "event");
+        hooks.Action = context => context.Database.RollbackTransaction();
+        await ExpectOnceAsync(seesCommits ? CommitHooks.OfCommit : "SavedChanges", "rolls back");
+
+        var events = setup == "outbox" ? (uint)names.Length : 0;
+        await Wait.UntilAsync(async () => (await output.CountAsync()).Item1 >= events);
+        await host.StopAsync();
+        Assert.Equal(events, (await output.CountAsync()).Item1);
     }
 
     [Fact]

@@ -66,13 +66,13 @@ internal sealed class DataSourceDriver : IDriver
         await using var scope = services?.CreateAsyncScope();
         await BorrowAsync(async connection =>
         {
-            await using var transaction = await connection.BeginTransactionAsync(cancellation);
-            var lent = new LentTransaction(connection, transaction);
+            var transaction = await connection.BeginTransactionAsync(cancellation);
+            await using var lent = new LentTransaction(connection, transaction);
             var held = await work(connection, async pending =>
             {
                 await lent.RunAsync(
                     pending, () => handler(new(pending, lent, scope?.ServiceProvider), cancellation), cancellation);
-                ClaimTransaction.EnsureOpen(transaction);
+                lent.EnsureOpen();
             });
             await (held != null
                 ? FinishCursor.RunAsync(connection, commit: true, cancellation, held.IsPrepared, lent.IsGuarded)

@@ -17,7 +17,8 @@ internal static class FinishCursor
         $"DECLARE {Name} NO SCROLL CURSOR FOR " +
         $"SELECT current_setting('{Name}') WHERE {Sql.Prefix(schema)}idem_finish() = 0";
 
-    public static async Task RunAsync(
+    // If it leaves the commit to the caller, it returns the transaction's id.
+    public static async Task<string?> RunAsync(
         NpgsqlConnection connection, bool commit, CancellationToken cancellation, bool prepare = false,
         bool isGuarded = false)
     {
@@ -26,13 +27,15 @@ internal static class FinishCursor
         // A rollback to a savepoint may have closed the LentTransaction's guard already, so this names no cursor.
         if (isGuarded)
             batch.Add("CLOSE ALL");
-        if (commit)
-            batch.Add("COMMIT");
+        batch.Add(commit ? "COMMIT" : ClaimTransaction.IdQuery);
         try
         {
             if (prepare)
                 await batch.PrepareAsync(cancellation);
+            if (!commit)
+                return (string?)await batch.ExecuteScalarAsync(cancellation);
             await batch.ExecuteNonQueryAsync(cancellation);
+            return null;
         }
         catch (PostgresException error) when (HasNoClaim(error))
         {
