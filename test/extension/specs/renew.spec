@@ -17,6 +17,8 @@ step two_begin		{ BEGIN; }
 step two_claim		{ SELECT idem_claim('m-1', 'export'); }
 step two_many		{ SELECT * FROM idem_claim_many(ARRAY['m-2', 'm-1'], 'export'); }
 step two_forget		{ SELECT idem_forget('m-1', 'export'); }
+step renew_off		{ SELECT idem_register('export', renew => false); }
+step renew_on		{ SELECT idem_register('export', renew => true); }
 step two_commit		{ COMMIT; }
 step two_rollback	{ ROLLBACK; }
 
@@ -42,6 +44,9 @@ permutation pack two_begin two_forget one_claim two_commit rows one_claim
 permutation pack two_begin two_forget one_claim two_rollback rows one_claim rows
 permutation pack one_begin one_claim two_forget one_commit rows two_claim
 permutation pack one_begin one_claim two_forget one_rollback rows two_claim
+
+# An open session follows a change of the option.
+permutation renew_off one_claim rows renew_on one_claim rows
 
 # Packing
 permutation one_begin one_claim pack one_commit pack rows
