@@ -90,8 +90,16 @@ $node->safe_psql('postgres', q{
 	CREATE ROLE tenant;
 	CREATE TABLE who (name name);
 	GRANT INSERT ON who TO tenant;
-	CREATE FUNCTION note_who() RETURNS trigger LANGUAGE plpgsql AS
-		$$ BEGIN INSERT INTO public.who VALUES (current_user); RETURN NULL; END $$;
+	CREATE FUNCTION note_who() RETURNS trigger LANGUAGE plpgsql AS $$
+	BEGIN
+		BEGIN
+			SET LOCAL ROLE NONE;
+		EXCEPTION WHEN insufficient_privilege THEN
+			NULL;
+		END;
+		INSERT INTO public.who VALUES (current_user);
+		RETURN NULL;
+	END $$;
 	CREATE TRIGGER note_who AFTER INSERT ON idem_history_segment
 		EXECUTE FUNCTION note_who();
 	SELECT format('ALTER TABLE %s OWNER TO tenant', oid::regclass)
@@ -100,7 +108,7 @@ $node->safe_psql('postgres', q{
 	SELECT idem_age('1 hour')});
 wait_for_packing($node, 'postgres');
 is($node->safe_psql('postgres', 'SELECT name FROM who'),
-	'tenant', 'a trigger does not run with the rights of a superuser');
+	'tenant', 'a trigger does not run with the rights of a superuser, even if it resets its role');
 
 unlike(slurp_file($node->logfile),
 	qr/ERROR:|PANIC:|TRAP:|idem_inbox worker .*fail.* in database "postgres"/,
