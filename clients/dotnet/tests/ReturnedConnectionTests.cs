@@ -30,7 +30,7 @@ public abstract class ReturnedConnectionTests(Edition edition, bool efCore) : Ru
     {
         NpgsqlTransaction request = null!;
         NpgsqlConnection borrowed = null!;
-        var runner = Runner(async (work, _) =>
+        var runner = Runner(async (work, token) =>
         {
             var (backend, transaction) = (work.Connection.ProcessID, work.Transaction);
             var database = work.Services.GetService<BookstoreContext>()?.Database;
@@ -40,11 +40,11 @@ public abstract class ReturnedConnectionTests(Edition edition, bool efCore) : Ru
                 {
                     "closes" => work.Connection.CloseAsync(),
                     "disposes" => transaction.DisposeAsync().AsTask(),
-                    "rolls the context back" => database!.RollbackTransactionAsync(),
+                    "rolls the context back" => database!.RollbackTransactionAsync(token),
                     _ => database!.CurrentTransaction!.DisposeAsync().AsTask(),
                 });
             borrowed = await BorrowAsync(work.Services.GetRequiredService<NpgsqlDataSource>(), backend);
-            request = await borrowed.BeginTransactionAsync();
+            request = await borrowed.BeginTransactionAsync(token);
             await Reserve(borrowed, 2);
         }, options => options.Polling = false);
 
