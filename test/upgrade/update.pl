@@ -241,6 +241,10 @@ else
 	}
 }
 
+# The update from 1.12 to 1.13 replaces only functions.
+my $locks_tables = 't' eq $node->safe_psql('postgres', q{
+	SELECT (installed_version, default_version) <> ('1.12', '1.13') FROM pg_available_extensions WHERE name = 'idem_inbox'});
+
 foreach my $case ([ 'opened', 'COMMIT', 'duplicate|duplicate' ], [ 'sealed', 'ROLLBACK', 'claimed|needs_reconciliation' ])
 {
 	my ($source, $end, $outcomes) = @$case;
@@ -250,8 +254,8 @@ foreach my $case ([ 'opened', 'COMMIT', 'duplicate|duplicate' ], [ 'sealed', 'RO
 	is($node->safe_psql($database, "$claims, idem_claim('meanwhile', 'ledger')"),
 		'busy|claimed', "$database: a prepared claim holds its message")
 	  unless $early;
-	like(($node->psql($database, "SET lock_timeout = '100ms'; $update"))[2], qr/lock timeout/,
-		"$database: the update waits for it");
+	like(($node->psql($database, "SET lock_timeout = '100ms'; $update"))[2], $locks_tables ? qr/lock timeout/ : qr/\A\z/,
+		"$database: the update waits for it only if it locks the tables");
 	is( $node->safe_psql($database, qq{
 			$end PREPARED '$source'; $update;
 			SELECT idem_pack() > 0;
