@@ -182,7 +182,10 @@ SELECT idem_resolve('a-1', 'mail', 'forget');
 SELECT idem_resolve('ok-claimed', 'mail', 'dismiss');
 \echo :LAST_ERROR_SQLSTATE
 SELECT idem_attention_after();
+-- The object that the error names depends on the server's minor version.
+\set VERBOSITY sqlstate
 SELECT * FROM idem_attention;
+\set VERBOSITY default
 SELECT * FROM idem_generation;
 SELECT * FROM idem_resolution;
 RESET ROLE;
