@@ -53,7 +53,10 @@ SET ROLE regress_idem_consumer;
 SELECT idem_claim(idem_short_id('m'), 'c', idem_fingerprint('a')), idem_complete();
 SELECT idem_dead('dead', 'c', 'poison', '"secret"');
 SELECT idem_forget('m', 'c');
+-- The object that the error names depends on the server's minor version.
+\set VERBOSITY sqlstate
 SELECT count(*) FROM idem_attention;
+\set VERBOSITY terse
 
 SET ROLE regress_idem_monitor;
 SELECT error, payload FROM idem_attention;

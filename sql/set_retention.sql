@@ -51,6 +51,9 @@ UPDATE pg_db_role_setting
 SET setconfig = setconfig || '{idem_inbox.retention=90 days, idem_inbox.retension=90d}'
 WHERE setrole = 0 AND setdatabase = (SELECT oid FROM pg_database WHERE datname = current_database());
 TABLE health;
+-- PostgreSQL 17.0 refuses to reset an unknown name with a reserved prefix.
+UPDATE pg_db_role_setting SET setconfig = array_remove(setconfig, 'idem_inbox.retension=90d')
+WHERE 'idem_inbox.retension=90d' = ANY (setconfig) AND current_setting('server_version_num') = '170000';
 SELECT hint FROM idem_health() WHERE "check" = 'retention' \gset
 :hint
 TABLE health;
