@@ -36,10 +36,12 @@ my $idle = worker_of($node, 'idle');
 rounds(4);
 is($node->safe_psql('idle', 'SELECT count(*) FROM idem_ring'), 1, 'a new database is maintained');
 
+my $started = time;
 my $offset = -s $node->logfile;
 rounds(10);
 cmp_ok(visits($node, $busy, $offset), '>=', 10, 'where somebody writes, each round comes by');
-cmp_ok(visits($node, $idle, $offset), '<=', 2, 'where nobody does, few');
+# It gets a visit every eight naptimes, and the rounds take longer on a busy machine.
+cmp_ok(visits($node, $idle, $offset), '<=', 1 + (time + 1 - $started) / 8, 'where nobody does, few');
 
 $node->safe_psql('idle', "SELECT idem_begin('m-1', 'payment', lease => '1 hour')");
 $offset = -s $node->logfile;
