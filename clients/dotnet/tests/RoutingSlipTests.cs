@@ -126,6 +126,7 @@ public abstract class RoutingSlipTests(Edition edition, bool stores) : EditionTe
     readonly ConcurrentQueue<string> heard = [];
     int firstSteps, copies = 2;
     bool hasSavepoints = true, hasRetries;
+    CommitHooks? hooks;
 
     // The slip has order 1, another activity, and order 2 with the plan. It is delivered twice, and tries twice.
     [Theory]
@@ -159,6 +160,15 @@ public abstract class RoutingSlipTests(Edition edition, bool stores) : EditionTe
             (await Orders(), runs.Values.Sum(), string.Join(' ', heard)));
         Assert.Equal(0L, await Server.AskAsync(
             $"SELECT count(*) FROM {Edition.Quoted}.idem_inbox WHERE consumer = '{Name}.Reserves_execute'"));
+    }
+
+    // The package commits order 10 before the activity's own transaction begins.
+    [Fact]
+    public async Task A_swallowed_error_in_the_commit_of_earlier_writes_fails_the_try()
+    {
+        (hasSavepoints, copies, hooks) = (false, 1, new(seesCommits: true) { Next = CommitHooks.OfCommit });
+        await PlayAsync(false, new Item(1, "begins after a write"));
+        Assert.Equal(("1 10", 2, null), (await Orders(), runs[1], hooks.Next));
     }
 
     [Fact]
@@ -211,10 +221,13 @@ public abstract class RoutingSlipTests(Edition edition, bool stores) : EditionTe
     {
         var collection = Server.AddTo(new ServiceCollection());
         if (!hasSavepoints)
-            collection.AddScoped(provider => new BookstoreContext(new DbContextOptionsBuilder()
-                .UseNpgsql(Server.Name,
-                    hasRetries ? npgsql => npgsql.EnableRetryOnFailure(2, TimeSpan.Zero, null) : null)
-                .UseApplicationServiceProvider(provider).Options));
+            collection.AddScoped(provider =>
+            {
+                var options = new DbContextOptionsBuilder().UseApplicationServiceProvider(provider)
+                    .UseNpgsql(Server.Name, hasRetries ? npgsql => npgsql.EnableRetryOnFailure(2, TimeSpan.Zero, null) : null);
+                hooks?.AddTo(options);
+                return new BookstoreContext(options.Options);
+            });
         await using var services = collection.AddSingleton(this)
             .AddIdemInbox(options => options.ConsumerPrefix = Name + ".").AddMassTransit(bus =>
             {
