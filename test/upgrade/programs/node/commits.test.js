@@ -60,3 +60,20 @@ program('a savepoint may be rolled back, and a pool may roll back around each tr
   });
   assert.deepEqual([outcome, await world.inserted()], ['claimed', ['a']]);
 });
+
+program('a test may roll each transaction back, by throwing inside it', async (world) => {
+  const undo = new Error('undo');
+  const inbox = world.inbox({}, {
+    query: (...query) => world.adapter.query(...query),
+    async transaction(work) {
+      let result;
+      await assert.rejects(world.adapter.transaction(async (tx) => {
+        result = await work(tx);
+        throw undo;
+      }), undo);
+      return result;
+    },
+  });
+  const { outcome } = await inbox.process({ id: 'a' }, (tx, message) => world.insert(tx, message));
+  assert.deepEqual([outcome, await world.inserted()], ['claimed', []]);
+});
