@@ -29,6 +29,7 @@ public static class WithMassTransit
 {
     public static void Add<TConsumer>(IServiceCollection services, string postgres, Uri broker) where TConsumer : class, IConsumer
     {
+        services.AddIdemInbox(options => options.Schema = "inbox");
         services.AddDbContext<BookstoreContext>(options => options.UseNpgsql(postgres));
         services.AddMassTransit(bus =>
         {

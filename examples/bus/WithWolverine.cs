@@ -18,6 +18,7 @@ public static class WithWolverine
 {
     public static void Add(IServiceCollection services, string postgres, Uri broker)
     {
+        services.AddIdemInbox(options => options.Schema = "inbox");
         services.AddDbContext<BookstoreContext>(options => options.UseNpgsql(postgres));
         services.AddWolverine(options =>
         {

@@ -32,7 +32,7 @@ class Approaches(DbContextOptions options, NpgsqlDataSource database, Provider p
     public async Task<Outcome> ReserveStock(Guid messageId)
     {
         await using var context = new BookstoreContext(options);
-        return await context.ProcessAsync(new(messageId, "inventory.reserve-stock"),
+        return await context.ProcessAsync(new(messageId, "inventory.reserve-stock") { Schema = "inbox" },
             () => context.ReserveAsync("Dune", copies: 2));
     }
 
@@ -46,10 +46,10 @@ class Approaches(DbContextOptions options, NpgsqlDataSource database, Provider p
             await using var transaction = await context.Database.BeginTransactionAsync();
             await context.ReserveAsync("Dune", copies: 2);
             var connection = (NpgsqlConnection)context.Database.GetDbConnection();
-            var outcome = await connection.ClaimAsync(new(messageId, Reservation));
+            var outcome = await connection.ClaimAsync(new(messageId, Reservation) { Schema = "inbox" });
             if (outcome != Outcome.Claimed)
                 return outcome;
-            await connection.FinishAsync();
+            await connection.FinishAsync("inbox", CancellationToken.None);
             await transaction.CommitAsync();
             return outcome;
         });
@@ -57,7 +57,7 @@ class Approaches(DbContextOptions options, NpgsqlDataSource database, Provider p
 
     // Has the inbox compare the content. With Npgsql instead of EF Core.
     public Task<Outcome> ReserveCopies(Guid messageId, int copies) =>
-        database.ProcessAsync(new(messageId, Reservation, Content: $"{copies} copies of Dune"),
+        database.ProcessAsync(new(messageId, Reservation, Content: $"{copies} copies of Dune") { Schema = "inbox" },
             async connection =>
             {
                 await using var update = connection.CreateCommand();
@@ -77,7 +77,7 @@ class Approaches(DbContextOptions options, NpgsqlDataSource database, Provider p
     Task<Outcome> Request(Claim claim, string request, bool ask)
     {
         var key = Key(claim.Consumer, claim.MessageId);
-        return database.ActAsync(claim, () => provider.ExecuteAsync(key, request),
+        return database.ActAsync(claim with { Schema = "inbox" }, () => provider.ExecuteAsync(key, request),
             ask ? () => provider.WasExecutedAsync(key) : null);
     }
 

@@ -27,9 +27,10 @@ public delegate Task<Outcome> Handler(Claim claim, CancellationToken cancellatio
 /// The retry budget: a message is dead-lettered when its handler has thrown this often. Database outages
 /// do not count.
 /// </param>
+/// <param name="schema">Where the inbox is installed.</param>
 public sealed class Consumer(
     IConnectionFactory broker, string queue, Handler handle, ILogger<Consumer> log, ushort atOnce = 10,
-    int maxFailures = 5) : BackgroundService
+    int maxFailures = 5, string schema = "inbox") : BackgroundService
 {
     // Travels with the message, so it survives restarts and counts failures before the claim too.
     private const string FailuresHeader = "idem-inbox-failures";
@@ -90,7 +91,10 @@ public sealed class Consumer(
     {
         // without an id it is refused, as an empty one is
         var claim = new Claim(
-            delivery.BasicProperties.MessageId ?? "", queue, Encoding.UTF8.GetString(delivery.Body.Span));
+            delivery.BasicProperties.MessageId ?? "", queue, Encoding.UTF8.GetString(delivery.Body.Span))
+        {
+            Schema = schema,
+        };
         using var activity = Activities.StartActivity($"process {queue}", ActivityKind.Consumer);
         activity?.SetTag("messaging.message.id", claim.MessageId);
         activity?.SetTag("idem_inbox.consumer", queue);

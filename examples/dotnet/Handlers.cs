@@ -72,7 +72,8 @@ public static class Handlers
     {
         var insert = new NpgsqlBatchCommand(Insert);
         insert.Parameters.AddRange(Values(claim, OrderPlaced.Of(claim)));
-        return database.ProcessAtOnceAsync(claim, [insert, new("SELECT idem_complete()")], cancellation);
+        var complete = new NpgsqlBatchCommand($"SELECT \"{claim.Schema}\".idem_complete()");
+        return database.ProcessAtOnceAsync(claim, [insert, complete], cancellation);
     };
 
     const string Insert = "INSERT INTO reservation VALUES ($1, $2, $3, $4)";

@@ -24,6 +24,7 @@ if (Environment.GetEnvironmentVariable("AMQP_URL") is string url)
 builder.Services
     .AddSingleton(NpgsqlDataSource.Create(server))
     .AddSingleton<IConnectionFactory>(broker)
+    .AddIdemInbox(inbox => inbox.Schema = "inbox")
     .AddHealthChecks().AddIdemInbox("inbox");
 // Not AddHostedService(): that takes one service of each class, and ignores the others.
 foreach (var queue in args)

@@ -17,7 +17,7 @@ import javax.net.ssl.SSLSocket;
  *     AMQP_URL=amqp://... JDBC_URL=jdbc:postgresql://... java Consumer QUEUE
  *
  * The queue's name serves as the consumer's name. Set INBOX_SCHEMA unless the
- * inbox is on the search path.
+ * inbox is in the schema inbox.
  *
  * It acknowledges each message as it finishes. With offsets, as in Kafka, that
  * would lose messages; see Inbox.submit().
@@ -31,7 +31,7 @@ public class Consumer {
         }
         String queue = arguments[0], url = setting("JDBC_URL");
         var options = new Inbox.Options();
-        options.schema = System.getenv("INBOX_SCHEMA");
+        options.schema = System.getenv().getOrDefault("INBOX_SCHEMA", "inbox");
         options.compareAsJson = true;
         var transactions = new Inbox.JdbcTransactions(() -> DriverManager.getConnection(url));
         consume(setting("AMQP_URL"), queue,

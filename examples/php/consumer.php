@@ -3,8 +3,8 @@
 //
 //     AMQP_URL=amqp://... PGHOST=... php consumer.php QUEUE
 //
-// The queue's name serves as the consumer's name. Set INBOX_SCHEMA unless the inbox is on the
-// search path. TIME_LIMIT is how many seconds a transaction may take, including its handler.
+// The queue's name serves as the consumer's name. Set INBOX_SCHEMA unless the inbox is in the
+// schema inbox. TIME_LIMIT is how many seconds a transaction may take, including its handler.
 // Your work goes into Consumer::handle(). PHP needs the extensions pgsql, pcntl and sockets.
 //
 // With offsets, as in Kafka, commit one only when all earlier records are processed or stored too,
@@ -405,6 +405,6 @@ if (get_included_files()[0] === __FILE__) { // unless another program has includ
         error_log('usage: AMQP_URL=amqp://... php consumer.php QUEUE');
         exit(1);
     }
-    $consumer = new Consumer($argv[1], (int) (getenv('TIME_LIMIT') ?: 60), getenv('INBOX_SCHEMA') ?: null);
+    $consumer = new Consumer($argv[1], (int) (getenv('TIME_LIMIT') ?: 60), getenv('INBOX_SCHEMA') ?: 'inbox');
     $consumer->run(getenv('AMQP_URL'));
 }

@@ -17,7 +17,7 @@ public class SpringConsumer {
         }
         String queue = arguments[0];
         var options = new Inbox.Options();
-        options.schema = System.getenv("INBOX_SCHEMA");
+        options.schema = System.getenv().getOrDefault("INBOX_SCHEMA", "inbox");
         options.compareAsJson = true;
 
         var pool = createPool(Consumer.setting("JDBC_URL"), options);

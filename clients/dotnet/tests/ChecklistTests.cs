@@ -132,8 +132,7 @@ public abstract class ChecklistTests(Edition edition) : EditionTests(edition)
     public async Task The_examples_handlers(string with)
     {
         await Register(Name);
-        var settings = new NpgsqlConnectionStringBuilder(Server.Name) { SearchPath = $"public, {Edition.Quoted}" }.ConnectionString;
-        await using var source = NpgsqlDataSource.Create(settings);
+        await using var source = NpgsqlDataSource.Create(Server.Name);
         var handle = with switch
         {
             "EF Core" => Handlers.WithEfCore(new DbContextOptionsBuilder().UseNpgsql(source).Options),
@@ -141,7 +140,7 @@ public abstract class ChecklistTests(Edition edition) : EditionTests(edition)
             "Dapper" => Handlers.WithDapper(source),
             _ => Handlers.AtOnce(source),
         };
-        var claim = new Claim(1, Name, """{"data": {"order_id": 1, "title": "Dune", "copies": 2}}""");
+        var claim = new Claim(1, Name, """{"data": {"order_id": 1, "title": "Dune", "copies": 2}}""") { Schema = Edition.Schema };
         Assert.Equal((Outcome.Claimed, Outcome.Duplicate, "1"),
             (await handle(claim, default), await handle(claim, default), await Orders()));
     }

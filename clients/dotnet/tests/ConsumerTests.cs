@@ -13,7 +13,7 @@ public class ConsumerTests(Database test)
     static Consumer Start(TestQueue queue, Handler handle, ushort atOnce = 1)
     {
         var consumer = new Consumer(
-            TestQueue.BrokerOfConsumers, queue.Name, handle, NullLogger<Consumer>.Instance, atOnce);
+            TestQueue.BrokerOfConsumers, queue.Name, handle, NullLogger<Consumer>.Instance, atOnce, schema: "public");
         _ = consumer.StartAsync(default);
         return consumer;
     }

@@ -111,7 +111,7 @@ class Scenes(Stage stage, Approaches approaches, Provider provider, Mark afterUp
         var before = provider.Executions(key);
         await deliver(message, true);
         var call = provider.Executions(key) > before ? "execute" : "complete";
-        var attempt = await stage.AskAsync<int>("SELECT attempt FROM idem_status($1, $2)", message, consumer);
+        var attempt = await stage.AskAsync<int>("SELECT attempt FROM inbox.idem_status($1, $2)", message, consumer);
         return $"takeover -> attempt {attempt}; provider asked by idempotency key:"
             + $" {provider.Answer} -> {call}; redelivered -> {Name(await deliver(message, true))}";
     }
@@ -127,7 +127,7 @@ class Scenes(Stage stage, Approaches approaches, Provider provider, Mark afterUp
     {
         var message = await stage.NewMessageAsync();
         async Task<string> Kept(string consumer) => await stage.AskAsync<bool>(
-            "SELECT EXISTS (SELECT FROM idem_status($1, $2))", message, consumer) ? "kept" : "expired";
+            "SELECT EXISTS (SELECT FROM inbox.idem_status($1, $2))", message, consumer) ? "kept" : "expired";
 
         await approaches.ReserveStock(message);
         await CrashAsync(provider.After, () => approaches.ConfirmOrder(message));

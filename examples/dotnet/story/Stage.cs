@@ -102,8 +102,8 @@ class Stage(NpgsqlDataSource database)
     // A step can be blocked, as by autovacuum.
     public async Task RetentionPassesAsync(Func<Task<bool>> expired)
     {
-        await AskAsync<object>("SELECT idem_age('30 days')");
-        while (await AskAsync<string>("SELECT idem_maintain()") != "nothing" && !await expired())
+        await AskAsync<object>("SELECT inbox.idem_age('30 days')");
+        while (await AskAsync<string>("SELECT inbox.idem_maintain()") != "nothing" && !await expired())
             await Task.Delay(10);
     }
 }

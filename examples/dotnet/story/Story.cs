@@ -12,7 +12,6 @@ static class Story
         var bookstore = new NpgsqlConnectionStringBuilder(server)
         {
             Database = "bookstore",
-            SearchPath = "public, inbox",
             Options = "-c idem_inbox.lease=0",      // has run out when the message comes again
         }.ConnectionString;
         var afterUpdate = new AfterUpdate();
@@ -28,7 +27,7 @@ static class Story
             context.Add(new StockItem { Title = "Dune" });
             await context.SaveChangesAsync();
             foreach (var consumer in new[] { Approaches.Reservation, Approaches.Mail, Approaches.Payment })
-                await context.Database.ExecuteSqlAsync($"SELECT idem_register({consumer})");
+                await context.Database.ExecuteSqlAsync($"SELECT inbox.idem_register({consumer})");
             var provider = new Provider();
             var approaches = new Approaches(options, database, provider);
             await new Scenes(new(database), approaches, provider, afterUpdate.Mark).PlayAsync();

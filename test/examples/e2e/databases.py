@@ -50,6 +50,8 @@ def install(database, edition, schema):
         *(f"ALTER DATABASE {database} SET idem_inbox.{name} = {value};"
           for name, value in GUARDS.items() if edition == "extension"),
     ]
+    if schema != "public":  # for the tests' own statements
+        script.append(f'ALTER DATABASE {database} SET search_path = "$user", public, {schema};')
     subprocess.run(["psql", "-qX1", "-v", "ON_ERROR_STOP=1", "-f", "-", database],
                    input="\n".join(script), text=True, stdout=subprocess.DEVNULL, check=True)
 

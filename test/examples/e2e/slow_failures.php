@@ -20,4 +20,4 @@ final class SlowConsumer extends Consumer {
     }
 }
 
-(new SlowConsumer($argv[1], (int) getenv('TIME_LIMIT')))->run(getenv('AMQP_URL'));
+(new SlowConsumer($argv[1], (int) getenv('TIME_LIMIT'), 'inbox'))->run(getenv('AMQP_URL'));

@@ -11,6 +11,7 @@ from waiting import eventually, wait_until
 from work import COMMIT_LOCK, Work
 
 pytestmark = needs_dotnet
+SCHEMA = "inbox"
 
 # By order.
 POINTS = {1: "before publishing", 2: "after publishing"}

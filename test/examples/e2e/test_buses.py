@@ -9,6 +9,7 @@ from waiting import eventually, wait_until
 from work import Work
 
 pytestmark = needs_dotnet
+SCHEMA = "inbox"
 
 # The input queue, which also names the consumer, and the error queue.
 QUEUES = {"masstransit": ("ReserveStock", "ReserveStock_error"),

@@ -14,6 +14,7 @@ from settings import TOP, port
 from waiting import eventually
 
 pytestmark = needs_dotnet
+SCHEMA = "inbox"
 
 
 @pytest.fixture
@@ -52,7 +53,7 @@ def test_the_bookstore_tells_the_story_of_make_demo(create_database):
 
 def test_the_consumer_dead_letters_a_lost_claim_at_once(database, daemons, start):
     message = build(1, "lost claim", DEAD, {})
-    tries = make_work_lose_claim(database, "PERFORM idem_release('bad-1', 'losing')")
+    tries = make_work_lose_claim(database, "PERFORM inbox.idem_release('bad-1', 'losing')")
     with closing(transports.RabbitMq("losing", daemons)) as transport:
         transport.send(message)
         start("losing", [*dotnet("Bookstore"), "losing"])

@@ -18,6 +18,7 @@ from waiting import TIMEOUT, wait_until
 from work import Work
 
 pytestmark = needs_dotnet
+SCHEMA = "inbox"
 
 QUEUES = {"npgsql": "nuget-npgsql", "efcore": "nuget-efcore", "masstransit": "ReserveStock",
           "wolverine": "reserve-stock", "http": "nuget-http", "rabbitmq": "nuget-rabbitmq"}

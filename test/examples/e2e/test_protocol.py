@@ -18,6 +18,7 @@ from work import order_body
 LANGUAGES = chosen(["ruby", "php", "java", "go"])
 __test__ = bool(LANGUAGES)
 
+SCHEMA = "inbox"
 HERE = Path(__file__).parent
 FAILING_SLOWLY = {
     "ruby": ["ruby", str(HERE / "slow_failures.rb")],

@@ -30,7 +30,7 @@ if (mode == "masstransit")
 else if (mode == "wolverine")
     WithWolverine.Add(services, postgres, broker);
 else
-    services.AddSingleton(NpgsqlDataSource.Create(postgres)).AddIdemInbox()
+    services.AddSingleton(NpgsqlDataSource.Create(postgres)).AddIdemInbox(options => options.Schema = "inbox")
         .AddDbContext<BookstoreContext>(options => options.UseNpgsql());
 if (mode is "npgsql" or "efcore")
     services.AddHostedService(provider => new Consumer(new ConnectionFactory { Uri = broker }, $"nuget-{mode}",
