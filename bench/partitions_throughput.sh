@@ -27,12 +27,15 @@ round_today()
     round "$@"
 }
 
-# ratio probed|dated: of the extension to that form
-ratio()
+# row probed|dated KIND CELLS: the extension's ratio to that form
+row()
 {
+    local ratio
+
     baseline=$1
-    run_rounds round_today inbox claim
-    ratio_to_baseline inbox
+    run_rounds round_today inbox "$2"
+    ratio=$(ratio_to_baseline inbox)
+    echo "| $kind | $3 | $ratio |"
 }
 
 cat <<TEXT
@@ -41,8 +44,8 @@ cat <<TEXT
 This runs [the two calls](#throughput) with $rows records, in $(describe_rounds), on
 $(nproc) cores (\`$(lscpu | sed -n 's/^Model name: *//p' | head -n 1)\`). Days of messages arrive between two checkpoints, which favors the partitions.
 
-| Ids | Extension, ratio to lock and probe | Extension, ratio to the day from the message |
-|---|---|---|
+| Ids | Partitions | Their round trips | The extension's round trips | Extension, ratio |
+|---|---|---|---|---|
 TEXT
 for kind in ${KINDS:-uuid4 uuid7}; do
     new_id=${new_ids[$kind]}
@@ -50,9 +53,11 @@ for kind in ${KINDS:-uuid4 uuid7}; do
     sql -v rows="$rows" -f "$here/daily.sql" \
         -c "INSERT INTO daily_inbox SELECT id(i), day_of(i), 1 FROM generate_series(1, $rows) i" \
         -c "VACUUM ANALYZE daily_inbox" -c "UPDATE progress SET expired = 0" -c CHECKPOINT
-    probed=$(ratio probed)
-    dated=$(ratio dated)
-    echo "| $kind | $probed | $dated |"
+    row probed claim "lock and probe | 4 | 5"
+    row dated claim "day from the message | 4 | 5"
+    row dated checked "day from the message | 5, to notice a swallowed error | 5"
+    row dated with_commit "day from the message | 4 | 4, with \`idem_complete()\` and COMMIT in one"
+    row dated piped "day from the message | 1, as a pipeline | 1, as a pipeline"
 done
 cat <<TEXT
 

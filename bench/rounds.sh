@@ -67,6 +67,13 @@ tuned_vacuum_time()
 }
 
 # script SYSTEM KIND.  The systems four_statements and five_statements store nothing.
+# These kinds are a single claim:
+#
+#     claim        each statement in a round trip of its own
+#     checked      the same, and a table gets a fifth statement, which notices a swallowed error
+#     with_commit  idem_complete() shares the round trip of COMMIT
+#     joined       the claim also shares that of BEGIN
+#     piped        all in one round trip, where a duplicate must raise an error
 script()
 {
     local ids="ARRAY(SELECT uuid4_of(:m + i) FROM generate_series(1, 100::bigint) i)"
@@ -77,24 +84,28 @@ script()
     case $1,$2 in
         *_statements,*) first="SELECT $new_id;" ;;
         tuned,batch) first="INSERT INTO tuned_inbox SELECT unnest($ids), now(), 1 ON CONFLICT DO NOTHING;" ;;
-        tuned,* | *,claim | *,joined) first="$(claim_in "$1" "$new_id" "$now");" ;;
+        inbox,piped) first="SELECT idem_claim_strict($new_id, '$consumer');" ;;
+        dated,piped) first="INSERT INTO daily_inbox VALUES ($new_id, $now, 1);" ;;
+        tuned,* | *,claim | *,checked | *,with_commit | *,joined) first="$(claim_in "$1" "$new_id" "$now");" ;;
         *,deliver) first="SELECT $schema.idem_deliver($new_id, '$consumer', '$(printf %0200d 0)', '{}');" ;;
         *,batch) first="SELECT count(*) FROM $schema.idem_claim_many($ids, '$consumer');" ;;
     esac
     case $1,$2 in
+        five_statements,* | dated,checked) last="SELECT true;" ;;
         four_statements,* | tuned,* | probed,* | dated,*) last="" ;;
-        five_statements,*) last="SELECT true;" ;;
         *,deliver) last="SELECT $schema.idem_done();" ;;
         *) last="SELECT $schema.idem_complete();" ;;
     esac
 
     printf '%s\n' '\set m random(1000000000, 1000000000000000)' '\set item random(1, 10000)'
-    if [ "$2" = joined ]; then
-        printf '%s\n' '\startpipeline' 'BEGIN;' "$first" '\endpipeline' "$update" \
-            '\startpipeline' "$last" 'COMMIT;' '\endpipeline'
-    else
-        printf '%s\n' 'BEGIN;' "$first" "$update" "$last" 'COMMIT;'
-    fi
+    case $1,$2 in
+        *,piped) printf '%s\n' '\startpipeline' "$first" "$update" "$last" '\endpipeline' ;;
+        *,joined) printf '%s\n' '\startpipeline' 'BEGIN;' "$first" '\endpipeline' "$update" \
+            '\startpipeline' "$last" 'COMMIT;' '\endpipeline' ;;
+        inbox,with_commit) printf '%s\n' 'BEGIN;' "$first" "$update" \
+            '\startpipeline' "$last" 'COMMIT;' '\endpipeline' ;;
+        *) printf '%s\n' 'BEGIN;' "$first" "$update" "$last" 'COMMIT;' ;;
+    esac
 }
 
 # upkeep SYSTEM MESSAGES: the seconds of the maintenance that so many messages make due
