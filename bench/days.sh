@@ -1,0 +1,124 @@
+# shellcheck shell=bash
+# For the benchmarks that compare WAL with the daily partitions of daily.sql.
+# ROWS is the most records that the extension retains.
+#
+# The run plays one simulated minute after another, with the true number of messages between two
+# checkpoints.  The partitions play a whole day, because the day's index grows until midnight.  Only that
+# day's partition is written, so the earlier ones stay empty.  The extension is full, and plays an eighth of
+# its retention, or five hours if that is more.  The text of partitions.sh lists the shortcuts.
+
+# shellcheck source=bench/inbox.sh
+. "$(dirname "$0")/inbox.sh"
+
+most_records=${ROWS:-1400000}
+shortcuts_above=100000
+shared_by=100
+commit_bytes=40
+intervals="5 30"
+
+own_server "full_page_writes = on" "checkpoint_timeout = 1d" "shared_buffers = 256MB" "jit = off"
+start_own
+
+# claims SYSTEM: claims the messages from low to high, with a row for each one that is new
+claims()
+{
+    local messages="FROM generate_series(low, high) i"
+    local insert="INSERT INTO daily_inbox SELECT id(i), day_of(i), 1 $messages"
+
+    case $1 in
+        inbox) echo "PERFORM $messages WHERE idem_claim(id(i), '$consumer') = 'claimed'" ;;
+        probed) echo "$insert" ;;
+        dated) echo "$insert ON CONFLICT DO NOTHING" ;;
+    esac
+}
+
+# play SYSTEM EARLIER_MESSAGES MINUTES INTERVAL: the bytes of WAL, with a checkpoint in each interval
+play()
+{
+    local earlier=$2 minutes=$3 interval=$4 tick="" upkeep="" offset=0
+
+    if [ "$1" = inbox ]; then
+        tick="CALL pass('1 min', marks => 30); COMMIT;"
+        upkeep="CALL maintain();"
+        # The checkpoint moves through its interval, or it would keep step with the packing.
+        offset="(minute / $interval * $interval + $interval / 2) * $interval / $minutes"
+    fi
+    sql <<SQL
+SET plan_cache_mode = force_generic_plan;
+DO \$\$
+DECLARE
+    total numeric := 0;
+    before pg_lsn;
+    high bigint := $earlier;
+    last bigint;
+    claimed int;
+BEGIN
+    FOR minute IN 0 .. $minutes - 1 LOOP
+        $tick
+        IF minute % $interval = $offset THEN
+            CHECKPOINT;
+        END IF;
+        before := pg_current_wal_insert_lsn();
+        last := $earlier + (minute + 1) * $rate::bigint / 1440;
+        FOR low IN high + 1 .. last BY $batch LOOP
+            high := least(last, low + $batch - 1);
+            $(claims "$1");
+            GET DIAGNOSTICS claimed = ROW_COUNT;
+            ASSERT claimed = high - low + 1, 'a new message was taken for a duplicate';
+            COMMIT;
+            total := total + $commit_bytes * (claimed - 1);
+        END LOOP;
+        $upkeep
+        total := total + (pg_current_wal_insert_lsn() - before);
+    END LOOP;
+    PERFORM set_config('bench.total', total::text, false);
+END \$\$;
+SHOW bench.total;
+SQL
+}
+
+# The bytes at the current rate: of WAL for each "SYSTEM,INTERVAL", and on disk for each system.
+declare -A wal disk
+
+measure_extension()
+{
+    local arrived=$((rows < most_records ? rows : most_records)) interval bytes
+    local half_hours=$((arrived * 48 / rate / 8))
+    local minutes=$((30 * (half_hours > 10 ? half_hours : 10)))
+    local messages=$((minutes * rate / 1440))
+    local -x PGOPTIONS="-c idem_inbox.retention=$((arrived * 86400 / rate))"
+
+    sql -c "CALL fill_inbox($arrived, $rows)"
+    # Filling leaves no unpacked records, so the first hour is not typical.
+    play inbox "$arrived" 60 30 >/dev/null
+    arrived=$((arrived + rate / 24))
+    for interval in $intervals; do
+        bytes=$(play inbox "$arrived" "$minutes" "$interval")
+        wal[inbox,$interval]=$(calc "$bytes / $messages" %.0f)
+        arrived=$((arrived + messages))
+    done
+    bytes=$(bytes_per_record inbox)
+    disk[inbox]=$(calc "$bytes" %.0f)
+}
+
+# measure_partitions probed|dated
+measure_partitions()
+{
+    local interval day midnight
+
+    for interval in $intervals; do
+        sql -v rows="$rows" -f "$here/daily.sql"
+        day=$(play "$1" "$rows" 1440 "$interval")
+        midnight=$(wal_of sql <<<"SELECT * FROM midnights($rows + $rate, $rows + $rate + 1) \\gexec")
+        wal[$1,$interval]=$(calc "($day + $midnight) / $rate" %.0f)
+    done
+    disk[$1]=$(sql -c "SELECT round(pg_total_relation_size(partition_of(day_of($rows + 1))) / $rate.0)")
+}
+
+# start_over KIND RATE: empty systems, for these ids and so many messages a day
+start_over()
+{
+    rate=$2
+    rows=$((14 * rate)) batch=$((rate > shortcuts_above ? shared_by : 1))
+    fill "$rows" "$1"
+}
