@@ -15,6 +15,7 @@ if (args is [])
     return;
 }
 
+var schema = Environment.GetEnvironmentVariable("INBOX_SCHEMA") ?? "inbox";
 var builder = Host.CreateApplicationBuilder();
 var options = new DbContextOptionsBuilder()
     .UseNpgsql(server, npgsql => npgsql.EnableRetryOnFailure()).Options;
@@ -24,10 +25,10 @@ if (Environment.GetEnvironmentVariable("AMQP_URL") is string url)
 builder.Services
     .AddSingleton(NpgsqlDataSource.Create(server))
     .AddSingleton<IConnectionFactory>(broker)
-    .AddIdemInbox(inbox => inbox.Schema = "inbox")
+    .AddIdemInbox(inbox => inbox.Schema = schema)
     .AddHealthChecks().AddIdemInbox("inbox");
 // Not AddHostedService(): that takes one service of each class, and ignores the others.
 foreach (var queue in args)
     builder.Services.AddSingleton<IHostedService>(services =>
-        ActivatorUtilities.CreateInstance<Consumer>(services, queue, Handlers.WithEfCore(options)));
+        ActivatorUtilities.CreateInstance<Consumer>(services, queue, Handlers.WithEfCore(options), schema));
 await builder.Build().RunAsync();

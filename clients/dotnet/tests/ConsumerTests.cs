@@ -107,7 +107,7 @@ public class ConsumerTests(Database test)
         var handle = atOnce ? Handlers.AtOnce(test.Source) : Handlers.WithEfCore(Database.Options());
         var tries = 0;
         using var consumer = Start(queue,
-            (claim, stopping) => handle(claim with { Schema = ++tries < 10 ? "missing" : null }, stopping));
+            (claim, stopping) => handle(claim with { Schema = ++tries < 10 ? "missing" : claim.Schema }, stopping));
         await Wait.UntilAsync(async () => await Reservations(queue) == 1 || await queue.CountAsync() == (0, 0, 1));
         Assert.Equal(1, await Reservations(queue));
     }
@@ -119,7 +119,7 @@ public class ConsumerTests(Database test)
                 "--depsfile", AppContext.BaseDirectory + "Tests.deps.json",
                 typeof(Consumer).Assembly.Location, .. queues.Select(queue => queue.Name)])
         {
-            Environment = { ["NPGSQL"] = Database.Name, ["Logging__LogLevel__Default"] = "Warning" },
+            Environment = { ["NPGSQL"] = Database.Name, ["INBOX_SCHEMA"] = "public", ["Logging__LogLevel__Default"] = "Warning" },
         })!;
 
     static async Task Kill(Process process)
