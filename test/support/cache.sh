@@ -19,7 +19,8 @@ cache_install()
     mkdir -p "$cache" && exec 9>"$directory.lock" && flock 9 || exit 1
     if [ "$(cat "$directory/.installed" 2>/dev/null)" != "$*" ]; then
         rm -rf "$directory"
-        "$@" >&2 && echo "$*" >"$directory/.installed"
+        "$@" >&2 || { echo "could not install ${directory##*/} with $1" >&2; exit 1; }
+        echo "$*" >"$directory/.installed"
     fi
 )
 
