@@ -11,7 +11,7 @@ use IdemTest;
 use Test::More;
 
 my $node = IdemTest::new_node('main',
-	init => { allows_streaming => 1 },
+	init => { allows_streaming => 1, extra => [ '--encoding=UTF8', '--locale=C' ] },
 	preload => 1,
 	conf => [
 		'autovacuum = off', 'shared_buffers = 64MB',
