@@ -1,4 +1,4 @@
-# shellcheck shell=bash
+# shellcheck shell=bash disable=SC2034
 # For the benchmarks that compare WAL with the daily partitions of daily.sql.
 # ROWS is the most records that the extension retains.
 #
