@@ -242,8 +242,8 @@ else
 }
 
 # The update from 1.12 to 1.13 replaces only functions.
-my $locks_tables = 't' eq $node->safe_psql('postgres', q{
-	SELECT (installed_version, default_version) <> ('1.12', '1.13') FROM pg_available_extensions WHERE name = 'idem_inbox'});
+my $new_version = $node->safe_psql('postgres', 'SELECT idem_version()');
+my $locks_tables = $release_version !~ /^1\.12\b/ || $new_version !~ /^1\.13\b/;
 
 foreach my $case ([ 'opened', 'COMMIT', 'duplicate|duplicate' ], [ 'sealed', 'ROLLBACK', 'claimed|needs_reconciliation' ])
 {
