@@ -36,3 +36,6 @@ s/len\(runner\._lifecycle\._slots\._waiting\) == 60/len(runner._lifecycle._activ
 
 # The tests of install() need a version that is newer than today's.
 s/^NEWER = "1\.10\.0"/NEWER = "1.100.0"/
+
+# In Python 3.11, the finalizers of earlier tests can break ast.parse().
+s/^def test_imports_run_one_way\(\):$/&\n    __import__("gc").collect()/

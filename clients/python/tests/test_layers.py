@@ -1,5 +1,6 @@
 """A folder of the package imports only from those before it, and no imports form a circle."""
 import ast
+import gc
 from graphlib import TopologicalSorter
 from importlib.util import resolve_name
 from pathlib import Path
@@ -22,6 +23,7 @@ def imported_names(path):
 
 
 def test_imports_run_one_way():
+    gc.collect()  # In Python 3.11, the finalizers of earlier tests can break ast.parse().
     files = list(PACKAGE.glob("*/*.py"))
     assert {path.parent.name for path in files} == set(LAYERS)
     for path in files:
