@@ -12,6 +12,10 @@ LAYERS = ["messages", "runtime", "order", "database", "outbox", "hosting", "runn
           "sources", "relay_command", "console"]
 
 
+def setup_function():
+    gc.collect()  # In Python 3.11, the finalizers of earlier tests can break ast.parse().
+
+
 def imported_names(path):
     for node in ast.walk(ast.parse(path.read_text())):
         if isinstance(node, ast.Import):
@@ -23,7 +27,6 @@ def imported_names(path):
 
 
 def test_imports_run_one_way():
-    gc.collect()  # In Python 3.11, the finalizers of earlier tests can break ast.parse().
     files = list(PACKAGE.glob("*/*.py"))
     assert {path.parent.name for path in files} == set(LAYERS)
     for path in files:
