@@ -70,7 +70,7 @@ tuned_vacuum_time()
 # These kinds are a single claim:
 #
 #     claim        each statement in a round trip of its own
-#     checked      the same, and a table gets a fifth statement, which notices a swallowed error
+#     checked      the same, and dated gets a fifth statement, which notices a swallowed error
 #     with_commit  idem_complete() shares the round trip of COMMIT
 #     joined       the claim also shares that of BEGIN
 #     piped        all in one round trip, where a duplicate must raise an error
