@@ -21,8 +21,12 @@ my $released = $node->safe_psql('postgres', $catalog);
 
 $node->append_conf('postgresql.conf', slurp_file($ENV{TEMP_CONFIG}));
 $node->restart;
+# pg_available_extensions omits a temporary installation.
 isnt($node->safe_psql('chained', q{
-		SELECT default_version FROM pg_available_extensions WHERE name = 'idem_inbox'}),
+		BEGIN;
+		CREATE EXTENSION idem_inbox;
+		SELECT extversion FROM pg_extension WHERE extname = 'idem_inbox';
+		ROLLBACK}),
 	$version, 'the scripts were replaced');
 $node->safe_psql('chained', "CREATE EXTENSION idem_inbox VERSION '$version'");
 IdemTest::same_lines($node->safe_psql('chained', $catalog), $released,
