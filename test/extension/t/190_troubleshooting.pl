@@ -111,6 +111,28 @@ sub test_hanging_claim
 	return;
 }
 
+sub test_idle_blocker
+{
+	my $work = sub { "BEGIN; SELECT inbox.idem_claim('$_[0]', 'orders'); INSERT INTO public.work VALUES ('$_[0]')" };
+	my $connect = sub { $node->background_psql('shop', extra_params => [ '-U', 'app' ]) };
+	my $old = $connect->();
+	my $pid = $old->query_safe('SELECT pg_backend_pid()');
+
+	$old->query_safe($work->('old'));
+	as('root', q{ALTER ROLE app SET idle_in_transaction_session_timeout = '100 ms'});
+	my $new = $connect->();
+	as('root', 'ALTER ROLE app RESET idle_in_transaction_session_timeout');
+	# One request, so that the timeout cannot strike between its statements.
+	$new->query_until(qr/claimed/, $work->('new') =~ s/;/\\;/gr . ";\n");
+	is(deliver('new'), 'claimed', 'the timeout ends a new blocker');
+	is(app(q{BEGIN; SELECT idem_claim('old', 'orders', max_wait => '10 ms')}), 'busy', 'but not the current one');
+	app("SELECT pg_terminate_backend($pid)");
+	is(deliver('old'), 'claimed', 'pg_terminate_backend() ends that');
+	is(work(), 'new old', 'each message takes effect once');
+	$_->quit foreach $old, $new;
+	return;
+}
+
 sub test_duplicate_without_work
 {
 	park($_) foreach qw(dismissed failed);
@@ -247,6 +269,7 @@ sub test_new_role
 
 my @cases = (
 	'a claim hangs' => \&test_hanging_claim,
+	'its blocker is idle' => \&test_idle_blocker,
 	'a duplicate lacks its work' => \&test_duplicate_without_work,
 	'a message is parked, overdue or held' => \&test_parked_overdue_and_held,
 	'a copy of a parked message arrives' => \&test_copy_of_parked_message,
