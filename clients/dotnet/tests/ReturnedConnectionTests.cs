@@ -1,5 +1,6 @@
 // A handler gives its connection back to the pool, and a request borrows it before the handler has ended.
 using Bookstore;
+using IdemInbox;
 using Microsoft.EntityFrameworkCore;
 using Microsoft.Extensions.DependencyInjection;
 using Npgsql;
@@ -24,6 +25,16 @@ public class ReturnedWithEfCore(PortableEdition edition) : ReturnedConnectionTes
     public Task The_next_borrower_keeps_its_transaction(string steps) => PlayAsync(steps);
 }
 
+public class ReturnedWithSavepoints(PortableEdition edition) : ReturnedConnectionTests(edition, efCore: true)
+{
+    [Theory]
+    [InlineData("begins, closes")]
+    [InlineData("begins, disposes of the context's")]
+    public Task The_next_borrower_keeps_its_transaction(string steps) => PlayAsync(steps);
+
+    protected override DbContextOptionsBuilder Configure(DbContextOptionsBuilder options) => options.UseIdemInboxSavepoints();
+}
+
 public abstract class ReturnedConnectionTests(Edition edition, bool efCore) : RunnerBase(edition, efCore)
 {
     protected async Task PlayAsync(string steps)
@@ -34,14 +45,16 @@ public abstract class ReturnedConnectionTests(Edition edition, bool efCore) : Ru
         {
             var (backend, transaction) = (work.Connection.ProcessID, work.Transaction);
             var database = work.Services.GetService<BookstoreContext>()?.Database;
+            var ofContext = database?.CurrentTransaction;
             await Reserve(work.Connection, 1);
             foreach (var step in steps.Split(", "))
                 await (step switch
                 {
+                    "begins" => database!.BeginTransactionAsync(),
                     "closes" => work.Connection.CloseAsync(),
                     "disposes" => transaction.DisposeAsync().AsTask(),
                     "rolls the context back" => database!.RollbackTransactionAsync(token),
-                    _ => database!.CurrentTransaction!.DisposeAsync().AsTask(),
+                    _ => ofContext!.DisposeAsync().AsTask(),
                 });
             borrowed = await BorrowAsync(work.Services.GetRequiredService<NpgsqlDataSource>(), backend);
             request = await borrowed.BeginTransactionAsync(token);

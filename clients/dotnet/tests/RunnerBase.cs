@@ -59,6 +59,8 @@ public abstract class RunnerBase(Edition edition, bool efCore = false)
     protected string[] Lines(string part) =>
         [.. Logged.Select(line => line.Text).Where(text => text.Contains(part))];
 
+    protected virtual DbContextOptionsBuilder Configure(DbContextOptionsBuilder options) => options;
+
     // Without a Schema, although the inbox is off the search path.
     protected InboxRunner Runner(
         InboxHandler handler, Action<InboxRunnerOptions>? configure = null, string settings = "")
@@ -72,7 +74,7 @@ public abstract class RunnerBase(Edition edition, bool efCore = false)
         var services = new ServiceCollection().AddLogging(logging => logging.AddProvider(this))
             .AddSingleton(_ => NpgsqlDataSource.Create($"{Server.Name};{settings}"));
         if (efCore)
-            services.AddDbContextPool<BookstoreContext>((provider, options) => options.UseNpgsql(
+            services.AddDbContextPool<BookstoreContext>((provider, options) => Configure(options).UseNpgsql(
                     provider.GetRequiredService<NpgsqlDataSource>(),
                     npgsql => npgsql.EnableRetryOnFailure()))
                 .AddIdemInboxRunner<BookstoreContext>(
