@@ -50,7 +50,7 @@ public abstract class ReturnedConnectionTests(Edition edition, bool efCore) : Ru
             foreach (var step in steps.Split(", "))
                 await (step switch
                 {
-                    "begins" => database!.BeginTransactionAsync(CancellationToken.None),
+                    "begins" => database!.BeginTransactionAsync(token),
                     "closes" => work.Connection.CloseAsync(),
                     "disposes" => transaction.DisposeAsync().AsTask(),
                     "rolls the context back" => database!.RollbackTransactionAsync(token),

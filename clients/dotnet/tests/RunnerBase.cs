@@ -74,9 +74,9 @@ public abstract class RunnerBase(Edition edition, bool efCore = false)
         var services = new ServiceCollection().AddLogging(logging => logging.AddProvider(this))
             .AddSingleton(_ => NpgsqlDataSource.Create($"{Server.Name};{settings}"));
         if (efCore)
-            services.AddDbContextPool<BookstoreContext>((provider, options) => Configure(options).UseNpgsql(
+            services.AddDbContextPool<BookstoreContext>((provider, options) => Configure(options.UseNpgsql(
                     provider.GetRequiredService<NpgsqlDataSource>(),
-                    npgsql => npgsql.EnableRetryOnFailure()))
+                    npgsql => npgsql.EnableRetryOnFailure())))
                 .AddIdemInboxRunner<BookstoreContext>(
                     Name, (_, work, token) => handler(work, token), Options);
         else
