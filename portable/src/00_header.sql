@@ -24,4 +24,4 @@
 
 DO $install$
 DECLARE
-file_version CONSTANT pg_catalog.text := '1.13.0';
+file_version CONSTANT pg_catalog.text := '1.14.0';
