@@ -1,0 +1,101 @@
+---- What needs an operator
+--
+-- A view calls functions with its reader's privileges, so these use no private one.
+-- Whatever reads a body is in the outermost SELECT list, where the planner drops it
+-- unless the query asks for that column.
+
+CREATE OR REPLACE VIEW @schema@.idem_attention AS
+SELECT reason, message_id::@id_type@ AS message_id, c.name AS consumer,
+	   since, clock_timestamp() - since AS age, attempt, deliveries,
+	   coalesce(role, details ->> 'role') AS role,
+	   coalesce(application_name, details ->> 'application_name') AS application_name,
+	   coalesce(client_addr, details ->> 'client_addr') AS client_addr,
+	   format('SELECT %s.idem_settle(%L, %L, %L, %s', @home@, message_id, c.name, entry, CASE
+		   WHEN kind = 'unfinished' AND starts_with(message_id, 'effect:')
+				THEN $$'done'); -- if it happened; or 'redo', if it certainly did not$$
+		   WHEN kind = 'unfinished'
+				THEN $$'complete'); -- or 'abandon', if it certainly did not happen$$
+		   WHEN kind = 'mismatch'
+				THEN $$'dismiss'); -- or 'forget', and publish the new content again$$
+		   WHEN kind = 'unsent'
+				THEN $$'replay'); -- for the next sweep; or 'dismiss', which deletes them$$
+		   WHEN kind = 'skippable'
+				THEN $$'replay'); -- for the next sweep; or 'dismiss', which deletes them; $$ ||
+					 $$or 'skip', which deletes only the one that failed$$
+		   WHEN kind = 'position' OR details -> 'stream' IS NOT NULL
+				THEN $$'dismiss'); -- to process it, publish it again first$$
+		   WHEN kind = 'no body'
+				THEN $$'replay'); -- then publish it again; or 'dismiss', to leave it at that$$
+		   WHEN kind = 'attempt'
+				THEN $$'forget'); -- to process it when it is sent again; $$ ||
+					 $$or 'dismiss', to leave it at that$$
+		   ELSE $$'replay'); -- to process it by a retry or when it is sent again; $$ ||
+				$$or 'dismiss', to leave it at that$$ END) AS resolve,
+	   @schema@.idem_error_text(coalesce(error, details ->> 'reason')) AS error,
+	   CASE WHEN @reads_payloads@
+			THEN coalesce(payload, details -> 'payload', to_jsonb(encode(body, 'escape')))
+	   END AS payload,
+	   state, failures, due_at, entry,
+	   coalesce(cause, @schema@.idem_cause(coalesce(error, details ->> 'reason'))) AS cause,
+	   CASE WHEN @reads_payloads@
+			THEN @schema@.idem_body_text(body, coalesce(payload, details -> 'payload'))
+	   END AS body_text
+FROM (
+	SELECT CASE WHEN lease_until > clock_timestamp() THEN 'in progress for long'
+				ELSE 'lease ran out' END,
+		   'unfinished', concat('attempt ', attempt), consumer_id, message_id::text COLLATE "C",
+		   received_at, attempt, NULL::bigint, NULL::text, NULL::int, NULL::timestamptz,
+		   NULL::text, NULL::text,
+		   detail ->> 'role', detail ->> 'application_name', detail ->> 'client_addr',
+		   NULL::jsonb, NULL::bytea, NULL::jsonb
+	FROM (@unfinished@) r
+	WHERE (lease_until > clock_timestamp()) IS NOT TRUE
+	   OR clock_timestamp() - received_at >= @attention_after@
+	UNION ALL
+	SELECT CASE WHEN is_untried THEN 'overdue' ELSE 'given up' END,
+		   CASE WHEN kind = 'message' AND num_nonnulls(body, payload) = 0 THEN 'no body' ELSE kind END,
+		   'letter', consumer_id, message_id, first_at, NULL, deliveries, state, failures, due_at,
+		   error, cause, role, application_name, client_addr, payload, body, NULL
+	FROM @private@._idem_letters WHERE settled_at IS NULL AND superseded = 0 AND NOT is_waiting
+	UNION ALL
+	SELECT 'mismatch', 'mismatch', 'mismatch ' || encode(fingerprint, 'hex'), consumer_id,
+		   message_id, first_at, NULL, deliveries, NULL, NULL, NULL,
+		   NULL, NULL, NULL, NULL, NULL, NULL, NULL, delivered_to
+	FROM @schema@.idem_quarantine WHERE dismissed_at IS NULL AND fingerprint <> ''
+	UNION ALL
+	-- Letters of versions before 1.3
+	SELECT 'given up', 'older', 'letter', consumer_id,
+		   message_id, first_at, NULL, deliveries, 'parked', 1, NULL,
+		   NULL, NULL, NULL, NULL, NULL, NULL, NULL, delivered_to
+	FROM @schema@.idem_quarantine WHERE dismissed_at IS NULL AND fingerprint = ''
+	UNION ALL
+	SELECT 'unsent', CASE WHEN count(*) > 1 AND count(error) > 0 THEN 'skippable' ELSE 'unsent' END,
+		   'unsent', consumer_id, message_id, min(stored_at), NULL, NULL,
+		   CASE WHEN bool_or(parked) THEN 'parked' WHEN min(next_try) = 'infinity' THEN 'held'
+				WHEN max(failures) > 0 THEN 'retrying' END,
+		   coalesce(max(failures), 0),
+		   CASE WHEN bool_or(parked) IS NULL THEN nullif(min(next_try), 'infinity') END,
+		   (array_agg(error ORDER BY stored_at) FILTER (WHERE error IS NOT NULL))[1],
+		   NULL, NULL, NULL, NULL, NULL, NULL, NULL
+	FROM (
+		SELECT consumer_id, message_id, stored_at, due_at, failures, error, held, parked
+		FROM @schema@.idem_outbox WHERE ordering_key IS NULL OR parked
+		UNION ALL
+		-- Of an ordering key, only the first message needs attention.  A lookup for each
+		-- message would cost far more, and its estimate would set off JIT compilation.
+		SELECT * FROM (
+			SELECT DISTINCT ON (consumer_id, ordering_key)
+				   consumer_id, message_id, stored_at, due_at, failures, error, held, parked
+			FROM @schema@.idem_outbox WHERE ordering_key IS NOT NULL
+			ORDER BY consumer_id, ordering_key, place) firsts
+		WHERE parked IS NULL
+	) m, LATERAL (SELECT CASE WHEN held THEN 'infinity' ELSE due_at END) o(next_try)
+	WHERE parked OR (SELECT clock_timestamp()) - stored_at >= (SELECT @attention_after@)
+	GROUP BY consumer_id, message_id
+) entries (reason, kind, entry, consumer_id, message_id, since, attempt, deliveries, state,
+		   failures, due_at, error, cause, role, application_name, client_addr,
+		   payload, body, details)
+JOIN @schema@.idem_consumer c USING (consumer_id);
+COMMENT ON VIEW @schema@.idem_attention IS
+'unfinished attempts, mismatches, open dead letters, and messages that are parked or long unsent, '
+'each with the statement that settles it';
