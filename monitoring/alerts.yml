@@ -4,7 +4,7 @@
 groups:
   - name: idem_inbox
     rules:
-      # Dead letters that are being retried need no operator yet.
+      # Dead letters that are being retried, and effects that will be repeated, need no operator yet.
       - alert: IdemInboxAttention
         expr: >-
           max by (server, datname, consumer, reason) (
@@ -32,7 +32,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "a retry of {{ $labels.consumer }} has been due for {{ $value | humanizeDuration }}: {{ $labels.reason }}"
-          description: "Check that the application runs its retry loop and its sweeper. SELECT * FROM idem_attention WHERE state = 'retrying';"
+          description: "Check that the application runs its retry loop, and whatever sends its outgoing messages. SELECT * FROM idem_attention WHERE state = 'retrying';"
 
       # A relay that has died serves no metrics, so this asks the database.
       - alert: IdemInboxOutboxStalled
@@ -41,7 +41,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "an outgoing message of {{ $labels.consumer }} has been due for {{ $value | humanizeDuration }}"
-          description: "No relay or sweeper takes it, or they are that far behind. SELECT consumer, unsent, unsent_due_at FROM idem_backlog;"
+          description: "Nothing takes it, or what does is that far behind. Only a runner or relay performs effects. SELECT consumer, unsent, unsent_due_at FROM idem_backlog;"
 
       # A line can fall behind although every try succeeds.
       - alert: IdemInboxHeldLong

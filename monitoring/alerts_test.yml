@@ -186,7 +186,7 @@ tests:
           - exp_labels: {severity: warning, server: a, datname: d, consumer: mail, reason: given up}
             exp_annotations:
               summary: "a retry of mail has been due for 16m 0s: given up"
-              description: "Check that the application runs its retry loop and its sweeper. SELECT * FROM idem_attention WHERE state = 'retrying';"
+              description: "Check that the application runs its retry loop, and whatever sends its outgoing messages. SELECT * FROM idem_attention WHERE state = 'retrying';"
 
   # a: has a backlog; b: is blocked, which has its own alert
   - interval: 1m
@@ -234,4 +234,4 @@ tests:
           - exp_labels: {severity: warning, server: a, datname: d, consumer: web}
             exp_annotations:
               summary: "an outgoing message of web has been due for 16m 0s"
-              description: "No relay or sweeper takes it, or they are that far behind. SELECT consumer, unsent, unsent_due_at FROM idem_backlog;"
+              description: "Nothing takes it, or what does is that far behind. Only a runner or relay performs effects. SELECT consumer, unsent, unsent_due_at FROM idem_backlog;"

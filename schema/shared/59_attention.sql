@@ -10,6 +10,7 @@ SELECT reason, message_id::@id_type@ AS message_id, c.name AS consumer,
 	   coalesce(role, details ->> 'role') AS role,
 	   coalesce(application_name, details ->> 'application_name') AS application_name,
 	   coalesce(client_addr, details ->> 'client_addr') AS client_addr,
+	   CASE WHEN kind = 'repeating' THEN '-- Wait: a runner will repeat this call with the same idempotency key.' ELSE
 	   format('SELECT %s.idem_settle(%L, %L, %L, %s', @home@, message_id, c.name, entry, CASE
 		   WHEN kind = 'unfinished' AND starts_with(message_id, 'effect:')
 				THEN $$'done'); -- if it happened; or 'redo', if it certainly did not$$
@@ -30,7 +31,7 @@ SELECT reason, message_id::@id_type@ AS message_id, c.name AS consumer,
 				THEN $$'forget'); -- to process it when it is sent again; $$ ||
 					 $$or 'dismiss', to leave it at that$$
 		   ELSE $$'replay'); -- to process it by a retry or when it is sent again; $$ ||
-				$$or 'dismiss', to leave it at that$$ END) AS resolve,
+				$$or 'dismiss', to leave it at that$$ END) END AS resolve,
 	   @schema@.idem_error_text(coalesce(error, details ->> 'reason')) AS error,
 	   CASE WHEN @reads_payloads@
 			THEN coalesce(payload, details -> 'payload', to_jsonb(encode(body, 'escape')))
@@ -39,34 +40,60 @@ SELECT reason, message_id::@id_type@ AS message_id, c.name AS consumer,
 	   coalesce(cause, @schema@.idem_cause(coalesce(error, details ->> 'reason'))) AS cause,
 	   CASE WHEN @reads_payloads@
 			THEN @schema@.idem_body_text(body, coalesce(payload, details -> 'payload'))
-	   END AS body_text
+	   END AS body_text,
+	   -- Not in "error", because programs select by that column, and an attempt has other actions.
+	   @schema@.idem_error_text(split_part(effect_error, chr(10) || 'The outcome of ', 1)) AS effect_error
 FROM (
 	SELECT CASE WHEN lease_until > clock_timestamp() THEN 'in progress for long'
 				ELSE 'lease ran out' END,
-		   'unfinished', concat('attempt ', attempt), consumer_id, message_id::text COLLATE "C",
-		   received_at, attempt, NULL::bigint, NULL::text, NULL::int, NULL::timestamptz,
-		   NULL::text, NULL::text,
+		   CASE WHEN repeat_at IS NULL THEN 'unfinished' ELSE 'repeating' END,
+		   concat('attempt ', attempt), consumer_id, message_id::text COLLATE "C",
+		   received_at, attempt, NULL::bigint, CASE WHEN repeat_at IS NOT NULL THEN 'retrying' END,
+		   NULL::int, repeat_at, NULL::text, NULL::text,
 		   detail ->> 'role', detail ->> 'application_name', detail ->> 'client_addr',
-		   NULL::jsonb, NULL::bytea, NULL::jsonb
-	FROM (@unfinished@) r
+		   NULL::jsonb, NULL::bytea, NULL::jsonb, effect_error
+	FROM (@unfinished@) r LEFT JOIN LATERAL (
+		-- An effect's outgoing message.  An error that does not name the record is no answer to this
+		-- attempt.  If the effect has an idempotency window, the packages store the error as:
+		--
+		--     HTTPError: 503
+		--     The outcome of effect:KEY is unknown. A runner may repeat the call within 86340 seconds of the first.
+		--
+		-- That time counts from the record, which a repetition keeps.
+		SELECT min(o.error) AS effect_error,
+			   min(next_try) FILTER (WHERE o.parked IS NULL AND o.held IS NULL
+									   AND greatest(next_try, clock_timestamp()) < repeat_until) AS repeat_at
+		FROM @schema@.idem_outbox o, LATERAL (
+			SELECT greatest(o.due_at, r.lease_until), r.received_at + interval '1 second' * substring(
+				right(o.error, 80) COLLATE "C"
+				FROM 'A runner may repeat the call within ([0-9]{1,9}) seconds of the first[.]$')::int
+		) times (next_try, repeat_until)
+		-- As in _idem_effect_messages().  IS TRUE keeps the planner from the indexes that begin with the consumer.
+		WHERE starts_with(r.message_id::text COLLATE "C", 'effect:')
+		  AND (hashtext(o.headers #>> ARRAY[chr(36) || 'idem_send', 'idempotency_key']) =
+			   hashtext(substr(r.message_id::text, 8) COLLATE "default")
+			   OR o.id = substring(r.message_id::text COLLATE "C"
+								   FROM '^effect:([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12})$')::uuid)
+		  AND (o.consumer_id = r.consumer_id) IS TRUE AND strpos(o.error, r.message_id::text COLLATE "C") > 0
+	) effect ON true
 	WHERE (lease_until > clock_timestamp()) IS NOT TRUE
 	   OR clock_timestamp() - received_at >= @attention_after@
 	UNION ALL
 	SELECT CASE WHEN is_untried THEN 'overdue' ELSE 'given up' END,
 		   CASE WHEN kind = 'message' AND num_nonnulls(body, payload) = 0 THEN 'no body' ELSE kind END,
 		   'letter', consumer_id, message_id, first_at, NULL, deliveries, state, failures, due_at,
-		   error, cause, role, application_name, client_addr, payload, body, NULL
+		   error, cause, role, application_name, client_addr, payload, body, NULL, NULL
 	FROM @private@._idem_letters WHERE settled_at IS NULL AND superseded = 0 AND NOT is_waiting
 	UNION ALL
 	SELECT 'mismatch', 'mismatch', 'mismatch ' || encode(fingerprint, 'hex'), consumer_id,
 		   message_id, first_at, NULL, deliveries, NULL, NULL, NULL,
-		   NULL, NULL, NULL, NULL, NULL, NULL, NULL, delivered_to
+		   NULL, NULL, NULL, NULL, NULL, NULL, NULL, delivered_to, NULL
 	FROM @schema@.idem_quarantine WHERE dismissed_at IS NULL AND fingerprint <> ''
 	UNION ALL
 	-- Letters of versions before 1.3
 	SELECT 'given up', 'older', 'letter', consumer_id,
 		   message_id, first_at, NULL, deliveries, 'parked', 1, NULL,
-		   NULL, NULL, NULL, NULL, NULL, NULL, NULL, delivered_to
+		   NULL, NULL, NULL, NULL, NULL, NULL, NULL, delivered_to, NULL
 	FROM @schema@.idem_quarantine WHERE dismissed_at IS NULL AND fingerprint = ''
 	UNION ALL
 	SELECT 'unsent', CASE WHEN count(*) > 1 AND count(error) > 0 THEN 'skippable' ELSE 'unsent' END,
@@ -76,7 +103,7 @@ FROM (
 		   coalesce(max(failures), 0),
 		   CASE WHEN bool_or(parked) IS NULL THEN nullif(min(next_try), 'infinity') END,
 		   (array_agg(error ORDER BY stored_at) FILTER (WHERE error IS NOT NULL))[1],
-		   NULL, NULL, NULL, NULL, NULL, NULL, NULL
+		   NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
 	FROM (
 		SELECT consumer_id, message_id, stored_at, due_at, failures, error, held, parked
 		FROM @schema@.idem_outbox WHERE ordering_key IS NULL OR parked
@@ -94,7 +121,7 @@ FROM (
 	GROUP BY consumer_id, message_id
 ) entries (reason, kind, entry, consumer_id, message_id, since, attempt, deliveries, state,
 		   failures, due_at, error, cause, role, application_name, client_addr,
-		   payload, body, details)
+		   payload, body, details, effect_error)
 JOIN @schema@.idem_consumer c USING (consumer_id);
 COMMENT ON VIEW @schema@.idem_attention IS
 'unfinished attempts, mismatches, open dead letters, and messages that are parked or long unsent, '
