@@ -7,6 +7,7 @@ import { SharedLimit } from './shared_limit.js';
 import type { Effect } from './types.js';
 
 export const DEFAULT_LEASE_MS = 60_000;
+const MAX_WINDOW_MS = 1e12;
 const DEFAULT_CONCURRENCY = 32;
 /** By default, RabbitMQ allows a connection 2047 channels. */
 const MAX_CONCURRENCY = 2000;
@@ -39,11 +40,14 @@ export function effectsOf(effects: Record<string, Effect | Effect['perform']> | 
   const checked = new Map<string, Definition>();
   for (const [name, given] of Object.entries(effects ?? {})) {
     const effect: Effect = typeof given === 'function' ? { perform: given } : given;
-    const { perform, wasDone, leaseMs = DEFAULT_LEASE_MS } = Object(effect) as Effect;
+    const { perform, wasDone, leaseMs = DEFAULT_LEASE_MS, idempotencyWindowMs: windowMs } = Object(effect) as Effect;
     requireFunction(`the effect '${name}', or its member perform,`, perform);
     if (wasDone !== undefined) requireFunction('wasDone', wasDone);
     if (!(Number.isFinite(leaseMs) && leaseMs > 0 && isDuration(leaseMs))) {
       throw new UsageError('leaseMs must be positive and finite');
+    }
+    if (windowMs != null && !(Number.isFinite(windowMs) && windowMs > 2 * leaseMs && windowMs < MAX_WINDOW_MS)) {
+      throw new UsageError('idempotencyWindowMs must be finite and exceed twice leaseMs');
     }
     checked.set(name, { effect, limit: limitOf(effect) });
   }

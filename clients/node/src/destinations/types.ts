@@ -7,6 +7,11 @@ export interface Effect {
    * leaves the outcome unknown.
    */
   perform: (message: Published) => unknown;
+  /**
+   * How long the other system ignores a second call with the same idempotency key, which perform must pass.
+   * Within that time, a call whose outcome is unknown is repeated.
+   */
+  idempotencyWindowMs?: number | undefined;
   /** Tells whether an interrupted attempt succeeded. Without true or false, an operator decides. */
   wasDone?: ((message: Published) => Answer | PromiseLike<Answer>) | undefined;
   /** How long an interrupted attempt may still take effect in the other system. Default: 60,000. */

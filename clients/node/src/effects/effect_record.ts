@@ -38,11 +38,12 @@ export class EffectRecord<Tx> {
   private attempt: number | null = null;
   /** When the current lease was asked for. It runs from then, however long its commit took. */
   private leasedAt = 0;
+  private repeatUntil = -Infinity;
 
   /** onCall() is told when one of the user's functions begins. */
   constructor(
     private readonly service: Service<Tx>, private readonly db: Database<Tx>, readonly id: string,
-    private readonly leaseMs: number, private readonly hold: Hold | undefined, private readonly onCall: () => void,
+    readonly leaseMs: number, private readonly hold: Hold | undefined, private readonly onCall: () => void,
   ) {}
 
   /** Returns the outcome, or throws MessageGone and leaves no attempt open. */
@@ -70,6 +71,18 @@ export class EffectRecord<Tx> {
     if (hasMessage) return;
     await this.abandon();
     throw new MessageGone();
+  }
+
+  /** It begins with the record, which a takeover keeps. Its last lease is a margin. */
+  async openWindow(windowMs: number, isFirst: boolean): Promise<void> {
+    const askedAt = isFirst ? this.leasedAt : performance.now();
+    const ageMs = isFirst ? 0 : await this.db.call<number>(this.db.sql.effectAgeMs, this.id);
+    if (ageMs != null) this.repeatUntil = askedAt - Math.max(ageMs, 0) + windowMs - this.leaseMs;
+  }
+
+  /** Whether the provider would still know the key of a call that begins so much later. */
+  mayRepeat(afterMs = 0): boolean {
+    return performance.now() + afterMs < this.repeatUntil;
   }
 
   /** Returns false if another process was faster. */

@@ -1,7 +1,7 @@
 // What the database and the log are told about an outgoing message that has failed.
 
 import { interval } from '../database/statements.js';
-import { EffectInProgress, EffectThrew, EffectUnsettled } from '../effects/effects.js';
+import { EffectInProgress, EffectThrew, EffectUnsettled } from '../effects/unknown_outcomes.js';
 import { reasonOf } from '../messages/error_text.js';
 import { delayInLoop } from '../messages/errors.js';
 import { LogEvent, type RunnerLog } from '../messages/events.js';
@@ -15,23 +15,27 @@ export interface Failure {
   after: string | null;
 }
 
-/** What an effect threw is the operator's only evidence, so later tries leave it stored. */
 function reasonToStore(error: Error, stored: string | null): string {
   if (error instanceof EffectThrew) return error.storedForm;
-  if (error instanceof EffectUnsettled && stored && EffectThrew.isStoredForm(stored)) return stored;
+  if (error instanceof EffectUnsettled) return error.toStore(stored);
   return reasonOf(error);
 }
 
+/** The error that says whether to park or delay the message. */
+function verdictOf(error: Error): Error {
+  return error instanceof EffectThrew ? error.denial ?? error : error;
+}
+
 export function failureOf(error: Error, tryNumber = 1, storedReason: string | null = null): Failure {
-  const delayMs = delayInLoop(error, tryNumber);
+  const delayMs = delayInLoop(verdictOf(error), tryNumber);
   return {
     reason: reasonToStore(error, storedReason),
-    retry: !isInvalid(error),
+    retry: !isInvalid(verdictOf(error)),
     after: delayMs === undefined ? null : interval(delayMs),
   };
 }
 
 export function logFailure(log: RunnerLog, { key }: Unsent, error: Error): void {
   if (error instanceof EffectInProgress) return; // that attempt reports its own failure
-  log.write(isInvalid(error) ? LogEvent.OutgoingParked : LogEvent.OutgoingLeft, { id: key, error });
+  log.write(isInvalid(verdictOf(error)) ? LogEvent.OutgoingParked : LogEvent.OutgoingLeft, { id: key, error });
 }

@@ -139,14 +139,15 @@ const finder = (name) => ({ headers }) => {
   return headers[name];
 };
 
-function effectOf({ was_done: canAsk, lease, concurrency, per_second: perSecond }) {
-  if (!canAsk && !lease && !concurrency && !perSecond) return callback('perform');
+function effectOf({ was_done: canAsk, lease, concurrency, per_second: perSecond, idempotency_window: window }) {
+  if (!canAsk && !lease && !concurrency && !perSecond && !window) return callback('perform');
   return {
     perform: callback('perform'),
     wasDone: canAsk ? callback('was_done') : undefined,
     leaseMs: milliseconds(lease),
     concurrency,
     perSecond,
+    idempotencyWindowMs: milliseconds(window),
   };
 }
 

@@ -5,6 +5,8 @@ import uuid
 from contextlib import ExitStack
 from pathlib import Path
 
+from manual import TOP
+from postgres import run_quietly
 from waiting import eventually, require
 
 from .runner import Runner
@@ -123,6 +125,22 @@ class World(ExitStack):
         """New connections then go to the standby, as after a change in DNS. Old ones stay."""
         standby.promote()
         self.server, self.network.address = standby, standby.socket
+
+    def back_up(self):
+        return self.server.make_standby(self._directory / "backup")
+
+    def restore(self, backup):
+        """Goes back to the backup as the manual says. The runners must have been stopped."""
+        def run(script):
+            run_quietly("psql", "-X", "-d", self.server.conninfo, "-v", f"file={saved}",
+                        "-f", TOP / "tools/restore" / script)
+
+        saved = self._directory / "old-inbox.tsv"
+        run("idem_inbox_save.sql")
+        self.server.crash()
+        (backup.directory / "standby.signal").unlink()
+        self.server, self.network.address = self._start_server(backup), backup.socket
+        run("idem_inbox_carry_over.sql")
 
     def check_callbacks(self):
         require(not any(runner.callback_errors for runner in self._runners), "a callback failed")

@@ -88,8 +88,8 @@ def options_of(request, on_outgoing):
         effect = partial(on_outgoing, "perform")
         if given:
             was_done = partial(on_outgoing, "was_done") if given.get("was_done") else None
-            limits = {each: given[each] for each in ("concurrency", "per_second") if each in given}
-            effect = idem_inbox.Effect(effect, was_done, given.get("lease") or 60, **limits)
+            newer = {each: given[each] for each in given.keys() - {"was_done", "lease"}}
+            effect = idem_inbox.Effect(effect, was_done, given.get("lease") or 60, **newer)
         options.setdefault("effects", {})[name] = effect
     return options
 
