@@ -124,15 +124,14 @@ public abstract class ChecklistTests(Edition edition) : EditionTests(edition)
         await bus.A_redelivery_sends_what_is_left(inMemoryOutbox: false);
     }
 
-    [Theory]
-    [InlineData("EF Core")]
-    [InlineData("Npgsql")]
-    [InlineData("Dapper")]
-    [InlineData("one round trip")]
-    public async Task The_examples_handlers(string with)
+    public static MatrixTheoryData<string, bool> Examples => new(["EF Core", "Npgsql", "Dapper", "one round trip"], [true, false]);
+
+    [Theory, MemberData(nameof(Examples))]
+    public async Task The_examples_handlers(string with, bool namesSchema)
     {
         await Register(Name);
-        await using var source = NpgsqlDataSource.Create(Server.Name);
+        var settings = new NpgsqlConnectionStringBuilder(Server.Name) { SearchPath = namesSchema ? null : $"public, {Edition.Quoted}" };
+        await using var source = NpgsqlDataSource.Create(settings);
         var handle = with switch
         {
             "EF Core" => Handlers.WithEfCore(new DbContextOptionsBuilder().UseNpgsql(source).Options),
@@ -140,7 +139,10 @@ public abstract class ChecklistTests(Edition edition) : EditionTests(edition)
             "Dapper" => Handlers.WithDapper(source),
             _ => Handlers.AtOnce(source),
         };
-        var claim = new Claim(1, Name, """{"data": {"order_id": 1, "title": "Dune", "copies": 2}}""") { Schema = Edition.Schema };
+        var claim = new Claim(1, Name, """{"data": {"order_id": 1, "title": "Dune", "copies": 2}}""")
+        {
+            Schema = namesSchema ? Edition.Schema : null,
+        };
         Assert.Equal((Outcome.Claimed, Outcome.Duplicate, "1"),
             (await handle(claim, default), await handle(claim, default), await Orders()));
     }

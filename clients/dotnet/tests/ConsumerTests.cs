@@ -98,16 +98,17 @@ public class ConsumerTests(Database test)
     }
 
     [Theory]
-    [InlineData(false)]
-    [InlineData(true)]
-    public async Task A_missing_inbox_does_not_use_up_the_budget(bool atOnce)
+    [InlineData(false, null)]
+    [InlineData(true, null)]
+    [InlineData(true, "public")]
+    public async Task A_missing_inbox_does_not_use_up_the_budget(bool atOnce, string? schema)
     {
         await using var queue = await TestQueue.CreateAsync();
         await queue.PublishAsync("1", Order);
         var handle = atOnce ? Handlers.AtOnce(test.Source) : Handlers.WithEfCore(Database.Options());
         var tries = 0;
         using var consumer = Start(queue,
-            (claim, stopping) => handle(claim with { Schema = ++tries < 10 ? "missing" : claim.Schema }, stopping));
+            (claim, stopping) => handle(claim with { Schema = ++tries < 10 ? "missing" : schema }, stopping));
         await Wait.UntilAsync(async () => await Reservations(queue) == 1 || await queue.CountAsync() == (0, 0, 1));
         Assert.Equal(1, await Reservations(queue));
     }
