@@ -4,6 +4,7 @@ using MassTransit;
 using MassTransit.Testing;
 using Microsoft.AspNetCore.Builder;
 using Microsoft.EntityFrameworkCore;
+using Microsoft.EntityFrameworkCore.Storage;
 using Microsoft.Extensions.DependencyInjection;
 using Microsoft.Extensions.Logging;
 using Shop = Packages.WolverineTests.Shop;
@@ -21,8 +22,11 @@ public class CommitHookTests(PortableEdition edition) : RunnerBase(edition)
 
     readonly Guid id = Guid.NewGuid();
 
-    public static MatrixTheoryData<string, string> Cases => new(
-        ["ProcessAsync", "runner", "consumer", "endpoint", "MassTransit"], [.. CommitHooks.OfSave, CommitHooks.OfCommit]);
+    static readonly string[] Entries = ["ProcessAsync", "runner", "consumer", "endpoint", "MassTransit"];
+
+    public static MatrixTheoryData<string, string> Cases => new(Entries, [.. CommitHooks.OfSave, CommitHooks.OfCommit]);
+
+    public static MatrixTheoryData<string, string> DryRuns => new(Entries, ["nothing", "the transaction", "the context"]);
 
     [Theory, MemberData(nameof(Cases))]
     public async Task A_swallowed_error_keeps_the_message(string entry, string hook)
@@ -52,6 +56,26 @@ public class CommitHookTests(PortableEdition edition) : RunnerBase(edition)
         };
         Assert.True(await IsProcessedAsync("runner", hooks));
         Assert.Equal(("1", null), (await Orders(), hooks.Next));
+    }
+
+    // The remedy in UPGRADING.md: suppress the commit, and do not roll back.
+    [Theory, MemberData(nameof(DryRuns))]
+    public async Task A_dry_run_passes_unless_it_rolls_back(string entry, string rollsBack)
+    {
+        var hooks = new CommitHooks(seesCommits: true) { Next = CommitHooks.OfCommit, Suppresses = true };
+        hooks.Action = rollsBack switch
+        {
+            "the transaction" => context => context.Database.CurrentTransaction!.GetDbTransaction().Rollback(),
+            "the context" => context => context.Database.RollbackTransaction(),
+            _ => delegate { },
+        };
+        Assert.Equal(rollsBack == "nothing", await IsProcessedAsync(entry, hooks));
+        Assert.Equal(("", null), (await Orders(), hooks.Next));
+        if (entry == "runner" && rollsBack != "nothing")
+            Assert.Contains("or rolled back", (string?)await Errors());
+
+        Assert.True(await IsProcessedAsync(entry, hooks));
+        Assert.Equal("1", await Orders());
     }
 
     static async Task AddAsync(Shop shop, string consumer) =>

@@ -17,6 +17,9 @@ public sealed class CommitHooks(bool seesCommits) : SaveChangesInterceptor, IDbC
 
     public Action<DbContext> Action { get; set; } = SwallowError;
 
+    // Whether that hook also suppresses the commit.
+    public bool Suppresses { get; init; }
+
     public int Commits { get; private set; }
 
     public static void SwallowError(DbContext context)
@@ -67,8 +70,9 @@ public sealed class CommitHooks(bool seesCommits) : SaveChangesInterceptor, IDbC
             DbTransaction transaction, TransactionEventData eventData, InterceptionResult result,
             CancellationToken cancellationToken = default)
         {
+            var suppresses = hooks is { Suppresses: true, Next: OfCommit };
             hooks.At(OfCommit, eventData.Context!);
-            return result;
+            return suppresses ? InterceptionResult.Suppress() : result;
         }
 
         public override async Task TransactionCommittedAsync(
