@@ -139,6 +139,47 @@ public class RunnerHostTests(PortableEdition edition) : RunnerBase(edition)
         Assert.Equal(0L, await Ask("SELECT count(*) FROM idem_unsent(1, $consumer)"));
     }
 
+    [Theory]
+    [InlineData(false, false)]
+    [InlineData(false, true)]
+    [InlineData(true, false)]
+    [InlineData(true, true)]
+    public async Task A_registered_effect_is_repeated_within_its_window(bool inRelay, bool isLimited)
+    {
+        await Schedule("10 ms");
+        var window = TimeSpan.FromDays(1);
+        await using var app = Build(services => _ = (inRelay, isLimited) switch
+        {
+            (false, false) => (object)services.AddIdemInboxRunner<SendsEmail>(Name).AddEffect<FailsOnce>("email", idempotencyWindow: window),
+            (false, true) => services.AddIdemInboxRunner<SendsEmail>(Name).AddLimitedEffect<FailsOnce>("email", 2, idempotencyWindow: window),
+            (true, false) => services.AddIdemInboxRelay(Name).AddEffect<FailsOnce>("email", idempotencyWindow: window),
+            (true, true) => services.AddIdemInboxRelay(Name).AddLimitedEffect<FailsOnce>("email", 2, idempotencyWindow: window),
+        });
+        await Ask("SELECT idem_enqueue_text($consumer, 'email', '')");
+        await app.StartAsync();
+        await Until("SELECT count(*) = 0 FROM idem_outbox JOIN idem_consumer USING (consumer_id) WHERE name = $consumer");
+        await app.StopAsync();
+        Assert.Equal((2, 1), (calls.Count, calls.Distinct().Count()));
+    }
+
+    // That the calls compile is part of the test.
+    [Fact]
+    public void Effects_can_be_registered_as_before_there_was_a_window()
+    {
+        var (services, lease) = (new ServiceCollection(), TimeSpan.FromMinutes(1));
+        services.AddIdemInboxRunner<SendsEmail>(Name).AddEffect<Mailer>("a", null).AddEffect<Mailer>("b", new(0, 1, 0))
+            .AddEffect<Mailer>(lease: lease, name: "c").AddLimitedEffect<Mailer>("d").AddLimitedEffect<Mailer>("e", 4, 2, lease);
+        services.AddIdemInboxRelay("web").AddEffect<Mailer>("a", default).AddLimitedEffect<Mailer>("b", 4, null, null);
+        Delegate[] compiled =
+        [
+            new Func<InboxRunnerBuilder, string, TimeSpan?, InboxRunnerBuilder>(InboxEffectServices.AddEffect<Mailer>),
+            new Func<InboxRelayBuilder, string, TimeSpan?, InboxRelayBuilder>(InboxEffectServices.AddEffect<Mailer>),
+            new Func<InboxRunnerBuilder, string, int?, double?, TimeSpan?, InboxRunnerBuilder>(InboxEffectServices.AddLimitedEffect<Mailer>),
+            new Func<InboxRelayBuilder, string, int?, double?, TimeSpan?, InboxRelayBuilder>(InboxEffectServices.AddLimitedEffect<Mailer>),
+        ];
+        Assert.Equal([3, 3, 5, 5], compiled.Select(each => each.Method.GetParameters().Length));
+    }
+
     [Fact]
     public async Task A_runner_and_a_relay_share_the_limit_of_an_effect()
     {
@@ -235,5 +276,15 @@ public class RunnerHostTests(PortableEdition edition) : RunnerBase(edition)
         }
 
         public void Dispose() => calls.Enqueue("disposed");
+    }
+
+    sealed class FailsOnce(ConcurrentQueue<string> keys) : IInboxEffect
+    {
+        public async Task PerformAsync(UnsentMessage message, CancellationToken cancellation)
+        {
+            keys.Enqueue(message.IdempotencyKey);
+            if (keys.Count == 1)
+                throw new IOException("The provider is unavailable.");
+        }
     }
 }

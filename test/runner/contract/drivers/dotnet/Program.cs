@@ -238,6 +238,9 @@ InboxEffect EffectOf(JsonNode given) => new(
     Concurrency = (int?)given["concurrency"],
     PerSecond = (double?)given["per_second"],
 #endif
+#if SINCE_1_14
+    IdempotencyWindow = Seconds(given["idempotency_window"]),
+#endif
 };
 
 InboxRelay CreateRelay() => onContext
