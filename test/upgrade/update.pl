@@ -241,9 +241,8 @@ else
 	}
 }
 
-# The update from 1.12 to 1.13 replaces only functions.
-my $new_version = $node->safe_psql('postgres', 'SELECT idem_version()');
-my $locks_tables = $release_version !~ /^1\.12\b/ || $new_version !~ /^1\.13\b/;
+# The updates since 1.12 lock no table that a claim writes to.
+my $locks_tables = $release_version !~ /^1\.1[23]\b/;
 
 foreach my $case ([ 'opened', 'COMMIT', 'duplicate|duplicate' ], [ 'sealed', 'ROLLBACK', 'claimed|needs_reconciliation' ])
 {

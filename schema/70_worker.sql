@@ -1,0 +1,80 @@
+--
+-- Starting the background worker.  The library defines max_consumers only if it is preloaded.
+--
+CREATE FUNCTION idem_inbox_private._idem_request_launcher() RETURNS bool
+	AS 'MODULE_PATHNAME', 'idem_request_launcher' LANGUAGE C VOLATILE PARALLEL UNSAFE;
+REVOKE ALL ON FUNCTION idem_inbox_private._idem_request_launcher() FROM PUBLIC;
+
+-- This runs with its caller's privileges, because the workers belong to the whole server.
+CREATE FUNCTION idem_autostart_worker(enabled bool DEFAULT true) RETURNS void
+	LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+	SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+	home regnamespace := (SELECT extnamespace FROM pg_extension WHERE extname = 'idem_inbox');
+BEGIN
+	IF enabled IS NULL THEN
+		RAISE null_value_not_allowed USING MESSAGE = 'enabled must not be null';
+	ELSIF NOT (SELECT rolsuper FROM pg_roles WHERE rolname = current_user) THEN
+		RAISE insufficient_privilege USING MESSAGE = 'permission denied to start or stop the background worker',
+			HINT = format('Call it as a superuser, or have a scheduler call %s.idem_maintain() every minute.', home);
+	END IF;
+
+	-- This loads the library, which defines the settings.
+	EXECUTE format('SELECT %s.idem_version()', home);
+
+	-- Several instances of an application may migrate at once.  idem_setup() takes this lock too.
+	PERFORM pg_advisory_xact_lock(hashtext('idem_inbox'), hashtext(nspname)) FROM pg_namespace WHERE oid = home;
+	EXECUTE format('ALTER DATABASE %I SET idem_inbox.autostart = %s', current_database(),
+				   CASE WHEN enabled THEN 'on' ELSE 'off' END);
+	PERFORM set_config('idem_inbox.autostart', enabled::text, false);
+
+	IF current_setting('idem_inbox.max_consumers', true) IS NOT NULL THEN
+		IF NOT enabled AND current_setting('idem_inbox.worker')::bool THEN
+			RAISE WARNING 'the background worker goes on, because the library is preloaded'
+			USING HINT = 'To stop it in all databases, turn idem_inbox.worker off and reload the configuration.';
+		END IF;
+	ELSIF enabled THEN
+		IF NOT idem_inbox_private._idem_request_launcher() THEN
+			RAISE WARNING 'no background worker slot is free'
+			USING DETAIL = 'The claims of new sessions will try again. Until then, no record expires.',
+				  HINT = 'The launcher and its worker need one slot of max_worker_processes each.';
+		END IF;
+	END IF;
+
+	IF enabled AND NOT current_setting('idem_inbox.worker')::bool THEN
+		RAISE WARNING 'the background worker is turned off'
+		USING HINT = 'Turn idem_inbox.worker on and reload the configuration.';
+	END IF;
+END
+$$;
+COMMENT ON FUNCTION idem_autostart_worker(bool) IS
+'core: for a superuser, has the background worker maintain this database on a server that does not preload the library. Error: 42501 for any other role';
+REVOKE ALL ON FUNCTION idem_autostart_worker(bool) FROM PUBLIC;
+
+-- Declaring a C function has loaded the library.
+DO $$
+DECLARE
+	script_path pg_catalog.text := pg_catalog.current_setting('search_path');
+	level pg_catalog.text := pg_catalog.current_setting('client_min_messages');
+	home pg_catalog.regnamespace;
+	remedy pg_catalog.text;
+BEGIN
+	SET LOCAL search_path = pg_catalog, pg_temp;
+	SELECT extnamespace INTO home FROM pg_extension WHERE extname = 'idem_inbox';
+	IF current_setting('idem_inbox.max_consumers', true) IS NULL AND NOT current_setting('idem_inbox.autostart')::bool THEN
+		remedy := format('Next, call %s.idem_autostart_worker()', home);
+	ELSIF NOT current_setting('idem_inbox.worker')::bool THEN
+		remedy := 'Turn idem_inbox.worker on and reload the configuration';
+	END IF;
+
+	-- PostgreSQL raises the level to warning for a script.  A higher one is the caller's choice.
+	IF remedy IS NOT NULL AND level = 'warning' THEN
+		SET LOCAL client_min_messages = notice;
+		RAISE NOTICE 'no background worker maintains extension "idem_inbox" yet'
+		USING DETAIL = 'Without maintenance, records never expire and the inbox keeps growing.',
+			  HINT = format('%s, or have a scheduler call %s.idem_maintain() every minute.', remedy, home);
+	END IF;
+	PERFORM set_config('client_min_messages', level, true), set_config('search_path', script_path, true);
+END
+$$;

@@ -1,0 +1,135 @@
+# idem_health() finds what stops a worker that was started without preloading, and each
+# hint makes records expire again.  Claims succeed meanwhile.
+#
+# Tags: slow
+
+use strict;
+use warnings;
+
+use FindBin;
+use lib "$FindBin::RealBin/../../support";
+use IdemAutostart;
+use IdemTest;
+use IdemWorkerTest;
+use Test::More;
+
+my $node = stock_server('main', conf => [ 'max_worker_processes = 2', 'max_logical_replication_workers = 0' ]);
+
+install_inbox($node, 'shop');
+
+# Waits until the application is told this about maintenance, and returns the hint.
+sub finding
+{
+	my ($detail, $name) = @_;
+	my $row = qq{FROM idem_health() WHERE "check" = 'maintenance' AND status = 'warning' AND detail ~ '$detail'};
+
+	ok($node->poll_query_until('shop', "\\set QUIET on\nSET ROLE app; SELECT true $row"), "idem_health() reports $name");
+	return $node->safe_psql('shop', "SET ROLE app; SELECT hint $row");
+}
+
+# Saves the ten naptimes after which maintenance counts as late.
+sub make_late
+{
+	$node->safe_psql('shop', q{UPDATE idem_ring SET counted_at = counted_at - interval '1 hour'});
+	return;
+}
+
+# The hint's own idem_maintain() must not pass for the worker, so a newer record has to expire.
+sub follow
+{
+	my ($hint) = @_;
+
+	$node->safe_psql('shop', $hint);
+	deliver($node, 'shop');
+	expires($node, 'shop', 'after the hint');
+	return;
+}
+
+sub take_slot
+{
+	my $session = $node->background_psql('postgres', on_error_stop => 0);
+	my $parallel = $node->pg_version < 16 ? 'force_parallel_mode' : 'debug_parallel_query';
+	my $workers = q{SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'parallel worker'};
+	my $before = $node->safe_psql('postgres', $workers);
+
+	$session->query_until(qr/started/, "SET $parallel = on;\n\\echo started\nSELECT pg_sleep(600);\n");
+	IdemTest::poll($node, "SELECT ($workers) > $before");
+	return $session;
+}
+
+sub free_slots
+{
+	my (@sessions) = @_;
+
+	$node->safe_psql('postgres', q{SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE query ^@ 'SELECT pg_sleep(600)'});
+	$_->quit foreach @sessions;
+	IdemTest::poll($node, q{SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type = 'parallel worker'});
+	return;
+}
+
+deliver($node, 'shop');
+expires($node, 'shop', 'with two slots');
+
+$node->restart;
+make_late();
+$node->safe_psql('shop', finding('launcher is not running', 'a missing launcher'));
+ok(launcher_pid($node), 'the hint starts it');
+
+# No slot for the launcher, and then none for its worker
+$node->restart;
+my @sessions = map { take_slot() } 1, 2;
+deliver($node, 'shop');
+like(($node->psql('shop', 'SELECT idem_autostart_worker()'))[2], qr/WARNING: +no background worker slot is free/,
+	'the call warns if there is no slot, and a claim does not');
+free_slots(@sessions);
+@sessions = take_slot();
+deliver($node, 'shop');
+my $hint = finding('one slot of max_worker_processes each', 'a lack of slots');
+is(records($node, 'shop'), 2, 'the records are kept meanwhile');
+$node->safe_psql('shop', $hint);
+free_slots(@sessions);
+$node->restart;
+@sessions = take_slot();
+deliver($node, 'shop');
+expires($node, 'shop', 'after the hint, beside the same query');
+free_slots(@sessions);
+
+set_conf($node, 'idem_inbox.worker', 'off');
+IdemTest::poll($node, q{SELECT query = 'idem_inbox.worker is off' } . launchers());
+like(($node->psql('shop', 'SELECT idem_autostart_worker()'))[2], qr/WARNING: .*turned off\nHINT: .*idem_inbox\.worker/,
+	'the call warns if the worker is off');
+make_late();
+follow(finding('With idem_inbox.worker off', 'that too'));
+
+$node->safe_psql('shop', q{
+	CREATE FUNCTION public.refuse() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN RAISE 'not today'; END$$;
+	CREATE TRIGGER refuse AFTER UPDATE ON idem_ring EXECUTE FUNCTION public.refuse()});
+deliver($node, 'shop');
+follow(finding('last error: not today', 'a failing step'));
+
+my $session = $node->background_psql('shop');
+$session->query_safe('BEGIN; ANALYZE idem_ring');
+deliver($node, 'shop');
+follow(finding('Maintenance is blocked', 'a blocked step'));
+$session->{run}->kill_kill;
+
+$node->safe_psql('postgres', q{
+	ALTER DATABASE shop SET default_transaction_read_only = on; ALTER ROLE app SET default_transaction_read_only = off});
+deliver($node, 'shop');
+follow(finding('default_transaction_read_only', 'a database that is read-only by default'));
+
+$node->safe_psql('postgres', 'ALTER DATABASE shop IS_TEMPLATE true');
+$node->restart;
+make_late();
+$node->safe_psql('shop', finding('does not visit templates', 'a template'));
+ok(launcher_pid($node), 'its hint also starts the launcher');
+deliver($node, 'shop');
+expires($node, 'shop', 'in the former template');
+
+$node->safe_psql('shop', q{
+	SELECT idem_set_retention('30 days'); ALTER ROLE CURRENT_USER IN DATABASE shop SET idem_inbox.retention = '40d'});
+like($node->safe_psql('shop', q{SELECT detail FROM idem_health() WHERE "check" = 'retention'}, extra_params => [ '-U', 'app' ]),
+	qr/The worker applies a retention of 40 days/, "idem_health() reports the retention of the worker's role");
+
+$node->stop;
+done_testing();
