@@ -104,6 +104,37 @@ def test_an_effect_shows_what_it_was(browser, operator, monitor):
     assert key(1) in seen and not re.search("reader|Thank you|Paste|It happened", seen)
 
 
+def test_an_effect_that_will_be_repeated_needs_no_decision(operator, monitor):
+    def decisions():
+        return [re.findall(r"(\d+) effects? with an unknown outcome", role.get("/").text)
+                for role in (operator, monitor)]
+
+    def attempt(role):
+        return role.get("/message", consumer="shop", id=f"effect:{key(1)}").text
+
+    interrupt(1, 1)
+    interrupt(2, 2, lease="10 min")  # a repetition is running
+    sql("""UPDATE idem_outbox SET due_at = now() + '10 s',
+           error = error || ' A runner may repeat the call within 1800 seconds of the first.'
+           WHERE destination = 'email' AND error ~ 'is unknown.$'""")
+    assert decisions() == [[], []]
+    for role in (operator, monitor):
+        causes = role.get("/causes", consumer="shop").text
+        assert "TimeoutError: timed out" in causes and not re.search("unknown|Unfinished", causes)
+        page = attempt(role)
+        assert "Being repeated" in page and "TimeoutError: timed out" in page
+        assert "Next try" in page and "It happened" not in page
+
+    sql("UPDATE idem_outbox SET parked = true, due_at = 'infinity' WHERE message_id = 'email-1'")
+    assert decisions() == [["1"], ["1"]]
+    assert "It happened" in attempt(operator) and "TimeoutError: timed out" in attempt(monitor)
+    assert f"{key(1)} Error TimeoutError" in monitor.get("/causes", consumer="shop").text
+    sql("SELECT idem_replay('shop')")
+    assert decisions() == [[], []]
+    sql("SELECT idem_age('30 min')")
+    assert decisions() == [["2"], ["2"]]
+
+
 def test_the_overview_counts_an_effect_once(browser, monitor):
     interrupt(1, 12)
     interrupt(13, 15, has_raised=False)

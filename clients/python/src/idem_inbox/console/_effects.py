@@ -43,7 +43,7 @@ def unfinished_of(database: Database, message: dict[str, str]) -> Row:
 
 
 def awaiting_answer(database: Database, effects: list[UnknownEffect]) -> list[Row]:
-    """Their failed outgoing messages, which done and redo settle and no replay performs."""
+    """Their failed outgoing messages, which done and redo settle."""
     return failed_messages(effects) if database.has_ordering_keys else []
 
 

@@ -8,7 +8,8 @@ OF_CONSUMER = "(consumer = %(consumer)s) IS NOT FALSE"
 
 # A test of the entry lets the planner skip the view's letters and outgoing messages.
 IS_MISMATCH = "entry <> 'letter' AND entry <> 'unsent' AND reason = 'mismatch'"
-IS_ATTEMPT = "attempt IS NOT NULL"
+# An effect that a runner is going to repeat appears only under its cause, like any other retry.
+IS_ATTEMPT = "attempt IS NOT NULL AND state IS NULL"
 IS_UNKNOWN_EFFECT = f"""({IS_ATTEMPT} AND reason = 'lease ran out'
                          AND starts_with(message_id::text, 'effect:'))"""
 # _unknown.other_entries() has the parameters. "IS NOT TRUE" makes the subquery one hash table.

@@ -29,7 +29,7 @@ STORED_BY = """
 # Only mismatches can be many, so they come last.
 ENTRIES = """
     SELECT entry, reason, state, error, since, failures, due_at, deliveries, attempt,
-           role, application_name, client_addr, resolve
+           role, application_name, client_addr, resolve, {effect_error}
     FROM idem_attention WHERE consumer = %(consumer)s AND message_id = %(id)s
     ORDER BY reason = 'mismatch', entry LIMIT 50"""
 
@@ -124,7 +124,7 @@ def find() -> Redirect | tuple[str, int]:
 def show() -> str:
     database = connect()
     key = message_key()
-    entries = database.rows(ENTRIES, **key)
+    entries = database.rows(ENTRIES.format(effect_error=database.effect_error()), **key)
     line = _lines.line_of(database, key)
     if not database.reads_contents:
         return render_template("message.html", key=key, entries=entries, line=line)

@@ -1,4 +1,4 @@
-"""Finds the effects whose outcome is unknown, with the outgoing messages that they perform."""
+"""Finds the effects whose unknown outcome needs a decision, with their outgoing messages."""
 from collections import Counter
 from dataclasses import dataclass, field
 from datetime import datetime
@@ -18,18 +18,22 @@ CARRIED_START = """
          THEN substring(encode(fingerprint, 'escape') FROM '^began (.*)')::timestamptz END"""
 
 EXPIRED = f"""
-    SELECT consumer, message_id::text AS id, attempt, since FROM idem_attention
+    SELECT consumer, message_id::text AS id, attempt, since, {{effect_error}}
+    FROM idem_attention
     WHERE {IS_UNKNOWN_EFFECT} AND {OF_CONSUMER}"""
 
 # If an effect raises an error such as a timeout, the runner names the record in that error. The
-# outcome is unknown from then on, although idem_attention waits for the end of the lease.
+# outcome is unknown from then on, although idem_attention waits for the end of the lease. The error
+# also says whether a runner may repeat the call, and then it is for that view to list the effect.
 OUTGOING = f"""
     SELECT consumer, record_id, id::text, message_id, destination, parked IS TRUE AS is_parked,
            (held IS NULL AND due_at <= clock_timestamp()) IS TRUE AS is_due,
            CASE WHEN error IS NOT NULL THEN coalesce(cause, idem_cause(error)) END AS cause
     FROM (SELECT o.*, name AS consumer, {RECORD_ID} AS record_id
           FROM idem_outbox o JOIN idem_consumer USING (consumer_id)) outgoing
-    WHERE {OF_CONSUMER} AND (record_id = ANY (%(ids)s::text[]) OR strpos(error, record_id) > 0)
+    WHERE {OF_CONSUMER} AND (
+        record_id = ANY (%(ids)s::text[]) OR strpos(error, record_id) > 0 AND
+        (parked OR strpos(error, record_id || ' is unknown. A runner may repeat') = 0))
     ORDER BY stored_at"""
 
 # OFFSET makes it a lookup for each id. A join could read every record.
@@ -63,6 +67,7 @@ class UnknownEffect:
     id: str  # of its two-phase record
     attempt: int
     since: datetime
+    effect_error: str | None = None
     lease_until: datetime | None = None  # only if idem_attention does not list it yet
     until: datetime | None = None  # the end of its lease, if the role can read that
     is_carried_over: bool = False
@@ -97,8 +102,8 @@ def _unfinished(database: Database, records: list[tuple[str, str]]) -> list[Row]
 
 def find(database: Database, consumer: str | None) -> list[UnknownEffect]:
     """The oldest come first."""
-    found = {(row.consumer, row.id): UnknownEffect(**vars(row))
-             for row in database.rows(EXPIRED, consumer=consumer)}
+    expired = database.rows(EXPIRED.format(effect_error=database.effect_error()), consumer=consumer)
+    found = {(row.consumer, row.id): UnknownEffect(**vars(row)) for row in expired}
     if database.reads_contents:
         outgoing = database.rows(OUTGOING, consumer=consumer, ids=[each for _, each in found])
         records = {(row.consumer, row.record_id) for row in outgoing} | found.keys()
