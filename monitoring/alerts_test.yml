@@ -188,6 +188,32 @@ tests:
               summary: "a retry of mail has been due for 16m 0s: given up"
               description: "Check that the application runs its retry loop, and whatever sends its outgoing messages. SELECT * FROM idem_attention WHERE state = 'retrying';"
 
+  # An effect is repeated until its window ends or it is parked at minute 30. No runner tries that of "shop".
+  - interval: 1m
+    input_series:
+      - {series: 'idem_inbox_attention_records{server="a", datname="d", consumer="mail", reason="lease ran out"}', values: '1x40'}
+      - {series: 'idem_inbox_attention_retrying{server="a", datname="d", consumer="mail", reason="lease ran out"}', values: '1x29 0x10'}
+      - {series: 'idem_inbox_attention_overdue_seconds{server="a", datname="d", consumer="mail", reason="lease ran out"}', values: '0x40'}
+      - {series: 'idem_inbox_attention_records{server="a", datname="d", consumer="shop", reason="lease ran out"}', values: '1x40'}
+      - {series: 'idem_inbox_attention_retrying{server="a", datname="d", consumer="shop", reason="lease ran out"}', values: '1x40'}
+      - {series: 'idem_inbox_attention_overdue_seconds{server="a", datname="d", consumer="shop", reason="lease ran out"}', values: '0+60x40'}
+    alert_rule_test:
+      - {eval_time: 29m, alertname: IdemInboxAttention}
+      - eval_time: 36m
+        alertname: IdemInboxAttention
+        exp_alerts:
+          - exp_labels: {severity: warning, server: a, datname: d, consumer: mail, reason: lease ran out}
+            exp_annotations:
+              summary: "1 messages of mail need attention: lease ran out"
+              description: "SELECT * FROM idem_attention WHERE consumer = 'mail' ORDER BY since; the resolve column has the statement that settles each entry."
+      - eval_time: 16m
+        alertname: IdemInboxRetriesStalled
+        exp_alerts:
+          - exp_labels: {severity: warning, server: a, datname: d, consumer: shop, reason: lease ran out}
+            exp_annotations:
+              summary: "a retry of shop has been due for 16m 0s: lease ran out"
+              description: "Check that the application runs its retry loop, and whatever sends its outgoing messages. SELECT * FROM idem_attention WHERE state = 'retrying';"
+
   # a: has a backlog; b: is blocked, which has its own alert
   - interval: 1m
     input_series:

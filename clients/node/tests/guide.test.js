@@ -4,7 +4,8 @@
 const assert = require('node:assert/strict');
 const { execFile } = require('node:child_process');
 const { once } = require('node:events');
-const { createServer } = require('node:net');
+const { createServer } = require('node:http');
+const { json } = require('node:stream/consumers');
 const { test } = require('node:test');
 const { setTimeout: sleep } = require('node:timers/promises');
 const { promisify } = require('node:util');
@@ -14,6 +15,22 @@ const { example } = require('./manual');
 const { DATABASES } = require('./servers');
 
 const GUIDE = 'docs/packages/node.md';
+
+const SENDS_TWO_EMAILS = `
+  import { Runner } from 'idem-inbox';
+  import { fromPool } from 'idem-inbox/pg';
+  import pg from 'pg';
+
+  const pool = new pg.Pool();
+  await pool.query("SELECT inbox.idem_set_schedule('orders', '200 ms')");
+  const runner = new Runner(fromPool(pool), 'orders',
+    (_, message) => message.send('email', JSON.stringify({ to: message.id })), { effects: { email } });
+  await runner.start();
+  for (const id of ['ada', 'nobody']) await runner.handle({ id, body: '' });
+  while ((await pool.query('SELECT pg_sleep(0.05) FROM inbox.idem_outbox WHERE parked IS NULL')).rowCount);
+  console.log((await pool.query('SELECT message_id, state FROM inbox.idem_attention')).rows);
+  await runner.stop();
+  await pool.end();`;
 
 async function freePort() {
   const server = createServer().listen(0, '127.0.0.1');
@@ -31,6 +48,18 @@ test("the guide's examples run", async (t) => {
     const code = example(GUIDE, name);
     assert.equal((await run(code)).stdout.trim(), /prints: (.*)/.exec(code)?.[1] ?? '');
   }
+
+  const answers = { ada: [503, 200], nobody: [422] };
+  const keys = { ada: [], nobody: [] };
+  const provider = createServer(async (request, response) => {
+    const { to } = await json(request);
+    keys[to].push(request.headers['idempotency-key']);
+    response.writeHead(answers[to].shift()).end();
+  }).listen(0, '127.0.0.1').unref();
+  await once(provider, 'listening');
+  const mailer = await run(example(GUIDE, 'email') + SENDS_TWO_EMAILS, { MAIL_URL: `http://127.0.0.1:${provider.address().port}` });
+  assert.equal(mailer.stdout, "[ { message_id: 'nobody', state: 'parked' } ]\n");
+  assert.deepEqual(Object.values(keys).map((each) => [each.length, new Set(each).size]), [[2, 1], [1, 1]]);
 
   const port = await freePort();
   const url = `http://127.0.0.1:${port}`;

@@ -52,7 +52,7 @@ await drizzle(pool).transaction((tx) => sendInDrizzle(tx, 'web', 'q', '', { prop
 await consume('amqp://', 'q', (_, { send }) => send('pay', '', {}, { orderingKey: 7, isEffect: true }), {
   mandatory: false,
   publishConcurrency: 10,
-  effects: { pay: { perform: ({ properties }) => properties.orderingKey?.length, concurrency: 4, perSecond: 2 } },
+  effects: { pay: { perform: ({ properties }) => properties.orderingKey?.length, concurrency: 4, perSecond: 2, idempotencyWindowMs: 86_400_000 } },
 });
 runner.outboxMetrics().effects.pay?.failed satisfies number | undefined;
 await kysely.transaction().execute((tx) => sendInKysely(tx, 'web', 'q', null));

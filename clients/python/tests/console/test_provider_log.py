@@ -1,4 +1,4 @@
-"""The mailers of side-effects.md lose their connections, and an operator follows that page."""
+"""The mailer of side-effects.md loses its connections, and an operator follows that page."""
 import json
 import re
 import shutil
@@ -20,18 +20,14 @@ TAKE_OVER = """SELECT idem_takeover('effect:' || (headers #>> '{$idem_send,idemp
                FROM idem_outbox WHERE message_id = 'order-0'"""
 UNSENT = "SELECT unsent FROM idem_backlog WHERE consumer = 'confirmations'"
 
-# Half of the emails go through each of the page's mailers.
 RUNNER = """
 import sys, types
 from idem_inbox import Effect, Message
 from idem_inbox.psycopg import Runner
 
 sys.modules["idem_inbox.rabbitmq"] = types.SimpleNamespace(consume=lambda *_, **__: None)
-mailers = []
-for example in sys.argv[2:]:
-    exec(example)
-    mailers.append(send_mail)
-effect = Effect(lambda mail: mailers[int(mail.headers["to"].split("@")[0]) % 2](mail), lease=3)
+exec(sys.argv[2])
+effect = Effect(send_mail, lease=3)
 with Runner("", "confirmations", confirm, effects={"email": effect}) as runner:
     for order in range(int(sys.argv[1])):
         runner.handle(Message(f"order-{order}", b"%d@example.org" % order))
@@ -70,8 +66,8 @@ def provider(incident):
         server.log, server.is_down = [], True
         threading.Thread(target=server.serve_forever, daemon=True).start()
         with subprocess.Popen(
-            [SANDBOX / "debian/bin/python", "-c", RUNNER, str(len(ORDERS)), example("mailer"),
-             example("careful-mailer")], stdin=subprocess.PIPE, stderr=subprocess.DEVNULL,
+            [SANDBOX / "debian/bin/python", "-c", RUNNER, str(len(ORDERS)), example("mailer")],
+            stdin=subprocess.PIPE, stderr=subprocess.DEVNULL,
             env={"PGHOST": str(SANDBOX), "PGDATABASE": DATABASE, "PGUSER": "app", "AMQP_URL": "",
                  "SMTP_HOST": f"127.0.0.1:{server.server_address[1]}"},
         ):

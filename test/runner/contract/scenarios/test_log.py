@@ -89,6 +89,15 @@ def test_an_effect_that_times_out_is_logged_as_unknown(world):
     expect_line(world, runner, "is still running", "unknown until it ends")
 
 
+@scenario(since="1.14", any_edition=True, any_runtime=True)
+def test_the_line_about_an_effect_that_will_be_repeated(world):
+    mailer = Mailer(Raise(), idempotency_window=86400)
+    runner = world.start(lambda attempt: attempt.send(destination="email"), mailer=mailer)
+    runner.handle("a").wait()
+    expect_line(world, runner, "repeated with the same idempotency key",
+                f"effect:{mailer.calls[0].idempotency_key}")
+
+
 @scenario(since="1.10", any_edition=True, any_runtime=True)
 def test_each_message_that_may_have_killed_a_process_is_named_before_its_try(world):
     def crash():
