@@ -116,9 +116,12 @@ sub stop_loop
 }
 
 await_progress();
-is(($node->psql('postgres', q{SET lock_timeout = '3s'; ALTER EXTENSION idem_inbox UPDATE TO '1.13'}, timeout => 180))[2],
-	'', 'the update succeeds');
-await_progress();
+foreach my $version (qw(1.13 1.14))
+{
+	is(($node->psql('postgres', qq{SET lock_timeout = '3s'; ALTER EXTENSION idem_inbox UPDATE TO '$version'}, timeout => 180))[2],
+		'', "the update to $version succeeds");
+	await_progress();
+}
 
 stop_loop($_) foreach qw(claim deliver send);
 IdemTest::poll($node, 'SELECT retrying + unsent = 0 FROM idem_backlog');
