@@ -33,6 +33,22 @@ is(visits($node, $worker{$_}, $offset), 0, "$_ is left alone")
   foreach qw(closed template0 template1);
 
 #
+# So many grants that a database's row is toasted, which the launcher cannot read
+#
+my $launcher = q{SELECT pid FROM pg_stat_activity WHERE backend_type = 'idem_inbox launcher'};
+my $launcher_pid = $node->safe_psql('postgres', $launcher);
+$node->safe_psql('postgres', 'CREATE DATABASE tenants');
+my $tenants = worker_of($node, 'tenants');
+$node->safe_psql('tenants', q{SELECT idem_claim('counted', 'c')});
+$node->safe_psql('postgres', join('', map { "CREATE ROLE tenant_$_;" } 1 .. 800)
+	  . 'GRANT CONNECT ON DATABASE tenants TO ' . join(', ', map { "tenant_$_" } 1 .. 800));
+is($node->safe_psql('postgres', q{SELECT pg_relation_size(reltoastrelid) > 0 FROM pg_class WHERE relname = 'pg_database'}),
+	't', 'the grants on a database are stored out of line');
+wait_for_visits($node, $tenants, 2);
+is($node->safe_psql('postgres', $launcher), $launcher_pid, 'the same launcher visits that database, and prunes the counters');
+$node->safe_psql('postgres', 'DROP DATABASE tenants');
+
+#
 # CREATE DATABASE ... TEMPLATE, while a worker is in the original
 #
 keep_busy($node, 'app');
