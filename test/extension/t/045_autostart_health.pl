@@ -10,7 +10,6 @@ use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemAutostart;
 use IdemTest;
-use IdemWorkerTest;
 use Test::More;
 
 my $node = stock_server('main', conf => [ 'max_worker_processes = 2', 'max_logical_replication_workers = 0' ]);
@@ -61,7 +60,7 @@ sub free_slots
 {
 	my (@sessions) = @_;
 
-	$node->safe_psql('postgres', q{SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE query ^@ 'SELECT pg_sleep(600)'});
+	$node->safe_psql('postgres', q{SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE query ^@ 'SELECT pg_sleep(600)' AND leader_pid IS NULL});
 	$_->quit foreach @sessions;
 	IdemTest::poll($node, q{SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type = 'parallel worker'});
 	return;
@@ -94,7 +93,7 @@ deliver($node, 'shop');
 expires($node, 'shop', 'after the hint, beside the same query');
 free_slots(@sessions);
 
-set_conf($node, 'idem_inbox.worker', 'off');
+$node->safe_psql('postgres', q{LOAD 'idem_inbox'; ALTER SYSTEM SET idem_inbox.worker = off; SELECT pg_reload_conf()});
 IdemTest::poll($node, q{SELECT query = 'idem_inbox.worker is off' } . launchers());
 like(($node->psql('shop', 'SELECT idem_autostart_worker()'))[2], qr/WARNING: .*turned off\nHINT: .*idem_inbox\.worker/,
 	'the call warns if the worker is off');

@@ -12,6 +12,12 @@ use Test::More;
 
 my $top = "$FindBin::RealBin/../../..";
 
+# A function that the server's minor version lacks must not wait to be missed at the server's start.
+my $build = PostgreSQL::Test::Utils::tempdir();
+append_to_file("$build/newer.c", "int newer(void);\nint newer(void) { return OnlyInLaterMinorVersions(); }\n");
+command_fails_like([ 'env', 'LC_ALL=C', 'make', '-C', $build, '-f', "$top/Makefile", 'COPT=', 'newer.o' ],
+	qr/error: .*OnlyInLaterMinorVersions/, 'a call of an undeclared function fails the build');
+
 # Stand-ins for tools that do not understand GNU's options, and for a Perl without IPC::Run.
 my $tools = PostgreSQL::Test::Utils::tempdir();
 foreach my $name (qw(tar realpath perl))
