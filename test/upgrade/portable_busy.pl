@@ -66,6 +66,7 @@ push @open,
   [ 'a send', q{SELECT idem_claim('m', 'c'), idem_send('q', 'a')}, q{SELECT idem_send('q', 'b') IS NULL, idem_finish()}, 'f|1' ],
   [ 'a sweeper', q{SELECT idem_sent(ARRAY[gen_random_uuid()])}, q{SELECT idem_claim('m', 'c'), idem_finish()}, 'claimed|1' ]
   if $sends;
+push @open, [ 'a setting', q{SELECT retention FROM idem_setting}, q{SELECT idem_begin('m', 'c')}, '(claimed,1)' ];
 use_database('released');
 foreach my $case (@open)
 {
@@ -103,6 +104,9 @@ push @waiting, [ q{SELECT count(*) FROM idem_unsent_next('c')}, '0' ], [ q{SELEC
   [ q{SELECT idem_dead('j', 'c', 'why', '7'); SELECT idem_replay('c', ARRAY['j']), idem_claim_retry('j', 'c')}, 't 1|claimed' ],
   [ q{SELECT idem_resolve('k', 'c', 'forget')}, 'f' ]
   if $sends;
+# These read idem_setting first, which can gain a column.
+push @waiting, [ q{SELECT idem_get_retention('c')}, '14 days' ], [ q{SELECT FROM idem_set_retention('14 days')}, '' ]
+  if $released =~ /idem_get_retention/;
 my $database = use_database('waiting');
 my $updater = $node->background_psql($database);
 my $file = $node->basedir . '/update.sql';
@@ -117,6 +121,7 @@ my @scripts = (
 	q{SELECT idem_claim(:id, 'c'); SELECT idem_complete(result => '1')},
 	q{SELECT idem_claim(:id, 'c', max_wait => '1h'); SELECT idem_finish('1')},
 	q{SELECT idem_claim_position('s' || :client_id, :id, 'c'); SELECT idem_finish()},
+	q{SELECT idem_begin(:id, 'c'); SELECT idem_complete(:id, 'c', '1', 1)},
 	q{SELECT idem_result('old', 'c')});
 push @scripts, q{SELECT idem_claim(:id, 'c'); SELECT idem_send('q', 'body'); SELECT idem_finish('1')},
   q{SELECT idem_sent(ARRAY(SELECT id FROM idem_unsent_next('c', 10, '0')))}
@@ -137,6 +142,7 @@ sub await_load
 
 await_load();
 is(($node->psql($database, $update))[2], '', 'the update gets its turn under load');
+is(($node->psql($database, q{SELECT idem_set_min_retention('30 days')}))[2], '', 'so does a minimum retention');
 ok(await_load(), 'and the load goes on');
 $load->kill_kill;
 unlike($report, qr/error/i, 'without errors');

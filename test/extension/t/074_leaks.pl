@@ -144,7 +144,7 @@ foreach my $function ($read_view,
 	my $contexts = 'SELECT sum(total_bytes) FROM pg_backend_memory_contexts';
 	my (@contexts, @process);
 	# These are written in SQL or read whole tables, and take milliseconds each.
-	my $times = $name =~ /^idem_(health|has_due|set_retention|check|maintain|pack|dead|deliver|defer|take\b|fail\b|re(solve|play|try|ceive)|postpone|set_key|correct|settle|setup|unsent_(take|fail|lease))/
+	my $times = $name =~ /^idem_(health|has_due|set_(min_)?retention|check|maintain|pack|dead|deliver|defer|take\b|fail\b|re(solve|play|try|ceive)|postpone|set_key|correct|settle|setup|unsent_(take|fail|lease))/
 	  ? min($calls, 300) : $calls;
 
 	# whatever the call before has left; 'leak' stays

@@ -18,7 +18,12 @@ my $copies = q{
 
 $old->safe_psql('postgres', "$copies; SELECT idem_pack(); CREATE DATABASE outdated");
 $old->safe_psql('outdated', "CREATE EXTENSION idem_inbox VERSION '1.1'; $copies");
+$old->safe_psql('postgres', 'CREATE DATABASE guarded');
+$old->safe_psql('guarded', q{CREATE EXTENSION idem_inbox; SELECT idem_setup('{orders}'), idem_set_min_retention('30 days')});
 IdemTest::binary_upgrade($old, $new);
+
+is($new->safe_psql('guarded', q{SELECT min_retention, status FROM idem_generation, idem_health() WHERE "check" = 'triggers'}),
+	'30 days|ok', 'the minimum retention and the guards are kept');
 
 foreach ([ postgres => 'idem_outbox' ], [ outdated => 'idem_stream' ])
 {
