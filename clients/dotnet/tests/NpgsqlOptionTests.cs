@@ -83,7 +83,7 @@ public abstract class NpgsqlOptionTests(Edition edition) : RunnerBase(edition)
                 },
             },
         });
-        await runner.StartAsync();
+        await runner.StartAsync().WaitAsync(Patience);
         await runner.HandleAsync(new("é", Encoding.UTF8.GetBytes(Text), InboxHeaders.FromJson(Headers)));
         await using (var connection = await pool.OpenConnectionAsync())
         await using (var transaction = await connection.BeginTransactionAsync())
