@@ -1,6 +1,8 @@
 // The transaction commands of a connection's last borrower. ReturnedConnectionTests has the opposite direction.
+using System.Globalization;
 using IdemInbox;
 using Microsoft.EntityFrameworkCore;
+using Microsoft.EntityFrameworkCore.Diagnostics;
 using Microsoft.Extensions.DependencyInjection;
 using Npgsql;
 
@@ -68,7 +70,7 @@ public abstract class BorrowerTests(Edition edition, bool efCore) : RunnerBase(e
         var runner = Runner((work, _) =>
         {
             pool = work.Services.GetRequiredService<NpgsqlDataSource>();
-            return WorkAsync(work.Connection, int.Parse(work.Message.Id));
+            return WorkAsync(work.Connection, int.Parse(work.Message.Id, CultureInfo.InvariantCulture));
         }, options => options.Polling = false, $"Maximum Pool Size={PoolSize}");
         await runner.HandleAsync(Order(1));
         return (runner, pool);
@@ -100,7 +102,8 @@ public abstract class BorrowerTests(Edition edition, bool efCore) : RunnerBase(e
                 _ => Task.CompletedTask,
             };
             // Npgsql refuses to take back a connection whose command is still running.
-            if (!habit.StartsWith("does not await") || await Record.ExceptionAsync(connection.CloseAsync) != null)
+            if (!habit.StartsWith("does not await", StringComparison.Ordinal)
+                || await Record.ExceptionAsync(connection.CloseAsync) != null)
                 await ending;
             await connection.DisposeAsync();
             late.Add(habit switch
@@ -113,7 +116,7 @@ public abstract class BorrowerTests(Edition edition, bool efCore) : RunnerBase(e
         }
     }
 
-    static Task Execute(NpgsqlConnection connection, string sql) => new NpgsqlCommand(sql, connection).ExecuteNonQueryAsync();
+    static Task<int> Execute(NpgsqlConnection connection, string sql) => new NpgsqlCommand(sql, connection).ExecuteNonQueryAsync();
 
-    sealed class Idle : Microsoft.EntityFrameworkCore.Diagnostics.DbTransactionInterceptor;
+    sealed class Idle : DbTransactionInterceptor;
 }

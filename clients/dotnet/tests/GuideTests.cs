@@ -92,7 +92,8 @@ public class GuideTests(PortableEdition edition) : RunnerBase(edition)
         [
             ImplicitUsings,
             Example("email").Replace("app.Run();", """AppContext.SetData("guide", app);"""),
-            host[..host.IndexOf("var builder")] + host[host.IndexOf("class Shop")..],
+            host[..host.IndexOf("var builder", StringComparison.Ordinal)]
+                + host[host.IndexOf("class Shop", StringComparison.Ordinal)..],
         ];
         var libraries = ((string)AppContext.GetData("TRUSTED_PLATFORM_ASSEMBLIES")!).Split(Path.PathSeparator);
         using var image = new MemoryStream();

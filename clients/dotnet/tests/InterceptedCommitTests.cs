@@ -26,6 +26,7 @@ public class InterceptedCommitTests(PortableEdition edition) : RunnerBase(editio
 
     [Theory]
     [InlineData(false, "1", "committing committed")]
+    [InlineData(false, "1", "committing committed", "COMMIT")]
     [InlineData(false, "1", "committing committed", "COMMIT AND CHAIN")]
     [InlineData(false, "1", "committing committed", "COMMIT AND CHAIN", "SELECT 1 / 0")]
     [InlineData(false, "", "committing failed", "SELECT 1 / 0")]
@@ -50,7 +51,7 @@ public class InterceptedCommitTests(PortableEdition edition) : RunnerBase(editio
             () => context.Database.ExecuteSqlRawAsync(Edition.Insert(Name, 1)));
     }
 
-    // Swallows the statements' errors.
+    // Swallows the statements' errors. If it has committed, it suppresses the commit.
     sealed class Hook(string[] statements) : DbTransactionInterceptor
     {
         public override async ValueTask<InterceptionResult> TransactionCommittingAsync(
@@ -60,7 +61,7 @@ public class InterceptedCommitTests(PortableEdition edition) : RunnerBase(editio
             Steps.Value!.Add("committing");
             foreach (var statement in statements)
                 await Record.ExceptionAsync(() => eventData.Context!.Database.ExecuteSqlRawAsync(statement));
-            return result;
+            return statements is ["COMMIT"] ? InterceptionResult.Suppress() : result;
         }
 
         public override async Task TransactionCommittedAsync(
