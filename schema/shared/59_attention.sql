@@ -64,16 +64,19 @@ FROM (
 			   min(next_try) FILTER (WHERE o.parked IS NULL AND o.held IS NULL
 									   AND greatest(next_try, clock_timestamp()) < repeat_until) AS repeat_at
 		FROM @schema@.idem_outbox o, LATERAL (
-			SELECT greatest(o.due_at, r.lease_until), r.received_at + interval '1 second' * substring(
-				right(o.error, 80) COLLATE "C"
-				FROM 'A runner may repeat the call within ([0-9]{1,9}) seconds of the first[.]$')::int
-		) times (next_try, repeat_until)
-		-- As in _idem_effect_messages().  IS TRUE keeps the planner from the indexes that begin with the consumer.
+			SELECT hashtext(o.headers #>> ARRAY[chr(36) || 'idem_send', 'idempotency_key']),
+				   hashtext(substr(r.message_id::text, 8) COLLATE "default"),
+				   CASE WHEN r.message_id::text COLLATE "C" ~ '^effect:[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$'
+						THEN substr(r.message_id::text, 8)::uuid END,
+				   greatest(o.due_at, r.lease_until),
+				   CASE WHEN o.error COLLATE "C" ~ 'may repeat the call within [0-9]{1,9} seconds of the first[.]$'
+						THEN r.received_at + split_part(o.error, ' ', -5)::int * interval '1 second' END
+		) v (key_hash, wanted_hash, own_id, next_try, repeat_until)
+		-- As in _idem_effect_messages().  The planner has no statistics for the partial index, so without
+		-- the redundant BETWEEN its estimate would set off JIT compilation.  IS TRUE keeps it from the
+		-- indexes that begin with the consumer.
 		WHERE starts_with(r.message_id::text COLLATE "C", 'effect:')
-		  AND (hashtext(o.headers #>> ARRAY[chr(36) || 'idem_send', 'idempotency_key']) =
-			   hashtext(substr(r.message_id::text, 8) COLLATE "default")
-			   OR o.id = substring(r.message_id::text COLLATE "C"
-								   FROM '^effect:([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12})$')::uuid)
+		  AND (key_hash = wanted_hash AND key_hash BETWEEN wanted_hash AND wanted_hash OR o.id = own_id)
 		  AND (o.consumer_id = r.consumer_id) IS TRUE AND strpos(o.error, r.message_id::text COLLATE "C") > 0
 	) effect ON true
 	WHERE (lease_until > clock_timestamp()) IS NOT TRUE

@@ -76,7 +76,7 @@ def alarms(world):
                 WHERE fires"""))}
 
 
-@scenario(since="1.14", quick=True)
+@scenario(since="1.14", inbox_since="1.6", quick=True)
 def test_an_email_goes_out_once_after_an_error(world):
     world.tighten()
     world.sql("SELECT idem_set_schedule('orders', '200 ms', '200 ms')")
