@@ -1,4 +1,4 @@
-// Hooks and handlers that abort a transaction without throwing, or give its connection away.
+// Hooks and handlers that abort a transaction without throwing, and the other borrowers of its connection.
 'use strict';
 
 const assert = require('node:assert/strict');
@@ -159,3 +159,68 @@ testPool('a client that its handler releases stays out of the pool until its tra
   await request;
   assert.deepEqual([verdict, await world.effects()], ['dead', ['request']]);
 });
+
+/** What the last borrower may have left on a client, without awaiting it. */
+const LEFTOVERS = {
+  'a ROLLBACK': (client) => client.query('ROLLBACK'),
+  'a COMMIT': (client) => client.query('COMMIT'),
+  'a whole transaction': (client) => ['BEGIN', 'SELECT 1', 'ROLLBACK'].map((text) => client.query(text)),
+  'a query whose failure it rolls back':
+    (client) => client.query('BEGIN; SELECT 1 / 0').catch(() => client.query('ROLLBACK')),
+  'a failed transaction': (client) => client.query('BEGIN; SELECT 1 / 0').catch(nothing),
+};
+
+for (const [library, adapterOf] of Object.entries(ADAPTERS)) {
+  testPool(`${library}: the last borrower's commands do not decide a message's outcome`, async (world) => {
+    let leave;
+    const pool = newPool(world.database, { max: 2 }).on('acquire', (client) => leave(client));
+    const adapter = adapterOf(pool);
+    const handler = (tx) => adapter.query(tx, WRITE, []);
+    const runner = world.runner(handler, { polling: false, slots: 1 }, adapter);
+    const inbox = world.inbox({ attempts: 1 }, adapter);
+    for (const id of Object.keys(LEFTOVERS)) {
+      leave = LEFTOVERS[id];
+      assert.equal((await runner.tryOnce({ id: `once ${id}`, body: '' })).outcome, 'claimed', id);
+      await runner.handle({ id: `runner ${id}`, body: '' });
+      assert.equal((await inbox.process({ id, body: '' }, handler)).outcome, 'claimed', id);
+    }
+    assert.deepEqual([(await world.effects()).length, await world.listed()], [15, {}]);
+  });
+
+  testPool(`${library}: a runner starts although a listener rolls back each released client`, async (world) => {
+    const pool = newPool(world.database).on('release', (_, client) => client.query('ROLLBACK').catch(nothing));
+    const adapter = adapterOf(pool);
+    const runner = world.runner((tx) => adapter.query(tx, WRITE, []), {}, adapter);
+    await runner.start();
+    for (const id of 'abc') await runner.handle({ id, body: '' });
+    assert.deepEqual([await world.effects(), await world.listed()], [[...'aaa'], {}]);
+  });
+
+  testPool(`${library}: a dry run must throw inside the transaction`, async (world) => {
+    const adapter = adapterOf(newPool(world.database));
+    const handler = (tx) => adapter.query(tx, WRITE, []);
+    const message = { id: 'a', body: '' };
+    const silent = {
+      ...adapter,
+      transaction: (work) => adapter.transaction(
+        (tx) => work(tx).then(thenCalling(() => adapter.query(tx, 'ROLLBACK', [])))),
+    };
+    await assert.rejects(world.runner(handler, {}, silent).tryOnce(message), /rolled back/);
+
+    const dryRun = new Error('dry run');
+    const throwing = {
+      ...adapter,
+      async transaction(work) {
+        let result;
+        await adapter.transaction(async (tx) => {
+          result = await work(tx);
+          throw dryRun;
+        }).catch((error) => { if (error !== dryRun) throw error; });
+        return result;
+      },
+    };
+    assert.equal((await world.runner(handler, {}, throwing).tryOnce(message)).outcome, 'claimed');
+    assert.equal((await world.inbox({}, throwing).process(message, handler)).outcome, 'claimed');
+    assert.deepEqual([await world.effects(), await world.listed()], [[], {}]);
+  });
+}

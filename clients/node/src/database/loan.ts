@@ -48,10 +48,13 @@ export class Loan {
         throw new Error('the connection came too late');
       }
       this.held = { connection, release };
-      return connection;
     } finally {
       this.isWaiting = false;
     }
+    const { connection } = this.held;
+    if (connection.hasLeftovers) await connection.clearLeftovers();
+    connection.hasBegun = false;
+    return connection;
   }
 
   /** Stands in for the client's release(). */

@@ -37,12 +37,17 @@ export function isReady(client: PoolClient): boolean | undefined {
   return inside(client).readyForQuery;
 }
 
+/** Early versions 8 do not tell. */
+export function transactionStatusOf(client: ClientBase): string | null | undefined {
+  return inside(client).getTransactionStatus?.();
+}
+
 /** Returns the client's connection if a query that is made now is certain to run in a transaction. */
 export function connectionInTransaction(client: ClientBase): Connection | undefined {
   const internals = inside(client);
   // A query that is under way could be the COMMIT.
   const isIdle = internals.readyForQuery === true && !internals.pipeline;
-  return isIdle && internals.getTransactionStatus?.() === 'T' ? internals.connection : undefined;
+  return isIdle && transactionStatusOf(client) === 'T' ? internals.connection : undefined;
 }
 
 export function isConnecting(client: PoolClient): boolean | undefined {

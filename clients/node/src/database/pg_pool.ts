@@ -38,7 +38,6 @@ export class PgPool {
       connection = new PgConnection(client);
       this.connections.set(client, connection);
     }
-    connection.hasBegun = false;
     return connection;
   }
 
