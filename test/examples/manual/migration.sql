@@ -29,7 +29,7 @@ CREATE TABLE wolverine.wolverine_incoming_envelopes (
 INSERT INTO wolverine.wolverine_incoming_envelopes VALUES
     ('0192f0c1-0000-7000-8000-000000000001', 'Handled', 0, NULL, 0, '', 'OrderPlaced',
      'rabbitmq://queue/inventory.count', now() + interval '5 minutes'),
-    ('0192f0c1-0000-7000-8000-000000000002', 'Incoming', 1, NULL, 0, '', 'OrderPlaced',
+    ('0192f0c1-0000-7000-8000-000000000002', 'Incoming', 1, NULL, 0, '{"name": "padded\\u0000"}\000', 'OrderPlaced',
      'rabbitmq://queue/inventory.count', NULL);
 
 -- ## CAP
@@ -46,9 +46,9 @@ CREATE TABLE cap.received (
     "StatusName" varchar(50) NOT NULL
 );
 INSERT INTO cap.received VALUES
-    (1, 'v1', 'order.placed', 'inventory.ship.v1', '{"Headers": {"cap-msg-id": "11090701340852225"}, "Value": {}}',
+    (1, 'v1', 'order.placed', 'inventory.ship.v1', '{"Headers": {"cap-msg-id": "11090701340852225"}, "Value": {"path": "C:\\u0000"}}',
      0, now() - interval '1 hour', now() + interval '23 hours', 'Succeeded'),
-    (2, 'v1', 'order.placed', 'inventory.ship.v1', '{"Headers": {"cap-msg-id": "11090701340852226"}, "Value": {}}',
+    (2, 'v1', 'order.placed', 'inventory.ship.v1', '{"Headers": {"cap-msg-id": "11090701340852226"}, "Value": {"name": "padded\u0000"}}',
      0, now(), NULL, 'Scheduled');
 
 -- ## MassTransit
