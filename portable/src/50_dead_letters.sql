@@ -45,6 +45,8 @@ BEGIN
 	IF reason IS NULL THEN
 		RAISE null_value_not_allowed USING MESSAGE = 'reason must not be null',
 			HINT = 'Pass what an operator needs to know, such as the last error message.';
+	ELSIF payload IS NOT NULL THEN
+		PERFORM @schema@._idem_check_printable('payload', payload);
 	END IF;
 	reason := @schema@._idem_cut_reason(reason);
 	RETURN @schema@._idem_describe_caller() || CASE WHEN payload IS NULL

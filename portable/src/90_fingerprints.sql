@@ -13,7 +13,21 @@ CREATE OR REPLACE FUNCTION @schema@.idem_fingerprint(payload jsonb) RETURNS byte
 LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	tokens text;
+	number jsonb;
+	digits bigint := 0;
 BEGIN
+	-- regexp_matches() fails on 256 MB of text, so that much is not even printed.  It takes over
+	-- 16 kB of numbers such as 1e131071.  The empty path yields an uncompressed copy.
+	IF pg_column_size(payload #> ARRAY[]::text[]) > 16384 THEN
+		FOR number IN SELECT jsonb_path_query(payload, 'strict $.**{0 to 1000} ? (@.type() == "number")') LOOP
+			digits := digits + octet_length(number::text);
+			IF digits >= 268435455 THEN
+				RAISE program_limit_exceeded USING MESSAGE = 'the payload argument is too large as text',
+					DETAIL = 'Its numbers print as more than 256 MB.',
+					HINT = 'Take the fingerprint of the message''s bytes instead.';
+			END IF;
+		END LOOP;
+	END IF;
 	SELECT string_agg(concat(tag, octet_length(value) || ':' || value), '' ORDER BY n) INTO tokens
 	FROM (SELECT n,
 				 CASE WHEN m[1] LIKE '%:' THEN 'k' WHEN m[1] LIKE '"%' THEN 's'

@@ -58,6 +58,7 @@ DECLARE
 	is_blocked bool;
 	m @private@.idem_outbox;
 	returned int := 0;
+	size bigint;
 	bytes bigint := 0;
 BEGIN
 	older_than := @private@._idem_exact(older_than);
@@ -94,7 +95,14 @@ BEGIN
 				is_blocked := is_behind OR @private@._idem_blocks(m);
 				EXIT WHEN is_blocked;
 
-				bytes := bytes + @private@._idem_outgoing_bytes(m.body, m.headers);
+				size := @private@._idem_outgoing_bytes(m.body, m.headers);
+				IF @private@._idem_is_unreadable(size) THEN
+					PERFORM @private@._idem_unsent_fail(c, m.id, @private@._idem_unreadable_reason(), false);
+					is_blocked := true;
+					has_held := true;	-- so that another round looks for other messages
+					EXIT;
+				END IF;
+				bytes := bytes + size;
 				IF returned > 0 AND bytes > max_bytes THEN
 					RETURN;
 				END IF;

@@ -149,6 +149,13 @@ BEGIN
 			 @private@._idem_first(c, o.ordering_key, o.stream, o.message_id::text, o.place, false) f
 		WHERE o.ctid = ANY (due);
 
+		IF @private@._idem_is_unreadable(bytes) THEN
+			PERFORM @private@._idem_unsent_fail(c, id, @private@._idem_unreadable_reason(), false)
+			FROM @private@.idem_outbox
+			WHERE ctid = ANY (chosen) AND @private@._idem_is_unreadable(@private@._idem_outgoing_bytes(body, headers));
+			CONTINUE WHEN FOUND;
+		END IF;
+
 		holds := 0;
 		IF behind IS NOT NULL AND @private@._idem_is_worth_holding(behind, chosen) THEN
 			holds := @private@._idem_hold_behind(behind, firsts, older_than);

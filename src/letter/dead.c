@@ -55,7 +55,7 @@ idem_dead(PG_FUNCTION_ARGS)
 {
 	/* As an import: a record, but no claim whose work must follow. */
 	IdemClaim	claim = {.imported = true};
-	IdemFailure failure = {.payload = PG_ARGISNULL(3) ? NULL : PG_GETARG_JSONB_P(3)};
+	IdemFailure failure = {.payload = idem_payload_arg(fcinfo, 3)};
 	bool		given_up;
 
 	idem_call_start(&claim.call, "idem_dead()", fcinfo, 0, 1, true);
@@ -91,7 +91,7 @@ idem_dead_attempt(PG_FUNCTION_ARGS)
 	int32		attempt = PG_GETARG_INT32(2);
 	IdemFailure failure = {
 		.kind = IDEM_KIND_TWO_PHASE,
-		.payload = PG_ARGISNULL(4) ? NULL : PG_GETARG_JSONB_P(4)
+		.payload = idem_payload_arg(fcinfo, 4)
 	};
 	bool		given_up;
 

@@ -6,6 +6,7 @@
  *-------------------------------------------------------------------------
  */
 #include "letter/letter.h"
+#include "base/json_size.h"
 #include "outbox/outbox.h"
 #include "table/shared.h"
 #include "watch/watch.h"
@@ -27,6 +28,19 @@ idem_reason_arg(FunctionCallInfo fcinfo, int argno)
 				 errhint("Pass the last error's message, for example.")));
 	return DatumGetTextPP(DirectFunctionCall2(text_left, PG_GETARG_DATUM(argno),
 											  Int32GetDatum(MAX_REASON_CHARACTERS)));
+}
+
+/* A payload argument, or NULL if it is null.  Error: 54000. */
+Jsonb *
+idem_payload_arg(FunctionCallInfo fcinfo, int argno)
+{
+	Jsonb	   *payload;
+
+	if (PG_ARGISNULL(argno))
+		return NULL;
+	payload = PG_GETARG_JSONB_P(argno);
+	idem_check_printable("payload", payload);
+	return payload;
 }
 
 /* A payload can have hundreds of megabytes, and this copies it only once. */
