@@ -17,14 +17,15 @@ internal sealed class InnerRetryGuard : IConsumerConfigurationObserver
     public void ConsumerMessageConfigured<TConsumer, TMessage>(IConsumerMessageConfigurator<TConsumer, TMessage> configurator)
         where TConsumer : class where TMessage : class => configurator.UseInlineFilter(async (context, next) =>
     {
-        if (context.ReceiveContext.TryGetPayload(out Runs<TMessage>? runs) && ++runs.Count > 1)
+        if (context.TryGetPayload(out Delivery<TMessage>? delivery)
+            && context.ReceiveContext.TryGetPayload(out Runs<TMessage>? runs) && ++runs.Count > 1)
             throw new InvalidOperationException(
                 "The consumer was retried inside its transaction. Move UseMessageRetry() to the endpoint or the bus.");
         try
         {
             await next.Send(context);
         }
-        catch when (context.TryGetPayload(out Delivery<TMessage>? delivery))
+        catch when (delivery != null)
         {
             await delivery.FailAsync();
             throw;
