@@ -25,7 +25,10 @@ internal sealed partial class OutgoingEnvelopes(MessageContext messages)
     // Wolverine's EF Core middleware collects domain events, saves and commits.
     public bool AreInOutboxOf(DbContext database) => WolverineInternals.ContextOf(Outbox) == database;
 
-    // Wolverine's middleware commits another DbContext or a Marten session, which cannot share the claim's transaction.
+    // Wolverine's own saga storage has a connection to itself.
+    public bool AreInSagaStorage => WolverineInternals.IsPlainTransaction(Outbox);
+
+    // Wolverine commits another DbContext, a Marten session or its saga storage, which cannot share the claim's transaction.
     public bool AreInAnotherOutbox(DbContext database)
     {
         if (Outbox == null || AreInOutboxOf(database))

@@ -15,6 +15,7 @@ public static class WolverineInbox
     public static WolverineOptions UseIdemInbox<TContext>(this WolverineOptions options) where TContext : DbContext
     {
         options.Policies.AddMiddleware(typeof(IdemInboxMiddleware<TContext>));
+        options.Policies.Add(new SagaCommitOrder(typeof(IdemInboxMiddleware<TContext>)));
         // Wolverine cannot construct a context that is pooled, or whose options are scoped.
         options.CodeGeneration.AlwaysUseServiceLocationFor<TContext>();
         options.OnException<InvalidDataException>().MoveToErrorQueue();

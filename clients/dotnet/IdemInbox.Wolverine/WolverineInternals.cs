@@ -13,6 +13,8 @@ internal static class WolverineInternals
     public static object? ContextOf(IEnvelopeTransaction? outbox) =>
         outbox?.GetType().GetProperty("DbContext")?.GetValue(outbox);
 
+    public static bool IsPlainTransaction(IEnvelopeTransaction? outbox) => Outbox?.IsInstanceOfType(outbox) == true;
+
     public static NpgsqlDataSource? DataSourceOf(IMessageStore store) =>
         store.GetType().GetInterface("IMessageDatabase")?.GetProperty("DataSource")?.GetValue(store) as NpgsqlDataSource;
 
