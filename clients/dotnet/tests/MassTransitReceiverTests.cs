@@ -150,7 +150,7 @@ public abstract class MassTransitReceiverTests(Edition edition, bool stores) : E
 
     public class Promise(IFutureDefinition<Promise> definition) : RequestConsumerFuture<Work, Done>(definition);
 
-    public class Step(Rows rows) : IExecuteActivity<Work>
+    public class Packer(Rows rows) : IExecuteActivity<Work>
     {
         public async Task<ExecutionResult> Execute(ExecuteContext<Work> context)
         {
@@ -458,15 +458,15 @@ public abstract class MassTransitReceiverTests(Edition edition, bool stores) : E
     [Fact]
     public async Task A_subscriber_of_a_routing_slip_gets_each_event_once()
     {
-        await StartAsync("step_execute stepped completed", bus =>
+        await StartAsync("packer_execute stepped completed", bus =>
         {
-            bus.AddExecuteActivity<Step, Work>();
+            bus.AddExecuteActivity<Packer, Work>();
             Listen<RoutingSlipActivityCompleted>(bus, "stepped", 3);
             Listen<Done>(bus, "completed", 4);
         });
         var slip = new RoutingSlipBuilder(Guid.NewGuid());
-        slip.AddActivity("first", new("queue:step_execute"), new Work(1));
-        slip.AddActivity("second", new("queue:step_execute"), new Work(2));
+        slip.AddActivity("first", new("queue:packer_execute"), new Work(1));
+        slip.AddActivity("second", new("queue:packer_execute"), new Work(2));
         slip.AddSubscription(new("queue:stepped"), RoutingSlipEvents.ActivityCompleted);
         await slip.AddSubscription(new("queue:completed"), RoutingSlipEvents.ActivityCompleted, events => events.Send(new Done(4)));
         await Bus.Execute(slip.Build());

@@ -43,7 +43,7 @@ public abstract class WolverineReceiverTests(Edition edition, WolverineReceiverT
 
     public record Item(string Id) : IRemote;
 
-    public record Shared(string Id) : IRemote;
+    public record Announce(string Id) : IRemote;
 
     public record Notice(string Id);
 
@@ -135,12 +135,12 @@ public abstract class WolverineReceiverTests(Edition edition, WolverineReceiverT
 
         public static void Handle(Item[] items, Shop shop) => shop.Add(items[0].Id, items.Length);
 
-        public static void Handle(Shared shared, Shop shop) => shop.Add(shared.Id, 1);
+        public static void Handle(Announce announce, Shop shop) => shop.Add(announce.Id, 1);
     }
 
     public static class SeparatedHandler
     {
-        public static void Handle(Shared shared, Shop shop) => shop.Add(shared.Id, 2);
+        public static void Handle(Announce announce, Shop shop) => shop.Add(announce.Id, 2);
     }
 
     public class NoticeHandler(Edition edition) : MessageHandler<Notice>
@@ -347,7 +347,7 @@ public abstract class WolverineReceiverTests(Edition edition, WolverineReceiverT
     [Fact]
     public async Task Separated_handlers_get_every_copy()
     {
-        await SendTwiceAsync(new Shared(Name));
+        await SendTwiceAsync(new Announce(Name));
         await ExpectAsync("1 1 2 2");
     }
 
