@@ -37,13 +37,20 @@ conda_install()
 
 newest_major=18
 
+# conda_postgresql VERSION: installs that server into $cache/postgresql-VERSION.
+conda_postgresql()
+{
+    local target compiler=()
+
+    # From 18 on, the headers and flags need the compiler and the C library that built the server.
+    target=linux-$(uname -m | sed 's/^x86_//')
+    [ "${1%.*}" -lt 18 ] || compiler=("gcc_$target" "sysroot_$target=2.17")
+    conda_install "postgresql-$1" "postgresql=$1" "${compiler[@]}"
+}
+
 # use_newest_postgresql: installs that version from conda-forge, and exports its PG_CONFIG.
 use_newest_postgresql()
 {
-    local name=postgresql-$newest_major target
-
-    # This server's headers and flags need the compiler and the C library that built it.
-    target=linux-$(uname -m | sed 's/^x86_//')
-    conda_install "$name" "postgresql=$newest_major" "gcc_$target" "sysroot_$target=2.17"
-    export PG_CONFIG=$cache/$name/bin/pg_config
+    conda_postgresql "$newest_major"
+    export PG_CONFIG=$cache/postgresql-$newest_major/bin/pg_config
 }
