@@ -6,6 +6,7 @@ using Microsoft.EntityFrameworkCore;
 using Microsoft.Extensions.DependencyInjection;
 using Microsoft.Extensions.Hosting;
 using Wolverine;
+using Wolverine.Attributes;
 using Wolverine.EntityFrameworkCore;
 using Wolverine.ErrorHandling;
 using Wolverine.Persistence;
@@ -79,10 +80,13 @@ public abstract class WolverineReceiverTests(Edition edition, WolverineReceiverT
 
         public static Trip Start(Book book) => new() { Id = book.Id };
 
-        public Expire Handle(Extend _, Shop shop)
+        // In Wolverine's default mode, its transaction begins before the inbox's middleware runs.
+        [Transactional(Mode = TransactionMiddlewareMode.Eager)]
+        public Expire Handle(Extend extend, Shop shop, Service service)
         {
             shop.Add(Id, ++Steps);
-            return new(Id);
+            shop.SaveChanges();
+            return service.IsFirst(extend) ? throw new DbUpdateException() : new(Id);
         }
 
         public void Handle(Expire _, Shop shop) => shop.Add(Id, ++Steps);
