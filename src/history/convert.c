@@ -9,6 +9,7 @@
  *-------------------------------------------------------------------------
  */
 #include "history/history.h"
+#include "base/json_size.h"
 
 #include "access/detoast.h"
 #include "catalog/namespace.h"
@@ -19,6 +20,9 @@
 
 /* Leaves room for a conversion within one allocation. */
 #define MAX_TEXT_BYTES (MaxAllocSize / 32)
+
+/* A result is packed as text, in which a number such as 1e131071 has 131 kB. */
+#define MAX_LONG_DIGITS 65536
 
 static bool
 is_ascii(IdemBytes text)
@@ -104,6 +108,17 @@ datum_of(IdemBytes bytes)
 	return PointerGetDatum(cstring_to_text_with_len(bytes.data, (int) bytes.length));
 }
 
+static bool
+has_long_numbers(Datum result)
+{
+	Jsonb	   *value = DatumGetJsonbP(result);
+	int64		digits = idem_long_digits(value);
+
+	if (JsonbPGetDatum(value) != result)
+		pfree(value);
+	return digits > MAX_LONG_DIGITS;
+}
+
 /* Set the key, its hash and its prefix; false if history cannot hold this key. */
 bool
 idem_pack_key(const IdemKey *key, IdemPacked *packed)
@@ -139,8 +154,11 @@ idem_pack_record(const IdemRecord *record, IdemPacked *packed)
 	if (!record->isnull[IDEM_DETAIL])
 	{
 		Jsonb	   *result = DatumGetJsonbP(record->values[IDEM_DETAIL]);
-		char	   *json = JsonbToCString(NULL, &result->root, VARSIZE(result));
+		char	   *json;
 
+		if (has_long_numbers(JsonbPGetDatum(result)))
+			return false;
+		json = JsonbToCString(NULL, &result->root, VARSIZE(result));
 		packed->result = (IdemBytes)
 		{
 			json, strlen(json)
@@ -166,7 +184,8 @@ idem_is_surely_packable(const IdemRecord *record)
 	return GetDatabaseEncoding() == PG_UTF8 &&
 		!TIMESTAMP_NOT_FINITE(DatumGetTimestampTz(record->values[IDEM_RECEIVED_AT])) &&
 		(record->isnull[IDEM_DETAIL] ||
-		 toast_raw_datum_size(record->values[IDEM_DETAIL]) < MAX_TEXT_BYTES / 32);
+		 (toast_raw_datum_size(record->values[IDEM_DETAIL]) < MAX_TEXT_BYTES / 32 &&
+		  !has_long_numbers(record->values[IDEM_DETAIL])));
 }
 
 /*
