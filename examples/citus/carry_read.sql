@@ -15,7 +15,11 @@ COPY (
 	WHERE r.lease_until = 'infinity' AND r.completed_at IS NOT NULL
 ) TO STDOUT \g record
 
-\copy (SELECT max(retention) FROM idem_generation) TO retention
+-- Versions before 1.14 have no minimum.
+COPY (
+	SELECT max(retention), max((to_jsonb(g) ->> 'min_retention')::interval) FROM idem_generation g
+) TO STDOUT \g retention
+
 \copy idem_consumer TO consumer (HEADER)
 \copy idem_stream TO stream (HEADER)
 \copy idem_letter TO letter (HEADER)

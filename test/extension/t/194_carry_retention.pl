@@ -1,0 +1,60 @@
+# The script examples/citus/carry copies the minimum retention.  It needs no Citus for that.
+#
+# Tags: slow
+
+use strict;
+use warnings;
+
+use FindBin;
+use lib "$FindBin::RealBin/../../support";
+use IdemPortable;
+use IdemTest;
+use PostgreSQL::Test::Utils;
+use Test::More;
+
+my $node = IdemTest::new_node('main');
+
+sub create
+{
+	my ($database, $sql) = @_;
+
+	$node->safe_psql('postgres', "CREATE DATABASE $database");
+	$node->safe_psql($database, "CREATE EXTENSION idem_inbox $sql");
+	return $database;
+}
+
+sub carry
+{
+	my @databases = @_;
+
+	return [ IdemPortable::path('examples/citus/carry'), map { $node->connstr($_) } @databases ];
+}
+
+sub retention
+{
+	my ($database) = @_;
+
+	return $node->safe_psql($database, q{SELECT retention, min_retention, idem_seen('m', 'c') FROM idem_generation});
+}
+
+$node->safe_psql('postgres', q{SELECT idem_set_retention('40 days'), idem_set_min_retention('30 days'), idem_claim('m', 'c')});
+foreach my $case ([ none => 'NULL', '40 days|30 days' ], [ lower => q{'2 days'}, '40 days|30 days' ],
+	[ higher => q{'60 days'}, '60 days|60 days' ])
+{
+	my ($target, $own, $expected) = @$case;
+
+	$node->command_ok(carry('postgres', create($target, "; SELECT idem_set_min_retention($own)")), "carry to $target");
+	is(retention($target), "$expected|t", 'the higher minimum and the longer retention apply');
+}
+
+create('older', q{VERSION '1.13'; SELECT idem_claim('old', 'c')});
+$node->command_ok(carry('older', 'lower'), 'carry from a version without a minimum');
+is(retention('lower'), '40 days|30 days|t', "the target's stays");
+$node->command_fails_like(carry('postgres', 'older'), qr/cannot store a minimum.*HINT: +Run ALTER EXTENSION/s,
+	'such a version is refused as the target');
+$node->safe_psql('older', 'ALTER EXTENSION idem_inbox UPDATE');
+$node->command_ok(carry('postgres', 'older'), 'until it is updated');
+is(retention('older'), '40 days|30 days|t', 'and then gets the minimum');
+
+$node->stop;
+done_testing();
