@@ -13,6 +13,7 @@ const { fromPrisma } = require('idem-inbox/prisma');
 const knex = require('knex');
 const { Kysely, PostgresDialect } = require('kysely');
 const { ADAPTERS, newPool, nothing, testPool, verdicts } = require('./drivers');
+const { example } = require('./manual');
 const { newPrisma } = require('./prisma');
 
 const WRITE = "INSERT INTO effect VALUES ('a')";
@@ -207,18 +208,7 @@ for (const [library, adapterOf] of Object.entries(ADAPTERS)) {
     };
     await assert.rejects(world.runner(handler, {}, silent).tryOnce(message), /rolled back/);
 
-    const dryRun = new Error('dry run');
-    const throwing = {
-      ...adapter,
-      async transaction(work) {
-        let result;
-        await adapter.transaction(async (tx) => {
-          result = await work(tx);
-          throw dryRun;
-        }).catch((error) => { if (error !== dryRun) throw error; });
-        return result;
-      },
-    };
+    const throwing = new Function('adapter', `${example('UPGRADING.md', 'dry-run')}; return dryAdapter`)(adapter);
     assert.equal((await world.runner(handler, {}, throwing).tryOnce(message)).outcome, 'claimed');
     assert.equal((await world.inbox({}, throwing).process(message, handler)).outcome, 'claimed');
     assert.deepEqual([await world.effects(), await world.listed()], [[], {}]);

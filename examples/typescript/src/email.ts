@@ -3,6 +3,8 @@ import { type Effect, InvalidMessage, type Published, RetryLater } from 'idem-in
 
 /** Shorter than the runner's publishTimeoutMs and the effect's lease. */
 const TIMEOUT_MS = 10_000;
+/** How long the provider remembers an Idempotency-Key. Take this from its documentation. */
+const KEY_LIFETIME_MS = 24 * 3600 * 1000;
 /** The provider has certainly sent nothing, and may accept the same email later. */
 const TEMPORARY = [401, 403, 429, 503];
 /** It will never accept this email. */
@@ -35,6 +37,6 @@ export function emailEffect(url: string, token: string) {
     throw new Error(answer);
   }
 
-  // After a crash or any other error, the outcome is unknown. The key makes it safe to send again.
-  return { perform, wasDone: () => false } satisfies Effect;
+  // After a crash or any other error, the outcome is unknown. It is safe to send again while the key lasts.
+  return { perform, idempotencyWindowMs: KEY_LIFETIME_MS } satisfies Effect;
 }
