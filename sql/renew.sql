@@ -96,5 +96,11 @@ SELECT idem_claim('short', 'export');
 CALL test.maintain('23 hours');
 SELECT idem_claim('short', 'export');
 
+-- Maintenance does not turn renewal back on.
+SELECT idem_register('archive', retention => '30 days', renew => true);
+SELECT idem_register('archive', renew => false);
+CALL test.maintain();
+SELECT renew FROM idem_consumer WHERE name = 'archive';
+
 DROP VIEW renewed;
 DROP EXTENSION idem_inbox;

@@ -225,6 +225,22 @@ SELECT idem_claim_retry('m', 'c');
 SELECT count(*) FROM idem_attention;
 SELECT idem_reset();
 
+-- the header of a report does not keep a new message with a body from being stored
+SELECT idem_fail('m', 'c', 'timeout', '2 copies', '{"$idem_existing": true}');
+SELECT message_id, body_text FROM idem_dead_letters;
+SELECT idem_reset();
+
+-- a retry closes the mismatch whose content it has processed
+SELECT idem_claim('m', 'c', '\x02');
+SELECT idem_claim('m', 'c', '\x03');
+SELECT idem_forget('m', 'c');
+SELECT idem_receive('m', 'c', '3 copies', NULL, '\x03');
+SELECT count(*) AS open_mismatches FROM idem_quarantine WHERE dismissed_at IS NULL;
+SELECT count(*) FROM idem_retry_take('c');
+SELECT idem_claim_retry('m', 'c');
+SELECT count(*) AS open_mismatches FROM idem_quarantine WHERE dismissed_at IS NULL;
+SELECT idem_reset();
+
 -- letters return in the order in which they were first stored, despite jitter and replays
 SELECT count(idem_fail(md5(i::text), 'c', 'down', i::text::bytea)) FROM generate_series(1, 12) i;
 CREATE FUNCTION one_by_one() RETURNS text LANGUAGE sql AS $$

@@ -75,6 +75,11 @@ SELECT idem_finish('1'::jsonb);
 COMMIT;
 SELECT message_id, consumer, state FROM idem_inbox
 WHERE message_id OPERATOR("Odd; schema".=) 'm-3';
+-- A temporary table is also a type, and stored messages are handled as the extension's owner.
+CREATE TEMP TABLE record (n int);
+SELECT idem_fail('m-7', 'mail.welcome', 'down', 'body');
+SELECT idem_claim_retry('m-7', 'mail.welcome');
+DROP TABLE pg_temp.record;
 RESET search_path;
 SELECT (SELECT count(*) FROM evil.idem_consumer) AS consumers,
 	   (SELECT count(*) FROM evil.idem_record) AS records,

@@ -45,6 +45,12 @@ CALL test.pack();
 SELECT idem_begin('g-2', 'ring');
 SELECT message_id, attempt FROM idem_takeover_next('ring', 5, '1 hour');
 
+-- received_at is when the first attempt began, not when its lease ended
+SELECT idem_begin('r-1', 'leased', lease => '1 hour');
+SELECT idem_age('2 hours');
+SELECT n.received_at = s.received_at AS as_recorded
+FROM idem_status('r-1', 'leased') s, idem_takeover_next('leased') n;
+
 -- errors
 SELECT idem_takeover_next(NULL);
 SELECT idem_takeover_next('');

@@ -20,6 +20,7 @@ session first
 setup					{ BEGIN; }
 step first_claim		{ SELECT idem_claim('m-1', 'inventory.reserve'); }
 step first_begin		{ SELECT idem_begin('m-1', 'inventory.reserve'); }
+step first_retry		{ SELECT idem_claim_retry('m-1', 'inventory.reserve'); }
 step first_commit		{ COMMIT; }
 step first_rollback		{ ROLLBACK; }
 # A bounded wait polls, which the tester does not see; hence these steps, which
@@ -71,16 +72,25 @@ step second_begin_300_ms
 	SELECT idem_begin('m-1', 'inventory.reserve', max_wait => '300 ms'),
 		   clock_timestamp() - statement_timestamp() >= '300 ms' AS waited;
 }
+step second_retry_300_ms
+{
+	SELECT idem_claim_retry('m-1', 'inventory.reserve', max_wait => '300 ms'),
+		   clock_timestamp() - statement_timestamp() >= '300 ms' AS waited;
+}
 step second_1_hour		{ SELECT idem_claim('m-1', 'inventory.reserve', max_wait => '1 hour'); }
 step second_works		{ INSERT INTO effect VALUES ('other work'); }
 step second_commit		{ COMMIT; }
 
 session observer
+step store				{ SELECT idem_fail('m-1', 'inventory.reserve', 'down', 'body'); }
 step effects			{ SELECT * FROM effect; }
 
 # at once, and after the time, without failing the transaction
 permutation first_claim second_no_wait second_300_ms second_works second_commit first_commit effects
 permutation first_begin second_begin_no_wait second_begin_300_ms second_works second_commit first_commit effects
+
+# the same behind a retry, which holds a row lock
+permutation store first_retry second_retry_300_ms second_commit first_commit
 
 # asked again when the holder has gone
 permutation first_claim second_no_wait first_commit second_no_wait second_commit

@@ -8,6 +8,7 @@ use lib "$FindBin::RealBin/../../support";
 use IdemExamples qw(example);
 use IdemPortable;
 use IdemTest;
+use IPC::Run;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
@@ -47,6 +48,19 @@ is(as('NONE', 'SET search_path = own;' . $script =~ s/[|]\[a-z\][+]//r),
 	'01000 XX001', 'a file that computes wrong fingerprints does not install');
 is(as('installer', "BEGIN; $script SHOW search_path; COMMIT"),
 	'"My inbox" 01000', 'CREATE on the schema is enough, and search_path is left alone');
+
+# Several instances of an application may run their migrations at once.
+$node->safe_psql('postgres', 'CREATE DATABASE contended');
+my $first = $node->background_psql('contended');
+my $file = IdemPortable::path('portable/idem_inbox.sql');
+$first->query_safe("BEGIN;\n\\i '$file'\n");
+my $second = IPC::Run::start(
+	[ 'psql', '-Xq', '-v', 'ON_ERROR_STOP=1', '-v', 'VERBOSITY=terse', '-d', $node->connstr('contended'), '-f', $file ],
+	'>&', \my $output);
+IdemTest::poll($node, 'SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted)');
+$first->query_safe('COMMIT');
+$first->quit;
+ok($second->finish, 'an installation waits for a concurrent one, and then succeeds') or diag $output;
 
 my ($before, $after) = split /^-- the text .*\n/m, example('docs/start/frameworks.md', 'install-portable');
 $node->safe_psql('postgres', 'CREATE DATABASE migrated');
