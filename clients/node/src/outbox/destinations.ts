@@ -36,14 +36,14 @@ export class Destinations<Tx> {
 
   /** Returns an error if an effect outlasts the publish timeout. Only it can tell its outcome, so it goes on. */
   async awaitEffect(row: Unsent, attempt: Promise<unknown>): Promise<Error | undefined> {
-    const { effects, health, log, tally, publishTimeoutMs } = this.service;
+    const { effects, health, tally, publishTimeoutMs } = this.service;
     if (await settlesWithin(publishTimeoutMs, attempt)) return undefined;
     const error = new Error(`the effect '${row.destination}' is still running after ${String(publishTimeoutMs)} ms, ` +
       'and its outcome is unknown until it ends');
     // A limit bounds the calls that hang, so they are no reason for a restart.
     if (!effects.get(row.destination)?.limit) health.countAbandoned(attempt);
     tally.lost(row.destination, publishTimeoutMs);
-    logFailure(log, row, error);
+    logFailure(this.service, row, error);
     return error;
   }
 }

@@ -1,12 +1,18 @@
 // What the database and the log are told about an outgoing message that has failed.
 
 import { interval } from '../database/statements.js';
+import type { Definition } from '../destinations/effect_definitions.js';
 import { EffectInProgress, EffectThrew, EffectUnsettled } from '../effects/unknown_outcomes.js';
 import { reasonOf } from '../messages/error_text.js';
 import { delayInLoop } from '../messages/errors.js';
 import { LogEvent, type RunnerLog } from '../messages/events.js';
 import type { Unsent } from './outgoing.js';
 import { isInvalid } from './publish.js';
+
+interface Reporter {
+  log: RunnerLog;
+  effects: ReadonlyMap<string, Definition>;
+}
 
 export interface Failure {
   reason: string;
@@ -35,7 +41,9 @@ export function failureOf(error: Error, tryNumber = 1, storedReason: string | nu
   };
 }
 
-export function logFailure(log: RunnerLog, { key }: Unsent, error: Error): void {
+export function logFailure({ log, effects }: Reporter, { key, destination }: Unsent, error: Error): void {
   if (error instanceof EffectInProgress) return; // that attempt reports its own failure
-  log.write(isInvalid(verdictOf(error)) ? LogEvent.OutgoingParked : LogEvent.OutgoingLeft, { id: key, error });
+  const hasWindow = effects.get(destination)?.effect.idempotencyWindowMs != null;
+  const left = hasWindow ? LogEvent.EffectLeft : LogEvent.OutgoingLeft;
+  log.write(isInvalid(verdictOf(error)) ? LogEvent.OutgoingParked : left, { id: key, error });
 }

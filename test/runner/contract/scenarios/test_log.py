@@ -66,6 +66,8 @@ def test_the_lines_about_an_outgoing_message(world):
                       "invalid": "outgoing message that was parked"}.items():
         runner.handle(name).wait()
         expect_line(world, runner, row, name)
+    if world.runner_name in ("node", "dotnet"):  # alerts search for the released words
+        expect_words(runner, ["to the sweeper"], "refused")
     runner.handle("overtaken").wait()
     expect_line(world, runner, "so it may have happened twice", mailer.calls[-1].idempotency_key)
     expect(runner.logged("unknown"), [])
@@ -96,6 +98,7 @@ def test_the_line_about_an_effect_that_will_be_repeated(world):
     runner.handle("a").wait()
     expect_line(world, runner, "repeated with the same idempotency key",
                 f"effect:{mailer.calls[0].idempotency_key}")
+    expect_line(world, runner, "was not published")
 
 
 @scenario(since="1.10", any_edition=True, any_runtime=True)
