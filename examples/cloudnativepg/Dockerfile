@@ -16,7 +16,7 @@
 #                  reference: YOUR_IMAGE
 #            shared_preload_libraries: [idem_inbox]
 #
-# 3. Run the first two steps of docs/start/production.md in the application's database as the
+# 3. Run the first step of docs/start/production.md in the application's database as the
 #    superuser, for example with "kubectl cnpg psql".  If a Database resource declares the extension,
 #    give it "schema: inbox" and declare that schema too, or the extension goes into public.
 ARG BASE
