@@ -56,6 +56,8 @@ DECLARE
 	is_first bool;
 	is_behind bool;
 	is_blocked bool;
+	has_passed_huge bool := false;
+	takes_huge bool := false;
 	m @private@.idem_outbox;
 	returned int := 0;
 	size bigint;
@@ -101,6 +103,10 @@ BEGIN
 					is_blocked := true;
 					has_held := true;	-- so that another round looks for other messages
 					EXIT;
+				ELSIF NOT takes_huge AND @private@._idem_is_huge(size - coalesce(octet_length(m.body), 0)) THEN
+					has_passed_huge := true;
+					is_in_use := true;	-- so that it is passed over in the same way
+					EXIT;
 				END IF;
 				bytes := bytes + size;
 				IF returned > 0 AND bytes > max_bytes THEN
@@ -133,7 +139,10 @@ BEGIN
 			END IF;
 		END LOOP;
 		EXIT WHEN returned > 0;
-		EXIT WHEN NOT has_held AND (in_use = 0 OR cardinality(due) < round_size);
+		IF NOT has_held AND (in_use = 0 OR cardinality(due) < round_size) THEN
+			EXIT WHEN takes_huge OR NOT has_passed_huge;
+			takes_huge := true;
+		END IF;
 		round_size := greatest(how_many, 1000, 2 * in_use);
 	END LOOP;
 END $$;

@@ -117,6 +117,7 @@ DECLARE
 	chosen tid[];
 	behind tid[];
 	firsts uuid[];
+	smaller tid[];
 	bytes bigint;
 	holds int;
 	is_crowded bool;
@@ -154,6 +155,14 @@ BEGIN
 			FROM @private@.idem_outbox
 			WHERE ctid = ANY (chosen) AND @private@._idem_is_unreadable(@private@._idem_outgoing_bytes(body, headers));
 			CONTINUE WHEN FOUND;
+		END IF;
+		IF @private@._idem_is_huge(bytes) THEN
+			smaller := ARRAY(SELECT ctid FROM @private@.idem_outbox
+							 WHERE ctid = ANY (chosen) AND NOT @private@._idem_is_huge(@private@._idem_printed_bytes(headers)));
+			-- After a full round, a larger one may find some.
+			IF smaller <> '{}' OR cardinality(due) = round_size THEN
+				chosen := smaller;
+			END IF;
 		END IF;
 
 		holds := 0;
