@@ -95,7 +95,7 @@ is($node->safe_psql('postgres', 'SELECT counted_at FROM idem_ring'),
 is(visits($node, qr/idem_inbox worker for database \d+/, $offset),
 	0, 'and no worker is started');
 like(($node->psql('template1', 'BEGIN; CREATE EXTENSION idem_inbox; ROLLBACK'))[2],
-	qr/WARNING:  no background worker.*HINT:  Turn idem_inbox.worker on/s, 'an installation warns of that');
+	qr/NOTICE:  no background worker.*HINT:  Turn idem_inbox.worker on/s, 'an installation says so');
 set_conf($node, 'idem_inbox.worker', 'on');
 wait_for_run();
 pass('it goes on with idem_inbox.worker = on');
