@@ -33,7 +33,8 @@ my @successors = qw(fail retry_next claim_retry replay settle send_text unsent_r
   unsent_fail receive retry_take postpone set_schedule correct settle_cause backlog causes
   health_retries health_citus load_warning failing_consumers undo_dismissal dismissals dismiss_line
   claim_in_order set_key lines keyed_letters get_retention ordering_keys enqueue enqueue_text
-  unsent_lease unsent_renew unsent_release unsent_report unsent_age has_due deliver done defer take);
+  unsent_lease unsent_renew unsent_release unsent_report unsent_age has_due deliver done defer take
+  set_min_retention);
 my $records = q{
 	SELECT consumer, message_id, state, received_at, completed_at, attempt, lease_until, fingerprint, result
 	FROM idem_inbox;};
