@@ -7,7 +7,8 @@ using Npgsql;
 
 namespace Packages;
 
-public sealed class GuardedExtension() : Edition(InboxEdition.Extension)
+// A fixture's type names its database, so each test class that runs in parallel needs a type of its own.
+public class GuardedExtension() : Edition(InboxEdition.Extension)
 {
     public override async ValueTask InitializeAsync()
     {
@@ -21,7 +22,7 @@ public sealed class GuardedExtension() : Edition(InboxEdition.Extension)
     }
 }
 
-public sealed class GuardedPortable() : Edition(InboxEdition.Portable)
+public class GuardedPortable() : Edition(InboxEdition.Portable)
 {
     public override async ValueTask InitializeAsync()
     {

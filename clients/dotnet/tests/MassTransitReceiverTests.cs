@@ -18,11 +18,15 @@ public class MassTransitReceiversWithInbox(PortableEdition edition) : MassTransi
 
 public class MassTransitReceiversWithOutbox(ExtensionEdition edition) : MassTransitReceiverTests(edition, stores: true);
 
-public class MassTransitReceiversWithInboxAndGuards(GuardedExtension edition)
-    : MassTransitReceiverTests(edition, stores: false), IClassFixture<GuardedExtension>;
+public sealed class MassTransitExtension : GuardedExtension;
 
-public class MassTransitReceiversWithOutboxAndGuards(GuardedPortable edition)
-    : MassTransitReceiverTests(edition, stores: true), IClassFixture<GuardedPortable>;
+public sealed class MassTransitPortable : GuardedPortable;
+
+public class MassTransitReceiversWithInboxAndGuards(MassTransitExtension edition)
+    : MassTransitReceiverTests(edition, stores: false), IClassFixture<MassTransitExtension>;
+
+public class MassTransitReceiversWithOutboxAndGuards(MassTransitPortable edition)
+    : MassTransitReceiverTests(edition, stores: true), IClassFixture<MassTransitPortable>;
 
 public abstract class MassTransitReceiverTests(Edition edition, bool stores) : EditionTests(edition), IAsyncDisposable
 {

@@ -21,8 +21,10 @@ namespace Packages;
 public class WolverineReceivers(ExtensionEdition edition, WolverineReceiverTests.Service service)
     : WolverineReceiverTests(edition, service, autoApplies: true);
 
-public class WolverineReceiversWithGuards(GuardedPortable edition, WolverineReceiverTests.Service service)
-    : WolverineReceiverTests(edition, service, autoApplies: false), IClassFixture<GuardedPortable>;
+public sealed class WolverinePortable : GuardedPortable;
+
+public class WolverineReceiversWithGuards(WolverinePortable edition, WolverineReceiverTests.Service service)
+    : WolverineReceiverTests(edition, service, autoApplies: false), IClassFixture<WolverinePortable>;
 
 public abstract class WolverineReceiverTests(Edition edition, WolverineReceiverTests.Service service, bool autoApplies)
     : EditionTests(edition), IClassFixture<WolverineReceiverTests.Service>
