@@ -165,6 +165,12 @@ sub test_settings
 	sql('SELECT idem_set_min_retention(NULL)');
 	ok(survives(1), 'and the records then need no minimum');
 
+	new_inbox('suspended', "SELECT idem_set_min_retention('30 days'); $fill");
+	sql(example('docs/operations/retention.md', 'override') =~ s/shop/$database/r);
+	ok(survives(60), "the manual's override keeps records longer");
+	sql("ALTER DATABASE $database RESET idem_inbox.retention");
+	ok(!survives(1), 'until it is reset');
+
 	new_inbox('uncovered', "SELECT idem_set_min_retention('7 days'); $fill");
 	sql("LOAD 'idem_inbox'; ALTER SYSTEM $set = '2d'; SELECT pg_reload_conf()");
 	IdemTest::poll($node, q{SELECT current_setting('idem_inbox.retention', true) = '2d'});
