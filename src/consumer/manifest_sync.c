@@ -117,6 +117,36 @@ write_policy(Relation table, const IdemManifestEntry *consumer)
 					consumer->name)));
 }
 
+/* Whether an entry says nothing new about its consumer, which may be NULL. */
+static bool
+agrees(const IdemManifestEntry *entry, const IdemManifestEntry *consumer)
+{
+	if (consumer == NULL)
+		return entry->removed;
+	return !entry->removed && strcmp(entry->name, consumer->name) == 0 &&
+		entry->renew == consumer->renew &&
+		IDEM_STATED_RETENTION(entry) == IDEM_STATED_RETENTION(consumer);
+}
+
+/* False after a load, until its entries have been checked and merged. */
+static bool
+all_entries_agree(void)
+{
+	ListCell   *lc;
+
+	foreach(lc, idem_manifest_groups())
+	{
+		const IdemManifestGroup *group = lfirst(lc);
+
+		for (int i = 0; i < list_length(group->entries); i++)
+		{
+			if (!agrees(list_nth(group->entries, i), group->consumer))
+				return false;
+		}
+	}
+	return true;
+}
+
 /*
  * Leave a consumer with one entry, and with the longest retention that any
  * states: a load may have failed for idem_consumer only because migrations had
@@ -134,9 +164,7 @@ refresh_consumer(Relation table, const IdemManifestGroup *group)
 	{
 		const IdemManifestEntry *entry = lfirst(lc);
 
-		current &= !entry->removed && strcmp(entry->name, merged.name) == 0 &&
-			entry->renew == merged.renew &&
-			IDEM_STATED_RETENTION(entry) == IDEM_STATED_RETENTION(&merged);
+		current &= agrees(entry, group->consumer);
 		if (!entry->removed && IDEM_STATED_RETENTION(entry) > IDEM_STATED_RETENTION(&merged))
 			merged.retention = entry->retention;
 		merged.renew |= !entry->removed && entry->renew;
@@ -196,7 +224,7 @@ idem_manifest_refresh(const char **problem)
 	if (!idem_manifest_lock(false))
 		return false;
 	if (!idem_consumer_try_lock_rows(&locks))
-		return *problem == NULL;
+		return *problem == NULL && all_entries_agree();
 
 	table = idem_table_open(IDEM_CONSUMER_TABLE, NoLock);
 	groups = idem_manifest_groups();

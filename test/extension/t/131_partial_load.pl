@@ -103,6 +103,31 @@ is(target(pass_days_sql(15, 15, 15), deliver(qw(c long))), 'claimed|duplicate', 
 is( target(migrated(qw(c long)), all_but($dump), q{SELECT idem_register('long', retention => '20 days') \gset},
 		$maintain, 'SELECT max(retention) FROM idem_consumer'),
 	'20 days', 'a retention set after the load is deliberate');
+is(target(migrated(qw(c long)), all_but($dump), 'SELECT idem_accept_load();', $maintain, 'SELECT max(retention) FROM idem_consumer'),
+	"f\n10 years", 'accepting the load does not lose its retention');
+
+# Nothing expires while a lock keeps maintenance from finding out which retention applies.
+my $holder = $node->background_psql('postgres');
+foreach my $lock ('LOCK idem_consumer IN SHARE MODE', 'ALTER INDEX idem_manifest_id SET TABLESPACE pg_default',
+	'LOCK idem_stream')
+{
+	foreach my $case ([ 'a longer retention', [ migrated(qw(c long)), all_but($dump) ], '' ],
+		[ 'a missing consumer', [ migrated('c'), all_but($dump, 'consumer') ], "DELETE FROM idem_consumer; $dump->{idem_consumer}" ])
+	{
+		my ($name, $load, $rest) = @$case;
+
+		target(@$load, q{SELECT idem_age('30 days')});
+		$holder->query_safe("BEGIN; $lock");
+		is(target(q{SET lock_timeout = '1s';}, 'SELECT idem_maintain();' x 3), "waiting\nwaiting\nwaiting",
+			"$name: maintenance takes no step during $lock");
+		$holder->query_safe('ROLLBACK');
+		is(target($rest, $maintain x 3, deliver(qw(c long))), 'claimed|duplicate', 'and applies each retention afterwards');
+	}
+}
+target(migrated('other'), all_but($dump), $maintain, 'SELECT idem_accept_load()');
+$holder->query_safe('BEGIN; LOCK idem_stream');
+is(target('SELECT idem_maintain()'), 'waiting', 'a pause lasts until maintenance can look again');
+$holder->quit;
 
 # A refusal, and the ways out of it
 my $session = $node->background_psql('postgres');
@@ -136,13 +161,16 @@ is( target(migrated('other'), all_but($dump), 'UPDATE idem_consumer SET consumer
 # Tables that were left out
 is(target(empty_sql(), all_but($dump, 'consumer'), deliver(qw(c new)), $dump->{idem_consumer}, deliver('c')),
 	"55000|claimed\nduplicate", 'without idem_consumer, its consumers are refused until it is loaded');
+is( target(empty_sql(), $dump->{idem_manifest}, q{SELECT idem_claim('x', 'new');}, all_but($dump, 'manifest'), deliver(qw(c new))),
+	"claimed\nduplicate|claimed", 'a new consumer does not take an id whose rows have yet to be loaded');
 is(target(empty_sql(), all_but($dump, 'manifest'), deliver('c'), $problem), "duplicate\n", 'the manifest is optional');
 foreach my $case ([ $dump->{idem_manifest}, qr/consumer "c" is missing/ ],
 	[ join('', all_but($dump, qw(consumer manifest))), qr/there are records/ ])
 {
 	my ($load, $finding) = @$case;
 
-	like(target(empty_sql(), $load, $maintain, q{SELECT idem_seen('m', 'c');}, $health), qr/^f\nwarning\|.*$finding/,
+	target(empty_sql(), 'SELECT idem_accept_load()');
+	like(target($load, $maintain, q{SELECT idem_seen('m', 'c');}, $health), qr/^f\nwarning\|.*$finding/,
 		"a suspicion is only reported: $finding");
 	like(target('SELECT idem_accept_load();', $maintain, $health), qr/^f\nok\|/, 'until it is accepted');
 }

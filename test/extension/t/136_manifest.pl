@@ -8,11 +8,12 @@ use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
-use IdemLoadTest qw(dump_tables empty_sql);
+use IdemLoadTest qw(dump_tables empty_sql outcome_function);
 use IdemTest;
 use Test::More;
 
-my $node = IdemTest::new_node('main', conf => [ 'autovacuum = off', 'max_prepared_transactions = 1' ]);
+my $node = IdemTest::new_node('main', init => { extra => ['--encoding=UTF8'] },
+	conf => [ 'autovacuum = off', 'max_prepared_transactions = 1' ]);
 my $maintain = "SELECT idem_maintain() \\gset\n";
 my $start = empty_sql() . q{SELECT idem_claim('m', 'c'), idem_claim('m', 'd') \gset} . "\nSELECT idem_pack() \\gset\n";
 my $claims = q{SELECT idem_claim('m', 'c'), idem_claim('m', 'd'), problem FROM idem_load_problem();};
@@ -62,6 +63,64 @@ sql($maintain);
 $session->query_safe('COMMIT');
 is(sql($entries, $claims), "state 2 d\nclaimed|duplicate|", 'maintenance adds the entries that are missing');
 
+# A load can bring an entry that differs from its consumer's row.  The longer retention wins.
+foreach my $case (
+	[ q{retention = '3 days'}, '3 days|f' ], [ q{retention = '1 day'}, '2 days|f' ], [ 'renew = true', '2 days|t' ],
+	[ q{name = 'former'}, '2 days|f' ], [ q{kind = 'removed'}, '2 days|f' ],
+	[ q{kind = 'removed', retention = '3 days', renew = true}, '2 days|f' ])
+{
+	my ($difference, $policy) = @$case;
+
+	is( sql(empty_sql(), q{SELECT idem_register('c', '2 days') \gset}, "UPDATE idem_manifest SET $difference WHERE name = 'c';", $maintain,
+			q{SELECT retention, renew FROM idem_consumer; SELECT kind, name, retention, renew FROM idem_manifest WHERE consumer_id = 1}),
+		"$policy\nstate|c|$policy", "an entry with $difference");
+}
+is( sql(q{SET idem_inbox.retention = '90d';}, $maintain, q{SELECT justify_hours(retention) FROM idem_manifest WHERE relation = 'idem_ring'}),
+	'90 days', "the database's entry follows its retention");
+
+# What must leave the entries alone
+my $note = 'EXECUTE FUNCTION idem_note_consumer()';
+foreach my $statement ('SELECT FROM idem_accept_load()',
+	"CREATE TABLE copy (LIKE idem_consumer); CREATE TRIGGER t AFTER TRUNCATE ON copy $note; TRUNCATE copy",
+	"CREATE TRIGGER t AFTER UPDATE ON idem_consumer $note; UPDATE idem_consumer SET lease = '1 s'")
+{
+	is(sql($start, "BEGIN; $statement;", $entries), 'state 1 c, state 2 d', $statement);
+}
+
+sql(empty_sql());
+$session->query_safe('BEGIN; LOCK idem_generation_1');
+my $second = $node->background_psql('postgres');
+$second->query_until(qr/started/, "\\echo started\nSELECT idem_load_warning() IS NULL;\n");
+IdemTest::poll($node, 'SELECT count(*) = 1 FROM pg_locks WHERE NOT granted');
+$session->query_safe(q{SELECT idem_register('c'), idem_claim('m', 'c'); COMMIT});
+is($second->query_safe(''), 't', 'the first claim is not taken for a load without consumers');
+$second->quit;
+
+sql(empty_sql(), q{SELECT idem_register('c')});
+$session->query_safe('BEGIN; LOCK idem_manifest IN SHARE MODE');
+like(($node->psql('postgres', q{SET lock_timeout = '10ms'; TRUNCATE idem_consumer}))[2],
+	qr/lock timeout/, 'TRUNCATE respects a lock on the manifest');
+$session->query_safe('COMMIT');
+
+# Maintenance goes on without waiting.  The removed consumer makes it look for rows in every table.
+foreach my $lock ('REINDEX INDEX idem_consumer_pkey', 'LOCK idem_stream', 'LOCK idem_wakeup')
+{
+	sql($start, q{SELECT idem_claim_position('s', 1, 'e'); DELETE FROM idem_consumer WHERE name = 'e'; SELECT idem_age('30 days')});
+	$session->query_safe("BEGIN; $lock");
+	is(sql(q{SET lock_timeout = '1s';}, $maintain x 3, q{SELECT idem_seen('m', 'c')}), 'f', "records expire during $lock");
+	$session->query_safe('COMMIT');
+}
+
+# It locks the sequence only to advance it, and only while nobody uses it.
+my $sequence = 'idem_consumer_consumer_id_seq';
+$session->query_safe('BEGIN; SELECT idem_maintain()');
+is(sql("SET lock_timeout = '1s'; SELECT nextval('$sequence')"), 4, 'a step does not hold up a new consumer');
+$session->query_safe("COMMIT; BEGIN; SELECT nextval('$sequence')");
+is(sql(q{INSERT INTO idem_consumer (consumer_id, name, owner) VALUES (50, 'f', user);}, $maintain, "SELECT last_value FROM $sequence"),
+	5, 'the sequence stays while it is in use');
+$session->query_safe('COMMIT');
+is(sql($maintain, "SELECT last_value FROM $sequence"), 50, 'and catches up afterwards');
+
 # Version 1.1 left stale entries until the next maintenance.
 sql('CREATE DATABASE older');
 is( $node->safe_psql('older', qq{
@@ -75,7 +134,9 @@ is( $node->safe_psql('older', qq{
 # Only the session that registered a consumer can have cached it.
 foreach my $undo ('ROLLBACK TO s; COMMIT', 'ROLLBACK', q{PREPARE TRANSACTION 'p'; ROLLBACK PREPARED 'p'})
 {
-	is( sql(empty_sql(), q{BEGIN; SAVEPOINT s; SELECT idem_register('c'), idem_claim('m', 'c') \gset}, "$undo;",
+	my $savepoint = $undo =~ /TO s/ ? 'SAVEPOINT s;' : '';
+
+	is( sql(empty_sql(), qq{BEGIN; $savepoint SELECT idem_register('c'), idem_claim('m', 'c') \\gset}, "$undo;",
 			q{SELECT idem_claim('m', 'c'); SELECT count(*) FROM idem_consumer}),
 		"claimed\n1", "a registration is forgotten after $undo");
 }
@@ -104,6 +165,32 @@ cmp_ok($cost{10}[1], '>', 0, 'which is not nothing');
 sql(q{SELECT idem_register('tenant', lease => '1 min'), idem_claim('m', 'automatic'), idem_register('10-1')});
 is(rows_read(q{SELECT idem_claim('n', '1000-1')}), 0, "a registration leaves other sessions' caches alone");
 $session->quit;
+
+# A scan with keys counts only the rows that match them, so the scans are counted too.
+my $scans = q{SELECT seq_scan FROM pg_stat_xact_user_tables WHERE relname = 'idem_manifest'};
+is(sql("BEGIN; SELECT FROM idem_seen('m', '1000-2'); $scans"), 0, 'a lookup reads a large manifest through its indexes');
+sql($start);
+is(sql("BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT FROM idem_seen('m', 'c'); $scans"),
+	0, 'and a small one too, if a scan would take a predicate lock on all of it');
+
+# Without its own indexes, a lookup is not misled by the user's.  Each of these lacks an entry, or cannot find it.
+sql(outcome_function(), empty_sql(), q{
+	SELECT count(idem_register(initial || i)) FROM unnest('{a,B,c,D}'::text[]) initial, generate_series(1, 100) i;
+	SELECT count(idem_claim('m', name)) FROM idem_consumer;
+	ALTER TABLE idem_consumer DISABLE TRIGGER idem_note_consumer;
+	DELETE FROM idem_consumer;
+	DROP INDEX idem_manifest_id, idem_manifest_name});
+my $columns = 'relation COLLATE "C", name COLLATE "C"';
+my $icu = 'relation COLLATE "C", name COLLATE "und-x-icu"';
+foreach my $index ("USING brin ($columns)", "($columns) WHERE false", '(relation COLLATE "C") INCLUDE (name)',
+	'(kind COLLATE "C", name COLLATE "C")',
+	"($columns) WHERE false; UPDATE pg_index SET indpred = NULL, indisvalid = false WHERE indexrelid = 'other'::regclass",
+	sql(q{SELECT count(*) FROM pg_collation WHERE collname = 'und-x-icu'}) ? "($icu)" : ())
+{
+	sql("CREATE INDEX other ON idem_manifest $index");
+	is(sql(q{SELECT DISTINCT outcome(format('idem_seen(1, %L)', name)) FROM idem_manifest WHERE name ~ '0$'; DROP INDEX other}),
+		'55000', "each missing consumer is refused with an index $index");
+}
 
 $node->stop;
 done_testing();
