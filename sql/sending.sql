@@ -131,6 +131,38 @@ SELECT idem_complete('pay', 'stock', attempt => 1), idem_send('a', '', NULL, 'pa
 TABLE stored;
 SELECT sweep();
 
+-- a claim or an attempt that was given up is none to send under, whatever record the message has
+SELECT (idem_begin('given up', 'stock')).outcome, idem_abandon('given up', 'stock'), idem_import('given up', 'stock'), idem_send('a', '');
+SELECT idem_claim('given up', 'stock'), idem_release('given up', 'stock'), idem_import('given up', 'stock'), idem_send('a', '');
+SELECT (idem_begin('given up', 'stock')).outcome, idem_abandon('given up', 'stock');
+SELECT idem_claim('given up', 'stock'), idem_forget('given up', 'stock'), idem_send('a', '');
+
+-- a committed message is returned to a transaction that has updated it, or has stored others
+SELECT idem_claim('earlier', 'stock'), idem_send('earlier', '') AS earlier \gset
+BEGIN;
+SELECT idem_unsent_fail(:'earlier', 'refused', retry => false);
+SELECT destination FROM idem_unsent('earlier', 'stock');
+SELECT idem_claim('later', 'stock'), idem_send('later', '') IS NOT NULL AS sent;
+SELECT destination FROM idem_unsent('earlier', 'stock');
+COMMIT;
+-- it is parked now, which only idem_unsent_ready() respects
+SELECT (SELECT count(*) FROM idem_unsent('earlier', 'stock')) AS unsent,
+	   (SELECT count(*) FROM idem_unsent_ready('earlier', 'stock')) AS ready;
+-- the clock may have been ahead when it was stored
+UPDATE idem_outbox SET stored_at = now() + interval '1 day' WHERE destination = 'earlier';
+BEGIN;
+SELECT idem_claim('latest', 'stock'), idem_send('latest', '') IS NOT NULL AS sent;
+SELECT destination FROM idem_unsent('earlier', 'stock');
+ROLLBACK;
+SELECT idem_sent(ARRAY(SELECT id FROM idem_outbox));
+
+-- nobody owns the messages of a deleted consumer, whatever another one is called
+BEGIN;
+SELECT idem_register('(deleted)'), idem_register('gone'), idem_enqueue('gone', 'a', '') AS orphan \gset
+DELETE FROM idem_consumer WHERE name = 'gone';
+SELECT idem_sent(ARRAY[:'orphan'::uuid]);
+ROLLBACK;
+
 -- large batches
 BEGIN;
 SELECT count(*) FROM idem_claim_many(ARRAY(SELECT generate_series(1001, 2010)), 'mail');

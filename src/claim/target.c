@@ -88,7 +88,8 @@ idem_call_find_to_change(IdemCall *call, IdemConsumer *consumer,
 
 /*
  * Whether the message's record says completed, but by this very transaction:
- * if that rolls back, it was not processed.
+ * if that rolls back, it was not processed.  The row that a forgotten record
+ * leaves for its attempt number does not count.
  */
 bool
 idem_completed_here(const IdemKey *key)
@@ -97,6 +98,6 @@ idem_completed_here(const IdemKey *key)
 
 	return TransactionIdIsValid(GetTopTransactionIdIfAny()) &&
 		idem_record_find(key, &record) &&
-		!record.isnull[IDEM_COMPLETED_AT] &&
+		!record.isnull[IDEM_COMPLETED_AT] && !IDEM_IS_ABANDONED(&record) &&
 		TransactionIdIsCurrentTransactionId(record.xmin);
 }
