@@ -86,5 +86,9 @@ CALL test.pack();
 SELECT idem_claim('p-2', 'mail');
 SELECT * FROM records WHERE message_id::text LIKE 'p-%' ORDER BY message_id;
 
+-- A record without attempts is at no attempt, not at attempt 0.
+SELECT idem_claim('plain', 'mail');
+SELECT idem_complete('plain', 'mail', attempt => 0);
+
 DROP VIEW records;
 DROP EXTENSION idem_inbox;

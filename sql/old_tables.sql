@@ -62,6 +62,22 @@ SELECT idem_claim('copied', 'c');
 SELECT idem_pack();
 SELECT idem_claim('copied', 'c'), (SELECT count(*) FROM idem_kept);
 
+-- A row that moves keeps the user's columns that have the same name and type.
+ALTER TABLE idem_kept ADD a int DEFAULT 1, ADD b int DEFAULT 2, ADD c int DEFAULT 3;
+ALTER TABLE idem_record ADD a int8 DEFAULT 0, ADD c int, ADD b int;
+INSERT INTO idem_kept (received_at, consumer_id, attempt, message_id) VALUES (now(), 1, 1, 'with columns');
+SELECT idem_pack();
+SELECT a, b, c FROM idem_record WHERE message_id = 'with columns';
+
+-- If a load has brought a key twice, the old row goes, even if its id is compressed.
+ALTER TABLE idem_kept SET (toast_tuple_target = 128);
+SELECT idem_begin(repeat('x', 1024), 'c');
+INSERT INTO idem_kept (received_at, consumer_id, attempt, message_id, detail)
+SELECT now(), 1, 7, repeat('x', 1024), to_jsonb(string_agg(md5(i::text), '')) FROM generate_series(1, 40) i;
+SELECT pg_column_compression(message_id) IS NOT NULL FROM idem_kept;
+SELECT idem_pack();
+SELECT attempt, (SELECT count(*) FROM idem_kept) FROM idem_record WHERE message_id = repeat('x', 1024);
+
 DROP VIEW answers;
 DROP TABLE before;
 DROP EXTENSION idem_inbox;

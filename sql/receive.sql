@@ -177,6 +177,10 @@ SELECT reason, idem_settle(message_id, consumer, entry, 'dismiss') FROM idem_att
 SELECT idem_receive('n', 'c', 'two');
 TABLE listed;
 
+-- a NULL delay makes the message due now
+SELECT idem_receive('now', 'e', 'x', after => NULL);
+SELECT message_id FROM idem_retry_take('e');
+
 DROP VIEW listed, shown;
 DROP OWNED BY regress_idem_receiver;
 DROP EXTENSION idem_inbox;

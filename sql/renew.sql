@@ -102,5 +102,13 @@ SELECT idem_register('archive', renew => false);
 CALL test.maintain();
 SELECT renew FROM idem_consumer WHERE name = 'archive';
 
+-- A transaction that has only renewed a record cannot dead-letter its message.
+SELECT idem_claim('processed', 'export');
+CALL test.maintain('23 hours');
+BEGIN;
+SELECT idem_claim('processed', 'export'), idem_dead('processed', 'export', 'poison');
+COMMIT;
+SELECT count(*) FROM idem_attention WHERE message_id = 'processed';
+
 DROP VIEW renewed;
 DROP EXTENSION idem_inbox;

@@ -163,10 +163,12 @@ SELECT count(*) FROM idem_attention;
 SELECT idem_reset();
 
 -- maintenance marks their records before those can expire, but leaves a letter whose record a restore may yet bring
+SELECT idem_import('packed', 'c', now() - interval '2 hours');
+CALL test.pack();
 SELECT idem_import('kept', 'c', now() - interval '2 hours'), idem_claim('done', 'c');
 INSERT INTO idem_quarantine
 SELECT consumer_id, id, '', '', 1, now() - interval '1 hour', now() - interval '1 hour', '{"reason": "old", "payload": 1}'
-FROM idem_consumer, unnest('{kept,absent,done}'::text[]) id;
+FROM idem_consumer, unnest('{kept,packed,absent,done}'::text[]) id;
 DO 'BEGIN FOR i IN 1 .. 8 LOOP PERFORM idem_maintain(), idem_pack(), idem_age(''3 days''); COMMIT; END LOOP; END';
 SELECT message_id FROM idem_quarantine;
 SELECT message_id, state, settled_as FROM idem_dead_letters ORDER BY 1;
@@ -228,6 +230,34 @@ SELECT idem_reset();
 -- the header of a report does not keep a new message with a body from being stored
 SELECT idem_fail('m', 'c', 'timeout', '2 copies', '{"$idem_existing": true}');
 SELECT message_id, body_text FROM idem_dead_letters;
+SELECT idem_reset();
+
+-- only the value true makes that header a report
+SELECT marker, idem_fail(marker, 'c', 'timeout', NULL, jsonb_build_object('$idem_existing', marker::jsonb))
+FROM unnest(ARRAY['true', 'false', '"yes"']) marker;
+SELECT idem_reset();
+
+-- NULL asks for a retry, as the default does
+SELECT idem_fail('m', 'c', 'timeout', 'x', retry => NULL);
+TABLE letters;
+SELECT idem_reset();
+
+-- a claim that was forgotten does not let its transaction fail a later attempt
+SELECT idem_claim('m', 'c'), idem_forget('m', 'c'), (idem_begin('m', 'c')).outcome, idem_fail('m', 'c', 'timeout', 'x');
+
+-- failing a message that has been processed writes nothing
+SELECT idem_claim('m', 'c');
+SELECT idem_fail('m', 'c', 'timeout', 'x'), pg_current_xact_id_if_assigned() IS NULL AS wrote_nothing;
+SELECT idem_reset();
+
+-- a mismatch stays open if a retry processed its content only before the message was forgotten
+SELECT idem_fail('m', 'c', 'timeout', '3 copies', NULL, '\x03'), idem_claim_retry('m', 'c');
+SELECT idem_forget('m', 'c'), idem_claim('m', 'c', '\x02');
+SELECT idem_claim('m', 'c', '\x03'), idem_fail('m', 'c', 'mismatch', '3 copies', NULL, '\x03');
+SELECT reason FROM idem_attention;
+SELECT idem_forget('m', 'c'), idem_claim('m', 'c');
+SELECT idem_fail('m', 'c', 'mismatch', '3 copies', NULL, '\x03');
+SELECT reason FROM idem_attention;
 SELECT idem_reset();
 
 -- a retry closes the mismatch whose content it has processed

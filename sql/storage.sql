@@ -128,4 +128,46 @@ DEALLOCATE record_of;
 SELECT message_id FROM idem_inbox
 WHERE message_id LIKE 'm-424%' AND consumer = 'mail.confirm';
 
+-- From PostgreSQL 17 on, a lease can be infinite.  Only on a completed record does that mark a dead letter.
+SELECT outcome FROM idem_begin('endless', 'mail.confirm');
+UPDATE idem_record SET lease_until = 'infinity' WHERE message_id = 'endless';
+SELECT idem_receive('endless', 'mail.confirm', 'body');
+
+--
+-- Lookups in the primary key
+--
+\pset format unaligned
+\pset tuples_only on
+
+-- A duplicate writes nothing, also after a lookup has cached the rightmost leaf.
+TRUNCATE idem_record;
+SELECT count(idem_claim('k-' || i, 'mail.confirm')) FROM generate_series(1000, 2000) i;
+SELECT idem_claim('k-2000', 'mail.confirm'), idem_claim('k-2000', 'mail.confirm'), idem_claim('k-1000', 'mail.confirm'),
+	   pg_current_xact_id_if_assigned() IS NULL AS wrote_nothing;
+
+-- Vacuum leaves the entry of "z" behind the end of its page, and "b" gets the TID in it.
+TRUNCATE idem_record;
+SELECT count(idem_claim(id, 'mail.confirm')) FROM unnest('{a,z,y}'::text[]) id;
+REINDEX TABLE idem_record;
+DELETE FROM idem_record WHERE message_id IN ('y', 'z');
+VACUUM (INDEX_CLEANUP ON) idem_record;
+SELECT idem_claim('b', 'mail.confirm'), idem_claim('z', 'mail.confirm');
+
+-- The versions of one key fill several leaves, and only the first is live.
+TRUNCATE idem_record;
+CREATE INDEX no_hot_updates ON idem_record (received_at);
+ALTER INDEX idem_record_pkey SET (deduplicate_items = off);
+SELECT idem_claim('a', 'mail.confirm'), idem_claim('z', 'mail.confirm');
+BEGIN;
+DO $$
+BEGIN
+	FOR i IN 1 .. 600 LOOP
+		UPDATE idem_record SET received_at = received_at + '1 s' WHERE message_id = 'a';
+	END LOOP;
+END $$;
+ROLLBACK;
+VACUUM (INDEX_CLEANUP ON) idem_record;
+SELECT idem_claim('a', 'mail.confirm'), idem_claim('a', 'mail.confirm'),
+	   pg_current_xact_id_if_assigned() IS NULL AS wrote_nothing;
+
 DROP EXTENSION idem_inbox;

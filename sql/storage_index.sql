@@ -57,6 +57,26 @@ SELECT idem_claim('d-1', 'inventory.reserve', '\x12');
 SELECT idem_claim('d-1', 'inventory.reserve', '\x13');
 SELECT idem_claim('d-1', 'inventory.reserve', '\x13');
 
+-- An index with another column, predicate or equality is not taken for the key.
+\set VERBOSITY terse
+BEGIN;
+CREATE UNIQUE INDEX user_column ON idem_record (attempt, message_id) NULLS NOT DISTINCT;
+SELECT idem_claim('d-1', 'other');
+ROLLBACK;
+BEGIN;
+CREATE UNIQUE INDEX user_predicate ON idem_record (consumer_id, message_id) WHERE lease_until IS NOT NULL;
+SELECT idem_claim('d-2', 'inventory.reserve');
+SET LOCAL enable_seqscan = off;
+SELECT message_id FROM idem_record WHERE lease_until IS NOT NULL;
+ROLLBACK;
+BEGIN;
+CREATE FUNCTION alike(int, int) RETURNS int LANGUAGE sql IMMUTABLE RETURN 0;
+CREATE OPERATOR CLASS alike FOR TYPE int USING btree AS OPERATOR 3 =, FUNCTION 1 alike(int, int);
+CREATE UNIQUE INDEX user_equality ON idem_record (consumer_id alike, message_id);
+SELECT idem_claim('d-1', 'other');
+ROLLBACK;
+\set VERBOSITY default
+
 -- an index that fails fails the claim, and leaves nothing
 CREATE INDEX user_fails ON idem_record ((1 / (pg_catalog.length(message_id::text) - 1)));
 SELECT idem_claim('e', 'inventory.reserve');

@@ -97,6 +97,16 @@ SELECT idem_replay('c');
 SELECT destination, headers -> '$idem_send' ? 'happened' FROM idem_unsent_lease('c', effects => true) ORDER BY 1;
 SELECT message_id FROM idem_resolution WHERE entry = 'effect' ORDER BY 1;
 
+-- so does a new attempt after that
+TRUNCATE idem_outbox;
+SELECT idem_enqueue('c', 'begun', '', '{"$idem_send": {"idempotency_key": "begun"}}') IS NOT NULL;
+SELECT outcome, refuse('begun') FROM idem_begin('effect:begun', 'c', lease => '0');
+SELECT idem_settle('effect:begun', 'c', 'attempt 1', 'complete'), idem_forget('effect:begun', 'c');
+SELECT outcome FROM idem_begin('effect:begun', 'c', lease => '1 hour');
+SELECT idem_replay('c');
+SELECT destination, headers -> '$idem_send' ? 'happened' FROM idem_outbox;
+SELECT idem_abandon('effect:begun', 'c');
+
 -- a key may be too long for an index entry, and the properties need not be an object
 TRUNCATE idem_outbox;
 SELECT idem_enqueue('c', 'long', '', jsonb_build_object('$idem_send', jsonb_build_object(

@@ -98,6 +98,14 @@ COMMIT;
 ALTER TABLE idem_record DROP CONSTRAINT mine;
 DROP TABLE allowed;
 
+-- A partition's bounds
+BEGIN;
+CREATE TABLE parent (LIKE idem_record) PARTITION BY LIST (consumer_id);
+TRUNCATE idem_record;
+ALTER TABLE parent ATTACH PARTITION idem_record FOR VALUES IN (0);
+SELECT idem_claim('m-1', 'c');
+ROLLBACK;
+
 -- Generated columns
 BEGIN;
 ALTER TABLE idem_record ADD total int GENERATED ALWAYS AS (coalesce(detail::int, 0) + 1) STORED;
@@ -121,6 +129,14 @@ DROP PUBLICATION writer;
 BEGIN;
 CREATE RULE nothing AS ON INSERT TO idem_record DO INSTEAD NOTHING;
 SELECT idem_claim('m-1', 'c');
+ROLLBACK;
+BEGIN;
+CREATE RULE nothing AS ON DELETE TO idem_record DO INSTEAD NOTHING;
+SELECT idem_claim('m-1', 'c');
+ALTER TABLE idem_record DISABLE RULE nothing;
+SELECT idem_forget('m-1', 'c');
+ALTER TABLE idem_record ENABLE RULE nothing;
+SELECT idem_claim('m-1', 'c'), idem_forget('m-1', 'c');
 ROLLBACK;
 BEGIN;
 CREATE ACCESS METHOD other TYPE TABLE HANDLER heap_tableam_handler;
@@ -153,6 +169,17 @@ COMMIT;
 SELECT idem_claim('m-2', 'c');
 DROP INDEX stale;
 SELECT message_id FROM idem_inbox;
+
+-- Losing the race for the key, however often, is no sign of such an index.
+BEGIN;
+CREATE FUNCTION overtake() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN
+	INSERT INTO idem_record SELECT NEW.*;
+	RETURN NEW;
+END $$;
+CREATE TRIGGER overtake BEFORE INSERT ON idem_record FOR EACH ROW WHEN (pg_trigger_depth() = 0) EXECUTE FUNCTION overtake();
+SELECT idem_claim('lost-' || i, 'c'), count(*) FROM generate_series(1, 101) i GROUP BY 1;
+ROLLBACK;
 
 -- lastval() stays the application's.
 CREATE TEMP SEQUENCE orders START 500;

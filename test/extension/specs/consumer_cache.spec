@@ -26,6 +26,10 @@ step begin_other		{ SELECT idem_begin('m-0', 'mail.confirm'); }
 step begin_next			{ SELECT idem_begin('m-2', 'mail.confirm'); }
 step claim_next			{ SELECT idem_claim('m-2', 'mail.confirm'); }
 step claim_new_name		{ SELECT idem_claim('m-1', 'mail.welcome'); }
+step register_new		{ SELECT idem_register('mail.welcome'); }
+step register_with_lease	{ SELECT idem_register('mail.welcome', lease => '1 hour'); }
+step begin_new_name		{ SELECT outcome FROM idem_begin('m-2', 'mail.welcome'); }
+step next_new_name		{ SELECT idem_claim('m-2', 'mail.welcome'); }
 step start				{ BEGIN; }
 step become_other		{ SET ROLE regress_idem_other; }
 step commit				{ COMMIT; }
@@ -37,6 +41,9 @@ step admin_begin		{ BEGIN; }
 step admin_commit		{ COMMIT; }
 step admin_rollback		{ ROLLBACK; }
 step set_lease			{ UPDATE idem_consumer SET lease = '1 hour'; }
+step register_lease		{ SELECT idem_register('mail.confirm', lease => '1 hour'); }
+step register_retention	{ SELECT idem_register('mail.confirm', retention => '90 days'); }
+step lease_new_name		{ SELECT idem_register('mail.welcome', lease => '1 hour'); }
 step rename				{ UPDATE idem_consumer SET name = 'mail.welcome'; }
 step remove				{ DELETE FROM idem_consumer; }
 step empty_table		{ TRUNCATE idem_consumer; }
@@ -50,6 +57,11 @@ step consumers			{ SELECT name, lease FROM idem_consumer ORDER BY name; }
 # the lease of later attempts; in the same transaction too
 permutation claim set_lease begin_next claim_next
 permutation start begin_other claim set_lease begin_next claim_next commit
+permutation claim admin_begin register_retention register_lease admin_commit begin_next claim_next
+
+# the lease of a new consumer, also if the call that gives it comes second
+permutation claim register_with_lease begin_new_name next_new_name
+permutation start register_new admin_begin lease_new_name commit claim_new_name admin_commit begin_new_name next_new_name
 
 # not before the change commits, not after it rolled back
 permutation claim admin_begin set_lease begin_next claim_next admin_commit

@@ -12,6 +12,8 @@ setup					{ BEGIN; }
 step first_claim		{ SELECT idem_claim('m-1', 'inventory.reserve'); }
 step first_batch		{ SELECT * FROM idem_claim_many(ARRAY['m-1', 'm-4'], 'inventory.reserve'); }
 step first_register		{ SELECT idem_register('inventory.reserve'); }
+step first_retention	{ SELECT idem_register('inventory.reserve', retention => '90 days'); }
+step first_delete		{ DELETE FROM idem_consumer; }
 step first_commit		{ COMMIT; }
 step first_rollback		{ ROLLBACK; }
 # A bounded wait polls, which the tester does not see; hence these steps, which
@@ -64,6 +66,13 @@ step second_register	{ SELECT idem_register('inventory.reserve', lease => '1 hou
 step second_commit		{ COMMIT; }
 
 session observer
+step register			{ SELECT idem_register('inventory.reserve'); }
+step add_trigger
+{
+	CREATE TRIGGER other BEFORE UPDATE ON idem_consumer FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger();
+}
+step drop_trigger		{ DROP TRIGGER other ON idem_consumer; }
+step policy				{ SELECT retention, lease FROM idem_consumer; }
 step registered
 {
 	SELECT c.name, count(*) AS records
@@ -96,3 +105,7 @@ permutation first_register second_1_hour(*) first_commit_waited_for second_commi
 permutation first_register second_1_hour(*) first_rollback_waited_for second_commit registered
 permutation second_register first_claim second_commit first_commit registered
 permutation first_register second_register first_commit second_commit registered
+
+# idem_register() waits for a change, with a user's trigger too, or for a deletion
+permutation register add_trigger first_retention second_register first_commit second_commit policy drop_trigger
+permutation register first_delete second_register first_commit second_commit policy

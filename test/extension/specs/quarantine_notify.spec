@@ -21,6 +21,10 @@ step mismatch_begin		{ SELECT idem_begin('m-1', 'orders', '\x02'); }
 step duplicate			{ SELECT idem_claim('m-1', 'orders', '\x01'); }
 step odd_message		{ SELECT idem_claim('say "ä\"', 'orders', '\x02'); }
 step odd_consumer		{ SELECT idem_claim('m-1', 'say "ä\"', '\x02'); }
+step fail				{ SELECT idem_fail('m-2', 'orders', 'down', 'body'); }
+step park				{ SELECT idem_fail('m-2', 'orders', 'bug', 'body', retry => false); }
+step fail_no_body		{ SELECT idem_fail('m-2', 'orders', 'down', NULL); }
+step receive			{ SELECT idem_receive('m-2', 'orders', 'body'); }
 step rollback_to		{ ROLLBACK TO SAVEPOINT s; }
 step commit				{ COMMIT; }
 step rollback			{ ROLLBACK; }
@@ -40,8 +44,12 @@ permutation listen begin mismatch rollback check unlisten
 permutation listen begin savepoint mismatch rollback_to commit check unlisten
 permutation listen begin savepoint odd_message rollback_to mismatch commit check unlisten
 
+# likewise of a letter when it first fails, and when it is parked
+permutation listen fail check fail check park check unlisten
+
 # not for anything else
 permutation listen duplicate check unlisten
+permutation fail_no_body listen receive check unlisten
 
 # as JSON, whatever the names
 permutation listen odd_message check odd_consumer check unlisten

@@ -43,6 +43,8 @@ step two_commit			{ COMMIT; }
 
 session three
 step three_send			{ BEGIN; SELECT idem_claim('e', 'mail'); SELECT count(idem_send('e1', '')); }
+step add_rule			{ CREATE RULE other AS ON UPDATE TO idem_outbox DO ALSO NOTHING; }
+step drop_rule			{ DROP RULE other ON idem_outbox; }
 step three_commit		{ COMMIT; }
 
 # Nobody publishes before the commit, and the copy that waited does after it.
@@ -57,6 +59,7 @@ permutation one_begin one_sweep one_rollback two_sweep
 
 # The consumer and a sweeper both publish; each message is deleted once.
 permutation one_begin one_sweep two_sent one_sent one_commit two_sweep
+permutation add_rule one_begin one_sweep two_sent one_commit two_sweep drop_rule
 
 # Senders do not conflict.
 permutation one_serializable two_serializable one_claim two_claim_other one_send two_send one_send two_send one_commit two_commit

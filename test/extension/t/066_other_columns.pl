@@ -88,6 +88,36 @@ foreach my $column (
 }
 
 #
+# Each kind of default fills a column of an outgoing message
+#
+$node->safe_psql('postgres', 'CREATE DOMAIN one AS int DEFAULT 1');
+foreach my $type ('int DEFAULT 1', 'int GENERATED ALWAYS AS IDENTITY', 'one')
+{
+	is( $node->safe_psql('postgres', qq{
+			BEGIN;
+			ALTER TABLE idem_outbox ADD other $type;
+			SELECT FROM idem_enqueue('c', 'events', '');
+			SELECT other FROM idem_outbox}),
+		'1', "a column of idem_outbox: $type");
+}
+
+#
+# Early 1.0 had no column "renew", so the user's own may be in its place
+#
+foreach my $column ('other bool', 'renew int')
+{
+	my ($name) = split ' ', $column;
+
+	is( $node->safe_psql('postgres', qq{
+			BEGIN;
+			ALTER TABLE idem_consumer DROP renew CASCADE, ADD $column;
+			UPDATE idem_consumer SET $name = '0';
+			SELECT FROM idem_register('c', renew => true);
+			SELECT ${name}::int FROM idem_consumer WHERE name = 'c'}),
+		'0', "a column of idem_consumer: $column");
+}
+
+#
 # Columns that a later version of the library would have
 #
 $node->safe_psql('postgres', q{

@@ -78,6 +78,16 @@ like(
 		SET ROLE app;
 		SELECT idem_inbox_private._idem_change_mark(1, 'n', 'forget')}))[2],
 	qr/permission denied for an internal function of extension/, 'not even with grants on the private schema');
+like(($node->psql('postgres', "SELECT idem_inbox_private._idem_dismiss_record($_, NULL)"))[2],
+	qr/expected a consumer and a message id/, "a superuser's call with ($_) gets an error")
+  foreach q{NULL, 'n'}, '1, NULL';
+
+is( $node->safe_psql('postgres', q{
+		BEGIN;
+		CREATE TRIGGER own BEFORE UPDATE ON "it's".idem_letter FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger();
+		UPDATE pg_class SET relacl = NULL WHERE oid = '"it''s".idem_letter'::regclass;
+		SELECT "it's".idem_fail('o', 'c', 'down', 'x')}),
+	't', "the owner's trigger on a table without grants is allowed");
 
 foreach my $table (qw(idem_letter idem_outbox idem_quarantine))
 {

@@ -43,6 +43,8 @@ is($subscriber->safe_psql('postgres', pass_days_sql(100, 100) . 'SELECT count(*)
 $publisher->safe_psql('postgres', pass_days_sql(10) . claim_sql('m', 'd') . claim_sql('m', 'gone')
 	  . q{CALL idem_unregister('gone');} . pass_days_sql());
 $publisher->wait_for_catchup('Move');
+my $manifest = q{SELECT m FROM idem_manifest m WHERE relation = 'idem_consumer' ORDER BY m};
+is($subscriber->safe_psql('postgres', $manifest), $publisher->safe_psql('postgres', $manifest), 'only the publisher writes the manifest');
 is( $subscriber->safe_psql('postgres',
 		'ALTER SUBSCRIPTION "Move" DISABLE;' . pass_days_sql() . 'SELECT idem_maintain()'),
 	'waiting', 'a disabled subscription still counts');
@@ -83,6 +85,15 @@ $subscriber->safe_psql('postgres', 'CREATE DATABASE clone TEMPLATE postgres');
 like($subscriber->safe_psql('clone', "SELECT idem_maintain(); SELECT count(paused) FROM idem_generation; $health"),
 	qr/^nothing\n0\nok\|/, 'a clone of a subscriber is maintained');
 $subscriber->safe_psql('postgres', 'DROP SUBSCRIPTION part');
+is($subscriber->safe_psql('clone', 'SELECT idem_maintain()'), 'nothing', 'also once that subscription is gone');
+
+# The update puts the copied rows last.
+is( $subscriber->safe_psql('clone', qq{
+		CREATE SUBSCRIPTION own CONNECTION '$connstr' PUBLICATION move WITH (enabled = false, slot_name = NONE, create_slot = false);
+		UPDATE pg_subscription_rel SET srsubstate = srsubstate WHERE srsubid NOT IN (SELECT oid FROM pg_subscription);
+		SELECT idem_maintain();
+		DROP SUBSCRIPTION own}),
+	'waiting', 'until it has a subscription of its own');
 
 # The dump that seeded a subscriber goes out of date before it is adopted.
 $publisher->safe_psql('postgres', claim_sql('m', 'gone'));

@@ -11,7 +11,7 @@ use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-my $node = IdemTest::new_node('main');
+my $node = IdemTest::new_node('main', init => { extra => ['--encoding=UTF8'] });
 
 # Returns the output, followed by any messages.
 sub run_as
@@ -124,6 +124,8 @@ SQL
 $holder->query_safe('BEGIN; LOCK idem_consumer IN SHARE MODE');
 is(run_as('admin', q{SELECT idem_claim('n', 'shared', max_wait => '0')}),
 	'claimed', 'a registered consumer is not affected');
+like(run_as('admin', q{SET lock_timeout = '10ms'; SET statement_timeout = '10s'; SELECT idem_claim('m', 'new')}),
+	qr/55P03/, 'without max_wait, lock_timeout applies');
 my $waiter = $node->background_psql('postgres');
 $waiter->query_until(qr/started/,
 	"BEGIN;\n\\echo started\nSELECT idem_claim('m', 'new', max_wait => '1 hour');\n");
@@ -133,13 +135,19 @@ $holder->query_safe('ROLLBACK');
 is($waiter->query_safe(''), 'claimed', 'the claim proceeds when the lock is released');
 is(run_as('admin', 'BEGIN; LOCK idem_consumer, idem_quarantine NOWAIT'),
 	'', 'and keeps none of the locks it took to register');
+
+$waiter->query_safe(q{SELECT idem_claim('n', 'new'); COMMIT});
+$holder->query_safe('BEGIN; LOCK idem_stream');
+is(run_as('admin', q{SELECT idem_claim('o', 'new', max_wait => '0')}), 'claimed', 'a lookup needs only the tables of the consumers');
+$holder->query_safe('LOCK idem_consumer');
+is($waiter->query_safe(q{SELECT idem_claim('p', 'new', max_wait => '0')}), 'claimed', 'and none if the session knows the consumer');
 $_->quit foreach $holder, $waiter;
 
 # Each registrar hangs until its timeout, and they run one at a time.
 $node->safe_psql('postgres', <<'SQL');
 CREATE FUNCTION hang(name text) RETURNS text IMMUTABLE LANGUAGE plpgsql AS $$
 BEGIN
-	PERFORM pg_sleep(600) WHERE current_setting('application_name') LIKE 'idem_inbox registrar%';
+	PERFORM pg_sleep(600) WHERE current_setting('application_name') LIKE 'idem_inbox registrar%' AND name ~ '^c';
 	RETURN name;
 END $$;
 CREATE INDEX ON idem_consumer (hang(name));
@@ -149,6 +157,48 @@ $node->pgbench('-n -c 8 -t 1', 0, [qr{processed: 8/8}], [qr/^$/], 'queued first 
 	{ '140_queue' => q{INSERT INTO outcome SELECT idem_claim('m', 'c' || :client_id, max_wait => '0')} });
 is($node->safe_psql('postgres', 'SELECT DISTINCT outcome FROM outcome ORDER BY 1'),
 	"claimed\nbusy", 'the timeouts of stuck registrars do not add up');
+
+# Stops a first claim at the head of that queue, and returns its process id.  It is there for only a second.
+sub block_queue
+{
+	my ($session) = @_;
+	my $pid = $session->query_safe('SELECT pg_backend_pid()');
+	my $is_first = "EXISTS (SELECT FROM pg_locks WHERE pid = $pid AND locktype = 'object' AND mode = 'ExclusiveLock')";
+
+	foreach my $try (1 .. 20)
+	{
+		$session->query_until(qr/started/, "\\echo started\nSELECT idem_claim('m', 'c try $try');\n");
+		IdemTest::poll($node, "SELECT $is_first OR EXISTS (SELECT FROM idem_consumer WHERE name = 'c try $try')");
+		kill 'STOP', $pid;
+		return $pid if $node->safe_psql('postgres', "SELECT $is_first") eq 't';
+		kill 'CONT', $pid;
+	}
+	die "could not stop a first claim\n";
+}
+
+my %queued = map { $_ => $node->background_psql('postgres') } qw(head patient registered unknown);
+my $stopped = block_queue($queued{head});
+$queued{$_}->query_until(qr/started/,
+	"\\echo started\nSELECT idem_claim('m', 'late $_', max_wait => " . ($_ eq 'patient' ? 'NULL' : q{'0'}) . ");\n")
+  foreach qw(patient registered unknown);
+IdemTest::poll($node, q{SELECT count(*) = 3 FROM pg_locks WHERE waitstart < clock_timestamp() - interval '1.1 s'});
+run_as('admin', q{SELECT idem_register('late registered')});
+kill 'CONT', $stopped;
+is(join(' ', map { $queued{$_}->query_safe('') } qw(patient registered unknown)),
+	'claimed claimed busy', 'after a long time in the queue, a claim gives up only if it has max_wait and no consumer');
+is(owner_of('late unknown'), '', 'and then does not wait for a registrar');
+$_->quit foreach values %queued;
+
+SKIP:
+{
+	skip 'the server lacks ICU', 1 unless $node->safe_psql('postgres', q{SELECT count(*) FROM pg_collation WHERE collprovider = 'i'});
+	like(
+		run_as('admin', q{
+			CREATE COLLATION any_case (provider = icu, locale = '@colStrength=secondary', deterministic = false);
+			CREATE UNIQUE INDEX any_case ON idem_consumer (name COLLATE any_case);
+			SELECT idem_register('SHARED')}),
+		qr/23505: .*"any_case"/, 'a unique index with another collation is a rule of its own');
+}
 
 $node->stop;
 done_testing();

@@ -30,6 +30,7 @@ session other
 step other_claim		{ SELECT idem_claim('m-1', 'mail'); }
 step other_attempts		{ SELECT outcome FROM unnest(ARRAY['m-1', 'm-2']) id, idem_begin(id, 'mail', lease => '0'); }
 step other_send			{ BEGIN; SELECT idem_complete('m-2', 'mail', attempt => 1), idem_send('events', '') IS NOT NULL AS sent; }
+step other_delete		{ DELETE FROM idem_consumer; }
 step other_commit		{ COMMIT; }
 
 session admin
@@ -59,3 +60,6 @@ permutation hold stop_insert begin unregister release commit consumers other_cla
 
 # An attempt sends something after the other has been forgotten.  The refusal undoes that.
 permutation other_attempts elder_begin give_up other_send elder_end other_commit consumers other_attempts
+
+# Somebody else deletes the consumer meanwhile.
+permutation elder_begin unregister other_delete elder_end consumers
