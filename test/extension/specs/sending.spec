@@ -17,6 +17,9 @@ session one
 step one_begin			{ BEGIN; }
 step one_serializable	{ BEGIN ISOLATION LEVEL SERIALIZABLE; }
 step one_claim			{ SELECT idem_claim('c', 'stock'); }
+step one_address		{ SELECT idem_claim('a@b', 'stock'); }
+step one_position		{ SELECT idem_claim_position('s', 1, 'stock'); }
+step one_sent_all		{ SELECT idem_sent(ARRAY(SELECT id FROM idem_outbox)); }
 step one_send			{ SELECT count(idem_send('c1', '')); }
 step one_named			{ SELECT idem_send('c1', '', jsonb_build_object('$idem_send', jsonb_build_object('id_name', 'n'))); }
 step one_sweep			{ SELECT destination FROM idem_unsent_next('stock', 2, '0'); }
@@ -33,6 +36,8 @@ step two_claim_other	{ SELECT idem_claim('d', 'stock'); }
 step two_send			{ SELECT count(idem_send('d1', '')); }
 step two_named			{ SELECT idem_send('d1', '', jsonb_build_object('$idem_send', jsonb_build_object('id_name', 'n'))); }
 step two_unsent			{ SELECT destination FROM idem_unsent('c', 'stock'); }
+step two_address		{ SELECT destination FROM idem_unsent_ready('a@b', 'stock'); }
+step two_position		{ SELECT destination FROM idem_unsent_ready('s@1', 'stock'); }
 step two_sweep			{ SELECT destination FROM idem_unsent_next('stock', 100, '0'); }
 step two_sent			{ SELECT idem_sent(ARRAY(SELECT id FROM idem_unsent('a', 'stock'))); }
 step two_unregister		{ CALL idem_unregister('mail'); }
@@ -52,6 +57,11 @@ permutation one_begin one_claim one_send two_unsent two_sweep two_begin two_clai
 
 # A duplicate's messages are found even if the snapshot is older than they are.
 permutation two_repeatable one_begin one_claim one_send one_commit two_claim two_unsent two_commit
+permutation two_repeatable one_begin one_address one_send one_commit two_address two_commit
+
+# A position's messages come from the snapshot, unless the consumer has none left.
+permutation two_repeatable one_begin one_position one_send one_commit two_position two_commit two_position
+permutation one_begin one_position one_send one_commit two_repeatable one_sent_all two_position two_commit
 
 # The second sweeper leaves a3 alone while the first has a1 and a2.
 permutation one_begin one_sweep two_sweep one_sent two_sweep one_commit two_sweep

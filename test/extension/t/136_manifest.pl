@@ -103,7 +103,8 @@ like(($node->psql('postgres', q{SET lock_timeout = '10ms'; TRUNCATE idem_consume
 $session->query_safe('COMMIT');
 
 # Maintenance goes on without waiting.  The removed consumer makes it look for rows in every table.
-foreach my $lock ('REINDEX INDEX idem_consumer_pkey', 'LOCK idem_stream', 'LOCK idem_wakeup')
+foreach my $lock ('REINDEX INDEX idem_consumer_pkey', 'ALTER INDEX idem_manifest_id SET TABLESPACE pg_default',
+	'LOCK idem_stream', 'LOCK idem_wakeup')
 {
 	sql($start, q{SELECT idem_claim_position('s', 1, 'e'); DELETE FROM idem_consumer WHERE name = 'e'; SELECT idem_age('30 days')});
 	$session->query_safe("BEGIN; $lock");
@@ -164,6 +165,8 @@ is_deeply($cost{1000}, $cost{10}, 'registration and a first claim read as much w
 cmp_ok($cost{10}[1], '>', 0, 'which is not nothing');
 sql(q{SELECT idem_register('tenant', lease => '1 min'), idem_claim('m', 'automatic'), idem_register('10-1')});
 is(rows_read(q{SELECT idem_claim('n', '1000-1')}), 0, "a registration leaves other sessions' caches alone");
+$session->query_safe('BEGIN; REINDEX INDEX idem_consumer_pkey');
+is(sql(q{SET lock_timeout = '1s'; SELECT idem_maintain() IS NOT NULL}), 't', 'maintenance needs no index to read them all');
 $session->quit;
 
 # A scan with keys counts only the rows that match them, so the scans are counted too.

@@ -11,7 +11,8 @@ use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-my $node = IdemTest::new_node('main', init => { extra => ['--encoding=UTF8'] });
+my $node = IdemTest::new_node('main', init => { extra => ['--encoding=UTF8'] },
+	conf => [ 'autovacuum = off', 'max_prepared_transactions = 1' ]);
 
 # Returns the output, followed by any messages.
 sub run_as
@@ -139,8 +140,25 @@ is(run_as('admin', 'BEGIN; LOCK idem_consumer, idem_quarantine NOWAIT'),
 $waiter->query_safe(q{SELECT idem_claim('n', 'new'); COMMIT});
 $holder->query_safe('BEGIN; LOCK idem_stream');
 is(run_as('admin', q{SELECT idem_claim('o', 'new', max_wait => '0')}), 'claimed', 'a lookup needs only the tables of the consumers');
-$holder->query_safe('LOCK idem_consumer');
-is($waiter->query_safe(q{SELECT idem_claim('p', 'new', max_wait => '0')}), 'claimed', 'and none if the session knows the consumer');
+$holder->query_safe('ROLLBACK');
+
+# It needs none while the session knows the consumer, which it forgets only when a registration is undone.
+my $claim = q{SELECT idem_claim(gen_random_uuid(), 'new', max_wait => '0');};
+foreach my $statements (
+	"SELECT idem_register('committed'); $claim BEGIN; ROLLBACK",
+	"$claim BEGIN; SAVEPOINT s; ROLLBACK TO s; COMMIT",
+	"BEGIN; SELECT idem_register('kept'); $claim SAVEPOINT s; COMMIT",
+	"BEGIN; SELECT idem_register('undone'); ROLLBACK; BEGIN; $claim ROLLBACK",
+	"BEGIN; SELECT idem_register('undone'); PREPARE TRANSACTION 'p'; BEGIN; $claim ROLLBACK; ROLLBACK PREPARED 'p'")
+{
+	$waiter->query_safe($statements);
+	$holder->query_safe('BEGIN; LOCK idem_consumer');
+	is($waiter->query_safe($claim), 'claimed', "after $statements");
+	$holder->query_safe('ROLLBACK');
+}
+
+$holder->query_safe('BEGIN; ALTER INDEX idem_record_unfinished SET TABLESPACE pg_default');
+is(run_as('admin', "SET lock_timeout = '1s'; $claim"), 'claimed', 'nor does a claim need the index of the attempts');
 $_->quit foreach $holder, $waiter;
 
 # Each registrar hangs until its timeout, and they run one at a time.

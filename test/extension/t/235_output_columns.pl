@@ -234,6 +234,10 @@ SELECT json_object_agg(subject, columns) FROM (
 	UNION ALL
 	SELECT proname, array_agg(name) FROM pg_proc, unnest(proargnames, proargmodes) a(name, mode)
 	WHERE proname ~ '^idem_' AND mode IN ('o', 'b', 't') AND obj_description(oid, 'pg_proc') !~ '^internal'
+	GROUP BY proname
+	UNION ALL
+	SELECT proname, array_agg(attname::text) FROM pg_proc p JOIN pg_type t ON t.oid = prorettype JOIN pg_attribute ON attrelid = typrelid
+	WHERE proname ~ '^idem_' AND attnum > 0 AND obj_description(p.oid, 'pg_proc') !~ '^internal'
 	GROUP BY proname) outputs(subject, columns)
 SQL
 
