@@ -31,7 +31,9 @@ def test_an_extra_supplies_whatever_the_manual_imports():
             imported.add(node.module.partition(".")[0])
     supplied = {module for extra in EXTRAS if extra != "test" for module in modules_of(extra)}
     for_tests = {"pytest", "pytest_asyncio"} & set(modules_of("test"))
-    assert imported - sys.stdlib_module_names - supplied - for_tests == {"idem_inbox", "shop"}
+    # The reader's own application, and the HTTP client with which it calls a payment provider.
+    readers_own = {"shop", "requests"}
+    assert imported - sys.stdlib_module_names - supplied - for_tests == {"idem_inbox", *readers_own}
 
 
 def test_the_manuals_commands_name_extras_that_exist():
