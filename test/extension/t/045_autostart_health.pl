@@ -125,6 +125,12 @@ ok(launcher_pid($node), 'its hint also starts the launcher');
 deliver($node, 'shop');
 expires($node, 'shop', 'in the former template');
 
+# A session that has not loaded the library cannot check the parameter's value.
+$node->safe_psql('postgres', q{ALTER DATABASE shop SET idem_inbox.retention = '30 days'});
+like($node->safe_psql('shop', q{SELECT detail FROM idem_health() WHERE status <> 'ok'}, extra_params => [ '-U', 'app' ]),
+	qr/idem_inbox\.retention.*30 days/, 'idem_health() reports an invalid retention');
+$node->safe_psql('postgres', 'ALTER DATABASE shop RESET idem_inbox.retention');
+
 $node->safe_psql('shop', q{
 	SELECT idem_set_retention('30 days'); ALTER ROLE CURRENT_USER IN DATABASE shop SET idem_inbox.retention = '40d'});
 like($node->safe_psql('shop', q{SELECT detail FROM idem_health() WHERE "check" = 'retention'}, extra_params => [ '-U', 'app' ]),
