@@ -1,8 +1,0 @@
--- Takes count JSON by its size as text.
---
--- @shared 11_json_size.sql
--- @shared 30_retries.sql
--- @shared 32_deliveries.sql
--- @shared 40_queues.sql
--- @shared 42_sweeping.sql
--- @shared 44_leasing.sql

@@ -1,5 +1,0 @@
---
--- Effects that a runner is going to repeat
---
--- @shared 59_attention.sql
--- @shared 76_health_retries.sql
