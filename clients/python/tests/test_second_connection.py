@@ -126,3 +126,15 @@ def test_a_request_sends_on_the_writers_connection(rig, world, routing):
         request()
     request()
     assert world.value("SELECT count(*) FROM idem_outbox WHERE body = $consumer") == 1
+
+
+def test_a_handler_may_end_the_second_connections_transaction(rig, world, routing):
+    def load(session):
+        session.add(Effect(body="a"))
+        session.flush()
+        session.connection(bind_arguments={"bind": routing.writer}).exec_driver_sql("COMMIT")
+
+    rig.start(world.consumer, lambda session, _: rig.run_sync(session, load), slots=2)
+    for _ in range(2):
+        rig.handle(Message("a", ""))
+    assert (world.effects(), world.letters()) == (["a"], {})
