@@ -68,6 +68,14 @@ class Daemons:
             process.wait()
 
 
-def connect_through_pgbouncer():
+def without_prepared_statements():
+    """Returns the settings that keep PgBouncer from tracking them, which it can since 1.21."""
+    banner = subprocess.check_output(["/usr/sbin/pgbouncer", "--version"], text=True)
+    version = tuple(map(int, banner.split()[1].split(".")[:2]))
+    return ["max_prepared_statements = 0"] if version >= (1, 21) else []
+
+
+def connect_through_pgbouncer(**options):
     # PgBouncer 1.18 does not know of prepared statements, so psycopg must not make any.
-    return connect(host="127.0.0.1", port=port("BOUNCER"), user="anybody", prepare_threshold=None)
+    return connect(host="127.0.0.1", port=port("BOUNCER"), user="anybody", prepare_threshold=None,
+                   **options)

@@ -16,6 +16,9 @@ record Remote(Commands commands, Predicate<Exception> isLostClaim) {
                 return;
             } else if (verb.equals("fail")) {
                 throw new IllegalArgumentException("the work fails");
+            } else if (verb.equals("last")) {
+                runLast(argument.split(" ", 2));
+                return;
             }
             try {
                 commands.run(verb, argument, () -> {
@@ -27,6 +30,14 @@ record Remote(Commands commands, Predicate<Exception> isLostClaim) {
                 error.printStackTrace();
                 System.out.println(isLostClaim.test(error) ? "lost" : "error");
             }
+        }
+    }
+
+    private void runLast(String[] command) {
+        try {
+            commands.run(command[0], command[1], null);
+        } catch (Exception error) {
+            throw new IllegalStateException(error);
         }
     }
 }

@@ -10,11 +10,18 @@ console.log = console.error; // a library's notices are no answers
 module.exports = function serve(commands, LostClaim) {
   async function run(handle) {
     for (let line = await lines.next(); !line.done; line = await lines.next()) {
-      const [, verb, argument] = /^(\S+) ?(.*)/.exec(line.value);
+      const [, last, verb, argument] = /^(last )?(\S+) ?(.*)/.exec(line.value);
+      if (last) {
+        await commands[verb](argument, handle, block);
+        return;
+      }
       if (verb === 'stray') failAfter(Number(argument), handle).catch(console.error);
       if (verb === 'return' || verb === 'stray') return;
       if (verb === 'fail') throw new Error('the work fails');
-      answer(await commands[verb](argument, handle, block).then(() => 'ok', (error) => {
+      answer(await commands[verb](argument, handle, block).then((result) => {
+        if (verb === 'once') console.error('returned', result);
+        return 'ok';
+      }, (error) => {
         console.error(error);
         return error instanceof LostClaim ? 'lost' : 'error';
       }));

@@ -16,9 +16,14 @@ function serve(array $commands, string $lostClaim, mixed $handle = null): void {
         if ($verb === 'fail') {
             throw new DomainException('the work fails');
         }
+        if ($verb === 'last') {
+            [$verb, $argument] = explode(' ', $argument, 2);
+            $commands[$verb]($argument, $handle, $block);
+            return;
+        }
         $command = $commands[$verb];
         try {
-            $command($argument, $handle, $block);
+            fwrite(STDERR, 'returned ' . json_encode($command($argument, $handle, $block)) . "\n");
             echo "ok\n";
         } catch (Exception $error) {
             fwrite(STDERR, "$error\n");

@@ -12,9 +12,13 @@ def serve(commands, lost_claim=(), cancel=None):
                 return
             if verb in ("fail", "cancel"):
                 raise cancel() if verb == "cancel" else ValueError("the work fails")
+            if verb == "last":
+                verb, _, argument = argument.partition(" ")
+                commands[verb](argument, handle, block)
+                return
             command, answer = commands[verb], "ok"
             try:
-                command(argument, handle, block)
+                print("returned", command(argument, handle, block), file=sys.stderr)
             except Exception as error:
                 traceback.print_exc()
                 answer = "lost" if isinstance(error, lost_claim) else "error"

@@ -15,14 +15,20 @@ class Remote
       raise 'the work fails' if verb == 'fail'
       raise @cancel if verb == 'cancel'
 
+      return last(*argument.split(' ', 2)) if verb == 'last'
+
       puts answer(@commands.fetch(verb.to_sym), argument)
     end
   end
 
   private
 
+  def last(verb, argument)
+    @commands.fetch(verb.to_sym).call(argument)
+  end
+
   def answer(command, argument)
-    command.call(argument, proc { block })
+    warn "returned #{command.call(argument, proc { block })}"
     'ok'
   rescue StandardError => error
     warn error.full_message
