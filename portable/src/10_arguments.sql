@@ -68,17 +68,6 @@ BEGIN
 	RETURN fingerprint;
 END $$;
 
--- No client could read JSON that cannot be printed, and pg_dump would fail.  It takes over 64 kB of jsonb.
-CREATE OR REPLACE FUNCTION @schema@._idem_check_printable(argument text, value jsonb) RETURNS void
-LANGUAGE plpgsql AS $$
-BEGIN
-	IF @schema@._idem_long_digits(value) > 1073741823 THEN
-		RAISE program_limit_exceeded USING MESSAGE = format('the %s argument is too large as text', argument),
-			DETAIL = 'Its numbers print as more than 1 GB, which no client could read.',
-			HINT = 'Pass numbers with large exponents as strings.';
-	END IF;
-END $$;
-
 CREATE OR REPLACE FUNCTION @schema@._idem_check_result(result jsonb) RETURNS void
 LANGUAGE plpgsql STRICT AS $$
 DECLARE

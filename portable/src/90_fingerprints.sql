@@ -19,7 +19,10 @@ BEGIN
 	-- regexp_matches() fails on 256 MB of text, so that much is not even printed.  It takes over
 	-- 16 kB of numbers such as 1e131071.  The empty path yields an uncompressed copy.
 	IF pg_column_size(payload #> ARRAY[]::text[]) > 16384 THEN
-		FOR number IN SELECT jsonb_path_query(payload, 'strict $.**{0 to 1000} ? (@.type() == "number")') LOOP
+		-- jsonb_path_query() would take time that is quadratic in the number of its results.
+		FOR number IN
+			SELECT jsonb_array_elements(jsonb_path_query_array(payload, 'strict $.**{0 to 1000} ? (@.type() == "number")'))
+		LOOP
 			digits := digits + octet_length(number::text);
 			IF digits >= 268435455 THEN
 				RAISE program_limit_exceeded USING MESSAGE = 'the payload argument is too large as text',

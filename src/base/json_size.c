@@ -5,7 +5,7 @@
  *
  * A number such as 1e131071 takes 16 bytes in jsonb, and 131 kB as text, which
  * is the only form in which clients and dumps get it.  PostgreSQL cannot cancel
- * the printing.  schema/shared/11_json_size.sql has the same rules.
+ * the printing.  portable/src/12_json_size.sql has the same rules.
  *
  *-------------------------------------------------------------------------
  */
@@ -13,12 +13,17 @@
 
 #include "miscadmin.h"
 #include "utils/fmgrprotos.h"
-#include "utils/memutils.h"
 
 /* Shorter numbers take about as much room in jsonb as in text. */
 #define LONG_NUMBER_DIGITS 32
 
-/* A smaller value cannot hold enough numbers to exceed MaxAllocSize. */
+/*
+ * The limit of _idem_is_unreadable().  It leaves room below MaxAllocSize for
+ * what is not counted, such as the last digits of each number.
+ */
+#define MAX_PRINTED_BYTES 1000000000
+
+/* A smaller value cannot hold enough numbers to exceed that. */
 #define ALWAYS_PRINTABLE_BYTES 65536
 
 /* A lower bound, which is at most four digits short. */
@@ -59,6 +64,22 @@ idem_long_digits(const Jsonb *value)
 }
 
 /*
+ * _idem_count_digits(value jsonb) → bigint
+ *
+ * idem_long_digits() for the functions of schema/shared.
+ */
+PG_FUNCTION_INFO_V1(idem_count_digits);
+Datum
+idem_count_digits(PG_FUNCTION_ARGS)
+{
+	Jsonb	   *value = PG_GETARG_JSONB_P(0);
+	int64		digits = idem_long_digits(value);
+
+	PG_FREE_IF_COPY(value, 0);
+	PG_RETURN_INT64(digits);
+}
+
+/*
  * Check an argument that is to be stored.  If it could not be printed, no
  * client could read it, and pg_dump would fail.
  *
@@ -67,7 +88,9 @@ idem_long_digits(const Jsonb *value)
 void
 idem_check_printable(const char *name, const Jsonb *value)
 {
-	if (VARSIZE(value) > ALWAYS_PRINTABLE_BYTES && idem_long_digits(value) > (int64) MaxAllocSize)
+	int64		size = VARSIZE(value);
+
+	if (size > ALWAYS_PRINTABLE_BYTES && size + idem_long_digits(value) > MAX_PRINTED_BYTES)
 		ereport(ERROR,
 				(errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
 				 errmsg("the %s argument is too large as text", name),
