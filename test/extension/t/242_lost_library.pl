@@ -10,6 +10,7 @@ use lib "$FindBin::RealBin/../../support";
 use File::Copy qw(copy);
 use IdemExamples qw(example);
 use IdemMigration qw(start_server create_database try_as as shell_as step);
+use IdemReaders qw(move);
 use IdemTest;
 use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
@@ -82,6 +83,28 @@ like((try_as('app', $old_delivery))[2], $failure, "the migration's trigger fails
 like((shell_as('administrator', $directory, 'pg_dump -f plain.sql'))[1], $failure, 'a plain dump fails');
 is(join('|', shell_as('administrator', $directory, example($page, 'dump'))), '1|', "the page's dump works");
 my $backup = copy_of_server('backup');
+$node->wait_for_catchup($standby);
+
+# The quick way out, on a cold copy, which keeps the logical slot.
+$node->stop;
+$node->backup_fs_cold('cold');
+$node->start;
+my $leaving = PostgreSQL::Test::Cluster->new('leaving');
+$leaving->init_from_backup($node, 'cold');
+$leaving->start;
+ok((move($leaving, 'shop', 'without-library'))[0], 'the inbox moves to the portable edition');
+$leaving->safe_psql('shop', q{SELECT inbox.idem_setup('{inventory.reserve-stock, billing}', role => 'app', guards => true)});
+is($leaving->safe_psql('shop', 'SET ROLE app;' . claims(3001)), 1, 'there, only a new message is processed');
+is($leaving->psql('shop', "SET ROLE app; $old_delivery"), 0, "the migration's trigger works again");
+is($leaving->psql('shop', 'VACUUM ANALYZE'), 0, 'and so does VACUUM ANALYZE');
+$leaving->command_ok([ qw(pg_dump -d shop -f), "$directory/moved.sql" ], 'and a plain dump');
+like(($leaving->psql('shop', $decode))[2], $failure, 'the logical slot stays stopped');
+is($leaving->safe_psql('shop', q{SELECT inbox.idem_dead('unreadable', 'billing', 'why') \gset} . "\n" . example($page, 'ids') . q{
+		SET client_min_messages = warning;
+		DROP SCHEMA inbox CASCADE;
+		SELECT count(*), count(*) FILTER (WHERE message_id = '1') FROM processed_message}),
+	'3002|1', "a table of one's own keeps the processed ids");
+$leaving->stop;
 $node->wait_for_catchup($standby);
 
 copy($installed, $library) or die "$library: $!";

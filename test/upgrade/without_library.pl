@@ -1,0 +1,40 @@
+# The library of the release in $RELEASE_DIR fills an inbox, which is never updated.  It then moves to the
+# portable edition without any library, and must equal what this build's library moves.  Run by test/upgrade/data.
+
+use strict;
+use warnings;
+
+use FindBin;
+use lib "$FindBin::RealBin/../support";
+use IdemReaders qw(create_inbox fill_at_random block_formats check_same_move);
+use IdemTest;
+use PostgreSQL::Test::Utils;
+use Test::More;
+
+my $node = IdemTest::new_node('main', extension => 0,
+	conf => [ slurp_file("$ENV{RELEASE_DIR}/load.conf"), 'search_path = inbox', 'autovacuum = off', 'log_statement = none' ]);
+# Version 1.2 packed even the text of SQL_ASCII.
+my @databases = qw(utf8 latin1 sql_ascii);
+my $records = q{
+	SELECT consumer, message_id, state, received_at, completed_at, attempt, lease_until, fingerprint, result FROM idem_inbox};
+my %released;
+
+foreach my $database (@databases)
+{
+	create_inbox($node, $database, encoding => $database);
+	fill_at_random($node, $database, 1, 'é ÿ');
+	$released{$database} = $node->safe_psql($database, $records);
+}
+my $version = $node->safe_psql('utf8', 'SELECT idem_version()');
+like(block_formats($node, 'utf8'), $version =~ /^1\.2\b/ ? qr/^\{1\}/ : qr/2/, "version $version has packed records in its format");
+
+$node->append_conf('postgresql.conf', slurp_file($ENV{TEMP_CONFIG}));
+$node->restart;
+foreach my $database (@databases)
+{
+	check_same_move($node, $database, $database);
+	IdemTest::same_lines($node->safe_psql('without_library', $records), $released{$database}, "$database: it has the records that the release showed");
+}
+
+$node->stop;
+done_testing();
