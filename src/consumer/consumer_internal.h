@@ -22,6 +22,9 @@ enum
 	CONSUMER_COLUMNS			/* and idem_consumer_renew_column() */
 };
 
+/* application.c */
+extern bool idem_acts_for_all(void);
+
 /* manifest.c */
 extern int	idem_consumer_renew_column(Relation table);
 extern bool idem_consumer_renews(Relation table, HeapTuple tuple);

@@ -51,7 +51,7 @@ sub copy
 	return;
 }
 
-$node->safe_psql('postgres', 'CREATE ROLE installer; CREATE ROLE app');
+$node->safe_psql('postgres', 'CREATE ROLE installer; CREATE ROLE app; CREATE ROLE newcomer');
 create_database($_) foreach qw(fresh empty filled);
 install('fresh', IdemPortable::script());
 install('empty', $_) foreach $released, IdemPortable::script();
@@ -96,6 +96,12 @@ foreach my $database (qw(filled restored updated_restored))
 			ROLLBACK}),
 		"duplicate|102\nin_progress|1\nneeds_reconciliation|1\nclaimed|mismatch|t|duplicate|claimed",
 		"$database: redelivery with the old grants");
+	is( $node->safe_psql($database, q{
+			SET ROLE installer;
+			SELECT FROM idem_grant('newcomer', 'application') \g /dev/null
+			SET ROLE newcomer;
+			SELECT idem_claim('first-paid', 'ledger')}),
+		'duplicate', "$database: a role of the kind application acts for the old consumers");
 }
 
 $node->stop;

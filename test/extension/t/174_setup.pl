@@ -113,7 +113,7 @@ sub test_new_inbox
 	like(messages('app', q{SELECT inbox.idem_setup('{}', 'older')}),
 		qr/42501.*HINT: .* as role $installer/s, "$edition: nor set up another role");
 	like(messages('app', qq{SELECT inbox.idem_setup('{other}', '$installer')}),
-		qr/42501.*HINT:  Pass the application's role/s, "$edition: nor act for one that is set up");
+		qr/42501.*HINT: .* pass the application's role/s, "$edition: nor act for one that is set up");
 	is(verdict('older', q{SELECT inbox.idem_setup('{}', 'older')}), '42501', "$edition: no other role may call it");
 	is(verdict($installer, "SELECT inbox.idem_setup($_->[0])"), $_->[1], "$edition: idem_setup($_->[0]) is refused")
 	  foreach [ q{'{a}', 'nobody'}, '42704' ], [ q{'{a}', 'public'}, '42704' ], [ 'NULL', '22004' ],

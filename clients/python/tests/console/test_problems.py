@@ -57,6 +57,16 @@ def test_another_roles_consumer(operator):
     assert page.status == 403 and 'permission denied for consumer "billing"' in page.text
 
 
+def test_the_kind_application_acts_for_another_roles_consumer(operator):
+    sql("SELECT idem_register('billing', owner => 'exporter'); "
+        "GRANT REFERENCES (owner) ON idem_consumer TO ops")  # which alone does not count
+    assert "Only members of exporter can act" in operator.get("/message", **LETTER).text
+    sql("SELECT idem_grant('ops', 'application')")
+    page = operator.get("/message", **LETTER)
+    assert "Only members" not in page.text and b'method="post"' in page.body
+    assert settle(operator, "dismiss").status < 400
+
+
 def test_a_read_only_database(operator):
     sql(f"ALTER DATABASE {DATABASE} SET default_transaction_read_only = on")
     assert "245 messages need a decision" in operator.get("/").text
