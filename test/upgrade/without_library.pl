@@ -6,7 +6,7 @@ use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../support";
-use IdemReaders qw(create_inbox fill_at_random block_formats check_same_move);
+use IdemTwoReaders qw(create_inbox fill_at_random block_formats check_same_move);
 use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;

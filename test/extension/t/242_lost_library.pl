@@ -10,7 +10,7 @@ use lib "$FindBin::RealBin/../../support";
 use File::Copy qw(copy);
 use IdemExamples qw(example);
 use IdemMigration qw(start_server create_database try_as as shell_as step);
-use IdemReaders qw(move);
+use IdemTwoReaders qw(move);
 use IdemTest;
 use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;

@@ -8,7 +8,7 @@ use warnings;
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
 use IdemPortable;
-use IdemReaders qw(create_inbox fill_at_random copy_without_library move check_same_move);
+use IdemTwoReaders qw(create_inbox fill_at_random copy_without_library move check_same_move);
 use IdemTest;
 use PostgreSQL::Test::Utils;
 use Test::More;
