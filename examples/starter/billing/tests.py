@@ -9,7 +9,10 @@ class BillTest(TransactionTestCase):
     def tearDown(self) -> None:
         # Django empties only the tables of its models.
         with connection.cursor() as cursor:
-            cursor.execute("DELETE FROM inbox.processed")
+            cursor.execute("SELECT to_regclass('inbox.processed')")
+            is_starter = cursor.fetchone()[0] is not None
+            cursor.execute(
+                "DELETE FROM inbox.processed" if is_starter else "SELECT inbox.idem_reset()")
 
     def test_a_copy_has_no_effect(self) -> None:
         bill("order-1", {"amount": 5})

@@ -1,4 +1,4 @@
-"""The database that the guides for Java and Go assume."""
+"""The database that the guides for Python, Java and Go assume."""
 import os
 
 import pytest
