@@ -66,8 +66,10 @@ internal sealed class HandlerTransaction(Service service, PendingMessage pending
 
     private static void RefuseToReopen(object sender, StateChangeEventArgs change)
     {
-        if (change.CurrentState == ConnectionState.Open)
-            throw new NpgsqlException("The connection that held the message's claim was closed.");
+        if (change.CurrentState != ConnectionState.Open)
+            return;
+        OutageGuard.UndoOpen((NpgsqlConnection)sender);
+        throw new NpgsqlException("The connection that held the message's claim was closed.");
     }
 
     private async Task RunHandlerAsync(TimedCall call, Func<PendingMessage, Task> handle)
