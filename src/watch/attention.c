@@ -13,8 +13,12 @@
 #include "consumer/consumer.h"
 #include "record/record.h"
 
+#include "executor/spi.h"
+#include "miscadmin.h"
+#include "utils/acl.h"
 #include "utils/builtins.h"
 #include "utils/jsonb.h"
+#include "utils/lsyscache.h"
 #include "utils/memutils.h"
 
 /* So many records are logged in one round; the others in the next ones. */
@@ -22,6 +26,36 @@
 
 /* The key in a record's detail that says it has been logged. */
 #define LOGGED_KEY "logged"
+
+/* The ids of the records that the packages' runners keep for their effects */
+#define EFFECT_PREFIX "effect:"
+
+/*
+ * The effects that a runner should repeat, and whether each is overdue, as in
+ * {"4:mail effect:KEY": false}.  The ten minutes are those of idem_health().
+ */
+#define REPETITIONS_QUERY \
+	"SELECT coalesce(jsonb_object_agg(" \
+	"    concat(octet_length(consumer), ':', consumer, ' ', message_id)," \
+	"    due_at < now() - interval '10 minutes'), '{}') " \
+	"FROM %s WHERE attempt IS NOT NULL AND state = 'retrying'"
+
+typedef enum Repetition
+{
+	REPETITION_NONE,
+	REPETITION_COMING,
+	REPETITION_OVERDUE
+} Repetition;
+
+/* What the log says about a record. */
+typedef struct LogLine
+{
+	char	   *message_id;
+	const char *consumer;
+	int32		attempt;
+	TimestampTz received_at;
+	Repetition	repetition;
+} LogLine;
 
 /*
  * idem_attention_after() → interval
@@ -81,17 +115,76 @@ mark_logged(IdemRecord *record)
 	return idem_record_update_within(record, &no_wait) == TM_Ok;
 }
 
+/*
+ * Returns the result of REPETITIONS_QUERY.  Its snapshot is later than the
+ * scan's, so an attempt that it misses has changed since, and cannot be marked.
+ */
+static Jsonb *
+read_repetitions(MemoryContext context)
+{
+	char	   *schema = get_namespace_name(idem_catalog()->extension.schema);
+	char	   *query = psprintf(REPETITIONS_QUERY,
+								 quote_qualified_identifier(schema, "idem_attention"));
+	Jsonb	   *repetitions;
+	bool		isnull;
+
+	SPI_connect();
+	if (SPI_execute(query, false, 0) != SPI_OK_SELECT)
+		elog(ERROR, "could not read idem_attention");
+	MemoryContextSwitchTo(context);
+	repetitions = DatumGetJsonbPCopy(SPI_getbinval(SPI_tuptable->vals[0],
+												   SPI_tuptable->tupdesc, 1, &isnull));
+	SPI_finish();
+	return repetitions;
+}
+
+/* Only the first effect of a round reads the view, into *repetitions. */
+static Repetition
+find_repetition(const LogLine *line, Jsonb **repetitions, MemoryContext context)
+{
+	char	   *key;
+	JsonbValue *is_overdue;
+
+	if (strncmp(line->message_id, EFFECT_PREFIX, strlen(EFFECT_PREFIX)) != 0)
+		return REPETITION_NONE;
+
+	/* The view may be too old, or closed to a new owner of the tables. */
+	if (!idem_has_private_schema() ||
+		!has_privs_of_role(GetUserId(), idem_catalog()->extension.owner))
+		return REPETITION_NONE;
+
+	if (*repetitions == NULL)
+		*repetitions = read_repetitions(context);
+	key = psprintf("%zu:%s %s", strlen(line->consumer), line->consumer, line->message_id);
+	is_overdue = getKeyJsonValueFromContainer(&(*repetitions)->root, key, strlen(key), NULL);
+	if (is_overdue == NULL)
+		return REPETITION_NONE;
+	return is_overdue->val.boolean ? REPETITION_OVERDUE : REPETITION_COMING;
+}
+
+static LogLine
+describe_record(const IdemRecord *record)
+{
+	return (LogLine)
+	{
+		.message_id = idem_message_id_text(record->values[IDEM_MESSAGE_ID]),
+		.consumer = idem_consumer_name(DatumGetInt32(record->values[IDEM_CONSUMER_ID])),
+		.attempt = DatumGetInt32(record->values[IDEM_ATTEMPT]),
+		.received_at = DatumGetTimestampTz(record->values[IDEM_RECEIVED_AT])
+	};
+}
+
 static void
-log_record(const IdemRecord *record)
+log_line(const LogLine *line)
 {
 	ereport(LOG,
 			(errmsg("message \"%s\" of consumer \"%s\" needs attention",
-					idem_message_id_text(record->values[IDEM_MESSAGE_ID]),
-					idem_consumer_name(DatumGetInt32(record->values[IDEM_CONSUMER_ID]))),
+					line->message_id, line->consumer),
 			 errdetail("Attempt %d, received at %s, is not completed.",
-					   DatumGetInt32(record->values[IDEM_ATTEMPT]),
-					   timestamptz_to_str(DatumGetTimestampTz(record->values[IDEM_RECEIVED_AT]))),
-			 errhint("See idem_attention.")));
+					   line->attempt, timestamptz_to_str(line->received_at)),
+			 line->repetition == REPETITION_OVERDUE
+			 ? errhint("Its repetition has been due for over ten minutes. Start a runner that has this effect, or find out why it is behind.")
+			 : errhint("See idem_attention.")));
 }
 
 /*
@@ -99,7 +192,8 @@ log_record(const IdemRecord *record)
  * whether anything may come to need it, though nobody writes.
  *
  * A record remembers that it was logged, until it is taken over; so nothing
- * has to be kept between two rounds or two workers.  Waits for nobody.
+ * has to be kept between two rounds or two workers.  An effect that a runner is
+ * going to repeat stays unmarked, so that a later round can still log it.
  */
 bool
 idem_log_attention(void)
@@ -108,6 +202,8 @@ idem_log_attention(void)
 	IdemUnfinished *scan = idem_unfinished_try_all();
 	IdemRecord *record;
 	MemoryContext per_record;
+	Jsonb	   *repetitions = NULL;
+	LogLine		lines[MAX_LOGGED];
 	int			logged = 0;
 	bool		unfinished = false;
 
@@ -121,15 +217,26 @@ idem_log_attention(void)
 		MemoryContext caller = MemoryContextSwitchTo(per_record);
 
 		unfinished = true;
-		if (to_be_logged(record, now) && mark_logged(record))
+		if (to_be_logged(record, now))
 		{
-			log_record(record);
-			logged++;
+			LogLine		line = describe_record(record);
+
+			line.repetition = find_repetition(&line, &repetitions, caller);
+			if (line.repetition != REPETITION_COMING && mark_logged(record))
+			{
+				line.message_id = MemoryContextStrdup(caller, line.message_id);
+				line.consumer = MemoryContextStrdup(caller, line.consumer);
+				lines[logged++] = line;
+			}
 		}
 		MemoryContextSwitchTo(caller);
 		MemoryContextReset(per_record);
 	}
 	MemoryContextDelete(per_record);
 	idem_unfinished_end(scan);
+
+	/* Only now, because a lock timeout in the view would undo the marks. */
+	for (int i = 0; i < logged; i++)
+		log_line(&lines[i]);
 	return unfinished;
 }

@@ -157,5 +157,51 @@ is(scalar(() = $log =~ /message "m" was delivered to consumer "mail" with other 
 	1, 'a mismatch is logged once a delivery');
 is(logged(), $before, 'and not by the worker');
 
+# What a runner leaves if an effect with an idempotency window of a day fails.
+$node->append_conf('postgresql.conf', "idem_inbox.attention_after = '1h'");
+$node->reload;
+$node->safe_psql(
+	'postgres', q{
+	CREATE FUNCTION fail(key text, consumer text DEFAULT 'shop',
+						 next_step text DEFAULT '. A runner may repeat the call within 86340 seconds of the first.')
+	RETURNS bool LANGUAGE sql AS $$
+		SELECT idem_begin('effect:' || key, consumer, lease => '0');
+		SELECT idem_unsent_report(consumer, idem_enqueue(consumer, key, '',
+				jsonb_build_object('$idem_send', jsonb_build_object('idempotency_key', key))), 0,
+			format(E'OSError: 503\nThe outcome of effect:%s is unknown%s', key, next_step), true, '2 hours')
+	$$;
+	SELECT idem_register('shop'), idem_register('other');
+	SELECT fail(key) FROM unnest('{repeated,parked,untried,expired}'::text[]) key;
+	SELECT fail('repeated', 'other', ' until the provider or an operator settles it.')});
+
+sub logged_effects
+{
+	wait_for_runs() foreach 1 .. 2;
+	my $text = slurp_file($node->logfile);
+	my @found;
+
+	push @found, "$2/$1" while $text =~ /message "effect:(\w+)" of consumer "(\w+)" needs attention/g;
+	return join ' ', sort @found;
+}
+
+$node->wait_for_log(qr/message "effect:repeated" of consumer "other" needs attention/);
+is(logged_effects(), 'other/repeated', 'only the effect that no runner will repeat is logged');
+
+# The runner of "untried" has stopped, and the window of "expired" ends before its next try.
+$node->safe_psql(
+	'postgres', q{
+	SELECT idem_age('1 hour');
+	SELECT idem_takeover('effect:repeated', 'shop', '0');
+	UPDATE idem_outbox SET due_at = now() - interval '5 min' WHERE destination = 'repeated';
+	UPDATE idem_outbox SET due_at = now() - interval '11 min' WHERE destination = 'untried';
+	UPDATE idem_outbox SET due_at = now() + interval '23 hours' WHERE destination = 'expired';
+	UPDATE idem_outbox SET due_at = 'infinity', parked = true WHERE destination = 'parked'});
+is(logged_effects(), 'other/repeated shop/expired shop/parked shop/untried',
+	'the others are logged once if no repetition comes, and a repetition is not');
+like(
+	slurp_file($node->logfile),
+	qr/message "effect:untried".*\n.*\n.*HINT: +Its repetition has been due .* Start a runner/,
+	'the hint says if a runner is missing');
+
 $node->stop;
 done_testing();
