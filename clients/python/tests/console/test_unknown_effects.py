@@ -135,6 +135,48 @@ def test_an_effect_that_will_be_repeated_needs_no_decision(operator, monitor):
     assert decisions() == [["2"], ["2"]]
 
 
+def test_an_effect_is_stuck_only_if_no_repetition_is_coming(operator, monitor):
+    def headlines():
+        return {re.search("<h1>(.*?)</h1>", role.get("/").body.decode())[1]
+                for role in (operator, monitor)}
+
+    def pages():
+        return " ".join(role.get("/message", consumer="shop", id=each).text
+                        for role in (operator, monitor) for each in ("email-1", f"effect:{key(1)}"))
+
+    def due_in(time):
+        sql("UPDATE idem_outbox SET due_at = now() + %s::interval WHERE message_id = 'email-1'",
+            time)
+
+    def expect_calm():
+        assert headlines() == {"2 outgoing messages are being retried"}
+        assert "Its effect is being repeated" in pages()
+        assert not re.search("stuck|overdue|has not finished|It happened", pages())
+
+    sql("SELECT idem_reset()")
+    interrupt(1, 1)
+    interrupt(2, 2, lease="5 hours")  # a repetition is running
+    sql("""UPDATE idem_outbox SET due_at = now() + '5 hours',
+           error = error || ' A runner may repeat the call within 86340 seconds of the first.'""")
+    expect_calm()
+    sql("SELECT idem_age('2 hours')")  # which lists the messages as unsent
+    due_in("-9 min")
+    expect_calm()
+
+    due_in("-11 min")
+    assert headlines() == {"1 outgoing message is stuck"}
+    assert pages().count("Its repetition is overdue") == pages().count("messages are stuck") == 2
+    assert "nothing to decide" not in pages()
+
+    sql("UPDATE idem_outbox SET parked = true, due_at = 'infinity' WHERE message_id = 'email-1'")
+    assert headlines() == {"1 effect with an unknown outcome needs a decision"}
+    assert "1 outgoing message is being retried" in operator.get("/").text
+    sql("SELECT idem_replay('shop'), idem_age('1 day')")
+    sql("UPDATE idem_outbox SET due_at = now() + '1 min'")
+    assert headlines() == {"2 effects with an unknown outcome need a decision"}
+    assert "being re" not in operator.get("/").text.partition("Backlog")[0] + pages()
+
+
 def test_the_overview_counts_an_effect_once(browser, monitor):
     interrupt(1, 12)
     interrupt(13, 15, has_raised=False)

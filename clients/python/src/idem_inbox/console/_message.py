@@ -2,7 +2,7 @@
 from flask import Blueprint, Response, abort, flash, redirect, render_template, request, url_for
 from werkzeug import Response as Redirect
 
-from . import _content, _effects, _keys, _lines, _unknown, _unsent
+from . import _content, _effects, _keys, _lines, _repeating, _unknown, _unsent
 from ._database import SETTLE, Database, connect
 from ._problem import Problem
 
@@ -125,6 +125,10 @@ def show() -> str:
     database = connect()
     key = message_key()
     entries = database.rows(ENTRIES.format(effect_error=database.effect_error()), **key)
+    for entry in entries:
+        entry.is_overdue = entry.due_at and entry.due_at < database.now - _repeating.OVERDUE_AFTER
+        entry.awaits_repetition = (entry.entry == "unsent" and entry.state == "retrying" and
+                                   _repeating.is_named_in(database, key["consumer"], entry.error))
     line = _lines.line_of(database, key)
     if not database.reads_contents:
         return render_template("message.html", key=key, entries=entries, line=line)
@@ -134,14 +138,15 @@ def show() -> str:
     if chosen not in [each.name for each in contents]:
         chosen = contents[0].name if contents else None
     effect = _effects.unfinished_of(database, key)
-    awaiting = _effects.awaiting_answer(
-        database, _unknown.find(database, key["consumer"]) if effect else [])
+    unknown = _unknown.find(database, key["consumer"]) if effect else []
+    awaiting = _effects.awaiting_answer(database, unknown)
     return render_template(
         "message.html", key=key, entries=entries, record=database.row(RECORD, **key),
         letter=database.row(LETTER, **key), outgoing=database.row(OUTGOING, **key),
         history=database.rows(HISTORY, **key), contents=contents, line=line,
         order_key=_lines.stored_key(database, key), queues=_keys.sent_with(database, key),
         sender=_effects.sender_of(database, key), effect=effect,
+        is_repeated=effect and _repeating.count_outgoing(database, unknown, key) > 0,
         unknown=sum(row.message_id == key["id"] for row in awaiting),
         content=chosen and _content.load(database, key, chosen, _content.LARGEST_SHOWN))
 

@@ -7,7 +7,7 @@ from datetime import timedelta
 
 from flask import Blueprint, current_app, render_template
 
-from . import _unknown
+from . import _repeating, _unknown
 from ._database import Database, Row, connect
 from ._entries import IS_NEVER_TRIED, IS_OTHER_ATTEMPT
 from ._options import Options
@@ -29,9 +29,10 @@ FAILURES_BY_AGE = f"""
     GROUP BY 1"""
 
 # Those that have failed, and those that nobody has even tried to publish for a long time.
-STUCK_OUTGOING = f"""
-    SELECT (SELECT coalesce(sum(messages), 0)::bigint FROM idem_causes WHERE entry = 'unsent') +
-           (SELECT count(*) FROM idem_attention WHERE {IS_NEVER_TRIED}) AS messages"""
+OUTGOING = f"""
+    SELECT coalesce(sum(messages), 0)::bigint AS failed, coalesce(sum(parked), 0)::bigint AS parked,
+           (SELECT count(*) FROM idem_attention WHERE {IS_NEVER_TRIED}) AS untried
+    FROM idem_causes WHERE entry = 'unsent'"""
 
 # The view's column "held" is missing in version 1.4.
 BACKLOG = f"""
@@ -61,6 +62,19 @@ def _set_apart(backlog: list[Row], effects: list[UnknownEffect]) -> None:
         row.unsent = max(row.unsent - messages[row.consumer], 0)
 
 
+def _count_outgoing(database: Database, effects: list[UnknownEffect]) -> tuple[int, int]:
+    """Returns how many outgoing messages are stuck, and how many are only being retried."""
+    outgoing = database.row(OUTGOING, **_unknown.other_entries(effects))
+    if database.reads_contents:
+        retried = _repeating.count_outgoing(database, effects)
+    else:
+        # This role cannot tell a running repetition from any other message that has a try ahead.
+        retried = max(outgoing.failed - outgoing.parked - len(effects)
+                      - _repeating.count_overdue(database), 0)
+    stuck = outgoing.failed + outgoing.untried - retried - len(_unknown.failed_messages(effects))
+    return max(stuck, 0), retried
+
+
 @pages.get("/")
 def show() -> str:
     database = connect()
@@ -71,7 +85,7 @@ def show() -> str:
         effects = _unknown.find(database, None)
         others = _unknown.other_entries(effects)
         failures = database.rows(FAILURES_BY_AGE, limits=AGE_LIMITS, **others)
-        outgoing = database.row(STUCK_OUTGOING, **others).messages
+        outgoing, outgoing_retried = _count_outgoing(database, effects)
         backlog = database.rows(BACKLOG, **others)
         # An inbox of version 1.4 lacks the view.
         failing = database.rows(FAILING) if "idem_failing_consumers" in database.grants else []
@@ -82,7 +96,7 @@ def show() -> str:
     unknown = Counter(bisect(AGE_LIMITS, database.now - effect.since) for effect in effects)
     return render_template(
         "overview.html", health=health.result(), backlog=backlog, failing=failing,
-        outgoing=max(outgoing - len(_unknown.failed_messages(effects)), 0),
+        outgoing=outgoing, outgoing_retried=outgoing_retried,
         unknown=len(effects), undecided=undecided.total(), retrying=retrying.total(),
         by_age=[(age, undecided[bucket] + unknown[bucket], retrying[bucket])
                 for bucket, age in enumerate(AGES)],

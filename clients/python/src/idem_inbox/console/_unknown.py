@@ -11,6 +11,8 @@ from ._paging import PAGE_SIZE, paging
 RECORD_PREFIX = "effect:"
 RECORD_ID = "'effect:' || coalesce(headers #>> '{$idem_send,idempotency_key}', id::text)"
 LONGEST_EXCERPT = 160
+# It follows the record's id in an error. The format is that of outbox/unknown_outcomes.py.
+MAY_REPEAT = " is unknown. A runner may repeat"
 
 # If a restore has carried an attempt over, its fingerprint says when it really began.
 CARRIED_START = """
@@ -33,7 +35,7 @@ OUTGOING = f"""
           FROM idem_outbox o JOIN idem_consumer USING (consumer_id)) outgoing
     WHERE {OF_CONSUMER} AND (
         record_id = ANY (%(ids)s::text[]) OR strpos(error, record_id) > 0 AND
-        (parked OR strpos(error, record_id || ' is unknown. A runner may repeat') = 0))
+        (parked OR strpos(error, record_id || '{MAY_REPEAT}') = 0))
     ORDER BY stored_at"""
 
 # OFFSET makes it a lookup for each id. A join could read every record.
