@@ -10,6 +10,7 @@ import pytest
 from idem_inbox import InvalidMessage, RetryLater
 from idem_inbox.messages.error_text import describe
 from idem_inbox.messages.errors import CONFLICT, classify, requested_delay, sqlstate
+from idem_inbox.outbox.unknown_outcomes import EffectRaised
 
 SHARED = Path(__file__).parents[3] / "test/runner/clients"
 VECTORS = json.loads(SHARED.joinpath("errors.json").read_bytes())["vectors"]
@@ -58,3 +59,11 @@ def test_a_wrapped_error_is_described_once():
     error.__cause__ = OSError("status 503\n")
     error.__cause__.__cause__ = error
     assert describe(error) == r"RuntimeError: could not charge (OSError: status 503\n)"
+
+
+def test_nested_groups_leave_room_for_what_becomes_of_an_effect():
+    error = OSError(503)
+    for _ in range(6):
+        error = ExceptionGroup("x" * 2000, [error])
+    stored = str(EffectRaised(error, "effect:".ljust(1024, "k"), 999_999_999))[:10_000]
+    assert stored.endswith("may repeat the call within 999999999 seconds of the first.")

@@ -2,18 +2,26 @@
 //
 // The text is the same in every language. Its first line, and so its cause, is the provider's answer.
 // Its second line tells idem_attention whether a runner is going to repeat the call.
+//
+// That line is a format: schema/shared/59_attention.sql and the console parse it, in every release
+// since 1.14. Do not reword it.
 
 import { reasonOf } from '../messages/error_text.js';
 import { InvalidMessage, RetryLater } from '../messages/errors.js';
 
 const SECOND_LINE = '\nThe outcome of ';
 const NO_ANSWER = 'no answer to the call has been recorded';
+/** The inbox keeps 10,000 characters. This leaves room for the second line with the longest id. */
+const LONGEST_ANSWER = 8800;
+/** Half of a surrogate pair would keep the inbox's views from decoding the whole answer. */
+const UNFINISHED_CHARACTER = /(\\ud[89ab]\w\w)?(\\\w{0,4})?$/;
 
 /** For how many seconds after the first call it is repeated. Undefined if it is not. */
 export type RepeatFor = number | undefined;
 
 function withSecondLine(answer: string, id: string, repeatFor: RepeatFor): string {
-  const start = `${answer}${SECOND_LINE}${id} is unknown`;
+  const kept = answer.length > LONGEST_ANSWER ? answer.slice(0, LONGEST_ANSWER).replace(UNFINISHED_CHARACTER, '') : answer;
+  const start = `${kept}${SECOND_LINE}${id} is unknown`;
   if (repeatFor === undefined) return `${start} until the provider or an operator settles it.`;
   return `${start}. A runner may repeat the call within ${String(repeatFor)} seconds of the first.`;
 }

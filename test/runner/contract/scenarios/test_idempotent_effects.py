@@ -267,6 +267,43 @@ def test_an_operator_is_needed_only_if_no_repetition_will_come(world):
     expect((alarms(world), world.backlog("unsent"), provider.sent), (set(), 0, []))
 
 
+@scenario(since="1.15", inbox_since="1.14", any_edition=True, any_runtime=True)
+def test_no_error_is_long_enough_to_hide_what_comes_next(world):
+    def second_lines():
+        return {re.sub("effect:[-0-9a-f]{36}", "effect:KEY", error.partition("\n")[2])
+                for error in world.unsent("error").values()}
+
+    def expect_readable_answers():
+        for name, error in attempts(world, "effect_error").items():
+            require(f"HTTP 503{pages[name][:100]}" in error, f"{name} is shown as {error[:200]}")
+
+    # When escaped, these take 1 to 12 characters each. The spaces move the cut through an escape.
+    pages = {f"{letter} {shift}": " " * shift + letter * 20_000
+             for letter, shifts in {"e": 1, "é": 1, "я": 1, "語": 6, "😀": 12}.items()
+             for shift in range(shifts)}
+    plans = {name: [Raise(text=f"HTTP 503{page}")] for name, page in pages.items()}
+    for within in ("cause", "group"):
+        pages[within] = "語" * 20_000
+        plans[within] = [Raise(text=f"HTTP 503{pages[within]}", within=within)]
+    retry_for_days(world)
+    provider = Provider(plans)
+    fail_once(world, provider)
+    for seconds in (0, 5 * MINUTE):
+        if seconds:
+            try_again(world, provider, seconds)
+        expect(second_lines(), {"The outcome of effect:KEY is unknown. A runner may repeat the call"
+                                " within 85800 seconds of the first."})
+        eventually(lambda: attempts(world, "state"), dict.fromkeys(plans, "retrying"))
+        expect(alarms(world), set())
+        expect_readable_answers()
+
+    try_again(world, provider, 24 * HOUR)
+    expect(second_lines(),
+           {"The outcome of effect:KEY is unknown until the provider or an operator settles it."})
+    expect(attempts(world, "state"), dict.fromkeys(plans))
+    expect_readable_answers()
+
+
 @scenario(since="1.14", any_edition=True, any_runtime=True)
 def test_a_window_must_be_finite_and_exceed_twice_the_lease(world):
     for window in (0.001, 1200, 1e9):

@@ -2,11 +2,16 @@
 
 The text is the same in every language. Its first line, and so its cause, is the provider's answer.
 Its second line tells idem_attention whether a runner is going to repeat the call.
+
+That line is a format: schema/shared/59_attention.sql and the console parse it, in every release
+since 1.14. Do not reword it.
 """
 from ..messages.error_text import describe
 
 SECOND_LINE = "\nThe outcome of "
 NO_ANSWER = "no answer to the call has been recorded"
+# The inbox keeps 10,000 characters. This leaves room for the second line with the longest id.
+LONGEST_ANSWER = 8800
 
 
 class UnknownOutcome(RuntimeError):
@@ -18,7 +23,7 @@ class UnknownOutcome(RuntimeError):
         self.repeat_for = repeat_for
 
     def _with_second_line(self, answer: str) -> str:
-        start = f"{answer}{SECOND_LINE}{self.record_id} is unknown"
+        start = f"{answer[:LONGEST_ANSWER]}{SECOND_LINE}{self.record_id} is unknown"
         if self.repeat_for is None:
             return f"{start} until the provider or an operator settles it."
         return (f"{start}. A runner may repeat the call within {self.repeat_for} seconds"
