@@ -32,6 +32,36 @@ const SENDS_TWO_EMAILS = `
   await runner.stop();
   await pool.end();`;
 
+// As in Resend's library, a failure is a result.
+const RETURNS_ITS_ERRORS = `
+  const tried = new Set();
+  const resend = { emails: { async send({ to }, { idempotencyKey }) {
+    if (tried.has(idempotencyKey)) return { data: console.log('sent to', to), error: null };
+    tried.add(idempotencyKey);
+    return { data: null, error: { name: 'application_error', message: 'Unable to fetch data.' } };
+  } } };`;
+
+/** In place of the broker, this delivers the bodies, which are in Latin-1, and prints what became of them. */
+const delivers = (bodies) => `
+  import { Runner } from 'idem-inbox';
+  import { fromPool } from 'idem-inbox/pg';
+  import pg from 'pg';
+
+  async function consume(url, name, handler, options) {
+    const pool = new pg.Pool();
+    const runner = new Runner(fromPool(pool), name, handler, { ...options, publish() {} });
+    await runner.start();
+    for (const [id, body] of ${JSON.stringify(bodies)}.entries()) await runner.handle({ id, body: Buffer.from(body, 'latin1') });
+    await runner.stop();
+    const { rows } = await pool.query('SELECT title FROM reservation UNION ALL SELECT state FROM inbox.idem_attention');
+    console.log(rows.map(({ title }) => title).join());
+    await pool.end();
+  }
+`;
+
+const RESERVES_TITLE = `
+  await consume('', 'orders', (tx, message) => tx.query('INSERT INTO reservation VALUES ($1)', [titleOf(message)]));`;
+
 async function freePort() {
   const server = createServer().listen(0, '127.0.0.1');
   await once(server, 'listening');
@@ -49,6 +79,18 @@ test("the guide's examples run", async (t) => {
     assert.equal((await run(code)).stdout.trim(), /prints: (.*)/.exec(code)?.[1] ?? '');
   }
 
+  const pool = new Pool({ database, user: 'app', options: '-c search_path=public,inbox', allowExitOnIdle: true });
+  const runAfresh = async (code, env) => {
+    await pool.query('SELECT idem_reset(); TRUNCATE reservation');
+    return (await run(code, env)).stdout;
+  };
+  const firstConsumer = example(GUIDE, 'rabbitmq').replace(/^import .*/, '');
+  assert.equal(await runAfresh(delivers(['Zo\xc3\xab', 'Zo\xeb', 'Zo\0']) + firstConsumer), 'Zoë,parked,parked\n');
+  assert.equal(await runAfresh(delivers(['{"data": {"title": "Emma"}}', 'Emma', 'null', '{"data": {}}'])
+    + example(GUIDE, 'parse') + RESERVES_TITLE), 'Emma,parked,parked,parked\n');
+  const sent = await runAfresh(RETURNS_ITS_ERRORS + example(GUIDE, 'returned-error') + SENDS_TWO_EMAILS);
+  assert.deepEqual(sent.trim().split('\n').sort(), ['[]', 'sent to ada', 'sent to nobody']);
+
   const answers = { ada: [503, 200], nobody: [422] };
   const keys = { ada: [], nobody: [] };
   const provider = createServer(async (request, response) => {
@@ -57,8 +99,8 @@ test("the guide's examples run", async (t) => {
     response.writeHead(answers[to].shift()).end();
   }).listen(0, '127.0.0.1').unref();
   await once(provider, 'listening');
-  const mailer = await run(example(GUIDE, 'email') + SENDS_TWO_EMAILS, { MAIL_URL: `http://127.0.0.1:${provider.address().port}` });
-  assert.equal(mailer.stdout, "[ { message_id: 'nobody', state: 'parked' } ]\n");
+  const mailer = await runAfresh(example(GUIDE, 'email') + SENDS_TWO_EMAILS, { MAIL_URL: `http://127.0.0.1:${provider.address().port}` });
+  assert.equal(mailer, "[ { message_id: 'nobody', state: 'parked' } ]\n");
   assert.deepEqual(Object.values(keys).map((each) => [each.length, new Set(each).size]), [[2, 1], [1, 1]]);
 
   const port = await freePort();
@@ -69,7 +111,6 @@ test("the guide's examples run", async (t) => {
   const post = (id) => fetch(url, { method: 'POST', headers: { 'webhook-id': id }, body: id });
 
   // SIGTERM arrives while a handler and a request are waiting for locks. Both must finish.
-  const pool = new Pool({ database, user: 'app', options: '-c search_path=public,inbox', allowExitOnIdle: true });
   const hold = async (statement) => {
     const session = await pool.connect();
     t.after(() => session.release(true));

@@ -3,6 +3,8 @@ import type { Published } from '../types.js';
 /** Work that cannot be rolled back. It runs after the commit, and is never repeated blindly. */
 export interface Effect {
   /**
+   * Any return means success, whatever the value, so throw an error that a library returns.
+   *
    * It may throw RetryLater or InvalidMessage only if it certainly did not happen. Any other error
    * leaves the outcome unknown.
    */
