@@ -35,6 +35,7 @@
  * {"4:mail effect:KEY": false}.  The ten minutes are those of idem_health().
  */
 #define REPETITIONS_QUERY \
+	"SET LOCAL jit = off; " \
 	"SELECT coalesce(jsonb_object_agg(" \
 	"    concat(octet_length(consumer), ':', consumer, ' ', message_id)," \
 	"    due_at < now() - interval '10 minutes'), '{}') " \
