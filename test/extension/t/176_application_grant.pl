@@ -53,7 +53,9 @@ sub install
 # Also gives shop the consumer inventory, which has a record and a stream.
 sub set_up
 {
-	install(@_);
+	my ($name, $script) = @_;
+
+	install($name, $script);
 	as($installer, q{SELECT idem_setup('{inventory}')});
 	as('shop', q{BEGIN; SELECT idem_claim('old', 'inventory'), idem_claim_position('s', 1, 'inventory'), idem_finish(); COMMIT});
 	return;

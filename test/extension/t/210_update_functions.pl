@@ -45,7 +45,8 @@ sql(q{
 
 # The versions, the relations that the update locks against others, and the open transactions.
 foreach my $update ([ '1.12', '1.13', '', { %consumers, monitor => $monitor } ],
-	[ '1.13', '1.14', 'idem_attention idem_generation idem_manifest', \%consumers ])
+	[ '1.13', '1.14', 'idem_attention idem_generation idem_manifest', \%consumers ],
+	[ '1.14', '1.15', 'idem_attention', \%consumers ])
 {
 	my ($from, $to, $locked, $transactions) = @$update;
 	my @names = sort keys %$transactions;
