@@ -70,6 +70,18 @@ is( $node->safe_psql('migrated', "$before $script $after
 like(($node->psql('migrated', "SET LOCAL idem.schema = inbox; $script"))[2],
 	qr/WARNING:  installing idem_inbox into schema public/, 'a setting that has lapsed is reported');
 
+# A tool rebuilds a test database after an update, and replays the first migration over the newer inbox.
+my $next_release = $script =~ s/(file_version CONSTANT.*)'[\d.]+'/$1'99.0'/r;
+my $state = q{SELECT inbox.idem_version(), current_setting('search_path'), xmin FROM pg_proc WHERE proname = 'idem_version'};
+$node->safe_psql('postgres', 'CREATE DATABASE replayed TEMPLATE migrated');
+my $updated = $node->safe_psql('replayed', "$before $next_release $after $state");
+is($node->safe_psql('replayed', "BEGIN; $before $script $after $state; COMMIT"), $updated, 'a replayed migration leaves a newer inbox alone');
+my $refusal = ($node->psql('replayed', "BEGIN; SET LOCAL idem.schema = inbox; $script"))[2];
+like($refusal, qr/ERROR:  idem_inbox 99.0 is installed, which is newer/, 'the file alone is refused');
+my ($hinted) = $refusal =~ /^HINT: .* run (SET LOCAL .*) before this file/m;
+is($node->safe_psql('replayed', "BEGIN; SET LOCAL idem.schema = inbox; $hinted; $script $state; COMMIT"),
+	$updated, 'unless its hint is followed');
+
 # As a tool does that manages every schema.
 $node->safe_psql('migrated', q{
 	SELECT format('DROP TABLE inbox.%I CASCADE', tablename) FROM pg_tables WHERE schemaname = 'inbox' \gexec});
