@@ -21,7 +21,8 @@
  *	 because no worker can see the new setting before then.  The launcher ends
  *	 only after a round that found no inbox while it held that lock exclusively.
  *	 So either that round sees the setting, or the call waits for the round, finds
- *	 the launcher gone, and starts another.
+ *	 the launcher gone, and starts another.  A launcher that never gets a slot for
+ *	 a worker ends too, and takes the lock first.
  *
  *-------------------------------------------------------------------------
  */

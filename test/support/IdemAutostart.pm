@@ -11,7 +11,7 @@ use IdemTest;
 use Test::More;
 
 our @EXPORT = qw(stock_server install_inbox delivery deliver records expires
-  launchers launcher_pid has_no_launcher terminate_launcher);
+  launchers launcher_pid has_no_launcher terminate_launcher take_slot free_slots);
 
 # stock_server NAME, OPTION => VALUE, ...: a server that does not preload the library,
 # with the role app.  The options are those of IdemTest::new_node.
@@ -101,6 +101,31 @@ sub terminate_launcher
 
 	$node->safe_psql('postgres', 'SELECT pg_terminate_backend(' . launcher_pid($node) . ', 180000)');
 	IdemTest::poll($node, q{SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type ^@ 'idem_inbox'});
+	return;
+}
+
+# take_slot NODE: returns a session whose parallel query occupies a slot of max_worker_processes.
+sub take_slot
+{
+	my ($node) = @_;
+	my $session = $node->background_psql('postgres', on_error_stop => 0);
+	my $parallel = $node->pg_version < 16 ? 'force_parallel_mode' : 'debug_parallel_query';
+	my $workers = q{SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'parallel worker'};
+	my $before = $node->safe_psql('postgres', $workers);
+
+	$session->query_until(qr/started/, "SET $parallel = on;\n\\echo started\nSELECT pg_sleep(600);\n");
+	IdemTest::poll($node, "SELECT ($workers) > $before");
+	return $session;
+}
+
+# free_slots NODE, SESSION...
+sub free_slots
+{
+	my ($node, @sessions) = @_;
+
+	$node->safe_psql('postgres', q{SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE query ^@ 'SELECT pg_sleep(600)' AND leader_pid IS NULL});
+	$_->quit foreach @sessions;
+	IdemTest::poll($node, q{SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type = 'parallel worker'});
 	return;
 }
 

@@ -44,28 +44,6 @@ sub follow
 	return;
 }
 
-sub take_slot
-{
-	my $session = $node->background_psql('postgres', on_error_stop => 0);
-	my $parallel = $node->pg_version < 16 ? 'force_parallel_mode' : 'debug_parallel_query';
-	my $workers = q{SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'parallel worker'};
-	my $before = $node->safe_psql('postgres', $workers);
-
-	$session->query_until(qr/started/, "SET $parallel = on;\n\\echo started\nSELECT pg_sleep(600);\n");
-	IdemTest::poll($node, "SELECT ($workers) > $before");
-	return $session;
-}
-
-sub free_slots
-{
-	my (@sessions) = @_;
-
-	$node->safe_psql('postgres', q{SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE query ^@ 'SELECT pg_sleep(600)' AND leader_pid IS NULL});
-	$_->quit foreach @sessions;
-	IdemTest::poll($node, q{SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type = 'parallel worker'});
-	return;
-}
-
 deliver($node, 'shop');
 expires($node, 'shop', 'with two slots');
 
@@ -76,22 +54,22 @@ ok(launcher_pid($node), 'the hint starts it');
 
 # No slot for the launcher, and then none for its worker
 $node->restart;
-my @sessions = map { take_slot() } 1, 2;
+my @sessions = map { take_slot($node) } 1, 2;
 deliver($node, 'shop');
 like(($node->psql('shop', 'SELECT idem_autostart_worker()'))[2], qr/WARNING: +no background worker slot is free/,
 	'the call warns if there is no slot, and a claim does not');
-free_slots(@sessions);
-@sessions = take_slot();
+free_slots($node, @sessions);
+@sessions = take_slot($node);
 deliver($node, 'shop');
 my $hint = finding('one slot of max_worker_processes each', 'a lack of slots');
 is(records($node, 'shop'), 2, 'the records are kept meanwhile');
 $node->safe_psql('shop', $hint);
-free_slots(@sessions);
+free_slots($node, @sessions);
 $node->restart;
-@sessions = take_slot();
+@sessions = take_slot($node);
 deliver($node, 'shop');
 expires($node, 'shop', 'after the hint, beside the same query');
-free_slots(@sessions);
+free_slots($node, @sessions);
 
 $node->safe_psql('postgres', q{LOAD 'idem_inbox'; ALTER SYSTEM SET idem_inbox.worker = off; SELECT pg_reload_conf()});
 IdemTest::poll($node, q{SELECT query = 'idem_inbox.worker is off' } . launchers());
