@@ -1,0 +1,39 @@
+# limits.md lists the settings to reset before a dump of a database that has left the extension.
+# They must be those that the documented installations store.
+#
+# Tags: slow
+
+use strict;
+use warnings;
+
+use FindBin;
+use lib "$FindBin::RealBin/../../support";
+use IdemExamples qw(example);
+use IdemPortable;
+use IdemTest;
+use PostgreSQL::Test::Utils;
+use Test::More;
+
+my $node = IdemTest::new_node('main', extension => 0, conf => ['idem_inbox.worker = off']);
+
+$node->safe_psql('postgres', 'CREATE ROLE master LOGIN CREATEDB; CREATE DATABASE shop OWNER master');
+$node->safe_psql('shop', example($_, 'install')) foreach 'README.md', 'docs/start/production.md';
+$node->safe_psql('shop', 'DROP EXTENSION idem_inbox; DROP SCHEMA inbox');
+$node->safe_psql('shop', 'SET ROLE master; CREATE SCHEMA inbox; SET search_path = inbox;' . IdemPortable::script());
+
+my ($row) = slurp_file(IdemPortable::path('docs/reference/limits.md')) =~ /^(\|.* is dumped with `--create`.*)/m;
+my @listed = $row =~ /`(idem_inbox\.\w+)`/g;
+my @stored = split /\n/, $node->safe_psql('shop', q{SELECT split_part(unnest(setconfig), '=', 1) FROM pg_db_role_setting});
+
+is_deeply([ sort @listed ], [ sort @stored ], 'the list has the settings that the installation has left');
+
+$node->safe_psql('shop', "ALTER DATABASE shop RESET $_") foreach @listed;
+my ($dump) = run_command([ 'pg_dump', '--create', $node->connstr('shop') ]);
+$node->safe_psql('postgres', 'DROP DATABASE shop');
+my (undef, undef, $errors) = $node->psql('postgres', $dump, extra_params => [ '-U', 'master' ]);
+
+is($errors, '', 'once they are reset, a role that is no superuser can restore the dump');
+is($node->safe_psql('shop', 'SELECT count(*) FROM inbox.idem_inbox'), 0, 'which has the inbox');
+
+$node->stop;
+done_testing();
