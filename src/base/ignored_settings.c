@@ -72,7 +72,7 @@ retention_in_array(ArrayType *settings)
 }
 
 static GucSource
-source_of_row(const FormData_pg_db_role_setting *row)
+source_of_row(Form_pg_db_role_setting row)
 {
 	if (OidIsValid(row->setrole))
 		return OidIsValid(row->setdatabase) ? PGC_S_DATABASE_USER : PGC_S_USER;
@@ -185,7 +185,7 @@ idem_is_valid_setting(PG_FUNCTION_ARGS)
 	const char *name = text_to_cstring(PG_GETARG_TEXT_PP(0));
 	const char *value = text_to_cstring(PG_GETARG_TEXT_PP(1));
 
-	/* With their source, PGC_S_TEST, a short retention would raise its warning. */
+	/* With PGC_S_TEST, a short retention would raise its warning. */
 	PG_RETURN_BOOL(GetConfigOption(name, true, false) != NULL &&
 				   set_config_option(name, value, PGC_SUSET, PGC_S_SESSION, GUC_ACTION_SET,
 									 false, DEBUG2, false) != 0);
