@@ -1,0 +1,94 @@
+"""Prints the table of bench/growth.sh, and exits with 1 if a row exceeds a limit."""
+
+import os
+import re
+import sys
+from concurrent.futures import Future, ThreadPoolExecutor
+from pathlib import Path
+
+from calls import CALLS, EDITIONS
+from count import BenchmarkError, Build, Counts, Row, count
+
+# Linear growth gives a factor of at most 10.
+MAX_GROWTH = 20
+MAX_SLOWDOWN = 2
+
+
+def choose(edition: str, pattern: str) -> list[Row]:
+    """The edition's rows that match the pattern."""
+    rows = [Row(call, each) for call in CALLS if edition in call.editions for each in call.inputs]
+    return [
+        row for row in rows if re.search(pattern, f"{edition} {row.call.name} {row.input.name}")
+    ]
+
+
+def compare(label: str, now: tuple[int, int], before: tuple[int, int] | None) -> list[str]:
+    """Prints a row from the instructions for its two inputs, and returns its faults."""
+    faults = []
+    growth = now[1] / now[0]
+    if growth > MAX_GROWTH:
+        faults.append(f"ten times the input costs {growth:.1f} times as much")
+    cells = [label, f"{now[0] / 1e6:.2f}", f"{now[1] / 1e6:.2f}", f"{growth:.1f}"]
+    if before is None:
+        cells += ["new", "new"]
+    else:
+        ratios = [ours / theirs for ours, theirs in zip(now, before, strict=True)]
+        cells += [f"{ratio:.2f}" for ratio in ratios]
+        if max(ratios) >= MAX_SLOWDOWN:
+            faults.append(f"it costs {max(ratios):.1f} times what it did")
+    print("|", " | ".join(cells), "|", flush=True)
+    return faults
+
+
+def report(
+    edition: str, rows: list[Row], ours: Future[Counts], theirs: Future[Counts]
+) -> list[str]:
+    """Prints an edition's rows, and returns their faults."""
+    (now, subjects), (before, _) = ours.result(), theirs.result()
+    unlisted = subjects - {call.function for call in CALLS}
+    faults = [
+        f"{edition} {name}: it has no row in bench/growth/calls.py" for name in sorted(unlisted)
+    ]
+    for row in rows:
+        name = f"{edition} {row.call.name} ({row.input.name})"
+        if row not in now:
+            faults.append(f"{name}: there is no such call")
+            continue
+        label = f"{edition} | {row.call.name} | {row.input.name}"
+        faults += [f"{name}: {fault}" for fault in compare(label, now[row], before.get(row))]
+    return faults
+
+
+def main() -> None:
+    """Measures the rows that ONLY selects."""
+    baseline = os.environ["BASELINE"]
+    only = os.environ.get("ONLY", "")
+    chosen = {edition: choose(edition, only) for edition in EDITIONS}
+    if not any(chosen.values()):
+        sys.exit(f"no row matches ONLY={only}")
+
+    print("## Growth with the input\n\nThe large input is ten times the ordinary one.")
+    print(f"The counts are millions of instructions, and the ratios are to `{baseline}`.\n")
+    print("| Edition | Call | Input | Ordinary | Large | Growth | Ratio, ordinary | Ratio, large |")
+    print("|---|---|---|--:|--:|--:|--:|--:|", flush=True)
+    builds = [Build(Path(os.environ[name])) for name in ("IDEM_SANDBOX", "BASELINE_BUILD")]
+    with ThreadPoolExecutor(4) as pool:
+        runs = {
+            edition: [pool.submit(count, build, edition, rows) for build in builds]
+            for edition, rows in chosen.items()
+            if rows
+        }
+        try:
+            faults = [
+                fault
+                for edition, run in runs.items()
+                for fault in report(edition, chosen[edition], *run)
+            ]
+        except BenchmarkError as error:
+            sys.exit(str(error))
+    if faults:
+        sys.exit("\n".join(f"{fault} ... FAILED" for fault in faults))
+
+
+if __name__ == "__main__":
+    main()
