@@ -407,7 +407,8 @@ BEGIN
 	USING HINT = 'After the move, check the table idem_setting.';
 END $$;
 
--- A setting such as '30d' as a whole number; NULL if it is not set or invalid.  units: what each unit is worth.
+-- A setting such as '30d' as a whole number; NULL if it is not set or invalid.  Only decimal
+-- numbers count as valid here.  units: what each unit is worth.
 CREATE OR REPLACE FUNCTION pg_temp.idem_setting_number(short_name text, units jsonb, lowest int, highest int DEFAULT 2147483647)
 RETURNS int LANGUAGE plpgsql AS $$
 DECLARE
@@ -464,7 +465,7 @@ BEGIN
 	retention := coalesce(override, configured, greatest('14 days', applied, stated));
 	-- An invalid value can have replaced a longer one.
 	IF override IS NULL AND pg_temp.idem_setting_text('retention') IS NOT NULL THEN
-		retention := greatest(retention, applied, stated);
+		retention := greatest(retention, applied);
 	END IF;
 	retention := justify_hours(greatest(retention, min_retention));
 
@@ -555,7 +556,8 @@ BEGIN
 	FROM pg_temp.idem_stored_row
 	WHERE completed_at IS DISTINCT FROM 'infinity' OR attempt IS NOT NULL
 	UNION ALL
-	-- Any row hides the packed record with the same key.  OFFSET 0 keeps the planner from reading the rows for each segment.
+	-- Any row hides the packed record with the same key.  Without OFFSET 0, the planner
+	-- could read all rows again for each segment.
 	SELECT received_at, completed_at, NULL, consumer_id, attempt, message_id, fingerprint, pg_temp.idem_result_json(result)
 	FROM (SELECT p.* FROM pg_temp.idem_stored_segment s, pg_temp.idem_segment_records(s.segment_id, s.packed_at, s.records) p
 		  OFFSET 0) packed

@@ -8,6 +8,7 @@ use warnings;
 
 use FindBin;
 use lib "$FindBin::RealBin/../../support";
+use IdemPortable;
 use IdemTwoReaders qw(create_inbox fill_at_random block_formats copy_without_library move check_same_move);
 use IdemTest;
 use PostgreSQL::Test::Utils;
@@ -36,8 +37,16 @@ is($node->safe_psql('without_library', q{
 		SELECT count(*) > 1500, count(fingerprint) > 300, count(result) > 300, bool_or(dead_letter), count(DISTINCT state) FROM idem_inbox}),
 	't|t|t|t|4', 'the comparison covers many records, in every state');
 
-$node->safe_psql('updated', q{SELECT idem_pack(); SELECT idem_age('15 days');} . 'SELECT idem_maintain();' x 20);
-check_same_move($node, 'updated', 'after expiry');
+my $maintain = 'SELECT idem_maintain();' x 20;
+$node->safe_psql('updated', "SELECT idem_pack(); $maintain SELECT idem_age('15 days'); $maintain");
+$node->safe_psql('updated', "SELECT idem_claim('$_-' || i, 'billing') FROM generate_series(1, 300) i; SELECT idem_pack(); $maintain") foreach 1 .. 4;
+is($node->safe_psql('updated', 'SELECT count(group_id) > 0 FROM idem_segments'), 't', 'maintenance has grouped segments');
+check_same_move($node, 'updated', 'after expiry and merging');
+
+copy_without_library($node, 'updated', 'copy', 'ALTER SCHEMA inbox RENAME TO "My Inbox"');
+my @scripts = map { "\\i '" . IdemPortable::path("portable/$_.sql") . "'\n" } qw(without-library export);
+is($node->safe_psql('copy', 'SET search_path = "My Inbox";' . join('', @scripts) . q{SELECT count(*) FROM idem_export_record WHERE message_id ~ '^4-[1-9]\d\d$'}),
+	$node->safe_psql('updated', q{SELECT count(*) FROM idem_inbox WHERE message_id ~ '^4-[1-9]\d\d$'}), 'a schema whose name needs quotes');
 
 my %letters = (LATIN1 => 'é ÿ', EUC_JP => 'é 在', EUC_TW => '在', SQL_ASCII => 'é 在');
 foreach my $encoding (sort keys %letters)
@@ -90,12 +99,10 @@ is(with_settings('an override below the minimum, and invalid settings', retentio
 	'attention_after auto_register lease max_result', 'each gets a warning');
 
 $node->safe_psql('unicode', q{SET idem_inbox.retention = '90d'; SELECT idem_maintain()});
-foreach my $value ('180\ days', '')
+foreach my $value ('180 days', '')
 {
-	copy_without_library($node, 'unicode', 'copy');
-	local $ENV{PGOPTIONS} = "-c idem_inbox.retention=$value";
-	move($node, 'copy', 'without-library');
-	is($node->safe_psql('copy', 'SELECT retention FROM idem_setting'), '90 days', "the invalid retention \"$value\" does not shorten the last one");
+	is(with_settings("the invalid retention '$value'", retention => $value), 'retention', 'it gets a warning');
+	is($node->safe_psql('without_library', 'SELECT retention FROM idem_setting'), '90 days', 'and does not shorten the last one');
 }
 
 $node->stop;
