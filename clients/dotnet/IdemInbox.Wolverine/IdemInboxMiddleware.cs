@@ -1,3 +1,4 @@
+using System.ComponentModel;
 using System.Diagnostics.CodeAnalysis;
 using System.Runtime.CompilerServices;
 using Microsoft.EntityFrameworkCore;
@@ -28,6 +29,12 @@ public static class IdemInboxMiddleware<TContext> where TContext : DbContext
 
     /// <summary>Saves the changes and commits, unless Wolverine's EF Core middleware is about to.</summary>
     public static Task AfterAsync(TContext database, CancellationToken cancellation) => ScopeOf(database).FinishAsync(cancellation);
+
+    /// <summary>
+    /// Saves the changes and checks the deferred constraints. Generated code calls it just before Wolverine commits its own saga storage.
+    /// </summary>
+    [EditorBrowsable(EditorBrowsableState.Never)]
+    public static Task PrepareAsync(TContext database, CancellationToken cancellation) => ScopeOf(database).PrepareAsync(cancellation);
 
     /// <summary>Completes what <see cref="AfterAsync"/> left to Wolverine's EF Core middleware.</summary>
     public static Task AfterCommitAsync(TContext database, CancellationToken cancellation) =>

@@ -11,6 +11,9 @@ namespace IdemInbox;
 
 // Wolverine commits its own saga storage only after every AfterCommit method. If that failed with the claim already
 // committed, the retry would be a duplicate. So for such a saga, the middleware's AfterCommitAsync() moves behind that commit.
+// The context's commit can then fail after the saga's, so PrepareAsync() tries first what can be tried. The order is:
+//
+//     the step, every After(), every other AfterCommit(), PrepareAsync(), the saga's COMMIT, the context's COMMIT
 internal sealed class SagaCommitOrder(Type middleware) : IHandlerPolicy
 {
     public void Apply(IReadOnlyList<HandlerChain> chains, GenerationRules rules, IServiceContainer container)
@@ -30,6 +33,9 @@ internal sealed class SagaCommitOrder(Type middleware) : IHandlerPolicy
             var position = chain.Middleware.FindLastIndex(frame => frame is Wolverine.Middleware.TryFinallyWrapperFrame) + 1;
             chain.PostCommitPostprocessors.Remove(commit);
             chain.Middleware.Insert(position, new AfterInnerFrames(commit));
+            // The handler's own AfterCommit methods are added to this list later.
+            chain.PostCommitPostprocessors.Add(
+                new AfterInnerFrames(new MethodCall(middleware, nameof(IdemInboxMiddleware<>.PrepareAsync))));
         }
     }
 
