@@ -8,34 +8,37 @@ namespace IdemInbox;
 // The id under which a delivery is claimed. MassTransit's own does not do for redeliveries: a policy gives a
 // failed message a new id, while Defer() keeps the id of a message whose claim commits. So redeliveries carry
 // a header. After a failure it names the same claim; after Defer() or Redeliver(), the next: "id/1", "id/2".
-internal sealed record MessageIdentity(string Original, int Postponements, string Consumer)
+internal sealed record MessageIdentity(string Original, int Postponements, string Endpoint)
 {
     // MassTransit does not pass "MT-" headers on to the messages that a consumer sends.
     private const string Header = "MT-IdemInbox-Claim";
 
     public string Id => Postponements == 0 ? Original : $"{Original}/{Postponements}";
 
-    // It names the consumer, because Forward() takes it to other queues.
-    private string MarkText => $"{Original} {Postponements} {Consumer}";
+    // It names the endpoint, because Forward() takes it to other queues.
+    private string MarkText => $"{Original} {Postponements} {Endpoint}";
 
-    public static MessageIdentity Of(ConsumeContext context, string consumer) =>
-        MarkOf(context, consumer) is { } mark && Guid.TryParse(mark.Original, out _) ? mark
-            : new($"{context.MessageId ?? throw new InvalidDataException("The message has no id.")}", 0, consumer);
+    public static MessageIdentity Of(ConsumeContext context, string endpoint) =>
+        MarkOf(context, endpoint) is { } mark && Guid.TryParse(mark.Original, out _) ? mark
+            : new($"{context.MessageId ?? throw new InvalidDataException("The message has no id.")}", 0, endpoint);
 
     // A slip keeps its message id and headers from step to step, and may come to the same activity again. Its tracking
     // number alone could be an order's, and used for a second slip.
-    public static MessageIdentity Of(ConsumeContext context, RoutingSlip slip, string consumer)
+    public static MessageIdentity Of(ConsumeContext context, RoutingSlip slip, string endpoint)
     {
         var step = FormattableString.Invariant(
             $"{slip.TrackingNumber}:{slip.CreateTimestamp.Ticks}:{slip.ActivityLogs?.Count ?? 0}:{slip.CompensateLogs?.Count ?? 0}");
-        return MarkOf(context, consumer) is { } mark && mark.Original == step ? mark : new(step, 0, consumer);
+        return MarkOf(context, endpoint) is { } mark && mark.Original == step ? mark : new(step, 0, endpoint);
     }
 
     // Null if the message has no id, or already carries its identity.
     public static MessageIdentity? Unmarked(ConsumeContext context, string? prefix) =>
-        ConsumerOf(context, prefix) is var consumer && context.MessageId is { } id && MarkOf(context, consumer) == null ? new($"{id}", 0, consumer) : null;
+        EndpointOf(context, prefix) is var endpoint && context.MessageId is { } id && MarkOf(context, endpoint) == null ? new($"{id}", 0, endpoint) : null;
 
-    public static string ConsumerOf(ConsumeContext context, string? prefix) => prefix + context.ReceiveContext.InputAddress.Segments[^1];
+    // It ignores ConsumerNames. Otherwise a message that was deferred before its consumer got a new name would return
+    // with a foreign mark, be claimed under its first id, and be dropped as a duplicate.
+    public static string EndpointOf(ConsumeContext context, string? prefix) =>
+        BusConsumers.DerivedName(context.ReceiveContext.InputAddress, prefix);
 
     public MessageIdentity Postponed() => this with { Postponements = Postponements + 1 };
 
@@ -55,9 +58,9 @@ internal sealed record MessageIdentity(string Original, int Postponements, strin
     public MessageRedeliveryContext Mark(MessageRedeliveryContext policy, Action<Func<Task>>? hold) =>
         new MarkedRedelivery(policy, MarkText, hold);
 
-    private static MessageIdentity? MarkOf(ConsumeContext context, string consumer) =>
-        context.GetHeader(Header)?.Split(' ', 3) is [var id, var count, var name] && name == consumer
-            && int.TryParse(count, NumberStyles.None, null, out var postponements) ? new(id, postponements, consumer) : null;
+    private static MessageIdentity? MarkOf(ConsumeContext context, string endpoint) =>
+        context.GetHeader(Header)?.Split(' ', 3) is [var id, var count, var name] && name == endpoint
+            && int.TryParse(count, NumberStyles.None, null, out var postponements) ? new(id, postponements, endpoint) : null;
 
     private sealed class MarkedRedelivery(MessageRedeliveryContext policy, string mark, Action<Func<Task>>? hold) : MessageRedeliveryContext
     {

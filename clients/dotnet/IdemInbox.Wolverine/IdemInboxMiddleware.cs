@@ -2,6 +2,8 @@ using System.ComponentModel;
 using System.Diagnostics.CodeAnalysis;
 using System.Runtime.CompilerServices;
 using Microsoft.EntityFrameworkCore;
+using Microsoft.EntityFrameworkCore.Infrastructure;
+using Microsoft.Extensions.Logging;
 using Wolverine;
 using Wolverine.Attributes;
 using Wolverine.Runtime;
@@ -61,7 +63,7 @@ public static class IdemInboxMiddleware<TContext> where TContext : DbContext
         {
             try
             {
-                return await scope.BeginAsync(ClaimOf(database, envelope), caller, cancellation) switch
+                return await scope.BeginAsync(ClaimOf(database, envelope, context), caller, cancellation) switch
                 {
                     Outcome.Claimed => scope.Continue(),
                     Outcome.Duplicate => HandlerContinuation.Stop,
@@ -80,14 +82,15 @@ public static class IdemInboxMiddleware<TContext> where TContext : DbContext
         ? scope : throw new InvalidOperationException("BeforeAsync() was not called with this DbContext.");
 
     // Null for a message from this process, which no broker redelivers.
-    private static Claim? ClaimOf(TContext database, Envelope envelope)
+    private static Claim? ClaimOf(TContext database, Envelope envelope, MessageContext? context)
     {
         if (envelope.Destination is null or { Scheme: "local" })
             return null;
         if (envelope.Id == Guid.Empty)
             throw new InvalidDataException("The message has no id.");
         var options = InboxOfDbContext.OptionsOf(database);
-        var consumer = options?.ConsumerPrefix + envelope.Destination.Segments[^1];
+        var log = context?.Runtime.Logger ?? database.GetService<ILoggerFactory>().CreateLogger(nameof(IdemInbox));
+        var consumer = BusConsumers.Of(options).NameOf(envelope.Destination, log);
         return new(envelope.Id, consumer, Convert.ToBase64String(envelope.Data!)) { Schema = options?.Schema };
     }
 }

@@ -56,7 +56,7 @@ public class GuideTests(PortableEdition edition) : RunnerBase(edition)
             await Ask("SELECT string_agg(state || ' ' || error, ', ') FROM idem_attention WHERE consumer = 'billing'"));
     }
 
-    static string Example(string name, [CallerFilePath] string here = "")
+    public static string Example(string name, [CallerFilePath] string here = "")
     {
         var script = Path.Combine(Path.GetDirectoryName(here)!, "../../../test/support/example");
         using var perl = Process.Start(

@@ -5,6 +5,7 @@ using IdemInbox;
 using MassTransit;
 using Microsoft.EntityFrameworkCore;
 using Microsoft.Extensions.DependencyInjection;
+using Microsoft.Extensions.Options;
 
 namespace Packages;
 
@@ -80,13 +81,20 @@ public abstract class MassTransitTests(Edition edition) : EditionTests(edition),
         public Task SendFault<T>(SendContext<T> context, Exception exception) where T : class => Task.CompletedTask;
     }
 
-    // Counts the deliveries to the worker that have ended.
-    sealed class Deliveries : IReceiveObserver
+    // Counts the deliveries to the queue that have ended.
+    public sealed class Deliveries(string queue) : IReceiveObserver
     {
-        public int Ended;
+        int ended;
 
-        public async Task PostReceive(ReceiveContext context) =>
-            Interlocked.Add(ref Ended, context.InputAddress.Segments[^1] == "work" ? 1 : 0);
+        public int Ended => ended;
+
+        public void Count() => Interlocked.Increment(ref ended);
+
+        public async Task PostReceive(ReceiveContext context)
+        {
+            if (context.InputAddress.Segments[^1] == queue)
+                Count();
+        }
 
         public Task ReceiveFault(ReceiveContext context, Exception exception) => Task.CompletedTask;
 
@@ -103,7 +111,7 @@ public abstract class MassTransitTests(Edition edition) : EditionTests(edition),
 
     protected static readonly TimeSpan Moment = TimeSpan.FromMilliseconds(1);
 
-    readonly Deliveries deliveries = new();
+    readonly Deliveries deliveries = new("work");
     readonly ConcurrentQueue<string> heard = [];
     ServiceProvider services = null!;
     Handler handler = null!;
@@ -214,6 +222,31 @@ public abstract class MassTransitTests(Edition edition) : EditionTests(edition),
         await DeliverAsync(3);
         await DeliverAsync(4);
         Assert.Equal("1 2 3", await Orders());
+    }
+
+    [Fact]
+    public async Task A_deferred_message_comes_back_although_its_consumer_was_renamed_meanwhile()
+    {
+        Endpoint = (endpoint, _) => endpoint.UseExecuteAsync(async _ =>
+        {
+            if (runs != 1)
+                return;
+            await Server.AskAsync($"""
+                SELECT {Edition.Quoted}.idem_import(message_id, '{Name}.renamed', received_at, fingerprint)
+                FROM {Edition.Quoted}.idem_inbox WHERE consumer = '{Name}.work'
+                """);
+            services.GetRequiredService<IOptions<IdemInboxOptions>>().Value.ConsumerNames[new("loopback://localhost/work")] = "renamed";
+        });
+        await StartAsync(async (context, database, run) =>
+        {
+            Add(database, run);
+            if (run == 1)
+                await context.Defer(Moment);
+        });
+        await DeliverAsync(2);
+        await DeliverAsync(3);
+        Assert.Equal("1 2", await Orders());
+        Assert.Equal(Outcome.Duplicate, await Client.ProcessAsync(new($"{Id}/1", $"{Name}.renamed"), Nothing));
     }
 
     [Theory]

@@ -20,6 +20,14 @@ public sealed class IdemInboxOptions
     /// </summary>
     public string? ConsumerPrefix { get; set; }
 
+    /// <summary>
+    /// The consumer names of MassTransit's endpoints and Wolverine's listeners, by their whole addresses without a query.
+    /// <see cref="ConsumerPrefix"/> precedes these names too. Any other listener is named after the last segment of its
+    /// address, which is "/" for sqs://billing. Before you rename a listener, copy its records to the new name with
+    /// idem_import(), or it processes their messages again if they are redelivered.
+    /// </summary>
+    public IDictionary<Uri, string> ConsumerNames { get; } = new Dictionary<Uri, string>();
+
     /// <summary>How long the maintenance service sleeps when nothing is due. The default is 10 seconds.</summary>
     public TimeSpan MaintenanceInterval { get; set; } = TimeSpan.FromSeconds(10);
 
@@ -42,6 +50,9 @@ public static class IdemInboxServices
         services.AddOptions<IdemInboxOptions>()
             .Configure(options => configure?.Invoke(options))
             .Validate(options => options.Schema != "", "Schema must not be empty; null uses the search path.")
+            .Validate(options => options.ConsumerNames.Keys.All(address => address is { IsAbsoluteUri: true, Query: "" }),
+                "Each key of ConsumerNames must be a listener's whole address, without a query.")
+            .Validate(options => !options.ConsumerNames.Values.Any(string.IsNullOrEmpty), "ConsumerNames must not contain an empty name.")
             .Validate(options => options.MaintenanceInterval > TimeSpan.Zero, "MaintenanceInterval must be positive.")
             .Validate(options => options.SweepInterval > TimeSpan.Zero, "SweepInterval must be positive.")
             .Validate(options => options.SweepAfter >= TimeSpan.Zero, "SweepAfter must not be negative.")
