@@ -72,6 +72,12 @@ SELECT idem_claim(repeat('m', 1025), 'mail.confirm');
 \echo :LAST_ERROR_SQLSTATE
 SELECT idem_seen(repeat('m', 1025), 'mail.confirm');
 \echo :LAST_ERROR_SQLSTATE
+-- the error cuts the id between two characters, or else it could not be converted
+SET client_encoding = LATIN1;
+\set VERBOSITY sqlstate
+SELECT idem_claim('m' || repeat(U&'\00e9', 1024), 'mail.confirm');
+\set VERBOSITY default
+RESET client_encoding;
 SELECT idem_claim(repeat(U&'\00e9', 512), 'mail.confirm');
 SELECT idem_claim(repeat(U&'\00e9', 513), 'mail.confirm');
 \echo :LAST_ERROR_SQLSTATE

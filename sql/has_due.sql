@@ -60,6 +60,8 @@ SELECT count(*) FROM idem_unsent_lease('t', 1000, lease => '1 day');
 SELECT idem_has_due('t'), idem_age('1 hour'), idem_has_due('t'), idem_has_due('t');
 
 SELECT idem_has_due('c', NULL);
+SELECT idem_has_due('c', older_than => NULL);
+SELECT idem_has_due('c', effects => NULL);
 SELECT idem_has_due('c', excluded => '{NULL}');
 SELECT idem_has_due('c', older_than => '-1 s');
 SELECT idem_has_due(NULL);

@@ -39,6 +39,12 @@ SELECT * FROM idem_claim_positions('s', '{}', 'c', 10);
 TABLE writes;
 DROP FUNCTION log_write CASCADE;
 
+-- an array need not be numbered from 1
+BEGIN;
+SELECT * FROM idem_claim_positions('from zero', '[0:2]={1,2,3}'::int8[], 'c');
+SELECT idem_position('from zero', 'c'), idem_claim_position('from zero', 3, 'c');
+ROLLBACK;
+
 -- the strict form
 SELECT idem_claim_position_strict('s', 10, 'c', 9);
 SELECT idem_claim_position_strict('s', 12, 'c', 11);

@@ -70,6 +70,8 @@ is( $node->safe_psql(
 	SET synchronous_commit = local;
 	SELECT idem_takeover('m-2', 'mail.confirm') IS NULL}),
 	't', 'an answer does not');
+is( $node->safe_psql('postgres', q{BEGIN; SELECT idem_claim('m-2', 'mail.confirm', max_wait => '200ms'); ROLLBACK}),
+	'in_progress', 'nor does a copy of the unfinished message');
 
 $node->stop;
 done_testing();

@@ -58,5 +58,15 @@ foreach my $minor (0 .. 9)
 	}
 }
 
+# The indexes of 1.0 have an access method that stores nothing, and so counts no rows.
+$node->safe_psql('postgres', 'CREATE DATABASE reindexed');
+is( $node->safe_psql('reindexed', q{
+		CREATE EXTENSION idem_inbox VERSION '1.0';
+		SELECT FROM generate_series(1, 800) i, idem_claim(i::text, 'c');
+		ANALYZE idem_generation_1;
+		REINDEX INDEX idem_generation_1_text;
+		SELECT reltuples FROM pg_class WHERE relname = 'idem_generation_1'}),
+	800, "1.0: REINDEX keeps the planner's estimate of a table's rows");
+
 $node->stop;
 done_testing();

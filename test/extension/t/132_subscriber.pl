@@ -140,5 +140,25 @@ is( $subscriber->safe_psql('postgres', qq{
 (undef, undef, $err) = $subscriber->psql('postgres', 'SELECT idem_maintain()');
 is($err, '', 'or pause maintenance');
 
+# The state's count of packed records cannot be verified if it arrives before the segments.
+$_->safe_psql('postgres', 'CREATE DATABASE late') foreach $publisher, $subscriber;
+$subscriber->safe_psql('late', 'CREATE EXTENSION idem_inbox');
+my $others = $publisher->safe_psql('late', q{
+	CREATE EXTENSION idem_inbox;
+	SELECT FROM generate_series(1, 800) i, idem_claim(i, 'c');
+	SELECT FROM idem_pack();
+	SELECT string_agg(relname, ', ') FROM pg_class JOIN pg_extension ON pg_class.oid = ANY (extconfig)
+	WHERE relkind = 'r' AND relname NOT IN ('idem_ring', 'idem_history_segment');
+	CREATE PUBLICATION late});
+$subscriber->safe_psql('late', "CREATE SUBSCRIPTION late CONNECTION '$connstr dbname=late' PUBLICATION late");
+foreach my $tables ($others, 'idem_ring', 'idem_history_segment')
+{
+	$publisher->safe_psql('late', "ALTER PUBLICATION late ADD TABLE $tables");
+	$subscriber->safe_psql('late', 'ALTER SUBSCRIPTION late REFRESH PUBLICATION');
+	$subscriber->wait_for_subscription_sync($publisher, 'late', 'late');
+}
+like($subscriber->safe_psql('late', "SELECT count(*) FROM idem_inbox; $health"),
+	qr/^800\nok\|/, 'a subscriber that has got its segments last is ready for the cutover');
+
 $_->stop foreach $subscriber, $publisher;
 done_testing();

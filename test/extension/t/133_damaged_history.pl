@@ -81,6 +81,18 @@ foreach my $case (
 is(sql(load_without('idem_history_block'), $dump->{idem_history_block}, $findings, $deliver),
 	"\nok\nf\nduplicate\nduplicate", 'loading the missing table also ends the refusal');
 
+# A call that has waited for another change of the state goes on from that change.
+sql(load_without('idem_history_filter'));
+$session = $node->background_psql('postgres');
+$session->query_safe(q{BEGIN; SELECT idem_set_retention('40 days')});
+my $accepting = $node->background_psql('postgres', on_error_stop => 0);
+$accepting->query_until(qr/started/, "\\echo started\nSELECT idem_accept_load();\n");
+IdemTest::poll($node, 'SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted)');
+$session->query_safe('COMMIT');
+is($accepting->query(q{SELECT idem_get_retention('whole')}), "t\n40 days", 'idem_accept_load() after waiting for idem_set_retention()');
+$_->quit foreach $session, $accepting;
+sql(load_without(''));
+
 # Maintenance must not make the state agree with what is left.
 is(sql("DELETE FROM idem_history_segment WHERE segment_id = $segment;", pass_days_sql(1)), '', 'one segment loses its row');
 is(sql(q{SELECT outcome($$idem_claim('m', 'whole')$$)}), '55000', 'a new session refuses claims after maintenance too');

@@ -146,6 +146,8 @@ like(($node->psql('hinted', $script))[2],
 	qr/\A[^\n]*WARNING:  installing a second inbox into schema "public", although schema "inbox" has one\nDETAIL: .*\nHINT: .*run uninstall.sql on schema public .* SET LOCAL idem.schema .*\z/,
 	'an update that names no schema gets one warning');
 is(($node->psql('hinted', $script))[2], '', 'an update of that second inbox gets none');
+is(($node->psql('hinted', "BEGIN; SET LOCAL idem.schema = public; COMMIT; $script"))[2],
+	'', 'even if idem.schema has lapsed, because uninstalling would lose its records');
 is( $node->safe_psql('hinted', "BEGIN; SET LOCAL idem.schema = public; $uninstall COMMIT;
 		$in_transaction $inboxes; $claim"),
 	"inbox\nduplicate", 'its hint leaves one inbox, with its records');
