@@ -86,7 +86,7 @@ public abstract class ConsumerNameTests(Edition edition) : VerdictsBase(edition)
     [InlineData("MassTransit", "ordered")]
     public async Task After_the_steps_of_the_guide_both_handlers_run_and_no_old_message_is_repeated(string bus, string derivedName)
     {
-        await Ask($"""CREATE ROLE "{Name}"; SELECT idem_setup(ARRAY['{derivedName}'], role => '{Name}', guards => false)""");
+        await Ask($"""CREATE ROLE "{Name}"; SELECT idem_grant('{Name}', 'application'), idem_register('{derivedName}')""");
         await RunAsync(bus, _ => { }, 1);
         var first = await Orders();
         Assert.Matches("^-?1$", first);
