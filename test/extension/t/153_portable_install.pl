@@ -72,7 +72,7 @@ like(($node->psql('migrated', "SET LOCAL idem.schema = inbox; $script"))[2],
 
 # A tool rebuilds a test database after an update, and replays the first migration over the newer inbox.
 my $next_release = $script =~ s/(file_version CONSTANT.*)'[\d.]+'/$1'99.0'/r;
-my $state = q{SELECT inbox.idem_version(), current_setting('search_path'), xmin FROM pg_proc WHERE proname = 'idem_version'};
+my $state = q{SELECT inbox.idem_version(), current_setting('search_path'), xmin FROM pg_proc WHERE proname = '_idem_caller'};
 $node->safe_psql('postgres', 'CREATE DATABASE replayed TEMPLATE migrated');
 my $updated = $node->safe_psql('replayed', "$before $next_release $after $state");
 is($node->safe_psql('replayed', "BEGIN; $before $script $after $state; COMMIT"), $updated, 'a replayed migration leaves a newer inbox alone');
