@@ -254,15 +254,20 @@ sub test_old_records
 sub test_new_role
 {
 	my $setup = q{SELECT inbox.idem_setup('{orders}', role => 'app2')};
-	my ($repair) = slurp_file(IdemPortable::path($page)) =~ /gets a new role.*?`(SELECT .*?)`/;
+	my ($grant, $revoke, $hand_over) = map { (example(@$_) =~ s/\bapp\b/app2/r =~ s/inventory/orders/r =~ /(.*);/)[0] }
+	  [ 'docs/start/production.md', 'application' ], [ 'docs/operations/security.md', 'revoke' ],
+	  [ 'docs/operations/sharing.md', 'hand-over' ];
 
 	deliver('old');
 	like(error_of('app2', q{SELECT inbox.idem_seen('old', 'orders')}), qr/permission denied/, 'the new role is refused');
-	my ($role, $hinted) = error_of($installer{$edition}, $setup) =~
-	  /HINT: +If this is the same application under a new role, .* as role (\w+), run (.*); .* Only another application/;
-	is($hinted, $repair, 'the hint and the page agree');
-	as($role, "$hinted; $setup");
-	is(join(' ', map { deliver($_, 'new', 'app2') } qw(old new)), 'duplicate claimed', 'the new role keeps the records');
+	my ($role, @hinted) = error_of($installer{$edition}, $setup) =~
+	  /HINT: +If both roles serve one application, have role (\w+) run (.*?); .* run (.*?); .* Only another application/;
+	is_deeply(\@hinted, [ $grant, $hand_over ], 'the hint and the pages agree');
+	as($role, $grant);
+	is(join(' ', map { deliver($_, 'new', 'app2') } qw(old granted)), 'duplicate claimed', 'with the grant, it has the records');
+
+	as($role, "$revoke; $hand_over; $setup");
+	is(join(' ', map { deliver($_, 'new', 'app2') } qw(old new)), 'duplicate claimed', 'and so it has after a handover');
 	like(error_of('app', q{SELECT inbox.idem_seen('old', 'orders')}), qr/permission denied/, 'the old role is locked out');
 	return;
 }
