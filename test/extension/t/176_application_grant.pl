@@ -198,9 +198,10 @@ sub test_rotation_and_renaming
 
 	as('root', 'ALTER ROLE logins RENAME TO renamed; ALTER ROLE shop RENAME TO store');
 	is(answers('tuesday'), $allowed, "$edition: the right survives renaming");
-	is(as('tuesday', $unhealthy), '', "$edition: and health does not say otherwise");
+	is(as($_, $unhealthy), '', "$edition: and health does not tell $_ otherwise") foreach 'tuesday', $installer;
+	like(as('store', $unhealthy), qr/shop does not exist, so role store cannot act/, "$edition: it warns only the renamed owner");
 	as($installer, 'REVOKE REFERENCES (owner) ON idem_consumer FROM renamed');
-	like(as('tuesday', $unhealthy), qr/cannot act for its consumer/, "$edition: until it is true");
+	like(as('tuesday', $unhealthy), qr/the application cannot act/, "$edition: without the grant, it warns everyone");
 
 	as($installer, suggested_grant(error_of('store', q{SELECT idem_setup('{inventory}')})));
 	as('store', q{SELECT idem_setup('{inventory}')});
