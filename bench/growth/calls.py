@@ -5,7 +5,7 @@ Each run has a consumer of its own, for which :c stands.  The input is :json or 
 single byte, and with a body, the JSON is NULL.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from inputs import BODIES, IDS, JSON, SHORT_JSON, TEXT, Input
 
@@ -207,7 +207,8 @@ CALLS = [
         before=CLAIM_ALL,
         editions=("extension",),
     ),
-    Call("idem_finish", LISTS, "SELECT idem_finish('1')", before=CLAIM_ALL),
+    # The cost per record rises between 50 and 500 of them, and then levels off.
+    Call("idem_finish", (replace(IDS, parts=200),), "SELECT idem_finish('1')", before=CLAIM_ALL),
     Call(
         "idem_takeover_next",
         LISTS,
