@@ -33,7 +33,9 @@ def _ids(count: int) -> list[uuid.UUID]:
 
 
 # Moving a list in memory takes so few instructions that doing so for each of its
-# elements, as jsonb_path_query() does, shows only with this many numbers.
+# elements, as jsonb_path_query() does, shows only with this many numbers.  Only the large
+# input exceeds 64 kB, where the check for long numbers begins, so the portable edition's calls
+# that store it grow by a factor of up to 19.4 although they are linear.
 NUMBERS = Input(
     "numbers", 2000, "jsonb", lambda n: _json({"readings": [10000 + i % 1000 for i in range(n)]})
 )
