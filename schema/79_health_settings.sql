@@ -32,15 +32,25 @@ AS $$
 DECLARE
 	entry record;
 	alter_role text;
+	in_database text;
 BEGIN
 	status := 'warning';
 	FOR entry IN
-		SELECT s.*, p.context
-		FROM idem_inbox_private._idem_stored_settings() s LEFT JOIN pg_settings p ON p.name = lower(s.name COLLATE "C")
+		SELECT s.*, guard.when_on,
+			   -- Without preloading, these two are not defined.
+			   CASE WHEN lower_name IN ('idem_inbox.max_consumers', 'idem_inbox.max_failing') THEN 'postmaster'
+					ELSE p.context END AS context
+		FROM idem_inbox_private._idem_stored_settings() s
+			 CROSS JOIN lower(s.name COLLATE "C") lower_name
+			 LEFT JOIN pg_settings p ON p.name = lower_name
+			 LEFT JOIN (VALUES ('idem_inbox.lone_claim', 'error'), ('idem_inbox.auto_register', 'off'),
+							   ('idem_inbox.require_finish', 'on'), ('idem_inbox.require_complete', 'on')) guard(name, when_on)
+				ON guard.name = lower_name
 		WHERE NOT s.is_valid
 	LOOP
 		detail := format('The setting %s = %L is not valid, and is ignored.', entry.name, entry.value);
 		alter_role := 'ALTER ROLE ' || COALESCE(NULLIF(entry.setrole, 0)::regrole::text, 'ALL');
+		in_database := CASE WHEN entry.setdatabase <> 0 THEN ' IN DATABASE ' || quote_ident(current_database()) END;
 		IF entry.context IN ('sighup', 'postmaster') THEN
 			detail := format('The setting %s = %L is ignored, because it can be set only for the whole server.',
 							 entry.name, entry.value);
@@ -50,10 +60,12 @@ BEGIN
 						   entry.name || '=' || entry.value, entry.setrole, entry.setdatabase);
 		ELSIF entry.is_retention AND entry.reaches_maintenance AND keep_retention IS NOT NULL THEN
 			hint := format('%s IN %s', alter_role, keep_retention);
+		ELSIF entry.when_on IS NOT NULL THEN
+			-- A reset would end the warning, and leave the guard off.
+			hint := format('%s%s SET %I = %L; -- turns this guard on for new sessions; if it is meant to be off, set that instead',
+						   alter_role, in_database, entry.name, entry.when_on);
 		ELSE
-			hint := format('%s%s RESET %I; -- %s', alter_role,
-						   CASE WHEN entry.setdatabase <> 0 THEN ' IN DATABASE ' || quote_ident(current_database()) END,
-						   entry.name,
+			hint := format('%s%s RESET %I; -- %s', alter_role, in_database, entry.name,
 						   CASE WHEN entry.is_retention AND entry.setdatabase = 0
 								THEN 'first follow the hints of idem_health() in the other databases, where it may keep records'
 								WHEN entry.is_retention OR entry.context IS NULL

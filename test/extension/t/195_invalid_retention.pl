@@ -66,7 +66,7 @@ sub is_held
 	local $Test::Builder::Level = $Test::Builder::Level + 1;    ## no critic (ProhibitPackageVars)
 
 	is(survivors(), 10, "$name: the records stay");
-	like(health('status, detail'), qr/^warning\|The retention is 90 days .* its value '$value' is not in effect/,
+	like(health('status, detail'), qr/^warning\|The retention is 90 days \(source: earlier override\).* its value '$value' is not in effect/,
 		"$name: the application is warned");
 	return;
 }
@@ -103,8 +103,15 @@ foreach my $retention ('7 days', '1 day')
 	sql(qq{SELECT idem_claim('m', 'c'); $steps SELECT idem_age('$retention'); SELECT idem_age('1 day')});
 	is(survivors(), 1, "a record is kept until the retention is $retention");
 	sql(qq{SELECT idem_set_retention('$retention')});
-	is_released("shortened to $retention");
+	is(survivors(), 0, "shortened to $retention: the record expires");
 }
+like(health('status, detail'), qr/^warning\|.*idem_inbox.retention of the server .* is not valid/s,
+	'the application is warned of that value');
+unlike(health('detail, hint'), qr/30 days|\.conf/, 'but learns nothing else about the file');
+like(sql(q{SELECT detail FROM idem_health() WHERE "check" = 'retention'}), qr/'30 days' is not valid, and is ignored\.\z/,
+	'a superuser sees the value instead');
+in_file(undef);
+is(health('status'), 'ok', 'removing the line ends the warning');
 ok($node->log_contains('shortens the retention from 604800 s to 86400 s'), 'the log still has the shortening');
 
 foreach my $value ('180 days', '', '0')
@@ -145,6 +152,19 @@ sql('ALTER DATABASE postgres RESET idem_inbox.retention');
 is($session->query_safe("$steps $count"), 0, 'until the setting is reset');
 $session->quit;
 
+# An open session keeps a valid value that has been raised, so retention.md offers the minimum.
+sql("ALTER DATABASE postgres $set '35d'");
+$session = $node->background_psql('postgres');
+$session->query_safe($steps);
+sql("ALTER DATABASE postgres $set '90d'");
+old_records();
+sql(q{SELECT idem_set_min_retention('90 days')});
+is($session->query_safe("$steps $count"), 10, 'the minimum keeps the records in a session with an earlier value');
+sql(q{SELECT idem_set_min_retention(NULL)});
+is(survivors(), 10, 'a new session keeps them without it');
+is($session->query_safe("$steps $count"), 0, 'but the open one does not');
+$session->quit;
+
 # The settings of other roles and databases hold nothing, and a valid value outranks an invalid one.
 mistype('DATABASE postgres');
 sql(qq{
@@ -164,6 +184,14 @@ sql('ALTER DATABASE postgres RESET idem_inbox.retention');
 is(sql("$set '180 days'; $steps $count"), 10, "a session's own invalid value keeps the records");
 is(sql("$set '180d'; $steps RESET idem_inbox.retention; $steps $count"), 0, 'but not a valid one that it has reset');
 
+foreach my $value ('180 days', '')
+{
+	sql("ALTER DATABASE postgres $set '$value'");
+	unlike(($node->psql('postgres', q{SET client_min_messages = warning; SELECT idem_set_retention('30 days')}))[2],
+		qr/ERROR|overrides the stored/, "idem_set_retention() does not take '$value' for an override");
+}
+sql('ALTER DATABASE postgres RESET idem_inbox.retention');
+
 # The hints keep the records, and end the warning.
 foreach my $scope ('SYSTEM', 'DATABASE postgres', 'ROLE scheduler')
 {
@@ -181,8 +209,17 @@ foreach my $scope ('SYSTEM', 'DATABASE postgres', 'ROLE scheduler')
 	# A value for all databases is first overridden in this one, and then reset.
 	foreach (1 .. ($scope eq 'ROLE scheduler' ? 2 : 1))
 	{
-		sql(health('hint'));
+		my $hint = health('hint');
+
+		like($hint, qr/retention = '90d';/, 'the hint counts in days') if $scope =~ /^DATABASE/;
+		unlike(($node->psql('postgres', "SET client_min_messages = warning;\n$hint"))[2], qr/ERROR|overrides the stored/,
+			"$scope: the hint runs without a false warning");
 		survivors();
+	}
+	if ($scope eq 'SYSTEM')
+	{
+		like(health('hint'), qr/-- Remove it, and reload/, 'the warning stays while the file has the invalid value');
+		in_file(undef);
 	}
 	is(survivors() . ' ' . health('status'), '10 ok', "$scope: the hint keeps the records");
 	sql('DELETE FROM pg_db_role_setting');

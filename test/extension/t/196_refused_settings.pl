@@ -1,5 +1,5 @@
 # Without preloading, ALTER DATABASE and ALTER ROLE accept any setting.  idem_health()
-# reports exactly those that they refuse with the library, and its hint removes them.
+# reports exactly those that they refuse with the library, and its hint removes or corrects them.
 #
 # Tags: slow
 
@@ -45,7 +45,7 @@ sub stored
 # Every setting gets each value, in a role of its own.
 my @values = ('', 'on', 'of', 'o', 'maybe', 'ERROR', '-1', '0', '2000', '0x1000', '089d', '1e4', '1.5 d', '2 days', '4kB', '9999999999');
 
-sql(q{CREATE ROLE app LOGIN; SELECT idem_grant('app', 'monitor'); CREATE TABLE trial (role text, name text, value text)});
+sql(q{CREATE ROLE app LOGIN; SELECT idem_grant('app', 'monitor'), idem_grant('app', 'application'); CREATE TABLE trial (role text, name text, value text)});
 sql("CREATE ROLE r$_; INSERT INTO trial SELECT 'r$_', name, '$values[$_]' FROM pg_settings WHERE name ^@ 'idem_inbox.'")
   foreach 0 .. $#values;
 
@@ -65,10 +65,18 @@ sql(q{
 	END $$});
 
 my @refused = sort split /\n/, sql('SELECT store_all()');
-my $accepted = stored();
 
 cmp_ok(scalar @refused, '>', 100, 'preloading refuses many of the values');
 is(health('status'), 'ok', 'those that it accepts are no finding');
+
+my %guards = (lone_claim => 'error', auto_register => 'off', require_finish => 'on', require_complete => 'on');
+foreach my $role (0 .. $#values)
+{
+	my @mistyped = grep { my $name = $_; grep { $_ eq "idem_inbox.$name = '$values[$role]'" } @refused } keys %guards;
+
+	sql(join '', map {"ALTER ROLE r$role SET idem_inbox.$_ = $guards{$_};"} @mistyped);
+}
+my $corrected = stored();
 
 foreach my $libraries ('', 'idem_inbox')
 {
@@ -79,7 +87,7 @@ foreach my $libraries ('', 'idem_inbox')
 		"preloading '$libraries': the refused ones are reported");
 	sql("LOAD 'idem_inbox';\n" . health('hint'));
 	is(health('status'), 'ok', 'the hint ends the warning, in a session that has the library');
-	is(stored(), $accepted, 'and leaves the valid settings');
+	is(stored(), $corrected, 'and leaves the valid settings, and the mistyped guards turned on');
 }
 
 preload('');
@@ -90,8 +98,16 @@ foreach my $scope ('DATABASE postgres', 'ROLE ALL', 'ROLE app IN DATABASE postgr
 	like(health('detail'), qr/lone_claim = 'fatal' is not valid.*naptime = '5s' is ignored, because it can be set only for the whole server/s,
 		"$scope: a wrong value and a wrong level");
 	sql(health('hint'));
-	is(health('status') . stored(), 'ok', "$scope: the hint removes both");
+	is(health('status') . ' ' . stored(), 'ok idem_inbox.lone_claim=error', "$scope: the hint corrects one, and removes the other");
+	like(($node->psql('postgres', q{SELECT idem_claim('m', 'c')}, extra_params => [ '-U', 'app' ]))[2], qr/ERROR: .*lone_claim/s,
+		"$scope: the guard is on");
+	sql('DELETE FROM pg_db_role_setting');
 }
+sql('ALTER DATABASE postgres SET idem_inbox.max_consumers = 2000');
+like(health('detail'), qr/max_consumers = '2000' is ignored, because it can be set only for the whole server/,
+	'a setting that needs preloading is known without it');
+sql(health('hint'));
+is(health('status') . stored(), 'ok', 'and the hint removes it');
 sql(q{ALTER DATABASE template1 SET idem_inbox.naptime = '5s'});
 is(health('status'), 'ok', "another database's setting is no finding");
 
