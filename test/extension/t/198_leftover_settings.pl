@@ -1,5 +1,5 @@
 # limits.md lists the settings to reset before a dump of a database that has left the extension.
-# They must be those that the documented installations store.
+# They must be those that the documented installations store, and the row's remedy must be enough.
 #
 # Tags: slow
 
@@ -11,6 +11,7 @@ use lib "$FindBin::RealBin/../../support";
 use IdemExamples qw(example);
 use IdemPortable;
 use IdemTest;
+use IdemTwoReaders qw(move);
 use PostgreSQL::Test::Utils;
 use Test::More;
 
@@ -18,8 +19,13 @@ my $node = IdemTest::new_node('main', extension => 0, conf => ['idem_inbox.worke
 
 $node->safe_psql('postgres', 'CREATE ROLE master LOGIN CREATEDB; CREATE DATABASE shop OWNER master');
 $node->safe_psql('shop', example($_, 'install')) foreach 'README.md', 'docs/start/production.md';
-$node->safe_psql('shop', 'DROP EXTENSION idem_inbox; DROP SCHEMA inbox');
-$node->safe_psql('shop', 'SET ROLE master; CREATE SCHEMA inbox; SET search_path = inbox;' . IdemPortable::script());
+$node->safe_psql('shop', q{BEGIN; SELECT inbox.idem_register('c'); SELECT inbox.idem_claim('m', 'c'); SELECT inbox.idem_complete('m', 'c'); COMMIT});
+{
+	local $ENV{PGOPTIONS} = '-c search_path=inbox';
+	my ($succeeded, $messages) = move($node, 'shop', 'to-portable');
+
+	ok($succeeded, 'a superuser moves the inbox') or diag($messages);
+}
 
 my ($row) = slurp_file(IdemPortable::path('docs/reference/limits.md')) =~ /^(\|.* is dumped with `--create`.*)/m;
 my @listed = $row =~ /`(idem_inbox\.\w+)`/g;
@@ -28,12 +34,12 @@ my @stored = split /\n/, $node->safe_psql('shop', q{SELECT split_part(unnest(set
 is_deeply([ sort @listed ], [ sort @stored ], 'the list has the settings that the installation has left');
 
 $node->safe_psql('shop', "ALTER DATABASE shop RESET $_") foreach @listed;
-my ($dump) = run_command([ 'pg_dump', '--create', $node->connstr('shop') ]);
+my ($dump) = run_command([ 'pg_dump', $row =~ /`(--[a-z-]+)`/g, $node->connstr('shop') ]);
 $node->safe_psql('postgres', 'DROP DATABASE shop');
 my (undef, undef, $errors) = $node->psql('postgres', $dump, extra_params => [ '-U', 'master' ]);
 
-is($errors, '', 'once they are reset, a role that is no superuser can restore the dump');
-is($node->safe_psql('shop', 'SELECT count(*) FROM inbox.idem_inbox'), 0, 'which has the inbox');
+is($errors, '', 'after the remedy, a role that is no superuser can restore the dump');
+is($node->safe_psql('shop', 'SELECT count(*) FROM inbox.idem_inbox', extra_params => [ '-U', 'master' ]), 1, 'and read its record');
 
 $node->stop;
 done_testing();

@@ -31,7 +31,7 @@ sub check_refusal
 
 	copy_without_library($node, 'intact', 'copy', $damage);
 	my $before = $node->safe_psql('copy', $state);
-	like((move($node, 'copy', 'without-library'))[1], qr/ERROR:  .*$cause.*\nDETAIL: .*\nHINT: .*idem_accept_load/, "$name: the move is refused");
+	like((move($node, 'copy', 'without-library'))[1], qr/ERROR:  .*$cause.*\nDETAIL: .*\nHINT: .*idem_accept_load.*\n\z/, "$name: the move is refused");
 	is($node->safe_psql('copy', $state), $before, "$name: nothing changes");
 	return;
 }
