@@ -166,13 +166,14 @@ find_repetition(const LogLine *line, Jsonb **repetitions, MemoryContext context)
 static LogLine
 describe_record(const IdemRecord *record)
 {
-	return (LogLine)
-	{
+	LogLine		line = {
 		.message_id = idem_message_id_text(record->values[IDEM_MESSAGE_ID]),
 		.consumer = idem_consumer_name(DatumGetInt32(record->values[IDEM_CONSUMER_ID])),
 		.attempt = DatumGetInt32(record->values[IDEM_ATTEMPT]),
 		.received_at = DatumGetTimestampTz(record->values[IDEM_RECEIVED_AT])
 	};
+
+	return line;
 }
 
 static void
