@@ -178,6 +178,11 @@ foreach my $edition ('extension', 'portable')
 		"$edition: require_finish does not advise idem_complete(): $_")
 	  foreach q{SELECT idem_deliver('p', 'c', 'x')}, q{BEGIN; SELECT idem_deliver('p', 'c', 'x'); COMMIT};
 
+	# These get past the portable edition's cursor, so only require_finish stops the commit there.
+	like(as_app(qq{BEGIN; SELECT idem_deliver('p', 'c', 'x'); $_; COMMIT}),
+		qr/ERROR:  cannot commit while a delivery is unfinished/, "$edition: the commit is refused after $_")
+	  foreach 'CLOSE ALL', 'SAVEPOINT s; SELECT idem_done(); ROLLBACK TO s';
+
 	like(as_app(q{BEGIN; SELECT idem_deliver('p', 'c', 'x'), idem_complete(); PREPARE TRANSACTION 'p'}),
 		qr/ERROR:  cannot (commit|PREPARE)/, 'PREPARE needs idem_done()');
 	is(as_app(q{BEGIN; SELECT idem_deliver('p', 'c', 'x'), idem_done(); PREPARE TRANSACTION 'p'}),
